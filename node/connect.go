@@ -2,190 +2,50 @@ package node
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"log/slog"
-	"os"
-	"strings"
-	"sync"
-	"sync/atomic"
-	"time"
 
-	"rfs"
-	"rfs/client"
-	"rfs/internal/base/carrier"
 	"rfs/internal/config"
-	"rfs/internal/host"
-	"rfs/placement"
-	"rfs/raftmeta/attr"
-	"rfs/raftmeta/session"
+	"rfs/internal/connect"
 	"rfs/transport"
+	"rfs/verbs"
+	"rfs/verbs/discover"
 )
 
-// A Cluster is a client's connection to a cluster.
-type Cluster struct {
-	*Network
-	Config   config.Client
-	Identity config.Identity
-	Meta     *session.Client
+// This file has the public names of the client's half, which package internal/connect implements.
 
-	frames frameInfo
-	log    *slog.Logger
-	stop   context.CancelFunc // ends watchKeys and trim; nil if they do not run
-	wg     sync.WaitGroup
-}
+// A Cluster is a client's connection to a cluster. Its method Files opens a session and returns a client of the
+// files, its field Meta calls the metadata service, and Close ends the connection.
+type Cluster = connect.Cluster
 
-// frameInfo holds the session and the map epoch that each frame of a process carries.
-type frameInfo struct {
-	session atomic.Uint32
-	meta    atomic.Pointer[session.Client]
-}
+// A Network holds a process's memory for payload (Arena) and the transport that moves it (Transport).
+type Network = connect.Network
 
-func (s *frameInfo) Session() rfs.SessionID { return rfs.SessionID(s.session.Load()) }
+// A TargetScrub is a target's report on its scrub, as Cluster.Scrubs returns it.
+type TargetScrub = connect.TargetScrub
 
-func (s *frameInfo) MapEpoch() rfs.Epoch {
-	if c := s.meta.Load(); c != nil {
-		if m := c.CachedMap(); m != nil {
-			return m.Epoch
-		}
-	}
-	return 0
-}
+// Connect prepares a connection to the cluster of the configuration. It does not wait for the cluster; the first
+// call does.
+func Connect(cfg config.Client, log *slog.Logger) (*Cluster, error) { return connect.Open(cfg, log) }
 
-// Connect prepares a connection to the cluster of the configuration. It does not wait for the cluster; the first call does.
-func Connect(cfg config.Client, log *slog.Logger) (*Cluster, error) {
-	files := newSecrets(config.ReadKey, cfg.KeyFile, cfg.Transport)
-	id, err := config.ReadKey(cfg.KeyFile)
-	if err != nil {
-		return nil, err
-	}
-	c, err := connect(cfg, id, log)
-	if err == nil {
-		c.secrets.Store(files)
-		ctx, stop := context.WithCancel(context.Background())
-		c.stop = stop
-		c.wg.Go(func() { c.watchKeys(ctx, log) })
-		c.wg.Go(func() { c.trim(ctx) })
-	}
-	return c, err
-}
+// Reach asks all metadata replicas of the configuration at once, and returns nil if one of them knows a leader.
+// Otherwise the error has a line for each replica, with its address and the reason.
+func Reach(ctx context.Context, cfg config.Client) error { return connect.Reach(ctx, cfg) }
 
-func connect(cfg config.Client, id config.Identity, log *slog.Logger) (*Cluster, error) {
-	c := &Cluster{Config: cfg, Identity: id, log: log}
-	n, err := openNetwork(cfg.Transport, id, "client "+hostname(), log, &c.frames)
-	if err != nil {
-		return nil, err
-	}
-	c.Network = n
-	mc := session.Config{Cluster: id.ID, Replicas: addresses(cfg.Meta), Transport: c.observed(), Arena: c.Arena, Logger: log, SyncNames: cfg.DirSync}
-	if cfg.Soft {
-		mc.Timeout = cfg.Timeout.Duration
-	}
-	if c.Meta, err = session.NewClient(mc); err != nil {
-		return nil, errors.Join(err, n.Close())
-	}
-	c.frames.meta.Store(c.Meta)
-	return c, nil
-}
-
-// observed returns the transport with measured calls. Once the client has a session, refused connections are tried
-// again, because the client may get its new key soon.
-func (c *Cluster) observed() transport.Transport {
-	return &observedTransport{c.Transport, func() bool { return c.frames.Session() != 0 }}
-}
-
-// Files opens a session and returns a client of the cluster's files.
-func (c *Cluster) Files(ctx context.Context) (*client.FS, error) { return c.files(ctx, c.Meta) }
-
-// JobFiles is Files for a client that uses the space of a job only. All that it does is counted for the job.
-func (c *Cluster) JobFiles(ctx context.Context, job string) (*client.FS, attr.JobSpace, error) {
-	m := &jobMeta{Client: c.Meta, job: job}
-	fs, err := c.files(ctx, m)
-	return fs, m.space, err
-}
-
-// jobMeta is the metadata service for the client of a job.
-type jobMeta struct {
-	*session.Client
-	job   string
-	space attr.JobSpace
-}
-
-func (m *jobMeta) OpenSession(ctx context.Context, name string, ev attr.Events) (rfs.SessionID, error) {
-	id, space, err := m.OpenJobSession(ctx, name, m.job, ev)
-	switch {
-	case err != nil:
-	case m.space.Inode == 0:
-		m.space = space
-	case m.space.Inode != space.Inode: // the client renews its session, and another space has got the name
-		return 0, errors.Join(fmt.Errorf("the space of job %s has ended: %w", m.job, rfs.ErrNotFound), m.CloseSession(ctx))
-	}
-	return id, err
-}
-
-func (c *Cluster) files(ctx context.Context, meta client.Meta) (*client.FS, error) {
-	cfg := client.Config{
-		Meta: meta, Transport: c.observed(), Arena: c.Arena,
-		Memory: c.Config.Transport.Arena.Bytes * 3 / 4, StreamMemory: c.streams, Logger: c.log,
-	}
-	if c.Config.Soft {
-		cfg.Soft = c.Config.Timeout.Duration
-	}
-	fs, err := client.New(ctx, cfg)
-	if err == nil {
-		c.frames.session.Store(uint32(fs.Session()))
-	}
-	return fs, err
-}
-
-// Probe dials a node. It returns the carrier of the link ("tcp", "unix" or "rdma") and the reason for it, or an empty
-// carrier and the reason why there is no link.
-func (c *Cluster) Probe(ctx context.Context, addr placement.Addr) (by, reason string) {
-	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
-	defer cancel()
-	conn, err := c.Transport.Dial(ctx, addr)
-	if err != nil {
-		return "", err.Error()
-	}
-	defer conn.Close()
-	by = carrier.Of(conn)
-	if reason = c.reason(conn, by); by == "tcp" && addr.HostID != "" && addr.HostID == host.ID() {
-		reason = "same host, but its Unix socket cannot be used; " + reason
-	}
-	return by, reason
-}
-
-// Close ends the connections. Close the client that Files returned first.
-func (c *Cluster) Close() error {
-	if c.stop != nil {
-		c.stop()
-		c.wg.Wait()
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
-	defer cancel()
-	return errors.Join(c.Meta.Close(ctx), c.Network.Close())
-}
-
-// addresses turns entries of a configuration's meta into addresses.
-func addresses(list []string) []transport.Addr {
-	var out []transport.Addr
-	for _, s := range list {
-		out = append(out, ParseAddr(s))
-	}
-	return out
+// OpenNetwork returns the network of a process that calls itself name.
+func OpenNetwork(cfg config.Transport, id config.Identity, name string, log *slog.Logger) (*Network, error) {
+	return connect.OpenNetwork(cfg, id, name, log)
 }
 
 // ParseAddr reads "host:port" or "unix:/path".
-func ParseAddr(s string) transport.Addr {
-	network, address := config.SplitAddress(s)
-	return transport.Addr{Network: network, Address: address}
-}
+func ParseAddr(s string) transport.Addr { return connect.ParseAddr(s) }
 
-func hostname() string {
-	h, err := os.Hostname()
-	if err != nil {
-		return "localhost"
-	}
-	h, _, _ = strings.Cut(h, ".")
-	return h
+// Transports describes the transports that this process can use, for logs and reports.
+func Transports() string { return connect.Transports() }
+
+// Devices lists the RDMA devices that a process with this configuration could use.
+func Devices(cfg *config.Transport) (verbs.Provider, error) { return connect.Devices(cfg) }
+
+// Paths returns the port and the GID by which each rail of a process with this configuration reaches a peer.
+func Paths(cfg *config.Transport, r discover.Route, ports []discover.Port) (paths []discover.Path, err error) {
+	return connect.Paths(cfg, r, ports)
 }

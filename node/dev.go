@@ -17,6 +17,7 @@ import (
 	"rfs"
 	"rfs/chunkstore"
 	"rfs/internal/config"
+	"rfs/internal/connect"
 	"rfs/internal/vfs"
 	"rfs/node/health"
 	"rfs/placement"
@@ -107,7 +108,7 @@ func Dev(ctx context.Context, o DevOptions) (d *DevCluster, err error) {
 			return d, err
 		}
 	}
-	if d.admin, err = connect(d.ClientConfig(), d.id, o.Log); err != nil {
+	if d.admin, err = connect.OpenAs(d.ClientConfig(), d.id, o.Log); err != nil {
 		return d, err
 	}
 	if _, err := d.admin.Meta.ClusterInit(ctx); err != nil && !errors.Is(err, rfs.ErrExist) { // the replicas may belong to a cluster already
@@ -341,7 +342,7 @@ func (d *DevCluster) Admin() *Cluster { return d.admin }
 
 // Connect returns a new connection to the cluster. The caller closes it before the cluster.
 func (d *DevCluster) Connect() (*Cluster, error) {
-	return connect(d.ClientConfig(), d.id, d.opts.Log)
+	return connect.OpenAs(d.ClientConfig(), d.id, d.opts.Log)
 }
 
 // WaitMap waits for a cluster map for which ok returns true.

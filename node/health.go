@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"slices"
 	"strconv"
 	"time"
 
@@ -143,7 +142,7 @@ func measureCluster(emit metrics.Emit, m *placement.Map) {
 	for i := range m.Pools {
 		p := &m.Pools[i]
 		c := health.CountSlots(m, p)
-		emitEach(emit, "rfs_pool_slots", map[string]int{"all": len(p.Slots), "degraded": c.Degraded, "at_risk": c.AtRisk, "blocked": c.Blocked, "unreadable": c.Unreadable}, p.Name)
+		metrics.EmitEach(emit, "rfs_pool_slots", map[string]int{"all": len(p.Slots), "degraded": c.Degraded, "at_risk": c.AtRisk, "blocked": c.Blocked, "unreadable": c.Unreadable}, p.Name)
 	}
 }
 
@@ -157,12 +156,12 @@ func (d *Daemon) measureTransport(emit metrics.Emit) {
 	emit("rfs_transport_bytes_total", float64(st.BytesOut), n, "out")
 	emit("rfs_transport_frames_total", float64(st.FramesIn), n, "in")
 	emit("rfs_transport_frames_total", float64(st.FramesOut), n, "out")
-	emitEach(emit, "rfs_transport_events_total", map[string]int64{"resent": st.Resent, "duplicate": st.Duplicates, "cancelled": st.Cancels,
+	metrics.EmitEach(emit, "rfs_transport_events_total", map[string]int64{"resent": st.Resent, "duplicate": st.Duplicates, "cancelled": st.Cancels,
 		"credit_wait": st.CreditWaits, "link_error": st.LinkErrors, "bad_frame": st.BadFrames, "refused": st.Refused}, n)
-	emitEach(emit, "rfs_arena_bytes", map[string]int64{"limit": a.Limit, "mapped": a.Mapped, "huge": a.HugeBytes, "used": a.Used}, n)
+	metrics.EmitEach(emit, "rfs_arena_bytes", map[string]int64{"limit": a.Limit, "mapped": a.Mapped, "huge": a.HugeBytes, "used": a.Used}, n)
 	emit("rfs_arena_waits_total", float64(a.Waits), n)
-	if d.network.fabric != nil {
-		measureRDMA(emit, n, d.network.fabric.Stats())
+	if fabric, _ := d.network.Fabric(); fabric != nil {
+		measureRDMA(emit, n, fabric.Stats())
 	}
 }
 
@@ -170,7 +169,7 @@ func measureRDMA(emit metrics.Emit, node string, st rdma.Stats) {
 	emit("rfs_rdma_qpairs", float64(st.QPairs), node)
 	emit("rfs_rdma_bytes_total", float64(st.Read), node, "read")
 	emit("rfs_rdma_bytes_total", float64(st.Placed), node, "written")
-	emitEach(emit, "rfs_rdma_events_total", map[string]int64{"message": st.Messages, "no_credit": st.NoCredit, "qpair_error": st.QPErrors, "device_error": st.DeviceErr}, node)
+	metrics.EmitEach(emit, "rfs_rdma_events_total", map[string]int64{"message": st.Messages, "no_credit": st.NoCredit, "qpair_error": st.QPErrors, "device_error": st.DeviceErr}, node)
 }
 
 // measureReplica emits the state of the daemon's own replica, and returns whether it leads.
@@ -184,10 +183,10 @@ func (d *Daemon) measureReplica(emit metrics.Emit, st *attr.ReplicaStatus) bool 
 		x := st.Rebuild
 		emit("rfs_degraded_slots", float64(x.Degraded), r)
 		emit("rfs_rebuild_seconds_left", x.TimeLeft.Seconds(), r)
-		emitEach(emit, "rfs_rebuild_shards", map[string]int{"left": x.Left, "moving": x.Moving, "stuck": x.Stuck, "short": x.Short}, r)
+		metrics.EmitEach(emit, "rfs_rebuild_shards", map[string]int{"left": x.Left, "moving": x.Moving, "stuck": x.Stuck, "short": x.Short}, r)
 		b := st.Balance
 		emit("rfs_balance_seconds_left", b.TimeLeft.Seconds(), r)
-		emitEach(emit, "rfs_balance_shards", map[string]int{"left": b.Left, "moving": b.Moving, "stuck": b.Stuck}, r)
+		metrics.EmitEach(emit, "rfs_balance_shards", map[string]int{"left": b.Left, "moving": b.Moving, "stuck": b.Stuck}, r)
 		for _, w := range st.Ways {
 			emit("rfs_way_bytes_total", float64(w.Read), w.Name, "read")
 			emit("rfs_way_bytes_total", float64(w.Written), w.Name, "write")
@@ -230,13 +229,6 @@ func oneIf(b bool) float64 {
 	return 0
 }
 
-// emitEach emits a series of a metric for each of the counts. Its name in counts is the last label.
-func emitEach[N int | int64](emit metrics.Emit, metric string, counts map[string]N, labels ...string) {
-	for last, n := range counts {
-		emit(metric, float64(n), append(slices.Clip(labels), last)...)
-	}
-}
-
 // measureJobs emits what programs did by job. Only the metadata leader knows it.
 func measureJobs(emit metrics.Emit, all []attr.JobLoad) {
 	for i := range all {
@@ -260,9 +252,9 @@ func (b *bay) measure(emit metrics.Emit, m *placement.Map) {
 		return
 	}
 	u := x.server.Usage()
-	emitEach(emit, "rfs_target_bytes", map[string]int64{"capacity": u.Capacity, "used": u.Used, "free": u.Free}, name)
+	metrics.EmitEach(emit, "rfs_target_bytes", map[string]int64{"capacity": u.Capacity, "used": u.Used, "free": u.Free}, name)
 	st := x.store.Stats()
-	emitEach(emit, "rfs_target_events_total", map[string]int64{"put": st.Puts, "commit": st.Commits, "drop": st.Drops, "fold": st.Folds, "read": st.Reads,
+	metrics.EmitEach(emit, "rfs_target_events_total", map[string]int64{"put": st.Puts, "commit": st.Commits, "drop": st.Drops, "fold": st.Folds, "read": st.Reads,
 		"sync": st.Syncs, "flush": st.Flushes, "read_error": st.ReadErrors, "write_error": st.WriteErrors}, name)
 	emit("rfs_target_io_bytes_total", float64(st.PutBytes), name, "write")
 	emit("rfs_target_io_bytes_total", float64(st.ReadBytes), name, "read")

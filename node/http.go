@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"rfs/internal/connect"
 	"rfs/internal/observe/metrics"
 	"rfs/node/health"
 	"rfs/raftmeta/session"
@@ -21,7 +22,7 @@ func (d *Daemon) startHTTP() error {
 	if d.cfg.HTTP.Listen == "" {
 		return nil
 	}
-	meta, err := session.NewClient(session.Config{Cluster: d.identity.ID, Replicas: addresses(d.cfg.Cluster.Meta), Transport: d.network.Transport, Arena: d.metaMem, Logger: d.log})
+	meta, err := session.NewClient(session.Config{Cluster: d.identity.ID, Replicas: connect.ParseAddrs(d.cfg.Cluster.Meta), Transport: d.network.Transport, Arena: d.metaMem, Logger: d.log})
 	if err != nil {
 		return err
 	}

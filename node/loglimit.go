@@ -10,7 +10,7 @@ import (
 	"rfs/transport"
 )
 
-// An error can occur thousands of times a second. Therefore each place in the code
+// An error can occur thousands of times a second. Therefore each call site
 // may log at most logBurst lines in a logWindow. The last of these lines says that
 // more may follow unseen, and the first line of the next window gives their number.
 const (
@@ -21,22 +21,22 @@ const (
 // limited is a log handler with this limit. It does not limit debug lines. It also adds the trace id of a record's context.
 type limited struct {
 	slog.Handler
-	places *places
+	callSites *callSites
 }
 
-type places struct {
+type callSites struct {
 	mu sync.Mutex
-	by map[uintptr]*place
+	by map[uintptr]*callSite
 }
 
-// A place is a line of code that logs.
-type place struct {
+// A callSite is a line of code that logs.
+type callSite struct {
 	begin          time.Time
 	lines, dropped int
 }
 
 func newLimited(h slog.Handler) slog.Handler {
-	return limited{h, &places{by: map[uintptr]*place{}}}
+	return limited{h, &callSites{by: map[uintptr]*callSite{}}}
 }
 
 func (l limited) Handle(ctx context.Context, r slog.Record) error {
@@ -44,7 +44,7 @@ func (l limited) Handle(ctx context.Context, r slog.Record) error {
 		r.AddAttrs(slog.String("trace", strconv.FormatUint(id, 16)))
 	}
 	if r.Level >= slog.LevelInfo {
-		line, before := l.places.count(r.PC, r.Time)
+		line, before := l.callSites.count(r.PC, r.Time)
 		switch {
 		case line > logBurst:
 			return nil
@@ -58,17 +58,17 @@ func (l limited) Handle(ctx context.Context, r slog.Record) error {
 }
 
 // count returns the number of this line in its window, from 1. With the first line it returns the number of lines dropped before.
-func (p *places) count(pc uintptr, now time.Time) (line, before int) {
+func (p *callSites) count(pc uintptr, now time.Time) (line, before int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	x := p.by[pc]
 	if x == nil {
-		x = &place{begin: now}
+		x = &callSite{begin: now}
 		p.by[pc] = x
 	}
 	if now.Sub(x.begin) >= logWindow {
 		before = x.dropped
-		*x = place{begin: now}
+		*x = callSite{begin: now}
 	}
 	if x.lines++; x.lines > logBurst {
 		x.dropped++
@@ -77,9 +77,9 @@ func (p *places) count(pc uintptr, now time.Time) (line, before int) {
 }
 
 func (l limited) WithAttrs(as []slog.Attr) slog.Handler {
-	return limited{l.Handler.WithAttrs(as), l.places}
+	return limited{l.Handler.WithAttrs(as), l.callSites}
 }
 
 func (l limited) WithGroup(name string) slog.Handler {
-	return limited{l.Handler.WithGroup(name), l.places}
+	return limited{l.Handler.WithGroup(name), l.callSites}
 }

@@ -1,5 +1,4 @@
-// Package node turns a configuration into a running daemon, a client of a cluster, or
-// a whole cluster in one process.
+// Package node turns a configuration into a running daemon, or into a whole cluster in one process.
 //
 //	              listeners: TCP, Unix socket
 //	                         |
@@ -14,9 +13,9 @@
 //	       |                               |            |
 //	   meta.dir                       chunkstore.Store  session.Client
 //
-// Start starts a daemon (rfsd). Connect returns a client (rfs). Dev starts an embedded
-// cluster of 3 metadata replicas and 7 storage nodes for tests and `rfs dev`; its
-// daemons reach each other through Unix sockets.
+// Start starts a daemon (rfsd). Dev starts an embedded cluster of 3 metadata replicas and 7 storage nodes for tests
+// and `rfs dev`; its daemons reach each other through Unix sockets. Connect returns a client. A program that is only a
+// client should use package rfsclient, which does not link the daemon.
 package node
 
 import (
@@ -39,6 +38,7 @@ import (
 	"rfs/chunkstore"
 	"rfs/internal/base/pause"
 	"rfs/internal/config"
+	"rfs/internal/connect"
 	"rfs/internal/host"
 	"rfs/internal/observe/metrics"
 	"rfs/internal/observe/trace"
@@ -58,9 +58,8 @@ type Daemon struct {
 	identity   config.Identity
 	log        *slog.Logger
 	node       placement.Node
-	network    *Network
+	network    *connect.DaemonNetwork
 	metaMem    *arena.Budget // for metadata, so that data cannot use up all memory
-	frames     frameInfo
 	slow       *trace.Requests
 	replica    atomic.Pointer[replica.Replica] // nil without the role "meta", and while meta.dir cannot be opened
 	metaErr    atomic.Pointer[error]           // reason why meta.dir cannot be opened
@@ -93,14 +92,14 @@ type Daemon struct {
 // Start starts the daemon and returns when it serves. It registers with the metadata
 // service in the background. ctx bounds only the start.
 func Start(ctx context.Context, cfg config.Daemon, log *slog.Logger) (*Daemon, error) {
-	files := newSecrets(config.ReadMemberKey, cfg.Cluster.KeyFile, cfg.Transport)
-	id, err := files.read(cfg.Cluster.KeyFile)
+	files := keyFilesOf(&cfg)
+	id, err := config.ReadMemberKey(cfg.Cluster.KeyFile)
 	if err != nil {
 		return nil, err
 	}
 	d, err := start(ctx, cfg, id, log)
 	if err == nil {
-		d.network.secrets.Store(files)
+		d.network.SetKeyFiles(files)
 	}
 	return d, err
 }
@@ -121,7 +120,7 @@ func start(ctx context.Context, cfg config.Daemon, id config.Identity, log *slog
 	if d.node, err = d.identify(); err != nil {
 		return d, err
 	}
-	if d.network, err = openNetwork(cfg.Transport, id, d.node.Name, log, &d.frames); err != nil {
+	if d.network, err = connect.OpenDaemonNetwork(cfg.Transport, id, d.node.Name, log); err != nil {
 		return d, err
 	}
 	listeners, err := d.listen()
@@ -216,7 +215,7 @@ func listenUnix(path string) (net.Listener, error) {
 
 func (d *Daemon) serve(l net.Listener) {
 	d.wg.Go(func() {
-		if err := d.network.Transport.Serve(d.ctx, l, tracedHandler{observedHandler{d}, d.slow}); err != nil {
+		if err := d.network.Transport.Serve(d.ctx, l, tracedHandler{connect.ObservedHandler(d), d.slow}); err != nil {
 			d.fail(fmt.Errorf("listener %v: %w", l.Addr(), err))
 		}
 	})
@@ -287,7 +286,7 @@ func (d *Daemon) watchMeta(r *replica.Replica) {
 
 func (d *Daemon) openMeta() error {
 	replica, err := replica.Open(replica.Options{
-		Dir: d.cfg.Meta.Dir, FS: d.metaDisk, Join: d.cfg.Meta.Join, Addr: d.node.Addr, Transport: observed(d.network.Transport), Arena: d.metaMem,
+		Dir: d.cfg.Meta.Dir, FS: d.metaDisk, Join: d.cfg.Meta.Join, Addr: d.node.Addr, Transport: d.network.Observed(), Arena: d.metaMem,
 		TargetLease: d.cfg.Meta.TargetLease.Duration, SessionLease: d.cfg.Meta.SessionLease.Duration,
 		RebuildAfter: d.cfg.Rebuild.After.Duration, NoBalance: !d.cfg.Balance.Enabled, CacheBytes: cacheOfRole(&d.cfg), Logger: d.log,
 	})
@@ -303,13 +302,13 @@ func (d *Daemon) startStorage() (err error) {
 	if !d.cfg.Has(config.RoleStorage) {
 		return nil
 	}
-	d.meta, err = session.NewClient(session.Config{Cluster: d.identity.ID, Replicas: addresses(d.cfg.Cluster.Meta),
-		Transport: observed(d.network.Transport), Arena: d.metaMem, Logger: d.log})
+	d.meta, err = session.NewClient(session.Config{Cluster: d.identity.ID, Replicas: connect.ParseAddrs(d.cfg.Cluster.Meta),
+		Transport: d.network.Observed(), Arena: d.metaMem, Logger: d.log})
 	if err != nil {
 		return err
 	}
-	d.frames.meta.Store(d.meta)
-	d.peers.T = observed(d.network.Transport)
+	d.network.SendEpochOf(d.meta)
+	d.peers.T = d.network.Observed()
 	debug.SetMaxThreads(baseThreads + threadsPerTarget*len(d.cfg.Storage.Targets))
 	d.caches = newStoreCaches(&d.cfg)
 	// Data requests get half of the memory, repair and metadata a quarter each, so that data cannot block them.

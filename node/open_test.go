@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"rfs/internal/config"
+	"rfs/internal/connect"
 	"rfs/internal/simnet"
 	"rfs/internal/vfs"
 	"rfs/placement"
@@ -57,7 +58,7 @@ func testTargetsOpenSideBySide(t *testing.T) {
 	}()
 	answer := sync.OnceFunc(func() { close(disks.answer) })
 	defer answer() // or the daemon would not stop
-	if d.admin, err = connect(d.ClientConfig(), d.id, d.opts.Log); err != nil {
+	if d.admin, err = connect.OpenAs(d.ClientConfig(), d.id, d.opts.Log); err != nil {
 		t.Fatal(err)
 	}
 	defer d.admin.Close()

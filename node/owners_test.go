@@ -10,6 +10,7 @@ import (
 	"rfs"
 	"rfs/client"
 	"rfs/internal/config"
+	"rfs/internal/connect"
 	"rfs/internal/simnet"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metatest"
@@ -28,7 +29,7 @@ func testAClientsKeyIsForItsOwnSession(t *testing.T) {
 	metatest.OK(t, id.Write(filepath.Join(dir, "cluster.key")))
 	d := metatest.Must[*DevCluster](t)(Dev(config.WithSockets(ctx, simnet.Steady()), DevOptions{Dir: dir, Replicas: 1, Targets: 3, Scheme: "ec:2+1", Slots: 4}))
 	defer func() { metatest.OK(t, d.Close()) }()
-	c := metatest.Must[*Cluster](t)(connect(d.ClientConfig(), id.WithRole(rfs.KeyClient), d.opts.Log))
+	c := metatest.Must[*Cluster](t)(connect.OpenAs(d.ClientConfig(), id.WithRole(rfs.KeyClient), d.opts.Log))
 	defer func() { metatest.OK(t, c.Close()) }()
 	fs := metatest.Must[*client.FS](t)(c.Files(ctx))
 	defer func() { metatest.OK(t, fs.Close(context.Background())) }()

@@ -49,8 +49,8 @@ func (s *statusPage) ask() overview.Page {
 // links counts the daemon's links by carrier.
 func (d *Daemon) links() []overview.Link {
 	st, why := d.network.Transport.Stats(), "the device or the peer's: see the log"
-	if d.network.why != nil {
-		why = d.network.why.Error()
+	if _, err := d.network.Fabric(); err != nil {
+		why = err.Error()
 	}
 	return []overview.Link{{Carrier: "rdma", Count: st.LinksRDMA}, {Carrier: "tcp", Count: st.LinksTCP, Why: why}, {Carrier: "unix", Count: st.LinksUnix, Why: "same host"}}
 }

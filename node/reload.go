@@ -1,117 +1,18 @@
 package node
 
 import (
-	"context"
-	"errors"
-	"fmt"
-	"log/slog"
-	"os"
-	"time"
-
-	"rfs/internal/base/pause"
 	"rfs/internal/config"
-	"rfs/transport/tcp"
+	"rfs/internal/connect"
 )
-
-// checkKeysEvery is the interval at which a process checks whether its key file or certificates have changed. It also checks when a peer refuses it.
-const checkKeysEvery = 10 * time.Second
-
-// secrets names the files with which a process authenticates.
-type secrets struct {
-	read    func(keyFile string) (config.Identity, error)
-	keyFile string
-	tls     config.Transport
-	seen    string // stamp of the files just before they were last read
-}
-
-// newSecrets records the files' present stamp. Call it before you read the files, so that a later change is noticed.
-func newSecrets(read func(string) (config.Identity, error), keyFile string, tls config.Transport) *secrets {
-	s := &secrets{read: read, keyFile: keyFile, tls: tls}
-	s.seen = s.stamp()
-	return s
-}
-
-// watchKeys starts to use new keys and certificates soon after their files have changed, until ctx ends. After an
-// error, for example while a file is being copied, the old ones stay in use.
-func (n *Network) watchKeys(ctx context.Context, log *slog.Logger) {
-	logged := ""
-	for pause.Until(ctx, checkKeysEvery, nil) {
-		if err := n.refresh(log); err == nil {
-			logged = ""
-		} else if err.Error() != logged {
-			logged = err.Error()
-			log.Warn("could not read the changed cluster keys or certificates; the old ones stay in use", "err", err)
-		}
-	}
-}
-
-// refresh reads the files again if they have changed.
-func (n *Network) refresh(log *slog.Logger) error {
-	n.reloading.Lock()
-	defer n.reloading.Unlock()
-	s := n.secrets.Load()
-	if s == nil {
-		return nil
-	}
-	now := s.stamp()
-	if now == s.seen {
-		return nil
-	}
-	if err := n.reload(s); err != nil {
-		return err
-	}
-	s.seen = now
-	log.Info("cluster keys and certificates were read again", "file", s.keyFile)
-	return nil
-}
-
-// stamp returns a text that differs after any of the files was changed or replaced.
-func (s *secrets) stamp() string {
-	all := ""
-	for _, path := range []string{s.keyFile, s.tls.TLSCert, s.tls.TLSKey, s.tls.TLSCA} {
-		if info, err := os.Stat(path); err == nil {
-			all += fmt.Sprintf("%v %d\n", info.ModTime().UnixNano(), info.Size())
-		}
-	}
-	return all
-}
-
-// reload reads the files again. After an error the old keys and certificates stay valid.
-func (n *Network) reload(s *secrets) error {
-	id, err := s.read(s.keyFile)
-	conf, terr := s.tls.LoadTLS()
-	if err = errors.Join(err, terr); err != nil {
-		return err
-	}
-	if id.ID != n.cluster {
-		return fmt.Errorf("%s is the key of cluster %v, but this process belongs to cluster %v: copy the file from a machine of that cluster", s.keyFile, id.ID, n.cluster)
-	}
-	if err := n.Transport.SetTLS(conf, s.tls.TLSOptional); err != nil {
-		return err
-	}
-	return n.Transport.SetKeys(transportKeys(id))
-}
-
-func transportKeys(id config.Identity) (keys []tcp.Key) {
-	for _, k := range id.Keys {
-		keys = append(keys, tcp.Key{Secret: k.Secret, Role: k.Role})
-	}
-	return keys
-}
 
 // WatchKeys starts to use new keys and certificates soon after their files have changed, until the daemon stops.
 func (d *Daemon) WatchKeys() {
-	d.wg.Go(func() { d.network.watchKeys(d.ctx, d.log) })
+	d.wg.Go(func() { d.network.WatchKeys(d.ctx, d.log) })
 }
 
 // Reload reads the keys and certificates that cfg names at once. After an error the old ones stay valid.
-func (d *Daemon) Reload(cfg config.Daemon) error {
-	d.network.reloading.Lock()
-	defer d.network.reloading.Unlock()
-	s := newSecrets(config.ReadMemberKey, cfg.Cluster.KeyFile, cfg.Transport)
-	err := d.network.reload(s)
-	if err == nil {
-		d.network.secrets.Store(s)
-	}
-	return err
+func (d *Daemon) Reload(cfg config.Daemon) error { return d.network.ReloadKeys(keyFilesOf(&cfg)) }
+
+func keyFilesOf(cfg *config.Daemon) *connect.KeyFiles {
+	return connect.NewKeyFiles(config.ReadMemberKey, cfg.Cluster.KeyFile, cfg.Transport)
 }

@@ -15,13 +15,13 @@ import (
 	"rfs/client"
 	"rfs/client/resume"
 	"rfs/internal/config"
+	"rfs/internal/connect"
 	"rfs/mount"
-	"rfs/node"
 )
 
 // A Client is a session with a cluster. Its methods may be called from any goroutine. One Client is enough for a program.
 type Client struct {
-	cluster *node.Cluster
+	cluster *connect.Cluster
 	first   *client.FS // of the first session; closing it closes its successors
 	files   *resume.FS
 
@@ -42,7 +42,7 @@ func Open(configPath string) (*Client, error) {
 	if err != nil {
 		return nil, fmt.Errorf("rfsclient: %w", err)
 	}
-	cluster, err := node.Connect(cfg, logger())
+	cluster, err := connect.Open(cfg, logger())
 	if err != nil {
 		return nil, fmt.Errorf("rfsclient: %w", err)
 	}
@@ -53,7 +53,7 @@ func Open(configPath string) (*Client, error) {
 	return c, nil
 }
 
-func openSession(cluster *node.Cluster) (*Client, error) {
+func openSession(cluster *connect.Cluster) (*Client, error) {
 	timeout := cluster.Config.Timeout.Duration
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
@@ -61,7 +61,7 @@ func openSession(cluster *node.Cluster) (*Client, error) {
 	if err != nil && ctx.Err() != nil {
 		ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
 		defer cancel()
-		err = errors.Join(fmt.Errorf("no answer in %v: %w", timeout, rfs.ErrUnavailable), node.Reach(ctx, cluster.Config))
+		err = errors.Join(fmt.Errorf("no answer in %v: %w", timeout, rfs.ErrUnavailable), connect.Reach(ctx, cluster.Config))
 	}
 	if err != nil {
 		return nil, err

@@ -280,3 +280,10 @@ func addSeries(l [4]string) *series {
 func Handler() http.Handler {
 	return promhttp.HandlerFor(Registry, promhttp.HandlerOpts{EnableOpenMetrics: true})
 }
+
+// EmitEach emits one series of a metric for each entry of counts. The key of the entry is the last label.
+func EmitEach[N int | int64](emit Emit, metric string, counts map[string]N, labels ...string) {
+	for last, n := range counts {
+		emit(metric, float64(n), append(slices.Clip(labels), last)...)
+	}
+}

@@ -1,4 +1,4 @@
-package node
+package connect
 
 import (
 	"context"
@@ -85,6 +85,10 @@ func (o *observedConn) Expose(region *zerocopy.Region) (rdma bool, err error) {
 	}
 	return false, nil
 }
+
+// ObservedHandler wraps the handler of a daemon. It refuses the operations that the peer's key does not permit, and
+// counts and times the metadata requests.
+func ObservedHandler(h transport.Handler) transport.Handler { return observedHandler{h} }
 
 type observedHandler struct{ h transport.Handler }
 

@@ -1,4 +1,4 @@
-package node
+package connect
 
 import (
 	"context"
@@ -52,7 +52,7 @@ func (n *Network) reach(ctx context.Context, at string) error {
 		return err
 	}
 	_ = conn.Close()
-	c, err := session.NewClient(session.Config{Replicas: addresses([]string{at}), Transport: n.Transport, Arena: n.Arena})
+	c, err := session.NewClient(session.Config{Replicas: ParseAddrs([]string{at}), Transport: n.Transport, Arena: n.Arena})
 	if err != nil {
 		return err
 	}

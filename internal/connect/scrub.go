@@ -1,4 +1,4 @@
-package node
+package connect
 
 import (
 	"context"
@@ -12,23 +12,23 @@ import (
 	"rfs/transport/wire"
 )
 
-// scrubCall bounds the time in which a target says how its scrub is.
-const scrubCall = 5 * time.Second
+// scrubTimeout is how long Scrubs waits for each target.
+const scrubTimeout = 5 * time.Second
 
-// A TargetScrub is the answer of a target that was asked how its scrub is.
+// A TargetScrub is a target's report on its scrub.
 type TargetScrub struct {
 	wire.ScrubReply
-	Err error // the reason for having no answer
+	Err error // why the target gave no report
 }
 
-// Scrubs asks targets how far they are with reading and checking what they store. With begin they begin now, unless a
-// pass that somebody asked for is under way. The answers are in the order of ids.
+// Scrubs asks targets for the progress of their scrubs. With begin each starts a scrub now, unless a requested one is
+// already running. The answers are in the order of ids.
 func (c *Cluster) Scrubs(ctx context.Context, m *placement.Map, begin bool, ids ...rfs.TargetID) []TargetScrub {
 	out := make([]TargetScrub, len(ids))
 	lines := transport.Lines{T: c.Transport}
 	defer lines.Close()
 	_ = parallel.For(len(ids), 32, func(i int) error { // each answer has its own error
-		ctx, cancel := context.WithTimeout(ctx, scrubCall)
+		ctx, cancel := context.WithTimeout(ctx, scrubTimeout)
 		defer cancel()
 		out[i].ScrubReply, out[i].Err = askScrub(ctx, &lines, m, ids[i], begin)
 		return nil

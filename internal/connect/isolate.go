@@ -1,4 +1,4 @@
-package node
+package connect
 
 import (
 	"errors"
@@ -21,18 +21,18 @@ func (n *Network) Isolate() (interface {
 	if err != nil {
 		return nil, err
 	}
-	own := &Network{Arena: a, Transport: n.Transport}
+	isolated := &Network{Arena: a, Transport: n.Transport}
 	if n.fabric != nil {
 		fc := *n.fabricConfig
-		fc.Memory, fc.Busy, fc.Changed = a, false, nil // the busy processor and the news of ports stay with n
+		fc.Memory, fc.Busy, fc.Changed = a, false, nil // only n polls busily and hears of changed ports
 		if p, ok := fc.Provider.(*roce.Provider); ok {
 			fc.Provider = p.Copying()
 		}
-		if own.fabric, err = rdma.Open(fc); err != nil {
-			return nil, errors.Join(err, own.Close())
+		if isolated.fabric, err = rdma.Open(fc); err != nil {
+			return nil, errors.Join(err, isolated.Close())
 		}
 	}
-	return own, nil
+	return isolated, nil
 }
 
 // Private returns a transport for links between clients, and the arena of its payload (tcp.Transport.Derive).

@@ -1,4 +1,4 @@
-package node
+package connect
 
 import (
 	"context"
@@ -10,15 +10,16 @@ import (
 )
 
 const (
-	// maxStreamMemory has room for 512 streams with stripes of 8 MiB.
+	// maxStreamMemory is enough for 512 sequential streams with stripes of 8 MiB.
 	maxStreamMemory = 4 << 30
-	// trimEvery is the least time for which memory of streams is idle before it goes back to the system.
+	// trimEvery is how long memory stays idle, at least, before it goes back to the system.
 	trimEvery = 10 * time.Second
-	// lockedBeside is what a device locks beside the arena: messages and queues.
-	lockedBeside = 256 << 20
+	// lockedOverhead is the memory that an RDMA device locks in addition to the arena, for messages and queues.
+	lockedOverhead = 256 << 20
 )
 
-// streamMemory returns how far a client's arena may grow beyond its size: by 1/16 of the memory that the process may use.
+// streamMemory returns how far a client's arena may grow beyond its size: by 1/16 of the memory that the process may
+// use.
 func streamMemory(cfg *config.Transport) int64 {
 	if !cfg.ArenaGrows || cfg.DPDK != nil { // DPDK accepts about 100 chunks
 		return 0
@@ -26,12 +27,12 @@ func streamMemory(cfg *config.Transport) int64 {
 	n := min(host.Memory()/16, maxStreamMemory)
 	if (cfg.Mode == config.ModeAuto || cfg.Mode == config.ModeRDMA) && anyDevice() == nil {
 		rails := int64(max(1, len(cfg.Devices))) // each locks all chunks
-		n = min(n, host.LockableMemory()/rails-cfg.Arena.Bytes-lockedBeside)
+		n = min(n, host.LockableMemory()/rails-cfg.Arena.Bytes-lockedOverhead)
 	}
 	return max(n, 0)
 }
 
-// trim gives the memory back that the arena has beyond its size and does not use, until ctx ends.
+// trim regularly unmaps the idle memory by which the arena exceeds its configured size, until ctx ends.
 func (c *Cluster) trim(ctx context.Context) {
 	for pause.For(ctx, trimEvery) {
 		if err := c.Arena.Trim(c.Config.Transport.Arena.Bytes); err != nil {

@@ -1,4 +1,4 @@
-package node
+package connect
 
 import (
 	"errors"
@@ -12,7 +12,7 @@ import (
 	"rfs/verbs/roce/dpdk"
 )
 
-// usePorts makes links use the ports of DPDK. With mode "auto" they do without if the ports cannot be opened.
+// usePorts opens the configured DPDK ports, and makes them the devices of fc.
 func (n *Network) usePorts(fc *rdma.Config, cfg *config.Transport, log *slog.Logger) error {
 	if cfg.DPDK == nil {
 		return errors.New("only daemons, mounts and copies use the ports of DPDK")
