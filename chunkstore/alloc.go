@@ -98,10 +98,10 @@ const smallOrder = 4
 type allocator struct {
 	blocks uint32 // of a segment
 	segs   []*buddyMap
-	// have[o] has bit s set while segment s has a free extent of order o.
+	// hasFree[o] has bit s set while segment s has a free extent of order o.
 	hasFree [maxOrder + 1][]uint64
-	// smallExtents[s] counts the small extents of segment s in use. Bit s is set in withSmall
-	// while there are any, and in empty while no extent of the segment is in use.
+	// smallExtents[s] counts the allocated small extents of segment s. The bitmap withSmall marks the segments that
+	// have any, and the bitmap empty marks the segments in which nothing is allocated.
 	smallExtents     []uint32
 	withSmall, empty []uint64
 	used             int64 // bytes in allocated extents
@@ -140,7 +140,7 @@ func (a *allocator) updateSets(s uint32) {
 	set(a.empty, a.segs[s].count[maxOrder] == a.blocks>>maxOrder)
 }
 
-// account updates the totals after an extent was allocated, or, without inUse, freed.
+// account updates the totals after an extent was allocated (inUse is true) or freed (inUse is false).
 func (a *allocator) account(e extent, inUse bool) {
 	n, size := uint32(1), e.size()
 	if !inUse {
@@ -153,8 +153,8 @@ func (a *allocator) account(e extent, inUse bool) {
 	a.updateSets(e.seg)
 }
 
-// alloc returns an extent of the given order, or false if there is none. With apart
-// it uses only segments where small and large extents do not mix.
+// alloc returns an extent of the given order, or false if there is none. If apart is set, it never puts a small and a
+// large extent into the same segment.
 func (a *allocator) alloc(order uint8, apart bool) (e extent, ok bool) {
 	switch {
 	case !apart:
@@ -168,7 +168,8 @@ func (a *allocator) alloc(order uint8, apart bool) (e extent, ok bool) {
 	return e, ok
 }
 
-// allocIn allocates from a set of segments, whose bits set returns word by word. It splits the smallest free extent that is large enough.
+// allocIn allocates from the segments that a bitmap selects; set(w) returns word w of the bitmap. It splits the
+// smallest free extent that is large enough.
 func (a *allocator) allocIn(order uint8, set func(w int) uint64) (extent, bool) {
 	for o := order; o <= maxOrder; o++ {
 		for w, word := range a.hasFree[o] {

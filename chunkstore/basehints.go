@@ -6,23 +6,23 @@ import (
 	"rfs"
 )
 
-// baseHints tell load where to begin, for shards that are overwritten all the time. The index keeps the superseded versions
-// of such a shard while they are held, and then their tombstones until a compaction: thousands of each in a second.
-// Versions sort by tag, so all of these lie below the base, and load seeks to the last known base.
-// A hint may be wrong: if load finds no base from there on, it reads the shard from the front.
+// baseHints speed up loading shards that are overwritten all the time. Such a shard gains thousands of dead index
+// entries a second: superseded versions that are still held, and tombstones that await a compaction. All of them sort
+// before the base, so load skips them by seeking to the last known base. A wrong hint is harmless: if load finds no
+// base from there on, it reads all entries of the shard.
 type baseHints [1 << 11]baseHintSet
 
-// A baseHintSet has the hints of one hash: of the last four shards that needed one.
+// A baseHintSet is one hash bucket. It stores the hints of the last four shards that needed one.
 type baseHintSet struct {
 	mu   sync.Mutex
-	next uint8 // the place that the next new shard takes
+	next uint8 // index of the entry that is replaced next
 	at   [4]struct {
 		key rfs.ShardKey
 		tag rfs.Tag
 	}
 }
 
-// baseSteps is how many index entries load may pass, beyond the live ones, before it records a hint.
+// baseSteps is how many dead index entries load may step over before it records a hint.
 const baseSteps = 16
 
 func (b *baseHints) of(key rfs.ShardKey) *baseHintSet { return &b[hashShard(key)%uint64(len(b))] }

@@ -36,7 +36,7 @@ type Report struct {
 	Shards   int          `json:"shards"`
 	Versions int          `json:"versions"`
 	Prepared int          `json:"prepared"` // of Versions, those not known complete
-	// Superseded counts, of Versions, those that are dropped after the store is opened again.
+	// Superseded is how many of the Versions are obsolete. They are dropped after the store is opened again.
 	Superseded int   `json:"superseded"`
 	Bytes      int64 `json:"bytes"`   // of payload
 	Extents    int64 `json:"extents"` // bytes in extents
@@ -51,7 +51,7 @@ type Report struct {
 	BadIndex   int `json:"bad_index_entries"`
 	BadHeaders int `json:"bad_headers"` // missing, with a wrong checksum, or different from the index
 	BadBlocks  int `json:"bad_blocks"`  // of payload
-	Overlaps   int `json:"overlaps"`    // extents that two versions have
+	Overlaps   int `json:"overlaps"`    // extents that overlap the extent of another version
 	BadSlots   int `json:"bad_slot_entries"`
 
 	Repaired int `json:"repaired"` // headers rewritten or voided
@@ -86,9 +86,8 @@ func (r *Report) count(recs []record) {
 	}
 }
 
-// Check compares the index of a target with the extents' headers, both ways. No process
-// may have the target open. The Report has the problems of the store; the error is one
-// that kept Check from its work.
+// Check verifies that the index of a target and the extent headers agree. No process may have the target open.
+// Problems of the store are listed in the Report. An error means that the check itself could not be completed.
 func Check(ctx context.Context, o Options, c CheckOptions) (_ *Report, err error) {
 	s := newStore(o.withDefaults())
 	defer func() { err = errors.Join(err, s.closeOffline()) }()
@@ -102,7 +101,7 @@ func Check(ctx context.Context, o Options, c CheckOptions) (_ *Report, err error
 	return k.rep, k.run()
 }
 
-// closeOffline closes as much of a store as is open, without changing its marks.
+// closeOffline closes a store that may be only partly open. Unlike Close, it does not record a clean shutdown.
 func (s *Store) closeOffline() error {
 	err := s.closeFiles()
 	if s.lock != nil {
@@ -304,8 +303,8 @@ func (k *checker) segment(g *segment) error {
 	})
 }
 
-// eachHeader calls f for each header in g's head file, in the order of blocks. It tells
-// them by their first bytes; f must check them.
+// eachHeader calls f for each header in g's head file, in block order. It recognizes headers by their magic number
+// alone, so f must validate them.
 func (s *Store) eachHeader(g *segment, progress func(int64) error, f func(block uint32, head []byte) error) error {
 	const chunk = 1 << 20
 	buf := make([]byte, chunk+maxHeader)

@@ -53,10 +53,9 @@ func (s *Store) Commit(key rfs.ShardKey, tag rfs.Tag, kind Kind) error {
 	return nil
 }
 
-// supersede holds or condemns the records that a complete Full version of the given
-// tag supersedes; none of recs was superseded before. Readers ignore them from now
-// on. The index keeps them until the Full version is durable, because a crash may
-// lose that one before.
+// supersede retires those of recs, which are all live, that the complete Full version with this tag replaces. They are
+// held if Options.Hold is set, and condemned otherwise. Readers ignore them from now on, but the index keeps them
+// until the new version is durable, because a crash could still lose it.
 func (s *Store) supersede(key rfs.ShardKey, recs []record, tag rfs.Tag) {
 	for _, r := range recs {
 		if r.tag().Less(tag) || r.tag() == tag && r.kind() == Partial {

@@ -11,8 +11,8 @@ import (
 	"rfs/internal/base/hlc"
 )
 
-// completed has the tags of the last versions that Commit made complete, one for
-// each hash of (session, Seq), which names a write. The index has a copy.
+// completed remembers recently committed writes. It is a hash table of tags, keyed by the (session, Seq) pair that
+// identifies a write; a collision replaces the older entry. The table is also stored in the index.
 type completed struct {
 	mu   sync.Mutex
 	tags [1 << 16]rfs.Tag
@@ -32,13 +32,13 @@ func (s *Store) noteComplete(b *pebble.Batch, tag rfs.Tag) {
 	s.completed.tags[h] = tag
 }
 
-// WasComplete reports whether Commit has made a version of this write complete, maybe
-// with a lower tag, and maybe dropped since. The store remembers some tens of thousands of writes.
+// WasComplete reports whether the write that tag identifies was committed here, even if it had a lower tag then or has
+// been dropped since. The store remembers some tens of thousands of writes.
 func (s *Store) WasComplete(tag rfs.Tag) bool {
 	s.completed.mu.Lock()
 	defer s.completed.mu.Unlock()
 	c := s.completed.tags[hashWrite(tag)]
-	// A session that reuses a Seq, after 2^32 writes, does so later than this.
+	// Seq wraps around after 2^32 writes. That takes more than an hour, so the time tells the two writes apart.
 	return c.Session == tag.Session && c.Seq == tag.Seq && hlc.Time(tag.HLC).Sub(hlc.Time(c.HLC)) < time.Hour
 }
 

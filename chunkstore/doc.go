@@ -1,6 +1,9 @@
-// Package chunkstore keeps the shards of one target in a directory. A write stores a
-// new version of a shard out of place, so that the old one stays until the new one is
-// known complete. A read merges the versions, and checks every block.
+// Package chunkstore keeps the shards of one target in a directory. A write stores a new version of a shard out of
+// place, so that the old one stays until the new one is known complete. A read merges the versions, and checks every
+// block.
+//
+// The newest complete Full version of a shard is its base. Versions above the base, which have higher tags, are
+// applied on top of it. The base and these versions are live; versions below the base are superseded.
 //
 //	DIR/
 //	  rfs-target             cluster and target that the directory belongs to: JSON, written once (Identity)
@@ -23,9 +26,9 @@
 // blocks. Small and large extents are in different segments while there are enough of
 // them, because small writes would wait for large ones to the same file.
 //
-// The extent's header is in the head file: in the data file it would push a 1 MiB shard
-// into a 2 MiB extent. There each 4 KiB block of the data file owns a slot of
-// 256 bytes, so that an extent of n blocks has n slots for its header; few are filled:
+// Extent headers are kept in a separate head file, because an inline header would push a 1 MiB shard into a 2 MiB
+// extent. The head file has a slot of 256 bytes for each 4 KiB block of the data file. An extent of n blocks thus has
+// n slots for its header, and usually fills only a few:
 //
 //	data   | block 0 | block 1 | block 2 | block 3 | block 4 ...
 //	       [ extent of order 1 ][ order 0 ][ ...

@@ -23,8 +23,9 @@ func (s *Store) Abort(key rfs.ShardKey, tag rfs.Tag, kind Kind) error {
 	return err
 }
 
-// dropWhere drops the versions of a shard that match. match also gets the shard's base, or nil. Unlike superseded versions
-// they leave the index at once; their extents are free after the next Sync.
+// dropWhere drops the versions of a shard for which match returns true. match is passed each record and the shard's
+// base, which may be nil. Unlike superseded versions, dropped ones leave the index at once. The next Sync frees their
+// extents.
 func (s *Store) dropWhere(key rfs.ShardKey, match func(r, base record) bool) error {
 	if err := s.usable(); err != nil {
 		return err

@@ -9,9 +9,9 @@ import (
 	"rfs/internal/vfs"
 )
 
-// FoldLocal makes a Full version of a shard out of its base and the complete overlays
-// up to and including v.Tag, and stores it, Prepared, v.Length bytes long. It uses v's
-// Tag, Length, W, Slot and Pool. It may use the reserve.
+// FoldLocal merges a shard's base and its complete overlays up to and including v.Tag, and stores the result as a
+// Prepared Full version of v.Length bytes. Only v's Tag, Length, W, Slot and Pool matter. It may use the reserved
+// space.
 func (s *Store) FoldLocal(key rfs.ShardKey, v Version) error {
 	v.Kind, v.State, v.Fold, v.Segments = Full, Prepared, true, nil
 	if v.Length > MaxPayload {

@@ -14,9 +14,10 @@ import (
 //	Held returns a mark       then the server has the peers flush
 //	Release(mark)             the version is condemned: the next Sync frees it
 //
-// If the successor is dropped before, because too few targets have it, the held version is visible again.
+// If the successor is dropped before the Release, because too few targets have it, the held version becomes visible
+// again.
 
-// A heldVersion is the extent of a held version, and its number in the order of holding.
+// A heldVersion is the extent of a held version, and a sequence number that Release compares with its mark.
 type heldVersion struct {
 	ext extent
 	n   uint64
@@ -63,14 +64,16 @@ func (s *Store) isHeld(key rfs.ShardKey, r record) bool {
 	return ok
 }
 
-// Held returns a mark for Release, and false if nothing is held.
+// Held returns a mark that covers all versions held so far, to be passed to Release. It also reports whether there are
+// any.
 func (s *Store) Held() (mark uint64, any bool) {
 	s.dropMu.Lock()
 	defer s.dropMu.Unlock()
 	return s.holds, len(s.held) > 0
 }
 
-// Crowded receives when held versions take much space, or Put found none because of them: Release should come soon.
+// Crowded returns a channel that is signalled when held versions occupy much space, or have made a Put run out of
+// space. The caller should then call Release soon.
 func (s *Store) Crowded() <-chan struct{} { return s.crowded }
 
 // Release condemns the versions that were held when Held returned the mark. Their space returns with the next Sync.

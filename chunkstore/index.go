@@ -121,8 +121,8 @@ func (s *Store) entries(bounds *pebble.IterOptions, failed *error) iter.Seq2[[]b
 	}
 }
 
-// shards is entries for the versions: it yields each shard with all its records. An entry that does not parse goes to
-// skipped. If skipped is nil, such an entry is a failure.
+// shards yields each shard in the index with all its records, and reports errors as entries does. The error of a
+// malformed entry is passed to skipped; if skipped is nil, it ends the iteration.
 func (s *Store) shards(skipped func(error), failed *error) iter.Seq2[rfs.ShardKey, []record] {
 	return func(yield func(rfs.ShardKey, []record) bool) {
 		var at rfs.ShardKey
@@ -183,9 +183,9 @@ var comparer = func() *pebble.Comparer {
 // stores in one process.
 var sharedCache = sync.OnceValue(func() *pebble.Cache { return pebble.NewCache(64 << 20) })
 
-// openIndex opens the index of a store, with the settings of a small database: a terabyte of
-// 1 MiB shards has a gigabyte of records. Without create, a missing index is an error:
-// with an empty one in its place all extents would count as free.
+// openIndex opens the index of a store. The settings suit a small database: a terabyte of 1 MiB shards has a gigabyte
+// of records. A missing index is an error unless create is set, because an empty index would make all extents look
+// free.
 func openIndex(fs vfs.FS, dir string, cache *pebble.Cache, logger pebble.Logger, create bool) (*pebble.DB, error) {
 	if cache == nil {
 		cache = sharedCache()

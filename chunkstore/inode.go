@@ -12,15 +12,14 @@ import (
 	"rfs"
 )
 
-// A floor, left by a Trim, makes all versions of an inode dead that are of this
-// stripe or a later one and have a lower tag.
+// A floor records a Trim. In this stripe and all later ones of the inode, versions with a lower tag are invalid.
 type floor struct {
 	stripe uint32
 	tag    rfs.Tag
 }
 
-// Floor returns the tag below which Put refuses versions of a stripe, because
-// of a Trim. Zero: there was none.
+// Floor returns the tag below which Put refuses versions of a trimmed stripe. It is zero if the stripe was never
+// trimmed.
 func (s *Store) Floor(inode rfs.InodeID, stripe uint32) (tag rfs.Tag) {
 	s.floorMu.RLock()
 	defer s.floorMu.RUnlock()
@@ -39,9 +38,8 @@ func (s *Store) aboveFloor(key rfs.ShardKey, tag rfs.Tag) error {
 	return nil
 }
 
-// Trim drops the versions of the inode's stripes, from stripe from on, that have a
-// lower tag. It leaves a floor that refuses such versions from now on. A Trim that
-// did not finish can be called again.
+// Trim drops the inode's versions that are older than tag, in all stripes numbered from or higher. It records a floor,
+// so that Put refuses such versions from now on. An interrupted Trim can be repeated.
 func (s *Store) Trim(inode rfs.InodeID, from uint32, tag rfs.Tag) error {
 	if err := s.usable(); err != nil {
 		return err
@@ -54,8 +52,8 @@ func (s *Store) Trim(inode rfs.InodeID, from uint32, tag rfs.Tag) error {
 	})
 }
 
-// Folds returns the first stripes, from one on, that have a fold with a higher tag: at most so many. Such a fold may have bytes of
-// lower tags, which a Trim cannot drop any more.
+// Folds lists the stripes, numbered from or higher, that have a folded version newer than tag. The parameter most
+// limits their number. Such a version may contain bytes written before tag, which Trim can no longer drop.
 func (s *Store) Folds(inode rfs.InodeID, from uint32, tag rfs.Tag, most int) (stripes []uint32, err error) {
 	if err := s.usable(); err != nil {
 		return nil, err
@@ -83,7 +81,7 @@ func (s *Store) Folds(inode rfs.InodeID, from uint32, tag rfs.Tag, most int) (st
 
 var errEnough = errors.New("enough found")
 
-// setFloor holds the barrier exclusively. So each Put is either in the index before,
+// setFloor records a floor. It holds the barrier exclusively, so a concurrent Put either reaches the index first,
 // where Trim finds it, or sees the floor.
 func (s *Store) setFloor(inode rfs.InodeID, f floor) error {
 	s.barrier.Lock()
@@ -179,9 +177,9 @@ func (s *Store) eachShard(inode rfs.InodeID, from uint32, f func(rfs.ShardKey) e
 	return badIndex(s.o.Dir, it.Error())
 }
 
-// Extent returns the file offset behind the inode's last byte, according to the
-// versions on this target, complete or not. The Full version of a parity shard is as long as the longest data shard, and
-// does not tell which that is. It counts for the first one, so that the file is at least that long.
+// Extent returns the file size that this target's versions of the inode imply, complete or not. The result is a lower
+// bound: a Full parity shard is as long as the longest data shard but does not say which one that is, so Extent
+// assumes the first.
 func (s *Store) Extent(inode rfs.InodeID, layout rfs.Layout) (int64, error) {
 	if err := s.usable(); err != nil {
 		return 0, err
@@ -203,7 +201,7 @@ func (s *Store) Extent(inode rfs.InodeID, layout rfs.Layout) (int64, error) {
 			return 0, badIndex(s.o.Dir, err)
 		}
 		if reach > 0 && reach > int64(key.Stripe+1)*layout.StripeSize() {
-			break // lower stripes end before
+			break // earlier stripes cannot raise the result
 		}
 		if err := s.load(w, key); err != nil {
 			return 0, err
@@ -220,8 +218,8 @@ func (s *Store) Extent(inode rfs.InodeID, layout rfs.Layout) (int64, error) {
 	return reach, nil
 }
 
-// reachOf returns the offset in the stripe behind the last byte of recs, which are in order. Zeros at the end do not count: truncations
-// write them.
+// reachOf returns the offset in the stripe at which the data of recs ends. The records must be sorted. Trailing zero
+// segments do not count, because truncations write them.
 func reachOf(recs []record, key rfs.ShardKey, layout rfs.Layout) (end int64) {
 	var ends [math.MaxUint8 + 1]uint32 // by data shard
 	own := key.Shard
@@ -262,7 +260,8 @@ func (s *Store) Scan(pool rfs.PoolID, slot rfs.SlotID, from rfs.ShardKey) iter.S
 	return s.scan(pool, slot, from, ^rfs.InodeID(0))
 }
 
-// ScanInode is Scan of the shards of one inode, from.Inode. Deleted shards of later inodes do not delay its end.
+// ScanInode is like Scan, but yields only the shards of from.Inode. It spends no time on the tombstones of later
+// inodes.
 func (s *Store) ScanInode(pool rfs.PoolID, slot rfs.SlotID, from rfs.ShardKey) iter.Seq2[Shard, error] {
 	return s.scan(pool, slot, from, from.Inode)
 }

@@ -8,8 +8,9 @@ import (
 	"rfs"
 )
 
-// InodesIn yields those inodes of the ranges, which ascend, of which the store has shards or floors. Where it has few, a long
-// range costs no more than a short one. Changes during the call do not show.
+// InodesIn yields the inodes within the given ranges that have shards or floors in the store. The ranges must ascend.
+// The cost depends on the number of inodes found, not on the length of a range. Changes made during the call are not
+// seen.
 func (s *Store) InodesIn(ranges iter.Seq[rfs.InodeRange]) iter.Seq2[rfs.InodeID, error] {
 	return func(yield func(rfs.InodeID, error) bool) {
 		if err := s.usable(); err != nil {
@@ -52,7 +53,8 @@ type inodeCursor struct {
 	at  rfs.InodeID
 }
 
-// seek returns the first inode from ino on that has keys, or the highest number. Calls ascend.
+// seek returns the lowest inode at or above ino that has keys, or the largest InodeID if there is none. Successive
+// calls must pass ascending numbers.
 func (c *inodeCursor) seek(ino rfs.InodeID) rfs.InodeID {
 	if c.at >= ino && c.at > 0 {
 		return c.at

@@ -8,7 +8,8 @@ import (
 	"rfs"
 )
 
-// A scratch is the memory of one call, used again by later ones. load fills the first part with the records of one shard.
+// A scratch is the working memory of one call, and is reused through a pool. The first group of fields holds the
+// records of one shard, as load read them.
 type scratch struct {
 	buf        []byte   // the records' bytes, one after the other
 	ends       []int    // where each record ends in buf
@@ -23,11 +24,11 @@ type scratch struct {
 	kept           []record
 	fragments      []fragment
 	uncovered      []fragment
-	patches        []fragment // of segments with a mask, newest first
-	patch          []byte     // the bytes and the mask of one
+	patches        []fragment // fragments of masked segments, newest first
+	patch          []byte     // the bytes and the mask of the current patch
 	exact          [1]record
 	crcs           []uint32
-	blockBuf       []byte // of one block, aligned for O_DIRECT
+	blockBuf       []byte // one block, aligned for O_DIRECT
 }
 
 var scratches = sync.Pool{New: func() any { return &scratch{blockBuf: alignedBytes(blockSize)} }}
@@ -71,8 +72,9 @@ func (s *Store) load(w *scratch, key rfs.ShardKey) error {
 	return nil
 }
 
-// loadFor loads the records that a change of one version depends on. For an overlay these are the ones from its tag on, so
-// that a write costs the same however many overlays lie below it. w.live then has the base only if that is not below the tag.
+// loadFor loads the records needed to change one version. For an overlay it skips the records with lower tags, so that
+// the cost of a write does not grow with the number of older overlays. In that case w.live lacks a base that is older
+// than tag.
 func (s *Store) loadFor(w *scratch, key rfs.ShardKey, tag rfs.Tag, kind Kind) error {
 	if kind == Partial {
 		return s.loadFromTag(w, key, tag)
@@ -83,7 +85,7 @@ func (s *Store) loadFor(w *scratch, key rfs.ShardKey, tag rfs.Tag, kind Kind) er
 // loadAll loads every record that the index has of the shard.
 func (s *Store) loadAll(w *scratch, key rfs.ShardKey) error { return s.loadFromTag(w, key, rfs.Tag{}) }
 
-// loadFromTag loads the shard's records whose tag is from or above.
+// loadFromTag loads the shard's records with tag >= from.
 func (s *Store) loadFromTag(w *scratch, key rfs.ShardKey, from rfs.Tag) error {
 	w.buf, w.ends, w.fromBase = w.buf[:0], w.ends[:0], !from.IsZero()
 	w.key = appendVersionKey(w.key[:0], key, from, 0)
@@ -169,7 +171,7 @@ func (s *Store) AppendVersions(vs []Version, key rfs.ShardKey) ([]Version, error
 	return s.AppendVersionsFrom(vs, key, rfs.Tag{})
 }
 
-// AppendVersionsFrom appends those of the shard's Versions whose tag is from or above. It does not read the others.
+// AppendVersionsFrom is like AppendVersions, but reads only the versions with tag >= from.
 func (s *Store) AppendVersionsFrom(vs []Version, key rfs.ShardKey, from rfs.Tag) ([]Version, error) {
 	err := s.usable()
 	if err != nil {

@@ -11,8 +11,9 @@ import (
 	"rfs/internal/vfs"
 )
 
-// A drive fails each read of a bad sector until the sector is written whole; then it takes a spare one. A dead disk
-// gives the same errors, so the store tells the two apart by a self-test. If the disk passes it, only the block is lost:
+// A drive fails every read of a bad sector until the whole sector is overwritten, which remaps it to a spare. A dead
+// disk returns the same errors, so the store tells the two apart by a self-test. If the disk passes, only the block is
+// lost, and the remedy depends on what it held:
 //
 //	payload           the read returns a CorruptError, and the cluster repairs the version
 //	headers           they read as zeros, and the scrub writes them again from the index
@@ -20,7 +21,7 @@ import (
 //	the index         the error counts as Damaged, and Rebuild makes a new one
 //
 // The kernel reads more than it is asked for, so that a sector can fail the reads of its neighbours. A block
-// therefore counts as lost only if it cannot be read alone, past the page cache.
+// therefore counts as lost only if it cannot be read alone, bypassing the page cache.
 
 const selfTestName = "selftest.data"
 
@@ -43,7 +44,7 @@ func (s *Store) selfTest() error {
 // isLost reports whether err is that of a bad sector on a disk that works.
 func (s *Store) isLost(err error) bool { return vfs.BadMedia(err) && s.selfTest() == nil }
 
-// readBlock reads an aligned block of a file, past the page cache if the file system can do that.
+// readBlock reads an aligned block of a file, bypassing the page cache if the file system can do that.
 func (s *Store) readBlock(name string, block []byte, off int64) (err error) {
 	for _, mode := range []vfs.Mode{vfs.Direct, vfs.ReadOnly} {
 		var f vfs.File
@@ -77,8 +78,8 @@ func (s *Store) salvage(name string, p []byte, off int64, lost func(at int64, wh
 	return nil
 }
 
-// readAgain follows a failed read of p, which is payload of r at off of its data file. It returns nil if it has
-// filled p after all, and a *CorruptError for a lost block.
+// readAgain retries a failed read block by block. p is the part of r's payload at offset off of the data file. It
+// returns nil if the retry filled p, and a *CorruptError if a block is lost.
 func (s *Store) readAgain(key rfs.ShardKey, r record, p []byte, off int64, err error) error {
 	s.stats.readErrors.Add(1)
 	name := dataName(r.extent().seg)
@@ -93,7 +94,8 @@ func (s *Store) readAgain(key rfs.ShardKey, r record, p []byte, off int64, err e
 	return diskError(fmt.Sprintf("read %v: %s offset %d", key, s.path(name), off), err)
 }
 
-// writeAgain follows a failed write of p at off of a file. If lost blocks are the reason, it zeroes them and writes p.
+// writeAgain handles a failed write of p at offset off. If bad sectors caused the failure, it overwrites them with
+// zeros and repeats the write.
 func (s *Store) writeAgain(f vfs.File, name string, p []byte, off int64, failure error) error {
 	if !vfs.BadMedia(failure) {
 		return failure

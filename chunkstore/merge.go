@@ -16,8 +16,8 @@ type fragment struct {
 	rec, seg int // seg is -1 for a Full record
 }
 
-// summarize sets the tags and the length of the merged records, and Unresolved if a record that is not
-// complete may change bytes [off, end) of the shard.
+// summarize sets res.Tag, res.Base and res.Length from recs. It also sets res.Unresolved if an incomplete record could
+// change bytes [off, end) of the shard.
 func (res *ReadResult) summarize(recs []record, shard uint8, off, end uint32) {
 	for _, r := range recs {
 		switch {
@@ -49,10 +49,11 @@ func touches(r record, shard uint8, off, end uint32) bool {
 	return false
 }
 
-// compose sets w.fragments to the fragments that make up bytes [off, end) of the shard,
-// in order of offset. It goes from the newest record down to the base, or through all if
-// base is zero. Ranges that no record covers have no fragment. Records that are not
-// complete are ignored, except a Full one of the base's tag. Segments with a mask cover nothing: what is visible of them goes to w.patches.
+// compose works out which record supplies each byte in [off, end) of the shard, and stores the answer in w.fragments,
+// sorted by offset. Newer records hide older ones, and a range that no record covers gets no fragment. It uses the
+// complete overlays and the Full record whose tag is base, complete or not.
+//
+// A masked segment changes only some of its bytes, so it hides nothing. Its visible parts go to w.patches.
 func (w *scratch) compose(recs []record, shard uint8, off, end uint32, base rfs.Tag) {
 	w.fragments, w.patches = w.fragments[:0], w.patches[:0]
 	for i := len(recs) - 1; i >= 0; i-- {
@@ -125,7 +126,7 @@ func (w *scratch) fillGaps(off, end uint32) {
 	w.addUncovered(fragment{off: off, end: end, rec: -1})
 }
 
-// A source is a segment of a record, or all of a Full record, with its place in the record.
+// A source is one segment of a record, or a whole Full record, and says where its bytes and checksums are stored.
 type source struct {
 	Segment
 	pos int // of its first byte in the payload
@@ -158,8 +159,8 @@ func (src source) crcOf(r record, block uint32) uint32 {
 	return r.crc(src.crc + int(block-src.Off/blockSize))
 }
 
-// fetchAll fills dst, which begins at off of the shard, with w.fragments and then w.patches. If written is not nil, it is as long
-// as dst, and fetchAll sets those of its bytes to 1 that they have filled.
+// fetchAll reads w.fragments into dst, and then applies w.patches. dst[0] is byte off of the shard. If written is not
+// nil, it must be as long as dst, and written[i] is set to 1 for each dst[i] that was filled.
 func (s *Store) fetchAll(w *scratch, key rfs.ShardKey, recs []record, off uint32, dst, written []byte) error {
 	for _, f := range w.fragments {
 		if err := s.fetch(w, key, recs, f, dst[f.off-off:f.end-off]); err != nil {
@@ -189,7 +190,8 @@ func setOnes(b []byte) {
 	}
 }
 
-// fetchPatch reads a fragment of a segment with a mask, and the part of the mask in which bit number first is that of b[0].
+// fetchPatch reads a fragment of a masked segment, and the matching part of the mask. The result first is the index of
+// the mask bit that belongs to b[0].
 func (s *Store) fetchPatch(w *scratch, key rfs.ShardKey, recs []record, f fragment) (b, mask []byte, first int, err error) {
 	start := recs[f.rec].segment(f.seg).Off
 	m := fragment{off: start + (f.off-start)/8, end: start + (f.end-start+7)/8, rec: f.rec, seg: f.seg + 1}
@@ -251,7 +253,7 @@ func (s *Store) readPieces(key rfs.ShardKey, r record, src source, first, last u
 	return s.checkPieces(key, r, src, first, last, dst)
 }
 
-// checkPieces compares the pieces first to last of src, whose bytes p has, with their checksums.
+// checkPieces verifies the checksums of p, which holds the pieces first to last of src.
 func (s *Store) checkPieces(key rfs.ShardKey, r record, src source, first, last uint32, p []byte) error {
 	sum := func(i int) uint32 { return src.crcOf(r, first+uint32(i)) }
 	start, _ := src.piece(first)
@@ -267,15 +269,15 @@ func (s *Store) checkPieces(key rfs.ShardKey, r record, src source, first, last 
 	}
 }
 
-// checksums appends the CRCs of the blocks of dst, which has the bytes of w.fragments
-// from off on. If a block is a piece of one record, it takes the stored CRC; else it
-// computes one from the merged bytes, all of which have been checked.
+// checksums appends a CRC for each block of dst, which fetchAll has filled starting at shard offset off. It reuses the
+// stored CRC of a block that comes unchanged from one record. Other CRCs are computed from the merged bytes, which
+// have already been verified.
 func (w *scratch) checksums(crcs []uint32, key rfs.ShardKey, shard uint8, recs []record, off uint32, dst []byte) []uint32 {
 	name := crc.Of(key.Inode, key.Stripe, shard)
 	end := off + uint32(len(dst))
 	i := 0
 	var src source
-	known := -1 // the fragment that src is of
+	known := -1 // index of the fragment that src belongs to
 	for b := off / blockSize; b*blockSize < end; b++ {
 		from, to := max(off, b*blockSize), min(end, (b+1)*blockSize)
 		for w.fragments[i].end <= from {

@@ -10,13 +10,13 @@ import (
 
 // OverlayResult has the merged complete overlays of a range of a data shard.
 type OverlayResult struct {
-	Tag  rfs.Tag // the highest of them, or the base's
+	Tag  rfs.Tag // tag of the newest overlay, or of the base if there is none
 	Base rfs.Tag // the complete Full version below them; zero: none
 	// W and Length are the base's.
 	W      rfs.ShardSet
 	Length uint32
-	// Segments are the parts of the range that overlays changed, disjoint and in order.
-	// The bytes of those that are not Zero stand in dst one after the other, N in all.
+	// Segments are the parts of the range that overlays changed, disjoint and in order. The bytes of the non-Zero
+	// segments are concatenated in dst, and N is their total length.
 	Segments []Segment
 	N        int
 	// CRCs are as in Version.CRCs.
@@ -25,9 +25,9 @@ type OverlayResult struct {
 	Unresolved rfs.Tag
 }
 
-// Overlays merges, at a parity target, the complete overlays of bytes [off, off+n) of a
-// data shard into dst, at least n bytes long. key.Shard is the parity shard. These
-// bytes, laid over the base, make up the data shard.
+// Overlays returns the changes that a parity target stores for a data shard. It merges the complete overlays of bytes
+// [off, off+n) of that shard into dst, which must hold n bytes. key.Shard is the parity shard. Applying the result to
+// the data shard's base gives its current contents.
 func (s *Store) Overlays(key rfs.ShardKey, shard uint8, off, n uint32, dst []byte) (OverlayResult, error) {
 	if int(n) > len(dst) || off > maxShard || n > maxShard {
 		return OverlayResult{}, fmt.Errorf("chunkstore: overlays of %v: %d bytes at %d into %d: %w", key, n, off, len(dst), rfs.ErrInvalid)
@@ -80,7 +80,7 @@ func (s *Store) overlays(w *scratch, key rfs.ShardKey, shard uint8, off, end uin
 
 // patchedOverlays fills in res for a range with masks. It makes a segment of each run of written bytes, so that readers need not know masks.
 func (s *Store) patchedOverlays(w *scratch, key rfs.ShardKey, shard uint8, off uint32, dst []byte, res *OverlayResult) error {
-	written := make([]byte, len(dst)+1) // the last one ends the last run
+	written := make([]byte, len(dst)+1) // the extra zero ends the last run
 	if err := s.fetchAll(w, key, w.live, off, dst, written); err != nil {
 		return err
 	}

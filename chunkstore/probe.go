@@ -11,8 +11,9 @@ import (
 // probeShard is the length of one write or read of Probe, in bytes.
 const probeShard = 1 << 20
 
-// Probe measures the disk. It writes the given number of MiB to free extents, flushes them, and reads them back. The extents get
-// neither header nor index entry, so they are free again afterwards, also after a crash. One MiB of buf serves each transfer that is under way.
+// Probe measures the disk's speed. It writes mib MiB to free extents, flushes them, and reads them back. The extents
+// get neither a header nor an index entry, so they are free afterwards, even after a crash. It runs one concurrent
+// transfer for each MiB of buf.
 func (s *Store) Probe(ctx context.Context, buf []byte, mib int) (write, read time.Duration, err error) {
 	if err := s.usable(); err != nil {
 		return 0, 0, err

@@ -24,10 +24,9 @@ func (s *Store) lockKey(key rfs.ShardKey) *sync.Mutex {
 	return mu
 }
 
-// Put stores a version of a shard, Prepared unless v.State says Complete. The
-// payload is v.PayloadLen() bytes long, and crcs are in the order of Version.CRCs;
-// the caller has checked one against the other. Payload in memory aligned to 4 KiB
-// goes to the disk past the page cache. The version is durable after the next Sync.
+// Put stores a version of a shard, as Prepared unless v.State is Complete. The payload is v.PayloadLen() bytes long,
+// and crcs are in the order of Version.CRCs; the caller must have verified them. A large payload in memory aligned to
+// 4 KiB bypasses the page cache. The version is durable after the next Sync.
 //
 // Put leaves a version that is stored already as it is, unless v.Repair is set. It
 // returns rfs.ErrStaleTag for a tag below a complete Full version, or below the floor of a Trim.
@@ -98,7 +97,7 @@ func (s *Store) writeVersion(w *scratch, key rfs.ShardKey, v Version, payload []
 		v.State = Complete
 	}
 	v.payload = uint32(len(payload))
-	// Versions without payload may use the reserve: truncations write them, and make room.
+	// Versions without payload may use the reserve, because they come from truncations, which free space.
 	ext, err := s.allocate(extentOrder(len(payload), recordLen(len(v.Segments), len(crcs))), v.Fold || v.Repair || v.Owed || len(payload) == 0)
 	if err != nil {
 		return fmt.Errorf("chunkstore: put %v %v: %w", key, v.Tag, err)
@@ -110,7 +109,7 @@ func (s *Store) writeVersion(w *scratch, key rfs.ShardKey, v Version, payload []
 			err = s.writeFailed("put "+key.String(), err)
 			if errors.Is(err, rfs.ErrNoSpace) || errors.Is(err, rfs.ErrReadOnly) {
 				s.unallocate(ext)
-			} // else the disk is bad there: the extent stays allocated until the store is opened again
+			} // Otherwise the extent may be damaged. It stays allocated until the store is reopened.
 			return err
 		}
 	}

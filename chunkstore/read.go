@@ -16,12 +16,12 @@ type CorruptError struct {
 	Key    rfs.ShardKey
 	Tag    rfs.Tag
 	Kind   Kind
-	Shard  uint8  // of the block: Key's own, or a data shard if an overlay at a parity target has it
+	Shard  uint8  // Key.Shard, or a data shard if the block is in an overlay at a parity target
 	Block  uint32 // number in that shard
 	Path   string // the segment's file
 	Offset int64  // of the block in that file
 
-	unreadable error // of the disk; nil: the checksum is wrong
+	unreadable error // the disk's error, or nil for a wrong checksum
 }
 
 func (e *CorruptError) Error() string {
@@ -43,22 +43,22 @@ type ReadAt struct {
 	// state and without overlays. Otherwise Read merges all complete versions.
 	Exact  rfs.Tag
 	Off, N uint32   // bytes of the shard
-	CRCs   []uint32 // room for the result's
+	CRCs   []uint32 // optional buffer for ReadResult.CRCs
 }
 
 // ReadResult describes the bytes that Read returned.
 type ReadResult struct {
 	Tag  rfs.Tag // the highest complete version merged
-	Base rfs.Tag // the Full version below it; zero: there is none, and zeros take its place
+	Base rfs.Tag // the Full version below it; if zero, the overlays were applied to zeros
 	// Length is the end of the shard's last byte, including those of versions that are not complete. All bytes beyond are zeros.
 	Length uint32
 	// N is the number of bytes in dst: as many as asked for, or up to Length.
 	N int
-	// CRCs are the checksums of the blocks that the N bytes touch; each covers just the bytes
-	// read of its block. They are in the memory of ReadAt.CRCs if it sufficed.
+	// CRCs has a checksum for each block that the N bytes touch. For a partly read block it covers only the bytes
+	// read. The slice reuses ReadAt.CRCs if that is large enough.
 	CRCs []uint32
-	// Unresolved, unless zero, is the highest tag of the versions that may change the
-	// range and are not known complete. Nothing was read then.
+	// Unresolved is set if incomplete versions could change the range, and is the highest of their tags. In that case
+	// nothing was read.
 	Unresolved rfs.Tag
 }
 
@@ -67,8 +67,8 @@ type ReadResult struct {
 // that was never written is no error: it has Length 0. Read returns ErrGone if there
 // is no version of the tag Exact.
 //
-// Read takes no lock. Meanwhile a version may be superseded, and its extent used again.
-// Then the checksums, which cover place and content, do not match, and Read starts again.
+// Read does not lock the shard, so a version may be superseded and its extent reused during the read. The checksums
+// detect this, because they cover a block's identity as well as its content, and Read starts again.
 func (s *Store) Read(key rfs.ShardKey, at ReadAt, dst []byte) (ReadResult, error) {
 	if int(at.N) > len(dst) || at.Off > maxShard || at.N > maxShard {
 		return ReadResult{}, fmt.Errorf("chunkstore: read %v: %d bytes at %d into %d: %w", key, at.N, at.Off, len(dst), rfs.ErrInvalid)
@@ -167,7 +167,7 @@ func (s *Store) read(w *scratch, key rfs.ShardKey, at ReadAt, dst []byte) (ReadR
 }
 
 // ReadVersion reads the payload of one version as it was put, in any state, into dst,
-// which must have room for it. It returns the version with its CRCs, and the payload's
+// which must be large enough. It returns the version with its CRCs, and the payload's
 // length; or ErrGone if there is no such version.
 func (s *Store) ReadVersion(key rfs.ShardKey, tag rfs.Tag, kind Kind, dst []byte) (Version, int, error) {
 	w := scratches.Get().(*scratch)

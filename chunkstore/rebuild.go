@@ -114,7 +114,7 @@ type foundHeader struct {
 
 func (b *rebuilder) run() error {
 	b.total = int64(b.rep.Segments) * int64(b.s.alloc.blocks) * slotSize
-	b.last = b.s.o.Opens << 32 // with the next open the directory is newer than when its owner noted the number
+	b.last = b.s.o.Opens << 32 // so that the next Open does not take the directory for an old copy
 	for _, g := range *b.s.segs.Load() {
 		found, err := b.scan(g)
 		if err != nil {

@@ -55,7 +55,7 @@ type record []byte
 
 const (
 	recFormat  = 1
-	recMasked  = 2 // the format of a record with masks, which older programs would take for bytes
+	recMasked  = 2 // format of a record with masks; older programs would mistake them for data
 	recFixed   = 88
 	segmentLen = 12
 
@@ -241,14 +241,14 @@ func appendHeader(b []byte, target rfs.TargetID, key rfs.ShardKey, r record) []b
 	h[28] = key.Shard
 	copy(h[32:], target[:])
 	b = append(b, r...)
-	b[i+headerPrefix+2] = byte(Prepared) // the mark says the rest
+	b[i+headerPrefix+2] = byte(Prepared) // the real state is in the mark
 	le.PutUint32(b[i+8:], crc32.Checksum(b[i+12:], castagnoli))
 	return b
 }
 
 var (
 	completeMark = le.AppendUint32(nil, markComplete) // a header's mark, written by Commit
-	voidMagic    = make([]byte, 4)                    // in the place of headerMagic: the extent is free
+	voidMagic    = make([]byte, 4)                    // overwrites headerMagic when the extent is freed
 
 	errNoHeader = errors.New("no extent header")
 )

@@ -6,24 +6,24 @@ import (
 	"rfs"
 )
 
-// A recordCache has the records of the shards that were read last: index lookups are much of a small read's cost.
-// It has one place for each hash of a key. Changes of a shard call beginChange and endChange, so that
-// no reader finds here what another has already seen replaced.
+// A recordCache holds the records of recently read shards, because index lookups are much of a small read's cost. It
+// is direct-mapped: each key hashes to one entry. Writers call beginChange and endChange around a change, so the cache
+// never returns older records than another reader has seen in the index.
 type recordCache []cachedShard
 
-// newRecordCache returns a cache that takes about so many bytes when it is full.
+// newRecordCache returns a cache that occupies roughly the given number of bytes when full.
 func newRecordCache(bytes int64) recordCache {
 	return make(recordCache, max(bytes/(maxCachedRecords/2), 1<<12))
 }
 
-// maxCachedRecords is the most bytes of records that one place has: a shard of 1 MiB without overlays needs 1112.
+// maxCachedRecords limits the bytes of records in one entry. A shard of 1 MiB without overlays needs 1112.
 const maxCachedRecords = 4 << 10
 
 type cachedShard struct {
 	mu       sync.Mutex
 	key      rfs.ShardKey
 	buf      []byte // as in scratch
-	ends     []int  // as in scratch; none: the place is empty
+	ends     []int  // as in scratch; empty if the entry is unused
 	fromBase bool   // as in scratch
 	changing int    // changes under way
 	changes  uint64 // changes that began or ended
@@ -31,7 +31,8 @@ type cachedShard struct {
 
 func (c recordCache) of(key rfs.ShardKey) *cachedShard { return &c[hashShard(key)%uint64(len(c))] }
 
-// get copies the shard's records to w, if they are here. After a miss, put takes the changes that get returned.
+// get copies the shard's records to w if they are cached. After a miss, the caller passes the returned change counter
+// to put.
 func (x *cachedShard) get(w *scratch, key rfs.ShardKey) (changes uint64, ok bool) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -42,7 +43,7 @@ func (x *cachedShard) get(w *scratch, key rfs.ShardKey) (changes uint64, ok bool
 	return x.changes, true
 }
 
-// put keeps the records that w has read from the index since get, unless the index may have changed since then.
+// put caches the records in w, unless the shard may have changed since the call of get that returned changes.
 func (x *cachedShard) put(w *scratch, key rfs.ShardKey, changes uint64) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -54,7 +55,8 @@ func (x *cachedShard) put(w *scratch, key rfs.ShardKey, changes uint64) {
 func (x *cachedShard) beginChange() { x.invalidate(1) }
 func (x *cachedShard) endChange()   { x.invalidate(-1) }
 
-// invalidate empties the place, and adds to the changes under way. While there are any, put keeps nothing.
+// invalidate empties the entry, and adds changing to the number of changes in progress. While that is not zero, put
+// caches nothing.
 func (x *cachedShard) invalidate(changing int) {
 	x.mu.Lock()
 	defer x.mu.Unlock()

@@ -15,7 +15,7 @@ import (
 // versions that the last Sync did not cover from the disk, and drops those whose bytes are bad.
 func (s *Store) recover() error {
 	synced, err := s.readSynced()
-	if err == nil && s.recovery.Clean && synced < s.closedAt { // Pebble does not miss the end of its log
+	if err == nil && s.recovery.Clean && synced < s.closedAt { // Pebble does not notice a truncated log
 		err = fmt.Errorf("the last changes before %d are missing after %d", s.closedAt, synced)
 	}
 	if err != nil {
@@ -107,7 +107,7 @@ func (rc *indexRecovery) shard(key rfs.ShardKey, recs []record) error {
 	return nil
 }
 
-// survives reports whether the payload of r is on the disk. It writes the header anew, which may be lost.
+// survives reports whether the payload of r is on the disk. It also rewrites the header if that may have been lost.
 func (rc *indexRecovery) survives(key rfs.ShardKey, r record) (bool, error) {
 	if e := r.extent(); rc.s.recovery.Clean || r.seq() <= rc.synced {
 		if segs := *rc.s.segs.Load(); int(e.seg) < len(segs) && segs[e.seg].headCut {

@@ -16,7 +16,7 @@ import (
 
 const scrubName = "scrub"
 
-// A ScrubPlace is a place in the index, in the order in which Scrub reads it: by slot, then by shard.
+// A ScrubPlace is a position in the index. Scrub advances through the index by slot, then by shard.
 type ScrubPlace struct {
 	Pool  rfs.PoolID   `json:"pool"`
 	Slot  rfs.SlotID   `json:"slot"`
@@ -54,9 +54,8 @@ type FullVersion struct {
 	Length uint32
 }
 
-// Scrub reads the complete versions of the shards from a place on, and checks each block. It stops
-// after about n bytes. It reads past the page cache, which may have bytes that the disk has lost.
-// It writes headers again that are wrong or lost.
+// Scrub verifies every block of the complete versions, starting at the position from, and stops after about n bytes.
+// It bypasses the page cache, which may hold bytes that the disk has lost. It also rewrites wrong or missing headers.
 func (s *Store) Scrub(from ScrubPlace, n int64) (res Scrubbed, err error) {
 	if err := s.usable(); err != nil {
 		return res, err
@@ -74,9 +73,9 @@ func (s *Store) Scrub(from ScrubPlace, n int64) (res Scrubbed, err error) {
 		if n <= 0 {
 			return res, nil
 		}
-		place, err := parseScrubPlace(entry)
+		pos, err := parseScrubPlace(entry)
 		if err == nil {
-			err = s.load(w, place.Key)
+			err = s.load(w, pos.Key)
 		}
 		if err != nil {
 			return res, badIndex(s.o.Dir, err)
@@ -84,10 +83,10 @@ func (s *Store) Scrub(from ScrubPlace, n int64) (res Scrubbed, err error) {
 		n -= blockSize // a shard costs time even if there is nothing to read
 		for _, r := range w.live {
 			// A shard that moved to another slot is read in that one.
-			if !r.complete() || r.pool() != place.Pool || r.slot() != place.Slot {
+			if !r.complete() || r.pool() != pos.Pool || r.slot() != pos.Slot {
 				continue
 			}
-			if err := s.scrubHeader(place.Key, r); err != nil {
+			if err := s.scrubHeader(pos.Key, r); err != nil {
 				return res, err
 			}
 			if r.payload() == 0 {
@@ -97,13 +96,13 @@ func (s *Store) Scrub(from ScrubPlace, n int64) (res Scrubbed, err error) {
 			n -= blocks * blockSize
 			res.Blocks += blocks
 			res.Space += r.extent().size()
-			if s.checkStored(place.Key, r, *buf) == nil {
+			if s.checkStored(pos.Key, r, *buf) == nil {
 				if r.kind() == Full {
-					res.Full = append(res.Full, FullVersion{Pool: place.Pool, Slot: place.Slot, Key: place.Key, Tag: r.tag(), W: r.w(), Length: r.length()})
+					res.Full = append(res.Full, FullVersion{Pool: pos.Pool, Slot: pos.Slot, Key: pos.Key, Tag: r.tag(), W: r.w(), Length: r.length()})
 				}
 				continue
 			}
-			bad := BadVersion{Pool: place.Pool, Slot: place.Slot, Key: place.Key, Tag: r.tag(), Kind: r.kind()}
+			bad := BadVersion{Pool: pos.Pool, Slot: pos.Slot, Key: pos.Key, Tag: r.tag(), Kind: r.kind()}
 			if bad.Err = s.verify(bad.Key, bad.Tag, bad.Kind, r.seq()); bad.Err != nil && !errors.Is(bad.Err, ErrGone) {
 				if vfs.BadMedia(bad.Err) && !errors.Is(bad.Err, rfs.ErrCorrupt) { // the disk or the index has failed
 					return res, bad.Err
@@ -112,7 +111,7 @@ func (s *Store) Scrub(from ScrubPlace, n int64) (res Scrubbed, err error) {
 				res.Bad = append(res.Bad, bad)
 			}
 		}
-		res.Next = place
+		res.Next = pos
 	}
 	res.End = failed == nil
 	return res, badIndex(s.o.Dir, failed)
@@ -125,13 +124,14 @@ func parseScrubPlace(b []byte) (p ScrubPlace, err error) {
 	return ScrubPlace{Pool: rfs.PoolID(be.Uint16(b[1:])), Slot: rfs.SlotID(be.Uint32(b[3:])), Key: p.Key, After: true}, nil
 }
 
-// Verify reads a version from the disk, past the page cache, and checks it. It returns a *CorruptError for a bad
+// Verify reads a version from the disk, bypassing the page cache, and checks it. It returns a *CorruptError for a bad
 // block, the disk's error if the disk fails, and ErrGone if there is no such version.
 func (s *Store) Verify(key rfs.ShardKey, tag rfs.Tag, kind Kind) error {
 	return s.verify(key, tag, kind, 0)
 }
 
-// verify is Verify. The version with the seq failed was found bad before: it gets one more try.
+// verify implements Verify. It reports a version as bad only after two failed checks. If the caller has already seen
+// one fail, failed is the seq of that version.
 func (s *Store) verify(key rfs.ShardKey, tag rfs.Tag, kind Kind, failed uint64) error {
 	if err := s.usable(); err != nil {
 		return err
@@ -170,7 +170,7 @@ func (s *Store) checkStored(key rfs.ShardKey, r record, buf []byte) error {
 	return s.checkPayload(key, r, buf)
 }
 
-// readDisk fills p, which is whole blocks of aligned memory, past the page cache if the file system can do that.
+// readDisk fills p, which is whole blocks of aligned memory, bypassing the page cache if the file system can do that.
 func (g *segment) readDisk(off int64, p []byte) error {
 	if g.direct != nil && !g.noDirect.Load() {
 		if err := readFull(g.direct, p, off); !errors.Is(err, syscall.EINVAL) {
@@ -185,7 +185,7 @@ func (g *segment) readDisk(off int64, p []byte) error {
 type ScrubState struct {
 	Pass  ScrubPass  `json:"pass"`  // under way
 	Next  ScrubPlace `json:"next"`  // of the pass
-	Asked bool       `json:"asked"` // an admin asked for the pass, so that it does not spread its reads over time
+	Asked bool       `json:"asked"` // the pass was requested, so its reads are not spread over time
 	Last  ScrubPass  `json:"last"`  // the last one that came to the end
 	// Found has the bad versions found last, the newest at the end.
 	Found []ScrubFinding `json:"found"`
@@ -240,7 +240,7 @@ func (s *Store) SetScrubState(st *ScrubState) error {
 	return diskError("write "+s.path(scrubName), vfs.WriteFile(s.o.FS, s.o.Dir, scrubName, append(b, '\n')))
 }
 
-// askScrub has the next server of the target read all that is stored, at once, because a part of it may be lost.
+// askScrub requests an immediate full scrub for when the target is next served, because some data may be lost.
 func (s *Store) askScrub(rebuilt bool) error {
 	st, err := s.ScrubState()
 	if err != nil {

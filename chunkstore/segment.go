@@ -16,12 +16,12 @@ import (
 	"rfs/internal/vfs"
 )
 
-// directMin is the least transfer that goes past the page cache, in bytes: a
-// small write is acknowledged from memory and made durable by the next Sync.
+// directMin is the smallest transfer, in bytes, that uses O_DIRECT. A smaller write is acknowledged from the page
+// cache and made durable by the next Sync.
 const directMin = 64 << 10
 
-// A segment is a pair of files: data, which extents divide, and head, in which
-// each block of data owns slotSize bytes.
+// A segment is a pair of files. The data file is divided into extents. The head file holds their headers, and has
+// slotSize bytes for each block of the data file.
 type segment struct {
 	id         uint32
 	data, head vfs.File
@@ -44,9 +44,8 @@ func (g *segment) close() (err error) {
 	return err
 }
 
-// write stores p at off of the data file. Whole blocks of aligned memory go past the
-// page cache, and the rest of the last block goes through it. The two never touch the
-// same block, because a block belongs to one extent.
+// write stores p at offset off of the data file. Whole blocks of aligned memory bypass the page cache, and a partial
+// last block goes through it. Direct and buffered writes never share a block, because a block belongs to one extent.
 func (g *segment) write(off int64, p []byte) error {
 	return g.move(off, p, func(f vfs.File, p []byte, off int64) error {
 		_, err := f.WriteAt(p, off)
@@ -54,8 +53,8 @@ func (g *segment) write(off int64, p []byte) error {
 	})
 }
 
-// read fills p from off of the data file. Bytes beyond the file's end, which a
-// lost preallocation leaves, are zeros.
+// read fills p from offset off of the data file. If the file is too short, because its preallocation was lost, the
+// missing bytes read as zeros.
 func (g *segment) read(off int64, p []byte) error { return g.move(off, p, readFull) }
 
 // move reads or writes p: as much as it can with O_DIRECT, and the rest through the page cache.
@@ -92,8 +91,8 @@ func (g *segment) directLen(off int64, p []byte) int {
 	return n
 }
 
-// openSegments opens all segments, in order. A missing data file is an error; with
-// refill, an empty one takes its place.
+// openSegments opens all segments, in order. A missing data file is an error, unless refill is set, which replaces it
+// with an empty one.
 func (s *Store) openSegments(refill bool) error {
 	u, err := s.o.FS.Usage(s.o.Dir)
 	if err != nil {
@@ -174,7 +173,8 @@ func (s *Store) addSegment() (err error) {
 	return nil
 }
 
-// openSized opens a file and gives it the size; it makes the file if need be. cut says that an old file was shorter.
+// openSized opens or creates a file, and extends it to size. The result cut reports that an existing file was too
+// short.
 func (s *Store) openSized(name string, size int64, sparse bool) (f vfs.File, made, cut bool, err error) {
 	f, err = s.o.FS.Open(s.path(name), vfs.ReadWrite)
 	if errors.Is(err, fs.ErrNotExist) {

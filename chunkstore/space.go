@@ -59,8 +59,8 @@ func (s *Store) spaceError() error {
 // probeEvery is how many bytes are allocated between two looks at the disk's free space.
 const probeEvery = 16 << 20
 
-// probeDisk looks at the free space of the disk now and then, and refuses the allocation if
-// there is too little. Other files, sparse segments and the index take space without the allocator.
+// probeDisk periodically checks the disk's free space, and refuses the allocation if there is too little. The
+// allocator's own count is not enough, because other files, sparse segments and the index also fill the disk.
 func (s *Store) probeDisk(size int64, privileged bool) error {
 	if s.o.MinAvail < 0 {
 		return nil
@@ -123,7 +123,7 @@ func (s *Store) Stat() (Usage, error) {
 	u.Free = u.Capacity - u.Used - u.Reserve
 	if s.o.MinAvail >= 0 {
 		avail := disk.Avail - s.o.MinAvail
-		if !s.sparse { // preallocated segments have room that the disk counts as taken
+		if !s.sparse { // the disk counts the free extents of preallocated segments as used
 			avail += int64(u.Segments)*s.id.SegmentSize - u.Used
 		}
 		u.Free = min(u.Free, avail)

@@ -41,11 +41,11 @@ type Options struct {
 	// belongs to. Open refuses another's directory; zero accepts any.
 	ClusterID rfs.UUID
 	TargetID  rfs.TargetID
-	// Capacity is the most space that shards may take, in bytes, rounded down to whole
-	// segments. With 0, Format takes the available space of the disk less 5%, and Open
-	// the capacity of before.
+	// Capacity limits the space for shards, in bytes, rounded down to whole segments. If it is 0, Format uses 95% of
+	// the disk's available space, and Open uses the capacity that Format recorded.
 	Capacity int64
-	// SegmentSize, of Format, is a multiple of 4 MiB up to 1 GiB. 0: 1 GiB, or an eighth of a small Capacity.
+	// SegmentSize is used only by Format. It is a multiple of 4 MiB up to 1 GiB. The default is 1 GiB, or at most an
+	// eighth of a small Capacity.
 	SegmentSize int64
 	// Reserve is the part of Capacity that only repair, folding and deletion
 	// may use, in bytes. 0: 2% but at least 64 MiB, and at most an eighth.
@@ -55,8 +55,8 @@ type Options struct {
 	MinAvail int64
 	// NoDirect keeps the store from using O_DIRECT.
 	NoDirect bool
-	// FlushInterval is the time between the store's own Syncs. They return freed space,
-	// and leave a crash little to verify. 0: 5 s. Negative: none.
+	// FlushInterval is the time between background Syncs, which reclaim freed space and limit how much must be
+	// verified after a crash. The default is 5 s; a negative value disables them.
 	FlushInterval time.Duration
 	// Opens is what Store.Opens returned when the target's owner opened it last. A directory with an older number is an
 	// old copy, and does not count as clean. 0: the owner does not know.
@@ -65,7 +65,8 @@ type Options struct {
 	Hold bool
 	// IndexCache is the block cache of the index; nil is one of 64 MiB for all stores of the process.
 	IndexCache *pebble.Cache
-	// RecordCache is the memory for the records of the shards that were read last, in bytes. 0, and at least: 8 MiB, for 4096 shards.
+	// RecordCache is the memory for the records of recently read shards, in bytes. The default and minimum is 8 MiB,
+	// enough for 4096 shards.
 	RecordCache int64
 	Log         *slog.Logger // nil: slog.Default()
 }
@@ -153,13 +154,12 @@ type Store struct {
 	closed   atomic.Bool
 	sparse   bool // segments are not preallocated
 
-	// keys serialize the changes of a shard. Its lock is keys[hash]; Put holds it
-	// while it writes the payload.
+	// keys are striped locks that serialize the changes of a shard. Put holds one while it writes the payload.
 	keys [1024]sync.Mutex
 
-	// barrier separates changes of the index from Syncs. A change holds it shared, from
-	// before it gets its seq until the index and the dirty marks have it. A Sync holds
-	// it exclusively, just while it reads both.
+	// barrier makes a Sync see each change entirely or not at all. A change holds it shared from before it takes its
+	// seq until it has updated the index and the dirty marks. A Sync holds it exclusively, but only while it collects
+	// what to flush.
 	barrier sync.RWMutex
 	seq     atomic.Uint64 // of the last change
 	changes atomic.Uint64 // number of changes so far
@@ -170,14 +170,14 @@ type Store struct {
 	reserve      int64
 	sinceProbe   int64 // bytes allocated since the last look at the disk's free space
 	diskFull     bool  // the disk had less than MinAvail then
-	noNewSegment bool  // the disk had no room for another segment, since the last Sync
+	noNewSegment bool  // adding a segment has failed since the last Sync
 	// segs is replaced when a segment is added, under allocMu.
 	segs atomic.Pointer[[]*segment]
 
 	// dropMu guards the extents and versions that a Sync is going to free.
 	dropMu    sync.Mutex
 	drops     []drop
-	condemned map[[versionKeyLen]byte]struct{}    // keys of drops, and of the Sync under way
+	condemned map[[versionKeyLen]byte]struct{}    // index keys that the next or the running Sync deletes
 	pending   int64                               // bytes of the extents of drops, until they are free
 	held      map[[versionKeyLen]byte]heldVersion // superseded versions that are not condemned yet
 	holds     uint64                              // number of versions ever held
@@ -192,13 +192,13 @@ type Store struct {
 
 	completed completed
 
-	testing singleflight.Group // of selfTest
-	zeroMu  sync.Mutex         // held while lost blocks are zeroed, so that no writer erases what another has put there
-	zeroed  bool               // there was such a block
+	testing singleflight.Group // lets concurrent callers share one selfTest
+	zeroMu  sync.Mutex         // held while lost blocks are zeroed, so that no writer erases another's data
+	zeroed  bool               // a lost block has been zeroed
 
 	group     syncGroup
 	flushed   uint64        // changes that the last flush made durable; only flush uses it
-	flushedAt time.Time     // as flushed
+	flushedAt time.Time     // time of the last flush; only flush uses it
 	flushSoon chan struct{} // wakes flusher: drops are many or large
 	stop      chan struct{}
 	stopped   sync.WaitGroup
@@ -219,14 +219,16 @@ type Recovery struct {
 	// Clean is set if the last user closed the store; SameBoot if the machine has not restarted since.
 	Clean    bool `json:"clean"`
 	SameBoot bool `json:"same_boot"`
-	// Verified is the number of versions that no Sync had covered, so that Open read them. Lost of them had bad bytes, and were dropped.
+	// Verified is the number of versions that Open had to read because no Sync had covered them. Lost is how many of
+	// these were damaged and dropped.
 	Verified int `json:"verified"`
 	Lost     int `json:"lost"`
-	// OldCopy is set if the directory is older than Options.Opens: somebody has put an old copy in its place.
+	// OldCopy is set if the directory is older than Options.Opens says, which means that it was replaced by an old
+	// copy.
 	OldCopy bool `json:"old_copy"`
 	// Cut is set if a segment was shorter than it must be: a part of what it had is lost.
 	Cut bool `json:"cut"`
-	// Clock is the highest reading in the tag of a version.
+	// Clock is the highest hybrid logical clock value among the stored tags.
 	Clock uint64 `json:"-"`
 }
 
@@ -322,9 +324,9 @@ func Damaged(err error) bool {
 	return errors.Is(err, ErrBadIndex) || errors.Is(err, errNoSegment)
 }
 
-// readMarks finds out whether the last user closed the store, which leaves the file clean,
-// and whether the machine has restarted since: the file boot names the boot of the last Open.
-// A mark that cannot be read counts as missing, which assumes the worst.
+// readMarks reads two marker files. The file "clean" exists if the store was closed properly. The file "boot" holds
+// the boot id of the last Open, and so reveals a reboot. An unreadable marker counts as missing, which is the safe
+// assumption.
 func (s *Store) readMarks() error {
 	boot, err := vfs.ReadFile(s.o.FS, s.path(bootName))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) && !s.isLost(err) {
@@ -336,7 +338,7 @@ func (s *Store) readMarks() error {
 	if errors.Is(err, fs.ErrNotExist) || s.isLost(err) {
 		err = nil
 	}
-	if _, seq, ok := strings.Cut(string(clean), "\n"); ok { // the first release wrote only the boot id
+	if _, seq, ok := strings.Cut(string(clean), "\n"); ok { // release 0.1 wrote only the boot id
 		s.closedAt, _ = strconv.ParseUint(seq, 10, 64)
 	}
 	return diskError("open target "+s.o.Dir, err)

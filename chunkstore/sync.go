@@ -27,7 +27,8 @@ type syncRound struct {
 	err  error
 }
 
-// enter returns the next round, and whether the caller must run the rounds. A lazy caller never must.
+// enter joins the next flush round. If no round is running and lazy is false, it sets lead, and the caller must start
+// the rounds.
 func (g *syncGroup) enter(lazy bool) (r *syncRound, lead bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -42,7 +43,7 @@ func (g *syncGroup) enter(lazy bool) (r *syncRound, lead bool) {
 	return g.next, lead
 }
 
-// begin returns the round that callers have entered so far, or nil if there is none: then rounds end.
+// begin returns the next round to run. If nobody waits for one, it marks the group as idle and returns nil.
 func (g *syncGroup) begin() *syncRound {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -60,7 +61,7 @@ func (g *syncGroup) begin() *syncRound {
 // without the caller.
 func (s *Store) Sync(ctx context.Context) error { return s.awaitFlush(ctx, false) }
 
-// SyncLater is Sync, but waits for a flush that others begin: the store begins one each FlushInterval.
+// SyncLater is like Sync, but starts no flush. It waits for the next one, which the store starts within FlushInterval.
 func (s *Store) SyncLater(ctx context.Context) error { return s.awaitFlush(ctx, true) }
 
 func (s *Store) awaitFlush(ctx context.Context, lazy bool) error {
@@ -85,7 +86,7 @@ func (s *Store) awaitFlush(ctx context.Context, lazy bool) error {
 // probeInterval is how often an idle store writes to its disk, because nothing else would tell that the disk has died.
 const probeInterval = time.Minute
 
-// flush is one round. One runs at a time:
+// flush runs one round of Sync. Rounds never overlap. The steps are:
 //
 //	under the barrier: collect the drops, the dirty files and the last seq
 //	fdatasync the files                                                  data is durable
@@ -163,9 +164,8 @@ func (s *Store) syncIndex(seq uint64, drops []drop) error {
 	return s.usable()
 }
 
-// freeDrops frees the extents of drops, whose versions are durably gone from the index.
-// It voids each header before the extent can be used again: later, that would erase
-// the header of the next version.
+// freeDrops frees the extents of drops, whose versions are durably gone from the index. It voids each header first,
+// because doing so after the extent was reused would erase the new version's header.
 func (s *Store) freeDrops(drops []drop) error {
 	for _, d := range drops {
 		g := s.segment(d.ext.seg)

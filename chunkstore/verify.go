@@ -12,10 +12,12 @@ import (
 //
 // The page cache cannot tell, even if the machine has not restarted. Linux reports a failed write-back once, to the next
 // caller that syncs the file, and marks the pages clean. They keep the right bytes until they are dropped, but the disk never
-// gets them. So the verifier syncs each file first, which writes the pages that are still dirty, and then reads past the page cache.
+// gets them. So the verifier syncs each file first, which writes the pages that are still dirty, and then reads with O_DIRECT.
 type diskVerifier struct {
-	s      *Store
-	direct map[uint32]vfs.File // data files of the segments synced so far, opened with O_DIRECT; nil: the file system has no O_DIRECT
+	s *Store
+	// direct has the data files of the segments synced so far, opened with O_DIRECT. An entry is nil if the file
+	// system lacks O_DIRECT.
+	direct map[uint32]vfs.File
 }
 
 // onDisk reports whether the payload of r is on the disk.
@@ -34,7 +36,7 @@ func (v *diskVerifier) read(e extent, p []byte) error {
 	g := v.s.segment(e.seg)
 	f, synced := v.direct[e.seg]
 	if !synced {
-		if err := syncFiles([]vfs.File{g.data, g.head}); err != nil { // the versions that it lost have bad checksums
+		if err := syncFiles([]vfs.File{g.data, g.head}); err != nil { // lost versions will fail their checksums
 			v.s.log.Error("disk has lost writes from before the crash", "segment", e.seg, "err", err)
 		}
 		f, _ = v.s.o.FS.Open(v.s.path(dataName(e.seg)), vfs.Direct)

@@ -16,9 +16,8 @@ import (
 type Sums struct {
 	Inode  rfs.InodeID
 	Stripe uint32
-	// CRCs[i][b] becomes the checksum of block b of shard i (see internal/base/crc).
-	// Each must have room for the blocks that its shard has: Blocks of
-	// Layout.ShardLen. A nil one is left out.
+	// CRCs[i][b] receives the checksum of block b of shard i (see internal/base/crc). CRCs[i] needs an element for
+	// each block of the shard, whose length is Layout.ShardLen. A shard whose slice is nil is skipped.
 	CRCs [][]uint32
 }
 

@@ -31,7 +31,7 @@ var (
 	codes   = map[[2]int]*Code{}
 )
 
-// New returns the code of k data and m parity shards; the same one each time.
+// New returns the code with k data and m parity shards. Calls with equal arguments share one Code.
 func New(k, m int) (*Code, error) {
 	switch {
 	case k < 1:
@@ -83,11 +83,9 @@ func (c *Code) Encode(data, parity [][]byte) error {
 	return multiply(c.enc, c.k, data, parity, n)
 }
 
-// Reconstruct rebuilds lost shards. The set have names the known shards, at least
-// k of them: shards[i] has their bytes, and bytes missing at the end (all, if nil)
-// count as zeros. Reconstruct uses any k of them. The set want names the shards to
-// rebuild: each fills its buffer shards[i], which may be shorter than the shard.
-// Shards in neither set are ignored.
+// Reconstruct rebuilds the shards in want from any k of the shards in have. For a known shard, shards[i] holds its
+// bytes; a short or nil slice counts as padded with zeros. For a wanted shard, shards[i] is the buffer to fill, and
+// may be shorter than the shard. Shards in neither set are ignored.
 func (c *Code) Reconstruct(shards [][]byte, have, want rfs.ShardSet) error {
 	if len(shards) != c.k+c.m {
 		return fmt.Errorf("erasure code %d+%d: got %d shards", c.k, c.m, len(shards))
@@ -154,8 +152,8 @@ func multiply(enc reedsolomon.Encoder, k int, ins, outs [][]byte, n int) error {
 	return nil
 }
 
-// cut returns the end of the piece that begins at at: it is at most end, at most
-// Piece bytes further, and not beyond a or b if they lie in between.
+// cut returns where the piece that starts at offset at ends: the smallest of end, at+Piece, a and b. It ignores a or b
+// if that is not greater than at.
 func cut(at, end, a, b int) int {
 	end = min(end, at+Piece)
 	if a > at {
