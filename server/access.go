@@ -22,8 +22,9 @@ func (q *request) permitted() bool {
 	return err == nil
 }
 
-// repairsStored refuses a repair that would add a version, for which neither floors nor tags count. Of a version that the target stores, prepare
-// takes the repair only if it finds its own bytes corrupt.
+// repairsStored returns an error if the repair would add a version that the target does not store. Repairs are exempt
+// from the checks of floors and tags, so only a member key may add a version that way. A repair of a stored version
+// is harmless: prepare accepts it only if the stored bytes are corrupt.
 func (q *request) repairsStored() error {
 	p, _, _, err := wire.DecodePrepare(q.Header())
 	if err != nil {

@@ -10,15 +10,20 @@ import (
 	"rfs/transport/wire"
 )
 
-// A condition is one that a request must meet before a target carries it out.
+// A condition is a check that a request must pass before a target carries it out.
 type condition uint8
 
 const (
-	inSlot      condition = 1 << iota // it has the current epoch of its slot, and the target is a live member there
-	toLeader                          // inSlot, and the target is the slot's leader
-	liveSession                       // its client's session, and that of each other client whose bytes it has, has not ended
-	takesWrites                       // the target is not taking the slot over from another one
-	atIndex                           // it has a place in the queue of the index, for which admit waits
+	// inSlot: the request has the current epoch of its slot, and the target is a live member of that slot.
+	inSlot condition = 1 << iota
+	// toLeader: like inSlot, and the target is also the slot's leader.
+	toLeader
+	// liveSession: the sessions of all clients whose bytes the request carries are still open.
+	liveSession
+	// takesWrites: the target is not in the middle of taking the slot over from another target.
+	takesWrites
+	// atIndex: the request holds a token of the target's index queue. admit waits for the token.
+	atIndex
 )
 
 // admit checks a request in this order, and answers it if a check fails:
@@ -30,7 +35,8 @@ const (
 //	liveSession                                        else SESSION-LOST
 //	takesWrites                                        else UNAVAILABLE
 //
-// Map and sessions may change afterwards: a handler that changes shards goes on with beginChange.
+// The map and the sessions may change after admit returns, so a handler that changes shards must also call
+// beginChange.
 func (s *Server) admit(ctx context.Context, q *request, malformed error, need condition) (sl slot, ok bool) {
 	if malformed != nil {
 		q.fail(wire.StatusBadRequest, malformed)
@@ -51,8 +57,8 @@ func (s *Server) admit(ctx context.Context, q *request, malformed error, need co
 	return sl, q.answerUnmet(s.unmet(q, sl, st, need), sl, st)
 }
 
-// beginChange checks the conditions of admit again. If they are met, the caller stores its change and
-// then calls endChange. A newer map, and the end of a session, wait for that.
+// beginChange checks the conditions of admit again. If they are met, the caller stores its change and then calls
+// endChange. Until then the server neither installs a newer map nor ends a session.
 func (s *Server) beginChange(q *request, need condition) bool {
 	s.gate.RLock()
 	sl, st := s.locate(&q.c)
@@ -85,7 +91,8 @@ func (s *Server) unmet(q *request, sl slot, st wire.Status, need condition) cond
 	return 0
 }
 
-// answerUnmet refuses a request that does not meet a condition, and returns false. For 0 it returns true.
+// answerUnmet refuses a request because of the unmet condition, and returns false. If unmet is 0, it sends nothing
+// and returns true.
 func (q *request) answerUnmet(unmet condition, sl slot, st wire.Status) (ok bool) {
 	switch unmet {
 	case 0:
@@ -106,13 +113,14 @@ func (q *request) answerUnmet(unmet condition, sl slot, st wire.Status) (ok bool
 	return false
 }
 
-// slot is the slot of a request, under one map.
+// A slot is the slot that a request addresses, as one version of the cluster map describes it.
 type slot struct {
 	peer.Slot
-	pos int // of the target asked
+	pos int // the position of the addressed target in the slot
 }
 
-// locate finds the slot of a request in the server's map, and checks the request's epoch and the target's place in it.
+// locate finds the slot of a request in the server's map. It checks the request's epoch, and that the target belongs
+// to the slot.
 func (s *Server) locate(c *wire.Common) (sl slot, st wire.Status) {
 	var found bool
 	sl.Slot, found = peer.Find(s.cmap.Load(), c.Pool, c.Slot)

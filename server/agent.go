@@ -26,15 +26,15 @@ const (
 //	                                        ended sessions: refuse them
 //	                                        declared down:  fence the target, register it again, and sync it }
 type agent struct {
-	beat    chan struct{} // sends a heartbeat now: a target has failed
-	cursor  uint32        // of the last reply: ended sessions up to there are known
+	beat    chan struct{} // asks for a heartbeat at once, because a target has failed
+	cursor  uint32        // how far the agent has read the service's list of ended sessions
 	lease   atomic.Int64
 	freeing atomic.Bool // the last reply said that the trash will give space back
 }
 
-// Start registers the node and its targets, and returns when they serve. The node's
-// listener must be served before, because peers call as soon as the node is registered.
-// While the metadata service does not answer, Start tries again until ctx ends.
+// Start registers the node and its targets, and returns when they serve requests. The caller must already be serving
+// the node's listener, because peers call as soon as the node is registered. If the metadata service does not answer,
+// Start retries until ctx ends.
 func (s *Server) Start(ctx context.Context) error {
 	err := s.retry(ctx, "register node", func() error { return s.opts.Meta.RegisterNode(ctx, s.opts.Node) })
 	for _, t := range s.targets {
@@ -80,7 +80,7 @@ func (s *Server) retry(ctx context.Context, what string, f func() error) error {
 	}
 }
 
-// register adds a target to the map. One that was down before is up again, and must be synced.
+// register adds a target to the map. A target that was down becomes up again, and must then be synced.
 func (s *Server) register(ctx context.Context, t *target, clean bool) error {
 	capacity, used, err := t.measureSpace()
 	if err != nil {
@@ -91,7 +91,7 @@ func (s *Server) register(ctx context.Context, t *target, clean bool) error {
 	}, clean)
 }
 
-// heartbeats keeps the lease until the server is closed.
+// heartbeats renews the node's lease until the server is closed.
 func (s *Server) heartbeats() {
 	for pause.Until(s.ctx, s.lease()/6, s.agent.beat) && s.ctx.Err() == nil {
 		ctx, cancel := context.WithTimeout(s.ctx, s.lease()/2)
@@ -155,7 +155,8 @@ func (s *Server) heartbeat(ctx context.Context) error {
 	return nil
 }
 
-// reportOf returns the state of a target for the heartbeat. A target whose store returns an error fails.
+// reportOf returns the state of a target for the heartbeat. If the store returns an error, it marks the target as
+// failed.
 func (s *Server) reportOf(t *target) attr.TargetReport {
 	r := attr.TargetReport{Target: t.id, Clock: t.newest.Get(), Starved: t.space.starved.Swap(false)}
 	if t.failed.Load() == nil {
@@ -170,7 +171,7 @@ func (s *Server) reportOf(t *target) attr.TargetReport {
 	return r
 }
 
-// registerAgain brings a target back that was declared down. It has lost nothing, but may have missed writes.
+// registerAgain brings back a target that was declared down. The target has lost no data, but may have missed writes.
 func (s *Server) registerAgain(ctx context.Context, t *target) {
 	t.serveUntil.Store(0)
 	t.down.Store(true)

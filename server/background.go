@@ -12,33 +12,33 @@ import (
 	"rfs/transport/wire"
 )
 
-// Background work is all that reads and writes shards without a client that waits for it: rebuilds, moves, the sync of
-// targets that were away, and the scrub. Each target carries it out in pieces of up to 1 MiB, as its throttle allows.
-// Folds are no background work, as the overlays that they merge would fill the target.
+// Background work is shard I/O that no client waits for: rebuilds, moves, the sync of targets that were down, and the
+// scrub. A target splits it into tasks of up to 1 MiB, and its throttle decides when each task may run. Folds are
+// not throttled, because unmerged overlays would fill the target.
 
 const (
-	// piecePeriod is the time in which a target does one piece at least.
-	piecePeriod = time.Second
-	// noPeriod is for slots that would lose data with one more member: one piece after the other.
+	// taskPeriod guarantees progress: a target runs at least one task in this time, however busy it is.
+	taskPeriod = time.Second
+	// noPeriod runs tasks back to back. It applies to slots that would lose data if one more member failed.
 	noPeriod = time.Duration(0)
 )
 
-// traffic is what a target knows of the requests that it serves.
+// traffic tracks the client load on a target, so that background work can give way to it.
 type traffic struct {
 	started time.Time     // origin of the throttle's times
-	begun   atomic.Int64  // requests of clients so far
-	freed   chan struct{} // a piece has ended: another one may begin
+	begun   atomic.Int64  // counts the client requests that have begun
+	freed   chan struct{} // a task has ended: another one may begin
 
 	mu       sync.Mutex // guards throttle
 	throttle throttle
 }
 
-// isBackground reports whether a request has to wait for clients.
+// isBackground reports whether a request is background work, which the throttle may delay.
 func isBackground(q *request) bool {
 	return q.c.Session == 0 && q.c.Flags&wire.FlagBackground != 0 && (q.op == wire.OpRead || q.op == wire.OpPrepare)
 }
 
-// observe takes note of a request that began at start and ends now.
+// observe reports the latency of a finished client request to the throttle.
 func (x *traffic) observe(q *request, start time.Time) {
 	class, ok := classOf(q.op, q.c.Flags, q.bytes)
 	if !ok || q.c.Session == 0 || q.status != wire.StatusOK {
@@ -50,8 +50,8 @@ func (x *traffic) observe(q *request, start time.Time) {
 	x.throttle.observe(class, now.Sub(start), now.Sub(x.started))
 }
 
-// beginPiece waits until the target may do a piece of background work. The caller calls end after the work.
-func (s *Server) beginPiece(ctx context.Context, t *target, period time.Duration) (end func(), err error) {
+// beginTask waits until the target may do a background task. The caller calls end after the work.
+func (s *Server) beginTask(ctx context.Context, t *target, period time.Duration) (end func(), err error) {
 	x := &t.traffic
 	for asked := time.Since(x.started); ; {
 		now := time.Since(x.started)
@@ -59,8 +59,8 @@ func (s *Server) beginPiece(ctx context.Context, t *target, period time.Duration
 		wait := x.throttle.begin(now, asked, period)
 		x.mu.Unlock()
 		if wait == 0 {
-			pause.Signal(x.freed) // there may be room for one more
-			return func() { x.endPiece(now, s.opts.ProcessorsBusy()) }, nil
+			pause.Signal(x.freed) // the throttle may admit another waiter, too
+			return func() { x.endTask(now, s.opts.ProcessorsBusy()) }, nil
 		}
 		if !pause.Until(ctx, min(wait, time.Second), x.freed) {
 			return nil, ctx.Err()
@@ -71,7 +71,7 @@ func (s *Server) beginPiece(ctx context.Context, t *target, period time.Duration
 	}
 }
 
-func (x *traffic) endPiece(began time.Duration, busy bool) {
+func (x *traffic) endTask(began time.Duration, busy bool) {
 	now := time.Since(x.started)
 	x.mu.Lock()
 	x.throttle.end(now-began, now, busy)
@@ -79,10 +79,10 @@ func (x *traffic) endPiece(began time.Duration, busy bool) {
 	pause.Signal(x.freed)
 }
 
-// periodOf returns the period for work on the slot of a request.
+// periodOf returns noPeriod if the request's slot can tolerate no further failure, and otherwise taskPeriod.
 func (s *Server) periodOf(c *wire.Common) time.Duration {
 	if sl, ok := peer.Find(s.cmap.Load(), c.Pool, c.Slot); ok && sl.Map.SpareMembers(sl.Pool, sl.Slot) <= 0 {
 		return noPeriod
 	}
-	return piecePeriod
+	return taskPeriod
 }

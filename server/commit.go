@@ -12,8 +12,8 @@ import (
 	"rfs/transport/wire"
 )
 
-// commit marks versions complete. A client commits a version that all of W have, which
-// stays true under any map. The COMMIT of a leader (session 0) is valid in its epoch only.
+// commit marks versions complete. A client's COMMIT says that the whole write set has stored the version. That stays
+// true when the map changes, so its epoch is not checked. A leader's COMMIT (session 0) is valid only in its epoch.
 func (s *Server) commit(ctx context.Context, q *request) {
 	entries, ok := s.admitEntries(ctx, q)
 	if !ok {
@@ -24,7 +24,8 @@ func (s *Server) commit(ctx context.Context, q *request) {
 	q.answer(wire.AppendCommitReply(q.head[:0], missing), err)
 }
 
-// admitEntries admits a COMMIT or an ABORT. For that of a leader it also begins a change, which the caller ends.
+// admitEntries admits a COMMIT or an ABORT. If a leader sent it, admitEntries also calls beginChange, and the caller
+// must call endChange.
 func (s *Server) admitEntries(ctx context.Context, q *request) (entries wire.Entries, ok bool) {
 	c, entries, err := wire.DecodeCommit(q.Header())
 	if c.Session != 0 {
@@ -35,7 +36,8 @@ func (s *Server) admitEntries(ctx context.Context, q *request) (entries wire.Ent
 	return entries, ok && s.beginChange(q, inSlot)
 }
 
-// commit returns the numbers of the entries whose versions the target does not have.
+// commit marks the versions in entries complete. It returns the indexes of the entries whose versions the target
+// lacks.
 func (t *target) commit(entries wire.Entries) (missing []uint16, err error) {
 	for i := range entries.Len() {
 		e := entries.At(i)
@@ -52,8 +54,8 @@ func (t *target) commit(entries wire.Entries) (missing []uint16, err error) {
 	return missing, nil
 }
 
-// abort drops versions for a leader. A client's ABORT drops nothing, because a leader may have
-// completed the version since the PREPARE: it makes the janitor ask the leader soon.
+// abort drops versions at a leader's request. A client's ABORT drops nothing, because a leader may have completed the
+// version since the PREPARE. Instead the janitor soon asks the leader to settle the stripe.
 func (s *Server) abort(ctx context.Context, q *request) {
 	entries, ok := s.admitEntries(ctx, q)
 	if !ok {
@@ -121,8 +123,9 @@ func (t *target) retagLocked(r *wire.Retag) (stripe.Verdict, rfs.Tag, error) {
 	return verdict, highest, t.store.Retag(r.Key, r.Old, r.New)
 }
 
-// trim drops the versions of an inode's stripes, from one on, that are below a tag. The reply names the stripes with a fold above
-// the tag: that may have bytes which the TRIM should have dropped. Later folds do not, because their leader hears of the TRIM.
+// trim carries out a truncation: in the given stripe of an inode and all later stripes, it drops the versions below
+// the request's tag. The reply lists the stripes that have a fold above that tag, because such a fold may contain
+// bytes that should have been dropped. Later folds cannot, because their leader learns of the TRIM.
 func (s *Server) trim(ctx context.Context, q *request) {
 	r, err := wire.DecodeTagRequest(q.Header())
 	if _, ok := s.admit(ctx, q, err, liveSession|atIndex); !ok {

@@ -16,13 +16,14 @@ import (
 )
 
 const (
-	// inodesTime is how long a target works on a request about many inodes before it answers how far it is.
+	// inodesTime limits the work on one request about many inodes. After this time the target replies with its
+	// progress.
 	inodesTime = time.Second
-	// inodesStep is how long it works at a time while it has requests of clients. Then it pauses for as long.
+	// inodesStep applies while clients use the target: it then alternates between working and pausing for this long.
 	inodesStep = 5 * time.Millisecond
 )
 
-// delete drops all shards of an inode, and remembers it.
+// delete drops all shards of an inode, and records the deletion so that a late repair cannot bring a shard back.
 func (s *Server) delete(ctx context.Context, q *request) {
 	if _, ok := s.admit(ctx, q, nil, liveSession|atIndex); !ok {
 		return
@@ -32,8 +33,8 @@ func (s *Server) delete(ctx context.Context, q *request) {
 	q.answer(nil, q.t.dropShards(inode))
 }
 
-// purge drops all shards of many inodes. It remembers all of them, because repairs of those that it does not have may be
-// under way.
+// purge drops all shards of many inodes. It records the deletion even for inodes of which it has no shard, because a
+// repair may be about to deliver one.
 func (s *Server) purge(ctx context.Context, q *request) {
 	r, ok := s.admitInodes(ctx, q)
 	if !ok {
@@ -54,10 +55,10 @@ func (s *Server) purge(ctx context.Context, q *request) {
 }
 
 const (
-	// relayTime is how long the targets of a RELAY have. They may have much to flush.
+	// relayTime is the timeout for the targets of a RELAY. It is long because they may have much to flush.
 	relayTime = 15 * time.Second
-	// relayGrace is how much longer than half of them the others may take. The metadata leader asks those again that take longer, and goes on
-	// with the rest.
+	// relayGrace is how long a RELAY waits for stragglers once half of its targets have answered. The metadata leader
+	// asks the stragglers again later.
 	relayGrace = time.Second
 )
 
@@ -87,7 +88,8 @@ func (s *Server) relay(ctx context.Context, q *request) {
 	q.reply(wire.StatusOK, wire.AppendRelayReply(q.head[:0], found))
 }
 
-// purgeOn has a target delete the inodes of a RELAY, and returns how many it had shards of.
+// purgeOn sends the PURGE of a RELAY to one target. It returns the number of inodes that had shards there, or
+// wire.NotRelayed if the call failed.
 func (s *Server) purgeOn(ctx context.Context, m *placement.Map, id rfs.TargetID, r *wire.Relay) (found uint32) {
 	p := wire.InodeRequest{Extent: wire.Extent{Common: wire.Common{Target: id, Flags: r.Flags}}, Inodes: r.Inodes}
 	for {
@@ -106,7 +108,7 @@ func (s *Server) purgeOn(ctx context.Context, m *placement.Map, id rfs.TargetID,
 	}
 }
 
-// extents returns for many inodes the file offset behind the last byte on this target.
+// extents answers, for each inode of the request, with the file offset at which this target's bytes end.
 func (s *Server) extents(ctx context.Context, q *request) {
 	r, ok := s.admitInodes(ctx, q)
 	if !ok {
@@ -131,8 +133,8 @@ func (s *Server) admitInodes(ctx context.Context, q *request) (r wire.InodeReque
 	return r, ok
 }
 
-// eachInode calls f for the inodes of a request of which the target has something. It leaves the target's clients half of the
-// time. If f fails, it answers the request, and returns nil.
+// eachInode calls f for each inode of the request that the target stores anything for. While clients use the target,
+// it pauses half of the time. If f fails, eachInode answers the request with the error and returns nil.
 func (s *Server) eachInode(ctx context.Context, q *request, r *wire.InodeRequest, f func(*wire.InodeReply, rfs.InodeID) error) *wire.InodeReply {
 	rep := new(wire.InodeReply)
 	began := time.Now()
@@ -168,12 +170,12 @@ func (q *request) answerInodes(rep *wire.InodeReply) {
 	}
 }
 
-// deletions remembers which inodes were deleted lately: a repair that was under way during the deletion would leave a
-// shard that nobody deletes again. Each key stands for 64 inodes. The files of a tree have numbers that lie together, so that
-// it remembers some millions of them, and of others at least the last maxDeletions.
+// deletions is the set of recently deleted inodes. Without it, a repair that races with a deletion would leave a
+// shard that is never deleted. Each map entry is a bitmap of 64 consecutive inodes. The files of a tree have
+// neighbouring numbers, so the set usually holds millions of inodes; at worst it holds the last maxDeletions.
 type deletions struct{ recent, older map[rfs.InodeID]uint64 }
 
-// maxDeletions is how many keys each map has.
+// maxDeletions is the maximum number of entries in each map of deletions.
 const maxDeletions = 1 << 16
 
 func (d *deletions) add(r rfs.InodeRange) {
@@ -209,8 +211,9 @@ func (t *target) wasDeleted(inode rfs.InodeID) bool {
 	return t.deleted.has(inode)
 }
 
-// dropShards deletes the shards of an inode. It counts that before and afterwards: a durable PURGE must flush as soon as it finds nothing
-// left of the inode, and a flush that began before the deletion does not cover it.
+// dropShards deletes the shards of an inode. It increments t.purged twice. The first increment makes a concurrent
+// durable PURGE flush even if it finds the inode already gone. The second one keeps a flush that began before the
+// deletion from being taken to cover it.
 func (t *target) dropShards(inode rfs.InodeID) error {
 	t.purged.Add(1)
 	defer t.purged.Add(1)

@@ -8,7 +8,8 @@ import (
 	"rfs/transport/wire"
 )
 
-// extent returns the file offset behind the inode's last byte on this target or, with FlagMissing, on the data members of a stripe that lack their shards.
+// extent answers with the file offset at which the inode's bytes on this target end. With FlagMissing it answers for
+// the data shards of a stripe that no member has, which the leader must rebuild first.
 func (s *Server) extent(ctx context.Context, q *request) {
 	e, err := wire.DecodeExtent(q.Header())
 	layout := rfs.Layout{Pool: e.Pool, K: e.K, M: e.M, Unit: e.Unit, Cell: e.Cell}

@@ -17,8 +17,8 @@ func (s *Server) Failed() <-chan struct{} { return s.failed.Done() }
 // Err returns the reason why the first target failed. It is nil before Failed is closed.
 func (s *Server) Err() error { return context.Cause(s.failed) }
 
-// Barred returns the reason why the metadata service does not take back a target that is down
-// and has not failed. It is nil if there is no such target.
+// Barred returns the reason why the metadata service refuses to register a target again that is down but has not
+// failed. It returns nil if there is no such target.
 func (s *Server) Barred() error {
 	for _, t := range s.targets {
 		if why := t.barred.Load(); why != nil && t.down.Load() {

@@ -13,7 +13,7 @@ type Condition struct {
 	// Refuses is when the target began to refuse requests, because the metadata service did not acknowledge its daemon for
 	// half a lease. It is zero if the target serves, has failed, or is not registered yet.
 	Refuses time.Time
-	Scrub   wire.ScrubReply // without Stored
+	Scrub   wire.ScrubReply // the progress of the scrub; its field Stored is not set
 }
 
 // Conditions returns the state of each target. It reads no disk.
@@ -30,7 +30,7 @@ func (s *Server) Conditions() map[rfs.TargetID]Condition {
 	return out
 }
 
-// scrub answers how far the target's scrub is. With FlagScrub it begins a pass.
+// scrub answers with the progress of the target's scrub. With FlagScrub it also starts a pass.
 func (s *Server) scrub(_ context.Context, q *request) {
 	u, err := q.t.store.Stat()
 	if err != nil {

@@ -14,8 +14,9 @@ import (
 // An Ask sends a request with the header hdr to a target. It returns the header of the reply, and appends its payload to page.
 type Ask = peer.Ask
 
-// An Inventory lists the stripes of a slot for a program that is no target. It has the slot's View and the Targets of
-// its members. Its method Next returns the next stripe with the versions of each member, or no versions at the end.
+// An Inventory lists the stripes of a slot for an outside program such as fsck. It has the slot's View and the
+// Targets of its members. Its method Next returns the next stripe with the versions of each member, or no versions at
+// the end.
 type Inventory = peer.Inventory
 
 // OpenInventory begins an Inventory with the stripe of a key. It fails if a live member does not answer.
@@ -26,7 +27,7 @@ func OpenInventory(ctx context.Context, ask Ask, m *placement.Map, pool *placeme
 // A Holding is what the live members of a slot store of one stripe.
 type Holding struct {
 	View    stripe.View
-	Targets []rfs.TargetID // of View.Members
+	Targets []rfs.TargetID // Targets[i] is the target of View.Members[i]
 	Held    [][]stripe.Version
 	Trimmed rfs.Tag // versions with lower tags are dead
 }

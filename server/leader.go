@@ -16,7 +16,7 @@ import (
 
 // This file has the requests to the leader of a slot. Package leader carries them out.
 
-// minResolveAge is the age at which a version that is not known complete is resolved for a reader.
+// minResolveAge is how old a prepared version must be before the leader settles it for a reader.
 const minResolveAge = 10 * time.Millisecond
 
 // resolve settles a stripe's versions for a reader, or for a target that is being synced.
@@ -31,8 +31,8 @@ func (s *Server) resolve(ctx context.Context, q *request) {
 		j.View.Sync = true
 		j.InBackground(q.t.id)
 	}
-	// The write that a reader met may still be under way. Resolving makes members promise to
-	// refuse its tag, so that the client must send the rest again. So a young write gets some time.
+	// The write that the reader saw may still be in progress. Settling it makes the members refuse its tag, which
+	// forces the writer to send its remaining shards again. So give a recent write some time to finish.
 	if young := minResolveAge - time.Since(hlc.Time(r.Tag.HLC)); r.Session != 0 && young > 0 {
 		pause.For(ctx, min(young, minResolveAge))
 	}
@@ -41,7 +41,8 @@ func (s *Server) resolve(ctx context.Context, q *request) {
 	q.answerLed(wire.AppendResolveReply(q.head[:0], &rep), err)
 }
 
-// order gives a session a turn to write the stripe, and returns the tag that its next one must be above.
+// order gives a session the exclusive turn to write the stripe. It answers with a tag that the session's next write
+// must exceed.
 func (s *Server) order(ctx context.Context, q *request) {
 	r, err := wire.DecodeTagRequest(q.Header())
 	sl, ok := s.admit(ctx, q, err, toLeader|liveSession)

@@ -38,7 +38,8 @@ func (s *Server) fetchMap(ctx context.Context, min rfs.Epoch) error {
 	return err
 }
 
-// setMap replaces the map if m is newer. It waits for the changes under way under the old one.
+// setMap installs m if it is newer than the current map. It first waits for the changes that were admitted under the
+// old map.
 func (s *Server) setMap(m *placement.Map) {
 	s.gate.Lock()
 	newer := m.Epoch > s.cmap.Load().Epoch

@@ -12,12 +12,12 @@ import (
 	"rfs/transport/wire"
 )
 
-// A session belongs to the client that opened it. Each request proves that to a target as it does to a replica: by the client's nonce.
-// A server asks the metadata service for the nonce of a session when it first meets it, and remembers it until the session ends.
-// Members may act on all sessions. Clients send no nonce before version 3 of the cluster.
+// Only the client that opened a session may use it. Each request proves ownership with the client's nonce. A server
+// fetches a session's nonce from the metadata service on first use, and caches it until the session ends. Peers with
+// a member key may use any session. Clients send no nonce before cluster version 3.
 
-// ownerMeta is the part of the metadata service that knows the nonces. It is no part of Meta, which programs may implement:
-// a server whose Meta lacks it does not check sessions.
+// ownerMeta is the call of the metadata service that returns nonces. It is separate from Meta because outside
+// programs may implement Meta. If a server's Meta lacks this method, the server does not check who owns a session.
 type ownerMeta interface {
 	SessionOwners(ctx context.Context, first rfs.SessionID) ([]uint64, error)
 }
@@ -25,7 +25,7 @@ type ownerMeta interface {
 // owners are the nonces of live sessions.
 type owners struct {
 	meta   ownerMeta
-	asking chan struct{} // has a token while the service is asked
+	asking chan struct{} // a semaphore that allows one call to the service at a time
 
 	mu     sync.RWMutex
 	nonces map[rfs.SessionID]uint64
@@ -51,7 +51,7 @@ func (q *request) ownsSession(ctx context.Context) bool {
 		q.fail(wire.StatusUnavailable, err)
 	case !begun:
 		q.fail(wire.StatusSessionLost, fmt.Errorf("there is no session %d", id))
-	case owner == 0: // a heartbeat would tell that too late for this request
+	case owner == 0: // the session has ended, and no heartbeat has reported that yet
 		s.endSessions([]rfs.SessionID{id})
 		return q.answerUnmet(liveSession, slot{}, wire.StatusOK)
 	case owner != nonce:
@@ -68,8 +68,9 @@ func (o *owners) has(id rfs.SessionID, nonce uint64) bool {
 	return nonce != 0 && o.nonces[id] == nonce
 }
 
-// ask returns the nonce of a session, or 0 if it has ended, and whether it has begun at all. It asks the service unless the answer to another request
-// has brought the expected nonce meanwhile. A nonce that differs may be old: a state that is restored from a backup can use a number again.
+// ask returns the nonce of a session, which is 0 if the session has ended, and whether the session ever existed. It
+// skips the call to the service if a concurrent request has just cached the expected nonce. It does not trust a
+// cached nonce that differs, because session numbers can be reused after the metadata is restored from a backup.
 func (o *owners) ask(ctx context.Context, id rfs.SessionID, expected uint64) (nonce uint64, begun bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, chore.CallTimeout)
 	defer cancel()

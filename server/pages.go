@@ -24,7 +24,7 @@ import (
 //
 // Pages are recorded in memory only. If the target ends, its pages expire in the kernels after a short time (mount/pages.go).
 type cachedPage struct {
-	number uint64 // rises with each page
+	number uint64 // a sequence number, in the order in which pages were recorded
 	pageRead
 	stripe   uint32
 	shard    uint8
@@ -40,12 +40,13 @@ const awaitTime = time.Second
 
 // cachedPages are the pages recorded on a server.
 type cachedPages struct {
-	count atomic.Int64 // of all pages; while it is 0, writes need not lock mu
+	count atomic.Int64 // the number of recorded pages; while it is 0, writes skip mu
 
 	mu   sync.Mutex // guards all below
-	last uint64     // number given
+	last uint64     // the number of the newest page
 	of   map[rfs.InodeID]*filePages
-	// overtaken is a ring of READs whose DROPPED came first, because the client had given them up. They record no page.
+	// overtaken is a ring buffer of READs that the client has abandoned, and whose DROPPED arrived before the READ
+	// itself. Such a READ must not record a page.
 	overtaken     [128]pageRead
 	nextOvertaken int
 }
@@ -53,7 +54,7 @@ type cachedPages struct {
 // A pageRead names a READ with FlagPages.
 type pageRead struct {
 	session rfs.SessionID
-	read    uint32 // the client's number of it
+	read    uint32 // the sequence number that the client gave the READ
 }
 
 // filePages are the pages of one file.
@@ -90,7 +91,8 @@ func (ps *cachedPages) add(r *wire.Read) (number uint64) {
 	return ps.last
 }
 
-// remove removes pages of a file, returns how many, and reports whether a writer waits for pages of the file. The caller holds mu.
+// remove removes the pages of a file for which gone returns true. It returns their count, and whether a writer is
+// waiting for pages of this file. The caller holds mu.
 func (ps *cachedPages) remove(id rfs.InodeID, gone func(*cachedPage) bool) (n int, awaited bool) {
 	f := ps.of[id]
 	if f == nil {
@@ -133,7 +135,8 @@ func (ps *cachedPages) end(ended func(rfs.SessionID) bool) {
 	}
 }
 
-// outdated returns the number of the newest page of another client for which old is true, or 0.
+// outdated returns the number of the newest page that belongs to another client and satisfies old. It returns 0 if
+// there is none.
 func (ps *cachedPages) outdated(c *wire.Common, old func(*cachedPage) bool) (number uint64) {
 	if ps.count.Load() == 0 || c.Session == 0 {
 		return 0
@@ -150,8 +153,8 @@ func (ps *cachedPages) outdated(c *wire.Common, old func(*cachedPage) bool) (num
 	return number
 }
 
-// overwritten returns the number of the newest page of another client that a change of the key's stripe
-// outdates, or 0. The change is that of the segments, or of the whole stripe if there are none.
+// overwritten returns the number of the newest page of another client that a write to segs makes stale, or 0 if there
+// is none. An empty segs stands for the whole stripe.
 func (ps *cachedPages) overwritten(c *wire.Common, segs wire.Segments) uint64 {
 	return ps.outdated(c, func(p *cachedPage) bool {
 		if p.stripe != c.Key.Stripe || segs.Len() == 0 {
@@ -166,7 +169,8 @@ func (ps *cachedPages) overwritten(c *wire.Common, segs wire.Segments) uint64 {
 	})
 }
 
-// wait returns when other clients have no page of the file up to the number. It reports false if ctx ends first.
+// wait blocks until other clients have dropped all pages of the file that are numbered up to number. It returns false
+// if ctx ends first.
 func (ps *cachedPages) wait(ctx context.Context, c *wire.Common, number uint64) bool {
 	ps.mu.Lock()
 	number = min(number, ps.last)
@@ -200,14 +204,16 @@ func (ps *cachedPages) awaited(c *wire.Common, number uint64) <-chan struct{} {
 // notePage records the page that r is about to read, unless its client is gone and will never send DROPPED.
 func (s *Server) notePage(ctx context.Context, r *wire.Read) {
 	number := s.cached.add(r)
-	if ctx.Err() != nil || s.ended.has(r.Session) { // the client may have sent the READ again: only this one's page goes
+	// Remove only this READ's page, because the client may have sent the READ again.
+	if ctx.Err() != nil || s.ended.has(r.Session) {
 		s.cached.mu.Lock()
 		defer s.cached.mu.Unlock()
 		s.cached.remove(r.Key.Inode, func(p *cachedPage) bool { return p.number == number })
 	}
 }
 
-// dropped removes pages that a client's kernel has dropped. The reply names the entries for whose files writers wait.
+// dropped forgets the pages that a client's kernel has dropped. The reply lists the entries whose files have a
+// waiting writer.
 func (s *Server) dropped(ctx context.Context, q *request) {
 	_, entries, err := wire.DecodeCommit(q.Header())
 	if _, ok := s.admit(ctx, q, err, 0); !ok {
@@ -222,7 +228,7 @@ func (s *Server) dropped(ctx context.Context, q *request) {
 	q.reply(wire.StatusOK, wire.AppendCommitReply(q.head[:0], awaited))
 }
 
-// await answers a writer when no other client has pages of the file up to a number.
+// await serves an AWAIT: it replies when other clients have dropped the file's pages up to the requested number.
 func (s *Server) await(ctx context.Context, q *request) {
 	c, number, err := wire.DecodeAwait(q.Header())
 	if _, ok := s.admit(ctx, q, err, 0); !ok {
@@ -237,7 +243,8 @@ func (s *Server) await(ctx context.Context, q *request) {
 	q.reply(wire.StatusOK, nil)
 }
 
-// stored answers a request that changed the segments of the key's stripe, or all of it if there are none.
+// stored answers a request that has changed segs, or the whole stripe if segs is empty. If the change makes another
+// client's cached page stale, the reply carries that page's number.
 func (q *request) stored(st wire.Status, segs wire.Segments) {
 	var hdr []byte
 	if number := q.s.cached.overwritten(&q.c, segs); number != 0 {

@@ -11,7 +11,7 @@ import (
 )
 
 func (s *Server) send(ctx context.Context, m *placement.Map, t rfs.TargetID, op wire.Op, hdr []byte, src, dst transport.Buf) (transport.Reply, error) {
-	if err := context.Cause(ctx); err != nil { // a target of this server might answer nevertheless
+	if err := context.Cause(ctx); err != nil { // a call to a local target might not notice the cancellation
 		return transport.Reply{}, err
 	}
 	if s.targets[t] != nil {

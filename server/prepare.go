@@ -82,7 +82,8 @@ func (s *Server) receive(ctx context.Context, q *request, w *scratch, p *wire.Pr
 	s.store(q, w, p, segs, payload, w.crcs)
 }
 
-// admitTag decides about p by the versions that the target stores, the stripe's floor and its turn.
+// admitTag decides whether the target accepts p's tag, given the stored versions, the stripe's floor, and whose turn
+// it is.
 func (t *target) admitTag(w *scratch, p *wire.Prepare) (stripe.Verdict, rfs.Tag, error) {
 	if err := t.loadFrom(w, p.Key, p.Tag); err != nil {
 		return 0, rfs.Tag{}, err
@@ -138,8 +139,8 @@ func (q *request) refuse(v stripe.Verdict, highest rfs.Tag) {
 	}
 }
 
-// store admits p once more and puts it. It holds the gate and the stripe's lock, so that no newer
-// epoch and no promise comes in between.
+// store checks p again and writes it to the store. It holds the gate and the stripe's lock, so that neither the epoch
+// nor the floor can rise between the check and the write.
 func (s *Server) store(q *request, w *scratch, p *wire.Prepare, segs wire.Segments, payload []byte, crcs []uint32) {
 	if !q.enterQueue(q.t.queues.writes) || !s.beginChange(q, inSlot|liveSession|takesWrites) {
 		return

@@ -11,8 +11,8 @@ import (
 	"rfs/transport/wire"
 )
 
-// A probe of the disk writes and reads probeMiB, or as much as the disk does in probeTime. The target's clients wait
-// behind it, and a disk that does not answer for its timeout leaves the cluster.
+// A disk probe writes and reads probeMiB, but stops after probeTime. It must be short, because client requests queue
+// behind it, and a disk that exceeds its timeout is taken out of the cluster.
 const (
 	probeMiB  = 32
 	probeTime = time.Second

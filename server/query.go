@@ -10,7 +10,8 @@ import (
 	"rfs/transport/wire"
 )
 
-// query returns to a leader the versions that this member stores of a stripe, and promises the floor that it asks for.
+// query tells a leader which versions of a stripe this member stores. The member also promises to refuse new versions
+// up to the requested floor.
 func (s *Server) query(ctx context.Context, q *request) {
 	r, err := wire.DecodeTagRequest(q.Header())
 	sl, ok := s.admit(ctx, q, err, inSlot|atIndex)
@@ -68,8 +69,8 @@ func newPage(ctx context.Context, s *Server, q *request) *page {
 	return &page{buf: buf, max: q.CapLen(), b: buf.Bytes()[:0:n]}
 }
 
-// fits reports whether the list fits the peer's buffer, and the arena's memory: beyond that
-// append has moved it to the heap.
+// fits reports whether the list fits both the peer's buffer and the arena buffer. If it has outgrown the arena
+// buffer, append has moved it to the heap.
 func (p *page) fits() bool { return len(p.b) <= p.max && len(p.b) <= len(p.buf.Bytes()) }
 
 func (p *page) version(v *chunkstore.Version) {
@@ -80,7 +81,8 @@ func (p *page) version(v *chunkstore.Version) {
 	p.b = wire.AppendVersion(p.b, &x, v.Segments)
 }
 
-// list returns the shards that this target stores of a slot, in the order of stripes. A client gets those of one file.
+// list answers with the shards that this target stores for a slot, sorted by stripe. A client gets only the shards of
+// one file.
 func (s *Server) list(ctx context.Context, q *request) {
 	out := newPage(ctx, s, q)
 	if out == nil {

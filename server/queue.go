@@ -6,20 +6,22 @@ import (
 	"rfs/transport/wire"
 )
 
-// A goroutine that waits for a disk occupies a thread, and nothing can cancel it. So a request takes a place in a queue
-// of its target before it calls the store. Without a free place it waits its turn, without a thread, and leaves when its
-// client gives it up. It keeps its transport credit meanwhile, which bounds the waiting requests and makes clients wait.
+// diskQueues limit the requests that call a target's store at the same time, because a goroutine that waits for a
+// disk occupies a thread and cannot be cancelled. A request first acquires a token of a queue. While it waits for the
+// token it needs no thread, and its client can cancel it. It keeps its transport credit meanwhile, which limits the
+// number of waiting requests and pushes back on clients.
 //
-// A request has places in one queue at a time. It takes them after its memory and before the locks, and gives them back
-// before it waits for memory or for the network. Each kind of work has a queue of its own, so that a flood of one kind
-// does not stop the others.
+// A request holds tokens of only one queue at a time. It acquires memory first, then tokens, then locks, and releases
+// its tokens before it waits for memory or the network. Each kind of work has its own queue, so that a flood of one
+// kind does not stop the others.
 type diskQueues struct {
-	reads  *semaphore.Weighted // clients' READs, with a place for each range
+	reads  *semaphore.Weighted // clients' READs, with one token for each range
 	writes *semaphore.Weighted // the payload of PREPAREs, and the READs of folds and repairs, for which writers wait
 	index  *semaphore.Weighted // requests that need only the index and the headers
 }
 
-// The depths are the places of each queue. They keep an NVMe drive busy, and a hard disk clears them in seconds.
+// The depth of a queue is its number of tokens. These depths keep an NVMe drive busy, and a hard disk still drains
+// them in seconds.
 const (
 	readDepth  = wire.MaxRanges * 3 / 2
 	writeDepth = 32
@@ -30,8 +32,9 @@ func newDiskQueues() diskQueues {
 	return diskQueues{semaphore.NewWeighted(readDepth), semaphore.NewWeighted(writeDepth), semaphore.NewWeighted(indexDepth)}
 }
 
-// takePlaces waits for n places, which the caller releases. If the request ends first, it answers it and returns false.
-func (q *request) takePlaces(queue *semaphore.Weighted, n int) bool {
+// acquireTokens waits for n tokens, which the caller must release. If the request is cancelled first, acquireTokens answers
+// it and returns false.
+func (q *request) acquireTokens(queue *semaphore.Weighted, n int) bool {
 	if queue.TryAcquire(int64(n)) {
 		return true
 	}
@@ -42,9 +45,9 @@ func (q *request) takePlaces(queue *semaphore.Weighted, n int) bool {
 	return err == nil
 }
 
-// enterQueue is takePlaces for one place, which the request has until its reply or leaveQueue.
+// enterQueue acquires one token, which the request holds until it replies or calls leaveQueue.
 func (q *request) enterQueue(queue *semaphore.Weighted) bool {
-	if !q.takePlaces(queue, 1) {
+	if !q.acquireTokens(queue, 1) {
 		return false
 	}
 	q.queue = queue

@@ -11,7 +11,8 @@ import (
 	"rfs/transport/wire"
 )
 
-// readRanges answers a READ of many ranges. Each range is a request of its own, which meets the checks of a READ, and whose answer goes into the common reply.
+// readRanges answers a READ of many ranges. Each range is checked and read like a separate READ, and the results are
+// combined into one reply.
 func (s *Server) readRanges(ctx context.Context, q *request) {
 	b := rangeReads.Get().(*rangeRead)
 	defer rangeReads.Put(b)
@@ -29,7 +30,7 @@ func (s *Server) readRanges(ctx context.Context, q *request) {
 		return
 	}
 	defer buf.Release()
-	if !q.takePlaces(q.t.queues.reads, len(b.reads)) {
+	if !q.acquireTokens(q.t.queues.reads, len(b.reads)) {
 		return
 	}
 	b.run(q, buf.Bytes())
@@ -43,7 +44,7 @@ func (s *Server) readRanges(ctx context.Context, q *request) {
 	q.push(wire.StatusOK, b.head, buf, n)
 }
 
-// A rangeRead is the memory of a READ of ranges, used again by later ones.
+// A rangeRead holds the state of a READ of many ranges. It is pooled and reused.
 type rangeRead struct {
 	reads   []wire.Read
 	parts   [wire.MaxRanges]rangePart
@@ -66,7 +67,8 @@ func (p *rangePart) Reply(st wire.Status, hdr []byte, _ transport.Buf, n int) er
 	return nil
 }
 
-// run reads all ranges into dst. Each has a place in the queue of reads, which its answer gives back.
+// run reads all ranges into dst. Each range holds a token of the read queue, which is released when the range is
+// answered.
 func (b *rangeRead) run(q *request, dst []byte) {
 	for i := range b.reads {
 		p, n := &b.parts[i], b.reads[i].N
@@ -82,8 +84,9 @@ func (b *rangeRead) run(q *request, dst []byte) {
 	}
 }
 
-// read reads ranges until none is left. A reader of a disk first starts the next reader. So all ranges wait for the
-// disk side by side, while those in the page cache are done before many readers have started.
+// read reads ranges until none is left. Before it reads from a disk, it starts one more reader goroutine. Ranges that
+// miss the page cache thus wait for the disk in parallel, while cached ranges finish before many goroutines have
+// started.
 func (b *rangeRead) read(whole *request) {
 	defer b.readers.Done()
 	s := whole.s

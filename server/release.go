@@ -16,10 +16,9 @@ import (
 // releaseEvery is how often a target asks its peers whether they have flushed.
 const releaseEvery = 5 * time.Second
 
-// releaser releases superseded versions on the target, until the server is closed. A
-// version is complete only when all live members have it. Once each of them has flushed
-// after that, a power failure leaves it on all of them, and the version below it is not
-// needed any more. Members that are down count as lost.
+// releaser frees the target's superseded versions until the server is closed. An old version must stay until its
+// successor can survive a power failure. That is the case once every live member has flushed after the successor
+// became complete. Members that are down are not waited for.
 func (s *Server) releaser(t *target) {
 	for {
 		flags := uint8(wire.FlagLater)

@@ -1,57 +1,3 @@
-// Package server serves the targets of a node: it answers data requests, and keeps
-// the targets in the cluster.
-//
-// A write takes these steps:
-//
-//	Server.ServeRPC        finds the target, and refuses the request if the target is fenced
-//	Server.prepare         does the following:
-//	  Server.admit         check the slot's epoch and the client's session
-//	  target.admitTag      check the tag against the stored versions, the stripe's floor and its turn
-//	  Server.receive       pull the payload into arena memory, and check its CRCs
-//	  Server.store         check epoch and tag again under the locks, and put the version into the store
-//
-// The other files:
-//
-//	access.go            refuses what the peer's key does not allow
-//	owners.go            refuses requests that name the session of another client
-//	commit.go, read.go, query.go   the other requests
-//	queue.go             bounds the requests that are at a disk
-//	ranges.go            a READ of many short ranges
-//	leader.go            the requests to a slot's leader
-//	agent.go             registration, heartbeats, fencing
-//	fail.go, space.go    a target whose disk fails or is full of other files leaves the cluster
-//	release.go           frees overwritten versions
-//	background.go, throttle.go   background work waits for the target's clients
-//	probe.go             measures the network and the disk for rfs-bench
-//	trace.go             says where the time of a slow request went
-//	pages.go             knows the pages in clients' page caches, for which writers wait
-//
-// The packages under internal own the work that involves other members. They see the server only as a chore.Host:
-//
-//	leader               settles versions that are not known complete, folds overlays, gathers stripes, repacks
-//	heal                 copies or rebuilds shards, and syncs a target with the other members of its slots
-//	scrub                reads and checks all that is stored, and compares the members of a slot
-//
-// # When lost shards are rebuilt
-//
-// The leader of a stripe rebuilds a shard from k others, or copies it if another target has it:
-//
-//   - At once, when a read or the scrub finds a block that has a wrong checksum or cannot be read.
-//   - When a target comes back that was down, or lost data in a crash: its heal.Resync compares
-//     its slots with the other members, and the leader repairs the stripes that differ.
-//   - When a slot gets a new target, because it has too few live members to be written,
-//     because the operator drains the old target, or because the old target stays down.
-//
-// # Locks
-//
-// They are taken in this order. No call to a peer is made under any of them.
-//
-//	Server.gate      shared: from the check of a slot's epoch until the change is stored;
-//	                 exclusive: while a newer map replaces the old one, or sessions end. So after a
-//	                 member has answered under an epoch, it stores no change of an older epoch; and
-//	                 after it has refused a session, none of that session.
-//	target.stripes   one of 1024 by stripe: promises (floors) and changes of a stripe exclude each other
-//	target.mu        the floors and turns themselves
 package server
 
 import (
@@ -103,7 +49,7 @@ type Arena interface {
 
 // TargetOptions describe one target of the node.
 type TargetOptions struct {
-	Name   string // for people; unique on the node
+	Name   string // the name shown to people; unique on the node
 	Store  *chunkstore.Store
 	Weight float64
 }
@@ -123,7 +69,7 @@ type Options struct {
 	Arena      Arena
 	Background Arena
 	Log        *slog.Logger // default: slog.Default()
-	// Clock gives the time for the first floors. Default: time.Now.
+	// Clock gives the time to which a starting target raises the floor of all stripes. Default: time.Now.
 	Clock func() time.Time
 
 	Fold stripe.FoldPolicy
@@ -138,8 +84,8 @@ type Options struct {
 	MaxErrors int
 	// ScrubEvery is the time in which a target reads and checks all that it stores. Default: it does so only when an admin asks.
 	ScrubEvery time.Duration
-	// Heavy has a token for each repair and fold under way, which take much memory. Servers that
-	// share Background must share it. Default: 2 at a time.
+	// Heavy is a semaphore that limits concurrent repairs and folds, which take much memory. Servers that share
+	// Background must share it, too. Default: 2 at a time.
 	Heavy chan struct{}
 	// ProcessorsBusy reports whether goroutines of this process have to wait for processors, so that background work must
 	// leave some to clients. Default: never.
@@ -204,7 +150,7 @@ type Server struct {
 
 	gate          sync.RWMutex // see Locks
 	cmap          atomic.Pointer[placement.Map]
-	fetch         chan struct{} // has a token while the map is fetched
+	fetch         chan struct{} // a semaphore that allows one fetch of the map at a time
 	agent         agent
 	ended         endedSessions
 	owners        owners
@@ -249,7 +195,7 @@ func New(o Options) (*Server, error) {
 	return s, nil
 }
 
-// newChores makes the types that do the work of the server and of each target. Start runs them.
+// newChores creates the background workers of the server and of each target. Start runs them.
 func (s *Server) newChores() {
 	o := &s.opts
 	s.host = &chore.Host{Ctx: s.ctx, Go: s.wg.Go, Log: s.log, Tick: o.Tick, Memory: o.Background, Map: s.Map, RefreshMap: s.refreshMap, Send: s.send}
@@ -261,8 +207,8 @@ func (s *Server) newChores() {
 		t.janitor = leader.NewJanitor(s.leader, s.healer, &t.chores, o.Fold, o.ResolveAfter)
 		t.scrub = scrub.New(s.host, &t.chores, scrub.Options{
 			Every: o.ScrubEvery, Label: t.label, Healer: s.healer, Resolve: s.leader.Resolve,
-			BeginPiece: func(period time.Duration) (func(), error) { return s.beginPiece(s.ctx, t, period) },
-			DiskError:  func(err error) { t.statusOf(s, err) },
+			BeginTask: func(period time.Duration) (func(), error) { return s.beginTask(s.ctx, t, period) },
+			DiskError: func(err error) { t.statusOf(s, err) },
 		})
 		t.resync = heal.NewResync(s.host, &t.chores, heal.ResyncOptions{
 			Meta: o.Meta, Scrub: t.scrub, MapLock: s.gate.RLocker(), Stripes: o.SyncStripes, Lease: s.lease,
@@ -320,7 +266,7 @@ func (s *Server) ServeRPC(ctx context.Context, r transport.Request) {
 		return
 	}
 	if isBackground(q) {
-		end, err := s.beginPiece(ctx, t, s.periodOf(&c))
+		end, err := s.beginTask(ctx, t, s.periodOf(&c))
 		if err != nil {
 			q.fail(wire.StatusUnavailable, err)
 			return
@@ -383,7 +329,8 @@ var handlers = [...]func(*Server, context.Context, *request){
 
 var requests = sync.Pool{New: func() any { return new(request) }}
 
-// A request is a request under way at a target. It is used again for later ones, so that nothing may keep a pointer to it.
+// A request holds the state of one request to a target. Requests are pooled, so nothing may keep a pointer to one
+// after its handler returns.
 type request struct {
 	transport.Request
 	ctx    context.Context // for the log, which shows its trace id
@@ -391,13 +338,13 @@ type request struct {
 	t      *target
 	op     wire.Op
 	c      wire.Common
-	others wire.Sessions // of a PREPARE with bytes of several clients
+	others wire.Sessions // the other sessions whose bytes a gathered PREPARE carries
 	status wire.Status
 	bytes  int
-	head   [512]byte // room for reply headers
+	head   [512]byte // a buffer for the reply's header
 
 	changing bool                // the request holds s.gate shared: see beginChange
-	queue    *semaphore.Weighted // in which it has a place, or nil: see enterQueue
+	queue    *semaphore.Weighted // the queue whose token the request holds, or nil: see enterQueue
 }
 
 func (q *request) reply(st wire.Status, hdr []byte) { q.push(st, hdr, nil, 0) }
@@ -437,7 +384,8 @@ func (q *request) answer(hdr []byte, err error) {
 	q.reply(wire.StatusOK, hdr)
 }
 
-// answerLed is answer for work that involves other members. The peer tries again after any error.
+// answerLed answers a request that involved other members. It reports any error as UNAVAILABLE, so that the peer
+// retries.
 func (q *request) answerLed(hdr []byte, err error) {
 	if err != nil {
 		q.fail(wire.StatusUnavailable, err)

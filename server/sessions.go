@@ -12,7 +12,7 @@ import (
 type endedSessions struct {
 	mu  sync.RWMutex
 	ids map[rfs.SessionID]struct{}
-	// All sessions with numbers under below have ended, too, except those in open, which is sorted.
+	// Every session with a number less than below has also ended, unless it is in the sorted list open.
 	below rfs.SessionID
 	open  []rfs.SessionID
 }

@@ -22,10 +22,11 @@ import (
 // ErrCrowded is the reason why such a target left.
 var ErrCrowded = errors.New("other files fill its file system")
 
-// neededFor is how long a target that cannot be spared answers NO-SPACE before it looks at the map again.
+// neededFor is how long a crowded target that the cluster cannot do without answers NO-SPACE, before it checks again
+// whether it may leave.
 const neededFor = 10 * time.Second
 
-// fullBelow is the free share of a target that counts as full.
+// A target counts as full when less than the fraction fullBelow of it is free.
 const fullBelow = 0.01
 
 // Usage returns the space of the server's targets, as of the last heartbeat.
@@ -41,10 +42,10 @@ func (s *Server) Usage() (sum chunkstore.Usage) {
 // space is the state of a target's disk space. Times are in nanoseconds since the target started.
 type space struct {
 	usage        atomic.Pointer[chunkstore.Usage] // as of the last heartbeat
-	crowdedSince atomic.Int64                     // other files fill the file system since then; 0: they do not
+	crowdedSince atomic.Int64                     // when other files filled the file system, or 0 if they do not fill it
 	refusedWrite atomic.Bool                      // a write found no space, and waits
-	starved      atomic.Bool                      // a write waits for the trash since the last heartbeat
-	neededUntil  atomic.Int64                     // the other targets cannot spare this one until then
+	starved      atomic.Bool                      // since the last heartbeat, a write has waited for the trash to free space
+	neededUntil  atomic.Int64                     // until this time the target stays, because the cluster needs it
 }
 
 func (t *target) age() int64 { return int64(time.Since(t.started)) }
@@ -73,11 +74,12 @@ func crowded(u chunkstore.Usage) bool {
 	return u.Free < chunkstore.MaxPayload && u.Capacity-u.Used-u.Reserve >= max(chunkstore.MaxPayload, u.Capacity/100)
 }
 
-// noSpace returns the status of a request for which the target had no space. It is NO-SPACE;
-// or UNAVAILABLE, so that the client waits: if the trash will give space back, or other files are the reason and the target may leave.
+// noSpace returns the status for a request that found the target full. That is normally NO-SPACE. It is UNAVAILABLE,
+// which makes the client retry, if the trash is about to free space, or if other files fill the disk and the target
+// may leave the cluster.
 func (s *Server) noSpace(t *target) wire.Status {
 	u, err := t.store.Stat()
-	if err != nil { // the index found no space, which ends the store
+	if err != nil { // the store has failed, because its index ran out of space
 		s.fail(t, err)
 		return wire.StatusUnavailable
 	}
@@ -92,9 +94,9 @@ func (s *Server) noSpace(t *target) wire.Status {
 	return wire.StatusUnavailable
 }
 
-// leaveIfCrowded takes a crowded target out of the cluster, if a write needs space and the other targets
-// have some. Targets that are crowded at the same time must not all leave. So each waits for
-// longer than the map takes to show that it is full, and then looks at the newest map.
+// leaveIfCrowded takes a crowded target out of the cluster if a write is waiting for space and the other targets have
+// some. Targets that fill up at the same time must not all leave. So each waits until the map has had time to show
+// them all as full, and then decides by the newest map.
 func (s *Server) leaveIfCrowded(ctx context.Context, t *target, lease time.Duration) {
 	since, now := t.space.crowdedSince.Load(), t.age()
 	if since == 0 || !t.space.refusedWrite.Load() || now < t.space.neededUntil.Load() || now-since < int64(lease)*3/2 {
@@ -117,8 +119,8 @@ func (s *Server) leaveIfCrowded(ctx context.Context, t *target, lease time.Durat
 	t.space.neededUntil.Store(now + int64(neededFor))
 }
 
-// waitAnew begins the wait of leaveIfCrowded again after a heartbeat has failed, since the map shows no new space without a leader.
-// A new leader takes a lease more to store it.
+// waitAnew restarts the wait of leaveIfCrowded after a failed heartbeat. The map's space figures are not updated
+// while there is no metadata leader, and a new leader needs another lease to store them.
 func (t *target) waitAnew(lease time.Duration) {
 	if t.space.crowdedSince.Load() != 0 {
 		t.space.crowdedSince.Store(t.age() + int64(lease))

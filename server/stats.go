@@ -19,7 +19,7 @@ func (s *Server) measure(emit metrics.Emit) {
 	emit("rfs_stripe_backlog", float64(st.Backlog), n)
 }
 
-// Stats are counters of a Server's background work, and what is left of it.
+// Stats count a Server's finished and pending background work.
 type Stats struct {
 	Settled, Forward, Back, Lost int64 // stripes settled; versions completed, dropped, lost
 	Repairs, RepairBytes         int64 // parts sent to members that lacked them, and their bytes

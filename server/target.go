@@ -19,20 +19,20 @@ import (
 	"rfs/transport/wire"
 )
 
-// maxFloors is the number of stripes for which a target keeps a floor of their own.
+// maxFloors is the number of stripes whose floors a target tracks individually.
 const maxFloors = 1 << 16
 
 // A target is a store that the server serves.
 type target struct {
 	id     rfs.TargetID
 	name   string
-	label  string // of metrics
+	label  string // the target's label in metrics
 	weight float64
 	store  *chunkstore.Store
 	// started is the origin of the target's monotonic times.
 	started time.Time
 
-	chores  chore.Target // the target as these three see it
+	chores  chore.Target // the view of this target that its background workers get
 	janitor *leader.Janitor
 	resync  *heal.Resync
 	scrub   *scrub.Scrubber
@@ -43,12 +43,12 @@ type target struct {
 	failed     atomic.Pointer[string] // the reason why the target is out of service for good
 	down       atomic.Bool            // down in the map, and not registered again yet
 	barred     atomic.Pointer[error]  // the reason why a target that is down could not register again
-	newest     hlc.Highest            // of the tags that it has stored
+	newest     hlc.Highest            // the highest clock value in any tag that the target has stored
 	space      space
 	purged     atomic.Uint64 // rises with each deletion (dropShards)
-	purgedSafe atomic.Uint64 // purged, before the last flush for a PURGE
+	purgedSafe atomic.Uint64 // the value of purged when the last flush for a PURGE began
 
-	probing sync.Mutex // held by the one probe of the disk
+	probing sync.Mutex // allows only one disk probe at a time
 
 	queues  diskQueues
 	traffic traffic
@@ -70,8 +70,9 @@ func newTarget(o TargetOptions, clock *hlc.Clock) *target {
 	t.label = t.id.String()[:8]
 	metrics.CRCFailures.WithLabelValues("disk", t.label).Add(0) // an alert sees only an increase, not a counter that begins at 1
 	t.floors.Raise(rfs.Tag{HLC: clock.Now()})
-	// A writer may have died before the restart, and a truncation needs a tag above its writes. The metadata service ignores a reading far ahead,
-	// which would hide all later ones.
+	// Report the newest stored tag again after a restart: its writer may be dead, and a truncation needs a higher
+	// tag. Skip a value far in the future, because the metadata service would ignore it, and it would mask all later
+	// values.
 	if stored := o.Store.Recovery().Clock; time.Until(hlc.Time(stored)) < hlc.MaxAhead/2 {
 		t.newest.Raise(stored)
 	}
@@ -120,7 +121,7 @@ func (t *target) giveTurn(s stripe.Stripe, id rfs.SessionID, now time.Time) bool
 	if t.turns[s].Excludes(id, now) {
 		return false
 	}
-	for k, turn := range t.turns { // few: only writers that collided three times ask for one
+	for k, turn := range t.turns { // the map is small: a writer asks for a turn only after three collisions
 		if !now.Before(turn.Until) {
 			delete(t.turns, k)
 		}
@@ -138,7 +139,7 @@ func (t *target) endTurn(s stripe.Stripe, id rfs.SessionID) {
 	}
 }
 
-// A scratch is the memory of one request, used again by later ones.
+// A scratch holds the temporary slices of one request. It is pooled and reused.
 type scratch struct {
 	stored   []chunkstore.Version
 	versions []stripe.Version
@@ -149,7 +150,8 @@ type scratch struct {
 
 var scratches = sync.Pool{New: func() any { return &scratch{head: make([]byte, 0, 8<<10)} }}
 
-// loadFrom reads the versions of a shard into w whose tag is from or above. Lower ones have no say in the admission of that tag.
+// loadFrom reads into w the versions of a shard with tags at or above from. Lower versions do not affect whether that
+// tag is admitted.
 func (t *target) loadFrom(w *scratch, key rfs.ShardKey, from rfs.Tag) (err error) {
 	w.versions = w.versions[:0]
 	if w.stored, err = t.store.AppendVersionsFrom(w.stored[:0], key, from); err != nil {

@@ -9,45 +9,47 @@ import (
 	"rfs/transport/wire"
 )
 
-// A throttle decides when a target does a piece of background work: a read or write that rebuilds, moves or checks data.
+// A throttle decides when a target does a background task: a read or write that rebuilds, moves or checks data.
 // It has no clock and no goroutine.
 //
-// The goal is that background work raises the 99th percentile of the latency of clients' requests by a fifth at most. The
-// throttle learns that percentile for each class of requests from those that met no background work. A request that
-// met some and took a fifth longer is slow. Each slow request narrows a window, and each other one widens it a little, so
-// that three in 1000 requests are slow in the long run. On a fast disk the window lets several pieces run at a time, on
-// a busy one it leaves pauses between them. It does not count while the target has no clients.
+// The goal is that background work raises the 99th percentile of client latency by at most 20%. For each class of
+// requests, the throttle learns that percentile from the requests that overlapped with no background work. A request
+// counts as slow if it did overlap and exceeded the percentile by 20%. The throttle keeps a window, much like TCP's
+// congestion window: a slow request shrinks it, and any other request grows it a little, so that 0.3% of the requests
+// are slow in the long run. On a fast disk the window allows several tasks at a time; on a busy disk it forces
+// pauses between them. The window is ignored while the target has no clients.
 //
-// A request that waits for a processor has not reached the target yet, so its latency does not show that. The pieces
-// therefore have a second window, which each piece narrows that ends while all processors are busy, and each other one widens.
+// The measured latency misses the time that a request waits for a processor before it reaches the target. A second
+// window covers that: it shrinks when a task ends while all processors are busy, and grows otherwise.
 type throttle struct {
 	usual  [classes]float64 // percentile of each class, in seconds; 0: not known yet
-	window float64          // pieces that may be under way; below 1 it is the share of time in which one is
-	cores  float64          // the same, as far as the processors allow it
+	window float64          // how many tasks may run at once; below 1, the fraction of time that one may run
+	cores  float64          // the second window, which follows the load of the processors
 
-	active int           // pieces under way
-	begun  time.Duration // when the last piece began
-	ended  time.Duration // when the last piece ended
-	took   time.Duration // how long that piece took
+	active int           // tasks under way
+	begun  time.Duration // when the last task began
+	ended  time.Duration // when the last task ended
+	took   time.Duration // how long that task took
 	served time.Duration // when the last request of a client ended
 }
 
 const (
-	rareShare  = 0.01  // of the requests take longer than the percentile
-	slowShare  = 0.003 // of the requests may be slow
+	rareShare  = 0.01  // the fraction of requests above the percentile
+	slowShare  = 0.003 // the fraction of requests that may be slow
 	slowFactor = 1.2
-	gain       = 0.1 // by which one request can change a percentile
-	speed      = 0.5 // by which one slow request narrows the window, as a power of e
+	gain       = 0.1 // how much one request can move the estimate of a percentile
+	speed      = 0.5 // one slow request shrinks the window by a factor of about e^speed
 
 	minWindow   = 0.004
-	firstWindow = 0.05 // with which a target begins whose clients it does not know
-	maxWindow   = 4    // enough for any disk; a client that comes back meets as many pieces
+	firstWindow = 0.05 // the initial window
+	maxWindow   = 4    // saturates any disk, and limits what a returning client must wait for
 
-	busyFactor, freeFactor = 0.7, 1.1 // by which one piece changes the window for the processors
+	busyFactor, freeFactor = 0.7, 1.1 // the factors by which one task shrinks or grows throttle.cores
 
 	// idleAfter is the time without a client's request after which a target counts as idle.
 	idleAfter = time.Second
-	// In the first aloneTime of each aloneEvery no piece begins, so that the throttle sees requests that meet none.
+	// No task starts during the first aloneTime of each aloneEvery, so that the throttle can measure undisturbed
+	// requests.
 	aloneEvery = 4 * time.Second
 	aloneTime  = aloneEvery / 20
 )
@@ -103,9 +105,9 @@ func (h *throttle) observe(class int, took, now time.Duration) {
 	}
 }
 
-// begin begins a piece if it may begin now, and returns 0. Else it returns how long to wait, unless another piece ends before.
-// The piece was asked for at a time. One piece begins in each period at least, whatever that costs the clients. If the period is 0,
-// the next piece begins as soon as none is under way.
+// begin starts a task and returns 0 if the throttle allows that now. Otherwise it returns how long to wait; the
+// caller should retry earlier if another task ends. asked is when the caller first tried. At least one task starts
+// in each period, whatever that costs the clients. With a period of 0, a task starts as soon as no other is running.
 func (h *throttle) begin(now, asked, period time.Duration) (wait time.Duration) {
 	idle := now-h.served > idleAfter
 	if idle && h.active >= maxWindow {
@@ -127,7 +129,7 @@ func (h *throttle) begin(now, asked, period time.Duration) (wait time.Duration) 
 	return 0
 }
 
-// delay returns how long the clients' requests keep a piece from beginning.
+// delay returns how long the next task must wait for the sake of client requests.
 func (h *throttle) delay(now time.Duration) time.Duration {
 	if alone := aloneTime - time.Duration(uint64(now)%uint64(aloneEvery)); alone > 0 {
 		return alone
@@ -139,7 +141,7 @@ func (h *throttle) delay(now time.Duration) time.Duration {
 	return h.ended + time.Duration(float64(h.took)*max(1/window-1, 0)) - now
 }
 
-// end ends a piece that took some time. The processors are busy if requests have to wait for them.
+// end records the end of a task and its duration. busy says whether requests are waiting for processors.
 func (h *throttle) end(took, now time.Duration, busy bool) {
 	h.active--
 	h.took, h.ended = took, now

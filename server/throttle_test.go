@@ -12,7 +12,7 @@ import (
 	"rfs/transport/wire"
 )
 
-// A simDisk serves pieces of up to 128 KiB on the channel that is free first.
+// A simDisk serves tasks of up to 128 KiB on the channel that is free first.
 type simDisk struct {
 	free    []time.Duration // when each channel is free
 	latency func(r *rand.Rand) time.Duration
@@ -78,8 +78,8 @@ func (c simClients) String() string {
 	return fmt.Sprintf("%.0f reads of %d KiB a second", c.rate, c.bytes>>10)
 }
 
-// simulate runs a disk with clients and with some callers that always have a piece of background work of 1 MiB. It returns
-// the 99th percentile of the clients' latency, and the pieces done in a second.
+// simulate runs a disk with clients and with some callers that always have a background task of 1 MiB. It returns
+// the 99th percentile of the clients' latency, and the tasks done in a second.
 func simulate(d *simDisk, load simClients, callers int, period, length time.Duration) (p99 time.Duration, rate float64) {
 	r := rand.New(rand.NewPCG(1, 2))
 	var events simEvents
@@ -168,21 +168,21 @@ func TestThrottle(t *testing.T) {
 			{rate: 1000, bytes: 4 << 10}, {rate: 10000, bytes: 4 << 10}, {threads: 4, bytes: 4 << 10}, {threads: 2, bytes: 1 << 20},
 		}},
 	} {
-		_, idle := simulate(disk.make(), simClients{}, 8, piecePeriod, disk.length)
+		_, idle := simulate(disk.make(), simClients{}, 8, taskPeriod, disk.length)
 		t.Logf("%s: %.0f of %.0f MiB/s while it is idle", disk.name, idle, disk.most)
 		if idle < 0.8*disk.most {
 			t.Errorf("%s: background work gets %.0f of %.0f MiB/s while there are no clients", disk.name, idle, disk.most)
 		}
 		for _, load := range disk.loads {
-			without, _ := simulate(disk.make(), load, 0, piecePeriod, disk.length)
-			with, rate := simulate(disk.make(), load, 8, piecePeriod, disk.length)
+			without, _ := simulate(disk.make(), load, 0, taskPeriod, disk.length)
+			with, rate := simulate(disk.make(), load, 8, taskPeriod, disk.length)
 			worst, urgent := simulate(disk.make(), load, 8, noPeriod, disk.length)
 			t.Logf("| %s, %v | %.3g | %.3g | %.1f | %.3g | %.0f |", disk.name, load, without.Seconds()*1e3, with.Seconds()*1e3, rate, worst.Seconds()*1e3, urgent)
 			if float64(with) > 1.2*float64(without) {
 				t.Errorf("%s, %+v: background work raises the 99th percentile from %v to %v", disk.name, load, without, with)
 			}
-			if rate < 0.9/piecePeriod.Seconds() || urgent < 0.2*disk.most {
-				t.Errorf("%s, %+v: %.1f pieces a second, and %.1f urgent ones", disk.name, load, rate, urgent)
+			if rate < 0.9/taskPeriod.Seconds() || urgent < 0.2*disk.most {
+				t.Errorf("%s, %+v: %.1f tasks a second, and %.1f urgent ones", disk.name, load, rate, urgent)
 			}
 		}
 	}
@@ -195,7 +195,7 @@ func TestThrottleOfProcessors(t *testing.T) {
 	now := time.Hour
 	class, _ := classOf(wire.OpRead, 0, 4096)
 	const took = 10 * time.Millisecond
-	// work returns the share of time in which pieces are under way during the last of many.
+	// work returns the share of time in which tasks are under way during the last of many.
 	work := func(busy bool) float64 {
 		begun, idle := now, time.Duration(0)
 		for i := range 100 {
@@ -204,7 +204,7 @@ func TestThrottleOfProcessors(t *testing.T) {
 			}
 			h.observe(class, time.Millisecond, now)
 			for asked := now; ; {
-				pause := h.begin(now, asked, piecePeriod)
+				pause := h.begin(now, asked, taskPeriod)
 				if pause == 0 {
 					break
 				}
@@ -216,14 +216,14 @@ func TestThrottleOfProcessors(t *testing.T) {
 		}
 		return 1 - float64(idle)/float64(now-begun)
 	}
-	if x := work(true); x > 0.02 || x < 0.9*float64(took)/float64(piecePeriod+took) {
+	if x := work(true); x > 0.02 || x < 0.9*float64(took)/float64(taskPeriod+took) {
 		t.Errorf("while requests wait for processors, background work goes on for %.3f of the time", x)
 	}
 	if x := work(false); x < 0.9 {
 		t.Errorf("while they do not, it goes on for %.3f of the time", x)
 	}
 	work(true)
-	if pause := h.begin(now+2*idleAfter, now, piecePeriod); pause != 0 {
+	if pause := h.begin(now+2*idleAfter, now, taskPeriod); pause != 0 {
 		t.Errorf("without clients, it waits for %v", pause)
 	}
 }

@@ -5,7 +5,8 @@ import (
 	"rfs/transport/wire"
 )
 
-// partOf returns where `rfs trace` counts the time of a request that was admitted. Waits for memory, for the map and for the payload are counted apart.
+// partOf returns the category in which `rfs trace` counts the time of an admitted request. Waits for memory, for the
+// map and for the payload are counted separately.
 func partOf(op wire.Op) trace.Part {
 	switch op {
 	case wire.OpAwait: // other clients drop their pages

@@ -16,15 +16,18 @@ const (
 	Superseded         // a repair of a superseded version: the answer is OK, and nothing is stored
 	Stale              // the member holds or promised a higher tag
 	Busy               // another session has the turn
-	Gone               // RETAG of a version that the member does not hold as prepared, or keeps for a leader: the client sends a PREPARE
-	Done               // the write was complete before, maybe under a lower tag
+	// Gone answers a RETAG of a version that the member does not hold as prepared, or that a leader may be
+	// completing. The client must send a new PREPARE.
+	Gone
+	Done // the write was complete before, maybe under a lower tag
 )
 
 // An Ask has the fields of a PREPARE that its admission depends on.
 type Ask struct {
 	ID
 	Session rfs.SessionID
-	Repair  bool // the version is complete, or a leader is completing it: floors and higher tags do not count
+	// Repair exempts the version from floors and higher tags, because it is complete or a leader is completing it.
+	Repair bool
 }
 
 // Admit decides about a PREPARE, given the versions that the member holds of the
@@ -46,7 +49,8 @@ func Admit(a Ask, held []Version, floor rfs.Tag, turn Turn, now time.Time) (v Ve
 	return Accept, highest
 }
 
-// AdmitRetag decides about giving the version old the tag next. A version up to the floor keeps its tag (I4).
+// AdmitRetag decides whether the version old may get the new tag next. A version at or below the floor must keep its
+// tag (invariant I4 in the package doc).
 func AdmitRetag(old ID, next rfs.Tag, session rfs.SessionID, held []Version, floor rfs.Tag, turn Turn, now time.Time) (v Verdict, highest rfs.Tag) {
 	highest = floor
 	for i := range held {
@@ -102,8 +106,8 @@ type Floors struct {
 	order []Stripe // oldest promise first
 }
 
-// NewFloors returns Floors with a floor of its own for up to max stripes. For more, it
-// raises the floor of all stripes to the oldest promise: that refuses more than was promised, never less.
+// NewFloors returns Floors that track up to max stripes individually. Beyond that, the oldest promise is evicted and
+// becomes the floor of all stripes. This is safe, because the member then refuses more than it promised, never less.
 func NewFloors(max int) *Floors {
 	return &Floors{max: max, of: make(map[Stripe]rfs.Tag)}
 }

@@ -21,16 +21,17 @@ func (p FoldPolicy) WithDefaults() FoldPolicy {
 	return FoldPolicy{Overlays: cmp.Or(p.Overlays, 100), Bytes: cmp.Or(p.Bytes, 8<<20), Idle: cmp.Or(p.Idle, 5*time.Second)}
 }
 
-// Weight returns as how many overlays one with so many segments counts: each segment costs readers and leaders memory and time.
+// Weight returns how much an overlay with the given number of segments counts towards FoldPolicy.Overlays. Many
+// segments weigh more, because each costs readers and leaders memory and time.
 func Weight(segments int) int { return 1 + segments/20 }
 
 // Behind reports whether writers of a stripe should wait for its leader, given the Weight of the overlays that came since the leader last tried to fold.
 func (p FoldPolicy) Behind(weight int) bool { return weight/4 > p.Overlays }
 
-// Want reports whether the leader should fold a stripe, given the versions that it
-// holds and the time since the last overlay came. A single overlay without a base stays:
-// its m+1 copies take as much space as the shard and the parity would. So do a few bytes far into a stripe that has
-// no base, as a write into a clone leaves them: a fold would store all the zeros before them.
+// Want reports whether the leader should fold a stripe, given its versions and the time since the last overlay. It
+// leaves two kinds of idle stripes without a base alone, because a fold would save no space. One has a single
+// overlay, whose m+1 copies are as large as the shard and its parity would be. The other has a few bytes at a high
+// offset, as after a write to a clone: a fold would store all the zeros before them.
 func (p FoldPolicy) Want(vs []Version, since time.Duration) bool {
 	base := Base(vs)
 	n, weight, bytes, shards := 0, 0, uint64(0), map[uint8]bool{}

@@ -12,12 +12,12 @@ import (
 type Member struct {
 	Pos      uint8
 	Readable bool // false: the member is being synced, and may have missed or lost writes
-	// Whole, of a member that is not Readable, means that it has every write that
-	// returned. It may still have versions that were dropped without it.
+	// Whole says that a member has every acknowledged write although it is not Readable. It may still have versions
+	// that the others dropped while it was down.
 	Whole bool
 }
 
-// hasReturned reports whether the member has every write that returned.
+// hasReturned reports whether the member has every acknowledged write.
 func (m *Member) hasReturned() bool { return m.Readable || m.Whole }
 
 // A View is the stripe's slot at one epoch, as its leader sees it.
@@ -27,8 +27,8 @@ type View struct {
 	// Absent are the positions without a live target whose target may come back. (A
 	// target that its operator gave up is neither live nor absent.)
 	Absent rfs.ShardSet
-	// Sync makes the Resolver bring members up to date that are not readable: they get
-	// the versions that they lack, and drop those that the others have dropped.
+	// Sync makes the Resolver also update the members that are not readable: they get the versions that they lack,
+	// and drop those that the others have dropped.
 	Sync bool
 }
 
@@ -51,14 +51,14 @@ func (v *View) positions(ok func(*Member) bool) (n int) {
 	return n
 }
 
-// whole reports whether k positions have live members with every write that returned.
+// whole reports whether at least k positions have a live member with every acknowledged write.
 func (v *View) whole() bool { return v.positions((*Member).hasReturned) >= v.K }
 
-// Quorate reports whether the live members are enough to bring a cold slot back: k of
-// them have every write that returned, or each such write reached at least one of them.
-// The second holds with few absent members: the smallest W is one data position and all m
-// parity positions, and a write needs k+1 live members (k if m is 1), so that at most m-1
-// members of W (or 1) missed it.
+// Quorate reports whether the live members are enough to bring a cold slot back. They are if k of them have every
+// acknowledged write, or if so few members are absent that each such write must have reached a live one. The second
+// case follows from two bounds. The smallest write set is one data position and all m parity positions. And a write
+// needs k+1 live members, so at most m-1 members of its write set missed it (for m = 1: k live members, and one
+// missed it).
 func (v *View) Quorate() bool {
 	if v.whole() {
 		return true
@@ -76,11 +76,12 @@ func (v *View) Quorate() bool {
 type Do uint8
 
 const (
-	Query  Do = iota // ask Member which versions it holds; it promises Floor
-	Drop             // Member drops ID (which may be complete there)
-	Repair           // build the part of Version at Member's position from the members From, and store it there, prepared
-	Commit           // Member marks ID complete
-	Answer           // the Resolver has ended: Result
+	Query Do = iota // ask Member which versions it holds; it promises Floor
+	Drop            // Member drops ID (which may be complete there)
+	// Repair builds Member's shard of Version from the members in From, and stores it on Member as prepared.
+	Repair
+	Commit // Member marks ID complete
+	Answer // the Resolver has ended: Result
 )
 
 // An Action is a step for the caller to carry out. It reports each one, except Answer, with an Event.
@@ -89,7 +90,7 @@ type Action struct {
 	Member  int // index in View.Members
 	Floor   rfs.Tag
 	ID      ID
-	Version Version // Repair
+	Version Version // Repair: the version to restore
 	From    []int   // Repair: members that hold the version
 	Blank   bool    // Repair: the position is not in W, and gets a part of length 0
 	Result  Result
@@ -100,7 +101,7 @@ type Event struct {
 	Do      Do
 	Member  int
 	OK      bool
-	Held    []Version // Query
+	Held    []Version // Query: the versions that the member holds
 	Trimmed rfs.Tag   // Query: versions with a lower tag are dead, because of a TRIM
 	Missing bool      // Commit: the member does not hold the version, or not any more
 }
@@ -111,12 +112,12 @@ type Result struct {
 	Newest        rfs.Tag // highest complete version
 	Highest       rfs.Tag // highest tag seen
 	Forward, Back int     // versions made complete, versions dropped
-	Lost          int     // of Back, complete versions that too few members have after a crash
+	Lost          int     // how many of Back were complete, but survived a crash on too few members
 	Stuck         ID      // the lowest version that can neither be completed nor dropped now
 }
 
-// A Plan has the actions that settle one stripe. All Drops come first, then all
-// Repairs, and only then, because of I1, all Commits.
+// A Plan has the actions that settle one stripe. They must run in this order: all Drops, all Repairs, all Commits. A
+// version thus becomes complete only when all live members have it (invariant I1).
 type Plan struct {
 	Drops, Repairs, Commits []Action
 	Unveils                 bool // a drop may make superseded versions visible again: query once more
@@ -153,7 +154,9 @@ func Decide(v *View, floor, trimmed rfs.Tag, held [][]Version) (p Plan) {
 		}
 		switch {
 		case slices.ContainsFunc(complete, s.version.isWriteOf):
-			p.drop(s) // under an older tag: a leader completed it there while its client gave it a higher one
+			// This is the same write under an older tag. A leader completed it here while the client was retagging
+			// it.
+			p.drop(s)
 			continue
 		case s.complete && s.buildable:
 			p.forward(v, s, held)
@@ -166,10 +169,13 @@ func Decide(v *View, floor, trimmed rfs.Tag, held [][]Version) (p Plan) {
 			continue
 		case s.buildable && i > 0 && s.saves(surveyVersion(v, all[i-1], held)):
 			p.forward(v, s, held)
-		case s.witness && !s.onReadable: // only members being synced have it: it was dropped or trimmed while they were away
+		case s.witness && !s.onReadable:
+			// Only syncing members have the version: it was dropped or trimmed while they were down.
 			p.drop(s)
 			continue
-		case s.version.Fold && v.whole(): // all that it has is in the versions below, and it may also have bytes that a TRIM has reached since
+		case s.version.Fold && v.whole():
+			// An unfinished fold adds nothing to the versions below it, and may contain bytes that a TRIM has dropped
+			// since.
 			p.drop(s)
 			continue
 		case s.buildable:
@@ -212,9 +218,11 @@ type state struct {
 	believed   bool // it is complete on a member that is not readable, and the slot is cold
 	base       bool // it is Full, and complete on any member
 	onReadable bool // a readable member holds it
-	witness    bool // a member of W proves that it never was complete: it would have the version, or a later base, and has neither
-	buildable  bool // the members have all its parts, or enough to compute them
-	hopeless   bool // it would not be buildable even with the absent members
+	// witness is true if a member of the write set proves that the version was never complete: otherwise that member
+	// would hold the version or a later base.
+	witness   bool
+	buildable bool // the members have all its parts, or enough to compute them
+	hopeless  bool // it would not be buildable even with the absent members
 }
 
 // surveyVersion sums up version id over the members of v.
@@ -242,7 +250,8 @@ func surveyVersion(v *View, id ID, held [][]Version) (s state) {
 			denied = denied || !slices.ContainsFunc(held[i], s.version.isWriteOf)
 		}
 	}
-	// A member where the client gave the write a higher tag just before a leader completed it with this one proves nothing.
+	// A member that holds the same write under a higher tag does not refute it: the client may have retagged it there
+	// just before a leader completed it.
 	s.complete = s.complete || s.believed && !denied
 	if id.Kind == wire.Full {
 		s.full(v, at)
@@ -252,8 +261,9 @@ func surveyVersion(v *View, id ID, held [][]Version) (s state) {
 	return s
 }
 
-// saves reports whether the version just below is the same write, and complete on too few members to build it. Its client gave it a higher
-// tag on the others while a leader completed it, and may have heard that it is done.
+// saves reports whether this version is needed to preserve the write just below it. That happens when a leader
+// completed a write on some members while the client retagged it on the others. The lower version is then on too few
+// members to be rebuilt, although the client may have been told that the write is done.
 func (s *state) saves(below state) bool {
 	return below.complete && !below.buildable && !s.version.Fold && below.version.isWriteOf(s.version)
 }
@@ -370,7 +380,8 @@ func (r *Resolver) query() (as []Action) {
 	return r.await(as)
 }
 
-// await returns as, or what follows if there is nothing to wait for.
+// await makes the Resolver wait for the given actions, and returns them. If there are none, it moves on to the next
+// step.
 func (r *Resolver) await(as []Action) []Action {
 	r.due, r.missing = len(as), false
 	if r.due == 0 {

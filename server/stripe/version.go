@@ -32,8 +32,9 @@ type Version struct {
 	Segments []wire.Segment
 }
 
-// isWriteOf reports whether b is the same write, perhaps under another tag: a client gives a write a higher one if a target refuses its tag. A fold
-// is no write: it has the tag of one, and all bytes below that, too.
+// isWriteOf reports whether v and b come from the same write. Their tags may differ, because a client retags a write
+// that a target has refused. A fold never matches: it borrows the tag of a write, but also contains all earlier
+// bytes.
 func (v *Version) isWriteOf(b Version) bool {
 	return !v.Fold && v.Tag.Session == b.Tag.Session && v.Tag.Seq == b.Tag.Seq
 }

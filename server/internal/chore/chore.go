@@ -1,5 +1,5 @@
-// Package chore has what a server gives to the rooms that work for it in the background: the
-// cluster map, memory, calls to targets, and its own targets. No subpackage sees more of the server.
+// Package chore is the interface between a server and the packages that do its background work. It gives them the
+// cluster map, memory, calls to targets, and the server's own targets. They see nothing else of the server.
 //
 //	server                       answers requests, and makes one Host
 //	  scrub                      reads and checks all that a target stores
@@ -8,7 +8,7 @@
 //	  peer                       the members of a slot, and the versions that they store
 //	  chore                      Host, Target, Locks
 //
-// A subpackage imports only those below it.
+// Each package imports only those below it in this list.
 package chore
 
 import (
@@ -29,7 +29,7 @@ const (
 	// CallTimeout bounds a call to another target. It is longer than half a lease: a target
 	// that does not answer in that time is declared down.
 	CallTimeout = 5 * time.Second
-	// MaxWait is the longest time that a piece of background work waits for a target's clients.
+	// MaxWait is the longest time that a background task waits for a target's clients.
 	MaxWait = 10 * time.Second
 	// BackgroundTimeout bounds a READ or PREPARE that may have to wait for clients.
 	BackgroundTimeout = MaxWait + 2*CallTimeout
@@ -37,7 +37,7 @@ const (
 	StripeTimeout = 10 * BackgroundTimeout
 )
 
-// A Host is the server in which the rooms work.
+// A Host is the server as its background packages see it.
 type Host struct {
 	Ctx    context.Context // ends when the server is closed
 	Go     func(func())    // starts a goroutine that the server's Close waits for
@@ -82,8 +82,9 @@ func (h *Host) CallFor(ctx context.Context, d time.Duration, m *placement.Map, t
 	return rep, nil
 }
 
-// CallForList calls a target for a list of versions, and hands the reply to use. It offers bufSize bytes, and more if the target needs them:
-// a stripe whose versions cannot be listed could never be folded or synced.
+// CallForList asks a target for a list of versions, and passes the reply to use. It starts with a buffer of bufSize
+// bytes, and retries with a larger one if the list does not fit. Otherwise a stripe with many versions could never be
+// folded or synced.
 func (h *Host) CallForList(ctx context.Context, m *placement.Map, target rfs.TargetID, op wire.Op, hdr []byte, bufSize int, use func(header, list []byte) error) error {
 	buf, err := h.Memory.Get(ctx, bufSize)
 	if err != nil {
@@ -107,7 +108,7 @@ func (h *Host) RefreshIfStale(err error, m *placement.Map) {
 	}
 }
 
-// Buffers takes n buffers of a size. After an error it has taken none.
+// Buffers allocates n buffers of size bytes. If that fails, it releases the ones that it has allocated.
 func (h *Host) Buffers(ctx context.Context, n, size int) (bufs []transport.Buf, err error) {
 	bufs = make([]transport.Buf, n)
 	for i := range bufs {

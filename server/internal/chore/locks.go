@@ -5,7 +5,8 @@ import (
 	"sync"
 )
 
-// Locks are locks by name. Waiting for one ends with its context, so that they suit long work. The zero value is ready.
+// Locks is a set of mutexes, one for each name. A wait for a lock can be cancelled through its context, so a lock may
+// be held for long. The zero value is ready to use.
 type Locks[K comparable] struct {
 	mu   sync.Mutex
 	held map[K]heldLock
@@ -13,7 +14,7 @@ type Locks[K comparable] struct {
 
 type heldLock struct {
 	done chan struct{}
-	ask  func() // asks the holder for the lock; nil: the holder will not be long
+	ask  func() // tells the holder to give way; nil if the holder cannot be preempted
 }
 
 // Lock locks a name, and returns the function that unlocks it.
@@ -22,7 +23,8 @@ func (k *Locks[K]) Lock(ctx context.Context, name K) (unlock func(), err error) 
 	return unlock, err
 }
 
-// LockUntilWanted locks a name. A patient caller gets a context that ends when an impatient one wants the lock.
+// LockUntilWanted locks a name. If patient is true, the holder can be preempted: the returned context is cancelled
+// when a caller that is not patient wants the lock.
 func (k *Locks[K]) LockUntilWanted(ctx context.Context, name K, patient bool) (turn context.Context, unlock func(), err error) {
 	for {
 		k.mu.Lock()

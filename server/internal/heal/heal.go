@@ -1,5 +1,5 @@
-// Package heal restores what a target lacks. It owns the tokens that bound the repairs of a server,
-// and for each target the state of its sync.
+// Package heal restores the versions that a target lacks. It limits the number of concurrent repairs on a server, and
+// tracks each target's progress in catching up with its slots.
 //
 //	Resync     one for each target: compares the slots in which it may have missed writes with the other members,
 //	  |        sends RESOLVE to the leader for each stripe that differs, and reports the slot to the metadata service
@@ -35,7 +35,7 @@ import (
 const (
 	// copiesPerLeader is how many stripes a target repairs at a time in the background, as their leader.
 	copiesPerLeader = 2
-	// maxFound is how many repairs of versions that requests found corrupt may be under way or wait.
+	// maxFound limits the running and queued repairs that RepairSoon has started.
 	maxFound = 256
 	// queryBytes is the first size of the buffer for the answer to a QUERY, in bytes: enough for some 800 overlays.
 	queryBytes = 64 << 10
@@ -44,8 +44,8 @@ const (
 // A Healer makes the Jobs of one server.
 type Healer struct {
 	host    *chore.Host
-	heavy   chan struct{}                  // has a token for each repair and fold that somebody waits for
-	copies  map[rfs.TargetID]chan struct{} // the same for the background work of each target
+	heavy   chan struct{}                  // a semaphore for the repairs and folds that are not throttled
+	copies  map[rfs.TargetID]chan struct{} // a semaphore for each target's background repairs
 	corrupt chore.Locks[corruptShard]      // one repair of a shard at a time
 
 	Repairs, RepairBytes, RepairErrors atomic.Int64
@@ -73,8 +73,9 @@ func New(h *chore.Host, heavy chan struct{}, targets iter.Seq[rfs.TargetID]) *He
 	return x
 }
 
-// RepairSoon runs RepairCorrupt in the background if an error of t's store names a bad block, once for all readers of
-// the version. Beyond maxFound it leaves the version to its next reader, or to the scrub.
+// RepairSoon starts RepairCorrupt in the background if err, an error of t's store, reports a bad block. Several
+// readers of one version start only one repair. If maxFound repairs are pending, it does nothing, and a later reader
+// or the scrub finds the block again.
 func (h *Healer) RepairSoon(t *chore.Target, c wire.Common, err error) {
 	bad, ok := errors.AsType[*chunkstore.CorruptError](err)
 	if !ok {
@@ -120,18 +121,19 @@ func (h *Healer) RepairCorrupt(t *chore.Target, c wire.Common, id stripe.ID) {
 	h.host.Log.Info("corrupt shard repaired", "target", t.Name, "key", c.Key, "version", id.Tag)
 }
 
-// A Job is work on one stripe, under one map. Its methods name a member by its index in View.Members.
+// A Job is the context for work on one stripe, with a fixed cluster map. Its methods identify a member by its index
+// in View.Members.
 type Job struct {
 	stripe.Stripe
 	Slot    peer.Slot
 	View    stripe.View
-	Targets []rfs.TargetID // of View.Members
+	Targets []rfs.TargetID // Targets[i] is the target of View.Members[i]
 
 	host       *chore.Host
 	healer     *Healer
 	tokens     chan struct{} // see StartHeavy
 	background uint8         // FlagBackground if no client waits for the work
-	replace    bool          // repairs replace shards whose bytes have the right checksums
+	replace    bool          // repairs replace a shard even if its checksums are right
 }
 
 // Job returns a Job for a stripe of the slot.
@@ -141,14 +143,14 @@ func (h *Healer) Job(sl peer.Slot, x stripe.Stripe) Job {
 	return j
 }
 
-// InBackground makes the Job a part of the background work of target t: its reads and writes wait for clients.
+// InBackground marks the Job as background work of target t, so that targets throttle its reads and writes.
 func (j *Job) InBackground(t rfs.TargetID) {
 	if j.Slot.Map.Has(placement.Version2) {
 		j.background, j.tokens = wire.FlagBackground, j.healer.copies[t]
 	}
 }
 
-// IsBackground reports whether the Job's reads and writes wait for clients.
+// IsBackground reports whether targets throttle the Job's reads and writes.
 func (j *Job) IsBackground() bool { return j.background != 0 }
 
 // Common returns the common part of a request to a member.
@@ -168,8 +170,8 @@ func (j *Job) AllReadable() bool {
 	return len(j.Targets) == len(j.Slot.Members) && !slices.ContainsFunc(j.View.Members, func(m stripe.Member) bool { return !m.Readable })
 }
 
-// StartHeavy waits until one more repair or fold may begin, since these take much memory. Background work has
-// tokens of its own, because it may have to wait for clients.
+// StartHeavy waits until another repair or fold may begin. Their number is limited because each takes much memory.
+// Background work has a separate limit, so that a throttled repair does not block an urgent one.
 func (j *Job) StartHeavy(ctx context.Context) (unlock func(), err error) {
 	select {
 	case j.tokens <- struct{}{}:
@@ -202,7 +204,8 @@ func (j *Job) Query(ctx context.Context, member int, floor rfs.Tag) (rep wire.Qu
 	return rep, vs, err
 }
 
-// Highest returns the highest tag that the members store or promised, of those that answer.
+// Highest returns the highest tag that any member stores or has promised as its floor. It ignores members that do not
+// answer.
 func (j *Job) Highest(ctx context.Context) rfs.Tag {
 	tags := make([]rfs.Tag, len(j.Targets))
 	_ = parallel.For(len(tags), len(tags), func(i int) error {

@@ -32,7 +32,8 @@ func (j *Job) CheckParity(f *chunkstore.FullVersion) (odd rfs.ShardSet, err erro
 	return odd, nil
 }
 
-// findOdd reads all shards of a Full version, a range at a time, up to the first range that does not fit.
+// findOdd returns the shards of a Full version that are inconsistent with the others. It compares one range at a
+// time, and stops at the first inconsistent range.
 func (j *Job) findOdd(ctx context.Context, f *chunkstore.FullVersion) (odd rfs.ShardSet, err error) {
 	done, err := j.StartHeavy(ctx)
 	if err != nil {
@@ -54,7 +55,7 @@ func (j *Job) findOdd(ctx context.Context, f *chunkstore.FullVersion) (odd rfs.S
 		shards := make([][]byte, j.View.K+j.View.M)
 		for i, m := range j.View.Members {
 			if !f.W.Has(m.Pos) {
-				continue // zeros
+				continue // this shard counts as zeros
 			}
 			got, err := j.ReadExact(ctx, i, f.Tag, uint32(off), uint32(n), bufs[m.Pos])
 			if err != nil {
@@ -73,8 +74,9 @@ func (j *Job) findOdd(ctx context.Context, f *chunkstore.FullVersion) (odd rfs.S
 	return odd, nil
 }
 
-// oddShards returns the shards that do not fit the others, or none. If the others agree without a single shard, it is
-// that one. Else the data counts as right, because that is what readers get. spare has m buffers as long as the longest shard.
+// oddShards returns the shards that are inconsistent with the others. If leaving out one shard makes the rest
+// consistent, it blames that shard. Otherwise it blames the parity, because readers get the data shards. spare is
+// scratch space: m buffers as long as the longest shard.
 func oddShards(code *erasure.Code, shards, spare [][]byte) (odd rfs.ShardSet, err error) {
 	k, m := code.K(), code.M()
 	if err := code.Encode(shards[:k], spare); err != nil {
@@ -102,7 +104,8 @@ func oddShards(code *erasure.Code, shards, spare [][]byte) (odd rfs.ShardSet, er
 	return odd, nil
 }
 
-// fitWithout reports whether the shards without one fit each other. It computes m-1 of them from the k others.
+// fitWithout reports whether the shards are consistent when one is left out. It recomputes m-1 of the rest from the
+// other k, and compares them.
 func fitWithout(code *erasure.Code, shards, spare [][]byte, without int) (bool, error) {
 	var have, want rfs.ShardSet
 	try, count := slices.Clone(shards), 0
@@ -128,7 +131,7 @@ func fitWithout(code *erasure.Code, shards, spare [][]byte, without int) (bool, 
 	return true, nil
 }
 
-// equalPadded reports whether a, with zeros at its end, is b.
+// equalPadded reports whether b equals a followed by any number of zeros.
 func equalPadded(a, b []byte) bool {
 	rest, ok := bytes.CutPrefix(b, a)
 	return ok && len(bytes.TrimLeft(rest, "\x00")) == 0

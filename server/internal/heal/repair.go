@@ -45,7 +45,7 @@ func (j *Job) Repair(ctx context.Context, a stripe.Action, stored [][]stripe.Ver
 	return j.rebuild(ctx, a, stored)
 }
 
-// repairStored rebuilds a version that a member stores, without the positions in except.
+// repairStored rebuilds a version that the member already stores. It does not read from the positions in except.
 func (j *Job) repairStored(ctx context.Context, member int, id stripe.ID, except rfs.ShardSet) error {
 	a := stripe.Action{Do: stripe.Repair, Member: member, ID: id}
 	stored := make([][]stripe.Version, len(j.Targets))
@@ -72,7 +72,7 @@ func (j *Job) repairStored(ctx context.Context, member int, id stripe.ID, except
 	return j.Repair(ctx, a, stored)
 }
 
-// sendRepair stores the version of a on its member, which lacks it.
+// sendRepair calls SendVersion, and counts the result in the repair statistics.
 func (j *Job) sendRepair(ctx context.Context, a stripe.Action, n int, buf transport.Buf, segs []wire.Segment, crcs []uint32) error {
 	if err := j.SendVersion(ctx, a, n, buf, segs, crcs); err != nil {
 		j.healer.RepairErrors.Add(1)
@@ -83,7 +83,7 @@ func (j *Job) sendRepair(ctx context.Context, a stripe.Action, n int, buf transp
 	return nil
 }
 
-// SendVersion stores the version of a on its member.
+// SendVersion sends a.Version to a.Member in a PREPARE with FlagRepair.
 func (j *Job) SendVersion(ctx context.Context, a stripe.Action, n int, buf transport.Buf, segs []wire.Segment, crcs []uint32) error {
 	p := wire.Prepare{Common: j.Common(a.Member), Tag: a.ID.Tag, W: a.Version.W, Length: uint32(n)}
 	p.Flags = wire.FlagRepair | j.background
@@ -184,9 +184,9 @@ func (j *Job) sources(a stripe.Action, stored [][]stripe.Version) (src map[uint8
 	return src, size
 }
 
-// Reconstruct fills dst with the part at position pos of the Full version of a tag. src
-// has a member for each position that has its part; positions outside of w are zeros. It
-// leaves out sources that fail, as long as k are left.
+// Reconstruct computes the shard at position pos of the Full version with the given tag, into dst. src maps each
+// available position to the member that stores it. Positions outside the write set w count as zeros. Sources that
+// fail are skipped as long as k remain.
 func (j *Job) Reconstruct(ctx context.Context, tag rfs.Tag, w rfs.ShardSet, src map[uint8]int, pos uint8, dst []byte) error {
 	code, err := erasure.New(j.View.K, j.View.M)
 	if err != nil {
@@ -214,7 +214,7 @@ func (j *Job) Reconstruct(ctx context.Context, tag rfs.Tag, w rfs.ShardSet, src 
 	return nil
 }
 
-// readParts reads a range of k parts other than pos into shards, side by side. If some fail, it reads others instead.
+// readParts reads one range of k shards other than pos in parallel. If a read fails, it tries another shard.
 func (j *Job) readParts(ctx context.Context, tag rfs.Tag, w rfs.ShardSet, src map[uint8]int, pos uint8, bad *rfs.ShardSet, off, n uint32, bufs []transport.Buf, shards [][]byte) (have rfs.ShardSet, err error) {
 	var left []uint8
 	count := 0
@@ -226,7 +226,7 @@ func (j *Job) readParts(ctx context.Context, tag rfs.Tag, w rfs.ShardSet, src ma
 		if w.Has(p) {
 			left = append(left, p)
 		} else if count < j.View.K {
-			have.Add(p) // zeros
+			have.Add(p) // this shard counts as zeros, and needs no read
 			count++
 		}
 	}
@@ -296,8 +296,9 @@ func (j *Job) readVersion(ctx context.Context, member int, id stripe.ID, want ui
 	return o, peer.CheckPayload(&p, segs, o.crcs, o.buf.Bytes()[:o.n])
 }
 
-// repairOverlay copies a Partial version. It takes it from a member of the same position or
-// from one of a parity position; or, for a parity position, from all data positions of W.
+// repairOverlay copies a Partial version to a member. The source is a member at the same position or a parity member,
+// which has all of the overlay's bytes. Failing that, a parity member's copy is assembled from the data members of
+// the write set.
 func (j *Job) repairOverlay(ctx context.Context, a stripe.Action, stored [][]stripe.Version) error {
 	pos, k := j.View.Members[a.Member].Pos, uint8(j.View.K)
 	want := uint8(wire.AllShards)
@@ -321,7 +322,7 @@ func (j *Job) repairOverlay(ctx context.Context, a stripe.Action, stored [][]str
 	return j.assembleOverlay(ctx, a, stored)
 }
 
-// assembleOverlay makes a parity position's overlay out of the data positions'.
+// assembleOverlay builds a parity member's overlay by joining the segments that the data members store.
 func (j *Job) assembleOverlay(ctx context.Context, a stripe.Action, stored [][]stripe.Version) error {
 	size := 0
 	for _, h := range a.From {

@@ -21,7 +21,8 @@ import (
 )
 
 const (
-	SyncSlots = 4 // slots of a target that are synced at a time, not counting less endangered ones
+	// SyncSlots is how many slots a target syncs at a time. A more endangered slot may exceed it: see mayBegin.
+	SyncSlots = 4
 	// absentTicks is how many ticks a member waits for absent members, which may have the only
 	// copies of writes that it lost. Then it goes on without them, and fsync of these writes
 	// fails: see placement.Map.Lost.
@@ -33,14 +34,14 @@ type ResyncOptions struct {
 	Meta interface {
 		SlotsSynced(ctx context.Context, t rfs.TargetID, slots []placement.SlotEpoch) (rfs.Epoch, error)
 	}
-	// Scrub hears of the versions that the target has got back, and when it is in sync in all slots.
+	// Scrub is notified of each version that the target gets back, and when the target is in sync in all slots.
 	Scrub interface {
 		Restored([]chunkstore.BadVersion)
 		InSync()
 	}
-	Lease   func() time.Duration // of the target, as the metadata service last gave it
+	Lease   func() time.Duration // returns the length of the target's current lease
 	MapLock sync.Locker          // the server's map stays the same while it is held
-	Stripes int                  // of a slot that are synced at a time
+	Stripes int                  // how many stripes of a slot are synced at a time
 }
 
 // A Resync brings a target up to date: it syncs the slots in which the target is a member that may have missed
@@ -52,25 +53,26 @@ type Resync struct {
 	changed chan struct{} // the map changed
 
 	Syncing          atomic.Int64 // slots still to be synced
-	Synced, Compared atomic.Int64 // slots and stripes so far
+	Synced, Compared atomic.Int64 // count the slots synced and the stripes compared
 
-	// Only Run's goroutine uses these. Work runs on other goroutines, which send what they have done as events.
+	// Only Run's goroutine uses the following fields. Workers send their results to it through events.
 	events    chan func()
 	work      sync.WaitGroup
-	running   map[peer.SlotRef]int       // slots that are being compared, with the members that each could lose when that began
+	running   map[peer.SlotRef]int       // the slots being compared, each with its Endangered.spare at the start
 	rest      map[peer.SlotRef]time.Time // slots that are not compared before this time
-	ready     []comparison               // to be reported
+	ready     []comparison               // compared slots that are not yet reported to the metadata service
 	reporting bool
 	sweeping  bool
-	looked    *placement.Map // by which strays were dropped last, or could not be
-	swept     *placement.Map // by which all strays were dropped
+	looked    *placement.Map // the map of the last call of dropStrays, successful or not
+	swept     *placement.Map // the map of the last successful call of dropStrays
 
 	mu        sync.Mutex               // guards all below
 	takeovers map[peer.SlotRef]int     // takeovers under way: the target takes no PREPARE in these slots yet
-	absences  map[peer.SlotRef]absence // of slots that are being synced
+	absences  map[peer.SlotRef]absence // the absent members that each syncing slot waits for
 }
 
-// A comparison is a slot that was compared, and the epoch in which the target had come up by then.
+// A comparison records that a slot has been compared. since is the epoch in which the target had last come up; it
+// shows whether the target has restarted since the comparison.
 type comparison struct {
 	placement.SlotEpoch
 	since rfs.Epoch
@@ -129,7 +131,8 @@ func (r *Resync) step(now time.Time) (wait time.Duration) {
 	return wait
 }
 
-// mayBegin reports whether the target may begin with a slot that can lose so many members. Less endangered slots are not in its way.
+// mayBegin reports whether the target may start to sync a slot that can tolerate spare more member failures. Only
+// running syncs of equally or more endangered slots count against the limit.
 func (r *Resync) mayBegin(spare int) bool {
 	n := 0
 	for _, other := range r.running {
@@ -140,7 +143,7 @@ func (r *Resync) mayBegin(spare int) bool {
 	return n < SyncSlots
 }
 
-// do runs work on a goroutine of its own, and then the function that it returns on that of Run.
+// do runs work on a new goroutine. The function that work returns then runs on Run's goroutine.
 func (r *Resync) do(work func() (then func())) {
 	r.work.Go(func() {
 		then := work()
@@ -164,15 +167,15 @@ func (r *Resync) compare(x Endangered) {
 				r.report()
 				return
 			}
-			// Slots that fail slowly leave half of the time to the others.
+			// Wait at least as long as the failed attempt took, so that this slot cannot starve the others.
 			r.rest[x.SlotRef] = time.Now().Add(max(r.host.Tick, time.Since(began)))
 			r.host.Log.Debug("slot not synced yet", "target", r.t.Name, "pool", x.Pool, "slot", x.Slot, "err", err)
 		}
 	})
 }
 
-// report reports the slots that are ready. Each report changes the map for everyone, so all slots that get ready
-// during one share the next.
+// report tells the metadata service which slots are now in sync. Each report changes the map of the whole cluster, so
+// only one runs at a time, and the slots that finish meanwhile are batched into the next.
 func (r *Resync) report() {
 	if r.reporting || len(r.ready) == 0 {
 		return
@@ -182,7 +185,8 @@ func (r *Resync) report() {
 	r.do(func() func() {
 		r.reportSynced(batch)
 		return func() {
-			for _, c := range batch { // the map may still show it, if it changed or the service did not answer
+			// The map may still show a slot as syncing, if the slot has changed or the service did not answer.
+			for _, c := range batch {
 				r.rest[peer.SlotRef{Pool: c.Pool, Slot: c.Slot}] = time.Now().Add(r.host.Tick)
 			}
 			r.reporting = false
@@ -200,7 +204,7 @@ func (r *Resync) sweep(m *placement.Map) {
 	})
 }
 
-// An Endangered slot can lose spare more members without losing data.
+// Endangered records a degraded slot, and how many more member failures it can tolerate without losing data.
 type Endangered struct {
 	peer.SlotRef
 	spare int
@@ -242,8 +246,8 @@ func (r *Resync) syncSlot(ctx context.Context, ref peer.SlotRef) (c comparison, 
 	return comparison{up, m.Target(r.t.ID).Since}, err
 }
 
-// reportSynced tells the metadata service in which slots the target is in sync, until the map
-// shows it. It leaves out slots that changed meanwhile so that they must be compared again.
+// reportSynced tells the metadata service in which slots the target is in sync, and repeats that until the map shows
+// it. It skips a slot that has changed in a way that requires a new comparison.
 func (r *Resync) reportSynced(list []comparison) {
 	for m := r.host.Map(); m.IsUp(r.t.ID); m = r.host.Map() {
 		var left []comparison
@@ -269,15 +273,15 @@ func (r *Resync) reportSynced(list []comparison) {
 	}
 }
 
-// An absence has the positions of a slot whose targets are absent, and since when a target waits for them.
+// An absence records which positions of a slot have an absent target, and when this target began to wait for them.
 type absence struct {
 	absent rfs.ShardSet
-	up     rfs.Epoch // epoch in which the waiting target came up; after a new start it waits anew
+	up     rfs.Epoch // the epoch in which this target came up; a restart resets the wait
 	since  time.Time
 }
 
-// stillWaits reports whether the target still waits for absent targets of the slot. It waits for
-// the same ones up to a limit. up is the epoch in which the target came up.
+// stillWaits reports whether the target should keep waiting for the absent members of a slot. The wait lasts for
+// limit. It starts again when the set of absent members changes, or up, the epoch in which the target came up.
 func (r *Resync) stillWaits(ref peer.SlotRef, absent rfs.ShardSet, up rfs.Epoch, limit time.Duration) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -360,9 +364,9 @@ func (r *Resync) compareSlot(ctx context.Context, sl peer.Slot) error {
 	}
 }
 
-// inDoubt reports whether some members of W lack a version that others store, and that is not
-// complete on a readable member. W includes this member, number me. Such a version may be complete
-// without anybody knowing, or dropped. A version that all of W store is a write under way.
+// inDoubt reports whether the stripe has a version of unknown fate whose write set includes member me. That is a
+// version which is complete on no readable member, and which only a part of its write set stores: it may have been
+// committed, or dropped. If the whole write set stores it, it is just a write in progress.
 func inDoubt(v *stripe.View, stored [][]stripe.Version, me int) bool {
 	has := func(i int, id stripe.ID) bool {
 		return slices.ContainsFunc(stored[i], func(x stripe.Version) bool { return x.ID == id })
@@ -382,9 +386,8 @@ func inDoubt(v *stripe.View, stored [][]stripe.Version, me int) bool {
 	return false
 }
 
-// dropStrays drops the shards of slots and positions that the target does not have any
-// more by map m. It looks only at slots that changed since the map swept, for which all were
-// dropped before. It returns m, or swept if it could not finish.
+// dropStrays drops the shards that map m no longer assigns to the target. swept is the map of the last successful
+// call; only slots that have changed since then are scanned. It returns m if it finishes, and otherwise swept.
 func (r *Resync) dropStrays(m, swept *placement.Map) *placement.Map {
 	for sl := range peer.All(m) {
 		if was, ok := peer.Find(swept, sl.Pool.ID, sl.ID); ok && was.Epoch == sl.Epoch {
@@ -397,7 +400,7 @@ func (r *Resync) dropStrays(m, swept *placement.Map) *placement.Map {
 			}
 			if pos := int(sh.Key.Shard); pos == member || pos == incoming {
 				if member < 0 || incoming < 0 {
-					break // the target has one position here, and its first shard tells that of all
+					break // all shards in this slot have the same position, so the first one decides
 				}
 				continue
 			}
@@ -410,7 +413,8 @@ func (r *Resync) dropStrays(m, swept *placement.Map) *placement.Map {
 	return m
 }
 
-// dropStray drops a shard that the target should not have as of sl. Later the slot may come back to the target, with writes.
+// dropStray drops a shard that sl does not assign to the target. It fails if the slot has changed since, because the
+// slot may have returned to the target and received new writes.
 func (r *Resync) dropStray(sl peer.Slot, key rfs.ShardKey) error {
 	r.opts.MapLock.Lock()
 	defer r.opts.MapLock.Unlock()
@@ -420,7 +424,7 @@ func (r *Resync) dropStray(sl peer.Slot, key rfs.ShardKey) error {
 	return r.t.Store.DropShard(key)
 }
 
-// Lacked returns the versions that member i lacks by a plan.
+// Lacked returns the versions that plan p repairs on member i.
 func Lacked(p *stripe.Plan, ref peer.SlotRef, x stripe.Stripe, v *stripe.View, i int) (lacked []chunkstore.BadVersion) {
 	for _, a := range p.Repairs {
 		if a.Member == i && !a.Blank {

@@ -10,11 +10,10 @@ import (
 	"rfs/transport/wire"
 )
 
-// reportOnce reports slots to the metadata service and fetches the new map. With that
-// map, positions that moved to the target are its own. The old members may not have the
-// map yet, and still serve readers that do not have it either. These readers must not
-// miss a write. So the target takes no writes there before the old member has the new
-// map, or before half a lease is over: then that member has the map or is fenced.
+// reportOnce reports synced slots to the metadata service and fetches the new map, in which the target replaces the
+// old member of each position that was moving to it. An old member with the old map may still serve readers with the
+// old map, and these must not miss a write. So the target refuses writes in such a slot until the old member has the
+// new map. It waits for half a lease at most, because by then the old member either has the map or is fenced.
 func (r *Resync) reportOnce(m *placement.Map, up []placement.SlotEpoch) (rfs.Epoch, error) {
 	olds := map[peer.SlotRef]rfs.TargetID{}
 	for _, x := range up {
@@ -58,7 +57,8 @@ func (r *Resync) hasMap(t rfs.TargetID, e rfs.Epoch) bool {
 	return err == nil && st.MapEpoch >= e
 }
 
-// deferWrites adds n to the takeovers of a slot under way. While there are any, the target takes no writes there.
+// deferWrites adds n to the slot's count of running takeovers. The target refuses writes to the slot while the count
+// is positive.
 func (r *Resync) deferWrites(ref peer.SlotRef, n int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -11,8 +11,9 @@ import (
 	"rfs/transport/wire"
 )
 
-// MissingEnd settles the stripe, rebuilds the data shards of its base that no member has, and returns the file offset behind their last
-// byte that is not zero, or 0. The leader's own extent counts the bytes of overlays.
+// MissingEnd returns the file offset at which the stripe's missing data shards end, not counting trailing zeros, or 0
+// if they are empty. It settles the stripe, and rebuilds the data shards of the base that no member has. Bytes in
+// overlays are left out, because the leader's own extent covers them.
 func (ld *Leader) MissingEnd(ctx context.Context, t *chore.Target, j heal.Job, layout rfs.Layout) (end int64, err error) {
 	f := ld.newFolding(t, j)
 	unlock, err := f.locks.Lock(ctx, f.Stripe)
@@ -57,7 +58,8 @@ func (ld *Leader) MissingEnd(ctx context.Context, t *chore.Target, j heal.Job, l
 	return end, nil
 }
 
-// clearPunched clears the bytes of a base's data shard that complete overlays among vs have made zeros, as truncations do.
+// clearPunched zeroes the ranges of b, the base's data shard at pos, that later complete overlays have zeroed.
+// Truncations write such overlays.
 func clearPunched(b []byte, pos uint8, base stripe.ID, vs []stripe.Version) {
 	for _, v := range vs {
 		for _, g := range v.Segments {

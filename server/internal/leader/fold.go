@@ -61,15 +61,15 @@ func (ld *Leader) Fold(ctx context.Context, t *chore.Target, j heal.Job) error {
 	return nil
 }
 
-// A folding has a whole stripe in memory: for a fold, a gathered write or a repack.
+// A folding holds a whole stripe in memory while the leader writes it: for a fold, a gathered write or a repack.
 type folding struct {
 	work
 	t        *chore.Target
-	key      rfs.ShardKey // of the leader's own shard
+	key      rfs.ShardKey // the key of the leader's own shard
 	base     stripe.Version
-	overlays []stripe.Version // complete, in order
+	overlays []stripe.Version // the complete overlays, in the order of their tags
 	id       stripe.ID
-	length   []uint32 // of each position's new version
+	length   []uint32 // the length of the new version at each position
 	shards   []transport.Buf
 }
 
@@ -122,7 +122,8 @@ func (f *folding) settleAll(ctx context.Context) ([]stripe.Version, error) {
 	if err != nil {
 		return nil, err
 	}
-	for forward := 1; forward > 0; { // f.stored is as it was before that
+	// Repeat until a round completes no version, because f.stored shows the state at the start of the round.
+	for forward := 1; forward > 0; {
 		res, err := f.resolveLocked(ctx, stripe.Highest(vs))
 		if err != nil {
 			return nil, err
@@ -132,13 +133,14 @@ func (f *folding) settleAll(ctx context.Context) ([]stripe.Version, error) {
 	return peer.Stored(f.t.Store, f.key)
 }
 
-// setLengths checks that all members have the base, and computes the lengths of the new shards. Zeros at the end of a shard are no part of it: a
-// truncation wrote them, and the ends of shards tell the size of a file whose writer died.
+// setLengths checks that all members have the base, and computes the lengths of the new shards. Zeros that a
+// truncation wrote at the end of a shard are cut off, because the size of a file whose writer died is recovered from
+// the lengths of its shards.
 func (f *folding) setLengths() error {
 	f.length = make([]uint32, f.View.K+f.View.M)
 	for i := range f.View.K {
 		if f.base.W.Has(uint8(i)) {
-			f.length[i] = f.base.Length // the most that it can be; a live member's own length follows
+			f.length[i] = f.base.Length // an upper bound; live members give the exact length below
 		}
 	}
 	for i, m := range f.View.Members {
@@ -201,7 +203,8 @@ func (f *folding) run(ctx context.Context) error {
 	return f.tellAll(ctx, wire.OpCommit)
 }
 
-// tellAll sends COMMIT or ABORT of the new version to all members. No member may have got a COMMIT before an ABORT.
+// tellAll sends a COMMIT or an ABORT of the new version to all members. The caller must not abort once any member may
+// have received a COMMIT.
 func (f *folding) tellAll(ctx context.Context, op wire.Op) error {
 	return f.eachMember(func(i int) error { _, err := f.sendCommitOrAbort(ctx, i, op, f.id); return err })
 }
@@ -211,8 +214,9 @@ func (f *folding) eachMember(do func(member int) error) error {
 	return parallel.For(len(f.Targets), len(f.Targets), do)
 }
 
-// checkTrims returns ErrCannotFold if a TRIM has reached the member since the stripe was settled. It may have dropped versions
-// after the leader read them, and before a data target merged its own. A later TRIM cannot split what the fold has merged.
+// checkTrims returns ErrCannotFold if a TRIM has reached the member since the stripe was settled. Such a TRIM may
+// have dropped versions after the leader read them but before a data target merged its own copies, so that data and
+// parity would disagree. A TRIM after this check cannot split the merged version.
 func (f *folding) checkTrims(ctx context.Context, member int) error {
 	rep, _, err := f.Query(ctx, member, rfs.Tag{})
 	if err == nil && f.trimmed.Less(rep.Trimmed) {

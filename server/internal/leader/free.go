@@ -13,9 +13,10 @@ import (
 	"rfs/transport/wire"
 )
 
-// Free frees the stripes of a sealed object in the job's slot, for the metadata leader. It writes what a client writes
-// for a hole: a Full version without bytes, or zeros up to the stripe's end, which the next fold cuts off. So members
-// that are away catch up as after any write. It visits only stripes that exist, and passes over those that it has freed.
+// Free frees stripes of a sealed object in the job's slot, at the request of the metadata leader. It punches a hole
+// as a client would: it writes an empty Full version, or zeros up to the stripe's end, which the next fold cuts off.
+// Members that are down therefore catch up as after any write. Stripes that do not exist or are already freed are
+// skipped.
 func (ld *Leader) Free(ctx context.Context, t *chore.Target, j heal.Job, r *wire.Free) error {
 	size := uint64(j.Slot.Pool.Layout(0).StripeSize())
 	first := rfs.ShardKey{Inode: j.Inode, Stripe: uint32(r.From / size)}
@@ -77,7 +78,8 @@ func (f *folding) shorten(ctx context.Context, keep int64) error {
 	return f.tellAll(ctx, wire.OpCommit)
 }
 
-// spaceOf returns the space that a store takes for a shard of a length: a power of two of blocks.
+// spaceOf returns the disk space that a shard of the given length takes. A store rounds the number of blocks up to a
+// power of two.
 func spaceOf(length uint32) (space uint32) {
 	for space < length {
 		space = max(2*space, rfs.BlockSize)
@@ -85,8 +87,8 @@ func spaceOf(length uint32) (space uint32) {
 	return space
 }
 
-// longestShard returns how long the longest data shard is at most, by the versions of a parity target. A version that
-// may still be dropped shortens nothing.
+// longestShard returns an upper bound for the length of the data shards, given the versions on a parity target. A
+// version that may still be dropped never lowers the bound.
 func longestShard(vs []stripe.Version, k int) uint32 {
 	lengths := make([]uint32, k)
 	for _, v := range vs {

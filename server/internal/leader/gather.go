@@ -18,21 +18,22 @@ import (
 	"rfs/transport/wire"
 )
 
-// Clients that write the records of a file by turns have a part of each stripe. The slot's leader writes these stripes for them, so that the bytes need
-// no overlays and no fold:
+// When several clients write interleaved records to one file, each of them has only a part of each stripe. The slot's
+// leader can gather the parts and write the stripe as a whole, which avoids overlays and a fold:
 //
 //	Announce          a client says which part it has, and waits until others have the rest
-//	Part.Take         the leader pulls the bytes into its memory. The client waits for no other one meanwhile: each has memory for a few parts only
+//	Part.Take         the leader pulls the bytes into its memory. This must not wait for other clients,
+//	                  because a client has memory for only a few parts
 //	writeGathered     the leader sends all members a Full version, as a client would
 //	Part.Result       the client waits for that
 //
-// The version has the lowest tag of the clients' requests. A client whose request fails or is not answered writes its bytes itself, with a higher tag. So they
-// lie above the leader's version, if that is stored later.
+// The version gets the lowest tag of the clients' requests. If a client's request fails or times out, the client
+// writes its bytes itself with a higher tag. They therefore win even if the leader's version is stored later.
 
 const (
 	// announceTime is how long a client's part waits for the rest of the stripe.
 	announceTime = 500 * time.Millisecond
-	// gatherTime bounds the time from then on until all members have the stripe.
+	// gatherTime limits the time from the last announcement until all members have stored the stripe.
 	gatherTime = 2 * time.Second
 )
 
@@ -46,8 +47,8 @@ var (
 // gatherings are the stripes that clients have announced parts of.
 type gatherings struct {
 	mu    sync.Mutex
-	open  map[gatherKey]*gathering // those that lack parts
-	whole map[rfs.Tag]*gathering   // the others, by the tag of each part
+	open  map[gatherKey]*gathering // stripes that still wait for announcements
+	whole map[rfs.Tag]*gathering   // fully announced stripes, by the tag of each part
 }
 
 type gatherKey struct {
@@ -56,9 +57,10 @@ type gatherKey struct {
 }
 
 type gathering struct {
-	epoch rfs.Epoch // of the slot
+	epoch rfs.Epoch // the slot's epoch
 	parts []*gatherPart
-	ready chan struct{} // closed when the parts are the whole stripe, and there is memory for it; or when there is none
+	// ready is closed when all parts are announced and the stripe's buffers are allocated, or when err is set.
+	ready chan struct{}
 
 	mu      sync.Mutex // guards the next three
 	shards  []transport.Buf
@@ -71,8 +73,9 @@ type gathering struct {
 }
 
 type gatherPart struct {
-	tag  rfs.Tag
-	segs []wire.Segment // once the stripe is whole: those whose bytes are not in its memory yet; guarded by mu
+	tag rfs.Tag
+	// segs are the part's segments. Take removes each one when its bytes have arrived, under the gathering's mu.
+	segs []wire.Segment
 }
 
 // A Part is one client's part of a stripe whose parts are all announced.
@@ -96,7 +99,7 @@ func (ld *Leader) Announce(ctx context.Context, jan *Janitor, j heal.Job, tag rf
 	part := &gatherPart{tag, peer.AppendSegments(nil, segs)}
 	x := &ld.gatherings
 	x.mu.Lock()
-	if jan.newOverlays(key.Stripe) > 0 { // with mu held, so that none comes unseen
+	if jan.newOverlays(key.Stripe) > 0 { // checked under mu, so that no overlay can slip in unnoticed
 		x.mu.Unlock()
 		return ErrOverlaid
 	}
@@ -135,7 +138,8 @@ func (ld *Leader) Announce(ctx context.Context, jan *Janitor, j heal.Job, tag rf
 	return g.err
 }
 
-// withdraw takes a part back. It returns false if its stripe is whole, or not to be gathered.
+// withdraw removes an announced part. It returns false if it is too late, because all parts are announced or the
+// gathering was cancelled.
 func (x *gatherings) withdraw(g *gathering, key gatherKey, tag rfs.Tag) bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -148,7 +152,7 @@ func (x *gatherings) withdraw(g *gathering, key gatherKey, tag rfs.Tag) bool {
 	return true
 }
 
-// isWhole reports whether the parts are each byte of the stripe, once. x.mu is held.
+// isWhole reports whether the parts cover each byte of the stripe exactly once. The caller holds gatherings.mu.
 func (g *gathering) isWhole(pool *placement.Pool) bool {
 	k, unit := pool.Scheme.K, int64(pool.Unit)
 	left := int64(k) * unit
@@ -186,7 +190,7 @@ func (pt Part) Result(ctx context.Context, hdr []byte) ([]byte, error) {
 	}
 }
 
-// Take copies the next bytes of the part to their places.
+// Take copies p, the next bytes of the part, into the stripe's buffers.
 func (pt Part) Take(p []byte) error {
 	g := pt.g
 	part := g.parts[slices.IndexFunc(g.parts, func(p *gatherPart) bool { return p.tag == pt.tag })]
@@ -266,7 +270,8 @@ func (x *gatherings) forget(g *gathering) {
 	}
 }
 
-// writeParts writes the stripe to all members, or has them drop it. Meanwhile nobody settles the stripe, so that no member gets a COMMIT.
+// writeParts writes the gathered stripe to all members, and aborts it if that fails. It holds the stripe's lock, so
+// that no concurrent Resolve can commit the version before the abort.
 func (f *folding) writeParts(ctx context.Context, g *gathering) error {
 	unlock, err := f.locks.Lock(ctx, f.Stripe)
 	if err != nil {
@@ -297,7 +302,8 @@ func (f *folding) writeParts(ctx context.Context, g *gathering) error {
 	return nil
 }
 
-// sendGathered sends a member its shard of the stripe, and returns the page number of the answer.
+// sendGathered sends a member its shard of the stripe. It returns the number of the newest page in a client's cache
+// that the write has outdated (see server/pages.go).
 func (f *folding) sendGathered(ctx context.Context, member int, others []rfs.Tag) (page uint64, err error) {
 	p := wire.Prepare{Common: f.Common(member), Tag: f.id.Tag}
 	p.Session = f.id.Tag.Session

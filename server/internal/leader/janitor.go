@@ -19,8 +19,8 @@ import (
 	"rfs/transport/wire"
 )
 
-// A Janitor has the backlog of one target: the stripes that changed lately. A dead writer may have left prepared
-// versions in them, and their overlays may be worth folding.
+// A Janitor cleans up after the writes on one target. It keeps a backlog of recently changed stripes, has the
+// versions settled that dead writers left prepared, and folds overlays.
 type Janitor struct {
 	host         *chore.Host
 	leader       *Leader
@@ -29,7 +29,7 @@ type Janitor struct {
 	fold         stripe.FoldPolicy
 	resolveAfter time.Duration
 	wake         chan struct{}
-	loaded       chan struct{} // closed when the backlog has what was stored before the server started
+	loaded       chan struct{} // closed when load has added the stripes from before the server's start
 
 	mu    sync.Mutex // guards items; taken after gatherings.mu
 	items map[stripe.Stripe]item
@@ -40,12 +40,13 @@ type item struct {
 	pool     rfs.PoolID
 	slot     rfs.SlotID
 	shard    uint8
-	last     time.Time // of its last PREPARE
-	overlays int       // that came since the janitor last looked, by stripe.Weight
+	last     time.Time // the time of the stripe's last PREPARE
+	overlays int       // the stripe.Weight of the overlays since the janitor's last visit
 	due      bool      // the janitor looks at it next time, whatever its age
 }
 
-// NewJanitor returns the Janitor of a target. It has versions settled that are still prepared at the age of resolveAfter.
+// NewJanitor returns the Janitor of a target. It asks the leader to settle any version that is still prepared after
+// resolveAfter.
 func NewJanitor(ld *Leader, h *heal.Healer, t *chore.Target, fold stripe.FoldPolicy, resolveAfter time.Duration) *Janitor {
 	return &Janitor{
 		host: ld.host, leader: ld, healer: h, t: t, fold: fold, resolveAfter: resolveAfter,
@@ -87,8 +88,9 @@ func (j *Janitor) Backlog() int {
 	return len(j.items)
 }
 
-// AwaitsFold reports whether a client has to send its overlay again later, because this target leads the slot and is behind with
-// the stripe's folds. The wait ends with the janitor's next try, also if that fails: writes go on while a member is being synced.
+// AwaitsFold reports whether the target should push back on a client's overlay, because it leads the slot and its
+// folds have fallen behind. The client then retries later. The janitor's next attempt to fold lifts the block even if
+// it fails, so that writes go on while a member is being synced.
 func (j *Janitor) AwaitsFold(sl peer.Slot, p *wire.Prepare) bool {
 	return p.Kind() == wire.Partial && p.Session != 0 && p.Flags&wire.FlagRepair == 0 &&
 		j.fold.Behind(j.newOverlays(peer.StripeOf(p.Key))) && sl.LeaderID() == j.t.ID
@@ -124,7 +126,8 @@ func (j *Janitor) dueItems(quiet time.Duration, now time.Time) map[stripe.Stripe
 	return due
 }
 
-// finishItem removes an item that is done, unless the stripe changed meanwhile. It postpones one that is not.
+// finishItem removes a finished item from the backlog, unless its stripe has changed meanwhile. It postpones an
+// unfinished item.
 func (j *Janitor) finishItem(s stripe.Stripe, was item, done bool) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -162,10 +165,11 @@ func (j *Janitor) Run() {
 	}
 }
 
-// settleParallel is how many stripes Settle has settled at a time.
+// settleParallel is how many stripes Settle works on at a time.
 const settleParallel = 16
 
-// Settle has the prepared versions of some files settled now, whose writers are dead and fenced. The ranges are in ascending order.
+// Settle settles the prepared versions of the given files without the usual delay. The files' writers must be dead
+// and fenced, and the ranges in ascending order.
 func (j *Janitor) Settle(ctx context.Context, files []rfs.InodeRange) error {
 	if err := pause.Await(ctx, j.loaded); err != nil {
 		return err
@@ -195,7 +199,7 @@ func highestPrepared(vs []stripe.Version) rfs.Tag {
 	return peer.HighestOf(vs, func(v *stripe.Version) bool { return v.State == wire.Prepared })
 }
 
-// load adds the stripes to the backlog that have prepared versions or overlays when the server starts.
+// load fills the backlog when the server starts. It adds each stored stripe that has prepared versions or overlays.
 func (j *Janitor) load() {
 	for sl := range peer.All(j.host.Map()) {
 		pos := sl.Position(j.t.ID)
@@ -244,7 +248,8 @@ func (j *Janitor) resolveAndFold(x stripe.Stripe, it item) (done bool) {
 			return false
 		}
 	}
-	settled := highestPrepared(vs).IsZero() // else its writer may die, and only the backlog remembers the version
+	// A stripe with a prepared version stays in the backlog: if the writer dies, nothing else remembers the version.
+	settled := highestPrepared(vs).IsZero()
 	if sl.LeaderID() != j.t.ID || !slices.ContainsFunc(vs, func(v stripe.Version) bool { return v.Kind == wire.Partial }) {
 		return settled
 	}

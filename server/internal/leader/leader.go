@@ -1,5 +1,5 @@
-// Package leader does the work of a slot's leader. It owns the locks by which one piece of that work at a time
-// touches a stripe, the stripes that are being gathered, and each target's backlog of stripes that changed lately.
+// Package leader does the work of a slot's leader. It owns the locks that serialize this work for each stripe, the
+// stripes that are being gathered, and each target's backlog of recently changed stripes.
 //
 //	PREPARE ---> Janitor ---> Fold         merges overlays into a new Full version
 //	                |
@@ -30,7 +30,7 @@ import (
 	"rfs/transport/wire"
 )
 
-// yieldTime is how long background work on a stripe leaves the stripe to others that want it.
+// yieldTime is how long preempted background work waits before it locks the stripe again.
 const yieldTime = 10 * time.Millisecond
 
 // A Leader leads stripes for all targets of one server.
@@ -48,17 +48,18 @@ type Leader struct {
 	}
 }
 
-// New returns the Leader of a server. wasDeleted reports whether a target is one of that server's, and knows that a file was deleted.
+// New returns the Leader of a server. wasDeleted must report whether the target belongs to this server and remembers
+// the file's deletion.
 func New(h *chore.Host, wasDeleted func(rfs.TargetID, rfs.InodeID) bool) *Leader {
 	return &Leader{host: h, knowsGone: wasDeleted, gatherings: gatherings{open: map[gatherKey]*gathering{}, whole: map[rfs.Tag]*gathering{}}}
 }
 
-// A work is the leader's work on one stripe, under one map.
+// A work holds the state of one operation of the leader on one stripe. It uses a fixed cluster map.
 type work struct {
 	*Leader
 	heal.Job
-	stored  [][]stripe.Version // by each member, when the stripe was settled
-	trimmed rfs.Tag            // versions with lower tags were dead then, because of a TRIM
+	stored  [][]stripe.Version // each member's versions at the last QUERY
+	trimmed rfs.Tag            // a TRIM had dropped all versions below this tag by then
 }
 
 // Resolve settles the versions of a stripe up to floor. It locks the stripe against the Leader's other work.
@@ -153,8 +154,8 @@ func (l *work) do(ctx context.Context, r *stripe.Resolver, a stripe.Action) stri
 	return e
 }
 
-// delete makes all members delete a file again that one of them knows to be deleted. The others
-// missed the DELETE, or a client that counted as dead wrote to them after it.
+// delete repeats the DELETE of a file on all members, after one of them has reported the file as deleted. The others
+// either missed the DELETE, or got a late write from a client that was presumed dead.
 func (l *work) delete(ctx context.Context) (err error) {
 	for i := range l.Targets {
 		c := l.Common(i)

@@ -12,16 +12,16 @@ import (
 	"rfs/transport/wire"
 )
 
-// Repack copies the parts of a pack that files still have into a new pack, for the metadata leader. Both packs are on the same targets.
+// Repack copies the live bytes of a pack into a new pack on the same targets, at the request of the metadata leader.
 //
 //	settle the pack              it is complete on all members
 //	read its k data shards       as for a fold
-//	move the parts together      in the same memory: each moves towards the begin
+//	move the parts together      in the same memory: each moves towards the start
 //	encode
 //	PREPARE to all               as complete, since no name points to the new pack before the answer
 //	SYNC all                     the old pack may go after the answer
 //
-// A pack with the new number is deleted if the metadata leader does not hear the answer.
+// If the reply does not reach the metadata leader, the new pack is deleted.
 func (ld *Leader) Repack(ctx context.Context, t *chore.Target, j heal.Job, r *wire.Repack) error {
 	j.InBackground(t.ID)
 	if err := ld.newFolding(t, j).repack(ctx, r); err != nil {
@@ -33,7 +33,8 @@ func (ld *Leader) Repack(ctx context.Context, t *chore.Target, j heal.Job, r *wi
 }
 
 func (f *folding) repack(ctx context.Context, r *wire.Repack) error {
-	ctx, unlock, err := f.locks.LockUntilWanted(ctx, f.Stripe, true) // a reader need not wait: there will be another attempt
+	// A reader may preempt the repack, which is then tried again later.
+	ctx, unlock, err := f.locks.LockUntilWanted(ctx, f.Stripe, true)
 	if err != nil {
 		return err
 	}

@@ -11,7 +11,7 @@ import (
 	"rfs/transport/wire"
 )
 
-// ListBytes is the memory for a page of LIST, in bytes.
+// ListBytes is the size of the buffer for one LIST reply.
 const ListBytes = 128 << 10
 
 // An Ask sends a request with the header hdr to a target. It returns the header of the reply, and appends its payload to page.
@@ -32,12 +32,13 @@ func AskBy(h *chore.Host, m *placement.Map) Ask {
 // The members are asked at slightly different moments.
 type Inventory struct {
 	View    stripe.View
-	Targets []rfs.TargetID // of View.Members
+	Targets []rfs.TargetID // Targets[i] is the target of View.Members[i]
 
 	lists []*lister
 }
 
-// OpenInventory gets the first page of all live members, from the stripe of a key on. After that they all are at the slot's epoch.
+// OpenInventory fetches the first page of each live member's list, starting at the stripe of from. When it returns,
+// all these members know the slot's epoch.
 func OpenInventory(ctx context.Context, ask Ask, sl Slot, from rfs.ShardKey) (*Inventory, error) {
 	v, ids := sl.View()
 	lists := make([]*lister, len(ids))

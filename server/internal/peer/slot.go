@@ -30,7 +30,7 @@ func (a SlotRef) Compare(b SlotRef) int {
 	return cmp.Or(cmp.Compare(a.Pool, b.Pool), cmp.Compare(a.Slot, b.Slot))
 }
 
-// A Slot is a slot under one map.
+// A Slot is a slot together with the pool and the cluster map that it was taken from.
 type Slot struct {
 	Map  *placement.Map
 	Pool *placement.Pool

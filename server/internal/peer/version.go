@@ -133,7 +133,7 @@ func CheckPayload(p *wire.Prepare, segs wire.Segments, crcs []uint32, payload []
 	return nil
 }
 
-// CheckBlocks compares b, which begins at off of a shard, with the checksums of its blocks, the first of crcs.
+// CheckBlocks verifies b, the bytes at offset off of a shard, against the block checksums at the start of crcs.
 func CheckBlocks(key rfs.ShardKey, shard uint8, off uint32, b []byte, crcs []uint32) error {
 	sum := func(i int) uint32 { return crcs[i] }
 	if block, bad := crc.Of(key.Inode, key.Stripe, shard).Mismatch(off, b, len(crcs), sum); bad {

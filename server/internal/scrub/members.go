@@ -23,23 +23,25 @@ import (
 //	ask the members about each stripe   that still differs: as its leader, settle it
 
 const (
-	// settledTicks is how long the leader leaves writes and deletions to end, in ticks.
+	// settledTicks is how many ticks the leader waits for running writes and deletions to finish.
 	settledTicks = 30
-	// youngTicks is the age of a version, in ticks, below which the janitor cares for its stripe.
+	// youngTicks is an age in ticks. The scrub leaves stripes with a younger version to the janitor.
 	youngTicks = 60
 	// maxUnequal is how many stripes of a slot are settled in one pass.
 	maxUnequal = 1 << 14
 )
 
-// An unequalStripe is one of which the members store different versions, and that is looked at again when writes have ended.
+// An unequalStripe is a stripe whose members listed different versions. The scrub checks it again at the time due,
+// when running writes should have finished.
 type unequalStripe struct {
 	peer.SlotRef
 	stripe.Stripe
 	due time.Time
 }
 
-// compareSlots compares the slots that a step of the scrub has left behind, as far as the target leads them. It returns the shards
-// that members lacked, and have got back. At the end of a pass it waits until all stripes that differ are settled.
+// compareSlots compares the members of each slot that this target leads and that the last scrub step has finished. It
+// returns the shards that were missing and have been restored. At the end of a pass it waits until all differing
+// stripes are settled.
 func (s *Scrubber) compareSlots(from chunkstore.ScrubPlace, r *chunkstore.Scrubbed) (missing []chunkstore.BadVersion) {
 	for sl := range peer.All(s.host.Map()) {
 		ref := sl.Ref()
@@ -73,7 +75,7 @@ func (s *Scrubber) compareSlots(from chunkstore.ScrubPlace, r *chunkstore.Scrubb
 	return missing
 }
 
-// passed reports whether a step that began at a place has left the slot behind.
+// passed reports whether the scrub step that began at from, with the result r, has finished the slot.
 func passed(ref peer.SlotRef, from chunkstore.ScrubPlace, r *chunkstore.Scrubbed) bool {
 	return ref.Compare(peer.SlotRef{Pool: from.Pool, Slot: from.Slot}) >= 0 && (r.End || ref.Compare(peer.SlotRef{Pool: r.Next.Pool, Slot: r.Next.Slot}) < 0)
 }
@@ -106,7 +108,8 @@ func (s *Scrubber) compareMembers(ctx context.Context, sl peer.Slot) (unequal []
 	return unequal, nil
 }
 
-// decide returns what must happen to a stripe because the members store different versions of it, all of them old, or nil.
+// decide returns the plan that would settle a stripe. It returns nil if there is nothing to do, or if a version is so
+// young that its write may still be running.
 func (s *Scrubber) decide(v *stripe.View, x stripe.Stripe, stored [][]stripe.Version) *stripe.Plan {
 	floor := peer.HighestTag(stored, true)
 	if time.Since(hlc.Time(floor.HLC)) < youngTicks*s.host.Tick {
@@ -150,11 +153,12 @@ func (s *Scrubber) settleUnequal(ctx context.Context, x *unequalStripe) (lacked 
 	return lacked, nil
 }
 
-// Checksums show that a shard is as it was written. They do not show that the shards of a stripe fit each other:
-// memory that fails while a client encodes leaves wrong parity with right checksums. So the leader of a
-// slot also reads the other shards of the stripes whose parity its own scrub has read, and computes the parity anew.
+// Checksums show that a shard has not changed since it was written, but not that data and parity agree: a memory
+// fault in an encoding client gives wrong parity with right checksums. So whenever the scrub of a slot's leader reads
+// a parity shard, it also reads the stripe's other shards and recomputes the parity.
 
-// checkParity checks the stripes of Full versions that the target leads. It returns the shards that did not fit, and are replaced.
+// checkParity verifies the parity of the given Full versions, in the slots that the target leads. It returns the
+// shards that were wrong and have been replaced.
 func (s *Scrubber) checkParity(full []chunkstore.FullVersion) (replaced []chunkstore.BadVersion) {
 	for i := range full {
 		f := &full[i]

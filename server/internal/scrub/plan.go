@@ -20,8 +20,8 @@ const (
 // A plan is the state of a target's scrub.
 type plan struct{ chunkstore.ScrubState }
 
-// pause returns the time until the next step. Steps at even intervals fill nine tenths of the time
-// that a pass may take, which leaves some for a target that is busy or down. used is the space of all that is stored.
+// pause returns the time until the next step. It spreads the steps evenly over 90% of every, the time allowed for a
+// pass; the rest is slack for when the target is busy or down. used is the number of bytes that the target stores.
 func (p *plan) pause(now time.Time, every time.Duration, used int64) time.Duration {
 	if p.Asked {
 		return 0

@@ -1,5 +1,5 @@
-// Package scrub reads and checks all that a target stores, again and again. A Scrubber owns how far
-// the pass is and what it has found, and keeps both in the target's directory.
+// Package scrub periodically reads and verifies everything that a target stores. A Scrubber tracks the progress and
+// the findings of the current pass, and saves both in the target's directory.
 //
 //	wait until the plan says so -> wait until clients allow it -> read and check 1 MiB
 //	-> rebuild bad versions from the other members -> as a slot's leader, check parity and compare the members
@@ -26,7 +26,7 @@ import (
 )
 
 const (
-	// saveEvery is the interval in which a target stores how far its scrub is.
+	// saveEvery is how often a target saves the progress of its scrub.
 	saveEvery = time.Minute
 	// retryEvery is the pause after a failed repair.
 	retryEvery = time.Minute
@@ -39,12 +39,13 @@ const (
 // Options connect a Scrubber with its server.
 type Options struct {
 	Every  time.Duration // the time that a pass may take; 0: only when an admin asks
-	Label  string        // of the target, in metrics
+	Label  string        // the target's label in metrics
 	Healer *heal.Healer
 	// Resolve settles a stripe as its leader.
 	Resolve func(ctx context.Context, j heal.Job, floor rfs.Tag) (stripe.Result, error)
-	// BeginPiece waits until the target's clients allow a piece of background work, for a period at most.
-	BeginPiece func(period time.Duration) (end func(), err error)
+	// BeginTask waits until the throttle admits a background task. The throttle admits at least one in each
+	// period.
+	BeginTask func(period time.Duration) (end func(), err error)
 	// DiskError hears of each error of the store, so that a failing disk leaves the cluster.
 	DiskError func(error)
 }
@@ -56,13 +57,13 @@ type Scrubber struct {
 	t     *chore.Target
 	asked chan struct{} // an admin wants a pass now
 
-	// rebuilt is ScrubState.Rebuilt as New found it, until the target is in sync.
+	// rebuilt is true if the target's index has been rebuilt (ScrubState.Rebuilt), until the target is in sync again.
 	rebuilt atomic.Bool
 
 	// Only Run uses these.
 	tried   time.Time       // when a repair was tried last
-	turn    int             // counts the repairs that were tried again, so that all have their turn
-	unequal []unequalStripe // to be settled
+	turn    int             // rotates through the failed repairs, so that each is retried
+	unequal []unequalStripe // stripes that wait to be settled
 
 	blocks, bad, repaired, settled atomic.Int64 // since New; for metrics
 
@@ -92,7 +93,8 @@ func (s *Scrubber) Run() {
 	}
 }
 
-// awaitStep waits until the target reads the next part. It returns the pause of the plan, or false if the server is closed before.
+// awaitStep waits until the next step is due, and returns the pause that was planned before it. ok is false if the
+// server was closed.
 func (s *Scrubber) awaitStep() (planned time.Duration, ok bool) {
 	planned = s.nextPause()
 	for due := time.Now().Add(planned); ; {
@@ -131,12 +133,12 @@ func (s *Scrubber) nextPause() time.Duration {
 	return s.plan.pause(time.Now(), s.opts.Every, u.Used)
 }
 
-// step reads and checks the next part, and has bad versions repaired. It waits for clients for a period at most.
+// step verifies the next stepBytes of the target, and repairs bad versions. It passes period to BeginTask.
 func (s *Scrubber) step(period time.Duration) {
 	s.mu.Lock()
 	from, pass := s.plan.Next, s.plan.Pass.Begun
 	s.mu.Unlock()
-	end, err := s.opts.BeginPiece(period)
+	end, err := s.opts.BeginTask(period)
 	if err != nil {
 		return
 	}
@@ -179,7 +181,7 @@ func (s *Scrubber) step(period time.Duration) {
 	}
 }
 
-// repairSoon is repairFound with more tries.
+// repairSoon calls repairFound up to repairTries times, with growing pauses.
 func (s *Scrubber) repairSoon(bad *chunkstore.BadVersion) bool {
 	again := pause.Growing{First: s.host.Tick, Last: s.host.Tick << repairTries}
 	for range repairTries {
@@ -193,8 +195,8 @@ func (s *Scrubber) repairSoon(bad *chunkstore.BadVersion) bool {
 	return false
 }
 
-// retryRepairs tries the repairs again that failed, because members were down. When maxFindings of them have failed once more, the others wait
-// for the next turn.
+// retryRepairs retries the repairs that have failed, for example because members were down. It stops after
+// maxFindings new failures, and continues from there the next time.
 func (s *Scrubber) retryRepairs(now time.Time) {
 	s.mu.Lock()
 	bad := s.plan.toRepair()
@@ -232,10 +234,12 @@ func (s *Scrubber) repairFound(bad *chunkstore.BadVersion) bool {
 	return true
 }
 
-// InSync notes that the target lacks nothing: versions that it gets from then on were not lost with its index.
+// InSync records that the target has caught up. Versions that it receives from now on no longer count as lost with
+// its old index.
 func (s *Scrubber) InSync() { s.rebuilt.Store(false) }
 
-// Restored notes versions that a target with a new index has got from the others. Some of them may have been written while it was down.
+// Restored records as repaired findings the versions that a target got from its peers after its index was rebuilt.
+// This may overcount, because some of them may have been written while the target was down.
 func (s *Scrubber) Restored(back []chunkstore.BadVersion) {
 	if len(back) == 0 || !s.rebuilt.Load() {
 		return
@@ -260,8 +264,8 @@ func (s *Scrubber) Save() {
 	}
 }
 
-// Progress returns how far the scrub is, with its last findings. With begin it first begins a pass, unless one that was
-// asked for is under way: the reply then names the pass that the caller waits for.
+// Progress returns the progress and the latest findings of the scrub. If begin is true, it first starts a new pass,
+// unless a requested pass is already running. The reply then identifies the pass that the caller should wait for.
 func (s *Scrubber) Progress(begin bool) wire.ScrubReply {
 	s.mu.Lock()
 	defer s.mu.Unlock()
