@@ -1,19 +1,14 @@
 package ondemand
 
 import (
-	"bufio"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"rfs"
@@ -25,18 +20,18 @@ import (
 )
 
 const (
-	startTime = time.Minute      // longest time until all nodes have done an order of the start
+	startTime = time.Minute      // timeout of each step of the start
 	endTime   = 30 * time.Second // longest time until all nodes have ended
 	clearTime = 10 * time.Second // longest time until the nodes that were down have removed their data
 )
 
-// A keeper starts the nodes of a cluster on demand, and ends them when it is told to, or dies. It runs where `rfs ondemand start` did.
+// A keeper starts the members of a cluster on demand. They end when it is told to stop, or when it dies. It runs on
+// the machine where `rfs ondemand start` ran.
 type keeper struct {
 	Cluster
 	state   string
-	streams []io.WriteCloser // to the nodes
+	agents  *agent.Group // nil until they are launched
 	replies chan reply
-	ended   chan struct{} // closed when all commands that started nodes have ended
 	address map[string]string
 	cluster *node.Cluster // nil until the nodes serve
 }
@@ -48,7 +43,7 @@ func Keep(ctx context.Context, state string, ready func()) error {
 		return err
 	}
 	defer lock.Close()
-	k := &keeper{state: state, replies: make(chan reply), ended: make(chan struct{}), address: map[string]string{}}
+	k := &keeper{state: state, replies: make(chan reply), address: map[string]string{}}
 	if k.Cluster, err = Read(state); err != nil {
 		return err
 	}
@@ -63,7 +58,7 @@ func Keep(ctx context.Context, state string, ready func()) error {
 		select {
 		case <-ctx.Done():
 			alive = false
-		case <-k.ended:
+		case <-k.agents.Exited():
 			alive = false
 		case <-k.replies: // of a node that has ended
 		}
@@ -75,7 +70,7 @@ func Keep(ctx context.Context, state string, ready func()) error {
 	return err
 }
 
-// launch runs the commands that start the nodes. It kills them when ctx ends.
+// launch starts a member on each node. The launchers are killed when ctx ends.
 func (k *keeper) launch(ctx context.Context) error {
 	exe, err := os.Executable()
 	if err != nil {
@@ -86,39 +81,13 @@ func (k *keeper) launch(ctx context.Context) error {
 		return err
 	}
 	defer log.Close()
-	var running sync.WaitGroup
-	defer func() {
-		go func() {
-			running.Wait()
-			close(k.ended)
-		}()
-	}()
-	for _, args := range agent.Commands(k.Nodes, k.Launch, exe, "ondemand", "node") {
-		cmd := exec.CommandContext(ctx, args[0], args[1:]...)
-		cmd.Stderr = log
-		in, err := cmd.StdinPipe()
-		if err != nil {
-			return err
+	l := agent.Launch{Nodes: k.Nodes, Command: k.Launch, Argv: []string{exe, "ondemand", "node"}, Log: log}
+	k.agents, err = agent.Start(ctx, l.Launchers(), agent.Handlers{Stdout: agent.JSONLines(func(r reply) {
+		if r.Node != "" {
+			k.replies <- r
 		}
-		out, err := cmd.StdoutPipe()
-		if err != nil {
-			return err
-		}
-		if err := cmd.Start(); err != nil {
-			return err
-		}
-		k.streams = append(k.streams, in)
-		running.Go(func() {
-			for lines := bufio.NewScanner(out); lines.Scan(); {
-				var r reply
-				if json.Unmarshal(lines.Bytes(), &r) == nil && r.Node != "" { // else the command said something itself
-					k.replies <- r
-				}
-			}
-			_ = cmd.Wait()
-		})
-	}
-	return nil
+	})})
+	return err
 }
 
 // start makes a cluster of the nodes, with a pool and a space for the job, and mounts that on all nodes.
@@ -185,14 +154,11 @@ func (k *keeper) initCluster(parent context.Context, cfg config.Client, scheme p
 	return err
 }
 
-// tell gives all nodes an order, and returns when each has done it. The error names nodes that failed or do not answer.
+// tell sends an order to all nodes and waits for their replies. The error names the nodes that failed or did not
+// answer.
 func (k *keeper) tell(ctx context.Context, o order) error {
-	line, err := json.Marshal(o)
-	if err != nil {
+	if err := k.agents.Send(o); err != nil {
 		return err
-	}
-	for _, s := range k.streams {
-		_, _ = s.Write(append(line, '\n')) // a node that has ended does not answer
 	}
 	late := time.NewTimer(startTime)
 	defer late.Stop()
@@ -214,7 +180,7 @@ func (k *keeper) tell(ctx context.Context, o order) error {
 			}
 		case <-late.C:
 			return errors.Join(append(failed, k.noAnswer(waiting, startTime.String()))...)
-		case <-k.ended:
+		case <-k.agents.Exited():
 			return errors.Join(append(failed, k.noAnswer(waiting, "the end of the command that started them"))...)
 		case <-ctx.Done():
 			return context.Cause(ctx)
@@ -223,7 +189,8 @@ func (k *keeper) tell(ctx context.Context, o order) error {
 	return errors.Join(failed...)
 }
 
-// noAnswer returns the error for nodes that do not answer, with the last lines that the nodes or the commands that started them wrote.
+// noAnswer returns the error for nodes that do not answer. It quotes the end of the log of the members and their
+// launchers.
 func (k *keeper) noAnswer(nodes []string, until string) error {
 	b, _ := os.ReadFile(filepath.Join(k.state, "log"))
 	said := ""
@@ -233,7 +200,8 @@ func (k *keeper) noAnswer(nodes []string, until string) error {
 	return fmt.Errorf("no answer from %s until %s%s: %w", strings.Join(nodes[:min(len(nodes), 10)], ", "), until, said, rfs.ErrUnavailable)
 }
 
-// end ends all nodes. The error says what they could not clean up. The file "down" names the nodes that may still have data.
+// end stops all members, and returns what they could not clean up. It lists the nodes that may still have data in the
+// file "down".
 func (k *keeper) end() error {
 	down, err := k.endNodes()
 	if k.cluster == nil { // the start has failed
@@ -246,11 +214,12 @@ func (k *keeper) end() error {
 	return errors.Join(err, os.WriteFile(filepath.Join(k.state, "down"), []byte(strings.Join(down, ", ")), 0o600))
 }
 
-// clear has nodes remove what their daemons left, which may have been killed while the machines live on.
+// clear starts new members on nodes that were down, to remove the data there. This works if only the member was killed
+// and the machine still runs.
 func (k *keeper) clear(nodes []string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), clearTime)
 	defer cancel()
-	again := &keeper{Cluster: k.Cluster, state: k.state, replies: make(chan reply), ended: make(chan struct{})}
+	again := &keeper{Cluster: k.Cluster, state: k.state, replies: make(chan reply)}
 	again.Nodes = nodes
 	if err := again.launch(ctx); err != nil {
 		return err
@@ -260,12 +229,13 @@ func (k *keeper) clear(nodes []string) error {
 	return errors.Join(err, end)
 }
 
-// endNodes closes the streams to the nodes, and returns when all have ended. Down are those that did not end by themselves: they, or their
-// daemons, were killed.
+// endNodes tells the members to exit, and waits for them. It returns the nodes that did not confirm their end, usually
+// because the member or the machine has died.
 func (k *keeper) endNodes() (down []string, err error) {
-	for _, s := range k.streams {
-		_ = s.Close()
+	if k.agents == nil {
+		return nil, nil
 	}
+	k.agents.CloseInput()
 	late := time.After(endTime)
 	down = slices.Clone(k.Nodes)
 	for {
@@ -278,7 +248,7 @@ func (k *keeper) endNodes() (down []string, err error) {
 			if r.Err != "" {
 				err = errors.Join(err, fmt.Errorf("node %s: %s", r.Node, r.Err))
 			}
-		case <-k.ended:
+		case <-k.agents.Exited():
 			return down, err
 		case <-late:
 			return down, errors.Join(err, fmt.Errorf("some nodes have not ended after %v", endTime))

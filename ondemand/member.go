@@ -14,6 +14,7 @@ import (
 	"strconv"
 	"syscall"
 
+	"rfs/internal/agent"
 	"rfs/internal/config"
 	"rfs/internal/vfs"
 	"rfs/mount"
@@ -30,10 +31,11 @@ type member struct {
 	address string   // at which the daemon serves
 	daemon  *node.Daemon
 	mount   *mount.Server
-	made    bool // the mount point
+	made    bool // the member has created the mount point
 }
 
-// Serve does what the keeper says, as the node of that name, until the stream or ctx ends. Then it leaves nothing behind.
+// Serve runs the member on the named node. It carries out the keeper's orders until in or ctx ends, and then removes
+// its mount and its data.
 func Serve(ctx context.Context, name string, in io.Reader, out io.Writer, log *slog.Logger) (err error) {
 	n := &member{name: name, log: log}
 	answer := func(r reply, err error) error {
@@ -50,13 +52,7 @@ func Serve(ctx context.Context, name string, in io.Reader, out io.Writer, log *s
 	orders := make(chan order)
 	go func() {
 		defer close(orders)
-		for lines := json.NewDecoder(in); ; {
-			var o order
-			if lines.Decode(&o) != nil {
-				return
-			}
-			orders <- o
-		}
+		agent.ReadOrders(ctx, in, orders)
 	}()
 	for {
 		var failed <-chan struct{}
@@ -128,7 +124,8 @@ func (n *member) prepare(o *order) (address string, err error) {
 	return n.address, nil
 }
 
-// clear removes what nodes left in dir that were killed. Other nodes on this machine wait with that until the caller closes dir.
+// clear removes the data that killed members have left in dir. It returns dir with a lock, which keeps other members
+// on this machine from clearing it until the caller closes it.
 func (n *member) clear(dir string) (*os.File, error) {
 	f, err := os.Open(dir)
 	if err != nil {
@@ -234,8 +231,8 @@ func (n *member) mountSpace(ctx context.Context) error {
 	return err
 }
 
-// end unmounts and removes all data. Whatever still runs ends with the process: nobody needs the data any more, and Slurm gives
-// the processes of a cancelled job little time.
+// end unmounts and removes all data. It does not shut the daemon down, because nobody needs the data any more, and
+// Slurm gives the processes of a cancelled job little time.
 func (n *member) end() (err error) {
 	if n.mount != nil {
 		now, cancel := context.WithCancel(context.Background())
@@ -277,7 +274,7 @@ type mountNote struct {
 	Made  bool // by the node
 }
 
-// clearLeftovers removes what nodes left in dir that were killed, or lost power.
+// clearLeftovers removes the directories and mounts of members that were killed or lost power.
 func clearLeftovers(dir string, log *slog.Logger) {
 	left, _ := filepath.Glob(filepath.Join(dir, prefix+"*"))
 	for _, d := range left {

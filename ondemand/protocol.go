@@ -1,6 +1,6 @@
 package ondemand
 
-// The keeper and the nodes of a cluster on demand talk in lines of JSON, over the standard streams of the command that started the node:
+// An order goes from the keeper to all members. Orders and replies are lines of JSON, which package agent carries:
 //
 //	keeper                      node
 //	prepare: name, key ---->         makes DIR/rfs-ondemand-NAME
@@ -9,7 +9,7 @@ package ondemand
 //	mount              ---->         mounts the job's space
 //	end of the stream  ---->         unmounts, removes the directory, and exits
 //	                       <---- end
-//	clear: directory   ---->         removes what nodes left there that were killed
+//	clear: directory   ---->         removes the data that killed members have left there
 //
 // A node also ends at SIGTERM, or when its keeper dies.
 type order struct {

@@ -16,6 +16,7 @@ import (
 	"rfs/bench/internal/cluster/crew"
 	"rfs/bench/internal/cluster/load"
 	results "rfs/bench/internal/cluster/report"
+	"rfs/internal/agent"
 	"rfs/internal/cli"
 	"rfs/internal/config"
 	"rfs/ondemand"
@@ -180,7 +181,7 @@ func newClusterWorker() *cobra.Command {
 		Args:   cli.Args(cobra.MaximumNArgs(1)),
 		Run: func(c *cobra.Command, args []string) {
 			signal.Ignore(syscall.SIGPIPE) // the worker cleans up when its run is gone
-			node := append(args, os.Getenv("SLURMD_NODENAME"))[0]
+			node := agent.NodeName(args)
 			crew.Serve(c.Context(), node, os.Stdin, os.Stdout, &load.Worker{Node: node})
 		},
 	}

@@ -108,10 +108,7 @@ func newJobBroadcastNode() *cobra.Command {
 		Example: "  rfs job broadcast-node n1",
 		RunE: func(c *cobra.Command, args []string) error {
 			signal.Ignore(syscall.SIGPIPE) // the agent closes the mount's port when its command is gone
-			a := broadcast.Agent{Node: os.Getenv("SLURMD_NODENAME")}
-			if len(args) > 0 {
-				a.Node = args[0]
-			}
+			a := broadcast.Agent{Node: agent.NodeName(args)}
 			a.Resolve = func(job, path string) (string, error) { return inSpace(c, job, path) }
 			return a.Serve(c.Context(), c.InOrStdin(), c.OutOrStdout())
 		},

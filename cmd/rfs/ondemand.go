@@ -12,6 +12,7 @@ import (
 	"rfs/cmd/internal/admin"
 	"rfs/cmd/internal/mountd"
 	"rfs/cmd/internal/staging"
+	"rfs/internal/agent"
 	"rfs/internal/cli"
 	"rfs/internal/config"
 	"rfs/node"
@@ -196,10 +197,7 @@ func newOndemandNode() *cobra.Command {
 		Use: "node [NAME]", Hidden: true, Short: "Serve as a node of a cluster on demand, for `rfs ondemand start`", Args: cli.Args(cobra.MaximumNArgs(1)),
 		Example: "  rfs ondemand node n1",
 		RunE: func(c *cobra.Command, args []string) error {
-			name := os.Getenv("SLURMD_NODENAME")
-			if len(args) > 0 {
-				name = args[0]
-			}
+			name := agent.NodeName(args)
 			log := node.NewLogger(c.ErrOrStderr(), config.Log{Level: "warn", Format: "text"}).With("node", name)
 			return ondemand.Serve(c.Context(), name, c.InOrStdin(), c.OutOrStdout(), log)
 		},

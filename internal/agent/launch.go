@@ -1,12 +1,16 @@
-// Package agent owns the commands that start a program on each of many nodes: one srun inside a Slurm job, or
-// a command of the site, such as "ssh {node}", for each node.
 package agent
 
 import (
+	"context"
+	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
+	"syscall"
+	"time"
 
 	"rfs/internal/cli"
 )
@@ -33,18 +37,99 @@ func Check(nodes []string, how string) error {
 	return nil
 }
 
-// Commands returns the commands that run argv on the nodes. If how is empty, that is one srun, and the program finds its node's name in
-// $SLURMD_NODENAME. Else there is one for each node, in their order: the name takes the place of {node}, and is the program's last argument.
-func Commands(nodes []string, how string, argv ...string) (cmds [][]string) {
-	if how == "" {
-		n := fmt.Sprint(len(nodes))
-		// The step shares the nodes with the job's others, and outlives the death of a node.
-		return [][]string{append([]string{"srun", "--overlap", "--nodes=" + n, "--ntasks=" + n, "--ntasks-per-node=1", "--nodelist=" + strings.Join(nodes, ","),
-			"--mem=0", "--cpu-bind=none", "--mpi=none", "--no-kill", "--kill-on-bad-exit=0", "--wait=0"}, argv...)}
+// A Launch says how agents are started.
+type Launch struct {
+	Nodes []string
+	Argv  []string // the agent's command line
+	// Command is the value of --launch: a command that runs another one on {node}. If it is empty, srun is used.
+	Command string
+	// Local starts the agents on this machine directly, and overrides Command.
+	Local bool
+	// Job is the Slurm job in which srun starts its step. The default is the job of this process.
+	Job string
+	// Detach takes the launchers off the terminal. Then ssh asks for no password, and Ctrl-C does not end it before
+	// the agent has cleaned up.
+	Detach bool
+	// Log gets the launchers' standard error instead of the Handlers. Unlike a pipe, it stays writable if this
+	// process dies. It may be nil, and may be closed once Start has returned.
+	Log *os.File
+}
+
+// A Launcher runs the agents of some nodes.
+type Launcher struct {
+	Nodes []string
+	// start starts it, and has it killed when ctx ends. Nothing is written to the streams after wait has returned.
+	start func(ctx context.Context, stdout, stderr io.Writer) (stdin io.WriteCloser, wait func() error, err error)
+}
+
+// Launchers returns one srun for all nodes, or else a launcher for each node, in their order.
+func (l Launch) Launchers() (list []Launcher) {
+	if l.Command == "" && !l.Local {
+		return []Launcher{l.launcher(l.Nodes, append(l.srun(), l.Argv...))}
 	}
-	for _, n := range nodes {
-		words := strings.Fields(strings.ReplaceAll(how, "{node}", n))
-		cmds = append(cmds, append(append(words, argv...), "--", n))
+	for _, node := range l.Nodes {
+		var prefix []string
+		if !l.Local {
+			prefix = strings.Fields(strings.ReplaceAll(l.Command, "{node}", node))
+		}
+		list = append(list, l.launcher([]string{node}, slices.Concat(prefix, l.Argv, []string{"--", node})))
 	}
-	return cmds
+	return list
+}
+
+// srun returns the command for a step that shares the nodes with the job's other steps and survives the loss of a node.
+func (l Launch) srun() []string {
+	argv, n := []string{"srun"}, fmt.Sprint(len(l.Nodes))
+	if l.Job != "" {
+		argv = append(argv, "--jobid="+l.Job)
+	}
+	return append(argv, "--overlap", "--nodes="+n, "--ntasks="+n, "--ntasks-per-node=1", "--nodelist="+strings.Join(l.Nodes, ","),
+		"--mem=0", "--cpu-bind=none", "--mpi=none", "--no-kill", "--kill-on-bad-exit=0", "--wait=0")
+}
+
+// killDelay is the time between SIGTERM, which srun passes on to its tasks, and SIGKILL.
+const killDelay = 2 * time.Second
+
+func (l Launch) launcher(nodes, argv []string) Launcher {
+	return Launcher{nodes, func(ctx context.Context, stdout, stderr io.Writer) (io.WriteCloser, func() error, error) {
+		cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
+		cmd.Stderr, cmd.WaitDelay = stderr, killDelay
+		cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
+		if l.Log != nil {
+			cmd.Stderr = l.Log
+		}
+		if l.Detach {
+			cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
+			cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGTERM) }
+		}
+		in, err := cmd.StdinPipe()
+		if err != nil {
+			return nil, nil, err
+		}
+		out, err := cmd.StdoutPipe()
+		if err != nil {
+			return nil, nil, err
+		}
+		wait := func() error {
+			defer context.AfterFunc(ctx, func() { _ = out.Close() })() // a process that hangs may hold the other end
+			_, _ = io.Copy(stdout, out)
+			if err := cmd.Wait(); !errors.Is(err, exec.ErrWaitDelay) {
+				return err
+			}
+			return nil // the master process of ssh's shared connections keeps standard error open
+		}
+		return in, wait, cmd.Start()
+	}}
+}
+
+// Simulated returns a launcher that is a function of this process, so that tests can have a thousand nodes and a fake
+// clock. The channel kill is closed when a real launcher would be killed.
+func Simulated(nodes []string, run func(stdin io.Reader, stdout, stderr io.Writer, kill <-chan struct{}) error) Launcher {
+	return Launcher{nodes, func(ctx context.Context, stdout, stderr io.Writer) (io.WriteCloser, func() error, error) {
+		r, w := io.Pipe()
+		return w, func() error {
+			defer r.Close()
+			return run(r, stdout, stderr, ctx.Done())
+		}, nil
+	}}
 }

@@ -1,7 +1,7 @@
 // Package reference keeps the pages in docs/reference current. Tests render each page from the code, and Check compares
 // it with the file. `go generate ./internal/reference` runs the same tests, and has them write the files.
 //
-//	rfs.md, rfsd.md, rfs-bench.md   the help of the commands                cmd/*/reference_test.go
+//	rfs.md, rfsd.md, rfs-bench.md   the help of the commands                reference_test.go in cmd/* and bench/command
 //	rfs-s3.md                       the same                                s3/cmd/rfs-s3/reference_test.go
 //	mount-options.md                the help and the parser of rfs mount    cmd/rfs/reference_test.go
 //	configuration.md                the commented files of internal/config  configuration_test.go
@@ -10,7 +10,7 @@
 package reference
 
 //go:generate env RFS_WRITE_REFERENCE=1 go test -count 1 -run ^TestReference . ../../cmd/... ../../bench/command
-//go:generate env RFS_WRITE_REFERENCE=1 go test -C ../../s3 -count 1 -run ^TestReference ./cmd/... ./bench/command
+//go:generate env RFS_WRITE_REFERENCE=1 go test -C ../../s3 -count 1 -run ^TestReference ./cmd/...
 
 import (
 	"fmt"

@@ -1,9 +1,10 @@
-// Package cluster owns a run of rfs-bench cluster: which phases run on the nodes of a site, in which order, and what bounds each.
+// Package cluster is `rfs-bench cluster`. It decides which phases run on the nodes of a site, in which order, and
+// which lower layer is the ceiling of each.
 //
-//	cluster   the run: options, layers, jobs on files, ceilings
+//	cluster        the run: options, layers, jobs on files, ceilings
 //	  report       its results: verdict, table, CSV, page, comparison
 //	  load         the worker of a node, and its ranks
-//	  crew         the workers' processes, and their orders
+//	  crew         the protocol between the run and the workers
 package cluster
 
 import (
@@ -15,7 +16,6 @@ import (
 	"strings"
 	"time"
 
-	"rfs/bench/internal/cluster/crew"
 	"rfs/bench/internal/cluster/report"
 	"rfs/internal/agent"
 	"rfs/internal/cli"
@@ -36,7 +36,7 @@ const (
 // Options describe a run.
 type Options struct {
 	Nodes   []string // default: this machine
-	Launch  string   // see agent.Commands; default: srun inside a Slurm job, else ssh
+	Launch  string   // see agent.Launch.Command; default: srun inside a Slurm job, else ssh
 	Program string   // rfs-bench on the nodes; default: the path of this one
 	Config  string   // of rfs on the nodes; default: each node's own
 	Dir     string
@@ -123,32 +123,29 @@ func (o *Options) systems() (list []report.System, err error) {
 	return list, nil
 }
 
-// processes returns those that run the workers. It fills in o.Nodes.
-func (o *Options) processes() (list []crew.Process, err error) {
+// launchers returns the launchers of the workers. Without nodes it sets o.Nodes to this machine.
+func (o *Options) launchers() (_ []agent.Launcher, err error) {
 	program := o.Program
 	if program == "" {
 		if program, err = os.Executable(); err != nil {
 			return nil, err
 		}
 	}
-	how := o.Launch
-	switch {
-	case len(o.Nodes) == 0:
+	l := agent.Launch{Command: o.Launch, Local: len(o.Nodes) == 0, Detach: true}
+	if l.Local {
 		host, err := os.Hostname()
+		if err != nil {
+			return nil, err
+		}
 		o.Nodes = []string{host}
-		return []crew.Process{crew.Command(o.Nodes, []string{program, WorkerCommand, "--", host})}, err
-	case how == "" && agent.InSlurm():
-		return []crew.Process{crew.Command(o.Nodes, agent.Commands(o.Nodes, "", program, WorkerCommand)[0])}, nil
-	case how == "":
-		how = ssh
+	} else if l.Command == "" && !agent.InSlurm() {
+		l.Command = ssh
 	}
-	if filepath.Base(strings.Fields(how)[0]) == "ssh" { // a shell on the node reads the words
+	if l.Command != "" && filepath.Base(strings.Fields(l.Command)[0]) == "ssh" { // a shell on the node reads the words
 		program = "'" + strings.ReplaceAll(program, "'", `'\''`) + "'"
 	}
-	for i, argv := range agent.Commands(o.Nodes, how, program, WorkerCommand) {
-		list = append(list, crew.Command(o.Nodes[i:i+1], argv))
-	}
-	return list, nil
+	l.Nodes, l.Argv = o.Nodes, []string{program, WorkerCommand}
+	return l.Launchers(), nil
 }
 
 // roundTime is how long a layer is measured at a time.

@@ -15,6 +15,7 @@ import (
 	"rfs/bench/internal/cluster/crew"
 	"rfs/bench/internal/cluster/load"
 	"rfs/bench/internal/cluster/report"
+	"rfs/internal/agent"
 	"rfs/internal/version"
 )
 
@@ -31,25 +32,26 @@ type run struct {
 	sets    int          // made so far
 }
 
-// Run measures. It leaves no file and no process behind, also when ctx ends. After a failure it returns the phases that have finished, if any.
+// Run measures a site. It leaves no file or process behind, even if ctx ends. After a failure it returns the phases
+// that have finished, if there are any.
 func Run(ctx context.Context, o Options) (*report.Report, error) {
 	if err := o.validate(); err != nil {
 		return nil, err
 	}
-	processes, err := o.processes()
+	launchers, err := o.launchers()
 	if err != nil {
 		return nil, err
 	}
-	return runOn(ctx, o, processes)
+	return runOn(ctx, o, launchers)
 }
 
-func runOn(ctx context.Context, o Options, processes []crew.Process) (_ *report.Report, err error) {
+func runOn(ctx context.Context, o Options, launchers []agent.Launcher) (_ *report.Report, err error) {
 	r := &run{Options: o, screen: newScreen(o.Progress), name: "rfs-bench-" + strings.ToLower(rand.Text()[:8])}
 	r.report = &report.Report{Version: version.Get().String(), Began: time.Now().Truncate(time.Second), Nodes: o.Nodes}
 	if r.report.Systems, err = o.systems(); err != nil {
 		return nil, err
 	}
-	r.crew = crew.Start(processes, r.screen.say)
+	r.crew = crew.Start(launchers, r.screen.say)
 	for _, step := range []func(context.Context) error{r.join, r.checkSpace, r.enter, r.layers, r.files, r.scaling, r.fallbacks, r.outages} {
 		if err = step(ctx); err != nil {
 			break
@@ -117,7 +119,7 @@ func (r *run) join(ctx context.Context) (err error) {
 	return nil
 }
 
-// enter makes the run's directories, and finds the cluster that has the first.
+// enter makes the run's directories, and finds out which cluster of rfs stores --dir.
 func (r *run) enter(ctx context.Context) error {
 	r.made = true
 	if _, err := ask[struct{}](ctx, r, "making directories", load.Order{Make: true}); err != nil {

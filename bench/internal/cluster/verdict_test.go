@@ -16,6 +16,7 @@ import (
 	"rfs/bench/internal/cluster/crew"
 	"rfs/bench/internal/cluster/load"
 	"rfs/bench/internal/cluster/report"
+	"rfs/internal/agent"
 	"rfs/internal/base/pause"
 	"rfs/internal/mountapi/control"
 )
@@ -122,16 +123,16 @@ func (s site) measure(t *testing.T, seed uint64) (r *report.Report) {
 	synctest.Test(t, func(t *testing.T) {
 		o := Options{Dir: "/scratch", Only: []string{networkLayer, diskLayer, report.EasyWrite}, Progress: io.Discard,
 			Settings: report.Settings{Transfer: 1 << 20, Block: 1 << 30, Repetitions: 3}}
-		var processes []crew.Process
+		var launchers []agent.Launcher
 		for i := range siteNodes {
 			o.Nodes = append(o.Nodes, nodeName(i))
-			processes = append(processes, crew.Process{Nodes: []string{nodeName(i)}, Run: func(in io.Reader, out, _ io.Writer, _ <-chan struct{}) error {
+			launchers = append(launchers, agent.Simulated([]string{nodeName(i)}, func(in io.Reader, out, _ io.Writer, _ <-chan struct{}) error {
 				crew.Serve(context.Background(), nodeName(i), in, out, &siteWorker{site: s, index: i, rand: rand.New(rand.NewPCG(seed, uint64(i)))})
 				return nil
-			}})
+			}))
 		}
 		var err error
-		if r, err = runOn(t.Context(), o, processes); err != nil {
+		if r, err = runOn(t.Context(), o, launchers); err != nil {
 			t.Fatal(err)
 		}
 	})

@@ -12,35 +12,37 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/internal/agent"
 	"rfs/internal/cli"
 	"rfs/internal/mountapi/control"
 	"rfs/internal/swarm"
 )
 
-// An order goes to all agents.
+// An order goes to all agents. A round has up to three orders, and each sets only its own fields.
 type order struct {
-	Job, Path string // of the first
+	// The first order says what to broadcast.
+	Job, Path string
 
-	// Of the second:
+	// The second lists the nodes that take part.
 	Peers  []swarm.Peer
-	Names  []string // of these
-	Leader int      // among these
+	Names  []string // of the Peers
+	Leader int      // an index into Peers
 	Spent  int64
 
-	// Of the third, which asks the leader for all that is left out:
+	// The third asks the leader for the paths that were left out.
 	Missed map[rfs.InodeID]string // as in swarm.Status
 }
 
-// A note is a line of an agent.
+// A note is a message from an agent to the command.
 type note struct {
 	Node   string
-	Addr   string        `json:",omitempty"` // its mount listens
+	Addr   string        `json:",omitempty"` // where its mount listens
 	Status *swarm.Status `json:",omitempty"`
-	Err    string        `json:",omitempty"` // it has ended
+	Err    string        `json:",omitempty"` // why the agent has ended
 
-	Surveys bool     `json:",omitempty"` // comes with Addr: it knows the third order
+	Surveys bool     `json:",omitempty"` // sent with Addr by an agent that understands the third order
 	Skipped *Skipped `json:",omitempty"`
-	Told    bool     `json:",omitempty"` // it has named all that is left out
+	Told    bool     `json:",omitempty"` // the last Skipped was sent
 }
 
 // An Agent stands between the command and the mount of one node.
@@ -57,13 +59,7 @@ func (a Agent) Serve(ctx context.Context, in io.Reader, out io.Writer) error {
 	orders := make(chan order, 3)
 	go func() {
 		defer cancel()
-		for lines := json.NewDecoder(in); ; {
-			var o order
-			if lines.Decode(&o) != nil {
-				return
-			}
-			orders <- o
-		}
+		agent.ReadOrders(ctx, in, orders)
 	}()
 	var mu sync.Mutex
 	say := func(n note) error {

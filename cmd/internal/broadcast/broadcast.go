@@ -1,5 +1,6 @@
-// Package broadcast is the command `rfs job broadcast`. It starts an agent on each node as the user, tells the nodes of each other, and reports what has
-// become of them. The mounts move the bytes (package swarm). Command and agents talk in lines of JSON over the standard streams:
+// Package broadcast is the command `rfs job broadcast`. It starts an agent on each node as the user, gives each node
+// the addresses of the others, and reports the outcome for each. The mounts move the bytes (package swarm). The
+// command and the agents exchange lines of JSON through package agent:
 //
 //	command                                      agent                  mount
 //	job and path ----------------------------->  OpenBroadcast ------>  listens
@@ -15,32 +16,25 @@
 package broadcast
 
 import (
-	"bufio"
-	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"maps"
 	"os/exec"
 	"slices"
 	"strings"
-	"sync"
-	"syscall"
 	"time"
 
 	"rfs"
 	"rfs/internal/agent"
-	"rfs/internal/base/pause"
 	"rfs/internal/swarm"
 )
 
 const (
 	// beat is how often an agent says that it lives.
 	beat = time.Second
-	// lateTime is how long the start waits for another node when half of them are ready, and startTime how long it waits before that.
+	// The start waits up to startTime for the next node, but only lateTime once half of the nodes are ready.
 	lateTime, startTime = 5 * time.Second, time.Minute
 	// endTime is how long the agents have to end.
 	endTime = 2 * time.Second
@@ -50,13 +44,13 @@ const (
 type Order struct {
 	Job, Path string
 	Nodes     []string
-	Launch    string   // see agent.Commands
+	Launch    string   // see agent.Launch.Command
 	Agent     []string // the command that runs Agent.Serve
 	// Progress is called from time to time with the plan, and the bytes that the nodes have on average.
 	Progress func(plan *swarm.Summary, cached int64)
 }
 
-// Run broadcasts. The error says why nothing could be, and Report.Err what is missing.
+// Run broadcasts. It returns an error if nothing could be sent. Report.Err describes a partial failure.
 func (o Order) Run(ctx context.Context) (*Report, error) {
 	report, began := &Report{Nodes: len(o.Nodes), Named: []Named{}, Skipped: []Skipped{}}, time.Now()
 	for {
@@ -78,10 +72,9 @@ type round struct {
 	Order
 	spent   int64
 	index   map[string]int // of the nodes
-	streams []io.WriteCloser
+	agents  *agent.Group
 	notes   chan note
 	over    chan struct{} // closed when nobody reads the notes any more
-	running sync.WaitGroup
 	judge   *swarm.Judge
 	leader  int
 	ended   time.Time
@@ -89,9 +82,8 @@ type round struct {
 }
 
 func (r *round) run(ctx context.Context) (_ []swarm.Verdict, again bool, _ error) {
-	life, kill := context.WithCancel(context.WithoutCancel(ctx))
-	defer r.end(kill)
-	if err := r.launch(life); err != nil {
+	defer r.end()
+	if err := r.launch(context.WithoutCancel(ctx)); err != nil {
 		return nil, false, err
 	}
 	r.tell(order{Job: r.Job, Path: r.Path})
@@ -115,7 +107,7 @@ func (r *round) run(ctx context.Context) (_ []swarm.Verdict, again bool, _ error
 	return verdicts, again, err
 }
 
-// askSkipped has the leader name all that is left out.
+// askSkipped asks the leading node for the paths that were left out.
 func (r *round) askSkipped(ctx context.Context, verdicts []swarm.Verdict) error {
 	o := order{Missed: map[rfs.InodeID]string{}}
 	for _, v := range verdicts {
@@ -147,49 +139,22 @@ func (r *round) askSkipped(ctx context.Context, verdicts []swarm.Verdict) error 
 	return nil
 }
 
-// launch starts the agents. When a command ends, each of its nodes gets a note with its last words.
-func (r *round) launch(life context.Context) error {
+// launch starts the agents. The exit of a launcher becomes a note with an error for each of its nodes.
+func (r *round) launch(ctx context.Context) (err error) {
 	r.index = map[string]int{}
 	for i, name := range r.Nodes {
 		r.index[name] = i
 	}
-	for i, args := range agent.Commands(r.Nodes, r.Launch, r.Agent...) {
-		nodes, said := r.Nodes, new(lastLine)
-		if r.Launch != "" {
-			nodes = nodes[i : i+1]
-		} else {
-			args = slices.Insert(args, 1, "--jobid="+r.Job)
-		}
-		cmd := exec.CommandContext(life, args[0], args[1:]...)
-		cmd.Stderr, cmd.WaitDelay, cmd.Cancel = said, endTime, func() error { return cmd.Process.Signal(syscall.SIGTERM) } // srun passes it on
-		in, err := cmd.StdinPipe()
-		if err != nil {
-			return err
-		}
-		out, err := cmd.StdoutPipe()
-		if err = cmp.Or(err, cmd.Start()); err != nil {
-			return err
-		}
-		r.streams = append(r.streams, in)
-		r.running.Go(func() {
-			defer context.AfterFunc(life, func() { _ = out.Close() })() // a process that hangs may hold the other end
-			r.listen(out)
-			_ = cmd.Wait() // the notes tell
+	l := agent.Launch{Nodes: r.Nodes, Command: r.Launch, Job: r.Job, Argv: r.Agent}
+	r.agents, err = agent.Start(ctx, l.Launchers(), agent.Handlers{
+		Stdout: agent.JSONLines(r.post),
+		Exit: func(nodes []string, _ error, lastLine string) {
 			for _, name := range nodes {
-				r.post(note{Node: name, Err: cmp.Or(said.String(), "its process has ended")})
+				r.post(note{Node: name, Err: cmp.Or(lastLine, "its process has ended")})
 			}
-		})
-	}
-	return nil
-}
-
-func (r *round) listen(out io.Reader) {
-	for lines := bufio.NewScanner(out); lines.Scan(); {
-		var n note
-		if json.Unmarshal(lines.Bytes(), &n) == nil { // else the command has said something itself
-			r.post(n)
-		}
-	}
+		},
+	})
+	return err
 }
 
 func (r *round) post(n note) {
@@ -201,30 +166,12 @@ func (r *round) post(n note) {
 	}
 }
 
-// A lastLine keeps the end of what a command writes.
-type lastLine struct{ b []byte }
-
-func (l *lastLine) Write(b []byte) (int, error) {
-	l.b = append(l.b, b...)
-	l.b = l.b[max(0, len(l.b)-512):]
-	return len(b), nil
-}
-
-func (l *lastLine) String() string {
-	b := bytes.TrimSpace(l.b)
-	return string(b[bytes.LastIndexByte(b, '\n')+1:])
-}
-
-// tell gives all agents an order. One that does not read holds up no other.
+// tell sends an order to all agents.
 func (r *round) tell(o order) {
-	line, _ := json.Marshal(o) // it has only strings and numbers
-	line = append(line, '\n')
-	for _, s := range r.streams {
-		r.running.Go(func() { _, _ = s.Write(line) }) // an agent that has ended does not answer
-	}
+	_ = r.agents.Send(o) // strings and numbers can always be encoded
 }
 
-// awaitAddresses returns the first note of each node. That of a node which is late is empty.
+// awaitAddresses returns the address or the error of each node. A node that is late has an empty note.
 func (r *round) awaitAddresses(ctx context.Context) ([]note, error) {
 	first, late := make([]note, len(r.Nodes)), time.NewTimer(startTime)
 	defer late.Stop()
@@ -313,17 +260,10 @@ func mean(all []int64) (sum int64) {
 	return sum / int64(len(all))
 }
 
-// end closes the streams, and kills the commands that do not end then. It leaves one behind that cannot die, since it waits for a mount that has stopped.
-func (r *round) end(kill func()) {
+// end stops the agents, and discards their remaining notes.
+func (r *round) end() {
 	close(r.over)
-	for _, s := range r.streams {
-		_ = s.Close() // its command may have ended
-	}
-	ended := make(chan struct{})
-	go func() { r.running.Wait(); close(ended) }()
-	pause.Until(context.Background(), endTime, ended)
-	kill()
-	pause.Until(context.Background(), endTime+beat, ended) // SIGKILL follows after endTime
+	r.agents.Stop(endTime)
 }
 
 // NodesOf returns the list of a Slurm job's nodes, as Slurm writes it.

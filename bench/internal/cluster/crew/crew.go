@@ -1,17 +1,16 @@
 package crew
 
 import (
-	"bufio"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"regexp"
 	"strings"
 	"sync"
 	"time"
 
+	"rfs/internal/agent"
 	"rfs/internal/base/pause"
 	"rfs/internal/cli"
 )
@@ -31,10 +30,8 @@ type Watcher func(done Progress, waiting []string)
 // A Crew has a worker on each node. One goroutine at a time may give it orders.
 type Crew struct {
 	log     func(line string)
-	inputs  []*io.PipeWriter
-	kill    chan struct{}
+	agents  *agent.Group
 	changed chan struct{}
-	running sync.WaitGroup
 	looked  time.Time // when await last looked at the deadlines
 
 	mu      sync.Mutex // guards the fields of the workers
@@ -52,50 +49,28 @@ type worker struct {
 	gone     error
 }
 
-// Start starts the processes. log gets what they print beside their messages, from any goroutine.
-func Start(processes []Process, log func(line string)) *Crew {
-	c := &Crew{log: log, looked: time.Now(), kill: make(chan struct{}), changed: make(chan struct{}, 1), byName: map[string]*worker{}}
-	for _, p := range processes {
-		for _, node := range p.Nodes {
+// Start starts the workers. log gets all output that is not a message, and is called from several goroutines.
+func Start(launchers []agent.Launcher, log func(line string)) *Crew {
+	c := &Crew{log: log, looked: time.Now(), changed: make(chan struct{}, 1), byName: map[string]*worker{}}
+	for _, l := range launchers {
+		for _, node := range l.Nodes {
 			c.byName[node] = &worker{node: node, deadline: time.Now().Add(startLimit)}
 			c.workers = append(c.workers, c.byName[node])
 		}
 	}
-	for _, p := range processes {
-		in, input := io.Pipe()
-		c.inputs = append(c.inputs, input)
-		c.running.Go(func() {
-			defer in.Close()
-			c.run(p, in)
-		})
-	}
+	// A launcher that cannot start is passed to handleExit, so the first Ask reports it.
+	c.agents, _ = agent.Start(context.Background(), launchers, agent.Handlers{Stdout: c.handleLine, Stderr: c.handleLine, Exit: c.handleExit})
 	return c
 }
 
-// run runs a process, and takes its workers for gone when it has ended.
-func (c *Crew) run(p Process, in io.Reader) {
-	var readers sync.WaitGroup
-	lines := func() *io.PipeWriter {
-		r, w := io.Pipe()
-		readers.Go(func() {
-			defer r.Close()
-			for s := bufio.NewScanner(r); s.Scan(); {
-				c.take(p, s.Text())
-			}
-		})
-		return w
-	}
-	out, log := lines(), lines()
-	err := p.Run(in, out, log, c.kill)
-	out.Close()
-	log.Close()
-	readers.Wait()
+// handleExit marks the workers of a launcher that has exited as gone.
+func (c *Crew) handleExit(nodes []string, err error, _ string) {
 	if err == nil {
 		err = errors.New("it has ended")
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, node := range p.Nodes {
+	for _, node := range nodes {
 		c.lose(c.byName[node], err)
 	}
 }
@@ -103,23 +78,23 @@ func (c *Crew) run(p Process, in io.Reader) {
 // taskEnd matches the line by which srun reports the end of one task.
 var taskEnd = regexp.MustCompile(`^srun: error: (\S+): task \d+: (.+)`)
 
-// take handles a line that a process has printed.
-func (c *Crew) take(p Process, line string) {
+// handleLine handles a line of output: a piece of a message, a report of srun, or text for the log.
+func (c *Crew) handleLine(nodes []string, line string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	node, piece, last, _ := parseLine(line)
 	if w := c.byName[node]; w != nil {
-		c.takePiece(w, piece, last)
+		c.handlePiece(w, piece, last)
 	} else if m := taskEnd.FindStringSubmatch(line); m != nil && c.byName[m[1]] != nil {
 		c.lose(c.byName[m[1]], errors.New(m[2]))
-	} else if len(p.Nodes) == 1 {
-		c.log(p.Nodes[0] + ": " + strings.TrimSpace(line))
+	} else if len(nodes) == 1 {
+		c.log(nodes[0] + ": " + strings.TrimSpace(line))
 	} else {
 		c.log(line)
 	}
 }
 
-func (c *Crew) takePiece(w *worker, piece string, last bool) {
+func (c *Crew) handlePiece(w *worker, piece string, last bool) {
 	w.deadline, w.pieces = time.Now().Add(silenceLimit), append(w.pieces, piece...)
 	if !last {
 		return
@@ -148,22 +123,18 @@ func (c *Crew) lose(w *worker, why error) {
 	pause.Signal(c.changed)
 }
 
-// Ask gives all workers an order, and returns their answers in the order of the nodes. It waits for all, unless one is gone.
+// Ask sends an order to all workers, and returns their answers in the order of the nodes. It fails at once if a worker
+// is gone.
 func Ask[T any](ctx context.Context, c *Crew, order any, watch Watcher) ([]T, error) {
-	b, err := json.Marshal(order)
-	if err != nil {
-		return nil, err
-	}
 	c.mu.Lock()
 	for _, w := range c.workers {
 		w.answer, w.progress = nil, Progress{}
 	}
 	c.mu.Unlock()
-	b = append(b, '\n')
-	for _, in := range c.inputs {
-		go func() { _, _ = in.Write(b) }() // a worker that does not read falls silent
+	if err := c.agents.Send(order); err != nil {
+		return nil, err
 	}
-	err = c.await(ctx, watch, func(w *worker) (bool, error) { return w.answer != nil, w.gone })
+	err := c.await(ctx, watch, func(w *worker) (bool, error) { return w.answer != nil, w.gone })
 	if err != nil {
 		return nil, err
 	}
@@ -200,7 +171,8 @@ func first(errs []error) error {
 	return fmt.Errorf("%w (%d nodes have failed)", errs[0], len(errs))
 }
 
-// await returns when done holds for all workers, or returns an error for one.
+// await waits until done reports true for all workers, or an error for any. It gives up on workers that are silent for
+// too long.
 func (c *Crew) await(ctx context.Context, watch Watcher, done func(*worker) (bool, error)) error {
 	for shown := time.Now(); ; {
 		var sum Progress
@@ -238,11 +210,10 @@ func (c *Crew) await(ctx context.Context, watch Watcher, done func(*worker) (boo
 	}
 }
 
-// End has all workers clean up and end. It reports whether one of them has done so, and returns their errors.
+// End tells all workers to clean up and exit. It reports whether at least one has cleaned up, and returns their
+// errors.
 func (c *Crew) End(watch Watcher) (cleaned bool, err error) {
-	for _, in := range c.inputs {
-		in.Close()
-	}
+	c.agents.CloseInput()
 	c.mu.Lock()
 	for _, w := range c.workers { // one that has not started yet has made nothing
 		if limit := time.Now().Add(silenceLimit); w.deadline.After(limit) {
@@ -251,9 +222,9 @@ func (c *Crew) End(watch Watcher) (cleaned bool, err error) {
 	}
 	c.mu.Unlock()
 	_ = c.await(context.Background(), watch, func(w *worker) (bool, error) { return w.gone != nil, nil })
-	kill := time.AfterFunc(endLimit, func() { close(c.kill) })
-	defer kill.Stop()
-	c.running.Wait()
+	c.agents.Stop(endLimit)
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	var errs []error
 	for _, w := range c.workers {
 		if w.farewell == nil {

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/internal/agent"
 	"rfs/internal/cli"
 )
 
@@ -38,8 +39,8 @@ func (e echo) Progress() Progress { return Progress{Ops: 1} }
 func (e echo) Close() error       { e.closed.Add(1); return nil }
 
 // likeSrun gives the input to the workers of all nodes, and merges their lines. A worker falls silent when its node is in mute.
-func likeSrun(t *testing.T, nodes []string, closed *atomic.Int64, mute *sync.Map) Process {
-	return Process{nodes, func(in io.Reader, out, log io.Writer, _ <-chan struct{}) error {
+func likeSrun(t *testing.T, nodes []string, closed *atomic.Int64, mute *sync.Map) agent.Launcher {
+	return agent.Simulated(nodes, func(in io.Reader, out, log io.Writer, _ <-chan struct{}) error {
 		var workers sync.WaitGroup
 		var inputs []io.Writer
 		for _, node := range nodes {
@@ -54,7 +55,7 @@ func likeSrun(t *testing.T, nodes []string, closed *atomic.Int64, mute *sync.Map
 		}
 		workers.Wait()
 		return nil
-	}}
+	})
 }
 
 type lineWriter struct {
@@ -88,7 +89,7 @@ func TestAThousandWorkersAnswerThroughOneProcess(t *testing.T) {
 		var closed atomic.Int64
 		var logged []string
 		nodes := names(1000)
-		c := Start([]Process{likeSrun(t, nodes, &closed, new(sync.Map))}, func(line string) { logged = append(logged, line) })
+		c := Start([]agent.Launcher{likeSrun(t, nodes, &closed, new(sync.Map))}, func(line string) { logged = append(logged, line) })
 		order := strings.Repeat("é rfs-bench n1 . \n", 50)
 		answers, err := Ask[string](t.Context(), c, order, unwatched)
 		if err != nil || !slices.EqualFunc(answers, nodes, func(a, node string) bool { return a == node+order }) {
@@ -110,7 +111,7 @@ func TestASilentWorkerIsNamed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var closed atomic.Int64
 		var mute sync.Map
-		c := Start([]Process{likeSrun(t, names(3), &closed, &mute)}, func(string) {})
+		c := Start([]agent.Launcher{likeSrun(t, names(3), &closed, &mute)}, func(string) {})
 		time.AfterFunc(5*time.Minute, func() { mute.Store("n1", true) })
 		var seen Progress
 		_, err := Ask[string](t.Context(), c, "wait", func(done Progress, _ []string) { seen = done })
@@ -135,13 +136,13 @@ func TestWorkersThatNeverAnswer(t *testing.T) {
 		{"", "does not answer", false},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			c := Start([]Process{{names(1), func(in io.Reader, out, _ io.Writer, kill <-chan struct{}) error {
+			c := Start([]agent.Launcher{agent.Simulated(names(1), func(in io.Reader, out, _ io.Writer, kill <-chan struct{}) error {
 				bufio.NewReader(in).ReadString('\n')
 				if fmt.Fprint(out, tt.prints); !tt.ends {
 					<-kill
 				}
 				return errors.New("exit status 127")
-			}}}, func(string) {})
+			})}, func(string) {})
 			if _, err := Ask[string](t.Context(), c, "", unwatched); !errors.Is(err, ErrGone) || !strings.Contains(err.Error(), tt.want) {
 				t.Errorf("%q: %v", tt.prints, err)
 			}

@@ -1,5 +1,5 @@
-// Package crew owns the workers of a run: one process on each node, which takes orders on its standard input and answers on its
-// standard output. A worker listens on no port, so only the run that started it can reach it, and it ends when that run does.
+// Package crew is the protocol between `rfs-bench cluster` and its workers: orders, answers, and heartbeats that carry
+// the progress. Package agent starts the workers and carries the lines.
 //
 //	run                                     worker
 //	Ask     -- a line of JSON, to all -->   Serve calls the handler
@@ -62,9 +62,9 @@ func writeMessage(w io.Writer, node string, m message) error {
 	return err
 }
 
-// parseLine returns the piece of a message that a line has. A login script may have left text before it, and a terminal a carriage return after it.
+// parseLine returns the piece of a message in a line. It ignores text that a login script has left before it.
 func parseLine(line string) (node, piece string, last, ok bool) {
-	_, line, _ = strings.Cut(strings.TrimSuffix(line, "\r"), mark)
+	_, line, _ = strings.Cut(line, mark)
 	f := strings.SplitN(line, " ", 3)
 	if len(f) < 3 || f[1] != "+" && f[1] != "." {
 		return "", "", false, false

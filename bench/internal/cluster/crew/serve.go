@@ -6,6 +6,7 @@ import (
 	"io"
 	"sync"
 
+	"rfs/internal/agent"
 	"rfs/internal/base/pause"
 	"rfs/internal/cli"
 )
@@ -41,7 +42,12 @@ func Serve[O any](ctx context.Context, node string, in io.Reader, out io.Writer,
 			send(message{Kind: beat, Progress: w.Progress()}, nil)
 		}
 	})
-	for orders := readOrders[O](ctx, in, stop); ctx.Err() == nil; {
+	orders := make(chan O)
+	go func() {
+		defer stop()
+		agent.ReadOrders(ctx, in, orders)
+	}()
+	for ctx.Err() == nil {
 		select {
 		case o := <-orders:
 			if b, err := do(ctx, w, o); ctx.Err() == nil {
@@ -62,23 +68,4 @@ func do[O any](ctx context.Context, w Worker[O], order O) ([]byte, error) {
 		return nil, err
 	}
 	return json.Marshal(v)
-}
-
-// readOrders returns the orders of in, and calls stop after the last one.
-func readOrders[O any](ctx context.Context, in io.Reader, stop func()) <-chan O {
-	orders := make(chan O)
-	go func() {
-		defer stop()
-		for d := json.NewDecoder(in); ctx.Err() == nil; {
-			var o O
-			if d.Decode(&o) != nil {
-				return
-			}
-			select {
-			case orders <- o:
-			case <-ctx.Done():
-			}
-		}
-	}()
-	return orders
 }
