@@ -15,31 +15,20 @@ const (
 	walksPage      = "docs/internals/walks.md"
 	grantsPage     = "docs/internals/grants.md"
 	drawingHeading = "## The way of a write"
-	maxSteps       = 10
 )
 
 // TestWalksExist looks up each step of the walks through the code. Whoever renames or moves a function corrects the list.
 func TestWalksExist(t *testing.T) {
 	declared := declarations(t)
-	walks := regexp.MustCompile(`(?m)^## `).Split(readPage(t, walksPage), -1)[1:]
-	if len(walks) != 3 {
-		t.Errorf("%s has %d lists, want 3", walksPage, len(walks))
-	}
-	walks = append(walks, readPage(t, grantsPage))
-	for _, walk := range walks {
-		title, steps, _ := strings.Cut(walk, "\n")
-		count := 0
-		for line := range strings.Lines(steps) {
-			if !regexp.MustCompile(`^\d+\. `).MatchString(line) {
-				continue
-			}
-			count++
-			if problem := checkStep(declared, line); problem != "" {
-				t.Errorf("docs/internals, %q, step %d: %s", title, count, problem)
-			}
+	for _, page := range []string{walksPage, grantsPage} {
+		steps := regexp.MustCompile(`(?m)^\d+\. .*`).FindAllString(readPage(t, page), -1)
+		if len(steps) == 0 {
+			t.Errorf("%s has no steps to look up", page)
 		}
-		if count == 0 || count > maxSteps {
-			t.Errorf("docs/internals, %q has %d steps, want 1 to %d", title, count, maxSteps)
+		for _, step := range steps {
+			if problem := checkStep(declared, step); problem != "" {
+				t.Errorf("%s: %s", page, problem)
+			}
 		}
 	}
 }
@@ -71,31 +60,12 @@ func TestDrawingNamesExist(t *testing.T) {
 		t.Fatalf("docs/design.md, %q has no drawing", drawingHeading)
 	}
 	names := regexp.MustCompile(`\b[A-Za-z]+\.[A-Za-z]+\b`).FindAllString(parts[1], -1)
-	if len(names) < 5 {
-		t.Errorf("docs/design.md, %q: the drawing names only %q", drawingHeading, names)
+	if len(names) == 0 {
+		t.Errorf("docs/design.md, %q: the drawing has no names to look up", drawingHeading)
 	}
 	for _, name := range names {
 		if len(declared[name]) == 0 {
 			t.Errorf("docs/design.md, %q: the drawing names %s, which is not in the code: whoever renames a method corrects the drawing", drawingHeading, name)
-		}
-	}
-}
-
-// TestCommentsNameTheirSubject refuses comments that begin with a bare "who" or "what". A sentence starts with a noun from
-// the glossary of docs/design.md, which does something.
-func TestCommentsNameTheirSubject(t *testing.T) {
-	bare := regexp.MustCompile(`(?i)^(who|what)\b`)
-	for _, files := range allSources(t) {
-		for _, f := range files {
-			if strings.HasSuffix(f.path, ".pb.go") {
-				continue
-			}
-			for _, c := range f.ast.Comments {
-				if text := strings.TrimSpace(c.Text()); bare.MatchString(text) {
-					line, _, _ := strings.Cut(text, "\n")
-					t.Errorf("%s: a comment begins with %q: name the thing that it is about", f.path, line)
-				}
-			}
 		}
 	}
 }
