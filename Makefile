@@ -36,27 +36,31 @@ TIMEOUT  ?= 15m
 FUZZ     ?= 3000x
 SEEDS    ?= 200
 SEED     ?= $(shell date +%s)
-# Packages tested at once: one more than a small machine has cores, since those with real daemons and mounts often wait. They start first.
+# Packages tested at once: one more than a small machine has cores, since those with real daemons and mounts often wait.
 PARALLEL ?= 3
-PKG      ?= ./test/internal/cluster ./test/internal/twin ./client ./mount $(filter-out $(SERIAL),$(shell go list ./...))
-# Packages without goroutines, or that test C. The race detector has nothing to find there, and makes their tests ten times slower.
-SERIAL   := rfs/placement rfs/raftmeta/state rfs/raftmeta/codec rfs/client/internal/stripebuf rfs/test/internal/archtest rfs/librfs/test
+
+# The tests are built with the same settings as the programs, so that no package is compiled twice.
+comma    := ,
+BUILD_ENV = CGO_ENABLED=$(if $(RDMA),1,0) GOFLAGS='$(GOFLAGS) -tags=$(subst $() ,$(comma),$(strip $(RDMA) $(DPDK) $(TAGS)))'
+TEST      = RFS_TEST_PARALLEL=$(PARALLEL) RFS_TEST_TIMEOUT=$(TIMEOUT) RFS_TEST_RELEASES=$(or $(RELEASES),0) scripts/test.sh
 
 LINT_VERSION := v2.15.0
 CACHE := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/rfs
 S3_CLIENTS := $(CACHE)/s3-clients
 LINT := $(CACHE)/golangci-lint-$(LINT_VERSION)
+RUFF_VERSION := 0.16.9
+RUFF := $(CACHE)/ruff-$(RUFF_VERSION)/bin/ruff
 NFPM_VERSION := v2.48.0
 NFPM := $(CACHE)/nfpm-$(NFPM_VERSION)
 
-.PHONY: help build install packages demo performance bench-mount bench-programs bench-growth bench-heal deps test test-all test-seeds sim twin unit test-files test-fresh test-packages test-slurm test-site test-s3 fuzz vet lint lint-python api fmt formats man clean
+.PHONY: help build install packages demo performance bench-mount bench-programs bench-growth bench-heal deps test test-all test-seeds sim twin unit cover test-files test-fresh test-packages test-slurm test-site test-s3 fuzz vet lint lint-python api fmt formats man clean
 .DEFAULT_GOAL := build
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 build: ## build bin/: with RDMA and DPDK where their headers are (RDMA= for without both), else static; with the C libraries where a compiler is; it says what it left out
-	for m in $(MODULES); do CGO_ENABLED=$(if $(RDMA),1,0) go build -C $$m -tags '$(strip $(RDMA) $(DPDK) $(TAGS))' -ldflags '$(strip $(LDFLAGS) $(LINK))' -o '$(CURDIR)/bin/' ./cmd/... || exit 1; done
+	for m in $(MODULES); do $(BUILD_ENV) go build -C $$m -ldflags '$(strip $(LDFLAGS) $(LINK))' -o '$(CURDIR)/bin/' ./cmd/... || exit 1; done
 	$(if $(CLIBS),$(LIBRFS),@echo 'build: librfs and the library of `rfs run` are left out. They take gcc and libc6-dev (RHEL: glibc-devel)')
 	@[ -n '$(RDMA)' ] || echo 'build: RDMA is left out. It takes gcc and libibverbs-dev (RHEL: rdma-core-devel): scripts/deps.sh packages'
 	@[ -n '$(DPDK)' ] || echo 'build: DPDK is left out. It takes RDMA, pkg-config and libdpdk-dev (RHEL: dpdk-devel): scripts/deps.sh packages'
@@ -95,16 +99,16 @@ bench-heal: ## a lost target: the time until its data is rebuilt, and what that 
 	@$(MAKE) --no-print-directory build
 	@bin/rfs-bench heal
 
-test: ## the gate for each change: lint, the exported API, all Go tests (with Chromium and Prometheus, and with the race detector where there are goroutines), fixed seeds of the simulator, RDMA in software
-	@scripts/deps.sh test
-	@$(MAKE) --no-print-directory vet lint api
-	for m in $(MODULES); do CGO_ENABLED=0 go build -C $$m ./... || exit 1; done
-	@$(MAKE) --no-print-directory unit
-	@$(MAKE) --no-print-directory sim SEEDS=16 SIMFLAGS=-short
-	@$(MAKE) --no-print-directory test-rdma RIG=roce RDMA_PKG='./cgo/ibverbs ./verbs ./rdma'
+test: ## the Go tests, the quick ones first; PKG=./client narrows them, RACE=1 adds the race detector, RELEASES=1 the upgrade from earlier releases
+	@scripts/deps.sh --optional test
+	@$(if $(filter 1,$(RACE)),$(TEST) race,$(BUILD_ENV) $(TEST) plain) $(PKG)
 
-test-all: ## test, and what is long or searches: new seeds, 1 000 of the simulator, 500 of the twin, Slurm, a site, S3's clients, soft-RoCE, DPDK, packages, fuzzing; takes root and 2 hours
-	@scripts/parts.sh 'make test' "make test-seeds SEED=$(SEED)" 'make sim SEEDS=1000' 'make twin SEEDS=500' 'make test-slurm' 'make test-site' 'make test-s3' \
+cover: ## the coverage of each package by the tests and by the daemons that they start; PKG=./client narrows the tests
+	@scripts/deps.sh --optional test
+	@$(BUILD_ENV) $(TEST) cover $(PKG)
+
+test-all: ## the checks of CI, and what is long or searches: new seeds, 1 000 of the simulator, 500 of the twin, Slurm, a site, S3's clients, soft-RoCE, DPDK, packages, fuzzing; takes root and 2 hours
+	@scripts/parts.sh .ci/checks 'make test' "make test-seeds SEED=$(SEED)" 'make sim SEEDS=1000' 'make twin SEEDS=500' 'make test-slurm' 'make test-site' 'make test-s3' \
 		'make test-rdma' 'make test-dpdk' 'make test-packages' 'make fuzz FUZZ=10s'
 
 test-seeds: ## the tests of the packages that have random ones, with a new seed or SEED
@@ -132,21 +136,14 @@ $(S3_CLIENTS)/.installed: scripts/s3/environment.yml
 		micromamba create --yes --quiet --override-channels --channel conda-forge --prefix $(@D) --file $< && touch $@; fi
 
 sim: ## SEEDS (200) runs of a whole cluster on a simulated network, disks and time, under faults; an eighth as many upgrade each earlier release
-	go test -timeout $$((15 + $(SEEDS) / 20))m -json ./test/internal/sim -seeds $(SEEDS) $(SIMFLAGS) | go run ./scripts/testsum
+	go test -vet=off -timeout $$((15 + $(SEEDS) / 20))m -json ./test/internal/sim -seeds $(SEEDS) $(SIMFLAGS) | go run ./scripts/testsum
 
 twin: ## SEEDS (200) random scripts on real mounts and on a local file system, with crashes and power cuts; takes root
 	@scripts/deps.sh test
 	go test -count 1 -v -timeout $$((15 + $(SEEDS)))m ./test/internal/twin -run TestTwin -seeds $(SEEDS)
 
-unit: ## the Go tests only, with the race detector where there are goroutines; PKG=./client narrows them
-	@scripts/deps.sh test
-	GORACE=atexit_sleep_ms=0 go test -race -vet=off -p $(PARALLEL) -timeout $(TIMEOUT) -json $(PKG) | go run ./scripts/testsum
-ifeq ($(origin PKG),file)
-	GORACE=atexit_sleep_ms=0 go test -C s3 -race -vet=off -p $(PARALLEL) -timeout $(TIMEOUT) -json ./... | go run ./scripts/testsum
-	CGO_ENABLED=0 go test -tags invariants -vet=off -json $(SERIAL) | go run ./scripts/testsum
-	@# The race detector allocates, and would spoil these counts.
-	CGO_ENABLED=0 go test -vet=off -p 1 -run 'TestBudget|AllocateNothing|NothingAllocates' -json ./bench ./erasure ./transport/internal/link | go run ./scripts/testsum
-endif
+unit: ## make test RACE=1 RELEASES=1, as CI runs it
+	@$(MAKE) --no-print-directory test RACE=1 RELEASES=1
 
 fuzz: ## feed each fuzz target FUZZ inputs (3000x), or for a time (FUZZ=30s)
 	scripts/fuzz.sh $(FUZZ)
@@ -155,16 +152,23 @@ vet: ## go vet
 	for m in $(MODULES); do CGO_ENABLED=0 go vet -C $$m ./... || exit 1; done
 
 lint: $(LINT) lint-python ## golangci-lint (tests too, built once at its pinned version), gcc's analyzer for librfs, and lint-python
-	for m in $(MODULES); do (cd $$m && $(LINT) run ./...) || exit 1; done
+	for m in $(MODULES); do (cd $$m && CGO_ENABLED=0 $(LINT) run ./...) || exit 1; done
 	$(LIBRFS) lint
 
-lint-python: ## mypy, and ruff where it is installed
+lint-python: $(RUFF) ## mypy, and ruff (installed once at its pinned version)
 	@scripts/deps.sh lint
 	$(PYTHON) -m mypy --config-file librfs/python/pyproject.toml --cache-dir $(CACHE)/mypy librfs/python examples/python
 	$(PYTHON) -m mypy --config-file librfs/python/pyproject.toml --cache-dir $(CACHE)/mypy-s3 --ignore-missing-imports --no-site-packages scripts/s3
 	$(PYTHON) -m mypy --config-file librfs/python/pyproject.toml --cache-dir $(CACHE)/mypy-bench --ignore-missing-imports --no-site-packages bench/internal/programs/python
-	@if ! command -v ruff >/dev/null; then echo 'lint: ruff is left out: pipx install ruff'; else for do in check 'format --diff'; do \
-		ruff $$do -q --no-cache --config librfs/python/pyproject.toml librfs/python examples/python scripts/s3 bench/internal/programs/python || exit 1; done; fi
+	for verb in check 'format --diff'; do \
+		$(RUFF) $$verb -q --no-cache --config librfs/python/pyproject.toml librfs/python examples/python scripts/s3 bench/internal/programs/python || exit 1; done
+
+# Debian has no ruff. It comes from conda-forge if micromamba is installed, and else from PyPI.
+$(RUFF):
+	rm -rf $(@:/bin/ruff=)
+	if command -v micromamba >/dev/null; then \
+		micromamba create --yes --quiet --override-channels --channel conda-forge --prefix $(@:/bin/ruff=) ruff=$(RUFF_VERSION); \
+	else scripts/deps.sh pip && $(PYTHON) -m pip install --quiet --target $(@:/bin/ruff=) ruff==$(RUFF_VERSION); fi
 
 $(LINT):
 	GOBIN=$@.d go install github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$(LINT_VERSION)
@@ -221,7 +225,7 @@ $(NFPM):
 	GOBIN=$@.d go install github.com/goreleaser/nfpm/v2/cmd/nfpm@$(NFPM_VERSION)
 	mv $@.d/nfpm $@ && rmdir $@.d
 
-test-fresh: ## make demo and make test in a new Debian, in a folder of its own, on what is committed
+test-fresh: ## make, make demo and make test in a new Debian with empty caches, on what is committed; prints their times
 	scripts/fresh.sh
 
 test-packages: ## install the packages in a new Debian beside files of the first release, use and remove them; then `git clone` and `make install`

@@ -160,7 +160,18 @@ signal() {
 	[[ ${2:-KILL} == @(STOP|CONT) ]] || while running "$1"; do sleep 0.02; done
 }
 
+# stop_gently gives each process 10 seconds to exit, the client first.
+stop_gently() {
+	local node pid
+	for node in client "${nodes[@]}"; do
+		running "$node" || continue
+		pid=$(cat "$dir/pid/$node")
+		kill -TERM "$pid" && timeout 10 tail --pid "$pid" -s 0.1 -f /dev/null || true
+	done
+}
+
 down() {
+	[ -z "${GOCOVERDIR:-}" ] || stop_gently # a killed program writes no coverage counters
 	umount -l "$dir/mnt" 2>/dev/null || true
 	for node in "${nodes[@]}"; do
 		! running "$node" || kill -KILL "$(cat "$dir/pid/$node")" || true

@@ -1,9 +1,15 @@
 #!/usr/bin/env bash
-# usage: scripts/deps.sh [demo|bench|programs|test|lint|slurm|site|s3|packages]
+# usage: scripts/deps.sh [--optional] [demo|bench|programs|test|lint|pip|slurm|site|s3|packages]
 # Installs the missing packages for `make demo`, `make bench-...`, `make test`, `make lint`, `make test-slurm`, `make test-site`, `make test-s3` or `make packages`, with apt
 # on Debian and Ubuntu. On other systems it prints the names of the packages. Go itself must be installed already.
+# With --optional, a user other than root is only told what is missing, and the script succeeds.
 set -euo pipefail
 
+optional=
+if [ "${1:-}" = --optional ]; then
+	[ "$(id -u)" = 0 ] || optional=yes
+	shift
+fi
 for_what=${1:-test}
 # command (or py.MODULE, or pc.LIBRARY of pkg-config):Debian package:Fedora/RHEL package
 need=("fusermount3:fuse3:fuse3")
@@ -34,8 +40,9 @@ test)
 	need+=("pkg-config:pkg-config:pkgconf-pkg-config" "${lint[@]}")
 	;;
 lint) need=("${lint[@]}") ;;
+pip) need=("py.pip:python3-pip:python3-pip") ;;
 *)
-	echo "usage: scripts/deps.sh [demo|bench|programs|test|lint|slurm|site|s3|packages]" >&2
+	echo "usage: scripts/deps.sh [--optional] [demo|bench|programs|test|lint|pip|slurm|site|s3|packages]" >&2
 	exit 2
 	;;
 esac
@@ -63,6 +70,12 @@ for n in "${need[@]}"; do
 	debs+=($deb) rpms+=($rpm)
 done
 
+if [ -n "$optional" ]; then
+	echo "deps: without root, the tests that mount or make network namespaces are skipped"
+	[ ${#debs[@]} = 0 ] || echo "deps: so are those that need these packages, which \`make deps\` installs: ${debs[*]}"
+	exit 0
+fi
+
 if [ ${#debs[@]} -gt 0 ]; then
 	if command -v apt-get >/dev/null; then
 		sudo=
@@ -86,7 +99,7 @@ if [ ${#debs[@]} -gt 0 ]; then
 	fi
 fi
 
-if [ "$for_what" != packages ] && [ "$for_what" != lint ] && [ ! -e /dev/fuse ]; then
+if [[ ! $for_what =~ ^(packages|lint|pip)$ && ! -e /dev/fuse ]]; then
 	modprobe fuse 2>/dev/null || true
 	[ -e /dev/fuse ] || {
 		echo "deps: /dev/fuse is missing: run 'modprobe fuse' as root; in a container start it with --device /dev/fuse --cap-add SYS_ADMIN" >&2

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # usage: scripts/fresh.sh [COMMAND...]
-# Runs COMMAND (default: make demo, then make test) as a new user would: in a freshly installed Debian server, on a
+# Runs COMMAND (default: scripts/firstrun.sh) as a new user would: in a freshly installed Debian server, on a
 # clone of the last commit. The Debian lives in a folder. Its mounts and processes are its own and end with the
 # command. It uses this machine's network, Go and Go's caches.
 #
@@ -10,7 +10,7 @@ set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 case ${1:-} in -h | --help) sed -n '2,/^set -/s/^# \{0,1\}//p' "$0" | sed '$d'; exit 0 ;; esac
 [ "$(id -u)" = 0 ] || { echo "fresh: needs root, for debootstrap and mounts" >&2; exit 1; }
-[ $# -gt 0 ] || set -- bash -c 'make demo && make test'
+[ $# -gt 0 ] || set -- scripts/firstrun.sh
 PATH=$PATH:/usr/sbin:/sbin
 command -v debootstrap >/dev/null || {
 	apt-get -qq update && DEBIAN_FRONTEND=noninteractive apt-get -qq -y --no-install-recommends install debootstrap

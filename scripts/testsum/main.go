@@ -1,6 +1,6 @@
 // Testsum reads the events of `go test -json` and prints a summary for people: a
-// line for each package, all output of failed tests, the slowest tests, and at the end
-// one line with the counts:
+// line for each package, all output of failed tests, the skipped tests by reason, the slowest tests,
+// and at the end one line with the counts:
 //
 //	1234 passed, 0 failed, 2 skipped
 //
@@ -15,7 +15,9 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"maps"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -33,12 +35,13 @@ type summary struct {
 	passed, failed, skipped int
 	badPackages             int
 	output                  map[name][]string // of tests and packages that still run
+	skips                   map[string][]name // by their reason
 	slow                    []event
 	again                   []string // commands that run failed tests again
 }
 
 func main() {
-	s := &summary{output: map[name][]string{}}
+	s := newSummary()
 	if err := s.read(os.Stdin, os.Stdout); err != nil {
 		fmt.Fprintln(os.Stderr, "testsum:", err)
 		os.Exit(2)
@@ -46,6 +49,10 @@ func main() {
 	if !s.close(os.Stdout) {
 		os.Exit(1)
 	}
+}
+
+func newSummary() *summary {
+	return &summary{output: map[name][]string{}, skips: map[string][]name{}}
 }
 
 func (s *summary) read(r io.Reader, w io.Writer) error {
@@ -88,7 +95,9 @@ func (s *summary) endTest(e event, w io.Writer) {
 		s.slow = append(s.slow, e)
 	case "skip":
 		s.skipped++
-		fmt.Fprintf(w, "SKIP %s %s %s\n", e.Package, e.Test, reason(s.output[name{e.Package, e.Test}]))
+		n := name{e.Package, e.Test}
+		why := reason(s.output[n])
+		s.skips[why] = append(s.skips[why], n)
 	case "fail":
 		s.failed++
 		fmt.Fprintf(w, "FAIL %s %s (%.1fs)\n%s", e.Package, e.Test, e.Elapsed, s.failure(s.output[name{e.Package, e.Test}]))
@@ -124,17 +133,38 @@ func (s *summary) failure(output []string) string {
 	return strings.Join(output, "")
 }
 
-// reason returns the message of a skipped test.
+var logLine = regexp.MustCompile(`\.go:\d+: (.+)`)
+
+// reason returns the message of a skipped test, which is the last one that it logged.
 func reason(output []string) string {
-	for _, l := range output {
-		if _, why, ok := strings.Cut(l, ".go:"); ok {
-			return strings.TrimSpace(why)
+	for _, l := range slices.Backward(output) {
+		if m := logLine.FindStringSubmatch(l); m != nil {
+			return m[1]
 		}
 	}
-	return ""
+	return "no reason given"
+}
+
+// printSkips prints each reason once, with its first test in each package and the number of the others.
+func (s *summary) printSkips(w io.Writer) {
+	for _, why := range slices.Sorted(maps.Keys(s.skips)) {
+		fmt.Fprintln(w, "SKIP", why)
+		tests := map[string][]string{}
+		for _, n := range s.skips[why] {
+			tests[n.pkg] = append(tests[n.pkg], n.test)
+		}
+		for _, pkg := range slices.Sorted(maps.Keys(tests)) {
+			fmt.Fprintf(w, "       %s %s", pkg, tests[pkg][0])
+			if others := len(tests[pkg]) - 1; others > 0 {
+				fmt.Fprintf(w, " and %d more", others)
+			}
+			fmt.Fprintln(w)
+		}
+	}
 }
 
 func (s *summary) close(w io.Writer) bool {
+	s.printSkips(w)
 	slices.SortFunc(s.slow, func(a, b event) int { return int(1000 * (b.Elapsed - a.Elapsed)) })
 	fmt.Fprintln(w, "slowest:")
 	for _, e := range s.slow[:min(8, len(s.slow))] {

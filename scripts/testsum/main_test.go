@@ -14,6 +14,9 @@ func TestSummary(t *testing.T) {
 {"Action":"fail","Package":"p","Test":"TestB","Elapsed":0.1}
 {"Action":"output","Package":"p","Test":"TestC","Output":"    c_test.go:4: no device\n"}
 {"Action":"skip","Package":"p","Test":"TestC"}
+{"Action":"output","Package":"p","Test":"TestE","Output":"    e_test.go:2: to repeat: -seed 1\n"}
+{"Action":"output","Package":"p","Test":"TestE","Output":"    e_test.go:3: no device\n"}
+{"Action":"skip","Package":"p","Test":"TestE"}
 {"Action":"output","Package":"p","Test":"TestD","Output":"    d_test.go:7: run again: go test ./p -seed 5\n"}
 {"Action":"output","Package":"p","Test":"TestD","Output":"panic: dead\n"}
 {"Action":"fail","Package":"p","Elapsed":1}
@@ -21,7 +24,7 @@ func TestSummary(t *testing.T) {
 go: a word of the go command
 `
 	var out strings.Builder
-	s := &summary{output: map[name][]string{}}
+	s := newSummary()
 	if err := s.read(strings.NewReader(strings.TrimSpace(events)), &out); err != nil {
 		t.Fatal(err)
 	}
@@ -29,14 +32,14 @@ go: a word of the go command
 		t.Error("a run with a failed test passed")
 	}
 	for _, want := range []string{
-		"FAIL p TestB (0.1s)\n    b_test.go:9: want 1, got 2\n    b_test.go:12: run again", "SKIP p TestC 4: no device\n",
-		"---- p TestD\n    d_test.go:7: run again: go test ./p -seed 5\npanic: dead\n", "ok  \tq\t1.0s\n", "go: a word of the go command\n", "\n1 passed, 1 failed, 1 skipped\n",
+		"FAIL p TestB (0.1s)\n    b_test.go:9: want 1, got 2\n    b_test.go:12: run again", "SKIP no device\n       p TestC and 1 more\n",
+		"---- p TestD\n    d_test.go:7: run again: go test ./p -seed 5\npanic: dead\n", "ok  \tq\t1.0s\n", "go: a word of the go command\n", "\n1 passed, 1 failed, 2 skipped\n",
 	} {
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("output lacks %q:\n%s", want, out.String())
 		}
 	}
-	if last := "1 skipped\nto run again what failed:\n  go test ./p -seed 4\n  go test ./p -seed 5\n"; !strings.HasSuffix(out.String(), last) {
+	if last := "2 skipped\nto run again what failed:\n  go test ./p -seed 4\n  go test ./p -seed 5\n"; !strings.HasSuffix(out.String(), last) {
 		t.Errorf("output does not end with %q:\n%s", last, out.String())
 	}
 	if strings.Contains(out.String(), "all is well") {

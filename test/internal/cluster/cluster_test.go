@@ -60,11 +60,13 @@ func onClient() (int, error) {
 		return 1, err
 	}
 	defer func() { _ = alive.Close(); _ = guard.Wait() }()
-	if err := command("go", "build", "-o", tmp+"/bin/", "rfs/cmd/...").Run(); err != nil {
-		return 1, fmt.Errorf("build the daemons: %w", err)
+	// `make test` and `make cover` have built the programs. They are copied to where other users can run them.
+	programs := `mkdir "$RFS_BIN"; cd "$RFS_TEST_BIN"; cp rfs rfsd rfs-bench rfs-s3 "$RFS_BIN"`
+	if os.Getenv("RFS_TEST_BIN") == "" {
+		programs = `for module in . s3; do go build -C ../../../$module -ldflags '-s -w' -o "$RFS_BIN/" ./cmd/...; done`
 	}
-	if err := command("go", "build", "-C", "../../../s3", "-o", tmp+"/bin/", "./cmd/...").Run(); err != nil {
-		return 1, fmt.Errorf("build the gateway: %w", err)
+	if err := command("sh", "-ec", programs).Run(); err != nil {
+		return 1, fmt.Errorf("build the programs: %w", err)
 	}
 	const libraries = `cd ../../../librfs; make -s OUT="$RFS_BIN" CFLAGS=-O0; cp -r python "$RFS_BIN"`
 	if err := command("sh", "-ec", libraries).Run(); err != nil {

@@ -24,11 +24,14 @@ import (
 )
 
 // releases has the folders with the programs of the earlier releases, the first one first. The cluster starts with that, and is
-// upgraded before the first test. It is empty if the checkout lacks the history.
+// upgraded before the first test. It is empty if the checkout lacks the history, or if RFS_TEST_RELEASES is 0.
 var releases = filepath.SplitList(os.Getenv("RFS_RELEASED"))
 
 // buildReleases returns what becomes releases.
 func buildReleases() (folders []string, err error) {
+	if os.Getenv("RFS_TEST_RELEASES") == "0" {
+		return nil, nil
+	}
 	for n := 1; n <= 3; n++ {
 		cmd := exec.Command("../../../scripts/released.sh", "build", fmt.Sprint(n))
 		cmd.Stderr = os.Stderr
@@ -47,7 +50,7 @@ var upgraded sync.Once
 
 func needReleased(t *testing.T) {
 	if len(releases) == 0 {
-		t.Skip("needs root and the history with the earlier releases: git fetch --unshallow")
+		t.Skip("earlier releases need `make test RELEASES=1`, root and the history (git fetch --unshallow)")
 	}
 }
 

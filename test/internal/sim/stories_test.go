@@ -51,7 +51,7 @@ func tellSeed(t *testing.T, seed uint64, born placement.Version, script func(s *
 }
 
 // variants returns the variants of a story that run. Under the race detector, where each takes seconds, that is the first one.
-// `make sim`, a part of `make test`, runs all.
+// `make test` and `make sim` run all.
 func variants[T any](all ...T) []T {
 	if invariants.Enabled {
 		return all[:1]

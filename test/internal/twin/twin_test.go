@@ -22,7 +22,7 @@ var (
 	seedsFlag  = flag.Int("seeds", 0, "run so many seeds, instead of the fixed ones")
 	kindFlag   = flag.String("kind", "", "generate only scripts of this kind")
 	scriptFlag = flag.String("script", "", "run the scripts in the files that match this pattern")
-	binFlag    = flag.String("bin", "", "directory with rfs, rfsd and perhaps rfs-s3 (default: build them with invariants)")
+	binFlag    = flag.String("bin", os.Getenv("RFS_TEST_BIN"), "directory with rfs, rfsd and perhaps rfs-s3 (default: build them with invariants)")
 	sitesFlag  = flag.Int("sites", min(3*runtime.GOMAXPROCS(0), 8), "run so many scripts at once, each on a cluster of its own")
 	shrinkFlag = flag.Duration("shrink", 2*time.Minute, "time for shrinking a script that fails")
 )
@@ -118,7 +118,7 @@ func binaries(t *testing.T) string {
 	}
 	bin := t.TempDir()
 	for module, programs := range map[string][]string{"../../..": {"./cmd/rfs", "./cmd/rfsd"}, "../../../s3": {"./cmd/rfs-s3"}} {
-		build := exec.Command("go", append([]string{"build", "-C", module, "-tags", "invariants", "-o", bin}, programs...)...)
+		build := exec.Command("go", append([]string{"build", "-C", module, "-tags", "invariants", "-ldflags=-s -w", "-o", bin}, programs...)...)
 		build.Env = append(os.Environ(), "CGO_ENABLED=0")
 		if out, err := build.CombinedOutput(); err != nil {
 			t.Fatalf("%v: %v\n%s", build, err, out)
