@@ -245,7 +245,10 @@ func (w *worker) readMade(ctx context.Context, before int64, ino rfs.InodeID) er
 	}
 	var p [8]byte
 	n, err := f.ReadAt(ctx, p[:], 0)
-	if errors.Is(err, rfs.ErrStale) && w.c.born == placement.Version1 { // the first release answers queries of a session that has ended, whose open files are gone
+	// An open file must stay readable while its session lasts. Replicas of release 0.1 also answer a session that has
+	// ended, with ErrStale if the file was deleted since. Today's code cannot change their answer, so that error passes
+	// in their clusters only, and only if the next call shows that the session is lost.
+	if errors.Is(err, rfs.ErrStale) && w.c.born == placement.Version1 {
 		if _, err := w.m.Open(ctx, ino, client.OpenRead); errors.Is(err, rfs.ErrSessionLost) {
 			return err
 		}
@@ -253,7 +256,11 @@ func (w *worker) readMade(ctx context.Context, before int64, ino rfs.InodeID) er
 	w.h.mu.Lock()
 	written := slices.ContainsFunc(w.h.made, func(o *madeOp) bool { return o.written && o.inode == ino && o.ret > 0 && o.ret < before })
 	w.h.mu.Unlock()
-	if err != nil && !errors.Is(err, io.EOF) && (written || !errors.Is(err, rfs.ErrCorrupt)) { // its writer may have died with the bytes, after a stat
+	// A stat by another client makes a writer report its size before it has sent the bytes. If the writer then dies,
+	// ErrCorrupt is the right answer (docs/user/crashes.md), since zeros would hide the loss. A file that was written
+	// and closed before the lookup began has no such excuse.
+	unsent := !written && errors.Is(err, rfs.ErrCorrupt)
+	if err != nil && !errors.Is(err, io.EOF) && !unsent {
 		return errors.Join(err, f.Close(ctx))
 	}
 	if written && binary.BigEndian.Uint64(p[:]) != uint64(ino) {
