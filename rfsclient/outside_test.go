@@ -1,6 +1,7 @@
 package rfsclient_test
 
 import (
+	"cmp"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -32,7 +33,9 @@ func TestAnotherModule(t *testing.T) {
 	}
 
 	run := exec.CommandContext(t.Context(), "go", "run", "-mod=mod", ".", os.Getenv("RFS_CONFIG"))
-	run.Dir, run.Env = dir, append(os.Environ(), "GOPROXY=off", "GOWORK=off", "CGO_ENABLED=0")
+	// The program is static unless `make test` has set CGO_ENABLED, so that it shares the packages that are compiled.
+	cgo := "CGO_ENABLED=" + cmp.Or(os.Getenv("CGO_ENABLED"), "0")
+	run.Dir, run.Env = dir, append(os.Environ(), "GOPROXY=off", "GOWORK=off", cgo)
 	if out, err := run.CombinedOutput(); err != nil || len(out) > 0 {
 		t.Fatalf("%v\n%s", err, out)
 	}
