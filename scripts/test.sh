@@ -7,7 +7,7 @@ cd "$(dirname "$0")/.." || exit 1
 
 # These packages start clusters or real programs. They run after the others, the longest first, so that no core is idle
 # at the end.
-slow=(rfs/test/internal/cluster rfs/client rfs/mount rfs/cmd/rfs rfs/node rfs/test/internal/twin rfs/cmd/rfs-bench
+slow=(rfs/test/internal/cluster rfs/client rfs/mount rfs/cmd/rfs rfs/node rfs/test/internal/twin rfs/bench/command
 	rfs/test/internal/sim rfs/raftmeta/internal/dircache rfs/fsck rfs/cmd/rfsd rfs/chunkstore rfs/rfsclient rfs/server
 	rfs/raftmeta/replica rfs/transfer)
 # These packages have no goroutines, or test C. The race detector would find nothing, and make them ten times slower.
