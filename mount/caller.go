@@ -14,7 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"rfs/internal/mountapi/control"
+	"rfs/internal/host"
 )
 
 // A fate says whether the thread that waits for an answer lives on, exits or is being killed.
@@ -83,7 +83,7 @@ const (
 
 // fateOf looks a thread up in /proc.
 func fateOf(tid uint32) fate {
-	if tid == 0 || !control.OwnProc() {
+	if tid == 0 || !host.OwnProc() {
 		return unknown
 	}
 	// SIGKILL is pending when it was sent, and the kernel adds it to every signal that ends a process.
@@ -113,7 +113,7 @@ func fateOf(tid uint32) fate {
 
 // isBlocked reports whether a thread sleeps without taking signals, as it does for the lock of a directory.
 func isBlocked(tid uint32) bool {
-	if tid == 0 || !control.OwnProc() {
+	if tid == 0 || !host.OwnProc() {
 		return false
 	}
 	state, _ := threadStatus(tid, "State")
@@ -154,7 +154,7 @@ var lookingCalls = func() []int {
 
 // onlyLooks reports whether a thread that waits for an answer is known to be in one of lookingCalls. It takes the right to trace the thread.
 func onlyLooks(tid uint32) bool {
-	if tid == 0 || !control.OwnProc() {
+	if tid == 0 || !host.OwnProc() {
 		return false
 	}
 	for range 100 {

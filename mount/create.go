@@ -9,8 +9,8 @@ import (
 
 	"rfs"
 	"rfs/client/resume"
-	"rfs/internal/mountapi/control"
 	"rfs/internal/tree/permit"
+	"rfs/mount/internal/controlserver"
 	"rfs/raftmeta/attr"
 )
 
@@ -108,7 +108,7 @@ func (fs *fileSystem) mayOpen(c *call, a *attr.Attr, in *fuse.CreateIn) error {
 	if in.Flags&unix.O_TRUNC != 0 {
 		want |= permit.Write
 	}
-	caller, _ := control.Identify(in.Pid)
+	caller, _ := controlserver.Identify(in.Pid)
 	caller.UID, caller.GID = in.Uid, in.Gid // a CREATE has them, also as an idmapped mount maps them
 	return caller.May(c, fs.c, a, want)
 }

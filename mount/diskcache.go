@@ -12,8 +12,8 @@ import (
 	"rfs/client/resume"
 	"rfs/internal/config"
 	"rfs/internal/diskcache"
-	"rfs/internal/swarm/host"
 	"rfs/internal/tree/recorder"
+	"rfs/mount/internal/broadcast"
 )
 
 // leastCache is the least cache_size in bytes.
@@ -53,7 +53,7 @@ func checkCachePlace(dir, point string) error {
 	return nil
 }
 
-// A diskCache is the mount's cache on the node's disk, as its door sees it.
+// A diskCache is the mount's cache on the node's disk, as its control server sees it.
 type diskCache struct {
 	*diskcache.Store
 	files *resume.FS
@@ -69,11 +69,11 @@ func (fs *fileSystem) openCache(c *client.FS, network any) {
 		Dir: func() (diskcache.Dir, error) { return diskcache.Private(dir) }, Name: diskcache.PrivatePath(dir), Size: fs.opts.CacheSize, Log: fs.log,
 	})
 	c.UseDiskCache(fs.disk)
-	fs.door.SetCache(diskCache{fs.disk, fs.c})
+	fs.control.SetCache(diskCache{fs.disk, fs.c})
 	meta, _ := c.Meta().(recorder.Meta)
-	if net, ok := network.(host.Network); ok && meta != nil {
-		fs.swarms = host.New(fs.c, meta, fs.disk, net)
-		fs.door.SetSwarms(fs.swarms)
+	if net, ok := network.(broadcast.Network); ok && meta != nil {
+		fs.swarms = broadcast.New(fs.c, meta, fs.disk, net)
+		fs.control.SetSwarms(fs.swarms)
 	}
 }
 

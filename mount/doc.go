@@ -40,5 +40,5 @@
 //
 // The kernel checks permissions (default_permissions). Clearing set-user-ID,
 // set-group-ID and capabilities upon write, truncate and chown is done here (FUSE_HANDLE_KILLPRIV_V2).
-// Package door has the checks for the few cases that the kernel cannot decide, and answers the commands of users without a key (ioctl.go).
+// Package controlserver has the checks for the few cases that the kernel cannot decide, and answers the commands of users without a key (ioctl.go).
 package mount

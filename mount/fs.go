@@ -15,9 +15,9 @@ import (
 	"rfs/client/resume"
 	"rfs/internal/base/pause"
 	"rfs/internal/diskcache"
-	"rfs/internal/mountapi/control"
 	"rfs/internal/observe/trace"
-	"rfs/internal/swarm/host"
+	"rfs/mount/internal/broadcast"
+	"rfs/mount/internal/controlserver"
 	"rfs/raftmeta/attr"
 )
 
@@ -25,14 +25,14 @@ import (
 type fileSystem struct {
 	fuse.RawFileSystem // answers ENOSYS to what is not here
 
-	c      *resume.FS
-	door   *control.Door
-	swarms *host.Swarms     // nil without a cache
-	disk   *diskcache.Store // may be nil
-	times  client.KernelTimes
-	opts   Options
-	log    *slog.Logger
-	logs   limitedLog
+	c       *resume.FS
+	control *controlserver.Server
+	swarms  *broadcast.Swarms // nil without a cache
+	disk    *diskcache.Store  // may be nil
+	times   client.KernelTimes
+	opts    Options
+	log     *slog.Logger
+	logs    limitedLog
 
 	base       context.Context // of all calls; ends when the mount is cut off
 	cutOff     context.CancelFunc

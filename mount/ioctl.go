@@ -9,7 +9,7 @@ import (
 	"rfs/internal/mountapi/ring"
 )
 
-// Ioctl answers the commands of users who have no cluster key (package door) and those that set rings up, and refuses all others.
+// Ioctl answers the commands of users who have no cluster key (package controlserver) and those that set rings up, and refuses all others.
 func (fs *fileSystem) Ioctl(cancel <-chan struct{}, in *fuse.IoctlIn, request []byte, out *fuse.IoctlOut, answer []byte) fuse.Status {
 	if in.Cmd != control.Command && in.Cmd != ring.HelloCommand && in.Cmd != ring.BindCommand {
 		return fuse.Status(syscall.ENOTTY)
@@ -19,7 +19,7 @@ func (fs *fileSystem) Ioctl(cancel <-chan struct{}, in *fuse.IoctlIn, request []
 	var n int
 	var err error
 	if in.Cmd == control.Command {
-		n, err = fs.door.Answer(c, in.Pid, node(in.NodeId), request, answer, func() { c.idle = true })
+		n, err = fs.control.Answer(c, in.Pid, node(in.NodeId), request, answer, func() { c.idle = true })
 	} else {
 		n, err = fs.rings.ioctl(c, in, request, answer)
 	}

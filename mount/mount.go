@@ -10,7 +10,6 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
@@ -21,8 +20,8 @@ import (
 	"rfs/client/resume"
 	"rfs/internal/base/pause"
 	"rfs/internal/host"
-	"rfs/internal/mountapi/control"
 	"rfs/internal/observe/metrics"
+	"rfs/mount/internal/controlserver"
 )
 
 // Config says what to mount where.
@@ -83,9 +82,9 @@ func Mount(cfg Config) (*Server, error) {
 	s.fs = newFileSystem(context.Background(), cfg)
 	s.fs.slow = cfg.FS.Trace()
 	s.fs.c = resume.New(cfg.FS, cfg.Alone, s.recalled, cfg.Log)
-	meta, _ := cfg.FS.Meta().(control.Meta)
-	s.fs.door = control.New(s.fs.c, meta, cfg.Network)
-	s.fs.door.Detached, s.fs.door.Root = cfg.Options.Detached, cfg.Root
+	meta, _ := cfg.FS.Meta().(controlserver.Meta)
+	s.fs.control = controlserver.New(s.fs.c, meta, cfg.Network)
+	s.fs.control.Detached, s.fs.control.Root = cfg.Options.Detached, cfg.Root
 	s.fs.openCache(cfg.FS, cfg.Network)
 	s.fs.pins.own = newOwnFiles(point)
 	if s.dev, err = newDevice(fd, fuse.NewProtocolServer(&ownRequests{s.fs, s.fs.pins.own}, s.protocol()), cfg.Root, cfg.Options, cfg.Log); err != nil {
@@ -182,7 +181,7 @@ func (s *Server) tune() {
 		return
 	}
 	s.conn = strconv.Itoa(int(st.Dev_minor)) // the major of what has no device is 0
-	s.fs.door.SetDevice(unix.Mkdev(st.Dev_major, st.Dev_minor))
+	s.fs.control.SetDevice(unix.Mkdev(st.Dev_major, st.Dev_minor))
 	bdi := fmt.Sprintf("/sys/class/bdi/%d:%d/read_ahead_kb", st.Dev_major, st.Dev_minor)
 	if s.cfg.Options.Cache == CachePage {
 		if err := os.WriteFile(bdi, []byte("4096"), 0); err != nil {
@@ -299,14 +298,14 @@ func Run(ctx, force context.Context, cfg Config) error {
 
 // Mounts lists the mount points of rfs on this machine.
 func Mounts() ([]string, error) {
-	text, err := os.ReadFile("/proc/self/mounts")
+	all, err := host.ReadMounts(host.MountTable)
 	if err != nil {
 		return nil, err
 	}
 	var points []string
-	for line := range strings.Lines(string(text)) {
-		if f := strings.Fields(line); len(f) > 2 && f[2] == fsType {
-			points = append(points, host.Unescape(f[1]))
+	for _, m := range all {
+		if m.Type == fsType {
+			points = append(points, m.Point)
 		}
 	}
 	return points, nil

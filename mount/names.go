@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"rfs"
-	"rfs/internal/mountapi/control"
+	"rfs/mount/internal/controlserver"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/session"
 )
@@ -206,7 +206,7 @@ func (fs *fileSystem) removable(c *call, in uint64, name string) (rfs.InodeID, e
 	if dir.Mode&syscall.S_ISVTX == 0 {
 		return a.Inode, nil
 	}
-	if caller, ok := control.Identify(c.pid); !ok || !caller.PassesSticky(&dir, &a) {
+	if caller, ok := controlserver.Identify(c.pid); !ok || !caller.PassesSticky(&dir, &a) {
 		return 0, rfs.ErrPermission
 	}
 	return a.Inode, nil
@@ -232,7 +232,7 @@ func (fs *fileSystem) StatFs(cancel <-chan struct{}, h *fuse.InHeader, out *fuse
 	if err != nil {
 		return c.pathStatus(err)
 	}
-	quotas, err := fs.door.Limits(c, h.Pid, node(h.NodeId), quota)
+	quotas, err := fs.control.Limits(c, h.Pid, node(h.NodeId), quota)
 	if err != nil {
 		return c.pathStatus(err)
 	}

@@ -15,7 +15,6 @@ import (
 	"rfs"
 	"rfs/internal/base/pause"
 	"rfs/internal/host"
-	"rfs/internal/mountapi/control"
 	"rfs/mount/internal/pinned"
 )
 
@@ -35,7 +34,7 @@ const watchedBytes, jobParts = 64 << 20, 16
 // learnShare finds out, once for a handle, how much of its file may be watched. The pages count for the job of the thread
 // that reads them; a WRITE names none. That thread's page fault does not wait for the kernel's locks of cgroups.
 func (f *file) learnShare(tid uint32) {
-	if f.mapped.Swap(true) || !control.OwnProc() {
+	if f.mapped.Swap(true) || !host.OwnProc() {
 		return
 	}
 	go func() {

@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"rfs/internal/mountapi/control"
+	"rfs/internal/host"
 	"rfs/internal/observe/metrics"
 	"rfs/raftmeta/attr"
 )
@@ -110,7 +110,7 @@ func (us *threadUsers) of(uid, tid uint32, now time.Time) uint32 {
 		return u.uid
 	}
 	u := &threadUser{tid: tid, uid: otherUsers, until: now.Add(userTime)}
-	if control.OwnProc() {
+	if host.OwnProc() {
 		if found, ok := fileUser(tid); ok {
 			u.uid = found
 		}

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"syscall"
 
-	"rfs/internal/mountapi/control"
+	"rfs/internal/host"
 )
 
 // The kernel frees the programs of a dead mount when the last thread of the mount's process has ended, which closes the device. But a
@@ -53,7 +53,7 @@ func startWatchdog(conn string) (stop func(), err error) {
 	}
 	// The watchdog has to outlive a lack of memory, and the kill of this process's cgroup. Only root may ask for that.
 	leaveCgroups(cmd.Process.Pid)
-	if control.OwnProc() {
+	if host.OwnProc() {
 		_ = os.WriteFile("/proc/"+strconv.Itoa(cmd.Process.Pid)+"/oom_score_adj", []byte("-1000"), 0)
 	}
 	return func() {

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"rfs"
-	"rfs/internal/mountapi/control"
+	"rfs/internal/host"
 	"rfs/internal/tree/subtree"
 )
 
@@ -70,7 +70,7 @@ func (ps *threadProcesses) of(tid uint32, now time.Time) *threadProcess {
 		return p
 	}
 	p := &threadProcess{tid: tid, id: tid, countsAs: tid, until: now.Add(userTime)}
-	if tid != 0 && control.OwnProc() {
+	if tid != 0 && host.OwnProc() {
 		if ids := threadIDs(tid, "Tgid"); len(ids) == 1 {
 			p.id = ids[0]
 		}

@@ -16,7 +16,7 @@ import (
 	"rfs/cmd/internal/staging"
 	"rfs/internal/agent"
 	"rfs/internal/cli"
-	"rfs/internal/swarm"
+	"rfs/internal/mountapi/swarm"
 	"rfs/ondemand"
 	"rfs/raftmeta/attr"
 )

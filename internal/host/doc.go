@@ -1,6 +1,6 @@
 // Package host answers questions about the machine on which this process runs. It knows nothing of a cluster.
 //
-//	id.go                  whether two processes share a kernel and a network namespace
+//	id.go                  whether two processes share a host, and whose pids /proc shows
 //	cpu.go, memory.go      the CPU time used, and the memory by which caches and buffers are sized
 //	users.go, userids.go   names and numbers of users and groups
 //	mounts.go              the mount table of a process

@@ -7,9 +7,11 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
+
+	"golang.org/x/sys/unix"
 )
 
-// MountTable is the table of this process.
+// MountTable is the file that lists the mounts of this process. See proc_pid_mountinfo(5).
 const MountTable = "/proc/self/mountinfo"
 
 // A Mount is a line of the table.
@@ -19,21 +21,23 @@ type Mount struct {
 	Point, Options, Type, Source string
 }
 
-// ReadMounts returns the mounts of a table. A mount comes after those that it covers.
+// ReadMounts parses a mount table. A mount comes after those that it covers. This is the only such parser in the Go
+// code of rfs. That of the procfs library leaves paths escaped, and rejects the whole table if any mount has a blank
+// in its options or a line above 64 KiB.
 func ReadMounts(table string) (all []Mount, _ error) {
 	text, err := os.ReadFile(table)
 	for line := range strings.Lines(string(text)) {
 		// 36 35 98:0 /root /point options optional... - type source superoptions
 		left, right, _ := strings.Cut(line, " - ")
 		if l, r := strings.Split(left, " "), strings.Split(right, " "); len(l) >= 6 && len(r) >= 2 {
-			all = append(all, Mount{l[2], Unescape(l[3]), Unescape(l[4]), l[5], r[0], Unescape(r[1])})
+			all = append(all, Mount{l[2], unescape(l[3]), unescape(l[4]), l[5], r[0], unescape(r[1])})
 		}
 	}
 	return all, err
 }
 
-// Unescape undoes the kernel's \040 for blanks in paths.
-func Unescape(s string) string {
+// unescape undoes the kernel's \040 for blanks in paths.
+func unescape(s string) string {
 	if !strings.Contains(s, `\`) {
 		return s
 	}
@@ -66,4 +70,26 @@ func RealPath(name string) string {
 		return filepath.Join(cwd, name)
 	}
 	return name
+}
+
+// A MountView says how a process sees a file system.
+type MountView struct {
+	Type     string   // empty: it has no mount of it
+	IDMapped bool     // one of its mounts maps ids
+	ReadOnly bool     // one of its mounts is read-only
+	Roots    []string // the directory that each of its mounts shows
+}
+
+// ViewOf returns the view that a mount table gives of the file system with the device number dev.
+func ViewOf(table string, dev uint64) (v MountView, err error) {
+	all, err := ReadMounts(table)
+	device := strconv.Itoa(int(unix.Major(dev))) + ":" + strconv.Itoa(int(unix.Minor(dev)))
+	for _, m := range all {
+		if m.Device == device {
+			v.Type, v.Roots = m.Type, append(v.Roots, m.Root)
+			v.IDMapped = v.IDMapped || strings.Contains(m.Options, "idmapped")
+			v.ReadOnly = v.ReadOnly || strings.HasPrefix(m.Options+",", "ro,")
+		}
+	}
+	return v, err
 }

@@ -74,7 +74,8 @@ type entry struct {
 // entryLife is how long an answer is kept: a daemon outlives new users, and an outage of the name service.
 const entryLife = time.Minute
 
-// getent returns the fields of an entry, or nil if there is none.
+// getent returns the fields of an entry, or nil if there is none. A build without cgo reads only /etc/passwd and
+// /etc/group, while getent(1) also knows the users of LDAP, SSSD and the like.
 func getent(database, key string) []string {
 	if strings.HasPrefix(key, "-") { // an option
 		return nil
@@ -102,7 +103,8 @@ func UserName(uid uint32) string {
 
 var asked singleflight.Group // so that a name service that hangs holds one goroutine for each user
 
-// UserNames is UserName for many users at once. Those whom the name service has not named when ctx ends keep their numbers.
+// UserNames is UserName for many users at once. If ctx ends before the name service has answered, a user gets its
+// number as its name.
 func UserNames(ctx context.Context, uids []uint32) []string {
 	names, answers := make([]string, len(uids)), make([]<-chan singleflight.Result, len(uids))
 	for i, uid := range uids {

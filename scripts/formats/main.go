@@ -29,7 +29,7 @@ var sections = []section{
 	{"The wire: peers that may talk", "", "transport/internal/link", "~READY proof"},
 	{"The wire: data operations", "Golden encodings are in transport/wire/testdata.", "transport/wire", "CommonSize"},
 	{"The wire: metadata operations", "The messages are in raftmeta/metapb/meta.proto. Fields are added, never renumbered.", "", ""},
-	{"The wire: broadcasts", "Mounts talk to each other as peers do, with keys that are derived for each port (internal/swarm/host).", "internal/swarm", ""},
+	{"The wire: broadcasts", "Mounts talk to each other as peers do, with keys that are derived for each port (mount/internal/broadcast).", "mount/internal/broadcast/member", ""},
 	{"On disk: a target", "", "chunkstore", ""},
 	{"On disk: whose a target is", "", "chunkstore", "Identity"},
 	{"On disk: a metadata replica", "", "raftmeta/internal/group", ""},

@@ -15,7 +15,7 @@ import (
 	"rfs/internal/agent"
 	"rfs/internal/cli"
 	"rfs/internal/mountapi/control"
-	"rfs/internal/swarm"
+	"rfs/internal/mountapi/swarm"
 )
 
 // An order goes to all agents. A round has up to three orders, and each sets only its own fields.

@@ -28,7 +28,7 @@ import (
 
 	"rfs"
 	"rfs/internal/agent"
-	"rfs/internal/swarm"
+	"rfs/internal/mountapi/swarm"
 )
 
 const (

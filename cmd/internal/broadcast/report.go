@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"rfs/internal/cli"
-	"rfs/internal/swarm"
+	"rfs/internal/mountapi/swarm"
 )
 
 // A Report says what a broadcast has done.

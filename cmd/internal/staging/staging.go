@@ -20,6 +20,7 @@ import (
 	"rfs"
 	"rfs/cmd/internal/admin"
 	"rfs/internal/cli"
+	"rfs/internal/host"
 	"rfs/transfer"
 )
 
@@ -134,8 +135,9 @@ func spaceOf(job string) (string, error) {
 			return other, nil
 		}
 	}
-	mounts, _ := os.ReadFile("/proc/self/mounts") // which name a cluster on demand
-	if slices.Contains(own, job) || len(own) == 0 && !amongSpaces || strings.Contains("\n"+string(mounts), "\nrfs:"+job+" "+dir+" ") {
+	mounts, _ := host.ReadMounts(host.MountTable) // without /proc none is known
+	isOnDemand := func(m host.Mount) bool { return m.Source == "rfs:"+job && m.Point == dir }
+	if slices.Contains(own, job) || len(own) == 0 && !amongSpaces || slices.ContainsFunc(mounts, isOnDemand) {
 		return dir, nil
 	}
 	return "", cli.WithCode(fmt.Errorf("the space of job %s is not mounted here, and %s is another job's: set %s to its directory, or run this as root",

@@ -1,9 +1,11 @@
 package control
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
 	"slices"
 	"unsafe"
@@ -12,6 +14,7 @@ import (
 
 	"rfs"
 	"rfs/internal/base/syscalls"
+	"rfs/internal/host"
 )
 
 var (
@@ -39,37 +42,37 @@ type Handle struct {
 
 // Open returns the place of a path. With follow it follows a symbolic link at the path's end.
 func (c *Client) Open(path string, follow bool) (*Handle, error) {
-	p, flags := &Handle{Path: path, client: c}, unix.AT_SYMLINK_NOFOLLOW
+	h, flags := &Handle{Path: path, client: c}, unix.AT_SYMLINK_NOFOLLOW
 	if follow {
 		flags = 0
 	}
 	var err error
-	if p.Stat, err = statx(unix.AT_FDCWD, path, flags); err != nil {
+	if h.Stat, err = statx(unix.AT_FDCWD, path, flags); err != nil {
 		return nil, err
 	}
-	v, err := viewOf("/proc/self/mountinfo", unix.Mkdev(p.Stat.Dev_major, p.Stat.Dev_minor))
+	v, err := host.ViewOf(host.MountTable, unix.Mkdev(h.Stat.Dev_major, h.Stat.Dev_minor))
 	if err != nil {
 		return nil, err
 	}
-	if v.fsType != "fuse.rfs" {
+	if v.Type != "fuse.rfs" {
 		return nil, ErrNotMounted
 	}
-	if p.fd, p.below, err = p.openNearest(); err != nil && p.Stat.Mode&unix.S_IFMT == unix.S_IFREG { // a bind mount of one file has no directory
-		p.fd, err = open(unix.AT_FDCWD, path, 0)
+	if h.fd, h.below, err = h.openNearest(); err != nil && h.Stat.Mode&unix.S_IFMT == unix.S_IFREG { // a bind mount of one file has no directory
+		h.fd, err = open(unix.AT_FDCWD, path, 0)
 	}
-	return p, err
+	return h, err
 }
 
 // openNearest opens the place or, if that is no directory which the user may read, the nearest such directory above it on its mount.
-func (p *Handle) openNearest() (fd int, below [][]byte, err error) {
-	dir, name := p.Path, ""
-	if p.Stat.Mode&unix.S_IFMT == unix.S_IFLNK {
-		dir, name = filepath.Split(p.Path)
+func (h *Handle) openNearest() (fd int, below [][]byte, err error) {
+	dir, name := h.Path, ""
+	if h.Stat.Mode&unix.S_IFMT == unix.S_IFLNK {
+		dir, name = filepath.Split(h.Path)
 	}
 	if dir, err = filepath.EvalSymlinks(dir); err != nil {
 		return -1, nil, err
 	}
-	for path := filepath.Join(dir, name); p.shares(unix.AT_FDCWD, path); path = filepath.Dir(path) {
+	for path := filepath.Join(dir, name); h.sameMount(unix.AT_FDCWD, path); path = filepath.Dir(path) {
 		if fd, err = open(unix.AT_FDCWD, path, unix.O_DIRECTORY|unix.O_NOFOLLOW); !errors.Is(err, unix.EACCES) && !errors.Is(err, unix.ENOTDIR) {
 			return fd, below, err
 		}
@@ -89,17 +92,17 @@ func (p *Handle) openNearest() (fd int, below [][]byte, err error) {
 }
 
 // shares reports whether a path is on the mount of the place.
-func (p *Handle) shares(dir int, path string) bool {
+func (h *Handle) sameMount(dir int, path string) bool {
 	st, err := statx(dir, path, unix.AT_SYMLINK_NOFOLLOW|unix.AT_EMPTY_PATH|unix.AT_STATX_DONT_SYNC)
-	return err == nil && st.Dev_major == p.Stat.Dev_major && st.Dev_minor == p.Stat.Dev_minor && st.Mnt_id == p.Stat.Mnt_id
+	return err == nil && st.Dev_major == h.Stat.Dev_major && st.Dev_minor == h.Stat.Dev_minor && st.Mnt_id == h.Stat.Mnt_id
 }
 
 // Close ends the use of the place.
-func (p *Handle) Close() { _ = unix.Close(p.fd) } // nothing was written
+func (h *Handle) Close() { _ = unix.Close(h.fd) } // nothing was written
 
 // ask sends a request about a place.
-func (r request[A, R]) ask(p *Handle, args A) (answer R, err error) {
-	m := message{Request: string(r), Below: p.below}
+func (r Request[A, R]) ask(h *Handle, args A) (answer R, err error) {
+	m := Message{Request: string(r), Below: h.below}
 	if m.Args, err = json.Marshal(args); err != nil {
 		return answer, err
 	}
@@ -107,17 +110,17 @@ func (r request[A, R]) ask(p *Handle, args A) (answer R, err error) {
 	if err != nil {
 		return answer, err
 	}
-	if len(text) >= bufferSize {
+	if len(text) >= BufferSize {
 		return answer, unix.ENAMETOOLONG
 	}
-	buffer := make([]byte, bufferSize)
+	buffer := make([]byte, BufferSize)
 	copy(buffer, text)
 	var n int
 	err = syscalls.Again(func() (err error) {
-		n, err = ioctl(p.fd, buffer)
+		n, err = ioctl(h.fd, buffer)
 		return err
 	})
-	p.client.Answered()
+	h.client.Answered()
 	switch {
 	case err == nil:
 		return answer, json.Unmarshal(buffer[:min(n, len(buffer))], &answer)
@@ -149,3 +152,45 @@ func statx(dir int, path string, flags int) (st unix.Statx_t, err error) {
 	err = syscalls.Again(func() error { return unix.Statx(dir, path, flags, unix.STATX_BASIC_STATS|unix.STATX_MNT_ID, &st) })
 	return st, err
 }
+
+// At returns the place of a directory that is open for reading. It is open for as long as that is, and is not closed itself.
+func At(dir *os.File) *Handle {
+	return &Handle{Path: dir.Name(), client: &Client{Answered: func() {}}, fd: int(dir.Fd())}
+}
+
+// MayAnswer reports whether an open directory is on a mount of rfs, or on a FUSE mount that is in no directory tree and so has no name.
+func MayAnswer(dir *os.File) bool {
+	var fs unix.Statfs_t
+	st, err := statx(int(dir.Fd()), "", unix.AT_EMPTY_PATH)
+	if err != nil {
+		return false
+	}
+	v, err := host.ViewOf(host.MountTable, unix.Mkdev(st.Dev_major, st.Dev_minor))
+	return err == nil && (v.Type == "fuse.rfs" || v.Type == "" && unix.Fstatfs(int(dir.Fd()), &fs) == nil && fs.Type == unix.FUSE_SUPER_MAGIC)
+}
+
+// Within returns the place to which names lead from p. It is open for as long as p is, and is not closed itself.
+func (h *Handle) Within(names []string) *Handle {
+	in := &Handle{client: h.client, fd: h.fd, below: slices.Clone(h.below)}
+	for _, name := range names {
+		in.below = append(in.below, []byte(name))
+	}
+	return in
+}
+
+// beside opens a file or directory that the same mount serves, also through another bind mount.
+func (h *Handle) openOnMount(path string) (_ *Handle, err error) {
+	file := &Handle{Path: path, client: h.client}
+	if file.fd, err = open(unix.AT_FDCWD, path, unix.O_NOFOLLOW|unix.O_NONBLOCK); err != nil {
+		return nil, err
+	}
+	st, err := statx(file.fd, "", unix.AT_EMPTY_PATH|unix.AT_STATX_DONT_SYNC)
+	if err != nil || st.Dev_major != h.Stat.Dev_major || st.Dev_minor != h.Stat.Dev_minor {
+		file.Close()
+		return nil, cmp.Or(err, ErrNotMounted)
+	}
+	return file, nil
+}
+
+// top returns the place of what is open, which stays when the names below change.
+func (h *Handle) opened() *Handle { return &Handle{client: h.client, fd: h.fd} }

@@ -1,23 +1,33 @@
-// Package control lets users without a cluster key question their mount. It owns both ends of that exchange, and the identity
-// of a caller (caller.go).
+// Package control is the commands' end of a mount's control channel, and defines its protocol. Package
+// mount/internal/controlserver is the mount's end.
+//
+// Users have no cluster key, yet commands such as `rfs du` and `rfs snapshot` need the cluster. So they send their
+// requests to a mount, which has a key. The channel is an ioctl on an open directory, because the kernel then tells
+// the mount which thread asks, and about which inode.
 //
 //	rfs du DIR                        kernel                        mount
 //	Client.Open(DIR) ---- open(2) --> resolves the path, and
 //	                                  checks the right to read
-//	sumPage.ask --------- ioctl(2) -> names the inode and --------> Door.Answer: Identify reads the thread's ids,
-//	                                  the thread that waits         visit.sum checks them and fills one page
+//	Handle.Sum ---------- ioctl(2) -> names the inode and --------> Server.Answer reads the thread's ids,
+//	                                  the thread that waits         checks its permissions, and fills one page
 //	               <----------------- at most 16 KiB of JSON ------
 //
-// The kernel resolves paths, so symbolic links, bind mounts and mount namespaces mean what they mean to the caller. A request
-// reaches what is at or below the open directory, and nothing else. Answers about the account around it have no names
-// that the caller could not find by itself (above.go).
+// # Invariants
 //
-// The mount keeps nothing between two requests. A long answer comes in pages, and the caller holds the cursor. So a caller that
-// is killed or stops reading costs nothing. Only a bounded number of requests is at work (lanes.go).
+// The kernel resolves paths, so symbolic links, bind mounts and mount namespaces mean what they mean to the caller. A
+// request reaches only what is at or below the open directory. An answer about the surrounding account contains no
+// name that the caller could not find by itself.
 //
-// # A new request
+// The mount keeps no state between two requests, except for a running broadcast. A long answer comes in pages, and the
+// caller holds the cursor. So a caller that is killed or stops reading costs nothing.
 //
-// A request is a name, a type for its arguments, one for its answer, and a method of visit: see sum.go. The method must
-// check the caller's permissions, trust no argument, and do a bounded amount of work. Commands and mounts of different releases
-// meet, so names and fields keep their meaning. Names of files are []byte, since JSON changes strings that are not UTF-8.
+// A command that has a key computes the same answers by itself, with LayoutOf, SumOf and Paths. The mount uses the same
+// code, which therefore stands here.
+//
+// # Adding a request
+//
+// Declare it in protocol.go, send it from a method of Handle, and register its handler in the server's handlers.go.
+// The handler must check the caller's permissions, trust no argument, and do a bounded amount of work. Commands and
+// mounts of different releases meet, so the names of requests and fields keep their meaning. File names are []byte,
+// because JSON changes strings that are not UTF-8.
 package control

@@ -36,7 +36,7 @@ func (t *Tally) AddLinked(key uint32, ino rfs.InodeID, q attr.Quota) {
 }
 
 // walk counts the pages of one directory under the key 0. It calls enter for each directory in a page.
-func (t *Tally) walk(page func(cookie uint64) (partialSum, error), enter func(in *partialSum, i int) error) error {
+func (t *Tally) walk(page func(cookie uint64) (SumPage, error), enter func(in *SumPage, i int) error) error {
 	for cookie := uint64(0); ; {
 		part, err := page(cookie)
 		if err != nil {
@@ -65,7 +65,7 @@ func isGone(err error) bool {
 
 // Sum adds up the files at and below the place, on its mount. It calls closed with each directory that the user may not
 // read, and goes on.
-func (p *Handle) Sum(closed func(path string)) (attr.Quota, error) {
+func (h *Handle) Sum(closed func(path string)) (attr.Quota, error) {
 	t := NewTally()
 	unlessClosed := func(dir *Handle, err error) error {
 		if !errors.Is(err, unix.EACCES) {
@@ -77,36 +77,36 @@ func (p *Handle) Sum(closed func(path string)) (attr.Quota, error) {
 	}
 	var add func(dir *Handle) error
 	add = func(dir *Handle) error {
-		return unlessClosed(dir, t.walk(func(cookie uint64) (partialSum, error) {
-			return sumPage.ask(dir, sumArgs{Cookie: cookie, Counters: dir == p && cookie == 0})
-		}, func(in *partialSum, i int) (err error) {
-			sub := &Handle{Path: filepath.Join(dir.Path, string(in.Dirs[i])), Stat: p.Stat, client: p.client}
+		return unlessClosed(dir, t.walk(func(cookie uint64) (SumPage, error) {
+			return SumRequest.ask(dir, SumArgs{Cookie: cookie, Counters: dir == h && cookie == 0})
+		}, func(in *SumPage, i int) (err error) {
+			sub := &Handle{Path: filepath.Join(dir.Path, string(in.Dirs[i])), Stat: h.Stat, client: h.client}
 			if sub.fd, err = open(dir.fd, string(in.Dirs[i]), unix.O_DIRECTORY|unix.O_NOFOLLOW); err != nil {
 				return unlessClosed(sub, err)
 			}
 			defer sub.Close()
-			if !sub.shares(sub.fd, "") {
+			if !sub.sameMount(sub.fd, "") {
 				return nil
 			}
 			return add(sub)
 		}))
 	}
-	err := add(p)
+	err := add(h)
 	return t.Sums[0], err
 }
 
 // SumOf is Handle.Sum for a client with a key. It takes the counters of all the accounts that it meets.
 func SumOf(ctx context.Context, files Files, all []attr.Account, top *attr.Attr) (attr.Quota, error) {
-	t, counters, own := NewTally(), newCounters(all), &Door{files: files}
+	t, quotas := NewTally(), NewCounters(all)
 	var add func(dir *attr.Attr) error
 	add = func(dir *attr.Attr) error {
-		if sum, ok := counters.below(dir.Inode, func(rfs.InodeID) bool { return true }); ok {
+		if sum, ok := quotas.Below(dir.Inode, func(rfs.InodeID) bool { return true }); ok {
 			t.Add(0, sum)
 			return nil
 		}
-		return t.walk(func(cookie uint64) (partialSum, error) {
-			return (&visit{Door: own, ctx: ctx, at: *dir}).sumAfter(cookie, func(any) bool { return true })
-		}, func(in *partialSum, i int) error { return add(in.attrs[i]) })
+		return t.walk(func(cookie uint64) (SumPage, error) {
+			return SumAfter(ctx, files, dir, cookie, func(any) bool { return true })
+		}, func(in *SumPage, i int) error { return add(in.attrs[i]) })
 	}
 	err := add(top)
 	return t.Sums[0], err

@@ -41,22 +41,16 @@ type Shard struct {
 
 // LayoutOf describes a file, with the places of its first stripes, or of all if stripes is negative.
 func LayoutOf(m *placement.Map, a *attr.Attr, stripes int) (Layout, error) {
-	return layoutOf(m, a, layoutArgs{Stripes: stripes}, func(any) bool { return true })
+	return LayoutPage(m, a, LayoutArgs{Stripes: stripes}, func(any) bool { return true })
 }
 
-var layoutPage = define("layout", (*visit).layout)
-
-type layoutArgs struct {
+type LayoutArgs struct {
 	Stripes int
 	Stripe  uint32 // the page begins with this stripe, after Shard shards: a wide stripe is longer than a page
 	Shard   int
 }
 
-func (v *visit) layout(args layoutArgs) (Layout, error) {
-	return layoutOf(v.files.Map(), &v.at, args, new(page).fits)
-}
-
-func layoutOf(m *placement.Map, a *attr.Attr, args layoutArgs, fits func(any) bool) (out Layout, err error) {
+func LayoutPage(m *placement.Map, a *attr.Attr, args LayoutArgs, fits func(any) bool) (out Layout, err error) {
 	if !a.IsRegular() {
 		return out, nil
 	}
@@ -120,11 +114,11 @@ func shardOf(m *placement.Map, names map[rfs.TargetID]string, slot *placement.Sl
 }
 
 // Layout is LayoutOf for the place.
-func (p *Handle) Layout(stripes int) (Layout, error) {
-	l, err := layoutPage.ask(p, layoutArgs{Stripes: stripes})
+func (h *Handle) Layout(stripes int) (Layout, error) {
+	l, err := LayoutRequest.ask(h, LayoutArgs{Stripes: stripes})
 	for more := l; err == nil && len(more.Stripes) > 0; {
 		last := l.Stripes[len(l.Stripes)-1]
-		more, err = layoutPage.ask(p, layoutArgs{stripes, last.Stripe, len(last.Shards)})
+		more, err = LayoutRequest.ask(h, LayoutArgs{stripes, last.Stripe, len(last.Shards)})
 		for _, s := range more.Stripes {
 			l.add(s)
 		}

@@ -6,21 +6,18 @@ import (
 	"golang.org/x/sys/unix"
 
 	"rfs"
+	"rfs/internal/host"
 )
 
 // A node may have mounts of several clusters, and of parts of one. A command that turns a local path into a path of
 // its cluster asks the mount for the cluster's ID, which is no secret.
 
-var clusterOf = define("cluster", func(v *visit, _ struct{}) (string, error) {
-	return v.files.Map().ClusterID.String(), nil
-})
-
 // Cluster returns the ID of the mount's cluster.
-func (p *Handle) Cluster() (string, error) { return clusterOf.ask(p, struct{}{}) }
+func (h *Handle) Cluster() (string, error) { return ClusterRequest.ask(h, struct{}{}) }
 
 // Top returns the mount point of a place whose path is absolute and has no symbolic link, and the inode there.
-func (p *Handle) Top() (point string, ino rfs.InodeID, _ error) {
-	for point = p.Path; point != "/" && p.shares(unix.AT_FDCWD, filepath.Dir(point)); {
+func (h *Handle) Top() (point string, ino rfs.InodeID, _ error) {
+	for point = h.Path; point != "/" && h.sameMount(unix.AT_FDCWD, filepath.Dir(point)); {
 		point = filepath.Dir(point)
 	}
 	st, err := statx(unix.AT_FDCWD, point, 0)
@@ -34,8 +31,8 @@ func WorksBelowRoot() bool {
 	if unix.Statx(unix.AT_FDCWD, "", unix.AT_EMPTY_PATH|unix.AT_STATX_DONT_SYNC, 0, &st) != nil { // asks no mount
 		return false
 	}
-	v, _ := viewOf("/proc/self/mountinfo", unix.Mkdev(st.Dev_major, st.Dev_minor)) // without /proc there is none
-	if v.fsType != "fuse.rfs" {
+	v, _ := host.ViewOf(host.MountTable, unix.Mkdev(st.Dev_major, st.Dev_minor)) // without /proc there is none
+	if v.Type != "fuse.rfs" {
 		return false
 	}
 	st, err := statx(unix.AT_FDCWD, "", unix.AT_EMPTY_PATH|unix.AT_STATX_DONT_SYNC)

@@ -1,0 +1,57 @@
+package control
+
+import (
+	"encoding/json"
+
+	"rfs"
+	"rfs/internal/diskcache"
+)
+
+const (
+	// Command is the number of the ioctl, _IOWR(0xf7, 'r', char[BufferSize]). The buffer has a message and a NUL. The
+	// answer replaces it, and the result of the call is the answer's length. A failure is an errno alone.
+	Command = 3<<30 | BufferSize<<16 | 0xf7<<8 | 'r'
+
+	BufferSize = 16<<10 - 8 // the number has 14 bits for it
+)
+
+// A message is a request on its way.
+type Message struct {
+	Request string
+	Below   [][]byte // the names that lead from the open directory to what the request is about
+	Args    json.RawMessage
+}
+
+// A request is a kind of question, with arguments A and an answer R.
+type Request[A, R any] string
+
+// The requests. Their names are part of the protocol.
+const (
+	ClusterRequest Request[struct{}, string]   = "cluster"
+	LinksRequest   Request[struct{}, Links]    = "links"
+	LayoutRequest  Request[LayoutArgs, Layout] = "layout"
+	SumRequest     Request[SumArgs, SumPage]   = "sum"
+
+	QuotaRequest  Request[rfs.InodeID, Quota]     = "quota"
+	QuotasRequest Request[rfs.InodeID, QuotaPage] = "quotas"
+	LimitsRequest Request[struct{}, []Quota]      = "limits"
+	JobRequest    Request[JobArgs, []Job]         = "job"
+
+	SubtreeQueryRequest   Request[[]byte, SubtreeAnswer] = "subtree-query"
+	SubtreeCommandRequest Request[[]byte, SubtreeAnswer] = "subtree-command"
+
+	HashLeavesRequest  Request[LeavesArgs, LeavesPage] = "hash-leaves"
+	HashSealRequest    Request[struct{}, struct{}]     = "hash-seal"
+	AwaitClosedRequest Request[[][]byte, struct{}]     = "await-closed"
+
+	CacheStatusRequest Request[struct{}, *diskcache.Status] = "cache"
+	CacheDropRequest   Request[struct{}, *diskcache.Status] = "cache drop"
+	CacheWarmRequest   Request[WarmArgs, int64]             = "cache warm"
+
+	BroadcastOpenRequest   Request[BroadcastArgs, BroadcastAnswer] = "broadcast open"
+	BroadcastStartRequest  Request[BroadcastArgs, BroadcastAnswer] = "broadcast start"
+	BroadcastAddRequest    Request[BroadcastArgs, BroadcastAnswer] = "broadcast add"
+	BroadcastSealRequest   Request[BroadcastArgs, BroadcastAnswer] = "broadcast seal"
+	BroadcastStatusRequest Request[BroadcastArgs, BroadcastAnswer] = "broadcast status"
+	BroadcastEndRequest    Request[BroadcastArgs, BroadcastAnswer] = "broadcast end"
+)

@@ -1,0 +1,219 @@
+package controlserver
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"golang.org/x/sys/unix"
+
+	"rfs"
+	"rfs/internal/mountapi/control"
+	"rfs/internal/tree/permit"
+	"rfs/raftmeta/attr"
+)
+
+// quota returns the account of a user or group, or for 0 the one that counts the subject.
+func (c *call) quota(id rfs.InodeID) (control.Quota, error) {
+	switch {
+	case id == 0:
+		if err := c.maySeeQuota(&c.subject); err != nil {
+			return control.Quota{}, err
+		}
+		if id = c.subject.Account; id == 0 {
+			return control.Quota{}, rfs.ErrNoAttr
+		}
+	case c.caller == nil:
+		return control.Quota{}, unix.ESRCH
+	case !c.isCallers(id):
+		return control.Quota{}, rfs.ErrPermission
+	}
+	a, err := c.meta.Usage(c.ctx, id)
+	if errors.Is(err, rfs.ErrNotFound) {
+		err = rfs.ErrNoAttr
+	}
+	return c.show(a, ""), err
+}
+
+// maySeeQuota checks that the caller may see the quota that counts an inode which it has reached. It has entered the directory of a file.
+func (c *call) maySeeQuota(a *attr.Attr) error {
+	if !a.IsDir() || c.owns(a) {
+		return nil
+	}
+	return c.may(a, permit.Search)
+}
+
+// show returns an account without what it says of directories above.
+func (c *call) show(a attr.Account, path string) control.Quota {
+	a.Around, a.Path = 0, ""
+	return control.Quota{Account: a, Cluster: c.files.Map().ClusterID.String(), Local: []byte(path)}
+}
+
+// isCallers reports whether an account is that of the caller's user, or of one of its groups.
+func (c *call) isCallers(id rfs.InodeID) bool {
+	n := uint32(id)
+	return c.caller != nil && (id == attr.UserAccount(c.caller.UID) || id == attr.GroupAccount(n) && c.caller.InGroup(n))
+}
+
+func (c *call) limits(struct{}) (list []control.Quota, err error) {
+	all, err := c.callerLimits()
+	for _, a := range all {
+		list = append(list, c.show(a, ""))
+	}
+	return list, err
+}
+
+// pageQuotas is about how many quotas fit a page. The next page would have to check any further ones again.
+const pageQuotas = 64
+
+// quotas lists the accounts from a number on: of the directories below the subject that the caller can find, of its user, and of its groups with limits.
+func (c *call) quotas(from rfs.InodeID) (list control.QuotaPage, err error) {
+	all, done, err := c.accounts()
+	if err != nil {
+		return list, err
+	}
+	defer done()
+	all = slices.DeleteFunc(all.within(c.subject.Account), func(a attr.Account) bool {
+		_, group := a.Owner()
+		return a.Dir < from || a.Dir == c.subject.Account || attr.IsOwner(a.Dir) && !c.isCallers(a.Dir) || group != nil && a.Limit == attr.Quota{}
+	})
+	list.Unknown = c.caller == nil
+	found, listable := map[rfs.InodeID]bool{}, map[rfs.InodeID]bool{}
+	for i, a := range all {
+		if i == control.PageWork || len(found) == pageQuotas {
+			all, list.Next = all[:i], a.Dir
+			break
+		}
+		if attr.IsOwner(a.Dir) {
+			continue
+		}
+		if err := c.mayFind(a.Dir, listable); err == nil {
+			found[a.Dir] = true
+		} else if unlessHidden(err) != nil {
+			return list, err
+		}
+	}
+	paths := control.Paths(c.ctx, c.meta, c.subject.Inode, found)
+	var answer page
+	for _, a := range all {
+		if q := c.show(a, paths[a.Dir]); attr.IsOwner(a.Dir) || len(q.Local) > 0 && len(q.Local) < unix.PathMax {
+			if !answer.fits(q) {
+				list.Next = a.Dir
+				break
+			}
+			list.Quotas = append(list.Quotas, q)
+		}
+	}
+	return list, c.ctx.Err()
+}
+
+// mayFind checks that the caller may enter a directory, and list all those from the subject down to it. listable remembers the
+// directories for which the second is known.
+func (c *call) mayFind(ino rfs.InodeID, listable map[rfs.InodeID]bool) error {
+	dir, err := c.meta.GetattrLazy(c.ctx, ino)
+	if err == nil {
+		err = c.maySeeQuota(&dir)
+	}
+	if err != nil {
+		return err
+	}
+	return c.mayListDownTo(dir.Parent, listable)
+}
+
+func (c *call) mayListDownTo(ino rfs.InodeID, listable map[rfs.InodeID]bool) error {
+	may, known := listable[ino]
+	if may {
+		return nil
+	}
+	if known || ino == 0 {
+		return rfs.ErrAccess
+	}
+	listable[ino] = false // also ends the way up at the root, and in a circle that renames have made of it
+	dir, err := c.meta.GetattrLazy(c.ctx, ino)
+	if err == nil {
+		err = c.mayList(&dir)
+	}
+	if err == nil && ino != c.subject.Inode {
+		err = c.mayListDownTo(dir.Parent, listable)
+	}
+	listable[ino] = err == nil
+	return err
+}
+
+// accounts is a list in the order of the accounts' numbers.
+type accounts []attr.Account
+
+// accounts returns all accounts of the cluster. The caller calls done when it needs them no more.
+func (c *call) accounts() (all accounts, done func(), err error) {
+	if done, err = c.limiters.lists.acquire(c.ctx); err != nil {
+		return nil, nil, err
+	}
+	if all, err = c.meta.Accounts(c.ctx); err != nil {
+		done()
+	}
+	return all, done, err
+}
+
+// within leaves out the directories that are not in the tree of an account; 0: none is left out.
+func (all accounts) within(top rfs.InodeID) accounts {
+	around := map[rfs.InodeID]rfs.InodeID{}
+	for _, a := range all {
+		around[a.Dir] = a.Around
+	}
+	return slices.DeleteFunc(all, func(a attr.Account) bool {
+		id := a.Dir
+		for n := len(around); n > 0 && id != top && id != 0; n-- {
+			id = around[id]
+		}
+		return id != top && !attr.IsOwner(a.Dir)
+	})
+}
+
+// Limits returns the quotas that statfs(2) shows a thread at an inode. ofDir is the one that counts the inode, or nil. Those of the thread's user,
+// and of the group that its new files get there, are added.
+func (s *Server) Limits(ctx context.Context, tid uint32, ino rfs.InodeID, ofDir *attr.Account) (all []attr.Account, err error) {
+	if ofDir != nil {
+		all = append(all, *ofDir)
+	}
+	const nobody = ^uint32(0) // may have a limit as soon as any user or group has had one
+	if s.meta == nil || ofDir == nil && s.meta.Limited(attr.Accounts{attr.UserAccount(nobody)}) == (attr.Accounts{}) {
+		return all, nil
+	}
+	c, err := s.identify(ctx, tid)
+	if err == nil {
+		c.subject, err = s.files.Getattr(ctx, ino)
+	}
+	if err != nil {
+		return nil, unlessHidden(err)
+	}
+	own, err := c.callerLimits()
+	if err != nil {
+		return nil, unlessHidden(err)
+	}
+	return append(all, own...), nil
+}
+
+// callerLimits returns the quotas of the caller's user, and of the group that its new files get at the subject, if it is in that group.
+func (c *call) callerLimits() (all []attr.Account, err error) {
+	if c.caller == nil {
+		return nil, nil
+	}
+	if err := c.maySeeQuota(&c.subject); err != nil {
+		return nil, err
+	}
+	gid := c.caller.GID
+	if c.subject.IsDir() && c.subject.Mode&unix.S_ISGID != 0 {
+		gid = c.subject.GID
+	}
+	for _, id := range c.meta.Limited(attr.Accounts{attr.UserAccount(c.caller.UID), attr.GroupAccount(gid)}) {
+		if !c.isCallers(id) {
+			continue
+		}
+		if a, err := c.meta.Usage(c.ctx, id); err == nil {
+			all = append(all, a)
+		} else if unlessHidden(err) != nil {
+			return nil, err
+		}
+	}
+	return all, nil
+}
