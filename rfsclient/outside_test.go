@@ -10,6 +10,30 @@ import (
 	"testing"
 )
 
+// linkCheck is a second file of the program. It panics if the program has got parts of the daemon from rfsclient.
+const linkCheck = `package main
+
+import (
+	"net/http"
+	"net/url"
+	"runtime/debug"
+	"strings"
+)
+
+func init() {
+	profiles := &http.Request{Method: "GET", URL: &url.URL{Path: "/debug/pprof/"}}
+	if _, pattern := http.DefaultServeMux.Handler(profiles); pattern != "" {
+		panic("the default mux serves " + pattern)
+	}
+	info, _ := debug.ReadBuildInfo()
+	for _, module := range info.Deps {
+		if strings.Contains(module.Path, "/pebble") || strings.Contains(module.Path, "/raft") {
+			panic("the program links " + module.Path)
+		}
+	}
+}
+`
+
 // TestAnotherModule builds the go.mod and the program of docs/user/go.md outside the checkout, and runs the program.
 func TestAnotherModule(t *testing.T) {
 	t.Parallel()
@@ -28,7 +52,7 @@ func TestAnotherModule(t *testing.T) {
 	}
 	dir := t.TempDir()
 	mod := strings.Replace(block("module"), "=> ../rfs", "=> "+checkout, 1)
-	for name, text := range map[string]string{"go.mod": mod, "go.sum": string(sums), "main.go": block("package")} {
+	for name, text := range map[string]string{"go.mod": mod, "go.sum": string(sums), "main.go": block("package"), "check.go": linkCheck} {
 		check(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o644))
 	}
 

@@ -8,6 +8,6 @@
 // A daemon needs the same Network for its own calls and listeners, and gets it as a DaemonNetwork.
 //
 // Programs that only use files, such as those built on rfsclient, import this package and not package node. So they
-// link neither Pebble nor Raft, and get no handlers on http.DefaultServeMux. Package node has public aliases of
+// link neither Pebble nor Raft, and get no pprof handlers on http.DefaultServeMux. Package node has public aliases of
 // Cluster, Network and TargetScrub: each exported field or method of these three types is public API.
 package connect

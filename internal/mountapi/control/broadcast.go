@@ -7,8 +7,9 @@ import (
 	"rfs/internal/mountapi/swarm"
 )
 
-// A broadcast is the one thing that the mount keeps between two requests, and only while its user goes on asking (package host).
+// A mount keeps a broadcast running only while its user goes on asking for the status.
 
+// BroadcastArgs are the arguments of all broadcast requests. Addr names the broadcast, once it is open.
 type BroadcastArgs struct {
 	Job  string
 	Addr string
@@ -16,10 +17,11 @@ type BroadcastArgs struct {
 	Adds bool // the leader's list takes more files, until it is sealed
 }
 
+// A BroadcastAnswer answers any broadcast request.
 type BroadcastAnswer struct {
 	Addr    string
 	Status  swarm.Status
-	Refusal string // an errno would not say enough
+	Refusal string // the error as text, because an errno would not say enough
 }
 
 func orRefusal(a BroadcastAnswer, err error) (BroadcastAnswer, error) {
@@ -29,19 +31,20 @@ func orRefusal(a BroadcastAnswer, err error) (BroadcastAnswer, error) {
 	return a, err
 }
 
-// OpenBroadcast has the place's mount listen for the other nodes of a job, and returns its address.
+// OpenBroadcast has the handle's mount listen for the other nodes of a job, and returns its address.
 func (h *Handle) OpenBroadcast(job string) (addr string, _ error) {
 	a, err := orRefusal(BroadcastOpenRequest.ask(h, BroadcastArgs{Job: job}))
 	return a.Addr, err
 }
 
-// StartBroadcast has the mount begin. The leader's place is what is broadcast, with all that is added until SealBroadcast.
+// StartBroadcast has the mount begin. The files are those at the path of the leader's handle, and those that are added
+// until SealBroadcast.
 func (h *Handle) StartBroadcast(addr string, r swarm.Role) error {
 	_, err := orRefusal(BroadcastStartRequest.ask(h, BroadcastArgs{Addr: addr, Role: r, Adds: true}))
 	return err
 }
 
-// AddToBroadcast has the leader also broadcast a file or a tree on the place's file system.
+// AddToBroadcast has the leader also broadcast a file or a tree on the handle's file system.
 func (h *Handle) AddToBroadcast(addr, path string) error {
 	more, err := h.openOnMount(path)
 	if err != nil {

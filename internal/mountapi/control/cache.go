@@ -12,14 +12,15 @@ var ErrNoCache = errors.New("the mount has no cache: mount it with -o cache_dir=
 // WarmStep is the most bytes that one request warms.
 const WarmStep = 256 << 20
 
+// WarmArgs is the range of a file that is to be read into the cache.
 type WarmArgs struct{ Off, Len int64 }
 
-// Cache returns the status of the cache of the place's mount.
+// Cache returns the status of the cache of the handle's mount.
 func (h *Handle) Cache() (diskcache.Status, error) {
 	return statusOf(CacheStatusRequest.ask(h, struct{}{}))
 }
 
-// DropCache empties the cache of the place's mount, and returns its status before.
+// DropCache empties the cache of the handle's mount, and returns its previous status.
 func (h *Handle) DropCache() (diskcache.Status, error) {
 	return statusOf(CacheDropRequest.ask(h, struct{}{}))
 }
@@ -34,7 +35,8 @@ func statusOf(s *diskcache.Status, err error) (diskcache.Status, error) {
 	return *s, nil
 }
 
-// Warm is Cache.Warm for a file on the place's mount, and up to WarmStep bytes. It may be called from any goroutine.
+// Warm reads up to WarmStep bytes of a file on the handle's mount into the cache, and returns how many of them the
+// cache has afterwards. It may be called from any goroutine.
 func (h *Handle) Warm(path string, off, n int64) (kept int64, err error) {
 	file, err := h.openOnMount(path)
 	if err != nil {

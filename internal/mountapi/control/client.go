@@ -24,23 +24,23 @@ var (
 	ErrOldMount = errors.New("the mount is of an older release of rfs, which does not answer this: ask an admin to mount it anew, or use a cluster key")
 )
 
-// A Client is the user's end. Its calls wait for as long as the mount does.
+// A Client opens handles. Their requests have no timeout: they wait for as long as the mount takes.
 type Client struct {
 	// Answered is called after each answer of a mount.
 	Answered func()
 }
 
-// A Handle is a local path on a mount, about which requests ask.
+// A Handle stands for a local path on a mount of rfs. Its methods send requests about that path.
 type Handle struct {
 	Path string
 	Stat unix.Statx_t
 
 	client *Client
-	fd     int // of the place, or of a directory above
-	below  [][]byte
+	fd     int      // the open path, or an open directory above it
+	below  [][]byte // the names that lead from fd to the path
 }
 
-// Open returns the place of a path. With follow it follows a symbolic link at the path's end.
+// Open returns a handle for a path. With follow it follows a symbolic link at the path's end.
 func (c *Client) Open(path string, follow bool) (*Handle, error) {
 	h, flags := &Handle{Path: path, client: c}, unix.AT_SYMLINK_NOFOLLOW
 	if follow {
@@ -63,7 +63,8 @@ func (c *Client) Open(path string, follow bool) (*Handle, error) {
 	return h, err
 }
 
-// openNearest opens the place or, if that is no directory which the user may read, the nearest such directory above it on its mount.
+// openNearest opens the handle's path if that is a directory which the user may read. Otherwise it opens the nearest
+// such directory above it on the same mount.
 func (h *Handle) openNearest() (fd int, below [][]byte, err error) {
 	dir, name := h.Path, ""
 	if h.Stat.Mode&unix.S_IFMT == unix.S_IFLNK {
@@ -91,16 +92,16 @@ func (h *Handle) openNearest() (fd int, below [][]byte, err error) {
 	return -1, nil, unix.EACCES
 }
 
-// shares reports whether a path is on the mount of the place.
+// sameMount reports whether a path is on the same mount as the handle.
 func (h *Handle) sameMount(dir int, path string) bool {
 	st, err := statx(dir, path, unix.AT_SYMLINK_NOFOLLOW|unix.AT_EMPTY_PATH|unix.AT_STATX_DONT_SYNC)
 	return err == nil && st.Dev_major == h.Stat.Dev_major && st.Dev_minor == h.Stat.Dev_minor && st.Mnt_id == h.Stat.Mnt_id
 }
 
-// Close ends the use of the place.
+// Close closes the handle's descriptor.
 func (h *Handle) Close() { _ = unix.Close(h.fd) } // nothing was written
 
-// ask sends a request about a place.
+// ask sends a request about the handle's path, and returns the answer.
 func (r Request[A, R]) ask(h *Handle, args A) (answer R, err error) {
 	m := Message{Request: string(r), Below: h.below}
 	if m.Args, err = json.Marshal(args); err != nil {
@@ -153,12 +154,13 @@ func statx(dir int, path string, flags int) (st unix.Statx_t, err error) {
 	return st, err
 }
 
-// At returns the place of a directory that is open for reading. It is open for as long as that is, and is not closed itself.
+// At returns a handle for a directory that is open for reading. The handle borrows the descriptor: do not close it.
 func At(dir *os.File) *Handle {
 	return &Handle{Path: dir.Name(), client: &Client{Answered: func() {}}, fd: int(dir.Fd())}
 }
 
-// MayAnswer reports whether an open directory is on a mount of rfs, or on a FUSE mount that is in no directory tree and so has no name.
+// MayAnswer reports whether an open directory is on a mount of rfs, or on a FUSE mount that is in no directory tree
+// and so has no name.
 func MayAnswer(dir *os.File) bool {
 	var fs unix.Statfs_t
 	st, err := statx(int(dir.Fd()), "", unix.AT_EMPTY_PATH)
@@ -169,7 +171,7 @@ func MayAnswer(dir *os.File) bool {
 	return err == nil && (v.Type == "fuse.rfs" || v.Type == "" && unix.Fstatfs(int(dir.Fd()), &fs) == nil && fs.Type == unix.FUSE_SUPER_MAGIC)
 }
 
-// Within returns the place to which names lead from p. It is open for as long as p is, and is not closed itself.
+// Within returns a handle for a path below h. It borrows the descriptor of h: do not close it.
 func (h *Handle) Within(names []string) *Handle {
 	in := &Handle{client: h.client, fd: h.fd, below: slices.Clone(h.below)}
 	for _, name := range names {
@@ -178,7 +180,7 @@ func (h *Handle) Within(names []string) *Handle {
 	return in
 }
 
-// beside opens a file or directory that the same mount serves, also through another bind mount.
+// openOnMount opens a file or directory that the same mount serves, also through another bind mount.
 func (h *Handle) openOnMount(path string) (_ *Handle, err error) {
 	file := &Handle{Path: path, client: h.client}
 	if file.fd, err = open(unix.AT_FDCWD, path, unix.O_NOFOLLOW|unix.O_NONBLOCK); err != nil {
@@ -192,5 +194,5 @@ func (h *Handle) openOnMount(path string) (_ *Handle, err error) {
 	return file, nil
 }
 
-// top returns the place of what is open, which stays when the names below change.
+// opened returns a handle for the open descriptor itself. It stays valid when the names below are renamed or removed.
 func (h *Handle) opened() *Handle { return &Handle{client: h.client, fd: h.fd} }

@@ -12,8 +12,8 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// `rfs du` has one walk. It reads each directory in the pages of sum.go, which a mount fills for a user, and which a
-// command with a key fills for itself. So the memory that grows with a tree is the command's.
+// `rfs du` walks a tree in the same way with and without a key. It reads each directory as SumPages, which either a
+// mount fills or the command itself. All memory that grows with the tree is in the command.
 
 // A Tally adds files up under keys, such as their users. A file with several names counts once.
 type Tally struct {
@@ -63,8 +63,8 @@ func isGone(err error) bool {
 	return slices.ContainsFunc(gone, func(e error) bool { return errors.Is(err, e) })
 }
 
-// Sum adds up the files at and below the place, on its mount. It calls closed with each directory that the user may not
-// read, and goes on.
+// Sum adds up the files at and below the handle's path, on its mount. It calls closed with each directory that the
+// user may not read, and goes on.
 func (h *Handle) Sum(closed func(path string)) (attr.Quota, error) {
 	t := NewTally()
 	unlessClosed := func(dir *Handle, err error) error {
@@ -95,7 +95,8 @@ func (h *Handle) Sum(closed func(path string)) (attr.Quota, error) {
 	return t.Sums[0], err
 }
 
-// SumOf is Handle.Sum for a client with a key. It takes the counters of all the accounts that it meets.
+// SumOf is Handle.Sum for a client with a key. For a directory with a quota it uses the quota's counters instead of
+// walking.
 func SumOf(ctx context.Context, files Files, all []attr.Account, top *attr.Attr) (attr.Quota, error) {
 	t, quotas := NewTally(), NewCounters(all)
 	var add func(dir *attr.Attr) error

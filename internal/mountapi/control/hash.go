@@ -12,19 +12,23 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// The client walks a tree, and the mount reads, hashes and records its files and directories, a bounded part at a time (package recorder).
+// To hash a tree, the command walks it. The mount reads the files, hashes them and has the hashes recorded, a bounded
+// part in each request.
 
+// LeavesArgs names the files of which one span is to be hashed.
 type LeavesArgs struct {
-	Names [][]byte // of files in the place; an empty one: the place itself
+	Names [][]byte // files in the handle's directory; an empty name means the handle's own path
 	Span  int
 	Like  rfs.InodeID // as in recorder.Span
 }
 
+// A LeavesPage has the hashes of as many of the files as fit into one answer.
 type LeavesPage struct {
-	Files []FileLeaves // of the first names
+	Files []FileLeaves // in the order of the names
 	Read  int64
 }
 
+// FileLeaves is Leaves as an answer carries it, with the sums concatenated.
 type FileLeaves struct {
 	Size int64
 	Sums []byte
@@ -36,10 +40,11 @@ type Leaves struct {
 	Sums []merkle.Sum
 }
 
-// HashLeaves has the mount hash one span of files in the place. An empty name stands for the place itself. It returns the leaves of the first of them,
-// at least one, or else the error of the first. read is how many bytes the mount has read. like is as in recorder.Span.
+// HashLeaves has the mount hash one span of each named file in the handle's directory. An empty name means the
+// handle's own path. The result covers a prefix of names, with at least one file unless the first file fails. read is
+// how many bytes the mount has read. like is as in recorder.Span.
 func (h *Handle) HashLeaves(names []string, span int, like rfs.InodeID) (all []Leaves, read int64, err error) {
-	args, bytesLeft := LeavesArgs{Span: span, Like: like}, 6<<10 // the way to the place needs the rest of the message
+	args, bytesLeft := LeavesArgs{Span: span, Like: like}, 6<<10 // Message.Below needs the rest
 	for _, name := range names[:min(len(names), attr.MaxHashed)] {
 		if bytesLeft -= len(name) + 4; bytesLeft < 0 {
 			break
@@ -65,13 +70,16 @@ func (h *Handle) HashLeaves(names []string, span int, like rfs.InodeID) (all []L
 	return all, page.Read, nil
 }
 
-// SealHash has the mount record the hash of the place, a directory or a file with several spans, if those of all its parts are recorded.
+// SealHash has the mount record the hash of the handle's path, a directory or a file with several spans, if those of
+// all its parts are recorded.
 func (h *Handle) SealHash() error {
 	_, err := HashSealRequest.ask(h, struct{}{})
 	return err
 }
 
-// AwaitClosed returns when the hashes of files in the place can be recorded, or after some seconds.
+// AwaitClosed waits, for a few seconds at most, until the hashes of files in the handle's directory can be recorded.
+// Staging needs this for files that it has just closed: the kernel tells the mount of a close only after close(2) has
+// returned, and no hash is recorded before the metadata service knows of it.
 func (h *Handle) AwaitClosed(names []string) error {
 	var args [][]byte
 	for _, name := range names {

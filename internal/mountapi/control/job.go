@@ -17,12 +17,14 @@ type Job struct {
 	PoolName string
 }
 
+// JobArgs asks for a page of the spaces of a job.
 type JobArgs struct {
 	Name string
-	Skip int // spaces of the pages before
+	Skip int // how many spaces the earlier pages had
 }
 
-// Jobs returns the spaces of a job that the user may enter, and that hold the place or lie below it. Their paths are local.
+// Jobs returns the spaces of a job that the user may enter, and that hold the handle's path or lie below it. Their
+// paths are local.
 func (h *Handle) Jobs(name string) (all []Job, err error) {
 	for {
 		list, err := JobRequest.ask(h, JobArgs{name, len(all)})

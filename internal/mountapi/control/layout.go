@@ -39,17 +39,19 @@ type Shard struct {
 	State  string       `json:"state"`
 }
 
-// LayoutOf describes a file, with the places of its first stripes, or of all if stripes is negative.
+// LayoutOf describes a file, with the targets of its first stripes, or of all if stripes is negative.
 func LayoutOf(m *placement.Map, a *attr.Attr, stripes int) (Layout, error) {
 	return LayoutPage(m, a, LayoutArgs{Stripes: stripes}, func(any) bool { return true })
 }
 
+// LayoutArgs asks for a page of a layout. Stripes is as in LayoutOf.
 type LayoutArgs struct {
 	Stripes int
 	Stripe  uint32 // the page begins with this stripe, after Shard shards: a wide stripe is longer than a page
 	Shard   int
 }
 
+// LayoutPage is LayoutOf for one page. It adds shards for as long as fits accepts them.
 func LayoutPage(m *placement.Map, a *attr.Attr, args LayoutArgs, fits func(any) bool) (out Layout, err error) {
 	if !a.IsRegular() {
 		return out, nil
@@ -84,7 +86,7 @@ func LayoutPage(m *placement.Map, a *attr.Attr, args LayoutArgs, fits func(any) 
 	return out, nil
 }
 
-// shown returns how many stripes a description has, if some were asked for.
+// shown returns how many stripes the layout lists if the caller asks for that many. A negative number asks for all.
 func (l *Layout) shown(stripes int) int64 {
 	if stripes < 0 {
 		return l.Count
@@ -113,7 +115,7 @@ func shardOf(m *placement.Map, names map[rfs.TargetID]string, slot *placement.Sl
 	return s
 }
 
-// Layout is LayoutOf for the place.
+// Layout is LayoutOf for the handle's path.
 func (h *Handle) Layout(stripes int) (Layout, error) {
 	l, err := LayoutRequest.ask(h, LayoutArgs{Stripes: stripes})
 	for more := l; err == nil && len(more.Stripes) > 0; {

@@ -6,5 +6,5 @@ type Links struct {
 	WhyTCP    string // the reason why the last one that uses TCP has no RDMA
 }
 
-// Links returns those of the place's mount.
+// Links counts the links of the handle's mount.
 func (h *Handle) Links() (Links, error) { return LinksRequest.ask(h, struct{}{}) }

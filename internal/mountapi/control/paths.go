@@ -9,13 +9,14 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// Names has the questions to the metadata service that Paths asks.
+// Names is the part of the metadata service that Paths needs.
 type Names interface {
 	GetattrLazy(ctx context.Context, ino rfs.InodeID) (attr.Attr, error)
 	Readdir(ctx context.Context, dir rfs.InodeID, cookie uint64, limit int, plus bool) ([]attr.DirEntry, bool, error)
 }
 
-// Paths returns the paths of inodes below top, which is "/". Removed files have none, and files with several hard links are not found.
+// Paths returns the paths of inodes below top, which is "/". Removed files have none, and files with several hard
+// links are not found.
 func Paths(ctx context.Context, meta Names, top rfs.InodeID, inodes map[rfs.InodeID]bool) map[rfs.InodeID]string {
 	paths := map[rfs.InodeID]string{}
 	if len(inodes) == 0 {

@@ -12,17 +12,18 @@ const (
 	// answer replaces it, and the result of the call is the answer's length. A failure is an errno alone.
 	Command = 3<<30 | BufferSize<<16 | 0xf7<<8 | 'r'
 
-	BufferSize = 16<<10 - 8 // the number has 14 bits for it
+	// BufferSize bounds a message and an answer. The number of an ioctl has 14 bits for the size.
+	BufferSize = 16<<10 - 8
 )
 
-// A message is a request on its way.
+// A Message is a request with its arguments. The ioctl's buffer has it as JSON.
 type Message struct {
 	Request string
 	Below   [][]byte // the names that lead from the open directory to what the request is about
 	Args    json.RawMessage
 }
 
-// A request is a kind of question, with arguments A and an answer R.
+// A Request is the name of an operation that takes arguments of type A and has an answer of type R.
 type Request[A, R any] string
 
 // The requests. Their names are part of the protocol.

@@ -17,14 +17,15 @@ import (
 type Quota struct {
 	attr.Account
 	Cluster string
-	Local   []byte `json:",omitempty"` // the mount gives it from the place on
+	Local   []byte `json:",omitempty"` // in a mount's answer it is relative to the handle's path
 	Above   bool   `json:"-"`          // the directory is somewhere above Local, where the user cannot look
 }
 
 // ErrUnknownCaller says that the mount does not know whose quotas to show.
 var ErrUnknownCaller = errors.New("the mount cannot tell your user and groups, because it runs in another pid namespace or is mounted with mapped ids")
 
-// Quota returns the quota of a user or group, or for 0 the one that counts the place. The list is empty if there is none.
+// Quota returns the quota of a user or group, or for 0 the one that counts the handle's path. The list is empty if
+// there is none.
 func (h *Handle) Quota(account rfs.InodeID) ([]Quota, error) {
 	q, err := QuotaRequest.ask(h, account)
 	switch {
@@ -43,7 +44,8 @@ func (h *Handle) Quota(account rfs.InodeID) ([]Quota, error) {
 	return []Quota{q}, nil
 }
 
-// pathOf returns the path of a directory at or above the place. If the user cannot find it, that is the highest one that they can.
+// pathOf returns the local path of a directory at or above the handle's path. If the user cannot reach that directory,
+// it returns the highest one that they can, and false.
 func (h *Handle) pathOf(dir rfs.InodeID) (path string, found bool) {
 	if h.Stat.Ino == uint64(dir) {
 		return h.Path, true
@@ -63,7 +65,8 @@ func (h *Handle) pathOf(dir rfs.InodeID) (path string, found bool) {
 	return path, found
 }
 
-// Limits returns the quotas that apply to the user at the place: the one that counts it, and those that df compares it with.
+// Limits returns the quotas that apply to the user at the handle's path: that of the directory, and those of the user
+// and the group. df chooses among the same.
 func (h *Handle) Limits() ([]Quota, error) {
 	list, err := h.Quota(0)
 	if err != nil {
@@ -73,14 +76,16 @@ func (h *Handle) Limits() ([]Quota, error) {
 	return append(list, own...), err
 }
 
+// A QuotaPage is a part of the list of quotas.
 type QuotaPage struct {
 	Quotas  []Quota
 	Next    rfs.InodeID // 0: this is the last page
 	Unknown bool        // the mount cannot tell the caller's user and groups
 }
 
-// Quotas returns the quota that counts the place, those of the directories below that the user can find, and the user's own. With ErrUnknownCaller
-// it returns the others.
+// Quotas returns the quota that counts the handle's path, those of the directories below that the user can find, and
+// the user's own. If the mount cannot identify the user, it returns the directories' quotas together with
+// ErrUnknownCaller.
 func (h *Handle) Quotas() (all []Quota, err error) {
 	if all, err = h.Quota(0); err != nil {
 		return nil, err

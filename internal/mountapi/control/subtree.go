@@ -9,8 +9,8 @@ import (
 	"rfs/transport/wire"
 )
 
-// The mount passes the requests of package subtree on to the metadata service, with the open directory and the caller's ids. The
-// service checks the permissions.
+// The mount passes the requests of package subtree on to the metadata service, with the open directory and the
+// caller's ids. The service checks the permissions.
 
 // A SubtreeAnswer is the answer of the metadata service.
 type SubtreeAnswer struct {
@@ -19,7 +19,8 @@ type SubtreeAnswer struct {
 	Detail string
 }
 
-// Below returns the names that lead to the place from the directory about which AskSubtree and ChangeSubtree ask.
+// Below returns the names that lead to the handle's path from the directory about which AskSubtree and ChangeSubtree
+// ask.
 func (h *Handle) Below() [][]byte { return h.below }
 
 // AskSubtree has the mount ask the metadata service.

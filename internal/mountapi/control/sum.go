@@ -11,11 +11,13 @@ import (
 
 // The mount sums up the files of one directory, and the client walks the tree (du.go).
 
+// SumArgs asks for a page of a directory's sum.
 type SumArgs struct {
-	Cookie   uint64 // of the last entry of the page before; 0: this is the first, which also counts the place itself
+	Cookie   uint64 // Next of the previous page, or 0 for the first page, which also counts the directory itself
 	Counters bool   // the counters of quotas may answer for the whole tree
 }
 
+// A SumPage adds up some entries of a directory. The caller descends into Dirs, and counts each of Linked once.
 type SumPage struct {
 	Sum    attr.Quota   // without Dirs and Linked
 	Dirs   [][]byte     // names of directories
@@ -25,12 +27,14 @@ type SumPage struct {
 	attrs []*attr.Attr // of Dirs; they do not leave the process
 }
 
+// A LinkedFile is the size of a file with several hard links.
 type LinkedFile struct {
 	Inode rfs.InodeID
 	attr.Quota
 }
 
-// sumAfter returns the page after a cookie. It checks no permission.
+// SumAfter returns the page of the inode at that follows a cookie. The page ends when fits refuses an item. SumAfter
+// checks no permission.
 func SumAfter(ctx context.Context, files Files, at *attr.Attr, cookie uint64, fits func(any) bool) (s SumPage, _ error) {
 	if cookie == 0 {
 		s.Sum = fresh(ctx, files, at).Counts()
@@ -63,12 +67,13 @@ func SumAfter(ctx context.Context, files Files, at *attr.Attr, cookie uint64, fi
 	return s, err
 }
 
-// counters has the accounts of a cluster as a tree.
+// Counters has the accounts of a cluster as a tree.
 type Counters struct {
 	of    map[rfs.InodeID]*attr.Account
 	inner map[rfs.InodeID][]rfs.InodeID
 }
 
+// NewCounters arranges the accounts of directories as a tree. It ignores those of users and groups.
 func NewCounters(all []attr.Account) Counters {
 	c := Counters{map[rfs.InodeID]*attr.Account{}, map[rfs.InodeID][]rfs.InodeID{}}
 	for i := range all {
@@ -106,7 +111,7 @@ func fresh(ctx context.Context, files Files, a *attr.Attr) *attr.Attr {
 	return a
 }
 
-// Files is the client of a mount.
+// Files is what the answers need of a client of the cluster.
 type Files interface {
 	permit.Xattrs
 	Getattr(ctx context.Context, ino rfs.InodeID) (attr.Attr, error)
@@ -115,5 +120,5 @@ type Files interface {
 	Map() *placement.Map
 }
 
-// PageWork is how many entries or quotas a request looks at, at most.
+// PageWork is the largest number of entries or quotas that one request examines.
 const PageWork = 1024

@@ -84,7 +84,8 @@ const (
 // SentBack reports whether the result tells the program to use the system call.
 func (c Completion) SentBack() bool { return c.Result <= Unbound }
 
-// Header is the first part of a ring. Each side writes a cache line of its own, but for the flags by which they wake each other.
+// Header is the first part of a ring. Each side writes a cache line of its own, but for the flags by which they wake
+// each other.
 type Header struct {
 	Submitted, WakeAt, Waiting atomic.Uint32
 	_                          [52]byte

@@ -13,7 +13,8 @@ const (
 	stallTime = 3 * Silence
 )
 
-// A Judge hears the statuses of all members in one round. It decides when the round is over, and which nodes are at fault. It has no clock and no lock.
+// A Judge hears the statuses of all members in one round. It decides when the round is over, and which nodes are at
+// fault. It has no clock and no lock.
 type Judge struct {
 	leader       int
 	began, moved time.Time

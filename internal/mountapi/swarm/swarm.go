@@ -18,7 +18,8 @@ import (
 const (
 	// Silence is the time after which a node that does not answer counts as dead.
 	Silence = 5 * time.Second
-	// maxPeers is how many peers a member knows. It pulls from a quarter of them, and the others replace those that fail.
+	// maxPeers is how many peers a member knows. It pulls from a quarter of them, and the others replace those that
+	// fail.
 	maxPeers = 32
 )
 

@@ -1,4 +1,5 @@
-// Package broadcast is a mount's part in broadcasts. It owns their ports, their keys and their leases, the list of the files, and the access to the cache.
+// Package broadcast is a mount's part in broadcasts. It owns their ports, their keys and their leases, the list of the
+// files, and the access to the cache.
 //
 //	Open     listens on a new port, and returns the member's address: IP:PORT/NONCE
 //	Start    runs a member.Member there
@@ -6,9 +7,10 @@
 //	Status   keeps it alive. It ends when its caller is killed, or has not asked for some time
 //	End      closes the port
 //
-// A user's processes carry the addresses from node to node, and are not trusted. The key of a link is derived from the cluster key, the job, the user and the
-// address that is dialled. So only mounts take part, for that user and job. An impostor who listens at an address cannot relay a link to
-// another mount: no other port has that key, and the nonce is not known before the mount holds the port. Bytes and hashes never pass through a user's process.
+// A user's processes carry the addresses from node to node, and are not trusted. The key of a link is derived from the
+// cluster key, the job, the user and the address that is dialled. So only mounts take part, for that user and job. An
+// impostor who listens at an address cannot relay a link to another mount: no other port has that key, and the nonce
+// is not known before the mount holds the port. Bytes and hashes never pass through a user's process.
 package broadcast
 
 import (
@@ -132,8 +134,8 @@ func (p *part) label(addr string) string {
 	return fmt.Sprintf("broadcast %q %d %s", p.job, p.uid, addr)
 }
 
-// Start runs the member of an address. If it is the leader, the broadcast has the files at and below top that the caller may read.
-// With adds it also waits for those of Add.
+// Start runs the member of an address. If it is the leader, the broadcast has the files at and below top that the
+// caller may read. With adds it also waits for those of Add.
 func (s *Swarms) Start(caller *permit.Caller, addr string, role swarm.Role, top attr.Attr, adds bool) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

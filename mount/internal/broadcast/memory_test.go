@@ -16,7 +16,8 @@ import (
 	"rfs/verbs/roce/rocetest"
 )
 
-// The queue pairs of a broadcast have keys to its user's memory, and to no other. That memory goes with the last member.
+// The queue pairs of a broadcast have keys to its user's memory, and to no other. That memory goes with the last
+// member.
 func TestPeersReachOnlyTheMemoryOfTheirUser(t *testing.T) {
 	check := func(err error) {
 		t.Helper()

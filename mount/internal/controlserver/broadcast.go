@@ -7,10 +7,11 @@ import (
 	"rfs/mount/internal/broadcast"
 )
 
-// SetSwarms lets the mount take part in broadcasts, before the first request.
+// SetSwarms lets the mount take part in broadcasts. Call it before the first request.
 func (s *Server) SetSwarms(swarms *broadcast.Swarms) { s.swarms = swarms }
 
-// inSwarm admits callers whose ids are known, and puts an error into the answer.
+// inSwarm wraps the handler of a broadcast request. It refuses unknown callers and mounts without a cache, and returns
+// each error as text in the answer.
 func inSwarm(do func(*call, control.BroadcastArgs) (control.BroadcastAnswer, error)) func(*call, control.BroadcastArgs) (control.BroadcastAnswer, error) {
 	return func(c *call, args control.BroadcastArgs) (a control.BroadcastAnswer, err error) {
 		switch {
@@ -33,7 +34,7 @@ func (c *call) openSwarm(args control.BroadcastArgs) (a control.BroadcastAnswer,
 	return a, err
 }
 
-// startSwarm leaves the check of permissions to the leader's listing.
+// startSwarm checks no permission, because the leader checks each file as it lists it.
 func (c *call) startSwarm(args control.BroadcastArgs) (a control.BroadcastAnswer, _ error) {
 	return a, c.swarms.Start(c.caller, args.Addr, args.Role, c.subject, args.Adds)
 }

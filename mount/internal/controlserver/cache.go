@@ -20,7 +20,7 @@ type Cache interface {
 	Warm(ctx context.Context, ino rfs.InodeID, off, n int64) (int64, error)
 }
 
-// SetCache gives the door the mount's cache, before the first request.
+// SetCache gives the server the mount's cache. Call it before the first request.
 func (s *Server) SetCache(c Cache) { s.cache = c }
 
 // cacheStatus answers anybody. It returns nil without a cache.
@@ -31,7 +31,8 @@ func (c *call) cacheStatus(struct{}) (*diskcache.Status, error) {
 	return new(c.cache.Status()), nil
 }
 
-// dropCache is for root and the user of the mount, since the cache serves all users. It returns the status before.
+// dropCache empties the cache, and returns its previous status. Only root and the user who runs the mount may do that,
+// because the cache serves all users.
 func (c *call) dropCache(struct{}) (*diskcache.Status, error) {
 	if c.cache == nil {
 		return nil, nil
@@ -42,7 +43,7 @@ func (c *call) dropCache(struct{}) (*diskcache.Status, error) {
 	return new(c.cache.Status()), c.cache.Drop(c.ctx)
 }
 
-// warm is for those who may read the file.
+// warm reads a range of the subject into the cache, if the caller may read the file.
 func (c *call) warm(args control.WarmArgs) (int64, error) {
 	if c.cache == nil || !c.subject.IsRegular() || args.Off < 0 || args.Len < 0 || args.Len > control.WarmStep || args.Off+args.Len < 0 {
 		return 0, rfs.ErrInvalid

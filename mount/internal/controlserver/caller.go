@@ -11,7 +11,8 @@ import (
 
 // Identify looks a thread up in /proc. It reports false for one in a pid namespace that this process does not see.
 //
-// The thread must be waiting for the answer to a request: until then it cannot end, not even by SIGKILL, so that its number is not used again.
+// The thread must be waiting for the answer to a request. Until then it cannot exit, not even by SIGKILL, so no other
+// thread can get its id.
 func Identify(tid uint32) (c permit.Caller, ok bool) {
 	if tid == 0 || !host.OwnProc() {
 		return c, false
@@ -30,7 +31,7 @@ func Identify(tid uint32) (c permit.Caller, ok bool) {
 			c.Caps, _ = strconv.ParseUint(strings.TrimSpace(value), 16, 64)
 		}
 	}
-	if len(uids) != 4 || len(gids) != 4 { // real, effective, saved, and that for files
+	if len(uids) != 4 || len(gids) != 4 { // real, effective, saved, file system
 		return permit.Caller{}, false
 	}
 	c.UID, c.GID = uids[3], gids[3]
@@ -52,7 +53,8 @@ func numbers(text string) []uint32 {
 	return all
 }
 
-// readIDMap returns nil for a thread in this process's namespace, whose map speaks of the namespace around both.
+// readIDMap reads a thread's uid_map or gid_map. It returns nil for a thread in this process's user namespace, because
+// that map refers to the parent namespace of both.
 func readIDMap(tid uint32, name string) permit.IDMap {
 	theirs, _ := os.ReadFile(procFile(tid, name))
 	ours, _ := os.ReadFile("/proc/self/" + name) // a kernel without user namespaces has neither

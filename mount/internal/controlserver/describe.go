@@ -9,7 +9,7 @@ func (c *call) layout(args control.LayoutArgs) (control.Layout, error) {
 	return control.LayoutPage(c.files.Map(), &c.subject, args, new(page).fits)
 }
 
-// A Network counts its links.
+// A Network reports how many of a mount's links to the servers use RDMA, and how many TCP.
 type Network interface {
 	Links() (rdma, tcp int64, whyTCP string)
 }

@@ -84,8 +84,8 @@ func fill(m protoreflect.Message, f protoreflect.FieldDescriptor, depth int) {
 	}
 }
 
-// addSnapshotAndTrash gives bob's account a snapshot, a recorded hash, and a trash with a file. The result lists the names of the
-// snapshots and of the removed files.
+// addSnapshotAndTrash gives bob's account a snapshot, a recorded hash, and a trash with a file. The result lists the
+// names of the snapshots and of the removed files.
 func (h *fixture) addSnapshotAndTrash() func() []string {
 	top := uint64(must(h.other.Walk(h.ctx, "/"+secret)).Inode)
 	for _, cmd := range []*metapb.SubtreeCommand{

@@ -17,6 +17,7 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
+// hashLeaves hashes one span of as many of the named files as fit into an answer, and has the hashes recorded.
 func (c *call) hashLeaves(args control.LeavesArgs) (p control.LeavesPage, err error) {
 	if args.Span < 0 || args.Span >= merkle.Spans(attr.MaxFileSize) || attr.IsSnapshot(c.subject.Inode) {
 		return p, rfs.ErrInvalid
@@ -68,11 +69,12 @@ func (c *call) readableFile(name []byte) (a attr.Attr, err error) {
 		}
 	}
 	if !a.IsRegular() {
-		return a, unix.EAGAIN // it was one when it was listed
+		return a, unix.EAGAIN // the file was replaced after the caller had listed it
 	}
 	return a, c.may(&a, permit.Read)
 }
 
+// hashSeal records the subject's hash, if the hashes of all its parts are recorded.
 func (c *call) hashSeal(struct{}) (none struct{}, err error) {
 	if attr.IsSnapshot(c.subject.Inode) {
 		return none, rfs.ErrInvalid
@@ -88,9 +90,10 @@ func (c *call) hashSeal(struct{}) (none struct{}, err error) {
 	return none, c.hashes.Seal(c.ctx, c.subject.Inode)
 }
 
-// closeTime bounds that wait: another program may keep a file open.
+// closeTime bounds the wait of awaitClosed, because another program may keep a file open.
 const closeTime = 5 * time.Second
 
+// awaitClosed waits until the metadata service knows that the named files are closed. See control.Handle.AwaitClosed.
 func (c *call) awaitClosed(names [][]byte) (none struct{}, _ error) {
 	if len(names) > attr.MaxHashed || attr.IsSnapshot(c.subject.Inode) {
 		return none, rfs.ErrInvalid

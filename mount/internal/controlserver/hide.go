@@ -11,15 +11,15 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// Two answers of the metadata service have names from above the open directory: the way from the top of its account,
-// by which a restore finds it in a snapshot, and the paths that a purge further up exempts. A caller gets these only
-// if one of its mounts shows the directory at which they begin. A container with a bind mount of one directory learns
-// nothing of the others.
+// Two answers of the metadata service contain names from above the open directory. One is the path from the top of its
+// account (Way), by which a restore finds the directory in a snapshot. The other is the list of paths that a purge
+// rule further up exempts. A caller gets these only if one of its mounts shows the directory at which they begin. So a
+// container with a bind mount of one directory learns nothing of the others.
 
-// hiddenName stands for a name on the way. The length of the way stays right, and no path with it can be opened.
+// hiddenName replaces each name of a hidden path. The path keeps its depth, but cannot be opened.
 var hiddenName = []byte{0}
 
-// hideAbove takes the names out of an answer that the caller could not find by itself. The answer may be nil.
+// hideAbove removes from an answer those names that the caller could not find by itself. The answer may be nil.
 func (c *call) hideAbove(rep *metapb.SubtreeReply) {
 	if len(rep.GetWay()) > 0 && !c.isShown(rfs.InodeID(rep.GetSnapshots().GetAccount())) {
 		rep.Way = slices.Repeat([][]byte{hiddenName}, len(rep.Way))

@@ -9,9 +9,9 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// jobs returns the spaces of a job that the caller sees from the subject. Their paths begin there.
+// jobs returns the spaces of a job that the caller sees from the subject. Their paths are relative to it.
 func (c *call) jobs(args control.JobArgs) (found []control.Job, err error) {
-	if args.Name == "" { // that would be all
+	if args.Name == "" { // an empty name would list all jobs
 		return nil, rfs.ErrInvalid
 	}
 	all, err := c.meta.Jobs(c.ctx, args.Name)
@@ -37,7 +37,8 @@ func (c *call) jobs(args control.JobArgs) (found []control.Job, err error) {
 	return found, unlessHidden(err)
 }
 
-// pathOfSpace returns the path of a space from the subject, if the caller may enter it. So a mount of one job shows no other.
+// pathOfSpace returns the path of a space from the subject, if the caller may enter it. So a mount of one job shows no
+// other.
 func (c *call) pathOfSpace(j *attr.JobSpace) (path string, err error) {
 	root := c.subject.Inode == rfs.RootInode
 	switch {
@@ -54,7 +55,7 @@ func (c *call) pathOfSpace(j *attr.JobSpace) (path string, err error) {
 		path = "/" + j.Name
 	}
 	dir, err := c.walk(bytes.Split([]byte(path[1:]), []byte("/")))
-	if err == nil && dir.Inode != j.Inode || errors.Is(err, rfs.ErrNotDir) { // else the error would give the job away
+	if err == nil && dir.Inode != j.Inode || errors.Is(err, rfs.ErrNotDir) { // another error would reveal that the job exists
 		err = rfs.ErrNotFound
 	}
 	if err != nil {

@@ -7,16 +7,16 @@ import (
 	"golang.org/x/sync/semaphore"
 )
 
-// Each request has the goroutine of a worker of the mount, and its caller's thread waits in the kernel. All that costs
-// more than this goroutine takes a place in a lane first. A caller that is killed leaves the queue.
+// limiters bound the work that users can cause at once. A request that waits at a limiter costs only the goroutine of
+// a FUSE worker, and leaves the queue if its caller is killed.
 //
 //	procs    reads of /proc, each of which takes a thread
-//	users    calls to the service. Users are spread over several lanes, so that one with many requests delays few others
+//	users    calls to the metadata service; users are spread over several limiters, so a busy one delays few others
 //	bulk     hashes and the warming of the cache, which have buffers and goroutines of their own
 //	lists    the list of all quotas
 //
-// A request that waits for an event or for the bulk lane gives its user's place up. Package remote bounds the waits for
-// streams, and package host the broadcasts.
+// A request releases its user's limiter before it waits for an event or for the bulk limiter. Package remote bounds
+// the waits for streams of changes, and package broadcast bounds the broadcasts.
 type limiters struct {
 	procs, bulk, lists limiter
 	users              [16]limiter
@@ -40,7 +40,7 @@ func newLimiters() (l limiters) {
 	return l
 }
 
-// enter waits for a place. leave may be called more than once.
+// acquire waits until the limiter admits one more request. release may be called more than once.
 func (l limiter) acquire(ctx context.Context) (release func(), _ error) {
 	if l.running.Acquire(ctx, 1) != nil {
 		return nil, context.Cause(ctx)
@@ -48,7 +48,7 @@ func (l limiter) acquire(ctx context.Context) (release func(), _ error) {
 	return sync.OnceFunc(func() { l.running.Release(1) }), nil
 }
 
-// userLane returns the lane of the caller. Unknown callers share root's.
+// userLimiter returns the limiter of the calling user. Unknown callers share root's.
 func (c *call) userLimiter() limiter {
 	if c.caller == nil {
 		return c.limiters.users[0]
@@ -56,7 +56,7 @@ func (c *call) userLimiter() limiter {
 	return c.limiters.users[c.caller.UID%uint32(len(c.limiters.users))]
 }
 
-// enterBulk moves the request to the bulk lane.
+// acquireBulk releases the user's limiter, and acquires the bulk limiter instead.
 func (c *call) acquireBulk() (release func(), _ error) {
 	c.startWaiting()
 	return c.limiters.bulk.acquire(c.ctx)

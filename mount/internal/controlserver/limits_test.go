@@ -34,7 +34,8 @@ func (s *stuck) Warm(ctx context.Context, _ rfs.InodeID, _, _ int64) (int64, err
 	return 0, ctx.Err()
 }
 
-// Few of a thousand requests are at work. Bulk work holds no others up, and killed callers release their share of the limits.
+// Few of a thousand requests are at work. Bulk work holds no others up, and killed callers release their share of the
+// limits.
 func TestAThousandRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := new(stuck)

@@ -35,7 +35,8 @@ func (c *call) quota(id rfs.InodeID) (control.Quota, error) {
 	return c.show(a, ""), err
 }
 
-// maySeeQuota checks that the caller may see the quota that counts an inode which it has reached. It has entered the directory of a file.
+// maySeeQuota checks that the caller may see the quota that counts an inode. For a directory the caller must own it or
+// have search permission. A caller that has reached a file has already searched its directory.
 func (c *call) maySeeQuota(a *attr.Attr) error {
 	if !a.IsDir() || c.owns(a) {
 		return nil
@@ -43,7 +44,7 @@ func (c *call) maySeeQuota(a *attr.Attr) error {
 	return c.may(a, permit.Search)
 }
 
-// show returns an account without what it says of directories above.
+// show turns an account into an answer, and omits the fields that describe the directories above it.
 func (c *call) show(a attr.Account, path string) control.Quota {
 	a.Around, a.Path = 0, ""
 	return control.Quota{Account: a, Cluster: c.files.Map().ClusterID.String(), Local: []byte(path)}
@@ -63,10 +64,11 @@ func (c *call) limits(struct{}) (list []control.Quota, err error) {
 	return list, err
 }
 
-// pageQuotas is about how many quotas fit a page. The next page would have to check any further ones again.
+// pageQuotas is about how many quotas fit into a page. Checking the permissions of more would be wasted work.
 const pageQuotas = 64
 
-// quotas lists the accounts from a number on: of the directories below the subject that the caller can find, of its user, and of its groups with limits.
+// quotas returns a page of the accounts whose numbers are at least from. It lists the directories below the subject
+// that the caller can find, the caller's user, and those of its groups that have limits.
 func (c *call) quotas(from rfs.InodeID) (list control.QuotaPage, err error) {
 	all, done, err := c.accounts()
 	if err != nil {
@@ -107,8 +109,8 @@ func (c *call) quotas(from rfs.InodeID) (list control.QuotaPage, err error) {
 	return list, c.ctx.Err()
 }
 
-// mayFind checks that the caller may enter a directory, and list all those from the subject down to it. listable remembers the
-// directories for which the second is known.
+// mayFind checks that the caller may enter a directory, and may list each directory from the subject down to its
+// parent. listable caches the results of the second check.
 func (c *call) mayFind(ino rfs.InodeID, listable map[rfs.InodeID]bool) error {
 	dir, err := c.meta.GetattrLazy(c.ctx, ino)
 	if err == nil {
@@ -128,7 +130,7 @@ func (c *call) mayListDownTo(ino rfs.InodeID, listable map[rfs.InodeID]bool) err
 	if known || ino == 0 {
 		return rfs.ErrAccess
 	}
-	listable[ino] = false // also ends the way up at the root, and in a circle that renames have made of it
+	listable[ino] = false // this ends the recursion at the root, and in a cycle caused by concurrent renames
 	dir, err := c.meta.GetattrLazy(c.ctx, ino)
 	if err == nil {
 		err = c.mayList(&dir)
@@ -169,13 +171,13 @@ func (all accounts) within(top rfs.InodeID) accounts {
 	})
 }
 
-// Limits returns the quotas that statfs(2) shows a thread at an inode. ofDir is the one that counts the inode, or nil. Those of the thread's user,
-// and of the group that its new files get there, are added.
+// Limits returns the quotas that statfs(2) shows a thread at an inode. They are ofDir, which counts the inode and may
+// be nil, and the quotas of the thread's user and of the group that its new files get there.
 func (s *Server) Limits(ctx context.Context, tid uint32, ino rfs.InodeID, ofDir *attr.Account) (all []attr.Account, err error) {
 	if ofDir != nil {
 		all = append(all, *ofDir)
 	}
-	const nobody = ^uint32(0) // may have a limit as soon as any user or group has had one
+	const nobody = ^uint32(0) // Limited reports any id once some user or group has had a limit
 	if s.meta == nil || ofDir == nil && s.meta.Limited(attr.Accounts{attr.UserAccount(nobody)}) == (attr.Accounts{}) {
 		return all, nil
 	}
@@ -193,7 +195,8 @@ func (s *Server) Limits(ctx context.Context, tid uint32, ino rfs.InodeID, ofDir 
 	return append(all, own...), nil
 }
 
-// callerLimits returns the quotas of the caller's user, and of the group that its new files get at the subject, if it is in that group.
+// callerLimits returns the quotas of the caller's user, and of the group that its new files get at the subject, if it
+// is in that group.
 func (c *call) callerLimits() (all []attr.Account, err error) {
 	if c.caller == nil {
 		return nil, nil

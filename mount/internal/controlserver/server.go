@@ -24,8 +24,8 @@ import (
 // A page counts the bytes of the items of an answer.
 type page struct{ used int }
 
-// fits adds an item, and reports whether the answer has room for it. 1 KiB is left for the other fields. The first item
-// always fits, so that a cursor moves on.
+// fits adds an item, and reports whether it still fits into the answer. 1 KiB is left for the other fields. The first
+// item always fits, so that a cursor moves on.
 func (p *page) fits(item any) bool {
 	b, _ := json.Marshal(item) // Answer reports the error
 	first := p.used == 0
@@ -44,7 +44,7 @@ type Meta interface {
 	ChangeSubtree(ctx context.Context, cmd *metapb.SubtreeCommand) (*metapb.SubtreeReply, error)
 }
 
-// A Door is the mount's end. Its methods may be called from any goroutine.
+// A Server answers the control requests to one mount. Its methods may be called from any goroutine.
 type Server struct {
 	// Detached says that the mount is in no directory tree, so that no caller sees it. It is set before the first call.
 	Detached bool
@@ -52,7 +52,7 @@ type Server struct {
 	Root rfs.InodeID
 
 	files    control.Files
-	meta     Meta    // nil: the mount's client has none, and the door stays shut
+	meta     Meta    // nil: the mount's client has none, and all requests are refused
 	net      Network // may be nil
 	cache    Cache   // may be nil
 	hashes   *recorder.Recorder
@@ -61,16 +61,17 @@ type Server struct {
 	limiters limiters
 }
 
-// New returns the door of a mount.
+// New returns the server of a mount.
 func New(files *resume.FS, meta Meta, net Network) *Server {
 	return &Server{files: files, meta: meta, net: net, hashes: recorder.New(files, meta), limiters: newLimiters()}
 }
 
-// SetDevice tells the door the device number of the mount. Until then it refuses all callers.
+// SetDevice tells the server the device number of the mount. Until then it refuses all callers.
 func (s *Server) SetDevice(dev uint64) { s.dev.Store(dev) }
 
-// Answer carries out the ioctl of a thread that has an inode open. It returns the length of the answer in out. It calls idles if the
-// request waits for something to happen, so that its time is no sign of a slow cluster.
+// Answer carries out the ioctl of a thread that has an inode open, and returns the length of the answer in out. It
+// calls startWaiting before the request waits for an event or for bulk work, so that the mount does not take the delay
+// for a slow cluster.
 func (s *Server) Answer(ctx context.Context, tid uint32, ino rfs.InodeID, in, out []byte, startWaiting func()) (int, error) {
 	clear(out) // the kernel copies all of it, and it has the bytes of earlier requests
 	if s.meta == nil {
@@ -92,7 +93,7 @@ func (s *Server) Answer(ctx context.Context, tid uint32, ino rfs.InodeID, in, ou
 	return c.serve(in, out)
 }
 
-// serve answers a message, of which the user has written each byte.
+// serve answers a message. The message comes from a user, and nothing in it is trusted.
 func (c *call) serve(in, out []byte) (_ int, err error) {
 	var m control.Message
 	if in, _, _ = bytes.Cut(in, []byte{0}); json.Unmarshal(in, &m) != nil {
@@ -116,21 +117,21 @@ func (c *call) serve(in, out []byte) (_ int, err error) {
 	return copy(out, b), err
 }
 
-// A visit is a request under way.
+// A call is a request that is being served.
 type call struct {
 	*Server
 	ctx context.Context
-	// caller is nil if the mount cannot tell the ids: the thread is outside the mount's pid namespace, or may have come through
-	// an idmapped mount. The kernel tells neither the mount nor the map.
+	// caller is nil if the mount cannot tell the ids: the thread is outside the mount's pid namespace, or may have
+	// come through an idmapped mount. The kernel does not say through which mount a request came.
 	caller       *permit.Caller
 	readOnly     bool     // the caller has a read-only mount of the file system
-	roots        []string // of the caller's mounts
+	roots        []string // the directory that each of the caller's mounts shows
 	startWaiting func()
 	opened       rfs.InodeID // the caller has it open for reading
 	subject      attr.Attr   // the inode that the request is about
 }
 
-// identify begins a visit: it finds out who asks.
+// identify finds out who the thread is, and returns a call on its behalf.
 func (s *Server) identify(ctx context.Context, tid uint32) (*call, error) {
 	release, err := s.limiters.procs.acquire(ctx)
 	if err != nil {
@@ -150,7 +151,8 @@ func (s *Server) identify(ctx context.Context, tid uint32) (*call, error) {
 	return c, nil
 }
 
-// may is Caller.May. An unknown caller gets what everybody gets, and for the open inode what all get who can open it.
+// may checks the caller's permission for an inode. An unknown caller has only the permissions that every user has. For
+// the open inode it has those that all users have who may read it, since the kernel has checked the open.
 func (c *call) may(a *attr.Attr, want uint32) error {
 	switch {
 	case c.caller != nil:
@@ -163,8 +165,9 @@ func (c *call) may(a *attr.Attr, want uint32) error {
 
 func (c *call) owns(a *attr.Attr) bool { return c.caller != nil && c.caller.Owns(a) }
 
-// walk goes down from at, as far as the caller may. It follows no symbolic link. A client that has a directory delegated
-// reports its chmod later, as a writer does a size, and only Getattr waits for these.
+// walk looks up a path below the subject, and checks the search permission of each directory. It follows no symbolic
+// link. Another client may hold back the chmod of a delegated directory, or a file's size. Lookup does not wait for
+// such changes, so walk then calls Getattr, which does.
 func (c *call) walk(names [][]byte) (at attr.Attr, err error) {
 	at = c.subject
 	for _, b := range names {

@@ -53,7 +53,8 @@ const secret = "s3cr3t-of-bob"
 // home is the directory that ada has open.
 const home = "/" + secret + "/" + secret + "/home"
 
-// A fixture is a cluster with files of ada and bob. Its server has no swarms, so that no message makes it dial an address.
+// A fixture is a cluster with files of ada and bob. Its server has no swarms, so that no message makes it dial an
+// address.
 type fixture struct {
 	*Server
 	ctx    context.Context

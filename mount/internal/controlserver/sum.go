@@ -23,7 +23,8 @@ func (c *call) sum(args control.SumArgs) (s control.SumPage, err error) {
 	return control.SumAfter(c.ctx, c.files, &c.subject, args.Cookie, new(page).fits)
 }
 
-// mayList checks what `ls -l` needs. The kernel checks the two apart, and different entries of an ACL may grant them.
+// mayList checks the read and search permissions, as `ls -l` needs them. It checks each separately, as the kernel
+// does, because different entries of an ACL may grant them.
 func (c *call) mayList(dir *attr.Attr) error {
 	if err := c.may(dir, permit.Read); err != nil {
 		return err
@@ -31,7 +32,8 @@ func (c *call) mayList(dir *attr.Attr) error {
 	return c.may(dir, permit.Search)
 }
 
-// counted returns what the quota of the subject and those below it count. It reports false unless all of them are the caller's, and complete.
+// counted returns the size of the subject's tree from the counters of its quota and of the quotas below. It reports
+// false unless the caller owns all these directories, and their counts are complete.
 func (c *call) counted() (sum attr.Quota, ok bool, err error) {
 	if c.subject.Account != c.subject.Inode || !c.owns(&c.subject) {
 		return sum, false, nil
@@ -51,7 +53,7 @@ func (c *call) counted() (sum attr.Quota, ok bool, err error) {
 	return sum, ok, unlessHidden(err)
 }
 
-// unlessHidden returns nil for the error of something that is gone, or closed to the caller.
+// unlessHidden returns err, or nil if err says that a file is gone or that the caller may not access it.
 func unlessHidden(err error) error {
 	if errors.Is(err, rfs.ErrAccess) || errors.Is(err, rfs.ErrNotFound) || errors.Is(err, rfs.ErrStale) {
 		return nil

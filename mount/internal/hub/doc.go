@@ -1,10 +1,12 @@
-// Package hub is a mount's end of the rings (package ring). It owns the socket, the sessions with their memory, and the limits of each user. It knows no file system.
+// Package hub is a mount's end of the rings (package ring). It owns the socket, the sessions with their memory, and
+// the limits of each user. It knows no file system.
 //
 //	Hub ---- session (a process) ---- queue (a ring): a goroutine that takes requests, and tasks that carry them out through Files
 //	                             \--- Region: memory
 //	                              \-- binding: the number of an open file ---- Bindings, a part of that file
 //
-// The program is not trusted. The hub copies each request once and checks the copy. It keeps its own counts of a ring, and never reads what it wrote
-// there. Seals keep the memory from shrinking. The hub never reads or writes the eventfd, which the program could make block.
-// A region stays mapped, and a file open, until the last request that uses it has ended.
+// The program is not trusted. The hub copies each request once and checks the copy. It keeps its own counts of a ring,
+// and never reads what it wrote there. Seals keep the memory from shrinking. The hub never reads or writes the
+// eventfd, which the program could make block. A region stays mapped, and a file open, until the last request that
+// uses it has ended.
 package hub

@@ -124,7 +124,8 @@ func (h *Hub) serve(ctx context.Context, conn *net.UnixConn) {
 	h.mu.Unlock()
 }
 
-// hasThread reports whether a thread belongs to the program. It does not if either is outside the mount's pid namespace.
+// hasThread reports whether a thread belongs to the program. It does not if either is outside the mount's pid
+// namespace.
 func (p Program) hasThread(tid uint32) bool {
 	err := unix.Tgkill(int(p.PID), int(tid), 0)
 	return err == nil || errors.Is(err, unix.EPERM)
@@ -132,8 +133,9 @@ func (p Program) hasThread(tid uint32) bool {
 
 // Bind answers ring.BindCommand: it returns the number of the open file f in the session that has this token.
 //
-// The calling thread must belong to the process that opened the session. Without that check, another user could listen on the socket's name
-// in the program's network namespace, and pass on the token of their own session. The program would then bind its files for that user.
+// The calling thread must belong to the process that opened the session. Without that check, another user could listen
+// on the socket's name in the program's network namespace, and pass on the token of their own session. The program
+// would then bind its files for that user.
 func (h *Hub) Bind(token ring.Token, tid uint32, f File) (uint32, error) {
 	h.mu.Lock()
 	s := h.sessions[token]

@@ -26,7 +26,8 @@ func check(t testing.TB, err error) {
 	}
 }
 
-// A testFile has one byte everywhere. With a gate, each request waits there twice: to say that it has begun, and to go on.
+// A testFile has one byte everywhere. With a gate, each request waits there twice: to say that it has begun, and to go
+// on.
 type testFile struct {
 	Bindings
 	fill byte
@@ -315,7 +316,8 @@ func TestTooManyRequestsEndTheSession(t *testing.T) {
 	}
 }
 
-// FuzzRing writes anything into a ring, while the mount reads it. The program must get only bytes of its own file, and another one is not disturbed.
+// FuzzRing writes anything into a ring, while the mount reads it. The program must get only bytes of its own file, and
+// another one is not disturbed.
 func FuzzRing(f *testing.F) {
 	valid := ring.Request{Op: ring.Read, File: 3, Region: 2, Length: 5000, At: 77}
 	f.Add(ring.Bytes(&valid), []byte{1}, uint8(1))

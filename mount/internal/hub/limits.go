@@ -6,7 +6,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// limits counts what the sessions of each user hold. All users together may have four times as much as one, since a user with subordinate ids is many.
+// limits counts what the sessions of each user hold. All users together may have four times as much as one, since a
+// user with subordinate ids is many.
 type limits struct {
 	each, all amount
 

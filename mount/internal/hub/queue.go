@@ -29,7 +29,8 @@ type Op struct {
 	write   bool
 }
 
-// Done completes the request with a count of bytes, a negative errno, or a reason of package ring. Bytes and File must not be used after it.
+// Done completes the request with a count of bytes, a negative errno, or a reason of package ring. Bytes and File must
+// not be used after it.
 func (op *Op) Done(result int64) {
 	if result == -int64(unix.EINTR) { // the ring or the mount ends
 		result = ring.Unbound
@@ -89,7 +90,7 @@ func (q *queue) run(ctx context.Context) {
 	}
 	for err == nil && ctx.Err() == nil {
 		q.poll(ctx)
-		if err = bell.Read(ready); err == nil && !q.take(ctx) {
+		if err = bell.Read(ready); err == nil && !q.startSubmitted(ctx) {
 			q.of.hub.cfg.Log.Debug("a program has more requests than its ring has entries; its session ends", "pid", q.of.by.PID)
 			return
 		}
@@ -107,13 +108,14 @@ func (q *queue) poll(ctx context.Context) {
 	}
 }
 
-// take begins the submitted requests, and reports whether the ring had room for them. A batch costs one allocation, and one for each task.
-func (q *queue) take(ctx context.Context) bool {
+// startSubmitted starts the submitted requests. It reports false if the program has submitted more than the ring
+// holds. A batch costs one allocation, and one more for each task.
+func (q *queue) startSubmitted(ctx context.Context) bool {
 	n := q.Submitted.Load() - q.taken
 	q.mu.Lock()
-	room := uint32(len(q.Requests)) - (q.taken - q.completed)
+	free := uint32(len(q.Requests)) - (q.taken - q.completed)
 	q.mu.Unlock()
-	if n > room {
+	if n > free {
 		return false
 	}
 	ops, last := q.admit(int(n))
@@ -143,7 +145,8 @@ func (op *Op) rank() int {
 	return 0
 }
 
-// admit copies n requests from the ring, completes those that it refuses, and returns the others. It reports whether the program waits for them all.
+// admit copies n requests from the ring, completes those that it refuses, and returns the others. It reports whether
+// the program waits for them all.
 func (q *queue) admit(n int) (ops []Op, last bool) {
 	ops = make([]Op, 0, n)
 	q.of.mu.RLock()

@@ -58,7 +58,8 @@ func sealedMemory(name string, size int) (memory []byte, fd int, err error) {
 	return memory, fd, nil
 }
 
-// release ends one use. The last one discards the pages: those that the mount touched first count for its cgroup, and the program could keep them beyond its limit.
+// release ends one use. The last one discards the pages: those that the mount touched first count for its cgroup, and
+// the program could keep them beyond its limit.
 func (r *Region) release() {
 	if r.users.Add(-1) > 0 {
 		return

@@ -33,7 +33,8 @@ type session struct {
 	files   map[uint32]*binding // nil when the session has ended
 }
 
-// run answers orders until the program closes the socket or ctx ends. Then it ends the session's requests, and frees its memory.
+// run answers orders until the program closes the socket or ctx ends. Then it ends the session's requests, and frees
+// its memory.
 func (s *session) run(outer context.Context) {
 	ctx, end := context.WithCancel(outer)
 	s.end = end
@@ -158,7 +159,8 @@ func (s *session) bindings() []*binding {
 	return slices.Collect(maps.Values(s.files))
 }
 
-// admit checks the copy of a request. It fills op, which then uses a file and a region, or returns the result that refuses the request. mu is held for reading.
+// admit checks the copy of a request. It fills op, which then uses a file and a region, or returns the result that
+// refuses the request. mu is held for reading.
 func (s *session) admit(q *ring.Request, op *Op) (refusal int64) {
 	r, b := s.regions[q.Region], s.files[q.File]
 	switch {

@@ -9,11 +9,12 @@
 //	                  \                                 /
 //	                   +---- Status --> Judge <--------+                  in the command
 //
-// A member with little to pull claims a bundle and seeds it: it reads the pieces from the targets, and has the tracker sign their table, which has the key,
-// the size and the Merkle leaf of each. The table travels with the bundle. So the other members check all bytes, and ask the metadata service nothing.
+// A member with little to pull claims a bundle and seeds it: it reads the pieces from the targets, and has the tracker
+// sign their table, which has the key, the size and the Merkle leaf of each. The table travels with the bundle. So the
+// other members check all bytes, and ask the metadata service nothing.
 //
-// The tracker grants each bundle once. It grants one again when a member has waited for it in vain, and only until these grants add up to the size of the
-// plan. So the targets send at most twice the size.
+// The tracker grants each bundle once. It grants one again when a member has waited for it in vain, and only until
+// these grants add up to the size of the plan. So the targets send at most twice the size.
 //
 // A request is a wire.OpSwarm whose header begins with its kind. Numbers are little-endian:
 //
@@ -25,6 +26,6 @@
 //	5 table   bundle 4                         signature 64 | for each piece: key 16 | size 4 | leaf 32
 //	6 bytes   bundle 4                         the pieces, pushed in the order of the table
 //
-// The digest is the SHA-256 of a table's entries. A table lacks the pieces that its seed could not read. WOULD_BLOCK says that the tracker is to be asked
-// again, NOT_FOUND that there is no such bundle, or none to seed.
+// The digest is the SHA-256 of a table's entries. A table lacks the pieces that its seed could not read. WOULD_BLOCK
+// says that the tracker is to be asked again, NOT_FOUND that there is no such bundle, or none to seed.
 package member

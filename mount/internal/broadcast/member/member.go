@@ -21,7 +21,8 @@ import (
 const (
 	// lanes is how many peers a member pulls from, one bundle at a time from each.
 	lanes = 8
-	// seeders is how many bundles a member seeds at once. It claims one only while fewer than so many are on their way to it.
+	// seeders is how many bundles a member seeds at once. It claims one only while fewer than so many are on their way
+	// to it.
 	seeders = 4
 	// patience is the least time after which a bundle is overdue.
 	patience = time.Second
@@ -59,7 +60,8 @@ type Config struct {
 	Dial     func(ctx context.Context, addr string) (transport.Conn, error)
 	Cache    Cache
 	Capacity int64 // how much of the cache's size a broadcast may take
-	// In has the memory for bundles that arrive, Out for those that leave. If they were one, two members could wait for each other.
+	// In has the memory for bundles that arrive, Out for those that leave. If they were one, two members could wait
+	// for each other.
 	In, Out transport.Allocator
 
 	// The simulation replaces these.
@@ -132,7 +134,8 @@ func New(cfg Config) *Member {
 	return m
 }
 
-// Run fills the cache. It returns when the member has all bundles or has given up, which Status tells. The member goes on serving.
+// Run fills the cache. It returns when the member has all bundles or has given up, which Status tells. The member goes
+// on serving.
 func (m *Member) Run(ctx context.Context) {
 	defer close(m.ended)
 	err := m.run(ctx)
@@ -300,7 +303,8 @@ func (m *Member) isComing(i uint32) bool {
 // Why a pull is cancelled: the bundle has come from elsewhere, and in the first case much faster.
 var errOvertaken, errNeedless = errors.New("overtaken"), errors.New("needless")
 
-// finish ends an attempt. With a table it has brought the bundle, of which found bytes were in the cache. It reports whether the bundle is new. mu is held.
+// finish ends an attempt. With a table it has brought the bundle, of which found bytes were in the cache. It reports
+// whether the bundle is new. mu is held.
 func (m *Member) finish(a *attempt, t table, found int64) bool {
 	m.attempts = slices.DeleteFunc(m.attempts, func(b *attempt) bool { return b == a })
 	m.wake()

@@ -27,7 +27,8 @@ import (
 	"rfs/transport/wire"
 )
 
-// The simulation runs real members and a real judge in virtual time. A piece has 256 bytes, and takes a link the time of 1 MiB.
+// The simulation runs real members and a real judge in virtual time. A piece has 256 bytes, and takes a link the time
+// of 1 MiB.
 const (
 	simPiece  = 256
 	scale     = diskcache.MaxPiece / simPiece
@@ -88,7 +89,8 @@ func newWorld(t *testing.T, nodes int, files ...int64) *world {
 	return w
 }
 
-// carry takes the time of a payload from one link to another. Transfers share a link, since each has one chunk under way.
+// carry takes the time of a payload from one link to another. Transfers share a link, since each has one chunk under
+// way.
 func (w *world) carry(ctx context.Context, from, to *link, payload int) error {
 	for left := payload * scale; left > 0; left -= diskcache.MaxPiece {
 		begin, sent := w.take(from, min(left, diskcache.MaxPiece))

@@ -7,7 +7,8 @@ import (
 )
 
 const (
-	// bundleLeaves is how many whole pieces a bundle has. That is the largest payload of a call, and one stripe of ec:4+2.
+	// bundleLeaves is how many whole pieces a bundle has. That is the largest payload of a call, and one stripe of
+	// ec:4+2.
 	bundleLeaves = 4
 	// bundlePieces is the most pieces of a bundle, so that its table fits into a header.
 	bundlePieces = 128

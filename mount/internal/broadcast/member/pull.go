@@ -16,7 +16,8 @@ import (
 )
 
 const (
-	// choice is how many of a peer's oldest offers a member chooses from. So the swarm works through the plan in order, and serves most bundles from memory.
+	// choice is how many of a peer's oldest offers a member chooses from. So the swarm works through the plan in
+	// order, and serves most bundles from memory.
 	choice = 64
 	// pullTime ends a pull of a bundle that nobody else offers.
 	pullTime = time.Minute
@@ -32,7 +33,8 @@ type source struct {
 // A cacheError ends the member. All other errors of a pull are the peer's.
 type cacheError struct{ error }
 
-// lane pulls from one waiting peer after the other. A peer that was slow or silent gets another turn later, and one that has lied gets none.
+// lane pulls from one waiting peer after the other. A peer that was slow or silent gets another turn later, and one
+// that has lied gets none.
 func (m *Member) lane(ctx context.Context, waiting chan swarm.Peer) error {
 	for ctx.Err() == nil {
 		var p swarm.Peer
@@ -147,7 +149,8 @@ func (m *Member) pullOne(ctx context.Context, s *source) (bool, error) {
 	return true, err
 }
 
-// choose begins an attempt for the bundle of a source that the fewest peers offer. Members break ties differently, so that they soon have something to give each other.
+// choose begins an attempt for the bundle of a source that the fewest peers offer. Members break ties differently, so
+// that they soon have something to give each other.
 func (m *Member) choose(s *source, cancel context.CancelCauseFunc) *attempt {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -174,7 +177,8 @@ func (m *Member) choose(s *source, cancel context.CancelCauseFunc) *attempt {
 	return a
 }
 
-// pull gets a bundle from a source, checks it, and stores it. It asks for no bytes if the cache has them all, and then returns their number.
+// pull gets a bundle from a source, checks it, and stores it. It asks for no bytes if the cache has them all, and then
+// returns their number.
 func (m *Member) pull(ctx context.Context, s *source, i uint32) (_ table, found int64, _ error) {
 	b, err := call(ctx, s.conn, about(askTable, i))
 	if err != nil {

@@ -42,10 +42,11 @@ func (m *Member) seeder(ctx context.Context, tracker transport.Conn) error {
 	return nil
 }
 
-// awaitHunger reports whether the member is to claim a bundle now, and if not waits for a change. It returns the bundles that the member has waited for in vain.
+// awaitHunger reports whether the member is to claim a bundle now, and if not waits for a change. It returns the
+// bundles that the member has waited for in vain.
 //
-// Pulling comes before seeding. And a member stops seeding while nobody takes its bundles, so that few are stuck on a node that is slow or dies. With less
-// than two peers it goes on, since the one would set its pace.
+// Pulling comes before seeding. And a member stops seeding while nobody takes its bundles, so that few are stuck on a
+// node that is slow or dies. With less than two peers it goes on, since the one would set its pace.
 func (m *Member) awaitHunger(ctx context.Context) (lacking []uint32, ok bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -83,7 +84,8 @@ func (m *Member) lacking() (all []uint32) {
 	return all
 }
 
-// seed reads a bundle from the targets, and has its table signed. If the tracker does not answer, the bundle stays lacking.
+// seed reads a bundle from the targets, and has its table signed. If the tracker does not answer, the bundle stays
+// lacking.
 func (m *Member) seed(ctx context.Context, tracker transport.Conn, i uint32, parts []Part) error {
 	a := &attempt{bundle: i, began: time.Now()}
 	m.mu.Lock()

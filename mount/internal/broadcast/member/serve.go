@@ -11,7 +11,8 @@ import (
 // mostNews is how many bundles one answer announces.
 const mostNews = 1024
 
-// ServeRPC answers the other members. A request names a bundle of the plan, so no other piece of the cache can be asked for.
+// ServeRPC answers the other members. A request names a bundle of the plan, so no other piece of the cache can be
+// asked for.
 func (m *Member) ServeRPC(ctx context.Context, r transport.Request) {
 	status, reply := wire.StatusBadRequest, []byte(nil)
 	switch h := r.Header(); {

@@ -13,8 +13,9 @@ import (
 	"rfs/transport/wire"
 )
 
-// The window is how many bundles the swarm reads from the targets at once. It grows while a bundle takes less than a tick, and else shrinks. If all members
-// read at once, all bundles would come late, and the clients would take the targets for slow and read around them.
+// The window is how many bundles the swarm reads from the targets at once. It grows while a bundle takes less than a
+// tick, and else shrinks. If all members read at once, all bundles would come late, and the clients would take the
+// targets for slow and read around them.
 const leastWindow, mostWindow = 4, 32
 
 // A tracker decides who reads which bundle from the targets. Its work grows with the bundles, and not with the members.
@@ -73,7 +74,8 @@ func (t *tracker) answer(ctx context.Context, request []byte) (wire.Status, []by
 	return wire.StatusBadRequest, nil
 }
 
-// claim waits until the window is not full. It grants the next bundle or, after the last, one of those that a member has waited for in vain.
+// claim waits until the window is not full. It grants the next bundle or, after the last, one of those that a member
+// has waited for in vain.
 func (t *tracker) claim(ctx context.Context, lacking []uint32) (wire.Status, []byte) {
 	ctx, cancel := context.WithTimeout(ctx, swarm.Silence/2)
 	defer cancel()

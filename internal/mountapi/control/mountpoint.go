@@ -15,7 +15,7 @@ import (
 // Cluster returns the ID of the mount's cluster.
 func (h *Handle) Cluster() (string, error) { return ClusterRequest.ask(h, struct{}{}) }
 
-// Top returns the mount point of a place whose path is absolute and has no symbolic link, and the inode there.
+// Top returns the mount point of a handle whose path is absolute and has no symbolic link, and the inode there.
 func (h *Handle) Top() (point string, ino rfs.InodeID, _ error) {
 	for point = h.Path; point != "/" && h.sameMount(unix.AT_FDCWD, filepath.Dir(point)); {
 		point = filepath.Dir(point)
