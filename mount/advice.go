@@ -6,11 +6,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Libraries announce the ranges that they are about to read by posix_fadvise(2). The kernel reads these into its page
-// cache even for a direct handle, whose reads then fetch them a second time. The mount refuses such READs.
+// advice is a handle's state for refusing useless read-ahead. Libraries announce their next reads with
+// posix_fadvise(2). The kernel then reads these ranges into its page cache even for a direct handle, whose reads fetch
+// the same bytes a second time. The mount therefore refuses such READs.
 //
-// They look like the read-ahead of a mapping. So the mount refuses them in the way of shrinks.go, which no program
-// notices, and stops when the kernel asks again for one of the pages.
+// They cannot be told from the read-ahead of a mapping. So the mount refuses them as shrinks.go does, which no program
+// notices, and stops refusing once the kernel asks again for one of the pages.
 type advice struct {
 	readsDirectly atomic.Bool
 	needsPages    atomic.Bool
@@ -22,7 +23,7 @@ const maxRefusals = 1024
 // isVainAdvice reports whether a READ of pages is surely a read-ahead, and probably of no use.
 func (fs *fileSystem) isVainAdvice(f *file, read pageSpan) bool {
 	switch {
-	case fs.opts.Cache != CacheAuto || fs.disk != nil: // a disk would keep the bytes for the direct read
+	case fs.opts.Cache != CacheAuto || fs.disk != nil: // a disk cache would serve the later direct read
 		return false
 	case !f.direct || !f.advice.readsDirectly.Load() || f.advice.needsPages.Load():
 		return false

@@ -11,14 +11,16 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// blockSize is the preferred size of I/O in stat(2). Python reads that much for one byte, and the released preload library
-// takes a smaller size for another file system's. An empty file is about to be written, and has the size of a request.
+// These are the values of st_blksize. blockSize is a compromise: Python reads that much to get one byte, but the
+// released preload library takes a smaller value to mean that the file is not on rfs. An empty file is probably about
+// to be written, so it reports the size of the largest request.
 const (
 	blockSize      = 64 << 10
 	emptyBlockSize = MaxIO
 )
 
-// tellAttr writes a into an answer. If the size is new to the kernel, it clears the rest of the last page.
+// tellAttr is fillAttr for a live inode. It first warns the page watch that the kernel, on learning a new size, zeroes
+// the rest of the last page.
 func (fs *fileSystem) tellAttr(out *fuse.Attr, a *attr.Attr) {
 	fs.pins.Clears(a.Inode, a.Size, math.MaxInt64)
 	fillAttr(out, a)
@@ -58,7 +60,8 @@ func nanoseconds(t time.Time) int64 {
 	return t.UnixNano()
 }
 
-// keepNothing is the client.KernelTimes of a mount whose client has other users, too.
+// keepNothing is a client.KernelTimes that lets the kernel cache nothing. It is used, for example, when the mount
+// shares its client with other code.
 type keepNothing struct{}
 
 func (keepNothing) KeepName(rfs.InodeID, string, *attr.Attr) time.Duration    { return 0 }
@@ -66,7 +69,8 @@ func (keepNothing) KeepAttr(*attr.Attr) time.Duration                         { 
 func (keepNothing) KeepNew(*attr.Attr) func()                                 { return nil }
 func (keepNothing) LookupKept(rfs.InodeID, string) (attr.Attr, time.Duration) { return attr.Attr{}, 0 }
 
-// attrTimeout returns how long the kernel may keep attributes that no delegation covers. It checks each step of a path, and each change of a name, against those of directories.
+// attrTimeout returns how long the kernel may cache attributes that no delegation covers. Directories always get a
+// short time, because the kernel needs their permissions for every path component and every change of a name.
 func (fs *fileSystem) attrTimeout(a *attr.Attr) time.Duration {
 	switch {
 	case a.Writers:
@@ -77,7 +81,8 @@ func (fs *fileSystem) attrTimeout(a *attr.Attr) time.Duration {
 	return fs.opts.AttrTimeout
 }
 
-// fillEntry writes the answer to a LOOKUP, or to a request that makes a name. A delegation covers it for the time kept.
+// fillEntry writes the reply to a LOOKUP, or to a request that creates a name. kept is how long a delegation allows
+// the kernel to cache the entry.
 func (fs *fileSystem) fillEntry(out *fuse.EntryOut, a *attr.Attr, kept time.Duration) {
 	out.NodeId, out.Generation = uint64(a.Inode), 1
 	out.SetEntryTimeout(max(fs.opts.EntryTimeout, kept))
@@ -97,7 +102,9 @@ func (fs *fileSystem) Lookup(cancel <-chan struct{}, h *fuse.InHeader, name stri
 		lookup = fs.lookupAndKeep
 	}
 	a, err := lookup(c, node(h.NodeId), name)
-	if isGone(err) { // the directory may be gone, too: mkdir(2) and link(2) would return an ESTALE to the program
+	// The directory may be gone, too. Answer ENOENT, because mkdir(2) and link(2) would pass an ESTALE on to the
+	// program.
+	if isGone(err) {
 		err = rfs.ErrNotFound
 	}
 	if err == nil || errors.Is(err, rfs.ErrNotFound) {
@@ -123,7 +130,8 @@ func (fs *fileSystem) GetAttr(cancel <-chan struct{}, in *fuse.GetAttrIn, out *f
 		fs.nodes.arrived(in.NodeId)
 	}
 	a, ok := fs.recent.useAttr(in.Pid, node(in.NodeId))
-	if handle := in.Flags()&fuse.FUSE_GETATTR_FH != 0; !ok || handle { // with a handle the GETATTR is for lseek(2) or read(2), and follows no LOOKUP
+	// A GETATTR with a handle comes from lseek(2) or read(2), so it cannot reuse the result of a LOOKUP.
+	if handle := in.Flags()&fuse.FUSE_GETATTR_FH != 0; !ok || handle {
 		c := fs.begin("getattr", cancel, &in.InHeader)
 		defer c.end()
 		fs.sizes.ask(node(in.NodeId), in.Pid)
@@ -135,7 +143,7 @@ func (fs *fileSystem) GetAttr(cancel <-chan struct{}, in *fuse.GetAttrIn, out *f
 			return c.inodeStatus(err)
 		}
 		if ignored := fs.dropTail(&a); fs.sizes.tell(&a, in.Pid) && handle || ignored {
-			_ = fs.raiseSize(c, &a) // a read reports why the file's end cannot be read
+			_ = fs.raiseSize(c, &a) // if the end of the file is unreadable, a read will report it
 		}
 	} else {
 		fs.hideTail(&a)
@@ -145,7 +153,7 @@ func (fs *fileSystem) GetAttr(cancel <-chan struct{}, in *fuse.GetAttrIn, out *f
 		out.SetTimeout(max(fs.attrTimeout(&a), fs.times.KeepAttr(&a)))
 	} else if !fs.nodes.noteAttr(in.NodeId, &out.Attr) {
 		out.SetTimeout(0) // the next thread that finds the directory has to send a GETATTR, too
-	} else if old, root := fs.mtimeMayAge(&a); old && root { // no LOOKUP brings the root's attributes
+	} else if old, root := fs.mtimeMayAge(&a); old && root { // no LOOKUP refreshes the root's attributes
 		out.SetTimeout(fs.opts.AttrTimeout)
 	} else {
 		out.SetTimeout(fs.attrTimeout(&a))

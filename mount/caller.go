@@ -27,9 +27,10 @@ const (
 	dies         // it is being killed, or has ended
 )
 
-// graceOf returns how long a call still goes on for a caller with this fate. The time runs from the interrupt or, for a FLUSH without one, from its start.
+// graceOf returns how long a request may continue before it is cancelled, given its caller's fate. The time counts
+// from the kernel's interrupt or, for a FLUSH that was not interrupted, from its start.
 //
-// A FLUSH that ends early loses no bytes: their writes go on, and RELEASE, for which no program waits, finishes the rest.
+// Cancelling a FLUSH loses no data. The writes continue in the background, and the RELEASE completes them.
 func graceOf(f fate, interrupted bool) time.Duration {
 	switch {
 	case f == dies:
@@ -44,10 +45,11 @@ func graceOf(f fate, interrupted bool) time.Duration {
 	return math.MaxInt64
 }
 
-// callers remembers exiting processes. They close one file after the other, each with a FLUSH, and must not wait the full grace for each.
+// callers remembers exiting processes. Such a process sends a FLUSH for one file after another, and all of them share
+// one grace period.
 type callers struct {
-	closing   sync.Map // by thread id, the time.Time of the first slow FLUSH since the last one that was answered
-	abandoned sync.Map // processes of which a call was given up, by their lock owner number
+	closing   sync.Map // thread id -> time.Time of its first slow FLUSH since the last successful one
+	abandoned sync.Map // lock owner numbers of the processes that had a request cancelled
 }
 
 // callerTime is how long callers remembers a process, since the kernel reuses thread ids and lock owner numbers.
@@ -74,7 +76,8 @@ func (cs *callers) hasAbandoned(owner uint64) bool {
 	return gave && owner != 0
 }
 
-// Of linux/sched.h, and the places of fields in /proc/PID/stat after the name, in proc_pid_stat(5).
+// pfExiting is PF_EXITING in linux/sched.h. The others are indexes of fields in /proc/PID/stat, counted from the field
+// after the name; see proc_pid_stat(5).
 const (
 	pfExiting = 0x4
 	statFlags = 9 - 3
@@ -86,7 +89,7 @@ func fateOf(tid uint32) fate {
 	if tid == 0 || !host.OwnProc() {
 		return unknown
 	}
-	// SIGKILL is pending when it was sent, and the kernel adds it to every signal that ends a process.
+	// The kernel marks SIGKILL as pending for every signal that is going to end the process.
 	text, err := threadStatus(tid, "SigPnd")
 	if errors.Is(err, os.ErrNotExist) || errors.Is(err, syscall.ESRCH) {
 		return dies
@@ -94,7 +97,7 @@ func fateOf(tid uint32) fate {
 	if pending, err := strconv.ParseUint(text, 16, 64); err == nil && pending&(1<<(syscall.SIGKILL-1)) != 0 {
 		return dies
 	}
-	// Once the thread acts upon it, it is pending no more, and the process's exit status names the signal.
+	// Once the thread handles the signal, it is no longer pending, but shows in the exit status.
 	stat, _ := os.ReadFile("/proc/" + strconv.Itoa(int(tid)) + "/stat")
 	f := strings.Fields(string(stat[strings.LastIndexByte(string(stat), ')')+1:]))
 	if len(f) <= statExit {
@@ -111,7 +114,7 @@ func fateOf(tid uint32) fate {
 	return leaves
 }
 
-// isBlocked reports whether a thread sleeps without taking signals, as it does for the lock of a directory.
+// isBlocked reports whether a thread is in uninterruptible sleep, for example waiting for a directory's lock.
 func isBlocked(tid uint32) bool {
 	if tid == 0 || !host.OwnProc() {
 		return false
@@ -120,10 +123,10 @@ func isBlocked(tid uint32) bool {
 	return strings.HasPrefix(state, "D")
 }
 
-// fileUser returns the user id by which a thread accesses files. On an idmapped mount the
-// kernel sends a user id only with requests that make an inode, and then the id that the new inode gets.
+// fileUser returns a thread's file system user id, from /proc. The request itself is no help on an idmapped mount:
+// there the kernel sends an id only when creating an inode, and it is the id of the new owner.
 func fileUser(tid uint32) (uid uint32, ok bool) {
-	if ids := threadIDs(tid, "Uid"); len(ids) == 4 { // real, effective, saved, and that for files
+	if ids := threadIDs(tid, "Uid"); len(ids) == 4 { // real, effective, saved and file system id
 		return ids[3], true
 	}
 	return 0, false
@@ -152,7 +155,8 @@ var lookingCalls = func() []int {
 	return append(calls, map[string][]int{"amd64": {2, 4, 6, 21, 89, 262}, "arm64": {79}, "riscv64": {79}, "ppc64le": {291}}[runtime.GOARCH]...)
 }()
 
-// onlyLooks reports whether a thread that waits for an answer is known to be in one of lookingCalls. It takes the right to trace the thread.
+// onlyLooks reports whether a waiting thread is known to be in one of lookingCalls. Finding out requires permission to
+// ptrace the thread.
 func onlyLooks(tid uint32) bool {
 	if tid == 0 || !host.OwnProc() {
 		return false

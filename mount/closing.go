@@ -10,9 +10,10 @@ import (
 	"rfs/internal/base/pause"
 )
 
-// closingFiles are the open files with locks of which a descriptor was just closed. If it was the last one, their locks have to be gone when
-// close(2) returns. But the FLUSH does not say so, and the kernel does not wait for the RELEASE. So a request that meets a
-// lock waits up to 250 ms for these files, and then asks again.
+// closingFiles tracks open files that hold locks and have just had a descriptor closed. If it was the last descriptor,
+// the locks must be gone when close(2) returns. But a FLUSH does not say whether it is the last, and close(2) does not
+// wait for the RELEASE. So a lock request that meets a conflict waits up to 250 ms for these files, and then tries
+// again.
 type closingFiles struct {
 	mu    sync.Mutex
 	files map[rfs.InodeID][]*closingFile // guarded by mu
@@ -71,7 +72,8 @@ func (cs *closingFiles) beside(f *file) []*closingFile {
 	return slices.DeleteFunc(slices.Clone(cs.files[f.Inode()]), func(x *closingFile) bool { return x.f == f })
 }
 
-// awaitClosed waits until the files are settled, for releaseTime at most unless their locks are being released. It reports whether there were any.
+// awaitClosed waits until each file has lost its locks, or releaseTime has passed without its RELEASE. It reports
+// whether files is not empty.
 func awaitClosed(ctx context.Context, files []*closingFile) bool {
 	for _, x := range files {
 		_ = pause.Await(ctx, x.settled)

@@ -16,25 +16,25 @@ import (
 // writesCopies reports whether the kernel writes a mapped page from a copy, and not from the cached page itself.
 var writesCopies = sync.OnceValue(func() bool { return !kernelFrom(6, 16) })
 
-// copies follows the WRITEs of a kernel that writes mapped pages from copies. Such a page is clean as soon as it is
-// copied, for an msync, a close or the kernel's own write-back. So a drop does not wait for its WRITE, which may come
-// when the page is long gone:
+// copies tracks the WRITEs of mapped pages before Linux 6.16. These kernels copy a dirty page for write-back, and mark
+// it clean at once. Dropping the page therefore does not wait for its WRITE, which may arrive long after the page is
+// gone:
 //
 //	the late WRITE could                       so
 //	overwrite another client's bytes           a recall and an unlock wait for it (settle)
 //	find the bytes of its READ forgotten       these stay until it has come (pages.give)
 //	find no page to watch for a direct read    the mount takes spare references beforehand (package pinned)
 type copies struct {
-	// drain returns when begin has seen all requests that the kernel had queued. It reports whether there may be
-	// copies of the file.
+	// drain returns once begin has seen every request that the kernel had queued. It reports whether the kernel may
+	// hold copies of the file's pages.
 	drain func(rfs.InodeID) bool
-	// fill calls answer, which gives the kernel pages for a mapping that can store.
+	// fill wraps the reply to a READ for a writable mapping. It must call answer, which sends the reply.
 	fill  func(in fuse.ReadIn, answer func())
-	crowd int // with so many WRITEs under way, others may wait in the kernel
+	crowd int // with this many WRITEs in flight, more may be queued in the kernel
 
 	mu     sync.Mutex
-	writes map[uint64]copiedWrite // those without an answer, by the number of the request; guarded by mu
-	ended  [61]time.Time          // of the last WRITE, by the inode number modulo the length; guarded by mu
+	writes map[uint64]copiedWrite // unanswered WRITEs by request number; guarded by mu
+	ended  [61]time.Time          // end of the last WRITE, hashed by inode; guarded by mu
 }
 
 type copiedWrite struct {
@@ -42,9 +42,9 @@ type copiedWrite struct {
 	answered chan struct{}
 }
 
-// The kernel holds a file's copies back while an fsync or a close waits for earlier ones, and sends them when that thread
-// runs again. Nothing tells the mount of them. A recall allows recallLull for that, and the bytes of a READ stay for
-// forgetLull, which delays nobody.
+// While an fsync or a close waits for earlier WRITEs, the kernel holds the file's new ones back until that thread runs
+// again. The mount cannot see them, so it waits for a period without WRITEs. A recall waits for recallLull. The saved
+// bytes of a READ are kept for the longer forgetLull, since that delays nobody.
 const recallLull, forgetLull = 50 * time.Millisecond, 500 * time.Millisecond
 
 // settleRounds bounds the wait for a program that keeps writing. A copy waits for at most three other WRITEs in a row.
@@ -53,7 +53,8 @@ const settleRounds = 4
 // The opcodes are those of linux/fuse.h.
 const opRead, opWrite = 15, 16
 
-// asIO returns a copy of a request's beginning. Only a READ and a WRITE, which has the same layout, fill all of it.
+// asIO copies the start of a request into a ReadIn. The fields after the header are meaningful only for a READ, and
+// for a WRITE, which has the same layout.
 func asIO(request []byte) (in fuse.ReadIn) {
 	copy(unsafe.Slice((*byte)(unsafe.Pointer(&in)), unsafe.Sizeof(in)), request)
 	return in
@@ -97,8 +98,8 @@ func (c *copies) lastEnd(ino rfs.InodeID) *time.Time {
 	return &c.ended[uint64(ino)%uint64(len(c.ended))]
 }
 
-// settle returns when the WRITEs of the copies that the kernel has made of a file are answered, and no other has
-// followed for lull. Each answer may make the kernel send more, so it looks again. A nil *copies has none.
+// settle waits until all WRITEs of a file's copied pages are answered, and no new one has arrived for the duration
+// lull. It checks repeatedly, because each reply may make the kernel send more. It does nothing if c is nil.
 func (c *copies) settle(ino rfs.InodeID, lull time.Duration) {
 	if c == nil {
 		return
@@ -123,7 +124,8 @@ func (c *copies) settle(ino rfs.InodeID, lull time.Duration) {
 	}
 }
 
-// underWay returns the WRITEs for which a file's copies may wait, and when the file's last one ended.
+// underWay returns a channel for each WRITE in flight that may be holding up the file's copies, and the time at which
+// the file's last WRITE ended.
 func (c *copies) underWay(ino rfs.InodeID) (answers []chan struct{}, last time.Time, crowded bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -14,9 +14,9 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// Create makes a file and opens it. The kernel sends this request when its LOOKUP has just found no such name, and checks no
-// permissions of an existing file after that. So Create never opens one. When another client was faster, ESTALE makes the kernel look the name
-// up again and open the file by its own rules, or return EEXIST if the program asked for O_EXCL.
+// Create creates a file and opens it. The kernel sends this request after a LOOKUP has found nothing, so it has not
+// checked the permissions of any existing file. If another client has created the name meanwhile, Create therefore
+// answers ESTALE, and the kernel looks the name up again and does its own checks. With O_EXCL the answer is EEXIST.
 func (fs *fileSystem) Create(cancel <-chan struct{}, in *fuse.CreateIn, name string, out *fuse.CreateOut) fuse.Status {
 	c := fs.begin("create", cancel, &in.InHeader)
 	defer c.end()
@@ -53,8 +53,8 @@ func (fs *fileSystem) createNew(c *call, in *fuse.CreateIn, name string) (*resum
 	return fs.c.Create(c, node(in.NodeId), name, spec, fs.openFlags(in.Flags&^unix.O_TRUNC)) // there is nothing to truncate
 }
 
-// createOrOpen is for an open that lost two races against clients that keep making and removing the file. The kernel looks a name
-// up again only once in a system call, so the mount itself has to open the file that is there.
+// createOrOpen handles an open that has twice lost the race against clients that keep creating and removing the file.
+// The kernel retries only once per system call, so the mount must check permissions and open the existing file itself.
 func (fs *fileSystem) createOrOpen(c *call, in *fuse.CreateIn, name string) (*resume.File, attr.Attr, error) {
 	for {
 		a, err := fs.c.Lookup(c, node(in.NodeId), name)
@@ -88,7 +88,7 @@ func (fs *fileSystem) openExisting(c *call, a *attr.Attr, in *fuse.CreateIn) (*r
 	return fs.c.Open(c, a.Inode, fs.openFlags(in.Flags))
 }
 
-// mayOpen does the checks of the kernel before it opens an existing file. In doubt it refuses.
+// mayOpen makes the checks that the kernel would make before opening an existing file. If in doubt, it refuses.
 func (fs *fileSystem) mayOpen(c *call, a *attr.Attr, in *fuse.CreateIn) error {
 	switch a.Type() {
 	case attr.TypeFile:
@@ -109,6 +109,6 @@ func (fs *fileSystem) mayOpen(c *call, a *attr.Attr, in *fuse.CreateIn) error {
 		want |= permit.Write
 	}
 	caller, _ := controlserver.Identify(in.Pid)
-	caller.UID, caller.GID = in.Uid, in.Gid // a CREATE has them, also as an idmapped mount maps them
+	caller.UID, caller.GID = in.Uid, in.Gid // the ids in a CREATE are right even on an idmapped mount
 	return caller.May(c, fs.c, a, want)
 }

@@ -21,9 +21,9 @@ import (
 
 // A device is the kernel's end of a mount, /dev/fuse: the workers read requests from it and write answers to it.
 //
-// The runtime's poller says when there is a request, as it does for sockets. The server of go-fuse has threads that wait
-// in read(2) instead: a request wakes one, which then has to wait for its turn to run Go. That costs a fifth of the CPU
-// time of a small read. So this package uses only go-fuse's translation of requests.
+// Workers wait for requests in Go's network poller. go-fuse's own server blocks threads in read(2) instead, and a
+// woken thread must then wait for the Go scheduler, which costs a fifth of the CPU time of a small read. So this
+// package uses go-fuse only to decode requests and encode replies.
 type device struct {
 	file *os.File
 	fd   int // of file
@@ -33,8 +33,8 @@ type device struct {
 	root uint64 // the inode of the directory that is mounted
 	caps uint64 // abilities of the kernel, fuse.CAP_...
 
-	fullRead    int // bytes of the most pages that a request may have
-	maxRetrieve int // bytes in whole pages that the kernel retrieves at once
+	fullRead    int // size of the largest request, in bytes
+	maxRetrieve int // most bytes that one retrieval returns; a multiple of the page size
 	retriever   retriever
 	crew
 	large invariants.Pool // *[largeSize]byte
@@ -71,8 +71,8 @@ func newDevice(fd int, fs *fuse.ProtocolServer, root rfs.InodeID, o Options, log
 	return d, nil
 }
 
-// answerInit answers INIT. With mustFit it bounds requests to what the retriever can pass, so that the mount needs no
-// ownFiles.
+// answerInit answers INIT. If mustFit is set, it limits requests to the size of the retriever's pipe, so that pages
+// can be retrieved without ownFiles.
 func (w *worker) answerInit(mustFit bool) {
 	d, out := w.d, w.small[pageSize-outHeader:]
 	n, _ := d.fs.HandleRequest([][]byte{w.in}, [][]byte{out})
@@ -88,8 +88,9 @@ func (w *worker) answerInit(mustFit bool) {
 	d.checkAnswer(err)
 }
 
-// invalidate makes the kernel write, and then drop, the pages of n bytes of an inode from off on (0: all). It returns when
-// both are done. Other workers have to answer the kernel's requests meanwhile.
+// invalidate makes the kernel write back and drop the cached pages in [off, off+n) of an inode, and waits for that. n
+// == 0 means up to the end, and a negative off drops only the attributes. Other workers must be free to answer the
+// resulting WRITEs.
 func (d *device) invalidate(ino uint64, off, n int64) {
 	var m struct {
 		head fuse.OutHeader
@@ -113,7 +114,8 @@ func (d *device) dropName(dir uint64, name string) {
 	_ = d.notify(unsafe.Slice((*byte)(unsafe.Pointer(&m)), m.head.Length)) // ENOENT: the kernel does not know it
 }
 
-// store puts one byte into the kernel's page cache, and makes the inode that long at least. It may wait as invalidate does.
+// store puts one byte into the kernel's page cache, which also raises the kernel's file size to include it. Like
+// invalidate, it may block.
 func (d *device) store(ino uint64, off int64, b byte) {
 	var m struct {
 		head fuse.OutHeader
@@ -126,14 +128,16 @@ func (d *device) store(ino uint64, off int64, b byte) {
 	_ = d.notify(unsafe.Slice((*byte)(unsafe.Pointer(&m)), size)) // ENOENT: the kernel has forgotten the inode
 }
 
-// notify sends the kernel a message that is no answer, unless the device is closed. The writes of an os.File would wait for each other.
+// notify sends a notification to the kernel, and fails if the device is closed. It avoids os.File.Write, whose lock
+// would make notifications wait for each other.
 func (d *device) notify(m []byte) (err error) {
 	closed := d.wait.Control(func(fd uintptr) { _, err = unix.Write(int(fd), m) })
 	return cmp.Or(closed, err)
 }
 
-// neverPoll makes the kernel ask once whether files can be polled. go-fuse says no for a file of this name. Otherwise the kernel
-// would ask when this process opens a file of its own mount, and block the thread that may have to answer.
+// neverPoll teaches the kernel that this mount does not support poll, by polling a special file for which go-fuse says
+// so. Otherwise the kernel would ask when this process first opens a file on its own mount, and could block the very
+// thread that has to answer.
 func neverPoll(point string) {
 	if fd, err := unix.Open(point+"/.go-fuse-epoll-hack", unix.O_RDONLY|unix.O_CLOEXEC, 0); err == nil {
 		_, _ = unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, 0)

@@ -38,7 +38,8 @@ func (fs *fileSystem) ReadDirPlus(cancel <-chan struct{}, in *fuse.ReadIn, out *
 		if kept > 0 {
 			a = &known
 		}
-		if a != nil && !(a.IsDir() && fs.nodes.isElsewhere(a.Inode, in.NodeId)) { // without attributes the kernel looks the name up when it is asked for
+		// An entry without attributes is fine: the kernel sends a LOOKUP when it needs them.
+		if a != nil && !(a.IsDir() && fs.nodes.isElsewhere(a.Inode, in.NodeId)) {
 			fs.fillEntry(entry, a, kept)
 			fs.enterDir(&in.InHeader, entry, a)
 		}
@@ -46,7 +47,7 @@ func (fs *fileSystem) ReadDirPlus(cancel <-chan struct{}, in *fuse.ReadIn, out *
 	})
 }
 
-// list gives add the entries from in.Offset on until it has no room for one.
+// list passes the directory's entries from in.Offset on to add, until add reports that the reply is full.
 func (fs *fileSystem) list(op string, cancel <-chan struct{}, in *fuse.ReadIn, plus bool, add func(fuse.DirEntry, *attr.Attr) bool) fuse.Status {
 	c := fs.begin(op, cancel, &in.InHeader)
 	defer c.end()
@@ -69,12 +70,12 @@ func (fs *fileSystem) list(op string, cancel <-chan struct{}, in *fuse.ReadIn, p
 	for {
 		e, err := d.after(c, fs.c, off, plus)
 		if isGone(err) {
-			err = rfs.ErrNotFound // as for a removed directory of a local file system, which readdir(3) takes for an empty one
+			err = rfs.ErrNotFound // as on a local file system; readdir(3) then sees an empty directory
 		}
 		if err != nil && off == in.Offset {
 			return c.status(err)
 		}
-		// An error after the first entry waits: it comes again with the next request.
+		// After the first entry, an error only ends this reply. The next request will report it.
 		if err != nil || e == nil || !add(fuse.DirEntry{Name: e.Name, Mode: e.Type, Ino: uint64(e.Inode), Off: e.Cookie}, e.Attr) {
 			return fuse.OK
 		}

@@ -20,23 +20,25 @@ import (
 //	GETATTR of it by the thread   shows that the kernel has moved the dentry
 //	LOOKUP by the thread again    shows that it has not: the directory gets a further node id, and so a new dentry
 //
-// The first way is better where it works: the paths of working directories and the mounts in the directory follow the move. It is only for
-// system calls that try again after ESTALE: mkdir(2) and link(2), for example, return that of their last name at once.
+// Moving the dentry is better where it works, because working directories and mounts inside the directory follow the
+// move. The mount tries it only for system calls that retry after ESTALE. mkdir(2) and link(2), for example, do not
+// retry for their last path component.
 //
-// The kernel acts on answers in any order: an earlier one may still take the dentry back to its old parent. So for retryTime after the
-// last answer with another parent the mount is not sure where a node is, and treats each LOOKUP of it as a move.
+// The kernel may process replies out of order, so an earlier reply can still move the dentry back. For retryTime after
+// the last reply that named another parent, the mount therefore treats the node's location as uncertain, and each
+// LOOKUP of it as a move.
 //
-// After rmdir(2), or a rename over a directory, the kernel fails all calls in the node that it had found there with ENOENT, for as long as
-// anybody holds it. The directory may live on: another client has moved it away just in time, or it comes back from the trash. It then gets
-// a further node id, too.
+// After rmdir(2), or a rename over a directory, the kernel marks the node as dead and fails all calls in it with
+// ENOENT. But the directory may still exist, because another client moved it away just in time, or it was restored
+// from the trash. It then also gets a new node id.
 
-// inodeBits is how many bits of a node id are the inode's number. The others tell the node ids of one directory apart.
-// A directory in a snapshot has its tag there, and so only one node id.
+// inodeBits is how many low bits of a node id hold the inode number. The high bits distinguish the node ids of one
+// directory. Snapshots use these bits for their tag, so a directory in a snapshot has only one node id.
 const inodeBits = 48
 
-// dirNodes has the directories that the kernel knows, but for the root.
+// dirNodes tracks the directories that the kernel knows, except the root.
 type dirNodes struct {
-	doubled atomic.Int64 // how many have several node ids
+	doubled atomic.Int64 // number of directories with several node ids
 
 	mu         sync.Mutex
 	of         map[rfs.InodeID]*knownDir // guarded by mu
@@ -51,11 +53,11 @@ type knownDir struct {
 
 type dirNode struct {
 	id      uint64
-	lookups uint64 // that the kernel has not forgotten
+	lookups uint64 // the kernel's lookup count, which FORGET lowers
 	parent  uint64 // node id, as the kernel was told last; 0: not known
-	sure    bool   // the dentry is there and stays there, if the kernel has one
-	dead    bool   // the kernel may take it for removed
-	// The times of the last answer with this node, and of the last one with another parent.
+	sure    bool   // the kernel's dentry, if any, is certainly under parent
+	dead    bool   // the kernel may consider it removed
+	// told is the time of the last reply that named this node, and left of the last one that named a different parent.
 	told, left time.Time
 }
 
@@ -67,8 +69,8 @@ func (d *knownDir) index(id uint64) int {
 	return slices.IndexFunc(d.nodes, func(n dirNode) bool { return n.id == id })
 }
 
-// enter chooses the node id for an entry of parent, which goes to the kernel next. It reports whether the kernel may have to move a dentry for
-// that, which it never has without mayMove.
+// enter sets the node id in out, the reply for a subdirectory of parent. It reports whether the reply may make the
+// kernel move a dentry. If mayMove is false, it assigns a new node id instead.
 func (ds *dirNodes) enter(out *fuse.EntryOut, parent uint64, mayMove bool) (moves bool) {
 	ds.mu.Lock()
 	defer ds.mu.Unlock()
@@ -112,9 +114,10 @@ func (ds *dirNodes) addNode(d *knownDir, ino rfs.InodeID) int {
 	return len(d.nodes) - 1
 }
 
-// mayBeInside reports whether the kernel may have a node at or below another one. It cannot move that one into it (ELOOP). mu is held.
+// mayBeInside reports whether the kernel may see node id as outer or a descendant of it. Moving outer into id would
+// then fail with ELOOP. mu is held.
 func (ds *dirNodes) mayBeInside(id, outer uint64) bool {
-	for range len(ds.of) + int(ds.doubled.Load()) { // a longer way up is a circle
+	for range len(ds.of) + int(ds.doubled.Load()) { // more steps would mean a cycle
 		n := ds.find(id)
 		if n == nil { // the root
 			return false
@@ -135,7 +138,7 @@ func (ds *dirNodes) find(id uint64) *dirNode {
 	return nil
 }
 
-// isElsewhere reports whether the kernel may have a directory under other parents only.
+// isElsewhere reports whether the kernel knows the directory, but not certainly under this parent.
 func (ds *dirNodes) isElsewhere(ino rfs.InodeID, parent uint64) bool {
 	ds.mu.Lock()
 	defer ds.mu.Unlock()
@@ -143,7 +146,8 @@ func (ds *dirNodes) isElsewhere(ino rfs.InodeID, parent uint64) bool {
 	return d != nil && (d.under(parent) < 0 || !d.nodes[d.under(parent)].sure)
 }
 
-// isDoubled reports whether the kernel has several inodes of a directory. It must not keep names in them: a change in one does not reach the others.
+// isDoubled reports whether a directory has several node ids. The kernel must not cache its entries then, because a
+// change through one node would not show in the others.
 func (ds *dirNodes) isDoubled(id uint64) bool {
 	if ds.doubled.Load() == 0 {
 		return false
@@ -163,7 +167,7 @@ func (ds *dirNodes) arrived(id uint64) {
 	}
 }
 
-// noteAttr is called with the answer to a GETATTR. It reports whether the mount is sure where the node is, or has given it up.
+// noteAttr records the reply to a GETATTR. It returns false while a move of the node is still unconfirmed.
 func (ds *dirNodes) noteAttr(id uint64, a *fuse.Attr) (settled bool) {
 	ds.mu.Lock()
 	defer ds.mu.Unlock()
@@ -175,7 +179,8 @@ func (ds *dirNodes) noteAttr(id uint64, a *fuse.Attr) (settled bool) {
 	return n.sure || n.parent == 0
 }
 
-// place notes the parent of a node. What the kernel had there before is out of date.
+// place records the parent of node i. If another node of the directory was under that parent, its location becomes
+// unknown.
 func (d *knownDir) place(i int, parent uint64) {
 	if old := d.under(parent); old >= 0 && old != i {
 		d.nodes[old].parent, d.nodes[old].sure = 0, false
@@ -183,7 +188,7 @@ func (d *knownDir) place(i int, parent uint64) {
 	d.nodes[i].parent = parent
 }
 
-// renamed notes that the kernel moves an inode, if it is a directory, for a rename of this mount.
+// renamed records that a rename through this mount has moved a directory. Other inodes are ignored.
 func (ds *dirNodes) renamed(ino rfs.InodeID, from, to uint64) {
 	ds.mu.Lock()
 	defer ds.mu.Unlock()
@@ -192,7 +197,8 @@ func (ds *dirNodes) renamed(ino rfs.InodeID, from, to uint64) {
 	}
 }
 
-// removed notes that the kernel takes an inode for removed, if it is a directory. No LOOKUP gives its present nodes again.
+// removed records that the kernel considers a directory removed, so that no LOOKUP returns its current node ids again.
+// Other inodes are ignored.
 func (ds *dirNodes) removed(ino rfs.InodeID) {
 	ds.mu.Lock()
 	defer ds.mu.Unlock()
@@ -215,7 +221,8 @@ func (ds *dirNodes) noteListed(id uint64) {
 	}
 }
 
-// isListed reports whether a program may remember the names in a directory, and whether that is the mount's root.
+// isListed reports whether a program has opened the directory and may have cached its listing, and whether the
+// directory is the mount's root.
 func (ds *dirNodes) isListed(ino rfs.InodeID) (listed, root bool) {
 	ds.mu.Lock()
 	defer ds.mu.Unlock()
@@ -256,7 +263,7 @@ func (ds *dirNodes) forget(id, lookups uint64) {
 	}
 }
 
-// enterDir follows fillEntry for a name that may be a directory's.
+// enterDir completes a reply that fillEntry has written: if the entry is a directory, it chooses the node id.
 func (fs *fileSystem) enterDir(h *fuse.InHeader, out *fuse.EntryOut, a *attr.Attr) {
 	if !a.IsDir() {
 		return
@@ -266,14 +273,15 @@ func (fs *fileSystem) enterDir(h *fuse.InHeader, out *fuse.EntryOut, a *attr.Att
 		fs.retries.add(h.Pid, out.NodeId)
 	}
 	if out.EntryTimeout() > fs.opts.EntryTimeout {
-		if old, _ := fs.mtimeMayAge(a); old { // with a LOOKUP each stat(2) of the path brings new attributes
+		if old, _ := fs.mtimeMayAge(a); old { // force a LOOKUP, so that each stat(2) gets fresh attributes
 			out.SetEntryTimeout(fs.opts.EntryTimeout)
 		}
 	}
 }
 
-// mtimeMayAge reports whether a directory that a program has listed may change while the kernel keeps its attributes. Such a program may
-// list it again only if stat(2) shows a new mtime, as Python's import does. Changes of a delegated directory wait for the kernel from now on.
+// mtimeMayAge reports whether the kernel's cached mtime of a listed directory could go stale. That matters because
+// some programs, such as Python's import, list a directory again only if its mtime has changed. A delegated directory
+// is safe: after this call, its changes wait until the kernel's copy has expired.
 func (fs *fileSystem) mtimeMayAge(a *attr.Attr) (old, root bool) {
 	listed, root := fs.nodes.isListed(a.Inode)
 	return listed && fs.times.KeepAttr(a) == 0, root

@@ -42,7 +42,7 @@ func (o *Options) checkCache() error {
 	return nil
 }
 
-// checkCachePlace refuses a cache in the mount itself, whose reads would wait for each other.
+// checkCachePlace refuses a cache directory inside the mount itself, which would deadlock reads.
 func checkCachePlace(dir, point string) error {
 	if real, err := filepath.EvalSymlinks(dir); err == nil {
 		dir = real

@@ -1,6 +1,5 @@
-// Package mount serves a client as a file system of the kernel by FUSE. It owns
-// the device and its workers (device.go, worker.go), the translation of kernel requests into client calls, the one table from errors to errno
-// (errno.go), the mount point (point.go), and the life of a mount from `mount` to `umount` (mount.go) or to its death (watchdog.go).
+// Package mount serves a client to the kernel as a FUSE file system. It translates kernel requests into client calls,
+// keeps the kernel's caches coherent with other clients, and manages a mount from start to end.
 //
 //	program     open("/mnt/a/f")        write(fd, 1 MiB)          close(fd)
 //	kernel      LOOKUP a, LOOKUP f,     WRITE fh, offset          FLUSH fh, RELEASE fh
@@ -12,29 +11,31 @@
 //
 // # Names and inodes
 //
-// The kernel's node ids are rfs's inode numbers, which are never used again: 1 is the root, and the
-// generation is always 1. The mount therefore needs no table of inodes and no lookup counts. Only
-// handles have state: open files and open directories.
+// The kernel's node id of a file is its inode number. Inode numbers are never reused, so the generation is always 1
+// and files need no lookup counts. There are two exceptions. Node id 1 stands for whichever directory is mounted
+// (root.go). And a directory can get additional node ids when it is moved by another client or restored, so the mount
+// keeps a table of the directories that the kernel knows, with lookup counts (dirnodes.go).
 //
-// Names are linearizable: by default the kernel keeps no name and no file's attributes from
-// one system call to the next (entry and attribute timeouts of 0). A stat(2) is a LOOKUP and a GETATTR;
-// the mount answers the GETATTR with the attributes that the LOOKUP of the same thread brought, so that
-// the metadata service gets one request and not two (recent.go).
+// Names are linearizable. Outside delegated directories the kernel by default caches neither names nor file attributes
+// between system calls. A stat(2) therefore causes a LOOKUP and a GETATTR. The mount answers the GETATTR from the
+// result of the same thread's LOOKUP, so the metadata service gets only one request (recent.go).
 //
-// In delegated directories the kernel keeps names, also those that do not exist, and attributes for 10 ms to 0.8 s, and a client that changes something there
-// waits until they are gone (raftmeta/internal/dircache/kernel.go). Everywhere it keeps the attributes of directories for 10 ms: it checks each step of a path against them.
+// In delegated directories the kernel caches names, missing names and attributes for 10 ms to 0.8 s, and a client that
+// wants to change them waits until they have expired (see raftmeta/internal/dircache). Attributes of directories are
+// cached for 10 ms everywhere, because the kernel checks them for each path component.
 //
 // # Bytes
 //
-// Writers and streams get FOPEN_DIRECT_IO: reads and writes of up to 1 MiB come
-// straight from the program, several at once for one file, and the kernel keeps no pages that
-// could be stale or that could write back bytes nobody wrote. Mappings, sendfile(2), and readers that are no
-// streams go through the page cache (pagecache.go).
-// The kernel writes and drops a file's pages when another client opens it and one of them writes.
-// From then on it drops each page 0.2 ms after reading it, and the writes of other clients wait for that. The mount writes only the changed
-// bytes of a dirty page (pages.go). It saves the bytes that a direct read puts into a mapped page after its drop (pins.go).
-// A WRITE's bytes are copied once, from FUSE's buffer into the stripe's; a READ's are
-// put by the client into the reply. Programs that use a ring send their reads and writes past the kernel (ring.go).
+// Writers and streaming readers get FOPEN_DIRECT_IO; such a handle is called direct. Its reads and writes of up to 1
+// MiB come straight from the program, in parallel, and leave no pages that could go stale. A WRITE's bytes are copied
+// once, from FUSE's buffer into the stripe's, and the client puts a READ's bytes straight into the reply. Programs
+// that use a ring bypass FUSE (ring.go).
+//
+// Mappings, sendfile(2) and other readers go through the page cache (pagecache.go). When a second client opens the
+// file and either of them writes, the mount has the kernel write back and drop the file's pages. From then on each
+// page is dropped 0.2 ms after it was read (up to 250 ms for a writable mapping), and the writes of other clients wait
+// for that. Only the changed bytes of a dirty page are written (pages.go). If a direct read fills a mapped page after
+// its drop, the mount recovers these bytes (pins.go).
 //
 // # Privileges
 //

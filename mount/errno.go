@@ -13,8 +13,8 @@ import (
 // The first line that errors.Is finds in an error counts, so that an error which wraps
 // several is answered with the most telling of them.
 //
-// A line that is not quiet stands for a fault of the service rather than of the
-// caller; it is logged with the request's trace id.
+// Entries that are not quiet are faults of the service rather than of the caller. They are logged with the request's
+// trace id.
 var errnos = []struct {
 	err   error
 	errno syscall.Errno

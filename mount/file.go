@@ -26,8 +26,8 @@ type file struct {
 	hub.Bindings
 	access uint32 // O_RDONLY, O_WRONLY or O_RDWR; a ring obeys it as the kernel does
 	kept   *keptFile
-	// noCaps and noIDs are fileSystem.privileged+1 at the last check that found no capabilities, and no set-ID bits,
-	// for a write to take away; 0: no check yet.
+	// noCaps and noIDs cache the finding that the file has no capabilities, and no set-ID bits, that a write would
+	// have to clear. Each is valid while it equals fileSystem.privileged+1.
 	noCaps, noIDs atomic.Uint64
 	lockers       map[lockOwner]struct{} // owners that took locks through this file; guarded by lockOwners.mu
 	pageLife      pageLife
@@ -35,15 +35,15 @@ type file struct {
 	advice        advice
 	session       rfs.SessionID // in which it was opened
 	toldShrink    atomic.Uint64 // the LastShrink that the kernel knows of
-	toldSize      atomic.Int64  // the size then: the client may hear of its own truncation before it lowers that
+	toldSize      atomic.Int64  // the size at that time; LastShrink can change before the size does
 	direct        bool          // it was opened with FOPEN_DIRECT_IO
 	noFlush       bool          // it was opened with FOPEN_NOFLUSH
-	oldAtime      atomic.Bool   // it was read from kept pages or by a ring, so that the kernel does not expect a new access time
-	mapped        atomic.Bool   // pages were read through it for a mapping that can store
+	oldAtime      atomic.Bool   // reads bypassed FUSE, so the kernel's cached access time is stale
+	mapped        atomic.Bool   // pages were read through it for a writable mapping
 	flocked       atomic.Bool   // flock(2) was called for it
-	interrupted   atomic.Bool   // a READ has failed for a drop of pages (readPages)
-	opener        uint32        // the user, since the kernel names none in a RELEASE
-	closed        func()        // of KernelTimes.KeepNew, or nil
+	interrupted   atomic.Bool   // readPages has already failed a READ with EINTR during a drop
+	opener        uint32        // user who opened it, since a RELEASE names none
+	closed        func()        // returned by KernelTimes.KeepNew, and called at RELEASE; may be nil
 }
 
 // openFlags translates the flags of open(2). Append is not among them: it can be set and
@@ -73,7 +73,8 @@ func (fs *fileSystem) openFlags(flags uint32) client.OpenFlags {
 	return f
 }
 
-// opened hands f to the kernel. With unprivileged, the file surely has no set-ID bits and no capabilities.
+// opened registers f and fills in the reply to its OPEN or CREATE. unprivileged says that the file is known to have no
+// set-ID bits and no capabilities.
 func (fs *fileSystem) opened(f *file, unprivileged bool, flags uint32, out *fuse.OpenOut) {
 	if unprivileged {
 		now := fs.privileged.Load() + 1
@@ -94,8 +95,8 @@ func (fs *fileSystem) opened(f *file, unprivileged bool, flags uint32, out *fuse
 	} else {
 		f.kept.cached.Add(1)
 	}
-	// Only a FLUSH tells the mount that a process has closed the file, which ends the locks that it took through any descriptor.
-	// The kernel reports no unlock for that: it has no record of locks that the mount keeps.
+	// FLUSH can be skipped only if the kernel manages the locks. Otherwise it is the mount's only sign that a process
+	// has closed the file and so lost its locks: the kernel sends no unlock for locks that it has no record of.
 	if f.noFlush = fs.opts.LocalLocks && f.access == unix.O_RDONLY && flags&unix.O_TRUNC == 0 && f.Size() <= smallFile; f.noFlush {
 		out.OpenFlags |= fuse.FOPEN_NOFLUSH
 	}
@@ -142,7 +143,7 @@ func (fs *fileSystem) file(id uint64) (*file, error) {
 	return nil, syscall.EBADF
 }
 
-// withFile answers a request for an open file with the error of do.
+// withFile runs do with the request's open file, and turns its error into the reply.
 func (fs *fileSystem) withFile(op string, cancel <-chan struct{}, h *fuse.InHeader, id uint64, do func(*call, *file) error) fuse.Status {
 	c := fs.begin(op, cancel, h)
 	defer c.end()
@@ -154,7 +155,7 @@ func (fs *fileSystem) withFile(op string, cancel <-chan struct{}, h *fuse.InHead
 }
 
 func (fs *fileSystem) Read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (fuse.ReadResult, fuse.Status) {
-	if fs.opts.Debug || !fs.worthLoan(in) { // the log would lack the answer
+	if fs.opts.Debug || !fs.worthLoan(in) { // the debug log would miss a zero-copy reply
 		return fs.read(cancel, in, buf, nil)
 	}
 	a := lentAnswers.Get().(*lentAnswer)
@@ -168,7 +169,7 @@ func (fs *fileSystem) Read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) 
 	return nil, answered
 }
 
-// read carries out a READ. If there is a loan, that may get the bytes instead of buf.
+// read carries out a READ. If loan is not nil, the client may lend its own buffers through it instead of filling buf.
 func (fs *fileSystem) read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte, loan *zerocopy.Loan) (fuse.ReadResult, fuse.Status) {
 	c := fs.begin("read", cancel, &in.InHeader)
 	c.owner = in.LockOwner
@@ -224,7 +225,7 @@ func (fs *fileSystem) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byt
 			return err
 		}
 		c.bytes, err = write(c, f, in, data)
-		if n = uint32(c.bytes); n > 0 { // the program hears of the error when it writes the rest
+		if n = uint32(c.bytes); n > 0 { // a short write; the program gets the error when it writes the rest
 			return nil
 		}
 		return err
@@ -307,10 +308,10 @@ func (fs *fileSystem) Fallocate(cancel <-chan struct{}, in *fuse.FallocateIn) fu
 	})
 }
 
-// copyChunk bounds what one request copies, so that the program sees its signals.
+// copyChunk limits the bytes that one request copies, so that the program can handle signals in between.
 const copyChunk = 16 << 20
 
-// cloneChunk bounds what one request shares. The answer has 32 bits.
+// cloneChunk limits the bytes that one request clones, because the count in the reply has 32 bits.
 const cloneChunk = 1<<32 - 4096
 
 func (fs *fileSystem) CopyFileRange(cancel <-chan struct{}, in *fuse.CopyFileRangeIn) (uint32, fuse.Status) {
@@ -340,13 +341,13 @@ func (fs *fileSystem) CopyFileRange(cancel <-chan struct{}, in *fuse.CopyFileRan
 	return uint32(n), st
 }
 
-// Flush is sent for each close(2) of a handle, which may have several.
+// Flush is sent for each close(2). A handle with duplicated descriptors gets several.
 func (fs *fileSystem) Flush(cancel <-chan struct{}, in *fuse.FlushIn) fuse.Status {
 	return fs.withFile("flush", cancel, &in.InHeader, in.Fh, func(c *call, f *file) error {
 		c.isFlush, c.owner = true, in.LockOwner
 		_ = f.Unbind(c) // if the caller is gone, Flush fails for the same reason
 		late := fs.pins.sync(c, f)
-		// A process that closes a file loses its locks of it.
+		// Closing any descriptor of a file releases the process's POSIX locks on it.
 		if o := (lockOwner{node(in.NodeId), in.LockOwner}); fs.locks.end(o) {
 			_ = fs.rings.fence(c)
 			fs.unlock(c, o)

@@ -34,15 +34,15 @@ type fileSystem struct {
 	log     *slog.Logger
 	logs    limitedLog
 
-	base       context.Context // of all calls; ends when the mount is cut off
+	base       context.Context // parent context of all calls; cancelled by cutOff
 	cutOff     context.CancelFunc
-	calls      *pause.Wide // of calls that a program waits for; ends when the mount does
+	calls      *pause.Wide // context of calls that a program waits for; ends with the mount
 	endCalls   context.CancelFunc
-	trace      atomic.Uint64 // numbers requests; the high bits are random, so that those of several clients differ
+	trace      atomic.Uint64 // last trace id; the high bits are random, to differ between clients
 	slow       *trace.Client
 	relieve    func()                             // device.relieve
-	answerLent func(unique uint64, a *lentAnswer) // of the device
-	fullRead   int                                // bytes of the most pages that a request may have
+	answerLent func(unique uint64, a *lentAnswer) // device.answerLent
+	fullRead   int                                // size of the largest request, in bytes
 
 	recent  recent
 	files   handles[*file]
@@ -67,7 +67,9 @@ type fileSystem struct {
 	callers callers
 	retries retries
 	nodes   dirNodes
-	removed sync.Map // by node id, the last attr.Attr of inodes that this mount removed and the kernel has not forgotten
+	// removed maps node ids to the last attr.Attr of inodes that this mount has removed, until the kernel forgets
+	// them.
+	removed sync.Map
 }
 
 func newFileSystem(ctx context.Context, cfg Config) *fileSystem {
@@ -89,14 +91,16 @@ func newFileSystem(ctx context.Context, cfg Config) *fileSystem {
 	ctx, fs.endCalls = context.WithCancel(fs.base)
 	fs.calls = pause.Widen(ctx)
 	fs.trace.Store(rand.Uint64() &^ 0xffffffff)
-	fs.files.last = rand.Uint64() &^ 0xffffffff // handles own locks: two mounts of one client need different numbers
+	// Handle numbers also identify lock owners, so they must differ between two mounts of one client.
+	fs.files.last = rand.Uint64() &^ 0xffffffff
 	return fs
 }
 
-// closeTime bounds how long files that were open when the mount was cut off are flushed.
+// closeTime limits the time spent flushing the files that are still open when the mount ends.
 const closeTime = 10 * time.Second
 
-// close ends the files that the kernel did not: after a connection is cut there is no RELEASE.
+// close releases the mount's resources. It closes the remaining files, because the kernel sends no RELEASE after an
+// aborted connection.
 func (fs *fileSystem) close() {
 	fs.cutOff()
 	fs.rings.close()

@@ -9,14 +9,14 @@ import (
 	"rfs"
 )
 
-// keptPages tracks the files whose cached pages are still valid when a program opens them again. Unless the answer to
-// an OPEN says so, the kernel drops them.
+// keptPages decides whether a file's cached pages are still valid when it is opened again. The kernel drops them
+// unless the reply to the OPEN has FOPEN_KEEP_CACHE.
 //
 //	the file is open here     pages that others may change are dropped in time, or by a recall
 //	it was closed meanwhile   the pages are good if the file has the version that it had then
 //
-// The kernel drops old pages only when the program that opened the file runs again. A second program must not get ahead
-// of that, so no open keeps pages until the kernel has asked for new ones.
+// The kernel drops stale pages only when the opening program runs again, and a second program could read them before
+// that. So after an open that drops pages, no open keeps them until the kernel has read new ones.
 type keptPages struct {
 	mu    sync.Mutex
 	files map[rfs.InodeID]*keptFile // guarded by mu
@@ -34,11 +34,12 @@ type keptFile struct {
 	cached   atomic.Int32 // handles that read through the page cache
 	code     atomic.Bool  // the file is a program or a library
 	paged    atomic.Bool  // the kernel may have pages that a mapping can reach
-	mappable atomic.Int32 // handles through which a mapping can store into them
-	share    atomic.Int32 // for pinned.Watch.Write
+	mappable atomic.Int32 // O_RDWR handles, which allow writable mappings
+	share    atomic.Int32 // limit of watched bytes, passed to pinned.Watch.Write
 	habit    readHabit
 
-	// opened counts the opens with O_RDWR, and upgraded those that are surely writers (upgrades.go).
+	// opened counts the opens with O_RDWR. upgraded is its value when these were last upgraded to writers
+	// (upgrades.go).
 	opened, upgraded atomic.Uint64
 }
 
@@ -77,7 +78,8 @@ func (k *keptPages) open(ino rfs.InodeID, h *file, version uint64) bool {
 	return f.filled.Load()
 }
 
-// beginClose notes that a handle no longer vouches for the pages: other clients may write as soon as the client has closed it.
+// beginClose records that a handle's lease no longer protects the cached pages. Other clients may write as soon as the
+// handle is closed.
 func (k *keptPages) beginClose(h *file) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -109,7 +111,7 @@ func (k *keptPages) close(ino rfs.InodeID, h *file, version uint64) {
 	}
 }
 
-// openData returns the files that programs may be reading from the page cache, without programs and libraries.
+// openData returns the files that programs may be reading from the page cache, except executables and libraries.
 func (k *keptPages) openData() (files []rfs.InodeID) {
 	k.mu.Lock()
 	defer k.mu.Unlock()

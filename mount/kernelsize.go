@@ -15,9 +15,9 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// After a truncation the kernel may take a file for longer than it is. It fills the pages of a short READ with zeros, and
-// programs read these up to that old size. The short answer should lower the size, but the kernel ignores it during a
-// truncation on this node, or if any other answer or drop has come between. FUSE has no message that lowers a size.
+// After a truncation the kernel's idea of a file's size may be too large. It pads a short READ with zeros, which
+// programs then read up to the old size. A short reply should lower the size, but the kernel ignores it during a local
+// truncation, or if another reply or an invalidation came in between. FUSE has no notification that lowers a size.
 //
 // So the mount holds such an answer back until it has seen that the kernel's size is right. It reaches the inode through
 // its own mount point (ownfiles.go):
@@ -25,12 +25,13 @@ import (
 //	statx with AT_STATX_DONT_SYNC    gives the kernel's size, without a request
 //	statx with AT_STATX_FORCE_SYNC   sends a GETATTR, whose answer lowers it. The call then waits for the READ's pages
 //
-// A mount that cannot reach the inode, as after a lazy unmount, falls back on shrinks.
+// If the mount cannot reach the inode, as after a lazy unmount, it falls back on the method in shrinks.go.
 
-// The waits for the size double up to 0.1 s, and end after 10 s. A truncation on this node may wait for slow targets.
+// The pause between attempts to lower the size doubles up to 0.1 s. The attempts end after about 10 s, which allows
+// for a local truncation that waits for slow targets.
 const firstLowerWait, lowerTries = 200 * time.Microsecond, 108
 
-// A kernelSize is the size that the kernel has for the file of a handle.
+// A kernelSize queries and lowers the size that the kernel has cached for a file.
 type kernelSize struct {
 	fs    *fileSystem
 	f     *file
@@ -38,7 +39,8 @@ type kernelSize struct {
 	stats sync.WaitGroup // the calls that lower the size
 }
 
-// fetchPages is ReadPages. It also reports whether the kernel may still take the file for longer than the result says.
+// fetchPages reads bytes for the page cache, and lowers the kernel's file size if the file has shrunk. The result
+// longer says that this failed, so the kernel's size may still be too large.
 func (fs *fileSystem) fetchPages(ctx context.Context, f *file, buf []byte, off int64) (n int, given *client.Pages, longer bool, err error) {
 	var k *kernelSize
 	defer func() { k.close() }()
@@ -90,7 +92,7 @@ func (k *kernelSize) close() {
 	}
 }
 
-// lowerTo tries once to lower the size, and reports whether that is at most end after a wait.
+// lowerTo makes one attempt to lower the kernel's size, waits, and reports whether the size is now at most end.
 func (k *kernelSize) lowerTo(ctx context.Context, end int64, wait time.Duration) bool {
 	if k.isAtMost(end) {
 		return true

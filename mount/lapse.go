@@ -7,12 +7,12 @@ import (
 	"rfs/internal/base/pause"
 )
 
-// lapseCheck is how often the mount looks at its lease: a session can end before its time.
+// lapseCheck is how often the mount checks its lease, because a session can end before the lease expires.
 const lapseCheck = time.Second
 
-// dropAtLapse has the kernel drop the pages of open files whenever the session's lease has run out, until the mount ends.
-// Other clients may then write without a recall, and a read of the page cache would not notice. The next READ waits for the service.
-// Programs and libraries keep their pages, so that a job computes on during an outage.
+// dropAtLapse drops the cached pages of open files whenever the session's lease has expired, because other clients may
+// then write without a recall. The next READ waits for the metadata service. Executables and libraries keep their
+// pages, so that a job can go on computing during an outage. It runs until the mount ends.
 func (fs *fileSystem) dropAtLapse(leaseUntil func() time.Time) {
 	for wait := time.Duration(0); pause.For(fs.base, min(wait, lapseCheck)); {
 		if wait = time.Until(leaseUntil()); wait > 0 {

@@ -19,11 +19,12 @@ type lentAnswer struct {
 
 var lentAnswers = sync.Pool{New: func() any { return new(lentAnswer) }}
 
-// answered is the status of a request whose handler has written the answer. It is no errno.
+// answered is a pseudo-status, which tells the worker that the handler has already sent the reply.
 const answered fuse.Status = 1 << 20
 
-// worthLoan reports whether a READ is faster from the arena. The arena's cells have no skew, so the kernel's copy is fast only
-// if its destination begins on a page. That is known of the page cache, and of a request that fills the most pages that it may have.
+// worthLoan reports whether a READ is faster if answered straight from the arena. The arena's buffers are not offset
+// by skew, so the kernel's copy is fast only into a page-aligned destination. That is certain for the page cache, and
+// for a request of the maximum size.
 func (fs *fileSystem) worthLoan(in *fuse.ReadIn) bool {
 	forCache := in.ReadFlags&fuse.READ_LOCKOWNER == 0
 	return (int(in.Size) == fs.fullRead || forCache && in.Size > smallFile) && in.Offset%pageSize <= pageSize-skew

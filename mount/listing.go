@@ -13,9 +13,9 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// A dir is an open directory. It lists its entries by inode number: files that were made one after the other lie in one pack, and
-// programs read them in the order of the listing. A large directory comes in the order of the metadata
-// service's cookies, batch by batch. The offsets that the kernel sees stay good however the directory changes:
+// A dir is an open directory. Its entries are listed by inode number, because files created in a row lie in one pack
+// and programs read them in listing order. A large directory is instead listed in the order of the metadata service's
+// cookies, batch by batch. The offsets given to the kernel stay valid however the directory changes:
 //
 //	0, 1, 2                                              the start, after ".", after ".."
 //	inode 40 bits | top of the cookie 15 | byInode 8     after this name of this inode
@@ -24,7 +24,8 @@ type dir struct {
 	ino rfs.InodeID
 
 	mu sync.Mutex // guards all below
-	// batch has the entries after the offset from, with their offsets as cookies; eof says that nothing comes after them.
+	// batch holds the entries that follow the offset from, each with its own offset in Cookie. eof says that they are
+	// the last.
 	batch []attr.DirEntry
 	from  uint64
 	eof   bool
@@ -32,7 +33,8 @@ type dir struct {
 
 const (
 	dotdot = 2 // the offset after ".."
-	// byInode is the last byte of an offset that names an inode. The last byte of a cookie numbers the names that share 55 bits of SHA-256.
+	// byInode in the low byte marks an offset as based on an inode number. In a cookie that byte counts names whose
+	// 55-bit hashes collide, so in practice it never reaches 255.
 	byInode = 255
 	// maxSorted is the largest directory that is listed by inode number.
 	maxSorted = 1 << 15
@@ -58,7 +60,8 @@ func (d *dir) after(ctx context.Context, c *resume.FS, off uint64, plus bool) (*
 	return &d.batch[i], nil
 }
 
-// fetch gets a batch with the entries after an offset. At the start it chooses their order.
+// fetch loads the batch of entries that follow off. At the start of a listing it also chooses between inode order and
+// cookie order.
 func (d *dir) fetch(ctx context.Context, c *resume.FS, off uint64, plus bool) (err error) {
 	start := off == dotdot
 	if start || byte(off) == byInode {
@@ -89,7 +92,8 @@ func (d *dir) fetch(ctx context.Context, c *resume.FS, off uint64, plus bool) (e
 	return nil
 }
 
-// sortByInode returns a copy of the entries with offsets that name their inodes, and whether each has an offset of its own.
+// sortByInode returns a copy of the entries, sorted by inode and with inode-based offsets. It also reports whether
+// these offsets are unique.
 func sortByInode(list []attr.DirEntry) (sorted []attr.DirEntry, distinct bool) {
 	sorted, distinct = slices.Clone(list), true
 	for i := range sorted {

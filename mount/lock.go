@@ -32,8 +32,8 @@ type lockOwner struct {
 	owner uint64
 }
 
-// add notes that o is about to take a lock through f. The kernel numbers owners by addresses, and soon uses these again.
-// So add waits until the locks of an earlier owner with the same number are released.
+// add records that o is about to take a lock through f. The kernel derives owner numbers from memory addresses, which
+// it soon reuses. So add first waits until an earlier owner with the same number has released its locks.
 func (l *lockOwners) add(ctx context.Context, o lockOwner, f *file) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -53,7 +53,7 @@ func (l *lockOwners) add(ctx context.Context, o lockOwner, f *file) error {
 	return nil
 }
 
-// end returns whether o has locks, which the caller then releases and calls released.
+// end forgets o, and reports whether it may hold locks. If so, the caller must release them and then call released.
 func (l *lockOwners) end(o lockOwner) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -108,7 +108,8 @@ func (l *lockOwners) released(o lockOwner) {
 	delete(l.ending, o)
 }
 
-// lockSpec translates a request. A lock to the end of the file ends at the largest offset for the kernel, at the largest number for the service.
+// lockSpec translates a lock request. "To the end of the file" is MaxInt64 for the kernel, and MaxUint64 for the
+// metadata service.
 func lockSpec(in *fuse.LkIn) (attr.LockSpec, error) {
 	s := attr.LockSpec{
 		Owner: in.Owner, Flock: in.LkFlags&fuse.LK_FLOCK != 0, Start: in.Lk.Start, End: in.Lk.End, PID: in.Lk.Pid,
@@ -157,7 +158,7 @@ func (fs *fileSystem) GetLk(cancel <-chan struct{}, in *fuse.LkIn, out *fuse.LkO
 		if l.Type == attr.ReadLock {
 			out.Lk.Typ = unix.F_RDLCK
 		}
-		if l.Session == fs.c.Session() { // on other machines the number is that of another process
+		if l.Session == fs.c.Session() { // a pid from another machine would be misleading
 			out.Lk.Pid = l.PID
 		}
 	}
@@ -214,8 +215,9 @@ func (fs *fileSystem) setLock(op string, cancel <-chan struct{}, in *fuse.LkIn, 
 	return fs.dropGuarded(cancel, &in.InHeader)
 }
 
-// dropGuarded makes a lock guard stores through mappings, as on NFS. It has the kernel write and drop the file's pages, unless
-// no other client can use them without a recall. It is a call of its own, since only a signal that kills may end it.
+// dropGuarded writes back and drops the file's pages when a lock is taken or released, so that locks also protect
+// stores through mappings, as on NFS. It skips pages that no other client can use without a recall. It runs as a
+// separate call because, unlike the wait for a lock, only a fatal signal may interrupt it.
 func (fs *fileSystem) dropGuarded(cancel <-chan struct{}, h *fuse.InHeader) fuse.Status {
 	ino := node(h.NodeId)
 	drop := fs.opts.Cache == CachePage || fs.pages.hasReads(ino)

@@ -28,8 +28,9 @@ import (
 type Config struct {
 	// FS is the client to serve. The mount does not close it.
 	FS *client.FS
-	// Alone says that nothing but this mount changes files through FS. Only then does the kernel keep names of delegated directories, or pages without a check,
-	// and only then does the mount go on with a new session when that of FS is lost. Closing FS ends the newest session.
+	// Alone promises that only this mount changes files through FS. It allows the kernel to cache the names of
+	// delegated directories, and pages without revalidation. It also lets the mount continue with a new session if
+	// that of FS is lost. Closing FS ends the newest session.
 	Alone bool
 	// Root is the directory that the mount shows; nothing outside of it can be reached. Default: the root directory.
 	Root rfs.InodeID
@@ -39,7 +40,8 @@ type Config struct {
 	Source  string
 	Options Options
 	Log     *slog.Logger
-	// Network is the node.Network of FS, whose links rfs-bench asks for. It may be nil; the mount then takes part in no broadcast.
+	// Network is the node.Network of FS, used for broadcasts and to report links to rfs-bench. If it is nil, the mount
+	// takes no part in broadcasts.
 	Network interface {
 		Links() (rdma, tcp int64, whyTCP string)
 	}
@@ -147,7 +149,7 @@ func (s *Server) recalled(ino rfs.InodeID) {
 // protocol returns the options of the FUSE protocol that the mount offers the kernel.
 func (s *Server) protocol() *fuse.MountOptions {
 	o, level := s.cfg.Options, slog.LevelWarn
-	if o.Debug && s.cfg.Log.Enabled(context.Background(), slog.LevelDebug) { // a log limits the lines of higher levels
+	if o.Debug && s.cfg.Log.Enabled(context.Background(), slog.LevelDebug) { // higher levels are rate-limited
 		level = slog.LevelDebug
 	}
 	var disabled uint64
@@ -160,9 +162,9 @@ func (s *Server) protocol() *fuse.MountOptions {
 		MaxBackground: o.MaxBackground,
 		EnableLocks:   !o.LocalLocks,
 		IDMappedMount: true, // for pods with a user namespace; the kernel checks permissions
-		// The kernel may map files shared that are open for direct I/O, does not serialise AIO, sends O_TRUNC with the
-		// open, leaves the clearing of privileges to the mount (instead of a GETXATTR before each write), and
-		// leaves the umask to the metadata service, which knows the default ACLs.
+		// These capabilities allow shared mappings of direct handles and parallel AIO, and pass O_TRUNC with the open.
+		// They leave the clearing of privileges to the mount, which saves a GETXATTR before each write, and the umask
+		// to the metadata service, which knows the default ACLs.
 		ExtraCapabilities:    fuse.CAP_DIRECT_IO_ALLOW_MMAP | fuse.CAP_ASYNC_DIO | fuse.CAP_ATOMIC_O_TRUNC | fuse.CAP_HANDLE_KILLPRIV_V2 | fuse.CAP_DONT_MASK | fuse.CAP_SETXATTR_EXT,
 		DisabledCapabilities: disabled,
 		EnableSymlinkCaching: true, // the target of a link never changes
@@ -180,7 +182,7 @@ func (s *Server) tune() {
 	if err := unix.Statx(unix.AT_FDCWD, s.point, unix.AT_STATX_DONT_SYNC, unix.STATX_TYPE, &st); err != nil {
 		return
 	}
-	s.conn = strconv.Itoa(int(st.Dev_minor)) // the major of what has no device is 0
+	s.conn = strconv.Itoa(int(st.Dev_minor)) // the major number is 0 without a block device
 	s.fs.control.SetDevice(unix.Mkdev(st.Dev_major, st.Dev_minor))
 	bdi := fmt.Sprintf("/sys/class/bdi/%d:%d/read_ahead_kb", st.Dev_major, st.Dev_minor)
 	if s.cfg.Options.Cache == CachePage {
@@ -246,7 +248,8 @@ func (s *Server) abort() error {
 	return fmt.Errorf("unmount %s: requests under way did not end", s.point)
 }
 
-// abortConnection has the kernel end a connection, whoever still uses its mount: perhaps a container, which began with a copy of all mounts.
+// abortConnection aborts a FUSE connection even if the mount is still in use, for example by a container that
+// inherited it.
 func abortConnection(number string) error {
 	f, err := openAbort(number)
 	if err != nil {
@@ -256,7 +259,8 @@ func abortConnection(number string) error {
 	return errors.Join(err, f.Close())
 }
 
-// openAbort opens the file that ends a connection when it is written. It stays with this connection if the kernel uses the number again.
+// openAbort opens a connection's abort file in fusectl. The descriptor stays tied to this connection even if the
+// kernel reuses the number.
 func openAbort(number string) (*os.File, error) {
 	open := func(dir string) (*os.File, error) {
 		return os.OpenFile(filepath.Join(dir, number, "abort"), os.O_WRONLY, 0)
@@ -265,7 +269,7 @@ func openAbort(number string) (*os.File, error) {
 	if !errors.Is(err, fs.ErrNotExist) {
 		return f, err
 	}
-	dir, merr := mountNowhere("fusectl") // nobody has mounted it at its place, as in many containers
+	dir, merr := mountNowhere("fusectl") // fusectl is not mounted, as in many containers
 	if merr != nil {
 		return nil, errors.Join(err, merr)
 	}

@@ -62,8 +62,8 @@ func (fs *fileSystem) Rmdir(cancel <-chan struct{}, h *fuse.InHeader, name strin
 	return fs.remove("rmdir", cancel, h, name, fs.c.Rmdir)
 }
 
-// remove removes the very inode that the kernel has just found and checked in the same system call. If another client has
-// replaced it since, in a sticky directory the new one may belong to another user.
+// remove removes a name only if it still refers to the inode whose permissions the kernel has just checked. Another
+// client may have replaced it with another user's file, which matters in a sticky directory.
 func (fs *fileSystem) remove(op string, cancel <-chan struct{}, h *fuse.InHeader, name string,
 	remove func(context.Context, rfs.InodeID, string) (attr.Attr, error)) fuse.Status {
 	c := fs.begin(op, cancel, h)
@@ -98,7 +98,8 @@ func (fs *fileSystem) remove(op string, cancel <-chan struct{}, h *fuse.InHeader
 	return c.status(err)
 }
 
-// Forget comes soon after a removal, unless the kernel still needs the inode.
+// Forget drops the mount's state for an inode that the kernel has evicted. That happens soon after a removal, unless
+// the inode is still in use.
 func (fs *fileSystem) Forget(id, lookups uint64) {
 	fs.removed.Delete(id)
 	fs.nodes.forget(id, lookups)
@@ -127,7 +128,7 @@ func (fs *fileSystem) Rename(cancel <-chan struct{}, in *fuse.RenameIn, name, ne
 		return fs.c.Rename(session.WithChecked(c, is), node(in.NodeId), name, node(in.Newdir), newName, flags)
 	}
 	is := session.Checked{Inode: moved, New: old.Inode, UID: in.Uid, GID: in.Gid}
-	dentries := is // the kernel moves what it has found, also if the mount renames other inodes in the end
+	dentries := is // the kernel moves the dentries that it found, even if a retry renames other inodes
 	if in.NodeId != in.Newdir && moved == 0 {
 		dentries.Inode = fs.inodeAt(c, in.NodeId, name)
 	}
@@ -175,22 +176,23 @@ func (fs *fileSystem) inodeAt(c *call, dir uint64, name string) rfs.InodeID {
 	return a.Inode
 }
 
-// found returns the inode that the kernel has found under the name that c moves or removes; 0: not known. If it had kept the name, the mount
-// looks the name up.
+// found returns the inode that the kernel saw under the name that c renames or removes, or 0 if that is unknown. If
+// the kernel used a cached name and sent no LOOKUP, found looks it up.
 func (fs *fileSystem) found(c *call, name string) (rfs.InodeID, error) {
 	if a, looked := fs.recent.found(c.pid, c.node, name); looked && a.Inode != 0 || c.pid == 0 {
 		return a.Inode, nil
 	}
 	ino, err := fs.removable(c, c.node, name)
-	if errors.Is(err, rfs.ErrPermission) && !fs.retries.has(c.pid) { // the kernel knows capabilities and mapped ids: it looks again
+	// Let the kernel decide on a retry, since it knows the caller's capabilities and id mapping.
+	if errors.Is(err, rfs.ErrPermission) && !fs.retries.has(c.pid) {
 		fs.retries.add(c.pid, 0)
 		err = rfs.ErrStale
 	}
 	return ino, err
 }
 
-// removable returns the inode that has a name now, after the check that the kernel does in a sticky directory. The kernel looked
-// too early: others keep changing the name.
+// removable looks a name up, and repeats the kernel's sticky-directory check on the result. It is needed when the name
+// may have changed since the kernel checked it.
 func (fs *fileSystem) removable(c *call, in uint64, name string) (rfs.InodeID, error) {
 	dir, err := fs.c.Getattr(c, node(in))
 	var a attr.Attr
@@ -246,7 +248,8 @@ func (fs *fileSystem) StatFs(cancel <-chan struct{}, h *fuse.InHeader, out *fuse
 	return fuse.OK
 }
 
-// showQuotas has statfs show the quota with the least room left as the size of the file system. Bytes and files may come from different ones.
+// showQuotas makes statfs report the quota with the least headroom as the size of the file system. Bytes and files may
+// come from different quotas.
 func showQuotas(out *fuse.StatfsOut, quotas []attr.Account) {
 	least := attr.Quota{Bytes: math.MaxInt64, Files: math.MaxInt64}
 	for _, a := range quotas {

@@ -31,7 +31,7 @@ const (
 
 func (c Cache) String() string { return [...]string{"none", "page", "auto"}[c] }
 
-// MaxIO is the largest read or write of a request in bytes, what the kernel allows without a sysctl.
+// MaxIO is the size in bytes of the largest read or write request. It is the kernel's default limit.
 const MaxIO = 1 << 20
 
 // Options are the mount options after `-o`. The zero value is not valid; see DefaultOptions.
@@ -42,11 +42,13 @@ type Options struct {
 	Dev        bool // honour device nodes
 	NoExec     bool
 	NoAtime    bool
-	// StrictAtime has each open file that was read update the access time, and not only the first after a change.
+	// StrictAtime updates the access time for every open that reads the file, and not only for the first one after a
+	// change.
 	StrictAtime bool
 
 	Cache Cache
-	// CacheDir is a directory on a local disk, in which the mount keeps up to CacheSize bytes of what was read. Empty: it keeps nothing.
+	// CacheDir is a directory on a local disk, in which the mount caches up to CacheSize bytes of the files that it
+	// reads. If it is empty, there is no disk cache.
 	CacheDir  string
 	CacheSize int64
 	// Soft makes requests fail with EIO when the cluster did not answer for Timeout. The
@@ -55,7 +57,7 @@ type Options struct {
 	Soft    bool
 	Timeout time.Duration // default 60 s
 
-	// DirSync has each change of names on the metadata service before the call returns (dirsync of mount(8)).
+	// DirSync makes each directory change reach the metadata service before the call returns (dirsync in mount(8)).
 	DirSync bool
 
 	// LocalLocks leaves flock(2) and fcntl(2) locks to the kernel, so that other nodes do not see them. The close of a small file that was only read then needs no request.
@@ -67,17 +69,19 @@ type Options struct {
 	EntryTimeout, AttrTimeout time.Duration
 
 	MaxRead       int // bytes of a read request, default MaxIO
-	MaxBackground int // requests that the kernel sends without waiting for their answers (read-ahead, AIO), default 64
+	MaxBackground int // limit of asynchronous requests in flight (read-ahead, AIO), default 64
 
-	// NoRing refuses the programs that want to send their reads and writes past the kernel.
+	// NoRing disables rings, by which programs read and write without FUSE.
 	NoRing bool
-	// RingMemory and Rings bound what one user shares with the mount: bytes (0: an eighth of the node's memory), and rings, buffers and connections (0: 4096).
+	// RingMemory limits the bytes that one user shares with the mount (default: an eighth of the node's memory). Rings
+	// limits the number of a user's rings, buffers and connections (default: 4096).
 	RingMemory int64
 	Rings      int
 	// RingPoll is how long the mount watches a ring for the next request, which keeps a processor busy.
 	RingPoll time.Duration
 
-	// Detached has the mount answer the commands of processes that do not see it. A staging by root takes its mount out of the directory tree.
+	// Detached makes the mount answer commands from processes whose mount table does not list it. Staging by root
+	// needs that, because it removes its mount from the directory tree.
 	Detached bool
 
 	Debug bool // log each FUSE request
@@ -93,7 +97,7 @@ type Options struct {
 	Log       string // path of the log
 	Metrics   string // HOST:PORT for /metrics
 	Snapshot  string // name of the snapshot that is mounted
-	AsOf      string // time before which the newest snapshot is mounted, as the user has typed it
+	AsOf      string // mount the newest snapshot before this time; not parsed yet
 }
 
 // DefaultOptions returns the options of a mount without `-o`; root says whether root mounts.

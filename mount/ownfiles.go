@@ -19,8 +19,8 @@ import (
 	"rfs/mount/internal/pinned"
 )
 
-// ownFiles get references to cached pages for a mount whose requests do not fit into the retriever's pipe. The mount
-// opens a mapped file itself, as a program would, and splices the pages from that descriptor.
+// ownFiles gets references to cached pages when the retriever cannot, because its pipe is too small. The mount opens
+// the mapped file through its own mount point, as a program would, and splices the pages from that descriptor.
 //
 // A WRITE waits for that open while the kernel has pages, and perhaps the file and its directory, locked. So the open
 // must need none of these locks, and no server:
@@ -31,8 +31,8 @@ import (
 //   - The kernel ignores the attributes in these answers, since the mount invalidates them while the request is under
 //     way. A new size would make it drop pages.
 //
-// A mount with cache=page has shorter requests instead. There a failed write(2) marks its pages as unfilled, and a look
-// at a page that was spliced from a file would then wait for the READ that wants the look.
+// A mount with cache=page shortens its requests instead. In that mode a failed write(2) marks its pages as not up to
+// date. Inspecting such a spliced page during its READ would wait for that same READ.
 type ownFiles struct {
 	dev        *device
 	point, dir string
@@ -59,7 +59,7 @@ type ownFile struct {
 }
 
 const (
-	ownDir    = 1<<inodeBits - 1 // the node of the directory, which is the last number that an inode could get
+	ownDir    = 1<<inodeBits - 1 // node id of the hidden directory: the highest inode number
 	ownHandle = 0                // no other handle has this number
 )
 
@@ -67,7 +67,8 @@ func newOwnFiles(point string) *ownFiles {
 	return &ownFiles{point: point, dir: ".rfs-" + rand.Text(), files: map[rfs.InodeID]*ownFile{}}
 }
 
-// enterDir has the kernel look the directory up and keep it. Later a program may have the mount's root locked.
+// enterDir makes the kernel cache the hidden directory now. A later lookup could block, because a program may have the
+// mount's root locked.
 func (o *ownFiles) enterDir() {
 	if o.dev.retriever.fits {
 		return
@@ -78,7 +79,7 @@ func (o *ownFiles) enterDir() {
 	}
 }
 
-// enter marks the requests of the calling goroutine as those that open a file.
+// enter registers the calling thread, so that ownRequests recognizes and answers its requests, until leave is called.
 func (o *ownFiles) enter(own *ownFile) (leave func()) {
 	runtime.LockOSThread()
 	thread := uint32(unix.Gettid())
@@ -115,7 +116,8 @@ func (o *ownFiles) use(ctx context.Context, f *file, patience time.Duration) {
 func (o *ownFiles) open(own *ownFile) {
 	defer o.enter(own)()
 	path := o.dir + "/" + own.ino.String()
-	// A descriptor in a copy of the mount does not make umount(8) fail. Only root may make one.
+	// Open the file in a clone of the mount, so that the descriptor does not make umount(8) fail. Only root may clone
+	// a mount.
 	tree, err := unix.OpenTree(unix.AT_FDCWD, o.point, unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC)
 	if err == nil {
 		defer unix.Close(tree)
@@ -169,7 +171,7 @@ func (o *ownFiles) close() {
 
 // retrieve is pinned.Config.Retrieve.
 func (o *ownFiles) retrieve(ino rfs.InodeID, off int64, n int, to *pinned.Pipe) (_ int, err error) {
-	if to == nil || writesCopies() && !o.dev.retriever.fits { // other kernels keep the pages of a WRITE
+	if to == nil || writesCopies() && !o.dev.retriever.fits { // newer kernels keep a page until its WRITE ends
 		if n, err = o.dev.retrieve(ino, off, n, nil); n == 0 || to == nil {
 			return n, err
 		}
@@ -203,8 +205,9 @@ func (o *ownFiles) retrieveCached(ino rfs.InodeID, off int64, n int, to *pinned.
 // Some old kernels count unfilled pages as cached, so the tries end after one of maxSpliceTime.
 const spliceTime, maxSpliceTime = 10 * time.Millisecond, time.Second
 
-// splice puts n bytes of cached pages into a pipe. splice(2) reads a page that was just dropped, and may read ahead. For
-// that an old kernel waits for WRITEs, which wait for the caller. So it runs beside the caller, with a pipe of its own.
+// splice puts references to n bytes of cached pages into a pipe. splice(2) can deadlock: it reads pages that were just
+// dropped, for which an old kernel awaits WRITEs that in turn await the caller. So it runs in a goroutine with its own
+// pipe, and is abandoned after the duration wait.
 func (o *ownFiles) splice(own *ownFile, off int64, n int, to *pinned.Pipe, wait time.Duration) (int, error) {
 	via, err := o.takePipe()
 	if err != nil {

@@ -14,7 +14,7 @@ type ownRequests struct {
 	own *ownFiles
 }
 
-// opens returns the file that the thread of a request opens for the mount, or nil.
+// opens returns the file being opened if the request comes from one of the mount's own threads, and nil otherwise.
 func (r *ownRequests) opens(h *fuse.InHeader) *ownFile {
 	if r.own.opening.Load() == 0 {
 		return nil
@@ -24,7 +24,8 @@ func (r *ownRequests) opens(h *fuse.InHeader) *ownFile {
 	return own
 }
 
-// void makes the kernel keep nothing of the attributes and ACLs in the answers that it awaits for a node.
+// void invalidates a node's attributes, so that the kernel caches neither attributes nor ACLs from the replies that
+// are still outstanding.
 func (r *ownRequests) void(id uint64) {
 	if id == r.own.dev.root {
 		id = fuse.FUSE_ROOT_ID
@@ -86,7 +87,7 @@ func (r *ownRequests) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.Op
 	return fuse.OK
 }
 
-// Read fills no page for the mount, which wants only those that are cached.
+// Read refuses READs on the mount's own handle, which is meant to get only pages that are already cached.
 func (r *ownRequests) Read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (fuse.ReadResult, fuse.Status) {
 	if in.Fh == ownHandle {
 		if len(buf) > unix.Getpagesize() { // programs would read the unfilled pages of a read-ahead one by one

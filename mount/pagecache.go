@@ -8,17 +8,18 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The kernel's page cache answers a short or repeated read without a request, and keeps mapped pages. A long stream gains
-// nothing by it, and pays for new pages, a second copy, and eight requests for each MiB. The mount has to choose when a
-// file is opened, before it has seen a read. With cache=auto, an O_RDONLY handle of a file that no other client writes
-// gets the page cache in these cases:
+// The kernel's page cache serves short or repeated reads without a request, and holds mapped pages. A long sequential
+// read gains nothing from it, but pays for page allocation, a second copy, and eight requests per MiB. The mount must
+// choose at open, before it has seen a read. With cache=auto, an O_RDONLY handle of a file that no other client writes
+// uses the page cache in these cases:
 //
 //	the file is small, or a program          always, also with cache=none
 //	an earlier handle would have gained      it was mapped, or read in short steps (readHabit)
 //	the file has up to trialBytes            if it was read here before, or else on trial (pageTrials)
 //
-// A handle that can write is always direct, since the kernel does not report the first store into a mapped page that it has.
-// So is that of a file whose writer has died, since its bytes may end before its size.
+// A writable handle is always direct, because the kernel does not report the first store into a mapped page that is
+// already cached. A file whose writer has died is also read directly, because its data may end before its recorded
+// size.
 //
 // With cache=auto the kernel does not ask for a file's attributes before each read (FUSE_AUTO_INVAL_DATA), so the mount
 // alone keeps the pages right: at an open (kept.go), when others write (pages.go), append (tails.go) or truncate
@@ -27,7 +28,8 @@ import (
 // smallFile is the most that the kernel reads into its page cache with one request.
 const smallFile = 128 << 10
 
-// usesPageCache reports whether a new handle reads through the page cache, whatever cache=page says.
+// usesPageCache reports whether a new handle should read through the page cache by the rules above. The caller handles
+// cache=page.
 func (fs *fileSystem) usesPageCache(f *file, flags uint32) bool {
 	if flags&(unix.O_ACCMODE|unix.O_DIRECT|unix.O_APPEND) != unix.O_RDONLY || f.Shared() || f.Torn() {
 		return false
@@ -46,7 +48,7 @@ func (fs *fileSystem) usesPageCache(f *file, flags uint32) bool {
 	return size <= trialBytes && (habit.reread.Load() || fs.trials.begin(&f.trial, size))
 }
 
-// A readHabit is what the handles of a file have shown of its use. It lasts until the kernel forgets the inode.
+// A readHabit records how a file has been read so far. It lasts until the kernel forgets the inode.
 type readHabit struct {
 	wantsPages atomic.Bool  // the file was mapped, or read in short steps
 	reread     atomic.Bool  // its present bytes were read before
@@ -54,7 +56,7 @@ type readHabit struct {
 	steps      atomic.Int32 // short direct reads in a row, each close behind the one before
 }
 
-// After shortSteps reads of up to shortRead bytes in a row, a file wants the page cache.
+// After shortSteps consecutive reads of at most shortRead bytes, later opens of the file use the page cache.
 const shortRead, shortSteps = 32 << 10, 16
 
 // noteDirect notes a direct read of n bytes at off.
@@ -77,33 +79,34 @@ func (h *readHabit) notePages(direct bool) {
 	}
 }
 
-// setOnce sets a flag that many processors read.
+// setOnce sets a flag, but skips the store if it is already set, to avoid contention for its cache line.
 func setOnce(b *atomic.Bool) {
 	if !b.Load() {
 		b.Store(true)
 	}
 }
 
-// pageTrials is a token bucket that bounds what streams lose by the page cache. A file of unknown use pays at the open
-// for its bytes beyond smallFile, so that no size is a step. It gets all back if its first READ is not that of a stream, and
-// else what it has not read at the close.
+// pageTrials is a token bucket that limits the cost of trying the page cache on files that turn out to be streamed. At
+// open, a file with an unknown access pattern is charged for its bytes beyond smallFile, so the charge grows smoothly
+// with the size. A short first READ refunds everything. Otherwise the unread part is refunded at close.
 type pageTrials struct {
 	mu    sync.Mutex
 	spent int64     // bytes; guarded by mu
 	at    time.Time // when spent was last lowered
 }
 
-// The bucket holds trialBurst, and gains trialRate in a second. That rate costs about 2% of a processor. A file of up to
-// trialBytes may overdraw it, so that one large file gets its trial, but not all checkpoints that a node's ranks open at once.
+// The bucket holds trialBurst bytes and refills at trialRate bytes a second, which costs about 2% of a processor. A
+// file of up to trialBytes may overdraw it. So one large file gets its trial, but not every checkpoint that a node's
+// ranks open at once.
 const trialBytes, trialBurst, trialRate = 80 << 20, 24 << 20, 32 << 20
 
-// A trial is the part of a handle in pageTrials.
+// A trial records what pageTrials has charged one handle.
 type trial struct {
 	unread  atomic.Int64 // bytes that are paid for
 	started atomic.Bool
 }
 
-// begin takes the price of a file of size bytes from the bucket, unless that is empty.
+// begin charges the bucket for a file of the given size. It returns false if the bucket is empty.
 func (p *pageTrials) begin(t *trial, size int64) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -128,7 +131,7 @@ func (p *pageTrials) read(t *trial, n int) {
 	t.unread.Add(-int64(n))
 }
 
-// end gives back what a handle has not read.
+// end refunds the bytes that a handle has not read.
 func (p *pageTrials) end(t *trial) {
 	if n := t.unread.Swap(0); n > 0 {
 		p.mu.Lock()

@@ -12,19 +12,20 @@ import (
 	"rfs/internal/base/pause"
 )
 
-// pages are the pages of files in the kernel's page cache that other clients may change. Also with direct I/O the kernel
-// uses its page cache for mappings, sendfile(2) and splice(2): it reads a page once, and then keeps it. A write of
-// another client waits until the pages that it made old are dropped (client/pages.go).
+// pages keeps the kernel's page cache coherent for files that other clients may change. Even with direct I/O the
+// kernel caches pages for mappings, sendfile(2) and splice(2), and never revalidates them. So the mount drops them
+// quickly, and another client's write waits until the pages that it made stale are gone (see client.Pages).
 //
 //	READ of a page      the mount remembers the bytes. After 0.2 ms it makes the kernel drop the page, and then
 //	                    tells the targets
 //	the page is dirty   the kernel writes it, whole, before it drops it. The mount writes only the bytes that differ
 //	                    from the remembered ones, so that bytes stay that others wrote beside them
 //
-// Pages of files that no other client writes stay until a recall. A lock or an unlock drops the others at once (fileSystem.dropGuarded).
+// If no other client writes the file, its pages stay until a recall. Otherwise a lock or an unlock drops them at once
+// (fileSystem.dropGuarded).
 type pages struct {
 	drop     func(ino uint64, off, n int64) // returns when the kernel has written and dropped them
-	failed   atomic.Uint64                  // writes of pages
+	failed   atomic.Uint64                  // number of failed page writes
 	shrinks  shrinks
 	tails    tails
 	upgrades upgrades
@@ -34,10 +35,10 @@ type pages struct {
 	keepSpares func(f *file, off int64, n int) bool
 
 	mu    sync.Mutex
-	was   map[page][]byte           // guarded by mu
-	reads map[rfs.InodeID]int       // READs that are under way, or whose pages are still to be dropped; guarded by mu
+	was   map[page][]byte           // contents of each page as last read or written; guarded by mu
+	reads map[rfs.InodeID]int       // READs in flight, or with pages yet to be dropped; guarded by mu
 	whole map[rfs.InodeID]int       // drops of all pages that are under way; guarded by mu
-	moved map[rfs.InodeID]time.Time // during such a drop, when a WRITE of whole pages last began or ended; guarded by mu
+	moved map[rfs.InodeID]time.Time // when such a drop last made progress; guarded by mu
 }
 
 type page struct {
@@ -45,21 +46,23 @@ type page struct {
 	off int64
 }
 
-// pageTime is how long the kernel keeps a page: long enough for a program to get its bytes. A writer on another client waits no longer.
+// pageTime is how long the kernel may keep a page of a shared file. It is long enough for a program to get its bytes,
+// and bounds how long the page delays a writer on another client.
 const pageTime = 200 * time.Microsecond
 
-// maxStoreTime is the longest time for pages of a program that stores into a mapping. Its pages are written, dropped and read again and again.
-// Each time that this happens within a second, the kernel keeps them a millisecond longer, so that the program mostly works and does not wait. When a
-// write of another client had to wait for a page, the time is short again.
+// maxStoreTime caps the lifetime of pages in a writable mapping. Such pages are written, dropped and read over and
+// over. So each READ extends the lifetime by a millisecond, which lets the program work rather than wait. The lifetime
+// is halved once a second, and is reset when a page has delayed another client's write.
 const maxStoreTime = 250 * time.Millisecond
 
-// pageLife is how long the kernel keeps pages that were read through a handle which can store into them. Guarded by pages.mu.
+// pageLife is the current lifetime of the pages read through a writable handle. It is guarded by pages.mu.
 type pageLife struct {
 	since time.Time
 	last  time.Duration
 }
 
-// next returns how long the kernel keeps the next pages. If another client had to wait for some, that is short.
+// next returns the lifetime for the next pages. awaited says that another client had to wait for earlier ones, and
+// resets it.
 func (l *pageLife) next(awaited bool) time.Duration {
 	if awaited {
 		l.last = 0
@@ -71,7 +74,8 @@ func (l *pageLife) next(awaited bool) time.Duration {
 	return l.last
 }
 
-// fillPages reads buf for the page cache. longer is that of fetchPages.
+// fillPages reads buf for the page cache, and schedules the drop of these pages if other clients may change them. For
+// the result longer, see fetchPages.
 func (fs *fileSystem) fillPages(ctx context.Context, f *file, writable bool, buf []byte, off int64) (n int, longer bool, err error) {
 	ps := &fs.pages
 	ps.add(ps.reads, f.Inode(), 1)
@@ -99,7 +103,8 @@ func (ps *pages) add(counts map[rfs.InodeID]int, ino rfs.InodeID, n int) bool {
 	return true
 }
 
-// keep ends a READ whose n bytes at off the kernel may keep. What an earlier READ has left of these pages is out of date.
+// keep ends a READ whose pages may stay cached until a recall. It discards the contents that earlier READs saved for
+// them.
 func (ps *pages) keep(ino rfs.InodeID, off int64, n int) {
 	if !ps.add(ps.reads, ino, -1) {
 		return
@@ -111,7 +116,8 @@ func (ps *pages) keep(ino rfs.InodeID, off int64, n int) {
 	}
 }
 
-// give remembers n bytes at off that the kernel is about to get, data and then zeros, and makes it drop them soon.
+// give saves the contents of the pages that the kernel is about to get, which are data padded with zeros to n bytes,
+// and schedules their drop.
 func (ps *pages) give(f *file, writable bool, off int64, data []byte, n int, given *client.Pages, last tail) {
 	was := make([]byte, n)
 	copy(was, data)
@@ -141,16 +147,16 @@ func (ps *pages) give(f *file, writable bool, off int64, data []byte, n int, giv
 	})
 }
 
-// wroteAround notes that n bytes at off were written. A direct write goes around the page cache, where mappings and other handles may have them.
-// Kernels before 6.6 keep these pages, and most later ones keep those that were read during the write.
+// wroteAround drops the cached pages that a direct write of n bytes at off has made stale. The kernel does not do that
+// reliably: before Linux 6.6 it keeps them all, and most later versions keep those that were read during the write.
 func (ps *pages) wroteAround(ino rfs.InodeID, f *file, off int64, n int) {
-	if f.direct && f.kept.filled.Load() && n > 0 { // the pages of any other write are locked, and the kernel keeps them right
+	if f.direct && f.kept.filled.Load() && n > 0 { // the kernel itself updates the pages of a buffered write
 		ps.dropAll(ino, off, int64(n))
 	}
 }
 
-// dropAll returns when the kernel has dropped the pages. If a write of a dirty page fails, the kernel keeps the page and takes it for
-// written, so it gets the order once more.
+// dropAll returns when the kernel has dropped the pages. If the write-back of a dirty page fails, the kernel marks it
+// clean but keeps it, so dropAll repeats the request after any failure.
 func (ps *pages) dropAll(ino rfs.InodeID, off, n int64) {
 	for failed := uint64(math.MaxUint64); failed != ps.failed.Load(); {
 		failed = ps.failed.Load()
@@ -161,7 +167,8 @@ func (ps *pages) dropAll(ino rfs.InodeID, off, n int64) {
 // startDrop begins dropAll of a whole file. The channel is closed at its end.
 func (ps *pages) startDrop(ino rfs.InodeID) <-chan struct{} { return ps.startDropWith(ino, 0) }
 
-// startDropWith is startDrop with a lull for copies.settle. The wait before the drop lets WRITEs find their pages.
+// startDropWith is like startDrop, but afterwards waits until no WRITE has arrived for the duration lull. It also
+// awaits pending WRITEs before the drop, so that their pages can still be retrieved.
 func (ps *pages) startDropWith(ino rfs.InodeID, lull time.Duration) <-chan struct{} {
 	dropped := make(chan struct{})
 	ps.add(ps.whole, ino, 1)
@@ -178,15 +185,15 @@ func (ps *pages) startDropWith(ino rfs.InodeID, lull time.Duration) <-chan struc
 	return dropped
 }
 
-// A drop may need the answer to a request that itself waits for the recall. So a recall waits for recallWait if the kernel
-// writes no pages, and else until it has written none for recallStall.
+// A recall cannot wait for a drop for ever, because the drop may depend on a request that is waiting for the recall.
+// It gives up after recallWait if the kernel writes no pages, and otherwise recallStall after the last write.
 const (
 	recallWait  = time.Second
 	recallStall = 10 * time.Second
 )
 
-// recall has the kernel write and drop a file's pages before another client uses it. Pages from the time of the lease are
-// written whole, so that a late one would overwrite that client's bytes.
+// recall writes back and drops a file's pages before another client uses the file. Pages that were read under the
+// lease are written whole, so a late write-back would overwrite the other client's bytes.
 func (ps *pages) recall(ino rfs.InodeID) {
 	dropped := ps.startDropWith(ino, recallLull)
 	for wait := recallWait; wait > 0 && !isClosed(dropped); {
@@ -211,7 +218,7 @@ func (ps *pages) noteMove(ino rfs.InodeID) {
 func (ps *pages) hasReads(ino rfs.InodeID) bool   { return ps.add(ps.reads, ino, 0) }
 func (ps *pages) isDropping(ino rfs.InodeID) bool { return ps.add(ps.whole, ino, 0) }
 
-// forget forgets the bytes, unless the kernel has read them again.
+// forget discards the saved contents of pages, except those that a later READ has replaced.
 func (ps *pages) forget(ino rfs.InodeID, off int64, was []byte) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
@@ -243,7 +250,8 @@ func (ps *pages) write(ctx context.Context, f *file, data []byte, off int64) (n 
 	return len(data), nil
 }
 
-// before returns the bytes that the kernel had read where it now writes data, or nil if no other client could change these pages.
+// before returns the saved contents of the pages that the kernel is now writing as data. It returns nil if none are
+// saved, because no other client could change them.
 func (ps *pages) before(ino rfs.InodeID, off int64, data []byte) []byte {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
@@ -255,7 +263,7 @@ func (ps *pages) before(ino rfs.InodeID, off int64, data []byte) []byte {
 		}
 		if all == nil {
 			all = make([]byte, len(data))
-			for i, b := range data { // of the other pages all bytes differ
+			for i, b := range data { // pages without saved contents count as entirely changed
 				all[i] = ^b
 			}
 		}

@@ -18,7 +18,8 @@ import (
 	"rfs/mount/internal/pinned"
 )
 
-// pins is the mount's watch over mapped pages that may be the buffer of a call. Package pinned explains it.
+// pins connects the mount to a pinned.Watch, which watches mapped pages that may be the buffer of a direct read.
+// Package pinned explains why.
 type pins struct {
 	pinned.Watch
 	dev    *device
@@ -27,12 +28,13 @@ type pins struct {
 	spares int // pinned.Config.Spares
 }
 
-// watchedBytes bounds the watched pages. The kernel cannot reclaim them, and they count for the memory limit of their job.
-// So a small job gets only 1/jobParts of that limit, or it would be killed for writing a large mapping.
+// watchedBytes limits the memory of watched pages. The kernel cannot reclaim them, and charges them to the job's
+// cgroup. For a small job the limit is 1/jobParts of its memory, so that it is not killed for writing a large mapping.
 const watchedBytes, jobParts = 64 << 20, 16
 
-// learnShare finds out, once for a handle, how much of its file may be watched. The pages count for the job of the thread
-// that reads them; a WRITE names none. That thread's page fault does not wait for the kernel's locks of cgroups.
+// learnShare derives the file's limit of watched bytes from the memory limit of the reading thread, once per handle.
+// It must happen on a READ, because write-back names no thread. It works in the background, so that the page fault
+// does not wait for cgroup locks.
 func (f *file) learnShare(tid uint32) {
 	if f.mapped.Swap(true) || !host.OwnProc() {
 		return
@@ -46,7 +48,7 @@ func (f *file) learnShare(tid uint32) {
 
 func (p *pins) start(fs *fileSystem, dev *device) {
 	shelves := watchedBytes / pinned.ShelfSize
-	if writesCopies() && fs.opts.Cache != CachePage { // there a write(2) makes pages without a READ
+	if writesCopies() && fs.opts.Cache != CachePage { // with cache=page, write(2) creates pages without a READ
 		p.spares = shelves
 	}
 	if os.Geteuid() != 0 { // all pipes of a user may have 64 MiB together
@@ -70,7 +72,8 @@ func (p *pins) start(fs *fileSystem, dev *device) {
 	dev.retriever.copies, fs.pages.copies, fs.pages.keepSpares = c, c, p.keepSpares
 }
 
-// drainWrites is copies.drain. The answer to a retrieval queues up behind all earlier requests.
+// drainWrites implements copies.drain by an empty retrieval, whose reply the kernel queues behind all earlier
+// requests.
 func (fs *fileSystem) drainWrites(ino rfs.InodeID) bool {
 	if !fs.kept.mayBeDirty(ino) {
 		return false
@@ -94,8 +97,8 @@ func kernelFrom(major, minor int) bool {
 	return slices.Compare(is, []int{major, minor}) >= 0
 }
 
-// beforeFill is Watch.BeforeFill. The first read-ahead also shows whether the kernel retrieves pages that it has yet to
-// fill: updates of old kernels have ended that.
+// beforeFill calls Watch.BeforeFill. On the first read-ahead it also tests whether the kernel lets unfilled pages be
+// retrieved. The version number cannot tell, because updates of old kernels have fixed that.
 func (p *pins) beforeFill(ctx context.Context, ino rfs.InodeID, off int64, n int) error {
 	if n > unix.Getpagesize() && p.probed.CompareAndSwap(false, true) {
 		if got, err := p.dev.retrieve(ino, off, 1, nil); got == 0 && err == nil {
@@ -105,8 +108,9 @@ func (p *pins) beforeFill(ctx context.Context, ino rfs.InodeID, off int64, n int
 	return p.BeforeFill(ctx, ino, off, n)
 }
 
-// beforeStores is called while a READ for a mapping that can store has its pages locked. A kernel that retrieves unfilled
-// pages gives the spares now, since later it might give those of the next READ.
+// beforeStores is called during a READ for a writable mapping, while its pages are locked. If the kernel lets unfilled
+// pages be retrieved, it takes the spare references now. Later it could get the unfilled pages of the next READ
+// instead.
 func (p *pins) beforeStores(ctx context.Context, f *file, off int64, n int) {
 	if p.spares == 0 {
 		return
@@ -123,8 +127,8 @@ func (p *pins) keepSpares(f *file, off int64, n int) bool {
 	return p.spares == 0 || p.mayGetUnfilled() || p.KeepSpares(f.Inode(), off, n, int(f.kept.share.Load()), p.own.retrieve)
 }
 
-// fill is copies.fill. From the answer on a program can pin the pages, and others can copy and drop them. So the answer
-// waits until the retrieval can follow at once.
+// fill implements copies.fill. As soon as the READ is answered, a program can pin its pages and another can get them
+// dropped. So fill delays the reply until it can take the spare references right afterwards.
 func (fs *fileSystem) fill(in fuse.ReadIn, answer func()) {
 	p, off, n := &fs.pins, int64(in.Offset), int(in.Size)
 	f, ok := fs.files.get(in.Fh)
@@ -164,7 +168,7 @@ func (fs *fileSystem) writeMapped(ctx context.Context, f *file, data []byte, off
 	return n, err
 }
 
-// releasePins is Watch.Release, for a handle that has left fs.files.
+// releasePins calls Watch.Release for a handle that has already been removed from fs.files.
 func (fs *fileSystem) releasePins(ctx context.Context, f *file) error {
 	if f.access == unix.O_RDWR {
 		fs.pins.own.release(f)

@@ -113,7 +113,7 @@ func mountError(dir string, root bool, err error) error {
 	return fmt.Errorf("mount on %s: %w", dir, err)
 }
 
-// A mounted is a mount of this process.
+// A mounted is an entry in this process's mount table.
 type mounted host.Mount
 
 // mountedAt returns the topmost mount at exactly dir.

@@ -16,13 +16,14 @@ const (
 	capName   = "security.capability"
 )
 
-// beforeWrite is dropPrivileges for an open file, which remembers that it has none. Writes of root leave the set-ID bits (ids is false).
+// beforeWrite calls dropPrivileges, unless the handle already knows that the file has none. ids is false for writes by
+// root, which keep the set-ID bits.
 func (fs *fileSystem) beforeWrite(c *call, f *file, ids bool) error {
 	return fs.ensureUnprivileged(f, ids, func() error { return fs.dropPrivileges(c, ids) })
 }
 
-// ensureUnprivileged calls check, unless the handle remembers that its file has no capabilities and, with ids, no set-ID bits.
-// If check returns nil, the handle remembers that from then on.
+// ensureUnprivileged calls check, unless the handle already knows that the file has no capabilities and, if ids is
+// set, no set-ID bits. A successful check is cached in the handle.
 func (fs *fileSystem) ensureUnprivileged(f *file, ids bool, check func() error) error {
 	now := fs.privileged.Load() + 1
 	if f.noCaps.Load() == now && (!ids || f.noIDs.Load() == now) {
@@ -38,7 +39,8 @@ func (fs *fileSystem) ensureUnprivileged(f *file, ids bool, check func() error) 
 	return nil
 }
 
-// dropPrivileges removes the capabilities of the call's file, whose bytes are about to change, and with ids its set-ID bits.
+// dropPrivileges removes the capabilities of a file that is about to be modified. If ids is set, it also clears the
+// set-ID bits.
 func (fs *fileSystem) dropPrivileges(c *call, ids bool) error {
 	mode, err := fs.dropCaps(c, ids)
 	if err == nil && mode != nil {
@@ -47,8 +49,8 @@ func (fs *fileSystem) dropPrivileges(c *call, ids bool) error {
 	return err
 }
 
-// dropCaps removes the capabilities of the call's file. With ids, and if the file has set-ID bits to lose, it returns
-// the mode without them, which the caller has to set.
+// dropCaps removes the capabilities of the call's file. If ids is set and set-ID bits must be cleared, it returns the
+// new mode for the caller to apply.
 func (fs *fileSystem) dropCaps(c *call, ids bool) (mode *uint32, err error) {
 	ino := node(c.node)
 	// Most files have no capabilities: a query costs less than a command that finds nothing to remove.
@@ -75,13 +77,13 @@ func (fs *fileSystem) dropCaps(c *call, ids bool) (mode *uint32, err error) {
 	return mode, nil
 }
 
-// keepsSetGID reports whether the caller could set the set-group-ID bit of a file of this group. Others take it away also without the
-// group's execute bit, as they do on a local file system since Linux 6.2.
+// keepsSetGID reports whether the caller is root or a member of the group. A change by anyone else clears set-group-ID
+// even if the file is not group-executable, as on local file systems since Linux 6.2.
 func keepsSetGID(c *call, gid uint32) bool {
 	if c.uid == 0 || isRoot(c.pid) || slices.Contains(threadIDs(c.pid, "Groups"), gid) {
 		return true
 	}
-	ids := threadIDs(c.pid, "Gid") // real, effective, saved, and that for files
+	ids := threadIDs(c.pid, "Gid") // real, effective, saved and file system id
 	return len(ids) == 4 && ids[3] == gid
 }
 

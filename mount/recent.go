@@ -13,9 +13,9 @@ import (
 // system call. The GETATTR may use the attributes once, if it is the thread's next request and the inode has not changed since. A few
 // slots are enough, since a lost entry costs only a request.
 //
-// A GETATTR of the same system call looks like one of the next call: access(2), then fstat(2) of an open file. Another thread
-// may have written between the two, and have told this one. So the mount notes each of its own changes before it
-// answers, and each recall: a recall comes before another client writes to a file that is open here.
+// The mount cannot tell whether a GETATTR really belongs to the same system call: access(2) followed by fstat(2) looks
+// the same, and another thread may have written in between. So every local change invalidates the saved attributes
+// before it is answered. So does every recall, which precedes any remote write to a file that is open here.
 type recent struct {
 	clock atomic.Uint64      // counts changes
 	last  [256]atomic.Uint64 // by inode number: clock at the last change
@@ -26,7 +26,7 @@ type recent struct {
 		at    time.Time
 		asked uint64 // clock before the LOOKUP
 		attr  attr.Attr
-		// The last LOOKUP, and the one before: a rename is checked by two.
+		// The last two LOOKUPs are kept, because a rename looks up two names.
 		last, before foundName
 	}
 }
@@ -47,7 +47,7 @@ func (r *recent) noteLookup(tid uint32, dir uint64, name string, a *attr.Attr, a
 		s.last = foundName{}
 	}
 	s.tid, s.at, s.asked, s.attr = tid, time.Now(), asked, *a
-	s.fresh = a.Inode != 0 && !a.Writers          // the writers of a file know its size, the answer to a LOOKUP does not
+	s.fresh = a.Inode != 0 && !a.Writers          // while a file has writers, a LOOKUP's size may be stale
 	if s.last.dir != dir || s.last.name != name { // the kernel asks twice for a name that has changed
 		s.before = s.last
 	}
@@ -62,7 +62,8 @@ type foundName struct {
 	attr attr.Attr
 }
 
-// found returns the result of the kernel's LOOKUP of a name that it now changes, in the same system call.
+// found returns what the thread's recent LOOKUP of a name found. It is used when the same system call goes on to
+// remove or rename that name.
 func (r *recent) found(tid uint32, dir uint64, name string) (a attr.Attr, ok bool) {
 	s := &r.slots[tid%uint32(len(r.slots))]
 	s.Lock()
@@ -86,7 +87,8 @@ func (r *recent) useAttr(tid uint32, ino rfs.InodeID) (a attr.Attr, ok bool) {
 	return s.attr, s.attr.Inode == ino && time.Since(s.at) < recentTime && r.last[uint64(ino)%uint64(len(r.last))].Load() <= s.asked
 }
 
-// dropAttr is called with the thread's other requests: a later GETATTR is not of the same system call.
+// dropAttr discards the thread's saved attributes. Any other request calls it, because a GETATTR after that may belong
+// to a new system call.
 func (r *recent) dropAttr(tid uint32) { r.useAttr(tid, 0) }
 
 // noteChange is called after an inode's attributes changed, before any program is told.

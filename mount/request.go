@@ -35,15 +35,15 @@ type call struct {
 	pid       uint32
 	uid       uint32
 	began     time.Time
-	bytes     int        // of file data that it moved
+	bytes     int        // file data transferred
 	work      trace.Work // has the trace id
-	logged    error      // the fault that the log has with that id
+	logged    error      // the error that was logged with that id
 	interrupt <-chan struct{}
 	anySignal bool // any signal ends it
-	idle      bool // it waits for a change that it watches
+	idle      bool // it waits for an event of a watch, which does not count as load
 	isFlush   bool
-	byRing    bool                    // a program waits for it, but not in the kernel
-	retry     *retry                  // of the thread, paused; or nil
+	byRing    bool                    // it came through a ring, not through FUSE
+	retry     *retry                  // the thread's retry, whose clock this call has paused; or nil
 	owner     uint64                  // the process's number as an owner of locks; 0: not known
 	waits     atomic.Pointer[waiting] // nil until the call first waits or ends
 }
@@ -68,7 +68,8 @@ var neverWaited = func() *waiting {
 	return w
 }()
 
-// begin starts a call. The caller defers its end. A call without interrupt is one that no program waits for: it goes on when the mount ends.
+// begin starts a call, and the caller must defer its end. If interrupt is nil, no program waits for the call, and an
+// unmount does not cancel it.
 func (fs *fileSystem) begin(op string, interrupt <-chan struct{}, h *fuse.InHeader) *call {
 	fs.recent.dropAttr(h.Pid)
 	id, base := fs.trace.Add(1), fs.calls.Any()
@@ -116,7 +117,7 @@ func (c *call) Value(key any) any {
 
 func (c *call) count(now time.Time) { c.countOne(now, c.node, c.bytes) }
 
-// countOne counts a request that has moved some bytes of a node. A call for a batch of reads counts each.
+// countOne adds one request on node id to the usage counters and the trace. A batch of reads calls it for each read.
 func (c *call) countOne(now time.Time, id uint64, bytes int) {
 	took := now.Sub(c.began)
 	if c.anySignal || c.idle {
@@ -141,7 +142,8 @@ func (c *call) countOne(now time.Time, id uint64, bytes int) {
 // watchAfter is the age at which a call begins to watch its caller: most calls have ended by then.
 const watchAfter = 20 * time.Millisecond
 
-// Done says that the call is about to wait: another worker takes the next requests, and a watcher looks after the caller.
+// Done implements context.Context. Being asked for the channel means that the call is about to block. So Done also
+// wakes another worker for the next requests, and starts watching whether the caller gets killed.
 func (c *call) Done() <-chan struct{} {
 	if c.byRing { // it keeps no worker, and its context ends with the program
 		return c.base.Done()

@@ -13,9 +13,9 @@ import (
 	"rfs/mount/internal/pinned"
 )
 
-// A retriever gets references to pages of the kernel's cache. The kernel answers FUSE_NOTIFY_RETRIEVE with a request that
-// carries the pages. read(2) would copy them, but splice(2) puts the pages themselves into a pipe. Any worker may get that
-// request, so all workers read through the pipe while one is awaited.
+// A retriever gets references to pages in the kernel's cache. The kernel answers FUSE_NOTIFY_RETRIEVE with a request
+// that carries the pages. read(2) would copy them, but splice(2) puts the pages themselves into a pipe. Any worker may
+// receive that request, so all workers read through the pipe while a retrieval is pending.
 //
 // The kernel splices nothing unless the longest request would fit into the pipe. With a smaller pipe the retriever only
 // counts pages, and ownFiles get the references.
@@ -23,8 +23,8 @@ type retriever struct {
 	// maxPages is how many pages fit into the pipe beside a header. The kernel would fail a request with more, and each
 	// part of a writev(2) counts as a page, however short it is.
 	maxPages int
-	fits     bool       // no request has more
-	copies   *copies    // hears of each request before a later retrieval returns; nil from Linux 6.16 on
+	fits     bool       // every request fits into the pipe
+	copies   *copies    // sees each request before a later retrieval returns; nil from Linux 6.16 on
 	turn     sync.Mutex // is held for the whole of a retrieval
 
 	gate   sync.RWMutex // workers hold it for reading while they read a request
@@ -136,7 +136,8 @@ func (r *retriever) next(device int, b []byte) (int, error) {
 	return int(n), err
 }
 
-// deliver passes the pages in the pipe on. They have as many bytes as spare, into which it reads those that find no room.
+// deliver moves len(spare) bytes of retrieved pages to the requester's pipe. It drains whatever does not fit into
+// spare, so that its own pipe ends up empty.
 func (r *retriever) deliver(spare []byte) {
 	want := r.wanted
 	defer close(want.done)

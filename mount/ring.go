@@ -17,7 +17,8 @@ import (
 	"rfs/mount/internal/hub"
 )
 
-// rings carries out the reads and writes that programs send past the kernel (package hub), and keeps the kernel's view of their files right:
+// rings serves the reads and writes that programs send through shared memory instead of FUSE (package hub). It keeps
+// the kernel's view of their files coherent:
 //
 //	the kernel may have dirty pages    the program is told to use the system call
 //	the page cache would be faster     the same, for a program that is in a hurry
@@ -71,7 +72,8 @@ func (rs *rings) ioctl(c *call, in *fuse.IoctlIn, request, answer []byte) (resul
 	if err != nil {
 		return 0, err
 	}
-	// A close without FLUSH would not end the binding. And a write could come after the end of a lock that only the kernel knows of (fence).
+	// Refuse a handle without FLUSH, whose close would not end the binding. Refuse a writer with local locks, too: the
+	// mount does not see the unlock, so it cannot fence pending writes.
 	if f.noFlush || rs.fs.opts.LocalLocks && f.access != unix.O_RDONLY {
 		return 0, syscall.EOPNOTSUPP
 	}
@@ -93,7 +95,8 @@ func (rs *rings) begin(ctx context.Context, op string, by hub.Program, f *file) 
 	return &call{base: ctx, fs: rs.fs, op: op, node: uint64(f.Inode()), pid: by.PID, uid: by.UID, began: time.Now(), work: trace.Work{ID: rs.fs.trace.Add(1)}, byRing: true}
 }
 
-// refusal returns the result of a request that the file's mode of opening forbids, or that has to go through the kernel; else 0.
+// refusal returns the code with which a ring request must be rejected, or 0. A request is rejected if the open mode
+// forbids it, or if it has to go through the kernel.
 func (f *file) refusal(op *hub.Op, access uint32) int64 {
 	switch {
 	case f.access != access && f.access != unix.O_RDWR:
@@ -114,7 +117,7 @@ func (rs *rings) Write(ctx context.Context, by hub.Program, op *hub.Op) {
 	}
 	c := rs.begin(ctx, "write", by, f)
 	result := rs.write(c, f, op.Bytes, op.Offset)
-	if result != ring.Privileged { // else it counts when it comes through the kernel
+	if result != ring.Privileged { // otherwise it is counted when the program retries through FUSE
 		c.end()
 	}
 	op.Done(result)
@@ -136,7 +139,8 @@ func (rs *rings) write(c *call, f *file, p []byte, off int64) int64 {
 	if last != (tail{}) {
 		rs.fs.pages.dropAll(f.Inode(), off, int64(n))
 	}
-	// Mappings and sendfile(2) end at the kernel's size, without a question. Only a byte in its page cache raises that.
+	// Mappings and sendfile(2) stop at the kernel's cached size without asking the mount. Storing a byte into the page
+	// cache is the only way to raise it.
 	rs.fs.sizes.store(c.node, off+int64(n)-1, p[n-1])
 	rs.fs.pages.dropAll(f.Inode(), off, int64(n))
 	return int64(n) // the program hears of an error when it writes the rest
@@ -144,7 +148,7 @@ func (rs *rings) write(c *call, f *file, p []byte, off int64) int64 {
 
 var errPrivileged = errors.New("the file has set-ID bits or capabilities")
 
-// refusePrivileged returns errPrivileged if that is true of the call's file.
+// refusePrivileged returns errPrivileged if the call's file has set-ID bits or capabilities.
 func (rs *rings) refusePrivileged(c *call) error {
 	if _, err := rs.fs.c.Getxattr(c, node(c.node), capName); !errors.Is(err, rfs.ErrNoAttr) {
 		return cmp.Or(err, errPrivileged)

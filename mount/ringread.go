@@ -14,7 +14,7 @@ import (
 	"rfs/mount/internal/hub"
 )
 
-// Read tries reads that came together as one batch. Each that the batch leaves gets a goroutine of its own.
+// Read first tries to serve the reads as one batch. Each read that the batch cannot serve gets its own goroutine.
 func (rs *rings) Read(ctx context.Context, by hub.Program, ops []hub.Op) {
 	if len(ops) == 1 {
 		rs.read(ctx, by, &ops[0])

@@ -10,8 +10,9 @@ import (
 // A mount can show one directory of the file system alone, such as the space of a job. The kernel knows its root by the number 1,
 // and all other inodes by what the mount has told it. So it is enough to put the directory's number into requests for inode 1.
 //
-// The kernel resolves ".." by itself, and stops at the root. It opens files by handles (open_by_handle_at(2)) only where it knows their inodes, since the mount does
-// not offer FUSE_EXPORT_SUPPORT.
+// Nothing outside that directory is reachable. The kernel resolves ".." itself and stops at the root.
+// open_by_handle_at(2) works only for inodes that the kernel has cached, because the mount does not offer
+// FUSE_EXPORT_SUPPORT.
 
 // enterRoot changes a request for inode 1 into one for the mount's root.
 func enterRoot(in []byte, root uint64) {

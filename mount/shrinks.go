@@ -12,9 +12,9 @@ import (
 	"rfs/internal/base/pause"
 )
 
-// shrinks tells the kernel of truncations where kernelSize cannot. A short answer to a READ of pages is then the only way.
-// The kernel ignores the new size if pages were dropped, or another READ was short, since it sent the READ. The program
-// then gets the zeros with which the kernel has filled the pages. So the mount takes three steps:
+// shrinks is the fallback for lowering the kernel's file size when kernelSize cannot. The only remaining way is a
+// short reply to a READ of pages. But the kernel ignores the new size if pages were dropped, or another READ was
+// short, since it sent the request, and the program then reads zeros. So the mount takes three steps:
 //
 //  1. It refuses the READ. That is a read-ahead, whose error no program sees. Drops of the file's pages wait from now on.
 //  2. The kernel asks again for each page that the program needs, one after the other. The mount answers.
@@ -34,10 +34,10 @@ type shrink struct {
 // shrinkTime is how long a program may take to run again after its READ, on a busy node.
 const shrinkTime = 50 * time.Millisecond
 
-// maxShrinkTime bounds the wait of a drop, for which a writer on another client may be waiting.
+// maxShrinkTime limits how long a drop is delayed, because a writer on another client may be waiting for it.
 const maxShrinkTime = time.Second
 
-// refuse notes that a READ fails.
+// refuse records a refused READ (step 1), and schedules the drop of its pages (step 3).
 func (s *shrinks) refuse(read pageSpan, drop func(ino rfs.InodeID, off, n int64)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -58,7 +58,7 @@ func (s *shrinks) refuse(read pageSpan, drop func(ino rfs.InodeID, off, n int64)
 	x.timer.Reset(shrinkTime)
 }
 
-// refusals returns how many of a file's READs were refused whose pages are not dropped yet.
+// refusals returns the number of a file's refused READs whose pages have not been dropped yet.
 func (s *shrinks) refusals(ino rfs.InodeID) int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -80,7 +80,8 @@ func (s *shrinks) end(ino rfs.InodeID, x *shrink) []pageSpan {
 	return x.refused
 }
 
-// beginRetry returns nil, unless a READ asks again for refused pages. The caller then calls endRetry.
+// beginRetry returns the file's shrink if the READ asks again for refused pages, and nil otherwise. The caller passes
+// a non-nil result to endRetry.
 func (s *shrinks) beginRetry(read pageSpan) *shrink {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -109,7 +110,8 @@ func (s *shrinks) await(ino rfs.InodeID) {
 	}
 }
 
-// tellsOfShrink reports whether the kernel may take the file for longer than an answer of n bytes says. It asks for no page past its size.
+// tellsOfShrink reports whether getting only n of the asked bytes suggests that the kernel's file size is too large. A
+// whole missing page is a sure sign, because the kernel never asks for pages beyond its size.
 func (f *file) tellsOfShrink(n, asked int) bool {
 	return asked-n >= unix.Getpagesize() || n < asked && (f.LastShrink() != f.toldShrink.Load() || f.Size() < f.toldSize.Load())
 }

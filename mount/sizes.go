@@ -13,42 +13,45 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// lseek(2) with SEEK_END, and a read past the end through the page cache, send a GETATTR and then use the size in the kernel's inode. The kernel
-// ignores an answer if it has taken another one for that inode meanwhile, though that may be the older. So a stat by a second thread could hide
-// what another client has added. Where that may have happened, the mount also stores the file's last byte into the page cache, which
-// always raises the size.
+// lseek(2) with SEEK_END, and a cached read beyond the end of the file, send a GETATTR and then use the size in the
+// kernel's inode. The kernel ignores the reply if it has applied another one for that inode meanwhile, even an older
+// one. So a concurrent stat could hide what another client has appended. When that may have happened, the mount also
+// stores the file's last byte into the page cache, which always raises the size.
 
 // sizes has the sizes that the kernel was told last, by inode number.
 type sizes struct {
 	store func(ino uint64, off int64, b byte) // device.store
 	files [1 << sizeBits]toldSize
-	// mapped has the files into whose pages a program may store, until the kernel forgets them. Nothing must overwrite those pages.
+	// mapped is the set of files that may have writable mappings, until the kernel forgets them. The mount must not
+	// store into their pages.
 	mapped sync.Map
 }
 
-// sizeBits gives sizes room for 4 096 files. One that is pushed out by another is not protected until its next change.
+// sizeBits makes the table hold 4 096 files. A file that a collision evicts is not protected until its size changes
+// again.
 const sizeBits = 12
 
 type toldSize struct {
 	mu sync.Mutex
 	toldFile
 
-	storing sync.RWMutex // shared during a store of a last byte; taken alone to raise cuts
+	storing sync.RWMutex // held shared by storeLast, and exclusively to increment cuts
 	cuts    atomic.Int32 // truncations on this node that are under way
 }
 
 type toldFile struct {
 	ino     rfs.InodeID
 	size    int64
-	pid     uint32    // that asked last
-	crowded time.Time // when it took over from another thread, or pages were dropped
+	pid     uint32    // thread that asked last
+	crowded time.Time // when the asking thread last changed, or pages were dropped
 	unsure  bool      // the file has grown, and the kernel may not know
 }
 
-// crowdTime bounds how long a thread may take to hand an answer to the kernel's inode.
+// crowdTime is the longest that a thread is assumed to take to apply a reply to the kernel's inode.
 const crowdTime = time.Second
 
-// place returns where the entry of a file is, if it has one. Clients take their inode numbers in blocks of 1 024, so these are spread.
+// place returns the table entry that an inode hashes to, which may belong to another file. The hash spreads the blocks
+// of 1 024 inode numbers that clients allocate.
 func (s *sizes) place(ino rfs.InodeID) *toldSize {
 	return &s.files[uint64(ino)*0x9e3779b97f4a7c15>>(64-sizeBits)]
 }
@@ -100,7 +103,7 @@ func (s *sizes) noteAppend(ino rfs.InodeID, end int64) {
 	}
 }
 
-// tell notes an answer, and reports whether the kernel may keep a smaller size all the same.
+// tell records the size in a reply. It reports whether the kernel might ignore the reply and keep a smaller size.
 func (s *sizes) tell(a *attr.Attr, pid uint32) (unsure bool) {
 	if !a.IsRegular() {
 		return false
@@ -117,13 +120,14 @@ func (s *sizes) tell(a *attr.Attr, pid uint32) (unsure bool) {
 	return !mapped
 }
 
-// noteMapped notes that the kernel reads pages of a file through a handle that can store into them.
+// noteMapped records that a file may have a writable mapping.
 func (s *sizes) noteMapped(ino rfs.InodeID) { s.mapped.LoadOrStore(ino, nil) }
 
 // forget notes that the kernel has dropped an inode, with its pages.
 func (s *sizes) forget(ino rfs.InodeID) { s.mapped.Delete(ino) }
 
-// beginCut precedes a truncation on this node, which gives the kernel the size by itself. endCut follows it.
+// beginCut suspends storeLast during a local truncation, from which the kernel learns the size anyway. The caller must
+// call endCut afterwards.
 func (s *sizes) beginCut(ino rfs.InodeID) *toldSize {
 	t := s.place(ino)
 	t.storing.Lock()
@@ -164,7 +168,8 @@ func (fs *fileSystem) raiseSize(ctx context.Context, a *attr.Attr) error {
 	if !fs.sizes.storeLast(a.Inode, off, last[0], f.Size) {
 		return f.Close(ctx)
 	}
-	fs.pages.drop(uint64(a.Inode), off, 1) // the byte may be old by now, and the kernel may take it for the whole page
+	// Drop the page again: the byte may be stale by now, and the kernel may consider the whole page valid.
+	fs.pages.drop(uint64(a.Inode), off, 1)
 	t := fs.sizes.of(a.Inode)
 	t.unsure = t.unsure && t.size != a.Size
 	t.mu.Unlock()

@@ -25,15 +25,16 @@ type retries struct {
 
 // A retry is the time in which a thread may be walking its path for the second time.
 type retry struct {
-	moving atomic.Uint64 // the node that the thread's last LOOKUP may have made the kernel move, or 0
+	moving atomic.Uint64 // the directory node that the thread's last LOOKUP may have moved, or 0
 
 	mu       sync.Mutex    // guards all below
-	until    time.Duration // since the process began
+	until    time.Duration // deadline, measured from the start of this process
 	requests int           // of the thread, under way
 	expiry   *time.Timer
 }
 
-// retryTime is how long a thread stays in retries, besides the time for which it waits, and how long lookupAndKeep keeps a file open for one.
+// retryTime is how long a thread stays in retries, not counting the time that it spends waiting. lookupAndKeep holds a
+// file open for the same time.
 const retryTime = time.Second
 
 // retryTick is how often the mount looks whether such a thread waits in the kernel. It may wait there for the lock of a directory, behind the slow requests of others.
@@ -49,7 +50,8 @@ func (r *retries) of(tid uint32) *retry {
 
 func (r *retries) has(tid uint32) bool { return r.of(tid) != nil }
 
-// add notes a thread that gets ESTALE. With a node it gets it from the kernel, and only if that cannot move the node.
+// add records that a thread is about to get ESTALE. If moving is not 0, the ESTALE comes from the kernel itself, and
+// only if it fails to move that directory node.
 func (r *retries) add(tid uint32, moving uint64) {
 	x := &retry{until: time.Since(started) + retryTime}
 	x.moving.Store(moving)
@@ -89,7 +91,8 @@ func (r *retries) end(tid uint32) {
 	}
 }
 
-// moved is called with each LOOKUP and GETATTR. It reports whether the request is for the node of add, and the first one since.
+// moved is called for each LOOKUP and GETATTR. It reports whether this is the thread's first one since add, and is for
+// the moving node. That shows that the kernel has moved the dentry.
 func (r *retries) moved(tid uint32, id uint64) bool {
 	x := r.of(tid)
 	if x == nil || x.moving.Swap(0) != id || id == 0 {
@@ -111,7 +114,8 @@ func (r *retries) pause(tid uint32) *retry {
 	return x
 }
 
-// resume starts the clock again. Quick requests use the time up, or a busy thread would stay for long.
+// resume restarts the clock. Only slow requests extend the deadline, or a busy thread would stay in retries for a long
+// time.
 func (x *retry) resume(took time.Duration) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -151,7 +155,7 @@ func (fs *fileSystem) lookupAndKeep(c context.Context, dir rfs.InodeID, name str
 	}
 }
 
-// A foundInode is neither a regular file nor a directory, and was found for a thread that tries again.
+// A foundInode is a symbolic link or special file that lookupAndKeep found for a retrying thread.
 type foundInode struct {
 	attr   attr.Attr
 	target string // of a symbolic link

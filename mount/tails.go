@@ -9,27 +9,29 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// tails keeps zeros out of the reads of a growing file. The kernel fills a file's last page with zeros. If it learned of
-// a larger size while it has that page, a read would return them. A writer has the page dropped before its call
-// returns, but another thread can ask for the size earlier. So the mount notes each last page that may be out of date:
+// tails keeps spurious zeros out of reads of a growing file. The kernel pads a file's last page with zeros. If it
+// learns of a larger size while that page is cached, reads return the padding as data. A writer drops the page before
+// its call returns, but another thread can learn the size sooner. So the mount tracks each last page that may be
+// stale:
 //
 //	a READ of pages reaches the file's end    until it is answered or, if others write the file, its pages are dropped
 //	a write on this node makes it longer      until its pages are dropped
 //
 // A GETATTR with a larger size drops such a page first. The kernel is made to ignore the size in any other answer.
 type tails struct {
-	count atomic.Int32 // of all ends
+	count atomic.Int32 // total number of offsets in ends
 	mu    sync.Mutex
 	ends  map[rfs.InodeID][]int64 // guarded by mu
 }
 
-// A tail is an offset from which on a cached page may have zeros in place of the file's bytes. The zero value is none.
+// A tail is the offset at which the zero padding of a cached page may begin. The zero value means no tail.
 type tail struct {
 	ino rfs.InodeID
 	end int64
 }
 
-// begin notes a read or write up to end, if that is past the file's size and any handle reads through the page cache.
+// begin records the file's current size as a tail, for a read or write that reaches the offset end. It does so only if
+// end is beyond the size, and some handle uses the page cache.
 func (t *tails) begin(f *file, end int64) tail {
 	if f.kept.cached.Load() == 0 {
 		return tail{}
@@ -79,7 +81,8 @@ func (fs *fileSystem) uncovers(a *attr.Attr) (from int64, ok bool) {
 	return from, from < a.Size
 }
 
-// dropTail drops the pages whose zeros the size in a would uncover. If it reports true, the kernel ignores the answer under way.
+// dropTail drops the pages whose padding the size in a would expose, and reports whether there were any. If so, the
+// drop also makes the kernel ignore the pending reply.
 func (fs *fileSystem) dropTail(a *attr.Attr) bool {
 	from, ok := fs.uncovers(a)
 	if ok {
@@ -89,7 +92,8 @@ func (fs *fileSystem) dropTail(a *attr.Attr) bool {
 	return ok
 }
 
-// hideTail is dropTail for a request that must not wait for pages, since the kernel holds locks for it.
+// hideTail makes the kernel ignore the size in a pending reply if it would expose padding. Unlike dropTail it does not
+// wait for pages, so it is safe while the kernel holds locks.
 func (fs *fileSystem) hideTail(a *attr.Attr) {
 	if _, ok := fs.uncovers(a); ok {
 		fs.pages.drop(uint64(a.Inode), -1, 0) // only the attributes

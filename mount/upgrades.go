@@ -10,14 +10,14 @@ import (
 	"rfs/internal/base/pause"
 )
 
-// upgrades are the READs for the page cache that wait until their file is open for writing (client.File.ExpectStores).
-// That open recalls this client's lease, and the recall drops the file's pages. A drop waits for the pages that a READ
-// has locked, so it has to go around these. They have no bytes yet, and get them under the new lease.
-// The same goes for READs that meet the recall for another client.
+// upgrades prevents a deadlock between READs and recalls. A READ for the page cache may have to wait until its file is
+// opened for writing (client.File.ExpectStores). That recalls this client's lease, the recall drops the file's pages,
+// and the drop would wait for the pages that the READ has locked. So drops skip the pages of waiting READs, which are
+// still empty and will be filled under the new lease. The same holds for READs that wait for another client's recall.
 type upgrades struct {
 	mu      sync.Mutex
 	waiting []*pageSpan                   // guarded by mu
-	joined  map[rfs.InodeID]chan struct{} // for drops under way; closed when one more READ waits; guarded by mu
+	joined  map[rfs.InodeID]chan struct{} // closed to restart a drop when another READ waits; guarded by mu
 }
 
 type pageSpan struct {
@@ -25,7 +25,8 @@ type pageSpan struct {
 	off, n int64 // n == 0: up to the end
 }
 
-// await precedes a READ of n bytes for the page cache.
+// await is called before a READ for the page cache. It upgrades the file's O_RDWR handles to writers if that has not
+// happened yet.
 func (u *upgrades) await(ctx context.Context, f *file, off int64, n int) error {
 	opened := f.kept.opened.Load()
 	if f.kept.upgraded.Load() == opened {
@@ -69,7 +70,8 @@ func (u *upgrades) wake(ino rfs.InodeID) {
 	}
 }
 
-// dropAround calls drop for all pages of a file but those of waiting READs. The last of a file's callers calls wake.
+// dropAround calls drop for all pages of a file except those of waiting READs. The last concurrent caller for a file
+// must call wake afterwards, to clean up.
 func (u *upgrades) dropAround(ino rfs.InodeID, drop func(ino rfs.InodeID, off, n int64)) {
 	for {
 		gaps, joined := u.gaps(ino)

@@ -96,8 +96,8 @@ type threadUser struct {
 	until    time.Time
 }
 
-// userTime is how long a thread's user is trusted: the thread may end, and the kernel uses its number again. rootTime is that for root, whose
-// processes become the user of a job after a look at its directory.
+// userTime is how long a thread's user is cached, since thread ids are reused. Root gets the shorter rootTime, because
+// a job's launcher accesses the job's directory as root and then changes its user.
 const userTime, rootTime = 10 * time.Second, 100 * time.Millisecond
 
 // of returns the user for whom the kernel sent a request.
@@ -122,7 +122,7 @@ func (us *threadUsers) of(uid, tid uint32, now time.Time) uint32 {
 	return u.uid
 }
 
-// Counts returns the sums since the beginning. An operation has one for each way that it took.
+// Counts returns the totals so far, by user and operation, and separately for FUSE and rings.
 func (u *Usage) Counts() (out []attr.OpCount) {
 	for uid, u := range u.users.all() {
 		for op, n := range u.ops.all() {
@@ -136,7 +136,7 @@ func (u *Usage) Counts() (out []attr.OpCount) {
 	return out
 }
 
-// measure emits how many bytes took which way.
+// measure emits the bytes read and written through FUSE and through rings.
 func (u *Usage) measure(emit metrics.Emit) {
 	for _, op := range []string{"read", "write"} {
 		var byFUSE, byRing int64
@@ -150,5 +150,6 @@ func (u *Usage) measure(emit metrics.Emit) {
 	}
 }
 
-// Usage returns what the mount did since it began, by user, operation and way. Waits for locks have no time.
+// Usage returns the mount's request counts by user, operation and path (FUSE or ring). Time spent waiting for locks is
+// not counted.
 func (s *Server) Usage() []attr.OpCount { return s.fs.usage.Counts() }

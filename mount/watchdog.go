@@ -16,8 +16,9 @@ import (
 // thread in device.invalidate may wait for a page that only this process could finish, and no signal ends that wait. Then process
 // and programs would stay in state D for good. So another process, the watchdog, aborts the connection when this one dies.
 //
-// The stuck thread keeps pipes and pidfds from reporting the death. The parent-death signal comes all the same, since it
-// is sent when the thread ends that started the watchdog. The watchdog is a shell: that is small, and `killall rfs` misses it.
+// The stuck thread keeps pipes and pidfds from reporting the death. The parent-death signal still works, because it
+// depends only on the thread that started the watchdog. The watchdog is a shell, which is small and is not hit by
+// `killall rfs`.
 //
 // The kernel offers no way without a second process. It ends a connection only when all its devices are closed, and the stuck thread holds
 // one. With a clone (FUSE_DEV_IOC_CLONE) for that thread, the death would end only the requests that were read before it.
@@ -51,7 +52,7 @@ func startWatchdog(conn string) (stop func(), err error) {
 	if err := <-started; err != nil {
 		return nil, err
 	}
-	// The watchdog has to outlive a lack of memory, and the kill of this process's cgroup. Only root may ask for that.
+	// The watchdog must survive the OOM killer, and a kill of this process's cgroup. Only root can arrange that.
 	leaveCgroups(cmd.Process.Pid)
 	if host.OwnProc() {
 		_ = os.WriteFile("/proc/"+strconv.Itoa(cmd.Process.Pid)+"/oom_score_adj", []byte("-1000"), 0)
@@ -62,14 +63,15 @@ func startWatchdog(conn string) (stop func(), err error) {
 	}, nil
 }
 
-// killingHierarchies are the tops of the cgroup hierarchies by which systemd and Slurm find the processes to kill, by their names in /proc/PID/cgroup.
+// killingHierarchies lists the cgroup hierarchies through which systemd and Slurm kill processes. It maps their names
+// in /proc/PID/cgroup to their root directories.
 var killingHierarchies = map[string][]string{
 	"":             {"/sys/fs/cgroup", "/sys/fs/cgroup/unified"},
 	"freezer":      {"/sys/fs/cgroup/freezer"},
 	"name=systemd": {"/sys/fs/cgroup/systemd"},
 }
 
-// leaveCgroups moves a child of this process to the top of these hierarchies, where it may.
+// leaveCgroups moves a child process to the root of each of the killingHierarchies, as far as permissions allow.
 func leaveCgroups(pid int) {
 	text, _ := os.ReadFile("/proc/self/cgroup")
 	for line := range strings.Lines(string(text)) {

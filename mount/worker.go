@@ -13,21 +13,21 @@ import (
 	"rfs/internal/base/invariants"
 )
 
-// A crew is the workers of a device. The client answers most requests from memory, in less time than it takes to wake another
-// worker. So a worker answers one request after the other, and calls the next worker only if
+// A crew holds the workers of a device. The client answers most requests from memory, in less time than it takes to
+// wake another worker. So a worker answers one request after another, and wakes the next worker only if
 //
 //	the request waits        for a target, the metadata service or a lock (call.Done)
 //	the request is long      it has more bytes than a small file
 //	requests keep coming     the worker has found inARow of them without a pause
 //	nobody has read any      for stuckTime, whatever the reason
 //
-// Of the workers that find no request one listens to the device, and the others rest.
+// One idle worker, the listener, waits for the device. The other idle workers sleep.
 type crew struct {
-	listens atomic.Bool   // a worker waits for the device, or was called to
+	listens atomic.Bool   // there is a listener, or one has been woken
 	calls   chan struct{} // wakes a worker that rests
 	resting atomic.Int32
 	taken   atomic.Uint64 // requests so far
-	watched atomic.Bool   // watch is due
+	watched atomic.Bool   // the timer of watch is running
 	ended   chan struct{} // closed when the mount has ended
 
 	mu      sync.Mutex // no worker starts while ended is being closed
@@ -51,7 +51,7 @@ func (d *device) serve(over func()) error {
 	return d.file.Close()
 }
 
-// relieve has a worker listen to the device, unless one does.
+// relieve makes sure that a worker is listening for requests. A handler calls it before it blocks.
 func (d *device) relieve() {
 	if d.listens.Swap(true) {
 		return
@@ -68,7 +68,7 @@ func (d *device) relieve() {
 	}
 }
 
-// work is the life of a worker, which begins as the one that listens. That one also finds out that the mount has ended.
+// work is a worker's main loop. A new worker starts as the listener. The listener also detects the end of the mount.
 func (d *device) work() {
 	w := d.newWorker()
 	for w.await() == nil {
@@ -86,8 +86,8 @@ func (d *device) work() {
 	close(d.ended)
 }
 
-// answerAll answers the worker's request, and further ones while another worker listens. It reports whether this one
-// listens now, which begins with a look for a request.
+// answerAll answers the worker's request, and further pending ones as long as another worker is the listener. It
+// reports whether this worker has become the listener.
 func (w *worker) answerAll() (listens bool) {
 	for d := w.d; w.err == nil; w.read() {
 		d.taken.Add(1)
@@ -101,7 +101,7 @@ func (w *worker) answerAll() (listens bool) {
 	return false
 }
 
-// rest returns true when the worker is called to listen, and false if it is to end.
+// rest puts an idle worker to sleep. It returns true when the worker is woken to listen, and false if it should exit.
 func (d *device) rest() bool {
 	defer d.resting.Add(-1)
 	if d.resting.Add(1) > maxResting {
@@ -115,7 +115,7 @@ func (d *device) rest() bool {
 	}
 }
 
-// watch calls another worker if all are stuck, for as long as none listens.
+// watch wakes another worker if no request is read for stuckTime. It keeps checking as long as there is no listener.
 func (d *device) watch() {
 	if d.watched.Swap(true) {
 		return
@@ -143,13 +143,13 @@ func isClosed(c <-chan struct{}) bool {
 // A worker has the memory for one request at a time.
 type worker struct {
 	d *device
-	// small has a request without payload in its first page. The answer begins at the end of that page, so that its payload
-	// is on whole pages. Longer requests and answers use pooled memory.
+	// small is the buffer for short requests and replies. The request is in its first page. The reply's header is at
+	// the end of that page, so that its payload is page-aligned. Longer requests and replies use pooled memory.
 	small []byte
 	in    []byte
 	large *[largeSize]byte // the memory that in is a part of, or nil
 
-	ready func(fd uintptr) bool // is poll
+	ready func(fd uintptr) bool // w.poll, bound once to avoid allocations
 	err   error                 // of read
 	found int                   // requests without a pause
 
@@ -168,7 +168,7 @@ func (w *worker) await() error {
 		if err := w.d.wait.Read(w.ready); err != nil { // the poller fails when the mount has ended
 			w.read()
 		}
-		// Otherwise another worker was faster, a signal came, or the program has given the request up.
+		// Retry if another worker was faster (EAGAIN), a signal came (EINTR), or the request was aborted (ENOENT).
 		if !errors.Is(w.err, unix.EAGAIN) && !errors.Is(w.err, unix.EINTR) && !errors.Is(w.err, unix.ENOENT) {
 			return w.err
 		}
@@ -203,11 +203,12 @@ func (w *worker) release() {
 	}
 }
 
-// skew is how far into a page the payload of a long answer begins. AMD's Zen 3 copies 16 times slower to an address that lies
-// up to 31 bytes further into its page than the source, and the large buffers of malloc(3) begin 16 bytes into one.
+// skew is the page offset of the payload in a long reply. AMD's Zen 3 copies 16 times slower if the destination's page
+// offset is 1 to 31 bytes above the source's. A page-aligned payload would hit that case, because large buffers from
+// malloc(3) start at offset 16.
 const skew = 64
 
-// A middleAnswer has room for a READ of the kernel's read-ahead, of which a hundred may come at once.
+// A middleAnswer is a reply buffer sized for the kernel's read-ahead, which may send a hundred READs at once.
 type middleAnswer [pageSize + smallFile + pageSize]byte
 
 var middleAnswers = invariants.Pool{New: func() any { return new(middleAnswer) }}
@@ -237,7 +238,8 @@ func (w *worker) answer() {
 	invariants.Spoil(w.in)
 	defer invariants.Spoil(out[:n])
 	w.release()
-	if n == 0 || (*fuse.OutHeader)(unsafe.Pointer(&out[0])).Status == -int32(answered) { // the kernel wants no answer, or has it
+	// Some requests need no reply, and some handlers send their own.
+	if n == 0 || (*fuse.OutHeader)(unsafe.Pointer(&out[0])).Status == -int32(answered) {
 		return
 	}
 	if copies != nil {
@@ -253,12 +255,12 @@ func (d *device) send(answer []byte) {
 }
 
 func (d *device) checkAnswer(err error) {
-	if err != nil && !errors.Is(err, unix.ENOENT) { // the program has given it up
+	if err != nil && !errors.Is(err, unix.ENOENT) { // ENOENT: the request was aborted
 		d.log.Error("the kernel refused an answer", "err", err)
 	}
 }
 
-// payloadRoom returns how many bytes of payload the kernel takes in answer to a request.
+// payloadRoom returns the largest payload that the kernel accepts in the reply to a request.
 func payloadRoom(in []byte) uint32 {
 	// The opcodes are those of linux/fuse.h; go-fuse does not export them.
 	const opGetxattr, opListxattr, opReaddir, opIoctl, opReaddirplus = 22, 23, 28, 39, 44

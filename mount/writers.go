@@ -17,11 +17,12 @@ import (
 // cleans up after itself: it ends a transaction, gives a lock up, or drops an old checkpoint. The trash notes that,
 // and the restore of a directory leaves these files out.
 //
-// The tables have a fixed size and no lock, and a new entry replaces the one in its place. A file whose writer is
-// forgotten counts as removed by another program, and so comes back.
+// The tables have a fixed size and no lock, and a collision replaces the older entry. If a file's writer has been
+// forgotten, its removal counts as another program's, so a restore brings it back.
 type writers struct {
 	pairs [1 << writerBits]atomic.Uint64 // hashes of an inode and a process
-	// A shell writes a file and then becomes rm(1) in the same thread, so a removal has a look of its own.
+	// Writes and removals have separate caches, because a shell can write a file and then exec rm(1) under the same
+	// thread id.
 	writing, removing threadProcesses
 }
 
@@ -45,7 +46,8 @@ func (w *writers) remover(c *call, ino rfs.InodeID) (process uint32, own bool) {
 		return at.Load() == hash
 	}
 	p := w.removing.of(c.pid, c.began)
-	// The writes of `git pull > log` are noted under its id, since the first came from the shell.
+	// Check the real process id, too. The writes of `git pull > log` are recorded under it, because the process was
+	// still the shell at its first write.
 	return p.countsAs, p.id != 0 && p.countsAs != subtree.AnyRm && (wrote(p.countsAs) || wrote(p.id))
 }
 
@@ -54,7 +56,7 @@ type threadProcesses [1024]atomic.Pointer[threadProcess]
 
 type threadProcess struct {
 	tid, id  uint32
-	countsAs uint32 // id, unless oneProcess has its program
+	countsAs uint32 // id, or the shared id from oneProcess
 	until    time.Time
 }
 

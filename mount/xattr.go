@@ -12,7 +12,8 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// xattrSpace refuses names of spaces that rfs does not keep. The kernel has checked the permissions.
+// xattrSpace rejects extended attributes in namespaces that rfs does not store. The kernel has already checked
+// permissions.
 func (fs *fileSystem) xattrSpace(name string) error {
 	if isACL(name) && fs.c.Map().Has(placement.Version2) {
 		return nil
@@ -29,8 +30,9 @@ func (fs *fileSystem) xattrSpace(name string) error {
 // in step with the mode.
 func isACL(name string) bool { return strings.HasPrefix(name, "system.posix_acl_") }
 
-// withoutACL remembers inodes whose newest attributes in the kernel say that they have no ACL. The kernel forgets ACLs together with the attributes, and
-// asks again for each step of a path, unless the walking user owns the directory.
+// withoutACL remembers the inodes that had no ACL when their attributes were last sent to the kernel. That saves many
+// queries: the kernel forgets ACLs along with attributes, and asks again for each path component that the user does
+// not own.
 type withoutACL [4096]atomic.Uint64
 
 func (b *withoutACL) slot(ino uint64) *atomic.Uint64 { return &b[ino%uint64(len(b))] }
@@ -62,7 +64,8 @@ func (fs *fileSystem) GetXAttr(cancel <-chan struct{}, h *fuse.InHeader, name st
 	return put(dest, v)
 }
 
-// put copies v to dest, if there is room; the length is asked for with a dest of no bytes.
+// put copies v to dest if it fits, and returns the length of v in any case. A caller that wants only the length passes
+// an empty dest.
 func put(dest, v []byte) (uint32, fuse.Status) {
 	if len(dest) < len(v) {
 		return uint32(len(v)), fuse.ERANGE

@@ -6,7 +6,8 @@ import (
 	"rfs/client"
 )
 
-// TryReads is client.FS.TryReads. It does not wait for the next session either.
+// TryReads is client.FS.TryReads. If the session is lost, it reports all reads as not done instead of waiting for the
+// next one.
 func (fs *FS) TryReads(ctx context.Context, n int, read func(i int) (f *File, p []byte, off int64), done func(i, got int, ok bool)) {
 	lost, _ := fs.term.Load().try(ctx, func(ctx context.Context, c *client.FS) error {
 		c.TryReads(ctx, n, func(i int) (*client.File, []byte, int64) {

@@ -10,8 +10,9 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// change is do for a change of a directory or of attributes. If the session was lost during the change, the service may have carried it
-// out. The repetition then fails with twice, which is not passed on: the caller might take it for another program's doing.
+// change is like do, for an operation that changes a directory or attributes. If the session is lost midway, the first
+// attempt may have taken effect, and the retry then fails with the error twice, such as rfs.ErrExist. change reports
+// that as a lost session, so that the caller does not blame another program.
 func (fs *FS) change(ctx context.Context, at rfs.InodeID, twice error, f func(context.Context, *client.FS) error) error {
 	repeated, heard := false, fs.heard.Load()
 	return fs.do(ctx, func(ctx context.Context, c *client.FS) error {
@@ -47,8 +48,9 @@ func (fs *FS) reportLoss(id rfs.InodeID) error {
 	return lost("the last changes of %v may be lost", id)
 }
 
-// afterLoss returns an error for the first change after changes were lost, wherever these were, and for all changes that began before that one
-// had failed. Else a program could remove its old checkpoint though the new one is gone. heard is FS.heard when the change began.
+// afterLoss fails the first change, in any directory, after a session has lost changes. It also fails all changes that
+// were already in progress then. Otherwise a program could remove its old checkpoint although the new one is gone.
+// heard is the value of FS.heard when the change began.
 func (fs *FS) afterLoss(heard uint64) error {
 	losses := fs.losses.Load()
 	if losses == heard {
@@ -101,7 +103,8 @@ func (fs *FS) SyncDir(ctx context.Context, dir rfs.InodeID) error {
 	return fs.change(ctx, dir, nil, func(ctx context.Context, c *client.FS) error { return c.SyncDir(ctx, dir) })
 }
 
-// SyncFiles is client.FS.SyncFiles. It does not speak for bytes that an earlier session has lost: the next SyncDir of their directories does.
+// SyncFiles is client.FS.SyncFiles. It does not report data that an earlier session has lost; the next SyncDir of the
+// files' directories does.
 func (fs *FS) SyncFiles(ctx context.Context, files []rfs.InodeID) error {
 	return fs.do(ctx, func(ctx context.Context, c *client.FS) error { return c.SyncFiles(ctx, files) })
 }

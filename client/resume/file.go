@@ -69,7 +69,7 @@ func (f *File) Close(ctx context.Context) error {
 		flushed = f.Flush(ctx) // unlike the close, this can be repeated
 	}
 	closed, err := f.close(ctx)
-	if err != nil { // the caller does not wait for the next session, which may have opened the file already
+	if err != nil { // the caller gave up, but the next session may already have reopened the file
 		go f.closeLate()
 	}
 	return errors.Join(flushed, closed, err)
@@ -82,7 +82,7 @@ func (f *File) closeLate() {
 	}
 }
 
-// close returns the error of the handle's close, or why no session came in which to close it.
+// close closes the handle, and returns the outcome in closed. err is set if no session was available to do so.
 func (f *File) close(ctx context.Context) (closed, err error) {
 	err = f.fs.do(ctx, func(ctx context.Context, _ *client.FS) error {
 		f.fs.remove(f)
@@ -129,15 +129,15 @@ func use[T any](ctx context.Context, f *File, call func(context.Context, *client
 	return v, err
 }
 
-// Append is client.File.Append. If the session ends meanwhile, the next one appends the rest of p. It does so only if
-// the file ends where this call left it: else more bytes of p, or bytes of another writer, may be there already.
+// Append is client.File.Append. If the session ends midway, the next session appends the rest of p, but only if the
+// file still ends where this call left it. Otherwise it may already contain more of p, or another writer's bytes.
 func (f *File) Append(ctx context.Context, p []byte) (off int64, n int, err error) {
 	end := int64(-1) // of the file after the last attempt
 	err = f.do(ctx, func(ctx context.Context, h *client.File) error {
 		if end >= 0 && h.Size() != end {
 			return lost("an append to %v may have taken effect", h.Inode())
 		}
-		if h.Shared() { // others make the file longer, so it is better to wait before the append than in it
+		if h.Shared() { // others append too, so a retry would fail: wait out an outage before starting
 			if err := h.Confirm(ctx); err != nil {
 				return err
 			}
@@ -149,7 +149,7 @@ func (f *File) Append(ctx context.Context, p []byte) (off int64, n int, err erro
 		if n == 0 {
 			off = at
 		} else if more > 0 && at != end {
-			n = 0 // a caller that got a count would pass over the error
+			n = 0 // a caller would take a count for a short write, and ignore the error
 			return lost("another writer came between two parts of an append to %v", h.Inode())
 		}
 		if n += more; n > 0 {

@@ -11,7 +11,7 @@ import (
 	"rfs/raftmeta/locks"
 )
 
-// An owner has locks of one kind.
+// An owner identifies the holder of either flock(2) or fcntl(2) locks.
 type owner struct {
 	number uint64
 	flock  bool
@@ -24,7 +24,8 @@ func (f *File) Lock(ctx context.Context, spec attr.LockSpec, wait bool) error {
 	return f.fs.lock(ctx, f.of.id, f, spec, wait)
 }
 
-// Lock is client.FS.Lock, for the release of locks. A lock that is taken through no handle can be lost unnoticed.
+// Lock is client.FS.Lock, and is meant for unlocking. Use File.Lock to take a lock: without a handle, its loss could
+// not be reported.
 func (fs *FS) Lock(ctx context.Context, id rfs.InodeID, spec attr.LockSpec, wait bool) error {
 	return fs.lock(ctx, id, nil, spec, wait)
 }

@@ -17,7 +17,7 @@ import (
 	"rfs/raftmeta/locks"
 )
 
-// The way in which a file is taken back:
+// A new session reclaims each file in these steps:
 //
 //	reopen      each handle. Other clients give their caches up, as for any open
 //	relock      each lock, without waiting
@@ -34,7 +34,8 @@ type openFile struct {
 	claim    *claim      // nil once the file is taken back; set under FS.mu
 }
 
-// A claim is what a lost session had of a file. It stands until a later session has taken all of it back.
+// A claim holds what a lost session left unfinished in a file. It is kept until a later session has reclaimed the
+// file.
 type claim struct {
 	session rfs.SessionID
 	client.Remains
@@ -71,8 +72,8 @@ func (fs *FS) openFiles() []*openFile {
 	return slices.Collect(maps.Values(fs.files))
 }
 
-// collect takes the claims out of a client whose session is lost, and retires it. No call is under way until the next term, so that
-// the handles stay the same.
+// collect saves the unwritten data of a client whose session is lost, as claims, and retires the client. No calls run
+// until the next term, so the set of handles cannot change.
 func (fs *FS) collect(old *client.FS) {
 	for _, of := range fs.openFiles() {
 		cl := &claim{session: old.Session(), done: make(chan struct{})}
@@ -84,7 +85,7 @@ func (fs *FS) collect(old *client.FS) {
 			cl.Unwritten, cl.End = append(cl.Unwritten, left.Unwritten...), max(cl.End, left.End)
 		}
 		for _, f := range of.handles {
-			_ = f.handle.Load().Close(old.Context()) // it frees memory, and says only that the session is lost
+			_ = f.handle.Load().Close(old.Context()) // frees memory; the error only says that the session is lost
 		}
 		fs.mu.Lock()
 		of.claim = cmp.Or(of.claim, cl)
@@ -101,10 +102,10 @@ func (fs *FS) collect(old *client.FS) {
 	}
 }
 
-// reclaims is how many files a client takes back at a time.
+// reclaims is how many files are reclaimed concurrently.
 const reclaims = 16
 
-// reclaimAll takes all files back. It fails only if ctx has ended or the new session is lost, too.
+// reclaimAll reclaims all open files. It fails only if ctx has ended or the new session is lost, too.
 func (fs *FS) reclaimAll(ctx context.Context, c *client.FS) error {
 	call := &pause.Either{First: ctx, Second: c.Context()}
 	defer call.End()
@@ -120,7 +121,7 @@ func (fs *FS) reclaimAll(ctx context.Context, c *client.FS) error {
 	})
 }
 
-// cutShort reports whether err says nothing about a file.
+// cutShort reports whether err comes from a cancellation or another lost session, rather than from the file.
 func cutShort(ctx context.Context, err error) bool {
 	return err != nil && (ctx.Err() != nil || errors.Is(err, rfs.ErrSessionLost))
 }
@@ -163,7 +164,7 @@ func (fs *FS) reclaim(ctx context.Context, c *client.FS, of *openFile) error {
 			return err
 		}
 	}
-	// Bytes that were written under a lock need that lock.
+	// Unwritten bytes may depend on a lock, so they are discarded if any lock was lost.
 	return of.restore(ctx, c, spared&attr.UseWrite != 0 && len(refused) == 0)
 }
 
@@ -213,7 +214,8 @@ func (of *openFile) restore(ctx context.Context, c *client.FS, untouched bool) e
 	return nil
 }
 
-// rewrite puts the unwritten bytes into the new client's buffers. It does not wait for the targets: one that is away would hold all files up.
+// rewrite puts the unwritten bytes into the new client's buffers. It does not wait for the targets, because one
+// unreachable target would hold up all files.
 func (of *openFile) rewrite(ctx context.Context, c *client.FS) error {
 	i := slices.IndexFunc(of.handles, func(f *File) bool { return f.writes() && f.err() == nil })
 	if i < 0 {
@@ -225,16 +227,18 @@ func (of *openFile) rewrite(ctx context.Context, c *client.FS) error {
 			return err
 		}
 	}
-	if h.Size() < of.claim.End { // the service has asked the targets for the size, and the open has waited for that
+	if h.Size() < of.claim.End { // the size is current: the open waited until the targets had reported it
 		return errors.New("the targets lack the end of the file")
 	}
 	return nil
 }
 
-// recallTime bounds how long a recall waits for a file to be taken back, which may itself have to wait for the recall.
+// recallTime limits how long a recall waits for a file to be reclaimed, because reclaiming may in turn be waiting for
+// the recall.
 const recallTime = 2 * time.Second
 
-// recalled lets the unwritten bytes of a file go first, since they are older than those of the client that is about to use it.
+// recalled handles a recall. It first waits for the file to be reclaimed, so that its unwritten bytes cannot overwrite
+// the newer ones of the other client.
 func (fs *FS) recalled(id rfs.InodeID) {
 	fs.mu.Lock()
 	var cl *claim

@@ -1,5 +1,5 @@
-// Package resume keeps a client at work across the end of its session, as NFSv4 does after an expired lease. It owns the
-// succession of client.FS, and the list of open files and locks that the next one takes back.
+// Package resume lets a client continue after its session has ended, as NFSv4 does after an expired lease. It replaces
+// the client.FS with a new one, which reclaims the open files and locks.
 //
 //	session lost -> calls under way end, and wait -> new session -> each file is taken back -> the calls are repeated
 //
@@ -42,23 +42,23 @@ type FS struct {
 	stop   context.CancelFunc
 	work   sync.WaitGroup
 
-	losses atomic.Uint64 // sessions that ended with changes that were not reported
-	heard  atomic.Uint64 // losses when a change last failed for them
+	losses atomic.Uint64 // number of sessions that lost changes
+	heard  atomic.Uint64 // the value of losses when afterLoss last returned an error
 
 	mu         sync.Mutex
 	files      map[rfs.InodeID]*openFile
-	unreported map[rfs.InodeID]struct{} // where changes were lost, and no call has heard of it
+	unreported map[rfs.InodeID]struct{} // inodes with lost changes that no caller has been told of
 }
 
-// A term is the time of one session.
+// A term holds the client of one session, and tracks the calls that use it.
 type term struct {
 	c     *client.FS
 	ctx   context.Context // of c
 	wide  *pause.Wide     // ctx for calls
-	calls sync.RWMutex    // shared by the calls under way; taken for good when the session is lost
+	calls sync.RWMutex    // held shared by each call; locked for ever once the session is lost
 	left  chan struct{}   // capacity 1: a call has ended since the session was lost
 	over  chan struct{}   // closed when the next term has begun, or err is set
-	err   error           // why none follows
+	err   error           // why there is no next term
 }
 
 func newTerm(c *client.FS) *term {
@@ -81,9 +81,11 @@ func (t *term) awaitCalls() {
 	}
 }
 
-// New takes c over. With renew it replaces c when its session is lost, and nobody else may use c but to close it, after Stop.
-// recall is the function of client.FS.OnRecall. It is also called for each file that is taken back.
-// Without renew it may be nil, and c then keeps the function that it has.
+// New wraps c. If renew is set, c is replaced when its session is lost, and the caller may use c only to close it
+// after Stop.
+//
+// recall is installed with client.FS.OnRecall, and is also called for each reclaimed file. If renew is false, recall
+// may be nil, which leaves c's own function in place.
 func New(c *client.FS, renew bool, recall func(rfs.InodeID), log *slog.Logger) *FS {
 	fs := &FS{log: log, recall: recall, files: map[rfs.InodeID]*openFile{}, unreported: map[rfs.InodeID]struct{}{}}
 	t := newTerm(c)
@@ -151,10 +153,10 @@ func (fs *FS) run(ctx context.Context, t *term) {
 	}
 }
 
-// spread is the time over which clients that come back together ask for their sessions.
+// spread is the longest random delay before a new session, so that clients do not all ask at once after an outage.
 const spread = 500 * time.Millisecond
 
-// succeed returns a successor of old that has taken the files back.
+// succeed returns a client with a new session, which has reclaimed the files of old.
 func (fs *FS) succeed(ctx context.Context, old *client.FS) (*client.FS, error) {
 	for {
 		fs.collect(old)
@@ -166,7 +168,8 @@ func (fs *FS) succeed(ctx context.Context, old *client.FS) (*client.FS, error) {
 		if err := fs.reclaimAll(ctx, c); err == nil {
 			return c, nil
 		}
-		if err := pause.Await(ctx, c.Context().Done()); err != nil { // a target may have told of the next loss before the service
+		// The new session is lost, too. A target may have said so first, so wait until the client knows it.
+		if err := pause.Await(ctx, c.Context().Done()); err != nil {
 			return nil, err
 		}
 		old = c
@@ -188,7 +191,7 @@ func (fs *FS) renew(ctx context.Context, old *client.FS) (*client.FS, error) {
 
 var retryPause = pause.Growing{First: 100 * time.Millisecond, Last: 5 * time.Second}
 
-// persist calls f until the cluster has answered: a soft client gives up by itself.
+// persist retries f while the cluster is unavailable. That is needed because a soft client's calls time out.
 func persist(ctx context.Context, f func() error) error {
 	back := retryPause
 	for {
@@ -200,7 +203,7 @@ func persist(ctx context.Context, f func() error) error {
 	}
 }
 
-// A loss is the error of what a new session does not mend. No call is repeated after it.
+// A loss is an error that a new session cannot repair, so the call is not retried.
 type loss string
 
 func lost(format string, args ...any) error { return loss(fmt.Sprintf(format, args...)) }
@@ -230,7 +233,7 @@ func ask[T any](ctx context.Context, fs *FS, f func(context.Context, *client.FS)
 	return v, err
 }
 
-// try calls f, unless the term has ended. It reports whether the call belongs into the next one.
+// try calls f, unless the term has ended. It reports whether the call must be repeated in the next term.
 func (t *term) try(ctx context.Context, f func(context.Context, *client.FS) error) (again bool, err error) {
 	if !t.enter() {
 		return true, nil
@@ -239,7 +242,8 @@ func (t *term) try(ctx context.Context, f func(context.Context, *client.FS) erro
 	if t.ctx.Err() != nil {
 		return true, nil
 	}
-	call := &pause.Either{First: ctx, Second: t.wide.Any()} // its mark spares the client a context of its own; this is the package's one allocation for a call
+	// The client recognizes this context and derives none of its own. It is this package's only allocation per call.
+	call := &pause.Either{First: ctx, Second: t.wide.Any()}
 	defer call.End()
 	if err = f(call, t.c); err == nil {
 		return false, nil

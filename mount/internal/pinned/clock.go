@@ -10,12 +10,12 @@ import (
 
 const (
 	tickTime   = 50 * time.Millisecond
-	lifeTicks  = 200 // for which a page is watched
-	leastTicks = 3   // the same, if newer pages need its memory. All READs of its first tick have ended by then
+	lifeTicks  = 200 // how many ticks a page is watched
+	leastTicks = 3   // the minimum when memory is short; all READs of the page's first tick have ended by then
 )
 
-// A clock stands still while a READ of the mount is stuck, since that READ may have pinned any page. It counts the READs
-// under way by the tick in which they began.
+// A clock measures the age of watched pages. It stops while a READ of the mount is stuck, because that READ may have
+// pinned any of them. It counts the READs in flight by the tick in which they began.
 type clock struct {
 	turn  atomic.Uint32
 	reads [2]atomic.Int32
@@ -53,8 +53,8 @@ func (w *Watch) run() {
 	}
 }
 
-// tick rescues for programs that make no further request. Most calls are short, so it looks at a shelf after 4, 8, 16 and
-// so on ticks.
+// tick rescues late bytes in the background, for programs that make no further request. Most reads are short, so it
+// checks a shelf at growing intervals: at ages of 4, 8, 16 ticks and so on.
 func (w *Watch) tick() {
 	w.adding.Lock() // afterwards none of these shelves gets another page
 	w.mu.Lock()
@@ -72,11 +72,11 @@ func (w *Watch) tick() {
 	w.sweep(func(s *shelf) bool { return s.watched == 0 || now-s.born >= lifeTicks })
 }
 
-// makeRoom ends the oldest shelves while there are too many. It waits for a young one, though not without end: the READ
-// that stops the clock may itself wait for this WRITE.
+// makeRoom evicts the oldest shelves while there are too many. It waits for a shelf to reach leastTicks, but with a
+// timeout, because the READ that stops the clock may itself be waiting for this WRITE.
 //
-// It comes between a WRITE and its answer. A job that is short of memory waits for pages that are being written, but it
-// is killed if it finds only clean ones that it cannot reclaim.
+// It runs before the WRITE is answered, on purpose. A job that is short of memory waits for pages under write-back,
+// but is killed if it finds only clean pages that cannot be reclaimed.
 func (w *Watch) makeRoom(share int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -96,8 +96,8 @@ func (w *Watch) makeRoom(share int) {
 	}
 }
 
-// surplus returns the oldest shelf if there are too many, or the oldest of a share that is exceeded, or nil. It is never
-// the one that gets new pages. mu is held.
+// surplus returns the shelf to evict, or nil. That is the oldest shelf if there are more than most, or else the oldest
+// one of this share if the share is exceeded. It never returns the shelf being filled. mu is held.
 func surplus(shelves []*shelf, most, share int) (oldest *shelf) {
 	if len(shelves) > most {
 		return shelves[0]
@@ -113,7 +113,7 @@ func surplus(shelves []*shelf, most, share int) (oldest *shelf) {
 	return oldest
 }
 
-// evict ends a shelf before its time.
+// evict checks a shelf's pages one last time, and closes it early.
 func (w *Watch) evict(old *shelf) {
 	w.evicting.Lock()
 	defer w.evicting.Unlock()
@@ -121,7 +121,8 @@ func (w *Watch) evict(old *shelf) {
 	w.sweep(func(s *shelf) bool { return s.watched == 0 || s == old })
 }
 
-// rescueShelf rescues from the loose pages of a shelf, and at the last look from all.
+// rescueShelf rescues late bytes from those pages of a shelf that the kernel may have dropped. If last is set, it
+// checks all pages.
 func (w *Watch) rescueShelf(s *shelf, last bool) {
 	byFile := map[*file][]*page{}
 	w.mu.Lock()
@@ -138,7 +139,7 @@ func (w *Watch) rescueShelf(s *shelf, last bool) {
 	}
 }
 
-// sweep closes some shelves, and forgets their pages.
+// sweep closes the shelves for which isOver returns true, and forgets their pages.
 func (w *Watch) sweep(isOver func(*shelf) bool) {
 	w.adding.Lock()
 	defer w.adding.Unlock()

@@ -22,8 +22,10 @@
 //	read returns             fills the dropped page
 //	loads from the mapping   READ of the page        ->   finds the difference, and writes it first
 //
-// The reason of the drop does not matter, so the mount may drop pages whenever coherence needs it. Before Linux
-// 6.16 the page may be gone when its WRITE comes, so there the Watch also keeps spare references (spares.go).
+// The reason for the drop does not matter, so the mount may drop pages whenever coherence needs it. Before Linux 6.16
+// the page may be gone when its WRITE arrives, so there the Watch also keeps spare references (spares.go).
+//
+// A pipe that holds page references is called a shelf. A watched page is loose if the kernel may have dropped it.
 //
 // # Invariants
 //

@@ -8,11 +8,11 @@ import (
 	"rfs"
 )
 
-// maxCopies bounds how many dropped pages of one offset a READ or a change looks at. Two nodes that share a counter
-// drop its page a thousand times a second. Sync and the clock look at the older ones, too.
+// maxCopies limits how many dropped pages of one offset are checked for a READ or a change. Two nodes that share a
+// counter drop its page a thousand times a second. Sync and tick check the older pages, too.
 const maxCopies = 16
 
-// maxThreads bounds file.synced. A thread that is forgotten looks at all pages again.
+// maxThreads limits the size of file.synced. A thread that is forgotten checks all pages at its next Sync.
 const maxThreads = 1024
 
 // A file has the watched pages of an inode.
@@ -24,18 +24,19 @@ type file struct {
 
 	handle Handle            // rescues write through it
 	writes int               // WRITEs under way
-	queue  []*page           // the oldest first, and so the loose ones. The first one is watched; others may not be
+	queue  []*page           // oldest first, so loose pages come first; queue[0] is always watched
 	at     map[int64][]*page // by offset, the newest last
-	// The kernel drops a whole file without a word, from its start on. So the pages that are not loose are still in its
-	// cache if the first and the lowest of them are. These are the two offsets, or none.
+	// witnesses are two offsets that reveal whether the kernel has silently dropped the whole file, which it does in
+	// ascending order. They belong to the oldest and to the lowest page that is not loose. If both are still cached,
+	// all such pages are. It is nil if all pages are loose.
 	witnesses []int64
 	stale     map[int64][]*change // by offset, the rescued bytes that the kernel's present page may lack
 	added     int                 // pages so far
-	synced    map[uint32]int      // by thread, added at its last Sync
-	lost      error               // of a rescue, until Watch.Lost has reported it
+	synced    map[uint32]int      // by thread, the value of added at its last Sync
+	lost      error               // error of a failed rescue, until Watch.Lost reports it
 }
 
-// A change has the bytes of a page before and after late ones arrived.
+// A change holds the contents of a page before and after late bytes arrived.
 type change struct {
 	page     *page
 	was, now []byte
@@ -122,7 +123,7 @@ func (f *file) prune(off int64) {
 	}
 }
 
-// supersede ends the correction of the bytes [off, end), which get newer values than the rescued ones.
+// supersede stops correct from applying rescued bytes in [off, end), because that range is getting newer data.
 func (f *file) supersede(off, end int64) {
 	for at, changes := range overlapping(f.stale, off, end) {
 		for _, c := range changes {

@@ -44,7 +44,8 @@ func (w *Watch) BeforeFill(ctx context.Context, ino rfs.InodeID, off int64, n in
 
 // refuses reports whether a READ over some watched pages is a read-ahead. mu is held.
 //
-// The READ of a large folio looks like one, and its failure would be the program's. It follows a refused read-ahead.
+// The READ of a large folio looks like a read-ahead, but refusing it would fail the program. It always follows a
+// refused read-ahead, so a second READ of the right size and alignment is let through.
 func (w *Watch) refuses(pages []*page, off int64, n int) bool {
 	if len(pages) == 0 || n <= pageSize {
 		return false
@@ -57,7 +58,7 @@ func (w *Watch) refuses(pages []*page, off int64, n int) bool {
 	return !mayBeFolio
 }
 
-// BeforeRead is called before the bytes [off, end) of a file are read past the page cache.
+// BeforeRead is called before a direct read of the bytes [off, end) of a file.
 func (w *Watch) BeforeRead(ctx context.Context, ino rfs.InodeID, off, end int64) error {
 	return w.rescueRange(ctx, ino, off, end, (*file).within)
 }
@@ -84,8 +85,8 @@ func (w *Watch) rescueRange(ctx context.Context, ino rfs.InodeID, off, end int64
 	return w.rescue(ctx, f, pages)
 }
 
-// Clears says that the kernel may clear the bytes [off, end) of its pages, for a hole or a smaller size. It does so only
-// in the pages at both ends, and drops those between.
+// Clears records that the kernel may zero the bytes [off, end) in its pages, for a punched hole or a truncation. That
+// affects only the pages at the two ends, since the kernel drops those in between.
 func (w *Watch) Clears(ino rfs.InodeID, off, end int64) {
 	w.endSpares(ino, off, 1)
 	w.endSpares(ino, end-1, 1)
@@ -117,11 +118,12 @@ func (w *Watch) Loosen(ino rfs.InodeID) {
 	}
 }
 
-// Sync returns when the file has all bytes that have reached its dropped pages, and its mappings show them. The caller's
-// request must not keep the kernel from writing and dropping pages.
+// Sync writes all late bytes to the file, and makes them visible in its mappings. The caller's request must not block
+// the kernel from writing and dropping pages.
 //
-// A lock names its thread, and others pass 0. The calls of a thread lie between its requests, so it need not look again at
-// the thousands of copies that its earlier locks have left of a page. It still looks at the newest, for asynchronous calls.
+// Lock requests pass their thread id, and others pass 0. A thread's synchronous reads have ended before its next
+// request, so Sync skips the old copies of a page that this thread has already checked, which can be thousands. It
+// always checks the newest copies, for asynchronous reads.
 func (w *Watch) Sync(ctx context.Context, ino rfs.InodeID, thread uint32) error {
 	f := w.find(ino)
 	if f == nil {
@@ -139,8 +141,7 @@ func (w *Watch) Sync(ctx context.Context, ino rfs.InodeID, thread uint32) error 
 	return err
 }
 
-// Lost returns, once, why late bytes of a file could not be written. As with a failed write-back, fsync and close report
-// that, and other requests go on.
+// Lost returns and clears the error of a failed rescue. As with a failed write-back, only fsync and close report it.
 func (w *Watch) Lost(ino rfs.InodeID) (err error) {
 	if f := w.find(ino); f != nil {
 		w.mu.Lock()
@@ -151,13 +152,14 @@ func (w *Watch) Lost(ino rfs.InodeID) (err error) {
 	return err
 }
 
-// rescueLoose rescues from all pages that the kernel may have dropped. It writes the others by itself.
+// rescueLoose rescues late bytes from all pages that the kernel may have dropped. The kernel itself writes back the
+// other pages.
 func (w *Watch) rescueLoose(ctx context.Context, f *file, thread uint32) error {
 	w.mu.Lock()
 	witnesses := slices.Compact(slices.Clone(f.witnesses))
 	w.mu.Unlock()
 	isGone := slices.ContainsFunc(witnesses, func(off int64) bool {
-		n, _ := w.cfg.Retrieve(f.ino, off, 1, nil) // an error leaves the doubt
+		n, _ := w.cfg.Retrieve(f.ino, off, 1, nil) // after an error the page counts as dropped
 		return n == 0
 	})
 	w.mu.Lock()

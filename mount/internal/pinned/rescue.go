@@ -8,8 +8,8 @@ import (
 
 // rescue writes the bytes that have reached some pages of a file since they were last written.
 //
-// The first look takes no lock of the file, since it nearly always finds nothing. A rescue that is under way has not yet
-// updated its pages, so this one waits for it.
+// The first comparison runs without the file's lock, because it nearly always finds nothing. That is safe: a
+// concurrent rescue updates its pages only at the end, so this one sees the same difference and waits for the lock.
 func (w *Watch) rescue(ctx context.Context, f *file, pages []*page) error {
 	var changed []*page
 	if err := w.compareAll(pages, func(p *page, _ []byte) { changed = append(changed, p) }); err != nil || changed == nil {
@@ -45,8 +45,8 @@ func (w *Watch) compareAll(pages []*page, differs func(p *page, now []byte)) (er
 	return err
 }
 
-// compare looks at the first pages, as far as these lie in a row on one shelf, and returns the others. It calls differs
-// for each one that has new bytes. mu is held.
+// compare checks the leading run of pages that are adjacent on one shelf, and returns the remaining pages. It calls
+// differs for each page whose contents have changed. mu is held.
 func (w *Watch) compare(pages []*page, differs func(p *page, now []byte)) (rest []*page, _ error) {
 	for len(pages) > 0 && pages[0].was == nil {
 		pages = pages[1:]
@@ -77,8 +77,8 @@ func (w *Watch) compare(pages []*page, differs func(p *page, now []byte)) (rest 
 	return pages[n:], nil
 }
 
-// writeRun writes the changes of neighbouring pages. Like any store into a mapping, they make the file no longer.
-// order is held.
+// writeRun writes the changes of adjacent pages. Like any store into a mapping, it never extends the file. f.order is
+// held.
 func (w *Watch) writeRun(ctx context.Context, f *file, h Handle, run []*change) error {
 	var now, was []byte
 	for _, c := range run {

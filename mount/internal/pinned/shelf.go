@@ -20,7 +20,7 @@ var pageSize = os.Getpagesize()
 // A Pipe has the descriptors of a pipe that never blocks.
 type Pipe struct{ Out, In int }
 
-// NewPipe returns a pipe with room for size bytes in whole pages.
+// NewPipe returns a pipe that holds size bytes in whole pages.
 func NewPipe(size int) (Pipe, error) {
 	var fds [2]int
 	if err := unix.Pipe2(fds[:], unix.O_CLOEXEC|unix.O_NONBLOCK); err != nil {
@@ -56,9 +56,9 @@ type shelf struct {
 	pages   []*page          // in the order of the pipe, also those that are no longer watched
 	places  []place          // instead of pages, on a shelf of spares
 	size    int              // bytes in the pipe
-	watched int              // of the pages
-	shares  []int            // of the WRITEs that it has pages of
-	copies  *[ShelfSize]byte // the memory of page.was, which another shelf gets after this one
+	watched int              // how many of the pages are still watched
+	shares  []int            // the shares (see Watch.Write) that its pages count against
+	copies  *[ShelfSize]byte // backing memory of page.was; pooled
 }
 
 var shelfCopies = sync.Pool{New: func() any { return new([ShelfSize]byte) }}
@@ -75,7 +75,7 @@ func (s *shelf) noteShare(share int) {
 // duplicates.
 type lens struct {
 	pipe Pipe
-	null int // /dev/null, which takes the duplicates that nobody wants without a copy
+	null int // /dev/null, to discard unwanted duplicates without copying
 	buf  []byte
 }
 

@@ -30,8 +30,8 @@ type spare struct {
 	pos, n int
 }
 
-// KeepSpares takes references to the cached pages of n bytes, up to the first that the kernel lacks, and reports whether
-// it has all. retrieve must return no page whose READ is yet to come. The share is that of Write.
+// KeepSpares takes references to the cached pages in [off, off+n), stopping at the first missing page, and reports
+// whether it got all. retrieve must not return a page whose READ is still to come. For share, see Write.
 func (w *Watch) KeepSpares(ino rfs.InodeID, off int64, n, share int, retrieve Retrieve) bool {
 	w.adding.Lock()
 	defer w.adding.Unlock()
@@ -45,8 +45,8 @@ func (w *Watch) KeepSpares(ino rfs.InodeID, off int64, n, share int, retrieve Re
 	return true
 }
 
-// addSpares retrieves up to n bytes, and reports whether it got any. An error is left for the WRITE to meet. adding and
-// mu are held, but mu is released meanwhile.
+// addSpares retrieves up to n bytes, and reports whether it got any. It ignores errors, since the later WRITE meets
+// and reports them. adding and mu are held; mu is released during the retrieval.
 func (w *Watch) addSpares(ino rfs.InodeID, off int64, n, share int, retrieve Retrieve) bool {
 	s := w.spareShelf(share)
 	if s == nil {
@@ -80,7 +80,8 @@ func (w *Watch) addSpares(ino rfs.InodeID, off int64, n, share int, retrieve Ret
 	return got > 0
 }
 
-// spareShelf returns a shelf with room for a spare, or nil. The oldest spares make way at once. adding and mu are held.
+// spareShelf returns a shelf that can take another spare, or nil. It evicts the oldest spares without waiting. adding
+// and mu are held.
 func (w *Watch) spareShelf(share int) *shelf {
 	sp := &w.spares
 	if w.cfg.Spares == 0 || w.ctx.Err() != nil {
@@ -103,7 +104,7 @@ func (w *Watch) spareShelf(share int) *shelf {
 	return s
 }
 
-// sweep closes some shelves, and forgets their spares.
+// sweep closes the shelves for which isOver returns true, and forgets their spares.
 func (sp *spares) sweep(isOver func(*shelf) bool) {
 	sp.shelves = slices.DeleteFunc(sp.shelves, func(s *shelf) bool {
 		if !isOver(s) {
@@ -127,7 +128,7 @@ func (w *Watch) sweepSpares(isOver func(*shelf) bool) {
 	w.spares.sweep(isOver)
 }
 
-// endSpares forgets the spares that have bytes of a range of n.
+// endSpares forgets the spares that overlap [off, off+n).
 func (w *Watch) endSpares(ino rfs.InodeID, off int64, n int) {
 	if !w.spared.Load() {
 		return
@@ -143,7 +144,7 @@ func (w *Watch) endSpares(ino rfs.InodeID, off int64, n int) {
 	}
 }
 
-// useSpares is Config.Retrieve from the references that the Watch has. adding is held.
+// useSpares works like Config.Retrieve, but takes the pages from the spares instead of the kernel. adding is held.
 func (w *Watch) useSpares(f *file, off int64, n int, to *Pipe) (int, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -30,7 +30,7 @@ type Config struct {
 	Drop func(ino rfs.InodeID, off, n int64)
 	// Wrote reports the bytes that were rescued from the kernel's newest copy of a page.
 	Wrote func(ino rfs.InodeID, off int64, data []byte)
-	// Shelves bounds the memory: each shelf keeps ShelfSize bytes of pages, as many of copies, and two descriptors.
+	// Shelves limits the number of shelves. Each holds ShelfSize bytes of pages, a copy of them, and two descriptors.
 	Shelves int
 	// Spares is how many more shelves KeepSpares may fill. It must be 0 if the kernel can get a page without a READ.
 	Spares int
@@ -40,7 +40,7 @@ type Config struct {
 	Warn func(error)
 }
 
-// A Watch keeps the pages that the kernel has written from mappings. All methods may be called at once.
+// A Watch holds on to the pages that the kernel has written from mappings. It is safe for concurrent use.
 //
 // The lock order is evicting, then file.order, then adding, then mu.
 type Watch struct {
@@ -53,10 +53,10 @@ type Watch struct {
 	count   atomic.Int32
 	spared  atomic.Bool // there have been spares
 
-	evicting sync.Mutex // is held while a shelf ends early, so that only one of the waiting WRITEs looks at it
+	evicting sync.Mutex // held during evict, so that only one waiting WRITE checks the shelf
 	adding   sync.Mutex // is held while a shelf gets pages
 
-	mu      sync.Mutex // guards all below, the shelves, the pages, and the files but for their order
+	mu      sync.Mutex // guards the fields below, and all shelves, pages and files
 	shelves []*shelf   // the oldest first
 	spares  spares
 	lens    *lens // nil while there is no shelf
@@ -65,7 +65,7 @@ type Watch struct {
 	ticking bool
 }
 
-// A page is one page of memory that stood for an offset of a file when the kernel wrote it.
+// A page is a reference to the page of memory that backed an offset of a file when the kernel wrote it.
 type page struct {
 	file   *file
 	off    int64
@@ -79,7 +79,7 @@ type page struct {
 	replaced bool // the kernel has dropped it, and has read the offset into another page
 	buried   bool // its offset has had maxCopies newer pages
 	refused  bool // a read-ahead over it was refused, and no READ has followed
-	// The kernel itself may have cleared the bytes [clearedFrom, clearedTo), so that zeros there are no program's.
+	// The kernel may have zeroed the bytes [clearedFrom, clearedTo) itself, so zeros there are not late bytes.
 	clearedFrom, clearedTo int
 }
 
@@ -89,9 +89,9 @@ func (w *Watch) Start(ctx context.Context, cfg Config) {
 	w.spares.at = map[place]spare{}
 }
 
-// Trust says that the kernel either keeps a page until its WRITE is answered, or retrieves only filled pages. Otherwise
-// Retrieve could return a new page with the bytes of a stranger. So until then a page is watched only if it has the bytes
-// of its WRITE, and only until the next READ of its offset. Spares need no trust.
+// Trust declares that the kernel either keeps a page until its WRITE is answered, or retrieves only filled pages.
+// Other kernels could return a fresh page that still holds unrelated data. So until Trust is called, a page is watched
+// only if it matches its WRITE, and only until the next READ of its offset. This does not apply to spares.
 func (w *Watch) Trust() { w.trusted.Store(true) }
 
 // Trusted reports whether Trust was called.
@@ -110,14 +110,16 @@ func (w *Watch) find(ino rfs.InodeID) *file {
 // Has reports whether pages of a file are watched.
 func (w *Watch) Has(ino rfs.InodeID) bool { return w.find(ino) != nil }
 
-// Write carries out a WRITE of mapped pages by calling write, and watches these pages. It may change data before.
-// With fleeting, the mount is about to drop the pages. A share other than 0 is a tighter limit than Config.Shelves, in bytes,
-// for all WRITEs that name this share. It is at least ShelfSize.
+// Write starts watching the mapped pages of a WRITE, and then calls write to store them. It may first patch rescued
+// bytes into data. fleeting says that the mount is about to drop the pages.
+//
+// A share other than 0 limits the watched bytes of all WRITEs that pass the same value, more tightly than
+// Config.Shelves. It must be at least ShelfSize.
 func (w *Watch) Write(h Handle, data []byte, off int64, share int, fleeting bool, write func() error) error {
 	defer w.makeRoom(share)
 	f := w.enter(h)
 	defer w.leave(f)
-	// A program may have stored over the late bytes of an earlier copy, so these go first.
+	// Rescue the late bytes of earlier copies first, because this WRITE may hold newer values for them.
 	if err := w.rescueRange(w.ctx, f.ino, off, off+int64(len(data)), (*file).replaced); err != nil {
 		w.cfg.Warn(err)
 	}
@@ -201,8 +203,8 @@ func (w *Watch) hold(f *file, data []byte, off int64, share int) (int, error) {
 	return n, err
 }
 
-// retrieve gets the pages of a WRITE from the kernel or from the spares. A kernel that is trusted comes first, since it
-// also tells that the pages are still cached. adding is held.
+// retrieve gets the pages of a WRITE from the kernel or from the spares. A trusted kernel is asked first, because
+// success also shows that the pages are still cached. adding is held.
 func (w *Watch) retrieve(f *file, off int64, n int, to *Pipe, trusted bool) (got int, spared bool, err error) {
 	for _, spared = range [...]bool{!trusted, trusted} {
 		if spared {
@@ -217,7 +219,7 @@ func (w *Watch) retrieve(f *file, off int64, n int, to *Pipe, trusted bool) (got
 	return 0, false, nil
 }
 
-// openShelf returns a shelf of this tick that has room for a page. adding is held.
+// openShelf returns a shelf of the current tick that can take another page. adding is held.
 func (w *Watch) openShelf() (_ *shelf, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -242,8 +244,8 @@ func (w *Watch) openShelf() (_ *shelf, err error) {
 	return s, nil
 }
 
-// Release is called before a handle is closed. If the Watch writes through that one, it asks for another. Without
-// another the file has no mapping that can be stored into, and its watch ends.
+// Release is called before a handle is closed. If rescues write through that handle, Release calls another for a
+// replacement. If there is none, the file has no writable mapping left, and is no longer watched.
 func (w *Watch) Release(ctx context.Context, h Handle, another func() Handle) error {
 	f := w.find(h.Inode())
 	if f == nil {
