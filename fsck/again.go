@@ -27,16 +27,16 @@ type suspect struct {
 	orphan bool      // nothing refers to its object
 	gone   []part    // versions that members lack
 	stuck  stripe.ID // a version of which too few parts are left
-	end    int64     // of its bytes in the file, if that is above the file's size
+	end    int64     // the file offset at which the stripe's bytes end, if that exceeds the file's size
 
-	repairs int // tried
+	repairs int // how many repairs were tried
 }
 
 // maxRepairs is how often the check tries to repair a stripe. Its slot may change meanwhile.
 const maxRepairs = 3
 
-// lookAgain asks the members of a suspect and the metadata service again, some time after the first look. It reports
-// and repairs what still is wrong.
+// lookAgain checks a suspect a second time, after Config.Settle has passed. It asks the members and the metadata
+// service again, and reports and repairs what is still wrong.
 func (c *checker) lookAgain(ctx context.Context, s *suspect) {
 	pause.For(ctx, time.Until(s.at.Add(c.cfg.Settle)))
 	for began := time.Now(); ctx.Err() == nil && !c.isGivenUp(s.ref); {
@@ -57,7 +57,7 @@ func (c *checker) judge(ctx context.Context, s *suspect) error {
 	if !used && err == nil {
 		used, err = c.isShared(ctx, s.Inode, s.bytes(pool))
 	}
-	if used == s.orphan || err != nil { // removed since the first look; or else there is no telling
+	if used == s.orphan || err != nil { // the file has changed since the first check, or its state is unknown
 		return err
 	}
 	h, err := server.AskStripe(ctx, c.ask(m, answerTime), m, pool, sl, s.Stripe)
@@ -84,13 +84,13 @@ func (c *checker) judge(ctx context.Context, s *suspect) error {
 	return err
 }
 
-// bytes returns the bytes of its object that the stripe has.
+// bytes returns the byte range that the stripe covers in its object.
 func (s *suspect) bytes(pool *placement.Pool) attr.Range {
 	size := pool.Layout(0).StripeSize()
 	return attr.Range{From: int64(s.Stripe.Stripe) * size, To: (int64(s.Stripe.Stripe) + 1) * size}
 }
 
-// askOwner returns the attributes of the file whose own object has a number, and whether there still is one.
+// askOwner returns the attributes of the file that owns the object, and whether such a file still exists.
 func (c *checker) askOwner(ctx context.Context, object rfs.InodeID) (attr.Attr, bool, error) {
 	id := object
 	if x := c.names.ownerOf(object); x != nil {
@@ -103,7 +103,7 @@ func (c *checker) askOwner(ctx context.Context, object rfs.InodeID) (attr.Attr, 
 	return a, err == nil && a.Object() == object, err
 }
 
-// found reports damage of some bytes of an object, for each file that has some of them.
+// found records damage to a byte range of an object. It adds one finding for each file that uses the range.
 func (c *checker) found(f Finding, object rfs.InodeID, in attr.Range) {
 	add := func(file rfs.InodeID, off int64) {
 		g := f
@@ -199,8 +199,9 @@ func (c *checker) settle(ctx context.Context, s *suspect, m *placement.Map, gone
 	return nil
 }
 
-// lastByte returns the offset in the file behind the last byte of a stripe that is not zero, or a smaller one than size.
-// A truncation may leave zeros behind the end of a file.
+// lastByte returns the file offset just after the stripe's last nonzero byte. If there is no such byte beyond size,
+// the result is only known not to exceed size. Zeros are ignored because a truncation may leave some beyond the end
+// of a file.
 func (c *checker) lastByte(ctx context.Context, s *suspect, m *placement.Map, h *server.Holding, size int64) (end int64, err error) {
 	pool, sl := s.ref.find(m)
 	l := pool.Layout(0)
@@ -229,8 +230,9 @@ func (c *checker) lastByte(ctx context.Context, s *suspect, m *placement.Map, h 
 	return end, nil
 }
 
-// findEmpty finds files of a part that should have data, and of which no target has any. It leaves them out if a target was not
-// checked. A file that changed since the metadata was read may have got its data later than its size.
+// findEmpty reports the files in the inode range that should have data, but have none on any target. It does nothing
+// if a target could not be checked. It also skips files that have changed since the metadata was read, because their
+// data may have arrived after their size.
 func (c *checker) findEmpty(ctx context.Context, part rfs.InodeRange) {
 	if len(c.unchecked) > 0 {
 		return

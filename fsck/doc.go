@@ -12,12 +12,13 @@
 //	                                                |
 //	                                     findings, repairs, report
 //
-// The backup is consistent in itself, so that what is wrong with names is wrong. The lists of targets come later, and
-// from different moments. What looks wrong there is only a suspect: a write, a deletion or a truncation may be under
-// way. It becomes a finding if the same shard still is wrong when the targets and the metadata leader are asked again.
+// The backup is a consistent snapshot, so any inconsistency in the names is real damage. The targets' lists are taken
+// later, at different moments, so a mismatch there is only a suspect: a write, a deletion or a truncation may be in
+// progress. A suspect becomes a finding if the same shard is still wrong when the targets and the metadata leader are
+// asked again.
 //
-// The inodes and entries are in files without names, mapped into memory, so that the kernel decides how much memory
-// they take: some 90 bytes for each file of the cluster, and as many for each extent or version of one. In a cluster of more than 32 million inodes, the data is listed
-// for that many after the other, so that 2 GB are enough. A check with a state file saves how far it is after every 4 million. Targets are asked for one list at a time, and rest for as long
-// as each took.
+// The inodes and entries are kept in memory-mapped temporary files, which the kernel can page out. They take about 90
+// bytes for each file, extent or version of an extent. The data is checked in batches of 32 million inodes, so that 2
+// GB of memory are enough. With a state file, the check saves its progress after every 4 million. Each target serves
+// one LIST at a time, and then gets a pause as long as that LIST took.
 package fsck

@@ -24,7 +24,8 @@ type Config struct {
 	TempDir string
 	// Repair repairs what was found.
 	Repair bool
-	// State is a file that says how far the check is, so that one that was interrupted goes on. It is gone at the end. Default: none.
+	// State is a file in which the check saves its progress, so that it can resume after an interruption. A finished
+	// check removes the file. Default: none.
 	State string
 	// Settle is the time between the first and the second look at data that seems damaged. Default 5 s.
 	Settle time.Duration
@@ -34,7 +35,7 @@ type Config struct {
 	inMemory int // how many inodes are in memory while the data is listed; tests set fewer than maxInMemory
 }
 
-// maxInMemory inodes take some 2 GB.
+// maxInMemory is the number of inodes that are checked in one batch. They take about 2 GB.
 const maxInMemory = 1 << 25
 
 // Arena is the memory for answers.
@@ -56,12 +57,12 @@ const (
 
 // Result is the result of a check.
 type Result struct {
-	Inodes   int       `json:"inodes"`  // checked
-	Stripes  int64     `json:"stripes"` // checked
+	Inodes   int       `json:"inodes"`  // inodes checked
+	Stripes  int64     `json:"stripes"` // stripes checked
 	Findings []Finding `json:"findings"`
 	// More is how many findings there are beyond these.
 	More int `json:"more"`
-	// Unchecked are the parts that could not be checked, or not whole.
+	// Unchecked lists the targets that could not be checked completely.
 	Unchecked []Unchecked `json:"unchecked"`
 }
 
@@ -85,20 +86,20 @@ func (r *Result) Left() int {
 type checker struct {
 	cfg    Config
 	names  *names
-	before saved // of the check that this one continues
+	before saved // the state of the interrupted check that this one resumes
 	report report
 	lines  transport.Lines
 
 	cmap    atomic.Pointer[placement.Map]
-	stripes atomic.Int64 // checked
+	stripes atomic.Int64 // stripes checked so far
 
 	mu        sync.Mutex // guards all below
 	paces     map[rfs.TargetID]chan time.Time
 	unchecked map[rfs.TargetID]string
-	givenUp   map[slotRef]bool // their members do not answer
+	givenUp   map[slotRef]bool // slots whose members do not answer
 }
 
-// Run checks a cluster. An error means that it could not, or not to the end.
+// Run checks a cluster. An error means that the check could not finish; damage is reported in the Result.
 func Run(ctx context.Context, cfg Config) (*Result, error) {
 	cfg.Settle, cfg.inMemory = cmp.Or(cfg.Settle, 5*time.Second), cmp.Or(cfg.inMemory, maxInMemory)
 	if cfg.Progress == nil {
@@ -159,7 +160,7 @@ func (c *checker) refresh(ctx context.Context) error {
 	return err
 }
 
-// skip notes that a target was not checked, or not whole.
+// skip records that a target was not checked completely.
 func (c *checker) skip(id rfs.TargetID, why string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

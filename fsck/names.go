@@ -22,28 +22,28 @@ import (
 	"rfs/server/stripe"
 )
 
-// An inode is what the check knows of one.
+// An inode is the check's compact record of an inode.
 type inode struct {
 	id     rfs.InodeID
-	pack   rfs.InodeID // that has its bytes; 0: none
-	size   int64       // of a directory: how many entries it says that it has
+	pack   rfs.InodeID // the pack that holds the file's bytes, or 0
+	size   int64       // for a directory, the number of entries that its inode claims
 	holes  int64
 	change uint64
 	nlink  uint32
 	names  uint32 // entries that name it
-	entry  uint32 // the number of one of them, from 1
-	files  uint32 // of a directory: its entries
-	dirs   uint32 // of these, directories
+	entry  uint32 // the index of one of these entries, plus 1
+	files  uint32 // for a directory, the entries that were found in it
+	dirs   uint32 // how many of these are directories
 	flags  uint32 // the type, as in st_mode, and the bits below
 }
 
 const (
-	isOpen    = 1 << iota // or in the trash: it needs no name
+	isOpen    = 1 << iota // open or in the trash, so it needs no name
 	isWritten             // there may be shards of it
 	isCut                 // truncations are under way
 	isSeen                // a target has a shard of it
-	isMoved               // its own object has another number
-	isTrashed             // it says that only the trash has names of it
+	isMoved               // its object's number differs from its inode number
+	isTrashed             // the inode claims that all its names are in the trash
 )
 
 func (n *inode) typ() uint32       { return atomic.LoadUint32(&n.flags) & attr.TypeMask }
@@ -54,19 +54,19 @@ func (n *inode) set(f uint32) {
 	}
 }
 
-// names is the metadata as of one moment.
+// names is a consistent snapshot of the metadata.
 type names struct {
-	inodes  *spill[inode]       // by their numbers
-	entries *spill[state.Entry] // by directory
-	ghosts  *spill[state.Ghost] // by directory
+	inodes  *spill[inode]       // sorted by number
+	entries *spill[state.Entry] // sorted by directory
+	ghosts  *spill[state.Ghost] // sorted by directory
 	index   []rfs.InodeID       // every indexStep-th inode
-	next    rfs.InodeID         // no inode has had this number yet, or a higher one
+	next    rfs.InodeID         // all inode numbers from this one on are still unused
 	counted uint64              // inodes, as the service counts them
-	// unnamed are the numbers without inodes that may have shards, in their order.
+	// unnamed lists, in order, the numbers that have no inode but may rightly have shards: see mayHaveShards.
 	unnamed []rfs.InodeRange
-	// missing are the inodes that do not exist, and that have names.
+	// missing holds the inodes that a directory entry names, but that do not exist.
 	missing map[rfs.InodeID]*remains
-	// origins has the first numbers of the directories that came back from the trash.
+	// origins holds the original inode numbers of directories that were restored from the trash.
 	origins map[rfs.InodeID]rfs.InodeID
 	// packs have the bytes of several files (attr.Place).
 	packs map[rfs.InodeID]*pack
@@ -76,7 +76,7 @@ type names struct {
 // remains is what targets have of a file whose inode does not exist.
 type remains struct {
 	mu     sync.Mutex
-	layout rfs.Layout // K 0: no target has the first stripe
+	layout rfs.Layout // K is 0 if no target has the first stripe
 	size   int64
 	shared bool // extents or a sealed object have bytes of it
 }
@@ -134,7 +134,7 @@ func (n *names) find(id rfs.InodeID) *inode {
 	return &part[at]
 }
 
-// parts divides the numbers of inodes from first on into ranges with so many inodes each.
+// parts splits the inode numbers from first on into ranges, each with the given number of existing inodes.
 func (n *names) parts(first rfs.InodeID, inodes int) (parts []rfs.InodeRange) {
 	for i := n.below(first) + inodes; i < len(n.inodes.all); i += inodes {
 		end := n.inodes.all[i].id
@@ -144,7 +144,7 @@ func (n *names) parts(first rfs.InodeID, inodes int) (parts []rfs.InodeRange) {
 	return append(parts, rfs.InodeRange{First: first, End: math.MaxUint64})
 }
 
-// below returns how many inodes have lower numbers.
+// below returns the number of inodes whose numbers are less than id.
 func (n *names) below(id rfs.InodeID) int {
 	i, _ := slices.BinarySearchFunc(n.inodes.all, id, func(x inode, id rfs.InodeID) int { return cmp.Compare(x.id, id) })
 	return i
@@ -161,7 +161,8 @@ func (n *names) mayHaveShards(id rfs.InodeID) bool {
 	return id >= n.next && !pack || i < len(n.unnamed) && n.unnamed[i].First <= id
 }
 
-// readNames reads the metadata. There can be one backup at a time, so that it waits for one that was broken off.
+// readNames reads the metadata from a backup. The service allows only one backup at a time, so readNames may have to
+// wait until an abandoned one expires.
 func (c *checker) readNames(ctx context.Context) error {
 	for end := time.Now().Add(codec.BackupIdle + 5*time.Second); ; {
 		n, err := newNames(c.cfg.TempDir)
@@ -314,7 +315,7 @@ func (c *checker) checkNames(ctx context.Context) error {
 	return nil
 }
 
-// links returns the right link count of an inode that has a name, or gets one.
+// links returns the link count that the inode should have, assuming that a repair gives a nameless inode a name.
 func (x *inode) links() uint32 {
 	if x.typ() == attr.TypeDir {
 		return x.dirs + 2

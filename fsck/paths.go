@@ -9,7 +9,8 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// findPaths finds the paths of all findings. The metadata service knows the names; the entries say where they are.
+// findPaths fills in the paths of all findings. The check's entries store only a directory and a cookie, so it asks
+// the metadata service for the names.
 func (c *checker) findPaths(ctx context.Context) {
 	known := map[rfs.InodeID]string{rfs.RootInode: "/"}
 	for _, f := range c.report.all {
@@ -28,10 +29,10 @@ func (c *checker) findPaths(ctx context.Context) {
 	}
 }
 
-// wanted stands for the path of a finding in a snapshot until its directory is listed.
+// wanted is a placeholder for the path of a finding in a snapshot, until its directory has been listed.
 const wanted = "?"
 
-// maxDepth bounds the search for a path, because damaged directories may be in each other.
+// maxDepth limits the search for a path, because damaged directories may form a cycle.
 const maxDepth = 10_000
 
 // pathOf returns a path of an inode, or "" if it has none.
@@ -77,7 +78,8 @@ func (c *checker) pathInSnapshot(ctx context.Context, known map[rfs.InodeID]stri
 	return known[id]
 }
 
-// pathAt returns the path of an inode at a place in a directory, or "" if it is not there any more or the directory has no path.
+// pathAt returns the path of the entry at cookie in dir. It returns "" if that entry no longer names id, or if dir
+// has no path.
 func (c *checker) pathAt(ctx context.Context, known map[rfs.InodeID]string, dir rfs.InodeID, cookie uint64, id rfs.InodeID, depth int) string {
 	above := c.pathOf(ctx, known, dir, depth)
 	if above == "" {

@@ -14,9 +14,9 @@ import (
 	"rfs/transport/wire"
 )
 
-// repairInodes repairs what the metadata says wrongly. The check has repaired the data meanwhile. A repair holds only
-// while the inode is as the check found it. So counts come first, because the other repairs change directories. Data is
-// deleted at the end, when everything else is known.
+// repairInodes repairs the metadata; the data was already repaired during the check. A repair applies only if its
+// inode is unchanged since the check. So wrong counts are repaired first, before other repairs change the
+// directories. Orphaned data is deleted last.
 func (c *checker) repairInodes(ctx context.Context) {
 	for _, kinds := range [][]Kind{{WrongLinks, WrongEntries, WrongCount, WrongSize}, {NoName, NoInode, Unreachable}, {Orphan}} {
 		counted := map[rfs.InodeID]error{}

@@ -50,7 +50,7 @@ const (
 type Finding struct {
 	Kind  Kind        `json:"kind"`
 	Path  string      `json:"path,omitempty"`  // missing if there is none, or if the file was removed since
-	Inode rfs.InodeID `json:"inode,omitempty"` // in a snapshot, with its tag
+	Inode rfs.InodeID `json:"inode,omitempty"` // for a file in a snapshot, the number includes the snapshot's tag
 	// Object is the number under which targets keep the data, if the finding is about one of several objects of a file.
 	Object rfs.InodeID `json:"object,omitempty"`
 	// Stripes is how many stripes are damaged, for damage of data. Offset is the least offset in the file.
@@ -62,13 +62,13 @@ type Finding struct {
 	Targets []rfs.TargetID `json:"targets,omitempty"`
 	Have    int64          `json:"have"` // the wrong number
 	Want    int64          `json:"want"` // the right one
-	// Repaired is set if the damage is gone, and Problem says why it is not although that was asked for.
+	// Repaired is true if the damage is gone. If a repair was requested but failed, Problem gives the reason.
 	Repaired bool   `json:"repaired"`
 	Problem  string `json:"problem,omitempty"`
 
 	dir    rfs.InodeID // NoInode: the directory that has the name
-	cookie uint64      // and where
-	change uint64      // of the inode, when it was found wrong
+	cookie uint64      // NoInode: the name's position in that directory
+	change uint64      // the inode's change counter when the damage was found
 }
 
 // String says what is wrong, without the path.

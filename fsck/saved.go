@@ -15,16 +15,16 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// A check with a state file saves how far it is after each part of the inodes. Started again, it reads and checks all names anew, because that is
-// the shorter half, and then goes on with the data.
+// A check with a state file saves its progress after each batch of inodes. When it resumes, it checks all names
+// again, which is the quicker stage, and then continues with the data where it stopped.
 
-// savedPart inodes are a part of a check with a state file. It takes some minutes.
+// savedPart is the number of inodes in a batch if there is a state file. A batch takes a few minutes.
 const savedPart = 1 << 22
 
-// savedVersion is the version of the file. A check does not go on with another one.
+// savedVersion is the format version of the state file. A check refuses to resume from any other version.
 const savedVersion = 1
 
-// maxSaved limits the bytes of the file. It has room for maxFindings with long paths.
+// maxSaved limits the size of the state file. It is enough for maxFindings with long paths.
 const maxSaved = 256 << 20
 
 // saved is what the state file has, in JSON.

@@ -17,30 +17,31 @@ import (
 
 // Clones and snapshots share sealed objects (attr.Shared). What is wrong with a stripe of one is reported for each file that has bytes there.
 
-// shared is the metadata about objects that are not, or not only, those of the inodes with their numbers.
+// shared is the metadata about objects that do not simply belong to the inode with the same number.
 type shared struct {
-	references *spill[reference] // by object; the file whose own it is comes first
-	counts     *spill[count]     // by object
-	sums       *spill[sum]       // by file
-	// lostSharer says that a name has lost an inode with shared data. Any orphan may be the own object of that file.
+	references *spill[reference] // sorted by object, with the owner's reference first
+	counts     *spill[count]     // sorted by object
+	sums       *spill[sum]       // sorted by file
+	// lostSharer is true if a missing inode had shared data. Any orphaned object might then belong to that file.
 	lostSharer bool
 }
 
 type reference struct {
 	state.Reference
-	seen uint32 // 1 in the first of an object: a target has a shard of that
+	seen uint32 // set to 1 in an object's first reference when a target has a shard of it
 }
 
-// isOwner reports whether the object is the own one of a file outside snapshots.
+// isOwner reports whether the reference is from a live file, not one in a snapshot, to the object that it writes to.
 func (r *reference) isOwner() bool { return r.Own && r.Account == 0 }
 
-// A count is what the record of an object says of the references of files, or of those of an account's versions.
+// A count is a reference count from an object's record. It covers either the live files or the snapshots of one
+// account.
 type count struct {
 	object, account rfs.InodeID
 	refs            int64
 }
 
-// A sum has the bytes of an extent of a file, or those that its inode says all of them have.
+// A sum is either the length of one extent of a file, or the total of all extents that the file's inode claims.
 type sum struct {
 	file       rfs.InodeID
 	said, have int64
@@ -70,13 +71,13 @@ func (s *shared) sealShared() error {
 	return err
 }
 
-// between returns the elements of a sorted list with keys from first on, and below end.
+// between returns the elements of a sorted list whose keys are in [first, end).
 func between[T any](all []T, key func(*T) rfs.InodeID, first, end rfs.InodeID) []T {
 	all = all[sort.Search(len(all), func(i int) bool { return key(&all[i]) >= first }):]
 	return all[:sort.Search(len(all), func(i int) bool { return key(&all[i]) >= end })]
 }
 
-// runs yields the parts of a sorted list whose elements have one key.
+// runs splits a sorted list into runs of elements with equal keys.
 func runs[T any](all []T, key func(*T) rfs.InodeID) iter.Seq2[rfs.InodeID, []T] {
 	return func(yield func(rfs.InodeID, []T) bool) {
 		for i, end := 0, 0; i < len(all); i = end {
@@ -102,7 +103,7 @@ func (s *shared) recordOf(object rfs.InodeID) []count {
 	return between(s.counts.all, (*count).key, object, object+1)
 }
 
-// ownerOf returns the inode whose own object has a number, or nil.
+// ownerOf returns the inode that owns the object, or nil.
 func (n *names) ownerOf(object rfs.InodeID) *inode {
 	if x := n.find(object); x != nil && !x.has(isMoved) {
 		return x
@@ -113,7 +114,7 @@ func (n *names) ownerOf(object rfs.InodeID) *inode {
 	return nil
 }
 
-// sharersOf yields the references to some bytes of an object that can be read, but for that of its owner.
+// sharersOf yields the readable references to a byte range of an object, except the owner's.
 func (s *shared) sharersOf(object rfs.InodeID, in attr.Range) iter.Seq[*reference] {
 	return func(yield func(*reference) bool) {
 		all := s.referencesTo(object)
@@ -215,7 +216,8 @@ func (c *checker) isShared(ctx context.Context, object rfs.InodeID, in attr.Rang
 	return false, nil
 }
 
-// stillRefers asks whether a file has an extent of the object where it had the reference. A file in a snapshot has all its bytes in extents.
+// stillRefers asks the metadata service whether the file still has an extent of the object in the range of r. That
+// also works for a file in a snapshot, whose bytes are all in extents.
 func (c *checker) stillRefers(ctx context.Context, r *reference) (bool, error) {
 	for from := r.Off; from < r.End(); {
 		all, upTo, _, err := c.cfg.Meta.Extents(ctx, r.File, from)
@@ -230,7 +232,8 @@ func (c *checker) stillRefers(ctx context.Context, r *reference) (bool, error) {
 	return false, nil
 }
 
-// findEmptyObjects finds the objects of a part of which no target has anything, although a reference to them has no holes.
+// findEmptyObjects reports the objects in the range that have no data on any target, although a reference says that
+// they have no holes.
 func (c *checker) findEmptyObjects(ctx context.Context, part rfs.InodeRange) {
 	for _, all := range runs(between(c.names.references.all, (*reference).key, part.First, part.End), (*reference).key) {
 		for i := 0; i < len(all) && all[0].seen == 0 && ctx.Err() == nil; i++ {

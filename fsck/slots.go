@@ -22,13 +22,14 @@ import (
 const (
 	// maxWorkers is how many slots are checked at the same time.
 	maxWorkers = 32
-	// lookers is how many suspects are looked at again at the same time.
+	// lookers is the number of goroutines that run lookAgain.
 	lookers = 8
-	// answerBytes is the memory for an answer, in bytes.
+	// answerBytes is the size of the buffer for a target's answer.
 	answerBytes = 128 << 10
 	// answerTime bounds a request to a target. A repair may take longer.
 	answerTime, repairTime = 5 * time.Second, 20 * time.Second
-	// silence is how long the check waits for a target that does not answer. The metadata service declares it down before.
+	// silence is how long the check waits for a target that does not answer. It is longer than the metadata service
+	// takes to declare the target down.
 	silence = 45 * time.Second
 )
 
@@ -43,8 +44,8 @@ func (r slotRef) find(m *placement.Map) (*placement.Pool, *placement.Slot) {
 	return p, &p.Slots[r.slot] // pools are not removed, and keep their slots
 }
 
-// checkData compares the lists of all slots with the inodes. Each slot has files of the whole cluster, so that all slots are
-// listed for a part of the inodes before the next: only that part need be in memory.
+// checkData compares the stripes in all slots with the inodes. Any slot may hold any file, so it lists all slots for
+// one range of inodes before it moves to the next range. Only that range has to be in memory.
 func (c *checker) checkData(ctx context.Context) error {
 	m := c.newest()
 	var refs []slotRef
@@ -101,8 +102,8 @@ func (c *checker) checkPart(ctx context.Context, refs []slotRef, part rfs.InodeR
 	}
 }
 
-// checkSlot lists the files of a slot whose inodes are in a part. Where the slot changes or a member goes down, it goes on
-// with the newest map.
+// checkSlot checks the stripes of one slot for a range of inodes. If the slot changes or a member goes down, it
+// continues with the newest map.
 func (c *checker) checkSlot(ctx context.Context, ref slotRef, part rfs.InodeRange, suspects chan<- *suspect) {
 	from := rfs.ShardKey{Inode: part.First}
 	for heard := time.Now(); ctx.Err() == nil; {
@@ -117,8 +118,8 @@ func (c *checker) checkSlot(ctx context.Context, ref slotRef, part rfs.InodeRang
 	}
 }
 
-// tryAgain reports whether work on a slot that ended with err is to be done again. If so, it first pauses and fetches the map.
-// It gives the slot up when its members have been silent for too long since they were last heard.
+// tryAgain reports whether to retry work on a slot that ended with err. If so, it first pauses and fetches the map.
+// It gives up on the slot if too much time has passed since heard, the last answer of its members.
 func (c *checker) tryAgain(ctx context.Context, ref slotRef, heard time.Time, err error) bool {
 	if err == nil {
 		return false
@@ -144,8 +145,8 @@ func (c *checker) isGivenUp(ref slotRef) bool {
 	return c.givenUp[ref]
 }
 
-// listSlot compares the stripes of a slot, from a key on and up to an inode, with the inodes. It moves the key past those that
-// are done.
+// listSlot compares a slot's stripes with the inodes, starting at *from and stopping before the inode end. It
+// advances *from, so that a retry can continue there.
 func (c *checker) listSlot(ctx context.Context, m *placement.Map, ref slotRef, from *rfs.ShardKey, end rfs.InodeID, suspects chan<- *suspect) error {
 	pool, sl := ref.find(m)
 	for i, id := range sl.Members {
@@ -236,7 +237,8 @@ func damageOf(h *server.Holding) (gone []part, stuck stripe.ID) {
 	return gone, p.Result.Stuck
 }
 
-// isComplete reports whether some member knows a version complete. Any other one may be a write that still waits for one of its targets.
+// isComplete reports whether any member has marked the version complete. If none has, its write may still be in
+// progress.
 func isComplete(h *server.Holding, id stripe.ID) bool {
 	return slices.ContainsFunc(slices.Concat(h.Held...), func(v stripe.Version) bool { return v.ID == id && v.State == wire.Complete })
 }
@@ -276,8 +278,9 @@ func shardEnd(vs []stripe.Version, pos uint8) (end uint32) {
 	return end
 }
 
-// paceOf returns the turn to make a list on a target. It is a channel with one value: the time until which the target rests,
-// which is as long as its last list took.
+// paceOf returns the channel that paces the LIST requests to a target. The channel holds one value, and receiving it
+// gives the right to send a LIST. The value is the end of the target's pause, which lasts as long as the previous
+// LIST took.
 func (c *checker) paceOf(id rfs.TargetID) chan time.Time {
 	c.mu.Lock()
 	defer c.mu.Unlock()

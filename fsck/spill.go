@@ -10,8 +10,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A spill is a list that may be larger than the memory. Its file has no name, so that nothing is left of it when the
-// process ends. T has no pointers.
+// A spill is a list in a temporary file, so it may be larger than memory. The file is unlinked, and disappears when
+// the process ends. T must not contain pointers.
 type spill[T any] struct {
 	file *os.File
 	out  *bufio.Writer
@@ -39,7 +39,7 @@ func (s *spill[T]) add(x *T) error {
 	return nil
 }
 
-// seal ends the list and maps it. Changes of its elements need no other call.
+// seal finishes the list and maps it into memory. Its elements can then be changed in place.
 func (s *spill[T]) seal() (err error) {
 	if err = s.out.Flush(); err != nil || s.n == 0 {
 		return err

@@ -34,7 +34,7 @@ func (c *checker) checkGhosts() {
 
 // sumGhosts counts the ghosts at and below the directory of a finding, and their bytes.
 func (n *names) sumGhosts(f *Finding) {
-	seen := map[rfs.InodeID]bool{} // damaged directories may be in each other
+	seen := map[rfs.InodeID]bool{} // damaged directories may form a cycle
 	for dirs := []rfs.InodeID{f.Inode}; len(dirs) > 0; dirs = dirs[1:] {
 		i, _ := slices.BinarySearchFunc(n.ghosts.all, dirs[0], func(g state.Ghost, dir rfs.InodeID) int {
 			return cmp.Compare(g.Dir, dir)

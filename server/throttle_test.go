@@ -12,7 +12,7 @@ import (
 	"rfs/transport/wire"
 )
 
-// A simDisk serves tasks of up to 128 KiB on the channel that is free first.
+// A simDisk serves chunks of up to 128 KiB on the channel that is free first.
 type simDisk struct {
 	free    []time.Duration // when each channel is free
 	latency func(r *rand.Rand) time.Duration

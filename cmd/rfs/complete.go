@@ -15,7 +15,8 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// complete returns the completion of an argument or a flag with names that the cluster knows. It waits 2 s for them, or for --timeout.
+// complete returns a shell completion function that fetches its candidates from the cluster. The function waits for 2
+// s, or for --timeout.
 func (o *options) complete(list func(context.Context, *node.Cluster) []string) cobra.CompletionFunc {
 	return func(c *cobra.Command, _ []string, _ string) ([]string, cobra.ShellCompDirective) {
 		const none = cobra.ShellCompDirectiveNoFileComp
@@ -50,7 +51,7 @@ func jobNames(ctx context.Context, cl *node.Cluster) (names []string) {
 	return names
 }
 
-// inMap returns a list of names from the cluster map, for complete.
+// inMap adapts a function that lists names in the cluster map, for use with complete.
 func inMap(list func(*placement.Map) []string) func(context.Context, *node.Cluster) []string {
 	return func(ctx context.Context, cl *node.Cluster) []string {
 		m, err := cl.Meta.RefreshMap(ctx)

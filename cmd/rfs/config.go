@@ -63,7 +63,7 @@ transport.arena is large enough for the cluster's pools.`,
 			cfg, err := o.client()
 			return answer(o, c, cfg, err, func(w io.Writer, cfg config.Client) {
 				if b, err := toml.Marshal(cfg); err == nil {
-					if cfg.Transport.ArenaGrows { // a file with this key would keep it from growing
+					if cfg.Transport.ArenaGrows { // setting the size in a file would keep the arena from growing
 						b = bytes.Replace(b, []byte("\narena = "), []byte("\n# It grows, since no file sets it.\n#arena = "), 1)
 					}
 					_, _ = w.Write(b)

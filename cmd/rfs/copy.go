@@ -115,7 +115,8 @@ func (f *copyFlags) run(c *cobra.Command, o *options, do func(*transfer.Copier) 
 	})
 }
 
-// connectCopier gives a Copier a client that reports its work to the cluster. With --local a mount does both.
+// connectCopier connects a Copier to the cluster, with a client that reports its load. With --local that is
+// unnecessary, because the copy goes through a mount.
 func (o *options) connectCopier(ctx context.Context, t *transfer.Copier) (end func() error, _ error) {
 	if o.local {
 		return func() error { return nil }, nil

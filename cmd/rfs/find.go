@@ -41,7 +41,8 @@ written have the size of their last fsync or close. Symbolic links are not follo
 The default is the working directory then. Directories that you may not read are named and left out, and the exit code is 1.`,
 		Example: "  rfs find /scratch --user ada --older 30d --size +1G --name '*.tmp'\n  rfs find --local . --type f --older 7d -0 | xargs -0 rm --\n  rfs find -l /jobs/4711 --newer 10m",
 		RunE: func(c *cobra.Command, args []string) error {
-			if older.IsZeroAgo() { // the list often goes to rm
+			// An age of 0 matches every file, and the output is often piped to rm.
+			if older.IsZeroAgo() {
 				return cli.Usage("--older %s would list every file: give an age like 30d, or leave --older out", older.String())
 			}
 			f, err := filter.parse(older, newer)
@@ -92,7 +93,7 @@ func (f *filterFlags) add(c *cobra.Command) {
 	_ = c.RegisterFlagCompletionFunc("type", cobra.FixedCompletions([]string{"f", "d", "l"}, cobra.ShellCompDirectiveNoFileComp)) // the flag exists
 }
 
-// parse returns the filter, for times before older and from newer on.
+// parse returns the filter of the flags. It matches times from newer up to, but not including, older.
 func (f *filterFlags) parse(older, newer when.Moment) (out *metapb.Filter, err error) {
 	out = &metapb.Filter{Before: older.UnixNano(), After: newer.UnixNano()}
 	if out.Uids, out.Gids, err = f.owners.ids(); err != nil {
@@ -159,12 +160,13 @@ func (q *quotaOwners) ids() (uids, gids []uint32, _ error) {
 	return uids, gids, err
 }
 
-// withScopes runs do with the Opener of the command's paths. With patient it waits for the cluster for ever, unless --timeout says otherwise.
+// withScopes calls do with an Opener for the command's paths. If patient is true, it waits for the cluster without a
+// limit, unless --timeout sets one.
 func (o *options) withScopes(c *cobra.Command, patient bool, do func(subtree.Opener) error) error {
 	return o.withScopesAndFiles(c, patient, func(open subtree.Opener, _ *client.FS) error { return do(open) })
 }
 
-// withScopesAndFiles is withScopes that also passes the client. That is nil if the paths are local.
+// withScopesAndFiles is like withScopes, but also passes the client to do. The client is nil if the paths are local.
 func (o *options) withScopesAndFiles(c *cobra.Command, patient bool, do func(subtree.Opener, *client.FS) error) (err error) {
 	if !patient {
 		o.timeout = o.askTimeout()
@@ -177,7 +179,7 @@ func (o *options) withScopesAndFiles(c *cobra.Command, patient bool, do func(sub
 		return err
 	}
 	defer func() { err = errors.Join(err, fs.End()) }()
-	missed := false // a path, and not a snapshot
+	missed := false // set if a path, rather than a snapshot, was not found
 	err = do(func(ctx context.Context, path string, follow bool) (*subtree.Scope, error) {
 		p, err := fs.Scopes()(ctx, path, follow)
 		missed = missed || errors.Is(err, rfs.ErrNotFound)
@@ -189,7 +191,7 @@ func (o *options) withScopesAndFiles(c *cobra.Command, patient bool, do func(sub
 	return err
 }
 
-// A locator finds the place of a path.
+// A locator opens the scope of a path.
 type locator func(open subtree.Opener, ctx context.Context, path string) (*subtree.Scope, error)
 
 func exact(open subtree.Opener, ctx context.Context, path string) (*subtree.Scope, error) { //nolint:revive // as a method of Opener has it
@@ -200,7 +202,8 @@ func followed(open subtree.Opener, ctx context.Context, path string) (*subtree.S
 	return open(ctx, path, true)
 }
 
-// search runs do for the place of each path, also after one has failed. With strict, a directory that the user may not read is named, and is an error.
+// search calls do for the scope of each path, and continues after a failure. If strict is true, it reports each
+// unreadable directory and returns an error for it.
 func (o *options) search(c *cobra.Command, paths []string, strict bool, locate locator, do func(context.Context, *admin.Search, *subtree.Scope) error) error {
 	if len(paths) == 0 {
 		paths = []string{map[bool]string{true: ".", false: "/"}[o.asksMount()]}

@@ -107,7 +107,7 @@ func newJobBroadcastNode() *cobra.Command {
 		Use: "broadcast-node [NAME]", Hidden: true, Short: "Serve as a node of a broadcast, for `rfs job broadcast`", Args: cli.Args(cobra.MaximumNArgs(1)),
 		Example: "  rfs job broadcast-node n1",
 		RunE: func(c *cobra.Command, args []string) error {
-			signal.Ignore(syscall.SIGPIPE) // the agent closes the mount's port when its command is gone
+			signal.Ignore(syscall.SIGPIPE) // survive the command's end, in order to close the mount's port
 			a := broadcast.Agent{Node: agent.NodeName(args)}
 			a.Resolve = func(job, path string) (string, error) { return inSpace(c, job, path) }
 			return a.Serve(c.Context(), c.InOrStdin(), c.OutOrStdout())
@@ -115,7 +115,7 @@ func newJobBroadcastNode() *cobra.Command {
 	}
 }
 
-// inSpace returns the local path of a path that, if it is relative, lies in the space of a job.
+// inSpace returns the local path for path. A relative path starts at the top of the job's space.
 func inSpace(c *cobra.Command, job, path string) (string, error) {
 	if filepath.IsAbs(path) {
 		return path, nil

@@ -23,11 +23,11 @@ of rfs, and the mount shows what your permissions allow. "rfs --help" has the ru
 // mountPoints lists the mounts that commands ask. Tests replace it, so that they leave those of other tests alone.
 var mountPoints = mount.Mounts
 
-// asksMount reports whether a command that a mount can answer asks one, and not the cluster.
+// asksMount reports whether the command should send its requests to a local mount instead of the cluster.
 func (o *options) asksMount() bool { return o.local || o.lacksKey() != nil }
 
-// lacksKey returns why the user has no key: the configuration or its key is missing, or closed to the user. Other faults, and those of
-// what a flag names, are left to the connection, which reports them.
+// lacksKey returns an error if the user has no key, because the configuration or the key file is missing or
+// unreadable. It ignores other problems, and files that a flag names: connecting reports those.
 func (o *options) lacksKey() error {
 	unreadable := func(path string) bool {
 		err := unix.Faccessat(unix.AT_FDCWD, path, unix.R_OK, unix.AT_EACCESS)
@@ -46,7 +46,7 @@ func (o *options) lacksKey() error {
 	return nil
 }
 
-// askMounts prints what ask learns from the mounts of this node, also if it has failed for some paths.
+// askMounts calls ask with the mounts of this node, and prints the results even if some paths have failed.
 func askMounts[T any](o *options, c *cobra.Command, show func(io.Writer, []T), ask func(*admin.Mounts) ([]T, error)) error {
 	var all []T
 	err := o.withMounts(c, o.askTimeout(), func(m *admin.Mounts) (err error) {

@@ -25,7 +25,7 @@ import (
 const locationHelp = `A path is local, and needs no key. NAME:/path is in the cluster whose client configuration is NAME.toml, in $RFS_CLUSTERS, else in
 ~/.config/rfs/clusters or /etc/rfs/clusters. :/path is in the cluster of --config. These need the cluster's key, and no mount.`
 
-// locate returns the locations of some arguments. It connects to their clusters, until end is called.
+// locate converts arguments into locations, and connects to the clusters that they name. Call end to disconnect.
 func (o *options) locate(c *cobra.Command, args []string) (all []access.Location, end func() error, _ error) {
 	clusters, ends := map[string]*access.Cluster{}, []func() error(nil)
 	end = func() (err error) {
@@ -59,7 +59,8 @@ func (o *options) locate(c *cobra.Command, args []string) (all []access.Location
 	return all, end, nil
 }
 
-// openCluster opens a session that outlasts a broken link. It says why, whenever it has to wait for the cluster.
+// openCluster opens a session that survives a broken connection. Whenever it has to wait for the cluster, it prints
+// the reason.
 func (o *options) openCluster(c *cobra.Command, name string) (_ *access.Cluster, end func() error, err error) {
 	if name != "" {
 		o = &options{timeout: o.timeout, verbose: o.verbose}

@@ -63,7 +63,7 @@ mount. They take local paths then, and do what your permissions allow. "hash", "
 			root.AddCommand(c)
 		}
 	}
-	// remote has a command that needs the cluster say why it waits.
+	// remote wraps a command that needs the cluster, so that it prints the reason for a long wait.
 	remote := func(c *cobra.Command) *cobra.Command {
 		explainWaits(c, o.configOf)
 		return c

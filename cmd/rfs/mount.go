@@ -87,7 +87,8 @@ With --job the mount shows only the space of a job (rfs job create), and all tha
 				lists = append(lists, "as_of="+asOf)
 			}
 			opts := strings.Join(lists, ",")
-			if job == "" && c.Flags().Changed("job") { // an unset variable of a script: without a job, all files would be mounted
+			// An empty --job is probably a script's unset variable. Accepting it would mount the whole file system.
+			if job == "" && c.Flags().Changed("job") {
 				return cli.Usage("mount --job: the name of the job is empty")
 			}
 			if mo, err := mount.ParseOptions(mount.Options{}, opts, true); err == nil && mo.Remount {

@@ -48,7 +48,8 @@ uses a port logs whether its link is up.`,
 	return c
 }
 
-// transport returns the settings of a mode. Without a mode it is the configuration's, if there is one.
+// transport returns the transport settings for mode. If mode is empty, it uses the mode of the configuration file, if
+// there is one.
 func (o *options) transport(mode string) (cfg config.Transport, err error) {
 	cfg.GIDIndex = -1
 	if c, err := o.client(); err == nil && (mode == "" || mode == c.Transport.Mode) {

@@ -35,7 +35,7 @@ when the job ends: copy results before, for example with "rfs ondemand stop --st
 	return c
 }
 
-// nameFlag adds the flag that names the cluster, by default as the batch system's job.
+// nameFlag adds --name, whose default is the number of the current batch job.
 func nameFlag(c *cobra.Command, name *string) {
 	c.Flags().StringVar(name, "name", cmp.Or(staging.BatchJob(), "default"), "`NAME` of the cluster, by default the job's number")
 }
@@ -184,7 +184,7 @@ func newOndemandKeep() *cobra.Command {
 		RunE: func(c *cobra.Command, args []string) (err error) {
 			report := mountd.ReadyReporter()
 			defer func() { report(err) }()
-			if err := os.Unsetenv(mountd.ReadyFD); err != nil { // the nodes do not report
+			if err := os.Unsetenv(mountd.ReadyFD); err != nil { // the nodes' processes must not inherit the variable
 				return err
 			}
 			return ondemand.Keep(c.Context(), args[0], func() { report(nil) })

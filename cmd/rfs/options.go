@@ -107,7 +107,7 @@ func (o *options) files(ctx context.Context) (*admin.Files, error) {
 	return fs, err
 }
 
-// jobFiles is files for the space of a job, whose inode it also returns.
+// jobFiles is like files, and also returns the inode of the job's space.
 func (o *options) jobFiles(ctx context.Context, job string) (*admin.Files, rfs.InodeID, error) {
 	cfg, err := o.client()
 	if err != nil {
@@ -136,7 +136,7 @@ func (o *options) print(w io.Writer, v any, show func(w io.Writer)) error {
 	return nil
 }
 
-// answer prints the result of a request that has not failed, as print does.
+// answer returns err if it is not nil, and otherwise prints v as print does.
 func answer[T any](o *options, c *cobra.Command, v T, err error, show func(io.Writer, T)) error {
 	if err != nil {
 		return err
@@ -144,7 +144,7 @@ func answer[T any](o *options, c *cobra.Command, v T, err error, show func(io.Wr
 	return o.print(c.OutOrStdout(), v, func(w io.Writer) { show(w, v) })
 }
 
-// confirm prints a line if a change has not failed.
+// confirm prints a confirmation if err is nil, and returns err.
 func confirm(c *cobra.Command, err error, format string, args ...any) error {
 	if err == nil {
 		fmt.Fprintf(c.OutOrStdout(), format+"\n", args...)
@@ -169,9 +169,9 @@ func (o *options) withCluster(do clusterFunc) func(*cobra.Command, []string) err
 // recallTime bounds a command of withRecalls. It is ten times the default lease of a session.
 const recallTime = 5 * time.Minute
 
-// withRecalls marks a command that may need a directory which a client has. If that client has died, the leader waits
-// for the end of its lease, which is longer than admin.AskTimeout. Without --timeout the command waits, too, while the
-// leader answers that it is at work.
+// withRecalls marks a command that may have to recall a directory from a client. If that client has died, the recall
+// lasts until its lease expires, which is longer than admin.AskTimeout. So unless --timeout is given, the command
+// keeps waiting as long as the leader reports that it is busy with the request.
 func (o *options) withRecalls(c *cobra.Command) *cobra.Command {
 	run := c.RunE
 	c.RunE = func(c *cobra.Command, args []string) error {

@@ -41,7 +41,7 @@ const (
 	spaceOrNode          // a relative path in that space, or an absolute local one
 )
 
-// localUsage is the help of --local, by the highest form among the arguments.
+// localUsage holds the help text of --local. A command uses the text for the highest pathForm among its arguments.
 var localUsage = map[pathForm]string{
 	onNode:      "take paths as local ones, which is the default; :/path begins at the cluster's root",
 	anywhere:    "take paths as local ones, which is the default; :/path begins at the cluster's root",
@@ -54,12 +54,12 @@ var localUsage = map[pathForm]string{
 
 // A pathRule describes the arguments of a command.
 type pathRule struct {
-	first []pathForm // of the first arguments
+	first []pathForm // the forms of the first arguments
 	rest  pathForm
-	last  pathForm // of the last argument, if that differs from the rest
+	last  pathForm // the form of the last argument, if it differs from rest
 	// replaces says that the command removes or replaces files or settings.
 	replaces bool
-	// with has the rules that apply instead when one of these flags is given.
+	// with maps a flag to the rule that replaces this one when the flag is given.
 	with map[string]pathRule
 }
 
@@ -155,7 +155,8 @@ func (o *options) applyPathRules(c *cobra.Command) {
 	}
 }
 
-// readPaths returns the arguments in the forms that the command takes. Afterwards o.local says that these are local.
+// readPaths converts the arguments into the forms that the command expects. Afterwards o.local tells whether they are
+// local paths.
 func (o *options) readPaths(c *cobra.Command, rule pathRule, args []string) ([]string, error) {
 	for flag, other := range rule.with {
 		if c.Flags().Changed(flag) {
@@ -207,7 +208,8 @@ func (r *pathReader) read(arg string, form pathForm) (string, error) {
 	switch {
 	case r.o.local && commandName(r.c) == "rm" && path.Base(arg) == "..": // most shells expand .* to it
 		return "", cli.Usage(`as in rm(1), ".." is refused: give the name of that directory`)
-	case form == keyOrFlag && r.o.local && !strings.HasPrefix(arg, ":/"): // a lost mount must not lead to the node's disk
+	case form == keyOrFlag && r.o.local && !strings.HasPrefix(arg, ":/"):
+		// Check that the path is on rfs. If the mount is gone, the command must not work on the node's own disk.
 		return arg, r.mounts().Check(r.c.Context(), arg)
 	case form == keyOrFlag && r.o.local, form == keyOrMount && r.o.asksMount():
 		form = onNode
@@ -281,7 +283,8 @@ func (r *pathReader) translate(into translation, name string) (string, error) {
 	return into(r.mounts(points...), ctx, r.cluster, name)
 }
 
-// checkRelative refuses a plain path in the cluster, or warns of it, if the user may mean the working directory.
+// checkRelative catches a relative path that the user probably means from the working directory, although it starts
+// at the cluster's root. It either refuses the path or prints a warning.
 func (r *pathReader) checkRelative(arg string) error {
 	if path.IsAbs(arg) || !control.WorksBelowRoot() || r.o.lacksKey() != nil {
 		return nil //nolint:nilerr // without a key the command says that it needs one

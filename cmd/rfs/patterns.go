@@ -35,7 +35,8 @@ func (f *excludeFlags) read(c *cobra.Command, into *exclude.List, tree exclude.T
 	return addPatterns(c, "--exclude", into, f.patterns, tree)
 }
 
-// addPatterns completes a list. It warns of each doubtful pattern, and refuses a grave case if files could be lost by it.
+// addPatterns adds patterns to list. It warns of each pattern that is probably a mistake, and refuses one whose
+// mistake could lose files.
 func addPatterns(c *cobra.Command, flag string, list *exclude.List, patterns []string, tree exclude.Tree) (refused error) {
 	for _, p := range patterns {
 		if err := list.Add(p); err != nil {
@@ -95,7 +96,7 @@ func exemptions(c *cobra.Command, patterns []string, dir string) ([][]byte, erro
 	return stored, nil
 }
 
-// warnOfExemptions names the patterns that spare less in this cluster than their author may think.
+// warnOfExemptions warns of patterns that protect fewer files in this cluster than their author may expect.
 func warnOfExemptions(ctx context.Context, c *cobra.Command, fs *admin.Files, dir string, stored [][]byte) {
 	for _, pattern := range stored {
 		warn := func(why string) { fmt.Fprintf(c.ErrOrStderr(), "rfs: warning: --exempt %q: %s\n", pattern, why) }

@@ -89,7 +89,7 @@ func ifGiven[T any](c *cobra.Command, flag string, value T) *T {
 	return &value
 }
 
-// policies prints the policies of some paths, after a change unless that is nil.
+// policies prints the policies of the paths. If change is not nil, it applies that first.
 func (o *options) policies(c *cobra.Command, paths []string, change *metapb.SetPolicy) error {
 	var all []admin.PathPolicy
 	err := o.search(c, paths, true, followed, func(ctx context.Context, _ *admin.Search, p *subtree.Scope) error {

@@ -41,7 +41,8 @@ func (q *quotaOwners) addFlags(c *cobra.Command) {
 
 func (q *quotaOwners) none() bool { return len(q.users)+len(q.groups) == 0 }
 
-// each runs do for the accounts of the directories, users and groups. Their names are paths, or like "user ada".
+// each calls do for the account of each directory, user and group. The name that it passes is a path, or a text like
+// "user ada".
 func (q *quotaOwners) each(o *options, c *cobra.Command, dirs []string, do func(ctx context.Context, cl *node.Cluster, account rfs.InodeID, name string) error) error {
 	if len(dirs) == 0 && q.none() {
 		return cli.Usage("quota %s: name a directory, or --user or --group", c.Name())

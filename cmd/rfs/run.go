@@ -26,7 +26,8 @@ const preloadLibrary = "librfs-preload.so"
 // The exit codes of env(1) for a command that does not start.
 const exitCannotRun, exitNoCommand = 126, 127
 
-// ignored has the signals that the process was told to ignore, as by nohup(1). main catches them, and exec would then restore their defaults.
+// ignored lists the signals that were ignored when the process started, as under nohup(1). They must be ignored again
+// before exec, because main installs handlers for them, and exec resets handled signals to their defaults.
 var ignored = slices.DeleteFunc([]os.Signal{syscall.SIGHUP, syscall.SIGINT}, func(s os.Signal) bool { return !signal.Ignored(s) })
 
 // The command inherits the state of the thread that calls exec. Only the first thread is sure to have the parent's timer slack and death signal.
@@ -105,7 +106,8 @@ func findPreload(bin string) (string, error) {
 	return "", fmt.Errorf("run: %s is not in %s, nor in lib64 or lib beside it: install the package rfs, or run `make` where there is a C compiler", preloadLibrary, cli.Name(bin))
 }
 
-// addPreload adds the library to a value of LD_PRELOAD, in the place of another copy. It comes last, so that tracers and sanitizers still see each call.
+// addPreload appends the library to a value of LD_PRELOAD, and removes any other copy of it. The library comes last,
+// so that tracers and sanitizers still see each call.
 func addPreload(old, library string) string {
 	all := strings.FieldsFunc(old, func(r rune) bool { return r == ' ' || r == ':' })
 	all = slices.DeleteFunc(all, func(path string) bool { return filepath.Base(path) == preloadLibrary })

@@ -236,7 +236,8 @@ A name that fails does not keep the others from coming back. The command names i
 			}
 			return flags.run(o, c, args, "restored", func(cl *admin.Cloner, path string) (admin.Cloned, error) {
 				r, err := cl.Restore(c.Context(), name, at, path, remove)
-				if name == "" && path == args[0] && len(args) > 1 && cli.ExitCode(err) == cli.ExitNotFound { // the others must not come from another time
+				// Stop here, or the other paths would be restored from a different snapshot than the user meant.
+				if name == "" && path == args[0] && len(args) > 1 && cli.ExitCode(err) == cli.ExitNotFound {
 					err = cli.Usage("%v. Give a NAME or --as-of, not both", admin.Plain(err))
 				}
 				return r, err
@@ -249,7 +250,7 @@ A name that fails does not keep the others from coming back. The command names i
 	return c
 }
 
-// completeAfterDir completes a directory, and then up to some names of its snapshots.
+// completeAfterDir completes the first argument as a directory, and up to names further arguments as its snapshots.
 func (o *options) completeAfterDir(names int) cobra.CompletionFunc {
 	return func(c *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
 		switch {
@@ -262,11 +263,13 @@ func (o *options) completeAfterDir(names int) cobra.CompletionFunc {
 	}
 }
 
-// snapshotNames returns the names of the snapshots that have some paths, for completion. It waits 2 s for them, or for --timeout.
+// snapshotNames returns the names of the snapshots that cover the paths, for shell completion. It waits for 2 s, or
+// for --timeout.
 func (o *options) snapshotNames(c *cobra.Command, paths []string) (names []string) {
 	o.timeout = cmp.Or(o.timeout, 2*time.Second)
 	c.SetErr(io.Discard)
-	_ = o.search(c, paths, false, followed, func(ctx context.Context, _ *admin.Search, p *subtree.Scope) error { // then there are none
+	// After an error there is nothing to complete.
+	_ = o.search(c, paths, false, followed, func(ctx context.Context, _ *admin.Search, p *subtree.Scope) error {
 		s, err := admin.ListSnapshots(ctx, p)
 		names = namesOf(s)
 		return err

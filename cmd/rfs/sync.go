@@ -67,8 +67,8 @@ A name that fails does not keep the others from their changes. The command names
 	return c
 }
 
-// syncArgs checks the arguments. -h asks for the help as in all commands, but not among rsync's flags: `sync -avh` must
-// not end with exit code 0 and no copy.
+// syncArgs checks the arguments. -h alone asks for help, but next to rsync's flags it does not. Otherwise `sync -avh`
+// would print the help and exit with 0, without copying anything.
 func syncArgs(c *cobra.Command, args []string) error {
 	ofRsync := slices.AppendSeq([]string{"compress", "update", "hard-links", "acls", "xattrs", "sparse"}, maps.Keys(rsyncDefaults))
 	if given := c.Flags().Changed; given("human-readable") && (len(args) < 2 || !slices.ContainsFunc(ofRsync, given)) {
@@ -77,7 +77,7 @@ func syncArgs(c *cobra.Command, args []string) error {
 	return cli.Args(cobra.MinimumNArgs(2))(c, args)
 }
 
-// rsyncDefaults has the flags of rsync that ask for what a sync always does.
+// rsyncDefaults lists the rsync flags that are accepted and ignored, because a sync always behaves that way.
 var rsyncDefaults = map[string]string{
 	"archive": "a", "recursive": "r", "perms": "p", "times": "t", "group": "g", "owner": "o", "devices": "D",
 	"progress": "P", "partial": "", "links": "", "specials": "", "numeric-ids": "", "stats": "",
@@ -120,7 +120,7 @@ func (f *syncFlags) run(o *options, c *cobra.Command, args []string) error {
 	return errors.Join(err, o.print(c.OutOrStdout(), r, func(w io.Writer) { r.Show(w, f.DryRun) }))
 }
 
-// readLimits reads --max-delete, and refuses what a sync both ways cannot do.
+// readLimits reads --max-delete, and refuses the flags that a two-way sync does not support.
 func (f *syncFlags) readLimits(c *cobra.Command, args []string) error {
 	if c.Flags().Changed("max-delete") {
 		f.MaxDelete = new(max(f.maxDelete, 0)) // rsync takes -1 for 0

@@ -53,7 +53,8 @@ Otherwise, and with --once or --json, the command prints once. The status page o
 				v, err := admin.AskTop(ctx, cluster, &watch)
 				return answer(o, c, v, err, func(w io.Writer, v overview.Overview) { admin.ShowOverview(w, &v, order, 120) })
 			}
-			live, stop := signal.NotifyContext(c.Context(), syscall.SIGQUIT) // Go would end the process with the terminal raw
+			// Catch SIGQUIT, because Go's default handler would exit and leave the terminal in raw mode.
+			live, stop := signal.NotifyContext(c.Context(), syscall.SIGQUIT)
 			defer stop()
 			screen, err := tcell.NewScreen()
 			if err == nil {

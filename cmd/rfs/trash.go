@@ -65,7 +65,7 @@ func newTrashShow(o *options) *cobra.Command {
 	}
 }
 
-// showSettings prints the settings of each directory, after a step.
+// showSettings calls step for each directory, and then prints the directory's settings.
 func (o *options) showSettings(c *cobra.Command, dirs []string, show func(io.Writer, *metapb.SubtreeReply), step func(context.Context, *subtree.Scope) error) error {
 	all := []admin.Settings{}
 	err := o.search(c, dirs, true, followed, func(ctx context.Context, s *admin.Search, p *subtree.Scope) error {
@@ -121,7 +121,7 @@ func newTrashLs(o *options) *cobra.Command {
 	return c
 }
 
-// listFound lists what find finds for each path. Its sum, and the settings that apply, go to standard error.
+// listFound prints the results of find for each path. The totals and the applicable settings go to standard error.
 func (o *options) listFound(c *cobra.Command, paths []string, list *admin.FileList, locate locator, what string, show func(io.Writer, *metapb.SubtreeReply),
 	find func(context.Context, *admin.Search, *subtree.Scope) ([]subtree.Hit, error),
 ) error {

@@ -15,8 +15,8 @@ import (
 	"rfs/mount"
 )
 
-// explainWaits has c, and the commands below it, print why the metadata service does not answer. find returns the
-// configuration that a command uses.
+// explainWaits makes c and its subcommands print the reason when the metadata service does not answer. find returns
+// the configuration that a command uses.
 func explainWaits(c *cobra.Command, find func(c *cobra.Command, args []string) (config.Client, error)) {
 	for _, sub := range c.Commands() {
 		explainWaits(sub, find)
@@ -27,7 +27,9 @@ func explainWaits(c *cobra.Command, find func(c *cobra.Command, args []string) (
 	}
 	c.RunE = func(c *cobra.Command, args []string) error {
 		cfg, err := find(c, args)
-		if err != nil || os.Getenv(mountd.ReadyFD) != "" { // run reports the error, and a process that mounts in the background explains the wait itself
+		// run reports a configuration error itself. For a mount in the background, the waiting parent explains the
+		// delay.
+		if err != nil || os.Getenv(mountd.ReadyFD) != "" {
 			return run(c, args)
 		}
 		ctx, stop := context.WithCancel(c.Context())

@@ -130,7 +130,8 @@ func (w *watchFlags) run(c *cobra.Command, open subtree.Opener, path string) err
 
 var errTimeUp = errors.New("the time is up")
 
-// endAfter returns a context that ends with errTimeUp after the time, if there is one. It has no deadline, which would shorten each request.
+// endAfter returns a context that is cancelled with errTimeUp after t, unless t is 0. It sets no deadline, because
+// that would shorten the timeout of each request.
 func endAfter(ctx context.Context, t time.Duration) (context.Context, func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	timer := time.AfterFunc(t, func() {

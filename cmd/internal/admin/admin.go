@@ -1,5 +1,5 @@
-// Package admin does what the commands of rfs ask for: it questions and changes a cluster, and prints
-// the answers for people. It knows no flags. Most commands have three parts here:
+// Package admin implements the commands of rfs: it queries and changes a cluster, and prints the results. It does not
+// parse flags. Most commands have three parts here:
 //
 //	AskStatus(cluster) ---> Status ---+--> Status.Show   a table
 //	                                  +--> cli.JSON      with --json: the tags of the type are the format
@@ -68,5 +68,5 @@ func OpenJob(ctx context.Context, cfg config.Client, job string, log *slog.Logge
 	return fs, space.Inode, nil
 }
 
-// IgnoreInterrupt gives End its whole minute after an interrupt, too.
+// IgnoreInterrupt lets End take its full minute even after an interrupt.
 func (f *Files) IgnoreInterrupt() { f.ctx = context.WithoutCancel(f.ctx) }

@@ -20,7 +20,7 @@ import (
 	"rfs/internal/tree/access"
 )
 
-// CacheStatus describes the cache of the mount that has a path.
+// CacheStatus describes the disk cache of the mount that contains Path.
 type CacheStatus struct {
 	Path string `json:"path"`
 	diskcache.Status
@@ -31,7 +31,7 @@ func (m *Mounts) Caches(ctx context.Context, paths []string) ([]CacheStatus, err
 	return m.askCaches(ctx, "cache status", paths, (*control.Handle).Cache)
 }
 
-// DropCaches empties the caches that Caches finds, and returns what they had.
+// DropCaches empties the caches that Caches finds, and returns their status from before.
 func (m *Mounts) DropCaches(ctx context.Context, paths []string) ([]CacheStatus, error) {
 	return m.askCaches(ctx, "cache drop", paths, func(p *control.Handle) (diskcache.Status, error) {
 		s, err := p.Cache()
@@ -60,7 +60,8 @@ func (m *Mounts) askCaches(ctx context.Context, command string, paths []string, 
 		})
 		passed := slices.ContainsFunc([]error{control.ErrNoCache, control.ErrOldMount, control.ErrNotMounted, unix.EACCES, os.ErrNotExist}, func(e error) bool { return errors.Is(failed, e) })
 		switch {
-		case failed == nil && (named || !slices.ContainsFunc(all, func(s CacheStatus) bool { return s.Dir == one[0].Dir && s.Problem == one[0].Problem })): // else a bind mount
+		case failed == nil && (named || !slices.ContainsFunc(all, func(s CacheStatus) bool { return s.Dir == one[0].Dir && s.Problem == one[0].Problem })):
+			// A bind mount shows the same cache again, so list each cache once.
 			all = append(all, one...)
 		case failed != nil && (named || !passed):
 			err = errors.Join(err, fmt.Errorf("%s %w", command, failed))
@@ -111,7 +112,7 @@ type warming struct {
 	avail    map[string]int64 // the bytes that are left of each cache, by its directory
 	walker   reach.Walker
 	steps    []warmStep
-	planned  int64 // their bytes
+	planned  int64 // the bytes of all planned steps
 
 	mu sync.Mutex // guards all below
 	Warmed
@@ -126,8 +127,8 @@ type warmStep struct {
 	off, n     int64
 }
 
-// Warm reads the files at and below some paths into the caches of their mounts, as far as they fit. It has so many requests under way, and goes on
-// after a file that fails. It is an error if a byte is left out.
+// Warm reads the files at and below the paths into the caches of their mounts, as far as they fit. It runs up to jobs
+// requests at a time, and continues after a file fails. It returns an error unless everything was cached.
 func (m *Mounts) Warm(ctx context.Context, paths []string, jobs int, progress *Progress) (Warmed, error) {
 	w := &warming{progress: progress, avail: map[string]int64{}, named: map[string]bool{}}
 	w.walker.Skip = w.skip
@@ -169,7 +170,8 @@ func (w *warming) plan(ctx context.Context, path string) (*control.Handle, error
 		return nil, err
 	}
 	if _, known := w.avail[s.Dir]; !known {
-		w.avail[s.Dir] = s.Size - s.Size/10 // the cache makes room in large steps, which must not take what was just warmed
+		// Leave 10% free: the cache evicts in large steps, which must not hit what was just warmed.
+		w.avail[s.Dir] = s.Size - s.Size/10
 	}
 	w.walker.Visit = func(e reach.Entry) error {
 		if !e.IsDir {
@@ -216,13 +218,13 @@ func (w *warming) note(s warmStep, kept int64, err error) {
 	w.Cached += kept
 }
 
-// The verdict counts the bytes of these files.
+// These errors do not count as failures of a file. Warm's final error reports the missing bytes instead.
 var (
 	errNoSpace = errors.New("it does not fit")
 	errNotKept = errors.New("it is being written, or the cache has not kept it")
 )
 
-// skip names a path of which something is left out, once.
+// skip reports that a path was not cached completely. It reports each path only once.
 func (w *warming) skip(path string, why error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -22,7 +22,7 @@ import (
 	"rfs/transfer"
 )
 
-// A Search runs the scans of a command, and shows how far they are.
+// A Search runs the scans of a command, and shows their progress.
 type Search struct {
 	Counter *Counter
 	// Closed is called for each directory that the user may not read.
@@ -52,13 +52,14 @@ func (s *Search) collect(ctx context.Context, p *subtree.Scope, op *metapb.Scan)
 	return all, err
 }
 
-// Find lists the names at and below a place that pass a filter, as it finds them.
+// Find prints the names in a scope that pass the scan's filter, as soon as it finds them.
 func (s *Search) Find(ctx context.Context, p *subtree.Scope, op *metapb.Scan, out *FileList) error {
 	op.Attrs = out.Long || out.JSON
 	return s.scan(ctx, p, op, func(h subtree.Hit) error { return out.Add(foundFile(p, h)) }, nil)
 }
 
-// PathText is a path in JSON, whose strings cannot have all that a name can.
+// PathText is a path in JSON output. A file name may contain bytes that a JSON string cannot, so such a path is also
+// given in base64.
 type PathText struct {
 	Path  string `json:"path"`
 	Bytes []byte `json:"path_base64,omitempty"` // if the path is not UTF-8
@@ -82,9 +83,9 @@ type FoundFile struct {
 	Size    int64       `json:"size"`
 	Mtime   time.Time   `json:"mtime"`
 	Used    time.Time   `json:"used"`             // last read or changed
-	Removed time.Time   `json:"removed,omitzero"` // in the trash
-	Purged  bool        `json:"purged,omitempty"` // by the purge
-	Due     time.Time   `json:"due,omitzero"`     // for the purge
+	Removed time.Time   `json:"removed,omitzero"` // when it went into the trash
+	Purged  bool        `json:"purged,omitempty"` // the purge removed it, not a user
+	Due     time.Time   `json:"due,omitzero"`     // when the purge will remove it
 }
 
 func foundFile(p *subtree.Scope, h subtree.Hit) *FoundFile {
@@ -102,7 +103,8 @@ func foundFile(p *subtree.Scope, h subtree.Hit) *FoundFile {
 	return f
 }
 
-// A FileList prints files as they come, so that a million need no memory. With JSON they make an array, one on each line.
+// A FileList prints files as they arrive, so that a long list takes no memory. Its JSON output is an array with one
+// file on each line.
 type FileList struct {
 	Out              io.Writer
 	Long, Zero, JSON bool
@@ -162,20 +164,21 @@ func (l *FileList) End() error {
 	return l.w.Flush()
 }
 
-// A Share is the part of a tree that belongs to a user, or has an age.
+// A Share is one row of `rfs du --by`: the files of a tree that belong to one user or one age group.
 type Share struct {
 	Path string  `json:"path"`
 	User string  `json:"user,omitempty"`
 	UID  *uint32 `json:"uid,omitempty"`
 	Age  string  `json:"age,omitempty"`
-	Days *int    `json:"least_days,omitempty"` // since the last use
+	Days *int    `json:"least_days,omitempty"` // the age group's minimum of days since the last use
 	attr.Quota
 }
 
 // ageDays are the limits between the ages of `rfs du --by age`.
 var ageDays = []int{0, 1, 7, 30, 90, 365}
 
-// Shares adds up the files at and below a place by their ages, or else by their users. The oldest or the largest come last.
+// Shares adds up the files in a scope by age if byAge is true, and otherwise by user. The oldest or largest group
+// comes last.
 func (s *Search) Shares(ctx context.Context, p *subtree.Scope, byAge bool) (all []Share, _ error) {
 	by := &metapb.Sums{}
 	for _, days := range ageDays[1:] {

@@ -8,17 +8,20 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// A job gets advice once its clients have moved wasteFactor times the bytes that it needed, and leastWaste bytes more.
+// `rfs job show` gives advice if a job's clients have moved wasteFactor times the bytes that it needed, and the
+// excess is at least leastWaste bytes.
 const wasteFactor, leastWaste = 4, 16 << 20
 
-// refetchFactor takes the place of wasteFactor for bytes that are read more than once, as most jobs do with some.
+// refetchFactor replaces wasteFactor for repeated reads. It is higher because most jobs read some data more than
+// once.
 const refetchFactor = 10
 
 func exceeds(moved, needed, factor int64) bool {
 	return needed > 0 && moved/needed >= factor && moved-needed >= leastWaste
 }
 
-// flowLines describes the bytes that a job has used and moved. Where it moved far more, they say what to change.
+// flowLines returns lines of text that compare the bytes a job has used with those moved for it. If far more were
+// moved, the lines include advice.
 func flowLines(j *attr.JobSpace) []string {
 	f := j.Flow
 	if f == (attr.Flow{}) {

@@ -142,14 +142,14 @@ func (r *FsckReport) Err() error {
 	return cli.WithCode(errors.New("fsck: "+strings.Join(parts, "; ")), code)
 }
 
-// stages shows how far the check is, with a bar for each of its stages, if the output is a terminal.
+// stages shows a progress bar for each stage of the check, if the output is a terminal.
 type stages struct {
 	mu   sync.Mutex
 	bars *mpb.Progress // nil: no terminal
 	bar  *mpb.Bar
 	now  fsck.Stage
 
-	metadata int64 // its approximate size in bytes
+	metadata int64 // the approximate size of the metadata in bytes
 }
 
 func (s *stages) show(now fsck.Stage, done, total int64) {

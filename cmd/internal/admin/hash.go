@@ -70,7 +70,7 @@ func (h *Hasher) Diff(ctx context.Context, a, b access.Location) (Compared, erro
 	})
 }
 
-// Show prints the differences. With zero it prints their paths alone.
+// Show prints the differences. If zero is true, it prints only their paths, each followed by a zero byte.
 func (c *Compared) Show(w io.Writer, zero bool) {
 	var names []string
 	for _, d := range c.Differences {

@@ -26,11 +26,12 @@ import (
 // go on after a path that fails, and return the answers of the others with the errors.
 type Mounts struct {
 	Points  []string
-	Timeout time.Duration // for each answer of a mount
-	Notes   io.Writer     // for what is missing from an answer
+	Timeout time.Duration // how long to wait for each answer of a mount
+	Notes   io.Writer     // receives warnings about incomplete answers
 }
 
-// askAt returns what ask learns at the place of a path. It gives up when ctx ends or the mount is silent.
+// askAt opens a path on its mount, and returns the result of ask for it. It gives up when ctx ends or the mount stops
+// answering.
 func askAt[T any](ctx context.Context, m *Mounts, path string, follow bool, ask func(*control.Handle) (T, error)) (T, error) {
 	answer, err := access.WhileAnswered(ctx, m.Timeout, func(c *control.Client) (none T, _ error) {
 		p, err := c.Open(path, follow)
@@ -62,8 +63,9 @@ func askEach[T any](ctx context.Context, m *Mounts, command string, paths []stri
 	return all, errors.Join(errs...)
 }
 
-// askAll asks all mounts that the user may open at once, and the working directory if that is on one. The mount of the working directory
-// comes first in the answer. A mount that fails is named. It is an error if none answers.
+// askAll calls ask in parallel for every mount that the user may open, and for the working directory if it is on a
+// mount. The working directory's results come first. Mounts that fail are reported, but askAll returns an error only
+// if all fail.
 func askAll[T any](ctx context.Context, m *Mounts, ask func(*control.Handle) ([]T, error)) ([]T, error) {
 	paths := slices.Clone(m.Points)
 	cwd, _ := unix.Getwd()
@@ -129,7 +131,8 @@ func (m *Mounts) Sizes(ctx context.Context, paths []string) ([]TreeSize, error) 
 	return sums, err
 }
 
-// Quotas returns the quotas of some accounts, or all that the user sees if there is none. The account 0 stands for those that apply at the path in names.
+// Quotas returns the quotas of the given accounts or, if none is given, all quotas that the user can see. If
+// accounts[i] is 0, it stands for the quotas that apply at the path names[i].
 func (m *Mounts) Quotas(ctx context.Context, names []string, accounts []rfs.InodeID) (lines []QuotaLine, err error) {
 	var all []control.Quota
 	if len(names) == 0 {

@@ -13,7 +13,7 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// MakeDir makes a directory, and with parents those above it.
+// MakeDir makes a directory. If parents is true, it also makes missing parents, like mkdir -p.
 func MakeDir(ctx context.Context, at access.Location, parents bool) error {
 	if parents && isDir(ctx, at) {
 		return nil
@@ -37,7 +37,7 @@ func MakeDir(ctx context.Context, at access.Location, parents bool) error {
 	}
 	defer v.Close()
 	err = v.Mknod(ctx, name, attr.MknodSpec{Mode: attr.TypeDir | mode})
-	if parents && isDir(ctx, at) { // also if another process was quicker
+	if parents && isDir(ctx, at) { // another process may have made it first
 		return nil
 	}
 	return err
@@ -65,7 +65,7 @@ func MakeDirInPool(ctx context.Context, fs *Files, p string, parents bool, pool 
 	return fs.Cluster.Meta.SetPool(ctx, a.Inode, mp.ID)
 }
 
-// Remove removes a file, or with recursive a directory and all below it. It enters no other mount.
+// Remove removes a file or, if recursive is true, a directory tree. It does not cross mount points.
 func Remove(ctx context.Context, at access.Location, recursive bool) (err error) {
 	if _, name := at.Split(); at.Cluster != nil {
 		at.Path = path.Clean("/" + at.Path)

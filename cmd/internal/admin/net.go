@@ -52,8 +52,8 @@ func ShowPorts(w io.Writer, ports []discover.Port) {
 // Route is the network route to a peer, with its RDMA path if it has one.
 type Route struct {
 	discover.Route
-	RDMA  *discover.Path  `json:"rdma"`              // of the first rail
-	Rails []discover.Path `json:"rails,omitempty"`   // of all, if there are several
+	RDMA  *discover.Path  `json:"rdma"`              // the path of the first rail
+	Rails []discover.Path `json:"rails,omitempty"`   // the paths of all rails, if there are several
 	Why   string          `json:"why_not,omitempty"` // the reason why RDMA is nil, or why a rail is missing
 }
 

@@ -49,7 +49,7 @@ type OndemandState struct {
 	Config string            `json:"config"`
 	Nodes  map[string]string `json:"nodes"` // "up" or "down"
 
-	names []string // of the nodes, as they were given
+	names []string // the node names, as the user gave them
 	up    int
 }
 

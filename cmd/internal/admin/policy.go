@@ -9,7 +9,7 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// A Policy has all of the admin's bounds that apply to an account. A bound of 0 is none.
+// A Policy holds the admin's limits for an account. A value of 0 means no limit.
 type Policy struct {
 	Interval      float64 `json:"snapshot_interval_seconds"`
 	Snapshots     uint32  `json:"max_snapshots"`
@@ -56,5 +56,5 @@ func (p PathPolicy) Show(w io.Writer) {
 	t.Render()
 }
 
-// inDays is Days for seconds.
+// inDays is like Days, but takes seconds.
 func inDays(seconds float64) string { return Days(int64(seconds * float64(time.Second))) }

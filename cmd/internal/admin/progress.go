@@ -16,7 +16,7 @@ import (
 // Progress shows one bar for a whole command if the output is a terminal.
 type Progress struct {
 	out         io.Writer
-	things      string // that are counted
+	things      string // the name of what is counted, such as "files"
 	bars        *mpb.Progress
 	bar         *mpb.Bar
 	files, done atomic.Int64
@@ -75,12 +75,12 @@ func (p *Progress) Moved(files int, bytes int64) {
 // Skipped names a file that is not copied, and says what kind it is.
 func (p *Progress) Skipped(path, kind string) { p.Printf("%s is %s: not copied", cli.Name(path), kind) }
 
-// PassedOver says that a name is neither copied nor removed.
+// PassedOver prints that a path is neither copied nor removed, and why.
 func (p *Progress) PassedOver(path, why string) {
 	p.Printf("%s is %s: passed over", cli.Name(path), why)
 }
 
-// Dropped says that copies lack an extended attribute.
+// Dropped prints that the destination does not support an extended attribute.
 func (p *Progress) Dropped(path, attribute string) {
 	p.Printf("the destination does not take the attribute %s: %s and others are copied without it", cli.Name(attribute), cli.Name(path))
 }
@@ -134,7 +134,7 @@ func NewCounter(out io.Writer, things string, quiet bool) *Counter {
 	return c
 }
 
-// Begin counts other things from 0, up to a total if that is known.
+// Begin resets the Counter to count other things. total is their number, if that is known.
 func (c *Counter) Begin(things string, total int64) {
 	if c.bars == nil {
 		return
@@ -166,7 +166,7 @@ func (c *Counter) End() {
 	*c = Counter{}
 }
 
-// A tally is a Counter of names and bytes, which may still be counted after its end.
+// A tally is a Counter of names and bytes. It is safe to add to it after it has ended.
 type tally struct {
 	line         Counter
 	names, bytes atomic.Int64

@@ -107,7 +107,7 @@ func (l QuotaLine) Compare(b QuotaLine) int {
 	return cmp.Or(cmp.Compare(l.Group, b.Group), cmp.Compare(l.User, b.User), cmp.Compare(l.Path, b.Path))
 }
 
-// of returns what has the quota, for people.
+// of returns the quota's directory, user or group as text.
 func (l QuotaLine) of() string {
 	switch {
 	case l.User != "":
@@ -150,7 +150,8 @@ type TreeSize struct {
 	Closed int `json:"closed,omitempty"` // directories that the user may not read, whose files are missing
 }
 
-// SizeOfTree sums up the files below a path. It takes the counters of quotas where there are some. The list has one sum.
+// SizeOfTree sums up the files below a path, and returns a list with that one sum. For a directory with a quota it
+// uses the quota's counters.
 func SizeOfTree(ctx context.Context, fs *Files, p string) ([]TreeSize, error) {
 	a, err := fs.WalkNoFollow(ctx, p)
 	if err != nil {

@@ -14,8 +14,8 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// Readlink reads the symbolic links of a client's paths. Without a client the paths are local, and a mount has the
-// timeout for each answer.
+// Readlink returns a function that reads symbolic links through fs. If fs is nil, the function reads local paths, and
+// waits at most timeout for each answer of a mount.
 func Readlink(fs *client.FS, timeout time.Duration) subtree.Readlink {
 	return func(ctx context.Context, path string) (string, error) {
 		if fs == nil {

@@ -41,7 +41,7 @@ func (m *Mounts) Scopes() subtree.Opener {
 	}
 }
 
-// Plain returns an error of the metadata service in its own words alone.
+// Plain strips the context from an error of the metadata service, and leaves only the service's own message.
 func Plain(err error) error {
 	if refusal, ok := errors.AsType[*transport.StatusError](err); ok {
 		return plain{refusal}
@@ -73,7 +73,7 @@ func (m *Mounts) Check(ctx context.Context, path string) error {
 			return nil
 		}
 	}
-	if _, err := m.splitAtMount(ctx, path); !access.IsMissing(err) { // else the command reports it
+	if _, err := m.splitAtMount(ctx, path); !access.IsMissing(err) { // the command itself reports a missing path
 		return err
 	}
 	return nil

@@ -22,10 +22,10 @@ import (
 type topScreen struct {
 	tcell.Screen
 	last  *overview.Overview // nil before the first answer
-	err   error              // of the last question
-	since time.Time          // of the last answer
+	err   error              // the error of the last query
+	since time.Time          // when the last answer came
 	by    TopOrder
-	first int // of the lines that are shown
+	first int // the index of the first visible line
 }
 
 type topAnswer struct {
@@ -33,10 +33,11 @@ type topAnswer struct {
 	err error
 }
 
-// lateAnswer is the wait for an answer from which the screen says that its figures are old.
+// If an answer takes longer than lateAnswer, the screen warns that its figures are old.
 const lateAnswer = 2 * time.Second
 
-// RunTop shows what ask returns on a screen, again after each pause, until the user quits or ctx ends. It goes on while the cluster does not answer.
+// RunTop calls ask at the given interval and shows the result on the screen, until the user quits or ctx ends. It
+// keeps running if the cluster does not answer.
 func RunTop(ctx context.Context, screen tcell.Screen, by TopOrder, every time.Duration, ask func(context.Context) (overview.Overview, error)) {
 	var running sync.WaitGroup
 	defer running.Wait()
@@ -71,7 +72,7 @@ func RunTop(ctx context.Context, screen tcell.Screen, by TopOrder, every time.Du
 	}
 }
 
-// press carries a key out. It returns false for one that quits.
+// press handles a key press. It returns false if the key quits.
 func (s *topScreen) press(key *tcell.EventKey) bool {
 	_, height := s.Size()
 	switch k, r := key.Key(), key.Rune(); {
@@ -90,7 +91,7 @@ func (s *topScreen) press(key *tcell.EventKey) bool {
 	return true
 }
 
-// draw shows the last answer, below a notice if that is older than late.
+// draw shows the last answer. If that answer is older than late, it shows a warning above it.
 func (s *topScreen) draw(late time.Duration) {
 	width, height := s.Size()
 	var text strings.Builder

@@ -20,21 +20,22 @@ import (
 	"rfs/transport/wire"
 )
 
-// ScrubStatus is how far a target is with reading and checking what it stores.
+// ScrubStatus is the progress of a target's scrub.
 type ScrubStatus struct {
 	Target string       `json:"target"` // node/target
 	ID     rfs.TargetID `json:"id"`
-	// Running is set while a pass is under way that somebody asked for. The others spread over the time allowed.
+	// Running is true during a pass that an admin has requested. Routine passes run slowly all the time, and do not
+	// set it.
 	Running  bool       `json:"running"`
 	Late     bool       `json:"late"`               // the pass takes longer than storage.scrub_every
 	LastEnd  *time.Time `json:"last_end,omitempty"` // end of the last complete pass
 	Begun    *time.Time `json:"begun,omitempty"`
 	Ended    *time.Time `json:"ended,omitempty"` // missing while the pass is under way
-	Blocks   int64      `json:"blocks"`          // of 4 KiB, checked
+	Blocks   int64      `json:"blocks"`          // blocks of 4 KiB that were checked
 	Checked  int64      `json:"checked"`         // bytes
 	Stored   int64      `json:"stored"`          // bytes
-	Bad      int64      `json:"bad"`             // shards
-	Repaired int64      `json:"repaired"`        // of them
+	Bad      int64      `json:"bad"`             // shards found bad
+	Repaired int64      `json:"repaired"`        // bad shards that were repaired
 	// Found has the last shards that were found bad or missing in this pass, and those of earlier ones that are still bad. With --report it
 	// also has those that were repaired.
 	Found []ScrubFinding `json:"found"`
@@ -45,7 +46,9 @@ type ScrubStatus struct {
 
 // ScrubFinding is a shard that was found bad.
 type ScrubFinding struct {
-	Path     string      `json:"path,omitempty"` // of its file; missing if that is not found (NameFiles), or has several hard links
+	// Path is the path of the shard's file. It is missing if NameFiles cannot find the file, or the file has several
+	// hard links.
+	Path     string      `json:"path,omitempty"`
 	Inode    rfs.InodeID `json:"inode"`
 	Stripe   uint32      `json:"stripe"`
 	Shard    uint8       `json:"shard"`
@@ -53,8 +56,8 @@ type ScrubFinding struct {
 	Repaired bool        `json:"repaired"`
 }
 
-// Scrub has the targets with the given names, or all, begin a pass, and returns their answers. With report none
-// begins, and the answers have all the findings that the targets remember.
+// Scrub starts a pass on the named targets, or on all targets if names is empty, and returns their status. If report
+// is true, it starts nothing, and returns all findings that the targets remember.
 func Scrub(ctx context.Context, cl *node.Cluster, names []string, report bool) ([]ScrubStatus, *placement.Map, error) {
 	m, err := cl.Meta.RefreshMap(ctx)
 	if err != nil {
@@ -95,7 +98,8 @@ func targetsNamed(m *placement.Map, names []string) (ids []rfs.TargetID, err err
 	return ids, nil
 }
 
-// scrubsOf returns the answers of targets for people. For a target in since it shows the pass that began then or later, if that has ended.
+// scrubsOf converts the targets' answers for display. If since has an entry for a target, and the pass of that entry
+// or a later one has ended, it shows the ended pass.
 func scrubsOf(m *placement.Map, ids []rfs.TargetID, answers []node.TargetScrub, since []ScrubStatus) []ScrubStatus {
 	list, label := make([]ScrubStatus, len(ids)), targetLabels(m)
 	for i, r := range answers {
@@ -133,11 +137,11 @@ func findings(found []wire.ScrubFinding, since time.Time) []ScrubFinding {
 
 const (
 	scrubPoll    = 500 * time.Millisecond
-	scrubSilence = time.Minute // after which a target that does not answer is given up
+	scrubSilence = time.Minute // how long to wait for a target that does not answer
 )
 
-// WaitForScrubs replaces the entries of list by the results of the passes that they show. A target that restarts
-// continues its pass, so that one without an answer gets some time to return.
+// WaitForScrubs waits until the passes in list have ended, and replaces each entry with its result. A silent target
+// gets some time to return, because it resumes its pass after a restart.
 func WaitForScrubs(ctx context.Context, cl *node.Cluster, m *placement.Map, list []ScrubStatus, p *Progress) error {
 	begun, heard := slices.Clone(list), slices.Repeat([]time.Time{time.Now()}, len(list))
 	planned := int64(0)
@@ -178,8 +182,9 @@ func WaitForScrubs(ctx context.Context, cl *node.Cluster, m *placement.Map, list
 	}
 }
 
-// NameFiles finds the paths of the files whose shards were bad. A target knows only the object, so a file is found if it still has bytes in the
-// object of its own number. Clones, snapshots and the files of packs are not.
+// NameFiles fills in the paths of the files with bad shards. A target knows only a shard's object number, so this
+// works only for a file that still uses the object with its own inode number. It does not find clones, snapshots or
+// packed files.
 func NameFiles(ctx context.Context, cl *node.Cluster, list []ScrubStatus) {
 	ctx, cancel := context.WithTimeout(ctx, AskTimeout)
 	defer cancel()
@@ -198,7 +203,7 @@ func NameFiles(ctx context.Context, cl *node.Cluster, list []ScrubStatus) {
 	}
 }
 
-// hasLeft reports whether a file surely has no bytes in the object of its own number any more.
+// hasLeft reports whether the file is known to no longer use the object that has its inode number.
 func hasLeft(ctx context.Context, cl *node.Cluster, ino rfs.InodeID) bool {
 	a, err := cl.Meta.GetattrLazy(ctx, ino)
 	if err != nil || a.Object() == ino {
@@ -255,7 +260,7 @@ func (f ScrubFinding) String() string {
 	return fmt.Sprintf("%s: stripe %d, shard %d was bad or missing on %s: %s", file, f.Stripe, f.Shard, f.At.Format(time.DateTime), result)
 }
 
-// addScrubs asks the targets that are up how their scrubs are, and adds the answers to s and p.
+// addScrubs fetches the scrub status of all live targets, and adds it to s and p.
 func (s *Status) addScrubs(ctx context.Context, c *node.Cluster, p *health.Picture) {
 	var ids []rfs.TargetID
 	for _, t := range s.Targets {

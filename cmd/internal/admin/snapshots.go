@@ -25,7 +25,7 @@ import (
 	"rfs/transfer"
 )
 
-// Snapshots is the result of `rfs snapshot ls` for a path. All of it is about the account that has the path.
+// Snapshots is the result of `rfs snapshot ls` for a path. It describes the whole account that contains the path.
 type Snapshots struct {
 	PathText
 	Account rfs.InodeID `json:"account"`
@@ -41,7 +41,7 @@ type Snapshots struct {
 	Evicted []Eviction  `json:"evicted"` // the last ones, the oldest first
 }
 
-// An Eviction says that a snapshot was removed because those of its account held too much.
+// An Eviction records that a snapshot was removed because its account's snapshots took too much space.
 type Eviction struct {
 	Name   string    `json:"name"`
 	Time   time.Time `json:"time"`
@@ -50,16 +50,18 @@ type Eviction struct {
 	Bound  int64     `json:"max_held_bytes"`
 }
 
-// A Snapshot is a line of `rfs snapshot ls`. The root counts no files and bytes.
+// A Snapshot is a line of `rfs snapshot ls`. Snapshots of the root have no counts of files and bytes.
 type Snapshot struct {
-	Name        string    `json:"name"`
-	Raw         []byte    `json:"name_base64,omitempty"` // if the name is not UTF-8
-	Time        time.Time `json:"time"`
-	Ready       bool      `json:"ready"`
-	Scheduled   bool      `json:"scheduled"`
-	Files       int64     `json:"files"`
-	Bytes       int64     `json:"bytes"`
-	SparedUntil time.Time `json:"spared_until,omitzero"` // it stays so long although the snapshots hold too much
+	Name      string    `json:"name"`
+	Raw       []byte    `json:"name_base64,omitempty"` // if the name is not UTF-8
+	Time      time.Time `json:"time"`
+	Ready     bool      `json:"ready"`
+	Scheduled bool      `json:"scheduled"`
+	Files     int64     `json:"files"`
+	Bytes     int64     `json:"bytes"`
+	// SparedUntil is the end of a grace period, in which the snapshot stays although its account's snapshots exceed
+	// their limit.
+	SparedUntil time.Time `json:"spared_until,omitzero"`
 }
 
 // SnapshotOf converts a snapshot.
@@ -68,7 +70,7 @@ func SnapshotOf(s *metapb.Snapshot) Snapshot {
 	return Snapshot{name.Path, name.Bytes, time.Unix(0, s.GetTime()), s.GetReady(), s.GetScheduled(), s.GetFiles(), s.GetBytes(), time.Time{}}
 }
 
-// ListSnapshots returns the snapshots that have a place.
+// ListSnapshots returns the snapshots of the account that contains the scope.
 func ListSnapshots(ctx context.Context, p *subtree.Scope) (Snapshots, error) {
 	set, way, err := p.Snapshots(ctx)
 	s := Snapshots{
@@ -90,7 +92,7 @@ func ListSnapshots(ctx context.Context, p *subtree.Scope) (Snapshots, error) {
 	return s, err
 }
 
-// dirOf returns the path of a place's directory.
+// dirOf returns the path of the scope's directory.
 func dirOf(p *subtree.Scope) string {
 	dir := p.Path
 	for range p.Below {
@@ -155,14 +157,14 @@ func (s *Snapshots) ShowRule(w io.Writer) {
 type Change struct {
 	Change string `json:"change"`
 	PathText
-	From  *PathText   `json:"from,omitempty"` // of a rename
+	From  *PathText   `json:"from,omitempty"` // the old path, for a rename
 	Inode rfs.InodeID `json:"inode,omitempty"`
 	Type  string      `json:"type"`
 	Size  int64       `json:"size"`
-	Why   string      `json:"why,omitempty"` // of a failure
+	Why   string      `json:"why,omitempty"` // the reason, for a failure
 }
 
-// Diff returns the changes below a place between two snapshots. Without the second it compares with the present.
+// Diff returns the changes in a scope between the snapshots from and to. An empty to stands for the present state.
 func (s *Search) Diff(ctx context.Context, p *subtree.Scope, from, to string) ([]Change, error) {
 	if err := p.Itself(); err != nil {
 		return nil, err
@@ -184,7 +186,7 @@ func (s *Search) Diff(ctx context.Context, p *subtree.Scope, from, to string) ([
 	return all, err
 }
 
-// ShowChanges prints a line for each change. With zero it prints only the paths, each with a zero byte.
+// ShowChanges prints a line for each change. If zero is true, it prints only the paths, each followed by a zero byte.
 func ShowChanges(w io.Writer, all []Change, zero bool) {
 	var names []string
 	for _, c := range all {
@@ -217,14 +219,14 @@ func ShowZero(w io.Writer, names []string) {
 type Cloned struct {
 	PathText
 	Snapshot string   `json:"snapshot,omitempty"`
-	Tally             // that were made or changed
+	Tally             // the names that were created or changed
 	Removed  int      `json:"removed"`
 	Kept     int      `json:"kept"` // names that the source lacks
 	Changes  []Change `json:"changes,omitempty"`
 	Failed   []Change `json:"failed"`
 }
 
-// A Cloner runs the clones of a command, and shows how far they are.
+// A Cloner runs the clones of a command, and shows their progress.
 type Cloner struct {
 	FS            *client.FS // nil: paths are local
 	Open          subtree.Opener
@@ -233,12 +235,13 @@ type Cloner struct {
 	List          bool // the result has each change
 	Progress      io.Writer
 
-	last *transfer.Cloning // of the source before
+	last *transfer.Cloning // the Cloning of the previous source
 }
 
 // Clone is `rfs clone` for one source.
 func (c *Cloner) Clone(ctx context.Context, from, to string, recursive bool) (Cloned, error) {
-	for _, name := range []string{from, to} { // elsewhere it would be a copy
+	// Both paths must be on rfs, or the clone would be a plain copy.
+	for _, name := range []string{from, to} {
 		if p, err := c.Open.Nearest(ctx, name, name == to || !recursive); errors.Is(err, control.ErrNotMounted) {
 			return Cloned{}, fmt.Errorf("%s is %w", cli.Name(name), err)
 		} else if err == nil {
@@ -255,7 +258,8 @@ func (c *Cloner) Clone(ctx context.Context, from, to string, recursive bool) (Cl
 	})
 }
 
-// Restore makes a path as it was in the snapshot that subtree.Choose finds. With remove, newer names go, but nothing in other accounts, which the snapshot lacks.
+// Restore returns a path to its state in the snapshot that subtree.Choose selects. If remove is true, it also removes
+// the names that were added since, except in nested accounts, which the snapshot does not cover.
 func (c *Cloner) Restore(ctx context.Context, name string, asOf time.Time, at string, remove bool) (Cloned, error) {
 	p, err := c.Open.Nearest(ctx, at, false)
 	if err != nil {
@@ -306,7 +310,8 @@ func isClosedDir(name string) bool {
 	return err == nil && info.IsDir() && errors.Is(inside, syscall.EACCES)
 }
 
-// snapshotDir returns the path of a snapshot, given that of its account. A real directory may have either name that leads there.
+// snapshotDir returns the path of a snapshot of the account at top. It tries both names of the snapshot directory,
+// because a real directory may hide one of them.
 func (c *Cloner) snapshotDir(ctx context.Context, top string, set *metapb.SnapshotSet, s *metapb.Snapshot) (string, error) {
 	var denied error
 	for _, way := range []string{attr.SnapshotsDir, attr.OtherSnapshotsDir} {
@@ -333,7 +338,8 @@ func (c *Cloner) inodeOf(ctx context.Context, name string) (rfs.InodeID, error) 
 	return rfs.InodeID(info.Sys().(*syscall.Stat_t).Ino), nil
 }
 
-// run plans and clones. It does so again while directories get back the modes that let the user in.
+// run plans and carries out a clone. It repeats that as long as restoring a directory's mode gives the user access to
+// more files.
 func (c *Cloner) run(ctx context.Context, name string, plan func(*transfer.Cloning) error) (Cloned, error) {
 	r := Cloned{PathText: pathText(name)}
 	for {
@@ -349,7 +355,8 @@ func (c *Cloner) run(ctx context.Context, name string, plan func(*transfer.Cloni
 	}
 }
 
-// opensDirs reports whether a directory has got other attributes, and a name was denied.
+// opensDirs reports whether another run may get further: this one has changed a directory's attributes, and was
+// denied access to some name.
 func opensDirs(all []transfer.Change) bool {
 	return slices.ContainsFunc(all, func(x transfer.Change) bool { return x.Action == "attributes" && x.Mode&attr.TypeMask == attr.TypeDir }) &&
 		slices.ContainsFunc(all, func(x transfer.Change) bool { return errors.Is(x.Err, syscall.EACCES) })

@@ -25,7 +25,8 @@ type FileStatus struct {
 	control.Layout
 }
 
-// StatFile describes a file, with the places of its first stripes, or of all if stripes is negative.
+// StatFile describes a file, and where its first stripes are stored. If stripes is negative, it describes all
+// stripes.
 func StatFile(ctx context.Context, fs *Files, p string, stripes int) (s FileStatus, err error) {
 	a, err := fs.WalkNoFollow(ctx, p)
 	if err != nil {

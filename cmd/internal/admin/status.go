@@ -29,9 +29,9 @@ type Status struct {
 	Nodes    []NodeStatus         `json:"nodes"`
 	Targets  []TargetStatus       `json:"targets"`
 	Pools    []poolStatus         `json:"pools"`
-	Rebuild  attr.Rebuild         `json:"rebuild"` // of the data of lost targets
+	Rebuild  attr.Rebuild         `json:"rebuild"` // the progress of rebuilding lost targets
 	Balance  attr.Balance         `json:"balance"` // moves between the other targets
-	Ways     []attr.Way           `json:"ways"`    // bytes read and written since the leader leads
+	Ways     []attr.Way           `json:"ways"`    // bytes read and written since the metadata leader was elected
 }
 
 // NodeStatus is a node, with the link to it.
@@ -40,8 +40,8 @@ type NodeStatus struct {
 	ID        rfs.NodeID `json:"id"`
 	Domain    string     `json:"domain"`
 	Address   string     `json:"address"`
-	Transport string     `json:"transport"` // of the link from this host; empty if there is no link
-	Reason    string     `json:"reason"`    // for this transport, or for having no link
+	Transport string     `json:"transport"` // the transport from this host; empty if there is no link
+	Reason    string     `json:"reason"`    // why this transport was chosen, or why there is no link
 	// Maintenance is the time until which the data of the node's targets is not rebuilt.
 	Maintenance *time.Time `json:"maintenance,omitempty"`
 }
@@ -95,8 +95,8 @@ func AskStatus(ctx context.Context, c *node.Cluster) (s Status, err error) {
 	return s, nil
 }
 
-// addPaths adds the paths of the directories with full quotas, and those of the files and directories that clients do not give back. A path
-// in such a directory is not found.
+// addPaths looks up the paths that problems mention: directories with full quotas, and inodes whose recall a client
+// does not answer. It cannot resolve a path below a directory with such a stuck recall.
 func addPaths(ctx context.Context, c *node.Cluster, p *health.Picture) {
 	inodes := map[rfs.InodeID]bool{}
 	for _, r := range p.Replicas {
@@ -208,7 +208,8 @@ func (s Status) Show(w io.Writer) {
 	showProblems(w, s.Problems, time.Now())
 }
 
-// showWays prints how many bytes took which way, once there are any.
+// showWays prints the bytes read and written through each access path, such as FUSE or the ring. It prints nothing if
+// all are zero.
 func showWays(w io.Writer, ways []attr.Way) {
 	if !slices.ContainsFunc(ways, func(x attr.Way) bool { return x.Read+x.Written > 0 }) {
 		return

@@ -20,10 +20,12 @@ import (
 // Squeue lists all jobs that Slurm knows and that have not ended: each job's own number, and its number in an array.
 var Squeue = []string{"squeue", "--noheader", "--all", "--array", "--format=%A %i %F"}
 
-// Sweepable returns the spaces of jobs that the batch system does not know. from is a file with the living jobs, "-" for
-// stdin, or "" for squeue. With force, mounted spaces count too, and the list may be empty.
+// Sweepable returns the spaces whose jobs the batch system no longer knows. from names the list of live jobs: a file,
+// "-" for stdin, or "" to run squeue. If force is true, it includes mounted spaces, and accepts an empty list.
 func Sweepable(ctx context.Context, cl *node.Cluster, from string, stdin io.Reader, force bool) ([]attr.JobSpace, error) {
-	all, err := cl.Meta.Jobs(ctx, "") // before the list: a job is known before it has a space
+	// Fetch the spaces before the list of jobs. In the other order, a job that starts in between would lose its
+	// space.
+	all, err := cl.Meta.Jobs(ctx, "")
 	if err != nil {
 		return nil, err
 	}
@@ -50,7 +52,8 @@ func Sweepable(ctx context.Context, cl *node.Cluster, from string, stdin io.Read
 // maxJobList limits the bytes of a list of jobs.
 const maxJobList = 64 << 20
 
-// livingJobs returns the names of jobs that have not ended, and "4712_" for the array 4712[] of PBS.
+// livingJobs returns the names of the jobs that have not ended. A PBS array such as 4712[] appears as the prefix
+// "4712_".
 func livingJobs(ctx context.Context, from string, stdin io.Reader) (map[string]bool, error) {
 	var text []byte
 	var err error
@@ -71,7 +74,7 @@ func livingJobs(ctx context.Context, from string, stdin io.Reader) (map[string]b
 	return living, err
 }
 
-// slurmJobs returns what squeue prints, if that has the jobs of all users.
+// slurmJobs returns the output of squeue. It fails if Slurm may hide other users' jobs from the caller.
 func slurmJobs(ctx context.Context) ([]byte, error) {
 	if uid := os.Getuid(); uid != 0 {
 		settings, err := askSlurm(ctx, "scontrol", "show", "config")
@@ -111,7 +114,7 @@ func askSlurm(ctx context.Context, words ...string) ([]byte, error) {
 	return text, nil
 }
 
-// withoutServer returns the name 4711 of PBS's job 4711.server.
+// withoutServer strips the server from a PBS job name: "4711.server" becomes "4711".
 func withoutServer(name string) string {
 	name, _, _ = strings.Cut(name, ".")
 	return name

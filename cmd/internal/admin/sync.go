@@ -18,7 +18,8 @@ import (
 // A Syncer runs `rfs sync`, and shows its progress.
 type Syncer struct {
 	transfer.Syncing
-	// Out gets a line for each conflict, and with List for each change. If it is nil, the result has these. Errors gets the progress and the failures.
+	// Out receives a line for each conflict and, if List is set, for each change. If Out is nil, they go into the
+	// result instead. Errors receives the progress and the failures.
 	Out, Errors io.Writer
 	List, Quiet bool
 }
@@ -34,13 +35,14 @@ type Synced struct {
 	Cause error `json:"-"`
 }
 
-// Sync returns what was done, also with an error.
+// Sync runs the sync. Even if it fails, the result says what was done.
 func (s *Syncer) Sync(ctx context.Context) (Synced, error) {
 	r := Synced{Conflicts: []Change{}, Failed: []Change{}}
 	p, work, began := NewProgress(s.Errors, "files", s.Quiet), new(tally), time.Now()
 	p.note = work.String
 	p.Planned(0, 0)
-	var mu sync.Mutex // guards r and over: a call that hangs in a mount is left behind
+	// mu guards r and over, because a call that hangs in a mount may outlive this function.
+	var mu sync.Mutex
 	var over bool
 	say := func(do func()) {
 		mu.Lock()

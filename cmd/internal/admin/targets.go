@@ -84,8 +84,9 @@ func RemoveTarget(ctx context.Context, cl *node.Cluster, m *placement.Map, t *pl
 	return cl.Meta.RemoveNode(ctx, t.Node)
 }
 
-// targetLabels returns a function that names a target as lists do: they have its id, too, and so do without the digits by which TargetNames
-// tells two targets of one name apart. A target that the map lacks is called by the start of its id.
+// targetLabels returns a function that gives a target's name for tables. Tables have a column for the id, so the name
+// lacks the digits that TargetNames adds to tell namesakes apart. A target that is not in the map is named by the
+// start of its id.
 func targetLabels(m *placement.Map) func(rfs.TargetID) string {
 	names := m.TargetNames()
 	return func(id rfs.TargetID) string {

@@ -34,12 +34,12 @@ func (by TopOrder) of(j overview.Rates) float64 {
 }
 
 const (
-	topProblems = 3   // that stand above the jobs
+	topProblems = 3   // how many problems are shown above the jobs
 	topName     = 16  // characters of the name of a user or job
-	topWide     = 110 // columns from which the table has room for the clients
+	topWide     = 110 // the screen width from which the table shows the clients
 )
 
-// ShowOverview prints the screen of `rfs top`. The history and the targets fit a width.
+// ShowOverview prints the screen of `rfs top`. It fits the history and the targets into width columns.
 func ShowOverview(w io.Writer, o *overview.Overview, by TopOrder, width int) {
 	sum := o.Totals()
 	fmt.Fprintf(w, "%s  %d targets, %d down  %s of %s  %d clients  %d files and directories\n",
@@ -99,7 +99,7 @@ func shortName(name string) string {
 
 var bars = []rune("▁▂▃▄▅▆▇█")
 
-// bar returns the character for a part from 0 to 1.
+// bar returns the bar character for a fraction between 0 and 1.
 func bar(part float64) rune { return bars[min(int(part*float64(len(bars))), len(bars)-1)] }
 
 // sparkline draws the newest values of a series, a character for each.

@@ -44,7 +44,7 @@ func (id TraceID) MarshalText() ([]byte, error) { return []byte(id.String()), ni
 // Traces is the answer of `rfs trace`.
 type Traces struct {
 	Operations []TracedOp `json:"operations"` // the slowest first
-	// Requests has what daemons know of an id for which no replica has an operation.
+	// Requests holds the daemons' records for a trace id, if no replica knows an operation with that id.
 	Requests []TracedStep   `json:"requests,omitempty"`
 	Silent   []SilentDaemon `json:"not_answered"`
 }
@@ -69,7 +69,7 @@ type TracedOp struct {
 	Steps   []TracedStep  `json:"steps"`
 }
 
-// A TracedStep is a time in which an operation waited.
+// A TracedStep is an interval in which an operation waited.
 type TracedStep struct {
 	Began  time.Time     `json:"began"`
 	Took   time.Duration `json:"took_ns"`
@@ -80,7 +80,7 @@ type TracedStep struct {
 	Split  Split         `json:"split_ns"`
 }
 
-// by returns who took the step's time of a part.
+// by returns the name of the daemon or client that caused the step's time in part p.
 func (s *TracedStep) by(p trace.Part) string {
 	if p == trace.Recall && s.Holder != "" {
 		return "client " + s.Holder
@@ -145,7 +145,8 @@ type reportedOp struct {
 
 // AskTraces asks the replicas for operations, and then the daemons that these have called.
 func AskTraces(ctx context.Context, cl *node.Cluster, q TraceQuery) (Traces, error) {
-	if id := cl.Identity; len(id.WithRole(rfs.KeyScheduler).Keys) == len(id.Keys) { // ask takes a daemon's refusal for that of an earlier release
+	// Check the key here, because ask would mistake a daemon's refusal for a sign of an older release.
+	if id := cl.Identity; len(id.WithRole(rfs.KeyScheduler).Keys) == len(id.Keys) {
 		return Traces{}, attr.PermitOp(rfs.KeyScheduler, wire.OpTrace)
 	}
 	c, err := newCollector(ctx, cl)
@@ -224,13 +225,14 @@ func (c *collector) ask(ctx context.Context, d *daemon, op wire.Op, req proto.Me
 		return nil, fmt.Errorf("no answer from %v in time: %w", d.addr, rfs.ErrUnavailable)
 	case err != nil:
 		return nil, err
-	case st == wire.StatusUnknownOp, st == wire.StatusNotLeader, st == wire.StatusPermission: // today's daemons answer none of these
+	case st == wire.StatusUnknownOp, st == wire.StatusNotLeader, st == wire.StatusPermission: // only older releases answer like this
 		return nil, errEarlierRelease
 	}
 	return rep, metapb.Error(op, st, rep)
 }
 
-// operations returns the slowest operations of all replicas: each has those of the times in which it led.
+// operations merges the slowest operations from all replicas. Each replica knows only those that were reported while
+// it was the leader.
 func (c *collector) operations(ctx context.Context, q TraceQuery) (all []reportedOp) {
 	list := &metapb.ListSlowOps{Most: uint32(q.Most), Within: int64(q.Since), Id: uint64(q.ID), Job: q.Job, Host: q.Host}
 	_ = parallel.Each(c.replicas, traceAtOnce, func(d *daemon) error {
@@ -292,7 +294,7 @@ func (c *collector) askRequests(ctx context.Context, d *daemon) {
 	d.answered, d.err = time.Now(), err
 }
 
-// explain divides the time of an operation. What no step covers is the client's.
+// explain splits the duration of an operation into parts. Time outside of any step is attributed to the client.
 func (c *collector) explain(x *reportedOp) TracedOp {
 	out := TracedOp{
 		ID: TraceID(x.GetId()), Began: x.began, Host: HostOf(&attr.SessionInfo{Name: x.GetClient()}), Client: x.GetClient(), Job: x.GetJob(),

@@ -44,7 +44,7 @@ func (q *TraceQuery) filters() (s string) {
 	return s
 }
 
-// Missing returns an error if the answer for an id has nothing.
+// Missing returns an error if nothing was found for the trace id.
 func (t *Traces) Missing(id TraceID) error {
 	if len(t.Operations)+len(t.Requests) > 0 {
 		return nil
@@ -134,7 +134,7 @@ func (s Split) list(least time.Duration, format func(time.Duration) any) string 
 	return strings.Join(words, ", ")
 }
 
-// rounded returns d with three digits.
+// rounded rounds d to three significant digits.
 func rounded(d time.Duration) time.Duration {
 	unit := time.Duration(1)
 	for d/unit >= 1000 {

@@ -139,7 +139,8 @@ func cutDir(name, dir string) (string, bool) {
 	return rest, err == nil && filepath.IsLocal(rest)
 }
 
-// withEndOf gives a translated path the "/" or "/." with which the original ends: it tells a copy where to go.
+// withEndOf copies a trailing "/" or "/." from the original path to the translated one, because it changes where a
+// copy goes.
 func withEndOf(original, translated string) string {
 	for _, end := range []string{"/", "/."} {
 		if strings.HasSuffix(original, end) {

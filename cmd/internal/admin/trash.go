@@ -17,14 +17,14 @@ import (
 	"rfs/transport/wire"
 )
 
-// Ghosts returns the removed names at and below a place that pass a filter, in the order of subtree.SortGhosts.
+// Ghosts returns the names in the trash of a scope that pass the filter, in the order of subtree.SortGhosts.
 func (s *Search) Ghosts(ctx context.Context, p *subtree.Scope, f *metapb.Filter) ([]subtree.Hit, error) {
 	all, err := s.collect(ctx, p, &metapb.Scan{Filter: f, Kind: &metapb.Scan_Trash{Trash: true}})
 	subtree.SortGhosts(all)
 	return all, err
 }
 
-// Due returns the files at and below a place that a purge will remove, the first ones first.
+// Due returns the files in a scope that the purge will remove, the earliest first.
 func (s *Search) Due(ctx context.Context, p *subtree.Scope, f *metapb.Filter, due *metapb.Due) ([]subtree.Hit, error) {
 	due.Now = time.Now().UnixNano()
 	all, err := s.collect(ctx, p, &metapb.Scan{Filter: f, Kind: &metapb.Scan_Due{Due: due}})
@@ -34,7 +34,7 @@ func (s *Search) Due(ctx context.Context, p *subtree.Scope, f *metapb.Filter, du
 	return all, err
 }
 
-// AddAll prints what a scan of a place has found, and returns its sum.
+// AddAll prints the results of a scan, and returns their totals.
 func (l *FileList) AddAll(p *subtree.Scope, all []subtree.Hit) (sum Tally, _ error) {
 	for _, h := range all {
 		if err := l.Add(foundFile(p, h)); err != nil {
@@ -58,7 +58,7 @@ func (t Tally) String() string { return cli.Count(t.Names, "name") + ", " + cli.
 // An Undeleted is the result of `rfs trash restore` or `rfs trash empty` for a path.
 type Undeleted struct {
 	PathText
-	Tally        // that have left the trash
+	Tally        // the names that have left the trash
 	Left  []Left `json:"left"`
 	Unwanted
 }
@@ -66,17 +66,17 @@ type Undeleted struct {
 // Unwanted is what a restore leaves in the trash on purpose.
 type Unwanted struct {
 	Skipped []Skipped `json:"skipped,omitempty"`
-	Older   int       `json:"older,omitempty"` // files of paths of which the trash has a newer one
+	Older   int       `json:"older,omitempty"` // files for whose path the trash has a newer file
 }
 
-// Skipped is a name that no mistake has taken.
+// Skipped is a name that a restore leaves in the trash, because its removal looks intentional.
 type Skipped struct {
 	PathText
 	Why subtree.Reason `json:"why"`
 }
 
-// ToRestore returns the ghosts that a restore of a place gives back: those that a mistake took or, with all, the newest
-// of each path.
+// ToRestore selects the ghosts that a restore of the scope brings back. By default these are the ones that seem to be
+// removed by mistake. If all is true, it selects the newest ghost of each path.
 func (s *Search) ToRestore(ctx context.Context, p *subtree.Scope, f *metapb.Filter, all bool) (back []subtree.Hit, u Unwanted, _ error) {
 	ghosts, err := s.Ghosts(ctx, p, f)
 	var left []subtree.Skipped
@@ -121,7 +121,7 @@ type Left struct {
 	Taken bool   `json:"taken,omitempty"` // another file has the name
 }
 
-// Undelete restores sorted ghosts, or with forget frees them.
+// Undelete restores the ghosts, which must be sorted. If forget is true, it deletes them for good instead.
 func (s *Search) Undelete(ctx context.Context, p *subtree.Scope, all []subtree.Hit, forget bool) (u Undeleted, err error) {
 	u = Undeleted{PathText: pathText(p.Path), Left: []Left{}}
 	do := p.Restore
@@ -156,7 +156,8 @@ func (s *Search) Undelete(ctx context.Context, p *subtree.Scope, all []subtree.H
 	return u, err
 }
 
-// Err returns an error if a name has stayed in the trash, unless some came back, and the others are skipped or taken.
+// Err returns an error if any name stayed in the trash. The exception is a partial success, in which every remaining
+// name was skipped on purpose or is in use by another file.
 func (u *Undeleted) Err() error {
 	if stayed := len(u.Left) + len(u.Skipped); stayed > 0 && (u.Names == 0 || slices.ContainsFunc(u.Left, func(l Left) bool { return !l.Taken })) {
 		return fmt.Errorf("%s stayed in the trash", cli.Count(stayed, "name"))
@@ -164,7 +165,7 @@ func (u *Undeleted) Err() error {
 	return nil
 }
 
-// NoGhosts returns the error of a place at which the trash has nothing.
+// NoGhosts returns the error for a path that has nothing in the trash.
 func NoGhosts(rules *metapb.SubtreeReply) error {
 	if rules.GetTrash() == nil {
 		return notFound("no trash has a file of it, and its directory has no trash (rfs trash set)")
@@ -172,7 +173,7 @@ func NoGhosts(rules *metapb.SubtreeReply) error {
 	return notFound("the trash has no such file of yours")
 }
 
-// ShowTrash prints the trash that applies at a place.
+// ShowTrash prints the trash settings in rules.
 func ShowTrash(w io.Writer, rules *metapb.SubtreeReply) {
 	switch t := rules.GetTrash(); {
 	case t == nil:
@@ -191,7 +192,7 @@ func showPause(w io.Writer, rules *metapb.SubtreeReply) {
 	}
 }
 
-// ShowRules prints the rules of the purge that apply at a place.
+// ShowRules prints the purge settings in rules.
 func ShowRules(w io.Writer, rules *metapb.SubtreeReply) {
 	if len(rules.GetRules()) == 0 {
 		fmt.Fprintln(w, "No purge covers this directory as a whole.")
@@ -223,7 +224,8 @@ func ShowRules(w io.Writer, rules *metapb.SubtreeReply) {
 	showPause(w, rules)
 }
 
-// Days prints a time in ns as whole days, or from 2 days on as the nearest.
+// Days formats a duration in nanoseconds. It uses days if the duration is a whole number of them, and rounds to days
+// from 2 days on.
 func Days(ns int64) string {
 	const day = 24 * time.Hour
 	if d := time.Duration(ns); d < 2*day && d != day {
@@ -242,7 +244,7 @@ func SetPurge(ctx context.Context, fs *Files, dir rfs.InodeID, rule *metapb.AgeR
 	return &metapb.SubtreeReply{Rules: []*metapb.AgeRule{rule}}, nil
 }
 
-// Settings is the trash and the purge of a place, for JSON.
+// Settings is the JSON form of a path's trash and purge settings.
 type Settings struct {
 	PathText
 	Trash  *TrashSetting  `json:"trash"`
@@ -270,7 +272,7 @@ type PurgeSetting struct {
 	NoTrash    bool        `json:"no_trash,omitempty"`
 }
 
-// SettingsOf converts the rules of a place.
+// SettingsOf converts the rules that apply at a path.
 func SettingsOf(path string, rules *metapb.SubtreeReply) Settings {
 	seconds := func(ns int64) float64 { return time.Duration(ns).Seconds() }
 	s := Settings{PathText: pathText(path), Purges: []PurgeSetting{}, Paused: seconds(rules.GetPaused())}

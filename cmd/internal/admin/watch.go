@@ -29,10 +29,10 @@ var eventNames = []struct {
 	{unix.IN_CREATE, "CREATE"}, {unix.IN_DELETE, "DELETE"}, {unix.IN_DELETE_SELF, "DELETE_SELF"}, {unix.IN_CLOSE_WRITE, "CLOSE"}, {unix.IN_ISDIR, "ISDIR"},
 }
 
-// EventWords are those that ParseEvents takes.
+// EventWords lists the event names that ParseEvents accepts.
 var EventWords = []string{"create", "modify", "attrib", "close_write", "close", "moved_from", "moved_to", "move", "delete", "delete_self"}
 
-// ParseEvents returns the bits of inotifywait's words for events. No word stands for all.
+// ParseEvents converts inotifywait's event names into a bit mask. An empty list selects all events.
 func ParseEvents(words []string) (bits uint32, _ error) {
 	if len(words) == 0 {
 		return unix.IN_ALL_EVENTS, nil
@@ -79,7 +79,8 @@ type event struct {
 	Cursor string      `json:"cursor"`
 }
 
-// Run prints the changes of a place until ctx ends, or its directory is removed. It returns how many they were, and the cursor after the last one.
+// Run prints the changes in a scope until ctx ends or the scope's directory is removed. It returns the number of
+// changes, and the cursor after the last one.
 func (w *Watch) Run(ctx context.Context, p *subtree.Scope, from *subtree.Watcher, out io.Writer) (printed int, cursor string, _ error) {
 	to, raw := cli.Raw(out)
 	buffer := bufio.NewWriter(to)
@@ -112,7 +113,7 @@ func (w *Watch) Run(ctx context.Context, p *subtree.Scope, from *subtree.Watcher
 func (w *Watch) line(p *subtree.Scope, c *subtree.Change, name string, raw bool) string {
 	words := eventWords(c.Kind)
 	if w.JSON {
-		b, _ := json.Marshal(event{pathText(name), words, c.Inode, c.Time, c.Cursor}) // it has nothing that fails
+		b, _ := json.Marshal(event{pathText(name), words, c.Inode, c.Time, c.Cursor}) // an event always encodes
 		return string(b) + "\n"
 	}
 	if !raw {
@@ -156,7 +157,8 @@ func (w *Watch) line(p *subtree.Scope, c *subtree.Change, name string, raw bool)
 	}) + end
 }
 
-// directive matches those of a format. Any other character between % and e separates the words of an event.
+// directive matches a % directive in a format. A character between % and e, as in "%:e", is the separator for event
+// names.
 var directive = regexp.MustCompile(`%([wfeTckn0%]|.e)`)
 
 // csvField quotes as inotifywait does.

@@ -14,8 +14,8 @@ import (
 	"rfs/bench"
 )
 
-// A bigFile has bytes that cost next to nothing to make and to check, so that its rates are those of rfs. Each piece is
-// the same random MiB, but each block begins with its own offset. So a block in the wrong place is noticed, too.
+// A bigFile is a test file whose content is cheap to generate and verify, so that the measured rates are those of
+// rfs. It repeats one random MiB, but stamps each block with its offset, so that a misplaced block is detected.
 type bigFile struct {
 	path  string
 	size  int64

@@ -30,7 +30,7 @@ type Options struct {
 	JSON    bool
 }
 
-// maxWaiting bounds the processors that Go gets for workers.
+// maxWaiting limits how far the demo raises GOMAXPROCS for its workers.
 const maxWaiting = 256
 
 // Run runs the demo. It removes everything that it made, even if a step fails.
@@ -204,7 +204,7 @@ func free(dir string) int64 {
 
 // available returns the memory that is available without swapping, in bytes.
 func available() int64 {
-	b, _ := os.ReadFile("/proc/meminfo") // without it none is known to be
+	b, _ := os.ReadFile("/proc/meminfo") // on an error, assume that no memory is available
 	for line := range strings.Lines(string(b)) {
 		var kib int64
 		if n, _ := fmt.Sscanf(line, "MemAvailable: %d kB", &kib); n == 1 {

@@ -14,7 +14,8 @@ import (
 // lineEvery is the time between two lines of progress.
 const lineEvery = 2 * time.Second
 
-// do runs a phase. Where the run has no bar for it, because there is no terminal or the phase moves no bytes, lines say how far it is.
+// do runs one phase of the demo. If there is no progress bar, because there is no terminal or the phase moves no
+// bytes, it prints progress lines instead.
 func do(ctx context.Context, run *bench.Run, name string, files int, bytes int64, work func(context.Context, bench.Progress) error) error {
 	if run.Bars && bytes > 0 {
 		return run.Do(ctx, name, files, bytes, work)

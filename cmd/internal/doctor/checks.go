@@ -21,7 +21,7 @@ import (
 // A Check is one finding. Its tags are the format of `rfs doctor --json`.
 type Check struct {
 	Name     string          `json:"name"`
-	Severity health.Severity `json:"severity"` // or OK
+	Severity health.Severity `json:"severity"` // OK if the check found nothing wrong
 	Text     string          `json:"text"`
 	Remedy   string          `json:"remedy,omitempty"` // empty if the text has it
 }
@@ -37,7 +37,7 @@ func found(s health.Severity, remedy, format string, args ...any) *Check {
 	return &Check{Severity: s, Text: fmt.Sprintf(format, args...), Remedy: remedy}
 }
 
-// Checks judges the facts. It leaves out what cannot be told, because an earlier check has failed.
+// Checks evaluates the facts. It skips the checks that depend on one that has failed.
 func (f *Facts) Checks() (all []Check) {
 	for _, x := range []struct {
 		name  string
@@ -159,7 +159,8 @@ func (f *Facts) metadata() *Check {
 	return fine("all %d replicas answer", len(f.Status.Replicas))
 }
 
-// clocks shows package health nothing but the clocks, so that it finds no other problem.
+// clocks checks for clock skew. It passes only the clocks to package health, so that no other problem is reported
+// here.
 func (f *Facts) clocks() *Check {
 	if !f.answered() {
 		return nil

@@ -3,7 +3,8 @@
 //	Examine ---> Facts ---+--> Checks    what is right, and what to do about the rest
 //	                      +--> Bundle    the facts and the checks as a .tar.gz
 //
-// Only Examine looks at the machine and the cluster. Facts have no place for a secret: of the keys they have the roles and dates.
+// Only Examine looks at the machine and the cluster. Facts never contain a secret: they describe keys only by their
+// roles and dates.
 package doctor
 
 import (
@@ -28,10 +29,10 @@ import (
 	"rfs/verbs/discover"
 )
 
-// Facts are what Examine has found. A text that ends in Error is empty if there was none.
+// Facts are what Examine has found. A field whose name ends in Error is empty if that step succeeded.
 type Facts struct {
 	Version    version.Info      `json:"version"`
-	Transports string            `json:"transports"` // of this build
+	Transports string            `json:"transports"` // the transports that this build supports
 	Kernel     string            `json:"kernel"`
 	Root       bool              `json:"root"`
 	Mounts     []string          `json:"mounts"`                // the mount points of rfs
@@ -43,14 +44,14 @@ type Facts struct {
 	Keys        []Key          `json:"keys"`
 	KeyError    string         `json:"key_error,omitempty"`
 
-	Devices  []string        `json:"rdma_devices"` // that the kernel has
-	Ports    []discover.Port `json:"rdma_ports"`   // that this build and configuration can use
+	Devices  []string        `json:"rdma_devices"` // the RDMA devices that the kernel has
+	Ports    []discover.Port `json:"rdma_ports"`   // the ports that this build and configuration can use
 	NoPorts  string          `json:"no_rdma_ports,omitempty"`
 	Lockable int64           `json:"lockable_bytes"`
 
 	Status      *admin.Status  `json:"status"` // nil without a configuration or a key
 	StatusError string         `json:"status_error,omitempty"`
-	MTUs        map[string]int `json:"mtus"` // of the interfaces that lead to the nodes
+	MTUs        map[string]int `json:"mtus"` // the MTU of each interface that leads to a node
 }
 
 // A Key is a key without its secret.
@@ -147,7 +148,7 @@ func (f *Facts) examineCluster(ctx context.Context, cfg config.Client, log *slog
 		if err != nil || n.Transport == "unix" {
 			continue
 		}
-		r, _ := admin.NetworkRoute(ctx, host) // the check of the links reports a node without one
+		r, _ := admin.NetworkRoute(ctx, host) // the check of the links reports a missing route
 		if dev, err := net.InterfaceByName(r.Netdev); err == nil {
 			f.MTUs[dev.Name] = dev.MTU
 		}

@@ -15,8 +15,8 @@ import (
 	"rfs/internal/cli"
 )
 
-// ReadyFD names the environment variable with the descriptor on which a process in the background
-// reports to the one that started it: one line with the error, or an empty line if it is ready.
+// ReadyFD is the environment variable that gives a background process the descriptor for reporting to its parent. The
+// process writes one line there: its error, or an empty line when it is ready.
 const ReadyFD = "RFS_READY_FD"
 
 // MountInBackground starts `rfs mount` as a process in the background, and waits until the file system is mounted.
@@ -24,8 +24,8 @@ func MountInBackground(ctx context.Context, args []string, dir string, orphaned 
 	return InBackground(ctx, "mount "+dir, orphaned, slices.Concat([]string{"mount"}, args, []string{"--", dir})...)
 }
 
-// InBackground starts rfs with args as a process in the background, which does what, and waits until that is ready. The process gets
-// the signal orphaned, unless that is 0, when the calling thread ends.
+// InBackground starts rfs with args in the background, and waits until the new process is ready. what describes the
+// process in error messages. If orphaned is not 0, the process gets that signal when the calling thread ends.
 func InBackground(ctx context.Context, what string, orphaned syscall.Signal, args ...string) error {
 	exe, err := os.Executable()
 	if err != nil {
@@ -66,11 +66,11 @@ type ExitError struct {
 	Code int
 }
 
-// Is reports wrong usage of the other process as wrong usage.
+// Is makes the error match cli.ErrUsage if the other process exited with the code for wrong usage.
 func (e *ExitError) Is(target error) bool { return target == cli.ErrUsage && e.Code == cli.ExitUsage }
 
-// ReadyReporter returns the function that reports the result of the mount to the process that started
-// this one, and returns false if that has ended. Its first call also closes the standard streams, which belong to that process; later
+// ReadyReporter returns a function that reports the result of the mount to the parent process. The function returns
+// false if the parent has ended. Its first call also closes the standard streams, which belong to the parent; later
 // calls do nothing.
 func ReadyReporter() func(error) bool {
 	if os.Getenv(ReadyFD) != "3" {

@@ -24,7 +24,8 @@ func DevLog(verbose bool) *slog.Logger {
 	return node.NewLogger(os.Stderr, config.Log{Level: level, Format: "text"})
 }
 
-// RunDev runs an embedded cluster until ctx ends, and mounts it on point unless that is empty. With s3 it runs a gateway, and ends if that ends.
+// RunDev runs an embedded cluster until ctx ends. If point is not empty, it mounts the cluster there. If s3 is true,
+// it also runs a gateway, and stops when the gateway does.
 func RunDev(ctx context.Context, out io.Writer, o node.DevOptions, point string, s3 bool) (err error) {
 	var gateway devGateway
 	if s3 {

@@ -48,7 +48,8 @@ func (g devGateway) start(ctx context.Context, out io.Writer, d *node.DevCluster
 	return p, nil
 }
 
-// ownRoot gives the root directory to this user, who needs that to create buckets. It leaves another owner than root alone.
+// ownRoot makes this user the owner of the root directory, so that the user can create buckets. It does nothing
+// unless root owns the directory.
 func ownRoot(ctx context.Context, d *node.DevCluster) error {
 	meta, uid, gid := d.Admin().Meta, uint32(os.Getuid()), uint32(os.Getgid())
 	root, err := meta.Getattr(ctx, rfs.RootInode)

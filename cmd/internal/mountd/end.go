@@ -14,13 +14,14 @@ import (
 	"rfs/mount"
 )
 
-// After the kernel has unmounted the file system, the process of the mount writes what is unwritten and ends its session. `rfs umount`
-// waits for that, by a socket without a file:
+// After the kernel has unmounted the file system, the mount's process flushes its data and ends its session. `rfs
+// umount` waits for that by means of an abstract Unix socket:
 //
 //	rfs mount     listens on @rfs-mount-MAJOR:MINOR until all is written
 //	rfs umount    connects, unmounts, and reads until the connection ends. Nobody has to accept it
 
-// Unmount unmounts dir and, unless lazy, waits until all is written. With rmdir it removes dir in between. It tells notice of a long wait.
+// Unmount unmounts dir, removes it if rmdir is true, and then waits until all data is written, unless lazy is true.
+// If the wait is long, it prints a message to notice.
 func Unmount(ctx context.Context, dir string, lazy, rmdir bool, notice io.Writer) error {
 	wait := func() error { return nil }
 	if !lazy {
@@ -43,7 +44,8 @@ func endSocket(dir string) (string, error) {
 	return fmt.Sprintf("@rfs-mount-%d:%d", st.Dev_major, st.Dev_minor), err
 }
 
-// announceEnd lets others wait for the end of the mount at dir: the caller then closes the listener.
+// announceEnd opens the socket on which others wait for the end of the mount at dir. The caller closes it when all
+// data is written.
 func announceEnd(dir string) (net.Listener, error) {
 	name, err := endSocket(dir)
 	if err != nil {
@@ -52,8 +54,8 @@ func announceEnd(dir string) (net.Listener, error) {
 	return new(net.ListenConfig).Listen(context.Background(), "unix", name)
 }
 
-// AwaitEnd returns a function that waits for the end of the mount at dir, or of ctx. It does not wait for processes that announce
-// none: those that died, of the first release, and of `rfs dev`.
+// AwaitEnd returns a function that waits until the process of the mount at dir has finished, or ctx ends. The
+// function returns at once if the process has no socket: if it has died, is of release 0.1, or is `rfs dev`.
 func AwaitEnd(ctx context.Context, dir string, notice io.Writer) (wait func() error) {
 	name, err := endSocket(dir)
 	if err != nil {

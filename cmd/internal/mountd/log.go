@@ -15,8 +15,8 @@ import (
 	"rfs/node"
 )
 
-// A mount in the background has no terminal. Its messages go to the first of these, and what the Go runtime prints when the process
-// dies of a bug:
+// A mount in the background has no terminal. Its log, and the Go runtime's output after a crash, go to the first of
+// these that applies:
 //
 //	log=FILE                       the mount option
 //	journalctl -t rfs-mount        where systemd runs
@@ -31,7 +31,8 @@ const (
 	priorityInfo  = 6
 )
 
-// init opens the log for crashes before anything else can crash. MountInBackground has made the arguments.
+// init redirects crash output to the log as early as possible. It can rely on the form of os.Args, which
+// MountInBackground has built.
 func init() {
 	if os.Getenv(ReadyFD) == "" || len(os.Args) < 3 {
 		return

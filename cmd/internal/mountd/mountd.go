@@ -1,5 +1,5 @@
-// Package mountd runs the process of a mount. It owns the way into the background, the log, and
-// the end of the mount. Package mount answers the kernel's requests.
+// Package mountd runs the process of a mount: it starts the process in the background, opens its log, and shuts it
+// down. Package mount answers the kernel's requests.
 //
 //	rfs mount --background                 rfs mount                            rfs umount
 //	MountInBackground ----- starts ----->  Serve: connects and mounts
@@ -33,10 +33,12 @@ import (
 type Request struct {
 	Dir     string
 	Options string // as for mount -o
-	Source  string // for /proc/mounts; default: "rfs:" and the start of the cluster's id, and "@" and the name of a snapshot
-	Job     string // whose space is shown; "": all files
+	// Source is the name in /proc/mounts. The default is "rfs:" and the start of the cluster's id, followed by
+	// "@NAME" for a snapshot.
+	Source  string
+	Job     string // the job whose space is mounted; empty for the whole file system
 	Verbose bool
-	// Config returns the client's configuration under the mount options, and may change these.
+	// Config returns the client's configuration with the mount options applied. It may change the options.
 	Config func(*mount.Options) (config.Client, error)
 }
 
@@ -92,7 +94,8 @@ func Serve(ctx context.Context, r Request) (err error) {
 	} else {
 		log.Info("rfs umount will not wait until all is written", "err", err)
 	}
-	if !report(nil) { // a prolog that waited too long was killed: its job may run elsewhere, or never
+	// The parent is gone, such as a prolog that timed out. Its job may never run here, so leave no mount behind.
+	if !report(nil) {
 		return errors.Join(fmt.Errorf("mount %s: the command that asked for it has ended", dir), m.Unmount(ctx), fs.End())
 	}
 	if os.Getenv(ReadyFD) == "" {

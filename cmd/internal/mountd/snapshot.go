@@ -13,7 +13,7 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// CheckSnapshot refuses wrong options snapshot and as_of, and returns the time of as_of.
+// CheckSnapshot validates the mount options snapshot and as_of, and returns the time that as_of gives.
 func CheckSnapshot(mo *mount.Options) (asOf time.Time, err error) {
 	switch {
 	case mo.AsOf == "":

@@ -2,7 +2,7 @@
 // follows symbolic links, since the directory of a model often has nothing else. The walk runs in the user's process,
 // so that the kernel resolves each link with that user's mounts and permissions.
 //
-// Each file comes once, however many names and links it has. The walk stays on the file system of its path.
+// Each file is visited once, however many names and links it has. The walk stays on the file system of its path.
 package reach
 
 import (
@@ -34,7 +34,7 @@ func Harmless(err error) bool {
 
 // An Entry is a regular file or a directory.
 type Entry struct {
-	Name  string // by which the walk has come to it
+	Name  string // the path by which the walk reached it
 	Path  string // without symbolic links
 	Inode uint64
 	Size  int64
@@ -56,7 +56,7 @@ type Walker struct {
 	Skip func(name string, why error)
 
 	seen  map[fileID]bool
-	above map[fileID]bool // the directories above the top: a link to one would bring all its neighbours in
+	above map[fileID]bool // the top's ancestors; following a link to one would pull in unrelated files
 	dev   uint64
 }
 
@@ -79,7 +79,7 @@ func (w *Walker) Walk(ctx context.Context, top string) {
 	w.report(top, err)
 }
 
-// follow returns the file to which a path leads. The kernel comes first, since it may refuse to follow a link.
+// follow resolves a path. It calls stat first, so that the kernel can refuse to follow a link.
 func follow(name string) (path string, info fs.FileInfo, err error) {
 	if info, err = os.Stat(name); err == nil {
 		path, err = filepath.EvalSymlinks(name)

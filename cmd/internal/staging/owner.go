@@ -24,7 +24,7 @@ import (
 	"rfs/transfer"
 )
 
-// A staging that root starts has up to four processes. If one of the first three is killed, nothing stays:
+// A staging that root starts has up to four processes. Killing any of the first three ends them all:
 //
 //	sudo     may be the only one that a batch system can signal
 //	rfs      as root; ends when sudo does
@@ -66,7 +66,8 @@ func (order Order) stageAsOwner(ctx context.Context, mountFlags []string, snapsh
 	if err != nil {
 		return err
 	}
-	if cred.Uid == 0 && startedBySudo() { // else the sudo line for a batch system would let it read and write all files
+	// Refuse this, or the batch system's sudo rule would let it read and write any file as root.
+	if cred.Uid == 0 && startedBySudo() {
 		return cli.Usage("the space of job %s belongs to root, and a staging under sudo never copies as root: give the space another owner, or run this in a shell of root", cli.Name(job))
 	}
 	exe, err := os.Executable()
@@ -75,7 +76,8 @@ func (order Order) stageAsOwner(ctx context.Context, mountFlags []string, snapsh
 	}
 	cmd := exec.CommandContext(ctx, exe, order.Args...)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr, cmd.ExtraFiles = os.Stdin, os.Stdout, os.Stderr, []*os.File{space}
-	cmd.Env = append(os.Environ(), JobDir+"="+passedSpace, CopierEnv+"=1", snapshotEnv+"="+snapshot, "HOME="+home) // with the keys for S3
+	// The owner's HOME has the keys for S3.
+	cmd.Env = append(os.Environ(), JobDir+"="+passedSpace, CopierEnv+"=1", snapshotEnv+"="+snapshot, "HOME="+home)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: cred, Pdeathsig: syscall.SIGKILL}
 	cmd.Cancel, cmd.WaitDelay = func() error { return cmd.Process.Signal(syscall.SIGTERM) }, stopTime
 	var exit *exec.ExitError
@@ -85,8 +87,9 @@ func (order Order) stageAsOwner(ctx context.Context, mountFlags []string, snapsh
 	return err
 }
 
-// dropManifest removes an old manifest if the job has no space, and else says that it stays. Without a space there is no owner to act for, and
-// the path may be a user's text. So root removes nothing but a manifest, and nothing for a batch system that comes through sudo.
+// dropManifest removes an old manifest if the job has no space, and otherwise reports that the manifest stays.
+// Without a space there is no owner to act as, and a user may have chosen the path. So root removes the file only if
+// it really is a manifest, and never when a batch system has called it through sudo.
 func dropManifest(path string, noSpace bool) error {
 	switch {
 	case !transfer.IsManifest(path):
@@ -97,8 +100,8 @@ func dropManifest(path string, noSpace bool) error {
 	return fmt.Errorf("the manifest %s stays, and describes an earlier run", cli.Name(path))
 }
 
-// mountDetached mounts the space of a job, and returns its open directory as the only way to it. Once that is closed,
-// unmounted waits until all is written.
+// mountDetached mounts a job's space outside the directory tree, so that only the returned directory leads to it.
+// After closing that directory, call unmounted to wait until all data is written.
 func mountDetached(ctx context.Context, mountFlags []string, job string) (space *os.File, unmounted func() error, err error) {
 	dir, err := os.MkdirTemp("/run", "rfs-stage-")
 	if err != nil {
@@ -123,8 +126,8 @@ func startedBySudo() bool {
 	return program != "" && filepath.Base(program) == filepath.Base(os.Args[0]) && os.Getenv("SUDO_UID") != "0"
 }
 
-// cancelWithCaller calls cancel when the parent has ended, or whoever reads the output through a pipe. The caller of sudo may not signal
-// a process of root, and sudo cannot pass SIGKILL on.
+// cancelWithCaller calls cancel when the parent process ends, or the reader of the output pipe does. It has to watch
+// for that, because the user who ran sudo cannot signal a root process, and sudo cannot forward SIGKILL.
 func cancelWithCaller(ctx context.Context, cancel func(), parent int) {
 	defer cancel()
 	for ctx.Err() == nil && os.Getppid() == parent {
@@ -135,7 +138,7 @@ func cancelWithCaller(ctx context.Context, cancel func(), parent int) {
 	}
 }
 
-// errSaid is the error of a process that has already written what is wrong.
+// errSaid stands for the failure of a child process that has already printed its error.
 var errSaid = errors.New("not all files are copied: see above")
 
 // ownerOf returns the user, the groups and the home of a directory's owner.
@@ -147,7 +150,8 @@ func ownerOf(dir *os.File) (cred *syscall.Credential, home string, err error) {
 	st := info.Sys().(*syscall.Stat_t)
 	cred = &syscall.Credential{Uid: st.Uid, Gid: st.Gid}
 	u, err := host.LookupUserID(strconv.Itoa(int(st.Uid)))
-	if errors.As(err, new(user.UnknownUserIdError)) { // a number needs no name on this host, but then it has no other groups
+	// A uid without a name on this host is allowed, but gets no supplementary groups.
+	if errors.As(err, new(user.UnknownUserIdError)) {
 		return cred, "/", nil
 	}
 	if err != nil {

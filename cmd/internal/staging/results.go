@@ -16,10 +16,10 @@ import (
 	"rfs/transfer"
 )
 
-// Results returns the stagings that copy the results (PATH=DESTINATION) of a cluster on demand from the mount of this host.
-// It returns none and an error unless each of them leads to a place that outlasts the cluster.
+// Results returns the stagings that copy the results of an on-demand cluster out of this host's mount. Each result
+// has the form PATH=DESTINATION. It fails if any destination would disappear with the cluster.
 func Results(state string, results, manifests []string) ([]transfer.Staging, error) {
-	if slices.Equal(results, []string{""}) { // an unset variable of a script says that there are none
+	if slices.Equal(results, []string{""}) { // a script's unset variable means that there are no results
 		results = nil
 	}
 	manifests = slices.DeleteFunc(manifests, func(m string) bool { return m == "" })
@@ -92,7 +92,8 @@ func deviceOf(path string) uint64 {
 	return st.Dev
 }
 
-// checkOverlap refuses stagings of which one would replace a file that another has copied. The stagings report what they cannot read.
+// checkOverlap returns an error if two stagings would write the same file. It ignores unreadable sources, which the
+// stagings report themselves.
 func checkOverlap(all []transfer.Staging) (overlap error) {
 	if len(all) < 2 {
 		return nil

@@ -18,7 +18,8 @@ import (
 	"rfs/raftmeta/state"
 )
 
-// snapshotEnv tells the process that copies which snapshot root has made for it. Its mount is in no directory tree, so that no path finds it for a command.
+// snapshotEnv tells the copying process which snapshot root has made for it. That process cannot make one itself,
+// because its mount is detached and has no path that a command could use.
 const snapshotEnv = "RFS_STAGING_SNAPSHOT"
 
 // withSnapshot makes a snapshot of a space, calls use with its name, and removes it, also after an error or an interrupt.
@@ -36,7 +37,8 @@ func withSnapshot(ctx context.Context, space *subtree.Scope, use func(name strin
 	}
 	end, cancel := context.WithTimeout(context.WithoutCancel(ctx), admin.AskTimeout)
 	defer cancel()
-	if left := space.RemoveSnapshot(end, name); left != nil && made && !errors.Is(left, rfs.ErrNotFound) { // one that was interrupted may have come, too
+	// Always try to remove the snapshot, because an interrupted request may still have created it.
+	if left := space.RemoveSnapshot(end, name); left != nil && made && !errors.Is(left, rfs.ErrNotFound) {
 		return errors.Join(err, fmt.Errorf("the snapshot %s stays, and `rfs snapshot rm` removes it: %w", name, admin.Plain(left)))
 	}
 	return err
@@ -68,7 +70,7 @@ func inSnapshot(ctx context.Context, space string, use func(dir string) error) e
 	return withSnapshot(ctx, p, enter)
 }
 
-// stageSnapshotAsOwner is stageAsOwner from a snapshot, which root makes with its key.
+// stageSnapshotAsOwner is like stageAsOwner, but copies from a temporary snapshot, which root makes with its key.
 func (order Order) stageSnapshotAsOwner(ctx context.Context, mountFlags []string) (err error) {
 	fs, space, err := order.Connect(ctx)
 	if err != nil {

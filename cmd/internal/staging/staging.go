@@ -33,11 +33,11 @@ type Order struct {
 	Inside, Outside string   // a path in the job's space, and one elsewhere
 	In              bool     // the copy goes into the space
 	Manifest        string   // see transfer.Staging
-	Share           string   // like "2/8"; "": that of this process in its srun step
+	Share           string   // like "2/8"; if empty, the process's rank in its srun step decides
 	Jobs            int      // files that are copied at once
 	Fresh           bool     // a stage-in clones nothing
-	Snapshot        bool     // the copy comes from a snapshot, which exists for that time
-	Args            []string // of the command that root runs again as the owner
+	Snapshot        bool     // copy from a temporary snapshot
+	Args            []string // the command line that root runs again as the owner
 	// Connect returns a client and the inode of the job's space. Root needs it for a snapshot.
 	Connect func(context.Context) (*admin.Files, rfs.InodeID, error)
 }
@@ -175,7 +175,8 @@ func InJob() bool {
 	return os.Getenv(JobDir) != "" && (os.Geteuid() != 0 || os.Getenv(CopierEnv) != "")
 }
 
-// shares returns which share of the files this process copies: that of the order, or of its place in an srun step.
+// shares returns which share i of n this process copies. It uses Order.Share if set, and otherwise the process's rank
+// in its srun step.
 func (order Order) shares() (i, n int, err error) {
 	if order.Share == "" {
 		// A batch script has SLURM_PROCID too, but is not in a step of several processes.

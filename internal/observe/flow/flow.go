@@ -1,5 +1,5 @@
-// Package flow owns a client's counts of the bytes that programs use and of those that it moves for them, by account.
-// `rfs job show` compares the two:
+// Package flow counts, for each account, the bytes that programs read and write, and the bytes that the client
+// transfers for them. `rfs job show` compares the two:
 //
 //	client -> Meter -> the session's next report -> the leader's sums -> attr.JobSpace.Flow
 //

@@ -163,7 +163,7 @@ func init() {
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 }
 
-// AddSource has src called whenever Prometheus asks, until remove is called.
+// AddSource registers src, which is then called at each scrape until remove is called.
 func AddSource(src func(Emit)) (remove func()) {
 	sources.mu.Lock()
 	defer sources.mu.Unlock()

@@ -10,7 +10,7 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// Rates are what some programs do in a second.
+// Rates describe the activity of a group of programs, per second.
 type Rates struct {
 	Load    float64            `json:"load"` // requests under way
 	Calls   float64            `json:"calls_per_second"`
@@ -52,12 +52,12 @@ func (r Rates) Busiest() string {
 	return strings.Join(names[:min(len(names), 3)], ", ")
 }
 
-// A Job is what the programs of a job do, or those of one of its users.
+// A Job describes the activity of one job, or of one user within a job.
 type Job struct {
-	Name    string `json:"job"` // empty: of mounts that are for no job
+	Name    string `json:"job"` // empty for mounts that belong to no job
 	UID     uint32 `json:"uid"`
 	User    string `json:"user"`    // the name on this host, or else the number
-	Clients int    `json:"clients"` // all of the job, whichever user they work for
+	Clients int    `json:"clients"` // the clients of the whole job, not only of this user
 	Rates
 }
 
@@ -77,10 +77,11 @@ func Jobs(all []attr.JobLoad, users bool) (lines []Job) {
 	return lines
 }
 
-// A Line is a line of the table of users: all that a user does, or one of several jobs below that.
+// A Line is a row of the table of users: either a user's total, or one of that user's jobs below it.
 type Line struct {
-	Job      // Clients leaves out the mounts for no job, since nobody knows how many of these a user has
-	Jobs int // that the line adds up; 0 in a line below
+	// Job.Clients does not count mounts without a job, because they cannot be attributed to a user.
+	Job
+	Jobs int // the number of jobs in a user's total; 0 in the row of a single job
 }
 
 // maxUsers and maxBelow bound the users of the table, and the jobs below each.

@@ -1,4 +1,5 @@
-// Package overview has what an admin sees of a whole cluster at one look, and draws the status page. `rfs top` shows the same in a terminal.
+// Package overview summarizes the state of a whole cluster, and draws the status page. `rfs top` shows the same
+// summary in a terminal.
 //
 //	Watch.Ask ---> Overview ---+--> Page     HTML for the HTTP port of rfsd: no script, and nothing from elsewhere
 //	                           +--> package admin: text for a terminal
@@ -27,14 +28,14 @@ type Overview struct {
 	Cluster  rfs.UUID             `json:"cluster"`
 	Problems []health.Problem     `json:"problems"` // the worst first
 	Replicas []attr.ReplicaStatus `json:"replicas"`
-	Nodes    []Node               `json:"nodes"` // that have targets
+	Nodes    []Node               `json:"nodes"` // the nodes that have targets
 	Rebuild  attr.Rebuild         `json:"rebuild"`
 	Balance  attr.Balance         `json:"balance"`
 	Clients  uint64               `json:"clients"`
 	Inodes   uint64               `json:"inodes"`
 	Now      Rates                `json:"now"`     // the sum of the jobs
 	Jobs     []Job                `json:"jobs"`    // a line for each user of a job, the heaviest first
-	History  []attr.Period        `json:"history"` // of the last hour, as far as the metadata leader has led
+	History  []attr.Period        `json:"history"` // the last hour, or the time since the metadata leader's election
 }
 
 // maxJobs bounds the jobs of an Overview. The lighter ones are missing from its sums.

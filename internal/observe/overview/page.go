@@ -20,7 +20,7 @@ import (
 type Page struct {
 	Overview
 	Err   error  // why parts are missing
-	Node  string // the daemon's
+	Node  string // the name of the daemon's node
 	Links []Link
 	Names bool // the page may show the names of jobs, users and files
 
@@ -31,7 +31,7 @@ type Page struct {
 type Link struct {
 	Carrier string
 	Count   int64
-	Why     string // no better one is used
+	Why     string // why no better carrier is used
 }
 
 var (
@@ -94,7 +94,7 @@ func percent(part, whole int64) int64 { return min(100*part/max(whole, 1), 100) 
 // Users returns the table of users and their jobs.
 func (p *Page) Users() []Line { return ByUser(p.Jobs, func(r Rates) float64 { return r.Load }) }
 
-// Span returns the time that the charts cover: the shortest of three that holds the history.
+// Span returns the time range of the charts. It is the shortest of three fixed ranges that covers the history.
 func (p *Page) Span() time.Duration {
 	for _, span := range []time.Duration{5 * time.Minute, 20 * time.Minute} {
 		if len(p.History) <= int(span/attr.PeriodTime) {
@@ -104,7 +104,7 @@ func (p *Page) Span() time.Duration {
 	return time.Hour
 }
 
-// roughly prints a duration in the largest unit of which it has two.
+// roughly formats a duration in the largest unit that fits into it at least twice.
 func roughly(d time.Duration) string {
 	switch d = max(d, 0); {
 	case d < 2*time.Minute:
@@ -117,7 +117,8 @@ func roughly(d time.Duration) string {
 	return fmt.Sprintf("%d days", d/(24*time.Hour))
 }
 
-// line returns the points of a series in a box of 360 by 100 that covers a span. The newest is at the right edge.
+// line returns the points that draw a series in a box of 360 by 100, whose width stands for span. The newest value is
+// at the right edge.
 func line(s Series, span time.Duration) string {
 	const width = 360
 	var b strings.Builder

@@ -10,7 +10,7 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// A Series is one figure of the history, for each period.
+// A Series is the history of one quantity, with a value for each period.
 type Series struct {
 	Name   string
 	Values []float64

@@ -11,7 +11,8 @@ import (
 	"rfs/raftmeta/session"
 )
 
-// Survey adds to p what the metadata replicas know, and returns the status of their leader. With an error p has the parts that came.
+// Survey fills in p from the metadata replicas, and returns the status of their leader. After an error p is partly
+// filled in.
 func Survey(ctx context.Context, meta *session.Client, p *health.Picture) (attr.ReplicaStatus, error) {
 	p.Replicas = replicas(ctx, meta)
 	at := slices.IndexFunc(p.Replicas, func(r attr.ReplicaStatus) bool { return r.Role == "leader" })
@@ -48,7 +49,8 @@ func replicas(ctx context.Context, meta *session.Client) []attr.ReplicaStatus {
 	return append(all, meta.StatusOf(ctx, unlisted)...)
 }
 
-// leaderless returns the error for replicas of which none leads. If none answers, the cause may be here, such as a wrong key.
+// leaderless returns the error for a cluster without a metadata leader. If no replica answers at all, the cause may
+// be local, such as a wrong key.
 func leaderless(all []attr.ReplicaStatus) error {
 	if len(all) == 0 || slices.ContainsFunc(all, func(r attr.ReplicaStatus) bool { return r.Err == nil }) {
 		return fmt.Errorf("no metadata replica leads: %w", rfs.ErrUnavailable)

@@ -7,11 +7,11 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// A Watch asks again and again. The leader's rates are averages that take five seconds to follow a program. A Watch has those of
-// the time since its last question instead, from the differences of the leader's sums. The zero value is ready.
+// A Watch polls the cluster. The leader's own rates are averages that lag by about five seconds, so a Watch computes
+// fresher ones from the change in the leader's totals between two polls. The zero value is ready to use.
 type Watch struct {
-	at   time.Time      // of last; zero before the first answer
-	last []attr.JobLoad // with the rates that were shown
+	at   time.Time      // when last was fetched; zero before the first answer
+	last []attr.JobLoad // the previous answer, with the rates that were shown
 }
 
 type loadKey struct {
@@ -23,7 +23,8 @@ type loadKey struct {
 const (
 	// leaderAverage is the time over which the leader averages.
 	leaderAverage = 5 * time.Second
-	// A difference spans at least minSpan, and clientSpan more for each client: the leader has many clients report less often.
+	// Rates are computed over at least minSpan, plus clientSpan for each client, because clients report less often
+	// when there are many.
 	minSpan, clientSpan = 500 * time.Millisecond, 200 * time.Microsecond
 )
 
@@ -47,14 +48,16 @@ func (w *Watch) recent(loads []attr.JobLoad, clients uint64, now time.Time) []at
 	return loads
 }
 
-// setRates gives x the rates since it had the sums old. These are zero if the last answer lacked x.
+// setRates computes the rates of x from the growth of its totals since old. old is zero if the previous answer did
+// not include x.
 func setRates(x *attr.JobLoad, old attr.OpCount, span time.Duration) {
 	part := 1 / span.Seconds()
 	switch {
 	case x.Calls < old.Calls || x.Bytes < old.Bytes || x.Time < old.Time: // a new leader has begun its sums anew
 		old = attr.OpCount{}
 	case old.Calls == 0 && x.CallRate*leaderAverage.Seconds() < float64(x.Calls)/2:
-		// Most of the calls are old, since the job was idle or too light for the last answer. The average knows how many are not.
+		// The previous answer omitted this job as idle or light, so most of its calls are old. Estimate the recent
+		// ones from the leader's average.
 		recent := max(leaderAverage.Seconds()*part, 1)
 		x.CallRate, x.ByteRate, x.Load = x.CallRate*recent, x.ByteRate*recent, x.Load*recent
 		return

@@ -19,14 +19,14 @@ type Op struct {
 	UID   uint32      `json:"uid"`
 	PID   uint32      `json:"pid"`
 	Bytes int         `json:"bytes,omitempty"`
-	Error string      `json:"error,omitempty"` // that the mount has logged
+	Error string      `json:"error,omitempty"` // the error that the mount has logged
 	Steps []Step      `json:"steps,omitempty"`
 }
 
 // A Report is an operation as replicas know it.
 type Report struct {
 	ID     uint64
-	Began  time.Duration // by Now of the process that has the report
+	Began  time.Duration // on the clock (Now) of the process that holds the report
 	Took   time.Duration
 	Failed bool
 	Op     []byte // an Op, of MaxOp bytes at most
@@ -40,13 +40,14 @@ const (
 	maxError   = 200 // bytes
 )
 
-// A Client has the background work of one client, and its operations that are not reported yet. Its methods may be called from any goroutine.
+// A Client traces the background work of one client, and holds its slow operations until they are reported. It is
+// safe for concurrent use.
 type Client struct {
 	// WriteBack has the calls that write buffered bytes, of all files. Names has those that report changes of names.
 	WriteBack, Names Work
 
 	mu    sync.Mutex
-	fresh []ended // by rank
+	fresh []ended // not yet sent, sorted with byRank
 	sent  []ended // in a heartbeat that is not answered
 }
 
@@ -93,7 +94,8 @@ func (c *Client) Ended(w *Work, took time.Duration, op Op) {
 	c.fresh = slices.Insert(c.fresh[:min(len(c.fresh), MaxReports-1)], at, x)
 }
 
-// Reports returns the operations for a heartbeat with budget for so many bytes. It returns them again until Answered is called, and drops those that do not fit.
+// Reports returns the operations for the next heartbeat, up to budget bytes, and drops those that do not fit. It
+// keeps returning the same ones until Answered is called.
 func (c *Client) Reports(budget int) (out []Report) {
 	const overhead = 48 // the other fields of a report
 	c.mu.Lock()

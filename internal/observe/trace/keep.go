@@ -7,12 +7,13 @@ import (
 	"time"
 )
 
-// Daemons keep the slowest of each period, so that a busy minute does not push out the one before.
+// Daemons keep the slowest requests of each period separately, so that a busy minute does not push out the records of
+// the one before.
 const (
 	period  = 10 * time.Second
 	periods = int(Memory/period) + 1
 
-	maxRequests = 256 // in a period; those of an hour take 11 MB
+	maxRequests = 256 // per period; an hour of records takes 11 MB
 	maxSlow     = 32
 	maxFailed   = 8
 )
@@ -26,7 +27,7 @@ type slowest[T any] struct {
 type bucket[T any] struct {
 	number int
 	kept   []timed[T]    // the slowest first
-	floor  time.Duration // of the slowest that was dropped
+	floor  time.Duration // the duration of the slowest entry that was dropped
 }
 
 type timed[T any] struct {
@@ -56,7 +57,8 @@ func (s *slowest[T]) add(v T, took, now time.Duration, most int) {
 	b.kept = slices.Insert(b.kept, at, timed[T]{took, v})
 }
 
-// find returns up to most things that match, the slowest first, and the floor of each period, the newest first.
+// find returns at most most matching entries, the slowest first. It also returns, for each period from the newest on,
+// the duration of the slowest entry that was dropped.
 func (s *slowest[T]) find(now time.Duration, most int, match func(*T) bool) (out []T, floors []time.Duration) {
 	var found []timed[T]
 	for ago := range periods {
@@ -121,15 +123,17 @@ type Keeper interface{ SlowRequests() *Requests }
 
 // An Answer is what a daemon knows of some requests. It travels as JSON.
 type Answer struct {
-	Requests []Request       `json:"requests"`
-	Uptime   time.Duration   `json:"uptime"`
-	Floors   []time.Duration `json:"floors"` // of each period, the newest first: the slowest request that was dropped
+	Requests []Request     `json:"requests"`
+	Uptime   time.Duration `json:"uptime"`
+	// Floors has the duration of the slowest dropped request for each period, the newest period first.
+	Floors []time.Duration `json:"floors"`
 }
 
 // maxAnswer bounds the requests of an Answer.
 const maxAnswer = 8000
 
-// Find returns the requests with one of the names. A name with no more than an ID stands for all requests with that.
+// Find returns the requests that match one of the names. A name that has only its ID set matches all requests with
+// that ID.
 func (r *Requests) Find(names []Name) Answer {
 	wanted := map[Name]bool{}
 	for _, n := range names {
@@ -143,9 +147,11 @@ func (r *Requests) Find(names []Name) Answer {
 	return Answer{Requests: found, Uptime: now - r.began, Floors: floors}
 }
 
-// Explain divides the time of a call that ended some time ago. The answer is that of the daemon which got the call, or nil if there is none.
+// Explain splits the duration of a call into parts; ago is the time since the call ended. The receiver is the answer
+// of the daemon that served the call, and may be nil.
 //
-// What the daemon did not spend is the network's. If it has no record, it was fast, unless it has dropped records or was restarted since.
+// Time that the daemon did not account for is attributed to the network. If the daemon has no record of the call, it
+// is assumed to have been fast, unless it has dropped records or restarted since.
 func (a *Answer) Explain(c Call, ago time.Duration) (s Split, holder string) {
 	if a == nil {
 		s[Unknown] = c.Took

@@ -11,17 +11,18 @@ type Request struct {
 	Name
 	Split  Split         `json:"split"`
 	Holder string        `json:"holder,omitempty"` // the client whose recall took longest, if that was slow
-	Ended  time.Duration `json:"ended"`            // by Now; in an Answer 0 is the time of the answer
+	Ended  time.Duration `json:"ended"`            // on the clock Now; in an Answer, relative to the time of the answer
 }
 
-// A Timer divides the time of one request after the other. A nil Timer does nothing. Its methods may be called from any goroutine.
+// A Timer splits the duration of a request into parts, and is reused for the next request. A nil Timer does nothing.
+// It is safe for concurrent use.
 type Timer struct {
 	mu      sync.Mutex
 	req     Request
 	keep    *Requests // nil: nothing is timed
 	now     phase
 	since   time.Duration
-	longest time.Duration // of the recalls
+	longest time.Duration // the duration of the longest recall
 }
 
 type phase struct {
@@ -32,7 +33,8 @@ type phase struct {
 // TimerOf returns the timer of a handler's context, or nil.
 func TimerOf(ctx context.Context) *Timer { return valueOf[Timer](ctx) }
 
-// Begin begins a request, in Queue. keep gets it if it is slow. A request without a trace id is not timed.
+// Begin starts timing a request, in the part Queue. If the request turns out slow, it is recorded in keep. A request
+// without a trace id is not timed.
 func (t *Timer) Begin(n Name, keep *Requests) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -51,13 +53,13 @@ type Visit struct {
 	before phase
 }
 
-// Enter has the time go to a part from now on.
+// Enter charges the time from now on to part p.
 func (t *Timer) Enter(p Part) Visit { return Visit{t, t.enter(phase{part: p})} }
 
-// Recall is Enter for the wait for a client that is recalled.
+// Recall is like Enter, for the time spent waiting until the client holder answers a recall.
 func (t *Timer) Recall(holder string) Visit { return Visit{t, t.enter(phase{Recall, holder})} }
 
-// Leave has the time go where it went before.
+// Leave switches back to the part that was charged before Enter.
 func (v Visit) Leave() { v.t.enter(v.before) }
 
 func (t *Timer) enter(next phase) (before phase) {
@@ -73,7 +75,7 @@ func (t *Timer) enter(next phase) (before phase) {
 	return before
 }
 
-// count gives the time since the last count to the present part. mu is held.
+// count charges the time since its last call to the current part. The caller holds mu.
 func (t *Timer) count() {
 	now := Now()
 	d := now - t.since

@@ -1,4 +1,4 @@
-// Package trace owns the record of slow operations, and the division of their time.
+// Package trace records slow operations, and works out where their time went.
 //
 //	mount                                               replica that leads      any daemon
 //	Work: the steps that an operation waited for                                Timer: the parts of one request
@@ -7,8 +7,9 @@
 //	                                      heartbeat       |                       |
 //	                                       `rfs trace` asks both, and joins steps and requests by trace id and request id
 //
-// A client knows how long a call took, and the daemon what it did meanwhile. The rest is the network's. Only durations
-// travel, so the clocks of the hosts need not agree. All is in memory, and bounded.
+// A client knows how long a call took, and the daemon knows how it spent its share of that time. The remainder is
+// attributed to the network. Only durations are exchanged, so the hosts' clocks need not agree. All records are in
+// memory, and limited in size.
 //
 // What is faster than SlowCall takes no shared lock, allocates nothing and leaves no record.
 package trace
@@ -27,7 +28,7 @@ const (
 	Memory = time.Hour
 )
 
-// A Part is a place where time goes. The numbers are part of the protocol.
+// A Part is a category of time spent, such as network or disk. Its values are part of the protocol.
 type Part uint8
 
 // The parts.
@@ -84,7 +85,8 @@ func (s Split) Scaled(d time.Duration) Split {
 	return s
 }
 
-// Key asks a context for its trace id. The value is a *Work on a client, and a *Timer in a daemon. Package transport knows further ones.
+// Key is the context key for the trace id. Its value is a *Work on a client, and a *Timer in a daemon. Package
+// transport also uses other types.
 type Key struct{}
 
 func valueOf[T any](ctx context.Context) *T {
@@ -94,5 +96,6 @@ func valueOf[T any](ctx context.Context) *T {
 
 var epoch = time.Now()
 
-// Now returns the time since some moment. It reads the monotonic clock only, at half the cost of time.Now.
+// Now returns the time since an arbitrary fixed moment. It reads only the monotonic clock, at half the cost of
+// time.Now.
 func Now() time.Duration { return time.Since(epoch) }

@@ -10,14 +10,14 @@ import (
 	"rfs"
 )
 
-// A Step is a time in which work waited: for a call, or on the client.
+// A Step is an interval in which work waited, either for a call or inside the client.
 type Step struct {
-	// From and To are by Now in a Work, and since the begin of the operation in an Op.
+	// From and To are values of Now in a Work. In an Op they are relative to the start of the operation.
 	From time.Duration `json:"from"`
 	To   time.Duration `json:"to"`
 	// Part is where the time of a step without a call went.
 	Part Part   `json:"part,omitempty"`
-	Addr string `json:"addr,omitempty"` // of the daemon that it waited for
+	Addr string `json:"addr,omitempty"` // the address of the daemon that was waited for
 	Call Call   `json:"call,omitzero"`
 }
 
@@ -29,7 +29,7 @@ type Call struct {
 	Failed bool          `json:"failed,omitempty"` // the client gave it up
 }
 
-// A Name is what client and daemon both know of a request.
+// A Name identifies a request to both its client and its daemon.
 type Name struct {
 	ID      uint64 `json:"id"`
 	Request uint64 `json:"request"` // a wire.RequestID
