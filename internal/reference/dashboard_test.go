@@ -132,5 +132,5 @@ func TestReferenceOfDashboard(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	checkFile(t, "examples/grafana/rfs.json", string(text)+"\n")
+	CheckFile(t, "examples/grafana/rfs.json", string(text)+"\n")
 }

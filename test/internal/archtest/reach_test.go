@@ -2,16 +2,23 @@ package archtest
 
 import (
 	"strconv"
-	"strings"
 	"testing"
 )
 
-// usersOfFiles only use files: their programs must carry neither the database nor the Raft of the metadata service.
-var usersOfFiles = []string{"rfs/raftmeta/session", "rfs/client", "rfs/mount", "rfs/transfer"}
+// clientSide has the packages that only use files. Their programs must not carry the daemon.
+var clientSide = []string{
+	"rfs/raftmeta/session", "rfs/client", "rfs/internal/connect", "rfs/mount", "rfs/transfer", "rfs/rfsclient",
+}
 
-func TestUsersOfFilesDoNotReachPebbleOrRaft(t *testing.T) {
+// daemonSide has what those must not import, directly or indirectly. The layers alone would allow some of it.
+var daemonSide = []string{
+	"rfs/node", "rfs/server", "rfs/chunkstore", "rfs/raftmeta/replica", "rfs/raftmeta/state",
+	"github.com/cockroachdb/pebble", "go.etcd.io/raft", "net/http/pprof",
+}
+
+func TestClientsDoNotLinkTheDaemon(t *testing.T) {
 	pkgs := sources(t)
-	for _, from := range usersOfFiles {
+	for _, from := range clientSide {
 		if pkgs[from] == nil {
 			t.Errorf("%s is not there", from)
 		}
@@ -24,9 +31,10 @@ func TestUsersOfFilesDoNotReachPebbleOrRaft(t *testing.T) {
 						continue
 					}
 					way[to] = way[next[0]] + " -> " + to
-					next = append(next, to)
-					if strings.HasPrefix(to, "github.com/cockroachdb/pebble") || strings.HasPrefix(to, "go.etcd.io/raft") {
-						t.Errorf("%s: import the room that you need (see rfs/raftmeta)", way[to])
+					if innermost(daemonSide, to) >= 0 {
+						t.Errorf("a client links a part of the daemon: %s", way[to])
+					} else {
+						next = append(next, to)
 					}
 				}
 			}
