@@ -45,7 +45,7 @@ type PackedFile = dircache.PackedFile
 // PackFiles closes files after HoldName, once their bytes are in packs or, from cluster version 7 on, in their own
 // objects. It returns which ones: the others have changed.
 func (c *Client) PackFiles(files []PackedFile) map[rfs.InodeID]bool {
-	return c.names.PackFiles(files, c.commitOf)
+	return c.names.Editor.PackFiles(files, c.commitOf)
 }
 
 // Reopened notes that a program has opened a file for writing once more, without the service. Precede then waits for the
@@ -55,13 +55,13 @@ func (c *Client) Reopened(ino rfs.InodeID) { c.backlog.Reopened(ino) }
 // Overwrite empties and opens a file without the service, which hears of it as of a new file. It returns the file's new
 // object, whose number also stands for its pack, or 0 if the file has to be opened like others.
 func (c *Client) Overwrite(ino rfs.InodeID, mode attr.OpenMode) (attr.OpenResult, rfs.InodeID) {
-	return c.names.Overwrite(ino, mode)
+	return c.names.Editor.Overwrite(ino, mode)
 }
 
 // Empty is Overwrite for a file that the session has open for writing. No write or commit may be under way. stripes is
 // attr.CommitSpec.Stripes for the old object. Empty returns false if the file has to be truncated through the service.
 func (c *Client) Empty(ino rfs.InodeID, stripes uint32) (attr.Attr, bool) {
-	return c.names.Empty(ino, stripes)
+	return c.names.Editor.Empty(ino, stripes)
 }
 
 // PrepareOverwrite asks the service for what Overwrite lacks, and reports whether another try is worthwhile.
@@ -83,7 +83,7 @@ func (c *Client) KeepName(dir rfs.InodeID, name string, a *attr.Attr) time.Durat
 	case attr.IsSnapshot(dir):
 		return snapshotTime
 	}
-	return c.names.KeepName(dir, name, a)
+	return c.names.Kernel.KeepName(dir, name, a)
 }
 
 // KeepAttr is KeepName for the answer to a Getattr. A directory has to be delegated itself, and its time is always short.
@@ -91,14 +91,14 @@ func (c *Client) KeepAttr(a *attr.Attr) time.Duration {
 	if attr.IsSnapshot(a.Inode) && !isList(a.Inode) {
 		return snapshotTime
 	}
-	return c.names.KeepAttr(a)
+	return c.names.Kernel.KeepAttr(a)
 }
 
 // LookupKept is Lookup and KeepName for a listing. It asks nobody: the time is 0 if the client does not know the name.
 func (c *Client) LookupKept(dir rfs.InodeID, name string) (attr.Attr, time.Duration) {
-	return c.names.LookupKept(dir, name)
+	return c.names.Kernel.LookupKept(dir, name)
 }
 
 // KeepNew lets the kernel keep the attributes of a file that it has just made and opened for attr.KernelTime, but not its name. The caller
 // calls closed when the kernel has closed the file, which it then reaches only by a Lookup. If closed is nil, the kernel may keep nothing.
-func (c *Client) KeepNew(a *attr.Attr) (closed func()) { return c.names.KeepNew(a) }
+func (c *Client) KeepNew(a *attr.Attr) (closed func()) { return c.names.Kernel.KeepNew(a) }

@@ -28,7 +28,7 @@ func (c *Client) CloseFile(ctx context.Context, ino rfs.InodeID, mode attr.OpenM
 		return attr.Attr{}, inode("close", ino, rfs.ErrSessionLost)
 	}
 	done := make(chan dircache.Closed, 1)
-	c.names.Close(&metapb.CloseOne{Inode: uint64(ino), Mode: uint32(mode), Commit: c.commitOf(ino, &spec)}, done)
+	c.names.Editor.Close(&metapb.CloseOne{Inode: uint64(ino), Mode: uint32(mode), Commit: c.commitOf(ino, &spec)}, done)
 	stays := mode&(attr.OpenRead|attr.OpenWrite) == 0
 	if stays {
 		c.backlog.Hurry()
@@ -37,7 +37,7 @@ func (c *Client) CloseFile(ctx context.Context, ino rfs.InodeID, mode attr.OpenM
 	select {
 	case r := <-done:
 		if stays {
-			c.names.Committed(ino, r.Attr.Change)
+			c.names.Editor.Committed(ino, r.Attr.Change)
 		}
 		return r.Attr, inode("close", ino, r.Err)
 	case <-s.backlogDone:
@@ -50,7 +50,7 @@ func (c *Client) CloseFile(ctx context.Context, ino rfs.InodeID, mode attr.OpenM
 // Release is CloseFile without a commit. It does not wait for the service.
 func (c *Client) Release(ino rfs.InodeID, mode attr.OpenMode) {
 	if c.Session() != 0 && !attr.IsSnapshot(ino) {
-		c.names.Close(&metapb.CloseOne{Inode: uint64(ino), Mode: uint32(mode)}, nil)
+		c.names.Editor.Close(&metapb.CloseOne{Inode: uint64(ino), Mode: uint32(mode)}, nil)
 	}
 }
 
@@ -82,13 +82,13 @@ func rangeToPB(x attr.Range) *metapb.Range { return &metapb.Range{From: x.From, 
 
 // ReserveAppend makes the file n bytes longer and returns where they begin.
 func (c *Client) ReserveAppend(ctx context.Context, ino rfs.InodeID, n int64) (int64, error) {
-	rep, err := c.names.Command(ctx, &metapb.Command{Op: &metapb.Command_ReserveAppend{ReserveAppend: &metapb.ReserveAppend{Inode: uint64(ino), N: n}}})
+	rep, err := c.names.Sender.Command(ctx, &metapb.Command{Op: &metapb.Command_ReserveAppend{ReserveAppend: &metapb.ReserveAppend{Inode: uint64(ino), N: n}}})
 	return rep.GetOffset(), inode("append to", ino, err)
 }
 
 // TrimDone says that the truncation recorded with the tag was carried out on the targets.
 func (c *Client) TrimDone(ctx context.Context, ino rfs.InodeID, tag rfs.Tag) error {
-	_, err := c.names.Command(ctx, &metapb.Command{Op: &metapb.Command_TrimDone{TrimDone: &metapb.TrimDone{Inode: uint64(ino), Tag: attr.TagToPB(tag)}}})
+	_, err := c.names.Sender.Command(ctx, &metapb.Command{Op: &metapb.Command_TrimDone{TrimDone: &metapb.TrimDone{Inode: uint64(ino), Tag: attr.TagToPB(tag)}}})
 	return inode("trim of", ino, err)
 }
 

@@ -46,7 +46,7 @@ func (c *Client) Lock(ctx context.Context, ino rfs.InodeID, spec attr.LockSpec, 
 // returns home, and the caller tries again.
 func (c *Client) lockThere(ctx context.Context, ino rfs.InodeID, f *lockedFile, spec attr.LockSpec, wait, ask bool) (home bool, err error) {
 	cmd := &metapb.Command{Op: &metapb.Command_Lock{Lock: &metapb.Lock{Inode: uint64(ino), Spec: attr.LockToPB(spec), Wait: wait, Home: ask}}}
-	if err := c.names.Bind(ctx, cmd); err != nil {
+	if err := c.names.Sender.Bind(ctx, cmd); err != nil {
 		c.home.answered(ino, f, cmd, nil)
 		return false, err
 	}

@@ -230,7 +230,7 @@ func (c *Client) Readdir(ctx context.Context, dir rfs.InodeID, cookie uint64, li
 
 // SetPool makes a pool the one where new files of a directory go, and those of directories made in it.
 func (c *Client) SetPool(ctx context.Context, dir rfs.InodeID, pool rfs.PoolID) error {
-	_, err := c.names.Command(ctx, &metapb.Command{Op: &metapb.Command_SetLayout{SetLayout: &metapb.SetLayout{Inode: uint64(dir), Pool: uint32(pool)}}})
+	_, err := c.names.Sender.Command(ctx, &metapb.Command{Op: &metapb.Command_SetLayout{SetLayout: &metapb.SetLayout{Inode: uint64(dir), Pool: uint32(pool)}}})
 	return inode("set the pool of", dir, err)
 }
 

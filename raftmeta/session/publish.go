@@ -16,7 +16,7 @@ import (
 
 // Publish gives files their names, and returns the answer that metapb.Publish describes.
 func (c *Client) Publish(ctx context.Context, op *metapb.Publish) (*metapb.Response, error) {
-	rep, err := c.names.Command(ctx, &metapb.Command{Op: &metapb.Command_Publish{Publish: op}})
+	rep, err := c.names.Sender.Command(ctx, &metapb.Command{Op: &metapb.Command_Publish{Publish: op}})
 	return rep, inode("publish in", rfs.InodeID(op.GetDir()), err)
 }
 

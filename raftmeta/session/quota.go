@@ -82,13 +82,13 @@ func (c *Client) AccountOf(ctx context.Context, ino rfs.InodeID) (*attr.Account,
 }
 
 // Limited returns those of some accounts that may have limits, as far as the session knows, and 0 for the others.
-func (c *Client) Limited(of attr.Accounts) attr.Accounts { return c.names.Limited(of) }
+func (c *Client) Limited(of attr.Accounts) attr.Accounts { return c.names.Quota.Limited(of) }
 
 // LearnLimits asks whether some accounts have limits. Without them, files can get these owners before the service hears of it.
-func (c *Client) LearnLimits(ctx context.Context, of attr.Accounts) { c.names.LearnLimits(ctx, of) }
+func (c *Client) LearnLimits(ctx context.Context, of attr.Accounts) { c.names.Quota.LearnLimits(ctx, of) }
 
 // Grow lets the session add bytes to the files of an account before it reports that. unreported returns how many the session has
 // not reported yet, with these. It fails with rfs.ErrQuota if they do not fit the account's limit.
 func (c *Client) Grow(ctx context.Context, account rfs.InodeID, bytes int64, unreported func() int64) error {
-	return c.names.Grow(ctx, account, bytes, unreported)
+	return c.names.Quota.Grow(ctx, account, bytes, unreported)
 }

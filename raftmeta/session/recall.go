@@ -69,7 +69,7 @@ func (c *Client) answerRecall(ctx context.Context, ev *attr.Events, r grant.Reca
 		}
 	case grant.File, grant.Writes:
 		if recall := (attr.Recall{Inode: r.Object, Mode: attr.CacheMode(r.Keep), At: r.At}); r.Kind == grant.Writes && ev.Yield != nil {
-			done.Yielded = c.names.Publish(ctx, r.Object) == nil && ev.Yield(recall) && c.backlog.Flush(ctx, r.Object) == nil
+			done.Yielded = c.names.Sender.Publish(ctx, r.Object) == nil && ev.Yield(recall) && c.backlog.Flush(ctx, r.Object) == nil
 		} else if ev.Recall != nil {
 			ev.Recall(recall)
 		}

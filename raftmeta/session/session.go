@@ -67,8 +67,8 @@ func (c *Client) openSession(ctx context.Context, op *metapb.OpenSession, ev att
 	ctx, s.stop = context.WithCancel(c.service.Context())
 	c.sess.Store(s)
 	c.service.BeginLease(s.id, s.renewed(sent, rep))
-	c.names.SetOwnersLimited(rep.GetOwnersLimited())
-	c.names.SetPurgeAge(time.Duration(rep.GetPurgeAge()))
+	c.names.Quota.SetOwnersLimited(rep.GetOwnersLimited())
+	c.names.Atimes.SetPurgeAge(time.Duration(rep.GetPurgeAge()))
 	c.names.Begin(s.id)
 	c.home.begin()
 	c.service.Go(func() { defer close(s.pollsDone); c.poll(ctx, s) })
@@ -90,7 +90,7 @@ func (c *Client) CloseSession(ctx context.Context) error {
 	if s == nil {
 		return nil
 	}
-	err := c.names.TellReads(ctx) // and all other changes
+	err := c.names.Atimes.TellReads(ctx) // and all other changes
 	s.stop()
 	<-s.backlogDone
 	if pause.Await(ctx, s.pollsDone) == nil && id != 0 { // if ctx ends first, an event is still being handled; Close ends it
@@ -150,8 +150,8 @@ func (c *Client) poll(ctx context.Context, s *session) {
 		}
 		c.counted.answered(req.GetReport())
 		c.trace.Answered()
-		c.names.SetOwnersLimited(rep.GetOwnersLimited())
-		c.names.SetPurgeAge(time.Duration(rep.GetPurgeAge()))
+		c.names.Quota.SetOwnersLimited(rep.GetOwnersLimited())
+		c.names.Atimes.SetPurgeAge(time.Duration(rep.GetPurgeAge()))
 		c.service.RenewLease(s.id, s.renewed(sent, rep))
 		if rep.GetMapEpoch() > told {
 			told = rep.GetMapEpoch()

@@ -64,7 +64,7 @@ func testLaterThanTheSession(t *testing.T) {
 	metatest.Must[*metapb.Response](t)(c.client().service.Command(c.Ctx(), &metapb.Command{Op: &metapb.Command_EndSession{EndSession: &metapb.EndSession{Sessions: []uint32{uint32(a.Session())}}}}))
 	<-lost
 	<-a.sess.Load().backlogDone
-	a.names.Close(&metapb.CloseOne{Inode: uint64(f), Mode: uint32(attr.OpenWrite)}, nil) // like a caller that found a session just before
+	a.names.Editor.Close(&metapb.CloseOne{Inode: uint64(f), Mode: uint32(attr.OpenWrite)}, nil) // like a caller that found a session just before
 	ctx, cancel := context.WithTimeout(c.Ctx(), metatest.Patience/6)
 	defer cancel()
 	metatest.OK(t, a.CloseSession(ctx))
@@ -83,7 +83,7 @@ func testSessionLostWhileAFileIsClosed(t *testing.T) {
 	f := metatest.Must[attr.OpenResult](t)(a.Create(c.Ctx(), rfs.RootInode, "f", attr.CreateSpec{Open: attr.OpenWrite})).Attr.Inode
 	c.Stop(0)
 	done := make(chan dircache.Closed, 1)
-	a.names.Close(&metapb.CloseOne{Inode: uint64(f), Mode: uint32(attr.OpenWrite)}, done)
+	a.names.Editor.Close(&metapb.CloseOne{Inode: uint64(f), Mode: uint32(attr.OpenWrite)}, done)
 	c.Eventually("the close is on its way", sent.Load)
 	s := a.sess.Load()
 	a.service.EndLease(s.id)

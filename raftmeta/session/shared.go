@@ -24,7 +24,7 @@ func (c *Client) Unshare(ctx context.Context, ino, object rfs.InodeID, stripe ui
 
 // UnshareBytes drops some bytes from the extents of a file. The caller has made them durable in the file's object.
 func (c *Client) UnshareBytes(ctx context.Context, op *metapb.Unshare) (attr.Attr, error) {
-	rep, err := c.names.Command(ctx, &metapb.Command{Op: &metapb.Command_Unshare{Unshare: op}})
+	rep, err := c.names.Sender.Command(ctx, &metapb.Command{Op: &metapb.Command_Unshare{Unshare: op}})
 	return attr.FromPB(rep.GetAttr()), inode("unshare bytes of", rfs.InodeID(op.GetInode()), err)
 }
 
@@ -33,6 +33,6 @@ func (c *Client) UnshareBytes(ctx context.Context, op *metapb.Unshare) (attr.Att
 func (c *Client) Clone(ctx context.Context, ino rfs.InodeID, at int64, source rfs.InodeID, of attr.Range) (attr.Attr, int64, error) {
 	op := &metapb.Clone{Inode: uint64(ino), To: at, Source: present(source), From: of.From, Length: of.To - of.From}
 	op.Snapshot, _ = attr.SnapshotOf(source)
-	rep, err := c.names.Insist(ctx, &metapb.Command{Op: &metapb.Command_Clone{Clone: op}})
+	rep, err := c.names.Sender.Insist(ctx, &metapb.Command{Op: &metapb.Command_Clone{Clone: op}})
 	return attr.FromPB(rep.GetAttr()), rep.GetOffset(), inode("clone to", ino, err)
 }

@@ -22,7 +22,7 @@ func TestRecallWhileAsking(t *testing.T) {
 		c, _ := New(nil, Config{Log: slog.New(slog.DiscardHandler)})
 		c.reset(1)
 		const dir = 5
-		c.try(dir).Begin()
+		c.histories.of(dir).Begin()
 		go c.Recalled(t.Context(), &metapb.RecallDone{Inode: dir})
 		synctest.Wait()
 		for _, again := range []bool{true, false} {
@@ -30,8 +30,8 @@ func TestRecallWhileAsking(t *testing.T) {
 			if c.backlog.added != 0 {
 				t.Error("given back")
 			}
-			if c.try(dir).End(); again {
-				c.try(dir).Begin()
+			if c.histories.of(dir).End(); again {
+				c.histories.of(dir).Begin()
 			}
 			c.mu.Unlock()
 			synctest.Wait()
@@ -167,11 +167,11 @@ func TestAllowances(t *testing.T) {
 		give(dir, 2)
 		give(user, 1)
 		both := attr.Accounts{dir, user}
-		if !as.takeFile(both) || as.takeFile(both) || !as.takeFile(attr.Accounts{dir}) {
+		if !as.spendFile(both) || as.spendFile(both) || !as.spendFile(attr.Accounts{dir}) {
 			t.Error("want one file of the user, and one more in the directory")
 		}
 		give(dir, 2)
-		if time.Sleep(allowedFor); as.takeFile(attr.Accounts{dir}) {
+		if time.Sleep(allowedFor); as.spendFile(attr.Accounts{dir}) {
 			t.Error("an allowance lasts for ever")
 		}
 	})

@@ -2,6 +2,8 @@ package dircache
 
 import (
 	"context"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"rfs"
@@ -10,15 +12,29 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// Access times in directories that are delegated for reading reach the service late, as with Linux's lazytime. All nodes of a job read the same
-// files when it starts. Their reports come after the start, each at another time, and no recall waits for them.
-
 const (
-	// atimeDelay is the least time until the report; the most is twice as long.
+	// A report of reads waits for a random time between atimeDelay and twice that.
 	atimeDelay = 30 * time.Second
-	// maxAtimes is the number of reads that are reported without a delay.
+	// When maxAtimes reads are waiting, they are reported at once.
 	maxAtimes = 1 << 16
 )
+
+// Atimes reports the access times of files under shared delegations late, like Linux's lazytime. All nodes of a job
+// read the same files when it starts. Their reports come after the start, spread over time, and no recall waits for
+// them.
+//
+// Invariant: while reads is not empty, readsDue is running or TellReads has been started.
+type Atimes struct {
+	service  interface{ Context() context.Context }
+	backlog  *Backlog
+	purgeAge atomic.Int64 // see SetPurgeAge
+
+	mu       *sync.Mutex
+	table    *table
+	reads    []lateRead  // the reads that are not in the backlog yet
+	readsDue *time.Timer // calls TellReads
+	recent   recentReads
+}
 
 // A lateRead is a read of a file of which the service has not heard.
 type lateRead struct {
@@ -26,60 +42,69 @@ type lateRead struct {
 	at    int64
 }
 
-// sentReads are the last reads whose reports are late or in the backlog, by inode number. Answers of the service may lack them, and
-// a Lookup cannot wait for that of its file, which it knows only from the answer. Cache.mu guards them.
-type sentReads [maxBatch]lateRead
+// recentReads is a direct-mapped cache of the session's last reads, by inode number. It corrects answers of the
+// service that lack these reads. A Lookup cannot flush the report of a read instead, because it learns the inode
+// number only from the answer.
+type recentReads [maxBatch]lateRead
 
-func (s *sentReads) of(ino rfs.InodeID) *lateRead { return &s[uint64(ino)%uint64(len(s))] }
+func (s *recentReads) of(ino rfs.InodeID) *lateRead { return &s[uint64(ino)%uint64(len(s))] }
 
-// addRead gives attributes from the service the access time that they have once the service has heard of this session's read.
-func (c *Cache) addRead(a *attr.Attr) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if r := c.sentReads.of(a.Inode); r.inode == a.Inode && a.Ctime <= r.at {
+// reset drops the reads that the last session has not reported. mu is held.
+func (am *Atimes) reset() { am.reads = nil }
+
+// noteRead remembers a read that the caller reports itself. mu is held.
+func (am *Atimes) noteRead(ino rfs.InodeID, at int64) { *am.recent.of(ino) = lateRead{ino, at} }
+
+// correct raises the access time in attributes from the service to that of the session's last read of the file.
+func (am *Atimes) correct(a *attr.Attr) {
+	am.mu.Lock()
+	defer am.mu.Unlock()
+	if r := am.recent.of(a.Inode); r.inode == a.Inode && a.Ctime <= r.at {
 		a.Atime = max(a.Atime, r.at)
 	}
 }
 
-// SetPurgeAge notes the least age at which the service purges files; 0: it purges none. The read of a file that nears this age is not
-// reported late, so that the recall before its removal brings it.
-func (c *Cache) SetPurgeAge(age time.Duration) { c.purgeAge.Store(int64(age)) }
+// SetPurgeAge sets the lowest age at which the service purges unused files, or 0 if it purges none. The read of a
+// file that is nearing this age goes straight into the backlog, so that the recall which precedes a purge flushes it.
+func (am *Atimes) SetPurgeAge(age time.Duration) { am.purgeAge.Store(int64(age)) }
 
-// readHere notes a close that has nothing to report but a read. It returns false if the report cannot be late. mu is held.
-func (c *Cache) readHere(f *metapb.CloseOne) bool {
-	a, d := c.attr(rfs.InodeID(f.GetInode()))
-	if a == nil || !d.shared || f.GetCommit() != nil || attr.OpenMode(f.GetMode())&^attr.Unwritten != attr.Accessed || len(c.reads) >= 2*maxAtimes {
+// delay takes over a close that has nothing to report but a read. It returns false if the caller has to report the
+// close now. mu is held.
+func (am *Atimes) delay(f *metapb.CloseOne) bool {
+	a, d := am.table.attr(rfs.InodeID(f.GetInode()))
+	if a == nil || !d.shared || f.GetCommit() != nil || attr.OpenMode(f.GetMode())&^attr.Unwritten != attr.Accessed || len(am.reads) >= 2*maxAtimes {
 		return false
 	}
 	now := time.Now().UnixNano()
-	if age := c.purgeAge.Load(); age > 0 && now-max(a.Atime, a.Ctime) > age/2-int64(4*atimeDelay) {
+	if age := am.purgeAge.Load(); age > 0 && now-max(a.Atime, a.Ctime) > age/2-int64(4*atimeDelay) {
 		return false
 	}
-	a.Atime, *c.sentReads.of(a.Inode) = max(a.Atime, now), lateRead{a.Inode, now}
-	switch c.reads = append(c.reads, lateRead{a.Inode, now}); len(c.reads) {
+	a.Atime, *am.recent.of(a.Inode) = max(a.Atime, now), lateRead{a.Inode, now}
+	switch am.reads = append(am.reads, lateRead{a.Inode, now}); len(am.reads) {
 	case 1:
-		c.readsDue = time.AfterFunc(atimeDelay+random.Duration(atimeDelay), func() { _ = c.TellReads(c.service.Context()) })
+		am.readsDue = time.AfterFunc(atimeDelay+random.Duration(atimeDelay), func() { _ = am.TellReads(am.service.Context()) })
 	case maxAtimes:
-		c.readsDue.Reset(0)
+		am.readsDue.Reset(0)
 	}
 	return true
 }
 
-// TellReads reports the late reads, one batch at a time, so that other changes get between them.
-func (c *Cache) TellReads(ctx context.Context) error {
+// TellReads reports the delayed reads and flushes the backlog. It adds one batch at a time, so that other changes
+// need not wait for all of them.
+func (am *Atimes) TellReads(ctx context.Context) error {
 	for more := true; more; {
-		c.mu.Lock()
-		some := c.reads[:min(len(c.reads), maxBatch)]
+		am.mu.Lock()
+		some := am.reads[:min(len(am.reads), maxBatch)]
 		for _, r := range some {
-			c.backlog.add(deferred{cmd: closeCommand(&metapb.CloseOne{Inode: uint64(r.inode), Mode: uint32(attr.Accessed)}, r.at)})
+			am.backlog.add(deferred{cmd: closeCommand(&metapb.CloseOne{Inode: uint64(r.inode), Mode: uint32(attr.Accessed)}, r.at)})
 		}
-		c.reads = c.reads[len(some):]
-		if more = len(c.reads) > 0; !more && c.readsDue != nil {
-			c.reads = nil
-			c.readsDue.Stop()
+		am.reads = am.reads[len(some):]
+		if more = len(am.reads) > 0; !more && am.readsDue != nil {
+			am.reads = nil
+			am.readsDue.Stop()
 		}
-		c.mu.Unlock()
-		if err := c.backlog.Flush(ctx); err != nil {
+		am.mu.Unlock()
+		if err := am.backlog.Flush(ctx); err != nil {
 			return err
 		}
 	}

@@ -20,50 +20,60 @@ import (
 	"rfs/transport/wire"
 )
 
-// A Backlog has changes that the session has made and not reported yet: changes of names in delegated directories, and
-// closes. They reach the metadata service in their order, many in one command. If each were a command, each would take
-// one more sync of the log.
+// A Backlog is the queue of the changes that the session has made and not reported yet: changes in delegated
+// directories, and closes. It sends many of them in one command, so that they share one sync of the Raft log.
+//
+// Invariants:
+//   - Changes are numbered from 1, and reach the service in that order, one batch at a time.
+//   - The changes up to told are answered. Those from there up to added are in the batch that is being sent, or in
+//
+// ops.
+//   - If a change that a program has seen is refused or never sent, Flush of its inodes fails until the next session.
 type Backlog struct {
 	kick   chan struct{} // capacity 1: there are changes to report
 	hurry  chan struct{} // capacity 1: a caller waits for the report
 	trace  *trace.Client
 	delays atomic.Int64 // how many callers of DelayNames want fewer reports
 
-	mu    sync.Mutex // guards all below
+	mu    sync.Mutex // guards all below; is locked after the cache's shared mutex
 	open  bool       // there is a session
 	ops   []deferred
-	added uint64                   // changes so far
-	told  uint64                   // of these, those that are answered
-	last  map[rfs.InodeID]uint64   // by inode, the number of its last change
+	added uint64                   // the number of the last change
+	told  uint64                   // the number of the last change that is answered
+	last  map[rfs.InodeID]uint64   // the number of each inode's last change, until that is answered
 	lost  map[rfs.InodeID]struct{} // inodes with a change that was refused, or not reported before the session ended
-	news  chan struct{}            // closed when told rises
+	news  chan struct{}            // is closed and replaced when told rises
 
-	made    map[rfs.InodeID]*madeFile       // new files of whose names the service has not heard
-	vacated map[spot]uint64                 // by name, the number of the last change that took it from a file
-	touched map[rfs.InodeID]*metapb.Command // by directory, the last change if that is one of touch
+	made    map[rfs.InodeID]*madeFile       // the files whose Creates have not been sent
+	vacated map[spot]uint64                 // the number of the last unlink or rename that removed each name
+	touched map[rfs.InodeID]*metapb.Command // each directory's last change, if touch added it and it is unsent
 
-	overwrites map[rfs.InodeID]uint64 // by file, the number of a change that overwrites it, until the service has accepted that
+	overwrites map[rfs.InodeID]uint64 // the number of each file's last overwrite, until the service has accepted it
 
-	waiting time.Time // since when the report waits for them
-	// packed is the number of the last change that names a file in a pack.
-	packed uint64
-	// changed is the number of the last change that other clients can see, and named that of the last change of a name.
-	changed, named uint64
-	// newest is the file that the change with the number changed makes or empties, or 0.
-	newest rfs.InodeID
+	waiting time.Time   // since when DelayNames has delayed the next report
+	packed  uint64      // the number of the last Create of a file in a pack
+	changed uint64      // the number of the last change that other clients can see (isVisible)
+	named   uint64      // the number of the last change of a name
+	newest  rfs.InodeID // the file that the last visible change makes or empties, or 0
 }
 
+// A deferred is one change in the backlog.
 type deferred struct {
 	cmd  *metapb.Command
 	on   concerns
-	done chan<- Closed // capacity 1; nil: nobody waits for the answer
-	told func()        // called after the answer; nil: nothing
+	done chan<- Closed // receives the answer unless it is nil; needs a capacity of 1
+	told func()        // is called after the answer, without a lock, unless it is nil
 
 	merges bool // the change may merge into the command that makes its file
 }
 
-// concerns are the inodes that a command changes: two directories, a file, and the file that it replaces. 0 is none.
+// concerns lists the inodes that a command changes, in this order: two directories, a file, and the file that it
+// replaces. Unused positions are 0.
 type concerns [4]rfs.InodeID
+
+// anyGroup stands for all link groups in a call of Flush. Any name may turn out to belong to a file with several
+// names, so a query about names waits for the changes of all groups.
+const anyGroup = ^rfs.InodeID(0)
 
 // Closed is the answer to a close that had something to commit.
 type Closed struct {
@@ -78,7 +88,7 @@ const (
 	maxBacklog = 4096
 	// backlogDelay is how long a report waits for more changes, unless a caller waits for it.
 	backlogDelay = 10 * time.Millisecond
-	// longDelay is how much longer it waits for callers of DelayNames.
+	// longDelay is the longest time for which DelayNames delays a report.
 	longDelay = time.Second
 )
 
@@ -126,7 +136,7 @@ func (q *Backlog) Send(cmd *metapb.Command, ino rfs.InodeID, told func()) {
 	pause.Signal(q.hurry)
 }
 
-// Hurry has the next report go at once.
+// Hurry makes the next report go out without a delay.
 func (q *Backlog) Hurry() { pause.Signal(q.hurry) }
 
 // append adds a change with a command of its own. mu is held.
@@ -149,15 +159,15 @@ func (q *Backlog) append(d deferred) {
 	}
 }
 
-// hasRoom reports whether the session may make more changes without the service.
-func (q *Backlog) hasRoom() bool {
+// acceptsMore reports whether the session may make more changes without the service.
+func (q *Backlog) acceptsMore() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return q.open && len(q.ops) < maxBacklog
 }
 
-// Flush waits until the service knows all earlier changes of the inodes, or of all inodes if none is named. It fails if
-// a change of a named inode was refused, or not reported before the session ended.
+// Flush waits until the service knows all earlier changes of the inodes, or of all inodes if none is named. It fails
+// if a change of a named inode was refused, or not reported before the session ended.
 func (q *Backlog) Flush(ctx context.Context, inodes ...rfs.InodeID) error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -168,7 +178,7 @@ func (q *Backlog) Flush(ctx context.Context, inodes ...rfs.InodeID) error {
 	for _, ino := range inodes {
 		upTo = max(upTo, q.last[ino])
 	}
-	if upTo > 0 { // a file may leave its pack once this returns
+	if upTo > 0 { // the caller may take a file out of its pack next, so the service must know the pack's other files
 		upTo = max(upTo, q.packed)
 	}
 	for q.told < upTo {
@@ -198,7 +208,8 @@ func (q *Backlog) awaitNews(ctx context.Context) error {
 	return pause.Unlocked(ctx, &q.mu, q.news)
 }
 
-// Precede is Flush of all changes that other clients can see, unless the service has not heard of the file: its name follows these changes.
+// Precede waits until the service has the visible changes that must survive a crash if the next bytes of a file do.
+// It need not wait for a file whose Create is unsent, because that is queued behind those changes anyway.
 func (q *Backlog) Precede(ctx context.Context, ino rfs.InodeID) error {
 	q.mu.Lock()
 	m := q.made[ino]
@@ -224,7 +235,31 @@ func (q *Backlog) Lost() []rfs.InodeID {
 	return slices.Collect(maps.Keys(q.lost))
 }
 
-// pause waits until a caller hurries. It returns true if none does for the time.
+// A lockedBacklog lets another part make several decisions while the backlog stands still. It is valid from
+// Backlog.lock until unlock, and no method of the Backlog itself may be called in between.
+type lockedBacklog struct{ q *Backlog }
+
+func (q *Backlog) lock() lockedBacklog {
+	q.mu.Lock()
+	return lockedBacklog{q}
+}
+
+func (l lockedBacklog) unlock() { l.q.mu.Unlock() }
+
+// lastNumber returns the number of the last change.
+func (l lockedBacklog) lastNumber() uint64 { return l.q.added }
+
+// hasReported reports whether the service has answered the changes up to a number, and the Creates of all packed
+// files.
+func (l lockedBacklog) hasReported(number uint64) bool { return l.q.told >= max(number, l.q.packed) }
+
+// hasChanges reports whether a change of an inode is unanswered.
+func (l lockedBacklog) hasChanges(ino rfs.InodeID) bool { return l.q.last[ino] != 0 }
+
+// hasRemoval reports whether an unlink or rename that removes a name is unanswered.
+func (l lockedBacklog) hasRemoval(at spot) bool { return l.q.vacated[at] > l.q.told }
+
+// pause waits for the time d. It returns false, and earlier, if a caller needs the report or ctx ends.
 func (q *Backlog) pause(ctx context.Context, d time.Duration) bool {
 	select {
 	case <-time.After(d):
@@ -235,7 +270,7 @@ func (q *Backlog) pause(ctx context.Context, d time.Duration) bool {
 	return false
 }
 
-// next returns the changes of the next report: up to the first withheld name.
+// next removes the next batch from the queue and returns it. A batch ends before the first withheld Create.
 func (q *Backlog) next() []deferred {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -252,7 +287,8 @@ func (q *Backlog) next() []deferred {
 	return ops
 }
 
-// DelayNames delays reports until the caller calls end. A report still goes when somebody needs it, after longDelay, or at half of maxBacklog.
+// DelayNames delays reports until the caller calls end. A report still goes out when a caller needs it, after
+// longDelay, or when the backlog is half full.
 func (q *Backlog) DelayNames() (end func()) {
 	q.delays.Add(1)
 	return func() { q.delays.Add(-1) }
@@ -272,7 +308,8 @@ func (q *Backlog) isDelayed() bool {
 	return false
 }
 
-// answered notes the results of a report: those in rep or, for all changes, err.
+// answered processes the answer to a batch. If err is not nil, all its changes have failed with that error. It
+// returns the errors of the failed changes that programs have seen succeed.
 func (q *Backlog) answered(ops []deferred, rep *metapb.Response, err error) (refused []error) {
 	defer func() { // after mu is released
 		for _, op := range ops {
@@ -291,16 +328,17 @@ func (q *Backlog) answered(ops []deferred, rep *metapb.Response, err error) (ref
 			if a := answers[i].GetCommitted(); len(a) > 0 {
 				r.Attr = attr.FromPB(a[0])
 			}
-			for _, a := range answers[i].GetBatch() { // to merged changes
+			for _, a := range answers[i].GetBatch() { // the answers to merged changes
 				r.Err = cmp.Or(r.Err, metapb.Error(wire.OpMeta, wire.Status(a.GetStatus()), a))
 			}
 		}
-		if r.Err != nil && op.cmd.GetClose() == nil && op.cmd.GetRecallDone() == nil && !op.cmd.GetSetattr().GetCommit().GetGaps() { // these change nothing that a program sees
+		if r.Err != nil && op.cmd.GetClose() == nil && op.cmd.GetRecallDone() == nil && !op.cmd.GetSetattr().GetCommit().GetGaps() {
+			// A program has seen this change, unlike a close, an answer to a recall or a report of gaps.
 			refused = append(refused, fmt.Errorf("%v: %w", op.cmd, r.Err))
 			for _, ino := range op.on {
 				q.lost[ino] = struct{}{}
 			}
-			delete(q.lost, 0) // it stands for no inode, also in Flush
+			delete(q.lost, 0) // 0 marks an unused position, here and in calls of Flush
 		}
 		if over := rfs.InodeID(op.cmd.GetCreate().GetOver()); r.Err == nil && q.overwrites[over] == q.told+uint64(i)+1 {
 			delete(q.overwrites, over)
@@ -325,8 +363,9 @@ func (q *Backlog) answered(ops []deferred, rep *metapb.Response, err error) (ref
 	return refused
 }
 
-// Report reports the changes of a session, one batch at a time, until ctx or the session ends. send returns only with an answer or with
-// ctx. pack, unless it is nil, is called before each report, and packs the files whose names are withheld.
+// Report sends the changes of a session, one batch at a time, until ctx or the session ends. send must retry until it
+// has an answer or ctx ends. pack, unless it is nil, is called before each batch to pack the files whose names are
+// withheld.
 func (q *Backlog) Report(ctx context.Context, id rfs.SessionID, log *slog.Logger, send func(context.Context, *metapb.Command) (*metapb.Response, error), pack func()) {
 	defer func() {
 		q.mu.Lock()
@@ -362,7 +401,7 @@ func (q *Backlog) Report(ctx context.Context, id rfs.SessionID, log *slog.Logger
 		}
 		rep, err := send(ctx, &metapb.Command{Session: uint32(id), Op: &metapb.Command_Batch{Batch: batch}})
 		if err != nil && ctx.Err() != nil {
-			err = rfs.ErrSessionLost // callers wait for an answer, and have not given up
+			err = rfs.ErrSessionLost // it is the session's context that has ended, not that of the waiting callers
 		}
 		for _, err := range q.answered(ops, rep, err) {
 			log.Error("the metadata service refused a change of names that the session had already made", "session", id, "err", err)

@@ -1,24 +1,72 @@
-// Package dircache owns what a session knows of the directories that are delegated to it: their names, the changes that the service has not
-// heard of, and how long the kernel may keep each name. It reaches the service through Service only.
+// Package dircache is a client's cache of the directories that are delegated to its session.
 //
-//	Cache.Lookup, Make, Rename, ...
-//	    |  a name in a delegated directory          anything else
-//	    v                                               |
-//	Cache: carried out here, by the rules               |  after the session's earlier changes of the same inodes (order.go)
-//	    |  of package attr                              |
-//	    v                                               v
-//	Backlog: reported in batches, 10 ms later ------> Service
+// # The problem
 //
-// A directory that many clients only read is delegated to all of them: each answers look-ups, listings and opens for reading there by itself
-// (lend.go). Files with several names are delegated by link groups (links.go). A file that is overwritten takes the way of a new one (overwrite.go).
-// One delegation for reading may cover a whole tree (trees.go), and a program that walks one gets sibling directories together (walk.go).
-// Clients that change different names of one directory have it jointly, and claim each name (joint.go).
+// A round trip to the metadata service for each name makes work on many small files slow. A delegation is a grant
+// (see package grant) for the names of one directory and the attributes of its files. The service recalls it before
+// another session may do anything that conflicts with it, so until then the holder can answer calls from its own
+// memory.
 //
-//	Cache       delegated directories and their names; its lock also guards the next four
-//	nameFilter  which names a large directory lacks
-//	keptDir     what the kernel may keep of a directory, and for how long
-//	localOpens  opens of which the service has not heard
-//	numbers     inode numbers for new files
-//	Backlog     unreported changes, and the names of files that wait for their pack; a lock of its own
-//	allowances  what the session may add to accounts with quotas; a lock of its own
+//	exclusive   One session reads and changes the directory. It reports its changes later, in batches.
+//	shared      Many sessions read the directory, and none of them changes it locally.
+//	joint       Several sessions change different names of the directory, and claim each name first (joint.go).
+//	tree        One shared delegation covers a directory and all directories below it (trees.go).
+//	link group  Files with several names belong to no one directory. They are delegated by ranges of inode numbers,
+//	            and the cache treats each range like a directory (attr.GroupSize).
+//
+// # An example
+//
+// tar unpacks into the directory d. The first create is a command to the service. Before the second, the session asks
+// for d, and gets reserved inode numbers with the answer. From then on a create only changes the cache, by the same
+// functions of package attr that the state machine uses, and adds a command to the Backlog. The backlog sends up to
+// 256 commands as one batch, after 10 ms or when a caller needs it.
+//
+// Then ls on another node lists d. The service makes that request wait, and recalls d. The session waits until the
+// entries that its kernel has cached for d expire, forgets d, and adds the return of the delegation to the backlog,
+// behind all changes. When the service has applied these, ls goes on and sees every file.
+//
+// # Invariants
+//
+//   - The cache answers calls and makes changes only while the session's lease holds.
+//   - A local change enters the cache and the backlog in one critical section, so the service applies the changes in
+//     the order in which programs saw them.
+//   - A request to the service waits for the earlier changes that it depends on. If a client dies, a prefix of its
+//     changes survives, and no other client has seen the rest.
+//   - The cache may know only a part of a directory. It asks the service for the rest, and stores an answer only if
+//
+// no
+//
+//	  command of the session can have outdated it on the way.
+//	- A delegation goes back only after the kernel's entries have expired, and after all its changes and opens.
+//
+// # The parts
+//
+// Each part uses only parts that stand below it here. New connects them.
+//
+//	Cache       the client's calls: it tries locally, fetches what was missing and tries again, or asks the service
+//	Editor      makes changes locally
+//	reader      answers questions locally
+//	walker      asks for sibling directories ahead of a program that walks a tree
+//	acquirer    asks for delegations
+//	jointDirs   claims names ahead in joint directories, and returns claims
+//	lister      fetches all names of a directory
+//	fetcher     fetches single names and attributes
+//	Quota       reserves files and bytes in accounts that have limits
+//	Sender      sends requests after the changes that they depend on
+//	releaser    gives delegations back, and limits the memory
+//	Kernel      decides how long the kernel may cache an answer
+//	Atimes      reports access times late
+//	localOpens  the open files
+//	Backlog     the unreported changes
+//	table       the delegated directories, their names and their files
+//	inflight, histories, treeSet, walkCredit, numbers, allowances: bookkeeping that depends on no other part
+//
+// # Locks
+//
+// One local change must update the table, the opens, the inode numbers and the backlog together. So the parts share
+// one mutex, which all call mu. A part with a pointer to it locks it itself, except in methods whose comments say "mu
+// is held". A part without that pointer never locks or waits, and its callers hold mu.
+//
+// Backlog and allowances are the exceptions: each has a mutex of its own, which is locked after the shared one. No
+// mutex is held during a request to the service.
 package dircache

@@ -22,23 +22,23 @@ const (
 func Spot(ino rfs.InodeID, name string) spot { return spot{ino, name} }
 
 func (c *Cache) Backlog() *Backlog                                { return c.backlog }
-func (c *Cache) BeginQuestion(at spot) question                   { return c.beginQuestion(at) }
-func (c *Cache) RecordAnswer(q question, a *attr.Attr, err error) { c.recordAnswer(q, a, err) }
-func (c *Cache) GetattrHere(ino rfs.InodeID) (attr.Attr, bool)    { return c.getattrHere(ino) }
-func (c *Cache) Change(cmd *metapb.Command) (end func())          { return c.change(cmd) }
-func (c *Cache) LentName(ino rfs.InodeID) (spot, bool)            { return c.lentName(ino) }
+func (c *Cache) BeginQuestion(at spot) question                   { return c.fetcher.beginQuestion(at) }
+func (c *Cache) RecordAnswer(q question, a *attr.Attr, err error) { c.fetcher.recordAnswer(q, a, err) }
+func (c *Cache) GetattrHere(ino rfs.InodeID) (attr.Attr, bool)    { return c.reader.getattrHere(ino) }
+func (c *Cache) Change(cmd *metapb.Command) (end func())          { return c.Sender.beginChange(cmd) }
+func (c *Cache) SharedName(ino rfs.InodeID) (spot, bool)          { return c.reader.sharedName(ino) }
 
-func (c *Cache) RemoveHere(cmd *metapb.Command) (attr.Attr, bool) { return c.removeHere(cmd) }
+func (c *Cache) RemoveHere(cmd *metapb.Command) (attr.Attr, bool) { return c.Editor.removeHere(cmd) }
 func (c *Cache) PrepareLinked(ctx context.Context, ino rfs.InodeID) bool {
 	return c.prepareLinked(ctx, ino)
 }
 
 func (c *Cache) LookupHere(dir rfs.InodeID, name string) (*attr.Attr, bool, rfs.InodeID) {
-	return c.lookupHere(dir, name)
+	return c.reader.lookupHere(dir, name)
 }
 
 func (c *Cache) ReaddirThere(ctx context.Context, dir rfs.InodeID, cookie uint64, limit int, plus bool) ([]attr.DirEntry, bool, error) {
-	return c.readdir(ctx, dir, cookie, limit, plus)
+	return c.lister.readdir(ctx, dir, cookie, limit, plus)
 }
 
 func (q *Backlog) Merge(cmd *metapb.Command, ino rfs.InodeID) {
@@ -54,13 +54,13 @@ func (q *Backlog) Waits(ino rfs.InodeID) bool {
 func (c *Cache) Has(dir rfs.InodeID) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.dirs[dir] != nil
+	return c.table.dirs[dir] != nil
 }
 
 func (c *Cache) Knows(dir rfs.InodeID) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.dirs[dir] != nil && c.dirs[dir].list != nil
+	return c.table.dirs[dir] != nil && c.table.dirs[dir].list != nil
 }
 
 func (c *Cache) IsUnknown(ino rfs.InodeID) bool {
@@ -73,7 +73,7 @@ func (c *Cache) IsUnknown(ino rfs.InodeID) bool {
 func (c *Cache) Forgive() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, t := range c.tries {
+	for _, t := range c.histories.all {
 		t.reading = grant.NewPause(grant.ForReading)
 	}
 }
@@ -85,14 +85,14 @@ func (q *Backlog) Count() uint64 {
 	return q.added
 }
 
-// BorrowNow gets a directory for reading, also right after a recall.
-func (c *Cache) BorrowNow(ctx context.Context, dir rfs.InodeID) error {
+// GetSharedNow gets a directory for reading, also right after a recall.
+func (c *Cache) GetSharedNow(ctx context.Context, dir rfs.InodeID) error {
 	c.mu.Lock()
-	t := c.try(dir)
-	cmd := c.askFor(t, dir, grant.Read)
+	t := c.histories.of(dir)
+	cmd := c.acquirer.askFor(t, dir, grant.Read)
 	c.mu.Unlock()
-	c.borrow(ctx, t, cmd, -1)
-	if _, known := c.getattrHere(dir); !known {
+	c.acquirer.getShared(ctx, t, cmd, -1)
+	if _, known := c.reader.getattrHere(dir); !known {
 		return fmt.Errorf("%v is not delegated", dir)
 	}
 	return nil
@@ -101,70 +101,70 @@ func (c *Cache) BorrowNow(ctx context.Context, dir rfs.InodeID) error {
 func (c *Cache) Size() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.size
+	return c.table.size
 }
 
 func (c *Cache) NamesIn(dir rfs.InodeID) int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return len(c.dirs[dir].names)
+	return len(c.table.dirs[dir].names)
 }
 
 func (c *Cache) Changing() map[spot]int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return maps.Clone(c.changing)
+	return maps.Clone(c.table.inflight.changing)
 }
 
 func (c *Cache) KnowsFreeNames(dir rfs.InodeID) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	d := c.dirs[dir]
+	d := c.table.dirs[dir]
 	return d != nil && (d.complete || d.others != nil)
 }
 
 func (c *Cache) GiveBack(dir rfs.InodeID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.giveBack(dir)
+	c.releaser.giveBack(dir)
 }
 
 func (c *Cache) MakeIncomplete(dir rfs.InodeID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.dirs[dir].complete = false
+	c.table.dirs[dir].complete = false
 }
 
 func (c *Cache) StayAway(dir rfs.InodeID, until time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.try(dir).reading.Begin(until)
+	c.histories.of(dir).reading.Begin(until)
 }
 
 func (c *Cache) KeepUntil(dir rfs.InodeID, until time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.dirs[dir].kept.extend(until)
+	c.table.dirs[dir].kept.extend(until)
 }
 
-// BorrowAcrossGiveBack gives a directory back while the answer to its Delegate is on the way. It reports whether the cache then has it.
-func (c *Cache) BorrowAcrossGiveBack(ctx context.Context, dir rfs.InodeID) (bool, error) {
+// GetSharedAcrossGiveBack gives a directory back while the answer to its Delegate is on the way. It reports whether the cache then has it.
+func (c *Cache) GetSharedAcrossGiveBack(ctx context.Context, dir rfs.InodeID) (bool, error) {
 	c.mu.Lock()
-	try := c.try(dir)
-	cmd := c.askFor(try, dir, grant.Read)
+	try := c.histories.of(dir)
+	cmd := c.acquirer.askFor(try, dir, grant.Read)
 	c.mu.Unlock()
-	rep, err := c.Command(ctx, cmd)
+	rep, err := c.Sender.Command(ctx, cmd)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.giveBack(dir)
-	return c.recordDelegation(try, cmd, rep, nil) != nil, err
+	c.releaser.giveBack(dir)
+	return c.acquirer.recordDelegation(try, cmd, rep, nil) != nil, err
 }
 
 // Claims returns how many names of a directory the session has claimed, or -1 if it does not have the directory jointly.
 func (c *Cache) Claims(dir rfs.InodeID) int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if d := c.dirs[dir]; d != nil && d.joint != nil {
+	if d := c.table.dirs[dir]; d != nil && d.joint != nil {
 		return len(d.joint.claims)
 	}
 	return -1
@@ -174,11 +174,11 @@ func (c *Cache) Claims(dir rfs.InodeID) int {
 func (c *Cache) IsCovered(dir rfs.InodeID) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.dirs[dir] != nil && c.dirs[dir].tree != 0
+	return c.table.dirs[dir] != nil && c.table.dirs[dir].tree != 0
 }
 
 func (c *Cache) HasTree(top rfs.InodeID) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.trees[attr.TreeOf(top)] != nil
+	return c.trees.all[attr.TreeOf(top)] != nil
 }

@@ -2,6 +2,7 @@ package dircache
 
 import (
 	"context"
+	"sync"
 	"time"
 
 	"rfs"
@@ -9,76 +10,88 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// Directories that are delegated jointly (state/claims.go). The cache has only the names that the session has claimed. Each look-up claims a name
-// that does not exist, so that the change which follows needs no request. Numbered names are claimed ahead (series.go).
+// jointDirs looks after the directories that the session has jointly with others (see state/claims.go).
 //
-// The kernel keeps none of these names. The size and times of the directory are those of the service at the last review, with this session's changes.
+// In such a directory the session may change only the names that it has claimed. The look-up that precedes a change
+// claims the name, so the change itself needs no request. Numbered names are claimed ahead (series.go). A periodic
+// review returns old claims, and refreshes the directory's size and times.
+//
+// Invariants: the table has a valid entry only for a claimed name, and the kernel caches no names. A claim goes back
+// only when its file is closed and the service has all its changes.
+type jointDirs struct {
+	service  Service
+	fetcher  *fetcher
+	releaser *releaser
+	kernel   *Kernel
+	atimes   *Atimes
+	backlog  *Backlog
+
+	mu        *sync.Mutex
+	table     *table
+	inflight  *inflight
+	opens     *localOpens
+	histories *histories
+}
+
+// Directories that are delegated jointly (state/claims.go). The cache has only the names that the session has
+// claimed. Each look-up claims a name
+// that does not exist, so that the change which follows needs no request. Numbered names are claimed ahead
+// (series.go).
+//
+// The kernel keeps none of these names. The size and times of the directory are those of the service at the last
+// review, with this session's changes.
 const (
-	// crowdedAfter is the back-off from which a session asks for a directory jointly: others have taken it away before it paid.
+	// A session asks for a joint delegation once early recalls have raised its back-off to crowdedAfter.
 	crowdedAfter = 8
-	// worthJoining is the number of changes that pay for a joint delegation which nobody recalls.
+	// A joint delegation that ends without a recall was worthwhile if it had worthJoining changes.
 	worthJoining = 4
-	// reviewTime is the time between two reviews. It is longer than the kernel keeps the attributes of a new file.
+	// reviewTime is the time between two reviews. It is longer than the kernel caches a new file's attributes.
 	reviewTime = 200 * time.Millisecond
-	// maxPatience bounds the reviews without a change for which a session keeps the directory.
+	// maxPatience is the most reviews without a change for which a session holds on to the directory.
 	maxPatience = 15
 	// maxReturned bounds the claims that one look-up gives back.
 	maxReturned = 16
 )
 
-// joint is what the session knows of a joint delegation. Cache.mu guards it.
+// joint is the state of jointDirs for one directory.
 type joint struct {
 	claims   map[string]claim
-	returned []*metapb.Claim // go with the next look-ups
-	mark     uint64          // the changes in the backlog at the last review that gave claims back
+	returned []*metapb.Claim // the claims that the next look-ups give back
+	mark     uint64          // the number of the backlog's last change when claims were last returned
 	done     int             // localDir.done at the last review
-	existing bool            // the session has changed a name that existed since then, so look-ups claim these, too
-	met      bool            // other sessions have had the directory, too
+	existing bool            // a change since the last review needed an existing name, so look-ups claim those, too
+	met      bool            // an answer has said that other sessions have the directory
+	others   bool            // the answer to the last claim said so
+	alone    int             // reviews with changes since an answer last said so
 	idle     int             // reviews since the last change
-	alone    int             // reviews since the last sign of them
-	others   bool            // the last claim came with such a sign
-	counting chan Closed     // gets the answer to recount; nil: none is under way, or the attributes are newer
+	counting chan Closed     // receives the answer to recount; nil if none is awaited
 
-	reviews int
+	reviews int // how many there have been
 	series  map[pattern]series
-	guesses map[string]int // names that were claimed ahead and have not changed, with reviews then
+	guesses map[string]int // unused names that were claimed ahead, with the value of reviews at that time
 }
 
 type claim struct {
-	number uint64 // 0: a command has touched the name, and there is no claim
-	used   bool   // since mark
+	number uint64 // 0 if a command has touched the name, but the session has not claimed it
+	used   bool   // the name was used since claims were last returned
 }
 
 func newJoint() *joint {
 	return &joint{claims: map[string]claim{}, series: map[pattern]series{}, guesses: map[string]int{}}
 }
 
-// join makes d a joint delegation. A session that is back soon after it has left stays longer this time. mu is held.
-func (c *Cache) join(d *localDir, t *tries) {
-	if time.Since(t.left) < maxPatience*reviewTime {
-		t.patience = min(4*t.patience+3, maxPatience)
-	} else {
-		t.patience /= 2
-	}
-	d.complete, d.joint = false, newJoint()
-	time.AfterFunc(reviewTime, func() { c.review(d) })
-}
+func (j *joint) hasMetOthers() bool   { return j.met }
+func (j *joint) hasGuesses() bool     { return len(j.guesses) > 0 }
+func (j *joint) claimsExisting() bool { return j.existing }
 
-// use notes that the entry of a name changes.
+// cancelRecount discards the answer to recount, because newer attributes have arrived.
+func (j *joint) cancelRecount() { j.counting = nil }
+
+// use notes that the entry of a name changes. j may be nil.
 func (j *joint) use(name string) {
 	if j != nil {
 		j.claims[name] = claim{j.claims[name].number, true}
 	}
-}
-
-// lookupOf returns the query for a question about a name.
-func (c *Cache) lookupOf(q question) *metapb.Query {
-	if q.d == nil || q.d.joint == nil {
-		return &metapb.Query{Op: &metapb.Query_Lookup{Lookup: &metapb.Lookup{Parent: uint64(q.at.inode), Name: []byte(q.at.name)}}}
-	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return q.d.joint.lookup(q.at, q.d.joint.existing)
 }
 
 // lookup returns the query that claims a name, and gives some old claims back.
@@ -89,65 +102,63 @@ func (j *joint) lookup(at spot, existing bool) *metapb.Query {
 	return &metapb.Query{Op: &metapb.Query_Lookup{Lookup: op}}
 }
 
-// claimed takes in the answer to a Lookup in d, and reports whether the cache may keep it. mu is held.
-func (c *Cache) claimed(d *localDir, name string, rep *metapb.Response) bool {
-	j := d.joint
-	if j == nil || rep.GetClaim() == 0 {
-		return j == nil
-	}
+// claimed stores the claim in the answer to lookup.
+func (j *joint) claimed(name string, rep *metapb.Response) {
 	j.claims[name] = claim{max(j.claims[name].number, rep.GetClaim()), true}
 	if j.others = rep.GetJoint(); j.others {
 		j.met, j.alone = true, 0
 	}
-	c.opens.newest = max(c.opens.newest, rep.GetOpen().GetGrant())
-	return true
 }
 
-// review gives a directory back that the session has stopped changing, or has to itself. Else it gives old claims back, and renews the directory's attributes.
-func (c *Cache) review(d *localDir) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
+// join marks a newly delegated directory as joint, and starts its reviews. mu is held.
+func (jd *jointDirs) join(d *localDir, h *history) {
+	h.joined()
+	d.joint = newJoint()
+	time.AfterFunc(reviewTime, func() { jd.review(d) })
+}
+
+// review gives d back if the session has stopped changing it, or is alone there. Otherwise it returns old claims,
+// refreshes the directory's attributes and schedules the next review.
+func (jd *jointDirs) review(d *localDir) {
+	jd.mu.Lock()
+	defer jd.mu.Unlock()
 	dir, j := d.attr.Inode, d.joint
-	if c.dirs[dir] != d || d.kept.leaving {
+	if jd.table.dir(dir) != d || d.kept.isLeaving() {
 		return
 	}
 	switch {
 	case d.done != j.done:
 		j.idle, j.alone = 0, j.alone+1
-	case d.counting == nil: // else its programs wait for the service
+	case d.counting == nil: // programs that wait in awaitCount are not idle
 		j.idle++
 	}
-	if t := c.try(dir); j.idle > t.patience || j.alone > 1+t.patience {
-		t.left = time.Now()
-		t.changes.Lasted(int64(d.done))
-		if t.crowded = j.met && d.done == j.done; !t.crowded || d.done >= worthJoining {
-			t.changes.Reset()
-		}
-		c.giveBackSoon(dir, d)
+	if h := jd.histories.of(dir); h.shouldLeave(j.idle, j.alone) {
+		h.leftJoint(d.done, j.met && d.done == j.done)
+		jd.releaser.giveBackSoon(dir, d)
 		return
 	}
 	j.expire()
-	c.returnClaims(d)
-	c.recount(d)
+	jd.returnClaims(d)
+	jd.recount(d)
 	j.done, j.existing = d.done, false
-	time.AfterFunc(reviewTime, func() { c.review(d) })
+	time.AfterFunc(reviewTime, func() { jd.review(d) })
 }
 
-// recount adds the changes of other sessions to the size, links and times of d. The question is a close of nothing in
-// the backlog, so its answer has exactly the session's earlier changes, and programs go on meanwhile. If the last
-// answer is overdue, or there is no change to report, the attributes expire instead. mu is held.
-func (c *Cache) recount(d *localDir) {
+// recount adds the changes of other sessions to the size, link count and times of d. It asks by adding an empty close
+// to the backlog. The answer to that includes exactly the session's earlier changes, so programs can go on meanwhile.
+// If the last answer is overdue, or there is no change to report, the attributes expire instead. mu is held.
+func (jd *jointDirs) recount(d *localDir) {
 	j, then := d.joint, d.attr
-	if !d.known || !d.exact || j.counting != nil || d.done == j.done || !c.service.Has(placement.Version7) {
+	if !d.known || !d.exact || j.counting != nil || d.done == j.done || !jd.service.Has(placement.Version7) {
 		d.exact = false
 		return
 	}
 	answer := make(chan Closed, 1)
 	j.counting = answer
 	cmd := closeCommand(&metapb.CloseOne{Inode: uint64(then.Inode)}, 0)
-	c.backlog.add(deferred{cmd: cmd, on: concerns{then.Inode}, done: answer, told: func() {
-		c.mu.Lock()
-		defer c.mu.Unlock()
+	jd.backlog.add(deferred{cmd: cmd, on: concerns{then.Inode}, done: answer, told: func() {
+		jd.mu.Lock()
+		defer jd.mu.Unlock()
 		if a, at := (<-answer).Attr, &d.attr; j.counting == answer && a.Inode != 0 {
 			at.Size, at.Nlink = at.Size+a.Size-then.Size, at.Nlink+a.Nlink-then.Nlink
 			if j.counting = nil; at.Ctime == then.Ctime || at.Ctime < a.Ctime {
@@ -157,53 +168,54 @@ func (c *Cache) recount(d *localDir) {
 	}})
 }
 
-// returnClaims forgets the names of which the service knows all, and whose files are closed. Other sessions must not empty a pack
-// before its last name is reported, so it waits for these, too. mu is held.
-func (c *Cache) returnClaims(d *localDir) {
-	q, j := c.backlog, d.joint
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	if q.told < max(j.mark, q.packed) {
+// returnClaims forgets the names that have not been used since its last run, and queues their claims for return. It
+// does nothing while a pack has unreported names, because another session could then remove the reported files, and
+// the service would delete the pack as empty. mu is held.
+func (jd *jointDirs) returnClaims(d *localDir) {
+	q, j := jd.backlog.lock(), d.joint
+	defer q.unlock()
+	if !q.hasReported(j.mark) {
 		return
 	}
 	for name, x := range j.claims {
 		at, f := spot{d.attr.Inode, name}, d.names[name]
-		if _, guessed := j.guesses[name]; guessed || x.used || c.asked[at] > 0 || c.changing[at] > 0 || f != nil && c.inUse(f, q) {
+		if _, guessed := j.guesses[name]; guessed || x.used || jd.inflight.isLookingUp(at) || jd.inflight.isChanging(at) || f != nil && jd.inUse(f, q) {
 			j.claims[name] = claim{number: x.number}
 			continue
 		}
-		c.remove(d, name)
+		jd.table.remove(d, name)
 		if delete(j.claims, name); x.number != 0 {
 			j.returned = append(j.returned, &metapb.Claim{Name: []byte(name), Number: x.number})
 		}
 	}
-	j.mark = q.added
+	j.mark = q.lastNumber()
 }
 
-// inUse reports whether a file is open, or has changes that the service lacks. mu is held, and that of the backlog.
-func (c *Cache) inUse(f *localFile, q *Backlog) bool {
-	return !f.attr.IsDir() && (f.writers > 0 || c.opens.has(f.attr.Inode) || q.last[f.attr.Inode] != 0)
+// inUse reports whether a file is open or has unreported changes. mu is held.
+func (jd *jointDirs) inUse(f *localFile, q lockedBacklog) bool {
+	return !f.attr.IsDir() && (f.writers > 0 || jd.opens.has(f.attr.Inode) || q.hasChanges(f.attr.Inode))
 }
 
-// leaveJoint gives a joint delegation back before a listing. A program that lists the directory again when its mtime changes needs that of the service from now on.
-func (c *Cache) leaveJoint(ctx context.Context, dir rfs.InodeID) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	d := c.dirs[dir]
+// leave gives a joint delegation back before a program lists the directory. Such a program may list it again whenever
+// its mtime changes, so from now on it needs the exact mtime, which only the service has.
+func (jd *jointDirs) leave(ctx context.Context, dir rfs.InodeID) {
+	jd.mu.Lock()
+	defer jd.mu.Unlock()
+	d := jd.table.dir(dir)
 	if d == nil || d.joint == nil {
 		return
 	}
-	if c.awaitKernel(ctx, dir); c.dirs[dir] == d {
-		c.try(dir).changes.Lasted(int64(d.done))
-		c.giveBackSoon(dir, d)
+	if jd.kernel.awaitExpiry(ctx, dir); jd.table.dir(dir) == d {
+		jd.histories.of(dir).lasted(d.done)
+		jd.releaser.giveBackSoon(dir, d)
 	}
 }
 
-// claimExisting has the next look-ups in a joint directory claim names that exist, too.
-func (c *Cache) claimExisting(d *localDir) {
+// claimExisting makes the next look-ups in d claim existing names, too. It does nothing unless d is joint.
+func (jd *jointDirs) claimExisting(d *localDir) {
 	if d.joint != nil {
-		c.mu.Lock()
-		defer c.mu.Unlock()
+		jd.mu.Lock()
+		defer jd.mu.Unlock()
 		d.joint.existing = true
 	}
 }

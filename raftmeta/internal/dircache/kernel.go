@@ -2,51 +2,77 @@ package dircache
 
 import (
 	"context"
+	"sync"
 	"syscall"
 	"time"
 
 	"rfs"
 	"rfs/internal/base/pause"
-	"rfs/internal/grant"
 	"rfs/raftmeta/attr"
 )
 
-// The kernel of a mount keeps names and attributes of delegated directories, each for a time that the session chooses. The session gives
-// a directory back when these times are over.
+// Kernel decides how long the kernel of a mount may cache the names and attributes of delegated directories.
 //
-// No call takes a name back. FUSE_NOTIFY_INVAL_ENTRY needs the directory's lock, which a program may hold that waits for the very recall, and
-// a mount that is killed in that call never ends. FUSE_NOTIFY_INC_EPOCH needs no lock, but unmounts what is mounted on directories of rfs.
+// The mount cannot invalidate a cached name. FUSE_NOTIFY_INVAL_ENTRY needs the directory's lock, which may be held by
+// a program that is waiting for this very recall, and a mount that is killed during that call never exits.
+// FUSE_NOTIFY_INC_EPOCH needs no lock, but unmounts whatever is mounted on directories of rfs.
 //
-// A long time thus saves requests here and keeps a writer waiting elsewhere. It grows with the requests for a directory, and is short after a recall had to wait.
+// So a recall waits until the kernel's entries expire. A long timeout saves requests on this node, and delays a
+// writer on another. The timeout therefore grows with the requests for a directory, and is short again after a recall
+// has had to wait.
+//
+// Invariants: each timeout ends before the session's lease does, and is recorded in the directory's keptDir. A
+// directory that is being given back gets no new timeouts.
+type Kernel struct {
+	service interface{ LeaseUntil() time.Time }
+
+	mu        *sync.Mutex
+	table     *table
+	opens     *localOpens
+	histories *histories
+	waited    time.Time // the end of the last long wait of a recall
+}
 
 const (
-	// kernelStep is what each answer adds to the time of the next one, from attr.KernelTime up to maxKernelTime.
+	// Each answer adds kernelStep to the next timeout, which lies between attr.KernelTime and maxKernelTime.
 	kernelStep    = 2 * time.Millisecond
 	maxKernelTime = 800 * time.Millisecond
-	// kernelLag is how much later than the answer the kernel's time may begin: when the program that asked runs again.
+	// kernelLag allows for a timeout that starts late: the kernel starts it when the asking program runs again.
 	kernelLag = 90 * time.Millisecond
-	// After a slow recall, names are cached for at most 1/waitShare of the time that has passed.
+	// After a slow recall, a timeout is at most 1/waitShare of the time since that recall.
 	waitShare = 32
-	// quietAnswers is the number of answers without a change after which the kernel keeps names of a directory that the session changes.
+	// In a directory that the session changes, the kernel caches names only after quietAnswers answers without a
+	// change.
 	quietAnswers = 16
-	// movingTime is how long the kernel gets no names to keep of a directory that a name has left. Others often follow.
+	// After a name has moved out of a directory, the kernel caches no names there for movingTime, because more moves
+	// often follow.
 	movingTime = 2 * time.Second
-	// busyTime is how long it gets none of a directory that another session keeps changing. Its next change would wait for them.
+	// busyTime is the same pause for a directory that another session keeps changing.
 	busyTime = 100 * time.Millisecond
 )
 
-// keptDir says what the kernel may keep of a directory. Cache.mu guards it.
+// A keptDir records how long the kernel may still have entries of one directory.
 type keptDir struct {
-	until    time.Time // it has forgotten all names and their attributes by then
-	answers  int       // since the last pause or change
-	answered time.Time // the last of them
-	newFiles int       // open ones whose first attributes it got
-	newUntil time.Time // it has forgotten these by then
-	leaving  bool      // it gets no more
-	walked   bool      // a program changes all that it lists (walk.go), so that the kernel keeps names in spite of changes
+	until    time.Time // all names and their attributes have expired by then
+	answers  int       // how many answers the kernel has got since the last pause or change
+	answered time.Time // the time of the last answer
+	newFiles int       // how many files of KeepNew are still open
+	newUntil time.Time // the attributes of those files have expired by then
+	leaving  bool      // the directory is being given back
+	walked   bool      // a program changes all that it lists (walk.go), so the kernel caches names despite changes
 }
 
-// left returns how long the kernel may still keep anything.
+// restart makes the next timeouts short again, after a change.
+func (k *keptDir) restart() { k.answers = 0 }
+
+// leave ends all further caching, because the directory is about to be given back.
+func (k *keptDir) leave() { k.leaving = true }
+
+func (k *keptDir) isLeaving() bool        { return k.leaving }
+func (k *keptDir) setWalked(walked bool)  { k.walked = walked }
+func (k *keptDir) namesExpire() time.Time { return k.until }
+
+// left returns the time until all of the kernel's entries have expired.
 func (k *keptDir) left() time.Duration {
 	if k.newFiles > 0 && k.newUntil.After(k.until) {
 		return time.Until(k.newUntil)
@@ -60,8 +86,8 @@ func (k *keptDir) extend(until time.Time) {
 	}
 }
 
-// answer returns how long the kernel may keep an answer that it gets now. waited is when a recall last had to wait long, and lease the end of the
-// session's lease. A brief answer gets the shortest time, and does not make later ones longer.
+// answer chooses and records the timeout of an answer that the kernel gets now. waited is Kernel.waited, and lease is
+// the end of the session's lease. A brief answer gets the shortest timeout, and counts only up to quietAnswers.
 func (k *keptDir) answer(now time.Time, shared, brief bool, waited, lease time.Time) time.Duration {
 	if now.After(k.until) && now.Sub(k.answered) > kernelLag {
 		k.answers = 0
@@ -83,155 +109,124 @@ func (k *keptDir) answer(now time.Time, shared, brief bool, waited, lease time.T
 	return life
 }
 
-// KeepName returns how long the kernel may keep the answer to a Lookup: the name and its attributes or, if a is nil, that the name does not
-// exist. Other sessions cannot change them meanwhile. All changes of this session must pass through that kernel.
-func (c *Cache) KeepName(dir rfs.InodeID, name string, a *attr.Attr) time.Duration {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	d, f, known := c.find(dir, name)
-	if known && (a == nil && f == nil && d.shared || a != nil && f != nil && f.attr.Inode == a.Inode && c.isSteady(a)) {
+// KeepName returns how long the kernel may cache the answer to a Lookup: the name and its attributes or, if a is nil,
+// that the name does not exist. Other sessions cannot change them meanwhile. All changes by this session must pass
+// through the same kernel.
+func (kc *Kernel) KeepName(dir rfs.InodeID, name string, a *attr.Attr) time.Duration {
+	kc.mu.Lock()
+	defer kc.mu.Unlock()
+	d, f, known := kc.table.find(dir, name)
+	if known && (a == nil && f == nil && d.shared || a != nil && f != nil && f.attr.Inode == a.Inode && kc.isSteady(a)) {
 		if f != nil {
 			f.lookups++
 		}
-		return c.keepEntry(d, a, f != nil && c.isOnce(f))
+		return kc.entryTimeout(d, a, f != nil && kc.isOnce(f))
 	}
 	return 0
 }
 
-// KeepAttr is KeepName for the answer to a Getattr. A directory has to be delegated itself, and its time is always short.
-func (c *Cache) KeepAttr(a *attr.Attr) time.Duration {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if f := c.files[a.Inode]; f != nil && c.isSteady(a) {
-		return c.keep(f.dir, c.isOnce(f))
+// KeepAttr is KeepName for the answer to a Getattr. A directory's attributes are cached only if the directory itself
+// is delegated, and always with the shortest timeout.
+func (kc *Kernel) KeepAttr(a *attr.Attr) time.Duration {
+	kc.mu.Lock()
+	defer kc.mu.Unlock()
+	if f := kc.table.file(a.Inode); f != nil && kc.isSteady(a) {
+		return kc.timeout(f.dir, kc.isOnce(f))
 	}
 	until := time.Now().Add(attr.KernelTime + kernelLag)
-	if d := c.dirs[a.Inode]; d != nil && c.isSteady(a) && !d.kept.leaving && until.Before(c.service.LeaseUntil()) {
+	if d := kc.table.dir(a.Inode); d != nil && kc.isSteady(a) && !d.kept.leaving && until.Before(kc.service.LeaseUntil()) {
 		d.kept.extend(until)
 		return attr.KernelTime
 	}
 	return 0
 }
 
-// LookupKept is Lookup and KeepName for a listing. It asks nobody: the time is 0 if the client does not know the name.
-func (c *Cache) LookupKept(dir rfs.InodeID, name string) (attr.Attr, time.Duration) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if d, f, _ := c.find(dir, name); f != nil {
-		if a, _ := c.attr(f.attr.Inode); a != nil && c.isSteady(a) {
-			return *a, c.keepEntry(d, a, false)
+// LookupKept combines Lookup and KeepName for an entry of a listing. It never asks the service: the timeout is 0 if
+// the cache does not know the name.
+func (kc *Kernel) LookupKept(dir rfs.InodeID, name string) (attr.Attr, time.Duration) {
+	kc.mu.Lock()
+	defer kc.mu.Unlock()
+	if d, f, _ := kc.table.find(dir, name); f != nil {
+		if a, _ := kc.table.attr(f.attr.Inode); a != nil && kc.isSteady(a) {
+			return *a, kc.entryTimeout(d, a, false)
 		}
 	}
 	return attr.Attr{}, 0
 }
 
-// isSteady reports whether a has an inode's newest attributes, and these do not change behind the kernel's back: the close of a
-// writer sets times, and a write clears set-ID bits. mu is held.
-func (c *Cache) isSteady(a *attr.Attr) bool {
-	is, _ := c.attr(a.Inode)
-	return is != nil && is.Change == a.Change && is.Ctime == a.Ctime && c.opens.writing[a.Inode] == 0 && (a.IsDir() || a.Mode&(syscall.S_ISUID|syscall.S_ISGID) == 0)
+// isSteady reports whether a has the inode's newest attributes, and these cannot change without the kernel noticing.
+// They can if the file has a writer, whose close sets the times, or set-ID bits, which a write clears. mu is held.
+func (kc *Kernel) isSteady(a *attr.Attr) bool {
+	is, _ := kc.table.attr(a.Inode)
+	return is != nil && is.Change == a.Change && is.Ctime == a.Ctime && !kc.opens.hasWriter(a.Inode) && (a.IsDir() || a.Mode&(syscall.S_ISUID|syscall.S_ISGID) == 0)
 }
 
-// isOnce reports whether a file of a directory that is delegated for reading may be wanted only once: no program has listed the directory, nor
-// asked for the name before. Ranks that read a file each would gain nothing by a long time, and the next change would wait for it. mu is held.
-func (c *Cache) isOnce(f *localFile) bool {
-	t := c.tries[f.dir.attr.Inode]
-	return f.dir.shared && !f.dir.isGroup() && f.lookups <= 1 && (t == nil || !t.listed)
+// isOnce reports whether a file under a shared delegation is likely to be used only once, because no program has
+// listed its directory or looked it up before. Ranks that each read one file gain nothing from a long timeout, and
+// the next writer would have to wait for it. mu is held.
+func (kc *Kernel) isOnce(f *localFile) bool {
+	h := kc.histories.peek(f.dir.attr.Inode)
+	return f.dir.shared && !f.dir.isGroup() && f.lookups <= 1 && !h.wasListed()
 }
 
-// keepEntry chooses the time for a name in d and the attributes a, which are steady or nil. That of a subdirectory is always short: all paths share
-// its name, so that a longer time would save little, and the top directories would always keep their writers waiting. mu is held.
-func (c *Cache) keepEntry(d *localDir, a *attr.Attr, once bool) time.Duration {
-	life := c.keep(d, once || a != nil && a.IsDir())
+// entryTimeout chooses the timeout for a name in d with the attributes a, which are steady or nil. A subdirectory
+// always gets the shortest one. Many paths share its name, so a longer timeout would save little, and writers in the
+// top directories would always have to wait. mu is held.
+func (kc *Kernel) entryTimeout(d *localDir, a *attr.Attr, once bool) time.Duration {
+	life := kc.timeout(d, once || a != nil && a.IsDir())
 	if a == nil || life == 0 {
 		return life
 	}
-	if _, in := c.attr(a.Inode); in.isGroup() {
-		return min(life, c.keep(in, false))
+	if _, in := kc.table.attr(a.Inode); in.isGroup() {
+		return min(life, kc.timeout(in, false))
 	}
 	return life
 }
 
-// keep chooses the time for one answer about d. mu is held.
-func (c *Cache) keep(d *localDir, brief bool) time.Duration {
+// timeout chooses the timeout for one answer about d. mu is held.
+func (kc *Kernel) timeout(d *localDir, brief bool) time.Duration {
 	k, now := &d.kept, time.Now()
-	if t := c.tries[d.attr.Inode]; k.leaving || d.joint != nil || t != nil && now.Before(t.moving) {
+	if h := kc.histories.peek(d.attr.Inode); k.leaving || d.joint != nil || h.barsKernel(now) {
 		return 0
 	}
-	life := k.answer(now, d.shared, brief, c.waited, c.service.LeaseUntil())
+	life := k.answer(now, d.shared, brief, kc.waited, kc.service.LeaseUntil())
 	if life > 0 {
 		keptByKernel.Inc()
 	}
 	return life
 }
 
-// noteBusy keeps the kernel from the names of a directory that was changed just before the session got it for reading again. The time of
-// the change is by another clock, so that this is only a guess.
-func (t *tries) noteBusy(dir *attr.Attr) {
-	if now := time.Now(); now.Sub(time.Unix(0, dir.Ctime)).Abs() < busyTime && t.moving.Before(now.Add(busyTime)) {
-		t.moving = now.Add(busyTime)
-	}
-}
-
-// KeepNew lets the kernel keep the attributes of a file that it has just made and opened for attr.KernelTime, but not its name. The caller
-// calls closed when the kernel has closed the file, which it then reaches only by a Lookup. If closed is nil, the kernel may keep nothing.
-func (c *Cache) KeepNew(a *attr.Attr) (closed func()) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	f, until := c.files[a.Inode], time.Now().Add(attr.KernelTime+kernelLag)
-	if f == nil || !f.private || f.dir.kept.leaving || a.Mode&(syscall.S_ISUID|syscall.S_ISGID) != 0 || until.After(c.service.LeaseUntil()) {
+// KeepNew lets the kernel cache the attributes, but not the name, of a file that it has just made and opened, for
+// attr.KernelTime. The caller calls closed when the kernel has closed the file. From then on the kernel needs a
+// Lookup to reach it, so a recall need not wait. If closed is nil, the kernel may cache nothing.
+func (kc *Kernel) KeepNew(a *attr.Attr) (closed func()) {
+	kc.mu.Lock()
+	defer kc.mu.Unlock()
+	f, until := kc.table.file(a.Inode), time.Now().Add(attr.KernelTime+kernelLag)
+	if f == nil || !f.private || f.dir.kept.leaving || a.Mode&(syscall.S_ISUID|syscall.S_ISGID) != 0 || until.After(kc.service.LeaseUntil()) {
 		return nil
 	}
 	k := &f.dir.kept
 	k.newFiles++
 	k.newUntil = until
 	return func() {
-		c.mu.Lock()
-		defer c.mu.Unlock()
+		kc.mu.Lock()
+		defer kc.mu.Unlock()
 		k.newFiles--
 	}
 }
 
-// awaitKernel returns when the kernel has forgotten all of a directory, or ctx has ended. mu is held, and released meanwhile.
-func (c *Cache) awaitKernel(ctx context.Context, dir rfs.InodeID) {
-	for d := c.dirs[dir]; d != nil && d.kept.left() > 0 && ctx.Err() == nil; d = c.dirs[dir] {
+// awaitExpiry waits until the kernel's entries of a directory have expired, or ctx ends. mu is held, and is released
+// during the wait.
+func (kc *Kernel) awaitExpiry(ctx context.Context, dir rfs.InodeID) {
+	for d := kc.table.dir(dir); d != nil && d.kept.left() > 0 && ctx.Err() == nil; d = kc.table.dir(dir) {
 		d.kept.leaving = true
 		wait := time.Until(d.kept.until)
 		if wait > attr.KernelTime+kernelLag || wait > 0 && !d.shared {
-			c.waited = d.kept.until
+			kc.waited = d.kept.until
 		}
-		c.mu.Unlock()
+		kc.mu.Unlock()
 		pause.For(ctx, max(wait, time.Millisecond)) // a new file may be closed at any moment
-		c.mu.Lock()
+		kc.mu.Lock()
 	}
-}
-
-// beforeMove precedes the move of a name to another directory. The kernel keeps the name there for the rest of its time. So the session
-// keeps that directory as long, and waits if it cannot have it.
-func (c *Cache) beforeMove(ctx context.Context, from, to rfs.InodeID) error {
-	c.mu.Lock()
-	var until time.Time
-	if d := c.dirs[from]; d != nil {
-		until = d.kept.until
-	}
-	if c.session != 0 {
-		c.try(from).moving = time.Now().Add(movingTime)
-	}
-	if time.Now().Before(until) && c.dirs[to] == nil && c.isVersion2() && c.try(to).mayAsk() {
-		t := c.try(to)
-		cmd := c.askFor(t, to, grant.Read)
-		c.mu.Unlock()
-		c.borrow(ctx, t, cmd, 0)
-		c.mu.Lock()
-	}
-	wait := time.Until(until)
-	if d := c.dirs[to]; d != nil && !d.kept.leaving && d.joint == nil {
-		d.kept.extend(until)
-		wait = 0
-	}
-	c.mu.Unlock()
-	if wait > 0 {
-		pause.For(ctx, wait)
-	}
-	return context.Cause(ctx)
 }

@@ -97,7 +97,7 @@ func testKernelTimesAreShortAfterARecall(t *testing.T) {
 	c := began(t, 1, nil)
 	dir := c.tree()
 	a, b := c.lent(dir)
-	metatest.OK(t, a.names.BorrowNow(c.Ctx(), rfs.RootInode))
+	metatest.OK(t, a.names.GetSharedNow(c.Ctx(), rfs.RootInode))
 	_, _ = a.Lookup(c.Ctx(), rfs.RootInode, "none")
 	began := time.Now()
 	a.names.KeepUntil(dir, began.Add(3*time.Second)) // longer than any recall takes to come

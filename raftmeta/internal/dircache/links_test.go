@@ -252,7 +252,7 @@ func testAGroupIsDelegatedForChanges(t *testing.T) {
 			a.names.Forgive()
 			f := c.cached(a, env, name).Inode
 			a.names.PrepareLinked(ctx, f)
-			_, lent := a.names.LentName(f)
+			_, lent := a.names.SharedName(f)
 			return !lent
 		})
 		end := a.DelayNames()

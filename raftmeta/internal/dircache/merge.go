@@ -8,13 +8,15 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// The command that makes a file waits in the backlog for 10 ms or more. Changes of the new file merge into it meanwhile: tar(1) sets the times of what it has written,
-// and others write under another name first. So the service has one command for such a file.
+// The Create of a new file usually waits in the backlog for 10 ms or more. Programs often change the file in that
+// time: tar sets its times, and others write it under a temporary name and rename it. These changes merge into the
+// Create, so that the service gets one command for the file.
 
 // maxMerged bounds the changes that merge into a command.
 const maxMerged = 16
 
-// merge adds a change to the command that makes its file. It returns false if the change needs a command of its own. mu is held.
+// merge adds a change to the command that makes its file. It returns false if the change needs a command of its own.
+// mu is held.
 func (q *Backlog) merge(d *deferred) bool {
 	m := q.made[d.on[2]]
 	if m == nil || m.sealed || !d.merges || d.on[3] != 0 || len(m.create.Then) == maxMerged {
@@ -29,7 +31,7 @@ func (q *Backlog) merge(d *deferred) bool {
 	case *metapb.Command_Rename:
 		dir := rfs.InodeID(op.Rename.GetNewParent())
 		if op.Rename.GetParent() != uint64(dir) || m.create.GetParent() != uint64(dir) || m.create.GetOver() != 0 || q.named > m.number {
-			return false // the new name must not get before a later change of names
+			return false // the rename must not overtake a later change of names
 		}
 		q.touch(dir, d.cmd.GetTime())
 	default:
@@ -39,7 +41,8 @@ func (q *Backlog) merge(d *deferred) bool {
 	return true
 }
 
-// seal notes a change that has a command of its own: others must not get before it. mu is held.
+// seal notes a change that has a command of its own. Later changes of the same inodes must not overtake it by merging
+// into earlier commands. q.mu is held.
 func (q *Backlog) seal(d *deferred) {
 	if m := q.made[d.on[2]]; m != nil {
 		m.sealed = true
@@ -57,7 +60,8 @@ func (q *Backlog) seal(d *deferred) {
 	}
 }
 
-// touch has the service hear when a rename that merged into an earlier command changed the directory. mu is held.
+// touch adds a command that sets a directory's mtime to the time of a merged rename, or updates the last such
+// command. q.mu is held.
 func (q *Backlog) touch(dir rfs.InodeID, at int64) {
 	if cmd := q.touched[dir]; cmd != nil {
 		cmd.Time, *cmd.GetSetattr().Mtime = at, at

@@ -6,14 +6,18 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// numbers are the inode numbers that the service has reserved for the files which the session makes by itself. Cache.mu guards them.
+// numbers holds the inode numbers that the service has reserved for the files that the session makes locally.
+//
+// Invariants: no range in free is empty, and all were reserved for the present session.
 type numbers struct {
 	free   []attr.InodeRange
 	asking bool // the session has asked for more
 }
 
-// fewNumbers is the number of free ones below which the session asks for more.
+// The session asks for more numbers when fewer than fewNumbers are left.
 const fewNumbers = attr.MaxNumbers / 2
+
+func (ns *numbers) reset() { *ns = numbers{} }
 
 // next returns the next number, or 0 if there is none.
 func (ns *numbers) next() uint64 {
@@ -43,7 +47,7 @@ func (ns *numbers) want() uint32 {
 	return attr.MaxNumbers
 }
 
-// got stores the numbers in the answer to a Delegate, unless an earlier session than id asked for them.
+// got stores the numbers in the answer to a Delegate, if the session that asked for them is the present one, id.
 func (ns *numbers) got(id rfs.SessionID, cmd *metapb.Command, rep *metapb.Response) {
 	count, first := uint64(cmd.GetDelegate().GetNumbers()), uint64(rep.GetOffset())
 	if count > 0 {
@@ -52,22 +56,4 @@ func (ns *numbers) got(id rfs.SessionID, cmd *metapb.Command, rep *metapb.Respon
 	if count > 0 && first > 0 && rfs.SessionID(cmd.GetSession()) == id {
 		ns.free = append(ns.free, attr.InodeRange{Next: first, End: first + count})
 	}
-}
-
-// useNumber uses up the next number, and asks for more if few are left. mu is held.
-func (c *Cache) useNumber() uint64 {
-	number := c.numbers.next()
-	c.numbers.use()
-	if more := c.numbers.want(); more > 0 {
-		c.service.Go(func() { c.getNumbers(more) })
-	}
-	return number
-}
-
-func (c *Cache) getNumbers(more uint32) {
-	cmd := &metapb.Command{Op: &metapb.Command_Delegate{Delegate: &metapb.Delegate{Numbers: more}}}
-	rep, _ := c.Command(c.service.Context(), cmd)
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.numbers.got(c.session, cmd, rep)
 }

@@ -8,16 +8,21 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// localOpens has the files that the session has open. Cache.mu guards it.
+// localOpens counts the session's opens of files.
 //
-// An open for reading in a delegated directory is known here only, in unknown. No other session can write to the file or remove it
-// before the directory is recalled, and the service hears of the open together with the answer to the recall. A file
-// with opens of which the service knows gets no others, so that what the service says about its cache is true of all of them.
+// The service need not hear of an open for reading in a delegated directory, because no other session can write to
+// the file or remove it without a recall. Such an open is reported only when the directory goes back, or before the
+// file loses its name or gets another.
+//
+// Invariant: a file with reported opens gets no new unreported ones. So whatever the service says about caching the
+// file holds for all its opens.
 type localOpens struct {
-	unknown map[rfs.InodeID]localOpen
-	told    map[rfs.InodeID]int // opens that the service knows, or hears of next
-	writing map[rfs.InodeID]int // of these, those for writing
-	newest  uint64              // grant that the session got
+	backlog *Backlog
+
+	unknown map[rfs.InodeID]localOpen // the unreported opens
+	told    map[rfs.InodeID]int       // the opens that the service knows, or is about to hear of
+	writing map[rfs.InodeID]int       // how many of those in told are for writing
+	newest  uint64                    // the highest number of a grant that the session has got
 }
 
 type localOpen struct {
@@ -25,13 +30,24 @@ type localOpen struct {
 	count int
 }
 
-// add notes an open for reading of a file in d, and returns its grant: newer than all that the client knows of the file.
+func (o *localOpens) reset() {
+	o.unknown, o.told, o.writing = map[rfs.InodeID]localOpen{}, map[rfs.InodeID]int{}, map[rfs.InodeID]int{}
+	o.newest = 0
+}
+
+// noteGrant notes the number of a grant that the session has got.
+func (o *localOpens) noteGrant(number uint64) { o.newest = max(o.newest, number) }
+
+// newestGrant returns the grant number for a local open. No earlier open of the file has got a higher one.
+func (o *localOpens) newestGrant() uint64 { return o.newest }
+
+// add counts an unreported open for reading of a file in d, and returns its grant number.
 func (o *localOpens) add(ino rfs.InodeID, d *localDir) uint64 {
 	o.unknown[ino] = localOpen{d.attr.Inode, o.unknown[ino].count + 1}
 	return o.newest
 }
 
-// begin counts an open that the service knows, or hears of next.
+// begin counts an open that the service knows, or is about to hear of.
 func (o *localOpens) begin(ino rfs.InodeID, mode attr.OpenMode) {
 	if o.told[ino]++; mode&attr.OpenWrite != 0 {
 		o.writing[ino]++
@@ -48,7 +64,11 @@ func (o *localOpens) end(ino rfs.InodeID, mode attr.OpenMode) {
 // has reports whether the session has a file open.
 func (o *localOpens) has(ino rfs.InodeID) bool { return o.told[ino] > 0 || o.unknown[ino].count > 0 }
 
-// close takes off the open that f ends. It reports whether the service need not hear of f.
+func (o *localOpens) hasReported(ino rfs.InodeID) bool { return o.told[ino] > 0 }
+func (o *localOpens) hasWriter(ino rfs.InodeID) bool   { return o.writing[ino] > 0 }
+
+// close ends the open that f closes. If that open is unreported, close clears OpenRead in f, and returns true if f
+// then has nothing left to tell the service.
 func (o *localOpens) close(ino rfs.InodeID, f *metapb.CloseOne) bool {
 	mode := attr.OpenMode(f.GetMode())
 	switch x := o.unknown[ino]; {
@@ -67,48 +87,22 @@ func (o *localOpens) close(ino rfs.InodeID, f *metapb.CloseOne) bool {
 	return f.GetCommit() == nil && mode&attr.Accessed == 0
 }
 
-// tellOpens tells the service of the opens in a directory that only this session knows, where also returns true. mu is held.
-func (c *Cache) tellOpens(also func(ino, dir rfs.InodeID) bool) {
-	o := &c.opens
+// report adds the unreported opens for which match returns true to the backlog.
+func (o *localOpens) report(match func(ino, dir rfs.InodeID) bool) {
 	for ino, x := range o.unknown {
-		if !also(ino, x.dir) {
+		if !match(ino, x.dir) {
 			continue
 		}
 		for range x.count {
-			c.tellOpen(ino, x.dir)
+			o.reportOne(ino, x.dir)
 		}
 		delete(o.unknown, ino)
 	}
 }
 
-// tellOpen puts an open for reading into the backlog. mu is held.
-func (c *Cache) tellOpen(ino, dir rfs.InodeID) {
+// reportOne adds an open for reading to the backlog, and counts it.
+func (o *localOpens) reportOne(ino, dir rfs.InodeID) {
 	cmd := &metapb.Command{Time: time.Now().UnixNano(), Op: &metapb.Command_Open{Open: &metapb.Open{Inode: uint64(ino), Mode: uint32(attr.OpenRead)}}}
-	c.backlog.add(deferred{cmd: cmd, on: concerns{dir, 0, ino}})
-	c.opens.begin(ino, attr.OpenRead)
-}
-
-// beginOpen notes that the service is about to hear of an open. The caller calls endOpen with the answer.
-func (c *Cache) beginOpen(ino rfs.InodeID, mode attr.OpenMode) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.opens.begin(ino, mode)
-}
-
-func (c *Cache) endOpen(ino rfs.InodeID, mode attr.OpenMode, rep *metapb.Response, err error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.opens.newest = max(c.opens.newest, rep.GetOpen().GetGrant())
-	if err != nil {
-		c.opens.end(ino, mode)
-	}
-	if a := rep.GetAttr(); a.GetShared() != nil { // the open may have given the file a new object
-		p := spot{inode: rfs.InodeID(a.GetInode())}
-		if f := c.files[p.inode]; f != nil && f.attr.Shared != attr.SharedFromPB(a.GetShared()) {
-			c.forget(p)
-		}
-		if c.asking > 0 {
-			c.changed[p] = struct{}{}
-		}
-	}
+	o.backlog.add(deferred{cmd: cmd, on: concerns{dir, 0, ino}})
+	o.begin(ino, attr.OpenRead)
 }

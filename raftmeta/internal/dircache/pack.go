@@ -6,20 +6,20 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// The service hears of a new file once, when its bytes are on the targets: its Create then has the size, for a small file
-// the place in a pack (attr.Place), and no Open or Close follows.
+// The service hears of a new file only once, when its bytes are on the targets. Its Create then carries the size and,
+// for a small file, the position in a pack (attr.Place). No Open or Close follows.
 //
-//	HoldName       a program closes a new file: its name stays in the backlog
-//	Report         before the next batch, the client writes the bytes of all such files
-//	PackFiles      puts the sizes and places into the Creates
-//	ReleaseName    the file is still in use, and a Close will follow
+//	HoldName     A program has closed a new file. The backlog withholds its Create.
+//	Report       Before the next batch, the client writes the bytes of all such files.
+//	PackFiles    The sizes and positions go into the Creates, which may now be sent.
+//	ReleaseName  Instead of PackFiles, if the file is still in use: a Close will follow.
 //
-// Of an empty file, too, the service hears once, if it is closed before the next report.
+// An empty file also needs only its Create, if it is closed before the next report.
 
 // packDelay is how much longer a report waits if names are withheld, so that packs get full.
 const packDelay = 4 * backlogDelay
 
-// isWithholding reports whether names are withheld, and another report would have room for more.
+// isWithholding reports whether names are withheld, and the next batch is not full yet.
 func (q *Backlog) isWithholding() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -33,26 +33,27 @@ func (q *Backlog) isWithholding() bool {
 	return false
 }
 
-// A madeFile is a file that this session made or overwrote, of which the service has not heard.
+// A madeFile is a file that the session has made or overwritten, and whose Create has not been sent yet.
 type madeFile struct {
 	create   *metapb.Create
-	number   uint64            // of the change that makes it
-	sealed   bool              // no more changes merge into that one
-	open     bool              // for writing since it was made, and the size was not set
-	withheld bool              // its name stays in the backlog
-	reopened bool              // its next bytes must not outlive the changes that follow the Create
-	later    []*metapb.Setattr // changes of its attributes that follow
+	number   uint64 // the number of the Create in the backlog
+	sealed   bool   // no more changes may merge into the Create
+	open     bool   // the Create's open for writing still lasts, and no Setattr has set the size
+	withheld bool   // the Create must not be sent yet
+	// The file's next bytes must not survive a crash unless the changes after the Create do.
+	reopened bool
+	later    []*metapb.Setattr // the changes of its attributes since the Create
 }
 
 // A PackedFile is one written file, for PackFiles.
 type PackedFile struct {
 	Inode rfs.InodeID
-	Spec  attr.CommitSpec // has all writes, and the Place of a file in a pack
+	Spec  attr.CommitSpec // covers all writes, and has the Place if the file is in a pack
 	// Settled says that the file was not written since its attributes were last changed.
 	Settled bool
 }
 
-// noteMade notes a new file, and what happens to it. mu is held.
+// noteMade updates q.made for a change that was just added. q.mu is held.
 func (q *Backlog) noteMade(d *deferred) {
 	op, set := d.cmd.GetCreate(), d.cmd.GetSetattr()
 	switch m := q.made[d.on[2]]; {
@@ -61,14 +62,16 @@ func (q *Backlog) noteMade(d *deferred) {
 		if q.newest = d.on[2]; op.GetOver() != 0 {
 			q.overwrites[d.on[2]], q.made[d.on[2]].reopened = q.added, op.GetOpen() == 0
 		}
-	case m != nil && (d.cmd.GetUnlink() != nil && !attr.IsGroup(d.on[1]) || set != nil && set.Size != nil): // a linked file may have another name
+	case m != nil && (d.cmd.GetUnlink() != nil && !attr.IsGroup(d.on[1]) || set != nil && set.Size != nil):
+		// A linked file may have another name.
 		m.open, m.withheld = false, false
 	case m != nil && set != nil:
 		m.later = append(m.later, set)
 	}
 }
 
-// closeMade takes the open off the change that makes a file, if the service has not heard of it, and f ends this open without having written.
+// closeMade cancels a close against the open in a file's unsent Create, if nothing was written in between. If it
+// returns true, the close need not be reported.
 func (q *Backlog) closeMade(f *metapb.CloseOne) bool {
 	ino := rfs.InodeID(f.GetInode())
 	q.mu.Lock()
@@ -81,8 +84,8 @@ func (q *Backlog) closeMade(f *metapb.CloseOne) bool {
 	return true
 }
 
-// untilWithheld returns how many of the next n changes come before the first withheld name, and forgets the files that they make.
-// mu is held.
+// untilWithheld returns how many of the next n changes come before the first withheld Create. These are about to be
+// sent, so it removes their files from q.made. q.mu is held.
 func (q *Backlog) untilWithheld(n int) int {
 	for i := range n {
 		ino := q.ops[i].on[2]
@@ -98,8 +101,8 @@ func (q *Backlog) untilWithheld(n int) int {
 	return n
 }
 
-// HoldName keeps the name of a file from the service that this session made and has open for writing once, until PackFiles or ReleaseName. It
-// returns false if the service may have heard of the name.
+// HoldName withholds the Create of a new file until PackFiles or ReleaseName. The file must be open for writing
+// exactly once. HoldName returns false if it is too late, because the service may have heard of the name.
 func (q *Backlog) HoldName(ino rfs.InodeID) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -129,7 +132,8 @@ func (q *Backlog) Reopened(ino rfs.InodeID) {
 	}
 }
 
-// BeginPack notes that the client is about to write the pack that ends with a file whose name is withheld. The service deletes a pack without files.
+// BeginPack notes that the client is about to write a pack, and marks the Create of the pack's last file. The service
+// then deletes the pack if no file ends up in it. BeginPack returns false if that Create is no longer withheld.
 func (q *Backlog) BeginPack(last rfs.InodeID) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -141,47 +145,69 @@ func (q *Backlog) BeginPack(last rfs.InodeID) bool {
 	return false
 }
 
-// PackFiles closes files whose names are withheld, and whose bytes are on the targets. It returns which ones: the others have changed.
-func (c *Cache) PackFiles(files []PackedFile, commitOf func(rfs.InodeID, *attr.CommitSpec) *metapb.Commit) map[rfs.InodeID]bool {
-	q := c.backlog
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	done, last := map[rfs.InodeID]bool{}, uint64(0)
-	for i := range files {
-		if m := q.made[files[i].Inode]; m != nil {
-			last = max(last, m.number)
-		}
-	}
+// PackFiles closes files whose names are withheld and whose bytes are on the targets. It returns the files that it
+// has closed. The others have changed meanwhile, and need an ordinary close.
+func (ed *Editor) PackFiles(files []PackedFile, commitOf func(rfs.InodeID, *attr.CommitSpec) *metapb.Commit) map[rfs.InodeID]bool {
+	ed.mu.Lock()
+	defer ed.mu.Unlock()
+	q := ed.backlog.lock()
+	defer q.unlock()
+	done, last := map[rfs.InodeID]bool{}, q.lastCreate(files)
 	for i := range files {
 		x := &files[i]
-		f, m := c.files[x.Inode], q.made[x.Inode]
-		if m == nil || !m.withheld || !q.open || len(m.later) > 0 && !x.Settled {
+		f := ed.table.file(x.Inode)
+		if !q.mayPack(x, f != nil, last) {
 			continue
 		}
-		if f == nil && q.last[rfs.InodeID(m.create.GetParent())] < last { // another session could empty the pack before its last name is reported
-			continue
-		}
-		m.create.Open, m.create.Commit = 0, commitOf(x.Inode, &x.Spec)
-		for _, op := range m.later { // they set other times than the last write did
-			op.Commit = nil
-		}
-		if m.open, m.withheld = false, false; x.Spec.Place != nil {
-			q.packed = max(q.packed, m.number)
-			packedFiles.Inc()
-		}
-		c.opens.end(x.Inode, attr.OpenWrite)
+		commit := commitOf(x.Inode, &x.Spec)
+		timesSet := q.pack(x, commit)
+		ed.opens.end(x.Inode, attr.OpenWrite)
 		if done[x.Inode] = true; f == nil { // the directory is being given back
 			continue
 		}
 		f.writers--
 		a := f.attr
-		f.attr.Commit(m.create.Commit)
-		if len(m.later) > 0 {
+		f.attr.Commit(commit)
+		if timesSet {
 			f.attr.Atime, f.attr.Mtime, f.attr.Ctime = a.Atime, a.Mtime, a.Ctime
 		}
-		f.attr.Change++ // answers from before are older
+		f.attr.Change++ // so that attributes which were handed out earlier compare as older
 	}
 	return done
+}
+
+// lastCreate returns the highest number among the unsent Creates of the files.
+func (l lockedBacklog) lastCreate(files []PackedFile) (last uint64) {
+	for i := range files {
+		if m := l.q.made[files[i].Inode]; m != nil {
+			last = max(last, m.number)
+		}
+	}
+	return last
+}
+
+// mayPack reports whether a file's Create can still take its commit. delegated says that the table still has the
+// file, and last is the result of lastCreate for its pack.
+func (l lockedBacklog) mayPack(x *PackedFile, delegated bool, last uint64) bool {
+	m := l.q.made[x.Inode]
+	if m == nil || !m.withheld || !l.q.open || len(m.later) > 0 && !x.Settled {
+		return false
+	}
+	// If the directory went back before the pack's last name is reported, another session could empty the pack.
+	return delegated || l.q.last[rfs.InodeID(m.create.GetParent())] >= last
+}
+
+// pack puts the commit into a file's Create, and lets that be sent. It reports whether a Setattr follows, whose times
+// take precedence over those of the commit.
+func (l lockedBacklog) pack(x *PackedFile, commit *metapb.Commit) (timesSet bool) {
+	m := l.q.made[x.Inode]
+	m.create.Open, m.create.Commit = 0, commit
+	for _, op := range m.later {
+		op.Commit = nil
+	}
+	if m.open, m.withheld = false, false; x.Spec.Place != nil {
+		l.q.packed = max(l.q.packed, m.number)
+		packedFiles.Inc()
+	}
+	return len(m.later) > 0
 }

@@ -26,7 +26,7 @@ func BenchmarkRecall(b *testing.B) {
 			commands := uint64(0)
 			for i := 0; b.Loop(); i++ {
 				b.StopTimer()
-				each(b, readers, func(_ int, cl *Client) error { return cl.names.BorrowNow(ctx, rfs.RootInode) })
+				each(b, readers, func(_ int, cl *Client) error { return cl.names.GetSharedNow(ctx, rfs.RootInode) })
 				before := c.proposals()
 				b.StartTimer()
 				metatest.Must[attr.Attr](b)(writer.Mkdir(ctx, rfs.RootInode, fmt.Sprint("d", i), 0o755, 0, 0))

@@ -14,29 +14,30 @@ import (
 	"rfs/transport/wire"
 )
 
-// Claims ahead. A name of a joint directory must be claimed before it changes, which costs a query. Programs that make
-// many files mostly number them, so the session claims the next names of a series in the background, as read-ahead
-// fetches the next bytes:
+// A name in a joint directory must be claimed before it changes, which costs a query. Programs that make many files
+// mostly number them, so the session claims the next names of a series in the background, as read-ahead fetches the
+// next bytes:
 //
 //	changed         out.7.0010.h5  out.7.0020.h5  out.7.0030.h5  out.7.0040.h5
 //	claimed ahead   out.7.0050.h5 ... out.7.0100.h5
 //
-// Each number in a name puts it into one series, and the oldest of these counts. The ranks of a node also form the
-// series out.*.0040.h5, but that is younger than out.7.*.h5, and would lead to the names of the next node. A long
-// series counts whatever its age, since it is a program's inner loop: ranks do not keep their order for long.
+// A name belongs to one series for each number in it, and the session follows the oldest of these. The ranks of a
+// node also form the series out.*.0040.h5, but that is younger than out.7.*.h5, and would lead to the names of the
+// next node. A long series is followed whatever its age. It must be a program's inner loop, since ranks do not stay
+// in order for long.
 //
-// These are claims like all others, so a wrong guess only costs time: the session that wants the name recalls the
-// directory. After such an early recall a series has to be twice as long.
+// These are ordinary claims, so a wrong guess only costs time: the session that wants the name recalls the directory.
+// After such an early recall, a series has to be twice as long before it is followed.
 const (
 	// leastSteps is how many equal steps make a series.
 	leastSteps = 3
-	// longSeries is how many times as many make it long.
+	// A series is long when it has longSeries times the steps that it needs.
 	longSeries = 4
 	// maxDoubts bounds how often early recalls double leastSteps.
 	maxDoubts = 8
-	// earlyRecall is the number of changes before which a recall is early.
+	// A recall is early if the session has made fewer than earlyRecall changes.
 	earlyRecall = 256
-	// claimWindow bounds the names that a series has claimed ahead. The service answers as many look-ups at once.
+	// claimWindow limits the names that one series claims ahead. The service answers that many in one query.
 	claimWindow = 64
 	// maxGuesses bounds the unused claims in a directory, which take memory of the leader.
 	maxGuesses = 2048
@@ -52,7 +53,7 @@ type pattern struct {
 	existing      bool // the names exist before they change
 }
 
-// A counter is that number. It is filled up with zeros to width digits.
+// A counter is the number that a pattern leaves out. It is padded with zeros to width digits.
 type counter struct {
 	value int64
 	width int
@@ -62,17 +63,17 @@ func (p pattern) name(n counter) string {
 	return fmt.Sprintf("%s%0*d%s", p.before, n.width, n.value, p.after)
 }
 
-// A series has the names of one pattern that the session has changed.
+// A series tracks the names of one pattern that the session has changed.
 type series struct {
 	last   counter
 	stride int64
-	steps  int // in a row, of that stride
-	ahead  int // names after the last one that were asked for
+	steps  int // how many steps in a row have had that stride
+	ahead  int // how many names after the last one the session has asked for
 	began  int // localDir.done at the first name
-	review int // joint.reviews at the last one
+	review int // joint.reviews at the last name
 }
 
-// patternsOf yields the patterns of a name, from its end.
+// patternsOf yields a pattern for each number in a name, beginning with the last number.
 func patternsOf(name string, existing bool) iter.Seq2[pattern, counter] {
 	const digits = "0123456789"
 	return func(yield func(pattern, counter) bool) {
@@ -95,7 +96,7 @@ func patternsOf(name string, existing bool) iter.Seq2[pattern, counter] {
 	}
 }
 
-// advance takes in the next name.
+// advance adds the counter of the next name to the series.
 func (s *series) advance(to counter) {
 	switch stride := to.value - s.last.value; stride {
 	case 0:
@@ -107,8 +108,8 @@ func (s *series) advance(to counter) {
 	s.last = to
 }
 
-// follow takes in the name of the directory's change number done. It returns the names to claim, if the name's series
-// has so many steps, and has used half of its window.
+// follow adds a changed name to its series. done is localDir.done. It returns the names to claim next, if the best
+// series has at least the given steps and has used up half of the names that it claimed ahead.
 func (j *joint) follow(name string, existing bool, done, steps int) (next []string) {
 	var best series
 	var its pattern
@@ -138,65 +139,67 @@ func (j *joint) follow(name string, existing bool, done, steps int) (next []stri
 	return next
 }
 
-// expire forgets the series and guesses that were not used. Their claims then go back like others.
+// expire counts a review, and forgets old series and unused guesses. returnClaims then gives their claims back.
 func (j *joint) expire() {
 	j.reviews++
 	maps.DeleteFunc(j.series, func(_ pattern, s series) bool { return j.reviews-s.review > seriesReviews })
 	maps.DeleteFunc(j.guesses, func(_ string, review int) bool { return j.reviews-review > guessReviews })
 }
 
-// claimAfter claims the names that may follow those of a change in d and nd, before the cache has it. mu is held.
-func (c *Cache) claimAfter(change *deferred, d, nd *localDir) {
-	if d.joint == nil && nd.joint == nil || !c.service.Has(placement.Version7) {
+// claimAfter claims the names that are likely to follow those of a change in d and nd. It must be called before the
+// change is made in the table. mu is held.
+func (jd *jointDirs) claimAfter(change *deferred, d, nd *localDir) {
+	if d.joint == nil && nd.joint == nil || !jd.service.Has(placement.Version7) {
 		return
 	}
 	for _, at := range attr.Subjects(change.cmd) {
 		if len(at.Name) > 0 {
-			c.claimAhead(c.dirs[rfs.InodeID(at.Inode)], string(at.Name))
+			jd.claimAhead(jd.table.dir(rfs.InodeID(at.Inode)), string(at.Name))
 		}
 	}
-	if f := c.files[rfs.InodeID(change.cmd.GetCreate().GetOver())]; f != nil {
-		c.claimAhead(f.dir, f.name)
+	if f := jd.table.file(rfs.InodeID(change.cmd.GetCreate().GetOver())); f != nil {
+		jd.claimAhead(f.dir, f.name)
 	}
 }
 
 // claimAhead is claimAfter for one name. mu is held.
-func (c *Cache) claimAhead(d *localDir, name string) {
-	if d == nil || d.joint == nil || d.kept.leaving {
+func (jd *jointDirs) claimAhead(d *localDir, name string) {
+	if d == nil || d.joint == nil || d.kept.isLeaving() {
 		return
 	}
 	j, dir, existing := d.joint, d.attr.Inode, d.names[name] != nil
 	if _, guessed := j.guesses[name]; guessed {
 		claimedAhead.Inc()
-		if delete(j.guesses, name); j.others { // it stands for the answer that the look-up would have got
+		if delete(j.guesses, name); j.others { // assume that a look-up would still have seen the other sessions
 			j.alone = 0
 		}
 	}
 	var asked []question
 	all := &metapb.Queries{}
-	for _, next := range j.follow(name, existing, d.done, leastSteps<<c.try(dir).doubts) {
+	for _, next := range j.follow(name, existing, d.done, jd.histories.of(dir).seriesSteps()) {
 		at := spot{dir, next}
-		if _, has := j.claims[next]; has || c.asked[at] > 0 || len(next) > rfs.MaxName {
+		if _, has := j.claims[next]; has || jd.inflight.isLookingUp(at) || len(next) > rfs.MaxName {
 			continue
 		}
 		j.guesses[next] = j.reviews
-		asked, all.All = append(asked, c.newQuestion(at)), append(all.All, j.lookup(at, existing))
+		asked, all.All = append(asked, jd.fetcher.newQuestion(at)), append(all.All, j.lookup(at, existing))
 	}
 	if len(asked) > 0 {
-		c.service.Go(func() { c.claimAll(asked, all) })
+		jd.service.Go(func() { jd.claimAll(asked, all) })
 	}
 }
 
-// claimAll sends look-ups together, and keeps the answers that have claims. It recalls nothing.
-func (c *Cache) claimAll(asked []question, all *metapb.Queries) {
+// claimAll sends look-ups as one query, and stores the answers that have claims. The service recalls nothing for
+// them.
+func (jd *jointDirs) claimAll(asked []question, all *metapb.Queries) {
 	const answerBytes = 256
-	rep, _ := c.service.Query(c.service.Context(), &metapb.Query{Op: &metapb.Query_Queries{Queries: all}}, len(asked)*answerBytes)
+	rep, _ := jd.service.Query(jd.service.Context(), &metapb.Query{Op: &metapb.Query_Queries{Queries: all}}, len(asked)*answerBytes)
 	for i, q := range asked {
 		if i < len(rep.GetBatch()) { // else there is no claim, and the program's look-up asks again
 			q.rep = rep.GetBatch()[i]
 		}
 		a := attr.FromPB(q.rep.GetAttr())
-		c.addRead(&a)
-		c.recordAnswer(q, &a, metapb.Error(wire.OpMeta, wire.Status(q.rep.GetStatus()), q.rep))
+		jd.atimes.correct(&a)
+		jd.fetcher.recordAnswer(q, &a, metapb.Error(wire.OpMeta, wire.Status(q.rep.GetStatus()), q.rep))
 	}
 }

@@ -10,58 +10,99 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// Trees that are delegated for reading (state/trees.go). A directory there costs a query instead of a command, and then is like any other that
-// the session has for reading. The session asks for a tree when several directories just below its top have needed a command.
+// The delegation of a tree (see state/trees.go) lets the session get each directory below the top with a query
+// instead of a command. The directory is then like any other that the session has for reading.
 const (
-	// treeAfter is the number of these commands.
+	// The session asks for a tree when treeAfter directories just below its top have each needed a command.
 	treeAfter = 4
 	// maxTrees bounds the trees of a session.
 	maxTrees = 256
 )
 
-// A tree is a delegation of one. Cache.mu guards it.
-type tree struct {
-	grant   uint64
-	leaving bool // it covers no more directories
+// A treeSet holds the trees that are delegated to the session, by attr.TreeOf of their tops.
+//
+// Invariant: once the session has begun to leave a tree, that tree covers no further directories.
+type treeSet struct {
+	all map[rfs.InodeID]*tree
 }
 
-// wantTree counts the first delegation for reading of a directory or tree just below top, and asks for top's tree in the background if that is worth it. mu is held.
-func (c *Cache) wantTree(below *tries, top rfs.InodeID) {
-	id, again := attr.TreeOf(top), below.counted
-	if below.counted = true; again || top == 0 || top == rfs.RootInode || c.trees[id] != nil || len(c.trees) >= maxTrees || !c.service.Has(placement.Version3) {
+type tree struct {
+	grant   uint64 // the number of the delegation
+	leaving bool
+}
+
+func (ts *treeSet) reset()                            { ts.all = map[rfs.InodeID]*tree{} }
+func (ts *treeSet) isEmpty() bool                     { return len(ts.all) == 0 }
+func (ts *treeSet) mayAdd(id rfs.InodeID) bool        { return ts.all[id] == nil && len(ts.all) < maxTrees }
+func (ts *treeSet) add(id rfs.InodeID, number uint64) { ts.all[id] = &tree{grant: number} }
+
+// holds reports whether the session has a tree and is not leaving it.
+func (ts *treeSet) holds(id rfs.InodeID) bool {
+	x := ts.all[id]
+	return x != nil && !x.leaving
+}
+
+// hasLeft reports whether an answer relies on a tree that the session has not held without a break since then.
+func (ts *treeSet) hasLeft(rep *metapb.Response) bool {
+	x := ts.all[rfs.InodeID(rep.GetTree())]
+	return rep.GetTree() != 0 && (x == nil || x.leaving || x.grant > rep.GetOpen().GetGrant())
+}
+
+// beginLeaving marks a tree as being left, and returns it for remove. It returns nil if the session has no such tree.
+func (ts *treeSet) beginLeaving(id rfs.InodeID) *tree {
+	x := ts.all[id]
+	if x != nil {
+		x.leaving = true
+	}
+	return x
+}
+
+// remove forgets x, unless a newer delegation of the same tree has replaced it.
+func (ts *treeSet) remove(id rfs.InodeID, x *tree) {
+	if ts.all[id] == x {
+		delete(ts.all, id)
+	}
+}
+
+// wantTree counts a shared delegation of a directory or tree just below top. After enough of these it asks for top's
+// tree in the background. mu is held.
+func (aq *acquirer) wantTree(below *history, top rfs.InodeID) {
+	id := attr.TreeOf(top)
+	if !below.countForTree() || top == 0 || top == rfs.RootInode || !aq.trees.mayAdd(id) || !aq.service.Has(placement.Version3) {
 		return
 	}
-	t := c.try(id)
-	if t.looks++; t.looks < treeAfter || !t.mayAsk() {
+	h := aq.histories.of(id)
+	if h.countLook() < treeAfter || !h.mayAsk() {
 		return
 	}
-	cmd := c.askFor(t, id, grant.Read)
-	c.service.Go(func() {
-		rep, err := c.Command(c.service.Context(), cmd)
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		if c.endQuestion(); !t.End() || err != nil || rfs.SessionID(cmd.GetSession()) != c.session {
-			t.stayAway()
+	cmd := aq.askFor(h, id, grant.Read)
+	aq.service.Go(func() {
+		rep, err := aq.sender.Command(aq.service.Context(), cmd)
+		aq.mu.Lock()
+		defer aq.mu.Unlock()
+		if aq.inflight.endQuery(); !h.End() || err != nil || rfs.SessionID(cmd.GetSession()) != aq.table.sessionID() {
+			h.stayAway()
 			return
 		}
 		delegatedTrees.Inc()
-		c.trees[id] = &tree{grant: rep.GetOpen().GetGrant()}
-		c.wantTree(t, rfs.InodeID(rep.GetAttr().GetParent()))
+		aq.trees.add(id, rep.GetOpen().GetGrant())
+		aq.wantTree(h, rfs.InodeID(rep.GetAttr().GetParent()))
 	})
 }
 
-// cover asks whether the directory of a Delegate lies in one of the session's trees. If so, the answer stands for that to the command. Else it is nil.
-func (c *Cache) cover(ctx context.Context, cmd *metapb.Command) *metapb.Response {
+// cover asks the service whether the directory of a Delegate command lies in one of the session's trees. If so, it
+// returns an answer that serves as the command's, which need not be sent. Otherwise it returns nil.
+func (aq *acquirer) cover(ctx context.Context, cmd *metapb.Command) *metapb.Response {
 	dir := rfs.InodeID(cmd.GetDelegate().GetInode())
-	c.mu.Lock()
-	none := len(c.trees) == 0
-	c.mu.Unlock()
-	if none || attr.IsGroup(dir) || c.Bind(ctx, cmd) != nil {
+	aq.mu.Lock()
+	none := aq.trees.isEmpty()
+	aq.mu.Unlock()
+	if none || attr.IsGroup(dir) || aq.sender.Bind(ctx, cmd) != nil {
 		return nil
 	}
 	q := coverQuery(dir)
 	q.Session = cmd.GetSession()
-	rep, err := c.service.Query(ctx, q, 0)
+	rep, err := aq.service.Query(ctx, q, 0)
 	if err != nil || rep.GetTree() == 0 {
 		return nil
 	}
@@ -72,10 +113,11 @@ func coverQuery(dir rfs.InodeID) *metapb.Query {
 	return &metapb.Query{Op: &metapb.Query_Getattr{Getattr: &metapb.Getattr{Inode: uint64(dir), Cover: true}}}
 }
 
-// isInTree reports whether a tree of the session covers the subdirectories of a directory, as far as the cache knows. mu is held.
-func (c *Cache) isInTree(dir rfs.InodeID) bool {
-	for d, depth := c.dirs[dir], 1; d != nil && dir != rfs.RootInode && depth < attr.TreeDepth; d, depth = c.dirs[dir], depth+1 {
-		if x := c.trees[attr.TreeOf(dir)]; x != nil && !x.leaving {
+// isInTree reports whether a tree of the session covers the subdirectories of a directory, as far as the cache knows.
+// mu is held.
+func (aq *acquirer) isInTree(dir rfs.InodeID) bool {
+	for d, depth := aq.table.dir(dir), 1; d != nil && dir != rfs.RootInode && depth < attr.TreeDepth; d, depth = aq.table.dir(dir), depth+1 {
+		if aq.trees.holds(attr.TreeOf(dir)) {
 			return true
 		}
 		dir = d.attr.Parent
@@ -83,66 +125,10 @@ func (c *Cache) isInTree(dir rfs.InodeID) bool {
 	return false
 }
 
-// awaitTree waits for the delegation of the tree that an answer relies on, if the answer has overtaken it. mu is held, and released meanwhile.
-func (c *Cache) awaitTree(ctx context.Context, rep *metapb.Response) {
-	if t := c.tries[rfs.InodeID(rep.GetTree())]; t != nil && t.UnderWay() {
-		c.await(ctx, t.Arrived())
-	}
-}
-
-// hasLeft reports whether an answer relies on a tree that the session has not had since. mu is held.
-func (c *Cache) hasLeft(rep *metapb.Response) bool {
-	x := c.trees[rfs.InodeID(rep.GetTree())]
-	return rep.GetTree() != 0 && (x == nil || x.leaving || x.grant > rep.GetOpen().GetGrant())
-}
-
-// enter gets the subdirectory that a name stands for, if a program walks there or a tree covers it. That costs no more than a look-up. It reports whether the client may know more by now.
-func (c *Cache) enter(ctx context.Context, dir rfs.InodeID, name string) bool {
-	c.mu.Lock()
-	_, f, _ := c.find(dir, name)
-	if f == nil || !f.attr.IsDir() {
-		c.mu.Unlock()
-		return false
-	}
-	sub := f.attr.Inode
-	c.mu.Unlock()
-	if c.getAhead(ctx, dir, sub, grant.Read) {
-		return true
-	}
-	c.mu.Lock()
-	if !c.isInTree(dir) || !c.lacks(sub, grant.Read) {
-		c.mu.Unlock()
-		return false
-	}
-	t := c.try(sub)
-	cmd := c.askFor(t, sub, grant.Read)
-	c.mu.Unlock()
-	c.borrow(ctx, t, cmd, -1)
-	return true
-}
-
-// leaveTree forgets the directories that a tree covers, when the kernel has. It does nothing for another object. mu is held, and released meanwhile.
-func (c *Cache) leaveTree(ctx context.Context, id rfs.InodeID) {
-	x := c.trees[id]
-	if x == nil {
-		return
-	}
-	x.leaving = true
-	var covered []rfs.InodeID
-	for dir, d := range c.dirs {
-		if d.tree == id {
-			d.kept.leaving, covered = true, append(covered, dir)
-		}
-	}
-	for _, dir := range covered {
-		if c.awaitKernel(ctx, dir); ctx.Err() != nil {
-			return
-		}
-		if d := c.dirs[dir]; d != nil && d.tree == id { // else it has got a delegation of its own
-			c.leave(dir)
-		}
-	}
-	if c.trees[id] == x {
-		delete(c.trees, id)
+// awaitTree waits until the delegation of the tree that an answer relies on has arrived, since the answer may have
+// overtaken it. mu is held, and is released during the wait.
+func (aq *acquirer) awaitTree(ctx context.Context, rep *metapb.Response) {
+	if h := aq.histories.peek(rfs.InodeID(rep.GetTree())); h != nil && h.UnderWay() {
+		await(ctx, aq.mu, h.Arrived())
 	}
 }

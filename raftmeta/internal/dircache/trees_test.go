@@ -168,7 +168,7 @@ func testATreeAboveAWriter(t *testing.T) {
 	if !cl.names.IsCovered(leaves[7]) || !w.names.Has(leaves[0]) {
 		t.Fatal("the tree and the writer's directory are not both delegated")
 	}
-	metatest.OK(t, cl.names.BorrowNow(ctx, leaves[0]))
+	metatest.OK(t, cl.names.GetSharedNow(ctx, leaves[0]))
 	if _, err := cl.Lookup(ctx, leaves[0], "last"); err != nil || !cl.names.IsCovered(leaves[0]) {
 		t.Errorf("the writer's last name: %v, or no tree covers its directory", err)
 	}
@@ -238,7 +238,7 @@ func testReadersRemoveDirectories(t *testing.T) {
 	}
 	for _, cl := range all {
 		for _, dir := range empty {
-			metatest.OK(t, cl.names.BorrowNow(ctx, dir))
+			metatest.OK(t, cl.names.GetSharedNow(ctx, dir))
 		}
 	}
 	var g errgroup.Group

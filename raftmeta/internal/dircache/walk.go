@@ -4,191 +4,213 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"sync"
 
 	"rfs"
 	"rfs/internal/grant"
 	"rfs/placement"
-	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 )
 
-// A program that walks a tree (find, ls -R, chmod -R, rm -r) needs each subdirectory of the directories that it lists. So the session asks for the
-// siblings along with the first: one command delegates them all, and one query lists them. Neither recalls anything. A directory that
-// another session is in the way of is left out, and goes the usual way when the program gets there.
+// A walker prefetches delegations for programs that walk a tree, such as find, ls -R, chmod -R and rm -r. These need
+// each subdirectory of the directories that they list. So the walker asks for the siblings together with the first
+// subdirectory: one command delegates them all, and one query lists them.
+//
+// Invariant: a prefetch recalls nothing and raises no back-off. A directory that another session is using is left
+// out, and is asked for in the usual way when the program reaches it.
+type walker struct {
+	service   Service
+	syncNames bool // never ask for a delegation for changes
+	acquirer  *acquirer
+	lister    *lister
+	sender    *Sender
+	releaser  *releaser
+
+	mu        *sync.Mutex
+	table     *table
+	histories *histories
+	credit    *walkCredit
+}
+
 const (
-	// maxAhead bounds the directories of one request. Their answers fit one header.
+	// maxAhead limits the directories of one request, so that their answers fit into one header.
 	maxAhead = 24
-	// aheadPrice is what a directory costs of the credit. A directory that a program uses earns 1, and twice the price if it came ahead.
-	// So programs that pick a few directories of many waste one for every four that they use.
+	// aheadPrice is the credit that it costs to prefetch one directory.
 	aheadPrice = 4
 )
 
-// walkCredit says how many directories the session may ask for ahead, by grant.Mode. Cache.mu guards it.
+// walkCredit limits prefetching, for each grant.Mode. A directory that a program uses earns 1, or twice aheadPrice if
+// it was prefetched. So a program that picks a few directories out of many wastes one prefetch for every four that it
+// uses. The credit stays between 0 and the price of maxAhead directories.
 type walkCredit [grant.Write + 1]int
 
-// walked notes that a program lists a directory for the first time, or begins to change one that it has listed or that came ahead. mu is held.
-func (c *Cache) walked(t *tries, mode grant.Mode) {
+// earn is called when a program first lists a directory, or first changes one that was listed or prefetched.
+func (wc *walkCredit) earn(h *history, mode grant.Mode) {
 	earned := 1
-	if t.ahead[mode] {
-		earned, t.ahead[mode] = 2*aheadPrice, false
+	if h.cameAhead(mode) {
+		earned = 2 * aheadPrice
+		h.setAhead(mode, false)
 	}
-	c.credit[mode] = min(c.credit[mode]+earned, maxAhead*aheadPrice)
+	wc[mode] = min(wc[mode]+earned, maxAhead*aheadPrice)
 }
 
-// A request is the Delegate of one of several directories.
+// affords returns how many directories may be prefetched.
+func (wc *walkCredit) affords(mode grant.Mode) int { return wc[mode] / aheadPrice }
+
+func (wc *walkCredit) spend(mode grant.Mode, dirs int) { wc[mode] -= dirs * aheadPrice }
+
+// A request asks for one of the directories of a prefetch.
 type request struct {
-	t   *tries
+	h   *history
 	cmd *metapb.Command
 }
 
 func (r request) dir() rfs.InodeID { return rfs.InodeID(r.cmd.GetDelegate().GetInode()) }
 
-// changeAhead is getAhead for a directory that the session has for reading, and that a program is about to change.
-func (c *Cache) changeAhead(ctx context.Context, dir rfs.InodeID) bool {
-	c.mu.Lock()
-	var parent rfs.InodeID
-	if d := c.dirs[dir]; d != nil && !c.cfg.SyncNames {
-		parent = d.attr.Parent
+// enter gets a shared delegation of the subdirectory with a name, if a program is walking there or a tree covers it.
+// That costs no more than a look-up would. It reports whether the caller should try the cache again.
+func (w *walker) enter(ctx context.Context, dir rfs.InodeID, name string) bool {
+	w.mu.Lock()
+	_, f, _ := w.table.find(dir, name)
+	if f == nil || !f.attr.IsDir() {
+		w.mu.Unlock()
+		return false
 	}
-	c.mu.Unlock()
-	return c.getAhead(ctx, parent, dir, grant.Write)
+	sub := f.attr.Inode
+	w.mu.Unlock()
+	if w.getAhead(ctx, dir, sub, grant.Read) {
+		return true
+	}
+	w.mu.Lock()
+	if !w.acquirer.isInTree(dir) || !w.mayPrefetch(sub, grant.Read) {
+		w.mu.Unlock()
+		return false
+	}
+	h := w.histories.of(sub)
+	cmd := w.acquirer.askFor(h, sub, grant.Read)
+	w.mu.Unlock()
+	w.acquirer.getShared(ctx, h, cmd, -1)
+	return true
 }
 
-// getAhead asks for a subdirectory of parent and for its siblings, if a program seems to walk there. It reports whether the session has got dir.
-func (c *Cache) getAhead(ctx context.Context, parent, dir rfs.InodeID, mode grant.Mode) (got bool) {
-	c.mu.Lock()
-	all := c.askAhead(parent, dir, mode)
-	c.mu.Unlock()
+// changeAhead is getAhead for a directory that the session has for reading, and that a program is about to change.
+func (w *walker) changeAhead(ctx context.Context, dir rfs.InodeID) bool {
+	w.mu.Lock()
+	var parent rfs.InodeID
+	if d := w.table.dir(dir); d != nil && !w.syncNames {
+		parent = d.attr.Parent
+	}
+	w.mu.Unlock()
+	return w.getAhead(ctx, parent, dir, grant.Write)
+}
+
+// getAhead asks for dir together with its siblings, if a program seems to be walking through parent. It reports
+// whether the session has got dir.
+func (w *walker) getAhead(ctx context.Context, parent, dir rfs.InodeID, mode grant.Mode) (got bool) {
+	w.mu.Lock()
+	all := w.askAhead(parent, dir, mode)
+	w.mu.Unlock()
 	if all == nil {
 		return false
 	}
-	answers, err := c.delegateAll(ctx, parent, all, mode)
-	c.mu.Lock()
-	defer c.mu.Unlock()
+	answers, err := w.delegateAll(ctx, parent, all, mode)
+	w.mu.Lock()
+	defer w.mu.Unlock()
 	for _, rep := range answers {
-		c.awaitTree(ctx, rep)
+		w.acquirer.awaitTree(ctx, rep)
 	}
 	var unlisted []*localDir
 	for i, r := range all {
-		reading, changes := r.t.reading, r.t.changes
-		d := c.recordDelegation(r.t, r.cmd, answers[i], cmp.Or(err, errorOf(answers[i])))
-		if d == nil { // the usual way may still get it, by a recall
-			r.t.reading, r.t.changes = reading, changes
+		before := r.h.saveBackoffs()
+		d := w.acquirer.recordDelegation(r.h, r.cmd, answers[i], cmp.Or(err, errorOf(answers[i])))
+		if d == nil { // an ordinary request, which may recall, can still succeed
+			r.h.restoreBackoffs(before)
 			continue
 		}
-		if got, d.kept.walked = got || i == 0, !d.shared; i > 0 {
-			r.t.ahead[mode] = true
+		d.kept.setWalked(!d.shared)
+		if got = got || i == 0; i > 0 {
+			r.h.setAhead(mode, true)
 			delegatedAhead.Inc()
 		}
 		if d.shared && d.tree == 0 {
-			c.wantTree(r.t, d.attr.Parent)
+			w.acquirer.wantTree(r.h, d.attr.Parent)
 		}
-		if d.shared && d.listing == nil && d.attr.Size <= maxListed {
+		if d.shared && !d.fetch.isRunning() && d.attr.Size <= maxListed {
 			unlisted = append(unlisted, d)
 		}
 	}
-	c.listAll(ctx, unlisted)
-	c.shrink()
+	w.lister.listAll(ctx, unlisted)
+	w.releaser.shrink()
 	return got
 }
 
-// askAhead begins the requests of getAhead, with that for dir. It returns nil if there are no siblings to ask for. mu is held.
-func (c *Cache) askAhead(parent, dir rfs.InodeID, mode grant.Mode) (all []request) {
-	p, t := c.dirs[parent], c.tries[parent]
-	if c.credit[mode] < aheadPrice || p == nil || t == nil || !t.listed || !c.lacks(dir, mode) || !c.service.Has(placement.Version3) {
+// askAhead begins the requests of getAhead, the first of which is for dir. It returns nil if there are no siblings to
+// ask for. mu is held.
+func (w *walker) askAhead(parent, dir rfs.InodeID, mode grant.Mode) (all []request) {
+	p, h := w.table.dir(parent), w.histories.peek(parent)
+	if w.credit.affords(mode) < 1 || p == nil || !h.wasListed() || !w.mayPrefetch(dir, mode) || !w.service.Has(placement.Version3) {
 		return nil
 	}
 	var dirs []rfs.InodeID
 	for _, f := range p.names {
-		if f != nil && f.attr.IsDir() && c.lacks(f.attr.Inode, mode) {
+		if f != nil && f.attr.IsDir() && w.mayPrefetch(f.attr.Inode, mode) {
 			dirs = append(dirs, f.attr.Inode)
 		}
 	}
-	slices.SortFunc(dirs, func(a, b rfs.InodeID) int { return cmp.Compare(a-dir, b-dir) }) // from dir on, as a mount lists them
-	if dirs = dirs[:min(len(dirs), maxAhead, 1+c.credit[mode]/aheadPrice)]; len(dirs) < 2 || dirs[0] != dir {
+	// A mount lists by inode number, so sort that way, beginning at dir and wrapping around.
+	slices.SortFunc(dirs, func(a, b rfs.InodeID) int { return cmp.Compare(a-dir, b-dir) })
+	if dirs = dirs[:min(len(dirs), maxAhead, 1+w.credit.affords(mode))]; len(dirs) < 2 || dirs[0] != dir {
 		return nil
 	}
-	c.credit[mode] -= (len(dirs) - 1) * aheadPrice
+	w.credit.spend(mode, len(dirs)-1)
 	for _, dir := range dirs {
-		t := c.try(dir)
-		all = append(all, request{t, c.askFor(t, dir, mode)})
+		h := w.histories.of(dir)
+		all = append(all, request{h, w.acquirer.askFor(h, dir, mode)})
 	}
 	return all
 }
 
-// lacks reports whether the session may ask for a directory ahead. For changes it must have it for reading, and never have lost it. mu is held.
-func (c *Cache) lacks(dir rfs.InodeID, mode grant.Mode) bool {
-	d, t := c.dirs[dir], c.tries[dir]
+// mayPrefetch reports whether the walker may ask for a directory. To ask for changes, the session must have the
+// directory for reading, and must not have met contention there. mu is held.
+func (w *walker) mayPrefetch(dir rfs.InodeID, mode grant.Mode) bool {
+	d, h := w.table.dir(dir), w.histories.peek(dir)
 	if mode == grant.Read {
-		return d == nil && (t == nil || t.mayAsk())
+		return d == nil && (h == nil || h.mayAsk())
 	}
-	return d != nil && d.shared && !d.kept.leaving && (t == nil || !t.UnderWay() && t.changes.IsFirst())
+	return d != nil && d.shared && !d.kept.isLeaving() && (h == nil || h.isUncontended())
 }
 
-// delegateAll returns the answers to the requests. Where a tree covers the subdirectories of parent, a query stands for the command.
-func (c *Cache) delegateAll(ctx context.Context, parent rfs.InodeID, all []request, mode grant.Mode) ([]*metapb.Response, error) {
+// delegateAll sends the requests as one command, or as one query if a tree covers the subdirectories of parent. It
+// returns an answer, which may be nil, for each.
+func (w *walker) delegateAll(ctx context.Context, parent rfs.InodeID, all []request, mode grant.Mode) ([]*metapb.Response, error) {
 	answers, batch, covers := make([]*metapb.Response, len(all)), &metapb.Batch{}, []*metapb.Query{}
-	if _, err := c.service.Map(ctx, 0); err != nil {
+	if _, err := w.service.Map(ctx, 0); err != nil {
 		return answers, err
 	}
 	for _, r := range all {
-		if err := c.Bind(ctx, r.cmd); err != nil {
+		if err := w.sender.Bind(ctx, r.cmd); err != nil {
 			return answers, err
 		}
 		batch.Commands, covers = append(batch.Commands, r.cmd), append(covers, coverQuery(r.dir()))
 	}
-	c.mu.Lock()
-	covered := mode == grant.Read && c.isInTree(parent)
-	c.mu.Unlock()
+	w.mu.Lock()
+	covered := mode == grant.Read && w.acquirer.isInTree(parent)
+	w.mu.Unlock()
 	var rep *metapb.Response
 	var err error
 	if covered {
-		rep, err = c.queryAll(ctx, covers, 0)
+		rep, err = w.service.Query(ctx, batchOf(covers), 0)
 	} else {
-		rep, err = c.Command(ctx, &metapb.Command{Op: &metapb.Command_Batch{Batch: batch}})
+		rep, err = w.sender.Command(ctx, &metapb.Command{Op: &metapb.Command_Batch{Batch: batch}})
 	}
 	copy(answers, rep.GetBatch())
 	return answers, err
 }
 
-// errorOf returns the error of one answer of a batch, which has attributes unless it is a refusal.
+// errorOf returns an error if an answer of delegateAll is a refusal, which has no attributes.
 func errorOf(rep *metapb.Response) error {
 	if rep.GetAttr() == nil {
 		return rfs.ErrWouldBlock
 	}
 	return nil
-}
-
-func (c *Cache) queryAll(ctx context.Context, all []*metapb.Query, room int) (*metapb.Response, error) {
-	return c.service.Query(ctx, &metapb.Query{Op: &metapb.Query_Queries{Queries: &metapb.Queries{All: all}}}, room)
-}
-
-// listAll lists directories that the session has just got, as far as one answer has room. mu is held, and released meanwhile.
-func (c *Cache) listAll(ctx context.Context, dirs []*localDir) {
-	if len(dirs) == 0 {
-		return
-	}
-	var lists []*listing
-	var queries []*metapb.Query
-	for _, d := range dirs {
-		d.listing = make(chan struct{})
-		lists, queries = append(lists, d.beginListing()), append(queries, readdirQuery(d.attr.Inode, 0, 0, true))
-	}
-	c.asking++
-	c.mu.Unlock()
-	rep, _ := c.queryAll(ctx, queries, readdirRoom) // without an answer, each is listed when a program gets there
-	pages := make([][]attr.DirEntry, len(rep.GetBatch()))
-	for i, page := range rep.GetBatch() {
-		pages[i] = c.entriesOf(page)
-	}
-	c.mu.Lock()
-	for i, l := range lists {
-		if i < len(pages) {
-			c.addPage(l, pages[i], rep.GetBatch()[i].GetEof())
-		}
-		l.end()
-		close(l.d.listing)
-		l.d.listing = nil
-	}
-	c.endQuestion()
 }

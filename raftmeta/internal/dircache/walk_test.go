@@ -79,7 +79,7 @@ func testTheKernelKeepsNamesInASweep(t *testing.T) {
 	cl, kept := c.session(attr.Events{}), 0
 	metatest.OK(t, sweep(t.Context(), cl, top, func(dir rfs.InodeID, name string, a attr.Attr) error {
 		_, err := cl.Setattr(t.Context(), a.Inode, attr.SetAttr{Mode: new(uint32(0o700))})
-		if _, life := cl.names.LookupKept(dir, name); dir != top && life == attr.KernelTime {
+		if _, life := cl.names.Kernel.LookupKept(dir, name); dir != top && life == attr.KernelTime {
 			kept++
 		}
 		return err

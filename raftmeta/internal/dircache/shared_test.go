@@ -412,7 +412,7 @@ func TestAnAnswerCrossesAGiveBack(t *testing.T) { synctest.Test(t, testAnAnswerC
 func testAnAnswerCrossesAGiveBack(t *testing.T) {
 	c := began(t, 1, nil)
 	a, _ := c.reader(attr.Events{})
-	if metatest.Must[bool](t)(a.names.BorrowAcrossGiveBack(c.Ctx(), rfs.RootInode)) {
+	if metatest.Must[bool](t)(a.names.GetSharedAcrossGiveBack(c.Ctx(), rfs.RootInode)) {
 		t.Error("the session has the directory")
 	}
 }

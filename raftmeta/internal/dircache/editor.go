@@ -1,0 +1,348 @@
+package dircache
+
+import (
+	"strings"
+	"sync"
+	"time"
+
+	"rfs"
+	"rfs/internal/base/random"
+	"rfs/internal/grant"
+	"rfs/placement"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metapb"
+	"rfs/transport/wire"
+)
+
+// An Editor makes changes in delegated directories without the service. A method whose name ends in Here returns
+// false, and changes nothing, if it cannot do that. The caller then sends the command to the service.
+//
+// Invariants: a change is checked, made in the table and added to the backlog in one critical section. The Editor
+// makes only changes that the state machine will accept, because the program has seen them succeed by then.
+type Editor struct {
+	service  Service
+	joints   *jointDirs
+	quota    *Quota
+	sender   *Sender
+	releaser *releaser
+	atimes   *Atimes
+	backlog  *Backlog
+
+	mu        *sync.Mutex
+	table     *table
+	opens     *localOpens
+	histories *histories
+	credit    *walkCredit
+	numbers   *numbers
+}
+
+// makeHere carries out a Create or Mknod in a delegated directory, if the name does not exist.
+func (ed *Editor) makeHere(cmd *metapb.Command, op attr.Creation) (res attr.OpenResult, ok bool) {
+	at := attr.Subjects(cmd)[0]
+	dir, name := rfs.InodeID(at.Inode), string(at.Name)
+	typ, target := op.GetMode()&attr.TypeMask, cmd.GetMknod().GetTarget()
+	if cmd.GetCreate() != nil {
+		typ = attr.TypeFile
+	}
+	ed.mu.Lock()
+	defer ed.mu.Unlock()
+	d, f, known := ed.table.find(dir, name)
+	if !ed.mayWorkAlone() || !known || f != nil || !ed.table.isEditable(d) || d.attr.ACL || ed.numbers.next() == 0 ||
+		attr.CheckName(at.Name) != wire.StatusOK || attr.MayMake(&d.attr, typ, target) != wire.StatusOK {
+		return res, false
+	}
+	made := &metapb.Made{Inode: ed.numbers.next(), Delegated: typ == attr.TypeDir && ed.table.dirCount() < maxLocalDirs}
+	ino := rfs.InodeID(made.Inode)
+	a := attr.New(&d.attr, ino, typ|op.GetMode()&^(attr.TypeMask|op.GetUmask()&attr.Permissions), op.GetUid(), op.GetGid(), time.Now().UnixNano())
+	a.Size, a.Rdev, a.Change, a.Plain = int64(len(target)), cmd.GetMknod().GetRdev(), d.grant, true
+	if typ == attr.TypeFile {
+		m := ed.service.CachedMap()
+		if m == nil || m.Pool(d.attr.Layout.Pool) == nil {
+			return res, false
+		}
+		p := m.Pool(d.attr.Layout.Pool)
+		made.Start = uint32(attr.ChooseStart(m, p, random.Uint64()))
+		a.Layout = p.Layout(rfs.SlotID(made.Start))
+	}
+	if !ed.quota.chargeFile(a.Accounts()) {
+		return res, false
+	}
+	switch k := cmd.GetOp().(type) {
+	case *metapb.Command_Create:
+		k.Create.Made = made
+	case *metapb.Command_Mknod:
+		k.Mknod.Made = made
+	}
+	cmd.Time = a.Btime
+	ed.postpone(cmd, d, d, ino)
+	ed.useNumber()
+	if a.IsDir() {
+		d.attr.Nlink++
+	}
+	d.attr.Touch(1, cmd.Time)
+	f = &localFile{dir: d, name: name, attr: a, known: !a.IsDir(), private: true, changed: true, target: string(target)}
+	res = attr.OpenResult{Attr: a, Cache: attr.CacheRead, Grant: d.grant, Created: true}
+	if cmd.GetCreate().GetOpen() != 0 {
+		ed.opens.begin(ino, attr.OpenMode(cmd.GetCreate().GetOpen()))
+	}
+	if attr.OpenMode(cmd.GetCreate().GetOpen())&attr.OpenWrite != 0 {
+		f.writers, res.Cache = 1, attr.CacheReadWrite
+	}
+	ed.table.put(d, name, f)
+	if made.Delegated {
+		ed.table.add(&a, true).grant = d.grant
+	}
+	ed.releaser.shrink()
+	return res, true
+}
+
+// linkHere carries out a Link within one account. The session needs the new name's directory for changes, and also
+// the file's directory or link group.
+func (ed *Editor) linkHere(cmd *metapb.Command) (a attr.Attr, ok bool) {
+	op := cmd.GetLink()
+	ino, name := rfs.InodeID(op.GetInode()), string(op.GetName())
+	ed.mu.Lock()
+	defer ed.mu.Unlock()
+	d, old, known := ed.table.find(rfs.InodeID(op.GetParent()), name)
+	at, from := ed.table.attr(ino)
+	f := ed.table.file(ino)
+	if !ed.mayWorkAlone() || !ed.service.Has(placement.Version2) || !known || old != nil || !ed.table.isEditable(d) || attr.CheckName(op.GetName()) != wire.StatusOK ||
+		at == nil || f == nil || from.shared || at.Account != d.attr.Account || at.Nlink >= attr.MaxLinks {
+		return a, false
+	}
+	ed.opens.report(func(open, _ rfs.InodeID) bool { return open == ino })
+	ed.postpone(cmd, from, d, ino)
+	at.Nlink, at.Parent, at.Ctime = at.Nlink+1, 0, cmd.Time
+	d.attr.Touch(1, cmd.Time)
+	ed.table.put(d, name, &localFile{dir: d, name: name, attr: *at, changed: true})
+	if !from.isGroup() {
+		ed.table.moveToGroup(f)
+	}
+	ed.releaser.shrink()
+	return *at, true
+}
+
+// removeHere carries out an Unlink in a delegated directory.
+//
+// A file with several names also needs an exclusive delegation of its link group, and an empty directory one of
+// itself. With a shared one, the report would wait for a recall from the other holders. That could deadlock, since
+// their answers may be queued behind reports that wait for this session. The top directory of an account is left to
+// the service, which alone knows whether it has snapshots.
+func (ed *Editor) removeHere(cmd *metapb.Command) (a attr.Attr, ok bool) {
+	op := cmd.GetUnlink()
+	ed.mu.Lock()
+	defer ed.mu.Unlock()
+	d, f, known := ed.table.find(rfs.InodeID(op.GetParent()), string(op.GetName()))
+	if !ed.mayWorkAlone() || !known || f == nil || !ed.table.isEditable(d) {
+		return a, false
+	}
+	at, in := ed.table.attr(f.attr.Inode)
+	if at == nil || in.shared || !attr.IsExpected(at.Inode, op.GetInode()) || at.IsDir() != op.GetDir() ||
+		at.IsDir() && (at.Size > 0 || in.joint != nil || at.Account == at.Inode) {
+		return a, false
+	}
+	ed.opens.report(func(ino, _ rfs.InodeID) bool { return ino == at.Inode })
+	if !in.isGroup() {
+		in = d
+	}
+	ed.postpone(cmd, d, in, at.Inode)
+	at.Nlink, at.Ctime = at.Nlink-1, cmd.Time
+	switch a = *at; {
+	case a.IsDir():
+		a.Nlink = 0
+		d.attr.Nlink--
+		ed.table.drop(a.Inode)
+	case in.isGroup() && a.Nlink == 0:
+		ed.table.put(in, attr.NameInGroup(a.Inode), nil)
+	}
+	d.attr.Touch(-1, cmd.Time)
+	ed.table.put(d, f.name, nil)
+	return a, true
+}
+
+// openHere opens a file for reading, if no other session can have it open for writing. An open for writing has to
+// reach the service first, so that the service recovers the file's size if the session dies.
+func (ed *Editor) openHere(cmd *metapb.Command) (res attr.OpenResult, ok bool) {
+	op := cmd.GetOpen()
+	ed.mu.Lock()
+	defer ed.mu.Unlock()
+	ino := rfs.InodeID(op.GetInode())
+	f := ed.table.file(ino)
+	if at, _ := ed.table.attr(ino); at == nil || f == nil || !at.IsRegular() || attr.OpenMode(op.GetMode()) != attr.OpenRead || !ed.service.LeaseHolds() {
+		return res, false
+	}
+	if ed.service.Has(placement.Version2) && !ed.opens.hasReported(ino) {
+		return attr.OpenResult{Attr: f.attr, Cache: attr.CacheRead, Grant: ed.opens.add(ino, f.dir)}, true
+	}
+	if !f.private || !ed.mayWorkAlone() {
+		return res, false
+	}
+	ed.opens.begin(ino, attr.OpenRead)
+	ed.postpone(cmd, f.dir, f.dir, f.attr.Inode)
+	res = attr.OpenResult{Attr: f.attr, Cache: attr.CacheRead, Grant: f.dir.grant}
+	if f.writers > 0 {
+		res.Cache = attr.CacheReadWrite
+	}
+	return res, true
+}
+
+// setattrHere carries out a Setattr. It leaves a truncation with a tag to the service, which must know of it before
+// the targets drop bytes. The service also decides whether a file fits the quotas of a new user or group.
+func (ed *Editor) setattrHere(cmd *metapb.Command) (a attr.Attr, ok bool) {
+	op := cmd.GetSetattr()
+	ed.mu.Lock()
+	defer ed.mu.Unlock()
+	at, d := ed.table.attr(rfs.InodeID(op.GetInode()))
+	if !ed.mayWorkAlone() || at == nil || d.shared || d.joint != nil && at.IsDir() || op.Mode != nil && at.ACL ||
+		op.Size != nil && (op.GetTag() != nil || !at.IsRegular() || op.GetSize() < 0) {
+		return a, false
+	}
+	given := *at
+	if given.Set(op, 0); ed.quota.Limited(given.Accounts()) != ed.quota.Limited(at.Accounts()) {
+		return a, false
+	}
+	ed.postpone(cmd, d, d, at.Inode)
+	if op.GetCommit() != nil {
+		at.Commit(op.GetCommit())
+	}
+	if op.Size != nil {
+		at.Resize(op, cmd.Time)
+	}
+	at.Set(op, cmd.Time)
+	return *at, true
+}
+
+// maxCachedXattr limits the bytes of an extended attribute that is set locally, and of those that Xattrs caches for a
+// file.
+const maxCachedXattr = 256
+
+// setxattrHere sets a small extended attribute of a private file. The caller has checked the name and the value.
+// Names outside "user." may have a meaning for the kernel, and are left to the service.
+func (ed *Editor) setxattrHere(cmd *metapb.Command) bool {
+	op := cmd.GetSetxattr()
+	if op.GetFlags() != 0 || len(op.GetName()) > rfs.MaxName || len(op.GetValue()) > maxCachedXattr || !strings.HasPrefix(string(op.GetName()), "user.") {
+		return false
+	}
+	ed.mu.Lock()
+	defer ed.mu.Unlock()
+	f := ed.table.file(rfs.InodeID(op.GetInode()))
+	at, d := ed.table.attr(rfs.InodeID(op.GetInode()))
+	if !ed.mayWorkAlone() || at == nil || f == nil || !f.private || !ed.service.Has(placement.Version2) {
+		return false
+	}
+	ed.postpone(cmd, d, d, at.Inode)
+	f.xattrs, f.lacks, at.Plain = nil, nil, false
+	at.Ctime = cmd.Time
+	return true
+}
+
+// commitHere carries out a Commit of a private file. It is reported as a Setattr, which can merge into the Create.
+func (ed *Editor) commitHere(op *metapb.Commit) (a attr.Attr, ok bool) {
+	ed.mu.Lock()
+	defer ed.mu.Unlock()
+	f := ed.table.file(rfs.InodeID(op.GetInode()))
+	at, d := ed.table.attr(rfs.InodeID(op.GetInode()))
+	if !ed.mayWorkAlone() || at == nil || f == nil || !f.private {
+		return a, false
+	}
+	at.Commit(op)
+	set := &metapb.Setattr{Inode: op.GetInode(), Commit: op, Ctime: new(at.Ctime)}
+	ed.postpone(&metapb.Command{Op: &metapb.Command_Setattr{Setattr: set}}, d, d, at.Inode)
+	return *at, true
+}
+
+// Close closes a file, and adds the close with its commit to the backlog if the service needs to hear of it. If done
+// is not nil, the close is always reported, and done receives the answer.
+func (ed *Editor) Close(f *metapb.CloseOne, done chan<- Closed) {
+	ed.mu.Lock()
+	defer ed.mu.Unlock()
+	ino := rfs.InodeID(f.GetInode())
+	if local := ed.opens.close(ino, f); done == nil && (local || ed.atimes.delay(f)) {
+		return
+	}
+	var told func()
+	if at, _ := ed.table.attr(ino); at != nil && f.GetCommit() != nil {
+		at.Commit(f.GetCommit())
+	} else if f.GetCommit() != nil {
+		told = ed.sender.invalidate(spot{inode: ino})
+	}
+	empty := done == nil && ed.backlog.closeMade(f)
+	if x := ed.table.file(ino); x != nil && attr.OpenMode(f.GetMode())&attr.OpenWrite != 0 {
+		x.writers--
+		x.changed = true
+	}
+	if empty {
+		return
+	}
+	cmd := closeCommand(f, time.Now().UnixNano())
+	if attr.OpenMode(f.GetMode())&attr.Accessed != 0 {
+		ed.atimes.noteRead(ino, cmd.Time)
+		if at, _ := ed.table.attr(ino); at != nil {
+			at.Atime = max(at.Atime, cmd.Time)
+		}
+	}
+	ed.backlog.add(deferred{cmd: cmd, on: concerns{0, 0, ino}, done: done, told: told})
+}
+
+// Committed stores the Attr.Change from the answer to a Close that left the file open. Close has already updated the
+// other attributes.
+func (ed *Editor) Committed(ino rfs.InodeID, change uint64) {
+	ed.mu.Lock()
+	defer ed.mu.Unlock()
+	if at, _ := ed.table.attr(ino); at != nil {
+		at.Change = max(at.Change, change)
+	}
+}
+
+func closeCommand(f *metapb.CloseOne, at int64) *metapb.Command {
+	return &metapb.Command{Time: at, Op: &metapb.Command_Close{Close: &metapb.Close{Files: []*metapb.CloseOne{f}}}}
+}
+
+// mayWorkAlone reports whether the session may make changes without the service.
+func (ed *Editor) mayWorkAlone() bool { return ed.backlog.acceptsMore() && ed.service.LeaseHolds() }
+
+// postpone adds the command of a local change to the backlog. The change concerns the inode ino and the directories d
+// and nd, which may be the same. The command gets the present time unless it has one. mu is held.
+func (ed *Editor) postpone(cmd *metapb.Command, d, nd *localDir, ino rfs.InodeID) {
+	ed.postponeChange(deferred{cmd: cmd, on: concerns{d.attr.Inode, nd.attr.Inode, ino}}, d, nd)
+}
+
+func (ed *Editor) postponeChange(change deferred, d, nd *localDir) {
+	cmd := change.cmd
+	if f := ed.table.file(change.on[2]); f != nil {
+		f.changed = true
+	}
+	if cmd.Time == 0 {
+		cmd.Time = time.Now().UnixNano()
+	}
+	toldLater.Inc()
+	if h := ed.histories.peek(d.attr.Inode); d.done == 0 && (h.wasListed() || h.cameAhead(grant.Write)) {
+		ed.credit.earn(h, grant.Write)
+	}
+	names := len(attr.Subjects(cmd)[0].Name) > 0
+	if d.changedHere(names); nd != d {
+		nd.changedHere(names)
+	}
+	ed.joints.claimAfter(&change, d, nd)
+	// A merged rename sets the directory's times, which a joint delegation does not allow.
+	change.merges = ed.service.Has(placement.Version2) && (d.joint == nil || cmd.GetRename() == nil)
+	ed.backlog.add(change)
+}
+
+// useNumber returns the next reserved inode number, and asks for more in the background if few are left. mu is held.
+func (ed *Editor) useNumber() uint64 {
+	number := ed.numbers.next()
+	ed.numbers.use()
+	if more := ed.numbers.want(); more > 0 {
+		ed.service.Go(func() { ed.getNumbers(more) })
+	}
+	return number
+}
+
+func (ed *Editor) getNumbers(more uint32) {
+	cmd := &metapb.Command{Op: &metapb.Command_Delegate{Delegate: &metapb.Delegate{Numbers: more}}}
+	rep, _ := ed.sender.Command(ed.service.Context(), cmd)
+	ed.mu.Lock()
+	defer ed.mu.Unlock()
+	ed.numbers.got(ed.table.sessionID(), cmd, rep)
+}

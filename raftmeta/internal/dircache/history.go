@@ -1,0 +1,211 @@
+package dircache
+
+import (
+	"maps"
+	"time"
+
+	"rfs"
+	"rfs/internal/grant"
+	"rfs/raftmeta/attr"
+)
+
+// maxHistories limits the number of histories that a session remembers.
+const maxHistories = 4096
+
+// histories holds a history for each directory, tree and link group that the session has used lately.
+//
+// Invariant: a history stays while a request for its delegation is unanswered, because a recall must find it and
+// wait. All others may be forgotten at any time, which only costs requests.
+type histories struct {
+	all map[rfs.InodeID]*history
+}
+
+func (hs *histories) reset() { hs.all = map[rfs.InodeID]*history{} }
+
+// peek returns the history of a directory, or nil if it has none.
+func (hs *histories) peek(dir rfs.InodeID) *history { return hs.all[dir] }
+
+// of returns the history of a directory, and begins one if necessary.
+func (hs *histories) of(dir rfs.InodeID) *history {
+	h := hs.all[dir]
+	if h == nil {
+		if len(hs.all) >= maxHistories {
+			maps.DeleteFunc(hs.all, func(_ rfs.InodeID, h *history) bool { return !h.UnderWay() })
+		}
+		h = &history{backoffs: backoffs{grant.NewTries(grant.ForChanges), grant.NewPause(grant.ForReading)}}
+		hs.all[dir] = h
+	}
+	return h
+}
+
+// A history records how programs have used a directory and how its earlier delegations ended. From that it decides
+// when the directory is worth a delegation, and of which kind.
+type history struct {
+	grant.Transit // the unanswered request for the delegation
+	backoffs
+
+	looks         int                   // look-ups that needed the service; for a tree, delegations just below its top
+	counted       bool                  // the directory has counted towards the tree of its parent
+	listed        bool                  // a program has listed the directory
+	ahead         [grant.Write + 1]bool // the modes in which the walker got the directory, until a program uses it
+	lost          bool                  // a shared delegation was recalled
+	crowded       bool                  // other sessions took part in the last joint delegation, or caused a refusal
+	uncachedUntil time.Time             // until then the kernel may not cache names of the directory
+
+	// These concern joint delegations.
+	left     time.Time // when a review last gave one back
+	patience int       // how many reviews without a change one survives
+	doubts   int       // how many were recalled early while the session had claimed names ahead (series.go)
+}
+
+// backoffs delay the next request for a delegation.
+type backoffs struct {
+	changes grant.Tries
+	reading grant.Pause
+}
+
+// saveBackoffs returns the back-offs, so that restoreBackoffs can undo the effect of a refusal.
+func (h *history) saveBackoffs() backoffs { return h.backoffs }
+
+func (h *history) restoreBackoffs(b backoffs) { h.backoffs = b }
+
+// countLook counts a reason to ask for a shared delegation, and returns how many there have been.
+func (h *history) countLook() int {
+	h.looks++
+	return h.looks
+}
+
+// countChange counts a change that costs the given number of commands without a delegation. It reports whether the
+// session should ask for the directory now.
+func (h *history) countChange(commands int) bool {
+	h.looks = 0 // the look-ups that precede changes are no reason to ask for a shared delegation
+	for range commands - 1 {
+		h.changes.Use()
+	}
+	return h.changes.Use() && !h.UnderWay()
+}
+
+// changesNeeded returns after how many changes the session asks for the directory.
+func (h *history) changesNeeded() int64 { return h.changes.Length() }
+
+// countForTree returns true only the first time. A directory that is recalled and delegated again and again must not
+// make the session ask for the tree above it.
+func (h *history) countForTree() (first bool) {
+	first, h.counted = !h.counted, true
+	return first
+}
+
+// noteListed notes that a program lists the directory, and reports whether this is the first time.
+func (h *history) noteListed() (first bool) {
+	first, h.listed = !h.listed, true
+	return first
+}
+
+// wasListed reports whether a program has listed the directory. h may be nil.
+func (h *history) wasListed() bool { return h != nil && h.listed }
+
+// cameAhead reports whether the walker got the directory in a mode that no program has used yet. h may be nil.
+func (h *history) cameAhead(mode grant.Mode) bool { return h != nil && h.ahead[mode] }
+
+func (h *history) setAhead(mode grant.Mode, ahead bool) { h.ahead[mode] = ahead }
+
+// mayAsk reports whether the session may ask for a shared delegation now.
+func (h *history) mayAsk() bool { return !h.UnderWay() && h.reading.Over(time.Now()) }
+
+// isUncontended reports whether no request is unanswered, and no recall or refusal has raised the back-off for
+// changes.
+func (h *history) isUncontended() bool { return !h.UnderWay() && h.changes.IsFirst() }
+
+// isCrowded reports whether the session should ask for a joint delegation rather than an exclusive one.
+func (h *history) isCrowded() bool { return h.crowded || h.changes.Length() >= crowdedAfter }
+
+// beginRequest notes that the session asks for the delegation.
+func (h *history) beginRequest(mode grant.Mode) {
+	h.Begin()
+	if mode == grant.Read {
+		h.looks = 0
+	}
+}
+
+// endRequest notes the answer. It returns false if the session has given the directory back meanwhile, which makes
+// the answer void.
+func (h *history) endRequest() (valid bool) {
+	h.changes.Recount()
+	return h.End()
+}
+
+// stayAway begins a pause without shared delegations, after one was recalled or refused.
+func (h *history) stayAway() {
+	now := time.Now()
+	h.reading.Adapt(now)
+	h.reading.Begin(now)
+}
+
+// refusedChanges notes that a delegation for changes was refused. crowded says that a joint one may succeed.
+func (h *history) refusedChanges(crowded bool) {
+	h.changes.Refused()
+	h.crowded = h.crowded || crowded
+}
+
+// recalled notes a recall after done local changes. j is nil unless the delegation was joint.
+func (h *history) recalled(shared bool, j *joint, done int) {
+	h.crowded = j != nil && j.hasMetOthers()
+	if j != nil && j.hasGuesses() && done < earlyRecall {
+		h.doubts = min(h.doubts+1, maxDoubts)
+	}
+	if shared {
+		h.stayAway()
+		h.lost = true
+	} else {
+		h.lasted(done)
+	}
+	h.changes.Recount()
+}
+
+// lasted adapts the back-off to a delegation for changes that has ended after done local changes.
+func (h *history) lasted(done int) { h.changes.Lasted(int64(done)) }
+
+// joined notes a new joint delegation. A session that comes back soon after it has left stays longer this time.
+func (h *history) joined() {
+	if time.Since(h.left) < maxPatience*reviewTime {
+		h.patience = min(4*h.patience+3, maxPatience)
+	} else {
+		h.patience /= 2
+	}
+}
+
+// shouldLeave reports whether a joint delegation should go back, given for how many reviews the session has been idle
+// in the directory, and for how many alone.
+func (h *history) shouldLeave(idle, alone int) bool { return idle > h.patience || alone > 1+h.patience }
+
+// leftJoint notes that a review gives a joint delegation back after done local changes. crowded says that the next
+// delegation should be joint again.
+func (h *history) leftJoint(done int, crowded bool) {
+	h.left, h.crowded = time.Now(), crowded
+	h.lasted(done)
+	if !crowded || done >= worthJoining {
+		h.changes.Reset()
+	}
+}
+
+// seriesSteps returns how many equal steps a series of names needs before the session claims ahead.
+func (h *history) seriesSteps() int { return leastSteps << h.doubts }
+
+// noteMove stops the kernel from caching names for movingTime, because a name is moving out of the directory.
+func (h *history) noteMove() { h.uncachedUntil = time.Now().Add(movingTime) }
+
+// gotShared notes a new shared delegation. If an earlier one was recalled and the directory has just changed, a
+// writer is probably still at work, so the kernel caches no names for busyTime. This is only a guess, since the ctime
+// comes from another machine's clock.
+func (h *history) gotShared(dir *attr.Attr) {
+	if !h.lost {
+		return
+	}
+	now := time.Now()
+	if now.Sub(time.Unix(0, dir.Ctime)).Abs() < busyTime && h.uncachedUntil.Before(now.Add(busyTime)) {
+		h.uncachedUntil = now.Add(busyTime)
+	}
+}
+
+// barsKernel reports whether the kernel may not cache names of the directory now. h may be nil.
+func (h *history) barsKernel(now time.Time) bool { return h != nil && now.Before(h.uncachedUntil) }

@@ -1,0 +1,157 @@
+package dircache
+
+import (
+	"context"
+	"fmt"
+	"sync"
+
+	"rfs"
+	"rfs/placement"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metapb"
+)
+
+// Quota keeps the session's unreported changes within the limits of their accounts. It spends allowances, and asks
+// the service for new ones.
+//
+// Invariants: each allowance has at most one unanswered request. Before that request is sent, the old allowance is
+// revoked and the backlog is flushed, so the service has counted every file that was made under it.
+type Quota struct {
+	service    Service
+	sender     *Sender
+	backlog    *Backlog
+	mu         *sync.Mutex // only revoke needs it
+	allowances allowances
+}
+
+func (qt *Quota) reset() { qt.allowances.reset() }
+
+// SetOwnersLimited sets the Raft index of the last change to a quota of a user or group, which the leader reports.
+func (qt *Quota) SetOwnersLimited(index uint64) { qt.allowances.setOwners(index) }
+
+// Limited returns the given accounts, with 0 for each one that is known to have no limit.
+func (qt *Quota) Limited(of attr.Accounts) attr.Accounts {
+	as := &qt.allowances
+	for i, account := range of {
+		if !as.mayBeLimited(account) || attr.IsOwner(account) && as.isFree(account) {
+			of[i] = 0
+		}
+	}
+	return of
+}
+
+// LearnLimits asks the service whether the accounts have limits. If a user or group has none, the session can give
+// files to it locally.
+func (qt *Quota) LearnLimits(ctx context.Context, of attr.Accounts) { qt.askFiles(ctx, qt.Limited(of)) }
+
+// chargeFile charges a file that the session makes locally to its accounts, and reports whether it fits. mu is held
+// until the file is in the backlog.
+func (qt *Quota) chargeFile(of attr.Accounts) bool { return qt.allowances.spendFile(of) }
+
+// mayFree reports whether the session may empty or replace a file locally. For that it needs a reservation, even a
+// used-up one, in each limited account of the file. The leader then collects this session's changes before it tells
+// another session that the account is full.
+func (qt *Quota) mayFree(file *attr.Attr) bool {
+	of := qt.Limited(file.Accounts())
+	return of == attr.Accounts{} || qt.service.Has(placement.Version7) && qt.allowances.areReserved(of)
+}
+
+// prepareFree asks for the reservations that mayFree needs, and then returns its result.
+func (qt *Quota) prepareFree(ctx context.Context, file *attr.Attr) bool {
+	if !qt.mayFree(file) && qt.service.Has(placement.Version7) {
+		qt.LearnLimits(ctx, file.Accounts())
+	}
+	return qt.mayFree(file)
+}
+
+// Grow charges bytes that the session is about to write to an account. It fails with rfs.ErrQuota if they exceed the
+// limit. unreported returns how many bytes of the account the session has not reported yet, including these.
+func (qt *Quota) Grow(ctx context.Context, account rfs.InodeID, bytes int64, unreported func() int64) error {
+	return qt.allow(ctx, allowanceKey{account, false}, bytes, unreported)
+}
+
+// askFiles asks for an allowance of files in each account that has none left. It returns true if it has asked for at
+// least one, and got all.
+func (qt *Quota) askFiles(ctx context.Context, of attr.Accounts) (asked bool) {
+	as := &qt.allowances
+	for _, account := range of {
+		k := allowanceKey{account, true}
+		if account == 0 || as.hasAny(k) {
+			continue
+		}
+		if qt.allow(ctx, k, 1, func() int64 { return 1 }) != nil {
+			return false
+		}
+		asked = true
+	}
+	return asked
+}
+
+// allow spends n of an allowance. If too little is left, it asks the service to reserve the amount that need returns.
+func (qt *Quota) allow(ctx context.Context, k allowanceKey, n int64, need func() int64) error {
+	as := &qt.allowances
+	a := as.get(k)
+	if as.spend(a, n) {
+		return nil
+	}
+	select {
+	case a.asking <- struct{}{}:
+		defer func() { <-a.asking }()
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+	if as.spend(a, n) { // another caller has asked
+		return nil
+	}
+	qt.revoke(a)  // from now on all callers wait for the answer
+	all := need() // before the flush: a file that is closed meanwhile counts twice rather than not at all
+	if err := qt.backlog.Flush(ctx); err != nil {
+		return err
+	}
+	op := &metapb.Reserve{Account: uint64(k.account), Need: &metapb.Amount{Bytes: all}}
+	may := as.fresh()
+	if k.files {
+		op.Need = &metapb.Amount{Files: all}
+	}
+	rep, err := qt.sender.Command(ctx, &metapb.Command{Op: &metapb.Command_Reserve{Reserve: op}})
+	if err != nil {
+		if attr.IsOwner(k.account) {
+			return fmt.Errorf("quota of %s: %w", attr.NameAccount(k.account), err)
+		}
+		return fmt.Errorf("quota of %v: %w", k.account, err)
+	}
+	got := attr.QuotaFromPB(rep.GetReserved())
+	if may.left = got.Bytes - all; k.files {
+		may.left = got.Files - all
+	}
+	if may.free = got == attr.Unlimited; may.free && attr.IsOwner(k.account) {
+		// This need not expire, because the leader announces new quotas of users and groups.
+		may.until = may.until.Add(unlimitedFor)
+	}
+	as.set(a, may)
+	return nil
+}
+
+// revoke ends an allowance. It locks mu, so that all files that were charged to the allowance are in the backlog when
+// it returns.
+func (qt *Quota) revoke(a *allowance) {
+	qt.mu.Lock()
+	defer qt.mu.Unlock()
+	qt.allowances.set(a, allowance{})
+}
+
+// returnFiles answers the recall of the files that the session has reserved in an account. It first reports the files
+// that it has made.
+func (qt *Quota) returnFiles(ctx context.Context, account rfs.InodeID, answer *metapb.RecallDone) {
+	id, a := qt.service.Session(), qt.allowances.get(allowanceKey{account, true})
+	select {
+	case a.asking <- struct{}{}: // the answer must not end a later reservation
+		defer func() { <-a.asking }()
+	case <-ctx.Done():
+		return
+	}
+	if qt.revoke(a); qt.backlog.Flush(ctx) == nil && id != 0 {
+		// It fails only with the session.
+		_, _ = qt.service.Retry(ctx, &metapb.Command{Session: uint32(id), Op: &metapb.Command_RecallDone{RecallDone: answer}})
+	}
+}

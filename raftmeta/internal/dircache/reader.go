@@ -1,0 +1,122 @@
+package dircache
+
+import (
+	"slices"
+	"strings"
+	"sync"
+
+	"rfs"
+	"rfs/raftmeta/attr"
+)
+
+// A reader answers questions from the table, and never waits for the service.
+//
+// Invariant: the methods whose names end in Here answer only while the session's lease holds. The others return hints
+// for choosing the next request.
+type reader struct {
+	service interface{ LeaseHolds() bool }
+	lister  *lister
+
+	mu    *sync.Mutex
+	table *table
+}
+
+// lookupHere looks a name up. If known is true and a is nil, the name does not exist. If known is false, the caller
+// has to ask the service, and after is the inode whose changes it must flush first.
+func (rd *reader) lookupHere(dir rfs.InodeID, name string) (a *attr.Attr, known bool, after rfs.InodeID) {
+	rd.mu.Lock()
+	defer rd.mu.Unlock()
+	d, f, known := rd.table.find(dir, name)
+	switch {
+	case !known && d != nil: // the session has not changed that name
+		rd.lister.missed(d)
+		return nil, false, 0
+	case !known || !rd.service.LeaseHolds():
+		return nil, false, dir
+	case f == nil:
+		return nil, true, 0
+	}
+	if at, _ := rd.table.attr(f.attr.Inode); at != nil {
+		return new(*at), true, 0
+	}
+	if f.attr.IsDir() || f.attr.IsLinked() {
+		return nil, false, f.attr.Inode
+	}
+	return nil, false, d.attr.Inode
+}
+
+func (rd *reader) getattrHere(ino rfs.InodeID) (a attr.Attr, known bool) {
+	rd.mu.Lock()
+	defer rd.mu.Unlock()
+	if at, _ := rd.table.attr(ino); at != nil && rd.service.LeaseHolds() {
+		return *at, true
+	}
+	return a, false
+}
+
+// readlinkHere returns the target of a symbolic link, or "" if it is unknown.
+func (rd *reader) readlinkHere(ino rfs.InodeID) string {
+	rd.mu.Lock()
+	defer rd.mu.Unlock()
+	if at, _ := rd.table.attr(ino); at != nil && rd.table.file(ino) != nil && rd.service.LeaseHolds() {
+		return rd.table.file(ino).target
+	}
+	return ""
+}
+
+// xattrHere returns an extended attribute. If known is true and the value is nil, the inode has none of this name.
+// That case is common: the kernel asks for capabilities before a write, and ls for several attributes of each file.
+func (rd *reader) xattrHere(ino rfs.InodeID, name string) (value []byte, known bool) {
+	rd.mu.Lock()
+	defer rd.mu.Unlock()
+	at, _ := rd.table.attr(ino)
+	if at == nil || !rd.service.LeaseHolds() {
+		return nil, false
+	}
+	f := rd.table.file(ino)
+	if f != nil && f.xattrs != nil {
+		return (*f.xattrs)[name], true
+	}
+	return nil, at.Plain || strings.HasPrefix(name, "system.posix_acl_") && !at.ACL || f != nil && slices.Contains(f.lacks, name)
+}
+
+// xattrsHere returns the extended attributes of an inode, if all of them are known.
+func (rd *reader) xattrsHere(ino rfs.InodeID) (all attr.Xattrs, known bool) {
+	rd.mu.Lock()
+	defer rd.mu.Unlock()
+	at, _ := rd.table.attr(ino)
+	if at == nil || !rd.service.LeaseHolds() {
+		return nil, false
+	}
+	if f := rd.table.file(ino); f != nil && f.xattrs != nil {
+		return *f.xattrs, true
+	}
+	return nil, at.Plain
+}
+
+// cachesAttr reports whether the table would store the answer to a Getattr of an inode.
+func (rd *reader) cachesAttr(ino rfs.InodeID) bool {
+	rd.mu.Lock()
+	defer rd.mu.Unlock()
+	return rd.table.dir(ino) != nil || rd.table.file(ino) != nil
+}
+
+// inodeOf returns the inode number of a name, or 0 if the name is unknown or does not exist.
+func (rd *reader) inodeOf(dir rfs.InodeID, name string) rfs.InodeID {
+	rd.mu.Lock()
+	defer rd.mu.Unlock()
+	if _, f, _ := rd.table.find(dir, name); f != nil {
+		return f.attr.Inode
+	}
+	return 0
+}
+
+// sharedName returns the name of a file, if its directory is delegated for reading only.
+func (rd *reader) sharedName(ino rfs.InodeID) (at spot, ok bool) {
+	rd.mu.Lock()
+	defer rd.mu.Unlock()
+	if f := rd.table.file(ino); f != nil && f.known && f.dir.shared {
+		return spot{f.dir.attr.Inode, f.name}, true
+	}
+	return at, false
+}
