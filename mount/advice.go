@@ -20,8 +20,8 @@ type advice struct {
 // maxRefusals bounds the refused READs that the mount remembers of a file.
 const maxRefusals = 1024
 
-// isVainAdvice reports whether a READ of pages is surely a read-ahead, and probably of no use.
-func (fs *fileSystem) isVainAdvice(f *file, read pageSpan) bool {
+// isUselessReadAhead reports whether a READ of pages is surely a read-ahead, and probably of no use.
+func (fs *fileSystem) isUselessReadAhead(f *file, read pageSpan) bool {
 	switch {
 	case fs.opts.Cache != CacheAuto || fs.disk != nil: // a disk cache would serve the later direct read
 		return false

@@ -171,7 +171,7 @@ func (fs *fileSystem) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *f
 		return c.inodeStatus(err)
 	}
 	if set.Size != nil {
-		defer fs.sizes.beginCut(node(in.NodeId)).endCut()
+		defer fs.sizes.beginTruncate(node(in.NodeId)).endTruncate()
 	}
 	a, err := fs.c.Setattr(c, node(in.NodeId), set)
 	if err != nil {

@@ -148,16 +148,16 @@ func isRoot(tid uint32) bool {
 	return ok && uid == 0
 }
 
-// lookingCalls are the usual system calls that walk a path once more after any ESTALE.
-var lookingCalls = func() []int {
+// retryingCalls are the usual system calls that walk a path once more after any ESTALE.
+var retryingCalls = func() []int {
 	calls := []int{unix.SYS_OPENAT, unix.SYS_OPENAT2, unix.SYS_STATX, unix.SYS_CHDIR, unix.SYS_FACCESSAT, unix.SYS_FACCESSAT2, unix.SYS_READLINKAT}
 	// Not all architectures have these: open, stat, lstat, access, readlink, newfstatat.
 	return append(calls, map[string][]int{"amd64": {2, 4, 6, 21, 89, 262}, "arm64": {79}, "riscv64": {79}, "ppc64le": {291}}[runtime.GOARCH]...)
 }()
 
-// onlyLooks reports whether a waiting thread is known to be in one of lookingCalls. Finding out requires permission to
+// retriesOnESTALE reports whether a waiting thread is known to be in one of retryingCalls. Finding out requires permission to
 // ptrace the thread.
-func onlyLooks(tid uint32) bool {
+func retriesOnESTALE(tid uint32) bool {
 	if tid == 0 || !host.OwnProc() {
 		return false
 	}
@@ -165,7 +165,7 @@ func onlyLooks(tid uint32) bool {
 		text, _ := os.ReadFile("/proc/" + strconv.Itoa(int(tid)) + "/syscall")
 		if word, _, _ := strings.Cut(string(text), " "); word != "running\n" {
 			number, err := strconv.Atoi(word)
-			return err == nil && slices.Contains(lookingCalls, number)
+			return err == nil && slices.Contains(retryingCalls, number)
 		}
 		time.Sleep(time.Millisecond) // it has sent the request, and is about to wait
 	}

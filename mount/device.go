@@ -36,7 +36,7 @@ type device struct {
 	fullRead    int // size of the largest request, in bytes
 	maxRetrieve int // most bytes that one retrieval returns; a multiple of the page size
 	retriever   retriever
-	crew
+	workerPool
 	large invariants.Pool // *[largeSize]byte
 }
 
@@ -88,8 +88,8 @@ func (w *worker) answerInit(mustFit bool) {
 	d.checkAnswer(err)
 }
 
-// invalidate makes the kernel write back and drop the cached pages in [off, off+n) of an inode, and waits for that. n
-// == 0 means up to the end, and a negative off drops only the attributes. Other workers must be free to answer the
+// invalidate makes the kernel write back and drop the cached pages in [off, off+n) of an inode, and waits for that.
+// n == 0 means up to the end, and a negative off drops only the attributes. Other workers must be free to answer the
 // resulting WRITEs.
 func (d *device) invalidate(ino uint64, off, n int64) {
 	var m struct {

@@ -95,7 +95,7 @@ func (ds *dirNodes) enter(out *fuse.EntryOut, parent uint64, mayMove bool) (move
 	n := &d.nodes[i]
 	if n.parent != parent {
 		n.left = n.told
-		d.place(i, parent)
+		d.setParent(i, parent)
 	}
 	n.lookups, n.told = n.lookups+1, time.Now()
 	d.last, out.NodeId = out.Attr, n.id
@@ -179,9 +179,9 @@ func (ds *dirNodes) noteAttr(id uint64, a *fuse.Attr) (settled bool) {
 	return n.sure || n.parent == 0
 }
 
-// place records the parent of node i. If another node of the directory was under that parent, its location becomes
+// setParent records the parent of node i. If another node of the directory was under that parent, its location becomes
 // unknown.
-func (d *knownDir) place(i int, parent uint64) {
+func (d *knownDir) setParent(i int, parent uint64) {
 	if old := d.under(parent); old >= 0 && old != i {
 		d.nodes[old].parent, d.nodes[old].sure = 0, false
 	}
@@ -193,7 +193,7 @@ func (ds *dirNodes) renamed(ino rfs.InodeID, from, to uint64) {
 	ds.mu.Lock()
 	defer ds.mu.Unlock()
 	if d := ds.of[ino]; d != nil && d.under(from) >= 0 {
-		d.place(d.under(from), to)
+		d.setParent(d.under(from), to)
 	}
 }
 
@@ -268,7 +268,7 @@ func (fs *fileSystem) enterDir(h *fuse.InHeader, out *fuse.EntryOut, a *attr.Att
 	if !a.IsDir() {
 		return
 	}
-	mayMove := fs.nodes.isElsewhere(a.Inode, h.NodeId) && !fs.retries.has(h.Pid) && onlyLooks(h.Pid)
+	mayMove := fs.nodes.isElsewhere(a.Inode, h.NodeId) && !fs.retries.has(h.Pid) && retriesOnESTALE(h.Pid)
 	if fs.nodes.enter(out, h.NodeId, mayMove) {
 		fs.retries.add(h.Pid, out.NodeId)
 	}

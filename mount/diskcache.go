@@ -42,8 +42,8 @@ func (o *Options) checkCache() error {
 	return nil
 }
 
-// checkCachePlace refuses a cache directory inside the mount itself, which would deadlock reads.
-func checkCachePlace(dir, point string) error {
+// checkCacheOutside refuses a cache directory inside the mount itself, which would deadlock reads.
+func checkCacheOutside(dir, point string) error {
 	if real, err := filepath.EvalSymlinks(dir); err == nil {
 		dir = real
 	}

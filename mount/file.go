@@ -115,7 +115,7 @@ func (fs *fileSystem) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.Op
 	defer c.end()
 	if in.Flags&unix.O_TRUNC != 0 {
 		defer fs.recent.noteChange(in.NodeId)
-		defer fs.sizes.beginCut(node(in.NodeId)).endCut()
+		defer fs.sizes.beginTruncate(node(in.NodeId)).endTruncate()
 		if err := fs.dropPrivileges(c, in.Mode&fuse.OPEN_KILL_SUIDGID != 0); err != nil {
 			return c.inodeStatus(err)
 		}

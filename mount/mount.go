@@ -72,7 +72,7 @@ func Mount(cfg Config) (*Server, error) {
 		return nil, err
 	}
 	if cfg.Options.CacheDir != "" {
-		if err := cmp.Or(cfg.Options.checkCache(), checkCachePlace(cfg.Options.CacheDir, point)); err != nil {
+		if err := cmp.Or(cfg.Options.checkCache(), checkCacheOutside(cfg.Options.CacheDir, point)); err != nil {
 			return nil, err
 		}
 	}

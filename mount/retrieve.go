@@ -118,8 +118,8 @@ func (r *retriever) next(device int, b []byte) (int, error) {
 	}
 	r.piping.Lock()
 	defer r.piping.Unlock()
-	room := min(len(b), (r.maxPages+1)*unix.Getpagesize()) // a BATCH_FORGET fills all of it
-	n, err := unix.Splice(device, nil, r.pipe.In, nil, room, unix.SPLICE_F_NONBLOCK)
+	size := min(len(b), (r.maxPages+1)*unix.Getpagesize()) // a BATCH_FORGET fills all of it
+	n, err := unix.Splice(device, nil, r.pipe.In, nil, size, unix.SPLICE_F_NONBLOCK)
 	if err != nil {
 		return 0, err
 	}

@@ -129,7 +129,7 @@ func (fs *fileSystem) readPages(ctx context.Context, f *file, writable bool, buf
 	if retry != nil {
 		defer ps.shrinks.endRetry(retry)
 		setOnce(&f.advice.needsPages)
-	} else if fs.isVainAdvice(f, span) {
+	} else if fs.isUselessReadAhead(f, span) {
 		ps.shrinks.refuse(span, ps.dropAll)
 		return 0, unix.EINTR
 	}

@@ -35,8 +35,8 @@ type toldSize struct {
 	mu sync.Mutex
 	toldFile
 
-	storing sync.RWMutex // held shared by storeLast, and exclusively to increment cuts
-	cuts    atomic.Int32 // truncations on this node that are under way
+	storing     sync.RWMutex // held shared by storeLast, and exclusively to increment truncations
+	truncations atomic.Int32 // truncations on this node that are under way
 }
 
 type toldFile struct {
@@ -50,15 +50,15 @@ type toldFile struct {
 // crowdTime is the longest that a thread is assumed to take to apply a reply to the kernel's inode.
 const crowdTime = time.Second
 
-// place returns the table entry that an inode hashes to, which may belong to another file. The hash spreads the blocks
+// entry returns the table entry that an inode hashes to, which may belong to another file. The hash spreads the blocks
 // of 1 024 inode numbers that clients allocate.
-func (s *sizes) place(ino rfs.InodeID) *toldSize {
+func (s *sizes) entry(ino rfs.InodeID) *toldSize {
 	return &s.files[uint64(ino)*0x9e3779b97f4a7c15>>(64-sizeBits)]
 }
 
 // of returns the entry of a file, locked.
 func (s *sizes) of(ino rfs.InodeID) *toldSize {
-	t := s.place(ino)
+	t := s.entry(ino)
 	if t.mu.Lock(); t.ino != ino {
 		t.toldFile = toldFile{ino: ino, size: -1}
 	}
@@ -75,7 +75,7 @@ func (t *toldSize) asks(pid uint32) {
 
 // ask notes a GETATTR that is under way.
 func (s *sizes) ask(ino rfs.InodeID, pid uint32) {
-	t := s.place(ino)
+	t := s.entry(ino)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.ino == ino {
@@ -85,7 +85,7 @@ func (s *sizes) ask(ino rfs.InodeID, pid uint32) {
 
 // noteDrop notes a READ whose pages the mount is about to drop. That, too, makes the kernel ignore an answer under way.
 func (s *sizes) noteDrop(ino rfs.InodeID) {
-	t := s.place(ino)
+	t := s.entry(ino)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.ino == ino {
@@ -95,7 +95,7 @@ func (s *sizes) noteDrop(ino rfs.InodeID) {
 
 // noteAppend notes an append up to end, to which the kernel raises its size by itself.
 func (s *sizes) noteAppend(ino rfs.InodeID, end int64) {
-	t := s.place(ino)
+	t := s.entry(ino)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.ino == ino {
@@ -126,24 +126,24 @@ func (s *sizes) noteMapped(ino rfs.InodeID) { s.mapped.LoadOrStore(ino, nil) }
 // forget notes that the kernel has dropped an inode, with its pages.
 func (s *sizes) forget(ino rfs.InodeID) { s.mapped.Delete(ino) }
 
-// beginCut suspends storeLast during a local truncation, from which the kernel learns the size anyway. The caller must
-// call endCut afterwards.
-func (s *sizes) beginCut(ino rfs.InodeID) *toldSize {
-	t := s.place(ino)
+// beginTruncate suspends storeLast during a local truncation, from which the kernel learns the size anyway. The caller must
+// call endTruncate afterwards.
+func (s *sizes) beginTruncate(ino rfs.InodeID) *toldSize {
+	t := s.entry(ino)
 	t.storing.Lock()
 	defer t.storing.Unlock()
-	t.cuts.Add(1)
+	t.truncations.Add(1)
 	return t
 }
 
-func (t *toldSize) endCut() { t.cuts.Add(-1) }
+func (t *toldSize) endTruncate() { t.truncations.Add(-1) }
 
 // storeLast stores a byte, unless that could bring back the size from before a truncation. It reports whether it did.
 func (s *sizes) storeLast(ino rfs.InodeID, off int64, b byte, size func() int64) bool {
-	t := s.place(ino)
+	t := s.entry(ino)
 	t.storing.RLock()
 	defer t.storing.RUnlock()
-	if t.cuts.Load() > 0 || size() <= off {
+	if t.truncations.Load() > 0 || size() <= off {
 		return false
 	}
 	s.store(uint64(ino), off, b)

@@ -18,7 +18,7 @@ func TestNoByteIsStoredIntoAMappedFile(t *testing.T) {
 			return s.tell(&attr.Attr{Inode: ino, Mode: unix.S_IFREG, Size: 2}, 2)
 		}
 		mapped, other := rfs.InodeID(2), rfs.InodeID(3)
-		for s.place(other) != s.place(mapped) {
+		for s.entry(other) != s.entry(mapped) {
 			other++
 		}
 		s.noteMapped(mapped)
@@ -68,11 +68,11 @@ func TestTheKernelKnowsItsOwnAppends(t *testing.T) {
 func TestNoStoreUndoesATruncation(t *testing.T) {
 	s := &sizes{store: func(uint64, int64, byte) {}}
 	stores := func(size int64) bool { return s.storeLast(2, 99, 1, func() int64 { return size }) }
-	cut := s.beginCut(2)
+	cut := s.beginTruncate(2)
 	if stores(100) {
 		t.Error("a byte is stored during a truncation")
 	}
-	if cut.endCut(); stores(99) || !stores(100) {
+	if cut.endTruncate(); stores(99) || !stores(100) {
 		t.Error("a byte is stored behind the end, or none before it")
 	}
 }

@@ -124,7 +124,7 @@ func TestNoPathIsStale(t *testing.T) {
 // Threads of both clients move the same directories between parents, into each other and over each other.
 func TestNoRenameIsStale(t *testing.T) {
 	a, b := two(t)
-	places := []string{"/p/x", "/q/x", "/r/x", "/p/y", "/q/y", "/p/x/z", "/q/x/z", "/q/y/z"}
+	paths := []string{"/p/x", "/q/x", "/r/x", "/p/y", "/q/y", "/p/x/z", "/q/x/z", "/q/y/z"}
 	for _, d := range []string{"/p/x/z", "/q/y", "/r"} {
 		check(t, os.MkdirAll(a+d, 0o755))
 	}
@@ -133,7 +133,7 @@ func TestNoRenameIsStale(t *testing.T) {
 		wg.Go(func() {
 			m, r := []string{a, b}[i%2], rand.New(rand.NewPCG(uint64(i), 0))
 			for n := 0; n < *renames && !t.Failed(); n++ {
-				from, to := m+places[r.IntN(len(places))], m+places[r.IntN(len(places))]
+				from, to := m+paths[r.IntN(len(paths))], m+paths[r.IntN(len(paths))]
 				var err error
 				switch r.IntN(8) {
 				case 0:

@@ -13,7 +13,7 @@ import (
 	"rfs/internal/base/invariants"
 )
 
-// A crew holds the workers of a device. The client answers most requests from memory, in less time than it takes to
+// A workerPool holds the workers of a device. The client answers most requests from memory, in less time than it takes to
 // wake another worker. So a worker answers one request after another, and wakes the next worker only if
 //
 //	the request waits        for a target, the metadata service or a lock (call.Done)
@@ -22,7 +22,7 @@ import (
 //	nobody has read any      for stuckTime, whatever the reason
 //
 // One idle worker, the listener, waits for the device. The other idle workers sleep.
-type crew struct {
+type workerPool struct {
 	listens atomic.Bool   // there is a listener, or one has been woken
 	calls   chan struct{} // wakes a worker that rests
 	resting atomic.Int32
@@ -91,7 +91,7 @@ func (d *device) work() {
 func (w *worker) answerAll() (listens bool) {
 	for d := w.d; w.err == nil; w.read() {
 		d.taken.Add(1)
-		if w.found++; w.found%inARow == 0 || len(w.in) > smallFile || payloadRoom(w.in) > smallFile {
+		if w.found++; w.found%inARow == 0 || len(w.in) > smallFile || maxReplyPayload(w.in) > smallFile {
 			d.relieve()
 		}
 		if w.answer(); !d.listens.Swap(true) {
@@ -221,11 +221,11 @@ func (w *worker) answer() {
 		in = asIO(w.in)
 	}
 	out := w.small[pageSize-outHeader:]
-	if room := payloadRoom(w.in); room > smallFile {
+	if size := maxReplyPayload(w.in); size > smallFile {
 		b := w.d.large.Get().(*[largeSize]byte)
 		defer w.d.large.Put(b)
 		out = b[pageSize+skew-outHeader:]
-	} else if room > 2*pageSize {
+	} else if size > 2*pageSize {
 		b := middleAnswers.Get().(*middleAnswer)
 		defer middleAnswers.Put(b)
 		out = b[pageSize+skew-outHeader:]
@@ -260,8 +260,8 @@ func (d *device) checkAnswer(err error) {
 	}
 }
 
-// payloadRoom returns the largest payload that the kernel accepts in the reply to a request.
-func payloadRoom(in []byte) uint32 {
+// maxReplyPayload returns the largest payload that the kernel accepts in the reply to a request.
+func maxReplyPayload(in []byte) uint32 {
 	// The opcodes are those of linux/fuse.h; go-fuse does not export them.
 	const opGetxattr, opListxattr, opReaddir, opIoctl, opReaddirplus = 22, 23, 28, 39, 44
 	p := unsafe.Pointer(unsafe.SliceData(in))

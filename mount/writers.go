@@ -28,21 +28,21 @@ type writers struct {
 
 const writerBits = 17
 
-func (w *writers) place(ino rfs.InodeID, process uint32) (_ *atomic.Uint64, hash uint64) {
+func (w *writers) entry(ino rfs.InodeID, process uint32) (_ *atomic.Uint64, hash uint64) {
 	hash = (uint64(ino) ^ uint64(process)<<42) * 0x9e3779b97f4a7c15 // Fibonacci hashing; a process id has 22 bits
 	return &w.pairs[hash>>(64-writerBits)], hash
 }
 
 // note notes that the caller has made an inode, or opened it for writing.
 func (w *writers) note(c *call, ino rfs.InodeID) {
-	at, hash := w.place(ino, w.writing.of(c.pid, c.began).countsAs)
+	at, hash := w.entry(ino, w.writing.of(c.pid, c.began).countsAs)
 	at.Store(hash)
 }
 
 // remover returns the process that removes an inode, or 0, and whether it is one of the inode's writers.
 func (w *writers) remover(c *call, ino rfs.InodeID) (process uint32, own bool) {
 	wrote := func(process uint32) bool {
-		at, hash := w.place(ino, process)
+		at, hash := w.entry(ino, process)
 		return at.Load() == hash
 	}
 	p := w.removing.of(c.pid, c.began)

@@ -22,7 +22,7 @@ func newBusyPoller(d *device) *busyPoller {
 	return p
 }
 
-// maxIdle is the number of rounds, some 50 us long, after which the poller lets others run that wait for a processor.
+// maxIdle is the number of empty polling rounds, some 50 us in all, after which the poller yields the processor.
 const maxIdle = 500
 
 // serve polls the queue pair's queue until it has failed.
@@ -60,7 +60,7 @@ func (p *busyPoller) run() {
 			continue
 		}
 		idle = 0
-		// As in qpair.Run: goroutines that the completions woke run before the work of all is posted.
+		// As in qpair.Run, let the woken goroutines run first, so that their new work is posted in one batch.
 		runtime.Gosched()
 		for _, q := range busy {
 			if q.ctx.Err() == nil {
@@ -76,7 +76,8 @@ func (p *busyPoller) run() {
 
 // poll polls each queue once. It appends those queue pairs to busy that had completions or have failed.
 func (p *busyPoller) poll(all, busy []*qpair) []*qpair {
-	// A thread that the Go runtime starts has the processors of the one that starts it, unless that is locked.
+	// Lock the thread while it is pinned, or threads that the Go runtime starts from it would inherit its CPU
+	// affinity.
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	p.thread.pin()

@@ -89,7 +89,7 @@ func (d *device) register() error {
 		}
 	}
 	d.f.cfg.Memory.Chunks(add)
-	access = verbs.LocalWrite // no peer needs to reach the messages of all queue pairs
+	access = verbs.LocalWrite // peers need no access to the message buffers
 	d.f.messages.Chunks(add)
 	d.setRegions(regions)
 	return err
@@ -157,7 +157,7 @@ func (d *device) retire() {
 	}
 }
 
-// release counts one user less: q, or, if q is nil, a queue pair that could not be made.
+// release drops one reference to the device. q is the closed queue pair, or nil if its creation failed.
 func (d *device) release(q *qpair) {
 	d.f.mu.Lock()
 	defer d.f.mu.Unlock()

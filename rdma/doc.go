@@ -5,13 +5,12 @@
 //	Fabric -- device -- regions: each chunk of the arena, registered once; the buffers of programs that read
 //	             |
 //	             +----- qpair: one for each link, two for each rail
-//	                      send:    Post -> queue -> work requests, all that there is room for in one call
+//	                      send:    Post -> queue -> work requests, as many as fit in one call
 //	                      receive: 64 buffers of 8 KiB, posted again 16 at a time
 //
-// Each message uses up one of the peer's receives. The immediate data of each message the
-// other way says how many are free again; if there is no such message, an empty one says
-// it. The last 4 receives are reserved for empty messages, so that two peers that have used
-// up each other's receives can still announce free ones.
+// Flow control works by credits. Each message uses up one of the peer's posted receives. The peer returns credits in
+// the immediate data of its own messages, and sends an empty message if it has nothing else to send. The last 4
+// credits are reserved for such empty messages, so that two peers cannot deadlock by both running out.
 //
 // Only the client's end of a queue pair lets its peer reach memory.
 package rdma

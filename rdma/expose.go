@@ -14,8 +14,8 @@ import (
 	"rfs/verbs"
 )
 
-// A program's region is registered with a device when a read first needs it, and until it is closed. Lend then finds it as it finds a chunk of the arena.
-// Peers can write to it, and cannot read it.
+// A program's buffer is registered with a device when a read first needs it, and stays registered until it is closed.
+// Lend then finds it like a chunk of the arena. Peers can write to it, but not read it.
 
 var errMemlock = errors.New("the memlock limit is needed for the arena: raise `ulimit -l`")
 
@@ -49,7 +49,7 @@ func (q *qpair) Expose(r *zerocopy.Region) error {
 	return nil
 }
 
-// revoke ends a registration, unless the device's end has.
+// revoke deregisters mr, unless closing the device has already done so.
 func (d *device) revoke(mr *verbs.MR) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -22,7 +22,7 @@ import (
 	"rfs/verbs/discover"
 )
 
-// Config is how a Fabric is made. Only Memory is needed.
+// Config configures a Fabric. Only Memory is required.
 type Config struct {
 	// Memory is the arena whose buffers calls lend. It must outlive the Fabric.
 	Memory interface{ Chunks(f func(mem []byte)) }
@@ -40,7 +40,8 @@ type Config struct {
 	Busy bool
 	// Provider provides the verbs. Default: libibverbs.
 	Provider verbs.Provider
-	// Changed gets a value when a device of the Provider comes or goes of which the kernel knows nothing. Default: none.
+	// Changed signals that the Provider has gained or lost a device that the kernel does not know about. It may be
+	// nil.
 	Changed <-chan struct{}
 	Log     *slog.Logger // default: slog.Default()
 }
@@ -79,8 +80,8 @@ type narrowing struct {
 	until time.Time
 }
 
-// narrowFor is the time for which queue pairs to a peer use shorter packets, before longer ones are tried again. A host that died
-// looks like a path that loses long packets, and comes back later than this.
+// narrowFor is how long a reduced MTU is used for a peer before the full one is tried again. A crashed host can be
+// mistaken for an MTU problem, so the time is shorter than a reboot.
 const narrowFor = time.Minute
 
 var _ tcp.Fabric = (*Fabric)(nil)
@@ -123,11 +124,11 @@ func Open(cfg Config) (*Fabric, error) {
 	return f, nil
 }
 
-// changeDelay is the time in which further changes of the network are collected after one.
+// changeDelay is how long watch collects further network changes before it acts on the first.
 const changeDelay = 200 * time.Millisecond
 
-// watch waits for changes of ports, and of routes through their interfaces. With them links
-// may get a queue pair that have none, so it tells those links.
+// watch monitors RDMA ports and the routes through their interfaces. After a change it signals Added, so that links
+// without a queue pair try again.
 func (f *Fabric) watch() {
 	events := make(chan discover.Event)
 	f.wg.Go(func() {
@@ -331,8 +332,8 @@ func (c *Config) settings(device string) Settings {
 	return c.Settings(device)
 }
 
-// railRoute returns r with the address and the interface of a rail's own port as its source: the address of the connection if
-// the port has it, else one near the peer, else the first that fits.
+// railRoute returns r with its source address and interface replaced by those of the rail's port. It prefers the
+// connection's own address, then one in the peer's subnet, then the first usable one.
 func railRoute(r discover.Route, ports []discover.Port, near []netip.Addr) discover.Route {
 	best := -1
 	out := r
@@ -360,7 +361,7 @@ func railRoute(r discover.Route, ports []discover.Port, near []netip.Addr) disco
 	return out
 }
 
-// addressesNear returns the addresses of this machine whose networks a peer belongs to.
+// addressesNear returns this machine's addresses that are in the same subnet as peer.
 func addressesNear(peer netip.Addr) (near []netip.Addr) {
 	addrs, _ := net.InterfaceAddrs() // without them the first address that fits must do
 	for _, a := range addrs {
@@ -414,7 +415,7 @@ func (f *Fabric) Stats() Stats {
 		QPErrors: c.qpErrors.Load(), DeviceErr: c.deviceErr.Load()}
 }
 
-// device returns the open device of the name, and counts one user more.
+// device returns the named device, opening it if necessary, and takes a reference to it.
 func (f *Fabric) device(name string) (*device, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

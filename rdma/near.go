@@ -13,7 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// nearCPUs returns the processors of the NUMA node that an RDMA device is attached to. sysfs is where that is mounted.
+// nearCPUs returns the processors of the NUMA node that an RDMA device is attached to. sysfs is the mount point of
+// sysfs.
 func nearCPUs(sysfs, device string) (*unix.CPUSet, error) {
 	b, err := os.ReadFile(filepath.Join(sysfs, "class/infiniband", device, "device/numa_node"))
 	if err != nil {
@@ -49,8 +50,9 @@ func parseCPUs(list string) (*unix.CPUSet, error) {
 	return set, nil
 }
 
-// thread keeps whatever thread runs a goroutine on some processors. The goroutine is not locked to a thread: each goroutine that it
-// wakes would then wait for another thread to wake up, which takes ten times as long as to run on this one. It moves rarely.
+// A thread pins whichever OS thread currently runs the poller to the processors near the device. The poller is not
+// permanently locked to one thread, because each goroutine that it wakes would then need another thread, which takes
+// ten times as long. It rarely changes threads anyway.
 type thread struct {
 	near *unix.CPUSet // nil: all processors
 	id   atomic.Int64 // of the thread that is pinned; 0: none

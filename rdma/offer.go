@@ -33,7 +33,7 @@ type offer struct {
 }
 
 const (
-	offerSize    = 32 // of the first release
+	offerSize    = 32 // the size in release 0.1
 	newOfferSize = 45
 	offerVersion = 1
 )

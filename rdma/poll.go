@@ -17,7 +17,7 @@ func (q *qpair) Run(received func(msg []byte) error) error {
 		q.d.poller.serve(q)
 	} else {
 		for q.handle(q.cq.Next(q.ctx, q.wc[:])) {
-			// Goroutines that the completions woke run now. One call posts the work of all.
+			// Let the goroutines that the completions woke run first, so that their new work is posted in one call.
 			runtime.Gosched()
 			q.postLeftover()
 			q.countCalls()

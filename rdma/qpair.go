@@ -21,16 +21,16 @@ const (
 	// Receives are buffers of transport.MaxMessage each that a queue pair has posted.
 	receives    = 64
 	maxReceives = 4096 // that a peer may offer
-	// A message uses up a receive of the peer, which is a credit of this side. The last
-	// credits are for messages that only announce free receives.
+	// Each message costs one credit, which stands for a receive that the peer has posted. The last reservedCredits are
+	// kept for messages that only return credits.
 	reservedCredits = 4
-	announceAt      = 32 // free receives are announced at the latest when there are so many
-	receiveBatch    = 16 // receives are posted again so many at a time
+	announceAt      = 32 // with this many credits to return, an empty message is sent
+	receiveBatch    = 16 // receives are reposted in batches of this size
 
 	sendWRs     = 256 // work requests under way
 	postWRs     = 64  // work requests in one call
 	sendBufSize = 128 << 10
-	signalAfter = 16      // every so many requests one completes, or each quarter of the send buffer
+	signalAfter = 16      // a SEND asks for a completion at least this often
 	maxSegment  = 1 << 20 // the longest READ or WRITE
 	minSegment  = 128 << 10
 	maxLeft     = 8 // messages that callers leave to the poller to post
@@ -80,14 +80,14 @@ type qpair struct {
 	inFlight   [sendWRs]sendSlot
 	unsignaled int // requests since the last one that makes a completion
 
-	// The send buffer is a ring. These count the bytes ever filled, those free again, and
-	// those filled at the last request that makes a completion.
+	// The send buffer is a ring, and these positions only grow. They say how far it is filled, how far it is free
+	// again, and how far it was filled at the last signalled SEND.
 	filledTo, freedTo, signaledTo uint64
 
 	wr  []verbs.SendWR
 	sge []verbs.SGE
 
-	// Of the poller.
+	// These fields belong to the poller.
 	received  func(msg []byte) error
 	left      chan struct{} // closed when the busy poller has left the queue pair
 	wc        [64]verbs.WC
@@ -149,11 +149,11 @@ func (q *qpair) create() error {
 		}
 		*b.key = r.lkey
 	}
-	// The queue has room for every request: a flush completes them all, signalled or not.
+	// The completion queue must hold every request, because a flush completes them all, signalled or not.
 	if q.cq, err = q.d.c.CreateCQ(sendWRs + receives); err != nil {
 		return err
 	}
-	for inline := maxInline; ; inline /= 2 { // some adapters have room for 101 bytes, and refuse more
+	for inline := maxInline; ; inline /= 2 { // some adapters refuse more than 101 inline bytes
 		q.qp, err = q.d.pd.CreateQP(verbs.QPConfig{Send: q.cq, Recv: q.cq, SendWR: sendWRs, RecvWR: receives, Inline: inline})
 		if err == nil {
 			break
@@ -196,7 +196,7 @@ func (q *qpair) Connect(peer []byte) error {
 		TrafficClass: s.TrafficClass, ServiceLevel: s.ServiceLevel,
 		MaxReads: min(maxReads, a.MaxRdInit, int(o.reads)), MaxReadsServed: min(maxReads, a.MaxRdAtom),
 	}
-	// The peer's device may take that long to answer, and the packets as long on their way.
+	// The timeout must cover the peer's ACK delay, and as much again for the packets in transit.
 	x.Timeout = max(x.Timeout, min(o.ackDelay+2, maxAckDelay))
 	q.mtu = x.PathMTU
 	q.qp.SetECE(o.ece)

@@ -34,7 +34,8 @@ func (q *qpair) Post(w *tcp.Work) bool {
 	return true
 }
 
-// unlockAndPost releases q.mu. If wanted, and no other goroutine does so, it posts the queue until that is empty or there is no room.
+// unlockAndPost releases q.mu. If wanted is set and no other goroutine is posting, it first posts as much of the queue
+// as credits and buffers allow.
 func (q *qpair) unlockAndPost(wanted bool) {
 	if !wanted || q.posting {
 		q.mu.Unlock()
@@ -47,7 +48,7 @@ func (q *qpair) unlockAndPost(wanted bool) {
 		q.d.f.stats.calls.Add(1)
 		notifyOwners(copied, nil)
 		if err != nil {
-			q.fail(err) // Close tells the owners of refused requests, with all others
+			q.fail(err) // Close reports the error to the owners of the refused requests
 		}
 		q.mu.Lock()
 	}
@@ -66,8 +67,8 @@ func notifyOwners(w *tcp.Work, err error) {
 	}
 }
 
-// batch lays out the work requests of the next call. It returns the work that is done for its
-// owner already, because its message is copied and it has no payload. q.mu is held.
+// batch fills q.wr with the work requests for the next PostSend. It returns the Work whose owners can be notified at
+// once, because the message has been copied and there is no payload. q.mu is held.
 func (q *qpair) batch() (copied *tcp.Work) {
 	q.wr, q.sge = q.wr[:0], q.sge[:0]
 	if q.err != nil {
@@ -107,15 +108,15 @@ func (q *qpair) fits(w *tcp.Work) bool {
 			q.d.f.stats.noCredit.Add(1)
 			return false
 		}
-		if _, end := q.place(n); end-q.freedTo > sendBufSize {
+		if _, end := q.nextSendRange(n); end-q.freedTo > sendBufSize {
 			return false
 		}
 	}
 	return len(q.wr)+need <= postWRs && int(q.next-q.done)+need <= sendWRs
 }
 
-// place returns the next n bytes of the send buffer that are in one piece. q.mu is held.
-func (q *qpair) place(n int) (from, to uint64) {
+// nextSendRange returns the positions of the next n contiguous bytes in the send buffer. q.mu is held.
+func (q *qpair) nextSendRange(n int) (from, to uint64) {
 	from = q.filledTo
 	if left := sendBufSize - from%sendBufSize; left < uint64(n) {
 		from += left
@@ -144,11 +145,11 @@ func (q *qpair) addPayload(w *tcp.Work) {
 	}
 }
 
-// addMessage adds a SEND. It also tells the peer how many receives are free again. done, if
-// not nil, is done when the SEND is. q.mu is held.
+// addMessage adds a SEND, which also returns credits to the peer. If done is not nil, it completes with the SEND. q.mu
+// is held.
 func (q *qpair) addMessage(pieces [3][]byte, done *tcp.Work) {
 	n := 0
-	from, to := q.place(len(pieces[0]) + len(pieces[1]) + len(pieces[2]))
+	from, to := q.nextSendRange(len(pieces[0]) + len(pieces[1]) + len(pieces[2]))
 	b := q.sendBuf.Bytes()[from%sendBufSize:]
 	for _, p := range pieces {
 		n += copy(b[n:], p)
@@ -158,8 +159,8 @@ func (q *qpair) addMessage(pieces [3][]byte, done *tcp.Work) {
 	if n <= int(q.qp.Cap().MaxInline) {
 		wr.Flags = verbs.Inline
 	}
-	// A completion costs the poller time. So a request makes one only if somebody waits for
-	// it, or if it frees requests and buffer space.
+	// Completions cost the poller time. So ask for one only if somebody is waiting for it, or if it is time to reclaim
+	// queue slots and buffer space.
 	if done != nil || q.draining || q.unsignaled+1 >= signalAfter || q.filledTo-q.signaledTo > sendBufSize/4 {
 		wr.Flags |= verbs.Signaled
 		q.signaledTo = q.filledTo

@@ -26,7 +26,7 @@ type dialled struct {
 	addr Addr
 }
 
-// usable returns the connection if it leads to addr and has not ended, else nil.
+// usable returns the connection if it leads to addr and has not ended, and nil otherwise.
 func (l *Line) usable(addr Addr) Conn {
 	d := l.now.Load()
 	if d == nil || d.addr != addr {
@@ -63,8 +63,8 @@ func (l *Line) Conn(ctx context.Context, t Transport, addr Addr) (Conn, error) {
 	}
 }
 
-// Broken reports whether the peer has hung up, so that calls wait until it can be dialled again. Not all connections tell.
-// A connection that has ended for good is not broken: only the next call of Conn replaces it.
+// Broken reports whether the connection currently has no link, so that calls would wait for a redial. Not every
+// transport can tell. It is false for a connection that has ended for good, since the next call of Conn replaces that.
 func (l *Line) Broken() bool {
 	d := l.now.Load()
 	return d != nil && l.usable(d.addr) != nil && carrier.Of(d.conn) == ""
@@ -102,7 +102,7 @@ func (l *Line) dial(ctx context.Context, t Transport, addr Addr) (Conn, error) {
 		old = l.now.Swap(&dialled{conn, addr})
 	}
 	l.mu.Unlock()
-	if old != nil { // without mu: Close sends frames, whose header fields come from the owner
+	if old != nil { // not under mu: Close sends frames, which calls back into the Line's owner
 		_ = old.conn.Close()
 	}
 	return conn, err

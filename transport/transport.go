@@ -30,8 +30,8 @@ import (
 const (
 	// MaxMessage is the longest message: a frame without the payload that is pulled or pushed.
 	MaxMessage = 8 << 10
-	// MaxInline is the longest payload that travels in a request's message. It is pulled
-	// all the same if it does not fit the message beside its header.
+	// MaxInline is the longest payload that is sent inside the request message. A shorter payload must still be pulled
+	// if the header leaves too little space for it.
 	MaxInline = 4 << 10
 	// MaxHeader is the longest hdr of a Call or a Reply.
 	MaxHeader = MaxMessage - 256
@@ -142,8 +142,8 @@ var (
 	// ErrBroken means that there was no link before the context ended, or that the
 	// server no longer knows the call.
 	ErrBroken = errors.New("transport: connection broken")
-	// ErrRefused means that to dial again is of no use. The error's text names the
-	// reason and the remedy.
+	// ErrRefused means that the peer has refused this process, and that dialling again will not help. The error's text
+	// names the reason and the remedy.
 	ErrRefused = errors.New("transport: peer refused the connection")
 )
 

@@ -39,7 +39,7 @@ const (
 // ErrTooBig is returned for a buffer that is larger than the largest class or the budget.
 var ErrTooBig = errors.New("arena: buffer larger than its limit")
 
-// Config is how an arena is made.
+// Config configures an arena.
 type Config struct {
 	// Bytes bounds the memory that the arena maps, rounded up to a multiple of 4 MiB.
 	// Default: 256 MiB.
@@ -58,7 +58,7 @@ type Arena struct {
 	mapped       int64
 	chunks       []*chunk
 	empty        []*block             // blocks without a buffer in use
-	partial      [classes][]*block    // blocks with buffers in use and free; the last gives the next buffer, which is still in the caches
+	partial      [classes][]*block    // partly used blocks; the last, still cache-warm, is used next
 	waiting      map[*Budget]struct{} // budgets with waiters
 	order        []*Budget            // all budgets, served in turn
 	turn         int
@@ -70,7 +70,8 @@ type chunk struct {
 	mem  []byte
 	huge bool
 	used bool // it had a buffer in use since the last Trim
-	// pinned says that Chunks has given the memory away. A device that has registered it would not notice that it is gone.
+	// pinned says that Chunks has handed the memory out for registration. It must stay mapped, because the device
+	// would not notice an unmap.
 	pinned bool
 }
 
@@ -82,7 +83,7 @@ type block struct {
 	at    int   // its index in Arena.partial, while it is there
 	bufs  []buf // one for each buffer of the class; kept while the block is empty
 	free  []uint16
-	cuts  [classes][]buf // bufs of each class that the block has had
+	cuts  [classes][]buf // cached bufs for each class that the block has been cut into
 }
 
 // buf is a transport.Buf.
@@ -90,7 +91,7 @@ type buf struct {
 	a      *Arena
 	blk    *block
 	budget *Budget
-	mem    []byte // of the whole class
+	mem    []byte // its full memory, as long as its size class
 	idx    uint16
 	unused bool // its memory was never handed out, and has no poison yet
 	n      int
@@ -226,8 +227,8 @@ func (a *Arena) allocate(b *Budget, class, n int) (*buf, error) {
 	return x, nil
 }
 
-// takeEmpty returns the block that became empty last, so that others stay idle. It prefers one that is still cut into buffers of the class, because it takes time to cut it.
-// a.mu is held.
+// takeEmpty removes and returns the most recently emptied block, so that the others stay idle and can be trimmed. It
+// prefers a block that is already cut for this class, which saves time. a.mu is held.
 func (a *Arena) takeEmpty(class int) *block {
 	at := len(a.empty) - 1
 	for i, b := range slices.Backward(a.empty) {
@@ -306,7 +307,7 @@ func (blk *block) cut(a *Arena, class int) {
 	}
 	blk.class, blk.bufs, blk.free = class, blk.cuts[class], blk.free[:0]
 	for i := n - 1; i >= 0; i-- {
-		x := &blk.bufs[i] // one that exists is left untouched, since that would cost a cache miss
+		x := &blk.bufs[i] // existing bufs are not touched, to avoid cache misses
 		if fresh {
 			x.a, x.blk, x.idx = a, blk, uint16(i)
 			x.mem = blk.mem[i*size : (i+1)*size : (i+1)*size]
@@ -351,7 +352,7 @@ func fill(b []byte, v byte) {
 	}
 }
 
-// checkPoison panics if a buffer was written after it was released. A buffer gets its first poison here.
+// checkPoison panics if a buffer was written after it was released. It poisons a buffer that has never been used.
 func (x *buf) checkPoison() {
 	if x.unused {
 		x.unused = false

@@ -19,11 +19,11 @@ type Budget struct {
 	spare       *Budget // for waiters that are allowed to use it, or nil
 }
 
-// waiter is a Get that waits. The arena uses waiters again.
+// A waiter is a blocked Get. Waiters are recycled.
 type waiter struct {
 	next     *waiter
 	class, n int
-	allowed  func() bool // to use the budget's spare, or nil
+	allowed  func() bool // reports whether it may use the spare budget; may be nil
 	buf      *buf
 	err      error
 	ready    chan struct{} // gets a token when buf or err is set
@@ -32,8 +32,8 @@ type waiter struct {
 // Get is like Arena.Get, within the budget.
 func (b *Budget) Get(ctx context.Context, n int) (transport.Buf, error) { return b.GetOr(ctx, n, nil) }
 
-// GetOr is like Get, but while it waits it also takes memory of the budget's spare, if allowed returns true then. allowed is called with the
-// arena's lock held. After its answer has changed, SetLimit of the spare has the arena ask again.
+// GetOr is like Get, but if it has to wait it may also take memory from the spare budget, whenever allowed returns
+// true. allowed is called with the arena's lock held. To have it called again, call SetLimit on the spare budget.
 func (b *Budget) GetOr(ctx context.Context, n int, allowed func() bool) (transport.Buf, error) {
 	class, _ := classOf(n)
 	b.a.mu.Lock()
@@ -107,7 +107,7 @@ func (b *Budget) Spare(bytes int64) *Budget {
 	return b.spare
 }
 
-// SetLimit changes the bound. Buffers stay valid if they are more than that.
+// SetLimit changes the limit. Buffers in use stay valid even if they exceed it.
 func (b *Budget) SetLimit(bytes int64) {
 	b.a.mu.Lock()
 	defer b.a.mu.Unlock()
@@ -115,7 +115,7 @@ func (b *Budget) SetLimit(bytes int64) {
 	b.a.serveWaiters()
 }
 
-// toBuf returns x as a transport.Buf: a nil *buf must not become one.
+// toBuf converts x to a transport.Buf. On error it returns a nil interface, not one that holds a nil pointer.
 func toBuf(x *buf, err error) (transport.Buf, error) {
 	if err != nil {
 		return nil, err

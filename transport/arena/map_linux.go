@@ -17,8 +17,8 @@ const hugePage = 2 << 20
 // a page fault on the data path would cost more than the copy. With huge it uses reserved
 // huge pages if there are any, and else asks for transparent ones.
 //
-// With hurry a caller waits for the first bytes. Transparent huge pages are then left to their first use, which takes
-// only one fault for 2 MiB. Clearing them all would take milliseconds, and small buffers reach few of them.
+// hurry means that a caller is waiting for the memory. Transparent huge pages are then faulted in on first use, at one
+// fault per 2 MiB. Zeroing them all at once would take milliseconds, and small buffers touch few of them.
 func mapMemory(n int, huge, hurry bool) (mem []byte, isHuge bool, err error) {
 	defer func() {
 		if err == nil {
@@ -85,8 +85,8 @@ func trim(whole unsafe.Pointer, n int) unsafe.Pointer {
 	return base
 }
 
-// unmap gives the memory back. For tests it keeps the addresses, so that a late use of a buffer faults there and does not hit what is
-// mapped next.
+// unmap releases the memory. With invariants enabled it keeps the addresses reserved, so that a use after free faults
+// instead of hitting a later mapping.
 func unmap(mem []byte) error {
 	if invariants.Enabled {
 		const flags = unix.MAP_PRIVATE | unix.MAP_ANONYMOUS | unix.MAP_NORESERVE | unix.MAP_FIXED

@@ -14,7 +14,7 @@ func (a *Arena) Trim(keep int64) error {
 	return errors.Join(errs...)
 }
 
-// removeIdle takes the chunks out of the arena that Trim unmaps, the newest first.
+// removeIdle removes and returns the chunks that Trim should unmap, newest first.
 func (a *Arena) removeIdle(keep int64) (idle []*chunk) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

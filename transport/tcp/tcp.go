@@ -12,7 +12,7 @@ import "rfs/transport/internal/link"
 type (
 	// Transport is a transport.Transport over TCP, Unix sockets and RDMA.
 	Transport = link.Transport
-	// Config is how a Transport is made. Only Key (or TLS) and Cluster are needed.
+	// Config configures a Transport. Only Key (or TLS) and Cluster are required.
 	Config = link.Config
 	// Key is a key of the cluster, with its role.
 	Key = link.Key
@@ -27,7 +27,7 @@ type (
 	QPair = link.QPair
 	// Work is one task of a queue pair.
 	Work = link.Work
-	// A WorkOwner hears of the end of each Work that a QPair accepted.
+	// A WorkOwner is notified when a Work that a QPair accepted has ended.
 	WorkOwner = link.WorkOwner
 )
 

@@ -45,19 +45,19 @@
 //	QPAIR       offer length 2 | text length 2 | offer | text
 //	TAKEN       nothing; a status other than 0 asks for the payload to be sent
 //
-// On a link with a queue pair, lent describes the memory that the client lends: src
-// address 8 | dst address 8 | src key 4 | dst key 4 | src CRC 4 | flags 4 (1: the CRC is
-// set). The server moves payload by RDMA READ and WRITE, and RESP says how much it has
-// written. On other links PULL and DATA take the place of READ, and pushed payload that
-// of WRITE. In the set-up each end describes its queue pair by a QPAIR; one without an
-// offer says why there is no queue pair.
+// On a link with a queue pair, the field "lent" describes the memory that the client lends: src address 8 | dst
+// address 8 | src key 4 | dst key 4 | src CRC 4 | flags 4 (1: the CRC is set). The server moves payload by RDMA READ
+// and WRITE, and RESP says how much it has written. Other links use PULL and DATA instead of READ, and pushed payload
+// instead of WRITE. During set-up each end describes its queue pair in a QPAIR frame, or gives the reason why it has
+// none.
 //
-// On a Unix socket each end may copy long payload straight from the other's memory. The
-// lent of a REQ then has the address of src and, as dst address, that of its mark: 24
-// bytes, client nonce 16 | request id 8, which stand there for as long as src is lent. If
-// the mark is right when it is read after src, no PULL is needed. Flag 2 of lent says that
-// the client can copy too. Then a RESP with FlagTake has a lent in the place of pushed
-// payload (its src key is the length), and the client answers it with TAKEN.
+// On a Unix socket each end may copy a long payload straight from the other's memory. "lent" in a REQ then holds the
+// address of src, and in the dst field the address of a mark. The mark is 24 bytes (client nonce 16 | request id 8)
+// that stay in memory as long as src is lent. The server reads src and then the mark; if the mark is right, it needs
+// no PULL.
+//
+// Flag 2 in "lent" says that the client can copy, too. The server may then send a RESP with FlagTake, which carries a
+// "lent" instead of the payload, with the length in the src key field. The client answers it with TAKEN.
 //
 // The frame header, the first four bytes of HELLO, and GOAWAY are the same in
 // every major version, so that peers of any two versions can say why they disconnect.
@@ -128,7 +128,7 @@ const (
 	// FlagOwnCRC says that the operation's own header has checksums of the payload. The
 	// body CRC then covers only the bytes before the payload.
 	FlagOwnCRC = 1 << 0
-	// FlagTake says that the RESP has the address of the payload in the place of the payload.
+	// FlagTake says that the RESP carries the address of the payload instead of the payload itself.
 	FlagTake = 1 << 1
 )
 

@@ -6,7 +6,8 @@ import (
 	"rfs"
 )
 
-// Gather is the header of a GATHER. Several clients have parts of a stripe, which together are all of it. The slot's leader writes them as one Full version.
+// Gather is the header of a GATHER. When several clients have each written a part of a stripe, and the parts cover all
+// of it, the slot's leader collects them into one Full version. Each client sends these requests:
 //
 //	without payload                      the client says which part it has; the answer comes when others have the rest
 //	with payload, some times             the next bytes of the part, in the order of its segments; the answer comes when the leader has them
@@ -49,8 +50,8 @@ func DecodeGather(b []byte) (g Gather, s Segments, err error) {
 
 // GatherReply is the answer to the last GATHER of a part.
 type GatherReply struct {
-	Tag   rfs.Tag // of the version: that of one of the clients
-	Pages bool    // it made pages of other clients' kernels old
+	Tag   rfs.Tag // the version's tag, which one of the clients supplied
+	Pages bool    // the write made cached pages of other clients stale
 }
 
 // AppendGatherReply encodes r.
@@ -66,13 +67,14 @@ func DecodeGatherReply(b []byte) (r GatherReply, err error) {
 	return GatherReply{Tag: rfs.GetTag(b), Pages: b[16]&1 != 0}, nil
 }
 
-// Sessions are those of the other clients whose bytes a PREPARE has. A target refuses it when one of them has ended.
+// Sessions lists the other clients whose bytes a PREPARE contains. A target refuses the PREPARE if one of these
+// sessions has ended.
 type Sessions []byte
 
 // AppendSession adds a session to the end of an encoded PREPARE.
 func AppendSession(b []byte, s rfs.SessionID) []byte { return le.AppendUint32(b, uint32(s)) }
 
-// SessionsOf returns the sessions at the end of an encoded PREPARE, which DecodePrepare has found good.
+// SessionsOf returns the sessions at the end of an encoded PREPARE. DecodePrepare must have accepted b.
 func SessionsOf(b []byte) Sessions {
 	return Sessions(b[prepareSize+int(le.Uint16(b[132:]))*SegmentSize+4*int(le.Uint16(b[134:])):])
 }

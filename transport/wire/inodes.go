@@ -8,8 +8,8 @@ import (
 	"rfs"
 )
 
-// Inodes is an encoded list of ranges of inodes, ascending and apart from each other. The numbers of files that were made
-// together lie together, so that a thousand of them may take three bytes:
+// Inodes is an encoded list of ascending, disjoint ranges of inode numbers. Files that were created together have
+// consecutive numbers, so a thousand of them may take only three bytes:
 //
 //	range     inodes between the end of the range before and this one, uvarint | inodes in it, uvarint
 type Inodes []byte
@@ -60,8 +60,8 @@ func (l Inodes) validate() error {
 	return nil
 }
 
-// InodeRequest is the header of a request about many inodes: a PURGE, which deletes them, or an EXTENTS, which asks how far
-// their bytes reach in files of the layout. Key.Inode is the first inode of the list that the request means.
+// InodeRequest is the header of a request about many inodes. A PURGE deletes them, and an EXTENTS asks where their
+// data ends, given the layout. The target skips the inodes in the list that are below Key.Inode.
 type InodeRequest struct {
 	Extent
 	Inodes Inodes
@@ -70,7 +70,8 @@ type InodeRequest struct {
 // FlagDurable in a PURGE asks the target to answer when all that it has deleted for PURGEs is durable.
 const FlagDurable = 1
 
-// FlagSettle in an EXTENTS asks for no ends. The target has the versions of these inodes settled that are not known complete. Since cluster version 4.
+// FlagSettle changes the meaning of an EXTENTS: instead of reporting ends, the target gets the incomplete versions of
+// these inodes settled (since cluster version 4).
 const FlagSettle = 1
 
 // InodeRequestSize is the length of an InodeRequest without its list in bytes.
@@ -100,7 +101,8 @@ func DecodeInodeRequest(b []byte) (r InodeRequest, err error) {
 
 // InodeReply is the header of the reply to an InodeRequest.
 type InodeReply struct {
-	// Next is the first inode that the target has not come to. It takes up to a second for a request. 0: it has finished.
+	// Next is the inode at which to continue, or 0 if the target has finished. A target spends at most about a second
+	// on one request.
 	Next rfs.InodeID
 	// Count is how many inodes the target had shards of.
 	Count uint32

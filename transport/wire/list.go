@@ -65,7 +65,8 @@ func DecodeListed(b []byte) (key rfs.ShardKey, n int, rest []byte, err error) {
 	return keyAt(b), int(le.Uint16(b[14:])), b[listedSize:], nil
 }
 
-// FlagMissing of an EXTENT asks the leader of a stripe's slot for the end of the data shards that no live member has. It rebuilds them (since version 2).
+// FlagMissing in an EXTENT asks the slot's leader where the data ends in those shards of a stripe that no live member
+// has. The leader reconstructs them to find out (since version 2).
 const FlagMissing = 1
 
 // Extent is the header of an EXTENT, which asks for the end of the inode's bytes on a target, as an

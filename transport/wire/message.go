@@ -104,7 +104,7 @@ type RespHeader struct {
 	HeaderLen uint32
 	PushedLen uint32 // payload in this message
 	PlacedLen uint32 // payload that the server's device has written to the client's dst
-	PlacedCRC uint32 // of it; with FlagOwnCRC it is not set
+	PlacedCRC uint32 // checksum of that payload; not set with FlagOwnCRC
 }
 
 // Put writes h into the first RespHeaderSize bytes of b.

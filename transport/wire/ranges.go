@@ -6,8 +6,9 @@ import (
 	"rfs"
 )
 
-// FlagRanges of READ says that a list of ranges follows, of any shards of the target (since version 3). The target answers each as it
-// would a READ without flags. It pushes as many bytes as the ranges have together: each range has its place, which zeros fill up.
+// FlagRanges says that a READ is followed by a list of ranges, in any shards of the target (since version 3). The
+// target treats each like a READ without flags. The reply's payload has the full requested length for each range, in
+// order; short results are padded with zeros.
 const FlagRanges = 1 << 4
 
 // Limits of a READ with FlagRanges, under which its answers fit one reply.
@@ -53,7 +54,7 @@ func DecodeReadRanges(b []byte, reads []Read) (_ []Read, bytes int, err error) {
 type RangeAnswer struct {
 	Status Status
 	Header []byte
-	Pushed int // bytes at the start of the range's place
+	Pushed int // bytes read; the rest of the range is padding
 }
 
 // AppendRangeAnswer encodes a.

@@ -11,7 +11,7 @@ const (
 	FlagExact    = 1 << iota // the Full version with this tag, in any state, without overlays
 	FlagOverlays             // the complete overlays above the base, merged, as far as they touch the range of shard Want
 	FlagVersion              // the Partial version with this tag, in any state: its segments of shard Want
-	FlagPages                // the bytes go to the page cache of the client's kernel: Tag names the READ until DROPPED does
+	FlagPages                // for the client's page cache; Tag identifies the READ in the later DROPPED
 )
 
 // AllShards as Want of a READ selects all shards that have segments.
@@ -91,7 +91,8 @@ func DecodeReadReply(b []byte) (r ReadReply, s Segments, c CRCs, err error) {
 	return r, s, c, err
 }
 
-// AppendAwait encodes an AWAIT for pages of the key's inode up to the number.
+// AppendAwait encodes an AWAIT, which waits until the inode's stale pages up to the given page number have been
+// dropped.
 func AppendAwait(b []byte, c *Common, page uint64) []byte { return AppendPageNumber(c.append(b), page) }
 
 // DecodeAwait decodes an AWAIT.
@@ -102,10 +103,10 @@ func DecodeAwait(b []byte) (c Common, page uint64, err error) {
 	return c, le.Uint64(b[CommonSize:]), nil
 }
 
-// AppendPageNumber encodes the reply of a PREPARE, a RETAG or a TRIM that made pages old.
+// AppendPageNumber encodes the reply of a PREPARE, a RETAG or a TRIM that made other clients' cached pages stale.
 func AppendPageNumber(b []byte, page uint64) []byte { return le.AppendUint64(b, page) }
 
-// PageNumber decodes the reply of a PREPARE, a RETAG or a TRIM. 0: no page is old.
+// PageNumber decodes the reply of a PREPARE, a RETAG or a TRIM. It returns 0 if no cached page became stale.
 func PageNumber(b []byte) uint64 {
 	if len(b) < pageNumberSize {
 		return 0
@@ -116,8 +117,8 @@ func PageNumber(b []byte) uint64 {
 // MaxFolds is how many stripes the reply of a TRIM names at most. If there may be more, the client sends another TRIM from the next stripe on.
 const MaxFolds = 1024
 
-// AppendTrimReply encodes the reply of a TRIM. Folds are the stripes in which the slot's leader had folded bytes that the TRIM
-// should have dropped, maybe, with a write above its tag.
+// AppendTrimReply encodes the reply of a TRIM. folds lists the stripes that may still hold bytes that the TRIM should
+// have dropped, because the slot's leader has folded them together with a newer write.
 func AppendTrimReply(b []byte, page uint64, folds []uint32) []byte {
 	if page == 0 && len(folds) == 0 {
 		return b

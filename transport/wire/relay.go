@@ -2,8 +2,8 @@ package wire
 
 import "rfs"
 
-// A Relay is the header of a RELAY: a target sends PURGEs with the list to all of Targets, of which it may be one, so that the
-// metadata leader need not call each.
+// A Relay is the header of a RELAY. It asks a target to send a PURGE of Inodes to each of Targets, which may include
+// itself, so that the metadata leader need not call them all.
 type Relay struct {
 	Common  // Flags are those of the PURGEs
 	Targets []rfs.TargetID

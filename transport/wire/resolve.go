@@ -74,7 +74,7 @@ type Version struct {
 	Kind     Kind
 	State    State
 	Fold     bool
-	Segments Segments // a view
+	Segments Segments // points into the decoded buffer
 }
 
 // AppendVersion encodes v with segs. It ignores v.Segments.

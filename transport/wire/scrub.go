@@ -13,7 +13,7 @@ const FlagScrub = 1
 type ScrubReply struct {
 	Pass   ScrubPass     // under way
 	Last   ScrubPass     // the last one that came to the end, if Ended is not zero
-	Every  time.Duration // in which a pass is to end; 0: the target scrubs only when asked
+	Every  time.Duration // the time that a pass should take; 0: the target scrubs only when asked
 	Stored int64         // bytes of extents that the target holds
 	Asked  bool          // an admin asked for the pass under way
 	Late   bool          // the pass under way should have ended

@@ -119,13 +119,13 @@ const (
 	OpQuery                    // a leader asks a member what it holds of a stripe
 	OpOrder                    // ask the slot's leader for a turn after three refusals
 	OpSync                     // make all that was acknowledged durable
-	OpTrim                     // drop the stripes of an inode from one on, below a tag
+	OpTrim                     // drop an inode's older versions, from a given stripe on
 	OpDelete                   // drop all of an inode
 	OpList                     // list what a target holds of a slot
 	OpExtent                   // how far an inode's bytes reach on this target
 	OpTargetStat               // space and health
 	OpDropped                  // a client's kernel has dropped pages (batched)
-	OpAwait                    // answered when other clients' kernels have dropped pages that a write made old
+	OpAwait                    // wait until other clients have dropped the pages that a write made stale
 	OpScrub                    // read and check all that a target stores, or say how far that is
 	OpPurge                    // drop all of many inodes
 	OpExtents                  // how far the bytes of many inodes reach on this target

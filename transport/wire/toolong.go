@@ -1,7 +1,7 @@
 package wire
 
-// A target answers a QUERY, a LIST or a READ of overlays with StatusUnavailable if its list does not fit the caller's buffer, or a
-// header. That reply then has a header, with the bytes that the list needs. Targets before version 3 send none.
+// If the result of a QUERY, a LIST or a READ of overlays does not fit the caller's buffer or a header, the target
+// answers StatusUnavailable. From version 3 on, the header of that reply gives the size that is needed.
 
 // AppendTooLong encodes the header of the reply for a list of n bytes that does not fit.
 func AppendTooLong(b []byte, n int) []byte { return le.AppendUint32(b, uint32(n)) }

@@ -14,11 +14,13 @@ const (
 	FlagFold                 // the payload merges the base and its overlays up to the tag, which is that of an overlay
 	FlagLocal                // with FlagFold: there is no payload, the target merges its own versions
 	FlagOrdered              // the sender has the turn that ORDER gave it
-	FlagReplace              // with FlagRepair and FlagComplete: the bytes held have the right checksums, and do not fit the other shards (since version 2)
+	// FlagReplace, with FlagRepair and FlagComplete, replaces stored bytes that have valid checksums but disagree with
+	// the other shards (since version 2).
+	FlagReplace
 )
 
-// FlagOwed of a client's PREPARE says that a program has closed the file already: the target may take the bytes from its reserve (since version 2).
-// It has the number of FlagBackground, which only servers send.
+// FlagOwed in a client's PREPARE lets the target use its reserved space, because the program has already closed the
+// file (since version 2). It shares its bit with FlagBackground, which only servers send.
 const FlagOwed = FlagBackground
 
 // Prepare is the header of a PREPARE, which stores a version of a shard.
@@ -157,7 +159,7 @@ func DecodeRetag(b []byte) (r Retag, err error) {
 	return r, nil
 }
 
-// FlagLater of SYNC makes the target reply after its next flush, which it does not start for this.
+// FlagLater makes a SYNC wait for the target's next flush instead of starting one.
 const FlagLater = 1
 
 // FlagCommits of SYNC says that the request has the form of a COMMIT, which the target carries out first. It needs

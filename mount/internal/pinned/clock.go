@@ -72,12 +72,12 @@ func (w *Watch) tick() {
 	w.sweep(func(s *shelf) bool { return s.watched == 0 || now-s.born >= lifeTicks })
 }
 
-// makeRoom evicts the oldest shelves while there are too many. It waits for a shelf to reach leastTicks, but with a
+// evictSurplus evicts the oldest shelves while there are too many. It waits for a shelf to reach leastTicks, but with a
 // timeout, because the READ that stops the clock may itself be waiting for this WRITE.
 //
 // It runs before the WRITE is answered, on purpose. A job that is short of memory waits for pages under write-back,
 // but is killed if it finds only clean pages that cannot be reclaimed.
-func (w *Watch) makeRoom(share int) {
+func (w *Watch) evictSurplus(share int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for began := w.ticks; ; w.mu.Lock() {
@@ -105,7 +105,7 @@ func surplus(shelves []*shelf, most, share int) (oldest *shelf) {
 	size := 0
 	for i := len(shelves) - 1; i >= 0 && share > 0; i-- {
 		if s := shelves[i]; slices.Contains(s.shares, share) {
-			if size += ShelfSize - s.room(); size > share {
+			if size += ShelfSize - s.freeBytes(); size > share {
 				oldest = s
 			}
 		}

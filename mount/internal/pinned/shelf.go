@@ -50,20 +50,20 @@ func (p Pipe) Close() {
 
 // A shelf is a pipe with references to pages. Nothing is taken out of it: it is closed as a whole.
 type shelf struct {
-	pipe    Pipe
-	made    time.Time
-	born    int              // the tick of the clock in which it got its pages
-	pages   []*page          // in the order of the pipe, also those that are no longer watched
-	places  []place          // instead of pages, on a shelf of spares
-	size    int              // bytes in the pipe
-	watched int              // how many of the pages are still watched
-	shares  []int            // the shares (see Watch.Write) that its pages count against
-	copies  *[ShelfSize]byte // backing memory of page.was; pooled
+	pipe      Pipe
+	made      time.Time
+	born      int              // the tick of the clock in which it got its pages
+	pages     []*page          // in the order of the pipe, also those that are no longer watched
+	spareKeys []pageKey        // instead of pages, on a shelf of spares
+	size      int              // bytes in the pipe
+	watched   int              // how many of the pages are still watched
+	shares    []int            // the shares (see Watch.Write) that its pages count against
+	copies    *[ShelfSize]byte // backing memory of page.was; pooled
 }
 
 var shelfCopies = sync.Pool{New: func() any { return new([ShelfSize]byte) }}
 
-func (s *shelf) room() int { return ShelfSize - (len(s.pages)+len(s.places))*pageSize }
+func (s *shelf) freeBytes() int { return ShelfSize - (len(s.pages)+len(s.spareKeys))*pageSize }
 
 func (s *shelf) noteShare(share int) {
 	if !slices.Contains(s.shares, share) {

@@ -16,10 +16,10 @@ import (
 // the spare, and the kernel sends that READ only after the old page's WRITEs are answered.
 type spares struct {
 	shelves []*shelf // the oldest first
-	at      map[place]spare
+	at      map[pageKey]spare
 }
 
-type place struct {
+type pageKey struct {
 	ino rfs.InodeID
 	off int64
 }
@@ -38,7 +38,7 @@ func (w *Watch) KeepSpares(ino rfs.InodeID, off int64, n, share int, retrieve Re
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for end := off + int64(n); off < end; off += int64(pageSize) {
-		if w.spares.at[place{ino, off}].shelf == nil && !w.addSpares(ino, off, int(end-off), share, retrieve) {
+		if w.spares.at[pageKey{ino, off}].shelf == nil && !w.addSpares(ino, off, int(end-off), share, retrieve) {
 			return false
 		}
 	}
@@ -53,9 +53,9 @@ func (w *Watch) addSpares(ino rfs.InodeID, off int64, n, share int, retrieve Ret
 		return false
 	}
 	w.spared.Store(true)
-	n = min(n, s.room())
+	n = min(n, s.freeBytes())
 	for at := 0; at < n; at += pageSize {
-		p := place{ino, off + int64(at)}
+		p := pageKey{ino, off + int64(at)}
 		if _, has := w.spares.at[p]; has {
 			n = at
 		} else {
@@ -66,7 +66,7 @@ func (w *Watch) addSpares(ino rfs.InodeID, off int64, n, share int, retrieve Ret
 	got, _ := retrieve(ino, off, n, &s.pipe)
 	w.mu.Lock()
 	for at := 0; at < n; at += pageSize {
-		p := place{ino, off + int64(at)}
+		p := pageKey{ino, off + int64(at)}
 		if at >= got {
 			delete(w.spares.at, p)
 			continue
@@ -74,7 +74,7 @@ func (w *Watch) addSpares(ino rfs.InodeID, off int64, n, share int, retrieve Ret
 		if _, valid := w.spares.at[p]; valid { // no READ has come meanwhile
 			w.spares.at[p] = spare{s, s.size + at, min(got-at, pageSize)}
 		}
-		s.places = append(s.places, p)
+		s.spareKeys = append(s.spareKeys, p)
 	}
 	s.size += got
 	return got > 0
@@ -87,7 +87,7 @@ func (w *Watch) spareShelf(share int) *shelf {
 	if w.cfg.Spares == 0 || w.ctx.Err() != nil {
 		return nil
 	}
-	if n := len(sp.shelves); n == 0 || sp.shelves[n-1].room() == 0 || time.Since(sp.shelves[n-1].made) > time.Second {
+	if n := len(sp.shelves); n == 0 || sp.shelves[n-1].freeBytes() == 0 || time.Since(sp.shelves[n-1].made) > time.Second {
 		pipe, err := NewPipe(ShelfSize)
 		if err != nil {
 			return nil
@@ -110,7 +110,7 @@ func (sp *spares) sweep(isOver func(*shelf) bool) {
 		if !isOver(s) {
 			return false
 		}
-		for _, p := range s.places {
+		for _, p := range s.spareKeys {
 			if sp.at[p].shelf == s {
 				delete(sp.at, p)
 			}
@@ -137,7 +137,7 @@ func (w *Watch) endSpares(ino rfs.InodeID, off int64, n int) {
 	defer w.mu.Unlock()
 	first := off - off%int64(pageSize)
 	for at := 0; at < int(off-first)+n; at += pageSize {
-		p := place{ino, first + int64(at)}
+		p := pageKey{ino, first + int64(at)}
 		if s := w.spares.at[p]; s.shelf == nil || off-p.off < int64(s.n) {
 			delete(w.spares.at, p)
 		}
@@ -167,5 +167,5 @@ func (w *Watch) spareOf(f *file, off int64) spare {
 	if p := f.newest(off); w.cfg.Spares > 0 && p != nil && p.sure && !p.replaced && (p.clearedTo == 0 || p.clearedFrom >= len(p.was)) {
 		return spare{p.shelf, p.pos, len(p.was)}
 	}
-	return w.spares.at[place{f.ino, off}]
+	return w.spares.at[pageKey{f.ino, off}]
 }

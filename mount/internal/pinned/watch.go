@@ -86,7 +86,7 @@ type page struct {
 // Start readies the Watch for its first Write. It ends with ctx, and the caller then calls Close.
 func (w *Watch) Start(ctx context.Context, cfg Config) {
 	w.ctx, w.cfg, w.ticked = ctx, cfg, make(chan struct{})
-	w.spares.at = map[place]spare{}
+	w.spares.at = map[pageKey]spare{}
 }
 
 // Trust declares that the kernel either keeps a page until its WRITE is answered, or retrieves only filled pages.
@@ -116,7 +116,7 @@ func (w *Watch) Has(ino rfs.InodeID) bool { return w.find(ino) != nil }
 // A share other than 0 limits the watched bytes of all WRITEs that pass the same value, more tightly than
 // Config.Shelves. It must be at least ShelfSize.
 func (w *Watch) Write(h Handle, data []byte, off int64, share int, fleeting bool, write func() error) error {
-	defer w.makeRoom(share)
+	defer w.evictSurplus(share)
 	f := w.enter(h)
 	defer w.leave(f)
 	// Rescue the late bytes of earlier copies first, because this WRITE may hold newer values for them.
@@ -180,7 +180,7 @@ func (w *Watch) hold(f *file, data []byte, off int64, share int) (int, error) {
 		return 0, err
 	}
 	trusted := w.Trusted()
-	n, spared, err := w.retrieve(f, off, min(len(data), s.room()), &s.pipe, trusted)
+	n, spared, err := w.retrieve(f, off, min(len(data), s.freeBytes()), &s.pipe, trusted)
 	was := s.copies[s.size:][:n]
 	copy(was, data)
 	w.mu.Lock()
@@ -223,7 +223,7 @@ func (w *Watch) retrieve(f *file, off int64, n int, to *Pipe, trusted bool) (got
 func (w *Watch) openShelf() (_ *shelf, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if n := len(w.shelves); n > 0 && w.shelves[n-1].born == w.ticks && w.shelves[n-1].room() > 0 {
+	if n := len(w.shelves); n > 0 && w.shelves[n-1].born == w.ticks && w.shelves[n-1].freeBytes() > 0 {
 		return w.shelves[n-1], nil
 	}
 	if w.lens == nil {

@@ -12,20 +12,19 @@ import (
 	"rfs/transport/wire"
 )
 
-// call is the client's state of the request on one channel. The channel's next request
-// uses it again.
+// A call is the client's state of the request on one channel. It is reused for the channel's next request.
 //
 //	begin -> dispatch -> (link) -> beginReply, endReply -> wait returns
 //	            ^           |
 //	            +- detach --+   the link broke: the request is sent over another
 //
-// The caller's memory is lent while pending > 0, while reading is set, and while a link
-// is set that has not replied. wait returns after that.
+// The caller's memory may be accessed as long as pending > 0, reading is set, or the call is on a link and has no
+// reply. wait returns only when none of these holds.
 type call struct {
 	c  *Conn
 	ch uint16
 
-	wake chan struct{} // of wait
+	wake chan struct{} // wakes wait
 
 	mu       sync.Mutex
 	active   bool
@@ -38,10 +37,10 @@ type call struct {
 	ownCRC   bool
 
 	link    *link  // carries the request; nil: it waits for one
-	sent    bool   // to the session of cookie
+	sent    bool   // it has been sent to the session that cookie names
 	cookie  uint64 // of the server's session
 	attempt uint16
-	pending int // frames of this call that a link has
+	pending int // frames of this call that a link has yet to write
 
 	reading    bool // a reader writes a reply into dst
 	replied    bool
@@ -61,7 +60,7 @@ func newCall(c *Conn, ch uint16) *call {
 	return k
 }
 
-// begin lays out the request. Only the caller uses the channel.
+// begin resets k and encodes a new request. The caller has exclusive use of the channel.
 func (k *call) begin(ctx context.Context, op wire.Op, hdr, src, dst, into []byte) {
 	rh := wire.ReqHeader{Op: op, HeaderLen: uint32(len(hdr)), SrcLen: uint32(len(src)), DstLen: uint32(len(dst)), Trace: transport.TraceID(ctx)}
 	const fixed = wire.HeaderSize + wire.ReqHeaderSize
@@ -88,8 +87,8 @@ func (k *call) begin(ctx context.Context, op wire.Op, hdr, src, dst, into []byte
 	}
 }
 
-// waitsForLink reports whether the call is to be put on a link. It is not while a broken
-// link may still have its frame. k.mu is held.
+// waitsForLink reports whether the call needs a link and is ready for one. It is not ready while a broken link still
+// holds its frame. k.mu is held.
 func (k *call) waitsForLink() bool {
 	return k.active && k.link == nil && k.pending == 0 && !k.replied && !k.cancelling && k.err == nil
 }
@@ -128,8 +127,8 @@ func (k *call) chooseLink() (l *link) {
 	return nil
 }
 
-// bind makes l carry the call, and adds to the request how l's peer reaches the lent
-// memory. k.mu is held.
+// bind assigns the call to l, and adds the addresses of the lent memory to the request if the peer can use them. k.mu
+// is held.
 func (k *call) bind(l *link) error {
 	k.reqFrame.payload, k.reqFrame.tail = k.src[:k.inline], nil
 	lentLen := 0
@@ -148,7 +147,7 @@ func (k *call) bind(l *link) error {
 			lent.Src, lent.Dst = address(k.src), address(k.mark[:])
 		}
 		lentLen = wire.LentSize
-		k.reqFrame.payload = k.reqFrame.small[:lentLen] // in the place of an inline payload
+		k.reqFrame.payload = k.reqFrame.small[:lentLen] // sent instead of an inline payload
 		lent.Put(k.reqFrame.payload)
 	}
 	binary.LittleEndian.PutUint32(k.reqFrame.msg[wire.HeaderSize+28:], uint32(lentLen))

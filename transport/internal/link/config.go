@@ -15,7 +15,7 @@ import (
 	"rfs/transport/wire"
 )
 
-// Config is how a Transport is made. Only Key (or TLS) and Cluster are needed.
+// Config configures a Transport. Only Key (or TLS) and Cluster are required.
 type Config struct {
 	// Key is the cluster key: at least 16 random bytes, the same on all nodes and clients.
 	Key []byte
@@ -32,7 +32,7 @@ type Config struct {
 	OnFailedSetUp func()
 	// Name tells the peer who this process is (Peer.Node); at most 255 bytes.
 	Name string
-	// HostID is this host's, to compare with Addr.HostID. Default: host.ID().
+	// HostID identifies this host. A peer with the same Addr.HostID is dialled by its Unix socket. Default: host.ID().
 	HostID string
 
 	// Session and MapEpoch provide two fields of every frame sent. OnMapEpoch is
@@ -44,10 +44,9 @@ type Config struct {
 	// Dial opens a stream. Simulated networks set it. Default: net.Dialer.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 
-	// Fabric, if set, gives links over TCP a queue pair where both ends can have one.
-	// Other links use the stream, and get a queue pair as soon as one is possible.
-	// FabricOnly allows no link without one. A Fabric is not used under TLS, because
-	// the device does not encrypt.
+	// Fabric, if set, adds an RDMA queue pair to each TCP link whose ends both support that. Other links use the TCP
+	// stream, and are upgraded when RDMA becomes possible. FabricOnly forbids links without a queue pair. A Fabric is
+	// not used with TLS, because the device does not encrypt.
 	Fabric     Fabric
 	FabricOnly bool
 

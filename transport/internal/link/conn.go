@@ -28,7 +28,7 @@ type Conn struct {
 
 	localOnce sync.Once             // to log once that the Unix socket did not work
 	noQPair   atomic.Pointer[error] // why the newest link has no queue pair; nil if it has one
-	hungUp    atomic.Uint32         // bit i: the peer hung up when the newest link of stream i waited for the PONG of full size
+	hungUp    atomic.Uint32         // bit i: the peer hung up during the last MTU probe of stream i
 	onlyRail  atomic.Pointer[int]   // see UseRail
 
 	mu     sync.Mutex
@@ -276,7 +276,7 @@ func (c *Conn) receive(l *link, h *wire.FrameHeader) error {
 	return fmt.Errorf("%w: %v from a server", wire.ErrFrame, h.Type)
 }
 
-// find returns the call on the channel of the id, which may have another id by now.
+// find returns the call on the channel that id names. The call may have moved on to a newer request.
 func (c *Conn) find(id wire.RequestID) *call {
 	if id.Channel() >= maxMessages {
 		return nil

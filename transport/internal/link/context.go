@@ -9,8 +9,8 @@ import (
 	"rfs/transport"
 )
 
-// handlerCtx is the context of a handler. The next request uses it again. Its Done channel
-// is made on first use, and again only after it was closed.
+// handlerCtx is the context of a handler, and is reused for the next request. Its Done channel is created on first
+// use, and replaced only after it was closed.
 type handlerCtx struct {
 	parts trace.Timer
 
@@ -21,7 +21,7 @@ type handlerCtx struct {
 	err      error
 	ended    bool // the handler has returned
 	after    map[*func()]struct{}
-	running  sync.WaitGroup // functions of after, which look at err: the context is not used again before they have
+	running  sync.WaitGroup // running AfterFunc callbacks; they read err, so reuse waits for them
 }
 
 func (c *handlerCtx) begin(timeoutMS uint32, name trace.Name, slow *trace.Requests) {
@@ -120,7 +120,7 @@ func (c *handlerCtx) Value(key any) any {
 	return nil
 }
 
-// AfterFunc saves each context derived from c a goroutine. See context.AfterFunc.
+// AfterFunc lets package context derive contexts from c without starting a goroutine for each. See context.AfterFunc.
 func (c *handlerCtx) AfterFunc(f func()) (stop func() bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -29,9 +29,8 @@ import (
 // else. The receiver reads the mark after the payload. So the right mark proves that this
 // was the right process, and that the payload was still there.
 //
-// If the mark is wrong, the payload goes through the socket. So does all payload between
-// processes of different users (process.go), and all on a link once the kernel has refused
-// a copy.
+// The payload goes through the socket instead if the mark is wrong, if the processes belong to different users
+// (process.go), or if the kernel has once refused a copy on this link.
 
 // A mark is a connection's nonce and a request's id.
 type mark [24]byte
@@ -54,8 +53,8 @@ type copier struct {
 	mark   mark
 }
 
-// copy fills dst from address src of l's peer, and reports whether the right mark was at
-// address markAt after that.
+// copy fills dst from address src in the peer's memory, and then reads the mark at address markAt. It reports whether
+// the copy worked and the mark equals want.
 func (c *copier) copy(l *link, src, markAt uint64, want mark, dst []byte) bool {
 	peer := l.process.Load()
 	if peer == nil || markAt == 0 {
@@ -122,8 +121,8 @@ func (k *call) copyPayload(l *link, h *wire.FrameHeader, crc uint32, dst []byte)
 	return nil
 }
 
-// copied handles a TAKEN: the client has copied the payload of the reply, or it could not,
-// and the reply is sent with its payload.
+// copied handles a TAKEN frame. If the client could not copy the reply's payload, the reply is sent again with the
+// payload included.
 func (r *request) copied(id wire.RequestID, l *link, st wire.Status) {
 	r.mu.Lock()
 	if r.id != id || r.replyLink != l || !r.copying {

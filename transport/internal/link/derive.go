@@ -10,10 +10,12 @@ import (
 	"rfs"
 )
 
-// Derive returns a transport like t, whose links are only with those that other holders of a cluster key derive for the same label. Schedulers' keys do not count.
+// Derive returns a transport like t, with keys derived from t's cluster keys and the label. It connects only to
+// transports derived with the same label. Schedulers' keys are left out.
 //
-// Its keys prove nothing to a server. So it may dial an address that a user has named, who could pass the set-up on to anybody and then take the stream
-// over. Since the label says who is meant, a certificate need not name the host. It has one link for each rail, and does not follow later changes of t's keys.
+// Servers do not accept derived keys. So it is safe to dial an address supplied by a user, who could otherwise relay
+// the handshake to a server and take over the stream. The label identifies the peer, so certificates need not name the
+// host. The transport has one link per rail, and does not follow later changes of t's keys.
 func (t *Transport) Derive(label string) (*Transport, error) {
 	return t.DeriveOver(label, t.cfg.Fabric)
 }
@@ -41,7 +43,8 @@ func (t *Transport) DeriveOver(label string, fabric Fabric) (*Transport, error) 
 	return New(cfg)
 }
 
-// anyHost returns a configuration that accepts each certificate of the authorities, whatever it names and is for.
+// anyHost returns a copy of conf that accepts any certificate signed by its authorities, regardless of host name and
+// key usage.
 func anyHost(conf *tls.Config) *tls.Config {
 	conf = conf.Clone()
 	conf.InsecureSkipVerify = true // VerifyConnection checks the chain

@@ -47,10 +47,9 @@ func (c *Conn) maintain(stream int, l *link) {
 	}
 }
 
-// upgrade waits until l breaks, and returns nil. If l has no queue pair but could have
-// one, upgrade tries to set up another link with one: whenever Fabric.Added fires, and
-// from time to time. When that works, l ends, its calls go on over the new link, and
-// upgrade returns that.
+// upgrade tries to replace a plain TCP link by one with a queue pair, periodically and whenever Fabric.Added fires. On
+// success it moves the calls over, closes l and returns the new link. It returns nil when l breaks. If l cannot be
+// upgraded, it only waits for that.
 func (c *Conn) upgrade(l *link) *link {
 	if l.qp != nil || l.unix || c.t.qpMode(c.addr.Network) == qpNever {
 		<-l.gone
@@ -110,9 +109,9 @@ func (c *Conn) connectTo(ctx context.Context, network, address string, stream in
 	return l, err
 }
 
-// dial opens a stream, sets up its link and starts it. A link with a queue pair is
-// ready once that has carried the server's CREDIT, and then a PING and its PONG of full size: a network may
-// lose long packets only. It fails with errAgain if another queue pair or key may work.
+// dial opens a stream, and sets up and starts its link. A queue pair must first carry the server's CREDIT, and then a
+// full-size PING and PONG, because a network with a wrong MTU loses only long packets. The error wraps errAgain if
+// another queue pair or key may work.
 func (c *Conn) dial(ctx context.Context, network, address string, stream int, mode qpMode) (*link, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.t.cfg.Handshake)
 	defer cancel()
@@ -173,8 +172,9 @@ func (c *Conn) dial(ctx context.Context, network, address string, stream int, mo
 	return nil, c.setNoQPair(err)
 }
 
-// firstHangup reports whether the peer hung up while it was to answer the PING of full size, and had not done so the time before.
-// Once, it is a peer that ended. Twice in a row, its answer gets lost and its queue pair fails.
+// firstHangup reports whether the peer hung up during the MTU probe, and did not do so the time before. One hangup
+// probably means that the peer exited. Two in a row mean that its full-size PONG gets lost, which fails its queue
+// pair.
 func (c *Conn) firstHangup(l *link) bool {
 	bit := uint32(1) << l.stream
 	return l.closedByPeer() && c.hungUp.Or(bit)&bit == 0

@@ -24,14 +24,14 @@
 //	slow calls      trace.go: the client's part of `rfs trace`; a handler's context has the server's
 //	one link        link.go frame.go reader.go writer.go: frames in and out, keepalive
 //	authentication  handshake.go keys.go tls.go; gate.go bounds the peers without it
-//	past the stream fabric.go qpair.go (RDMA), copy.go process.go (memory of a process on this host)
+//	direct memory   fabric.go qpair.go (RDMA), copy.go process.go (memory of a process on this host)
 //
 // These rules keep both ends live:
 //
 //   - A reader never writes. It queues frames, and the writer goroutine, or a
 //     caller that is writing, sends them. So both ends always drain their sockets.
 //   - A caller writes its own request if nobody else is writing and the socket
-//     has room. It never blocks there, so a stopped peer cannot delay it beyond its
+//     is not full. It never blocks there, so a stopped peer cannot delay it beyond its
 //     deadline.
 //   - Payload is read from the socket straight into its Buf, and written from it.
 //

@@ -38,9 +38,10 @@ type Fabric interface {
 	Added() <-chan struct{}
 }
 
-// A QPair is one end of a queue pair. Its methods may be called from any goroutine. If it has a method Narrow() error, that is
-// called on the client's end after short messages passed and long ones did not. The next queue pairs to that peer then
-// use shorter packets for a while, or the error says why not.
+// A QPair is one end of a queue pair. Its methods may be called from any goroutine.
+//
+// It may also have a method Narrow() error, which the client calls if short messages get through but long ones do not.
+// Narrow makes later queue pairs to that peer use a smaller MTU for a while.
 type QPair interface {
 	// Offer describes this end, for the peer's Connect.
 	Offer() []byte
@@ -65,8 +66,8 @@ type QPair interface {
 	Close() error
 }
 
-// Work is one task of a queue pair: either it reads payload from the peer's memory, or it
-// sends a message, after it has written payload, if any, to the peer's memory.
+// Work is one task for a queue pair. Without a Message it reads Payload from the peer's memory. With a Message it
+// first writes Payload, if any, to the peer's memory, and then sends the message.
 type Work struct {
 	Next    *Work     // for the queue pair's use
 	Message [3][]byte // its pieces have at most transport.MaxMessage bytes together; no pieces: a READ
@@ -75,6 +76,6 @@ type Work struct {
 	Owner   WorkOwner
 }
 
-// A WorkOwner hears once of each Work that Post accepted, when the memory belongs to the
-// owner again. Work with an error may have been done all the same.
+// A WorkOwner is notified exactly once for each Work that Post accepted, and may then reuse its memory. Work that
+// reports an error may still have been carried out.
 type WorkOwner interface{ Done(w *Work, err error) }

@@ -9,7 +9,7 @@ import (
 type frame struct {
 	next    *frame
 	hdr     wire.FrameHeader
-	msg     []byte // room for the header, then the body up to the payload
+	msg     []byte // space for the header, then the body up to the payload
 	payload []byte // lent by the owner
 	tail    []byte // the end of the body: the lent memory, in a REQ on a queue pair
 	owner   frameOwner
@@ -22,8 +22,8 @@ type frame struct {
 	remote wire.Remote
 }
 
-// A frameOwner hears once of each frame that a link accepted. With an error the
-// frame, or a part of it, may still have reached the peer.
+// A frameOwner is notified exactly once for each frame that a link accepted. After an error, all or part of the frame
+// may still have reached the peer.
 type frameOwner interface {
 	written(f *frame, err error)
 }
@@ -39,8 +39,8 @@ func (f *frame) stamp(payload, tail []byte) {
 	f.hdr.Put(f.msg)
 }
 
-// notifyOwner tells f's owner that f is written, or why not, and returns the frame after f.
-// A control frame has no owner and is kept for the next one.
+// notifyOwner tells f's owner the outcome of the write, and returns the next frame in the list. A control frame has no
+// owner, and is recycled.
 func (l *link) notifyOwner(f *frame, err error) *frame {
 	next := f.next
 	f.next = nil

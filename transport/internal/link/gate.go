@@ -26,7 +26,7 @@ type newcomer struct {
 	source string
 }
 
-// enter lets a peer in, and returns nil when there is no room for its source.
+// enter admits a peer. It returns nil if the gate is full and no other peer can be displaced.
 func (g *gate) enter(nc net.Conn) *newcomer {
 	n := &newcomer{nc, source(nc)}
 	g.mu.Lock()
@@ -38,8 +38,8 @@ func (g *gate) enter(nc net.Conn) *newcomer {
 	return n
 }
 
-// displace cuts off the oldest peer of the source that has the most, if that source then
-// still has at least as many as the newcomer's source. It reports whether it did. g.mu is held.
+// displace disconnects the oldest peer of the source with the most connections, and reports whether it did. It does
+// nothing if that would leave this source with fewer connections than the newcomer's. g.mu is held.
 func (g *gate) displace(by string) bool {
 	have, most := map[string]int{}, 0
 	for _, n := range g.in {

@@ -60,8 +60,8 @@ func (r keyring) outdated(k ownKey) bool {
 	return i >= 0 && r[i].id != k.id
 }
 
-// common returns the first key of the client that the server has too. Clients of the first
-// release list no keys. They have one, which is the oldest member key of the server.
+// common returns the first of the client's keys that the server also has. Clients of release 0.1 list no keys, and are
+// assumed to have the server's oldest member key.
 func (r keyring) common(h *wire.Hello) (ownKey, bool) {
 	if len(r) == 0 {
 		return ownKey{}, true

@@ -29,7 +29,7 @@ type link struct {
 	stream int        // number of the link within its Conn
 	key    wire.KeyID // the cluster key of both ends
 
-	// Of the client's end.
+	// These fields are used only at the client's end.
 	cookie    uint64          // names the session that the server had for this link
 	confirmed chan struct{}   // closed when the queue pair has carried CREDIT, and then packets of full size both ways
 	probing   bool            // CREDIT came, and a PONG has to come
@@ -39,7 +39,7 @@ type link struct {
 
 	process atomic.Pointer[process] // the peer on this host whose memory may be read; or nil
 
-	// Of the reader.
+	// These fields belong to the reader goroutine.
 	rd     reader
 	hdr    wire.FrameHeader // of the frame being received
 	copier copier
@@ -49,7 +49,7 @@ type link struct {
 	gone       chan struct{} // closed when nothing of the link runs any more
 	wakeWriter chan struct{} // a token gives the writer goroutine the batch
 
-	// Of the keepalive.
+	// These fields belong to the keepalive timer.
 	timer       *time.Timer
 	lastReads   uint64 // reader.reads at the last tick
 	silentTicks int    // ticks without a read
@@ -87,8 +87,8 @@ const (
 	batchIOVs  = 64
 	batchBytes = 1 << 20
 	readBuffer = 16 << 10
-	// unixBuffer has room for a whole shard, so that the socket wakes its writer less often:
-	// a fifth less CPU than with the system's default of 208 KiB.
+	// unixBuffer holds a whole shard, so that the socket wakes its writer less often. That takes a fifth less CPU than
+	// the system's default of 208 KiB.
 	unixBuffer = 1 << 20
 )
 
@@ -282,7 +282,7 @@ func (l *link) tick() {
 	}
 	dead := l.t.cfg.Dead
 	if l.qp != nil {
-		dead *= 6 // a PONG waits behind payload; and if the host is gone, the device reports the unanswered PING
+		dead *= 6 // a PONG can queue behind payload, and the device itself detects a dead host
 	}
 	if time.Duration(l.silentTicks)*l.t.cfg.Keepalive >= dead {
 		l.fail(fmt.Errorf("%w for %v", errDead, dead))

@@ -14,13 +14,11 @@ import (
 
 // A process is the peer on a Unix socket, whose memory this process may read.
 //
-// The system may give the peer's number to another process by the time of a read. So a
-// descriptor stands for the peer, and a read counts only if the peer has not been reaped
-// by then: until that, its number stays its own.
+// The peer's pid could be reused by the time of a read. So the process is also held by a pidfd, and a read counts only
+// if the pidfd shows afterwards that the peer still exists.
 //
-// Both processes must belong to the same user. A process of another user could connect and
-// then execute a program with more rights, which keeps the number, and so make this
-// process read that program's memory.
+// Both processes must belong to the same user. Otherwise a peer could connect, exec a more privileged program under
+// the same pid, and so make this process read that program's memory.
 type process struct {
 	pid, pin int
 }

@@ -20,7 +20,7 @@ type pull struct {
 	dst   []byte
 	state pullState
 	link  *link
-	wake  chan struct{} // of Pull
+	wake  chan struct{} // wakes Pull
 
 	request *request
 	work    Work // on a queue pair: the READ
@@ -121,8 +121,8 @@ func (r *request) endPull(p *pull) {
 	p.next, r.sparePulls = r.sparePulls, p
 }
 
-// nextStep reports whether the pull is done. If it returns a link, the caller must get the
-// payload over that. With stopping it starts nothing new.
+// nextStep reports whether the pull is done. If it returns a link, the caller must fetch the payload over it. If
+// stopping is set, it returns no link.
 func (r *request) nextStep(p *pull, stopping bool) (done bool, over *link) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -176,8 +176,8 @@ func (r *request) reachable(b []byte) error {
 	return nil
 }
 
-// deviceDone counts down the device's work on the client's memory. After the last it returns
-// the link on which the client waits for a CANCEL_ACK, if any. r.mu is held.
+// deviceDone records the end of one RDMA operation on the client's memory. After the last one it returns the link on
+// which a CANCEL_ACK is due, if any. r.mu is held.
 func (r *request) deviceDone() (ack *link) {
 	r.deviceOps--
 	if r.deviceOps == 0 {

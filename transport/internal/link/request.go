@@ -17,19 +17,17 @@ import (
 //
 //	begin -> run: handler { Pull..., Reply } -> replied
 //
-// A request that the client sends again over another link (resent) goes on there if it is
-// under way. If it was replied to, the reply is sent again; but if the reply had payload,
-// which is gone by then, the request is executed again.
+// The client may resend a request over another link. If the handler is still running, it continues on that link. If it
+// has replied, the reply is sent again. A reply's payload is not kept, however, so such a request is executed again.
 //
-// The session uses a request again when its channel, its handler and its link have all
-// dropped their references.
+// The session recycles a request once its channel, its handler and its link have all dropped their references.
 type request struct {
 	s    *session
 	next *request // in session.spareRequests
 	refs atomic.Int32
 
 	ctx  handlerCtx
-	wake chan struct{} // of Reply
+	wake chan struct{} // wakes Reply
 
 	// These do not change between begin and the last unref.
 	server *server
@@ -125,7 +123,7 @@ func (r *request) supersede() bool {
 	r.mu.Lock()
 	replied := r.replied
 	if replied {
-		r.arrived = true // the client has it before the link reports the reply as sent
+		r.arrived = true // the next request proves it, even if the link has not reported the send yet
 	} else {
 		r.isCancelled = true // the client ended the call without a reply
 	}

@@ -20,7 +20,7 @@ import (
 type server struct {
 	t    *Transport
 	h    transport.Handler
-	slow *trace.Requests // nil: the handler keeps none
+	slow *trace.Requests // log of slow requests; nil if the handler has none
 	ctx  context.Context // ends when Serve must return
 	stop context.CancelFunc
 
@@ -28,7 +28,7 @@ type server struct {
 
 	mu      sync.Mutex
 	closing bool
-	links   map[*link]int // each with its number: close ends them in that order, so that simulated runs repeat
+	links   map[*link]int // with their order of arrival, in which close ends them to keep simulations repeatable
 	came    int           // links so far
 	running int           // handlers
 	drained chan struct{} // closed when closing is set and no handler runs

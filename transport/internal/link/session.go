@@ -212,7 +212,7 @@ func (s *session) receive(l *link, h *wire.FrameHeader) error {
 	return fmt.Errorf("%w: %v from a client", wire.ErrFrame, h.Type)
 }
 
-// find returns the newest request on the channel of the id, which may have another id.
+// find returns the newest request on the channel that id names. Its id may be a different one.
 func (s *session) find(id wire.RequestID) *request {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -251,9 +251,8 @@ func (s *session) onReq(l *link, h *wire.FrameHeader) error {
 	return nil
 }
 
-// register returns a request that is new, or that must be executed again. It returns nil
-// for a request that the session knows already, whose reply goes to l, now or later; and
-// for a late copy of an earlier request.
+// register returns the request if its handler must run, because it is new or has to be executed again. It returns nil
+// for a duplicate, whose reply is redirected to l, and for a late copy of an older request.
 func (s *session) register(l *link, h *wire.FrameHeader, rh *wire.ReqHeader, rest []byte, lent wire.Lent) *request {
 	ch, seq := int(h.ID.Channel()), h.ID.Sequence()
 	var known *request

@@ -30,7 +30,7 @@ type counters struct {
 	noQPair atomic.Pointer[error] // the latest of all connections
 }
 
-// Why returns why a link that this side dialed last got no queue pair, or "" if all that wanted one got one.
+// Why returns the most recent reason why a dialled link got no queue pair, or "" if that never happened.
 func (t *Transport) Why() string {
 	if why := t.stats.noQPair.Load(); why != nil {
 		return (*why).Error()

@@ -20,10 +20,9 @@ type security struct {
 	optional bool        // peers without TLS are accepted too
 }
 
-// SetTLS replaces the TLS configuration of streams that are opened from now on. With
-// optional, peers without TLS are accepted, and dialled, without it, so that a running
-// cluster can change over. Once optional is false again, a server closes links without TLS
-// within Config.Keepalive.
+// SetTLS sets the TLS configuration for new streams. If optional is set, connections to and from peers without TLS are
+// still allowed, so that a running cluster can change over. Once optional is false again, a server closes its plain
+// links within Config.Keepalive.
 func (t *Transport) SetTLS(c *tls.Config, optional bool) error {
 	have := t.security.Load()
 	if (c == nil) != (have.conf == nil) && !have.optional && !optional {

@@ -8,7 +8,7 @@ import (
 	"rfs/transport/wire"
 )
 
-// A stopwatch tells the work of a context about a call that is slow. It does nothing for a context without one.
+// A stopwatch records a slow call in the trace.Work of its context. It does nothing if the context has none.
 type stopwatch struct {
 	work  *trace.Work
 	addr  string

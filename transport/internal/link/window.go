@@ -55,8 +55,8 @@ func (w *window) acquire(ctx context.Context, cost uint64, closed <-chan struct{
 	return x.channel, true, true
 }
 
-// fits reports whether the grant has room for one more request of cost bytes. A request
-// that is larger than the whole grant fits when nothing else is under way.
+// fits reports whether the credits allow one more request of cost bytes. A request that is larger than the whole grant
+// fits when no other payload is in flight.
 func (w *window) fits(cost uint64) bool {
 	return w.messages < w.grant.Messages && (w.bytes == 0 || w.bytes+cost <= w.grant.Bytes)
 }
@@ -96,7 +96,7 @@ func (w *window) update(g wire.Grant) {
 	w.wakeWaiters()
 }
 
-// wakeWaiters serves waiters as far as the grant has room. w.mu is held.
+// wakeWaiters serves waiters in order, as far as the credits allow. w.mu is held.
 func (w *window) wakeWaiters() {
 	served := 0
 	for ; served < len(w.waiting) && w.fits(w.waiting[served].bytes); served++ {

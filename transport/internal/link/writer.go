@@ -10,8 +10,8 @@ import (
 type sendMode int
 
 const (
-	queueOnly  sendMode = iota // nothing: the writer goroutine does (for readers)
-	tryWrite                   // as much as the socket has room for now
+	queueOnly  sendMode = iota // nothing; used by readers, which must never write
+	tryWrite                   // as much as the socket takes without blocking
 	blockWrite                 // all, up to its own frame
 )
 
@@ -49,9 +49,8 @@ func (l *link) send(f *frame, mode sendMode) bool {
 	return true
 }
 
-// flush writes the queue. The caller has set writing. flush clears it when the queue
-// is empty, or leaves the rest to the writer goroutine: once the caller's own frame is
-// out, or if it must not block and the socket is full.
+// flush writes queued frames. The caller must have set l.writing, which flush clears when the queue is empty. It hands
+// the rest to the writer goroutine once the frame own is written, or when the socket is full and block is false.
 func (l *link) flush(own *frame, block bool) {
 	ownOut := false
 	for {
@@ -77,9 +76,8 @@ func (l *link) flush(own *frame, block bool) {
 	}
 }
 
-// nextBatch moves frames from the queue to the batch. It reports false if the caller
-// has no more to write: the queue is empty, the link is dead, or, with handOn, the
-// writer goroutine has the rest.
+// nextBatch moves frames from the queue to the batch. It returns false if the queue is empty or the link is dead. If
+// handOn is set, it passes the queue to the writer goroutine instead, and also returns false.
 func (l *link) nextBatch(handOn bool) bool {
 	l.mu.Lock()
 	if l.head == nil || l.err != nil {
@@ -150,8 +148,8 @@ func (l *link) writeBatch(block bool) bool {
 	return l.werr != nil || l.next == len(l.iovs)
 }
 
-// writev writes as much as the socket has room for. Where it may block it then returns
-// false, and the runtime calls it again when there is more room.
+// writev writes until the socket is full. In blocking mode it then returns false, so that the runtime calls it again
+// when the socket is writable.
 func (l *link) writev(fd uintptr) bool {
 	for l.next < len(l.iovs) {
 		n, _, errno := unix.Syscall(unix.SYS_WRITEV, fd, uintptr(unsafe.Pointer(&l.iovs[l.next])), uintptr(len(l.iovs)-l.next))
