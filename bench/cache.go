@@ -1,21 +1,17 @@
 package bench
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"os"
-	"path/filepath"
 	"slices"
 	"time"
 
 	"rfs"
 	"rfs/bench/internal/harness"
-	"rfs/internal/cli"
 	"rfs/internal/diskcache"
-	"rfs/node"
 )
 
 // CacheOptions say how much Measure measures of a mount's cache on the node's disk.
@@ -39,37 +35,36 @@ var cacheJobs = []cacheJob{
 	{"small files at random x4, from the disk", true, true}, {"small files at random x4, from the page cache", true, false},
 }
 
-// usualCache is the cache_size of a node with an NVMe disk. A cache takes only what it has read, but a small one keeps that in small files, in which the kernel hardly reads ahead.
+// usualCache is the cache_size of a node with an NVMe disk. A cache occupies only what was read, so the size costs
+// nothing. A small cache would use small files, in which the kernel hardly reads ahead.
 const usualCache = 500 << 30
 
 const nullWay, cacheWay = "null FUSE", "rfs"
 
-// Measure runs later epochs by turns through null FUSE, which has the bytes in one file on the local disk, and through a mount with a cache there. Each has a new mount.
+// Measure compares repeated reads through a mount with a cache on the local disk, and through null FUSE with its bytes
+// in one file on that disk. Each epoch runs on a new mount.
 func (o CacheOptions) Measure(ctx context.Context) (out []Measurement, err error) {
 	if o.Rounds < 1 || o.MiB < 1 || o.Files < 4 {
 		return nil, fmt.Errorf("%d rounds of %d MiB and %d files: want at least 1, 1 and 4: %w", o.Rounds, o.MiB, o.Files, rfs.ErrInvalid)
 	}
-	local, err := os.MkdirTemp(o.Dir, "rfs-bench-")
+	work, err := harness.NewWorkdir(o.Dir)
 	if err != nil {
 		return nil, err
 	}
-	defer func() { err = errors.Join(err, os.RemoveAll(local)) }()
-	if local, err = filepath.Abs(local); err != nil {
-		return nil, err
-	}
+	defer func() { err = errors.Join(err, work.Close()) }()
 	onDisk := harness.Starter{Start: func(ctx context.Context, dir string) (harness.System, error) {
-		return newNullOn(ctx, dir, local+"/null")
+		return newNullOn(ctx, dir, work.Path("null"))
 	}}
 	cached := harness.Starter{Start: func(ctx context.Context, dir string) (harness.System, error) {
-		c, err := harness.NewCluster(ctx, dir, node.DevOptions{})
+		c, err := harness.StartCluster(ctx, dir, harness.ClusterOptions{})
 		if err == nil {
-			c.CacheDir, c.CacheSize = local, max(usualCache, 2*(int64(o.MiB+8)<<20+int64(o.Files)*diskcache.LeastCost))
+			c.CacheDir, c.CacheSize = work.Dir, max(usualCache, 2*(int64(o.MiB+8)<<20+int64(o.Files)*diskcache.LeastCost))
 		}
 		return c, err
 	}}
 	err = onDisk.Use(ctx, "/dev/shm", func(floor harness.System, _ string) error {
 		return cached.Use(ctx, "/dev/shm", func(ours harness.System, _ string) (err error) {
-			out, err = o.byTurns(ctx, local, map[string]harness.System{nullWay: floor, cacheWay: ours})
+			out, err = o.byTurns(ctx, work.Dir, map[string]harness.System{nullWay: floor, cacheWay: ours})
 			return err
 		})
 	})
@@ -84,27 +79,25 @@ func (o CacheOptions) byTurns(ctx context.Context, local string, systems map[str
 			}
 		}
 	}
-	for round := range o.Rounds {
-		for _, j := range cacheJobs {
-			for _, way := range []string{nullWay, cacheWay} {
-				step, ready := "stream read", loadPages
-				if j.small {
-					step = "small random"
-				}
-				if j.cold {
-					ready = harness.DropPages
-				}
-				if err := harness.EachFileIn(local, ready); err != nil {
-					return out, err
-				}
-				m, err := o.epoch(ctx, systems[way], step)
-				if err != nil {
-					return out, err
-				}
-				m.Round, m.System, m.Job = round+1, way, j.name
-				fmt.Fprintf(o.Progress, "%-10s %-46s %s%s\n", way, j.name, m.text(), m.counts())
-				out = append(out, m)
+	for round, j := range harness.Rounds(o.Rounds, cacheJobs) {
+		for _, way := range []string{nullWay, cacheWay} {
+			step, ready := "stream read", loadPages
+			if j.small {
+				step = "small random"
 			}
+			if j.cold {
+				ready = harness.DropPages
+			}
+			if err := harness.EachFileIn(local, ready); err != nil {
+				return out, err
+			}
+			m, err := o.epoch(ctx, systems[way], step)
+			if err != nil {
+				return out, err
+			}
+			m.Round, m.System, m.Job = round, way, j.name
+			fmt.Fprintf(o.Progress, "%-10s %-46s %s%s\n", way, j.name, m.text(), m.counts())
+			out = append(out, m)
 		}
 	}
 	return out, nil
@@ -141,18 +134,16 @@ func loadPages(f *os.File) error {
 
 // CacheTable prints for each job the round with the median ratio of the rates, and the READs of all rounds.
 func CacheTable(w io.Writer, list []Measurement) {
-	t := cli.Table(w, "job", nullWay, cacheWay, "rfs / null", "READs")
+	t := harness.NewTable(w, "job", nullWay, cacheWay, "rfs / null", "READs")
 	ratio := func(pair []Measurement) float64 { return pair[0].Time.Seconds() / pair[1].Time.Seconds() }
 	for _, j := range cacheJobs {
-		own := slices.DeleteFunc(slices.Clone(list), func(m Measurement) bool { return m.Job != j.name })
-		pairs := slices.SortedFunc(slices.Chunk(own, 2), func(a, b []Measurement) int { return cmp.Compare(ratio(a), ratio(b)) })
+		rounds := slices.DeleteFunc(slices.Clone(list), func(m Measurement) bool { return m.Job != j.name })
 		var reads int64
-		for _, m := range own {
+		for _, m := range rounds {
 			reads += m.Reads
 		}
-		median := pairs[len(pairs)/2]
-		t.AppendRow([]any{j.name, median[0].text(), median[1].text(), fmt.Sprintf("%.2f", ratio(median)), reads})
+		median := harness.Median(slices.Collect(slices.Chunk(rounds, 2)), ratio)
+		t.Add(j.name, median[0].text(), median[1].text(), fmt.Sprintf("%.2f", ratio(median)), reads)
 	}
-	t.Render()
-	fmt.Fprintln(w, "Beside each rate: CPU time of the file system's process. Null FUSE reads one file on the same disk, and checks nothing.")
+	t.Print("Beside each rate: CPU time of the file system's process. Null FUSE reads one file on the same disk, and checks nothing.")
 }

@@ -35,8 +35,8 @@ func (o MountOptions) cliffJobs() []job {
 }
 
 // apart runs a step in a directory of the process's own.
-func apart(start func(place) (task, error)) func(place) (task, error) {
-	return func(p place) (task, error) {
+func apart(start func(rank) (task, error)) func(rank) (task, error) {
+	return func(p rank) (task, error) {
 		p.dir = p.named("rank", 0)
 		if err := os.MkdirAll(p.dir, 0o755); err != nil {
 			return task{}, err
@@ -46,8 +46,8 @@ func apart(start func(place) (task, error)) func(place) (task, error) {
 }
 
 // writeResults writes small files, new or over the old ones. With a suffix it writes under another name, and renames.
-func writeResults(suffix string) func(place) (task, error) {
-	return func(p place) (task, error) {
+func writeResults(suffix string) func(rank) (task, error) {
+	return func(p rank) (task, error) {
 		b := make([]byte, 64e3)
 		return task{do: func(i int) error {
 			name := p.named("result", i)
@@ -60,11 +60,11 @@ func writeResults(suffix string) func(place) (task, error) {
 	}
 }
 
-func makeHard(p place) (task, error) {
+func makeHard(p rank) (task, error) {
 	b := make([]byte, hardSize)
 	return task{do: func(i int) error { return os.WriteFile(p.named("hard", i), b, 0o644) }}, nil
 }
 
-func removeHard(p place) (task, error) {
+func removeHard(p rank) (task, error) {
 	return task{do: func(i int) error { return syscall.Unlink(p.named("hard", i)) }}, nil
 }

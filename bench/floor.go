@@ -51,12 +51,14 @@ func withoutZeros(b []byte) []byte {
 
 // shardOf returns the memory of a shard of a MiB.
 func shardOf(memory []byte, mib, shard int) []byte {
-	return memory[int(placeOf(mib, shard)%floorMemory):][:floorShard]
+	return memory[int(storeOffset(mib, shard)%floorMemory):][:floorShard]
 }
 
-func placeOf(mib, shard int) int64 { return (int64(mib)*(floorK+floorM) + int64(shard)) * floorShard }
+func storeOffset(mib, shard int) int64 {
+	return (int64(mib)*(floorK+floorM) + int64(shard)) * floorShard
+}
 
-func writeFloor(p place) (task, error) {
+func writeFloor(p rank) (task, error) {
 	code, err := erasure.New(floorK, floorM)
 	if err != nil {
 		return task{}, err
@@ -80,7 +82,7 @@ func writeFloor(p place) (task, error) {
 			b := shardOf(f.targets, mib, i)
 			sent := send(b, shardOf(f.client, mib, i))
 			f.checksums(b)
-			if _, err := f.store.WriteAt(b, placeOf(mib, i)); sent != nil || err != nil {
+			if _, err := f.store.WriteAt(b, storeOffset(mib, i)); sent != nil || err != nil {
 				return errors.Join(sent, err)
 			}
 		}
@@ -88,11 +90,11 @@ func writeFloor(p place) (task, error) {
 	})
 }
 
-func readFloor(p place) (task, error) {
+func readFloor(p rank) (task, error) {
 	return openFloor(p.named("floor", 0), func(f *floor, mib int) error {
 		for i := range floorK {
 			there, here := shardOf(f.targets, mib, i), shardOf(f.client, mib, i)
-			_, err := f.store.ReadAt(there, placeOf(mib, i))
+			_, err := f.store.ReadAt(there, storeOffset(mib, i))
 			f.checksums(there)
 			if err := errors.Join(err, send(here, there)); err != nil {
 				return err

@@ -8,14 +8,10 @@ import (
 	"io"
 	"log/slog"
 	"math/rand/v2"
-	"net"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -23,10 +19,8 @@ import (
 	"rfs"
 	"rfs/bench/internal/harness"
 	"rfs/client"
-	"rfs/internal/cli"
 	"rfs/internal/config"
 	"rfs/node"
-	"rfs/placement"
 	"rfs/raftmeta/attr"
 )
 
@@ -70,26 +64,25 @@ const (
 	growthWarmUp = 20
 )
 
-// A growthCluster is the cluster that Measure fills. It runs rfsd as processes: the first has the metadata, each of the others a target.
+// A growthCluster is the cluster that Measure fills, with its client. The first daemon has the metadata, and each of
+// the others has one target.
 type growthCluster struct {
-	o     GrowthOptions
-	addrs []string
-	procs []*exec.Cmd
-	names int
-	files int
+	o       GrowthOptions
+	cluster *harness.Cluster
+	names   int
+	files   int
 	harness.Client
 }
 
 // Measure grows one cluster to each size in turn.
 func (o GrowthOptions) Measure(ctx context.Context) (out []Growth, err error) {
-	o.Dir, err = os.MkdirTemp(o.Dir, "rfs-growth-")
+	work, err := harness.NewWorkdir(o.Dir)
 	if err != nil {
 		return nil, err
 	}
-	defer func() { err = errors.Join(err, os.RemoveAll(o.Dir)) }()
+	defer func() { err = errors.Join(err, work.Close()) }()
 	g := &growthCluster{o: o}
-	defer func() { err = errors.Join(err, g.disconnect(), g.stop()) }()
-	if err := g.create(ctx); err != nil {
+	if err := g.start(ctx, work); err != nil {
 		return nil, err
 	}
 	meta, storage, err := g.memory()
@@ -108,122 +101,36 @@ func (o GrowthOptions) Measure(ctx context.Context) (out []Growth, err error) {
 	return out, nil
 }
 
-// create starts the daemons, and makes the cluster and its pool.
-func (g *growthCluster) create(ctx context.Context) error {
-	if err := config.NewIdentity().Write(g.path("key")); err != nil {
-		return err
-	}
-	for i := range 1 + growthTargets {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			return err
-		}
-		g.addrs = append(g.addrs, l.Addr().String())
-		_ = l.Close()
-		if err := g.configure(i); err != nil {
-			return err
-		}
-	}
-	if err := errors.Join(g.start(), g.connect()); err != nil {
-		return err
-	}
-	// The daemons answer only after their start, and register later still.
-	err := harness.Retry(ctx, func() error { _, err := g.Conn.Meta.ClusterInit(ctx); return err })
+// start starts the cluster and connects its client.
+func (g *growthCluster) start(ctx context.Context, work *harness.Workdir) (err error) {
+	g.cluster, err = harness.StartCluster(ctx, work.Dir, harness.ClusterOptions{Daemons: &harness.Daemons{
+		Program: g.o.Daemon, Targets: append([]int{0}, slices.Repeat([]int{1}, growthTargets)...), Capacity: g.capacity(), Slots: 64,
+		Transport: "arena = '64MiB'\nwindow = '16MiB'",
+	}})
 	if err != nil {
 		return err
 	}
-	err = harness.Retry(ctx, func() error {
-		m, err := g.Conn.Meta.RefreshMap(ctx)
-		if err == nil && len(m.Targets) < growthTargets {
-			err = fmt.Errorf("%d of %d targets have registered", len(m.Targets), growthTargets)
-		}
-		return err
-	})
-	if err != nil {
-		return err
-	}
-	_, err = g.Conn.Meta.CreatePool(ctx, attr.PoolSpec{Name: "default", Scheme: placement.Scheme{K: 4, M: 2}, Slots: 64})
-	if err == nil {
-		g.FS, err = g.Conn.Files(ctx)
-	}
-	return err
+	work.OnClose(g.cluster.Close)
+	work.OnClose(g.disconnect)
+	return g.connect(ctx)
 }
 
-func (g *growthCluster) path(name string) string { return filepath.Join(g.o.Dir, name) }
-
-func (g *growthCluster) configure(i int) error {
-	dir := g.path(fmt.Sprint("d", i))
-	text := fmt.Sprintf(`[cluster]
-key_file = %q
-meta = [%q]
-[node]
-roles = [%q]
-failure_domain = "host%d"
-listen = %q
-advertise = %q
-socket = %q
-state_dir = %q
-[transport]
-arena = "64MiB"
-window = "16MiB"
-[http]
-listen = ""
-[log]
-level = "error"
-`, g.path("key"), g.addrs[0], config.RoleMeta, i, g.addrs[i], g.addrs[i], dir+".sock", dir+"/state")
-	if i == 0 {
-		text += fmt.Sprintf("[meta]\ndir = %q\n", dir+"/meta")
-	} else {
-		text = strings.Replace(text, `"`+config.RoleMeta+`"]`, `"`+config.RoleStorage+`"]`, 1) + fmt.Sprintf("[[storage.target]]\ndir = %q\ncapacity = \"%dMiB\"\n", dir+"/target", g.capacity()>>20)
-		if err := os.MkdirAll(dir+"/target", 0o755); err != nil {
-			return err
-		}
-	}
-	return os.WriteFile(dir+".toml", []byte(text), 0o600)
-}
-
-// capacity returns that of a target in bytes: 10 KiB for each file with bytes, and 1 GiB more. A target whose capacity is far above the free space
-// of its disk counts as nearly full, and clients make no packs then.
+// capacity returns the size of a target in bytes: 1 GiB, and 10 KiB for each file that is not empty. It must not be
+// far above the free space of the disk, or the target counts as nearly full and clients make no packs.
 func (g *growthCluster) capacity() int64 {
 	return 1<<30 + int64(slices.Max(append([]int{0}, g.o.Sizes...)))<<10
 }
 
-func (g *growthCluster) start() error {
-	for i := range g.addrs {
-		c := exec.Command(g.o.Daemon, "run", "--config", g.path(fmt.Sprintf("d%d.toml", i)))
-		c.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
-		c.Stderr = new(bytes.Buffer)
-		if err := c.Start(); err != nil {
-			return err
-		}
-		g.procs = append(g.procs, c)
-	}
-	return nil
-}
-
-// stop ends the daemons cleanly.
-func (g *growthCluster) stop() (failed error) {
-	for _, c := range g.procs {
-		failed = errors.Join(failed, c.Process.Signal(syscall.SIGTERM))
-	}
-	for _, c := range g.procs {
-		if err := c.Wait(); err != nil {
-			failed = errors.Join(failed, fmt.Errorf("rfsd: %w: %s", err, c.Stderr))
-		}
-	}
-	g.procs = nil
-	return failed
-}
-
 func (g *growthCluster) client(memory int64) (*node.Cluster, error) {
-	cfg := config.DefaultClient()
-	cfg.Meta, cfg.KeyFile, cfg.Transport.Arena = g.addrs[:1], g.path("key"), config.Size{Bytes: memory}
-	cfg.Transport.ArenaGrows = false
+	cfg := g.cluster.Config
+	cfg.Transport.Arena, cfg.Transport.ArenaGrows = config.Size{Bytes: memory}, false
 	return node.Connect(cfg, slog.New(slog.DiscardHandler))
 }
 
-func (g *growthCluster) connect() (err error) {
-	g.Conn, err = g.client(128 << 20)
+func (g *growthCluster) connect(ctx context.Context) (err error) {
+	if g.Conn, err = g.client(128 << 20); err == nil {
+		g.FS, err = g.Conn.Files(ctx)
+	}
 	return err
 }
 
@@ -235,8 +142,8 @@ func (g *growthCluster) disconnect() error {
 
 // memory returns the resident bytes of the metadata daemon, and of all storage daemons.
 func (g *growthCluster) memory() (meta, storage int64, err error) {
-	for i, c := range g.procs {
-		b, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", c.Process.Pid))
+	for i, pid := range g.cluster.Pids() {
+		b, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 		if err != nil {
 			return 0, 0, err
 		}
@@ -377,15 +284,14 @@ func (g *growthCluster) measureConnections(ctx context.Context, r *Growth) (fail
 
 // restart stops all daemons cleanly and starts them again. It returns the time from the start until a file is read.
 func (g *growthCluster) restart(ctx context.Context) (time.Duration, error) {
-	if err := errors.Join(g.disconnect(), g.stop()); err != nil {
+	if err := g.disconnect(); err != nil {
 		return 0, err
 	}
-	began := time.Now()
-	if err := errors.Join(g.start(), g.connect()); err != nil {
+	began, err := g.cluster.Restart()
+	if err != nil {
 		return 0, err
 	}
-	var err error
-	if g.FS, err = g.Conn.Files(ctx); err == nil {
+	if err = g.connect(ctx); err == nil {
 		err = g.get(ctx, 0)
 	}
 	return time.Since(began), err
@@ -393,12 +299,13 @@ func (g *growthCluster) restart(ctx context.Context) (time.Duration, error) {
 
 // GrowthTable prints a row for each size.
 func GrowthTable(w io.Writer, list []Growth) {
-	t := cli.Table(w, "names", "4 KiB files", "create /s", "stat /s", "put /s", "get /s", "warm stat /s", "warm get /s", "meta B/inode", "storage B/shard", "meta KiB/conn", "storage KiB/conn", "restart")
+	t := harness.NewTable(w, "empty files", "4 KiB files", "creates a second", "stats a second", "puts a second", "gets a second",
+		"stats when warm", "gets when warm", "bytes for an inode", "bytes for a shard",
+		"KiB for a client, metadata", "KiB for a client, storage", "restart time")
 	rate := func(w Work) string { return fmt.Sprintf("%.0f", float64(w.Ops)/max(w.Time.Seconds(), 1e-9)) }
 	for _, g := range list {
-		t.AppendRow([]any{g.Names, g.Files, rate(g.Create), rate(g.Stat), rate(g.Put), rate(g.Get), rate(g.WarmStat), rate(g.WarmGet),
-			g.Meta / max(g.Names+g.Files, 1), g.Storage / max(g.Shards, 1), g.MetaConn >> 10, g.StorageConn >> 10, g.Restart.Round(time.Millisecond)})
+		t.Add(g.Names, g.Files, rate(g.Create), rate(g.Stat), rate(g.Put), rate(g.Get), rate(g.WarmStat), rate(g.WarmGet),
+			g.Meta/max(g.Names+g.Files, 1), g.Storage/max(g.Shards, 1), g.MetaConn>>10, g.StorageConn>>10, g.Restart.Round(time.Millisecond))
 	}
-	t.Render()
-	fmt.Fprintln(w, "Memory is the resident memory beyond that of the empty cluster. It includes the stores' caches, which are bounded.")
+	t.Print("Memory is the resident memory beyond that of the empty cluster. It includes the stores' caches, which are bounded.")
 }

@@ -18,13 +18,12 @@ import (
 	"rfs"
 	"rfs/bench/internal/harness"
 	"rfs/internal/base/pause"
-	"rfs/internal/cli"
 	"rfs/internal/vfs"
 	"rfs/node"
 	"rfs/placement"
 )
 
-// HealOptions say what Measure loses.
+// HealOptions describe the losses that Measure stages.
 type HealOptions struct {
 	Sizes    []int // MiB that the lost target holds
 	Rate     int   // 4 KiB reads that clients make in a second meanwhile; 0: there are no clients
@@ -58,7 +57,7 @@ type Latency struct {
 // A healer is a file system that can lose a target.
 type healer interface {
 	harness.System
-	// share is the part of the files' bytes that the target has which is lost first.
+	// share returns the bytes on the next target to be lost, as a fraction of the size of all files.
 	share() float64
 	// lose takes the next target away, and its data. It returns how much that was.
 	lose(ctx context.Context) (int64, error)
@@ -66,13 +65,14 @@ type healer interface {
 	heal(ctx context.Context) error
 }
 
-// Measure loses a target of each size on each file system, first while it is idle and then while clients read. GlusterFS has ec:4+2 only.
+// Measure removes a target of each size from each file system and times the rebuild, first without clients and then
+// while clients read. GlusterFS takes part only with ec:4+2.
 func (o HealOptions) Measure(ctx context.Context) (out []Heal, err error) {
-	tmp, err := os.MkdirTemp(o.Dir, "rfs-heal-")
+	work, err := harness.NewWorkdir(o.Dir)
 	if err != nil {
 		return nil, err
 	}
-	defer func() { err = errors.Join(err, os.RemoveAll(tmp)) }()
+	defer func() { err = errors.Join(err, work.Close()) }()
 	systems := []harness.Starter{{Name: "rfs " + strings.TrimPrefix(o.Scheme.String(), "ec:"), Start: o.newCluster}}
 	if o.Simulate {
 		fmt.Fprintln(o.Progress, "GlusterFS is left out: it cannot use simulated disks")
@@ -88,7 +88,7 @@ func (o HealOptions) Measure(ctx context.Context) (out []Heal, err error) {
 			if !harness.HasWord(s.Name, o.Only) {
 				continue
 			}
-			err := s.Use(ctx, tmp, func(sys harness.System, dir string) error {
+			err := s.Use(ctx, work.Dir, func(sys harness.System, dir string) error {
 				list, err := o.measure(ctx, s.Name, sys.(healer), dir, mib)
 				out = append(out, list...)
 				return err
@@ -195,7 +195,7 @@ func (o HealOptions) newCluster(ctx context.Context, dir string) (harness.System
 		dev.Capacity = int64(slices.Max(o.Sizes)) << 20 * 4
 		dev.Disk = vfs.NewRepeats(vfs.OS, dev.Capacity*int64(o.Targets))
 	}
-	s, err := harness.NewCluster(ctx, dir, dev)
+	s, err := harness.StartCluster(ctx, dir, harness.ClusterOptions{Embedded: dev})
 	if err != nil {
 		return nil, err
 	}
@@ -318,7 +318,8 @@ func treeSize(dir string) (n int64, err error) {
 
 // HealTable prints a row for each loss.
 func HealTable(w io.Writer, list []Heal) {
-	t := cli.Table(w, "file system", "GB lost", "clients", "whole again", "MB/s", "disks alone", "reads without rebuild: p50, p99", "with it", "p99")
+	t := harness.NewTable(w, "file system", "GB lost", "clients", "rebuild time", "rebuild, MB/s", "disks alone, MB/s",
+		"reads before the rebuild: p50, p99", "during the rebuild", "rise of p99")
 	ms := func(l Latency) string {
 		return fmt.Sprintf("%.2f, %.2f ms", l.P50.Seconds()*1e3, l.P99.Seconds()*1e3)
 	}
@@ -331,7 +332,7 @@ func HealTable(w io.Writer, list []Heal) {
 			row[2], row[6], row[7] = "read", ms(h.Before), ms(h.During)
 			row[8] = fmt.Sprintf("x %.2f", float64(h.During.P99)/max(1, float64(h.Before.P99)))
 		}
-		t.AppendRow(row)
+		t.Add(row...)
 	}
-	t.Render()
+	t.Print()
 }

@@ -15,7 +15,6 @@ import (
 
 	"rfs"
 	"rfs/bench/internal/harness"
-	"rfs/internal/cli"
 )
 
 // MountOptions say how much Mount measures.
@@ -89,7 +88,7 @@ func (o MountOptions) jobs() (list []job) {
 		list = append(list, job{name: step + " x4", run: n.step(step), needs: "create"})
 	}
 	list = append(list, job{name: fmt.Sprintf("random write 4 KiB x%d", ioThreads), run: append(args, "--rw=randwrite", "--end_fsync=1").ops, background: harness.FoldAfter})
-	list = slices.Concat(list, o.newerJobs(), o.cliffJobs(), o.toolJobs())
+	list = slices.Concat(list, o.smallAndSharedJobs(), o.cliffJobs(), o.toolJobs())
 	want := slices.Clone(o.Jobs)
 	for _, j := range slices.Backward(list) {
 		if len(want) > 0 && j.needs != "" && harness.HasWord(j.name, want) {
@@ -99,8 +98,8 @@ func (o MountOptions) jobs() (list []job) {
 	return slices.DeleteFunc(list, func(j job) bool { return !harness.HasWord(j.name, want) })
 }
 
-// newerJobs are the jobs with small files, locks, and a file that two clients write.
-func (o MountOptions) newerJobs() []job {
+// smallAndSharedJobs are the jobs with small files, locks, and a file that two clients write.
+func (o MountOptions) smallAndSharedJobs() []job {
 	small := &workers{count: o.Files, procs: 4, limit: o.Limit}
 	synced := &workers{count: o.Files, procs: 4, limit: o.Limit / 2}
 	locks := &workers{count: 1 << 20, procs: 1, limit: o.Limit / 5}
@@ -154,17 +153,15 @@ func Mount(ctx context.Context, o MountOptions) (out []Measurement, err error) {
 		}
 		return nil, fmt.Errorf("no job has one of the words %q in its name; the jobs are %s: %w", o.Jobs, strings.Join(names, ", "), rfs.ErrInvalid)
 	}
-	for round := range o.Rounds {
-		for _, s := range systems {
-			report := func(m Measurement) {
-				m.Round, m.System = round+1, s.Name
-				fmt.Fprintf(o.Progress, "%-14s %-34s %s%s\n", m.System, m.Job, m.text(), m.counts())
-				out = append(out, m)
-			}
-			err := s.Use(ctx, o.Dir, func(sys harness.System, _ string) error { return o.runJobs(ctx, sys, report) })
-			if err != nil {
-				return out, fmt.Errorf("%s: %w", s.Name, err)
-			}
+	for round, s := range harness.Rounds(o.Rounds, systems) {
+		report := func(m Measurement) {
+			m.Round, m.System = round, s.Name
+			fmt.Fprintf(o.Progress, "%-14s %-34s %s%s\n", m.System, m.Job, m.text(), m.counts())
+			out = append(out, m)
+		}
+		err := s.Use(ctx, o.Dir, func(sys harness.System, _ string) error { return o.runJobs(ctx, sys, report) })
+		if err != nil {
+			return out, fmt.Errorf("%s: %w", s.Name, err)
 		}
 	}
 	return out, nil
@@ -227,43 +224,32 @@ func (m Measurement) text() string {
 
 // MountTable prints a row for each job and a column for each file system. A cell shows the median round.
 func MountTable(w io.Writer, list []Measurement) {
-	var jobs, systems []string
-	rounds := map[[2]string][]Measurement{}
-	for _, m := range list {
-		if !slices.Contains(jobs, m.Job) {
-			jobs = append(jobs, m.Job)
-		}
-		if !slices.Contains(systems, m.System) {
-			systems = append(systems, m.System)
-		}
-		cell := [2]string{m.Job, m.System}
-		rounds[cell] = append(rounds[cell], m)
-	}
+	systems := harness.GroupBy(list, func(m Measurement) string { return m.System })
 	header := []any{"job"}
 	for _, s := range systems {
-		header = append(header, text.AlignRight.Apply(s, 26))
+		header = append(header, text.AlignRight.Apply(s[0].System, 26))
 	}
-	t := cli.Table(w, header...)
-	for _, j := range jobs {
-		row := []any{j}
+	t := harness.NewTable(w, header...)
+	for _, j := range harness.GroupBy(list, func(m Measurement) string { return m.Job }) {
+		row := []any{j[0].Job}
 		for _, s := range systems {
-			row = append(row, medianRound(rounds[[2]string{j, s}]).text())
+			row = append(row, medianRound(roundsOf(list, j[0].Job, s[0].System)).text())
 		}
-		t.AppendRow(row)
+		t.Add(row...)
 	}
-	t.Render()
-	fmt.Fprintln(w, "Beside each rate: CPU time of the file system's processes, per GiB or per operation, with their background work afterwards.\n(tmpfs and a local disk have no processes: their callers spend the time.)")
+	t.Print("Beside each rate: CPU time of the file system's processes, per GiB or per operation, with their background work afterwards.\n(tmpfs and a local disk have no processes: their callers spend the time.)")
 }
 
-// medianRound returns the round with the median rate, or the sum of the two rounds in the middle. It sorts the rounds.
+// medianRound returns the round with the median rate, or the sum of the two rounds in the middle.
 func medianRound(rounds []Measurement) (sum Measurement) {
-	if len(rounds) == 0 {
-		return sum
-	}
 	speed := func(m Measurement) float64 { return cmp.Or(float64(m.Bytes), float64(m.Ops)) / m.Time.Seconds() }
-	slices.SortFunc(rounds, func(a, b Measurement) int { return cmp.Compare(speed(a), speed(b)) })
-	for _, m := range rounds[(len(rounds)-1)/2 : len(rounds)/2+1] {
+	for _, m := range harness.Middle(rounds, speed) {
 		sum = Measurement{Work: Work{sum.Ops + m.Ops, sum.Bytes + m.Bytes, sum.Time + m.Time}, Usage: sum.Usage.Plus(m.Usage)}
 	}
 	return sum
+}
+
+// roundsOf returns the measurements of one job on one system.
+func roundsOf(list []Measurement, job, system string) []Measurement {
+	return slices.DeleteFunc(slices.Clone(list), func(m Measurement) bool { return m.Job != job || m.System != system })
 }

@@ -19,7 +19,8 @@ import (
 	"rfs/internal/host"
 )
 
-// workers are processes that carry out steps on many files, or on parts of one, as mdtest does. They take the mount points by turns.
+// workers are processes that run a step on many files or on parts of one file, as mdtest does. They are spread over
+// the mount points in turn.
 type workers struct {
 	count, procs int           // count: files or other parts, of all processes
 	limit        time.Duration // of each step; a slow file system gets less done in it
@@ -42,19 +43,20 @@ type task struct {
 	end func() error
 }
 
-// A place says where a process works: the directory, the process's number, and how many parts it has.
-type place struct {
+// A rank is one worker process: its directory, its number, and the number of parts (files, records or MiB) that it
+// handles.
+type rank struct {
 	dir          string
 	worker, most int
 }
 
 // named returns the path of part i.
-func (p place) named(kind string, i int) string {
+func (p rank) named(kind string, i int) string {
 	return filepath.Join(p.dir, fmt.Sprintf("%s%d.%d", kind, p.worker, i))
 }
 
-// steps returns the task of each step.
-var steps = map[string]func(place) (task, error){
+// steps maps the name of each step to the function that prepares its task.
+var steps = map[string]func(rank) (task, error){
 	"create": eachFile(func(path string) error {
 		f, err := os.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o644)
 		if err != nil {
@@ -69,9 +71,9 @@ var steps = map[string]func(place) (task, error){
 	"unlink":         eachFile(syscall.Unlink),
 	"small write":    writeSmall(false),
 	"small sync":     writeSmall(true),
-	"small read":     func(p place) (task, error) { return p.readListed(fmt.Sprintf("small%d.", p.worker)) },
+	"small read":     func(p rank) (task, error) { return p.readListed(fmt.Sprintf("small%d.", p.worker)) },
 	"small stat":     statSmall,
-	"small all":      func(p place) (task, error) { return p.readListed("small") }, // of all workers
+	"small all":      func(p rank) (task, error) { return p.readListed("small") }, // of all workers
 	"small random":   readAtRandom,
 	"result new":     writeResults(""),
 	"result over":    writeResults(""),
@@ -93,16 +95,16 @@ var steps = map[string]func(place) (task, error){
 	"ring deep":      streamStep(os.O_RDONLY, true, (*stream).deep),
 	"lock":           lockFile,
 	"write 4 KiB":    writeBlocks,
-	"strided":        writeRecords(func(p place, i int) (string, int) { return "shared", 2*i + p.worker }),
-	"segments":       writeRecords(func(p place, i int) (string, int) { return "shared", p.worker*p.most + i }),
-	"separate":       writeRecords(func(p place, i int) (string, int) { return fmt.Sprint("separate", p.worker), i }),
+	"strided":        writeRecords(func(p rank, i int) (string, int) { return "shared", 2*i + p.worker }),
+	"segments":       writeRecords(func(p rank, i int) (string, int) { return "shared", p.worker*p.most + i }),
+	"separate":       writeRecords(func(p rank, i int) (string, int) { return fmt.Sprint("separate", p.worker), i }),
 }
 
-func eachFile(do func(path string) error) func(place) (task, error) {
-	return func(p place) (task, error) { return task{do: func(i int) error { return do(p.named("f", i)) }}, nil }
+func eachFile(do func(path string) error) func(rank) (task, error) {
+	return func(p rank) (task, error) { return task{do: func(i int) error { return do(p.named("f", i)) }}, nil }
 }
 
-// makes says which steps make the parts. The others work on these.
+// makes reports whether a step creates its parts. The other steps use the parts that an earlier step has created.
 func makes(step string) bool {
 	return !slices.Contains([]string{"stat", "unlink", "small read", "small random", "small stat", "small all", "result over", "result replace", "hard remove", "easy remove"}, step)
 }
@@ -167,7 +169,7 @@ func WorkNames(args []string) (any, error) {
 	if err := errors.Join(err1, err2, err3); err != nil {
 		return nil, err
 	}
-	t, err := start(place{args[1], worker, n})
+	t, err := start(rank{args[1], worker, n})
 	if err != nil {
 		return nil, err
 	}

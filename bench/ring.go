@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"slices"
 	"time"
 
 	"github.com/prometheus/procfs"
@@ -15,7 +14,6 @@ import (
 
 	"rfs"
 	"rfs/bench/internal/harness"
-	"rfs/internal/cli"
 )
 
 // RingOptions say how much Measure measures of a mount's ring.
@@ -30,7 +28,7 @@ type RingOptions struct {
 type ringJob struct {
 	job, way string
 	step     string
-	ops      int // that a part of the step has; 0: it has a MiB
+	ops      int // operations in each iteration of the step; 0 if an iteration moves one MiB
 }
 
 const (
@@ -39,42 +37,37 @@ const (
 	ringDepth                           = 128
 )
 
-// Measure runs the same jobs through FUSE and through a ring, and their floors. The usage is that of all processes, the program's too.
+// Measure runs the same jobs through FUSE and through a ring, and measures their floors. The usage includes the
+// process that makes the load.
 func (o RingOptions) Measure(ctx context.Context) (out []Measurement, err error) {
 	if o.Rounds < 1 || o.MiB < 1 || o.Limit <= 0 {
 		return nil, fmt.Errorf("%d rounds of %d MiB and %v: want more than 0 of each: %w", o.Rounds, o.MiB, o.Limit, rfs.ErrInvalid)
 	}
-	tmp, err := os.MkdirTemp("/dev/shm", "rfs-bench-")
-	if err != nil {
-		return nil, err
+	systems := []struct {
+		start func(context.Context, string) (harness.System, error)
+		jobs  []ringJob
+	}{
+		{harness.NewBare, []ringJob{{writeJob, floorWay, "floor write", 0}, {readJob, floorWay, "floor read", 0}}},
+		{newNull, []ringJob{{"", "", "stream write", 0}, {loneJob, floorWay, "random read", 1}}},
+		{harness.RFS(false).Start, []ringJob{{writeJob, fuseWay, "stream write", 0}, {readJob, fuseWay, "stream read", 0}, {loneJob, fuseWay, "random read", 1}}},
+		{harness.RFS(false).Start, []ringJob{{writeJob, ringWay, "ring write", 0}, {readJob, ringWay, "ring read", 0}, {loneJob, ringWay, "ring random", 1}, {deepJob, ringWay, "ring deep", ringDepth / 2}}},
 	}
-	defer func() { err = errors.Join(err, os.RemoveAll(tmp)) }()
-	for round := range o.Rounds {
-		for _, s := range []struct {
-			start func(context.Context, string) (harness.System, error)
-			jobs  []ringJob
-		}{
-			{harness.NewBare, []ringJob{{writeJob, floorWay, "floor write", 0}, {readJob, floorWay, "floor read", 0}}},
-			{newNull, []ringJob{{"", "", "stream write", 0}, {loneJob, floorWay, "random read", 1}}},
-			{harness.RFS(false).Start, []ringJob{{writeJob, fuseWay, "stream write", 0}, {readJob, fuseWay, "stream read", 0}, {loneJob, fuseWay, "random read", 1}}},
-			{harness.RFS(false).Start, []ringJob{{writeJob, ringWay, "ring write", 0}, {readJob, ringWay, "ring read", 0}, {loneJob, ringWay, "ring random", 1}, {deepJob, ringWay, "ring deep", ringDepth / 2}}},
-		} {
-			err := harness.Starter{Start: s.start}.Use(ctx, tmp, func(sys harness.System, dir string) error {
-				for _, j := range s.jobs {
-					m, err := o.run(ctx, sys, dir, j)
-					if err != nil {
-						return fmt.Errorf("%s: %w", j.step, err)
-					}
-					if m.Round = round + 1; j.job != "" {
-						fmt.Fprintf(o.Progress, "%-6s %-31s %s\n", m.System, m.Job, m.text())
-						out = append(out, m)
-					}
+	for round, s := range harness.Rounds(o.Rounds, systems) {
+		err := harness.Starter{Start: s.start}.Use(ctx, "", func(sys harness.System, dir string) error {
+			for _, j := range s.jobs {
+				m, err := o.run(ctx, sys, dir, j)
+				if err != nil {
+					return fmt.Errorf("%s: %w", j.step, err)
 				}
-				return nil
-			})
-			if err != nil {
-				return out, err
+				if m.Round = round; j.job != "" {
+					fmt.Fprintf(o.Progress, "%-6s %-31s %s\n", m.System, m.Job, m.text())
+					out = append(out, m)
+				}
 			}
+			return nil
+		})
+		if err != nil {
+			return out, err
 		}
 	}
 	return out, nil
@@ -140,7 +133,8 @@ func oneProcessor() (undo func(), err error) {
 	return func() { move(&all) }, nil
 }
 
-// warm uses memory and frees it. In a virtual machine the first use of a page costs several times as much as a copy into it.
+// warm touches memory and frees it again. In a virtual machine the first use of a page costs several times as much as
+// a copy into it.
 func warm(dir string, mib int) error {
 	f, err := os.CreateTemp(dir, "")
 	for b := make([]byte, 1<<20); mib > 0 && err == nil; mib-- {
@@ -155,18 +149,11 @@ func warm(dir string, mib int) error {
 // RingTable prints the round of each job and way that took the median CPU time.
 func RingTable(w io.Writer, list []Measurement) {
 	cost := func(m Measurement) float64 { return m.CPU.Seconds() / float64(m.Ops) }
-	median := func(job, way string) Measurement {
-		own := slices.DeleteFunc(slices.Clone(list), func(m Measurement) bool { return m.Job != job || m.System != way })
-		if slices.SortFunc(own, func(a, b Measurement) int { return cmp.Compare(cost(a), cost(b)) }); len(own) == 0 {
-			return Measurement{}
-		}
-		return own[len(own)/2]
-	}
-	t := cli.Table(w, "job", floorWay, fuseWay, ringWay, "ring / floor")
+	median := func(job, way string) Measurement { return harness.Median(roundsOf(list, job, way), cost) }
+	t := harness.NewTable(w, "job", floorWay, fuseWay, ringWay, "ring / floor")
 	for _, job := range []string{writeJob, readJob, loneJob, deepJob} {
 		floor, ring := cmp.Or(median(job, floorWay), median(loneJob, floorWay)), median(job, ringWay)
-		t.AppendRow([]any{job, floor.text(), median(job, fuseWay).text(), ring.text(), fmt.Sprintf("%.2f", cost(ring)/cost(floor))})
+		t.Add(job, floor.text(), median(job, fuseWay).text(), ring.text(), fmt.Sprintf("%.2f", cost(ring)/cost(floor)))
 	}
-	t.Render()
-	fmt.Fprintln(w, "Beside each rate: CPU time of the program, the mount and the cluster. The floor of 1 MiB is the copies, checksums, parity and\nstore that the design needs; that of 4 KiB is one request of a FUSE file system that stores nothing, on one processor.")
+	t.Print("Beside each rate: CPU time of the program, the mount and the cluster. The floor of 1 MiB is the copies, checksums, parity and\nstore that the design needs; that of 4 KiB is one request of a FUSE file system that stores nothing, on one processor.")
 }

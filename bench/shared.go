@@ -14,8 +14,8 @@ import (
 const recordSize = 47008
 
 // writeRecords writes records to the file and the position that at names, and syncs the file at the end.
-func writeRecords(at func(p place, i int) (name string, record int)) func(place) (task, error) {
-	return func(p place) (task, error) {
+func writeRecords(at func(p rank, i int) (name string, record int)) func(rank) (task, error) {
+	return func(p rank) (task, error) {
 		name, _ := at(p, 0)
 		f, err := os.OpenFile(filepath.Join(p.dir, name), os.O_CREATE|os.O_WRONLY, 0o644)
 		b := make([]byte, recordSize)
@@ -37,7 +37,7 @@ func inRecords(run func(context.Context, ...string) (Work, error)) func(context.
 }
 
 // lockFile locks and unlocks a file that no other process has open, as SQLite does for each query.
-func lockFile(p place) (task, error) {
+func lockFile(p rank) (task, error) {
 	f, err := os.OpenFile(filepath.Join(p.dir, "locked"), os.O_CREATE|os.O_RDWR, 0o644)
 	return task{do: func(int) error {
 		for _, typ := range []int16{unix.F_WRLCK, unix.F_UNLCK} {
@@ -50,7 +50,7 @@ func lockFile(p place) (task, error) {
 }
 
 // writeBlocks writes 4 KiB at a time: the measure for lockFile.
-func writeBlocks(p place) (task, error) {
+func writeBlocks(p rank) (task, error) {
 	f, err := os.OpenFile(filepath.Join(p.dir, "locked"), os.O_CREATE|os.O_RDWR, 0o644)
 	b := make([]byte, 4096)
 	return task{do: func(i int) error {

@@ -17,8 +17,8 @@ import (
 var smallKB = [...]int{1, 8, 2, 21, 5, 1, 14, 3, 64, 4, 9, 2, 18, 6, 7, 11}
 
 // writeSmall makes small files, and syncs each if asked.
-func writeSmall(sync bool) func(place) (task, error) {
-	return func(p place) (task, error) {
+func writeSmall(sync bool) func(rank) (task, error) {
+	return func(p rank) (task, error) {
 		kind, b := "small", make([]byte, 64e3)
 		if sync {
 			kind = "synced"
@@ -40,7 +40,7 @@ func writeSmall(sync bool) func(place) (task, error) {
 }
 
 // readListed reads the files whose names begin with prefix, in the order in which the directory lists them.
-func (p place) readListed(prefix string) (task, error) {
+func (p rank) readListed(prefix string) (task, error) {
 	d, err := os.Open(p.dir)
 	if err != nil {
 		return task{}, err
@@ -73,12 +73,12 @@ func (n *workers) readByAll() (first, again func(context.Context, ...string) (Wo
 	}, again
 }
 
-func statSmall(p place) (task, error) {
+func statSmall(p rank) (task, error) {
 	var st syscall.Stat_t
 	return task{do: func(i int) error { return syscall.Stat(p.named("small", i), &st) }}, nil
 }
 
-func readAtRandom(p place) (task, error) {
+func readAtRandom(p rank) (task, error) {
 	order := rand.New(rand.NewPCG(1, uint64(p.worker))).Perm(p.most)
 	return task{do: reader(func(i int) string { return p.named("small", order[i]) })}, nil
 }

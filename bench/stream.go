@@ -23,8 +23,8 @@ type stream struct {
 }
 
 // streamStep returns a step that does something with the stream for each part, and syncs it at the end.
-func streamStep(flags int, byRing bool, do func(s *stream, i int) error) func(place) (task, error) {
-	return func(p place) (task, error) {
+func streamStep(flags int, byRing bool, do func(s *stream, i int) error) func(rank) (task, error) {
+	return func(p rank) (task, error) {
 		f, err := os.OpenFile(p.named("stream", 0), flags, 0o644)
 		if err != nil {
 			return task{}, err

@@ -34,7 +34,7 @@ func (o MountOptions) toolJobs() []job {
 		job{name: "watched: new files, by ls -l", run: files.watched("result new", "while ls -l; do sleep 0.5; done"), clients: 2, dirs: true})
 }
 
-func makeTree(p place) (task, error) {
+func makeTree(p rank) (task, error) {
 	b := make([]byte, 64e3)
 	return task{do: func(i int) error {
 		n := i / perDir
@@ -49,7 +49,7 @@ func makeTree(p place) (task, error) {
 }
 
 // writeLog appends lines, as a program does whose output is not buffered.
-func writeLog(p place) (task, error) {
+func writeLog(p rank) (task, error) {
 	f, err := os.OpenFile(filepath.Join(p.dir, "log"), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o644)
 	return task{end: f.Close, do: func(i int) error {
 		_, err := fmt.Fprintf(f, "step %74d\n", i)

@@ -15,6 +15,7 @@ import (
 	"github.com/HdrHistogram/hdrhistogram-go"
 	"github.com/jedib0t/go-pretty/v6/text"
 
+	"rfs/bench/internal/harness"
 	"rfs/internal/base/carrier"
 	"rfs/internal/base/parallel"
 	"rfs/internal/base/pause"
@@ -403,7 +404,8 @@ func (b *Baseline) compare(t Transfer) string {
 
 // TransportTable prints a row a measurement.
 func TransportTable(w io.Writer, list []Transfer) {
-	t := cli.Table(w, "transport", "by", "kind", "size", "depth", "GB/s", "calls/s", "p50 us", "p99 us", "p99.9 us", "CPU s/GiB", "beside")
+	t := harness.NewTable(w, "transport", "carried by", "call", "payload", "calls under way", "GB/s", "calls a second",
+		"p50, us", "p99, us", "p99.9, us", "CPU time, s/GiB", "without rfs")
 	for _, r := range list {
 		row := []any{r.Transport, r.Carrier, r.Kind, cli.Bytes(int64(r.Size)), r.Depth}
 		for _, v := range strings.Fields(fmt.Sprintf("%.3f %.0f %.1f %.1f %.1f %.3f", rate(r.bytes(), r.Time), float64(r.Calls)/r.Time.Seconds(),
@@ -413,7 +415,7 @@ func TransportTable(w io.Writer, list []Transfer) {
 		if r.Baseline != nil {
 			row = append(row, r.Baseline.compare(r))
 		}
-		t.AppendRow(row)
+		t.Add(row...)
 	}
-	t.Render()
+	t.Print()
 }

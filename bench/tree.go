@@ -1,10 +1,3 @@
-// Package bench holds the workloads of `rfs demo` and the measurements of
-// `rfs-bench`, with their tables.
-//
-//	source tree --Scan--> Tree --Copy--> mount    each file hashed as it is read
-//	                           --Verify-> mount   each file read back and hashed
-//
-// These workloads go through the kernel, as a job's own reads and writes do.
 package bench
 
 import (

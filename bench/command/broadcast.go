@@ -20,7 +20,7 @@ func newBroadcast() *cobra.Command {
 The caches are filled with a large file and with many small ones: by one node, by all nodes with "rfs cache warm", and by a broadcast,
 also with a slow node and with one that is killed. The table has the times, and the bytes that have left the servers.
 
-It needs root, and the programs ip, tc, nsenter and unshare.`,
+It needs root, and the programs ip, tc and nsenter.`,
 		Example: "  rfs-bench broadcast\n  rfs-bench broadcast --nodes 16 --mib 1024 --mbit 1000 --dir /local/nvme",
 		Args:    cli.Args(cobra.NoArgs),
 		RunE: func(c *cobra.Command, _ []string) (err error) {

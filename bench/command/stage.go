@@ -5,12 +5,12 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"rfs/bench/internal/subtrees"
+	"rfs/bench/internal/stagein"
 	"rfs/internal/cli"
 )
 
 func newStage() *cobra.Command {
-	o, jobs := subtrees.Options{Progress: os.Stderr}, 0
+	o := stagein.Options{Progress: os.Stderr}
 	c := &cobra.Command{
 		Use:   "stage",
 		Short: "Count the payload of a first and a second stage-in",
@@ -19,19 +19,19 @@ other mount. Then several jobs stage in a new data set at the same time. The tab
 		Example: "  rfs-bench stage\n  rfs-bench stage --mib 4096 --files 100000 --jobs 32",
 		Args:    cli.Args(cobra.NoArgs),
 		RunE: func(c *cobra.Command, _ []string) (err error) {
-			if o.Files < 1 || o.MiB < 1 || jobs < 1 {
+			if o.Files < 1 || o.MiB < 1 || o.Jobs < 1 {
 				return cli.Usage("stage: --files, --mib and --jobs are at least 1")
 			}
 			if o.Command, err = rfsBeside(o.Command); err != nil {
 				return err
 			}
-			r, err := o.MeasureStaging(c.Context(), jobs)
-			return report(c, r, err, subtrees.StagingTable)
+			r, err := o.Measure(c.Context())
+			return report(c, r, err, stagein.Table)
 		},
 	}
 	c.Flags().IntVar(&o.MiB, "mib", 512, "MiB of the data set that is one file")
 	c.Flags().IntVar(&o.Files, "files", 5000, "number of files of 4 KiB in the other data set")
-	c.Flags().IntVar(&jobs, "jobs", 8, "number of jobs that stage in at the same time")
+	c.Flags().IntVar(&o.Jobs, "jobs", 8, "number of jobs that stage in at the same time")
 	c.Flags().StringVar(&o.Command, "rfs", "", "`PATH` of rfs (default the one beside this program)")
 	c.Flags().StringVar(&o.Dir, "dir", "/dev/shm", "keep the sources and the cluster's data in `DIR`")
 	return c

@@ -2,7 +2,6 @@ package command
 
 import (
 	"os"
-	"path/filepath"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -30,14 +29,10 @@ The command needs root, rsync, and the programs rfs and rfsd beside this one or 
 			if o.Rate = mbit * 1e6 / 8; min(o.Files, o.MiB, o.LinkMiB) < 0 || mbit < 1 || mbit > 1e6 || o.RoundTrip < time.Millisecond {
 				return cli.Usage("sync: sizes are at least 0, --mbit is 1 to 1000000, and --round-trip is at least 1ms")
 			}
-			for _, name := range []string{"rfs", "rfsd"} {
-				path, err := child.Find(name)
-				if err != nil {
-					return err
-				}
-				o.Programs = append(o.Programs, filepath.Dir(path))
+			if o.Command, err = child.Find("rfs"); err != nil {
+				return err
 			}
-			if o.Dir, err = filepath.Abs(o.Dir); err != nil {
+			if o.Daemon, err = child.Find("rfsd"); err != nil {
 				return err
 			}
 			r, err := o.Measure(c.Context())

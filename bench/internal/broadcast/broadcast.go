@@ -1,5 +1,5 @@
-// Package broadcast is `rfs-bench broadcast`. It builds servers and nodes in network namespaces with links of one speed, and measures a broadcast beside plain
-// reads. It runs the programs that a site runs, and counts what the servers send at their link.
+// Package broadcast is `rfs-bench broadcast`. It runs servers and nodes in network namespaces with links of equal
+// speed, and compares a broadcast with plain reads. It counts the bytes that the servers send on their link.
 package broadcast
 
 import (
@@ -11,10 +11,9 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"time"
 
-	"rfs/internal/base/child"
+	"rfs/bench/internal/harness"
 	"rfs/internal/base/parallel"
 	"rfs/internal/cli"
 )
@@ -47,15 +46,16 @@ type Row struct {
 
 // Table prints the rows.
 func Table(w io.Writer, rows []Row) {
-	t := cli.Table(w, "data", "way", "takes", "/ one node", "servers send / size", "nodes with all", "named")
+	t := harness.NewTable(w, "data", "method", "time", "time / that of one node", "sent by the servers / size",
+		"nodes with all data", "nodes reported as slow or lost")
 	for _, r := range rows {
-		t.AppendRow([]any{r.Data, r.Way, r.Time.Round(10 * time.Millisecond), fmt.Sprintf("%.2f", r.Time.Seconds()/r.Alone.Seconds()),
-			fmt.Sprintf("%.2f", float64(r.Sent)/float64(r.Size)), r.Complete, strings.Join(r.Named, ", ")})
+		t.Add(r.Data, r.Way, r.Time.Round(10*time.Millisecond), fmt.Sprintf("%.2f", r.Time.Seconds()/r.Alone.Seconds()),
+			fmt.Sprintf("%.2f", float64(r.Sent)/float64(r.Size)), r.Complete, strings.Join(r.Named, ", "))
 	}
-	t.Render()
+	t.Print()
 }
 
-// A way fills caches with a path of the cluster, and notes the nodes that have all, and those that are named.
+// A way is a method to fill the caches with a path of the cluster. It sets Complete and Named in the row.
 type way struct {
 	name string
 	do   func(path string, r *Row) error
@@ -63,19 +63,15 @@ type way struct {
 
 // Measure runs all measurements. It needs root.
 func (o Options) Measure(ctx context.Context) (rows []Row, err error) {
-	s := &site{Options: o, ctx: ctx, mounts: map[string]*child.Process{}, pids: map[string]int{}}
+	s := &site{Options: o, ctx: ctx, mounts: map[string]*harness.Server{}, machines: map[string]harness.Netns{}}
 	for i := range o.Nodes {
 		s.nodes = append(s.nodes, fmt.Sprint("n", i+1))
 	}
-	if s.Dir, err = os.MkdirTemp(o.Dir, "rfs-swarm-"); err != nil {
+	if s.work, err = harness.NewWorkdir(o.Dir, o.Programs); err != nil {
 		return nil, err
 	}
-	defer func() { err = errors.Join(err, s.close()) }()
+	defer func() { err = errors.Join(err, s.work.Close()) }()
 	if err := s.build(); err != nil {
-		return nil, err
-	}
-	if err := s.run("servers", "head -c %dM /dev/urandom > large; mkdir small; head -c %d /dev/urandom | split -a 6 -b %d - small/; cp -r large small home; rfs umount home",
-		o.MiB, o.Files*smallSize, smallSize); err != nil {
 		return nil, err
 	}
 	ways := []way{
@@ -92,7 +88,7 @@ func (o Options) Measure(ctx context.Context) (rows []Row, err error) {
 	return append(rows, small...), err
 }
 
-// compare measures each way on new mounts. The first is that of one node.
+// compare measures each way on new mounts. The first way, in which one node reads, is the baseline.
 func (s *site) compare(path string, r Row, ways []way) (rows []Row, err error) {
 	for _, w := range ways {
 		if err := s.remount(); err != nil {
@@ -132,7 +128,7 @@ func (s *site) read(nodes []string, path string, r *Row) error {
 }
 
 func (s *site) broadcast(path string, r *Row) error {
-	c := s.command(s.ctx, fmt.Sprintf(`exec rfs job broadcast --json --nodes %s --launch "nsenter --net={node}.net" bench "$PWD/{node}/%s"`, strings.Join(s.nodes, ","), path))
+	c := s.work.Command(s.ctx, s.machines["switch"], fmt.Sprintf(`exec rfs job broadcast --json --nodes %s --launch "nsenter --net={node}.net" bench "$PWD/{node}/%s"`, strings.Join(s.nodes, ","), path))
 	var said strings.Builder
 	c.Stderr = &said
 	out, failed := c.Output()
@@ -140,7 +136,7 @@ func (s *site) broadcast(path string, r *Row) error {
 		Complete int `json:"complete_nodes"`
 		Named    []struct{ Node string }
 	}
-	if err := json.Unmarshal(out, &report); err != nil { // with a node that lacks bytes it fails, too
+	if err := json.Unmarshal(out, &report); err != nil { // a failure with a report is expected if a node is lost
 		return fmt.Errorf("%w: %s", errors.Join(failed, err), &said)
 	}
 	r.Complete = report.Complete
@@ -156,7 +152,7 @@ func (s *site) withSlowNode(path string, r *Row) error {
 
 // withDeath kills the mount of a node after a third of the time that one node needs.
 func (s *site) withDeath(path string, r *Row) error {
-	defer time.AfterFunc(r.Alone/3, func() { _ = syscall.Kill(s.mounts["n2"].Pid(), syscall.SIGKILL) }).Stop()
+	defer time.AfterFunc(r.Alone/3, s.mounts["n2"].Kill).Stop()
 	return s.broadcast(path, r)
 }
 

@@ -27,8 +27,8 @@ func (r *run) disks(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		r.keep(results[0])
-		r.keep(results[1])
+		r.record(results[0])
+		r.record(results[1])
 	}
 	// On a busy server a healthy disk can be unlucky in all rounds. So those that look slow are probed again without the others,
 	// which can raise them up to the median.

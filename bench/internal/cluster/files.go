@@ -123,7 +123,7 @@ func (r *run) runTurn(ctx context.Context, t turn, dir int, seen func(*measureme
 			set.Count = m.steps
 		}
 		if p.name != "" {
-			r.keep(m.Result)
+			r.record(m.Result)
 			seen(&m)
 		}
 	}

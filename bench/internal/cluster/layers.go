@@ -90,7 +90,7 @@ func (r *run) repeat(ctx context.Context, res report.Result, p load.Phase) ([]re
 		if err != nil {
 			return nil, err
 		}
-		r.keep(m.Result)
+		r.record(m.Result)
 		for i, rate := range m.nodes {
 			nodes[i].Reached(rate)
 		}

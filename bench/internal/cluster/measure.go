@@ -92,8 +92,8 @@ func (m *measurement) takeSamples(samples []load.Sample, hosts []load.Host) erro
 	return nil
 }
 
-// keep adds a result to the report, and shows it.
-func (r *run) keep(res report.Result) {
+// record adds a result to the report, and shows it.
+func (r *run) record(res report.Result) {
 	r.report.Add(res)
 	r.show(res)
 }

@@ -7,6 +7,7 @@ import (
 
 	"rfs/bench/internal/cluster/load"
 	"rfs/bench/internal/cluster/report"
+	"rfs/bench/internal/harness"
 )
 
 var (
@@ -85,7 +86,7 @@ func (r *run) pairs(ctx context.Context, res report.Result, direction string) er
 			}
 		}
 		slices.Sort(m.nodes) // those without a partner come first
-		m.Rate, m.Timeline = report.Median(m.nodes[max(len(nodes)-len(servers), 0):]), nil
+		m.Rate, m.Timeline = harness.MedianOf(m.nodes[max(len(nodes)-len(servers), 0):]), nil
 		r.report.Add(m.Result)
 		res.Rate, res.Time = max(res.Rate, m.Rate), res.Time+m.Time
 	}

@@ -10,19 +10,24 @@ import (
 	"time"
 
 	"rfs/client"
+	"rfs/internal/config"
 	"rfs/mount"
 	"rfs/node"
 	"rfs/raftmeta/attr"
 )
 
-// Cluster is an embedded cluster of rfs and its mounts.
+// A Cluster is a running cluster of rfs, with the mounts that this process serves.
 type Cluster struct {
-	Dev       *node.DevCluster
+	Dev        *node.DevCluster // nil for a cluster of Daemons
+	Config     config.Client    // for clients in this process
+	ConfigFile string           // the same for other processes
+
 	Job       string // the next mounts show the space of this job; empty: the root
 	CacheDir  string // of the mounts; empty: they have no cache
 	CacheSize int64
 
 	dir     string
+	daemons daemons
 	clients []*Client
 }
 
@@ -36,7 +41,7 @@ type Client struct {
 // RFS returns the starter of a Cluster. With space, its mounts show the space of a job.
 func RFS(space bool) Starter {
 	return Starter{"rfs 4+2", func(ctx context.Context, dir string) (System, error) {
-		c, err := NewCluster(ctx, dir, node.DevOptions{})
+		c, err := StartCluster(ctx, dir, ClusterOptions{})
 		if err != nil {
 			return nil, err
 		}
@@ -50,25 +55,55 @@ func RFS(space bool) Starter {
 	}}
 }
 
-// NewCluster starts a cluster below dir.
-func NewCluster(ctx context.Context, dir string, o node.DevOptions) (*Cluster, error) {
-	o.Dir = filepath.Join(dir, "c")
-	d, err := node.Dev(ctx, o)
-	if err != nil {
+// ClusterOptions describe a cluster. By default it runs in this process, where CountsOf and profiles can see it.
+type ClusterOptions struct {
+	Embedded node.DevOptions
+	// Daemons makes it a cluster of rfsd processes instead, for benchmarks of their memory or of a network.
+	Daemons *Daemons
+}
+
+// StartCluster starts a cluster of rfs below dir, and returns when files can be stored. The caller closes it.
+func StartCluster(ctx context.Context, dir string, o ClusterOptions) (_ *Cluster, err error) {
+	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, err
 	}
-	return &Cluster{Dev: d, dir: dir}, nil
+	c := &Cluster{dir: dir}
+	if o.Daemons != nil {
+		c.daemons = daemons{Daemons: *o.Daemons, dir: dir}
+		c.Config, err = c.daemons.create(ctx)
+	} else {
+		o.Embedded.Dir = filepath.Join(dir, "c")
+		if c.Dev, err = node.Dev(ctx, o.Embedded); err != nil {
+			return nil, err
+		}
+		c.Config = c.Dev.ClientConfig()
+	}
+	if err == nil {
+		c.ConfigFile, err = config.WriteClient(dir, c.Config)
+	}
+	if err != nil {
+		return nil, errors.Join(err, c.Close())
+	}
+	return c, nil
+}
+
+// Connect returns a new connection to the cluster.
+func (c *Cluster) Connect() (*node.Cluster, error) {
+	if c.Dev != nil {
+		return c.Dev.Connect()
+	}
+	return node.Connect(c.Config, slog.New(slog.DiscardHandler))
 }
 
 // Limit is a quota on bytes and files that no measurement comes near.
 var Limit = attr.Quota{Bytes: 1 << 40, Files: 10e6}
 
-// NewSpace makes the space of a job of this user, with Limit.
+// NewSpace makes the space of a job of this user in an embedded cluster, with the quota Limit.
 func (c *Cluster) NewSpace(ctx context.Context, job string) (attr.JobSpace, error) {
 	return c.Dev.Admin().Meta.CreateJob(ctx, attr.JobSpec{Name: job, UID: uint32(os.Geteuid()), GID: uint32(os.Getegid()), Limit: Limit})
 }
 
-// Usage returns the usage of this process. The load comes from other processes.
+// Usage returns the usage of this process, which runs the mounts and an embedded cluster but not the load.
 func (c *Cluster) Usage() (Usage, error) { return OwnUsage() }
 
 func (c *Cluster) Mount(ctx context.Context, clients int) (dirs []string, err error) {
@@ -77,15 +112,15 @@ func (c *Cluster) Mount(ctx context.Context, clients int) (dirs []string, err er
 	for i := range clients {
 		m, point := new(Client), filepath.Join(c.dir, fmt.Sprint("mnt", i))
 		c.clients, dirs = append(c.clients, m), append(dirs, point)
-		if err := errors.Join(os.MkdirAll(point, 0o755), m.start(ctx, c.Dev, c.Job, point, o)); err != nil {
+		if err := errors.Join(os.MkdirAll(point, 0o755), m.start(ctx, c, c.Job, point, o)); err != nil {
 			return nil, errors.Join(err, c.Unmount())
 		}
 	}
 	return dirs, nil
 }
 
-func (m *Client) start(ctx context.Context, dev *node.DevCluster, job, point string, o mount.Options) (err error) {
-	if m.Conn, err = dev.Connect(); err != nil {
+func (m *Client) start(ctx context.Context, c *Cluster, job, point string, o mount.Options) (err error) {
+	if m.Conn, err = c.Connect(); err != nil {
 		return err
 	}
 	var space attr.JobSpace
@@ -101,7 +136,7 @@ func (m *Client) start(ctx context.Context, dev *node.DevCluster, job, point str
 	return err
 }
 
-// Disconnect ends as much of the client as was started.
+// Disconnect closes the client, even if it was only partly started.
 func (m *Client) Disconnect(ctx context.Context) (err error) {
 	if m.FS != nil {
 		err = m.FS.Close(ctx)
@@ -113,7 +148,8 @@ func (m *Client) Disconnect(ctx context.Context) (err error) {
 	return err
 }
 
-// Unmount ends the mounts. The jobs' programs have ended before: what still uses a mount after a second is a container that has a copy of it.
+// Unmount ends the mounts. The load has ended by now, so a mount that is still busy after a second is held only by a
+// container that has copied it, and is cut off.
 func (c *Cluster) Unmount() (err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()
@@ -129,4 +165,10 @@ func (c *Cluster) Unmount() (err error) {
 	return err
 }
 
-func (c *Cluster) Close() error { return errors.Join(c.Unmount(), c.Dev.Close()) }
+func (c *Cluster) Close() error {
+	err := errors.Join(c.Unmount(), c.daemons.stop())
+	if c.Dev != nil {
+		err = errors.Join(err, c.Dev.Close())
+	}
+	return err
+}

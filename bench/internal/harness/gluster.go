@@ -125,4 +125,4 @@ func (g *Gluster) Processes() (pids []int) {
 	return pids
 }
 
-func (g *Gluster) Usage() (Usage, error) { return usageOf(g.Processes()) }
+func (g *Gluster) Usage() (Usage, error) { return UsageOf(g.Processes()) }

@@ -23,7 +23,7 @@ type moose struct {
 
 const (
 	mooseHost = "192.0.2.1"
-	// mooseDaemon configures all daemons. They would else run before all other programs.
+	// mooseDaemon configures all daemons. By default they would raise their own priority.
 	mooseDaemon = "WORKING_USER = root\nWORKING_GROUP = root\nNICE_LEVEL = 0\nDISABLE_OOM_KILLER = 0\nDATA_PATH = %s\n"
 )
 
@@ -72,7 +72,7 @@ func (m *moose) startServer(program string, files map[string]string) error {
 	return m.start(&m.servers, program, "-f", "-c", dir+"/cfg")
 }
 
-// inside returns the command line that runs a program in the network namespace. The first program makes that.
+// inside returns the command line that runs a program in the master's network namespace. The master creates it.
 func (m *moose) inside(args []string) []string {
 	if len(m.servers) == 0 {
 		return append([]string{"unshare", "--net", "sh", "-c", `ip link set lo up && ip address add $0 dev lo && exec "$@"`, mooseHost}, args...)
@@ -103,7 +103,7 @@ func (m *moose) start(list *[]*exec.Cmd, args ...string) error {
 
 // awaitFile waits until a file has a text n times.
 func awaitFile(ctx context.Context, path, text string, n int) error {
-	return Retry(ctx, func() error {
+	return retry(ctx, func() error {
 		if b, _ := os.ReadFile(path); strings.Count(string(b), text) < n {
 			return fmt.Errorf("%s does not say %q", path, text)
 		}
@@ -154,5 +154,5 @@ func (m *moose) Usage() (Usage, error) {
 	for _, c := range slices.Concat(m.servers, m.clients) {
 		pids = append(pids, c.Process.Pid)
 	}
-	return usageOf(pids)
+	return UsageOf(pids)
 }

@@ -9,6 +9,8 @@ import (
 	"slices"
 	"syscall"
 	"time"
+
+	"rfs/internal/base/pause"
 )
 
 // CanRun reports whether the programs of another file system are installed and can run: they need root.
@@ -19,7 +21,7 @@ func CanRun(programs ...string) bool {
 	})
 }
 
-// Command returns a command that the terminal's Ctrl-C does not reach. This process ends it, in order or through ctx.
+// Command returns a command that the terminal's Ctrl-C does not reach, so that this process can clean up in order.
 func Command(ctx context.Context, name string, args ...string) *exec.Cmd {
 	c := exec.CommandContext(ctx, name, args...)
 	c.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
@@ -27,7 +29,12 @@ func Command(ctx context.Context, name string, args ...string) *exec.Cmd {
 }
 
 func run(ctx context.Context, name string, args ...string) error {
-	out, err := Command(ctx, name, args...).CombinedOutput()
+	return runCommand(ctx, name, Command(ctx, name, args...))
+}
+
+// runCommand runs c. Its error has the given name and the output.
+func runCommand(ctx context.Context, name string, c *exec.Cmd) error {
+	out, err := c.CombinedOutput()
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
@@ -37,17 +44,23 @@ func run(ctx context.Context, name string, args ...string) error {
 	return nil
 }
 
-// Shell returns a command that runs a line of the shell in a directory. The shell changes to it:
-// this process may serve the mount, and cannot between fork and exec.
+// Shell returns a command that runs a script in a directory on a mount. The shell changes the directory itself,
+// because this process may serve the mount, and could not answer between fork and exec.
 func Shell(ctx context.Context, dir, line string) *exec.Cmd {
 	return exec.CommandContext(ctx, "sh", "-c", `cd "$0" && `+line, dir)
 }
 
-// Retry calls do until it succeeds, for a minute.
-func Retry(ctx context.Context, do func() error) error {
-	for began := time.Now(); ; time.Sleep(50 * time.Millisecond) {
-		if err := do(); err == nil || ctx.Err() != nil || time.Since(began) > time.Minute {
-			return err
+// startLimit is how long a server may take to start.
+const startLimit = 2 * time.Minute
+
+// retry calls do until it succeeds, for at most startLimit.
+func retry(ctx context.Context, do func() error) error {
+	ctx, cancel := context.WithTimeout(ctx, startLimit)
+	defer cancel()
+	for err := do(); err != nil; err = do() {
+		if !pause.For(ctx, 50*time.Millisecond) {
+			return fmt.Errorf("%w: %w", context.Cause(ctx), err)
 		}
 	}
+	return nil
 }

@@ -43,8 +43,8 @@ func OwnUsage() (Usage, error) {
 	return out, errors.Join(err1, err2)
 }
 
-// usageOf returns the usage of other processes together. Their CPU time is in ticks of 10 ms.
-func usageOf(pids []int) (sum Usage, err error) {
+// UsageOf returns the usage of other processes together. Their CPU time is in ticks of 10 ms.
+func UsageOf(pids []int) (sum Usage, err error) {
 	for _, pid := range pids {
 		p, err := procfs.NewProc(pid)
 		if err != nil {

@@ -53,8 +53,8 @@ type Run struct {
 	Requests map[string]int64 `json:"fuse_requests_by_op,omitempty"`
 }
 
-// A place is a file system, and the directory below which it starts.
-type place struct {
+// A candidate is a file system, and the directory below which it starts.
+type candidate struct {
 	harness.Starter
 	parent string
 }
@@ -65,41 +65,39 @@ func (o Options) Measure(ctx context.Context) (r Report, err error) {
 	if err != nil {
 		return r, err
 	}
-	places, err := o.places()
+	candidates, err := o.candidates()
 	if err != nil {
 		return r, err
 	}
-	home, err := os.MkdirTemp("", "rfs-bench-")
+	work, err := harness.NewWorkdir("")
 	if err != nil {
 		return r, err
 	}
-	defer func() { err = errors.Join(err, os.RemoveAll(home)) }()
-	programs, missing, err := o.install(ctx, home, names)
+	defer func() { err = errors.Join(err, work.Close()) }()
+	programs, missing, err := o.install(ctx, work.Dir, names)
 	if err != nil {
 		return r, err
 	}
 	var runs []Run
-	for round := range o.Rounds {
-		for _, at := range places {
-			note := func(run Run) {
-				run.Round, run.System = round+1, at.Name
-				fmt.Fprintf(o.Progress, "%-14s %-16s %7.3f s\n", run.System, run.Program, run.Time.Seconds())
-				runs = append(runs, run)
-			}
-			err := at.Use(ctx, at.parent, func(s harness.System, _ string) error { return o.runAll(ctx, s, programs, note) })
-			if err != nil {
-				return r, fmt.Errorf("%s: %w", at.Name, err)
-			}
+	for round, at := range harness.Rounds(o.Rounds, candidates) {
+		note := func(run Run) {
+			run.Round, run.System = round, at.Name
+			fmt.Fprintf(o.Progress, "%-14s %-16s %7.3f s\n", run.System, run.Program, run.Time.Seconds())
+			runs = append(runs, run)
+		}
+		err := at.Use(ctx, at.parent, func(s harness.System, _ string) error { return o.runAll(ctx, s, programs, note) })
+		if err != nil {
+			return r, fmt.Errorf("%s: %w", at.Name, err)
 		}
 	}
 	return Report{Scale: o.Scale, Runs: runs, Missing: missing, Verdict: judge(runs)}, nil
 }
 
-// places returns the reference, the file system that is judged, and its peers.
-func (o Options) places() ([]place, error) {
-	list := []place{{Starter: harness.Starter{Name: reference, Start: harness.NewBare}}}
+// candidates returns the reference, the file system that is judged, and its peers.
+func (o Options) candidates() ([]candidate, error) {
+	list := []candidate{{Starter: harness.Starter{Name: reference, Start: harness.NewBare}}}
 	for _, dir := range o.Dirs {
-		list = append(list, place{harness.Starter{Name: dir, Start: harness.NewBare}, dir})
+		list = append(list, candidate{harness.Starter{Name: dir, Start: harness.NewBare}, dir})
 	}
 	if len(o.Dirs) == 0 {
 		systems, err := harness.Only(append([]harness.Starter{harness.RFS(true)}, harness.Peers(o.Progress)...), o.Only)
@@ -107,7 +105,7 @@ func (o Options) places() ([]place, error) {
 			return nil, cli.Usage("--only: %v", err)
 		}
 		for _, s := range systems {
-			list = append(list, place{s, o.Stores})
+			list = append(list, candidate{s, o.Stores})
 		}
 	}
 	return list, nil

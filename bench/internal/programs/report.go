@@ -6,9 +6,9 @@ import (
 	"io"
 	"math"
 	"slices"
+	"time"
 
 	"rfs/bench/internal/harness"
-	"rfs/internal/cli"
 )
 
 // A Report has all runs, in their order.
@@ -35,12 +35,12 @@ func judge(runs []Run) *Verdict {
 	}
 	v := &Verdict{System: rows[0][1].System, Speed: map[string]float64{}, Mean: 1, Worst: math.Inf(1)}
 	for _, row := range rows {
-		own, best := row[1], slices.MinFunc(row[2:], byTime)
-		speed := best.Time.Seconds() / own.Time.Seconds()
-		v.Speed[own.Program] = speed
+		judged, best := row[1], slices.MinFunc(row[2:], byTime)
+		speed := best.Time.Seconds() / judged.Time.Seconds()
+		v.Speed[judged.Program] = speed
 		v.Mean *= math.Pow(speed, 1/float64(len(rows)))
 		if speed < v.Worst {
-			v.Worst, v.WorstProgram = speed, own.Program
+			v.Worst, v.WorstProgram = speed, judged.Program
 		}
 	}
 	return v
@@ -48,11 +48,10 @@ func judge(runs []Run) *Verdict {
 
 // medians returns a row for each program, which has the run with the median time on each file system.
 func medians(runs []Run) (rows [][]Run) {
-	for _, program := range groups(runs, func(r Run) string { return r.Program }) {
+	for _, program := range harness.GroupBy(runs, func(r Run) string { return r.Program }) {
 		var row []Run
-		for _, rounds := range groups(program, func(r Run) string { return r.System }) {
-			slices.SortFunc(rounds, byTime)
-			row = append(row, rounds[len(rounds)/2])
+		for _, rounds := range harness.GroupBy(program, func(r Run) string { return r.System }) {
+			row = append(row, harness.Median(rounds, func(r Run) time.Duration { return r.Time }))
 		}
 		rows = append(rows, row)
 	}
@@ -61,60 +60,47 @@ func medians(runs []Run) (rows [][]Run) {
 
 func byTime(a, b Run) int { return cmp.Compare(a.Time, b.Time) }
 
-// groups gathers the runs that have the same key, in the order in which the keys appear.
-func groups(runs []Run, key func(Run) string) (all [][]Run) {
-	for _, r := range runs {
-		if i := slices.IndexFunc(all, func(g []Run) bool { return key(g[0]) == key(r) }); i >= 0 {
-			all[i] = append(all[i], r)
-		} else {
-			all = append(all, []Run{r})
-		}
-	}
-	return all
-}
-
 // Table prints a row for each program, with its times, its speed beside the best peer, and the counts of rfs.
 func Table(w io.Writer, r Report) {
 	rows := medians(r.Runs)
-	header, legend := []any{"program"}, "All results are the same as on "+reference+".\n"
+	header, legend := []any{"program"}, []string{"All results are the same as on " + reference + "."}
 	for _, run := range rows[0] {
 		header = append(header, run.System)
 	}
 	if r.Verdict != nil {
-		header = append(header, "speed")
-		legend += "Speed: that of " + r.Verdict.System + " as a multiple of its best peer's.\n"
+		header = append(header, "speed / best peer")
+		legend = append(legend, "Speed: that of "+r.Verdict.System+" as a multiple of its best peer's.")
 	}
 	counted := rows[0][1].Counts != harness.Counts{}
 	if counted {
-		header = append(header, "fetched", "written", "FUSE requests", "Raft commands")
-		legend += "Fetched, written: bytes from and to the targets of rfs, with parity, for a byte that the program reads or writes.\n"
+		header = append(header, "bytes fetched / used", "bytes written / used", "FUSE requests", "Raft commands")
+		legend = append(legend, "Fetched, written: bytes from and to the targets of rfs, with parity, for a byte that the program reads or writes.")
 	}
-	t := cli.Table(w, header...)
+	t := harness.NewTable(w, header...)
 	for _, row := range rows {
-		own := row[1]
-		cells := []any{r.title(own.Program)}
+		judged := row[1]
+		cells := []any{r.title(judged.Program)}
 		for _, run := range row {
 			cells = append(cells, fmt.Sprintf("%.3f s", run.Time.Seconds()))
 		}
 		if r.Verdict != nil {
-			cells = append(cells, fmt.Sprintf("%.2f", r.Verdict.Speed[own.Program]))
+			cells = append(cells, fmt.Sprintf("%.2f", r.Verdict.Speed[judged.Program]))
 		}
-		if n := own.Counts; counted {
-			cells = append(cells, own.perByte(n.Fetched), own.perByte(n.Written), n.Requests, n.Commands)
+		if n := judged.Counts; counted {
+			cells = append(cells, judged.perByte(n.Fetched), judged.perByte(n.Written), n.Requests, n.Commands)
 		}
-		t.AppendRow(cells)
+		t.Add(cells...)
 	}
 	if v := r.Verdict; v != nil {
 		summary := func(name string, speed float64) {
 			cells := slices.Repeat([]any{""}, len(header))
 			cells[0], cells[1+len(rows[0])] = name, fmt.Sprintf("%.2f", speed)
-			t.AppendRow(cells)
+			t.Add(cells...)
 		}
 		summary("geometric mean", v.Mean)
 		summary("worst: "+v.WorstProgram, v.Worst)
 	}
-	t.Render()
-	fmt.Fprint(w, legend)
+	t.Print(legend...)
 }
 
 // title describes a program. The numbers in its title hold only at scale 1.

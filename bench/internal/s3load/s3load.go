@@ -1,5 +1,5 @@
-// Package s3load is `rfs-bench s3`. It measures PUT, GET, HEAD, DELETE and a listing on an S3 endpoint, or on rfs-s3 beside its peers, which it starts itself.
-// All get the same requests from the same small client.
+// Package s3load is `rfs-bench s3`. It measures PUT, GET, HEAD, DELETE and a listing, either on a given S3 endpoint,
+// or on rfs-s3 and its peers, which it starts itself. All get the same requests from the same small client.
 package s3load
 
 import (
@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"rfs/bench/internal/harness"
 	"rfs/internal/cli"
 	"rfs/internal/host"
 )
@@ -57,11 +58,7 @@ var objectJobs = [][]job{
 
 const listJob = "LIST, keys"
 
-func hasWord(name string, words []string) bool {
-	return len(words) == 0 || slices.ContainsFunc(words, func(w string) bool { return strings.Contains(name, w) })
-}
-
-func (o Options) wants(j job) bool { return hasWord(j.name, o.Jobs) }
+func (o Options) wants(j job) bool { return harness.HasWord(j.name, o.Jobs) }
 
 // A run is one call of Measure.
 type run struct {
@@ -70,13 +67,13 @@ type run struct {
 	out   []Measurement
 }
 
-// Measure runs the jobs on each system in turn, round after round, so that other load on the machine slows all of them alike. It removes all that it has made.
+// Measure runs the jobs on each system in turn, round after round. It removes everything that it has made.
 func (o Options) Measure(ctx context.Context) (_ []Measurement, err error) {
 	var names []string
 	for _, j := range slices.Concat(objectJobs...) {
 		names = append(names, j.name)
 	}
-	if names = append(names, listJob); !slices.ContainsFunc(names, func(n string) bool { return hasWord(n, o.Jobs) }) {
+	if names = append(names, listJob); !slices.ContainsFunc(names, func(n string) bool { return harness.HasWord(n, o.Jobs) }) {
 		return nil, cli.Usage("no job has one of the words %q in its name; the jobs are %q", o.Jobs, names)
 	}
 	id := "rfs-bench-" + strings.ToLower(rand.Text()[:10])
@@ -89,22 +86,22 @@ func (o Options) Measure(ctx context.Context) (_ []Measurement, err error) {
 	if err != nil {
 		return nil, err
 	}
-	noise() // else the first job would wait for it
+	noise() // generates the payload before any job is timed
 	r := &run{Options: o}
 	// The listings come last: a system may scan its objects in the background, which would slow the other jobs.
 	for _, step := range []func(context.Context, *system) error{r.objects, r.listing} {
-		for r.round = 1; r.round <= o.Rounds; r.round++ {
-			for _, s := range systems {
-				if err := step(ctx, s); err != nil {
-					return nil, fmt.Errorf("%s: %w", s.name, err)
-				}
+		for round, s := range harness.Rounds(o.Rounds, systems) {
+			r.round = round
+			if err := step(ctx, s); err != nil {
+				return nil, fmt.Errorf("%s: %w", s.name, err)
 			}
 		}
 	}
 	return r.out, nil
 }
 
-// objects runs the jobs of each set on the objects that its PUT has made in time, and removes them.
+// objects runs the jobs of each set, and removes its objects. The later jobs use as many objects as PUT has made
+// within the time limit.
 func (r *run) objects(ctx context.Context, s *system) error {
 	for _, jobs := range objectJobs {
 		if !slices.ContainsFunc(jobs, r.wants) {
@@ -156,7 +153,7 @@ func (r *run) listing(ctx context.Context, s *system) error {
 
 // measure calls do, whose context ends at the time limit, and records the job if it is wanted.
 func (r *run) measure(ctx context.Context, s *system, j job, do func(context.Context) (int, error)) (ops int, err error) {
-	before, err1 := s.cpu()
+	before, err1 := s.Usage()
 	ownBefore, err2 := host.ProcessCPU()
 	limited, cancel := context.WithTimeout(ctx, r.Limit)
 	defer cancel()
@@ -168,7 +165,7 @@ func (r *run) measure(ctx context.Context, s *system, j job, do func(context.Con
 		return 0, err
 	}
 	after, err := s.idle(ctx)
-	m := Measurement{Round: r.round, System: s.name, Job: j.name, Ops: ops, Time: took, CPU: after - before, LoadCPU: own - ownBefore}
+	m := Measurement{Round: r.round, System: s.name, Job: j.name, Ops: ops, Time: took, CPU: after.CPU - before.CPU, LoadCPU: own - ownBefore}
 	if j.set == large {
 		m.Bytes = int64(ops) * int64(large.size)
 	}
@@ -201,41 +198,47 @@ func (m Measurement) cost(cpu time.Duration) string {
 	return fmt.Sprintf("%6.0f us   ", cpu.Seconds()*1e6/float64(m.Ops))
 }
 
-// Table prints a row for each job and a column for each system, summed over all rounds. The last columns divide the first system's rate by each other's.
+// Table prints a row for each job and a column for each system, with the median round. The last columns divide the
+// rate of the first system by that of each other one.
 func Table(w io.Writer, list []Measurement) {
-	var jobs, systems []string
-	sum := map[[2]string]Measurement{}
-	for _, m := range list {
-		if !slices.Contains(jobs, m.Job) {
-			jobs = append(jobs, m.Job)
+	var rows [][]Measurement
+	for _, job := range harness.GroupBy(list, func(m Measurement) string { return m.Job }) {
+		var row []Measurement
+		for _, rounds := range harness.GroupBy(job, func(m Measurement) string { return m.System }) {
+			row = append(row, medianRound(rounds))
 		}
-		if !slices.Contains(systems, m.System) {
-			systems = append(systems, m.System)
-		}
-		s := sum[[2]string{m.Job, m.System}]
-		sum[[2]string{m.Job, m.System}] = Measurement{Ops: s.Ops + m.Ops, Bytes: s.Bytes + m.Bytes, Time: s.Time + m.Time, CPU: s.CPU + m.CPU}
+		rows = append(rows, row)
 	}
 	header := []any{"job"}
-	for _, s := range systems {
-		header = append(header, s)
+	for _, m := range rows[0] {
+		header = append(header, m.System)
 	}
-	short := func(system string) string { return strings.Fields(system)[0] }
-	for _, s := range systems[1:] {
-		header = append(header, short(systems[0])+" / "+short(s))
+	short := func(m Measurement) string { return strings.Fields(m.System)[0] }
+	for _, m := range rows[0][1:] {
+		header = append(header, short(rows[0][0])+" / "+short(m))
 	}
-	t := cli.Table(w, header...)
-	for _, j := range jobs {
-		row := []any{j}
-		for _, s := range systems {
-			row = append(row, sum[[2]string{j, s}].text())
+	t := harness.NewTable(w, header...)
+	for _, row := range rows {
+		cells := []any{row[0].Job}
+		for _, m := range row {
+			cells = append(cells, m.text())
 		}
-		for _, s := range systems[1:] {
-			row = append(row, fmt.Sprintf("%.2f", sum[[2]string{j, systems[0]}].rate()/sum[[2]string{j, s}].rate()))
+		for _, m := range row[1:] {
+			cells = append(cells, fmt.Sprintf("%.2f", row[0].rate()/m.rate()))
 		}
-		t.AppendRow(row)
+		t.Add(cells...)
 	}
-	t.Render()
+	var legend []string
 	if slices.ContainsFunc(list, func(m Measurement) bool { return m.CPU > 0 }) {
-		fmt.Fprintln(w, "Beside each rate: CPU time of all processes of the system, per GiB or per operation, with their background work afterwards.")
+		legend = []string{"Beside each rate: CPU time of all processes of the system, per GiB or per operation, with their background work afterwards."}
 	}
+	t.Print(legend...)
+}
+
+// medianRound returns the round with the median rate, or the sum of the two rounds in the middle.
+func medianRound(rounds []Measurement) (sum Measurement) {
+	for _, m := range harness.Middle(rounds, Measurement.rate) {
+		sum = Measurement{System: m.System, Job: m.Job, Ops: sum.Ops + m.Ops, Bytes: sum.Bytes + m.Bytes, Time: sum.Time + m.Time, CPU: sum.CPU + m.CPU}
+	}
+	return sum
 }

@@ -1,24 +1,23 @@
 package s3load
 
 import (
-	"bytes"
 	"context"
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"net"
 	"net/url"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/prometheus/procfs"
 
+	"rfs/bench/internal/harness"
 	"rfs/internal/base/child"
-	"rfs/internal/base/pause"
 	"rfs/internal/cli"
 )
 
@@ -28,9 +27,9 @@ const defaultRegion = "us-east-1"
 type system struct {
 	load
 	name string
-	dir  string         // for its data and logs
-	pids []int          // of all its processes
-	undo []func() error // close calls them from last to first
+	work *harness.Workdir // nil for an endpoint that was given
+	pids []int            // of all its processes
+	undo []func() error   // close calls them from last to first
 }
 
 // A starter starts a system. A peer runs only if its program is on PATH.
@@ -53,7 +52,7 @@ func (o Options) start(ctx context.Context, l load) (systems []*system, err erro
 		return []*system{s}, s.use(*o.Endpoint, o.Bucket)
 	}
 	for _, st := range starters {
-		if !hasWord(st.name, o.Only) {
+		if !harness.HasWord(st.name, o.Only) {
 			continue
 		}
 		if _, err := exec.LookPath(st.peer); st.peer != "" && err != nil {
@@ -61,10 +60,10 @@ func (o Options) start(ctx context.Context, l load) (systems []*system, err erro
 			continue
 		}
 		s := &system{load: l, name: st.name}
-		if s.dir, err = tempDir(o.Dir); err != nil {
+		if s.work, err = harness.NewWorkdir(o.Dir); err != nil {
 			return systems, err
 		}
-		systems, s.undo = append(systems, s), append(s.undo, func() error { return os.RemoveAll(s.dir) })
+		systems, s.undo = append(systems, s), append(s.undo, s.work.Close)
 		if err := st.start(s, ctx); err != nil {
 			return systems, fmt.Errorf("%s: %w", s.name, err)
 		}
@@ -73,14 +72,6 @@ func (o Options) start(ctx context.Context, l load) (systems []*system, err erro
 		return nil, cli.Usage("no system here has one of the words %q in its name", o.Only)
 	}
 	return systems, nil
-}
-
-func tempDir(in string) (string, error) {
-	in, err := filepath.Abs(in)
-	if err != nil {
-		return "", err
-	}
-	return os.MkdirTemp(in, "rfs-bench-")
 }
 
 // use prepares an endpoint that runs already.
@@ -130,30 +121,30 @@ func (s *system) dev(ctx context.Context, flags ...string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	var out []byte
-	err = s.serve(ctx, exec.Command(rfs, append([]string{"dev", "--http=", "--dir", filepath.Join(s.dir, "cluster")}, flags...)...), func(log []byte) error {
-		if out = log; !bytes.Contains(log, []byte("Ctrl-C")) {
+	var out string
+	err = s.serve(ctx, exec.Command(rfs, append([]string{"dev", "--http=", "--dir", s.work.Path("cluster")}, flags...)...), func(log string) error {
+		if out = log; !strings.Contains(log, "Ctrl-C") {
 			return errors.New("it has not printed its last line")
 		}
 		return nil
 	})
-	return string(out), err
+	return out, err
 }
 
 func (s *system) startMinIO(ctx context.Context) error {
-	if err := s.invent(); err != nil {
+	if err := s.chooseEndpoint(); err != nil {
 		return err
 	}
-	cmd := exec.Command("minio", "server", "--quiet", "--address", s.URL.Host, filepath.Join(s.dir, "drive{1...6}"))
-	cmd.Env = []string{"HOME=" + s.dir, "PATH=" + os.Getenv("PATH"), "MINIO_ROOT_USER=" + s.AccessKey, "MINIO_ROOT_PASSWORD=" + s.SecretKey,
+	cmd := exec.Command("minio", "server", "--quiet", "--address", s.URL.Host, s.work.Path("drive{1...6}"))
+	cmd.Env = []string{"HOME=" + s.work.Dir, "PATH=" + os.Getenv("PATH"), "MINIO_ROOT_USER=" + s.AccessKey, "MINIO_ROOT_PASSWORD=" + s.SecretKey,
 		"MINIO_STORAGE_CLASS_STANDARD=EC:2", "MINIO_UPDATE=off", "MINIO_BROWSER=off",
 		"MINIO_ROOTDRIVE_THRESHOLD_SIZE=1"} // else it refuses drives on the disk of /
-	return s.serve(ctx, cmd, func([]byte) error { return s.onBucket("PUT") })
+	return s.serve(ctx, cmd, func(string) error { return s.onBucket("PUT") })
 }
 
 func (s *system) startVersity(ctx context.Context) error {
-	point := filepath.Join(s.dir, "mnt")
-	if err := errors.Join(os.Mkdir(point, 0o755), s.invent()); err != nil {
+	point := s.work.Path("mnt")
+	if err := errors.Join(os.Mkdir(point, 0o755), s.chooseEndpoint()); err != nil {
 		return err
 	}
 	if _, err := s.dev(ctx, "--mount", point); err != nil {
@@ -161,50 +152,26 @@ func (s *system) startVersity(ctx context.Context) error {
 	}
 	cmd := exec.Command("versitygw", "--quiet", "--keep-alive", "--port", s.URL.Host, "posix", point)
 	cmd.Env = []string{"ROOT_ACCESS_KEY=" + s.AccessKey, "ROOT_SECRET_KEY=" + s.SecretKey}
-	return s.serve(ctx, cmd, func([]byte) error { return s.onBucket("PUT") })
+	return s.serve(ctx, cmd, func(string) error { return s.onBucket("PUT") })
 }
 
-// invent gives a peer a key, and a free port on loopback.
-func (s *system) invent() error {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		return err
-	}
-	s.Endpoint = Endpoint{URL: &url.URL{Scheme: "http", Host: l.Addr().String()}, Region: defaultRegion, AccessKey: "bench", SecretKey: rand.Text()}
-	return l.Close()
+// chooseEndpoint gives a peer a key, and a free port on loopback.
+func (s *system) chooseEndpoint() error {
+	address, err := harness.FreeAddress()
+	s.Endpoint = Endpoint{URL: &url.URL{Scheme: "http", Host: address}, Region: defaultRegion, AccessKey: "bench", SecretKey: rand.Text()}
+	return err
 }
 
 // serve starts a server, and waits until ready returns nil. ready gets the server's output so far.
-func (s *system) serve(ctx context.Context, cmd *exec.Cmd, ready func(log []byte) error) error {
-	log, err := os.CreateTemp(s.dir, "log")
+func (s *system) serve(ctx context.Context, cmd *exec.Cmd, ready func(log string) error) error {
+	server, err := s.work.Serve(filepath.Base(cmd.Path), cmd)
 	if err != nil {
 		return err
 	}
-	defer log.Close()
-	cmd.Stdout, cmd.Stderr = log, log
-	p, err := child.Start(cmd)
-	if err != nil {
+	if err := server.Await(ctx, func() error { return ready(server.Output()) }); err != nil {
 		return err
 	}
-	output := func() []byte { text, _ := os.ReadFile(log.Name()); return text }
-	s.undo = append(s.undo, func() error {
-		if err := p.Stop(); err != nil {
-			return fmt.Errorf("%w; its output:\n%s", err, output())
-		}
-		return nil
-	})
-	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
-	defer cancel()
-	for err = ready(nil); err != nil; err = ready(output()) {
-		select {
-		case <-p.Ended():
-			return fmt.Errorf("%s did not start", cmd.Args[0])
-		case <-ctx.Done():
-			return fmt.Errorf("%s is not ready: %w: %w", cmd.Args[0], context.Cause(ctx), err)
-		case <-time.After(100 * time.Millisecond):
-		}
-	}
-	return s.count(p.Pid())
+	return s.count(server.Pid())
 }
 
 // count adds a process and its children to those of the system.
@@ -218,32 +185,13 @@ func (s *system) count(pid int) error {
 	return err
 }
 
-// cpu returns the CPU time of the system's processes so far, in ticks of 10 ms.
-func (s *system) cpu() (sum time.Duration, err error) {
-	for _, pid := range s.pids {
-		p, err := procfs.NewProc(pid)
-		if err != nil {
-			return 0, err
-		}
-		stat, err := p.Stat()
-		if err != nil {
-			return 0, err
-		}
-		sum += time.Duration(stat.CPUTime() * float64(time.Second))
-	}
-	return sum, nil
-}
+// Usage returns what the system's processes have used so far.
+func (s *system) Usage() (harness.Usage, error) { return harness.UsageOf(s.pids) }
 
-// idle waits until the system hardly uses the CPU, and returns its CPU time by then. So background work counts for the job that has caused it,
-// and does not slow the next one.
-func (s *system) idle(ctx context.Context) (time.Duration, error) {
-	const interval, idleCPU, timeout = 500 * time.Millisecond, 50 * time.Millisecond, 30 * time.Second
-	now, err := s.cpu()
-	for began := time.Now(); err == nil && len(s.pids) > 0 && time.Since(began) < timeout && pause.For(ctx, interval); {
-		last := now
-		if now, err = s.cpu(); now-last < idleCPU {
-			break
-		}
+// idle waits for the background work of a system that runs on this machine, and returns its usage by then.
+func (s *system) idle(ctx context.Context) (harness.Usage, error) {
+	if len(s.pids) == 0 {
+		return harness.Usage{}, context.Cause(ctx)
 	}
-	return now, errors.Join(err, context.Cause(ctx))
+	return harness.WaitIdle(ctx, s, 500*time.Millisecond)
 }

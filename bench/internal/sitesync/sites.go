@@ -1,113 +1,59 @@
 package sitesync
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
-	"path/filepath"
-	"slices"
 	"strings"
 
-	"rfs/internal/base/child"
+	"rfs/bench/internal/harness"
 )
 
-// sites are the clusters near and far, each one rfsd with six targets at one end of a link. Commands run at the near end, where both are mounted.
+// sites are the two clusters, near and far. Each is one rfsd with six targets at its end of the link. Both are mounted
+// at the near end, where all commands run.
 type sites struct {
 	Options
-	ctx     context.Context
-	link    *link
-	servers []*child.Process
-	rows    []Row
-	said    io.Writer // gets what commands print; may be nil
+	ctx    context.Context
+	work   *harness.Workdir
+	link   *link
+	rows   []Row
+	output io.Writer // gets the standard output of commands; may be nil
 }
 
-var names = [2]string{"near", "far"}
-
+// start makes the link and the clusters. Commands find a cluster by its file NAME.toml.
 func (s *sites) start() (err error) {
-	if s.link, err = newLink(); err != nil {
+	if s.link, err = newLink(s.ctx, s.work); err != nil {
 		return err
 	}
-	for i, name := range names {
-		if err := s.startCluster(i, name); err != nil {
+	s.work.Setenv("RFS_CLUSTERS", s.work.Dir)
+	for i, name := range []string{"near", "far"} {
+		c, err := harness.StartCluster(s.ctx, s.work.Path(name+".data"), harness.ClusterOptions{Daemons: &harness.Daemons{
+			Program: s.Daemon, Targets: []int{6}, Slots: 64, Netns: s.link.ends[i].netns, Host: address(i),
+		}})
+		if err != nil {
 			return err
 		}
-		if err := s.serve(0, name+".mount.log", fmt.Sprintf("mkdir %s; exec rfs --config %[1]s.toml mount %[1]s", name)); err != nil {
+		s.work.OnClose(c.Close)
+		if err := errors.Join(c.RemoveSockets(), os.Link(c.ConfigFile, s.work.Path(name+".toml"))); err != nil {
 			return err
 		}
-		if err := s.shell(0, within("mountpoint -q "+name)); err != nil {
+		if _, err := s.work.Mount(s.ctx, s.link.ends[0].netns, name, "--config", name+".toml"); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// within returns a line that repeats a command until it succeeds, for up to a minute.
-func within(command string) string {
-	return "for i in $(seq 300); do ! { " + command + "; } 2> /dev/null || exit 0; sleep 0.2; done; tail *.log >&2; " + command
-}
-
-func (s *sites) startCluster(end int, name string) error {
-	dir, at := filepath.Join(s.Dir, name+".data"), address(end)+":7440"
-	client := fmt.Sprintf("key_file = %q\nmeta = [%q]\n", dir+"/key", at)
-	daemon := fmt.Sprintf("[cluster]\n%s[node]\nroles = [\"meta\", \"storage\"]\nlisten = %q\nadvertise = %[2]q\nsocket = %q\nstate_dir = %q\n[http]\nlisten = \"\"\n[meta]\ndir = %q\n",
-		client, at, dir+"/socket", dir+"/state", dir+"/meta")
-	for i := range 6 {
-		daemon += fmt.Sprintf("[[storage.target]]\ndir = %q\n", fmt.Sprint(dir, "/", i))
-		if err := os.MkdirAll(fmt.Sprint(dir, "/", i), 0o700); err != nil {
-			return err
-		}
+// shell runs a script at the near end of the link.
+func (s *sites) shell(script string) error {
+	var stderr strings.Builder
+	c := s.work.Command(s.ctx, s.link.ends[0].netns, script)
+	c.Stdout, c.Stderr = s.output, &stderr
+	if err := c.Run(); err != nil {
+		return fmt.Errorf("%s: %w: %s", script, cmp.Or(context.Cause(s.ctx), err), &stderr)
 	}
-	err := errors.Join(os.WriteFile(dir+"/rfsd.toml", []byte(daemon), 0o600), os.WriteFile(filepath.Join(s.Dir, name+".toml"), []byte(client), 0o600))
-	in := func(line string) string { return strings.ReplaceAll(line, "NAME", name) }
-	if err == nil {
-		err = s.shell(end, in("rfsd cluster key NAME.data/key"))
-	}
-	if err == nil {
-		err = s.serve(end, name+".log", in("exec rfsd run --config NAME.data/rfsd.toml"))
-	}
-	for _, line := range []string{within("rfsd cluster init --config NAME.data/rfsd.toml"), within("test $(rfs --config NAME.toml target ls | grep -c ' up ') = 6"),
-		"rfs --config NAME.toml pool create default ec:4+2 --slots 64", "rm -f NAME.data/socket"} { // by the socket, clients would get around the link
-		if err == nil {
-			err = s.shell(end, in(line))
-		}
-	}
-	return err
-}
-
-func (s *sites) command(end int, line string) *exec.Cmd {
-	c := s.link.ends[end].command("sh", "-ec", line)
-	c.Dir, c.Env = s.Dir, append(os.Environ(), "RFS_CLUSTERS="+s.Dir, "PATH="+strings.Join(append(slices.Clone(s.Programs), os.Getenv("PATH")), ":"))
-	return c
-}
-
-// shell runs a line at an end of the link. The terminal passes Ctrl-C on to it.
-func (s *sites) shell(end int, line string) error {
-	if err := s.ctx.Err(); err != nil {
-		return err
-	}
-	c := s.command(end, line)
-	c.Stdout = s.said
-	return run(c)
-}
-
-func (s *sites) serve(end int, log, line string) error {
-	p, err := child.Start(s.command(end, "exec > "+log+" 2>&1; "+line))
-	if err == nil {
-		s.servers = append(s.servers, p)
-	}
-	return err
-}
-
-func (s *sites) stop() (err error) {
-	if s.link == nil {
-		return nil
-	}
-	s.link.down.Store(false)
-	for _, p := range slices.Backward(s.servers) {
-		err = errors.Join(err, p.Stop())
-	}
-	return errors.Join(err, s.link.close())
+	return nil
 }

@@ -1,5 +1,5 @@
-// Package sitesync is `rfs-bench sync`. It measures what `rfs sync` costs between two clusters, beside its first run and beside rsync, and how much
-// of a long link it fills.
+// Package sitesync is `rfs-bench sync`. It compares a repeated `rfs sync` between two clusters with the first one and
+// with rsync, and measures how much of a long link it fills.
 package sitesync
 
 import (
@@ -14,6 +14,7 @@ import (
 	"sync"
 	"time"
 
+	"rfs/bench/internal/harness"
 	"rfs/internal/base/parallel"
 	"rfs/internal/base/pause"
 	"rfs/internal/cli"
@@ -21,13 +22,14 @@ import (
 
 // Options say how much Measure measures. A size of 0 leaves its part out.
 type Options struct {
-	Files     int // of 1 KiB
-	MiB       int // of the file of which one MiB changes
-	LinkMiB   int // that cross the long link
-	Rate      int64
+	Files     int   // of 1 KiB
+	MiB       int   // of the file of which one MiB changes
+	LinkMiB   int   // that cross the long link
+	Rate      int64 // of the long link, in bytes a second
 	RoundTrip time.Duration
-	Programs  []string // the directories of rfs and rfsd
-	Dir       string   // for the clusters' data and the mounts
+	Command   string // path of rfs
+	Daemon    string // path of rfsd
+	Dir       string // for the clusters' data and the mounts
 	Progress  io.Writer
 }
 
@@ -51,24 +53,24 @@ func Table(w io.Writer, rows []Row) {
 		}
 		return fmt.Sprintf("%.3g%%", 100*part)
 	}
-	t := cli.Table(w, "run", "takes", "of the first", "on the link", "of the first", "link filled")
+	t := harness.NewTable(w, "run", "time", "time / first sync", "bytes on the link", "bytes / first sync", "use of the link")
 	for _, r := range rows {
-		t.AppendRow([]any{r.Name, fmt.Sprintf("%.2f s", r.Seconds), percent(r.OfTime), cli.Bytes(r.Bytes), percent(r.OfBytes), percent(r.Filled)})
+		t.Add(r.Name, fmt.Sprintf("%.2f s", r.Seconds), percent(r.OfTime), cli.Bytes(r.Bytes), percent(r.OfBytes), percent(r.Filled))
 	}
-	t.Render()
+	t.Print()
 }
 
 // Measure runs all measurements.
 func (o Options) Measure(ctx context.Context) (_ []Row, err error) {
 	s := &sites{Options: o, ctx: ctx}
-	if s.Dir, err = os.MkdirTemp(o.Dir, "rfs-sync-"); err != nil {
+	if s.work, err = harness.NewWorkdir(o.Dir, filepath.Dir(o.Command)); err != nil {
 		return nil, err
 	}
 	defer func() {
-		if err = errors.Join(err, s.stop()); err == nil || ctx.Err() != nil || len(s.servers) == 0 {
-			err = errors.Join(err, os.RemoveAll(s.Dir))
+		if err = errors.Join(err, s.work.Stop()); err == nil || ctx.Err() != nil || s.link == nil {
+			err = errors.Join(err, s.work.Close())
 		} else {
-			err = fmt.Errorf("%w; the logs and the data stay in %s", err, s.Dir)
+			err = fmt.Errorf("%w; the logs and the data stay in %s", err, s.work.Dir)
 		}
 	}()
 	for _, step := range []func() error{s.start, s.manyFiles, s.largeFile, s.longLink} {
@@ -88,8 +90,8 @@ func (s *sites) measure(name string, first *Row, breaks bool, run func() error) 
 		breaker.Go(func() { down = s.breakLink(ctx) })
 	}
 	fmt.Fprintf(s.Progress, "%s\n", name)
-	s.said = s.Progress
-	defer func() { s.said = nil }()
+	s.output = s.Progress
+	defer func() { s.output = nil }()
 	before, began := s.link.sent(), time.Now()
 	err := run()
 	took, after := time.Since(began), s.link.sent()
@@ -109,21 +111,21 @@ func (s *sites) measure(name string, first *Row, breaks bool, run func() error) 
 // A step is a change of the near tree, and the line that is measured after it.
 type step struct{ name, change, line string }
 
-// steps measures each beside the first, and compares the two trees in the end.
+// steps measures each step relative to the first. At the end it checks that both clusters have the same tree.
 func (s *sites) steps(tree string, all ...step) error {
 	var first *Row
 	for _, x := range all {
-		if err := s.shell(0, x.change); err != nil {
+		if err := s.shell(x.change); err != nil {
 			return err
 		}
-		r, err := s.measure(x.name, first, false, func() error { return s.shell(0, x.line) })
+		r, err := s.measure(x.name, first, false, func() error { return s.shell(x.line) })
 		if err != nil {
 			return err
 		} else if first == nil {
 			first = &r
 		}
 	}
-	return s.shell(0, fmt.Sprintf("rfs diff near/%s far/%[1]s", tree))
+	return s.shell(fmt.Sprintf("rfs diff near/%s far/%[1]s", tree))
 }
 
 const filesInDir = 1000
@@ -135,9 +137,9 @@ func (s *sites) manyFiles() error {
 	fmt.Fprintf(s.Progress, "making %d files\n", s.Files)
 	name := func(i int) string { return fmt.Sprintf("near/many/data/%d/%d", i/filesInDir, i) }
 	err := parallel.For((s.Files+filesInDir-1)/filesInDir, 4, func(dir int) error {
-		err := os.MkdirAll(filepath.Dir(filepath.Join(s.Dir, name(dir*filesInDir))), 0o755)
+		err := os.MkdirAll(filepath.Dir(s.work.Path(name(dir*filesInDir))), 0o755)
 		for i := dir * filesInDir; i < min((dir+1)*filesInDir, s.Files) && err == nil; i++ {
-			err = errors.Join(s.ctx.Err(), os.WriteFile(filepath.Join(s.Dir, name(i)), fmt.Appendf(nil, "%1024d", i), 0o644))
+			err = errors.Join(s.ctx.Err(), os.WriteFile(s.work.Path(name(i)), fmt.Appendf(nil, "%1024d", i), 0o644))
 		}
 		return err
 	})
@@ -169,12 +171,12 @@ func (s *sites) longLink() error {
 	if s.LinkMiB == 0 {
 		return nil
 	}
-	if err := s.shell(0, fmt.Sprintf("mkdir near/long; for i in $(seq 32); do head -c %d /dev/urandom > near/long/$i; done", s.LinkMiB<<20/32)); err != nil {
+	if err := s.shell(fmt.Sprintf("mkdir near/long; for i in $(seq 32); do head -c %d /dev/urandom > near/long/$i; done", s.LinkMiB<<20/32)); err != nil {
 		return err
 	}
 	s.link.delay.Store(int64(s.RoundTrip / 2))
 	s.link.rate.Store(s.Rate)
-	rfsSync := func(paths string) func() error { return func() error { return s.shell(0, "rfs sync "+paths) } }
+	rfsSync := func(paths string) func() error { return func() error { return s.shell("rfs sync " + paths) } }
 	for _, x := range []struct {
 		name   string
 		run    func() error
@@ -192,7 +194,7 @@ func (s *sites) longLink() error {
 	}
 	s.link.rate.Store(0)
 	s.link.delay.Store(0)
-	return s.shell(0, "diff -r near/long near/back; diff -r near/long far/broken")
+	return s.shell("diff -r near/long near/back; diff -r near/long far/broken")
 }
 
 // breakLink takes the link down again and again until ctx ends, and returns for how long.
@@ -209,14 +211,13 @@ func (s *sites) breakLink(ctx context.Context) (down time.Duration) {
 
 // stream sends zeros over the link.
 func (s *sites) stream() error {
-	var l net.Listener
-	var out net.Conn
-	err := s.link.ends[1].enter(func() (err error) { l, err = net.Listen("tcp", address(1)+":0"); return err })
+	l, err := s.link.ends[1].netns.Listen("tcp", address(1)+":0")
 	if err != nil {
 		return err
 	}
 	defer l.Close()
-	if err := s.link.ends[0].enter(func() (err error) { out, err = net.Dial("tcp", l.Addr().String()); return err }); err != nil {
+	out, err := s.link.ends[0].netns.Dial(s.ctx, "tcp", l.Addr().String())
+	if err != nil {
 		return err
 	}
 	defer out.Close()

@@ -6,13 +6,13 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"path/filepath"
 	"slices"
 	"time"
 
 	"golang.org/x/sys/unix"
 
 	"rfs"
+	"rfs/bench/internal/harness"
 	"rfs/internal/base/parallel"
 	"rfs/internal/base/pause"
 	"rfs/internal/tree/subtree"
@@ -21,14 +21,14 @@ import (
 // compare runs two lines by turns, and returns their median times. The lines get the number of the round as $n.
 func (s *site) compare(line, base string) (took, baseTook time.Duration, _ error) {
 	var all [2][]time.Duration
-	for i := range 2 * s.Rounds {
-		d, err := s.run(fmt.Sprintf("n=%d; %s", i/2, [...]string{line, base}[i%2]))
+	for round, i := range harness.Rounds(s.Rounds, []int{0, 1}) {
+		d, err := s.run(fmt.Sprintf("n=%d; %s", round, [...]string{line, base}[i]))
 		if err != nil {
 			return 0, 0, err
 		}
-		all[i%2] = append(all[i%2], d)
+		all[i] = append(all[i], d)
 	}
-	return quantile(all[0], 0.5), quantile(all[1], 0.5), nil
+	return harness.MedianOf(all[0]), harness.MedianOf(all[1]), nil
 }
 
 const (
@@ -65,14 +65,14 @@ func (s *site) clones() error {
 	return err
 }
 
-// join makes a file of parts of the large one, each from another place.
+// join makes a file of parts of the large one, each from another offset.
 func (s *site) join() (err error) {
-	from, err := os.Open(filepath.Join(s.Dir, "a/c/large"))
+	from, err := os.Open(s.work.Path("a/c/large"))
 	if err != nil {
 		return err
 	}
 	defer from.Close()
-	to, err := os.Create(filepath.Join(s.Dir, "a/c/joined"))
+	to, err := os.Create(s.work.Path("a/c/joined"))
 	for i := int64(0); i < joinedParts && err == nil; i++ {
 		off := i * (partSize + 1) % (int64(s.MiB)*mib - partSize)
 		_, err = unix.CopyFileRange(int(from.Fd()), &off, int(to.Fd()), nil, partSize, 0)
@@ -87,24 +87,24 @@ const ranks, rankPause = 128, 50 * time.Millisecond
 func (s *site) snapshots() error {
 	root := &subtree.Scope{Service: s.conn.Meta, Dir: rfs.RootInode, IsDir: true}
 	var creates []time.Duration
-	var longest [2][]time.Duration
-	for i := range 2 * s.Rounds {
+	longest := map[bool][]time.Duration{}
+	for round, snapshot := range harness.Rounds(s.Rounds, []bool{true, false}) {
 		d, err := s.longestWrite(func() error {
-			if i%2 == 1 {
+			if !snapshot {
 				return nil
 			}
 			began := time.Now()
-			_, err := root.CreateSnapshot(s.ctx, fmt.Sprint(i/2))
+			_, err := root.CreateSnapshot(s.ctx, fmt.Sprint(round))
 			creates = append(creates, time.Since(began))
 			return err
 		})
-		if longest[i%2] = append(longest[i%2], d); err != nil {
+		if longest[snapshot] = append(longest[snapshot], d); err != nil {
 			return err
 		}
 	}
-	s.add(Row{Name: fmt.Sprintf("a snapshot of the tree while %d ranks write", ranks), Time: quantile(creates, 0.5)})
-	s.add(Row{"their longest write", quantile(longest[0], 0.5), "no snapshot", quantile(longest[1], 0.5)})
-	took, err := s.run("rfs snapshot diff / 0")
+	s.add(Row{Name: fmt.Sprintf("a snapshot of the tree while %d ranks write", ranks), Time: harness.MedianOf(creates)})
+	s.add(Row{"their longest write", harness.MedianOf(longest[true]), "no snapshot", harness.MedianOf(longest[false])})
+	took, err := s.run("rfs snapshot diff / 1")
 	if err != nil {
 		return err
 	}
@@ -114,7 +114,7 @@ func (s *site) snapshots() error {
 	return err
 }
 
-// longestWrite has ranks append to a file each, from some time before do to some time after, and returns their longest write.
+// longestWrite calls do while each rank appends to a file of its own, and returns the duration of the slowest write.
 func (s *site) longestWrite(do func() error) (time.Duration, error) {
 	ctx, stop := context.WithCancel(s.ctx)
 	defer stop()
@@ -129,7 +129,7 @@ func (s *site) longestWrite(do func() error) (time.Duration, error) {
 			defer pause.For(ctx, 10*rankPause)
 			return errors.Join(err, do())
 		}
-		f, err := os.OpenFile(filepath.Join(s.Dir, "b", fmt.Sprint("rank", i)), os.O_WRONLY|os.O_CREATE, 0o644)
+		f, err := os.OpenFile(s.work.Path("b", fmt.Sprint("rank", i)), os.O_WRONLY|os.O_CREATE, 0o644)
 		if opened <- err; err != nil {
 			return nil
 		}

@@ -1,5 +1,6 @@
-// Package subtrees is `rfs-bench past`. It measures what scans and clones gain, and what the trash, the stream of changes and snapshots cost, each beside the
-// same work without. It runs the commands that users run, on two mounts of an embedded cluster. `rfs-bench stage` uses the same site (staging.go).
+// Package subtrees is `rfs-bench past`. It measures the features that work on whole trees: what scans and clones gain,
+// and what the trash, watches and snapshots cost. Each is compared with the same work without the feature. It runs the
+// commands of rfs on two mounts, a and b, of an embedded cluster.
 package subtrees
 
 import (
@@ -9,7 +10,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -18,11 +18,10 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"rfs"
+	"rfs/bench/internal/harness"
 	"rfs/client"
 	"rfs/internal/base/parallel"
 	"rfs/internal/base/pause"
-	"rfs/internal/cli"
-	"rfs/internal/config"
 	"rfs/node"
 	"rfs/raftmeta/attr"
 )
@@ -47,23 +46,15 @@ type Row struct {
 
 // Table prints the rows.
 func Table(w io.Writer, rows []Row) {
-	t := cli.Table(w, "what", "takes", "beside", "which takes", "ratio")
+	t := harness.NewTable(w, "operation", "time", "baseline", "time of the baseline", "time / baseline")
 	for _, r := range rows {
-		if row := []any{r.Name, rounded(r.Time), "", "", ""}; r.Base == 0 {
-			t.AppendRow(row)
+		if row := []any{r.Name, harness.Rounded(r.Time), "", "", ""}; r.Base == 0 {
+			t.Add(row...)
 		} else {
-			t.AppendRow(append(row[:2], r.Against, rounded(r.Base), fmt.Sprintf("%.3g", float64(r.Time)/float64(r.Base))))
+			t.Add(append(row[:2], r.Against, harness.Rounded(r.Base), fmt.Sprintf("%.3g", float64(r.Time)/float64(r.Base)))...)
 		}
 	}
-	t.Render()
-}
-
-func rounded(d time.Duration) time.Duration {
-	unit := time.Microsecond
-	for d > 1000*unit {
-		unit *= 10
-	}
-	return d.Round(unit)
+	t.Print()
 }
 
 // A site is the cluster with its mounts.
@@ -72,70 +63,54 @@ type site struct {
 	ctx  context.Context
 	fs   *client.FS
 	conn *node.Cluster
+	work *harness.Workdir
 	rows []Row
 }
 
 // Measure runs all measurements.
-func (o Options) Measure(ctx context.Context) ([]Row, error) {
-	s := &site{Options: o, ctx: ctx}
-	err := s.measure(s.fill, s.scans, s.disturbance, s.jobs, s.latency, s.clones, s.snapshots)
-	return s.rows, err
-}
-
-// measure starts the cluster, calls prepare, mounts the cluster as a and b, and takes the steps.
-func (s *site) measure(prepare func() error, steps ...func() error) (err error) {
-	ctx, o := s.ctx, s.Options
-	if s.Dir, err = os.MkdirTemp(o.Dir, "rfs-past-"); err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, os.RemoveAll(s.Dir)) }()
-	dev, err := node.Dev(ctx, node.DevOptions{Dir: filepath.Join(s.Dir, "cluster")})
+func (o Options) Measure(ctx context.Context) (_ []Row, err error) {
+	work, err := harness.NewWorkdir(o.Dir, filepath.Dir(o.Command))
 	if err != nil {
-		return err
+		return nil, err
 	}
-	defer func() { err = errors.Join(err, dev.Close()) }()
-	if _, err = config.WriteClient(s.Dir, dev.ClientConfig()); err != nil {
-		return err
+	defer func() { err = errors.Join(err, work.Close()) }()
+	c, err := harness.StartCluster(ctx, work.Dir, harness.ClusterOptions{})
+	if err != nil {
+		return nil, err
 	}
-	if s.conn, err = dev.Connect(); err != nil {
-		return err
+	work.OnClose(c.Close)
+	work.Setenv("RFS_CONFIG", c.ConfigFile)
+	s := &site{Options: o, ctx: ctx, work: work}
+	if s.conn, err = c.Connect(); err != nil {
+		return nil, err
 	}
-	defer func() { err = errors.Join(err, s.conn.Close()) }()
-	if err := prepare(); err != nil {
-		return err
+	work.OnClose(s.conn.Close)
+	if err := s.fill(); err != nil {
+		return nil, err
 	}
-	for _, point := range []string{"a", "b"} {
-		if _, err := s.run("mkdir " + point + " && rfs mount -o log=$PWD/" + point + ".log --background " + point); err != nil {
-			return err
+	for _, name := range []string{"a", "b"} {
+		if _, err := work.Mount(ctx, harness.Here, name); err != nil {
+			return nil, err
 		}
-		defer func() { err = errors.Join(err, s.command(context.WithoutCancel(ctx), "rfs umount "+point).Run()) }()
 	}
-	for _, step := range steps {
+	for _, step := range []func() error{s.scans, s.disturbance, s.jobs, s.latency, s.clones, s.snapshots} {
 		if err := step(); err != nil {
-			return err
+			return s.rows, err
 		}
 	}
-	return nil
+	return s.rows, nil
 }
 
-func (s *site) command(ctx context.Context, line string) *exec.Cmd {
-	c := exec.CommandContext(ctx, "sh", "-c", line)
-	c.Dir, c.Env = s.Dir, append(os.Environ(), "RFS_CONFIG="+filepath.Join(s.Dir, "client.toml"), "PATH="+filepath.Dir(s.Command)+":"+os.Getenv("PATH"))
-	return c
-}
-
-// run returns how long a line of the shell takes.
-func (s *site) run(line string) (time.Duration, error) {
+// run runs a shell script, and returns how long it took.
+func (s *site) run(script string) (time.Duration, error) {
 	began := time.Now()
-	if out, err := s.command(s.ctx, line).CombinedOutput(); err != nil {
-		return 0, fmt.Errorf("%s: %w: %s", line, err, out)
-	}
-	return time.Since(began), nil
+	err := s.work.Run(s.ctx, harness.Here, script)
+	return time.Since(began), err
 }
 
 func (s *site) add(r Row) {
 	s.rows = append(s.rows, r)
-	fmt.Fprintf(s.Progress, "%s: %v\n", r.Name, rounded(r.Time))
+	fmt.Fprintf(s.Progress, "%s: %v\n", r.Name, harness.Rounded(r.Time))
 }
 
 // filesInDir is how many files each directory of the tree has.
@@ -161,7 +136,7 @@ func (s *site) fill() (err error) {
 	})
 }
 
-// bySize needs the attributes of each file.
+// bySize is a scan that needs the attributes of each file.
 const bySize = "rfs find /tree --size +1G"
 
 func (s *site) scans() error {
@@ -185,19 +160,20 @@ func (s *site) scans() error {
 				return err
 			}
 		}
-		s.add(Row{x.name, quantile(all, 0.5), "`find -size` on a new mount", base})
+		s.add(Row{x.name, harness.MedianOf(all), "`find -size` on a new mount", base})
 	}
 	return nil
 }
 
-// disturbance compares the time of a query with and without scans. A mount would answer from its cache.
+// disturbance compares the time of a query with and without concurrent scans. It asks the metadata service directly,
+// because a mount would answer from its cache.
 func (s *site) disturbance() error {
-	var all [2][]time.Duration
-	for i := range 2 * s.Rounds {
+	all := map[bool][]time.Duration{}
+	for _, scanning := range harness.Rounds(s.Rounds, []bool{false, true}) {
 		ctx, stop := context.WithTimeout(s.ctx, 2*time.Second)
 		var scans errgroup.Group
 		scans.Go(func() (err error) {
-			for i%2 == 1 && ctx.Err() == nil && err == nil {
+			for scanning && ctx.Err() == nil && err == nil {
 				_, err = s.run(bySize)
 			}
 			return err
@@ -206,25 +182,29 @@ func (s *site) disturbance() error {
 		for err == nil && pause.For(ctx, time.Millisecond) {
 			began := time.Now()
 			_, err = s.conn.Meta.Getattr(s.ctx, rfs.RootInode)
-			all[i%2] = append(all[i%2], time.Since(began))
+			all[scanning] = append(all[scanning], time.Since(began))
 		}
 		if stop(); errors.Join(err, scans.Wait()) != nil {
 			return errors.Join(err, scans.Wait())
 		}
 	}
-	s.add(Row{"a client's query during scans, p99", quantile(all[1], 0.99), "no scan", quantile(all[0], 0.99)})
+	s.add(Row{"a client's query during scans, p99", p99(all[true]), "no scan", p99(all[false])})
 	return nil
 }
 
-func quantile(all []time.Duration, q float64) time.Duration {
+// p99 sorts the times, and returns their 99th percentile, or 0 if there are none.
+func p99(all []time.Duration) time.Duration {
+	if len(all) == 0 {
+		return 0
+	}
 	slices.Sort(all)
-	return all[int(q*float64(len(all)-1))]
+	return all[(len(all)-1)*99/100]
 }
 
-// jobs copies a tree of small files and removes it, by turns in a plain directory, in one with a watch, and in one with a trash.
+// jobs copies and removes a tree of small files: in a plain directory, in a watched one, and in one with a trash.
 func (s *site) jobs() error {
 	for i := range max(s.Files/100, 1) {
-		dir := filepath.Join(s.Dir, "source", fmt.Sprint(i/100))
+		dir := s.work.Path("source", fmt.Sprint(i/100))
 		if err := errors.Join(os.MkdirAll(dir, 0o755), os.WriteFile(filepath.Join(dir, fmt.Sprint(i)), make([]byte, 4096), 0o644)); err != nil {
 			return err
 		}
@@ -232,10 +212,11 @@ func (s *site) jobs() error {
 	if _, err := s.run("mkdir a/0 a/1 a/2 && rfs quota set /0 /1 /2 && rfs trash set /2 --keep 1d"); err != nil {
 		return err
 	}
+	const plain, watched, withTrash = 0, 1, 2 // the names of the directories
 	var copies, removals [3][]time.Duration
-	for i := range 3 * s.Rounds {
-		dir, stop := i%3, func() {}
-		if dir == 1 {
+	for _, dir := range harness.Rounds(s.Rounds, []int{plain, watched, withTrash}) {
+		stop := func() {}
+		if dir == watched {
 			lines, end, err := s.watch()
 			if stop = end; err != nil {
 				return err
@@ -249,17 +230,17 @@ func (s *site) jobs() error {
 			return err
 		}
 		copies[dir], removals[dir] = append(copies[dir], copied), append(removals[dir], removed)
-		pause.For(s.ctx, 2*time.Second) // the targets delete
+		pause.For(s.ctx, 2*time.Second) // lets the targets delete the data before the next run
 	}
-	s.add(Row{"`cp -r` of small files that another mount watches", quantile(copies[1], 0.5), "no watch", quantile(copies[0], 0.5)})
-	s.add(Row{"`rm -r` into the trash", quantile(removals[2], 0.5), "no trash", quantile(removals[0], 0.5)})
+	s.add(Row{"`cp -r` of small files that another mount watches", harness.MedianOf(copies[watched]), "no watch", harness.MedianOf(copies[plain])})
+	s.add(Row{"`rm -r` into the trash", harness.MedianOf(removals[withTrash]), "no trash", harness.MedianOf(removals[plain])})
 	return nil
 }
 
 // watch returns the lines of a watch on the second mount, once it has begun.
 func (s *site) watch(flags ...string) (_ *bufio.Reader, stop func(), err error) {
 	ctx, cancel := context.WithCancel(s.ctx)
-	c := s.command(ctx, "exec rfs watch --local -r b/1 2>&1 "+strings.Join(flags, " "))
+	c := s.work.Command(ctx, harness.Here, "exec rfs watch --local -r b/1 2>&1 "+strings.Join(flags, " "))
 	out, err := c.StdoutPipe()
 	if err == nil {
 		err = c.Start()
@@ -282,7 +263,7 @@ func (s *site) latency() error {
 	defer stop()
 	var all []time.Duration
 	for i := range 20 * s.Rounds {
-		if err := os.WriteFile(filepath.Join(s.Dir, "a/1", fmt.Sprint(i)), []byte("x"), 0o644); err != nil {
+		if err := os.WriteFile(s.work.Path("a/1", fmt.Sprint(i)), []byte("x"), 0o644); err != nil {
 			return err
 		}
 		began := time.Now()
@@ -291,7 +272,7 @@ func (s *site) latency() error {
 		}
 		all = append(all, time.Since(began))
 	}
-	s.add(Row{Name: "from the close of a small file to its event, median", Time: quantile(all, 0.5)})
-	s.add(Row{Name: "the same, p99", Time: quantile(all, 0.99)})
+	s.add(Row{Name: "from the close of a small file to its event, median", Time: harness.MedianOf(all)})
+	s.add(Row{Name: "the same, p99", Time: p99(all)})
 	return nil
 }

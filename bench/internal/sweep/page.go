@@ -7,7 +7,7 @@ import (
 	"io"
 	"slices"
 
-	"rfs/bench/internal/cluster/report"
+	"rfs/bench/internal/harness"
 )
 
 //go:embed page.html
@@ -19,7 +19,7 @@ func (r *Report) Page(w io.Writer) error {
 	if err != nil {
 		return err
 	}
-	p := page{Report: r, Style: report.Style, Columns: columns, Axes: AxisNames()}
+	p := page{Report: r, Style: harness.Style, Columns: columns, Axes: AxisNames()}
 	for _, l := range r.lines {
 		if n := len(p.Figures); n == 0 || p.Figures[n-1].Centre != l.centre {
 			p.Figures = append(p.Figures, figure{Centre: l.centre})

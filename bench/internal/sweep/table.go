@@ -7,6 +7,7 @@ import (
 	"math"
 	"slices"
 
+	"rfs/bench/internal/harness"
 	"rfs/internal/cli"
 )
 
@@ -19,11 +20,11 @@ func (r *Report) Table(w io.Writer) {
 			continue
 		}
 		fmt.Fprintf(w, "Cliffs of %s:\n\n", m.System)
-		t := cli.Table(w, columns...)
+		t := harness.NewTable(w, columns...)
 		for _, c := range m.Cliffs {
-			t.AppendRow(c.Cells())
+			t.Add(c.Cells()...)
 		}
-		t.Render()
+		t.Print()
 		fmt.Fprintln(w)
 	}
 	for _, m := range r.Maps {

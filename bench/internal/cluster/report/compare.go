@@ -7,6 +7,7 @@ import (
 	"math"
 	"slices"
 
+	"rfs/bench/internal/harness"
 	"rfs/internal/base/textfile"
 	"rfs/internal/cli"
 )
@@ -100,7 +101,8 @@ func namedOnlyBy(a, b *Report, prefix string) (lines []string) {
 
 // Table prints a row for each phase, and then the notes.
 func (c Comparison) Table(w io.Writer) {
-	t := newTable(w, []string{"phase", "before", "after", "change", "noise", ""})
+	t := harness.NewTable(w, "phase", "before", "after", "change", "noise", "")
+	t.AlignNumbers()
 	var slower, faster int
 	for _, x := range c.Changes {
 		change, word, noise := "", "", x.Noise
@@ -115,9 +117,9 @@ func (c Comparison) Table(w io.Writer) {
 		} else if x.Beyond {
 			word, faster = "faster", faster+1
 		}
-		t.AppendRow([]any{x.Phase, x.Unit.Format(x.Before), x.Unit.Format(x.After), change, fmt.Sprintf("%.0f%%", 100*noise), word})
+		t.Add(x.Phase, x.Unit.Format(x.Before), x.Unit.Format(x.After), change, fmt.Sprintf("%.0f%%", 100*noise), word)
 	}
-	t.Render()
+	t.Print()
 	fmt.Fprintln(w)
 	for _, note := range c.Notes {
 		fmt.Fprintln(w, note)

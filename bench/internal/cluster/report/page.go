@@ -8,15 +8,12 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"rfs/bench/internal/harness"
 )
 
 //go:embed page.html
 var pageText string
-
-// Style is the style sheet of the pages of rfs-bench.
-//
-//go:embed style.css
-var Style template.CSS
 
 // Page writes the report as one page of HTML, which loads nothing and has no script.
 func (r *Report) Page(w io.Writer) error {
@@ -24,7 +21,7 @@ func (r *Report) Page(w io.Writer) error {
 	if err != nil {
 		return err
 	}
-	p := page{Report: r, Style: Style, Summary: r.summary(), Columns: columns, Timelines: r.timelines(), Scalings: r.scalings()}
+	p := page{Report: r, Style: harness.Style, Summary: r.summary(), Columns: columns, Timelines: r.timelines(), Scalings: r.scalings()}
 	for i := range r.Results {
 		res := &r.Results[i]
 		row := row{Cells: r.cells(res), First: i > 0 && res.Layer != r.Results[i-1].Layer}

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"rfs/bench/internal/harness"
 	"rfs/internal/cli"
 )
 
@@ -168,9 +169,9 @@ func (r *Report) Add(res Result) {
 		}
 		if at = i + 1; old.System == res.System {
 			all := append(old.repetitions, res)
-			sorted := slices.SortedFunc(slices.Values(all), func(a, b Result) int { return cmp.Compare(b.Rate, a.Rate) })
-			if res = sorted[0]; res.Layer == Files {
-				res = sorted[len(all)/2]
+			res = slices.MaxFunc(all, func(a, b Result) int { return cmp.Compare(a.Rate, b.Rate) })
+			if res.Layer == Files {
+				res = harness.Median(all, func(r Result) float64 { return -r.Rate }) // the slower of two in the middle
 			}
 			res.Rates, res.repetitions = append(old.Rates, all[len(all)-1].Rate), all
 			*old = res
@@ -202,12 +203,4 @@ func (r *Report) Finish() {
 		r.Notes = append(r.Notes, "These phases have no ceiling, since they were faster than the layer below. Caches took part, or other work disturbed that layer: "+strings.Join(passed, "; ")+".")
 	}
 	r.judge()
-}
-
-// Median returns the middle one of the values, or the higher of the two in the middle; 0 if there are none.
-func Median(values []float64) float64 {
-	if len(values) == 0 {
-		return 0
-	}
-	return slices.Sorted(slices.Values(values))[len(values)/2]
 }

@@ -8,9 +8,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/jedib0t/go-pretty/v6/table"
-	"github.com/jedib0t/go-pretty/v6/text"
-
+	"rfs/bench/internal/harness"
 	"rfs/internal/cli"
 )
 
@@ -55,18 +53,6 @@ func duration(d time.Duration) string {
 	return digits(d.Seconds()) + " s"
 }
 
-// newTable returns a table whose columns are aligned to the right, but for the first and the last.
-func newTable(w io.Writer, header []string) table.Writer {
-	t := cli.Table(w, anys(header)...)
-	var configs []table.ColumnConfig
-	for n := 2; n < len(header); n++ {
-		configs = append(configs, table.ColumnConfig{Number: n, Align: text.AlignRight, AlignHeader: text.AlignRight})
-	}
-	t.SetColumnConfigs(configs)
-	t.SuppressTrailingSpaces()
-	return t
-}
-
 func anys(words []string) (row []any) {
 	for _, w := range words {
 		row = append(row, w)
@@ -76,11 +62,12 @@ func anys(words []string) (row []any) {
 
 // Table prints the results, the notes and the verdict.
 func (r *Report) Table(w io.Writer) {
-	t := newTable(w, columns)
+	t := harness.NewTable(w, anys(columns)...)
+	t.AlignNumbers()
 	for i := range r.Results {
-		t.AppendRow(anys(r.cells(&r.Results[i])))
+		t.Add(anys(r.cells(&r.Results[i]))...)
 	}
-	t.Render()
+	t.Print()
 	fmt.Fprintf(w, "\n%s\n", r.summary())
 	for _, note := range r.Notes {
 		fmt.Fprintln(w, note)

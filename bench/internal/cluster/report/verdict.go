@@ -6,6 +6,8 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"rfs/bench/internal/harness"
 )
 
 // slowFactor is how many times slower than the median of its peers a part is when the verdict names it.
@@ -66,7 +68,7 @@ func (p *Peers) Median() float64 {
 			rates = append(rates, part.Rate)
 		}
 	}
-	return Median(rates)
+	return harness.MedianOf(rates)
 }
 
 // A Fallback is a node or server that uses TCP while others use RDMA.

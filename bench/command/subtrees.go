@@ -11,7 +11,7 @@ import (
 	"rfs/internal/cli"
 )
 
-func newPast() *cobra.Command {
+func newSubtrees() *cobra.Command {
 	o := subtrees.Options{Progress: os.Stderr}
 	c := &cobra.Command{
 		Use:   "past",

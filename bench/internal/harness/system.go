@@ -1,9 +1,3 @@
-// Package harness starts the file systems that rfs-bench compares on one machine, mounts them, and counts what they do.
-// They are a cluster of rfs in this process, GlusterFS, MooseFS, and any directory. Each keeps its store below a
-// directory of its own, in memory or on a disk.
-//
-// This process serves the mounts of rfs. So a load that maps files, or runs programs from a mount, needs a process of
-// its own.
 package harness
 
 import (
@@ -12,8 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -79,20 +71,17 @@ func HasWord(name string, words []string) bool {
 // Use starts the file system in a new directory below parent, calls do, and removes all of it again.
 // An empty parent stands for memory.
 func (st Starter) Use(ctx context.Context, parent string, do func(s System, dir string) error) (err error) {
-	if parent, err = filepath.Abs(cmp.Or(parent, "/dev/shm")); err != nil {
-		return err
-	}
-	dir, err := os.MkdirTemp(parent, "rfs-bench-")
+	w, err := NewWorkdir(cmp.Or(parent, "/dev/shm"))
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	s, err := st.Start(ctx, dir)
+	defer func() { err = errors.Join(err, w.Close()) }()
+	s, err := st.Start(ctx, w.Dir)
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, s.Close()) }()
-	return do(s, dir)
+	w.OnClose(s.Close)
+	return do(s, w.Dir)
 }
 
 // Remount replaces the mounts of a file system by new ones, which have nothing in their caches.
@@ -103,14 +92,12 @@ func Remount(ctx context.Context, s System, clients int) (dirs []string, _ error
 	return s.Mount(ctx, clients)
 }
 
-// FoldAfter is when rfs has begun to fold the overlays of a job.
+// FoldAfter is the time after a write within which rfs begins to fold its overlays.
 const FoldAfter = 6 * time.Second
 
-// WaitIdle waits until the file system has finished the background work of the last job, and
-// returns its usage by then. So the work counts for that job, and does not slow the next one.
-// The file system is idle if it hardly used the CPU in the last interval, and the time in which
-// background work begins has passed.
-func WaitIdle(ctx context.Context, s System, background time.Duration) (Usage, error) {
+// WaitIdle waits until a system has finished the background work of the last job, and returns its usage by then. It
+// waits at least for the given time, within which that work begins, and then until the system hardly uses the CPU.
+func WaitIdle(ctx context.Context, s interface{ Usage() (Usage, error) }, background time.Duration) (Usage, error) {
 	const interval, idleCPU, timeout = 250 * time.Millisecond, 25 * time.Millisecond, 30 * time.Second
 	last, err := s.Usage()
 	began := time.Now()
@@ -125,7 +112,7 @@ func WaitIdle(ctx context.Context, s System, background time.Duration) (Usage, e
 	return last, err
 }
 
-// Bare is a directory without any of the file systems.
+// Bare is a System that is only a directory, on whichever file system has it.
 type Bare struct{ Dir string }
 
 // NewBare returns the directory as it is.
