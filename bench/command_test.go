@@ -18,7 +18,8 @@ import (
 	"rfs/raftmeta/metatest"
 )
 
-// BenchmarkOneChange makes names that no delegation covers, one after the other, on three replicas in this process. A query follows each.
+// BenchmarkOneChange makes names that no delegation covers, one after the other, on three replicas in this process. A
+// query follows each.
 func BenchmarkOneChange(b *testing.B) {
 	dir := metatest.Must[string](b)(os.MkdirTemp(mounttest.FastDir(), "rfs-change"))
 	b.Cleanup(func() { os.RemoveAll(dir) })

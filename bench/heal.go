@@ -173,8 +173,8 @@ func (o HealOptions) measure(ctx context.Context, name string, s healer, dir str
 	return out, nil
 }
 
-// rebuildRate returns how many bytes a second a rebuild could restore if nothing but the disks took time. For each lost MiB it
-// reads k and writes one, at random places of all stores.
+// rebuildRate returns how many bytes a second a rebuild could restore if nothing but the disks took time. For each
+// lost MiB it reads k and writes one, at random places of all stores.
 func (o HealOptions) rebuildRate(ctx context.Context, dir string) (int64, error) {
 	k := int(o.Scheme.K)
 	w, err := fio{"--bs=1M", "--rw=randrw", fmt.Sprint("--rwmixread=", 100*k/(k+1)), "--direct=1", "--size=64M", fmt.Sprint("--numjobs=", o.Targets), "--unlink=1", "--time_based", "--runtime=5"}.bytes(ctx, dir)

@@ -28,7 +28,8 @@ type null struct {
 	files sync.Map // node id -> *nullFile
 	lists sync.Map // handle of an open directory -> []fuse.DirEntry
 
-	// If there is a store, it has the bytes, one file after the other. That suits files that are written at once, or alone and in order.
+	// If there is a store, it has the bytes, one file after the other. That suits files that are written at once, or
+	// alone and in order.
 	store *os.File
 	end   atomic.Int64
 }
@@ -190,8 +191,9 @@ func (n *null) Write(_ <-chan struct{}, in *fuse.WriteIn, data []byte) (uint32, 
 	return uint32(done), fuse.ToStatus(err)
 }
 
-// nullBytes are the payload of all reads. They begin 64 bytes into a page, as the answers of rfs do (mount/worker.go): from the start of
-// a page, Zen 3 copies them several times slower. Go gives an allocation of this size pages of its own.
+// nullBytes are the payload of all reads. They begin 64 bytes into a page, as the answers of rfs do (mount/worker.go):
+// from the start of a page, Zen 3 copies them several times slower. Go gives an allocation of this size pages of its
+// own.
 var nullBytes = sync.OnceValue(func() []byte { return bytes.Repeat([]byte{1}, 64+1<<20)[64:] })
 
 func (n *null) Read(_ <-chan struct{}, in *fuse.ReadIn, buf []byte) (fuse.ReadResult, fuse.Status) {

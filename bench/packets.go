@@ -16,14 +16,15 @@ import (
 	"rfs/transport/arena"
 )
 
-// Bare packets are as long as those of rfs: 4096 bytes of payload behind the headers of RoCE. Shorter ones end the measurement.
+// Bare packets are as long as those of rfs: 4096 bytes of payload behind the headers of RoCE. Shorter ones end the
+// measurement.
 const (
-	barePayload = 4096
-	bareHeaders = 58
-	bareSize    = bareHeaders + barePayload
-	bareRoom    = 4464 // as a port of rfs has
-	bareBurst   = 64
-	barePieces  = 32 // of 1 MiB, from which payload comes, and to which it goes: together they are as large as the processors' caches
+	barePayload    = 4096
+	bareHeaders    = 58
+	bareSize       = bareHeaders + barePayload
+	bareBufferSize = 4464 // as a port of rfs has
+	bareBurst      = 64
+	barePieces     = 32 // of 1 MiB, from which payload comes, and to which it goes: together they are as large as the processors' caches
 )
 
 // barePort returns the device for bare packets beside a port of shared memory, or nothing beside one of another kind.
@@ -34,8 +35,8 @@ func barePort(d *config.DPDK) string {
 	return "net_memif1,id=1" + strings.TrimPrefix(d.Devices[0], sharedPort)
 }
 
-// packets measures what the driver of shared memory moves without RoCE. One end copies payload into packets and the other end out of them, in the
-// direction of t.
+// packets measures what the driver of shared memory moves without RoCE. One end copies payload into packets and the
+// other end out of them, in the direction of t.
 func (c *peerClient) packets(ctx context.Context, t Transfer) (*Baseline, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*t.Time+30*time.Second)
 	defer cancel()
@@ -136,7 +137,8 @@ func onPacketPort(ctx context.Context, mem *arena.Arena, device string, f func(*
 	return nil
 }
 
-// pinBare keeps the two ends on processors of their own. They never sleep, so that the kernel would take long to part them.
+// pinBare keeps the two ends on processors of their own. They never sleep, so that the kernel would take long to part
+// them.
 func pinBare(last bool) {
 	var all, one unix.CPUSet
 	if unix.SchedGetaffinity(0, &all) != nil {
@@ -160,12 +162,12 @@ func (p *packetPort) open(ctx context.Context, device string, f func(*packetPort
 	if p.dev, err = dpdk.PortByName(name); err != nil {
 		return err
 	}
-	rx, err := dpdk.NewPool("rx"+name, 4095, 256, bareRoom, -1)
+	rx, err := dpdk.NewPool("rx"+name, 4095, 256, bareBufferSize, -1)
 	if err != nil {
 		return errors.Join(err, p.dev.Remove())
 	}
 	defer rx.Close()
-	if p.tx, err = dpdk.NewPool("tx"+name, 2047, 256, bareRoom, -1); err != nil {
+	if p.tx, err = dpdk.NewPool("tx"+name, 2047, 256, bareBufferSize, -1); err != nil {
 		return errors.Join(err, p.dev.Remove())
 	}
 	defer p.tx.Close()
@@ -179,8 +181,9 @@ func (p *packetPort) open(ctx context.Context, device string, f func(*packetPort
 	return errors.Join(f(p), p.dev.Stop())
 }
 
-// connect starts the port until it is connected. A client's port connects only when it starts, and the server's may not listen yet.
-// The server's is not stopped again: the client may just have connected, and would send into memory that its driver unmaps.
+// connect starts the port until it is connected. A client's port connects only when it starts, and the server's may
+// not listen yet. The server's is not stopped again: the client may just have connected, and would send into memory
+// that its driver unmaps.
 func (p *packetPort) connect(ctx context.Context) (err error) {
 	for ctx.Err() == nil {
 		err = p.dev.Start()

@@ -242,8 +242,8 @@ func SharedMemory(dir string, server bool) *config.DPDK {
 	if server {
 		role, address = "server", "10.0.0.2/24"
 	}
-	// A packet has 4096 bytes of data, and takes one buffer. There are 4096, so that a buffer has left the cache of the other processor before it is
-	// written again: else the two wait for each other longer.
+	// A packet has 4096 bytes of data, and takes one buffer. There are 4096, so that a buffer has left the cache of
+	// the other processor before it is written again: else the two wait for each other longer.
 	device := fmt.Sprintf(sharedPort+",role=%s,socket=%s,socket-abstract=no,bsize=4352,rsize=12", role, filepath.Join(dir, "memif"))
 	return &config.DPDK{Devices: []string{device}, Address: []string{address}, MTU: 4400, Memory: config.Size{Bytes: 64 << 20}, NoHuge: true}
 }

@@ -13,8 +13,8 @@ import (
 	"rfs/internal/config"
 )
 
-// TestPortDiesAndReturns takes down the port of DPDK of a client in mode "auto", and up again. Its calls go on over TCP, and then over
-// the port again. The server has ordinary sockets, and speaks RoCE over them.
+// TestPortDiesAndReturns takes down the port of DPDK of a client in mode "auto", and up again. Its calls go on over
+// TCP, and then over the port again. The server has ordinary sockets, and speaks RoCE over them.
 func TestPortDiesAndReturns(t *testing.T) {
 	if !dpdk.Built || os.Getuid() != 0 {
 		t.Skip("takes DPDK, and root for a network of its own")

@@ -10,7 +10,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// recordSize is the size of the records that several clients write to one file: that of the benchmark IOR in its hard mode.
+// recordSize is the size of the records that several clients write to one file: that of the benchmark IOR in its hard
+// mode.
 const recordSize = 47008
 
 // writeRecords writes records to the file and the position that at names, and syncs the file at the end.

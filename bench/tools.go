@@ -15,7 +15,8 @@ import (
 // perDir is how many files a directory of the tree has, and how many subdirectories one of the upper two levels has.
 const perDir = 8
 
-// toolJobs run the usual tools on a tree of small files, each on a new mount. The other jobs write while another client watches.
+// toolJobs run the usual tools on a tree of small files, each on a new mount. The other jobs write while another
+// client watches.
 func (o MountOptions) toolJobs() []job {
 	const made = "tree: make x1"
 	tree := &workers{count: o.Files, procs: 1, limit: o.Limit}
@@ -68,7 +69,8 @@ func (n *workers) shell(line string) func(context.Context, ...string) (Work, err
 	}
 }
 
-// watched returns the job in which a step runs in a new directory, while a line of the shell runs there on the second client.
+// watched returns the job in which a step runs in a new directory, while a line of the shell runs there on the second
+// client.
 func (n *workers) watched(step, line string) func(context.Context, ...string) (Work, error) {
 	return func(ctx context.Context, dirs ...string) (Work, error) {
 		dir, err := os.MkdirTemp(dirs[0], "watched")

@@ -43,7 +43,8 @@ type TransportOptions struct {
 	Depths     []int    // calls under way on each connection
 	Conns      int
 	Time       time.Duration // of each measurement
-	// Baseline repeats each measurement without rfs: with a bare stream, with perftest on the same device, or with bare packets on shared memory.
+	// Baseline repeats each measurement without rfs: with a bare stream, with perftest on the same device, or with
+	// bare packets on shared memory.
 	Baseline bool
 
 	// Connect is the address of a ServeTransport on another machine, which has the same Identity.

@@ -14,8 +14,8 @@ import (
 	"rfs/internal/vfs"
 )
 
-// The files for simulated disks (vfs.Repeats). Each block repeats one word, and no two blocks have the same one, so that a
-// misplaced block is found.
+// The files for simulated disks (vfs.Repeats). Each block repeats one word, and no two blocks have the same one, so
+// that a misplaced block is found.
 
 // wordFiles is the number of files.
 const wordFiles = 4

@@ -4,8 +4,8 @@
 //	                                     |                                        a daemon (package node)
 //	                                state directory <--- rfs ondemand stop        a mount of the job's space
 //
-// The keeper runs where the cluster was started. Its state directory has the cluster's settings, its key, and a lock that is held
-// while it lives. The members end when their keeper does.
+// The keeper runs where the cluster was started. Its state directory has the cluster's settings, its key, and a lock
+// that is held while it lives. The members end when their keeper does.
 package ondemand
 
 import (

@@ -22,7 +22,8 @@ import (
 	"rfs/node"
 )
 
-// clusterBench runs the command in this process, and its workers in processes of their own. Each line of the progress goes to seen, if that is set.
+// clusterBench runs the command in this process, and its workers in processes of their own. Each line of the progress
+// goes to seen, if that is set.
 func clusterBench(ctx context.Context, seen func(line string), args ...string) (code int, out, errs string) {
 	var stdout, stderr bytes.Buffer
 	root := newRoot()

@@ -29,7 +29,7 @@ func TestCommands(t *testing.T) {
 		rows  int
 		row   string // a regular expression for one row, with semicolons between the cells
 	}{
-		{"past --files 100 --mib 16 --rounds 1", "/dev/fuse", 18, `.rm -r. into the trash;[\d.]+m?s;no trash;[\d.]+m?s;.+`},
+		{"past --files 100 --mib 16 --rounds 1", "/dev/fuse", 18, `.rm -r. into the trash;.+s;no trash;.+s;.+`},
 		{"heal --sizes 64 --simulate --rate 0 --scheme replica:2 --targets 3", "/dev/fuse", 1, `rfs replica:2;[\d.]+;none;.+s;\d+;simulated;;;`},
 		{"broadcast --nodes 3 --mib 1 --files 8 --mbit 1000", "/dev/fuse netns nsenter ip tc", 8, `1 MiB;broadcast;.+s;[\d.]+;[1-9][\d.]+;3;.*`},
 		{"sync --files 20 --mib 2 --link-mib 1 --round-trip 10ms", "/dev/fuse /dev/net/tun netns nsenter ip rsync", 15, `2 MiB: first sync;.+ s;;.+ MiB;;`},

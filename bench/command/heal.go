@@ -23,7 +23,7 @@ func newHeal() *cobra.Command {
 GlusterFS is installed. The table shows the time until all data has its full protection again, first without clients
 and then while clients read 4 KiB at random. Beside it are the latencies of these reads between the loss and the rebuild, and
 during the rebuild. "Disks alone" is the rate, in MB/s, at which a rebuild could go if only the disks took time: fio reads 4 MiB (with
-ec:4+2) and writes one for each lost MiB, past the page cache.
+ec:4+2) and writes one for each lost MiB, bypassing the page cache.
 
 The time begins when the file system is told that the target does not come back. The stores need
 10 times the size that is lost. With --scheme replica:2 --targets 3 they need 4 times the size.

@@ -15,7 +15,7 @@ func newRing() *cobra.Command {
 	o := bench.RingOptions{Progress: os.Stderr}
 	c := &cobra.Command{
 		Use:   "ring",
-		Short: "Measure reads and writes past FUSE, beside FUSE and their floor",
+		Short: "Measure reads and writes that bypass FUSE, beside FUSE and their floor",
 		Long: `Start a cluster (ec:4+2) with its stores in memory, and mount it. One program then writes and reads a file in
 pieces of 1 MiB, and reads 4 KiB at random: through FUSE, and through a ring that it shares with the mount.
 

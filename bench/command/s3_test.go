@@ -16,7 +16,8 @@ import (
 	"rfs/internal/cli"
 )
 
-// fakeS3 serves a bucket "kept" with one object. spoil may change the body of each answer to a GET. At the end nothing else must be left.
+// fakeS3 serves a bucket "kept" with one object. spoil may change the body of each answer to a GET. At the end nothing
+// else must be left.
 func fakeS3(t *testing.T, spoil func(r *http.Request, body []byte) []byte) (url string) {
 	t.Setenv("AWS_ACCESS_KEY_ID", "key")
 	t.Setenv("AWS_SECRET_ACCESS_KEY", "secret")

@@ -66,7 +66,8 @@ func TestTransport(t *testing.T) {
 	}
 }
 
-// Two processes share memory, for calls and then for bare packets, on ports that are opened and closed for each measurement.
+// Two processes share memory, for calls and then for bare packets, on ports that are opened and closed for each
+// measurement.
 func TestPortBaseline(t *testing.T) {
 	if !dpdk.Built {
 		t.Skip("built without DPDK")

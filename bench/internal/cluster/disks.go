@@ -30,8 +30,8 @@ func (r *run) disks(ctx context.Context) error {
 		r.record(results[0])
 		r.record(results[1])
 	}
-	// On a busy server a healthy disk can be unlucky in all rounds. So those that look slow are probed again without the others,
-	// which can raise them up to the median.
+	// On a busy server a healthy disk can be unlucky in all rounds. So those that look slow are probed again without
+	// the others, which can raise them up to the median.
 	for range rounds {
 		medians := [2]float64{peers[0].Median(), peers[1].Median()}
 		slow := slices.DeleteFunc(slices.Clone(all), func(i int) bool {

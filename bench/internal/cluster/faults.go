@@ -12,8 +12,8 @@ import (
 
 func hasRDMA(l load.Links) bool { return slices.Contains(l.Carriers, "rdma") }
 
-// fallbacks records the nodes and servers that have only TCP, where others have RDMA. For a node its mount counts, which may have
-// other limits and devices than the worker. For a server the workers count, which know each link.
+// fallbacks records the nodes and servers that have only TCP, where others have RDMA. For a node its mount counts,
+// which may have other limits and devices than the worker. For a server the workers count, which know each link.
 func (r *run) fallbacks(ctx context.Context) error {
 	mounts, err := ask[control.Links](ctx, r, "asking the mounts", load.Order{Mount: true})
 	if err != nil {
@@ -38,7 +38,8 @@ func (r *run) fallbacks(ctx context.Context) error {
 	return nil
 }
 
-// outages records the targets that were down before the run or during it. Nothing else would name them, since only the others are probed.
+// outages records the targets that were down before the run or during it. Nothing else would name them, since only the
+// others are probed.
 func (r *run) outages(ctx context.Context) error {
 	clusters, err := ask[load.Cluster](ctx, r, "asking the cluster", load.Order{Describe: true})
 	if err != nil {

@@ -93,8 +93,8 @@ func (r *run) runTurns(ctx context.Context, turns []turn, backward bool, seen fu
 	return nil
 }
 
-// runTurn runs the phases of a job, and removes its files. After the stonewall of the first phase all ranks catch up with the fastest,
-// as in the IO500, so that each has made equally many records or files.
+// runTurn runs the phases of a job, and removes its files. After the stonewall of the first phase all ranks catch up
+// with the fastest, as in the IO500, so that each has made equally many records or files.
 func (r *run) runTurn(ctx context.Context, t turn, dir int, seen func(*measurement)) error {
 	if err := r.awaitSpace(ctx, t, dir); err != nil {
 		return err

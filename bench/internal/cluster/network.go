@@ -18,7 +18,8 @@ var (
 func pairOf(direction string) string   { return "network " + direction + ", a pair" }
 func allToAll(direction string) string { return "network " + direction + ", all to all" }
 
-// network measures the paths from the nodes to the servers: as the nodes are configured, then rail by rail, and over TCP if that is another transport.
+// network measures the paths from the nodes to the servers: as the nodes are configured, then rail by rail, and over
+// TCP if that is another transport.
 func (r *run) network(ctx context.Context) error {
 	rails := float64(max(len(r.links[0].Rails), 1))
 	if err := r.way(ctx, "", rails); err != nil {
@@ -45,7 +46,8 @@ func (r *run) network(ctx context.Context) error {
 	return other(load.Way{TCP: true}, "tcp", 1)
 }
 
-// way measures the connections that the workers have now, which use so many rails. The name is "" for those of the configuration.
+// way measures the connections that the workers have now, which use so many rails. The name is "" for those of the
+// configuration.
 func (r *run) way(ctx context.Context, name string, rails float64) error {
 	var fastest, sum float64
 	known := true
@@ -68,7 +70,8 @@ func (r *run) way(ctx context.Context, name string, rails float64) error {
 	return nil
 }
 
-// pairs measures each node and each server with several partners. A slow link is slow with all of them, so the best rate of each end counts.
+// pairs measures each node and each server with several partners. A slow link is slow with all of them, so the best
+// rate of each end counts.
 func (r *run) pairs(ctx context.Context, res report.Result, direction string) error {
 	nodes, servers := report.PartsOf(r.Nodes), report.PartsOf(r.cluster.Servers)
 	remote := slices.ContainsFunc(r.links, func(l load.Links) bool {
@@ -101,8 +104,9 @@ func (r *run) pairs(ctx context.Context, res report.Result, direction string) er
 	return nil
 }
 
-// pairings returns for each round the server of each node, or -1. All rounds have equally many pairs, and nobody is in two of them.
-// Each node and each server meets as many partners as there are rounds of a layer, if there are that many.
+// pairings returns for each round the server of each node, or -1. All rounds have equally many pairs, and nobody is in
+// two of them. Each node and each server meets as many partners as there are rounds of a layer, if there are that
+// many.
 func pairings(nodes, servers int) (schedule [][]int) {
 	few, many := min(nodes, servers), max(nodes, servers)
 	for shift := range rounds {

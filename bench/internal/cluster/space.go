@@ -12,7 +12,8 @@ import (
 )
 
 const (
-	// fillLimit is the share of the free space that a job may take. Other users go on writing, and a nearly full file system is slower.
+	// fillLimit is the share of the free space that a job may take. Other users go on writing, and a nearly full file
+	// system is slower.
 	fillLimit = 0.8
 	// freeLimit is how long a job waits for the space of the files that the one before has removed.
 	freeLimit = 2 * time.Minute
@@ -50,11 +51,11 @@ func size(bytes float64) string { return cli.Bytes(int64(min(bytes, 1<<62))) }
 // fits returns an error that says with which option the turn would fit, if it does not.
 func (r *run) fits(t turn, fs load.FileSystem) error {
 	bytes, files := t.need(t.nodes * r.Ranks)
-	if room := fillLimit * float64(fs.Files); fs.Files >= 0 && files > room {
+	if usable := fillLimit * float64(fs.Files); fs.Files >= 0 && files > usable {
 		return fmt.Errorf("%s would make %.0f files, and there is room for %d: make --items smaller", t.set.Name, files, fs.Files)
 	}
-	room := fillLimit * float64(fs.Bytes)
-	if bytes <= room {
+	usable := fillLimit * float64(fs.Bytes)
+	if bytes <= usable {
 		return nil
 	}
 	option, now := "--block-size %dm", r.Block>>20
@@ -65,7 +66,7 @@ func (r *run) fits(t turn, fs load.FileSystem) error {
 		option, now = "--items %d", t.set.Count
 	}
 	remedy := "free some space"
-	if most := int64(room / bytes * float64(now)); most > 0 {
+	if most := int64(usable / bytes * float64(now)); most > 0 {
 		remedy = "use fewer ranks, or at most " + fmt.Sprintf(option, most)
 	}
 	return fmt.Errorf("%s would write %s, and may take %.0f%% of the %s that are free: %s", t.set.Name, size(bytes), 100*fillLimit, cli.Bytes(fs.Bytes), remedy)

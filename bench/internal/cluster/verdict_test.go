@@ -21,8 +21,8 @@ import (
 	"rfs/internal/mountapi/control"
 )
 
-// A site models 8 nodes and 8 servers with 3 disks each. Its measurements scatter by 30%, and one in 50 meets a disturbance.
-// scripts/site/test.sh has the same faults on a real one.
+// A site models 8 nodes and 8 servers with 3 disks each. Its measurements scatter by 30%, and one in 50 meets a
+// disturbance. scripts/site/test.sh has the same faults on a real one.
 type site struct {
 	slow    map[string]float64 // by which factor a node's link, a server's link or a disk is slower
 	tcp     string             // the node or server without RDMA

@@ -12,8 +12,8 @@ import (
 	"syscall"
 )
 
-// moose is a MooseFS with three chunk servers and three copies of each file, of which any two may be lost. It refuses the
-// addresses of the loopback device, and so runs in a network namespace of its own: that of its master.
+// moose is a MooseFS with three chunk servers and three copies of each file, of which any two may be lost. It refuses
+// the addresses of the loopback device, and so runs in a network namespace of its own: that of its master.
 type moose struct {
 	dir     string
 	servers []*exec.Cmd // the master first

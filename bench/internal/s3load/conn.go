@@ -22,8 +22,9 @@ type Endpoint struct {
 	Region, AccessKey, SecretKey, Token string
 }
 
-// A conn is one connection to an endpoint, for one goroutine. The load shares the processors with the servers, so a conn does less than an
-// SDK: it sends a request in one system call, signs no payload, keeps its signing key, and never tries again.
+// A conn is one connection to an endpoint, for one goroutine. The load shares the processors with the servers, so a
+// conn does less than an SDK: it sends a request in one system call, signs no payload, keeps its signing key, and
+// never tries again.
 type conn struct {
 	Endpoint
 	net   net.Conn // nil before the first request, and after the server has closed it
@@ -38,7 +39,8 @@ type conn struct {
 // requestTimeout ends a run whose server hangs.
 const requestTimeout = 2 * time.Minute
 
-// do sends a request, and gives a successful answer to read, unless that is nil. The path needs no escapes, and the query is in the canonical form.
+// do sends a request, and gives a successful answer to read, unless that is nil. The path needs no escapes, and the
+// query is in the canonical form.
 func (c *conn) do(method, path, query string, body []byte, read func(*http.Response) error) (err error) {
 	defer func() {
 		if err != nil {
@@ -54,7 +56,8 @@ func (c *conn) do(method, path, query string, body []byte, read func(*http.Respo
 		return err
 	}
 	c.sign(method, path, query, len(body), now)
-	// A server that refuses a request may close the connection before it has the body. Its answer then says more than the failed write.
+	// A server that refuses a request may close the connection before it has the body. Its answer then says more than
+	// the failed write.
 	_, unsent := (&net.Buffers{c.head, body}).WriteTo(c.net)
 	r, err := http.ReadResponse(c.in, &http.Request{Method: method})
 	if err != nil {
@@ -124,7 +127,8 @@ func (c *conn) sign(method, path, query string, size int, now time.Time) {
 		method, path, c.URL.Host, size, date, tokenLine, c.AccessKey, scope, names, c.mac.Sum(nil))
 }
 
-// element returns the text of the first element with that name. encoding/xml would cost more than some servers spend on a listing.
+// element returns the text of the first element with that name. encoding/xml would cost more than some servers spend
+// on a listing.
 func element(xml []byte, name string) []byte {
 	_, rest, _ := bytes.Cut(xml, []byte("<"+name+">"))
 	text, _, _ := bytes.Cut(rest, []byte("<"))

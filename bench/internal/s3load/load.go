@@ -92,8 +92,8 @@ func (l *load) read(c *conn, s set, i, compared int) error {
 	})
 }
 
-// each calls f for the numbers below n on all connections, until ctx ends. It interrupts no request, so the numbers below done are exactly those that were
-// sent, and no PUT can arrive after the clean-up.
+// each calls f for the numbers below n on all connections, until ctx ends. It interrupts no request, so the numbers
+// below done are exactly those that were sent, and no PUT can arrive after the clean-up.
 func (l *load) each(ctx context.Context, n int, f func(c *conn, i int) error) (done int, err error) {
 	var next atomic.Int64
 	g, ctx := errgroup.WithContext(ctx)
@@ -121,7 +121,8 @@ func (l *load) run(ctx context.Context, do op, s set, n int) (done int, err erro
 	return l.each(ctx, n, func(c *conn, i int) error { return do(l, c, s, i) })
 }
 
-// list reads the listing of a set with n objects until ctx ends, and returns how many keys it has seen. They must be complete and in order.
+// list reads the listing of a set with n objects until ctx ends, and returns how many keys it has seen. They must be
+// complete and in order.
 func (l *load) list(ctx context.Context, s set, n int) (seen int, err error) {
 	whole, err := l.keys(ctx, l.prefix+s.dir+"/", func(key []byte) error {
 		if want := l.key(s, seen); string(key) != want {

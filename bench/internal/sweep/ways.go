@@ -66,7 +66,7 @@ type appender struct{ *os.File }
 func (a appender) WriteAt(b []byte, _ int64) (int, error) { return a.Write(b) }
 
 // buffered does what the buffered files of a language's library do, with a buffer of st_blksize as in Python: a read
-// that misses fills the buffer, writes in a row are gathered, and a call that is as large as the buffer goes past it.
+// that misses fills the buffer, writes in a row are gathered, and a call that is as large as the buffer bypasses it.
 type buffered struct {
 	file
 	fd, size int

@@ -10,7 +10,8 @@ import (
 )
 
 // A survey is the leading agent's walk through the tree. The mount lists the tree, too, but it cannot follow symbolic
-// links as the user would, and keeps no names. So the agent shows it the targets of the links, and names what is left out.
+// links as the user would, and keeps no names. So the agent shows it the targets of the links, and names what is left
+// out.
 type survey struct {
 	skipped []Skipped
 	names   map[rfs.InodeID]string // of the files

@@ -38,7 +38,8 @@ func (e echo) Do(ctx context.Context, order string) (any, error) {
 func (e echo) Progress() Progress { return Progress{Ops: 1} }
 func (e echo) Close() error       { e.closed.Add(1); return nil }
 
-// likeSrun gives the input to the workers of all nodes, and merges their lines. A worker falls silent when its node is in mute.
+// likeSrun gives the input to the workers of all nodes, and merges their lines. A worker falls silent when its node is
+// in mute.
 func likeSrun(t *testing.T, nodes []string, closed *atomic.Int64, mute *sync.Map) agent.Launcher {
 	return agent.Simulated(nodes, func(in io.Reader, out, log io.Writer, _ <-chan struct{}) error {
 		var workers sync.WaitGroup

@@ -7,8 +7,9 @@ import (
 	"math/rand/v2"
 )
 
-// Each piece that a rank writes is the start of one random pattern, so that nothing compresses it. Stamps of its file and offset
-// make it unlike all others. Where readers compare, each block has one, so that a block in the wrong place is noticed.
+// Each piece that a rank writes is the start of one random pattern, so that nothing compresses it. Stamps of its file
+// and offset make it unlike all others. Where readers compare, each block has one, so that a block in the wrong place
+// is noticed.
 const (
 	block    = 4096
 	sparse   = 64 << 10 // the distance of the stamps elsewhere: each costs a miss of the processor's cache

@@ -9,13 +9,15 @@ import (
 	"rfs/internal/base/crc"
 )
 
-// The ranks of a node read at least coldBytes together and coldRank each, which is more than the processors' caches hold.
+// The ranks of a node read at least coldBytes together and coldRank each, which is more than the processors' caches
+// hold.
 const (
 	coldBytes = 256 << 20
 	coldRank  = 16 << 20
 )
 
-// memoryTasks returns a task for each processor. A step does to a row of a stripe what a client does, as far as the phase's kind says.
+// memoryTasks returns a task for each processor. A step does to a row of a stripe what a client does, as far as the
+// phase's kind says.
 func memoryTasks(p *Phase) ([]task, error) {
 	code, err := erasure.New(p.K, p.M)
 	if err != nil {

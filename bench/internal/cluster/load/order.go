@@ -1,4 +1,5 @@
-// Package load owns what the worker of one node does for rfs-bench cluster: it finds the directories and the cluster, and runs the ranks of a phase.
+// Package load owns what the worker of one node does for rfs-bench cluster: it finds the directories and the cluster,
+// and runs the ranks of a phase.
 //
 // The orders of a run come in this sequence:
 //
@@ -32,7 +33,7 @@ type Order struct {
 	Prepare  *Phase   `json:",omitempty"`
 	Go       *Lap     `json:",omitempty"` // Done
 	Collect  bool     `json:",omitempty"` // Sample
-	Mount    bool     `json:",omitempty"` // door.Links of the first directory; zeros if its mount does not tell
+	Mount    bool     `json:",omitempty"` // control.Links of the first directory; zeros if its mount does not tell
 }
 
 // Join tells a worker about its run.

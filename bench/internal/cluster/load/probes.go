@@ -98,7 +98,8 @@ func (c *cluster) diskTasks(p *Phase, node int) (tasks []task) {
 	return tasks
 }
 
-// probe calls a target. Like a client it waits while the target is fenced, as during an election, but only until ctx ends.
+// probe calls a target. Like a client it waits while the target is fenced, as during an election, but only until ctx
+// ends.
 func (c *cluster) probe(ctx context.Context, target int, flags uint8, src, dst transport.Buf) ([]byte, error) {
 	t := &c.Targets[target]
 	hdr := wire.AppendCommon(nil, &wire.Common{Target: t.ID, Flags: flags})
@@ -118,7 +119,8 @@ func (c *cluster) probe(ctx context.Context, target int, flags uint8, src, dst t
 	return nil, fmt.Errorf("target %s: %w", t.Name, err)
 }
 
-// metaTasks return tasks that look up the node's directory, or change its mtime. No delegation serves them: each call reaches the service.
+// metaTasks return tasks that look up the node's directory, or change its mtime. No delegation serves them: each call
+// reaches the service.
 func (c *cluster) metaTasks(ctx context.Context, p *Phase) (tasks []task, err error) {
 	if p.Kind == Command && c.session == nil { // a session could cache, so the look-ups come before it
 		limited, cancel := context.WithTimeout(ctx, callLimit)

@@ -7,8 +7,8 @@ import (
 	"os"
 )
 
-// A Python program imports Set.Count modules, of which a package has packageLen. The ranks make the calls of CPython's import system
-// themselves, so that no node needs a Python, and no figure depends on its version.
+// A Python program imports Set.Count modules, of which a package has packageLen. The ranks make the calls of CPython's
+// import system themselves, so that no node needs a Python, and no figure depends on its version.
 const packageLen = 20
 
 // module returns the directory of a module's package, its source and its compiled file.

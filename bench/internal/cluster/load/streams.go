@@ -7,7 +7,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// stream returns the file in which a rank has its records, and their offsets. In a shared file the ranks' records alternate.
+// stream returns the file in which a rank has its records, and their offsets. In a shared file the ranks' records
+// alternate.
 func (r *fileRank) stream(rank int) (path string, key uint64, offset func(i int64) int64) {
 	first, stride := r.Set.Header, r.Set.Size
 	if r.Set.Shared {
@@ -70,7 +71,8 @@ func (r *fileRank) read() task {
 	}
 }
 
-// random reads each block once at most. With three nodes or more, it reads on a node that has neither written nor read the file.
+// random reads each block once at most. With three nodes or more, it reads on a node that has neither written nor read
+// the file.
 func (r *fileRank) random() task {
 	path, key, offset := r.stream(r.neighbour(2))
 	blocks := r.Set.Size / block

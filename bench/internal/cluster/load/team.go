@@ -89,7 +89,8 @@ func newTeam(tasks []task, steps int64, threads bool) *team {
 	return t
 }
 
-// ownThread gives the goroutine a thread that ends with it. The signal by which Go preempts is blocked there: it would interrupt requests to FUSE.
+// ownThread gives the goroutine a thread that ends with it. The signal by which Go preempts is blocked there: it would
+// interrupt requests to FUSE.
 func ownThread() {
 	runtime.LockOSThread()
 	var set unix.Sigset_t

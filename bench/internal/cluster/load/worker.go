@@ -13,13 +13,13 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 
 	"rfs/bench/internal/cluster/crew"
 	"rfs/internal/base/parallel"
 	"rfs/internal/cli"
 	"rfs/internal/config"
+	"rfs/internal/host"
 	"rfs/internal/mountapi/control"
 	"rfs/internal/version"
 	"rfs/internal/vfs"
@@ -103,7 +103,6 @@ func (w *Worker) joinRun(j Join) (h Host, err error) {
 }
 
 func (w *Worker) fileSystems() (list []FileSystem, err error) {
-	mounts, _ := procfs.GetMounts() // without them the types stay empty
 	for _, run := range w.runs {
 		dir := filepath.Dir(run)
 		var fs unix.Statfs_t
@@ -118,11 +117,8 @@ func (w *Worker) fileSystems() (list []FileSystem, err error) {
 		if fs.Files == 0 {
 			f.Files = -1
 		}
-		for _, m := range mounts {
-			if m.MajorMinorVer == fmt.Sprintf("%d:%d", unix.Major(st.Dev), unix.Minor(st.Dev)) {
-				f.Type = strings.TrimPrefix(m.FSType, "fuse.")
-			}
-		}
+		view, _ := host.ViewOf(host.MountTable, st.Dev) // without a mount table the type stays empty
+		f.Type = strings.TrimPrefix(view.Type, "fuse.")
 		list = append(list, f)
 	}
 	return list, nil
@@ -162,8 +158,8 @@ func (w *Worker) prepare(ctx context.Context, p *Phase) error {
 	return err
 }
 
-// Close removes the run's files. Each node removes its own first, and then all that is left, which includes the files of a worker that died.
-// A node that still writes makes the others fail, and removes the rest itself.
+// Close removes the run's files. Each node removes its own first, and then all that is left, which includes the files
+// of a worker that died. A node that still writes makes the others fail, and removes the rest itself.
 func (w *Worker) Close() error {
 	if t := w.team.Swap(nil); t != nil {
 		t.end()

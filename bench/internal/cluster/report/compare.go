@@ -44,12 +44,14 @@ type Change struct {
 	Unit   Unit    `json:"unit"`
 	Before float64 `json:"before"`
 	After  float64 `json:"after"`
-	// Noise is by which share the higher rate may exceed the lower one by chance: the spreads of both runs, and leastNoise.
+	// Noise is by which share the higher rate may exceed the lower one by chance: the spreads of both runs, and
+	// leastNoise.
 	Noise  float64 `json:"noise"`
 	Beyond bool    `json:"beyond_noise"`
 }
 
-// Compare compares the phases of two runs. Their first file systems are compared whatever their names, and the others by name.
+// Compare compares the phases of two runs. Their first file systems are compared whatever their names, and the others
+// by name.
 func Compare(a, b *Report) (c Comparison) {
 	c.Changes = []Change{}
 	var alone int

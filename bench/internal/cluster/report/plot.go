@@ -99,7 +99,8 @@ func (r *Report) timelines() (plots []plot) {
 	return plots
 }
 
-// scalings plots rates over the number of nodes, beside the multiples of what one node reaches in the first file system.
+// scalings plots rates over the number of nodes, beside the multiples of what one node reaches in the first file
+// system.
 func (r *Report) scalings() (plots []plot) {
 	for i := range r.Results {
 		if res := &r.Results[i]; res.Layer == Scaling {

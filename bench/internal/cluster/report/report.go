@@ -1,5 +1,5 @@
-// Package report owns the results of rfs-bench cluster, the verdict that follows from them, and their forms: JSON, table, CSV and page.
-// It measures nothing.
+// Package report owns the results of rfs-bench cluster, the verdict that follows from them, and their forms: JSON,
+// table, CSV and page. It measures nothing.
 package report
 
 import (
@@ -72,7 +72,8 @@ const (
 	EasyRead  = "ior-easy-read"
 )
 
-// A Result is a phase. Its figures are those of the repetition with the median rate, or for a layer below the files of the best one.
+// A Result is a phase. Its figures are those of the repetition with the median rate, or for a layer below the files of
+// the best one.
 type Result struct {
 	Layer  string `json:"layer"`
 	Name   string `json:"name"`

@@ -33,7 +33,8 @@ type Peers struct {
 	Kind      string `json:"kind"`
 	In        string `json:"in"` // the work that was measured
 	Direction string `json:"direction,omitempty"`
-	// Payload is the share of a file's own bytes in those that the parts move. It is 0 unless all files are spread evenly over them.
+	// Payload is the share of a file's own bytes in those that the parts move. It is 0 unless all files are spread
+	// evenly over them.
 	Payload float64 `json:"payload,omitempty"`
 	Parts   []Part  `json:"parts"`
 }
