@@ -9,7 +9,8 @@ import (
 // hardSize is the size of the files that mdtest makes in its hard mode.
 const hardSize = 3901
 
-// cliffJobs are those of a full node, of a job that runs again, and of a directory that several clients change.
+// cliffJobs returns the jobs that tend to be much slower than similar ones: checkpoints of 64 ranks, overwriting the
+// files of an earlier run, and several clients in one directory.
 func (o MountOptions) cliffJobs() []job {
 	const ranks, first, made = 64, "rerun: new files x4", "one directory: make x4"
 	args := fio{"--bs=1M", fmt.Sprintf("--size=%dM", max(o.MiB/ranks, 1)), fmt.Sprintf("--numjobs=%d", ranks), "--end_fsync=1", "--filename_format=rank.$jobnum"}

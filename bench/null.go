@@ -15,10 +15,10 @@ import (
 	"rfs/bench/internal/harness"
 )
 
-// null is a FUSE file system with one directory and no bytes. It shows the cost of a mount with nothing
-// behind it. It bounds rfs, and so has all that rfs saves the kernel: direct I/O, requests of up to 1 MiB, names,
-// attributes and small files in the kernel's cache, attributes with listings, and O_TRUNC with the open.
-// The kernel also keeps its locks: the workers of rfs answer a lock as fast as the server of go-fuse answers anything.
+// null is a FUSE file system with one directory that stores nothing. It shows the cost of FUSE itself. To be an upper
+// bound for rfs it uses the same optimizations: direct I/O, requests of up to 1 MiB, the kernel's cache for names,
+// attributes and small files, attributes with listings, and O_TRUNC with the open. It leaves locks to the kernel,
+// because rfs answers a lock as fast as go-fuse answers any request.
 type null struct {
 	fuse.RawFileSystem
 	point string

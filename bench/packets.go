@@ -137,8 +137,8 @@ func onPacketPort(ctx context.Context, mem *arena.Arena, device string, f func(*
 	return nil
 }
 
-// pinBare keeps the two ends on processors of their own. They never sleep, so that the kernel would take long to part
-// them.
+// pinBare pins the two ends to different processors. Both poll without sleeping, so the kernel would take long to
+// separate them.
 func pinBare(last bool) {
 	var all, one unix.CPUSet
 	if unix.SchedGetaffinity(0, &all) != nil {

@@ -50,7 +50,7 @@ func lockFile(p rank) (task, error) {
 	}, end: f.Close}, err
 }
 
-// writeBlocks writes 4 KiB at a time: the measure for lockFile.
+// writeBlocks writes 4 KiB at a time. It is the baseline for lockFile.
 func writeBlocks(p rank) (task, error) {
 	f, err := os.OpenFile(filepath.Join(p.dir, "locked"), os.O_CREATE|os.O_RDWR, 0o644)
 	b := make([]byte, 4096)

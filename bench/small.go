@@ -59,8 +59,8 @@ func (p rank) readListed(prefix string) (task, error) {
 	return task{do: reader(func(i int) string { return paths[i] })}, err
 }
 
-// readByAll returns two jobs. In the first each client reads all files that n made, as far as it gets. In the second
-// it reads these again.
+// readByAll returns two jobs. In the first, each client reads the files of all workers until the time limit. In the
+// second, it reads the same files again.
 func (n *workers) readByAll() (first, again func(context.Context, ...string) (Work, error)) {
 	readers := &workers{limit: n.limit}
 	again = readers.step("small all")

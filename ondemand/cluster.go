@@ -57,7 +57,8 @@ func Read(state string) (s Cluster, err error) {
 	return s, err
 }
 
-// SchemeFor returns a scheme with which n nodes can still write after the loss of as many as it has parity shards.
+// SchemeFor returns a protection scheme for n nodes. It is narrow enough that files can still be written after the
+// loss of one node for each parity shard.
 func SchemeFor(n int) string {
 	for _, x := range []struct {
 		nodes  int
@@ -99,7 +100,8 @@ func Running(state string) bool {
 	return false
 }
 
-// Start has keep start the cluster, which runs Keep in a process of its own. If the cluster runs already, that is fine.
+// Start writes the state directory and calls keep, which must run Keep in a new process. It does nothing if the
+// cluster already runs with the same settings.
 func (s *Cluster) Start(state string, keep func() error) error {
 	if Running(state) {
 		was, err := Read(state)

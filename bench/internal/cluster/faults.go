@@ -12,8 +12,8 @@ import (
 
 func hasRDMA(l load.Links) bool { return slices.Contains(l.Carriers, "rdma") }
 
-// fallbacks records the nodes and servers that have only TCP, where others have RDMA. For a node its mount counts,
-// which may have other limits and devices than the worker. For a server the workers count, which know each link.
+// fallbacks records the nodes and servers that use TCP although others use RDMA. A node is judged by its mount, which
+// may have other limits and devices than the worker. A server is judged by the workers' connections to it.
 func (r *run) fallbacks(ctx context.Context) error {
 	mounts, err := ask[control.Links](ctx, r, "asking the mounts", load.Order{Mount: true})
 	if err != nil {

@@ -70,8 +70,8 @@ func (p phase) steps(count int64) int64 {
 	return count
 }
 
-// need returns the most bytes and files that so many ranks make. It is a float, since the options may ask for more
-// than 2^63.
+// need returns an upper bound of the bytes and files that the given number of ranks create. The results are floats,
+// because the options may ask for more than 2^63.
 func (j *job) need(ranks int) (bytes, files float64) {
 	n, count := float64(ranks), float64(j.set.Count)
 	switch j.phases[0].kind {

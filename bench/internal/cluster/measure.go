@@ -19,8 +19,8 @@ type measurement struct {
 	disks []load.DiskSample
 }
 
-// measure runs a phase between two barriers. Its time is that of this process, from the order to the last answer. res
-// has the names and the unit.
+// measure runs a phase between two barriers. It is timed by the clock of this process, from the order to the last
+// answer. The caller fills in the names and the unit of res.
 func (r *run) measure(ctx context.Context, res report.Result, p load.Phase, lap load.Lap) (m measurement, err error) {
 	res.Nodes = p.Nodes
 	m.Result = res

@@ -46,8 +46,8 @@ func (r *run) network(ctx context.Context) error {
 	return other(load.Way{TCP: true}, "tcp", 1)
 }
 
-// way measures the connections that the workers have now, which use so many rails. The name is "" for those of the
-// configuration.
+// way measures the workers' current connections, which use the given number of rails. The name is empty if they are as
+// the nodes' configuration makes them.
 func (r *run) way(ctx context.Context, name string, rails float64) error {
 	var fastest, sum float64
 	known := true

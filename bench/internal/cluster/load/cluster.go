@@ -157,8 +157,8 @@ func (c *cluster) connect(ctx context.Context, path string, to Cluster) (l Links
 	return l, nil
 }
 
-// linkSpeed returns the bytes a second of the interface that leads to an address, or 0. Virtual ones state a speed
-// that they do not keep to.
+// linkSpeed returns the speed, in bytes a second, of the interface that leads to an address. It returns 0 if that is
+// unknown, and for virtual interfaces, whose stated speed means nothing.
 func linkSpeed(to transport.Addr) float64 {
 	peer, err := net.ResolveTCPAddr(to.Network, to.Address)
 	if err != nil {

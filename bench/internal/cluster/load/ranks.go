@@ -78,8 +78,8 @@ func (r *fileRank) dir(rank int) string {
 	return fmt.Sprintf("%s/%s/%d", r.run, r.Set.Name, rank)
 }
 
-// neighbour returns the rank in the same place n nodes further on, or on the next node if that would be this one. Each
-// phase that uses a set takes another n, as in mdtest, so that it finds nothing in a cache.
+// neighbour returns the rank with the same local number n nodes further on, or on the next node if that would be this
+// node. As in mdtest, each phase on a set uses another n, so that it finds nothing in a cache.
 func (r *fileRank) neighbour(n int) int {
 	return (r.me + max(n%r.Nodes, 1)*r.Ranks) % (r.Nodes * r.Ranks)
 }

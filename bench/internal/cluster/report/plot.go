@@ -99,7 +99,7 @@ func (r *Report) timelines() (plots []plot) {
 	return plots
 }
 
-// scalings plots rates over the number of nodes, beside the multiples of what one node reaches in the first file
+// scalings plots rates against the number of nodes, together with the line of linear scaling for the first file
 // system.
 func (r *Report) scalings() (plots []plot) {
 	for i := range r.Results {

@@ -72,8 +72,8 @@ const (
 	EasyRead  = "ior-easy-read"
 )
 
-// A Result is a phase. Its figures are those of the repetition with the median rate, or for a layer below the files of
-// the best one.
+// A Result has the figures of one phase. For a phase on files they come from the repetition with the median rate, and
+// for other layers from the best repetition.
 type Result struct {
 	Layer  string `json:"layer"`
 	Name   string `json:"name"`
