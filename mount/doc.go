@@ -39,7 +39,51 @@
 //
 // # Privileges
 //
-// The kernel checks permissions (default_permissions). Clearing set-user-ID,
-// set-group-ID and capabilities upon write, truncate and chown is done here (FUSE_HANDLE_KILLPRIV_V2).
-// Package controlserver has the checks for the few cases that the kernel cannot decide, and answers the commands of users without a key (ioctl.go).
+// The kernel checks permissions (default_permissions), and package permit covers the few cases that it cannot decide.
+// The mount clears set-user-ID, set-group-ID and capabilities on write, truncate and chown (FUSE_HANDLE_KILLPRIV_V2).
+// Users without a cluster key send their commands to the mount by ioctl, and package controlserver answers them.
+//
+// # Files
+//
+// Mounting and unmounting:
+//
+//	mount.go                         Mount, Unmount, and the wiring of all parts
+//	options.go remount.go            the mount options
+//	point.go detach.go root.go       the mount point; mounting a subdirectory
+//	watchdog.go                      freeing the programs of a mount whose process has died
+//
+// The life of a request:
+//
+//	device.go worker.go              /dev/fuse, and the goroutines that serve it
+//	fs.go handles.go                 the state that all handlers share; open files and directories
+//	request.go caller.go             a request's context; interrupts and killed callers
+//	errno.go usage.go                errors as errno; counters by user and operation
+//
+// Names and attributes:
+//
+//	attr.go recent.go xattr.go       lookup, stat, setattr, extended attributes and ACLs
+//	names.go create.go writers.go    create, link, remove, rename, statfs; who wrote a removed file
+//	dir.go listing.go                directory listings
+//	stale.go dirnodes.go             races with clients that remove or move the same names
+//
+// Open files:
+//
+//	file.go lent.go                  open, read, write, sync, close; zero-copy replies
+//	lock.go closing.go               flock(2) and fcntl(2) locks
+//	privileges.go                    set-ID bits and capabilities
+//	ring.go ringread.go              reads and writes through shared memory (internal/hub)
+//	ioctl.go diskcache.go            users' commands (internal/controlserver); disk cache and internal/broadcast
+//
+// The kernel's page cache:
+//
+//	pagecache.go advice.go           which handles and reads use it
+//	kept.go lapse.go                 whether pages are still valid at an open, or after the lease has expired
+//	pages.go upgrades.go copies.go   dropping and writing back the pages of shared files
+//	sizes.go tails.go                the kernel's file size when a file grows
+//	kernelsize.go shrinks.go         the kernel's file size when a file shrinks
+//	pins.go retrieve.go              mapped pages that are the buffer of a direct read (internal/pinned)
+//	ownfiles.go ownrequests.go       files that the mount opens through its own mount point
+//
+// To add a mount option, give it a field in Options and an entry in setters or valued (options.go). Then describe it
+// in the help of `rfs mount` (cmd/rfs/mount.go), from which docs/reference/mount-options.md is generated.
 package mount

@@ -71,8 +71,8 @@ func (c *Context) Port(port int) (PortAttr, error) {
 	return a, nil
 }
 
-// PKeyIndex returns the place of a P_Key in the table of a port; of the first key of a full member if key is 0. Two limited members
-// of a partition do not reach each other.
+// PKeyIndex returns the index of a P_Key in a port's table; key 0 matches any partition. It prefers full membership,
+// because two limited members of a partition cannot reach each other.
 func (c *Context) PKeyIndex(port int, key uint16) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -278,7 +278,8 @@ func (m *MR) Bytes() []byte { return m.mem }
 // pairs, whose requests could still name the region.
 func (m *MR) Close() error { return m.end(false) }
 
-// Revoke is Close for a region that no request of this side names, while queue pairs exist. A peer that still uses its key breaks its queue pair.
+// Revoke is like Close, but is allowed while queue pairs exist. No local request may still use the region. A peer that
+// still uses its key breaks its own queue pair.
 func (m *MR) Revoke() error { return m.end(true) }
 
 func (m *MR) end(underQPs bool) error {

@@ -19,7 +19,7 @@ type CQ struct {
 	cq     CQProvider
 	closed bool
 
-	// Of the poller.
+	// These fields belong to the poller.
 	ready  func() bool // armAndPoll, for Wait
 	wc     []WC
 	n      int
@@ -27,7 +27,7 @@ type CQ struct {
 	gap    time.Duration // mean time between two calls of Next
 	last   time.Time
 	stats  CQStats
-	oneCPU bool // there is one processor (to ask each time would take the scheduler's lock)
+	oneCPU bool // GOMAXPROCS is 1; cached because asking takes the scheduler's lock
 }
 
 // CQStats counts the work of a queue's poller.
@@ -133,8 +133,8 @@ func (q *CQ) pollOrSpin() bool {
 	return q.n > 0 || q.err != nil
 }
 
-// armAndPoll arms the queue, polls, and reports whether n or err is set. It runs within Wait,
-// for whose end Close waits.
+// armAndPoll arms the queue, polls, and reports whether n or err is set. It needs no lock, because it runs inside
+// Wait, and Close waits for that to return.
 func (q *CQ) armAndPoll() bool {
 	q.stats.Arms++
 	if err := q.cq.Arm(false); err != nil {

@@ -14,14 +14,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// eventFD waits in Go's netpoller for a descriptor of libibverbs. It has a duplicate of the
-// descriptor, because an os.File closes its descriptor, and the library closes its own.
+// eventFD waits in Go's netpoller for a descriptor of libibverbs. It uses a duplicate, because both the os.File and
+// the library close their descriptor.
 type eventFD struct {
 	f      *os.File
 	raw    syscall.RawConn
 	closed atomic.Bool
 
-	// Of the goroutine that waits.
+	// These fields belong to the waiting goroutine.
 	ready     func() bool
 	readEvent func() error
 	unread    bool // there may be events from before the last wait
@@ -67,8 +67,8 @@ func newEventFD(fd int, name string) (*eventFD, error) {
 
 // wait calls readEvent whenever the descriptor is readable, until the result is not EAGAIN.
 //
-// If ready is not nil, wait calls it first, and returns if it reports true. An event after
-// that call ends the sleep, so that wait need not read events before it.
+// If ready is not nil, wait calls it first, and returns at once if it reports true. Any event after that call wakes
+// wait, so it can go to sleep without trying a read.
 func (e *eventFD) wait(ctx context.Context, ready func() bool, take func() error) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -85,8 +85,8 @@ func (e *eventFD) wait(ctx context.Context, ready func() bool, take func() error
 	return cmp.Or(err, e.err)
 }
 
-// bind makes the end of ctx end the wait. A poller waits with the same context each time, and
-// pays for this only once.
+// bind arranges for the cancellation of ctx to interrupt wait. A poller passes the same context each time, so the
+// set-up happens only once.
 func (e *eventFD) bind(ctx context.Context) {
 	e.mu.Lock()
 	defer e.mu.Unlock()

@@ -70,7 +70,7 @@ func (p *library) Open(name string) (DeviceProvider, error) {
 		return nil, errors.Join(err, p.l.CloseDevice(c))
 	}
 	d := &device{l: p.l, c: c, async: async, cqs: map[*cqueue]bool{}}
-	d.next.Store(rand.Uint32()) // many processes of a host have few queues each
+	d.next.Store(rand.Uint32()) // a random start spreads the host's processes over the vectors
 	return d, nil
 }
 
@@ -187,8 +187,8 @@ func (d *device) CreateCQ(depth int) (CQProvider, error) {
 	if err != nil {
 		return nil, errors.Join(err, d.l.DestroyCompChannel(ch))
 	}
-	// Only the destruction needs the acknowledgements. Each takes a lock in C, so that one
-	// for all events is cheaper.
+	// Events must be acknowledged only before the queue is destroyed. Each acknowledgement takes a lock in C, so they
+	// are counted here and acknowledged all at once.
 	q.readEvent = func() error {
 		err := d.l.GetCQEvent(ch)
 		if err == nil {

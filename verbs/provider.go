@@ -28,14 +28,15 @@ type DeviceProvider interface {
 	Close() error
 }
 
-// A DeviceProvider may also have the method QueryPKey(port, index int) (uint16, error), which fails past the end of the port's table
-// of P_Keys, and a QPProvider the methods of Enhancer. Providers without them have the default key, and no enhancements.
+// Two extensions are optional. A DeviceProvider may have QueryPKey(port, index int) (uint16, error), which fails
+// beyond the end of the port's P_Key table; without it the default key is used. A QPProvider may implement Enhancer.
 
-// An Enhancer is a queue pair with enhancements (ECE), as selective repeat of an adapter. Both ends must have them.
+// An Enhancer is a queue pair that supports Enhanced Connection Establishment (ECE), by which both ends agree on
+// vendor options such as selective repeat.
 type Enhancer interface {
-	// QueryECE returns those that the queue pair offers, or those accepted since SetECE.
+	// QueryECE returns the options that the queue pair offers or, after SetECE, has accepted.
 	QueryECE() (ECE, error)
-	// SetECE tells a queue pair in INIT those of its peer.
+	// SetECE gives a queue pair in state INIT the options of its peer.
 	SetECE(ECE) error
 }
 

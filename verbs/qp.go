@@ -52,8 +52,7 @@ func (p *PD) CreateQP(cfg QPConfig) (*QP, error) {
 	if err != nil {
 		return nil, fmt.Errorf("verbs: create a queue pair on %s (%+v): %w", c.name, asked, err)
 	}
-	// The device may allow more requests than asked for, but the completion queues have
-	// room only for those.
+	// The device may allow more requests than were asked for, but the completion queues are not sized for them.
 	got.MaxSendWR, got.MaxRecvWR = asked.MaxSendWR, asked.MaxRecvWR
 	q := &QP{pd: p, send: cfg.Send, recv: cfg.Recv, cap: got, num: qp.Num(), qp: qp}
 	q.reserve(1)
@@ -143,7 +142,8 @@ type Timers struct {
 	RNRRetry    uint8 // how many such pauses this side makes as sender, 1 to 6; 7 means for ever
 }
 
-// DefaultTimers send again after a second, since a lossless fabric may pause for long, and give up after eight.
+// DefaultTimers retransmit after one second, since a lossless fabric may pause for long, and give up after about
+// eight.
 var DefaultTimers = Timers{Timeout: 18, RetryCount: 7, MinRNRTimer: 12, RNRRetry: 3}
 
 // TimeoutCode returns the code of the shortest Timeout that is at least d.
@@ -203,7 +203,7 @@ func (x *Connection) Validate() error {
 // the peer may do; the access of each region must allow it too.
 func (q *QP) Init(port int, access Access) error { return q.InitIn(port, 0, access) }
 
-// InitIn is Init in the partition of a P_Key; with 0 in that of the port's first key of a full member.
+// InitIn is like Init, in the partition of pkey. For the meaning of 0, see Context.PKeyIndex.
 func (q *QP) InitIn(port int, pkey uint16, access Access) error {
 	index, err := q.pd.c.PKeyIndex(port, pkey)
 	if err != nil {
@@ -225,12 +225,12 @@ func (q *QP) ECE() ECE {
 	return ECE{}
 }
 
-// SetECE tells the queue pair, in INIT, the enhancements of its peer. It does without those that it does not know.
+// SetECE gives a queue pair in state INIT the ECE options of its peer. Unknown options are ignored.
 func (q *QP) SetECE(x ECE) {
 	q.mu.RLock()
 	defer q.mu.RUnlock()
 	if e, ok := q.qp.(Enhancer); ok && !q.closed && x.Vendor != 0 {
-		_ = e.SetECE(x) // another vendor's
+		_ = e.SetECE(x) // fails for another vendor's options
 	}
 }
 

@@ -70,7 +70,7 @@ func (p *Port) addGIDs(gids []verbs.GIDEntry, ifs []net.Interface) {
 	}
 }
 
-// netdev returns the interface of a GID. If the provider does not know it, the address tells.
+// netdev returns the name of a GID's network interface, or "" if it is not known.
 func netdev(g verbs.GIDEntry, ifs []net.Interface) string {
 	for _, i := range ifs {
 		if g.Ifindex != 0 && uint32(i.Index) == g.Ifindex {
@@ -83,8 +83,8 @@ func netdev(g verbs.GIDEntry, ifs []net.Interface) string {
 // addNetdevs asks rdmamap for the interfaces of a device whose GIDs have none: with IPoIB, and on
 // kernels that do not report them.
 //
-// The hardware address of an IPoIB interface ends with the GUID of its port, as the port's GID does. The GUID of a virtual
-// function's node, by which rdmamap goes, may be another.
+// It first matches IPoIB interfaces itself: their hardware address ends with the port's GUID, as the port's GID does.
+// rdmamap matches by the node's GUID, which can differ on a virtual function.
 func addNetdevs(device string, ports []Port, ifs []net.Interface) {
 	for i := range ports {
 		p := &ports[i]

@@ -8,9 +8,9 @@ import (
 
 // answers has the READs whose data is still to be sent, oldest first.
 //
-// An adapter asks for a whole message at once, and never acknowledges the data. So a timer takes the place of acknowledgements:
-// a window of packets leaves in each round trip. The window shrinks when the peer reports congestion or asks again, and grows by one
-// packet in each round trip. While it has its full size, a READ that fits into it is answered at once.
+// A hardware adapter requests a whole message at once and never acknowledges the data. So responses are paced by a
+// timer: one window of packets per round trip. The window shrinks when the peer reports congestion or repeats a
+// request, and grows by one packet per round trip. At its full size, a READ that fits into it is answered at once.
 type answers struct {
 	queue [maxReads]answer
 	n     int
@@ -33,13 +33,14 @@ const (
 	longestRound  = leastTimeout / 4 // the peer must not take a pause for a loss
 )
 
-// newAnswers takes the bytes that the carrier may have under way. The parts in which this package asks fit into the window.
+// newAnswers sizes the response window from the carrier's window, in bytes. It is always large enough for one READ
+// request from another instance of this package.
 func newAnswers(window, mtu int) answers {
 	most := max(window, askSize) / mtu
 	return answers{size: most, least: askLeast / mtu, most: most}
 }
 
-// shrinkAnswers makes the window smaller by one part of parts, once in a round.
+// shrinkAnswers reduces the response window by 1/parts, at most once per round.
 func (q *qpair) shrinkAnswers(parts int) {
 	a := &q.in.answers
 	q.nextRound()
@@ -129,7 +130,7 @@ func (q *qpair) sendAnswers(n int) bool {
 	return true
 }
 
-// opcode returns that of the next packet.
+// opcode returns the opcode of the next packet.
 func (x *answer) opcode() opcode {
 	switch first, last := x.next == x.first, ahead(x.end, x.next) == 1; {
 	case first && last:

@@ -18,17 +18,19 @@ type Carrier interface {
 	MTU() int
 	// Window is how many bytes may be under way to this end, because it has buffers for them.
 	Window() int
-	// Send sends packets to one address, in order. class is the traffic class of their IP headers: DSCP and ECN. Packets may
-	// be lost. Their memory is free again when it returns. Any goroutine may call it. Without packets it only finds the way to the
-	// address, so that the first packet, which may be the only refusal of a request, is not lost.
+	// Send sends packets to one address, in order, and may lose them. class is the IP traffic class (DSCP and ECN).
+	// The packets' memory may be reused when Send returns. Any goroutine may call it.
+	//
+	// Without packets, Send only resolves the peer's hardware address. That keeps the first real packet from being
+	// lost, which matters if it is a NAK that is never repeated.
 	Send(to netip.Addr, class uint8, packets []Packet)
 	// Receive calls f with the packets that arrive, some at a time, until Close. Their memory is free again when f returns.
 	Receive(f func([]Datagram)) error
 	Close() error
 }
 
-// Lender is a Carrier that can send payload from where it is, without a copy. Lend gets the memory from which payload will come. It must
-// not be mapped anew before the port is closed, because the device may know its pages until then.
+// Lender is a Carrier that can send payload without copying it. Lend registers memory from which payload will come.
+// That memory must not be remapped until the port is closed, because the device may keep referring to its pages.
 type Lender interface {
 	Lend(mem []byte)
 }
@@ -40,9 +42,9 @@ type Counter interface {
 
 // Counts are those of a port of DPDK.
 type Counts struct {
-	Unsent int64 // packets lost here, because the port had no room or did not know its neighbour
-	Missed int64 // packets that arrived when the port had no room
-	Lent   int64 // bytes of payload that the device read from where they were
+	Unsent int64 // packets dropped because the port was full or did not know the neighbour
+	Missed int64 // incoming packets dropped because the port was full
+	Lent   int64 // bytes of payload sent without a copy
 	Copied int64 // bytes of payload that were copied into packets
 }
 

@@ -6,8 +6,9 @@ import (
 	"unsafe"
 )
 
-// update adds p to a CRC, as crc32.Update does with the IEEE table. That folds 64 bytes at a time, and waits for the processor's
-// multiplier each time: this one has four such chains under way, and takes a third of the time for the payload of a packet.
+// update adds p to a CRC, like crc32.Update with the IEEE table. The standard library folds 64 bytes at a time and
+// stalls on the multiplier's latency. update runs four such chains in parallel, and takes a third of the time for a
+// packet's payload.
 func update(crc uint32, p []byte) uint32 {
 	if n := len(p) &^ 255; wide && n > 0 {
 		crc, p = ^fold(^crc, p[:n], nil), p[n:]
@@ -15,7 +16,7 @@ func update(crc uint32, p []byte) uint32 {
 	return rest(crc, p)
 }
 
-// updateCopy is update, and copies p to the memory at to, which it reads once for both.
+// updateCopy is like update, and also copies p into to in the same pass.
 func updateCopy(crc uint32, to, p []byte) uint32 {
 	to = to[:len(p)]
 	if n := len(p) &^ 255; wide && n > 0 {
@@ -44,8 +45,8 @@ var tables = func() (t [4][256]uint32) {
 	return t
 }()
 
-// updateHead adds the head of a packet to a CRC. Its fifth byte, which switches may change, counts as ones. For so few bytes crc32.Update takes
-// longer to choose its way than to go it.
+// updateHead adds a packet's header to a CRC. The fifth byte counts as all ones, because switches may change it. For
+// so few bytes, a table lookup is faster than the dispatch in crc32.Update.
 func updateHead(crc uint32, head []byte) uint32 {
 	crc = ^crc
 	for i := 0; i+4 <= len(head); i += 4 {

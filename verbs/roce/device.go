@@ -39,7 +39,8 @@ func (p *Provider) Devices() ([]string, error) { return p.carriers.Names() }
 // Open implements verbs.Provider. A device may be open several times: then they share the carrier, unless that has failed.
 func (p *Provider) Open(name string) (verbs.DeviceProvider, error) { return p.open(name, false) }
 
-// Copying returns the same devices for memory that is unmapped before they are closed. No Lender gets to know it, so its payload is copied.
+// Copying returns a provider with the same devices, for memory that may be unmapped while they are open. Such memory
+// is never passed to a Lender, so payload from it is copied.
 func (p *Provider) Copying() verbs.Provider { return copying{p} }
 
 type copying struct{ *Provider }
@@ -148,7 +149,8 @@ func (d *device) receive() {
 	}
 }
 
-// input gives a packet to its queue pair, and returns it locked. locked is the one of the packet before.
+// input delivers a packet to its queue pair, and returns that queue pair still locked. locked is the result for the
+// previous packet, and is unlocked if this one goes elsewhere.
 func (d *device) input(locked *qpair, flow *Flow, p *Datagram) *qpair {
 	var h header
 	payload, ok := h.parse(p.Bytes)
@@ -197,7 +199,7 @@ func (d *device) fail() {
 	}
 }
 
-// handle is a device as one caller of Open has it. It implements verbs.DeviceProvider.
+// A handle is one caller's reference to an open device. It implements verbs.DeviceProvider.
 type handle struct {
 	*device
 	copies bool // see Copying
@@ -293,13 +295,14 @@ func (p *domain) RegMR(mem []byte, access verbs.Access) (verbs.MRProvider, error
 	return r, nil
 }
 
-// A sink is a region that peers only write to. It may be unmapped while the device works, so the carrier does not get to know it.
+// A sink is a region that peers only write to. It may be unmapped while the device is running, so it is not lent to
+// the carrier.
 type sink struct {
 	*soft.Region
 	d *device
 }
 
-// Dereg returns after the packets that are being copied to the region.
+// Dereg deregisters the region, and waits for any packet that is being copied into it.
 func (s *sink) Dereg() error {
 	err := s.Region.Dereg()
 	s.d.mu.RLock()

@@ -6,7 +6,7 @@ import (
 	"net/netip"
 )
 
-// Packet is a packet to be sent: what stands before its payload, and the payload.
+// Packet is an outgoing packet: its RoCE headers and its payload.
 type Packet struct {
 	Head, Payload []byte
 
@@ -21,14 +21,14 @@ func (p *Packet) Len() int { return len(p.Head) + (len(p.Payload)+3)&^3 + icrcSi
 type Flow struct {
 	From, To netip.AddrPort
 
-	// Packets mostly have the same headers around them as the one before. crc is their part of the ICRC.
+	// Consecutive packets mostly have the same IP and UDP headers, so crc caches their part of the ICRC.
 	n       int
 	id      uint16
 	crc     uint32
 	covered [maxCovered]byte
 }
 
-// begin returns the CRC of what the ICRC of a packet of n bytes covers before the BTH.
+// begin returns the ICRC over the IP and UDP headers of a packet of n bytes.
 func (f *Flow) begin(n int, id uint16) uint32 {
 	if n != f.n || id != f.id {
 		f.n, f.id = n, id
@@ -43,7 +43,8 @@ func (f *Flow) Seal(p *Packet, id uint16) []byte {
 	return p.end(update(updateHead(f.begin(p.Len(), id), p.Head), p.Payload))
 }
 
-// Append appends the whole packet to b, which has room for it. Seal and a copy would read the payload twice.
+// Append appends the whole packet to b, which must have the capacity. It reads the payload only once, unlike Seal
+// followed by a copy.
 func (f *Flow) Append(b []byte, p *Packet, id uint16) []byte {
 	crc := updateHead(f.begin(p.Len(), id), p.Head)
 	b = append(b, p.Head...)
@@ -104,8 +105,9 @@ func cover(b *[maxCovered]byte, from, to netip.AddrPort, id uint16, n int) []byt
 
 const protocolUDP = 17
 
-// intact reports whether the ICRC of a packet that has arrived is right. The receiver of a UDP datagram does not see
-// the identification of its IPv4 packet, so any is accepted that would make the ICRC right: 16 of its 32 bits remain as a check.
+// intact verifies the ICRC of a received packet. The ICRC covers the IPv4 identification field, which a UDP socket
+// does not reveal. So the packet is accepted if any identification would make the ICRC match, which leaves 16 of its
+// 32 bits as a check.
 func (f *Flow) intact(d *Datagram) bool {
 	if d.From != f.From {
 		f.From, f.n = d.From, 0
@@ -116,7 +118,7 @@ func (f *Flow) intact(d *Datagram) bool {
 	if got == want || !f.To.Addr().Is4() {
 		return got == want
 	}
-	// From the identification to the ICRC there are as many bytes as in the packet, and 20.
+	// The distance from the identification field to the ICRC is the packet's length plus 20 bytes.
 	words := (len(d.Bytes) + 20) / 4
 	return words < len(divisors) && multiply(divisors[words], got^want) < 1<<16
 }

@@ -6,7 +6,8 @@ import (
 	"rfs/verbs"
 )
 
-// Listed is a Carrier that carries nothing: it only says what it is. Another process may have its address.
+// Listed is a Carrier that describes a device without opening it, and carries no packets. It works even while another
+// process uses the address.
 type Listed struct {
 	addr       netip.Addr
 	index, mtu int

@@ -74,7 +74,7 @@ const (
 	defaultKey = 0xffff           // the P_Key of all RoCE
 
 	ackRequested = 0x80 // in the byte before the PSN
-	migrated     = 0x40 // as a queue pair without an alternate path says
+	migrated     = 0x40 // set by queue pairs without an alternate path
 	becn         = 0x40 // in the byte before the queue pair's number
 )
 
@@ -144,7 +144,7 @@ func (h *header) parse(b []byte) (payload []byte, ok bool) {
 		return nil, false
 	}
 	qpn, psn := binary.BigEndian.Uint32(b[4:]), binary.BigEndian.Uint32(b[8:])
-	// A composite literal would be written to the stack and read again, for which the processor waits.
+	// Assign field by field: a composite literal would be built on the stack and copied, which stalls the processor.
 	*h = header{}
 	h.op, h.traits, h.ack, h.qpn, h.psn = op, traitsOf[op], psn>>24&ackRequested != 0, qpn&psnMask, psn&psnMask
 	pad := int(b[1] >> 4 & 3)

@@ -262,7 +262,7 @@ func (q *qpair) acknowledge() {
 type burst struct {
 	packets [burstSize]Packet
 	n       int
-	ask     int    // the last SEND or WRITE, which asks for an acknowledgement, plus 1
+	ask     int    // 1 + index of the last SEND or WRITE packet, which requests an ACK
 	copied  []byte // payloads that were in several pieces
 }
 
@@ -303,7 +303,7 @@ func (q *qpair) flushBurst() {
 	q.burst = nil
 }
 
-// piece returns the memory from byte off of a list to the end of that element, or nil if there is none.
+// piece returns the contiguous memory that starts at byte off of a scatter list, or nil if there is none.
 func (q *qpair) piece(list []verbs.SGE, off int, want verbs.Access) []byte {
 	for _, s := range list {
 		if off < int(s.Length) {

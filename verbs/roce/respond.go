@@ -25,7 +25,7 @@ type recvHalf struct {
 	rnrTimer uint8
 	told     bool      // the peer knows which packet is missing
 	ackDue   bool      // the peer has asked for an acknowledgement
-	marked   time.Time // the peer was told last that the path is congested
+	marked   time.Time // when the last congestion notification was sent
 	answers  answers
 
 	// The message that has begun.
@@ -112,13 +112,13 @@ func (q *qpair) execute(h *header, payload []byte) {
 	if isFirst {
 		in.got, in.writes, in.addr, in.key, in.promise = 0, writes, h.addr, h.key, int(h.length)
 	}
-	uses := isLast && (!writes || h.traits&hasImm != 0) // a receive
+	uses := isLast && (!writes || h.traits&hasImm != 0) // the packet consumes a receive
 	if (uses || !writes) && in.head == in.tail {
 		q.reply(syndromeRNR|q.in.rnrTimer, in.expected)
 		in.told = true
 		return
 	}
-	if writes && !q.place(payload, isLast) || !writes && !q.deliver(payload) {
+	if writes && !q.writePayload(payload, isLast) || !writes && !q.deliver(payload) {
 		return
 	}
 	in.got += len(payload)
@@ -141,8 +141,8 @@ func (q *qpair) execute(h *header, payload []byte) {
 	}
 }
 
-// place writes the payload of a WRITE to its memory. It reports false if the request was refused.
-func (q *qpair) place(payload []byte, isLast bool) bool {
+// writePayload writes the payload of a WRITE to its memory. It reports false if the request was refused.
+func (q *qpair) writePayload(payload []byte, isLast bool) bool {
 	in := &q.in
 	if _, ok := q.grant(in.key, in.addr, in.promise, verbs.RemoteWrite); !ok {
 		q.reject(nakAccess, verbs.EventQPAccess)

@@ -35,14 +35,14 @@ type sendHalf struct {
 	window   window
 	clock    clock
 
-	limit      time.Duration // after which silence a packet must be sent again
+	limit      time.Duration // the longest retransmission timeout
 	retries    int
 	rnrRetries int
 	rnr        int       // pauses for the receiver since the last progress
-	pause      time.Time // until then the receiver is not ready; zero: it is
-	waits      time.Time // for an acknowledgement, since then
+	pause      time.Time // end of the receiver-not-ready pause, or zero
+	waits      time.Time // start of the current wait for an acknowledgement
 	silent     time.Time // the last progress
-	wentBack   bool      // for the packet una already
+	wentBack   bool      // retransmission from una has already begun
 }
 
 // begin takes the settings of the change to RTS. most is how many packets the peer has space for.
@@ -90,7 +90,7 @@ func (q *qpair) transmit() {
 		}
 		if o.nxt == r.first {
 			if st := q.check(r); st != verbs.StatusSuccess {
-				if o.at == o.head { // else those before it come first
+				if o.at == o.head { // otherwise earlier requests must complete first
 					q.refuse(st)
 				}
 				return
@@ -99,7 +99,7 @@ func (q *qpair) transmit() {
 		if o.una == o.nxt {
 			o.waits = q.now
 		}
-		if o.una == o.sent { // else it is sent again, and the peer is silent since it was sent first
+		if o.una == o.sent { // a retransmission does not restart this clock
 			o.silent = q.now
 		}
 		from := o.nxt
@@ -191,9 +191,9 @@ func (q *qpair) contiguous(r *request, off, n int) []byte {
 	return b.copied[from:]
 }
 
-// askSize is how much of a READ is asked for at once, and askLeast how much while the window is small. The first and the last packet of an answer
-// are longer than the others, so that a carrier sends those between them together. After a loss askLeast is asked for: a part must not go beyond the
-// end of the first time, because the peer still knows that.
+// A READ is requested in parts of askSize bytes, or of askLeast while the window is small. Large parts are efficient
+// because a carrier can batch the middle packets of a response, which have equal length. Retransmissions use askLeast,
+// so that they never cross the end of the original request, which the peer still remembers.
 const (
 	askSize  = 256 << 10
 	askLeast = 64 << 10
@@ -259,8 +259,8 @@ func (q *qpair) advance(psn uint32) bool {
 	return true
 }
 
-// goBack makes the oldest packet the next to be sent, once until there is progress: the packets behind a lost one all say
-// that it is missing.
+// goBack starts retransmitting from the oldest unacknowledged packet. It does so only once until there is progress,
+// because every packet after a lost one reports the same loss.
 func (q *qpair) goBack() {
 	if q.out.wentBack {
 		return

@@ -2,13 +2,13 @@ package roce
 
 import "time"
 
-// window bounds the packets that a queue pair has under way. It grows by one packet in each round trip, or by one for each
-// packet acknowledged until the first loss. It halves after a loss, and shrinks by an eighth after a mark of a congested
-// switch: at most once in a round trip each. It works without a setting of any switch, where adapters need pauses or marks
-// (DCQCN, Zhu et al., SIGCOMM 2015), and needs no timer for each packet.
+// window is the congestion window of a queue pair, in packets. It grows by one per acknowledged packet during slow
+// start, and then by one per round trip. It halves after a loss, and shrinks by an eighth after an ECN mark, at most
+// once per round trip. It needs no timer per packet, and no switch configuration, whereas hardware adapters depend on
+// pause frames or ECN (DCQCN, Zhu et al., SIGCOMM 2015).
 type window struct {
 	size, most int // packets
-	steep      int // below this size it grows fast
+	steep      int // slow-start threshold
 	acked      int // packets since it grew by one
 	calm       uint32
 	calmSet    bool // until the packet calm is acknowledged the window does not shrink again
@@ -36,7 +36,7 @@ func (w *window) grow(n int, una uint32) {
 	}
 }
 
-// shrink makes the window smaller by one part of parts. next is the first packet that has not been sent.
+// shrink reduces the window by 1/parts. next is the first packet that has not been sent.
 func (w *window) shrink(parts int, next uint32) {
 	if w.calmSet {
 		return
@@ -52,7 +52,7 @@ func (w *window) collapse() {
 	w.size, w.acked, w.calmSet = leastWindow, 0, false
 }
 
-// clock measures round trips, for the time after which packets count as lost.
+// clock estimates the round-trip time, from which the retransmission timeout follows.
 type clock struct {
 	mean  time.Duration // smoothed round trip
 	psn   uint32        // this packet's acknowledgement is the next measurement
@@ -62,7 +62,7 @@ type clock struct {
 
 const leastTimeout = 5 * time.Millisecond
 
-// timeout returns after which silence packets are sent again. limit is the queue pair's own timeout.
+// timeout returns the retransmission timeout, which is at most limit.
 func (c *clock) timeout(limit time.Duration) time.Duration {
 	return min(max(4*c.mean, leastTimeout)<<min(c.tries, 10), limit)
 }
@@ -87,5 +87,5 @@ func (c *clock) progress(una uint32, now time.Time) {
 	}
 }
 
-// again ends a measurement: an acknowledgement of a packet that was sent twice tells no time.
+// again abandons the current measurement, because the acknowledgement of a retransmitted packet is ambiguous.
 func (c *clock) again() { c.sent = time.Time{} }

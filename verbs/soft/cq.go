@@ -23,8 +23,8 @@ type CQ struct {
 	over    bool
 }
 
-// NewCQ returns a queue of exactly depth entries, so that tests notice one too many. overflow is
-// called at the first completion for which there is no room.
+// NewCQ returns a queue of exactly depth entries, so that tests notice one too many. overflow is called for the first
+// completion that does not fit.
 func NewCQ(depth int, overflow func(*CQ)) *CQ {
 	return &CQ{depth: depth, overflow: overflow, event: make(chan struct{}, 1), closed: make(chan struct{})}
 }
@@ -83,7 +83,7 @@ func (q *CQ) Add(wc verbs.WC) {
 	}
 }
 
-// add reports false at the first completion for which there is no room.
+// add queues a completion. It returns false only for the first one that does not fit.
 func (q *CQ) add(wc verbs.WC) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -63,7 +63,7 @@ prints the lines that a shell needs for "aws" and most other clients. No command
 			if err := setIDs(&k, user, groups); err != nil {
 				return err
 			}
-			if c.Flags().Changed("job") && k.Job == "" { // a script has lacked a variable
+			if c.Flags().Changed("job") && k.Job == "" { // probably an unset variable in a script
 				return cli.Usage("--job needs a name: leave it out for a key that is bound to no job")
 			} else if c.Flags().Changed("ttl") && ttl == 0 {
 				return cli.Usage("--ttl needs a time above 0: leave it out for a key that does not expire")

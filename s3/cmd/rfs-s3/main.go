@@ -56,7 +56,7 @@ and allows what that user may do on a mount. All commands need a client configur
 	return root
 }
 
-// connect returns the cluster. Its calls give up after --timeout. Only a gateway takes the ports of DPDK.
+// connect connects to the cluster, with --timeout on all calls. Only a serving gateway opens the DPDK ports.
 func (o *options) connect(log *slog.Logger, serves bool) (*node.Cluster, error) {
 	cfg, err := config.LoadClient(cmp.Or(o.config, os.Getenv("RFS_CONFIG"), config.ClientPath))
 	if err != nil {

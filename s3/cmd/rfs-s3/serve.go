@@ -69,7 +69,7 @@ SIGTERM and SIGINT give the requests under way 30 s to end. SIGHUP makes the gat
 }
 
 func (s *serveOptions) check() error {
-	if s.Root == "" { // a script has lacked a variable, and would serve the whole file system
+	if s.Root == "" { // probably an unset variable in a script, which must not expose the whole file system
 		return cli.Usage("--root needs a directory, such as /projects, or / for all")
 	}
 	s.Stall, s.UploadTime = s.stall, s.uploadTime
@@ -103,7 +103,8 @@ func (s *serveOptions) check() error {
 
 func (s *serveOptions) run(ctx context.Context, o *options, out, logTo io.Writer) (err error) {
 	s.Log = slog.New(slog.NewTextHandler(logTo, nil))
-	quiet := slog.New(slog.NewTextHandler(logTo, &slog.HandlerOptions{Level: slog.LevelWarn})) // the client has a line for each connection
+	// The rfs client would log every connection at the level Info.
+	quiet := slog.New(slog.NewTextHandler(logTo, &slog.HandlerOptions{Level: slog.LevelWarn}))
 	if s.verbose {
 		s.Log = slog.New(slog.NewTextHandler(logTo, &slog.HandlerOptions{Level: slog.LevelDebug}))
 	}

@@ -14,7 +14,7 @@ import (
 	"github.com/versity/versitygw/s3response"
 )
 
-// backend is versitygw's back end. What it lacks is answered with NotImplemented.
+// backend implements versitygw's back-end interface. Operations that it does not define get NotImplemented.
 type backend struct {
 	vgw.BackendUnsupported
 	*Gateway
@@ -23,7 +23,7 @@ type backend struct {
 
 func (*backend) String() string { return "rfs" }
 
-// ownerID returns a user as S3 names owners.
+// ownerID formats a user id as an S3 owner id.
 func ownerID(uid uint32) string { return strconv.FormatUint(uint64(uid), 10) }
 
 func (b *backend) ListBuckets(ctx context.Context, in s3response.ListBucketsInput) (out s3response.ListAllMyBucketsResult, _ error) {

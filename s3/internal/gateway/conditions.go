@@ -16,7 +16,7 @@ import (
 // The gateway reads the conditions of a request by itself, as RFC 9110, section 13, describes them: versitygw drops
 // those that it cannot parse. As in S3, an ETag may lack its quotes, and If-Match without an object gets 404.
 
-// conditions are those of a request, or of its source if it copies.
+// conditions holds the If-* headers of a request, or those for the source of a copy.
 type conditions struct {
 	match, noneMatch     string
 	modified, unmodified time.Time
@@ -27,7 +27,7 @@ func (r *request) header(name string) string {
 	return string(bytes.Join(r.http.Request.Header.PeekAll(name), []byte(",")))
 }
 
-// conditions returns those in the headers whose names have a prefix.
+// conditions parses the If-* headers. prefix is "", or "X-Amz-Copy-Source-" for the source of a copy.
 func (r *request) conditions(prefix string) conditions {
 	return conditions{
 		r.header(prefix + "If-Match"), r.header(prefix + "If-None-Match"),
@@ -35,7 +35,7 @@ func (r *request) conditions(prefix string) conditions {
 	}
 }
 
-// dateOf returns the zero time for a text that is no date of HTTP. Such a condition is ignored.
+// dateOf parses an HTTP date. For anything else it returns the zero time, so that the condition is ignored.
 func dateOf(text string) (t time.Time) {
 	if text != "" {
 		t, _ = http.ParseTime(text)
@@ -43,10 +43,10 @@ func dateOf(text string) (t time.Time) {
 	return t
 }
 
-// lastModified returns the time of an object as its header has it.
+// lastModified returns an object's mtime in whole seconds, as in the Last-Modified header.
 func lastModified(o *objects.Object) time.Time { return o.Modified.Truncate(time.Second) }
 
-// matches reports whether a list of ETags has that of an object. A weak one, like W/"1f", never matches.
+// matches reports whether a list of ETags contains the object's. A weak ETag, like W/"1f", never matches.
 func matches(list string, o *objects.Object) bool {
 	for etag := range strings.SplitSeq(list, ",") {
 		if etag = strings.Trim(etag, "\" \t"); etag == "*" || o.HasETag(etag) {
@@ -67,7 +67,8 @@ func (c conditions) holds(o *objects.Object) error {
 	return nil
 }
 
-// excludes reports whether If-None-Match has the ETag of an object. A proxy that compresses may have made it weak.
+// excludes reports whether If-None-Match contains the object's ETag. Weak ETags count, because a compressing proxy may
+// have weakened it.
 func (c conditions) excludes(o *objects.Object) bool {
 	return matches(strings.ReplaceAll(c.noneMatch, `W/"`, `"`), o)
 }
@@ -83,7 +84,8 @@ func (c conditions) forRead(o *objects.Object) error {
 	return err
 }
 
-// checkRead is forRead for a GET or HEAD. A refusal has the headers with which a cache renews its copy.
+// checkRead evaluates the conditions of a GET or HEAD. If they fail, it sets the response headers that a cache needs
+// to revalidate its copy.
 func (r *request) checkRead(o *objects.Object) error {
 	err := r.conditions("").forRead(o)
 	if h := &r.http.Response.Header; err != nil {
@@ -125,7 +127,7 @@ func (c conditions) allowWrite(o *objects.Object) error {
 	return c.holds(o)
 }
 
-// deletion returns the deletion of an object that also has some size and time, as far as these are given.
+// deletion builds a Deletion with these conditions. If size or modified is not nil, the object must match it, too.
 func (c conditions) deletion(key string, size *int64, modified *time.Time) objects.Deletion {
 	d := objects.Deletion{Key: strings.Clone(key), If: c.forWrite()}
 	if size != nil || modified != nil {
@@ -142,7 +144,7 @@ func (c conditions) deletion(key string, size *int64, modified *time.Time) objec
 	return d
 }
 
-// sizeAndTime returns what a DELETE demands of its object beside the conditions of HTTP.
+// sizeAndTime parses the S3-specific conditions of a DELETE: the expected size and modification time.
 func (r *request) sizeAndTime() (size *int64, modified *time.Time, _ error) {
 	if text := r.header("X-Amz-If-Match-Size"); text != "" {
 		n, err := strconv.ParseInt(text, 10, 64)

@@ -1,10 +1,11 @@
-// Package gateway serves S3 over HTTP. versitygw checks signatures, decodes chunks and writes the XML. This package is its back end, and keeps the limits.
+// Package gateway serves S3 over HTTP. The library versitygw checks signatures, decodes chunks and writes the XML.
+// This package is its back end, and enforces the limits on size, time and concurrency.
 //
 //	listener -> guard (URLs of signature version 2, what is not offered, sizes) -> versitygw (signature) -> backend -> package objects
 //	                                                                                   \-> accounts -> package keys
 //
-// To versitygw each user is an admin, so that it leaves all permissions to package objects. The strings that it passes point into the
-// memory of a connection: what outlives the request is a copy.
+// Every user is presented to versitygw as an admin, so that package objects alone checks permissions. Strings from
+// versitygw point into the connection's buffer, and must be cloned if they outlive the request.
 package gateway
 
 import (
@@ -36,14 +37,14 @@ import (
 
 // Options say how a gateway serves.
 type Options struct {
-	Root        string        // the directory whose directories are the buckets
+	Root        string        // the directory whose subdirectories are the buckets
 	Region      string        // that signatures must name
 	Domain      string        // of virtual hosts, BUCKET.DOMAIN; "": none
 	TLS         *tls.Config   // nil: plain HTTP
-	Connections int           // at most
-	Transfers   int           // of the bytes of objects at a time, at most
-	Stall       time.Duration // for which a client may leave the headers, or 256 KiB of a body, unsent or unread
-	UploadTime  time.Duration // for which an unfinished upload is kept
+	Connections int           // limit of open connections
+	Transfers   int           // limit of concurrent uploads and downloads
+	Stall       time.Duration // timeout for the headers, and for each 256 KiB of a body
+	UploadTime  time.Duration // how long an unfinished upload is kept
 	Log         *slog.Logger
 }
 
@@ -71,7 +72,7 @@ type Gateway struct {
 
 func init() { utils.SetBucketNameValidationStrict(false) } // directories have all kinds of names
 
-// CheckCluster returns an error unless a cluster can have gateways, and lets this one read their keys.
+// CheckCluster verifies that the cluster's version supports S3, and that this process may read the users' keys.
 func CheckCluster(ctx context.Context, c *node.Cluster) error {
 	m, err := c.Meta.Map(ctx, 0)
 	if err != nil {
@@ -132,7 +133,8 @@ func (g *Gateway) newServer() (*fasthttp.Server, error) {
 	s.WriteBufferSize = 16 << 10          // a small object leaves with its headers
 	s.CloseOnShutdown = true
 	s.ConnState = func(c net.Conn, state fasthttp.ConnState) {
-		if state == fasthttp.StateActive { // else fasthttp sends "100 Continue" under the deadline of the last answer, which may have passed
+		// Renew the deadline, or fasthttp would send "100 Continue" under the expired one of the last response.
+		if state == fasthttp.StateActive {
 			_ = c.SetWriteDeadline(time.Now().Add(2 * g.Stall)) // the headers may take the first half
 		}
 	}

@@ -26,7 +26,8 @@ const (
 	maxDocument = 4 << 20
 )
 
-// guard begins each request. It refuses what versitygw would ignore, or would take into memory whatever its size.
+// guard is the first handler of each request. It refuses features that versitygw would silently ignore, and oversized
+// bodies that it would read into memory.
 func (g *Gateway) guard(c fiber.Ctx) error {
 	rc := c.RequestCtx()
 	if g.asksForHealth(rc) {
@@ -66,7 +67,7 @@ func (g *Gateway) guard(c fiber.Ctx) error {
 	return c.Status(no.StatusCode()).Send(no.XMLBody(utils.EnsureRequestIDs(c)))
 }
 
-// asksForHealth reports whether a request comes from a load balancer. On a virtual host that path is a key.
+// asksForHealth reports whether a request is a health check. On a virtual host, HealthPath is an ordinary object key.
 func (g *Gateway) asksForHealth(rc *fasthttp.RequestCtx) bool {
 	return (rc.IsGet() || rc.IsHead()) && string(rc.URI().PathOriginal()) == HealthPath && g.bucketOfHost(rc) == ""
 }
@@ -79,7 +80,8 @@ func (g *Gateway) bucketOfHost(rc *fasthttp.RequestCtx) string {
 	return ""
 }
 
-// A chunkedBody is a body in the chunks of HTTP. Signed chunks within them end before these do, and fasthttp would take the rest for the next request.
+// A chunkedBody tracks whether a body with HTTP's chunked encoding was read to its end. S3's signed chunks inside it
+// end earlier, and fasthttp would parse the unread rest as the next request.
 type chunkedBody struct {
 	stream io.Reader
 	ended  bool // another read of stream would wait for ever
@@ -100,7 +102,8 @@ func (b *chunkedBody) finish() bool {
 	return b.ended
 }
 
-// dropSecondIDs drops the ids of a request from an answer that has them in two spellings. Clients would join both.
+// dropSecondIDs removes the duplicate request-id headers from a response that has them in two spellings. Clients would
+// concatenate the values.
 func dropSecondIDs(h *fasthttp.ResponseHeader) {
 	if h.DisableNormalizing(); h.Peek(utils.HeaderAmzRequestID) != nil {
 		h.Del("X-Amz-Request-Id")
@@ -108,14 +111,15 @@ func dropSecondIDs(h *fasthttp.ResponseHeader) {
 	}
 }
 
-// changingQueries are the parameters that a request other than GET and HEAD may have. Any other one names a feature. If it were ignored, a PUT
-// would replace the object with the document of that feature.
+// changingQueries are the query parameters allowed in requests that change something. Any other one names an
+// unsupported feature and must be refused, or a PUT would overwrite the object with that feature's XML document.
 var changingQueries = []string{"uploads", "uploadId", "partNumber", "tagging", "delete", "versionId", "x-id"}
 
-// ignoredQueries are the features of GET that versitygw takes for a listing or a download.
+// ignoredQueries are unsupported features of GET, which versitygw would mistake for a listing or a download.
 var ignoredQueries = []string{"torrent", "session", "abac", "annotation", "metadataTable", "metadataConfiguration"}
 
-// refusedHeaders are the beginnings of the names of headers that ask for a feature, and the values that ask for nothing.
+// refusedHeaders lists the name prefixes of headers that ask for an unsupported feature. The harmless values ask only
+// for the default, and are accepted.
 var refusedHeaders = []struct {
 	name     string
 	harmless []string
@@ -136,7 +140,8 @@ func notImplemented(what string) s3err.S3Error {
 }
 
 func notOffered(rc *fasthttp.RequestCtx) s3err.S3Error {
-	if bytes.HasPrefix(rc.Request.Header.Peek(fiber.HeaderAuthorization), []byte("AWS ")) { // version 2, for which versitygw would blame the date
+	// This is signature version 2, for which versitygw would misleadingly report a bad date.
+	if bytes.HasPrefix(rc.Request.Header.Peek(fiber.HeaderAuthorization), []byte("AWS ")) {
 		return s3err.GetAPIError(s3err.ErrUnsupportedAuthorizationMechanism)
 	}
 	reads := rc.IsGet() || rc.IsHead() || rc.IsOptions()
@@ -216,8 +221,8 @@ func (l listener) Accept() (net.Conn, error) {
 	return c, err
 }
 
-// A conn is a connection whose client may still be sending a body that was refused. A close would reset it then, and the client would report that
-// instead of the answer.
+// A conn can linger on Close, while the client is still sending a body that was refused. Closing at once would reset
+// the connection, and the client would report that instead of the response.
 type conn struct {
 	*net.TCPConn
 	lingers bool

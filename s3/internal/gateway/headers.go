@@ -36,7 +36,7 @@ func metaOf(h headers, user map[string]string, tagging *string) (objects.Meta, e
 	return m, cmp.Or(m.SetUser(user), setTags(m, tagging))
 }
 
-// withoutChunks returns a content encoding without the one that only the request has.
+// withoutChunks removes "aws-chunked" from a Content-Encoding, because it describes the request and not the object.
 func withoutChunks(encoding string) string {
 	all := slices.DeleteFunc(strings.Split(encoding, ","), func(s string) bool { return strings.TrimSpace(s) == "aws-chunked" })
 	return strings.TrimSpace(strings.Join(all, ","))
@@ -60,7 +60,7 @@ func quoted(etag string) *string { return new(`"` + etag + `"`) }
 
 var algorithms = types.ChecksumAlgorithm("").Values()
 
-// checksumIn returns the checksum in a message. Without a value it has the algorithm that is given.
+// checksumIn extracts the checksum from an SDK message. If there is none, the result has only the given algorithm.
 func checksumIn(message any, algorithm types.ChecksumAlgorithm) objects.Checksum {
 	v, fields := reflect.ValueOf(message).Elem(), algorithms
 	if algorithm != "" {

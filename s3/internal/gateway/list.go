@@ -19,7 +19,7 @@ import (
 	"rfs/s3/internal/objects"
 )
 
-// An encoding is how a listing writes keys. XML cannot carry all bytes, so that clients ask for that of URLs.
+// An encoding says how a listing writes keys. XML cannot carry all bytes, so clients may ask for URL encoding.
 type encoding types.EncodingType
 
 func invalidArgument(description string) error {
@@ -51,7 +51,8 @@ func (e encoding) optional(s string) *string {
 	return e.text(s)
 }
 
-// markers remembers where listings have stopped whose clients send a key instead of a token, so that their next pages count as the same listing.
+// markers remembers the key at which each recent page ended. Some clients continue a listing with that key instead of
+// a token, and markers lets their next page count as the same listing (objects.Query.Listing).
 type markers struct {
 	mu         sync.Mutex
 	young, old map[marker]uint64
@@ -69,8 +70,8 @@ const (
 	maxMarkers = 4096
 )
 
-// take returns the listing that has stopped at a marker, or a new one.
-func (ms *markers) take(m marker) uint64 {
+// resume removes and returns the id of the listing that stopped at m. If there is none, it returns a new id.
+func (ms *markers) resume(m marker) uint64 {
 	ms.mu.Lock()
 	defer ms.mu.Unlock()
 	ms.age()
@@ -99,7 +100,7 @@ func (ms *markers) age() {
 	}
 }
 
-// A listed is a page as the answers have it.
+// A listed is one page of a listing, converted for the response.
 type listed struct {
 	encoding
 	objects  []s3response.Object
@@ -108,7 +109,7 @@ type listed struct {
 	token    *string // for the next page
 }
 
-// list answers a request for a page, which may have the token of the one before.
+// list returns one page of a listing. token is the continuation token from the previous page, or "".
 func (b *backend) list(ctx context.Context, bucket string, q objects.Query, token string, owners bool) (l listed, err error) {
 	err = inBucket(ctx, bucket, func(r *request) (err error) {
 		if l.encoding, err = r.encoding(); err != nil {
@@ -117,7 +118,7 @@ func (b *backend) list(ctx context.Context, bucket string, q objects.Query, toke
 		q.Prefix, q.Delimiter = strings.Clone(q.Prefix), strings.Clone(q.Delimiter)
 		at := marker{r.user.UID, strings.Clone(bucket), q.Prefix, q.Delimiter, q.After}
 		if token == "" {
-			q.Listing = b.markers.take(at)
+			q.Listing = b.markers.resume(at)
 		} else if raw, err := base64.RawURLEncoding.DecodeString(token); err == nil && len(raw) > 8 {
 			q.Listing, q.After = binary.BigEndian.Uint64(raw), string(raw[8:])
 		} else {

@@ -85,7 +85,7 @@ func isSignedHeader(name string) bool {
 	return isAmz([]byte(name)) || name == "content-md5" || name == "content-type"
 }
 
-// moveHeaders makes headers of the parameters that stand for them.
+// moveHeaders converts query parameters that represent signed headers into real headers.
 func moveHeaders(rc *fasthttp.RequestCtx) {
 	var moved []string
 	for k, v := range rc.QueryArgs().All() {
@@ -99,7 +99,7 @@ func moveHeaders(rc *fasthttp.RequestCtx) {
 	}
 }
 
-// signedHead returns the lines of the text before the resource.
+// signedHead returns the first part of the string to sign: everything before the resource.
 func signedHead(rc *fasthttp.RequestCtx, expires string) string {
 	values := map[string][]string{}
 	for k, v := range rc.Request.Header.All() {
@@ -116,7 +116,8 @@ func signedHead(rc *fasthttp.RequestCtx, expires string) string {
 	return strings.Join(lines, "\n") + "\n"
 }
 
-// signedResource returns the end of the text: the path as it was sent, with its bucket, and the parameters by their names.
+// signedResource returns the last part of the string to sign: the raw path including the bucket, and the query
+// parameters sorted by name.
 func (g *Gateway) signedResource(rc *fasthttp.RequestCtx) (string, s3err.S3Error) {
 	resource := string(rc.URI().PathOriginal())
 	if bucket := g.bucketOfHost(rc); bucket != "" {

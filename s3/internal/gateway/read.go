@@ -25,7 +25,7 @@ import (
 type excerpt struct {
 	off, n   int64
 	ranged   bool
-	parts    *int32           // of the object, if the request names one
+	parts    *int32           // the object's number of parts, if the request asks for a part
 	checksum objects.Checksum // of these bytes, if it is known
 }
 
@@ -104,7 +104,8 @@ func (*backend) HeadObject(ctx context.Context, in *s3.HeadObjectInput) (out *s3
 	return out, err
 }
 
-// GetObject reads the first bytes before it answers, so that most errors get an answer of their own. A later one ends the connection.
+// GetObject reads the first bytes before it responds, so that most errors can still get a proper error response. A
+// later error closes the connection.
 func (*backend) GetObject(ctx context.Context, in *s3.GetObjectInput) (out *s3.GetObjectOutput, err error) {
 	err = inBucket(ctx, *in.Bucket, func(r *request) error {
 		if err := r.openSource(r.bucket, *in.Key); err != nil {
@@ -147,7 +148,7 @@ func (d *download) fill() error {
 	return d.source.ReadAt(d.Context, d.ready, off, d.left == 0)
 }
 
-// next returns the next bytes, and gives the client its time for them.
+// next refills d.ready if it is empty, and renews the write deadline.
 func (d *download) next() error {
 	if len(d.ready) > 0 {
 		return nil
@@ -157,7 +158,7 @@ func (d *download) next() error {
 	if err := d.fill(); err != nil {
 		d.ready, d.status = nil, "Aborted"
 		d.g.Log.Warn("a download has ended early", "key", d.source.Key, "err", err)
-		return fmt.Errorf("%v", err) //nolint:errorlint // no cause may pass for the end of the body
+		return fmt.Errorf("%v", err) //nolint:errorlint // a wrapped io.EOF would look like success
 	}
 	return d.http.Conn().SetWriteDeadline(time.Now().Add(d.g.Stall))
 }
@@ -171,7 +172,7 @@ func (d *download) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// WriteTo saves the copy of Read.
+// WriteTo implements io.WriterTo, which avoids the copy that Read makes.
 func (d *download) WriteTo(w io.Writer) (int64, error) {
 	for {
 		err := d.next()

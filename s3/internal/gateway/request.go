@@ -23,15 +23,15 @@ import (
 	"rfs/s3/internal/objects"
 )
 
-// A request is what the gateway has for one request, until its answer is sent.
+// A request holds the gateway's state for one HTTP request, until the response is sent.
 type request struct {
-	// Context never ends. Each call of the cluster ends by the client's timeout.
+	// Context is never cancelled. Calls to the cluster are bounded by the rfs client's timeout instead.
 	context.Context
 	g     *Gateway
 	http  *fasthttp.RequestCtx
 	start time.Time
 
-	presigner *auth.Account // of a URL of version 2 whose signature is right
+	presigner *auth.Account // who signed the URL, if it has a valid version 2 signature
 
 	user   *objects.User
 	bucket *objects.Bucket // of the URL
@@ -39,7 +39,7 @@ type request struct {
 	source *objects.Reader
 
 	action, status string
-	bytes          int64 // of objects, that it has moved
+	bytes          int64 // object data transferred
 	drained        bool  // its body was read to the end
 	partsCount     int   // see addPartsCount
 }
@@ -69,7 +69,7 @@ func (r *request) Close() error {
 	return nil
 }
 
-// outcomes hears from versitygw what a request was, and how it ended.
+// outcomes is versitygw's metrics hook. It records each request's action and result.
 type outcomes struct{}
 
 func (outcomes) Close() {}
@@ -95,7 +95,8 @@ func (outcomes) Send(c fiber.Ctx, err error, action string, _ int64, _ int) {
 
 // identify finds the user whose signature was checked.
 func (r *request) identify() error {
-	if r.presigner != nil { // versitygw clears the account after guard, and looks at it only after GetBucketAcl
+	// Set the account here: versitygw clears it after guard, and reads it only after GetBucketAcl.
+	if r.presigner != nil {
 		r.http.SetUserValue(string(utils.ContextKeyAccount), *r.presigner)
 	}
 	account, ok := r.http.UserValue(string(utils.ContextKeyAccount)).(auth.Account)
@@ -125,7 +126,7 @@ func (r *request) open(bucket string) (err error) {
 	return err
 }
 
-// inBucket calls do with a request whose bucket is open, and explains the error.
+// inBucket opens the request's bucket, calls do, and translates any error into an S3 error.
 func inBucket(ctx context.Context, bucket string, do func(*request) error) error {
 	r := requestOf(ctx)
 	err := r.open(bucket)
@@ -135,7 +136,8 @@ func inBucket(ctx context.Context, bucket string, do func(*request) error) error
 	return r.g.explain(err)
 }
 
-// bufferSize is the memory of a transfer, whatever the object's size. An object of one cell fits with room to spare.
+// bufferSize is the buffer of one transfer, whatever the object's size. It is larger than a cell, so a small object is
+// read in one step.
 const bufferSize = 256 << 10
 
 // buffers bounds the transfers under way.
@@ -208,7 +210,7 @@ func (g *Gateway) explain(err error) error {
 	return s3err.GetAPIError(s3err.ErrInternalError)
 }
 
-// blame returns the answer for an error of reading a request's body.
+// blame translates an error from reading a request's body into an S3 error.
 func blame(err error) error {
 	if no, ok := errors.AsType[s3err.S3Error](err); ok {
 		return no

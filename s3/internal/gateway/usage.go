@@ -24,10 +24,10 @@ type usageSum struct {
 	last         time.Time
 }
 
-// usageTime is how long a sum is kept after its last request. The cluster has long heard of that by then.
+// usageTime is how long an idle counter is kept. By then it has long been reported to the cluster.
 const usageTime = time.Hour
 
-// mountOps has the operations that a mount has, too. The cluster adds the bytes of these up.
+// mountOps maps S3 actions to the names that mounts use, so that their bytes count in the cluster's totals.
 var mountOps = map[string]string{"GetObject": "read", "PutObject": "write", "UploadPart": "write", "PostObject": "write"}
 
 func (u *usage) add(r *request) {

@@ -27,7 +27,7 @@ import (
 func (r *request) body(from io.Reader, size int64, sum objects.Checksum) (objects.Body, error) {
 	buffer, err := r.memory()
 	b := objects.Body{Reader: from, Size: size, Checksum: sum, Buffer: buffer, Blame: blame}
-	b.Await = func() { _ = r.http.Conn().SetReadDeadline(time.Now().Add(r.g.Stall)) }         // else the read fails
+	b.Await = func() { _ = r.http.Conn().SetReadDeadline(time.Now().Add(r.g.Stall)) }         // on error, the read fails too
 	if header := r.http.Request.Header.Peek("Content-Md5"); r.http.IsPut() && header != nil { // versitygw checks it
 		md5, _ := base64.StdEncoding.DecodeString(string(header))
 		b.MD5 = hex.EncodeToString(md5)
@@ -35,7 +35,7 @@ func (r *request) body(from io.Reader, size int64, sum objects.Checksum) (object
 	return b, err
 }
 
-// stored notes that the bytes of a request are an object now.
+// stored records that the request's body was read completely and stored.
 func (r *request) stored(o *objects.Object) { r.bytes, r.drained = o.Size, true }
 
 // target returns where a request writes.
@@ -77,8 +77,8 @@ func (*backend) PutObject(ctx context.Context, in s3response.PutObjectInput) (ou
 
 // openCopied opens the source of a copy, and checks the conditions for it. It returns its bucket and key.
 //
-// To S3 a plus in the source is a space, and s5cmd sends it so. If there is no such object, the plus stands for itself,
-// as clients mean it that encode the source like a path.
+// S3 decodes a plus sign in the source as a space, and s5cmd relies on that. Other clients mean a literal plus, so
+// that is tried if the first reading finds no object.
 func (r *request) openCopied(source string) (bucket, key string, err error) {
 	path, version, _ := strings.Cut(source, "?versionId=") // in a key the question mark is encoded
 	if version != "" && version != "null" {

@@ -60,7 +60,7 @@ type cached struct {
 	until time.Time
 }
 
-// Create stores a key, and fills in what identifies it.
+// Create generates the access key and the secret of k, and stores it.
 func (r *Ring) Create(ctx context.Context, k *Key) error {
 	if k.Job != "" {
 		space, err := r.space(ctx, k.Job)
@@ -111,7 +111,8 @@ func (r *Ring) Sweep(ctx context.Context) error {
 	return err
 }
 
-// read returns the keys that begin with a prefix. It leaves those of later releases out.
+// read returns the keys whose access key begins with prefix. It skips records in an unknown format, which later
+// releases may write.
 func (r *Ring) read(ctx context.Context, prefix string) (valid, ended []*Key, _ error) {
 	for record, err := range r.Meta.Records(ctx, records+prefix, "") {
 		if err != nil {

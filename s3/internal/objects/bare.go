@@ -12,8 +12,9 @@ import (
 	"rfs/raftmeta/session"
 )
 
-// A bareTree is a tree without files, as a job leaves one behind when its files are deleted. S3 has no directories, so
-// such a tree gives way to a key, and to the removal of its bucket. Each directory follows those within it.
+// A bareTree lists a tree of directories that contains no files, children before parents. Jobs leave such trees
+// behind. S3 has no directories, so the tree is removed when a new object needs its name, or when its bucket is
+// deleted.
 //
 // The whole tree is checked before any of it is removed. A file that arrives meanwhile is safe, since rmdir fails.
 type bareTree []bareDir
@@ -26,8 +27,9 @@ type bareDir struct {
 // errPassOver is returned by the filter of appendBare for a directory that its caller removes by itself.
 var errPassOver = errors.New("pass over the directory")
 
-// appendBare appends a directory and all below it. It fails with rfs.ErrNotEmpty at a file, with rfs.ErrAccess at a
-// directory that the user may not remove, and with the error of filter, which gets each directory.
+// appendBare appends the directory e and all directories below it to t. It fails with rfs.ErrNotEmpty if it meets a
+// file, and with rfs.ErrAccess if the user may not remove a directory. filter is called for each directory, and can
+// end the walk with an error.
 func (b *Bucket) appendBare(ctx context.Context, t bareTree, parent *attr.Attr, e *attr.DirEntry, filter func(string, *attr.Attr) error) (bareTree, error) {
 	dir, err := b.s.withPermissions(ctx, *e.Attr)
 	if err == nil {
@@ -48,8 +50,9 @@ func (b *Bucket) appendBare(ctx context.Context, t bareTree, parent *attr.Attr, 
 	return append(t, bareDir{parent.Inode, dir.Inode, e.Name}), cmp.Or(failed, err)
 }
 
-// bareAt returns the tree of the directory that has the name of a new object, or errIsDirectory if that has to stay.
-func (b *Bucket) bareAt(ctx context.Context, w *way, dir *attr.Attr) (bareTree, error) {
+// bareAt returns the tree to remove so that a new object can take the name of dir. It returns errIsDirectory if dir
+// must stay.
+func (b *Bucket) bareAt(ctx context.Context, w *keyPath, dir *attr.Attr) (bareTree, error) {
 	t, err := b.appendBare(ctx, nil, w.dir(), &attr.DirEntry{Name: w.rest, Attr: dir}, func(name string, dir *attr.Attr) error {
 		if strings.HasPrefix(name, uploadPrefix) || attr.IsSnapshot(dir.Inode) || hasSettings(dir, w.dir()) {
 			return rfs.ErrNotEmpty
@@ -65,8 +68,8 @@ func (b *Bucket) bareAt(ctx context.Context, w *way, dir *attr.Attr) (bareTree, 
 	return t, err
 }
 
-// hasSettings reports whether a directory has a quota, or another pool than one above it. Only a DELETE of such a
-// directory, or of its bucket, removes it.
+// hasSettings reports whether a directory has its own quota, or a different pool than the ancestor above. Such a
+// directory is removed only by an explicit DELETE of it or of its bucket.
 func hasSettings(dir, above *attr.Attr) bool {
 	return dir.Account == dir.Inode || dir.Layout.Pool != above.Layout.Pool
 }

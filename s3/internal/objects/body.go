@@ -22,7 +22,7 @@ type Body struct {
 	Checksum Checksum
 	// Buffer is the memory through which the bytes pass.
 	Buffer []byte
-	// Await is called before the next Buffer is read; nil: nothing.
+	// Await, if not nil, is called each time before Buffer is filled.
 	Await func()
 	// Blame, unless it is nil, turns an error of Reader into the one that is returned.
 	Blame func(error) error
@@ -40,7 +40,7 @@ type intake struct {
 func (s *Store) newIntake(b Body) (*intake, error) {
 	in := &intake{Body: b, left: b.Size, checksum: func() string { return "" }, end: func() {}}
 	if r, ok := b.Reader.(middlewares.ChecksumReader); ok && r.Algorithm() != "" && strings.EqualFold(r.Algorithm(), b.Checksum.Algorithm) {
-		in.checksum = r.Checksum // it follows the bytes, and the reader checks it
+		in.checksum = r.Checksum // the checksum comes in a trailer, which the reader verifies
 	} else if b.Checksum.Algorithm != "" {
 		r, err := utils.NewHashReader(b.Reader, b.Checksum.Value, hashType(b.Checksum.Algorithm))
 		if err != nil {
@@ -56,7 +56,8 @@ func (s *Store) newIntake(b Body) (*intake, error) {
 
 func hashType(algorithm string) utils.HashType { return utils.HashType(strings.ToLower(algorithm)) }
 
-// next returns the next bytes, and whether they are the last. Then all checks have passed.
+// next reads the next buffer of the body, and reports whether it is the last. The last one is returned only after all
+// checks of the body have passed.
 func (in *intake) next() (p []byte, last bool, err error) {
 	if in.Await != nil {
 		in.Await()

@@ -24,7 +24,8 @@ type BucketInfo struct {
 	Created time.Time
 }
 
-// Buckets returns the buckets that a user may list, by their names. Of the spaces of jobs it has only the user's own.
+// Buckets returns the buckets that a user may list, sorted by name. Job spaces are included only if they are the
+// user's own.
 func (s *Store) Buckets(ctx context.Context, u *User) (all []BucketInfo, err error) {
 	jobs, err := s.Meta.Jobs(ctx, "")
 	if err != nil {
@@ -56,7 +57,7 @@ func (s *Store) Buckets(ctx context.Context, u *User) (all []BucketInfo, err err
 	return all, nil
 }
 
-// root returns the directory of the buckets, if the user has some permissions there.
+// root returns the directory that holds the buckets, and checks that the user has the given permissions on it.
 func (s *Store) root(ctx context.Context, u *User, each ...uint32) (b *Bucket, err error) {
 	b = &Bucket{s: s, u: u}
 	if b.top, err = s.directory(ctx, u, s.Root); err != nil {
@@ -65,7 +66,8 @@ func (s *Store) root(ctx context.Context, u *User, each ...uint32) (b *Bucket, e
 	return b, b.may(ctx, &b.top, each...)
 }
 
-// newBucketName is S3's rule. Directories with other names are buckets, too.
+// newBucketName is S3's rule for bucket names. It applies only to CreateBucket: existing directories with other names
+// are served, too.
 var newBucketName = regexp.MustCompile(`^[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]$`)
 
 var errNotEmpty = s3err.APIError{Code: "BucketNotEmpty", HTTPStatusCode: http.StatusConflict,
@@ -102,8 +104,8 @@ func (s *Store) CreateBucket(ctx context.Context, u *User, name string) (*Bucket
 	return b, err
 }
 
-// exists returns the answer to a request to create the bucket. Clients send one before they upload, and go on if the bucket is theirs. So that is the
-// answer for all users who may enter it.
+// exists returns the error for creating a bucket that already exists. Clients often try that before an upload, and
+// continue only if told that they own the bucket. So every user who may enter it gets that answer.
 func (b *Bucket) exists() error {
 	if b.may(context.Background(), &b.top, permit.Search) == nil {
 		return s3err.GetBucketErr(s3err.ErrBucketAlreadyOwnedByYou, b.name)

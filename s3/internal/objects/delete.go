@@ -17,13 +17,14 @@ type Deletion struct {
 	If func(*Object) error
 }
 
-// Delete deletes objects durably, and returns an error for each. A key without an object is an error only to a condition.
+// Delete deletes objects durably, and returns one error or nil for each. A missing object is no error, unless the
+// deletion's condition rejects that.
 func (b *Bucket) Delete(ctx context.Context, all ...Deletion) []error {
-	errs, ways := make([]error, len(all)), make([]*way, len(all))
+	errs, paths := make([]error, len(all)), make([]*keyPath, len(all))
 	for i, d := range all {
-		errs[i] = b.again(ctx, func() (err error) {
-			ways[i], err = b.unlink(ctx, d)
-			if ways[i] == nil && err == nil && d.If != nil {
+		errs[i] = b.retryStale(ctx, func() (err error) {
+			paths[i], err = b.unlink(ctx, d)
+			if paths[i] == nil && err == nil && d.If != nil {
 				return d.If(nil)
 			}
 			return err
@@ -36,7 +37,7 @@ func (b *Bucket) Delete(ctx context.Context, all ...Deletion) []error {
 		}
 	}
 	settled := map[rfs.InodeID]error{}
-	for i, w := range ways {
+	for i, w := range paths {
 		if w == nil {
 			continue
 		}
@@ -51,15 +52,15 @@ func (b *Bucket) Delete(ctx context.Context, all ...Deletion) []error {
 	return errs
 }
 
-// unlink removes the name of an object, and returns the way to it, or nil if there is none.
-func (b *Bucket) unlink(ctx context.Context, d Deletion) (*way, error) {
+// unlink removes an object and returns its path, or nil if there is no such object.
+func (b *Bucket) unlink(ctx context.Context, d Deletion) (*keyPath, error) {
 	if !isPath(d.Key) {
 		return nil, nil
 	}
 	w, err := b.walk(ctx, d.Key)
 	var a *attr.Attr
 	if err == nil {
-		a, err = b.doomed(ctx, &w, d.If)
+		a, err = b.findDeletable(ctx, &w, d.If)
 	}
 	switch {
 	case errors.Is(err, rfs.ErrNotDir), errors.Is(err, rfs.ErrNotFound), err == nil && a == nil:
@@ -78,9 +79,10 @@ func (b *Bucket) unlink(ctx context.Context, d Deletion) (*way, error) {
 	return &w, err
 }
 
-// doomed returns the file of the object at the end of a way, or nil. It reads the extended attributes only if it needs them.
-func (b *Bucket) doomed(ctx context.Context, w *way, accept func(*Object) error) (*attr.Attr, error) {
-	if accept == nil && w.rest != "" && w.arrives() {
+// findDeletable returns the attributes of the object that w names, or nil, and checks the condition accept. It reads extended
+// attributes only if it needs them.
+func (b *Bucket) findDeletable(ctx context.Context, w *keyPath, accept func(*Object) error) (*attr.Attr, error) {
+	if accept == nil && w.rest != "" && w.dirsExist() {
 		a, err := b.s.lookup(ctx, b.u, w.dir(), w.rest)
 		if err != nil || !a.IsRegular() {
 			return nil, err
@@ -96,8 +98,8 @@ func (b *Bucket) doomed(ctx context.Context, w *way, accept func(*Object) error)
 	return a, err
 }
 
-// unlinkDirectory removes the directory at the end of a way. One with entries only stops being an object.
-func (b *Bucket) unlinkDirectory(ctx context.Context, w way) (*way, error) {
+// unlinkDirectory removes the directory that w names. If it is not empty, it stays and only loses its S3 metadata.
+func (b *Bucket) unlinkDirectory(ctx context.Context, w keyPath) (*keyPath, error) {
 	up, dir := w.up()
 	err := b.rmdir(ctx, &up, &dir)
 	if errors.Is(err, rfs.ErrNotEmpty) {
@@ -108,7 +110,7 @@ func (b *Bucket) unlinkDirectory(ctx context.Context, w way) (*way, error) {
 	return &up, err
 }
 
-func (b *Bucket) rmdir(ctx context.Context, w *way, dir *attr.Attr) error {
+func (b *Bucket) rmdir(ctx context.Context, w *keyPath, dir *attr.Attr) error {
 	err := b.mayRemove(ctx, w.dir(), dir)
 	if err == nil {
 		_, err = b.s.FS.Rmdir(session.WithChecked(ctx, session.Checked{Inode: dir.Inode}), w.dir().Inode, w.rest)
@@ -116,9 +118,10 @@ func (b *Bucket) rmdir(ctx context.Context, w *way, dir *attr.Attr) error {
 	return err
 }
 
-// prune removes the directories of a way that were made for keys, and have none left. Those that programs made stay, since a job may be about to write
-// there, and so do those that got a quota or a pool. A failure does no harm: listings leave such a directory out.
-func (b *Bucket) prune(ctx context.Context, w way) {
+// prune removes the empty directories in w that the gateway created implicitly for keys. Directories made by programs
+// stay, since a job may be about to write there, and so do those with a quota or a pool. A failure does no harm,
+// because listings hide such directories.
+func (b *Bucket) prune(ctx context.Context, w keyPath) {
 	for len(w.dirs) > 1 {
 		up, dir := w.up()
 		dir, err := b.s.FS.Getattr(ctx, dir.Inode)
@@ -132,7 +135,7 @@ func (b *Bucket) prune(ctx context.Context, w way) {
 	}
 }
 
-// isLeftOver reports whether a directory was made for keys below it, and has none.
+// isLeftOver reports whether a directory was created implicitly for keys below it, and is now empty.
 func (s *Store) isLeftOver(ctx context.Context, dir *attr.Attr) (bool, error) {
 	if dir.Size > 0 {
 		return false, nil

@@ -6,7 +6,7 @@
 //	Store -> Bucket, as one User sees it -> Put, Copy, Stat, Open, Delete, List
 //	                                     -> Upload -> PutPart, CopyPart, Complete, Abort
 //
-// Each step of a key is looked up by its name, and no symbolic link is followed. So no key leaves its bucket.
+// A key is resolved one component at a time, without following symbolic links, so it cannot escape its bucket.
 //
 // # Extended attributes of objects
 //

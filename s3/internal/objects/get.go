@@ -11,7 +11,7 @@ import (
 	"rfs/client/resume"
 )
 
-// A Reader is an open object. It stays the same when its key is put or deleted.
+// A Reader is an open object. It keeps reading the same file even if the key is replaced or deleted.
 type Reader struct {
 	*Object
 	s    *Store
@@ -21,7 +21,7 @@ type Reader struct {
 // Open opens the object with a key. The caller closes it.
 func (b *Bucket) Open(ctx context.Context, key string) (r *Reader, err error) {
 	r = &Reader{s: b.s}
-	err = b.again(ctx, func() (err error) {
+	err = b.retryStale(ctx, func() (err error) {
 		if r.Object, err = b.readable(ctx, key); err == nil && r.attr.IsRegular() {
 			r.file, err = b.s.FS.Open(ctx, r.attr.Inode, client.OpenRead)
 		}
@@ -36,7 +36,8 @@ func (b *Bucket) Open(ctx context.Context, key string) (r *Reader, err error) {
 // ErrChanged says that a program wrote to a file while it was read as an object.
 var ErrChanged = fmt.Errorf("the file was changed while it was read: %w", rfs.ErrUnavailable)
 
-// ReadAt fills p with the bytes at an offset. The caller says which read is its last: that one fails with ErrChanged unless all had the same version.
+// ReadAt fills p from offset off. The caller sets last on its final read, which then fails with ErrChanged if the file
+// was modified since it was opened.
 func (r *Reader) ReadAt(ctx context.Context, p []byte, off int64, last bool) error {
 	if len(p) == 0 {
 		return nil
@@ -53,7 +54,8 @@ func (r *Reader) ReadAt(ctx context.Context, p []byte, off int64, last bool) err
 	return nil
 }
 
-// unchanged returns ErrChanged if the bytes have another version than at the open. A file that was being written then is read as on a mount.
+// unchanged returns ErrChanged if the file was modified since it was opened. A file that a program was already writing
+// then is not checked, as on a mount.
 func (r *Reader) unchanged(ctx context.Context) error {
 	if r.file == nil || r.attr.Writers && !r.stored {
 		return nil

@@ -19,16 +19,18 @@ type Span struct {
 	Checksum     Checksum
 }
 
-// maxSums bounds the bytes of the parts' checksums, which each HEAD reads. CRC32s of 2 048 parts fit.
+// maxSums limits the total size of the parts' checksums, because every HEAD reads them. It holds the CRC32s of 2 048
+// parts.
 const maxSums = 8 << 10
 
-// setParts notes the sizes and checksums of the parts, as far as there is room.
+// setParts records the sizes and checksums of the parts, unless they are too large for their extended attributes.
 func (m Meta) setParts(parts []*Object, algorithm string) {
 	var sizes []int64
 	var sums []byte
 	for _, o := range parts {
 		sizes = append(sizes, o.Size)
-		sums, _ = base64.StdEncoding.AppendDecode(sums, []byte(o.Checksum.Value)) // the checksum of the object was made of them
+		// The values are valid, since the object's checksum was computed from them.
+		sums, _ = base64.StdEncoding.AppendDecode(sums, []byte(o.Checksum.Value))
 	}
 	if text := encodeSizes(sizes); len(text) <= attr.MaxXattr {
 		m[partsName] = text

@@ -23,7 +23,8 @@ type Query struct {
 	// After is the last key or common prefix of the page before.
 	After string
 	Most  int
-	// Listing is a number that all pages of one listing share. Such pages may lack names of a large directory that are newer than the listing.
+	// Listing is an id that all pages of one listing share. In a large directory, later pages may miss names that were
+	// created after the first page.
 	Listing uint64
 }
 
@@ -35,16 +36,17 @@ type Page struct {
 	Next string
 }
 
-// fewNames is how many entries a directory may have so that each page reads all of them.
+// fewNames is the size up to which a directory is read in full for every page. Larger ones use sortedNames.
 const fewNames = 1024
 
-// List returns a page. It fails at a directory whose keys it needs and the user may not list: a client that mirrors the bucket would delete its copies of them.
+// List returns one page of a listing. If the user may not list a directory whose keys belong on the page, it fails
+// instead of skipping them, because a client that mirrors the bucket would delete its copies.
 func (b *Bucket) List(ctx context.Context, q Query) (p Page, err error) {
 	base := q.Prefix[:strings.LastIndexByte(q.Prefix, '/')+1]
 	if base != "" && !isPath(base) {
 		return p, nil
 	}
-	err = b.again(ctx, func() error {
+	err = b.retryStale(ctx, func() error {
 		w, err := b.walk(ctx, base)
 		if errors.Is(err, rfs.ErrNotDir) || err == nil && w.rest != "" {
 			return nil
@@ -78,7 +80,7 @@ func (q *Query) bound() bound {
 	return bound{key: q.After}
 }
 
-// commonPrefix returns the prefix that stands for a key, or "" if the key is listed itself.
+// commonPrefix returns the common prefix that a key is rolled up into, or "" if the key is listed itself.
 func (q *Query) commonPrefix(key string) string {
 	rest, ok := strings.CutPrefix(key, q.Prefix)
 	if i := strings.Index(rest, q.Delimiter); ok && i >= 0 && q.Delimiter != "" {
@@ -87,7 +89,8 @@ func (q *Query) commonPrefix(key string) string {
 	return ""
 }
 
-// passed reports whether a key is at or before the bound. That of a directory ends with a slash, and is passed when all keys below it are.
+// passed reports whether the listing has already covered a key. A directory's key, which ends with a slash, is covered
+// only when all keys below it are.
 func (b bound) passed(key string) bool {
 	if b.group && strings.HasPrefix(key, b.key) {
 		return true
@@ -153,7 +156,7 @@ func (l *lister) walk(ctx context.Context, dir *attr.Attr, base string) error {
 	return nil
 }
 
-// sortName returns the name of an entry as keys have it.
+// sortName returns an entry's name, with a trailing slash if it is a directory.
 func sortName(e *attr.DirEntry) string {
 	if e.Type == attr.TypeDir {
 		return e.Name + "/"
@@ -186,8 +189,9 @@ func (l *lister) walkLarge(ctx context.Context, dir *attr.Attr, base string) err
 	}
 }
 
-// steps lists some entries of a large directory, which come before the names in rest. A name whose type has changed since it was sorted may belong
-// elsewhere now. It is newer than the listing, and is left out then.
+// steps lists one batch of a large directory's entries; rest holds the names after the batch. An entry that has
+// changed between file and directory since the sort may now belong after the batch. It is then skipped, like any name
+// that is newer than the listing.
 func (l *lister) steps(ctx context.Context, base string, entries []attr.DirEntry, rest []string) error {
 	for i := range entries {
 		entries[i].Name = sortName(&entries[i])
@@ -203,7 +207,7 @@ func (l *lister) steps(ctx context.Context, base string, entries []attr.DirEntry
 	return nil
 }
 
-// step lists an entry, whose name begins at an offset of its key. One that is removed meanwhile is left out.
+// step lists one entry, whose name is key[name:]. An entry that is removed concurrently is skipped.
 func (l *lister) step(ctx context.Context, key string, name int, e *attr.DirEntry) (err error) {
 	prefix := l.commonPrefix(key)
 	switch {

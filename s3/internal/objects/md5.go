@@ -9,18 +9,19 @@ import (
 	md5simd "github.com/minio/md5-simd"
 )
 
-// md5s hands out the hashes for ETags. An MD5 is serial: it takes a core for 600 MB/s, which is two thirds of a gateway's work for a PUT. So the long
-// bodies that find no core of their own share one, in the lanes of its SIMD registers.
+// md5s provides the MD5 hashes for ETags. MD5 is serial and takes a whole core for 600 MB/s, which is two thirds of a
+// gateway's work for a PUT. So only a few long bodies get a core each, and the others share cores by using separate
+// SIMD lanes.
 type md5s struct {
 	mu    sync.Mutex
 	alone int              // long bodies that have a core
-	free  []md5simd.Hasher // are used again, since a server never forgets one; the last is the next
+	free  []md5simd.Hasher // idle lanes; reused because an md5simd server never frees one
 }
 
 const (
-	// longBody is the size from which a lane saves more than its messages cost.
+	// longBody is the size from which a SIMD lane saves more time than handing data to it costs.
 	longBody = 1 << 20
-	// coresForEach says for how many cores one body may hash alone. The others have the rest of the work.
+	// One body per coresForEach cores may use a core alone. The other cores do the rest of the gateway's work.
 	coresForEach = 4
 )
 

@@ -42,7 +42,7 @@ type Object struct {
 	Meta Meta
 
 	attr   attr.Attr
-	stored bool // the bytes are those that a gateway stored
+	stored bool // the data is unchanged since a gateway stored it
 }
 
 // A Digest is what is known of the bytes of an object.
@@ -58,14 +58,14 @@ type Checksum struct {
 	Value     string // in base64; that of a multipart upload may end with "-" and the number of parts
 }
 
-// HasMD5 reports whether the ETag is S3's. One that objectOf makes up has fewer digits.
+// HasMD5 reports whether the ETag is based on MD5, as in S3. The substitutes that objectOf makes have fewer digits.
 func (d *Digest) HasMD5() bool {
 	digits, _, _ := strings.Cut(d.ETag, "-")
 	return len(digits) == len(emptyMD5)
 }
 
-// HasETag reports whether a client names this ETag. Gateways of the third release put "rfs" before those that are no
-// MD5, and clients may have kept them.
+// HasETag reports whether an ETag from a client matches. Release 0.3 prefixed substitute ETags with "rfs", and clients
+// may still have those.
 func (d *Digest) HasETag(etag string) bool {
 	return etag == d.ETag || !d.HasMD5() && strings.TrimPrefix(etag, "rfs") == d.ETag
 }
@@ -84,7 +84,8 @@ func (d *Digest) encode() []byte {
 	return []byte(text)
 }
 
-// decodeDigest reads the value of user.s3.etag, and reports whether it is about the present bytes of a file. Users can have written anything there.
+// decodeDigest parses user.s3.etag, and reports whether it describes the file's current contents. The value is not
+// trusted, because users can set it.
 func decodeDigest(value []byte, a *attr.Attr) (d Digest, ok bool) {
 	text, ok := strings.CutSuffix(string(value), attr.Stamp(a.Inode, a.Content))
 	etag, more, _ := strings.Cut(text, " ")
@@ -107,8 +108,8 @@ func decodeDigest(value []byte, a *attr.Attr) (d Digest, ok bool) {
 // emptyMD5 is the ETag of a directory.
 const emptyMD5 = "d41d8cd98f00b204e9800998ecf8427e"
 
-// objectOf returns the object of a file. Without an MD5 its ETag follows from the version of the bytes. That ETag has one dash, as clients
-// expect of those that they cannot check, and is hexadecimal, since s3fs takes it for a number.
+// objectOf describes a file as an object. If no MD5 is known, it derives a substitute ETag from the file's version.
+// That contains a dash, which tells clients not to verify it, and is hexadecimal, because s3fs parses it as a number.
 func objectOf(key string, a *attr.Attr, x attr.Xattrs) *Object {
 	o := &Object{Key: key, Size: a.Size, Modified: time.Unix(0, a.Mtime), Owner: a.UID, Meta: Meta(x), attr: *a}
 	if a.IsDir() {
@@ -119,16 +120,16 @@ func objectOf(key string, a *attr.Attr, x attr.Xattrs) *Object {
 	}
 	if !a.IsDir() && !o.stored && x[etagName] != nil {
 		o.Meta = maps.Clone(o.Meta)
-		for _, name := range aboutBytes {
+		for _, name := range contentMeta {
 			delete(o.Meta, metaPrefix+name)
 		}
 	}
 	return o
 }
 
-// aboutBytes is the metadata in which rclone and s3cmd keep the time and the MD5 of what they have put. They trust it more than the object's own, so they
-// would miss a later write on a mount, or take it for damage.
-var aboutBytes = []string{"mtime", "md5chksum", "s3cmd-attrs"}
+// contentMeta lists the metadata in which rclone and s3cmd store an upload's mtime and MD5. It is hidden after a write
+// through a mount, because these tools trust it and would miss the change or report corruption.
+var contentMeta = []string{"mtime", "md5chksum", "s3cmd-attrs"}
 
 // Meta has the headers, the user's metadata and the tags of an object, by the names of their extended attributes.
 type Meta attr.Xattrs
@@ -143,7 +144,7 @@ func (m Meta) SetHeader(name, value string) {
 	}
 }
 
-// User returns the user's metadata. It leaves names out that a header cannot have.
+// User returns the user-defined metadata, except names that are not valid in an HTTP header.
 func (m Meta) User() map[string]string {
 	all := map[string]string{}
 	for name, value := range m {
@@ -216,13 +217,14 @@ func (s *Store) xattrs(ctx context.Context, a *attr.Attr) (attr.Xattrs, error) {
 	return x, err
 }
 
-// describe returns the object of an entry, or nil if that is no object. Linux shows extended attributes only to users who may read the file.
+// describe returns the object for a directory entry, or nil if the entry is not an object. As on Linux, only users who
+// may read the file get its extended attributes.
 func (b *Bucket) describe(ctx context.Context, key string, e *attr.DirEntry) (_ *Object, err error) {
 	a := *e.Attr
 	if !a.IsRegular() && !a.IsDir() || a.IsDir() != strings.HasSuffix(key, "/") {
 		return nil, nil
 	}
-	if a.Writers { // only Getattr asks them for the size
+	if a.Writers { // only Getattr asks the writers for the current size
 		if a, err = b.s.FS.Getattr(ctx, a.Inode); err != nil {
 			return nil, err
 		}
@@ -249,7 +251,8 @@ func (b *Bucket) describe(ctx context.Context, key string, e *attr.DirEntry) (_ 
 	return objectOf(key, &a, x), nil
 }
 
-// isEmpty reports whether a directory has no entries. A size of 0 may lack the changes of a client that has the directory, so only a listing tells.
+// isEmpty reports whether a directory has no entries. A size of 0 is confirmed by a listing, because it may not
+// include the changes of a client that holds a delegation.
 func (s *Store) isEmpty(ctx context.Context, dir *attr.Attr) (bool, error) {
 	if dir.Size > 0 {
 		return false, nil
@@ -258,9 +261,10 @@ func (s *Store) isEmpty(ctx context.Context, dir *attr.Attr) (bool, error) {
 	return len(first) == 0 && err == nil, err
 }
 
-// find returns what has the name at the end of a way: nil, a file that is no object, or an object.
-func (b *Bucket) find(ctx context.Context, w *way) (*attr.Attr, *Object, error) {
-	if !w.arrives() {
+// find looks up what w names. The attributes are nil if nothing exists there. The Object is also nil for a file that
+// is not an object.
+func (b *Bucket) find(ctx context.Context, w *keyPath) (*attr.Attr, *Object, error) {
+	if !w.dirsExist() {
 		return nil, nil, nil
 	}
 	a := w.dir()
@@ -292,7 +296,8 @@ func (b *Bucket) object(ctx context.Context, key string) (*Object, error) {
 	return o, err
 }
 
-// readable is object for a user who needs to read it. A directory has no bytes, and describe hides its metadata.
+// readable is like object, but also checks read permission. A directory needs no check: it has no data, and describe
+// hides its metadata.
 func (b *Bucket) readable(ctx context.Context, key string) (*Object, error) {
 	o, err := b.object(ctx, key)
 	if err != nil || o.attr.IsDir() {
@@ -303,7 +308,7 @@ func (b *Bucket) readable(ctx context.Context, key string) (*Object, error) {
 
 // Stat returns the object with a key.
 func (b *Bucket) Stat(ctx context.Context, key string) (o *Object, err error) {
-	err = b.again(ctx, func() (err error) {
+	err = b.retryStale(ctx, func() (err error) {
 		o, err = b.readable(ctx, key)
 		return err
 	})
@@ -312,7 +317,7 @@ func (b *Bucket) Stat(ctx context.Context, key string) (o *Object, err error) {
 
 // SetTags replaces the tags of an object.
 func (b *Bucket) SetTags(ctx context.Context, key string, tags map[string]string) error {
-	return b.again(ctx, func() error {
+	return b.retryStale(ctx, func() error {
 		o, err := b.object(ctx, key)
 		if err != nil {
 			return err
@@ -341,7 +346,8 @@ func (b *Bucket) setTags(ctx context.Context, a *attr.Attr, tags map[string]stri
 	return b.setXattrs(ctx, a, attr.Xattrs{tagsName: m[tagsName]})
 }
 
-// setXattrs sets extended attributes durably, or removes those whose values are nil. It checks what Linux checks for those of users.
+// setXattrs durably sets extended attributes, and removes those whose value is nil. It applies Linux's permission
+// checks for the user.* namespace.
 func (b *Bucket) setXattrs(ctx context.Context, a *attr.Attr, all attr.Xattrs) error {
 	if a.IsDir() && a.Mode&unix.S_ISVTX != 0 && !b.u.ActsAsOwner(a) {
 		return rfs.ErrAccess

@@ -23,7 +23,7 @@ import (
 // S3's limits of a multipart upload.
 const (
 	maxParts = 10_000
-	minPart  = 5 << 20 // but for the last
+	minPart  = 5 << 20 // except for the last part
 )
 
 func partName(number int) string { return fmt.Sprintf("%05d", number) }
@@ -74,7 +74,8 @@ type Completion struct {
 	Type     string              // of that checksum, or ""
 }
 
-// Complete makes the object of an upload, which shares the bytes of its parts, and ends the upload. A client that has lost the answer can ask again.
+// Complete assembles the object by cloning the parts, and ends the upload. A client that has lost the response can
+// safely repeat the request.
 func (b *Bucket) Complete(ctx context.Context, key, id string, c Completion) (*Object, error) {
 	p, err := b.Upload(ctx, key, id)
 	o, _ := b.object(ctx, key)
@@ -94,7 +95,8 @@ func (b *Bucket) Complete(ctx context.Context, key, id string, c Completion) (*O
 	return o, nil
 }
 
-// isJoinedFrom reports whether an object has these parts, as far as it can tell. A completion with others is no repetition, and must not succeed.
+// isJoinedFrom reports whether the object was assembled from these parts, as far as its metadata tells. That
+// distinguishes a repeated Complete from a different one, which must fail.
 func (o *Object) isJoinedFrom(parts []Part) bool {
 	if o.HasMD5() {
 		return o.ETag == joinETags(parts)
@@ -172,7 +174,7 @@ func (p *Parts) choose(ctx context.Context, wanted []Part) (parts []*Object, _ e
 	return parts, nil
 }
 
-// join has a file share the bytes of a part, unless that has been replaced.
+// join clones the part o into f at offset at. It fails if the part has been replaced meanwhile.
 func (p *Parts) join(ctx context.Context, o *Object, f *resume.File, at int64) error {
 	r, err := p.dir.Open(ctx, o.Key)
 	if err == nil {
@@ -186,7 +188,7 @@ func (p *Parts) join(ctx context.Context, o *Object, f *resume.File, at int64) e
 	return s3err.GetInvalidPartErr(p.ID, int32(o.PartNumber()), o.ETag)
 }
 
-// digest returns that of the object.
+// digest computes the object's ETag and checksum from its parts, and verifies the checksum that the client gave.
 func (p *Parts) digest(parts []*Object, c Completion) (d Digest, err error) {
 	d = Digest{ETag: joinETags(c.Parts), upload: p.ID}
 	if c.Type != "" && p.Type != "" && c.Type != p.Type {
@@ -207,7 +209,8 @@ func (p *Parts) digest(parts []*Object, c Completion) (d Digest, err error) {
 	return d, nil
 }
 
-// joinChecksums returns the checksum of the whole bytes, or that of the parts' checksums.
+// joinChecksums combines the parts' checksums. If whole is set, the result is the checksum of all data (FULL_OBJECT);
+// otherwise it is a checksum of the checksums (COMPOSITE).
 func joinChecksums(algorithm string, whole bool, parts []*Object) (sum Checksum, err error) {
 	sum = parts[0].Checksum
 	var composite *utils.CompositeChecksumReader

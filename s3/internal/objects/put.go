@@ -21,11 +21,12 @@ import (
 type Target struct {
 	Key  string
 	Meta Meta
-	// If, unless it is nil, gets the object that has the key, or nil. The write takes effect only while the key has what If has accepted.
+	// If is an optional precondition. It is called with the existing object, or nil if there is none. The write takes
+	// effect only if it returns nil and that object has not changed since.
 	If func(*Object) error
 }
 
-// Put stores an object. It is durable when Put returns, and nobody has seen a part of it.
+// Put stores an object atomically. The object is durable when Put returns.
 //
 //	up to a cell   read the body -> PublishBytes
 //	longer         make a file without a name -> read and write the body -> sync -> Publish
@@ -73,12 +74,13 @@ func checkNewKey(key string, size int64) error {
 	return checkKey(key)
 }
 
-// write has fill write a file without a name, and publishes that. The file goes with its close, or with the session, unless it has got a name.
+// write creates an unnamed file, calls fill to write it, and publishes it under t.Key. If anything fails, the unnamed
+// file disappears when it is closed or the session ends.
 func (b *Bucket) write(ctx context.Context, t Target, flags client.OpenFlags, fill func(*resume.File) (Digest, error)) (o *Object, err error) {
 	var f *resume.File
-	err = b.again(ctx, func() error {
-		at, err := b.aim(ctx, t, true)
-		if err == nil { // the directories that are missing will pass on what this one passes on
+	err = b.retryStale(ctx, func() error {
+		at, err := b.findDestination(ctx, t, true)
+		if err == nil { // the deepest existing directory gives the same inherited settings as the missing ones
 			f, _, err = b.s.FS.Create(ctx, at.dir().Inode, "", attr.CreateSpec{Mode: 0o666, Umask: b.u.Umask, UID: b.u.UID, GID: b.u.GID}, client.OpenWrite|flags)
 		}
 		if errors.Is(err, rfs.ErrNotFound) {
@@ -112,8 +114,9 @@ func (b *Bucket) write(ctx context.Context, t Target, flags client.OpenFlags, fi
 // maxDiscards bounds the files that are closed in the background.
 const maxDiscards = 256
 
-// discard closes a file that got no name. Its request does not wait for a cluster that is away, unless too many closes do.
-// It then keeps its place among the gateway's transfers, so that further clients are told to slow down.
+// discard closes an unpublished file in the background, so that the request does not wait for an unreachable cluster.
+// If too many closes are pending it does wait. The request then still counts as a transfer, so further clients get
+// SlowDown.
 func (b *Bucket) discard(f interface{ Close(context.Context) error }) {
 	end := func() {
 		_ = f.Close(context.Background())
@@ -126,23 +129,24 @@ func (b *Bucket) discard(f interface{ Close(context.Context) error }) {
 	}
 }
 
-// A site is where a new object goes.
-type site struct {
-	way
+// A destination is where a new object goes.
+type destination struct {
+	keyPath
 	file *metapb.Published
-	old  *attr.Attr // has the name now; nil: nothing has, or aim has not looked
+	old  *attr.Attr // the existing file; nil if there is none, or findDestination has not looked
 	bare bareTree   // if old is a directory
 }
 
-// aim finds where an object goes, and checks that the user may put it there. With look it also looks the name up, which the service otherwise does.
-func (b *Bucket) aim(ctx context.Context, t Target, look bool) (at site, err error) {
-	if at.way, err = b.walk(ctx, t.Key); errors.Is(err, rfs.ErrNotDir) {
+// findDestination finds where an object goes, and checks that the user may put it there. It looks up the existing file only if
+// look is set or t has a condition; otherwise the metadata service does that.
+func (b *Bucket) findDestination(ctx context.Context, t Target, look bool) (at destination, err error) {
+	if at.keyPath, err = b.walk(ctx, t.Key); errors.Is(err, rfs.ErrNotDir) {
 		return at, errParentIsFile
 	} else if err != nil {
 		return at, err
 	}
 	at.file = &metapb.Published{Path: []byte(at.rest), Caller: b.u.ToPB(), Umask: b.u.Umask}
-	if !at.arrives() {
+	if !at.dirsExist() {
 		at.file.DirXattrs = []*metapb.Xattr{{Name: []byte(impliedName), Value: []byte("1")}}
 	}
 	if at.rest == "" {
@@ -151,9 +155,9 @@ func (b *Bucket) aim(ctx context.Context, t Target, look bool) (at site, err err
 	if err := b.may(ctx, at.dir(), permit.Write|permit.Search); err != nil || !look && t.If == nil {
 		return at, err
 	}
-	a, o, err := b.find(ctx, &at.way)
+	a, o, err := b.find(ctx, &at.keyPath)
 	if at.old = a; err == nil && a != nil && a.IsDir() {
-		at.bare, err = b.bareAt(ctx, &at.way, a)
+		at.bare, err = b.bareAt(ctx, &at.keyPath, a)
 	}
 	switch free := a == nil || a.IsDir(); {
 	case err != nil:
@@ -171,11 +175,11 @@ func (b *Bucket) aim(ctx context.Context, t Target, look bool) (at site, err err
 	return at, err
 }
 
-// publish has send give an object its name, again while other clients change the way there.
+// publish calls send to give an object its name. It retries if other clients change the path meanwhile.
 func (b *Bucket) publish(ctx context.Context, t Target, d Digest, send func(dir *attr.Attr, f *metapb.Published) (attr.Attr, error)) (o *Object, err error) {
 	look := false
-	err = b.again(ctx, func() error {
-		at, err := b.aim(ctx, t, look)
+	err = b.retryStale(ctx, func() error {
+		at, err := b.findDestination(ctx, t, look)
 		if look = true; err != nil {
 			return err
 		}
@@ -202,16 +206,17 @@ func (b *Bucket) publish(ctx context.Context, t Target, d Digest, send func(dir 
 	return o, err
 }
 
-// putDirectory makes a directory that is an object itself, or makes one of a directory that exists.
+// putDirectory creates a directory object, or marks an existing directory as an object.
 //
-// Libraries put each directory on the way to their files. As for mkdir -p, one that exists needs no permission. It
-// stays as it is then, so the request must have no metadata, tags or condition.
+// Some libraries PUT every parent directory of their files. As with mkdir -p, that succeeds for an existing directory
+// even without permission. Nothing is changed then, so it applies only to requests without metadata, tags or a
+// condition.
 func (b *Bucket) putDirectory(ctx context.Context, t Target, d Digest) (*Object, error) {
 	o, err := b.publish(ctx, t, d, func(dir *attr.Attr, f *metapb.Published) (attr.Attr, error) { return b.s.FS.Publish(ctx, dir, f) })
 	if !errors.Is(err, rfs.ErrExist) {
 		return o, err
 	}
-	err = b.again(ctx, func() error {
+	err = b.retryStale(ctx, func() error {
 		w, err := b.walk(ctx, t.Key)
 		if err != nil || w.rest != "" {
 			return cmp.Or(err, rfs.ErrUnavailable) // it has just been removed, and the client tries again
@@ -231,7 +236,7 @@ func (b *Bucket) putDirectory(ctx context.Context, t Target, d Digest) (*Object,
 	return &Object{Key: t.Key, Modified: time.Now(), Digest: d}, err
 }
 
-// replaceMeta gives a directory other metadata. It is an object itself if it has an ETag.
+// replaceMeta replaces a directory's S3 metadata. The directory is marked as an object if etag is not nil.
 func (b *Bucket) replaceMeta(ctx context.Context, dir *attr.Attr, m Meta, etag []byte) error {
 	old, err := b.s.xattrs(ctx, dir)
 	if err != nil {
@@ -247,8 +252,8 @@ func (b *Bucket) replaceMeta(ctx context.Context, dir *attr.Attr, m Meta, etag [
 	return b.setXattrs(ctx, dir, changes)
 }
 
-// Copy stores n bytes from an offset of another object. It shares them with that one unless they fit the buffer. A checksum by another algorithm than
-// the source has takes a read of all bytes.
+// Copy stores bytes [off, off+n) of src as a new object. A range shorter than the buffer is copied, and a longer one
+// is cloned. If the source lacks the requested kind of checksum, all bytes must be read to compute it.
 func (b *Bucket) Copy(ctx context.Context, t Target, src *Reader, off, n int64, algorithm string, buffer []byte) (*Object, error) {
 	var d Digest
 	if n == src.Size {
@@ -271,7 +276,7 @@ func (b *Bucket) Copy(ctx context.Context, t Target, src *Reader, off, n int64, 
 	})
 }
 
-// share has a file share n bytes of the object. It copies those that cannot be shared, as between pools.
+// share clones n bytes of the object into dst. It copies them where cloning is impossible, as between pools.
 func (r *Reader) share(ctx context.Context, off int64, dst *resume.File, at, n int64) error {
 	for n > 0 {
 		done, err := r.file.CloneRange(ctx, off, dst, at, n)

@@ -10,7 +10,8 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// sortedNames keeps the names of large directories in order. The service has them by their hashes, so that a listing must read all before its first page.
+// sortedNames caches the sorted names of large directories. The metadata service returns names in hash order, so a
+// listing must read them all before its first page.
 type sortedNames struct {
 	mu   sync.Mutex // guards dirs, and used and count of each
 	dirs map[rfs.InodeID]*sortedDir
@@ -41,7 +42,8 @@ const (
 	maxListings = 4096
 )
 
-// sortedNames returns the names of a directory as keys have them. None is missing that has existed since the listing began.
+// sortedNames returns a directory's names in key order (see sortName). It includes every name that has existed since
+// the listing began.
 func (s *Store) sortedNames(ctx context.Context, dir rfs.InodeID, listing uint64) ([]string, error) {
 	d := s.sorted.get(dir)
 	d.mu.Lock()
@@ -49,7 +51,8 @@ func (s *Store) sortedNames(ctx context.Context, dir rfs.InodeID, listing uint64
 	if slices.Contains(d.listings, listing) {
 		return d.names, nil
 	}
-	if _, _, err := s.FS.ReadDir(ctx, dir, 0, 1, false); err != nil { // a client that has the directory reports its changes
+	// This listing makes a client with a delegation report its changes.
+	if _, _, err := s.FS.ReadDir(ctx, dir, 0, 1, false); err != nil {
 		return nil, err
 	}
 	a, err := s.FS.Getattr(ctx, dir)
@@ -82,7 +85,8 @@ func (c *sortedNames) get(dir rfs.InodeID) *sortedDir {
 	return c.dirs[dir]
 }
 
-// trim notes how many names a directory has. It forgets the others that were used longest ago, while all have too many or these are too old.
+// trim records that keep has count names. It evicts other directories, least recently used first, while they exceed
+// maxSorted or are older than sortedTime.
 func (c *sortedNames) trim(keep *sortedDir, count int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -24,7 +24,7 @@ import (
 type Store struct {
 	FS   *resume.FS
 	Meta *session.Client // with a member's key
-	// Root is the path of the directory whose directories are the buckets.
+	// Root is the path of the directory whose subdirectories are the buckets.
 	Root string
 	// UploadTime is how long an unfinished upload is kept.
 	UploadTime time.Duration
@@ -34,7 +34,7 @@ type Store struct {
 	discards atomic.Int32 // files that got no name, and are being closed
 }
 
-// A User is the user of a mount whose permissions a request has.
+// A User is the POSIX identity with whose permissions a request runs.
 type User struct {
 	permit.Caller
 	Umask uint32
@@ -59,7 +59,7 @@ const (
 	jobsDir   = "jobs"
 	// maxKey is the longest key that S3 allows, in bytes.
 	maxKey = 1024
-	// maxTries is how often a request looks its key up while other clients change what it finds.
+	// maxTries limits the attempts of a request that keeps losing races against other clients.
 	maxTries = 32
 )
 
@@ -149,8 +149,8 @@ func (s *Store) lookup(ctx context.Context, u *User, dir *attr.Attr, name string
 	return a, err
 }
 
-// withPermissions returns attributes from a look-up or listing with their present owner and mode. A client that has a directory delegated reports
-// its chmod and chown later, and only Getattr waits for that.
+// withPermissions refreshes the owner and mode in attributes from a lookup or a listing. A client that holds a
+// directory's delegation reports chmod and chown lazily, and only Getattr waits for that.
 func (s *Store) withPermissions(ctx context.Context, a attr.Attr) (attr.Attr, error) {
 	if a.IsDir() && a.Writers {
 		return s.FS.Getattr(ctx, a.Inode)
@@ -170,7 +170,7 @@ func (b *Bucket) listable(ctx context.Context, e *attr.DirEntry) (*attr.Attr, er
 // Owner returns the user who owns the bucket's directory.
 func (b *Bucket) Owner() uint32 { return b.top.UID }
 
-// may returns rfs.ErrAccess unless the user has each of some permissions.
+// may returns rfs.ErrAccess unless the user has all the given permissions.
 func (b *Bucket) may(ctx context.Context, a *attr.Attr, each ...uint32) error {
 	for _, want := range each {
 		if err := b.u.May(ctx, b.s.FS, a, want); err != nil {
@@ -188,7 +188,7 @@ func (b *Bucket) mayRemove(ctx context.Context, dir, a *attr.Attr) error {
 	return b.may(ctx, dir, permit.Write|permit.Search)
 }
 
-// checkKey refuses keys that are no paths below a directory. A slash may end them.
+// checkKey rejects keys that are not valid relative paths. A trailing slash is allowed.
 func checkKey(key string) error {
 	for name := range strings.SplitSeq(strings.TrimSuffix(key, "/"), "/") {
 		switch {
@@ -203,25 +203,25 @@ func checkKey(key string) error {
 	return nil
 }
 
-// isPath reports whether an object can have a key.
+// isPath reports whether checkKey accepts the key.
 func isPath(key string) bool { return checkKey(key) == nil }
 
-// A way is the directories of a key that exist.
-type way struct {
-	dirs []attr.Attr // from the bucket's down
+// A keyPath is a key that has been resolved as far as its directories exist.
+type keyPath struct {
+	dirs []attr.Attr // the existing directories, starting with the bucket's
 	key  string
 	rest string // the key below the last of them
 }
 
-func (w *way) dir() *attr.Attr { return &w.dirs[len(w.dirs)-1] }
+func (w *keyPath) dir() *attr.Attr { return &w.dirs[len(w.dirs)-1] }
 
-// arrives reports whether all directories of the key exist.
-func (w *way) arrives() bool { return !strings.Contains(w.rest, "/") }
+// dirsExist reports whether all directories of the key exist.
+func (w *keyPath) dirsExist() bool { return !strings.Contains(w.rest, "/") }
 
-// walk follows the directories of a key. It fails with rfs.ErrNotDir at any other file.
-func (b *Bucket) walk(ctx context.Context, key string) (way, error) {
-	w := way{dirs: append(make([]attr.Attr, 0, 1+strings.Count(key, "/")), b.top), key: key, rest: key}
-	for !w.arrives() {
+// walk resolves the directories of a key. It fails with rfs.ErrNotDir if a component is not a directory.
+func (b *Bucket) walk(ctx context.Context, key string) (keyPath, error) {
+	w := keyPath{dirs: append(make([]attr.Attr, 0, 1+strings.Count(key, "/")), b.top), key: key, rest: key}
+	for !w.dirsExist() {
 		name, rest, _ := strings.Cut(w.rest, "/")
 		next, err := b.s.lookup(ctx, b.u, w.dir(), name)
 		switch {
@@ -237,14 +237,15 @@ func (b *Bucket) walk(ctx context.Context, key string) (way, error) {
 	return w, nil
 }
 
-// up returns the way to the last directory's name, and that directory.
-func (w *way) up() (way, attr.Attr) {
+// up goes back one level. It returns the path that names w's last directory, and that directory's attributes.
+func (w *keyPath) up() (keyPath, attr.Attr) {
 	path := strings.TrimSuffix(w.key[:len(w.key)-len(w.rest)], "/")
-	return way{dirs: slices.Clip(w.dirs[:len(w.dirs)-1]), key: path, rest: path[strings.LastIndexByte(path, '/')+1:]}, *w.dir()
+	return keyPath{dirs: slices.Clip(w.dirs[:len(w.dirs)-1]), key: path, rest: path[strings.LastIndexByte(path, '/')+1:]}, *w.dir()
 }
 
-// again calls try until it no longer fails with rfs.ErrStale, which says that another client has changed what it had found.
-func (b *Bucket) again(ctx context.Context, try func() error) (err error) {
+// retryStale repeats try, up to maxTries times, while it fails with rfs.ErrStale because of another client's concurrent
+// change.
+func (b *Bucket) retryStale(ctx context.Context, try func() error) (err error) {
 	for range maxTries {
 		if err = try(); !errors.Is(err, rfs.ErrStale) {
 			return err

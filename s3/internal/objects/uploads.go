@@ -45,7 +45,7 @@ type Upload struct {
 	record string
 }
 
-// uploadKey returns the beginning of the records of the bucket's uploads whose keys have a prefix.
+// uploadKey returns the record-key prefix of the bucket's uploads whose object keys begin with prefix.
 func (b *Bucket) uploadKey(prefix string) string {
 	return fmt.Sprintf("%s%016x/%s", uploadRecords, uint64(b.top.Inode), prefix)
 }
@@ -57,12 +57,12 @@ func (b *Bucket) Begin(ctx context.Context, t Target, algorithm, typ string) (id
 	}
 	now := time.Now()
 	u := &Upload{
-		ID:      fmt.Sprintf("%016x%016x", now.UnixNano(), random.Uint64()), // the uploads of a key are listed by their ids, the oldest first
+		ID:      fmt.Sprintf("%016x%016x", now.UnixNano(), random.Uint64()), // sorts by age, as listings require
 		Version: recordVersion, Owner: b.u.UID, Created: now, Expires: now.Add(b.s.UploadTime), Meta: t.Meta, Algorithm: algorithm, Type: typ,
 	}
 	u.record = b.uploadKey(t.Key) + "\x00" + u.ID
-	err = b.again(ctx, func() error {
-		at, err := b.aim(ctx, t, true)
+	err = b.retryStale(ctx, func() error {
+		at, err := b.findDestination(ctx, t, true)
 		if err != nil {
 			return err
 		}
@@ -79,7 +79,7 @@ func (b *Bucket) Begin(ctx context.Context, t Target, algorithm, typ string) (id
 			err = b.s.FS.Setxattr(ctx, dir.Inode, attr.NoTrash, []byte("1"), 0)
 		}
 		if err == nil {
-			err = b.openUp(ctx, &dir, at.old)
+			err = b.setUploadPermissions(ctx, &dir, at.old)
 		}
 		if err != nil && !errors.Is(err, rfs.ErrUnavailable) {
 			_ = b.s.end(ctx, u) // else it expires
@@ -92,10 +92,10 @@ func (b *Bucket) Begin(ctx context.Context, t Target, algorithm, typ string) (id
 	return u.ID, err
 }
 
-// openUp lets everybody list the new directory of an upload, so that it stops no program that walks the tree. The parts
-// get the permissions that the object will have. If that replaces a file, a default ACL passes these on, whichever
-// gateway takes a part.
-func (b *Bucket) openUp(ctx context.Context, dir, old *attr.Attr) error {
+// setUploadPermissions makes an upload's new directory world-listable, so that programs walking the tree do not fail on it. The
+// parts must have the permissions of the future object. If that replaces the file old, a default ACL gives them old's
+// permissions, whichever gateway receives them.
+func (b *Bucket) setUploadPermissions(ctx context.Context, dir, old *attr.Attr) error {
 	set := attr.SetAttr{Mode: new(dir.Mode&unix.S_ISGID | 0o755)}
 	if old != nil && old.IsRegular() {
 		value, err := b.s.FS.Getxattr(ctx, old.Inode, attr.ACLAccess)
@@ -117,7 +117,8 @@ func (b *Bucket) openUp(ctx context.Context, dir, old *attr.Attr) error {
 	return err
 }
 
-// uploads yields the uploads whose records have a prefix, from a record on. It leaves those of later releases out.
+// uploads yields the uploads whose record keys have the prefix, starting at the key from. It skips records in an
+// unknown format.
 func (s *Store) uploads(ctx context.Context, prefix, from string) iter.Seq2[*Upload, error] {
 	return func(yield func(*Upload, error) bool) {
 		for r, err := range s.Meta.Records(ctx, prefix, from) {
@@ -174,7 +175,7 @@ func (b *Bucket) record(ctx context.Context, key, id string) (*Upload, error) {
 	return nil, s3err.GetNoSuchUploadErr(id)
 }
 
-// directoryOf returns the directory of an upload. Another user's with that name does not count.
+// directoryOf returns the directory of an upload. It ignores a directory of that name that belongs to another user.
 func (s *Store) directoryOf(ctx context.Context, u *Upload) (attr.Attr, error) {
 	dir, err := s.FS.Lookup(ctx, u.Holder, uploadPrefix+u.ID)
 	if err == nil && (!dir.IsDir() || dir.UID != u.Owner) {
@@ -211,7 +212,8 @@ func (s *Store) end(ctx context.Context, u *Upload) (err error) {
 			break
 		}
 	}
-	if err == nil || isMissing(err) || errors.Is(err, rfs.ErrNotEmpty) { // its owner has made directories there, and keeps them
+	// If the directory is still not empty, its owner has put subdirectories there, and it is left alone.
+	if err == nil || isMissing(err) || errors.Is(err, rfs.ErrNotEmpty) {
 		err = s.Meta.PutRecord(ctx, u.record, nil)
 	}
 	if errors.Is(err, rfs.ErrNotFound) {
@@ -270,7 +272,8 @@ type UploadPage struct {
 	Next, NextID string
 }
 
-// Uploads lists the user's uploads, or all for root. With afterID the page begins within the key q.After.
+// Uploads lists the user's uploads, or everybody's for root. If afterID is set, the page starts after that upload of
+// the key q.After.
 func (b *Bucket) Uploads(ctx context.Context, q Query, afterID string) (p UploadPage, _ error) {
 	if err := b.may(ctx, &b.top, permit.Search); err != nil || q.Most == 0 {
 		return p, err

@@ -26,9 +26,10 @@ func (s sysfs) driver(p *Port) string {
 	return name
 }
 
-// addressing returns the EAL's arguments for the kind of addresses that the cards use. The EAL would choose by the cards that it has
-// at its start, and then refuse a later one that needs physical addresses. Those are the cards of uio, and all of vfio while that may do
-// without an IOMMU (pci_device_iova_mode in DPDK's drivers/bus/pci/linux/pci.c).
+// addressing returns the EAL argument that selects physical addresses, if any card needs them. The EAL would otherwise
+// choose at start-up, before the cards are attached, and then refuse such a card. Cards bound to uio need physical
+// addresses, and so do those bound to vfio in no-IOMMU mode (pci_device_iova_mode in DPDK's
+// drivers/bus/pci/linux/pci.c).
 func (s sysfs) addressing(cfg *Config) ([]string, error) {
 	unsafe, _ := os.ReadFile(string(s) + "/module/vfio/parameters/enable_unsafe_noiommu_mode") // missing: it is off
 	for i := range cfg.Ports {

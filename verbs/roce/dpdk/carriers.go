@@ -36,7 +36,7 @@ type Port struct {
 	Addr    netip.Prefix
 	Gateway netip.Addr // for peers outside of the prefix; the zero Addr: none
 	VLAN    int        // 0: none
-	Core    int        // the processor that only polls this port; -1: any one, and the thread sleeps while nothing arrives
+	Core    int        // processor dedicated to polling; -1: none, and the thread sleeps when idle
 }
 
 // Name returns the name of the port's device, without its arguments.
@@ -45,7 +45,8 @@ func (p *Port) Name() string {
 	return name
 }
 
-// Listing has the ports of a Config as roce.Listed, because a port belongs to one process.
+// Listing describes the ports of a Config without opening them (see roce.Listed), because only one process can open a
+// port.
 type Listing Config
 
 // Names implements roce.Carriers.
@@ -107,7 +108,7 @@ func Open(cfg Config) (_ *Carriers, err error) {
 	return c, nil
 }
 
-// setUp sets up the environment. Devices are attached one by one later, so it allows one that does not exist.
+// setUp initializes DPDK's EAL. Devices are attached later, one by one, so the allow list has only a dummy address.
 func setUp(cfg *Config) error {
 	if err := dpdk.Load(); err != nil {
 		return err

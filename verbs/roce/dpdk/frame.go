@@ -35,7 +35,7 @@ const (
 	hopLimit  = 64
 )
 
-// host is what a port answers to.
+// host holds the addresses of a port.
 type host struct {
 	mac  mac
 	addr netip.Addr
@@ -102,7 +102,7 @@ func sum(b []byte, start uint64) uint16 {
 	return uint16(s)
 }
 
-// pseudo is the checksum of what a UDP or ICMPv6 packet over IPv6 adds to its own bytes.
+// pseudo returns the checksum of the IPv6 pseudo-header of a UDP or ICMPv6 packet.
 func pseudo(from, to netip.Addr, protocol uint8, n int) uint64 {
 	src, dst := from.As16(), to.As16()
 	return uint64(sum(src[:], uint64(sum(dst[:], uint64(n)+uint64(protocol)))))
@@ -165,7 +165,7 @@ func (p *packet) parse(h *host, b []byte) bool {
 	return true
 }
 
-// datagram returns the packet of RoCE in p. The sender's connection is looked up before anything is kept of it.
+// datagram returns the RoCE packet in p, if there is one. It keeps no state about the sender.
 func (p *packet) datagram(h *host) (d roce.Datagram, ok bool) {
 	b := p.body
 	if p.protocol != protocolUDP || p.to != h.addr || len(b) < udpSize || binary.BigEndian.Uint16(b[2:]) != roce.Port {

@@ -8,7 +8,7 @@ import (
 // leastLent is the shortest payload that is worth two more mbufs.
 const leastLent = 1024
 
-// memory has what the device can read beside DPDK's own memory.
+// memory lists the regions outside DPDK's own memory that the device can read.
 type memory struct {
 	all     [][]byte
 	last    []byte // where the last payload was
@@ -33,9 +33,9 @@ func within(all, b []byte) bool {
 	return at >= from && at+uintptr(len(b)) <= from+uintptr(len(all))
 }
 
-// Lend implements roce.Lender. Packets that a queue pair has sent may be in the queue of the device when the queue pair, and even the
-// region, is gone. So the device knows the memory until the port is closed. A packet whose payload has changed meanwhile is one that was sent
-// before or is not wanted any more, and its ICRC is wrong.
+// Lend implements roce.Lender. The memory stays registered until the port is closed, because packets can remain in the
+// device's queue after their queue pair and region are gone. If their payload changes meanwhile, no harm is done: they
+// are duplicates or no longer wanted, and their ICRC is then wrong.
 func (p *port) Lend(mem []byte) {
 	p.sending.Lock()
 	defer p.sending.Unlock()
@@ -50,5 +50,5 @@ func (p *port) Lend(mem []byte) {
 	p.lent.all = append(p.lent.all, mem)
 }
 
-// lends reports whether the device reads the payload of a packet from where it is. p.sending is held.
+// lends reports whether this payload is sent without a copy. p.sending is held.
 func (p *port) lends(payload []byte) bool { return len(payload) >= leastLent && p.lent.has(payload) }

@@ -19,8 +19,8 @@ const (
 	solicited, override        = 0x40, 0x20
 )
 
-// neighbours has the hardware addresses of the hosts to which packets were sent. Only an answer to a question adds one, so that
-// strangers cannot fill it.
+// neighbours caches the hardware addresses of the hosts that this port sends to. Incoming packets never add an entry,
+// so strangers cannot fill it.
 type neighbours map[netip.Addr]*neighbour
 
 type neighbour struct {
@@ -128,7 +128,7 @@ func (h *host) answer6(b []byte, p *packet, n neighbours, now time.Time) []byte 
 		}
 	case m[0] == solicitation && netip.AddrFrom16([16]byte(m[8:])) == h.addr:
 		to, flags := p.from, byte(solicited|override)
-		if to.IsUnspecified() { // the host looks whether an address is free
+		if to.IsUnspecified() { // duplicate address detection
 			to, flags = netip.IPv6LinkLocalAllNodes(), override
 		}
 		x := h.addr.As16()

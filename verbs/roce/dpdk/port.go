@@ -104,7 +104,7 @@ func (p *port) setUp(cfg *Config) error {
 	}
 	p.mtu = min(cfg.MTU, info.MaxMTU)
 	mtu := p.mtu
-	if info.Driver == "net_memif" { // it names 1500, and takes what fits into its buffers
+	if info.Driver == "net_memif" { // it reports 1500, but carries whatever fits its buffers
 		mtu = 1500
 	} else if info.MaxPacket > 0 {
 		p.mtu = min(p.mtu, info.MaxPacket-ethernetSize-4) // the frame's own checksum has 4
@@ -126,7 +126,7 @@ func (p *port) setUp(cfg *Config) error {
 		queue *= 2
 	}
 	p.window = min(queue*4096, maxWindow)
-	// The driver of shared memory copies packets itself, and faster those of one piece.
+	// The memif driver copies packets anyway, and is faster with contiguous ones.
 	p.pieces = info.Pieces && dpdk.VirtualAddresses() && info.Driver != "net_memif"
 	if err := p.dev.Configure(mtu, p.pieces); err != nil {
 		return fmt.Errorf("MTU %d: %w", mtu, err)
@@ -212,7 +212,8 @@ func (p *port) poll() {
 	p.halt()
 }
 
-// sleep lets others run while nothing arrives. In the middle of a transfer a pause of one end soon holds up the other, so it is short there.
+// sleep yields the processor while no packets arrive. It sleeps only briefly right after traffic, because a pause
+// during a transfer soon stalls the peer.
 func (p *port) sleep(idle time.Duration) {
 	d := nap
 	if idle < time.Millisecond {
@@ -229,7 +230,7 @@ func (p *port) linkUp() bool {
 	return err == nil && up
 }
 
-// restart starts the device, again if it is running: some connect to their peer only then.
+// restart stops the device if it is running, and starts it. Some drivers connect to their peer only on start.
 func (p *port) restart() {
 	p.halt()
 	if err := p.dev.Start(); err != nil {
@@ -343,7 +344,7 @@ func (p *port) reply(x *packet, now time.Time) {
 	}
 }
 
-// carrier is a port as one user of it has it. It implements roce.Carrier.
+// A carrier is one user's handle of a port. It implements roce.Carrier.
 type carrier struct {
 	*port
 	receive func([]roce.Datagram)

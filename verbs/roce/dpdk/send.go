@@ -22,7 +22,7 @@ func (p *port) Send(to netip.Addr, class uint8, packets []roce.Packet) {
 		return
 	}
 	if len(packets) > 0 {
-		p.headers.follow(way{to, class, at, 0xc000 | binary.BigEndian.Uint16(packets[0].Head[6:])}, p.addr)
+		p.headers.follow(route{to, class, at, 0xc000 | binary.BigEndian.Uint16(packets[0].Head[6:])}, p.addr)
 	}
 	for some := range slices.Chunk(packets, burstSize) {
 		lent := 0
@@ -51,8 +51,8 @@ func (p *port) Send(to netip.Addr, class uint8, packets []roce.Packet) {
 	}
 }
 
-// way is where the packets of one queue pair go. Each has a source port of its own, by which switches spread the packets over their links.
-type way struct {
+// route is where the packets of one queue pair go. Each has a source port of its own, by which switches spread the packets over their links.
+type route struct {
 	to    netip.Addr
 	class uint8
 	at    mac
@@ -61,20 +61,20 @@ type way struct {
 
 // headers are those before the BTH. Packets that follow each other mostly have the same.
 type headers struct {
-	way
+	route
 	flow    roce.Flow
 	n       int // bytes of the packet behind them
 	bytes   []byte
 	backing [maxHeaders]byte
 }
 
-func (h *headers) follow(w way, from netip.Addr) {
-	if h.way != w {
-		*h = headers{way: w, flow: roce.Flow{From: netip.AddrPortFrom(from, w.port), To: netip.AddrPortFrom(w.to, roce.Port)}}
+func (h *headers) follow(w route, from netip.Addr) {
+	if h.route != w {
+		*h = headers{route: w, flow: roce.Flow{From: netip.AddrPortFrom(from, w.port), To: netip.AddrPortFrom(w.to, roce.Port)}}
 	}
 }
 
-// fill makes m the packet x. With two more mbufs the device reads the payload from where it is.
+// fill writes the packet x into m. If more has two further mbufs, the payload is attached without a copy.
 func (p *port) fill(m *dpdk.Mbuf, x *roce.Packet, more []*dpdk.Mbuf) {
 	h := &p.headers
 	if n := x.Len(); n != h.n {

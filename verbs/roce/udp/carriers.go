@@ -87,7 +87,8 @@ func (s *socket) Close() error {
 	return s.file.Close()
 }
 
-// listen opens the socket. Its calls block: the poller of Go's runtime would wake a thread for each message, also while Receive is at work.
+// listen opens the socket in blocking mode. Go's netpoller would wake a thread for each message, even while Receive is
+// busy.
 func (s *socket) listen() error {
 	family, at := unix.AF_INET6, unix.Sockaddr(&unix.SockaddrInet6{Port: roce.Port, Addr: s.addr.As16()})
 	if s.addr.Is4() {
@@ -131,7 +132,7 @@ func newSocket(name string) (*socket, error) {
 	return nil, fmt.Errorf("%w: no interface has the address %v", verbs.ErrNoDevice, addr)
 }
 
-// setOptions sets the options of the socket. Joining and marks are optional: older kernels do without.
+// setOptions sets the socket options. UDP_GRO and ECN reporting are optional, since older kernels lack them.
 func (s *socket) setOptions(fd int) error {
 	if unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, wantedBuffer) != nil { // takes a privilege
 		_ = unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUF, wantedBuffer)

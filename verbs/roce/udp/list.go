@@ -2,7 +2,7 @@ package udp
 
 import "rfs/verbs/roce"
 
-// Listing has the carriers of Carriers as roce.Listed.
+// Listing describes the devices of Carriers without binding their sockets (see roce.Listed).
 type Listing struct{ Carriers }
 
 // Open implements roce.Carriers.

@@ -22,7 +22,7 @@ type message struct {
 	_ uint32
 }
 
-// name has room for the address of either family.
+// name holds an IPv4 or IPv6 socket address.
 type name [unix.SizeofSockaddrInet6]byte
 
 func (n *name) set(a netip.AddrPort) uint32 {
@@ -59,7 +59,7 @@ type option struct {
 	value [8]byte
 }
 
-// sender is a burst as the kernel takes it.
+// sender holds a burst in the form that sendmmsg(2) takes.
 type sender struct {
 	messages [maxPackets]message
 	pieces   [3 * maxPackets]unix.Iovec
@@ -83,7 +83,8 @@ func (s *socket) Send(to netip.Addr, class uint8, packets []roce.Packet) {
 	defer senders.Put(b)
 	for some := range slices.Chunk(packets, maxPackets) {
 		b.fill(netip.AddrPortFrom(s.addr, roce.Port), netip.AddrPortFrom(to, roce.Port), class, some, s.whole.Load())
-		// A packet that cannot be sent is one that is lost. But a kernel or a device that cannot divide messages never sends any.
+		// A failed send counts as packet loss. But if the kernel or the device lacks UDP segmentation, every send
+		// would fail, so stop using it.
 		if s.raw.Write(b.write) == nil && b.counts[min(b.from, maxPackets-1)] > 1 && (errors.Is(b.err, unix.EIO) || errors.Is(b.err, unix.EINVAL)) {
 			s.whole.Store(true)
 		}
@@ -91,7 +92,8 @@ func (s *socket) Send(to netip.Addr, class uint8, packets []roce.Packet) {
 	}
 }
 
-// fill lays out packets as messages: packets of equal length, and perhaps a shorter one after them, are one.
+// fill groups packets into messages for UDP segmentation. A message is a run of packets of equal length, optionally
+// followed by a shorter one.
 func (b *sender) fill(from, to netip.AddrPort, class uint8, packets []roce.Packet, whole bool) {
 	b.from, b.n, b.err = 0, 0, nil
 	size := b.to.set(to)
@@ -144,7 +146,7 @@ func (b *sender) fill(from, to netip.AddrPort, class uint8, packets []roce.Packe
 
 func piece(b []byte) unix.Iovec { return unix.Iovec{Base: unsafe.SliceData(b), Len: uint64(len(b))} }
 
-// send sends the messages. It waits for room in the socket.
+// send sends the messages, and blocks while the socket is full.
 func (b *sender) send(fd uintptr) bool {
 	for b.from < b.n {
 		n, _, errno := unix.Syscall6(unix.SYS_SENDMMSG, fd, uintptr(unsafe.Pointer(&b.messages[b.from])), uintptr(b.n-b.from), 0, 0, 0)
@@ -209,7 +211,8 @@ func (r *receiver) read(fd uintptr) bool {
 		switch errno {
 		case 0:
 			return true
-		case unix.EINTR, syscall.ECONNREFUSED, syscall.EHOSTUNREACH, syscall.ENETUNREACH: // an answer to an earlier packet, which is lost
+		// These report a signal, or the loss of an earlier packet. Try again.
+		case unix.EINTR, syscall.ECONNREFUSED, syscall.EHOSTUNREACH, syscall.ENETUNREACH:
 		default:
 			r.n, r.err = 0, errno
 			return true
