@@ -202,8 +202,8 @@ func cutFile(t *testing.T, d *vfs.Disk, path string, size int64) {
 	}
 }
 
-// A segment's headers are cut off. The next open writes them anew, so that they make a new index later. It asks for a scrub, which finds
-// the data that was cut off.
+// A segment's headers are cut off. The next open writes them anew, so that they make a new index later. It asks for a
+// scrub, which finds the data that was cut off.
 func TestCutSegment(t *testing.T) {
 	d := vfs.NewDisk(0)
 	o := storetest.Options(d, "/target")

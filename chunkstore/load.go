@@ -48,7 +48,8 @@ func (s *Store) loadCached(w *scratch, key rfs.ShardKey) error {
 	return err
 }
 
-// load reads the records of a shard from the index into w: the base, the versions above it, and maybe some that the base supersedes.
+// load reads the records of a shard from the index into w: the base, the versions above it, and maybe some that the
+// base supersedes.
 func (s *Store) load(w *scratch, key rfs.ShardKey) error {
 	x := s.bases.of(key)
 	w.steps = 0

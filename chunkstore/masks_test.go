@@ -29,7 +29,8 @@ func (r *rewriter) put(segs []Segment, payload []byte) (rfs.Tag, error) {
 	return tag, r.s.Commit(r.key, tag, Partial)
 }
 
-// Overlays with masks, without masks and of zeros lie over each other in order: for a reader, for one that rebuilds the shard, and in a fold.
+// Overlays with masks, without masks and of zeros lie over each other in order: for a reader, for one that rebuilds
+// the shard, and in a fold.
 func TestMasks(t *testing.T) {
 	const size = 100_000
 	seed := testseed.Of(t)

@@ -78,7 +78,8 @@ func (s *Store) overlays(w *scratch, key rfs.ShardKey, shard uint8, off, end uin
 	return res, nil
 }
 
-// patchedOverlays fills in res for a range with masks. It makes a segment of each run of written bytes, so that readers need not know masks.
+// patchedOverlays fills in res for a range with masks. It makes a segment of each run of written bytes, so that
+// readers need not know masks.
 func (s *Store) patchedOverlays(w *scratch, key rfs.ShardKey, shard uint8, off uint32, dst []byte, res *OverlayResult) error {
 	written := make([]byte, len(dst)+1) // the extra zero ends the last run
 	if err := s.fetchAll(w, key, w.live, off, dst, written); err != nil {

@@ -50,7 +50,8 @@ type ReadAt struct {
 type ReadResult struct {
 	Tag  rfs.Tag // the highest complete version merged
 	Base rfs.Tag // the Full version below it; if zero, the overlays were applied to zeros
-	// Length is the end of the shard's last byte, including those of versions that are not complete. All bytes beyond are zeros.
+	// Length is the end of the shard's last byte, including those of versions that are not complete. All bytes beyond
+	// are zeros.
 	Length uint32
 	// N is the number of bytes in dst: as many as asked for, or up to Length.
 	N int

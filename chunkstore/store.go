@@ -58,8 +58,8 @@ type Options struct {
 	// FlushInterval is the time between background Syncs, which reclaim freed space and limit how much must be
 	// verified after a crash. The default is 5 s; a negative value disables them.
 	FlushInterval time.Duration
-	// Opens is what Store.Opens returned when the target's owner opened it last. A directory with an older number is an
-	// old copy, and does not count as clean. 0: the owner does not know.
+	// Opens is what Store.Opens returned when the target's owner opened it last. A directory with an older number is
+	// an old copy, and does not count as clean. 0: the owner does not know.
 	Opens uint64
 	// Hold keeps superseded versions until Release (hold.go). A store without peers has no use for it.
 	Hold bool
@@ -139,7 +139,8 @@ func format(o Options, id Identity) error {
 
 // A Store is an open target directory. Its methods may be called from any goroutine.
 //
-// Locks are taken in this order: keys[...], barrier, then any one of allocMu, dropMu, floorMu, zeroMu, or those of records.
+// Locks are taken in this order: keys[...], barrier, then any one of allocMu, dropMu, floorMu, zeroMu, or those of
+// records.
 type Store struct {
 	o    Options
 	id   Identity

@@ -10,9 +10,10 @@ import (
 
 // A diskVerifier finds out which versions that no Sync covered are on the disk, when a store is opened.
 //
-// The page cache cannot tell, even if the machine has not restarted. Linux reports a failed write-back once, to the next
-// caller that syncs the file, and marks the pages clean. They keep the right bytes until they are dropped, but the disk never
-// gets them. So the verifier syncs each file first, which writes the pages that are still dirty, and then reads with O_DIRECT.
+// The page cache cannot tell, even if the machine has not restarted. Linux reports a failed write-back once, to the
+// next caller that syncs the file, and marks the pages clean. They keep the right bytes until they are dropped, but
+// the disk never gets them. So the verifier syncs each file first, which writes the pages that are still dirty, and
+// then reads with O_DIRECT.
 type diskVerifier struct {
 	s *Store
 	// direct has the data files of the segments synced so far, opened with O_DIRECT. An entry is nil if the file

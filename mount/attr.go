@@ -42,14 +42,15 @@ func fillAttr(out *fuse.Attr, a *attr.Attr) {
 	}
 }
 
-// seconds splits nanoseconds since 1970 into seconds and the rest. Before 1970 the seconds are negative and the rest still counts upwards.
+// seconds splits nanoseconds since 1970 into seconds and the rest. Before 1970 the seconds are negative and the rest
+// still counts upwards.
 func seconds(ns int64) (uint64, uint32) {
 	t := time.Unix(0, ns)
 	return uint64(t.Unix()), uint32(t.Nanosecond())
 }
 
-// nanoseconds returns t in nanoseconds since 1970. Before 1677 and after 2262 it returns the nearest time that an int64
-// can hold, as other file systems do at their limits.
+// nanoseconds returns t in nanoseconds since 1970. Before 1677 and after 2262 it returns the nearest time that an
+// int64 can hold, as other file systems do at their limits.
 func nanoseconds(t time.Time) int64 {
 	switch {
 	case t.Before(time.Unix(0, math.MinInt64)):

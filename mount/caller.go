@@ -155,8 +155,8 @@ var retryingCalls = func() []int {
 	return append(calls, map[string][]int{"amd64": {2, 4, 6, 21, 89, 262}, "arm64": {79}, "riscv64": {79}, "ppc64le": {291}}[runtime.GOARCH]...)
 }()
 
-// retriesOnESTALE reports whether a waiting thread is known to be in one of retryingCalls. Finding out requires permission to
-// ptrace the thread.
+// retriesOnESTALE reports whether a waiting thread is known to be in one of retryingCalls. Finding out requires
+// permission to ptrace the thread.
 func retriesOnESTALE(tid uint32) bool {
 	if tid == 0 || !host.OwnProc() {
 		return false

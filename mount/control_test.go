@@ -136,7 +136,8 @@ func growTree(t *testing.T, rnd *rand.Rand, top string, n int) *randomTree {
 	return r
 }
 
-// du sums up a tree as du(1) does, by what the kernel allows. A directory whose entries have no attributes counts alone.
+// du sums up a tree as du(1) does, by what the kernel allows. A directory whose entries have no attributes counts
+// alone.
 func du(path string, seen map[uint64]bool) (sum attr.Quota) {
 	var st unix.Stat_t
 	if unix.Lstat(path, &st) != nil || seen[st.Ino] {
@@ -278,7 +279,8 @@ func TestControlRefusesBadRequests(t *testing.T) {
 	}
 }
 
-// The mount cannot tell who calls through an idmapped mount. The caller gets what the open directory proves, and no quota of a user.
+// The mount cannot tell who calls through an idmapped mount. The caller gets what the open directory proves, and no
+// quota of a user.
 func TestControlOfAnIdmappedMount(t *testing.T) {
 	s, _ := mounttest.Shared(t)
 	d, err := os.MkdirTemp(s.Mount(t, "unmapped", ""), "t")

@@ -13,8 +13,8 @@ import (
 	"rfs"
 )
 
-// Detach unmounts rfs from dir, which any process may have mounted: directly as root, and through fusermount3 as another user. It returns an
-// error while programs use the mount, unless it is lazy.
+// Detach unmounts rfs from dir, which any process may have mounted: directly as root, and through fusermount3 as
+// another user. It returns an error while programs use the mount, unless it is lazy.
 func Detach(dir string, lazy bool) error {
 	abs, err := filepath.Abs(dir)
 	if err != nil {

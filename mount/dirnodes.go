@@ -12,9 +12,10 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// The kernel has one dentry for a directory. When a LOOKUP finds the directory under another parent, because another client has moved it, the
-// kernel moves that dentry (d_splice_alias). It needs the mount's rename lock for that, and fails with ESTALE if the lock is taken, as it
-// always is inside a rename between two directories. So the mount knows under which parent the kernel has each directory:
+// The kernel has one dentry for a directory. When a LOOKUP finds the directory under another parent, because another
+// client has moved it, the kernel moves that dentry (d_splice_alias). It needs the mount's rename lock for that, and
+// fails with ESTALE if the lock is taken, as it always is inside a rename between two directories. So the mount knows
+// under which parent the kernel has each directory:
 //
 //	LOOKUP under another parent   gives the same node id, and no time for the attributes
 //	GETATTR of it by the thread   shows that the kernel has moved the dentry

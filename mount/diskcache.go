@@ -59,7 +59,8 @@ type diskCache struct {
 	files *resume.FS
 }
 
-// openCache gives the client the cache that the options ask for. A disk that cannot be used is no error: the log and `rfs cache status` tell of it.
+// openCache gives the client the cache that the options ask for. A disk that cannot be used is no error: the log and
+// `rfs cache status` tell of it.
 func (fs *fileSystem) openCache(c *client.FS, network any) {
 	dir := fs.opts.CacheDir
 	if dir == "" {

@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// The kernel keeps a dirty page whose write fails, so it is told to drop the pages until no write has failed meanwhile.
+// The kernel keeps a dirty page whose write fails, so it is told to drop the pages until no write has failed
+// meanwhile.
 func TestDropUntilGone(t *testing.T) {
 	var ps pages
 	orders := 0
@@ -21,7 +22,8 @@ func TestDropUntilGone(t *testing.T) {
 	}
 }
 
-// A program that stores into a mapping has its pages longer and longer, until a writer on another client has to wait for one.
+// A program that stores into a mapping has its pages longer and longer, until a writer on another client has to wait
+// for one.
 func TestPageLife(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var l pageLife

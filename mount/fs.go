@@ -57,8 +57,9 @@ type fileSystem struct {
 	noACL   withoutACL
 	rings   rings
 
-	// privileged counts the calls through this mount that could give a file set-ID bits or capabilities. While it stays the same,
-	// a handle that found none need not look again before each write. Bits that another client sets meanwhile go unnoticed.
+	// privileged counts the calls through this mount that could give a file set-ID bits or capabilities. While it
+	// stays the same, a handle that found none need not look again before each write. Bits that another client sets
+	// meanwhile go unnoticed.
 	privileged atomic.Uint64
 
 	usage   Usage
@@ -124,7 +125,8 @@ func (fs *fileSystem) close() {
 
 func (fs *fileSystem) String() string { return "rfs" }
 
-// node returns the inode of a node id. They are the same number, except for some directories that other clients have moved (dirnodes.go).
+// node returns the inode of a node id. They are the same number, except for some directories that other clients have
+// moved (dirnodes.go).
 func node(id uint64) rfs.InodeID {
 	if attr.IsSnapshot(rfs.InodeID(id)) { // the upper bits are its tag
 		return rfs.InodeID(id)

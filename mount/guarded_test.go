@@ -14,7 +14,8 @@ import (
 
 const counts = 16
 
-// countRole counts in a mapping of os.Args[1] and in one of os.Args[2] by turns, under a lock of the kind os.Args[3]. It calls no msync.
+// countRole counts in a mapping of os.Args[1] and in one of os.Args[2] by turns, under a lock of the kind os.Args[3].
+// It calls no msync.
 func countRole() error {
 	var fds [2]int
 	var maps [2][]byte

@@ -9,7 +9,8 @@ import (
 	"rfs"
 )
 
-// The mount drops the pages of a write only if the kernel may have some, and never those of a write that has them locked.
+// The mount drops the pages of a write only if the kernel may have some, and never those of a write that has them
+// locked.
 func TestPagesAfterADirectWrite(t *testing.T) {
 	for _, c := range []struct{ filled, direct, dropped bool }{{true, true, true}, {true, false, false}, {false, true, false}} {
 		var got []int64

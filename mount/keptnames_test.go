@@ -24,7 +24,8 @@ func manyFiles(t *testing.T, dir string, n int) (names []string) {
 	return names
 }
 
-// describe lists a directory often enough that the kernel keeps its names for long, and returns what stat says of some.
+// describe lists a directory often enough that the kernel keeps its names for long, and returns what stat says of
+// some.
 func describe(t *testing.T, dir string, listings int) (all []string) {
 	t.Helper()
 	for range listings {

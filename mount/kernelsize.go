@@ -19,8 +19,8 @@ import (
 // programs then read up to the old size. A short reply should lower the size, but the kernel ignores it during a local
 // truncation, or if another reply or an invalidation came in between. FUSE has no notification that lowers a size.
 //
-// So the mount holds such an answer back until it has seen that the kernel's size is right. It reaches the inode through
-// its own mount point (ownfiles.go):
+// So the mount holds such an answer back until it has seen that the kernel's size is right. It reaches the inode
+// through its own mount point (ownfiles.go):
 //
 //	statx with AT_STATX_DONT_SYNC    gives the kernel's size, without a request
 //	statx with AT_STATX_FORCE_SYNC   sends a GETATTR, whose answer lowers it. The call then waits for the READ's pages
@@ -118,8 +118,8 @@ func (k *kernelSize) stat(how int) (st unix.Statx_t, err error) {
 	return st, errors.Join(closed, err)
 }
 
-// answer answers the GETATTR of lowerTo with the kernel's own attributes and the client's size. It asks no server, since
-// the kernel would ignore a slow answer on a busy file.
+// answer answers the GETATTR of lowerTo with the kernel's own attributes and the client's size. It asks no server,
+// since the kernel would ignore a slow answer on a busy file.
 func (k *kernelSize) answer(pid uint32, out *fuse.AttrOut) fuse.Status {
 	st, err := k.stat(unix.AT_STATX_DONT_SYNC)
 	size := k.f.Size()

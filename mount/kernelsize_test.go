@@ -13,7 +13,8 @@ import (
 func TestCachedReadsGetNoZerosFromATruncation(t *testing.T) {
 	a, b := two(t)
 	for name, writer := range map[string]string{"/other": a, "/same": b} {
-		// Each size ends with a page: on any file system the kernel may clear the rest of one while a reader copies it.
+		// Each size ends with a page: on any file system the kernel may clear the rest of one while a reader copies
+		// it.
 		const first, step, cuts = 100 * 4096, 4096, 40
 		fd := cachedFile(t, a+name, b+name, bytes.Repeat([]byte{1}, first))
 		var size atomic.Int64

@@ -10,7 +10,8 @@ import (
 	"rfs/internal/base/zerocopy"
 )
 
-// A lentAnswer answers a READ straight from the cells of the arena: the kernel's copy to the program is then the only one.
+// A lentAnswer answers a READ straight from the cells of the arena: the kernel's copy to the program is then the only
+// one.
 type lentAnswer struct {
 	loan zerocopy.Loan
 	head fuse.OutHeader

@@ -11,7 +11,8 @@ import (
 	"rfs/mount/mounttest"
 )
 
-// Long reads through FUSE are answered from the arena, and those of a ring on sockets go to their place if each shard has one cell of them.
+// Long reads through FUSE are answered from the arena, and those of a ring on sockets go to their place if each shard
+// has one cell of them.
 func TestLongReadsWithoutCopy(t *testing.T) {
 	const mib, copied = 1 << 20, `rfs_client_events_total{event="bytes_copied"}`
 	s := mounttest.Own(t)

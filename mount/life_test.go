@@ -176,7 +176,8 @@ func TestClusterOutOfReach(t *testing.T) {
 	check(t, unix.Mkdir(soft+"/e", 0o755))
 }
 
-// A process that has written and holds locks can be killed while nobody answers; the mount writes the rest when somebody does.
+// A process that has written and holds locks can be killed while nobody answers; the mount writes the rest when
+// somebody does.
 func TestKilledInAnOutage(t *testing.T) {
 	s := mounttest.Own(t)
 	dir := s.Point(t, "mnt")

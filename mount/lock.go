@@ -16,7 +16,8 @@ import (
 )
 
 // lockOwners are the owners of locks that were taken by fcntl(2) through this mount. An owner is a process or, for
-// open-file-description locks (F_OFD_SETLK), an open file. The kernel does not say which, and reports the end of an owner only by closing:
+// open-file-description locks (F_OFD_SETLK), an open file. The kernel does not say which, and reports the end of an
+// owner only by closing:
 //
 //	FLUSH     a process has closed one of its descriptors of the file: all locks of that process on the file end
 //	RELEASE   the last descriptor of an open file was closed. The processes that used it have sent their FLUSH

@@ -201,9 +201,9 @@ func (s *Server) Done() <-chan struct{} { return s.ended }
 // Wait waits until the mount has ended and all its requests are answered.
 func (s *Server) Wait() { <-s.ended }
 
-// Unmount ends the mount. It takes the mount out of the tree at once. Programs that still use it keep it until they are done:
-// Unmount logs their names and waits for them. When ctx ends first, it
-// cuts the mount off: the next calls of these programs fail with ENOTCONN.
+// Unmount ends the mount. It takes the mount out of the tree at once. Programs that still use it keep it until they
+// are done: Unmount logs their names and waits for them. When ctx ends first, it cuts the mount off: the next calls of
+// these programs fail with ENOTCONN.
 func (s *Server) Unmount(ctx context.Context) error {
 	if err := s.detach(); err != nil {
 		return err

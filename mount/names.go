@@ -114,7 +114,8 @@ func (fs *fileSystem) Rename(cancel <-chan struct{}, in *fuse.RenameIn, name, ne
 	if in.Flags&^(unix.RENAME_NOREPLACE|unix.RENAME_EXCHANGE|unix.RENAME_WHITEOUT) != 0 {
 		return c.status(rfs.ErrInvalid)
 	}
-	// As in remove, the inodes must be those that the kernel has found. If it found nothing at the new name, nothing is replaced.
+	// As in remove, the inodes must be those that the kernel has found. If it found nothing at the new name, nothing
+	// is replaced.
 	moved, err := fs.found(c, name)
 	if err != nil {
 		return c.status(err)

@@ -20,9 +20,11 @@ type Cache uint8
 
 const (
 	// CacheNone hands each read and write straight to the client (FOPEN_DIRECT_IO), which keeps its own
-	// caches coherent with the other clients'. Only mapped files, small files and programs are in the kernel's page cache.
+	// caches coherent with the other clients'. Only mapped files, small files and programs are in the kernel's page
+	// cache.
 	CacheNone Cache = iota
-	// CachePage lets the kernel's page cache keep the bytes of reads, and checks them at each open. Writes still go through.
+	// CachePage lets the kernel's page cache keep the bytes of reads, and checks them at each open. Writes still go
+	// through.
 	CachePage
 	// CacheAuto, the default, also lets the page cache answer short and repeated reads, coherently with other clients.
 	// It needs Config.Alone, and is CacheNone without.
@@ -60,7 +62,8 @@ type Options struct {
 	// DirSync makes each directory change reach the metadata service before the call returns (dirsync in mount(8)).
 	DirSync bool
 
-	// LocalLocks leaves flock(2) and fcntl(2) locks to the kernel, so that other nodes do not see them. The close of a small file that was only read then needs no request.
+	// LocalLocks leaves flock(2) and fcntl(2) locks to the kernel, so that other nodes do not see them. The close of a
+	// small file that was only read then needs no request.
 	LocalLocks bool
 
 	// EntryTimeout and AttrTimeout are how long the kernel may answer from names and attributes that it has seen
@@ -89,7 +92,8 @@ type Options struct {
 	// Remount changes a mount that is there; see the function Remount.
 	Remount bool
 
-	// These are for the program that connects to the cluster. They are parsed here because all options arrive in one string.
+	// These are for the program that connects to the cluster. They are parsed here because all options arrive in one
+	// string.
 	Config    string // path of the client's configuration
 	KeyFile   string // path of the cluster's key
 	Transport string // auto, rdma, roce, tcp
@@ -264,7 +268,8 @@ func number(v string, low, high int) (int, error) {
 	return n, nil
 }
 
-// flags returns the mount flags of o for mount(2), and the same as words for fusermount3. Both default to nosuid and nodev.
+// flags returns the mount flags of o for mount(2), and the same as words for fusermount3. Both default to nosuid and
+// nodev.
 func (o Options) flags() (flags uintptr, words []string) {
 	flags = unix.MS_NOSUID | unix.MS_NODEV
 	for _, b := range []struct {

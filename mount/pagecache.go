@@ -21,8 +21,8 @@ import (
 // already cached. A file whose writer has died is also read directly, because its data may end before its recorded
 // size.
 //
-// With cache=auto the kernel does not ask for a file's attributes before each read (FUSE_AUTO_INVAL_DATA), so the mount
-// alone keeps the pages right: at an open (kept.go), when others write (pages.go), append (tails.go) or truncate
+// With cache=auto the kernel does not ask for a file's attributes before each read (FUSE_AUTO_INVAL_DATA), so the
+// mount alone keeps the pages right: at an open (kept.go), when others write (pages.go), append (tails.go) or truncate
 // (kernelsize.go), and when the session's lease runs out (lapse.go).
 
 // smallFile is the most that the kernel reads into its page cache with one request.

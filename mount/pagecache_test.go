@@ -11,7 +11,8 @@ import (
 	"rfs/mount/mounttest"
 )
 
-// hasPage reports whether the kernel has the first page of a file after one more mmap, which drops the pages of a direct handle.
+// hasPage reports whether the kernel has the first page of a file after one more mmap, which drops the pages of a
+// direct handle.
 func hasPage(t *testing.T, fd int) bool {
 	t.Helper()
 	m, err := unix.Mmap(fd, 0, 4096, unix.PROT_READ, unix.MAP_PRIVATE)
@@ -129,7 +130,8 @@ func TestPagesEndWithTheLease(t *testing.T) {
 	}
 }
 
-// Readers with pages follow a log while both clients append to it. The zeros after the end of its last page never show.
+// Readers with pages follow a log while both clients append to it. The zeros after the end of its last page never
+// show.
 func TestCachedReadsOfAGrowingFile(t *testing.T) {
 	a, b := two(t)
 	line := bytes.Repeat([]byte("x"), 300)

@@ -10,8 +10,8 @@ import (
 	"rfs/internal/base/testseed"
 )
 
-// When a client's write has returned, no other client finds old bytes, whichever way they go: also by the pages that kernels
-// keep for sendfile(2), splice(2) and mappings.
+// When a client's write has returned, no other client finds old bytes, whichever way they go: also by the pages that
+// kernels keep for sendfile(2), splice(2) and mappings.
 func TestPagesAreNeverOld(t *testing.T) {
 	a, b := two(t)
 	fd := open(t, create(t, a+"/f", make([]byte, 3*4096)...), unix.O_RDWR)

@@ -35,7 +35,8 @@ func TestLocksEndWithTheClose(t *testing.T) {
 	}
 }
 
-// Whoever is not in a file's group takes its set-group-ID bit away with any change of its bytes, also without the group's execute bit.
+// Whoever is not in a file's group takes its set-group-ID bit away with any change of its bytes, also without the
+// group's execute bit.
 func TestSetGIDGoesWithoutGroupExecute(t *testing.T) {
 	d := posix(t)
 	fallocate := func(mode uint32) func(int) error {

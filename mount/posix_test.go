@@ -620,7 +620,8 @@ func TestStatfs(t *testing.T) {
 	}
 }
 
-// A program that has a directory or file open, if only by O_PATH, can ask for its attributes after a rename replaced it.
+// A program that has a directory or file open, if only by O_PATH, can ask for its attributes after a rename replaced
+// it.
 func TestStatOfTheReplaced(t *testing.T) {
 	d := posix(t)
 	for _, n := range []string{"/old", "/new"} {

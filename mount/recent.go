@@ -10,8 +10,8 @@ import (
 )
 
 // recent remembers the last LOOKUPs of each thread, for the GETATTR that follows in the same
-// system call. The GETATTR may use the attributes once, if it is the thread's next request and the inode has not changed since. A few
-// slots are enough, since a lost entry costs only a request.
+// system call. The GETATTR may use the attributes once, if it is the thread's next request and the inode has not
+// changed since. A few slots are enough, since a lost entry costs only a request.
 //
 // The mount cannot tell whether a GETATTR really belongs to the same system call: access(2) followed by fstat(2) looks
 // the same, and another thread may have written in between. So every local change invalidates the saved attributes
@@ -31,7 +31,8 @@ type recent struct {
 	}
 }
 
-// recentTime is how long the attributes may be used. System calls that need no attributes, such as open with O_PATH, leave an entry behind.
+// recentTime is how long the attributes may be used. System calls that need no attributes, such as open with O_PATH,
+// leave an entry behind.
 const recentTime = 500 * time.Microsecond
 
 // now returns the clock for noteLookup. The caller reads it before it sends the LOOKUP to the service.

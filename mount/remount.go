@@ -11,8 +11,8 @@ import (
 	"rfs"
 )
 
-// Remount changes ro, suid, dev, noexec and noatime of the rfs that is mounted on dir, for the option remount of mount(8).
-// Options that opts does not name stay as they are. All other options need a new mount.
+// Remount changes ro, suid, dev, noexec and noatime of the rfs that is mounted on dir, for the option remount of
+// mount(8). Options that opts does not name stay as they are. All other options need a new mount.
 func Remount(dir, opts string, sloppy bool) error {
 	abs, err := filepath.Abs(dir)
 	if err != nil {

@@ -26,7 +26,8 @@ import (
 // fcntl(2) may return EINTR, or when the thread is being killed. Then the call has to end, even when the
 // cluster does not answer, because the kernel keeps a killed process until its request is answered.
 //
-// An exiting process closes its files, with a FLUSH for each. These come without interrupts, since signals do not reach the process any more.
+// An exiting process closes its files, with a FLUSH for each. These come without interrupts, since signals do not
+// reach the process any more.
 type call struct {
 	base      context.Context
 	fs        *fileSystem
@@ -171,7 +172,8 @@ func (c *call) watchCaller() {
 			interrupt, since = nil, time.Now()
 		}
 	}
-	// The kernel sends one interrupt only. A thread that a timer hit first may be killed later, so its fate is looked up again and again.
+	// The kernel sends one interrupt only. A thread that a timer hit first may be killed later, so its fate is looked
+	// up again and again.
 	tick := time.NewTicker(200 * time.Millisecond)
 	defer tick.Stop()
 	for interrupt != nil || !c.anySignal {

@@ -17,11 +17,11 @@ import (
 // that carries the pages. read(2) would copy them, but splice(2) puts the pages themselves into a pipe. Any worker may
 // receive that request, so all workers read through the pipe while a retrieval is pending.
 //
-// The kernel splices nothing unless the longest request would fit into the pipe. With a smaller pipe the retriever only
-// counts pages, and ownFiles get the references.
+// The kernel splices nothing unless the longest request would fit into the pipe. With a smaller pipe the retriever
+// only counts pages, and ownFiles get the references.
 type retriever struct {
-	// maxPages is how many pages fit into the pipe beside a header. The kernel would fail a request with more, and each
-	// part of a writev(2) counts as a page, however short it is.
+	// maxPages is how many pages fit into the pipe beside a header. The kernel would fail a request with more, and
+	// each part of a writev(2) counts as a page, however short it is.
 	maxPages int
 	fits     bool       // every request fits into the pipe
 	copies   *copies    // sees each request before a later retrieval returns; nil from Linux 6.16 on
@@ -48,8 +48,8 @@ type retrieval struct {
 	err  error
 }
 
-// open makes the pipe. A WRITE of MaxIO bytes and its header need one of 2 MiB, which takes CAP_SYS_RESOURCE or a larger
-// fs.pipe-max-size than the default.
+// open makes the pipe. A WRITE of MaxIO bytes and its header need one of 2 MiB, which takes CAP_SYS_RESOURCE or a
+// larger fs.pipe-max-size than the default.
 func (r *retriever) open() (err error) {
 	for size := 2 * MaxIO; size >= max(128<<10, 16*unix.Getpagesize()); size /= 2 {
 		if r.pipe, err = pinned.NewPipe(size); err == nil {

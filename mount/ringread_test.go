@@ -13,7 +13,8 @@ import (
 	"rfs/internal/mountapi/ring"
 )
 
-// Batches mix reads that travel together with those that cannot: of dirty bytes, of a file that another client writes, beyond the end, and without the right.
+// Batches mix reads that travel together with those that cannot: of dirty bytes, of a file that another client writes,
+// beyond the end, and without the right.
 func TestRingReadsBatchesOfSeveralFiles(t *testing.T) {
 	a, b := two(t)
 	w := connect(t, a)

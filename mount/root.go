@@ -7,8 +7,9 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 )
 
-// A mount can show one directory of the file system alone, such as the space of a job. The kernel knows its root by the number 1,
-// and all other inodes by what the mount has told it. So it is enough to put the directory's number into requests for inode 1.
+// A mount can show one directory of the file system alone, such as the space of a job. The kernel knows its root by
+// the number 1, and all other inodes by what the mount has told it. So it is enough to put the directory's number into
+// requests for inode 1.
 //
 // Nothing outside that directory is reachable. The kernel resolves ".." itself and stops at the root.
 // open_by_handle_at(2) works only for inodes that the kernel has cached, because the mount does not offer

@@ -83,7 +83,8 @@ func (s *sizes) ask(ino rfs.InodeID, pid uint32) {
 	}
 }
 
-// noteDrop notes a READ whose pages the mount is about to drop. That, too, makes the kernel ignore an answer under way.
+// noteDrop notes a READ whose pages the mount is about to drop. That, too, makes the kernel ignore an answer under
+// way.
 func (s *sizes) noteDrop(ino rfs.InodeID) {
 	t := s.entry(ino)
 	t.mu.Lock()
@@ -126,8 +127,8 @@ func (s *sizes) noteMapped(ino rfs.InodeID) { s.mapped.LoadOrStore(ino, nil) }
 // forget notes that the kernel has dropped an inode, with its pages.
 func (s *sizes) forget(ino rfs.InodeID) { s.mapped.Delete(ino) }
 
-// beginTruncate suspends storeLast during a local truncation, from which the kernel learns the size anyway. The caller must
-// call endTruncate afterwards.
+// beginTruncate suspends storeLast during a local truncation, from which the kernel learns the size anyway. The caller
+// must call endTruncate afterwards.
 func (s *sizes) beginTruncate(ino rfs.InodeID) *toldSize {
 	t := s.entry(ino)
 	t.storing.Lock()

@@ -37,7 +37,8 @@ type retry struct {
 // file open for the same time.
 const retryTime = time.Second
 
-// retryTick is how often the mount looks whether such a thread waits in the kernel. It may wait there for the lock of a directory, behind the slow requests of others.
+// retryTick is how often the mount looks whether such a thread waits in the kernel. It may wait there for the lock of
+// a directory, behind the slow requests of others.
 const retryTick = retryTime / 8
 
 var started = time.Now()
@@ -84,7 +85,8 @@ func (r *retries) tick(tid uint32, x *retry) {
 // left returns the time until the retry ends. mu is held.
 func (x *retry) left() time.Duration { return x.until - time.Since(started) }
 
-// end notes that a thread's system call ends. Threads outside the mount's pid namespace all have the id 0, and another may still be trying.
+// end notes that a thread's system call ends. Threads outside the mount's pid namespace all have the id 0, and another
+// may still be trying.
 func (r *retries) end(tid uint32) {
 	if tid != 0 {
 		r.threads.Delete(tid)
@@ -102,7 +104,8 @@ func (r *retries) moved(tid uint32, id uint64) bool {
 	return true
 }
 
-// pause stops the clock of a thread that is in retries, for the time of a request. If the result is not nil, the caller resumes it.
+// pause stops the clock of a thread that is in retries, for the time of a request. If the result is not nil, the
+// caller resumes it.
 func (r *retries) pause(tid uint32) *retry {
 	x := r.of(tid)
 	if x != nil {
@@ -126,8 +129,8 @@ func (x *retry) resume(took time.Duration) {
 	x.expiry.Reset(min(x.left(), retryTick))
 }
 
-// lookupAndKeep is Lookup for a thread that tries again. It keeps the file that it finds open for 1 s, so that the thread
-// can open it even if another client removes the name.
+// lookupAndKeep is Lookup for a thread that tries again. It keeps the file that it finds open for 1 s, so that the
+// thread can open it even if another client removes the name.
 func (fs *fileSystem) lookupAndKeep(c context.Context, dir rfs.InodeID, name string) (attr.Attr, error) {
 	for {
 		a, err := fs.c.Lookup(c, dir, name)
@@ -176,8 +179,9 @@ func (fs *fileSystem) keepFound(c context.Context, a *attr.Attr) (err error) {
 
 func isGone(err error) bool { return errors.Is(err, rfs.ErrNotFound) || errors.Is(err, rfs.ErrStale) }
 
-// pathStatus is status for calls that may come from a path. If the path has led to a removed inode, ESTALE makes the kernel walk it again. It does that
-// once, so the second time the answer is ENOENT: the path begins in a removed directory, or did not exist at a moment during the call.
+// pathStatus is status for calls that may come from a path. If the path has led to a removed inode, ESTALE makes the
+// kernel walk it again. It does that once, so the second time the answer is ENOENT: the path begins in a removed
+// directory, or did not exist at a moment during the call.
 func (c *call) pathStatus(err error) fuse.Status {
 	if errors.Is(err, rfs.ErrStale) {
 		again := c.fs.retries.has(c.pid)
@@ -188,7 +192,8 @@ func (c *call) pathStatus(err error) fuse.Status {
 	return c.status(err)
 }
 
-// lastAttr answers a GETATTR of an inode that is gone with the last attributes, as a local file system does. It reports whether it knows them.
+// lastAttr answers a GETATTR of an inode that is gone with the last attributes, as a local file system does. It
+// reports whether it knows them.
 func (fs *fileSystem) lastAttr(h *fuse.InHeader, out *fuse.Attr) bool {
 	if last, ok := fs.removed.Load(h.NodeId); ok {
 		fillAttr(out, new(last.(attr.Attr)))

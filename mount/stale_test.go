@@ -15,7 +15,8 @@ import (
 	"rfs/mount/mounttest"
 )
 
-// A queue of directories: the clients take turns at moving a task on, also back to where a kernel has had it, and also while it is in use.
+// A queue of directories: the clients take turns at moving a task on, also back to where a kernel has had it, and also
+// while it is in use.
 func TestDirectoriesThatOthersMoved(t *testing.T) {
 	a, b := two(t)
 	for _, d := range []string{"/0/task/sub", "/0/other", "/1", "/2"} {
@@ -165,7 +166,8 @@ func TestDirectoriesThatAnotherTurnedInsideOut(t *testing.T) {
 	want(t, "stat", unix.Fstatat(inner, "outer", new(unix.Stat_t), 0), 0)
 }
 
-// The kernel takes the directory that it had found for dead, but the call has removed the one that got its name meanwhile.
+// The kernel takes the directory that it had found for dead, but the call has removed the one that got its name
+// meanwhile.
 func TestADirectoryThatEscapedItsRemovalStaysUsable(t *testing.T) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()

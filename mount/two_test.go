@@ -93,7 +93,8 @@ func TestBytesAreSeenAtOnce(t *testing.T) {
 	}
 }
 
-// Pages that the kernel keeps of a file, for mappings and sendfile(2), are read anew each time that another client has written.
+// Pages that the kernel keeps of a file, for mappings and sendfile(2), are read anew each time that another client has
+// written.
 func TestPagesAreRefreshed(t *testing.T) {
 	a, b := two(t)
 	fd := open(t, create(t, a+"/f", 'x'), unix.O_RDWR)
@@ -154,8 +155,8 @@ func TestNeighboursInAPage(t *testing.T) {
 	check(t, same(a+"/f", bytes.Repeat([]byte("AAAAAAAABBBBBBBB"), 300), "after stores by two"))
 }
 
-// An open with O_CREAT that comes later than another client's opens the existing file by the kernel's rules, however often
-// that file is made and removed meanwhile.
+// An open with O_CREAT that comes later than another client's opens the existing file by the kernel's rules, however
+// often that file is made and removed meanwhile.
 func TestCreateMeetsCreate(t *testing.T) {
 	a, b := two(t)
 	check(t, unix.Chmod(a, 0o777))

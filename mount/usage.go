@@ -11,8 +11,8 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// Usage counts requests by user and operation, for the statistics of jobs. Counting takes no lock and allocates nothing, unless a user or an
-// operation is new.
+// Usage counts requests by user and operation, for the statistics of jobs. Counting takes no lock and allocates
+// nothing, unless a user or an operation is new.
 type Usage struct{ users table[uint32, userUsage] }
 
 type userUsage struct{ ops table[string, opUsage] }
@@ -87,8 +87,8 @@ func (t *table[K, V]) insert(k K) *V {
 	return m[k]
 }
 
-// threadUsers remembers the users of threads. On a mount that can be idmapped, most requests name only their thread, and a look into /proc costs as much as a
-// small read.
+// threadUsers remembers the users of threads. On a mount that can be idmapped, most requests name only their thread,
+// and a look into /proc costs as much as a small read.
 type threadUsers [1024]atomic.Pointer[threadUser]
 
 type threadUser struct {

@@ -12,16 +12,18 @@ import (
 	"rfs/internal/host"
 )
 
-// The kernel frees the programs of a dead mount when the last thread of the mount's process has ended, which closes the device. But a
-// thread in device.invalidate may wait for a page that only this process could finish, and no signal ends that wait. Then process
-// and programs would stay in state D for good. So another process, the watchdog, aborts the connection when this one dies.
+// The kernel frees the programs of a dead mount when the last thread of the mount's process has ended, which closes
+// the device. But a thread in device.invalidate may wait for a page that only this process could finish, and no signal
+// ends that wait. Then process and programs would stay in state D for good. So another process, the watchdog, aborts
+// the connection when this one dies.
 //
 // The stuck thread keeps pipes and pidfds from reporting the death. The parent-death signal still works, because it
 // depends only on the thread that started the watchdog. The watchdog is a shell, which is small and is not hit by
 // `killall rfs`.
 //
-// The kernel offers no way without a second process. It ends a connection only when all its devices are closed, and the stuck thread holds
-// one. With a clone (FUSE_DEV_IOC_CLONE) for that thread, the death would end only the requests that were read before it.
+// The kernel offers no way without a second process. It ends a connection only when all its devices are closed, and
+// the stuck thread holds one. With a clone (FUSE_DEV_IOC_CLONE) for that thread, the death would end only the requests
+// that were read before it.
 
 // deathSignal is a real-time signal, which no batch system sends to the processes of a job.
 const deathSignal = syscall.Signal(50)

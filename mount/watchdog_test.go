@@ -43,7 +43,8 @@ func threads(pid int) (byState map[byte]int, all int) {
 	return byState, all
 }
 
-// A mount is killed while it has the kernel drop a page that only the mount could finish. It ends, and so does its program.
+// A mount is killed while it has the kernel drop a page that only the mount could finish. It ends, and so does its
+// program.
 func TestKilledWhileDroppingPages(t *testing.T) {
 	t.Run("alone", func(t *testing.T) {
 		s := mounttest.Own(t)

@@ -13,8 +13,8 @@ import (
 	"rfs/internal/base/invariants"
 )
 
-// A workerPool holds the workers of a device. The client answers most requests from memory, in less time than it takes to
-// wake another worker. So a worker answers one request after another, and wakes the next worker only if
+// A workerPool holds the workers of a device. The client answers most requests from memory, in less time than it takes
+// to wake another worker. So a worker answers one request after another, and wakes the next worker only if
 //
 //	the request waits        for a target, the metadata service or a lock (call.Done)
 //	the request is long      it has more bytes than a small file

@@ -26,8 +26,8 @@ func (fs *fileSystem) xattrSpace(name string) error {
 	return rfs.ErrUnsupported
 }
 
-// isACL says whether name is that of a POSIX ACL. The kernel reads ACLs as extended attributes and obeys them; the metadata service keeps them
-// in step with the mode.
+// isACL says whether name is that of a POSIX ACL. The kernel reads ACLs as extended attributes and obeys them; the
+// metadata service keeps them in step with the mode.
 func isACL(name string) bool { return strings.HasPrefix(name, "system.posix_acl_") }
 
 // withoutACL remembers the inodes that had no ACL when their attributes were last sent to the kernel. That saves many

@@ -5,8 +5,8 @@ import (
 	"slices"
 )
 
-// busyPoller polls all completion queues of a device without a pause, for the queue pairs of a Fabric with Config.Busy. It never
-// sleeps while there are any, so that a completion costs neither an interrupt nor a wakeup.
+// busyPoller polls all completion queues of a device without a pause, for the queue pairs of a Fabric with
+// Config.Busy. It never sleeps while there are any, so that a completion costs neither an interrupt nor a wakeup.
 type busyPoller struct {
 	d      *device
 	added  chan *qpair

@@ -9,8 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// One poller serves all links of a device, and new ones after they have failed. The suite of all transports would need a processor
-// for each end to itself.
+// One poller serves all links of a device, and new ones after they have failed. The suite of all transports would need
+// a processor for each end to itself.
 func TestBusy(t *testing.T) {
 	t.Run("sim", func(t *testing.T) {
 		w, f := simWorld(t)

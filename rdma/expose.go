@@ -70,10 +70,11 @@ func (d *device) setRegions(regions []region) {
 	d.regions.Store(&regions)
 }
 
-// messageBytes is the locked memory that is kept for the messages of queue pairs: some 1 600 have room in it.
+// messageBytes is the locked memory that is kept for the messages of queue pairs: enough for some 1 600 of them.
 const messageBytes = 1 << 30
 
-// spareMemlock returns how many bytes the regions of programs may lock. The arena must still be able to grow, or all links would lose their queue pairs.
+// spareMemlock returns how many bytes the regions of programs may lock. The arena must still be able to grow, or all
+// links would lose their queue pairs.
 func spareMemlock(cfg *Config) int64 {
 	var limit unix.Rlimit
 	if unix.Getrlimit(unix.RLIMIT_MEMLOCK, &limit) != nil || limit.Cur > math.MaxInt64 || mayLockAll() {

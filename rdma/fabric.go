@@ -35,8 +35,8 @@ type Config struct {
 	Settings func(device string) Settings
 	// Timers are the retry settings of queue pairs. Default: verbs.DefaultTimers.
 	Timers verbs.Timers
-	// Busy makes one goroutine for each device poll all the time, on the NUMA node of the device: it takes a whole processor. Default:
-	// pollers sleep until there is an event, unless completions come in quick succession.
+	// Busy makes one goroutine for each device poll all the time, on the NUMA node of the device: it takes a whole
+	// processor. Default: pollers sleep until there is an event, unless completions come in quick succession.
 	Busy bool
 	// Provider provides the verbs. Default: libibverbs.
 	Provider verbs.Provider
@@ -247,7 +247,8 @@ func (f *Fabric) narrowed(peer netip.Addr, mtu verbs.MTU) verbs.MTU {
 	return mtu
 }
 
-// Narrow makes the next queue pairs to the same peer use packets half as long, for a while. It fails if this one's are the shortest already.
+// Narrow makes the next queue pairs to the same peer use packets half as long, for a while. It fails if this one's are
+// the shortest already.
 func (q *qpair) Narrow() error {
 	if q.mtu <= 1 {
 		return fmt.Errorf("rdma: not even packets of %v bytes reach %v", q.mtu, q.peer)

@@ -16,7 +16,8 @@ import (
 	"rfs/verbs/sim"
 )
 
-// TestPathLosesLongPackets has hosts with a larger MTU than a hop between them: short messages pass, long packets never do.
+// TestPathLosesLongPackets has hosts with a larger MTU than a hop between them: short messages pass, long packets
+// never do.
 func TestPathLosesLongPackets(t *testing.T) {
 	for _, x := range []struct {
 		name    string
@@ -34,8 +35,8 @@ func TestPathLosesLongPackets(t *testing.T) {
 	}
 }
 
-// TestPeerDiesInTheProbe has a peer that hangs up when the client waits for the first long packet. A peer that ended does not make
-// packets shorter when it is back; one that does it each time does.
+// TestPeerDiesInTheProbe has a peer that hangs up when the client waits for the first long packet. A peer that ended
+// does not make packets shorter when it is back; one that does it each time does.
 func TestPeerDiesInTheProbe(t *testing.T) {
 	for deaths, want := range map[int]verbs.MTU{1: 5, 2: 4} {
 		t.Run(fmt.Sprint(deaths), func(t *testing.T) {

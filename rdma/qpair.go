@@ -212,8 +212,8 @@ func (q *qpair) Connect(peer []byte) error {
 	return nil
 }
 
-// otherSubnet reports whether two InfiniBand ports belong to different subnets, which the first halves of their GIDs name. RoCE
-// always uses GIDs.
+// otherSubnet reports whether two InfiniBand ports belong to different subnets, which the first halves of their GIDs
+// name. RoCE always uses GIDs.
 func otherSubnet(a, b verbs.GID) bool {
 	return a != verbs.GID{} && b != verbs.GID{} && [8]byte(a[:8]) != [8]byte(b[:8])
 }

@@ -39,7 +39,8 @@ func (c *fakeConn) Done() <-chan struct{} { return c.done }
 
 func (c *fakeConn) Carrier() string { return "" }
 
-// Callers pass over a line that is broken. One whose peer has refused its key must be dialled again, so it does not count as broken.
+// Callers pass over a line that is broken. One whose peer has refused its key must be dialled again, so it does not
+// count as broken.
 func TestALineThatHasEndedIsNotBroken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var l Line

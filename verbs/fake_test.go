@@ -29,7 +29,8 @@ func TestFake(t *testing.T) {
 	})
 }
 
-// The fake's first P_Key is that of a limited member, which reaches only full members. The suite above would fail with it.
+// The fake's first P_Key is that of a limited member, which reaches only full members. The suite above would fail with
+// it.
 func TestPKey(t *testing.T) {
 	l, err := fake.Lib()
 	if err != nil {

@@ -170,7 +170,8 @@ func (m *region) LKey() uint32 { return m.lkey }
 func (m *region) RKey() uint32 { return m.rkey }
 func (m *region) Dereg() error { return m.l.DeregMR(m.mr) }
 
-// vector returns the completion vector of the next queue. Each has an interrupt of its own, which the driver gives to one processor.
+// vector returns the completion vector of the next queue. Each has an interrupt of its own, which the driver gives to
+// one processor.
 func (d *device) vector() int { return int(d.next.Add(1) % uint32(max(d.c.CompVectors(), 1))) }
 
 func (d *device) CreateCQ(depth int) (CQProvider, error) {

@@ -60,8 +60,8 @@ func (fs *FS) afterLoss(heard uint64) error {
 	return lost("earlier changes of this client may be lost")
 }
 
-// Rename is client.FS.Rename. An exchange is never repeated, since that could undo it. Nor is a rename with a whiteout,
-// which could put the whiteout in the place of the file.
+// Rename is client.FS.Rename. An exchange is never repeated, since that could undo it. Nor is a rename with a
+// whiteout, which could put the whiteout in the place of the file.
 func (fs *FS) Rename(ctx context.Context, dir rfs.InodeID, name string, newDir rfs.InodeID, newName string, flags attr.RenameFlags) error {
 	repeated := false
 	return fs.change(ctx, dir, nil, func(ctx context.Context, c *client.FS) error {

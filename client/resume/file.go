@@ -168,7 +168,8 @@ func (f *File) WriteAt(ctx context.Context, p []byte, off int64) (n int, err err
 	return use(ctx, f, func(ctx context.Context, h *client.File) (int, error) { return h.WriteAt(ctx, p, off) })
 }
 
-// WriteMapped is client.File.WriteMapped. It refuses a page that the kernel read in an earlier session, if others may have written the file since.
+// WriteMapped is client.File.WriteMapped. It refuses a page that the kernel read in an earlier session, if others may
+// have written the file since.
 func (f *File) WriteMapped(ctx context.Context, p []byte, off int64) (n int, err error) {
 	err = f.do(ctx, func(ctx context.Context, h *client.File) (err error) {
 		if f.of.oldPages.Load() {

@@ -168,8 +168,8 @@ func (fs *FS) reclaim(ctx context.Context, c *client.FS, of *openFile) error {
 	return of.restore(ctx, c, spared&attr.UseWrite != 0 && len(refused) == 0)
 }
 
-// reopen opens all handles in the new session. That includes those that have failed: the kernel keeps pages of a file while it is open, and
-// relies on recalls for them.
+// reopen opens all handles in the new session. That includes those that have failed: the kernel keeps pages of a file
+// while it is open, and relies on recalls for them.
 func (of *openFile) reopen(ctx context.Context, c *client.FS) error {
 	for _, f := range of.handles {
 		var h *client.File
@@ -193,7 +193,8 @@ func (of *openFile) reopen(ctx context.Context, c *client.FS) error {
 	return nil
 }
 
-// restore writes the unwritten bytes, if the file is untouched. The handles that are open for writing fail if bytes are lost.
+// restore writes the unwritten bytes, if the file is untouched. The handles that are open for writing fail if bytes
+// are lost.
 func (of *openFile) restore(ctx context.Context, c *client.FS, untouched bool) error {
 	of.oldPages.Store(!untouched)
 	var err error

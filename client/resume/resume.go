@@ -34,7 +34,8 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// An FS is a client.FS that outlives its session. Its methods do what those of [client.FS] do, and may be called from any goroutine.
+// An FS is a client.FS that outlives its session. Its methods do what those of [client.FS] do, and may be called from
+// any goroutine.
 type FS struct {
 	log    *slog.Logger
 	recall func(rfs.InodeID)
@@ -74,7 +75,8 @@ func (t *term) leave() {
 	}
 }
 
-// awaitCalls returns when no call is under way, and none can begin. It waits on a channel: simulated time stands still while anybody waits for a mutex.
+// awaitCalls returns when no call is under way, and none can begin. It waits on a channel: simulated time stands still
+// while anybody waits for a mutex.
 func (t *term) awaitCalls() {
 	for !t.calls.TryLock() {
 		<-t.left

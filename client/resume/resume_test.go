@@ -225,7 +225,8 @@ func testFilesThatNobodyUsedComeBack(t *testing.T) {
 	clear(want[1000:20000])
 	text, written := "one\n", ""
 	for range 2 {
-		// The last bytes of the lost session may have reached the targets. The first use of such a file asks them for gaps.
+		// The last bytes of the lost session may have reached the targets. The first use of such a file asks them for
+		// gaps.
 		s.has(log, text)
 		s.has(big, written)
 		h := s.cable.cut(all)
@@ -417,8 +418,8 @@ func testLostNamesFailTheNextChangeOfTheirDirectory(t *testing.T) {
 	s.ok(err)
 }
 
-// The read begins within the lease, and the targets answer it after the session's end, of which the client has not heard.
-// They may have deleted the file by then.
+// The read begins within the lease, and the targets answer it after the session's end, of which the client has not
+// heard. They may have deleted the file by then.
 func TestAReadOfAnEndedSessionFails(t *testing.T) { synctest.Test(t, testAReadOfAnEndedSessionFails) }
 
 func testAReadOfAnEndedSessionFails(t *testing.T) {
@@ -439,7 +440,8 @@ func testAReadOfAnEndedSessionFails(t *testing.T) {
 	close(polls.over)
 }
 
-// The session ends before the service has heard that a file was truncated. The handle must not write over the old content.
+// The session ends before the service has heard that a file was truncated. The handle must not write over the old
+// content.
 func TestALostTruncationFailsTheHandle(t *testing.T) {
 	synctest.Test(t, testALostTruncationFailsTheHandle)
 }

@@ -7,7 +7,8 @@ import (
 	"rfs/client"
 )
 
-// A handle that has only read comes back as a reader, and can still write. One that has written comes back with its bytes.
+// A handle that has only read comes back as a reader, and can still write. One that has written comes back with its
+// bytes.
 func TestHandlesThatReadFirstComeBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const flags = client.OpenRead | client.OpenWrite | client.OpenReadFirst

@@ -208,7 +208,8 @@ func startServer(replicas int) (*Server, error) {
 	return s, s.cmd.Start()
 }
 
-// FastDir returns a directory in which the fsyncs of ten servers cost little: in memory, if the machine has enough, else "" for the default.
+// FastDir returns a directory in which the fsyncs of ten servers cost little: in memory, if the machine has enough,
+// else "" for the default.
 func FastDir() string {
 	const dir, need = "/dev/shm", 4 << 30
 	var st unix.Statfs_t
@@ -320,8 +321,8 @@ func (h *sharedServer) stop() {
 	}
 }
 
-// Shared returns a server that all tests of a package share, and its mount point. The mount has the options "suid,dev".
-// Without /dev/fuse the test is skipped.
+// Shared returns a server that all tests of a package share, and its mount point. The mount has the options
+// "suid,dev". Without /dev/fuse the test is skipped.
 func Shared(t testing.TB) (*Server, string) {
 	t.Helper()
 	s := shared.get(t)
@@ -339,7 +340,8 @@ func Own(t testing.TB) *Server {
 // unmountTime bounds how long a test's mount waits for its users.
 const unmountTime = 10 * time.Second
 
-// Eventually waits until cond holds. It is for conditions without an event to wait for. Its pauses grow, since cond may start a program.
+// Eventually waits until cond holds. It is for conditions without an event to wait for. Its pauses grow, since cond
+// may start a program.
 func Eventually(t testing.TB, what string, cond func() bool) {
 	t.Helper()
 	for began := time.Now(); !cond(); time.Sleep(5*time.Millisecond + time.Since(began)/16) {

@@ -101,7 +101,8 @@ func (b *Budget) Limit() int64 {
 	return b.limit
 }
 
-// Spare returns a second budget, for those of b's waiters that are allowed to use it. It is called once, before b is used.
+// Spare returns a second budget, for those of b's waiters that are allowed to use it. It is called once, before b is
+// used.
 func (b *Budget) Spare(bytes int64) *Budget {
 	b.spare = b.a.Budget(bytes)
 	return b.spare
@@ -216,7 +217,8 @@ func (a *Arena) serveWaiters() {
 	}
 }
 
-// allowedOne returns the first waiter that may use the budget's spare now, if that has memory, and the waiter before it. a.mu is held.
+// allowedOne returns the first waiter that may use the budget's spare now, if that has memory, and the waiter before
+// it. a.mu is held.
 func (b *Budget) allowedOne() (prev, w *waiter) {
 	if b.spare == nil || b.spare.used >= b.spare.limit {
 		return nil, nil

@@ -27,7 +27,8 @@ func mapMemory(n int, huge, hurry bool) (mem []byte, isHuge bool, err error) {
 	}()
 	const prot, flags = unix.PROT_READ | unix.PROT_WRITE, unix.MAP_PRIVATE | unix.MAP_ANONYMOUS
 	if huge {
-		// A container may have no share of the reserved pages: then mmap succeeds, and the first touch of a missing page would end the process.
+		// A container may have no share of the reserved pages: then mmap succeeds, and the first touch of a missing
+		// page would end the process.
 		if mem, err = unix.Mmap(-1, 0, n, prot, flags|unix.MAP_HUGETLB|unix.MAP_HUGE_2MB|unix.MAP_POPULATE); err == nil {
 			if isResident(mem) {
 				return mem, true, nil

@@ -5,7 +5,8 @@ import (
 	"slices"
 )
 
-// Trim unmaps chunks that had no buffer in use since the last call, as long as keep bytes stay mapped. Chunks that a device may have registered stay.
+// Trim unmaps chunks that had no buffer in use since the last call, as long as keep bytes stay mapped. Chunks that a
+// device may have registered stay.
 func (a *Arena) Trim(keep int64) error {
 	var errs []error
 	for _, c := range a.removeIdle(keep) {

@@ -70,7 +70,8 @@ func testCutPull(e *env) {
 	}
 }
 
-// cutAfter cuts the streams once, when more than n bytes have passed in one direction. It returns the count of these bytes, and whether it has cut.
+// cutAfter cuts the streams once, when more than n bytes have passed in one direction. It returns the count of these
+// bytes, and whether it has cut.
 func (p *Proxy) cutAfter(toServer bool, n int64) (passed *atomic.Int64, cut *atomic.Bool) {
 	passed, cut = new(atomic.Int64), new(atomic.Bool)
 	p.Set(func(direction bool, piece []byte) bool {

@@ -2,7 +2,8 @@ package wire
 
 import "time"
 
-// FlagDisk of PROBE measures the target's disk. Without it the target pulls the request's payload and drops it, and pushes zeros.
+// FlagDisk of PROBE measures the target's disk. Without it the target pulls the request's payload and drops it, and
+// pushes zeros.
 const FlagDisk = 1
 
 // ProbeReply is the answer to a PROBE of the disk: how long it took to write and flush some bytes, and to read them.

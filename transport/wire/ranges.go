@@ -21,7 +21,8 @@ const (
 	rangeAnswerSize = 8
 )
 
-// AppendReadRange adds the shard, the slot and the range of r to b, which is a READ with FlagRanges. The range must be whole blocks.
+// AppendReadRange adds the shard, the slot and the range of r to b, which is a READ with FlagRanges. The range must be
+// whole blocks.
 func AppendReadRange(b []byte, r *Read) []byte {
 	b[rangeCountAt]++
 	b = le.AppendUint16(append(appendKey(b, r.Key), 0), uint16(r.Pool))
@@ -29,7 +30,8 @@ func AppendReadRange(b []byte, r *Read) []byte {
 	return le.AppendUint32(le.AppendUint32(b, r.Off), r.N)
 }
 
-// DecodeReadRanges decodes a READ with FlagRanges. It appends to reads the READ that each range stands for, and returns the sum of their lengths.
+// DecodeReadRanges decodes a READ with FlagRanges. It appends to reads the READ that each range stands for, and
+// returns the sum of their lengths.
 func DecodeReadRanges(b []byte, reads []Read) (_ []Read, bytes int, err error) {
 	c, err := commonOf("READ of ranges", b, readSize+readRangeSize)
 	if err != nil {
@@ -50,7 +52,8 @@ func DecodeReadRanges(b []byte, reads []Read) (_ []Read, bytes int, err error) {
 	return reads, bytes, nil
 }
 
-// A RangeAnswer is what the target would have answered to a READ of one range. The reply to a READ with FlagRanges has one for each, in order.
+// A RangeAnswer is what the target would have answered to a READ of one range. The reply to a READ with FlagRanges has
+// one for each, in order.
 type RangeAnswer struct {
 	Status Status
 	Header []byte
@@ -63,7 +66,8 @@ func AppendRangeAnswer(b []byte, a RangeAnswer) []byte {
 	return append(le.AppendUint32(b, uint32(a.Pushed)), a.Header...)
 }
 
-// DecodeRangeAnswer decodes the first answer in b, to a range of n bytes, and returns the rest. Its Header is a view of b.
+// DecodeRangeAnswer decodes the first answer in b, to a range of n bytes, and returns the rest. Its Header is a view
+// of b.
 func DecodeRangeAnswer(b []byte, n uint32) (a RangeAnswer, rest []byte, err error) {
 	if len(b) < rangeAnswerSize {
 		return a, nil, short("answer to a range", len(b), rangeAnswerSize)

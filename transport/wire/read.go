@@ -114,7 +114,8 @@ func PageNumber(b []byte) uint64 {
 	return le.Uint64(b)
 }
 
-// MaxFolds is how many stripes the reply of a TRIM names at most. If there may be more, the client sends another TRIM from the next stripe on.
+// MaxFolds is how many stripes the reply of a TRIM names at most. If there may be more, the client sends another TRIM
+// from the next stripe on.
 const MaxFolds = 1024
 
 // AppendTrimReply encodes the reply of a TRIM. folds lists the stripes that may still hold bytes that the TRIM should

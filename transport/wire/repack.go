@@ -2,7 +2,8 @@ package wire
 
 import "rfs"
 
-// Repack is the header of a REPACK: the slot's leader copies parts of the pack Key.Inode, one after the other, into the new pack Next, and makes that durable.
+// Repack is the header of a REPACK: the slot's leader copies parts of the pack Key.Inode, one after the other, into
+// the new pack Next, and makes that durable.
 type Repack struct {
 	Common
 	Next  rfs.InodeID

@@ -146,7 +146,8 @@ const (
 	OpTrace                   // where the time of slow requests went; every daemon serves it
 )
 
-// OpSwarm is a request of a mount to another during a broadcast. Package mount/internal/broadcast/member has its headers.
+// OpSwarm is a request of a mount to another during a broadcast. Package mount/internal/broadcast/member has its
+// headers.
 const OpSwarm Op = 96
 
 // OpTest is the first of 16 operations that tests may use.

@@ -9,8 +9,8 @@ import (
 	"rfs/verbs"
 )
 
-// TestInterfaceOfAVirtualFunction has a virtual function on InfiniBand. The GUID of its node differs from that of its port, by which its IPoIB
-// interface is found.
+// TestInterfaceOfAVirtualFunction has a virtual function on InfiniBand. The GUID of its node differs from that of its
+// port, by which its IPoIB interface is found.
 func TestInterfaceOfAVirtualFunction(t *testing.T) {
 	ports := []Port{{Device: "mlx5_3", Port: 1, Link: verbs.LinkInfiniBand, GIDs: []GID{{Type: verbs.GIDInfiniBand, Addr: netip.MustParseAddr("fe80::11:22ff:fe33:4455")}}}}
 	guid := []byte{0, 0x11, 0x22, 0xff, 0xfe, 0x33, 0x44, 0x55}

@@ -106,7 +106,8 @@ func (q *qpair) paceAnswers() bool {
 	return q.sendAnswers(q.in.answers.left)
 }
 
-// sendAnswers sends up to n packets. It reports false if the queue pair has failed, because the memory is not granted any more.
+// sendAnswers sends up to n packets. It reports false if the queue pair has failed, because the memory is not granted
+// any more.
 func (q *qpair) sendAnswers(n int) bool {
 	a := &q.in.answers
 	for a.n > 0 && n > 0 {

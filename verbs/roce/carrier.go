@@ -24,7 +24,8 @@ type Carrier interface {
 	// Without packets, Send only resolves the peer's hardware address. That keeps the first real packet from being
 	// lost, which matters if it is a NAK that is never repeated.
 	Send(to netip.Addr, class uint8, packets []Packet)
-	// Receive calls f with the packets that arrive, some at a time, until Close. Their memory is free again when f returns.
+	// Receive calls f with the packets that arrive, some at a time, until Close. Their memory is free again when f
+	// returns.
 	Receive(f func([]Datagram)) error
 	Close() error
 }

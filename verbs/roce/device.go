@@ -36,7 +36,8 @@ func New(c Carriers) *Provider { return &Provider{carriers: c, devices: map[stri
 // Devices implements verbs.Provider.
 func (p *Provider) Devices() ([]string, error) { return p.carriers.Names() }
 
-// Open implements verbs.Provider. A device may be open several times: then they share the carrier, unless that has failed.
+// Open implements verbs.Provider. A device may be open several times: then they share the carrier, unless that has
+// failed.
 func (p *Provider) Open(name string) (verbs.DeviceProvider, error) { return p.open(name, false) }
 
 // Copying returns a provider with the same devices, for memory that may be unmapped while they are open. Such memory
@@ -323,8 +324,8 @@ func (p *domain) CreateQP(send, recv verbs.CQProvider, c *verbs.QPCap) (verbs.QP
 	d := p.h.device
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	// Numbers follow each other, so that one is used again only after all others: a late packet finds no queue pair. Those
-	// below 2 have other uses.
+	// Numbers follow each other, so that one is used again only after all others: a late packet finds no queue pair.
+	// Those below 2 have other uses.
 	for q.num = d.nextQP & psnMask; q.num < 2 || d.qps[q.num] != nil; q.num = (q.num + 1) & psnMask {
 	}
 	d.nextQP = q.num + 1

@@ -37,8 +37,8 @@ func (f *Flow) begin(n int, id uint16) uint32 {
 	return f.crc
 }
 
-// Seal returns the padding and the ICRC that follow the payload of a packet. id is the identification of the IPv4 packet, which must
-// not be fragmented.
+// Seal returns the padding and the ICRC that follow the payload of a packet. id is the identification of the IPv4
+// packet, which must not be fragmented.
 func (f *Flow) Seal(p *Packet, id uint16) []byte {
 	return p.end(update(updateHead(f.begin(p.Len(), id), p.Head), p.Payload))
 }
@@ -123,8 +123,8 @@ func (f *Flow) intact(d *Datagram) bool {
 	return words < len(divisors) && multiply(divisors[words], got^want) < 1<<16
 }
 
-// A CRC is a polynomial over GF(2): its highest bit is the factor of x^0. Another 32 bits of message multiply it by x^32.
-// divisors has x^(-32 i).
+// A CRC is a polynomial over GF(2): its highest bit is the factor of x^0. Another 32 bits of message multiply it by
+// x^32. divisors has x^(-32 i).
 var divisors = func() (d [(maxPacket + 20 + 3) / 4]uint32) {
 	v := uint32(1) << 31
 	for i := range d {

@@ -109,7 +109,8 @@ func (nowhere) Close() error                     { return nil }
 func (nowhere) Names() ([]string, error)         { return []string{"nowhere"}, nil }
 func (n nowhere) Open(string) (Carrier, error)   { return n, nil }
 
-// TestOwnAddress connects a queue pair to the address of its own port, whose packets never come back: so a link goes to TCP at once.
+// TestOwnAddress connects a queue pair to the address of its own port, whose packets never come back: so a link goes
+// to TCP at once.
 func TestOwnAddress(t *testing.T) {
 	q, _ := connected(t, make([]byte, 4096), 31)
 	q.state = verbs.QPInit
@@ -123,7 +124,8 @@ func TestOwnAddress(t *testing.T) {
 	}
 }
 
-// TestWhatAPacketMayTouch sends WRITEs to a queue pair: from a stranger, from the peer, late ones, and one with a wrong key.
+// TestWhatAPacketMayTouch sends WRITEs to a queue pair: from a stranger, from the peer, late ones, and one with a
+// wrong key.
 func TestWhatAPacketMayTouch(t *testing.T) {
 	mem := make([]byte, 4096)
 	q, region := connected(t, mem, 31)
@@ -164,8 +166,8 @@ func TestWhatAPacketMayTouch(t *testing.T) {
 	}
 }
 
-// FuzzPackets gives a connected queue pair any packets, with right ICRCs. They must not reach memory outside of the region. Each
-// packet of the input has its length before it.
+// FuzzPackets gives a connected queue pair any packets, with right ICRCs. They must not reach memory outside of the
+// region. Each packet of the input has its length before it.
 func FuzzPackets(f *testing.F) {
 	f.Add([]byte("\x10\x04\x40\xff\xff\x00\x00\x00\x00\x80\x00\x00\x00abcd"))
 	f.Add([]byte("\x1c\x0a\x40\xff\xff\x00\x00\x00\x00\x80\x00\x00\x00\x00\x00\x00\x00\x00\x00\x10\x00\x00\x00\x00\x01\x00\x00\x10\x00"))
@@ -210,7 +212,8 @@ func FuzzPackets(f *testing.F) {
 	})
 }
 
-// TestSilentPeer connects a queue pair to nobody. It must fail after the time that its settings allow, however often it sends again meanwhile.
+// TestSilentPeer connects a queue pair to nobody. It must fail after the time that its settings allow, however often
+// it sends again meanwhile.
 func TestSilentPeer(t *testing.T) {
 	mem := make([]byte, 1<<12)
 	synctest.Test(t, func(t *testing.T) {
@@ -265,8 +268,8 @@ func TestOpenAfterFailure(t *testing.T) {
 	})
 }
 
-// connected returns a connected queue pair with requests under way and receives posted, and its region. timeout is the code of
-// its timer.
+// connected returns a connected queue pair with requests under way and receives posted, and its region. timeout is the
+// code of its timer.
 func connected(t *testing.T, mem []byte, timeout uint8) (*qpair, *verbs.MR) {
 	check := func(err error) {
 		t.Helper()
@@ -305,7 +308,8 @@ func connected(t *testing.T, mem []byte, timeout uint8) (*qpair, *verbs.MR) {
 	return p.devices["nowhere"].qps[qp.Num()], mr
 }
 
-// TestPartsOfARead asks for a READ in large parts, and after a loss in smaller ones that end where parts ended before: the peer answers no others.
+// TestPartsOfARead asks for a READ in large parts, and after a loss in smaller ones that end where parts ended before:
+// the peer answers no others.
 func TestPartsOfARead(t *testing.T) {
 	const mtu = 256
 	mem := make([]byte, 1<<20)

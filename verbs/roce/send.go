@@ -23,8 +23,8 @@ type request struct {
 //	  | under way ... | not yet sent ... |        requests
 //	  una ........... nxt .... sent ...... free   packets
 //
-// una is the oldest packet that is not acknowledged, nxt the next to be sent. After a loss nxt goes back to una. Packets
-// before sent have been sent at least once, and may still be acknowledged.
+// una is the oldest packet that is not acknowledged, nxt the next to be sent. After a loss nxt goes back to una.
+// Packets before sent have been sent at least once, and may still be acknowledged.
 type sendHalf struct {
 	ring                 []request
 	head, at, tail       uint64
@@ -241,8 +241,8 @@ func (q *qpair) moveTo(psn uint32) {
 	}
 }
 
-// advance notes that the peer has executed all packets before psn. It reports false if the data of a READ among them did not
-// come: it is asked for again.
+// advance notes that the peer has executed all packets before psn. It reports false if the data of a READ among them
+// did not come: it is asked for again.
 func (q *qpair) advance(psn uint32) bool {
 	for ahead(psn, q.out.una) > 0 {
 		r := q.out.oldest()

@@ -72,8 +72,8 @@ func (w *Watch) tick() {
 	w.sweep(func(s *shelf) bool { return s.watched == 0 || now-s.born >= lifeTicks })
 }
 
-// evictSurplus evicts the oldest shelves while there are too many. It waits for a shelf to reach leastTicks, but with a
-// timeout, because the READ that stops the clock may itself be waiting for this WRITE.
+// evictSurplus evicts the oldest shelves while there are too many. It waits for a shelf to reach leastTicks, but with
+// a timeout, because the READ that stops the clock may itself be waiting for this WRITE.
 //
 // It runs before the WRITE is answered, on purpose. A job that is short of memory waits for pages under write-back,
 // but is killed if it finds only clean pages that cannot be reclaimed.

@@ -18,8 +18,8 @@ const maxThreads = 1024
 // A file has the watched pages of an inode.
 type file struct {
 	ino rfs.InodeID
-	// order keeps rescues apart from each other and from the kernel's WRITEs, which hold it for reading. Otherwise older
-	// bytes could overwrite newer ones.
+	// order keeps rescues apart from each other and from the kernel's WRITEs, which hold it for reading. Otherwise
+	// older bytes could overwrite newer ones.
 	order sync.RWMutex
 
 	handle Handle            // rescues write through it
@@ -40,8 +40,8 @@ type file struct {
 type change struct {
 	page     *page
 	was, now []byte
-	// refreshed says that the kernel has dropped the copy that lacked these bytes. Before Linux 6.16 its WRITE may still
-	// come, so the change stays until the next READ of the offset, or the end of the page's watch.
+	// refreshed says that the kernel has dropped the copy that lacked these bytes. Before Linux 6.16 its WRITE may
+	// still come, so the change stays until the next READ of the offset, or the end of the page's watch.
 	refreshed bool
 }
 

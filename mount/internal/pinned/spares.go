@@ -8,9 +8,9 @@ import (
 )
 
 // spares are references to pages that the kernel has not written yet. A kernel that writes from copies (before Linux
-// 6.16) may drop a pinned page before its WRITE reaches the mount: one program's close(2) copies the page, which leaves
-// it clean, and another program's mmap(2) drops it. So the Watch takes a reference as soon as the page is read. That
-// costs no copy and no look, unless a WRITE needs it.
+// 6.16) may drop a pinned page before its WRITE reaches the mount: one program's close(2) copies the page, which
+// leaves it clean, and another program's mmap(2) drops it. So the Watch takes a reference as soon as the page is read.
+// That costs no copy and no look, unless a WRITE needs it.
 //
 // A spare is always the page from which the next WRITE of its offset was copied. A new page needs a READ, which ends
 // the spare, and the kernel sends that READ only after the old page's WRITEs are answered.

@@ -7,7 +7,8 @@ import (
 	"rfs"
 )
 
-// The kernel drops pages before their WRITE comes, and a call fills them. Only a spare that is surely such a page counts.
+// The kernel drops pages before their WRITE comes, and a call fills them. Only a spare that is surely such a page
+// counts.
 func TestWriteOfDroppedPages(t *testing.T) {
 	keep := func(r *rig) { r.KeepSpares(ino, 0, 3*pageSize, 0, r.cfg.Retrieve) }
 	readAgain := func(r *rig) { r.check(r.BeforeFill(r.t.Context(), ino, int64(pageSize), pageSize)) }

@@ -14,7 +14,8 @@ import (
 	"rfs"
 )
 
-// A rig is one file and its kernel, whose page cache is anonymous memory. vmsplice(2) puts real references into the pipes.
+// A rig is one file and its kernel, whose page cache is anonymous memory. vmsplice(2) puts real references into the
+// pipes.
 type rig struct {
 	*Watch
 	t     *testing.T

@@ -191,7 +191,8 @@ func TestTLS(t *testing.T) {
 	}
 }
 
-// minio-go sends an empty object in signed chunks within chunks of HTTP. The connection serves the next request after that.
+// minio-go sends an empty object in signed chunks within chunks of HTTP. The connection serves the next request after
+// that.
 func TestChunksWithinChunks(t *testing.T) {
 	s, dials := newStory(t), new(atomic.Int32)
 	c, err := minio.NewCore(strings.TrimPrefix(site.gateways[0].url, "http://"), &minio.Options{
@@ -306,7 +307,8 @@ func (s *story) holdUp(file rfs.InodeID) (release func()) {
 	}
 }
 
-// A gateway is killed in a PUT and in a completion. The old objects stay, nothing is left of the new ones, and the completion can be repeated.
+// A gateway is killed in a PUT and in a completion. The old objects stay, nothing is left of the new ones, and the
+// completion can be repeated.
 func TestKilledGateway(t *testing.T) {
 	s := newStory(t)
 	doomed, p := s.own()

@@ -35,8 +35,8 @@ import (
 	"rfs/s3/internal/keys"
 )
 
-// The tests run the AWS SDK against gateways, which are processes of their own, and look at the same files through a mount. They take turns: a process
-// must not fork while it has a file of its own mount open.
+// The tests run the AWS SDK against gateways, which are processes of their own, and look at the same files through a
+// mount. They take turns: a process must not fork while it has a file of its own mount open.
 
 const asProgram = "RFS_S3_TEST_PROGRAM"
 

@@ -49,7 +49,8 @@ type Options struct {
 }
 
 const (
-	// HealthPath needs no signature. It answers 200 while the gateway has a lease of the cluster, else 503. No bucket has that name.
+	// HealthPath needs no signature. It answers 200 while the gateway has a lease of the cluster, else 503. No bucket
+	// has that name.
 	HealthPath = "/.health"
 	// sweepEvery is the time between two searches for expired uploads and keys, unless uploads expire sooner.
 	sweepEvery = 10 * time.Minute

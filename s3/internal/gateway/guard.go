@@ -22,7 +22,8 @@ import (
 const (
 	// maxPut is S3's limit for the body of a PUT.
 	maxPut = 5 << 30
-	// maxDocument bounds all other bodies, which versitygw keeps in memory. The completion of 10 000 parts with checksums fits.
+	// maxDocument bounds all other bodies, which versitygw keeps in memory. The completion of 10 000 parts with
+	// checksums fits.
 	maxDocument = 4 << 20
 )
 

@@ -20,13 +20,15 @@ import (
 	"github.com/versity/versitygw/s3err"
 )
 
-// aws-cli 1, boto3 and s3cmd presign URLs with signature version 2 by default, and versitygw knows only version 4. So the gateway checks these itself:
+// aws-cli 1, boto3 and s3cmd presign URLs with signature version 2 by default, and versitygw knows only version 4. So
+// the gateway checks these itself:
 //
 //	PATH?AWSAccessKeyId=KEY&Expires=SECONDS&Signature=base64(HMAC-SHA1(secret, text))
 //
 //	text   method \n Content-MD5 \n Content-Type \n SECONDS \n each x-amz- header as name:value \n /BUCKET/KEY ? the signed parameters
 //
-// Version 2 leaves all other parameters unsigned, so that whoever has the URL could choose them. The gateway refuses those.
+// Version 2 leaves all other parameters unsigned, so that whoever has the URL could choose them. The gateway refuses
+// those.
 
 // signedQueries are the parameters that a signature of version 2 covers, of the features that the gateway offers.
 var signedQueries = []string{"uploads", "uploadId", "partNumber", "tagging", "delete", "versionId", "location",
@@ -39,7 +41,8 @@ var (
 		Description: "The signature of the URL does not fit the request. Version 2 also signs the headers Content-Type, Content-MD5 and x-amz-*: send those that were signed, and no others."}
 )
 
-// checkPresigned checks a URL of version 2, and hands versitygw a request that is authenticated. It leaves other requests alone.
+// checkPresigned checks a URL of version 2, and hands versitygw a request that is authenticated. It leaves other
+// requests alone.
 func (r *request) checkPresigned(c fiber.Ctx) s3err.S3Error {
 	g, rc := r.g, r.http
 	query := rc.QueryArgs()

@@ -1,4 +1,5 @@
-// Package keys keeps the keys with which users sign their requests. They are records of the cluster, which only a member's cluster key can read.
+// Package keys keeps the keys with which users sign their requests. They are records of the cluster, which only a
+// member's cluster key can read.
 //
 // # Keys of S3
 //

@@ -125,7 +125,8 @@ func (b *Bucket) mkdir(ctx context.Context, in *attr.Attr, name string) (attr.At
 // MayEnter returns rfs.ErrAccess unless the user may look names up in the bucket.
 func (b *Bucket) MayEnter(ctx context.Context) error { return b.may(ctx, &b.top, permit.Search) }
 
-// Remove removes a bucket with its unfinished uploads. It may have directories without files: jobs leave those behind when their files are deleted.
+// Remove removes a bucket with its unfinished uploads. It may have directories without files: jobs leave those behind
+// when their files are deleted.
 func (b *Bucket) Remove(ctx context.Context) error {
 	if b.Job != "" {
 		return errJobBucket

@@ -79,8 +79,8 @@ func (b *Bucket) unlink(ctx context.Context, d Deletion) (*keyPath, error) {
 	return &w, err
 }
 
-// findDeletable returns the attributes of the object that w names, or nil, and checks the condition accept. It reads extended
-// attributes only if it needs them.
+// findDeletable returns the attributes of the object that w names, or nil, and checks the condition accept. It reads
+// extended attributes only if it needs them.
 func (b *Bucket) findDeletable(ctx context.Context, w *keyPath, accept func(*Object) error) (*attr.Attr, error) {
 	if accept == nil && w.rest != "" && w.dirsExist() {
 		a, err := b.s.lookup(ctx, b.u, w.dir(), w.rest)

@@ -1,4 +1,5 @@
-// Package objects keeps the objects of S3 as files, with the permissions of a user. It knows no HTTP, and keeps nothing but caches.
+// Package objects keeps the objects of S3 as files, with the permissions of a user. It knows no HTTP, and keeps
+// nothing but caches.
 //
 //	s3://data/a/b.txt     ROOT/data/a/b.txt
 //	s3://job-4711/out/x   /jobs/4711/out/x
@@ -19,14 +20,14 @@
 //	user.s3.tags            the tags, encoded like the query of a URL
 //	user.s3.implied         on a directory that was made for the keys below it; it goes with the last of them
 //
-// The first three count only while the file has that inode and version, and so does the metadata mtime, md5chksum and s3cmd-attrs.
-// A directory with user.s3.etag is an object itself.
+// The first three count only while the file has that inode and version, and so does the metadata mtime, md5chksum and
+// s3cmd-attrs. A directory with user.s3.etag is an object itself.
 //
 // # Unfinished uploads
 //
-// The parts are files in the directory .rfs-upload-ID, named by their numbers in 5 digits. Its attribute trusted.rfs.no-trash keeps them out of the trash.
-// Everybody may list it. The parts have the permissions of the object, by a default ACL if that replaces a file.
-// A record of the cluster leads to that directory:
+// The parts are files in the directory .rfs-upload-ID, named by their numbers in 5 digits. Its attribute
+// trusted.rfs.no-trash keeps them out of the trash. Everybody may list it. The parts have the permissions of the
+// object, by a default ACL if that replaces a file. A record of the cluster leads to that directory:
 //
 //	upload/BUCKET/KEY 0 ID   BUCKET is the inode, in 16 hexadecimal digits; the value is JSON
 //	  version 1, uid, holder (the inode that has the directory), created, expires, xattrs, algorithm and checksum_type

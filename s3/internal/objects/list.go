@@ -98,7 +98,8 @@ func (b bound) passed(key string) bool {
 	return key <= b.key && !(strings.HasSuffix(key, "/") && strings.HasPrefix(b.key, key))
 }
 
-// A lister makes one page. It goes depth first, and sorts each directory as if the names of its directories ended with a slash: that is the order of the keys.
+// A lister makes one page. It goes depth first, and sorts each directory as if the names of its directories ended with
+// a slash: that is the order of the keys.
 type lister struct {
 	*Bucket
 	Query
@@ -164,7 +165,8 @@ func sortName(e *attr.DirEntry) string {
 	return e.Name
 }
 
-// walkLarge is walk for a directory whose sorted names are kept from page to page. It asks for the attributes of as many as the page has space for.
+// walkLarge is walk for a directory whose sorted names are kept from page to page. It asks for the attributes of as
+// many as the page has space for.
 func (l *lister) walkLarge(ctx context.Context, dir *attr.Attr, base string) error {
 	names, err := l.s.sortedNames(ctx, dir.Inode, l.Listing)
 	if err != nil {

@@ -16,7 +16,8 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// BenchmarkPages lists pages of 1 000 keys in a directory that another client has made. The CPU time is that of the gateway's client and the replica.
+// BenchmarkPages lists pages of 1 000 keys in a directory that another client has made. The CPU time is that of the
+// gateway's client and the replica.
 func BenchmarkPages(b *testing.B) {
 	const most, pages = 1000, 100
 	for _, names := range []int{1000, 1_000_000} {

@@ -13,7 +13,8 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// More bodies than a server has lanes are hashed at once, in pieces of any length. Every third is given up, and leaves nothing in its lane.
+// More bodies than a server has lanes are hashed at once, in pieces of any length. Every third is given up, and leaves
+// nothing in its lane.
 func TestMD5sInLanes(t *testing.T) {
 	var m md5s
 	var all sync.WaitGroup

@@ -107,7 +107,8 @@ func (b *Bucket) write(ctx context.Context, t Target, flags client.OpenFlags, fi
 		b.discard(f)
 		return nil, err
 	}
-	// If the gateway died with the file open, the service would give its bytes a new version, and the object would lose its ETag.
+	// If the gateway died with the file open, the service would give its bytes a new version, and the object would
+	// lose its ETag.
 	return o, cmp.Or(f.Close(ctx), b.s.FS.SyncDir(ctx, f.Inode()))
 }
 
@@ -137,8 +138,8 @@ type destination struct {
 	bare bareTree   // if old is a directory
 }
 
-// findDestination finds where an object goes, and checks that the user may put it there. It looks up the existing file only if
-// look is set or t has a condition; otherwise the metadata service does that.
+// findDestination finds where an object goes, and checks that the user may put it there. It looks up the existing file
+// only if look is set or t has a condition; otherwise the metadata service does that.
 func (b *Bucket) findDestination(ctx context.Context, t Target, look bool) (at destination, err error) {
 	if at.keyPath, err = b.walk(ctx, t.Key); errors.Is(err, rfs.ErrNotDir) {
 		return at, errParentIsFile

@@ -34,7 +34,8 @@ type dirVersion struct {
 }
 
 const (
-	// maxSorted bounds the names that are kept, apart from those of the directory that was listed last. Each takes some 50 bytes.
+	// maxSorted bounds the names that are kept, apart from those of the directory that was listed last. Each takes
+	// some 50 bytes.
 	maxSorted = 4 << 20
 	// sortedTime is how long names are kept after their last use.
 	sortedTime = 5 * time.Minute

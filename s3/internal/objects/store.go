@@ -243,8 +243,8 @@ func (w *keyPath) up() (keyPath, attr.Attr) {
 	return keyPath{dirs: slices.Clip(w.dirs[:len(w.dirs)-1]), key: path, rest: path[strings.LastIndexByte(path, '/')+1:]}, *w.dir()
 }
 
-// retryStale repeats try, up to maxTries times, while it fails with rfs.ErrStale because of another client's concurrent
-// change.
+// retryStale repeats try, up to maxTries times, while it fails with rfs.ErrStale because of another client's
+// concurrent change.
 func (b *Bucket) retryStale(ctx context.Context, try func() error) (err error) {
 	for range maxTries {
 		if err = try(); !errors.Is(err, rfs.ErrStale) {

@@ -27,7 +27,8 @@ const (
 	recordVersion = 1
 )
 
-// An Upload is an unfinished multipart upload. Its record is written first and removed last, so that no part is ever without one.
+// An Upload is an unfinished multipart upload. Its record is written first and removed last, so that no part is ever
+// without one.
 type Upload struct {
 	Key string `json:"-"`
 	ID  string `json:"-"`
@@ -50,7 +51,8 @@ func (b *Bucket) uploadKey(prefix string) string {
 	return fmt.Sprintf("%s%016x/%s", uploadRecords, uint64(b.top.Inode), prefix)
 }
 
-// Begin begins an upload, and returns its id. The parts lie where the object will, so that they count for the same quotas and share its pool.
+// Begin begins an upload, and returns its id. The parts lie where the object will, so that they count for the same
+// quotas and share its pool.
 func (b *Bucket) Begin(ctx context.Context, t Target, algorithm, typ string) (id string, err error) {
 	if err := checkNewKey(t.Key, 1); err != nil {
 		return "", err
@@ -92,9 +94,9 @@ func (b *Bucket) Begin(ctx context.Context, t Target, algorithm, typ string) (id
 	return u.ID, err
 }
 
-// setUploadPermissions makes an upload's new directory world-listable, so that programs walking the tree do not fail on it. The
-// parts must have the permissions of the future object. If that replaces the file old, a default ACL gives them old's
-// permissions, whichever gateway receives them.
+// setUploadPermissions makes an upload's new directory world-listable, so that programs walking the tree do not fail
+// on it. The parts must have the permissions of the future object. If that replaces the file old, a default ACL gives
+// them old's permissions, whichever gateway receives them.
 func (b *Bucket) setUploadPermissions(ctx context.Context, dir, old *attr.Attr) error {
 	set := attr.SetAttr{Mode: new(dir.Mode&unix.S_ISGID | 0o755)}
 	if old != nil && old.IsRegular() {

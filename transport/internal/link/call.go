@@ -105,7 +105,8 @@ func (k *call) dispatch(mode sendMode) {
 	}
 }
 
-// chooseLink binds the call to a link and returns that. It returns nil if the call needs none, finds none, or has failed.
+// chooseLink binds the call to a link and returns that. It returns nil if the call needs none, finds none, or has
+// failed.
 func (k *call) chooseLink() (l *link) {
 	k.mu.Lock()
 	defer k.mu.Unlock()

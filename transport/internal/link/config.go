@@ -28,7 +28,8 @@ type Config struct {
 	TLS *tls.Config
 	// TLSOptional accepts peers without TLS too, while a cluster changes over (SetTLS).
 	TLSOptional bool
-	// OnFailedSetUp, if set, is called when a peer that was dialled has not accepted a link. It may call SetKeys and SetTLS.
+	// OnFailedSetUp, if set, is called when a peer that was dialled has not accepted a link. It may call SetKeys and
+	// SetTLS.
 	OnFailedSetUp func()
 	// Name tells the peer who this process is (Peer.Node); at most 255 bytes.
 	Name string

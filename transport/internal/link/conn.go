@@ -147,7 +147,8 @@ func (c *Conn) pickLink(ch uint16, payload int) *link {
 	return nil
 }
 
-// UseRail restricts all later calls to the two links of a rail, to measure it. It reports false if the connection has no links for that rail.
+// UseRail restricts all later calls to the two links of a rail, to measure it. It reports false if the connection has
+// no links for that rail.
 func (c *Conn) UseRail(rail int) bool {
 	if rail < 0 || 2*rail+2 > c.t.cfg.Streams {
 		return false

@@ -19,7 +19,8 @@ func derive(t *testing.T, label string, change ...func(*Config)) *Transport {
 	return tr
 }
 
-// Derived transports meet only with the same label and a common key, and never meet the transports that they come from.
+// Derived transports meet only with the same label and a common key, and never meet the transports that they come
+// from.
 func TestDerive(t *testing.T) {
 	member, client, scheduler := secret(1, rfs.KeyMember), secret(2, rfs.KeyClient), secret(3, rfs.KeyScheduler)
 	all := withKeys(member, client, scheduler)

@@ -17,7 +17,8 @@ func (f *idleFabric) Added() <-chan struct{}                           { return 
 func (f *idleFabric) Open(_, _ net.Addr, _ int, _ bool) (QPair, error) { return f, nil }
 func (f *idleFabric) Close() error                                     { f.closed(); return nil }
 
-// The streams of a Conn try for a queue pair at the same time, and share the reason why there is none. One that begins clears it.
+// The streams of a Conn try for a queue pair at the same time, and share the reason why there is none. One that begins
+// clears it.
 func TestAnUpgradeFailsWhileAnotherBegins(t *testing.T) {
 	l, addr := listen(t, "tcp")
 	serve(t, newTransport(t), l, roleHandler)

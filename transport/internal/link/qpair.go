@@ -12,7 +12,8 @@ import (
 // errNoQPair is wrapped by each reason why a link has no queue pair.
 var errNoQPair = errors.New("no RDMA")
 
-// errAgain is wrapped by errors after which another set-up may work: with another queue pair, shorter packets or new keys.
+// errAgain is wrapped by errors after which another set-up may work: with another queue pair, shorter packets or new
+// keys.
 var errAgain = errors.New("will try again at once")
 
 // fullPacket is the longest payload of a packet of RDMA.

@@ -46,7 +46,8 @@ func (s sysfs) addressing(cfg *Config) ([]string, error) {
 	return nil, nil
 }
 
-// keepsRoCE returns an error if the card takes the packets of RoCE for itself, as a ConnectX does while it has GIDs of RoCE.
+// keepsRoCE returns an error if the card takes the packets of RoCE for itself, as a ConnectX does while it has GIDs of
+// RoCE.
 func (s sysfs) keepsRoCE(p *Port) error {
 	if s.driver(p) != "mlx5_core" {
 		return nil

@@ -93,7 +93,8 @@ func Open(cfg Config) (_ *Carriers, err error) {
 	if environment.err != nil {
 		return nil, environment.err
 	}
-	// The thread of a port holds one of Go's processors while it polls. Goroutines need another one, also where the process has a single CPU.
+	// The thread of a port holds one of Go's processors while it polls. Goroutines need another one, also where the
+	// process has a single CPU.
 	if n := len(cfg.Ports) + 1; runtime.GOMAXPROCS(0) < n {
 		runtime.GOMAXPROCS(n)
 	}

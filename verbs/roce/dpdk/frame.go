@@ -178,7 +178,8 @@ func (p *packet) datagram(h *host) (d roce.Datagram, ok bool) {
 	return roce.Datagram{From: netip.AddrPortFrom(p.from, binary.BigEndian.Uint16(b)), Bytes: b[udpSize:n], Congested: p.marked}, true
 }
 
-// last is the packet of RoCE that was received last. Most packets have the same headers as the one before, and need not be parsed.
+// last is the packet of RoCE that was received last. Most packets have the same headers as the one before, and need
+// not be parsed.
 type last struct {
 	from      netip.AddrPort
 	congested bool
@@ -188,7 +189,8 @@ type last struct {
 	backing   [maxHeaders]byte
 }
 
-// datagram returns the packet of RoCE in a frame that has the headers of the last one. The checksum of UDP, at their end, may differ.
+// datagram returns the packet of RoCE in a frame that has the headers of the last one. The checksum of UDP, at their
+// end, may differ.
 func (l *last) datagram(b []byte) (d roce.Datagram, ok bool) {
 	n := len(l.headers)
 	if n == 0 || len(b) != l.frame || !bytes.Equal(b[:n-2], l.headers[:n-2]) {

@@ -35,8 +35,8 @@ func (b both) Open(name string) (roce.Carrier, error) {
 	return b.port.Open(name)
 }
 
-// TestKernel connects a port to the kernel's network. The kernel finds it and gets answers to its pings, and queue pairs
-// between the port and an ordinary socket move data.
+// TestKernel connects a port to the kernel's network. The kernel finds it and gets answers to its pings, and queue
+// pairs between the port and an ordinary socket move data.
 func TestKernel(t *testing.T) {
 	if !dpdk.Built || os.Getuid() != 0 {
 		t.Skip("takes DPDK, and root for a network of its own")

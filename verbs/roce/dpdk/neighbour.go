@@ -81,7 +81,8 @@ func (h *host) arp(b []byte, op uint16, to mac, a netip.Addr) []byte {
 	return append(append(b, to[:]...), dst[:]...)
 }
 
-// icmp6 returns a packet with a message of ICMPv6, whose checksum it sets. 255 hops show that no router has passed it on.
+// icmp6 returns a packet with a message of ICMPv6, whose checksum it sets. 255 hops show that no router has passed it
+// on.
 func (h *host) icmp6(b []byte, at mac, to netip.Addr, m []byte) []byte {
 	m[2], m[3] = 0, 0
 	binary.BigEndian.PutUint16(m[2:], ^sum(m, pseudo(h.addr, to, protocolICMPv6, len(m))))

@@ -110,15 +110,15 @@ func (p *port) setUp(cfg *Config) error {
 		p.mtu = min(p.mtu, info.MaxPacket-ethernetSize-4) // the frame's own checksum has 4
 		mtu = p.mtu
 	}
-	room := max(p.mtu+64, 2048)                                 // some drivers want as much
-	each := int(cfg.Memory) / len(cfg.Ports) / (room + 512) / 3 // a third to send, two to receive
+	mbufSize := max(p.mtu+64, 2048)                                 // some drivers want as much
+	each := int(cfg.Memory) / len(cfg.Ports) / (mbufSize + 512) / 3 // a third to send, two to receive
 	if each < 8*burstSize {
 		return fmt.Errorf("%d bytes are too few for %d ports: raise dpdk.memory", cfg.Memory, len(cfg.Ports))
 	}
-	if p.rx, err = dpdk.NewPool("rx"+p.name, 2*each, 256, room, info.Socket); err != nil {
+	if p.rx, err = dpdk.NewPool("rx"+p.name, 2*each, 256, mbufSize, info.Socket); err != nil {
 		return fmt.Errorf("memory for packets: %w", err)
 	}
-	if p.tx, err = dpdk.NewPool("tx"+p.name, each, 256, room, info.Socket); err != nil {
+	if p.tx, err = dpdk.NewPool("tx"+p.name, each, 256, mbufSize, info.Socket); err != nil {
 		return fmt.Errorf("memory for packets: %w", err)
 	}
 	queue := 64

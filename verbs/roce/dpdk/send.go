@@ -51,7 +51,8 @@ func (p *port) Send(to netip.Addr, class uint8, packets []roce.Packet) {
 	}
 }
 
-// route is where the packets of one queue pair go. Each has a source port of its own, by which switches spread the packets over their links.
+// route is where the packets of one queue pair go. Each has a source port of its own, by which switches spread the
+// packets over their links.
 type route struct {
 	to    netip.Addr
 	class uint8
@@ -103,7 +104,8 @@ func (p *port) fill(m *dpdk.Mbuf, x *roce.Packet, more []*dpdk.Mbuf) {
 	m.Append(payload, end)
 }
 
-// checksum sets the checksum of a UDP packet over IPv6, on which the kernel's sockets insist. The packet is in up to three pieces.
+// checksum sets the checksum of a UDP packet over IPv6, on which the kernel's sockets insist. The packet is in up to
+// three pieces.
 func (p *port) checksum(udp, payload, tail []byte) {
 	h := &p.headers
 	if h.to.Is4() {
@@ -117,8 +119,8 @@ func (p *port) checksum(udp, payload, tail []byte) {
 	binary.BigEndian.PutUint16(udp[6:], c)
 }
 
-// locate returns the hardware address to which packets for a peer go: its own, or that of the gateway. If it is not known, it is asked
-// for, and the packets are lost: they are sent again soon. p.sending is held.
+// locate returns the hardware address to which packets for a peer go: its own, or that of the gateway. If it is not
+// known, it is asked for, and the packets are lost: they are sent again soon. p.sending is held.
 func (p *port) locate(to netip.Addr) (at mac, ok bool) {
 	if !p.running {
 		return at, false

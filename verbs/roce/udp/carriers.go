@@ -146,7 +146,8 @@ func (s *socket) setOptions(fd int) error {
 	s.window = min(got/4, maxWindow)
 	if s.addr.Is4() {
 		_ = unix.SetsockoptInt(fd, unix.IPPROTO_IP, unix.IP_RECVTOS, 1)
-		// The ICRC covers the identification, which is 0 if a packet must not be fragmented and its socket is not connected.
+		// The ICRC covers the identification, which is 0 if a packet must not be fragmented and its socket is not
+		// connected.
 		return errors.Join(err, unix.SetsockoptInt(fd, unix.IPPROTO_IP, unix.IP_MTU_DISCOVER, unix.IP_PMTUDISC_DO))
 	}
 	_ = unix.SetsockoptInt(fd, unix.IPPROTO_IPV6, unix.IPV6_RECVTCLASS, 1)

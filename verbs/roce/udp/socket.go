@@ -53,7 +53,8 @@ const (
 // control is the ancillary data of a message that was received.
 type control [controlSize / 8]uint64
 
-// option is one element of the ancillary data of a message to be sent: its traffic class, or the length of its packets.
+// option is one element of the ancillary data of a message to be sent: its traffic class, or the length of its
+// packets.
 type option struct {
 	unix.Cmsghdr
 	value [8]byte
