@@ -10,7 +10,8 @@
 //	  LOCK                   locked (flock) by the process that has the store open
 //	  boot                   boot id of the machine at the last open
 //	  clean                  exists only after a clean close, until the next open: the boot id, and in the next line
-//	                         the synced seq, which shows whether the index has lost its end (the first release wrote no second line)
+//	                         the synced seq, which shows whether the index has lost its end
+//	                         (release 0.1 wrote no second line)
 //	  scrub                  how far the scrub is, and what it found: JSON (ScrubState); it may be missing
 //	  selftest.data          exists for a moment after a failed read (media.go)
 //	  segments/00000000.data extents; 1 GiB (less on a small target), preallocated
@@ -64,7 +65,8 @@
 //	80  payload length            4
 //	84  number of segments        2 + 2 zero
 //	88  segments, each: off 4 | len 4 | shard 1 | zero-flag 1 | mask-flag 1 | 1 zero
-//	..  CRC32C of each block of a full version, or of the segments without zero-flag, 4 each (package internal/base/crc)
+//	..  CRC32C of each block of a full version, or of the segments without zero-flag, 4 each
+//	    (package internal/base/crc)
 //
 // # Index
 //

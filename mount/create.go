@@ -50,7 +50,8 @@ func (fs *fileSystem) Tmpfile(cancel <-chan struct{}, in *fuse.CreateIn, out *fu
 // createNew makes and opens a file, or fails with rfs.ErrExist.
 func (fs *fileSystem) createNew(c *call, in *fuse.CreateIn, name string) (*resume.File, attr.Attr, error) {
 	spec := attr.CreateSpec{Mode: in.Mode & 0o7777, Umask: in.Umask, UID: in.Uid, GID: in.Gid, Excl: true}
-	return fs.c.Create(c, node(in.NodeId), name, spec, fs.openFlags(in.Flags&^unix.O_TRUNC)) // there is nothing to truncate
+	// A new file has nothing to truncate.
+	return fs.c.Create(c, node(in.NodeId), name, spec, fs.openFlags(in.Flags&^unix.O_TRUNC))
 }
 
 // createOrOpen handles an open that has twice lost the race against clients that keep creating and removing the file.

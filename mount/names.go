@@ -92,7 +92,8 @@ func (fs *fileSystem) remove(op string, cancel <-chan struct{}, h *fuse.InHeader
 		fs.nodes.removed(cmp.Or(found, a.Inode))
 	}
 	fs.recent.noteChange(uint64(a.Inode))
-	if err == nil && a.Nlink == 0 { // a process may work in it, or have it open with O_PATH, and ask for its attributes
+	// A process may still have it as its working directory, or open with O_PATH, and ask for its attributes.
+	if err == nil && a.Nlink == 0 {
 		fs.removed.Store(uint64(a.Inode), a)
 	}
 	return c.status(err)

@@ -25,8 +25,8 @@ import (
 // A WRITE waits for that open while the kernel has pages, and perhaps the file and its directory, locked. So the open
 // must need none of these locks, and no server:
 //
-//   - It finds the file by its number, in a directory that only the opening threads can look up. That also reaches a file
-//     that has no name any more.
+//   - It finds the file by its number, in a directory that only the opening threads can look up. That also reaches
+//     a file that has no name any more.
 //   - ownRequests answers the requests of these threads from memory.
 //   - The kernel ignores the attributes in these answers, since the mount invalidates them while the request is under
 //     way. A new size would make it drop pages.
@@ -74,7 +74,8 @@ func (o *ownFiles) enterDir() {
 		return
 	}
 	defer o.enter(&ownFile{})()
-	if fd, err := unix.Open(o.point+"/"+o.dir, unix.O_PATH|unix.O_CLOEXEC, 0); err == nil { // else the first open looks it up
+	// If this fails, the first open looks the directory up.
+	if fd, err := unix.Open(o.point+"/"+o.dir, unix.O_PATH|unix.O_CLOEXEC, 0); err == nil {
 		_ = unix.Close(fd)
 	}
 }

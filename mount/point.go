@@ -86,7 +86,8 @@ func unmount(dir string) error {
 	err := unix.Unmount(dir, unix.UMOUNT_NOFOLLOW)
 	if errors.Is(err, unix.EPERM) {
 		if err = fusermount("-u", "-q", dir); err != nil {
-			return fmt.Errorf("%w (%w)", unix.EBUSY, err) // fusermount3 does not name the reason, and there is no other
+			// fusermount3 gives no reason, and a busy mount is the only one.
+			return fmt.Errorf("%w (%w)", unix.EBUSY, err)
 		}
 	}
 	return err

@@ -23,7 +23,8 @@ import (
 //	the kernel may have dirty pages    the program is told to use the system call
 //	the page cache would be faster     the same, for a program that is in a hurry
 //	a write would clear set-ID bits    the same: only the kernel knows the writer's capabilities
-//	a write has ended                  the kernel gets the size, and drops its attributes and these pages, before the program hears of the end
+//	a write has ended                  the kernel gets the size, and drops its attributes and these pages,
+//	                                   before the program hears of the end
 type rings struct {
 	fs  *fileSystem
 	hub *hub.Hub // nil: the mount has no rings

@@ -16,7 +16,8 @@ import (
 // short reply to a READ of pages. But the kernel ignores the new size if pages were dropped, or another READ was
 // short, since it sent the request, and the program then reads zeros. So the mount takes three steps:
 //
-//  1. It refuses the READ. That is a read-ahead, whose error no program sees. Drops of the file's pages wait from now on.
+//  1. It refuses the READ. That is a read-ahead, whose error no program sees. Drops of the file's pages are delayed
+//     from now on.
 //  2. The kernel asks again for each page that the program needs, one after the other. The mount answers.
 //  3. After shrinkTime without such a READ the refused pages are dropped, so that the next READ is a read-ahead again.
 type shrinks struct {
@@ -139,7 +140,7 @@ func (fs *fileSystem) readPages(ctx context.Context, f *file, writable bool, buf
 	case retry == nil:
 		ps.shrinks.refuse(span, ps.dropAll)
 		err = unix.EINTR
-	case ps.isDropping(span.ino) && !f.interrupted.Swap(true): // a recall cannot wait, so the program has to repeat its call
+	case ps.isDropping(span.ino) && !f.interrupted.Swap(true): // a recall cannot wait, so the program must retry
 		err = unix.EINTR
 	case n > 0:
 		f.noteTold(f.LastShrink(), off+int64(n))

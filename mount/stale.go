@@ -203,7 +203,8 @@ func (fs *fileSystem) lastAttr(h *fuse.InHeader, out *fuse.Attr) bool {
 		fillAttr(out, &last.(*foundInode).attr)
 		return true
 	}
-	if fs.opts.EntryTimeout > 0 && !fs.retries.has(h.Pid) { // the kernel may have kept a name that has another inode by now
+	// The kernel may have cached a name that refers to another inode by now.
+	if fs.opts.EntryTimeout > 0 && !fs.retries.has(h.Pid) {
 		return false
 	}
 	last, ok := fs.nodes.lastAttr(h.NodeId)

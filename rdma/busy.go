@@ -76,7 +76,7 @@ func (p *busyPoller) run() {
 
 // poll polls each queue once. It appends those queue pairs to busy that had completions or have failed.
 func (p *busyPoller) poll(all, busy []*qpair) []*qpair {
-	// Lock the thread while it is pinned, or threads that the Go runtime starts from it would inherit its CPU
+	// Lock the thread while polling, or threads that the Go runtime starts from it would inherit its CPU
 	// affinity.
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()

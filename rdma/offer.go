@@ -18,7 +18,7 @@ import (
 //	12 LID 2
 //	14 receives 2    how many it has posted, of transport.MaxMessage each
 //	16 GID 16
-//	32 delay 1      code of the longest time in which its device acknowledges. The first release ends before it
+//	32 delay 1      code of the longest time in which its device acknowledges; release 0.1 ends before this field
 //	33 ECE 12       its enhancements, or those accepted: vendor, options, mask
 type offer struct {
 	global   bool

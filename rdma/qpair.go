@@ -132,7 +132,8 @@ func (q *qpair) create() error {
 	if q.segment = min(maxSegment, int(port.MaxMsg)); q.segment < minSegment {
 		return fmt.Errorf("rdma: %s port %d carries messages of %d bytes: want %d or more", q.d.c.Name(), q.path.Port, port.MaxMsg, minSegment)
 	}
-	if err := q.d.register(); err != nil { // if the device cannot register all memory, the link does without a queue pair
+	// If the device cannot register all memory, the link does without a queue pair.
+	if err := q.d.register(); err != nil {
 		return err
 	}
 	for _, b := range []struct {

@@ -21,7 +21,8 @@ import (
 //
 //	reopen      each handle. Other clients give their caches up, as for any open
 //	relock      each lock, without waiting
-//	Untouched   the service says what others have not done since the session expired. From here on they cannot do it unnoticed
+//	Untouched   ask the service whether others may have written or locked the file since the session expired.
+//	            From here on they cannot do so unnoticed
 //	rewrite     the unwritten bytes, if nobody else could write the file
 
 // An openFile is a file with handles or locks. FS.mu guards the lists.

@@ -15,7 +15,8 @@ import (
 //
 // Every request begins with the common part:
 //
-//	 0  nonce 8             with which the client opened its session; zero from servers, and from clients before version 3
+//	 0  nonce 8             with which the client opened its session;
+//	                       zero from servers, and from clients before version 3
 //	 8  reserved 24
 //	32  target 16           that serves the request: a node has several
 //	48  inode 8
@@ -35,48 +36,65 @@ import (
 //	COMMIT    80 n 2 | reserved 6 | 88 entry 32 x n             (ABORT: the same; a server sets the slot's epoch)
 //	RETAG     80 old tag 16 | new tag 16 | 112
 //	READ      80 tag 16 | off 4 | n 4 | want 1 | ranges 1 | reserved 6 | 112 range 32 x ranges
-//	          1 to 64 ranges come with flag 16, since version 3; of the other fields only nonce, target and session count then
+//	          1 to 64 ranges come with flag 16, since version 3;
+//	          of the other fields only nonce, target and session count then
 //	RESOLVE   80 tag 16 | 96                                    (ORDER: the same)
 //	QUERY     80 floor 16 | 96
 //	TRIM      80 tag 16 | 96                                    stripe: the first one to drop
 //	LIST      80 max 4 | reserved 4 | 88                        inode, stripe: the first ones to list
-//	EXTENT    80 k 1 | m 1 | reserved 2 | unit 4 | cell 4 | reserved 4 | 96      flag 1: the shards of the stripe that no member has
-//	PURGE     80 k 1 | m 1 | reserved 2 | unit 4 | cell 4 | bytes of the list 4 | 96 list of inodes (Inodes)   (EXTENTS: the same)
-//	          flag 1 of a PURGE: answer when it is durable; of an EXTENTS: no ends, but settle the versions in doubt, since version 4
+//	EXTENT    80 k 1 | m 1 | reserved 2 | unit 4 | cell 4 | reserved 4 | 96
+//	          flag 1: the shards of the stripe that no member has
+//	PURGE     80 k 1 | m 1 | reserved 2 | unit 4 | cell 4 | bytes of the list 4 | 96 list of inodes (Inodes)
+//	          (EXTENTS: the same)
+//	          flag 1 of a PURGE: answer when it is durable;
+//	          of an EXTENTS: no ends, but settle the versions in doubt, since version 4
 //	RELAY     80 targets 4 | bytes of the list 4 | 88 target 16 x targets | list of inodes
 //	REPACK    80 inode of the new pack 8 | parts 4 | reserved 4 | 96 (off 4 | len 4) x parts      inode: the pack
-//	FREE      80 from 8 | to 8                                                                     offsets in the object
+//	FREE      80 from 8 | to 8
+//	          offsets in the object
 //	GATHER    80 tag 16 | nseg 4 | reserved 4 | 104 segment 12 x nseg
 //	SYNC, DELETE, TARGET-STAT, SCRUB   the common part alone (SYNC with flag 2: as COMMIT)
-//	PROBE     the common part alone                             flag 1: of the disk; else the payload is dropped, and zeros are pushed
+//	PROBE     the common part alone
+//	          flag 1: of the disk; else the payload is dropped, and zeros are pushed
 //	DROPPED   as COMMIT: an entry's inode, and its tag, are those of a READ with FlagPages
 //	AWAIT     80 page number 8 | 88
 //
-//	segment   shard 1 | flags 1 (1: zeros, without payload; 2: the mask of the segment before, since version 3) | reserved 2 | off 4 | len 4
+//	segment   shard 1 | flags 1 (1: zeros, without payload; 2: the mask of the segment before, since version 3) |
+//	          reserved 2 | off 4 | len 4
 //	entry     inode 8 | stripe 4 | shard 1 | kind 1 | reserved 2 | tag 16
-//	range     inode 8 | stripe 4 | shard 1 | reserved 1 | pool 2 | slot 4 | slot epoch 4 | off 4 | n 4      whole blocks, 1 MiB in all
+//	range     inode 8 | stripe 4 | shard 1 | reserved 1 | pool 2 | slot 4 | slot epoch 4 | off 4 | n 4
+//	          whole blocks, 1 MiB in all
 //
 // Replies with StatusOK carry
 //
 //	READ        tag 16 | base tag 16 | unresolved tag 16 | base W 32 | length 4 | nseg 2 | ncrc 2 | 88 segments | CRCs
-//	            with flag 16: (status 2 | length 2 | bytes read 4 | the reply to a READ of that range) x ranges   payload: n bytes for each
-//	COMMIT      n 2 | reserved 2 | 4 index 2 x n                the entries whose version is not stored (ABORT: the same)
+//	            with flag 16: (status 2 | length 2 | bytes read 4 | the reply to a READ of that range) x ranges
+//	            payload: n bytes for each
+//	COMMIT      n 2 | reserved 2 | 4 index 2 x n
+//	            the entries whose version is not stored (ABORT: the same)
 //	RESOLVE     newest complete tag 16 | forward 2 | back 2 | reserved 4 | 24
 //	ORDER       highest tag 16 | turn ms 4 | reserved 4 | 24
-//	QUERY       floor 16 | highest tag 16 | slot epoch 4 | count 4 | bytes 4 | reserved 4 | trimmed tag 16 | 64   payload: versions
+//	QUERY       floor 16 | highest tag 16 | slot epoch 4 | count 4 | bytes 4 | reserved 4 | trimmed tag 16 | 64
+//	            payload: versions
 //	LIST        next inode 8 | next stripe 4 | more 1 | reserved 3 | count 4 | bytes 4 | 24       payload: entries
 //	EXTENT      extent 8
-//	PURGE       next inode 8 (0: all is done) | inodes found 4 | count 4 | 16 (inode 8 | extent 8) x count   (EXTENTS: the same)
+//	PURGE       next inode 8 (0: all is done) | inodes found 4 | count 4 | 16 (inode 8 | extent 8) x count
+//	            (EXTENTS: the same)
 //	RELAY       inodes found 4 x targets                       (2^32-1: the target has not finished)
 //	TARGET-STAT capacity 8 | used 8 | shards 8 | state 1 | reserved 3 | map epoch 4 | 32   (SYNC: the same)
-//	SCRUB       pass 48 (under way) | pass 48 (the last one) | every ns 8 | stored 8 | flags 1 (1: asked for, 2: late) | reserved 3 | count 4 | 120 finding x count
+//	SCRUB       pass 48 (under way) | pass 48 (the last one) | every ns 8 | stored 8 |
+//	            flags 1 (1: asked for, 2: late) | reserved 3 | count 4 | 120 finding x count
 //	PROBE       bytes 8 | ns to write and flush them 8 | ns to read them 8 | 24      of the disk; else nothing
-//	PREPARE     page number 8, or nothing: the newest page, of another client's kernel, that it made old   (RETAG: the same)
-//	GATHER      tag 16 | flags 1 (1: it made pages old) | reserved 7 | 24        the last one of a part; the others: nothing
-//	TRIM        as PREPARE, or page number 8 | count 4 | reserved 4 | 16 stripe 4 x count     stripes with a fold above the tag
+//	PREPARE     page number 8, or nothing: the newest page, of another client's kernel, that it made stale
+//	            (RETAG: the same)
+//	GATHER      tag 16 | flags 1 (1: it made pages stale) | reserved 7 | 24
+//	            the last one of a part; the others: nothing
+//	TRIM        as PREPARE, or page number 8 | count 4 | reserved 4 | 16 stripe 4 x count
+//	            stripes with a fold above the tag
 //	DROPPED     as COMMIT's: the entries of files whose writers wait for pages
 //
-//	version   tag 16 | W 32 | length 4 | kind 1 | state 1 | flags 1 (1: fold) | reserved 1 | nseg 2 | reserved 6 | 64 segments
+//	version   tag 16 | W 32 | length 4 | kind 1 | state 1 | flags 1 (1: fold) | reserved 1 | nseg 2 | reserved 6 |
+//	          64 segments
 //	pass      begun 8 | ended 8 | blocks 8 | space 8 | bad 8 | repaired 8      times in ns since 1970; 0: none
 //	finding   inode 8 | stripe 4 | shard 1 | flags 1 (1: repaired) | reserved 2 | found at 8
 //	listed    inode 8 | stripe 4 | shard 1 | reserved 1 | count 2 | 16 versions

@@ -10,7 +10,8 @@ import (
 // of it, the slot's leader collects them into one Full version. Each client sends these requests:
 //
 //	without payload                      the client says which part it has; the answer comes when others have the rest
-//	with payload, some times             the next bytes of the part, in the order of its segments; the answer comes when the leader has them
+//	with payload, once or more           the next bytes of the part, in the order of its segments;
+//	                                     the answer comes when the leader has them
 //	once more, without payload           the answer comes when all members have the stripe
 //
 // Any other status than OK means that the client has to write its bytes itself, with a tag above this one.

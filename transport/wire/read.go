@@ -9,7 +9,7 @@ import (
 // Flags of READ. Without a flag, READ returns the newest complete content.
 const (
 	FlagExact    = 1 << iota // the Full version with this tag, in any state, without overlays
-	FlagOverlays             // the complete overlays above the base, merged, as far as they touch the range of shard Want
+	FlagOverlays             // the merged complete overlays above the base, within the range of shard Want
 	FlagVersion              // the Partial version with this tag, in any state: its segments of shard Want
 	FlagPages                // for the client's page cache; Tag identifies the READ in the later DROPPED
 )

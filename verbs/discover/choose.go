@@ -92,8 +92,8 @@ func (e *NoPathError) Unwrap() error { return verbs.ErrNoDevice }
 //  1. the RoCE v2 GID of the route's interface with the route's source address;
 //  2. a RoCE v2 GID with the source address, whose interface is not visible (a container);
 //  3. a RoCE v2 GID of the route's interface with a global IPv6 address;
-//  4. the InfiniBand port of the route's interface: by LID, or by GID if the port requires a GRH. A route without an interface
-//     belongs to a device that was named, whose port needs none either.
+//  4. the InfiniBand port of the route's interface: by LID, or by GID if the port requires a GRH. A route
+//     without an interface belongs to a device that was named, whose port needs none either.
 //
 // RoCE v1 does not cross a router, and a link-local address names no interface to the peer.
 func Choose(r Route, ports []Port) (Path, error) {

@@ -76,7 +76,8 @@ func (q *qpair) serve(h *header) bool {
 		q.reject(nakAccess, verbs.EventQPAccess)
 		return false
 	}
-	if a.n == len(a.queue) && !q.sendAnswers(ahead(a.queue[0].end, a.queue[0].next)) { // the peer asks for more than was agreed
+	// If the peer has more READs outstanding than was agreed, finish the oldest at once.
+	if a.n == len(a.queue) && !q.sendAnswers(ahead(a.queue[0].end, a.queue[0].next)) {
 		return false
 	}
 	if a.n == 0 && a.size == a.most {

@@ -158,7 +158,8 @@ func testLocalKey(t *testing.T, e Env) {
 
 // testReceiverNotReady checks that a send that arrives before its receive is repeated.
 func testReceiverNotReady(t *testing.T, e Env) {
-	a, b := pair(t, e, options{timers: verbs.Timers{Timeout: 19, RetryCount: 7, MinRNRTimer: 31, RNRRetry: 6}}) // 6 x 0.49 s
+	// The sender waits for the receiver 6 times, for 0.49 s each.
+	a, b := pair(t, e, options{timers: verbs.Timers{Timeout: 19, RetryCount: 7, MinRNRTimer: 31, RNRRetry: 6}})
 	pattern(a.mem[:5000], 4)
 	a.post(verbs.SendWR{ID: 1, Opcode: verbs.OpSend, Flags: verbs.Signaled}, a.mr.SGE(0, 5000))
 	b.receive(2, 0, 5000)

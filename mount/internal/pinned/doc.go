@@ -34,5 +34,5 @@
 //     has returned. If a program touches the page during that call, the rescue has the kernel drop the second copy,
 //     and corrects its WRITE.
 //   - A page is watched for 10 s, not counting the time in which a READ of this mount is stuck (clock.go). The watch
-//     ends earlier when the file's last handle for mappings is released, or after 0.1 s if newer pages need its memory.
+//     ends earlier when the file's last O_RDWR handle is released, or after 0.1 s if newer pages need its memory.
 package pinned

@@ -1,8 +1,10 @@
 // Package gateway serves S3 over HTTP. The library versitygw checks signatures, decodes chunks and writes the XML.
 // This package is its back end, and enforces the limits on size, time and concurrency.
 //
-//	listener -> guard (URLs of signature version 2, what is not offered, sizes) -> versitygw (signature) -> backend -> package objects
-//	                                                                                   \-> accounts -> package keys
+//	listener -> guard -> versitygw (signature) -> backend -> package objects
+//	                         \-> accounts -> package keys
+//
+// The guard checks URLs with signature version 2, and refuses unsupported features and oversized bodies.
 //
 // Every user is presented to versitygw as an admin, so that package objects alone checks permissions. Strings from
 // versitygw point into the connection's buffer, and must be cloned if they outlive the request.
@@ -130,8 +132,9 @@ func (g *Gateway) newServer() (*fasthttp.Server, error) {
 	app.Handler() // builds the routes
 	s := app.Server()
 	s.Name, s.ReadTimeout, s.WriteTimeout, s.IdleTimeout = "rfs-s3", g.Stall, g.Stall, idleTime
-	s.DisablePreParseMultipartForm = true // else the file of a form goes to the local disk before any signature is checked
-	s.WriteBufferSize = 16 << 10          // a small object leaves with its headers
+	// Otherwise a form's file would be written to the local disk before any signature is checked.
+	s.DisablePreParseMultipartForm = true
+	s.WriteBufferSize = 16 << 10 // a small object leaves with its headers
 	s.CloseOnShutdown = true
 	s.ConnState = func(c net.Conn, state fasthttp.ConnState) {
 		// Renew the deadline, or fasthttp would send "100 Continue" under the expired one of the last response.

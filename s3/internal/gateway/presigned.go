@@ -25,7 +25,8 @@ import (
 //
 //	PATH?AWSAccessKeyId=KEY&Expires=SECONDS&Signature=base64(HMAC-SHA1(secret, text))
 //
-//	text   method \n Content-MD5 \n Content-Type \n SECONDS \n each x-amz- header as name:value \n /BUCKET/KEY ? the signed parameters
+//	text   method \n Content-MD5 \n Content-Type \n SECONDS \n each x-amz- header as name:value \n
+//	       /BUCKET/KEY ? the signed parameters
 //
 // Version 2 leaves all other parameters unsigned, so that whoever has the URL could choose them. The gateway refuses
 // those.

@@ -27,7 +27,8 @@ import (
 func (r *request) body(from io.Reader, size int64, sum objects.Checksum) (objects.Body, error) {
 	buffer, err := r.memory()
 	b := objects.Body{Reader: from, Size: size, Checksum: sum, Buffer: buffer, Blame: blame}
-	b.Await = func() { _ = r.http.Conn().SetReadDeadline(time.Now().Add(r.g.Stall)) }         // on error, the read fails too
+	// An error can be ignored here, because the read then fails, too.
+	b.Await = func() { _ = r.http.Conn().SetReadDeadline(time.Now().Add(r.g.Stall)) }
 	if header := r.http.Request.Header.Peek("Content-Md5"); r.http.IsPut() && header != nil { // versitygw checks it
 		md5, _ := base64.StdEncoding.DecodeString(string(header))
 		b.MD5 = hex.EncodeToString(md5)
@@ -52,7 +53,7 @@ func (*backend) PutObject(ctx context.Context, in s3response.PutObjectInput) (ou
 			}
 			if no := refusedHeader(name, value); no != nil {
 				return no
-			} else if name == "key" && strings.Contains(value, "${filename}") { // versitygw drops the name of the file, so all files would get one key
+			} else if name == "key" && strings.Contains(value, "${filename}") { // versitygw drops the file's name
 				return notImplemented("${filename} in the key of a form")
 			}
 		}

@@ -4,7 +4,8 @@
 // # Keys of S3
 //
 //	key/ACCESS   the value is JSON
-//	  version 1, secret_key, uid, gid, groups, umask, created; if they apply: expires, comment, job and space (the inode of its directory)
+//	  version 1, secret_key, uid, gid, groups, umask, created;
+//	  if they apply: expires, comment, job and space (the inode of its directory)
 package keys
 
 import (

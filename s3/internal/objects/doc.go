@@ -11,11 +11,14 @@
 //
 // # Extended attributes of objects
 //
-//	user.s3.etag            the ETag without quotes, or "-" if no MD5 is known | " " algorithm ":" checksum in base64, if there is one |
-//	                        " upload:" id, after a multipart upload | " @" inode "." version of the bytes, both hexadecimal
+//	user.s3.etag            the ETag without quotes, or "-" if no MD5 is known |
+//	                        " " algorithm ":" checksum in base64, if there is one |
+//	                        " upload:" id, after a multipart upload |
+//	                        " @" inode "." version of the bytes, both hexadecimal
 //	user.s3.parts           the sizes of the parts, like "8388608x3,100"
 //	user.s3.part-checksums  the checksums of the parts, one after the other as raw bytes, if they fit 8 KiB
-//	user.s3.content-type    that header; the same for cache-control, content-disposition, content-encoding, content-language and expires
+//	user.s3.content-type    that header; the same for cache-control, content-disposition, content-encoding,
+//	                        content-language and expires
 //	user.s3.meta.NAME       the header x-amz-meta-NAME
 //	user.s3.tags            the tags, encoded like the query of a URL
 //	user.s3.implied         on a directory that was made for the keys below it; it goes with the last of them

@@ -318,7 +318,8 @@ func (p *port) handle(in []*dpdk.Mbuf, burst []roce.Datagram, now time.Time) {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for p.user != nil && p.user.receive == nil && p.user.err == nil { // a user that has just opened the port wants its first packets, too
+	// Wait for a user that has just opened the port, so that it gets its first packets.
+	for p.user != nil && p.user.receive == nil && p.user.err == nil {
 		p.receives.Wait()
 	}
 	if p.user != nil && p.user.receive != nil {
