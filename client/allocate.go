@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"fmt"
+	"time"
 )
 
 // allocate makes the file reach to off+n, and counts the n bytes as written. No space is set aside for them, but programs check the
@@ -12,16 +13,16 @@ func (f *File) allocate(ctx context.Context, off, n int64) error {
 	if err := f.beginChange(ctx, change{off: size}); err != nil {
 		return err
 	}
-	defer ino.endUse()
+	defer ino.lease.endUse()
 	ino.mu.Lock()
-	ino.size.written += n // first, so that they are reported with the size
-	within := size <= ino.size.now && ino.Alone()
+	ino.size.CountWritten(n) // first, so that they are reported with the size
+	within := size <= ino.size.Now() && ino.grants.Alone()
 	ino.mu.Unlock()
 	if within {
 		return nil
 	}
-	_, err := ino.betweenTruncations(ctx, func(int64) (int, int64, error) {
-		done, err := ino.mayGrow(ctx, size)
+	_, err := ino.gate.betweenTruncations(ctx, func(int64) (int, int64, error) {
+		done, err := ino.quota.reserveUpTo(ctx, size)
 		if err != nil {
 			return 0, size, err
 		}
@@ -29,7 +30,7 @@ func (f *File) allocate(ctx context.Context, off, n int64) error {
 		ino.mu.Lock()
 		ino.grow(size)
 		ino.mu.Unlock()
-		return 0, size, ino.commitAttr(ctx)
+		return 0, size, ino.attrs.commit(ctx)
 	})
 	return err
 }
@@ -40,15 +41,15 @@ func (f *File) punch(ctx context.Context, off, n int64) error {
 	if err := f.beginChange(ctx, change{}); err != nil {
 		return err
 	}
-	defer ino.endUse()
+	defer ino.lease.endUse()
 	defer ino.awaitCut(ctx)
 	ctx, done := ino.fs.work.Call(ctx)
 	defer done()
-	if err := ino.acquire(ctx, alone); err != nil {
+	if err := ino.gate.lockClaimed(ctx, exclusively); err != nil {
 		return err
 	}
-	defer ino.io.Release(alone)
-	if err := ino.unpack(ctx); err != nil {
+	defer ino.gate.unlock(exclusively)
+	if err := ino.unpacker.unpack(ctx); err != nil {
 		return err
 	}
 	defer ino.buffers.Resume()
@@ -56,10 +57,10 @@ func (f *File) punch(ctx context.Context, off, n int64) error {
 		return err
 	}
 	ino.mu.Lock()
-	size, shared := ino.size.now, !ino.Alone()
+	size, shared := ino.size.Now(), !ino.grants.Alone()
 	ino.mu.Unlock()
 	if shared {
-		if err := ino.writeThrough(ctx); err != nil {
+		if err := ino.ranges.writeThrough(ctx); err != nil {
 			return err
 		}
 		a, err := ino.fs.Getattr(ctx, ino.id)
@@ -71,15 +72,15 @@ func (f *File) punch(ctx context.Context, off, n int64) error {
 	for end := min(off+n, size); off < end; {
 		stripe, in := ino.layout.Stripe(off)
 		m := min(end-off, ino.layout.StripeSize()-in)
-		if err := ino.zero(ctx, stripe, in, m); err != nil {
+		if err := ino.redirector.zero(ctx, stripe, in, m); err != nil {
 			return fmt.Errorf("punch %v: %w", ino.id, err)
 		}
-		ino.cut(off, off+m)
+		ino.dropBytes(off, off+m)
 		off += m
 	}
 	ino.mu.Lock()
-	ino.size.edit()
+	ino.size.Edit(time.Now())
 	ino.buffers.Invalidate()
 	ino.mu.Unlock()
-	return ino.commitAttr(ctx)
+	return ino.attrs.commit(ctx)
 }

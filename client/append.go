@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"rfs"
+	"rfs/client/internal/filestate"
 	"rfs/client/internal/work"
 	"rfs/internal/base/pause"
 	"rfs/internal/grant"
@@ -28,55 +29,71 @@ import (
 //
 // Before the cluster has version 3, older clients take no such lock. The service then makes the file longer first.
 
-// appends is the state of a file's appends in this client.
-type appends struct {
-	turn *semaphore.Weighted // held during an append
+// An appender chooses the offsets of a file's appends.
+//
+// Invariants:
+//   - The client has one append under way at most.
+//   - If an append has taken its offset from a lease, a recall of that lease is answered only after the append.
+type appender struct {
+	*fileState
+	attrs  *reporter
+	ranges *rangeLeases
 
-	// The inode's mu guards these.
-	placing bool          // an append relies on a lease
-	placed  chan struct{} // closed when placing ends; nil if no recall waits for that
-	leased  bool          // no other client had the file open for writing when this one last got a lease of the end
-	crowded bool          // other clients had it open for writing at the last append
-	yield   grant.Pause   // begins when a lease of the end is recalled
+	turn semaphore.Weighted // held during an append
+
+	// mu guards the fields below.
+	pinned   bool          // an append relies on a lease for its offset
+	unpinned chan struct{} // closed when that ends; nil if no recall waits for it
+	leased   bool          // no other client had the file open for writing when this one last got a lease of the end
+	crowded  bool          // other clients had it open for writing at the last append
+	backoff  grant.Pause   // delays the next request after a lease of the end was recalled
 }
 
-// recalled notes that the client gives its range leases back.
-func (a *appends) recalled(now time.Time) {
-	if a.leased {
-		a.yield.Adapt(now)
-		a.yield.Begin(now)
+// beginTurn waits until no other append of this client is under way. endTurn admits the next one.
+func (ap *appender) beginTurn(ctx context.Context) error { return work.Acquire(ctx, &ap.turn, 1) }
+
+func (ap *appender) endTurn() { ap.turn.Release(1) }
+
+// recalled records that the client gives its range leases back. mu is held.
+func (ap *appender) recalled(now time.Time) {
+	if ap.leased {
+		ap.backoff.Adapt(now)
+		ap.backoff.Begin(now)
 	}
 }
 
 // append writes p at the end of the file.
 func (f *File) append(ctx context.Context, p []byte) (off int64, n int, err error) {
 	ino := f.ino
-	if err := ino.checkEnd(ctx, true); err != nil {
+	if err := ino.repair.checkEnd(ctx, true); err != nil {
 		return 0, 0, err
 	}
-	if err := work.Acquire(ctx, ino.appends.turn, 1); err != nil {
+	if err := ino.appender.beginTurn(ctx); err != nil {
 		return 0, 0, err
 	}
-	off, n, err = f.appendAt(ctx, p, ino.ownEnd)
+	off, n, err = f.appendAt(ctx, p, ino.appender.pinEnd)
 	if errors.Is(err, errShared) {
-		if err = ino.leaseEnd(ctx); err == nil {
-			off, n, err = f.appendAt(ctx, p, ino.ownEnd)
+		if err = ino.appender.leaseEnd(ctx); err == nil {
+			off, n, err = f.appendAt(ctx, p, ino.appender.pinEnd)
 		}
 	}
 	switch {
 	case !errors.Is(err, errShared):
-		ino.endPlacing()
+		ino.appender.unpinEnd()
 	case ino.fs.Map().Has(placement.Version3):
 		return f.appendShared(ctx, p)
 	default:
 		off, n, err = f.appendAt(ctx, p, func(ctx context.Context) (fileEnd, error) {
-			off, err := ino.reserveEnd(ctx, int64(len(p)))
+			off, err := ino.appender.reserveEnd(ctx, int64(len(p)))
 			return fileEnd{off, noLease}, err
 		})
 	}
-	ino.appends.turn.Release(1)
+	ino.appender.endTurn()
 	return off, n, err
 }
+
+// appending stands for the pattern of all handles that append. It never changes.
+var appending = filestate.Appending()
 
 // A fileEnd is the place of an append.
 type fileEnd struct {
@@ -87,24 +104,24 @@ type fileEnd struct {
 // appendAt writes p at the place that end returns.
 func (f *File) appendAt(ctx context.Context, p []byte, end func(context.Context) (fileEnd, error)) (off int64, n int, err error) {
 	ino := f.ino
-	placed := false
-	n, err = ino.betweenTruncations(ctx, func(from int64) (n int, _ int64, err error) {
+	hasOffset := false
+	n, err = ino.gate.betweenTruncations(ctx, func(from int64) (n int, _ int64, err error) {
 		if err = ino.buffers.Admit(ctx); err != nil {
 			return 0, off, err
 		}
 		g := growth{appended: int64(len(p))}
-		if placed {
+		if hasOffset {
 			g = growth{end: off + int64(len(p))}
 		}
-		grown, err := ino.mayAdd(ctx, g)
+		grown, err := ino.quota.reserve(ctx, g)
 		if err != nil {
 			return 0, off, err
 		}
 		defer grown()
-		defer ino.endPlacing()
+		defer ino.appender.unpinEnd()
 		at := fileEnd{off, noLease}
-		if placed {
-			_, err = ino.useRange(ctx, nil, off, off+int64(len(p)))
+		if hasOffset {
+			_, err = ino.ranges.beforeWrite(ctx, nil, off, off+int64(len(p)))
 		} else {
 			at, err = end(ctx)
 		}
@@ -112,7 +129,7 @@ func (f *File) appendAt(ctx context.Context, p []byte, end func(context.Context)
 			return 0, off, err
 		}
 		w := f.writer()
-		placed, w.returns, w.of = true, at.returns, &appending
+		hasOffset, w.returns, w.of = true, at.returns, appending
 		return w.writeFrom(ctx, p, off, from)
 	})
 	return off, n, err
@@ -123,72 +140,72 @@ const noLease = math.MaxUint64
 
 var errShared = errors.New("other clients use the file")
 
-// ownEnd returns the end of a file whose size no other client can change without a recall. It stays so until endPlacing.
-func (ino *inode) ownEnd(context.Context) (fileEnd, error) {
-	ino.mu.Lock()
-	defer ino.mu.Unlock()
-	if !ino.Alone() && !(ino.appends.leased && ino.ranges.Covers(ino.size.now, math.MaxInt64)) {
+// pinEnd returns the end of a file whose size no other client can change without a recall. It stays so until endPlacing.
+func (ap *appender) pinEnd(context.Context) (fileEnd, error) {
+	ap.mu.Lock()
+	defer ap.mu.Unlock()
+	if !ap.grants.Alone() && !(ap.leased && ap.grants.Ranges().Covers(ap.size.Now(), math.MaxInt64)) {
 		return fileEnd{}, errShared
 	}
-	ino.appends.placing = true
-	return fileEnd{ino.size.now, ino.lease.Returns}, nil
+	ap.pinned = true
+	return fileEnd{ap.size.Now(), ap.grants.Returns}, nil
 }
 
 // leaseEnd asks for a lease of all bytes from the end of a shared file on, if that may serve ownEnd. The caller has the turn.
 //
 // A lease does not stop the writes that other clients have begun without one. So it counts only if no other client has the file open for
 // writing after the grant.
-func (ino *inode) leaseEnd(ctx context.Context) error {
-	fs := ino.fs
-	ino.mu.Lock()
-	ino.appends.leased = false
-	ask := ino.sharesRanges() && !fs.cfg.NoCache && fs.Map().Has(placement.Version3) && !ino.appends.crowded && !ino.lease.WritesThrough(time.Now())
-	use := attr.RangeUse{Range: attr.Range{From: ino.size.now, To: math.MaxInt64}, Write: true, Returned: ino.lease.Returned}
-	yield := ino.appends.yield
-	ino.mu.Unlock()
+func (ap *appender) leaseEnd(ctx context.Context) error {
+	fs := ap.fs
+	ap.mu.Lock()
+	ap.leased = false
+	ask := ap.ranges.inUse() && !fs.cfg.NoCache && fs.Map().Has(placement.Version3) && !ap.crowded && !ap.grants.WritesThrough(time.Now())
+	use := attr.RangeUse{Range: attr.Range{From: ap.size.Now(), To: math.MaxInt64}, Write: true, Returned: ap.grants.Returned}
+	backoff := ap.backoff
+	ap.mu.Unlock()
 	if !ask {
 		return nil
 	}
 	ctx, done := fs.work.Call(ctx)
 	defer done()
 	// The last lease ends first. Else the leader would join the two, and a reader that waits for the old one would recall the new one, too.
-	if err := cmp.Or(ino.flushAll(ctx), ino.commitAttr(ctx)); err != nil {
+	if err := cmp.Or(ap.flushAll(ctx), ap.attrs.commit(ctx)); err != nil {
 		return err
 	}
-	if err := work.Pause(ctx, yield.Left(time.Now()), nil); err != nil {
+	if err := work.Pause(ctx, backoff.Left(time.Now()), nil); err != nil {
 		return err
 	}
-	if _, err := ino.askRange(ctx, use); err != nil {
+	if _, err := ap.ranges.ask(ctx, use); err != nil {
 		return err
 	}
-	a, err := ino.refresh(ctx)
+	a, err := ap.attrs.refresh(ctx)
 	if err != nil {
 		return err
 	}
-	ino.mu.Lock()
-	ino.appends.leased, ino.appends.crowded = !a.Writers, a.Writers
-	ino.mu.Unlock()
-	return ino.mayBeTorn()
+	ap.mu.Lock()
+	ap.leased, ap.crowded = !a.Writers, a.Writers
+	ap.mu.Unlock()
+	return ap.mayBeTorn()
 }
 
-func (ino *inode) endPlacing() {
-	ino.mu.Lock()
-	defer ino.mu.Unlock()
-	if ino.appends.placed != nil {
-		close(ino.appends.placed)
+func (ap *appender) unpinEnd() {
+	ap.mu.Lock()
+	defer ap.mu.Unlock()
+	if ap.unpinned != nil {
+		close(ap.unpinned)
 	}
-	ino.appends.placing, ino.appends.placed = false, nil
+	ap.pinned, ap.unpinned = false, nil
 }
 
-// awaitPlaced waits for an append that began before the lease was recalled.
-func (ino *inode) awaitPlaced(ctx context.Context) (err error) {
-	ino.mu.Lock()
-	defer ino.mu.Unlock()
-	for a := &ino.appends; a.placing && err == nil; {
-		if a.placed == nil {
-			a.placed = make(chan struct{})
+// awaitUnpinned waits for an append that began before the lease was recalled.
+func (ap *appender) awaitUnpinned(ctx context.Context) (err error) {
+	ap.mu.Lock()
+	defer ap.mu.Unlock()
+	for ap.pinned && err == nil {
+		if ap.unpinned == nil {
+			ap.unpinned = make(chan struct{})
 		}
-		err = pause.Unlocked(ctx, &ino.mu, a.placed)
+		err = pause.Unlocked(ctx, &ap.mu, ap.unpinned)
 	}
 	return err
 }
@@ -200,26 +217,26 @@ func (f *File) appendShared(ctx context.Context, p []byte) (int64, int, error) {
 	fs := ino.fs
 	ctx, done := fs.work.Call(ctx)
 	defer done()
-	locked := ino.lockAppends(ctx)
+	locked := ino.appender.lockAppends(ctx)
 	var off int64
 	var n int
 	var err error
 	appended := make(chan struct{})
 	p = slices.Clone(p)
 	ino.mu.Lock()
-	ino.lease.BeginUse()
+	ino.grants.BeginUse()
 	ino.mu.Unlock()
 	go func() {
-		defer ino.appends.turn.Release(1)
-		defer ino.endUse()
+		defer ino.appender.endTurn()
+		defer ino.lease.endUse()
 		if err = locked; err == nil {
-			off, n, err = f.appendAt(fs.ctx, p, ino.sharedEnd)
+			off, n, err = f.appendAt(fs.ctx, p, ino.appender.sharedEnd)
 		}
 		close(appended)
 		if err != nil {
 			_ = ino.buffers.Flush(fs.ctx) // the handle reports what is refused
 		}
-		ino.unlockAppends()
+		ino.appender.unlockAppends()
 	}()
 	if err := pause.Await(ctx, appended); err != nil {
 		return 0, 0, err
@@ -228,58 +245,59 @@ func (f *File) appendShared(ctx context.Context, p []byte) (int64, int, error) {
 }
 
 // lockAppends takes the file's lock for appends. The caller has the turn, and calls unlockAppends also after an error.
-func (ino *inode) lockAppends(ctx context.Context) error {
-	return ino.fs.meta.Lock(ctx, ino.id, attr.LockSpec{Owner: attr.Appender, Flock: true, Type: attr.WriteLock}, true)
+func (ap *appender) lockAppends(ctx context.Context) error {
+	return ap.fs.meta.Lock(ctx, ap.id, attr.LockSpec{Owner: attr.Appender, Flock: true, Type: attr.WriteLock}, true)
 }
 
-func (ino *inode) unlockAppends() { ino.unlock(attr.LockSpec{Owner: attr.Appender, Flock: true}) }
+func (ap *appender) unlockAppends() {
+	ap.fs.releaseLock(ap.id, attr.LockSpec{Owner: attr.Appender, Flock: true})
+}
 
-// unlock releases a lock of the client itself, however long the service is away.
-func (ino *inode) unlock(spec attr.LockSpec) {
-	fs := ino.fs
+// releaseLock releases a lock that the client took for itself. It tries for as long as the service is unavailable.
+func (fs *FS) releaseLock(id rfs.InodeID, spec attr.LockSpec) {
 	spec.Type = attr.Unlock
-	for errors.Is(fs.meta.Lock(fs.ctx, ino.id, spec, false), rfs.ErrUnavailable) && fs.ctx.Err() == nil { // a soft client's timeout
+	for errors.Is(fs.meta.Lock(fs.ctx, id, spec, false), rfs.ErrUnavailable) && fs.ctx.Err() == nil { // a soft timeout
 	}
 }
 
 // sharedEnd returns the end of a shared file, after all clients have written what they keep of it.
-func (ino *inode) sharedEnd(ctx context.Context) (fileEnd, error) {
-	if at, err := ino.ownEnd(ctx); err == nil { // the lease has come back
-		return at, ino.mayBeTorn()
+func (ap *appender) sharedEnd(ctx context.Context) (fileEnd, error) {
+	if at, err := ap.pinEnd(ctx); err == nil { // the lease has come back
+		return at, ap.mayBeTorn()
 	}
-	if !ino.fs.complete {
-		a, err := ino.fs.Getattr(ctx, ino.id)
+	if !ap.fs.complete {
+		a, err := ap.fs.Getattr(ctx, ap.id)
 		return fileEnd{a.Size, noLease}, err
 	}
-	a, err := ino.askRange(ctx, attr.RangeUse{Range: attr.Range{To: math.MaxInt64}, Through: true})
-	ino.mu.Lock()
-	at := fileEnd{ino.size.now, noLease}
-	ino.appends.crowded = a.Writers
-	ino.mu.Unlock()
-	return at, cmp.Or(err, ino.mayBeTorn())
+	a, err := ap.ranges.ask(ctx, attr.RangeUse{Range: attr.Range{To: math.MaxInt64}, Through: true})
+	ap.mu.Lock()
+	at := fileEnd{ap.size.Now(), noLease}
+	ap.crowded = a.Writers
+	ap.mu.Unlock()
+	return at, cmp.Or(err, ap.mayBeTorn())
 }
 
 // reserveEnd has the metadata service make the file n bytes longer, and returns where they begin.
-func (ino *inode) reserveEnd(ctx context.Context, n int64) (off int64, err error) {
-	ino.mu.Lock()
-	behind := ino.size.reportedEdits < ino.size.leasedEdits || ino.size.unreportedEnd > 0 // the service does not know the end yet
-	ino.mu.Unlock()
+func (ap *appender) reserveEnd(ctx context.Context, n int64) (off int64, err error) {
+	ap.mu.Lock()
+	behind := ap.size.ServiceLacksEnd()
+	ap.mu.Unlock()
 	if behind {
-		err = ino.commitAttr(ctx)
+		err = ap.attrs.commit(ctx)
 	}
 	for err == nil {
-		off, err = ino.fs.meta.ReserveAppend(ctx, ino.id, n)
+		off, err = ap.fs.meta.ReserveAppend(ctx, ap.id, n)
 		if !errors.Is(err, rfs.ErrWouldBlock) {
 			break
 		}
-		err = ino.writeThrough(ctx)
+		err = ap.ranges.writeThrough(ctx)
 	}
 	if err != nil {
 		return 0, err
 	}
-	ino.mu.Lock()
-	ino.grow(off + n)
-	ino.mu.Unlock()
-	_, err = ino.useRange(ctx, nil, off, off+n)
+	ap.mu.Lock()
+	ap.grow(off + n)
+	ap.mu.Unlock()
+	_, err = ap.ranges.beforeWrite(ctx, nil, off, off+n)
 	return off, err
 }

@@ -63,7 +63,7 @@ func (b *readBatch) begin(i int) bool {
 	f, ino := r.file, r.file.ino
 	r.since = ino.beginRead()
 	size := r.since.size
-	if r.off < 0 || r.off >= size || len(r.p) == 0 || size > ino.cuts.from.Load() || slices.Contains(b.streams, f) {
+	if r.off < 0 || r.off >= size || len(r.p) == 0 || size > ino.truncations.From() || slices.Contains(b.streams, f) {
 		return false
 	}
 	r.p = r.p[:min(int64(len(r.p)), size-r.off)]
@@ -81,7 +81,7 @@ func (b *readBatch) begin(i int) bool {
 	}
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
-	ino.lease.BeginUse()
+	ino.grants.BeginUse()
 	if !b.guessed {
 		f.ahead.Advance(r.off, len(r.p), size, false)
 	}
@@ -92,12 +92,12 @@ func (b *readBatch) begin(i int) bool {
 // Each step of File.read that would ask, wait or begin again has its condition here.
 func (r *batchRead) isPlain() bool {
 	f, ino := r.file, r.file.ino
-	if last, _ := ino.doubtfulEnd(); last != 0 || f.usable(OpenRead) != nil || ino.shrankSince(r.since) || !ino.fs.leaseHolds() {
+	if last, _ := ino.repair.doubtfulEnd(); last != 0 || f.usable(OpenRead) != nil || ino.shrankSince(r.since) || !ino.fs.leaseHolds() {
 		return false
 	}
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
-	return ino.cachedSince(r.since) && !ino.lease.GivenUp && !ino.isTorn() && ino.size.place.Pack == 0 && ino.shares.Bytes == 0 && !ino.buffers.Has(r.stripe)
+	return ino.cachedSince(r.since) && !ino.grants.GivenUp && !ino.isTorn() && ino.size.Place().Pack == 0 && ino.extents.Bytes == 0 && !ino.buffers.Has(r.stripe)
 }
 
 func (b *readBatch) Wants(i int) bool { return b.reads[i].isPlain() }
@@ -111,6 +111,6 @@ func (b *readBatch) Done(i int, ok bool) {
 		r.file.ino.countRead(got)
 		r.file.NoteRead()
 	}
-	r.file.ino.endUse()
+	r.file.ino.lease.endUse()
 	b.done(i, got, ok)
 }

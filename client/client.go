@@ -191,7 +191,7 @@ func (fs *FS) Close(ctx context.Context) error {
 	for fs.packs.Write(fs.ctx) {
 	}
 	for _, ino := range fs.openInodes() {
-		errs = append(errs, ino.flushAll(ctx), ino.commitAttr(ctx))
+		errs = append(errs, ino.flushAll(ctx), ino.attrs.commit(ctx))
 	}
 	fs.targets.PushCommits(ctx)
 	fs.dropAll(ErrClosed)

@@ -4,10 +4,8 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"math"
 
 	"rfs"
-	"rfs/client/internal/work"
 	"rfs/internal/base/pause"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
@@ -37,56 +35,75 @@ func (f *File) CloneRange(ctx context.Context, off int64, dst *File, dstOff, n i
 		dst.ino.fs != fs || dst.ino == f.ino || f.ino.layout.Pool != l.Pool || !fs.complete || !fs.Map().Has(placement.Version4) {
 		return 0, rfs.ErrUnsupported
 	}
-	if err := cmp.Or(f.ino.checkEnd(ctx, false), dst.ino.checkEnd(ctx, true)); err != nil {
+	if err := cmp.Or(f.ino.repair.checkEnd(ctx, false), dst.ino.repair.checkEnd(ctx, true)); err != nil {
 		return 0, err
 	}
 	if err := dst.beginChange(ctx, change{off: dstOff, n: int(n)}); err != nil {
 		return 0, err
 	}
-	defer dst.ino.endUse()
-	n, err := dst.ino.clone(ctx, dstOff, f.ino.id, attr.Range{From: off, To: off + n}, joined)
+	defer dst.ino.lease.endUse()
+	n, err := dst.ino.cloner.clone(ctx, dstOff, f.ino.id, attr.Range{From: off, To: off + n}, joined)
 	if err != nil {
 		return 0, err
 	}
 	if f.NoteRead(); dst.flags&OpenSync != 0 {
-		err = dst.ino.sync(ctx, true)
+		err = dst.ino.syncer.sync(ctx, true)
 	}
 	return n, err
 }
 
+// A cloner gives a file the extents of another one. The metadata service may then replace the file's object.
+//
+// Invariant: from the request to its answer the gate is held exclusively, so that no write goes to the old object.
+type cloner struct {
+	*fileState
+	quota    *quota
+	lease    *fileLease
+	attrs    *reporter
+	syncer   *syncer
+	unpacker *unpacker
+	gate     *changeGate
+
+	pending bool // a request is under way; guarded by mu
+}
+
+// busy reports whether the file may have a new object that the client does not know yet. mu is held.
+func (cl *cloner) busy() bool { return cl.pending }
+
 // clone writes and reports all that the client has of the file, and then has the service share a range of another. No write may go to the old
 // object after that. So the client waits for the answer even if its caller gives up.
-func (ino *inode) clone(ctx context.Context, at int64, source rfs.InodeID, of attr.Range, joined bool) (int64, error) {
-	fs := ino.fs
+func (cl *cloner) clone(ctx context.Context, at int64, source rfs.InodeID, of attr.Range, joined bool) (int64, error) {
+	fs := cl.fs
 	ctx, done := fs.work.Call(ctx)
 	defer done()
-	if err := ino.enterAs(ctx, alone); err != nil {
+	if err := cl.gate.enter(ctx, exclusively); err != nil {
 		return 0, err
 	}
 	end := at + of.To - of.From
 	if joined {
 		end = 0
 	}
-	grown, err := ino.prepareClone(ctx, end)
+	grown, err := cl.prepare(ctx, end)
 	if err != nil {
-		ino.io.Release(alone)
+		cl.gate.unlock(exclusively)
 		return 0, err
 	}
 	var n int64
 	answered := make(chan struct{})
 	go func() {
 		defer close(answered)
-		defer ino.io.Release(alone)
-		defer ino.endUse()
+		defer cl.gate.unlock(exclusively)
+		defer cl.lease.endUse()
 		defer grown()
 		var a attr.Attr
-		a, n, err = fs.meta.Clone(fs.ctx, ino.id, at, source, of)
-		ino.mu.Lock()
-		defer ino.mu.Unlock()
-		if ino.shares.cloning = false; err == nil {
-			ino.adopt(&a)
-			ino.blank, ino.syncs.foreign = blank{max(ino.blank.zerosFrom, a.Size), math.MaxInt64}, true
-			ino.access.changed()
+		a, n, err = fs.meta.Clone(fs.ctx, cl.id, at, source, of)
+		cl.mu.Lock()
+		defer cl.mu.Unlock()
+		if cl.pending = false; err == nil {
+			cl.adopt(&a)
+			cl.blank.Inherit(a.Size)
+			cl.syncs.SetForeign(true)
+			cl.access.Changed()
 		}
 	}()
 	if err := pause.Await(ctx, answered); err != nil {
@@ -95,23 +112,20 @@ func (ino *inode) clone(ctx context.Context, at int64, source rfs.InodeID, of at
 	return n, err
 }
 
-// prepareClone leaves the file with nothing that only the client knows, and with room in its quotas up to end. io is held alone. It begins a use.
-func (ino *inode) prepareClone(ctx context.Context, end int64) (grown func(), err error) {
-	ino.mu.Lock()
-	shared := !ino.Alone()
-	ino.mu.Unlock()
-	if shared {
+// prepare leaves the file with nothing that only the client knows, and with room in its quotas up to end. io is held alone. It begins a use.
+func (cl *cloner) prepare(ctx context.Context, end int64) (grown func(), err error) {
+	if !cl.aloneNow() {
 		return nil, rfs.ErrUnsupported
 	}
-	if err := cmp.Or(ino.unpack(ctx), ino.flushToClose(ctx), ino.refusal(), ino.commitAttr(ctx)); err != nil {
+	if err := cmp.Or(cl.unpacker.unpack(ctx), cl.syncer.flushToClose(ctx), cl.refusal(), cl.attrs.commit(ctx)); err != nil {
 		return nil, err
 	}
-	ino.fs.targets.PushCommits(ctx)
-	if grown, err = ino.mayGrow(ctx, end); err == nil {
-		ino.mu.Lock()
-		defer ino.mu.Unlock()
-		ino.shares.cloning = true
-		ino.lease.BeginUse()
+	cl.fs.targets.PushCommits(ctx)
+	if grown, err = cl.quota.reserveUpTo(ctx, end); err == nil {
+		cl.mu.Lock()
+		defer cl.mu.Unlock()
+		cl.pending = true
+		cl.grants.BeginUse()
 	}
 	return grown, err
 }
@@ -120,18 +134,18 @@ func (ino *inode) prepareClone(ctx context.Context, end int64) (grown func(), er
 // The next change first opens the file again (enterAs), and so hears of its new object.
 func (fs *FS) yield(r attr.Recall) (yielded bool) {
 	ino := fs.lookupOpen(r.Inode)
-	if ino == nil || work.Acquire(fs.ctx, ino.io, alone) != nil { // the answer to the open is on its way, or the close
+	if ino == nil || ino.gate.lock(fs.ctx, exclusively) != nil { // the answer to the open is on its way, or the close
 		fs.recall(r)
 		return false
 	}
-	defer ino.io.Release(alone)
+	defer ino.gate.unlock(exclusively)
 	fs.recall(r)
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
-	if ino.opens == 0 || !ino.isClean() || ino.buffers.Err() != nil {
+	if ino.opens.Handles() == 0 || !ino.isClean() || ino.buffers.Err() != nil {
 		return false
 	}
-	ino.lease.Yield(r.At)
-	ino.dropRanges()
+	ino.grants.Yield(r.At)
+	ino.grants.DropRanges()
 	return true
 }

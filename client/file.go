@@ -12,6 +12,7 @@ import (
 	"rfs"
 	"rfs/client/internal/cache"
 	"rfs/client/internal/extent"
+	"rfs/client/internal/filestate"
 	"rfs/internal/base/invariants"
 	"rfs/internal/base/zerocopy"
 	"rfs/raftmeta/attr"
@@ -26,7 +27,7 @@ type File struct {
 	once   sync.Once // of Close
 	ahead  cache.Stream
 	sealed extent.Reader
-	wrote  pattern // guarded by ino.mu
+	wrote  filestate.Pattern // guarded by ino.mu
 
 	// guarded by ino.mu
 	seen   uint64 // the inode's count of write errors when this handle last reported
@@ -100,10 +101,10 @@ func (f *File) WriteAt(ctx context.Context, p []byte, off int64) (n int, err err
 	if err := f.beginChange(ctx, change{}); err != nil {
 		return 0, err
 	}
-	defer f.ino.endUse()
+	defer f.ino.lease.endUse()
 	p = invariants.Borrow(p)
 	defer invariants.Spoil(p)
-	if err := f.ino.checkEnd(ctx, true); err != nil {
+	if err := f.ino.repair.checkEnd(ctx, true); err != nil {
 		return 0, err
 	}
 	n, err = f.write(ctx, p, off, false)
@@ -116,7 +117,7 @@ func (f *File) Append(ctx context.Context, p []byte) (off int64, n int, err erro
 	if err := f.beginChange(ctx, change{}); err != nil {
 		return 0, 0, err
 	}
-	defer f.ino.endUse()
+	defer f.ino.lease.endUse()
 	p = invariants.Borrow(p)
 	defer invariants.Spoil(p)
 	if off, n, err = f.append(ctx, p); errors.Is(err, errTorn) { // it has waited for a writer that died
@@ -140,7 +141,7 @@ func (f *File) Flush(ctx context.Context) error {
 	if f.closeBehind(false) {
 		return nil
 	}
-	return errors.Join(f.ino.precede(ctx), f.report(f.ino.flushToClose(ctx)), f.ino.stripes().AwaitPages(ctx))
+	return errors.Join(f.ino.attrs.awaitEarlierNames(ctx), f.report(f.ino.syncer.flushToClose(ctx)), f.ino.stripes().AwaitPages(ctx))
 }
 
 // Sync makes all bytes of the file durable that any client has written, and its size and names.
@@ -149,7 +150,7 @@ func (f *File) Sync(ctx context.Context) error {
 	if err := f.usable(0); err != nil {
 		return err
 	}
-	err := f.report(f.ino.sync(ctx, true))
+	err := f.report(f.ino.syncer.sync(ctx, true))
 	if err == nil {
 		err = f.ino.stripes().AwaitPages(ctx)
 	}
@@ -252,7 +253,7 @@ func (f *File) close(ctx context.Context) error {
 		return nil
 	}
 	ino := f.ino
-	err := errors.Join(ino.precede(ctx), f.report(ino.flushToClose(ctx)))
+	err := errors.Join(ino.attrs.awaitEarlierNames(ctx), f.report(ino.syncer.flushToClose(ctx)))
 	ino.mu.Lock()
 	f.closed = true
 	f.ahead.Drop()
@@ -273,7 +274,7 @@ func (f *File) begin(ctx context.Context, want OpenFlags) error {
 	if err := f.usable(want); err != nil {
 		return err
 	}
-	return f.ino.beginUse(ctx)
+	return f.ino.lease.beginUse(ctx)
 }
 
 // beginChange is inode.beginChange through a handle, which must be open for writing.

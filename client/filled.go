@@ -28,15 +28,6 @@ import (
 // absentTime is how long a reader waits for absent bytes, which a living writer sends again (stripeio.Targets.ResendLost).
 const absentTime = 2 * time.Second
 
-// filled is guarded by the inode's mu.
-type filled struct {
-	attr.Filled           // as of sizes.change
-	run         attr.Run  // that is not reported
-	checked     rfs.Epoch // one more than the end of the slot's lost epochs when the file's end was found whole
-	torn        torn
-	paged       bool // a kernel has read pages of the file
-}
-
 // lastOf returns the end of the last byte that is not zero of p, which begins at off, or 0.
 func lastOf(p []byte, off int64) int64 {
 	for len(p) >= len(zeroBlock) && bytes.Equal(p[len(p)-len(zeroBlock):], zeroBlock[:]) {
@@ -49,29 +40,6 @@ func lastOf(p []byte, off int64) int64 {
 }
 
 var zeroBlock [1024]byte
-
-// noteRun notes a write that makes the file reach to end. mu is held.
-func (ino *inode) noteRun(off, end, last int64) {
-	if f := &ino.filled; f.run == (attr.Run{}) && end < f.Last && ino.Alone() && !ino.size.edited() {
-		f.run = attr.Run{To: f.End, Last: f.Last} // the service drops a Last that a report does not repeat
-	}
-	ino.grow(end)
-	ino.filled.run.Add(off, end, last)
-}
-
-// mustHave returns what the targets must have of a stripe. Bytes that are dirty here may be reported already.
-func (ino *inode) mustHave(stripe uint32) stripeio.Expected {
-	ino.mu.Lock()
-	defer ino.mu.Unlock()
-	if ino.buffers.Has(stripe) {
-		return stripeio.Expected{}
-	}
-	f, start := &ino.filled, int64(stripe)*ino.layout.StripeSize()
-	if !f.Doubt {
-		return stripeio.Expected{Unsure: f.End - start, End: f.End - start}
-	}
-	return stripeio.Expected{Unsure: f.Sure() - start, End: f.End - start}
-}
 
 // patience makes all readers share one wait of absentTime. Else a program would wait that long for each of thousands of lost files.
 type patience struct {
@@ -103,80 +71,93 @@ func (p *patience) lasts() bool {
 	return now.Sub(p.first) < absentTime
 }
 
+// An endRepair finds out whether a power failure or the death of a writer (torn.go) has damaged the end of a file, and
+// truncates the file to the part that is intact. It keeps its findings in fileState.filled and firstGap.
+//
+// Invariant: it truncates only under the file's lock for appends, and after it has checked the attributes again. So it
+// never cuts off what another client has written after its own repair.
+type endRepair struct {
+	*fileState
+	attrs    *reporter
+	ranges   *rangeLeases
+	sealed   *sealedBytes
+	appender *appender
+}
+
 // checkEnd precedes reads and writes. Where bytes may have been lost, it looks once whether the targets have the file's end, and cuts off what they lack.
 // It fails if they lack all of the last stripe, and the caller is about to write behind it.
-func (ino *inode) checkEnd(ctx context.Context, write bool) error {
-	last, mark := ino.doubtfulEnd()
+func (er *endRepair) checkEnd(ctx context.Context, write bool) error {
+	last, mark := er.doubtfulEnd()
 	if last == 0 {
 		return nil
 	}
-	ctx, done := ino.fs.work.Call(ctx)
+	ctx, done := er.fs.work.Call(ctx)
 	defer done()
 	var end int64
-	err := ino.fs.untilPresent(ctx, func() (err error) {
-		if _, err := ino.refresh(ctx); err != nil {
+	err := er.fs.untilPresent(ctx, func() (err error) {
+		if _, err := er.attrs.refresh(ctx); err != nil {
 			return err
 		}
-		if last, _ = ino.doubtfulEnd(); last > 0 {
-			if end, err = ino.storedEnd(ctx, last); err == nil && end < last {
+		if last, _ = er.doubtfulEnd(); last > 0 {
+			if end, err = er.storedEnd(ctx, last); err == nil && end < last {
 				err = stripeio.ErrAbsent
 			}
 		}
 		return err
 	})
 	switch {
-	case errors.Is(err, stripeio.ErrAbsent) && end > 0 && attr.IsSnapshot(ino.id): // it cannot be cut
+	case errors.Is(err, stripeio.ErrAbsent) && end > 0 && attr.IsSnapshot(er.id): // it cannot be cut
 	case errors.Is(err, stripeio.ErrAbsent) && end > 0:
-		err = ino.cutBack(ctx, end, func() bool { now, _ := ino.doubtfulEnd(); return now == last })
+		err = er.cutBack(ctx, end, func() bool { now, _ := er.doubtfulEnd(); return now == last })
 	case errors.Is(err, stripeio.ErrAbsent) && !write: // a read fails where it meets the loss
 		return nil
 	}
 	if err != nil {
-		return fmt.Errorf("the end of %v: %w", ino.id, err)
+		return fmt.Errorf("the end of %v: %w", er.id, err)
 	}
-	ino.mu.Lock()
-	defer ino.mu.Unlock()
-	ino.filled.checked = mark
+	er.mu.Lock()
+	defer er.mu.Unlock()
+	er.filled.SetChecked(mark)
 	return nil
 }
 
 // doubtfulEnd returns Filled.Last if the targets may lack that byte of the last stripe, else 0, and the next value of filled.checked.
-func (ino *inode) doubtfulEnd() (last int64, mark rfs.Epoch) {
-	ino.mu.Lock()
-	defer ino.mu.Unlock()
-	f := &ino.filled
-	if f.Last == 0 || f.Doubt || f.End != ino.size.now || ino.size.place.Pack != 0 || ino.stripes().Stripes() > 0 { // a writer hears of its losses from fsync
+func (er *endRepair) doubtfulEnd() (last int64, mark rfs.Epoch) {
+	er.mu.Lock()
+	defer er.mu.Unlock()
+	f := er.filled.Known()
+	if f.Last == 0 || f.Doubt || f.End != er.size.Now() || er.size.Place().Pack != 0 || er.stripes().Stripes() > 0 { // a writer hears of its losses from fsync
 		return 0, 0
 	}
-	if ino.shares.Bytes > 0 {
-		return ino.doubtfulSharedEnd()
+	if er.extents.Bytes > 0 {
+		return er.doubtfulSharedEnd()
 	}
-	stripe, _ := ino.layout.Stripe(f.Last - 1)
-	_, slot, err := ino.fs.Map().Slot(ino.layout, stripe)
-	if err != nil || slot.Lost.End == 0 || f.checked > slot.Lost.End || ino.size.now > (int64(stripe)+1)*ino.layout.StripeSize() {
+	stripe, _ := er.layout.Stripe(f.Last - 1)
+	_, slot, err := er.fs.Map().Slot(er.layout, stripe)
+	if err != nil || slot.Lost.End == 0 || er.filled.Checked(slot.Lost.End) || er.size.Now() > (int64(stripe)+1)*er.layout.StripeSize() {
 		return 0, 0
 	}
 	return f.Last, slot.Lost.End + 1
 }
 
 // doubtfulSharedEnd is doubtfulEnd for a file whose end may lie in any slot. Its marks are epochs of the map. mu is held.
-func (ino *inode) doubtfulSharedEnd() (last int64, mark rfs.Epoch) {
-	f, m := &ino.filled, ino.fs.Map()
-	pool := m.Pool(ino.layout.Pool)
-	if f.checked > m.Epoch || pool == nil || !slices.ContainsFunc(pool.Slots, func(s placement.Slot) bool { return s.Lost.End > 0 }) {
-		f.checked = m.Epoch + 1
+func (er *endRepair) doubtfulSharedEnd() (last int64, mark rfs.Epoch) {
+	f, m := er.filled.Known(), er.fs.Map()
+	pool := m.Pool(er.layout.Pool)
+	if er.filled.Checked(m.Epoch) || pool == nil || !slices.ContainsFunc(pool.Slots, func(s placement.Slot) bool { return s.Lost.End > 0 }) {
+		er.filled.SetChecked(m.Epoch + 1)
 		return 0, 0
 	}
 	return f.Last, m.Epoch + 1
 }
 
 // storedEnd returns the end of the bytes that the targets have in the stripe that ends with last, or 0 if they have none.
-func (ino *inode) storedEnd(ctx context.Context, last int64) (int64, error) {
-	_, in := ino.layout.Stripe(last - 1)
-	if _, err := ino.sizeNow(ctx, last-1-in, last); err != nil { // other clients write what they keep there
+func (er *endRepair) storedEnd(ctx context.Context, last int64) (int64, error) {
+	_, in := er.layout.Stripe(last - 1)
+	if _, err := er.ranges.sizeForRead(ctx, last-1-in, last); err != nil { // other clients write what they keep there
 		return 0, err
 	}
-	all, err := ino.locate(ctx, nil, last-1-in, last)
+	all, err := er.sealed.locate(ctx, nil, last-1-in, last)
 	if err != nil {
 		return 0, err
 	}
@@ -185,10 +166,10 @@ func (ino *inode) storedEnd(ctx context.Context, last int64) (int64, error) {
 		x = all[len(all)-1]
 	}
 	if x.End() < last { // only the bytes behind the stripe's extents can be a lost append
-		end, err := storedEndOf(ctx, ino.stripes(), last)
+		end, err := storedEndOf(ctx, er.stripes(), last)
 		return max(end, x.End()), err
 	}
-	end, err := storedEndOf(ctx, ino.objectOf(x), last-x.Off+x.At)
+	end, err := storedEndOf(ctx, er.sealed.objectOf(x), last-x.Off+x.At)
 	if end == 0 {
 		return 0, err
 	}
@@ -231,24 +212,24 @@ func checkLast(ctx context.Context, o *stripeio.Object, stripe uint32, in int64)
 
 // cutBack truncates the file to the end of its stored bytes, if that is still needed. Clients take turns, so that none cuts off what another
 // has written after its own cut.
-func (ino *inode) cutBack(ctx context.Context, end int64, needed func() bool) error {
-	fs := ino.fs
-	f, err := fs.Open(ctx, ino.id, OpenWrite)
+func (er *endRepair) cutBack(ctx context.Context, end int64, needed func() bool) error {
+	fs := er.fs
+	f, err := fs.Open(ctx, er.id, OpenWrite)
 	if err != nil {
 		return err
 	}
-	if err := work.Acquire(ctx, ino.appends.turn, 1); err != nil {
+	if err := er.appender.beginTurn(ctx); err != nil {
 		return errors.Join(err, f.Close(fs.ctx))
 	}
-	if err = ino.lockAppends(ctx); err == nil {
-		_, err = fs.Getattr(ctx, ino.id)
+	if err = er.appender.lockAppends(ctx); err == nil {
+		_, err = fs.Getattr(ctx, er.id)
 	}
 	if err == nil && needed() {
-		fs.log.Warn("the end of a file was lost before it was durable: the file is shorter now", "inode", ino.id, "size", end)
+		fs.log.Warn("the end of a file was lost before it was durable: the file is shorter now", "inode", er.id, "size", end)
 		_, err = f.Setattr(ctx, attr.SetAttr{Size: &end})
 	}
-	ino.unlockAppends()
-	ino.appends.turn.Release(1)
+	er.appender.unlockAppends()
+	er.appender.endTurn()
 	return errors.Join(err, f.Close(ctx))
 }
 

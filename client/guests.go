@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"rfs"
+	"rfs/client/internal/filestate"
 	"rfs/raftmeta/attr"
 )
 
@@ -18,13 +19,22 @@ import (
 // A writer must not stay open for its guests, since other clients could not cache the file. They get an open of their
 // own before the last writer ends.
 
-// guests is guarded by the inode's mu.
-type guests struct {
-	count  int // handles for reading, less the opens for reading
-	ending int // opens for reading that are being closed at the service
+// lastOpen is what the latest open at the service has told the client. Handles without an open of their own inherit it.
+// The file's mu guards it. It is only ever replaced as a whole.
+type lastOpen struct {
+	mode    uint32 // of the file
+	change  uint64 // Size.Change at that time; after a change, the next reader needs new attributes
+	version uint64 // of the file's bytes, as in File.Versions
+}
 
-	// These are sizes.change and File.opened at the last open. After a change the next handle needs new attributes.
-	change, opened uint64
+// outdated reports whether the file has changed since the open.
+func (o lastOpen) outdated(s *filestate.Size) bool { return o.change != s.Change() }
+
+// passTo gives a new handle the file's mode. If the bytes are unchanged since the open, it also gives it their version.
+func (o lastOpen) passTo(f *File, unchanged bool) {
+	if f.mode = o.mode; unchanged {
+		f.opened = o.version
+	}
 }
 
 // openAsGuest returns a handle for reading, or nil if the session has to open the file.
@@ -35,43 +45,25 @@ func (fs *FS) openAsGuest(id rfs.InodeID, flags OpenFlags) *File {
 	}
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
-	g := &ino.guests
-	if !ino.hasHost() || !ino.cached() || ino.buffers.Err() != nil || !fs.leaseHolds() || ino.writers == 0 && g.change != ino.size.change {
+	onlyReaders := ino.opens.Writers() == 0
+	if !ino.grants.Cached() || ino.buffers.Err() != nil || !fs.leaseHolds() || onlyReaders && ino.lastOpen.outdated(&ino.size) {
 		return nil
 	}
-	ino.opens++
-	g.count++
-	f := ino.newHandle(flags)
-	if ino.writers == 0 {
-		f.opened = g.opened
+	if !ino.opens.AddGuest() {
+		return nil
 	}
-	return f
-}
-
-// hasHost reports whether the file has an open that is not being closed. mu is held.
-func (ino *inode) hasHost() bool {
-	return ino.opens > ino.guests.count+ino.guests.ending+ino.reopens.borrowers+ino.reopens.ending
-}
-
-// leave reports whether a handle for reading can end without an open, and counts that.
-func (g *guests) leave() bool {
-	if g.count == 0 {
-		return false
-	}
-	g.count--
-	return true
+	return ino.newHandle(flags, onlyReaders)
 }
 
 // endReader ends a handle for reading, and an open if no other handle needs that.
 func (fs *FS) endReader(ctx context.Context, f *File) error {
 	ino := f.ino
 	ino.mu.Lock()
-	if !ino.guests.leave() {
-		ino.guests.ending++
+	if !ino.opens.RemoveGuest() {
+		ino.opens.BeginClose(false)
 		ino.mu.Unlock()
 		return fs.endOpen(ctx, f)
 	}
-	ino.opens--
 	ino.mu.Unlock()
 	f.reportAccess()
 	return nil
@@ -82,7 +74,7 @@ func (fs *FS) endReader(ctx context.Context, f *File) error {
 func (fs *FS) endHost(ctx context.Context, f *File) error {
 	ino := f.ino
 	ino.mu.Lock()
-	needed := ino.guests.count > 0 && !ino.hasHost() && ino.buffers.Err() == nil
+	needed := ino.opens.GuestsNeedOpen() && ino.buffers.Err() == nil
 	ino.mu.Unlock()
 	if !needed {
 		return fs.endOpen(ctx, f)

@@ -1,89 +1,92 @@
 package client
 
 import (
-	"fmt"
+	"context"
 	"maps"
-	"math"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/semaphore"
 
 	"rfs"
-	"rfs/client/internal/cache"
-	"rfs/client/internal/stripebuf"
 	"rfs/internal/grant"
 	"rfs/raftmeta/attr"
 )
 
-// alone is all of inode.io.
-const alone = math.MaxInt64
-
-// An inode is the state that all opens of a file in one FS share. Each of its parts has one job.
+// An inode is what all handles of one file in one FS share. It consists of a fileState, which is what the client knows
+// of the file, and of parts that each run one protocol with the metadata service or the targets.
+//
+// Only a part's own methods touch its fields. A part calls only the parts that its type names, and these stand before
+// it in the list below. Operations that need many parts, such as a write or a recall, are methods of File, FS or inode.
+//
+// The lock order is:
+//
+//	appender.turn < changeGate.sem < syncer.turn, reporter.turn < FS.mu < fileState.mu
+//
+// The first four are semaphores, because their holders wait for the network and a waiter must be able to give up.
 type inode struct {
-	fs     *FS
-	id     rfs.InodeID
-	layout rfs.Layout
-	made   int64 // when the file was made, in ns
+	fileState
 
-	// Both semaphores are held while their holder waits for targets or the service, so callers wait for them with a context.
-	//
-	// Writes hold io shared (1). Truncate and punch hold it alone, because their tags must not cross
-	// those of writes. It is taken before reporting and mu.
-	// reporting is held during a report of the size to the metadata service, so that the last
-	// report has the last size. It is taken before mu.
-	io        *semaphore.Weighted
-	reporting *semaphore.Weighted
+	pages      kernelPages   // coordinates recalls with a kernel's page cache
+	disk       diskVersion   // names the file's bytes in the cache on the node's disk
+	lastOpen   lastOpen      // passes the result of an open on to the handles that share it
+	upgradable upgradable    // lists the readers that may become writers
+	quota      quota         // reserves space before the file grows
+	deferred   deferredClose // lets close return before a new file is written
+	lease      fileLease     // gets and gives up the lease of the whole file
+	attrs      reporter      // reports size and mtime, and fetches attributes
+	ranges     rangeLeases   // gets the leases of ranges
+	kept       keptOpen      // keeps the file open between a program's opens
+	sealed     sealedBytes   // finds and reads the bytes that clones and snapshots share
+	copier     stripeCopier  // copies a shared stripe before its first change
+	redirector redirector    // takes changed bytes out of the shared extents
+	writeBack  writeBack     // sends buffers to the targets
+	syncer     syncer        // makes writes durable
+	unpacker   unpacker      // reads the file from its pack, and moves it out
+	gate       changeGate    // keeps writes and truncations apart
+	resizer    resizer       // truncates and extends the file
+	cloner     cloner        // gives the file the extents of another
+	appender   appender      // chooses the offsets of appends
+	repair     endRepair     // cuts off an end that a crash has damaged
 
-	awaited       atomic.Bool                   // another client waits for pages that a kernel here has
-	dropped       atomic.Pointer[chan struct{}] // is closed when that kernel has dropped its pages for the last recall
-	rememberedFor uint64                        // after its last close the inode is remembered for the questions before this one; guarded by fs.mu
-
-	mu sync.Mutex // guards all below, but for atomics and semaphores; never held during a call to targets or the service
-
-	opens, writers int
-	readers        []*File   // handles that may still be upgraded to writers
-	packSince      time.Time // since when the file waits for a pack
-
-	lease   grant.Holder             // of the whole file, and of ranges
-	ranges  stripebuf.Extents[int64] // the bytes of which the client has range leases
-	watched bool                     // the file is in sharedFiles
-
-	buffers *cache.File // dirty and refused bytes, and the file's own object, whose Owed is set with mu held
-	shares  shares      // the bytes in sealed objects
-	blank   blank       // the part in which a write may fill a stripe with zeros
-	size    sizes       // size, mtime and place
-	access  accessTime  // atime
-	quota   quota       // the accounts that count the file
-	cuts    cuts        // unfinished truncations
-	appends appends     // the turns of appends
-	reopens reopens     // opens that handles share
-	guests  guests      // readers without opens of their own
-	syncs   syncs       // fsync
-	filled  filled      // the bytes that the targets must have
-	hidden  hidden      // writes that close has to sync
-	disk    onDisk      // its version in the cache on the node's disk
+	// A closed inode stays in FS.inodes until the questions with lower numbers have ended. FS.mu guards this field.
+	rememberedFor uint64
 }
 
 func newInode(fs *FS, a *attr.Attr) *inode {
-	ino := &inode{
-		fs: fs, id: a.Inode, layout: a.Layout, made: a.Btime,
-		io: semaphore.NewWeighted(alone), reporting: semaphore.NewWeighted(1),
-		lease:   grant.NewHolder(),
-		blank:   blank{zerosFrom: a.Size, emptyFrom: math.MaxInt64},
-		size:    sizes{now: a.Size, reported: a.Size, place: a.Place, change: a.Change},
-		quota:   quota{changes: new(sync.WaitGroup)},
-		appends: appends{turn: semaphore.NewWeighted(1), yield: grant.NewPause(grant.ForEnd)},
-		syncs:   syncs{turn: semaphore.NewWeighted(1)},
-		filled:  filled{Filled: a.Filled},
+	n := new(inode)
+	st, attrs := &n.fileState, &n.attrs
+	st.init(fs, a, &n.writeBack)
+	n.quota = quota{fs: fs, accounts: &st.accounts, mu: &st.mu, size: &st.size, changes: new(sync.WaitGroup)}
+	n.deferred = deferredClose{fileState: st}
+	n.lease = fileLease{fileState: st, disk: &n.disk, file: n}
+	n.attrs = reporter{fileState: st, lease: &n.lease, turn: *semaphore.NewWeighted(1)}
+	n.ranges = rangeLeases{fileState: st, attrs: attrs}
+	n.kept = keptOpen{fileState: st, attrs: attrs}
+	n.sealed = sealedBytes{fileState: st, attrs: attrs}
+	n.copier = stripeCopier{fileState: st, attrs: attrs, sealed: &n.sealed}
+	n.redirector = redirector{
+		fileState: st, sealed: &n.sealed, copier: &n.copier,
+		dropping: *semaphore.NewWeighted(1), locks: *semaphore.NewWeighted(maxStripeLocks),
 	}
-	ino.buffers = fs.cache.NewFile(fs.targets.Object(a.Inode, a.Layout).For(a.Account), ino, &ino.mu)
-	ino.adoptShared(a.Shared)
-	ino.cuts.from.Store(noCut)
-	ino.quota.learn(a)
-	return ino
+	n.writeBack = writeBack{fileState: st, attrs: attrs, redirector: &n.redirector}
+	n.syncer = syncer{fileState: st, lease: &n.lease, attrs: attrs, ranges: &n.ranges, turn: *semaphore.NewWeighted(1)}
+	n.unpacker = unpacker{fileState: st, attrs: attrs, syncer: &n.syncer, created: a.Btime}
+	n.gate = changeGate{
+		fileState: st, lease: &n.lease, attrs: attrs, unpacker: &n.unpacker, sem: *semaphore.NewWeighted(int64(exclusively)),
+	}
+	n.resizer = resizer{
+		fileState: st, quota: &n.quota, deferred: &n.deferred, attrs: attrs, redirector: &n.redirector, gate: &n.gate,
+	}
+	n.cloner = cloner{
+		fileState: st, quota: &n.quota, lease: &n.lease, attrs: attrs, syncer: &n.syncer, unpacker: &n.unpacker, gate: &n.gate,
+	}
+	n.appender = appender{
+		fileState: st, attrs: attrs, ranges: &n.ranges, turn: *semaphore.NewWeighted(1), backoff: grant.NewPause(grant.ForEnd),
+	}
+	n.repair = endRepair{fileState: st, attrs: attrs, ranges: &n.ranges, sealed: &n.sealed, appender: &n.appender}
+	return n
 }
 
 // leaseHolds says whether the session is surely alive, so that the client may use its caches.
@@ -112,14 +115,34 @@ func (fs *FS) dropAll(err error) {
 	}
 }
 
-// fits returns an error if n bytes at off reach past the largest size of a file.
-func (ino *inode) fits(off int64, n int) error {
-	limit := int64(attr.MaxFileSize)
-	if size := ino.layout.StripeSize(); size < limit>>32 {
-		limit = size << 32
+// A change tells beginChange what an operation does to a file. The zero value suits all that need a torn file cut.
+type change struct {
+	off       int64 // n bytes at off must fit the largest file
+	n         int
+	truncates bool // to the size off
+	mapped    bool // it is a store through a mapping
+	refills   bool // it writes the bytes that a torn file lacks
+}
+
+// beginChange is the entry of all operations that change a file's bytes or size; endUse ends them. It cuts a torn file first, because the
+// change would else turn the gaps into holes.
+func (ino *inode) beginChange(ctx context.Context, c change) error {
+	if err := ino.lease.beginUse(ctx); err != nil {
+		return err
 	}
-	if off > limit-int64(n) {
-		return fmt.Errorf("write %d bytes at %d of %v, whose limit is %d: %w", n, off, ino.id, limit, rfs.ErrFileTooBig)
+	ino.mu.Lock()
+	shared, torn, end := !ino.grants.Cached(), ino.isTorn(), ino.filled.Known().End
+	ino.mu.Unlock()
+	err := ino.fits(c.off, c.n)
+	switch {
+	case err != nil || !torn || c.refills:
+	case c.truncates && c.off <= end: // the gaps below the new size stay unsure
+	case c.mapped && shared: // ReadPages has cut the file: a store must not wait for a client that waits for its page
+	default:
+		err = ino.repair.cutTorn(ctx)
 	}
-	return nil
+	if err != nil {
+		ino.lease.endUse()
+	}
+	return err
 }

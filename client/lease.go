@@ -3,7 +3,6 @@ package client
 import (
 	"context"
 	"errors"
-	"math"
 	"sync"
 	"time"
 
@@ -27,41 +26,50 @@ import (
 // idleCheck is how often the client looks for shared files that it does not use: a little more often than it can give one up.
 const idleCheck = 25 * time.Millisecond
 
-// setCache takes over the cache mode of a grant or recall, unless that is older than the one in force. It reports whether the client has
+// A fileLease gets and gives up the lease of a whole file.
+//
+// Invariants:
+//   - When the lease is lowered, the read-ahead and the version in the disk cache end in the same step.
+//   - An idle file is given up only if no use is under way, and the targets and the service have all its changes.
+//   - The file is in sharedFiles at most once.
+type fileLease struct {
+	*fileState
+	disk *diskVersion
+	file sharedFile // what it adds to sharedFiles
+
+	watched bool // the file is in sharedFiles; guarded by mu
+}
+
+// setMode takes over the cache mode of a grant or recall, unless that is older than the one in force. It reports whether the client has
 // lost the right to keep written bytes. A grant never lowers the mode: the service sends recalls for that, before it answers an open. mu is held.
-func (ino *inode) setCache(m attr.CacheMode, number uint64) (lost bool) {
-	was, mode, now := ino.lease.Mode, grant.Mode(m), time.Now()
-	if ino.fs.cfg.NoCache && !attr.IsSnapshot(ino.id) { // that never changes
+func (fl *fileLease) setMode(m attr.CacheMode, number uint64) (lost bool) {
+	was, mode, now := fl.grants.Mode, grant.Mode(m), time.Now()
+	if fl.fs.cfg.NoCache && !attr.IsSnapshot(fl.id) { // that never changes
 		mode = grant.None
 	}
-	if !ino.lease.Set(mode, number, now) {
+	if !fl.grants.Set(mode, number, now) {
 		return false
 	}
-	ino.syncs.foreign = ino.syncs.foreign || m == attr.CacheNone
-	if m == attr.CacheNone && !ino.watched {
-		ino.watched = true
-		ino.lease.Touch(now)
-		ino.fs.shared.add(ino)
+	if m == attr.CacheNone {
+		fl.syncs.SetForeign(true)
+	}
+	if m == attr.CacheNone && !fl.watched {
+		fl.watched = true
+		fl.grants.Touch(now)
+		fl.fs.shared.add(fl.file)
 	}
 	if mode < was {
-		ino.buffers.Invalidate()
-		ino.disk.version = nil
+		fl.buffers.Invalidate()
+		fl.disk.drop()
 		if lost = was == grant.Write; lost {
-			ino.size.leasedEdits = ino.size.edits
+			fl.size.LoseLease()
 		}
 	}
 	if mode == grant.Write && was != mode {
-		// Other clients may have written up to the size, which is exact now, and beyond it before they truncated the file.
-		ino.blank.zerosFrom, ino.blank.emptyFrom = max(ino.blank.zerosFrom, ino.size.now), math.MaxInt64
-	}
-	if mode != grant.None {
-		ino.dropRanges()
+		fl.blank.Inherit(fl.size.Now()) // the size is exact now
 	}
 	return lost
 }
-
-// cached reports whether this client has a lease of the whole file, so that no other one writes it. mu is held.
-func (ino *inode) cached() bool { return ino.lease.Mode != grant.None }
 
 // recall lowers the lease of a file that another client opens.
 func (fs *FS) recall(r attr.Recall) {
@@ -74,20 +82,17 @@ func (fs *FS) recall(r attr.Recall) {
 	if ino == nil {
 		return
 	}
-	ino.mu.Lock()
-	buffered := ino.lease.Mode == grant.Write
-	ino.mu.Unlock()
+	buffered := ino.aloneNow()
 	dropPages := fs.onRecall.Load()
 	if dropPages != nil && buffered { // a kernel writes dirty pages one by one, and without the lease each would wait for the targets
 		(*dropPages)(r.Inode)
 	}
-	dropped := make(chan struct{})
-	ino.dropped.Store(&dropped)
+	dropped := ino.pages.beginDrop()
 	ino.mu.Lock()
-	if ino.shares.Bytes > 0 { // under the lease they need no locks of their stripes
+	if ino.extents.Bytes > 0 { // under the lease they need no locks of their stripes
 		ino.buffers.LaunchAll()
 	}
-	lost := ino.setCache(r.Mode, r.At)
+	lost := ino.lease.setMode(r.Mode, r.At)
 	if lost {
 		fs.counts.Recalls.Inc()
 	}
@@ -104,124 +109,116 @@ func (fs *FS) recall(r attr.Recall) {
 // tellAll writes and reports all that only this client knows of the file, since another one is about to use it.
 func (ino *inode) tellAll() {
 	fs := ino.fs
-	if err := errors.Join(ino.awaitPlaced(fs.ctx), ino.precede(fs.ctx), ino.buffers.GiveAway(fs.ctx), ino.commitAttr(fs.ctx)); err != nil {
+	if err := errors.Join(ino.appender.awaitUnpinned(fs.ctx), ino.attrs.awaitEarlierNames(fs.ctx), ino.buffers.GiveAway(fs.ctx), ino.attrs.commit(fs.ctx)); err != nil {
 		fs.log.Error("could not write dirty bytes for a recall", "inode", ino.id, "err", err)
 	}
 	fs.targets.PushCommits(fs.ctx)
 }
 
 // beginUse starts an operation on the file's bytes, which endUse ends. It first claims a file that the client had given up.
-func (ino *inode) beginUse(ctx context.Context) error {
-	ino.mu.Lock()
-	ask := ino.lease.BeginUse()
-	ino.mu.Unlock()
+func (fl *fileLease) beginUse(ctx context.Context) error {
+	fl.mu.Lock()
+	ask := fl.grants.BeginUse()
+	fl.mu.Unlock()
 	if !ask {
 		return nil
 	}
-	err := ino.claim(ctx)
+	err := fl.claim(ctx)
 	if err != nil {
-		ino.endUse()
+		fl.endUse()
 	}
 	return err
 }
 
-func (ino *inode) endUse() {
-	ino.mu.Lock()
-	defer ino.mu.Unlock()
-	ino.lease.EndUse(time.Now)
+func (fl *fileLease) endUse() {
+	fl.mu.Lock()
+	defer fl.mu.Unlock()
+	fl.grants.EndUse(time.Now)
 }
 
 // claim asks the service for a new grant of the file.
-func (ino *inode) claim(ctx context.Context) error {
-	fs := ino.fs
+func (fl *fileLease) claim(ctx context.Context) error {
+	fs := fl.fs
 	ctx, done := fs.work.Call(ctx)
 	defer done()
-	defer fs.beginOpen(ino.id)()
-	ino.mu.Lock()
-	ino.lease.BeginRequest()
-	ino.mu.Unlock()
-	res, err := fs.meta.Open(ctx, ino.id, attr.OpenRead)
+	defer fs.beginOpen(fl.id)()
+	fl.mu.Lock()
+	fl.grants.BeginRequest()
+	fl.mu.Unlock()
+	res, err := fs.meta.Open(ctx, fl.id, attr.OpenRead)
 	if err == nil {
-		defer fs.meta.Release(ino.id, attr.OpenRead)
+		defer fs.meta.Release(fl.id, attr.OpenRead)
 	}
-	ino.mu.Lock()
-	defer ino.mu.Unlock()
-	ino.lease.EndRequest(res.Grant, time.Now())
+	fl.mu.Lock()
+	defer fl.mu.Unlock()
+	fl.grants.EndRequest(res.Grant, time.Now())
 	if err == nil {
-		ino.adopt(&res.Attr)
-		ino.setCache(res.Cache, res.Grant) // also puts the inode back into sharedFiles
-		ino.learnVersion(&res)
+		fl.adopt(&res.Attr)
+		fl.setMode(res.Cache, res.Grant) // also puts the inode back into sharedFiles
+		fl.disk.learn(fl.fileState, &res)
 	}
 	return err
 }
 
 // regain claims the file in the background, since the service would grant a better lease.
-func (ino *inode) regain() {
-	fs := ino.fs
-	ino.mu.Lock()
-	defer ino.mu.Unlock()
-	if fs.cfg.NoCache || ino.opens == 0 || ino.buffers.Err() != nil || fs.ctx.Err() != nil || !ino.lease.MayRegain(time.Now()) {
+func (fl *fileLease) regain() {
+	fs := fl.fs
+	fl.mu.Lock()
+	defer fl.mu.Unlock()
+	if fs.cfg.NoCache || fl.opens.Handles() == 0 || fl.buffers.Err() != nil || fs.ctx.Err() != nil || !fl.grants.MayRegain(time.Now()) {
 		return
 	}
-	ino.lease.BeginRequest()
+	fl.grants.BeginRequest()
 	fs.work.Go(func() {
-		err := ino.claim(fs.ctx)
-		fs.log.Debug("claimed a file that no other client uses any more", "inode", ino.id, "err", err)
-		ino.mu.Lock()
-		ino.lease.EndRequest(0, time.Now())
-		ino.mu.Unlock()
+		err := fl.claim(fs.ctx)
+		fs.log.Debug("claimed a file that no other client uses any more", "inode", fl.id, "err", err)
+		fl.mu.Lock()
+		fl.grants.EndRequest(0, time.Now())
+		fl.mu.Unlock()
 	})
 }
 
-// reportUnused writes the dirty bytes of an unused file, and reports the mtime of writes that did not change its size.
-func (ino *inode) reportUnused() {
-	ino.mu.Lock()
-	unused := ino.lease.Unused(time.Now())
-	if unused {
-		ino.buffers.LaunchAll()
-	}
-	ino.mu.Unlock()
-	if unused {
-		if err := ino.commitAttr(ino.fs.ctx); err != nil {
-			ino.fs.log.Debug("could not report the time of a write", "inode", ino.id, "err", err)
-		}
-	}
-}
-
 // giveUp lets other clients cache the file if this one does not use it. It returns true if the file must be looked at again.
-func (ino *inode) giveUp() bool {
-	ino.mu.Lock()
-	defer ino.mu.Unlock()
-	if ino.opens == 0 || ino.buffers.Err() != nil || ino.lease.GivenUp || ino.cached() || !ino.fs.Map().Has(placement.Version2) {
-		ino.watched = false
+func (fl *fileLease) giveUp() bool {
+	fl.mu.Lock()
+	defer fl.mu.Unlock()
+	if fl.opens.Handles() == 0 || fl.buffers.Err() != nil || fl.grants.GivenUp || fl.grants.Cached() || !fl.fs.Map().Has(placement.Version2) {
+		fl.watched = false
 		return false
 	}
-	if !ino.lease.Unused(time.Now()) || !ino.isClean() {
+	if !fl.grants.Unused(time.Now()) || !fl.isClean() {
 		return true
 	}
 	// mu is held, so that this message reaches the service before any later claim.
-	ino.fs.meta.Release(ino.id, attr.Idle)
-	ino.watched = false
-	ino.lease.GiveUp(time.Now())
-	ino.dropRanges()
+	fl.fs.meta.Release(fl.id, attr.Idle)
+	fl.watched = false
+	fl.grants.GiveUp(time.Now())
+	fl.grants.DropRanges()
 	return false
 }
 
-// isClean reports whether the targets and the service have all changes of the file. mu is held.
-func (ino *inode) isClean() bool {
-	return ino.buffers.Clean() && !ino.size.edited() && ino.stripes().UnreportedClock() == 0
+// A sharedFile is an entry of sharedFiles.
+type sharedFile interface {
+	// checkIdle gives the file up if the client does not use it. It returns true if the file must be checked again.
+	checkIdle() (again bool)
+}
+
+func (ino *inode) checkIdle() bool {
+	ino.attrs.reportUnused()
+	ino.ranges.askAlone()
+	return ino.lease.giveUp()
 }
 
 // sharedFiles are the files that this client uses without a cache, because other clients have them open.
 type sharedFiles struct {
 	kick chan struct{} // capacity 1: there is a file
 	mu   sync.Mutex    // may be taken inside an inode's mu
-	list []*inode
+	list []sharedFile
 }
 
-func (s *sharedFiles) add(ino *inode) {
+func (s *sharedFiles) add(f sharedFile) {
 	s.mu.Lock()
-	s.list = append(s.list, ino)
+	s.list = append(s.list, f)
 	s.mu.Unlock()
 	pause.Signal(s.kick)
 }
@@ -234,11 +231,9 @@ func (fs *FS) giveUpIdle() {
 		list := s.list
 		s.list = nil
 		s.mu.Unlock()
-		for _, ino := range list {
-			ino.reportUnused()
-			ino.askAlone()
-			if ino.giveUp() {
-				s.add(ino)
+		for _, f := range list {
+			if f.checkIdle() {
+				s.add(f)
 			}
 		}
 	}

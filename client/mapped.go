@@ -11,7 +11,7 @@ import (
 func (f *File) Shared() bool {
 	f.ino.mu.Lock()
 	defer f.ino.mu.Unlock()
-	return !f.ino.cached()
+	return !f.ino.grants.Cached()
 }
 
 // Versions returns numbers that stand for the file's bytes as this handle found them when it was opened, and left them when it was
@@ -27,7 +27,7 @@ func (f *File) Versions() (opened, closed uint64) {
 func (f *File) Size() int64 {
 	f.ino.mu.Lock()
 	defer f.ino.mu.Unlock()
-	return f.ino.shownSize(f.ino.size.now)
+	return f.ino.repair.shownSize(f.ino.size.Now())
 }
 
 // Program reports whether any user might execute the file when it was opened: it is a program or a library, which is mapped again and again.
@@ -42,7 +42,7 @@ func (f *File) WriteMapped(ctx context.Context, p []byte, off int64) (n int, err
 	if err := f.beginChange(ctx, change{off: off, n: len(p), mapped: true}); err != nil {
 		return 0, err
 	}
-	defer f.ino.endUse()
+	defer f.ino.lease.endUse()
 	return f.write(ctx, p, off, true)
 }
 
@@ -55,8 +55,8 @@ func (f *File) WriteChanged(ctx context.Context, p, was []byte, off int64) error
 	if err := f.beginChange(ctx, change{mapped: true}); err != nil {
 		return err
 	}
-	defer f.ino.endUse()
-	_, err := f.ino.betweenTruncations(ctx, func(from int64) (int, int64, error) {
+	defer f.ino.lease.endUse()
+	_, err := f.ino.gate.betweenTruncations(ctx, func(from int64) (int, int64, error) {
 		had := written(off, len(p), from)
 		return f.writeChanged(ctx, p[had:], was[had:], off+int64(had))
 	})

@@ -43,13 +43,13 @@ func (f *File) LeafMarks(ctx context.Context, span int) ([]uint64, error) {
 	if err := f.begin(ctx, OpenRead); err != nil {
 		return nil, err
 	}
-	defer ino.endUse()
+	defer ino.lease.endUse()
 	ctx, done := ino.fs.work.Call(ctx)
 	defer done()
 	size, stripeSize := f.Size(), ino.layout.StripeSize()
 	off, end, leaves := merkle.Span(size, span)
 	marks := make([]uint64, leaves)
-	if leaves == 0 || ino.placeNow().Pack != 0 {
+	if leaves == 0 || ino.unpacker.placeNow().Pack != 0 {
 		return marks, nil
 	}
 	ino.fs.targets.PushCommits(ctx)
@@ -57,7 +57,7 @@ func (f *File) LeafMarks(ctx context.Context, span int) ([]uint64, error) {
 	stripes := make([][]byte, (end-1)/stripeSize+1-first)
 	err := parallel.For(len(stripes), 8, func(i int) (err error) {
 		at := (first + int64(i)) * stripeSize
-		stripes[i], err = ino.describe(ctx, at, min(at+stripeSize, size))
+		stripes[i], err = ino.sealed.describe(ctx, at, min(at+stripeSize, size))
 		return err
 	})
 	for i := range marks {
@@ -70,21 +70,21 @@ func (f *File) LeafMarks(ctx context.Context, span int) ([]uint64, error) {
 
 // describe returns what determines the bytes of a stripe that reaches from off to end, or nil if that is not known. Sealing the file's object does
 // not change it.
-func (ino *inode) describe(ctx context.Context, off, end int64) (b []byte, _ error) {
-	o := ino.stripes()
-	all, err := ino.locate(ctx, nil, off, end)
-	if err != nil || ino.stripes() != o {
+func (sb *sealedBytes) describe(ctx context.Context, off, end int64) (b []byte, _ error) {
+	o := sb.stripes()
+	all, err := sb.locate(ctx, nil, off, end)
+	if err != nil || sb.stripes() != o {
 		return nil, err
 	}
 	for i := range all {
 		all[i] = all[i].Clip(off, end)
 	}
 	if len(all) == 1 && all[0].At == off && all[0].Off == off && all[0].End() == end {
-		o = ino.objectOf(all[0])
+		o = sb.objectOf(all[0])
 	} else if len(all) > 0 { // extents alone say too little: an object that is no longer shared is written in place
 		return nil, nil
 	}
-	stripe, _ := ino.layout.Stripe(off)
+	stripe, _ := sb.layout.Stripe(off)
 	if versions, ok := o.Versions(ctx, stripe); ok {
 		b = binary.AppendUvarint(versions, uint64(o.ID))
 	}

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"rfs"
-	"rfs/client/internal/work"
 	"rfs/internal/grant"
 	"rfs/raftmeta/attr"
 )
@@ -34,10 +33,10 @@ func (fs *FS) Getattr(ctx context.Context, id rfs.InodeID) (attr.Attr, error) {
 func (fs *FS) withOpen(a attr.Attr, err error) (attr.Attr, error) {
 	if err == nil && a.IsRegular() {
 		if ino := fs.lookupOpen(a.Inode); ino != nil {
-			ino.merge(&a)
+			ino.attrs.merge(&a)
 			ino.mu.Lock()
 			defer ino.mu.Unlock()
-			a.Size = ino.shownSize(a.Size)
+			a.Size = ino.repair.shownSize(a.Size)
 			a.Holes = min(a.Holes, a.Size)
 		}
 	}
@@ -70,12 +69,12 @@ func (fs *FS) setattr(ctx context.Context, id rfs.InodeID, set attr.SetAttr) (at
 	defer fs.endQuestion(fs.beginQuestion())
 	told := func(attr.Attr) {}
 	if ino := fs.lookupOpen(id); ino != nil { // the new times must replace those of earlier writes, so these are reported first
-		defer ino.access.changed()
-		if err := work.Acquire(ctx, ino.reporting, 1); err != nil {
+		defer ino.access.Changed()
+		if err := ino.attrs.beginTurn(ctx); err != nil {
 			return attr.Attr{}, err
 		}
-		defer ino.reporting.Release(1)
-		set.Commit, told = ino.unreported()
+		defer ino.attrs.endTurn()
+		set.Commit, told = ino.attrs.beginReport()
 	}
 	a, err := fs.meta.Setattr(ctx, id, set)
 	if err == nil {

@@ -37,11 +37,19 @@ type version struct {
 	size   int64
 }
 
-// onDisk is an inode's part. The inode's mu guards it.
-type onDisk struct {
-	version *version // nil: reads pass the cache by
-	written bool     // the file was opened for writing since the client remembers it. Attributes that were on their way meanwhile may be old
+// A diskVersion holds the version under which the cache has a file's pieces. The file's mu guards it.
+//
+// Invariant: there is a version only while the client has the file's lease, and has not opened the file for writing.
+type diskVersion struct {
+	version *version
+	written bool // the file was opened for writing here, so attributes that were on their way may be outdated
 }
+
+// current returns the version, or nil if reads must bypass the cache.
+func (d *diskVersion) current() *version { return d.version }
+
+// drop ends the version, because the lease has ended.
+func (d *diskVersion) drop() { d.version = nil }
 
 // diskCache is the client's part.
 type diskCache struct {
@@ -64,17 +72,17 @@ func (fs *FS) UseDiskCache(s *diskcache.Store) {
 // Since version 7 of the cluster Attr.Content names the bytes, whatever happens to the file's names and permissions. Where
 // that is missing, Attr.Change does. The session changes attributes in its delegated directories without it, and a restored
 // backup repeats both numbers: the times tell these apart. Before version 3, a writer that died may have left no trace.
-func (ino *inode) learnVersion(res *attr.OpenResult) {
-	fs, a, d := ino.fs, &res.Attr, &ino.disk
+func (d *diskVersion) learn(st *fileState, res *attr.OpenResult) {
+	fs, a := st.fs, &res.Attr
 	if fs.disk.store.Load() == nil {
 		return
 	}
-	if d.written = d.written || ino.writers > 0; !d.written && ino.lease.Number != res.Grant { // a later grant or recall has decided
+	if d.written = d.written || st.opens.Writers() > 0; !d.written && st.grants.Number != res.Grant { // a later grant or recall has decided
 		return
 	}
 	d.version = nil
 	m := fs.Map()
-	if d.written || !ino.cached() || !m.Has(placement.Version3) || a.Change < ino.size.change || a.Writers || len(a.Trims) > 0 || a.Filled.Unsure > 0 {
+	if d.written || !st.grants.Cached() || !m.Has(placement.Version3) || a.Change < st.size.Change() || a.Writers || len(a.Trims) > 0 || a.Filled.Unsure > 0 {
 		return
 	}
 	_, id := attr.SnapshotOf(a.Inode) // a snapshot has the pieces of the file as it was
@@ -156,7 +164,7 @@ func (f *File) pieces() (ps pieces, ok bool) {
 		return ps, false
 	}
 	ino.mu.Lock()
-	ps.version = ino.disk.version
+	ps.version = ino.disk.current()
 	ino.mu.Unlock()
 	ps.losses = ino.fs.lossesOf(ino.layout.Pool)
 	return ps, ps.version != nil && ps.losses.count == f.losses && ino.fs.leaseHolds()
@@ -192,7 +200,7 @@ func (f *File) checkEnd(ctx context.Context) error {
 			return nil
 		}
 	}
-	return f.ino.checkEnd(ctx, false)
+	return f.ino.repair.checkEnd(ctx, false)
 }
 
 // readPieces is fetch through the cache. The parts that it does not serve are fetched together.

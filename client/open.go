@@ -8,8 +8,6 @@ import (
 
 	"rfs"
 	"rfs/client/internal/cache"
-	"rfs/client/internal/work"
-	"rfs/internal/grant"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 )
@@ -52,7 +50,7 @@ func (fs *FS) Create(ctx context.Context, parent rfs.InodeID, name string, spec 
 		return nil, attr.Attr{}, err
 	}
 	attr := res.Attr
-	f.ino.merge(&attr)
+	f.ino.attrs.merge(&attr)
 	return f, attr, nil
 }
 
@@ -82,7 +80,7 @@ func (fs *FS) forget(id rfs.InodeID) {
 	if ino := fs.inodes[id]; ino != nil && fs.opening[id] == 0 {
 		ino.mu.Lock()
 		defer ino.mu.Unlock()
-		if ino.opens > 0 {
+		if ino.opens.Handles() > 0 {
 			return
 		}
 		delete(fs.inodes, id)
@@ -120,43 +118,44 @@ func (fs *FS) opened(ctx context.Context, res attr.OpenResult, flags OpenFlags) 
 		}
 	}
 	ino.mu.Lock()
-	if ino.opens == 0 { // new, or its last close is under way: other clients may have had the file since
-		ino.lease.Mode, ino.syncs.foreign, ino.disk.version = grant.None, !res.Created, nil
+	if ino.opens.Handles() == 0 { // new, or its last close is under way: other clients may have had the file since
+		ino.grants.Lapse()
+		ino.syncs.SetForeign(!res.Created)
+		ino.disk.drop()
 	}
-	ino.opens++
-	if openMode(flags)&attr.OpenWrite != 0 {
-		if ino.writers++; !res.Created {
-			ino.reopens.keepFor = fs.recent.note(ino.id)
-		}
+	write := openMode(flags)&attr.OpenWrite != 0
+	if ino.opens.Open(write); write && !res.Created {
+		ino.kept.noteOpen()
 	}
 	ino.adopt(&res.Attr)
-	ino.access.learn(&res.Attr) // another client may have changed a file that this one still remembers
-	ino.setCache(res.Cache, res.Grant)
+	ino.access.Adopt(&res.Attr) // another client may have changed a file that this one still remembers
+	ino.lease.setMode(res.Cache, res.Grant)
 	if r, ok := fs.earlyRecalls[ino.id]; ok {
-		ino.setCache(r.Mode, r.At)
+		ino.lease.setMode(r.Mode, r.At)
 	}
-	ino.learnVersion(&res)
+	ino.disk.learn(&ino.fileState, &res)
 	if res.Created {
-		ino.blank.emptyFrom = 0
+		ino.blank.Created()
 	}
-	ino.reopens.mode = res.Attr.Mode
-	f := ino.newHandle(flags)
-	unchanged := ino.opens == 1 || ino.writers == 0 && res.Attr.Change >= ino.size.change
-	if unchanged && ino.cached() && fs.Map().Has(placement.Version2) { // before, a writer that died left no trace in Change
-		f.opened = res.Attr.Change
+	var version uint64
+	unchanged := ino.opens.Handles() == 1 || ino.opens.Writers() == 0 && res.Attr.Change >= ino.size.Change()
+	if unchanged && ino.grants.Cached() && fs.Map().Has(placement.Version2) { // before, a writer that died left no trace in Change
+		version = res.Attr.Change
 	}
-	ino.guests.change, ino.guests.opened = ino.size.change, f.opened
+	ino.lastOpen = lastOpen{mode: res.Attr.Mode, change: ino.size.Change(), version: version}
+	f := ino.newHandle(flags, true)
 	ino.mu.Unlock()
 	fs.mu.Unlock()
 	return f.ready(ctx, res.Created)
 }
 
 // newHandle returns a handle that the caller has counted. mu is held.
-func (ino *inode) newHandle(flags OpenFlags) *File {
+func (ino *inode) newHandle(flags OpenFlags, unchanged bool) *File {
 	if flags&(OpenAppend|OpenTruncate) != 0 {
 		flags |= OpenWrite
 	}
-	f := &File{ino: ino, flags: flags, seen: ino.buffers.Lost.Count, mode: ino.reopens.mode}
+	f := &File{ino: ino, flags: flags, seen: ino.buffers.Lost.Count}
+	ino.lastOpen.passTo(f, unchanged)
 	f.ahead.Init(ino.buffers)
 	f.sealed.Account = ino.stripes().Account()
 	f.noteLosses()
@@ -195,14 +194,14 @@ func (f *File) prepare(ctx context.Context, created bool) error {
 		_, err := ino.truncate(ctx, attr.SetAttr{Size: new(int64(0))})
 		return err
 	}
-	if err := ino.beginUse(ctx); err != nil {
+	if err := ino.lease.beginUse(ctx); err != nil {
 		return err
 	}
-	defer ino.endUse()
-	if err := ino.enter(ctx); err != nil { // finishes what others left of their truncations
+	defer ino.lease.endUse()
+	if err := ino.gate.enter(ctx, withWrites); err != nil { // finishes what others left of their truncations
 		return err
 	}
-	ino.io.Release(1)
+	ino.gate.unlock(withWrites)
 	return nil
 }
 
@@ -214,45 +213,39 @@ func (fs *FS) endOpen(ctx context.Context, f *File) error {
 		flags &= OpenRead
 	}
 	defer fs.beginOpen(ino.id)()
-	between := work.Acquire(ctx, ino.io, 1) == nil // a truncation needs the file open
+	between := ino.gate.lock(ctx, withWrites) == nil // a truncation needs the file open
 	var spec *attr.CommitSpec
 	var told func(attr.Attr)
 	var err error
-	if work.Acquire(ctx, ino.reporting, 1) == nil {
-		defer ino.reporting.Release(1)
-		spec, told = ino.unreported()
+	if ino.attrs.beginTurn(ctx) == nil {
+		defer ino.attrs.endTurn()
+		spec, told = ino.attrs.beginReport()
 	} else if err = context.Cause(ctx); openMode(flags)&attr.OpenWrite != 0 {
 		spec, told = new(attr.CommitSpec), func(attr.Attr) {} // so that the service does not take its last news of the file for all there is
 	}
 	mode := openMode(flags)
 	ino.mu.Lock()
-	ino.opens--
-	if mode&attr.OpenWrite != 0 {
-		ino.writers--
-		ino.reopens.ending--
-	} else {
-		ino.guests.ending--
-	}
-	if ino.opens == 0 {
+	ino.opens.EndClose(mode&attr.OpenWrite != 0)
+	if ino.opens.Handles() == 0 {
 		ino.buffers.Discard()
-		ino.dropRanges()
+		ino.grants.DropRanges()
 		if spec != nil { // no byte is on its way any more; a snapshot or clone would take unsure ones for holes
 			spec.Unsent = 0
 		}
 	}
 	gone, left := ino.buffers.Err(), uint64(0)
-	written := ino.stripes().Stripes() > 0 || ino.cuts.any() // targets keep a record of each TRIM, also without shards
-	if ino.opens == 0 && ino.cached() && gone == nil {
-		left = ino.size.change // nobody has written since
+	written := ino.stripes().Stripes() > 0 || ino.truncations.Any() // targets keep a record of each TRIM, also without shards
+	if ino.opens.Handles() == 0 && ino.grants.Cached() && gone == nil {
+		left = ino.size.Change() // nobody has written since
 	}
 	ino.mu.Unlock()
 	if between {
-		ino.io.Release(1)
+		ino.gate.unlock(withWrites)
 	}
 	if !written {
 		mode |= attr.Unwritten
 	}
-	mode |= ino.access.take(fs.Map())
+	mode |= fs.accessMode(&ino.access)
 	switch {
 	case gone != nil:
 	case spec == nil:

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 
+	"rfs"
 	"rfs/client/internal/stripeio"
 )
 
@@ -18,19 +19,19 @@ type readStart struct {
 	own           *stripeio.Object
 }
 
-func (ino *inode) beginRead() readStart {
-	ino.mu.Lock()
-	defer ino.mu.Unlock()
-	return readStart{ino.size.change, ino.lease.Number, ino.size.now, ino.shares.Version, ino.stripes()}
+func (st *fileState) beginRead() readStart {
+	st.mu.Lock()
+	defer st.mu.Unlock()
+	return readStart{st.size.Change(), st.grants.Number, st.size.Now(), st.extents.Version, st.stripes()}
 }
 
 // overtaken reports whether a truncation has come since a read began.
 func (ino *inode) overtaken(ctx context.Context, since readStart) (bool, error) {
 	ino.mu.Lock()
-	known := ino.cachedSince(since) && !ino.shares.cloning
+	known := ino.cachedSince(since) && !ino.cloner.busy()
 	ino.mu.Unlock()
 	if !known {
-		if _, err := ino.refresh(ctx); err != nil {
+		if _, err := ino.attrs.refresh(ctx); err != nil {
 			return false, err
 		}
 	}
@@ -38,28 +39,28 @@ func (ino *inode) overtaken(ctx context.Context, since readStart) (bool, error) 
 }
 
 // cachedSince reports whether no other client could change the file since a read began. mu is held.
-func (ino *inode) cachedSince(since readStart) bool {
-	return ino.cached() && ino.lease.Number == since.grant
+func (st *fileState) cachedSince(since readStart) bool {
+	return st.grants.Cached() && st.grants.Number == since.grant
 }
 
 // shrankSince is overtaken by what the client has heard so far.
-func (ino *inode) shrankSince(since readStart) bool {
-	ino.mu.Lock()
-	defer ino.mu.Unlock()
-	return ino.size.shrunk > since.change || ino.stripes() != since.own // the old object may be gone
+func (st *fileState) shrankSince(since readStart) bool {
+	st.mu.Lock()
+	defer st.mu.Unlock()
+	return st.size.Shrunk() > since.change || st.stripes() != since.own // the old object may be gone
 }
 
 // LastShrink returns a number that changes whenever this client learns that the open file has become shorter.
 func (f *File) LastShrink() uint64 {
 	f.ino.mu.Lock()
 	defer f.ino.mu.Unlock()
-	return f.ino.size.shrunk
+	return f.ino.size.Shrunk()
 }
 
 // looksCut reports whether a truncation could explain the result of a read: its error, or a zero at the end of p, which begins at off, or at
 // that of a cell. Each cell comes from one target at one instant, and a truncation leaves zeros up to its end.
-func (ino *inode) looksCut(p []byte, off int64, failed error) bool {
-	cell := int64(ino.layout.Cell)
+func looksCut(l rfs.Layout, p []byte, off int64, failed error) bool {
+	cell := int64(l.Cell)
 	for end := cell - off%cell; end < int64(len(p)); end += cell {
 		if p[end-1] == 0 {
 			return true

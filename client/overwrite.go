@@ -5,7 +5,7 @@ import (
 	"math"
 
 	"rfs"
-	"rfs/client/internal/work"
+	"rfs/client/internal/filestate"
 	"rfs/raftmeta/attr"
 )
 
@@ -37,7 +37,8 @@ func (fs *FS) overwrite(id rfs.InodeID, flags OpenFlags) attr.OpenResult {
 	res, object := fs.meta.Overwrite(id, openMode(flags))
 	if res.Created = object != 0; res.Created {
 		ino := newInode(fs, &res.Attr)
-		fs.inodes[id], ino.size.emptied = ino, res.Attr.Shared.Version
+		ino.size.OpenedEmpty(res.Attr.Shared.Version)
+		fs.inodes[id] = ino
 		delete(fs.unsynced, id)
 	}
 	return res
@@ -45,40 +46,40 @@ func (fs *FS) overwrite(id rfs.InodeID, flags OpenFlags) attr.OpenResult {
 
 // empty is overwrite for a file that is open for writing. It returns false if the file has to be truncated through the
 // service. io is held alone.
-func (ino *inode) empty(ctx context.Context) bool {
-	ino.mu.Lock()
-	may := ino.worksAlone()
-	ino.mu.Unlock()
-	if !may || !ino.writeOwed(ctx) {
+func (rs *resizer) empty(ctx context.Context) bool {
+	rs.mu.Lock()
+	may := rs.worksAlone()
+	rs.mu.Unlock()
+	if !may || !rs.deferred.writeOwed(ctx) {
 		return false
 	}
-	defer ino.buffers.Resume()
-	if ino.buffers.Suspend(ctx) != nil || work.Acquire(ctx, ino.reporting, 1) != nil {
+	defer rs.buffers.Resume()
+	if rs.buffers.Suspend(ctx) != nil || rs.attrs.beginTurn(ctx) != nil {
 		return false
 	}
-	defer ino.reporting.Release(1)
-	return ino.replaceObject() || ino.fs.meta.PrepareOverwrite(ctx, ino.id) && ino.replaceObject()
+	defer rs.attrs.endTurn()
+	return rs.replaceObject() || rs.fs.meta.PrepareOverwrite(ctx, rs.id) && rs.replaceObject()
 }
 
 // replaceObject is one try of empty.
-func (ino *inode) replaceObject() bool {
-	ino.mu.Lock()
-	defer ino.mu.Unlock()
-	old := ino.stripes()
-	if _, inFlight := ino.buffers.Count(); inFlight > 0 || old.Owed.Load() || ino.cuts.unfinished() || !ino.worksAlone() {
+func (rs *resizer) replaceObject() bool {
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	old := rs.stripes()
+	if _, inFlight := rs.buffers.Count(); inFlight > 0 || old.Owed.Load() || rs.truncations.Unfinished() || !rs.worksAlone() {
 		return false
 	}
-	a, ok := ino.fs.meta.Empty(ino.id, old.Stripes())
+	a, ok := rs.fs.meta.Empty(rs.id, old.Stripes())
 	if !ok {
 		return false
 	}
-	ino.buffers.Cut(0, math.MaxInt64)
-	ino.buffers.Lost.Unsynced = nil
+	rs.buffers.Cut(0, math.MaxInt64)
+	rs.buffers.Lost.Unsynced = nil
 	old.TakeTouched() // the old bytes need no SYNC any more
-	ino.adoptShared(a.Shared)
-	ino.size.empty(a.Shared.Version)
-	ino.blank, ino.filled = blank{}, filled{}
-	ino.hidden = hidden{writes: ino.hidden.writes, synced: ino.hidden.writes}
-	ino.access.changed()
+	rs.adoptShared(a.Shared)
+	rs.size.Empty(a.Shared.Version)
+	rs.blank, rs.filled, rs.firstGap = filestate.Blank{}, filestate.Filled{}, filestate.FirstGap{}
+	rs.syncs.Empty()
+	rs.access.Changed()
 	return true
 }

@@ -1,7 +1,6 @@
 package client
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -19,10 +18,6 @@ import (
 // names to remove files.
 const nameTime = 30 * time.Second
 
-// largeFile is the size from which a closed file outlives its client. To write so much takes about as long as a name
-// stays unreported, so close(2) seldom has to wait for that.
-const largeFile = 8 << 20
-
 // A heldFile is a handle of a new or overwritten file whose name waits for its bytes (package pack).
 type heldFile File
 
@@ -36,14 +31,12 @@ func (f *File) closeBehind(closed bool) bool {
 	}
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
-	small := ino.packContent().Buffer != nil
-	middle := ino.size.now < min(ino.layout.StripeSize(), largeFile) && ino.isWrittenInOrder() // longer ones could fill the targets unseen
-	if f.closed || !small && !middle || !ino.fs.packs.Add((*heldFile)(f), ino.size.now, closed) {
+	small := ino.deferred.packContent().Buffer != nil
+	middle := ino.size.Now() < min(ino.layout.StripeSize(), largeFile) && ino.deferred.isWrittenInOrder() // longer ones could fill the targets unseen
+	if f.closed || !small && !middle || !ino.fs.packs.Add((*heldFile)(f), ino.size.Now(), closed) {
 		return false
 	}
-	if !ino.stripes().Owed.Swap(true) {
-		ino.packSince = time.Now()
-	}
+	ino.deferred.begin()
 	if !small {
 		ino.buffers.LaunchAll()
 	}
@@ -54,59 +47,58 @@ func (f *File) closeBehind(closed bool) bool {
 	return true
 }
 
-// settleLarge waits until the service knows the file's name and object, if largeFile bytes were written since the last
-// time. The service can recover the size from the targets.
-func (ino *inode) settleLarge(ctx context.Context) error {
-	s := &ino.size
-	ino.mu.Lock()
-	was := *s
-	ino.mu.Unlock()
-	if was.written-was.settledBytes < largeFile {
-		return nil
-	}
-	ctx, done := ino.fs.work.Call(ctx)
-	defer done()
-	err := ino.fs.meta.Settle(ctx, ino.id)
-	ino.mu.Lock()
-	defer ino.mu.Unlock()
-	if err == nil && s.emptied == was.emptied {
-		s.settledBytes = was.written
-	}
-	return err
+// A deferredClose decides whether close may return before the targets have the bytes of a new file. The client then
+// owes these bytes to the targets (stripeio.Object.Owed). Package pack explains the mechanism.
+//
+// Invariant: bytes become owed only while the file has one handle in the whole cluster.
+type deferredClose struct {
+	*fileState
+
+	since time.Time // when the bytes became owed; guarded by mu
 }
 
+// begin marks the file's bytes as owed. mu is held.
+func (dc *deferredClose) begin() {
+	if !dc.stripes().Owed.Swap(true) {
+		dc.since = time.Now()
+	}
+}
+
+// overdue reports whether the file's name has waited too long for the owed bytes. mu is held.
+func (dc *deferredClose) overdue() bool { return time.Since(dc.since) > nameTime }
+
 // mayOwe reports whether a file has one handle in the cluster, and the targets can be expected to take its bytes. mu is held.
-func (ino *inode) mayOwe() bool {
-	tight, refused := ino.stripes().Refusal()
-	return ino.opens == 1 && ino.writers == 1 && ino.buffers.Err() == nil && ino.Alone() && !ino.cuts.unfinished() && refused == nil && !tight
+func (dc *deferredClose) mayOwe() bool {
+	tight, refused := dc.stripes().Refusal()
+	return dc.opens.Handles() == 1 && dc.opens.Writers() == 1 && dc.buffers.Err() == nil && dc.grants.Alone() && !dc.truncations.Unfinished() && refused == nil && !tight
 }
 
 // isWrittenInOrder is mayOwe for a file with shards of its own, whose close has no holes to report, nothing to sync
 // (hidden.go), and no error to tell. mu is held.
-func (ino *inode) isWrittenInOrder() bool {
-	return ino.size.now > 0 && ino.hidden.writes == 0 && ino.buffers.Lost.Count == 0 && ino.buffers.Refusal() == nil && ino.mayOwe() && ino.worksAlone()
+func (dc *deferredClose) isWrittenInOrder() bool {
+	return dc.size.Now() > 0 && !dc.syncs.EverHidden() && dc.buffers.Lost.Count == 0 && dc.buffers.Refusal() == nil && dc.mayOwe() && dc.worksAlone()
 }
 
 // packContent returns the content of a file that could go into a pack: a small new or overwritten one, of which the
 // targets know nothing. mu is held.
-func (ino *inode) packContent() pack.Content {
-	b, m := ino.buffers.Dirty(0), ino.fs.Map()
-	dirty, inFlight := ino.buffers.Count()
+func (dc *deferredClose) packContent() pack.Content {
+	b, m := dc.buffers.Dirty(0), dc.fs.Map()
+	dirty, inFlight := dc.buffers.Count()
 	switch {
-	case b == nil || dirty > 1 || inFlight > 0 || ino.stripes().Sent() || ino.blank.emptyFrom > 0 || !ino.mayOwe():
-	case ino.size.now > pack.Largest(m, ino.layout) || !b.Covers(0, int(ino.size.now)) || !m.Has(placement.Version2):
+	case b == nil || dirty > 1 || inFlight > 0 || dc.stripes().Sent() || dc.blank.EmptyFrom() > 0 || !dc.mayOwe():
+	case dc.size.Now() > pack.Largest(m, dc.layout) || !b.Covers(0, int(dc.size.Now())) || !m.Has(placement.Version2):
 	default:
-		return pack.Content{Buffer: b, Size: ino.size.now, Edits: ino.size.edits}
+		return pack.Content{Buffer: b, Size: dc.size.Now(), Edits: dc.size.Edits()}
 	}
 	return pack.Content{}
 }
 
 // writeOwed writes the bytes that closeBehind has left, since the file is about to change again. It reports whether the
 // targets have them.
-func (ino *inode) writeOwed(ctx context.Context) bool {
-	o := ino.stripes()
+func (dc *deferredClose) writeOwed(ctx context.Context) bool {
+	o := dc.stripes()
 	if o.Owed.Load() {
-		ino.fs.packs.WriteNow(ctx, o)
+		dc.fs.packs.WriteNow(ctx, o)
 	}
 	return !o.Owed.Load()
 }
@@ -116,7 +108,7 @@ func (f *heldFile) Stripes() *stripeio.Object { return f.ino.stripes() }
 func (f *heldFile) Content(do func(pack.Content)) {
 	f.ino.mu.Lock()
 	defer f.ino.mu.Unlock()
-	do(f.ino.packContent())
+	do(f.ino.deferred.packContent())
 }
 
 // WriteAlone fails while the targets do not take the bytes, but no longer than nameTime.
@@ -128,7 +120,7 @@ func (f *heldFile) WriteAlone(ctx context.Context, closed bool) error {
 	}
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
-	late := ino.buffers.Err() != nil || time.Since(ino.packSince) > nameTime
+	late := ino.buffers.Err() != nil || ino.deferred.overdue()
 	if err != nil && !late && fs.ctx.Err() == nil {
 		return err
 	}
@@ -146,7 +138,7 @@ func (f *heldFile) WriteAlone(ctx context.Context, closed bool) error {
 func (f *File) closeWithName() bool {
 	ino, meta := f.ino, f.ino.fs.meta
 	ino.mu.Lock()
-	held := ino.isWrittenInOrder() && !ino.stripes().Owed.Load() && meta.HoldName(ino.id)
+	held := ino.deferred.isWrittenInOrder() && !ino.stripes().Owed.Load() && meta.HoldName(ino.id)
 	ino.mu.Unlock()
 	ended := held && (*heldFile)(f).endWritten()
 	if held && !ended {
@@ -159,25 +151,25 @@ func (f *File) closeWithName() bool {
 // file needs a close of its own.
 func (f *heldFile) endWritten() bool {
 	ino, fs := f.ino, f.ino.fs
-	if !ino.io.TryAcquire(alone) { // a truncation needs the file open
+	if !ino.gate.tryLock(exclusively) { // a truncation needs the file open
 		return false
 	}
-	defer ino.io.Release(alone)
-	if !ino.reporting.TryAcquire(1) {
+	defer ino.gate.unlock(exclusively)
+	if !ino.attrs.tryBeginTurn() {
 		return false
 	}
-	defer ino.reporting.Release(1)
+	defer ino.attrs.endTurn()
 	fs.mu.Lock() // no open begins
 	defer fs.mu.Unlock()
 	defer fs.forgetLater(ino.id)
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
-	if fs.opening[ino.id] > 0 || !ino.isWrittenInOrder() || !ino.buffers.Clean() {
+	if fs.opening[ino.id] > 0 || !ino.deferred.isWrittenInOrder() || !ino.buffers.Clean() {
 		return false
 	}
 	x, o := f.report(), ino.stripes()
 	x.Spec.Clock, x.Spec.Stripes = fs.targets.Tag().HLC, new(o.Stripes())
-	x.Spec.Run = cmp.Or(ino.filled.run, attr.Run{To: ino.filled.End, Last: ino.filled.Last})
+	x.Spec.Run = ino.filled.RunOrKnown()
 	if !fs.meta.PackFiles([]session.PackedFile{x})[ino.id] {
 		return false
 	}
@@ -190,7 +182,7 @@ func (f *heldFile) endWritten() bool {
 // report returns what the service must hear of the file, apart from where its bytes lie. mu is held.
 func (f *heldFile) report() session.PackedFile {
 	s := &f.ino.size
-	return session.PackedFile{Inode: f.ino.id, Settled: !s.edited(), Spec: attr.CommitSpec{Size: s.now, Mtime: s.mtime, Written: new(s.written)}}
+	return session.PackedFile{Inode: f.ino.id, Settled: !s.Edited(), Spec: s.ReportWithName()}
 }
 
 // finish closes, in the background, a handle whose program does not wait for that any more. It first tries to write the bytes until the targets
@@ -225,7 +217,7 @@ func (fs *FS) endPacked(p *pack.Pack) {
 		f := m.File.(*heldFile)
 		ino := f.ino
 		ino.mu.Lock()
-		if fs.opening[ino.id] == 0 && ino.packContent() == m.Content {
+		if fs.opening[ino.id] == 0 && ino.deferred.packContent() == m.Content {
 			x := f.report()
 			x.Spec.Place = new(m.Place)
 			list = append(list, x)
@@ -251,6 +243,8 @@ func (f *heldFile) closeAt(at attr.Place) {
 	ino := f.ino
 	ino.buffers.Discard()
 	ino.stripes().Owed.Store(false)
-	ino.size.packed(at)
-	ino.opens, ino.writers, ino.filled.run, f.left = 0, 0, attr.Run{}, ino.size.change
+	ino.size.EndReportWithName(at)
+	ino.opens.CloseWithName()
+	ino.filled.EndRun()
+	f.left = ino.size.Change()
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"sync/atomic"
 	"time"
 
 	"rfs"
@@ -40,21 +41,21 @@ func (f *File) ReadLockedPages(ctx context.Context, p []byte, off int64, aside f
 	case f.flags&OpenWrite != 0: // a program may store into the pages
 		err = f.ino.beginChange(ctx, change{})
 	default:
-		err = f.ino.beginUse(ctx)
+		err = f.ino.lease.beginUse(ctx)
 	}
 	if err != nil {
 		return 0, nil, err
 	}
-	f.ino.notePaged()
+	f.ino.repair.notePaged()
 	if !f.Shared() {
 		n, err = f.read(ctx, p, off, zerocopy.Dest{})
 		if !f.Shared() { // else a recall may have come before the kernel had the bytes
-			f.ino.endUse()
+			f.ino.lease.endUse()
 			return n, nil, err
 		}
 	}
-	if dropped := f.ino.dropped.Load(); dropped != nil && aside != nil {
-		aside(*dropped)
+	if dropped := f.ino.pages.lastDrop(); dropped != nil && aside != nil {
+		aside(dropped)
 	}
 	pages = &Pages{ino: f.ino}
 	for {
@@ -77,7 +78,7 @@ func (f *File) readPages(ctx context.Context, p []byte, off int64, pages *stripe
 	ino := f.ino
 	ctx, done := ino.fs.work.Call(ctx)
 	defer done()
-	if err := ino.keepPages(ctx); err != nil {
+	if err := ino.ranges.announcePages(ctx); err != nil {
 		return 0, err
 	}
 	if err := ino.buffers.Flush(ctx); err != nil {
@@ -110,7 +111,7 @@ func (f *File) readThenSize(ctx context.Context, p []byte, off int64, pages *str
 	ino, end := f.ino, off+int64(len(p))
 	for {
 		since := ino.beginRead()
-		gap, err := ino.untorn(ctx, end)
+		gap, err := ino.repair.readableSize(ctx, end)
 		if err != nil {
 			return 0, err
 		}
@@ -120,9 +121,9 @@ func (f *File) readThenSize(ctx context.Context, p []byte, off int64, pages *str
 		if failed != nil && !errors.Is(failed, stripeio.ErrAbsent) {
 			return 0, failed
 		}
-		size, err := ino.sizeNow(ctx, off, end)
+		size, err := ino.ranges.sizeForRead(ctx, off, end)
 		if err == nil {
-			size, err = ino.untorn(ctx, size)
+			size, err = ino.repair.readableSize(ctx, size)
 		}
 		if err != nil {
 			return 0, err
@@ -131,7 +132,7 @@ func (f *File) readThenSize(ctx context.Context, p []byte, off int64, pages *str
 			return 0, errMoved
 		}
 		changed := ino.shrankSince(since) || min(since.size, gap) < min(size, end)
-		if !changed || !ino.looksCut(p[:min(max(size-off, 0), end-off)], off, failed) {
+		if !changed || !looksCut(ino.layout, p[:min(max(size-off, 0), end-off)], off, failed) {
 			return size, failed
 		}
 	}
@@ -141,16 +142,41 @@ func (f *File) readThenSize(ctx context.Context, p []byte, off int64, pages *str
 // tell them. No READ for these pages may follow.
 func (pg *Pages) Dropped() {
 	pg.notes.Dropped()
-	pg.ino.endUse() // ends the use that ReadPages began: until now the client had to keep the file
+	pg.ino.lease.endUse() // ends the use that ReadPages began: until now the client had to keep the file
+}
+
+// kernelPages passes news about a file's cached pages between recalls, the targets and the mount. It needs no lock.
+type kernelPages struct {
+	awaited atomic.Bool                   // another client's write has had to wait for the pages
+	dropped atomic.Pointer[chan struct{}] // see beginDrop
+}
+
+func (k *kernelPages) setAwaited()              { k.awaited.Store(true) }
+func (k *kernelPages) resetAwaited() (was bool) { return k.awaited.Swap(false) }
+
+// beginDrop returns a channel that a recall closes when the kernel has dropped its pages. The recall calls it before it
+// lowers the lease, so that a read that finds the file shared also finds the channel.
+func (k *kernelPages) beginDrop() chan<- struct{} {
+	dropped := make(chan struct{})
+	k.dropped.Store(&dropped)
+	return dropped
+}
+
+// lastDrop returns the channel of the latest recall, or nil if there was none.
+func (k *kernelPages) lastDrop() <-chan struct{} {
+	if dropped := k.dropped.Load(); dropped != nil {
+		return *dropped
+	}
+	return nil
 }
 
 // Awaited reports whether a writer had to wait for pages of the file since the last call: they should be dropped sooner.
-func (f *File) Awaited() bool { return f.ino.awaited.Swap(false) }
+func (f *File) Awaited() bool { return f.ino.pages.resetAwaited() }
 
 // noteAwaited marks a file for whose pages a writer had to wait.
 func (fs *FS) noteAwaited(id rfs.InodeID) {
 	if ino := fs.lookupOpen(id); ino != nil {
-		ino.awaited.Store(true)
+		ino.pages.setAwaited()
 	}
 }
 

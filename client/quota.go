@@ -5,20 +5,24 @@ import (
 	"errors"
 	"slices"
 	"sync"
-	"sync/atomic"
 
 	"rfs"
+	"rfs/client/internal/filestate"
 	"rfs/raftmeta/attr"
 )
 
-// quota is what the quotas know of a file.
+// A quota reserves space in a file's accounts before the file grows.
+//
+// Invariant: a change is listed in growing from before its request until the file's size includes it. So each request
+// for space counts all bytes that the service does not know yet.
 type quota struct {
-	account atomic.Uint64 // of a directory, whose quota counts the file; 0: none
-	owner   atomic.Uint64 // its user, and its group in the lower half
+	fs       *FS
+	accounts *filestate.Accounts
 
-	// guarded by the inode's mu
-	growing []growth        // of the changes under way
-	changes *sync.WaitGroup // those under way that asked for room with the size that this client knows
+	mu      *sync.Mutex     // the file's; it guards the fields below
+	size    *filestate.Size // is only read here
+	growing []growth        // the changes under way
+	changes *sync.WaitGroup // counts those of them that began after the last awaitChanges
 }
 
 // A growth makes a file reach to an end, or appends bytes wherever that is by then.
@@ -33,55 +37,57 @@ func added(size int64, changes ...growth) (n int64) {
 	return n + end - size
 }
 
-func (q *quota) learn(a *attr.Attr) {
-	q.account.Store(uint64(a.Account))
-	if a.Mode != 0 { // the answer to a close names no owner
-		q.owner.Store(uint64(a.UID)<<32 | uint64(a.GID))
-	}
+// limited returns those of the file's accounts that may have limits.
+func (q *quota) limited() attr.Accounts { return q.fs.meta.Limited(q.accounts.All()) }
+
+// countsIn reports whether the file counts against the limit of an account.
+func (q *quota) countsIn(account rfs.InodeID) bool {
+	of := q.limited()
+	return slices.Contains(of[:], account)
 }
 
-// accounts returns those that count the file and may have limits.
-func (ino *inode) accounts() attr.Accounts {
-	owner := ino.quota.owner.Load()
-	return ino.fs.meta.Limited(attr.Accounts{rfs.InodeID(ino.quota.account.Load()), attr.UserAccount(uint32(owner >> 32)), attr.GroupAccount(uint32(owner))})
+// pending returns by how much unreported writes exceed the reported size, and how much the changes under way will add.
+func (q *quota) pending() (grown, growing int64) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.size.UnreportedEnd() - q.size.Reported(), added(q.size.Now(), q.growing...)
 }
 
-// mayGrow asks for room in the file's quotas before a change makes the file reach to end. The caller holds io. It makes that change,
+// reserveUpTo asks for room in the file's quotas before a change makes the file reach to end. The caller holds io. It makes that change,
 // reports the size if the file is shared, and then calls done. It fails with rfs.ErrQuota if there is too little room, so that nothing is
 // refused later that write has taken.
-func (ino *inode) mayGrow(ctx context.Context, end int64) (done func(), err error) {
-	return ino.mayAdd(ctx, growth{end: end})
+func (q *quota) reserveUpTo(ctx context.Context, end int64) (done func(), err error) {
+	return q.reserve(ctx, growth{end: end})
 }
 
-// mayAdd is mayGrow for any growth.
-func (ino *inode) mayAdd(ctx context.Context, g growth) (done func(), err error) {
-	of := ino.accounts()
+// reserve is mayGrow for any growth.
+func (q *quota) reserve(ctx context.Context, g growth) (done func(), err error) {
+	of := q.limited()
 	if of == (attr.Accounts{}) {
 		return func() {}, nil
 	}
-	ino.mu.Lock()
-	q := &ino.quota
-	more, changes := added(ino.size.now, g), q.changes
+	q.mu.Lock()
+	more, changes := added(q.size.Now(), g), q.changes
 	changes.Add(1)
 	q.growing = append(q.growing, g)
-	ino.mu.Unlock()
+	q.mu.Unlock()
 	done = func() {
-		ino.mu.Lock()
+		q.mu.Lock()
 		i := slices.Index(q.growing, g)
 		q.growing = slices.Delete(q.growing, i, i+1)
-		ino.mu.Unlock()
+		q.mu.Unlock()
 		changes.Done()
 	}
 	if more == 0 {
 		return done, nil
 	}
-	ctx, end := ino.fs.work.Call(ctx)
+	ctx, end := q.fs.work.Call(ctx)
 	defer end()
 	for _, account := range of {
 		if account == 0 {
 			continue
 		}
-		if err := ino.fs.grow(ctx, account, more); err != nil {
+		if err := q.fs.grow(ctx, account, more); err != nil {
 			done()
 			return func() {}, err
 		}
@@ -94,7 +100,7 @@ func (fs *FS) grow(ctx context.Context, account rfs.InodeID, more int64) error {
 	unreported := func() int64 { return fs.unreportedIn(account, nil) }
 	err := fs.meta.Grow(ctx, account, more, unreported)
 	if errors.Is(err, rfs.ErrQuota) { // bytes that the service has heard of meanwhile may have counted twice
-		fs.unreportedIn(account, func(ino *inode) { _ = ino.commitAttr(ctx) })
+		fs.unreportedIn(account, func(ino *inode) { _ = ino.attrs.commit(ctx) })
 		err = fs.meta.Grow(ctx, account, more, unreported)
 	}
 	return err
@@ -117,14 +123,14 @@ func (fs *FS) learnLimits(ctx context.Context, set *attr.SetAttr) {
 
 // awaitChanges returns when the changes have ended that may have asked for too little room, since they began before this client heard of
 // a smaller size. Several clients may finish one truncation, so a later caller also waits for the changes of an earlier one.
-func (ino *inode) awaitChanges() {
+func (q *quota) awaitChanges() {
 	next := new(sync.WaitGroup)
 	next.Add(1)
 	defer next.Done()
-	ino.mu.Lock()
-	old := ino.quota.changes
-	ino.quota.changes = next
-	ino.mu.Unlock()
+	q.mu.Lock()
+	old := q.changes
+	q.changes = next
+	q.mu.Unlock()
 	old.Wait()
 }
 
@@ -132,12 +138,10 @@ func (ino *inode) awaitChanges() {
 // calls each, if that is not nil, with the files that have.
 func (fs *FS) unreportedIn(account rfs.InodeID, each func(*inode)) (sum int64) {
 	for _, ino := range fs.openInodes() {
-		if of := ino.accounts(); !slices.Contains(of[:], account) {
+		if !ino.quota.countsIn(account) {
 			continue
 		}
-		ino.mu.Lock()
-		grown, growing := ino.size.ownEnd()-ino.size.reported, added(ino.size.now, ino.quota.growing...)
-		ino.mu.Unlock()
+		grown, growing := ino.quota.pending()
 		if grown > 0 && each != nil {
 			each(ino)
 		}

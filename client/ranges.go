@@ -7,6 +7,7 @@ import (
 
 	"rfs"
 	"rfs/client/internal/cache"
+	"rfs/client/internal/filestate"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 )
@@ -19,130 +20,110 @@ import (
 //	rangesWanted   another client needs bytes of which this one has a lease: it writes what it has, and gives all leases of the file back
 //	writeThrough   nobody gets a lease for now: each write waits for the targets
 
-const (
-	// maxRanges is how many separate ranges of a file the client may have. It then writes its bytes, and gives them all back.
-	maxRanges = 4096
-	// maxAsked is the most ranges that the client asks for before it writes there, and maxSequel the most bytes in one of them.
-	maxAsked, maxSequel = 256, 1 << 30
-)
+// maxRanges is how many separate ranges of a file the client may hold. It then writes its bytes and gives all back.
+const maxRanges = 4096
 
-// dropRanges forgets all leases. The client has no bytes that only it knows, or alone uses the file. mu is held.
-func (ino *inode) dropRanges() {
-	ino.ranges = nil
-	ino.lease.ReturnAll()
+// rangeLeases asks the metadata service for the use of parts of a shared file. fileState.grants holds the leases.
+//
+// Invariant: before the client reads or writes bytes of which it has no lease, other clients have written what they had
+// buffered there.
+type rangeLeases struct {
+	*fileState
+	attrs *reporter
 }
 
-// keeps reports whether this client alone uses the bytes from off to end, so that it may keep what it writes there. mu is held.
-func (ino *inode) keeps(off, end int64) bool {
-	return ino.Alone() || ino.ranges.Covers(off, end)
+// inUse reports whether the clients of the file have leases of ranges. mu is held.
+func (rl *rangeLeases) inUse() bool {
+	return rl.fs.complete && !rl.grants.Cached() && rl.fs.Map().Has(placement.Version2)
 }
 
-// Keeps is keeps for all bytes in b. mu is held.
-func (ino *inode) Keeps(b *cache.Buffer) bool {
-	if ino.Alone() {
-		return true
-	}
-	for off, end := range b.Ranges {
-		if !ino.ranges.Covers(off, end) {
-			return false
-		}
-	}
-	return true
-}
-
-// sharesRanges reports whether the clients of the file have leases of ranges. mu is held.
-func (ino *inode) sharesRanges() bool {
-	return ino.fs.complete && !ino.cached() && ino.fs.Map().Has(placement.Version2)
-}
-
-// useRange precedes a write from off to end. It returns when no other client keeps bytes there, with grant.Holder.Returns. If that has
+// beforeWrite precedes a write from off to end. It returns when no other client keeps bytes there, with grant.Holder.Returns. If that has
 // changed when the bytes are written, others may have truncated the file since, and the write must wait, and report the size.
-func (ino *inode) useRange(ctx context.Context, p *pattern, off, end int64) (returns uint64, err error) {
-	ino.mu.Lock()
-	last, shares := p.note(off, end), ino.sharesRanges()
-	if shares && p.strided() {
-		ino.launchPassed(last, off)
+func (rl *rangeLeases) beforeWrite(ctx context.Context, p *filestate.Pattern, off, end int64) (returns uint64, err error) {
+	rl.mu.Lock()
+	last, shares := p.Write(off, end), rl.inUse()
+	if shares && p.Strided() {
+		rl.launchPassed(last, off)
 	}
-	if !shares || ino.keeps(off, end) || ino.lease.WritesThrough(time.Now()) {
-		defer ino.mu.Unlock()
-		return ino.lease.Returns, nil
+	if !shares || rl.grants.MayBuffer(off, end) || rl.grants.WritesThrough(time.Now()) {
+		defer rl.mu.Unlock()
+		return rl.grants.Returns, nil
 	}
-	use := attr.RangeUse{Range: attr.Range{From: off, To: end}, Write: !ino.fs.cfg.NoCache, More: p.sequel()}
-	if len(ino.ranges) >= maxRanges {
-		ino.dropRanges()
-		use.Returned = ino.lease.Returned
+	use := attr.RangeUse{Range: attr.Range{From: off, To: end}, Write: !rl.fs.cfg.NoCache, More: p.Predict()}
+	if len(rl.grants.Ranges()) >= maxRanges {
+		rl.grants.DropRanges()
+		use.Returned = rl.grants.Returned
 	}
-	ino.mu.Unlock()
+	rl.mu.Unlock()
 	if use.Returned > 0 {
-		if err := ino.buffers.Flush(ctx); err != nil {
+		if err := rl.buffers.Flush(ctx); err != nil {
 			return 0, err
 		}
 	}
-	if _, err := ino.askRange(ctx, use); err != nil {
+	if _, err := rl.ask(ctx, use); err != nil {
 		return 0, err
 	}
-	ino.mu.Lock()
-	defer ino.mu.Unlock()
-	return ino.lease.Returns, nil
+	rl.mu.Lock()
+	defer rl.mu.Unlock()
+	return rl.grants.Returns, nil
 }
 
-// askRange asks the service for the use of a range, and takes over its answer. It returns the attributes as the service had them.
-func (ino *inode) askRange(ctx context.Context, use attr.RangeUse) (attr.Attr, error) {
-	ctx, done := ino.fs.work.Call(ctx)
+// ask asks the service for the use of a range, and takes over its answer. It returns the attributes as the service had them.
+func (rl *rangeLeases) ask(ctx context.Context, use attr.RangeUse) (attr.Attr, error) {
+	ctx, done := rl.fs.work.Call(ctx)
 	defer done()
 	sent := time.Now()
-	a, lease, err := ino.fs.meta.UseRange(ctx, ino.id, use)
+	a, lease, err := rl.fs.meta.UseRange(ctx, rl.id, use)
 	if err != nil {
 		return a, err
 	}
-	ino.merge(new(a))
-	ino.mu.Lock()
-	defer ino.mu.Unlock()
-	if ino.lease.Leased(lease.Number, lease.Through, sent) {
-		ino.fs.counts.Ranges.Add(int64(len(lease.Held)))
-		for _, x := range lease.Held {
-			ino.ranges.Add(x.From, x.To)
-		}
+	rl.attrs.merge(new(a))
+	rl.mu.Lock()
+	defer rl.mu.Unlock()
+	if rl.grants.AddRanges(lease, sent) {
+		rl.fs.counts.Ranges.Add(int64(len(lease.Held)))
 	}
 	return a, nil
 }
 
 // askAlone asks once a second whether this client may cache the whole file again. A client that stays within its ranges gets no other answer that would say so.
-func (ino *inode) askAlone() {
-	ino.mu.Lock()
-	ask := len(ino.ranges) > 0 && ino.lease.AskAlone(time.Now())
-	ino.mu.Unlock()
+func (rl *rangeLeases) askAlone() {
+	rl.mu.Lock()
+	ask := len(rl.grants.Ranges()) > 0 && rl.grants.AskAlone(time.Now())
+	rl.mu.Unlock()
 	if ask {
-		_, _ = ino.refresh(ino.fs.ctx) // after an error it asks again
+		_, _ = rl.attrs.refresh(rl.fs.ctx) // after an error it asks again
 	}
 }
 
 // writeThrough has all clients write what they keep of a shared file. For some time nobody keeps bytes of it any more.
-func (ino *inode) writeThrough(ctx context.Context) error {
-	ino.mu.Lock()
-	shares := ino.sharesRanges()
-	ino.mu.Unlock()
+func (rl *rangeLeases) writeThrough(ctx context.Context) error {
+	rl.mu.Lock()
+	shares := rl.inUse()
+	rl.mu.Unlock()
 	if !shares {
 		return nil
 	}
-	_, err := ino.askRange(ctx, attr.RangeUse{Range: attr.Range{To: math.MaxInt64}, Through: true})
+	_, err := rl.ask(ctx, attr.RangeUse{Range: attr.Range{To: math.MaxInt64}, Through: true})
 	return err
 }
 
-// keepPages tells the service that the kernel is about to keep pages of a shared file. Until the client closes it, all write through.
-func (ino *inode) keepPages(ctx context.Context) error {
-	ino.mu.Lock()
-	ask := ino.sharesRanges() && !ino.lease.Pages
-	ino.lease.Pages = ino.lease.Pages || ask
-	ino.mu.Unlock()
+// announcePages tells the service that the kernel is about to keep pages of a shared file. Until the client closes it, all write through.
+func (rl *rangeLeases) announcePages(ctx context.Context) error {
+	rl.mu.Lock()
+	ask := rl.inUse() && !rl.grants.Pages
+	if ask {
+		rl.grants.SetPages(true)
+	}
+	rl.mu.Unlock()
 	if !ask {
 		return nil
 	}
-	_, err := ino.askRange(ctx, attr.RangeUse{Range: attr.Range{To: math.MaxInt64}, Pages: true})
+	_, err := rl.ask(ctx, attr.RangeUse{Range: attr.Range{To: math.MaxInt64}, Pages: true})
 	if err != nil {
-		ino.mu.Lock()
-		ino.lease.Pages = false
-		ino.mu.Unlock()
+		rl.mu.Lock()
+		rl.grants.SetPages(false)
+		rl.mu.Unlock()
 	}
 	return err
 }
@@ -154,57 +135,59 @@ func (fs *FS) rangesWanted(id rfs.InodeID, number uint64) (pages bool) {
 		return false
 	}
 	ino.mu.Lock()
-	pages = ino.lease.Pages
-	if len(ino.ranges) > 0 {
+	pages = ino.grants.Pages
+	if ino.grants.RecallRanges(number) {
 		fs.counts.Recalls.Inc()
-		ino.appends.recalled(time.Now())
+		ino.appender.recalled(time.Now())
 	}
-	ino.ranges = nil
-	ino.lease.Return(number)
 	ino.buffers.Recalled(false)
 	ino.mu.Unlock()
 	ino.tellAll()
 	return pages
 }
 
-// pattern is how a program writes through a handle: its last write, and how many before that were like it.
-type pattern struct {
-	off, end int64
-	step     int64
-	run      int
-	follows  bool // the write is the first, or begins where the one before ended
+// sizeForRead returns the file's size as a read from off to end must see it. No other client keeps bytes there then.
+func (rl *rangeLeases) sizeForRead(ctx context.Context, off, end int64) (int64, error) {
+	rl.mu.Lock()
+	size, own, shares := rl.size.Now(), rl.size.UnreportedEnd(), rl.inUse()
+	cached := rl.grants.Cached() || end <= size && rl.grants.Ranges().Covers(off, end)
+	rl.mu.Unlock()
+	if cached && rl.fs.leaseHolds() {
+		return size, nil
+	}
+	if shares {
+		a, err := rl.ask(ctx, attr.RangeUse{Range: attr.Range{From: off, To: end}})
+		rl.mu.Lock()
+		defer rl.mu.Unlock()
+		// A later answer may have overtaken this one, with the size of bytes that another client keeps under a new lease.
+		return min(rl.size.Now(), max(a.Size, own)), err
+	}
+	// The others write through: the metadata service knows the size of every write that returned.
+	a, err := rl.attrs.refresh(ctx)
+	return a.Size, err
 }
 
-// appending stands for the pattern of all handles that append. It never changes.
-var appending = pattern{follows: true}
-
-// note takes note of a write, and returns the pattern as it was before. p may be nil.
-func (p *pattern) note(off, end int64) (last pattern) {
-	if p == nil || off == end {
-		return last
-	}
-	last = *p
-	p.follows = last.end == off || last.end == 0
-	p.off, p.end, p.step, p.run = off, end, off-last.off, 0
-	if p.step == last.step && end-off == last.end-last.off {
-		p.run = last.run + 1
-	}
-	return last
-}
-
-// strided reports whether the program leaves bytes out between its writes, probably for others. p may be nil.
-func (p *pattern) strided() bool { return p != nil && p.run > 0 && p.step > p.end-p.off }
-
-// sequel returns the ranges that the program will probably write after its last write. p may be nil.
-func (p *pattern) sequel() (more []attr.Range) {
-	switch {
-	case p == nil || p.run == 0 || p.off > math.MaxInt64/2:
-	case p.strided():
-		for i := int64(1); i <= min(int64(p.run)*16, maxAsked); i++ {
-			more = append(more, attr.Range{From: p.off + i*p.step, To: p.end + i*p.step})
+// launchPassed launches the stripes of a program's last write when its next one, a step further, begins behind them. Of such a stripe the client has
+// all that it has leases of. mu is held.
+func (rl *rangeLeases) launchPassed(last attr.Range, next int64) {
+	size := rl.layout.StripeSize()
+	for at := last.From / size; at < next/size && at*size < last.To; at++ {
+		if b := rl.buffers.Dirty(uint32(at)); b != nil && !rl.stripes().Apart() && rl.hasAllLeased(b) {
+			b.Passed = true
+			rl.buffers.Launch(b)
 		}
-	case p.step == p.end-p.off:
-		more = append(more, attr.Range{From: p.end, To: p.end + min(int64(p.run)*16*p.step, maxSequel)})
 	}
-	return more
+}
+
+// hasAllLeased reports whether all bytes of the stripe of which the client has leases are in b. mu is held.
+func (rl *rangeLeases) hasAllLeased(b *cache.Buffer) bool {
+	size := rl.layout.StripeSize()
+	start, held := b.Start(), rl.grants.Ranges()
+	for i := held.Find(start); i < len(held) && held[i].Off < start+size; i++ {
+		off, end := max(held[i].Off, start), min(held[i].End, start+size)
+		if !b.Covers(off-start, int(end-off)) {
+			return false
+		}
+	}
+	return true
 }

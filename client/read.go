@@ -35,7 +35,7 @@ func (f *File) ReadZeroCopy(ctx context.Context, p []byte, off int64, to zerocop
 	if err := f.begin(ctx, OpenRead); err != nil {
 		return 0, err
 	}
-	defer f.ino.endUse()
+	defer f.ino.lease.endUse()
 	if to.Region != nil {
 		f.ahead.Enter(len(p))
 		defer f.ahead.Leave(len(p))
@@ -57,13 +57,13 @@ func (f *File) read(ctx context.Context, p []byte, off int64, to zerocopy.Dest) 
 			n, err = f.tryRead(ctx, p, off, to, &filled)
 			return err
 		})
-		if last, _ := ino.doubtfulEnd(); last == 0 || n == 0 && !errors.Is(err, stripeio.ErrAbsent) {
+		if last, _ := ino.repair.doubtfulEnd(); last == 0 || n == 0 && !errors.Is(err, stripeio.ErrAbsent) {
 			break
 		}
 	}
 	if errors.Is(err, io.EOF) && !f.IsWriter() {
 		ino.mu.Lock()
-		ino.lease.ReachEnd()
+		ino.grants.ReachEnd()
 		ino.mu.Unlock()
 	}
 	return n, err
@@ -74,7 +74,7 @@ func (f *File) tryRead(ctx context.Context, p []byte, off int64, to zerocopy.Des
 	for {
 		since := f.ino.beginRead()
 		n, err = f.readUpToSize(ctx, p, off, to, filled)
-		if !f.ino.resultLooksCut(p[:n], off, to.Loan, err) {
+		if !resultLooksCut(f.ino.layout, p[:n], off, to.Loan, err) {
 			return n, err
 		}
 		again, failed := f.ino.overtaken(ctx, since)
@@ -88,9 +88,9 @@ func (f *File) tryRead(ctx context.Context, p []byte, off int64, to zerocopy.Des
 }
 
 // resultLooksCut is looksCut for bytes that may be in a loan.
-func (ino *inode) resultLooksCut(p []byte, off int64, loan *zerocopy.Loan, failed error) bool {
+func resultLooksCut(l rfs.Layout, p []byte, off int64, loan *zerocopy.Loan, failed error) bool {
 	if failed != nil && len(p) == 0 || !loan.Has() {
-		return ino.looksCut(p, off, failed)
+		return looksCut(l, p, off, failed)
 	}
 	return slices.ContainsFunc(loan.Cells, func(cell []byte) bool { return cell[len(cell)-1] == 0 })
 }
@@ -98,12 +98,12 @@ func (ino *inode) resultLooksCut(p []byte, off int64, loan *zerocopy.Loan, faile
 func (f *File) readUpToSize(ctx context.Context, p []byte, off int64, to zerocopy.Dest, filled *int) (n int, err error) {
 	ino := f.ino
 	to.Loan.Return()
-	size, err := ino.sizeNow(ctx, off, off+int64(len(p)))
-	if err == nil && size > ino.cuts.from.Load() { // the file grew past a truncation whose client, and the writer's, are gone
-		err = ino.finishTruncations(ctx)
+	size, err := ino.ranges.sizeForRead(ctx, off, off+int64(len(p)))
+	if err == nil && size > ino.truncations.From() { // the file grew past a truncation whose client, and the writer's, are gone
+		err = ino.gate.finishTruncations(ctx)
 	}
 	if err == nil {
-		size, err = ino.untorn(ctx, size)
+		size, err = ino.repair.readableSize(ctx, size)
 	}
 	switch {
 	case err != nil:
@@ -143,8 +143,8 @@ func (f *File) fetch(ctx context.Context, p []byte, off, size int64, to zerocopy
 	ino := f.ino
 	ahead := !ino.stripes().Places(to.Region, off, len(p)) || f.ahead.Waits(off, len(p))
 	ino.mu.Lock()
-	ahead, at, shared := ahead && f.flags&OpenDirect == 0 && !f.exact.Load(), ino.size.place, ino.shares.Bytes > 0
-	fc := f.ahead.Advance(off, len(p), size, ahead && at.Pack == 0 && ino.cached() && ino.shares.IsOwn(off, off+1))
+	ahead, at, shared := ahead && f.flags&OpenDirect == 0 && !f.exact.Load(), ino.size.Place(), ino.extents.Bytes > 0
+	fc := f.ahead.Advance(off, len(p), size, ahead && at.Pack == 0 && ino.grants.Cached() && ino.extents.IsOwn(off, off+1))
 	ino.mu.Unlock()
 	switch {
 	case fc.Want.Len() == 0 || !ahead:
@@ -159,21 +159,21 @@ func (f *File) fetch(ctx context.Context, p []byte, off, size int64, to zerocopy
 // readStripes reads p, all its stripes at once, for a kernel's page cache if there are pages.
 func (f *File) readStripes(ctx context.Context, p []byte, off int64, pages *stripeio.Pages, to zerocopy.Dest) error {
 	ino := f.ino
-	for at := ino.placeNow(); at.Pack != 0; at = ino.placeNow() {
+	for at := ino.unpacker.placeNow(); at.Pack != 0; at = ino.unpacker.placeNow() {
 		if pages != nil { // other clients' writes have to find them
-			if err := ino.unpack(ctx); err != nil {
+			if err := ino.unpacker.unpack(ctx); err != nil {
 				return err
 			}
 			continue
 		}
-		if done, err := ino.readPacked(ctx, p, off, at, f.exact.Load()); done || err != nil {
+		if done, err := ino.unpacker.readPacked(ctx, p, off, at, f.exact.Load()); done || err != nil {
 			return err
 		}
 	}
 	for {
 		ino.mu.Lock()
 		own, read := ino.stripes(), (*File).readOwn
-		if !ino.shares.IsOwn(off, off+int64(len(p))) {
+		if !ino.extents.IsOwn(off, off+int64(len(p))) {
 			read = (*File).readShared
 		}
 		ino.mu.Unlock()
@@ -239,7 +239,7 @@ func (f *File) tryStripe(ctx context.Context, stripe uint32, in int64, p []byte,
 func (ino *inode) withBuffers(stripe uint32, in int64, p []byte, loan *zerocopy.Loan, read func() error) (done bool, err error) {
 	loan.Return()
 	ino.mu.Lock()
-	grant := ino.lease.Number
+	grant := ino.grants.Number
 	pins, done := ino.buffers.Pin(stripe, in, p)
 	ino.mu.Unlock()
 	if done {
@@ -252,5 +252,5 @@ func (ino *inode) withBuffers(stripe uint32, in int64, p []byte, loan *zerocopy.
 		ino.fs.counts.Copied.Add(int64(loan.MoveTo(p)))
 	}
 	landed := ino.buffers.Overlay(pins, stripe, in, p)
-	return !landed || ino.lease.Number == grant && ino.Alone(), cmp.Or(err, ino.buffers.Err())
+	return !landed || ino.grants.Number == grant && ino.grants.Alone(), cmp.Or(err, ino.buffers.Err())
 }

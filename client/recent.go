@@ -51,7 +51,7 @@ func (ino *inode) readRecent(p []byte, off, size int64) (since cache.Stamp, cach
 	alive := ino.fs.leaseHolds()
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
-	since, cached = ino.buffers.Stamp(), alive && ino.cached() && size == ino.size.now
+	since, cached = ino.buffers.Stamp(), alive && ino.grants.Cached() && size == ino.size.Now()
 	return since, cached, cached && ino.buffers.ReadRecent(p, off)
 }
 

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
 	"rfs"
 	"rfs/client/internal/cache"
 	"rfs/client/internal/extent"
@@ -40,6 +42,19 @@ const (
 	maxStripeLocks = 16
 )
 
+// A redirector changes the stripes of a file that has extents.
+//
+// Invariant: bytes leave the extents only after the file's own object has them durably.
+type redirector struct {
+	*fileState
+	sealed *sealedBytes
+	copier *stripeCopier
+
+	locks    semaphore.Weighted // limits the client's locks of stripes to maxStripeLocks
+	dropping semaphore.Weighted // held during a command that drops extents; taken after locks, and before mu
+	durable  extent.Ranges      // the bytes that wait for such a command; guarded by mu
+}
+
 // A redirection is a change of one stripe that may have extents.
 type redirection struct {
 	stripe  uint32
@@ -60,15 +75,15 @@ func (r *redirection) remnants(l rfs.Layout, all []attr.Extent) extent.Ranges {
 }
 
 // redirectionOf returns that of a buffer, without its write, or nil if no extent has its bytes. mu is held.
-func (ino *inode) redirectionOf(b *cache.Buffer) *redirection {
-	if s := &ino.shares; !s.Bytewise() || s.IsOwn(b.Start(), b.Start()+b.End()) {
+func (rd *redirector) redirectionOf(b *cache.Buffer) *redirection {
+	if s := &rd.extents; !s.Bytewise() || s.IsOwn(b.Start(), b.Start()+b.End()) {
 		return nil
 	}
-	return &redirection{stripe: b.Stripe, alone: ino.Alone(), through: b.Awaited() && !ino.Keeps(b)}
+	return &redirection{stripe: b.Stripe, alone: rd.grants.Alone(), through: b.Awaited() && !rd.mayBuffer(b)}
 }
 
-// writeRedirected is the write-back of a buffer with a redirection.
-func (ino *inode) writeRedirected(ctx context.Context, b *cache.Buffer, r *redirection, p stripeio.Plan) error {
+// writeBuffer is the write-back of a buffer with a redirection.
+func (rd *redirector) writeBuffer(ctx context.Context, b *cache.Buffer, r *redirection, p stripeio.Plan) error {
 	var runs []attr.Extent
 	for off, end := range b.Ranges {
 		runs = append(runs, attr.Extent{Off: off, Len: end - off})
@@ -81,37 +96,35 @@ func (ino *inode) writeRedirected(ctx context.Context, b *cache.Buffer, r *redir
 		p.Synced, p.Together = synced, p.Together && !synced // the others wait for the lock
 		return o.Write(ctx, &b.Buffer, p)
 	}
-	return ino.redirect(ctx, r)
+	return rd.redirect(ctx, r)
 }
 
 // zero makes n bytes from offset in of a stripe read as zeros. io is held alone, and no buffer is on its way.
-func (ino *inode) zero(ctx context.Context, stripe uint32, in, n int64) error {
-	if err := ino.unshare(ctx, stripe); err != nil {
+func (rd *redirector) zero(ctx context.Context, stripe uint32, in, n int64) error {
+	if err := rd.copier.unshare(ctx, stripe); err != nil {
 		return err
 	}
-	off := int64(stripe)*ino.layout.StripeSize() + in
-	ino.mu.Lock()
-	r := redirection{stripe: stripe, changed: extent.Ranges{{Off: off, End: off + n}}, through: !ino.Alone(), zeros: true}
-	ino.mu.Unlock()
+	off := int64(stripe)*rd.layout.StripeSize() + in
+	r := redirection{stripe: stripe, changed: extent.Ranges{{Off: off, End: off + n}}, through: !rd.aloneNow(), zeros: true}
 	r.write = func(o *stripeio.Object, _ bool) error { return o.Zero(ctx, stripe, in, n) }
-	return ino.redirect(ctx, &r) // with the lock, since a recall does not wait for it
+	return rd.redirect(ctx, &r) // with the lock, since a recall does not wait for it
 }
 
 // redirect makes a change. No other one of this client is under way in the stripe.
-func (ino *inode) redirect(ctx context.Context, r *redirection) error {
+func (rd *redirector) redirect(ctx context.Context, r *redirection) error {
 	for {
-		all, err := ino.extentsOf(ctx, r.stripe)
+		all, err := rd.sealed.extentsOf(ctx, r.stripe)
 		if err != nil {
 			return err
 		}
 		hidden := slices.ContainsFunc(all, func(x attr.Extent) bool { return r.changed.Overlaps(x.Off, x.End()) })
-		if !hidden && len(r.remnants(ino.layout, all)) == 0 {
-			return r.write(ino.stripes(), false)
+		if !hidden && len(r.remnants(rd.layout, all)) == 0 {
+			return r.write(rd.stripes(), false)
 		}
 		if r.alone {
-			err = ino.replace(ctx, r, all)
+			err = rd.replace(ctx, r, all)
 		} else {
-			err = ino.replaceLocked(ctx, r)
+			err = rd.replaceLocked(ctx, r)
 		}
 		if !errors.Is(err, errMoved) && !errors.Is(err, stripeio.ErrLost) {
 			return err
@@ -119,48 +132,36 @@ func (ino *inode) redirect(ctx context.Context, r *redirection) error {
 	}
 }
 
-// extentsOf returns the parts of the extents in a stripe.
-func (ino *inode) extentsOf(ctx context.Context, stripe uint32) (in []attr.Extent, err error) {
-	off, end := int64(stripe)*ino.layout.StripeSize(), (int64(stripe)+1)*ino.layout.StripeSize()
-	all, err := ino.locate(ctx, nil, off, end)
-	for x := range extent.Pieces(all, off, end) {
-		if x.Object != 0 {
-			in = append(in, x)
-		}
-	}
-	return in, err
-}
-
 // replaceLocked is replace under the stripe's lock.
-func (ino *inode) replaceLocked(ctx context.Context, r *redirection) error {
-	unlock, err := ino.lockStripes(ctx, r.stripe, r.stripe)
+func (rd *redirector) replaceLocked(ctx context.Context, r *redirection) error {
+	unlock, err := rd.lockStripes(ctx, r.stripe, r.stripe)
 	if err != nil {
 		return err
 	}
 	defer unlock()
-	all, err := ino.extentsOf(ctx, r.stripe)
+	all, err := rd.sealed.extentsOf(ctx, r.stripe)
 	if err != nil {
 		return err
 	}
-	return ino.replace(ctx, r, all)
+	return rd.replace(ctx, r, all)
 }
 
 // replace takes the changed bytes out of the stripe's extents. It fails with errMoved if the change is still to be made.
-func (ino *inode) replace(ctx context.Context, r *redirection, all []attr.Extent) error {
+func (rd *redirector) replace(ctx context.Context, r *redirection, all []attr.Extent) error {
 	dropped, left := extent.Split(all, r.changed)
-	remnants := r.remnants(ino.layout, all)
+	remnants := r.remnants(rd.layout, all)
 	if len(dropped) == 0 && len(remnants) == 0 {
 		return errMoved
 	}
 	var copied []attr.Extent
 	if r.through {
-		copied, left = extent.Split(all, extent.Widen(ino.layout, all, r.changed))
+		copied, left = extent.Split(all, extent.Widen(rd.layout, all, r.changed))
 	}
 	merged, left := extent.Split(left, remnants)
 	copied = slices.Concat(copied, merged, extent.Excess(left))
 	var result error
-	err := ino.stripes().Durably(ctx, r.stripe, func(o *stripeio.Object) error {
-		switch err := ino.copyExtents(ctx, o, r.stripe, extent.Neighbours(all, copied)); {
+	err := rd.stripes().Durably(ctx, r.stripe, func(o *stripeio.Object) error {
+		switch err := rd.copyExtents(ctx, o, r.stripe, extent.Neighbours(all, copied)); {
 		case errors.Is(err, rfs.ErrCorrupt), errors.Is(err, rfs.ErrNoSpace): // the change itself needs no old bytes
 		case err != nil:
 			return err
@@ -174,7 +175,7 @@ func (ino *inode) replace(ctx context.Context, r *redirection, all []attr.Extent
 		return r.write(o, true)
 	})
 	if err == nil {
-		err = ino.dropExtents(ctx, dropped)
+		err = rd.dropExtents(ctx, dropped)
 	}
 	if err != nil {
 		return err
@@ -183,96 +184,95 @@ func (ino *inode) replace(ctx context.Context, r *redirection, all []attr.Extent
 }
 
 // copyExtents writes the bytes of some extents of a stripe to the file's object.
-func (ino *inode) copyExtents(ctx context.Context, o *stripeio.Object, stripe uint32, all [][]attr.Extent) error {
-	return ino.fs.copier.CopyExtents(ctx, o, stripe, all, func(x attr.Extent, p []byte) error {
-		return ino.eachPiece(ctx, []attr.Extent{x}, x.Off, x.End(), func(ctx context.Context, y attr.Extent) error {
-			return ino.readExtent(ctx, new(extent.Reader), y, p[y.Off-x.Off:][:y.Len], zerocopy.Dest{})
+func (rd *redirector) copyExtents(ctx context.Context, o *stripeio.Object, stripe uint32, all [][]attr.Extent) error {
+	return rd.fs.copier.CopyExtents(ctx, o, stripe, all, func(x attr.Extent, p []byte) error {
+		return rd.sealed.eachPiece(ctx, []attr.Extent{x}, x.Off, x.End(), func(ctx context.Context, y attr.Extent) error {
+			return rd.sealed.readExtent(ctx, new(extent.Reader), y, p[y.Off-x.Off:][:y.Len], zerocopy.Dest{})
 		})
 	})
 }
 
 // dropExtents has the service drop extents whose bytes are durable in the file's own object.
-func (ino *inode) dropExtents(ctx context.Context, all []attr.Extent) error {
-	s := &ino.shares
-	ino.mu.Lock()
+func (rd *redirector) dropExtents(ctx context.Context, all []attr.Extent) error {
+	rd.mu.Lock()
 	for _, x := range all {
-		s.durable.Add(x.Off, x.End())
+		rd.durable.Add(x.Off, x.End())
 	}
-	ino.mu.Unlock()
-	err := work.Acquire(ctx, s.dropping, 1)
+	rd.mu.Unlock()
+	err := work.Acquire(ctx, &rd.dropping, 1)
 	if err == nil {
-		defer s.dropping.Release(1)
+		defer rd.dropping.Release(1)
 	}
-	ino.mu.Lock()
-	defer ino.mu.Unlock()
+	rd.mu.Lock()
+	defer rd.mu.Unlock()
 	for _, x := range all {
-		for err == nil && s.durable.Overlaps(x.Off, x.End()) {
-			err = ino.dropDurable(ctx, s.durable[s.durable.Find(x.Off+1):])
+		for err == nil && rd.durable.Overlaps(x.Off, x.End()) {
+			err = rd.dropDurable(ctx, rd.durable[rd.durable.Find(x.Off+1):])
 		}
-		s.durable.Cut(x.Off, x.End())
+		rd.durable.Cut(x.Off, x.End())
 	}
 	return err
 }
 
 // dropDurable sends one command for durable ranges, with the first of next among them. mu is held, but not meanwhile.
-func (ino *inode) dropDurable(ctx context.Context, next extent.Ranges) error {
-	s, own := &ino.shares, ino.stripes()
+func (rd *redirector) dropDurable(ctx context.Context, next extent.Ranges) error {
+	own := rd.stripes()
 	if len(next) < maxDropped {
-		next = s.durable[max(len(s.durable)-maxDropped, 0):]
+		next = rd.durable[max(len(rd.durable)-maxDropped, 0):]
 	}
 	next = slices.Clone(next[:min(len(next), maxDropped)])
-	op := &metapb.Unshare{Inode: uint64(ino.id), Object: uint64(own.ID), Clock: own.UnreportedClock()}
-	op.Stripe, _ = ino.layout.Stripe(next.End() - 1)
+	op := &metapb.Unshare{Inode: uint64(rd.id), Object: uint64(own.ID), Clock: own.UnreportedClock()}
+	op.Stripe, _ = rd.layout.Stripe(next.End() - 1)
 	for _, x := range next {
 		op.Only = append(op.Only, &metapb.Extent{Offset: x.Off, Length: x.Len()})
 	}
-	ino.mu.Unlock()
-	a, err := ino.fs.meta.UnshareBytes(ctx, op)
-	ino.mu.Lock()
+	rd.mu.Unlock()
+	a, err := rd.fs.meta.UnshareBytes(ctx, op)
+	rd.mu.Lock()
 	if err != nil {
 		return err
 	}
 	for _, x := range next {
-		s.Cut(a.Shared, x.Off, x.End)
-		s.durable.Cut(x.Off, x.End)
+		rd.extents.Cut(a.Shared, x.Off, x.End)
+		rd.durable.Cut(x.Off, x.End)
 	}
-	ino.buffers.Invalidate()
-	ino.adopt(&a)
+	rd.buffers.Invalidate()
+	rd.adopt(&a)
 	return nil
 }
 
 // lockEnd precedes the command that truncates the file. reporting is held, for which a recall waits.
-func (ino *inode) lockEnd(ctx context.Context, size int64) (unlock func(), err error) {
-	ino.mu.Lock()
-	free := ino.Alone() || !ino.shares.Bytewise() || ino.shares.IsOwn(size, attr.MaxFileSize)
-	ino.mu.Unlock()
+func (rd *redirector) lockEnd(ctx context.Context, size int64) (unlock func(), err error) {
+	rd.mu.Lock()
+	free := rd.grants.Alone() || !rd.extents.Bytewise() || rd.extents.IsOwn(size, attr.MaxFileSize)
+	rd.mu.Unlock()
 	if free {
 		return func() {}, nil
 	}
-	first, _ := ino.layout.Stripe(size)
-	return ino.lockStripes(ctx, first, math.MaxUint32)
+	first, _ := rd.layout.Stripe(size)
+	return rd.lockStripes(ctx, first, math.MaxUint32)
 }
 
 // lockStripes keeps other clients from the extents of some stripes. It takes a range lock of attr.Appender, which meets
 // neither the locks of programs nor that of appends.
-func (ino *inode) lockStripes(ctx context.Context, first, last uint32) (unlock func(), err error) {
-	if err := work.Acquire(ctx, ino.shares.locks, 1); err != nil {
+func (rd *redirector) lockStripes(ctx context.Context, first, last uint32) (unlock func(), err error) {
+	if err := work.Acquire(ctx, &rd.locks, 1); err != nil {
 		return nil, err
 	}
 	spec := attr.LockSpec{Owner: attr.Appender, Type: attr.WriteLock, Start: uint64(first), End: uint64(last)}
 	unlock = func() {
-		ino.unlock(spec)
-		ino.shares.locks.Release(1)
+		rd.fs.releaseLock(rd.id, spec)
+		rd.locks.Release(1)
 	}
 	// All stripes of a client have one owner, so that the service sees circles where no holder waits.
 	for err = rfs.ErrDeadlock; errors.Is(err, rfs.ErrDeadlock); {
-		if err = ino.fs.meta.Lock(ctx, ino.id, spec, true); errors.Is(err, rfs.ErrDeadlock) {
+		if err = rd.fs.meta.Lock(ctx, rd.id, spec, true); errors.Is(err, rfs.ErrDeadlock) {
 			_ = work.Pause(ctx, 5*time.Millisecond, nil) // the next Lock fails for the same reason
 		}
 	}
 	if err == nil {
 		// This answer has the changes of the last holder. If that has died, it waits until the targets refuse its copies.
-		_, _, err = ino.askExtents(ctx, int64(first)*ino.layout.StripeSize())
+		_, _, err = rd.sealed.askExtents(ctx, int64(first)*rd.layout.StripeSize())
 	}
 	if err != nil {
 		unlock()

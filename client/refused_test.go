@@ -433,7 +433,7 @@ func TestRecallsOfWhatIsRefused(t *testing.T) {
 	write(t, f, randomBytes(1, 1000), 0)
 	wantNoSpace(t, "sync", f.Sync(t.Context()))
 	f.ino.mu.Lock()
-	r := attr.Recall{Inode: f.Inode(), Mode: attr.CacheNone, At: f.ino.lease.Number + 1}
+	r := attr.Recall{Inode: f.Inode(), Mode: attr.CacheNone, At: f.ino.grants.Number + 1}
 	f.ino.buffers.Recalled(false) // the other recall
 	f.ino.mu.Unlock()
 	fs.recall(r)

@@ -71,7 +71,7 @@ func (f *File) Remains() Remains {
 	r.mu.Unlock()
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
-	left := Remains{End: ino.size.ownEnd()}
+	left := Remains{End: ino.size.UnreportedEnd()}
 	if f.seen != ino.buffers.Lost.Count || errors.Is(ino.buffers.Lost.Last, rfs.ErrSessionLost) { // a call that is repeated may have taken that report
 		left.Lost = ino.buffers.Lost.Last
 	}
@@ -79,7 +79,7 @@ func (f *File) Remains() Remains {
 		left.Lost = fmt.Errorf("the truncation of %v may be lost: %w", ino.id, rfs.ErrSessionLost)
 	}
 	for _, p := range pieces {
-		if n := min(int64(len(p.Bytes)), ino.size.now-p.Off); n > 0 { // the rest is of a write that failed
+		if n := min(int64(len(p.Bytes)), ino.size.Now()-p.Off); n > 0 { // the rest is of a write that failed
 			left.Unwritten = append(left.Unwritten, Piece{p.Off, p.Bytes[:n]})
 		}
 	}
@@ -91,8 +91,8 @@ func (f *File) Rewrite(ctx context.Context, p Piece) error {
 	if err := f.beginChange(ctx, change{refills: true}); err != nil {
 		return err
 	}
-	defer f.ino.endUse()
-	f.ino.vouch()
+	defer f.ino.lease.endUse()
+	f.ino.repair.vouch()
 	_, err := f.write(ctx, p.Bytes, p.Off, false) // the pieces fill the gaps at which checkEnd would cut the file
 	return err
 }

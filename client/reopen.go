@@ -2,13 +2,11 @@ package client
 
 import (
 	"context"
-	"slices"
 	"sync"
 	"time"
 
 	"rfs"
 	"rfs/client/internal/work"
-	"rfs/placement"
 	"rfs/raftmeta/attr"
 )
 
@@ -29,16 +27,25 @@ const (
 	maxPeriod = time.Second
 )
 
-// reopens is the state of a file's borrowed and kept opens. The inode's mu guards it.
-type reopens struct {
-	mode      uint32        // of the file, at the last open that the service knows
-	borrowers int           // handles without an open of their own
-	ending    int           // opens for writing that are being closed at the service
-	kept      *File         // a closed handle, which still counts in the inode's opens and writers
-	keepFor   time.Duration // after the last close
-	closed    time.Time     // when that was
-	watched   bool          // watchKept runs
+// A keptOpen holds on to the open of a closed writer, while other handles borrow it or are expected to.
+//
+// Invariants:
+//   - The client keeps one open of a file at most. It counts as a writer in fileState.opens.
+//   - That open is not closed while it has borrowers.
+//   - One goroutine at most runs the loop of watch. It reports the closes that did not reach the service.
+type keptOpen struct {
+	*fileState
+	attrs *reporter
+
+	// mu guards the fields below.
+	handle  *File         // the closed handle whose open is kept, or nil
+	keepFor time.Duration // how long to keep it after the last close
+	closed  time.Time     // the time of that close
+	watched bool          // watch is running
 }
+
+// noteOpen records that a program has opened the existing file for writing. mu is held.
+func (ko *keptOpen) noteOpen() { ko.keepFor = ko.fs.recent.note(ko.id) }
 
 // recentOpens remembers when existing files were last opened for writing. Files with the same place displace each other.
 type recentOpens struct {
@@ -74,7 +81,7 @@ func (fs *FS) reopen(ctx context.Context, id rfs.InodeID, flags OpenFlags) *File
 	if f == nil {
 		return nil
 	}
-	if !ino.writeOwed(ctx) {
+	if !ino.deferred.writeOwed(ctx) {
 		fs.work.Go(func() { _ = fs.release(fs.ctx, f) }) // it has written nothing
 		return nil
 	}
@@ -85,86 +92,77 @@ func (fs *FS) reopen(ctx context.Context, id rfs.InodeID, flags OpenFlags) *File
 func (ino *inode) borrow(flags OpenFlags) *File {
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
-	r := &ino.reopens
-	if ino.writers <= r.borrowers+r.ending || !ino.worksAlone() {
+	if !ino.worksAlone() || !ino.opens.AddBorrower() {
 		return nil
 	}
-	ino.opens++
-	ino.writers++
-	r.borrowers++
-	r.keepFor = ino.fs.recent.note(ino.id)
-	f := ino.newHandle(flags)
+	ino.kept.noteOpen()
+	f := ino.newHandle(flags, false)
 	f.borrowed = true
 	return f
 }
 
-// worksAlone reports whether the client surely has the write lease, and the service takes late reports. mu is held.
-func (ino *inode) worksAlone() bool {
-	fs := ino.fs
-	return ino.Alone() && ino.buffers.Err() == nil && fs.complete && fs.leaseHolds() && fs.Map().Has(placement.Version7)
-}
-
 // release ends a handle whose bytes are written, and its open unless the client keeps that.
 func (fs *FS) release(ctx context.Context, f *File) error {
-	ino, r := f.ino, &f.ino.reopens
 	if !f.IsWriter() {
 		return fs.endReader(ctx, f)
 	}
-	ino.mu.Lock()
+	return f.ino.kept.releaseWriter(ctx, f)
+}
+
+// releaseWriter is FS.release for a writer.
+func (ko *keptOpen) releaseWriter(ctx context.Context, f *File) error {
+	fs := ko.fs
+	ko.mu.Lock()
 	switch {
 	case f.borrowed:
-		ino.opens--
-		ino.writers--
-		r.borrowers--
-	case r.kept == nil:
-		r.kept = f
+		ko.opens.RemoveBorrower()
+	case ko.handle == nil:
+		ko.handle = f
 	default:
-		return ino.endWriter(ctx, f)
+		return ko.endWriter(ctx, f)
 	}
-	if r.closed = time.Now(); r.kept != nil && !ino.needsKept() {
-		return ino.endWriter(ctx, r.kept)
+	if ko.closed = time.Now(); ko.handle != nil && !ko.needed() {
+		return ko.endWriter(ctx, ko.handle)
 	}
-	if !r.watched && fs.ctx.Err() == nil {
-		r.watched = true
-		fs.work.Go(ino.watchKept)
+	if !ko.watched && fs.ctx.Err() == nil {
+		ko.watched = true
+		fs.work.Go(ko.watch)
 	}
-	ino.mu.Unlock()
+	ko.mu.Unlock()
 	f.reportAccess()
 	return nil
 }
 
-// needsKept reports whether a handle has borrowed the kept open, or one is expected to. mu is held.
-func (ino *inode) needsKept() bool {
-	r := &ino.reopens
-	return r.borrowers > 0 || time.Since(r.closed) < r.keepFor && ino.worksAlone() && ino.buffers.Clean()
+// needed reports whether a handle has borrowed the kept open, or one is expected to. mu is held.
+func (ko *keptOpen) needed() bool {
+	return ko.opens.Borrowers() > 0 || time.Since(ko.closed) < ko.keepFor && ko.worksAlone() && ko.buffers.Clean()
 }
 
 // endWriter is endOpen for an open that no handle may borrow any more. It is called with mu held, and releases it.
-func (ino *inode) endWriter(ctx context.Context, f *File) error {
-	r := &ino.reopens
-	if r.ending++; r.kept == f {
-		r.kept = nil
+func (ko *keptOpen) endWriter(ctx context.Context, f *File) error {
+	if ko.opens.BeginClose(true); ko.handle == f {
+		ko.handle = nil
 	}
-	ino.mu.Unlock()
-	return ino.fs.endHost(ctx, f)
+	ko.mu.Unlock()
+	return ko.fs.endHost(ctx, f)
 }
 
-// watchKept reports the closes that the service has not heard of, and ends the kept open when its time is over.
-func (ino *inode) watchKept() {
-	fs, r := ino.fs, &ino.reopens
+// watch reports the closes that the service has not heard of, and ends the kept open when its time is over.
+func (ko *keptOpen) watch() {
+	fs := ko.fs
 	var reported time.Time
 	for again := true; again && work.Pause(fs.ctx, reportEvery, nil) == nil; {
 		var err error
-		ino.mu.Lock()
-		closed, over := r.closed, r.kept != nil && !ino.needsKept()
-		again = !over && (closed != reported || r.kept != nil && r.borrowers == 0)
-		if r.watched = again; over {
-			err = ino.endWriter(fs.ctx, r.kept)
-		} else if ino.mu.Unlock(); closed != reported {
-			reported, err = closed, ino.commitInBatch(fs.ctx, attr.Kept)
+		ko.mu.Lock()
+		closed, over := ko.closed, ko.handle != nil && !ko.needed()
+		again = !over && (closed != reported || ko.handle != nil && ko.opens.Borrowers() == 0)
+		if ko.watched = again; over {
+			err = ko.endWriter(fs.ctx, ko.handle)
+		} else if ko.mu.Unlock(); closed != reported {
+			reported, err = closed, ko.attrs.commitInBatch(fs.ctx, attr.Kept)
 		}
 		if err != nil && fs.ctx.Err() == nil {
-			fs.log.Error("could not report file size", "inode", ino.id, "err", err)
+			fs.log.Error("could not report file size", "inode", ko.id, "err", err)
 		}
 	}
 }
@@ -172,17 +170,19 @@ func (ino *inode) watchKept() {
 // stopKeeping ends the kept open of a file that a program has removed, or whose mtime it has set. Else the space would
 // come back late, and the client's death would change that time.
 func (fs *FS) stopKeeping(ctx context.Context, id rfs.InodeID) {
-	ino := fs.lookupOpen(id)
-	if ino == nil {
+	if ino := fs.lookupOpen(id); ino != nil {
+		ino.kept.stop(ctx)
+	}
+}
+
+// stop closes the kept open, unless it has borrowers. In that case it ends with the last of them.
+func (ko *keptOpen) stop(ctx context.Context) {
+	ko.mu.Lock()
+	if ko.keepFor = 0; ko.handle == nil || ko.needed() {
+		ko.mu.Unlock()
 		return
 	}
-	ino.mu.Lock()
-	r := &ino.reopens
-	if r.keepFor = 0; r.kept == nil || ino.needsKept() {
-		ino.mu.Unlock()
-		return
-	}
-	_ = ino.endWriter(ctx, r.kept) // the close goes on if the caller gives up
+	_ = ko.endWriter(ctx, ko.handle) // the close goes on if the caller gives up
 }
 
 // stopKeepingIn ends the kept opens in an account that is full. Their files may have been replaced, or removed by
@@ -190,7 +190,7 @@ func (fs *FS) stopKeeping(ctx context.Context, id rfs.InodeID) {
 func (fs *FS) stopKeepingIn(account rfs.InodeID) {
 	var closes sync.WaitGroup // they share a command
 	for _, ino := range fs.openInodes() {
-		if of := ino.accounts(); slices.Contains(of[:], account) {
+		if ino.quota.countsIn(account) {
 			closes.Go(func() { fs.stopKeeping(fs.ctx, ino.id) })
 		}
 	}

@@ -3,11 +3,29 @@ package client
 import (
 	"context"
 	"fmt"
+	"time"
+
+	"golang.org/x/sync/semaphore"
 
 	"rfs"
 	"rfs/client/internal/work"
 	"rfs/raftmeta/attr"
 )
+
+// A reporter tells the metadata service a file's new size and mtime, and fetches the file's attributes.
+//
+// Invariant: one report is under way at most, so that the last one to arrive has the latest size. A caller that sends
+// the report with a command of its own holds the turn from before beginReport until it has the answer.
+type reporter struct {
+	*fileState
+	lease *fileLease
+
+	turn semaphore.Weighted
+}
+
+func (rp *reporter) beginTurn(ctx context.Context) error { return work.Acquire(ctx, &rp.turn, 1) }
+func (rp *reporter) tryBeginTurn() bool                  { return rp.turn.TryAcquire(1) }
+func (rp *reporter) endTurn()                            { rp.turn.Release(1) }
 
 // sizeWanted reports the size of a file whose attributes another client asks for. That client may be about to finish a truncation. So this
 // one fetches the attributes: a write under way must hear of the truncation, and later writes must ask for room in quotas.
@@ -20,11 +38,11 @@ func (fs *FS) sizeWanted(id rfs.InodeID) {
 	if ino == nil {
 		return
 	}
-	err := ino.commitAttr(fs.ctx)
-	if err == nil && (ino.writing() || ino.accounts() != (attr.Accounts{})) {
+	err := ino.attrs.commit(fs.ctx)
+	if err == nil && (ino.gate.hasSharedWrite() || ino.quota.limited() != (attr.Accounts{})) {
 		var a attr.Attr
-		if a, err = ino.refresh(fs.ctx); err == nil && len(a.Trims) > 0 {
-			ino.awaitChanges()
+		if a, err = ino.attrs.refresh(fs.ctx); err == nil && len(a.Trims) > 0 {
+			ino.quota.awaitChanges()
 		}
 	}
 	if err != nil {
@@ -32,145 +50,183 @@ func (fs *FS) sizeWanted(id rfs.InodeID) {
 	}
 }
 
-// commitAttr reports size and mtime to the metadata service, if they changed.
-func (ino *inode) commitAttr(ctx context.Context) error {
-	return ino.commitBy(ctx, func(spec attr.CommitSpec) (attr.Attr, error) { return ino.fs.meta.Commit(ctx, ino.id, spec) })
+// commit reports size and mtime to the metadata service, if they changed.
+func (rp *reporter) commit(ctx context.Context) error {
+	return rp.commitBy(ctx, func(spec attr.CommitSpec) (attr.Attr, error) { return rp.fs.meta.Commit(ctx, rp.id, spec) })
 }
 
 // commitInBatch is commitAttr by a close that ends no open. That shares a command with the session's other changes, and
 // the session goes on answering for the file's attributes. It needs cluster version 7.
-func (ino *inode) commitInBatch(ctx context.Context, mode attr.OpenMode) error {
-	return ino.commitBy(ctx, func(spec attr.CommitSpec) (attr.Attr, error) { return ino.fs.meta.CloseFile(ctx, ino.id, mode, spec) })
+func (rp *reporter) commitInBatch(ctx context.Context, mode attr.OpenMode) error {
+	return rp.commitBy(ctx, func(spec attr.CommitSpec) (attr.Attr, error) { return rp.fs.meta.CloseFile(ctx, rp.id, mode, spec) })
 }
 
-func (ino *inode) commitBy(ctx context.Context, send func(attr.CommitSpec) (attr.Attr, error)) error {
-	if err := work.Acquire(ctx, ino.reporting, 1); err != nil {
+func (rp *reporter) commitBy(ctx context.Context, send func(attr.CommitSpec) (attr.Attr, error)) error {
+	if err := rp.beginTurn(ctx); err != nil {
 		return err
 	}
-	defer ino.reporting.Release(1)
-	spec, told := ino.unreported()
+	defer rp.endTurn()
+	spec, told := rp.beginReport()
 	if spec == nil {
 		return nil
 	}
 	a, err := send(*spec)
 	if err != nil {
-		return fmt.Errorf("commit the size of %v: %w", ino.id, err)
+		return fmt.Errorf("commit the size of %v: %w", rp.id, err)
 	}
 	told(a)
 	if a.Regain {
-		ino.regain()
+		rp.lease.regain()
 	}
 	return nil
 }
 
-// unreported returns the changes that the metadata service does not know, or nil, and a function to call with its answer.
+// beginReport returns the changes that the metadata service does not know, or nil, and a function to call with its answer.
 // reporting is held until then.
-func (ino *inode) unreported() (spec *attr.CommitSpec, told func(attr.Attr)) {
-	ino.mu.Lock()
-	defer ino.mu.Unlock()
-	clock := ino.stripes().UnreportedClock()
-	if !ino.size.edited() && clock == 0 || ino.buffers.Err() != nil {
+func (rp *reporter) beginReport() (spec *attr.CommitSpec, told func(attr.Attr)) {
+	rp.mu.Lock()
+	defer rp.mu.Unlock()
+	clock := rp.stripes().UnreportedClock()
+	if !rp.size.Edited() && clock == 0 || rp.buffers.Err() != nil {
 		return nil, func(attr.Attr) {}
 	}
-	spec = &attr.CommitSpec{Clock: clock, Stripes: new(ino.stripes().Stripes()), Unsent: ino.buffers.FirstUnsent(ino.filled.Sure())}
-	if ino.size.edited() {
-		spec.Run, ino.filled.run = ino.filled.run, attr.Run{}
+	spec = &attr.CommitSpec{Clock: clock, Stripes: new(rp.stripes().Stripes()), Unsent: rp.buffers.FirstUnsent(rp.filled.Sure())}
+	if rp.size.Edited() {
+		spec.Run = rp.filled.EndRun()
 	}
-	r := ino.size.beginReport(spec)
+	r := rp.size.BeginReport(spec)
 	return spec, func(a attr.Attr) {
-		ino.mu.Lock()
-		defer ino.mu.Unlock()
-		ino.size.endReport(r)
+		rp.mu.Lock()
+		defer rp.mu.Unlock()
+		rp.size.EndReport(r)
 		if spec.Unsent == 0 { // else a later report says that the targets have all
-			ino.stripes().Reported(clock)
+			rp.stripes().Reported(clock)
 		}
-		ino.adopt(&a)
+		rp.adopt(&a)
 	}
-}
-
-// grow notes a change that made the file reach to end. mu is held.
-func (ino *inode) grow(end int64) {
-	ino.size.grow(end)
-	ino.edit()
-}
-
-// edit notes a change that left the file as long as the metadata service knows it. mu is held.
-func (ino *inode) edit() {
-	ino.size.edit()
-	ino.access.changed()
 }
 
 // reaches asks the metadata service whether the file still reaches to end. If another client has truncated it meanwhile, the
 // answer also names the truncation, and the next report has the end.
-func (ino *inode) reaches(ctx context.Context, end int64) (bool, error) {
-	a, err := ino.fs.meta.GetattrLazy(ctx, ino.id)
+func (rp *reporter) reaches(ctx context.Context, end int64) (bool, error) {
+	a, err := rp.fs.meta.GetattrLazy(ctx, rp.id)
 	if err != nil {
 		return false, err
 	}
 	if a.Regain {
-		ino.regain()
+		rp.lease.regain()
 	}
-	ino.mu.Lock()
-	defer ino.mu.Unlock()
-	ino.adopt(&a)
+	rp.mu.Lock()
+	defer rp.mu.Unlock()
+	rp.adopt(&a)
 	if a.Size < end {
-		ino.grow(end)
+		rp.grow(end)
 	}
 	return a.Size >= end, nil
 }
 
 // refresh asks the metadata service for the attributes, without a question to other writers, and merges them.
-func (ino *inode) refresh(ctx context.Context) (attr.Attr, error) {
-	a, err := ino.fs.meta.GetattrLazy(ctx, ino.id)
+func (rp *reporter) refresh(ctx context.Context) (attr.Attr, error) {
+	a, err := rp.fs.meta.GetattrLazy(ctx, rp.id)
 	if err == nil {
-		ino.merge(&a)
+		rp.merge(&a)
 	}
 	return a, err
 }
 
 // merge takes over newer attributes from a, and puts this client's newer size and mtime into a.
-func (ino *inode) merge(a *attr.Attr) {
+func (rp *reporter) merge(a *attr.Attr) {
 	if a.Regain {
-		ino.regain()
+		rp.lease.regain()
 	}
-	ino.mu.Lock()
-	defer ino.mu.Unlock()
-	ino.adopt(a)
-	ino.size.into(a)
+	rp.mu.Lock()
+	defer rp.mu.Unlock()
+	rp.adopt(a)
+	rp.size.ApplyTo(a)
 }
 
-// adopt takes over attributes from the metadata service, unless the client has newer ones. mu is held.
-func (ino *inode) adopt(a *attr.Attr) {
-	ino.adoptShared(a.Shared)
-	if a.Shared.Object != ino.shares.Object { // the truncations of an earlier object have ended
-		a.Trims = nil
+// reportGaps tells the metadata service that the file has holes. If this client dies, the service would else take them for lost bytes.
+func (rp *reporter) reportGaps(ctx context.Context) error {
+	a, err := rp.fs.meta.Commit(ctx, rp.id, attr.CommitSpec{Written: new(int64(0)), Stripes: new(uint32(0)), Gaps: true})
+	if err != nil {
+		return fmt.Errorf("report the holes of %v: %w", rp.id, err)
 	}
-	if ino.cuts.hear(a) {
-		ino.filled.run = attr.Run{}
+	rp.merge(&a)
+	return nil
+}
+
+// reportUnused writes the dirty bytes of an unused file, and reports the mtime of writes that did not change its size.
+func (rp *reporter) reportUnused() {
+	rp.mu.Lock()
+	unused := rp.grants.Unused(time.Now())
+	if unused {
+		rp.buffers.LaunchAll()
 	}
-	if ino.size.adopt(a, ino.IsOpen() && ino.Alone()) {
-		ino.filled.Filled = a.Filled
-		ino.quota.learn(a)
+	rp.mu.Unlock()
+	if unused {
+		if err := rp.commit(rp.fs.ctx); err != nil {
+			rp.fs.log.Debug("could not report the time of a write", "inode", rp.id, "err", err)
+		}
 	}
 }
 
-// sizeNow returns the file's size as a read from off to end must see it. No other client keeps bytes there then.
-func (ino *inode) sizeNow(ctx context.Context, off, end int64) (int64, error) {
-	ino.mu.Lock()
-	size, own, shares := ino.size.now, ino.size.ownEnd(), ino.sharesRanges()
-	cached := ino.cached() || end <= size && ino.ranges.Covers(off, end)
-	ino.mu.Unlock()
-	if cached && ino.fs.leaseHolds() {
-		return size, nil
+// awaitEarlierNames waits until the metadata service knows this client's earlier changes of names, if the file has bytes to write. Else these bytes could outlive
+// the client while a file that it closed before does not.
+func (rp *reporter) awaitEarlierNames(ctx context.Context) error {
+	rp.mu.Lock()
+	dirty, _ := rp.buffers.Count()
+	rp.mu.Unlock()
+	if dirty > 0 {
+		return rp.fs.meta.Precede(ctx, rp.id)
 	}
-	if shares {
-		a, err := ino.askRange(ctx, attr.RangeUse{Range: attr.Range{From: off, To: end}})
-		ino.mu.Lock()
-		defer ino.mu.Unlock()
-		// A later answer may have overtaken this one, with the size of bytes that another client keeps under a new lease.
-		return min(ino.size.now, max(a.Size, own)), err
-	}
-	// The others write through: the metadata service knows the size of every write that returned.
-	a, err := ino.refresh(ctx)
-	return a.Size, err
+	return nil
 }
+
+// makeDurable returns when the metadata service has durably stored the file's size and names.
+//
+// Writes in place by the file's only user need no command, and stay unreported until the close or a recall. A stored
+// mtime would be of no use: the service asks a living writer for it, and gives the file a new one if the writer dies.
+func (rp *reporter) makeDurable(ctx context.Context) (err error) {
+	rp.mu.Lock()
+	alone, inPlace := rp.worksAlone(), rp.wroteInPlace()
+	rp.mu.Unlock()
+	if !alone {
+		err = rp.commit(ctx)
+	} else if !inPlace {
+		err = rp.commitInBatch(ctx, 0)
+	}
+	if err != nil {
+		return err
+	}
+	return rp.fs.meta.Settle(ctx, rp.id)
+}
+
+// wroteInPlace reports whether readers find the unreported writes by the attributes that are reported already.
+// mu is held.
+func (rp *reporter) wroteInPlace() bool {
+	return rp.extents.Bytes == 0 && rp.size.OnlyOverwritten(rp.filled.Known().End) && rp.filled.StillValid()
+}
+
+// settleLarge waits until the service knows the file's name and object, if largeFile bytes were written since the last
+// time. The service can recover the size from the targets.
+func (rp *reporter) settleLarge(ctx context.Context) error {
+	rp.mu.Lock()
+	unsettled, mark := rp.size.Unsettled()
+	rp.mu.Unlock()
+	if unsettled < largeFile {
+		return nil
+	}
+	ctx, done := rp.fs.work.Call(ctx)
+	defer done()
+	err := rp.fs.meta.Settle(ctx, rp.id)
+	rp.mu.Lock()
+	defer rp.mu.Unlock()
+	if err == nil {
+		rp.size.Settled(mark)
+	}
+	return err
+}
+
+// largeFile is the size from which a closed file outlives its client. To write so much takes about as long as a name
+// stays unreported, so close(2) seldom has to wait for that.
+const largeFile = 8 << 20

@@ -17,22 +17,22 @@ func (f *File) seek(ctx context.Context, off int64, data bool) (int64, error) {
 	if err := f.begin(ctx, 0); err != nil {
 		return 0, err
 	}
-	defer ino.endUse()
+	defer ino.lease.endUse()
 	ctx, done := ino.fs.work.Call(ctx)
 	defer done()
-	size, err := ino.sizeNow(ctx, max(off, 0), math.MaxInt64)
+	size, err := ino.ranges.sizeForRead(ctx, max(off, 0), math.MaxInt64)
 	if err != nil {
 		return 0, err
 	}
 	if off < 0 || off >= size {
 		return 0, io.EOF
 	}
-	if ino.placeNow().Pack == 0 { // a packed file has no holes
+	if ino.unpacker.placeNow().Pack == 0 { // a packed file has no holes
 		if err := ino.buffers.Flush(ctx); err != nil {
 			return 0, err
 		}
 		if ino.refusal() == nil { // else the targets do not know of all bytes
-			at, err := ino.search(ctx, off, size, data, func(o *stripeio.Object, off, end int64) (int64, error) { return o.Find(ctx, off, end, data) })
+			at, err := ino.sealed.search(ctx, off, size, data, func(o *stripeio.Object, off, end int64) (int64, error) { return o.Find(ctx, off, end, data) })
 			if err == nil && data && at == size {
 				return 0, io.EOF
 			}

@@ -68,7 +68,7 @@ func (fs *FS) takeUnsynced(id rfs.InodeID) (u unsynced, ok bool) {
 	}
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
-	if ino.opens > 0 || ino.buffers.Lost.Unsynced != nil {
+	if ino.opens.Handles() > 0 || ino.buffers.Lost.Unsynced != nil {
 		return u, false
 	}
 	return unsynced{layout: ino.layout, touched: ino.stripes().TakeTouched(), since: time.Now()}, true

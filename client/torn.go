@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"rfs/client/internal/filestate"
 	"rfs/client/internal/stripeio"
 	"rfs/raftmeta/attr"
 )
@@ -17,12 +18,6 @@ import (
 //	shownSize    a kernel that reads pages gets that end as the size, since it would show zeros up to any larger one
 //	beginChange  the next change truncates the file there (cutTorn)
 
-// torn is where a torn file ends.
-type torn struct {
-	of  attr.Filled // when it was found
-	end int64
-}
-
 // Torn reports whether the file's writer has died, so that reads may end before its size.
 func (f *File) Torn() bool {
 	_, _, is := f.ino.tornNow()
@@ -30,122 +25,89 @@ func (f *File) Torn() bool {
 }
 
 // shownSize returns the size that a kernel may get instead of size. mu is held.
-func (ino *inode) shownSize(size int64) int64 {
-	f := &ino.filled
-	if !f.paged || !ino.isTorn() || f.torn.of != f.Filled || f.torn.end == f.End {
+func (er *endRepair) shownSize(size int64) int64 {
+	if !er.isTorn() {
 		return size
 	}
-	return min(size, f.torn.end)
+	return er.firstGap.ShownSize(er.filled.Known(), size)
 }
 
 // notePaged precedes a read for a kernel's page cache.
-func (ino *inode) notePaged() {
-	ino.mu.Lock()
-	defer ino.mu.Unlock()
-	ino.filled.paged = true
+func (er *endRepair) notePaged() {
+	er.mu.Lock()
+	defer er.mu.Unlock()
+	er.firstGap.NotePaged()
 }
 
 // isTorn reports whether the file may have gaps. A client that has written since the death has cut it, or filled its gaps. mu is held.
-func (ino *inode) isTorn() bool { return ino.filled.Doubt && !ino.size.edited() }
+func (st *fileState) isTorn() bool { return st.filled.Known().Doubt && !st.size.Edited() }
 
 // tornNow returns the attributes of a torn file.
-func (ino *inode) tornNow() (f attr.Filled, known torn, is bool) {
-	ino.mu.Lock()
-	defer ino.mu.Unlock()
-	return ino.filled.Filled, ino.filled.torn, ino.isTorn()
+func (st *fileState) tornNow() (f attr.Filled, gap filestate.FirstGap, is bool) {
+	st.mu.Lock()
+	defer st.mu.Unlock()
+	return st.filled.Known(), st.firstGap, st.isTorn()
 }
 
-// untorn returns how far a file of that size can be read.
-func (ino *inode) untorn(ctx context.Context, size int64) (int64, error) {
-	f, known, is := ino.tornNow()
+// readableSize returns how far a file of that size can be read.
+func (er *endRepair) readableSize(ctx context.Context, size int64) (int64, error) {
+	f, gap, is := er.tornNow()
 	if !is {
 		return size, nil
 	}
-	if known.of != f {
-		end, err := ino.search(ctx, f.Sure(), f.End, false, func(o *stripeio.Object, off, end int64) (int64, error) { return o.FirstGap(ctx, off, end) })
+	end, known := gap.Get(f)
+	if !known {
+		var err error
+		end, err = er.sealed.search(ctx, f.Sure(), f.End, false, func(o *stripeio.Object, off, end int64) (int64, error) { return o.FirstGap(ctx, off, end) })
 		if err != nil {
-			return 0, fmt.Errorf("the end of %v, whose writer has died: %w", ino.id, err)
+			return 0, fmt.Errorf("the end of %v, whose writer has died: %w", er.id, err)
 		}
-		known = torn{f, end}
-		ino.mu.Lock()
-		ino.filled.torn = known
-		ino.mu.Unlock()
+		er.mu.Lock()
+		er.firstGap.Set(f, end)
+		er.mu.Unlock()
 	}
-	if known.end == f.End {
+	if end == f.End {
 		return size, nil
 	}
-	return min(size, known.end), nil
-}
-
-// A change tells beginChange what an operation does to a file. The zero value suits all that need a torn file cut.
-type change struct {
-	off       int64 // n bytes at off must fit the largest file
-	n         int
-	truncates bool // to the size off
-	mapped    bool // it is a store through a mapping
-	refills   bool // it writes the bytes that a torn file lacks
-}
-
-// beginChange is the entry of all operations that change a file's bytes or size; endUse ends them. It cuts a torn file first, because the
-// change would else turn the gaps into holes.
-func (ino *inode) beginChange(ctx context.Context, c change) error {
-	if err := ino.beginUse(ctx); err != nil {
-		return err
-	}
-	ino.mu.Lock()
-	shared, torn, end := !ino.cached(), ino.isTorn(), ino.filled.End
-	ino.mu.Unlock()
-	err := ino.fits(c.off, c.n)
-	switch {
-	case err != nil || !torn || c.refills:
-	case c.truncates && c.off <= end: // the gaps below the new size stay unsure
-	case c.mapped && shared: // ReadPages has cut the file: a store must not wait for a client that waits for its page
-	default:
-		err = ino.cutTorn(ctx)
-	}
-	if err != nil {
-		ino.endUse()
-	}
-	return err
+	return min(size, end), nil
 }
 
 // cutTorn truncates a torn file at its first gap.
-func (ino *inode) cutTorn(ctx context.Context) error {
-	f, _, is := ino.tornNow()
+func (er *endRepair) cutTorn(ctx context.Context) error {
+	f, _, is := er.tornNow()
 	if !is {
 		return nil
 	}
-	ctx, done := ino.fs.work.Call(ctx)
+	ctx, done := er.fs.work.Call(ctx)
 	defer done()
-	end, err := ino.untorn(ctx, f.End)
+	end, err := er.readableSize(ctx, f.End)
 	if err != nil {
 		return err
 	}
 	if end == f.End {
-		ino.vouch()
+		er.vouch()
 		return nil
 	}
-	if err := ino.cutBack(ctx, end, func() bool { now, _, is := ino.tornNow(); return is && now == f }); err != nil {
+	if err := er.cutBack(ctx, end, func() bool { now, _, is := er.tornNow(); return is && now == f }); err != nil {
 		return err
 	}
-	return ino.cutTorn(ctx) // another client may have cut the file first
+	return er.cutTorn(ctx) // another client may have cut the file first
 }
 
 // vouch has the next report say that the unsure bytes have no gaps.
-func (ino *inode) vouch() {
-	ino.mu.Lock()
-	defer ino.mu.Unlock()
-	if f := &ino.filled; f.Doubt && f.run == (attr.Run{}) {
-		f.run = attr.Run{From: f.Sure(), To: f.End}
-	}
+func (er *endRepair) vouch() {
+	er.mu.Lock()
+	defer er.mu.Unlock()
+	er.filled.Vouch()
 }
 
 // errTorn says that the file's writer has died since beginChange.
 var errTorn = errors.New("the file may have gaps")
 
 // mayBeTorn returns errTorn unless cutTorn would do nothing.
-func (ino *inode) mayBeTorn() error {
-	if f, known, is := ino.tornNow(); is && known != (torn{f, f.End}) {
+func (st *fileState) mayBeTorn() error {
+	f, gap, is := st.tornNow()
+	if end, known := gap.Get(f); is && (!known || end != f.End) {
 		return errTorn
 	}
 	return nil

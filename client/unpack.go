@@ -10,18 +10,31 @@ import (
 	"rfs/raftmeta/attr"
 )
 
+// An unpacker reads a file that lies in a pack, and moves it to its own object before its first change.
+//
+// Invariants:
+//   - Bytes from a pack count only if the file was still there after they were read. An abandoned pack is deleted.
+//   - The metadata service forgets the file's place in the pack only after the copy is durable.
+type unpacker struct {
+	*fileState
+	attrs  *reporter
+	syncer *syncer
+
+	created int64 // the file's birth time in ns, from which all clients derive the same tag for the copy
+}
+
 // readPacked reads p from the file's pack. It returns false if the file has left it.
-func (ino *inode) readPacked(ctx context.Context, p []byte, off int64, at attr.Place, alone bool) (bool, error) {
-	read := ino.fs.readPacks.Read
+func (up *unpacker) readPacked(ctx context.Context, p []byte, off int64, at attr.Place, alone bool) (bool, error) {
+	read := up.fs.readPacks.Read
 	if alone {
-		read = ino.fs.readPacks.ReadAlone
+		read = up.fs.readPacks.ReadAlone
 	}
-	failed := read(ctx, ino.stripes(), at, p, off)
-	if failed != nil && attr.IsSnapshot(ino.id) { // the snapshot may be gone
-		_, err := ino.refresh(ctx)
+	failed := read(ctx, up.stripes(), at, p, off)
+	if failed != nil && attr.IsSnapshot(up.id) { // the snapshot may be gone
+		_, err := up.attrs.refresh(ctx)
 		return true, cmp.Or(err, failed)
 	}
-	there, err := ino.stillIn(ctx, at)
+	there, err := up.stillIn(ctx, at)
 	if there && err == nil { // else the targets may have deleted the pack meanwhile
 		err = failed
 	}
@@ -29,30 +42,28 @@ func (ino *inode) readPacked(ctx context.Context, p []byte, off int64, at attr.P
 }
 
 // stillIn reports whether the file's bytes are in a pack at some instant after the call began. A pack that all files have left loses its bytes.
-func (ino *inode) stillIn(ctx context.Context, at attr.Place) (bool, error) {
-	ino.mu.Lock()
-	cached, same := ino.cached(), ino.size.place == at
-	ino.mu.Unlock()
-	if !same || cached && ino.fs.leaseHolds() {
+func (up *unpacker) stillIn(ctx context.Context, at attr.Place) (bool, error) {
+	up.mu.Lock()
+	cached, same := up.grants.Cached(), up.size.Place() == at
+	up.mu.Unlock()
+	if !same || cached && up.fs.leaseHolds() {
 		return same, nil
 	}
-	_, err := ino.refresh(ctx)
-	return err == nil && ino.placeNow() == at, err
+	_, err := up.attrs.refresh(ctx)
+	return err == nil && up.placeNow() == at, err
 }
 
 // learnPlace takes over the place from newer attributes. In a file that this client alone may write, only a truncation changes it without unpack.
-func (ino *inode) learnPlace(a *attr.Attr) {
-	ino.mu.Lock()
-	defer ino.mu.Unlock()
-	if a.Change >= ino.size.change {
-		ino.size.place = a.Place
-	}
+func (up *unpacker) learnPlace(a *attr.Attr) {
+	up.mu.Lock()
+	defer up.mu.Unlock()
+	up.size.AdoptPlace(a)
 }
 
-func (ino *inode) placeNow() attr.Place {
-	ino.mu.Lock()
-	defer ino.mu.Unlock()
-	return ino.size.place
+func (up *unpacker) placeNow() attr.Place {
+	up.mu.Lock()
+	defer up.mu.Unlock()
+	return up.size.Place()
 }
 
 // errUnpacked says that another client has given the file shards of its own.
@@ -60,61 +71,61 @@ var errUnpacked = errors.New("another client has taken the file out of its pack"
 
 // unpack copies the bytes of a packed file to where its layout says, and has the metadata service forget the pack. Each client does so before its first
 // change of the file.
-func (ino *inode) unpack(ctx context.Context) error {
-	ctx, done := ino.fs.work.Call(ctx)
+func (up *unpacker) unpack(ctx context.Context) error {
+	ctx, done := up.fs.work.Call(ctx)
 	defer done()
 	for {
-		ino.mu.Lock()
-		at, size, own := ino.size.place, ino.size.now, ino.stripes()
-		ino.mu.Unlock()
+		up.mu.Lock()
+		at, size, own := up.size.Place(), up.size.Now(), up.stripes()
+		up.mu.Unlock()
 		if at.Pack == 0 {
 			return nil
 		}
 		p := make([]byte, size)
-		there, err := ino.readPacked(ctx, p, 0, at, false)
+		there, err := up.readPacked(ctx, p, 0, at, false)
 		if err == nil && there {
-			err = ino.fs.readPacks.CopyOut(ctx, own, ino.made, p, func() error { return ino.checkPlace(ctx, at) })
+			err = up.fs.readPacks.CopyOut(ctx, own, up.created, p, func() error { return up.checkPlace(ctx, at) })
 		}
 		if err != nil && !errors.Is(err, errUnpacked) {
 			return err
 		}
 		if err != nil || !there {
-			if _, err := ino.stillIn(ctx, at); err != nil {
+			if _, err := up.stillIn(ctx, at); err != nil {
 				return err
 			}
 			continue
 		}
-		stripes, touched := ino.stripes().Stripes(), ino.stripes().Touched()
-		if err := ino.syncSlots(ctx, touched); err != nil { // the place in the pack is the only durable copy until then
+		stripes, touched := up.stripes().Stripes(), up.stripes().Touched()
+		if err := up.syncer.syncSlots(ctx, touched); err != nil { // the place in the pack is the only durable copy until then
 			return err
 		}
-		a, err := ino.fs.meta.Commit(ctx, ino.id, attr.CommitSpec{Written: new(int64(0)), Stripes: &stripes, Place: &attr.Place{}, Run: attr.Run{To: size, Last: lastOf(p, 0)}})
+		a, err := up.fs.meta.Commit(ctx, up.id, attr.CommitSpec{Written: new(int64(0)), Stripes: &stripes, Place: &attr.Place{}, Run: attr.Run{To: size, Last: lastOf(p, 0)}})
 		if err != nil {
 			return err
 		}
-		ino.mu.Lock()
-		ino.adopt(&a)
-		ino.mu.Unlock()
+		up.mu.Lock()
+		up.adopt(&a)
+		up.mu.Unlock()
 	}
 }
 
 // unpackToResize is unpack before a truncation. One that does not lengthen the file goes on if the copy finds no space:
 // the service then leaves the bytes in the pack, as an extent. That is the second choice, since the pack must stay whole.
-func (ino *inode) unpackToResize(ctx context.Context, size int64) error {
-	err := ino.unpack(ctx)
-	ino.mu.Lock()
-	defer ino.mu.Unlock()
-	if errors.Is(err, rfs.ErrNoSpace) && size <= ino.size.now && ino.fs.complete && ino.fs.Map().Has(placement.Version7) {
+func (up *unpacker) unpackToResize(ctx context.Context, size int64) error {
+	err := up.unpack(ctx)
+	up.mu.Lock()
+	defer up.mu.Unlock()
+	if errors.Is(err, rfs.ErrNoSpace) && size <= up.size.Now() && up.fs.complete && up.fs.Map().Has(placement.Version7) {
 		return nil
 	}
 	return err
 }
 
 // checkPlace returns errUnpacked if the metadata service has another place for the file.
-func (ino *inode) checkPlace(ctx context.Context, at attr.Place) error {
-	a, err := ino.fs.meta.GetattrLazy(ctx, ino.id)
+func (up *unpacker) checkPlace(ctx context.Context, at attr.Place) error {
+	a, err := up.fs.meta.GetattrLazy(ctx, up.id)
 	if err == nil && a.Place != at {
-		ino.learnPlace(&a)
+		up.learnPlace(&a)
 		err = errUnpacked
 	}
 	return err

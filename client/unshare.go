@@ -12,55 +12,65 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// Writers copy whole stripes of a file that is not attr.Shared.Bytewise, as those of earlier releases expect.
+// A stripeCopier copies a whole stripe out of the sealed objects before its first change. It serves the files that are
+// not attr.Shared.Bytewise, because clients of earlier releases expect that. A redirector serves the others.
+//
+// Invariant: the client has at most one copy of each stripe under way, and other changes of that stripe wait for it.
+type stripeCopier struct {
+	*fileState
+	attrs  *reporter
+	sealed *sealedBytes
+
+	copying map[uint32]chan struct{} // by stripe; a channel is closed when its copy has ended; guarded by mu
+}
 
 // unshare precedes each change of a stripe. If extents have bytes there, it copies the stripe to the file's own object, makes the copy durable, and has
 // the service drop the extents. io is held.
-func (ino *inode) unshare(ctx context.Context, stripe uint32) error {
-	size := ino.layout.StripeSize()
+func (sc *stripeCopier) unshare(ctx context.Context, stripe uint32) error {
+	size := sc.layout.StripeSize()
 	off := int64(stripe) * size
-	ino.mu.Lock()
-	defer ino.mu.Unlock()
-	for s := &ino.shares; !s.Bytewise() && !s.IsOwn(off, off+size); {
-		if other := s.copying[stripe]; other != nil {
-			if err := pause.Unlocked(ctx, &ino.mu, other); err != nil {
+	sc.mu.Lock()
+	defer sc.mu.Unlock()
+	for s := &sc.extents; !s.Bytewise() && !s.IsOwn(off, off+size); {
+		if other := sc.copying[stripe]; other != nil {
+			if err := pause.Unlocked(ctx, &sc.mu, other); err != nil {
 				return err
 			}
 			continue
 		}
-		if s.copying == nil {
-			s.copying = map[uint32]chan struct{}{}
+		if sc.copying == nil {
+			sc.copying = map[uint32]chan struct{}{}
 		}
 		done := make(chan struct{})
-		s.copying[stripe] = done
-		ino.mu.Unlock()
-		err := ino.copyStripe(ctx, stripe, off, off+size)
-		ino.mu.Lock()
-		delete(s.copying, stripe)
+		sc.copying[stripe] = done
+		sc.mu.Unlock()
+		err := sc.copyStripe(ctx, stripe, off, off+size)
+		sc.mu.Lock()
+		delete(sc.copying, stripe)
 		if close(done); err != nil && !errors.Is(err, errMoved) {
-			return fmt.Errorf("copy stripe %d of %v, which it shares: %w", stripe, ino.id, err)
+			return fmt.Errorf("copy stripe %d of %v, which it shares: %w", stripe, sc.id, err)
 		}
 	}
 	return nil
 }
 
 // copyStripe is one try of unshare. It fails with errMoved if another client has been faster.
-func (ino *inode) copyStripe(ctx context.Context, stripe uint32, off, end int64) error {
-	fs, own := ino.fs, ino.stripes()
+func (sc *stripeCopier) copyStripe(ctx context.Context, stripe uint32, off, end int64) error {
+	fs, own := sc.fs, sc.stripes()
 	ctx, done := fs.work.Call(ctx)
 	defer done()
 	var all []attr.Extent
 	find := func() (err error) {
-		if all, err = ino.locate(ctx, nil, off, end); err == nil && len(all) == 0 {
-			ino.mu.Lock()
-			defer ino.mu.Unlock()
-			ino.shares.Cut(ino.shares.Shared, off, end) // also if the answer was of an older version
+		if all, err = sc.sealed.locate(ctx, nil, off, end); err == nil && len(all) == 0 {
+			sc.mu.Lock()
+			defer sc.mu.Unlock()
+			sc.extents.Cut(sc.extents.Shared, off, end) // also if the answer was of an older version
 			return errMoved
 		}
 		return err
 	}
 	still := func() error {
-		if _, err := ino.refresh(ctx); err != nil {
+		if _, err := sc.attrs.refresh(ctx); err != nil {
 			return err
 		}
 		return find()
@@ -69,37 +79,37 @@ func (ino *inode) copyStripe(ctx context.Context, stripe uint32, off, end int64)
 		return err
 	}
 	n := min(all[len(all)-1].End(), end) - off
-	if err := fs.copier.Copy(ctx, own, stripe, n, func(p []byte) (int, error) { return ino.readToCopy(ctx, all, p, off, still) }, still); err != nil {
+	if err := fs.copier.Copy(ctx, own, stripe, n, func(p []byte) (int, error) { return sc.readToCopy(ctx, all, p, off, still) }, still); err != nil {
 		return err
 	}
-	a, err := fs.meta.Unshare(ctx, ino.id, own.ID, stripe)
+	a, err := fs.meta.Unshare(ctx, sc.id, own.ID, stripe)
 	if err != nil {
 		return err
 	}
-	ino.mu.Lock()
-	defer ino.mu.Unlock()
-	ino.shares.Cut(a.Shared, off, end)
-	ino.buffers.Invalidate()
-	ino.adopt(&a)
+	sc.mu.Lock()
+	defer sc.mu.Unlock()
+	sc.extents.Cut(a.Shared, off, end)
+	sc.buffers.Invalidate()
+	sc.adopt(&a)
 	return nil
 }
 
 // readToCopy reads the extents of a stripe that begins at off, and returns how many bytes the targets must store. A hole stays one.
-func (ino *inode) readToCopy(ctx context.Context, all []attr.Extent, p []byte, off int64, still func() error) (int, error) {
-	err := ino.fs.untilPresent(ctx, func() error {
-		return ino.eachPiece(ctx, all, off, off+int64(len(p)), func(ctx context.Context, x attr.Extent) error {
+func (sc *stripeCopier) readToCopy(ctx context.Context, all []attr.Extent, p []byte, off int64, still func() error) (int, error) {
+	err := sc.fs.untilPresent(ctx, func() error {
+		return sc.sealed.eachPiece(ctx, all, off, off+int64(len(p)), func(ctx context.Context, x attr.Extent) error {
 			if x.Object == 0 {
 				return nil
 			}
-			return ino.readExtent(ctx, new(extent.Reader), x, p[x.Off-off:x.End()-off], zerocopy.Dest{})
+			return sc.sealed.readExtent(ctx, new(extent.Reader), x, p[x.Off-off:x.End()-off], zerocopy.Dest{})
 		})
 	})
-	ino.mu.Lock()
-	filled := ino.filled.End
-	ino.mu.Unlock()
+	sc.mu.Lock()
+	filled := sc.filled.Known().End
+	sc.mu.Unlock()
 	switch {
 	case errors.Is(err, stripeio.ErrAbsent) && off+int64(len(p)) <= filled:
-		return ino.readToLoss(ctx, all, p, off, still)
+		return sc.readToLoss(ctx, all, p, off, still)
 	case off >= filled && lastOf(p, 0) == 0:
 		return 0, err
 	}
@@ -108,15 +118,15 @@ func (ino *inode) readToCopy(ctx context.Context, all []attr.Extent, p []byte, o
 
 // readToLoss is readToCopy for a stripe whose bytes are lost from some offset on, within the part of the file that has no holes. The copy ends there. So
 // the file's own object lacks what the sealed one lacks, and the file can be written again as if it had never shared the stripe.
-func (ino *inode) readToLoss(ctx context.Context, all []attr.Extent, p []byte, off int64, still func() error) (int, error) {
+func (sc *stripeCopier) readToLoss(ctx context.Context, all []attr.Extent, p []byte, off int64, still func() error) (int, error) {
 	end := off + int64(len(p))
 	lost := end
 	for _, x := range all {
 		x = x.Clip(off, end)
-		if (x.At-x.Off)%ino.layout.StripeSize() != 0 { // other shards would lack the bytes
+		if (x.At-x.Off)%sc.layout.StripeSize() != 0 { // other shards would lack the bytes
 			return 0, stripeio.ErrAbsent
 		}
-		gap, err := ino.objectOf(x).FirstGap(ctx, x.At, x.At+x.Len)
+		gap, err := sc.sealed.objectOf(x).FirstGap(ctx, x.At, x.At+x.Len)
 		if err != nil {
 			return 0, err
 		}
@@ -124,7 +134,7 @@ func (ino *inode) readToLoss(ctx context.Context, all []attr.Extent, p []byte, o
 			lost = min(lost, x.Off+gap-x.At)
 		}
 		x.Whole = false
-		if err := new(extent.Reader).Read(ctx, ino.fs.targets, ino.layout, x, p[x.Off-off:x.End()-off], zerocopy.Dest{}); err != nil {
+		if err := new(extent.Reader).Read(ctx, sc.fs.targets, sc.layout, x, p[x.Off-off:x.End()-off], zerocopy.Dest{}); err != nil {
 			return 0, err
 		}
 	}
@@ -138,17 +148,17 @@ func (ino *inode) readToLoss(ctx context.Context, all []attr.Extent, p []byte, o
 }
 
 // unshareEnd precedes a truncation. All clients must copy the same bytes of a stripe, so that no truncation may take only some of its extents.
-func (ino *inode) unshareEnd(ctx context.Context, size int64) error {
-	stripe, in := ino.layout.Stripe(size)
-	ino.mu.Lock()
-	bytewise := ino.shares.Bytewise()
-	ino.mu.Unlock()
+func (sc *stripeCopier) unshareEnd(ctx context.Context, size int64) error {
+	stripe, in := sc.layout.Stripe(size)
+	sc.mu.Lock()
+	bytewise := sc.extents.Bytewise()
+	sc.mu.Unlock()
 	if in == 0 || bytewise {
 		return nil
 	}
-	all, err := ino.locate(ctx, nil, size, size-in+ino.layout.StripeSize())
+	all, err := sc.sealed.locate(ctx, nil, size, size-in+sc.layout.StripeSize())
 	if len(all) == 0 {
 		return err
 	}
-	return ino.unshare(ctx, stripe)
+	return sc.unshare(ctx, stripe)
 }

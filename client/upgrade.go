@@ -87,7 +87,7 @@ func (fs *FS) openReadFirst(ctx context.Context, id rfs.InodeID, flags OpenFlags
 	defer f.ino.mu.Unlock()
 	f.flags = flags
 	if f.stage.Store(stage); stage == asReader {
-		f.ino.readers = append(f.ino.readers, f)
+		f.ino.upgradable.add(f)
 	}
 	return f, nil
 }
@@ -110,12 +110,12 @@ func (f *File) upgrade(ctx context.Context) error {
 		return err
 	}
 	ino.mu.Lock()
-	first := ino.dropReader(f)
+	first := ino.upgradable.remove(f)
 	if first {
-		ino.opens--
 		f.borrowed = w.borrowed
 		f.stage.Store(asOpened)
-		if !ino.guests.leave() {
+		if !ino.opens.RemoveGuest() {
+			ino.opens.Close(false)
 			fs.meta.Release(ino.id, attr.OpenRead) // before the handle can be closed
 		}
 		fs.streak.note(true)
@@ -130,11 +130,18 @@ func (f *File) upgrade(ctx context.Context) error {
 	return ErrClosed
 }
 
-// dropReader reports whether the handle was waiting for its upgrade, and ends that. mu is held.
-func (ino *inode) dropReader(f *File) bool {
-	i := slices.Index(ino.readers, f)
+// upgradable lists a file's open handles in the stage asReader. The file's mu guards it. Several upgrades and a close
+// may race for a handle, and the one that removes it from the list decides.
+type upgradable struct{ handles []*File }
+
+func (u *upgradable) add(f *File)   { u.handles = append(u.handles, f) }
+func (u *upgradable) list() []*File { return slices.Clone(u.handles) }
+
+// remove takes f off the list, and reports whether it was there.
+func (u *upgradable) remove(f *File) bool {
+	i := slices.Index(u.handles, f)
 	if i >= 0 {
-		ino.readers = slices.Delete(ino.readers, i, i+1)
+		u.handles = slices.Delete(u.handles, i, i+1)
 	}
 	return i >= 0
 }
@@ -146,7 +153,7 @@ func (f *File) forgoUpgrade() {
 	}
 	f.ino.mu.Lock()
 	defer f.ino.mu.Unlock()
-	f.ino.dropReader(f)
+	f.ino.upgradable.remove(f)
 	f.ino.fs.streak.note(false)
 }
 
@@ -154,7 +161,7 @@ func (f *File) forgoUpgrade() {
 // a mapping. It waits for recalls, also for one of this client. It is for rfs's own mount.
 func (f *File) ExpectStores(ctx context.Context) error {
 	f.ino.mu.Lock()
-	readers := slices.Clone(f.ino.readers)
+	readers := f.ino.upgradable.list()
 	f.ino.mu.Unlock()
 	for _, r := range readers {
 		if err := r.upgrade(ctx); err != nil && !errors.Is(err, ErrClosed) {

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"rfs/client/internal/cache"
+	"rfs/client/internal/filestate"
 	"rfs/placement"
 )
 
@@ -33,7 +34,7 @@ type writer struct {
 	last    int64  // as in attr.Run
 	filled  int64  // where the write's bytes in buffers end
 	on      cache.Waits
-	of      *pattern // of the handle; nil for a mapping
+	of      *filestate.Pattern // of the handle; nil for a mapping
 }
 
 // writer returns the state of a new write through the handle.
@@ -41,7 +42,7 @@ func (f *File) writer() writer { return writer{ino: f.ino, sync: f.flags&OpenSyn
 
 // write copies p into the stripe buffers, and waits for the targets if the client may not keep the bytes. It follows checkEnd.
 func (f *File) write(ctx context.Context, p []byte, off int64, mapped bool) (n int, err error) {
-	return f.ino.betweenTruncations(ctx, func(from int64) (n int, end int64, err error) {
+	return f.ino.gate.betweenTruncations(ctx, func(from int64) (n int, end int64, err error) {
 		w, pattern := f.writer(), &f.wrote
 		if mapped {
 			w, pattern = writer{ino: f.ino, mapped: true}, nil
@@ -56,17 +57,17 @@ func (f *File) write(ctx context.Context, p []byte, off int64, mapped bool) (n i
 }
 
 // begin asks for all that a write from off to end needs. io is held. The caller calls grown after the write.
-func (w *writer) begin(ctx context.Context, p *pattern, off, end int64) (grown func(), err error) {
+func (w *writer) begin(ctx context.Context, p *filestate.Pattern, off, end int64) (grown func(), err error) {
 	if !w.mapped { // the bytes of a mapping are always taken
 		if err := w.ino.buffers.Admit(ctx); err != nil {
 			return nil, err
 		}
 	}
 	w.of = p
-	if w.returns, err = w.ino.useRange(ctx, p, off, end); err != nil {
+	if w.returns, err = w.ino.ranges.beforeWrite(ctx, p, off, end); err != nil {
 		return nil, err
 	}
-	if grown, err = w.ino.mayGrow(ctx, end); w.mapped { // it fails only if a truncation took the pages' room meanwhile
+	if grown, err = w.ino.quota.reserveUpTo(ctx, end); w.mapped { // it fails only if a truncation took the pages' room meanwhile
 		err = nil
 	}
 	return grown, err
@@ -93,7 +94,7 @@ func (w *writer) fillAll(ctx context.Context, p []byte, off int64) (n int, err e
 	for n < len(p) && err == nil {
 		stripe, in := l.Stripe(off + int64(n))
 		m := int(min(int64(len(p)-n), l.StripeSize()-in))
-		if err = w.ino.unshare(ctx, stripe); err != nil {
+		if err = w.ino.copier.unshare(ctx, stripe); err != nil {
 			break
 		}
 		if err = w.fill(ctx, stripe, in, p[n:n+m], len(p) >= longWrite); err == nil {
@@ -108,14 +109,14 @@ func (w *writer) fill(ctx context.Context, stripe uint32, in int64, p []byte, lo
 	ino := w.ino
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
-	defer func() { ino.size.written += int64(len(p)) }() // under the same lock as the size, and also if some bytes did not fit
+	defer func() { ino.size.CountWritten(int64(len(p))) }() // under the same lock as the size, and also if some bytes did not fit
 	off := int64(stripe)*ino.layout.StripeSize() + in
 	end := off + int64(len(p))
-	if ino.noteHidden(off, end, max(ino.size.now, w.filled)) {
-		defer func() { ino.hidden.writes++ }() // a sync that runs while Put waits for memory does not cover the write
+	if ino.syncer.noteHidden(off, end, max(ino.size.Now(), w.filled)) {
+		defer func() { ino.syncs.CountHidden() }() // a sync that runs while Put waits for memory does not cover the write
 	}
 	w.filled = end
-	how := cache.Manner{Long: long, InOrder: w.of != nil && w.of.follows}
+	how := cache.Manner{Long: long, InOrder: w.of.InOrder()}
 	for i := range ino.layout.K {
 		b, err := ino.buffers.Put(ctx, stripe, i, p, in, how)
 		if err != nil {
@@ -131,7 +132,7 @@ func (w *writer) fill(ctx context.Context, stripe uint32, in int64, p []byte, lo
 		}
 	}
 	if len(w.on) == 0 {
-		ino.noteRun(off, end, w.lastBefore(end))
+		ino.noteWrite(off, end, w.lastBefore(end))
 	}
 	if b := ino.buffers.Dirty(stripe); b != nil && b.Full() {
 		if w.tight {
@@ -145,7 +146,7 @@ func (w *writer) fill(ctx context.Context, stripe uint32, in int64, p []byte, lo
 // mustWait reports whether the write has to wait for its bytes from off to end. mu is held.
 func (w *writer) mustWait(off, end int64) bool {
 	ino := w.ino
-	shared := !ino.keeps(off, end) || !ino.cached() && w.returns != ino.lease.Returns
+	shared := !ino.grants.MayBuffer(off, end) || !ino.grants.Cached() && w.returns != ino.grants.Returns
 	w.shared = w.shared || shared
 	if w.mapped {
 		return shared
@@ -183,7 +184,7 @@ func (w *writer) await(ctx context.Context, off int64, n int, err error) (int, e
 	ctx, done := ino.fs.work.Call(ctx)
 	defer done()
 	if w.shared {
-		_ = ino.precede(ctx) // the wait below ends for the same reasons
+		_ = ino.attrs.awaitEarlierNames(ctx) // the wait below ends for the same reasons
 	}
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
@@ -192,13 +193,13 @@ func (w *writer) await(ctx context.Context, off int64, n int, err error) (int, e
 	}
 	if end := off + int64(n); n > 0 {
 		// Clients of the first release truncate a file without asking the others for the clocks of such writes.
-		if w.shared && !w.sync && end <= ino.size.reported && ino.filled.Unsure == 0 && ino.fs.Map().Has(placement.Version2) {
+		if w.shared && !w.sync && end <= ino.size.Reported() && ino.filled.Known().Unsure == 0 && ino.fs.Map().Has(placement.Version2) {
 			ino.edit()
 			w.inside = end
 		} else {
-			ino.noteRun(off, end, w.lastBefore(end))
+			ino.noteWrite(off, end, w.lastBefore(end))
 		}
-		ino.size.written += int64(n) // once more: the service may have heard of these bytes before it heard of the size
+		ino.size.CountWritten(int64(n)) // once more: the service may have heard of these bytes before it heard of the size
 	}
 	return n, err
 }
@@ -209,16 +210,16 @@ func (w *writer) publish(ctx context.Context) error {
 	ino := w.ino
 	switch {
 	case w.sync:
-		return ino.sync(ctx, false)
+		return ino.syncer.sync(ctx, false)
 	case w.shared:
 		ctx, done := ino.fs.work.Call(ctx)
 		defer done()
 		if w.inside > 0 {
-			if ok, err := ino.reaches(ctx, w.inside); ok || err != nil {
+			if ok, err := ino.attrs.reaches(ctx, w.inside); ok || err != nil {
 				return err
 			}
 		}
-		return ino.commitAttr(ctx)
+		return ino.attrs.commit(ctx)
 	}
 	return nil
 }

@@ -1,0 +1,99 @@
+package filestate
+
+import (
+	"cmp"
+
+	"rfs"
+	"rfs/raftmeta/attr"
+)
+
+// Filled tracks the beginning of a file that has no holes (attr.Filled), and the run of written bytes by which the next
+// report extends it. The zero value suits an empty file.
+//
+// Invariant: the run has no gap. It may leave writes out, which only means that readers would not notice their loss. A
+// run that claimed too much would make reads of a real hole fail.
+type Filled struct {
+	known   attr.Filled // from the newest attributes
+	run     attr.Run    // not reported yet
+	checked rfs.Epoch   // the file's end has survived the losses of all epochs before this one
+}
+
+// Known returns what the metadata service has said last.
+func (f *Filled) Known() attr.Filled { return f.known }
+
+// Sure returns the offset at which the unsure bytes begin.
+func (f *Filled) Sure() int64 { return f.known.Sure() }
+
+// Adopt accepts the value from newer attributes.
+func (f *Filled) Adopt(known attr.Filled) { f.known = known }
+
+// Write adds a write to the run, as attr.Run.Add does. current says that nobody has changed the file since Known.
+func (f *Filled) Write(off, end, last int64, current bool) {
+	if f.run == (attr.Run{}) && end < f.known.Last && current {
+		f.run = f.knownRun() // the service drops a Last that a report does not repeat
+	}
+	f.run.Add(off, end, last)
+}
+
+func (f *Filled) knownRun() attr.Run { return attr.Run{To: f.known.End, Last: f.known.Last} }
+
+// Zero records that the bytes from off to end become zeros.
+func (f *Filled) Zero(off, end int64) {
+	if off < f.run.Last && f.run.Last <= end {
+		f.run.Last = 0
+	}
+}
+
+// Vouch makes the next report say that the unsure bytes of a dead writer have no gaps.
+func (f *Filled) Vouch() {
+	if f.known.Doubt && f.run == (attr.Run{}) {
+		f.run = attr.Run{From: f.Sure(), To: f.known.End}
+	}
+}
+
+// EndRun returns the run, and begins an empty one.
+func (f *Filled) EndRun() (run attr.Run) {
+	run, f.run = f.run, attr.Run{}
+	return run
+}
+
+// RunOrKnown returns the run, or if that is empty, one that repeats Known.
+func (f *Filled) RunOrKnown() attr.Run { return cmp.Or(f.run, f.knownRun()) }
+
+// StillValid reports whether Known has no unsure bytes, and the unreported writes have kept its last non-zero byte.
+// After a power failure, a reader would mistake a zero in that position for a lost append.
+func (f *Filled) StillValid() bool {
+	return f.known.Unsure == 0 && (f.known.Last == 0 || f.run.Last == f.known.Last)
+}
+
+// Checked reports whether the file's end is known to have survived the losses up to an epoch.
+func (f *Filled) Checked(upTo rfs.Epoch) bool { return f.checked > upTo }
+
+// SetChecked records that the file's end has survived the losses of all epochs before next. 0 asks for a new check.
+func (f *Filled) SetChecked(next rfs.Epoch) { f.checked = next }
+
+// FirstGap remembers the first byte that the targets lack of a file whose writer has died.
+//
+// Invariant: a result is used only with the attr.Filled for which it was found.
+type FirstGap struct {
+	of    attr.Filled
+	at    int64 // of.End if there is no gap
+	paged bool  // a kernel has read the file into its page cache
+}
+
+// Set records the result of a search in the unsure bytes of f. It is f.End if there is no gap.
+func (g *FirstGap) Set(f attr.Filled, at int64) { g.of, g.at = f, at }
+
+// Get returns the last result, and whether it was found for f.
+func (g *FirstGap) Get(f attr.Filled) (at int64, ok bool) { return g.at, g.of == f }
+
+// NotePaged records that a kernel reads the file into its page cache.
+func (g *FirstGap) NotePaged() { g.paged = true }
+
+// ShownSize limits size to the gap if a kernel has pages of the file. That kernel would show zeros up to a larger size.
+func (g *FirstGap) ShownSize(f attr.Filled, size int64) int64 {
+	if !g.paged || g.of != f || g.at == f.End {
+		return size
+	}
+	return min(size, g.at)
+}

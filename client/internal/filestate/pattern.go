@@ -1,0 +1,56 @@
+package filestate
+
+import (
+	"math"
+
+	"rfs/raftmeta/attr"
+)
+
+// A prediction has at most maxPredicted ranges. That of sequential writes has at most maxPredictedBytes.
+const maxPredicted, maxPredictedBytes = 256, 1 << 30
+
+// A Pattern recognizes sequential and strided writes through one handle. A nil Pattern recognizes nothing.
+type Pattern struct {
+	off, end int64 // of the last write
+	step     int64 // from the start of the write before it to off
+	run      int   // how many writes in a row have repeated the step and the length
+	follows  bool  // the last write was the first, or began where the one before it ended
+}
+
+// Appending returns the Pattern of a handle that only appends.
+func Appending() *Pattern { return &Pattern{follows: true} }
+
+// Write records a write, and returns the range of the previous one. It ignores empty writes.
+func (p *Pattern) Write(off, end int64) (previous attr.Range) {
+	if p == nil || off == end {
+		return previous
+	}
+	last := *p
+	p.follows = last.end == off || last.end == 0
+	p.off, p.end, p.step, p.run = off, end, off-last.off, 0
+	if p.step == last.step && end-off == last.end-last.off {
+		p.run = last.run + 1
+	}
+	return attr.Range{From: last.off, To: last.end}
+}
+
+// InOrder reports whether the last write was the first, or continued the one before it.
+func (p *Pattern) InOrder() bool { return p != nil && p.follows }
+
+// Strided reports whether the program leaves regular gaps between its writes, probably for other ranks.
+func (p *Pattern) Strided() bool { return p != nil && p.run > 0 && p.step > p.end-p.off }
+
+// Predict returns the ranges that the program will probably write next. It looks further ahead the longer the pattern
+// has held.
+func (p *Pattern) Predict() (next []attr.Range) {
+	switch {
+	case p == nil || p.run == 0 || p.off > math.MaxInt64/2:
+	case p.Strided():
+		for i := int64(1); i <= min(int64(p.run)*16, maxPredicted); i++ {
+			next = append(next, attr.Range{From: p.off + i*p.step, To: p.end + i*p.step})
+		}
+	case p.step == p.end-p.off:
+		next = append(next, attr.Range{From: p.end, To: p.end + min(int64(p.run)*16*p.step, maxPredictedBytes)})
+	}
+	return next
+}
