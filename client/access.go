@@ -8,8 +8,8 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// Access times follow Linux's relatime: the client reports a read to the metadata service if the file was changed since the last
-// reported read, or if that was a day ago. The report goes with the flush of a handle that only reads, else with the close, or after a minute.
+// filestate.AccessTime decides which reads change the access time. The client reports such a read when a read-only
+// handle is flushed, when a handle is closed, or with another read a minute later.
 
 // OpenNoAtime leaves the access time as it is (O_NOATIME).
 const OpenNoAtime OpenFlags = 1 << 16

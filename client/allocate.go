@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// allocate makes the file reach to off+n, and counts the n bytes as written. No space is set aside for them, but programs check the
-// blocks of a file to see whether fallocate(2) has worked.
+// allocate extends the file to at least off+n bytes, and counts the n bytes as written. No space is reserved for them,
+// but programs look at a file's block count to see whether fallocate(2) has worked.
 func (f *File) allocate(ctx context.Context, off, n int64) error {
 	ino, size := f.ino, off+n
 	if err := f.beginChange(ctx, change{off: size}); err != nil {

@@ -19,15 +19,16 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// The size of a file grows after the bytes of an append are there, so that a reader never gets zeros in their place, and an append that does not
-// finish leaves no hole. Appends therefore take turns:
+// An append raises the file's size only after its bytes are stored. So a reader never sees zeros instead of them, and
+// an append that fails leaves no hole. For that, appends must take turns:
 //
-//	in one client         they hold appends.turn
-//	a file of its own     the end is the size known here; a recall waits for the append
+//	in one client         they hold appender.turn
+//	nobody else uses it   the end is the size known here; a recall waits for the append
 //	others only read it   the same, with a range lease of all bytes from the end on
-//	others write it       the client holds the file's lock for appends (attr.Appender) until the metadata service has the new size
+//	others write it       it holds the lock for appends (attr.Appender) until the service has the new size
 //
-// Before the cluster has version 3, older clients take no such lock. The service then makes the file longer first.
+// Before cluster version 3, some clients do not know that lock. An append then asks the service to extend the file
+// first.
 
 // An appender chooses the offsets of a file's appends.
 //
@@ -95,13 +96,14 @@ func (f *File) append(ctx context.Context, p []byte) (off int64, n int, err erro
 // appending stands for the pattern of all handles that append. It never changes.
 var appending = filestate.Appending()
 
-// A fileEnd is the place of an append.
+// A fileEnd is the offset at which an append writes.
 type fileEnd struct {
 	off     int64
 	returns uint64 // grant.Holder.Returns when a lease covered it, or noLease
 }
 
-// appendAt writes p at the place that end returns.
+// appendAt writes p at the offset that end returns. If a truncation makes it repeat the write, it uses the same
+// offset.
 func (f *File) appendAt(ctx context.Context, p []byte, end func(context.Context) (fileEnd, error)) (off int64, n int, err error) {
 	ino := f.ino
 	hasOffset := false
@@ -135,12 +137,14 @@ func (f *File) appendAt(ctx context.Context, p []byte, end func(context.Context)
 	return off, n, err
 }
 
-// noLease is a count of grant.Holder.Returns that no file has: a write to a shared file then waits for the targets, whatever ranges the client has.
+// noLease is a value that grant.Holder.Returns never reaches. With it, a write to a shared file waits for the targets,
+// whichever range leases the client has.
 const noLease = math.MaxUint64
 
 var errShared = errors.New("other clients use the file")
 
-// pinEnd returns the end of a file whose size no other client can change without a recall. It stays so until endPlacing.
+// pinEnd returns the file's end if a lease keeps other clients from changing it, and otherwise fails with errShared.
+// Recalls of that lease wait until unpinEnd.
 func (ap *appender) pinEnd(context.Context) (fileEnd, error) {
 	ap.mu.Lock()
 	defer ap.mu.Unlock()
@@ -151,15 +155,17 @@ func (ap *appender) pinEnd(context.Context) (fileEnd, error) {
 	return fileEnd{ap.size.Now(), ap.grants.Returns}, nil
 }
 
-// leaseEnd asks for a lease of all bytes from the end of a shared file on, if that may serve ownEnd. The caller has the turn.
+// leaseEnd asks for a lease of all bytes from the end of a shared file onwards, unless pinEnd would be unlikely to
+// succeed with it. The caller has the turn.
 //
-// A lease does not stop the writes that other clients have begun without one. So it counts only if no other client has the file open for
-// writing after the grant.
+// A lease does not stop the writes that other clients have begun without one. So it counts only if no other client has
+// the file open for writing after the grant.
 func (ap *appender) leaseEnd(ctx context.Context) error {
 	fs := ap.fs
 	ap.mu.Lock()
 	ap.leased = false
-	ask := ap.ranges.inUse() && !fs.cfg.NoCache && fs.Map().Has(placement.Version3) && !ap.crowded && !ap.grants.WritesThrough(time.Now())
+	ask := ap.ranges.inUse() && !fs.cfg.NoCache && fs.Map().Has(placement.Version3) && !ap.crowded &&
+		!ap.grants.WritesThrough(time.Now())
 	use := attr.RangeUse{Range: attr.Range{From: ap.size.Now(), To: math.MaxInt64}, Write: true, Returned: ap.grants.Returned}
 	backoff := ap.backoff
 	ap.mu.Unlock()
@@ -168,7 +174,8 @@ func (ap *appender) leaseEnd(ctx context.Context) error {
 	}
 	ctx, done := fs.work.Call(ctx)
 	defer done()
-	// The last lease ends first. Else the leader would join the two, and a reader that waits for the old one would recall the new one, too.
+	// The last lease ends first. Otherwise the leader would join the two, and a reader that waits for the old one
+	// would recall the new one, too.
 	if err := cmp.Or(ap.flushAll(ctx), ap.attrs.commit(ctx)); err != nil {
 		return err
 	}
@@ -210,8 +217,9 @@ func (ap *appender) awaitUnpinned(ctx context.Context) (err error) {
 	return err
 }
 
-// appendShared appends under the file's lock for appends, and ends the turn. Bytes that are on their way would land on those of the next append. So the
-// append goes on when its caller gives up, with a copy of p.
+// appendShared appends under the file's cluster-wide lock for appends, and then ends the turn. If the caller gives up,
+// the append continues in the background with a copy of p. An abandoned write could otherwise arrive late, and
+// overwrite the next append.
 func (f *File) appendShared(ctx context.Context, p []byte) (int64, int, error) {
 	ino := f.ino
 	fs := ino.fs
@@ -260,7 +268,7 @@ func (fs *FS) releaseLock(id rfs.InodeID, spec attr.LockSpec) {
 	}
 }
 
-// sharedEnd returns the end of a shared file, after all clients have written what they keep of it.
+// sharedEnd returns the end of a shared file, after all clients have written their buffered bytes.
 func (ap *appender) sharedEnd(ctx context.Context) (fileEnd, error) {
 	if at, err := ap.pinEnd(ctx); err == nil { // the lease has come back
 		return at, ap.mayBeTorn()

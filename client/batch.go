@@ -10,14 +10,17 @@ import (
 
 // TryReads is a quick first try of n reads of up to 64 KiB, of any files of fs. It sends one message to each target.
 //
-// read(i) returns the file and the arguments of File.ReadAt, or a nil file. TryReads calls done once for each read, from any goroutine, as soon as
-// the targets of that read have answered. With ok the read has had the effect of ReadAt, and got is short only at the end of the file. Without ok p is unchanged, and the
-// caller has to use ReadAt: TryReads waits for no lease, no rebuild and no slow target, and reports no error. done must not wait for that ReadAt.
+// read(i) returns the file and the arguments of File.ReadAt, or a nil file. TryReads calls done once for each read,
+// from any goroutine, as soon as the targets of that read have answered. If ok is true, the read has had the effect of
+// ReadAt, and got is short only at the end of the file. If ok is false, p is unchanged and the caller has to use
+// ReadAt: TryReads never waits for a lease, a rebuild or a slow target, and reports no error. done must not wait for
+// that ReadAt.
 func (fs *FS) TryReads(ctx context.Context, n int, read func(i int) (f *File, p []byte, off int64), done func(i, got int, ok bool)) {
 	fs.tryReads(ctx, n, false, read, done)
 }
 
-// tryReads is TryReads. With guessed, no program has asked for the reads, so that they count for nothing.
+// tryReads implements TryReads. guessed says that the reads are a prefetch, which counts neither for statistics nor
+// for the access time.
 func (fs *FS) tryReads(ctx context.Context, n int, guessed bool, read func(int) (*File, []byte, int64), done func(int, int, bool)) {
 	b := readBatches.Get().(*readBatch)
 	b.stripes, b.reads, b.done, b.guessed = fs.targets.NewBatch(), slices.Grow(b.reads, n)[:n], done, guessed
@@ -57,7 +60,7 @@ type batchRead struct {
 	since  readStart
 }
 
-// begin adds read i to the batch, if File.read would do no more for it than one fetch.
+// begin adds read i to the batch and returns true, if File.read would need just one fetch for it.
 func (b *readBatch) begin(i int) bool {
 	r := &b.reads[i]
 	f, ino := r.file, r.file.ino
@@ -88,16 +91,19 @@ func (b *readBatch) begin(i int) bool {
 	return true
 }
 
-// isPlain reports whether the targets alone have the bytes of the read, and the client has known the file's size all the time since the read began.
-// Each step of File.read that would ask, wait or begin again has its condition here.
+// isPlain reports whether the read's bytes lie only in the file's own object on the targets, and the client has held
+// the file's lease since the read began. Every step of File.read that could ask the service, wait or start over has
+// its condition here.
 func (r *batchRead) isPlain() bool {
 	f, ino := r.file, r.file.ino
-	if last, _ := ino.repair.doubtfulEnd(); last != 0 || f.usable(OpenRead) != nil || ino.shrankSince(r.since) || !ino.fs.leaseHolds() {
+	if last, _ := ino.repair.doubtfulEnd(); last != 0 || f.usable(OpenRead) != nil ||
+		ino.shrankSince(r.since) || !ino.fs.leaseHolds() {
 		return false
 	}
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
-	return ino.cachedSince(r.since) && !ino.grants.GivenUp && !ino.isTorn() && ino.size.Place().Pack == 0 && ino.extents.Bytes == 0 && !ino.buffers.Has(r.stripe)
+	return ino.cachedSince(r.since) && !ino.grants.GivenUp && !ino.isTorn() && ino.size.Place().Pack == 0 &&
+		ino.extents.Bytes == 0 && !ino.buffers.Has(r.stripe)
 }
 
 func (b *readBatch) Wants(i int) bool { return b.reads[i].isPlain() }

@@ -37,7 +37,8 @@ type Config struct {
 	// bytes not yet written, a quarter for read-ahead, an eighth each for parity
 	// on its way and for reads. Default: 128 MiB; at least 8 stripes' data.
 	Memory int64
-	// StreamMemory is how many more bytes of the arena the client may take while many handles write or read in order, for the stripe that each is in.
+	// StreamMemory is how many more bytes of the arena the client may use when many handles write or read
+	// sequentially. Each such handle needs memory for its current stripe.
 	StreamMemory int64
 	// Soft, if not 0, is how long a request may wait for targets or metadata
 	// before it fails with rfs.ErrUnavailable. 0 (hard) waits as long as it takes.
@@ -90,7 +91,7 @@ func (c *Config) defaults() error {
 type FS struct {
 	cfg      Config
 	meta     service
-	complete bool // meta is no onlyMeta
+	complete bool // Config.Meta has all methods of service
 	log      *slog.Logger
 	counts   *counts.Counts
 	work     *work.Group
@@ -203,14 +204,15 @@ func (fs *FS) Close(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// OnRecall sets the function that is called before another client may change a file of which this process keeps bytes. The other client waits for f.
-// When the session is lost, f is called for each open file, and nobody waits.
+// OnRecall sets the function that is called before another client may change a file that this process caches. The
+// other client waits until f returns. When the session is lost, f is called for each open file, and nobody waits.
 func (fs *FS) OnRecall(f func(rfs.InodeID)) { fs.onRecall.Store(&f) }
 
 // Session returns the id of the client's session.
 func (fs *FS) Session() rfs.SessionID { return fs.targets.Session() }
 
-// Trace returns the record of slow operations that `rfs trace` shows, for the packages of rfs. The successors of fs have the same.
+// Trace returns the record of slow operations that `rfs trace` shows, for the packages of rfs. The successors of fs
+// have the same.
 func (fs *FS) Trace() *trace.Client { return fs.meta.Trace() }
 
 // Map returns the newest cluster map that the client has.
@@ -235,7 +237,8 @@ func (fs *FS) sessionLost(err error) {
 // Context returns a context that ends with the client. Calls whose contexts are made from it cost less.
 func (fs *FS) Context() context.Context { return fs.work.Context() }
 
-// Bind returns a context for many calls, which cost less with it. It ends with ctx or with the client, and when the caller calls the function.
+// Bind returns a context for many calls, which cost less with it. It ends with ctx or with the client, and when the
+// caller calls the function.
 func (fs *FS) Bind(ctx context.Context) (context.Context, context.CancelFunc) {
 	return fs.work.Bind(ctx)
 }

@@ -11,12 +11,12 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// CloneRange is CopyRange that moves no bytes: dst shares them with f until one of the two changes them. It may share fewer than n before the end of f.
-// Clients that write f pause for it.
+// CloneRange is like CopyRange, but moves no bytes: dst shares them with f until one of the two changes them. It may
+// share fewer than n bytes even if f has more. Clients that write f pause meanwhile.
 //
-// It fails with rfs.ErrUnsupported where the caller has to copy: the files are the same or in different pools, another client uses dst, dst was opened
-// with OpenAppend, or the cluster has no version 4. That is also the answer where a copy costs less: for up to one cell, and for less than a stripe at
-// different offsets.
+// It fails with rfs.ErrUnsupported where the caller has to copy: the files are the same or in different pools, another
+// client uses dst, dst was opened with OpenAppend, or the cluster has no version 4. That is also the answer where a
+// copy costs less: for up to one cell, and for less than a stripe at different offsets.
 func (f *File) CloneRange(ctx context.Context, off int64, dst *File, dstOff, n int64) (int64, error) {
 	fs := f.ino.fs
 	if off < 0 || dstOff < 0 || n < 0 {
@@ -32,7 +32,8 @@ func (f *File) CloneRange(ctx context.Context, off int64, dst *File, dstOff, n i
 	}
 	l, joined := dst.ino.layout, dst.flags&OpenJoined != 0
 	if n = min(n, f.Size()-off); n <= 0 || !joined && (n <= int64(l.Cell) || n < l.StripeSize() && off != dstOff) || dst.flags&OpenAppend != 0 ||
-		dst.ino.fs != fs || dst.ino == f.ino || f.ino.layout.Pool != l.Pool || !fs.complete || !fs.Map().Has(placement.Version4) {
+		dst.ino.fs != fs || dst.ino == f.ino || f.ino.layout.Pool != l.Pool || !fs.complete ||
+		!fs.Map().Has(placement.Version4) {
 		return 0, rfs.ErrUnsupported
 	}
 	if err := cmp.Or(f.ino.repair.checkEnd(ctx, false), dst.ino.repair.checkEnd(ctx, true)); err != nil {
@@ -70,8 +71,8 @@ type cloner struct {
 // busy reports whether the file may have a new object that the client does not know yet. mu is held.
 func (cl *cloner) busy() bool { return cl.pending }
 
-// clone writes and reports all that the client has of the file, and then has the service share a range of another. No write may go to the old
-// object after that. So the client waits for the answer even if its caller gives up.
+// clone first writes and reports all changes of the file, and then asks the service to share a range of source with
+// it. If the caller gives up, the gate stays locked until the service has answered.
 func (cl *cloner) clone(ctx context.Context, at int64, source rfs.InodeID, of attr.Range, joined bool) (int64, error) {
 	fs := cl.fs
 	ctx, done := fs.work.Call(ctx)
@@ -112,7 +113,8 @@ func (cl *cloner) clone(ctx context.Context, at int64, source rfs.InodeID, of at
 	return n, err
 }
 
-// prepare leaves the file with nothing that only the client knows, and with room in its quotas up to end. io is held alone. It begins a use.
+// prepare writes and reports all changes of the file, and reserves quota up to end. The gate is held exclusively. If
+// it succeeds, it has begun a use of the file, which the caller ends.
 func (cl *cloner) prepare(ctx context.Context, end int64) (grown func(), err error) {
 	if !cl.aloneNow() {
 		return nil, rfs.ErrUnsupported
@@ -130,11 +132,12 @@ func (cl *cloner) prepare(ctx context.Context, end int64) (grown func(), err err
 	return grown, err
 }
 
-// yield answers the recall for a snapshot or a clone. It waits for the changes under way, has the targets and the service know all, and gives the file up.
-// The next change first opens the file again (enterAs), and so hears of its new object.
+// yield answers the recall for a snapshot or a clone. It waits for the changes under way, writes and reports them, and
+// gives the file up. The next change first claims the file again (changeGate.lockClaimed), and so learns of its new
+// object.
 func (fs *FS) yield(r attr.Recall) (yielded bool) {
 	ino := fs.lookupOpen(r.Inode)
-	if ino == nil || ino.gate.lock(fs.ctx, exclusively) != nil { // the answer to the open is on its way, or the close
+	if ino == nil || ino.gate.lock(fs.ctx, exclusively) != nil { // the file is just being opened or closed
 		fs.recall(r)
 		return false
 	}

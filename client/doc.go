@@ -1,31 +1,40 @@
-// Package client is the library through which a file system call becomes stripes on storage targets. It owns the open files of one process:
-// their handles, sizes and leases. Its rooms under internal/ know none of these:
+// Package client turns file system calls into stripes on storage targets. It owns the open files of one process: their
+// handles, sizes and leases.
 //
-//	File.WriteAt, ReadAt     the lease, quotas, unfinished truncations; size and mtime go to the metadata service
-//	  pack                   new files are written behind their close, and small ones share a stripe
-//	  extent                 the bytes that a file shares with clones and snapshots; a write-back takes its own out of them
-//	  cache                  bytes -> the stripe's buffer, cell by cell (the one copy). A write returns here if no other client uses the file.
-//	                         The buffer is launched when it is full or old, or when memory, fsync or close ask
-//	  stripeio               parity, checksums and a tagged PREPARE to each target of the write set; committed when all live members have it
-//	File.Sync                SYNC to each target touched since the last
+// An FS is one session with the cluster, and a File is one handle. All handles of a file share an inode. Start reading
+// at inode.go, which lists the inode's parts and the lock order, and go on with write.go and read.go. The packages
+// under internal/ do the work below that:
+//
+//	filestate   the bookkeeping of an open file, without locks or clocks
+//	pack        writes new files after their close, and puts many small ones into one stripe
+//	extent      reads and copies the bytes that a file shares with clones and snapshots
+//	cache       buffers writes by stripe, and reads ahead
+//	stripeio    moves stripes to and from the targets; it explains the write protocol
 //
 // # Cache and consistency
 //
-// A file open on one client is cached there, write-back, by exact byte extents.
-// When the metadata service recalls the lease, the client writes the file's dirty bytes,
-// reports its size and drops its read-ahead. From then on each
-// write returns when it is committed on the targets, unless the client has a lease of the
-// range (ranges.go), and each read asks them.
-// Attributes come from the metadata service unless this client has the write
-// lease of the file; the client keeps only the size and times of its open files.
+// A write should cost no more than a copy, and yet a read on any client must see every write that has returned. Leases
+// reconcile the two, by these rules:
+//
+//   - A write may leave its bytes in memory only under the write lease of the file or a range lease (ranges.go).
+//     Any other write waits until the targets have committed it, and the metadata service knows the size.
+//   - A client answers a recall only after it has written its dirty bytes, reported the size, and dropped what it had
+//     read ahead. The client that caused the recall waits for that answer.
+//   - A client uses cached bytes and sizes only while its session is certainly alive.
+//
+// For example, client A creates a file and writes 100 bytes, which stay in a buffer. Client B opens the file, so the
+// service recalls A's lease. A sends the bytes to the targets, reports the size 100, and answers. Then B's open
+// returns, and B reads the bytes from the targets. After B has closed the file, A gets its lease back.
+//
+// The client itself stores only the size and times of its open files. All other attributes come from the session.
 //
 // # Errors
 //
-// The client keeps bytes that the targets refuse (no space, a soft mount's timeout), and
-// tries them again. Sync, Flush and Close report the refusal for as long as it lasts, and
-// the file takes no more bytes. The bytes are lost when the last handle is closed, when
-// the lease is recalled and the targets refuse them for some seconds more, and when other files need the memory. Each
-// open handle reports a loss once. A write that waits for the targets reports their refusal itself.
-// A lost session ends all open files: their unsynced bytes are gone, and
-// every later call on them fails with rfs.ErrSessionLost. Package resume goes on with a new session.
+// The targets may refuse buffered bytes for lack of space, or a soft mount may time out. The client then keeps the
+// bytes and tries again. For as long as that lasts, Sync, Flush and Close report the refusal, and further writes fail.
+// The bytes are lost when the last handle is closed, when other files need the memory, or some seconds after a recall.
+// Each open handle reports a loss once. A write that waits for the targets returns their refusal itself.
+//
+// A lost session ends all open files. Their unwritten bytes are gone, and every later call on them fails with
+// rfs.ErrSessionLost. Package resume continues with a new session.
 package client

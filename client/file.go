@@ -34,8 +34,8 @@ type File struct {
 	closed bool
 
 	opened, left uint64 // see Versions
-	mode         uint32 // when it was opened
-	losses       uint64 // of its pool then (ondisk.go)
+	mode         uint32 // of the file, when the handle was opened
+	losses       uint64 // how often the pool had lost writes by then (ondisk.go)
 
 	borrowed bool // it has no open of its own at the service (reopen.go)
 
@@ -49,7 +49,7 @@ type OpenFlags uint32
 // OpenFlags values.
 const (
 	OpenRead     OpenFlags = 1 << iota
-	OpenWrite              // or both
+	OpenWrite              // may be combined with OpenRead
 	OpenAppend             // WriteAt ignores its offset: the bytes go to the end, atomically among clients
 	OpenTruncate           // to size 0 first
 	OpenSync               // each write returns when it is durable (O_SYNC)
@@ -141,7 +141,7 @@ func (f *File) Flush(ctx context.Context) error {
 	if f.closeBehind(false) {
 		return nil
 	}
-	return errors.Join(f.ino.attrs.awaitEarlierNames(ctx), f.report(f.ino.syncer.flushToClose(ctx)), f.ino.stripes().AwaitPages(ctx))
+	return errors.Join(f.ino.attrs.awaitEarlierNames(ctx), f.reportErrors(f.ino.syncer.flushToClose(ctx)), f.ino.stripes().AwaitPages(ctx))
 }
 
 // Sync makes all bytes of the file durable that any client has written, and its size and names.
@@ -150,7 +150,7 @@ func (f *File) Sync(ctx context.Context) error {
 	if err := f.usable(0); err != nil {
 		return err
 	}
-	err := f.report(f.ino.syncer.sync(ctx, true))
+	err := f.reportErrors(f.ino.syncer.sync(ctx, true))
 	if err == nil {
 		err = f.ino.stripes().AwaitPages(ctx)
 	}
@@ -167,7 +167,7 @@ func (f *File) Truncate(ctx context.Context, size int64) error {
 	return err
 }
 
-// Setattr is FS.Setattr of a file that is open: a new size costs no open of its own.
+// Setattr is like FS.Setattr, but needs no additional open to set the size.
 func (f *File) Setattr(ctx context.Context, set attr.SetAttr) (attr.Attr, error) {
 	if set.Size == nil {
 		return f.ino.fs.Setattr(ctx, f.ino.id, set)
@@ -208,8 +208,8 @@ func (f *File) Allocate(ctx context.Context, mode AllocateMode, off, n int64) er
 // SeekData returns the first offset from off on that may have data, and io.EOF if there is none.
 func (f *File) SeekData(ctx context.Context, off int64) (int64, error) { return f.seek(ctx, off, true) }
 
-// SeekHole returns the first offset from off on that surely has no data: the
-// file's size at the latest. It returns io.EOF if off is not below the size.
+// SeekHole returns the first offset from off on that certainly has no data: the file's size at the latest. It returns
+// io.EOF if off is not below the size.
 func (f *File) SeekHole(ctx context.Context, off int64) (int64, error) {
 	return f.seek(ctx, off, false)
 }
@@ -253,14 +253,14 @@ func (f *File) close(ctx context.Context) error {
 		return nil
 	}
 	ino := f.ino
-	err := errors.Join(ino.attrs.awaitEarlierNames(ctx), f.report(ino.syncer.flushToClose(ctx)))
+	err := errors.Join(ino.attrs.awaitEarlierNames(ctx), f.reportErrors(ino.syncer.flushToClose(ctx)))
 	ino.mu.Lock()
 	f.closed = true
 	f.ahead.Drop()
 	ino.mu.Unlock()
 	f.sealed.Drop()
 	if err != nil && ino.stripes().Owed.Load() {
-		ino.fs.finish(f)
+		ino.fs.closeInBackground(f)
 		return err
 	}
 	if err == nil && f.closeWithName() {
@@ -269,7 +269,7 @@ func (f *File) close(ctx context.Context) error {
 	return errors.Join(err, ino.fs.release(ctx, f))
 }
 
-// begin starts an operation that reads the file, for which the handle must be open as want says; inode.endUse ends it.
+// begin starts an operation that reads the file, and fileLease.endUse ends it. The handle must have the flags in want.
 func (f *File) begin(ctx context.Context, want OpenFlags) error {
 	if err := f.usable(want); err != nil {
 		return err
@@ -300,8 +300,9 @@ func (f *File) usable(want OpenFlags) error {
 	return nil
 }
 
-// report returns err or the reason why bytes of the file are not on the targets: each time while the client keeps them, once if they are lost.
-func (f *File) report(err error) error {
+// reportErrors returns err, or else the reason why bytes of the file are not on the targets. A handle reports refused
+// bytes each time, and lost bytes once.
+func (f *File) reportErrors(err error) error {
 	f.ino.mu.Lock()
 	defer f.ino.mu.Unlock()
 	if err = cmp.Or(err, f.ino.buffers.Refusal()); f.seen != f.ino.buffers.Lost.Count {

@@ -16,20 +16,23 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// The metadata service may know a size whose bytes no target has: the targets lost their power before they had flushed.
-// Such bytes must not read as zeros. The file's attributes say up to where it has no holes (attr.Filled):
+// The metadata service may know a size whose bytes no target has: the targets lost their power before they had
+// flushed. Such bytes must not read as zeros. The file's attributes say up to where it has no holes (attr.Filled):
 //
-//	noteRun      a writer reports the bytes that it wrote without a gap
-//	mustHave     a read fails if a shard in that part, or in a pack, has no version at all, or lacks bytes of a dead writer
-//	checkEnd     a last stripe that is there, but too short, has lost an append: the file is cut back, and is whole again
+//	noteWrite    a writer reports the bytes that it wrote without a gap
+//	mustHave     a read fails if a shard there, or in a pack, has no version, or lacks bytes of a dead writer
+//	checkEnd     a last stripe that is too short has lost an append, and the file is truncated to what is left
 //
-// Writes whose loss this cannot show are flushed at close (hidden.go). The file of a dead writer ends before its first gap (torn.go).
+// If the loss of a write could not be detected in this way, close syncs it (filestate.Syncs). The file of a dead
+// writer ends before its first gap (torn.go).
 
-// absentTime is how long a reader waits for absent bytes, which a living writer sends again (stripeio.Targets.ResendLost).
+// absentTime is how long a reader waits for absent bytes, which a living writer sends again
+// (stripeio.Targets.ResendLost).
 const absentTime = 2 * time.Second
 
-// lastOf returns the end of the last byte that is not zero of p, which begins at off, or 0.
-func lastOf(p []byte, off int64) int64 {
+// nonZeroEnd returns the file offset after the last non-zero byte of p, which begins at off. It returns 0 if p is all
+// zeros.
+func nonZeroEnd(p []byte, off int64) int64 {
 	for len(p) >= len(zeroBlock) && bytes.Equal(p[len(p)-len(zeroBlock):], zeroBlock[:]) {
 		p = p[:len(p)-len(zeroBlock)]
 	}
@@ -41,13 +44,15 @@ func lastOf(p []byte, off int64) int64 {
 
 var zeroBlock [1024]byte
 
-// patience makes all readers share one wait of absentTime. Else a program would wait that long for each of thousands of lost files.
+// patience makes all readers share one wait of absentTime. Otherwise a program would wait that long for each of
+// thousands of lost files.
 type patience struct {
 	mu          sync.Mutex
 	first, last time.Time // when absent bytes were met
 }
 
-// untilPresent calls read again while it finds bytes absent, for absentTime. Each try has newer attributes, too: another client may have truncated the file.
+// untilPresent repeats read while that finds bytes absent, for up to absentTime. It repeats at least once, because
+// another client may have truncated the file, and the next try has newer attributes.
 func (fs *FS) untilPresent(ctx context.Context, read func() error) error {
 	for again := false; ; again = true {
 		err := read()
@@ -84,8 +89,9 @@ type endRepair struct {
 	appender *appender
 }
 
-// checkEnd precedes reads and writes. Where bytes may have been lost, it looks once whether the targets have the file's end, and cuts off what they lack.
-// It fails if they lack all of the last stripe, and the caller is about to write behind it.
+// checkEnd is called before reads and writes. After the targets have lost writes, it checks once whether they still
+// have the file's end, and truncates the file to what they have. If the whole last stripe is missing, it fails for a
+// write, and leaves a read to fail when it gets there.
 func (er *endRepair) checkEnd(ctx context.Context, write bool) error {
 	last, mark := er.doubtfulEnd()
 	if last == 0 {
@@ -121,12 +127,14 @@ func (er *endRepair) checkEnd(ctx context.Context, write bool) error {
 	return nil
 }
 
-// doubtfulEnd returns Filled.Last if the targets may lack that byte of the last stripe, else 0, and the next value of filled.checked.
+// doubtfulEnd returns attr.Filled.Last if the targets may have lost that byte, and otherwise 0. mark is the argument
+// for SetChecked after a successful check.
 func (er *endRepair) doubtfulEnd() (last int64, mark rfs.Epoch) {
 	er.mu.Lock()
 	defer er.mu.Unlock()
 	f := er.filled.Known()
-	if f.Last == 0 || f.Doubt || f.End != er.size.Now() || er.size.Place().Pack != 0 || er.stripes().Stripes() > 0 { // a writer hears of its losses from fsync
+	// A client that has written to the object needs no check, because fsync reports its losses.
+	if f.Last == 0 || f.Doubt || f.End != er.size.Now() || er.size.Place().Pack != 0 || er.stripes().Stripes() > 0 {
 		return 0, 0
 	}
 	if er.extents.Bytes > 0 {
@@ -134,27 +142,32 @@ func (er *endRepair) doubtfulEnd() (last int64, mark rfs.Epoch) {
 	}
 	stripe, _ := er.layout.Stripe(f.Last - 1)
 	_, slot, err := er.fs.Map().Slot(er.layout, stripe)
-	if err != nil || slot.Lost.End == 0 || er.filled.Checked(slot.Lost.End) || er.size.Now() > (int64(stripe)+1)*er.layout.StripeSize() {
+	if err != nil || slot.Lost.End == 0 || er.filled.Checked(slot.Lost.End) ||
+		er.size.Now() > (int64(stripe)+1)*er.layout.StripeSize() {
 		return 0, 0
 	}
 	return f.Last, slot.Lost.End + 1
 }
 
-// doubtfulSharedEnd is doubtfulEnd for a file whose end may lie in any slot. Its marks are epochs of the map. mu is held.
+// doubtfulSharedEnd is doubtfulEnd for a file with extents, whose end may lie in any slot. Its marks are therefore
+// epochs of the map, and not of a slot. mu is held.
 func (er *endRepair) doubtfulSharedEnd() (last int64, mark rfs.Epoch) {
 	f, m := er.filled.Known(), er.fs.Map()
 	pool := m.Pool(er.layout.Pool)
-	if er.filled.Checked(m.Epoch) || pool == nil || !slices.ContainsFunc(pool.Slots, func(s placement.Slot) bool { return s.Lost.End > 0 }) {
+	if er.filled.Checked(m.Epoch) || pool == nil ||
+		!slices.ContainsFunc(pool.Slots, func(s placement.Slot) bool { return s.Lost.End > 0 }) {
 		er.filled.SetChecked(m.Epoch + 1)
 		return 0, 0
 	}
 	return f.Last, m.Epoch + 1
 }
 
-// storedEnd returns the end of the bytes that the targets have in the stripe that ends with last, or 0 if they have none.
+// storedEnd returns the end of the bytes that the targets have in the stripe that ends with last, or 0 if they have
+// none.
 func (er *endRepair) storedEnd(ctx context.Context, last int64) (int64, error) {
 	_, in := er.layout.Stripe(last - 1)
-	if _, err := er.ranges.sizeForRead(ctx, last-1-in, last); err != nil { // other clients write what they keep there
+	// This makes other clients flush the stripe.
+	if _, err := er.ranges.sizeForRead(ctx, last-1-in, last); err != nil {
 		return 0, err
 	}
 	all, err := er.sealed.locate(ctx, nil, last-1-in, last)
@@ -176,7 +189,8 @@ func (er *endRepair) storedEnd(ctx context.Context, last int64) (int64, error) {
 	return max(end-x.At, 0) + x.Off, err
 }
 
-// storedEndOf is storedEnd in one object. Where a shard cannot be asked for its length, the last byte tells whether the end is there, but not how much is left.
+// storedEndOf is storedEnd within one object. If a shard's target cannot be asked for its length, it reads the last
+// byte instead. That shows whether the end is intact, but not how much of it is left.
 func storedEndOf(ctx context.Context, o *stripeio.Object, last int64) (end int64, err error) {
 	l := o.Layout
 	stripe, in := l.Stripe(last - 1)
@@ -197,7 +211,7 @@ func storedEndOf(ctx context.Context, o *stripeio.Object, last int64) (end int64
 	return end, nil
 }
 
-// errEndLost is stripeio.ErrAbsent where the file cannot be cut back yet.
+// errEndLost says that the file's end is lost, but that the client cannot tell yet where to truncate the file.
 var errEndLost = fmt.Errorf("the last bytes were lost before they were durable, and a target that has the bytes before them does not answer: try again when it is back or rebuilt: %w", rfs.ErrCorrupt)
 
 // checkLast fails if a byte that was not written as zero reads as zero.
@@ -210,8 +224,7 @@ func checkLast(ctx context.Context, o *stripeio.Object, stripe uint32, in int64)
 	return err
 }
 
-// cutBack truncates the file to the end of its stored bytes, if that is still needed. Clients take turns, so that none cuts off what another
-// has written after its own cut.
+// cutBack truncates the file to end, if needed still returns true once the client holds the lock for appends.
 func (er *endRepair) cutBack(ctx context.Context, end int64, needed func() bool) error {
 	fs := er.fs
 	f, err := fs.Open(ctx, er.id, OpenWrite)
@@ -233,7 +246,7 @@ func (er *endRepair) cutBack(ctx context.Context, end int64, needed func() bool)
 	return errors.Join(err, f.Close(ctx))
 }
 
-// stillNeeded is stripeio.Resender.Needed.
+// stillNeeded implements stripeio.Resender.Needed.
 func (fs *FS) stillNeeded(ctx context.Context, c *stripeio.Copy, written time.Time) (bool, error) {
 	for _, id := range c.Files {
 		if a, err := fs.meta.GetattrLazy(ctx, id); a.Place.Pack == c.ID || err != nil && !errors.Is(err, rfs.ErrStale) {
@@ -247,6 +260,7 @@ func (fs *FS) stillNeeded(ctx context.Context, c *stripeio.Copy, written time.Ti
 	if errors.Is(err, rfs.ErrStale) {
 		return false, nil
 	}
-	changed := a.Object() != c.ID || a.Writers || a.Mtime > written.UnixNano() || len(a.Trims) > 0 || fs.lookupOpen(c.File) == nil && a.Filled.End < c.End()
+	changed := a.Object() != c.ID || a.Writers || a.Mtime > written.UnixNano() || len(a.Trims) > 0 ||
+		fs.lookupOpen(c.File) == nil && a.Filled.End < c.End()
 	return !changed, err
 }

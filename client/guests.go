@@ -9,9 +9,9 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// One open at the metadata service keeps a file alive, and has its lease recalled. So while the client has a lease,
-// further handles for reading are guests of the opens that it has, in any directory. Readers are interchangeable, and
-// the last one ends the open:
+// One open at the metadata service is enough to keep a file alive, and to receive the recalls of its lease. So while
+// the client has a lease, further readers share an existing open as its guests. The directory need not be delegated
+// for this. The last reader ends the open:
 //
 //	program   open A  open B  close A  open C  close B  close C
 //	service   Open                                      Close
@@ -19,8 +19,8 @@ import (
 // A writer must not stay open for its guests, since other clients could not cache the file. They get an open of their
 // own before the last writer ends.
 
-// lastOpen is what the latest open at the service has told the client. Handles without an open of their own inherit it.
-// The file's mu guards it. It is only ever replaced as a whole.
+// lastOpen is what the latest open at the service has told the client. Handles without an open of their own inherit
+// it. The file's mu guards it. It is only ever replaced as a whole.
 type lastOpen struct {
 	mode    uint32 // of the file
 	change  uint64 // Size.Change at that time; after a change, the next reader needs new attributes
@@ -30,7 +30,8 @@ type lastOpen struct {
 // outdated reports whether the file has changed since the open.
 func (o lastOpen) outdated(s *filestate.Size) bool { return o.change != s.Change() }
 
-// passTo gives a new handle the file's mode. If the bytes are unchanged since the open, it also gives it their version.
+// passTo gives a new handle the file's mode. If the bytes are unchanged since the open, it also gives it their
+// version.
 func (o lastOpen) passTo(f *File, unchanged bool) {
 	if f.mode = o.mode; unchanged {
 		f.opened = o.version
@@ -46,7 +47,8 @@ func (fs *FS) openAsGuest(id rfs.InodeID, flags OpenFlags) *File {
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
 	onlyReaders := ino.opens.Writers() == 0
-	if !ino.grants.Cached() || ino.buffers.Err() != nil || !fs.leaseHolds() || onlyReaders && ino.lastOpen.outdated(&ino.size) {
+	if !ino.grants.Cached() || ino.buffers.Err() != nil || !fs.leaseHolds() ||
+		onlyReaders && ino.lastOpen.outdated(&ino.size) {
 		return nil
 	}
 	if !ino.opens.AddGuest() {
@@ -55,7 +57,7 @@ func (fs *FS) openAsGuest(id rfs.InodeID, flags OpenFlags) *File {
 	return ino.newHandle(flags, onlyReaders)
 }
 
-// endReader ends a handle for reading, and an open if no other handle needs that.
+// endReader ends a handle for reading. It closes an open at the service only if no other handle needs it.
 func (fs *FS) endReader(ctx context.Context, f *File) error {
 	ino := f.ino
 	ino.mu.Lock()
@@ -69,8 +71,8 @@ func (fs *FS) endReader(ctx context.Context, f *File) error {
 	return nil
 }
 
-// endHost is endOpen for a writer, whose guests may need another open. If the caller gives up before they have it, the
-// close goes on in the background.
+// endHost is endOpen for a writer. If the writer's guests have no other open, it first gets one for them. If the
+// caller gives up meanwhile, the close continues in the background.
 func (fs *FS) endHost(ctx context.Context, f *File) error {
 	ino := f.ino
 	ino.mu.Lock()

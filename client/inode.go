@@ -17,8 +17,9 @@ import (
 // An inode is what all handles of one file in one FS share. It consists of a fileState, which is what the client knows
 // of the file, and of parts that each run one protocol with the metadata service or the targets.
 //
-// Only a part's own methods touch its fields. A part calls only the parts that its type names, and these stand before
-// it in the list below. Operations that need many parts, such as a write or a recall, are methods of File, FS or inode.
+// Only a part's own methods touch its fields. A part refers only to the parts that its type names, and these stand
+// before it in the list below. Operations that need many parts, such as a write or a recall, are methods of File, FS
+// or inode.
 //
 // The lock order is:
 //
@@ -89,10 +90,10 @@ func newInode(fs *FS, a *attr.Attr) *inode {
 	return n
 }
 
-// leaseHolds says whether the session is surely alive, so that the client may use its caches.
+// leaseHolds reports whether the session's lease is certainly still valid, so that the client may use its caches.
 func (fs *FS) leaseHolds() bool { return time.Now().Before(fs.meta.LeaseUntil()) }
 
-// openInodes returns the inodes that are open now.
+// openInodes returns the inodes that are open, or still remembered after their last close.
 func (fs *FS) openInodes() []*inode {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
@@ -115,17 +116,17 @@ func (fs *FS) dropAll(err error) {
 	}
 }
 
-// A change tells beginChange what an operation does to a file. The zero value suits all that need a torn file cut.
+// A change tells beginChange what an operation does to a file. With the zero value, a torn file is always cut first.
 type change struct {
 	off       int64 // n bytes at off must fit the largest file
 	n         int
-	truncates bool // to the size off
+	truncates bool // it truncates the file to the size off
 	mapped    bool // it is a store through a mapping
 	refills   bool // it writes the bytes that a torn file lacks
 }
 
-// beginChange is the entry of all operations that change a file's bytes or size; endUse ends them. It cuts a torn file first, because the
-// change would else turn the gaps into holes.
+// beginChange starts every operation that changes a file's bytes or size, and fileLease.endUse ends it. It first cuts
+// a torn file (torn.go), because the change would otherwise turn the lost bytes into holes that nobody notices.
 func (ino *inode) beginChange(ctx context.Context, c change) error {
 	if err := ino.lease.beginUse(ctx); err != nil {
 		return err

@@ -18,11 +18,13 @@ type KernelTimes interface {
 
 var _ KernelTimes = (*session.Client)(nil)
 
-// KernelTimes is for a mount through which all calls of the client come. It returns nil if Config.Meta has no delegations.
+// KernelTimes is for a mount through which all calls of the client come. It returns nil if Config.Meta has no
+// delegations.
 func (fs *FS) KernelTimes() KernelTimes {
 	k, _ := fs.cfg.Meta.(KernelTimes)
 	return k
 }
 
-// DialAhead begins to connect to the servers of a small cluster, so that the first reads and writes of a mount need not.
+// DialAhead begins to connect to the servers of a small cluster, so that the first reads and writes of a mount need
+// not.
 func (fs *FS) DialAhead() { fs.targets.DialAhead() }

@@ -13,17 +13,19 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// The lease of a file says what this client may cache of it. grant.Holder has the rules, and this file sends the messages:
+// The lease of a file says what this client may cache of it. grant.Holder has the rules, and this file sends the
+// messages:
 //
-//	recall    another client opens the file and one of the two writes: this client writes its dirty bytes and caches none any more
-//	giveUp    this client has not used the shared file for some time, and gives it up: the others may cache it again
+//	recall    another client opens the file, and one of the two writes: this client flushes and stops caching
+//	giveUp    this client has not used the shared file for some time, and lets the others cache it again
 //	claim     the next use asks the service first, which recalls the leases of the others
-//	regain    the others have closed the file, or given it up: the service says so when it answers the next report of a
-//	          size, or question for one, and this client claims the file
+//	regain    the others have closed the file, or given it up: the service says so in its next answer
+//	          about the file's size, and this client claims the file
 //
 // A claim is one more Open of the file, which the service grants like any other, followed by its Release.
 
-// idleCheck is how often the client looks for shared files that it does not use: a little more often than it can give one up.
+// idleCheck is the interval at which the client looks for idle shared files. It is a little shorter than the least
+// idle time after which a file is given up.
 const idleCheck = 25 * time.Millisecond
 
 // A fileLease gets and gives up the lease of a whole file.
@@ -40,11 +42,12 @@ type fileLease struct {
 	watched bool // the file is in sharedFiles; guarded by mu
 }
 
-// setMode takes over the cache mode of a grant or recall, unless that is older than the one in force. It reports whether the client has
-// lost the right to keep written bytes. A grant never lowers the mode: the service sends recalls for that, before it answers an open. mu is held.
+// setMode accepts the cache mode of a grant or recall, unless that is older than the one in force. It reports whether
+// the client has lost the write lease. A grant never lowers the mode: for that the service sends a recall before it
+// answers an open. mu is held.
 func (fl *fileLease) setMode(m attr.CacheMode, number uint64) (lost bool) {
 	was, mode, now := fl.grants.Mode, grant.Mode(m), time.Now()
-	if fl.fs.cfg.NoCache && !attr.IsSnapshot(fl.id) { // that never changes
+	if fl.fs.cfg.NoCache && !attr.IsSnapshot(fl.id) { // a snapshot never changes
 		mode = grant.None
 	}
 	if !fl.grants.Set(mode, number, now) {
@@ -84,12 +87,14 @@ func (fs *FS) recall(r attr.Recall) {
 	}
 	buffered := ino.aloneNow()
 	dropPages := fs.onRecall.Load()
-	if dropPages != nil && buffered { // a kernel writes dirty pages one by one, and without the lease each would wait for the targets
+	// Let the kernel write its dirty pages while the client still has the lease. It writes them one by one, and
+	// without the lease each would wait for the targets.
+	if dropPages != nil && buffered {
 		(*dropPages)(r.Inode)
 	}
 	dropped := ino.pages.beginDrop()
 	ino.mu.Lock()
-	if ino.extents.Bytes > 0 { // under the lease they need no locks of their stripes
+	if ino.extents.Bytes > 0 { // writes that start under the lease need not lock their stripes
 		ino.buffers.LaunchAll()
 	}
 	lost := ino.lease.setMode(r.Mode, r.At)
@@ -102,12 +107,13 @@ func (fs *FS) recall(r attr.Recall) {
 		(*dropPages)(r.Inode)
 	}
 	close(dropped)
-	// The client also writes if it lost the lease before: a new leader recalls it again, and its answer means that all bytes are written.
-	ino.tellAll()
+	// The client flushes even if it had lost the lease before. A new leader repeats the recall, and takes the answer
+	// to mean that all bytes are written.
+	ino.flushForRecall()
 }
 
-// tellAll writes and reports all that only this client knows of the file, since another one is about to use it.
-func (ino *inode) tellAll() {
+// flushForRecall writes the file's dirty bytes and reports its size, because another client is about to use the file.
+func (ino *inode) flushForRecall() {
 	fs := ino.fs
 	if err := errors.Join(ino.appender.awaitUnpinned(fs.ctx), ino.attrs.awaitEarlierNames(fs.ctx), ino.buffers.GiveAway(fs.ctx), ino.attrs.commit(fs.ctx)); err != nil {
 		fs.log.Error("could not write dirty bytes for a recall", "inode", ino.id, "err", err)
@@ -115,7 +121,8 @@ func (ino *inode) tellAll() {
 	fs.targets.PushCommits(fs.ctx)
 }
 
-// beginUse starts an operation on the file's bytes, which endUse ends. It first claims a file that the client had given up.
+// beginUse starts an operation on the file's bytes, which endUse ends. It first claims a file that the client had
+// given up.
 func (fl *fileLease) beginUse(ctx context.Context) error {
 	fl.mu.Lock()
 	ask := fl.grants.BeginUse()
@@ -165,7 +172,8 @@ func (fl *fileLease) regain() {
 	fs := fl.fs
 	fl.mu.Lock()
 	defer fl.mu.Unlock()
-	if fs.cfg.NoCache || fl.opens.Handles() == 0 || fl.buffers.Err() != nil || fs.ctx.Err() != nil || !fl.grants.MayRegain(time.Now()) {
+	if fs.cfg.NoCache || fl.opens.Handles() == 0 || fl.buffers.Err() != nil || fs.ctx.Err() != nil ||
+		!fl.grants.MayRegain(time.Now()) {
 		return
 	}
 	fl.grants.BeginRequest()
@@ -178,11 +186,13 @@ func (fl *fileLease) regain() {
 	})
 }
 
-// giveUp lets other clients cache the file if this one does not use it. It returns true if the file must be looked at again.
+// giveUp lets other clients cache the file if this one does not use it. It returns true if the file must be looked at
+// again.
 func (fl *fileLease) giveUp() bool {
 	fl.mu.Lock()
 	defer fl.mu.Unlock()
-	if fl.opens.Handles() == 0 || fl.buffers.Err() != nil || fl.grants.GivenUp || fl.grants.Cached() || !fl.fs.Map().Has(placement.Version2) {
+	if fl.opens.Handles() == 0 || fl.buffers.Err() != nil || fl.grants.GivenUp || fl.grants.Cached() ||
+		!fl.fs.Map().Has(placement.Version2) {
 		fl.watched = false
 		return false
 	}

@@ -14,9 +14,8 @@ func (f *File) Shared() bool {
 	return !f.ino.grants.Cached()
 }
 
-// Versions returns numbers that stand for the file's bytes as this handle found them when it was opened, and left them when it was
-// closed. The bytes are the same as long as the number is. 0 means that they are not known: other clients may write, or other handles
-// of this client.
+// Versions returns two numbers that identify the file's content: at the handle's open, and at its close. Equal numbers
+// mean equal bytes. 0 means that the content is unknown, because other clients or other handles may write.
 func (f *File) Versions() (opened, closed uint64) {
 	f.ino.mu.Lock()
 	defer f.ino.mu.Unlock()
@@ -30,11 +29,13 @@ func (f *File) Size() int64 {
 	return f.ino.repair.shownSize(f.ino.size.Now())
 }
 
-// Program reports whether any user might execute the file when it was opened: it is a program or a library, which is mapped again and again.
+// Program reports whether the file had an execute bit when it was opened. It is then probably a program or a library,
+// which is mapped again and again.
 func (f *File) Program() bool { return f.mode&0o111 != 0 }
 
-// WriteMapped writes p, which a program has stored through a mapping, at off. The program cannot learn that there is no
-// space, nor write the bytes again. So the client takes them as long as it has memory for them, and Sync reports the refusal.
+// WriteMapped writes p, which a program has stored through a mapping, at off. The program cannot learn that there is
+// no space, nor write the bytes again. So the client takes them as long as it has memory for them, and Sync reports
+// the refusal.
 func (f *File) WriteMapped(ctx context.Context, p []byte, off int64) (n int, err error) {
 	if off < 0 {
 		return 0, rfs.ErrInvalid
@@ -46,8 +47,8 @@ func (f *File) WriteMapped(ctx context.Context, p []byte, off int64) (n int, err
 	return f.write(ctx, p, off, true)
 }
 
-// WriteChanged writes those bytes of p at off that differ from was, which is as long as p. Other clients may have changed the
-// equal ones since was read. The call waits once, like a single write.
+// WriteChanged writes those bytes of p at off that differ from was, which is as long as p. Other clients may have
+// changed the equal ones since was read. The call waits once, like a single write.
 func (f *File) WriteChanged(ctx context.Context, p, was []byte, off int64) error {
 	if off < 0 || len(was) != len(p) {
 		return rfs.ErrInvalid
@@ -57,13 +58,14 @@ func (f *File) WriteChanged(ctx context.Context, p, was []byte, off int64) error
 	}
 	defer f.ino.lease.endUse()
 	_, err := f.ino.gate.betweenTruncations(ctx, func(from int64) (int, int64, error) {
-		had := written(off, len(p), from)
+		had := bytesBefore(off, len(p), from)
 		return f.writeChanged(ctx, p[had:], was[had:], off+int64(had))
 	})
 	return err
 }
 
-// writeChanged is WriteChanged with io held. It returns the number of bytes from the first to the last changed one that are written, and their end.
+// writeChanged is WriteChanged with the gate held. It returns the length and the end of the range from the first
+// changed byte to the last one that was written.
 func (f *File) writeChanged(ctx context.Context, p, was []byte, off int64) (n int, end int64, err error) {
 	w := f.writer()
 	if err := f.ino.fits(off, len(p)); err != nil {
@@ -85,7 +87,7 @@ func (f *File) writeChanged(ctx context.Context, p, was []byte, off int64) (n in
 	return n, off + int64(last), err
 }
 
-// differing returns the first range from at on in which p differs from was; off == end: none.
+// differing returns the first range at or after at in which p differs from was. The range is empty if there is none.
 func differing(p, was []byte, at int) (off, end int) {
 	for at < len(p) && p[at] == was[at] {
 		at++

@@ -12,10 +12,11 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// A mount records the hashes of files (internal/tree/recorder). It first makes their bytes durable, so that no power failure takes back what it has
-// hashed. After a change of a file, marks tell it which leaves are still good.
+// A mount records the hashes of files (internal/tree/recorder). It first makes their bytes durable, so that no power
+// failure takes back what it has hashed. After a change of a file, marks tell it which leaves are still good.
 
-// SyncSpans is for rfs's own mount. It makes one span (merkle.Span) of each file durable, whoever wrote it. Each target gets one SYNC for all.
+// SyncSpans is for rfs's own mount. It makes one span (merkle.Span) of each file durable, whoever wrote it. Each
+// target gets one SYNC for all.
 func (fs *FS) SyncSpans(ctx context.Context, files []attr.Attr, span int) error {
 	ctx, done := fs.work.Call(ctx)
 	defer done()
@@ -36,8 +37,9 @@ func (fs *FS) SyncSpans(ctx context.Context, files []attr.Attr, span int) error 
 	return nil
 }
 
-// LeafMarks is for rfs's own mount. It returns a number for each leaf in a span of a file that nobody has open for writing. A leaf whose bytes
-// change gets another. 0 says nothing. The targets send no payload for this.
+// LeafMarks is for rfs's own mount. It returns a number for each leaf in a span of a file that nobody has open for
+// writing. The number changes when the leaf's bytes do, and is 0 if it is unknown. The targets send no file data for
+// this.
 func (f *File) LeafMarks(ctx context.Context, span int) ([]uint64, error) {
 	ino := f.ino
 	if err := f.begin(ctx, OpenRead); err != nil {
@@ -68,8 +70,8 @@ func (f *File) LeafMarks(ctx context.Context, span int) ([]uint64, error) {
 	return marks, err
 }
 
-// describe returns what determines the bytes of a stripe that reaches from off to end, or nil if that is not known. Sealing the file's object does
-// not change it.
+// describe returns the object and the versions that make up the stripe from off to end, or nil if they are unknown.
+// Sealing the file's object does not change the result.
 func (sb *sealedBytes) describe(ctx context.Context, off, end int64) (b []byte, _ error) {
 	o := sb.stripes()
 	all, err := sb.locate(ctx, nil, off, end)
@@ -91,7 +93,7 @@ func (sb *sealedBytes) describe(ctx context.Context, off, end int64) (b []byte, 
 	return b, nil
 }
 
-// markOf returns the mark of a leaf of a size, from the descriptions of its stripes.
+// markOf hashes a leaf's size and the descriptions of its stripes into the leaf's mark.
 func markOf(size int64, stripes [][]byte) uint64 {
 	b := binary.AppendVarint(nil, size)
 	for _, s := range stripes {

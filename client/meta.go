@@ -14,8 +14,8 @@ import (
 
 // Meta is the part of the metadata service that a client needs. *raftmeta.Client implements and documents it.
 //
-// A wrapper should embed the *raftmeta.Client. With no more than these methods the client works without packs, quotas, range leases and
-// successors, cannot read files that share bytes, and logs a warning.
+// A wrapper should embed the *raftmeta.Client. With no more than these methods the client works without packs, quotas,
+// range leases and successors, cannot read files that share bytes, and logs a warning.
 type Meta interface {
 	OpenSession(ctx context.Context, name string, ev attr.Events) (rfs.SessionID, error)
 	CloseSession(ctx context.Context) error
@@ -60,7 +60,8 @@ type Meta interface {
 // Meta returns the metadata service of the client's Config.
 func (fs *FS) Meta() Meta { return fs.cfg.Meta }
 
-// service is all that the client asks of the metadata service. Meta cannot grow, because programs implement it.
+// service has all methods that the client calls on the metadata service. They cannot be added to Meta, because other
+// programs implement that.
 type service interface {
 	Meta
 
@@ -117,7 +118,7 @@ func serviceOf(m Meta) (s service, complete bool) {
 	return onlyMeta{m, trace.NewClient()}, false
 }
 
-// onlyMeta is the service of a Meta without further methods. It keeps no name back, knows no limit, and grants nothing.
+// onlyMeta turns a plain Meta into a service. It defers no names, knows no quotas, and grants no range leases.
 type onlyMeta struct {
 	Meta
 	unreported *trace.Client

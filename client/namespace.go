@@ -29,7 +29,8 @@ func (fs *FS) Getattr(ctx context.Context, id rfs.InodeID) (attr.Attr, error) {
 	return fs.attrOf(func() (attr.Attr, error) { return fs.meta.Getattr(ctx, id) })
 }
 
-// withOpen puts the newer size and times into a that this client has if the file is open here. a is the answer to a question.
+// withOpen adds this client's newer size and times to a, if the file is open here. The caller has fetched a after
+// beginQuestion, and has not called endQuestion yet.
 func (fs *FS) withOpen(a attr.Attr, err error) (attr.Attr, error) {
 	if err == nil && a.IsRegular() {
 		if ino := fs.lookupOpen(a.Inode); ino != nil {
@@ -58,7 +59,8 @@ func (fs *FS) Setattr(ctx context.Context, id rfs.InodeID, set attr.SetAttr) (at
 	if err != nil || set.Mtime == nil || !a.Writers {
 		return a, err
 	}
-	if _, err := fs.meta.Getattr(ctx, id); err != nil { // other writers report the times of their earlier writes, which the new one must replace
+	// Other writers report the times of their earlier writes, which the new one must replace.
+	if _, err := fs.meta.Getattr(ctx, id); err != nil {
 		return a, err
 	}
 	return fs.setattr(ctx, id, attr.SetAttr{Mtime: set.Mtime})
@@ -68,7 +70,8 @@ func (fs *FS) Setattr(ctx context.Context, id rfs.InodeID, set attr.SetAttr) (at
 func (fs *FS) setattr(ctx context.Context, id rfs.InodeID, set attr.SetAttr) (attr.Attr, error) {
 	defer fs.endQuestion(fs.beginQuestion())
 	told := func(attr.Attr) {}
-	if ino := fs.lookupOpen(id); ino != nil { // the new times must replace those of earlier writes, so these are reported first
+	// The new times must replace those of earlier writes, so these are reported first.
+	if ino := fs.lookupOpen(id); ino != nil {
 		defer ino.access.Changed()
 		if err := ino.attrs.beginTurn(ctx); err != nil {
 			return attr.Attr{}, err
@@ -83,9 +86,10 @@ func (fs *FS) setattr(ctx context.Context, id rfs.InodeID, set attr.SetAttr) (at
 	return fs.withOpen(a, err)
 }
 
-// resize is Setattr with a size: the file is opened for writing, unless it is.
+// resize is Setattr with a size. It opens the file for writing, unless it is open already.
 func (fs *FS) resize(ctx context.Context, id rfs.InodeID, set attr.SetAttr) (a attr.Attr, err error) {
-	// A closed file that waits for its pack needs an open of its own. Else it may go into the pack meanwhile, and grow over its neighbours there.
+	// A closed file that waits for its pack needs an open of its own. Otherwise it may go into the pack meanwhile, and
+	// grow over its neighbours there.
 	if ino := fs.lookupOpen(id); ino != nil && !ino.stripes().Owed.Load() {
 		if a, err = ino.truncate(ctx, set); !errors.Is(err, ErrClosed) {
 			return a, err
@@ -160,8 +164,8 @@ func (fs *FS) SyncDir(ctx context.Context, dir rfs.InodeID) error {
 	return fs.meta.Settle(ctx, dir)
 }
 
-// Rename moves a name, and replaces the file or empty directory that has the new one unless flags say otherwise. Concurrent opens of the new
-// name always find a file.
+// Rename moves a name, and replaces the file or empty directory that has the new one unless flags say otherwise.
+// Concurrent opens of the new name always find a file.
 func (fs *FS) Rename(ctx context.Context, dir rfs.InodeID, name string, newDir rfs.InodeID, newName string, flags attr.RenameFlags) error {
 	ctx, done := fs.work.Call(ctx)
 	defer done()
@@ -170,11 +174,12 @@ func (fs *FS) Rename(ctx context.Context, dir rfs.InodeID, name string, newDir r
 	return err
 }
 
-// releaseReplaced closes a file later that the service has opened for the client when it lost its name; 0: none.
+// releaseReplaced closes, after a delay, a file that a rename has replaced. The service has opened it for this client,
+// so that programs that had just looked it up can still open it. It does nothing for inode 0.
 func (fs *FS) releaseReplaced(replaced rfs.InodeID) {
 	if replaced != 0 {
 		time.AfterFunc(grant.ReplacedTime, func() {
-			if fs.ctx.Err() == nil { // else Meta may have another session by now
+			if fs.ctx.Err() == nil { // otherwise Meta may have another session by now
 				fs.meta.Release(replaced, attr.OpenRead)
 			}
 		})
@@ -256,7 +261,7 @@ func (fs *FS) Walk(ctx context.Context, path string) (attr.Attr, error) {
 	return fs.walk(ctx, path, true)
 }
 
-// WalkNoFollow is Walk that does not follow a symbolic link at the path's end.
+// WalkNoFollow is a variant of Walk that does not follow a symbolic link at the path's end.
 func (fs *FS) WalkNoFollow(ctx context.Context, path string) (attr.Attr, error) {
 	return fs.walk(ctx, path, false)
 }

@@ -19,18 +19,19 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// A cache on the node's disk keeps the pieces of files: each MiB that was read. Nothing there is ever invalidated. A piece's key has the version of
-// its file, and the client knows that version only while it has the file's lease, and nobody writes:
+// A cache on the node's disk stores files in pieces of 1 MiB. Nothing there is ever invalidated. Instead, a piece's
+// key includes the version of its file, which the client knows only while it has the file's lease and nobody writes:
 //
-//	learnVersion   a grant's attributes become the version, unless the file was open for writing here
-//	setCache       a recall ends the version, before the other client writes
+//	learn          a grant's attributes become the version, unless the file was open for writing here
+//	drop           a recall ends the version, before the other client writes
 //	readPieces     reads the pieces of the version from the disk, and fetches missing ones by the usual way
 //
-// Sealed objects get no keys of their own, although clones could then share pieces: one whose other references have gone is written in place again.
+// Sealed objects get no keys of their own, although clones could then share pieces. The reason is that an object is
+// written in place again once its other references are gone.
 
 const pieceSize = diskcache.MaxPiece
 
-// A version stands for all bytes of a file.
+// A version identifies the content of a file.
 type version struct {
 	sum    [sha256.Size]byte
 	former [sha256.Size]byte // the sum without Attr.Content, under which the cache may have pieces, too
@@ -51,7 +52,7 @@ func (d *diskVersion) current() *version { return d.version }
 // drop ends the version, because the lease has ended.
 func (d *diskVersion) drop() { d.version = nil }
 
-// diskCache is the client's part.
+// diskCache is the state of the disk cache that all files share.
 type diskCache struct {
 	store atomic.Pointer[diskcache.Store]
 
@@ -59,7 +60,8 @@ type diskCache struct {
 	losses map[rfs.PoolID]losses
 }
 
-// UseDiskCache has files that are opened from now on use a cache, also in the successors of fs. It is for rfs's own mount, which closes the store.
+// UseDiskCache has files that are opened from now on use a cache, also in the successors of fs. It is for rfs's own
+// mount, which closes the store.
 func (fs *FS) UseDiskCache(s *diskcache.Store) {
 	fs.disk.store.Store(s)
 	for _, p := range fs.Map().Pools { // resendTime begins
@@ -67,22 +69,25 @@ func (fs *FS) UseDiskCache(s *diskcache.Store) {
 	}
 }
 
-// learnVersion takes over the version of a grant, after setCache. mu is held.
+// learn derives the version from the attributes of a grant. It is called after fileLease.setMode, with mu held.
 //
-// Since version 7 of the cluster Attr.Content names the bytes, whatever happens to the file's names and permissions. Where
-// that is missing, Attr.Change does. The session changes attributes in its delegated directories without it, and a restored
-// backup repeats both numbers: the times tell these apart. Before version 3, a writer that died may have left no trace.
+// From cluster version 7 on, Attr.Content identifies the bytes, whatever happens to the file's names and permissions.
+// Where it is missing, Attr.Change is used. The times are part of the version for two reasons: a session changes files
+// in its delegated directories without raising Change, and a restored backup repeats both numbers. Before version 3
+// there is no version, because a writer that died may have left no trace.
 func (d *diskVersion) learn(st *fileState, res *attr.OpenResult) {
 	fs, a := st.fs, &res.Attr
 	if fs.disk.store.Load() == nil {
 		return
 	}
-	if d.written = d.written || st.opens.Writers() > 0; !d.written && st.grants.Number != res.Grant { // a later grant or recall has decided
+	// If a later grant or recall has overtaken this grant, the version stays as that one has left it.
+	if d.written = d.written || st.opens.Writers() > 0; !d.written && st.grants.Number != res.Grant {
 		return
 	}
 	d.version = nil
 	m := fs.Map()
-	if d.written || !st.grants.Cached() || !m.Has(placement.Version3) || a.Change < st.size.Change() || a.Writers || len(a.Trims) > 0 || a.Filled.Unsure > 0 {
+	if d.written || !st.grants.Cached() || !m.Has(placement.Version3) || a.Change < st.size.Change() ||
+		a.Writers || len(a.Trims) > 0 || a.Filled.Unsure > 0 {
 		return
 	}
 	_, id := attr.SnapshotOf(a.Inode) // a snapshot has the pieces of the file as it was
@@ -100,8 +105,10 @@ func (d *diskVersion) learn(st *fileState, res *attr.OpenResult) {
 	}
 }
 
-// Bytes also change without a writer: targets lose writes with their power, or the metadata is restored and the targets have later bytes. The map shows both.
-// So keys have a pool's losses, too. Writers send lost bytes again without a word to the service, and therefore no piece is kept for some time after a loss.
+// Bytes can also change without a writer: targets lose writes in a power failure, or the metadata is restored from a
+// backup while the targets have later bytes. The map shows both, so keys also include the count of a pool's losses.
+// Writers resend lost bytes without telling the service. The cache therefore accepts no piece for some time after a
+// loss.
 
 // resendTime is longer than a writer needs to hear of a loss and to send its bytes again, or to lose its session.
 const resendTime = time.Minute
@@ -143,7 +150,8 @@ func (l losses) unsettled() time.Duration {
 	return resendTime - time.Since(l.since)
 }
 
-// noteLosses notes the losses for a new handle. After the next one it passes the cache by, since it may have read ahead before.
+// noteLosses records the pool's count of losses in a new handle. After another loss the handle bypasses the cache,
+// because its read-ahead may be from before that loss.
 func (f *File) noteLosses() {
 	if fs := f.ino.fs; fs.disk.store.Load() != nil {
 		f.losses = fs.lossesOf(f.ino.layout.Pool).count
@@ -193,7 +201,8 @@ func (f *File) usesDisk() bool {
 	return ok && ps.store.Problem() == nil
 }
 
-// checkEnd is inode.checkEnd before a read. It asks no target if the cache has the file's last piece: the read that put it there has checked the end, after the last loss.
+// checkEnd calls endRepair.checkEnd before a read, unless the cache has the file's last piece. The read that stored
+// that piece has already checked the end since the last loss.
 func (f *File) checkEnd(ctx context.Context) error {
 	if ps, ok := f.pieces(); ok && ps.losses.count > 0 && ps.size > 0 {
 		if last, _ := ps.at(ps.size - 1); ps.store.Has(last.Key) {
@@ -203,7 +212,7 @@ func (f *File) checkEnd(ctx context.Context) error {
 	return f.ino.repair.checkEnd(ctx, false)
 }
 
-// readPieces is fetch through the cache. The parts that it does not serve are fetched together.
+// readPieces is like fetch, but uses the cache. It fetches adjacent parts that the cache cannot serve in one call.
 func (f *File) readPieces(ctx context.Context, ps *pieces, p []byte, off int64, to zerocopy.Dest) error {
 	rest := 0 // from here on p lacks its bytes
 	for at := 0; at < len(p); {
@@ -259,8 +268,8 @@ func (f *File) readPiece(ctx context.Context, ps *pieces, off int64, n int, insi
 // flushTime bounds how long Warm waits for the disk.
 const flushTime = 30 * time.Second
 
-// Warm reads the pieces with n bytes from off into the cache, which makes room for them. It returns how many of these bytes the cache has
-// afterwards. It is for rfs's own mount.
+// Warm reads the pieces that contain the n bytes at off into the cache, which evicts others if it must. It returns how
+// many of these bytes the cache has afterwards. It is for rfs's own mount.
 func (f *File) Warm(ctx context.Context, off, n int64) (kept int64, err error) {
 	ps, ok, err := f.settledPieces(ctx)
 	if !ok {
@@ -281,9 +290,10 @@ func (f *File) Warm(ctx context.Context, off, n int64) (kept int64, err error) {
 	return kept, err
 }
 
-// WarmPiece is Warm for the piece at an offset, and does not wait for the disk. If the cache takes the piece or has it, WarmPiece calls use, for which the bytes
-// are valid until it returns. had says that they were in the cache before. The handle reads nothing ahead from now on, since other nodes read the next
-// pieces and the neighbours in a pack. It is for rfs's own mount.
+// WarmPiece is Warm for the piece at an offset, but does not wait for the disk. If the cache accepts the piece or has
+// it already, WarmPiece calls use. The bytes are valid until use returns, and had says that they were cached before.
+// From now on the handle does not read ahead, because other nodes read the following pieces and the neighbours in a
+// pack. It is for rfs's own mount.
 func (f *File) WarmPiece(ctx context.Context, off int64, use func(p diskcache.Piece, b []byte, had bool)) error {
 	f.exact.Store(true)
 	ps, ok, err := f.settledPieces(ctx)
@@ -296,7 +306,7 @@ func (f *File) WarmPiece(ctx context.Context, off int64, use func(p diskcache.Pi
 	return err
 }
 
-// settledPieces is pieces when the cache takes new ones again after a loss.
+// settledPieces is like pieces, but after a loss it first waits until the cache accepts new pieces again.
 func (f *File) settledPieces(ctx context.Context) (ps pieces, ok bool, _ error) {
 	if ps, ok = f.pieces(); ok && ps.losses.unsettled() > 0 {
 		if err := work.Pause(ctx, ps.losses.unsettled(), nil); err != nil {
@@ -310,7 +320,8 @@ func (f *File) settledPieces(ctx context.Context) (ps pieces, ok bool, _ error) 
 	return ps, ok, nil
 }
 
-// warmPiece reports whether the cache has taken the piece at an offset, or had it whole. It then calls use.
+// warmPiece reads the piece at an offset into the cache. If the cache accepts it or has it already, warmPiece calls
+// use and returns true.
 func (f *File) warmPiece(ctx context.Context, ps *pieces, off int64, use func([]byte)) (bool, error) {
 	ctx, done := f.ino.fs.work.Call(ctx)
 	defer done()
@@ -320,7 +331,8 @@ func (f *File) warmPiece(ctx context.Context, ps *pieces, off int64, use func([]
 		use(b)
 		return true, nil
 	}
-	if _, err := f.ReadAt(ctx, make([]byte, piece.Size), start); !errors.Is(err, io.EOF) { // this tells whether the file is at fault
+	// An ordinary read shows whether the file is at fault, and not the cache.
+	if _, err := f.ReadAt(ctx, make([]byte, piece.Size), start); !errors.Is(err, io.EOF) {
 		return false, err
 	}
 	return false, nil

@@ -33,8 +33,8 @@ func (fs *FS) Open(ctx context.Context, id rfs.InodeID, flags OpenFlags) (*File,
 	return fs.opened(ctx, res, flags)
 }
 
-// Create makes the file name in the directory, or opens the one that is there
-// unless spec.Excl. Its session's handle counts as opened with flags.
+// Create makes the file name in the directory, or opens the one that is there unless spec.Excl. It ignores spec.Open,
+// and opens the file as flags say.
 func (fs *FS) Create(ctx context.Context, parent rfs.InodeID, name string, spec attr.CreateSpec, flags OpenFlags) (*File, attr.Attr, error) {
 	ctx, done := fs.work.Call(ctx)
 	defer done()
@@ -118,7 +118,8 @@ func (fs *FS) opened(ctx context.Context, res attr.OpenResult, flags OpenFlags) 
 		}
 	}
 	ino.mu.Lock()
-	if ino.opens.Handles() == 0 { // new, or its last close is under way: other clients may have had the file since
+	// The inode is new, or its last close is under way. Other clients may have used the file meanwhile.
+	if ino.opens.Handles() == 0 {
 		ino.grants.Lapse()
 		ino.syncs.SetForeign(!res.Created)
 		ino.disk.drop()
@@ -139,7 +140,8 @@ func (fs *FS) opened(ctx context.Context, res attr.OpenResult, flags OpenFlags) 
 	}
 	var version uint64
 	unchanged := ino.opens.Handles() == 1 || ino.opens.Writers() == 0 && res.Attr.Change >= ino.size.Change()
-	if unchanged && ino.grants.Cached() && fs.Map().Has(placement.Version2) { // before, a writer that died left no trace in Change
+	// Before version 2, a writer that died left no trace in Change.
+	if unchanged && ino.grants.Cached() && fs.Map().Has(placement.Version2) {
 		version = res.Attr.Change
 	}
 	ino.lastOpen = lastOpen{mode: res.Attr.Mode, change: ino.size.Change(), version: version}
@@ -149,7 +151,8 @@ func (fs *FS) opened(ctx context.Context, res attr.OpenResult, flags OpenFlags) 
 	return f.ready(ctx, res.Created)
 }
 
-// newHandle returns a handle that the caller has counted. mu is held.
+// newHandle returns a handle that the caller has counted in opens. unchanged says that the file's bytes are those of
+// lastOpen. mu is held.
 func (ino *inode) newHandle(flags OpenFlags, unchanged bool) *File {
 	if flags&(OpenAppend|OpenTruncate) != 0 {
 		flags |= OpenWrite
@@ -162,11 +165,12 @@ func (ino *inode) newHandle(flags OpenFlags, unchanged bool) *File {
 	return f
 }
 
-// ready returns a new handle after prepare, or closes it.
+// ready prepares a new handle and returns it. If that fails, it closes the handle.
 func (f *File) ready(ctx context.Context, created bool) (*File, error) {
 	if err := f.prepare(ctx, created); err != nil {
 		fs := f.ino.fs
-		fs.work.Go(func() { _ = f.Close(fs.ctx) }) // in the background: the caller may have given up because the service is away
+		// The close runs in the background, because the caller may have given up on an unavailable service.
+		fs.work.Go(func() { _ = f.Close(fs.ctx) })
 		return nil, err
 	}
 	return f, nil
@@ -184,7 +188,8 @@ func (fs *FS) canUse(l rfs.Layout) error {
 	return nil
 }
 
-// prepare finishes truncations of others, and truncates the file if the open asks for it, before the first use of a new handle.
+// prepare finishes truncations of others, and truncates the file if the open asks for it, before the first use of a
+// new handle.
 func (f *File) prepare(ctx context.Context, created bool) error {
 	ino := f.ino
 	if f.flags&OpenWrite == 0 {
@@ -205,8 +210,9 @@ func (f *File) prepare(ctx context.Context, created bool) error {
 	return nil
 }
 
-// endOpen ends one open of the inode; the last one ends the inode. Unreported size
-// and mtime go with the close. Until the service has them this client remembers the file, and the service answers others after that.
+// endOpen closes one open at the service, and sends the unreported size and mtime along. The last close also discards
+// the file's buffers. Until the service has the report, this client remembers the file, and the service delays its
+// answers to others.
 func (fs *FS) endOpen(ctx context.Context, f *File) error {
 	ino, flags := f.ino, f.flags
 	if !f.IsWriter() {
@@ -221,7 +227,8 @@ func (fs *FS) endOpen(ctx context.Context, f *File) error {
 		defer ino.attrs.endTurn()
 		spec, told = ino.attrs.beginReport()
 	} else if err = context.Cause(ctx); openMode(flags)&attr.OpenWrite != 0 {
-		spec, told = new(attr.CommitSpec), func(attr.Attr) {} // so that the service does not take its last news of the file for all there is
+		// An empty report keeps the service from assuming that the last one was complete.
+		spec, told = new(attr.CommitSpec), func(attr.Attr) {}
 	}
 	mode := openMode(flags)
 	ino.mu.Lock()
@@ -229,12 +236,14 @@ func (fs *FS) endOpen(ctx context.Context, f *File) error {
 	if ino.opens.Handles() == 0 {
 		ino.buffers.Discard()
 		ino.grants.DropRanges()
-		if spec != nil { // no byte is on its way any more; a snapshot or clone would take unsure ones for holes
+		// No byte is on its way any more. A snapshot or a clone would mistake unsure bytes for holes.
+		if spec != nil {
 			spec.Unsent = 0
 		}
 	}
 	gone, left := ino.buffers.Err(), uint64(0)
-	written := ino.stripes().Stripes() > 0 || ino.truncations.Any() // targets keep a record of each TRIM, also without shards
+	// Targets keep a record of each TRIM, also without shards.
+	written := ino.stripes().Stripes() > 0 || ino.truncations.Any()
 	if ino.opens.Handles() == 0 && ino.grants.Cached() && gone == nil {
 		left = ino.size.Change() // nobody has written since
 	}

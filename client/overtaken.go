@@ -8,8 +8,9 @@ import (
 	"rfs/client/internal/stripeio"
 )
 
-// A read takes the file's size first, and asks the targets afterwards. A truncation between the two leaves zeros or absent bytes in place of what the
-// file had, so the read begins again. Only a read that has such a result asks the metadata service about that.
+// A read first gets the file's size, and then asks the targets. If a truncation comes in between, the read finds zeros
+// or absent bytes instead of the file's content, and must start over. To keep reads cheap, the client asks the
+// metadata service about truncations only after such a result.
 
 // A readStart is what the client knew of a file when a read began.
 type readStart struct {
@@ -43,7 +44,7 @@ func (st *fileState) cachedSince(since readStart) bool {
 	return st.grants.Cached() && st.grants.Number == since.grant
 }
 
-// shrankSince is overtaken by what the client has heard so far.
+// shrankSince is like overtaken, but does not ask the service.
 func (st *fileState) shrankSince(since readStart) bool {
 	st.mu.Lock()
 	defer st.mu.Unlock()
@@ -57,8 +58,9 @@ func (f *File) LastShrink() uint64 {
 	return f.ino.size.Shrunk()
 }
 
-// looksCut reports whether a truncation could explain the result of a read: its error, or a zero at the end of p, which begins at off, or at
-// that of a cell. Each cell comes from one target at one instant, and a truncation leaves zeros up to its end.
+// looksCut reports whether a truncation could explain the result of a read of p at off. That is so if bytes were
+// absent, or if p or one of its cells ends in a zero. Each cell comes from one target at one instant, and a truncation
+// zeroes it up to its end.
 func looksCut(l rfs.Layout, p []byte, off int64, failed error) bool {
 	cell := int64(l.Cell)
 	for end := cell - off%cell; end < int64(len(p)); end += cell {

@@ -9,9 +9,9 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// A client that alone uses a file empties it without the service and the targets: the session gives the file a new
-// object (session.Client.Overwrite). A file that was not open then takes the way of a new one. Answers of the service
-// that were under way have the old content, and the client knows them by attr.Shared.Version.
+// The only user of a file can empty it without a message to the service or the targets: the session gives the file a
+// new object (session.Client.Overwrite). If the file was not open, it is then treated like a new one. Answers of the
+// service that were under way still describe the old content, and the client recognizes them by attr.Shared.Version.
 
 // open opens a file at the metadata service. A file that the session has emptied counts as created.
 func (fs *FS) open(ctx context.Context, id rfs.InodeID, flags OpenFlags) (attr.OpenResult, error) {
@@ -45,7 +45,7 @@ func (fs *FS) overwrite(id rfs.InodeID, flags OpenFlags) attr.OpenResult {
 }
 
 // empty is overwrite for a file that is open for writing. It returns false if the file has to be truncated through the
-// service. io is held alone.
+// service. The gate is held exclusively.
 func (rs *resizer) empty(ctx context.Context) bool {
 	rs.mu.Lock()
 	may := rs.worksAlone()
@@ -66,7 +66,8 @@ func (rs *resizer) replaceObject() bool {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
 	old := rs.stripes()
-	if _, inFlight := rs.buffers.Count(); inFlight > 0 || old.Owed.Load() || rs.truncations.Unfinished() || !rs.worksAlone() {
+	if _, inFlight := rs.buffers.Count(); inFlight > 0 || old.Owed.Load() || rs.truncations.Unfinished() ||
+		!rs.worksAlone() {
 		return false
 	}
 	a, ok := rs.fs.meta.Empty(rs.id, old.Stripes())

@@ -14,16 +14,16 @@ import (
 	"rfs/raftmeta/session"
 )
 
-// nameTime is how long the client keeps a name back while the targets refuse the file's bytes. Where there is no space, another client may have to see
-// names to remove files.
+// nameTime is how long the client withholds a name from the service while the targets refuse the file's bytes. It is
+// limited because, in a full cluster, another client may have to see the names in order to remove files.
 const nameTime = 30 * time.Second
 
 // A heldFile is a handle of a new or overwritten file whose name waits for its bytes (package pack).
 type heldFile File
 
-// closeBehind lets close(2) of a new file return before the targets have its bytes. Those of a small file stay where they
-// are until the next report of names. It returns false if the caller has to wait for the targets. If closed is set, the
-// client closes the handle before that report.
+// closeBehind lets close(2) of a new file return before the targets have its bytes. The bytes of a small file stay in
+// their buffer until the next report of names. closeBehind returns false if the caller has to wait for the targets.
+// closed says that the program closes the handle, and does not only flush it.
 func (f *File) closeBehind(closed bool) bool {
 	ino := f.ino
 	if !f.IsWriter() || f.flags&OpenSync != 0 {
@@ -32,7 +32,8 @@ func (f *File) closeBehind(closed bool) bool {
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
 	small := ino.deferred.packContent().Buffer != nil
-	middle := ino.size.Now() < min(ino.layout.StripeSize(), largeFile) && ino.deferred.isWrittenInOrder() // longer ones could fill the targets unseen
+	// Longer files could fill the targets before any close reports it.
+	middle := ino.size.Now() < min(ino.layout.StripeSize(), largeFile) && ino.deferred.isWrittenInOrder()
 	if f.closed || !small && !middle || !ino.fs.packs.Add((*heldFile)(f), ino.size.Now(), closed) {
 		return false
 	}
@@ -67,16 +68,19 @@ func (dc *deferredClose) begin() {
 // overdue reports whether the file's name has waited too long for the owed bytes. mu is held.
 func (dc *deferredClose) overdue() bool { return time.Since(dc.since) > nameTime }
 
-// mayOwe reports whether a file has one handle in the cluster, and the targets can be expected to take its bytes. mu is held.
+// mayOwe reports whether a file has one handle in the cluster, and the targets can be expected to take its bytes. mu
+// is held.
 func (dc *deferredClose) mayOwe() bool {
 	tight, refused := dc.stripes().Refusal()
-	return dc.opens.Handles() == 1 && dc.opens.Writers() == 1 && dc.buffers.Err() == nil && dc.grants.Alone() && !dc.truncations.Unfinished() && refused == nil && !tight
+	return dc.opens.Handles() == 1 && dc.opens.Writers() == 1 && dc.buffers.Err() == nil &&
+		dc.grants.Alone() && !dc.truncations.Unfinished() && refused == nil && !tight
 }
 
-// isWrittenInOrder is mayOwe for a file with shards of its own, whose close has no holes to report, nothing to sync
-// (hidden.go), and no error to tell. mu is held.
+// isWrittenInOrder reports whether a file with shards of its own can be closed together with its name. Beyond mayOwe,
+// it must have no holes to report, no hidden writes to sync (filestate.Syncs), and no error to return. mu is held.
 func (dc *deferredClose) isWrittenInOrder() bool {
-	return dc.size.Now() > 0 && !dc.syncs.EverHidden() && dc.buffers.Lost.Count == 0 && dc.buffers.Refusal() == nil && dc.mayOwe() && dc.worksAlone()
+	return dc.size.Now() > 0 && !dc.syncs.EverHidden() && dc.buffers.Lost.Count == 0 &&
+		dc.buffers.Refusal() == nil && dc.mayOwe() && dc.worksAlone()
 }
 
 // packContent returns the content of a file that could go into a pack: a small new or overwritten one, of which the
@@ -93,8 +97,8 @@ func (dc *deferredClose) packContent() pack.Content {
 	return pack.Content{}
 }
 
-// writeOwed writes the bytes that closeBehind has left, since the file is about to change again. It reports whether the
-// targets have them.
+// writeOwed writes the bytes that closeBehind has left, since the file is about to change again. It reports whether
+// the targets have them.
 func (dc *deferredClose) writeOwed(ctx context.Context) bool {
 	o := dc.stripes()
 	if o.Owed.Load() {
@@ -111,7 +115,8 @@ func (f *heldFile) Content(do func(pack.Content)) {
 	do(f.ino.deferred.packContent())
 }
 
-// WriteAlone fails while the targets do not take the bytes, but no longer than nameTime.
+// WriteAlone implements pack.File. It fails while the targets refuse the bytes. After nameTime it releases the name
+// anyway.
 func (f *heldFile) WriteAlone(ctx context.Context, closed bool) error {
 	ino, fs := f.ino, f.ino.fs
 	err := ino.flushAll(ctx)
@@ -129,7 +134,7 @@ func (f *heldFile) WriteAlone(ctx context.Context, closed bool) error {
 		ino.stripes().Owed.Store(false)
 	}
 	if closed {
-		fs.finish((*File)(f))
+		fs.closeInBackground((*File)(f))
 	}
 	return nil
 }
@@ -147,8 +152,8 @@ func (f *File) closeWithName() bool {
 	return ended
 }
 
-// endWritten closes a file whose own shards are on the targets, with the command that makes it. It returns false if the
-// file needs a close of its own.
+// endWritten closes a file whose own shards are on the targets, as a part of the command that creates its name. It
+// returns false if the file needs a separate close.
 func (f *heldFile) endWritten() bool {
 	ino, fs := f.ino, f.ino.fs
 	if !ino.gate.tryLock(exclusively) { // a truncation needs the file open
@@ -185,9 +190,9 @@ func (f *heldFile) report() session.PackedFile {
 	return session.PackedFile{Inode: f.ino.id, Settled: !s.Edited(), Spec: s.ReportWithName()}
 }
 
-// finish closes, in the background, a handle whose program does not wait for that any more. It first tries to write the bytes until the targets
-// have taken them.
-func (fs *FS) finish(f *File) {
+// closeInBackground closes a handle whose program no longer waits. It first retries the file's writes until the
+// targets accept them.
+func (fs *FS) closeInBackground(f *File) {
 	if fs.ctx.Err() != nil {
 		return
 	}
@@ -200,15 +205,17 @@ func (fs *FS) finish(f *File) {
 		if err == nil {
 			ino.stripes().Owed.Store(false)
 		}
-		if err = errors.Join(err, fs.release(fs.ctx, f)); err != nil && !errors.Is(err, ErrClosed) { // FS.Close tells of that
+		// ErrClosed is not logged, because FS.Close reports the failure.
+		if err = errors.Join(err, fs.release(fs.ctx, f)); err != nil && !errors.Is(err, ErrClosed) {
 			fs.log.Error("could not write a file that was closed", "inode", ino.id, "err", err)
 		}
 	})
 }
 
-// endPacked is pack.Writer.End.
+// endPacked implements pack.Writer.End.
 //
-// It holds the locks of all files at once, which only one goroutine at a time does: their names get places together, before any of them can leave the pack.
+// It locks all files of the pack at once, so that all get their places before any of them can leave the pack. That
+// cannot deadlock, because FS.mu admits one such caller at a time.
 func (fs *FS) endPacked(p *pack.Pack) {
 	fs.mu.Lock() // no open begins
 	defer fs.mu.Unlock()
@@ -238,7 +245,7 @@ func (fs *FS) endPacked(p *pack.Pack) {
 	}
 }
 
-// closeAt closes the handle of a file whose name has got its size and place. mu is held.
+// closeAt closes the handle after the session has accepted the file's size and place. mu is held.
 func (f *heldFile) closeAt(at attr.Place) {
 	ino := f.ino
 	ino.buffers.Discard()

@@ -20,15 +20,16 @@ type Pages struct {
 	notes *stripeio.Pages // that the targets keep, so that writers can wait
 }
 
-// ReadPages is ReadAt for the page cache of a kernel. If other clients may write the file now, it returns pages, for which their
-// writes wait. The caller must make the kernel drop the bytes soon, and then call Dropped. If pages is nil, the kernel may keep the bytes until
-// OnRecall's function is called.
+// ReadPages is ReadAt for the page cache of a kernel. If other clients may write the file now, it returns pages, for
+// which their writes wait. The caller must make the kernel drop the bytes soon, and then call Dropped. If pages is
+// nil, the kernel may keep the bytes until OnRecall's function is called.
 func (f *File) ReadPages(ctx context.Context, p []byte, off int64) (n int, pages *Pages, err error) {
 	return f.ReadLockedPages(ctx, p, off, nil)
 }
 
-// ReadLockedPages is ReadPages for rfs's own mount, whose OnRecall function waits for the pages that are being read. A
-// read of a shared file in turn waits for the recall. It does so within aside, and fetches its bytes only afterwards.
+// ReadLockedPages is ReadPages for rfs's own mount. There the OnRecall function waits for pages that are being read,
+// while a read of a shared file waits for the recall. To let the mount break that cycle, the read calls aside before
+// it fetches any bytes. The channel is closed when the recall has dropped the pages.
 func (f *File) ReadLockedPages(ctx context.Context, p []byte, off int64, aside func(dropped <-chan struct{})) (n int, pages *Pages, err error) {
 	if off < 0 {
 		return 0, nil, fmt.Errorf("read at offset %d: %w", off, rfs.ErrInvalid)
@@ -49,7 +50,7 @@ func (f *File) ReadLockedPages(ctx context.Context, p []byte, off int64, aside f
 	f.ino.repair.notePaged()
 	if !f.Shared() {
 		n, err = f.read(ctx, p, off, zerocopy.Dest{})
-		if !f.Shared() { // else a recall may have come before the kernel had the bytes
+		if !f.Shared() { // otherwise a recall may have come before the kernel had the bytes
 			f.ino.lease.endUse()
 			return n, nil, err
 		}
@@ -72,8 +73,8 @@ func (f *File) ReadLockedPages(ctx context.Context, p []byte, off int64, aside f
 	return n, pages, err
 }
 
-// readPages is read of a file that others write. The kernel keeps whole pages, also past the file's end, where a write
-// under way may have put bytes.
+// readPages reads a file that other clients write. The kernel caches whole pages, so it also returns non-zero bytes
+// beyond the file's end, which a write under way may have put there.
 func (f *File) readPages(ctx context.Context, p []byte, off int64, pages *stripeio.Pages) (n int, err error) {
 	ino := f.ino
 	ctx, done := ino.fs.work.Call(ctx)
@@ -105,8 +106,8 @@ func (f *File) readPages(ctx context.Context, p []byte, off int64, pages *stripe
 	return n, nil
 }
 
-// readThenSize reads p and returns the file's size after that. It reads again if zeros in p may be from a time when the file ended before them.
-// It fails with errMoved if the file's object or extents have changed.
+// readThenSize reads p and returns the file's size after that. It reads again if zeros in p may be from a time when
+// the file ended before them. It fails with errMoved if the file's object or extents have changed.
 func (f *File) readThenSize(ctx context.Context, p []byte, off int64, pages *stripeio.Pages) (int64, error) {
 	ino, end := f.ino, off+int64(len(p))
 	for {
@@ -138,8 +139,8 @@ func (f *File) readThenSize(ctx context.Context, p []byte, off int64, pages *str
 	}
 }
 
-// Dropped tells the targets that the kernel has none of the bytes any more. It returns when they know, or when a sender will
-// tell them. No READ for these pages may follow.
+// Dropped tells the targets that the kernel no longer has the bytes. It returns when they know, or when the message is
+// queued behind another one. No READ for these pages may follow.
 func (pg *Pages) Dropped() {
 	pg.notes.Dropped()
 	pg.ino.lease.endUse() // ends the use that ReadPages began: until now the client had to keep the file
@@ -154,8 +155,8 @@ type kernelPages struct {
 func (k *kernelPages) setAwaited()              { k.awaited.Store(true) }
 func (k *kernelPages) resetAwaited() (was bool) { return k.awaited.Swap(false) }
 
-// beginDrop returns a channel that a recall closes when the kernel has dropped its pages. The recall calls it before it
-// lowers the lease, so that a read that finds the file shared also finds the channel.
+// beginDrop returns a channel that a recall closes when the kernel has dropped its pages. The recall calls it before
+// it lowers the lease, so that a read that finds the file shared also finds the channel.
 func (k *kernelPages) beginDrop() chan<- struct{} {
 	dropped := make(chan struct{})
 	k.dropped.Store(&dropped)
@@ -170,7 +171,8 @@ func (k *kernelPages) lastDrop() <-chan struct{} {
 	return nil
 }
 
-// Awaited reports whether a writer had to wait for pages of the file since the last call: they should be dropped sooner.
+// Awaited reports whether a writer had to wait for pages of the file since the last call: they should be dropped
+// sooner.
 func (f *File) Awaited() bool { return f.ino.pages.resetAwaited() }
 
 // noteAwaited marks a file for whose pages a writer had to wait.
@@ -180,21 +182,23 @@ func (fs *FS) noteAwaited(id rfs.InodeID) {
 	}
 }
 
-// awaitVisible ends a write of n bytes: from now on other clients see them also in mapped pages.
+// awaitVisible ends a write of n bytes. It waits until other clients have dropped the pages that the write has made
+// stale.
 func (ino *inode) awaitVisible(ctx context.Context, n int, err error) (int, error) {
 	if n > 0 {
 		if err := ino.stripes().AwaitPages(ctx); err != nil {
-			return 0, err // a caller that got a count would pass over the error
+			return 0, err // a caller that got a count would ignore the error
 		}
 	}
 	return n, err
 }
 
-// cutTime bounds how long a truncation waits for other clients' pages. The kernel writes no page of a file while it truncates
-// it: two clients that truncate one file would wait for each other.
+// cutTime bounds how long a truncation waits for other clients' pages. The kernel writes no page of a file while it
+// truncates it: two clients that truncate one file would wait for each other.
 const cutTime = time.Second
 
-// awaitCut waits until other clients have dropped the pages that a truncation or a punched hole has made old. The caller has released inode.io.
+// awaitCut waits until other clients have dropped the pages that a truncation or a punched hole has made stale. The
+// caller has released the gate.
 func (ino *inode) awaitCut(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, cutTime)
 	defer cancel()

@@ -10,13 +10,13 @@ import (
 	"rfs/transport/wire"
 )
 
-// The calls for gateways, whose files appear whole or not at all. They need cluster version 5.
+// This file has the calls for gateways, whose files appear whole or not at all. They need cluster version 5.
 //
-// Publish and PublishBytes fail with rfs.ErrStale if the caller should look the path up again, and with rfs.ErrExist if the name had to be free. Of the
-// attributes they return Inode, Size, Mtime and Content.
+// Publish and PublishBytes fail with rfs.ErrStale if the caller should look the path up again, and with rfs.ErrExist
+// if the name exists but must not. In the attributes that they return, only Inode, Size, Mtime and Content are set.
 
-// OpenJoined says that a new file is joined from files that the caller removes afterwards. CloneRange shares ranges of any length with it, and its growth
-// needs no room in the quotas.
+// OpenJoined says that a new file is joined from files that the caller removes afterwards. CloneRange shares ranges of
+// any length with it, and its growth needs no space in the quotas.
 const OpenJoined OpenFlags = 1 << 18
 
 // Publish gives the file f.Inode its name below a directory. The caller has made it without a name, and has synced it.
@@ -30,8 +30,9 @@ func (fs *FS) Publish(ctx context.Context, dir *attr.Attr, f *metapb.Published) 
 	return publishedBy(rep.GetBatch()[0], f)
 }
 
-// PublishBytes makes a file with the bytes p below a directory. It fails with rfs.ErrUnsupported if the caller has to use Publish: for more than a cell, and while
-// the client lacks memory. Callers share their work, so it does not end with ctx.
+// PublishBytes makes a file with the bytes p below a directory. It fails with rfs.ErrUnsupported if p is longer than a
+// cell or the client lacks memory, and the caller then has to use Publish. It ignores the context, because concurrent
+// calls share one pack and one command.
 func (fs *FS) PublishBytes(_ context.Context, dir *attr.Attr, p []byte, f *metapb.Published) (attr.Attr, error) {
 	rep, err := fs.publisher.Publish(dir, p, f)
 	if err != nil {
@@ -66,7 +67,8 @@ func (fs *FS) Xattrs(ctx context.Context, id rfs.InodeID) (attr.Xattrs, error) {
 	return fs.meta.Xattrs(ctx, id)
 }
 
-// Entries returns the entries with these names that a directory has, in the same order, and as ReadDir with attributes does.
+// Entries returns the entries with these names that a directory has, in the same order, and as ReadDir with attributes
+// does.
 func (fs *FS) Entries(ctx context.Context, dir rfs.InodeID, names []string) ([]attr.DirEntry, error) {
 	ctx, done := fs.work.Call(ctx)
 	defer done()

@@ -7,9 +7,9 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// questions are the calls under way whose answers have attributes of files. An answer may be older than this client's last close of
-// the file, and arrive after it: then it has the size from before the close. So the client remembers a closed file until all questions that
-// were under way have ended. FS.mu guards the questions.
+// questions tracks the calls under way whose answers contain attributes of files. Such an answer may be computed
+// before this client closes a file, and arrive afterwards with the old size. To correct it, the client remembers a
+// closed file until all calls that were under way at the close have ended. FS.mu guards this state.
 type questions struct {
 	oldest uint64 // number of the oldest question under way; if there is none, of the next one
 	ended  []bool // by question, from oldest on
@@ -45,7 +45,8 @@ func (fs *FS) endQuestion(number uint64) {
 	fs.forgetClosed()
 }
 
-// forgetLater forgets an inode as soon as no question is under way that may have an old answer, unless the inode is in use then. mu is held.
+// forgetLater drops an inode once all questions that are under way now have ended, unless it is in use again by then.
+// mu is held.
 func (fs *FS) forgetLater(id rfs.InodeID) {
 	if ino := fs.inodes[id]; ino != nil {
 		ino.rememberedFor = fs.questions.next()
@@ -59,15 +60,15 @@ func (fs *FS) forgetClosed() {
 	q, n := &fs.questions, 0
 	for ; n < len(q.closed) && q.closed[n].before <= q.oldest; n++ {
 		c := q.closed[n]
-		if ino := fs.inodes[c.id]; ino != nil && ino.rememberedFor == c.before { // else it was closed again later
+		if ino := fs.inodes[c.id]; ino != nil && ino.rememberedFor == c.before { // otherwise it was closed again later
 			fs.forget(c.id)
 		}
 	}
 	q.closed = slices.Delete(q.closed, 0, n)
 }
 
-// attrOf asks the service for attributes. If the answer is older than a change that this client has made, attrOf asks once more: the answer lacks the
-// new times.
+// attrOf asks the service for attributes. If the answer is older than a change that this client has made, attrOf asks
+// once more: the answer lacks the new times.
 func (fs *FS) attrOf(ask func() (attr.Attr, error)) (attr.Attr, error) {
 	defer fs.endQuestion(fs.beginQuestion())
 	a, err := ask()

@@ -25,10 +25,10 @@ type quota struct {
 	changes *sync.WaitGroup // counts those of them that began after the last awaitChanges
 }
 
-// A growth makes a file reach to an end, or appends bytes wherever that is by then.
+// A growth describes a change that extends a file to end, or that appends a number of bytes.
 type growth struct{ end, appended int64 }
 
-// added returns how many bytes some changes add together to a file of a size.
+// added returns by how many bytes the changes together extend a file of the given size.
 func added(size int64, changes ...growth) (n int64) {
 	end := size
 	for _, g := range changes {
@@ -53,14 +53,14 @@ func (q *quota) pending() (grown, growing int64) {
 	return q.size.UnreportedEnd() - q.size.Reported(), added(q.size.Now(), q.growing...)
 }
 
-// reserveUpTo asks for room in the file's quotas before a change makes the file reach to end. The caller holds io. It makes that change,
-// reports the size if the file is shared, and then calls done. It fails with rfs.ErrQuota if there is too little room, so that nothing is
-// refused later that write has taken.
+// reserveUpTo reserves quota before a change extends the file to end. It fails with rfs.ErrQuota if too little is
+// left, so that no bytes are refused after write(2) has returned. The caller holds the gate. It makes the change,
+// reports the size if the file is shared, and then calls done.
 func (q *quota) reserveUpTo(ctx context.Context, end int64) (done func(), err error) {
 	return q.reserve(ctx, growth{end: end})
 }
 
-// reserve is mayGrow for any growth.
+// reserve is reserveUpTo for any kind of growth.
 func (q *quota) reserve(ctx context.Context, g growth) (done func(), err error) {
 	of := q.limited()
 	if of == (attr.Accounts{}) {
@@ -95,7 +95,7 @@ func (q *quota) reserve(ctx context.Context, g growth) (done func(), err error) 
 	return done, nil
 }
 
-// grow asks for room in an account.
+// grow reserves more bytes in an account.
 func (fs *FS) grow(ctx context.Context, account rfs.InodeID, more int64) error {
 	unreported := func() int64 { return fs.unreportedIn(account, nil) }
 	err := fs.meta.Grow(ctx, account, more, unreported)
@@ -121,8 +121,9 @@ func (fs *FS) learnLimits(ctx context.Context, set *attr.SetAttr) {
 	fs.meta.LearnLimits(ctx, to)
 }
 
-// awaitChanges returns when the changes have ended that may have asked for too little room, since they began before this client heard of
-// a smaller size. Several clients may finish one truncation, so a later caller also waits for the changes of an earlier one.
+// awaitChanges waits for the changes under way. They may have reserved too little, because they began before this
+// client learned of a truncation. Several clients may finish one truncation, so a later call also waits for the
+// changes of an earlier one.
 func (q *quota) awaitChanges() {
 	next := new(sync.WaitGroup)
 	next.Add(1)
@@ -134,8 +135,8 @@ func (q *quota) awaitChanges() {
 	old.Wait()
 }
 
-// unreportedIn returns by how much the files of an account have grown here, or are about to, since the service heard of it. It
-// calls each, if that is not nil, with the files that have.
+// unreportedIn returns how many bytes this client has added to an account, or is about to add, without a report to the
+// service. If each is not nil, it is called for every file that has grown.
 func (fs *FS) unreportedIn(account rfs.InodeID, each func(*inode)) (sum int64) {
 	for _, ino := range fs.openInodes() {
 		if !ino.quota.countsIn(account) {
@@ -150,7 +151,7 @@ func (fs *FS) unreportedIn(account rfs.InodeID, each func(*inode)) (sum int64) {
 	return sum
 }
 
-// StatfsAt is Statfs, with the account that counts an inode, nil if there is none.
+// StatfsAt is like Statfs, and also returns the account that counts an inode, or nil if there is none.
 func (fs *FS) StatfsAt(ctx context.Context, id rfs.InodeID) (attr.Statfs, *attr.Account, error) {
 	s, err := fs.Statfs(ctx)
 	if err != nil {

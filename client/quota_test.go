@@ -257,7 +257,7 @@ func testQuotasOfUsersAndGroups(t *testing.T) {
 	}
 }
 
-// Room that clients have reserved and do not use is little beside the limit.
+// WindowFor that clients have reserved and do not use is little beside the limit.
 func TestIdleWritersLeaveTheQuotaToOthers(t *testing.T) {
 	synctest.Test(t, testIdleWritersLeaveTheQuotaToOthers)
 }

@@ -12,12 +12,12 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// When other clients use a file, too, and some write it, this client may still have ranges of it for itself. What it writes there it keeps in
-// memory, as if the file were its own.
+// When several clients use a file and some write it, each can still lease ranges of it. A client buffers its writes to
+// these ranges as if it had the whole file.
 //
-//	useRange       before a write, and with the question for the size before a read: the service has others write and give back what they have there
-//	pattern        asks for the next ranges, too, when a program writes one record after the other, or each n-th one
-//	rangesWanted   another client needs bytes of which this one has a lease: it writes what it has, and gives all leases of the file back
+//	beforeWrite    asks for the range, and for those that filestate.Pattern predicts; others flush and give them back
+//	sizeForRead    has others flush the range before a read
+//	rangesWanted   another client needs leased bytes: this one flushes, and gives all ranges of the file back
 //	writeThrough   nobody gets a lease for now: each write waits for the targets
 
 // maxRanges is how many separate ranges of a file the client may hold. It then writes its bytes and gives all back.
@@ -25,20 +25,22 @@ const maxRanges = 4096
 
 // rangeLeases asks the metadata service for the use of parts of a shared file. fileState.grants holds the leases.
 //
-// Invariant: before the client reads or writes bytes of which it has no lease, other clients have written what they had
-// buffered there.
+// Invariant: before the client reads or writes bytes of which it has no lease, other clients have written what they
+// had buffered there.
 type rangeLeases struct {
 	*fileState
 	attrs *reporter
 }
 
-// inUse reports whether the clients of the file have leases of ranges. mu is held.
+// inUse reports whether access to the file goes by range leases: it is shared, and the cluster supports them. mu is
+// held.
 func (rl *rangeLeases) inUse() bool {
 	return rl.fs.complete && !rl.grants.Cached() && rl.fs.Map().Has(placement.Version2)
 }
 
-// beforeWrite precedes a write from off to end. It returns when no other client keeps bytes there, with grant.Holder.Returns. If that has
-// changed when the bytes are written, others may have truncated the file since, and the write must wait, and report the size.
+// beforeWrite waits until no other client buffers bytes from off to end, and returns grant.Holder.Returns. If that
+// count has changed by the time the bytes are in their buffer, the lease is gone and others may have truncated the
+// file. The write must then wait for the targets and report the size.
 func (rl *rangeLeases) beforeWrite(ctx context.Context, p *filestate.Pattern, off, end int64) (returns uint64, err error) {
 	rl.mu.Lock()
 	last, shares := p.Write(off, end), rl.inUse()
@@ -68,7 +70,8 @@ func (rl *rangeLeases) beforeWrite(ctx context.Context, p *filestate.Pattern, of
 	return rl.grants.Returns, nil
 }
 
-// ask asks the service for the use of a range, and takes over its answer. It returns the attributes as the service had them.
+// ask requests the use of a range, and records the leases in the answer. It returns the attributes as the service had
+// them.
 func (rl *rangeLeases) ask(ctx context.Context, use attr.RangeUse) (attr.Attr, error) {
 	ctx, done := rl.fs.work.Call(ctx)
 	defer done()
@@ -86,7 +89,8 @@ func (rl *rangeLeases) ask(ctx context.Context, use attr.RangeUse) (attr.Attr, e
 	return a, nil
 }
 
-// askAlone asks once a second whether this client may cache the whole file again. A client that stays within its ranges gets no other answer that would say so.
+// askAlone asks once a second whether this client may cache the whole file again. A client that stays within its
+// ranges gets no other answer that would say so.
 func (rl *rangeLeases) askAlone() {
 	rl.mu.Lock()
 	ask := len(rl.grants.Ranges()) > 0 && rl.grants.AskAlone(time.Now())
@@ -96,7 +100,7 @@ func (rl *rangeLeases) askAlone() {
 	}
 }
 
-// writeThrough has all clients write what they keep of a shared file. For some time nobody keeps bytes of it any more.
+// writeThrough makes all clients flush a shared file. For some time afterwards, none of them buffers writes to it.
 func (rl *rangeLeases) writeThrough(ctx context.Context) error {
 	rl.mu.Lock()
 	shares := rl.inUse()
@@ -108,7 +112,8 @@ func (rl *rangeLeases) writeThrough(ctx context.Context) error {
 	return err
 }
 
-// announcePages tells the service that the kernel is about to keep pages of a shared file. Until the client closes it, all write through.
+// announcePages tells the service that the kernel is about to cache pages of a shared file. All clients then write
+// through until this one closes the file.
 func (rl *rangeLeases) announcePages(ctx context.Context) error {
 	rl.mu.Lock()
 	ask := rl.inUse() && !rl.grants.Pages
@@ -142,11 +147,11 @@ func (fs *FS) rangesWanted(id rfs.InodeID, number uint64) (pages bool) {
 	}
 	ino.buffers.Recalled(false)
 	ino.mu.Unlock()
-	ino.tellAll()
+	ino.flushForRecall()
 	return pages
 }
 
-// sizeForRead returns the file's size as a read from off to end must see it. No other client keeps bytes there then.
+// sizeForRead returns the file's size for a read from off to end, after other clients have flushed that range.
 func (rl *rangeLeases) sizeForRead(ctx context.Context, off, end int64) (int64, error) {
 	rl.mu.Lock()
 	size, own, shares := rl.size.Now(), rl.size.UnreportedEnd(), rl.inUse()
@@ -159,7 +164,8 @@ func (rl *rangeLeases) sizeForRead(ctx context.Context, off, end int64) (int64, 
 		a, err := rl.ask(ctx, attr.RangeUse{Range: attr.Range{From: off, To: end}})
 		rl.mu.Lock()
 		defer rl.mu.Unlock()
-		// A later answer may have overtaken this one, with the size of bytes that another client keeps under a new lease.
+		// A later answer may have overtaken this one, with the size of bytes that another client keeps under a new
+		// lease.
 		return min(rl.size.Now(), max(a.Size, own)), err
 	}
 	// The others write through: the metadata service knows the size of every write that returned.
@@ -167,8 +173,8 @@ func (rl *rangeLeases) sizeForRead(ctx context.Context, off, end int64) (int64, 
 	return a.Size, err
 }
 
-// launchPassed launches the stripes of a program's last write when its next one, a step further, begins behind them. Of such a stripe the client has
-// all that it has leases of. mu is held.
+// launchPassed launches the stripes that a strided writer has left behind: those of its last write that end before
+// next. It skips a stripe whose leased bytes are not all written yet. mu is held.
 func (rl *rangeLeases) launchPassed(last attr.Range, next int64) {
 	size := rl.layout.StripeSize()
 	for at := last.From / size; at < next/size && at*size < last.To; at++ {

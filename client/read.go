@@ -25,9 +25,11 @@ import (
 //	readStripe    bytes that are dirty here, else read ahead, else a fetch; newer dirty bytes are laid over
 //	Object.Read   from the targets (package stripeio)
 //
-// Batches of short reads skip these steps where none has anything to do. So a new step needs its condition in batchRead.isPlain (batch.go).
+// Batches of short reads skip these steps where none has anything to do. So a new step needs its condition in
+// batchRead.isPlain (batch.go).
 
-// ReadZeroCopy is ReadAt for rfs's own mount, which knows how to do without the copy to p. The caller returns the loan, also after an error.
+// ReadZeroCopy is ReadAt for rfs's own mount, which can avoid the copy to p. The caller returns the loan, even after
+// an error.
 func (f *File) ReadZeroCopy(ctx context.Context, p []byte, off int64, to zerocopy.Dest) (n int, err error) {
 	if off < 0 {
 		return 0, fmt.Errorf("read at offset %d: %w", off, rfs.ErrInvalid)
@@ -49,7 +51,8 @@ func (f *File) read(ctx context.Context, p []byte, off int64, to zerocopy.Dest) 
 	defer done()
 	filled := 0
 	defer func() { clear(p[n:max(n, filled)]) }() // a truncation may have removed what an earlier try has left there
-	for range 2 {                                 // a read that waited for its targets may have learned only then that they lost their power
+	// A read may learn only while it waits for its targets that they have lost power. It then checks the end again.
+	for range 2 {
 		if err := f.checkEnd(ctx); err != nil {
 			return 0, err
 		}
@@ -69,7 +72,8 @@ func (f *File) read(ctx context.Context, p []byte, off int64, to zerocopy.Dest) 
 	return n, err
 }
 
-// tryRead reads until no truncation has come between. It raises filled to the count of bytes in p that it may have changed.
+// tryRead repeats the read until no truncation has overtaken it. It raises *filled to the number of bytes in p that it
+// may have changed.
 func (f *File) tryRead(ctx context.Context, p []byte, off int64, to zerocopy.Dest, filled *int) (n int, err error) {
 	for {
 		since := f.ino.beginRead()
@@ -99,7 +103,8 @@ func (f *File) readUpToSize(ctx context.Context, p []byte, off int64, to zerocop
 	ino := f.ino
 	to.Loan.Return()
 	size, err := ino.ranges.sizeForRead(ctx, off, off+int64(len(p)))
-	if err == nil && size > ino.truncations.From() { // the file grew past a truncation whose client, and the writer's, are gone
+	// The file has grown beyond an unfinished truncation, and the clients that would finish it are gone.
+	if err == nil && size > ino.truncations.From() {
 		err = ino.gate.finishTruncations(ctx)
 	}
 	if err == nil {
@@ -141,7 +146,7 @@ func (f *File) readUpToSize(ctx context.Context, p []byte, off int64, to zerocop
 // fetch reads p, which lies within the file's size, and reads ahead.
 func (f *File) fetch(ctx context.Context, p []byte, off, size int64, to zerocopy.Dest) error {
 	ino := f.ino
-	ahead := !ino.stripes().Places(to.Region, off, len(p)) || f.ahead.Waits(off, len(p))
+	ahead := !ino.stripes().ReadsInPlace(to.Region, off, len(p)) || f.ahead.Waits(off, len(p))
 	ino.mu.Lock()
 	ahead, at, shared := ahead && f.flags&OpenDirect == 0 && !f.exact.Load(), ino.size.Place(), ino.extents.Bytes > 0
 	fc := f.ahead.Advance(off, len(p), size, ahead && at.Pack == 0 && ino.grants.Cached() && ino.extents.IsOwn(off, off+1))
@@ -156,11 +161,11 @@ func (f *File) fetch(ctx context.Context, p []byte, off, size int64, to zerocopy
 	return f.readStripes(ctx, p, off, nil, to)
 }
 
-// readStripes reads p, all its stripes at once, for a kernel's page cache if there are pages.
+// readStripes reads p, several stripes at a time. If pages is not nil, the bytes are for a kernel's page cache.
 func (f *File) readStripes(ctx context.Context, p []byte, off int64, pages *stripeio.Pages, to zerocopy.Dest) error {
 	ino := f.ino
 	for at := ino.unpacker.placeNow(); at.Pack != 0; at = ino.unpacker.placeNow() {
-		if pages != nil { // other clients' writes have to find them
+		if pages != nil { // writers look for the notes of pages in the file's own object
 			if err := ino.unpacker.unpack(ctx); err != nil {
 				return err
 			}
@@ -210,8 +215,8 @@ func (f *File) readOwn(ctx context.Context, p []byte, off int64, pages *stripeio
 // over the bytes from the targets, which may not have them yet. Bytes that became dirty
 // meanwhile are laid over that.
 //
-// If another client took the file over meanwhile, it may have written after a pinned buffer had landed. That buffer is then older
-// than the bytes from the targets, so readStripe begins again.
+// If another client took the file over meanwhile, it may have written after a pinned buffer had landed. That buffer is
+// then older than the bytes from the targets, so readStripe begins again.
 func (f *File) readStripe(ctx context.Context, stripe uint32, in int64, p []byte, pages *stripeio.Pages, to zerocopy.Dest) error {
 	if pages != nil { // only the targets know what others have written since
 		return pages.Object().Read(ctx, stripe, in, p, f.ino.mustHave(stripe), pages)
@@ -235,7 +240,8 @@ func (f *File) tryStripe(ctx context.Context, stripe uint32, in int64, p []byte,
 	})
 }
 
-// withBuffers has read fetch p, unless the stripe's buffers have all of it, and lays these over the result.
+// withBuffers calls read to fetch p, and lays the stripe's buffers over the result. It skips the fetch if a buffer has
+// all of p. done is false if the caller has to start over, as readStripe explains.
 func (ino *inode) withBuffers(stripe uint32, in int64, p []byte, loan *zerocopy.Loan, read func() error) (done bool, err error) {
 	loan.Return()
 	ino.mu.Lock()
@@ -248,7 +254,8 @@ func (ino *inode) withBuffers(stripe uint32, in int64, p []byte, loan *zerocopy.
 	err = read()
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
-	if loan.Has() && (pins != cache.Pins{} || ino.buffers.Has(stripe)) { // others read the same cells, so dirty bytes go over a copy
+	// Others read the same cells, so dirty bytes go over a copy.
+	if loan.Has() && (pins != cache.Pins{} || ino.buffers.Has(stripe)) {
 		ino.fs.counts.Copied.Add(int64(loan.MoveTo(p)))
 	}
 	landed := ino.buffers.Overlay(pins, stripe, in, p)

@@ -12,12 +12,12 @@ import (
 // shortRead is the longest read whose bytes the client remembers.
 const shortRead = cache.ShortRead
 
-// wholeBlocks has room for the blocks of a short read.
+// wholeBlocks is large enough for the blocks of a short read.
 type wholeBlocks [shortRead + rfs.BlockSize]byte
 
 var blockBuffers = sync.Pool{New: func() any { return new(wholeBlocks) }}
 
-// readShort is fetch through the blocks that the client remembers under its lease.
+// readShort is like fetch, but uses the blocks that the client remembers under its lease.
 func (f *File) readShort(ctx context.Context, p []byte, off, size int64, to zerocopy.Dest) error {
 	strided, remembers := !f.exact.Load() && f.ahead.Strides(off, len(p)), f.remembers(off, len(p), size)
 	if !strided && !remembers {
@@ -46,7 +46,8 @@ func (f *File) remembers(off int64, n int, size int64) bool {
 	return f.flags&OpenReadFirst != 0 && (f.flags&OpenWrite != 0 || n < rfs.BlockSize && off+int64(n) < size)
 }
 
-// readRecent reads p from remembered blocks. With cached, the client may remember what it fetches from now on.
+// readRecent tries to read p from remembered blocks. cached says that the client may remember the blocks that it
+// fetches next.
 func (ino *inode) readRecent(p []byte, off, size int64) (since cache.Stamp, cached, hit bool) {
 	alive := ino.fs.leaseHolds()
 	ino.mu.Lock()
@@ -61,7 +62,7 @@ func (ino *inode) remember(since cache.Stamp, blocks []byte, off int64) {
 	ino.buffers.Remember(since, blocks, off)
 }
 
-// fetchBlocks is fetch that remembers the blocks of p.
+// fetchBlocks fetches the whole blocks that contain p, and remembers them.
 func (f *File) fetchBlocks(ctx context.Context, since cache.Stamp, p []byte, off, size int64) error {
 	buf := blockBuffers.Get().(*wholeBlocks) // a program may change p at any time
 	defer blockBuffers.Put(buf)
@@ -93,12 +94,12 @@ func (f *File) fetchStrides(ctx context.Context, since cache.Stamp, off int64) b
 	}
 	b := strideBatches.Get().(*strideBatch)
 	defer strideBatches.Put(b)
-	spans, room := f.ahead.NextStrides(b.spans[:0], first.since.size), b.bytes[:]
+	spans, free := f.ahead.NextStrides(b.spans[:0], first.since.size), b.bytes[:]
 	if len(spans) == 0 {
 		return false
 	}
 	f.ino.fs.tryReads(ctx, len(spans), true, func(i int) (*File, []byte, int64) {
-		b.parts[i], room = room[:spans[i].Len()], room[spans[i].Len():]
+		b.parts[i], free = free[:spans[i].Len()], free[spans[i].Len():]
 		return f, b.parts[i], spans[i].Off
 	}, func(i, got int, _ bool) { f.ino.remember(since, b.parts[i][:got], spans[i].Off) })
 	return true

@@ -29,9 +29,10 @@ import (
 // The buffer lands only after that. So a crash leaves the old bytes or the new ones, and all that waits for buffers
 // (fsync, close, a recall) covers the extents, too.
 //
-// A copy must not cross another client's write or truncation. A client that shares the file with others therefore locks
-// the stripe for these steps. If it writes through, it redirects a copy of the old bytes and then writes as usual: the
-// kernels of the others drop their pages when the targets get the write, and must find the new bytes from then on.
+// A copy must not cross another client's write or truncation. A client that shares the file therefore locks the stripe
+// for these steps. If it writes through, it first redirects a copy of the old bytes, and then writes as usual. That
+// order is needed because the other clients drop their pages when the targets get the write, and must find the new
+// bytes from then on.
 //
 // A file that is not attr.Shared.Bytewise copies whole stripes instead (unshare.go).
 
@@ -74,7 +75,8 @@ func (r *redirection) remnants(l rfs.Layout, all []attr.Extent) extent.Ranges {
 	return extent.Remnants(l, all, r.changed)
 }
 
-// redirectionOf returns that of a buffer, without its write, or nil if no extent has its bytes. mu is held.
+// redirectionOf returns the redirection for a buffer, with changed and write still unset. It returns nil if the buffer
+// needs none. mu is held.
 func (rd *redirector) redirectionOf(b *cache.Buffer) *redirection {
 	if s := &rd.extents; !s.Bytewise() || s.IsOwn(b.Start(), b.Start()+b.End()) {
 		return nil
@@ -99,7 +101,8 @@ func (rd *redirector) writeBuffer(ctx context.Context, b *cache.Buffer, r *redir
 	return rd.redirect(ctx, r)
 }
 
-// zero makes n bytes from offset in of a stripe read as zeros. io is held alone, and no buffer is on its way.
+// zero makes n bytes from offset in of a stripe read as zeros. The gate is held exclusively, and no buffer is on its
+// way.
 func (rd *redirector) zero(ctx context.Context, stripe uint32, in, n int64) error {
 	if err := rd.copier.unshare(ctx, stripe); err != nil {
 		return err
@@ -107,10 +110,10 @@ func (rd *redirector) zero(ctx context.Context, stripe uint32, in, n int64) erro
 	off := int64(stripe)*rd.layout.StripeSize() + in
 	r := redirection{stripe: stripe, changed: extent.Ranges{{Off: off, End: off + n}}, through: !rd.aloneNow(), zeros: true}
 	r.write = func(o *stripeio.Object, _ bool) error { return o.Zero(ctx, stripe, in, n) }
-	return rd.redirect(ctx, &r) // with the lock, since a recall does not wait for it
+	return rd.redirect(ctx, &r) // r.alone is false, because a recall does not wait for a punch
 }
 
-// redirect makes a change. No other one of this client is under way in the stripe.
+// redirect carries out r. This client has no other change of the stripe under way.
 func (rd *redirector) redirect(ctx context.Context, r *redirection) error {
 	for {
 		all, err := rd.sealed.extentsOf(ctx, r.stripe)
@@ -146,7 +149,8 @@ func (rd *redirector) replaceLocked(ctx context.Context, r *redirection) error {
 	return rd.replace(ctx, r, all)
 }
 
-// replace takes the changed bytes out of the stripe's extents. It fails with errMoved if the change is still to be made.
+// replace takes the changed bytes out of the stripe's extents. It fails with errMoved if the change is still to be
+// made.
 func (rd *redirector) replace(ctx context.Context, r *redirection, all []attr.Extent) error {
 	dropped, left := extent.Split(all, r.changed)
 	remnants := r.remnants(rd.layout, all)
@@ -214,7 +218,8 @@ func (rd *redirector) dropExtents(ctx context.Context, all []attr.Extent) error 
 	return err
 }
 
-// dropDurable sends one command for durable ranges, with the first of next among them. mu is held, but not meanwhile.
+// dropDurable sends one command that drops up to maxDropped durable ranges, including the first of next. It is called
+// with mu held, and releases it during the command.
 func (rd *redirector) dropDurable(ctx context.Context, next extent.Ranges) error {
 	own := rd.stripes()
 	if len(next) < maxDropped {
@@ -241,7 +246,8 @@ func (rd *redirector) dropDurable(ctx context.Context, next extent.Ranges) error
 	return nil
 }
 
-// lockEnd precedes the command that truncates the file. reporting is held, for which a recall waits.
+// lockEnd locks the stripes from size onwards before a truncation, if other clients might copy their extents. The
+// caller has the reporter's turn. A recall waits for that, so a client with the write lease needs no lock.
 func (rd *redirector) lockEnd(ctx context.Context, size int64) (unlock func(), err error) {
 	rd.mu.Lock()
 	free := rd.grants.Alone() || !rd.extents.Bytewise() || rd.extents.IsOwn(size, attr.MaxFileSize)
@@ -253,8 +259,8 @@ func (rd *redirector) lockEnd(ctx context.Context, size int64) (unlock func(), e
 	return rd.lockStripes(ctx, first, math.MaxUint32)
 }
 
-// lockStripes keeps other clients from the extents of some stripes. It takes a range lock of attr.Appender, which meets
-// neither the locks of programs nor that of appends.
+// lockStripes keeps other clients from changing the extents of some stripes. It takes a range lock of attr.Appender,
+// which conflicts neither with the locks of programs nor with the lock for appends.
 func (rd *redirector) lockStripes(ctx context.Context, first, last uint32) (unlock func(), err error) {
 	if err := work.Acquire(ctx, &rd.locks, 1); err != nil {
 		return nil, err
@@ -264,14 +270,15 @@ func (rd *redirector) lockStripes(ctx context.Context, first, last uint32) (unlo
 		rd.fs.releaseLock(rd.id, spec)
 		rd.locks.Release(1)
 	}
-	// All stripes of a client have one owner, so that the service sees circles where no holder waits.
+	// All these locks of a client have the same owner, so the service may report a deadlock where there is none.
 	for err = rfs.ErrDeadlock; errors.Is(err, rfs.ErrDeadlock); {
 		if err = rd.fs.meta.Lock(ctx, rd.id, spec, true); errors.Is(err, rfs.ErrDeadlock) {
 			_ = work.Pause(ctx, 5*time.Millisecond, nil) // the next Lock fails for the same reason
 		}
 	}
 	if err == nil {
-		// This answer has the changes of the last holder. If that has died, it waits until the targets refuse its copies.
+		// This answer includes the changes of the lock's last holder. If that client has died, the service answers
+		// only when the targets refuse its writes.
 		_, _, err = rd.sealed.askExtents(ctx, int64(first)*rd.layout.StripeSize())
 	}
 	if err != nil {

@@ -12,7 +12,7 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// An FS has one session, and ends with it. Package resume goes on with a successor, for which this file has the means.
+// An FS has one session, and ends with it. This file has what package resume needs to continue with a successor.
 
 // renewal is what an FS leaves to its successor.
 type renewal struct {
@@ -29,22 +29,22 @@ type Piece struct {
 	Bytes []byte
 }
 
-// Remains are what writes had left of a file in a client whose session was lost.
+// Remains are the unfinished writes to a file at the time when its client lost the session.
 type Remains struct {
 	Unwritten []Piece // bytes that the targets may lack, in the order in which to write them
 	End       int64   // the file reaches this far, though the metadata service may not know it
 	Lost      error   // why other bytes were lost, which the handle has not reported
 }
 
-// ExpectRenewal has the client copy its unwritten bytes when its session is lost, for File.Remains. It returns false if Config.Meta
-// allows no successor.
+// ExpectRenewal has the client copy its unwritten bytes when its session is lost, for File.Remains. It returns false
+// if Config.Meta allows no successor.
 func (fs *FS) ExpectRenewal() bool {
 	fs.renewal.wanted.Store(fs.complete)
 	return fs.complete
 }
 
-// saveUnwritten makes every open file fail with err, and copies the bytes of writes that have returned. The copies take at most
-// as much memory as the buffers that they replace.
+// saveUnwritten makes every open file fail with err, and copies the bytes of writes that have returned. The copies
+// take at most as much memory as the buffers that they replace.
 func (fs *FS) saveUnwritten(err error) {
 	r := &fs.renewal
 	if !r.wanted.Load() {
@@ -62,7 +62,8 @@ func (fs *FS) saveUnwritten(err error) {
 	r.unwritten = all
 }
 
-// Remains returns what is left of the file after the session was lost and all calls have ended. Only the first call for a file gets the bytes.
+// Remains returns what is left of the file after the session was lost and all calls have ended. Only the first call
+// for a file gets the bytes.
 func (f *File) Remains() Remains {
 	ino, r := f.ino, &f.ino.fs.renewal
 	r.mu.Lock()
@@ -72,7 +73,8 @@ func (f *File) Remains() Remains {
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
 	left := Remains{End: ino.size.UnreportedEnd()}
-	if f.seen != ino.buffers.Lost.Count || errors.Is(ino.buffers.Lost.Last, rfs.ErrSessionLost) { // a call that is repeated may have taken that report
+	// A loss by the session's end counts even if it was reported, because the call that got it may be repeated.
+	if f.seen != ino.buffers.Lost.Count || errors.Is(ino.buffers.Lost.Last, rfs.ErrSessionLost) {
 		left.Lost = ino.buffers.Lost.Last
 	}
 	if ino.fs.meta.AwaitOverwrite(ino.fs.ctx, ino.id) != nil { // later writes would lie over the old content
@@ -97,8 +99,8 @@ func (f *File) Rewrite(ctx context.Context, p Piece) error {
 	return err
 }
 
-// Retire ends a client whose session was lost, and on which no call is under way. It returns the directories and files with changes that
-// may not have reached the metadata service. ExpectRenewal must have returned true.
+// Retire ends a client whose session was lost, and on which no call is under way. It returns the directories and files
+// with changes that may not have reached the metadata service. ExpectRenewal must have returned true.
 func (fs *FS) Retire() []rfs.InodeID {
 	_ = fs.Close(context.Background()) // it sends nothing, and says only that the session is lost
 	fs.renewal.mu.Lock()
@@ -107,7 +109,8 @@ func (fs *FS) Retire() []rfs.InodeID {
 	return fs.meta.Unreported()
 }
 
-// Renew returns the successor of a retired client: one with the same settings and a new session. From then on Close closes the successor.
+// Renew returns the successor of a retired client: one with the same settings and a new session. From then on Close
+// closes the successor.
 func (fs *FS) Renew(ctx context.Context) (*FS, error) {
 	next, err := New(ctx, fs.cfg)
 	if err != nil {
@@ -122,7 +125,8 @@ func (fs *FS) Renew(ctx context.Context) (*FS, error) {
 	return next, nil
 }
 
-// Untouched returns the uses that surely no other client has made of a file since the session of a predecessor expired.
+// Untouched returns the uses that certainly no other client has made of a file since the session of a predecessor
+// expired.
 func (fs *FS) Untouched(ctx context.Context, id rfs.InodeID, since rfs.SessionID) (attr.Uses, error) {
 	ctx, done := fs.work.Call(ctx)
 	defer done()
@@ -134,7 +138,8 @@ func (fs *FS) Timeout() time.Duration { return fs.cfg.Soft }
 
 // Confirm returns nil if the session is alive. It asks the metadata service only if the lease is due.
 //
-// A read ends with it: the targets may have deleted a file that only an ended session had open, and a deleted shard reads as zeros.
+// Every read ends with this check. The targets may have deleted a file that only an expired session had open, and a
+// deleted shard reads as zeros.
 func (f *File) Confirm(ctx context.Context) error {
 	fs := f.ino.fs
 	if fs.leaseHolds() {

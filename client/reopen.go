@@ -47,7 +47,8 @@ type keptOpen struct {
 // noteOpen records that a program has opened the existing file for writing. mu is held.
 func (ko *keptOpen) noteOpen() { ko.keepFor = ko.fs.recent.note(ko.id) }
 
-// recentOpens remembers when existing files were last opened for writing. Files with the same place displace each other.
+// recentOpens remembers when existing files were last opened for writing. It is a hash table in which colliding files
+// replace each other.
 type recentOpens struct {
 	mu    sync.Mutex // may be taken inside an inode's mu
 	files [1024]struct {
@@ -138,7 +139,8 @@ func (ko *keptOpen) needed() bool {
 	return ko.opens.Borrowers() > 0 || time.Since(ko.closed) < ko.keepFor && ko.worksAlone() && ko.buffers.Clean()
 }
 
-// endWriter is endOpen for an open that no handle may borrow any more. It is called with mu held, and releases it.
+// endWriter closes a writer's open at the service, and keeps new handles from borrowing it. It is called with mu held,
+// and releases it.
 func (ko *keptOpen) endWriter(ctx context.Context, f *File) error {
 	if ko.opens.BeginClose(true); ko.handle == f {
 		ko.handle = nil
@@ -167,8 +169,8 @@ func (ko *keptOpen) watch() {
 	}
 }
 
-// stopKeeping ends the kept open of a file that a program has removed, or whose mtime it has set. Else the space would
-// come back late, and the client's death would change that time.
+// stopKeeping ends the kept open of a file that a program has removed, or whose mtime it has set. Otherwise the space
+// would come back late, and the client's death would change that time.
 func (fs *FS) stopKeeping(ctx context.Context, id rfs.InodeID) {
 	if ino := fs.lookupOpen(id); ino != nil {
 		ino.kept.stop(ctx)

@@ -27,8 +27,11 @@ func (rp *reporter) beginTurn(ctx context.Context) error { return work.Acquire(c
 func (rp *reporter) tryBeginTurn() bool                  { return rp.turn.TryAcquire(1) }
 func (rp *reporter) endTurn()                            { rp.turn.Release(1) }
 
-// sizeWanted reports the size of a file whose attributes another client asks for. That client may be about to finish a truncation. So this
-// one fetches the attributes: a write under way must hear of the truncation, and later writes must ask for room in quotas.
+// sizeWanted reports the size of a file because another client has asked for its attributes. That client may be about
+// to finish a truncation, so this one fetches the attributes too: a write under way must learn of the truncation, and
+// later writes must reserve quota from the new size.
+//
+// The service also uses this event, with an account in the place of id, to say that the account is full.
 func (fs *FS) sizeWanted(id rfs.InodeID) {
 	if full := attr.ReservedIn(id); full != 0 {
 		fs.stopKeepingIn(full)
@@ -55,8 +58,9 @@ func (rp *reporter) commit(ctx context.Context) error {
 	return rp.commitBy(ctx, func(spec attr.CommitSpec) (attr.Attr, error) { return rp.fs.meta.Commit(ctx, rp.id, spec) })
 }
 
-// commitInBatch is commitAttr by a close that ends no open. That shares a command with the session's other changes, and
-// the session goes on answering for the file's attributes. It needs cluster version 7.
+// commitInBatch is like commit, but sends the report as a close that ends no open. Such a close shares a command with
+// the session's other changes, and the session can go on answering for the file's attributes. It needs cluster version
+// 7.
 func (rp *reporter) commitInBatch(ctx context.Context, mode attr.OpenMode) error {
 	return rp.commitBy(ctx, func(spec attr.CommitSpec) (attr.Attr, error) { return rp.fs.meta.CloseFile(ctx, rp.id, mode, spec) })
 }
@@ -81,8 +85,8 @@ func (rp *reporter) commitBy(ctx context.Context, send func(attr.CommitSpec) (at
 	return nil
 }
 
-// beginReport returns the changes that the metadata service does not know, or nil, and a function to call with its answer.
-// reporting is held until then.
+// beginReport returns the changes that the metadata service does not know, or nil if there are none. The caller sends
+// them, and calls told with the answer. It holds the turn until then.
 func (rp *reporter) beginReport() (spec *attr.CommitSpec, told func(attr.Attr)) {
 	rp.mu.Lock()
 	defer rp.mu.Unlock()
@@ -99,15 +103,15 @@ func (rp *reporter) beginReport() (spec *attr.CommitSpec, told func(attr.Attr)) 
 		rp.mu.Lock()
 		defer rp.mu.Unlock()
 		rp.size.EndReport(r)
-		if spec.Unsent == 0 { // else a later report says that the targets have all
+		if spec.Unsent == 0 { // otherwise a later report says that the targets have all
 			rp.stripes().Reported(clock)
 		}
 		rp.adopt(&a)
 	}
 }
 
-// reaches asks the metadata service whether the file still reaches to end. If another client has truncated it meanwhile, the
-// answer also names the truncation, and the next report has the end.
+// reaches asks the metadata service whether the file is still at least end bytes long. If another client has truncated
+// it, the answer lists the truncation, and the next report extends the file to end.
 func (rp *reporter) reaches(ctx context.Context, end int64) (bool, error) {
 	a, err := rp.fs.meta.GetattrLazy(ctx, rp.id)
 	if err != nil {
@@ -125,7 +129,8 @@ func (rp *reporter) reaches(ctx context.Context, end int64) (bool, error) {
 	return a.Size >= end, nil
 }
 
-// refresh asks the metadata service for the attributes, without a question to other writers, and merges them.
+// refresh fetches and merges the attributes that the metadata service has. The service does not ask other writers for
+// their sizes.
 func (rp *reporter) refresh(ctx context.Context) (attr.Attr, error) {
 	a, err := rp.fs.meta.GetattrLazy(ctx, rp.id)
 	if err == nil {
@@ -134,7 +139,7 @@ func (rp *reporter) refresh(ctx context.Context) (attr.Attr, error) {
 	return a, err
 }
 
-// merge takes over newer attributes from a, and puts this client's newer size and mtime into a.
+// merge adopts a if it is newer, and puts this client's size and mtime into it.
 func (rp *reporter) merge(a *attr.Attr) {
 	if a.Regain {
 		rp.lease.regain()
@@ -145,7 +150,8 @@ func (rp *reporter) merge(a *attr.Attr) {
 	rp.size.ApplyTo(a)
 }
 
-// reportGaps tells the metadata service that the file has holes. If this client dies, the service would else take them for lost bytes.
+// reportGaps tells the metadata service that the file has holes. If this client dies, the service would otherwise
+// mistake them for lost bytes.
 func (rp *reporter) reportGaps(ctx context.Context) error {
 	a, err := rp.fs.meta.Commit(ctx, rp.id, attr.CommitSpec{Written: new(int64(0)), Stripes: new(uint32(0)), Gaps: true})
 	if err != nil {
@@ -170,8 +176,9 @@ func (rp *reporter) reportUnused() {
 	}
 }
 
-// awaitEarlierNames waits until the metadata service knows this client's earlier changes of names, if the file has bytes to write. Else these bytes could outlive
-// the client while a file that it closed before does not.
+// awaitEarlierNames waits until the metadata service knows this client's earlier changes of names, if the file has
+// dirty bytes. Otherwise these bytes could survive a crash of the client, while a file that it closed before them is
+// lost.
 func (rp *reporter) awaitEarlierNames(ctx context.Context) error {
 	rp.mu.Lock()
 	dirty, _ := rp.buffers.Count()
@@ -201,8 +208,8 @@ func (rp *reporter) makeDurable(ctx context.Context) (err error) {
 	return rp.fs.meta.Settle(ctx, rp.id)
 }
 
-// wroteInPlace reports whether readers find the unreported writes by the attributes that are reported already.
-// mu is held.
+// wroteInPlace reports whether the unreported writes have only overwritten bytes, so that readers find them with the
+// attributes that the service has already. mu is held.
 func (rp *reporter) wroteInPlace() bool {
 	return rp.extents.Bytes == 0 && rp.size.OnlyOverwritten(rp.filled.Known().End) && rp.filled.StillValid()
 }
@@ -227,6 +234,6 @@ func (rp *reporter) settleLarge(ctx context.Context) error {
 	return err
 }
 
-// largeFile is the size from which a closed file outlives its client. To write so much takes about as long as a name
-// stays unreported, so close(2) seldom has to wait for that.
+// largeFile is the size from which a closed file survives a crash of its client. Writing so much takes about as long
+// as a name stays unreported, so close(2) seldom has to wait for the name.
 const largeFile = 8 << 20

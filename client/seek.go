@@ -8,7 +8,7 @@ import (
 	"rfs/client/internal/stripeio"
 )
 
-// seek returns the first offset from off on that may have data, or that surely has none.
+// seek returns the first offset at or after off that may have data or, if data is false, that certainly has none.
 //
 // Dirty bytes of this client are written first; those of other clients are on the
 // targets when their write returns.
@@ -31,7 +31,7 @@ func (f *File) seek(ctx context.Context, off int64, data bool) (int64, error) {
 		if err := ino.buffers.Flush(ctx); err != nil {
 			return 0, err
 		}
-		if ino.refusal() == nil { // else the targets do not know of all bytes
+		if ino.refusal() == nil { // otherwise the targets do not know of all bytes
 			at, err := ino.sealed.search(ctx, off, size, data, func(o *stripeio.Object, off, end int64) (int64, error) { return o.Find(ctx, off, end, data) })
 			if err == nil && data && at == size {
 				return 0, io.EOF

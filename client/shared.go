@@ -20,7 +20,7 @@ import (
 //	locate       finds the extents in a range; it asks the service for those that the client does not know
 //	readShared   reads each piece from where it lies, and begins again if an extent has gone meanwhile
 //	redirect     writes changed bytes to the file's own object, and takes them out of the extents (redirect.go)
-//	CloneRange   gives a file the extents of another; yield lets the service seal a file that this client writes (clone.go)
+//	CloneRange   gives a file the extents of another; yield lets the service seal an open file (clone.go)
 
 // sealedBytes finds and reads the bytes of a file that lie in sealed objects. fileState.extents caches where they are.
 //
@@ -34,7 +34,8 @@ type sealedBytes struct {
 // errMoved says that the bytes of a read lie elsewhere by now.
 var errMoved = errors.New("the file's bytes have moved")
 
-// locate appends the extents that have bytes from off to end. Each was the file's at some instant since the client last heard of its attributes.
+// locate appends the extents that overlap the range from off to end. Each belonged to the file at some instant since
+// the client last got its attributes.
 func (sb *sealedBytes) locate(ctx context.Context, all []attr.Extent, off, end int64) ([]attr.Extent, error) {
 	for from := off; ; from = off {
 		sb.mu.Lock()
@@ -74,7 +75,7 @@ func (sb *sealedBytes) askExtents(ctx context.Context, off int64) (page []attr.E
 	return page, upTo, nil
 }
 
-// objectOf returns the stripes that have a piece of the file.
+// objectOf returns the object in which a piece of the file lies.
 func (sb *sealedBytes) objectOf(x attr.Extent) *stripeio.Object {
 	if x.Object == 0 {
 		return sb.stripes()
@@ -116,7 +117,7 @@ func (f *File) readBelowBuffers(ctx context.Context, x attr.Extent, p []byte, to
 	stripe, in := ino.layout.Stripe(x.Off)
 	done, err := ino.withBuffers(stripe, in, p, to.Loan, func() error {
 		ino.mu.Lock()
-		landed := ino.extents.HasOwn(x.Off, x.End()) // a buffer may have, before it could be pinned
+		landed := ino.extents.HasOwn(x.Off, x.End()) // a buffer may have landed before it could be pinned
 		ino.mu.Unlock()
 		if landed {
 			return errMoved
@@ -154,7 +155,8 @@ func (sb *sealedBytes) eachPiece(ctx context.Context, all []attr.Extent, off, en
 	return g.Wait()
 }
 
-// readExtent reads a piece of an extent. It fails with errMoved if the file has lost that, and the result could be one of a deleted object.
+// readExtent reads a piece of an extent. It fails with errMoved if the result could come from a deleted object, and
+// the file no longer has the extent.
 func (sb *sealedBytes) readExtent(ctx context.Context, r *extent.Reader, x attr.Extent, p []byte, to zerocopy.Dest) error {
 	to.Loan.Return()
 	failed := r.Read(ctx, sb.fs.targets, sb.layout, x, p, to)
@@ -162,7 +164,8 @@ func (sb *sealedBytes) readExtent(ctx context.Context, r *extent.Reader, x attr.
 		return nil
 	}
 	sb.mu.Lock()
-	known := sb.grants.Cached() && sb.opens.Writers() == 0 && !attr.IsSnapshot(sb.id) // a writer's own command may be under way
+	// A writer cannot rely on its cached extents, because its own command may be changing them.
+	known := sb.grants.Cached() && sb.opens.Writers() == 0 && !attr.IsSnapshot(sb.id)
 	sb.mu.Unlock()
 	if !known || !sb.fs.leaseHolds() {
 		if _, err := sb.attrs.refresh(ctx); err != nil {
@@ -183,13 +186,15 @@ func (sb *sealedBytes) readExtent(ctx context.Context, r *extent.Reader, x attr.
 func (f *File) readAheadShared(ctx context.Context, fc cache.Forecast) {
 	ino, fs := f.ino, f.ino.fs
 	var few [4]attr.Extent
-	if all, err := ino.sealed.locate(ctx, few[:0], fc.Want.Off, fc.Want.End); err == nil { // else the read fails by itself
+	// An error is ignored here, because the read itself will meet it.
+	if all, err := ino.sealed.locate(ctx, few[:0], fc.Want.Off, fc.Want.End); err == nil {
 		f.sealed.Ahead(fs.cache, fs.targets, ino.layout, all, fc)
 	}
 }
 
-// search returns the first offset from off to end that look finds in the pieces of the file, or end. look gets the range of a piece in its object, and returns
-// an offset there, or the end of the range, or io.EOF. It passes over extents without holes, unless their first byte is wanted.
+// search calls look for the pieces of the file from off to end, and returns the first file offset that it finds, or
+// end. look gets a range in the piece's object. It returns an offset in that range, or else the range's end or io.EOF.
+// An extent without holes needs no call: it matches at its first byte if wantsData is set, and otherwise not at all.
 func (sb *sealedBytes) search(ctx context.Context, off, end int64, wantsData bool, look func(o *stripeio.Object, off, end int64) (int64, error)) (int64, error) {
 	own := sb.stripes()
 	all, err := sb.locate(ctx, nil, off, end)

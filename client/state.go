@@ -19,8 +19,9 @@ import (
 // A fileState is what the client knows of an open file. Its methods apply an event to several of its values in one
 // step, or answer a question that depends on several.
 //
-// One mutex guards them all, because they must agree. A write, for example, checks its lease, fills a buffer and raises
-// the size. A recall between these steps would hand the file to another client without the write's bytes or size.
+// One mutex guards them all, because they must agree. A write, for example, checks its lease, fills a buffer and
+// raises the size. A recall between these steps would hand the file to another client without the write's bytes or
+// size.
 type fileState struct {
 	fs     *FS
 	id     rfs.InodeID
@@ -55,10 +56,11 @@ func (st *fileState) init(fs *FS, a *attr.Attr, owner cache.Owner) {
 	st.adoptShared(a.Shared)
 }
 
-// stripes returns the file's own object. That changes only while the client has nothing unwritten.
+// stripes returns the file's own object, and needs no lock. The object is replaced only while the client has no
+// unwritten bytes.
 func (st *fileState) stripes() *stripeio.Object { return st.buffers.Stripes() }
 
-// fits returns an error if n bytes at off reach past the largest size of a file.
+// fits returns an error if n bytes at off reach beyond the largest size of a file.
 func (st *fileState) fits(off int64, n int) error {
 	limit := int64(attr.MaxFileSize)
 	if size := st.layout.StripeSize(); size < limit>>32 {
@@ -70,7 +72,7 @@ func (st *fileState) fits(off int64, n int) error {
 	return nil
 }
 
-// adopt takes over attributes from the metadata service, unless the client has newer ones. mu is held.
+// adopt accepts attributes from the metadata service, unless the client has newer ones. mu is held.
 func (st *fileState) adopt(a *attr.Attr) {
 	st.adoptShared(a.Shared)
 	if a.Shared.Object != st.extents.Object { // the truncations of an earlier object have ended
@@ -85,7 +87,7 @@ func (st *fileState) adopt(a *attr.Attr) {
 	}
 }
 
-// adoptShared takes over a version of the file's extents, unless the client has a later one. mu is held.
+// adoptShared accepts a version of the file's extents and own object, unless the client has a later one. mu is held.
 func (st *fileState) adoptShared(s attr.Shared) {
 	if !st.extents.Adopt(s) {
 		return
@@ -97,7 +99,8 @@ func (st *fileState) adoptShared(s attr.Shared) {
 	}
 }
 
-// adoptTruncated is adopt for a size that may be smaller. io is held alone, and the service knows all sizes up to here.
+// adoptTruncated is like adopt, but may lower the size, and takes mu itself. The caller holds the gate exclusively,
+// and has reported all earlier sizes.
 func (st *fileState) adoptTruncated(a *attr.Attr) {
 	st.mu.Lock()
 	defer st.mu.Unlock()
@@ -108,25 +111,27 @@ func (st *fileState) adoptTruncated(a *attr.Attr) {
 	st.buffers.Invalidate()
 }
 
-// noteWrite notes a write that makes the file reach to end. mu is held.
+// noteWrite records a write from off to end. last is the end of its last non-zero byte, or 0 if that is unknown. mu is
+// held.
 func (st *fileState) noteWrite(off, end, last int64) {
 	st.filled.Write(off, end, last, st.grants.Alone() && !st.size.Edited())
 	st.grow(end)
 }
 
-// grow notes a change that made the file reach to end. mu is held.
+// grow records a change after which the file is at least end bytes long. mu is held.
 func (st *fileState) grow(end int64) {
 	st.size.Grow(end)
 	st.edit()
 }
 
-// edit notes a change that left the file as long as the metadata service knows it. mu is held.
+// edit records a change of the file's bytes, which sets the mtime. mu is held.
 func (st *fileState) edit() {
 	st.size.Edit(time.Now())
 	st.access.Changed()
 }
 
-// dropBytes drops what this client has of the bytes from off to end, which are about to be zeros. io is held alone.
+// dropBytes discards the buffered and cached bytes from off to end, which are about to become zeros. The gate is held
+// exclusively.
 func (st *fileState) dropBytes(off, end int64) {
 	st.stripes().DropCopies()
 	st.mu.Lock()
@@ -142,13 +147,14 @@ func (st *fileState) aloneNow() bool {
 	return st.grants.Alone()
 }
 
-// worksAlone reports whether the client surely has the write lease, and the service takes late reports. mu is held.
+// worksAlone reports whether the client certainly has the write lease, and the cluster is new enough to accept
+// deferred reports. mu is held.
 func (st *fileState) worksAlone() bool {
 	fs := st.fs
 	return st.grants.Alone() && st.buffers.Err() == nil && fs.complete && fs.leaseHolds() && fs.Map().Has(placement.Version7)
 }
 
-// Keeps is keeps for all bytes in b. mu is held.
+// mayBuffer reports whether only this client uses the bytes in b. mu is held.
 func (st *fileState) mayBuffer(b *cache.Buffer) bool {
 	if st.grants.Alone() {
 		return true
@@ -166,7 +172,8 @@ func (st *fileState) isClean() bool {
 	return st.buffers.Clean() && !st.size.Edited() && st.stripes().UnreportedClock() == 0
 }
 
-// mustHave returns what the targets must have of a stripe. Bytes that are dirty here may be reported already.
+// mustHave returns which bytes of a stripe the targets must have. It expects none while the stripe has a buffer,
+// because the client may have reported bytes that it has not sent yet.
 func (st *fileState) mustHave(stripe uint32) stripeio.Expected {
 	st.mu.Lock()
 	defer st.mu.Unlock()
@@ -180,7 +187,7 @@ func (st *fileState) mustHave(stripe uint32) stripeio.Expected {
 	return stripeio.Expected{Unsure: f.Sure() - start, End: f.End - start}
 }
 
-// refusal returns why the targets do not have bytes that the file took, or nil.
+// refusal returns the error with which the targets have refused buffered bytes of the file, or nil.
 func (st *fileState) refusal() error {
 	st.mu.Lock()
 	defer st.mu.Unlock()

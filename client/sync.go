@@ -46,12 +46,14 @@ func (sy *syncer) sync(ctx context.Context, whole bool) error {
 		return err
 	}
 	told := make(chan error, 1)
-	go func() { told <- sy.attrs.makeDurable(ctx) }() // the metadata's disks and those of the targets need not wait for each other
+	// The metadata's disks and those of the targets need not wait for each other.
+	go func() { told <- sy.attrs.makeDurable(ctx) }()
 	err := sy.syncTouched(ctx, whole, hidden)
 	return cmp.Or(err, <-told)
 }
 
-// syncTouched has the targets make durable what they have taken of the file, which includes so many hidden writes.
+// syncTouched sends SYNC to the targets that have unsynced writes of the file. hidden is what hiddenWrites returned
+// before the buffers were flushed.
 func (sy *syncer) syncTouched(ctx context.Context, whole bool, hidden uint64) error {
 	if err := work.Acquire(ctx, &sy.turn, 1); err != nil {
 		return err
@@ -80,7 +82,7 @@ func (sy *syncer) syncTouched(ctx context.Context, whole bool, hidden uint64) er
 	return nil
 }
 
-// touchForeign has other clients write what they keep of the file, and adds all slots with bytes of it to touched.
+// touchForeign makes other clients flush the file, and adds all slots that have bytes of it to touched.
 func (sy *syncer) touchForeign(ctx context.Context, touched stripeio.Changes) error {
 	if err := sy.lease.beginUse(ctx); err != nil {
 		return err
@@ -97,7 +99,7 @@ func (sy *syncer) touchForeign(ctx context.Context, touched stripeio.Changes) er
 	return nil
 }
 
-// touchBytes adds the slots to touched that have the bytes of a file from off to end.
+// touchBytes adds to touched the slots in which a file's bytes from off to end lie.
 func (fs *FS) touchBytes(touched stripeio.Changes, a *attr.Attr, off, end int64) {
 	l := a.Layout
 	if a.Place.Pack != 0 {
@@ -122,7 +124,8 @@ func (sy *syncer) syncSlots(ctx context.Context, touched stripeio.Changes) error
 	return err
 }
 
-// flushToClose is flush, and makes hidden writes and the name of a large file durable.
+// flushToClose writes the dirty bytes. It also makes hidden writes (filestate.Syncs) and the name of a large file
+// durable.
 func (sy *syncer) flushToClose(ctx context.Context) error {
 	hidden := sy.hiddenWrites()
 	if err := sy.buffers.Flush(ctx); err != nil {
@@ -136,7 +139,8 @@ func (sy *syncer) flushToClose(ctx context.Context) error {
 	return sy.syncTouched(ctx, false, hidden)
 }
 
-// noteHidden precedes a write from off to end, within one stripe, to a file of that size, and reports whether it is hidden. mu is held.
+// noteHidden is called before a write from off to end, which lies in one stripe. size is the file's size before it. It
+// reports whether the write is hidden (filestate.Syncs). mu is held.
 func (sy *syncer) noteHidden(off, end, size int64) bool {
 	if end <= sy.filled.Known().End || !sy.fs.Map().Has(placement.Version3) {
 		return false
@@ -152,7 +156,7 @@ func (sy *syncer) noteHidden(off, end, size int64) bool {
 	return false
 }
 
-// hiddenWrites returns hidden.writes, or 0 if a SYNC has covered them all.
+// hiddenWrites returns the number of hidden writes so far, or 0 if all of them are durable.
 func (sy *syncer) hiddenWrites() uint64 {
 	sy.mu.Lock()
 	defer sy.mu.Unlock()

@@ -10,12 +10,13 @@ import (
 	"rfs/client/internal/stripeio"
 )
 
-// DelayNames has the metadata service hear of new names later, until the caller calls end: when somebody asks for them, or after a second. What is done
-// to the new files meanwhile is told with their names, which costs the service less.
+// DelayNames defers the reports of new names until the caller calls end. A name is then reported only when somebody
+// asks for it, or after a second. Changes to the new files meanwhile are reported with their names, which costs the
+// service less.
 func (fs *FS) DelayNames() (end func()) { return fs.meta.DelayNames() }
 
-// SyncFiles makes the bytes of files durable that this client wrote and closed. Each of their targets gets one SYNC for all. The files' names are durable
-// after SyncDir. Nobody else may sync the files meanwhile.
+// SyncFiles makes the bytes of files durable that this client wrote and closed. Each of their targets gets one SYNC
+// for all. The files' names are durable after SyncDir. Nobody else may sync the files meanwhile.
 func (fs *FS) SyncFiles(ctx context.Context, files []rfs.InodeID) error {
 	ctx, done := fs.work.Call(ctx)
 	defer done()
@@ -57,7 +58,8 @@ func (fs *FS) SyncFiles(ctx context.Context, files []rfs.InodeID) error {
 	return nil
 }
 
-// takeUnsynced returns what is not synced of a file, and forgets it. It returns false for files that are open, or have lost bytes. mu is held.
+// takeUnsynced returns what is not synced of a file, and forgets it. It returns false for files that are open, or have
+// lost bytes. mu is held.
 func (fs *FS) takeUnsynced(id rfs.InodeID) (u unsynced, ok bool) {
 	ino := fs.inodes[id]
 	if ino == nil {
@@ -83,7 +85,8 @@ func (fs *FS) syncFile(ctx context.Context, id rfs.InodeID) error {
 	return errors.Join(f.Sync(ctx), f.Close(ctx))
 }
 
-// unsynced are the changes of a file whose last handle was closed without a sync. A sync through the next handle covers them.
+// unsynced are the changes of a file whose last handle was closed without a sync. A sync through the next handle
+// covers them.
 type unsynced struct {
 	layout  rfs.Layout
 	touched stripeio.Changes

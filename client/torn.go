@@ -10,13 +10,14 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// A writer that dies leaves its file torn: stripes go to the targets side by side, and a stat may have published the size of bytes that it had not
-// sent. The file's attributes say which bytes are unsure (attr.Filled). The file ends before the first of them that the targets lack:
+// A writer that dies can leave its file torn, that is, with gaps below its size. Stripes go to the targets in
+// parallel, and a stat may have published a size whose bytes were not sent yet. The file's attributes say which bytes
+// are unsure (attr.Filled). The file ends before the first of them that the targets lack:
 //
-//	unreported   a writer says from where on it reports bytes that are still on their way
-//	untorn       a reader finds that end, and changes nothing: the writer may only have been cut off, and fill the gaps when it is back
-//	shownSize    a kernel that reads pages gets that end as the size, since it would show zeros up to any larger one
-//	beginChange  the next change truncates the file there (cutTorn)
+//	beginReport   a writer says which of the reported bytes are still on their way
+//	readableSize  a reader finds that end, but changes nothing: the writer may come back and fill the gaps
+//	shownSize     a kernel that reads pages gets that end as the size
+//	beginChange   the next change truncates the file there (cutTorn)
 
 // Torn reports whether the file's writer has died, so that reads may end before its size.
 func (f *File) Torn() bool {
@@ -24,7 +25,7 @@ func (f *File) Torn() bool {
 	return is
 }
 
-// shownSize returns the size that a kernel may get instead of size. mu is held.
+// shownSize returns the size to show to a kernel. For a torn file it may be less than size. mu is held.
 func (er *endRepair) shownSize(size int64) int64 {
 	if !er.isTorn() {
 		return size
@@ -32,24 +33,25 @@ func (er *endRepair) shownSize(size int64) int64 {
 	return er.firstGap.ShownSize(er.filled.Known(), size)
 }
 
-// notePaged precedes a read for a kernel's page cache.
+// notePaged is called before a read for a kernel's page cache.
 func (er *endRepair) notePaged() {
 	er.mu.Lock()
 	defer er.mu.Unlock()
 	er.firstGap.NotePaged()
 }
 
-// isTorn reports whether the file may have gaps. A client that has written since the death has cut it, or filled its gaps. mu is held.
+// isTorn reports whether the file may have gaps. A client that has changed the file since its writer died has cut it,
+// or has filled the gaps. mu is held.
 func (st *fileState) isTorn() bool { return st.filled.Known().Doubt && !st.size.Edited() }
 
-// tornNow returns the attributes of a torn file.
+// tornNow returns the file's unsure bytes, the last gap that was found, and isTorn, all as of one instant.
 func (st *fileState) tornNow() (f attr.Filled, gap filestate.FirstGap, is bool) {
 	st.mu.Lock()
 	defer st.mu.Unlock()
 	return st.filled.Known(), st.firstGap, st.isTorn()
 }
 
-// readableSize returns how far a file of that size can be read.
+// readableSize returns size, or the offset of a torn file's first gap if that is less.
 func (er *endRepair) readableSize(ctx context.Context, size int64) (int64, error) {
 	f, gap, is := er.tornNow()
 	if !is {

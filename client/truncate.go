@@ -11,17 +11,16 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// truncate sets the size, and the other attributes of set. The file must be open for writing, so that the leases of other clients are
-// recalled; else it fails with ErrClosed.
+// truncate sets the size, and the other attributes of set. The file must be open for writing, so that the leases of
+// other clients are recalled; else it fails with ErrClosed.
 //
-// Where no byte can be past the new size, it only reports that to the metadata service. A file that this client alone
-// uses is emptied by a new object (overwrite.go).
+// Where no byte can be beyond the new size, it only reports that to the metadata service. A file that this client
+// alone uses is emptied by a new object (overwrite.go).
 //
-// To make the file shorter, it waits for all writes. The metadata service then
-// records the new size and a tag above theirs, and the targets drop all bytes past the size
-// with lower tags. A later write past the size finds
-// zeros there. If this client gives up or dies between the steps, another one finishes
-// the truncation before it writes past the size.
+// To make the file shorter, it waits for all writes. The metadata service then records the new size and a tag above
+// theirs, and the targets drop all bytes beyond the size with lower tags. A later write beyond the size finds zeros
+// there. If this client gives up or dies between the steps, another one finishes the truncation before it writes
+// beyond the size.
 func (ino *inode) truncate(ctx context.Context, set attr.SetAttr) (a attr.Attr, err error) {
 	size := *set.Size
 	if size < 0 {
@@ -41,7 +40,8 @@ func (ino *inode) truncate(ctx context.Context, set attr.SetAttr) (a attr.Attr, 
 	for {
 		ino.mu.Lock()
 		open := ino.opens.Writers() > 0
-		clean := ino.grants.Alone() && size >= max(ino.size.Now(), ino.blank.ZerosFrom()) && !ino.truncations.Unfinished() && ino.fs.leaseHolds()
+		clean := ino.grants.Alone() && size >= max(ino.size.Now(), ino.blank.ZerosFrom()) &&
+			!ino.truncations.Unfinished() && ino.fs.leaseHolds()
 		ino.mu.Unlock()
 		if !open {
 			return a, ErrClosed
@@ -60,7 +60,7 @@ func (ino *inode) truncate(ctx context.Context, set attr.SetAttr) (a attr.Attr, 
 		} else if err = ino.ranges.writeThrough(ctx); err == nil {
 			a, err = ino.resizer.shrink(ctx, size, set)
 		}
-		if !errors.Is(err, rfs.ErrWouldBlock) { // else another client has a lease of a range by now
+		if !errors.Is(err, rfs.ErrWouldBlock) { // otherwise another client has a lease of a range by now
 			return a, err
 		}
 	}
@@ -78,7 +78,7 @@ type resizer struct {
 	gate       *changeGate
 }
 
-// shrink truncates a file of which bytes may be past the new size. io is held alone.
+// shrink truncates a file that may have bytes beyond the new size.
 func (rs *resizer) shrink(ctx context.Context, size int64, set attr.SetAttr) (a attr.Attr, err error) {
 	defer rs.buffers.Resume()
 	if err := rs.buffers.Suspend(ctx); err != nil {
@@ -114,14 +114,16 @@ func (rs *resizer) shrink(ctx context.Context, size int64, set attr.SetAttr) (a 
 	return a, nil
 }
 
-// writtenEnd returns the end of all bytes that any client may have written, and a function that reports whether that is certain. It is
-// while no other client can write the file, and if no writer died whose bytes the service still looks for.
+// writtenEnd returns the end of all bytes that any client may have written. certain reports whether that end is still
+// reliable: no other client could write the file meanwhile, and the service is not recovering the size after a
+// writer's death.
 func (rs *resizer) writtenEnd(ctx context.Context) (end int64, certain func() bool, err error) {
 	rs.mu.Lock()
 	end, grant, shared := max(rs.size.Now(), rs.blank.ZerosFrom()), rs.grants.Number, !rs.grants.Alone()
 	rs.mu.Unlock()
 	ask := rs.fs.meta.GetattrLazy
-	if shared { // programs may have read bytes of writes under way: the service asks the writers for their highest tags
+	// Programs may have read bytes of writes under way: the service asks the writers for their highest tags.
+	if shared {
 		ask = rs.fs.Getattr
 	}
 	now, err := ask(ctx, rs.id)
@@ -132,7 +134,7 @@ func (rs *resizer) writtenEnd(ctx context.Context) (end int64, certain func() bo
 	}, err
 }
 
-// setSize reports the new size to the metadata service, if it fits the quotas.
+// setSize reserves quota, and sends the new size to the metadata service.
 func (rs *resizer) setSize(ctx context.Context, set attr.SetAttr) (attr.Attr, error) {
 	done, err := rs.quota.reserveUpTo(ctx, *set.Size)
 	if err != nil {

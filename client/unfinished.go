@@ -14,14 +14,14 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// The metadata service records a truncation until a client reports that it is finished. That may be another client, if the first
-// one gave up or died, and may be long after. Until then no write past the new size returns, on any client, so that none is
-// cut off later:
+// A truncation has two steps: the metadata service records it, and a client then removes the bytes from the targets.
+// If the first client gives up or dies, another one does the second step, perhaps much later. Until then no write
+// beyond the new size returns on any client, so that no acknowledged write is cut off:
 //
-//	hear                  each answer of the service names the file's unfinished truncations
+//	fileState.adopt       each answer of the service names the file's unfinished truncations
 //	enter                 a client finishes those that it knows of before it writes
 //	betweenTruncations    a client repeats a write if it hears of a truncation meanwhile
-//	forget                before the service drops the record it asks all writers for the size, so that each hears of the truncation
+//	dropRecords           all writers learn of a truncation before the service drops its record
 
 // A changeGate admits the changes of a file. Writes pass it together. Truncations, punched holes and clones hold it
 // exclusively, because their tags must not cross those of writes.
@@ -55,11 +55,13 @@ func (cg *changeGate) lock(ctx context.Context, mode gateMode) error {
 func (cg *changeGate) tryLock(mode gateMode) bool { return cg.sem.TryAcquire(int64(mode)) }
 func (cg *changeGate) unlock(mode gateMode)       { cg.sem.Release(int64(mode)) }
 
-// betweenTruncations calls write with io held. Write returns how many bytes are written, and the least end of the file after that.
-// If this client hears of a truncation below that end meanwhile, the bytes past it may be cut off. It then finishes the truncation, and
-// calls write again with the offset from which on bytes may be missing. Other clients may have written over those before it.
+// betweenTruncations calls write with the gate held. write returns how many bytes it has written, and where they end.
+// If the client meanwhile learns of a truncation below that end, some of the bytes may be cut off. It then finishes
+// the truncation, and calls write again with the offset from which bytes may be missing. The bytes before that offset
+// are not repeated, because other clients may have overwritten them.
 //
-// If there is no room in a quota for that, the truncation came after the service had heard of the written bytes, and has cut them all off.
+// If the repetition exceeds a quota, the write still counts as done. In that case the truncation came after the
+// service had counted the bytes, and has rightly removed them.
 func (cg *changeGate) betweenTruncations(ctx context.Context, write func(from int64) (n int, end int64, err error)) (int, error) {
 	from, heard := int64(0), uint64(0)
 	for written, again := 0, false; ; again = true {
@@ -77,7 +79,7 @@ func (cg *changeGate) betweenTruncations(ctx context.Context, write func(from in
 		if err == nil {
 			n, end, err = write(from)
 		}
-		cut := cg.truncations.From() < end // while io is held: the truncation is finished with io held alone
+		cut := cg.truncations.From() < end // read before the unlock, after which it could be finished
 		cg.unlock(withWrites)
 		if again && errors.Is(err, rfs.ErrQuota) {
 			return written, nil
@@ -89,10 +91,11 @@ func (cg *changeGate) betweenTruncations(ctx context.Context, write func(from in
 	}
 }
 
-// written returns how many bytes of n at off are before from.
-func written(off int64, n int, from int64) int { return int(min(max(from-off, 0), int64(n))) }
+// bytesBefore returns how many of the n bytes at off lie before from.
+func bytesBefore(off int64, n int, from int64) int { return int(min(max(from-off, 0), int64(n))) }
 
-// enter is enter for a share of io.
+// enter takes the gate for a change. It first finishes the truncations that the client knows. Otherwise truncated
+// bytes would reappear between the new end and a write beyond it.
 func (cg *changeGate) enter(ctx context.Context, mode gateMode) error {
 	for {
 		if err := cg.lockClaimed(ctx, mode); err != nil {
@@ -108,7 +111,8 @@ func (cg *changeGate) enter(ctx context.Context, mode gateMode) error {
 	}
 }
 
-// lockClaimed takes a share of io for a change, within a use of the file. If the client has yielded the file meanwhile, it first claims it again.
+// lockClaimed takes the gate for a change, after fileLease.beginUse. If the client has yielded the file meanwhile, it
+// first claims it again.
 func (cg *changeGate) lockClaimed(ctx context.Context, mode gateMode) error {
 	for {
 		if err := cg.lock(ctx, mode); err != nil {
@@ -159,7 +163,8 @@ func (cg *changeGate) finishTruncations(ctx context.Context) error {
 	return cg.trim(ctx, &a, math.MaxInt64)
 }
 
-// trim carries out the truncations in a, and has the service drop their records. No byte was written past reach. io is held alone.
+// trim removes the bytes of the truncations in a from the targets, and has the service drop their records. No byte was
+// written beyond reach. The gate is held exclusively.
 func (cg *changeGate) trim(ctx context.Context, a *attr.Attr, reach int64) error {
 	ctx, done := cg.fs.work.Call(ctx)
 	defer done()
@@ -182,8 +187,8 @@ func (cg *changeGate) isRecorded(ctx context.Context, tag rfs.Tag) (bool, error)
 	return slices.ContainsFunc(a.Trims, func(t attr.Trim) bool { return t.Tag == tag }), err
 }
 
-// dropRecords has the metadata service drop the records of finished truncations. The other writers of the file hear of them before that:
-// the zeros may have covered their writes under way.
+// dropRecords has the metadata service drop the records of finished truncations. The other writers of the file hear of
+// them before that: the zeros may have covered their writes under way.
 func (cg *changeGate) dropRecords(ctx context.Context, trims []attr.Trim) error {
 	if len(trims) == 0 {
 		return nil

@@ -35,13 +35,13 @@ func (up *unpacker) readPacked(ctx context.Context, p []byte, off int64, at attr
 		return true, cmp.Or(err, failed)
 	}
 	there, err := up.stillIn(ctx, at)
-	if there && err == nil { // else the targets may have deleted the pack meanwhile
+	if there && err == nil { // otherwise the targets may have deleted the pack meanwhile
 		err = failed
 	}
 	return there, err
 }
 
-// stillIn reports whether the file's bytes are in a pack at some instant after the call began. A pack that all files have left loses its bytes.
+// stillIn reports whether the file lay at the given place at some instant after the call began.
 func (up *unpacker) stillIn(ctx context.Context, at attr.Place) (bool, error) {
 	up.mu.Lock()
 	cached, same := up.grants.Cached(), up.size.Place() == at
@@ -53,7 +53,8 @@ func (up *unpacker) stillIn(ctx context.Context, at attr.Place) (bool, error) {
 	return err == nil && up.placeNow() == at, err
 }
 
-// learnPlace takes over the place from newer attributes. In a file that this client alone may write, only a truncation changes it without unpack.
+// learnPlace accepts the place in a, unless a is outdated. Under the write lease, only unpack and truncations change
+// the place.
 func (up *unpacker) learnPlace(a *attr.Attr) {
 	up.mu.Lock()
 	defer up.mu.Unlock()
@@ -69,8 +70,8 @@ func (up *unpacker) placeNow() attr.Place {
 // errUnpacked says that another client has given the file shards of its own.
 var errUnpacked = errors.New("another client has taken the file out of its pack")
 
-// unpack copies the bytes of a packed file to where its layout says, and has the metadata service forget the pack. Each client does so before its first
-// change of the file.
+// unpack copies the bytes of a packed file to the file's own object, and has the metadata service forget the place in
+// the pack. Each client calls it before it changes the file.
 func (up *unpacker) unpack(ctx context.Context) error {
 	ctx, done := up.fs.work.Call(ctx)
 	defer done()
@@ -96,10 +97,11 @@ func (up *unpacker) unpack(ctx context.Context) error {
 			continue
 		}
 		stripes, touched := up.stripes().Stripes(), up.stripes().Touched()
-		if err := up.syncer.syncSlots(ctx, touched); err != nil { // the place in the pack is the only durable copy until then
+		// The place in the pack is the only durable copy until then.
+		if err := up.syncer.syncSlots(ctx, touched); err != nil {
 			return err
 		}
-		a, err := up.fs.meta.Commit(ctx, up.id, attr.CommitSpec{Written: new(int64(0)), Stripes: &stripes, Place: &attr.Place{}, Run: attr.Run{To: size, Last: lastOf(p, 0)}})
+		a, err := up.fs.meta.Commit(ctx, up.id, attr.CommitSpec{Written: new(int64(0)), Stripes: &stripes, Place: &attr.Place{}, Run: attr.Run{To: size, Last: nonZeroEnd(p, 0)}})
 		if err != nil {
 			return err
 		}
@@ -109,8 +111,9 @@ func (up *unpacker) unpack(ctx context.Context) error {
 	}
 }
 
-// unpackToResize is unpack before a truncation. One that does not lengthen the file goes on if the copy finds no space:
-// the service then leaves the bytes in the pack, as an extent. That is the second choice, since the pack must stay whole.
+// unpackToResize is unpack before a truncation. If there is no space for the copy, a truncation that does not extend
+// the file goes ahead anyway. The service then leaves the bytes in the pack, as an extent. That is only the fallback,
+// because the whole pack must then be kept.
 func (up *unpacker) unpackToResize(ctx context.Context, size int64) error {
 	err := up.unpack(ctx)
 	up.mu.Lock()

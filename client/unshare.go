@@ -24,8 +24,8 @@ type stripeCopier struct {
 	copying map[uint32]chan struct{} // by stripe; a channel is closed when its copy has ended; guarded by mu
 }
 
-// unshare precedes each change of a stripe. If extents have bytes there, it copies the stripe to the file's own object, makes the copy durable, and has
-// the service drop the extents. io is held.
+// unshare is called before each change of a stripe. If extents have bytes there, it copies the stripe to the file's
+// own object, makes the copy durable, and has the service drop the extents. The gate is held.
 func (sc *stripeCopier) unshare(ctx context.Context, stripe uint32) error {
 	size := sc.layout.StripeSize()
 	off := int64(stripe) * size
@@ -94,7 +94,8 @@ func (sc *stripeCopier) copyStripe(ctx context.Context, stripe uint32, off, end 
 	return nil
 }
 
-// readToCopy reads the extents of a stripe that begins at off, and returns how many bytes the targets must store. A hole stays one.
+// readToCopy reads the extents of the stripe that begins at off, and returns how many bytes the targets must store. It
+// returns 0 for a hole, so that this takes no space.
 func (sc *stripeCopier) readToCopy(ctx context.Context, all []attr.Extent, p []byte, off int64, still func() error) (int, error) {
 	err := sc.fs.untilPresent(ctx, func() error {
 		return sc.sealed.eachPiece(ctx, all, off, off+int64(len(p)), func(ctx context.Context, x attr.Extent) error {
@@ -110,14 +111,15 @@ func (sc *stripeCopier) readToCopy(ctx context.Context, all []attr.Extent, p []b
 	switch {
 	case errors.Is(err, stripeio.ErrAbsent) && off+int64(len(p)) <= filled:
 		return sc.readToLoss(ctx, all, p, off, still)
-	case off >= filled && lastOf(p, 0) == 0:
+	case off >= filled && nonZeroEnd(p, 0) == 0:
 		return 0, err
 	}
 	return len(p), err
 }
 
-// readToLoss is readToCopy for a stripe whose bytes are lost from some offset on, within the part of the file that has no holes. The copy ends there. So
-// the file's own object lacks what the sealed one lacks, and the file can be written again as if it had never shared the stripe.
+// readToLoss is readToCopy for a stripe that has lost its bytes from some offset on, in the part of the file without
+// holes. The copy ends at that offset. The file's own object then lacks the same bytes as the sealed one, and the file
+// can be rewritten as if it had never shared the stripe.
 func (sc *stripeCopier) readToLoss(ctx context.Context, all []attr.Extent, p []byte, off int64, still func() error) (int, error) {
 	end := off + int64(len(p))
 	lost := end
@@ -141,13 +143,14 @@ func (sc *stripeCopier) readToLoss(ctx context.Context, all []attr.Extent, p []b
 	if err := still(); err != nil { // an object that has gone meanwhile lacks all
 		return 0, err
 	}
-	if lost == end || lastOf(p, off) > lost {
+	if lost == end || nonZeroEnd(p, off) > lost {
 		return 0, stripeio.ErrAbsent
 	}
 	return int(lost - off), nil
 }
 
-// unshareEnd precedes a truncation. All clients must copy the same bytes of a stripe, so that no truncation may take only some of its extents.
+// unshareEnd copies the stripe in which a truncation to size ends. All clients must copy the same bytes of a stripe,
+// so a truncation must not remove only a part of its extents.
 func (sc *stripeCopier) unshareEnd(ctx context.Context, size int64) error {
 	stripe, in := sc.layout.Stripe(size)
 	sc.mu.Lock()

@@ -11,25 +11,26 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// Fortran, NumPy and HDF5 open files for writing that they only read. A handle with OpenReadFirst is therefore a reader
-// until its first change, which upgrades it:
+// Fortran, NumPy and HDF5 open files for writing that they only read. A handle with OpenReadFirst is therefore a
+// reader until its first change, which upgrades it:
 //
 //	program   open         read  read  write                       write  close
 //	service   Open(read)               Open(write), Close(read)           Close(write)
 //
-// The service checks no permissions and knows open files without names, so the second open succeeds like the first.
-// In a delegated directory the first one is free. Elsewhere a program that changes file after file would wait twice for
-// each, so a client on such a streak opens the next file for writing at once.
+// The second open cannot be refused, because the service checks no permissions, and keeps open files that have lost
+// their names. In a delegated directory the first open costs nothing. Elsewhere, a program that changes one file after
+// another would wait twice for each. A client that sees such a streak therefore opens the next file for writing at
+// once.
 
-// OpenReadFirst, with OpenRead and OpenWrite, lets all clients cache the file until the handle's first change. The client
-// also remembers the bytes of the handle's short reads, for which a kernel cannot use its page cache. Create ignores
-// the former.
+// OpenReadFirst, together with OpenRead and OpenWrite, lets all clients cache the file until the handle's first
+// change. That does not apply to Create. The flag also makes the client remember the bytes of the handle's short
+// reads, for which a kernel cannot use its page cache.
 const OpenReadFirst OpenFlags = 1 << 19
 
 // The stages of a handle.
 const (
 	asOpened  int32 = iota // the service knows it with the mode of its flags
-	asReader               // the service knows it as a reader; it is in inode.readers
+	asReader               // the service knows it as a reader; it is in inode.upgradable
 	predicted              // it was opened for writing on a streak, and has changed nothing yet
 )
 
@@ -56,7 +57,8 @@ func (s *streak) note(changed bool) {
 	}
 }
 
-// predict reports whether the next handle will change its file. A streak is wrong about one handle at most.
+// predict reports whether the next handle will probably change its file. Each prediction must come true before it
+// makes the next one.
 func (s *streak) predict() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -95,7 +97,8 @@ func (fs *FS) openReadFirst(ctx context.Context, id rfs.InodeID, flags OpenFlags
 // IsWriter reports whether the metadata service knows, or knew, the handle as one that writes.
 func (f *File) IsWriter() bool { return f.flags&OpenWrite != 0 && f.stage.Load() != asReader }
 
-// upgrade precedes each change. The handle swaps its open for that of a new writer.
+// upgrade is called before each change. If the service knows the handle only as a reader, it exchanges that open for
+// one for writing.
 func (f *File) upgrade(ctx context.Context) error {
 	ino, fs := f.ino, f.ino.fs
 	if err := f.usable(OpenWrite); err != nil || f.stage.Load() == asOpened {
@@ -157,8 +160,8 @@ func (f *File) forgoUpgrade() {
 	f.ino.fs.streak.note(false)
 }
 
-// ExpectStores upgrades all of the file's handles with OpenReadFirst, since a kernel does not report the first store into
-// a mapping. It waits for recalls, also for one of this client. It is for rfs's own mount.
+// ExpectStores upgrades all of the file's handles with OpenReadFirst, since a kernel does not report the first store
+// into a mapping. It waits for recalls, also for one of this client. It is for rfs's own mount.
 func (f *File) ExpectStores(ctx context.Context) error {
 	f.ino.mu.Lock()
 	readers := f.ino.upgradable.list()

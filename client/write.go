@@ -10,25 +10,25 @@ import (
 
 // The way of a write, and the lock of each step:
 //
-//	enter        io shared                 finish the truncations that were given up, here or elsewhere (unfinished.go)
-//	begin        io shared                 try refused bytes again; ask for the range, and for room in quotas
-//	fillAll      io shared                 cut the bytes at stripes
-//	fill         mu                        copy them into the stripe's buffer; a long copy releases mu
-//	Launch       mu                        the buffer is full, or flush, age or memory ask for it (package cache)
-//	writeStripe  none, a goroutine         encode and send it; the buffer does not change any more (writeback.go)
-//	Land         mu                        give the memory back, or keep the refused bytes
+//	enter        the gate           finish the truncations that a client has abandoned (unfinished.go)
+//	begin        the gate           try refused bytes again; ask for the range; reserve quota
+//	fillAll      the gate           split the bytes into stripes
+//	fill         mu                 copy them into the stripe's buffer; a long copy releases mu
+//	Launch       mu                 the buffer is full, or flush, age or memory ask for it (package cache)
+//	writeStripe  none, a goroutine  encode and send it; the buffer does not change any more (writeback.go)
+//	Land         mu                 give the memory back, or keep the refused bytes
 
 // A write of longWrite bytes or more allocates the whole buffers of its stripes at once.
 const longWrite = 512 << 10
 
-// A writer is one write under way. It may have to wait until the targets have its bytes: the file is shared with other clients, or was
-// opened with OpenSync, or its pool refuses bytes.
+// A writer is one write under way. It may have to wait until the targets have its bytes: the file is shared with other
+// clients, or was opened with OpenSync, or its pool refuses bytes.
 type writer struct {
 	ino     *inode
 	sync    bool
 	shared  bool
 	tight   bool   // the pool is nearly full: the write waits for the stripes that it fills
-	returns uint64 // as useRange returned it
+	returns uint64 // from rangeLeases.beforeWrite
 	mapped  bool   // the bytes come from a mapping: the write waits only if the file is shared
 	inside  int64  // if not 0: the write ended there, within the size that the metadata service knew
 	last    int64  // as in attr.Run
@@ -40,7 +40,8 @@ type writer struct {
 // writer returns the state of a new write through the handle.
 func (f *File) writer() writer { return writer{ino: f.ino, sync: f.flags&OpenSync != 0} }
 
-// write copies p into the stripe buffers, and waits for the targets if the client may not keep the bytes. It follows checkEnd.
+// write copies p into the stripe buffers, and waits for the targets if the client may not keep the bytes. It follows
+// checkEnd.
 func (f *File) write(ctx context.Context, p []byte, off int64, mapped bool) (n int, err error) {
 	return f.ino.gate.betweenTruncations(ctx, func(from int64) (n int, end int64, err error) {
 		w, pattern := f.writer(), &f.wrote
@@ -56,7 +57,8 @@ func (f *File) write(ctx context.Context, p []byte, off int64, mapped bool) (n i
 	})
 }
 
-// begin asks for all that a write from off to end needs. io is held. The caller calls grown after the write.
+// begin gets the range and the quota for a write from off to end. The gate is held. The caller calls grown after the
+// write.
 func (w *writer) begin(ctx context.Context, p *filestate.Pattern, off, end int64) (grown func(), err error) {
 	if !w.mapped { // the bytes of a mapping are always taken
 		if err := w.ino.buffers.Admit(ctx); err != nil {
@@ -67,21 +69,23 @@ func (w *writer) begin(ctx context.Context, p *filestate.Pattern, off, end int64
 	if w.returns, err = w.ino.ranges.beforeWrite(ctx, p, off, end); err != nil {
 		return nil, err
 	}
-	if grown, err = w.ino.quota.reserveUpTo(ctx, end); w.mapped { // it fails only if a truncation took the pages' room meanwhile
+	// A store through a mapping ignores the quota. It can exceed it only if a truncation has removed its pages.
+	if grown, err = w.ino.quota.reserveUpTo(ctx, end); w.mapped {
 		err = nil
 	}
 	return grown, err
 }
 
-// writeFrom writes the part of p, which begins at off, that lies behind from. It returns how many bytes of p are written, also after an error, and their end.
+// writeFrom writes those bytes of p that lie at or after the file offset from. p begins at off. It returns how many
+// bytes of p are written, even after an error, and where they end.
 func (w *writer) writeFrom(ctx context.Context, p []byte, off, from int64) (n int, end int64, err error) {
-	had := written(off, len(p), from)
+	had := bytesBefore(off, len(p), from)
 	p, off = p[had:], off+int64(had)
 	if err := w.ino.fits(off, len(p)); err != nil {
 		return had, off, err
 	}
 	if !w.mapped {
-		w.last = lastOf(p, off)
+		w.last = nonZeroEnd(p, off)
 	}
 	n, err = w.fillAll(ctx, p, off)
 	n, err = w.finish(ctx, off, n, err)
@@ -104,16 +108,19 @@ func (w *writer) fillAll(ctx context.Context, p []byte, off int64) (n int, err e
 	return n, err
 }
 
-// fill copies p to offset in of a stripe's buffer, one shard after the other. If the write must wait for the buffer, it is added to w.
+// fill copies p to offset in of a stripe's buffer, one shard after the other. If the write must wait for the buffer,
+// it is added to w.
 func (w *writer) fill(ctx context.Context, stripe uint32, in int64, p []byte, long bool) error {
 	ino := w.ino
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
-	defer func() { ino.size.CountWritten(int64(len(p))) }() // under the same lock as the size, and also if some bytes did not fit
+	// The bytes are counted under the same lock as the size, even if some of them do not fit.
+	defer func() { ino.size.CountWritten(int64(len(p))) }()
 	off := int64(stripe)*ino.layout.StripeSize() + in
 	end := off + int64(len(p))
 	if ino.syncer.noteHidden(off, end, max(ino.size.Now(), w.filled)) {
-		defer func() { ino.syncs.CountHidden() }() // a sync that runs while Put waits for memory does not cover the write
+		// A sync that runs while Put waits for memory does not cover the write.
+		defer func() { ino.syncs.CountHidden() }()
 	}
 	w.filled = end
 	how := cache.Manner{Long: long, InOrder: w.of.InOrder()}
@@ -156,7 +163,7 @@ func (w *writer) mustWait(off, end int64) bool {
 	return shared || w.sync || refused != nil
 }
 
-// lastBefore returns last if the write has come that far at end, else 0.
+// lastBefore returns w.last if that lies at or before end, and otherwise 0.
 func (w *writer) lastBefore(end int64) int64 {
 	if w.last > end {
 		return 0
@@ -164,21 +171,23 @@ func (w *writer) lastBefore(end int64) int64 {
 	return w.last
 }
 
-// finish ends a write whose n bytes from off on are in buffers. It waits for the buffers in w, and returns how many bytes are written.
+// finish ends a write whose n bytes from off on are in buffers. It waits for the buffers in w, and returns how many
+// bytes are written.
 func (w *writer) finish(ctx context.Context, off int64, n int, err error) (int, error) {
 	if len(w.on) > 0 {
 		n, err = w.await(ctx, off, n, err)
 	}
 	if n > 0 {
 		if err := w.publish(ctx); err != nil {
-			return 0, err // a caller that got a count would pass over the error
+			return 0, err // a caller that got a count would ignore the error
 		}
 	}
 	w.ino.countWrite(n)
 	return n, err
 }
 
-// await waits for the buffers in w. It returns how many of the n bytes from off on are written, or kept to be tried again.
+// await waits for the buffers in w. It returns how many of the n bytes from off on are written, or kept to be tried
+// again.
 func (w *writer) await(ctx context.Context, off int64, n int, err error) (int, error) {
 	ino := w.ino
 	ctx, done := ino.fs.work.Call(ctx)
@@ -193,19 +202,22 @@ func (w *writer) await(ctx context.Context, off int64, n int, err error) (int, e
 	}
 	if end := off + int64(n); n > 0 {
 		// Clients of the first release truncate a file without asking the others for the clocks of such writes.
-		if w.shared && !w.sync && end <= ino.size.Reported() && ino.filled.Known().Unsure == 0 && ino.fs.Map().Has(placement.Version2) {
+		if w.shared && !w.sync && end <= ino.size.Reported() && ino.filled.Known().Unsure == 0 &&
+			ino.fs.Map().Has(placement.Version2) {
 			ino.edit()
 			w.inside = end
 		} else {
 			ino.noteWrite(off, end, w.lastBefore(end))
 		}
-		ino.size.CountWritten(int64(n)) // once more: the service may have heard of these bytes before it heard of the size
+		// Count the bytes again, because a report may have carried the first count without the size.
+		ino.size.CountWritten(int64(n))
 	}
 	return n, err
 }
 
-// publish ends a write that waited for the targets. With OpenSync it makes the bytes durable; in a shared file, the size known to others. A
-// shared file that did not grow costs a question, and no command: the metadata service asks for the time of the write when somebody wants it.
+// publish ends a write that has waited for the targets. With OpenSync it makes the bytes durable. In a shared file it
+// makes the new size known to others. If that file did not grow, a query is enough and no Raft command is needed: the
+// service asks for the mtime when somebody wants it.
 func (w *writer) publish(ctx context.Context) error {
 	ino := w.ino
 	switch {

@@ -35,7 +35,7 @@ func (wb *writeBack) Keeps(b *cache.Buffer) bool { return wb.mayBuffer(b) }
 // A plan says how a buffer is written, and what the metadata service must hear first.
 type plan struct {
 	stripeio.Plan
-	// changes says that other clients may know the file with other bytes.
+	// changes says that the write may replace bytes that other clients can already see.
 	changes bool
 	// gaps says that the bytes may lie behind a hole of which the metadata service has not heard.
 	gaps bool
@@ -43,8 +43,8 @@ type plan struct {
 	shared *redirection
 }
 
-// plan chooses a Full version if b has every byte of the stripe, or if the missing ones are
-// surely zeros and a Full version moves no more bytes than a Partial one. mu is held.
+// plan chooses a Full version if b has every byte of the stripe, or if the missing ones are certainly zeros and a Full
+// version moves no more bytes than a Partial one. mu is held.
 func (wb *writeBack) plan(b *cache.Buffer) plan {
 	start := b.Start()
 	p := plan{Plan: stripeio.Plan{Kind: wire.Partial, Together: b.Passed && wb.mayBuffer(b), Masks: !b.Passed}}
@@ -55,7 +55,8 @@ func (wb *writeBack) plan(b *cache.Buffer) plan {
 	case wb.grants.Alone() && start >= wb.blank.ZerosFrom() && stripeio.CheaperFull(&b.Buffer):
 		p.Plan = stripeio.Plan{Kind: wire.Full, All: start < wb.blank.EmptyFrom()}
 	}
-	p.changes = wb.size.Reported() > 0 && !wb.stripes().Owed.Load() // the report of a closed new file waits for its bytes
+	// The report of a closed new file waits for its bytes.
+	p.changes = wb.size.Reported() > 0 && !wb.stripes().Owed.Load()
 	p.gaps = wb.syncs.HasGaps() && !wb.filled.Known().Gaps && !wb.stripes().Owed.Load()
 	p.shared = wb.redirector.redirectionOf(b)
 	wb.blank.Send(start + b.End())
@@ -72,7 +73,8 @@ func (wb *writeBack) writeStripe(b *cache.Buffer, p plan) error {
 			return err
 		}
 	}
-	if p.changes || p.gaps { // an old checkpoint goes only when the new one is there
+	// Earlier names go first, so that an old checkpoint is overwritten only when the new one exists.
+	if p.changes || p.gaps {
 		if err := fs.meta.Precede(ctx, wb.id); err != nil {
 			return err
 		}

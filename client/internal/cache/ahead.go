@@ -20,25 +20,26 @@ import (
 
 // A Stream is the read-ahead of one handle. Its methods may be called from any goroutine, after Init.
 //
-// For a handle that reads in sequence, the client fetches a window (window.go) in parts of up to a stripe, and the reads
-// copy from those. A write of this client makes only its own bytes void there. File.Invalidate makes all void: the file
-// was truncated, or the lease that allows to keep them was recalled.
+// For a handle that reads sequentially, the client fetches a window (window.go) in parts of up to a stripe, and the
+// reads copy from those. A write of this client invalidates only the bytes that it changes. File.Invalidate
+// invalidates all, after a truncation or a recall.
 //
-// Each fetch is paid from the stream's credit, which begins at firstWindow. A read adds its length, and adds it again if
-// it needs no fetch of its own. So a handle fetches at most twice the blocks that it reads, and firstWindow, whatever its
-// pattern is and however often its bytes are evicted or made void.
+// Each fetch is paid from the stream's credit, which begins at firstWindow. A read adds its length, and adds it again
+// if it needs no fetch of its own. So a handle fetches at most twice the blocks that it reads, and firstWindow,
+// whatever its pattern is and however often its bytes are evicted or made void.
 //
-// Streams never take stripes from each other that these are about to read. One that finds no memory reads less ahead, or fetches only what each read asks for.
+// A stream never evicts a stripe that another one is about to read. If it finds no memory, it reads less far ahead, or
+// not at all.
 type Stream struct {
 	file   *File
 	at     atomic.Uint32 // the stripe that the stream is in; math.MaxUint32 at the end of the file
 	usedAt atomic.Int64  // the time of the last read, as Cache.now gives it
 
 	open   atomic.Int64 // bytes of the reads between Enter and Leave
-	others atomic.Int64 // the most of them that a read has found under way. Such reads come in any order
+	others atomic.Int64 // the highest value of open that a read has found
 
 	credit atomic.Int64 // bytes that may be fetched ahead
-	payer  *Stream      // has the credit: this stream, or that of the handle whose extent it reads
+	payer  *Stream      // whose credit pays: this stream, or the handle's if this one reads an extent
 	listed bool         // it is in File.streams; guarded by the file's lock
 
 	mu     sync.Mutex // guards all below, and each ahead
@@ -55,31 +56,32 @@ type ahead struct {
 	Span                          // in the file
 	void stripebuf.Extents[int64] // bytes that this client has written since the fetch began
 
-	of     *Stream
-	stripe uint32
-	ready  chan struct{}   // closed when the fetch has ended
-	r      *stripeio.Fetch // nil if it failed
-	users  int             // the stream, the fetch itself, and readers that copy from it; the last one frees it
-	apart  bool            // r has memory of Memory.Streams
-	urge   urge
-	task   trace.Task // the fetch
+	of      *Stream
+	stripe  uint32
+	ready   chan struct{}   // closed when the fetch has ended
+	r       *stripeio.Fetch // nil if it failed
+	users   int             // the stream, the fetch itself, and readers that copy from it; the last one frees it
+	apart   bool            // r has memory of Memory.Streams
+	urgency urgency
+	task    trace.Task // the fetch
 }
 
-// An urge says how much a stream gains by a stripe.
-type urge uint8
+// An urgency says how much a stream gains by fetching a stripe.
+type urgency uint8
 
 const (
-	early  urge = iota // the stream is not there yet
-	useful             // it is there, with long reads of a short file
-	needed             // it is there, with short reads or in a long file
+	early  urgency = iota // the stream is not there yet
+	useful                // it is there, with long reads of a short file
+	needed                // it is there, with short reads or in a long file
 )
 
 const (
-	// longRead is the size from which reads are worth memory of Memory.Streams only if the file has more than longWay stripes. A stripe
-	// that comes whole saves a third of the CPU time, but new memory costs what up to three stripes save.
+	// longRead is the size from which a read counts as long. Long reads use Memory.Streams only in files of more than
+	// longWay stripes. Fetching a whole stripe saves a third of the CPU time, but fresh memory costs as much as up to
+	// three stripes save.
 	longRead, longWay = 512 << 10, 2
-	// leastIdle is how long a stream must have stood still before others take its stripes. A slow stream waits as long as it took for its own last stripe,
-	// and one that has not finished a stripe waits for firstIdle.
+	// leastIdle is how long a stream must have been idle before others may evict its stripes. A slow stream demands as
+	// long as it took for its own last stripe, and a stream that has not finished a stripe demands firstIdle.
 	leastIdle, firstIdle = 100 * time.Millisecond, 5 * time.Second
 	// abandoned is how long a stream that stands still keeps memory of Memory.Streams.
 	abandoned = 30 * time.Second
@@ -100,17 +102,18 @@ type Forecast struct {
 	payer *Stream
 }
 
-// Within returns the forecast for a part of the file, in the offsets of another object that has this part from at on.
+// Within translates the forecast for a part of the file into the offsets of another object, in which that part begins
+// at at.
 func (fc Forecast) Within(part Span, at int64) Forecast {
 	move := func(x Span) Span { return Span{x.Off + at - part.Off, x.End + at - part.Off} }
 	return Forecast{move(fc.Read), move(fc.Want.clip(part)), move(fc.Keep), fc.payer}
 }
 
-// InitFor is Init for an object with a part of the file of which fc is a forecast.
+// InitFor is Init for a stream in one extent of a file. The handle that made the forecast pays for its fetches.
 func (s *Stream) InitFor(f *File, fc Forecast) { s.file, s.payer = f, fc.payer }
 
-// Advance notes a read of n bytes at off, in a file of a size. If allowed is set, it fetches the bytes that it predicts.
-// The file's lock is held.
+// Advance notes a read of n bytes at off, in a file of the given size. If allowed is set, it fetches the bytes that it
+// predicts. The file's lock is held.
 func (s *Stream) Advance(off int64, n int, size int64, allowed bool) Forecast {
 	f, stripe := s.file, s.file.layout.StripeSize()
 	s.mu.Lock()
@@ -119,7 +122,7 @@ func (s *Stream) Advance(off int64, n int, size int64, allowed bool) Forecast {
 	s.earn(read.Len())
 	window, jumped := s.run.follow(read, others, limit)
 	if gen := f.gen.Load(); s.gen != gen || jumped && s.find(off) == nil {
-		s.keep(Span{})
+		s.dropOutside(Span{})
 		s.gen = gen
 	}
 	if window == 0 {
@@ -154,7 +157,8 @@ func (s *Stream) limit() int64 {
 	return int64(max(s.file.cache.cfg.ReadAhead+1, 0)) * s.file.layout.StripeSize()
 }
 
-// earn adds to the credit. A handle saves up for two windows only, so that a long stream pays for no later waste.
+// earn adds to the credit. It stops at two windows, so that a long sequential read does not pay for wasted fetches
+// later.
 func (s *Stream) earn(n int64) {
 	if credit := &s.payer.credit; credit.Load() < 2*s.limit() {
 		credit.Add(n)
@@ -169,14 +173,14 @@ func (s *Stream) Cover(fc Forecast) {
 }
 
 // cover fetches the wanted bytes that the stream lacks, the nearest stripe first, as far as the credit goes. u is the
-// urge of that stripe. mu is held.
-func (s *Stream) cover(fc Forecast, u urge, atEnd bool) {
+// urgency of that stripe. mu is held.
+func (s *Stream) cover(fc Forecast, u urgency, atEnd bool) {
 	size := s.file.layout.StripeSize()
 	at, step := fc.Want.Off/size, int64(1)
 	if fc.Want.Off < fc.Read.Off {
 		at, step = (fc.Want.End-1)/size, -1
 	}
-	s.keep(fc.Keep)
+	s.dropOutside(fc.Keep)
 	s.enter(uint32(at), atEnd)
 	for ; ; at, u = at+step, early {
 		want := fc.Want.clip(Span{at * size, (at + 1) * size})
@@ -191,11 +195,11 @@ func (s *Stream) cover(fc Forecast, u urge, atEnd bool) {
 	}
 }
 
-// lacks returns the first bytes of x that no part has. A fetch that got nothing is tried again only with a higher urge.
-// mu is held.
-func (s *Stream) lacks(x Span, u urge) Span {
+// lacks returns the first bytes of x that no part has. A fetch that got nothing is tried again only with a higher
+// urgency. mu is held.
+func (s *Stream) lacks(x Span, u urgency) Span {
 	for a := s.find(x.Off); a != nil && x.Len() > 0; a = s.find(x.Off) {
-		if a.urge < u && a.failed() {
+		if a.urgency < u && a.failed() {
 			s.remove(a)
 		} else {
 			x.Off = a.End
@@ -209,8 +213,8 @@ func (s *Stream) lacks(x Span, u urge) Span {
 	return x
 }
 
-// affordable returns x if the credit suffices, with what the read at hand is about to add. Else it returns the bytes of
-// x around that read. All others can wait until the credit allows for one long fetch.
+// affordable returns x if the credit covers it, counting what the current read is about to earn. Otherwise it returns
+// only the part of x around that read. The rest waits until the credit allows one long fetch.
 func (s *Stream) affordable(x, read Span) Span {
 	credit := s.payer.credit.Load() / rfs.BlockSize * rfs.BlockSize
 	switch {
@@ -231,7 +235,7 @@ func (f *File) isWriting(off int64) bool {
 	return f.inFlight[stripe] != nil || b != nil && b.Covers(in, int(min(rfs.BlockSize, f.layout.StripeSize()-in)))
 }
 
-// overwritten makes the bytes void that b has, after a try to write it. The file's lock is held.
+// overwritten invalidates the read-ahead of the bytes in b, after an attempt to write b. The file's lock is held.
 func (s *Stream) overwritten(b *Buffer) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -256,13 +260,14 @@ func (s *Stream) Continues(off int64, n int) bool {
 // Enter begins a read of n bytes by a program that may have many under way. Leave ends it.
 func (s *Stream) Enter(n int) {
 	if others := s.open.Add(int64(n)) - int64(n); others > s.others.Load() {
-		s.others.Store(others) // of two at once one may be lost
+		s.others.Store(others) // a concurrent update may be lost
 	}
 }
 
 func (s *Stream) Leave(n int) { s.open.Add(-int64(n)) }
 
-// Waits reports whether a read is worth read-ahead although that costs a copy: its program reads less than a stripe at a time, in sequence, and waits for each read.
+// Waits reports whether read-ahead is worth its extra copy. It is if the program reads sequentially, less than a
+// stripe at a time, and waits for each read.
 func (s *Stream) Waits(off int64, n int) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -316,13 +321,13 @@ func (s *Stream) fetchAll(want Span, limit int64) (n int64) {
 }
 
 // begin fetches bytes of one stripe, unless the client is closing. mu is held.
-func (s *Stream) begin(x Span, u urge) bool {
+func (s *Stream) begin(x Span, u urgency) bool {
 	c := s.file.cache
 	if c.cfg.Work.Ctx.Err() != nil {
 		return false
 	}
 	stripe, in := s.file.layout.Stripe(x.Off)
-	a := &ahead{Span: x, of: s, stripe: stripe, ready: make(chan struct{}), users: 2, urge: u}
+	a := &ahead{Span: x, of: s, stripe: stripe, ready: make(chan struct{}), users: 2, urgency: u}
 	a.task.Begin(c.cfg.Work.Ctx, c.cfg.Targets.WriteBack().ID)
 	s.parts = append(s.parts, a)
 	s.payer.credit.Add(-x.Len())
@@ -341,7 +346,8 @@ func (a *ahead) failed() bool {
 	}
 }
 
-// fetch gets the bytes of a. For their memory it evicts stripes that their streams have passed, and as a last resort those of streams that are idle for so long.
+// fetch gets the bytes of a. To find memory, it evicts stripes that their streams have passed, and as a last resort
+// those of streams that have been unused for longer than idle.
 func (s *Stream) fetch(a *ahead, in int64, n int, idle time.Duration) {
 	c := s.file.cache
 	ctx, done := c.cfg.Work.Call(&a.task)
@@ -352,10 +358,10 @@ func (s *Stream) fetch(a *ahead, in int64, n int, idle time.Duration) {
 			case mem.AheadShare.TryAcquire(need):
 				return mem.AheadShare
 			case c.evictAhead(func(x *ahead) bool { return x.stripe < x.of.at.Load() }):
-			case a.urge == needed && mem.Streams.TryAcquire(need):
+			case a.urgency == needed && mem.Streams.TryAcquire(need):
 				a.apart = true
 				return mem.Streams
-			case !c.evictAhead(func(x *ahead) bool { return x.of.idle() > idle && (!x.apart || a.urge == needed) }):
+			case !c.evictAhead(func(x *ahead) bool { return x.of.idle() > idle && (!x.apart || a.urgency == needed) }):
 				s.payer.credit.Add(a.Len())
 				return nil
 			}
@@ -371,14 +377,14 @@ func (s *Stream) fetch(a *ahead, in int64, n int, idle time.Duration) {
 	a.leave()
 }
 
-// Read copies p, which begins at offset in of the stripe, from the read-ahead, and reports whether that had valid bytes. It waits for a fetch under way.
-// After that it calls check, which returns what the targets must have, and whether cached bytes may be used. The file's lock is not held.
-// If there is a loan, that gets the bytes instead of p.
+// Read copies p, which begins at offset in of the stripe, from the read-ahead, and reports whether that had valid
+// bytes. It waits for a fetch under way. After that it calls check, which returns what the targets must have, and
+// whether cached bytes may be used. The file's lock is not held. If there is a loan, that gets the bytes instead of p.
 func (s *Stream) Read(ctx context.Context, stripe uint32, in int64, p []byte, loan *zerocopy.Loan, check func() (stripeio.Expected, bool)) (hit bool, err error) {
 	off := int64(stripe)*s.file.layout.StripeSize() + in
 	x := Span{off, off + int64(len(p))}
 	var few [4]*ahead
-	parts, gen := s.use(few[:0], x)
+	parts, gen := s.pinParts(few[:0], x)
 	if len(parts) == 0 {
 		return false, nil
 	}
@@ -403,9 +409,9 @@ func (s *Stream) Read(ctx context.Context, stripe uint32, in int64, p []byte, lo
 	return true, nil
 }
 
-// use appends the parts that have x, in order, and keeps them until release. It returns none if a byte is missing or
-// void. A write that lands later is among the read's Pins, or has begun after the read.
-func (s *Stream) use(parts []*ahead, x Span) (_ []*ahead, gen uint64) {
+// pinParts appends the parts that contain x, in order, and holds them until release. It returns none if a byte is
+// missing or stale. A write that lands later is either among the read's Pins, or began after the read.
+func (s *Stream) pinParts(parts []*ahead, x Span) (_ []*ahead, gen uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for x.Len() > 0 {
@@ -444,14 +450,14 @@ func (a *ahead) await(ctx context.Context) error {
 func (s *Stream) Drop() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.keep(Span{})
+	s.dropOutside(Span{})
 	if f := s.file; s.listed {
 		s.listed, f.streams = false, slices.DeleteFunc(f.streams, func(x *Stream) bool { return x == s })
 	}
 }
 
-// keep drops the parts outside x. mu is held.
-func (s *Stream) keep(x Span) {
+// dropOutside drops the parts outside x. mu is held.
+func (s *Stream) dropOutside(x Span) {
 	for _, a := range slices.Backward(s.parts) {
 		if !a.overlaps(x) {
 			s.remove(a)
@@ -475,7 +481,7 @@ func (a *ahead) leave() {
 	}
 }
 
-// evictAhead frees the stripe that was read ahead first of those that pick returns true for, and reports whether there was one.
+// evictAhead frees the oldest read-ahead that pick accepts, and reports whether there was one.
 func (c *Cache) evictAhead(pick func(*ahead) bool) bool {
 	a := c.ahead.removeOldest(pick)
 	if a != nil {

@@ -8,9 +8,8 @@ import (
 	"rfs/client/internal/stripebuf"
 )
 
-// A Buffer has the bytes of one stripe that are not on the targets yet.
-// The file's lock guards it until its write begins; from then on nothing
-// changes but pins, and the bytes may be read.
+// A Buffer holds the bytes of one stripe that are not on the targets yet. The file's lock guards it until its write
+// begins. From then on its bytes do not change, and may be read without the lock.
 type Buffer struct {
 	stripebuf.Buffer
 	Passed bool // for the owner: other clients have the rest of the stripe, and write it now

@@ -24,7 +24,8 @@ type Config struct {
 	ReadAhead   int           // stripes ahead of a sequential reader; negative: none
 }
 
-// A Cache has what all files of a client share. Its methods may be called from any goroutine that holds no file's lock.
+// A Cache has what all files of a client share. Its methods may be called from any goroutine that holds no file's
+// lock.
 type Cache struct {
 	cfg   Config
 	began time.Time
@@ -61,8 +62,8 @@ func (c *Cache) Close() {
 // Used returns the bytes of Memory.Dirty that are in use, and the number of tries under way.
 func (c *Cache) Used() (bytes, tries int64) { return c.cfg.Memory.Dirty.Used(), c.trying.Load() }
 
-// WriteBehind launches the buffers that have been dirty for Config.WriteBehind, and tries the oldest refused one again.
-// It also takes Memory.Streams back from readers that have stopped.
+// WriteBehind launches the buffers that have been dirty for Config.WriteBehind, and tries the oldest refused one
+// again. It also takes Memory.Streams back from readers that have stopped.
 func (c *Cache) WriteBehind() {
 	c.launchOlder(time.Now().Add(-c.cfg.WriteBehind), 1<<20, func(*Buffer) bool { return false })
 	c.retryOldest()
@@ -70,7 +71,8 @@ func (c *Cache) WriteBehind() {
 	}
 }
 
-// launchOlder launches at most n buffers that became dirty before t, but for those that pass returns true for. It returns how many.
+// launchOlder launches at most n buffers that became dirty before t, and returns how many. It skips those for which
+// pass returns true.
 func (c *Cache) launchOlder(t time.Time, n int, pass func(*Buffer) bool) (done int) {
 	for ; done < n; done++ {
 		// A buffer that waits behind one in flight is passed over: it follows by itself.
@@ -87,12 +89,13 @@ func (c *Cache) launchOlder(t time.Time, n int, pass func(*Buffer) bool) (done i
 	return done
 }
 
-// retryOldest tries the stripe again that was refused first.
+// retryOldest retries the stripe that has been refused for the longest time.
 func (c *Cache) retryOldest() {
 	c.withOldest(func(*Buffer) bool { return true }, (*File).retry)
 }
 
-// dropOldestRefused drops the stripe that was refused first of those that no program relies on and that are not apart, and reports whether there was one.
+// dropOldestRefused drops the oldest refused stripe, and reports whether there was one. It spares owed bytes, and
+// buffers that have a stream's memory.
 func (c *Cache) dropOldestRefused() bool {
 	return c.withOldest(func(b *Buffer) bool { return !b.file.Stripes().Owed.Load() && !b.apart.Load() }, func(f *File, b *Buffer) {
 		if b.resting {
@@ -101,8 +104,8 @@ func (c *Cache) dropOldestRefused() bool {
 	})
 }
 
-// withOldest calls do for the stripe that was refused first of those that pick returns true for, with its file's lock held. It reports whether there
-// was one.
+// withOldest calls do for the oldest refused stripe that pick accepts, with its file's lock held. It reports whether
+// there was one.
 func (c *Cache) withOldest(pick func(*Buffer) bool, do func(*File, *Buffer)) bool {
 	f, stripe, _ := c.refused.first(pick)
 	if f == nil {
@@ -122,7 +125,8 @@ type list struct {
 	oldest, newest *Buffer
 }
 
-// first describes the oldest buffer that pick returns true for; f is nil if there is none. The buffer itself may end as soon as the list's lock is free.
+// first identifies the oldest buffer that pick accepts; f is nil if there is none. It does not return the buffer,
+// which may be freed as soon as the list is unlocked.
 func (d *list) first(pick func(*Buffer) bool) (f *File, stripe uint32, dirtySince time.Time) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -1,6 +1,6 @@
-// Package cache owns the file bytes that a client keeps in memory: dirty bytes, bytes that the targets refused, read-ahead,
-// and the blocks of short reads. It divides the client's memory (memory.go).
-// It knows no size and no lease: the Owner of a file decides how a buffer is written, and whether it may be kept.
+// Package cache owns the file bytes that a client holds in memory: dirty bytes, bytes that the targets refused,
+// read-ahead, and the blocks of short reads. It divides the client's memory among them (memory.go). It knows neither
+// sizes nor leases: the Owner of a file decides how a buffer is written, and whether it may be kept.
 //
 // The way of a stripe's Buffer:
 //
@@ -14,7 +14,7 @@
 //
 // # Locks
 //
-// A File shares the lock of its owner, because a write changes bytes and size in one step, under a lease that a recall must not take in
-// between. A Stream has a lock of its own, which is taken inside that one. All files share the locks of the three lists in Cache: these are taken
-// last, once for each buffer or stripe, and never for each write or read.
+// A File shares the lock of its owner. A write changes bytes and size in one step, and a recall must not come in
+// between. A Stream has a lock of its own, which is taken after the file's. The three lists in Cache have locks that
+// all files share. These are taken last, and only once for each buffer or stripe, never for each write or read.
 package cache

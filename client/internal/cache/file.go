@@ -15,9 +15,9 @@ import (
 
 // An Owner knows a file's lease. A File calls it with the lock held.
 type Owner interface {
-	// Send begins a try to write b, in the background. That calls File.Land when it has ended.
+	// Send starts to write b in the background, and calls File.Land when that attempt has ended.
 	Send(b *Buffer)
-	// Alone reports whether no other client uses the file, Keeps whether none uses the bytes in b.
+	// Alone reports whether no other client uses the file. Keeps reports whether no other client uses the bytes in b.
 	Alone() bool
 	Keeps(b *Buffer) bool
 	// IsOpen reports whether a handle is left that could report an error.
@@ -75,7 +75,7 @@ func (f *File) Fail(err error) {
 	f.change.Broadcast()
 }
 
-// Invalidate makes the bytes void that were read ahead or remembered.
+// Invalidate marks all bytes as stale that were read ahead or remembered.
 func (f *File) Invalidate() { f.gen.Add(1) }
 
 // Has reports whether the stripe has a buffer.
@@ -106,7 +106,8 @@ func (f *File) all(yield func(*Buffer) bool) {
 	}
 }
 
-// FirstUnsent returns one more than the file offset of the first run of dirty bytes that reaches past sure, or 0 if there is none.
+// FirstUnsent finds the first run of dirty bytes that extends beyond sure. It returns the run's file offset plus 1, or
+// 0 if there is none.
 func (f *File) FirstUnsent(sure int64) (unsent int64) {
 	for b := range f.all {
 		for i := range b.Shards {
@@ -121,7 +122,8 @@ func (f *File) FirstUnsent(sure int64) (unsent int64) {
 	return unsent
 }
 
-// Unwritten calls add with copies of the bytes of writes that have returned, in the order in which to write them.
+// Unwritten calls add with a copy of the buffered bytes of all writes that have returned, in the order in which they
+// must be written.
 func (f *File) Unwritten(add func(off int64, p []byte)) {
 	for b := range f.all {
 		if !b.mustKeep {
@@ -169,7 +171,7 @@ func (f *File) Cut(off, end int64) {
 	}
 }
 
-// wait waits on change until ok, which is called with the lock held, or the end of ctx.
+// wait blocks until ok returns true or ctx ends. It calls ok with the lock held.
 func (f *File) wait(ctx context.Context, ok func() bool) error {
 	if ok() {
 		return nil

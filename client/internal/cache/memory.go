@@ -31,7 +31,8 @@ type Memory struct {
 	Streams    *semaphore.Weighted
 }
 
-// Divide divides total bytes of an arena, and allows streams to take so many more. The copies of recent writes take up to half of total again, on the heap.
+// Divide splits total bytes of an arena into budgets. streams is the size of Memory.Streams, which comes on top. The
+// copies of recent writes take up to another half of total, on the heap.
 func Divide(a *arena.Arena, total, streams int64) Memory {
 	eighth := total / 8
 	dirty := a.Budget(3 * eighth)
@@ -41,14 +42,15 @@ func Divide(a *arena.Arena, total, streams int64) Memory {
 	}}
 }
 
-// Least returns the least total with which Divide leaves room to rebuild or to encode one stripe of a layout.
+// Least returns the smallest total with which a client can rebuild or encode one stripe of a layout.
 func Least(l rfs.Layout) int64 { return 8 * int64(max(l.K+1, l.M)) * stripebuf.ClassSize(l.Unit) }
 
 // TryMemory returns n bytes for a stripe buffer, if that needs no wait.
 func (c *Cache) TryMemory(n int) (transport.Buf, bool) { return c.cfg.Memory.Dirty.TryGet(n) }
 
-// Memory waits for memory for stripe buffers, and writes the oldest ones to get some. When refused stripes have all of it,
-// writes to a pool that refuses bytes fail, and writes to other pools get the memory of the stripe that was refused first.
+// Memory waits for n bytes for a stripe buffer, and writes the oldest buffers to free some. If refused stripes hold
+// all the memory, a write to a pool that refuses bytes fails. A write to another pool then evicts the oldest refused
+// stripe.
 func (c *Cache) Memory(ctx context.Context, o *stripeio.Object, stripe uint32, n int) (transport.Buf, error) {
 	ctx, done := c.cfg.Work.Call(ctx)
 	defer done()
@@ -63,12 +65,13 @@ func (c *Cache) Memory(ctx context.Context, o *stripeio.Object, stripe uint32, n
 	defer c.waiters.Add(-1)
 	for {
 		wait, end := c.stall.watch(ctx)
-		if !c.makeRoom() && c.trying.Load() == 0 {
+		if !c.freeMemory() && c.trying.Load() == 0 {
 			if buf, ok := c.cfg.Memory.Dirty.TryGet(n); ok {
 				end()
 				return buf, nil
 			}
-			if c.launchOlder(time.Now().Add(time.Hour), 1, func(*Buffer) bool { return false }) > 0 { // a stream's stripe leaves in parts before bytes are lost
+			// Sending a stream's incomplete stripe is better than dropping refused bytes.
+			if c.launchOlder(time.Now().Add(time.Hour), 1, func(*Buffer) bool { return false }) > 0 {
 				end()
 				continue
 			}
@@ -95,9 +98,10 @@ func (c *Cache) Memory(ctx context.Context, o *stripeio.Object, stripe uint32, n
 	}
 }
 
-// makeRoom reports whether memory is about to become free for a writer that waits. It launches the oldest dirty buffer that is not apart, and need not wait for a slow target.
-// While the send window is full it launches none: that buffer would only leave earlier than it must, with fewer bytes.
-func (c *Cache) makeRoom() bool {
+// freeMemory launches the oldest dirty buffer, and reports whether memory is about to become free. It skips buffers
+// that have a stream's memory or would wait for a slow target. While the send window is full it launches none, because
+// that buffer would only leave with fewer bytes.
+func (c *Cache) freeMemory() bool {
 	if c.trying.Load() > 0 && c.cfg.Targets.WindowFull() {
 		return true
 	}

@@ -1,9 +1,11 @@
 package cache
 
-// Pins are the buffers that a stripe had when a read began, older first. The targets may not have their bytes yet when they answer the read.
+// Pins are the buffers that a stripe had when a read began, older first. The targets may not have their bytes yet when
+// they answer the read.
 type Pins [2]*Buffer
 
-// Pin begins a read of p from offset in of a stripe. If one buffer has all these bytes, Pin copies them, and the read is done. Else Overlay must follow.
+// Pin begins a read of p from offset in of a stripe. If one buffer has all these bytes, Pin copies them, and the read
+// is done. Otherwise Overlay must follow.
 func (f *File) Pin(stripe uint32, in int64, p []byte) (pins Pins, done bool) {
 	pins = Pins{f.inFlight[stripe], f.Dirty(stripe)}
 	for i, b := range pins {
@@ -20,8 +22,9 @@ func (f *File) Pin(stripe uint32, in int64, p []byte) (pins Pins, done bool) {
 	return pins, false
 }
 
-// Overlay ends a read. It lays the pinned buffers over the bytes from the targets in p, and then the bytes that became dirty meanwhile.
-// It reports whether a pinned buffer with bytes of a finished write has landed: another client may have written there after that.
+// Overlay ends a read. It lays the pinned buffers over the bytes from the targets in p, and then the bytes that became
+// dirty meanwhile. It reports whether a pinned buffer with bytes of a finished write has landed: another client may
+// have written there after that.
 func (f *File) Overlay(pins Pins, stripe uint32, in int64, p []byte) (landed bool) {
 	now := Pins{f.inFlight[stripe], f.Dirty(stripe)}
 	overlay(pins[:], in, p)

@@ -7,9 +7,9 @@ import (
 	"rfs/client/internal/stripebuf"
 )
 
-// The client remembers the blocks of short reads that no kernel keeps. One table serves all files. A file's blocks take
-// consecutive slots from a place of its own, and displace those that were there. A write removes its blocks, and
-// File.Invalidate makes all of the file's void.
+// The client remembers the blocks of short reads that no kernel caches. One table serves all files. A file's blocks
+// take consecutive slots from a hashed start, and replace whatever was there. A write removes the blocks that it
+// changes, and File.Invalidate invalidates all of the file's.
 
 // recentSlots is the size of the table: 32 MiB on the heap, once all slots were used.
 const recentSlots = 8192
@@ -27,19 +27,19 @@ type blockKey struct {
 	block     int64
 }
 
-// recent is a file's part.
+// recent identifies a file in the table, and counts its writes.
 type recent struct {
 	id   uint64 // 0 until the first Stamp
 	puts uint64 // writes since then
 }
 
-// A Stamp stands for the bytes that a file has at an instant. The zero value stands for none.
+// A Stamp identifies the content of a file at one instant. The zero value matches no content.
 type Stamp struct {
 	recent
 	gen uint64
 }
 
-// Stamp precedes the read whose bytes go to Remember.
+// Stamp is called before a read whose bytes will be passed to Remember.
 func (f *File) Stamp() Stamp {
 	if f.refusedCount > 0 { // the read may see bytes that are lost later
 		return Stamp{}
@@ -53,7 +53,8 @@ func (f *File) Stamp() Stamp {
 // lockSlot returns the slot for the block with an offset, which the caller unlocks, and the block's key.
 func (f *File) lockSlot(off int64) (*recentSlot, blockKey) {
 	key := blockKey{f.recent.id, f.gen.Load(), off / rfs.BlockSize}
-	turn := key.file + uint64(key.block)/recentSlots<<20                                // else strides of a power of two would share few slots
+	// Each lap around the table starts elsewhere. Otherwise strides of a power of two would share few slots.
+	turn := key.file + uint64(key.block)/recentSlots<<20
 	s := &f.cache.recent()[(turn*0x9e3779b97f4a7c15>>51+uint64(key.block))%recentSlots] // Fibonacci hashing
 	s.mu.Lock()
 	return s, key

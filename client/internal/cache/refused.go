@@ -11,18 +11,20 @@ import (
 	"rfs/client/internal/work"
 )
 
-// The client keeps bytes that write(2) took and the targets refused (no space, a soft mount's timeout), and tries them again:
+// The client keeps bytes that write(2) took and the targets refused (no space, a soft mount's timeout), and tries them
+// again:
 //
 //	fsync, close             try all of the file's, and fail as long as one is refused
 //	recall of the lease      tries all of the file's, for some seconds
 //	the file's next write    tries one of them first; if that is refused, the write fails and takes nothing
 //	write-behind             tries the oldest of the client's; when it succeeds, the next
 //
-// A refused stripe keeps its place: bytes that are written to it meanwhile wait behind it, and readers see both. The client drops
-// it when the file is closed or truncated, when the lease is recalled and the targets still refuse it, and when another file
-// needs the memory. All handles of the file report bytes that are lost. Owed bytes (stripeio.Object.Owed) are dropped only when they are truncated.
+// A refused stripe keeps its place: bytes that are written to it meanwhile wait behind it, and readers see both. The
+// client drops it when the file is closed or truncated, when the lease is recalled and the targets still refuse it,
+// and when another file needs the memory. All handles of the file report bytes that are lost. Owed bytes
+// (stripeio.Object.Owed) are dropped only when they are truncated.
 
-// Losses are the times that bytes of a file were lost.
+// Losses counts how often bytes of a file were lost.
 type Losses struct {
 	Count    uint64
 	Last     error // why bytes were lost last
@@ -32,7 +34,8 @@ type Losses struct {
 // Note counts a loss.
 func (l *Losses) Note(err error) { l.Count, l.Last = l.Count+1, err }
 
-// Admit returns nil if the file may take more bytes. If some of its bytes were refused, it tries one stripe of them again.
+// Admit returns nil if the file may take more bytes. If some of its bytes were refused, it tries one stripe of them
+// again.
 func (f *File) Admit(ctx context.Context) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -63,7 +66,7 @@ func (f *File) refused() (first *Buffer) {
 	return first
 }
 
-// Refusal returns why the targets do not have bytes that the file took, or nil.
+// Refusal returns the error with which the targets have refused buffered bytes, or nil.
 func (f *File) Refusal() error {
 	if b := f.refused(); b != nil {
 		return fmt.Errorf("write stripe %d of %v: %w", b.Stripe, f.Stripes().File, b.err)
@@ -78,14 +81,16 @@ func (f *File) keepRefused(b *Buffer) {
 		f.cache.cfg.Logger.Warn("bytes of a file were refused: they are kept, and tried again", "inode", f.Stripes().File, "stripe", b.Stripe, "err", b.err)
 	}
 	b.lastRefused, b.resting = b.lastTry, true
-	f.cache.setApart(b, b.Memory()) // else the stripes of all streams would have to fit the fixed budget, or be dropped
+	// The buffer counts as a stream's memory again. Otherwise the refused stripes of all streams would have to fit the
+	// fixed budget, or be dropped.
+	f.cache.setApart(b, b.Memory())
 	f.cache.refused.push(b)
 }
 
 // retry tries b again, if it is kept and retries are not suspended.
 func (f *File) retry(b *Buffer) {
 	if !f.suspended && f.err == nil && f.unlistRefused(b) {
-		f.fly(b)
+		f.startAttempt(b)
 	}
 }
 
@@ -110,7 +115,8 @@ func (f *File) dropRefused(b *Buffer) {
 	f.change.Broadcast()
 }
 
-// Recalled begins a recall, which GiveAway ends. anew says that the recall takes a lease away, and so starts the time for refused bytes again.
+// Recalled begins a recall, and GiveAway ends it. anew says that the recall takes a lease away, which restarts the
+// grace period for refused bytes.
 func (f *File) Recalled(anew bool) {
 	if anew || f.recallsWaiting == 0 {
 		f.keepUntil = time.Now().Add(f.cache.cfg.WriteBehind)
@@ -118,9 +124,8 @@ func (f *File) Recalled(anew bool) {
 	f.recallsWaiting++
 }
 
-// GiveAway writes all dirty bytes of a file whose lease was recalled. The other client waits for refused ones, too, until
-// keepUntil. Then they are lost. When GiveAway returns, no try to write them is under way any more, nor one of bytes that had
-// waited behind them.
+// GiveAway writes all dirty bytes of a file whose lease was recalled. It retries refused bytes until keepUntil, and
+// then drops them. When it returns, no write of these bytes is under way, nor of bytes that were queued behind them.
 func (f *File) GiveAway(ctx context.Context) error {
 	defer func() {
 		f.mu.Lock()
@@ -155,8 +160,8 @@ func (f *File) mustWait() bool {
 	return true
 }
 
-// Suspend writes all dirty bytes, and returns when no try is under way. Refused bytes are not tried again until Resume, which follows also after an error.
-// No write may be under way.
+// Suspend writes all dirty bytes, and returns when no attempt is under way. Refused bytes are not retried until
+// Resume, which the caller must call even after an error. No program's write may be under way.
 func (f *File) Suspend(ctx context.Context) error {
 	if err := f.Flush(ctx); err != nil {
 		return err

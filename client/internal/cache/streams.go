@@ -6,15 +6,18 @@ import (
 	"rfs/client/internal/stripebuf"
 )
 
-// A stream is a handle that writes or reads in order. It needs memory for the stripe that it is in, for as long as it takes to get through that.
-// A node has a stream for each rank, so these stripes get their memory apart from the fixed budgets, from Memory.Streams:
+// A stream is a handle that writes or reads sequentially. It needs memory for its current stripe until it has got
+// through that stripe. A node has a stream for each rank, so this memory comes from Memory.Streams, apart from the
+// fixed budgets.
 //
-//	a writer   raises the limit of Memory.Dirty by the size of its buffer, until the buffer is launched. The bytes in flight
-//	           thus stay within the fixed budget, and a writer that is faster than the targets takes no more memory than that.
-//	a reader   with short reads or a long file fetches the stripe that it is in, if Memory.AheadShare is in use. It reads further ahead only within that share.
+// A writer raises the limit of Memory.Dirty by the size of its buffer, until the buffer is launched. So the bytes in
+// flight stay within the fixed budget, even if the writer is faster than the targets.
+//
+// A reader with short reads or a long file uses it for its current stripe when Memory.AheadShare is exhausted. It
+// reads further ahead only within that share.
 
-// beginStripe gives a stream its next buffer, with the right to the memory of a whole stripe. That comes from Memory.Streams, or else from
-// a turn (turns.go). The file's lock is held, and released during the wait for the turn.
+// beginStripe gives a stream its next buffer, with the right to the memory of a whole stripe. That comes from
+// Memory.Streams, or else from a turn (turns.go). The file's lock is held, and released during the wait for the turn.
 func (f *File) beginStripe(ctx context.Context, stripe uint32) {
 	c, whole := f.cache, f.stripeMemory()
 	raised, turn := c.raise(whole), false
@@ -46,7 +49,8 @@ func (f *File) stripeMemory() int64 {
 	return int64(f.layout.K) * stripebuf.ClassSize(f.layout.Unit)
 }
 
-// raise adds n bytes of Memory.Streams to the limit of Memory.Dirty, and reports whether these were free. A negative n gives them back.
+// raise adds n bytes of Memory.Streams to the limit of Memory.Dirty, and reports whether these were free. A negative n
+// gives them back.
 func (c *Cache) raise(n int64) bool {
 	mem := &c.cfg.Memory
 	if n > 0 && !mem.Streams.TryAcquire(n) {
@@ -61,7 +65,8 @@ func (c *Cache) raise(n int64) bool {
 	return true
 }
 
-// setApart makes n bytes of a stream's buffer count against Memory.Streams, if these are free. The file's lock is held.
+// setApart makes n bytes of a stream's buffer count against Memory.Streams, if these are free. The file's lock is
+// held.
 func (c *Cache) setApart(b *Buffer, n int64) {
 	if b.inOrder && b.turn == 0 && n > b.raised {
 		ok := c.raise(n - b.raised)

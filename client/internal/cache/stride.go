@@ -22,13 +22,15 @@ const (
 	sparse = 3
 )
 
-// A stride is the latest short reads of a handle that are about equally far apart. It has no clock and no lock.
+// A stride describes a handle's latest short reads, which are about equally far apart. It has no clock and no lock.
 type stride struct {
 	reads, fetched int64 // the counts of reads so far, and of those that batches have covered
 	origin         int64 // of the first read
 	last           Span
 	steps, lengths bounds
-	sum, moment    float64 // of the middles from origin: plain, and each times the number of its read from 0
+	// Sums for a least-squares fit: of the reads' midpoints relative to origin, and of each midpoint times the index
+	// of its read.
+	sum, moment float64
 }
 
 // bounds has the least and the greatest of some numbers.
@@ -78,8 +80,9 @@ func (s *Stream) Strides(off int64, n int) bool {
 	return s.stride.follow(Span{off, off + int64(n)}) && s.limit() > 0
 }
 
-// NextStrides appends the blocks of the stride's last read and of the next ones, in a file of a size, and pays for
-// them. It appends none if an earlier batch was meant to cover that read, or if the credit allows for no second one.
+// NextStrides appends the blocks of the stride's last read and of the next ones, in a file of the given size, and pays
+// for them. It appends none if an earlier batch was meant to cover that read, or if the credit allows for no second
+// one.
 func (s *Stream) NextStrides(spans []Span, size int64) []Span {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -10,10 +10,11 @@ import (
 	"rfs/internal/observe/trace"
 )
 
-// Streams that Memory.Streams has no room for take turns in 2/3 of Memory.Dirty. A turn lasts for one stripe, which nobody evicts meanwhile.
-// So the stripes leave whole, however many streams there are.
+// When Memory.Streams is used up, further streams take turns in two thirds of Memory.Dirty. A turn lasts for one
+// stripe, which nobody evicts meanwhile. So stripes are sent whole, however many streams there are.
 //
-// Ranks that write in step wait for each other, and those with a turn would stand still. The others then stop waiting, and write their stripes in parts.
+// Ranks that write in lockstep wait for each other, so the holders of turns may make no progress. The others then stop
+// waiting, and send their stripes in parts.
 
 const (
 	// turnPatience is how long the holders of turns may stand still while others wait.
@@ -83,7 +84,7 @@ func (c *Cache) endTurn(n int64) {
 	c.serveTurns()
 }
 
-// serveTurns gives turns to the first streams that wait, as far as there is room. turns.mu is held.
+// serveTurns gives turns to the first streams that wait, as far as there is space. turns.mu is held.
 func (c *Cache) serveTurns() {
 	for ts := &c.turns; len(ts.queue) > 0 && ts.used+ts.queue[0].bytes <= ts.all; ts.queue = ts.queue[1:] {
 		ts.used += ts.queue[0].bytes

@@ -6,15 +6,15 @@ import (
 	"rfs"
 )
 
-// Read-ahead earns its window. Reads near each other form a run, forward or backward. Each new byte of the run widens
-// the window, and each byte that the run passes over narrows it until a late read asks for that byte. A read far away
-// begins a new run, which has no window. A program that reads a file from its start in calls of 1 MiB thus gets:
+// The read-ahead window grows with the evidence for it. Reads near each other form a run, forward or backward. Each
+// new byte of the run widens the window, and each skipped byte narrows it until a late read asks for that byte. A read
+// far away begins a new run, which has no window. A program that reads a file from its start in calls of 1 MiB gets:
 //
 //	MiB read      1   2   3   4   6    8    12
 //	MiB fetched   2   4   6   8   12   16   20     from here on Config.ReadAhead limits the window
 //
-// A run that ends leaves its window unused. The next run is therefore taken to be as long, until it proves longer: a
-// program that picks samples of one size wastes bytes only behind the first.
+// When a run ends, its window is wasted. The client therefore expects the next run to have the same length, until it
+// proves longer. A program that picks samples of one size then wastes bytes only after the first.
 //
 // All this is a guess. The limit that holds for any pattern is the stream's credit (ahead.go).
 
@@ -23,8 +23,8 @@ const (
 	firstWindow = 128 << 10
 	// streamRead is the size from which a handle's first read, at the start of the file, has a window already.
 	streamRead = 256 << 10
-	// A read of a run may be as far from the expected offset as disorder reads of its size and the window together, but
-	// not further than jump: the requests of one read(2), and of a kernel's read-ahead, arrive in any order.
+	// The requests of one read(2), and of a kernel's read-ahead, arrive in any order. So a read still belongs to a run
+	// if it misses the expected offset by up to disorder times its size plus the window, and by jump bytes at most.
 	disorder, jump = 8, 2 << 20
 )
 
@@ -62,8 +62,8 @@ func penalty(n int64) int64 { return n / 4 * 3 }
 
 func (r *run) backward() bool { return r.origin-r.Off > 2*(r.End-r.origin) }
 
-// follow adds a read, beside which others bytes may be under way. It returns the window, which is at most limit, and
-// whether the read begins a new run.
+// follow adds a read to the run. others is how many bytes of other reads may be under way. It returns the window,
+// which is at most limit, and whether the read begins a new run.
 func (r *run) follow(x Span, others, limit int64) (window int64, jumped bool) {
 	n, d := x.Len(), x.Off-r.End
 	if r.backward() || x.Off < r.Off && r.Len() <= 2*n {
@@ -97,8 +97,8 @@ func (r *run) follow(x Span, others, limit int64) (window int64, jumped bool) {
 	return min(3*before, r.earned+firstWindow, limit), false // the body after a short header earns nothing by itself
 }
 
-// wanted returns the latest read together with its window, in a file of a size. The window's far edge moves in steps of
-// about its width, and finally of stripes, so that the fetches are few and long.
+// wanted returns the latest read together with its window, in a file of the given size. The window's far edge moves in
+// steps of about its width, and finally of stripes, so that the fetches are few and long.
 func (r *run) wanted(window, stripe, size int64) Span {
 	step := max(int64(1)<<(bits.Len64(uint64(window))-1), rfs.BlockSize)
 	if window >= stripe {

@@ -13,19 +13,20 @@ type Manner struct {
 	InOrder bool // it begins where the last write of its handle ended
 }
 
-// Put copies the part of p that belongs to shard i into the stripe's buffer, and returns that, or nil if p has no such part. p begins at offset in of the
-// stripe. The caller then calls Keep of the buffer, or adds it to its Waits.
+// Put copies the part of p that belongs to shard i into the stripe's buffer, and returns that, or nil if p has no such
+// part. p begins at offset in of the stripe. The caller then calls Keep of the buffer, or adds it to its Waits.
 func (f *File) Put(ctx context.Context, stripe uint32, i uint8, p []byte, in int64, how Manner) (*Buffer, error) {
 	off, end := stripebuf.ShardRange(f.layout, in, len(p), i)
 	if off == end {
 		return nil, nil
 	}
 	how.InOrder = how.InOrder && in == 0
-	if how.InOrder && (how.Long || stripe > 0) && f.dirty[stripe] == nil && f.err == nil { // else the file may stay small
+	// A short write to the first stripe does not reserve a whole stripe, because the file may stay small.
+	if how.InOrder && (how.Long || stripe > 0) && f.dirty[stripe] == nil && f.err == nil {
 		f.beginStripe(ctx, stripe)
 	}
 	for {
-		b, err := f.room(ctx, stripe, i, off, end, how)
+		b, err := f.bufferFor(ctx, stripe, i, off, end, how)
 		if err != nil {
 			return nil, err
 		}
@@ -33,7 +34,9 @@ func (f *File) Put(ctx context.Context, stripe uint32, i uint8, p []byte, in int
 			f.cache.turns.moved.Store(int64(f.cache.now()))
 		}
 		s := &b.Shards[i]
-		if end-off < longCopy || stripe == 0 || s.Dirty.Overlaps(off, end) { // the first stripe may go into a pack, and reads use dirty bytes
+		// The lock stays held if others may read these bytes: a pack copies the first stripe, and reads use dirty
+		// bytes.
+		if end-off < longCopy || stripe == 0 || s.Dirty.Overlaps(off, end) {
 			b.Write(i, p, in)
 		} else if !f.writeUnlocked(b, i, p, in) {
 			continue
@@ -51,10 +54,12 @@ func (f *File) Put(ctx context.Context, stripe uint32, i uint8, p []byte, in int
 	}
 }
 
-// longCopy is the number of bytes from which a copy releases the file's lock, so that the ranks of a node can write one file at once.
+// longCopy is the number of bytes from which a copy releases the file's lock, so that the ranks of a node can write
+// one file at once.
 const longCopy = 32 << 10
 
-// writeUnlocked is Buffer.Write that releases the lock for the copy. Other writes to b, and its launch, wait meanwhile. It returns false if b was discarded.
+// writeUnlocked is Buffer.Write that releases the lock for the copy. Other writes to b, and its launch, wait
+// meanwhile. It returns false if b was discarded.
 func (f *File) writeUnlocked(b *Buffer, i uint8, p []byte, in int64) bool {
 	l, stripe, serial := b.Layout, b.Stripe, b.serial
 	off, end := stripebuf.ShardRange(l, in, len(p), i)
@@ -74,9 +79,9 @@ func (f *File) writeUnlocked(b *Buffer, i uint8, p []byte, in int64) bool {
 	return true
 }
 
-// room returns the stripe's buffer with memory for [off, end) of shard i. While it waits for memory it
+// bufferFor returns the stripe's buffer with memory for [off, end) of shard i. While it waits for memory it
 // releases the lock, so that dirty buffers can be written.
-func (f *File) room(ctx context.Context, stripe uint32, i uint8, off, end uint32, how Manner) (*Buffer, error) {
+func (f *File) bufferFor(ctx context.Context, stripe uint32, i uint8, off, end uint32, how Manner) (*Buffer, error) {
 	for {
 		if f.err != nil {
 			return nil, f.err
@@ -94,7 +99,7 @@ func (f *File) room(ctx context.Context, stripe uint32, i uint8, off, end uint32
 		if s.Has(off, end) {
 			return b, nil
 		}
-		base, size := s.Room(off, end, f.layout.Unit, how.Long)
+		base, size := s.WindowFor(off, end, f.layout.Unit, how.Long)
 		f.cache.setApart(b, min(b.Memory()+int64(size), f.stripeMemory()))
 		buf, ok := f.cache.TryMemory(int(size))
 		var err error
@@ -105,7 +110,7 @@ func (f *File) room(ctx context.Context, stripe uint32, i uint8, off, end uint32
 			// Another goroutine may have launched the buffer meanwhile, or given it memory.
 			if ok = err == nil && f.dirty[stripe] == b && !b.copying && f.err == nil; ok {
 				s = &b.Shards[i]
-				base2, size2 := s.Room(off, end, f.layout.Unit, how.Long)
+				base2, size2 := s.WindowFor(off, end, f.layout.Unit, how.Long)
 				ok = base2 == base && size2 == size
 			}
 		}
@@ -140,8 +145,9 @@ func (w *Waits) Add(b *Buffer, from int64) {
 	}
 }
 
-// Await launches the buffers of a write that ends at end, and waits for one try of each. It returns where the written bytes end, and why that is sooner.
-// Unless strict is set, refused bytes that are kept count as written.
+// Await launches the buffers of a write that ends at end, and waits for one attempt at each. It returns where the
+// written bytes end, with an error if that is before end. Unless strict is set, refused bytes that are kept count as
+// written.
 func (f *File) Await(ctx context.Context, w Waits, end int64, strict bool) (_ int64, err error) {
 	for _, x := range w {
 		if f.dirty[x.b.Stripe] == x.b {

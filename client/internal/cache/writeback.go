@@ -9,7 +9,8 @@ import (
 	"rfs"
 )
 
-// Launch begins to write b, or has it follow the stripe's buffer that is in flight, or the copy into it.
+// Launch starts to write b. If another buffer of the stripe is in flight, or a write is copying into b, it queues b
+// until that has ended.
 func (f *File) Launch(b *Buffer) {
 	if first := f.inFlight[b.Stripe]; first != nil || b.copying {
 		f.cache.dirty.mu.Lock()
@@ -22,7 +23,7 @@ func (f *File) Launch(b *Buffer) {
 	}
 	f.detach(b)
 	f.inFlight[b.Stripe] = b
-	f.fly(b)
+	f.startAttempt(b)
 }
 
 // LaunchAll launches all buffers of the file.
@@ -34,8 +35,8 @@ func (f *File) LaunchAll() {
 	}
 }
 
-// fly begins a try to write b.
-func (f *File) fly(b *Buffer) {
+// startAttempt begins a try to write b.
+func (f *File) startAttempt(b *Buffer) {
 	f.tries++
 	b.lastTry = f.tries
 	f.cache.trying.Add(1)
@@ -60,9 +61,11 @@ func (f *File) Land(b *Buffer, err error) {
 		f.endFlight(b)
 	case !b.mustKeep: // all writes that have bytes in b wait for it, and fail
 		f.endFlight(b)
-	case errors.Is(err, rfs.ErrSessionLost): // the client is about to hear of that, and then saves the bytes for its next session
+	case errors.Is(err, rfs.ErrSessionLost):
+		// The client is about to hear of that, and then saves the bytes for its next session.
 		f.keepRefused(b)
-	case !f.owner.Keeps(b) && !f.Stripes().Owed.Load() && (f.recallsWaiting == 0 || !time.Now().Before(f.keepUntil)): // other clients may have written there since
+	case !f.owner.Keeps(b) && !f.Stripes().Owed.Load() && (f.recallsWaiting == 0 || !time.Now().Before(f.keepUntil)):
+		// Other clients may have written there since.
 		f.dropRefused(b)
 	default:
 		f.keepRefused(b)
@@ -73,7 +76,7 @@ func (f *File) Land(b *Buffer, err error) {
 		c.retryOldest()
 	}
 	left := c.trying.Add(-1)
-	if c.waiters.Load() > 0 && !c.makeRoom() && left == 0 {
+	if c.waiters.Load() > 0 && !c.freeMemory() && left == 0 {
 		c.stall.wake()
 	}
 }
@@ -91,7 +94,8 @@ func (f *File) endFlight(b *Buffer) {
 	b.unpin()
 }
 
-// Flush writes all bytes that are dirty now, and waits for the targets. It keeps bytes that they refuse: Refusal tells of these.
+// Flush writes all bytes that are dirty now, and waits for the targets. Refused bytes are no error here: they are
+// kept, and Refusal reports them.
 func (f *File) Flush(ctx context.Context) error {
 	ctx, done := f.cache.cfg.Work.Call(ctx)
 	defer done()

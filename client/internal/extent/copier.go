@@ -22,20 +22,22 @@ type Copier struct {
 	targets *stripeio.Targets
 	cache   *cache.Cache
 	memory  *semaphore.Weighted // bounds the copies under way, so that each gets the buffers of all its shards
-	room    int64
+	limit   int64
 	onHeap  *semaphore.Weighted // bounds the calls of CopyExtents
 }
 
 // heapCopies is how many calls of CopyExtents are under way, and copyReads how many reads of each.
 const heapCopies, copyReads = 8, 8
 
-// NewCopier returns a Copier whose copies take so many bytes of the cache's memory at most, or one stripe.
+// NewCopier returns a Copier whose copies together use at most memory bytes of the cache, or one stripe if that is
+// more.
 func NewCopier(ts *stripeio.Targets, c *cache.Cache, memory int64) *Copier {
 	return &Copier{ts, c, semaphore.NewWeighted(memory), memory, semaphore.NewWeighted(heapCopies)}
 }
 
-// CopyExtents writes the Neighbours of a stripe, whose bytes read gives, to the file's own object. The caller alone
-// changes these bytes, and syncs them. It is a part of a write-back, so it must not wait for the memory of buffers.
+// CopyExtents copies groups of extents, as Neighbours returns them, to a stripe of the file's own object. read fetches
+// their bytes. Nobody but the caller may change these bytes, and the caller syncs them. The copy is a part of a
+// write-back, so it uses the heap instead of waiting for buffer memory.
 func (c *Copier) CopyExtents(ctx context.Context, own *stripeio.Object, stripe uint32, all [][]attr.Extent, read func(attr.Extent, []byte) error) error {
 	if len(all) == 0 {
 		return nil
@@ -64,13 +66,14 @@ func (c *Copier) CopyExtents(ctx context.Context, own *stripeio.Object, stripe u
 	return own.Write(&own.WriteBack, b, stripeio.Plan{Kind: wire.Partial, Masks: true, Synced: true})
 }
 
-// Copy writes the first n bytes of a stripe to a file's own object, and returns when they are durable there. read gives the bytes, and how many of them have to
-// be stored. still fails if the stripe does not need the copy any more, and that ends it.
+// Copy writes the first n bytes of a stripe to a file's own object, and returns when they are durable there. read
+// fetches the bytes, and returns how many of them have to be stored. still ends the copy with an error if it is no
+// longer needed.
 //
 // Several clients may copy a stripe at once, and one may be late. All write the same bytes with the same tag, which is
 // below those of all changes. So the copy takes effect once, and covers no change.
 func (c *Copier) Copy(ctx context.Context, own *stripeio.Object, stripe uint32, n int64, read func(p []byte) (int, error), still func() error) error {
-	share := min(2*n+int64(own.Layout.K)*rfs.BlockSize, own.Layout.StripeSize(), c.room) // buffers are rounded up
+	share := min(2*n+int64(own.Layout.K)*rfs.BlockSize, own.Layout.StripeSize(), c.limit) // buffers are rounded up
 	if err := work.Acquire(ctx, c.memory, share); err != nil {
 		return err
 	}
@@ -96,7 +99,7 @@ func (c *Copier) Copy(ctx context.Context, own *stripeio.Object, stripe uint32, 
 	}
 }
 
-// buffer returns a stripe's buffer with the bytes p. The caller releases it, also after an error.
+// buffer returns a stripe's buffer with the bytes p. The caller releases it, even after an error.
 func (c *Copier) buffer(ctx context.Context, own *stripeio.Object, stripe uint32, p []byte) (b *stripebuf.Buffer, err error) {
 	b = stripebuf.New(own.Layout, stripe)
 	for i := range own.Layout.K {
@@ -116,8 +119,8 @@ func (c *Copier) buffer(ctx context.Context, own *stripeio.Object, stripe uint32
 	return b, nil
 }
 
-// copyTag returns the tag of a try to copy a stripe. Targets tell writes apart by session and Seq alone. These are a hash here, and no session or
-// copy from a pack has both upper bits.
+// copyTag returns the tag for an attempt to copy a stripe. Targets identify a write by its Session and Seq, which are
+// a hash here. The two top bits of Session are set, which is true of no real session and of no copy from a pack.
 func copyTag(object rfs.InodeID, stripe uint32, try uint64) rfs.Tag {
 	h := uint64(0)
 	for _, v := range [...]uint64{uint64(object), uint64(stripe), try} { // splitmix64

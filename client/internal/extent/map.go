@@ -8,9 +8,11 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// A Map has the extents of the parts of a file that the client has asked the metadata service about. The file's lock guards it.
+// A Map has the extents of the parts of a file that the client has asked the metadata service about. The file's lock
+// guards it.
 //
-// A file gains no extents while its object stays the same. So a new version voids the extents, but not what is known of the gaps between them.
+// A file gains no extents while its object stays the same. So a new version invalidates the known extents, but the
+// gaps between them remain gaps.
 type Map struct {
 	attr.Shared
 	known stripebuf.Extents[int64] // the parts in which list has all extents
@@ -34,7 +36,8 @@ func (m *Map) Adopt(s attr.Shared) bool {
 	return true
 }
 
-// Cut is Adopt for a version in which the bytes from off to end lie in no extent. If that is its only change, the other extents stay known.
+// Cut is Adopt for a version in which the bytes from off to end lie in no extent. If that is its only change, the
+// other extents stay known.
 func (m *Map) Cut(s attr.Shared, off, end int64) {
 	if s.Version == m.Version+1 && s.Object == m.Object {
 		m.Shared = s
@@ -44,7 +47,8 @@ func (m *Map) Cut(s attr.Shared, off, end int64) {
 	}
 }
 
-// Learn notes that a version has these extents with bytes from off to end, and no others there. It ignores all versions but the present one.
+// Learn notes that a version has these extents with bytes from off to end, and no others there. It ignores all
+// versions but the present one.
 func (m *Map) Learn(s attr.Shared, off, end int64, all []attr.Extent) {
 	if s == m.Shared {
 		if len(all) > 0 {
@@ -65,7 +69,7 @@ func (m *Map) set(off, end int64, all []attr.Extent) {
 	m.known.Add(off, end)
 }
 
-// index returns the place of the first extent that ends after an offset.
+// index returns the index of the first extent that ends after an offset.
 func (m *Map) index(off int64) int {
 	return sort.Search(len(m.list), func(i int) bool { return m.list[i].End() > off })
 }
@@ -75,7 +79,8 @@ func (m *Map) within(off, end int64) []attr.Extent {
 	return rest[:sort.Search(len(rest), func(i int) bool { return rest[i].Off >= end })]
 }
 
-// Find appends the extents that have bytes from off on, and returns how far they are known: to end at most, and to off if the service must be asked.
+// Find appends the known extents between off and end. upTo says how far its knowledge goes. It equals off if the
+// service must be asked.
 func (m *Map) Find(all []attr.Extent, off, end int64) (_ []attr.Extent, upTo int64) {
 	if m.Bytes == 0 {
 		return all, end
@@ -101,7 +106,8 @@ func (m *Map) HasOwn(off, end int64) bool {
 	return m.Bytes == 0
 }
 
-// Pieces yields the parts of the bytes from off to end in order: those in extents, and with the Object 0 those between them. The extents may overlap.
+// Pieces splits the range from off to end into the parts in extents and the gaps between them, and yields them in
+// order. A gap has Object 0. The extents may overlap.
 func Pieces(all []attr.Extent, off, end int64) func(yield func(attr.Extent) bool) {
 	return func(yield func(attr.Extent) bool) {
 		for _, x := range all {

@@ -39,7 +39,7 @@ func Split(all []attr.Extent, r Ranges) (inside, outside []attr.Extent) {
 	return inside, outside
 }
 
-// Excess returns the shortest extents of a stripe, without which it has MaxPerStripe. It sorts all.
+// Excess returns the shortest extents of a stripe, as many as exceed MaxPerStripe. It sorts all.
 func Excess(all []attr.Extent) []attr.Extent {
 	slices.SortStableFunc(all, func(a, b attr.Extent) int { return cmp.Compare(a.Len, b.Len) })
 	return all[:max(len(all)-MaxPerStripe, 0)]
@@ -47,9 +47,10 @@ func Excess(all []attr.Extent) []attr.Extent {
 
 // Remnants returns the bytes that a write copies so that the stripe keeps few sealed objects.
 //
-// Each clone or snapshot of a changing file adds an object. The targets cannot free the middle of a stripe, so that one
-// byte in use can keep all of it. Objects therefore merge like the digits of a binary counter: the own object takes in
-// the smallest one while it has as many bytes itself, or while there are more than MaxObjects. The largest always stays.
+// Each clone or snapshot of a changing file adds an object. The targets cannot free the middle of a stripe, so one
+// byte in use can keep all of it. Objects therefore merge like the digits of a binary counter. The file's own object
+// absorbs the smallest sealed one as long as it has at least as many bytes, or there are more than MaxObjects. The
+// largest always stays.
 func Remnants(l rfs.Layout, all []attr.Extent, changed Ranges) (remnants Ranges) {
 	if !slices.ContainsFunc(all, func(x attr.Extent) bool { return x.Object != all[0].Object }) {
 		return nil
@@ -75,8 +76,9 @@ func Remnants(l rfs.Layout, all []attr.Extent, changed Ranges) (remnants Ranges)
 	return remnants
 }
 
-// Widen returns the ranges to copy before a change of a stripe with these extents: whole blocks. A change that continues
-// bytes of the file's own gets as many more, up to a cell, so that few of a program's writes in order need a copy.
+// Widen returns the ranges to copy before a change of a stripe with these extents, in whole blocks. If the change
+// continues a run of the file's own bytes, the range grows by that run's length, up to a cell. So few of a program's
+// sequential writes need a copy.
 func Widen(l rfs.Layout, all []attr.Extent, changed Ranges) (wide Ranges) {
 	for _, x := range changed {
 		wide.Add(x.Off/rfs.BlockSize*rfs.BlockSize, (x.End+rfs.BlockSize-1)/rfs.BlockSize*rfs.BlockSize)

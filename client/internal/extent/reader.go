@@ -17,8 +17,8 @@ const maxAhead = 64
 
 // A Reader reads the extents of one handle. Its methods may be called from any goroutine that holds no file's lock.
 //
-// Sealed bytes never change, so that they need no lease. But an object goes with its last reference, and then reads as zeros or as absent.
-// After such a result the caller checks that the file still has the extent.
+// Sealed bytes never change, so they need no lease. But an object is deleted with its last reference, and then reads
+// as zeros or as absent. After such a result the caller checks that the file still has the extent.
 type Reader struct {
 	Account rfs.InodeID // counts the bytes; it is set before the first call
 
@@ -33,12 +33,13 @@ type stream struct {
 	ahead   cache.Stream
 }
 
-// Object returns the stripes that have an extent, of a file with the layout l.
+// Object returns the object in which an extent lies. l is the layout of the file.
 func Object(ts *stripeio.Targets, l rfs.Layout, x attr.Extent) *stripeio.Object {
 	return ts.Object(x.Object, x.Layout(l))
 }
 
-// Ahead begins to fetch the bytes of a forecast, which lie in these extents. It drops the bytes that are of no more use.
+// Ahead begins to fetch the bytes of a forecast, which lie in these extents. It drops the bytes that are of no more
+// use.
 func (r *Reader) Ahead(c *cache.Cache, ts *stripeio.Targets, l rfs.Layout, all []attr.Extent, fc cache.Forecast) {
 	all = all[:min(len(all), maxAhead)]
 	r.mu.Lock()
@@ -56,7 +57,8 @@ func (r *Reader) Ahead(c *cache.Cache, ts *stripeio.Targets, l rfs.Layout, all [
 		i := slices.IndexFunc(r.streams, func(s *stream) bool { return s.Extent == x })
 		if i < 0 {
 			s := &stream{Extent: x, stripes: Object(ts, l, x).For(r.Account)}
-			s.ahead.InitFor(c.NewFile(s.stripes, nil, new(sync.Mutex)), fc) // nobody writes it, so that it needs no owner
+			// Nobody writes to a sealed object, so its cache needs no owner.
+			s.ahead.InitFor(c.NewFile(s.stripes, nil, new(sync.Mutex)), fc)
 			i, r.streams = len(r.streams), append(r.streams, s)
 		}
 		r.streams[i].ahead.Cover(fc.Within(cache.Span{Off: x.Off, End: x.End()}, x.At))

@@ -7,8 +7,8 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// Filled tracks the beginning of a file that has no holes (attr.Filled), and the run of written bytes by which the next
-// report extends it. The zero value suits an empty file.
+// Filled tracks the beginning of a file that has no holes (attr.Filled), and the run of written bytes by which the
+// next report extends it. The zero value suits an empty file.
 //
 // Invariant: the run has no gap. It may leave writes out, which only means that readers would not notice their loss. A
 // run that claimed too much would make reads of a real hole fail.
@@ -90,7 +90,8 @@ func (g *FirstGap) Get(f attr.Filled) (at int64, ok bool) { return g.at, g.of ==
 // NotePaged records that a kernel reads the file into its page cache.
 func (g *FirstGap) NotePaged() { g.paged = true }
 
-// ShownSize limits size to the gap if a kernel has pages of the file. That kernel would show zeros up to a larger size.
+// ShownSize limits size to the gap if a kernel has pages of the file. That kernel would show zeros up to a larger
+// size.
 func (g *FirstGap) ShownSize(f attr.Filled, size int64) int64 {
 	if !g.paged || g.of != f || g.at == f.End {
 		return size

@@ -32,8 +32,8 @@ type Size struct {
 	reportedEdits uint64 // how many of them the service knows
 	leasedEdits   uint64 // the value of edits when the client last lost the write lease
 
-	// unreportedEnd is the end of the writes that wait for a report, and reportingEnd is the end of those in the report
-	// under way. Reports use these instead of now, which is too large if another client has truncated the file.
+	// unreportedEnd is the end of the writes that wait for a report, and reportingEnd is the end of those in the
+	// report under way. Reports use these instead of now, which is too large if another client has truncated the file.
 	unreportedEnd, reportingEnd int64
 
 	written       int64 // bytes that this client has written since it opened the file
@@ -155,8 +155,8 @@ func (s *Size) NewerThan(a *attr.Attr) bool {
 
 // Adopt accepts the size in a. It returns false, and does nothing, if the client has newer attributes.
 //
-// alone says that only this client may write the file. Adopt then never lowers the size, because a may have been on its
-// way while the session recorded a larger size, which reaches the service later.
+// alone says that only this client may write the file. Adopt then never lowers the size, because a may have been on
+// its way while the session recorded a larger size, which reaches the service later.
 func (s *Size) Adopt(a *attr.Attr, alone bool) bool {
 	if s.NewerThan(a) {
 		return false

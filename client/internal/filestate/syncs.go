@@ -9,10 +9,11 @@ package filestate
 //   - writes behind a hole, which include the parts that many ranks write of one file
 //   - the write that completes a stripe of which the targets had an earlier part, once the file has grown beyond it
 //
-// A write is foreign if another client made it. This client does not know its targets, so fsync asks all of the file's.
+// A write is foreign if another client made it. This client does not know its targets, so fsync asks all of the
+// file's.
 //
-// Invariant: a write counts as synced only when a sync that began after it has succeeded. The caller runs one sync at a
-// time, from Begin to Succeed or Fail.
+// Invariant: a write counts as synced only when a sync that began after it has succeeded. The caller runs one sync at
+// a time, from Begin to Succeed or Fail.
 type Syncs struct {
 	hidden  uint64 // counts the hidden writes
 	synced  uint64 // how many of them are durable

@@ -1,18 +1,34 @@
-// Package pack owns packs: stripes with the bytes of many small files that programs closed within 50 ms (attr.Place). The way of such a file:
+// Package pack stores many small files in one stripe, which is called a pack.
 //
-//	Writer.Add       close(2) leaves the bytes in their buffer, and the client keeps the file's name from the metadata service
-//	Writer.Write     before the client reports names, it copies the bytes of all these files into packs. Each is a Full version
-//	                 of one stripe: one PREPARE to each target carries all its files
-//	  Writer.End     the files are closed, and the service hears of each name with its size and place
-//	Reader.Read      reads a file from its pack, and fetches the whole pack for programs that read its neighbours, too
-//	Reader.CopyOut   the first change copies the bytes to where the file's own layout says
+// With a stripe of its own, each small file would cost a request to several targets, and close(2) would wait for them.
+// Instead, close leaves the bytes of a new file in memory. The session reports new names to the metadata service in
+// batches, within 50 ms. Just before such a report, the client writes the bytes of all these files as packs. The
+// attributes of each file then say where in which pack it lies (attr.Place).
 //
-// A new file that is too large for a pack, but shorter than a stripe, waits in the Writer, too, while its own shards are
-// on their way.
+// For example, tar extracts the files a, b and c, of 1000, 3000 and 500 bytes:
 //
-// A file that is opened again or synced before it is in a pack is written like all others. Packs do not change: what a client has read of one stays
-// valid as long as the file's attributes name it.
+//	Writer.Add       each close queues its file, withholds its name from the service, and returns
+//	Writer.Write     one Full version of 4500 bytes goes to the targets: a at 0, b at 1000, and c at 4000
+//	Writer.End       the handles are closed, and the service gets the three names with their sizes and places
+//	Reader.Read      a read of b fetches its part of the pack; after three files, a reader fetches the whole pack
+//	Reader.CopyOut   a write to b first copies its 3000 bytes to b's own object; a and c stay in the pack
 //
-// close(2) returns before the targets have the bytes, so these must not be refused (stripeio.Object.Owed). Add accepts files only while all targets have
-// plenty of space, and the targets take such bytes from their reserves. Bytes that they refuse all the same are tried again for as long as the client lives.
+// # Invariants
+//
+//   - The service learns a file's place only after the targets have the pack. If the client crashes before, the file
+//     is lost together with its name, and an overwritten file keeps its old content.
+//   - A pack never changes. What a client has read from it is valid for as long as the file's attributes name it.
+//   - A file that is opened again, changed or synced before Writer.End gets no place. It is written to its own object.
+//   - A file leaves its pack only when its copy is durable. The last file that leaves takes the pack with it.
+//
+// # Full targets
+//
+// close(2) has already succeeded, so there is nobody to whom a refusal could be reported: the bytes are owed
+// (stripeio.Object.Owed). Add therefore accepts files only while all targets have plenty of space, and targets store
+// owed bytes in their reserves if they must. If they refuse them anyway, the client retries for as long as it lives.
+//
+// # Other users
+//
+// A new file that is too large for a pack, but shorter than a stripe, also waits in the Writer while its own shards
+// are on their way. A Publisher makes packs for gateways, which need the bytes durable before the names appear.
 package pack

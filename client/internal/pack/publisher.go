@@ -16,8 +16,8 @@ import (
 	"rfs/transport/wire"
 )
 
-// A Publisher makes small files whose bytes are durable before they have names. The files that come for a directory while its last batch is under way
-// share a pack, a SYNC and a command. Its methods may be called from any goroutine.
+// A Publisher makes small files whose bytes are durable before they have names. The files that come for a directory
+// while its last batch is under way share a pack, a SYNC and a command. Its methods may be called from any goroutine.
 type Publisher struct {
 	Targets *stripeio.Targets
 	Cache   *cache.Cache
@@ -30,7 +30,7 @@ type Publisher struct {
 	numbers []rfs.InodeID // for packs, from the service
 }
 
-// A lane has the batches of one directory. So a directory that must be recalled holds no other one up.
+// A lane queues the batches of one directory, so that waiting for the recall of one directory delays no other.
 type lane struct {
 	running int
 	next    *batch // nil: no file waits
@@ -47,8 +47,9 @@ type batch struct {
 	err  error
 }
 
-// Publish makes a file with the bytes p, and returns the service's answer for it. It fails with rfs.ErrUnsupported if p is longer than a cell, or
-// if the client has no memory for a pack. It returns only when it has stopped using p and f.
+// Publish makes a file with the bytes p, and returns the service's answer for it. It fails with rfs.ErrUnsupported if
+// p is longer than a cell, or if the client has no memory for a pack. It returns only when it has stopped using p and
+// f.
 func (pb *Publisher) Publish(dir *attr.Attr, p []byte, f *metapb.Published) (*metapb.Response, error) {
 	m := pb.Targets.Map()
 	pool := m.Pool(dir.Layout.Pool)

@@ -18,8 +18,9 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// Small files that a program reads one after the other often lie in one pack. Once it has read three of them, the client fetches the rest
-// of the pack with the next one, and further reads copy from that. Reads at random rarely meet a pack again while it is remembered.
+// Small files that a program reads one after the other often lie in one pack. Once it has read three of them, the
+// client fetches the rest of the pack with the next one, and further reads copy from that. Reads at random rarely meet
+// a pack again while it is remembered.
 
 const (
 	// rememberedPacks is how many packs are remembered, those that were read last.
@@ -32,7 +33,7 @@ const (
 type Reader struct {
 	Targets *stripeio.Targets
 	Cache   *cache.Cache
-	// Valid reports whether the session is surely alive, so that cached bytes may be used.
+	// Valid reports whether the session is certainly alive, so that cached bytes may be used.
 	Valid func() bool
 	// Turn has a weight of 1. A copy holds it while it gets its memory, so that no two wait for each other's.
 	Turn *semaphore.Weighted
@@ -52,7 +53,8 @@ type remembered struct {
 // whole says that a pack has no holes.
 var whole = stripeio.Expected{Unsure: attr.MaxFileSize, End: attr.MaxFileSize}
 
-// Read reads p from an offset of a file that lies at a place. The caller then checks that the file is still there: a pack that all files have left loses its bytes.
+// Read reads p at an offset of a packed file. The caller then checks that the file still has that place, because a
+// pack is deleted when its last file has left.
 func (r *Reader) Read(ctx context.Context, file *stripeio.Object, at attr.Place, p []byte, off int64) error {
 	pk := r.visit(file, at)
 	hit, err := pk.ahead.Read(ctx, 0, at.Off+off, p, nil, func() (stripeio.Expected, bool) { return whole, r.Valid() })
@@ -67,12 +69,13 @@ func (r *Reader) Ahead(file *stripeio.Object, at attr.Place, fc cache.Forecast) 
 	r.visit(file, at).ahead.FetchFor(fc)
 }
 
-// ReadAlone is Read that fetches no byte of the file's neighbours.
+// ReadAlone is like Read, but fetches no byte of the file's neighbours.
 func (r *Reader) ReadAlone(ctx context.Context, file *stripeio.Object, at attr.Place, p []byte, off int64) error {
 	return r.Targets.Object(at.Pack, at.Layout(file.Layout)).For(file.Account()).Read(ctx, 0, at.Off+off, p, whole, nil)
 }
 
-// visit returns the pack of a file that is about to be read. It begins to fetch all of the pack if the file has enough neighbours that were read.
+// visit returns the pack of a file that is about to be read. It begins to fetch all of the pack if the file has enough
+// neighbours that were read.
 func (r *Reader) visit(file *stripeio.Object, at attr.Place) (p *remembered) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -100,8 +103,8 @@ func (r *Reader) visit(file *stripeio.Object, at attr.Place) (p *remembered) {
 // capacity returns the most bytes that a pack has: one row of cells.
 func capacity(l rfs.Layout) int64 { return int64(l.K) * int64(l.Cell) }
 
-// Largest returns the size of the largest file that goes into a pack. A file of more than half a pack would gain nothing
-// there. Clients before cluster version 7 can only copy a file of one cell out again.
+// Largest returns the size of the largest file that goes into a pack. A file of more than half a pack would gain
+// nothing there. Clients before cluster version 7 can only copy a file of one cell out again.
 func Largest(m *placement.Map, l rfs.Layout) int64 {
 	if !m.Has(placement.Version7) {
 		return int64(l.Cell)
@@ -109,13 +112,15 @@ func Largest(m *placement.Map, l rfs.Layout) int64 {
 	return max(int64(l.Cell), capacity(l)/2)
 }
 
-// copyTag returns the tag with which all clients copy a file out of its pack. Its session and Seq name the write, as no session's do.
+// copyTag returns the tag with which all clients copy a file out of its pack. Its Session and Seq come from the inode
+// number, and differ from those of any real session.
 func copyTag(ino rfs.InodeID, made int64) rfs.Tag {
 	return rfs.Tag{HLC: hlc.FromTime(time.Unix(0, made)), Session: rfs.SessionID(1<<31 | uint64(ino)>>32), Seq: uint32(ino)}
 }
 
-// CopyOut writes p, the bytes of a packed file that was made at a time, to the file's own first stripe. All clients write the copy with the same tag,
-// which is lower than those of their changes. above is as in stripeio.Object.WriteAs. The caller syncs the copy.
+// CopyOut writes p, the bytes of a packed file, to the first stripe of the file's own object. made is the file's birth
+// time in ns. All clients derive the same tag from it, which is lower than the tags of their changes. above is as in
+// stripeio.Object.WriteAs. The caller syncs the copy.
 func (r *Reader) CopyOut(ctx context.Context, file *stripeio.Object, made int64, p []byte, above func() error) (err error) {
 	tag := copyTag(file.ID, made)
 	if err := r.Targets.Clock.Observe(tag.HLC); err != nil {

@@ -26,16 +26,17 @@ const (
 	writeTime = 5 * time.Second
 	// slowTime is how long Add refuses files after the targets were slower than that.
 	slowTime = 15 * time.Second
-	// maxWaiting bounds the bytes of the files that wait, and so the space that a client takes from the targets' reserves.
+	// maxWaiting bounds the bytes of the files that wait, and so the space that a client takes from the targets'
+	// reserves.
 	maxWaiting = 32 << 20
-	// atOnce is how many packs or files are written side by side.
+	// atOnce is how many packs or files are written in parallel.
 	atOnce = 16
-	// maxSpan bounds how far the inode number of a file is from that of its pack's first one. The metadata leader reads all inodes between them
-	// to rewrite a pack.
+	// maxSpan bounds how far the inode number of a file is from that of its pack's first one. The metadata leader
+	// reads all inodes between them to rewrite a pack.
 	maxSpan = 1 << 16
 )
 
-// Names keeps names from the metadata service. *session.Client implements and documents it.
+// Names withholds the names of new files from the metadata service. *session.Client implements and documents it.
 type Names interface {
 	HoldName(ino rfs.InodeID) bool
 	BeginPack(last rfs.InodeID) bool
@@ -47,7 +48,8 @@ type File interface {
 	Stripes() *stripeio.Object
 	// Content calls do with the file's content, which does not change meanwhile.
 	Content(do func(Content))
-	// WriteAlone writes the file like any other, releases its name, and closes the handle if the program has. After an error the file waits on.
+	// WriteAlone writes the file to its own object, and releases its name. It also closes the handle if the program
+	// has closed it. After an error the file stays in the queue.
 	WriteAlone(ctx context.Context, closed bool) error
 }
 
@@ -79,7 +81,8 @@ type Writer struct {
 	Targets *stripeio.Targets
 	Cache   *cache.Cache
 	Work    *work.Group
-	// End closes the members of a pack that is on its targets, but for those that were changed or opened meanwhile.
+	// End is called when a pack is on its targets. It closes the members, except those that were changed or opened
+	// meanwhile.
 	End func(*Pack)
 	// Turn has a weight of 1. It is held during a write, which waits for targets.
 	Turn *semaphore.Weighted
@@ -95,7 +98,8 @@ type waiter struct {
 	closed bool // by its program; else it was only flushed
 }
 
-// Add has a file of a size wait until the next Write, and keeps its name back. It returns false if the file is to be written like others.
+// Add queues a file for the next Write, and withholds its name. It returns false if the caller has to write the file
+// itself.
 func (w *Writer) Add(f File, size int64, closed bool) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -130,7 +134,7 @@ func (w *Writer) TryWrite() {
 	}
 }
 
-// Write writes the files that wait. It reports whether some wait on, and ctx allows another try.
+// Write writes the queued files. It returns true if some are still queued, so that the caller should try again.
 func (w *Writer) Write(ctx context.Context) bool {
 	if work.Acquire(ctx, w.Turn, 1) != nil {
 		return false
@@ -139,7 +143,7 @@ func (w *Writer) Write(ctx context.Context) bool {
 	return w.write()
 }
 
-// WriteNow writes one file by itself, if it waits. After a failure it waits on.
+// WriteNow writes one queued file to its own object. After a failure the file stays in the queue.
 func (w *Writer) WriteNow(ctx context.Context, o *stripeio.Object) {
 	ctx, cancel := context.WithTimeout(ctx, writeTime)
 	defer cancel()
@@ -216,7 +220,7 @@ func (w *Writer) divide(files []waiter) (packs []*Pack) {
 			continue
 		}
 		p := open[o.Layout.Pool]
-		if p == nil || !p.takes(o, m.Content.Size) {
+		if p == nil || !p.fits(o, m.Content.Size) {
 			p = new(Pack)
 			open[o.Layout.Pool], packs = p, append(packs, p)
 		}
@@ -226,13 +230,14 @@ func (w *Writer) divide(files []waiter) (packs []*Pack) {
 	return packs
 }
 
-// takes reports whether a file of a size fits the pack.
-func (p *Pack) takes(o *stripeio.Object, size int64) bool {
+// fits reports whether a file of the given size fits the pack.
+func (p *Pack) fits(o *stripeio.Object, size int64) bool {
 	first := p.Members[0].File.Stripes()
 	return p.size+size <= capacity(o.Layout) && o.Layout.Unit == first.Layout.Unit && max(o.File, first.File)-min(o.File, first.File) < maxSpan
 }
 
-// send writes a pack to its targets, and reports whether they have it. The pack takes its id and its slot from its last file.
+// send writes a pack to its targets, and reports whether they have it. The pack takes its id and its slot from its
+// last file.
 func (w *Writer) send(ctx context.Context, p *Pack) bool {
 	last := p.Members[len(p.Members)-1].File
 	p.Stripes = w.Targets.Object(attr.PackOf(last.Stripes().ID), last.Stripes().Layout)
@@ -254,7 +259,7 @@ func (w *Writer) send(ctx context.Context, p *Pack) bool {
 	return w.Names.BeginPack(last.Stripes().File) && p.Stripes.Write(ctx, b, stripeio.Plan{Kind: wire.Full, Files: files}) == nil
 }
 
-// newBuffer returns the memory for a pack of a size, or nil if that needs a wait.
+// newBuffer returns the memory for a pack of the given size, or nil if none is free.
 func newBuffer(c *cache.Cache, l rfs.Layout, size int64) *stripebuf.Buffer {
 	b := stripebuf.New(l, 0)
 	for i := range l.K {

@@ -1,5 +1,5 @@
-// Package stripebuf owns the memory layout of one stripe's unwritten bytes. A Buffer has the layout of the shards on the targets,
-// with arena memory for each data shard, so that the transport sends it in place:
+// Package stripebuf owns the memory layout of one stripe's unwritten bytes. A Buffer has the layout of the shards on
+// the targets, with arena memory for each data shard, so that the transport sends it in place:
 //
 //	file     | a0 | a1 | a2 | a3 | b0 | b1 | b2 | b3 | ...      cells of 128 KiB
 //	shard 0  | a0 | b0 | ...            with the exact extents that were written;
@@ -11,7 +11,8 @@ package stripebuf
 
 import "rfs"
 
-// A Buffer has bytes of one stripe that are not on the targets yet. Offsets named in count from the stripe's first byte in the file.
+// A Buffer holds the bytes of one stripe that are not on the targets yet. Parameters called "in" are offsets from the
+// stripe's first byte, in the order of the file.
 type Buffer struct {
 	Layout rfs.Layout
 	Stripe uint32
@@ -53,7 +54,8 @@ func (b *Buffer) Memory() (n int64) {
 // Start returns the file offset of the stripe's first byte.
 func (b *Buffer) Start() int64 { return int64(b.Stripe) * b.Layout.StripeSize() }
 
-// Write copies the part of p that belongs to shard i, and makes it dirty. p begins at in. One window of the shard must have that part.
+// Write copies the part of p that belongs to shard i, and makes it dirty. p begins at in. One window of the shard must
+// have that part.
 func (b *Buffer) Write(i uint8, p []byte, in int64) {
 	if off, end := ShardRange(b.Layout, in, len(p), i); off < end {
 		CopyShard(b.Layout, b.Shards[i].Bytes(off, end), i, p, in)
@@ -66,7 +68,7 @@ func (b *Buffer) WriteToHeap(p []byte, in int64) {
 	for i := range b.Layout.K {
 		s := &b.Shards[i]
 		if off, end := ShardRange(b.Layout, in, len(p), i); off < end && !s.Has(off, end) {
-			base, size := s.Room(off, end, b.Layout.Unit, false)
+			base, size := s.WindowFor(off, end, b.Layout.Unit, false)
 			s.AddWindow(make(heap, size), base)
 		}
 		b.Write(i, p, in)
@@ -82,7 +84,8 @@ func CopyShard(l rfs.Layout, dst []byte, i uint8, p []byte, in int64) {
 	}
 }
 
-// Ranges yields the file offsets at which each run of dirty bytes begins and ends, shard by shard. A run ends with its cell.
+// Ranges yields the file offsets at which each run of dirty bytes begins and ends, shard by shard. A run ends with its
+// cell.
 func (b *Buffer) Ranges(yield func(off, end int64) bool) {
 	l, start := b.Layout, b.Start()
 	for i := range b.Shards {
@@ -160,12 +163,12 @@ func (b *Buffer) Cut(off, end int64) (empty bool) {
 	return left == 0
 }
 
-// EachPiece calls f for each contiguous part of file range [in, in+n) of a stripe:
-// at is its place in the range, off its offset on the shard.
+// EachPiece splits the range [in, in+n) of a stripe at its cells, and calls f for each piece. at is the piece's offset
+// in the range, and off is its offset in the shard.
 func EachPiece(l rfs.Layout, in int64, n int, f func(shard uint8, off uint32, at, n int)) {
 	for at := 0; at < n; {
-		shard, off, room := l.Locate(in + int64(at))
-		m := min(n-at, int(room))
+		shard, off, inCell := l.Locate(in + int64(at))
+		m := min(n-at, int(inCell))
 		f(shard, off, at, m)
 		at += m
 	}

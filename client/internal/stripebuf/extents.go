@@ -120,7 +120,8 @@ func (e Extents[T]) Gaps(end T, f func(off, end T)) {
 	}
 }
 
-// Next returns the first offset from off on that is in the set, or that is not. It returns none if the set has no more bytes.
+// Next returns the first offset at or after off that is in the set or, if in is false, that is outside it. If there is
+// no such offset, it returns the argument none.
 func (e Extents[T]) Next(off T, in bool, none T) T {
 	i := e.Find(off + 1)
 	switch inside := i < len(e) && e[i].Off <= off; {

@@ -47,7 +47,8 @@ func (s *Shard) windowOf(off, end uint32) *window {
 // Has reports whether one window has all of [off, end).
 func (s *Shard) Has(off, end uint32) bool { return s.windowOf(off, end) != nil }
 
-// InPlace returns the arena memory that has all of [off, end), and the offset of these bytes in it. It returns nil if no single window has them.
+// InPlace returns the arena memory that has all of [off, end), and the offset of these bytes in it. It returns nil if
+// no single window has them.
 func (s *Shard) InPlace(off, end uint32) (buf transport.Buf, at int) {
 	if w := s.windowOf(off, end); w != nil {
 		if _, onHeap := w.buf.(heap); !onHeap {
@@ -83,10 +84,10 @@ func (s *Shard) Read(p []byte, off uint32) {
 	}
 }
 
-// Room returns the window that the shard needs for [off, end). That is the one that has the range already, if any;
-// the whole unit for a long write, or when the windows cover half of it; else a new window.
-// A window that takes over others, which it touches, is four times as long as they are, so that growth copies little.
-func (s *Shard) Room(off, end, unit uint32, long bool) (base, size uint32) {
+// WindowFor returns the window that the shard needs for [off, end). If an existing window has the range, it is that
+// one. For a long write, or when the windows would cover half the shard, it is the whole shard. Otherwise it is a new
+// window. If that absorbs windows that it touches, it is four times as long as they are, so that growth copies little.
+func (s *Shard) WindowFor(off, end, unit uint32, long bool) (base, size uint32) {
 	if w := s.windowOf(off, end); w != nil {
 		return w.base, w.end() - w.base
 	}

@@ -27,7 +27,7 @@ func TestWindowsAgainstOneBuffer(t *testing.T) {
 			off := uint32(r.IntN(unit))
 			end := min(off+1+uint32(r.IntN(3*rfs.BlockSize)), unit)
 			if s.windowOf(off, end) == nil {
-				base, size := s.Room(off, end, unit, r.IntN(100) == 0)
+				base, size := s.WindowFor(off, end, unit, r.IntN(100) == 0)
 				live += int(size)
 				s.AddWindow(heapBuf{make([]byte, size), &live}, base)
 			}

@@ -16,18 +16,18 @@ import (
 // Reads around slow targets:
 //
 //	pace       how long a target's answers take lately, and since when it is silent
-//	forecast   which members of a slot are slow: they take so much longer that the others do the additional work in less time
+//	forecast   which members of a slot are so slow that a rebuild from the others takes less time
 //	goAround   a piece of a slow target is rebuilt from the others at once, as if it were lost
 //	probe      one READ at a time still goes to the slow target, in the background, and shows when it is fast again
 //
-// All targets may be slow alike: then none is read around. The client avoids slow targets, but does not look for the fastest one:
-// many clients would find the same.
+// If all targets are equally slow, none is avoided. The client also does not look for the fastest target, because many
+// clients would choose the same one.
 
 const (
 	// worthwhile is the least time that a read around a target must save.
 	worthwhile = 2 * time.Millisecond
-	// Each READ that a data target has answered allows for extraReads more, in reads around slow targets: the load of
-	// the others grows threefold at most. Up to maxCredit are saved up.
+	// Each READ that a data target answers earns credit for extraReads READs around slow targets. So the load on the
+	// other targets triples at most. The credit is capped at maxCredit.
 	extraReads, maxCredit = 2, 256
 	// The pause between two probes of a target is eight times as long as the last one took, within these bounds.
 	probeMin, probeMax = 50 * time.Millisecond, time.Second
@@ -41,13 +41,14 @@ func sizeClass(n uint32) int {
 	return 0
 }
 
-// A pace is how fast a target answers READs of one size class. Of two updates at the same time one may be lost.
+// A pace measures how fast a target answers READs of one size class. It has no lock, so one of two concurrent updates
+// may be lost.
 type pace struct {
 	mean     atomic.Int64 // time to an answer in ns, exponentially weighted; 0: there was none yet
 	last     atomic.Int64 // time to the last answer in ns
 	busy     atomic.Int64 // as mean, but without the time in which the target answered earlier READs of this client
 	inFlight atomic.Int64 // READs that wait for an answer
-	silent   atomic.Int64 // since when none has come for READs that wait or were given up, in ns since 1970; 0: it has
+	silent   atomic.Int64 // since when an answer is outstanding, in ns since 1970; 0 if none is
 	slow     atomic.Bool
 	probeAt  atomic.Int64 // when the next probe may begin, in ns since 1970
 }
@@ -95,7 +96,7 @@ func (p *pace) probed(took time.Duration) {
 // expected returns how long the next READ will take, in ns: at least as long as the target is silent already.
 func (p *pace) expected(now int64) int64 { return p.orSilence(p.mean.Load(), now) }
 
-// orSilence returns d, or for how long the target is silent if that is longer.
+// orSilence returns d, or the duration of the target's silence if that is longer.
 func (p *pace) orSilence(d, now int64) int64 {
 	if since := p.silent.Load(); since != 0 {
 		d = max(d, now-since)
@@ -138,8 +139,9 @@ func (ts *Targets) readAs(ctx context.Context, class int, id rfs.TargetID, hdr [
 
 // forecast finds the slow members of the fetch's slot.
 //
-// To read around a target takes an answer of a parity target and k pieces, of which the fetch reads some anyway. A target becomes slow
-// when it takes longer than all these READs one after the other, and stops being slow at two thirds of that.
+// To read around a target takes an answer of a parity target and k pieces, of which the fetch reads some anyway. A
+// target becomes slow when it takes longer than all these READs one after the other, and stops being slow at two
+// thirds of that.
 func (r *Fetch) forecast() {
 	longest, work := uint32(0), int64(r.obj.Layout.K)+3
 	for i := range r.pieces {
@@ -163,7 +165,8 @@ func (r *Fetch) forecast() {
 		}
 	}
 	k := int(r.obj.Layout.K)
-	if len(r.sorted) <= k || r.ts.delayOf(r.detour()) > r.ts.cfg.SlowRead { // all are needed, or the others are overloaded
+	// No target is avoided if all are needed, or if the others are overloaded.
+	if len(r.sorted) <= k || r.ts.delayOf(r.detour()) > r.ts.cfg.SlowRead {
 		return
 	}
 	slices.Sort(r.sorted)
@@ -184,8 +187,9 @@ func (r *Fetch) forecast() {
 	}
 }
 
-// isOutpaced reports whether k members of the slot get through READs twice as fast as a target. If they do not, the target
-// is late only because this client's READs happen to queue there, and reads around it would move a longer queue elsewhere.
+// isOutpaced reports whether k members of the slot get through READs twice as fast as a target. If they do not, the
+// target is late only because this client's READs happen to queue there, and reads around it would move a longer queue
+// elsewhere.
 func (r *Fetch) isOutpaced(p *pace) bool {
 	busy, faster := p.orSilence(p.busy.Load(), time.Now().UnixNano()), 0
 	for i, other := range r.paces {
@@ -225,7 +229,7 @@ func (r *Fetch) goAround(i int) bool {
 	return true
 }
 
-// earn allows for reads around slow targets.
+// earn adds to the credit for reads around slow targets.
 func (r *Fetch) earn() {
 	if c := &r.ts.readers[r.class].credit; c.Load() < maxCredit {
 		c.Add(extraReads)

@@ -15,8 +15,9 @@ import (
 	"rfs/transport/wire"
 )
 
-// A Batch is the first try of many short reads, with one READ for each target. It is the first round of a Fetch and no more:
-// Object.Read has to repeat a read that needs a rebuild, a new map, or the slot's leader. One goroutine uses a Batch, once.
+// A Batch is the first try of many short reads, with one READ for each target. It is the first round of a Fetch and no
+// more: Object.Read has to repeat a read that needs a rebuild, a new map, or the slot's leader. One goroutine uses a
+// Batch, once.
 type Batch struct {
 	ts       *Targets
 	m        *placement.Map
@@ -59,21 +60,22 @@ type message struct {
 	buf      transport.Buf // it lasts as long as the batch: a read may wait for a part from another target
 
 	// One answer at a time is checked as a fetch of one piece.
-	fetch Fetch
-	piece [1]piece
-	place place
+	fetch    Fetch
+	piece    [1]piece
+	rangeBuf rangeBuf
 }
 
-// A place is the part of a message's buffer for one range.
-type place []byte
+// A rangeBuf is the part of a message's buffer for one range.
+type rangeBuf []byte
 
-func (p *place) Bytes() []byte { return *p }
-func (*place) Retain()         {}
-func (*place) Release()        {}
+func (p *rangeBuf) Bytes() []byte { return *p }
+func (*rangeBuf) Retain()         {}
+func (*rangeBuf) Release()        {}
 
 var batches = sync.Pool{New: func() any { return &Batch{open: map[rfs.TargetID]*message{}, fast: map[rfs.TargetID]bool{}} }}
 
-// NewBatch returns an empty batch, of which the caller must call Run. It returns nil if a target may not know READs of ranges.
+// NewBatch returns an empty batch, and the caller must call its Run. It returns nil if the cluster is too old for
+// READs of several ranges.
 func (ts *Targets) NewBatch() *Batch {
 	m := ts.Map()
 	if !m.Has(placement.Version3) {
@@ -128,7 +130,7 @@ func (b *Batch) isFast(o *Object, slot *placement.Slot, shard uint8) bool {
 	return fast
 }
 
-// messageFor returns a message to the target of a READ that has room for its range.
+// messageFor returns a message to the target of a READ that has space for its range.
 func (b *Batch) messageFor(req *wire.Read) *message {
 	m := b.open[req.Target]
 	if m != nil && len(m.parts) < wire.MaxRanges && m.bytes+req.N <= wire.MaxRangeBytes {
@@ -149,7 +151,8 @@ func (b *Batch) messageFor(req *wire.Read) *message {
 type Reader interface {
 	// Wants reports whether the bytes that have just come for a read may be used.
 	Wants(id int) bool
-	// Done ends a read, as soon as its own targets have answered. With ok its buffer has the bytes; else that is unchanged.
+	// Done ends a read, as soon as its own targets have answered. With ok its buffer has the bytes; else that is
+	// unchanged.
 	Done(id int, ok bool)
 }
 
@@ -173,12 +176,13 @@ func (b *Batch) Run(ctx context.Context, to Reader) {
 	b.exchange(ctx, b.messages[0], to)
 }
 
-// growStack gives a new goroutine the stack that a call needs, while that has few frames to move. Step by step it took a tenth of a batch's time.
+// growStack grows a new goroutine's stack in one step, while there are few frames to move. Growing it gradually took a
+// tenth of a batch's time.
 //
 //go:noinline
 func growStack() {
-	var room [4 << 10]byte
-	runtime.KeepAlive(&room)
+	var frame [4 << 10]byte
+	runtime.KeepAlive(&frame)
 }
 
 // exchange sends a message, and ends each read whose last part it brings.
@@ -187,7 +191,7 @@ func (b *Batch) exchange(ctx context.Context, m *message, to Reader) {
 	for _, i := range m.parts {
 		read := &b.reads[b.parts[i].read]
 		if len(answers) > 0 {
-			answers, payload = m.take(b, i, answers, payload)
+			answers, payload = m.acceptAnswer(b, i, answers, payload)
 		}
 		if read.left.Add(-1) == 0 {
 			to.Done(read.id, b.deliver(read, to))
@@ -195,7 +199,8 @@ func (b *Batch) exchange(ctx context.Context, m *message, to Reader) {
 	}
 }
 
-// send returns the target's answers and their payload, or nothing. It never waits for memory: other batches keep theirs while they wait.
+// send returns the target's answers and their payload, or nothing. It never waits for memory: other batches keep
+// theirs while they wait.
 func (b *Batch) send(ctx context.Context, m *message) (answers, payload []byte) {
 	ts, mem := b.ts, &b.ts.cfg.Memory
 	if !mem.ReadShare.TryAcquire(stripebuf.ClassSize(m.bytes)) {
@@ -222,20 +227,21 @@ func (b *Batch) send(ctx context.Context, m *message) (answers, payload []byte) 
 	return rep.Header, buf.Bytes()
 }
 
-// take gives part i its bytes if the first of the answers passes the checks of a fetch. It returns the other answers, and their payload.
-func (m *message) take(b *Batch, i int, answers, payload []byte) (_, _ []byte) {
+// acceptAnswer gives part i its bytes if the first of the answers passes the checks of a fetch. It returns the other
+// answers, and their payload.
+func (m *message) acceptAnswer(b *Batch, i int, answers, payload []byte) (_, _ []byte) {
 	x, r, pc := &b.parts[i], &m.fetch, &m.piece[0]
 	read := &b.reads[x.read]
 	r.ts, r.obj, r.stripe, r.pieces, r.class = b.ts, read.obj, read.stripe, m.piece[:], sizeClass(ring.ShortRead)
-	pc.shard, pc.buf = x.shard, &m.place
+	pc.shard, pc.buf = x.shard, &m.rangeBuf
 	pc.off, pc.end = blocksAround(x.off, x.off+x.n)
-	m.place = payload[:pc.end-pc.off]
+	m.rangeBuf = payload[:pc.end-pc.off]
 	a, answers, err := wire.DecodeRangeAnswer(answers, pc.end-pc.off)
 	if err == nil && a.Status == wire.StatusOK && r.check(pc, m.to, transport.Reply{Header: a.Header, Pushed: a.Pushed}) == nil && !r.absent(read.in, len(read.p), read.must) {
 		r.earn()
-		x.got = m.place[x.off-pc.off:][:x.n]
+		x.got = m.rangeBuf[x.off-pc.off:][:x.n]
 	}
-	return answers, payload[len(m.place):]
+	return answers, payload[len(m.rangeBuf):]
 }
 
 // deliver copies the bytes of a read to its buffer, if all have come and may be used.

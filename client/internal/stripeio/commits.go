@@ -23,7 +23,7 @@ type commits struct {
 	by map[rfs.TargetID]*hints
 }
 
-// hints are those of one target.
+// hints is the queue of COMMIT hints for one target.
 type hints struct {
 	sending chan struct{}      // capacity 1, full while hints are on their way: one sender at a time
 	entries []wire.CommitEntry // guarded by commits.mu
@@ -58,7 +58,7 @@ func (c *commits) add(t rfs.TargetID, e wire.CommitEntry) {
 	}
 }
 
-// run sends hints of hintAge until the client is closed.
+// run sends the hints that have waited for hintAge, until the client is closed.
 func (c *commits) run() {
 	for {
 		select {
@@ -75,7 +75,8 @@ func (c *commits) run() {
 	}
 }
 
-// PushCommits sends all queued hints, and returns when the targets have answered these and those that were on their way.
+// PushCommits sends all queued hints, and returns when the targets have answered these and those that were on their
+// way.
 func (ts *Targets) PushCommits(ctx context.Context) {
 	c := &ts.commits
 	var wg sync.WaitGroup
@@ -85,9 +86,9 @@ func (ts *Targets) PushCommits(ctx context.Context) {
 	wg.Wait()
 }
 
-// syncHeader returns a SYNC whose flush covers the target's hints: it has them, or the target has answered them. The
-// caller calls synced after a good answer. Until then they stay queued, since a reader must not wait for the flush.
-// One SYNC at a time goes to a target.
+// syncHeader returns the header of a SYNC whose flush covers the target's hints. Either the SYNC carries them, or they
+// are sent first. The caller calls synced after a successful answer. Until then the hints stay queued, because a
+// reader must not have to wait for the flush. Only one SYNC at a time goes to a target.
 func (c *commits) syncHeader(ctx context.Context, head wire.Common) (hdr []byte, synced func()) {
 	c.mu.Lock()
 	h := c.by[head.Target]

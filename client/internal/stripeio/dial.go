@@ -18,7 +18,8 @@ func (ts *Targets) DialAhead() {
 	for i := range m.Targets {
 		if t := &m.Targets[i]; t.State == placement.Up && !dialled[t.Node] {
 			dialled[t.Node] = true
-			ts.work.Go(func() { _, _ = ts.conn(ts.work.Ctx, t.ID) }) // the first call dials again, and reports the error
+			// After an error, the first request dials again and reports it.
+			ts.work.Go(func() { _, _ = ts.conn(ts.work.Ctx, t.ID) })
 		}
 	}
 }

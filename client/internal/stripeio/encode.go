@@ -99,7 +99,7 @@ const (
 	segmentsMax = 200
 )
 
-// A cursor is the place up to which nextPartial has taken the dirty bytes of a stripe.
+// A cursor is the position up to which nextPartial has consumed the dirty bytes of a stripe.
 type cursor struct {
 	shard int
 	off   uint32
@@ -145,12 +145,12 @@ func (w *version) nextPartial(ctx context.Context, b *stripebuf.Buffer, at *curs
 	if total == 0 {
 		return false, nil
 	}
-	return true, w.carry(ctx, b, total)
+	return true, w.attachPayload(ctx, b, total)
 }
 
-// carry fills in the parts of a Partial version from w.segs, with bytes of b: each
+// attachPayload fills in the parts of a Partial version from w.segs, with bytes of b: each
 // data target gets its own segments, each parity target all of them.
-func (w *version) carry(ctx context.Context, b *stripebuf.Buffer, total uint32) error {
+func (w *version) attachPayload(ctx context.Context, b *stripebuf.Buffer, total uint32) error {
 	if g := w.segs[0]; len(w.segs) == 1 {
 		if buf, off := b.Shards[g.Shard].InPlace(g.Off, g.End()); buf != nil {
 			w.overlay(view{buf, off, int(total)})

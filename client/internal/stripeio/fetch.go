@@ -45,7 +45,7 @@ type Fetch struct {
 	times, sorted []int64       // in ns
 	direct        bool          // slow targets are asked, too: reading around them failed
 
-	placing
+	inPlaceRead
 }
 
 // A piece is the range of one data shard.
@@ -141,7 +141,8 @@ func (r *Fetch) Free() {
 	r.ts.fetches.Put(r)
 }
 
-// copyTo copies the fetched bytes to p, which begins at offset in of the stripe. If there is a loan, that gets them instead.
+// copyTo copies the fetched bytes to p, which begins at offset in of the stripe. If there is a loan, that gets them
+// instead.
 func (r *Fetch) copyTo(p []byte, in int64, loan *zerocopy.Loan) {
 	if loan == nil {
 		r.ts.counts.Copied.Add(int64(len(p)))
@@ -183,7 +184,8 @@ func (r *Fetch) run(ctx context.Context) error {
 				return err
 			}
 		}
-		// Pieces that were read before the leader decided may be older than the version in question: all are read again.
+		// Pieces that were read before the leader decided may be older than the version in question: all are read
+		// again.
 		settled := r.any(pieceUnresolved)
 		for i := range r.pieces {
 			if pc := &r.pieces[i]; pc.state != pieceRead || settled && pc.buf != nil {
@@ -216,8 +218,8 @@ func (r *Fetch) remap(ctx context.Context) (err error) {
 	return err
 }
 
-// round sends a READ for each idle piece and takes the answers. It does not ask a slow target, nor wait for one that is
-// suddenly much slower than usual, if the others suffice.
+// round sends a READ for each idle piece and takes the answers. It does not ask a slow target, nor wait for one that
+// is suddenly much slower than usual, if the others suffice.
 func (r *Fetch) round(ctx context.Context, news <-chan struct{}) {
 	open, last := 0, 0
 	for i := range r.pieces {
@@ -281,8 +283,8 @@ var (
 	errAround = errors.New("target is slower than the others")
 )
 
-// await waits for open READs. When only few are out and they take much longer
-// than these targets do, they are cancelled, and rebuilt like lost ones; so are all when the slot changes.
+// await waits for the outstanding READs. If the others suffice for a rebuild, the watch may cancel those that take
+// much longer than usual. All are cancelled when the slot changes.
 func (r *Fetch) await(w *watch, news <-chan struct{}, open int) {
 	for spare := r.spare(); open > 0; {
 		if open <= spare {
@@ -405,7 +407,8 @@ func (r *Fetch) mend(ctx context.Context) (again bool, err error) {
 		r.ts.counts.Degraded.Inc()
 		switch err := r.rebuild(ctx, pc); {
 		case err == nil:
-			pc.state, pc.reply = pieceRead, wire.ReadReply{} // it may have overlays that its target did not have when it answered
+			// The old reply is dropped, because the rebuilt piece may include overlays that its target did not have.
+			pc.state, pc.reply = pieceRead, wire.ReadReply{}
 			if pc.corrupt {
 				r.obj.repair(r.stripe, pc.shard)
 			}

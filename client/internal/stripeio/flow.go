@@ -6,7 +6,7 @@ import (
 	"rfs/transport/wire"
 )
 
-// For has a new object's bytes counted for an account (package flow), and returns the object.
+// For sets the account under which a new object's traffic is counted (package flow), and returns the object.
 func (o *Object) For(account rfs.InodeID) *Object {
 	o.account = account
 	return o

@@ -11,19 +11,22 @@ import (
 	"rfs/transport/wire"
 )
 
-// Clients that write the records of a file by turns have a part of each stripe. As overlays these bytes would go to m+1 targets, and be folded later.
-// So the slot's leader gathers the parts, and writes the stripe as one Full version:
+// When clients write interleaved records of a file, each has a part of every stripe. As overlays, these bytes would go
+// to m+1 targets and be folded later. Instead the slot's leader gathers the parts, and writes the stripe as one Full
+// version:
 //
 //	writeTogether    the client says what it has, and waits until others have the rest
 //	                 its bytes go to the leader
 //	                 it waits until all members have the stripe
 //
-// The client keeps the bytes until then. Without an answer it writes them itself, and does not wait for others for 1 to 60 s.
+// The client keeps the bytes until then. Without an answer it writes them itself, and does not wait for others for 1
+// to 60 s.
 
 const (
 	// maxGathered is the most separate parts of a stripe in one GATHER: its header must fit a message.
 	maxGathered = 512
-	// firstApart is how long the client writes a file's stripes by itself after others did not come. The time doubles up to lastApart.
+	// firstApart is how long the client writes a file's stripes by itself after others did not come. The time doubles
+	// up to lastApart.
 	firstApart, lastApart = time.Second, time.Minute
 )
 
@@ -33,7 +36,8 @@ type apart struct {
 	pause time.Duration
 }
 
-// Apart reports whether other clients have lately failed to send the rest of a stripe, so that Plan.Together would only cost time.
+// Apart reports whether other clients have lately failed to send the rest of a stripe, so that Plan.Together would
+// only cost time.
 func (o *Object) Apart() bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -55,7 +59,8 @@ var (
 	errOverlaid = errors.New("the stripe has overlays already")
 )
 
-// writeTogether has the slot's leader write b with the bytes of other clients. After an error the targets may have b all the same.
+// writeTogether has the slot's leader write b with the bytes of other clients. After an error the targets may have b
+// all the same.
 func (w *version) writeTogether(ctx context.Context, b *stripebuf.Buffer) error {
 	o := w.obj
 	segs := segments(b)
@@ -71,7 +76,8 @@ func (w *version) writeTogether(ctx context.Context, b *stripebuf.Buffer) error 
 	_, err = w.sendGather(ctx, &g, segs, nil)
 	if err == nil {
 		err = w.sendParts(ctx, b, writeSet(b, true), false, func() error { // a GATHER has no masks
-			_, err := w.sendGather(ctx, &g, segs[:1], w.parts[o.Layout.K].src()) // a parity target would get the same bytes
+			// The leader gets the same payload as a parity target would.
+			_, err := w.sendGather(ctx, &g, segs[:1], w.parts[o.Layout.K].src())
 			return err
 		})
 	}
@@ -96,7 +102,8 @@ func segments(b *stripebuf.Buffer) (segs []wire.Segment) {
 	return segs
 }
 
-// sendGather sends a GATHER to the slot's leader, and returns the header of the answer. src is nil, or has the next bytes of the part.
+// sendGather sends a GATHER to the slot's leader, and returns the header of the answer. src is nil, or has the next
+// bytes of the part.
 func (w *version) sendGather(ctx context.Context, g *wire.Gather, segs []wire.Segment, src transport.Buf) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, w.ts.cfg.CallTimeout)
 	defer cancel()
@@ -111,7 +118,8 @@ func (w *version) sendGather(ctx context.Context, g *wire.Gather, segs []wire.Se
 	return rep.Header, err
 }
 
-// awaitGathered returns when all members have the stripe. One of the clients, whose tag the version has, queues the COMMIT hints.
+// awaitGathered returns when all members have the stripe. One of the clients, whose tag the version has, queues the
+// COMMIT hints.
 func (w *version) awaitGathered(ctx context.Context, g *wire.Gather, segs []wire.Segment) error {
 	o := w.obj
 	hdr, err := w.sendGather(ctx, g, segs[:1], nil)

@@ -14,11 +14,13 @@ import (
 	"rfs/transport/wire"
 )
 
-// A read in place has the targets write to a program's buffer. The cells of a shard are not adjacent there, so each has a READ of its own.
+// A read in place has the targets write to a program's buffer. The cells of a shard are not adjacent there, so each
+// has a READ of its own.
 //
-// The program can change the buffer, so nothing is concluded from its bytes but that all is well. After a wrong checksum, a slow or missing target, a
-// refusal or a doubt, and when all READs have ended, the whole range is read again through the arena. Only that read blames a target, rebuilds or repairs.
-// Targets check each block before they send it, so that the buffer never has bytes of another file.
+// The program can change the buffer at any time, so a wrong checksum there proves nothing. After any problem,
+// including a slow or missing target, the client waits for all READs and reads the whole range again through the
+// arena. Only that second read blames a target, rebuilds or repairs. Targets check each block before they send it, so
+// the buffer never gets bytes of another file.
 
 // A cellRead is the READ of a cell, or of a part of one. It is its own transport.Buf: the region outlives the call.
 type cellRead struct {
@@ -35,15 +37,15 @@ func (*cellRead) Release()        {}
 
 var _ transport.Buf = (*cellRead)(nil)
 
-// placing is the part of a Fetch that reads in place.
-type placing struct {
+// inPlaceRead is the part of a Fetch that reads in place.
+type inPlaceRead struct {
 	cells  []cellRead
 	open   sync.WaitGroup
 	failed atomic.Bool
 }
 
-// Places reports whether RDMA is likely to carry a read of n bytes at off to the region.
-func (o *Object) Places(to *zerocopy.Region, off int64, n int) bool {
+// ReadsInPlace reports whether RDMA is likely to carry a read of n bytes at off to the region.
+func (o *Object) ReadsInPlace(to *zerocopy.Region, off int64, n int) bool {
 	return o.fitsInPlace(to, off, n) && !o.ts.noRDMA.Load()
 }
 
@@ -56,7 +58,8 @@ func (o *Object) fitsInPlace(to *zerocopy.Region, off int64, n int) bool {
 func (o *Object) readInPlace(ctx context.Context, stripe uint32, in int64, p []byte, must Expected, to *zerocopy.Region) bool {
 	r, need := o.newFetch(stripe, in, len(p))
 	defer r.Free()
-	if work.Acquire(ctx, r.budget, need) != nil { // it takes no memory, but the share also bounds the queues at the targets
+	// This read needs no memory, but the budget also limits the queues at the targets.
+	if work.Acquire(ctx, r.budget, need) != nil {
 		return false
 	}
 	r.reserved = need
@@ -93,8 +96,8 @@ func (r *Fetch) cut(in int64, p []byte, must Expected) {
 	})
 }
 
-// expose makes the region known to the connections of the fetch's targets, and reports whether RDMA carries one of them.
-// It returns the number of these targets, or 0 if one of them cannot write to the region now.
+// expose makes the region known to the connections of the fetch's targets, and reports whether RDMA carries one of
+// them. It returns the number of these targets, or 0 if one of them cannot write to the region now.
 func (r *Fetch) expose(ctx context.Context, to *zerocopy.Region) (rdma bool, shards int) {
 	for i := range r.pieces {
 		if r.pieces[i].state != pieceIdle {

@@ -10,18 +10,19 @@ import (
 	"rfs/transport/wire"
 )
 
-// listRoom is the memory for the answer to a LIST, in bytes.
-const listRoom = 256 << 10
+// listBytes is the memory for the answer to a LIST, in bytes.
+const listBytes = 256 << 10
 
-// listMember asks a member for its versions of up to most stripes of the slot, from one on. The page is valid until use returns.
+// listMember asks a member of a slot for the versions of at most most stripes, starting at stripe. The page is valid
+// until use returns.
 func (o *Object) listMember(ctx context.Context, slot *placement.Slot, pos int, stripe, most uint32, use func(r wire.ListReply, page []byte) error) error {
 	ctx, cancel := context.WithTimeout(ctx, o.ts.cfg.CallTimeout)
 	defer cancel()
-	if err := work.Acquire(ctx, o.ts.cfg.Memory.ReadShare, listRoom); err != nil {
+	if err := work.Acquire(ctx, o.ts.cfg.Memory.ReadShare, listBytes); err != nil {
 		return err
 	}
-	defer o.ts.cfg.Memory.ReadShare.Release(listRoom)
-	buf, err := o.ts.cfg.Memory.Read.Get(ctx, listRoom)
+	defer o.ts.cfg.Memory.ReadShare.Release(listBytes)
+	buf, err := o.ts.cfg.Memory.Read.Get(ctx, listBytes)
 	if err != nil {
 		return err
 	}
@@ -42,8 +43,9 @@ func (o *Object) listMember(ctx context.Context, slot *placement.Slot, pos int, 
 	return use(r, buf.Bytes()[:rep.Pushed])
 }
 
-// Versions returns the versions of a stripe as a parity target lists them. That takes part in every write, and no two writes have one tag. So the
-// stripe's bytes are the same while these are. ok is false if no such target answers, or a version is not known to be complete.
+// Versions returns the versions of a stripe as a parity target lists them. A parity target takes part in every write,
+// and tags are unique, so an equal list means equal bytes. ok is false if no parity target answers, or a version is
+// not known to be complete.
 func (o *Object) Versions(ctx context.Context, stripe uint32) (all []byte, ok bool) {
 	all, doubt, ok := o.versions(ctx, stripe)
 	if ok && doubt != (rfs.Tag{}) { // a busy link loses COMMITs

@@ -36,13 +36,14 @@ func (ts *Targets) MapChanged(m *placement.Map) {
 // nextMap returns a channel that is closed when the map changes after the call.
 func (ts *Targets) nextMap() <-chan struct{} { return *ts.news.changed.Load() }
 
-// refresh asks for the newest map. Without an answer the client goes on with the one that it has. The error is that of ctx.
+// refresh asks for the newest map. Without an answer the client goes on with the one that it has. The error is that of
+// ctx.
 func (ts *Targets) refresh(ctx context.Context) error {
 	_, err := ts.tryRefresh(ctx)
 	return err
 }
 
-// tryRefresh is refresh that reports whether the service answered.
+// tryRefresh is a variant of refresh that reports whether the service answered.
 func (ts *Targets) tryRefresh(ctx context.Context) (bool, error) {
 	attempt, cancel := context.WithTimeout(ctx, ts.cfg.CallTimeout)
 	defer cancel()
@@ -67,7 +68,8 @@ func (ts *Targets) awaitMap(ctx context.Context, d time.Duration, news <-chan st
 // retryPause is the pause between the tries of a call to targets. Each caller has a copy.
 var retryPause = pause.Growing{First: 5 * time.Millisecond, Last: 500 * time.Millisecond}
 
-// liveMembers yields the targets that a write to the slot goes to, with their positions: the members that are up, and those that are to replace them.
+// liveMembers yields the targets that a write to the slot goes to, with their positions: the members that are up, and
+// those that are to replace them.
 func liveMembers(m *placement.Map, slot *placement.Slot) iter.Seq2[uint8, rfs.TargetID] {
 	return func(yield func(uint8, rfs.TargetID) bool) {
 		for i := range slot.Members {

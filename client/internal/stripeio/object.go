@@ -18,10 +18,11 @@ import (
 type Object struct {
 	ts     *Targets
 	ID     rfs.InodeID
-	File   rfs.InodeID // whose own object it is, if that is known; else ID
+	File   rfs.InodeID // the file that writes to the object, or ID if that is unknown
 	Layout rfs.Layout
 
-	// Owed says that close(2) has returned before the targets had the bytes. Targets then take them from their reserves (wire.FlagOwed).
+	// Owed says that close(2) has returned before the targets had the bytes. Targets then take them from their
+	// reserves (wire.FlagOwed).
 	Owed atomic.Bool
 
 	// WriteBack is the context in which buffered bytes are written. It ends with the client.
@@ -34,7 +35,7 @@ type Object struct {
 	sent    bool                    // a write has got a tag
 	clock   uint64                  // the highest clock in the tag of a write that is not reported; 0: none
 	touched Changes                 // since the last SYNC
-	old     map[rfs.TargetID]uint64 // by target, the newest page there of another client's kernel that a write of this client made old
+	old     map[rfs.TargetID]uint64 // by target, the newest page of another client that a write has made stale
 	apart   apart
 }
 
@@ -52,7 +53,7 @@ func (o *Object) Successor(id rfs.InodeID) *Object {
 	return next
 }
 
-// Stripes returns how many stripes, from the first on, targets may have got bytes of.
+// Stripes returns one more than the highest stripe of which the targets may have got bytes, or 0.
 func (o *Object) Stripes() uint32 { return o.stripes.Load() }
 
 // WillSend counts a stripe in Stripes.

@@ -16,15 +16,15 @@ import (
 )
 
 // Kernels keep pages of files that other clients write, for mappings, sendfile(2) and splice(2). The targets know of
-// these pages, so that each write can wait until the pages that it made old are gone:
+// these pages, so that each write can wait until the pages that it made stale are gone:
 //
 //	reader   NewPages, Read  READ with FlagPages: the target notes the page
 //	         Pages.Dropped   DROPPED, once the kernel has none of these bytes any more
-//	writer   outdate         the answer to a PREPARE numbers the newest page that it made old
+//	writer   outdate         the answer to a PREPARE numbers the newest page that it made stale
 //	         AwaitPages      AWAIT, before write(2) returns
 //
-// The writer holds no lock while it waits, and a store through a mapping does not wait at all: the kernel that has to drop a page
-// may have to write it first, and others may wait for that.
+// The writer holds no lock while it waits, and a store through a mapping does not wait at all: the kernel that has to
+// drop a page may have to write it first, and others may wait for that.
 
 // Pages are the notes that targets keep of one read for a kernel.
 type Pages struct {
@@ -32,7 +32,8 @@ type Pages struct {
 	read uint32 // number of the READs
 
 	mu sync.Mutex
-	at map[rfs.TargetID]bool // targets that gave bytes and noted the pages; nil: the cluster is too old for that. Guarded by mu
+	// at has the targets that have noted the pages. It is nil if the cluster is too old for that. mu guards it.
+	at map[rfs.TargetID]bool
 }
 
 // NewPages returns the pages for a read.
@@ -61,8 +62,8 @@ func (pg *Pages) mark(r *wire.Read) {
 	}
 }
 
-// Dropped tells the targets that the kernel has none of the bytes any more. It returns when they know, or when a sender will
-// tell them. No READ for these pages may follow.
+// Dropped tells the targets that the kernel no longer has the bytes. It returns when they know, or when the message is
+// queued behind another one. No READ for these pages may follow.
 func (pg *Pages) Dropped() {
 	pg.mu.Lock()
 	at := pg.at
@@ -76,13 +77,14 @@ func (pg *Pages) Dropped() {
 	wg.Wait()
 }
 
-// drops batches the entries of DROPPED messages. While one message is on its way to a target, the next entries queue for the following one.
+// drops batches the entries of DROPPED messages. While one message is on its way to a target, the next entries queue
+// for the following one.
 type drops struct {
 	mu sync.Mutex
 	by map[rfs.TargetID]*[]wire.CommitEntry // by target, while a goroutine sends there
 }
 
-// add tells the target, or leaves the entry to the sender that is at work there.
+// add sends an entry to the target, or queues it if another goroutine is already sending there.
 func (d *drops) add(ts *Targets, t rfs.TargetID, e wire.CommitEntry) {
 	d.mu.Lock()
 	queue := d.by[t]
@@ -112,7 +114,8 @@ func (d *drops) next(t rfs.TargetID, queue *[]wire.CommitEntry) (batch []wire.Co
 	return batch
 }
 
-// sayDropped tries again until the target has answered: writers wait for that. Otherwise only the end of the target or of the session would free them.
+// sayDropped tries again until the target has answered: writers wait for that. Otherwise only the end of the target or
+// of the session would free them.
 func (ts *Targets) sayDropped(t rfs.TargetID, batch []wire.CommitEntry, hdr []byte) []byte {
 	hdr = wire.AppendCommit(hdr[:0], &wire.Common{Target: t, Session: ts.Session()}, batch)
 	back := retryPause
@@ -131,7 +134,8 @@ func (ts *Targets) sayDropped(t rfs.TargetID, batch []wire.CommitEntry, hdr []by
 	return hdr
 }
 
-// noteAwaited names the files for whose pages writers had waited, by the answer to a DROPPED.
+// noteAwaited calls Config.Awaited for each file for whose pages, according to the answer to a DROPPED, a writer had
+// to wait.
 func (ts *Targets) noteAwaited(batch []wire.CommitEntry, hdr []byte) {
 	awaited, err := wire.DecodeCommitReply(hdr, nil)
 	if err != nil {
@@ -147,7 +151,8 @@ func (ts *Targets) noteAwaited(batch []wire.CommitEntry, hdr []byte) {
 // allPages stands for the number of the newest page.
 const allPages = math.MaxUint64
 
-// outdate notes that a change on the target made pages of other clients' kernels old, up to the page with the number. 0: none.
+// outdate records that a change has made other clients' pages stale, up to the page with that number on the target. It
+// ignores the number 0.
 func (o *Object) outdate(t rfs.TargetID, number uint64) {
 	if number == 0 || !o.ts.Map().Has(placement.Version2) {
 		return
@@ -160,7 +165,7 @@ func (o *Object) outdate(t rfs.TargetID, number uint64) {
 	o.old[t] = max(o.old[t], number)
 }
 
-// AwaitPages returns when no other client's kernel has a page any more that a finished write of this client made old.
+// AwaitPages waits until other clients have dropped all pages that this client's finished writes have made stale.
 func (o *Object) AwaitPages(ctx context.Context) error {
 	o.mu.Lock()
 	old := maps.Clone(o.old)
@@ -177,7 +182,8 @@ func (o *Object) AwaitPages(ctx context.Context) error {
 	return g.Wait()
 }
 
-// awaitPagesAt waits until a target says that the file's pages up to the number are gone. A target that is down has none.
+// awaitPagesAt waits until a target says that the file's pages up to the number are gone. A target that is down has
+// none.
 func (o *Object) awaitPagesAt(ctx context.Context, t rfs.TargetID, number uint64) error {
 	hdr := wire.AppendAwait(nil, &wire.Common{Target: t, Key: rfs.ShardKey{Inode: o.ID}, Session: o.ts.Session()}, number)
 	back := retryPause

@@ -30,7 +30,8 @@ type watch struct {
 	detour  detour
 }
 
-// A detour is the way around slow READs: a rebuild from k members of a slot. The zero value is no way.
+// A detour is the alternative to slow READs: a rebuild from k members of a slot. The zero value means that there is
+// none.
 type detour struct {
 	slot     *placement.Slot
 	k, class int
@@ -135,7 +136,8 @@ func (ts *Targets) delayOf(d detour) time.Duration {
 }
 
 // silence returns for how long a target has answered nothing, counted from began at the earliest. It returns 0 instead
-// of CallTimeout or more while a link to its node is up: the transport's keepalives pass all queues, and end a dead link.
+// of CallTimeout or more while a link to its node is up: the transport's keepalives pass all queues, and end a dead
+// link.
 func (ts *Targets) silence(id rfs.TargetID, began time.Time) time.Duration {
 	d := min(time.Since(began), time.Since(time.Unix(0, ts.target(id).answered.Load())))
 	if d >= ts.cfg.CallTimeout && ts.isLinked(id) {

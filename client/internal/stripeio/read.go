@@ -26,10 +26,12 @@ import (
 // ErrAbsent is the error of a read of bytes that were written, and that no target has.
 var ErrAbsent = fmt.Errorf("the targets lost these bytes before they were durable: write the file again, or remove it: %w", rfs.ErrCorrupt)
 
-// Expected is what the targets must have of a stripe: a version of each shard with bytes before End, and each byte from Unsure to End.
+// Expected says what the targets must have of a stripe. Each shard with bytes before End must have a version, and each
+// byte from Unsure to End must be stored.
 type Expected struct{ Unsure, End int64 }
 
-// Read reads p from offset in of a stripe. Bytes that were never written are zeros, unless they are expected. pages may be nil.
+// Read reads p from offset in of a stripe. Bytes that were never written are zeros, unless they are expected. pages
+// may be nil.
 func (o *Object) Read(ctx context.Context, stripe uint32, in int64, p []byte, must Expected, pages *Pages) error {
 	return o.readByArena(ctx, stripe, in, p, must, pages, nil)
 }
@@ -59,11 +61,12 @@ func (o *Object) readByArena(ctx context.Context, stripe uint32, in int64, p []b
 	return nil
 }
 
-// ReadAhead fetches n bytes from offset in of a stripe, or returns nil. take acquires their memory and returns the share that gave it, or nil.
-// ReadAhead never waits for memory: the readers that could free some may be waiting for this fetch.
-func (o *Object) ReadAhead(ctx context.Context, stripe uint32, in int64, n int, take func(bytes int64) *semaphore.Weighted) *Fetch {
+// ReadAhead fetches n bytes from offset in of a stripe, or returns nil. getMemory acquires their memory and returns
+// the share that gave it, or nil. ReadAhead never waits for memory: the readers that could free some may be waiting
+// for this fetch.
+func (o *Object) ReadAhead(ctx context.Context, stripe uint32, in int64, n int, getMemory func(bytes int64) *semaphore.Weighted) *Fetch {
 	r, need := o.newFetch(stripe, in, n)
-	share := take(need)
+	share := getMemory(need)
 	ok := share != nil
 	if ok {
 		r.budget, r.reserved = share, need
@@ -113,7 +116,7 @@ func (r *Fetch) absent(in int64, n int, must Expected) bool {
 	return false
 }
 
-// gapScans is how many stripes a client looks at side by side.
+// gapScans is how many stripes a client looks at in parallel.
 const gapScans = 32
 
 // FirstGap returns the first offset between from and to whose byte the targets lack, or to.
@@ -154,7 +157,8 @@ func (o *Object) FirstGap(ctx context.Context, from, to int64) (int64, error) {
 	return first, nil
 }
 
-// ShardLength returns how many bytes a data shard has. That is not known of one that had to be computed from others, unless it has no version.
+// ShardLength returns how many bytes a data shard has. known is false if the shard has a version, but had to be
+// rebuilt from the others.
 func (o *Object) ShardLength(ctx context.Context, stripe uint32, shard uint8) (length uint32, known bool, err error) {
 	r, err := o.waitFetch(ctx, stripe, o.Layout.StripeOffset(shard, 0), 1)
 	if err != nil {

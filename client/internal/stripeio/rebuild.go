@@ -186,8 +186,8 @@ func (r *Fetch) overlaysAt(ctx context.Context, pc *piece, parity uint8) (b base
 // errScattered means that the overlays of a range have more segments than a reply can list.
 var errScattered = fmt.Errorf("the overlays are too scattered for one reply: %w", rfs.ErrUnavailable)
 
-// overlaysInParts is overlaysAt for scattered overlays: it asks for ranges that are short enough. It collects them on the heap, which
-// is rare: the data target is away, and the stripe is not folded yet.
+// overlaysInParts is overlaysAt for scattered overlays: it asks for ranges that are short enough. It collects them on
+// the heap, which is rare: the data target is away, and the stripe is not folded yet.
 func (r *Fetch) overlaysInParts(ctx context.Context, pc *piece, parity uint8) (b base, all overlaid, err error) {
 	for at, n := pc.off, (pc.end-pc.off+1)/2; at < pc.end; {
 		part := piece{shard: pc.shard, off: at, end: min(at+n, pc.end)}
@@ -247,7 +247,7 @@ func (r *Fetch) rebuildBase(ctx context.Context, pc *piece, b base) error {
 	shards := make([][]byte, l.Width())
 	var have, want, tried rfs.ShardSet
 	count := 0
-	take := func(i uint8, p []byte) { shards[i] = p; have.Add(i); count++ }
+	addSource := func(i uint8, p []byte) { shards[i] = p; have.Add(i); count++ }
 	var owned []transport.Buf
 	defer func() {
 		for _, o := range owned {
@@ -261,11 +261,11 @@ func (r *Fetch) rebuildBase(ctx context.Context, pc *piece, b base) error {
 		}
 		switch {
 		case !b.w.Has(i):
-			take(i, nil) // zeros
+			addSource(i, nil) // zeros
 			tried.Add(i)
 		case i < l.K && r.hasBase(&r.pieces[i], pc, b):
 			o := &r.pieces[i]
-			take(i, o.buf.Bytes()[pc.off-o.off:pc.end-o.off])
+			addSource(i, o.buf.Bytes()[pc.off-o.off:pc.end-o.off])
 			tried.Add(i)
 		}
 	}
@@ -296,7 +296,7 @@ func (r *Fetch) rebuildBase(ctx context.Context, pc *piece, b base) error {
 				continue
 			}
 			owned = append(owned, s.buf)
-			take(s.shard, s.buf.Bytes()[:s.n])
+			addSource(s.shard, s.buf.Bytes()[:s.n])
 		}
 		if err := ctx.Err(); err != nil {
 			return errors.Join(append(errs, err)...)
@@ -345,8 +345,8 @@ func (r *Fetch) nextSources(tried *rfs.ShardSet, n int) (next []*source) {
 	return next
 }
 
-// slowLast yields the readable positions from a first one on, those of slow targets at the end. Each stripe has an order of its
-// own, so that the load of a slow target spreads over the others.
+// slowLast yields the readable positions from a first one on, those of slow targets at the end. Each stripe has an
+// order of its own, so that the load of a slow target spreads over the others.
 func (r *Fetch) slowLast(first int) iter.Seq[int] {
 	n := r.obj.Layout.Width() - first
 	h := (uint64(r.obj.ID) + uint64(r.stripe)) * 0x9e3779b97f4a7c15 >> 33

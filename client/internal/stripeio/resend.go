@@ -15,14 +15,16 @@ import (
 	"rfs/transport/wire"
 )
 
-// Targets answer a PREPARE before they flush. If more than m of a slot lose their power, the write is gone. So the client keeps copies of its last
-// versions, and sends them again when the map says that their slot has lost writes. Targets that restart take no old tags, so a copy gets a
-// new one. It therefore goes only where it covers nothing newer: the stripe has no later version, and no other client has changed the file or is writing it.
+// Targets answer a PREPARE before they flush it to disk. If more than m members of a slot lose power, the write is
+// gone. So the client keeps copies of its latest versions, and resends them when the map says that their slot has lost
+// writes. A restarted target refuses old tags, so a copy gets a new one, and could overwrite newer bytes. It is
+// therefore sent only if the stripe has no later version, and no other client has changed the file or is writing it.
 //
-// The copies are on the heap, which costs three allocations for each. A stream pays that for the first half of that memory only.
+// The copies are on the heap, and each costs three allocations. Large writes are copied only while half of the memory
+// for copies is free.
 
 const (
-	// maxCopies bounds the memory of the copies, in bytes, as does Memory.Copies. The oldest make room for new ones.
+	// maxCopies limits the bytes of all copies, as does Memory.Copies. New copies evict the oldest.
 	maxCopies = 64 << 20
 	// copyOverhead is what a copy takes beside its payload, in bytes.
 	copyOverhead = 512
@@ -49,13 +51,13 @@ func (c *Copy) size() int64 { return int64(cap(c.payload)) + copyOverhead }
 
 // sentCopies has the copies, oldest first.
 type sentCopies struct {
-	mu   sync.Mutex
-	list []*Copy
-	size int64
-	room int64 // the most that size may be
+	mu    sync.Mutex
+	list  []*Copy
+	size  int64
+	limit int64 // the most that size may be
 }
 
-// commitCopy is commit that keeps a copy of the version. files are those of a pack.
+// commitCopy commits the version, and keeps a copy of it. For a pack, files lists its members.
 func (w *version) commitCopy(ctx context.Context, tag rfs.Tag, files []rfs.InodeID) error {
 	err := w.commit(ctx, tag)
 	if err == nil {
@@ -75,7 +77,7 @@ func (w *version) keepCopy(files []rfs.InodeID) {
 		n += parts[i].view.n
 	}
 	all.mu.Lock()
-	crowded := all.size+int64(n) > all.room/2
+	crowded := all.size+int64(n) > all.limit/2
 	all.mu.Unlock()
 	if crowded && n > int(l.K)*int(l.Cell) {
 		return
@@ -97,16 +99,17 @@ func (s *sentCopies) add(c *Copy) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.list, s.size = append(s.list, c), s.size+c.size()
-	for s.size > s.room {
+	for s.size > s.limit {
 		s.dropOldest()
 	}
 }
 
-// memory returns room for the n bytes of a new copy. It takes that of a copy which has to go anyway, if that has about
-// the size. New memory costs page faults and collections, which take longer than the rest of a write.
+// memory returns an empty slice with a capacity of at least n. If possible, it reuses that of a copy of similar size
+// that must be evicted anyway. Fresh memory costs page faults and garbage collections, which take longer than the rest
+// of a write.
 func (s *sentCopies) memory(n int) (old []byte) {
 	s.mu.Lock()
-	for old == nil && len(s.list) > 0 && s.size+int64(n)+copyOverhead > s.room {
+	for old == nil && len(s.list) > 0 && s.size+int64(n)+copyOverhead > s.limit {
 		if b := s.dropOldest().payload; n <= cap(b) && cap(b) <= n+n/4 {
 			old = b[:0]
 		}
@@ -125,7 +128,8 @@ func (s *sentCopies) dropOldest() *Copy {
 	return c
 }
 
-// takeLost removes and returns the copies whose slots have lost writes since, and when each file was written last. It drops those from before a time whose slots are in order.
+// takeLost removes and returns the copies whose slots have lost writes, with the time of each object's last write. It
+// also drops the copies from before flushed, if their slots have enough members.
 func (s *sentCopies) takeLost(m *placement.Map, flushed time.Time) (lost []*Copy, written map[rfs.InodeID]time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -173,7 +177,8 @@ func (s *sentCopies) hasBefore(t time.Time) bool {
 
 // A Resender has what ResendLost needs of the client.
 type Resender struct {
-	// Needed reports whether a file still has the copy's bytes, and no other client may have changed them. This client wrote to the object last at written.
+	// Needed reports whether a file still has the copy's bytes, and no other client may have changed them. This client
+	// wrote to the object last at written.
 	Needed func(ctx context.Context, c *Copy, written time.Time) (bool, error)
 	// Memory waits for n bytes for the buffer of a stripe.
 	Memory func(ctx context.Context, o *Object, stripe uint32, n int) (transport.Buf, error)

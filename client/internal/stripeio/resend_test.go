@@ -8,7 +8,7 @@ import (
 // A copy takes the memory of the one that it displaces, and never that of one that stays.
 func TestCopiesUseTheirMemoryAgain(t *testing.T) {
 	const n, kept = 1000, 4
-	s, buffers := sentCopies{room: kept * (n + copyOverhead)}, map[*byte]bool{}
+	s, buffers := sentCopies{limit: kept * (n + copyOverhead)}, map[*byte]bool{}
 	for i := range 100 {
 		c := &Copy{stripe: uint32(i), payload: append(s.memory(n-i), bytes.Repeat([]byte{byte(i)}, n-i)...)}
 		buffers[&c.payload[0]] = true

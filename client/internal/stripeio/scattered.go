@@ -5,8 +5,8 @@ import (
 	"rfs/transport/wire"
 )
 
-// A program that stores small numbers through a shared mapping changes thousands of short runs of bytes in a page, and other clients
-// may own the bytes between them. Such runs travel as one segment with a mask (rfs.Segment.Mask):
+// A program that stores small numbers through a shared mapping changes thousands of short runs of bytes in a page, and
+// other clients may own the bytes between them. Such runs travel as one segment with a mask (rfs.Segment.Mask):
 //
 //	dirty     . x . . x x . . . x .
 //	segment     x 0 0 x x 0 0 0 x
@@ -15,7 +15,8 @@ import (
 const (
 	// A shard with more than fewRuns runs of dirty bytes is scattered.
 	fewRuns = 8
-	// Runs of up to shortRun bytes share a segment if no more bytes than that lie between them. So a page makes 16 segments at most.
+	// Runs of up to shortRun bytes share a segment if no more bytes than that lie between them. So a page makes 16
+	// segments at most.
 	shortRun = 512
 	// maskedMax bounds a segment with a mask, in bytes.
 	maskedMax = partialMax / 4
@@ -31,7 +32,8 @@ func scattered(b *stripebuf.Buffer) bool {
 	return false
 }
 
-// nextRuns returns the range of the next segment from off on, and whether it has several runs, which needs masks. It is empty if nothing is left.
+// nextRuns returns the range of the next segment from off on, and whether it has several runs, which needs masks. It
+// is empty if nothing is left.
 func nextRuns(dirty stripebuf.Extents[uint32], off uint32, masks bool) (x stripebuf.Extent[uint32], several bool) {
 	runs := dirty[dirty.Find(off+1):]
 	if len(runs) == 0 {

@@ -13,9 +13,11 @@ import (
 	"rfs/transport/wire"
 )
 
-// Find returns the first offset from off on that may have data, or that surely has none, in an object of a size. It returns io.EOF if no data follows.
+// Find returns the first offset at or after off that may have data or, if data is false, that certainly has none. size
+// is the object's size. It returns io.EOF if no data follows.
 //
-// A version counts as soon as a target has it, also while it is not known to be complete. The gaps between written bytes in a Full version count as data, as POSIX allows.
+// A version counts as soon as a target has it, also while it is not known to be complete. The gaps between written
+// bytes in a Full version count as data, as POSIX allows.
 func (o *Object) Find(ctx context.Context, off, size int64, data bool) (int64, error) {
 	o.ts.PushCommits(ctx) // only a complete version makes holes
 	x := seeker{obj: o, slots: map[rfs.SlotID]*listing{}, max: 2}
@@ -26,7 +28,7 @@ func (o *Object) Find(ctx context.Context, off, size int64, data bool) (int64, e
 			return 0, fmt.Errorf("seek in %v from %d: %w", o.ID, off, err)
 		}
 		if to := seekIn(o.Layout, written, in, data); to < o.Layout.StripeSize() {
-			if data && at-in+to >= size { // a version may reach past the end of the file
+			if data && at-in+to >= size { // a version may reach beyond the end of the file
 				break
 			}
 			return min(at-in+to, size), nil
@@ -45,8 +47,8 @@ func (o *Object) Find(ctx context.Context, off, size int64, data bool) (int64, e
 // extents are bytes of a shard.
 type extents = stripebuf.Extents[uint32]
 
-// seekIn returns the first offset of a stripe from in on that is among the written bytes of its data shards, or is not,
-// and the stripe's size if there is none.
+// seekIn returns the first offset of a stripe, at or after in, that was written or, if data is false, that was not. It
+// returns the stripe's size if there is none.
 func seekIn(l rfs.Layout, written []extents, in int64, data bool) int64 {
 	if written == nil {
 		if data {
@@ -101,7 +103,8 @@ func (x *seeker) stripe(ctx context.Context, stripe uint32) ([]extents, error) {
 	return l.written[stripe], nil
 }
 
-// skip returns a stripe above the given one below which there are no bytes: a far one when all slots have been listed.
+// skip returns the next stripe after the given one that may have bytes. It can skip far once all slots have been
+// listed.
 func (x *seeker) skip(stripe uint32) int64 {
 	next := uint64(stripe) + 1
 	if pool := x.obj.ts.Map().Pool(x.obj.Layout.Pool); pool == nil || x.empty < len(pool.Slots) {
@@ -141,7 +144,8 @@ func (x *seeker) list(ctx context.Context, stripe uint32) (*listing, error) {
 	}
 }
 
-// ask asks one parity target, which knows the written bytes of all data shards, or all data targets when no parity target answers.
+// ask asks one parity target, which knows the written bytes of all data shards, or all data targets when no parity
+// target answers.
 func (x *seeker) ask(ctx context.Context, m *placement.Map, slot *placement.Slot, stripe uint32) (*listing, error) {
 	var errs []error
 	k := int(x.obj.Layout.K)
@@ -208,8 +212,8 @@ func (l *listing) add(o *Object, pos uint8, count uint32, page []byte) error {
 	return nil
 }
 
-// addWritten adds a version, in the form of the member at pos, to the written bytes of the data shards. A version that is not
-// complete may still be dropped, so it makes no holes.
+// addWritten adds a version, in the form of the member at pos, to the written bytes of the data shards. A version that
+// is not complete may still be dropped, so it makes no holes.
 func addWritten(written []extents, v *wire.Version, pos uint8) {
 	complete := v.State == wire.Complete
 	if v.Kind == wire.Full {

@@ -11,9 +11,9 @@ import (
 	"rfs/placement"
 )
 
-// refusals is the pools whose write-back failed lately. Until one succeeds, writes to the pool wait for the targets, and report
-// their refusal. For 30 s after that a write waits for each stripe that it fills, so that few bytes are in memory when the next
-// one is refused.
+// refusals tracks the pools in which a write-back has failed recently. Until one succeeds again, writes to such a pool
+// wait for the targets, and return their error. For 30 s after a failure, a write still waits for each stripe that it
+// fills, so that few bytes are in memory at the next refusal.
 type refusals struct {
 	any atomic.Bool
 	mu  sync.Mutex
@@ -25,10 +25,11 @@ type refusal struct {
 	at  time.Time
 }
 
-// careful is how long a pool counts as tight (nearly full) after it refused bytes.
-const careful = 30 * time.Second
+// tightTime is how long a pool counts as tight (nearly full) after it refused bytes.
+const tightTime = 30 * time.Second
 
-// A target with less than 1/nearlyFull of its space free is about to refuse bytes. That is a little more than it reserves.
+// A target with less than 1/nearlyFull of its space free is about to refuse bytes. That is a little more than it
+// reserves.
 const nearlyFull = 32
 
 // expect notes that the pool is about to refuse bytes.
@@ -55,7 +56,7 @@ func (o *Object) Refusal() (tight bool, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	x := r.by[p]
-	return !x.at.IsZero() && time.Since(x.at) < careful, x.err
+	return !x.at.IsZero() && time.Since(x.at) < tightTime, x.err
 }
 
 // NoteWriteBack notes the result of a write-back for Refusal.
@@ -76,7 +77,8 @@ func (o *Object) NoteWriteBack(err error) {
 // spaceTime is how long the client relies on what the map says of the targets' space.
 const spaceTime = 10 * time.Second
 
-// space is what the client knows of the targets' space. The map does not change with it, so that the client asks for it.
+// space is what the client knows of the targets' free space. A change of it does not produce a new map, so the client
+// has to poll.
 type space struct {
 	mu     sync.Mutex
 	since  time.Time // when the client last heard of it

@@ -15,11 +15,11 @@ import (
 	"rfs/transport/wire"
 )
 
-// A change says that writes of this client to a slot were completed in one of the epochs.
+// A change records that this client has completed writes to a slot during some epochs.
 type change struct {
 	slot rfs.SlotID
 	in   placement.Epochs
-	// only is one more than a data shard if the change concerns that shard and the parity alone. 0: it concerns all.
+	// only is 0 if the change concerns all members. Otherwise it concerns the data shard only-1 and the parity shards.
 	only uint8
 }
 
@@ -43,7 +43,8 @@ func (o *Object) touch(c change) {
 	o.touched[c] = true
 }
 
-// touchShards is touch for a version with the write set w. A short write thus leaves the other disks of its slot alone.
+// touchShards is touch for a version with the write set w. A short write thus leaves the other disks of its slot
+// alone.
 func (o *Object) touchShards(c change, w rfs.ShardSet) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -93,7 +94,7 @@ func (o *Object) Touched() Changes {
 	return maps.Clone(o.touched)
 }
 
-// TakeTouched is Touched for a caller that syncs the changes, or gives them back by Touch.
+// TakeTouched returns the unsynced changes and forgets them. The caller syncs them, or gives them back with Touch.
 func (o *Object) TakeTouched() (touched Changes) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -148,7 +149,8 @@ func (ts *Targets) Sync(ctx context.Context, l rfs.Layout, touched Changes) erro
 // ErrLost is the error of a Sync of writes that the targets may have lost.
 var ErrLost = fmt.Errorf("bytes may be lost, write them again: %w", rfs.ErrUnavailable)
 
-// dropLost removes the changes that the targets may have lost, and returns an error if there were any. A program that writes the bytes again can then sync them.
+// dropLost removes the changes that the targets may have lost, and returns an error if there were any. A program that
+// writes the bytes again can then sync them.
 func (touched Changes) dropLost(l rfs.Layout, pool *placement.Pool) (err error) {
 	for c := range touched {
 		if pool.Slots[c.slot].Lost.Meet(c.in) {
@@ -181,8 +183,8 @@ func (touched Changes) targets(l rfs.Layout, m *placement.Map, pool *placement.P
 	return want, enough
 }
 
-// syncTargets sends SYNC to the targets that have not answered one yet, and says
-// whether all have now, and the newest map by which one answered.
+// syncTargets sends SYNC to the targets in want that are not in synced. It reports whether all have answered now, and
+// the highest map epoch in their answers.
 func (ts *Targets) syncTargets(ctx context.Context, pool rfs.PoolID, want, synced map[rfs.TargetID]bool) (all bool, newest rfs.Epoch) {
 	var mu sync.Mutex
 	var wg sync.WaitGroup
@@ -213,8 +215,8 @@ func (ts *Targets) syncTargets(ctx context.Context, pool rfs.PoolID, want, synce
 	return all, newest
 }
 
-// A flush is a SYNC to one target. The syncs of all files that begin before it is sent share it, so that a disk that hangs has one request of
-// each client, and not one of each file.
+// A flush is a SYNC to one target. The syncs of all files that begin before it is sent share it, so that a disk that
+// hangs has one request of each client, and not one of each file.
 type flush struct {
 	done chan struct{} // closed when rep and err are set
 	rep  transport.Reply
@@ -270,8 +272,9 @@ func (ts *Targets) flush(id rfs.TargetID, s *target) {
 	}
 }
 
-// sendSync sends SYNC to one target. A slow disk may need longer than CallTimeout to flush what all clients wrote, and a SYNC that was given up
-// would wait for the next flush. So the client waits as long as the target answers other requests.
+// sendSync sends SYNC to one target. A slow disk may need longer than CallTimeout to flush what all clients wrote, and
+// a SYNC that was given up would wait for the next flush. So the client waits as long as the target answers other
+// requests.
 func (ts *Targets) sendSync(ctx context.Context, t rfs.TargetID) (transport.Reply, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

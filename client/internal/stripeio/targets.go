@@ -36,9 +36,11 @@ type Memory struct {
 	Send      *arena.Budget       // parity, copied segments and the sources of rebuilds; its limit is the send window
 	Read      *arena.Budget       // fetched bytes
 	ReadShare *semaphore.Weighted // bytes of Read that are promised to reads; the rest is for read-ahead
-	Spare     *arena.Budget       // stripe buffers beside a slow target: its limit is SpareMax while a target is behind, else 0
-	SpareMax  int64
-	Copies    int64 // bytes on the heap for copies of recent writes
+	// Spare is for the buffers of stripes that need no slow target. Its limit is SpareMax while a target is behind,
+	// and otherwise 0.
+	Spare    *arena.Budget
+	SpareMax int64
+	Copies   int64 // bytes on the heap for copies of recent writes
 }
 
 // Config configures Targets. All fields but Clock and Trace must be set.
@@ -106,7 +108,7 @@ func New(cfg Config) *Targets {
 	ts.commits = commits{ts: ts, kick: make(chan struct{}, 1), by: map[rfs.TargetID]*hints{}}
 	ts.drops.by = map[rfs.TargetID]*[]wire.CommitEntry{}
 	ts.refusals.by = map[rfs.PoolID]refusal{}
-	ts.copies.room = min(maxCopies, cfg.Memory.Copies)
+	ts.copies.limit = min(maxCopies, cfg.Memory.Copies)
 	return ts
 }
 
@@ -122,7 +124,8 @@ func (ts *Targets) Start() {
 // Close closes the connections, after the work has ended.
 func (ts *Targets) Close() { ts.lines.Close() }
 
-// Follow takes over the clock and the copies of a predecessor whose work has ended. Its session may have ended because all servers were without power.
+// Follow takes over the clock and the copies of a predecessor whose work has ended. Its session may have ended because
+// all servers were without power.
 func (ts *Targets) Follow(old *Targets) {
 	_ = ts.Clock.Observe(old.Clock.Now()) // it refuses only a clock that has leapt, and targets correct a low tag
 	for _, c := range old.copies.list {
@@ -141,7 +144,8 @@ func (ts *Targets) Tag() rfs.Tag {
 	return rfs.Tag{HLC: ts.Clock.Now(), Session: ts.Session(), Seq: ts.seq.Add(1)}
 }
 
-// call sends one request to a target, and measures its time. It writes the nonce into hdr, so two calls cannot share one.
+// call sends one request to a target, and measures its time. It writes the nonce into hdr, so two calls cannot share
+// one.
 func (ts *Targets) call(ctx context.Context, id rfs.TargetID, op wire.Op, hdr []byte, src, dst transport.Buf) (transport.Reply, error) {
 	conn, err := ts.conn(ctx, id)
 	if err != nil {
@@ -166,7 +170,8 @@ func statusError(id rfs.TargetID, op wire.Op, rep transport.Reply) error {
 
 func targetError(id rfs.TargetID, err error) error { return fmt.Errorf("target %v: %w", id, err) }
 
-// callOver is call over the connection to the target's node. The reply's header goes into the given memory, if it fits.
+// callOver is call over the connection to the target's node. The reply's header goes into the given memory, if it
+// fits.
 func (ts *Targets) callOver(ctx context.Context, conn transport.Conn, seen *target, id rfs.TargetID, op wire.Op, hdr []byte, src, dst transport.Buf, into []byte) (transport.Reply, error) {
 	wire.SetNonce(hdr, ts.Nonce)
 	begin := time.Now()
@@ -183,7 +188,8 @@ func (ts *Targets) callOver(ctx context.Context, conn transport.Conn, seen *targ
 	return rep, nil
 }
 
-// errElsewhere means that a daemon does not have the target: the address that the target's node advertises leads to another node.
+// errElsewhere means that a daemon does not have the target: the address that the target's node advertises leads to
+// another node.
 var errElsewhere = errors.New("another daemon answers at its address")
 
 var errNoTarget = errors.New("not in the cluster map")
@@ -230,7 +236,7 @@ func (ts *Targets) report(id rfs.TargetID, err error) {
 	})
 }
 
-// A target is this client's experience with a target.
+// A target holds the client's measurements of one storage target, and its queue of SYNCs.
 type target struct {
 	prepare, read, sync prometheus.Observer
 	around              prometheus.Counter

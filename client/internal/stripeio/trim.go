@@ -24,8 +24,9 @@ type trimmer struct {
 	recorded func(context.Context, rfs.Tag) (bool, error)
 }
 
-// Trim carries out truncations, and has the targets flush: once the service has dropped the records, a power failure would bring the bytes back for good.
-// No byte was written past reach. recorded reports whether the metadata service still has the record of the truncation with a tag.
+// Trim carries out truncations, and has the targets flush: once the service has dropped the records, a power failure
+// would bring the bytes back for good. No byte was written beyond reach. recorded reports whether the metadata service
+// still has the record of the truncation with a tag.
 func (o *Object) Trim(ctx context.Context, trims []attr.Trim, reach int64, recorded func(context.Context, rfs.Tag) (bool, error)) error {
 	least := reach
 	for _, t := range trims {
@@ -52,12 +53,13 @@ func (o *Object) Trim(ctx context.Context, trims []attr.Trim, reach int64, recor
 	}
 }
 
-// trim makes the targets drop all bytes past the new ends with lower tags than the truncations. Several clients may do that for one
-// truncation, and some of them late.
+// trim makes the targets drop all bytes beyond the new ends with lower tags than the truncations. Several clients may
+// do that for one truncation, and some of them late.
 //
-// The TRIMs, of all stripes after the one with the new end, do not wait for the zeros in that one. Another client may be writing to
-// the later stripes with a higher tag, and once the leader of a slot has folded old bytes and that write together, no TRIM can part
-// them: see eraseFold. Before it folds, the leader drops what a TRIM has reached on any target of the stripe.
+// The stripe with the new end gets zeros, and all later stripes get a TRIM. The TRIMs do not wait for the zeros,
+// because they are urgent. Another client may be writing to the later stripes with a higher tag, and once a slot's
+// leader has folded that write with the old bytes, no TRIM can separate them (see eraseFold). Before it folds, the
+// leader drops what a TRIM has reached on any target of the stripe.
 func (o trimmer) trim(ctx context.Context, trims []attr.Trim, reach int64) error {
 	g, ctx := errgroup.WithContext(ctx)
 	failed := func(t attr.Trim, err error) error {
@@ -85,8 +87,9 @@ func (o trimmer) trim(ctx context.Context, trims []attr.Trim, reach int64) error
 	return g.Wait()
 }
 
-// zeroEnd writes zeros from the new end of the file to the end of that stripe. The zeros take effect only once, because the targets remember
-// completed writes. If they have forgotten, or a later truncation has replaced this one, the metadata service has dropped its record, and that stops the write.
+// zeroEnd writes zeros from the new end of the file to the end of that stripe. The zeros take effect only once,
+// because the targets remember completed writes. If they have forgotten, or a later truncation has replaced this one,
+// the metadata service has dropped its record, and that stops the write.
 func (o trimmer) zeroEnd(ctx context.Context, t attr.Trim) error {
 	stripe, in := o.Layout.Stripe(t.Size)
 	if in == 0 {
@@ -112,8 +115,8 @@ func (o trimmer) zeroRest(ctx context.Context, stripe uint32, from int64, tag, t
 
 var errFinished = errors.New("another client has finished the truncation")
 
-// sweep sends TRIM, from the first stripe after the new end on, to each target that may have bytes up to reach. One that
-// is down compares with its peers before it serves again.
+// sweep sends TRIM, from the first stripe after the new end on, to each target that may have bytes up to reach. One
+// that is down compares with its peers before it serves again.
 func (o trimmer) sweep(ctx context.Context, t attr.Trim, reach int64) error {
 	from, in := o.Layout.Stripe(t.Size)
 	if in > 0 {
@@ -161,11 +164,14 @@ func (o trimmer) sendTrim(ctx context.Context, id rfs.TargetID, from uint32, tag
 	return rep.Status, folds, err
 }
 
-// eraseFold writes zeros over a stripe in which the slot's leader had folded old bytes and a write above the truncation together, before
-// any TRIM arrived. The client of that write hears of the truncation before the write returns, and repeats it.
+// eraseFold writes zeros over a stripe in which the slot's leader had folded old bytes and a write above the
+// truncation together, before any TRIM arrived. The client of that write hears of the truncation before the write
+// returns, and repeats it.
 func (o trimmer) eraseFold(ctx context.Context, stripe uint32, truncation rfs.Tag) error {
 	tag := o.ts.Tag()
-	tag.HLC = truncation.HLC // The targets refuse this low tag. The retag then checks that the truncation is still recorded, and goes above the fold.
+	// The targets refuse this low tag. The retag then checks that the truncation is still recorded, and goes above the
+	// fold.
+	tag.HLC = truncation.HLC
 	return o.zeroRest(ctx, stripe, 0, tag, truncation)
 }
 

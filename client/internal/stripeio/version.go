@@ -33,7 +33,8 @@ type version struct {
 	segs []wire.Segment  // of all shards, in the order of the payload
 	crcs []uint32        // of all parts
 
-	// above, if set, is called before the version gets a tag above others' bytes. Its error ends the write.
+	// above, if set, is called before the version gets a higher tag, with which it would overwrite other writes. Its
+	// error ends the write.
 	above func() error
 
 	core    writeCore
@@ -109,7 +110,8 @@ func (w *version) free() {
 	w.ts.versions.Put(w)
 }
 
-// commit brings the version to all live members of W, and returns nil when they have it. If it fails, it aborts the version.
+// commit brings the version to all live members of W, and returns nil when they have it. If it fails, it aborts the
+// version.
 func (w *version) commit(ctx context.Context, tag rfs.Tag) error {
 	w.core = writeCore{}
 	w.obj.tagged(w.stripe, tag)
@@ -177,7 +179,7 @@ func (w *version) members(ctx context.Context) error {
 					w.legs = append(w.legs, leg{shard: i, target: t})
 				}
 			}
-			w.settle(w.legs)
+			w.updatePending(w.legs)
 			return nil
 		}
 		if err := work.Pause(ctx, back.Next(), news); err != nil {
@@ -189,8 +191,8 @@ func (w *version) members(ctx context.Context) error {
 	}
 }
 
-// send sends each leg its next request and waits for the answers. When the slot changes, or a target is silent, it gives
-// up the outstanding ones.
+// send sends each leg its next request and waits for the answers. When the slot changes, or a target is silent, it
+// gives up the outstanding ones.
 func (w *version) send(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -235,8 +237,9 @@ const maxPatience = 6
 
 var errSilent = errors.New("it is silent")
 
-// patience returns how much longer to wait for the requests that were sent at began. If a target is silent, it reports that target and returns 0.
-// A target that answers other requests only has a long queue, and a repeated request would go to the end of that queue.
+// patience returns how much longer to wait for the requests that were sent at began. If a target is silent, it reports
+// that target and returns 0. A target that answers other requests only has a long queue, and a repeated request would
+// go to the end of that queue.
 func (w *version) patience(began time.Time) time.Duration {
 	least := w.ts.cfg.CallTimeout
 	for _, l := range w.core.legs {
@@ -261,7 +264,7 @@ func (w *version) receive(a answer) {
 		return
 	}
 	w.core.answered(a.leg, a.act, a.status, a.newer)
-	w.settle(w.legs)
+	w.updatePending(w.legs)
 }
 
 // call carries out one action of a leg.
@@ -380,7 +383,8 @@ func (w *version) committed(in placement.Epochs) {
 	}
 }
 
-// abort tells the members that took the version to drop it. Where it does not arrive, the slot's leader rolls the version back later.
+// abort tells the members that took the version to drop it. Where it does not arrive, the slot's leader rolls the
+// version back later.
 func (w *version) abort() {
 	if w.ts.work.Ctx.Err() != nil || w.slot == nil {
 		return

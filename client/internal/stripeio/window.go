@@ -11,15 +11,17 @@ import (
 	"rfs/transport/arena"
 )
 
-// A write waits for all live members of its write set, so for the slowest: a reader asks only one target for a shard, and must find
-// there what a write that returned has written. A target that does not answer leaves the slot only by a change of the map.
-// So a slow target delays the stripes that it has a part of. Two limits keep these from taking all memory and delaying all other stripes:
+// A write waits for all live members of its write set, because a reader asks only one target for a shard, and must
+// find every acknowledged write there. So a slow target delays all stripes of which it has a shard, until the map
+// removes it. Two limits keep these stripes from using up the memory and delaying all others:
 //
-//	window         One target may occupy 75% of the send window, 16 MiB at most. It is then behind, and gets no more stripes until it answers.
-//	Memory.Spare   A quarter of the memory for dirty bytes is used only while some target is behind, by stripes that need no such target.
+//	window         One target may occupy 75% of the send window, 16 MiB at most. It then counts as behind,
+//	               and gets no more stripes until it answers.
+//	Memory.Spare   A quarter of the memory for dirty bytes is used only while some target is behind,
+//	               and only by stripes that need no such target.
 
-// inTurn calls send, which sends a version of the shards in set, when the slot can be written, none of its targets is behind, and there is
-// memory for parity.
+// inTurn waits until the slot can be written, none of its targets is behind, and the send window has space. It then
+// calls send, which sends a version of the shards in set.
 func (w *version) inTurn(ctx context.Context, set rfs.ShardSet, send func() error) error {
 	l := w.obj.Layout
 	w.cost = max(int64(l.M)*int64(l.Unit), partialMax)
@@ -42,14 +44,15 @@ func (w *version) inTurn(ctx context.Context, set rfs.ShardSet, send func() erro
 		}
 	}
 	defer w.ts.window.end(w.cost)
-	defer w.settle(nil)
+	defer w.updatePending(nil)
 	w.w = rfs.ShardSet{}
 	defer w.reset()
 	return send()
 }
 
-// settle tells the send window that the version waits only for those of legs that have not taken it.
-func (w *version) settle(legs []leg) {
+// updatePending tells the send window which targets no longer hold the version up: all but the legs that have not
+// accepted it yet.
+func (w *version) updatePending(legs []leg) {
 	w.pending = slices.DeleteFunc(w.pending, func(t rfs.TargetID) bool {
 		if slices.ContainsFunc(legs, func(l leg) bool { return l.target == t && l.state != legTaken }) {
 			return false
@@ -83,7 +86,8 @@ type sender struct {
 	ready   chan struct{}
 }
 
-// maxPending bounds the pending bytes of one target, since all targets of a node share the credits that the node grants a client.
+// maxPending bounds the pending bytes of one target, since all targets of a node share the credits that the node
+// grants a client.
 const maxPending = 16 << 20
 
 func (s *window) init(share int64, spare *arena.Budget, spareMax int64) {
@@ -108,7 +112,8 @@ func (s *window) setBehind(targets []rfs.TargetID) {
 	s.spare.SetLimit(open)
 }
 
-// begin takes n bytes of share, which are then pending at each of the targets, once none of these is behind. It returns false if there is a newer map before.
+// begin waits until n bytes of the window are free and none of the members is behind. It then counts the bytes as
+// pending at each member. It returns false if a newer map arrives first.
 func (s *window) begin(ctx context.Context, members []rfs.TargetID, n int64, news <-chan struct{}) (bool, error) {
 	x := &sender{members, n, make(chan struct{})}
 	s.mu.Lock()
@@ -142,7 +147,7 @@ func (s *window) end(n int64) {
 	s.serve()
 }
 
-// serve lets senders go in order, but for those whose targets are behind. mu is held.
+// serve admits the waiting senders in order, and skips those whose targets are behind. mu is held.
 func (s *window) serve() {
 	s.crowded = false
 	s.senders = slices.DeleteFunc(s.senders, func(x *sender) bool {
@@ -199,13 +204,15 @@ func (ts *Targets) WindowFull() bool {
 	return s.crowded || s.used >= s.share
 }
 
-// Beside returns a function that reports whether some target is behind, but no member of the stripe. The function takes no lock.
+// Beside returns a function that reports whether some target is behind, but no member of the stripe. The function
+// takes no lock.
 func (o *Object) Beside(stripe uint32) func() bool {
 	s, members := &o.ts.window, o.members(stripe)
 	return func() bool { return len(*s.behind.Load()) > 0 && !s.isBehind(members) }
 }
 
-// Delayed reports whether a write of the stripe would wait for a target that is behind. memo starts at 0, and saves the look at the map until a target catches up.
+// Delayed reports whether a write of the stripe would wait for a target that is behind. *memo starts at 0, and caches
+// a positive answer until some target catches up.
 func (o *Object) Delayed(stripe uint32, memo *uint64) bool {
 	s := &o.ts.window
 	if len(*s.behind.Load()) == 0 {

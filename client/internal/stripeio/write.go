@@ -11,15 +11,18 @@ import (
 // A Plan says which kind of version carries the bytes of a buffer.
 type Plan struct {
 	Kind wire.Kind
-	// All puts every data target into W of a Full version. Targets without bytes may have an older version, which this one replaces.
+	// All puts every data target into W of a Full version. Targets without bytes may have an older version, which this
+	// one replaces.
 	All bool
-	// Together has the slot's leader write the stripe with the bytes of other clients, if they come soon. Else Kind applies.
+	// Together has the slot's leader write the stripe with the bytes of other clients, if they come soon. Otherwise
+	// Kind applies.
 	Together bool
 	// Masks lets short runs of bytes share a segment of a Partial version (scattered.go).
 	Masks bool
 	// Files are the files whose bytes a pack has.
 	Files []rfs.InodeID
-	// Synced says that the caller syncs the bytes before anybody relies on them, so that the client needs no copy to send them again.
+	// Synced says that the caller syncs the bytes before anybody relies on them, so that the client needs no copy to
+	// send them again.
 	Synced bool
 }
 
@@ -40,8 +43,8 @@ func (o *Object) Write(ctx context.Context, b *stripebuf.Buffer, p Plan) error {
 	return w.sendParts(ctx, b, writeSet(b, false), p.Masks, commit)
 }
 
-// WriteAs writes b as a Full version with a given tag. Several clients may do so: it takes effect once.
-// above is called before the version gets a tag above others' bytes, and its error ends the write.
+// WriteAs writes b as a Full version with a given tag. If several clients do so, it takes effect once. If a target has
+// a higher tag, above is called before the version is retagged, and its error ends the write.
 func (o *Object) WriteAs(ctx context.Context, b *stripebuf.Buffer, tag rfs.Tag, above func() error) error {
 	w := o.newVersion(b.Stripe, wire.Full)
 	defer w.free()
@@ -49,15 +52,18 @@ func (o *Object) WriteAs(ctx context.Context, b *stripebuf.Buffer, tag rfs.Tag, 
 	return w.sendFull(ctx, b, false, func() error { return w.commit(ctx, tag) })
 }
 
-// WriteDurably is WriteAs that returns when the stripe has a durable version. It fails with ErrLost or ErrAbsent if the targets have lost this one.
+// WriteDurably is a variant of WriteAs that returns when the stripe has a durable version. It fails with ErrLost or
+// ErrAbsent if the targets have lost this one.
 func (o *Object) WriteDurably(ctx context.Context, b *stripebuf.Buffer, tag rfs.Tag, above func() error) error {
 	if err := o.Durably(ctx, b.Stripe, func(o *Object) error { return o.WriteAs(ctx, b, tag, above) }); err != nil {
 		return err
 	}
-	return o.Read(ctx, b.Stripe, 0, make([]byte, 1), Expected{Unsure: 1, End: 1}, nil) // another client may have written it, before a loss
+	// Check that the version exists. Another client may have written it, and the targets may have lost it since.
+	return o.Read(ctx, b.Stripe, 0, make([]byte, 1), Expected{Unsure: 1, End: 1}, nil)
 }
 
-// Durably has write change a stripe of the object, and syncs that. It fails with ErrLost if the targets have lost it.
+// Durably calls write to change one stripe, and syncs only that change. It fails with ErrLost if the targets have lost
+// it.
 func (o *Object) Durably(ctx context.Context, stripe uint32, write func(*Object) error) error {
 	o.tagged(stripe, o.ts.Tag())
 	apart := o.ts.Object(o.ID, o.Layout).For(o.account) // the losses of the file's other writes do not count
@@ -98,7 +104,8 @@ func (o *Object) Zero(ctx context.Context, stripe uint32, in, n int64) error {
 	return o.zero(ctx, stripe, in, n, o.ts.Tag(), nil)
 }
 
-// zero writes a Full version without bytes for a whole stripe, else a Partial one whose segments are Zero. above is as in WriteAs.
+// zero writes a Full version without bytes for a whole stripe, else a Partial one whose segments are Zero. above is as
+// in WriteAs.
 func (o *Object) zero(ctx context.Context, stripe uint32, in, n int64, tag rfs.Tag, above func() error) error {
 	w := o.newVersion(stripe, wire.Partial)
 	defer w.free()
@@ -119,7 +126,8 @@ func (o *Object) zero(ctx context.Context, stripe uint32, in, n int64, tag rfs.T
 	return w.commit(ctx, tag)
 }
 
-// writeSet returns the shards that a version with the dirty bytes has. A Full one may have all.
+// writeSet returns the shards of a version of b: the parity shards, and the data shards with dirty bytes. If all is
+// set, it returns every shard.
 func writeSet(b *stripebuf.Buffer, all bool) (w rfs.ShardSet) {
 	l := b.Layout
 	for i := range uint8(l.Width()) {

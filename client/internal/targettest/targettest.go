@@ -1,5 +1,5 @@
-// Package targettest has storage targets in memory, for the tests of the client and its rooms. They follow the protocol's rules as plainly
-// as these can be said, so that a test can break what it likes:
+// Package targettest has storage targets in memory, for the tests of the client and its parts. They follow the
+// protocol's rules as plainly as these can be said, so that a test can break what it likes:
 //
 //	Cluster    the map, and the transport to its targets
 //	  Target   the versions of its shards; it can be silent or slow, or give the answers of a test

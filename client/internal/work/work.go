@@ -36,7 +36,7 @@ func New(soft time.Duration) *Group {
 	return g
 }
 
-// boundKey marks contexts that end with the group that is their value, and after its soft timeout.
+// boundKey marks a context that already ends with a group and with its soft timeout. Its value is that group.
 type boundKey struct{}
 
 // Context returns a context that ends with the group. Call returns such contexts as they are.
@@ -71,7 +71,8 @@ func (g *Group) Call(ctx context.Context) (context.Context, context.CancelFunc) 
 
 var errSoft = fmt.Errorf("no answer within the soft timeout: %w", rfs.ErrUnavailable)
 
-// Acquire is s.Acquire that returns the cause of ctx. It calls ctx.Done only if it has to wait: that call costs the context of a mount a timer and a goroutine.
+// Acquire is like s.Acquire, but returns the cause of ctx. It calls ctx.Done only if it has to wait, because that call
+// starts a timer and a goroutine in the context of a mount.
 func Acquire(ctx context.Context, s *semaphore.Weighted, n int64) error {
 	if ctx.Err() == nil && s.TryAcquire(n) {
 		return nil
