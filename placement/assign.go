@@ -154,7 +154,8 @@ func (m *Map) leastFree(p *Pool, id rfs.SlotID) float64 {
 	return least
 }
 
-// assigned returns slots with these members, or nil if a member is twice in a slot, down, draining or gone.
+// assigned builds slots from a list of members. It returns nil if a target appears twice in a slot, or is down,
+// draining or gone.
 func assigned(m *Map, s Scheme, nslots int, members []rfs.TargetID) []Slot {
 	w := s.Width()
 	if nslots < 1 || nslots > MaxSlots || len(members) != nslots*w {
@@ -168,7 +169,7 @@ func assigned(m *Map, s Scheme, nslots int, members []rfs.TargetID) []Slot {
 	return newSlots(members, w)
 }
 
-// newSlots divides members into slots of a width, which are in their first epoch.
+// newSlots splits members into new slots with width members each.
 func newSlots(members []rfs.TargetID, width int) []Slot {
 	slots := make([]Slot, 0, len(members)/width)
 	for of := range slices.Chunk(members, width) {

@@ -7,20 +7,22 @@ import (
 	"rfs"
 )
 
-// A Balance says how far the targets that are up are from their shares, in positions of slots.
+// A Balance is the result of PlanBalance. It counts the slot positions that must move before each live target has its
+// fair share.
 type Balance struct {
 	Left   int    // positions that are to go from one target to another
-	Moving int    // of these: on their way
-	Stuck  int    // of these: their target drains, and no other can take them
-	Moves  []Move // start now; StartMoves takes them
+	Moving int    // the part of Left that is moving now
+	Stuck  int    // the part of Left on draining targets that no other target can take
+	Moves  []Move // the moves to pass to StartMoves now
 }
 
-// movesAtOnce is how many positions move to a target at a time, and how many leave one. A target syncs half as many at a
-// time, so that it need not wait for the next.
+// movesAtOnce limits the positions that move to one target at a time, and those that leave one. It is twice what a
+// target syncs at a time, so that the target always has more work queued.
 const movesAtOnce = 2 * movesPerTarget
 
-// PlanBalance returns the next moves by which draining targets get empty and, if level is true, the others get their
-// shares of all pools. A share follows a target's capacity and weight, and is smaller if the target has an Excess.
+// PlanBalance returns the next moves that empty the draining targets. If level is true, it also plans moves that give
+// the other targets their fair shares of each pool. A share is proportional to a target's capacity and weight, and is
+// reduced by its Excess.
 //
 // One position of a slot moves at a time, and only while all members are readable, unless its target drains. No move puts
 // more members of a slot into a failure domain than the number of domains demands, or fills the target that takes the
@@ -53,7 +55,7 @@ func (p Pool) moves() bool {
 // A queue has the moves that are planned, and chooses those that begin now.
 type queue struct {
 	m       *Map
-	size    float64 // bytes of a position
+	size    float64 // the typical number of bytes in one position
 	moving  int     // positions on their way from a target that is up
 	coming  map[rfs.TargetID]int
 	leaving map[rfs.TargetID]int
@@ -82,15 +84,15 @@ func newQueue(m *Map) *queue {
 	return q
 }
 
-// hasSpace reports whether the target has space for one more position than are moving to it.
+// hasSpace reports whether the target has space for one more position, besides those that are already moving to it.
 func (q *queue) hasSpace(id rfs.TargetID) bool {
 	t := q.m.Target(id)
 	return t.Capacity <= 0 || float64(t.Used)+float64(q.coming[id]+1)*q.size <= (1-freeToBegin)*float64(t.Capacity)
 }
 
-// withoutFull returns the view in which targets without space take no positions.
+// withoutFull returns a copy of view in which full targets accept no positions.
 func (q *queue) withoutFull(view *Map) *Map {
-	open := view.ownTargets()
+	open := view.cloneTargets()
 	for i := range open.Targets {
 		if t := &open.Targets[i]; !q.hasSpace(t.ID) {
 			t.State = Down
@@ -99,8 +101,8 @@ func (q *queue) withoutFull(view *Map) *Map {
 	return open
 }
 
-// goesOn reports whether the position is moving to a target that can still take it. Whether a target that is Down is
-// waited for, PlanRebuild decides.
+// goesOn reports whether the position is moving to a target that can still take it. PlanRebuild decides how long to
+// wait for a target that is Down.
 func (q *queue) goesOn(s *Slot, pos int) bool {
 	in := q.m.Target(s.IncomingAt(pos))
 	return in != nil && !in.Draining && (in.State != Up || in.hasFree(freeToGoOn))
@@ -109,7 +111,7 @@ func (q *queue) goesOn(s *Slot, pos int) bool {
 // level plans the moves that give each target its share of the pool.
 func (q *queue) level(shares *Map, p *Pool) *placer {
 	pl := newPlacer(shares, p)
-	pl.keep()
+	pl.restoreVacant()
 	for t := range pl.targets {
 		if c := &pl.targets[t]; !q.hasSpace(c.id) {
 			c.share = min(c.share, float64(c.load)) // it gives positions, and takes none
@@ -131,8 +133,8 @@ func (q *queue) countStuck(pl *placer) (n int) {
 	return n
 }
 
-// add adds the moves that the placer planned, except those off targets that are down: PlanRebuild has them. Without all,
-// it adds only what draining targets need. It returns how many it has added.
+// add queues the moves that the placer has planned, and returns their number. It skips moves off targets that are
+// down, which PlanRebuild handles. Unless all is true, it queues only the moves that draining targets need.
 func (q *queue) add(pl *placer, all bool) int {
 	had := len(q.planned)
 	for _, mv := range pl.moves() {
@@ -146,8 +148,9 @@ func (q *queue) add(pl *placer, all bool) int {
 	return len(q.planned) - had
 }
 
-// keep leaves the vacant positions of crowded failure domains with their members: no target can take them now.
-func (pl *placer) keep() {
+// restoreVacant gives positions back to their current members if they should leave a crowded failure domain, but no target can
+// take them.
+func (pl *placer) restoreVacant() {
 	for slot, h := range pl.holders {
 		for j, t := range h {
 			if t < 0 {
@@ -176,7 +179,7 @@ func (pl *placer) fits(s *Slot, mv Move) bool {
 	return (to.host == from.host || host < pl.hosts[to.host].limit) && (to.rack == from.rack || rack < pl.racks[to.rack].limit)
 }
 
-// order puts draining targets first, and mixes the slots of all pools.
+// order returns a sort key that puts moves off draining targets first, and interleaves the slots of all pools.
 func (mv *planned) order() uint64 {
 	h := hashSlot(mv.Pool, mv.Slot) >> 1
 	if !mv.drains {

@@ -29,10 +29,9 @@
 // are syncing. Only readable members are read, and the first readable parity member
 // leads the slot.
 //
-// A member that returns must be compared with the others, but it has not always missed a
-// write: with fewer than k others up, none could complete. Slot.Past names the members
-// that may lack writes, and the epochs of these writes (past.go). Any k members that
-// lack none are enough to bring a slot back.
+// A member that returns must be compared with the others, but it need not have missed a write: while fewer than k
+// others were up, no write could complete. The slot's history, Slot.Past, records which members may lack the writes
+// of which epochs (history.go). Any k members that lack none are enough to bring a slot back.
 //
 // Weighted rendezvous hashing chooses the targets of a slot, within shares and
 // failure domains (assign.go). The map stores the result, and nobody computes it anew

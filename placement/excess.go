@@ -7,19 +7,20 @@ import (
 	"rfs"
 )
 
-// An Excess says by which part the shares of targets are smaller than their capacities demand. These targets are fuller
-// than their positions explain: other programs use the disk, or its slots happen to have large files. What the positions
-// do not explain stays about the same when positions move. Therefore the positions come to rest.
+// An Excess maps a target to the fraction by which its share is reduced. It lists targets that are fuller than their
+// number of positions explains, because other programs use the disk or their slots happen to hold large files. This
+// unexplained usage hardly changes when positions move, so the balancing converges.
 type Excess map[rfs.TargetID]float64
 
 const (
-	// tolerated is how much of a target's capacity may be used beyond what its positions explain. It is a little less than
-	// the 10 points above the mean at which positions must move, because these are fewer at first than the plan's slack.
+	// tolerated is the fraction of a target's capacity that may be used beyond what its positions explain. Positions
+	// must move when a target is 10 points fuller than the mean. The value is a little lower, because a small excess
+	// disappears in the planner's slack.
 	tolerated = 0.08
-	// leastFull is how full the cluster is taken to be at least. In an emptier one the positions have few bytes to move,
-	// and would come back as it fills.
+	// leastFull is the lowest fill level that FindExcess assumes for the cluster. In an emptier cluster, moving
+	// positions would free few bytes, and they would move back as it fills.
 	leastFull = 0.25
-	// steady is the change of an Excess for which no position moves.
+	// steady is the hysteresis of an Excess: a smaller change moves no position.
 	steady = 0.05
 )
 
@@ -33,7 +34,7 @@ func FindExcess(m *Map, before Excess) Excess {
 			weight += t.weight()
 		}
 	}
-	full := max(used/max(weight, 1), leastFull) // of a target of weight 1
+	full := max(used/max(weight, 1), leastFull) // the bytes used for each unit of weight
 	e, loads, size := Excess{}, m.loads(), m.positionSize()
 	for i := range m.Targets {
 		t := &m.Targets[i]
@@ -66,7 +67,7 @@ func (m *Map) loads() map[rfs.TargetID]int {
 	return n
 }
 
-// positionSize returns how many bytes a target has for each of its positions: the median of the targets.
+// positionSize estimates the bytes in one position, as the median over all targets.
 func (m *Map) positionSize() float64 {
 	var sizes []float64
 	loads := m.loads()
@@ -82,9 +83,9 @@ func (m *Map) positionSize() float64 {
 	return sizes[len(sizes)/2]
 }
 
-// shares returns the map with capacities that give the targets their shares.
+// shares returns a copy of the map in which each target's capacity is reduced by its excess.
 func (e Excess) shares(m *Map) *Map {
-	view := m.ownTargets()
+	view := m.cloneTargets()
 	for i := range view.Targets {
 		t := &view.Targets[i]
 		t.Capacity = int64(float64(t.Capacity) * (1 - e[t.ID]))

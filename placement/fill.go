@@ -7,7 +7,7 @@ import (
 
 // fill gives every vacant position a target, if there is one.
 func (pl *placer) fill() {
-	var vacant []int // slots
+	var vacant []int // the slots with a vacant position
 	for i, h := range pl.holders {
 		if slices.Contains(h, -1) {
 			vacant = append(vacant, i)
@@ -37,8 +37,8 @@ func (pl *placer) fill() {
 	}
 }
 
-// shuffle sets order to a permutation of the positions of a slot, so that the
-// best targets of a slot are not always its data, nor the heavy ones.
+// shuffle sets order to a pseudo-random permutation of a slot's positions. Otherwise the targets that are chosen
+// first, which tend to be the large ones, would always get the data positions.
 func (pl *placer) shuffle(order []int, slot int) {
 	h := pl.hash(slot)
 	for i := range order {
@@ -74,9 +74,10 @@ func (pl *placer) choose(slot, j, left int) int {
 
 // The classes of targets that may get a position, best first.
 const (
-	must = iota // the target, its host or its rack reaches its share only with a position of every slot left
-	may         // the target has less than its share
-	full        // the target has its share
+	// must: the target, its host or its rack needs a position in every remaining slot to reach its share.
+	must = iota
+	may  // the target has less than its share
+	full // the target has its share
 )
 
 func (pl *placer) class(c *candidate, left int) int {
@@ -90,7 +91,8 @@ func (pl *placer) class(c *candidate, left int) int {
 	return may
 }
 
-// presses reports whether the domain reaches its share only with as many positions as possible of every slot left.
+// presses reports whether the domain can reach its share only by taking as many positions as possible in each of the
+// remaining slots.
 func (d *domain) presses(left int) bool { return d.share-float64(d.load) > float64(d.limit*(left-1)) }
 
 // chooseDespiteDomains returns the target for a position when the failure domains

@@ -55,7 +55,7 @@ var logTab = func() (t [1025]uint64) {
 		x := (1024 + uint64(i)) << 53 // 1.63 fixed point
 		for range 40 {
 			// Squaring doubles the logarithm; its integer part is the next bit.
-			hi, lo := bits.Mul64(x, x) // 2.126
+			hi, lo := bits.Mul64(x, x) // 2.126 fixed point
 			t[i] <<= 1
 			if hi>>63 == 1 {
 				t[i] |= 1

@@ -6,13 +6,13 @@ import (
 	"rfs"
 )
 
-// A Slot's Past records which of its targets have the writes of which epochs. It
-// decides which members can bring a slot back, and which unsynced writes are lost.
+// A slot's history, Slot.Past, records which of its targets have the writes of which epochs. It decides which members
+// can bring a slot back, and which unsynced writes are lost.
 
 // Epochs is a range of a slot's epochs: from First up to End, without End. It is empty if End is 0.
 type Epochs struct{ First, End rfs.Epoch }
 
-// Join returns the epochs from the first to the last of both.
+// Join returns the smallest range that contains both a and b.
 func (a Epochs) Join(b Epochs) Epochs {
 	if a.End == 0 || b.End == 0 {
 		return Epochs{a.First + b.First, a.End + b.End}
@@ -32,14 +32,14 @@ type Span struct {
 	Incoming rfs.ShardSet
 }
 
-// Behind reports whether member i may lack a write that returned.
+// Behind reports whether member i may lack an acknowledged write.
 func (s *Slot) Behind(i int) bool {
 	return slices.ContainsFunc(s.Past, func(x Span) bool { return x.Behind.Has(uint8(i)) })
 }
 
-// Lost returns the epochs, from the first to the last, whose writes fewer than k live positions
-// have in full. A target that is compared with the slot in this state may not get such a write. As
-// the target then counts as having everything, the members that still have the write drop it.
+// Lost returns the smallest range that covers all epochs whose writes are on fewer than k live positions. A target
+// that syncs with the slot in this state may miss such a write. It then counts as up to date, so the members that
+// still have the write drop it.
 //
 // No other completed write is ever lost, and fsync relies on that:
 //
@@ -99,7 +99,7 @@ func (s *Slot) changeHistory(f func(*Span)) {
 	s.setHistory(history)
 }
 
-// cloneHistory returns a copy of Past with room for one more Span. If Past is nil, the copy has one empty Span.
+// cloneHistory returns a copy of Past with capacity for one more Span. If Past is nil, the copy has one empty Span.
 func (s *Slot) cloneHistory() []Span {
 	history := make([]Span, max(len(s.Past), 1), len(s.Past)+2)
 	copy(history, s.Past)

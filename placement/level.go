@@ -16,9 +16,8 @@ func (pl *placer) level(slack float64) {
 	for _, a := range pl.openTargets(func(c *candidate) bool { return float64(c.load) > math.Ceil(float64(c.share*(1+slack))) }) {
 		pl.lowerToShare(a)
 	}
-	// The few deviations that are left need a third target between the one above
-	// its share and the one below. The budget bounds the work where failure domains
-	// make levelling impossible.
+	// The few remaining deviations can be fixed only by a chain of moves through other targets. The budget limits the
+	// search where the failure domains make levelling impossible.
 	budget := 4*len(pl.targets) + 64
 	for _, b := range pl.openTargets(func(c *candidate) bool { return float64(c.load) < math.Floor(float64(c.share*(1-slack))) }) {
 		for c := &pl.targets[b]; budget > 0 && float64(c.load) < math.Floor(c.share) && pl.augment(b); budget-- {
@@ -61,8 +60,8 @@ func (pl *placer) reassign(slot, j, t int) {
 	pl.hold(slot, j, t)
 }
 
-// raiseToShare gives target b positions of targets above their share until b
-// has its own share. It begins with the slots that rendezvous would give b first.
+// raiseToShare moves positions from targets above their share to target b, until b has its share. It starts with the
+// slots for which rendezvous hashing ranks b highest.
 func (pl *placer) raiseToShare(b int) {
 	c := &pl.targets[b]
 	for slot := range pl.slotsBy(func(slot int) bool { return !slices.Contains(pl.holders[slot], b) },
@@ -82,8 +81,8 @@ func (pl *placer) raiseToShare(b int) {
 	}
 }
 
-// lowerToShare gives positions of target a to targets below their share until a
-// has no more than its own share. It begins with the slots that rendezvous would give a last.
+// lowerToShare moves positions from target a to targets below their share, until a is down to its share. It starts
+// with the slots for which rendezvous hashing ranks a lowest.
 func (pl *placer) lowerToShare(a int) {
 	c := &pl.targets[a]
 	for slot := range pl.slotsBy(func(slot int) bool { return slices.Contains(pl.holders[slot], a) },
@@ -104,8 +103,8 @@ func (pl *placer) lowerToShare(a int) {
 	}
 }
 
-// slotsBy yields the slots that pick chooses in the order of key. Few of them are wanted, so they are not sorted but in a
-// heap.
+// slotsBy yields the slots that pick selects, in the order of key. Callers usually stop early, so it uses a heap
+// instead of sorting.
 func (pl *placer) slotsBy(pick func(slot int) bool, key func(slot int) float64) iter.Seq[int] {
 	return func(yield func(int) bool) {
 		h := make(slotHeap, 0, len(pl.holders))
@@ -137,7 +136,7 @@ func (k keyedSlot) before(o keyedSlot) bool {
 	return k.key < o.key || k.key == o.key && k.slot < o.slot
 }
 
-// A slotHeap has no slot that comes before the one at half its index.
+// A slotHeap is a binary min-heap of slots.
 type slotHeap []keyedSlot
 
 func (h slotHeap) sink(i int) {
@@ -158,7 +157,7 @@ func (h slotHeap) sink(i int) {
 // position and a target above its share loses one, and carries it out. The chain
 // is an augmenting path, found by breadth-first search.
 func (pl *placer) augment(b int) bool {
-	type step struct{ slot, j, to int } // target to gets position j of the slot
+	type step struct{ slot, j, to int } // moves position j of the slot to the target "to"
 	via := make([]*step, len(pl.targets))
 	via[b] = &step{}
 	for queue := []int{b}; len(queue) > 0; queue = queue[1:] {

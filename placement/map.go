@@ -125,9 +125,8 @@ type Slot struct {
 	// Syncing members missed writes, or may have. They take part in writes, but
 	// must not be read until they have been compared with the others.
 	Syncing rfs.ShardSet
-	// Past says which targets have the writes of which epochs, from epoch 0 on. It is
-	// nil if all members have all writes. A Syncing member that is Behind in no Span
-	// has to be told only which data was deleted while it was away.
+	// Past is the slot's history: it says which targets have the writes of which epochs, from epoch 0 on. It is nil
+	// if all members have all writes. A Syncing member that is not Behind in any Span has missed only deletions.
 	Past []Span
 	// Lost is a range of epochs whose completed writes may be lost if they were not synced:
 	// a member was compared with the others while too few of them had these writes (Map.Lost).
@@ -190,7 +189,7 @@ func (m *Map) Node(id rfs.NodeID) *Node {
 	return elementAt(m.Nodes, m.nodes.Of(id))
 }
 
-// elementAt returns the element of a list with the index that a search has returned, or nil for -1.
+// elementAt returns &list[i], or nil if i is negative.
 func elementAt[T any](list []T, i int) *T {
 	if i < 0 {
 		return nil
@@ -256,7 +255,7 @@ func (p *Pool) SlotOf(l rfs.Layout, stripe uint32) rfs.SlotID {
 	return rfs.SlotID((uint64(l.Start) + uint64(stripe)%n*stride(uint64(l.Start), n)) % n)
 }
 
-// SlotsOf returns the slots of the stripes of a file with the layout, from one stripe on and up to the one with the byte before end.
+// SlotsOf returns the slots that hold a file's stripes, from the stripe from up to the byte offset end.
 func (p *Pool) SlotsOf(l rfs.Layout, from uint32, end int64) []Slot {
 	n := (end-1)/l.StripeSize() + 1 - int64(from)
 	if n >= int64(len(p.Slots)) {
@@ -296,8 +295,7 @@ func (m *Map) Readable(s *Slot, i int) bool {
 	return !s.Syncing.Has(uint8(i)) && m.IsUp(s.Members[i])
 }
 
-// Whole reports whether member i of s is Up and has every write that returned. A
-// Readable member is always Whole.
+// Whole reports whether member i of s is Up and has every acknowledged write. A Readable member is always Whole.
 func (m *Map) Whole(s *Slot, i int) bool {
 	return !s.Behind(i) && m.IsUp(s.Members[i])
 }
@@ -360,9 +358,8 @@ func (m *Map) CanWrite(p *Pool, s *Slot) bool {
 	return m.Live(s) >= p.needLive()
 }
 
-// Reaches reports whether k positions of each slot of p are live. News that all live
-// targets hear in this state, such as a deletion, also reaches each target that is
-// compared with them later.
+// Reaches reports whether every slot of p has k live positions. If so, a change that all live targets apply now, such
+// as a deletion, also reaches every other target when that syncs later.
 func (m *Map) Reaches(p *Pool) bool { return m.ReachesSlots(p, p.Slots) }
 
 // ReachesSlots is Reaches for some slots of p.

@@ -40,8 +40,8 @@ func StartMoves(m *Map, moves []Move) (*Map, error) {
 	return next, nil
 }
 
-// startOwn is StartMoves for moves that were planned on this very map, so that an error is a bug of the planner.
-func (m *Map) startOwn(planner string, moves []Move) *Map {
+// mustStartMoves is StartMoves for moves that were planned on this very map, so that an error is a bug of the planner.
+func (m *Map) mustStartMoves(planner string, moves []Move) *Map {
 	next, err := StartMoves(m, moves)
 	if err != nil {
 		panic("placement: " + planner + ": " + err.Error())

@@ -7,15 +7,15 @@ import (
 	"rfs"
 )
 
-// Numbers finds the places of identifiers in a list, in a third of the time that a map takes. A change of the cluster map looks up
-// each position of a large pool.
+// Numbers maps identifiers to their indexes in a list. It is a hash table that is three times as fast as a Go map,
+// which matters because a change of the cluster map looks up every position of a large pool.
 type Numbers struct {
 	ids   []rfs.UUID
-	slots []int32 // by hash: the place of an identifier and 1, or 0 for none. At least half are 0
+	slots []int32 // the hash table: an index plus 1, or 0 if empty; at most half full
 	shift int
 }
 
-// NewNumbers returns the numbers of n identifiers. Of two equal ones, the last counts.
+// NewNumbers indexes n identifiers. If an identifier occurs twice, the last index wins.
 func NewNumbers(n int, id func(i int) rfs.UUID) *Numbers {
 	size := bits.Len(uint(2*n + 1))
 	x := &Numbers{ids: make([]rfs.UUID, n), slots: make([]int32, 1<<size), shift: 64 - size}
@@ -26,10 +26,10 @@ func NewNumbers(n int, id func(i int) rfs.UUID) *Numbers {
 	return x
 }
 
-// Of returns the place of an identifier, or -1.
+// Of returns the index of an identifier, or -1.
 func (x *Numbers) Of(id rfs.UUID) int { return int(x.slots[x.find(id)]) - 1 }
 
-// find returns the slot that has the identifier, or would have it.
+// find returns the entry of the hash table that holds the identifier, or the empty one where it belongs.
 func (x *Numbers) find(id rfs.UUID) int {
 	h := (binary.LittleEndian.Uint64(id[:]) ^ bits.RotateLeft64(binary.LittleEndian.Uint64(id[8:]), 32)) * 0x9e3779b97f4a7c15 >> x.shift
 	for {

@@ -29,7 +29,7 @@ type candidate struct {
 	draining   bool // must give up all its positions
 	load       int  // positions held
 	share      float64
-	cost       float64 // of the slot that setCosts was called for
+	cost       float64 // the rendezvous cost for the slot of the last setCosts
 }
 
 // quota is the most positions that fill gives the target.
@@ -95,7 +95,7 @@ func (pl *placer) setLimits() {
 			inHost[c.host]++
 		}
 	}
-	// capacity returns how many members of one slot the hosts have places for within the limits.
+	// capacity returns how many members of one slot fit on the hosts under the given limits.
 	capacity := func(hostLimit, rackLimit int) (n int) {
 		inRack := make([]int, len(pl.racks))
 		for h, t := range inHost {

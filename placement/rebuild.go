@@ -8,25 +8,27 @@ import (
 	"rfs"
 )
 
-// A Rebuild says how far the data of lost targets is from being on others, in positions of slots.
+// A Rebuild is the result of PlanRebuild. It counts the slot positions of lost targets that still have to be rebuilt
+// elsewhere.
 type Rebuild struct {
 	Left   int    // positions whose member is lost
-	Moving int    // of these: another target is taking the position over
-	Short  int    // of these: too few members of the slot are up to rebuild its data
-	Moves  []Move // start now; StartMoves takes them
+	Moving int    // the part of Left that another target is taking over now
+	Short  int    // the part of Left whose slots have too few live members for a rebuild
+	Moves  []Move // the moves to pass to StartMoves now
 	// Stuck counts the positions of each lost target that no other target can take, for lack of targets or of space.
 	Stuck map[rfs.TargetID]int
 }
 
-// Targets that are fuller than this take no position over from a lost target, or pass on the one that they are taking over.
+// These are the fractions of its capacity that a target must have free to start taking over a lost target's position,
+// and to continue with it.
 const (
 	freeToBegin = 0.05
 	freeToGoOn  = 0.01
 )
 
-// PlanRebuild returns the next moves by which other targets take over the positions of lost targets. A target is lost if it
-// is Down and the caller does not wait for it any longer. The caller may wait less long in slots at risk, which would lose
-// data with one more member.
+// PlanRebuild returns the next moves by which other targets take over the positions of lost targets. The function
+// lost decides whether a target that is Down has been waited for long enough. It may give up sooner for a slot at
+// risk, which would lose data if one more member failed.
 //
 // Only some positions move at a time, those of the most endangered slots first. A target that returns early keeps the
 // others. Call PlanRebuild again whenever positions have moved.
@@ -43,7 +45,7 @@ func PlanRebuild(m *Map, lost func(t *Target, atRisk bool) bool) (r Rebuild) {
 	r.Stuck = map[rfs.TargetID]int{}
 	view := m.without(gone)
 	var begin []rated
-	var under []int // the spare members of the slots in which a position moves
+	var under []int // SpareMembers of each slot in which a position is moving
 	for i := range m.Pools {
 		p := &m.Pools[i]
 		planned := map[position]Move{}
@@ -95,8 +97,8 @@ type rated struct {
 	spare int
 }
 
-// mostUrgent returns the moves of the most endangered slots. With those under way in slots that are no less endangered,
-// they are at most limit.
+// mostUrgent selects the moves to start, the most endangered slots first. At most limit moves may run at a time, but
+// a running move in a less endangered slot does not count against a more urgent one.
 func mostUrgent(begin []rated, under []int, limit int) (moves []Move) {
 	slices.SortStableFunc(begin, func(a, b rated) int { return cmp.Compare(a.spare, b.spare) })
 	slices.Sort(under)
@@ -121,9 +123,10 @@ func (m *Map) SpareMembers(p *Pool, s *Slot) int {
 	return n
 }
 
-// without returns the map by which evacuate moves everything off the lost targets, and nothing to full ones.
+// without returns a copy of the map that makes evacuate move everything off the lost targets, and nothing onto full
+// ones.
 func (m *Map) without(lost map[rfs.TargetID]bool) *Map {
-	view := m.ownTargets()
+	view := m.cloneTargets()
 	for i := range view.Targets {
 		if t := &view.Targets[i]; lost[t.ID] {
 			t.Draining = true
@@ -134,7 +137,7 @@ func (m *Map) without(lost map[rfs.TargetID]bool) *Map {
 	return view
 }
 
-// hasFree reports whether a share of the target's capacity is free, as far as the target has reported its capacity.
+// hasFree reports whether at least the given fraction of the target is free. It is true if the capacity is unknown.
 func (t *Target) hasFree(share float64) bool { return t.Capacity <= 0 || t.Free() >= share }
 
 // Degraded returns the number of slots with a member that is not Readable.
@@ -149,7 +152,7 @@ func (m *Map) Degraded() (n int) {
 
 // SetDownSince notes when targets that are Down went down. The time is in ns since 1970.
 func SetDownSince(m *Map, at int64, ids ...rfs.TargetID) *Map {
-	next := m.next().ownTargets()
+	next := m.next().cloneTargets()
 	for _, id := range ids {
 		if t := next.Target(id); t != nil && t.State == Down {
 			t.DownSince = at
@@ -161,7 +164,7 @@ func SetDownSince(m *Map, at int64, ids ...rfs.TargetID) *Map {
 	return next
 }
 
-// SetMaintenance says until when a node is in maintenance, in ns since 1970, or with 0 that it is in maintenance no longer.
+// SetMaintenance sets the end of a node's maintenance, in ns since 1970. The value 0 ends the maintenance.
 func SetMaintenance(m *Map, id rfs.NodeID, until int64) (*Map, error) {
 	n := m.Node(id)
 	switch {

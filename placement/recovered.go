@@ -9,12 +9,12 @@ const EpochLeap rfs.Epoch = 1 << 16
 // map's content is unknown. Therefore the epochs leap over all that it may have used, each target is Down until it
 // registers, and no target counts as having all writes before it has been compared with the others.
 func Recovered(m *Map) *Map {
-	next := m.next().ownTargets()
+	next := m.next().cloneTargets()
 	next.Epoch += EpochLeap
 	for i := range next.Targets {
 		next.Targets[i].State = Down
 	}
-	next.ownSlots()
+	next.cloneSlots()
 	for p, s := range next.slots {
 		s.Epoch += EpochLeap
 		for pos := range s.Members {

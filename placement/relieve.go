@@ -25,16 +25,17 @@ func Relieve(m *Map) *Map {
 			moves = append(moves, f.relieve(p, s)...)
 		}
 	}
-	return m.startOwn("relieve", moves)
+	return m.mustStartMoves("relieve", moves)
 }
 
-// spares finds targets that could replace members of slots. A rack that goes down leaves thousands of slots that need some, in one command.
+// spares finds replacements for the members of slots. It must be fast, because when a rack goes down, one Raft
+// command has to handle thousands of slots.
 type spares struct {
 	m       *Map
-	targets []spare // by the targets' numbers
-	slot    uint64  // its hash
+	targets []spare // indexed like Map.Targets
+	slot    uint64  // the hash of the current slot
 	taken   []int   // the live targets of the slot, and the spares chosen for it
-	hosts   []bool  // those with a taken target
+	hosts   []bool  // marks the hosts of the targets in taken
 }
 
 type spare struct {
@@ -80,7 +81,7 @@ func (f *spares) relieve(p *Pool, s *Slot) (moves []Move) {
 	return moves
 }
 
-// begin makes next choose for s.
+// begin prepares for the calls of next that choose spares for s.
 func (f *spares) begin(p *Pool, s *Slot) {
 	f.slot, f.taken = hashSlot(p.ID, s.ID), f.taken[:0]
 	clear(f.hosts)
@@ -111,8 +112,8 @@ func (f *spares) next() int {
 	return n
 }
 
-// best returns the number of the target with the least cost that may be a spare and is free, or -1. Few costs are the least so far,
-// so that it seldom asks whether the target is free.
+// best returns the index of the cheapest eligible target for which free is true, or -1. It calls free only for a
+// target that beats the best one so far, which is rare.
 func (f *spares) best(free func(int) bool) int {
 	best, least := -1, 0.0
 	for i := range f.targets {

@@ -2,19 +2,19 @@ package placement
 
 import "math"
 
-// A shortlist has the targets of least cost for one slot. The search for the holder of a position mostly ends there, so
-// that it need not look at every target. It chooses the same targets as placer.choose, or none.
+// A shortlist speeds up placer.choose. It holds the cheapest targets for one slot, among which the search usually
+// ends, so that not every target has to be examined. It gives either the same answer as placer.choose, or none.
 type shortlist struct {
 	pl    *placer
 	until int // the floors are computed again when fewer slots are left
-	// Of the open targets below their quota:
+	// These slices have an element for each open target below its quota.
 	hashes []uint64
-	floors []uint64 // the target is on the list of a slot if the hash of both is not below
+	floors []uint64 // a target makes the list if its hash with the slot reaches its floor
 	number []int
 
-	bound float64 // no other target costs less
+	bound float64 // no target outside the list costs less than this
 	list  []int   // by cost
-	calm  int     // while more slots are left, no target and no host must get a position
+	calm  int     // while more slots than this are left, no target or host is in the class must
 }
 
 // begin makes the list for a slot. left is as for choose.
@@ -33,7 +33,7 @@ func (s *shortlist) begin(slot, left int) {
 	}
 }
 
-// add inserts a target in the order of cost, and of numbers where that is the same.
+// add inserts a target into the list, which is sorted by cost and then by index.
 func (s *shortlist) add(t int, u uint64) {
 	c := &s.pl.targets[t]
 	c.cost = float64(negLog2(u)) / c.weight
@@ -83,7 +83,7 @@ func (s *shortlist) choose(slot, j, left int) int {
 	return -1
 }
 
-// isCalm reports whether no target is in the class must. Between two calls, loads have grown only.
+// isCalm reports whether no target is in the class must. It relies on loads only growing between calls.
 func (s *shortlist) isCalm(left int) bool {
 	for i := range s.pl.racks {
 		if s.pl.racks[i].presses(left) {

@@ -19,5 +19,5 @@ func Spread(m *Map) *Map {
 			moves = append(moves, mvs[:min(len(mvs), spreadAtOnce)]...)
 		}
 	}
-	return m.startOwn("spread", moves)
+	return m.mustStartMoves("spread", moves)
 }

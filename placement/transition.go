@@ -126,8 +126,8 @@ func ReviveTarget(m *Map, id rfs.TargetID) (*Map, error) {
 }
 
 func (m *Map) setStates(state TargetState, lossy bool, ids []rfs.TargetID) (*Map, error) {
-	next := m.next().ownTargets()
-	changed, some := make([]bool, len(next.Targets)), false // by the targets' numbers
+	next := m.next().cloneTargets()
+	changed, some := make([]bool, len(next.Targets)), false // indexed like Targets
 	for _, id := range ids {
 		t := next.Target(id)
 		if t == nil {
@@ -143,7 +143,7 @@ func (m *Map) setStates(state TargetState, lossy bool, ids []rfs.TargetID) (*Map
 	if !some {
 		return m, nil
 	}
-	next.ownSlots()
+	next.cloneSlots()
 	if !next.setMemberStates(state, lossy, changed) && slices.Equal(next.Targets, m.Targets) {
 		return m, nil
 	}
@@ -178,18 +178,17 @@ func (m *Map) setMemberStates(state TargetState, lossy bool, changed []bool) (to
 	return touched
 }
 
-// A SlotEpoch is a slot in the epoch as of which a target was compared with the others.
+// A SlotEpoch names a slot, and the epoch in which a target compared it with the other members.
 type SlotEpoch struct {
 	Pool  rfs.PoolID
 	Slot  rfs.SlotID
 	Epoch rfs.Epoch
-	Lost  Epochs // as Map.Lost had it then
+	Lost  Epochs // the result of Map.Lost at that time
 }
 
-// SetSlotsSynced says that the target has all data of the slots that it should have:
-// a Syncing member may be read again, an incoming target becomes the member.
-// A member that was away keeps its position, unless the target that was to take it over
-// was faster, or the member's target drains.
+// SetSlotsSynced records that the target has caught up in the slots: a Syncing member becomes readable, and an
+// incoming target becomes the member. A returning member keeps its position, unless its replacement finished first or
+// the member is draining.
 //
 // The target reports the epochs under which it finished. A slot that has a later
 // epoch stays as it is. The target then looks at the new map, and reports the slot
@@ -211,7 +210,7 @@ func SetTargetsSynced(m *Map, reports ...Synced) *Map {
 		return m
 	}
 	next := m.next()
-	next.ownSlots()
+	next.cloneSlots()
 	changed := false
 	for _, r := range reports {
 		for _, x := range r.Slots {
@@ -254,8 +253,8 @@ func AddPool(m *Map, name string, s Scheme, unit, cell uint32, nslots int) (*Map
 	return AddPoolOn(m, name, s, unit, cell, nslots, nil)
 }
 
-// AddPoolOn is AddPool with the members of all slots, one slot after the other, as an earlier AddPool chose them: that
-// takes a hundredth of the time. If the map does not allow them any more, they are chosen again.
+// AddPoolOn is like AddPool, but reuses the members that an earlier AddPool has chosen, listed slot by slot. That is
+// a hundred times as fast. If the map no longer allows these members, it chooses new ones.
 func AddPoolOn(m *Map, name string, s Scheme, unit, cell uint32, nslots int, members []rfs.TargetID) (*Map, error) {
 	odd := func(r rune) bool { return r == '/' || unicode.IsSpace(r) || !unicode.IsPrint(r) }
 	if name == "" || len(name) > rfs.MaxName || strings.ContainsFunc(name, odd) {
@@ -398,20 +397,20 @@ func (m *Map) indexed() *Map {
 
 // withTarget returns the next map, with a change of one target.
 func (m *Map) withTarget(id rfs.TargetID, change func(*Target)) *Map {
-	next := m.next().ownTargets()
+	next := m.next().cloneTargets()
 	change(next.Target(id))
 	return next
 }
 
-// ownTargets returns a copy of m whose targets may be changed, but for their ids.
-func (m *Map) ownTargets() *Map {
+// cloneTargets returns a copy of m with its own Targets. The caller may change any field of these except the ID.
+func (m *Map) cloneTargets() *Map {
 	own := *m
 	own.Targets = slices.Clone(m.Targets)
 	return own.indexed()
 }
 
-// ownSlots gives m copies of its pools and their slots, which may then be changed.
-func (m *Map) ownSlots() {
+// cloneSlots gives m copies of its pools and their slots, which may then be changed.
+func (m *Map) cloneSlots() {
 	m.Pools = slices.Clone(m.Pools)
 	for i := range m.Pools {
 		m.Pools[i].Slots = slices.Clone(m.Pools[i].Slots)

@@ -16,21 +16,22 @@ import (
 	"rfs/transfer/internal/plan"
 )
 
-// A Cloning makes a file or a tree of rfs equal to another one, with files that share their bytes: `rfs clone` and
-// `rfs snapshot restore`. The result is what cp -a makes. A name that fails does not keep the others from their
-// changes. A Cloning has one plan, which changes nothing until it is run. It must be closed.
+// A Cloning implements `rfs clone` and `rfs snapshot restore`. It makes a file or tree of rfs equal to another one,
+// as cp -a would, but the files share their data. It continues after a name fails. Call PlanClone or PlanRestore
+// once, which changes nothing, then Run, and finally Close.
 type Cloning struct {
-	// FS has the paths, and all owners are kept. If it is nil, paths are local, and the permissions of the process count.
+	// FS is the client in which paths are resolved; all owners are then preserved. If it is nil, paths are local, and
+	// the permissions of the process apply.
 	FS *resume.FS
 	// Scanned is called for each name that the plan looks at, and Skipped as in a Copier. They may be nil.
 	Scanned func()
 	Skipped func(path, why string)
-	// After is the clone of the source before, into the same directory. Hard links between the sources are kept then,
-	// and no file replaces the clone of an earlier one. It may be nil, or closed.
+	// After is the Cloning of the previous source into the same directory, or nil. It may already be closed. Setting
+	// it preserves hard links between the sources, and keeps a file from replacing the clone of an earlier source.
 	After *Cloning
 
 	plan     *plan.Plan
-	cluster  *access.Cluster // of FS
+	cluster  *access.Cluster // wraps FS
 	restores bool
 	tops     map[string]*plan.Step // the sources so far that are no directories, by the paths of their clones
 
@@ -104,12 +105,12 @@ func (c *Cloning) PlanClone(ctx context.Context, from, to string, recursive bool
 	return c.plan.Add(ctx, top)
 }
 
-// PlanRestore plans to make a name below the directory to as it is below the directory from, which is in a snapshot.
-// Without names that is the directory itself. Directories on the way come back if they are missing. Files stay that
-// have their old bytes.
+// PlanRestore plans to restore a path below the directory to from the directory from, which is in a snapshot. names
+// are the components of that path; if there are none, the whole directory is restored. Missing parent directories are
+// recreated. Files with unchanged content are not replaced.
 //
-// Names that from lacks stay if removes is nil. Else they go, except in other accounts and mounts, and in the
-// directories for which it returns false. It is asked about those that are new.
+// If removes is nil, names that the snapshot lacks are kept. Otherwise they are removed, except in other accounts and
+// mounts. removes is called for each directory that is newer than the snapshot, and can return false to protect it.
 func (c *Cloning) PlanRestore(ctx context.Context, from, to string, names []string, removes func(dir string) (bool, error)) error {
 	c.restores = true
 	o := c.options()
@@ -143,7 +144,8 @@ func (c *Cloning) aim(ctx context.Context, top *plan.Step, dir, name string) err
 	return top.Onto(ctx, to, name)
 }
 
-// compare replaces all files of a clone, and those of a restore that have other bytes.
+// compare returns the action for a name that exists on both sides. A clone replaces every file, and a restore only
+// those whose content differs.
 func (c *Cloning) compare(ctx context.Context, s *plan.Step) (action string, _ error) {
 	switch want, have := &s.Want, &s.Have; {
 	case !want.IsDir() && !c.restores:
@@ -171,7 +173,7 @@ func (c *Cloning) Run(ctx context.Context, copier *Copier) error {
 	}
 	c.plan.Copy(ctx, func(ctx context.Context, files []*plan.Step) {
 		copier.planned(files)
-		_ = copier.runJobs(ctx, jobsFor(files, func(ctx context.Context, s *plan.Step) error { // they fail only with ctx
+		_ = copier.runJobs(ctx, jobsFor(files, func(ctx context.Context, s *plan.Step) error { // a job fails only if ctx ends
 			c.plan.Done(ctx, s, c.plan.InWritable(ctx, s, func() error { return c.clone(ctx, s, copier) }))
 			copier.moved(1, 0)
 			return nil
@@ -189,8 +191,8 @@ func (c *Cloning) report(s *plan.Step) {
 	}
 }
 
-// Changes returns the changes of the plan, without those that have failed, and then the failures. It also returns how
-// many names stay that the source lacks; a directory counts as one.
+// Changes returns the plan's changes, with the failed ones at the end. kept is the number of names that stay although
+// the source lacks them; a directory counts as one.
 func (c *Cloning) Changes() (all []Change, kept int) {
 	if c.plan == nil {
 		return nil, 0
@@ -224,7 +226,8 @@ func (c *Cloning) clone(ctx context.Context, s *plan.Step, copier *Copier) error
 	return err
 }
 
-// cloneFile makes the part of a step. That of a file which it replaces is durable.
+// cloneFile clones the source of a step into a part file. If the part will replace a file, cloneFile also makes it
+// durable.
 func cloneFile(ctx context.Context, s *plan.Step, part string, copier *Copier) (err error) {
 	in, err := s.From.Open(ctx, s.Src())
 	if err != nil {
@@ -247,7 +250,8 @@ func cloneFile(ctx context.Context, s *plan.Step, part string, copier *Copier) (
 	return err
 }
 
-// cloneStep is the most bytes of one call. Where they are copied after all, it bounds the wait after an interrupt.
+// cloneStep limits the bytes of one clone call. If the call falls back to copying, this limits the wait after an
+// interrupt.
 const cloneStep = 1 << 30
 
 // cloneBytes clones all but the holes.

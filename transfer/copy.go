@@ -16,13 +16,13 @@ import (
 	"rfs/transfer/internal/plan"
 )
 
-// Put copies local files, and with recursive also whole trees, to a path in rfs. If that is a directory, the copies go
-// into it; else the path is the copy's name. A name that fails does not keep the others from being copied.
+// Put copies local files to a path in rfs, and whole trees if recursive is true. If to is a directory, the copies go
+// into it; otherwise it is the name of the copy. Put continues after a name fails.
 func (c *Copier) Put(ctx context.Context, from []string, to string, recursive bool) (Result, error) {
 	return (&copyRun{Copier: c, verb: "put", isPut: true, recursive: recursive}).run(ctx, from, to)
 }
 
-// Get is Put the other way round. It makes the missing directories above a local path.
+// Get is like Put, but copies from rfs to a local path. It creates that path's missing parent directories.
 func (c *Copier) Get(ctx context.Context, from []string, to string, recursive bool) (Result, error) {
 	return (&copyRun{Copier: c, verb: "get", recursive: recursive}).run(ctx, from, to)
 }
@@ -69,7 +69,7 @@ func (r *copyRun) run(outer context.Context, from []string, to string) (Result, 
 }
 
 func (r *copyRun) options() plan.Options {
-	o := plan.Options{LeavesDirs: !r.Archive, OpensDirs: true, Durable: r.isPut, Jobs: r.places(), Report: r.report, Skipped: serial(r.Skipped)}
+	o := plan.Options{LeavesDirs: !r.Archive, OpensDirs: true, Durable: r.isPut, Jobs: r.tokens(), Report: r.report, Skipped: serial(r.Skipped)}
 	o.Keep = plan.Keep{
 		Owners: access.KeepsOwners(), OnlyPermissions: !access.KeepsOwners() && !r.Archive,
 		HardLinks: r.Archive, Specials: r.Archive, Ignored: []string{sumAttr, partAttr},
@@ -84,7 +84,7 @@ func (r *copyRun) options() plan.Options {
 	return o
 }
 
-// serial returns a function that any goroutine may call. It returns nil for nil.
+// serial wraps skipped so that it is safe for concurrent use. It returns nil if skipped is nil.
 func serial(skipped func(path, why string)) func(path, why string) {
 	if skipped == nil {
 		return nil
@@ -127,8 +127,9 @@ func (r *copyRun) addAll(ctx context.Context, from []string, to string) error {
 	return nil
 }
 
-// settleTwins leaves one file for each name in merged directories, since two could share a part. The last source wins,
-// as with cp. With Archive it fails instead: the hard links of the earlier file would get its bytes.
+// settleTwins handles files from different sources that have the same destination, and might thus share a part file.
+// The last source wins, as with cp. With Archive the later file fails instead, because the hard links of the earlier
+// one would get its content.
 func (r *copyRun) settleTwins(ctx context.Context) {
 	taken := map[string]*plan.Step{}
 	for _, s := range plan.Select(r.plan.Steps, func(s *plan.Step) bool { return s.Want.Exists() && !s.Want.IsDir() }) {
@@ -156,7 +157,7 @@ func (r *copyRun) mkdir(dir string) string {
 	return "mkdir " + dir
 }
 
-// top returns the step of a source. With into, to is a directory.
+// top returns the top step for a source. If into is true, to is the directory that receives the copy.
 func (r *copyRun) top(ctx context.Context, from, to string, into bool) (*plan.Step, error) {
 	if r.src != nil && !path.IsAbs(from) {
 		from = "/" + from
@@ -186,7 +187,7 @@ func (r *copyRun) top(ctx context.Context, from, to string, into bool) (*plan.St
 	return top, top.Into(ctx, dst, name)
 }
 
-// mostFailures is after how many names a Put or a Get gives up.
+// mostFailures is the number of failed names after which a Put or a Get gives up.
 const mostFailures = 100
 
 func (r *copyRun) report(s *plan.Step) {

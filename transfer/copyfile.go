@@ -19,7 +19,7 @@ import (
 	"rfs/transfer/internal/plan"
 )
 
-// The bytes of Put and Get:
+// Put and Get copy the content of a file like this:
 //
 //	file --read, SHA-256--> .rfs-part-XXXX --sync, verify--> rename
 //
@@ -31,16 +31,18 @@ const (
 	// packs, and a flush of the targets' disks.
 	smallFile             = 128 << 10
 	leastBatch, mostBatch = 32, 256
-	// finishing is how many files of a batch get their names at a time.
+	// finishing is how many files of a batch are renamed concurrently.
 	finishing = 8
 )
 
-// copyFiles is the Carrier.
+// copyFiles is the plan.Carrier of Put and Get: it copies the content of regular files.
 func (r *copyRun) copyFiles(ctx context.Context, files []*plan.Step) {
 	if r.planned(files); r.dst != nil {
 		defer r.FS.DelayNames()()
 	}
-	if !r.isPut { // files that were made one after the other share packs, and those of one directory its descriptor
+	// Order the files for locality: consecutive inodes share packs, and the files of a directory share its
+	// descriptor.
+	if !r.isPut {
 		dirOf := func(s *plan.Step) uint64 { return cmp.Or(s.Parent, s).Want.ID.Ino }
 		slices.SortStableFunc(files, func(a, b *plan.Step) int {
 			return cmp.Or(cmp.Compare(dirOf(a), dirOf(b)), cmp.Compare(a.Want.ID.Ino, b.Want.ID.Ino))
@@ -62,10 +64,11 @@ func (r *copyRun) copyFiles(ctx context.Context, files []*plan.Step) {
 			add(s)
 		}
 	}
-	for batch := range slices.Chunk(batched, min(max(len(batched)/r.places(), leastBatch), mostBatch)) { // one for each place
+	// Aim for one batch for each token, so that all batches run at once.
+	for batch := range slices.Chunk(batched, min(max(len(batched)/r.tokens(), leastBatch), mostBatch)) {
 		add(batch...)
 	}
-	_ = r.runJobs(ctx, jobs, bySize) // they fail only with ctx
+	_ = r.runJobs(ctx, jobs, bySize) // a job fails only if ctx ends
 }
 
 // A fileCopy is a file of a Put or a Get on its way.
@@ -73,9 +76,9 @@ type fileCopy struct {
 	*copyRun
 	*plan.Step
 	part     string
-	out      access.Facts // of the part, when it was opened
+	out      access.Facts // the part file's attributes when it was opened
 	sum      string       // SHA-256 of the copied bytes, in hex
-	recorded string       // that of the source, if Put has recorded one
+	recorded string       // the SHA-256 that Put has recorded for the source, if any
 	marked   bool         // the part may have partAttr
 	counts   Result
 	err      error
@@ -106,7 +109,8 @@ func (r *copyRun) copyBatch(ctx context.Context, batch []*plan.Step, tries int) 
 	}
 }
 
-// finishAll finishes some files at a time: where other clients work, too, the service is asked for each.
+// finishAll flushes the files and finishes several concurrently, because in a directory that other clients use, each
+// rename is a round trip to the service.
 func (r *copyRun) finishAll(ctx context.Context, all []*fileCopy) {
 	err := r.flush(ctx, all)
 	finishFrom := func(first int) {
@@ -131,7 +135,7 @@ func (r *copyRun) count(f *fileCopy) {
 	r.result.add(Result{1, f.counts.Same, f.Want.Size, f.counts.Resumed})
 }
 
-// flush makes the parts of a Put durable. Those of a Get are.
+// flush makes the part files of a Put durable. Those of a Get are durable already.
 func (r *copyRun) flush(ctx context.Context, all []*fileCopy) (err error) {
 	if !r.isPut || len(all) == 0 {
 		return nil
@@ -141,7 +145,7 @@ func (r *copyRun) flush(ctx context.Context, all []*fileCopy) (err error) {
 		dir := path.Dir(f.part)
 		inodes[i], names[dir] = rfs.InodeID(f.out.ID.Ino), append(names[dir], path.Base(f.part))
 	}
-	if r.dst != nil { // the service need not hear of the parts' names
+	if r.dst != nil { // the temporary names need not reach the metadata service
 		return r.FS.SyncFiles(ctx, inodes)
 	}
 	for dir, parts := range names {
@@ -163,7 +167,7 @@ func (f *fileCopy) write(ctx context.Context) (err error) {
 	if f.Want = in.Facts; !f.isPut {
 		in.sum = f.recordedSum(ctx, f.From, f.Src(), &f.Want)
 	} else if n, err := unix.Flistxattr(int(in.file.(access.MountedFile).F.Fd()), nil); err == nil {
-		f.Want.Plain = n == 0 // it spares the plan a second open
+		f.Want.Plain = n == 0 // saves the plan from opening the file again
 	}
 	f.recorded, f.part = in.sum, f.Beside(partName(path.Base(f.Dst()), in.Size, in.Mtime))
 	out, err := openPart(ctx, f.plan, f.Step, f.part)
@@ -193,7 +197,7 @@ func openPart(ctx context.Context, p *plan.Plan, s *plan.Step, part string) (out
 
 // keepOld reports whether the destination has a copy with the size and the mtime of the source.
 func (f *fileCopy) keepOld(ctx context.Context) (_ bool, err error) {
-	f.Have, _ = f.To.Lstat(ctx, f.Dst()) // the part meets the error again
+	f.Have, _ = f.To.Lstat(ctx, f.Dst()) // an error here recurs when the part is opened
 	switch old := &f.Have; {
 	case old.IsDir():
 		return false, plan.ErrDirInTheWay
@@ -209,8 +213,8 @@ func (f *fileCopy) keepOld(ctx context.Context) (_ bool, err error) {
 	return true, err
 }
 
-// recordedSum returns the SHA-256 that Put has recorded, or "" if there is none or the file was changed since. It notes
-// in the facts if the file has no other attribute, which spares the plan a look.
+// recordedSum returns the SHA-256 that Put has recorded, or "" if there is none or the file has changed since. If the
+// file has no other extended attribute, it sets of.Plain, which saves the plan a request.
 func (c *Copier) recordedSum(ctx context.Context, in *plan.Dir, name string, of *access.Facts) string {
 	if of.Plain {
 		return ""
@@ -231,8 +235,8 @@ func (c *Copier) recordedSum(ctx context.Context, in *plan.Dir, name string, of 
 	return record[0]
 }
 
-// fillMarked fills a part in rfs, whose size does not tell which bytes are durable. After each saveEvery bytes, and
-// after an error, it makes the part durable and notes its length in partAttr.
+// fillMarked writes a part file in rfs. The size of such a file does not show how much of it is durable. So after
+// every saveEvery bytes, and after an error, fillMarked syncs the file and records the durable length in partAttr.
 func (f *fileCopy) fillMarked(ctx context.Context, s *stream, out access.File) (err error) {
 	if f.out, err = out.Stat(ctx); err != nil {
 		return err
@@ -255,7 +259,8 @@ func (f *fileCopy) fillMarked(ctx context.Context, s *stream, out access.File) (
 	return s.trim(ctx, out, f.out.Size)
 }
 
-// save also works after an interrupt, since the next try goes on with the part.
+// save syncs the part file and records its length. It works even after an interrupt, so that the next attempt can
+// resume there.
 func (f *fileCopy) save(ctx context.Context, out access.File, off int64) error {
 	ctx, cancel := plan.ToCleanUp(ctx)
 	defer cancel()
@@ -290,7 +295,8 @@ func (f *fileCopy) finish(ctx context.Context) error {
 	return f.plan.Publish(ctx, f.Step, &f.Want, f.part)
 }
 
-// verify compares the copied bytes with the recorded sum. If there is none, Verify has the file in rfs read once more.
+// verify compares the copied bytes with the recorded sum. If there is no such sum and Verify is set, it reads the
+// file in rfs a second time instead.
 func (f *fileCopy) verify(ctx context.Context) error {
 	if f.recorded != "" || !f.Verify {
 		return compareSums(f.sum, cmp.Or(f.recorded, f.sum))

@@ -37,7 +37,8 @@ type Entry struct {
 	// RawTarget and RawSame are to Target and Same what Raw is to Path.
 	RawTarget []byte `json:"raw_target,omitempty"`
 	RawSame   []byte `json:"raw_same,omitempty"`
-	// Listed is the time that S3 lists for the object, if its metadata has another mtime. Only journals have it.
+	// Listed is the object's time in the S3 listing, if that differs from the mtime in its metadata. It appears only
+	// in journals.
 	Listed time.Time `json:"listed,omitzero"`
 	// Changed is the ctime of a local source. Only journals have it.
 	Changed time.Time `json:"changed,omitzero"`
@@ -87,19 +88,20 @@ func (e *Entry) name() string {
 	return e.Path
 }
 
-// A journal is a manifest in the making. It has an entry for each file that is copied and verified, so that a staging that
-// was interrupted goes on where it was. The line "end N ATTEMPT" is the last one while the share has tried all its files, and
-// has N entries.
+// A journal is an unfinished manifest. It has an entry for each file that is copied and verified, so that an
+// interrupted staging can resume. When the share has tried all its files, the last line is "end N ATTEMPT", where N
+// is the number of entries.
 type journal struct {
 	f    *os.File
 	done map[string]Entry
-	// ended means that the journal's last line says so.
+	// ended is true if the last line is an "end" line.
 	ended   bool
-	attempt string // of that line
+	attempt string // the ATTEMPT of that line
 }
 
 const (
-	// maxPath bounds the path of a name below the top of a tree, in bytes, and maxLine a line of a journal. JSON takes up to 6 bytes for each of a path.
+	// maxPath limits a path below the top of a tree, and maxLine a line of a journal, both in bytes. JSON can expand
+	// each byte of a path to six.
 	maxPath = 64 << 10
 	maxLine = 16 * maxPath
 )
@@ -110,7 +112,7 @@ func openJournal(path string) (*journal, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Some network file systems have no locks: there the caller sees to it that a share is copied once at a time.
+	// Some network file systems have no locks. There the caller must make sure that only one process copies a share.
 	if err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); errors.Is(err, syscall.EWOULDBLOCK) {
 		f.Close()
 		return nil, fmt.Errorf("%s: another process is copying this", path)
@@ -147,7 +149,8 @@ func readJournal(path string) (*journal, error) {
 	return j, nil
 }
 
-// read returns the length of the whole lines. The journal ends before a line that is too long, such as the zeros that a crash can leave.
+// read loads the journal, and returns the total length of its complete lines. It stops at an overlong line, such as
+// the run of zeros that a crash can leave.
 func (j *journal) read() (whole int64, err error) {
 	if info, err := j.f.Stat(); err != nil || !info.Mode().IsRegular() {
 		return 0, cmp.Or(err, fmt.Errorf("the journal is not a regular file: remove it: %w", rfs.ErrInvalid))
@@ -200,7 +203,7 @@ func (j *journal) end(attempt string) error {
 	return errors.Join(j.write(fmt.Sprintf("end %d %s", len(j.done), attempt)), j.f.Sync())
 }
 
-// removeIfEmpty removes a journal from which no later try could learn anything.
+// removeIfEmpty removes the journal if it has no entries.
 func (j *journal) removeIfEmpty() {
 	if len(j.done) == 0 {
 		os.Remove(j.f.Name())

@@ -27,9 +27,9 @@ import (
 	"rfs/transfer/internal/plan"
 )
 
-// A bucket is a place in S3, s3://BUCKET/PREFIX: one side of a staging. Uploads carry the mode, the mtime and the SHA-256 as
-// metadata, and downloads use these. As in s3fs, a directory is an empty object whose key ends in a slash, and a symbolic link is an
-// object with the target as its bytes and the type in its mode.
+// A bucket is the side of a staging that is in S3: s3://BUCKET/PREFIX. Uploads store the mode, the mtime and the
+// SHA-256 as metadata, and downloads use them. As in s3fs, a directory is an empty object whose key ends in a slash,
+// and a symbolic link is an object with the target as its content and the type in its mode.
 //
 // Keys and endpoint come from where other programs for S3 look: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_SESSION_TOKEN,
 // ~/.aws/credentials with AWS_PROFILE, AWS_REGION, and AWS_ENDPOINT_URL for servers that are not Amazon's. Region and endpoint
@@ -48,13 +48,13 @@ const (
 )
 
 // InS3 reports whether one side of a staging is in S3, and no local path.
-func InS3(place string) bool { return strings.HasPrefix(place, "s3://") }
+func InS3(address string) bool { return strings.HasPrefix(address, "s3://") }
 
 // openBucket returns the bucket of an address.
-func openBucket(ctx context.Context, place string) (*bucket, error) {
-	name, prefix, _ := strings.Cut(strings.TrimPrefix(place, "s3://"), "/")
+func openBucket(ctx context.Context, address string) (*bucket, error) {
+	name, prefix, _ := strings.Cut(strings.TrimPrefix(address, "s3://"), "/")
 	if name == "" {
-		return nil, fmt.Errorf("%s: want s3://BUCKET/PREFIX: %w", place, rfs.ErrInvalid)
+		return nil, fmt.Errorf("%s: want s3://BUCKET/PREFIX: %w", address, rfs.ErrInvalid)
 	}
 	if prefix = strings.Trim(prefix, "/"); prefix != "" {
 		prefix += "/"
@@ -76,12 +76,13 @@ func openBucket(ctx context.Context, place string) (*bucket, error) {
 	if err != nil {
 		return nil, err
 	}
-	// A server names the right region when it refuses a request. The library follows that only if no region is set.
-	// Other refusals do not count here: a key may be allowed to write objects and nothing else.
+	// Probe the bucket to learn its region, which the server names when it refuses a request. The library follows
+	// that hint only if no region is set. Ignore other errors, because a key may be allowed to write objects and
+	// nothing else.
 	_, err = c.BucketExists(ctx, name)
 	switch answer := minio.ToErrorResponse(err); {
 	case err != nil && answer.StatusCode == 0:
-		return nil, fmt.Errorf("%s: %w", place, err)
+		return nil, fmt.Errorf("%s: %w", address, err)
 	case answer.Region != "" && answer.Region != options.Region:
 		options.Region = answer.Region
 		c, err = minio.NewCore(endpoint.Host, &options)
@@ -98,7 +99,8 @@ func awsConfig() (setting func(key string) string, err error) {
 	if err != nil {
 		return nil, err
 	}
-	// The library reads the keys itself, without a limit. A pipe can be read only once.
+	// The library reads the credentials file without a size limit, so check the file first. Skip a pipe, which can be
+	// read only once.
 	keys := cmp.Or(os.Getenv("AWS_SHARED_CREDENTIALS_FILE"), filepath.Join(home, ".aws", "credentials"))
 	if info, err := os.Stat(keys); err == nil && info.Mode().Type() != fs.ModeNamedPipe {
 		if _, err := readAWSFile(keys); err != nil {
@@ -223,7 +225,7 @@ func isOfS3fs(i *minio.ObjectInfo) bool { return i.UserMetadata[metaCtime] != ""
 //	33188    s3fs      st_mode in decimal
 //	100644   rclone    st_mode in octal
 //
-// Files get no set-ID bits, since objects have no owner whom those could mean.
+// Files get no set-ID bits, because objects have no owner.
 func parseMode(text string, dir bool) uint32 {
 	kind, usual, kept := uint64(syscall.S_IFREG), uint64(0o644), uint64(0o777)
 	if dir {
@@ -261,7 +263,7 @@ func (b *bucket) open(ctx context.Context, path string) (*original, error) {
 		return body, err
 	}}
 	in := &original{ReaderAt: d, Facts: describeObject(&i), close: d.close}
-	if !isOfS3fs(&i) { // it keeps the sum when it changes the bytes
+	if !isOfS3fs(&i) { // s3fs leaves a stale sum when it changes an object
 		in.sum = i.UserMetadata[metaSum]
 	}
 	return in, nil
@@ -317,5 +319,5 @@ func (c *stageCopy) downloadLink(ctx context.Context, s *plan.Step, in *original
 	e.Target, e.RawTarget = string(target), raw(string(target))
 	link := *s
 	link.Want, link.Link = in.Facts, e.Target
-	return c.plan.Place(ctx, &link)
+	return c.plan.MakeName(ctx, &link)
 }

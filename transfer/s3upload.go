@@ -78,8 +78,8 @@ func (b *bucket) has(ctx context.Context, e *Entry) bool {
 	return err == nil && i.Size == e.Size
 }
 
-// upload stores a file unless the bucket has it already, and sets the entry's sum. The sum goes ahead of the bytes, so the file
-// is read for it first. The server checks the MD5 of each part that arrives.
+// upload stores a file unless the bucket already has it, and sets the entry's sum. It reads the file twice, because
+// the sum is sent before the content. The server checks the MD5 of each part.
 func (b *bucket) upload(ctx context.Context, in io.ReaderAt, e *Entry, moved func(int64)) (r Result, err error) {
 	if e.Raw != nil {
 		return r, fmt.Errorf("S3 takes only names in UTF-8: rename it, or pack it with tar: %w", rfs.ErrInvalid)
@@ -129,7 +129,7 @@ func (u *upload) part(ctx context.Context, off, n int64) (body io.Reader, sum st
 	return io.NewSectionReader(u.in, off, n), base64.StdEncoding.EncodeToString(h.Sum(nil)), nil
 }
 
-// A reader ends with its context.
+// A reader is an io.Reader that fails once its context has ended.
 type reader struct {
 	ctx context.Context
 	r   io.Reader
@@ -142,8 +142,8 @@ func (r *reader) Read(p []byte) (int, error) {
 	return r.r.Read(p)
 }
 
-// inParts makes a multipart upload, and has the server drop the parts if it fails. The library's own would ask for that with the
-// context that has just ended, and the parts would stay and be paid for.
+// inParts makes a multipart upload, and aborts it after a failure. The library's multipart upload would send the
+// abort with the cancelled context, so that the parts would stay on the server and cost money.
 func (u *upload) inParts(ctx context.Context) (err error) {
 	late, cancel := context.WithCancel(context.WithoutCancel(ctx)) // ends abortTime after ctx
 	defer cancel()

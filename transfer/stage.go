@@ -26,9 +26,9 @@ import (
 //
 // With Stock, files that a cluster has already are cloned instead (stagestock.go).
 //
-// The copy is what cp -a makes, with two exceptions: a set-group-ID destination gives its group, and a link that is named as
-// the source is followed. A file that cannot be copied does not keep the others from it. The same staging, started again,
-// skips what its journal lists, and does not write files whose copies have the right sum already.
+// The result is that of cp -a, with two exceptions: a set-group-ID destination passes on its group, and a symbolic
+// link that is named as the source is followed. The staging continues after a file fails. When it is started again,
+// it skips the files in its journal, and those whose copies already have the right sum.
 //
 // Several processes, on several nodes, can share one staging. Each copies its part of the files. The one that finishes last seals.
 // Different stagings can have the same destination at the same time.
@@ -39,8 +39,8 @@ type Staging struct {
 	Name string
 	// ID tells this staging from others with the same destination. All shares and all tries need the same. Empty: From and Name.
 	ID string
-	// Attempt names one start of all shares together. A share then waits for the others of this start, and does not take the end
-	// of an earlier one for theirs. Empty: shares are started one by one.
+	// Attempt identifies one joint start of all shares. It keeps a share from mistaking another share's journal from
+	// an earlier attempt for a finished one. Leave it empty if the shares are started separately.
 	Attempt string
 	// Manifest is the file that lists all names with their sums. It is removed first, and written when everything is copied and verified.
 	// Empty: there is none. Copies to S3 need one, because their journal stands beside it.
@@ -49,8 +49,9 @@ type Staging struct {
 	Share, Shares int
 	// Jobs is the number of files that are copied at once. 0 means 4.
 	Jobs int
-	// Stock makes clones of the files that a destination on rfs has already, from this user or in a public directory. The others are written, hashed
-	// and kept for later stagings. With Fresh all are written.
+	// Stock clones the files that the destination's cluster already has, from this user or in a public directory. The
+	// other files are written, hashed and kept for later stagings. Fresh turns off the cloning, so that all files are
+	// written.
 	Stock, Fresh bool
 	// Planned, Moved and Skipped are as in a Copier.
 	Planned, Moved func(files int, bytes int64)
@@ -88,7 +89,7 @@ func (s *Staging) Run(ctx context.Context) (r StageResult, err error) {
 	}
 	if err := c.prepare(ctx); err != nil {
 		c.journal.removeIfEmpty()
-		if c.topIsCopy && errors.Is(err, rfs.ErrInvalid) { // no later try will come
+		if c.topIsCopy && errors.Is(err, rfs.ErrInvalid) { // a retry would fail in the same way
 			os.Remove(c.topMark())
 		}
 		return r, fmt.Errorf("stage %s: %w", s.From, err)
@@ -125,10 +126,10 @@ type stageCopy struct {
 	key          string // stands for the ID in the names of journals and part files
 	plan         *plan.Plan
 	source       *plan.Step // the top of the plan
-	only         string     // the name that the source has in the destination; empty: its names go there
+	only         string     // the source's name in the destination; empty if its entries go there directly
 	to           *plan.Dir
 	download, up *bucket      // the source or the destination is in S3
-	top          access.Facts // of the local destination
+	top          access.Facts // the attributes of the local destination
 	topIsCopy    bool         // the destination is the copy of the source's top directory, and gets its attributes
 	journal      *journal
 
@@ -156,10 +157,11 @@ func (c *stageCopy) options() plan.Options {
 	return o
 }
 
-// copiesTop reports whether the names of a local directory go to another one.
+// copiesTop reports whether the staging copies the entries of one local directory directly into another.
 func (c *stageCopy) copiesTop() bool { return !InS3(c.From) && !InS3(c.To) && c.only == "" }
 
-// notes is the start of the paths of the files that exist until the staging is complete. They stand beside the manifest, or in the destination.
+// notes returns the path prefix of the staging's temporary files, such as its journals. They are next to the
+// manifest, or else in the destination.
 func (c *stageCopy) notes() string {
 	return cmp.Or(c.Manifest, filepath.Join(c.To, ".rfs-staging")) + "." + c.key + ".part-"
 }
@@ -169,8 +171,9 @@ func (c *stageCopy) journalPath(share int) string {
 	return fmt.Sprintf("%s%d-of-%d", c.notes(), share+1, c.Shares)
 }
 
-// topMark names the empty file that tells other shares and later tries that the destination is the copy of the source's top directory.
-// The inode's number keeps it from speaking for another destination with the same manifest.
+// topMark returns the path of an empty marker file. The marker tells other shares and later attempts that the
+// destination is the copy of the source's top directory. Its name includes the inode number, so that it does not
+// apply to another destination with the same manifest.
 func (c *stageCopy) topMark() string { return fmt.Sprint(c.notes(), "top-", c.top.ID.Ino) }
 
 func (c *stageCopy) topIsMarked() bool {
@@ -219,7 +222,9 @@ func (c *stageCopy) open(ctx context.Context) (err error) {
 		return err
 	}
 	local := !InS3(c.From) && !InS3(c.To)
-	if local { // first, because the removal of a manifest in the destination changes its mtime, and needs it writable
+	// This comes first, because removing a manifest from the destination changes its mtime, and needs it to be
+	// writable.
+	if local {
 		if err = c.openSource(ctx); err == nil {
 			err = c.openDestination(ctx)
 		}
@@ -250,7 +255,8 @@ func (c *stageCopy) close() {
 	}
 }
 
-// files copies files, through the stock as far as it can. On the plain way each takes a whole place, however small it is.
+// files copies files, through the stock where possible. Each of the remaining files counts as a full job, however
+// small it is.
 func (c *stageCopy) files(ctx context.Context, names []*plan.Step) (err error) {
 	if s := c.newStocker(); s != nil {
 		if names, err = s.run(ctx, names); err != nil {
@@ -285,7 +291,8 @@ func (c *stageCopy) note(ctx context.Context, f *plan.Step) error {
 	return c.count(f, e, r, false, !skip)
 }
 
-// count adds a file that is copied and verified to the result, and with write to the journal's file.
+// count adds a copied and verified file to the result. If write is true, it also appends the file to the journal on
+// disk.
 func (c *stageCopy) count(f *plan.Step, e Entry, r Result, cloned, write bool) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()

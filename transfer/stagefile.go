@@ -65,7 +65,8 @@ func (c *stageCopy) entryOf(s *plan.Step, in *original) Entry {
 	return e
 }
 
-// unchanged returns an error unless the source still has its size and its mtime. An object has: GET asks for one ETag.
+// unchanged returns an error if the source's size or mtime has changed. An S3 object needs no check, because each GET
+// requires the same ETag.
 func (in *original) unchanged(ctx context.Context) error {
 	if in.file == nil {
 		return nil
@@ -76,14 +77,14 @@ func (in *original) unchanged(ctx context.Context) error {
 	return nil
 }
 
-// partOf names the part for a source as it was read.
+// partOf returns the name of the part file for a source with the size and the mtime in read.
 func (c *stageCopy) partOf(s *plan.Step, read *access.Facts) string {
 	return partName(c.key+path.Base(s.Dst()), read.Size, read.Mtime)
 }
 
 // store makes the local copy of a file, and sets the entry's sum.
 func (c *stageCopy) store(ctx context.Context, s *plan.Step, in *original, e *Entry) (r Result, err error) {
-	if s.Have, _ = c.to.Lstat(ctx, s.Dst()); s.Have.IsDir() { // the part meets an error again
+	if s.Have, _ = c.to.Lstat(ctx, s.Dst()); s.Have.IsDir() { // an error here recurs when the part is opened
 		return r, plan.ErrDirInTheWay
 	} else if e.SHA256 = c.keepOld(ctx, s, in); e.SHA256 != "" {
 		c.copier.moved(0, e.Size)
@@ -109,8 +110,8 @@ func (c *stageCopy) store(ctx context.Context, s *plan.Step, in *original, e *En
 	return r, err
 }
 
-// keepOld gives a copy that has the size, the mtime and the bytes of the source its attributes, and returns its sum.
-// It returns "" if there is no such copy, or that belongs to another user.
+// keepOld reuses an existing copy that has the source's size, mtime and content: it updates the copy's attributes,
+// and returns its sum. It returns "" if there is no such copy, or if it belongs to another user.
 func (c *stageCopy) keepOld(ctx context.Context, s *plan.Step, in *original) string {
 	if !s.Have.IsFile() || s.Have.Size != in.Size || !isTimeOf(s.Have.Mtime, in.Mtime) || s.IsOtherwiseLinked() {
 		return ""

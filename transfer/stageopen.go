@@ -43,8 +43,9 @@ func (c *stageCopy) openSource(ctx context.Context) (err error) {
 
 // openDestination opens the local destination, and makes it unless it exists.
 //
-// A destination that exists keeps its attributes, for it may be a project's directory. It counts as the copy of the
-// source's top only if an earlier run has left it so: marked, with the same mtime, or read-only like the source.
+// An existing destination keeps its attributes, because it may be a project's directory. It is treated as the copy of
+// the source's top only if an earlier run seems to have created it: it has the marker file, or the source's mtime, or
+// is read-only like the source.
 func (c *stageCopy) openDestination(ctx context.Context) (err error) {
 	parent := filepath.Dir(filepath.Clean(c.To))
 	if err := os.MkdirAll(parent, 0o777); err != nil {
@@ -79,7 +80,7 @@ func (c *stageCopy) openDestination(ctx context.Context) (err error) {
 	return c.markTop(ctx)
 }
 
-// markTop comes before anything else changes the mtime of the destination.
+// markTop creates the marker file (see topMark). It must run before anything else changes the destination's mtime.
 func (c *stageCopy) markTop(ctx context.Context) error {
 	c.source.To, c.source.Target = c.to, "."
 	c.plan.Unlock(ctx, c.source)
@@ -124,7 +125,8 @@ func (c *stageCopy) prepare(ctx context.Context) (err error) {
 	return cmp.Or(ctx.Err(), c.checkManifest(ctx))
 }
 
-// withoutNotes is the View of a local source. If the manifest is in the source, so are its journals.
+// withoutNotes is the View of a local source. It hides the staging's own journals, which are inside the source if the
+// manifest is.
 func (c *stageCopy) withoutNotes(ctx context.Context, dir *plan.Step) ([]*plan.Step, error) {
 	all, err := plan.SourceSide(ctx, dir)
 	mark := "." + c.key + ".part-"

@@ -17,11 +17,12 @@ import (
 	"rfs/transfer/internal/plan"
 )
 
-// seal ends the staging once all shares have tried their files: it adds the names that are no files of their own, and
-// gives directories their attributes. If nothing has failed, it writes the manifest.
+// seal finishes the staging once all shares have tried their files: it creates links and special files, and sets the
+// attributes of directories. If nothing has failed, it writes the manifest.
 func (c *stageCopy) seal(ctx context.Context, mine []*plan.Step) error {
-	// The share that made the destination may have marked it after this one began. Another one that seals removes the
-	// mark after the journals.
+	// Check the marker again, because the share that created the destination may have written it after this one
+	// started. Do so before reading the journals, because another sealing process removes them first and the marker
+	// last.
 	if !c.topIsCopy && c.topIsMarked() {
 		c.topIsCopy, c.source.Passive, c.source.Action = true, false, plan.Attributes
 	}
@@ -33,7 +34,7 @@ func (c *stageCopy) seal(ctx context.Context, mine []*plan.Step) error {
 		return err
 	}
 	if c.up == nil {
-		c.plan.PlaceOthers(ctx, c.plan.Steps)
+		c.plan.MakeOthers(ctx, c.plan.Steps)
 		c.plan.SealDirs(ctx, plan.Select(c.plan.Steps, func(s *plan.Step) bool { return s.Dst() != "." }))
 		err = c.syncAll()
 	}
@@ -70,7 +71,8 @@ func (c *stageCopy) entries(done map[string]Entry) (all []Entry) {
 	return all
 }
 
-// finish gives the top directory its attributes, writes the manifest and removes the notes. If those are in the top directory, that comes last.
+// finish sets the top directory's attributes, writes the manifest and removes the temporary files. If these files are
+// in the top directory, it sets the attributes last.
 func (c *stageCopy) finish(ctx context.Context, entries []Entry) error {
 	in, err := plan.Stat(ctx, nil, filepath.Dir(c.notes()))
 	inTop := err == nil && c.topIsCopy && in.ID == c.top.ID
@@ -153,7 +155,8 @@ func (c *stageCopy) allShares() (done map[string]Entry, ended bool, err error) {
 	return done, true, nil
 }
 
-// copyMissing copies what the other shares have left: they failed, or saw another tree, or ended so long ago that their copies are gone.
+// copyMissing copies the files that other shares should have copied. Those shares may have failed, seen a different
+// tree, or finished so long ago that their copies are gone.
 func (c *stageCopy) copyMissing(ctx context.Context, done map[string]Entry, share []*plan.Step) error {
 	mine := map[string]bool{}
 	for _, n := range share {
@@ -164,7 +167,8 @@ func (c *stageCopy) copyMissing(ctx context.Context, done map[string]Entry, shar
 		if mine[n.Dst()] {
 			continue
 		}
-		// The journals of this attempt are fresh, and a look at each of their files would take as long as a share.
+		// Trust the journals of the current attempt, because checking each of their files would take as long as
+		// copying a share.
 		e, ok := done[n.Dst()]
 		if !ok || !e.isOf(&n.Want) || c.Attempt == "" && e.Type == "file" && !c.has(ctx, &e) {
 			missing = append(missing, n)

@@ -22,33 +22,35 @@ import (
 	"rfs/transport/wire"
 )
 
-// A stocker is the way of a Staging into a cluster that has a stock (package stock). It takes the files of a directory in batches:
+// A stocker stages files into a cluster that has a stock (package stock). It handles the files of a directory in
+// batches:
 //
 //	find     which sizes has the stock? Hash these sources, and ask again
 //	clone    those that it has
 //	write    those that it lacks, without fsync, so that small ones share packs. The mount makes them durable, reads them again and records their hashes
 //	wait     for those that another staging of the user writes: they come again in the next round
 //
-// Any file with which something is unusual goes the plain way afterwards. That goes on with its part file, and reports the errors.
+// If anything unusual happens to a file, the stocker leaves it to the plain copy, which resumes its part file and
+// reports any error.
 type stocker struct {
 	*stageCopy
 	id     uint64
 	origin string        // the same on all nodes that stage this tree
-	places chan struct{} // bounds the files that are read or written at once
+	tokens chan struct{} // bounds the files that are read or written at once
 	steps  atomic.Int64  // grows while the staging makes progress
 
 	left           sync.Mutex // guards what follows
 	waiting, plain []*stocked
 }
 
-// A stocked is a file on that way.
+// A stocked is the state of one file in a stocker.
 type stocked struct {
 	step *plan.Step
 	path string // in the destination
 	stock.File
 	in    *directory
-	e     Entry        // of the source as it was read,
-	read  access.Facts // and its attributes then
+	e     Entry        // the journal entry of the source as it was read
+	read  access.Facts // the source's attributes at that time
 	shown int64        // bytes that count as moved
 	tries int          // how often it has waited in vain
 
@@ -56,22 +58,25 @@ type stocked struct {
 	resumed  int64
 }
 
-// A directory is one of the destination.
+// A directory is a directory in the destination.
 type directory struct {
 	path  string
 	found func() asFound
 }
 
-// asFound is what a directory was like at first.
+// asFound describes a directory before the stocker changed it.
 type asFound struct {
-	names        map[string]bool // the kernel must not look up a name before Take makes it: it may remember that there is none
+	// names lists the entries, which avoids lookups: the kernel might cache a negative entry for a name that Take
+	// then creates.
+	names        map[string]bool
 	givesNothing bool
 }
 
 const (
-	// batchBytes is the most that the files of a batch have, unless it is one file.
+	// batchBytes limits the total size of a batch. A single file may be larger.
 	batchBytes = 8 * chunk
-	// mostTries is for how many other stagings a file waits. If they do not bring it, all who wait copy it at the same time.
+	// mostTries is how many other stagings a file waits for in turn. If none of them delivers the file, all waiting
+	// stagings copy it themselves.
 	mostTries = 3
 	// The pause between two rounds grows while no file arrives.
 	leastPause, longestPause = 20 * time.Millisecond, time.Second
@@ -90,7 +95,7 @@ func (c *stageCopy) newStocker() *stocker {
 	if !stock.Has(top) {
 		return nil
 	}
-	s := &stocker{stageCopy: c, id: numberOf(c.key, c.Share, c.top.ID.Ino), origin: c.From, places: make(chan struct{}, cmp.Or(c.Jobs, 4))}
+	s := &stocker{stageCopy: c, id: numberOf(c.key, c.Share, c.top.ID.Ino), origin: c.From, tokens: make(chan struct{}, cmp.Or(c.Jobs, 4))}
 	if abs, err := filepath.Abs(c.source.From.Path); err == nil && c.download == nil {
 		s.origin = abs
 	}
@@ -102,7 +107,7 @@ func numberOf(parts ...any) uint64 {
 	return binary.LittleEndian.Uint64(sum[:])
 }
 
-// run stages files, and returns those that are left for the plain way.
+// run stages files through the stock, and returns those that need a plain copy.
 func (s *stocker) run(ctx context.Context, names []*plan.Step) (plain []*plan.Step, _ error) {
 	s.waiting, s.plain = nil, nil
 	dirs := map[string]*directory{}
@@ -138,7 +143,8 @@ func (s *stocker) run(ctx context.Context, names []*plan.Step) (plain []*plan.St
 	return plain, nil
 }
 
-// lookAt makes a directory writable that an earlier run has sealed, and looks at it.
+// lookAt records the initial state of a directory. It first makes the directory writable, in case an earlier run has
+// sealed it.
 func (s *stocker) lookAt(ctx context.Context, dir *plan.Step, path string) asFound {
 	s.plan.Unlock(ctx, dir)
 	found := asFound{names: map[string]bool{}}
@@ -179,7 +185,8 @@ func (s *stocker) batches(all []*stocked) (jobs []job) {
 	return jobs
 }
 
-// batchWeight is the part of a place that a batch takes. One with few, small files mostly waits for the metadata service.
+// batchWeight returns the number of tokens that a batch needs. A batch of a few small files needs few, because it
+// mostly waits for the metadata service.
 func batchWeight(j job) int64 { return max(bySize(j), int64(j.files)*smallJobs/(2*attr.MaxWanted)) }
 
 // batch stages some files of one directory, as far as it can. It returns an error if the staging cannot go on.
@@ -203,7 +210,8 @@ func (s *stocker) batch(ctx context.Context, files []*stocked) error {
 	return s.writeAll(ctx, dir, missing)
 }
 
-// holdTurns renews the turns of a batch while the staging makes progress, until end gives them up. So one that hangs keeps no other waiting.
+// holdTurns renews a batch's turns until end releases them. It renews them only while the staging makes progress, so
+// that a hung staging does not block others.
 func (s *stocker) holdTurns(dir *stock.Dir) (end func()) {
 	ctx, stop := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
@@ -244,7 +252,7 @@ func (s *stocker) find(ctx context.Context, dir *stock.Dir, files []*stocked) (t
 			switch {
 			case x.Outcome == wire.StatusNotFound || x.tries > mostTries:
 				missing = append(missing, x)
-			case !x.Sum.Known(): // also while it waits
+			case !x.Sum.Known(): // hash the source even if the file has to wait
 				unhashed = append(unhashed, x)
 			case x.Outcome == wire.StatusOK:
 				there = append(there, x)
@@ -265,12 +273,13 @@ func wanted(files []*stocked) []*stock.File {
 	return all
 }
 
-// each calls step for some files at a time, and returns those for which it has returned nil. The others go the plain way, unless they do not fit.
+// each calls step for several files at a time, and returns the files for which it succeeded. The others are left to
+// the plain copy, unless they failed for lack of space.
 func (s *stocker) each(ctx context.Context, files []*stocked, step func(context.Context, *stocked) error) (passed []*stocked) {
 	errs := make([]error, len(files))
-	_ = parallel.For(len(files), cap(s.places), func(i int) error { // each file keeps its error
-		s.places <- struct{}{}
-		defer func() { <-s.places }()
+	_ = parallel.For(len(files), cap(s.tokens), func(i int) error { // each file keeps its error
+		s.tokens <- struct{}{}
+		defer func() { <-s.tokens }()
 		if errs[i] = ctx.Err(); errs[i] == nil {
 			errs[i] = step(ctx, files[i])
 		}

@@ -17,7 +17,7 @@ import (
 
 // The steps of a stocker for each file.
 
-// errPlain sends a file the plain way.
+// errPlain leaves a file to the plain copy.
 var errPlain = errors.New("the file needs no stock")
 
 func (x *stocked) base() string { return filepath.Base(x.path) }
@@ -78,7 +78,7 @@ func (s *stocker) open(ctx context.Context, x *stocked) (*original, error) {
 	return in, nil
 }
 
-// pass has move take all of a source through a stream, and notes the sums.
+// pass calls move to stream the whole source, and records the resulting sums.
 func (s *stocker) pass(ctx context.Context, x *stocked, in *original, out io.WriterAt, move func(*stream) error) error {
 	st := newStream(&Copier{Moved: func(_ int, n int64) { s.show(x, n) }}, out, in)
 	defer st.free()
@@ -93,7 +93,7 @@ func (s *stocker) pass(ctx context.Context, x *stocked, in *original, out io.Wri
 	return compareSums(x.e.SHA256, cmp.Or(in.sum, x.e.SHA256))
 }
 
-// nowhere takes the bytes of a source that is only hashed.
+// nowhere discards the bytes of a source that is only hashed.
 type nowhere struct{}
 
 func (nowhere) WriteAt(p []byte, _ int64) (int, error) { return len(p), nil }
@@ -109,7 +109,8 @@ func (s *stocker) hash(ctx context.Context, x *stocked) error {
 	return s.pass(ctx, x, in, nowhere{}, func(st *stream) error { return st.copy(ctx, in.Size) })
 }
 
-// hasOnlyMode reports whether permissions, a group and an mtime are all that a new file of this process would get.
+// hasOnlyMode reports whether the copy needs no attributes besides permissions, a group and an mtime, which Take can
+// set by itself.
 func hasOnlyMode(ctx context.Context, x *stocked) bool {
 	if x.read.Mode&0o7000 != 0 || access.KeepsOwners() && (x.read.UID != 0 || int(x.read.GID) != os.Getegid()) {
 		return false
@@ -120,19 +121,20 @@ func hasOnlyMode(ctx context.Context, x *stocked) bool {
 	return err == nil && len(all) == 0
 }
 
-// cloneAll makes clones. Most get their names and all their attributes with that one command, and the others begin as part files.
+// cloneAll clones the files from the stock. Most get their final name and attributes in that one command; the others
+// are cloned to part files first.
 func (s *stocker) cloneAll(ctx context.Context, dir *stock.Dir, files []*stocked) error {
 	for _, x := range files {
 		found := x.in.found()
 		x.Name, x.Mode, x.GID = s.partOf(x.step, &x.read), 0o600, *cmp.Or(s.plan.Group, &x.read.GID)
 		if found.names[x.Name] {
-			x.step.Discard(ctx, x.step.Beside(x.Name)) // if it stays, the plain way goes on with it
+			x.step.Discard(ctx, x.step.Beside(x.Name)) // if this fails, the plain copy resumes the part
 		}
 		if x.onlyMode && found.givesNothing && !found.names[x.base()] {
 			x.Name, x.Mode = x.base(), x.read.Mode&0o777
 		}
 	}
-	_ = dir.Take(wanted(files)) // the outcomes tell
+	_ = dir.Take(wanted(files)) // each file's Outcome shows any failure
 	var made []*stocked
 	for _, x := range files {
 		switch x.Outcome {
@@ -187,7 +189,7 @@ func (s *stocker) write(ctx context.Context, x *stocked) error {
 	return err
 }
 
-// finishAll gives files that have their bytes the rest, and notes them.
+// finishAll gives the files their attributes and final names, and counts them as done.
 func (s *stocker) finishAll(ctx context.Context, files []*stocked, cloned bool) error {
 	files = s.each(ctx, files, func(ctx context.Context, x *stocked) error {
 		if x.Name == x.base() {
@@ -203,7 +205,8 @@ func (s *stocker) finishAll(ctx context.Context, files []*stocked, cloned bool) 
 		return s.plan.Publish(ctx, x.step, &x.read, part)
 	})
 	for _, x := range files {
-		// Only other shares need a clone's line: a later try finds the file itself. So a staging of clones writes nothing, and works in a full pool.
+		// Journal a clone only if other shares need to see it, because a retry finds the file by itself. A staging of
+		// only clones thus writes no data, and works in a full pool.
 		if err := s.count(x.step, x.e, Result{Resumed: x.resumed}, cloned, !cloned || s.Shares > 1); err != nil {
 			return err
 		}

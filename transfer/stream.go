@@ -18,14 +18,14 @@ import (
 	"rfs/transfer/internal/plan"
 )
 
-// A stream moves the bytes of one file from its source to its copy, a chunk at a time, and sums them up. Put, Get and a
-// Staging all copy by it, and verify by one without a copy.
+// A stream copies one file in chunks, and computes its SHA-256. Put, Get and Staging use it to copy and, without an
+// output, to verify.
 type stream struct {
 	in  *original
 	out io.WriterAt // nil: the bytes are only summed
-	c   *Copier     // hears of the bytes that are written
+	c   *Copier     // receives the progress
 	off int64       // the bytes before it are in sum
-	end int64       // of the last bytes that were written
+	end int64       // the offset at which the last write ended
 	sum hash.Hash   // SHA-256
 
 	buf   []byte
@@ -76,8 +76,8 @@ func (s *stream) copy(ctx context.Context, end int64) (err error) {
 	return err
 }
 
-// fill copies what a part lacks, and returns how many bytes it had. An earlier try wrote the part from its start on,
-// so all below its end is there but the last chunk, perhaps.
+// fill completes a part file, and returns how many bytes it could reuse. An earlier attempt wrote the part
+// sequentially, so only its last chunk may be incomplete.
 func (s *stream) fill(ctx context.Context, part access.File) (resumed int64, err error) {
 	had, err := part.Stat(ctx)
 	if err != nil {
@@ -85,7 +85,8 @@ func (s *stream) fill(ctx context.Context, part access.File) (resumed int64, err
 	}
 	resumed = min(had.Size, s.in.Size) / chunk * chunk
 	var begun io.ReaderAt = s.in
-	if s.in.sum != "" || s.in.isFar { // these bytes need no second download, and a recorded sum checks them
+	// Hash the reused bytes from the part, to avoid a second download. The recorded sum, if any, verifies them.
+	if s.in.sum != "" || s.in.isFar {
 		begun = bound{ctx: ctx, f: part}
 	}
 	if err = s.resume(ctx, begun, resumed); err == nil {
@@ -97,7 +98,8 @@ func (s *stream) fill(ctx context.Context, part access.File) (resumed int64, err
 	return resumed, err
 }
 
-// trim gives a part that had some bytes the size of the source. That may end in a hole, and an old part may be longer.
+// trim sets the size of a part file to that of the source; had is the part's size before the copy. The sizes differ
+// if the source ends in a hole, or the old part was longer.
 func (s *stream) trim(ctx context.Context, part access.File, had int64) error {
 	if max(had, s.end) == s.in.Size {
 		return nil
@@ -158,17 +160,17 @@ func compareSums(have, want string) error {
 	return nil
 }
 
-// An original is an open source, with what its copy must have.
+// An original is an open source file, with the attributes and the sum that its copy must have.
 type original struct {
 	io.ReaderAt
-	access.Facts             // when it was opened. Bytes that come later are not copied
+	access.Facts             // as of the open; bytes appended later are not copied
 	file         access.File // nil for an object in S3
-	isFar        bool        // a client reads it
+	isFar        bool        // it is read from a cluster, not from a local path
 	sum          string      // in hex, if the source records one
 	close        func()
 }
 
-// open opens a regular file. In a cluster that is the one with some facts, and it is read ahead.
+// open opens a regular file as a source. In a cluster it opens the inode that of describes, with read-ahead.
 func (c *Copier) open(ctx context.Context, in *plan.Dir, name string, of *access.Facts) (_ *original, err error) {
 	o := &original{isFar: in.Cluster != nil}
 	o.close = func() { _ = closeLate(ctx, o.file) } // nothing was written
@@ -199,14 +201,14 @@ func closeLate(ctx context.Context, f access.File) error {
 	return f.Close(ctx)
 }
 
-// A bound is an open file with the methods of package io.
+// A bound binds an open file to a context, so that it implements the interfaces of package io.
 type bound struct {
 	ctx context.Context
 	f   access.File
 	did func(op string, bytes int, took time.Duration) // may be nil
 }
 
-// bind has the reads and writes of a client's file counted for the statistics of jobs.
+// bind returns f as a bound. If f belongs to the process's own client, its reads and writes are reported to Did.
 func (c *Copier) bind(ctx context.Context, f access.File) bound {
 	if _, direct := f.(access.DirectFile); direct {
 		return bound{ctx, f, c.Did}

@@ -25,9 +25,10 @@ import (
 //	change    file --> .rfs-sync-XXXX --flush, hash--> rename. New directories are listed only now. Removals come last
 //	record    compare again, so that the next run finds the hashes
 //
-// A name that fails does not keep the others from their changes.
+// The sync continues after a name fails.
 type Syncing struct {
-	// From and To are as for rsync: a directory From without a slash at its end goes into To. With BothWays the two are the tops themselves.
+	// From and To work as in rsync: a directory From without a trailing slash is copied into To. With BothWays, the
+	// two directories themselves are synced.
 	From, To access.Location
 	// Also has further sources. To is a directory then.
 	Also []access.Location
@@ -38,11 +39,13 @@ type Syncing struct {
 	HardLinks, ACLs, Xattrs, Update bool
 	// Sparse makes holes of the zeros in all files, and not only in those that have holes.
 	Sparse bool
-	// MaxDelete keeps all names of a side if more than that many would be removed, and counts as a failure. May be nil.
+	// MaxDelete, if not nil, limits the removals on a side. If more names would be removed, none is, and the sync
+	// reports a failure.
 	MaxDelete *int
 	// Exclude reports whether a name is left out, with all below it. May be nil.
 	Exclude func(names []string, isDir bool) bool
-	// Rate bounds the bytes a second that are copied, together with those that are hashed in a cluster. 0: nothing does.
+	// Rate limits the bytes per second that are copied, plus those that are read for hashing in a cluster. 0 means no
+	// limit.
 	Rate int64
 	// Copier has the Jobs, Verify, Moved and Skipped. Its Planned may be called several times.
 	Copier Copier
@@ -52,12 +55,12 @@ type Syncing struct {
 	Dropped func(path, attribute string)
 	// Waits is called when another sync is at work in a directory. May be nil.
 	Waits func(dir string)
-	// Purged is called before a sync that removes names changes anything, if a purge removes the files of a directory
-	// on one of its sides after some time without use. May be nil.
+	// Purged, if not nil, warns that a directory on one side has a purge rule, which removes files that are unused
+	// for the time after. It is called before any change, and only if the sync removes names.
 	Purged func(dir string, after time.Duration)
 }
 
-// A SyncChange is a Change with two more actions: "move" and "conflict". Both give a name a new one.
+// A SyncChange is a Change with two more actions, "move" and "conflict". Both rename a file.
 type SyncChange struct {
 	Change
 	From string // the old path
@@ -81,28 +84,29 @@ type syncRun struct {
 	*Syncing
 	limit   *rate.Limiter       // nil: none
 	dirs    parallel.Spare      // goroutines for directories
-	places  *semaphore.Weighted // for files, as in Copier.runJobs
-	memory  *semaphore.Weighted // for their chunks
+	tokens  *semaphore.Weighted // limits concurrent files, as in Copier.runJobs
+	memory  *semaphore.Weighted // limits the memory for their chunks
 	stop    context.CancelCauseFunc
-	sides   map[sideKey]*side    // that are open
+	sides   map[sideKey]*side    // the open sides
 	named   map[string][]*source // by their names in To
 	plan    *plan.Plan
-	purged  map[string]bool // the sides of which Purged has heard
+	purged  map[string]bool // the sides already reported to Purged
 	unlocks []func()
-	passed  sync.Map // the paths of which Skipped has heard
+	passed  sync.Map // the paths already reported to Skipped
 
 	mu     sync.Mutex // guards what follows, and the calls of Changed
 	result SyncResult
-	lost   []SyncChange // failures with the end of a session
+	lost   []SyncChange // failures that a lost session has caused
 }
 
-// Run syncs. It returns an error if it could not begin or go on. Changed hears of the names that have failed.
+// Run runs the sync. It returns an error only if the sync cannot start or continue; failures of single names go to
+// Changed.
 func (s *Syncing) Run(ctx context.Context) (_ SyncResult, err error) {
 	if s.BothWays && (len(s.Also) > 0 || s.HardLinks || s.ACLs || s.Xattrs || s.Update) {
 		return SyncResult{}, fmt.Errorf("a sync both ways takes two directories, and none of -H, -A, -X and -u: %w", rfs.ErrInvalid)
 	}
 	jobs := cmp.Or(s.Copier.Jobs, 4)
-	r := &syncRun{Syncing: s, purged: map[string]bool{}, dirs: make(parallel.Spare, 8*jobs-1), places: semaphore.NewWeighted(int64(jobs) * smallJobs), memory: semaphore.NewWeighted(int64(jobs) * 4 * chunk)}
+	r := &syncRun{Syncing: s, purged: map[string]bool{}, dirs: make(parallel.Spare, 8*jobs-1), tokens: semaphore.NewWeighted(int64(jobs) * smallJobs), memory: semaphore.NewWeighted(int64(jobs) * 4 * chunk)}
 	if s.Rate > 0 {
 		r.limit = rate.NewLimiter(rate.Limit(s.Rate), chunk)
 		r.limit.AllowN(time.Now(), chunk)
@@ -149,7 +153,8 @@ func (r *syncRun) once(ctx context.Context) error {
 	return r.oneWay(ctx)
 }
 
-// pace waits until Rate allows some more bytes, up to a chunk. If ctx ends, the caller's next call says so.
+// pace waits until Rate allows the given number of bytes, at most a chunk. It ignores the end of ctx, which the
+// caller's next operation notices.
 func (r *syncRun) pace(ctx context.Context, bytes int64) {
 	if r.limit != nil {
 		_ = r.limit.WaitN(ctx, int(bytes))

@@ -21,13 +21,14 @@ import (
 	"rfs/transfer/internal/plan"
 )
 
-// A partner is a side of a sync both ways. Package reconcile decides what it gets, and a mirror makes the changes.
+// A partner is one side of a two-way sync. Package reconcile decides what it should contain, and a mirror makes the
+// changes.
 type partner struct {
 	*side
 	state    *reconcile.State
 	name     string          // as the other side remembers it
-	uid, gid uint32          // of its state, which root leaves to them
-	lost     []hashtree.Path // that the scan could not read
+	uid, gid uint32          // the owner of the state file, which root preserves
+	lost     []hashtree.Path // the paths that the scan could not read
 }
 
 func (r *syncRun) bothWays(ctx context.Context) error {
@@ -47,7 +48,8 @@ func (r *syncRun) bothWays(ctx context.Context) error {
 	if err := r.merge(ctx, both); err != nil {
 		return err
 	}
-	if err := r.save(ctx, both); err != nil { // before any change, so that the next run can tell these from the users'
+	// Save before changing anything, so that the next run can tell the sync's changes from the users'.
+	if err := r.save(ctx, both); err != nil {
 		return err
 	}
 	var changed []*partner
@@ -73,19 +75,19 @@ func (r *syncRun) bothWays(ctx context.Context) error {
 	return r.save(ctx, both)
 }
 
-// weigh returns the weightiest type that the last scan has found, without the names that are excluded now.
+// weigh returns the most significant file type in the last scan, ignoring the names that are now excluded.
 func (p *partner) weigh(ctx context.Context) int { return weigh(ctx, p.Showing(p.state.Has), nil) }
 
 // openPartners opens and locks both sides, and reads their states.
 func (r *syncRun) openPartners(ctx context.Context) (both [2]*partner, err error) {
-	places := [2]access.Location{r.From, r.To}
-	for i, at := range places {
+	locations := [2]access.Location{r.From, r.To}
+	for i, at := range locations {
 		both[i] = &partner{name: nameOf(at)}
 		if both[i].side, err = r.open(ctx, at, ""); err != nil && (!access.IsMissing(err) || i == 1 && both[0].side == nil) {
 			return both, err
 		}
 	}
-	if err := cmp.Or(r.checkApart(ctx, places[0], both[1].side), r.checkApart(ctx, places[1], both[0].side)); err != nil {
+	if err := cmp.Or(r.checkApart(ctx, locations[0], both[1].side), r.checkApart(ctx, locations[1], both[0].side)); err != nil {
 		return both, err
 	}
 	if err := r.checkMounted(ctx, both); err != nil { // before anything is made there
@@ -93,7 +95,7 @@ func (r *syncRun) openPartners(ctx context.Context) (both [2]*partner, err error
 	}
 	for i, p := range both {
 		if p.side == nil {
-			if p.side, err = r.makeTop(ctx, places[i], both[1-i].files.ModeWithoutACL(ctx, ".", both[1-i].Top.Mode)); err != nil {
+			if p.side, err = r.makeTop(ctx, locations[i], both[1-i].files.ModeWithoutACL(ctx, ".", both[1-i].Top.Mode)); err != nil {
 				return both, err
 			}
 		}
@@ -113,7 +115,8 @@ func (r *syncRun) openPartners(ctx context.Context) (both [2]*partner, err error
 	return both, nil
 }
 
-// checkMounted refuses a side without a state, if the other one remembers it.
+// checkMounted refuses a side that has no state file although the other side has synced with it before. Its file
+// system is probably not mounted.
 func (r *syncRun) checkMounted(ctx context.Context, both [2]*partner) error {
 	for i, p := range both {
 		other := both[1-i]
@@ -187,7 +190,8 @@ func readAll(ctx context.Context, v access.Volume, name string) (b []byte, _ err
 	return b, err
 }
 
-// save replaces the states. All that they speak of is durable before: a name that a power cut took back would count as removed.
+// save writes the state files. It first makes the files that they describe durable, because a file that a power
+// failure loses would otherwise look like a user's removal.
 func (r *syncRun) save(ctx context.Context, both [2]*partner) error {
 	if r.DryRun {
 		return nil
@@ -211,14 +215,15 @@ func (r *syncRun) save(ctx context.Context, both [2]*partner) error {
 			err = p.files.Flush(ctx, ".", nil)
 		}
 		if err != nil {
-			_ = p.files.Remove(ctx, part, false) // else the next run does
+			_ = p.files.Remove(ctx, part, false) // if this fails, the next run removes it
 			return fmt.Errorf("%s: %w", p.statePath(), plan.Plain(err))
 		}
 		return nil
 	})
 }
 
-// syncAll makes the local file system of a file durable. On rfs the scan has done that: it has hashed all.
+// syncAll flushes the local file system that contains f. On rfs, the scan's hashing has already made everything
+// durable.
 func syncAll(f access.File) error {
 	if local, ok := f.(access.MountedFile); ok {
 		return unix.Syncfs(int(local.F.Fd()))
@@ -226,7 +231,7 @@ func syncAll(f access.File) error {
 	return nil
 }
 
-// scan brings the states of some sides up to date. With report it names what cannot be read.
+// scan brings the states of the sides up to date. If report is true, it reports unreadable names.
 func (r *syncRun) scan(ctx context.Context, sides []*partner, report bool) error {
 	found := make([]reconcile.Scan, len(sides))
 	err := parallel.For(len(sides), 2, func(i int) (err error) {
@@ -293,7 +298,8 @@ func (r *syncRun) isSkipped(at hashtree.Path) bool {
 	return false
 }
 
-// mirrorTo gives a side the merged tree. The other side has the files that it lacks, under the same names. What one of them could not read stays as it is.
+// mirrorTo changes one side to match the merged tree. It copies missing files from the same paths on the other side,
+// and leaves alone any name that either side could not read.
 func (r *syncRun) mirrorTo(ctx context.Context, to, from *partner) error {
 	lost := map[string]bool{}
 	for _, at := range slices.Concat(to.lost, from.lost) {

@@ -22,19 +22,21 @@ import (
 )
 
 const (
-	// leastPatched is the size above which a file is made from its old copy or an unfinished one. Smaller files have no recorded leaves.
+	// A file larger than leastPatched is built by patching its old copy, or an unfinished one. Smaller files have no
+	// recorded leaves to compare.
 	leastPatched = 8 * merkle.LeafSize
-	// The files of a batch share their flush and their hashing. It ends at one of these bounds. While one is read again, others are written.
+	// mostParts and mostPartBytes limit a batch, whose files are flushed and hashed together. While one batch is
+	// verified, others are written.
 	mostParts, mostPartBytes = 1024, 16 << 20
 )
 
-// A part is a new file of the destination, until it is complete.
+// A part is the temporary file in the destination into which a sync copies one file.
 type part struct {
 	*found
 	step   *plan.Step
 	path   string
-	want   *access.Facts // of the source, as the copy found it
-	leaves []merkle.Sum  // that the part must have
+	want   *access.Facts // the source's attributes when the copy began
+	leaves []merkle.Sum  // the leaf hashes that the part must have
 	like   uint64        // the inode that it is a clone of
 	whole  bool          // all its bytes were read from the source, and written to a new file
 	grown  bool          // the source has more bytes by now
@@ -43,24 +45,24 @@ type part struct {
 
 func small(int) int64 { return 1 }
 
-// each calls do for the numbers below n, each with its part of a place, until ctx ends.
+// each calls do(i) concurrently for all i below n, until ctx ends. Each call holds weight(i) tokens.
 func (r *syncRun) each(ctx context.Context, n int, weight func(i int) int64, do func(i int)) {
 	var wg sync.WaitGroup
-	for i := 0; i < n && r.places.Acquire(ctx, weight(i)) == nil; i++ {
+	for i := 0; i < n && r.tokens.Acquire(ctx, weight(i)) == nil; i++ {
 		wg.Go(func() {
-			defer r.places.Release(weight(i))
+			defer r.tokens.Release(weight(i))
 			do(i)
 		})
 	}
 	wg.Wait()
 }
 
-// eachDir is each for work on whole directories or batches, which may call it again.
+// eachDir is like each, for work on whole directories or batches. Its calls may be nested.
 func (r *syncRun) eachDir(ctx context.Context, n int, do func(i int)) {
 	_ = r.dirs.For(ctx, n, func(_ context.Context, i int) error { do(i); return nil }) // only ctx ends it
 }
 
-// copyFiles is the Carrier.
+// copyFiles is the plan.Carrier of a sync: it copies the content of regular files.
 func (r *syncRun) copyFiles(ctx context.Context, files []*plan.Step) {
 	if len(files) > 0 {
 		r.Copier.planned(files)
@@ -99,7 +101,8 @@ func (m *mirror) copyDir(ctx context.Context, all []*plan.Step) {
 	})
 }
 
-// tryBatch copies and reports some files. Unless the try is the last, it returns those that have lost their parts.
+// tryBatch copies files and reports the results. Unless last is true, it returns the files whose parts have
+// disappeared, for another attempt.
 func (m *mirror) tryBatch(ctx context.Context, dir hashtree.Path, all []*plan.Step, last bool) (again []*plan.Step) {
 	batch := make([]*part, len(all))
 	for i, s := range all {
@@ -124,7 +127,7 @@ func (m *mirror) tryBatch(ctx context.Context, dir hashtree.Path, all []*plan.St
 	return again
 }
 
-// copyBatch gives no file its name before its bytes are durable and verified.
+// copyBatch copies a batch of files. It renames a part only after its bytes are durable and verified.
 func (m *mirror) copyBatch(ctx context.Context, dir hashtree.Path, batch []*part) {
 	left := slices.Clone(batch)
 	step := func(weight func(int) int64, do func(*part, context.Context) error) {
@@ -149,8 +152,9 @@ func (m *mirror) copyBatch(ctx context.Context, dir hashtree.Path, batch []*part
 	}
 }
 
-// verify makes parts durable, and compares their hashes with those of the bytes that were read for them. Where this process records the hashes itself, it
-// takes those of whole parts: the targets have checked each block against a checksum of the same memory.
+// verify makes the parts durable, and compares their hashes with those of the source's bytes. If this process records
+// the hashes itself, it does not read back a part that it has written completely, because the targets have verified
+// each block against a checksum of the same buffer.
 func (m *mirror) verify(ctx context.Context, dir hashtree.Path, all []*part) error {
 	if len(all) == 0 {
 		return nil
@@ -176,7 +180,8 @@ func (m *mirror) verify(ctx context.Context, dir hashtree.Path, all []*part) err
 	return nil
 }
 
-// watchSources returns a function that has the hashes of a batch's sources recorded, from the bytes that were copied meanwhile.
+// watchSources prepares to record the hashes of a batch's sources without reading them twice. Call the returned
+// function after the copy.
 func (m *mirror) watchSources(ctx context.Context, dir hashtree.Path, batch []*part) (record func()) {
 	batch = slices.DeleteFunc(slices.Clone(batch), func(p *part) bool { return !m.byHash() || p.A.Sum.Known() })
 	sources := make([]*hashtree.Entry, len(batch))
@@ -243,8 +248,8 @@ func (p *part) write(ctx context.Context) (err error) {
 	return plan.Unreadable(err)
 }
 
-// checkSource fails unless the part has a state that its source has had. A file that has only grown, such as a log,
-// still begins with the bytes of the part. Its copy gets the earlier size and mtime, so the next sync brings the rest.
+// checkSource returns an error unless the part matches a state that the source really had. A source that has only
+// grown, such as a log, passes. Its copy gets the earlier size and mtime, so that the next sync copies the rest.
 func (p *part) checkSource(ctx context.Context, in access.File) error {
 	now, err := in.Stat(ctx)
 	if err != nil || now.ID != p.want.ID || now.Size < p.want.Size || p.BothWays && merkle.Root(p.leaves) != p.A.Sum {
@@ -263,7 +268,7 @@ func (p *part) newLeaves() []merkle.Sum {
 	return make([]merkle.Sum, (p.want.Size+merkle.LeafSize-1)/merkle.LeafSize)
 }
 
-// readLeaves hashes as much of a growing source as the part is to have.
+// readLeaves hashes a growing source, up to the size that the part should have.
 func (p *part) readLeaves(ctx context.Context, in access.File) ([]merkle.Sum, error) {
 	leaves, reader := p.newLeaves(), merkle.NewReader(chunk/merkle.LeafSize)
 	if p.src.Cluster != nil {
@@ -281,7 +286,8 @@ func (p *part) create(ctx context.Context) (out access.File, err error) {
 	return out, err
 }
 
-// begin opens the part, and returns the leaves and the size that it has. A large file goes on with an earlier part, or begins as a clone of its old copy.
+// begin opens the part file, and returns its current leaves and size. A large file resumes an earlier part, or starts
+// as a clone of its old copy.
 func (p *part) begin(ctx context.Context) (out access.File, had []merkle.Sum, size int64, err error) {
 	var basis *spare
 	if p.want.Size > leastPatched {
@@ -299,12 +305,13 @@ func (p *part) begin(ctx context.Context) (out access.File, had []merkle.Sum, si
 		p.like = basis.Inode
 		return out, had, basis.Size, nil
 	}
-	_, _ = out.Close(ctx), p.dst.files.Remove(ctx, p.path, false) // the source has all bytes
+	_, _ = out.Close(ctx), p.dst.files.Remove(ctx, p.path, false) // fall back to copying everything
 	out, err = p.create(ctx)
 	return out, nil, 0, err
 }
 
-// resume is begin for the part of an earlier run, if that can be used. It takes the part's name away, since that run may not have ended.
+// resume tries to take over the part file of an earlier run, and returns it as begin does. It renames the part,
+// because that run may still be active.
 func (p *part) resume(ctx context.Context) (access.File, []merkle.Sum, int64) {
 	take := func(x *leftover) bool {
 		return x.IsFile() && x.Size > 0 && !p.isInUse(ctx, x) &&
@@ -349,8 +356,9 @@ func (p *part) cloneFrom(ctx context.Context, basis *spare, out access.File) ([]
 
 var chunks = sync.Pool{New: func() any { return new([chunk]byte) }}
 
-// copyChunks copies the chunks whose leaves the part, which has size bytes, lacks. It sets these leaves to those of the bytes that it has read.
-// Chunks are read side by side, which fills a long link, and written in their order.
+// copyChunks copies the chunks in which the wanted leaves differ from had, the leaves of the part's current size
+// bytes. It updates leaves to match what it has really read. It reads chunks in parallel to hide latency, and writes
+// them in order.
 func (p *part) copyChunks(ctx context.Context, in, out access.File, leaves, had []merkle.Sum, size int64) error {
 	const perChunk = chunk / merkle.LeafSize
 	g, ctx := errgroup.WithContext(ctx)
@@ -417,7 +425,7 @@ func (p *part) readChunk(ctx context.Context, in access.File, b []byte, off int6
 	return ctx.Err()
 }
 
-// writeChunk writes b. With holes it leaves out each 64 KiB that are zeros.
+// writeChunk writes b at off. If holes is true, it skips each block of 64 KiB that is all zeros.
 func writeChunk(ctx context.Context, out access.File, b []byte, off int64, holes bool) error {
 	isHole := func(at int) bool {
 		block := b[at:min(at+len(zeroChunk), len(b))]

@@ -19,8 +19,8 @@ import (
 	"rfs/transfer/internal/plan"
 )
 
-// checkApart refuses a path, which need not exist, that is inside one of some sides. The copy would never end, or would
-// remove its source.
+// checkApart returns an error if inner, which need not exist, is inside one of the outer sides. Such a sync would
+// never end, or would remove its own source.
 func (r *syncRun) checkApart(ctx context.Context, inner access.Location, outer ...*side) error {
 	var below access.Facts
 	for at, missing := inner.Path, 0; len(outer) > 0; {
@@ -40,8 +40,8 @@ func (r *syncRun) checkApart(ctx context.Context, inner access.Location, outer .
 	return nil //nolint:nilerr // a directory that cannot be read is no side
 }
 
-// is reports whether there is a side, and it is a directory. It also sees through two ways to one cluster, on which a
-// directory has the same number and times.
+// is reports whether x, which may be nil, is the directory dir. It also recognizes one directory that is reached in
+// two ways, by its inode number and times.
 func (x *side) is(ctx context.Context, dir *access.Facts) bool {
 	if x == nil || x.files.Volume == nil || x.files.ID.Ino != dir.ID.Ino {
 		return false
@@ -58,8 +58,8 @@ func (r *syncRun) checkSurvives(ctx context.Context, s *source, dsts []*side) er
 	return r.checkApart(ctx, s.src.Location, dsts...)
 }
 
-// A side counts as emptied if it has lost all names of the weightiest type that it had. A purge and rm leave
-// directories and symbolic links behind.
+// These constants rank file types by significance. A side counts as emptied if it has lost all names of the most
+// significant type that it had, because a purge or rm can leave directories and symbolic links behind.
 const (
 	noName = iota
 	onlyDirs
@@ -79,7 +79,7 @@ func weightOf(name string, mode uint32) int {
 	return noRegularFile
 }
 
-// weigh returns the weightiest type below a directory. It lists directories until it finds a regular file.
+// weigh returns the most significant file type below a directory. It stops at the first regular file.
 func weigh(ctx context.Context, t *hashtree.Tree, dir hashtree.Path) (most int) {
 	all, _ := t.List(ctx, dir) // a directory that cannot be listed shows no file
 	for _, e := range all {
@@ -148,7 +148,8 @@ func (r *syncRun) warnOfPurge(ctx context.Context, x *side, dir string) {
 	}
 }
 
-// lock waits until it has the locks of a name in some sides. It never waits with one of them, so that the syncs of a ring of sites cannot block each other.
+// lock locks name on all the sides. It never waits while it holds one of these locks, so that syncs among a ring of
+// sites cannot deadlock.
 func (r *syncRun) lock(ctx context.Context, name string, sides ...*side) error {
 	for i, said := 0, false; i < len(sides) && !r.DryRun; {
 		unlock, err := sides[i].files.Lock(ctx, name)

@@ -14,14 +14,14 @@ import (
 	"rfs/transfer/internal/plan"
 )
 
-// A part in the destination was left by an earlier sync, or belongs to one on another node that is still at work. So a
-// sync removes only the parts for the names that it has copied itself, those that nobody has touched for a day, and
-// with Delete all. It never takes a part whose writer holds its lock, as those of large files do. If two syncs copy
-// the same name and one loses its part in spite of that, it copies the file again.
+// A part file in the destination was either left by an earlier sync, or belongs to one that still runs on another
+// node. So a sync removes a part only if it has copied that file itself, if the part is a day old, or if Delete is
+// set. It never takes a locked part; the writers of large files lock theirs. If a sync still loses its part to
+// another, it copies the file again.
 
 const abandoned = 24 * time.Hour
 
-// leftovers has the parts that a mirror has found, by their paths up to their own numbers.
+// leftovers holds the part files that a mirror has found, keyed by their paths without the random suffix.
 type leftovers struct {
 	listed sync.Once
 
@@ -33,7 +33,7 @@ type leftover struct {
 	*hashtree.Entry
 	in             *plan.Step // nil: the source is a file
 	at             hashtree.Path
-	copied, failed bool // the name that it was for, in this run
+	copied, failed bool // what this run did with the file that the part was for
 }
 
 func (l *leftovers) add(in *plan.Step, dir hashtree.Path, e *hashtree.Entry) {

@@ -16,7 +16,8 @@ import (
 	"rfs/transfer/internal/plan"
 )
 
-// A mirror is a directory that a sync reads, and one that it changes. In a difference, A is of src and B of dst.
+// A mirror pairs a source directory with the destination that a sync updates from it. In a difference, A is the entry
+// of src and B that of dst.
 type mirror struct {
 	*syncRun
 	src, dst *side
@@ -26,7 +27,7 @@ type mirror struct {
 
 type difference = hashtree.Difference
 
-// byHash reports whether both sides record hashes, so that these decide about each file.
+// byHash reports whether files are compared by their hashes, which requires that both sides record them.
 func (m *mirror) byHash() bool { return m.src.Records && m.dst.Records && !m.BothWays }
 
 func (m *mirror) rules() hashtree.Rules {
@@ -40,7 +41,7 @@ func (m *mirror) rules() hashtree.Rules {
 	return rules
 }
 
-// alike reports whether a copy has the attributes that it can get.
+// alike reports whether a copy already has all attributes of its source that this process can set.
 func (r *syncRun) alike(a, b access.Facts) bool {
 	switch {
 	case r.BothWays:
@@ -60,7 +61,7 @@ func (r *syncRun) options(ctx context.Context) plan.Options {
 	o := plan.Options{
 		Compare: r.action, Displaces: func(_, _ *access.Facts) bool { return true },
 		Removes: r.Delete || r.BothWays, RemovesLast: true, OpensDirs: true, Durable: true,
-		DryRun: r.DryRun, TrustsSnapshots: r.Force, Guarded: r.BothWays, Jobs: r.Copier.places(),
+		DryRun: r.DryRun, TrustsSnapshots: r.Force, Guarded: r.BothWays, Jobs: r.Copier.tokens(),
 		PartName: func(s *plan.Step) string { return reconcile.NewPart(path.Base(s.Dst())) },
 		Report:   func(s *plan.Step) { r.note(ctx, s) }, Skipped: r.skipped,
 	}
@@ -96,7 +97,8 @@ func (r *syncRun) mirrorAll(ctx context.Context, all []*source) error {
 	}
 	for _, s := range all {
 		if s.dst.isNew = false; s.byHash() && ctx.Err() == nil {
-			_ = s.compare(ctx) // it has the hashes recorded. The next run reads what is not
+			// This records the hashes. If it fails, the next run reads the files instead.
+			_ = s.compare(ctx)
 		}
 	}
 	return nil
@@ -127,7 +129,7 @@ func (r *syncRun) action(ctx context.Context, s *plan.Step) (action string, err 
 		return "", nil
 	case foundOf(s).Kind == hashtree.Modified || s.Want.Rdev != have.Rdev:
 		return plan.Replace, nil
-	case have.IsDir(): // the changes of its names give it another time
+	case have.IsDir(): // changing its entries changes its mtime
 		have.Mtime = s.Want.Mtime
 	}
 	if !r.alike(s.Want, have) {

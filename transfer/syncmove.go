@@ -11,18 +11,18 @@ import (
 	"rfs/transfer/internal/plan"
 )
 
-// A file that was renamed in the source is at the destination already, under a name that the source lacks. If that is
-// to be removed, it is moved. Else a large file is cloned from it.
+// A file that was renamed in the source already exists in the destination, under its old name. If the sync would
+// remove that name, it renames the file instead of copying it. Otherwise it clones the file, if that is large.
 
-// A spare is such a name.
+// A spare is a name that only the destination has, and whose content a new name may reuse.
 type spare struct {
 	dir hashtree.Path
 	hashtree.Entry
 	removal *plan.Step // counts only if the plan removes names
 }
 
-// moveDirs moves the directories whose recorded hash is that of a new one. It marks their differences with actMove, and
-// reports whether there were any.
+// moveDirs detects renamed directories by their recorded hashes, and renames them in the destination. It marks their
+// differences with actMove, and reports whether there were any.
 func (s *source) moveDirs(ctx context.Context) (moved bool) {
 	if !s.byHash() || !s.Delete || s.isMerged() || s.MaxDelete != nil && *s.MaxDelete == 0 {
 		return false
@@ -80,8 +80,8 @@ func (m *mirror) noteMove(ctx context.Context, from *spare, to string) {
 	m.report(ctx, SyncChange{c, m.dst.Below(from.dir.With(from.Name)).String()})
 }
 
-// spares has the spare files of a mirror. Directories that stay are listed when the first file may be among them. A
-// file is hashed when a new one has its size and mtime.
+// spares indexes the spare files of a mirror lazily. It lists directories only when the first lookup needs them, and
+// hashes a spare only when a new file has the same size and mtime.
 type spares struct {
 	tops   []spare
 	listed sync.Once
@@ -91,7 +91,7 @@ type spares struct {
 	bySum map[merkle.Sum][]*spare
 }
 
-// A likeness has the mtime in seconds, which each file system keeps.
+// A likeness is a file's size and mtime. The mtime is in seconds, a precision that every file system keeps.
 type likeness struct{ size, mtime int64 }
 
 func likenessOf(e *hashtree.Entry) likeness { return likeness{e.Size, e.Mtime / 1e9} }
@@ -108,7 +108,7 @@ func (r *syncRun) collectSpares() {
 	}
 }
 
-// hashAlike hashes the spares that are like a file, and reports whether there are any.
+// hashAlike hashes the spares with the size and the mtime of e, and reports whether there are any.
 func (m *mirror) hashAlike(ctx context.Context, e *hashtree.Entry) bool {
 	s := &m.spares
 	s.listed.Do(func() {
@@ -163,7 +163,7 @@ func (s *spares) add(x *spare) {
 	}
 }
 
-// with returns a spare that has a hash, or nil.
+// with returns a spare with the given hash, or nil.
 func (s *spares) with(sum merkle.Sum) *spare {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -173,8 +173,8 @@ func (s *spares) with(sum merkle.Sum) *spare {
 	return nil
 }
 
-// take is with, for a spare that nobody else is to get.
-func (s *spares) take(sum merkle.Sum) (x *spare) {
+// pop returns a spare with the given hash, or nil, and removes it from the index.
+func (s *spares) pop(sum merkle.Sum) (x *spare) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if all := s.bySum[sum]; len(all) > 0 {
@@ -183,7 +183,8 @@ func (s *spares) take(sum merkle.Sum) (x *spare) {
 	return x
 }
 
-// moveFiles moves spares to the new files of a directory that they are equal to, and returns the other files.
+// moveFiles creates new files of a directory by renaming spares with the same content. It returns the files that
+// still have to be copied.
 func (m *mirror) moveFiles(ctx context.Context, dir hashtree.Path, all []*plan.Step) (rest []*plan.Step) {
 	var likely []*hashtree.Entry
 	for _, s := range all {
@@ -208,9 +209,10 @@ func (m *mirror) moveFiles(ctx context.Context, dir hashtree.Path, all []*plan.S
 	return rest
 }
 
-// moveFile reports whether it has moved a spare to a name. If not, a copy follows, and meets any error again.
+// moveFile tries to rename a spare to the step's name, and reports whether that worked. It drops errors, because the
+// copy that follows runs into them again.
 func (m *mirror) moveFile(ctx context.Context, s *plan.Step) bool {
-	x := m.spares.take(foundOf(s).A.Sum)
+	x := m.spares.pop(foundOf(s).A.Sum)
 	if x == nil {
 		return false
 	}

@@ -64,7 +64,8 @@ func (r *syncRun) open(ctx context.Context, at access.Location, within string) (
 	return x, nil
 }
 
-// make is open, but makes the directory if only it is missing. Another sync may do so at the same time.
+// make is like open, but creates the directory if it is missing and its parent exists. Another sync may create it
+// concurrently.
 func (r *syncRun) make(ctx context.Context, at access.Location, within string, mode uint32) (*side, error) {
 	x, err := r.open(ctx, at, within)
 	if !access.IsMissing(err) {
@@ -73,8 +74,9 @@ func (r *syncRun) make(ctx context.Context, at access.Location, within string, m
 	return r.makeNew(ctx, at, within, mode)
 }
 
-// makeBelow is make for a name in To. A file of that name gives way, as it does further down. So does a symbolic link,
-// which would lead the copies and the removals into a directory that the user has not named.
+// makeBelow is like make, for a directory directly in To. It replaces a file of that name, as the plan does deeper in
+// the tree. It also replaces a symbolic link, which would redirect copies and removals to a directory that the user
+// has not named.
 func (r *syncRun) makeBelow(ctx context.Context, top *side, name string) (*side, error) {
 	at := top.Below(hashtree.Path{name})
 	old, _, err := at.Stat(ctx, false)
@@ -109,7 +111,7 @@ func (r *syncRun) makeNew(ctx context.Context, at access.Location, within string
 	return x, nil
 }
 
-// makeTop is make for a directory that is the copy of none.
+// makeTop is like make, for a destination that is not itself the copy of a source directory.
 func (r *syncRun) makeTop(ctx context.Context, at access.Location, mode uint32) (*side, error) {
 	if x := r.sides[sideKey{at, ""}]; x != nil {
 		return x, nil
@@ -122,7 +124,8 @@ func (r *syncRun) makeTop(ctx context.Context, at access.Location, mode uint32) 
 	return x, err
 }
 
-// leavesOut reports whether the listings of a side lack a name. No pattern hides the parts in a destination.
+// leavesOut reports whether a side's listings should omit a name. Exclude patterns never hide the part files in a
+// destination.
 func (r *syncRun) leavesOut(x *side, at hashtree.Path, isDir bool) bool {
 	inTo := slices.Concat(x.within, at)
 	if !r.skip(inTo, isDir) || !x.isSource && reconcile.IsPart(at[len(at)-1]) {

@@ -15,12 +15,13 @@ import (
 	"rfs/transfer/internal/plan"
 )
 
-// A source is a directory or a file that a sync copies. Several of them are merged as rsync does it: a name is removed
-// only if all lack it, and of two with one name a directory wins, and else the first.
+// A source is a directory or a file that a sync copies. Several sources are merged as in rsync: a name is removed
+// only if all of them lack it. If two have the same name, a directory wins over a file, and otherwise the first
+// source wins.
 type source struct {
 	*mirror
-	file  string // its name in src; empty: it is src itself
-	name  string // that it has in To; empty: its names go there
+	file  string // the file's name in src; empty if the source is src itself
+	name  string // its name in To; empty if its entries go there directly
 	index int
 	top   difference
 }
@@ -66,7 +67,7 @@ func (r *syncRun) openSource(ctx context.Context, from access.Location) (_ *sour
 	if name != "." && name != ".." {
 		s.name = name
 	}
-	if len(r.Also) > 0 && s.name != "" && isLink(ctx, from) { // dir/* must bring what dir/ does
+	if len(r.Also) > 0 && s.name != "" && isLink(ctx, from) { // syncing dir/* must give the same result as dir/
 		err = &fs.PathError{Op: "open", Path: from.String(), Err: rfs.ErrNotDir}
 	} else if s.src, err = r.open(ctx, from, s.name); err == nil {
 		s.src.isSource = true
@@ -89,7 +90,8 @@ func isLink(ctx context.Context, at access.Location) bool {
 	return err == nil && f.Kind() == attr.TypeLink
 }
 
-// openDestination makes To, and the copy of a directory in it. The only file gets the name of a To that is no directory.
+// openDestination creates To and, for a directory source, its copy in To. If the only source is a file and To is no
+// directory, To is the name of the copy.
 func (r *syncRun) openDestination(ctx context.Context, s *source) (err error) {
 	switch {
 	case s.name == "":
@@ -143,7 +145,8 @@ func (s *source) isMerged() bool {
 	return len(s.Also) > 0 && (len(s.named[""]) > 0 || len(s.named[s.name]) > 1)
 }
 
-// yields reports whether a step is left to another source. It makes a directory passive that an earlier one has, too.
+// yields reports whether another source takes precedence for this step. If an earlier source has the same directory,
+// it marks the step as Passive.
 func (s *source) yields(ctx context.Context, step *plan.Step, at hashtree.Path) bool {
 	if !s.isMerged() {
 		return false

@@ -15,8 +15,9 @@ import (
 	"rfs/transfer/internal/plan"
 )
 
-// The plan of a sync sees only the names that the comparison has found, and all in the directories that one side
-// lacks. Hard links, ACLs and extended attributes are in no hash. If these count, the plan sees all names.
+// The plan of a sync normally sees only the names that differ, and the contents of directories that one side lacks.
+// But hashes do not cover hard links, ACLs and extended attributes, so if the sync preserves these, the plan sees all
+// names.
 
 // found is the Data of a step.
 type found struct {
@@ -95,7 +96,8 @@ func (s *source) view(ctx context.Context, dir *plan.Step) ([]*plan.Step, error)
 	}), nil
 }
 
-// differences returns those in a directory. If only one side has it, these are all its names.
+// differences returns the differences in a directory. If only one side has the directory, every name in it is a
+// difference.
 func (s *source) differences(ctx context.Context, dir *plan.Step, at hashtree.Path) (all []difference, _ error) {
 	switch {
 	case !dir.Have.IsDir():
@@ -114,7 +116,8 @@ func (s *source) differences(ctx context.Context, dir *plan.Step, at hashtree.Pa
 	return foundOf(dir).Below, nil
 }
 
-// withTheRest adds the names that both sides have alike to the steps of a directory, and gives all their full facts.
+// withTheRest adds steps for the names that the comparison found equal, and fills in the full attributes of all steps
+// of the directory.
 func (s *source) withTheRest(ctx context.Context, dir *plan.Step, at hashtree.Path, differing []*plan.Step) ([]*plan.Step, error) {
 	listed, err := plan.BothSides(ctx, dir)
 	all, byName := slices.Clone(differing), func(x *plan.Step, name string) int { return strings.Compare(x.Name, name) }
@@ -142,8 +145,8 @@ func takeIdentity(f, full *access.Facts) {
 	}
 }
 
-// complete looks at a name of which the plan needs more than the listings have, or always. Those of a sync both ways
-// come from its states.
+// complete fetches a name's attributes if the plan needs more than the listing gave, or if always is true. In a
+// two-way sync the listings come from the state files.
 func (s *source) complete(ctx context.Context, step *plan.Step, always bool) {
 	switch f := foundOf(step); {
 	case step.Err != nil || f.A == nil:
@@ -161,7 +164,7 @@ func (s *source) complete(ctx context.Context, step *plan.Step, always bool) {
 	}
 }
 
-// lookAtSource gives a step the facts that its source has now. Both ways, the permissions are the merged ones.
+// lookAtSource updates a step with the current attributes of its source. A two-way sync keeps the merged permissions.
 func (f *found) lookAtSource(ctx context.Context, step *plan.Step) error {
 	now, err := f.src.files.Lstat(ctx, f.dir.With(f.A.Name).String())
 	if err != nil || now.Kind() != f.A.Kind() {

@@ -36,7 +36,7 @@ import (
 
 const (
 	sumAttr  = "user.rfs.sha256" // hex of the sum, size, mtime in ns
-	partAttr = "user.rfs.part"   // of a part file: bytes from its start that are durable
+	partAttr = "user.rfs.part"   // on a part file: the length of its durable prefix
 	// chunk is the size of a read or write: a stripe of the default pool.
 	chunk = 4 << 20
 	// saveEvery is the most bytes that a resumed put copies again.
@@ -48,12 +48,13 @@ var ErrMismatch = fmt.Errorf("the copy differs from its source: %w", rfs.ErrCorr
 
 // A Copier copies files.
 type Copier struct {
-	// FS has the paths in rfs. If it is nil, these are local, too.
+	// FS is the client in which the paths in rfs are resolved. If it is nil, they are local paths, too.
 	FS *client.FS
 	// Archive makes Put and Get also keep hard links, special files, groups and set-ID bits, and set the attributes of
 	// the names that exist already, as cp -a does.
 	Archive bool
-	// Jobs is the number of files of 4 MiB or more that are copied at once, 0 means 4. Of the smallest, smallJobs times as many are.
+	// Jobs is the number of files of 4 MiB or more that are copied at once; 0 means 4. Up to 16 times as many small
+	// files are copied at once.
 	Jobs int
 	// Verify makes a put read each file back, and a get without a recorded sum read
 	// the source a second time, to compare the sums.
@@ -89,16 +90,16 @@ type job struct {
 	run   func(context.Context) error
 }
 
-// smallJobs is how many of the smallest files are copied in the place of a large one: they wait for answers, not for bytes.
+// smallJobs is how many tiny files count as one large file. They wait for round trips rather than for bandwidth.
 const smallJobs = 16
 
-// bySize is the part of a place that a job takes, in units of the smallest file.
+// bySize returns the number of tokens that a job needs: from 1 for a tiny file to smallJobs for a large one.
 func bySize(j job) int64 { return 1 + (smallJobs-1)*min(j.size, chunk)/chunk }
 
-// places is how many of the smallest files are copied at once.
-func (c *Copier) places() int { return cmp.Or(c.Jobs, 4) * smallJobs }
+// tokens returns the capacity of the semaphore that limits concurrent jobs.
+func (c *Copier) tokens() int { return cmp.Or(c.Jobs, 4) * smallJobs }
 
-// planned tells Planned the size of the regular files among some steps.
+// planned reports the number and total size of the regular files in all to the Planned callback.
 func (c *Copier) planned(all []*plan.Step) {
 	files, bytes := 0, int64(0)
 	for _, s := range all {
@@ -120,16 +121,16 @@ func jobsFor(all []*plan.Step, run func(context.Context, *plan.Step) error) []jo
 	return jobs
 }
 
-// runJobs runs the jobs, several at once, each with its weight. The first error ends the others.
+// runJobs runs the jobs concurrently, each holding weight(job) tokens. The first error cancels the others.
 func (c *Copier) runJobs(ctx context.Context, jobs []job, weight func(job) int64) error {
 	g, inner := errgroup.WithContext(ctx)
-	places := semaphore.NewWeighted(int64(c.places()))
+	tokens := semaphore.NewWeighted(int64(c.tokens()))
 	for _, j := range jobs {
-		if places.Acquire(inner, weight(j)) != nil {
+		if tokens.Acquire(inner, weight(j)) != nil {
 			break
 		}
 		g.Go(func() error {
-			defer places.Release(weight(j))
+			defer tokens.Release(weight(j))
 			return j.run(inner)
 		})
 	}
@@ -142,13 +143,15 @@ func (c *Copier) moved(files int, bytes int64) {
 	}
 }
 
-// partName names a part file that the same copy, started again, goes on with. A source that has changed gets a new one.
+// partName returns a deterministic name for a part file, so that a restarted copy can resume it. The name changes
+// when the source does.
 func partName(name string, size, mtime int64) string {
 	h := sha256.Sum256(fmt.Appendf(nil, "%s\x00%d\x00%d", name, size, mtime))
 	return ".rfs-part-" + hex.EncodeToString(h[:8])
 }
 
-// isFull reports whether an error says that a file does not fit. Its part is removed then, since smaller ones may.
+// isFull reports whether an error means that there is no space or quota for a file. The caller then removes the part
+// file, so that smaller files may still fit.
 func isFull(err error) bool {
 	return isOverQuota(err) || errors.Is(err, syscall.ENOSPC) || errors.Is(err, rfs.ErrNoSpace)
 }
@@ -162,14 +165,15 @@ func isOutage(err error) bool {
 	return errors.Is(err, rfs.ErrUnavailable) || errors.Is(err, syscall.ENOTCONN) || errors.Is(err, attr.ErrEvicted)
 }
 
-// isTimeOf reports whether a copy has the mtime of its source, as exactly as file systems keep it.
+// isTimeOf reports whether a copy has the mtime of its source, allowing for file systems that store times less
+// precisely.
 func isTimeOf(have, want int64) bool {
 	return slices.ContainsFunc([]time.Duration{1, 100, time.Microsecond, time.Millisecond, time.Second}, func(unit time.Duration) bool {
 		return have == time.Unix(0, want).Truncate(unit).UnixNano()
 	})
 }
 
-// FileMode turns st_mode into Go's.
+// FileMode converts an st_mode to an fs.FileMode.
 func FileMode(mode uint32) fs.FileMode { return access.FileMode(mode) }
 
 // ForEachEntry calls do for every entry of a directory of rfs, with its attributes.

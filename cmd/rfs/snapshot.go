@@ -236,7 +236,7 @@ A name that fails does not keep the others from coming back. The command names i
 			}
 			return flags.run(o, c, args, "restored", func(cl *admin.Cloner, path string) (admin.Cloned, error) {
 				r, err := cl.Restore(c.Context(), name, at, path, remove)
-				// Stop here, or the other paths would be restored from a different snapshot than the user meant.
+				// The first argument may be meant as the NAME of a snapshot. Do not restore the rest from another time.
 				if name == "" && path == args[0] && len(args) > 1 && cli.ExitCode(err) == cli.ExitNotFound {
 					err = cli.Usage("%v. Give a NAME or --as-of, not both", admin.Plain(err))
 				}

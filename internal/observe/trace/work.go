@@ -39,13 +39,13 @@ type Name struct {
 // maxSteps bounds the steps of a Work.
 const maxSteps = 15
 
-// A Work is an operation of a program, or background work that operations wait for. It keeps the steps that may have
-// decided its duration: none lies within another one, and both their begins and their ends are in order.
+// A Work traces one operation of a program, or background work that operations wait for. It keeps only the steps that
+// can be on the critical path: no step lies within another, so both their starts and their ends are sorted.
 type Work struct {
-	ID uint64 // that its calls carry
+	ID uint64 // the trace id that its calls carry
 
 	background bool
-	whole      *Work // hears of its calls, too; or nil
+	whole      *Work // a larger Work that also records these calls, or nil
 
 	mu    sync.Mutex
 	steps []Step
@@ -81,11 +81,13 @@ func (w *Work) add(s Step) {
 	}
 }
 
-// join makes one step of the two neighbours that matter least. The longer one stands for both.
+// join frees an entry by merging the two least important neighbouring steps. The merged step keeps the details of the
+// longer one.
 func (w *Work) join() {
 	weight := func(i int) float64 {
 		length := float64(w.steps[i+1].To - w.steps[i].From)
-		if w.background { // it goes on for ever, and few operations have waited since its old steps
+		// Background work never ends, so its old steps matter less: few operations have been waiting for that long.
+		if w.background {
 			return length / float64(w.steps[len(w.steps)-1].To-w.steps[i].From)
 		}
 		return length
@@ -108,7 +110,8 @@ func (w *Work) join() {
 // length returns the duration of the step's call, or else its own.
 func (s *Step) length() time.Duration { return cmp.Or(s.Call.Took, s.To-s.From) }
 
-// between returns the steps that filled a time, without overlaps. Where several were under way, the work waited for the one that ended last.
+// between returns the steps that cover the interval, cut so that they do not overlap. Where several ran at once, it
+// chooses the one that ended last.
 func (w *Work) between(from, to time.Duration, out []Step) []Step {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -130,7 +133,7 @@ type Task struct {
 // Begin makes t a context that ends with ctx. Its calls carry the trace id.
 func (t *Task) Begin(ctx context.Context, id uint64) { t.Context, t.ID, t.background = ctx, id, true }
 
-// BeginIn is Begin for a task whose calls are those of a larger work, too.
+// BeginIn is like Begin, and also records the task's calls in whole.
 func (t *Task) BeginIn(ctx context.Context, whole *Work) {
 	t.Begin(ctx, whole.ID)
 	t.whole = whole
@@ -144,16 +147,16 @@ func (t *Task) Value(key any) any {
 	return t.Context.Value(key)
 }
 
-// A Wait is a wait under way. The zero value does nothing.
+// A Wait measures one wait, from WaitIn or WaitFor until End. The zero value does nothing.
 type Wait struct {
 	work  *Work
-	other *Work // that it waits for, or nil
+	other *Work // the background work that is waited for, or nil
 	from  time.Duration
 	part  Part
 	addr  string
 }
 
-// WaitIn begins a wait whose time goes to a part. addr is that of the daemon which is the cause, or empty.
+// WaitIn starts a wait that is charged to part p. addr is the address of the daemon that causes the wait, or empty.
 func WaitIn(ctx context.Context, p Part, addr string) Wait {
 	w := Of(ctx)
 	if w == nil {

@@ -12,7 +12,7 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// Service carries the requests about all that is below a directory to the metadata service.
+// Service sends requests about a whole subtree to the metadata service.
 type Service interface {
 	AskSubtree(context.Context, *metapb.SubtreeQuery) (*metapb.SubtreeReply, error)
 	ChangeSubtree(context.Context, *metapb.SubtreeCommand) (*metapb.SubtreeReply, error)
@@ -21,36 +21,39 @@ type Service interface {
 // PageBytes is the size of an answer of the Service. A mount asks for less.
 const PageBytes = 256 << 10
 
-// An Anchor is a file or directory of rfs. Its Service fills in the directory of each request: the anchor itself, or one
-// above it. A path is a list of names from the anchor on. Several goroutines may call at once.
+// An Anchor is an open file or directory of rfs, from which requests about hashes and subtrees start. Its Service
+// addresses each request to a directory: the anchor itself, or an ancestor (see Below). Paths are lists of names
+// relative to the anchor. An Anchor is safe for concurrent use.
 type Anchor interface {
 	Service
 	// Below returns the names that lead from the directory of the requests to the anchor.
 	Below() [][]byte
-	// HashLeaves hashes one span of some files in a directory. It returns the leaves of the first of them, at least one,
-	// or else the error of the first. read is how many bytes were read for that.
+	// HashLeaves hashes one span of each of the files in a directory. It may stop early, but returns either the
+	// leaves of at least the first file, or that file's error. read is the number of bytes that it had to read.
 	HashLeaves(ctx context.Context, dir []string, files []ToHash, span int) (all []control.Leaves, read int64, err error)
-	// SealHash records the hash of a directory, or of a file with several spans, after those of all its parts.
+	// SealHash records the hash of a directory, or of a file with several spans. The hashes of all its parts must be
+	// recorded already.
 	SealHash(ctx context.Context, at []string) error
-	// Stamp sets Inode and Seen.Stamp of up to attr.MaxHashed files, as recorder.Recorder.Stamp does. It does nothing
-	// through a mount, which trusts no leaves of a user.
+	// Stamp sets Inode and Seen.Stamp of up to attr.MaxHashed files, as recorder.Recorder.Stamp does. Through a mount
+	// it does nothing, because a mount does not accept leaves that a user has computed.
 	Stamp(ctx context.Context, dir []string, files []ToHash) error
-	// AwaitClosed returns when the hashes of files in the anchor, which the caller has closed, can be recorded.
+	// AwaitClosed waits until the caller's close of the named files has taken effect, so that their hashes can be
+	// recorded.
 	AwaitClosed(ctx context.Context, names []string) error
 	Close()
 }
 
-// ToHash names a file for an Anchor. The other fields spare reads, and may be zero.
+// ToHash names a file that an Anchor should hash. All fields but Name are optional hints that avoid reads.
 type ToHash struct {
 	Name  string        // empty for the anchor itself
 	Like  rfs.InodeID   // as in recorder.Span; the same for all files of a call
-	Seen  recorder.Seen // counts only while the name has Inode
+	Seen  recorder.Seen // valid only if the name still refers to Inode
 	Inode rfs.InodeID
 }
 
-// OpenAnchor returns the anchor at a location, and follows a symbolic link at its end. An anchor in a cluster hashes with
-// the reader. The anchor is nil for a local path where no mount records hashes: it is on another file system or in a
-// snapshot, the mount or the cluster is older, or the mount cannot tell who asks.
+// OpenAnchor opens the anchor at a location, and follows a final symbolic link. An anchor in a cluster computes
+// hashes with reader. For a local path, the anchor is nil if no mount can record hashes there: the path is on another
+// file system or in a snapshot, the mount or the cluster is too old, or the mount cannot identify the caller.
 func (l Location) OpenAnchor(ctx context.Context, reader *merkle.Reader) (_ Anchor, records bool, _ error) {
 	if l.Cluster != nil {
 		return l.openDirect(ctx, reader)
@@ -62,7 +65,7 @@ func (l Location) OpenAnchor(ctx context.Context, reader *merkle.Reader) (_ Anch
 		}
 		p.Close()
 	}
-	return nil, false, nil // if the path is at fault, the kernel says so again
+	return nil, false, nil // a bad path fails again when the caller opens it
 }
 
 // HashOf returns the entry at a path, with its hash if that is recorded.

@@ -20,13 +20,13 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// direct is a volume in a client, which checks no permissions.
+// direct is a Volume that uses the process's own client. It checks no permissions.
 type direct struct {
 	fs       *resume.FS
 	top      rfs.InodeID
 	dirs     *sync.Map // inodes by their paths
-	uid, gid uint32    // of new names
-	groups   []int     // that names can get; nil: any
+	uid, gid uint32    // the owner of new files
+	groups   []int     // the groups that files may get; nil allows any
 }
 
 // FactsOfAttr returns the facts of a file in a cluster.
@@ -34,7 +34,7 @@ func FactsOfAttr(a *attr.Attr) Facts {
 	return Facts{FileID{Ino: uint64(a.Inode)}, a.Mode, a.UID, a.GID, a.Nlink, a.Rdev, a.Holes > 0, a.Plain, a.Size, a.Atime, a.Mtime, a.Ctime}
 }
 
-// in calls do with the directory of a path, and the name there.
+// in calls do with the path's parent directory and its last name.
 func (d direct) in(ctx context.Context, name string, do func(dir rfs.InodeID, name string) error) error {
 	dir := path.Dir(name)
 	if dir == "." {
@@ -56,7 +56,7 @@ func (d direct) in(ctx context.Context, name string, do func(dir rfs.InodeID, na
 func (d direct) at(ctx context.Context, name string, do func(*attr.Attr) error) error {
 	return d.in(ctx, name, func(dir rfs.InodeID, name string) error {
 		a, err := d.fs.Lookup(ctx, dir, name)
-		if err == nil && a.Writers { // they know the size
+		if err == nil && a.Writers { // only the writers know the current size
 			a, err = d.fs.Getattr(ctx, a.Inode)
 		}
 		if err != nil {
@@ -74,7 +74,8 @@ func (d direct) Lstat(ctx context.Context, name string) (f Facts, err error) {
 func (d direct) List(ctx context.Context, dir string) (map[string]Facts, error) {
 	all := map[string]Facts{}
 	err := d.at(ctx, dir, func(a *attr.Attr) error {
-		if a.IsDir() { // else all who then use its names look it up at once
+		// Cache the directory now, or all goroutines that use its entries would look it up at once.
+		if a.IsDir() {
 			d.dirs.Store(dir, a.Inode)
 		}
 		return paging.Dir(ctx, d.fs.ReadDir, a.Inode, true).Each(func(e attr.DirEntry) (err error) {
@@ -110,7 +111,7 @@ func (d direct) Xattrs(ctx context.Context, name string) (map[string][]byte, err
 		}
 		values, err := d.fs.Xattrs(ctx, a.Inode)
 		keys := slices.Collect(maps.Keys(values))
-		if len(keys) == 0 && err == nil { // an older service tells no values
+		if len(keys) == 0 && err == nil { // an older service does not return values
 			keys, err = d.fs.Listxattr(ctx, a.Inode)
 		}
 		for _, key := range keys {
@@ -125,7 +126,7 @@ func (d direct) Xattrs(ctx context.Context, name string) (map[string][]byte, err
 }
 
 func (d direct) Open(ctx context.Context, name string) (File, error) {
-	return d.openFor(ctx, name, client.OpenRead|client.OpenDirect) // a sync has its own reads under way
+	return d.openFor(ctx, name, client.OpenRead|client.OpenDirect) // no read-ahead: a sync reads in parallel by itself
 }
 
 func (d direct) Edit(ctx context.Context, name string) (File, error) {
@@ -250,7 +251,7 @@ func flock(ctx context.Context, files *resume.FS, ino rfs.InodeID) (unlock func(
 	spec := attr.LockSpec{Owner: random.Uint64(), Flock: true, Type: attr.WriteLock, End: math.MaxInt64}
 	err := files.Lock(ctx, ino, spec, false)
 	spec.Type = attr.Unlock
-	return func() { _ = files.Lock(ctx, ino, spec, false) }, err // it also ends with the session
+	return func() { _ = files.Lock(ctx, ino, spec, false) }, err // if this fails, the lock ends with the session
 }
 
 func (direct) Close() {}

@@ -19,10 +19,10 @@ import (
 type directAnchor struct {
 	*Cluster
 	inode   rfs.InodeID
-	dir     rfs.InodeID // of the requests
+	dir     rfs.InodeID // the directory to which requests are addressed
 	below   [][]byte
 	hashes  *recorder.Recorder
-	records bool // not in a snapshot, and not in an older cluster
+	records bool // false in a snapshot or an older cluster, where no hashes are recorded
 }
 
 // Dir returns the anchor of a directory.
@@ -43,7 +43,7 @@ func (l Location) openDirect(ctx context.Context, reader *merkle.Reader) (_ Anch
 	if top.IsDir() || !p.records {
 		return p, p.records, nil
 	}
-	above, name := path.Split(l.Path) // the service takes only a directory for the start
+	above, name := path.Split(l.Path) // requests must start at a directory
 	dir, err := files.Walk(ctx, above)
 	if err != nil {
 		return nil, false, err
@@ -113,7 +113,7 @@ func (p *directAnchor) walk(ctx context.Context, at []string) (a attr.Attr, err 
 	return a, err
 }
 
-// spans returns the spans of some files in a directory, up to the first that is none.
+// spans returns a span for each of the files in a directory. It stops before the first file that it cannot use.
 func (p *directAnchor) spans(ctx context.Context, dir []string, files []ToHash) ([]recorder.Span, error) {
 	d, err := p.walk(ctx, dir)
 	if err != nil {
@@ -125,7 +125,7 @@ func (p *directAnchor) spans(ctx context.Context, dir []string, files []ToHash) 
 		if files[i].Name != "" {
 			a, err = p.Files.Lookup(ctx, d.Inode, files[i].Name)
 		}
-		if err == nil && a.Writers { // they know the size
+		if err == nil && a.Writers { // only the writers know the current size
 			a, err = p.Files.Getattr(ctx, a.Inode)
 		}
 		if err == nil && !a.IsRegular() {
@@ -140,7 +140,7 @@ func (p *directAnchor) spans(ctx context.Context, dir []string, files []ToHash) 
 	return untilError(all)
 }
 
-// untilError returns the spans before the first that has failed, or else the error of the first.
+// untilError returns the spans before the first failed one. If the very first has failed, it returns that error.
 func untilError(all []recorder.Span) ([]recorder.Span, error) {
 	switch i := slices.IndexFunc(all, func(x recorder.Span) bool { return x.Err != nil }); i {
 	case -1:

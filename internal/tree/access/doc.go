@@ -3,9 +3,9 @@
 //
 //	                                          local path                  path in a Cluster
 //	Location --> Volume: names and bytes      system calls                the process's own client
-//	        \--> Anchor: hashes, scans, the    requests to the mount       requests to the metadata service;
+//	        \--> Anchor: hashes, scans, the   requests to the mount       requests to the metadata service;
 //	             trash, snapshots, the stock  (package control)           the process hashes by itself
 //
-// Any file system has volumes, and only rfs has places. On a local path the user's permissions apply. With a key the
-// process is trusted as a mount is, and nothing checks permissions.
+// A Volume works on any file system, and an Anchor only on rfs. On a local path the user's permissions apply. With a
+// key the process is trusted like a mount, and nothing checks permissions.
 package access

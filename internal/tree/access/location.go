@@ -22,14 +22,14 @@ type Meta interface {
 	recorder.Meta
 }
 
-// A Cluster is one of which this process is a client.
+// A Cluster is this process's connection to an rfs cluster.
 type Cluster struct {
 	Name  string // as in NAME:/path
 	Files *resume.FS
 	Meta  Meta
 }
 
-// NewCluster returns the Cluster of a client, for as long as its session lasts. It needs no end of its own.
+// NewCluster wraps a client. The Cluster is valid as long as the client's session, and need not be closed.
 func NewCluster(of *client.FS, meta Meta) *Cluster {
 	return &Cluster{Files: resume.New(of, false, nil, slog.New(slog.DiscardHandler)), Meta: meta}
 }
@@ -65,8 +65,8 @@ func (l Location) Split() (dir Location, name string) {
 	return Location{l.Cluster, cmp.Or(above, ".")}, name
 }
 
-// Stat describes the file at the location. With follow it follows a symbolic link at the path's end. Without, it
-// returns the link's target. Unlike a Volume it needs no permission to read the directory.
+// Stat describes the file at the location. If that is a symbolic link, Stat follows it if follow is true, and
+// otherwise returns its target. Unlike a Volume, Stat needs no permission to read the directory.
 func (l Location) Stat(ctx context.Context, follow bool) (f Facts, target string, err error) {
 	if l.Cluster != nil {
 		a, err := l.walk(ctx, follow)
@@ -99,7 +99,7 @@ func (l Location) walk(ctx context.Context, follow bool) (attr.Attr, error) {
 	if err == nil && name != "" {
 		a, err = l.Cluster.Files.Lookup(ctx, a.Inode, name)
 	}
-	if err == nil && a.Writers { // they know the size
+	if err == nil && a.Writers { // only the writers know the current size
 		return l.Cluster.Files.Getattr(ctx, a.Inode)
 	}
 	return a, err

@@ -28,7 +28,7 @@ func FactsOfInfo(info fs.FileInfo) Facts {
 	return Facts{FileID{st.Dev, st.Ino}, st.Mode, st.Uid, st.Gid, uint32(st.Nlink), uint32(st.Rdev), st.Blocks*512 < st.Size, false, st.Size, Nano(st.Atim), Nano(st.Mtim), st.Ctim.Nano()}
 }
 
-// in calls do with the directory of a path, and the name there.
+// in calls do with the path's parent directory and its last name.
 func (m mounted) in(name string, do func(dir *Folder, name string) error) error {
 	dir, name, err := m.root.Enter(name)
 	if err != nil {
@@ -206,8 +206,9 @@ func (m mounted) Flush(_ context.Context, dir string, files []string) error {
 	})
 }
 
-// lockTop takes no flock, since users hold that one around their commands: flock DIR rfs sync SRC DIR. A directory takes only shared locks
-// of ranges. So each sync takes one, and then looks for that of another.
+// lockTop locks the top directory against other syncs. It avoids flock, which users may hold around the command, as
+// in `flock DIR rfs sync SRC DIR`. A directory supports only shared range locks, so each sync takes one and then
+// checks whether another sync holds one, too.
 func (m mounted) lockTop() (func(), error) {
 	f, err := m.root.Open(".")
 	if err != nil {
@@ -285,7 +286,8 @@ func (m MountedFile) Stat(context.Context) (Facts, error) {
 
 func (m MountedFile) TryLock(context.Context) (func(), bool) {
 	err := unix.Flock(int(m.F.Fd()), unix.LOCK_EX|unix.LOCK_NB)
-	return func() { _ = unix.Flock(int(m.F.Fd()), unix.LOCK_UN) }, !errors.Is(err, unix.EWOULDBLOCK) // rfs would hear of a close later
+	// Unlock explicitly, because a close reaches rfs only after a delay.
+	return func() { _ = unix.Flock(int(m.F.Fd()), unix.LOCK_UN) }, !errors.Is(err, unix.EWOULDBLOCK)
 }
 
 // CloneTo relies on os.File.ReadFrom, which calls copy_file_range(2), and copies by itself between two mounts.
@@ -299,7 +301,7 @@ func (m MountedFile) CloneTo(_ context.Context, to File, off, n int64) (int64, e
 	return out.ReadFrom(io.LimitReader(m.F, n))
 }
 
-// Nano returns a time in ns since 1970. One before 1677 or after 2262 becomes the first or the last that fits.
+// Nano converts a time to nanoseconds since 1970. It clamps times before 1677 or after 2262, which do not fit.
 func Nano(t syscall.Timespec) int64 {
 	if t.Sec >= math.MaxInt64/int64(1e9) {
 		return math.MaxInt64
@@ -309,7 +311,7 @@ func Nano(t syscall.Timespec) int64 {
 	return t.Nano()
 }
 
-// OpenDir opens a directory of a local volume. It does not wait for a pipe that has the name.
+// OpenDir opens a directory of a local volume. If the name is a pipe instead, it fails without blocking.
 func OpenDir(local Volume, dir string) (*os.File, error) {
 	return local.(mounted).root.OpenFile(dir, os.O_RDONLY|syscall.O_DIRECTORY, 0)
 }

@@ -12,14 +12,15 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// mountedAnchor is an Anchor on a mount. It is the tree that rfs has: file systems that are mounted within it do not count.
+// mountedAnchor is an Anchor on a mount. It sees only the files of rfs, not other file systems that are mounted below
+// it.
 type mountedAnchor struct {
 	at      *control.Handle
 	timeout time.Duration
 }
 
-// ThroughMount returns an Anchor on a mount. The calls of its Service end with their contexts, or after a timeout above 0.
-// Its other calls wait for as long as the mount does.
+// ThroughMount returns an Anchor on a mount. The methods of its Service give up when their context ends, or after
+// timeout unless that is 0. Its other methods wait as long as the mount does.
 func ThroughMount(at *control.Handle, timeout time.Duration) Anchor {
 	return mountedAnchor{at, timeout}
 }
@@ -50,13 +51,13 @@ func (m mountedAnchor) Stamp(context.Context, []string, []ToHash) error { return
 func (m mountedAnchor) Below() [][]byte                                 { return m.at.Below() }
 func (m mountedAnchor) Close()                                          { m.at.Close() }
 
-// LeaveBehind returns the result of a call to a mount, or gives up when ctx ends or after a time; 0: never. The call is
-// left behind then, since only the end of the process ends its system call.
+// LeaveBehind runs a call that may hang in a mount. It gives up when ctx ends, or after timeout unless that is 0. The
+// call then keeps running in the background, because its system call cannot be cancelled.
 func LeaveBehind[T any](ctx context.Context, timeout time.Duration, call func() (T, error)) (T, error) {
 	return WhileAnswered(ctx, timeout, func(*control.Client) (T, error) { return call() })
 }
 
-// WhileAnswered is LeaveBehind for a call with many requests. The time begins anew with each answer to the client.
+// WhileAnswered is like LeaveBehind, for a call that sends many requests. Each answer restarts the timeout.
 func WhileAnswered[T any](ctx context.Context, timeout time.Duration, call func(*control.Client) (T, error)) (none T, _ error) {
 	timeout = cmp.Or(timeout, math.MaxInt64)
 	silence := time.NewTimer(timeout)

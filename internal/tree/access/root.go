@@ -14,23 +14,24 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// A Root is an open local directory. A copy reads and writes only through trees, so that no symbolic link in the
-// directory, old or made while the copy runs, leads the copy out of it. Paths are relative to the directory.
+// A Root is an open local directory. A copy does all its I/O through Roots, so that no symbolic link can lead it
+// outside, not even one that is created while it runs. Paths are relative to the directory.
 type Root struct {
 	*os.Root
 
 	mu      sync.Mutex
-	folders []*Folder // those that were used last, the newest at the end
+	folders []*Folder // recently used subdirectories, the newest last
 }
 
-// A Folder is an open directory of a tree. The files of one directory are copied one after the other, and share it.
+// A Folder is an open subdirectory of a Root. It is cached, because the files of one directory are copied one after
+// the other.
 type Folder struct {
 	*Root
-	path  string // in the tree
+	path  string // relative to the Root
 	users int
 }
 
-// maxFolders is how many folders a tree keeps open for the next files.
+// maxFolders is how many Folders a Root keeps open.
 const maxFolders = 16
 
 func OpenRoot(dir string) (*Root, error) {
@@ -41,7 +42,7 @@ func OpenRoot(dir string) (*Root, error) {
 	return &Root{Root: root}, nil
 }
 
-// Close closes the tree, which nobody uses any more.
+// Close closes the Root and its Folders, which must no longer be in use.
 func (t *Root) Close() error {
 	for _, f := range t.folders {
 		f.Close()
@@ -49,7 +50,8 @@ func (t *Root) Close() error {
 	return t.Root.Close()
 }
 
-// Enter opens the folder of a path, until the caller leaves it, and returns the name there.
+// Enter opens the parent directory of a path, and returns it with the path's last name. The caller must leave the
+// Folder afterwards.
 func (t *Root) Enter(path string) (f *Folder, name string, err error) {
 	dir, name := filepath.Split(path)
 	dir = filepath.Clean(dir)
@@ -126,7 +128,7 @@ func (t *Root) OpenPart(path string) (*os.File, error) {
 // rsync -a. Copies of other users belong to them, and lose their set-user-ID bits, which meant the old owner.
 func KeepsOwners() bool { return os.Geteuid() == 0 }
 
-// FileMode turns st_mode into Go's.
+// FileMode converts an st_mode to an fs.FileMode.
 func FileMode(mode uint32) fs.FileMode {
 	m := fs.FileMode(mode & 0o777)
 	for bit, flag := range map[uint32]fs.FileMode{syscall.S_ISUID: fs.ModeSetuid, syscall.S_ISGID: fs.ModeSetgid, syscall.S_ISVTX: fs.ModeSticky} {
@@ -147,5 +149,5 @@ func SyncOpenDir(d *os.File) error {
 	return nil
 }
 
-// pathOf returns a path of an open file. The calls that take a descriptor refuse one of O_PATH.
+// pathOf returns the path of an open file under /proc. It is for system calls that refuse an O_PATH descriptor.
 func pathOf(f *os.File) string { return fmt.Sprint("/proc/self/fd/", f.Fd()) }

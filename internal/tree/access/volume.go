@@ -19,33 +19,36 @@ type FileID struct{ Dev, Ino uint64 }
 // path, or leaves the volume. Several goroutines may call at once.
 type Volume interface {
 	Lstat(ctx context.Context, name string) (Facts, error)
-	// If List fails only for some names, it still returns all, and these with zero facts.
+	// List returns the entries of a directory. If it fails only for some names, it still returns all names, and gives
+	// the failed ones zero Facts.
 	List(ctx context.Context, dir string) (map[string]Facts, error)
 	Readlink(ctx context.Context, name string) (string, error)
 	Xattrs(ctx context.Context, name string) (map[string][]byte, error)
-	// Open opens a regular file for reading, and create makes one that only its owner can use.
+	// Open opens a regular file for reading. Create makes a new one that only its owner can access.
 	Open(ctx context.Context, name string) (File, error)
 	Create(ctx context.Context, name string) (File, error)
-	// Edit opens a regular file for writing, or makes it. It replaces a link or a file with several names, which would
-	// lead the bytes elsewhere.
+	// Edit opens a regular file for writing, and creates it if necessary. It replaces a symbolic link or a
+	// hard-linked file, so that the writes cannot reach another path.
 	Edit(ctx context.Context, name string) (File, error)
 	// Mknod makes a name of any other type.
 	Mknod(ctx context.Context, name string, spec attr.MknodSpec) error
 	Link(ctx context.Context, old, name string) error
 	Rename(ctx context.Context, old, name string) error
 	Remove(ctx context.Context, name string, isDir bool) error
-	// Setattr takes the owner with the group, the mode, and the times.
+	// Setattr sets the owner and the group (only together), the mode, and the times.
 	Setattr(ctx context.Context, name string, set attr.SetAttr) error
 	// SetXattr removes the attribute if the value is nil.
 	SetXattr(ctx context.Context, name, key string, value []byte) error
-	// Flush makes the names of a directory durable, and the bytes of some closed files in it. These are then read from the disks again.
+	// Flush makes a directory's entries durable, and the data of the named files in it, which must be closed. Later
+	// reads of these files come from the disks.
 	Flush(ctx context.Context, dir string, files []string) error
-	// Lock takes a lock of the top directory, or the flock of a file that it makes if need be. It fails with rfs.ErrWouldBlock if another has it.
+	// Lock locks the top directory, or else takes the flock of the named file, which it creates if necessary. It
+	// returns rfs.ErrWouldBlock if another process holds the lock.
 	Lock(ctx context.Context, name string) (unlock func(), err error)
 	Close()
 }
 
-// OpenVolume opens the directory at the location. With owners, names in a cluster can get any owner.
+// OpenVolume opens the directory at the location. If owners is true, files in a cluster may be given any owner.
 func (l Location) OpenVolume(ctx context.Context, owners bool) (Volume, error) {
 	if l.Cluster == nil && l.Path == "" {
 		return nil, fs.ErrNotExist
@@ -78,7 +81,8 @@ type File interface {
 	Sync(ctx context.Context) error
 	Close(ctx context.Context) error
 	Stat(ctx context.Context) (Facts, error)
-	// TryLock takes the flock of the file, unless another has it. Where a file system has no locks, nobody has.
+	// TryLock takes the flock of the file, unless another process holds it. It always succeeds on a file system
+	// without locks.
 	TryLock(ctx context.Context) (unlock func(), ok bool)
 	// CloneTo shares or copies up to n bytes to the same offset of a file of the same kind. It returns 0 at the end.
 	CloneTo(ctx context.Context, to File, off, n int64) (int64, error)

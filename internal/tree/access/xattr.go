@@ -15,7 +15,8 @@ const (
 	DefaultACL = "system.posix_acl_default"
 )
 
-// changeXattr calls change. The attributes of users need a writable file, so it makes a read-only one writable for its owner.
+// changeXattr calls change. Changing a "user." attribute needs write permission, so changeXattr makes a read-only
+// file writable for its owner if necessary.
 func changeXattr(f *os.File, name string, change func(path string) error) error {
 	err := change(pathOf(f))
 	if errors.Is(err, syscall.EACCES) {
@@ -65,7 +66,8 @@ func xattrsOf(f *os.File) (map[string][]byte, error) {
 	return all, nil
 }
 
-// sized returns what a call for extended attributes reads. Most values are short, and Linux allows 64 KiB.
+// sized calls a function that reads extended attributes with a buffer that is large enough. It tries a small buffer
+// first, because most values are far below Linux's limit of 64 KiB.
 func sized(read func([]byte) (int, error)) ([]byte, error) {
 	b := make([]byte, 256)
 	n, err := read(b)

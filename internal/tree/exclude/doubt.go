@@ -21,7 +21,8 @@ func (r *rule) doubt(grave bool, format string, args ...any) Doubt {
 	return Doubt{fmt.Sprintf("%s%q: ", r.origin, r.text) + fmt.Sprintf(format, args...), grave}
 }
 
-// slips are the habits of editors, shells and other programs that a pattern takes literally. The first that fits counts.
+// slips lists common mistakes: syntax from editors, shells and other programs that a pattern would match literally.
+// Only the first matching entry is reported.
 var slips = []struct {
 	sign  *regexp.Regexp
 	grave bool
@@ -42,15 +43,17 @@ var slips = []struct {
 
 // A Tree says what the patterns are applied to.
 type Tree struct {
-	// Paths are the absolute paths of its sides, with which people begin a pattern by mistake.
+	// Paths are the absolute paths of the sources and the destination. Users often start a pattern with one by
+	// mistake.
 	Paths []string
-	// Tops are the only names at its top, as with sources without a slash at their end. Empty means any name.
+	// Tops lists the only names that can occur at the top level, as when no source ends with a slash. If it is empty,
+	// any name can.
 	Tops []string
 	// Removes is set if the patterns protect from removal.
 	Removes bool
 }
 
-// Doubts returns at most one Doubt for each pattern, and one for each file without any.
+// Doubts returns at most one Doubt for each pattern, and one for each file of patterns that was empty.
 func (l *List) Doubts(t Tree) (all []Doubt) {
 	for _, name := range l.empty {
 		all = append(all, Doubt{text: name + ": the file has no pattern"})

@@ -9,9 +9,9 @@
 //	/out/**.h5 ** is any text, also with slashes. So a/**/b does not match a/b
 //	out/***    a directory and all in it
 //
-// A backslash escapes only in a pattern that has a wildcard. ./build and a//b match nothing in rsync; here they are
-// /build and a/b. Patterns protect files from removal. So one that cannot match is an error, and one that is most likely
-// a mistake raises a Doubt.
+// A backslash escapes only in a pattern that has a wildcard. The patterns ./build and a//b match nothing in rsync;
+// here they mean /build and a/b. Because patterns protect files from removal, one that can never match is an error,
+// and one that is probably a mistake raises a Doubt.
 package exclude
 
 import (
@@ -34,7 +34,7 @@ type List struct {
 // A rule is a pattern for paths.
 type rule struct {
 	text, origin string // as it was written, and "FILE:LINE: " if that was in a file
-	glob         Glob   // for the last name or, with whole, for the path with a slash before it
+	glob         Glob   // matches the last name or, if whole is set, "/" plus the path
 	whole        bool
 	dirsOnly     bool
 	itself       bool // it ends with ***, so that a directory counts as if a slash followed it
@@ -67,7 +67,7 @@ func (l *List) AddFile(name string) (all error) {
 		return fmt.Errorf("%s has zero bytes: want a text with one pattern in each line", name)
 	}
 	before := len(l.all)
-	// Files that were joined can have several kinds of line ends, and more byte order marks.
+	// A concatenation of files can mix line endings, and contain several byte order marks.
 	for i, line := range strings.Split(strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(string(text)), "\n") {
 		if line = strings.TrimPrefix(line, "\ufeff"); strings.TrimSpace(line) != "" && line[0] != '#' && line[0] != ';' {
 			all = errors.Join(all, l.add(line, fmt.Sprintf("%s:%d: ", name, i+1)))
@@ -139,7 +139,7 @@ func (l *List) Match(names []string, isDir bool) bool {
 // usualPath is the length up to which a path is put together on the stack.
 const usualPath = 256
 
-// match takes a path with a slash at both ends.
+// match is like Match, for a path that starts and ends with a slash.
 func (l *List) match(closed []byte, isDir bool) bool {
 	path := closed[:len(closed)-1]
 	name := path[bytes.LastIndexByte(path, '/')+1:]

@@ -103,7 +103,7 @@ func everyWay(g Glob, text []byte) bool {
 	for _, s := range g.steps {
 		next := make([]bool, len(reached))
 		for at := range reached {
-			if n, ok := g.take(&s, text[at:]); ok && reached[at] {
+			if n, ok := g.matchStep(&s, text[at:]); ok && reached[at] {
 				next[at+n] = true
 			}
 			if next[at] && at < len(text) && (s.kind == stars || s.kind == star && text[at] != '/') {

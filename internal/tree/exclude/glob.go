@@ -12,14 +12,15 @@ import (
 // A Glob is a text with wildcards, ready for matching.
 type Glob struct {
 	steps []step
-	wide  bool // ? and a set take a character of UTF-8, as in find(1). Else they take a byte, as in rsync.
+	// wide makes ? and sets match a UTF-8 character, as in find(1). Otherwise they match a byte, as in rsync.
+	wide bool
 }
 
 // A step is a byte or a wildcard.
 type step struct {
 	kind   kind
-	text   string    // as it was written. That of a literal ends with its byte.
-	ranges [][2]rune // of a set, each with its first and last member
+	text   string    // the source text; for a literal, its last byte is the one to match
+	ranges [][2]rune // for a set, the first and last member of each range
 	not    bool      // the set has all but these
 }
 
@@ -63,7 +64,8 @@ func compile(text string, wide bool) (g Glob, err error) {
 	return g, nil
 }
 
-// classes has the first and last member of each range of POSIX's classes, in the C locale and as far as names have them.
+// classes maps each POSIX character class to its ranges in the C locale, written as pairs of first and last
+// character. Characters that cannot occur in a name are left out.
 var classes = map[string]string{
 	"alnum": "09AZaz", "alpha": "AZaz", "blank": "  \t\t", "cntrl": "\x01\x1f\x7f\x7f", "digit": "09", "graph": "!~",
 	"lower": "az", "print": " ~", "punct": "!.:@[`{~", "space": "  \t\r", "upper": "AZ", "xdigit": "09AFaf",
@@ -71,7 +73,7 @@ var classes = map[string]string{
 
 var className = regexp.MustCompile(`^\[:([^\]]*):\]`)
 
-// cutSet reads a set from behind its [. A ] at its beginning, and a - at either end, are members.
+// cutSet parses a set from the text after its "[". A "]" at the start, and a "-" at either end, are ordinary members.
 func (g Glob) cutSet(text string) (s step, rest string, _ error) {
 	s.kind = set
 	if s.not = strings.IndexAny(text, "!^") == 0; s.not {
@@ -124,15 +126,16 @@ func (g Glob) first(text []byte) (rune, int) {
 
 // Match reports whether the pattern matches a whole text.
 //
-// Each wildcard first takes nothing. After a mismatch the last * takes one more character or, if that is a slash, the
-// last ** does. Earlier wildcards have nothing to gain by taking more, so no pattern takes exponential time.
+// Each wildcard starts by matching nothing. After a mismatch, the last * consumes one more character; if that would
+// be a slash, the last ** does instead. Backtracking into earlier wildcards cannot help, so no pattern takes
+// exponential time.
 func (g Glob) Match(text []byte) bool {
 	type position struct{ step, at int }
 	var p, afterStar, afterStars position // step 0: there was no such wildcard
 	for p.step < len(g.steps) || p.at < len(text) {
 		if p.step < len(g.steps) {
 			s := &g.steps[p.step]
-			if n, ok := g.take(s, text[p.at:]); ok {
+			if n, ok := g.matchStep(s, text[p.at:]); ok {
 				switch p = (position{p.step + 1, p.at + n}); s.kind {
 				case star:
 					afterStar = p
@@ -156,8 +159,8 @@ func (g Glob) Match(text []byte) bool {
 	return true
 }
 
-// take reports whether a step matches the beginning of a text, and how many bytes it needs.
-func (g Glob) take(s *step, text []byte) (int, bool) {
+// matchStep reports whether a step matches the beginning of a text, and how many bytes it needs.
+func (g Glob) matchStep(s *step, text []byte) (int, bool) {
 	switch {
 	case s.kind == star || s.kind == stars:
 		return 0, true

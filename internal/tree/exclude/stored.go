@@ -1,8 +1,8 @@
 package exclude
 
-// Requests and stored rules of the purge have their patterns in the syntax of path.Match. Replicas before cluster
-// version 7 match by that function, and all replicas check a new rule by it, so that they agree about a log entry. A
-// command therefore spells its sets in a way that path.Match and this package read alike.
+// Patterns in requests and in stored purge rules use the syntax of path.Match. Replicas before cluster version 7
+// match with that function, and all replicas validate new rules with it, so that they agree on the outcome of a log
+// entry. Commands therefore rewrite sets into a form that means the same to path.Match and to this package.
 
 import (
 	"bytes"
@@ -54,8 +54,8 @@ func (l *List) Stored() (all [][]byte, _ error) {
 	return all, nil
 }
 
-// NeedsVersion7 reports whether an earlier replica spares less by a stored pattern. It takes ** for *, and matches a
-// pattern with a slash only from the top.
+// NeedsVersion7 reports whether a stored pattern protects fewer files before cluster version 7. Older replicas treat
+// ** like *, and anchor any pattern with a slash at the top.
 func NeedsVersion7(pattern []byte) bool {
 	return bytes.Contains(pattern, []byte("**")) || bytes.IndexByte(pattern, '/') > 0
 }
@@ -63,8 +63,8 @@ func NeedsVersion7(pattern []byte) bool {
 // Exemptions are the stored patterns of a rule of the purge.
 type Exemptions struct {
 	list List
-	// An upgrade must not expose a file. These patterns have something that path.Match reads in another way, and spare by
-	// both readings.
+	// twofold has the patterns that path.Match interprets differently. A file is exempt if either interpretation
+	// matches, so that an upgrade never exposes it to the purge.
 	twofold []string
 }
 

@@ -19,11 +19,11 @@ const (
 type Difference struct {
 	Kind  string       // empty: two directories differ only below, or the two could not be compared
 	A, B  *Entry       // nil: that tree lacks the name
-	Below []Difference // of two directories, in the order of their names
+	Below []Difference // for two directories, the differences inside, sorted by name
 	Err   error        // why the two could not be compared
 }
 
-// Last returns the entry of the last tree that has the name.
+// Last returns B, or A if only the first tree has the name.
 func (d *Difference) Last() *Entry { return cmp.Or(d.B, d.A) }
 
 // Walk calls do for each difference, and then for those below it.
@@ -36,7 +36,8 @@ func Walk(dir Path, all []Difference, do func(dir Path, d *Difference)) {
 
 // Rules say what counts in a comparison, besides names, types and hashes.
 type Rules struct {
-	// Unchanged, unless it is nil, tells whether two files of one size are equal if their hashes are not both known. No file is read then.
+	// Unchanged, if set, decides whether two files of the same size are equal when a hash is missing. The comparison
+	// then reads no files.
 	Unchanged func(a, b *Entry) bool
 	// Alike, unless it is nil, tells whether two entries have the same attributes. It may look at permissions and mtimes, and with Owners at
 	// owners, groups and set-ID bits.
@@ -44,8 +45,9 @@ type Rules struct {
 	Owners bool
 }
 
-// Compare compares an entry in the top of a with one in the top of b, or the tops themselves. One may be nil. It returns their difference, or none.
-// It skips directories whose recorded hashes are equal, and reads no files whose sizes differ. It fails only if ctx ends.
+// Compare compares the entry x of tree a with the entry y of tree b. They are the tops of the trees or entries
+// directly below them, and one may be nil. The result has at most one Difference. Compare skips directories with
+// equal recorded hashes, and does not read files whose sizes differ. It fails only if ctx ends.
 func (r Rules) Compare(ctx context.Context, a, b *Tree, x, y *Entry) ([]Difference, error) {
 	return (&differ{r, a, b}).compare(ctx, nil, []Difference{{A: x, B: y}})
 }
@@ -117,7 +119,8 @@ func (r *Rules) kind(a, b *Entry) string {
 	return ""
 }
 
-// compareDirs returns the differences in two directories. If their bytes are equal, it has their hashes recorded.
+// compareDirs returns the differences between two directories. If their contents are equal, it also records their
+// hashes.
 func (r *differ) compareDirs(ctx context.Context, dir Path, of *Difference) ([]Difference, error) {
 	var lists [2][]Entry
 	trees := [2]*Tree{r.a, r.b}

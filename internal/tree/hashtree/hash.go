@@ -10,7 +10,7 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// batchBytes is the size of the files that one request names, unless it names one.
+// batchBytes limits the total size of the files in one request. A single file may be larger.
 const batchBytes = 64 << 20
 
 // Hash returns the hash of the tree.
@@ -54,7 +54,7 @@ func Pointers(all []Entry) []*Entry {
 	return each
 }
 
-// Seal gives a directory its hash and has it recorded, if all its entries have theirs.
+// Seal computes and records the hash of a directory, provided that all its entries have hashes.
 func (t *Tree) Seal(ctx context.Context, dir Path, e *Entry, all []Entry) error {
 	if e.Sum.Known() {
 		return nil
@@ -65,7 +65,8 @@ func (t *Tree) Seal(ctx context.Context, dir Path, e *Entry, all []Entry) error 
 	return t.failed(dir, t.seal(ctx, dir))
 }
 
-// SumOf returns the hash and the digest of attributes of a directory with some entries, or zeros if one of them has no hash.
+// SumOf returns the hash and the attribute digest of a directory with the given entries. Both are zero if any entry
+// has no hash.
 func SumOf(all []Entry) (merkle.Sum, recorder.Attrs) {
 	var d recorder.Directory
 	for i := range all {
@@ -77,7 +78,8 @@ func SumOf(all []Entry) (merkle.Sum, recorder.Attrs) {
 	return d.Sums()
 }
 
-// HashFiles gives those regular files of a directory that lack a hash one, or else an error. It fails only if ctx ends.
+// HashFiles hashes those regular files of a directory that have no hash yet. It stores a failure in the entry's Err,
+// and itself fails only if ctx ends.
 func (t *Tree) HashFiles(ctx context.Context, dir Path, all []*Entry) error {
 	all = slices.DeleteFunc(slices.Clone(all), func(e *Entry) bool { return !e.IsFile() || e.Sum.Known() || e.Err != nil })
 	slices.SortStableFunc(all, func(a, b *Entry) int { return cmp.Compare(a.Inode, b.Inode) }) // neighbours share packs
@@ -105,7 +107,7 @@ func (t *Tree) hashBatch(ctx context.Context, dir Path, files []*Entry) {
 	}
 }
 
-// hashRest returns the hash of a file whose first span has a root.
+// hashRest hashes the remaining spans of a file, and returns the file's hash. first is the hash of the first span.
 func (t *Tree) hashRest(ctx context.Context, dir Path, file *Entry, first merkle.Sum) (merkle.Sum, error) {
 	if merkle.Spans(file.Size) == 1 {
 		return first, nil

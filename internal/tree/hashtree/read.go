@@ -121,9 +121,9 @@ func (t *Tree) seal(ctx context.Context, at Path) error {
 	return t.anchor.SealHash(ctx, at)
 }
 
-// Stamp precedes the reading of files of a directory, or follows the writing of files that nobody else knows. If their
-// hints then get the leaves, they are hashed without a read. It does nothing for a tree whose hashes this process does
-// not record, and a failure only costs these reads.
+// Stamp notes the current stamps of files, so that leaves which the caller computes during a copy can be recorded
+// without a second read (see Hints). Call it before reading the files, or after writing files that nobody else knows
+// yet. It does nothing unless this process records the tree's hashes. A failure only costs the second read.
 func (t *Tree) Stamp(ctx context.Context, dir Path, files []*Entry) {
 	if !t.Records {
 		return

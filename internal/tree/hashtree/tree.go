@@ -1,6 +1,6 @@
 // Package hashtree hashes and compares the trees of files that a user names (package merkle has the definition).
 //
-// A Tree on rfs takes the hashes that are recorded, and has its access.Anchor compute and record the others. Any other
+// A Tree on rfs uses the recorded hashes, and lets its access.Anchor compute and record the missing ones. Any other
 // Tree lists its names through an access.Volume, and reads all bytes.
 package hashtree
 
@@ -25,16 +25,16 @@ type Entry struct {
 	recorder.Entry
 	Inode       uint64 // files are read in this order
 	Size, Ctime int64
-	Writers     bool   // its size may be another
+	Writers     bool   // the file is open for writing, so its size may be out of date
 	Mounted     bool   // it is a directory on another file system than the one above
 	Err         error  // why a file could not be hashed
 	Hints       *Hints // may be nil
 }
 
-// Hints spare reads when a file is hashed.
+// Hints let a file be hashed with fewer reads.
 type Hints struct {
 	Like uint64        // the inode that the file may be a clone of
-	Seen recorder.Seen // Tree.Stamp sets its stamp. Only a tree in a Cluster takes it
+	Seen recorder.Seen // leaves that the caller has computed: see Tree.Stamp; used only in a Cluster
 }
 
 func (e *Entry) hints() Hints { return *cmp.Or(e.Hints, new(Hints)) }
@@ -69,8 +69,8 @@ func (p Path) String() string {
 
 // Counts is the work that a Tree has done.
 type Counts struct {
-	Names int64 `json:"names"`      // that were listed
-	Read  int64 `json:"bytes_read"` // by this process or by the mount
+	Names int64 `json:"names"`      // names listed
+	Read  int64 `json:"bytes_read"` // bytes read by this process or by the mount
 }
 
 // Options are those of a Tree.
@@ -160,14 +160,14 @@ func (t *Tree) List(ctx context.Context, dir Path) ([]Entry, error) {
 	return all, t.failed(dir, err)
 }
 
-// Showing returns a tree that has the files of t, and takes its listings from a function. It is open for as long as t is.
+// Showing returns a view of t whose directory listings come from list. The view is valid until t is closed.
 func (t *Tree) Showing(list func(dir Path) []Entry) *Tree {
 	other := *t
 	other.shown, other.Top.Sum = list, merkle.Sum{}
 	return &other
 }
 
-// Empty returns a directory without names, in the place of one that is still to be made.
+// Empty returns an empty tree, which stands in for a directory that does not exist yet.
 func Empty(at access.Location) *Tree {
 	t := &Tree{Location: at, absent: true, work: new(work)}
 	t.Top.Mode = attr.TypeDir

@@ -35,7 +35,7 @@ const (
 	SpanSize = SpanLeaves * LeafSize
 )
 
-// The first byte of what is hashed.
+// These prefix bytes keep the hashes of different kinds of input apart.
 const (
 	ofLeaf = iota
 	ofNode
@@ -74,7 +74,7 @@ func hash(kind byte, parts ...[]byte) (s Sum) {
 
 // Leaf returns the hash of up to LeafSize bytes.
 func Leaf(p []byte) Sum {
-	if bytes.Equal(p, zeros[:]) { // holes are compared ten times as fast as they are hashed
+	if bytes.Equal(p, zeros[:]) { // a shortcut for holes: comparing is ten times as fast as hashing
 		return zeroLeaf()
 	}
 	return hash(ofLeaf, p)
@@ -101,7 +101,7 @@ func Root(sums []Sum) Sum {
 // Spans returns how many spans a file has. An empty file has one, without leaves.
 func Spans(size int64) int { return int(max(size-1, 0)/SpanSize) + 1 }
 
-// Span returns the bytes of a file that are in one of its spans, and how many leaves they are.
+// Span returns the byte range of one span of a file, and the number of its leaves.
 func Span(size int64, span int) (off, end int64, leaves int) {
 	off = min(int64(span)*SpanSize, size)
 	end = min(off+SpanSize, size)

@@ -26,7 +26,8 @@ func NewReader(jobs int) *Reader {
 	return &Reader{turns: make(chan struct{}, jobs), buffers: sync.Pool{New: func() any { return new([LeafSize]byte) }}}
 }
 
-// Fill computes those hashes of the leaves from off to end that are not known, and returns how many bytes it has read for them.
+// Fill computes the missing hashes in leaves, which cover the bytes from off to end. It returns the number of bytes
+// that it has read.
 func (r *Reader) Fill(ctx context.Context, leaves []Sum, off, end int64, readAt func(context.Context, []byte, int64) (int, error)) (read int64, _ error) {
 	g, ctx := errgroup.WithContext(ctx)
 	for i := range leaves {
@@ -36,7 +37,7 @@ func (r *Reader) Fill(ctx context.Context, leaves []Sum, off, end int64, readAt 
 		select {
 		case r.turns <- struct{}{}:
 		case <-ctx.Done():
-			g.Go(ctx.Err) // the first error stays
+			g.Go(ctx.Err) // report a cancellation, unless another error came first
 			return read, g.Wait()
 		}
 		at := off + int64(i)*LeafSize

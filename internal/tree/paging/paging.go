@@ -19,7 +19,7 @@ type Cursor[E any] struct {
 	read     func(after uint64) (page []E, last bool, err error)
 	cookieOf func(E) uint64
 
-	cookie uint64 // of the last entry that was fetched
+	cookie uint64 // the cookie of the last fetched entry
 	left   []E    // fetched, and not yet yielded
 	last   bool
 }

@@ -11,7 +11,8 @@ type Caller struct {
 	UID, GID uint32
 	Groups   []uint32
 	Caps     uint64 // effective, in the thread's own user namespace
-	// Capabilities count only for files whose user and group that namespace has. nil: it has all.
+	// UIDs and GIDs are the ids that the thread's user namespace maps; nil means all. Capabilities apply only to
+	// files whose owner and group are mapped.
 	UIDs, GIDs IDMap
 }
 

@@ -23,7 +23,7 @@ type Xattrs interface {
 	Getxattr(ctx context.Context, ino rfs.InodeID, name string) ([]byte, error)
 }
 
-// May returns rfs.ErrAccess unless the caller has all of some permissions for an inode.
+// May returns rfs.ErrAccess unless the caller has all the permissions in want for the inode.
 func (c *Caller) May(ctx context.Context, x Xattrs, a *attr.Attr, want uint32) error {
 	if c.overrides(a, want) {
 		return nil
@@ -117,7 +117,8 @@ func (c *Caller) Owns(a *attr.Attr) bool {
 	return c.UID == a.UID || c.UIDs == nil && c.GIDs == nil && c.overrides(a, Read)
 }
 
-// AnyoneMay is May for a caller of whom nothing is known but that it has the permissions in had.
+// AnyoneMay is like May for an unknown caller. It succeeds if everyone who has the permissions in had also has those
+// in want.
 func AnyoneMay(ctx context.Context, x Xattrs, a *attr.Attr, had, want uint32) error {
 	acl, err := aclOf(ctx, x, a)
 	if err != nil {

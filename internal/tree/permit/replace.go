@@ -11,14 +11,14 @@ import (
 // Access is the owner, the group and the permissions of a file.
 type Access struct {
 	UID, GID uint32
-	ACL      attr.ACL // has three entries if the mode says all
+	ACL      attr.ACL // has just three entries if it is equivalent to a mode
 }
 
-// Replacing returns the access to a new file of the caller that takes the place of an old one. acl is the old file's
-// ACL or nil, and gid is the group that the new file has got.
+// Replacing returns the owner and the permissions for a new file with which the caller replaces old. acl is the old
+// file's ACL or nil, and gid is the group that the new file was created with.
 //
-// The permissions carry over, and so do the owner and the group where chown(2) would let the caller set them. Another
-// group than the old one gets no more than everybody had.
+// The permissions carry over, and so do the owner and the group where chown(2) would allow that. If the group
+// changes, the new group gets no more permissions than everybody had before.
 func (c *Caller) Replacing(old *attr.Attr, acl attr.ACL, gid uint32) Access {
 	a := Access{c.UID, old.GID, slices.Clone(acl)}
 	if acl == nil {

@@ -32,7 +32,7 @@ const (
 	isMounted
 )
 
-// deepest bounds the directories of a path, and so the stack of the decoder.
+// deepest limits the depth of a path, and thus the decoder's recursion.
 const deepest = 1 << 15
 
 // Encode returns the file of a state.
@@ -167,7 +167,8 @@ func (d *decoder) uint() uint64 {
 	return v
 }
 
-// count returns the number of some things, each of which takes a byte or more.
+// count reads the length of a list. Each element takes at least one byte, so a length beyond the remaining input is
+// an error.
 func (d *decoder) count() int {
 	if n := d.uint(); d.check(n <= uint64(len(d.b))) {
 		return int(n)

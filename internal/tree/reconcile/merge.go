@@ -12,7 +12,8 @@ import (
 	"rfs/internal/tree/hashtree"
 )
 
-// A Conflict is a name that both sides have changed. The version of one side must get another name there. That is a change like a user's.
+// A Conflict is a name that both sides have changed. One side must rename its version, and that rename is then synced
+// like any change by a user.
 type Conflict struct {
 	Dir   hashtree.Path
 	Side  int             // 0 or 1
@@ -20,7 +21,8 @@ type Conflict struct {
 	Aside string          // its new name
 }
 
-// Merge gives two states of one History the tree that both should get. That leaves out the conflicts, which it returns.
+// Merge computes the tree that both sides should have, and stores it in both states, which must share a History. It
+// leaves conflicting names undecided, and returns them.
 func Merge(a, b *State) []Conflict {
 	m := merger{own: [2]runs{a.own, b.own}}
 	root := m.merge(nil, a.root, b.root, union(a.root.known, b.root.known, a.own, b.own))
@@ -35,7 +37,7 @@ type merger struct {
 	conflicts []Conflict
 }
 
-// merge returns the merged node of a name, of which the two sides know some runs together.
+// merge returns the merged node for a name. known is the union of the runs that the two sides know for it.
 func (m *merger) merge(at hashtree.Path, a, b *node, known runs) *node {
 	n := &node{known: known}
 	for _, name := range namesOf(a, b) {
@@ -60,7 +62,7 @@ func (m *merger) merge(at hashtree.Path, a, b *node, known runs) *node {
 	switch {
 	case hasA && hasB && !sameBytes(a, b):
 		n.Mode = undecided
-	case hasA && hasB: // of two modes, only what both allow
+	case hasA && hasB: // if the modes differ, keep the permissions that both have
 		n.Entry, n.found = a.Entry, slices.Compact(slices.Sorted(slices.Values(slices.Concat(ofA, ofB))))
 		n.Mode &= b.Mode | ^uint32(0o777)
 	case hasA:
@@ -71,7 +73,8 @@ func (m *merger) merge(at hashtree.Path, a, b *node, known runs) *node {
 	return n
 }
 
-// survivors returns the runs of a's version that the other side has not put aside: it has them, too, or has not heard of them.
+// survivors returns those runs of a's version that the other side has not superseded. A run survives if the other
+// side has the same version, or has never heard of the run.
 func survivors(a, other *node, own runs) []run {
 	dead := func(r run) bool { return !slices.Contains(other.found, r) && (other.known.has(r) || own.has(r)) }
 	if !slices.ContainsFunc(a.found, dead) {
@@ -80,7 +83,8 @@ func survivors(a, other *node, own runs) []run {
 	return slices.DeleteFunc(slices.Clone(a.found), dead)
 }
 
-// conflict notes which of two versions gives way: a directory keeps the name, and else the later one. All sites choose alike, also the new name.
+// conflict decides which of two versions is renamed. A directory keeps the name; otherwise the newer version does.
+// The choice and the new name are deterministic, so all sites agree.
 func (m *merger) conflict(dir hashtree.Path, dirs, of [2]*node) {
 	side := 0
 	if of[0].IsDir() || !of[1].IsDir() && cmp.Or(cmp.Compare(of[0].Mtime, of[1].Mtime), bytes.Compare(of[0].Sum[:], of[1].Sum[:])) > 0 {

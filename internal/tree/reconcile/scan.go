@@ -14,11 +14,12 @@ import (
 // A Scanner reads the tree of a side.
 type Scanner struct {
 	Tree *hashtree.Tree
-	// Skip is that of the tree's options. The state keeps what it has of such names.
+	// Skip is the same function as in the tree's Options. The state of a skipped name stays unchanged.
 	Skip func(at hashtree.Path, isDir bool) bool
-	// Failed is called, from any goroutine, for a name that cannot be read. The state keeps what it has of it.
+	// Failed is called, from any goroutine, for a name that cannot be read. The state of that name stays unchanged.
 	Failed func(at hashtree.Path, err error)
-	// Unmounted takes a mount point that has lost its mount for a directory whose names were removed. Else it counts as one that cannot be read.
+	// Unmounted treats a former mount point as a directory whose files were removed. By default it is treated as
+	// unreadable.
 	Unmounted bool
 	Spare     parallel.Spare
 }
@@ -28,7 +29,7 @@ const coarseClock = 2 * time.Second
 
 var errUnmounted = errors.New("it was a mount point: mount it again. With --force its files count as removed")
 
-// A Scan is the tree that a side has.
+// A Scan is the tree that Scanner.Scan has found on one side.
 type Scan struct {
 	root  *node
 	began int64
@@ -41,7 +42,8 @@ func (sc *Scanner) Scan(ctx context.Context, s *State) (Scan, error) {
 	return found, sc.dir(ctx, nil, found.root, s.root, s.began-int64(coarseClock))
 }
 
-// dir fills in the names of a directory. Those that are unchanged, or cannot be read, get their old nodes. A ctime before steady shows all later changes.
+// dir fills in the entries of a directory. Unchanged and unreadable entries keep their old nodes. An unchanged ctime
+// is trusted only if it is before steady, because a newer one could hide a second change in the same clock tick.
 func (sc *Scanner) dir(ctx context.Context, dir hashtree.Path, n, old *node, steady int64) error {
 	all, err := sc.Tree.List(ctx, dir)
 	if err != nil {
@@ -74,11 +76,12 @@ func (sc *Scanner) dir(ctx context.Context, dir hashtree.Path, n, old *node, ste
 		}
 	}
 	n.kids = sc.withSkipped(dir, n, old)
-	if len(dir) == 0 { // the state is in it, so it never has a hash
+	if len(dir) == 0 { // the top contains the state file, so it never gets a hash
 		return nil
 	}
 	err = sc.Tree.Seal(ctx, dir, &n.Entry, all)
-	n.Sum, n.Attrs = hashtree.SumOf(all) // unlike the recorded ones if a name was skipped, so that the next scan lists it again
+	// If a name was skipped, these differ from the recorded hashes, so that the next scan lists the directory again.
+	n.Sum, n.Attrs = hashtree.SumOf(all)
 	return err
 }
 
@@ -104,7 +107,7 @@ func (sc *Scanner) name(ctx context.Context, at hashtree.Path, e *hashtree.Entry
 	return old
 }
 
-// withSkipped returns the nodes of a directory, and its old ones for names that listings leave out.
+// withSkipped returns the children of n, plus the old nodes of the names that the listing has skipped.
 func (sc *Scanner) withSkipped(dir hashtree.Path, n, old *node) (all []*node) {
 	for _, name := range namesOf(n, old) {
 		if k := n.kid(name); k != nil {
@@ -119,7 +122,8 @@ func (sc *Scanner) withSkipped(dir hashtree.Path, n, old *node) (all []*node) {
 	return all
 }
 
-// Update makes the state that of a scan. Each name that is as the merged tree has it takes over what that knows. Other changes belong to a new run.
+// Update applies a scan to the state. A name that now matches the merged tree adopts that tree's runs. All other
+// changes are attributed to a new run.
 func (s *State) Update(found Scan) {
 	u := updater{state: s, run: -1}
 	s.root, s.next, s.began = u.update(found.root, s.root, s.next), nil, found.began

@@ -2,12 +2,15 @@
 //
 //	Scan both sides -> Merge -> save both states, with the merged tree -> the caller changes the sides -> Scan -> save
 //
-// A scan that finds changes is a run, and has a random number. Each name has the runs that have found its present version, and the runs that its side
-// has heard of for that name. If one side has a version that the other lacks, the other's runs tell why. If it has heard of the version, it has replaced
-// or removed it. Otherwise the version is new. This is the observed-remove set of Bieniusa et al. (2012), with a set of runs for each name as in
-// Cox and Josephson's vector time pairs. It needs no list of sites, so a copy of a side, or its backup, is a side like any other.
+// The problem is to tell a new file on one side from a removal on the other. Each scan that finds changes is called a
+// run, and gets a random number. For each name, a side records the runs that found its current version, and all runs
+// that it has heard of. Suppose that side A has a file from run 7, and side B lacks it. If B has heard of run 7 for
+// that name, B has removed the file; otherwise the file is new. This is the observed-remove set of Bieniusa et al.
+// (2012), with a set of runs for each name as in Cox and Josephson's vector time pairs. It needs no list of sites, so
+// a copy or a backup of a side is a side like any other.
 //
-// A name takes over what the merged tree has for it only when a scan finds it so. Thus a failure, an exclusion or a kill leaves it as it was.
+// A name adopts the state of the merged tree only after a scan has confirmed that the file matches it. So a failure,
+// an exclusion or a killed process leaves the name's state unchanged.
 package reconcile
 
 import (
@@ -22,24 +25,24 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// File is the name of the state in the top of a side. The sync that uses it holds the lock of LockFile.
+// File is the name of the state file in the top directory of a side. A sync locks LockFile while it uses the state.
 const (
 	File     = ".rfs-sync"
 	LockFile = File + ".lock"
 )
 
-// IsState reports whether a name is one of these two.
+// IsState reports whether name is File or LockFile.
 func IsState(name string) bool { return name == File || name == LockFile }
 
 // PartPrefix begins the names of the files that a sync has not finished. They belong to no version.
 const PartPrefix = File + "-"
 
-// PartsOf returns the beginning of the names of the parts for a name.
+// PartsOf returns the common prefix of all part files for name.
 func PartsOf(name string) string {
 	return fmt.Sprintf("%s%.8x-", PartPrefix, sha256.Sum256([]byte(name)))
 }
 
-// NewPart returns a name for a part. It ends with a number of its own, so that no two runs write to one.
+// NewPart returns a name for a new part file. Its random suffix keeps two syncs from writing to the same file.
 func NewPart(name string) string {
 	return fmt.Sprintf("%s%08x", PartsOf(name), uint32(random.Uint64()))
 }
@@ -60,22 +63,23 @@ type State struct {
 	history *History
 	root    *node
 	next    *node // the merged tree, until a scan has compared the side with it
-	own     runs  // of this side: they count for each name
-	began   int64 // the last scan, in ns since 1970
+	own     runs  // this side's own runs, which count as known for every name
+	began   int64 // when the last scan began, in ns since 1970
 }
 
-// A node is a name. One without a mode does not exist, and only says what is known of it.
+// A node is the state of one name. A node without a mode is a tombstone: the name does not exist, and the node only
+// records the known runs.
 type node struct {
 	hashtree.Entry
-	found []run   // that have found this version
-	known runs    // also holds for the names below that have no node
+	found []run   // the runs that found this version
+	known runs    // the runs heard of for this name, and for names below it without a node
 	kids  []*node // in the order of their names
 }
 
-// undecided is the mode of a name in a merged tree that each side keeps as it is.
+// undecided is a special mode in a merged tree. It means that each side leaves the name as it is.
 const undecided = attr.TypeMask
 
-// absent returns a node for a name that has none in a directory.
+// absent returns a tombstone for a name that has no node in dir.
 func absent(name string, dir *node) *node {
 	n := &node{known: dir.known}
 	n.Name = name
@@ -113,7 +117,7 @@ func (n *node) kidOrAbsent(name string) *node {
 	return absent(name, n)
 }
 
-// namesOf returns the names that any of some directories has a node for, in order. Some may be nil.
+// namesOf returns the sorted union of the names in the directories. Nil directories are ignored.
 func namesOf(dirs ...*node) (names []string) {
 	for i, d := range dirs {
 		for k := 0; d != nil && k < len(d.kids); k++ {

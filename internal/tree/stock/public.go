@@ -15,13 +15,15 @@ import (
 
 // Announced counts the files below a public directory. Empty ones count for nothing.
 type Announced struct {
-	Files int64 `json:"files"` // that all users' stagings can clone
+	Files int64 `json:"files"` // files that any user's stage-in can clone
 	Bytes int64 `json:"bytes"`
-	// Left is how many files and directories are not for everybody to read, or were being changed.
+	// Left counts the files and directories that were left out, because they are not world-readable or were being
+	// changed.
 	Left int64 `json:"left_out"`
 }
 
-// Announce has the files below a public directory hashed, as far as they lack a hash, and enters them in the stock. It calls progress with the count so far.
+// Announce adds the files below a public directory to the stock, and first hashes those that have no hash. It calls
+// progress with the counts so far.
 func Announce(ctx context.Context, c *access.Cluster, top rfs.InodeID, progress func(Announced)) (sum Announced, _ error) {
 	for dirs := []rfs.InodeID{top}; len(dirs) > 0; {
 		d := In(ctx, c.Dir(dirs[len(dirs)-1]), 0)
@@ -38,7 +40,7 @@ func Announce(ctx context.Context, c *access.Cluster, top rfs.InodeID, progress 
 			files = nil
 			return nil
 		}
-		err := access.HashesIn(ctx, d.place, nil).Each(func(x *metapb.Hashed) error {
+		err := access.HashesIn(ctx, d.anchor, nil).Each(func(x *metapb.Hashed) error {
 			switch kind := x.GetMode() & attr.TypeMask; {
 			case kind == attr.TypeDir && x.GetMode()&0o555 == 0o555:
 				dirs = append(dirs, rfs.InodeID(x.GetInode()))

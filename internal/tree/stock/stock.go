@@ -1,4 +1,5 @@
-// Package stock is the asking end of the stock: the files that a stage-in may clone instead of writing them (raftmeta/state/stock.go).
+// Package stock is the client side of the stock: the files that a stage-in may clone instead of writing them again.
+// raftmeta/state/stock.go has the server side.
 //
 //	Find   by size, and then by hash ---- there ----> Take   the service makes a clone
 //	         |     \--- another staging of the user copies it: ask again later
@@ -6,7 +7,8 @@
 //	         |
 //	Add    the mount reads the file from the targets and records its hash; the service compares that with the source's, and keeps a copy
 //
-// What the asker says of a hash only chooses among hashes that mounts have recorded. An admin's Announce adds the files of a public directory.
+// A hash that the caller supplies is never stored: it only selects among the hashes that mounts have recorded. An
+// admin adds the files of a public directory with Announce.
 package stock
 
 import (
@@ -24,16 +26,17 @@ import (
 	"rfs/transport/wire"
 )
 
-// A File is one that a staging wants in a directory. A call takes up to attr.MaxWanted.
+// A File describes a file that a staging wants to create in a directory. One call accepts up to attr.MaxWanted files.
 type File struct {
 	Name      string
 	Size      int64
-	Sum       merkle.Sum // of the source; Find does without
+	Sum       merkle.Sum // the hash of the source; optional for Find
 	Source    uint64     // as in metapb.Wanted
 	Mode, GID uint32     // the permissions, the group and the mtime that Take gives
 	Mtime     int64
 
-	// Each call sets Outcome, as stock.proto lists them. Find also sets Other, the staging that has the turn.
+	// Each call sets Outcome to one of the values in stock.proto. Find also sets Other to the staging whose turn it
+	// is to write the file.
 	Outcome wire.Status
 	Other   uint64
 }
@@ -41,14 +44,15 @@ type File struct {
 // A Dir is a staging's use of a directory. Renew may be called during the other methods.
 type Dir struct {
 	ctx     context.Context
-	place   access.Anchor
+	anchor  access.Anchor
 	staging uint64
 
 	mu    sync.Mutex
-	turns []uint64 // the sources for which Find has got them
+	turns []uint64 // the sources that it is this staging's turn to write
 }
 
-// Has reports whether an open directory is on a mount, and in a cluster, that have a stock and know the caller.
+// Has reports whether the stock can be used in an open directory: its mount and its cluster must support it, and the
+// mount must be able to identify the caller.
 func Has(dir *os.File) bool {
 	if !control.MayAnswer(dir) {
 		return false
@@ -57,22 +61,24 @@ func Has(dir *os.File) bool {
 	return err == nil
 }
 
-// Mounted returns an open directory for which Has holds. The number of the staging is the same in all its tries, and tells it from others.
+// Mounted returns the Dir for an open directory for which Has is true. staging identifies the staging, and must stay
+// the same when that is retried.
 func Mounted(dir *os.File, staging uint64) *Dir {
 	return In(context.Background(), access.ThroughMount(control.At(dir), 0), staging)
 }
 
-// In is Mounted for any place of a directory. The calls of the Dir end with ctx.
+// In is like Mounted, but takes any Anchor of a directory. The Dir's calls are cancelled with ctx.
 func In(ctx context.Context, dir access.Anchor, staging uint64) *Dir {
-	return &Dir{ctx: ctx, place: dir, staging: staging}
+	return &Dir{ctx: ctx, anchor: dir, staging: staging}
 }
 
 func (d *Dir) ask(op *metapb.FindStock) (*metapb.SubtreeReply, error) {
 	op.Staging = max(d.staging, 1)
-	return d.place.AskSubtree(d.ctx, &metapb.SubtreeQuery{Op: &metapb.SubtreeQuery_FindStock{FindStock: op}})
+	return d.anchor.AskSubtree(d.ctx, &metapb.SubtreeQuery{Op: &metapb.SubtreeQuery_FindStock{FindStock: op}})
 }
 
-// Find asks for files. The staging has the turns of those that are not found until Release.
+// Find looks files up in the stock. For each missing file this staging gets the turn to write it, so that other
+// stagings wait until Release.
 func (d *Dir) Find(files []*File) error {
 	if len(files) == 0 {
 		return nil
@@ -97,20 +103,21 @@ func (d *Dir) Find(files []*File) error {
 	return nil
 }
 
-// Renew has the turns last for another attr.StagingTurn. If that fails, another staging copies the files, too.
+// Renew extends the turns by attr.StagingTurn. If it fails, another staging may copy the same files.
 func (d *Dir) Renew() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	op := &metapb.FindStock{}
 	for _, source := range d.turns {
-		op.All = append(op.All, &metapb.Wanted{Source: source}) // no file of the stock is empty
+		// The size 0 matches no file of the stock, so this request only renews the turn.
+		op.All = append(op.All, &metapb.Wanted{Source: source})
 	}
 	if len(op.All) > 0 {
 		_, _ = d.ask(op)
 	}
 }
 
-// Release gives the turns up. If that fails, they end with their time.
+// Release gives up the turns. If it fails, they expire by themselves.
 func (d *Dir) Release() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -127,11 +134,12 @@ func (d *Dir) Take(files []*File) error {
 	})
 }
 
-// Add has the hashes of files recorded that are written and closed, and has copies kept. The outcome is StatusOK if a file is durable, and the targets have returned
-// bytes with its Sum. Add calls hashed after each step.
+// Add records the hashes of files that are written and closed, and asks the service to keep copies of them. A file's
+// outcome is StatusOK if it is durable and the bytes read back from the targets match its Sum. Add calls hashed after
+// each step.
 func (d *Dir) Add(ctx context.Context, files []*File, hashed func()) error {
 	if len(files) > 0 {
-		if err := d.place.AwaitClosed(ctx, namesOf(files)); err != nil {
+		if err := d.anchor.AwaitClosed(ctx, namesOf(files)); err != nil {
 			return err
 		}
 	}
@@ -157,7 +165,7 @@ func (d *Dir) record(ctx context.Context, files []*File, hashed func()) error {
 			hashed()
 		}
 		if err == nil && merkle.Spans(f.Size) > 1 {
-			err = d.place.SealHash(ctx, []string{f.Name})
+			err = d.anchor.SealHash(ctx, []string{f.Name})
 		}
 		if err != nil {
 			return err
@@ -172,7 +180,7 @@ func (d *Dir) add(files []*File, keep bool) error {
 	})
 }
 
-// commandBytes is how much of a message to a mount the files of a command may take.
+// commandBytes limits the size of the file list in one command, so that it fits into a message to a mount.
 const commandBytes = 10 << 10
 
 // change sends commands until each file has an outcome.
@@ -186,7 +194,7 @@ func (d *Dir) change(files []*File, command func([]*metapb.Wanted) *metapb.Subtr
 			f := files[len(all)]
 			all, budget = append(all, &metapb.Wanted{Name: []byte(f.Name), Size: f.Size, Sum: f.sum(), Mode: f.Mode, Gid: f.GID, Mtime: f.Mtime}), budget-len(f.Name)-80
 		}
-		page, err := d.place.ChangeSubtree(d.ctx, command(all))
+		page, err := d.anchor.ChangeSubtree(d.ctx, command(all))
 		if n := len(page.GetOutcomes()); err != nil || n == 0 || n > len(all) {
 			return cmp.Or(err, errOutcomes(page, files))
 		}
@@ -215,12 +223,12 @@ func namesOf(files []*File) (names []string) {
 	return names
 }
 
-// hash has one span of the first files recorded, and returns how many these are.
+// hash records the hash of one span for a prefix of files, and returns the length of that prefix.
 func (d *Dir) hash(files []*File, span int) (int, error) {
 	names := make([]access.ToHash, len(files))
 	for i, f := range files {
 		names[i].Name = f.Name
 	}
-	all, _, err := d.place.HashLeaves(d.ctx, nil, names, span)
+	all, _, err := d.anchor.HashLeaves(d.ctx, nil, names, span)
 	return len(all), err
 }

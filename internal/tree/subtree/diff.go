@@ -13,7 +13,8 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// Choose returns the snapshot with a name. Without a name it returns the newest one that is not later than a time, in whole seconds.
+// Choose returns the snapshot with the given name. If name is empty, it returns the newest snapshot that is not later
+// than asOf, compared in whole seconds.
 func Choose(set *metapb.SnapshotSet, name string, asOf time.Time) (*metapb.Snapshot, error) {
 	ready := slices.DeleteFunc(slices.Clone(set.GetAll()), func(s *metapb.Snapshot) bool { return !s.GetReady() })
 	for _, s := range slices.Backward(ready) {
@@ -30,19 +31,20 @@ func Choose(set *metapb.SnapshotSet, name string, asOf time.Time) (*metapb.Snaps
 	return nil, missing(fmt.Sprintf("it has no snapshot %q: `rfs snapshot ls` lists them", name))
 }
 
-// missing is rfs.ErrNotFound in other words.
+// missing is an rfs.ErrNotFound with its own message.
 type missing string
 
 func (m missing) Error() string { return string(m) }
 func (m missing) Unwrap() error { return rfs.ErrNotFound }
 
-// A Changed is a difference between two moments. A name that was removed and one that was added for the same inode make one, which is a rename.
+// A Changed is one difference between two states of a tree. A removed and an added name of the same inode are
+// combined into one rename.
 type Changed struct {
 	*metapb.Difference
 	From []byte // the old path, after a rename
 }
 
-// Changes returns all of a Diff, sorted by path. It calls scanned after each page.
+// Changes returns the complete result of Diff, sorted by path. It calls scanned after each page.
 func (p *Scope) Changes(ctx context.Context, from, to string, scanned func(int64)) ([]Changed, error) {
 	for {
 		var all []*metapb.Difference
@@ -63,8 +65,8 @@ func (p *Scope) Changes(ctx context.Context, from, to string, scanned func(int64
 	}
 }
 
-// findNames scans for the files whose names the service does not know, since they have lost the one that they got last. Those that are
-// not below the scope are left out of a diff with the present.
+// findNames scans for changed files whose paths the service could not give. The service remembers only the newest
+// hard link of a file, which may have been removed. In a diff with the present, files outside the scope are dropped.
 func (p *Scope) findNames(ctx context.Context, all []*metapb.Difference, present bool, scanned func(int64)) ([]*metapb.Difference, error) {
 	nameless := map[uint64]*metapb.Difference{}
 	for _, d := range all {

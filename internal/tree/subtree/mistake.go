@@ -14,41 +14,45 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// A restore gives back what a mistake took. The trash has more than that, and some of it does harm: SQLite commits by
-// removing its journal, and undoes the commit if the journal is there again. For `rfs trash restore run`:
+// A restore should bring back only what was removed by mistake. The trash also holds files that were removed on
+// purpose, and restoring those can do harm: SQLite commits by removing its journal, and undoes the commit if the
+// journal reappears. An example for `rfs trash restore run`:
 //
 //	09:00:00  rm run/old.h5                     stays: Earlier
 //	11:59:58  sqlite3 removes run/db-journal    stays: Own, since this process had written it
 //	12:00:00  rm -r takes run/db, and then run  come back
 //
-// A program can also be wrong about its own files. Those that it has removed in one go with their directory come back
-// with that directory. A directory that is still there does not tell when the mistake was, so nothing in it is Earlier.
+// A program can also remove its own files by mistake, so files that it removed together with their directory come
+// back with that directory. If the directory still exists, the time of the mistake is unknown, so nothing in it
+// counts as Earlier.
 
-// AnyRm is the process that a mount reports for rm(1) and its like. These have no files of their own, and one mistake
-// can start many of them.
+// AnyRm is the process id that a mount reports for rm(1) and similar programs. They share one id because they write
+// no files themselves, and one mistake can start many of them.
 const AnyRm = math.MaxUint32
 
-// AnyGit is that for git(1), whose processes clean up after each other. A MERGE_HEAD that came back would make the next
-// commit a merge.
+// AnyGit is the process id that a mount reports for git(1), whose processes remove each other's temporary files.
+// Restoring a MERGE_HEAD, for example, would turn the next commit into a merge.
 const AnyGit = AnyRm - 1
 
 // A Reason says why a restore leaves a name in the trash.
 type Reason string
 
 const (
-	// Own was removed by a process that had written it, or by a program before rm took its tree. So is all
-	// that was in such a directory.
+	// Own marks a file that was removed by the process that had written it, or by some program before rm removed the
+	// rest of the tree. It also marks the contents of such a directory.
 	Own Reason = "own"
-	// Earlier was already gone when the removal of its directory began.
+	// Earlier marks a file that was already gone when the removal of its directory began.
 	Earlier Reason = "earlier"
-	// Journal is a journal of SQLite that does not belong to the database which has its name, or comes back.
+	// Journal marks an SQLite journal that does not belong to the database that will be next to it after the restore.
 	Journal Reason = "journal"
 )
 
 const (
-	// removalGap is the longest pause in the removal of a tree, which may take several commands, or wait for a new leader.
+	// removalGap is the longest pause that still counts as part of one removal of a tree. A removal may take several
+	// commands, or wait for a new leader.
 	removalGap = int64(time.Minute)
-	// sweepGap is that for a program's own files, which it may also remove as a part of its work.
+	// sweepGap replaces removalGap for a program's own files. It is shorter, because removing these may be part of
+	// the program's normal work.
 	sweepGap = int64(2 * time.Second)
 )
 
@@ -58,8 +62,9 @@ type Skipped struct {
 	Why Reason
 }
 
-// Mistaken divides the newest ghosts of each path into those that a restore of the scope gives back, and the others.
-// The sorted ghosts have passed a filter. Its names count as named, and its time replaces the guess of what is Earlier.
+// Mistaken splits the newest ghosts of all paths into those that a restore brings back and those that it leaves.
+// sorted must be the ghosts that passed f. A ghost that f selects by name counts as explicitly requested, and a time
+// limit in f turns off the guessing of Earlier.
 func (p *Scope) Mistaken(ctx context.Context, sorted []Hit, f *metapb.Filter) (back []Hit, left []Skipped, _ error) {
 	var why map[uint64]Reason
 	named := p.below()
@@ -85,11 +90,12 @@ func (p *Scope) Mistaken(ctx context.Context, sorted []Hit, f *metapb.Filter) (b
 	return back, left, nil
 }
 
-// reasons finds the ghosts that are Own and, with guess, Earlier. It returns them by their numbers.
+// reasons returns the Reason for each ghost that should stay in the trash, keyed by the ghost's number. It assigns
+// Earlier only if guess is true.
 func reasons(sorted []Hit, named string, guess bool) map[uint64]Reason {
 	why := map[uint64]Reason{}
 	for _, h := range sorted {
-		// No mount knows the writers on other nodes, but all in .git is git's.
+		// A mount cannot see writers on other nodes, so assume that git wrote everything in .git.
 		own := h.GetOwn() || h.GetProcess() == AnyGit && strings.Contains(h.Path, ".git/")
 		if own && h.Path != named {
 			why[h.number()] = Own
@@ -104,7 +110,7 @@ func reasons(sorted []Hit, named string, guess bool) map[uint64]Reason {
 			}
 		}
 	}
-	for _, h := range sorted { // a file would bring its directories along
+	for _, h := range sorted { // restoring a file would also restore the directories above it
 		for _, above := range h.GetNumbers() {
 			if why[above] == Own {
 				why[h.number()] = Own
@@ -114,7 +120,8 @@ func reasons(sorted []Hit, named string, guess bool) map[uint64]Reason {
 	return why
 }
 
-// removedTrees returns each outermost removed directory by its path, and after it the older ghosts at and below it.
+// removedTrees groups the ghosts by their outermost removed directory. Each list starts with that directory, followed
+// by the older ghosts at and below it.
 func removedTrees(sorted []Hit) map[string][]Hit {
 	trees := map[string][]Hit{}
 	for _, h := range sorted {
@@ -132,8 +139,9 @@ func removedTrees(sorted []Hit) map[string][]Hit {
 	return trees
 }
 
-// markBeforeRm marks as Own what other programs had removed from a tree in which rm then still found files. A program
-// may have several processes: one writes a marker, and the next removes it. The newest ghost comes first.
+// markBeforeRm marks as Own the files that other programs removed before rm removed the remaining files of the tree.
+// This catches programs with several processes, where one writes a marker file and the next removes it. tree is
+// sorted from the newest ghost to the oldest.
 func markBeforeRm(tree []Hit, why map[uint64]Reason) {
 	found := false
 	for _, h := range tree {
@@ -148,9 +156,9 @@ func markBeforeRm(tree []Hit, why map[uint64]Reason) {
 	}
 }
 
-// lastRemoval follows the removal of a tree back in time, and returns the ghosts from before its beginning. It takes
-// the Own ones out of why that went in one go with the tree. A removal has at least one file, so that `rm run/*` is
-// a part of a later `rmdir run`.
+// lastRemoval finds where the last removal of a tree began, by going back in time, and returns the older ghosts. It
+// deletes from why the Own ghosts that were removed together with the tree. A removal includes at least one file, so
+// that `rm run/*` and a later `rmdir run` count as one.
 func lastRemoval(tree []Hit, why map[uint64]Reason) (earlier []Hit) {
 	var top Hit
 	var began, swept int64
@@ -173,8 +181,8 @@ func lastRemoval(tree []Hit, why map[uint64]Reason) (earlier []Hit) {
 	return nil
 }
 
-// isStaleJournal reports whether a ghost is named like a journal of SQLite, and its database is there or was removed
-// at another time. This also covers ghosts whose removers are not known, as those of older mounts.
+// isStaleJournal reports whether a ghost is named like an SQLite journal whose database still exists, or was removed
+// at another time. This works even if the removing process is unknown, as with older mounts.
 func (p *Scope) isStaleJournal(ctx context.Context, h Hit) (bool, error) {
 	i := strings.LastIndexByte(h.Path, '-')
 	if i < 0 || !h.is(attr.TypeFile) || !slices.Contains([]string{"-journal", "-wal", "-shm"}, h.Path[i:]) {
@@ -195,7 +203,8 @@ func (h Hit) wentWith(db *metapb.Found) bool {
 	if !strings.HasSuffix(h.Path, "-journal") { // a write-ahead log only repeats commits
 		return byOne || apart <= removalGap
 	}
-	// A commit removes the journal just after writing it. That of a crashed program has lain idle.
+	// A commit removes the journal just after writing it, whereas the journal of a crashed program sat idle before
+	// its removal.
 	idle := h.GetFacts().GetUsed() - h.GetFacts().GetMtime()
 	return !h.GetOwn() && (byOne || idle > max(apart, int64(time.Second)))
 }

@@ -1,5 +1,6 @@
-// Package subtree is the asker's end of the requests about all that is below a directory: scans, the trash, snapshots and the stream of changes. It
-// holds the cursors, so that neither a mount nor a replica keeps anything between two requests.
+// Package subtree is the client side of the requests that cover a whole directory tree: scans, the trash, snapshots
+// and the stream of changes. It holds the cursors, so that neither a mount nor a replica keeps state between two
+// requests.
 //
 //	rfs find, du --by, trash, purge, watch, wait         rfsclient
 //	                        Opener: path -> Scope <---------'
@@ -22,7 +23,8 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// A Scope is a path, as a directory and the names that lead from there to it.
+// A Scope is the file or tree that a request is about. It consists of an existing directory, and the names that lead
+// from there to the path.
 type Scope struct {
 	Service    access.Service
 	Path       string // as the user gave it
@@ -34,7 +36,7 @@ type Scope struct {
 	Close      func()
 }
 
-// An Opener returns the scope of a path that exists. With follow it follows a symbolic link at the path's end.
+// An Opener returns the scope of an existing path. If follow is true, it follows a final symbolic link.
 type Opener func(ctx context.Context, path string, follow bool) (*Scope, error)
 
 // ByNames returns the Opener of a client that has a key, and looks paths up with walk.
@@ -52,7 +54,7 @@ func ByNames(s access.Service, walk func(ctx context.Context, path string, follo
 	}
 }
 
-// split returns the last name of a path, and the path of its directory. The name is empty if the path does not tell it.
+// split splits a path into its directory and its last name. The name is empty if the path ends in "." or "..".
 func split(name string) (dir, last string) {
 	dir, last = path.Split(strings.TrimRight(name, "/"))
 	if last == "." || last == ".." {
@@ -64,7 +66,8 @@ func split(name string) (dir, last string) {
 	return dir, last
 }
 
-// Nearest returns the scope of a path that need not exist. Its directory is the nearest one on the way that does.
+// Nearest returns the scope of a path that need not exist. The scope's directory is the nearest ancestor that does
+// exist.
 func (open Opener) Nearest(ctx context.Context, name string, follow bool) (*Scope, error) {
 	p, err := open(ctx, name, follow)
 	if _, last := split(name); !access.IsMissing(err) || last == "" {
@@ -82,7 +85,8 @@ func (open Opener) inParent(ctx context.Context, name string) (*Scope, error) {
 	return p, err
 }
 
-// Removed is Nearest for the trash. An earlier directory of the same name is in the trash of the parent, so the scope begins there.
+// Removed is like Nearest, for searching the trash. The scope starts at the parent, because that is where a removed
+// directory of the same name would be.
 func (open Opener) Removed(ctx context.Context, name string) (*Scope, error) {
 	p, err := open.Nearest(ctx, name, false)
 	if _, last := split(name); err != nil || len(p.Below) > 0 || last == "" {
@@ -95,13 +99,13 @@ func (open Opener) Removed(ctx context.Context, name string) (*Scope, error) {
 	} else if err == nil {
 		up.Close()
 	}
-	return p, nil // it is a mount point, or its parent is closed
+	return p, nil // the path is a mount point, or its parent is not accessible
 }
 
 // below returns the path from the directory to the scope.
 func (p *Scope) below() string { return string(bytes.Join(p.Below, []byte("/"))) }
 
-// Name returns a path from the directory as the user would write it.
+// Name converts a path relative to the scope's directory into the form in which the user gave the scope.
 func (p *Scope) Name(found string) string {
 	rest, ok := strings.CutPrefix(found, p.below())
 	if rest = strings.TrimPrefix(rest, "/"); !ok || rest == "" {
@@ -128,7 +132,8 @@ func (p *Scope) change(ctx context.Context, cmd *metapb.SubtreeCommand) (*metapb
 	return p.Service.ChangeSubtree(ctx, cmd)
 }
 
-// Scan calls page with each page of a scan of the scope. A name that stays where it is all the while is found once.
+// Scan scans the scope, and calls page with each page of results. A name that does not move during the scan is found
+// exactly once.
 func (p *Scope) Scan(ctx context.Context, scan *metapb.Scan, page func(*metapb.SubtreeReply) error) error {
 	for scan.Below, scan.Cursor = slices.Clone(p.Below), nil; ; {
 		rep, err := p.ask(ctx, &metapb.SubtreeQuery{Op: &metapb.SubtreeQuery_Scan{Scan: scan}})
@@ -146,7 +151,7 @@ func (p *Scope) Rules(ctx context.Context) (*metapb.SubtreeReply, error) {
 	return p.ask(ctx, &metapb.SubtreeQuery{Op: &metapb.SubtreeQuery_GetRules{GetRules: &metapb.GetRules{Below: p.Below}}})
 }
 
-// Itself returns an error unless the scope is the directory about which requests ask.
+// Itself returns an error unless the scope is its directory itself, rather than a name below it.
 func (p *Scope) Itself() error {
 	switch {
 	case !p.IsDir:

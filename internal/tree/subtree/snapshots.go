@@ -13,7 +13,8 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// Snapshots returns the snapshots of the account that has the scope, and the names that lead from the top of that account to the scope's directory.
+// Snapshots returns the snapshots of the account that contains the scope, and the path from the top of that account
+// to the scope's directory.
 func (p *Scope) Snapshots(ctx context.Context) (set *metapb.SnapshotSet, way [][]byte, _ error) {
 	var all []*metapb.Snapshot
 	for op := (&metapb.ListSnapshots{}); ; op.After = all[len(all)-1].GetIndex() {
@@ -28,9 +29,9 @@ func (p *Scope) Snapshots(ctx context.Context) (set *metapb.SnapshotSet, way [][
 	}
 }
 
-// CreateSnapshot makes a snapshot of the account that begins at the scope, and returns when it is durable. Without a name it gets that of its time.
-// It waits while the files of a new quota are counted. If ctx ends, the snapshot may still come.
-// One that comes sooner than the policy allows fails with rfs.ErrQuota.
+// CreateSnapshot makes a snapshot of the account whose top is the scope, and returns when the snapshot is durable. An
+// empty name defaults to the time. It waits while the files of a new quota are being counted. If ctx ends, the
+// snapshot may still be created. It fails with rfs.ErrQuota if the policy requires more time since the last snapshot.
 func (p *Scope) CreateSnapshot(ctx context.Context, name string) (*metapb.Snapshot, error) {
 	var s *metapb.Snapshot
 	for wait := 2 * time.Millisecond; ; wait = min(wait*3/2, 250*time.Millisecond) {
@@ -57,7 +58,7 @@ func (p *Scope) beginSnapshot(ctx context.Context, name string) (*metapb.Snapsho
 // ErrSnapshotFailed is wrapped by the error of a snapshot that had begun.
 var ErrSnapshotFailed = errors.New("the snapshot has failed")
 
-// progressOf returns a snapshot that has begun as it is now.
+// progressOf fetches the current state of a snapshot that is being created.
 func (p *Scope) progressOf(ctx context.Context, s *metapb.Snapshot) (*metapb.Snapshot, error) {
 	set, _, err := p.Snapshots(ctx)
 	switch i := slices.IndexFunc(set.GetAll(), func(x *metapb.Snapshot) bool { return x.GetTag() == s.GetTag() }); {
@@ -96,8 +97,8 @@ func (p *Scope) changeItself(ctx context.Context, cmd *metapb.SubtreeCommand) (*
 	return p.change(ctx, cmd)
 }
 
-// Diff calls page with each page of the differences below the scope's directory between two snapshots. Without the second it compares with the present.
-// The differences come in no order.
+// Diff calls page with each page of the differences below the scope's directory between the snapshots from and to. An
+// empty to stands for the present state. The differences are not sorted.
 func (p *Scope) Diff(ctx context.Context, from, to string, page func(*metapb.SubtreeReply) error) error {
 	for op := (&metapb.Diff{From: []byte(from), To: []byte(to)}); ; {
 		rep, err := p.ask(ctx, &metapb.SubtreeQuery{Op: &metapb.SubtreeQuery_Diff{Diff: op}})

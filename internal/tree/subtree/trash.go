@@ -13,7 +13,7 @@ import (
 	"rfs/transport/wire"
 )
 
-// SetTrash says how long the trash of the scope keeps removed files; 0: it takes no more.
+// SetTrash sets how long the scope's trash keeps removed files. With 0 the trash accepts no more files.
 func (p *Scope) SetTrash(ctx context.Context, keep time.Duration) error {
 	if err := p.Itself(); err != nil {
 		return err
@@ -59,7 +59,7 @@ func (p *Scope) Forget(ctx context.Context, sorted []Hit, done func(Hit, wire.St
 	})
 }
 
-// A command has up to maxRoutes routes, and ends with the one that passes routeBytes, so that it fits through a mount.
+// A command is full at maxRoutes routes, or once it exceeds routeBytes, so that it fits into a request to a mount.
 const maxRoutes, routeBytes = 128, 6 << 10
 
 func (p *Scope) route(ctx context.Context, all []Hit, done func(Hit, wire.Status), command func(*metapb.Routes) *metapb.SubtreeCommand) error {

@@ -18,19 +18,19 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// Wait follows the symbolic links of its path by itself, since they may lead to nothing yet, and watches the directory
-// in which the path ends. That stream wakes it at once for a new or closed file, but it misses two things: a link or a
-// directory on the way may be replaced, and a file with several names is closed under only one of them. Streams of all
-// directories above would record the changes of the whole site.
+// Wait resolves the symbolic links in its path itself, because their targets may not exist yet, and then watches the
+// final directory. That directory's stream reports a new or closed file at once, but misses two events: the
+// replacement of a link or directory further up, and the close of a hard-linked file under another name. Watching all
+// ancestors is no option, because it would record the changes of the whole site.
 //
-// So whenever the stream has been quiet for a second, Wait asks the service again for the file, for its directory and
-// for each link. These are scans, which unlike look-ups take no directory from the job that writes there. If the way
-// has changed, Wait begins anew.
+// So whenever the stream has been quiet for a second, Wait polls the file, its directory and each link. It uses
+// scans, which unlike lookups do not recall a directory from the job that writes there. If the path now resolves
+// differently, Wait starts over.
 
 const (
 	// maxLinks is how many symbolic links Linux follows in a path.
 	maxLinks = 40
-	// lookEvery is the least time between two looks without a change of the file.
+	// lookEvery is the minimum time between two polls, unless the file changes.
 	lookEvery = 900 * time.Millisecond
 )
 
@@ -57,11 +57,11 @@ func (open Opener) Wait(ctx context.Context, name string, readlink Readlink) err
 	}
 }
 
-// A trail is the way of a path at one moment. The directories of its paths are no symbolic links.
+// A trail records how a path resolved at one moment. The paths in it have no symbolic links among their directories.
 type trail struct {
 	links   []link
 	end     string // the file, or the first name that is missing
-	arrives bool   // no name follows end
+	arrives bool   // end is the last name of the path
 	dir     bool   // end must be a directory, as in "a/" and "a/."
 }
 
@@ -102,12 +102,12 @@ type waiter struct {
 	open     Opener
 	readlink Readlink
 	trail
-	scopes  []*Scope // are closed afterwards
+	scopes  []*Scope // the scopes to close at the end
 	marks   []mark
-	outside []link // on other file systems
+	outside []link // the links on other file systems
 }
 
-// A mark is a name on the way, and the inode that it had.
+// A mark is a name along the path and the inode that it had, by which a replacement is detected.
 type mark struct {
 	*Scope
 	inode uint64
@@ -121,10 +121,11 @@ func (w *waiter) wait(ctx context.Context, name string) (err error) {
 	if err != nil || end == nil {
 		return err
 	}
-	if done, err := w.look(ctx, end); done || err != nil { // that needs no stream
+	if done, err := w.look(ctx, end); done || err != nil { // if the file is ready, no stream is needed
 		return err
 	}
-	// The way may change before it is marked. So the path is followed again, and its end is opened after the marks.
+	// The path may have changed before it was marked. So resolve it again, and open its end only after the marks are
+	// set.
 	if err := w.markWay(ctx); err != nil {
 		return err
 	}
@@ -168,8 +169,8 @@ func (w *waiter) markWay(ctx context.Context) error {
 	return w.mark(ctx, path.Dir(w.end))
 }
 
-// mark notes the inode of a path. Its scope begins at the path's first directory on the same mount, so that the mark
-// also covers all directories between.
+// mark records the inode of a path. The mark's scope starts at the path's topmost directory on the same mount, so
+// that it also detects the replacement of any directory in between.
 func (w *waiter) mark(ctx context.Context, name string) error {
 	p, err := w.open(ctx, name, false)
 	if err != nil {
@@ -196,7 +197,7 @@ func (w *waiter) mark(ctx context.Context, name string) error {
 	return err
 }
 
-// watch looks at the end after each of its changes, and from time to time.
+// watch checks the trail's end whenever that changes, and also periodically.
 func (w *waiter) watch(ctx context.Context, end *Scope) error {
 	stream, err := end.Watch(ctx, false, "")
 	if errors.Is(err, rfs.ErrPermission) || errors.Is(err, rfs.ErrAccess) { // the user may have no stream here
@@ -226,8 +227,8 @@ func (w *Watcher) awaitName(ctx context.Context) error {
 	return nil
 }
 
-// look reports whether the path leads to a closed file. It checks the way last, since a file that is closed after its
-// directory was moved away does not count.
+// look reports whether the path leads to a closed file. It checks the marks last, so that a file does not count if it
+// was closed after its directory had moved away.
 func (w *waiter) look(ctx context.Context, end *Scope) (done bool, _ error) {
 	f, err := end.facts(ctx)
 	if err != nil {

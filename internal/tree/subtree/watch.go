@@ -30,7 +30,7 @@ type Change struct {
 	Path   string // from the directory of the scope
 	Inode  rfs.InodeID
 	Time   time.Time
-	Cursor string // goes on after it
+	Cursor string // resumes the watch after this change
 }
 
 // A Watcher reads the changes at or below a scope. One goroutine uses it at a time.
@@ -39,7 +39,7 @@ type Watcher struct {
 	recursive bool
 	at        *metapb.StreamCursor
 	opened    time.Time
-	next      time.Time // of the next request
+	next      time.Time // the earliest time for the next request
 }
 
 const (
@@ -49,7 +49,8 @@ const (
 	gather = 20 * time.Millisecond
 )
 
-// Watch begins with the next change, or with the one at a cursor. A scope that is a file has only its own changes.
+// Watch starts watching at the cursor since, or at the next change if since is empty. If the scope is a file, it
+// reports only that file's changes.
 func (p *Scope) Watch(ctx context.Context, recursive bool, since string) (w *Watcher, err error) {
 	w = &Watcher{scope: p, recursive: recursive}
 	if since != "" {
@@ -97,7 +98,7 @@ func (w *Watcher) Next(ctx context.Context) (changes []Change, err error) {
 	return changes, err
 }
 
-// read is Next for one request, which the service answers after a second even without changes.
+// read sends one request for changes. The service answers after a second even if there are none.
 func (w *Watcher) read(ctx context.Context) (changes []Change, _ error) {
 	file := w.scope.below()
 	if wait := time.Until(w.next); wait > 0 && !pause.For(ctx, wait) || ctx.Err() != nil {

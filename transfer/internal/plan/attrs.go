@@ -16,32 +16,33 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// Keep says what a copy has of its source. It always has the permissions, the mtime, the ACLs and the extended
-// attributes.
+// Keep says which attributes of the source a copy preserves. It always preserves the permissions, the mtime, the ACLs
+// and the extended attributes.
 type Keep struct {
 	// Owners gives copies the owners of their sources. Else they get the group if the user is in it.
 	Owners bool
 	// OnlyPermissions leaves out the group, the set-ID bits and the sticky bit.
 	OnlyPermissions bool
-	// Group is the one that all copies get. May be nil.
+	// Group, if not nil, is the group of all copies.
 	Group *uint32
 	// Atime keeps access times. HardLinks keeps the names of a file together. Specials copies pipes, sockets and devices.
 	Atime, HardLinks, Specials bool
 	// StripsACLs removes the ACLs that the source lacks, and StripsXattrs the other extended attributes. Without them a
 	// name keeps those that it has, or inherits from a directory of the destination, as with rsync -a.
 	StripsACLs, StripsXattrs bool
-	// Ignored has the extended attributes that are the command's own.
+	// Ignored lists the extended attributes that the command manages itself.
 	Ignored []string
 	// Exact makes a name fail if the destination does not take its type or one of its attributes.
 	Exact bool
-	// Dropped hears once of each attribute that the destination does not take, with the first name that has it.
+	// Dropped is called once for each attribute that the destination does not support, with the first step that has
+	// it.
 	Dropped func(s *Step, attribute string)
-	// Refused hears of an attribute that could not be set for another reason, and the copy goes on without it. If it is
-	// nil, the name fails.
+	// Refused is called when an attribute cannot be set for any other reason, and the copy continues without it. If
+	// Refused is nil, the name fails.
 	Refused func(s *Step, attribute string, err error)
 }
 
-// Update gives the attributes of its source to a name that stays.
+// Update copies the source's attributes to an existing name in the destination.
 func (p *Plan) Update(ctx context.Context, s *Step) error {
 	if !p.Guarded || s.Makes() && s.Want.IsDir() {
 		return p.SetAttrs(ctx, s, &s.Want, s.Dst())
@@ -80,7 +81,8 @@ func (p *Plan) SetAttrs(ctx context.Context, s *Step, want *access.Facts, name s
 	if p.Atime {
 		set.Atime = &want.Atime
 	}
-	if p.Atime || have.Mtime != want.Mtime || name != s.Dst() { // the time of a part's last write may still be under way
+	// Always set the times of a part file, because the mtime of its last write may not have arrived yet.
+	if p.Atime || have.Mtime != want.Mtime || name != s.Dst() {
 		set.Mtime = &want.Mtime
 	}
 	if set.Mode == nil && set.Mtime == nil {
@@ -89,7 +91,7 @@ func (p *Plan) SetAttrs(ctx context.Context, s *Step, want *access.Facts, name s
 	return s.To.Setattr(ctx, name, set)
 }
 
-// setOwner gives a name the owner and the group that this process may give, and returns those that it has then.
+// setOwner sets the owner and the group as far as this process is allowed to, and returns the resulting ids.
 func (p *Plan) setOwner(ctx context.Context, s *Step, want, have *access.Facts, name string) (uid, gid uint32, err error) {
 	uid, gid = have.UID, *cmp.Or(p.Group, &want.GID)
 	if p.Owners {
@@ -107,7 +109,8 @@ func (p *Plan) setOwner(ctx context.Context, s *Step, want, have *access.Facts, 
 	return uid, gid, err
 }
 
-// modeFor returns the mode of a copy. A file loses a set-ID bit that would mean somebody else now.
+// modeFor returns the mode of a copy. A file loses its set-user-ID or set-group-ID bit if the copy has a different
+// owner or group.
 func (p *Plan) modeFor(s *Step, want, have *access.Facts, uid, gid uint32) uint32 {
 	mode := want.Mode &^ attr.TypeMask
 	switch {
@@ -115,7 +118,7 @@ func (p *Plan) modeFor(s *Step, want, have *access.Facts, uid, gid uint32) uint3
 		return mode&0o777 | have.Mode&syscall.S_ISGID
 	case p.OnlyPermissions:
 		return mode & 0o777
-	case p.Group != nil && s.Dst() == ".": // the destination goes on giving its group
+	case p.Group != nil && s.Dst() == ".": // the top directory keeps its set-group-ID bit
 		return mode | syscall.S_ISGID
 	case want.IsDir():
 		return mode
@@ -137,7 +140,7 @@ func (p *Plan) CompareAttrs(ctx context.Context, s *Step) (action string, _ erro
 	return p.CompareXattrs(ctx, s)
 }
 
-// CompareXattrs returns the action for a name that is like its source but for extended attributes and ACLs, perhaps.
+// CompareXattrs returns the action for a name that can differ from its source only in extended attributes and ACLs.
 func (p *Plan) CompareXattrs(ctx context.Context, s *Step) (action string, _ error) {
 	changes, err := p.xattrChanges(ctx, s, &s.Want, &s.Have, s.Dst())
 	if len(changes) > 0 {
@@ -155,7 +158,7 @@ func (p *Plan) xattrChanges(ctx context.Context, s *Step, want, have *access.Fac
 	if err != nil {
 		return nil, Unreadable(err)
 	}
-	var had map[string][]byte // the look may cost a request for each file
+	var had map[string][]byte // fetched only if needed, because it may cost a request for each file
 	if len(wanted) > 0 && name == s.Dst() || p.StripsXattrs || !have.Plain && p.strips(ctx, s, access.AccessACL) {
 		had, err = s.To.xattrs(ctx, name, have)
 	}
@@ -183,8 +186,8 @@ func (d *Dir) xattrs(ctx context.Context, name string, of *access.Facts) (map[st
 	return d.Xattrs(ctx, name)
 }
 
-// strips reports whether a copy loses an attribute that its source lacks. A new name always loses an ACL that it has
-// inherited from the copy of a default ACL: its source has escaped that one, and may be private.
+// strips reports whether to remove an attribute that the copy has and its source lacks. A new file always loses an
+// ACL that it has inherited from a copied default ACL, because its source does not have that ACL and may be private.
 func (p *Plan) strips(ctx context.Context, s *Step, key string) bool {
 	if key != access.AccessACL && key != access.DefaultACL {
 		return p.StripsXattrs
@@ -200,7 +203,8 @@ func (p *Plan) strips(ctx context.Context, s *Step, key string) bool {
 	return has.(bool)
 }
 
-// setXattrs returns the mode for the copy, which is narrower if its ACL is lost.
+// setXattrs applies the changes, and returns the mode that the copy should get. The mode is restricted if the ACL
+// could not be set.
 func (p *Plan) setXattrs(ctx context.Context, s *Step, name string, changes map[string][]byte, mode uint32) (uint32, error) {
 	for _, key := range slices.Sorted(maps.Keys(changes)) {
 		switch err := s.To.SetXattr(ctx, name, key, changes[key]); {
@@ -210,7 +214,8 @@ func (p *Plan) setXattrs(ctx context.Context, s *Step, name string, changes map[
 			if _, said := p.dropped.LoadOrStore(key, true); !said && p.Dropped != nil {
 				p.Dropped(s, key)
 			}
-		case p.Refused != nil && (name != s.Dst() || !s.Carries()) && !IsLost(err) && ctx.Err() == nil: // an old copy is made anew
+		case p.Refused != nil && (name != s.Dst() || !s.Carries()) && !IsLost(err) && ctx.Err() == nil:
+			// This does not apply to an old copy, which is made again instead.
 			p.Refused(s, key, err)
 		default:
 			return mode, err
@@ -235,9 +240,10 @@ func (d *Dir) ModeWithoutACL(ctx context.Context, name string, mode uint32) uint
 	return withoutACL(mode, all[access.AccessACL])
 }
 
-// withoutACL narrows a mode so that nobody gains by the loss of an ACL. The group bits of the mode show the ACL's mask,
-// which can be more than the group has. The users and groups that the ACL names can have less than all others.
-// An ACL is a version of 4 bytes, and entries of a tag (2 bytes), permissions (2) and an ID (4).
+// withoutACL restricts a mode so that dropping the ACL gives nobody more access. There are two dangers: the mode's
+// group bits show the ACL's mask, which may exceed the group's permissions, and a user or group in the ACL may have
+// fewer permissions than "others". acl is a 4-byte version, followed by entries of a tag (2 bytes), permissions (2)
+// and an ID (4).
 func withoutACL(mode uint32, acl []byte) uint32 {
 	const namedUser, ownGroup, namedGroup = 2, 4, 8
 	mask := mode >> 3 & 7

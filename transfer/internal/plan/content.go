@@ -17,12 +17,14 @@ func IsSameInode(then, now *access.Facts) bool {
 	return access.FileID{Dev: then.ID.Dev, Ino: uint64(ino)} == now.ID
 }
 
-// IsOtherwiseLinked reports whether the copy has more names than its source. These would get its attributes, too.
+// IsOtherwiseLinked reports whether the copy has more hard links than its source. Changing its attributes would then
+// affect unrelated names.
 func (s *Step) IsOtherwiseLinked() bool {
 	return !s.Want.IsDir() && s.Have.Nlink > s.Want.Nlink && !IsSameInode(&s.Want, &s.Have)
 }
 
-// SameContent compares the bytes, the targets or the device numbers of the two sides. One that cannot be read differs.
+// SameContent compares the bytes, link targets or device numbers of source and destination. It returns false if
+// either cannot be read.
 func (s *Step) SameContent(ctx context.Context) bool {
 	switch s.Want.Kind() {
 	case attr.TypeLink:
@@ -61,8 +63,8 @@ func (s *Step) sameBytes(ctx context.Context) bool {
 	return true
 }
 
-// NextData returns where the data of a file goes on from off, or its size. A file system that does not tell has no
-// holes. Nor has the end that a file has lost meanwhile: the read there fails.
+// NextData returns the offset of the first data at or after off, or the file's size if there is none. It assumes data
+// where the file system cannot report holes. It also does so if the file has shrunk, so that the caller's read fails.
 func NextData(ctx context.Context, f access.File, of *access.Facts, off int64) int64 {
 	if !of.Sparse {
 		return off

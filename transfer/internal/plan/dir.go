@@ -20,7 +20,7 @@ type Dir struct {
 	access.Volume
 	Cluster *access.Cluster // nil: Path is local
 	Path    string
-	Prefix  string // stands before Path for people, as in "far:"
+	Prefix  string // shown before Path in messages, as in "far:"
 	ID      access.FileID
 
 	once   sync.Once
@@ -33,17 +33,18 @@ type identity struct {
 	access.FileID
 }
 
-// OpenDir opens a directory. With owners, names in a cluster can get any owner.
+// OpenDir opens a directory. If owners is true, files in a cluster may be given any owner.
 func OpenDir(ctx context.Context, at access.Location, owners bool) (*Dir, error) {
 	v, err := at.OpenVolume(ctx, owners)
 	if err != nil {
 		return nil, &fs.PathError{Op: "open", Path: at.String(), Err: Plain(err)}
 	}
-	top, _ := v.Lstat(ctx, ".") // the names in it meet the error again
+	top, _ := v.Lstat(ctx, ".") // an error here recurs for each name in the directory
 	return &Dir{Volume: v, Cluster: at.Cluster, Path: at.Path, ID: top.ID}, nil
 }
 
-// Open opens a directory until the plan is closed. Thousands of sources in one directory share it.
+// Open opens a directory and caches it until the plan is closed, because thousands of sources may be in one
+// directory.
 func (p *Plan) Open(ctx context.Context, cluster *access.Cluster, dir string) (*Dir, error) {
 	at := access.Location{Cluster: cluster, Path: dir}
 	if p.dirs[at] == nil {
@@ -101,8 +102,8 @@ func Stat(ctx context.Context, cluster *access.Cluster, name string) (access.Fac
 	return f, nil
 }
 
-// Named returns the top step of a source that the user has named, without its destination and its View. With follow it
-// is the file or directory to which symbolic links lead. passed has these links, and the source itself.
+// Named returns the top step for a source that the user has named. The caller must still set its destination and
+// View. If follow is true, symbolic links are resolved. passed identifies these links and the source itself.
 func (p *Plan) Named(ctx context.Context, cluster *access.Cluster, at string, follow bool) (_ *Step, passed []access.FileID, _ error) {
 	dir, name := Split(at)
 	if follow || name == ".." || strings.HasSuffix(at, "/") {
@@ -110,7 +111,7 @@ func (p *Plan) Named(ctx context.Context, cluster *access.Cluster, at string, fo
 		switch {
 		case err != nil:
 			return nil, nil, err
-		case f.IsDir() || strings.HasSuffix(at, "/"): // the directory above it may be closed
+		case f.IsDir() || strings.HasSuffix(at, "/"): // its parent may not be accessible
 			dir, name = at, "."
 		case !f.IsFile() && !p.Exact:
 			return nil, nil, fmt.Errorf("it is %s: name a file or a directory: %w", Special(f.Mode), rfs.ErrInvalid)

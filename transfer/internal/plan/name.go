@@ -37,7 +37,7 @@ func (p *Plan) Publish(ctx context.Context, s *Step, want *access.Facts, part st
 	return p.Rename(ctx, s, part)
 }
 
-// Rename gives a file of the destination the name of a step.
+// Rename renames old, a file in the destination, to the step's name.
 func (p *Plan) Rename(ctx context.Context, s *Step, old string) error {
 	return p.InWritable(ctx, s, func() error {
 		if err := p.guard(ctx, s); err != nil {
@@ -54,7 +54,7 @@ func (s *Step) Discard(ctx context.Context, part string) {
 	_ = s.To.Remove(ctx, part, s.Want.IsDir()) // the step has an error already
 }
 
-// Tries is how often a name is copied if its part is lost each time.
+// Tries is how many times a file is copied if its part file keeps disappearing: see IsLost.
 const Tries = 5
 
 // IsLost reports whether an error says that a part has gone. Another process that copies the same name has taken it.
@@ -71,7 +71,7 @@ func (p *Plan) guard(ctx context.Context, s *Step) error {
 	return s.To.CheckUnchanged(ctx, s.Dst(), s.Have)
 }
 
-// CheckUnchanged fails unless a name still has a type, a size and an mtime, or is still missing.
+// CheckUnchanged returns an error unless the name still has the type, size and mtime in was, or is still missing.
 func (d *Dir) CheckUnchanged(ctx context.Context, name string, was access.Facts) error {
 	now, err := d.Lstat(ctx, name)
 	switch {
@@ -90,7 +90,7 @@ func (p *Plan) makeDir(ctx context.Context, s *Step) (err error) {
 	open, spec := s.Want, attr.MknodSpec{Mode: attr.TypeDir | 0o700}
 	open.Mode |= 0o700 // until it is sealed
 	switch {
-	case s.Dst() == ".": // the command has made it, to open it
+	case s.Dst() == ".": // the command has already created it
 	case p.Guarded:
 		return p.viaPart(ctx, s, func(name string) error { return p.mknod(ctx, s, &open, name, spec) })
 	case p.Group != nil && open.Mode&syscall.S_ISGID != 0:
@@ -124,13 +124,14 @@ func WithoutUmask(f func() error) error {
 	return <-done
 }
 
-// Place carries out a step that is neither a directory nor a Carrier's. It sets Passed if the name is skipped.
-func (p *Plan) Place(ctx context.Context, s *Step) error {
+// MakeName carries out a step that needs no file content and is no directory, such as a link or a special file. It sets
+// Passed if the name is skipped.
+func (p *Plan) MakeName(ctx context.Context, s *Step) error {
 	return p.InWritable(ctx, s, func() error {
 		switch {
 		case s.Action == Attributes:
 			err := p.Update(ctx, s)
-			if s.Want.Kind() != attr.TypeLink || !errors.Is(err, syscall.EPERM) { // a colleague's link is made anew
+			if s.Want.Kind() != attr.TypeLink || !errors.Is(err, syscall.EPERM) { // another user's link cannot be changed, so it is recreated
 				return err
 			}
 		case s.First != nil:
@@ -170,7 +171,7 @@ func (p *Plan) hardLink(ctx context.Context, s *Step) error {
 	})
 }
 
-// put has create make the name of a step. If the name exists, the new one takes its place in one step.
+// put calls create to make the step's file. An existing name is replaced atomically.
 func (p *Plan) put(ctx context.Context, s *Step, create func(name string) error) error {
 	if !s.Have.Exists() && !p.Guarded {
 		if err := create(s.Dst()); !isTaken(err) {

@@ -1,5 +1,6 @@
-// Package plan is the one copier behind put, get, staging, clone, restore and sync. It decides what happens to each
-// name of a tree, and makes all changes but one: the command brings the bytes of regular files.
+// Package plan is the copier behind put, get, staging, clone, restore and sync. It decides what happens to each name
+// of a tree, and makes the changes. Only the content of regular files is left to the command, which writes it to a
+// temporary part file.
 //
 //	Add      walks a source and its destination side by side, and changes nothing          walk.go, protect.go
 //	Copy     removes what is in the way, and makes the directories                         run.go
@@ -33,20 +34,25 @@ import (
 // The actions of a step.
 const Create, Replace, Attributes, Remove = "create", "replace", "attributes", "remove"
 
-// Options are the habits of a command. Their functions are called from any goroutine, and all but Report may be nil.
+// Options adapt the plan to a command. Their functions may be called from any goroutine, and all but Report may be
+// nil.
 type Options struct {
 	Keep
-	// Compare returns the action for a name that has the same type on both sides. The default is to replace regular
-	// files, since their Carrier knows best which it has copied, and other names if their content differs.
+	// Compare returns the action for a name that has the same type on both sides. By default a regular file is always
+	// handed to the Carrier, which can best tell whether it is up to date, and any other name is replaced if its
+	// content differs.
 	Compare func(context.Context, *Step) (action string, err error)
-	// Displaces reports whether a name may take the place of one of another type. A directory that has names needs
-	// Removes instead. The default lets a directory replace only a symbolic link, and nothing replace a directory.
+	// Displaces reports whether a name may replace one of another type. Replacing a non-empty directory requires
+	// Removes instead. By default a directory replaces only a symbolic link, and nothing replaces a directory.
 	Displaces func(want, have *access.Facts) bool
-	// Removes makes the names go that the source lacks: before the copies, or with RemovesLast after them.
+	// Removes deletes the names that the source lacks. That happens before the copying, or after it if RemovesLast is
+	// set.
 	Removes, RemovesLast bool
-	// MayEmpty is asked before names are removed in a directory that is not the one of the source's snapshot.
+	// MayEmpty is asked before names are removed from a directory, unless the source is a snapshot of that same
+	// directory.
 	MayEmpty func(dir string) (bool, error)
-	// TrustsSnapshots removes the directories that a snapshot lacks even if its present directory is not known.
+	// TrustsSnapshots allows removing directories that a snapshot lacks, even if the snapshot's live directory is
+	// unknown: see protect.go.
 	TrustsSnapshots bool
 	// LeavesDirs keeps the attributes of the directories that the destination has already.
 	LeavesDirs bool
@@ -59,18 +65,18 @@ type Options struct {
 	DryRun bool
 	// Jobs is how many names are looked at or changed at once.
 	Jobs int
-	// MaxPath bounds the bytes of a path below a root. 0: nothing does.
+	// MaxPath limits the length of a path below a root, in bytes. 0 means no limit.
 	MaxPath int
-	// Guarded is for a destination in which every change counts as a user's. A name then appears only with its
-	// attributes, and is replaced or removed only if it is still as the plan found it. Of the attributes of a name
-	// that stays, only the permissions change.
+	// Guarded is for a two-way sync, which would mistake any half-finished state for a user's change. A new name then
+	// appears only with its final attributes, and a name is replaced or removed only if it has not changed since the
+	// plan saw it. For an existing name, only the permissions are updated.
 	Guarded bool
 	// PartName returns a new name for the unfinished copy of a step. The default is a random .rfs-part-XXXX.
 	PartName func(*Step) string
 
-	// Report hears of each step that is done or has failed.
+	// Report is called for each step that is done or has failed.
 	Report func(*Step)
-	// Skipped hears of each name that is passed over, with words that follow "it is".
+	// Skipped is called for each skipped name. why completes the sentence "it is ...".
 	Skipped func(path, why string)
 	// Scanned is called for each name of a source that the walk looks at.
 	Scanned func()
@@ -79,7 +85,8 @@ type Options struct {
 // A Plan has the steps of one command. It must be closed.
 type Plan struct {
 	Options
-	// Steps has directories before their names, unless they are removed. A Lazy plan drops the files that are done.
+	// Steps lists each directory before its entries, or after them if it is removed. A Lazy plan drops the files that
+	// are done.
 	Steps []*Step
 	// Kept has the names that stay although the source lacks them. A directory counts as one.
 	Kept []*Step
@@ -88,11 +95,11 @@ type Plan struct {
 
 	spare    parallel.Spare
 	dirs     map[access.Location]*Dir
-	linked   map[identity]*Step // the first names of files that have several
+	linked   map[identity]*Step // the first name of each hard-linked file
 	unlisted []*Step            // the new directories of a Lazy plan
-	unlocked sync.Map           // the modes of read-only directories by their steps, while they are writable
-	defaults sync.Map           // whether the sources of directories have default ACLs, by their steps
-	dropped  sync.Map           // the attributes of which Dropped has heard
+	unlocked sync.Map           // maps the step of an unlocked directory to its original mode
+	defaults sync.Map           // maps the step of a directory to whether its source has a default ACL
+	dropped  sync.Map           // the attributes already reported to Dropped
 }
 
 // New returns a plan without steps.
@@ -102,28 +109,29 @@ func New(o Options) *Plan {
 	return p
 }
 
-// A Root is a source that the user has named, with the place of its copy.
+// A Root is a source that the user has named, together with its destination.
 type Root struct {
 	From, To       *Dir
 	Source, Target string // names in From and To, or "."
 	View           View
-	// Way leads from the root to the only name that counts. Directories on it are made if they are missing.
+	// Way, if set, restricts the copy to this one path below the root. Missing directories along it are created.
 	Way []string
 	// Within is the name of To in Plan.Around, or empty if it is that directory itself.
 	Within string
 
-	hidden map[string]bool // the paths of the directories that the source's snapshot lacks; nil: it is in none
-	blind  bool            // the present directory of that snapshot is not known
+	hidden map[string]bool // directories that the source's snapshot does not cover; nil outside snapshots
+	blind  bool            // the live directory of that snapshot is unknown
 }
 
-// A View returns the names in a directory, on either side, in their order. It may leave out those that need no change.
+// A View returns a step for each name that a directory has on either side, sorted by name. It may omit names that
+// need no change.
 type View func(ctx context.Context, dir *Step) ([]*Step, error)
 
 // A Step is one name of a source or of a destination.
 type Step struct {
 	// A View sets these fields.
 	Name       string
-	Want, Have access.Facts // of the source and of the destination; zero: it lacks the name
+	Want, Have access.Facts // the source's and the destination's file; zero if missing
 	Err        error        // why the name has failed
 	Passive    bool         // the directory is entered, but neither made nor given attributes
 	Stays      bool         // the directory has names that are not removed
@@ -140,7 +148,7 @@ type Step struct {
 	Passed bool   // the name is skipped
 
 	depth    int
-	below    []*Step // until they are in Plan.Steps
+	below    []*Step // the children, until they are added to Plan.Steps
 	inTheWay bool    // it is the Old of a step, or below one
 	covered  bool    // it may be a mount point in a blind root
 	shielded bool    // nothing is removed at or below it
@@ -175,7 +183,8 @@ func (s *Step) ReadLink(ctx context.Context) (err error) {
 	return Unreadable(err)
 }
 
-// Done reports a step with its error, if it has one. Errors after the end of ctx are not the name's.
+// Done reports a finished step, and its error if any. It does not report an error after ctx has ended, because the
+// name is not at fault.
 func (p *Plan) Done(ctx context.Context, s *Step, err error) {
 	if s.Err = err; err == nil || ctx.Err() == nil {
 		p.Report(s)
@@ -203,7 +212,8 @@ func Unreadable(err error) error {
 // IsUnreadable reports whether an error is one of the source.
 func IsUnreadable(err error) bool { return errors.As(err, new(sourceError)) }
 
-// Plain returns an error of package os without its paths, which are of part files or begin in a volume.
+// Plain strips the paths from an error of package os. They would confuse users, because they name part files or are
+// relative to a volume.
 func Plain(err error) error {
 	if e, ok := errors.AsType[*fs.PathError](err); ok {
 		return e.Err

@@ -19,10 +19,11 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// A name that the source does not show is not always absent. A snapshot lacks the accounts and the mounts inside its
-// directory. The plan looks for these in the present directory, names them, and leaves their copies alone, wherever
-// those are. It also leaves a mount point of the destination that the source lacks, and from a snapshot an account.
-// If the present directory is out of reach, as on the mount of a snapshot, any directory may be such a copy.
+// A name that is missing from the source has not always been removed: a snapshot does not cover the accounts and
+// mounts nested in its directory. The plan finds these in the live directory, reports them, and leaves their copies
+// alone. It also keeps a mount point that only the destination has, and, if the source is a snapshot, such an
+// account. If the live directory cannot be reached, as on a mount of the snapshot, any directory might be such a
+// copy.
 
 const (
 	aMount    = "a mount point"
@@ -57,13 +58,13 @@ func (p *Plan) shield(ctx context.Context, s *Step) (err error) {
 	return err
 }
 
-// isEmptyInSource reports whether a directory may be a mount point, of which a snapshot has only the covered side.
+// isEmptyInSource reports whether the source directory is empty. In a snapshot that is how a mount point looks.
 func (s *Step) isEmptyInSource(ctx context.Context) bool {
 	all, err := s.From.List(ctx, s.Src())
 	return err != nil || len(all) == 0
 }
 
-// apart says why no snapshot of its parent has a directory, or returns "".
+// apart returns the reason why snapshots of its parent do not cover a directory, or "" if they do.
 func (d *Dir) apart(ctx context.Context, name string) (string, error) {
 	if d.Mounts()[name] {
 		return aMount, nil
@@ -133,7 +134,7 @@ func (p *Plan) findHidden(ctx context.Context, top *Step) error {
 	return nil
 }
 
-// isOutOfSight reports whether there is no error, or only one of a directory that is gone or closed to the user.
+// isOutOfSight reports whether err is nil, or only says that a directory is gone or not accessible.
 func isOutOfSight(err error) bool {
 	return err == nil || access.IsMissing(err) || access.IsNotDir(err) || errors.Is(err, fs.ErrPermission) || errors.Is(err, rfs.ErrAccess)
 }
@@ -156,7 +157,8 @@ func (d *Dir) presentPath(ctx context.Context, source string) string {
 	return ""
 }
 
-// A hiddenSearch goes through the present directories of a source that is in a snapshot.
+// A hiddenSearch walks the live directories of a snapshot, to find the accounts and mounts that the snapshot does not
+// cover.
 type hiddenSearch struct {
 	*Plan
 	root    *Root
@@ -197,12 +199,13 @@ func (h *hiddenSearch) visit(ctx context.Context, name string, now access.Facts)
 	})
 }
 
-// Removals returns the steps that Options.Removes has added. A file or an empty directory in the way is none.
+// Removals returns the steps that Options.Removes has added. They do not include a file or an empty directory that is
+// merely replaced.
 func (p *Plan) Removals() []*Step {
 	return Select(p.Steps, func(s *Step) bool { return s.Action == Remove && (!s.inTheWay || s.Parent != nil && s.Parent.inTheWay) })
 }
 
-// RemoveNothing takes the Removals back. A file then fails if a directory with names is in its way.
+// RemoveNothing cancels the Removals. A file then fails if a non-empty directory has its name.
 func (p *Plan) RemoveNothing() {
 	for _, s := range p.Removals() {
 		s.Action, s.Parent.Stays = "", true

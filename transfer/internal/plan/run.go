@@ -14,8 +14,8 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// A Carrier brings the bytes of regular files. For each step it fills a part file, and calls Publish and Done.
-// If it finds a copy there already, it may change the action to Attributes, or to none.
+// A Carrier copies the content of regular files. For each step it fills a part file, and calls Publish and Done. If
+// the destination is already up to date, it may instead change the action to Attributes, or clear it.
 type Carrier func(ctx context.Context, files []*Step)
 
 // roundSteps is how many steps a Lazy plan collects before it carries them out.
@@ -28,7 +28,7 @@ func (p *Plan) Copy(ctx context.Context, carry Carrier) {
 		round := p.Steps[done:]
 		p.MakeDirs(ctx, round)
 		carry(ctx, Select(round, (*Step).Carries))
-		if p.PlaceOthers(ctx, round); len(p.unlisted) == 0 {
+		if p.MakeOthers(ctx, round); len(p.unlisted) == 0 {
 			return
 		}
 		round = slices.DeleteFunc(round, func(s *Step) bool { return s.Want.Exists() && !s.Want.IsDir() })
@@ -36,7 +36,7 @@ func (p *Plan) Copy(ctx context.Context, carry Carrier) {
 	}
 }
 
-// listMore lists new directories until the plan has some steps.
+// listMore lists new directories until the plan has at least the given number of steps.
 func (p *Plan) listMore(ctx context.Context, steps int) {
 	for len(p.unlisted) > 0 && len(p.Steps) < steps && ctx.Err() == nil {
 		n := min(len(p.unlisted), cap(p.spare)+1)
@@ -53,7 +53,7 @@ func (p *Plan) listMore(ctx context.Context, steps int) {
 	}
 }
 
-// Finish ends what Copy has begun.
+// Finish carries out the remaining removals, and gives the directories their final attributes.
 func (p *Plan) Finish(ctx context.Context) {
 	p.removeAll(ctx, Select(p.Steps, func(s *Step) bool { return s.Action == Remove && !p.removesFirst(s) }))
 	p.lockAgain(ctx)
@@ -74,7 +74,7 @@ func Select(all []*Step, is func(*Step) bool) (some []*Step) {
 	return some
 }
 
-// each calls do for some steps at a time, until ctx ends.
+// each calls do for the pending steps, several at a time, until ctx ends.
 func (p *Plan) each(ctx context.Context, all []*Step, do func(*Step)) {
 	_ = p.spare.For(ctx, len(all), func(_ context.Context, i int) error { // steps keep their errors
 		if all[i].Pending() {
@@ -95,7 +95,7 @@ func levels(all []*Step) (byDepth [][]*Step) {
 	return byDepth
 }
 
-// MakeDirs clears the way for some steps, and makes their directories.
+// MakeDirs carries out the removals that must come first, and then creates the directories among the steps.
 func (p *Plan) MakeDirs(ctx context.Context, all []*Step) {
 	p.removeAll(ctx, Select(all, p.removesFirst))
 	for _, s := range Select(all, func(s *Step) bool { return s.Old != nil && !s.Old.Gone && s.Old.Have.IsDir() }) {
@@ -106,14 +106,14 @@ func (p *Plan) MakeDirs(ctx context.Context, all []*Step) {
 	}
 }
 
-// PlaceOthers carries out the steps that are neither directories nor a Carrier's. Hard links come last.
-func (p *Plan) PlaceOthers(ctx context.Context, all []*Step) {
+// MakeOthers calls MakeName for all steps that need it. Hard links come last.
+func (p *Plan) MakeOthers(ctx context.Context, all []*Step) {
 	for _, links := range []bool{false, true} {
 		isDue := func(s *Step) bool {
 			return s.Action != "" && s.Want.Exists() && !s.Want.IsDir() && !s.Carries() && (s.First != nil) == links
 		}
 		p.each(ctx, Select(all, isDue), func(s *Step) {
-			if err := p.Place(ctx, s); s.Passed {
+			if err := p.MakeName(ctx, s); s.Passed {
 				p.skip(s.From.Show(s.Src()), Special(s.Want.Mode))
 			} else {
 				p.Done(ctx, s, err)
@@ -174,7 +174,7 @@ func (p *Plan) SealDirs(ctx context.Context, all []*Step) {
 	}
 }
 
-// Seal gives a directory its attributes when all names in it are there, and makes these durable.
+// Seal gives a directory its final attributes, and makes its entries durable. All entries must exist by then.
 func (p *Plan) Seal(ctx context.Context, s *Step) (err error) {
 	switch {
 	case p.DryRun:
@@ -201,8 +201,8 @@ func (p *Plan) flush(ctx context.Context, in *Dir, dir string) error {
 	return nil
 }
 
-// InWritable calls change, which changes the directory of a step, unless this is a dry run. If that is refused, it
-// tries again with Unlock: an earlier run has sealed the directory as read-only, or another does so at this moment.
+// InWritable calls change, which modifies the step's parent directory, unless this is a dry run. If permission is
+// denied, it calls Unlock and retries, because an earlier or concurrent run may have made the directory read-only.
 func (p *Plan) InWritable(ctx context.Context, s *Step, change func() error) error {
 	if p.DryRun {
 		return nil
@@ -215,7 +215,8 @@ func (p *Plan) InWritable(ctx context.Context, s *Step, change func() error) err
 	return err
 }
 
-// Unlock lets the owner change a directory until Finish. If it cannot, the changes fail and say so. dir may be nil.
+// Unlock makes a directory writable for its owner until Finish. It ignores errors, because the following changes
+// report them. dir may be nil.
 func (p *Plan) Unlock(ctx context.Context, dir *Step) {
 	if dir == nil {
 		return
@@ -225,7 +226,7 @@ func (p *Plan) Unlock(ctx context.Context, dir *Step) {
 		p.Unlock(ctx, dir.Parent)
 		now, err = dir.To.Lstat(ctx, dir.Dst())
 	}
-	isCopy := !dir.Passive || p.LeavesDirs && dir.Want.Mode&0o200 == 0 // else the user has closed it
+	isCopy := !dir.Passive || p.LeavesDirs && dir.Want.Mode&0o200 == 0 // otherwise the user has made it read-only
 	if mode := now.Mode &^ attr.TypeMask; err == nil && isCopy && now.IsDir() && mode&0o700 != 0o700 &&
 		dir.To.Setattr(ctx, dir.Dst(), attr.SetAttr{Mode: new(mode | 0o700)}) == nil {
 		p.unlocked.Store(dir, mode)
@@ -249,7 +250,8 @@ func (p *Plan) lockAgain(ctx context.Context) {
 	}
 }
 
-// ToCleanUp returns the context for a call that is also made after an interrupt, when the cluster may not answer.
+// ToCleanUp returns a context for a cleanup that must run even after an interrupt. It then has a timeout, because the
+// cluster may not answer.
 func ToCleanUp(ctx context.Context) (context.Context, context.CancelFunc) {
 	if ctx.Err() == nil {
 		return ctx, func() {}

@@ -77,7 +77,8 @@ func listSource(ctx context.Context, dir *Step, all map[string]*Step) error {
 	}))
 }
 
-// list calls add for the names of one side of a directory. On a Way that is only the next name.
+// list calls add for each name on one side of a directory. If Root.Way is set, it visits only the next name of that
+// path.
 func list(ctx context.Context, dir *Step, side *Dir, at string, add func(string, access.Facts, error)) (err error) {
 	var all map[string]access.Facts
 	if dir.depth < len(dir.Way) {

@@ -12,7 +12,7 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// ErrInside is the error of a copy that would never end.
+// ErrInside means that the destination is inside the source, so that the copy would never end.
 var ErrInside = fmt.Errorf("the destination is inside it: name another one: %w", rfs.ErrInvalid)
 
 // A clash is the error of a name that has another type in the destination.
@@ -83,7 +83,7 @@ func (p *Plan) descend(ctx context.Context, dir *Step) error {
 	case !dir.Want.Exists() && access.IsMissing(err):
 		dir.Gone = true
 		return nil
-	case dir.Want.Exists() && !IsUnreadable(err): // it still gets its mode, which may let the next try in
+	case dir.Want.Exists() && !IsUnreadable(err): // still set its mode, which may give the next attempt access
 		p.Done(ctx, new(*dir), err)
 		return nil
 	default:
@@ -171,9 +171,9 @@ func (p *Plan) displace(ctx context.Context, s *Step) error {
 	return nil
 }
 
-// leadsToItsCopy reports whether the source is a symbolic link to the name that it would replace. That is so when a job
-// links its input into its directory, and that directory is copied back. Numbers and times tell the file, since the
-// link may reach it through another mount.
+// leadsToItsCopy reports whether the source is a symbolic link to the very file that it would replace. That happens
+// when a job links its input into its directory, which is then copied back. The file is recognized by its inode
+// number and times, because the link may reach it through another mount.
 func (s *Step) leadsToItsCopy(ctx context.Context) bool {
 	if s.Want.Kind() != attr.TypeLink || s.From.Volume == nil || s.ReadLink(ctx) != nil {
 		return false
@@ -214,8 +214,8 @@ func (p *Plan) planRemoval(ctx context.Context, s *Step) error {
 
 const withOtherNames = "a directory with names that are excluded or new"
 
-// order appends a step that was visited, and those below it, to Steps. All who see the same trees get the same order,
-// and so the same first names of hard links.
+// order appends a visited step and its descendants to Steps. The order is deterministic, so that all processes of a
+// shared copy choose the same first name for a hard-linked file.
 func (p *Plan) order(s *Step) {
 	if s.Old != nil && (s.Err == nil || s.Old.Have.IsDir()) {
 		p.order(s.Old)
@@ -251,7 +251,8 @@ func (p *Plan) orderBelow(dir *Step) {
 	dir.below = nil
 }
 
-// TakeLinks lets the names below a top step become hard links to the copies that an earlier plan has made beside it.
+// TakeLinks imports the hard-linked files of an earlier plan with the same destination, so that names below top can
+// be linked to their copies.
 func (p *Plan) TakeLinks(earlier *Plan, top *Step) {
 	for id, s := range earlier.linked {
 		if s.To.ID == top.To.ID && s.Target != top.Target && s.Target != "." && top.Target != "." && s.Pending() {
