@@ -1,6 +1,6 @@
 # rfs: `make help` lists what can be made.
 
-VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo unknown)
+VERSION ?= $(shell scripts/version.sh)
 COMMIT  ?= $(shell git rev-parse HEAD 2>/dev/null)
 PREFIX  ?= /usr/local
 DESTDIR ?=
@@ -18,7 +18,7 @@ GLIBC := 2.28
 SHELL := /bin/bash
 .SHELLFLAGS := -o pipefail -c
 
-# The version comes from git here, once, so that a build does not depend on what git
+# The commit comes from git here, once, so that a build does not depend on what git
 # thinks of the owner of the tree. With -trimpath all builds, and all checkouts, share the compiled packages.
 export GOFLAGS := $(GOFLAGS) -buildvcs=false -trimpath
 LDFLAGS := -s -w -X rfs/internal/version.version=$(VERSION) -X rfs/internal/version.commit=$(COMMIT)
@@ -174,7 +174,7 @@ $(LINT):
 	GOBIN=$@.d go install github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$(LINT_VERSION)
 	mv $@.d/golangci-lint $@ && rmdir $@.d
 
-api: ## say what in the exported Go API breaks programs that were written for an earlier release
+api: ## check that api/ lists all of the exported Go API, and that it breaks no program written for an earlier release
 	scripts/released.sh api
 
 fmt: ## gofmt all sources

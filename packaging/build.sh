@@ -5,12 +5,8 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 nfpm=$1 version=$2 glibc=$3 out=bin/packages root=bin/packages/tree
 
-# A version that is no tag (v1.2.3) gets the commit's date, so that later ones replace earlier ones.
-case $version in
-v[0-9]* | [0-9]*.[0-9]*) version=${version#v} ;;
-*) version=0~$(TZ=UTC git log -1 --date=format-local:%Y%m%d%H%M%S --format=%cd).$version ;;
-esac
-PACKAGE_VERSION=${version//-/+} PACKAGE_ARCH=$(go env GOARCH)
+PACKAGE_VERSION=$(scripts/version.sh package "$version")
+PACKAGE_ARCH=$(go env GOARCH)
 export PACKAGE_VERSION PACKAGE_ARCH PACKAGE_GLIBC=$glibc
 
 # The programs and libraries must not depend on the machine that built them.

@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # usage: packaging/test.sh
-# Installs the packages into a new Debian (scripts/fresh.sh), where the first release has stored files, reads these files,
-# uses the libraries, removes the packages, and looks for anything left behind. Then it does the same with `git clone` and `make install`.
+# Installs the packages into a new Debian (scripts/fresh.sh), where release 0.1 has stored files, reads these files,
+# uses the libraries, removes the packages, and looks for anything left behind. It upgrades the packages of each earlier
+# release to today's. At last it repeats the first test with `git clone` and `make install`.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 [ "${1:-}" = inside ] || exec scripts/fresh.sh packaging/test.sh inside
@@ -42,7 +43,7 @@ libraries() {
 }
 export -f libraries
 
-# try begins with the data of the first release. It reads the old files with the installed programs, outside of the checkout, and writes new ones.
+# try begins with the data of release 0.1. It reads the old files with the installed programs, outside of the checkout, and writes new ones.
 # Then it upgrades the cluster, which S3 needs, and reads them again.
 try() {
 	cd /
@@ -67,11 +68,37 @@ try() {
 	cd "$source"
 }
 
+# upgrade N builds the packages of release 0.N with that release's own Makefile, installs them, and upgrades them to today's.
+upgrade() {
+	local old=/tmp/old/bin/packages want
+	want=$(scripts/version.sh package "$(scripts/version.sh)")
+	quiet git clone --no-tags "$source" /tmp/old
+	quiet git -C /tmp/old checkout "$(scripts/released.sh commit "$1")"
+	quiet make -C /tmp/old packages
+
+	# Both apt-get -y and rpm -U fail if the new version does not sort above the old one.
+	quiet apt-get -qq -y --no-install-recommends install $old/*.deb
+	echo '# edited' >>/etc/rfs/rfsd.toml
+	quiet apt-get -qq -y --no-install-recommends -o Dpkg::Options::=--force-confold install ./bin/packages/*.deb
+	quiet grep '^# edited' /etc/rfs/rfsd.toml
+	quiet test "$(dpkg-query -W -f '${Version}\n' rfs rfsd rfs-s3 | sort -u)" = "$want"
+	quiet test "$(/usr/bin/rfs version | cut -d ' ' -f 2)" = "$(scripts/version.sh)"
+	diff -r docs /usr/share/doc/rfs/docs # no page stays at its old path
+	quiet apt-get -qq -y purge rfs rfsd rfs-s3
+
+	mkdir /tmp/old/root
+	quiet rpm --root /tmp/old/root --nodeps --noscripts -i $old/*.rpm
+	quiet rpm --root /tmp/old/root --nodeps --noscripts -U bin/packages/*.rpm
+	quiet test "$(rpm --root /tmp/old/root -qa --qf '%{VERSION}\n' | sort -u)" = "$want"
+	say "the packages of release 0.$1 ($(dpkg-deb -f $old/rfs_*.deb Version)) upgrade to $want"
+	rm -rf /tmp/old
+}
+
 released=$(scripts/released.sh build)
 quiet apt-get -qq -y --no-install-recommends install curl fuse3 python3-numpy
 cluster "$released/rfs" 'cd /mnt/rfs; cp -r /usr/share/doc docs; head -c 30M /dev/urandom >big; find . -type f -exec sha256sum {} + >/srv/sums'
 cp -a /srv/rfs /srv/first
-say "the first release stored $(wc -l </srv/sums) files"
+say "release 0.1 stored $(wc -l </srv/sums) files"
 
 quiet make packages
 installed >/tmp/before
@@ -84,7 +111,7 @@ quiet apt-get -qq -y reinstall ./bin/packages/*.deb
 grep -q '^# edited' /etc/rfs/rfsd.toml || { echo "packages: an upgrade replaces the configuration" >&2; exit 1; }
 quiet apt-get -qq -y purge rfs rfsd rfs-s3
 installed | diff /tmp/before - || { echo "packages: these files appeared or are gone after the removal" >&2; exit 1; }
-say "the .deb files install, read the files of the first release, and leave nothing but data"
+say "the .deb files install, read the files of release 0.1, and leave nothing but data"
 
 mkdir /tmp/tarball
 tar -C /tmp/tarball --strip-components 1 -xf bin/packages/*.tar.gz
@@ -103,6 +130,9 @@ for p in rfs rfsd rfs-s3; do
 		{ echo "packages: $p has other files as .rpm than as .deb" >&2; exit 1; }
 done
 say "the .rpm files have the same content"
+
+upgrade 2 # release 0.1 had no packages
+upgrade 3
 
 quiet git clone "file://$source" /tmp/clone
 quiet make -C /tmp/clone install

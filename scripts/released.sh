@@ -1,8 +1,10 @@
 #!/usr/bin/env bash
-# usage: scripts/released.sh build [N]    build the programs and libraries of release N (1), once, and print their folder;
+# usage: scripts/released.sh build [N]    build the programs and libraries of release 0.N (0.1), once, and print their folder;
 #                                         "metrics" there has the names of its metrics
 #        scripts/released.sh source [N]   print a folder with its source code
-#        scripts/released.sh api          compare the exported Go API with that of each release: what breaks is printed, exit status 1
+#        scripts/released.sh commit [N]   print its commit
+#        scripts/released.sh api          check the exported Go API: print what api/next.txt lacks, and what breaks
+#                                         the programs of a release; the exit status is then 1
 #
 # What a release stored, and programs written for it, work with every later one: tests try that with its programs.
 # They stay in ~/.cache/rfs, outside the tree. The exit status is 3 if git lacks the release.
@@ -77,14 +79,24 @@ source)
 	once "$dir/source" source_code
 	echo "$dir/source"
 	;;
+commit)
+	choose "${2:-1}"
+	echo "$commit"
+	;;
 api)
+	# With -trimpath the packages that a release shares with today's are compiled once.
+	export CGO_ENABLED=0 GOFLAGS="${GOFLAGS:-} -trimpath"
+	added=$(go run ./scripts/apicheck -new .)
+	diff -B -U0 api/next.txt - <<<"$added" >&2 || {
+		echo "released: the exported Go API has changed. If outsiders need these names: go run ./scripts/apicheck -new . >api/next.txt" >&2
+		exit 1
+	}
 	status=0
 	for n in "${!commits[@]}"; do
 		choose "$n"
 		once "$dir/source" source_code
-		# With -trimpath the packages that a release shares with today's are compiled once.
-		breaks=$(CGO_ENABLED=0 GOFLAGS="${GOFLAGS:-} -trimpath" go run ./scripts/apicheck "$dir/source") || {
-			[ -z "$breaks" ] || printf 'programs written for release %s (%s) break:\n%s\n' "$n" "${commit::7}" "$breaks" >&2
+		breaks=$(go run ./scripts/apicheck "$dir/source") || {
+			[ -z "$breaks" ] || printf 'programs written for release 0.%s (%s) break:\n%s\n' "$n" "${commit::7}" "$breaks" >&2
 			status=1
 		}
 	done

@@ -76,7 +76,7 @@ func newKeyAdd() *cobra.Command {
 	role := roleFlag{rfs.KeyMember}
 	c := &cobra.Command{
 		Use: "add FILE", Short: "Add a new key to a key file; the old keys stay valid", Args: cli.Args(cobra.ExactArgs(1)),
-		Long: `Add a new key to FILE. The first release of rfs cannot read a file with several keys: upgrade all machines
+		Long: `Add a new key to FILE. Release 0.1 cannot read a file with several keys: upgrade all machines
 before you copy the file to them.`,
 		Example: "  rfsd cluster key add /etc/rfs/cluster.key\n  rfsd cluster key add --role client /etc/rfs/cluster.key",
 		RunE: withKeys(func(c *cobra.Command, id config.Identity, args []string) error {

@@ -207,8 +207,8 @@ func newCluster(path *string) *cobra.Command {
 		Long: `Create a cluster from the metadata replicas that cluster.meta lists. All of them must run ("rfsd run")
 and belong to no cluster yet. If the command fails half-way, run it again with the same configuration.
 
-The cluster gets the newest version that all these replicas understand. With --cluster-version 1 or 2, storage
-daemons and clients of the first or the second release can take part until "rfs cluster upgrade".`,
+The cluster gets the newest version that all these replicas understand. With a lower --cluster-version, storage
+daemons and clients of an older release can take part until "rfs cluster upgrade".`,
 		Example: "  rfsd cluster init --config /etc/rfs/rfsd.toml",
 		Args:    cli.Args(cobra.NoArgs),
 		RunE: func(c *cobra.Command, _ []string) error {

@@ -1,13 +1,20 @@
-// Package version describes the build of a program. The version and commit come from
-// the Makefile, through the linker, or else from the go command's build information.
+// Package version describes the build of a program. The file VERSION has the number of the release: "0.4" in the
+// release's own commit, and "0.4-dev" on the way there. The commit comes from the Makefile, through the linker, or
+// else from the go command's build information.
 package version
 
 import (
+	"cmp"
+	_ "embed"
 	"runtime"
 	"runtime/debug"
+	"strings"
 )
 
-// Set by the linker: -X rfs/internal/version.version=...
+//go:embed VERSION
+var number string
+
+// The linker may set these, as in -X rfs/internal/version.version=0.4-site. version then replaces number.
 var version, commit string
 
 // Info describes a build.
@@ -39,9 +46,7 @@ func Get() Info {
 			}
 		}
 	}
-	if i.Version == "" {
-		i.Version = "devel"
-	}
+	i.Version = cmp.Or(i.Version, strings.TrimSpace(number))
 	return i
 }
 

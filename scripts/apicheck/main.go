@@ -1,14 +1,19 @@
-// Apicheck finds what in the exported Go API breaks programs that were written for an
-// earlier release.
+// Apicheck lists the exported Go API, and finds the changes that break programs written for an earlier release.
 //
-//	apicheck FOLDER    compare the module in this folder with the earlier source in FOLDER
+//	apicheck FOLDER         compare the module in the working directory with the earlier source in FOLDER
+//	apicheck -new FOLDER    list the names of the module in FOLDER that no release's list in ./api has
 //
 // A type may move to another package if its old name stays as an alias. So a type of the old
 // API stands for the type that has its name now. That a program can see a difference by
 // reflection, or by a type switch on two types that are one now, is no break.
+//
+// A type is hidden if other modules cannot name it, because it is unexported or in an internal package. Programs can
+// still use its fields and methods if a public name mentions it. So a hidden type may move or be renamed, but must keep
+// these. The lists show it in parentheses, as in (config.Client).Validate.
 package main
 
 import (
+	"flag"
 	"fmt"
 	"go/constant"
 	"go/importer"
@@ -22,19 +27,26 @@ import (
 )
 
 func main() {
-	if len(os.Args) != 2 {
-		fmt.Fprintln(os.Stderr, "usage: apicheck FOLDER")
+	listNew := flag.Bool("new", false, "list the names that no release has")
+	if flag.Parse(); flag.NArg() != 1 {
+		fmt.Fprintln(os.Stderr, "usage: apicheck [-new] FOLDER")
 		os.Exit(2)
 	}
-	breaks, err := compare(os.Args[1], ".")
+	var lines []string
+	var err error
+	if *listNew {
+		lines, err = additions(flag.Arg(0), "api")
+	} else {
+		lines, err = compare(flag.Arg(0), ".")
+	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "apicheck:", err)
 		os.Exit(2)
 	}
-	for _, b := range breaks {
-		fmt.Println(b)
+	for _, line := range lines {
+		fmt.Println(line)
 	}
-	if len(breaks) > 0 {
+	if len(lines) > 0 && !*listNew {
 		os.Exit(1)
 	}
 }
@@ -48,7 +60,7 @@ func compare(old, now string) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &checker{now: all, same: map[*types.TypeName]bool{}}
+	c := &checker{now: all, became: map[*types.TypeName]*types.TypeName{}}
 	for _, p := range api {
 		for _, name := range p.Scope().Names() {
 			if o := p.Scope().Lookup(name); o.Exported() {
@@ -65,6 +77,7 @@ func compare(old, now string) ([]string, error) {
 func load(dir string) (all map[string]*types.Package, api []*types.Package, err error) {
 	list := exec.Command("go", "list", "-export", "-deps", "-f", "{{.ImportPath}} {{.Name}} {{.Export}} {{with .Module}}{{.Main}}{{end}}", "./...")
 	list.Dir, list.Stderr = dir, os.Stderr
+	list.Env = append(list.Environ(), "CGO_ENABLED=0") // the result must not depend on a C compiler
 	out, err := list.Output()
 	if err != nil {
 		return nil, nil, fmt.Errorf("%s: go list: %w", dir, err)
@@ -77,7 +90,7 @@ func load(dir string) (all map[string]*types.Package, api []*types.Package, err 
 			continue // unsafe has no file
 		}
 		files[f[0]] = f[2]
-		if len(f) == 4 && f[3] == "true" && f[1] != "main" && !slices.Contains(strings.Split(f[0], "/"), "internal") {
+		if len(f) == 4 && f[3] == "true" && f[1] != "main" && !isInternal(f[0]) {
 			own = append(own, f[0])
 		}
 	}
@@ -94,10 +107,17 @@ func load(dir string) (all map[string]*types.Package, api []*types.Package, err 
 	return all, api, nil
 }
 
-// A checker compares an old API with the packages of now.
+func isInternal(path string) bool { return slices.Contains(strings.Split(path, "/"), "internal") }
+
+// isHidden reports whether other modules cannot name a type.
+func isHidden(o *types.TypeName) bool {
+	return o.Pkg() != nil && (!o.Exported() || isInternal(o.Pkg().Path()))
+}
+
+// A checker compares an old API with today's packages.
 type checker struct {
 	now    map[string]*types.Package
-	same   map[*types.TypeName]bool // old types whose declarations have been compared
+	became map[*types.TypeName]*types.TypeName // for each old type that has been compared, today's type
 	breaks []string
 }
 
@@ -150,10 +170,10 @@ func (c *checker) object(o types.Object) {
 
 // declaration compares what programs can do with a defined type: more is allowed, less is not.
 func (c *checker) declaration(o, n *types.TypeName) {
-	if c.same[o] {
+	if c.became[o] != nil {
 		return
 	}
-	c.same[o] = true
+	c.became[o] = n
 	ot, nt := o.Type(), types.Unalias(n.Type())
 	if types.Comparable(ot) && !types.Comparable(nt) {
 		c.bad(o, "is not comparable any more")
@@ -268,8 +288,13 @@ func (c *checker) named(o *types.Named, new types.Type) bool {
 	if o.Obj().Pkg() == nil { // error, comparable
 		return o.Obj().Name() == n.Obj().Name()
 	}
+	if isHidden(o.Obj()) {
+		// All uses must lead to the same new type, because a program may pass a value from one to another.
+		c.declaration(o.Obj(), n.Obj())
+		return c.became[o.Obj()] == n.Obj()
+	}
 	now := c.lookup(o.Obj())
-	if now == nil { // not exported, or of a package that is not needed any more
+	if now == nil { // its package is not needed any more
 		return o.Obj().Name() == n.Obj().Name() && n.Obj().Pkg() != nil && o.Obj().Pkg().Path() == n.Obj().Pkg().Path()
 	}
 	t, ok := types.Unalias(now.Type()).(*types.Named)

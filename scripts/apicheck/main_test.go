@@ -103,3 +103,59 @@ func TestTheNewestVersionMayOnlyRise(t *testing.T) {
 		}
 	}
 }
+
+// leaking returns a module whose public functions mention the types get and put of an internal package.
+func leaking(t *testing.T, dir, get, put, declarations string) string {
+	t.Helper()
+	return module(t, map[string]string{
+		dir + "/x.go": "package x\n" + declarations,
+		"a/a.go":      "package a\nimport \"m/" + dir + "\"\nfunc Get() *x." + get + " { return nil }\nfunc Put(*x." + put + ") {}\n",
+	})
+}
+
+func TestHiddenTypesMayMoveIfTheirMembersFit(t *testing.T) {
+	old := leaking(t, "internal/x", "T", "T", "type T struct{ N int }; func (*T) Do() {}")
+	const moved, fitting = "internal/base/x", "type U struct{ N, More int }; func (*U) Do() {}"
+	for _, c := range []struct {
+		name, now string
+		want      []string
+	}{
+		{"moved and renamed", leaking(t, moved, "U", "U", fitting), nil},
+		{"moved without a method", leaking(t, moved, "T", "T", "type T struct{ N int }"),
+			[]string{"m/internal/x.T: method Do removed or changed from func()"}},
+		{"changed where it is", leaking(t, "internal/x", "T", "T", "type T struct{ N uint }; func (*T) Do() {}"),
+			[]string{"m/internal/x.T: field N removed or changed from int"}},
+		{"split, so that Put(Get()) fails", leaking(t, moved, "U", "V", fitting+"; type V U; func (*V) Do() {}"),
+			[]string{"m/a.Put: changed from func(*m/internal/x.T) to func m/a.Put(*m/internal/base/x.V)"}},
+	} {
+		if breaks, err := compare(old, c.now); err != nil || !slices.Equal(breaks, c.want) {
+			t.Errorf("%s: %v, got %q, want %q", c.name, err, breaks, c.want)
+		}
+	}
+}
+
+func TestAdditionsAreTheNamesThatNoReleaseHas(t *testing.T) {
+	dir := module(t, map[string]string{
+		"api/0.1.txt":     "m/a.Old type struct\nm/a.Old.A field int\n",
+		"api/next.txt":    "m/a.Max const untyped int\n",
+		"internal/x/x.go": "package x\ntype Named struct{ N int }; type Leaked int; func (Leaked) Do() {}; type Unused struct{ N int }",
+		"a/a.go": `package a
+import "m/internal/x"
+type Old struct{ A, B, c int }
+func (*Old) All() []x.Leaked { return nil }
+type Alias = x.Named
+const Max, least = 5, 1
+`})
+	want := []string{
+		"(x.Leaked) type int",
+		"(x.Leaked).Do func()",
+		"m/a.Alias type struct",
+		"m/a.Alias.N field int",
+		"m/a.Max const untyped int",
+		"m/a.Old.All func() []x.Leaked",
+		"m/a.Old.B field int",
+	}
+	if got, err := additions(dir, filepath.Join(dir, "api")); err != nil || !slices.Equal(got, want) {
+		t.Errorf("%v, got\n%q\nwant\n%q", err, got, want)
+	}
+}

@@ -87,9 +87,6 @@ type Options struct {
 	Pace func(ctx context.Context, bytes int64)
 }
 
-// Location is the name under which transfer.Syncing was released with this type (make api).
-type Location = access.Location
-
 // A Tree is a file, or a directory with all below it. Its methods may be called from any goroutine. Their errors are *fs.PathError, or that of ctx.
 type Tree struct {
 	// Top is the entry of the tree itself, without a name.
