@@ -413,8 +413,8 @@ func TestDiskFull(t *testing.T) {
 	}
 }
 
-// If other programs leave no room for the index's files, the store stops Pebble, which would retry at once
-// and for ever, and logs a line or two. After there is room again, the store has all versions.
+// If other programs leave no space for the index's files, the store stops Pebble, which would retry at once
+// and for ever, and logs a line or two. After there is space again, the store has all versions.
 func TestIndexWithoutSpace(t *testing.T) {
 	d := vfs.NewDisk(0)
 	o := storetest.Options(d, "/target")

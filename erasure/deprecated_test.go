@@ -11,7 +11,7 @@ import (
 	"rfs/internal/base/crc"
 )
 
-// stripeOf returns n bytes of a stripe and room for its parity and checksums.
+// stripeOf returns n bytes of a stripe and space for its parity and checksums.
 func stripeOf(l rfs.Layout, n int64) (stripe []byte, parity [][]byte, sums *Sums) {
 	stripe = make([]byte, n)
 	sums = &Sums{Inode: 0x1_0000_0000_0042, Stripe: 7, CRCs: make([][]uint32, l.Width())}

@@ -1,4 +1,4 @@
-/* librfs reads and writes files of rfs through memory that the program shares with the mount, past FUSE. See librfs(7).
+/* librfs reads and writes files of rfs through memory that the program shares with the mount, bypassing FUSE. See librfs(7).
  *
  * Descriptors come from open(2). On other file systems, and whenever the mount cannot take a request, the same calls use
  * pread(2) and pwrite(2). Any thread may call any function.

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// A state directory of the first release has no version. One of a later release is refused by name.
+// A state directory of release 0.1 has no version. One of a later release is refused by name.
 func TestStateDirectoryOfALaterRelease(t *testing.T) {
 	dir := t.TempDir()
 	id, err := nodeID(dir)

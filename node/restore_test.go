@@ -83,7 +83,7 @@ func testRestoreKeepsSnapshotsAndClones(t *testing.T) {
 	}
 }
 
-// The metrics count the snapshots, what they hold, and a schedule that finds no room for the next.
+// The metrics count the snapshots, what they hold, and a schedule that finds no space for the next.
 func TestMetricsOfSnapshots(t *testing.T) { synctest.Test(t, testMetricsOfSnapshots) }
 
 func testMetricsOfSnapshots(t *testing.T) {

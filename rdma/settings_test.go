@@ -133,7 +133,7 @@ func TestSettingsReachTheDevice(t *testing.T) {
 	}
 }
 
-// TestLittleInline has an adapter with room for 101 bytes in a request, as irdma has.
+// TestLittleInline has an adapter with space for 101 bytes in a request, as irdma has.
 func TestLittleInline(t *testing.T) {
 	w, _ := simWorld(t, sim.Config{Addrs: []netip.Addr{netip.MustParseAddr("127.0.0.1")}, MaxInline: 101})
 	c, _ := w.pair(t, w.echo)

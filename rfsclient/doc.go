@@ -6,7 +6,7 @@
 //
 // A Client is a client of the cluster as a mount is: every reader on every node sees a write that has returned.
 //
-// A Ring is for programs that have a mount. It needs no Client and no key, and takes the bytes of an *os.File past FUSE.
+// A Ring is for programs that have a mount. It needs no Client and no key, and takes the bytes of an *os.File without FUSE.
 // The sections below are about a Client.
 //
 // # Paths and symbolic links

@@ -119,7 +119,7 @@ func (l *lane) begin(ios []IO, i int) bool {
 	return true
 }
 
-// resetStage empties the stage, and gives it room for the next IOs. It reports whether there is one.
+// resetStage empties the stage, and gives it space for the next IOs. It reports whether there is one.
 func (l *lane) resetStage(ios []IO) bool {
 	size := 0
 	for i := range ios[:min(len(ios), depth)] {

@@ -18,7 +18,7 @@ import (
 	"rfs/internal/mountapi/ring"
 )
 
-// A Ring reads and writes the files of one mount past FUSE, through memory that it shares with the mount. The files come from package os,
+// A Ring reads and writes the files of one mount without FUSE, through memory that it shares with the mount. The files come from package os,
 // so the kernel checks names and permissions, and the program needs no cluster key. Its methods may be called from any goroutine.
 //
 // The results are always those of the file's own ReadAt and WriteAt. A Ring calls these for files of other file systems and of mounts

@@ -328,7 +328,7 @@ func testNoSpace(t *testing.T, o chunkstore.Options) {
 		t.Error(u, err)
 	}
 	zeros := partial(Tag(2), chunkstore.Segment{Len: 1 << 19, Zero: true})
-	must(t, s.Put(rfs.ShardKey{Inode: 1}, zeros, nil, nil)) // a truncation, to make room
+	must(t, s.Put(rfs.ShardKey{Inode: 1}, zeros, nil, nil)) // a truncation, to make space
 	must(t, s.Abort(rfs.ShardKey{Inode: 1}, Tag(2), chunkstore.Partial))
 	must(t, s.Sync(t.Context()))
 	repair := full(len(p), Tag(1))

@@ -43,7 +43,7 @@ Options for -o and /etc/fstab:
                                see changes at once)
     max_read=BYTES, max_background=N
                                limits of FUSE requests
-    noring, ring               refuse programs that read and write past FUSE, or serve them (default)
+    noring, ring               refuse programs that bypass FUSE, or serve them (default)
     ring_memory=SIZE, rings=N  what one user may share with the mount for that: bytes (default: an eighth of
                                the node's memory), and rings, buffers and connections (default 4096)
     ring_poll=TIME             watch a ring that long for its next request, e.g. 50us; it keeps a processor

@@ -42,7 +42,7 @@ func newRun() *cobra.Command {
 	var poll time.Duration
 	c := &cobra.Command{
 		Use:   "run [--debug] [--poll TIME] -- COMMAND...",
-		Short: "Run a program whose reads and writes go past FUSE",
+		Short: "Run a program whose reads and writes bypass FUSE",
 		Long: `Run a program with ` + preloadLibrary + ` added to LD_PRELOAD. The program and its children then read and write files
 on rfs through memory that they share with the mount. Other files, and statically linked programs, work as without it.
 It needs no key and no configuration. Put it behind srun or mpirun, so that each node uses its own library.

@@ -30,7 +30,7 @@ const (
 //	id = "7f3c1e2a-0d4b-4c5e-9f60-112233445566"
 //	key = "64 hexadecimal digits"
 //
-// A key file of version 2 has several keys. The first release refuses it. All keys are valid for peers; the machine
+// A key file of version 2 has several keys. Release 0.1 refuses it. All keys are valid for peers; the machine
 // itself uses the keys with the role of the first one:
 //
 //	version = 2

@@ -85,7 +85,7 @@ func TestKeyOfAGroup(t *testing.T) {
 	}
 }
 
-// Every release reads the first release's key file. It is also what a cluster with one key writes.
+// Every release reads release 0.1's key file. It is also what a cluster with one key writes.
 func TestKeyFileVersions(t *testing.T) {
 	const released = "# The identity and key of an rfs cluster: whoever has it is a member.\n" +
 		"id = \"7f3c1e2a-0d4b-4c5e-9f60-112233445566\"\nkey = \"000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f\"\n"

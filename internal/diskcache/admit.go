@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// A store with room takes every piece. A full one keeps what it has, since a replacement gains nothing for scans, nor for epochs over more than its size, in whatever order.
+// A store with space takes every piece. A full one keeps what it has, since a replacement gains nothing for scans, nor for epochs over more than its size, in whatever order.
 // It removes its least recently used segment only for a piece that misses for the third time since that segment's last use. Epochs read
 // each piece once, so they never get that far. A second miss would not do: the next epoch may have another order.
 //
@@ -64,7 +64,7 @@ func (s *Store) noteHit(g *segment, r Request, at *pieceAddr) {
 	g.used, g.round, g.touched = s.admission.clock, g.round+1, 0
 }
 
-// admit notes a miss, and reports whether the piece gets room. mu is held.
+// admit notes a miss, and reports whether the piece gets space. mu is held.
 func (s *Store) admit(r Request) bool {
 	cost := Cost(r.Size)
 	s.admission.clock += cost * int64(r.Len) / int64(r.Size)

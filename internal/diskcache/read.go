@@ -23,7 +23,7 @@ const (
 type Request struct {
 	Piece
 	Off, Len int
-	// Insist has a full store make room for the piece, and wait for a slow disk.
+	// Insist has a full store make space for the piece, and wait for a slow disk.
 	Insist bool
 }
 
@@ -39,7 +39,7 @@ func (a *arrival) bytes() []byte { return a.buf.mem[blockSize:][:a.Size] }
 
 // Read returns the bytes of a request, and their buffer, which the caller releases. Nobody may change them.
 //
-// If the store lacks the piece and has room, Read calls fetch for all its bytes, and keeps them unless that fails. Other reads of the piece wait for it.
+// If the store lacks the piece and has space, Read calls fetch for all its bytes, and keeps them unless that fails. Other reads of the piece wait for it.
 // fetch may be nil. Without a buffer the caller has to get the bytes elsewhere.
 func (s *Store) Read(ctx context.Context, r Request, fetch func(piece []byte) error) ([]byte, *Buffer) {
 	s.mu.Lock()
@@ -76,7 +76,7 @@ func (s *Store) Read(ctx context.Context, r Request, fetch func(piece []byte) er
 	return nil, nil
 }
 
-// fill fetches a piece that has room, and queues it for the disk. It releases mu meanwhile.
+// fill fetches a piece that has space, and queues it for the disk. It releases mu meanwhile.
 func (s *Store) fill(r Request, fetch func([]byte) error) ([]byte, *Buffer) {
 	a := &arrival{Piece: r.Piece, fetched: make(chan struct{})}
 	s.arriving[r.Key] = a

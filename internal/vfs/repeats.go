@@ -116,7 +116,7 @@ func (w *words) of(i int64) uint64 {
 	return 0
 }
 
-// set notes the word of block i, and reports whether there is room for it.
+// set notes the word of block i, and reports whether there is space for it.
 func (f *repeatsFile) set(i int64, word uint64) (bool, error) {
 	list := f.words.list.Load()
 	if list == nil && word == 0 {

@@ -41,7 +41,7 @@ type Mode uint8
 const (
 	ReadOnly Mode = iota
 	ReadWrite
-	// Direct is ReadWrite past the page cache (O_DIRECT): memory, offsets and
+	// Direct is ReadWrite bypassing the page cache (O_DIRECT): memory, offsets and
 	// lengths must be multiples of DirectAlign. On a file system without O_DIRECT
 	// Open fails with syscall.EINVAL.
 	Direct

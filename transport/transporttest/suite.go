@@ -280,7 +280,7 @@ func pattern(b []byte, seed uint64) {
 	}
 }
 
-// echo pulls src, and pushes it back as far as dst has room.
+// echo pulls src, and pushes it back as far as dst has space.
 func (e *env) echo(ctx context.Context, r transport.Request) {
 	b, err := e.Mem.Get(ctx, r.PayloadLen())
 	if err != nil {

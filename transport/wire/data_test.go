@@ -244,7 +244,7 @@ func TestRoundTrip(t *testing.T) {
 		}
 		for n := range b { // every truncation is an error, never a panic
 			if name == "trim reply" && n <= pageNumberSize {
-				continue // targets of the first release send a page number, or nothing
+				continue // targets of release 0.1 send a page number, or nothing
 			}
 			if _, err := redo(name, b[:n:n]); err == nil {
 				t.Errorf("%s: cut to %d of %d bytes: no error", name, n, len(b))

@@ -199,7 +199,7 @@ func testPeerGone(t *testing.T, e Env) {
 }
 
 // testFlush fills the send queue, mostly with unsignalled requests, and fails the queue pair.
-// Each request must complete once, and the completion queue must have room for all.
+// Each request must complete once, and the completion queue must have space for all.
 func testFlush(t *testing.T, e Env) {
 	a, b := pair(t, e, options{timers: verbs.Timers{Timeout: 19, RetryCount: 7, MinRNRTimer: 31, RNRRetry: 6}})
 	for i := range recvWRs {

@@ -18,7 +18,7 @@ func Until(ctx context.Context, d time.Duration, wake <-chan struct{}) bool {
 	return true
 }
 
-// Signal wakes the goroutine that waits for c, now or when it waits next. c has room for one.
+// Signal wakes the goroutine that waits for c, now or when it waits next. c has space for one.
 func Signal(c chan<- struct{}) {
 	select {
 	case c <- struct{}{}:

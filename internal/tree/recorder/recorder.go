@@ -152,7 +152,7 @@ func (r *Recorder) record(ctx context.Context, all ...*metapb.Recorded) error {
 	return unlessFull(r.meta.RecordHashes(ctx, &metapb.RecordHashes{All: all}))
 }
 
-// unlessFull returns nil if the replicas have no room for hashes. These are then computed each time.
+// unlessFull returns nil if the replicas have no space for hashes. These are then computed each time.
 func unlessFull(err error) error {
 	if errors.Is(err, rfs.ErrNoSpace) {
 		return nil

@@ -1,4 +1,4 @@
-"""Batches of reads and writes on the file system rfs, past FUSE and without the GIL.
+"""Batches of reads and writes on the file system rfs, bypassing FUSE and without the GIL.
 
     batch = rfs.zeros("/scratch", (256, 32, 32, 3), np.uint8)
     rfs.read(fds[shard], batch, offsets)    # batch[i] gets the bytes at offsets[i] of fds[shard[i]]

@@ -21,7 +21,7 @@ import (
 // madeUp matches the ETags that are no MD5.
 var madeUp = regexp.MustCompile(`^"[0-9a-f]{24}-1"$`)
 
-// Clients have kept the ETags of the third release, also those of the parts of unfinished uploads.
+// Clients have kept the ETags of release 0.3, also those of the parts of unfinished uploads.
 func TestReleasedETags(t *testing.T) {
 	s, p := newStory(t), noise(1, 300<<10)
 	released := func(etag *string) *string { return new(`"rfs` + (*etag)[1:]) }

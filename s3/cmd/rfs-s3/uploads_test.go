@@ -146,7 +146,7 @@ func TestMultipart(t *testing.T) {
 	s.has("joined", whole)
 }
 
-// Parts count for the quota of the directory that gets the object. The completion needs no room of its own.
+// Parts count for the quota of the directory that gets the object. The completion needs no space of its own.
 func TestQuotas(t *testing.T) {
 	s := newStory(t)
 	s.ok(errors.Join(os.Mkdir(s.path("q"), 0o755), os.Chown(s.path("q"), ada, ada)))

@@ -15,7 +15,7 @@ import (
 	"rfs/mount/mounttest"
 )
 
-// secondAged is what a mount of the second release stored beyond what the first could: packs, linked files in them, ACLs, a
+// secondAged is what a mount of release 0.2 stored beyond what 0.1 could: packs, linked files in them, ACLs, a
 // quota and the space of a job.
 type secondAged struct {
 	t     *testing.T
@@ -23,7 +23,7 @@ type secondAged struct {
 	shown string // by look, in that release
 }
 
-// storeSecond needs the daemons and the mount of the second release, whose programs are in folder.
+// storeSecond needs the daemons and the mount of release 0.2, whose programs are in folder.
 func storeSecond(m *machines, folder string) *secondAged {
 	t, rfs := m.t, folder+"/rfs"
 	s := &secondAged{t: t, files: map[string][]byte{}}
@@ -88,7 +88,7 @@ func (s *secondAged) look(rfs string) string {
 	return out
 }
 
-// check compares all with what the second release showed.
+// check compares all with what release 0.2 showed.
 func (s *secondAged) check() {
 	s.t.Helper()
 	for name, want := range s.files {

@@ -1,6 +1,6 @@
 package cluster
 
-// The third release stores the same things once for each trial, and the trial then uses them up. Each feature is a story
+// Release 0.3 stores the same things once for each trial, and the trial then uses them up. Each feature is a story
 // in testdata/third: a shell script with the functions store and use. S3 is in thirds3_test.go.
 
 import (
@@ -16,7 +16,7 @@ import (
 	"rfs/mount/mounttest"
 )
 
-// A trial is one combination of programs that a site has on its way from the third release to today's.
+// A trial is one combination of programs that a site has on its way from release 0.3 to today's.
 type trial struct {
 	name     string
 	old      bool // the commands, the gateway and the libraries are those of the release
@@ -36,7 +36,7 @@ var (
 // connects reports whether the cluster takes the trial's programs as clients. Otherwise they can only ask the mount.
 func (tr trial) connects() bool { return !tr.old || !tr.upgraded }
 
-// thirdAged is what the programs of the third release stored.
+// thirdAged is what the programs of release 0.3 stored.
 type thirdAged struct {
 	t               *testing.T
 	released, today string // folders with programs
@@ -45,7 +45,7 @@ type thirdAged struct {
 	buckets         map[trial]*agedBucket
 }
 
-// storeThird needs the daemons and the mount of the third release.
+// storeThird needs the daemons and the mount of release 0.3.
 func storeThird(m *machines, released, today string) *thirdAged {
 	t := m.t
 	stories, err := filepath.Glob("testdata/third/*.sh")

@@ -70,7 +70,7 @@ func (g *gateway) client(k s3Key) *minio.Core {
 	return c
 }
 
-// An agedBucket has objects and unfinished uploads of the third release's gateway, and what its client remembers of them.
+// An agedBucket has objects and unfinished uploads of release 0.3's gateway, and what its client remembers of them.
 type agedBucket struct {
 	t            *testing.T
 	name         string

@@ -64,7 +64,7 @@ func TestUpgrade(t *testing.T) {
 	}
 }
 
-// aged holds the content of files that the first release stored: plain, overwritten and sparse ones, with many kinds of names.
+// aged holds the content of files that release 0.1 stored: plain, overwritten and sparse ones, with many kinds of names.
 type aged struct {
 	t     *testing.T
 	files map[string][]byte

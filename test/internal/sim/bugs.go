@@ -40,7 +40,7 @@ const (
 	hastyAnswer bug = "hasty-answer"
 	// slowKernel has the kernel keep names after the client has answered their recall.
 	slowKernel bug = "slow-kernel"
-	// forgetfulWriter makes clients write without reserving room in the quotas.
+	// forgetfulWriter makes clients write without reserving space in the quotas.
 	forgetfulWriter bug = "forgetful-writer"
 	// earlyPurge deletes packs from targets while names point to them.
 	earlyPurge bug = "early-purge"
@@ -213,7 +213,7 @@ func (m *rudeMeta) Open(ctx context.Context, ino rfs.InodeID, mode attr.OpenMode
 	return attr.OpenResult{Attr: a}, err
 }
 
-// forgetfulMeta is the metadata service as a client sees it that never asks for room.
+// forgetfulMeta is the metadata service as a client sees it that never asks for space.
 type forgetfulMeta struct{ impatientMeta }
 
 func (forgetfulMeta) Grow(context.Context, rfs.InodeID, int64, func() int64) error { return nil }

@@ -18,7 +18,7 @@
 // pass in a second. A goroutine that waits for a sync.Mutex does not count as waiting. So no code may hold a mutex while
 // it waits for time or for other goroutines: such a run is ended, with all stacks.
 //
-// Now and then all disks are full for some seconds. Clients then write the same bytes again until there is room. A try that failed
+// Now and then all disks are full for some seconds. Clients then write the same bytes again until there is space. A try that failed
 // may have changed the file all the same, as on any file system.
 //
 // # What is checked
@@ -61,8 +61,8 @@
 //     cluster is upgraded as soon as none is left.
 //
 // The logs of the replicas are so short that both releases send each other snapshots. One history of both storms is
-// checked. Disks fill up only after the exchange, as the first release then loses bytes that write had taken.
-// With the third release, the trash, the stream, snapshots and clones are there in both storms. Today's clients make the
+// checked. Disks fill up only after the exchange, as release 0.1 then loses bytes that write had taken.
+// With release 0.3, the trash, the stream, snapshots and clones are there in both storms. Today's clients make the
 // snapshots and clones, and the clients of both releases write to the files that share their bytes.
 //
 // # Planted bugs

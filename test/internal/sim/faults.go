@@ -79,7 +79,7 @@ func (c *cluster) breakMeta(_ context.Context, rng *rand.Rand) error {
 	return nil
 }
 
-// fillDisks fills the disks of all storage daemons with other files, for longer than a daemon waits for room on other targets.
+// fillDisks fills the disks of all storage daemons with other files, for longer than a daemon waits for space on other targets.
 // A daemon that saw only its own disk full has left the cluster by then, and heal opens it again. Daemons that were merely
 // declared down keep running: all targets may be down when the replicas were away, and a power cut would then lose
 // bytes that were not synced.
@@ -186,7 +186,7 @@ func (c *cluster) heal(ctx context.Context) error {
 	defer cancel()
 	for {
 		for _, d := range c.stores {
-			if d.run != nil && errors.Is(d.run.failure(), server.ErrCrowded) { // its disk has room again
+			if d.run != nil && errors.Is(d.run.failure(), server.ErrCrowded) { // its disk has space again
 				c.log.Info("sim: reopen", "at", d.name)
 				d.run.host.Kill(false)
 				c.reap(d.run.stop)

@@ -10,7 +10,7 @@ import (
 )
 
 // Some users give a truncation up once the metadata service has recorded it, as programs do that are killed. Other clients finish
-// it, and it must not take what they write after that. (Clients of the first release lose such bytes, so that none takes part.)
+// it, and it must not take what they write after that. (Clients of release 0.1 lose such bytes, so that none takes part.)
 
 // recordedKey is the key of a context's func() that is to be called when a truncation is recorded.
 type recordedKey struct{}

@@ -40,7 +40,7 @@ func TestTheEndOfAWriteIsCutOff(t *testing.T) {
 	}
 }
 
-// A write for which there was no room at first is tried again after another client has read its bytes and written others.
+// A write for which there was no space at first is tried again after another client has read its bytes and written others.
 func TestAWriteThatIsTriedAgain(t *testing.T) {
 	for _, refused := range []int{0, 1} {
 		h := &history{seq: 10, ops: []*op{

@@ -23,7 +23,7 @@ func (o *holdOp) String() string {
 	return fmt.Sprintf("%v..%v %s has the lock of file %d", o.at, o.till, o.client, o.file)
 }
 
-// lock takes the lock of a file, and releases it. Clients of the first release take none.
+// lock takes the lock of a file, and releases it. Clients of release 0.1 take none.
 func (w *worker) lock(ctx context.Context, i int) error {
 	fs, ok := w.m.fileSystem.(todays)
 	if !ok {

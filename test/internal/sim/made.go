@@ -290,7 +290,7 @@ func (w *worker) rewriteMade(ctx context.Context, name string) error {
 		return err
 	}
 	err = retryOnNoSpace(ctx, func() error {
-		if w.c.released == nil && w.rng.IntN(2) == 0 { // targets of the first release keep zeros of files that are removed meanwhile
+		if w.c.released == nil && w.rng.IntN(2) == 0 { // targets of release 0.1 keep zeros of files that are removed meanwhile
 			return errors.Join(f.Truncate(ctx, int64(8+w.rng.IntN(grain))), f.Flush(ctx))
 		}
 		_, err := f.WriteAt(ctx, binary.BigEndian.AppendUint64(nil, uint64(a.Inode)), 0)

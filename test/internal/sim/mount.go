@@ -25,7 +25,7 @@ type mount struct {
 	meta      interface{ Close(context.Context) error }
 }
 
-// A fileSystem is the API that workers call. testdata/released.go gives that of the first release the same types.
+// A fileSystem is the API that workers call. testdata/released.go gives that of release 0.1 the same types.
 type fileSystem interface {
 	Open(context.Context, rfs.InodeID, client.OpenFlags) (file, error)
 	Create(ctx context.Context, dir rfs.InodeID, name string, spec attr.CreateSpec, flags client.OpenFlags) (file, attr.Attr, error)
@@ -74,7 +74,7 @@ func opened(f file, err error) (file, error) {
 	return f, nil
 }
 
-// mount starts a client process of the first release or of today's.
+// mount starts a client process of release 0.1 or of today's.
 func (c *cluster) mount(ctx context.Context, name string, released, noCache bool) (*mount, error) {
 	h := c.net.Boot(name)
 	c.clients.Add(1)

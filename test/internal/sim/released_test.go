@@ -100,7 +100,7 @@ var releasedEdits = map[placement.Version][]releasedEdit{placement.Version1: {
 	{"server/target.go", "var started = time.Now()", "var started = time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)"},
 }, laterSettings...), placement.Version6: laterSettings}
 
-// laterSettings give a release the settings that today's daemons have here, and that the first release lacks.
+// laterSettings give a release the settings that today's daemons have here, and that release 0.1 lacks.
 var laterSettings = []releasedEdit{
 	{adapter, "LogBytes: r.logBytes", "LogBytes: r.logBytes, RebuildAfter: rebuildAfter, PackRest: packRest"},
 	{adapter, "	releasedmeta \"", "	releasedattr \"rfs/test/internal/sim/released/raftmeta/attr\"\n	releasedmeta \""},

@@ -87,7 +87,7 @@ func (w *worker) makeSmall(ctx context.Context) error {
 
 // overwriteSmall writes some of the files anew, and returns those that have bytes afterwards. A file that is opened again at once gets shards of its own.
 func (w *worker) overwriteSmall(ctx context.Context, all []rfs.InodeID) (full []rfs.InodeID, err error) {
-	// The record of a truncation may stay on the targets for good if an earlier client writes nothing after it, or if daemons of the first release delete the file.
+	// The record of a truncation may stay on the targets for good if an earlier client writes nothing after it, or if daemons of release 0.1 delete the file.
 	fs, can := w.m.fileSystem.(todays)
 	can = can && (w.c.born != placement.Version1 || fs.Map().Has(placement.Version2))
 	for _, ino := range all {
@@ -117,7 +117,7 @@ func (w *worker) overwriteSmall(ctx context.Context, all []rfs.InodeID) (full []
 	return full, w.m.SyncDir(ctx, w.c.dirs[2])
 }
 
-// lengthen opens a small file to add its number once more, if the quota has room.
+// lengthen opens a small file to add its number once more, if the quota has space.
 func (w *worker) lengthen(ctx context.Context, ino rfs.InodeID) error {
 	f, err := w.m.Open(ctx, ino, client.OpenWrite)
 	if err != nil {
@@ -213,7 +213,7 @@ func numbers(ino rfs.InodeID, n int) []byte {
 	return bytes.Repeat(binary.BigEndian.AppendUint64(nil, uint64(ino)), n)
 }
 
-// makeFull makes a file of up to size bytes, fills it with its inode's number if the quota has room, and closes it. The same bytes also stand
+// makeFull makes a file of up to size bytes, fills it with its inode's number if the quota has space, and closes it. The same bytes also stand
 // at a later offset, if that is not 0, so that targets of several slots have shards of the file.
 func (w *worker) makeFull(ctx context.Context, dir rfs.InodeID, name string, user uint32, size int, later int64) (a attr.Attr, written bool, err error) {
 	f, a, err := w.m.Create(ctx, dir, name, attr.CreateSpec{Mode: 0o644, UID: user, Excl: true}, client.OpenWrite)

@@ -34,7 +34,7 @@ type worker struct {
 	ids      [files]rfs.InodeID
 	number   int
 	m        *mount
-	released bool // its next mount runs the first release
+	released bool // its next mount runs release 0.1
 	files    [files]file
 	dirty    []*op // calls whose effect is unsure if the client dies now
 	lost     int64 // LostWrites of the client so far
@@ -93,7 +93,7 @@ func (w *worker) step(ctx context.Context, do func(context.Context) error) error
 	return err
 }
 
-// noteLostWrites marks writes as unsure that the client could not write back: targets had no room when another client
+// noteLostWrites marks writes as unsure that the client could not write back: targets had no space when another client
 // opened the file. A sync or flush reports that once. The next one succeeds without these bytes.
 func (w *worker) noteLostWrites() {
 	if w.m == nil {

@@ -332,7 +332,7 @@ func (q *request) list() error {
 	}
 }
 
-// madeUp matches the ETags of objects whose MD5 the gateway does not know. The third release has the prefix.
+// madeUp matches the ETags of objects whose MD5 the gateway does not know. Release 0.3 has the prefix.
 var madeUp = regexp.MustCompile(`^(rfs)?[0-9a-f]{24}-1$`)
 
 // A twinVersion is the bytes of a file of the twin between two changes.

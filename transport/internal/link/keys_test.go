@@ -112,7 +112,7 @@ func TestRoleOfAKey(t *testing.T) {
 	}
 }
 
-// releasedProof computes a proof as the first release does, which has one key.
+// releasedProof computes a proof as release 0.1 does, which has one key.
 func releasedProof(who string, key Key, hello, ack []byte) []byte {
 	m := hmac.New(sha256.New, key.Secret)
 	m.Write([]byte("rfs " + who + "\x00"))
@@ -121,7 +121,7 @@ func releasedProof(who string, key Key, hello, ack []byte) []byte {
 	return m.Sum(nil)
 }
 
-// A server accepts a client of the first release while the client's one key is valid.
+// A server accepts a client of release 0.1 while the client's one key is valid.
 func TestReleasedClient(t *testing.T) {
 	old, now := secret(1, rfs.KeyMember), secret(2, rfs.KeyMember)
 	srv := newTransport(t, withKeys(now, old, secret(3, rfs.KeyClient)))
@@ -156,7 +156,7 @@ func TestReleasedClient(t *testing.T) {
 	}
 }
 
-// A client with newer keys accepts a server of the first release if it has the server's key too.
+// A client with newer keys accepts a server of release 0.1 if it has the server's key too.
 func TestReleasedServer(t *testing.T) {
 	old, now := secret(1, rfs.KeyMember), secret(2, rfs.KeyMember)
 	tr := newTransport(t, withKeys(now, old))

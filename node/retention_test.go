@@ -83,7 +83,7 @@ func testTheTrashMakesRoom(t *testing.T) {
 			time.Sleep(2 * time.Second) // the targets hear that there is trash
 		}
 	}
-	time.Sleep(10 * time.Second) // the leader may still be making room after the last write
+	time.Sleep(10 * time.Second) // the leader may still be making space after the last write
 	left := x.trash()
 	if len(left) < 2 || len(left) == files || left[0] != fmt.Sprintf("%02d", files-len(left)) {
 		t.Errorf("the trash has %v", left)
