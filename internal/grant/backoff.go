@@ -5,9 +5,9 @@ import "time"
 // A Rule says how a back-off grows. It measures uses or time.
 type Rule[T ~int64] struct {
 	first, last T
-	recalled    T // the factor after a grant that did not pay
-	pays        T // a grant has paid if it lasted that many times as long as the back-off
-	enough      T // or this long, unless that is 0
+	recalled    T // the factor after a grant that was not worthwhile
+	pays        T // a grant was worthwhile if it lasted this many times the back-off's length
+	enough      T // it was also worthwhile if it lasted this long, unless this is 0
 	refused     T // the factor after a refusal
 	plus        T // is added after each factor
 }
@@ -16,23 +16,27 @@ type Rule[T ~int64] struct {
 var (
 	// ForChanges counts the changes in a directory or link group before a session asks for its delegation.
 	ForChanges = &Rule[int64]{first: 2, last: 4096, recalled: 4, pays: 8, enough: 64, refused: 2}
-	// ForLocks counts the requests for locks of a file before a session asks to answer for them itself.
+	// ForLocks counts the lock requests for a file before a session asks to manage its locks locally.
 	ForLocks = &Rule[int64]{last: 64, refused: 2, plus: 1}
-	// ForReading is the pause after a recall or refusal before a session asks for a directory for reading, so that readers do not hold up a writer.
+	// ForReading is the pause after a recall or refusal before a session asks for a directory for reading, so that
+	// readers do not hold up a writer.
 	ForReading = &Rule[time.Duration]{first: 100 * time.Millisecond, last: 10 * time.Second, recalled: 2, pays: 5}
-	// ForFile is the pause after a recall before a client asks for a file's lease again. A client that opens the file again and again
-	// need not recall it each time.
+	// ForFile is the pause after a recall before a client asks for a file's lease again. Without it, another client
+	// that opens the file repeatedly would have to recall the lease each time.
 	ForFile = &Rule[time.Duration]{first: 100 * time.Millisecond, last: 100 * time.Millisecond, recalled: 1}
-	// ForIdle is the time without use after which a client gives a shared file up. It grows if the file is needed again sooner than that.
+	// ForIdle is the time without use after which a client gives a shared file up. It grows if the file is needed
+	// again sooner than that.
 	ForIdle = &Rule[time.Duration]{first: 250 * time.Millisecond, last: 8 * time.Second, recalled: 2, pays: 1}
-	// ForEnd is the pause after a recall before a writer asks for the end of a file again. A reader that follows the file reads on for as
-	// long as it grows, and recalls each new lease. So the pause grows until the reader has caught up.
+	// ForEnd is the pause after a recall before a writer asks for the end of a file again. A reader that follows the
+	// file reads on for as long as it grows, and recalls each new lease. So the pause grows until the reader has
+	// caught up.
 	ForEnd = &Rule[time.Duration]{first: 2 * time.Millisecond, last: 32 * time.Millisecond, recalled: 2, pays: 250, enough: 500 * time.Millisecond}
-	// ForAlone is the pause between the questions of a client with range leases whether it is alone with the file.
+	// ForAlone is the interval at which a client with range leases asks whether it has become the file's only user.
 	ForAlone = &Rule[time.Duration]{first: time.Second, last: time.Second}
 )
 
-// A Backoff makes a session slower to move a grant that was of little use the last time. It is a Tries or a Pause.
+// A Backoff makes a session wait longer before it asks for a grant, or gives one up, if that was not worthwhile the
+// last time. Tries measures the wait in uses, and Pause in time.
 type Backoff[T ~int64] struct {
 	rule   *Rule[T]
 	length T
@@ -50,7 +54,7 @@ func (b *Backoff[T]) Reset() { b.length = b.rule.first }
 // Refused notes that the service has refused the grant.
 func (b *Backoff[T]) Refused() { b.grow(b.rule.refused) }
 
-// Lasted notes the end of a grant, with the uses or the time that it had.
+// Lasted adapts the back-off when a grant ends. long is how many uses, or how much time, the grant has had.
 func (b *Backoff[T]) Lasted(long T) {
 	if long >= b.rule.pays*b.length || b.rule.enough > 0 && long >= b.rule.enough {
 		b.Reset()
@@ -85,7 +89,7 @@ type Pause struct {
 	began time.Time
 }
 
-// NewPause returns a back-off at its first length, which is over.
+// NewPause returns a back-off at its first length. No pause is running.
 func NewPause(r *Rule[time.Duration]) Pause {
 	return Pause{Backoff: Backoff[time.Duration]{r, r.first}}
 }

@@ -36,8 +36,8 @@ const (
 	Range              // some bytes of a file that several sessions use
 	Size               // the size and mtime of a file, which a writer reports late
 	Names              // the names of a directory, tree or link group, and the attributes of its files
-	Locks              // the locks of a file, for which the holder answers itself
-	Writes             // the changes of a file, which each session that has it open for writing may begin at any time
+	Locks              // the locks of a file, which the holder manages locally
+	Writes             // the right to begin changes of a file, which each writer has
 )
 
 // Mode is what a session may do within a scope. Its values are those of attr.CacheMode.
@@ -49,12 +49,15 @@ const (
 	Write      // the session also makes changes in its memory, and reports them later
 )
 
-// kinds is the table of conflicts. The state machine goes by it, so that a change of a replicated row needs a new cluster version.
+// kinds is the table of conflicts. The state machine uses it, so a change to a replicated row needs a new cluster
+// version.
 var kinds = [...]struct {
-	// endedBy has, for each mode of a grant, the weakest use by another session that conflicts with it. None: no use does.
+	// endedBy has, for each mode of a grant, the weakest use by another session that conflicts with it. None: no use
+	// does.
 	endedBy [Write + 1]Mode
-	// replicated says that the grants are a part of Raft's state. Their numbers are Raft indexes, and a command answers their recalls.
-	// Only the leader knows the other kinds. Their numbers come from its counter, and a query answers their recalls.
+	// replicated says that the grants are a part of Raft's state. Their numbers are Raft indexes, and a command
+	// answers their recalls. Only the leader knows the other kinds. Their numbers come from its counter, and a query
+	// answers their recalls.
 	replicated bool
 }{
 	File:  {endedBy: [...]Mode{Read: Write, Write: Read}, replicated: true},
@@ -81,12 +84,13 @@ type Recall struct {
 	Object rfs.InodeID
 	Kind   Kind
 	Keep   Mode   // the mode that the holder may keep
-	At     uint64 // for a replicated kind, the Raft index at which the leader saw the conflict: later grants stand
+	At     uint64 // for a replicated kind, the Raft index of the conflict; later grants are not recalled
 	Number uint64 // from the leader's counter, which rises across leaders
 }
 
-// includes reports whether the answer to r also answers next, a recall of the same object. Locks go back together with a file's lease, and that with its writes.
-// They do not go back with a directory's names.
+// includes reports whether the answer to r also answers next, a later recall of the same object. The answer to a
+// recall of Writes also returns the file's lease, and the answer for a lease also returns the local locks. The answer
+// for a directory's names does not return its locks.
 func (r *Recall) includes(next *Recall) bool {
 	switch next.Kind {
 	case Writes:

@@ -2,15 +2,16 @@ package grant
 
 import "time"
 
-// A Holder is a session's side of the leases of one file: that of the whole file, and those of its ranges. The session sends the
-// messages and keeps the bytes, and the Holder decides. The lock of the session's file guards it.
+// A Holder is a session's state for the leases of one file: the lease of the whole file, and those of its ranges. It
+// only decides. The session sends the messages, caches the bytes, and guards the Holder with the lock of its file.
 //
 //	            Set: a recall                    Unused, GiveUp
 //	cached  ------------------------>  shared  ------------------>  given up
 //	        <------------------------          <------------------
 //	            MayRegain, a request             BeginUse, a request
 //
-// Several requests may be under way at once, so that the numbers order grants and recalls, and no Transit does.
+// Several requests may be under way at once. So a Holder orders grants and recalls by their numbers, and uses no
+// Transit.
 type Holder struct {
 	Mode    Mode
 	Number  uint64 // of the grant or recall that set Mode
@@ -18,14 +19,14 @@ type Holder struct {
 
 	yielded  uint64    // the number of the last recall of Writes
 	users    int       // operations on the file's bytes that are under way
-	requests int       // for the file's lease, under way
+	requests int       // unanswered requests for the file's lease
 	lastUse  time.Time // while the file was shared
 	atEnd    bool      // the last operation has read to the end of the file
 	regain   Pause     // begins with a recall
-	idle     Pause     // begins with GiveUp. Its length is the time without use that leads to that
+	idle     Pause     // begins with GiveUp; its length is how long a file must be unused before GiveUp
 
 	Pages    bool   // the leader knows that the kernel keeps pages of the file
-	Returned uint64 // range leases with numbers up to this one are given back, also those that are still on their way here
+	Returned uint64 // range leases up to this number are given back, even if they have not arrived yet
 	Returns  uint64 // how often the session gave its range leases back
 
 	newest  uint64    // the highest number of a range lease that has arrived
@@ -63,19 +64,21 @@ func (h *Holder) EndUse(now func() time.Time) {
 	}
 }
 
-// endShare divides the time until GiveUp after ReachEnd.
+// After ReachEnd, a file is given up endShare times sooner.
 const endShare = 8
 
-// ReachEnd notes that a reader has got to the end of the file. One that follows a log now pauses, and each append costs a command until it gives the file up.
+// ReachEnd notes that a reader has reached the end of the file. A reader that follows a log will now pause. It should
+// give the file up soon, because until then each append costs the writer a command.
 func (h *Holder) ReachEnd() { h.atEnd = true }
 
-// Touch begins the time without use anew.
+// Touch restarts the time for which the file has been unused.
 func (h *Holder) Touch(now time.Time) { h.lastUse = now }
 
 // BeginRequest counts a request for the file's lease until EndRequest.
 func (h *Holder) BeginRequest() { h.requests++ }
 
-// EndRequest ends a request, with the number of its grant or with 0. A file that is granted again soon after GiveUp is kept longer the next time.
+// EndRequest ends a request, with the number of its grant or with 0. A file that is granted again soon after GiveUp is
+// kept longer the next time.
 func (h *Holder) EndRequest(granted uint64, now time.Time) {
 	if h.requests--; granted > h.yielded && h.GivenUp {
 		h.GivenUp = false
@@ -103,11 +106,12 @@ func (h *Holder) GiveUp(now time.Time) {
 	h.idle.Begin(now)
 }
 
-// Yield is GiveUp for a recall of Writes with a number. Only a later grant ends that, and not one that is still on its way here.
+// Yield gives the file up for the recall of Writes with the given number. Only a grant with a higher number undoes
+// that, so an older grant that is still on its way does not.
 func (h *Holder) Yield(number uint64) { h.GivenUp, h.yielded = true, max(h.yielded, number) }
 
-// Leased takes over the answer to a question about a range, as in Lease. It reports whether the session holds the answer's ranges: a
-// recall, or a lease of the whole file, may have overtaken them.
+// Leased notes the answer (a Lease) to a request for a range. It returns false if the session must not use the granted
+// ranges, because a recall or a lease of the whole file has overtaken the answer.
 func (h *Holder) Leased(number uint64, through time.Duration, sent time.Time) (held bool) {
 	h.asked.Begin(sent)
 	if h.newest = max(h.newest, number); through > 0 {
@@ -116,10 +120,12 @@ func (h *Holder) Leased(number uint64, through time.Duration, sent time.Time) (h
 	return number > h.Returned && h.Mode == None
 }
 
-// WritesThrough reports whether the leader has said that nobody has or gets a range lease, so that a write need not ask.
+// WritesThrough reports whether the leader has said that nobody has or gets a range lease, so that a write need not
+// ask.
 func (h *Holder) WritesThrough(now time.Time) bool { return now.Before(h.through) }
 
-// AskAlone reports whether a session with range leases should ask if it is alone with the file by now. That counts as a question.
+// AskAlone reports whether a session with range leases should ask now whether it has become the file's only user. If
+// so, the next interval begins.
 func (h *Holder) AskAlone(now time.Time) (due bool) {
 	if due = h.asked.Over(now); due {
 		h.asked.Begin(now)
@@ -133,7 +139,7 @@ func (h *Holder) Return(number uint64) {
 	h.Returns++
 }
 
-// ReturnAll is Return without a recall. The leader then hears of the kernel's pages again.
+// ReturnAll is Return without a recall. The session then has to tell the leader again if its kernel caches pages.
 func (h *Holder) ReturnAll() {
 	h.Return(h.newest)
 	h.Pages = false

@@ -13,7 +13,7 @@ type State interface {
 	Users(rfs.InodeID) []rfs.SessionID
 	UserCount(rfs.InodeID) int
 	Uses(rfs.SessionID, rfs.InodeID) bool
-	// UsedByAny reports whether one of the sessions is among the users, or one that has ended.
+	// UsedByAny reports whether a file is in use by one of the given sessions, or by a session that has ended.
 	UsedByAny(map[rfs.SessionID]struct{}, rfs.InodeID) bool
 	HasSession(rfs.SessionID) bool
 }
@@ -26,25 +26,27 @@ type Leader struct {
 	now      time.Time
 	number   uint64 // of the last recall or range lease
 	sessions map[rfs.SessionID]*session
-	silent   map[rfs.SessionID]struct{} // have not said that they ask before they use a shared file. Programs with a metadata client of their own may not
-	files    map[rfs.InodeID]*file
-	ready    Ready
+	// silent has the sessions that have not promised to ask before they use a shared file. A program with its own
+	// metadata client may never do so.
+	silent map[rfs.SessionID]struct{}
+	files  map[rfs.InodeID]*file
+	ready  Ready
 }
 
 // Ready says which requests a step has woken.
 type Ready struct {
-	Polls    []rfs.SessionID // have a new recall, or have ended
+	Polls    []rfs.SessionID // the sessions that have a new recall, or have ended
 	Answered []uint64        // the numbers of recalls of kinds that are not replicated
 }
 
 // session has the recalls of one session.
 type session struct {
-	queue    []Recall                   // the session has not acknowledged that it has them
+	queue    []Recall                   // the recalls whose receipt the session has not acknowledged
 	sent     uint64                     // the highest number that it was sent
 	recalled map[rfs.InodeID]unanswered // recalls of replicated kinds, the last one for each object
 	asked    map[uint64]rfs.InodeID     // the objects of the other unanswered recalls, by their numbers
 
-	old    bool // it is older than the leadership
+	old    bool // the session began under an earlier leader
 	polled bool
 }
 
@@ -90,8 +92,9 @@ func (l *Leader) Ended(id rfs.SessionID) {
 	}
 }
 
-// Recall has the holder lower a grant to the mode keep. At is the applied index, if the kind is replicated. The result is the recall
-// to wait for. That is an earlier one if its answer will do, so that requests may call Recall as often as they like.
+// Recall asks the holder to lower a grant to the mode keep, and returns the recall to wait for. at is the applied
+// index, if the kind is replicated. If the answer to an earlier recall will do, Recall returns that one, so a waiting
+// request may call it again and again.
 func (l *Leader) Recall(g Grant, keep Mode, at uint64) Recall {
 	r := Recall{Holder: g.Holder, Object: g.Object, Kind: g.Kind, Keep: keep, At: at, Number: l.number}
 	s := l.sessions[g.Holder]
@@ -115,8 +118,9 @@ func (l *Leader) Recall(g Grant, keep Mode, at uint64) Recall {
 	return r
 }
 
-// underWay returns a recall that is newer than the grant with a number, and whose answer will do for r. An answer to a recall that is
-// not replicated tells of the moment at which the session got the recall, so the session must not have been sent it yet.
+// underWay looks for an unanswered recall that makes r unnecessary. It must be newer than the grant, whose number is
+// given. If the kind is not replicated, it must also not have been sent yet, because its answer covers only what
+// happened before the session received it.
 func (s *session) underWay(r *Recall, number uint64) (Recall, bool) {
 	if r.Kind.Replicated() {
 		w, ok := s.recalled[r.Object]
@@ -130,8 +134,8 @@ func (s *session) underWay(r *Recall, number uint64) (Recall, bool) {
 	return Recall{}, false
 }
 
-// Poll returns the first recalls after the number that a session has seen, at most limit. It returns false if the session has ended.
-// Asks says that the session asks before it uses a shared file.
+// Poll returns up to limit recalls with numbers above seen. It returns false if the session has ended. With asks, the
+// session promises to ask before it uses a shared file.
 func (l *Leader) Poll(id rfs.SessionID, seen uint64, asks bool, limit int) ([]Recall, bool) {
 	s := l.sessions[id]
 	if s == nil {
@@ -159,7 +163,8 @@ func (l *Leader) Applied(id rfs.SessionID, object rfs.InodeID, at uint64) {
 	}
 }
 
-// Answer notes a session's answer to the recall of a kind that is not replicated. Pages says that its kernel keeps pages of the file.
+// Answer notes a session's answer to the recall of a kind that is not replicated. Pages says that its kernel keeps
+// pages of the file.
 func (l *Leader) Answer(id rfs.SessionID, number uint64, pages bool) {
 	if !l.Awaits(id, number) {
 		return

@@ -10,12 +10,15 @@ import (
 	"rfs"
 )
 
-// Range leases. A session may hold ranges of a file that other sessions use, too, and keep what it writes there in memory. It asks the
-// leader before it reads or writes bytes of which it has no lease. The leader first recalls the leases that are in the way.
+// Range leases. A session may hold ranges of a file that other sessions use, too, and keep what it writes there in
+// memory. It asks the leader before it reads or writes bytes of which it has no lease. The leader first recalls the
+// leases that are in the way.
 //
-// Only the leader knows the leases. A new leader therefore recalls them from all sessions of a file, when the file is first used.
+// Only the leader knows the leases. A new leader therefore recalls them from all sessions of a file, when the file is
+// first used.
 //
-// All sessions write through for some time after the size was changed other than by a write, and after so many recalls that leases are worth nothing.
+// For some time no leases are granted, and all sessions write through to the targets, in two cases: after a command
+// has changed the size, and after so many recalls that leases do not pay.
 
 const (
 	// resizeTime is how long nobody gets a lease after a change of the size: more changes may follow.
@@ -29,8 +32,8 @@ const (
 type file struct {
 	cleared bool                   // no session has a lease of an earlier leader
 	held    []Grant                // in order, disjoint
-	waiting []*Use                 // wait for recalls: others do not get their ranges ahead
-	pages   map[rfs.SessionID]bool // sessions whose kernels keep pages of the file, which only writes to targets make old
+	waiting []*Use                 // uses that wait for recalls; their ranges are not leased ahead to others
+	pages   map[rfs.SessionID]bool // sessions whose kernels cache pages, which only writes to targets invalidate
 	resizes int                    // changes of the size under way
 	voids   uint64                 // counts the calls of writeThrough
 	through time.Time              // until then nobody gets a lease
@@ -44,7 +47,7 @@ type file struct {
 //
 // The caller reads the file's attributes before each Ask.
 type Use struct {
-	Grant             // Write asks for a lease. Number is the highest one of the leases that the session has given back
+	Grant             // Mode Write asks for a lease; the leases up to Number are given back
 	More     []Span   // further leases that it would like, as far as nobody is in the way
 	Through  bool     // nobody shall have a lease for some time
 	Pages    bool     // nobody shall have one while this session uses the file: its kernel keeps pages
@@ -84,8 +87,9 @@ func (l *Leader) Begin(u *Use) {
 	u.voids = f.voids
 }
 
-// Ask lets a use go on, and returns the leases for a write. If other sessions may have leases in the way, it recalls these and returns false.
-// The file has that size; truncating says that a truncation of it is not finished.
+// Ask decides whether a use may go on, and grants the leases for a write. If other sessions may have leases in the
+// way, it recalls these and returns false. size is the file's size, and truncating says that a truncation of it is
+// unfinished.
 func (l *Leader) Ask(u *Use, size int64, truncating bool) (Lease, bool) {
 	f := l.file(u.Object)
 	need := u.Span
@@ -114,7 +118,8 @@ func (l *Leader) Ask(u *Use, size int64, truncating bool) (Lease, bool) {
 	return Lease{}, false
 }
 
-// Returned drops the leases that Ask has recalled. All of u.Recalls are answered and, if a holder has died, the file's size is recovered.
+// Returned drops the leases that Ask has recalled. All of u.Recalls are answered and, if a holder has died, the file's
+// size is recovered.
 func (l *Leader) Returned(u *Use) {
 	f := l.file(u.Object)
 	for _, r := range u.Recalls {
@@ -130,8 +135,8 @@ func (l *Leader) End(u *Use) {
 	}
 }
 
-// inTheWay returns the sessions whose leases conflict with a use by id, each with the highest number of these. Until the file is cleared,
-// those are all sessions that may have leases of an earlier leader, and id may be one of them.
+// inTheWay returns the sessions whose leases conflict with a use by id, each with the highest number of these. Until
+// the file is cleared, those are all sessions that may have leases of an earlier leader, and id may be one of them.
 func (l *Leader) inTheWay(f *file, id rfs.SessionID, ino rfs.InodeID, x Span, use Mode) map[rfs.SessionID]uint64 {
 	out := map[rfs.SessionID]uint64{}
 	if !f.cleared {
@@ -179,8 +184,9 @@ func (l *Leader) Asks(id rfs.SessionID) bool {
 	return l.sessions[id] != nil && !silent
 }
 
-// BeginResize precedes a command that changes the size of a file, and EndResize follows it. If other sessions may have leases, BeginResize
-// returns their number, and the command must not run. A command that was applied before may always get its answer again.
+// BeginResize precedes a command that changes the size of a file, and EndResize follows it. If other sessions may have
+// leases, BeginResize returns their number, and the command must not run. A command that was applied before may always
+// get its answer again.
 func (l *Leader) BeginResize(id rfs.SessionID, ino rfs.InodeID, applied bool) (holders int) {
 	f := l.file(ino)
 	others := l.inTheWay(f, id, ino, Whole, Write)
@@ -200,8 +206,9 @@ func (l *Leader) EndResize(ino rfs.InodeID) {
 	l.forgetUnused(ino, f)
 }
 
-// Left forgets the leases of a session that has ceased to use a file, unless it uses it again by now. A holder that has ended may have died. The next use of
-// the file then begins as under a new leader, and waits until the size is recovered.
+// Left forgets the leases of a session that has ceased to use a file, unless it uses it again by now. A holder that
+// has ended may have died. The next use of the file then begins as under a new leader, and waits until the size is
+// recovered.
 func (l *Leader) Left(id rfs.SessionID, ino rfs.InodeID) {
 	f := l.files[ino]
 	if f == nil || l.state.Uses(id, ino) {
@@ -256,8 +263,8 @@ func (f *file) within(x Span) []Grant {
 	return rest[:sort.Search(len(rest), func(i int) bool { return rest[i].From >= x.To })]
 }
 
-// free returns the part of a span up to the first lease of another session, which may be empty. A span ahead of what the session
-// writes also ends where another session waits.
+// free returns the part of a span before the first lease of another session. That part may be empty. If the span is
+// asked for ahead of the session's writes, it also ends where another session is waiting.
 func (f *file) free(id rfs.SessionID, x Span, ahead bool) Span {
 	for _, g := range f.within(x) {
 		if g.Holder != id {
@@ -273,7 +280,7 @@ func (f *file) free(id rfs.SessionID, x Span, ahead bool) Span {
 	return x
 }
 
-// add puts a lease in its place, and merges it with those of the same session that it touches.
+// add inserts a lease, and merges it with adjacent leases of the same session.
 func (f *file) add(g Grant) {
 	i := f.find(g.From)
 	if i > 0 && f.held[i-1].To == g.From && f.held[i-1].Holder == g.Holder {

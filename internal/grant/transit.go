@@ -1,7 +1,8 @@
 package grant
 
-// A Transit is a grant on its way between the service and a session, which has one for each object. While it is under way the session does
-// not ask again, and a recall waits, because it may have overtaken the grant. The lock of the session's object guards it.
+// A Transit tracks a grant that is on its way between the service and a session. The session has one for each object,
+// and guards it with that object's lock. While the grant is under way, the session does not ask for it again. A recall
+// waits for it, because the recall may have overtaken the grant.
 type Transit struct {
 	arrived chan struct{}
 	crossed bool
@@ -16,10 +17,12 @@ func (t *Transit) UnderWay() bool { return t.arrived != nil }
 // Arrived returns a channel that End closes. The transit must be under way.
 func (t *Transit) Arrived() <-chan struct{} { return t.arrived }
 
-// Cross notes that the session gives the object back. If it is asking for it, too, the service may get the two in either order.
+// Cross notes that the session gives the object back. If it is asking for it, too, the service may get the two in
+// either order.
 func (t *Transit) Cross() { t.crossed = t.UnderWay() }
 
-// End ends the transit, if one is under way. It reports false after Cross: the session must not believe in the grant.
+// End ends the transit, if one is under way. It returns false after Cross, in which case the session must not use the
+// grant.
 func (t *Transit) End() (valid bool) {
 	if t.UnderWay() {
 		close(t.arrived)

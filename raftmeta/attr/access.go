@@ -17,12 +17,14 @@ const (
 	members    right = 0
 	clients    right = 1 << 0
 	schedulers right = 1 << 1
-	// sessions is for clients, if the request names a session. Servers send such requests without one, and are obeyed further.
+	// sessions allows clients, but only if the request names a session. Servers send the same requests without a
+	// session, and these may do more.
 	sessions right = 1 << 2
 )
 
-// rights is the one table of what the keys' roles allow. It has the operations of the wire by their names, and the messages of the metadata
-// service by their names in meta.proto. An operation that it lacks is for members, and makes a test fail.
+// rights is the one table of what the keys' roles allow. It has the operations of the wire by their names, and the
+// messages of the metadata service by their names in meta.proto. An operation that it lacks is for members, and makes
+// a test fail.
 var rights = map[string]right{
 	// Targets. clientFlags restricts some of these further, and a target checks that the session is the client's own.
 	"prepare": sessions, "commit": sessions, "retag": sessions, "abort": sessions, "gather": sessions, "order": sessions, "trim": sessions,

@@ -7,9 +7,12 @@ import (
 // POSIX ACLs. The kernels of the clients obey them. The state machine stores them, and keeps them and the mode
 // consistent (acl(5)):
 //
-//	setxattr   of an access ACL sets the permission bits of the mode. An ACL that says no more than these bits is not stored
-//	chmod      changes the ACL's entries for the owner, for others, and the mask (without a mask, the entry of the group)
-//	create     in a directory with a default ACL gives the new inode that ACL, limited by the requested mode. The umask counts only without one
+//	setxattr   of an access ACL sets the permission bits of the mode. An ACL that says no more than these bits is not
+//	           stored
+//	chmod      changes the ACL's entries for the owner, for others, and the mask (without a mask, the entry of the
+//	           group)
+//	create     in a directory with a default ACL gives the new inode that ACL, limited by the requested mode. The
+//	           umask counts only without one
 //
 // An ACL is an extended attribute, in the kernel's format: version 4 (2) | entries x (tag 2 | permissions 2 | id 4),
 // little-endian.
@@ -63,8 +66,8 @@ func (a ACL) Encode() []byte {
 	return b
 }
 
-// valid reports whether the entries are in order, with one each for the owner, the group and others, and a mask if there
-// are named users or groups.
+// valid reports whether the entries are in order, with one each for the owner, the group and others, and a mask if
+// there are named users or groups.
 func (a ACL) valid() bool {
 	if len(a) == 0 {
 		return true

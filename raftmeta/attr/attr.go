@@ -48,13 +48,15 @@ type Attr struct {
 	Btime    int64
 	// Parent is the directory that has the inode. It is 0 for files that have had a second name, or none.
 	Parent rfs.InodeID
-	// Layout says where the bytes of a regular file are. A directory has only Layout.Pool: its new files go there (0: the first pool).
+	// Layout says where the bytes of a regular file are. A directory has only Layout.Pool: its new files go there (0:
+	// the first pool).
 	Layout rfs.Layout
 	// Place says where the bytes of a small file are, if they are not where Layout says.
 	Place Place
 	// Change is the Raft index of the last change of the inode.
 	Change uint64
-	// Shrunk is the Change of the last truncation that dropped bytes, or a later one. Only a session that has the file open is told.
+	// Shrunk is at least the Change of the last truncation that dropped bytes. It is set only for a session that has
+	// the file open.
 	Shrunk uint64
 	// Trims are the truncations whose bytes the targets still have. A client that makes the
 	// file longer must finish them first, or old bytes come back.
@@ -66,7 +68,8 @@ type Attr struct {
 	ACL bool
 	// Account is the directory whose quota counts the inode; 0: none.
 	Account rfs.InodeID
-	// Regain says that the session, which has the file open, may cache more of it than it does: another Open grants that.
+	// Regain says that the session, which has the file open, may cache more of it than it does: another Open grants
+	// that.
 	Regain bool
 	// Plain says that the inode surely has no extended attributes.
 	Plain bool
@@ -77,12 +80,14 @@ type Attr struct {
 	Filled Filled
 	// Shared says which bytes of a regular file lie in sealed objects.
 	Shared Shared
-	// Content is the version of a regular file's bytes, as far as writers have reported them. Only look-ups, Getattr and listings have it,
-	// and opens since cluster version 7, but not for a file that the session has changed in a directory that is delegated to it.
+	// Content is the version of a regular file's bytes, as far as writers have reported them. Only look-ups, Getattr
+	// and listings have it, and opens since cluster version 7, but not for a file that the session has changed in a
+	// directory that is delegated to it.
 	Content uint64
 }
 
-// KernelTime is how long a kernel keeps the attributes of directories, against which it checks each step of a path, and the least time for which it keeps a name.
+// KernelTime is how long a kernel keeps the attributes of directories, against which it checks each step of a path,
+// and the least time for which it keeps a name.
 const KernelTime = 10 * time.Millisecond
 
 func (a *Attr) Type() uint32    { return a.Mode & TypeMask }
@@ -96,9 +101,9 @@ type Trim struct {
 	Tag  rfs.Tag
 	// Swept says that the cleaner has sent the TRIM, for a session that ended. Only the punch remains.
 	Swept bool
-	// End is the end of all bytes that the truncation cuts off, or 0 if it is not known. Clients do not hear of it. The cleaner asks only the targets of the
-	// stripes before it. The client that finishes a truncation for the others asks all: afterwards, no target takes a write with a
-	// lower tag, which a late TRIM of another client would drop.
+	// End is the end of all bytes that the truncation cuts off, or 0 if it is not known. Clients do not hear of it.
+	// The cleaner asks only the targets of the stripes before it. The client that finishes a truncation for the others
+	// asks all: afterwards, no target takes a write with a lower tag, which a late TRIM of another client would drop.
 	End int64
 }
 
@@ -132,20 +137,22 @@ type CommitSpec struct {
 	// Clock is a reading of the client's hybrid clock, at or above the tags of all writes to the file that
 	// it has begun. Later truncations get a tag above it, also from clients whose clocks are slow.
 	Clock uint64
-	// Written is an upper bound of the bytes that the client wrote since its last Commit that succeeded; nil: the client did not count.
+	// Written is an upper bound of the bytes that the client wrote since its last Commit that succeeded; nil: the
+	// client did not count.
 	Written *int64
-	// Stripes is how many stripes of the file, from the first on, the client may have sent bytes of to targets since it opened the file,
-	// whether these took them or not; nil: the client did not count.
+	// Stripes is the number of leading stripes of which the client may have sent bytes to targets since it opened the
+	// file, whether or not these stored them. It is nil if the client did not count.
 	Stripes *uint32
 	// Place, if set, is where the file's bytes lie from now on: in a pack, or, if it is zero, where Layout says.
 	Place *Place
 	// Run is bytes that the client wrote since its last Commit; zero: it does not say.
 	Run Run
-	// Forward says that Mtime is that of a write, and counts as Attr.MtimeAfter has it.
+	// Forward says that Mtime is the time of a write, and is adjusted by Attr.MtimeAfter.
 	Forward bool
 	// Gaps sets Filled.Gaps.
 	Gaps bool
-	// Unsent is one more than the offset of the first byte behind Filled.Sure that the targets may lack; 0: they have all.
+	// Unsent is one more than the offset of the first byte behind Filled.Sure that the targets may lack; 0: they have
+	// all.
 	Unsent int64
 }
 
@@ -190,7 +197,8 @@ type RenameFlags uint32
 const (
 	RenameNoReplace RenameFlags = 1
 	RenameExchange  RenameFlags = 2
-	// RenameWhiteout leaves the character device 0:0 under the old name, as overlayfs needs it. It takes cluster version 7.
+	// RenameWhiteout leaves the character device 0:0 under the old name, as overlayfs needs it. It takes cluster
+	// version 7.
 	RenameWhiteout RenameFlags = 4
 	// RenameHold keeps a file that is replaced open for the session that renames.
 	RenameHold RenameFlags = 1 << 31

@@ -146,8 +146,9 @@ func setIfGiven[T any](to, given *T) {
 	}
 }
 
-// MtimeAfter returns the mtime after a write at a time. Writers report late and their clocks differ, so that the file may have a later one
-// already. That then moves on by 1 ns: programs must see a change, and not a time that they have seen before. A time that was set into the future gives way.
+// MtimeAfter returns the mtime after a write at the given time. Writers report late and their clocks differ, so the
+// file may have a later mtime already. In that case it advances by 1 ns, so that programs see a change, and never a
+// time that they have seen before. An mtime that a program has set into the future is simply replaced.
 func (a *Attr) MtimeAfter(write int64) int64 {
 	if write < a.Mtime && a.Mtime <= a.Ctime {
 		return a.Mtime + 1

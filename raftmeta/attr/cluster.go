@@ -36,8 +36,9 @@ type HeartbeatReply struct {
 	// daemon refuses their PREPAREs.
 	Ended  []rfs.SessionID
 	Cursor uint32
-	// EndedBelow, if it is not 0, replaces all that the daemon knew: the sessions with lower numbers have ended, except those in Open,
-	// which is in ascending order. The service says so to a daemon that has missed more ends than it lists.
+	// EndedBelow, if it is not 0, replaces all that the daemon knew: the sessions with lower numbers have ended,
+	// except those in Open, which is in ascending order. The service says so to a daemon that has missed more ends
+	// than it lists.
 	EndedBelow rfs.SessionID
 	Open       []rfs.SessionID
 	// Lease is how long the daemon may serve after it sent the heartbeat.
@@ -102,7 +103,7 @@ type ReplicaStatus struct {
 	MapEpoch   rfs.Epoch      `json:"map_epoch"`
 	Sessions   uint64         `json:"sessions"`
 	Inodes     uint64         `json:"inodes"`
-	PurgeQueue uint64         `json:"purge_queue"`     // inodes, and ranges of numbers, whose shards are still to be deleted
+	PurgeQueue uint64         `json:"purge_queue"`     // inodes and ranges of them that await deletion
 	Made       int64          `json:"made"`            // when the cluster was made, ns since 1970
 	Wrong      []string       `json:"wrong,omitempty"` // problems of the replica, each with its remedy
 	Rebuild    Rebuild        `json:"-"`               // of lost targets, as the leader sees it
@@ -111,7 +112,8 @@ type ReplicaStatus struct {
 	Error      string         `json:"error,omitempty"`
 	// Faults has a name for each of Wrong, which does not change between releases. Older replicas send none.
 	Faults []Fault `json:"faults,omitempty"`
-	// Skew is how far the clock of the replica's host is ahead of the asker's, as far as the time of the call lets it tell.
+	// Skew is how far the clock of the replica's host is ahead of the asker's, as far as the time of the call lets it
+	// tell.
 	Skew time.Duration `json:"skew_ns,omitempty"`
 	// HoldUps are the clients that others wait for, as the leader sees it.
 	HoldUps []HoldUp `json:"hold_ups,omitempty"`

@@ -2,19 +2,23 @@ package attr
 
 import "rfs/raftmeta/metapb"
 
-// Filled is the beginning of a file that has no holes. Targets cannot tell bytes that they have lost from bytes that nobody wrote, so readers go
-// by this. It is zero for files that were written before the cluster had version 3.
+// Filled describes the leading part of a file that is known to have no holes. Targets cannot tell lost bytes from
+// bytes that nobody wrote, so readers use it to detect a loss. It is zero for files that were written before the
+// cluster had version 3.
 type Filled struct {
 	// End says that each byte before it was written.
 	End int64
-	// Last is the end of a byte that is not zero, near End; 0: none is known. A shard that was rebuilt lacks the zeros at its end, but not this byte.
+	// Last is the end of a byte that is not zero, near End; 0: none is known. A shard that was rebuilt lacks the zeros
+	// at its end, but not this byte.
 	Last int64
-	// Unsure is how many bytes before End the targets may lack in part, because their writer had not sent them all. They are all of that one
-	// writer, which has made the file longer with them.
+	// Unsure is the length of the range before End of which the targets may lack parts, because its writer had not
+	// sent everything yet. One writer has appended the whole range.
 	Unsure int64
-	// Doubt says that the writer of the unsure bytes has died. The file then ends before the first one that the targets lack.
+	// Doubt says that the writer of the unsure bytes has died. The file then ends before the first one that the
+	// targets lack.
 	Doubt bool
-	// Gaps says that the targets may have bytes behind a hole that is not reported. Writers set it before they send such bytes, and it stays set.
+	// Gaps says that the targets may have bytes behind a hole that is not reported. Writers set it before they send
+	// such bytes, and it stays set.
 	Gaps bool
 }
 
@@ -24,7 +28,8 @@ type Run struct {
 	Last     int64 // as in Filled
 }
 
-// Add notes a write, whose last byte that is not zero ends at last (0: not known). A write that does not touch the run is left out.
+// Add notes a write, whose last byte that is not zero ends at last (0: not known). A write that does not touch the run
+// is left out.
 func (r *Run) Add(from, to, last int64) {
 	if *r == (Run{}) {
 		r.From, r.To = from, to
@@ -47,7 +52,8 @@ func (f *Filled) DropUnsure() {
 	f.Doubt = false
 }
 
-// fill notes the writes of a commit, after its size. whole says that the file had no holes before. A truncation that is not finished may still cut their bytes off.
+// fill notes the writes of a commit, after its size. whole says that the file had no holes before. A truncation that
+// is not finished may still cut their bytes off.
 func (a *Attr) fill(op *metapb.Commit, whole bool) {
 	f, run := &a.Filled, op.GetRun()
 	f.Gaps = f.Gaps || op.GetGaps()
@@ -74,8 +80,8 @@ func (a *Attr) fill(op *metapb.Commit, whole bool) {
 	}
 }
 
-// Recover notes the size that the targets have of a file whose writer died. If the writer made no holes, a stripe before that end
-// that the targets lack was on its way, or lost with their power.
+// Recover notes the size that the targets have of a file whose writer died. If the writer made no holes, a stripe
+// before that end that the targets lack was on its way, or lost with their power.
 func (a *Attr) Recover(size, now int64) {
 	f := &a.Filled
 	if a.Place.Pack != 0 { // its writer may have reported the size before the pack

@@ -71,7 +71,7 @@ func JobFromPB(x *metapb.Job) JobSpace {
 	return j
 }
 
-// maxJobName leaves room in the name of a directory for what is added when the space is kept.
+// maxJobName is short enough for the suffix that the name gets when the space is kept.
 const maxJobName = rfs.MaxName - 5
 
 // CheckJobName returns what is wrong with the name of a new space.

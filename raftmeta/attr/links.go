@@ -7,12 +7,12 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// Link groups. A file that has had a second name belongs to no one directory, and its inode does not say which ones name it. So no delegation of a
-// directory covers its attributes. That of its link group does: all such files among GroupSize inode numbers in a row. Files that were made together,
-// as those of a package are, share a group.
+// Link groups. A file that has had a second name belongs to no one directory, and its inode does not say which ones
+// name it. So no delegation of a directory covers its attributes. That of its link group does: all such files among
+// GroupSize inode numbers in a row. Files that were made together, as those of a package are, share a group.
 //
-// Sessions get a group, list it, and give it back like a directory. Its entries are named by their inode numbers. Nothing is stored for a group
-// but its delegations.
+// Sessions get a group, list it, and give it back like a directory. Its entries are named by their inode numbers.
+// Nothing is stored for a group but its delegations.
 
 const (
 	// GroupSize is how many inode numbers a link group has.
@@ -24,7 +24,8 @@ const (
 // IsLinked reports whether the inode belongs to a link group.
 func (a *Attr) IsLinked() bool { return a.Parent == 0 && a.Nlink > 0 && !a.IsDir() }
 
-// CoveredBy returns the directory or link group whose delegation covers the attributes of anything but a directory. 0: the inode has no name.
+// CoveredBy returns the directory or link group whose delegation covers the attributes of anything but a directory. 0:
+// the inode has no name.
 func (a *Attr) CoveredBy() rfs.InodeID {
 	if a.IsLinked() {
 		return GroupOf(a.Inode)

@@ -46,7 +46,8 @@ type JobLoad struct {
 // PeriodTime is the length of a Period.
 const PeriodTime = 10 * time.Second
 
-// A Period is what the programs of all mounts did in PeriodTime. A client's report may cover several, which then share it.
+// A Period is what the programs of all mounts did in PeriodTime. A client's report may cover several, which then share
+// it.
 type Period struct {
 	End     time.Time `json:"end"`
 	Calls   float64   `json:"calls"`

@@ -8,7 +8,7 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// Rebuild says how far the data of lost targets is from being on others, in positions of slots.
+// Rebuild is the progress of rebuilding the data of lost targets on others, counted in positions of slots.
 type Rebuild struct {
 	Degraded int `json:"degraded"` // slots with a member that is down or syncing, whether or not it is lost
 	Left     int `json:"left"`     // positions whose member is lost
@@ -19,7 +19,7 @@ type Rebuild struct {
 	TimeLeft time.Duration `json:"time_left_ns"`
 }
 
-// Balance says how far the targets are from their shares, and draining ones from being empty, in positions of slots.
+// Balance is the progress of balancing the targets and of emptying draining ones, counted in positions of slots.
 type Balance struct {
 	Left   int `json:"left"`   // positions that are to go from one target to another
 	Moving int `json:"moving"` // of these: on their way

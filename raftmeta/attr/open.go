@@ -17,11 +17,11 @@ const (
 	// Unwritten, with a close, says that the client has sent no bytes of the file to any target since
 	// it opened it. If all closes of a file say so, the file has no shards to delete.
 	Unwritten OpenMode = 4
-	// Idle, with a close, says that the session has nothing unwritten or uncommitted of the file, and will open it once more
-	// before it reads or writes. Others may cache the file until then. The session's handles stay open.
+	// Idle, with a close, says that the session has nothing unwritten or uncommitted of the file, and will open it
+	// once more before it reads or writes. Others may cache the file until then. The session's handles stay open.
 	Idle OpenMode = 8
-	// Accessed, with a close, says that the session has read the file: the access time becomes the command's time, or stays if it
-	// is later. No other session loses its cache for that.
+	// Accessed, with a close, says that the session has read the file: the access time becomes the command's time, or
+	// stays if it is later. No other session loses its cache for that.
 	Accessed OpenMode = 16
 	// Kept, with a close that ends no open, says that a program has closed the file after writing. The session keeps
 	// its open for the next one. It needs cluster version 7.
@@ -32,14 +32,15 @@ const (
 type CacheMode uint32
 
 const (
-	// CacheNone: every read asks the targets. Every write returns when the targets have the bytes and the service the size, unless the session
-	// has a lease of the range.
+	// CacheNone: every read asks the targets. Every write returns when the targets have the bytes and the service the
+	// size, unless the session has a lease of the range.
 	CacheNone CacheMode = iota
 	// CacheRead: the session may keep what it read. No session has the file open for writing.
 	CacheRead
 	// CacheReadWrite: the session may keep writes, too. No other session has the file open.
 	CacheReadWrite
-	// CacheNames, of a directory: the directory is delegated to the session. No other session knows or changes its names.
+	// CacheNames, of a directory: the directory is delegated to the session. No other session knows or changes its
+	// names.
 	CacheNames
 )
 
@@ -80,30 +81,32 @@ type Opener struct {
 type Recall struct {
 	Inode rfs.InodeID
 	Mode  CacheMode
-	// At orders the Recall against OpenResult.Grant: the client ignores one that is lower than the file's latest Grant.
+	// At orders the Recall against OpenResult.Grant: the client ignores one that is lower than the file's latest
+	// Grant.
 	At uint64
 }
 
 // Events are the functions that a client with a session calls, each on a goroutine of its
 // own. Any of them may be nil.
 type Events struct {
-	// Opening gets the nonce with which requests to targets prove that the session is theirs. It is called before the session is opened.
+	// Opening gets the nonce with which requests to targets prove that the session is theirs. It is called before the
+	// session is opened.
 	Opening func(nonce uint64)
 	// MapChanged: the cluster map has a higher epoch than at the last call.
 	MapChanged func(*placement.Map)
 	// Recall writes and commits what is dirty, uses r.Mode from then on, and returns.
 	// The client then acknowledges the recall.
 	Recall func(r Recall)
-	// Yield is Recall for a snapshot or a clone. It also waits for the changes of the file under way. It reports whether the targets and the service have
-	// all of them, and the client will open the file again before the next.
+	// Yield is Recall for a snapshot or a clone. It also waits for the changes of the file under way. It reports
+	// whether the targets and the service have all of them, and the client will open the file again before the next.
 	Yield func(r Recall) bool
 	// SizeWanted commits the size and mtime of the file, if they are not committed, and returns.
 	SizeWanted func(rfs.InodeID)
-	// RangesWanted writes and commits what is dirty of the file, and gives back all range leases of it with numbers below the one given. It
-	// reports whether the kernel keeps pages of the file.
+	// RangesWanted writes and commits what is dirty of the file, and gives back all range leases of it with numbers
+	// below the one given. It reports whether the kernel keeps pages of the file.
 	RangesWanted func(ino rfs.InodeID, number uint64) (pages bool)
-	// Reporting is called before the client tells the service of names that Client.HoldName keeps back. It returns soon, and
-	// has called PackFiles or ReleaseName for all of them.
+	// Reporting is called before the client tells the service of names that Client.HoldName keeps back. It returns
+	// soon, and has called PackFiles or ReleaseName for all of them.
 	Reporting func()
 	// Lost: the session has ended. Its caches, locks and unsynced writes are void. Client.OpenSession
 	// may open the next one.
@@ -123,15 +126,15 @@ type RangeUse struct {
 	Pages    bool    // nobody shall have one while this session uses the file: its kernel keeps pages
 }
 
-// RangeLease is ranges of a file that the session alone uses: it may keep what it writes there.
+// A RangeLease gives a session the sole use of some ranges of a file, so that it may cache its writes there.
 type RangeLease struct {
 	Number  uint64
 	Held    []Range
 	Through time.Duration // for how long the service grants no leases of the file
 }
 
-// TrustTime is how long a client trusts what it caches after it has asked for events: a part of its session's lease. The client
-// asks again well before.
+// TrustTime is how long a client trusts what it caches after it has asked for events: a part of its session's lease.
+// The client asks again well before.
 func TrustTime(lease time.Duration) time.Duration { return lease / 5 }
 
 // LockType is what a lock excludes.

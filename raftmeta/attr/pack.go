@@ -5,10 +5,10 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// A pack has the bytes of small files that one client closed within 50 ms, one after the other in one stripe. So a target gets one
-// request for all of them, and they are erasure-coded together. A pack has no inode. On the targets it has the number that was reserved for the last of its files, with
-// packBit, and its bytes never change. The state machine counts the files that have their bytes there; the last one that leaves
-// ends the pack.
+// A pack has the bytes of small files that one client closed within 50 ms, one after the other in one stripe. So a
+// target gets one request for all of them, and they are erasure-coded together. A pack has no inode. On the targets it
+// has the number that was reserved for the last of its files, with packBit, and its bytes never change. The state
+// machine counts the files that have their bytes there; the last one that leaves ends the pack.
 //
 // A file leaves with its first change: the client first copies its bytes to where the file's own layout says.
 

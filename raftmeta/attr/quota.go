@@ -14,8 +14,8 @@ type Quota struct {
 	Files int64 `json:"files"` // inodes of all types
 }
 
-// Account is what a quota counts: the files of a directory's tree, of a user or of a group. A tree below the directory with an account
-// of its own does not count.
+// Account is what a quota counts: the files of a directory's tree, of a user or of a group. A tree below the directory
+// with an account of its own does not count.
 type Account struct {
 	Dir   rfs.InodeID // or the number of a user's or group's account
 	Path  string      // of a job's space, if the leader names the account by itself
@@ -40,7 +40,8 @@ func (a *Account) Full() (part float64) {
 // Name returns the path of a job's space, or else the words of NameAccount.
 func (a *Account) Name() string { return cmp.Or(a.Path, NameAccount(a.Dir)) }
 
-// Slack is by how much each session may pass a limit at most. Since version 3 it may not pass a limit of files, and reserves at most so many more than it needs.
+// Slack is the most by which each session may exceed a limit. Since version 3 a limit of files is exact, and
+// Slack.Files only sets how many spare files a session reserves.
 var Slack = Quota{Bytes: 64 << 20, Files: 1024}
 
 // Unlimited is more than any session adds.
@@ -61,7 +62,8 @@ func GroupAccount(gid uint32) rfs.InodeID { return groups<<48 | rfs.InodeID(gid)
 // reservedBit tells the number of reserved files from that of an inode, a link group or a pack.
 const reservedBit = 1 << 45
 
-// ReservedFiles returns the number under which the leader recalls the files that sessions have reserved in an account, as it recalls a directory.
+// ReservedFiles returns the number under which the leader recalls the files that sessions have reserved in an account,
+// as it recalls a directory.
 func ReservedFiles(account rfs.InodeID) rfs.InodeID { return account | reservedBit }
 
 // ReservedIn is the inverse of ReservedFiles. It returns 0 for other numbers.

@@ -6,8 +6,8 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// The hash of a tree tells something about all its bytes. So it is recorded together with some who may read all of them (metapb.Readers). Others get
-// the hashes of the parts that they may read.
+// The hash of a tree reveals something about all its bytes. So it is recorded together with a user and a group who may
+// read all of them (metapb.Readers). Other users get only the hashes of the parts that they may read.
 
 // NoReader stands for no user or group in a metapb.Readers.
 const NoReader = math.MaxUint32
@@ -15,7 +15,8 @@ const NoReader = math.MaxUint32
 // MaxHashed bounds the inodes of a metapb.StampHashes or RecordHashes.
 const MaxHashed = 128
 
-// ReadersOf returns some who may read a file or list a directory; nil: everybody may.
+// ReadersOf returns a user and a group who are sure to be allowed to read a file or list a directory. It returns nil
+// if everybody is.
 func ReadersOf(a *Attr) *metapb.Readers {
 	want := map[uint32]uint32{TypeFile: 4, TypeDir: 5}[a.Type()]
 	owner := a.Mode>>6&want == want
@@ -26,7 +27,7 @@ func ReadersOf(a *Attr) *metapb.Readers {
 	return &metapb.Readers{Uid: readerIf(owner, a.UID), Gid: readerIf(group, a.GID)}
 }
 
-// CommonReaders returns some who are in both a and b.
+// CommonReaders returns the readers that a and b have in common.
 func CommonReaders(a, b *metapb.Readers) *metapb.Readers {
 	switch {
 	case a == nil:

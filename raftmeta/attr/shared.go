@@ -7,19 +7,20 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// An object is the stripes that targets keep under one number. A file writes to its own object, which at first has the number of its inode.
-// A snapshot or a clone seals that object: its bytes never change again, and it goes with its last reference. The file's next writer
-// gets a new object, and extents say which bytes still lie in sealed ones:
+// An object is the stripes that targets keep under one number. A file writes to its own object, which at first has the
+// number of its inode. A snapshot or a clone seals that object: its bytes never change again, and it goes with its
+// last reference. The file's next writer gets a new object, and extents say which bytes still lie in sealed ones:
 //
 //	file         |   extent    |    own     |  extent   |  own  |
 //	sealed 17    |-------------|############|-----------|
 //	own 52                     |------------|           |-------|
 //
-// An extent hides all that the own object has in its place. A client that changes such bytes writes them to the own
-// object, makes them durable, and has the service drop that part of the extent (metapb.Unshare). So a file never gains
-// extents while its object stays the same.
+// An extent hides whatever the file's own object has at the same offsets. A client that changes such bytes writes them
+// to the own object, makes them durable, and then asks the service to drop that part of the extent (Unshare). So a
+// file never gains extents while its object stays the same.
 
-// Shared is the part of a file's attributes that says where its bytes lie. It is zero for a file that has always had the object of its own number.
+// Shared is the part of a file's attributes that says where its bytes lie. It is zero for a file that has always had
+// the object of its own number.
 type Shared struct {
 	Object  rfs.InodeID // the file's own
 	Bytes   int64       // in extents
@@ -29,8 +30,9 @@ type Shared struct {
 // VersionBytewise is the bit of Shared.Version that Bytewise reports. It is never cleared.
 const VersionBytewise = 1 << 62
 
-// Bytewise reports whether a stripe may have both extents and bytes of its own. Else writers copy a whole stripe before
-// they change it, as before cluster version 7. All writers must do the same, so it changes only while there is none.
+// Bytewise reports whether a stripe may have both extents and bytes of its own. Else writers copy a whole stripe
+// before they change it, as before cluster version 7. All writers must do the same, so it changes only while there is
+// none.
 func (s Shared) Bytewise() bool { return s.Version&VersionBytewise != 0 }
 
 // Object returns the number under which targets keep the file's own stripes.

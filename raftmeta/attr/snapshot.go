@@ -2,7 +2,8 @@ package attr
 
 import "rfs"
 
-// Clients know the inodes in a snapshot by numbers of their own, which have the snapshot's tag in the place of the metadata shard.
+// Clients know the inodes in a snapshot by numbers of their own, which have the snapshot's tag in the place of the
+// metadata shard.
 const (
 	// SnapshotsTag is the tag of the directory that lists the snapshots of an account.
 	SnapshotsTag = 0x8000
@@ -10,7 +11,8 @@ const (
 	FirstTag, LastTag = SnapshotsTag + 1, users - 1
 )
 
-// SnapshotsDir leads from the top of an account to its snapshots, unless a real entry has that name. OtherSnapshotsDir does the same.
+// SnapshotsDir leads from the top of an account to its snapshots, unless a real entry has that name. OtherSnapshotsDir
+// does the same.
 const SnapshotsDir, OtherSnapshotsDir = ".snapshots", ".rfs-snapshots"
 
 // InSnapshot returns the number of an inode in the snapshot with a tag.

@@ -11,6 +11,7 @@ const (
 	StockAccount rfs.InodeID = treeBit - 1
 	// MaxWanted bounds the files of a request about the stock.
 	MaxWanted = 64
-	// StagingTurn is how long the other stagings of a user wait for the one that copies a file, unless that asks again (metapb.FindStock).
+	// StagingTurn is how long the other stagings of a user wait for the one that copies a file, unless that asks again
+	// (metapb.FindStock).
 	StagingTurn = 20 * time.Second
 )

@@ -2,8 +2,8 @@ package attr
 
 import "rfs"
 
-// Trees. A directory can be delegated for reading together with all directories below it. That delegation has a number of its own, as a
-// link group has, and nothing is stored for a tree but its delegations.
+// Trees. A directory can be delegated for reading together with all directories below it. That delegation has a number
+// of its own, as a link group has, and nothing is stored for a tree but its delegations.
 const (
 	// treeBit tells the number of a tree from that of its top directory.
 	treeBit = 1 << 44

@@ -16,7 +16,7 @@ func TooOld(version, newest placement.Version) error {
 	return fmt.Errorf("%w: the cluster has version %d, this release understands versions up to %d: upgrade rfs on this host", ErrTooOld, version, newest)
 }
 
-// VersionFrom returns the version that the sender of a message understands. The first release does not send one.
+// VersionFrom returns the version that the sender of a message understands. Release 0.1 does not send one.
 func VersionFrom(v uint32) placement.Version { return max(placement.Version(v), placement.Version1) }
 
 // Versions has the cluster's version, and the newest possible one.
@@ -32,7 +32,7 @@ type Versions struct {
 type Participant struct {
 	Kind    string            `json:"kind"` // replica, target, client
 	Name    string            `json:"name"`
-	Version placement.Version `json:"version"` // the newest version that its release understands; 0: the leader has not heard from it
+	Version placement.Version `json:"version"` // the newest that it understands; 0 if the leader has not heard
 	Down    bool              `json:"down"`
 }
 
@@ -54,7 +54,7 @@ func VersionsToPB(v *Versions) *metapb.Versions {
 	return out
 }
 
-// VersionsFromPB converts the answer of a leader. Leaders of the first release send none.
+// VersionsFromPB converts the answer of a leader. Leaders of release 0.1 send none.
 func VersionsFromPB(p *metapb.Versions) Versions {
 	v := Versions{Cluster: VersionFrom(p.GetCluster()), Possible: VersionFrom(p.GetPossible()), Behind: []Participant{}}
 	for _, x := range p.GetBehind() {

@@ -10,9 +10,9 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// A MapHistory knows in which epoch each part of the cluster map last changed. So it can tell the difference between any
-// earlier map that it has seen and the newest one, without the earlier map. Any number of goroutines may call Difference
-// together, but none during Note.
+// A MapHistory knows in which epoch each part of the cluster map last changed. So it can tell the difference between
+// any earlier map that it has seen and the newest one, without the earlier map. Any number of goroutines may call
+// Difference together, but none during Note.
 type MapHistory struct {
 	m    *placement.Map
 	from rfs.Epoch // of the oldest map from which it knows a difference
@@ -21,7 +21,7 @@ type MapHistory struct {
 	items  map[rfs.UUID]rfs.Epoch // nodes and targets, but for the space of targets
 	spaces map[rfs.TargetID]rfs.Epoch
 	pools  []rfs.Epoch
-	slots  [][]slotSince // by the pool's place in the map
+	slots  [][]slotSince // by the pool's index in the map
 	gone   []departure
 
 	mu   sync.Mutex
@@ -159,8 +159,8 @@ func (h *MapHistory) drop(id rfs.UUID) {
 	h.gone = append(h.gone, departure{id, h.m.Epoch})
 }
 
-// Difference returns the difference between the map of an earlier epoch and the newest one. It returns nil if the history
-// does not go back to that epoch. Callers that ask for the same difference share its bytes.
+// Difference returns the difference between the map of an earlier epoch and the newest one. It returns nil if the
+// history does not go back to that epoch. Callers that ask for the same difference share its bytes.
 func (h *MapHistory) Difference(from rfs.Epoch) []byte {
 	if from < h.from || from > h.m.Epoch {
 		return nil
@@ -220,7 +220,7 @@ func (h *MapHistory) encode(from rfs.Epoch) []byte {
 			e.U8(1)
 			e.epochs(s)
 			e.shards(s.Syncing, len(s.Members))
-			e.past(s)
+			e.spans(s)
 		})
 	}
 	e.U32(h.sum)
@@ -244,8 +244,8 @@ func (e *Encoder) changed(n int, has func(i int) bool, item func(i int)) {
 	}
 }
 
-// sumOf returns the sum that ends a difference. It has the epochs of the slots in place of the slots, because a slot that
-// changes has a new epoch.
+// sumOf returns the sum that ends a difference. It has the epochs of the slots in place of the slots, because a slot
+// that changes has a new epoch.
 func sumOf(m *placement.Map) uint32 {
 	e := make(Encoder, 0, 64<<10)
 	for i := range m.Nodes {
@@ -346,6 +346,6 @@ func (d *Decoder) slots(p *placement.Pool, targets []placement.Target) {
 		}
 		d.epochs(s)
 		s.Syncing = d.shards(len(s.Members))
-		d.past(s)
+		d.spans(s)
 	}
 }

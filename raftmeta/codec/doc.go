@@ -1,27 +1,36 @@
-// Package codec owns the bytes of the metadata service's values: the encoding of numbers and names, the cluster map, and
-// chunks of keys and values, of which snapshots and backups consist.
+// Package codec owns the bytes of the metadata service's values: the encoding of numbers and names, the cluster map,
+// and chunks of keys and values, of which snapshots and backups consist.
 //
-// Each value begins with a version (1 byte, 1 today). Integers are little-endian. A decoder refuses a version that it does
-// not know, and bytes that are left over. A replica stores the encoded cluster map, and clients fetch the same bytes:
+// Each value begins with a version (1 byte, 1 today). Integers are little-endian. A decoder refuses a version that it
+// does not know, and bytes that are left over. A replica stores the encoded cluster map, and clients fetch the same
+// bytes:
 //
-//	map       version 1 | cluster 16 | epoch n | nodes n | targets n | pools n, the three each followed by what they count | cluster version n (absent: 1) | from version 2 on: when targets went down | until when nodes are in maintenance; the two times | what later versions append
+//	map       version 1 | cluster 16 | epoch n | nodes n | targets n | pools n, the three each followed by what they
+//	          count | cluster version n (absent: 1) | from version 2 on: when targets went down | until when nodes are
+//	          in maintenance; the two times | what later versions append
 //	node      id 16 | name s | domain s | network s | address s | local socket s | host id s
-//	target    id 16 | node 16 | name s | capacity 8 | used 8 | weight 8 (IEEE 754) | flags 1 (1: up, 2: draining) | since n
+//	target    id 16 | node 16 | name s | capacity 8 | used 8 | weight 8 (IEEE 754) | flags 1 (1: up, 2: draining) |
+//	          since n
 //	pool      id 2 | k 1 | m 1 | unit 4 | cell 4 | name s | slots n | slot x slots
 //	slot      epoch n | lost n | position x (k+m) | spans n | span x spans
-//	position  member's number among the targets, from 0, << 2 | flags (1: syncing, 2: moves), n | if it moves: number of the next member n
-//	times     number of times n, each followed by number of the target or node n | ns since 1970 8; those that are absent are 0
+//	position  member's number among the targets, from 0, << 2 | flags (1: syncing, 2: moves), n | if it moves: number
+//	          of the next member n
+//	times     number of times n, each followed by number of the target or node n | ns since 1970 8; those that are
+//	          absent are 0
 //	span      first epoch n | behind | incoming; the two a bit for each position, in bytes, the lowest first
 //
-// A client that has the map of an earlier epoch fetches the difference. Its lists have only what is new, each after the step
-// from the number of the item before. An item that the earlier map lacks has the next free number.
+// A client that has the map of an earlier epoch fetches the difference. Its lists have only what is new, each after
+// the step from the number of the item before. An item that the earlier map lacks has the next free number.
 //
-//	difference  version 1 | epoch of the earlier map n | epoch n | cluster version n | gone n | id of a node or target 16 x gone | nodes | targets | spaces | pools n | pool x pools | sum 4 | what later versions append
+//	difference  version 1 | epoch of the earlier map n | epoch n | cluster version n | gone n | id of a node or target
+//	            16 x gone | nodes | targets | spaces | pools n | pool x pools | sum 4 | what later versions append
 //	nodes       number n, each: step n | node | in maintenance until n
 //	targets     number n, each: step n | target | down since n
 //	spaces      number n, each: step n | capacity n | used n; of targets that are as before but for these
-//	pool        0 and a pool that is new, or 1 | number n, each: step n | 0 | slot; or, if it has the same members: step n | 1 | epoch n | lost n | syncing | spans n | span x spans
-//	sum         CRC32C of all nodes (each with its time 8), all targets (the same) and the epochs of all slots (4 each), as the new map has them
+//	pool        0 and a pool that is new, or 1 | number n, each: step n | 0 | slot; or, if it has the same members:
+//	            step n | 1 | epoch n | lost n | syncing | spans n | span x spans
+//	sum         CRC32C of all nodes (each with its time 8), all targets (the same) and the epochs of all slots (4
+//	            each), as the new map has them
 //
 // n is a number in groups of 7 bits, the lowest first, each but the last with
 // the upper bit set; s is n | so many bytes.

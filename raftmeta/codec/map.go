@@ -8,7 +8,8 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// The cluster map is encoded once for each change. The same bytes are the value in the state and the answer to clients.
+// The cluster map is encoded once for each change. The same bytes are the value in the state and the answer to
+// clients.
 
 // Bits below a target's number in a position of a slot.
 const (
@@ -19,11 +20,11 @@ const (
 
 // EncodeMap returns the bytes of a cluster map.
 func EncodeMap(m *placement.Map) []byte {
-	room := 4<<10 + 128*(len(m.Nodes)+len(m.Targets))
+	size := 4<<10 + 128*(len(m.Nodes)+len(m.Targets))
 	for i := range m.Pools {
-		room += len(m.Pools[i].Slots) * (8 + 3*m.Pools[i].Scheme.Width())
+		size += len(m.Pools[i].Slots) * (8 + 3*m.Pools[i].Scheme.Width())
 	}
-	e := NewEncoder(room)
+	e := NewEncoder(size)
 	e = append(e, m.ClusterID[:]...)
 	e.num(uint64(m.Epoch))
 	e.num(uint64(len(m.Nodes)))
@@ -39,7 +40,7 @@ func EncodeMap(m *placement.Map) []byte {
 	for i := range m.Pools {
 		e.pool(&m.Pools[i], numbers)
 	}
-	if m.Has(placement.Version2) { // the first release can read a map without it
+	if m.Has(placement.Version2) { // release 0.1 can read a map without it
 		e.num(uint64(m.Version))
 		e.times(len(m.Targets), func(i int) int64 { return m.Targets[i].DownSince })
 		e.times(len(m.Nodes), func(i int) int64 { return m.Nodes[i].Maintenance })
@@ -107,7 +108,7 @@ func (e *Encoder) slot(s *placement.Slot, numbers *placement.Numbers) {
 			e.num(uint64(max(numbers.Of(in), 0)))
 		}
 	}
-	e.past(s)
+	e.spans(s)
 }
 
 func (e *Encoder) epochs(s *placement.Slot) {
@@ -118,7 +119,7 @@ func (e *Encoder) epochs(s *placement.Slot) {
 	}
 }
 
-func (e *Encoder) past(s *placement.Slot) {
+func (e *Encoder) spans(s *placement.Slot) {
 	e.num(uint64(len(s.Past)))
 	for i := range s.Past {
 		x := &s.Past[i]
@@ -228,7 +229,7 @@ func (d *Decoder) slot(s *placement.Slot, id rfs.SlotID, members []rfs.TargetID,
 			s.Incoming[j] = targets[d.num(uint64(len(targets)))].ID
 		}
 	}
-	d.past(s)
+	d.spans(s)
 }
 
 func (d *Decoder) epochs(s *placement.Slot) {
@@ -238,7 +239,7 @@ func (d *Decoder) epochs(s *placement.Slot) {
 	}
 }
 
-func (d *Decoder) past(s *placement.Slot) {
+func (d *Decoder) spans(s *placement.Slot) {
 	s.Past = nil
 	for range d.count(3) {
 		s.Past = append(s.Past, placement.Span{First: d.epoch(), Behind: d.shards(len(s.Members)), Incoming: d.shards(len(s.Members))})

@@ -17,12 +17,12 @@ type Arena interface {
 	Get(ctx context.Context, n int) (transport.Buf, error)
 }
 
-// A message is the header of its request or reply if it fits one. A longer request is the payload of a request without a
-// header. A longer reply is pushed into memory that the client offers, beside an empty header. If the client offers
+// A message is the header of its request or reply if it fits one. A longer request is the payload of a request without
+// a header. A longer reply is pushed into memory that the client offers, beside an empty header. If the client offers
 // too little memory, the reply is StatusBadRequest with the size in Response.Need.
 
-// Exchange sends req and decodes the answer into rep. It offers the peer room bytes for the answer.
-func Exchange(ctx context.Context, conn transport.Conn, arena Arena, op wire.Op, req proto.Message, rep *Response, room int) (wire.Status, error) {
+// Exchange sends req and decodes the answer into rep. It offers the peer replyBytes for the answer.
+func Exchange(ctx context.Context, conn transport.Conn, arena Arena, op wire.Op, req proto.Message, rep *Response, replyBytes int) (wire.Status, error) {
 	body, err := proto.Marshal(req)
 	if err != nil {
 		return 0, err
@@ -40,8 +40,8 @@ func Exchange(ctx context.Context, conn transport.Conn, arena Arena, op wire.Op,
 		hdr = nil
 	}
 	var dst transport.Buf
-	if room > 0 {
-		if dst, err = arena.Get(ctx, room); err != nil {
+	if replyBytes > 0 {
+		if dst, err = arena.Get(ctx, replyBytes); err != nil {
 			return 0, err
 		}
 		defer dst.Release()
@@ -58,7 +58,7 @@ func Exchange(ctx context.Context, conn transport.Conn, arena Arena, op wire.Op,
 	if err := proto.Unmarshal(answer, rep); err != nil {
 		return r.Status, fmt.Errorf("%v: the peer's answer does not decode: %w", op, err)
 	}
-	if n := int(rep.GetNeed()); r.Status == wire.StatusBadRequest && n > room && n <= transport.MaxPayload {
+	if n := int(rep.GetNeed()); r.Status == wire.StatusBadRequest && n > replyBytes && n <= transport.MaxPayload {
 		return Exchange(ctx, conn, arena, op, req, rep, n)
 	}
 	return r.Status, nil

@@ -37,8 +37,8 @@ type Server[R Replica] struct {
 	Stop func() error
 }
 
-// A Cluster is a metadata service that ends with its test. In a bubble of testing/synctest it has a simulated network, and
-// elsewhere Unix sockets in Dir.
+// A Cluster is a metadata service that ends with its test. In a bubble of testing/synctest it has a simulated network,
+// and elsewhere Unix sockets in Dir.
 type Cluster[R Replica] struct {
 	T        testing.TB
 	Dir      string
@@ -51,7 +51,8 @@ type Cluster[R Replica] struct {
 	leads    func(R) bool
 }
 
-// NewCluster returns a cluster without replicas. open opens one, which serves by the transport; leads says whether one leads.
+// NewCluster returns a cluster without replicas. open opens one, which serves by the transport; leads says whether one
+// leads.
 func NewCluster[R Replica](t testing.TB, open func(s *Server[R], t transport.Transport, join bool) (R, error), leads func(R) bool) *Cluster[R] {
 	t.Helper()
 	c := &Cluster[R]{T: t, Arena: Must[*arena.Arena](t)(arena.New(arena.Config{Bytes: 64 << 20})), open: open, leads: leads}
@@ -74,7 +75,8 @@ func NewCluster[R Replica](t testing.TB, open func(s *Server[R], t transport.Tra
 // Transport returns a transport of the cluster's key.
 func (c *Cluster[R]) Transport(name string) transport.Transport {
 	cfg := tcp.Config{Key: bytes.Repeat([]byte{7}, 32), Cluster: ClusterID, Name: name, Streams: 1, Log: slog.New(slog.DiscardHandler),
-		BackoffMin: 5 * time.Millisecond, BackoffMax: 50 * time.Millisecond, // so that the first call reaches a replica that has started again
+		// So that the first call reaches a replica that has started again.
+		BackoffMin: 5 * time.Millisecond, BackoffMax: 50 * time.Millisecond,
 	}
 	if c.network != nil {
 		cfg.Dial = c.network.Dial

@@ -1,4 +1,4 @@
-// Package metatest has what the tests of raftmeta's rooms share: a metadata service on a simulated
+// Package metatest has what the tests of raftmeta's packages share: a metadata service on a simulated
 // network, and short words for what every test does. It imports neither the client nor the replica, so that the
 // tests inside of both can use it.
 package metatest
@@ -12,7 +12,8 @@ import (
 	"rfs/internal/base/testseed"
 )
 
-// Patience bounds every wait of the tests. A cluster in a bubble waits three times as long, because its leases are 30 s.
+// Patience bounds every wait of the tests. A cluster in a bubble waits three times as long, because its leases are 30
+// s.
 const Patience = 60 * time.Second
 
 // ClusterID is the id of the clusters that tests make.

@@ -10,7 +10,8 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// bars says which delegations the leader refuses, so that requests which recall them from many sessions get their turn. The zero value is ready.
+// bars records which delegations the leader refuses for now, so that a request which has to recall them from many
+// sessions is not starved. The zero value is ready.
 type bars struct {
 	mu      sync.Mutex
 	waiting map[rfs.InodeID]int       // requests that wait for the recall of a directory
@@ -18,7 +19,8 @@ type bars struct {
 }
 
 const (
-	// treePause is how long a tree is not delegated after a recall. Programs change files in it, and each change would wait for all readers.
+	// treePause is how long a tree is not delegated after a recall. Programs change files in it, and each change would
+	// wait for all readers.
 	treePause = 10 * time.Minute
 	// maxTrees bounds bars.trees.
 	maxTrees = 1 << 16
@@ -47,7 +49,8 @@ func (b *bars) recall(object rfs.InodeID) (end func()) {
 	}
 }
 
-// refuses reports whether a Delegate asks for a tree that was recalled lately, or would join a directory that is being recalled.
+// refuses reports whether a Delegate asks for a tree that was recalled lately, or would join a directory that is being
+// recalled.
 func (b *bars) refuses(op *metapb.Delegate) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()

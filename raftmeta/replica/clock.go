@@ -10,8 +10,8 @@ import (
 	"rfs/transport/wire"
 )
 
-// The service gives a truncation a tag above the clocks of all earlier writers (Counters.Clock). One host whose clock is
-// far ahead would move that clock ahead, too. Other clients refuse tags more than hlc.MaxAhead ahead of their own
+// The service gives a truncation a tag above the clocks of all earlier writers (Counters.Clock). One host whose clock
+// is far ahead would move that clock ahead, too. Other clients refuse tags more than hlc.MaxAhead ahead of their own
 // clocks, so that no file could be truncated until time has caught up. So the leader refuses such readings before it
 // proposes them.
 
@@ -47,8 +47,8 @@ func readings(cmd *metapb.Command, f func(at *uint64)) {
 	}
 }
 
-// checkClock refuses commands of a client whose clock is far ahead. A reading just above the stored clock is good at any
-// time, because its client has followed that clock. Closes, and changes that the client has already made, are not
+// checkClock refuses commands of a client whose clock is far ahead. A reading just above the stored clock is good at
+// any time, because its client has followed that clock. Closes, and changes that the client has already made, are not
 // refused: their readings are lowered to the limit of the other clients.
 func (r *Replica) checkClock(cmd *metapb.Command) (no *metapb.Response) {
 	now := time.Now()
@@ -90,7 +90,8 @@ func (r *Replica) clockAhead() string {
 	return fmt.Sprintf("the clock of truncations is %v ahead, as a client with a wrong clock left it, and files cannot be made shorter: see `rfs meta reset-clock --help`", by.Round(time.Second))
 }
 
-// setTimes puts the times into a command that follow from the leader's clock: when a job's space or a maintenance ends, and the clock after a reset.
+// setTimes puts the times into a command that follow from the leader's clock: when a job's space or a maintenance
+// ends, and the clock after a reset.
 func setTimes(cmd *metapb.Command, now time.Time) {
 	after := func(length int64) int64 {
 		if length <= 0 {

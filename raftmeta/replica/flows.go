@@ -31,7 +31,7 @@ func (fl *flows) add(report []*metapb.Flow, now time.Time) {
 	for _, x := range report {
 		s := fl.sums[x.GetAccount()]
 		if s == nil {
-			makeRoom(fl.sums, func(s *flowSum) time.Time { return s.at })
+			dropIdleSums(fl.sums, func(s *flowSum) time.Time { return s.at })
 			s = new(flowSum)
 			fl.sums[x.GetAccount()] = s
 		}
@@ -52,8 +52,8 @@ func (fl *flows) describe(spaces []*metapb.Job) {
 	}
 }
 
-// makeRoom drops the quarter of the sums that were idle for the longest time, if there are maxLoads.
-func makeRoom[K comparable, V any](sums map[K]V, changed func(V) time.Time) {
+// dropIdleSums drops the quarter of the sums that have been idle the longest, once there are maxLoads.
+func dropIdleSums[K comparable, V any](sums map[K]V, changed func(V) time.Time) {
 	if len(sums) < maxLoads {
 		return
 	}

@@ -13,20 +13,24 @@ import (
 	"rfs/transport"
 )
 
-// Followers answer look-ups and listings while the leader is busy. Each first asks the leader how far it must apply the log, once for all
-// queries that wait. That round trip is why clients ask the leader as long as it has time for them.
+// Followers answer look-ups and listings while the leader is busy. Each first asks the leader how far it must apply
+// the log, once for all queries that wait. That round trip is why clients ask the leader as long as it has time for
+// them.
 const (
-	// busyPerProcessor is the default of Options.BusyReads. A query takes some 60 us, so these take 15% of the processors.
+	// busyPerProcessor is the default of Options.BusyReads. A query takes some 60 us, so these take 15% of the
+	// processors.
 	busyPerProcessor = 2500
-	// busySessions is the least number of sessions that can keep a leader busy. Fewer only wait longer for followers.
+	// The leader does not count as busy with fewer than busySessions sessions. So few clients would only wait longer
+	// if they asked followers.
 	busySessions = 64
-	// followerShare is how many followers may share the load of a busy leader, and still keep their clients.
+	// A follower keeps its clients while it gets more than 1/followerShare of the queries that make a leader busy.
 	followerShare = 4
 	// rateTime is the time over which queries are counted.
 	rateTime = 100 * time.Millisecond
 )
 
-// serveAsFollower answers a query from this replica's state. The answer is "pending" if the leader has to recall a delegation, or ask the writers of a file.
+// serveAsFollower answers a query from this replica's state. The answer is "pending" if the leader has to recall a
+// delegation, or ask the writers of a file.
 func (r *Replica) serveAsFollower(ctx context.Context, p transport.Peer, q *metapb.Query) *metapb.Response {
 	if !attr.IsPlainRead(q) || r.ID() == 0 || r.st.Version() < placement.Version3 || !r.group.FollowRead(ctx) {
 		return r.group.NotLeader()

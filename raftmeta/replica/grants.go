@@ -24,7 +24,7 @@ type grants struct {
 	polls   watch[rfs.SessionID]
 	answers watch[uint64] // by the number of the recall
 
-	overdue map[rfs.SessionID]uint64 // by holder, a recall of changes that was not answered in time (room.go)
+	overdue map[rfs.SessionID]uint64 // by holder, the number of a late recall of recallChanges
 }
 
 // step hands one event to the core.
@@ -64,7 +64,7 @@ func (g *grants) recall(kind grant.Kind, ino rfs.InodeID, held []state.Grant, at
 	}
 }
 
-// eventOf returns a recall as it travels.
+// eventOf converts a recall to its message.
 func eventOf(r grant.Recall) *metapb.Event {
 	if !r.Kind.Replicated() {
 		wanted := &metapb.SizeWanted{Inode: uint64(r.Object), Ranges: r.Kind == grant.Range}
@@ -80,7 +80,8 @@ func eventOf(r grant.Recall) *metapb.Event {
 // maxEvents bounds the events of one answer, which must fit a header.
 const maxEvents = 128
 
-// poll waits for recalls that the session has not seen, or for a newer map, until ctx ends or the session is to report.
+// poll waits for recalls that the session has not seen, or for a newer map, until ctx ends or the session is to
+// report.
 func (l *lead) poll(ctx context.Context, m *metapb.EventsRequest) (events []*metapb.Event, epoch rfs.Epoch, alive bool) {
 	id, report := rfs.SessionID(m.GetSession()), l.reports.on(struct{}{})
 	for {
@@ -108,8 +109,8 @@ func (l *lead) poll(ctx context.Context, m *metapb.EventsRequest) (events []*met
 	}
 }
 
-// withNames calls f again until its answer needs no directory that is delegated to another session, and no locks for which
-// another one answers.
+// withNames calls f. While the answer says that another session's delegation or local locks are in the way, it recalls
+// them and calls f again.
 func (l *lead) withNames(ctx context.Context, id rfs.SessionID, f func() *metapb.Response) *metapb.Response {
 	for {
 		rep := f()
@@ -132,15 +133,16 @@ const (
 	answerTime = 10 * time.Microsecond
 )
 
-// letAnswer pauses after a recall from many holders, because each answer is a change, and each pass is over all that are left.
+// letAnswer pauses after a recall from many holders. Otherwise each single answer would wake the caller, which would
+// then go through all remaining holders again.
 func letAnswer(ctx context.Context, held []state.Grant) {
 	if len(held) > manyHolders {
 		pause.For(ctx, time.Duration(len(held))*answerTime)
 	}
 }
 
-// recallNames recalls the delegations of a directory, or the locks of a file, from all sessions but id, or only from one that is not 0.
-// It reports whether the sessions have given them back.
+// recallNames recalls the delegations of a directory, or the local locks of a file, from all sessions but id. If only
+// is not 0, it recalls from that session alone. It reports whether the sessions have answered.
 func (l *lead) recallNames(ctx context.Context, id rfs.SessionID, ino rfs.InodeID, only rfs.SessionID) bool {
 	return l.await(ctx, func() (<-chan struct{}, bool) {
 		change := l.opens.on(ino)
@@ -153,8 +155,8 @@ func (l *lead) recallNames(ctx context.Context, id rfs.SessionID, ino rfs.InodeI
 	})
 }
 
-// recallCaches recalls the leases of a file that its openers do not allow. It waits until their holders have answered or ended, and
-// until the file's size is known. It reports false if that takes long.
+// recallCaches recalls the leases of a file that conflict with its present openers. It waits until their holders have
+// answered or ended, and until the file's size is known. It returns false if that takes long.
 func (l *lead) recallCaches(ctx context.Context, ino rfs.InodeID) bool {
 	return l.await(ctx, func() (<-chan struct{}, bool) {
 		change := l.opens.on(ino)
@@ -171,7 +173,8 @@ func (l *lead) recallCaches(ctx context.Context, ino rfs.InodeID) bool {
 func (l *lead) recallSize(ctx context.Context, id rfs.SessionID, ino rfs.InodeID) bool {
 	st := l.r.st
 	writers, recovering := st.Writers(id, ino)
-	if len(writers) == 0 && !recovering || id != 0 && !st.HasSession(id) { // a session that has ended is refused without a wait
+	if len(writers) == 0 && !recovering || id != 0 && !st.HasSession(id) {
+		// A session that has ended is refused without a wait.
 		return true
 	}
 	ctx, cancel := context.WithTimeout(ctx, l.r.opts.SessionLease)
@@ -188,7 +191,8 @@ func (l *lead) recallSize(ctx context.Context, id rfs.SessionID, ino rfs.InodeID
 	return !st.Recovers(ino) || l.recallCaches(ctx, ino) // also if a writer has died instead of answering
 }
 
-// awaitAnswers waits for the answers to recalls that are not replicated. It reports false if ctx or the leadership ends before.
+// awaitAnswers waits for the answers to recalls that are not replicated. It reports false if ctx or the leadership
+// ends before.
 func (l *lead) awaitAnswers(ctx context.Context, recalls []grant.Recall) bool {
 	for _, r := range recalls {
 		var answer <-chan struct{}
@@ -210,8 +214,8 @@ func (l *lead) awaitAnswers(ctx context.Context, recalls []grant.Recall) bool {
 }
 
 const (
-	// holdUpAfter is how long a client may take to give back what was recalled from it, before the status names it. It first writes
-	// what only it knows, which takes some time when much of that is dirty.
+	// holdUpAfter is how long a client may take to answer a recall before the status names it. A client first writes
+	// its dirty data, which can take some time.
 	holdUpAfter = 5 * time.Second
 	maxHoldUps  = 20
 )

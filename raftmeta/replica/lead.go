@@ -13,10 +13,10 @@ import (
 	"rfs/raftmeta/state"
 )
 
-// lead is the volatile knowledge of a leader: the leases of sessions, recalls and range leases (grants.go), and requests that wait for changes.
-// A new leader begins with nothing. Every lease then lasts for its full length, and pending recalls follow from the
-// state. Leases run on the monotonic clock. A leader that was itself stopped for a while extends all leases by that
-// time.
+// lead is the volatile knowledge of a leader: the leases of sessions, recalls and range leases (grants.go), and
+// requests that wait for changes. A new leader begins with nothing. Every lease then lasts for its full length, and
+// pending recalls follow from the state. Leases run on the monotonic clock. A leader that was itself stopped for a
+// while extends all leases by that time.
 type lead struct {
 	r    *Replica
 	done chan struct{} // closed when the leadership ends

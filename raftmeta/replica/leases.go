@@ -16,9 +16,9 @@ import (
 // leases are the leases of all sessions.
 //
 // A session lasts for its lease after the leader heard from its client, because a client whose network is cut may come
-// back. The leader notices the end of a process earlier: the process's kernel closes its connections. If the client does
-// not come back within attr.TrustTime, during which it may still use its caches, the session ends. The storage daemons
-// then refuse (fence) the session's writes, and only after that may others open a file that it wrote.
+// back. The leader notices the end of a process earlier: the process's kernel closes its connections. If the client
+// does not come back within attr.TrustTime, during which it may still use its caches, the session ends. The storage
+// daemons then refuse (fence) the session's writes, and only after that may others open a file that it wrote.
 type leases struct {
 	length time.Duration
 	exists func(rfs.SessionID) bool // in the state
@@ -88,8 +88,8 @@ func (ls *leases) count() int {
 	return len(ls.of)
 }
 
-// polled notes that a session asked for events. It returns the time since its last poll (0 if there was none), and whether the poll
-// has counts that no earlier one had.
+// polled notes that a session asked for events. It returns the time since its last poll (0 if there was none), and
+// whether the poll has counts that no earlier one had.
 func (ls *leases) polled(x *lease, req transport.Request, m *metapb.EventsRequest) (since time.Duration, newCounts bool) {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
@@ -175,8 +175,9 @@ func (ls *leases) contacts(all []*metapb.SessionInfo) []*metapb.SessionInfo {
 	return all
 }
 
-// evictions are the sessions that administrators have ended through this replica. Their clients hear so, and make no new session.
-// A client that comes back to another leader does make one, but takes no bytes and no locks back (state.lapses).
+// evictions are the sessions that administrators have ended through this replica. Their clients hear so, and make no
+// new session. A client that comes back to another leader does make one, but takes no bytes and no locks back
+// (state.lapses).
 type evictions struct {
 	mu            sync.Mutex
 	recent, older map[uint32]struct{}
@@ -185,7 +186,7 @@ type evictions struct {
 // maxEvictions is how many evictions a replica remembers at least.
 const maxEvictions = 1 << 16
 
-// note precedes a client's command, so that no poll is answered without it.
+// note records an eviction before its command is proposed, so that each poll after the session's end learns of it.
 func (e *evictions) note(op *metapb.EndSession) {
 	if !op.GetExpired() {
 		return

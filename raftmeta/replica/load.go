@@ -15,8 +15,9 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// Mounts count the requests of their programs by user and operation, and report them with each poll for events. The leader adds them up by job, in memory:
-// a new leader begins with nothing. For `rfs job top` it answers all polls at once, so that the clients report what is new.
+// Mounts count the requests of their programs by user and operation, and report them with each poll for events. The
+// leader adds them up by job, in memory: a new leader begins with nothing. For `rfs job top` it answers all polls at
+// once, so that the clients report what is new.
 
 const (
 	// loadTime is the time over which rates are averaged: what is older counts less and less.
@@ -38,7 +39,7 @@ type loadKey struct {
 	op  string
 }
 
-// load is what was done by one operation, and the recent part of it.
+// load has the totals of one kind of operation, and their exponentially decaying recent part.
 type load struct {
 	calls, bytes uint64
 	time         time.Duration
@@ -55,7 +56,7 @@ func (l *load) recentAt(now time.Time) work {
 	return work{l.recent.calls * f, l.recent.bytes * f, l.recent.time * f}
 }
 
-// add adds what was done in the time before now, of which a part is recent.
+// add adds a client's report. The fraction part of it counts as recent.
 func (l *load) add(x *metapb.OpCount, part float64, now time.Time) {
 	took := time.Duration(x.GetTime())
 	l.calls, l.bytes, l.time = l.calls+x.GetCalls(), l.bytes+x.GetBytes(), l.time+took
@@ -63,7 +64,7 @@ func (l *load) add(x *metapb.OpCount, part float64, now time.Time) {
 	l.recent, l.at = work{r.calls + part*float64(x.GetCalls()), r.bytes + part*float64(x.GetBytes()), r.time + part*took.Seconds()}, now
 }
 
-// recentPart returns which part of steady work counts as recent at its end.
+// recentPart returns the fraction that has not decayed yet of work that was spread evenly over a time.
 func recentPart(over time.Duration) float64 {
 	if over <= 0 {
 		return 1
@@ -91,7 +92,7 @@ func (l *loads) add(job string, report []*metapb.OpCount, over time.Duration, no
 		k := loadKey{cmp.Or(job, x.GetJob()), x.GetUid(), x.GetOp()}
 		s := l.sums[k]
 		if s == nil {
-			makeRoom(l.sums, func(s *load) time.Time { return s.at })
+			dropIdleSums(l.sums, func(s *load) time.Time { return s.at })
 			s = &load{at: now}
 			l.sums[k] = s
 		}
@@ -113,12 +114,12 @@ func (l *loads) top(most int, now time.Time) (out []attr.JobLoad) {
 	if most > 0 && most < len(jobs) {
 		jobs = jobs[:most]
 	}
-	place := map[string]int{}
+	rank := map[string]int{}
 	for i, j := range jobs {
-		place[j] = i + 1
+		rank[j] = i + 1
 	}
 	for k, s := range l.sums {
-		if place[k.job] > 0 {
+		if rank[k.job] > 0 {
 			r := s.recentAt(now)
 			out = append(out, attr.JobLoad{
 				Job: k.job, OpCount: attr.OpCount{UID: k.uid, Op: k.op, Calls: s.calls, Bytes: s.bytes, Time: s.time},
@@ -128,12 +129,13 @@ func (l *loads) top(most int, now time.Time) (out []attr.JobLoad) {
 	}
 	l.mu.Unlock()
 	slices.SortFunc(out, func(a, b attr.JobLoad) int {
-		return cmp.Or(cmp.Compare(place[a.Job], place[b.Job]), cmp.Compare(b.Load, a.Load), cmp.Compare(a.UID, b.UID), cmp.Compare(a.Op, b.Op))
+		return cmp.Or(cmp.Compare(rank[a.Job], rank[b.Job]), cmp.Compare(b.Load, a.Load), cmp.Compare(a.UID, b.UID), cmp.Compare(a.Op, b.Op))
 	})
 	return out
 }
 
-// JobLoads returns what the clients of the heaviest jobs did, for metrics: a bounded number of sums, and none on a replica that does not lead.
+// JobLoads returns what the clients of the heaviest jobs did, for metrics: a bounded number of sums, and none on a
+// replica that does not lead.
 func (r *Replica) JobLoads() []attr.JobLoad {
 	l := r.lead.Load()
 	if l == nil {

@@ -13,7 +13,7 @@ import (
 )
 
 // A replica that does not lead gives clients a first map, and the difference to a map of which they have heard. It does not
-// answer clients that want the newest map, or that are of the first release: these would take it for the leader.
+// answer clients that want the newest map, or that are of release 0.1: these would take it for the leader.
 func TestAnyReplicaGivesMaps(t *testing.T) { synctest.Test(t, testAnyReplicaGivesMaps) }
 
 func testAnyReplicaGivesMaps(t *testing.T) {

@@ -8,18 +8,18 @@ import (
 	"rfs"
 )
 
-// mapNews is what clients hear of the cluster map. The leader needs a large part of a second to tell 10^4 clients, and while
-// slots move there are many maps. So one message may announce several maps. A client that needs a new map earlier hears of it from
-// the targets, which refuse its requests.
+// mapNews limits how often clients are told of a new cluster map. Telling 10 000 clients takes the leader most of a
+// second, and maps change often while slots move. So one message may announce several maps. A client that needs a map
+// earlier learns of it from the targets, which refuse its requests.
 type mapNews struct {
 	epoch atomic.Uint32 // of the newest map of which the clients may hear
 
 	mu     sync.Mutex
 	next   time.Time // when they may hear of the next one
-	queued bool      // they will, then
+	queued bool      // a newer map is waiting for that time
 }
 
-// newsTime is the pause between the news of two maps, for each session.
+// The pause between two announcements is newsTime times the number of sessions.
 const newsTime = 50 * time.Microsecond
 
 // mapChanged has the clients hear of the newest map, now or soon.

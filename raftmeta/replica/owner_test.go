@@ -23,12 +23,12 @@ type clientRequest struct{ transport.Request }
 
 func (clientRequest) Peer() transport.Peer { return transport.Peer{Node: "node7", Role: rfs.KeyClient} }
 
-// clientDoor returns an address at which the leader serves all peers as if they had a client's key.
-func (c *cluster) clientDoor() transport.Addr {
-	door := c.Addr(fmt.Sprint("door-", rfs.NewUUID()))
-	leader, l := c.Replicas[c.Leader()].R, c.Listen(door)
+// clientListener returns an address at which the leader serves all peers as if they had a client's key.
+func (c *cluster) clientListener() transport.Addr {
+	listenAddr := c.Addr(fmt.Sprint("listener-", rfs.NewUUID()))
+	leader, l := c.Replicas[c.Leader()].R, c.Listen(listenAddr)
 	ctx, cancel := context.WithCancel(context.Background())
-	tr, served := c.Transport("door"), make(chan error)
+	tr, served := c.Transport("listener"), make(chan error)
 	go func() {
 		served <- tr.Serve(ctx, l, transport.HandlerFunc(func(ctx context.Context, r transport.Request) { leader.ServeRPC(ctx, clientRequest{r}) }))
 	}()
@@ -36,12 +36,12 @@ func (c *cluster) clientDoor() transport.Addr {
 		cancel()
 		<-served
 	})
-	return door
+	return listenAddr
 }
 
 // asker returns a function that sends messages to the leader with a client's key.
 func (c *cluster) asker() func(proto.Message) (*metapb.Response, error) {
-	conn := metatest.Must[transport.Conn](c.T)(c.Transport("asker").Dial(c.Ctx(), c.clientDoor()))
+	conn := metatest.Must[transport.Conn](c.T)(c.Transport("asker").Dial(c.Ctx(), c.clientListener()))
 	c.T.Cleanup(func() { conn.Close() })
 	seq := uint64(0)
 	return func(m proto.Message) (*metapb.Response, error) {
@@ -102,8 +102,8 @@ func TestASessionWithAClientsKey(t *testing.T) { synctest.Test(t, testASessionWi
 
 func testASessionWithAClientsKey(t *testing.T) {
 	c := began(t, 1, nil)
-	door := c.clientDoor()
-	cl := metatest.Must[*session.Client](t)(session.NewClient(session.Config{Replicas: []transport.Addr{door}, Transport: c.Transport("client"), Arena: c.Arena}))
+	listenAddr := c.clientListener()
+	cl := metatest.Must[*session.Client](t)(session.NewClient(session.Config{Replicas: []transport.Addr{listenAddr}, Transport: c.Transport("client"), Arena: c.Arena}))
 	metatest.Must[rfs.SessionID](t)(cl.OpenSession(c.Ctx(), "test", attr.Events{}))
 	f := metatest.Must[attr.OpenResult](t)(cl.Create(c.Ctx(), rfs.RootInode, "f", attr.CreateSpec{Open: attr.OpenWrite}))
 	metatest.Must[[]attr.Opener](t)(cl.Openers(c.Ctx(), f.Attr.Inode))

@@ -46,7 +46,8 @@ func (l *lead) useRange(ctx context.Context, id rfs.SessionID, op *metapb.UseRan
 	defer cancel()
 	l.grants.step(func(core *grant.Leader) { core.Begin(u) })
 	defer l.grants.step(func(core *grant.Leader) { core.End(u) })
-	if u.Through && r.st.Recovers(u.Object) && !l.recallCaches(ctx, u.Object) { // an append begins at the end of a dead writer's bytes
+	if u.Through && r.st.Recovers(u.Object) && !l.recallCaches(ctx, u.Object) {
+		// An append begins at the end of a dead writer's bytes.
 		return &metapb.Response{Pending: true}
 	}
 	read := func() *metapb.Response {
@@ -80,8 +81,8 @@ func (l *lead) useRange(ctx context.Context, id rfs.SessionID, op *metapb.UseRan
 	}
 }
 
-// awaitRanges waits for the answers to the recalls of a use. If a holder has died, or may have died under an earlier leader, it also waits
-// until the file's size is known. It reports false if that takes long.
+// awaitRanges waits for the answers to the recalls of a use. If a holder has died, or may have died under an earlier
+// leader, it also waits until the file's size is known. It reports false if that takes long.
 func (l *lead) awaitRanges(ctx context.Context, u *grant.Use) bool {
 	if !l.awaitAnswers(ctx, u.Recalls) {
 		return false
@@ -98,8 +99,9 @@ func resized(cmd *metapb.Command) rfs.InodeID {
 	return rfs.InodeID(cmd.GetReserveAppend().GetInode())
 }
 
-// resize executes a command that changes the size of a file while no other session has a lease. If some may have, it refuses the command, and
-// the session sends a UseRange first. For a session that never sends one, it recalls the leases itself.
+// resize executes a command that changes the size of a file while no other session has a lease. If some may have, it
+// refuses the command, and the session sends a UseRange first. For a session that never sends one, it recalls the
+// leases itself.
 func (l *lead) resize(ctx context.Context, ino rfs.InodeID, cmd *metapb.Command, execute func() *metapb.Response) *metapb.Response {
 	id := rfs.SessionID(cmd.GetSession())
 	for {
@@ -114,7 +116,8 @@ func (l *lead) resize(ctx context.Context, ino rfs.InodeID, cmd *metapb.Command,
 	}
 }
 
-// tryResize executes the command if no other session can have a lease. One that was executed before only gets its answer again.
+// tryResize executes the command if no other session can have a lease. One that was executed before only gets its
+// answer again.
 func (l *lead) tryResize(ino rfs.InodeID, cmd *metapb.Command, execute func() *metapb.Response) *metapb.Response {
 	holders := 0
 	l.grants.step(func(core *grant.Leader) {

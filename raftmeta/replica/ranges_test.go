@@ -152,7 +152,7 @@ func testRangeLeasesOfAnEarlierLeader(t *testing.T) {
 	}
 }
 
-// Programs with a metadata client of their own, and clients of the first release, never ask before they change a size.
+// Programs with a metadata client of their own, and clients of release 0.1, never ask before they change a size.
 func TestResizeWithoutRangeLeases(t *testing.T) { synctest.Test(t, testResizeWithoutRangeLeases) }
 
 func testResizeWithoutRangeLeases(t *testing.T) {

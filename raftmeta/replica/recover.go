@@ -50,8 +50,8 @@ func OpenSurvivor(dir string, fs vfs.FS, log *slog.Logger) (*Survivor, error) {
 	return newSurvivor(dir, fs, log, lostNumbers, group.OpenStopped)
 }
 
-// Restore makes a store in dir, which must be empty, from a backup. The replica gets an id that no replica had. Recover
-// then makes it the only member.
+// Restore makes a store in dir, which must be empty, from a backup. The replica gets an id that no replica had.
+// Recover then makes it the only member.
 func Restore(dir string, fs vfs.FS, backup io.Reader, log *slog.Logger) (*Survivor, error) {
 	return newSurvivor(dir, fs, log, lostSince, func(cfg group.Config) (*group.Stopped, error) { return group.Restore(cfg, backup, state.MemberLeap) })
 }
@@ -97,14 +97,14 @@ func (s *Survivor) command(index uint64) (*metapb.Command, error) {
 }
 
 const (
-	// lostNumbers is how many inode numbers after the last known one are deleted from the targets: their names are lost.
-	// lostSince is the same for a backup, which is older.
+	// lostNumbers is how many inode numbers after the last known one are deleted from the targets: their names are
+	// lost. lostSince is the same for a backup, which is older.
 	lostNumbers = 1 << 16
 	lostSince   = 1 << 20
 )
 
-// Recover makes the replica the only member of its cluster, at addr, in one atomic step. A replica that then runs on the
-// store leads at once, and others can be added to it.
+// Recover makes the replica the only member of its cluster, at addr, in one atomic step. A replica that then runs on
+// the store leads at once, and others can be added to it.
 func (s *Survivor) Recover(addr transport.Addr) error {
 	now := s.st.Summary()
 	_, id := s.store.Identity()

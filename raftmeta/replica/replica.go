@@ -41,8 +41,8 @@ type Options struct {
 	SessionLease time.Duration
 	// TargetLease is how long a storage daemon may be silent before its targets are declared down. Default 6 s.
 	TargetLease time.Duration
-	// RebuildAfter is how long a target may be down before other targets rebuild its data. It is a minute at most in slots
-	// that would lose data with one more target. Default 10 min.
+	// RebuildAfter is how long a target may be down before other targets rebuild its data. It is a minute at most in
+	// slots that would lose data with one more target. Default 10 min.
 	RebuildAfter time.Duration
 	// PackRest is how long a pack of small files is under half full before it is rewritten. Default 1 min.
 	PackRest time.Duration
@@ -58,17 +58,19 @@ type Options struct {
 	LogBytes int64
 	// CacheBytes is the size of the store's block cache. Default, and at least, 64 MiB.
 	CacheBytes int64
-	// CleanRate is the most removed files per second of which a target deletes the shards. Default: no limit, as a target
-	// leaves its clients half of the time; 1000 for targets of the first release.
+	// CleanRate is the most removed files per second of which a target deletes the shards. Default: no limit, as a
+	// target leaves its clients half of the time; 1000 for targets of release 0.1.
 	CleanRate int
-	// BusyReads is how many look-ups and listings a second the leader answers before it sends its clients to the followers, where each takes one more round trip.
-	// Default: 2 500 for each processor, if there are 64 sessions or more.
+	// BusyReads is how many look-ups and listings a second the leader answers before it sends its clients to the
+	// followers, where each takes one more round trip. Default: 2 500 for each processor, if there are 64 sessions or
+	// more.
 	BusyReads int
 	// OnFsync, if set, is told how long each sync of the log took.
 	OnFsync func(time.Duration)
 
 	newest placement.Version // the newest cluster version that the replica understands. Tests set older ones
-	// applying, if set, is called when a batch begins to be applied, and what it returns when the batch ends. Benchmarks measure by it.
+	// applying, if set, is called when a batch begins to be applied, and what it returns when the batch ends.
+	// Benchmarks measure by it.
 	applying func() (end func())
 }
 
@@ -108,7 +110,8 @@ func (o *Options) setDefaults() error {
 	return nil
 }
 
-// Replica is one server of the metadata service: a transport.Handler for OpMeta, OpEvents, OpRaft, OpSnapshot and OpAdmin.
+// Replica is one server of the metadata service: a transport.Handler for OpMeta, OpEvents, OpRaft, OpSnapshot and
+// OpAdmin.
 type Replica struct {
 	opts    Options
 	log     *slog.Logger
@@ -196,8 +199,8 @@ func (r *Replica) execute(ctx context.Context, cmd *metapb.Command) *metapb.Resp
 // batchStep is how many changes of a Batch are one log entry. They take a millisecond or two.
 const batchStep = 32
 
-// stepsOf divides a large Batch into commands that follow each other in the log, so that others get their turn between them. They
-// are one request, with one answer: see state.Machine.Apply.
+// stepsOf divides a large Batch into commands that follow each other in the log, so that others get their turn between
+// them. They are one request, with one answer: see state.Machine.Apply.
 func (r *Replica) stepsOf(cmd *metapb.Command) (steps []*metapb.Command) {
 	all := cmd.GetBatch().GetCommands()
 	if b := cmd.GetBatch(); b != nil {

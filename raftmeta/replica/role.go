@@ -22,8 +22,9 @@ func permitted(p transport.Peer, m proto.Message) error {
 	return nil
 }
 
-// A session belongs to the client that opened it. The client proves that by the nonce of its commands: a random number that the state
-// stores with the session, so that each leader knows it, and that no answer reveals. Members may act on all sessions.
+// A session belongs to the client that opened it. The client proves that by the nonce of its commands: a random number
+// that the state stores with the session, so that each leader knows it, and that no answer reveals. Members may act on
+// all sessions.
 
 // checkSessions refuses a request that names the session of another client.
 func (r *Replica) checkSessions(ctx context.Context, p transport.Peer, m *metapb.Request) *metapb.Response {
@@ -49,7 +50,8 @@ func (r *Replica) checkAsker(ctx context.Context, p transport.Peer, id uint32, n
 	return r.checkOwner(ctx, p, id, nonce)
 }
 
-// checkOwner refuses the use of a session with another nonce than its own. A session that has ended is left to the request's handler.
+// checkOwner refuses the use of a session with another nonce than its own. A session that has ended is left to the
+// request's handler.
 func (r *Replica) checkOwner(ctx context.Context, p transport.Peer, id uint32, nonce uint64) *metapb.Response {
 	if p.Role.IsMember() || id == 0 {
 		return nil

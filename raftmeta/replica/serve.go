@@ -139,7 +139,7 @@ func (r *Replica) serveCommand(ctx context.Context, l *lead, cmd *metapb.Command
 		}
 		return execute()
 	})
-	rep = l.collectRoom(ctx, rfs.SessionID(cmd.GetSession()), rep)
+	rep = l.collectFreed(ctx, rfs.SessionID(cmd.GetSession()), rep)
 	if rep.GetStatus() != 0 || rep.GetPending() {
 		return rep
 	}
@@ -174,7 +174,8 @@ func (r *Replica) serveCommand(ctx context.Context, l *lead, cmd *metapb.Command
 	return rep
 }
 
-// afterPauses executes a command again until it meets no pause (raftmeta/state/pauses.go). The answer is "pending" if that takes long.
+// afterPauses executes a command again until it meets no pause (raftmeta/state/pauses.go). The answer is "pending" if
+// that takes long.
 func (l *lead) afterPauses(ctx context.Context, cmd *metapb.Command) *metapb.Response {
 	for {
 		rep := l.clearAndExecute(ctx, cmd)
@@ -207,7 +208,8 @@ func (l *lead) clearAndExecute(ctx context.Context, cmd *metapb.Command) *metapb
 	return rep
 }
 
-// grows reports whether a command makes names, or lets a client make some. The changes of a Batch do not count: they have been made.
+// grows reports whether a command makes names, or lets a client make some. The changes of a Batch do not count: they
+// have been made.
 func (r *Replica) grows(cmd *metapb.Command) bool {
 	switch op := cmd.GetOp().(type) {
 	case *metapb.Command_Create: // may also open an existing file
@@ -228,8 +230,9 @@ func (r *Replica) grows(cmd *metapb.Command) bool {
 	return false
 }
 
-// opened answers an open: it waits for the sessions that must lower their caches because of it, and returns the attributes as they are then.
-// Those in rep can be old without any wait: a client repeats an open that was pending, and the command's first answer comes back.
+// opened answers an open: it waits for the sessions that must lower their caches because of it, and returns the
+// attributes as they are then. Those in rep can be old without any wait: a client repeats an open that was pending,
+// and the command's first answer comes back.
 func (r *Replica) opened(ctx context.Context, l *lead, id rfs.SessionID, rep *metapb.Response) *metapb.Response {
 	ino := rfs.InodeID(rep.GetAttr().GetInode())
 	settled := l.recallCaches(ctx, ino)
@@ -289,7 +292,8 @@ func (r *Replica) serveQuery(ctx context.Context, l *lead, q *metapb.Query) *met
 	case *metapb.Query_UseRange:
 		return l.useRange(ctx, id, op.UseRange)
 	case *metapb.Query_Subtree:
-		if c := op.Subtree.GetReadStream().GetCursor(); c != nil && r.st.IsAtEnd(c) { // after the wait, the answer may be empty
+		if c := op.Subtree.GetReadStream().GetCursor(); c != nil && r.st.IsAtEnd(c) {
+			// After the wait, the answer may be empty.
 			l.await(ctx, func() (<-chan struct{}, bool) { return l.streams.on(rfs.InodeID(c.GetAccount())), !r.st.IsAtEnd(c) })
 		}
 		if !l.recallSizes(ctx, r.st.UnreportedIn(op.Subtree)) {
@@ -318,8 +322,8 @@ func (r *Replica) read(id rfs.SessionID, q *metapb.Query) *metapb.Response {
 	return rep
 }
 
-// hasMap reports whether m asks for a map of some epoch or later, which this replica has. It need not lead to answer that.
-// Clients of the first release ask only the leader, and would take a replica that answers for it.
+// hasMap reports whether m asks for a map with a minimum epoch that this replica has reached. It need not lead to
+// answer that. Clients of release 0.1 ask only the leader, and would mistake any replica that answers for the leader.
 func (r *Replica) hasMap(m *metapb.Request) bool {
 	least := m.GetQuery().GetGetMap().GetMin()
 	if least == 0 || m.GetVersion() == 0 {
@@ -336,8 +340,8 @@ func (r *Replica) serveMap(ctx context.Context, l *lead, op *metapb.GetMap) *met
 	return r.st.MapChunkOf(op)
 }
 
-// listSessions returns all sessions. If the request asks for that, it first waits until all targets refuse the sessions
-// that have ended.
+// listSessions returns all sessions. If the request asks for that, it first waits until all targets refuse the
+// sessions that have ended.
 func (r *Replica) listSessions(ctx context.Context, l *lead, op *metapb.ListSessions) *metapb.Response {
 	if !l.await(ctx, func() (<-chan struct{}, bool) {
 		return l.fence.on(struct{}{}), !op.GetFenced() || l.keeper.Targets.Fenced()

@@ -24,10 +24,10 @@ import (
 //
 //	entry     Command, or 0 | version n | Command
 //
-// A replica that does not know the version stops there. So does the first release, to which the entry is malformed.
+// A replica that does not know the version stops there. So does release 0.1, to which the entry is malformed.
 
-// commandFields lists, for each version but the newest, the field numbers of a Command and of the messages in it. A field
-// belongs to the first version that lists it, or else to the newest.
+// commandFields lists, for each version but the newest, the field numbers of a Command and of the messages in it. A
+// field belongs to the first version that lists it, or else to the newest.
 var commandFields = []map[protoreflect.Name]string{{
 	"Command":     "1-6 16-36 48-56 64-66",
 	"OpenSession": "1", "EndSession": "1-2",
@@ -192,7 +192,7 @@ func encodeEntry(cmd []byte, needs placement.Version) []byte {
 
 // decodeEntry is the inverse of encodeEntry, for a replica that understands versions up to newest.
 //
-// Leaders of the first release propose fields that they do not know, and their followers ignore them. So this replica,
+// Leaders of release 0.1 propose fields that they do not know, and their followers ignore them. So this replica,
 // too, ignores newer fields in an entry without a version.
 func decodeEntry(b []byte, newest placement.Version) (*metapb.Command, error) {
 	version := placement.Version1

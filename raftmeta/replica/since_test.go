@@ -96,7 +96,7 @@ func TestEntriesOfNewerVersionsStopAReplica(t *testing.T) {
 	if _, err := decodeEntry(b, placement.Version1); !errors.Is(err, attr.ErrTooOld) {
 		t.Errorf("a replica of version 1 says %v", err)
 	}
-	if err := proto.Unmarshal(b, new(metapb.Command)); err == nil { // as the first release reads entries
+	if err := proto.Unmarshal(b, new(metapb.Command)); err == nil { // as release 0.1 reads entries
 		t.Error("the first release would pass over it")
 	}
 	if b := encodeEntry(marshalled(t, oldCommand), placement.Version1); proto.Unmarshal(b, new(metapb.Command)) != nil {
@@ -104,7 +104,7 @@ func TestEntriesOfNewerVersionsStopAReplica(t *testing.T) {
 	}
 }
 
-// A leader of the first release proposes what it does not know, and its followers pass over it.
+// A leader of release 0.1 proposes what it does not know, and its followers pass over it.
 func TestUnmarkedEntriesAreReadAsInVersion1(t *testing.T) {
 	batch := &metapb.Command{Nonce: 1, Op: &metapb.Command_Batch{Batch: &metapb.Batch{Commands: []*metapb.Command{oldCommand, newCommand}}}}
 	cmd := metatest.Must[*metapb.Command](t)(decodeEntry(marshalled(t, batch), placement.Newest))

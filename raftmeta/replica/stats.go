@@ -90,7 +90,8 @@ func (s *Stats) countSnapshots(set *metapb.SnapshotSet) {
 	}
 }
 
-// Space returns the free bytes of the disk with the store, and how many the replica wants to be free. It reads no disk.
+// Space returns the free bytes of the disk with the store, and how many the replica wants to be free. It reads no
+// disk.
 func (r *Replica) Space() (free, reserve uint64) { return r.group.Disk().Space() }
 
 // Map returns the cluster map as this replica has it, which may be old, or nil if it belongs to no cluster.

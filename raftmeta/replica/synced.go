@@ -12,8 +12,9 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// A target that was away, or that takes positions over, reports its slots in sync as it is done with them, and each report
-// changes the map for all clients and targets. So the leader collects the reports of all targets for up to 0.5 s, and proposes them as one command.
+// A target that was away, or that takes positions over, reports its slots in sync as it is done with them, and each
+// report changes the map for all clients and targets. So the leader collects the reports of all targets for up to 0.5
+// s, and proposes them as one command.
 
 const (
 	// The leader collects reports for syncedPause for each slot of the cluster, and at most for maxSyncedPause.
@@ -39,8 +40,8 @@ type syncedBatch struct {
 	answer  *metapb.Response
 }
 
-// slotSynced has a target's report applied, maybe with those of others. Nobody waits for it: members and incoming members
-// serve their positions as before until they have the new map.
+// slotSynced has a target's report applied, maybe with those of others. Nobody waits for it: members and incoming
+// members serve their positions as before until they have the new map.
 func (l *lead) slotSynced(ctx context.Context, op *metapb.SlotSynced) *metapb.Response {
 	b, first := l.synced.add(op)
 	if first {

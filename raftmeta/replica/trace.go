@@ -12,7 +12,8 @@ import (
 	"rfs/raftmeta/state"
 )
 
-// Mounts report their slow operations with each poll for events. The replica keeps them in memory, also when it leads no more: elections make operations slow.
+// Mounts report their slow operations with each poll for events. The replica keeps them in memory, also when it leads
+// no more: elections make operations slow.
 
 // keepSlowOps keeps the operations of a poll.
 func (r *Replica) keepSlowOps(m *metapb.EventsRequest) {
@@ -53,13 +54,15 @@ func isAskedFor(x *trace.ClientOp, q *metapb.ListSlowOps, now time.Duration) boo
 		(q.GetHost() == "" || isOnHost(x.Client, q.GetHost()))
 }
 
-// isOnHost reports whether the name of a session, HOST:PROCESS, is name or begins with that host. The domain of the host may be left out.
+// isOnHost reports whether the name of a session, HOST:PROCESS, is name or begins with that host. The domain of the
+// host may be left out.
 func isOnHost(session, name string) bool {
 	rest, ok := strings.CutPrefix(strings.ToLower(session), strings.ToLower(name))
 	return ok && (rest == "" || rest[0] == ':' || rest[0] == '.')
 }
 
-// blame has the time of a request go to the recall from the first of the holders. Without holders the request waits for the leader's own work.
+// blame attributes the waiting time of a traced request to the recall from the first holder or, without holders, to
+// the leader's queue.
 func (l *lead) blame(ctx context.Context, held []state.Grant) {
 	if t := trace.TimerOf(ctx); len(held) > 0 {
 		t.Recall(l.r.st.SessionName(held[0].Session))

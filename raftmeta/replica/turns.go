@@ -11,8 +11,8 @@ import (
 	"rfs/transport/wire"
 )
 
-// turns lets one of a user's stagings copy a file that the stock lacks, while the others wait and then clone it. Only the leader's memory has them: a turn
-// that is lost costs a second copy.
+// turns lets one of a user's stage-ins copy a file that the stock lacks, while the others wait and then clone it.
+// Turns are only in the leader's memory, since losing one just costs a second copy.
 type turns struct {
 	lives func(rfs.SessionID) bool
 
@@ -30,7 +30,8 @@ type turn struct {
 // maxTurns bounds the turns of a user. Further files are copied without one.
 const maxTurns = 1 << 16
 
-// find answers a FindStock. It calls look under the lock: a staging gives its turn up after the stock has got the file, so another one sees the turn or the file.
+// find answers a FindStock. It calls look under the lock: a staging gives its turn up after the stock has got the
+// file, so another one sees the turn or the file.
 func (ts *turns) find(id rfs.SessionID, q *metapb.SubtreeQuery, now time.Time, look func() *metapb.Response) *metapb.Response {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()

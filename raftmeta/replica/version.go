@@ -105,8 +105,8 @@ func (l *lead) checkVersion(m *metapb.Request) *metapb.Response {
 	return nil
 }
 
-// checkClientVersion notes the version that the client of a session understands. If its release is too old, its lease is
-// not renewed.
+// checkClientVersion notes the version that the client of a session understands. If its release is too old, its lease
+// is not renewed.
 func (l *lead) checkClientVersion(m *metapb.EventsRequest) *metapb.Response {
 	if l.r.st.Version() < l.r.opts.newest { // else no upgrade is possible, and nobody asks
 		l.clientVersions.note(rfs.SessionID(m.GetSession()), m.GetVersion())
@@ -114,8 +114,8 @@ func (l *lead) checkClientVersion(m *metapb.EventsRequest) *metapb.Response {
 	return l.r.group.RefuseOld(m.GetVersion(), fmt.Sprint("the client of session ", m.GetSession()), "rfs")
 }
 
-// census returns the versions that the leader knows of, and the command that raises the cluster's version if nothing has
-// changed since.
+// census returns the versions that the leader knows of, and the command that raises the cluster's version if nothing
+// has changed since.
 func (l *lead) census() (attr.Versions, *metapb.RaiseVersion) {
 	r, s := l.r, l.r.st.Summary()
 	sessions := l.r.st.SessionNames() // a session that begins after the summary changes its counters
@@ -187,8 +187,8 @@ func (l *lead) upgrade(ctx context.Context, force bool) *metapb.Response {
 	return rep
 }
 
-// split separates the members that keep the cluster from the newest version from those that the leader may only not have
-// heard yet.
+// split separates the members that keep the cluster from the newest version from those that the leader may only not
+// have heard yet.
 func split(behind []attr.Participant, force bool) (old, silent []attr.Participant) {
 	for _, p := range behind {
 		switch {

@@ -32,7 +32,7 @@ func keeps(t *testing.T, cl *session.Client, c *cluster, force bool, names ...st
 	}
 }
 
-// A cluster of the first release gets the second one, daemon by daemon, then its version.
+// A cluster of release 0.1 gets the second one, daemon by daemon, then its version.
 func TestRollingUpgrade(t *testing.T) { synctest.Test(t, testRollingUpgrade) }
 
 func testRollingUpgrade(t *testing.T) {

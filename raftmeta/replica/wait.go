@@ -12,8 +12,9 @@ import (
 // pendingAfter is how long a request waits here before its answer is "pending". The client then sends it again.
 const pendingAfter = time.Second
 
-// await calls look until it reports that the wait is over. look also returns a channel that is closed when it is worth looking again, and
-// takes it before it looks at the state. await reports false if pendingAfter has passed before, or if ctx or the leadership has ended.
+// await calls look until it says that the wait is over. look also returns a channel that is closed at the next change.
+// It must get that channel before it reads the state, or it could miss a change. await returns false after
+// pendingAfter, or when ctx or the leadership ends.
 func (l *lead) await(ctx context.Context, look func() (change <-chan struct{}, over bool)) bool {
 	change, over := look()
 	if over {

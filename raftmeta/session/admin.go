@@ -38,8 +38,9 @@ func (c *Client) RegisterTarget(ctx context.Context, t placement.Target, clean b
 	return failed(err, "register target %v (%s)", t.ID, t.Name)
 }
 
-// SessionOwners returns the nonces of the clients that opened the session first and some of the next ones, or 0 for a session that has
-// ended. The list is empty if first has not begun. It takes a member's key, and version 3 of the cluster.
+// SessionOwners returns the nonces of the clients that opened the session first and some of the next ones, or 0 for a
+// session that has ended. The list is empty if first has not begun. It takes a member's key, and version 3 of the
+// cluster.
 func (c *Client) SessionOwners(ctx context.Context, first rfs.SessionID) ([]uint64, error) {
 	rep, err := c.service.Query(ctx, &metapb.Query{Op: &metapb.Query_ListOwners{ListOwners: &metapb.ListOwners{First: uint32(first)}}}, 0)
 	return rep.GetOwners(), failed(err, "ask for the owner of session %d", first)
@@ -73,8 +74,8 @@ func (c *Client) Heartbeat(ctx context.Context, node rfs.NodeID, targets []attr.
 	return out, nil
 }
 
-// ReportTarget reports that a target does not answer. The leader declares it down if its heartbeats are late, too, or if
-// the leader cannot reach it either.
+// ReportTarget reports that a target does not answer. The leader declares it down if its heartbeats are late, too, or
+// if the leader cannot reach it either.
 func (c *Client) ReportTarget(ctx context.Context, t rfs.TargetID, detail string) error {
 	_, err := c.service.Query(ctx, &metapb.Query{Op: &metapb.Query_ReportTarget{ReportTarget: &metapb.ReportTarget{Target: t[:], Detail: detail}}}, 0)
 	return failed(err, "report target %v", t)
@@ -110,8 +111,8 @@ func (c *Client) Drain(ctx context.Context, t rfs.TargetID, undo bool) error {
 	return failed(err, "drain target %v", t)
 }
 
-// Maintain says that the targets of a node will be back within the given time, so that nobody rebuilds their data. 0 ends
-// the maintenance.
+// Maintain says that the targets of a node will be back within the given time, so that nobody rebuilds their data. 0
+// ends the maintenance.
 func (c *Client) Maintain(ctx context.Context, n rfs.NodeID, length time.Duration) error {
 	_, err := c.service.Command(ctx, &metapb.Command{Op: &metapb.Command_Maintenance{Maintenance: &metapb.Maintenance{Node: n[:], Length: int64(length)}}})
 	return failed(err, "maintenance of node %v", n)
@@ -184,7 +185,8 @@ func (c *Client) replicaStatus(ctx context.Context, p *remote.Peer) attr.Replica
 	return out
 }
 
-// skew returns how far a clock that was read between two times is ahead at least. It is negative for a clock that is behind.
+// skew returns how far a clock that was read between two times is ahead at least. It is negative for a clock that is
+// behind.
 func skew(clock int64, from, to time.Time) time.Duration {
 	switch at := time.Unix(0, clock); {
 	case clock == 0:
@@ -206,13 +208,14 @@ func (c *Client) askStatus(ctx context.Context, p *remote.Peer) (*metapb.Replica
 
 // ClusterInit makes a cluster of the replicas at c's addresses, and returns its id: Config.Cluster, or else a new one.
 // All replicas must run and belong to no cluster. The cluster gets the newest version that all of them understand. If
-// ClusterInit fails half-way, it may run again with the same addresses: replicas that were initialized keep their part.
+// ClusterInit fails half-way, it may run again with the same addresses: replicas that were initialized keep their
+// part.
 func (c *Client) ClusterInit(ctx context.Context) (rfs.UUID, error) {
 	return c.ClusterInitAt(ctx, placement.Newest)
 }
 
-// ClusterInitAt is ClusterInit with a highest version for the cluster. Clients and storage daemons of older releases can
-// then take part until UpgradeCluster.
+// ClusterInitAt is ClusterInit with a highest version for the cluster. Clients and storage daemons of older releases
+// can then take part until UpgradeCluster.
 func (c *Client) ClusterInitAt(ctx context.Context, version placement.Version) (rfs.UUID, error) {
 	birth, members, err := c.initialMembers(ctx, version)
 	if err != nil {
@@ -349,9 +352,9 @@ func (c *Client) Versions(ctx context.Context) (attr.Versions, error) {
 	return attr.VersionsFromPB(rep.GetVersions()), nil
 }
 
-// UpgradeCluster raises the cluster's version to the leader's newest, and returns the result. It waits until the leader
-// has heard from all members. force ignores targets that are down: their daemons cannot come back before they are
-// upgraded.
+// UpgradeCluster raises the cluster's version to the leader's newest, and returns the result. It waits until the
+// leader has heard from all members. force ignores targets that are down: their daemons cannot come back before they
+// are upgraded.
 func (c *Client) UpgradeCluster(ctx context.Context, force bool) (attr.Versions, error) {
 	for {
 		rep, err := c.admin(ctx, &metapb.AdminRequest{Kind: &metapb.AdminRequest_Upgrade{Upgrade: &metapb.Upgrade{Force: force}}})

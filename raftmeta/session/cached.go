@@ -9,51 +9,54 @@ import (
 	"rfs/raftmeta/internal/dircache"
 )
 
-// These methods give a mount and the client of files their part in cached names and unreported changes. Package dircache has the reasons.
+// These methods let a mount and package client work with cached names and unreported changes. Package dircache
+// explains them.
 
 // Settle returns when the metadata service has durably stored all changes that this client made to an inode and, for a
 // directory, to its names. Other clients see the changes earlier, as soon as they look.
 func (c *Client) Settle(ctx context.Context, ino rfs.InodeID) error { return c.backlog.Flush(ctx, ino) }
 
-// Precede returns when the service knows the client's earlier changes, so that bytes of a file may follow them to the targets. A file of which
-// the service has not heard need not wait: its name follows these changes.
+// Precede returns when the service knows the client's earlier changes, so that bytes of a file may follow them to the
+// targets. A file of which the service has not heard need not wait: its name follows these changes.
 func (c *Client) Precede(ctx context.Context, ino rfs.InodeID) error {
 	return c.backlog.Precede(ctx, ino)
 }
 
-// Unreported returns the directories and files with changes that the last session had made, and the service may lack. The list is
-// whole between CloseSession and the next OpenSession.
+// Unreported returns the directories and files with changes that the last session had made, and the service may lack.
+// The list is whole between CloseSession and the next OpenSession.
 func (c *Client) Unreported() []rfs.InodeID { return c.backlog.Lost() }
 
-// DelayNames delays the reports of changes until the caller calls end. A report still goes when somebody needs it, after 1 s, or at 2 048 changes.
+// DelayNames delays the reports of changes until the caller calls end. A report still goes when somebody needs it,
+// after 1 s, or at 2 048 changes.
 func (c *Client) DelayNames() (end func()) { return c.backlog.DelayNames() }
 
-// HoldName keeps the name of a file from the service that this session made and has open for writing once, until PackFiles or ReleaseName. It
-// returns false if the service may have heard of the name.
+// HoldName keeps the service from hearing of a new file until PackFiles or ReleaseName. The session must have made the
+// file, and have it open for writing exactly once. HoldName returns false if the service may have heard of it already.
 func (c *Client) HoldName(ino rfs.InodeID) bool { return c.backlog.HoldName(ino) }
 
 // ReleaseName undoes HoldName.
 func (c *Client) ReleaseName(ino rfs.InodeID) { c.backlog.ReleaseName(ino) }
 
-// BeginPack notes that the client is about to write the pack that ends with a file after HoldName. The service deletes a pack without files.
+// BeginPack notes that the client is about to write a pack, so that the service deletes the pack if no file ends up in
+// it. last is the pack's last file. BeginPack returns false if its name is no longer held back.
 func (c *Client) BeginPack(last rfs.InodeID) bool { return c.backlog.BeginPack(last) }
 
-// A PackedFile is one file in a pack, for PackFiles: its Inode, a Spec that has the Place, and Settled, which says that the file was not
-// written since its attributes were last changed.
+// A PackedFile is one file in a pack, for PackFiles: its Inode, a Spec that has the Place, and Settled, which says
+// that the file was not written since its attributes were last changed.
 type PackedFile = dircache.PackedFile
 
 // PackFiles closes files after HoldName, once their bytes are in packs or, from cluster version 7 on, in their own
-// objects. It returns which ones: the others have changed.
+// objects. It returns the files that it has closed. The others have changed meanwhile.
 func (c *Client) PackFiles(files []PackedFile) map[rfs.InodeID]bool {
 	return c.names.Editor.PackFiles(files, c.commitOf)
 }
 
-// Reopened notes that a program has opened a file for writing once more, without the service. Precede then waits for the
-// changes that follow the file's name.
+// Reopened notes that a program has opened a file for writing once more, without the service. Precede then waits for
+// the changes that follow the file's name.
 func (c *Client) Reopened(ino rfs.InodeID) { c.backlog.Reopened(ino) }
 
-// Overwrite empties and opens a file without the service, which hears of it as of a new file. It returns the file's new
-// object, whose number also stands for its pack, or 0 if the file has to be opened like others.
+// Overwrite empties and opens a file without the service, which hears of it as of a new file. It returns the file's
+// new object, whose number also stands for its pack, or 0 if the file has to be opened like others.
 func (c *Client) Overwrite(ino rfs.InodeID, mode attr.OpenMode) (attr.OpenResult, rfs.InodeID) {
 	return c.names.Editor.Overwrite(ino, mode)
 }
@@ -74,8 +77,9 @@ func (c *Client) AwaitOverwrite(ctx context.Context, ino rfs.InodeID) error {
 	return c.backlog.AwaitOverwrite(ctx, ino)
 }
 
-// KeepName returns how long the kernel may keep the answer to a Lookup: the name and its attributes or, if a is nil, that the name does not
-// exist. Other sessions cannot change them meanwhile. All changes of this session must pass through that kernel.
+// KeepName returns how long the kernel may keep the answer to a Lookup: the name and its attributes or, if a is nil,
+// that the name does not exist. Other sessions cannot change them meanwhile. All changes of this session must pass
+// through that kernel.
 func (c *Client) KeepName(dir rfs.InodeID, name string, a *attr.Attr) time.Duration {
 	switch {
 	case isList(dir) || isSnapshotsDir(name):
@@ -86,7 +90,8 @@ func (c *Client) KeepName(dir rfs.InodeID, name string, a *attr.Attr) time.Durat
 	return c.names.Kernel.KeepName(dir, name, a)
 }
 
-// KeepAttr is KeepName for the answer to a Getattr. A directory has to be delegated itself, and its time is always short.
+// KeepAttr is KeepName for the answer to a Getattr. A directory has to be delegated itself, and its time is always
+// short.
 func (c *Client) KeepAttr(a *attr.Attr) time.Duration {
 	if attr.IsSnapshot(a.Inode) && !isList(a.Inode) {
 		return snapshotTime
@@ -94,11 +99,13 @@ func (c *Client) KeepAttr(a *attr.Attr) time.Duration {
 	return c.names.Kernel.KeepAttr(a)
 }
 
-// LookupKept is Lookup and KeepName for a listing. It asks nobody: the time is 0 if the client does not know the name.
+// LookupKept combines Lookup and KeepName for an entry of a listing. It never asks the service: the time is 0 if the
+// client does not know the name.
 func (c *Client) LookupKept(dir rfs.InodeID, name string) (attr.Attr, time.Duration) {
 	return c.names.Kernel.LookupKept(dir, name)
 }
 
-// KeepNew lets the kernel keep the attributes of a file that it has just made and opened for attr.KernelTime, but not its name. The caller
-// calls closed when the kernel has closed the file, which it then reaches only by a Lookup. If closed is nil, the kernel may keep nothing.
+// KeepNew lets the kernel keep the attributes of a file that it has just made and opened for attr.KernelTime, but not
+// its name. The caller calls closed when the kernel has closed the file, which it then reaches only by a Lookup. If
+// closed is nil, the kernel may keep nothing.
 func (c *Client) KeepNew(a *attr.Attr) (closed func()) { return c.names.Kernel.KeepNew(a) }

@@ -69,15 +69,15 @@ func (c *Config) validate() error {
 // its context ends (or Config.Timeout), and then returns rfs.ErrUnavailable
 // with what each replica said, besides the context's error.
 type Client struct {
-	cfg     Config
-	log     *slog.Logger
-	service *remote.Service
-	names   *dircache.Cache
-	backlog *dircache.Backlog
-	home    homeLocks
-	counted counted
-	past    snapshotCache
-	trace   *trace.Client
+	cfg           Config
+	log           *slog.Logger
+	service       *remote.Service
+	names         *dircache.Cache
+	backlog       *dircache.Backlog
+	home          homeLocks
+	counted       counted
+	snapshotCache snapshotCache
+	trace         *trace.Client
 
 	sess atomic.Pointer[session] // the last one that was opened, until CloseSession; nil: none
 }

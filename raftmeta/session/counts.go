@@ -13,7 +13,8 @@ import (
 	"rfs/transport/wire"
 )
 
-// CountBy has the client report what a mount does: f returns its sums by user and operation. A report goes with each poll for events.
+// CountBy has the client report what a mount does: f returns its sums by user and operation. A report goes with each
+// poll for events.
 func (c *Client) CountBy(f func() []attr.OpCount) {
 	c.counted.mu.Lock()
 	defer c.counted.mu.Unlock()
@@ -26,8 +27,8 @@ func (c *Client) Flows() *flow.Meter { return &c.counted.meter }
 // maxCounts bounds the counts and flows of a report, which must fit a header. The others come with the next one.
 const maxCounts = 100
 
-// counted makes the reports. A report has what was done since the one before. It is sent unchanged until a leader has answered it, so that the leader
-// knows by its number whether it has counted it.
+// counted makes the reports. A report has what was done since the one before. It is sent unchanged until a leader has
+// answered it, so that the leader knows by its number whether it has counted it.
 type counted struct {
 	meter flow.Meter
 
@@ -80,7 +81,8 @@ func (n *counted) next() ([]*metapb.OpCount, []*metapb.Flow, uint64) {
 	return n.report, n.flows, n.number
 }
 
-// forget drops what was told of sums that the client no longer has, as a gateway does for jobs that have ended. mu is held.
+// forget drops what was told of sums that the client no longer has, as a gateway does for jobs that have ended. mu is
+// held.
 func (n *counted) forget(sums []attr.OpCount) {
 	kept := make(map[countKey]attr.OpCount, len(sums))
 	for _, x := range sums {
@@ -107,7 +109,8 @@ func (c *Client) addCounts(req *metapb.EventsRequest) {
 	}
 }
 
-// lastCounts reports what the session did since its last poll. Nobody waits for statistics: without an answer they are lost.
+// lastCounts reports what the session did since its last poll. Nobody waits for statistics: without an answer they are
+// lost.
 func (c *Client) lastCounts(ctx context.Context, id rfs.SessionID) {
 	req := &metapb.EventsRequest{Cluster: c.clusterBytes(), Session: uint32(id), Version: uint32(placement.Newest)}
 	c.addCounts(req)

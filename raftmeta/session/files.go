@@ -19,9 +19,10 @@ func (c *Client) Open(ctx context.Context, ino rfs.InodeID, mode attr.OpenMode) 
 	return res, inode("open", ino, err)
 }
 
-// CloseFile commits spec, which only writers have, and undoes one Open or Create with the same mode. The caller writes its cached bytes before:
-// afterwards other sessions may cache the file, or it may be deleted. The close shares a command with others, and waits
-// for them. Of the attributes, CloseFile returns Size and Change. A mode that ends no open only commits, and at once.
+// CloseFile commits spec, which only writers have, and undoes one Open or Create with the same mode. The caller writes
+// its cached bytes before: afterwards other sessions may cache the file, or it may be deleted. The close shares a
+// command with others, and waits for them. Of the attributes, CloseFile returns Size and Change. A mode that ends no
+// open only commits, and at once.
 func (c *Client) CloseFile(ctx context.Context, ino rfs.InodeID, mode attr.OpenMode, spec attr.CommitSpec) (attr.Attr, error) {
 	s := c.sess.Load()
 	if c.Session() == 0 {
@@ -61,8 +62,8 @@ func (c *Client) Commit(ctx context.Context, ino rfs.InodeID, spec attr.CommitSp
 	return a, inode("commit", ino, err)
 }
 
-// UseRange asks for the use of a range of a file that other sessions use, too. It returns when none of them keeps bytes there, with the attributes
-// that a reader of the range must see.
+// UseRange asks for the use of a range of a file that other sessions use, too. It returns when none of them keeps
+// bytes there, with the attributes that a reader of the range must see.
 func (c *Client) UseRange(ctx context.Context, ino rfs.InodeID, use attr.RangeUse) (attr.Attr, attr.RangeLease, error) {
 	op := &metapb.UseRange{
 		Inode: uint64(ino), Range: rangeToPB(use.Range), Write: use.Write, Returned: use.Returned, Through: use.Through, Pages: use.Pages,
@@ -117,9 +118,9 @@ func (c *Client) commitOf(ino rfs.InodeID, spec *attr.CommitSpec) *metapb.Commit
 	return p
 }
 
-// Untouched returns the uses that no other client has made of a file since an earlier session of this client expired, which wrote
-// or locked it. There are none if the service does not know: the session was evicted, the leader has restarted since, or
-// the cluster is below version 3.
+// Untouched returns the uses that no other client has made of a file since an earlier session of this client expired,
+// which wrote or locked it. There are none if the service does not know: the session was evicted, the leader has
+// restarted since, or the cluster is below version 3.
 func (c *Client) Untouched(ctx context.Context, ino rfs.InodeID, since rfs.SessionID) (attr.Uses, error) {
 	if attr.IsSnapshot(ino) {
 		return attr.AllUses, nil

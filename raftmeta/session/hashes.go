@@ -7,7 +7,8 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// StampHashes returns the attributes and stamps of files or directories that are about to be hashed (metapb.StampHashes).
+// StampHashes returns the attributes and stamps of files or directories that are about to be hashed
+// (metapb.StampHashes).
 func (c *Client) StampHashes(ctx context.Context, op *metapb.StampHashes) ([]*metapb.Response, error) {
 	rep, err := c.afterBacklog(ctx, &metapb.Command{Op: &metapb.Command_StampHashes{StampHashes: op}})
 	return rep.GetBatch(), failed(err, "stamp %d inodes", len(op.GetInodes()))
@@ -19,7 +20,8 @@ func (c *Client) RecordHashes(ctx context.Context, op *metapb.RecordHashes) erro
 	return failed(err, "record %d hashes", len(op.GetAll()))
 }
 
-// afterBacklog sends a command when the service knows of all files that this session has made or overwritten by itself.
+// afterBacklog sends a command when the service knows of all files that this session has made or overwritten by
+// itself.
 func (c *Client) afterBacklog(ctx context.Context, cmd *metapb.Command) (*metapb.Response, error) {
 	if err := c.backlog.Flush(ctx); err != nil {
 		return nil, err

@@ -18,9 +18,9 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// homeLocks are the locks for which the session answers itself, because no other one uses their files. The service
-// hands them over in answer to a Lock, and recalls them when another session asks for a lock of the file or, together
-// with the cache, when one opens it.
+// homeLocks has the file locks that the session manages locally, because no other session uses their files. Such locks
+// are "at home". The service hands them over in answer to a Lock. It recalls them when another session asks for a lock
+// of the file or, together with the file's lease, when one opens it.
 //
 //	at the service --- Lock with Home, answered with the held locks ---> at home
 //	at the service <------------ RecallDone with the held locks -------- at home
@@ -28,8 +28,8 @@ import (
 // While the locks move, all requests for locks of the file wait. Requests that waited at home are sent to the service
 // after a move.
 //
-// Owners that wait for each other in a circle are found because all waits of fcntl(2) are in one place: while one is at
-// the service, a file with another one is not at home.
+// Deadlocks can be detected because the session's fcntl(2) waits are either all at home or all at the service. While
+// one waits at the service, a file with another such wait is sent there, too.
 type homeLocks struct {
 	service *remote.Service
 	backlog *dircache.Backlog
@@ -38,8 +38,8 @@ type homeLocks struct {
 	files map[rfs.InodeID]*lockedFile
 	homes int // files at home
 	away  int // waits of fcntl(2) at the service
-	// sendBackAt and forgetAt are how many homes and files there are when some go. Those that have locks stay, however many
-	// they are: the next pass over all of them comes after twice as many.
+	// When homes exceeds sendBackAt, or files exceeds forgetAt, files without locks are dropped. Files with locks
+	// always stay, so the next pass over all files comes only after their number has doubled.
 	sendBackAt, forgetAt int
 }
 
@@ -87,7 +87,8 @@ func (f *lockedFile) drop() {
 	f.home, f.held, f.waits = false, nil, nil
 }
 
-// file returns the file, when its locks do not move. mu is held, but not while it waits.
+// file returns the record of a file, after it has waited for any move of its locks. mu is held, and is released during
+// the wait.
 func (h *homeLocks) file(ctx context.Context, ino rfs.InodeID) (*lockedFile, error) {
 	for {
 		f := h.files[ino]
@@ -139,8 +140,8 @@ func (f *lockedFile) grant() {
 	})
 }
 
-// lock carries a request out at home, as state.Machine does at the service. If the request has to wait, lock returns the
-// wait. mu is held.
+// lock carries a request out at home, as state.Machine does at the service. If the request has to wait, lock returns
+// the wait. mu is held.
 func (h *homeLocks) lock(f *lockedFile, l locks.Lock, wait bool) (*homeWait, error) {
 	defer f.grant()
 	if l.Flock && l.Type != attr.Unlock {
@@ -178,8 +179,9 @@ func (h *homeLocks) deadlock(f *lockedFile, want *locks.Lock) bool {
 	return locks.Circle(locks.Wait{Want: want, At: f.blockers}, of)
 }
 
-// tryLock carries a request out if the locks of the file are at home, and returns nil and the result. Else it returns the
-// file, and the caller asks the service. The request is counted in f.asking then and, with ask, is to ask for the locks, too.
+// tryLock carries a request out if the file's locks are at home, and then returns a nil file. Otherwise it counts the
+// request in f.asking, and the caller sends it to the service. ask says that the caller should also ask for the file's
+// locks.
 func (h *homeLocks) tryLock(ctx context.Context, ino rfs.InodeID, l locks.Lock, wait bool) (f *lockedFile, ask bool, err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -224,12 +226,14 @@ func (h *homeLocks) tryLock(ctx context.Context, ino rfs.InodeID, l locks.Lock, 
 	}
 }
 
-// mustWaitAtService reports whether a request must not wait at home, because it may close a circle with a wait at the service. mu is held.
+// mustWaitAtService reports whether a request must not wait at home, because it could deadlock with a wait at the
+// service. mu is held.
 func (h *homeLocks) mustWaitAtService(l *locks.Lock, wait bool) bool {
 	return wait && !l.Flock && h.away > 0
 }
 
-// confirm returns nil if the session is alive, although its lease is due. mu is held, but not while it asks.
+// confirm asks the service whether the session is still alive, after its lease has run out. mu is held, and is
+// released during the request.
 func (h *homeLocks) confirm(ctx context.Context, ino rfs.InodeID) error {
 	h.mu.Unlock()
 	defer h.mu.Lock()
@@ -313,7 +317,8 @@ func (h *homeLocks) sendBack(ino rfs.InodeID, f *lockedFile) {
 	h.backlog.Send(&metapb.Command{Op: &metapb.Command_RecallDone{RecallDone: done}}, ino, h.leave(f, done))
 }
 
-// leave begins to move the locks of a file to the service, in done. The caller sends that, and then calls end. mu is held.
+// leave begins to move the locks of a file to the service, in done. The caller sends that, and then calls end. mu is
+// held.
 func (h *homeLocks) leave(f *lockedFile, done *metapb.RecallDone) (end func()) {
 	done.Home = &metapb.HeldLocks{}
 	for i := range f.held {
@@ -331,8 +336,8 @@ func (h *homeLocks) leave(f *lockedFile, done *metapb.RecallDone) (end func()) {
 	}
 }
 
-// waitAtService notes that a request of fcntl(2) waits at the service, until the caller calls end. Files with other such
-// waits do not stay at home.
+// waitAtService notes that a request of fcntl(2) waits at the service, until the caller calls end. Files with other
+// such waits do not stay at home.
 func (h *homeLocks) waitAtService() (end func()) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -23,8 +23,8 @@ func (c *Client) ExtendJob(ctx context.Context, name string, ttl time.Duration, 
 	return c.jobCommand(ctx, "extend the space of", name, &metapb.Command{Op: &metapb.Command_ExtendJob{ExtendJob: &metapb.ExtendJob{Name: name, Ttl: int64(ttl), Force: force}}})
 }
 
-// EndJob ends a space. Its name is free at once. The service removes the files in the background, or keeps them for a while under the
-// path that EndJob returns.
+// EndJob ends a space. Its name is free at once. The service removes the files in the background, or keeps them for a
+// while under the path that EndJob returns.
 func (c *Client) EndJob(ctx context.Context, name string, keep time.Duration) (attr.JobSpace, error) {
 	return c.jobCommand(ctx, "end the space of", name, &metapb.Command{Op: &metapb.Command_EndJob{EndJob: &metapb.EndJob{Name: name, Keep: int64(keep)}}})
 }
@@ -40,7 +40,8 @@ func (c *Client) jobCommand(ctx context.Context, what, name string, cmd *metapb.
 	return attr.JobFromPB(rep.GetJobs()[0]), nil
 }
 
-// Jobs returns the spaces of a job, also those that are kept or being removed. Without a name it returns those of all jobs.
+// Jobs returns the spaces of a job, also those that are kept or being removed. Without a name it returns those of all
+// jobs.
 func (c *Client) Jobs(ctx context.Context, name string) ([]attr.JobSpace, error) {
 	rep, err := c.service.Query(ctx, &metapb.Query{Op: &metapb.Query_ListJobs{ListJobs: &metapb.ListJobs{Name: name}}}, 64<<10)
 	if err != nil {
@@ -53,13 +54,15 @@ func (c *Client) Jobs(ctx context.Context, name string) ([]attr.JobSpace, error)
 	return out, nil
 }
 
-// TopJobs returns what the clients of the heaviest jobs do, by user and operation. The heaviest job comes first. most bounds the number of jobs; 0: all.
+// TopJobs returns what the clients of the heaviest jobs do, by user and operation. The heaviest job comes first. most
+// bounds the number of jobs; 0: all.
 func (c *Client) TopJobs(ctx context.Context, most int) ([]attr.JobLoad, error) {
 	loads, _, err := c.topJobs(ctx, &metapb.TopJobs{Most: uint32(most)})
 	return loads, err
 }
 
-// Activity is TopJobs with the history of all mounts, the oldest period first. It reaches back an hour, or to the beginning of the leadership.
+// Activity is TopJobs with the history of all mounts, the oldest period first. It reaches back an hour, or to the
+// beginning of the leadership.
 func (c *Client) Activity(ctx context.Context, most int) ([]attr.JobLoad, []attr.Period, error) {
 	return c.topJobs(ctx, &metapb.TopJobs{Most: uint32(most), History: true})
 }

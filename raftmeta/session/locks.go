@@ -20,11 +20,12 @@ const undoTime = time.Second
 // with rfs.ErrWouldBlock. With wait it waits instead: until the lock is granted, until ctx ends, or until owners would
 // wait for each other in a circle (rfs.ErrDeadlock, POSIX locks only, as on Linux).
 //
-// When ctx ends, the client withdraws the request. A lock that was granted meanwhile is released, except where the same
-// owner holds it by another request. While no replica answers, Lock returns, and the client goes on trying for as long
-// as the session lasts.
+// When ctx ends, the client withdraws the request. A lock that was granted meanwhile is released, except where the
+// same owner holds it by another request. While no replica answers, Lock returns, and the client goes on trying for as
+// long as the session lasts.
 //
-// A session that alone uses the file needs no service for that (homeLocks). A file in a snapshot has no writers, and grants all locks.
+// A session that alone uses the file needs no service for that (homeLocks). A file in a snapshot has no writers, and
+// grants all locks.
 func (c *Client) Lock(ctx context.Context, ino rfs.InodeID, spec attr.LockSpec, wait bool) error {
 	for !attr.IsSnapshot(ino) {
 		l, ok := locks.FromPB(c.Session(), attr.LockToPB(spec))

@@ -17,7 +17,8 @@ import (
 // an authenticated client gives, and does not check permissions: the kernel of
 // the client does (mount option default_permissions).
 //
-// A command may wait in the backlog after its call has returned. So it shares no memory with the arguments of the call.
+// A command may wait in the backlog after its call has returned. So it shares no memory with the arguments of the
+// call.
 
 func name(op, n string) error {
 	if len(n) > rfs.MaxName {
@@ -34,7 +35,8 @@ func failed(err error, format string, args ...any) error {
 	return fmt.Errorf("%s: %w", fmt.Sprintf(format, args...), err)
 }
 
-// entry and inode are failed for calls that may be answered from memory: they allocate nothing without an error.
+// entry and inode wrap an error like the function failed. They allocate nothing if err is nil, which matters for calls
+// that are answered from memory.
 func entry(op string, dir rfs.InodeID, n string, err error) error {
 	if err == nil {
 		return nil
@@ -115,7 +117,7 @@ func (c *Client) Create(ctx context.Context, dir rfs.InodeID, n string, spec att
 	return res, entry("create", dir, n, err)
 }
 
-// masked returns the mode and the umask to ask for: replicas of the first release know no umask.
+// masked returns the mode and the umask to ask for: replicas of release 0.1 know no umask.
 func (c *Client) masked(mode, umask uint32) (uint32, uint32) {
 	if !c.service.Has(placement.Version2) {
 		return mode &^ (umask & attr.Permissions), 0
@@ -188,9 +190,9 @@ func (c *Client) Rename(ctx context.Context, dir rfs.InodeID, n string, newDir r
 }
 
 // RenameHold is Rename that keeps the replaced file open for the session if it lost its last name and nobody has it
-// open. So concurrent opens of the new name always find a file: a client that has just looked the name up can still open
-// the old one. RenameHold returns the inode of that file, or 0. The session has it open for reading until Release(inode,
-// OpenRead).
+// open. So concurrent opens of the new name always find a file: a client that has just looked the name up can still
+// open the old one. RenameHold returns the inode of that file, or 0. The session has it open for reading until
+// Release(inode, OpenRead).
 func (c *Client) RenameHold(ctx context.Context, dir rfs.InodeID, n string, newDir rfs.InodeID, newName string, flags attr.RenameFlags) (rfs.InodeID, error) {
 	rep, err := c.rename(ctx, dir, n, newDir, newName, flags|attr.RenameHold)
 	if err != nil || rep.GetOpen() == nil {
@@ -271,7 +273,7 @@ func (c *Client) Statfs(ctx context.Context) (attr.Statfs, error) {
 	}
 	s := rep.GetStatfs()
 	f := attr.Statfs{Capacity: s.GetCapacity(), Used: s.GetUsed(), Usable: s.GetUsable(), Free: s.GetFree(), Avail: s.GetAvail(), Inodes: s.GetInodes()}
-	if s.Avail == nil { // the first release does not say
+	if s.Avail == nil { // release 0.1 does not say
 		f.Avail = f.Free
 	}
 	return f, nil
@@ -282,8 +284,8 @@ func (c *Client) Statfs(ctx context.Context) (attr.Statfs, error) {
 type Checked struct {
 	Inode rfs.InodeID // of the name; for Rename, of the old name
 	New   rfs.InodeID // of the new name of Rename. RenameNoReplace says that the new name does not exist
-	// Process is the id of the process that calls Unlink or Rmdir, and Own says that it has made the inode or opened it
-	// for writing. The trash keeps both, so that a restore can tell a program's own cleanup from a mistake.
+	// Process is the id of the process that calls Unlink or Rmdir, and Own says that it has made the inode or opened
+	// it for writing. The trash keeps both, so that a restore can tell a program's own cleanup from a mistake.
 	Process uint32
 	Own     bool
 	// UID and GID are the caller of Rename, who owns the device that attr.RenameWhiteout leaves.

@@ -9,13 +9,15 @@ import (
 	"rfs/transport/wire"
 )
 
-// SetQuota has the tree below a directory counted, and limits it; 0 is no limit. What the tree already has is counted in the
-// background (attr.Account.Counting). Instead of a directory it takes a user or group (attr.UserAccount, attr.GroupAccount).
+// SetQuota has the tree below a directory counted, and limits it; 0 is no limit. What the tree already has is counted
+// in the background (attr.Account.Counting). Instead of a directory it takes a user or group (attr.UserAccount,
+// attr.GroupAccount).
 func (c *Client) SetQuota(ctx context.Context, dir rfs.InodeID, limit attr.Quota) error {
 	return c.setQuota(ctx, &metapb.SetQuota{Inode: uint64(dir), Limit: attr.QuotaToPB(limit)})
 }
 
-// RemoveQuota ends the quota of a directory, a user or a group. The files of a directory count for the quota around it, if there is one.
+// RemoveQuota ends the quota of a directory, a user or a group. The files of a directory count for the quota around
+// it, if there is one.
 func (c *Client) RemoveQuota(ctx context.Context, dir rfs.InodeID) error {
 	return c.setQuota(ctx, &metapb.SetQuota{Inode: uint64(dir), Remove: true})
 }
@@ -26,8 +28,9 @@ func (c *Client) setQuota(ctx context.Context, op *metapb.SetQuota) error {
 	return account("set the quota of", rfs.InodeID(op.GetInode()), err)
 }
 
-// Usage returns what the tree below a directory with a quota has, without the trees in it that have quotas of their own, or what a user
-// or group has. It fails with rfs.ErrNotFound for a directory without a quota. Bytes that clients have not reported yet are missing.
+// Usage returns what the tree below a directory with a quota has, without the trees in it that have quotas of their
+// own, or what a user or group has. It fails with rfs.ErrNotFound for a directory without a quota. Bytes that clients
+// have not reported yet are missing.
 func (c *Client) Usage(ctx context.Context, dir rfs.InodeID) (attr.Account, error) {
 	as, err := c.accounts(ctx, dir)
 	if err == nil && len(as) == 0 {
@@ -39,7 +42,7 @@ func (c *Client) Usage(ctx context.Context, dir rfs.InodeID) (attr.Account, erro
 	return as[0], nil
 }
 
-// account is inode for the number of an account.
+// account wraps an error with the operation and the name of an account.
 func account(what string, id rfs.InodeID, err error) error {
 	if !attr.IsOwner(id) {
 		return inode(what, id, err)
@@ -47,7 +50,8 @@ func account(what string, id rfs.InodeID, err error) error {
 	return failed(err, "%s %s", what, attr.NameAccount(id))
 }
 
-// Accounts returns all directories with quotas, by their inodes. Once a user or group has had a quota, all users and groups follow.
+// Accounts returns all directories with quotas, by their inodes. Once a user or group has had a quota, all users and
+// groups follow.
 func (c *Client) Accounts(ctx context.Context) ([]attr.Account, error) {
 	as, err := c.accounts(ctx, 0)
 	return as, failed(err, "list the quotas")
@@ -81,14 +85,17 @@ func (c *Client) AccountOf(ctx context.Context, ino rfs.InodeID) (*attr.Account,
 	return &as[0], nil
 }
 
-// Limited returns those of some accounts that may have limits, as far as the session knows, and 0 for the others.
+// Limited returns the given accounts, with 0 for each one that is known to have no limit.
 func (c *Client) Limited(of attr.Accounts) attr.Accounts { return c.names.Quota.Limited(of) }
 
-// LearnLimits asks whether some accounts have limits. Without them, files can get these owners before the service hears of it.
-func (c *Client) LearnLimits(ctx context.Context, of attr.Accounts) { c.names.Quota.LearnLimits(ctx, of) }
+// LearnLimits asks the service whether the accounts have limits. If a user or group has none, the session can give
+// files to it without the service.
+func (c *Client) LearnLimits(ctx context.Context, of attr.Accounts) {
+	c.names.Quota.LearnLimits(ctx, of)
+}
 
-// Grow lets the session add bytes to the files of an account before it reports that. unreported returns how many the session has
-// not reported yet, with these. It fails with rfs.ErrQuota if they do not fit the account's limit.
+// Grow charges bytes that the session is about to write to an account. It fails with rfs.ErrQuota if they exceed the
+// limit. unreported returns how many bytes of the account the session has not reported yet, including these.
 func (c *Client) Grow(ctx context.Context, account rfs.InodeID, bytes int64, unreported func() int64) error {
 	return c.names.Quota.Grow(ctx, account, bytes, unreported)
 }

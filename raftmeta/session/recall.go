@@ -48,7 +48,7 @@ func (c *Client) answerRecall(ctx context.Context, ev *attr.Events, r grant.Reca
 		done := &metapb.EventDone{Number: r.Number}
 		_ = c.backlog.Flush(ctx, r.Object)
 		switch {
-		case attr.ReservedIn(r.Object) != 0: // a quota is full, and the session may have freed room there
+		case attr.ReservedIn(r.Object) != 0: // a quota is full, and the session may have freed some of it
 			if ev.SizeWanted != nil { // the client closes the files that no program has open
 				ev.SizeWanted(r.Object)
 			}

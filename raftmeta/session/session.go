@@ -36,7 +36,8 @@ func (c *Client) OpenSession(ctx context.Context, name string, ev attr.Events) (
 	return id, err
 }
 
-// OpenJobSession is OpenSession for a client that uses the space of a job only. All that it does is counted for the job.
+// OpenJobSession is OpenSession for a client that uses the space of a job only. All that it does is counted for the
+// job.
 func (c *Client) OpenJobSession(ctx context.Context, name, job string, ev attr.Events) (rfs.SessionID, attr.JobSpace, error) {
 	id, rep, err := c.openSession(ctx, &metapb.OpenSession{Name: name, Job: job}, ev)
 	if err == nil && len(rep.GetJobs()) == 0 {
@@ -93,7 +94,8 @@ func (c *Client) CloseSession(ctx context.Context) error {
 	err := c.names.Atimes.TellReads(ctx) // and all other changes
 	s.stop()
 	<-s.backlogDone
-	if pause.Await(ctx, s.pollsDone) == nil && id != 0 { // if ctx ends first, an event is still being handled; Close ends it
+	if pause.Await(ctx, s.pollsDone) == nil && id != 0 {
+		// If ctx ends first, an event is still being handled; Close ends it.
 		c.lastCounts(ctx, id)
 	}
 	c.service.EndLease(s.id)
@@ -108,8 +110,8 @@ func (c *Client) CloseSession(ctx context.Context) error {
 	return nil
 }
 
-// renewed returns the end of the lease in an answer, which runs from the time at which the request was sent. The client trusts its caches for a
-// part of it only, so that the service can end the session of a dead process early.
+// renewed returns the end of the lease in an answer, which runs from the time at which the request was sent. The
+// client trusts its caches for a part of it only, so that the service can end the session of a dead process early.
 func (s *session) renewed(sent time.Time, rep *metapb.Response) time.Time {
 	s.lease = time.Duration(rep.GetLease())
 	return sent.Add(attr.TrustTime(s.lease))
@@ -164,8 +166,8 @@ func (c *Client) poll(ctx context.Context, s *session) {
 	}
 }
 
-// newsPause bounds the pause after which a client fetches a new map, for each target of the cluster. All clients hear of the
-// map at once, and large clusters have many.
+// A client waits for up to newsPause times the number of targets before it fetches a new map. That spreads the
+// requests, since all clients hear of the map at once, and large clusters have many.
 const newsPause = 200 * time.Microsecond
 
 // mapChanged fetches the map of the epoch or a newer one, and calls Events.MapChanged.

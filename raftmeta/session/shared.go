@@ -8,7 +8,8 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// Extents returns the next extents of a file that end after an offset, as of a version. It has left none out that begins before upTo.
+// Extents returns the next extents of a file that end after the offset from. The result is complete up to the offset
+// upTo, and belongs to the version in of.
 func (c *Client) Extents(ctx context.Context, ino rfs.InodeID, from int64) (all []attr.Extent, upTo int64, of attr.Shared, err error) {
 	rep, err := c.readerOf(ino).Query(ctx, ino, &metapb.Query{Op: &metapb.Query_GetExtents{GetExtents: &metapb.GetExtents{Inode: present(ino), From: from}}})
 	for _, x := range rep.GetExtents().GetAll() {
@@ -17,7 +18,8 @@ func (c *Client) Extents(ctx context.Context, ino rfs.InodeID, from int64) (all 
 	return all, rep.GetExtents().GetTo(), attr.SharedFromPB(rep.GetExtents().GetShared()), inode("extents of", ino, err)
 }
 
-// Unshare drops the extents in a stripe of a file, whose bytes the caller has copied to the file's object and made durable.
+// Unshare drops the extents in a stripe of a file, whose bytes the caller has copied to the file's object and made
+// durable.
 func (c *Client) Unshare(ctx context.Context, ino, object rfs.InodeID, stripe uint32) (attr.Attr, error) {
 	return c.UnshareBytes(ctx, &metapb.Unshare{Inode: uint64(ino), Object: uint64(object), Stripe: stripe})
 }
@@ -28,8 +30,9 @@ func (c *Client) UnshareBytes(ctx context.Context, op *metapb.Unshare) (attr.Att
 	return attr.FromPB(rep.GetAttr()), inode("unshare bytes of", rfs.InodeID(op.GetInode()), err)
 }
 
-// Clone has a file share a range of another, from an offset on, and returns how many bytes it shares now. It fails with rfs.ErrUnsupported if they have to be
-// copied. The session must alone use the file, and must not change it meanwhile: it gets a new object. So Clone ends only with an answer or with ctx.
+// Clone has a file share a range of another, from an offset on, and returns how many bytes it shares now. It fails
+// with rfs.ErrUnsupported if they have to be copied. The session must alone use the file, and must not change it
+// meanwhile: it gets a new object. So Clone ends only with an answer or with ctx.
 func (c *Client) Clone(ctx context.Context, ino rfs.InodeID, at int64, source rfs.InodeID, of attr.Range) (attr.Attr, int64, error) {
 	op := &metapb.Clone{Inode: uint64(ino), To: at, Source: present(source), From: of.From, Length: of.To - of.From}
 	op.Snapshot, _ = attr.SnapshotOf(source)

@@ -9,9 +9,10 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// The names in a snapshot never change, so the client keeps those of its look-ups and listings for later look-ups and
-// opens. Only the snapshot itself can go. Each answer about it proves that it exists, and the cache counts for
-// provenTime after the question. Getattr always asks, since readers use it to check that their bytes were not freed.
+// The names in a snapshot never change, so the client caches the results of its look-ups and listings. Only the
+// snapshot as a whole can be removed. Each answer about it proves that it exists, and the cache is trusted for
+// provenTime from when the question was sent. Getattr always asks, since readers use it to check that their bytes were
+// not freed.
 const (
 	provenTime = 100 * time.Millisecond
 	// maxCachedSnapshots and maxSnapshotNames, of each, bound the memory: some 30 MB.

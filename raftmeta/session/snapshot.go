@@ -14,8 +14,8 @@ import (
 	"rfs/transport/wire"
 )
 
-// The inodes in snapshots have numbers of their own (attr.InSnapshot), and never change. So the calls for them pass the delegations by, and the service
-// does not hear of their opens and locks. It refuses all commands on them.
+// The inodes in snapshots have numbers of their own (attr.InSnapshot), and never change. So calls on them bypass the
+// delegations, and the service does not hear of their opens and locks. It refuses all commands on them.
 //
 //	DIR                  the top of an account
 //	DIR/.snapshots       DIR with attr.SnapshotsTag; it lists the snapshots
@@ -70,7 +70,7 @@ func (s *snapshots) list(ctx context.Context, top rfs.InodeID) ([]*metapb.Snapsh
 	asked := time.Now()
 	rep, err := (*Client)(s).AskSubtree(ctx, &metapb.SubtreeQuery{Dir: uint64(top), Bytes: listingBytes, Op: &metapb.SubtreeQuery_ListSnapshots{ListSnapshots: &metapb.ListSnapshots{}}})
 	if set := rep.GetSnapshots(); set.GetAccount() == uint64(top) {
-		s.past.listed(set.GetAll(), asked)
+		s.snapshotCache.listed(set.GetAll(), asked)
 		return slices.DeleteFunc(set.GetAll(), func(x *metapb.Snapshot) bool { return !x.GetReady() }), err
 	}
 	return nil, err
@@ -79,7 +79,7 @@ func (s *snapshots) list(ctx context.Context, top rfs.InodeID) ([]*metapb.Snapsh
 // Query sends a query, which has the inode's number in the present.
 func (s *snapshots) Query(ctx context.Context, id rfs.InodeID, q *metapb.Query) (*metapb.Response, error) {
 	q.Snapshot, _ = attr.SnapshotOf(id)
-	names, asked := s.past.of(id), time.Now()
+	names, asked := s.snapshotCache.of(id), time.Now()
 	rep, err := s.service.Query(ctx, q, int(q.GetReaddir().GetBytes())*5/4)
 	if err == nil {
 		names.prove(asked)
@@ -131,12 +131,12 @@ func (s *snapshots) Getattr(ctx context.Context, id rfs.InodeID, _ bool) (attr.A
 
 // cachedAttr is Getattr that may answer from the cache.
 func (s *snapshots) cachedAttr(ctx context.Context, id rfs.InodeID) (attr.Attr, error) {
-	return s.past.of(id).get(nameIn{inode: id}, func() (attr.Attr, error) { return s.Getattr(ctx, id, false) })
+	return s.snapshotCache.of(id).get(nameIn{inode: id}, func() (attr.Attr, error) { return s.Getattr(ctx, id, false) })
 }
 
 func (s *snapshots) Lookup(ctx context.Context, dir rfs.InodeID, name string) (attr.Attr, error) {
 	if !isList(dir) {
-		return s.past.of(dir).get(nameIn{dir: dir, name: name}, func() (attr.Attr, error) {
+		return s.snapshotCache.of(dir).get(nameIn{dir: dir, name: name}, func() (attr.Attr, error) {
 			rep, err := s.Query(ctx, dir, &metapb.Query{Op: &metapb.Query_Lookup{Lookup: &metapb.Lookup{Parent: present(dir), Name: []byte(name)}}})
 			return attrIn(dir, rep.GetAttr()), err
 		})
@@ -144,7 +144,7 @@ func (s *snapshots) Lookup(ctx context.Context, dir rfs.InodeID, name string) (a
 	top := rfs.InodeID(present(dir))
 	all, err := s.list(ctx, top)
 	if i := slices.IndexFunc(all, func(x *metapb.Snapshot) bool { return string(x.GetName()) == name }); i >= 0 {
-		s.past.enter(all[i])
+		s.snapshotCache.enter(all[i])
 		return s.cachedAttr(ctx, attr.InSnapshot(all[i].GetTag(), top))
 	}
 	return attr.Attr{}, cmp.Or(err, refused(wire.StatusNotFound))
@@ -162,7 +162,7 @@ func (s *snapshots) Readdir(ctx context.Context, dir rfs.InodeID, cookie uint64,
 
 func (s *snapshots) readdir(ctx context.Context, dir rfs.InodeID, op *metapb.Readdir, plus bool) ([]attr.DirEntry, bool, error) {
 	op.Inode, op.Bytes = present(dir), listingBytes
-	names := s.past.of(dir)
+	names := s.snapshotCache.of(dir)
 	rep, err := s.Query(ctx, dir, &metapb.Query{Op: &metapb.Query_Readdir{Readdir: op}})
 	out := make([]attr.DirEntry, len(rep.GetEntries()))
 	for i, e := range rep.GetEntries() {

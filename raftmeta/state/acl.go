@@ -7,7 +7,7 @@ import (
 	"rfs/transport/wire"
 )
 
-// isACL says whether an extended attribute is one, in clusters that know them.
+// isACL reports whether an extended attribute is a POSIX ACL. In a cluster of version 1, none is.
 func (ns *names) isACL(name []byte) bool {
 	return (string(name) == attr.ACLAccess || string(name) == attr.ACLDefault) && ns.cluster.has(placement.Version2)
 }
@@ -53,7 +53,7 @@ func (t *Tx) setACL(n *Inode, name string, value []byte) wire.Status {
 	return wire.StatusOK
 }
 
-// chmodACL has the access ACL follow a mode that was set.
+// chmodACL updates the access ACL after the mode has changed.
 func (t *Tx) chmodACL(n *Inode) {
 	if !n.ACL {
 		return

@@ -16,11 +16,13 @@ import (
 	"rfs/transport/wire"
 )
 
-// aging owns the rules by which old files are purged. The leader scans for such files (keeper/aging.go), and Expire checks each again when it
-// removes it. A rule covers all below its directory, also other accounts, so that a rule further in cannot weaken it.
+// aging owns the rules by which old files are purged. The leader scans for such files (keeper/aging.go), and Expire
+// checks each again when it removes it. A rule covers all below its directory, also other accounts, so that a rule
+// further in cannot weaken it.
 //
-// Clients report reads up to a minute late, but not those of files that are half as old as any rule allows (PurgeAge). These are known once the
-// directory is recalled. A new rule removes nothing until all clients know of it, and their earlier reads have arrived.
+// Clients report reads up to a minute late, except for files that have reached half of the lowest age in any rule
+// (PurgeAge). The service learns of those reads when it recalls the directory. A new rule removes nothing until all
+// clients know of it and their earlier reads have arrived.
 type aging struct {
 	*store
 	grants *grants
@@ -32,8 +34,9 @@ type aging struct {
 	clock clock
 }
 
-// clock is the time by which files and ghosts get old. The leader reads its own clock into it once a minute. A jump ahead may be an outage, in
-// which nobody could use a file, or a wrong clock. Both hold the purge and the trash up for as long as the jump was, or until the clock jumps back.
+// clock measures the age of files and ghosts. The leader copies its own time into last once a minute. A forward jump
+// means an outage, during which nobody could use a file, or a wrong clock. In both cases the purge and the expiry of
+// the trash pause for the length of the jump, or until the clock jumps back. owed is the rest of that pause.
 type clock struct{ last, owed int64 }
 
 const (
@@ -69,7 +72,8 @@ func (ag *aging) putClock(t *Tx, c clock) {
 	t.set(keyOf(t.half, kClock), encodeNumbers(c.last, c.owed))
 }
 
-// startClock precedes a new trash or rule. The clock has stood still if there was none.
+// startClock is called before a trash or rule is added. If it is the first, the clock has not been ticking, and is set
+// anew.
 func (ag *aging) startClock(t *Tx) {
 	for _, bin := range ag.trash.bins {
 		if !hasEnded(bin) {
@@ -95,7 +99,7 @@ func (ag *aging) tick(t *Tx, elapsed int64) {
 	}
 }
 
-// wrongClock refuses a command whose asker and whose leader differ about the time.
+// wrongClock refuses a command if the clocks of its sender and of the leader differ by more than clockSlack.
 func (*aging) wrongClock(t *Tx) *metapb.Response {
 	if by := max(t.now-t.served, t.served-t.now); by > clockSlack {
 		return metapb.Refuse(wire.StatusInvalid, "the clocks of this host and of the metadata leader differ by %v: set the wrong one (chrony, NTP)", time.Duration(by).Round(time.Second))
@@ -103,7 +107,8 @@ func (*aging) wrongClock(t *Tx) *metapb.Response {
 	return nil
 }
 
-// setRule sets or ends a rule. An admin whose clock agrees with the leader's also ends a pause that way.
+// setRule sets or removes a rule. Setting one also ends a pause of the clock, since it shows that the admin's clock
+// agrees with the leader's.
 func (ag *aging) setRule(t *Tx, rule *metapb.AgeRule) *metapb.Response {
 	account := rfs.InodeID(rule.GetAccount())
 	dir, st := t.readDir(account)
@@ -148,7 +153,7 @@ func (ag *aging) dropRule(t *Tx, account rfs.InodeID) {
 	t.del(keyOf(t.half, kAgeRule).ino(account))
 }
 
-// needsTrash reports whether a rule would have no trash without that of an account.
+// needsTrash reports whether some rule depends on the trash of an account, because no other trash covers it.
 func (ag *aging) needsTrash(t *Tx, account rfs.InodeID) bool {
 	for dir, rule := range ag.rules {
 		if !rule.GetNoTrash() && ag.trash.around(t, dir, 0) != nil && ag.trash.around(t, dir, account) == nil {
@@ -168,8 +173,8 @@ func (ag *aging) PurgeAge() (least int64) {
 	return least
 }
 
-// expire removes the files of a list that are still due. The scan has matched their paths with the exemptions. A new owner is a change, so
-// the age covers those of users and groups.
+// expire removes those files of a list that are still due. It does not check the exemptions again: the scan has
+// matched the paths, and a chown since then would have made the file young.
 func (ag *aging) expire(t *Tx, op *metapb.Expire) *metapb.Response {
 	rule := ag.rules[rfs.InodeID(op.GetAccount())]
 	if rule == nil || rule.GetFrom() != op.GetFrom() || ag.clock.owed > 0 {
@@ -191,14 +196,15 @@ func (ag *aging) expire(t *Tx, op *metapb.Expire) *metapb.Response {
 			return no
 		}
 		if !rule.GetNoTrash() {
-			ag.trash.keep(t, dir, p.ent.name, n, removal{purged: true})
+			ag.trash.keepName(t, dir, p.ent.name, n, removal{purged: true})
 		}
 		ag.names.remove(t, dir, p, n)
 		return nil
 	})
 }
 
-// mayExpire refuses the removal of what may be in use without a trace. way leads from the rule's directory to n.
+// mayExpire refuses to remove a file that may be in use although its own times are old. way is the path from the
+// rule's directory to n.
 func (ag *aging) mayExpire(t *Tx, ps pycaches, rule *metapb.AgeRule, dir *Inode, way []byte, n *Inode) *metapb.Response {
 	switch {
 	case !ag.trash.cluster.has(placement.Version7):
@@ -210,18 +216,18 @@ func (ag *aging) mayExpire(t *Tx, ps pycaches, rule *metapb.AgeRule, dir *Inode,
 }
 
 // follow returns the entry at the end of a route, and its directory. It returns none in the space of a live job.
-func (ag *aging) follow(t *Tx, rule *metapb.AgeRule, r *metapb.Route) (dir *Inode, p place) {
+func (ag *aging) follow(t *Tx, rule *metapb.AgeRule, r *metapb.Route) (dir *Inode, p entryPos) {
 	p.ent.inode = rfs.InodeID(rule.GetAccount())
 	for _, name := range namesOf(r) {
 		if dir, _ = t.readDir(p.ent.inode); dir == nil || isLive(ag.jobs.spaces[dir.Inode]) {
-			return nil, place{}
+			return nil, entryPos{}
 		}
 		p = t.findEntry(dir.Inode, name)
 	}
 	return dir, p
 }
 
-// isLive reports whether the job of a space has not ended. nil is no space.
+// isLive reports whether x is the space of a job that is still running. x may be nil.
 func isLive(x *metapb.Job) bool { return x != nil && !x.GetKept() }
 
 // dueTime returns when a rule removes a file, unless somebody uses it before.
@@ -230,10 +236,10 @@ func dueTime(rule *metapb.AgeRule, n *Inode) int64 {
 	return max(min(n.lastUse(), latest)+rule.GetOlder(), rule.GetFrom())
 }
 
-// A scope is a rule during a scan.
+// A scope is a rule of the purge, prepared for use in a scan.
 type scope struct {
 	*metapb.AgeRule
-	from   int // where the paths from its directory begin in the scan's
+	from   int // the offset in scanner.path at which the path below the rule's directory begins
 	exempt *exclude.Exemptions
 }
 
@@ -248,7 +254,8 @@ func (s scope) sparesOwner(n *Inode) bool {
 // maxPatterns bounds the bytes of the patterns in a request.
 const maxPatterns = 4096
 
-// badPatterns decides about log entries, so it must give the same answer in all releases. exclude.Portable passes it.
+// badPatterns refuses patterns that are malformed or too long. It runs when log entries are applied, so all releases
+// must give the same answer. It accepts what exclude.Portable produces.
 func badPatterns(patterns [][]byte) *metapb.Response {
 	size := 0
 	for _, p := range patterns {

@@ -21,14 +21,15 @@ import (
 // maxLinkSteps bounds the names that are looked up for one link. A link with a longer way, or in a loop, stays.
 const maxLinkSteps = 256
 
-// A linkEnd says where a symbolic link leads. The zero value stands for a place that keeps the link.
+// A linkEnd says where a symbolic link leads. The zero value stands for any other target, for which the link stays.
 type linkEnd struct {
-	missingIn *Inode   // this directory lacks the next name, so the link dangles
-	file, dir *Inode   // or it leads to this regular file in this directory,
-	path      []string // which has these names from the top
+	missingIn *Inode   // if the link dangles, the directory that lacks the next name
+	file, dir *Inode   // if the link leads to a regular file, that file and its directory
+	path      []string // the path of that file from the top of the tree
 }
 
-// endOfLink follows a link in dir, within the tree from whose top path leads to the link.
+// endOfLink resolves the symbolic link in dir without leaving the tree. path leads from the top of the tree to the
+// link.
 func (v visitor) endOfLink(dir *Inode, path []byte, link *Inode) (linkEnd, error) {
 	names, rest := strings.Split(string(path), "/"), []string(nil)
 	for n, steps := link, 0; n != nil && steps < maxLinkSteps; steps++ {
@@ -65,8 +66,8 @@ func (v visitor) endOfLink(dir *Inode, path []byte, link *Inode) (linkEnd, error
 	return linkEnd{}, nil
 }
 
-// linkDue returns when a rule removes the link at the end of the scan's path; 0: it stays. A link that has its target
-// is never due now, but users get their warning together with the target's.
+// linkDue returns when a rule removes the link at the end of the scan's path, or 0 if it stays. A link whose target
+// exists is never due yet, but gets a time so that users are warned of both together.
 func (s *scanner) linkDue(rule scope, dir, link *Inode, now int64) (int64, error) {
 	end, err := s.endOfLink(dir, s.path[rule.from:], link)
 	switch {

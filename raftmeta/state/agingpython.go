@@ -34,7 +34,8 @@ type pycache struct {
 // bytecode is a compiled module and its directory.
 type bytecode struct{ dir, file *Inode }
 
-// dueTime returns when a rule removes the regular file n, which has a name in dir, and the bytecode that it goes by.
+// dueTime returns when a rule removes the regular file n, which has a name in dir. It also returns the bytecode files
+// whose use keeps n young.
 func (ps pycaches) dueTime(r reader, rule *metapb.AgeRule, dir *Inode, name string, n *Inode) (due int64, by []bytecode, err error) {
 	if module, isSource := strings.CutSuffix(name, ".py"); isSource {
 		by, err = ps.appendBytecode(by, r, pycacheKey{dir.Inode, "__pycache__"}, module)

@@ -18,7 +18,8 @@ import (
 // RequestID is the nonce and the sequence number of a command.
 type RequestID struct{ Nonce, Seq uint64 }
 
-// answers owns the answers that askers have not acknowledged, so that a command which comes again is not applied again.
+// answers stores the answer to each command until its sender, the asker, acknowledges it. A command that is sent again
+// gets the stored answer, and is not applied twice.
 type answers struct {
 	*store
 	sessions  *sessions
@@ -26,12 +27,13 @@ type answers struct {
 
 	askers map[uint64]*asker
 	dirty  map[uint64]struct{} // askers that the batch has changed
-	// partial has the last answers to Batches that are under way, so that each step need not decode them. It belongs to the goroutine that calls Update.
+	// partial has the last answers to Batches that are under way, so that each step need not decode them. It belongs
+	// to the goroutine that calls Update.
 	partial map[RequestID]*metapb.Response
 }
 
 const (
-	// maxIdleAskers is of how many askers without a session the answers are kept.
+	// maxIdleAskers limits the number of askers without a session whose answers are stored.
 	maxIdleAskers = 4096
 	// maxPartial bounds answers.partial.
 	maxPartial = 256
@@ -94,7 +96,8 @@ func (as *answers) answered(cmd *metapb.Command) *metapb.Response {
 	return nil
 }
 
-// remember stores the answer, or adds it to that of earlier steps, and drops the answers that the asker has acknowledged.
+// remember stores the answer, or adds it to that of earlier steps, and drops the answers that the asker has
+// acknowledged.
 func (as *answers) remember(t *Tx, cmd *metapb.Command, rep *metapb.Response) {
 	nonce := cmd.GetNonce()
 	a := as.askers[nonce]
@@ -127,7 +130,8 @@ func (as *answers) remember(t *Tx, cmd *metapb.Command, rep *metapb.Response) {
 	as.dirty[nonce] = struct{}{}
 }
 
-// whole returns rep if it has the results of all changes of its Batch. Else it keeps rep for the next step, and returns nil.
+// whole returns rep if it has a result for each change of its Batch. Otherwise it stores rep for the next step, and
+// returns nil.
 func (as *answers) whole(k RequestID, rep *metapb.Response, changes int) *metapb.Response {
 	delete(as.partial, k)
 	if len(rep.GetBatch()) >= changes {
@@ -140,8 +144,8 @@ func (as *answers) whole(k RequestID, rep *metapb.Response, changes int) *metapb
 	return nil
 }
 
-// cancel replaces the answer to a request that is withdrawn, and returns the old one, or nil. A request that has not arrived yet gets
-// its answer in advance, and so does nothing when it arrives.
+// cancel replaces the answer to a request that is withdrawn, and returns the old one, or nil. A request that has not
+// arrived yet gets its answer in advance, and so does nothing when it arrives.
 func (as *answers) cancel(t *Tx, k RequestID) (old *metapb.Response) {
 	a := as.askers[k.Nonce]
 	if a == nil || k.Seq < a.low {

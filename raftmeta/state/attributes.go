@@ -35,7 +35,7 @@ func (ns *names) setattr(t *Tx, id rfs.SessionID, op *metapb.Setattr) *metapb.Re
 	}
 	if op.Size != nil {
 		tag := attr.TagFromPB(op.GetTag())
-		if !tag.IsZero() { // above all that others wrote before
+		if !tag.IsZero() { // the tag must be higher than those of all earlier writes
 			ns.cluster.counters.Clock = max(ns.cluster.counters.Clock+1, tag.HLC)
 			tag.HLC = ns.cluster.counters.Clock
 		}
@@ -75,7 +75,7 @@ func (ns *names) resize(t *Tx, id rfs.SessionID, n *Inode, op *metapb.Setattr, t
 	if tag.IsZero() {
 		return
 	}
-	*ns.shrunk.place(n.Inode) = t.index
+	*ns.shrunk.bucket(n.Inode) = t.index
 	n.reach = 0 // each target that gets the TRIM remembers the tag, also if it never had bytes of the file
 	kept := n.Trims[:0]
 	for _, tr := range n.Trims {
@@ -110,7 +110,8 @@ func (ns *names) trimDone(t *Tx, op *metapb.TrimDone) *metapb.Response {
 	return &metapb.Response{}
 }
 
-// trimSwept notes that the cleaner has sent the TRIM. The punch remains.
+// trimSwept notes that the leader's cleaner has sent the TRIM of a truncation. The inode keeps the record, because a
+// client still has to punch the last stripe.
 func (ns *names) trimSwept(t *Tx, op *metapb.TrimSwept) *metapb.Response {
 	n, tag := t.readAnyNode(rfs.InodeID(op.GetInode())), attr.TagFromPB(op.GetTag())
 	t.del(keyOf(t.half, kTrim).ino(rfs.InodeID(op.GetInode())).tag(tag))
@@ -146,11 +147,12 @@ func (ns *names) commitSize(t *Tx, op *metapb.Commit) *metapb.Response {
 // commitTo gives an inode the size and the times that its writer reports.
 func (ns *names) commitTo(t *Tx, n *Inode, op *metapb.Commit) {
 	ns.cluster.seeClock(op.GetClock())
-	if op.GetMtime() != 0 || op.Written == nil && ns.cluster.has(placement.Version7) { // a close that gave up reports nothing
+	if op.GetMtime() != 0 || op.Written == nil && ns.cluster.has(placement.Version7) {
+		// A close that gave up reports nothing.
 		t.noteContent(n)
 	}
 	shared := (n.Filled.Unsure > 0 || op.GetUnsent() > 0) && ns.grants.hasWriters(n.Inode)
-	if shared && !n.Filled.Doubt { // they may be another client's
+	if shared && !n.Filled.Doubt { // the unsure bytes may be another client's
 		n.Filled.DropUnsure()
 	}
 	if n.Commit(op); shared {
@@ -219,7 +221,7 @@ func (ns *names) removexattr(t *Tx, op *metapb.Removexattr) *metapb.Response {
 	k := keyOf(t.half, kXattr).ino(n.Inode).bytes(op.GetName())
 	switch there, acl := t.read(k) != nil, ns.isACL(op.GetName()); {
 	case !there && acl:
-		return &metapb.Response{} // the mode alone counts already
+		return &metapb.Response{} // without an ACL the mode decides, which is what the caller wants
 	case !there:
 		return metapb.Refused(wire.StatusNoAttr)
 	case acl:

@@ -7,18 +7,18 @@ import (
 	"rfs"
 )
 
-// cache has the inodes, entries, packs and hashes that were used last, and notes which of them do not exist, so that commands and
-// queries on them need not search the store. Its values include the changes of the batch that is being applied. Its
-// users hold store.mu. A nil cache keeps nothing.
+// cache has the inodes, entries, packs and hashes that were used last, and notes which of them do not exist, so that
+// commands and queries on them need not search the store. Its values include the changes of the batch that is being
+// applied. Its users hold store.mu. A nil cache keeps nothing.
 //
-// There are two generations. What is used moves to the young one. When that is full, it becomes the old one, and the old
-// one is dropped.
+// There are two generations. What is used moves to the young one. When that is full, it becomes the old one, and the
+// old one is dropped.
 type cache struct {
-	mu         sync.Mutex // of readers, which share store.mu
+	mu         sync.Mutex // serializes readers, which hold store.mu only for reading
 	young, old map[string][]byte
-	size       int // of young, bytes
+	size       int // the bytes in young
 
-	free freePlaces
+	free freeCookies
 }
 
 // cacheBytes bounds a generation.
@@ -67,7 +67,7 @@ func (h *cache) put(k key, v []byte) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if k[1] == kEntry && v != nil {
-		h.free.take(entryOf(k))
+		h.free.markTaken(entryOf(k))
 	}
 	h.add(k, v)
 }

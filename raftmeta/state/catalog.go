@@ -15,7 +15,8 @@ import (
 
 // catalog owns the lists of snapshots, one for each account.
 //
-//	CreateSnapshot -> writers yield -> EndPause -> taken -> the targets flush -> SnapshotsSynced -> ready -> RemoveSnapshot -> DropVersions, ... -> gone
+//	CreateSnapshot -> writers yield -> EndPause -> taken -> the targets flush -> SnapshotsSynced -> ready
+//	RemoveSnapshot -> DropVersions, ... -> gone
 type catalog struct {
 	*store
 	policies *policies
@@ -38,7 +39,7 @@ func (c *catalog) load(r reader) error {
 	}})
 }
 
-// setOf returns the set of an account, to change it.
+// setOf returns the set of an account and marks it as changed. It creates the set if necessary.
 func (c *catalog) setOf(t *Tx, account rfs.InodeID) *metapb.SnapshotSet {
 	if c.sets[account] == nil {
 		c.sets[account] = &metapb.SnapshotSet{Account: uint64(account)}
@@ -47,12 +48,12 @@ func (c *catalog) setOf(t *Tx, account rfs.InodeID) *metapb.SnapshotSet {
 	return c.sets[account]
 }
 
-// touch follows a change of a set.
+// touch marks the set of an account as changed.
 func (c *catalog) touch(t *Tx, account rfs.InodeID) {
 	c.changed[account], t.effects.Queued = struct{}{}, true
 }
 
-// flush stores the sets that the batch has changed. One that says nothing ends.
+// flush stores the sets that the batch has changed, and deletes those that have become empty.
 func (c *catalog) flush(t *Tx) {
 	for account := range c.changed {
 		if set := c.sets[account]; len(set.GetAll()) > 0 || set.GetRule() != nil || set.GetFailure() != "" || set.GetBegan() != 0 || len(set.GetEvictions()) > 0 {
@@ -73,8 +74,8 @@ func (c *catalog) hold(account rfs.InodeID, bytes int64) {
 	}
 }
 
-// newest returns the snapshot for which changes in an account keep versions. Its index is 0 if there is none. A removed snapshot counts while
-// another needs its versions.
+// newest returns the snapshot under which changes in an account save their old values. Its index is 0 if there is
+// none. It may be a removed snapshot, as long as an older one still needs its versions.
 func (c *catalog) newest(account rfs.InodeID) moment {
 	m, needed := moment{account: home(account)}, false
 	for _, s := range slices.Backward(c.sets[m.account].GetAll()) {
@@ -123,7 +124,8 @@ func named(set *metapb.SnapshotSet, name []byte) *metapb.Snapshot {
 	return nil
 }
 
-// freeTag returns a tag that no snapshot has, or 0. The Raft index spreads them, so that one which has just ended is rarely the next.
+// freeTag returns a tag that no snapshot has, or 0. It starts the search at the Raft index, so that a tag is rarely
+// reused soon after its snapshot was removed.
 func (c *catalog) freeTag(index uint64) uint32 {
 	const tags = attr.LastTag - attr.FirstTag + 1
 	for i := range uint64(tags) {
@@ -134,7 +136,7 @@ func (c *catalog) freeTag(index uint64) uint32 {
 	return 0
 }
 
-// forget ends a snapshot without versions.
+// forget deletes the i-th snapshot of an account, which must have no versions.
 func (c *catalog) forget(account rfs.InodeID, i int) {
 	set := c.sets[account]
 	delete(c.tags, set.GetAll()[i].GetTag())
@@ -164,7 +166,8 @@ func (s *Machine) described(account rfs.InodeID) *metapb.SnapshotSet {
 	return set
 }
 
-// SnapshotSets returns copies of the sets for which want is true. want must not keep its argument, which lacks the bound and the policy.
+// SnapshotSets returns copies of the sets for which want is true. want must not keep its argument, which lacks the
+// bound and the policy.
 func (s *Machine) SnapshotSets(want func(set *metapb.SnapshotSet, bound int64) bool) (all []*metapb.SnapshotSet) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()

@@ -8,8 +8,9 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// changes has what a Tx writes, in front of its batch. The batch gets only the last value of each key, and the keys in their order, in
-// which the store finds their places fastest. Commands that make many files change the directory and the pack with each.
+// changes buffers the writes of a Tx in front of its batch. The batch gets only the last value of each key, which
+// matters when many new files each change the same directory and pack. It gets the keys sorted, because Pebble inserts
+// them fastest that way.
 type changes struct {
 	*pebble.Batch
 	values map[string][]byte // nil: the key is deleted

@@ -10,20 +10,23 @@ import (
 	"rfs/transport/wire"
 )
 
-// Joint delegations. Sessions that change different names of one directory have it together. Each claims a name with the look-up that precedes
-// the change, and then treats the name and its file as in a directory of its own. So a change costs one query and no command.
-// Since version 7 one Queries may claim many names, so that a session can claim ahead.
+// Joint delegations. Sessions that change different names of one directory have it together. Each claims a name with
+// the look-up that precedes the change, and then treats the name and its file as in a directory of its own. So a
+// change costs one query and no command. Since version 7 one Queries may claim many names, so that a session can claim
+// ahead.
 //
 //	the state        the sessions that have the directory jointly: open for reading and writing, with CacheNames
 //	the leader       the claims, in memory
 //
-// A request for a claimed name or file recalls the directory from the session with the claim. Requests for other names go on: the leader
-// clears each command before it proposes it, and grants no claim in its way until it is applied. Listings, and changes of the directory itself, recall it from all.
+// A request for a claimed name or file recalls the directory from the session with the claim. Requests for other names
+// go on: the leader clears each command before it proposes it, and grants no claim in its way until it is applied.
+// Listings, and changes of the directory itself, recall it from all.
 //
-// A leader does not know the claims under delegations that are older than its term, and recalls these before anybody else uses the directory or joins. So all sessions
-// that have a directory got it in one term, and one of them stands for all.
+// A leader does not know the claims under delegations from earlier terms. It recalls those delegations before another
+// session may use or join the directory. So all holders of a directory got it in the same term, and it is enough to
+// check one of them.
 
-// claims is what one leadership knows.
+// claims holds the claims that the leader has granted in its term.
 type claims struct {
 	term, since uint64 // as in metapb.Cleared
 
@@ -40,14 +43,14 @@ type subject struct {
 	name  string
 }
 
-// A claim is in claims.of under its name, and under its file if there is one.
+// A claim is a session's right to one name. claims.of indexes it by the name and, if the name exists, by its file.
 type claim struct {
 	holder     rfs.SessionID
 	number     uint64
 	name, file subject
 }
 
-// Lead begins the claims of a leadership. The state has the first entry of its term.
+// Lead starts a new leader with no claims. The first entry of its term must have been applied.
 func (g *grants) Lead(term uint64) {
 	g.mu.RLock()
 	defer g.mu.RUnlock()
@@ -64,7 +67,8 @@ func (o *open) isJoint() bool {
 // isJoint reports whether a directory is delegated jointly.
 func (g *grants) isJoint(dir rfs.InodeID) bool { return g.holder(0, dir).isJoint() }
 
-// goesByClaims reports whether the sessions other than id have a directory jointly, and a leader knows their claims that began to lead at an index. 0: no leader.
+// goesByClaims reports whether sessions other than id have a directory jointly, and the leader knows their claims.
+// since is the index at which it began to lead, or 0 on a follower.
 func (g *grants) goesByClaims(id rfs.SessionID, dir rfs.InodeID, since uint64) bool {
 	o := g.holder(id, dir)
 	return o.isJoint() && since != 0 && o.grant > since
@@ -95,8 +99,9 @@ func (x *claim) against(id rfs.SessionID) *metapb.Response {
 	return &metapb.Response{Delegated: uint64(x.name.inode), Holder: uint32(x.holder)}
 }
 
-// Clear precedes the proposal of a session's command, and sets Command.Cleared. The caller calls end when the command is applied, or the leadership is over.
-// If a claim is in the way, Clear returns the command's answer instead.
+// Clear checks a session's command against the claims before it is proposed, and sets Command.Cleared. No conflicting
+// claim is granted until the caller calls end, which it does when the command is applied or the leadership is over. If
+// a claim is in the way, Clear returns the command's answer instead.
 func (g *grants) Clear(cmd *metapb.Command) (end func(), no *metapb.Response) {
 	c := g.claims.Load()
 	cmd.Cleared = nil
@@ -163,8 +168,9 @@ func (s *Machine) claim(id rfs.SessionID, q *metapb.Query) (*metapb.Response, er
 	return rep, nil
 }
 
-// mayClaim reports whether a Lookup with this answer claims its name. All clients need the names of subdirectories, and a linked file or one that
-// others write is not the directory's alone.
+// mayClaim reports whether a Lookup with this answer may claim its name. Subdirectories cannot be claimed, because all
+// clients need their names. Nor can files that have several names or other writers, because the directory's delegation
+// does not cover them.
 func mayClaim(op *metapb.Lookup, rep *metapb.Response) bool {
 	if a := rep.GetAttr(); a != nil {
 		return op.GetExisting() && a.GetParent() == op.GetParent() && a.GetMode()&attr.TypeMask != attr.TypeDir && !a.GetWriters()
@@ -172,7 +178,8 @@ func mayClaim(op *metapb.Lookup, rep *metapb.Response) bool {
 	return wire.Status(rep.GetStatus()) == wire.StatusNotFound && attr.CheckName(op.GetName()) == wire.StatusOK
 }
 
-// grant gives a session the claim of a name, and returns its number, or 0 if another request is in the way. file is 0 if the name does not exist.
+// grant gives a session the claim of a name, and returns its number, or 0 if another request is in the way. file is 0
+// if the name does not exist.
 func (c *claims) grant(id rfs.SessionID, name subject, file rfs.InodeID) uint64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -11,7 +11,7 @@ import (
 	"rfs/transport/wire"
 )
 
-// clones has the commands by which a client gives a file extents, and takes them away.
+// clones implements the commands by which a client adds extents to a file (Clone) and removes them (Unshare).
 type clones struct {
 	grants  *grants
 	catalog *catalog
@@ -23,7 +23,8 @@ type clones struct {
 // cloneStep is how many extents a Clone takes from its source. They take some milliseconds.
 const cloneStep = 512
 
-// clone has a file share bytes of another. Where that cannot be, the answer is StatusUnsupported, and the client copies them.
+// clone makes a file share bytes of another. If that is impossible, it answers StatusUnsupported, and the client
+// copies the bytes.
 func (c *clones) clone(t *Tx, id rfs.SessionID, op *metapb.Clone) *metapb.Response {
 	from := t.reader
 	if tag := op.GetSnapshot(); tag != 0 {
@@ -67,15 +68,16 @@ func (c *clones) clone(t *Tx, id rfs.SessionID, op *metapb.Clone) *metapb.Respon
 	return &metapb.Response{Attr: attr.ToPB(&n.Attr), Offset: upTo - op.GetFrom()}
 }
 
-// takesExtents reports whether a session alone knows where the bytes of a file lie, and the service knows their end.
+// takesExtents reports whether n can be the destination of a clone. The session must be its only user, its size must
+// be certain, and it must be neither packed nor being truncated.
 func (c *clones) takesExtents(id rfs.SessionID, n *Inode) bool {
 	only, _ := c.grants.users(n.Inode)
 	o := c.grants.opens[n.Inode][id]
 	return only == id && o != nil && o.cache == attr.CacheReadWrite && !c.grants.recovers(n.Inode) && n.Place.Pack == 0 && len(n.Trims) == 0 && n.Filled.Unsure == 0
 }
 
-// share puts the extents of a range of src into n, at an offset. n gets a new object, in which the copies of these stripes find no older bytes.
-// The caller stores n.
+// share copies the extents of a range of src into n, at the offset at. n gets a new object, so that later writes to
+// these stripes do not meet older bytes there. The caller stores n.
 func (c *clones) share(t *Tx, n, src *Inode, all []attr.Extent, of attr.Range, at int64) {
 	shift := at - of.From
 	end, whole := of.To+shift, at

@@ -12,7 +12,8 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// cluster owns the map, the list of replicas and the counters. Its commands are placement's transitions, stored.
+// cluster owns the map, the list of replicas and the counters. Its commands apply a transition of package placement to
+// the map, and store the result.
 type cluster struct {
 	*store
 	members    Membership
@@ -38,7 +39,8 @@ func (c *cluster) load(r reader) error {
 		return fmt.Errorf("%w: membership: %w", codec.ErrValue, err)
 	}
 	c.mapBytes, c.mapSum = body, codec.Checksum(body)
-	if c.cmap, err = codec.DecodeMap(body); err != nil { // before what a later version may have changed
+	if c.cmap, err = codec.DecodeMap(body); err != nil {
+		// The map is decoded first, since a later version may have changed the format of the rest.
 		return err
 	}
 	c.mapHistory = codec.NewMapHistory(c.cmap)
@@ -79,7 +81,7 @@ func (c *cluster) newInodes(n uint64) uint64 {
 // seeClock notes a reading of a writer's hybrid clock.
 func (c *cluster) seeClock(clock uint64) { c.counters.Clock = max(c.counters.Clock, clock) }
 
-// nextMap returns the map after the command; nil if the command is not of the map.
+// nextMap returns the map that results from a command, or nil if the command does not concern the map.
 func (c *cluster) nextMap(cmd *metapb.Command) (next *placement.Map, rep *metapb.Response, err error) {
 	rep, next = &metapb.Response{}, c.cmap
 	switch op := cmd.GetOp().(type) {
@@ -139,8 +141,8 @@ func (c *cluster) slotsSynced(reports ...*metapb.SlotSynced) *placement.Map {
 	return c.also(placement.SetTargetsSynced(c.cmap, synced...), placement.Spread)
 }
 
-// registerTarget adds a target, up, or brings a known one up: it then has to
-// sync, unless it was never missed and lost nothing.
+// registerTarget adds a new target as up, or marks a known one as up again. A known target then has to sync, unless it
+// was never declared down and has lost nothing.
 func (c *cluster) registerTarget(op *metapb.RegisterTarget) (*placement.Map, error) {
 	t := placement.Target{
 		ID: attr.UUIDFrom(op.GetId()), Node: attr.UUIDFrom(op.GetNode()), Name: op.GetName(),
@@ -185,7 +187,7 @@ func (c *cluster) targetState(op *metapb.TargetState, now int64) (*placement.Map
 	return c.also(next, placement.Relieve), nil
 }
 
-// also is a transition as part of the command that made m of the map, or left it.
+// also applies a second transition to m within the same command, so that the epoch rises only once.
 func (c *cluster) also(m *placement.Map, to func(*placement.Map) *placement.Map) *placement.Map {
 	next := to(m)
 	if next != m {

@@ -11,14 +11,15 @@ import (
 	"rfs/transport/wire"
 )
 
-// The way of a command: Apply answers it once, delegatedCommand checks that no grant is in its way, and step dispatches it.
-// The commands that concern several parts stand here, too.
+// A command passes three functions: Apply makes sure that it takes effect only once, delegatedCommand checks that no
+// grant is in its way, and step dispatches it. This file also has the commands that concern several parts.
 
-// Apply applies the command of the log entry index, once: a command that was applied before under its (nonce, sequence)
-// gets the same answer again.
+// Apply applies the command of the log entry index, once: a command that was applied before under its (nonce,
+// sequence) gets the same answer again.
 //
-// The changes of a large Batch come in several commands with one sequence number. The stored answer has the results of those that
-// were applied, so that a later leader can send all of them again, and the rest is applied. Apply returns nil until the answer is whole.
+// A large Batch arrives as several commands with the same sequence number. The stored answer has the results of the
+// parts that were applied. So a later leader can propose all parts again, and only the rest is applied. Apply returns
+// nil until the answer is complete.
 func (s *Machine) Apply(t *Tx, index uint64, cmd *metapb.Command) *metapb.Response {
 	t.index, t.now, t.session = index, cmd.GetTime(), rfs.SessionID(cmd.GetSession())
 	if s.cluster.has(placement.Version4) {
@@ -51,7 +52,8 @@ func (s *Machine) Apply(t *Tx, index uint64, cmd *metapb.Command) *metapb.Respon
 		return &metapb.Response{Delegated: uint64(dir)}
 	}
 	rep := s.step(t, cmd)
-	if held := rfs.InodeID(rep.GetDelegated()); attr.ReservedIn(held) != 0 || held != 0 && (cmd.GetSubtree() != nil || cmd.GetPublish() != nil) || rep.GetPaused() != 0 { // the command comes again
+	if held := rfs.InodeID(rep.GetDelegated()); attr.ReservedIn(held) != 0 || held != 0 && (cmd.GetSubtree() != nil || cmd.GetPublish() != nil) || rep.GetPaused() != 0 {
+		// The answer is not stored, because the command will be tried again.
 		return rep
 	}
 	s.answers.remember(t, cmd, rep)
@@ -61,8 +63,8 @@ func (s *Machine) Apply(t *Tx, index uint64, cmd *metapb.Command) *metapb.Respon
 	return s.answers.whole(RequestID{cmd.GetNonce(), cmd.GetSeq()}, rep, of)
 }
 
-// delegatedCommand returns what a session must give back before cmd: a delegated directory or tree, a file for whose locks it answers, or a
-// link group (attr.GroupSize). 0: there is nothing.
+// delegatedCommand returns what a session must give back before cmd: a delegated directory or tree, a file for whose
+// locks it answers, or a link group (attr.GroupSize). 0: there is nothing.
 func (s *Machine) delegatedCommand(t *Tx, cmd *metapb.Command, batched bool) rfs.InodeID {
 	id := rfs.SessionID(cmd.GetSession())
 	switch op := cmd.GetOp().(type) {
@@ -99,7 +101,8 @@ func (s *Machine) delegatedCommand(t *Tx, cmd *metapb.Command, batched bool) rfs
 	return s.delegatedNames(t, cmd, batched)
 }
 
-// needsNames reports whether a delegation may cover the subjects of a command. Nobody caches the attributes of a file that others have open for writing.
+// needsNames reports whether a delegation may cover the subjects of a command. Nobody caches the attributes of a file
+// that others have open for writing.
 func needsNames(cmd *metapb.Command) bool {
 	switch cmd.GetOp().(type) {
 	case *metapb.Command_Commit, *metapb.Command_ReserveAppend, *metapb.Command_TrimDone, *metapb.Command_Unshare, *metapb.Command_Lock, *metapb.Command_Delegate:
@@ -111,13 +114,16 @@ func needsNames(cmd *metapb.Command) bool {
 
 // delegatedNames is delegatedCommand for a command with subjects. Directories and trees come before link groups.
 //
-// A link group is in the way of a command that reaches one of its files by a name, unless that command is a part of a Batch. The session that
-// asks may keep the group if its command says which inode has the name. Else it cannot know which attributes to forget. For the same reason
-// a session gives its own tree back before it moves a directory there.
+// A link group is in the way of a command that reaches one of its files by a name, unless the command is part of a
+// Batch. The sender may keep its own delegation of the group if its command says which inode has the name. Otherwise
+// it could not know which cached attributes to forget. For the same reason a session gives its own tree back before it
+// moves a directory there.
 func (s *Machine) delegatedNames(t *Tx, cmd *metapb.Command, batched bool) (group rfs.InodeID) {
 	id, rename := rfs.SessionID(cmd.GetSession()), cmd.GetRename() != nil
-	moves := rename || cmd.GetUnlink().GetDir()                                                                      // it may move or remove a directory
-	byName := !batched && (rename || cmd.GetUnlink() != nil || cmd.GetCreate() != nil && !cmd.GetCreate().GetExcl()) // it changes or opens a file that it finds by a name
+	// It may move or remove a directory.
+	moves := rename || cmd.GetUnlink().GetDir()
+	// It changes or opens a file that it finds by a name.
+	byName := !batched && (rename || cmd.GetUnlink() != nil || cmd.GetCreate() != nil && !cmd.GetCreate().GetExcl())
 	mover := id
 	if rename {
 		mover = 0
@@ -151,8 +157,8 @@ func (s *Machine) delegatedNames(t *Tx, cmd *metapb.Command, batched bool) (grou
 	return group
 }
 
-// delegatedSubject returns the delegation that covers one subject of a command, if it is in the way. A tree is not in the way of a Batch: its
-// sessions have not read a directory that is delegated for changes.
+// delegatedSubject returns the delegation that covers one subject of a command, if it is in the way. A tree is never
+// in the way of a Batch, because its holders cannot have cached a directory that is delegated for changes.
 func (s *Machine) delegatedSubject(t *Tx, cmd *metapb.Command, at attr.Subject, batched bool) rfs.InodeID {
 	g, id, dir, use := &s.grants, rfs.SessionID(cmd.GetSession()), rfs.InodeID(at.Inode), grant.Write
 	if op := cmd.GetOpen(); op != nil && g.reads(id, op) || at.Inode == cmd.GetClone().GetSource() {
@@ -309,12 +315,12 @@ func (s *Machine) batch(t *Tx, id rfs.SessionID, op *metapb.Batch) *metapb.Respo
 			}
 		case *metapb.Command_Delegate:
 			if s.cluster.has(placement.Version3) && attr.TopOf(rfs.InodeID(cmd.GetDelegate().GetInode())) == 0 {
-				cmd.Cleared = nil // none joins other sessions
+				cmd.Cleared = nil // a Delegate in a Batch never gets a joint delegation
 				rep.Batch[i] = s.step(t, cmd)
 				continue
 			}
 		}
-		if r.GetStatus() == 0 { // the rest is known
+		if r.GetStatus() == 0 { // the session knows the rest of the answer already
 			r = &metapb.Response{Committed: r.GetCommitted(), Batch: r.GetBatch()}
 		} else if ino := cmd.GetCreate().GetMade().GetInode(); s.sessions.lastNumber(id) == ino && t.readNode(rfs.InodeID(ino)) == nil {
 			s.queue.addUnknown(t, attr.InodeRange{Next: ino, End: ino + 1})
@@ -342,7 +348,7 @@ func (s *Machine) openSession(t *Tx, nonce uint64, op *metapb.OpenSession) *meta
 
 // endSessions ends those of the sessions that are still open.
 func (s *Machine) endSessions(t *Tx, op *metapb.EndSession) *metapb.Response {
-	room := ReleaseStep
+	budget := ReleaseStep
 	for _, number := range op.GetSessions() {
 		id := rfs.SessionID(number)
 		if l := s.sessions.live[id]; l != nil {
@@ -350,7 +356,7 @@ func (s *Machine) endSessions(t *Tx, op *metapb.EndSession) *metapb.Response {
 			if op.GetSilent() {
 				s.grants.noteLapses(t, id, l)
 			}
-			room = s.names.releaseOrLeave(t, id, l, room)
+			budget = s.names.releaseOrLeave(t, id, l, budget)
 			s.jobs.unmount(t, id)
 			s.publisher.release(t, id)
 			s.answers.sessionEnded(l.nonce, id)
@@ -381,7 +387,8 @@ func (s *Machine) setQuota(t *Tx, op *metapb.SetQuota) *metapb.Response {
 	return rep
 }
 
-// recallDone takes back what a session returns after a recall: reserved files, the locks for which it answered, a part of its cache mode.
+// recallDone applies a session's answer to a recall. The session may return reserved files or local locks, lower its
+// cache mode, or yield.
 func (s *Machine) recallDone(t *Tx, id rfs.SessionID, op *metapb.RecallDone) *metapb.Response {
 	ino := rfs.InodeID(op.GetInode())
 	if account := attr.ReservedIn(ino); account != 0 && s.cluster.has(placement.Version3) {
@@ -408,7 +415,7 @@ func (s *Machine) endRequest(t *Tx, k RequestID, id rfs.SessionID, op *metapb.Se
 	return &metapb.Response{}
 }
 
-// stepMap carries out a command on the cluster map, which the queue of removed inodes follows.
+// stepMap carries out a command on the cluster map, and updates the targets' cursors in the queue of removed inodes.
 func (s *Machine) stepMap(t *Tx, cmd *metapb.Command) *metapb.Response {
 	old := s.cluster.cmap
 	next, rep, err := s.cluster.mapAfter(cmd)
@@ -425,7 +432,8 @@ func (s *Machine) stepMap(t *Tx, cmd *metapb.Command) *metapb.Response {
 	}
 	switch id := attr.UUIDFrom(cmd.GetRegisterTarget().GetId()); {
 	case !next.Has(placement.Version2):
-	case !old.Has(placement.Version2): // targets that were registered again before the upgrade have not heard of anything again
+	case !old.Has(placement.Version2):
+		// Version 1 did not reset the cursor of a target that registered again, so the upgrade resets all.
 		ids := make([]rfs.TargetID, len(next.Targets))
 		for i := range next.Targets {
 			ids[i] = next.Targets[i].ID

@@ -8,9 +8,10 @@ import (
 	"rfs/raftmeta/codec"
 )
 
-// Truncations and limits. A session reserves room only for what passes the size of the file that it knows. After another session has
-// truncated the file, it may write up to the old size again, without room, until it hears of the new one. So the bytes that were cut off count
-// for the limits until all writers have heard of the truncation: a client asks them before it sends TrimDone.
+// A session reserves quota only for bytes beyond the file size that it knows. After another session has truncated the
+// file, it can write up to the old size without a reservation, until it hears of the new size. So the bytes that were
+// cut off count against the limits until all writers know of the truncation. The truncating client makes sure of that
+// before it sends TrimDone.
 //
 //	used + sum of cut off + sum of reserved <= limit + sessions * Slack
 

@@ -9,17 +9,17 @@ import (
 	"rfs/transport/wire"
 )
 
-// Delegations. A session that works in a directory may hold its names until another session looks there. It then answers
-// from memory (package dircache), and reports its changes afterwards in a Batch.
+// This file has the service's side of delegations. Package dircache explains them, and has the client's side.
 //
 // In the state, a delegated directory is open for writing, with CacheNames, by that session. A request of another
-// session that concerns the directory is not carried out: its answer is Response.Delegated. The leader then recalls the
-// delegation, waits until the session has reported all changes and closed the directory, and tries again.
+// session that concerns the directory is not carried out: its answer is Response.Delegated. The leader then recalls
+// the delegation, waits until the session has reported all changes and closed the directory, and tries again.
 //
-// A directory can also be delegated for reading, to many sessions at once. They have it open for reading, with CacheNames, and
-// answer look-ups, listings and opens for reading from memory. Only changes of others recall these delegations. An open for writing is one, because
-// attributes follow from it. The delegations are a part of the state, like all that sessions have open: a new leader knows them, and a change
-// never waits for a lease whose holder is not known. That costs one command for each directory and session, or for a whole tree (trees.go).
+// A directory can also be delegated for reading, to many sessions at once. They have it open for reading, with
+// CacheNames, and answer look-ups, listings and opens for reading from memory. Only changes of others recall these
+// delegations. An open for writing is one, because attributes follow from it. The delegations are a part of the state,
+// like all that sessions have open: a new leader knows them, and a change never waits for a lease whose holder is not
+// known. That costs one command for each directory and session, or for a whole tree (trees.go).
 //
 // Sessions that change different names of one directory have it jointly (claims.go).
 //
@@ -45,7 +45,8 @@ func (g *grants) revokeNames(t *Tx, dir rfs.InodeID) {
 	}
 }
 
-// holder returns the delegation that some session other than id has of a directory, link group or tree, or nil. All have the same mode.
+// holder returns the delegation that some session other than id has of a directory, link group or tree, or nil. All
+// have the same mode.
 func (g *grants) holder(id rfs.SessionID, dir rfs.InodeID) *open {
 	if g.tallies[dir].caches[attr.CacheNames] == 0 { // it may be a file with thousands of openers
 		return nil
@@ -64,7 +65,9 @@ func (g *grants) conflicts(id rfs.SessionID, dir rfs.InodeID, use grant.Mode) bo
 	return o != nil && grant.Names.Conflicts(modeOf(o.writers > 0), use)
 }
 
-// hides reports whether a session other than id may know a name or file of a directory better than the state, although it has no claim in c.
+// hides reports whether the state may be out of date about any name or file of a directory, because a session other
+// than id changes it locally. That is false for a joint directory whose claims are in c, where only the claimed names
+// are affected.
 func (g *grants) hides(id rfs.SessionID, dir rfs.InodeID, c *claims) bool {
 	return g.conflicts(id, dir, grant.Read) && !g.goesByClaims(id, dir, c.ledSince())
 }
@@ -80,7 +83,8 @@ func (g *grants) heldGroup(t *Tx, id rfs.SessionID, ino rfs.InodeID) rfs.InodeID
 	return 0
 }
 
-// hiddenIn returns the directory or link group of a file in an answer whose attributes only another session than id knows, or 0. mu is held.
+// hiddenIn checks the files in an answer. If a session other than id may have newer attributes of one, it returns the
+// directory or link group to recall, and otherwise 0. mu is held.
 func (g *grants) hiddenIn(id rfs.SessionID, rep *metapb.Response, c *claims) rfs.InodeID {
 	hidden := func(p *metapb.Attr) rfs.InodeID {
 		a := attr.Attr{Inode: rfs.InodeID(p.GetInode()), Mode: p.GetMode(), Nlink: p.GetNlink(), Parent: rfs.InodeID(p.GetParent())}
@@ -98,8 +102,8 @@ func (g *grants) hiddenIn(id rfs.SessionID, rep *metapb.Response, c *claims) rfs
 	return dir
 }
 
-// reads reports whether an open leaves all attributes as they are. A session that had a file open for writing and gave it up writes
-// again after any open.
+// reads reports whether an open counts as read-only. It does not if the session has the file open for writing and has
+// given it up, because any open makes it a writer again.
 func (g *grants) reads(id rfs.SessionID, op *metapb.Open) bool {
 	o := g.opens[rfs.InodeID(op.GetInode())][id]
 	return attr.OpenMode(op.GetMode())&attr.OpenWrite == 0 && (o == nil || o.writers == 0)
@@ -124,8 +128,9 @@ func (g *grants) delegatedQuery(id rfs.SessionID, q *metapb.Query, c *claims) *m
 	return nil
 }
 
-// delegatedDelegate is delegatedCommand for a Delegate. A session that reads waits for one that changes names alone, and one that would join waits for
-// those whose claims the leader does not know. All other conflicts are refused.
+// delegatedDelegate is delegatedCommand for a Delegate. A request for reading recalls an exclusive delegation. A
+// request to join recalls the holders whose claims the leader does not know. In all other conflicts nothing is
+// recalled, and the request is refused.
 func (g *grants) delegatedDelegate(id rfs.SessionID, cmd *metapb.Command) rfs.InodeID {
 	op := cmd.GetDelegate()
 	dir := rfs.InodeID(op.GetInode())
@@ -151,7 +156,8 @@ func (g *grants) delegate(t *Tx, id rfs.SessionID, cmd *metapb.Command) *metapb.
 			return metapb.Refused(wire.StatusWouldBlock)
 		}
 		g.grantNames(t, id, object, mode)
-		if rep.Joint = mode == jointly; rep.Joint { // programs that have listed the directory see at once that it changes
+		if rep.Joint = mode == jointly; rep.Joint {
+			// Programs that have listed the directory see at once that it changes.
 			t.touchDir(d, 0)
 		}
 		rep.Attr, rep.Open = attr.ToPB(&d.Attr), &metapb.OpenResult{Cache: uint32(attr.CacheNames), Grant: t.index}
@@ -195,7 +201,7 @@ func (g *grants) modeFor(t *Tx, id rfs.SessionID, cmd *metapb.Command) attr.Open
 	return 0
 }
 
-// groupNode returns a link group as the directory that sessions take it for.
+// groupNode returns the directory inode that represents a link group to sessions.
 func groupNode(group rfs.InodeID) *Inode {
 	return &Inode{Attr: attr.Attr{Inode: group, Mode: attr.TypeDir, Size: attr.GroupSize}}
 }

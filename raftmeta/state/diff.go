@@ -13,13 +13,13 @@ import (
 	"rfs/transport/wire"
 )
 
-// A differ makes one page of a Diff. It goes through the lists of versions from the older snapshot up to the newer one, so that its cost follows
-// from the changes, and not from the files. Its cursor is a key of these lists.
+// A differ makes one page of a Diff. It reads the lists of versions from the older snapshot up to the newer one, so
+// its cost depends on the number of changes, not of files. Its cursor is a key in these lists.
 type differ struct {
 	was, is side
 	top     rfs.InodeID
 	rep     *metapb.SubtreeReply
-	room    int
+	budget  int
 }
 
 // A side is a tree at one of the two moments.
@@ -37,13 +37,13 @@ type dirPath struct {
 // diffStep is how many versions a page looks at. They take some 20 ms.
 const diffStep = 1024
 
-func diff(v visitor, top *Inode, op *metapb.Diff, room int) (*metapb.Response, error) {
+func diff(v visitor, top *Inode, op *metapb.Diff, budget int) (*metapb.Response, error) {
 	set, account := new(metapb.SnapshotSet), home(top.Account)
 	if _, err := v.message(keyOf(v.half, kSnapshots).ino(account), set); err != nil {
 		return nil, err
 	}
 	from, to := named(set, op.GetFrom()), named(set, op.GetTo())
-	d := &differ{top: top.Inode, rep: &metapb.SubtreeReply{}, room: room}
+	d := &differ{top: top.Inode, rep: &metapb.SubtreeReply{}, budget: budget}
 	d.is = side{v, map[rfs.InodeID]*dirPath{}}
 	switch {
 	case !v.mayList(top):
@@ -97,7 +97,7 @@ func (s *Machine) UnreportedIn(q *metapb.SubtreeQuery) (files []rfs.InodeID) {
 
 func indexBytes(s *metapb.Snapshot) []byte { return binary.BigEndian.AppendUint64(nil, s.GetIndex()) }
 
-// spans reports whether the versions of a snapshot are of changes between the two moments.
+// spans reports whether the versions of a snapshot record changes that lie between the two sides.
 func (d *differ) spans(s *metapb.Snapshot) bool {
 	return s.GetIndex() >= d.was.moment.index && (d.is.moment == nil || s.GetIndex() < d.is.moment.index)
 }
@@ -107,7 +107,7 @@ func (d *differ) list(r reader, s *metapb.Snapshot, cursor []byte) error {
 	prefix := listOf(r.half, s.GetIndex())
 	start := slices.MaxFunc([]key{prefix, keyOf(r.half, kVersionList).bytes(cursor)}, func(a, b key) int { return bytes.Compare(a, b) })
 	return r.scan(prefix, start, func(k, _ []byte) (bool, error) {
-		if d.room <= 0 || d.rep.Scanned >= diffStep {
+		if d.budget <= 0 || d.rep.Scanned >= diffStep {
 			d.rep.Next = slices.Clone(k)
 			return false, nil
 		}
@@ -116,7 +116,8 @@ func (d *differ) list(r reader, s *metapb.Snapshot, cursor []byte) error {
 		if subject[0] != kEntry && subject[0] != kInode {
 			return true, nil
 		}
-		if first, err := r.firstVersion(*d.was.moment, subject); first.index != s.GetIndex() || err != nil { // an earlier list has it
+		if first, err := r.firstVersion(*d.was.moment, subject); first.index != s.GetIndex() || err != nil {
+			// An earlier list has it.
 			return true, err
 		}
 		if subject[0] == kEntry {
@@ -126,7 +127,7 @@ func (d *differ) list(r reader, s *metapb.Snapshot, cursor []byte) error {
 	})
 }
 
-// entry compares one place of a directory.
+// entry compares the directory entries that the two sides have at a cookie.
 func (d *differ) entry(dir rfs.InodeID, cookie uint64) error {
 	was, err := d.was.entry(dir, cookie)
 	if err != nil {
@@ -147,7 +148,7 @@ func (s *side) entry(dir rfs.InodeID, cookie uint64) (dirent, error) {
 	return decodeDirent(v)
 }
 
-// name adds an entry of one side, if there is one.
+// name adds a directory entry of one side to the page, if it exists and the caller may see it.
 func (d *differ) name(s *side, kind metapb.Difference_Kind, dir rfs.InodeID, x dirent) error {
 	n, err := s.node(x.inode)
 	if n == nil || home(n.Account) != d.was.moment.account || err != nil {
@@ -171,7 +172,7 @@ func (d *differ) inode(ino rfs.InodeID) error {
 		return err
 	}
 	kind := metapb.Difference_MODIFIED
-	if is.IsDir() || was.past.content == is.past.content && was.Mtime == is.Mtime {
+	if is.IsDir() || was.ext.content == is.ext.content && was.Mtime == is.Mtime {
 		if same, err := d.sameAttributes(was, is); same || err != nil {
 			return err
 		}
@@ -213,7 +214,7 @@ func (s *side) allXattrs(ino rfs.InodeID) (map[string]string, error) {
 
 func (d *differ) add(kind metapb.Difference_Kind, path []byte, n *Inode) {
 	d.rep.Differences = append(d.rep.Differences, &metapb.Difference{Kind: kind, Path: path, Inode: uint64(n.Inode), Mode: n.Mode, Size: n.Attr.Counts().Bytes})
-	d.room -= len(path) + 32
+	d.budget -= len(path) + 32
 }
 
 // path returns the way from top to a directory, or nil if that is not below it, or the caller may not go there.

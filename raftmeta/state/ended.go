@@ -10,10 +10,12 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// maxSpelledOut bounds the session numbers that a daemon is told one by one after it has fallen behind. They take about 1 MB.
+// maxSpelledOut bounds the session numbers that a daemon is told one by one after it has fallen behind. They take
+// about 1 MB.
 const maxSpelledOut = 1 << 18
 
-// SessionOwner returns the nonce of the client that opened a session, or 0 if the session has ended, and whether the session has begun at all.
+// SessionOwner returns the nonce of the client that opened a session, or 0 if the session has ended, and whether the
+// session has begun at all.
 func (ss *sessions) SessionOwner(id rfs.SessionID) (nonce uint64, begun bool) {
 	ss.mu.RLock()
 	defer ss.mu.RUnlock()
@@ -23,7 +25,8 @@ func (ss *sessions) SessionOwner(id rfs.SessionID) (nonce uint64, begun bool) {
 	return 0, uint32(id) < ss.cluster.counters.NextSession
 }
 
-// maxOwners bounds the answer to ListOwners. The mounts of a large job begin together, and a target learns of them with a few queries.
+// maxOwners bounds the answer to ListOwners. The mounts of a large job begin together, and a target learns of them
+// with a few queries.
 const maxOwners = 1024
 
 func (ss *sessions) listOwners(op *metapb.ListOwners) *metapb.Response {
@@ -38,8 +41,8 @@ func (ss *sessions) listOwners(op *metapb.ListOwners) *metapb.Response {
 	return rep
 }
 
-// tellEnded puts all sessions into rep that have ended since the daemon's cursor. The state lists only the last maxEnded, so a daemon that
-// is further behind hears which sessions have not ended. mu is held.
+// tellEnded puts all sessions into rep that have ended since the daemon's cursor. The state lists only the last
+// maxEnded, so a daemon that is further behind hears which sessions have not ended. mu is held.
 func (ss *sessions) tellEnded(h *metapb.Heartbeat, rep *metapb.HeartbeatReply) {
 	since, next := h.GetEndedSince(), ss.cluster.counters.nextEnded
 	first := max(next, maxEnded+1) - maxEnded

@@ -14,8 +14,8 @@ import (
 	"rfs/transport/wire"
 )
 
-// extents owns the extents of files (attr.Shared). Each has a key, which ends with the extent's end: one search finds the extent at an offset.
-// Its methods change the inode that they get, and the caller stores it.
+// extents owns the extents of files (attr.Shared). The key of an extent has its end offset, so one seek finds the
+// extent that covers an offset. The methods change the inode that they are given, and the caller stores it.
 type extents struct {
 	cluster *cluster
 	queue   *queue
@@ -46,7 +46,8 @@ func decodeExtent(k, v []byte) (attr.Extent, error) {
 	return x, d.End("extent")
 }
 
-// extentsIn returns up to most extents of a file that have bytes between from and to, and an offset before which it has left none out.
+// extentsIn returns the extents of a file that overlap the range from..to, but no more than most. The result is
+// complete up to the offset upTo.
 func (r reader) extentsIn(n *Inode, from, to int64, most int) (all []attr.Extent, upTo int64, err error) {
 	if upTo = to; n.Shared.Bytes == 0 || from >= to {
 		return nil, upTo, nil
@@ -66,7 +67,8 @@ func (r reader) extentsIn(n *Inode, from, to int64, most int) (all []attr.Extent
 // ownsBytes reports whether the file's own object may have bytes of it. That is exact while the file has no writer.
 func (n *Inode) ownsBytes() bool { return n.IsRegular() && n.reach != 1 && n.Place.Pack == 0 }
 
-// content is extentsIn for a file without writers. It cuts the extents to the range, and adds those that the file's pack or own object makes.
+// content describes all bytes in a range of a file without writers as extents. It clips the result of extentsIn to the
+// range, and fills the gaps with extents for the file's pack or own object.
 func (r reader) content(n *Inode, from, to int64, most int) (all []attr.Extent, upTo int64, err error) {
 	stored, upTo, err := r.extentsIn(n, from, to, most)
 	for _, x := range stored {
@@ -76,7 +78,8 @@ func (r reader) content(n *Inode, from, to int64, most int) (all []attr.Extent, 
 	return n.appendOwn(all, from, upTo), upTo, err
 }
 
-// appendOwn appends the bytes from off to end, which lie in no extent. It leaves out those that an unfinished truncation has cut off.
+// appendOwn appends the bytes from off to end, which lie in no extent. It leaves out those that an unfinished
+// truncation has cut off.
 func (n *Inode) appendOwn(all []attr.Extent, off, end int64) []attr.Extent {
 	end = min(end, n.Size)
 	for _, cut := range n.Trims {
@@ -102,7 +105,8 @@ func (n *Inode) appendOwn(all []attr.Extent, off, end int64) []attr.Extent {
 // extentsPage is how many stored extents an answer has.
 const extentsPage = 256
 
-// getExtents answers GetExtents. A file in a snapshot has all its bytes in a pack or in extents, since its object may have gone on with the file.
+// getExtents answers GetExtents. For a file in a snapshot, the bytes in its own object are returned as extents, too,
+// since the live file may still have that object.
 func getExtents(r reader, op *metapb.GetExtents) (*metapb.Response, error) {
 	n, err := r.node(rfs.InodeID(op.GetInode()))
 	if n == nil || op.GetFrom() < 0 || err != nil {
@@ -120,7 +124,8 @@ func getExtents(r reader, op *metapb.GetExtents) (*metapb.Response, error) {
 	return &metapb.Response{Extents: rep}, err
 }
 
-// seal makes sure that the own object of a file without writers has a record, so that others can refer to it. The file itself is the first reference.
+// seal makes sure that the own object of a file without writers has a record, so that others can refer to it. The file
+// itself is the first reference.
 func (xs *extents) seal(t *Tx, n *Inode) {
 	if n.ownsBytes() && xs.objects.read(t, n.Object()) == nil {
 		size := n.Size - n.Shared.Bytes
@@ -128,7 +133,8 @@ func (xs *extents) seal(t *Tx, n *Inode) {
 	}
 }
 
-// refer adds a reference to a sealed object or a pack, or with the sign -1 takes one away. The last one queues the object for deletion.
+// refer adds a reference to a sealed object or a pack, or with the sign -1 takes one away. The last one queues the
+// object for deletion.
 func (xs *extents) refer(t *Tx, r reference, sign int) {
 	x := xs.objects.read(t, r.object)
 	var p *pack
@@ -156,7 +162,8 @@ func (xs *extents) refer(t *Tx, r reference, sign int) {
 	}
 }
 
-// add gives a file an extent where it has none. The extent before it takes it in if that goes on in the same object.
+// add gives a file an extent in a range that has none. It merges with the preceding extent if the two are contiguous
+// in the same object.
 func (xs *extents) add(t *Tx, n *Inode, x attr.Extent) {
 	k := t.extentKey(n.Inode, x.Off)
 	if v := t.read(k); v != nil {
@@ -180,7 +187,7 @@ func (xs *extents) remove(t *Tx, n *Inode, x attr.Extent) {
 	xs.forget(t, n, x)
 }
 
-// forget is remove for an extent whose key another one has taken.
+// forget is like remove, for an extent whose key has been overwritten by another extent.
 func (xs *extents) forget(t *Tx, n *Inode, x attr.Extent) {
 	xs.refer(t, referenceTo(x), -1)
 	n.Shared.Bytes -= x.Len
@@ -206,9 +213,10 @@ func (xs *extents) cut(t *Tx, n *Inode, off, end int64) {
 	}
 }
 
-// thaw precedes the first change of a file's bytes since it had no writer. It reports whether n has changed: it gets a new object if others refer to its own.
+// thaw prepares a file that has had no writer for a change of its bytes. If a snapshot or clone refers to the file's
+// object, the file gets a new one. thaw reports whether it has changed n.
 func (xs *extents) thaw(t *Tx, n *Inode) bool {
-	changed := t.keep(n)
+	changed := t.saveVersion(n)
 	if n.Shared.Bytes > 0 && xs.grants.tallies[n.Inode].writers == 0 {
 		changed = xs.makeBytewise(n) || changed
 	}
@@ -223,7 +231,8 @@ func (xs *extents) thaw(t *Tx, n *Inode) bool {
 	return true
 }
 
-// renew gives a file a new object. What it had in the old one becomes extents. The truncations of the old one end, since no extent has what they cut off.
+// renew gives a file a new object, and turns its bytes in the old one into extents. Unfinished truncations of the old
+// object are dropped, since no extent covers the bytes that they cut off.
 func (xs *extents) renew(t *Tx, n *Inode) {
 	if xs.seal(t, n); n.ownsBytes() {
 		all, _, err := t.content(n, 0, n.Size, math.MaxInt)
@@ -241,8 +250,8 @@ func (xs *extents) renew(t *Tx, n *Inode) {
 	xs.makeBytewise(n)
 }
 
-// leavePlace turns the place of a packed file into an extent, so that a truncation needs no copy. The file gets a new
-// object, since the old one may have a part of such a copy.
+// leavePlace turns the bytes of a packed file into an extent, so that a truncation need not copy them out of the pack.
+// The file gets a new object, because the old one may hold a part of an earlier copy.
 func (xs *extents) leavePlace(t *Tx, n *Inode) {
 	if n.Place.Pack == 0 || !xs.cluster.has(placement.Version7) {
 		return
@@ -274,7 +283,7 @@ func (xs *extents) leave(t *Tx, n *Inode) {
 	}
 }
 
-// purge returns the deletion of the file's own object.
+// purge returns the entry for the deletion queue that deletes the file's own object.
 func (n *Inode) purge() *Purge {
 	p := &Purge{Inode: n.Object(), Layout: n.Layout}
 	if n.reach > 0 {

@@ -6,10 +6,13 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// Limits of files are exact since version 3. The files that sessions have reserved never pass the limit together with those that are there:
+// Since version 3, limits on the number of files are exact: the existing files and the reserved ones together never
+// exceed the limit.
 //
-//	Reserve                       grants a part of what nobody has reserved, so that grants get smaller towards the limit
-//	a command that adds a file    waits while the rest is reserved: the leader recalls the reservations, like a directory (attr.ReservedFiles)
+//	Reserve                       grants a part of what nobody has reserved, so that grants get smaller towards the
+//	                              limit
+//	a command that adds a file    waits while the rest is reserved: the leader recalls the reservations, like a
+//	                              directory (attr.ReservedFiles)
 //	RecallDone                    ends the session's reservation, after it has reported its files
 //
 // A reservation counts in full until it is replaced or recalled, also if the session has reported files meanwhile.
@@ -24,10 +27,12 @@ func (ac *accounts) reservedFiles(a *account, except rfs.SessionID) (sum int64) 
 	return sum
 }
 
-// shareOfFiles returns how many files a session may have reserved in an account with a limit of files. A result below need is a refusal.
+// shareOfFiles returns how many files a session may have reserved in an account with a limit of files. A result below
+// need is a refusal.
 func (ac *accounts) shareOfFiles(a *account, id rfs.SessionID, need int64) int64 {
 	free, spare := a.limit.Files-a.used.Files-ac.reservedFiles(a, id), attr.Slack.Files
-	if ac.cluster.has(placement.Version7) { // a session stands still for each Reserve, so it gets more far from the limit
+	if ac.cluster.has(placement.Version7) {
+		// Each Reserve stalls the session, so it gets more at once while the limit is far away.
 		spare = max(spare, min(free/64, 16*spare))
 	}
 	return min(need+spare, free/2)

@@ -32,17 +32,17 @@ func (ns *names) open(t *Tx, id rfs.SessionID, op *metapb.Open) *metapb.Response
 	rep := &metapb.Response{Open: &metapb.OpenResult{}}
 	ns.grants.addOpener(t, id, n.Inode, mode, rep.Open)
 	if rep.Attr = attr.ToPB(&n.Attr); ns.cluster.has(placement.Version7) {
-		rep.Attr.Content = n.past.content
+		rep.Attr.Content = n.ext.content
 	}
 	return rep
 }
 
 func (ns *names) close(t *Tx, id rfs.SessionID, op *metapb.Close) *metapb.Response {
-	rep, room := &metapb.Response{}, ReleaseStep
+	rep, budget := &metapb.Response{}, ReleaseStep
 	for _, f := range op.GetFiles() {
 		ino, mode := rfs.InodeID(f.GetInode()), attr.OpenMode(f.GetMode())
 		if id == 0 {
-			room = ns.releaseFile(t, ino, room)
+			budget = ns.releaseFile(t, ino, budget)
 		}
 		if f.GetCommit() != nil {
 			a := ns.commitSize(t, f.GetCommit()).GetAttr()
@@ -62,7 +62,8 @@ func (ns *names) close(t *Tx, id rfs.SessionID, op *metapb.Close) *metapb.Respon
 		if o == nil {
 			continue // closed already: the session's record was dropped with the file
 		}
-		if mode == 0 && o.isJoint() && ns.cluster.has(placement.Version7) { // the session asks what others have changed
+		if mode == 0 && o.isJoint() && ns.cluster.has(placement.Version7) {
+			// The session asks what others have changed.
 			if d := t.readNode(ino); d != nil {
 				rep.Committed = append(rep.Committed, attr.ToPB(&d.Attr))
 			}
@@ -112,8 +113,8 @@ func (t *Tx) accessed(ino rfs.InodeID) {
 	}
 }
 
-// markWritten notes that there may be shards of a file, if the session had it open for writing and has not said so by a Commit, or if the
-// session ended: then it may have written more than it said.
+// markWritten notes that any target may have shards of a file. That is so when a writer closes it without ever having
+// sent a Commit, and when a writer's session has ended, since it may have written more than it reported.
 func (t *Tx) markWritten(ino rfs.InodeID, ended bool) {
 	if n := t.readNode(ino); n != nil && n.IsRegular() && (!n.written || ended && n.reach > 0) {
 		n.written, n.reach = true, 0

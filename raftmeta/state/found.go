@@ -12,7 +12,7 @@ import (
 
 // A scan passes the names that it meets through its filter, and then to the sums or the rules of the purge.
 
-// wantsName is the part of the filter that needs no inode. The type 0 is not known yet.
+// wantsName applies the part of the filter that needs no inode. typ is 0 if the type is not known yet.
 func (s *scanner) wantsName(name []byte, typ uint32) bool {
 	f := s.op.GetFilter()
 	return (typ == 0 || holds(f.GetTypes(), typ)) &&
@@ -32,7 +32,7 @@ func (s *scanner) wantsNode(x *item) bool {
 		size >= f.GetLeastSize() && (f.MostSize == nil || size <= f.GetMostSize()) && (f.GetBefore() == 0 || at < f.GetBefore()) && (f.GetAfter() == 0 || at >= f.GetAfter())
 }
 
-// visit finds the name at the end of the path, or adds it to its sum, if it passes the filter.
+// visit applies the filter to the name at the end of the path. If it passes, it is added to the page or to its sum.
 func (s *scanner) visit(dir *Inode, x *item, rules []scope) (err error) {
 	if !s.wantsNode(x) {
 		return nil
@@ -57,14 +57,14 @@ func (s *scanner) visit(dir *Inode, x *item, rules []scope) (err error) {
 		if n.Type() == attr.TypeLink { // as ls -l shows it
 			f.Facts.Size = n.Size
 		}
-		s.room -= 72
+		s.budget -= 72
 	}
 	for _, l := range s.levels {
 		if x.number == 0 {
 			break
 		}
 		f.Numbers = append(f.Numbers, l.at.number)
-		if s.room -= 5; l.at == x {
+		if s.budget -= 5; l.at == x {
 			break
 		}
 	}
@@ -79,7 +79,7 @@ func (s *scanner) find() *metapb.Found {
 	}
 	f := &metapb.Found{Shared: uint32(shared), Path: slices.Clone(path[shared:])}
 	s.rep.Found, s.last = append(s.rep.Found, f), append(s.last[:shared], f.Path...)
-	s.room -= len(f.Path) + 10
+	s.budget -= len(f.Path) + 10
 	return f
 }
 
@@ -100,13 +100,14 @@ func (s *scanner) add(key uint32, n *Inode) {
 	if sum == nil {
 		sum = &metapb.Sum{Key: key}
 		s.sums[key], s.rep.Sums = sum, append(s.rep.Sums, sum)
-		s.room -= 24
+		s.budget -= 24
 	}
 	sum.Bytes += n.Attr.Counts().Bytes
 	sum.Files++
 }
 
-// due returns when the first of some rules removes a file, if that is within the time that the scan asks for. Else it returns 0.
+// due returns when the first of some rules removes a file, if that is within the time that the scan asks for. Else it
+// returns 0.
 func (s *scanner) due(op *metapb.Due, dir *Inode, x *item, rules []scope) (first int64, err error) {
 	n := x.node
 	for _, rule := range rules {
@@ -163,7 +164,8 @@ func (s *scanner) rulesIn(dir rfs.InodeID, around []scope) (rules []scope, goOn 
 	return append(slices.Clip(around), newScope(rule, len(s.path))), true, nil
 }
 
-// rulesAbove returns the rules inside the directory of the query. For those above it, it puts the way from the root into the path.
+// rulesAbove returns the rules that apply in the directory of the query. Rules of directories further up match longer
+// paths, so it begins s.path with the path from the root.
 func (s *scanner) rulesAbove(top *Inode) (rules []scope, no *metapb.Response, err error) {
 	due := s.op.GetDue()
 	if due == nil {
@@ -180,7 +182,7 @@ func (s *scanner) rulesAbove(top *Inode) (rules []scope, no *metapb.Response, er
 	if c.owed > 0 {
 		s.resumes = c.last + c.owed
 	}
-	at, err := s.spot(top.Inode, map[rfs.InodeID]*spot{})
+	at, err := s.pathNode(top.Inode, map[rfs.InodeID]*pathNode{})
 	for _, dir := range at.fromRoot() {
 		if dir.up != nil && dir.name == nil && len(rules) > 0 {
 			return nil, stillNaming(), nil

@@ -13,22 +13,24 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// grants owns what sessions have open and what they may cache: files, delegated directories and link groups (delegate.go). It also
-// knows the files whose writers have died.
+// grants owns what sessions have open and what they may cache: files, delegated directories and link groups
+// (delegate.go). It also knows the files whose writers have died.
 //
-// A session's cache mode of a file is part of the state: the mode that the session was granted last, or has acknowledged
-// after a recall. The openers of a file may have:
+// A session's cache mode of a file is part of the state: the mode that the session was granted last, or has
+// acknowledged after a recall. The openers of a file may have:
 //
 //	one session                    read-write if it has the file open for writing, else read
 //	more, none of them writing     read
 //	more, some of them writing     none
 //
-// A session that does not use an open file for a while may give up its cache (a close with Idle). It then does not count
-// as an opener. Before it reads or writes again, it sends another Open. A session that may cache more than it does hears
-// so with the answers to its commits and getattrs (mayRegain), and gets the higher mode by another Open, too.
+// A session that does not use an open file for a while may give up its cache (a close with Idle). It then does not
+// count as an opener. Before it reads or writes again, it sends another Open. A session that may cache more than it
+// does hears so with the answers to its commits and getattrs (mayRegain), and gets the higher mode by another Open,
+// too.
 //
-// An Open takes effect at once. The leader recalls the caches of sessions that now have too much before it answers the
-// Open. The session that opens may be among them, because writes through its earlier handles may still be in its memory.
+// An Open takes effect at once. Before the leader answers it, it recalls the caches of all sessions whose mode is now
+// too high. The opening session may be one of them, because it may still have unwritten bytes from its earlier
+// handles.
 type grants struct {
 	*store
 	cluster  *cluster
@@ -90,7 +92,8 @@ func (g *grants) put(t *Tx, id rfs.SessionID, ino rfs.InodeID, o *open) {
 	g.changed(t, id, ino, o)
 }
 
-// changed follows each change of a session's openings, and their removal. Requests that wait for the file look at it again.
+// changed is called after a session's opens of a file have changed or ended. It wakes the requests that wait for the
+// file.
 func (g *grants) changed(t *Tx, id rfs.SessionID, ino rfs.InodeID, o *open) {
 	t.effects.Opens = append(t.effects.Opens, ino)
 	if g.count(id, ino, o) {
@@ -111,7 +114,7 @@ func (g *grants) addOpener(t *Tx, id rfs.SessionID, ino rfs.InodeID, mode attr.O
 	o.idle = false
 	g.count(id, ino, o)
 	may := g.allowed(ino, id)
-	if may >= o.cache { // else it is recalled: only the session can say that it has come down
+	if may >= o.cache { // a lower mode needs a recall, since only the session knows when it has dropped its cache
 		o.cache, o.grant = may, t.index
 	}
 	g.put(t, id, ino, o)
@@ -156,8 +159,8 @@ func (g *grants) lower(t *Tx, id rfs.SessionID, op *metapb.RecallDone) {
 	}
 }
 
-// users returns the one session that uses a file (0 if there are none or more), and whether any session may write to it.
-// Idle openers do not count.
+// users returns the one session that uses a file (0 if there are none or more), and whether any session may write to
+// it. Idle openers do not count.
 func (g *grants) users(ino rfs.InodeID) (only rfs.SessionID, writers bool) {
 	t := g.tallies[ino]
 	if t.users == 1 {
@@ -176,8 +179,8 @@ func modeOf(writes bool) grant.Mode {
 	return grant.Read
 }
 
-// mayCache returns the highest cache mode of a session for a file with these users: the mode of the strongest one, or none if that
-// conflicts with another session.
+// mayCache returns the highest cache mode that a user of a file may have. alone says that it is the only user, and
+// writers that some user may write.
 func mayCache(alone, writers bool) attr.CacheMode {
 	mode := modeOf(writers)
 	if !alone && grant.File.Conflicts(mode, grant.Read) {
@@ -230,7 +233,8 @@ func (g *grants) mayRegain(ino rfs.InodeID, id rfs.SessionID) bool {
 	return o != nil && !o.idle && o.cache < attr.CacheReadWrite && o.cache < g.allowed(ino, id)
 }
 
-// isCached reports whether a session relies on the attributes of a file that it has open. Others ask for the place after each read.
+// isCached reports whether a session caches a file, and so relies on its position in a pack. Sessions without a cache
+// check that position after each read.
 func (g *grants) isCached(ino rfs.InodeID) bool {
 	t := g.tallies[ino]
 	return t.cachesMore(attr.CacheNone)
@@ -288,7 +292,8 @@ func (g *grants) Stale(id rfs.SessionID, ino rfs.InodeID) bool {
 	return g.othersWrite(id, ino) || g.recovers(ino)
 }
 
-// noteWriters marks the files in an answer whose size other sessions may know better, and sets Overwritable only where it stays true. mu is held.
+// noteWriters marks the files in an answer whose size other sessions may know better, and sets Overwritable only where
+// it stays true. mu is held.
 func (g *grants) noteWriters(rep *metapb.Response, id rfs.SessionID) {
 	anyFile := g.cluster.has(placement.Version7)
 	note := func(a *metapb.Attr) {
@@ -307,17 +312,18 @@ func (g *grants) noteWriters(rep *metapb.Response, id rfs.SessionID) {
 	}
 }
 
-// writtenEnd returns the end of all bytes that clients have written to a file and not truncated, or MaxFileSize if it is not known.
-// A write to a shared file returns after the service knows the size. The session that asks reports its own with its request.
+// writtenEnd returns the end of all bytes that clients have written to a file and not truncated, or MaxFileSize if it
+// is not known. A write to a shared file returns after the service knows the size. The session that asks reports its
+// own with its request.
 func (g *grants) writtenEnd(id rfs.SessionID, n *Inode) int64 {
 	if !g.cluster.has(placement.Version2) || g.recovers(n.Inode) {
 		return attr.MaxFileSize
 	}
-	keepers := g.tallies[n.Inode].caches[attr.CacheReadWrite]
+	holders := g.tallies[n.Inode].caches[attr.CacheReadWrite]
 	if o := g.opens[n.Inode][id]; o != nil && o.cache == attr.CacheReadWrite {
-		keepers--
+		holders--
 	}
-	if keepers > 0 { // another session still has to answer a recall
+	if holders > 0 { // another session still has to answer a recall
 		return attr.MaxFileSize
 	}
 	return max(n.Size, 1) // 0 stands for an end that is not known

@@ -13,16 +13,18 @@ import (
 	"rfs/transport/wire"
 )
 
-// hashes keeps the hashes of files and directories that mounts have computed. It computes none.
+// hashes stores the hashes of files and directories. Mounts compute them:
 //
 //	StampHashes -> the mount reads and hashes -> RecordHashes, which counts if the stamp still holds
 //
-// A stamp is void as soon as the inode may change without a command: a file's at an open for writing, a directory's at a delegation for changes. Each change
-// also voids the directory that has the inode, and so on upwards. That ends at the first directory without a stamp, since no hash above it can be recorded.
+// A stamp becomes void as soon as the inode can change without a command: when a file is opened for writing, or a
+// directory is delegated for changes. Each change also voids the stamps of the directories above the inode. That stops
+// at the first directory without a stamp, since no hash above it can be recorded.
 //
-// The holder of a delegation can overwrite a packed file, and report that later. The stamp is void with that report, which comes before the RecordHashes
-// of a mount that has read the new bytes: its open has recalled the directory, or it is the holder and reports first. So a hash is always that of the bytes
-// which the state has, and a listing recalls the directory for newer ones.
+// The holder of a delegation can overwrite a packed file and report that later, which voids the stamp. A mount that
+// has read the new bytes sends its RecordHashes only after that report: either its open has recalled the directory, or
+// it is the holder and reports first. So a recorded hash always matches the bytes that the state knows of. A listing
+// of hashes recalls the directory, to learn of newer bytes.
 //
 // The leaves of a file outlast its stamp: a mount asks the targets which of them are still good.
 type hashes struct {
@@ -34,7 +36,7 @@ type hash struct {
 	stamp   uint64 // the Raft index since which the inode is unchanged; 0: the record only says that there are leaves
 	leaves  bool
 	sum     []byte // nil: not recorded yet
-	attrs   []byte // of all below a directory; only with sum
+	attrs   []byte // the digest of the attributes of all below a directory; set together with sum
 	readers *metapb.Readers
 	listed  shelf // of a file in the stock
 }
@@ -179,7 +181,8 @@ func (t *Tx) dropLeaves(ino rfs.InodeID, from uint32) {
 	}))
 }
 
-// isSteady reports whether the next change of a file or directory voids its stamp in time.
+// isSteady reports whether a file or directory can get a stamp, because it cannot change without a command that voids
+// it.
 func (g *grants) isSteady(n *Inode) bool {
 	if n == nil || n.Nlink == 0 || !n.IsRegular() && !n.IsDir() {
 		return false
@@ -210,7 +213,7 @@ func (hs *hashes) stamp(t *Tx, op *metapb.StampHashes) *metapb.Response {
 	return rep
 }
 
-// recordHashes has list say where each file with a hash stands in the stock.
+// recordHashes carries out RecordHashes. It calls list to learn how each file is to be indexed in the stock.
 func recordHashes(t *Tx, op *metapb.RecordHashes, list func(*Tx, *Inode) shelf) *metapb.Response {
 	if len(op.GetAll()) > attr.MaxHashed || slices.ContainsFunc(op.GetAll(), func(x *metapb.Recorded) bool {
 		return !isSumOrNone(x.GetSum()) || !isSumOrNone(x.GetAttrs()) || len(x.GetLeaves()) > maxLeaves

@@ -35,7 +35,7 @@ func (f *fs) hashAll(x *metapb.Hashed, record bool) (sum []byte, readers *metapb
 		stamp = f.stampOf(x.GetInode())
 	}
 	h, n := sha256.New(), metatest.Must[*Inode](f.t)(f.s.node(rfs.InodeID(x.GetInode())))
-	fmt.Fprint(h, n.Type(), n.past.content, n.target)
+	fmt.Fprint(h, n.Type(), n.ext.content, n.target)
 	steady = !x.GetWriters()
 	if n.IsDir() {
 		for _, e := range (user{fs: f, dir: x.GetInode()}).listHashes(&metapb.ListHashes{}).GetSubtree().GetHashed() {

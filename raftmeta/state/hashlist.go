@@ -20,7 +20,7 @@ type hashLister struct {
 	steady  map[rfs.InodeID]bool // directories and link groups that are not delegated for changes
 }
 
-func (s *Machine) listHashes(v visitor, at *Inode, q *metapb.SubtreeQuery, room int) (*metapb.Response, error) {
+func (s *Machine) listHashes(v visitor, at *Inode, q *metapb.SubtreeQuery, budget int) (*metapb.Response, error) {
 	op := q.GetListHashes()
 	if !s.Map().Has(placement.Version6) {
 		return metapb.Refuse(wire.StatusUnsupported, "hashes are recorded from cluster version 6 on"), nil
@@ -36,7 +36,7 @@ func (s *Machine) listHashes(v visitor, at *Inode, q *metapb.SubtreeQuery, room 
 		}
 		x, err := l.hashed(n)
 		x.Name, x.Cookie = slices.Clone(name), cookie
-		if room -= proto.Size(x) + 3; room < 0 && len(page.Hashed) > 0 {
+		if budget -= proto.Size(x) + 3; budget < 0 && len(page.Hashed) > 0 {
 			page.More = true
 			return false, err
 		}
@@ -92,7 +92,8 @@ func (v visitor) walk(at *Inode, names [][]byte) (*Inode, *metapb.Response, erro
 	return at, nil, nil
 }
 
-// delegated returns the answer to a query on n if a session may know it better than the state, else nil. A directory in that state has no hash.
+// delegated returns the answer that causes a recall if a session may have unreported changes of the file n, and
+// otherwise nil. A directory needs no recall, because it has no hash while it is delegated for changes.
 func (l hashLister) delegated(n *Inode) (*metapb.Response, error) {
 	if n.IsDir() {
 		return nil, nil
@@ -100,7 +101,8 @@ func (l hashLister) delegated(n *Inode) (*metapb.Response, error) {
 	return l.heldForChanges(n.CoveredBy())
 }
 
-// heldForChanges is delegated for a directory's entries, or for the files of a link group. It reads the keys, since the mirror may be newer than the view.
+// heldForChanges returns the answer that causes a recall if a directory or link group is delegated for changes. It
+// reads the keys, since the mirror in memory may be newer than the view.
 func (l hashLister) heldForChanges(object rfs.InodeID) (no *metapb.Response, err error) {
 	if l.steady[object] {
 		return nil, nil

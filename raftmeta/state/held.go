@@ -11,16 +11,18 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// The bound of the bytes that an account's snapshots hold (objects.go counts them). Above it the leader removes
-// snapshots (keeper/snapshots.go).
+// The bytes that only an account's snapshots hold have a bound. objects.go counts them, and the leader removes
+// snapshots when they exceed it (keeper/snapshots.go).
 //
-// One large removal of files passes the bound, and that is when a snapshot is needed. So the one that is the newest at
-// that moment is spared for the policy's time of grace. The state marks it, because later snapshots lack the files.
+// One large removal of files can exceed the bound, and that is just when a user needs a snapshot. So the snapshot that
+// is the newest at that moment is spared for the policy's grace time. The state marks it, because later snapshots lack
+// the removed files.
 
-// evictionBytes bounds SnapshotSet.evictions, so that these fit into a page through a mount. They are some 60.
+// evictionBytes limits SnapshotSet.evictions to about 60 entries, so that they fit into one page of a request through
+// a mount.
 const evictionBytes = 3 << 10
 
-// tighter returns the lower of two bounds, of which 0 is none.
+// tighter returns the lower of two bounds, where 0 means unbounded.
 func tighter(a, b int64) int64 { return min(cmp.Or(a, b), cmp.Or(b, a)) }
 
 // ceiling returns the bound that the owner of an account cannot raise.

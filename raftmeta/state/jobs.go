@@ -20,17 +20,19 @@ import (
 	"rfs/transport/wire"
 )
 
-// jobs owns the spaces of jobs, and knows which sessions use them. A space is a directory in /jobs, and a record with its owner, its end and the job's label.
+// jobs owns the spaces of jobs, and knows which sessions use them. A space is a directory in /jobs, and a record with
+// its owner, its end and the job's label.
 //
 //	CreateJob  ->  /jobs/4711  ->  EndJob, with time to keep  ->  /jobs/4711~1  ->  EndJob
 //	                    \                                                             |
-//	                     +------------------ EndJob ------------------------------->  the directory has no name any more
-//	                                                                                  RemoveFiles, RemoveFiles, ... -> gone
+//	                     +------------------ EndJob ------------------------------->  the directory loses its name
+//	                                                                                  RemoveFiles, ... -> gone
 //
 // The directory of an ended space is removed like a file that is still open: it has no links, so that nobody can make
-// names in it. RemoveFiles takes the names out of it in steps, so that no command takes long. A directory that it finds there loses its name, too,
-// and its own names are removed later. So the depth of the tree does not matter. The leader goes on until the record is gone.
-// Since version 7 the ghosts of each directory go after its entries, in the same way.
+// names in it. RemoveFiles takes the names out of it in steps, so that no command takes long. A directory that it
+// finds there loses its name, too, and its own names are removed later. So the depth of the tree does not matter. The
+// leader goes on until the record is gone. Since version 7 the ghosts of each directory go after its entries, in the
+// same way.
 type jobs struct {
 	*store
 	cluster  *cluster
@@ -42,7 +44,8 @@ type jobs struct {
 	spaces map[rfs.InodeID]*metapb.Job // by directory
 	byName map[string]rfs.InodeID      // of the spaces that have not ended
 	mounts map[rfs.SessionID]jobMount
-	// from has, for ended spaces, a number up to which there is no directory to be removed. It only saves the scan of tombstones.
+	// from has, for each ended space, an inode number below which no directory is left to remove. It only lets scans
+	// skip Pebble's tombstones.
 	from map[rfs.InodeID]rfs.InodeID
 }
 
@@ -129,8 +132,8 @@ func (js *jobs) delegatedJob(t *Tx, cmd *metapb.Command) rfs.InodeID {
 	return 0
 }
 
-// hasDir reports whether the directory of a space is still where the space was made. An administrator may have moved or
-// removed it.
+// hasDir reports whether the directory of a space is still where the space was made. An administrator may have moved
+// or removed it.
 func (t *Tx) hasDir(parent *Inode, x *metapb.Job) bool {
 	return parent != nil && t.findEntry(parent.Inode, []byte(x.GetName())).ent.inode == rfs.InodeID(x.GetInode())
 }
@@ -167,7 +170,8 @@ func (js *jobs) createJob(t *Tx, op *metapb.CreateJob) *metapb.Response {
 	rep := js.names.mknod(t, 0, &metapb.Mknod{Parent: uint64(parent.Inode), Name: []byte(op.GetName()), Mode: attr.TypeDir | 0o700, Uid: op.GetUid(), Gid: op.GetGid()}, 0)
 	switch wire.Status(rep.GetStatus()) {
 	case wire.StatusOK:
-		if rep.GetDelegated() != 0 { // sessions have reserved the owner's last files: the command comes again after the recall
+		if rep.GetDelegated() != 0 {
+			// Sessions have reserved the owner's last files: the command comes again after the recall.
 			return rep
 		}
 	case wire.StatusExist:
@@ -209,7 +213,7 @@ func (t *Tx) putExpiry(n *Inode, x *metapb.Job) {
 	t.putNode(n)
 }
 
-// unknownJob refuses a command on a space that there is not.
+// unknownJob refuses a command on a space that does not exist.
 func unknownJob(name string) *metapb.Response {
 	return metapb.Refuse(wire.StatusNotFound, "job %s has no space: `rfs job ls` lists those that there are", name)
 }
@@ -231,7 +235,7 @@ func (js *jobs) extendJob(t *Tx, op *metapb.ExtendJob) *metapb.Response {
 	return js.answer(x)
 }
 
-// endJob ends a space. A command that the leader gives for a space whose time is over looks again whether it is.
+// endJob ends a space. If the leader sent the command because the space had expired, endJob checks that again.
 func (js *jobs) endJob(t *Tx, op *metapb.EndJob) *metapb.Response {
 	x := js.find(op.GetName())
 	if op.GetExpired() != 0 {
@@ -281,19 +285,21 @@ func (js *jobs) endJob(t *Tx, op *metapb.EndJob) *metapb.Response {
 	return js.answer(x)
 }
 
-// keptName returns a name for a space that is kept, and the place for it. Names of jobs have no "~".
-func (t *Tx) keptName(parent rfs.InodeID, label string) (string, place) {
+// keptName returns a free name, and its position, for a space that is kept after its job. The name has a "~", which
+// the names of jobs cannot have.
+func (t *Tx) keptName(parent rfs.InodeID, label string) (string, entryPos) {
 	for i := 1; i <= maxKept; i++ {
 		name := fmt.Sprintf("%s~%d", label, i)
 		if p := t.findEntry(parent, []byte(name)); p.ent.typ == 0 {
 			return name, p
 		}
 	}
-	return "", place{}
+	return "", entryPos{}
 }
 
-// detach takes the last link of a directory, whose names RemoveFiles then removes. A directory that is delegated for changes still counts
-// as linked until RemoveFiles has recalled it, so that the service accepts the files that its holder has made.
+// detach takes the last link of a directory, whose names RemoveFiles then removes. A directory that is delegated for
+// changes still counts as linked until RemoveFiles has recalled it, so that the service accepts the files that its
+// holder has made.
 func (js *jobs) detach(t *Tx, space rfs.InodeID, n *Inode) {
 	if !js.cluster.has(placement.Version3) || !js.grants.conflicts(0, n.Inode, grant.Read) {
 		n.Nlink = 0
@@ -312,7 +318,8 @@ func (js *jobs) putRemoved(t *Tx, space, dir rfs.InodeID, cookie uint64) {
 	js.from[space] = min(js.from[space], dir)
 }
 
-// removedDir returns a directory of an ended space whose names are being removed, and the cookie up to which that is done.
+// removedDir returns a directory of an ended space whose names are being removed, and the cookie up to which that is
+// done.
 func (js *jobs) removedDir(t *Tx, space rfs.InodeID) (dir rfs.InodeID, cookie uint64) {
 	from := keyOf(t.half, kRemoved).ino(space).ino(js.from[space])
 	err := t.scan(keyOf(t.half, kRemoved).ino(space), from, func(k, v []byte) (bool, error) {
@@ -331,38 +338,38 @@ func (js *jobs) removeFiles(t *Tx, op *metapb.RemoveFiles) *metapb.Response {
 	if !x.GetEnded() {
 		return &metapb.Response{Eof: true}
 	}
-	for room := removeStep; room > 0; {
+	for budget := removeStep; budget > 0; {
 		dir, cookie := js.removedDir(t, space)
 		if dir == 0 {
 			js.dropJob(t, x)
 			return &metapb.Response{Eof: true}
 		}
 		if js.grants.inTheWay(t, 0, dir) != 0 {
-			break // the next command has it given back first
+			break // the next command recalls the directory first
 		}
 		if cookie&atGhosts != 0 {
-			room -= js.removeGhosts(t, space, dir, cookie&^atGhosts, room) + 1
+			budget -= js.removeGhosts(t, space, dir, cookie&^atGhosts, budget) + 1
 			continue
 		}
-		found, more, group := js.removable(t, dir, cookie, room)
+		found, more, group := js.removable(t, dir, cookie, budget)
 		js.removeNames(t, space, dir, cookie, found, more)
 		x.Removed += uint64(len(found))
-		if room -= len(found) + 1; group != 0 {
-			break // the next command has that given back first
+		if budget -= len(found) + 1; group != 0 {
+			break // the next command recalls the link group first
 		}
 	}
 	js.putJob(t, x)
 	return &metapb.Response{}
 }
 
-// A doomed is an entry in an ended space.
+// A doomed is a directory entry that is about to be removed with its space.
 type doomed struct {
 	cookie uint64
 	inode  rfs.InodeID
 }
 
-// removable returns up to most entries of a directory from a cookie on, and whether more follow. It stops at a file whose link group a session has,
-// and returns that group.
+// removable returns up to most entries of a directory from a cookie on, and whether more follow. It stops at a file
+// whose link group a session has, and returns that group.
 func (js *jobs) removable(t *Tx, dir rfs.InodeID, cookie uint64, most int) (found []doomed, more bool, group rfs.InodeID) {
 	// The scan begins after the tombstones of earlier steps.
 	t.fail(t.entries(dir, cookie, func(at uint64, e dirent) (bool, error) {
@@ -406,7 +413,8 @@ func (js *jobs) removeNames(t *Tx, space, dir rfs.InodeID, cookie uint64, found 
 	js.dropRemoved(t, space, dir)
 }
 
-// atGhosts is a bit that no cookie has. It says that the entries of a directory are gone, and its ghosts up to a hash.
+// atGhosts is a bit that no cookie has. In the stored progress of a directory it means that all entries are gone, and
+// that the other bits are the hash up to which its ghosts are gone.
 const atGhosts = 1 << 63
 
 // removeGhosts frees up to most ghosts of a directory, and the directory unless it may have more. It returns how many.
@@ -418,7 +426,7 @@ func (js *jobs) removeGhosts(t *Tx, space, dir rfs.InodeID, hash uint64, most in
 	for i := range found {
 		g := &found[i]
 		if n := t.readAnyNode(g.inode); n != nil && n.IsDir() {
-			js.names.trash.take(t, g, n)
+			js.names.trash.removeGhost(t, g, n)
 			t.putQuietly(n)
 			js.putRemoved(t, space, n.Inode, atGhosts)
 		} else {
@@ -474,7 +482,8 @@ func (js *jobs) mountsOf(space rfs.InodeID) (n uint32) {
 	return n
 }
 
-// isOver reports whether a space ends by itself. One that is mounted waits for its clients, unless it was made with force.
+// isOver reports whether a space ends by itself. One that is mounted waits for its clients, unless it was made with
+// force.
 func (js *jobs) isOver(x *metapb.Job, now int64) bool {
 	return !x.GetEnded() && x.GetUntil() > 0 && x.GetUntil() <= now && (x.GetForce() || js.mountsOf(rfs.InodeID(x.GetInode())) == 0)
 }
@@ -493,7 +502,8 @@ func (js *jobs) describeJob(x *metapb.Job, mounts uint32) *metapb.Job {
 	return x
 }
 
-// listJobs returns the spaces of a job, or all, by their names. A directory that an administrator removed or moved is no space any more.
+// listJobs returns the spaces of a job, or all, by their names. A directory that an administrator removed or moved is
+// no space any more.
 func (js *jobs) listJobs(op *metapb.ListJobs) *metapb.Response {
 	js.mu.RLock()
 	rep, snap := js.recordedJobs(op), js.db.NewSnapshot()
@@ -511,7 +521,7 @@ func (js *jobs) listJobs(op *metapb.ListJobs) *metapb.Response {
 		if x.GetEnded() || err != nil {
 			return false
 		}
-		var p place
+		var p entryPos
 		p, err = r.find(parent.ent.inode, []byte(x.GetName()))
 		return p.ent.inode != rfs.InodeID(x.GetInode())
 	})
@@ -555,13 +565,15 @@ func (js *jobs) DueJobs(now int64) (over, removed []rfs.InodeID) {
 }
 
 const (
-	// endsSoon is how long before its end a space is reported. One that was made for less time is not.
+	// endsSoon is how long before its end a space is reported as ending. Spaces with a shorter lifetime are not
+	// reported.
 	endsSoon = 24 * time.Hour
 	// maxEnding is how many such spaces are reported.
 	maxEnding = 10
 )
 
-// EndingJobs returns the spaces that end within a day of now, in ns since 1970, the first ones first. Spaces that were kept after their job are not among them.
+// EndingJobs returns the spaces that end within a day of now, in ns since 1970, the first ones first. Spaces that were
+// kept after their job are not among them.
 func (js *jobs) EndingJobs(now int64) (out []*metapb.Job) {
 	js.mu.RLock()
 	defer js.mu.RUnlock()

@@ -66,7 +66,7 @@ const (
 	kMembers     = 'G'
 )
 
-// The two halves of the key space: one is the state, into the other a snapshot is received.
+// The key space has two halves. One holds the state, and the other receives a Raft snapshot.
 const (
 	HalfA = 'A'
 	halfB = 'B'
@@ -75,7 +75,7 @@ const (
 // OtherHalf returns the half that is not h.
 func OtherHalf(h byte) byte { return HalfA + halfB - h }
 
-// A key is begun by keyOf and goes on with the appending methods.
+// A key is built by keyOf and the methods below, each of which appends a field.
 type key []byte
 
 func keyOf(half, kind byte) key { return append(make(key, 0, 32), half, kind) }
@@ -103,8 +103,9 @@ func (k key) after() key {
 	return nil
 }
 
-// The cookie of an entry is 0 1 | hash of the name 55 | number 8. Names of one hash are numbered from 0. While a higher
-// number is in use, a removed entry leaves a placeholder, so that a lookup may stop at the first free place.
+// The cookie of an entry has 64 bits: a zero bit, 55 bits of the name's hash, and an 8-bit number. Names with the same
+// hash are numbered from 0. While a higher number is in use, a removed entry leaves a placeholder, so that a lookup
+// can stop at the first unused number.
 //
 // The hash is cut from SHA-256, so that nobody can choose 256 names of one hash.
 const (

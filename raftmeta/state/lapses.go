@@ -9,10 +9,12 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// lapses remember what other clients do to the files that a silent session wrote or locked when it expired. Its client may
-// come back. It then opens and locks these files again, and asks whether anybody has used them meanwhile (package client/resume).
+// lapses records what other clients do to the files that a session was writing or locking when it expired. Its client
+// may come back, open and lock these files again, and ask whether anybody has used them meanwhile (package
+// client/resume).
 //
-// Lapses are in memory only, and Apply never reads them. A replica that has restarted, or forgotten a lapse, vouches for nothing.
+// Lapses are in memory only, and Apply never reads them. A replica that has restarted or forgotten a lapse answers
+// that the file may have been used.
 type lapses struct {
 	*store
 	sessions *sessions
@@ -67,7 +69,7 @@ func (ls *lapses) noteLocks(ino rfs.InodeID, lt *lockTable) {
 	if len(ls.of[ino]) == 0 {
 		return
 	}
-	// Two holders stand for all: one of them is another client than that of a lapse.
+	// A few holders are enough: of any two, at least one belongs to a different client than a given lapse.
 	holders := map[attr.Uses][]rfs.SessionID{attr.UseWriteLock: {lt.home}}
 	for l := range lt.granted {
 		use, id := attr.UseReadLock, l.Who.Session
@@ -85,8 +87,8 @@ func (ls *lapses) noteLocks(ino rfs.InodeID, lt *lockTable) {
 	}
 }
 
-// WatchesLocks reports whether another client than that of nonce may come back for its locks of a file. The leader then keeps
-// the file's locks at the service, where it sees which are taken.
+// WatchesLocks reports whether an expired client, other than the one with this nonce, may come back for its locks of a
+// file. The leader then grants no local locks for the file, so that it sees which locks are taken.
 func (ls *lapses) WatchesLocks(ino rfs.InodeID, nonce uint64, now time.Time) bool {
 	ls.mu.RLock()
 	defer ls.mu.RUnlock()

@@ -5,8 +5,8 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// A cluster may go on with a state that lacks the newest commands, when its other replicas are lost. The numbers and
-// epochs that it has handed out since are not known. Leap therefore skips all numbers that it can have handed out.
+// After the loss of most replicas, a cluster may continue from a state that lacks the newest commands. Nobody knows
+// which numbers and epochs those commands handed out, so Leap skips all that they could have.
 const (
 	// numberLeap is how many inode numbers may have been handed out since.
 	numberLeap = 1 << 32

@@ -11,15 +11,16 @@ import (
 	"rfs/transport/wire"
 )
 
-// lineage finds the way from an inode up to the root. Since version 4 each inode knows the entry that names it. Older ones learn theirs
-// after the upgrade, in steps that the leader asks for:
+// lineage finds the path from an inode up to the root. Since version 4, each inode records the directory entry that
+// names it. Older inodes get that record after the upgrade, in steps that the leader proposes:
 //
 //	RaiseVersion -> NoteNames, NoteNames, ... over all entries -> done
 type lineage struct {
 	*store
 	naming *naming // nil: all inodes know their names
-	// spots has directories that commands have looked up, each with all above it. It follows from the keys, and belongs to the goroutine that calls Update.
-	spots map[rfs.InodeID]*spot
+	// paths caches the directories that commands have looked up, with their ancestors. It is derived from the keys,
+	// and only the goroutine that calls Update uses it.
+	paths map[rfs.InodeID]*pathNode
 }
 
 // naming is the entry with which the next NoteNames begins.
@@ -28,22 +29,22 @@ type naming struct {
 	cookie uint64
 }
 
-// A spot is a directory that can be reached from the root.
-type spot struct {
-	up   *spot // nil: it is the root
+// A pathNode is a directory with a link to its parent, and so a path from the root.
+type pathNode struct {
+	up   *pathNode // nil: it is the root
 	dir  rfs.InodeID
 	name []byte // nil: not known yet
 }
 
 const (
-	// maxSpots bounds lineage.spots.
-	maxSpots = 1 << 16
+	// maxPathNodes bounds lineage.paths.
+	maxPathNodes = 1 << 16
 	// namingStep is how many entries a NoteNames takes. They take some milliseconds.
 	namingStep = 512
 )
 
 func (l *lineage) load(r reader) error {
-	l.naming, l.spots = nil, map[rfs.InodeID]*spot{}
+	l.naming, l.paths = nil, map[rfs.InodeID]*pathNode{}
 	return r.loadAll(loader{kNaming, func(_, v []byte) error {
 		d := codec.NewDecoder(v)
 		l.naming = &naming{rfs.InodeID(d.U64()), d.U64()}
@@ -51,21 +52,22 @@ func (l *lineage) load(r reader) error {
 	}})
 }
 
-// named tells n which entry names it from now on; dir 0: none. A nil lineage does nothing.
+// named records in n which entry names it from now on. dir is 0 if none does. A nil lineage does nothing.
 func (l *lineage) named(n *Inode, dir rfs.InodeID, cookie uint64) {
 	if l == nil {
 		return
 	}
-	n.past.dir, n.past.cookie = dir, cookie
-	if l.spots[n.Inode] != nil {
-		clear(l.spots)
+	n.ext.dir, n.ext.cookie = dir, cookie
+	if l.paths[n.Inode] != nil {
+		clear(l.paths)
 	}
 }
 
-// nameOf returns the directory and the name that an inode knows, or no name if it has lost that one.
+// nameOf returns the directory and the name of the entry that an inode has recorded. The name is nil if that entry no
+// longer names the inode.
 func (r reader) nameOf(n *Inode) (dir rfs.InodeID, name []byte, err error) {
-	dir = cmp.Or(n.past.dir, n.Parent)
-	v, err := r.get(r.entryKey(dir, n.past.cookie))
+	dir = cmp.Or(n.ext.dir, n.Parent)
+	v, err := r.get(r.entryKey(dir, n.ext.cookie))
 	if v == nil || err != nil {
 		return dir, nil, err
 	}
@@ -76,18 +78,18 @@ func (r reader) nameOf(n *Inode) (dir rfs.InodeID, name []byte, err error) {
 	return dir, x.name, err
 }
 
-// spot returns the spot of a directory, or nil if it was removed. It looks into known first, and adds to it.
-func (r reader) spot(dir rfs.InodeID, known map[rfs.InodeID]*spot) (*spot, error) {
+// pathNode returns the path of a directory, or nil if it was removed. It uses known as a cache.
+func (r reader) pathNode(dir rfs.InodeID, known map[rfs.InodeID]*pathNode) (*pathNode, error) {
 	if s := known[dir]; s != nil {
 		return s, nil
 	}
-	s := &spot{dir: dir}
+	s := &pathNode{dir: dir}
 	if dir != rfs.RootInode {
 		d, err := r.node(dir)
 		if d == nil || d.Nlink == 0 || err != nil {
 			return nil, err
 		}
-		if s.up, err = r.spot(d.Parent, known); s.up == nil || err != nil {
+		if s.up, err = r.pathNode(d.Parent, known); s.up == nil || err != nil {
 			return nil, err
 		}
 		if _, s.name, err = r.nameOf(d); err != nil {
@@ -98,18 +100,18 @@ func (r reader) spot(dir rfs.InodeID, known map[rfs.InodeID]*spot) (*spot, error
 	return s, nil
 }
 
-// spotOf is spot for a command.
-func (l *lineage) spotOf(t *Tx, dir rfs.InodeID) *spot {
-	if len(l.spots) > maxSpots {
-		clear(l.spots)
+// pathOf returns the path of a directory while a command is applied.
+func (l *lineage) pathOf(t *Tx, dir rfs.InodeID) *pathNode {
+	if len(l.paths) > maxPathNodes {
+		clear(l.paths)
 	}
-	s, err := t.spot(dir, l.spots)
+	s, err := t.pathNode(dir, l.paths)
 	t.fail(err)
 	return s
 }
 
 // fromRoot returns s and all above it, the root first.
-func (s *spot) fromRoot() (all []*spot) {
+func (s *pathNode) fromRoot() (all []*pathNode) {
 	for ; s != nil; s = s.up {
 		all = append(all, s)
 	}
@@ -117,15 +119,15 @@ func (s *spot) fromRoot() (all []*spot) {
 	return all
 }
 
-// isWithin reports whether s is a directory or below it.
-func (s *spot) isWithin(dir rfs.InodeID) bool {
+// isWithin reports whether s is the directory dir, or lies below it.
+func (s *pathNode) isWithin(dir rfs.InodeID) bool {
 	for s != nil && s.dir != dir {
 		s = s.up
 	}
 	return s != nil
 }
 
-// stillNaming refuses what needs the paths of inodes.
+// stillNaming refuses a request that needs paths while some inodes have not recorded their names yet.
 func stillNaming() *metapb.Response {
 	return metapb.Refuse(wire.StatusWouldBlock, "the metadata service still notes the names of the files that are older than the upgrade: try again later")
 }
@@ -145,15 +147,15 @@ func (l *lineage) noteNames(t *Tx) *metapb.Response {
 		return &metapb.Response{}
 	}
 	var next *naming
-	room := namingStep
+	budget := namingStep
 	t.fail(t.scan(keyOf(t.half, kEntry), t.entryKey(l.naming.dir, l.naming.cookie), func(k, v []byte) (bool, error) {
 		at := naming{inoAt(k), binary.BigEndian.Uint64(k[8:])}
-		if room--; room < 0 {
+		if budget--; budget < 0 {
 			next = &at
 			return false, nil
 		}
 		x, err := decodeDirent(v)
-		if n := t.readNode(x.inode); n != nil && n.past.cookie == 0 {
+		if n := t.readNode(x.inode); n != nil && n.ext.cookie == 0 {
 			l.named(n, at.dir, at.cookie)
 			t.putQuietly(n)
 		}

@@ -14,10 +14,10 @@ import (
 
 // fileLocks owns the locks of files. flock's locks and POSIX locks do not exclude each other.
 //
-// The locks of one owner on a file are in layers. The bottom layer has the confirmed locks. Above it lie the claims, in
-// the order in which they were granted: locks of which the service does not know yet whether their session has heard of
-// them. A claim that is confirmed is merged into the bottom layer. A claim that is withdrawn is taken off, and the
-// layers below it, which are of other requests, count again.
+// The locks of one owner on a file form layers. The bottom layer has the confirmed locks. Above it lie the claims, in
+// the order in which they were granted. A claim is a lock that the service has granted, without knowing yet whether
+// the session has received the answer. When a claim is confirmed, it merges into the bottom layer. When it is
+// withdrawn, it is removed, and the layers below it apply again.
 //
 //	confirmed  [ read      ]        [ write ]
 //	claim 1          [ write   ]                 granted at once to a request that would wait:
@@ -26,9 +26,9 @@ import (
 //
 // Each layer excludes other owners, so that no withdrawal can cause a conflict.
 //
-// A session that alone uses a file may answer for its locks itself, as for the names of a delegated directory: the locks are
-// at home with it, and the table here is empty. A command or a query of another session about these locks is not
-// carried out: its answer is Response.Delegated. The leader then recalls the locks, and tries again.
+// A session that is the only user of a file may manage the file's locks locally. It is then called their home, and the
+// table here is empty. A request of another session about these locks gets Response.Delegated as its answer. The
+// leader then recalls the locks, and tries again.
 type fileLocks struct {
 	*store
 	cluster  *cluster
@@ -115,8 +115,8 @@ func (fl *fileLocks) alone(ino rfs.InodeID, id rfs.SessionID, lt *lockTable) boo
 		!slices.ContainsFunc(lt.waits, func(w *wait) bool { return w.want.Who.Session != id || !w.granted })
 }
 
-// sendHome has a session answer for the locks of a file, and returns those that it holds. The session has no request
-// under way, and so has heard of all claims.
+// sendHome lets a session manage the locks of a file locally, and returns those that it holds. Its claims count as
+// confirmed, since it has no other request under way.
 func (fl *fileLocks) sendHome(t *Tx, id rfs.SessionID, ino rfs.InodeID, lt *lockTable) *metapb.HeldLocks {
 	for len(lt.waits) > 0 {
 		w := lt.waits[0]
@@ -150,7 +150,8 @@ func (fl *fileLocks) fromHome(t *Tx, id rfs.SessionID, ino rfs.InodeID, op *meta
 	t.effects.Opens = append(t.effects.Opens, ino)
 }
 
-// lockHome returns the session other than id that answers for the locks of a file and must give them back before a use, and since when. 0: there is none.
+// lockHome returns the session other than id that manages a file's locks locally and must return them before a use,
+// or 0. since is the Raft index of that grant.
 func (fl *fileLocks) lockHome(id rfs.SessionID, ino rfs.InodeID, use grant.Mode) (home rfs.SessionID, since uint64) {
 	if lt := fl.tables[ino]; lt != nil && lt.home != id && fl.sessions.live[lt.home] != nil && grant.Locks.Conflicts(grant.Write, use) {
 		return lt.home, lt.since

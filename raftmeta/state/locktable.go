@@ -22,8 +22,8 @@ type wait struct {
 type lockTable struct {
 	held  []locks.Lock // confirmed: sorted; those of one owner neither overlap nor touch
 	waits []*wait
-	home  rfs.SessionID // answers for the locks itself; 0: none does, else there are no held and no waits
-	since uint64        // Raft index from which on it does
+	home  rfs.SessionID // the session that manages the locks locally, or 0; if it is set, held and waits are empty
+	since uint64        // the Raft index at which home got them
 }
 
 func (lt *lockTable) empty() bool { return len(lt.held)+len(lt.waits) == 0 && lt.home == 0 }
@@ -87,8 +87,8 @@ func (lt *lockTable) blocked(l *locks.Lock) bool {
 	return found
 }
 
-// put sets the confirmed lock of l's span for its owner (none, if l unlocks). It takes the span out of the owner's
-// claims that lie below l: all of them or, if l is a claim that is confirmed, those before it.
+// put makes l a confirmed lock of its owner, or unlocks its span. It also removes the span from the owner's earlier
+// claims. Those are all claims or, if l confirms the claim of, the ones before that.
 func (lt *lockTable) put(l locks.Lock, of *wait) {
 	for _, w := range lt.waits {
 		if w == of {

@@ -10,26 +10,27 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// Since cluster version 7 the parts of a sealed object are freed that nothing refers to any more. The state lists the
-// extents that refer to each object, those of snapshots too, by their offsets in it. A reference that goes leaves a
-// loose range, and the leader compares the two in the background:
+// Since cluster version 7, the parts of a sealed object that nothing refers to any more are freed. The state lists the
+// ranges of each object that extents refer to, including those of snapshots. A reference that is dropped leaves a
+// loose range, and the leader compares the two kinds in the background:
 //
 //	stripes    |       |       |       |       |       |
 //	listed     |----------|               |--|
 //	loose           |----------------------------------|
 //	unused                |------------|     |---------|     each ends with a stripe: targets cannot free its middle
 //
-// New references come only from existing ones, so that unused bytes stay unused. Some references are not listed: that of
-// the file or snapshot whose own object it is, and extents from before version 7. Nothing is unused while an object has one.
+// New references are only ever copied from existing ones, so unused bytes stay unused. Two kinds of references are not
+// listed: that of an inode to its own object, and extents from before version 7. While an object has one of those, no
+// part of it counts as unused.
 
-// listReference follows a reference that comes to a sealed object or, with the sign -1, goes.
+// listReference updates the listed and loose ranges when a reference is added (sign 1) or dropped (sign -1).
 func (t *Tx) listReference(x *object, r reference, sign int) {
 	k, count := keyOf(t.half, kListed).ino(r.object).u64(uint64(r.in.From)).u64(uint64(r.in.To)), 0
 	if v := t.read(k); len(v) == 4 && !r.own {
 		count = int(binary.BigEndian.Uint32(v))
 	}
 	switch count += sign; {
-	case r.own || count < 0: // it has kept all of the object
+	case r.own || count < 0: // an unlisted reference covers the whole object
 		r.in = attr.Range{To: max(r.in.To, x.size)}
 	case count == 0:
 		t.del(k)
@@ -104,7 +105,8 @@ func (r reader) findUnused(l *Loose) error {
 	return err
 }
 
-// unlisted returns the ranges of an object that nothing refers to, each as far as it reaches the end of a stripe.
+// unlisted returns the ranges of an object that nothing refers to. The end of each is rounded down to a stripe
+// boundary.
 func (r reader) unlisted(id rfs.InodeID, x *object) (gaps []attr.Range, err error) {
 	size, end, listed := x.layout.StripeSize(), int64(0), uint32(0)
 	err = r.scan(keyOf(r.half, kListed).ino(id), nil, func(k, v []byte) (bool, error) {

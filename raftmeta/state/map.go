@@ -19,7 +19,7 @@ func (c *cluster) Map() *placement.Map {
 	return c.cmap
 }
 
-// Version returns the cluster's.
+// Version returns the cluster version.
 func (c *cluster) Version() placement.Version {
 	return attr.VersionFrom(uint32(c.Map().Version))
 }
@@ -45,7 +45,7 @@ func (c *cluster) MapChunkOf(op *metapb.GetMap) *metapb.Response {
 	return &metapb.Response{Map: &metapb.MapChunk{Epoch: epoch, Sum: sum, Size: uint64(len(body)), Offset: off, Data: body[off:end]}}
 }
 
-// prepared is what a command makes of the cluster map.
+// prepared is the result of Prepare.
 type prepared struct {
 	cmd        *metapb.Command
 	from, next *placement.Map
@@ -53,10 +53,11 @@ type prepared struct {
 	bytes      []byte // of next
 }
 
-// Prepare works out what a command will make of the cluster map, and encodes that: it takes some milliseconds in a large cluster, for
-// which readers need not wait. The goroutine that calls it also calls Update, with the same command.
+// Prepare computes and encodes the map that a command will produce. That takes some milliseconds in a large cluster,
+// so it is done before Update locks the readers out. The same goroutine then calls Update with the same command.
 func (c *cluster) Prepare(cmd *metapb.Command) {
-	if c.prepared.cmd != nil || cmd.GetRaiseVersion() != nil { // a second one changes the map of the first, and a version depends on more
+	if c.prepared.cmd != nil || cmd.GetRaiseVersion() != nil {
+		// A second command depends on the result of the first, and RaiseVersion also depends on the counters.
 		return
 	}
 	next, rep, err := c.nextMap(cmd)
@@ -76,8 +77,8 @@ func (c *cluster) mapAfter(cmd *metapb.Command) (*placement.Map, *metapb.Respons
 // Space is what a target has told of its disk, in bytes.
 type Space struct{ Capacity, Used int64 }
 
-// StatfsWith answers a Statfs query with what targets have told since. The map has a target's used space only as of its last
-// large change, because a new map costs every client and target.
+// StatfsWith answers a Statfs query from the map and from the newer figures that targets have reported. The map
+// records a target's used space only after large changes, because every client and target has to fetch a new map.
 func (c *cluster) StatfsWith(told map[rfs.TargetID]Space) *metapb.Response {
 	c.mu.RLock()
 	m, inodes := *c.cmap, c.counters.Inodes
@@ -96,7 +97,8 @@ func (c *cluster) StatfsWith(told map[rfs.TargetID]Space) *metapb.Response {
 // statfs adds up the targets. The space for file bytes follows from the overhead of the first pool.
 func statfs(m *placement.Map, inodes uint64) *metapb.Response {
 	f := &metapb.Statfs{Inodes: inodes}
-	// Files walk all slots, and a target has slots by its capacity: the fullest one ends it.
+	// Files are striped over all slots, and targets have slots in proportion to their capacity. So the fullest target
+	// limits the available space.
 	free, up, least := int64(0), int64(0), 1.0
 	for i := range m.Targets {
 		t := &m.Targets[i]

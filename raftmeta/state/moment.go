@@ -13,13 +13,14 @@ import (
 	"rfs/transport/wire"
 )
 
-// A moment is a snapshot as a reader needs it (versions.go).
+// A moment identifies a snapshot for a reader: its account and its Raft index.
 type moment struct {
 	account rfs.InodeID
 	index   uint64
 }
 
-// at returns a reader that finds the inodes of a snapshot, and their entries, extended attributes and extents. A nil moment is the present.
+// at returns a reader that finds the inodes of a snapshot, and their entries, extended attributes and extents. A nil
+// moment is the present.
 func (r reader) at(m *moment) reader { return reader{r: r.r, half: r.half, moment: m} }
 
 // getAt is get for a reader with a moment.
@@ -60,7 +61,7 @@ type version struct {
 func (r reader) firstVersion(m moment, subject []byte) (first version, err error) {
 	err = r.scan(append(versionsOf(r.half, m.account, subject), 0), versionKey(r.half, m, subject), func(k, v []byte) (bool, error) {
 		of, index := splitVersion(k)
-		if len(of) != len(subject) { // a longer name with a zero in it
+		if len(of) != len(subject) { // the version of a longer name that contains a zero byte
 			return true, nil
 		}
 		if first.index = index; v[0] != 0 {
@@ -106,7 +107,8 @@ func (r reader) scanAt(prefix, start key, f func(k, v []byte) (bool, error)) (er
 	return err
 }
 
-// seen moves an iterator over versions to the next one that is not older than the snapshot, and returns its subject, or nil.
+// seen moves an iterator over versions to the next one that is not older than the snapshot, and returns its subject,
+// or nil.
 func (m *moment) seen(kept *pebble.Iterator) []byte {
 	for ; kept.Valid(); kept.Next() {
 		if subject, index := splitVersion(kept.Key()[2:]); index >= m.index {
@@ -116,7 +118,8 @@ func (m *moment) seen(kept *pebble.Iterator) []byte {
 	return nil
 }
 
-// readSnapshot answers a query about a snapshot. It leaves out the names of nested accounts, whose inodes the snapshot lacks.
+// readSnapshot answers a query about a snapshot. It leaves out the names of nested accounts, whose inodes the snapshot
+// lacks.
 func (s *Machine) readSnapshot(q *metapb.Query) (*metapb.Response, error) {
 	s.mu.RLock()
 	m, view := s.catalog.momentOf(q.GetSnapshot()), ViewOf(s.db.NewSnapshot(), s.half)
@@ -141,7 +144,8 @@ func (s *Machine) readSnapshot(q *metapb.Query) (*metapb.Response, error) {
 	return rep, err
 }
 
-// present gives the attributes of an inode in a snapshot the form in which clients read it (getExtents). They may be nil.
+// present gives the attributes of an inode in a snapshot the form in which clients read it (getExtents). They may be
+// nil.
 func (m *moment) present(a *metapb.Attr) {
 	if a == nil {
 		return

@@ -15,8 +15,8 @@ import (
 	"rfs/transport/wire"
 )
 
-// names owns the inodes, with their attributes (attributes.go), and the entries of directories. They have no mirror: the cache has those
-// that were used last. Each command checks everything before it changes anything.
+// names owns the inodes, with their attributes (attributes.go), and the entries of directories. They have no mirror:
+// the cache has those that were used last. Each command checks everything before it changes anything.
 type names struct {
 	cluster   *cluster
 	queue     *queue
@@ -44,14 +44,14 @@ func (t *Tx) readDir(ino rfs.InodeID) (*Inode, wire.Status) {
 	return n, wire.StatusOK
 }
 
-// vacant returns the directory and the free place for a new name in it.
-func (t *Tx) vacant(dir uint64, name []byte) (*Inode, place, wire.Status) {
+// vacant returns a directory, and the position at which a new name goes into it.
+func (t *Tx) vacant(dir uint64, name []byte) (*Inode, entryPos, wire.Status) {
 	if st := attr.CheckName(name); st != wire.StatusOK {
-		return nil, place{}, st
+		return nil, entryPos{}, st
 	}
 	d, st := t.readDir(rfs.InodeID(dir))
 	if st != wire.StatusOK {
-		return nil, place{}, st
+		return nil, entryPos{}, st
 	}
 	t.cache.noteMaking(d)
 	p := t.findEntry(d.Inode, name)
@@ -70,8 +70,8 @@ func (t *Tx) vacant(dir uint64, name []byte) (*Inode, place, wire.Status) {
 	return d, p, wire.StatusOK
 }
 
-// putEntry writes an entry into its place, or into the placeholder before it. The caller stores n.
-func (t *Tx) putEntry(dir rfs.InodeID, p place, name []byte, n *Inode) {
+// putEntry writes an entry at its position, or into an earlier placeholder. The caller stores n.
+func (t *Tx) putEntry(dir rfs.InodeID, p entryPos, name []byte, n *Inode) {
 	x := dirent{typ: uint8(n.Type() >> 12), more: p.ent.more, inode: n.Inode, name: name}
 	switch {
 	case p.ent.typ != 0:
@@ -90,9 +90,9 @@ func (t *Tx) putEntry(dir rfs.InodeID, p place, name []byte, n *Inode) {
 	}
 }
 
-// delEntry removes an entry. If a higher place of its hash is taken, a placeholder
-// stays. Else the placeholders just below go too.
-func (t *Tx) delEntry(dir rfs.InodeID, p place) {
+// delEntry removes an entry. If a higher cookie of the same hash is in use, it leaves a placeholder. Otherwise it also
+// removes the placeholders just below.
+func (t *Tx) delEntry(dir rfs.InodeID, p entryPos) {
 	if p.ent.more && t.read(t.entryKey(dir, p.cookie+1)) != nil {
 		t.set(t.entryKey(dir, p.cookie), (&dirent{more: true}).encode())
 		return
@@ -110,7 +110,8 @@ func (t *Tx) delEntry(dir rfs.InodeID, p place) {
 	}
 }
 
-// touchDir stores a directory to which so many entries were added. Sessions that have it jointly report in any order, and its times only rise then.
+// touchDir updates a directory's size and times after entries were added or removed, and stores it. The holders of a
+// joint delegation report in any order, so their changes may only move the times forward.
 func (t *Tx) touchDir(d *Inode, entries int64) {
 	now := t.now
 	if t.told && t.grants.isJoint(d.Inode) {
@@ -145,7 +146,8 @@ func (ns *names) newNode(t *Tx, dir *Inode, typ uint32, op attr.Creation) (*Inod
 	return n, nil
 }
 
-// newFile makes a regular file in dir, which begins where its client said, or at a slot that pick chooses. The caller stores it.
+// newFile makes a regular file in dir. Its first slot is the one that the client has chosen, or else follows from the
+// random number pick. The caller stores the file.
 func (ns *names) newFile(t *Tx, dir *Inode, op attr.Creation, pick uint64) (*Inode, *metapb.Response) {
 	m, made := ns.cluster.cmap, op.GetMade()
 	p, start := m.Pool(dir.Layout.Pool), rfs.SlotID(made.GetStart())
@@ -218,10 +220,11 @@ func (ns *names) overwrite(t *Tx, id rfs.SessionID, op *metapb.Create) *metapb.R
 	return ns.fillNew(t, id, n, op)
 }
 
-// replaceObject takes all bytes from a file, as its removal would, and gives it the object that its session has chosen.
+// replaceObject takes all bytes from a file, as its removal would, and gives it the object that its session has
+// chosen.
 func (ns *names) replaceObject(t *Tx, n *Inode, op *metapb.Create) {
 	version := n.Shared.Version
-	t.keep(n)
+	t.saveVersion(n)
 	if op.GetOldStripes() > 0 {
 		n.written = true
 		n.reaches(op.OldStripes)
@@ -234,7 +237,8 @@ func (ns *names) replaceObject(t *Tx, n *Inode, op *metapb.Create) {
 	n.written, n.reach, n.Trims, n.Filled = false, 1, nil, attr.Filled{}
 }
 
-// fillNew gives an empty file the content and the attributes of its Create, stores it, and opens it if the session has not closed it.
+// fillNew gives an empty file the content and the attributes of its Create, stores it, and opens it if the session has
+// not closed it.
 func (ns *names) fillNew(t *Tx, id rfs.SessionID, n *Inode, op *metapb.Create) *metapb.Response {
 	if c := op.GetCommit(); c != nil {
 		if c.GetPlace() == nil && ns.cluster.has(placement.Version7) { // the file has shards of its own
@@ -263,7 +267,7 @@ func (ns *names) fillNew(t *Tx, id rfs.SessionID, n *Inode, op *metapb.Create) *
 	return rep
 }
 
-// lastName returns the name that a new file has after all of the command.
+// lastName returns the name that a new file has after the renames that were merged into its Create.
 func lastName(op *metapb.Create) []byte {
 	name := op.GetName()
 	for _, next := range op.GetThen() {
@@ -274,14 +278,16 @@ func lastName(op *metapb.Create) []byte {
 	return name
 }
 
-// finishNew does to a new inode what its session did after it had made it. It returns nil, or all answers if one is a refusal.
+// finishNew applies the changes that were merged into the Create of a new inode. It returns nil if all succeed, and
+// otherwise the answer to each.
 func (ns *names) finishNew(t *Tx, n *Inode, then []*metapb.Command) (reps []*metapb.Response) {
 	refused := false
 	for _, cmd := range then {
 		t.now = cmd.GetTime()
 		rep := &metapb.Response{}
 		switch op := cmd.GetOp().(type) {
-		case *metapb.Command_Rename: // lastName has seen to the name, and the session tells the directory's times
+		case *metapb.Command_Rename:
+			// The entry was made under lastName, and the session reports the directory's times separately.
 			n.Ctime = t.now
 		case *metapb.Command_Setattr:
 			if c := op.Setattr.GetCommit(); c != nil {
@@ -335,7 +341,7 @@ func (ns *names) createUnnamed(t *Tx, id rfs.SessionID, op *metapb.Create, pick 
 }
 
 // createExisting is create of a name that is there: it opens the file.
-func (ns *names) createExisting(t *Tx, id rfs.SessionID, op *metapb.Create, p place) *metapb.Response {
+func (ns *names) createExisting(t *Tx, id rfs.SessionID, op *metapb.Create, p entryPos) *metapb.Response {
 	switch uint32(p.ent.typ) << 12 {
 	case attr.TypeFile:
 	case attr.TypeDir:
@@ -410,7 +416,7 @@ func (ns *names) link(t *Tx, op *metapb.Link) *metapb.Response {
 	if no := ns.accounts.mayLink(t, n, d); no != nil {
 		return no
 	}
-	t.voidAbove(n) // its later changes cannot find the directory
+	t.voidAbove(n) // later changes of a file with several names cannot find its directories
 	n.Nlink++
 	n.Parent = 0
 	if n.unnamed {
@@ -451,7 +457,7 @@ func (ns *names) unlink(t *Tx, op *metapb.Unlink) *metapb.Response {
 	if no := ns.catalog.policies.mayEnd(n.Inode); no != nil {
 		return no
 	}
-	ns.trash.keep(t, d, op.GetName(), n, removal{own: op.GetOwn(), process: op.GetProcess()})
+	ns.trash.keepName(t, d, op.GetName(), n, removal{own: op.GetOwn(), process: op.GetProcess()})
 	ns.remove(t, d, p, n)
 	return &metapb.Response{Attr: attr.ToPB(&n.Attr)}
 }
@@ -469,7 +475,7 @@ func notEmpty(dir *Inode) *metapb.Response {
 }
 
 // remove takes the name at p from n.
-func (ns *names) remove(t *Tx, d *Inode, p place, n *Inode) {
+func (ns *names) remove(t *Tx, d *Inode, p entryPos, n *Inode) {
 	if n.IsDir() {
 		d.Nlink--
 	}
@@ -480,7 +486,7 @@ func (ns *names) remove(t *Tx, d *Inode, p place, n *Inode) {
 }
 
 // dangling refuses a command on an entry whose inode is missing.
-func dangling(dir *Inode, p place) *metapb.Response {
+func dangling(dir *Inode, p entryPos) *metapb.Response {
 	return metapb.Refuse(wire.StatusInternal, "entry %q of %v names inode %v, which is not there", p.ent.name, dir.Inode, p.ent.inode)
 }
 
@@ -500,19 +506,19 @@ func (ns *names) dropLink(t *Tx, n *Inode) {
 	t.putNode(n)
 }
 
-// dropNode removes an inode that has no name and is not open, and queues its
-// shards for deletion, if there can be any. While the trash has a name of it, the inode only gets out of reach.
+// dropNode deletes an inode that has no name and is not open, and queues its shards for deletion if it can have any.
+// If the trash has a name of it, the inode is only marked as trashed.
 func (ns *names) dropNode(t *Tx, n *Inode) {
 	ino := n.Inode
 	ns.fileLocks.drop(t, ino)
 	ns.accounts.dropUncounted(t, ino)
 	ns.accounts.dropCut(t, ino)
-	if n.past.ghosts > 0 {
-		n.past.trashed = true
+	if n.ext.ghosts > 0 {
+		n.ext.trashed = true
 		t.putNode(n)
 		return
 	}
-	t.keep(n)
+	t.saveVersion(n)
 	if !n.plain {
 		t.fail(t.scan(keyOf(t.half, kXattr).ino(ino), nil, func(k, _ []byte) (bool, error) {
 			t.del(keyOf(t.half, kXattr).bytes(k))
@@ -526,7 +532,8 @@ func (ns *names) dropNode(t *Tx, n *Inode) {
 	ns.extents.cut(t, n, 0, attr.MaxFileSize)
 	ns.extents.leave(t, n)
 	ns.grants.dropRecover(t, ino)
-	t.del(keyOf(t.half, kInode).ino(ino)) // last: the versions of its other keys go by its account
+	// This comes last, because the versions of the other keys need the inode's account.
+	t.del(keyOf(t.half, kInode).ino(ino))
 	ns.accounts.recount(t, n, counted{})
 	ns.cluster.counters.Inodes--
 }
@@ -591,7 +598,7 @@ func (ns *names) rename(t *Tx, id rfs.SessionID, op *metapb.Rename) *metapb.Resp
 }
 
 // exchange swaps the inodes of two entries.
-func (ns *names) exchange(t *Tx, d, nd, n, old *Inode, from, to place) *metapb.Response {
+func (ns *names) exchange(t *Tx, d, nd, n, old *Inode, from, to entryPos) *metapb.Response {
 	switch {
 	case old == nil:
 		return metapb.Refused(wire.StatusNotFound)
@@ -623,8 +630,8 @@ func (ns *names) mayMove(t *Tx, n, from, to *Inode) *metapb.Response {
 	return cmp.Or(ns.catalog.policies.mayMove(t, n, from, to), ns.accounts.mayMove(t, n, from, to))
 }
 
-// movedDir lists n in an answer if it is a directory. It may be delegated to the session that asked, which then has old
-// attributes of it.
+// movedDir returns n as an entry for an answer, if it is a directory. The sender may have it delegated, and must learn
+// that its cached attributes are out of date.
 func movedDir(n *Inode) []*metapb.DirEntry {
 	if !n.IsDir() {
 		return nil
@@ -632,7 +639,7 @@ func movedDir(n *Inode) []*metapb.DirEntry {
 	return []*metapb.DirEntry{{Inode: uint64(n.Inode), Type: attr.TypeDir}}
 }
 
-// reparent notes the directory that now has n, and moves the link that the ".." of a directory is.
+// reparent records the new parent of n. For a directory it also moves the link that ".." counts as.
 func (ns *names) reparent(t *Tx, n, from, to *Inode) {
 	ns.accounts.adopt(t, n, to)
 	if n.IsDir() {
@@ -655,7 +662,7 @@ func (t *Tx) touchBoth(d, nd *Inode, gone, come int64) {
 
 // move gives n the new name. An inode that had the name loses it. If the session asks for that, it gets the inode
 // opened.
-func (ns *names) move(t *Tx, id rfs.SessionID, d, nd, n, old *Inode, from, to place, op *metapb.Rename) *metapb.Response {
+func (ns *names) move(t *Tx, id rfs.SessionID, d, nd, n, old *Inode, from, to entryPos, op *metapb.Rename) *metapb.Response {
 	flags := attr.RenameFlags(op.GetFlags())
 	switch {
 	case old == nil && to.isFull():
@@ -687,7 +694,7 @@ func (ns *names) move(t *Tx, id rfs.SessionID, d, nd, n, old *Inode, from, to pl
 		return no
 	}
 	if old != nil {
-		ns.trash.keep(t, nd, op.GetNewName(), old, removal{})
+		ns.trash.keepName(t, nd, op.GetNewName(), old, removal{})
 	}
 	ns.reparent(t, n, d, nd)
 	n.Ctime = t.now
@@ -720,7 +727,8 @@ func (ns *names) move(t *Tx, id rfs.SessionID, d, nd, n, old *Inode, from, to pl
 	return rep
 }
 
-// hold opens a file for a session if it is about to lose its last name and nobody has it open, and reports whether it did. The caller stores n.
+// hold opens a file for a session if it is about to lose its last name and nobody has it open, and reports whether it
+// did. The caller stores n.
 func (ns *names) hold(t *Tx, id rfs.SessionID, n *Inode, open *metapb.OpenResult) bool {
 	if id == 0 || !n.IsRegular() || n.Nlink != 1 || len(ns.grants.opens[n.Inode]) > 0 {
 		return false

@@ -11,7 +11,8 @@ import (
 	"rfs/raftmeta/codec"
 )
 
-// objects owns the records of sealed objects (attr.Shared), and of packs to which more than the places of files refer. A record counts the references:
+// objects owns the records of sealed objects (attr.Shared), and of packs that extents or versions refer to. A record
+// counts these references:
 //
 //	the file whose own object it still is      until that gets a writer, or goes
 //	each extent of a file
@@ -20,46 +21,48 @@ import (
 // Bytes that only versions refer to count as held by the snapshots of these accounts. An object goes with its last
 // reference, and loose.go frees its parts before that.
 //
-// An account holds no more of an object than its versions refer to, since the rest may have been another account's. A
-// pack mixes the files of all accounts that a client writes, and many versions may refer to the same bytes there. So
-// each packed file with versions has a record of its own, a piece, which is charged like an object instead of the pack.
+// An account is charged only for as much of an object as its versions refer to, since the rest may have belonged to
+// another account. A pack mixes files of all accounts that a client writes to, and many versions may refer to the same
+// bytes in it. So each packed file with versions has a record of its own, a piece, which is charged instead of the
+// pack.
 type objects struct {
 	*store
 	cluster *cluster
 	catalog *catalog
 
-	count int // of records. Without any, no command looks for one
+	count int // how many records exist; while it is 0, commands need not look for one
 }
 
-// An object is the record of one.
+// An object is the record of a sealed object, a pack or a piece.
 type object struct {
 	refs    uint32
 	size    int64 // bytes that its file had there
-	stored  int64 // the most of these that are no holes
-	live    int64 // bytes of the references that are no versions
+	stored  int64 // an upper bound of those bytes without the holes
+	live    int64 // the bytes that live files refer to
 	layout  rfs.Layout
-	stripes uint8    // as in Purge
-	keepers []keeper // by account
+	stripes uint8           // as in Purge
+	holders []versionHolder // by account
 }
 
-// A keeper is an account with versions that refer to an object.
-type keeper struct {
+// A versionHolder is an account whose versions refer to an object.
+type versionHolder struct {
 	account rfs.InodeID
 	refs    uint32
-	sized   bool  // false: it is from before cluster version 7, and holds all bytes of the object that no file has
+	sized   bool  // false for a record from before cluster version 7, which is charged all bytes that no live file has
 	bytes   int64 // that the versions refer to, apart from pieces
 }
 
-// sizedKeeper is a flag in the stored references of a keeper.
-const sizedKeeper = 1 << 31
+// sizedHolder is the bit that stores versionHolder.sized, in the count of references.
+const sizedHolder = 1 << 31
 
-// A reference is one to so many bytes of an object: of a version in an account or, without an account, of a file.
+// A reference refers to some bytes of an object. It belongs to a version in an account or, if account is 0, to a live
+// file.
 type reference struct {
 	object, account rfs.InodeID
 	bytes           int64
-	packed          rfs.InodeID // the version is of this file, which has its place in the pack; 0: it is no such version
-	in              attr.Range  // of the object, unless packed is set
-	own             bool        // it is that of an inode to its own object
+	packed          rfs.InodeID // the file, if this is a version of a packed file; otherwise 0
+	in              attr.Range  // the range in the object, unless packed is set
+	own             bool        // the reference is that of an inode to its own object
 }
 
 func referenceTo(x attr.Extent) reference {
@@ -72,20 +75,20 @@ func (n *Inode) referenceToOwn(bytes int64) reference {
 }
 
 func (x *object) encode() []byte {
-	e := codec.NewEncoder(45 + 20*len(x.keepers))
+	e := codec.NewEncoder(45 + 20*len(x.holders))
 	e.U32(x.refs)
 	e.I64(x.size)
 	e.I64(x.stored)
 	e.I64(x.live)
 	e.Layout(x.layout)
 	e.U8(x.stripes)
-	for _, k := range x.keepers {
+	for _, k := range x.holders {
 		e.U64(uint64(k.account))
 		if !k.sized {
 			e.U32(k.refs)
 			continue
 		}
-		e.U32(k.refs | sizedKeeper)
+		e.U32(k.refs | sizedHolder)
 		e.I64(k.bytes)
 	}
 	return e
@@ -95,11 +98,11 @@ func decodeObject(b []byte) (*object, error) {
 	d := codec.NewDecoder(b)
 	x := &object{refs: d.U32(), size: d.I64(), stored: d.I64(), live: d.I64(), layout: d.Layout(), stripes: d.U8()}
 	for d.More() && d.OK() {
-		k := keeper{account: rfs.InodeID(d.U64()), refs: d.U32()}
-		if k.refs&sizedKeeper != 0 {
-			k.refs, k.sized, k.bytes = k.refs&^sizedKeeper, true, d.I64()
+		k := versionHolder{account: rfs.InodeID(d.U64()), refs: d.U32()}
+		if k.refs&sizedHolder != 0 {
+			k.refs, k.sized, k.bytes = k.refs&^sizedHolder, true, d.I64()
 		}
-		x.keepers = append(x.keepers, k)
+		x.holders = append(x.holders, k)
 	}
 	return x, d.End("sealed object")
 }
@@ -152,12 +155,12 @@ func (os *objects) drop(t *Tx, id rfs.InodeID) {
 	t.del(keyOf(t.half, kObject).ino(id))
 }
 
-// refer adds a reference to the record x, or with the sign -1 takes one away. The last one takes the record with it.
+// refer adds a reference to the record x (sign 1), or drops one (sign -1). Dropping the last one deletes the record.
 func (os *objects) refer(t *Tx, x *object, r reference, sign int) {
 	os.charge(x, -1)
 	if x.refs += uint32(sign); r.account == 0 {
 		x.live += int64(sign) * r.bytes
-	} else if sized := x.keep(r, sign, os.cluster.has(placement.Version7)); sized && r.packed != 0 {
+	} else if sized := x.countVersion(r, sign, os.cluster.has(placement.Version7)); sized && r.packed != 0 {
 		os.referToPiece(t, r, sign)
 	}
 	if os.charge(x, 1); x.refs == 0 {
@@ -169,13 +172,14 @@ func (os *objects) refer(t *Tx, x *object, r reference, sign int) {
 
 func pieceKey(half byte, pack, file rfs.InodeID) key { return keyOf(half, kPiece).ino(pack).ino(file) }
 
-// referToPiece is refer for the piece of a packed file. The file still has its place when its first version comes.
+// referToPiece is refer for the piece of a packed file. A new piece is live, because the file is still in the pack
+// when its first version is saved.
 func (os *objects) referToPiece(t *Tx, r reference, sign int) {
 	k := pieceKey(t.half, r.object, r.packed)
 	x := cmp.Or(t.readObject(k), &object{size: r.bytes, stored: r.bytes, live: r.bytes})
 	os.charge(x, -1)
 	x.refs += uint32(sign)
-	x.keep(reference{account: r.account, bytes: r.bytes}, sign, true)
+	x.countVersion(reference{account: r.account, bytes: r.bytes}, sign, true)
 	if os.charge(x, 1); x.refs == 0 {
 		t.del(k)
 		return
@@ -183,7 +187,7 @@ func (os *objects) referToPiece(t *Tx, r reference, sign int) {
 	t.set(k, x.encode())
 }
 
-// addLive follows a file that comes to a pack or leaves it.
+// addLive updates the records of a pack and of a piece when a file enters the pack or, with negative bytes, leaves it.
 func (os *objects) addLive(t *Tx, pack, file rfs.InodeID, bytes int64) {
 	if os.count == 0 {
 		return
@@ -200,25 +204,27 @@ func (os *objects) addLive(t *Tx, pack, file rfs.InodeID, bytes int64) {
 	}
 }
 
-// keep counts the reference of a version, and reports whether its keeper is sized. A new keeper is as sized says.
-func (x *object) keep(r reference, sign int, sized bool) bool {
-	i := slices.IndexFunc(x.keepers, func(k keeper) bool { return k.account == r.account })
+// countVersion adds or drops the reference of a version, and reports whether its holder is sized. The argument sized
+// applies to a new holder.
+func (x *object) countVersion(r reference, sign int, sized bool) bool {
+	i := slices.IndexFunc(x.holders, func(k versionHolder) bool { return k.account == r.account })
 	if i < 0 {
-		i, x.keepers = len(x.keepers), append(x.keepers, keeper{account: r.account, sized: sized})
+		i, x.holders = len(x.holders), append(x.holders, versionHolder{account: r.account, sized: sized})
 	}
-	k := &x.keepers[i]
+	k := &x.holders[i]
 	if sized = k.sized; sized && r.packed == 0 {
 		k.bytes += int64(sign) * r.bytes
 	}
 	if k.refs += uint32(sign); k.refs == 0 {
-		x.keepers = slices.Delete(x.keepers, i, i+1)
+		x.holders = slices.Delete(x.holders, i, i+1)
 	}
 	return sized
 }
 
-// charge adds the bytes that no file has any more to what the snapshots of each keeper hold, or with the sign -1 takes them off.
+// charge adds the bytes of x that no live file has to the held bytes of each holder's account (sign 1), or subtracts
+// them (sign -1).
 func (os *objects) charge(x *object, sign int64) {
-	for _, k := range x.keepers {
+	for _, k := range x.holders {
 		held := min(max(x.size-x.live, 0), x.stored)
 		if k.sized {
 			held = min(held, k.bytes)

@@ -9,9 +9,10 @@ import (
 
 // A tally counts the openers of an inode, so that an open costs the same whether a file has one of them or 10 000.
 type tally struct {
-	users   int32         // openers that are not idle
-	writers int32         // of these, those that have it open for writing. Joint delegations do not count: each path walk would ask all their sessions
-	xor     rfs.SessionID // of the users: the user, if there is only one
+	users int32 // openers that are not idle
+	// writers counts the users that may write. It omits joint delegations, or each path walk would ask their holders.
+	writers int32
+	xor     rfs.SessionID // the XOR of the users' numbers, which is the user if there is only one
 	caches  [attr.CacheNames + 1]int32
 }
 
@@ -49,7 +50,8 @@ type Opener struct {
 	Inode   rfs.InodeID
 }
 
-// count brings the tally up to date after a change of o, or its removal. It reports whether the session has ceased to use the inode.
+// count brings the tally up to date after a change of o, or its removal. It reports whether the session has ceased to
+// use the inode.
 func (g *grants) count(id rfs.SessionID, ino rfs.InodeID, o *open) (left bool) {
 	was, t := o.counted, g.tallies[ino]
 	o.counted = stance{}
@@ -91,7 +93,8 @@ func (g *grants) Uses(id rfs.SessionID, ino rfs.InodeID) bool {
 	return o != nil && !o.idle
 }
 
-// UsedByAny reports whether one of these sessions uses a file, or one that has ended still does.
+// UsedByAny reports whether a file is in use by one of these sessions, or by an ended session that is not released
+// yet.
 func (g *grants) UsedByAny(these map[rfs.SessionID]struct{}, ino rfs.InodeID) bool {
 	g.mu.RLock()
 	defer g.mu.RUnlock()
@@ -104,7 +107,8 @@ func (g *grants) UsedByAny(these map[rfs.SessionID]struct{}, ino rfs.InodeID) bo
 	return false
 }
 
-// usersAmong yields the openings of the users that are in a set, each with its entry there. It goes through the smaller map.
+// usersAmong yields the openings of the users that are in a set, each with its entry there. It goes through the
+// smaller map.
 func usersAmong[T any](opens map[rfs.SessionID]*open, set map[rfs.SessionID]T) iter.Seq2[*open, T] {
 	return func(yield func(*open, T) bool) {
 		if len(set) < len(opens) {

@@ -10,17 +10,18 @@ import (
 	"rfs/transport/wire"
 )
 
-// Users and groups. Each of them has an account that counts its inodes, wherever these are. The accounts begin with the first quota of
-// any user or group. Inodes that are there by then are counted in steps, which the leader asks for, in the order of their numbers:
+// Users and groups. Each of them has an account that counts its inodes, wherever these are. The accounts begin with
+// the first quota of any user or group. Inodes that are there by then are counted in steps, which the leader asks for,
+// in the order of their numbers:
 //
 //	inode   1 ........ counted | counted+1 .........
 //	        in its accounts    | not yet, whatever happens to it
 //
 // So it follows from an inode's number whether the accounts have it, and one pass counts for all users and groups.
 
-// owners is how far the inodes are counted for their users and groups.
+// owners records how far the inodes have been counted for their users and groups.
 type owners struct {
-	limited uint64      // Raft index of the last change of a user's or group's quota; 0: there was none, and nothing is counted
+	limited uint64      // the Raft index of the last change to such a quota; while it is 0, nothing is counted
 	counted rfs.InodeID // up to this inode
 }
 
@@ -61,14 +62,14 @@ func (ac *accounts) countOwners(t *Tx) {
 	if !ac.owners.isCounting() {
 		return
 	}
-	o, room := ac.owners, countStep
+	o, budget := ac.owners, countStep
 	o.counted = allInodes
 	t.fail(t.nodes(ac.owners.counted+1, allInodes, func(n *Inode) (bool, error) {
-		if room == 0 {
+		if budget == 0 {
 			o.counted = n.Inode - 1
 			return false, nil
 		}
-		room--
+		budget--
 		for _, id := range n.counted.by[1:] {
 			ac.addUsed(id, n.counted.amount)
 		}
@@ -77,7 +78,7 @@ func (ac *accounts) countOwners(t *Tx) {
 	ac.putOwners(t, o)
 }
 
-// mayGive checks whether the new user and group of an inode have room for it.
+// mayGive checks whether an inode fits the quotas of its new user and group.
 func (ac *accounts) mayGive(t *Tx, n *Inode, op *metapb.Setattr) *metapb.Response {
 	given := n.Attr
 	given.Set(op, 0)

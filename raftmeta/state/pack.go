@@ -12,20 +12,21 @@ import (
 	"rfs/transport/wire"
 )
 
-// packs owns the records of packs. A record says how many files have their bytes in each pack, and how much of it these are. The last one that leaves a pack
-// queues it for deletion.
+// packs owns the records of packs. A record counts the files that have their bytes in the pack, and these bytes. When
+// the last file leaves a pack, the pack is queued for deletion.
 //
-// A session tells all names of a pack before any of these files can leave it (session.PackFiles), so that a pack to which a name
-// will still point is never empty.
+// A session reports all names of a pack before any of these files can leave it (session.PackFiles). So a pack cannot
+// become empty while one of its names is still unreported.
 //
 // A pack that is under half full is rewritten by the leader (raftmeta/internal/keeper/repack.go):
 //
-//	Repack          gives the new pack a number. That of an earlier attempt is deleted: each attempt has a number of its own
+//	Repack          gives the new pack a number. That of an earlier attempt is deleted: each attempt has a number of
+//	                its own
 //	REPACK          the slot's leader copies what is left, on the same targets, and makes it durable
 //	Repack, next    moves each file that still has its old place. The old pack goes with the last of its files
 //
-// No session relies on the old place when a file moves: the leader has recalled the delegations of its directory, and a file that a session
-// caches stays where it is until the next attempt.
+// No session relies on the old place when a file moves: the leader has recalled the delegations of its directory, and
+// a file that a session caches stays where it is until the next attempt.
 type packs struct {
 	*store
 	cluster *cluster
@@ -41,7 +42,7 @@ func (ps *packs) load(r reader) error {
 	return r.loadAll(loader{kSparse, func(_, _ []byte) error { ps.sparse++; return nil }})
 }
 
-// packed is a file as its pack counts it.
+// packed is the position and size under which a file is counted in its pack.
 type packed struct {
 	attr.Place
 	size int64
@@ -55,18 +56,18 @@ func (n *Inode) inPack() packed {
 	return packed{n.Place, n.Size}
 }
 
-// pack is what the state has of a pack.
+// pack is the record of a pack.
 type pack struct {
 	files       uint32      // that have their bytes in it
 	live, size  int64       // bytes of these files, and of all that were ever in it
-	first, last rfs.InodeID // the files are between these; first is 0 once files have shared a place
-	since       int64       // when it became sparse, or an attempt to rewrite it began, in ns since 1970; 0: it is not sparse
+	first, last rfs.InodeID // the range of the files' inode numbers; first is 0 once clones share bytes in the pack
+	since       int64       // when it became sparse or the last rewrite began, in Unix ns; 0 if it is not sparse
 	next        rfs.InodeID // the new pack of an attempt under way; 0: none
 	layout      rfs.Layout  // of both; only the first stripe has bytes
 }
 
-// isSparse reports whether a pack is under half full, so that a rewrite frees at least a block on each target. One with shared places is never
-// rewritten: its files can have any numbers.
+// isSparse reports whether a pack is under half full, and a rewrite would free at least a block. A pack whose bytes
+// are shared by clones is never rewritten, because its files cannot be found by their numbers.
 func (x *pack) isSparse() bool {
 	return x.first != 0 && 2*x.live < x.size && x.size-x.live >= rfs.BlockSize
 }
@@ -96,7 +97,7 @@ func (r reader) pack(id rfs.InodeID) (*pack, error) {
 	return decodePack(v)
 }
 
-// packsBetween returns the packs with files whose numbers are from first on, and below end.
+// packsBetween returns the packs that are in use and have numbers from first up to, but not including, end.
 func (r reader) packsBetween(first, end rfs.InodeID) (ids []rfs.InodeID, err error) {
 	err = r.scan(keyOf(r.half, kPack), keyOf(r.half, kPack).ino(first), func(k, _ []byte) (bool, error) {
 		if inoAt(k) < end {
@@ -117,7 +118,8 @@ func sparseKey(half byte, x *pack, id rfs.InodeID) key {
 	return keyOf(half, kSparse).u64(uint64(x.since)).ino(id)
 }
 
-// putPack stores a pack, or drops it if nothing refers to it. since is when it becomes sparse, if it does. One that extents or versions refer to is not rewritten.
+// putPack stores a pack, or drops it if nothing refers to it. since is when it becomes sparse, if it does. One that
+// extents or versions refer to is not rewritten.
 func (ps *packs) putPack(t *Tx, id rfs.InodeID, x *pack, since int64) {
 	was, pinned := x.since != 0, ps.objects.read(t, id) != nil
 	if was {
@@ -145,7 +147,7 @@ func (ps *packs) count(t *Tx, n *Inode) {
 	if n.packed = is; was == is {
 		return
 	}
-	t.keep(n)
+	t.saveVersion(n)
 	ps.objects.addLive(t, is.Pack, n.Inode, is.size)
 	ps.objects.addLive(t, was.Pack, n.Inode, -was.size)
 	if is.Pack != 0 {
@@ -163,7 +165,7 @@ func (ps *packs) count(t *Tx, n *Inode) {
 	}
 }
 
-// share gives the empty file n the place of src. The caller stores n.
+// share makes the empty file n share the bytes of the packed file src. The caller stores n.
 func (ps *packs) share(t *Tx, n, src *Inode) {
 	p := src.Place
 	if x := t.readPack(p.Pack); x != nil && x.first != 0 {
@@ -207,7 +209,8 @@ func (ps *packs) repack(t *Tx, op *metapb.Repack) *metapb.Response {
 	return &metapb.Response{Offset: int64(x.next)}
 }
 
-// movePacked gives the files of a pack their places in the new one, but for those that have left or that a session caches.
+// movePacked points the files of a pack to their positions in the new pack. It skips files that have left the pack, or
+// that a session caches.
 func (ps *packs) movePacked(t *Tx, op *metapb.Repack, l rfs.Layout) {
 	next := rfs.InodeID(op.GetNext())
 	for _, f := range op.GetFiles() {

@@ -10,8 +10,9 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// Pairs decodes the pairs of a backup for a check of the whole state. A function that is nil gets nothing. The pairs
-// come in the order of their keys: first the counters and what is shared, then the entries, the inodes, the open files, and the rest.
+// Pairs decodes the key-value pairs of a backup for a check of the whole state, and passes them to its callbacks,
+// which may be nil. The pairs come in the order of their keys: first the counters and what is shared, then the
+// entries, the inodes, the open files, and the rest.
 type Pairs struct {
 	// Counters gets the number that the next inode has, and how many inodes there are.
 	Counters func(next rfs.InodeID, inodes uint64) error
@@ -24,10 +25,11 @@ type Pairs struct {
 	// Unnamed gets inode numbers that may have shards on the targets, although there are no such inodes: sessions have
 	// them reserved, or they were removed lately.
 	Unnamed func(r attr.InodeRange) error
-	// Record gets how many references the record of a sealed object counts: first those of files, with the account 0, and then those of the
-	// versions of each account.
+	// Record gets how many references the record of a sealed object counts: first those of files, with the account 0,
+	// and then those of the versions of each account.
 	Record func(object, account rfs.InodeID, refs int64) error
-	// Reference gets the references of versions, then the extents of files by their inodes, and with each inode its own object, if that has another number.
+	// Reference gets the references of versions, then the extents of files by their inodes, and with each inode its
+	// own object, if that has another number.
 	Reference func(r Reference) error
 
 	tags map[uint64]uint32 // of the snapshots that can be read, by their indexes
@@ -36,10 +38,12 @@ type Pairs struct {
 // A Reference says that a file has bytes in an object or a pack.
 type Reference struct {
 	attr.Extent
-	// File has the tag of a snapshot if the reference is a version's (attr.InSnapshot). It is 0 if that snapshot cannot be read.
+	// File has the tag of a snapshot if the reference is a version's (attr.InSnapshot). It is 0 if that snapshot
+	// cannot be read.
 	File    rfs.InodeID
 	Account rfs.InodeID // that keeps the version; 0: the reference is no version's
-	// Own says that the object is the file's own. The extent then spans the file, and Whole says that targets must have some of it.
+	// Own says that the object is the file's own. The extent then spans the file, and Whole says that targets must
+	// have some of it.
 	Own bool
 }
 
@@ -60,7 +64,7 @@ func (n *Inode) Origin() rfs.InodeID { return n.origin() }
 func (n *Inode) Written() bool { return n.written }
 
 // Trashed reports whether only the trash has names of the inode.
-func (n *Inode) Trashed() bool { return n.past.trashed }
+func (n *Inode) Trashed() bool { return n.ext.trashed }
 
 func (n *Inode) ownReference() Reference {
 	filled := n.ownsBytes() && len(n.Trims) == 0 && n.Filled.Sure() > n.Shared.Bytes
@@ -165,11 +169,11 @@ func (p *Pairs) decodeRecord(id rfs.InodeID, v []byte) error {
 		return err
 	}
 	files := int64(x.refs)
-	for _, k := range x.keepers {
+	for _, k := range x.holders {
 		files -= int64(k.refs)
 	}
 	err = p.Record(id, 0, files)
-	for _, k := range x.keepers {
+	for _, k := range x.holders {
 		err = cmp.Or(err, p.Record(id, k.account, int64(k.refs)))
 	}
 	return err

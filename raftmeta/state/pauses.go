@@ -13,13 +13,16 @@ import (
 	"rfs/transport/wire"
 )
 
-// pauses owns the pauses of files and accounts. A snapshot or a clone needs a moment at which the service knows all changes, and none is under way:
+// pauses owns the pauses of files and accounts. A snapshot or a clone needs a moment at which the service knows all
+// changes, and none is under way:
 //
 //	a pause begins    no session becomes a writer there, or gets a directory for changes. Such commands wait
-//	the leader        recalls the delegations, and has each writer yield: it ends its changes, and gives the file up like an idle session
+//	the leader        recalls the delegations, and has each writer yield: it ends its changes, and gives the file up
+//	                  like an idle session
 //	nobody is left    one command takes the snapshot or makes the clone, and ends the pause
 //
-// A writer that has yielded opens the file again before its next change. That Open gives the file a new object (extents.thaw).
+// A writer that has yielded opens the file again before its next change. That Open gives the file a new object
+// (extents.thaw).
 type pauses struct {
 	*store
 	grants *grants
@@ -56,7 +59,8 @@ func (ps *pauses) end(t *Tx, p *metapb.Pause) {
 	t.effects.Opens = append(t.effects.Opens, rfs.InodeID(p.GetObject()))
 }
 
-// awaitFile precedes a clone of a file. It returns nil if the file has no writer, and else the answer to the command, which pauses the file.
+// awaitFile is called before a file is cloned. It returns nil if the file has no writer. Otherwise it pauses the file,
+// and returns the answer to the command.
 func (ps *pauses) awaitFile(t *Tx, ino rfs.InodeID) *metapb.Response {
 	switch p := ps.all[ino]; {
 	case ps.isQuiet(ino):
@@ -88,7 +92,8 @@ func (ps *pauses) over(n *Inode) *metapb.Pause {
 	return ps.all[home(n.Account)]
 }
 
-// inTheWay returns the pause for which a command waits, or nil. The command would make a writer there, or bring one there with its file.
+// inTheWay returns the pause that a command has to wait for, or nil. A command waits if it would add a writer to what
+// is paused, also by moving a file there that is being written.
 func (ps *pauses) inTheWay(t *Tx, cmd *metapb.Command) *metapb.Pause {
 	if len(ps.all) == 0 {
 		return nil
@@ -118,13 +123,15 @@ func (ps *pauses) inTheWay(t *Tx, cmd *metapb.Command) *metapb.Pause {
 	return nil
 }
 
-// refuses reports whether a Delegate would let a session change what is paused. A link group may have files of any account.
+// refuses reports whether a Delegate would let a session change what is paused. A link group may have files of any
+// account.
 func (ps *pauses) refuses(t *Tx, op *metapb.Delegate) bool {
 	dir := rfs.InodeID(op.GetInode())
 	return ps.accounts > 0 && !op.GetShared() && (attr.IsGroup(dir) || ps.over(t.readNode(dir)) != nil)
 }
 
-// yielded makes a writer idle, if the pause for which it was recalled still lasts. No Open of the file can have come between then.
+// yielded marks a writer as idle, if the pause that caused the recall still lasts. In that case no Open of the file
+// can have been applied since the recall.
 func (ps *pauses) yielded(t *Tx, id rfs.SessionID, op *metapb.RecallDone) {
 	ino := rfs.InodeID(op.GetInode())
 	n, o := t.readNode(ino), ps.grants.opens[ino][id]
@@ -163,7 +170,8 @@ type Drain struct {
 // IsOver reports whether nobody is left.
 func (d *Drain) IsOver() bool { return len(d.Names)+len(d.Writes) == 0 && !d.Dead }
 
-// Homes has the accounts of inodes, as calls of Drains have found them since the last pause began. No writer's file moves to a paused account.
+// Homes caches the accounts of inodes between calls of Drains, until another pause begins. That is safe because no
+// file with a writer can move into a paused account.
 type Homes struct {
 	since uint64
 	of    map[rfs.InodeID]rfs.InodeID
@@ -213,14 +221,14 @@ func (ps *pauses) Drains(homes *Homes) (all []*Drain, index uint64, err error) {
 	return all, index, nil
 }
 
-// A changer is a session that may change an inode without the service. One without a session has died.
+// A changer is a session that may change an inode without the service. Session 0 stands for a writer that has died.
 type changer struct {
 	Grant
 	inode rfs.InodeID
 	names bool
 }
 
-// changers returns those of the paused files or, if an account is paused, of all inodes. mu is held.
+// changers returns the changers of the paused files or, if an account is paused, of all inodes. mu is held.
 func (ps *pauses) changers() (all []changer) {
 	g := ps.grants
 	inodes := maps.Keys(ps.all)

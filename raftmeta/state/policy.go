@@ -139,7 +139,8 @@ func (s *Machine) adminsOnly(t *Tx, dir *Inode, cmd *metapb.SubtreeCommand) *met
 // StageOutPrefix begins the name of a snapshot that exists only while `rfs job stage-out` copies from it.
 const StageOutPrefix = "stage-out-"
 
-// isTemporary reports whether protection leaves a snapshot out. Its maker has chosen that, since names never change.
+// isTemporary reports whether a snapshot is a user's snapshot for a stage-out, which protection does not cover.
+// Snapshots cannot be renamed, so only its maker can have chosen that.
 func isTemporary(s *metapb.Snapshot) bool {
 	return strings.HasPrefix(string(s.GetName()), StageOutPrefix) && s.User != nil
 }
@@ -156,18 +157,19 @@ func (ps *policies) mayEnd(dir rfs.InodeID) *metapb.Response {
 	return metapb.Refuse(wire.StatusPermission, "it is protected: an admin ends that first (rfs policy set DIR --protect=false)")
 }
 
-// mayMove refuses to take a protected directory, or one above it, into another account. Nor does a directory
-// below it change its account, since it takes its ghosts along. mv(1) then copies it, unless it has a quota.
+// mayMove refuses to move a directory into another account if it is protected, or lies above a protected one. It also
+// refuses a directory below a protected one, which would take its ghosts along. mv(1) then copies that directory,
+// unless it has a quota.
 func (ps *policies) mayMove(t *Tx, n, from, to *Inode) *metapb.Response {
 	if len(ps.stored) == 0 || !n.IsDir() || from.Account == to.Account {
 		return nil
 	}
 	for account, p := range ps.stored {
-		if p.GetProtect() && t.lineage.spotOf(t, account).isWithin(n.Inode) {
+		if p.GetProtect() && t.lineage.pathOf(t, account).isWithin(n.Inode) {
 			return ps.mayEnd(account)
 		}
 	}
-	for at := t.lineage.spotOf(t, from.Inode); at != nil; at = at.up {
+	for at := t.lineage.pathOf(t, from.Inode); at != nil; at = at.up {
 		switch {
 		case !ps.protects(at.dir):
 		case n.Account == n.Inode:

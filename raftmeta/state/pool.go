@@ -8,12 +8,12 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// maxAssigned bounds the positions that a command assigns, so that its entry has a few MiB at most. Apply assigns those of
-// a larger pool.
+// maxAssigned bounds the positions that a command assigns, so that its entry has a few MiB at most. Apply assigns
+// those of a larger pool.
 const maxAssigned = 1 << 20
 
-// AssignSlots has the command that makes a pool say which targets get its slots. Apply then only checks that. To find
-// them takes up to a second, for which all other commands would wait.
+// AssignSlots chooses the targets for the slots of a new pool, and writes them into the command, so that Apply only
+// has to check them. Choosing takes up to a second, during which Apply would block all other commands.
 func (c *cluster) AssignSlots(op *metapb.CreatePool) {
 	op.Targets, op.Members = nil, nil
 	m := c.Map()
@@ -40,7 +40,8 @@ func (c *cluster) AssignSlots(op *metapb.CreatePool) {
 	}
 }
 
-// assignedTo returns the targets that a command assigns slots to, in the order of the positions; nil if there are none.
+// assignedTo returns the targets that a command assigns slots to, in the order of the positions; nil if there are
+// none.
 func assignedTo(op *metapb.CreatePool) []rfs.TargetID {
 	b := op.GetMembers()
 	ids := make([]rfs.TargetID, len(b)/2)

@@ -16,12 +16,14 @@ import (
 	"rfs/transport/wire"
 )
 
-// publisher makes files appear whole: with their directories, bytes and extended attributes, and in the place of older ones.
+// publisher makes files appear atomically, with their directories, bytes and extended attributes, replacing older
+// files of the same names.
 //
 //	a large file   Create without a name -> write, SYNC -> Publish names it
 //	small files    write a pack, SYNC -> Publish makes them all
 //
-// A session writes a pack under a number that it has got from an earlier Publish. The pack is deleted if the session ends before it has used that number.
+// A session writes a pack under a number that it has got from an earlier Publish. The pack is deleted if the session
+// ends before it has used that number.
 type publisher struct {
 	cluster  *cluster
 	grants   *grants
@@ -71,7 +73,7 @@ func (pb *publisher) redeem(t *Tx, id rfs.SessionID, pack rfs.InodeID) {
 	pb.packs.dropUnused(t, pack)
 }
 
-// release takes the numbers of a session back that ends.
+// release takes back the numbers of a session that is ending.
 func (pb *publisher) release(t *Tx, id rfs.SessionID) {
 	for _, pack := range slices.Sorted(slices.Values(pb.promised[id])) {
 		pb.redeem(t, id, pack)
@@ -113,8 +115,8 @@ func (pb *publisher) publish(t *Tx, id rfs.SessionID, op *metapb.Publish, pick u
 type destination struct {
 	dir   *Inode
 	names [][]byte       // the last one is empty if the path is a directory's
-	old   *Inode         // has the file's name; nil: it is free
-	kept  *permit.Access // of old, for the new file; nil: that keeps its own
+	old   *Inode         // the file that has the name now, or nil
+	kept  *permit.Access // the access that the new file takes over from old, or nil
 }
 
 // publishOne publishes a file. StatusStale says that the asker should look the path up again.
@@ -153,7 +155,7 @@ func (pb *publisher) publishOne(t *Tx, op *metapb.Publish, f *metapb.Published, 
 	return pb.name(t, n, f, &to)
 }
 
-// checkPublished refuses what is wrong whatever the state is.
+// checkPublished makes the checks that do not depend on the state.
 func checkPublished(op *metapb.Publish, f *metapb.Published, names [][]byte) wire.Status {
 	if len(names) > 1 && len(names[len(names)-1]) == 0 && f.GetInode() == 0 && f.GetSize() == 0 {
 		names = names[:len(names)-1]
@@ -176,8 +178,8 @@ func checkPublished(op *metapb.Publish, f *metapb.Published, names [][]byte) wir
 	return st
 }
 
-// find follows a path as far as it exists. The leader has recalled only the first directory, and the asker forgets only its name there. So
-// the path must pass no other directory that is delegated.
+// find follows a path as far as it exists. The leader has recalled only the first directory, and the asker forgets
+// only its name there. So the path must pass no other directory that is delegated.
 func (pb *publisher) find(t *Tx, v visitor, top rfs.InodeID, to *destination) *metapb.Response {
 	if to.dir, _ = t.readDir(top); to.dir == nil {
 		return metapb.Refused(wire.StatusStale)
@@ -216,7 +218,7 @@ func (pb *publisher) mayReplace(t *Tx, v visitor, f *metapb.Published, to *desti
 		return metapb.Refused(wire.StatusIsDir)
 	case !v.may(to.dir, permit.Write|permit.Search) || old != nil && !v.PassesSticky(&to.dir.Attr, &old.Attr):
 		return metapb.Refused(wire.StatusAccess)
-	case want != 0 && (old == nil || old.Inode != want || old.past.content != f.GetContent()):
+	case want != 0 && (old == nil || old.Inode != want || old.ext.content != f.GetContent()):
 		return metapb.Refused(wire.StatusStale)
 	case old == nil:
 		return nil
@@ -232,7 +234,7 @@ func (pb *publisher) mayReplace(t *Tx, v visitor, f *metapb.Published, to *desti
 	return nil
 }
 
-// fits checks that the bytes are where the directory wants them, and that the quotas have room for all that is new.
+// fits checks that the bytes are in the directory's pool, and that all new files and directories fit the quotas.
 func (pb *publisher) fits(t *Tx, v visitor, op *metapb.Publish, f *metapb.Published, to *destination) *metapb.Response {
 	more := attr.Quota{Bytes: f.GetSize(), Files: int64(len(to.names) - 1)}
 	if f.GetInode() == 0 && len(to.names[len(to.names)-1]) > 0 {
@@ -258,8 +260,8 @@ func (pb *publisher) fits(t *Tx, v visitor, op *metapb.Publish, f *metapb.Publis
 	return nil
 }
 
-// keepAccess notes the access that a file takes over from the regular file which it replaces, so that an overwrite
-// shows a private file to nobody. The quotas of its owner and group must have room, as for a chown.
+// keepAccess notes the permissions that a file takes over from the regular file that it replaces, so that an overwrite
+// does not expose a private file. As with a chown, the file must fit the quotas of that owner and group.
 func (pb *publisher) keepAccess(t *Tx, v visitor, f *metapb.Published, to *destination) *metapb.Response {
 	if to.old == nil || !to.old.IsRegular() || !pb.cluster.has(placement.Version7) {
 		return nil
@@ -289,7 +291,8 @@ func (pb *publisher) fileOf(t *Tx, v visitor, op *metapb.Publish, f *metapb.Publ
 	return n, no
 }
 
-// name gives n its name. A file that loses its last name there stays open for the session, as after a rename with attr.RenameHold.
+// name gives n its name. A file that loses its last name there stays open for the session, as after a rename with
+// attr.RenameHold.
 func (pb *publisher) name(t *Tx, n *Inode, f *metapb.Published, to *destination) *metapb.Response {
 	d, name := to.dir, to.names[len(to.names)-1]
 	n.Nlink, n.Parent, n.unnamed, n.Ctime = 1, d.Inode, false, t.now
@@ -301,7 +304,7 @@ func (pb *publisher) name(t *Tx, n *Inode, f *metapb.Published, to *destination)
 	rep, kinds, added := published(n), uint32(unix.IN_CREATE), int64(1)
 	if to.old != nil {
 		kinds, added = unix.IN_MOVED_TO, 0
-		pb.trash.keep(t, d, name, to.old, removal{})
+		pb.trash.keepName(t, d, name, to.old, removal{})
 	} else if f.GetInode() == 0 {
 		kinds |= unix.IN_CLOSE_WRITE
 	}
@@ -325,7 +328,7 @@ func (t *Tx) putXattrs(n *Inode, all []*metapb.Xattr) {
 	for _, x := range all {
 		value := x.GetValue()
 		if x.GetStamped() {
-			value = slices.Concat(value, []byte(attr.Stamp(n.Inode, n.past.content)))
+			value = slices.Concat(value, []byte(attr.Stamp(n.Inode, n.ext.content)))
 		}
 		t.set(keyOf(t.half, kXattr).ino(n.Inode).bytes(x.GetName()), value)
 	}
@@ -333,5 +336,5 @@ func (t *Tx) putXattrs(n *Inode, all []*metapb.Xattr) {
 
 // published returns the answer for a file. It is short, since the state keeps it.
 func published(n *Inode) *metapb.Response {
-	return &metapb.Response{Attr: &metapb.Attr{Inode: uint64(n.Inode), Size: n.Size, Mtime: n.Mtime, Content: n.past.content}}
+	return &metapb.Response{Attr: &metapb.Attr{Inode: uint64(n.Inode), Size: n.Size, Mtime: n.Mtime, Content: n.ext.content}}
 }

@@ -18,7 +18,7 @@ type queue struct {
 
 	cursors    map[rfs.TargetID]PurgeCursor
 	length     uint64
-	purgedUpTo uint64 // the queue has no number up to this one any more
+	purgedUpTo uint64 // all entries up to this number have left the queue
 }
 
 func (q *queue) load(r reader) error {
@@ -31,8 +31,9 @@ func (q *queue) loadCursor(k, v []byte) (err error) {
 	return err
 }
 
-// Queued returns the next removed inodes after number at, about as many as asked for, and the number of the last of
-// them. It leaves out the packs with files among the numbers of a dead session, which may have reported only the first files of a pack.
+// Queued returns the removed inodes that follow the entry number at, about most of them, and the number of the last
+// entry. Among the reserved numbers of a dead session it skips packs that are in use, since the session may have
+// reported the first files of a pack.
 func (q *queue) Queued(at uint64, most int) (out []Purge, last uint64, err error) {
 	v := q.View()
 	defer v.Close()
@@ -87,8 +88,9 @@ func (q *queue) putCursor(t *Tx, id rfs.TargetID, c PurgeCursor) {
 	t.set(keyOf(t.half, kCursor).bytes(id[:]), c.encode())
 }
 
-// again has targets that are registered again hear once more of all inodes in the queue. They may have forgotten them in a
-// restart, and would take their shards back from a target that has not deleted them yet.
+// again rewinds the cursors of targets that have registered again, so that they hear of all queued inodes once more.
+// They may have forgotten the deletions in a restart, and would then copy the shards back from a target that still has
+// them.
 func (q *queue) again(t *Tx, ids ...rfs.TargetID) {
 	passed := q.passedByAll()
 	for _, id := range ids {
@@ -127,21 +129,23 @@ func (q *queue) HasPurged() bool {
 	return q.length > 0 && q.passedByAll() > q.purgedUpTo
 }
 
-// dropStep is how many queued inodes a command drops: it takes some milliseconds. The leader sends a command for the next.
+// dropStep is how many queued inodes a command drops: it takes some milliseconds. The leader sends a command for the
+// next.
 const dropStep = 4096
 
 // dropPurged drops queued inodes that every target of the map has passed.
 //
-// Of an inode with few stripes, only the targets of their slots have heard. A target that got a position there meanwhile may have its shards from one
-// that had not deleted them yet. So an inode whose slots have changed since it was queued is queued once more.
+// The deletion of a file with few stripes goes only to the targets of its slots. A target that has joined such a slot
+// meanwhile may have copied the shards from one that had not deleted them yet. So an inode whose slots have changed
+// since it was queued is queued again.
 func (q *queue) dropPurged(t *Tx) {
 	passed := q.passedByAll()
 	if passed <= q.purgedUpTo {
 		return
 	}
-	room := dropStep
+	budget := dropStep
 	if !q.cluster.has(placement.Version2) {
-		room = math.MaxInt // all at once
+		budget = math.MaxInt // all at once
 	}
 	var again []*Purge
 	// The scan begins after the tombstones of earlier deletions.
@@ -150,7 +154,7 @@ func (q *queue) dropPurged(t *Tx) {
 		if n > passed {
 			return false, nil
 		}
-		if room == 0 {
+		if budget == 0 {
 			passed = n - 1
 			return false, nil
 		}
@@ -163,7 +167,7 @@ func (q *queue) dropPurged(t *Tx) {
 		}
 		t.del(keyOf(t.half, kPurge).u64(n))
 		q.length--
-		room--
+		budget--
 		return true, nil
 	}))
 	q.purgedUpTo = passed
@@ -180,7 +184,8 @@ func (q *queue) add(t *Tx, p *Purge) {
 	t.effects.Queued = true
 }
 
-// addUnknown queues inode numbers whose files the service never heard of, and the packs that end with them. The cleaner deletes their bytes.
+// addUnknown queues inode numbers whose files the service never heard of, and the packs that end with them. The
+// cleaner deletes their bytes.
 func (q *queue) addUnknown(t *Tx, x attr.InodeRange) {
 	all := []attr.InodeRange{x}
 	last := attr.PackOf(rfs.InodeID(x.End - 1)) // other files may be in it if the service refused its last one

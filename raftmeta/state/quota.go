@@ -18,14 +18,15 @@ import (
 // account that counts it, and inherits that from its directory. Trees with accounts of their own do not count for the
 // account around them. Users and groups have accounts, too (owners.go).
 //
-// The counters change in the batch of the inodes that they count (Tx.putNode), and so are exact after a crash and equal on
-// all replicas.
+// The counters change in the batch of the inodes that they count (Tx.putNode), and so are exact after a crash and
+// equal on all replicas.
 //
 // A directory that already has files when its account changes is counted in steps, which the leader asks for:
 //
 //	SetQuota -> uncounted directory -> CountStep, CountStep, ... -> counted
 //
-// A directory is counted, or uncounted in the state, or it has the same account as the directories below it.
+// Invariant: the entries of a directory have its account or one of their own, unless the directory is listed as
+// uncounted.
 type accounts struct {
 	*store
 	cluster  *cluster
@@ -87,7 +88,7 @@ func (ac *accounts) noteUncounted(dir rfs.InodeID, u uncounted) {
 	ac.uncounted[dir] = u
 }
 
-// count moves what n adds from the accounts in which it is stored to those that it has.
+// count updates the accounts after a change of n. It subtracts what n was last counted as, and adds what it is now.
 func (ac *accounts) count(t *Tx, n *Inode) { ac.recount(t, n, counted{n.Accounts(), n.Counts()}) }
 
 func (ac *accounts) recount(t *Tx, n *Inode, is counted) {
@@ -99,7 +100,7 @@ func (ac *accounts) recount(t *Tx, n *Inode, is counted) {
 		if i > 0 && n.Inode > ac.owners.counted { // its user and group do not count it yet
 			return
 		}
-		// Up to the old size of a truncated file, a session may have written without room.
+		// A session may have written up to the old size of a truncated file without a reservation.
 		if grown := is.amount.Bytes - max(was.amount.Bytes, ac.cut[n.Inode]); grown > 0 && id == was.by[i] {
 			ac.spend(t, id, attr.Quota{Bytes: grown})
 		}
@@ -110,7 +111,7 @@ func (ac *accounts) recount(t *Tx, n *Inode, is counted) {
 
 // Counts returns what the inode adds to its accounts.
 func (n *Inode) Counts() attr.Quota {
-	if n.replaced || n.past.trashed {
+	if n.replaced || n.ext.trashed {
 		return attr.Quota{}
 	}
 	return n.Attr.Counts()
@@ -146,8 +147,9 @@ func (ac *accounts) addUsed(id rfs.InodeID, q attr.Quota) {
 	}
 }
 
-// flush stores the accounts and reservations that the batch changed. The account of a directory ends when it has no inode: the directory is one.
-// That of a user or group also needs no limit then.
+// flush stores the accounts and reservations that the batch has changed. It deletes a directory's account when that
+// counts no inode, not even the directory. It deletes the account of a user or group when that has neither inodes nor
+// a limit.
 func (ac *accounts) flush(t *Tx) {
 	for id := range ac.changed {
 		a := ac.byID[id]
@@ -165,7 +167,8 @@ func (ac *accounts) flush(t *Tx) {
 	ac.putReserved(t)
 }
 
-// allows refuses what would pass the limits of an account, unless the session has already done it.
+// allows refuses an addition that would exceed the limits of an account, unless the session has already made the
+// change locally.
 func (ac *accounts) allows(t *Tx, id rfs.InodeID, more attr.Quota) *metapb.Response {
 	a := ac.byID[id]
 	if a == nil || t.told {
@@ -185,7 +188,7 @@ func (ac *accounts) allows(t *Tx, id rfs.InodeID, more attr.Quota) *metapb.Respo
 	return nil
 }
 
-// refuse returns the answer of a full account. It names the account for the leader (replica/room.go).
+// refuse returns the answer of a full account. It names the account for the leader (replica/quota.go).
 func (ac *accounts) refuse(id rfs.InodeID, format string, args ...any) *metapb.Response {
 	no := metapb.Refuse(wire.StatusQuota, format, args...)
 	if ac.cluster.has(placement.Version7) {
@@ -204,15 +207,16 @@ func (ac *accounts) allowsNew(t *Tx, dir *Inode, op attr.Creation) *metapb.Respo
 	return nil
 }
 
-// mayMove checks whether an inode can move between directories, which may have different accounts. A file with other names
-// would be in two accounts, and a directory brings files with it that would have to be counted first.
+// mayMove checks whether an inode can move between directories, which may have different accounts. A file with other
+// names would be in two accounts, and a directory brings files with it that would have to be counted first.
 func (ac *accounts) mayMove(t *Tx, n, from, to *Inode) *metapb.Response {
 	switch {
 	case n.keepsAccount(to) || t.told:
 		return nil
 	case home(n.Account) != home(to.Account) && t.inSnapshot(n):
 		return keptAccount(n)
-	case n.IsDir() && n.Size > 0 && ac.rootOf(t, from) == ac.rootOf(t, to): // one of the directories is still to be counted
+	case n.IsDir() && n.Size > 0 && ac.rootOf(t, from) == ac.rootOf(t, to):
+		// One of the directories is still to be counted.
 		return nil
 	case n.IsDir() && n.Size > 0:
 		return metapb.Refuse(wire.StatusCrossDevice, "directory %v has files, and the new place another quota: copy it", n.Inode)
@@ -242,8 +246,8 @@ func (ac *accounts) mayLink(t *Tx, n, dir *Inode) *metapb.Response {
 	return metapb.Refuse(wire.StatusCrossDevice, "file %v and directory %v have different quotas: copy the file", n.Inode, dir.Inode)
 }
 
-// keepsAccount reports whether an inode has the same account after it got a name in dir. A directory with a quota keeps its
-// own.
+// keepsAccount reports whether an inode has the same account after it got a name in dir. A directory with a quota
+// keeps its own.
 func (n *Inode) keepsAccount(dir *Inode) bool {
 	return n.Account == dir.Account || n.Account == n.Inode
 }
@@ -268,8 +272,8 @@ func (ac *accounts) adopt(t *Tx, n, dir *Inode) {
 	}
 }
 
-// assign puts n into an account. What a directory has follows in steps, and also the session to which it is delegated: that
-// knows the old account. The caller stores n.
+// assign puts n into an account. A directory is listed as uncounted if it has entries, or if it is delegated, because
+// its holder still uses the old account. The caller stores n.
 func (ac *accounts) assign(t *Tx, n *Inode, account rfs.InodeID) {
 	n.Account = account
 	if n.IsDir() && (n.Size > 0 || ac.grants.inTheWay(t, 0, n.Inode) != 0) {
@@ -342,15 +346,15 @@ func (ac *accounts) countDirs(t *Tx, op *metapb.CountStep) *metapb.Response {
 		ac.countOwners(t)
 		return &metapb.Response{}
 	}
-	room := countStep
+	budget := countStep
 	for _, ino := range op.GetInodes() {
 		dir := rfs.InodeID(ino)
 		u, ok := ac.uncounted[dir]
-		if !ok || room == 0 {
+		if !ok || budget == 0 {
 			continue
 		}
-		if held := ac.grants.inTheWay(t, 0, dir); held != 0 { // it counts by the account that it knew
-			if room < countStep {
+		if held := ac.grants.inTheWay(t, 0, dir); held != 0 { // the holder still counts new files for the old account
+			if budget < countStep {
 				break
 			}
 			return &metapb.Response{Delegated: uint64(held)}
@@ -358,15 +362,16 @@ func (ac *accounts) countDirs(t *Tx, op *metapb.CountStep) *metapb.Response {
 		d := t.readNode(dir)
 		end := true
 		t.fail(t.entries(dir, u.cookie+1, func(cookie uint64, x dirent) (bool, error) {
-			if end = room > 0; !end {
+			if end = budget > 0; !end {
 				return false, nil
 			}
-			room--
+			budget--
 			if u.cookie = cookie; x.typ == 0 {
 				return true, nil
 			}
 			if n := t.readNode(x.inode); n != nil && !n.keepsAccount(d) {
-				if t.versions != nil && t.versions.catalog.hasSnapshots(d.Account) && home(n.Account) != home(d.Account) { // these do not have it
+				if t.versions != nil && t.versions.catalog.hasSnapshots(d.Account) && home(n.Account) != home(d.Account) {
+					// This hides the inode from the new account's existing snapshots.
 					n.Change = t.index
 				}
 				ac.adopt(t, n, d)
@@ -384,8 +389,8 @@ func (ac *accounts) countDirs(t *Tx, op *metapb.CountStep) *metapb.Response {
 	return &metapb.Response{}
 }
 
-// Uncounted returns the next step of the counting, nil if all is counted. It has some of the directories whose entries are still to be
-// counted: first those that were found last, so that their number stays small.
+// Uncounted returns the next step of the counting, nil if all is counted. It has some of the directories whose entries
+// are still to be counted: first those that were found last, so that their number stays small.
 func (ac *accounts) Uncounted(most int) *metapb.CountStep {
 	ac.mu.Lock()
 	defer ac.mu.Unlock()
@@ -430,7 +435,8 @@ func (ac *accounts) Accounts(of rfs.InodeID) (out []attr.Account, err error) {
 		if err != nil {
 			return nil, err
 		}
-		if d == nil || d.Account != a.Dir { // removed, or its quota was: files that are open or not counted yet are left
+		if d == nil || d.Account != a.Dir {
+			// The directory or its quota was removed, and only open or uncounted files are left.
 			continue
 		}
 		if d.Inode != rfs.RootInode {

@@ -61,7 +61,7 @@ func (s *Machine) Read(id rfs.SessionID, q *metapb.Query) (*metapb.Response, err
 // maxQueries bounds the answers to one Queries.
 const maxQueries = 64
 
-// readAll answers Queries. Their listings share the bytes that the first may take.
+// readAll answers Queries. Each listing's limit of bytes includes the answers before it.
 func (s *Machine) readAll(id rfs.SessionID, q *metapb.Query) (*metapb.Response, error) {
 	other := func(q *metapb.Query) bool { return q.GetLookup() == nil }
 	if !attr.IsPlainRead(q) && slices.ContainsFunc(q.GetQueries().GetAll(), other) { // look-ups may claim their names
@@ -70,11 +70,11 @@ func (s *Machine) readAll(id rfs.SessionID, q *metapb.Query) (*metapb.Response, 
 	rep, all, used := &metapb.Response{}, q.GetQueries().GetAll(), uint32(0)
 	for _, q := range all[:min(len(all), maxQueries)] {
 		if op := q.GetReaddir(); op != nil {
-			room := cmp.Or(op.GetBytes(), readdirDefault)
-			if used >= room {
+			budget := cmp.Or(op.GetBytes(), readdirDefault)
+			if used >= budget {
 				break
 			}
-			op.Bytes = room - used
+			op.Bytes = budget - used
 		}
 		one, err := s.Read(id, q)
 		if err != nil {
@@ -117,7 +117,8 @@ func (s *Machine) read(id rfs.SessionID, q *metapb.Query) (*metapb.Response, err
 		if dir := s.grants.hiddenIn(id, rep, claims); dir != 0 {
 			return &metapb.Response{Delegated: uint64(dir)}, nil
 		}
-		if s.grants.endedDelegations == returned { // a delegation ended meanwhile, and its changes may be missing from the answer
+		if s.grants.endedDelegations == returned {
+			// Otherwise a delegation has ended meanwhile, and the answer may lack its changes.
 			s.grants.noteWriters(rep, id)
 			if a := rep.GetAttr(); a.GetLayout().GetK() > 0 && s.grants.opens[rfs.InodeID(a.GetInode())][id] != nil {
 				s.shrunk.tell(a)
@@ -134,7 +135,8 @@ func (s *Machine) read(id rfs.SessionID, q *metapb.Query) (*metapb.Response, err
 // and then nothing marks the old attributes as old. mu is held.
 func (st *store) renew(rep *metapb.Response) {
 	newest := func(a *metapb.Attr) *metapb.Attr {
-		n, err := reader{r: memoryOnly{}, half: st.half, cache: st.cache}.node(rfs.InodeID(a.GetInode())) // recent changes are in the cache
+		// Recent changes are in the cache.
+		n, err := reader{r: memoryOnly{}, half: st.half, cache: st.cache}.node(rfs.InodeID(a.GetInode()))
 		if n == nil || err != nil {
 			return a
 		}
@@ -146,8 +148,8 @@ func (st *store) renew(rep *metapb.Response) {
 	}
 }
 
-// memoryOnly stands for the store while store.mu is held: it finds nothing, so that the caller does not wait for the
-// disk.
+// memoryOnly replaces Pebble while store.mu is held. Each read fails with errNotCached, so that nobody waits for the
+// disk under the lock.
 type memoryOnly struct{ pebble.Reader }
 
 var errNotCached = errors.New("not in memory")
@@ -270,10 +272,10 @@ func listGroup(r reader, op *metapb.Readdir) (*metapb.Response, error) {
 
 // A listing is the answer to a Readdir while it is being made.
 type listing struct {
-	r    reader
-	op   *metapb.Readdir
-	rep  *metapb.Response
-	room int // in bytes
+	r      reader
+	op     *metapb.Readdir
+	rep    *metapb.Response
+	budget int // in bytes
 }
 
 func newListing(r reader, op *metapb.Readdir) *listing {
@@ -291,11 +293,11 @@ func (l *listing) add(e *metapb.DirEntry, n *Inode) (fits bool, err error) {
 		}
 	}
 	size, has := proto.Size(e)+4, len(l.rep.Entries)
-	if full := l.op.GetLimit() > 0 && has >= int(l.op.GetLimit()); full || l.room < size && has > 0 {
+	if full := l.op.GetLimit() > 0 && has >= int(l.op.GetLimit()); full || l.budget < size && has > 0 {
 		l.rep.Eof = false
 		return false, nil
 	}
-	l.room -= size
+	l.budget -= size
 	l.rep.Entries = append(l.rep.Entries, e)
 	return true, nil
 }
@@ -331,10 +333,11 @@ func readlink(r reader, ino rfs.InodeID) (*metapb.Response, error) {
 	return &metapb.Response{Value: []byte(n.target)}, nil
 }
 
-// answer returns the attributes for a query. The answers to commands lack Plain, Overwritable and Content: they are a part of the state, also for replicas of the first release.
+// answer returns the attributes for a query. The answers to commands lack Plain, Overwritable and Content, because
+// those answers are stored, and must have the same bytes on replicas of release 0.1.
 func (n *Inode) answer() *metapb.Attr {
 	a := attr.ToPB(&n.Attr)
-	a.Plain, a.Overwritable, a.Content = n.plain, n.hasNoShards(), n.past.content
+	a.Plain, a.Overwritable, a.Content = n.plain, n.hasNoShards(), n.ext.content
 	return a
 }
 

@@ -10,7 +10,8 @@ import (
 	"rfs/transport/wire"
 )
 
-// Records are values that gateways share: the keys of their users, and unfinished uploads. The state does not look into them.
+// Records are values that gateways share: the keys of their users, and unfinished uploads. The state does not look
+// into them.
 
 // maxRecordKey bounds the key of a record. Its value is bounded like an extended attribute.
 const maxRecordKey = 2048
@@ -33,10 +34,10 @@ func putRecord(t *Tx, op *metapb.Record) *metapb.Response {
 func (st *store) listRecords(op *metapb.ListRecords) (*metapb.Response, error) {
 	v := st.View()
 	defer v.Close()
-	rep, room, from := &metapb.Response{Eof: true}, readdirDefault, slices.MaxFunc([][]byte{op.GetPrefix(), op.GetFrom()}, bytes.Compare)
+	rep, budget, from := &metapb.Response{Eof: true}, readdirDefault, slices.MaxFunc([][]byte{op.GetPrefix(), op.GetFrom()}, bytes.Compare)
 	err := v.scan(keyOf(v.half, kRecord).bytes(op.GetPrefix()), keyOf(v.half, kRecord).bytes(from), func(k, value []byte) (bool, error) {
-		if rep.Eof = room > 0 && uint32(len(rep.Records)) < cmp.Or(op.GetLimit(), ^uint32(0)); rep.Eof {
-			rep.Records, room = append(rep.Records, &metapb.Record{Key: slices.Clone(k), Value: slices.Clone(value)}), room-len(k)-len(value)
+		if rep.Eof = budget > 0 && uint32(len(rep.Records)) < cmp.Or(op.GetLimit(), ^uint32(0)); rep.Eof {
+			rep.Records, budget = append(rep.Records, &metapb.Record{Key: slices.Clone(k), Value: slices.Clone(value)}), budget-len(k)-len(value)
 		}
 		return rep.Eof, nil
 	})

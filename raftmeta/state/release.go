@@ -8,11 +8,11 @@ import (
 	"rfs/placement"
 )
 
-// The release of what ended sessions had open and locked.
+// This file releases the files that ended sessions had open or locked.
 //
-// A session ends with one command, however much it has: from then on it can do nothing. That command also releases a few
-// files. A session with more becomes a leftover. The leader releases its files in steps, so that no command takes long: it
-// closes them with commands that are of no session.
+// One command ends a session, however many files it has, and from then on the session can do nothing. That command
+// also releases a few files. A session with more becomes a leftover. The leader releases its files in steps, by Close
+// commands without a session, so that no command takes long.
 //
 //	EndSession -> leftover -> Close, Close, ... -> gone
 //
@@ -23,15 +23,15 @@ import (
 // ReleaseStep is how many openings and locked files a command releases. They take some milliseconds.
 const ReleaseStep = 128
 
-// releaseOrLeave releases all that a session has if there is room for it, and else makes it a leftover. It returns the
-// room that remains.
-func (ns *names) releaseOrLeave(t *Tx, id rfs.SessionID, l *session, room int) int {
+// releaseOrLeave releases all opens and locks of a session if their number is within the budget. Otherwise it makes
+// the session a leftover. It returns the remaining budget.
+func (ns *names) releaseOrLeave(t *Tx, id rfs.SessionID, l *session, budget int) int {
 	if n := len(l.opens) + len(l.locks); !ns.cluster.has(placement.Version2) {
-		room = 0 // sessions end whole
-	} else if room -= n; room < 0 {
+		budget = 0 // version 1 has no leftovers
+	} else if budget -= n; budget < 0 {
 		ns.fileLocks.keepGrants(t, l)
 		ns.sessions.leave(t, id, l)
-		return room + n
+		return budget + n
 	}
 	for _, ino := range slices.Sorted(maps.Keys(l.opens)) {
 		ns.closeEnded(t, id, l, ino)
@@ -39,11 +39,12 @@ func (ns *names) releaseOrLeave(t *Tx, id rfs.SessionID, l *session, room int) i
 	for _, ino := range slices.Sorted(maps.Keys(l.locks)) {
 		ns.fileLocks.unlockSessions(t, ino, func(other rfs.SessionID) bool { return other == id })
 	}
-	return room
+	return budget
 }
 
-// keepGrants drops the locks of earlier leftovers where a session waits for locks or holds some that ends now. Requests that became possible
-// by the end of the earlier ones are granted already: another request must not go before them.
+// keepGrants is called before a session becomes a leftover. On each file where it has locks or waits, and where
+// requests are waiting, it drops the locks of earlier leftovers. Waiters have already been told of the grants that
+// this causes, so no other request may overtake them.
 func (fl *fileLocks) keepGrants(t *Tx, ends *session) {
 	if len(fl.sessions.leftovers) == 0 {
 		return
@@ -55,17 +56,18 @@ func (fl *fileLocks) keepGrants(t *Tx, ends *session) {
 	}
 }
 
-// closeEnded closes a file of a session that ends or has ended. If the session died, it may have written beyond the size
-// that it committed; the cleaner recovers the size.
+// closeEnded closes a file of a session that ends or has ended. If the session died, it may have written beyond the
+// size that it committed; the cleaner recovers the size.
 func (ns *names) closeEnded(t *Tx, id rfs.SessionID, l *session, ino rfs.InodeID) {
 	o := ns.grants.opens[ino][id]
 	if n := t.readNode(ino); o.writers > 0 && !o.idle && n != nil && n.IsRegular() && ns.cluster.has(placement.Version2) {
 		if ns.cluster.has(placement.Version7) {
 			t.noteContent(n)
 		}
-		t.putNode(n) // its bytes may have changed, and clients that have some of them go by Attr.Change or Attr.Content
+		// Its bytes may have changed, and clients that have some of them go by Attr.Change or Attr.Content.
+		t.putNode(n)
 	}
-	if n := t.readNode(ino); l.died && o.writers > 0 && !o.idle && n != nil && n.Nlink+n.past.ghosts > 0 && n.IsRegular() {
+	if n := t.readNode(ino); l.died && o.writers > 0 && !o.idle && n != nil && n.Nlink+n.ext.ghosts > 0 && n.IsRegular() {
 		ns.grants.addRecover(t, n)
 	}
 	if o.writers > 0 {
@@ -78,20 +80,20 @@ func (ns *names) closeEnded(t *Tx, id rfs.SessionID, l *session, ino rfs.InodeID
 	ns.closed(t, id, ino, o)
 }
 
-// releaseFile releases a file that leftovers have open or locked. It closes as many openings as there is room for, and
-// returns the room that remains.
-func (ns *names) releaseFile(t *Tx, ino rfs.InodeID, room int) int {
+// releaseFile releases a file that leftovers have open or locked. It closes the opens of at most budget sessions, and
+// returns the remaining budget.
+func (ns *names) releaseFile(t *Tx, ino rfs.InodeID, budget int) int {
 	if len(ns.sessions.leftovers) == 0 {
-		return room
+		return budget
 	}
 	for _, id := range slices.Sorted(maps.Keys(ns.grants.opens[ino])) {
-		if l := ns.sessions.leftovers[id]; l != nil && room > 0 {
+		if l := ns.sessions.leftovers[id]; l != nil && budget > 0 {
 			ns.closeEnded(t, id, l, ino)
-			room--
+			budget--
 		}
 	}
 	ns.fileLocks.unlockLeftovers(t, ino)
-	return room
+	return budget
 }
 
 // unlockLeftovers drops the locks that leftovers have on a file.

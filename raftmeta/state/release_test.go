@@ -80,7 +80,7 @@ func TestLeftoversKeepGrants(t *testing.T) {
 	leaveFiles(t, rand.New(rand.NewPCG(6853378532806885717, 1)), placement.Version1, placement.Version2)
 }
 
-// leaveFiles compares clusters of two versions. The first releases the files of a session before the next command, as version 1 does by itself.
+// leaveFiles compares clusters of two versions. Release 0.1s the files of a session before the next command, as version 1 does by itself.
 func leaveFiles(t *testing.T, rnd *rand.Rand, atOnce, later placement.Version) {
 	all := []*machine{newMachineAt(t, atOnce).pool(), newMachineAt(t, later).pool()}
 	do := func(id rfs.SessionID, op func() *metapb.Command) *metapb.Response {

@@ -10,8 +10,9 @@ import (
 	"rfs/transport/wire"
 )
 
-// repair corrects what a check of the whole state found wrong. A right count follows from all entries, which no command
-// can read. It is valid as long as the inode has not changed since the check, because each change of its names changes it.
+// repair corrects what a check of the whole state has found. The command carries the right counts, because computing
+// them takes all entries, which no command can read. They are valid if the inode is unchanged since the check, since
+// each change of its names also changes the inode.
 func (ns *names) repair(t *Tx, op *metapb.Repair) *metapb.Response {
 	ns.cluster.counters.Inodes += uint64(op.GetInodes()) // may be negative
 	if op.GetInode() == 0 {
@@ -25,7 +26,7 @@ func (ns *names) repair(t *Tx, op *metapb.Repair) *metapb.Response {
 		return ns.adoptGhosts(t, op)
 	case n == nil && op.GetDir() != 0:
 		return ns.repairName(t, op)
-	case n == nil || n.past.trashed && (op.GetDir() == 0 || !ns.cluster.has(placement.Version7)):
+	case n == nil || n.ext.trashed && (op.GetDir() == 0 || !ns.cluster.has(placement.Version7)):
 		return metapb.Refused(wire.StatusStale)
 	case n.Change != op.GetChange():
 		return metapb.Refuse(wire.StatusInvalid, "it has changed since the check: check again")
@@ -40,8 +41,8 @@ func (ns *names) repair(t *Tx, op *metapb.Repair) *metapb.Response {
 			d.Nlink++
 		}
 		t.touchDir(d, 1)
-		if n.Parent, n.unnamed = d.Inode, false; n.past.trashed { // the check has found no ghost of it
-			n.Account, n.replaced, n.past.trashed, n.past.ghosts = d.Account, false, false, 0
+		if n.Parent, n.unnamed = d.Inode, false; n.ext.trashed { // the check has found no ghost of it
+			n.Account, n.replaced, n.ext.trashed, n.ext.ghosts = d.Account, false, false, 0
 		}
 		ns.accounts.adopt(t, n, d)
 		ns.streams.note(t, unix.IN_CREATE, d, op.GetName(), n)
@@ -59,13 +60,14 @@ func (ns *names) repair(t *Tx, op *metapb.Repair) *metapb.Response {
 func (ns *names) adoptGhosts(t *Tx, op *metapb.Repair) *metapb.Response {
 	rep := ns.mknod(t, 0, &metapb.Mknod{Parent: op.GetDir(), Name: op.GetName(), Mode: attr.TypeDir | 0o700}, 0)
 	if n := t.readNode(rfs.InodeID(rep.GetAttr().GetInode())); n != nil {
-		n.past.origin = rfs.InodeID(op.GetInode())
+		n.ext.origin = rfs.InodeID(op.GetInode())
 		t.putQuietly(n)
 	}
 	return rep
 }
 
-// repairName repairs a name whose inode does not exist. If targets have data of it, it gets a new inode, and else it is removed.
+// repairName repairs a name whose inode does not exist. If targets have data of it, it gets a new inode, and else it
+// is removed.
 func (ns *names) repairName(t *Tx, op *metapb.Repair) *metapb.Response {
 	d, st := t.readDir(rfs.InodeID(op.GetDir()))
 	if st != wire.StatusOK {

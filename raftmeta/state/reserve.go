@@ -12,15 +12,17 @@ import (
 	"rfs/transport/wire"
 )
 
-// Reservations. A session tells the service late what it writes, and which files it makes in directories that are delegated to
-// it. If an account has a limit, the session therefore reserves room before it goes on, and uses it up with what it reports.
+// A session reports late what it writes, and which files it makes in delegated directories. If an account has a limit,
+// the session therefore reserves bytes and files first, and its reports use the reservation up.
 //
-// Since version 3 a limit of files is exact (filelimit.go). Other limits may be passed by attr.Slack for each session that has reserved something:
+// Since version 3 a limit of files is exact (filelimit.go). Other limits may be passed by attr.Slack for each session
+// that has reserved something:
 //
 //	used + sum of reserved <= limit + sessions * Slack
 //
-// So sessions with little do not wait for those that have reserved much. The reservation of a session that died counts until the sizes
-// of its files are known. Since version 6 the commands that add bytes without a reservation, such as Publish and Rename, keep to this rule, too.
+// So sessions with little do not wait for those that have reserved much. The reservation of a session that died counts
+// until the sizes of its files are known. Since version 6 the commands that add bytes without a reservation, such as
+// Publish and Rename, keep to this rule, too.
 
 // reservation names what a session has reserved in an account.
 type reservation struct {
@@ -88,8 +90,8 @@ func (ac *accounts) unreserve(id rfs.InodeID, session rfs.SessionID) {
 	ac.changedReserved[reservation{id, session}] = struct{}{}
 }
 
-// reserve gives a session what it needs in an account, and more if there is plenty. That replaces what the session had. It
-// keeps its files if it needs bytes only, and the other way round.
+// reserve grants a session what it needs in an account, and more if plenty is free. The result replaces its old
+// reservation. A request for bytes leaves the reserved files alone, and the other way round.
 func (ac *accounts) reserve(t *Tx, id rfs.SessionID, op *metapb.Reserve) *metapb.Response {
 	dir, need := rfs.InodeID(op.GetAccount()), attr.QuotaFromPB(op.GetNeed())
 	if id == 0 || need.Bytes < 0 || need.Files < 0 {
@@ -101,23 +103,23 @@ func (ac *accounts) reserve(t *Tx, id rfs.SessionID, op *metapb.Reserve) *metapb
 	}
 	ac.dropOldCuts(t)
 	used := a.used.Add(attr.Quota{Bytes: ac.cutOff(t, dir)})
-	room := a.limit.Sub(used).Add(attr.Slack)
+	available := a.limit.Sub(used).Add(attr.Slack)
 	for other, q := range a.reserved {
 		switch {
 		case ac.isSettled(other):
 			ac.unreserve(dir, other)
 		case other != id:
-			room = room.Add(attr.Slack).Sub(ac.held(q))
+			available = available.Add(attr.Slack).Sub(ac.held(q))
 		}
 	}
 	q := a.reserved[id]
 	if need.Bytes > 0 {
-		q.Bytes = share(a.limit.Bytes, used.Bytes, room.Bytes, need.Bytes, attr.Slack.Bytes)
+		q.Bytes = share(a.limit.Bytes, used.Bytes, available.Bytes, need.Bytes, attr.Slack.Bytes)
 	}
 	if need.Files > 0 && a.limit.Files > 0 && ac.cluster.has(placement.Version3) {
 		q.Files = ac.shareOfFiles(a, id, need.Files)
 	} else if need.Files > 0 {
-		q.Files = share(a.limit.Files, used.Files, room.Files, need.Files, attr.Slack.Files)
+		q.Files = share(a.limit.Files, used.Files, available.Files, need.Files, attr.Slack.Files)
 	}
 	switch {
 	case q.Bytes < need.Bytes:
@@ -145,7 +147,8 @@ func (ac *accounts) isSettled(id rfs.SessionID) bool {
 	return ac.sessions.live[id] == nil && len(ac.grants.recover)+len(ac.sessions.leftovers) == 0
 }
 
-// held returns what a reservation keeps from others. One from the time before the account had a limit of bytes is boundless, and keeps no bytes.
+// held returns how much a reservation withholds from other sessions. One that was granted before the account had a
+// limit of bytes is unlimited, and withholds no bytes.
 func (ac *accounts) held(q attr.Quota) attr.Quota {
 	if q.Bytes > attr.Unlimited.Bytes/2 && ac.cluster.has(placement.Version6) {
 		q.Bytes = 0
@@ -153,7 +156,8 @@ func (ac *accounts) held(q attr.Quota) attr.Quota {
 	return q
 }
 
-// beyondSlack returns by how many bytes the reservations of an account exceed the slack of their sessions. These have been written, or are about to be.
+// beyondSlack returns by how many bytes the reservations of an account exceed the slack of their sessions. These have
+// been written, or are about to be.
 func (ac *accounts) beyondSlack(a *account) (sum int64) {
 	if !ac.cluster.has(placement.Version6) {
 		return 0
@@ -166,11 +170,11 @@ func (ac *accounts) beyondSlack(a *account) (sum int64) {
 	return max(sum, 0)
 }
 
-// share returns how much a session may have reserved, if it needs so much: up to slack more than that. A result below need is a refusal.
-// A session that stops writing keeps what it has, so that more would be missing to the others.
-func share(limit, used, room, need, slack int64) int64 {
+// share returns how much a session may reserve: what it needs, and up to slack more. A result below need is a refusal.
+// It gets no more than that, because a session that stops writing keeps its reservation.
+func share(limit, used, available, need, slack int64) int64 {
 	if limit == 0 {
 		return attr.Unlimited.Bytes
 	}
-	return min(need+slack, room, limit-used)
+	return min(need+slack, available, limit-used)
 }

@@ -17,16 +17,16 @@ import (
 	"rfs/transport/wire"
 )
 
-// A scanner makes one page of a Scan. It goes depth first: in each directory through the ghosts, if it is to find these, and then through
-// the entries, both by their hashes. The cursor has the position in each directory on the way down. The next page checks each step of it again,
-// so a scan keeps nothing on a replica, and goes on at any.
+// A scanner makes one page of a Scan. It walks depth first. In each directory it reads the ghosts, if the scan wants
+// them, and then the entries, both in the order of their hashes. The cursor has the position in each directory on the
+// way down, and the next page checks each step again. So a scan keeps no state on a replica, and can continue on any.
 type scanner struct {
 	visitor
-	op    *metapb.Scan
-	globs []exclude.Glob // the names of its filter
-	rep   *metapb.SubtreeReply
-	room  int  // bytes that the page has left
-	attrs bool // the inodes of all names are needed, not only of directories
+	op     *metapb.Scan
+	globs  []exclude.Glob // the names of its filter
+	rep    *metapb.SubtreeReply
+	budget int  // bytes that the page has left
+	attrs  bool // the inodes of all names are needed, not only of directories
 
 	keys, inodes *pebble.Iterator
 	levels       []*level
@@ -44,7 +44,7 @@ type level struct {
 	at    *item  // the one that is looked at
 	names []byte // their memory
 	nodes []Inode
-	order []int32 // of those whose inodes are read
+	order []int32 // the indexes in batch of the items whose inodes are read, sorted by inode number
 }
 
 // An item is an entry or a ghost.
@@ -62,7 +62,8 @@ type item struct {
 const (
 	// scanStep is how many names a page looks at. They take some 20 ms.
 	scanStep = 1 << 14
-	// scanBatch is how many names are read before their inodes. The store finds these fastest in the order of their numbers.
+	// scanBatch is how many names are read before their inodes. The store finds these fastest in the order of their
+	// numbers.
 	scanBatch = 2048
 	// maxTimes bounds Sums.times.
 	maxTimes = 64
@@ -71,7 +72,7 @@ const (
 // errPageFull ends the walk when the reply has its cursor.
 var errPageFull = errors.New("the page is full")
 
-func scanTree(v visitor, top *Inode, op *metapb.Scan, room int) (_ *metapb.Response, err error) {
+func scanTree(v visitor, top *Inode, op *metapb.Scan, budget int) (_ *metapb.Response, err error) {
 	f := op.GetFilter()
 	switch no := cmp.Or(badPatterns(f.GetNames()), badPatterns(op.GetDue().GetOnly().GetExempt())); {
 	case no != nil:
@@ -81,7 +82,7 @@ func scanTree(v visitor, top *Inode, op *metapb.Scan, room int) (_ *metapb.Respo
 	case len(op.GetSums().GetTimes()) > maxTimes:
 		return metapb.Refused(wire.StatusInvalid), nil
 	}
-	s := &scanner{visitor: v, op: op, rep: &metapb.SubtreeReply{}, room: room, sums: map[uint32]*metapb.Sum{}, pycaches: pycaches{}}
+	s := &scanner{visitor: v, op: op, rep: &metapb.SubtreeReply{}, budget: budget, sums: map[uint32]*metapb.Sum{}, pycaches: pycaches{}}
 	s.attrs = op.GetAttrs() || op.GetKind() != nil || len(f.GetUids())+len(f.GetGids()) > 0 || f.GetLeastSize() > 0 || f != nil && f.MostSize != nil || f.GetBefore()|f.GetAfter() != 0
 	for _, pattern := range f.GetNames() {
 		g, err := exclude.Name(string(pattern))
@@ -116,7 +117,8 @@ func scanTree(v visitor, top *Inode, op *metapb.Scan, room int) (_ *metapb.Respo
 	return &metapb.Response{Subtree: s.rep}, nil
 }
 
-// walk goes through a directory, after the first position of resume. With more positions it first goes on in the directory at that one.
+// walk scans a directory, beginning after the position resume[0]. If resume has more positions, it first finishes the
+// subdirectory at resume[0].
 func (s *scanner) walk(dir *Inode, depth int, resume []*metapb.Position, rules []scope) error {
 	if depth == len(s.levels) {
 		s.levels = append(s.levels, new(level))
@@ -133,7 +135,7 @@ func (s *scanner) walk(dir *Inode, depth int, resume []*metapb.Position, rules [
 	}
 	for more := true; more; resume, most = nil, min(2*most, scanBatch) {
 		var err error
-		if more, err = s.read(l, dir, depth, from, len(resume) > 0, min(most, max(s.room/16, 64))); err != nil {
+		if more, err = s.read(l, dir, depth, from, len(resume) > 0, min(most, max(s.budget/16, 64))); err != nil {
 			return err
 		}
 		for i := range l.batch {
@@ -180,7 +182,8 @@ func (s *scanner) step(dir *Inode, x *item, depth int, resume []*metapb.Position
 	return s.walk(x.node, depth+1, resume, rules)
 }
 
-// enters reports whether the scan goes into a directory. One that the caller may not read is found as closed, the first time.
+// enters reports whether the scan descends into a directory. On the first visit of one that the caller may not read,
+// it adds the directory to the page as closed.
 func (s *scanner) enters(dir *Inode, depth int, first bool) bool {
 	depth -= len(s.op.GetBelow())
 	switch {
@@ -196,7 +199,7 @@ func (s *scanner) enters(dir *Inode, depth int, first bool) bool {
 
 // isFull reports whether the page ends. The next path is at most a name longer than this one.
 func (s *scanner) isFull() bool {
-	return s.room <= 0 || s.room < len(s.path) && len(s.rep.Found) > 0 || s.rep.Scanned >= scanStep
+	return s.budget <= 0 || s.budget < len(s.path) && len(s.rep.Found) > 0 || s.rep.Scanned >= scanStep
 }
 
 // stop ends the page after the name at a depth, or at the beginning of the directory that it names.
@@ -212,7 +215,8 @@ func (s *scanner) stop(depth int, inside bool) error {
 	return errPageFull
 }
 
-// read fills a level with up to most names after from, or from that one on, and reads the inodes that are needed. It reports whether more may follow.
+// read fills a level with up to most names after from, or from that one on, and reads the inodes that are needed. It
+// reports whether more may follow.
 func (s *scanner) read(l *level, dir *Inode, depth int, from item, including bool, most int) (more bool, err error) {
 	l.batch, l.names = l.batch[:0], l.names[:0]
 	first, end := uint64(0), ^uint64(0)

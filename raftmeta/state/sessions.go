@@ -11,8 +11,8 @@ import (
 	"rfs/transport/wire"
 )
 
-// sessions owns the sessions of clients: those that live, the inode numbers that are reserved for them, the leftovers of ended
-// ones (release.go), and the list of the last ends.
+// sessions owns the sessions of clients: those that live, the inode numbers that are reserved for them, the leftovers
+// of ended ones (release.go), and the list of the last ends.
 type sessions struct {
 	*store
 	cluster *cluster
@@ -21,10 +21,10 @@ type sessions struct {
 	live       map[rfs.SessionID]*session
 	leftovers  map[rfs.SessionID]*session // ended, with files still to be released
 	ended      map[uint32]rfs.SessionID   // by number, the last maxEnded
-	fenceBelow uint32                     // above the number of the last end of a session that did not end itself
+	fenceBelow uint32                     // the ends of all sessions that died have numbers below this one
 }
 
-// maxEnded is of how many ended sessions the daemons are told when they start.
+// maxEnded is how many of the last ended sessions a daemon is told of when it starts.
 const maxEnded = 4096
 
 func (ss *sessions) load(r reader) error {

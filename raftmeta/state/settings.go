@@ -69,9 +69,9 @@ func (u *undelete) restoreSettings(t *Tx, g *ghost, dir *Inode) {
 	}
 }
 
-// handOver is restoreSettings for a directory that was made anew in the place of a ghost, unless it returns a refusal.
-// The ghost loses its settings, so that no quota comes back twice. A directory stays as it is if it has got a quota
-// of its own, or if snapshots bind its files to their account.
+// handOver gives the settings of a ghost to a new directory that has taken its name. The ghost loses them, so that no
+// quota comes back twice. The directory stays unchanged if it has a quota of its own, or if snapshots tie its files to
+// their account. The result is nil or a refusal.
 func (u *undelete) handOver(t *Tx, v visitor, g *ghost, dir *Inode) *metapb.Response {
 	if len(g.settings) == 0 || dir.Account == dir.Inode || !v.ActsAsOwner(&dir.Attr) ||
 		u.catalog.hasSnapshots(dir.Account) && (dir.Size > 0 || t.inSnapshot(dir)) {
@@ -87,7 +87,7 @@ func (u *undelete) handOver(t *Tx, v visitor, g *ghost, dir *Inode) *metapb.Resp
 	return nil
 }
 
-// movePublic makes a directory public in the place of one that was removed, if the list has room.
+// movePublic makes the directory to public instead of the removed directory from, unless the list is full.
 func (st *stock) movePublic(t *Tx, from, to rfs.InodeID) {
 	delete(st.public, from)
 	t.del(keyOf(t.half, kPublic).ino(from))

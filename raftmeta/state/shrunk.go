@@ -5,8 +5,9 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// shrunk knows when files last lost bytes by a truncation, so that a reader can tell whether one has overtaken its read (attr.Attr.Shrunk). It is in
-// memory only. Files share its places, so that an index may be that of another file, and too high.
+// shrunk records the Raft index of each file's last truncation, so that a reader can tell whether one has overtaken
+// its read (attr.Attr.Shrunk). It is a hash table in memory only. Files share buckets, so an index may belong to
+// another file and be too high.
 type shrunk struct {
 	*store
 	at [1 << shrunkBits]uint64
@@ -21,12 +22,12 @@ func (s *shrunk) load(reader) error {
 	return nil
 }
 
-// place returns where the index of a file is. Clients take their inode numbers in blocks, so these are spread.
-func (s *shrunk) place(ino rfs.InodeID) *uint64 {
+// bucket returns the bucket of a file. It hashes the inode number, because clients reserve numbers in blocks.
+func (s *shrunk) bucket(ino rfs.InodeID) *uint64 {
 	return &s.at[uint64(ino)*0x9e3779b97f4a7c15>>(64-shrunkBits)]
 }
 
 // tell puts the index into an answer. mu is held.
 func (s *shrunk) tell(a *metapb.Attr) {
-	a.Shrunk = min(*s.place(rfs.InodeID(a.GetInode())), a.GetChange())
+	a.Shrunk = min(*s.bucket(rfs.InodeID(a.GetInode())), a.GetChange())
 }

@@ -30,12 +30,13 @@ const (
 	maxSnapshots = 256
 	// leastEvery is the shortest time between scheduled snapshots.
 	leastEvery = time.Second
-	// usersTags is how many snapshots the cluster may have when a user makes one, once there is any policy. The other
-	// tags are left for the admin.
+	// Once any policy is set, users can make snapshots only while the cluster has fewer than usersTags. The remaining
+	// tags are for the admin.
 	usersTags = 28000
 )
 
-// mayManage refuses a command about the snapshots of a directory, unless that is the top of an account and the caller's.
+// mayManage refuses a command about the snapshots of a directory, unless that is the top of an account and the
+// caller's.
 func mayManage(v visitor, dir *Inode) *metapb.Response {
 	if !v.ActsAsOwner(&dir.Attr) {
 		return metapb.Refuse(wire.StatusPermission, "only the owner of the directory, or an admin, makes and removes its snapshots")
@@ -111,7 +112,8 @@ func (ss *snapshots) mayAdd(set *metapb.SnapshotSet, s *metapb.Snapshot) *metapb
 		return isProtected("takes the room that its schedule needs")
 	case policy.GetProtect() && ss.isOverBound(account):
 		return isProtected("makes more snapshots while they hold more than their bound")
-	case !s.GetScheduled() && set.GetBegan() != 0 && since >= 0 && since < policy.GetInterval(): // the leader spaces the others
+	case !s.GetScheduled() && set.GetBegan() != 0 && since >= 0 && since < policy.GetInterval():
+		// The leader spaces the others.
 		left := time.Duration(policy.GetInterval()-since).Truncate(time.Second) + time.Second
 		return metapb.Refuse(wire.StatusQuota, "the admin allows it one snapshot in %v: try again in %v", time.Duration(policy.GetInterval()), left)
 	}
@@ -135,7 +137,8 @@ func (ss *snapshots) countOfUser(uid uint32) (n uint32) {
 	return n
 }
 
-// notYet refuses a snapshot while the one before is being taken, and while inodes below the directory are changed in steps.
+// notYet refuses a snapshot while the one before is being taken, and while inodes below the directory are changed in
+// steps.
 func (ss *snapshots) notYet(t *Tx, dir *Inode) *metapb.Response {
 	switch {
 	case ss.pauses.all[dir.Inode] != nil:
@@ -144,7 +147,7 @@ func (ss *snapshots) notYet(t *Tx, dir *Inode) *metapb.Response {
 		return stillNaming()
 	}
 	for below := range ss.accounts.uncounted {
-		if ss.lineage.spotOf(t, below).isWithin(dir.Inode) {
+		if ss.lineage.pathOf(t, below).isWithin(dir.Inode) {
 			return metapb.Refuse(wire.StatusWouldBlock, "its files are still being counted for a new quota: try again later")
 		}
 	}
@@ -178,7 +181,7 @@ func (ss *snapshots) endPause(t *Tx, op *metapb.EndPause) *metapb.Response {
 	case p.GetIndex() != op.GetIndex() || p == nil:
 	case p.GetAccount():
 		ss.pauses.end(t, p)
-		ss.take(t, rfs.InodeID(p.GetObject()), op.GetFailure())
+		ss.takeSnapshot(t, rfs.InodeID(p.GetObject()), op.GetFailure())
 	case op.GetFailure() != "" && !p.GetFailed():
 		ss.pauses.put(t, &metapb.Pause{Object: p.GetObject(), Index: p.GetIndex(), Failed: true})
 	default:
@@ -187,8 +190,9 @@ func (ss *snapshots) endPause(t *Tx, op *metapb.EndPause) *metapb.Response {
 	return &metapb.Response{}
 }
 
-// take is the moment of the snapshot for which an account was paused.
-func (ss *snapshots) take(t *Tx, account rfs.InodeID, failure string) {
+// takeSnapshot gives the snapshot for which an account was paused its Raft index. If the pause has failed, it drops
+// the snapshot.
+func (ss *snapshots) takeSnapshot(t *Tx, account rfs.InodeID, failure string) {
 	all := ss.catalog.sets[account].GetAll()
 	if len(all) == 0 || all[len(all)-1].GetIndex() != 0 || all[len(all)-1].GetRemoved() { // it was removed meanwhile
 		return
@@ -203,7 +207,8 @@ func (ss *snapshots) take(t *Tx, account rfs.InodeID, failure string) {
 	s.Index, s.Time, s.Files, s.Bytes = t.index, t.served, used.Files, used.Bytes
 }
 
-// synced makes snapshots ready. They fail if targets have lost writes since they began, because their files might lack these for good.
+// synced makes snapshots ready. They fail if targets have lost writes since they began, because their files might lack
+// these for good.
 func (ss *snapshots) synced(t *Tx, op *metapb.SnapshotsSynced) *metapb.Response {
 	lost := losses(ss.cluster.cmap)
 	for _, tag := range op.GetTags() {
@@ -239,7 +244,8 @@ func noSnapshot(name []byte) *metapb.Response {
 	return metapb.Refuse(wire.StatusNotFound, "it has no snapshot %.255q: `rfs snapshot ls` lists them", name)
 }
 
-// setRule replaces the rule of an account. A bound that a key sets is the admin's, and users can only lower it.
+// setRule replaces the rule of an account. A bound that is set with a cluster key is the admin's, and users can only
+// lower it.
 func (ss *snapshots) setRule(t *Tx, v visitor, dir *Inode, cmd *metapb.SubtreeCommand) *metapb.Response {
 	op, old := cmd.GetSnapshotRule(), ss.catalog.sets[dir.Inode].GetRule()
 	if no := cmp.Or(mayManage(v, dir), badTime(op.GetEvery())); no != nil {
@@ -297,9 +303,9 @@ func (ss *snapshots) mayHaveRule(account rfs.InodeID, cmd *metapb.SubtreeCommand
 
 // listSnapshots answers ListSnapshots. The answer has names from above the directory, so it is only for a caller who
 // can go up to the top of the account.
-func (s *Machine) listSnapshots(v visitor, dir *Inode, q *metapb.SubtreeQuery, room int) (*metapb.Response, error) {
+func (s *Machine) listSnapshots(v visitor, dir *Inode, q *metapb.SubtreeQuery, budget int) (*metapb.Response, error) {
 	account, op := home(dir.Account), q.GetListSnapshots()
-	at, err := v.spot(dir.Inode, map[rfs.InodeID]*spot{})
+	at, err := v.pathNode(dir.Inode, map[rfs.InodeID]*pathNode{})
 	if q.GetCaller() != nil && !v.mayClimb(at, account) {
 		return metapb.Refuse(wire.StatusAccess, "its snapshots are those of a directory above, which you may not enter"), err
 	}
@@ -315,12 +321,12 @@ func (s *Machine) listSnapshots(v visitor, dir *Inode, q *metapb.SubtreeQuery, r
 	}
 	all := rep.Snapshots.GetAll()
 	rep.Snapshots.All = nil
-	room -= proto.Size(rep)
+	budget -= proto.Size(rep)
 	for _, x := range all {
 		if x.GetRemoved() || x.GetIndex() > 0 && x.GetIndex() <= op.GetAfter() {
 			continue
 		}
-		if room -= proto.Size(x); room < 0 && len(rep.Snapshots.All) > 0 {
+		if budget -= proto.Size(x); budget < 0 && len(rep.Snapshots.All) > 0 {
 			rep.More = true
 			break
 		}

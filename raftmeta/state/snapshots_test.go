@@ -213,9 +213,9 @@ func TestAPauseKeepsWritersAway(t *testing.T) {
 }
 
 func TestValuesOfSharedBytes(t *testing.T) {
-	n := &Inode{Attr: attr.Attr{Inode: 5, Shared: attr.Shared{Object: 2, Bytes: 3, Version: 4}}, past: past{content: 1}}
+	n := &Inode{Attr: attr.Attr{Inode: 5, Shared: attr.Shared{Object: 2, Bytes: 3, Version: 4}}, ext: extension{content: 1}}
 	x := attr.Extent{Off: 6, Len: 1, Object: 2, Start: 3, At: 4, Whole: true}
-	o := &object{refs: 1, size: 2, stored: 7, live: 3, layout: goldenLayout, stripes: 4, keepers: []keeper{{account: 5, refs: 6}}}
+	o := &object{refs: 1, size: 2, stored: 7, live: 3, layout: goldenLayout, stripes: 4, holders: []versionHolder{{account: 5, refs: 6}}}
 	k := reader{half: HalfA}.extentKey(5, x.End())
 	for want, got := range map[string][]byte{
 		"02c0" + "0100000000000000" + "0200000000000000" + "0300000000000000" + "0400000000000000":                                                                n.encode()[:34],
@@ -228,7 +228,7 @@ func TestValuesOfSharedBytes(t *testing.T) {
 		}
 	}
 	back := metatest.Must[*Inode](t)(decodeNode(5, n.encode()))
-	if back.Shared != n.Shared || back.past != n.past || metatest.Must[attr.Extent](t)(decodeExtent(k[2:], encodeExtent(x))) != x ||
+	if back.Shared != n.Shared || back.ext != n.ext || metatest.Must[attr.Extent](t)(decodeExtent(k[2:], encodeExtent(x))) != x ||
 		!reflect.DeepEqual(metatest.Must[*object](t)(decodeObject(o.encode())), o) {
 		t.Error("a value reads as another")
 	}

@@ -10,11 +10,11 @@ import (
 )
 
 // Machine is the state machine. Apply is a pure step: its changes and its answer follow from the state and the command
-// alone. It has no clock, no randomness and no goroutine, so that replicas which applied the same commands store the same
-// bytes.
+// alone. It has no clock, no randomness and no goroutine, so that replicas which applied the same commands store the
+// same bytes.
 //
-// Machine dispatches to parts. Each owns some kinds of keys (see the package doc) and their mirror in memory, and calls only parts on lines
-// below its own. They share the store and its lock, since one batch changes them together.
+// Machine dispatches to parts. Each owns some kinds of keys (see the package doc) and their mirror in memory, and
+// calls only parts on lines below its own. They share the store and its lock, since one batch changes them together.
 //
 //	undelete              takes names out of the trash, and brings the settings of directories back
 //	stock      I Y        files that a stage-in may clone, by their hashes
@@ -45,7 +45,8 @@ import (
 //	queue      q c        removed inodes whose shards are still to be deleted
 //	cluster    M C G      map, counters, replicas
 //
-// The exported methods of the parts take the lock, and answer as of one applied index, unless they are a part of an Update.
+// The exported methods of the parts take the lock, and answer as of one applied index, unless they are a part of an
+// Update.
 type Machine struct {
 	store
 	cluster
@@ -165,8 +166,8 @@ func EmptyState(b *pebble.Batch, half byte, cluster rfs.UUID) error {
 	return t.end()
 }
 
-// Update has f change the state, and commits the changes as of the entry with that index and term. f may call the methods that
-// are a part of an Update, and none that takes the lock.
+// Update has f change the state, and commits the changes as of the entry with that index and term. f may call the
+// methods that are a part of an Update, and none that takes the lock.
 func (s *Machine) Update(index, term uint64, f func(t *Tx) error) (Effects, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock() // also when the store ends this goroutine
@@ -186,8 +187,8 @@ func (s *Machine) begin() *Tx {
 	return t
 }
 
-// commit writes the batch with the applied index in it. It is not synced: the
-// log is, and is applied again from the index that is found after a crash.
+// commit writes the batch together with the applied index, without a sync. The Raft log is synced, and after a crash
+// it is applied again from the stored index.
 func (s *Machine) commit(t *Tx, index, term uint64) error {
 	defer t.Batch.Close()
 	s.answers.flush(t)

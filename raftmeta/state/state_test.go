@@ -783,8 +783,8 @@ func TestNamesOfOneHash(t *testing.T) {
 	tx.index = 1
 	base := uint64(500) << 8
 	// find by hand, as if all names had the hash 500
-	find := func(name string) place {
-		p := place{}
+	find := func(name string) entryPos {
+		p := entryPos{}
 		for n := range uint64(cookieNumbers) {
 			p.cookie = base + n
 			v := tx.read(keyOf(tx.half, kEntry).ino(d).u64(p.cookie))

@@ -13,14 +13,15 @@ import (
 	"rfs/transport/wire"
 )
 
-// stock lets a stage-in clone files that the cluster has. Each file with a recorded hash stands in an index under its owner, and under the public if it is
-// in a public directory (stocklist.go). It leaves the index when its stamp is void, so a clone has the bytes that a mount has hashed.
+// stock lets a stage-in clone files that the cluster has. Each file with a recorded hash stands in an index under its
+// owner, and under the public if it is in a public directory (stocklist.go). It leaves the index when its stamp is
+// void, so a clone has the bytes that a mount has hashed.
 //
 //	first stage-in    FindStock: not found -> write -> the mount records the hash -> AddStock: a kept copy
 //	later ones        FindStock: ok -> TakeStock: a clone, and the kept copy is young again
 //
-// A kept copy is a clone that has never had a name: a trashed inode with one ghost in the trash of attr.StockAccount. So it outlasts all changes of the staged
-// file, counts for no quota, and is freed by the leader like any ghost.
+// A kept copy is a clone that has never had a name: a trashed inode with one ghost in the trash of attr.StockAccount.
+// So it outlasts all changes of the staged file, counts for no quota, and is freed by the leader like any ghost.
 type stock struct {
 	*store
 	cluster  *cluster
@@ -78,12 +79,13 @@ func (st *stock) set(t *Tx, op *metapb.SetStock) *metapb.Response {
 	if st.public = next; op.Keep != nil {
 		st.aging.startClock(t)
 		st.trash.set(t, attr.StockAccount, op.GetKeep())
-		st.trash.bins[attr.StockAccount].Keep = op.GetKeep() // with 0 the copies go at once, unlike the names in a trash
+		// With 0 the copies go at once, unlike the names in a trash.
+		st.trash.bins[attr.StockAccount].Keep = op.GetKeep()
 	}
 	return &metapb.Response{}
 }
 
-// list returns where an inode with a recorded hash stands.
+// list returns how an inode with a recorded hash is indexed in the stock.
 func (st *stock) list(t *Tx, n *Inode) shelf {
 	if !n.IsRegular() || n.Size == 0 {
 		return shelf{}
@@ -97,22 +99,23 @@ func (st *stock) list(t *Tx, n *Inode) shelf {
 	return l
 }
 
-// eachWanted is eachRoute for the files of a command. do also returns how many extents it has shared, which bound the command.
+// eachWanted is like eachRoute, for the files of a command on the stock. do also returns how many extents it has
+// shared, and the command ends after cloneStep of them.
 func eachWanted(all []*metapb.Wanted, do func(*metapb.Wanted) (int, *metapb.Response)) *metapb.Response {
 	rep := &metapb.SubtreeReply{}
-	for i, room := 0, cloneStep; i < len(all) && room > 0; i++ {
+	for i, budget := 0, cloneStep; i < len(all) && budget > 0; i++ {
 		extents, no := do(all[i])
 		if no.GetDelegated() != 0 && i == 0 {
 			return no
 		} else if no.GetDelegated() != 0 {
 			break
 		}
-		rep.Outcomes, room = append(rep.Outcomes, no.GetStatus()), room-extents
+		rep.Outcomes, budget = append(rep.Outcomes, no.GetStatus()), budget-extents
 	}
 	return &metapb.Response{Subtree: rep}
 }
 
-func (st *stock) take(t *Tx, v visitor, dir *Inode, op *metapb.TakeStock) *metapb.Response {
+func (st *stock) cloneWanted(t *Tx, v visitor, dir *Inode, op *metapb.TakeStock) *metapb.Response {
 	if no := badWanted(op.GetAll(), true); no != nil {
 		return no
 	}
@@ -127,12 +130,12 @@ func (st *stock) take(t *Tx, v visitor, dir *Inode, op *metapb.TakeStock) *metap
 		if t.fail(err); from.Inode == nil {
 			return 0, metapb.Refused(wire.StatusNotFound)
 		}
-		return len(from.extents), st.takeOne(t, v, dir.Inode, w, from)
+		return len(from.extents), st.cloneOne(t, v, dir.Inode, w, from)
 	})
 }
 
-// takeOne makes a clone in a directory, unless it returns a refusal.
-func (st *stock) takeOne(t *Tx, v visitor, in rfs.InodeID, w *metapb.Wanted, from supply) *metapb.Response {
+// cloneOne makes a clone in a directory, unless it returns a refusal.
+func (st *stock) cloneOne(t *Tx, v visitor, in rfs.InodeID, w *metapb.Wanted, from supply) *metapb.Response {
 	dir, p, status := t.vacant(uint64(in), w.GetName())
 	if status != wire.StatusOK {
 		return metapb.Refused(status)
@@ -162,12 +165,13 @@ func (st *stock) takeOne(t *Tx, v visitor, in rfs.InodeID, w *metapb.Wanted, fro
 		st.dropGhost(t, from.Inode)
 		st.addGhost(t, bin, from.Inode)
 	} else if bin != nil {
-		st.keep(t, bin, v.UID, from, w.GetSum())
+		st.keepCopy(t, bin, v.UID, from, w.GetSum())
 	}
 	return nil
 }
 
-// fill gives a new file the bytes of a supply. One in a pack gets the same place, so that clients read it with its neighbours. The caller stores n.
+// fill gives a new file the bytes of a supply. If these are in a pack, the file becomes a packed file, too, so that
+// clients read it together with its neighbours. The caller stores n.
 func (st *stock) fill(t *Tx, n *Inode, from supply) {
 	if from.Place.Pack != 0 {
 		st.packs.share(t, n, from.Inode)
@@ -208,7 +212,8 @@ func (st *stock) add(t *Tx, v visitor, dir *Inode, op *metapb.AddStock) *metapb.
 	})
 }
 
-// keepAnew gives a file a kept copy in the place of an older one, whose bytes may be damaged. It returns how many extents it has shared or dropped.
+// keepAnew gives a file a kept copy in the place of an older one, whose bytes may be damaged. It returns how many
+// extents it has shared or dropped.
 func (st *stock) keepAnew(t *Tx, n *Inode, sum []byte) int {
 	from, ok, err := t.supplyOf(n)
 	if t.fail(err); !ok {
@@ -219,7 +224,7 @@ func (st *stock) keepAnew(t *Tx, n *Inode, sum []byte) int {
 		st.dropGhost(t, old.Inode)
 		st.names.dropNode(t, old.Inode)
 	}
-	st.keep(t, st.bin(), n.UID, from, sum)
+	st.keepCopy(t, st.bin(), n.UID, from, sum)
 	return len(from.extents) + len(old.extents)
 }
 
@@ -231,12 +236,13 @@ func (st *stock) bin() *metapb.Trash {
 	return nil
 }
 
-// keep makes a kept copy for a user. Its account has no snapshots, which would hold its bytes.
-func (st *stock) keep(t *Tx, bin *metapb.Trash, uid uint32, from supply, sum []byte) {
+// keepCopy makes a kept copy for a user. It goes into an account without snapshots, which would otherwise hold its
+// bytes.
+func (st *stock) keepCopy(t *Tx, bin *metapb.Trash, uid uint32, from supply, sum []byte) {
 	ino := rfs.InodeID(st.cluster.newInodes(1))
 	st.cluster.counters.Inodes++
 	n := &Inode{plain: true, reach: 1, Attr: attr.New(&attr.Attr{Account: attr.StockAccount}, ino, attr.TypeFile|0o400, uid, 0, t.now)}
-	n.Nlink, n.Layout, n.Change, n.past.trashed = 0, from.Layout, t.index, true
+	n.Nlink, n.Layout, n.Change, n.ext.trashed = 0, from.Layout, t.index, true
 	st.fill(t, n, from)
 	st.addGhost(t, bin, n)
 	t.putHash(ino, hash{stamp: t.index, sum: sum, listed: shelf{uid: uid, pool: n.Layout.Pool, size: n.Size, kept: true}})
@@ -253,7 +259,7 @@ func (st *stock) dropGhost(t *Tx, n *Inode) {
 	t.fail(t.scan(keyOf(t.half, kGhost).ino(attr.StockAccount).ino(n.Inode), nil, func(k, v []byte) (bool, error) {
 		g, err := decodeGhost(ghostKeyAt(k), v)
 		if err == nil {
-			st.trash.take(t, &g, n)
+			st.trash.removeGhost(t, &g, n)
 		}
 		return false, err
 	}))

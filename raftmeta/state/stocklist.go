@@ -14,10 +14,10 @@ import (
 	"rfs/transport/wire"
 )
 
-// The index of the stock, and the queries on it. A key begins with the owner, so a search never passes the files of other users: neither its answer
-// nor its time tells of them.
+// This file has the index of the stock, and the queries on it. A key begins with the owner, so a search never touches
+// the files of other users. Neither its answer nor its duration reveals them.
 
-// A shelf says under which keys a file with a recorded hash stands. It is zero for directories and empty files.
+// A shelf has the fields from which a file's keys in the index are made. It is zero for directories and empty files.
 type shelf struct {
 	uid    uint32
 	pool   rfs.PoolID
@@ -29,7 +29,8 @@ type shelf struct {
 const (
 	// everybody is the owner in the keys of public files.
 	everybody = 1 << 32
-	// mostTried is how many files of one owner a search looks at. The first one will do, unless it has left the public directory or has very many extents.
+	// mostTried is how many files of one owner a search looks at. The first one will do, unless it has left the public
+	// directory or has very many extents.
 	mostTried = 16
 )
 
@@ -53,10 +54,10 @@ func (h *hash) stockKeys(half byte, ino rfs.InodeID) (all []key) {
 	return all
 }
 
-// isOf reports whether a hash is recorded, and is that of a wanted file if this names one.
+// isOf reports whether a hash is recorded and, if w has one, equals that.
 func (h *hash) isOf(w *metapb.Wanted) bool { return h.sum != nil && bytes.HasPrefix(h.sum, w.GetSum()) }
 
-// listForOwner follows a change of a file's owner.
+// listForOwner updates the index after a file's owner has changed.
 func (t *Tx) listForOwner(n *Inode) {
 	if h := t.readHash(n.Inode); h.listed.size > 0 && h.listed.uid != n.UID {
 		h.listed.uid = n.UID
@@ -64,10 +65,11 @@ func (t *Tx) listForOwner(n *Inode) {
 	}
 }
 
-// isPublic reports whether a file has a name in or below a public directory, and everybody may read it and list all directories from there down.
+// isPublic reports whether a file has a name in or below a public directory, and everybody may read it and list all
+// directories from there down.
 func (r reader) isPublic(n *Inode) (bool, error) {
 	at := n.Parent
-	if n.IsLinked() { // its last name speaks for it
+	if n.IsLinked() { // the name that it got last decides
 		dir, name, err := r.nameOf(n)
 		if at = dir; name == nil {
 			return false, err
@@ -99,7 +101,8 @@ func (r reader) supplyOf(n *Inode) (supply, bool, error) {
 	return supply{Inode: n, extents: all}, upTo == n.Size && err == nil, err
 }
 
-// supplyFor returns a file of a user, or else a public one, that has the wanted size and, if that is given, the hash. Its Inode is nil if there is none.
+// supplyFor returns a file of a user, or else a public one, that has the wanted size and, if that is given, the hash.
+// Its Inode is nil if there is none.
 func (r reader) supplyFor(uid uint32, pool rfs.PoolID, w *metapb.Wanted) (s supply, err error) {
 	for _, owner := range [...]uint64{uint64(uid), everybody} {
 		tried := 0
@@ -115,7 +118,7 @@ func (r reader) supplyFor(uid uint32, pool rfs.PoolID, w *metapb.Wanted) (s supp
 	return s, err
 }
 
-// supplyAt checks a file that stands under an owner.
+// supplyAt returns a file that the index lists under an owner, if it still matches w.
 func (r reader) supplyAt(ino rfs.InodeID, owner uint64, w *metapb.Wanted) (none supply, _ error) {
 	h, err := r.hash(ino)
 	if !h.isOf(w) {
@@ -185,7 +188,7 @@ func (s *Machine) getStock() (*metapb.Response, error) {
 	}
 	x := &metapb.Stock{Keep: bin.GetKeep(), Files: bin.GetFiles(), Bytes: bin.GetBytes()}
 	err := v.scan(keyOf(v.half, kPublic), nil, func(k, _ []byte) (bool, error) {
-		at, err := v.spot(inoAt(k), map[rfs.InodeID]*spot{})
+		at, err := v.pathNode(inoAt(k), map[rfs.InodeID]*pathNode{})
 		if at != nil {
 			var names [][]byte
 			for _, dir := range at.fromRoot()[1:] {

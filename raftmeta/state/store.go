@@ -13,13 +13,15 @@ import (
 	"rfs/raftmeta/codec"
 )
 
-// store is what the parts of the Machine share: the keys, and the lock of their mirrors. Inodes, entries, attributes and queues are read
-// from Pebble. Small things that are needed all the time (sessions, opens, locks, answers, the map) are also in memory, as a mirror of their keys.
+// store is what the parts of the Machine share: the keys, and the lock of their mirrors. Inodes, entries, attributes
+// and queues are read from Pebble. Small things that are needed all the time (sessions, opens, locks, answers, the
+// map) are also in memory, as a mirror of their keys.
 type store struct {
 	db *pebble.DB
 
-	// mu guards all parts, since one batch changes them together. Update holds it while it changes the mirrors and commits. Readers of
-	// a mirror, or of a few keys, share it. Long reads take a View, and need mu only while the Pebble snapshot is made.
+	// mu guards all parts, since one batch changes them together. Update holds it while it changes the mirrors and
+	// commits. Readers of a mirror, or of a few keys, share it. Long reads take a View, and need mu only while the
+	// Pebble snapshot is made.
 	mu    sync.RWMutex
 	half  byte
 	cache *cache
@@ -44,7 +46,7 @@ func (st *store) load(r reader) error {
 type reader struct {
 	r      pebble.Reader
 	half   byte
-	cache  *cache  // nil: none, as of a snapshot, which may be older
+	cache  *cache  // nil for a Pebble snapshot, which may be older than the cache
 	moment *moment // nil: the present
 }
 
@@ -146,7 +148,7 @@ func (r reader) entryKey(dir rfs.InodeID, cookie uint64) key {
 // node returns an inode, or nil if there is none. One in the trash counts as none.
 func (r reader) node(ino rfs.InodeID) (*Inode, error) {
 	n, err := r.anyNode(ino)
-	if n == nil || n.past.trashed {
+	if n == nil || n.ext.trashed {
 		return nil, err
 	}
 	return n, err
@@ -161,19 +163,19 @@ func (r reader) anyNode(ino rfs.InodeID) (*Inode, error) {
 	return decodeNode(ino, v)
 }
 
-// place is where a name is in a directory, or would be.
-type place struct {
+// An entryPos is the position that a name has in a directory, or would get.
+type entryPos struct {
 	cookie uint64
 	spare  uint64 // the first placeholder before, where a new entry may go; 0: none
 	ent    dirent // typ 0: the name is not there
 }
 
-// isFull reports whether a new name has no place, because 256 names have its hash.
-func (p place) isFull() bool { return p.cookie == 0 && p.spare == 0 }
+// isFull reports whether a new name cannot be added, because 256 names have its hash.
+func (p entryPos) isFull() bool { return p.cookie == 0 && p.spare == 0 }
 
-// find looks a name up: it goes through the places of the name's hash.
-func (r reader) find(dir rfs.InodeID, name []byte) (place, error) {
-	var p place
+// find looks a name up, by trying the cookies of its hash in order.
+func (r reader) find(dir rfs.InodeID, name []byte) (entryPos, error) {
+	var p entryPos
 	base := cookieOf(name)
 	for n := range uint64(cookieNumbers) {
 		p.cookie = base + n
@@ -262,7 +264,7 @@ func (t *Tx) del(k key) { t.change(k, nil) }
 
 func (t *Tx) change(k key, v []byte) {
 	if t.versions != nil && hasVersions(k[1]) {
-		t.versions.keepKey(t, k, v)
+		t.versions.saveKey(t, k, v)
 	}
 	if t.Err == nil {
 		t.changes.values[string(k)] = v
@@ -288,7 +290,7 @@ func (t *Tx) readAnyNode(ino rfs.InodeID) *Inode {
 	return n
 }
 
-func (t *Tx) findEntry(dir rfs.InodeID, name []byte) place {
+func (t *Tx) findEntry(dir rfs.InodeID, name []byte) entryPos {
 	p, err := t.find(dir, name)
 	t.fail(err)
 	return p
@@ -296,7 +298,7 @@ func (t *Tx) findEntry(dir rfs.InodeID, name []byte) place {
 
 // putNode stores n as changed by this command.
 func (t *Tx) putNode(n *Inode) {
-	t.keep(n)
+	t.saveVersion(n)
 	t.voidAbove(n)
 	if t.index > 0 {
 		n.Change = t.index

@@ -14,8 +14,9 @@ import (
 	"rfs/transport/wire"
 )
 
-// streams owns the changes that programs watch. An account has a stream from the time that somebody asks for it until streamLife after the last
-// such request. Each change goes to the streams of all accounts around it, with the path that it has at that moment.
+// streams owns the changes that programs watch. An account has a stream from the time that somebody asks for it until
+// streamLife after the last such request. Each change goes to the streams of all accounts around it, with the path
+// that it has at that moment.
 //
 // A stream is a ring of the last ringSize changes. Readers keep their own cursors, so the state knows nothing of them.
 type streams struct {
@@ -32,7 +33,7 @@ type stream struct {
 	until       int64
 }
 
-// has reports whether a reader can go on at a number. nil is no stream.
+// has reports whether a reader can continue at a number. It is false for a nil stream.
 func (s *stream) has(number uint64) bool {
 	return s != nil && number >= s.first && number <= s.next && s.next-number <= ringSize
 }
@@ -109,7 +110,7 @@ func (ss *streams) flush(t *Tx) {
 // open begins or prolongs the stream of an account around a directory. Where the policy leaves that to the admin,
 // others may read the stream while it lasts.
 func (ss *streams) open(t *Tx, v visitor, dir *Inode, op *metapb.OpenStream, admin bool) *metapb.Response {
-	at, account := ss.lineage.spotOf(t, dir.Inode), rfs.InodeID(op.GetCursor().GetAccount())
+	at, account := ss.lineage.pathOf(t, dir.Inode), rfs.InodeID(op.GetCursor().GetAccount())
 	switch {
 	case !v.mayList(dir):
 		return metapb.Refused(wire.StatusAccess)
@@ -169,7 +170,7 @@ func (ss *streams) note(t *Tx, kinds uint32, dir *Inode, name []byte, n *Inode) 
 	if len(ss.byAccount) == 0 {
 		return
 	}
-	at := ss.lineage.spotOf(t, dir.Inode)
+	at := ss.lineage.pathOf(t, dir.Inode)
 	for top := at; top != nil; top = top.up {
 		s := ss.byAccount[top.dir]
 		if s == nil {
@@ -193,14 +194,14 @@ func (ss *streams) note(t *Tx, kinds uint32, dir *Inode, name []byte, n *Inode) 
 }
 
 // descend adds the directories below top to the path of a change, down to at.
-func (c *change) descend(top, at *spot) {
+func (c *change) descend(top, at *pathNode) {
 	if at != top {
 		c.descend(top, at.up)
 		c.dirs, c.path = append(c.dirs, at.dir), append(append(c.path, at.name...), '/')
 	}
 }
 
-// noteInode is note under the name that n knows.
+// noteInode calls note with the name that n has recorded.
 func (ss *streams) noteInode(t *Tx, kinds uint32, n *Inode) {
 	if len(ss.byAccount) == 0 || kinds == 0 {
 		return
@@ -222,7 +223,8 @@ func (ss *streams) noteClose(t *Tx, ino rfs.InodeID) {
 	}
 }
 
-// noteMade records all that a Create says of a new file. Programs wait for the rename of a finished file, so that one is told apart.
+// noteMade records all changes that a Create reports. Merged renames are recorded as such, because programs wait for
+// the rename of a finished file.
 func (ss *streams) noteMade(t *Tx, dir *Inode, op *metapb.Create, n *Inode) {
 	if len(ss.byAccount) == 0 {
 		return
@@ -273,7 +275,7 @@ func (ss *streams) IsAtEnd(c *metapb.StreamCursor) bool {
 }
 
 // readStream returns the changes in or below a directory that the caller may see.
-func readStream(v visitor, top *Inode, op *metapb.ReadStream, room int) (*metapb.Response, error) {
+func readStream(v visitor, top *Inode, op *metapb.ReadStream, budget int) (*metapb.Response, error) {
 	account, number := rfs.InodeID(op.GetCursor().GetAccount()), op.GetCursor().GetNumber()
 	switch group := op.GetCursor().GetGroup(); {
 	case group != 0:
@@ -290,13 +292,13 @@ func readStream(v visitor, top *Inode, op *metapb.ReadStream, room int) (*metapb
 	rep, seen := &metapb.SubtreeReply{}, sieve{v, map[rfs.InodeID]*Inode{}}
 	end := min(s.next, number+readStep, number/ringSize*ringSize+ringSize)
 	err = v.scan(keyOf(v.half, kChange).ino(account), changeKey(v.half, account, number), func(_, value []byte) (bool, error) {
-		if number == end || room <= 0 {
+		if number == end || budget <= 0 {
 			return false, nil
 		}
 		c, err := decodeChange(value)
 		if err == nil && (top.Inode == account || c.cutAt(top.Inode)) && (op.GetRecursive() || len(c.dirs) == 0) && seen.shows(&c) {
 			rep.Changes = append(rep.Changes, &metapb.Change{Number: number, Kind: c.kind, Path: slices.Clone(c.path), Inode: uint64(c.inode), Time: c.time})
-			room -= len(c.path) + 40
+			budget -= len(c.path) + 40
 		}
 		number++
 		return true, err
@@ -307,7 +309,7 @@ func readStream(v visitor, top *Inode, op *metapb.ReadStream, room int) (*metapb
 
 // streamAround returns the stream of an account, or nil if there is none or the account does not have the directory.
 func (r reader) streamAround(dir *Inode, account rfs.InodeID) (*stream, error) {
-	at, err := r.spot(dir.Inode, map[rfs.InodeID]*spot{})
+	at, err := r.pathNode(dir.Inode, map[rfs.InodeID]*pathNode{})
 	if err != nil || !at.isWithin(account) {
 		return nil, err
 	}
@@ -318,7 +320,7 @@ func (r reader) streamAround(dir *Inode, account rfs.InodeID) (*stream, error) {
 	return decodeStream(v)
 }
 
-// cutAt makes the path begin below a directory, and reports whether it led through that.
+// cutAt makes the path relative to dir, and reports whether it led through dir.
 func (c *change) cutAt(dir rfs.InodeID) bool {
 	n := slices.Index(c.dirs, dir) + 1
 	for range n {
@@ -334,7 +336,8 @@ type sieve struct {
 	dirs map[rfs.InodeID]*Inode // nil: it is gone
 }
 
-// shows reports whether the caller may list all directories on the path of a change. Where one is gone, only the owner of the last one may.
+// shows reports whether the caller may list all directories on the path of a change. If one no longer exists, only the
+// owner of the change's own directory passes it.
 func (s sieve) shows(c *change) bool {
 	for _, ino := range c.dirs {
 		d, known := s.dirs[ino]

@@ -13,8 +13,9 @@ import (
 	"rfs/transport/wire"
 )
 
-// The requests about a directory and all below it (subtree.proto). A user may have written all of such a request but its directory and its
-// caller. So each reaches files only by names from that directory down, and checks the caller's permissions on the way.
+// This file has the requests about a directory and all below it (subtree.proto). Every field of such a request except
+// its directory and its caller may come from an unprivileged user. So a request reaches files only by names from that
+// directory down, and checks the caller's permissions on the way.
 
 // maxRoutes is how many routes of a command are applied. They take some milliseconds.
 const maxRoutes = 128
@@ -42,8 +43,9 @@ func (v visitor) may(n *Inode, each ...uint32) bool {
 
 func (v visitor) mayList(dir *Inode) bool { return v.may(dir, permit.Read, permit.Search) }
 
-// mayClimb reports whether the caller may enter each directory above a spot, up to top. One that cannot be read is closed.
-func (v visitor) mayClimb(at *spot, top rfs.InodeID) bool {
+// mayClimb reports whether the caller may enter each directory above at, up to top. An error of the store counts as a
+// denial.
+func (v visitor) mayClimb(at *pathNode, top rfs.InodeID) bool {
 	for ; at != nil && at.dir != top && at.up != nil; at = at.up {
 		if up, _ := v.node(at.up.dir); up == nil || !v.may(up, permit.Search) {
 			return false
@@ -52,13 +54,13 @@ func (v visitor) mayClimb(at *spot, top rfs.InodeID) bool {
 	return at != nil
 }
 
-// seesGhost reports whether the trash shows the caller a removed name of n. The permissions of today do not tell who could read the
-// file before its removal, so only the owners count.
+// seesGhost reports whether the trash shows the caller a removed name of n. The permissions of today do not tell who
+// could read the file before its removal, so only the owners count.
 func (v visitor) seesGhost(dir, n *Inode) bool {
 	return v.ActsAsOwner(&n.Attr) || v.ActsAsOwner(&dir.Attr)
 }
 
-// askSubtree answers a SubtreeQuery from a snapshot, without the lock.
+// askSubtree answers a SubtreeQuery from a View, without the lock.
 func (s *Machine) askSubtree(q *metapb.SubtreeQuery) (*metapb.Response, error) {
 	if attr.IsSnapshot(rfs.InodeID(q.GetDir())) {
 		return metapb.Refuse(wire.StatusUnsupported, "it is in a snapshot, and this works in the present only: use find(1) and du(1) there"), nil
@@ -67,28 +69,29 @@ func (s *Machine) askSubtree(q *metapb.SubtreeQuery) (*metapb.Response, error) {
 	defer view.Close()
 	v := visitor{view.reader, permit.FromPB(q.GetCaller())}
 	top, no, err := v.dir(rfs.InodeID(q.GetDir()))
-	if top == nil && err == nil && q.GetCaller() == nil && q.GetListHashes().GetItself() { // a mount asks for the hash of a file that it knows only by its inode
+	if top == nil && err == nil && q.GetCaller() == nil && q.GetListHashes().GetItself() {
+		// A mount asks for the hash of a file that it knows only by its inode.
 		top, err = v.node(rfs.InodeID(q.GetDir()))
 	}
 	if top == nil {
 		return no, err
 	}
-	room := int(min(cmp.Or(q.GetBytes(), readdirDefault), maxPage))
+	budget := int(min(cmp.Or(q.GetBytes(), readdirDefault), maxPage))
 	switch op := q.GetOp().(type) {
 	case *metapb.SubtreeQuery_Scan:
-		rep, err := scanTree(v, top, op.Scan, room)
+		rep, err := scanTree(v, top, op.Scan, budget)
 		s.markWriters(rep.GetSubtree().GetFound())
 		return rep, err
 	case *metapb.SubtreeQuery_ReadStream:
-		return readStream(v, top, op.ReadStream, room)
+		return readStream(v, top, op.ReadStream, budget)
 	case *metapb.SubtreeQuery_GetRules:
 		return rulesAt(v, top, op.GetRules)
 	case *metapb.SubtreeQuery_ListSnapshots:
-		return s.listSnapshots(v, top, q, room)
+		return s.listSnapshots(v, top, q, budget)
 	case *metapb.SubtreeQuery_Diff:
-		return diff(v, top, op.Diff, room)
+		return diff(v, top, op.Diff, budget)
 	case *metapb.SubtreeQuery_ListHashes:
-		return s.listHashes(v, top, q, room)
+		return s.listHashes(v, top, q, budget)
 	case *metapb.SubtreeQuery_FindStock:
 		return s.findStock(v, top, op.FindStock)
 	}
@@ -138,7 +141,7 @@ func rulesAt(r visitor, dir *Inode, op *metapb.GetRules) (*metapb.Response, erro
 		return nil, err
 	}
 	rep := &metapb.SubtreeReply{Paused: c.owed}
-	at, err := r.spot(dir.Inode, map[rfs.InodeID]*spot{})
+	at, err := r.pathNode(dir.Inode, map[rfs.InodeID]*pathNode{})
 	for ; at != nil && err == nil; at = at.up {
 		bin, rule := new(metapb.Trash), new(metapb.AgeRule)
 		var has bool
@@ -189,15 +192,15 @@ func (s *Machine) changeSubtree(t *Tx, cmd *metapb.SubtreeCommand) *metapb.Respo
 	case *metapb.SubtreeCommand_SetPolicy:
 		return s.setPolicy(t, top, op.SetPolicy)
 	case *metapb.SubtreeCommand_TakeStock:
-		return s.stock.take(t, v, top, op.TakeStock)
+		return s.stock.cloneWanted(t, v, top, op.TakeStock)
 	case *metapb.SubtreeCommand_AddStock:
 		return s.stock.add(t, v, top, op.AddStock)
 	}
 	return unknownSubtreeOp()
 }
 
-// eachRoute has do take one route after the other. do returns nil if it has done its work. A delegation ends the command, and is its answer
-// if it is in the way of the first route.
+// eachRoute calls do for each route, and collects the outcomes. do returns nil on success. If a delegation is in the
+// way, the command ends early. If that happens at the first route, the answer asks for a recall.
 func eachRoute(routes *metapb.Routes, do func(*metapb.Route) *metapb.Response) *metapb.Response {
 	rep := &metapb.SubtreeReply{}
 	for i, r := range routes.GetAll()[:min(len(routes.GetAll()), maxRoutes)] {
@@ -214,7 +217,8 @@ func eachRoute(routes *metapb.Routes, do func(*metapb.Route) *metapb.Response) *
 
 func namesOf(r *metapb.Route) [][]byte { return bytes.Split(r.GetPath(), []byte("/")) }
 
-// recallFirst returns the answer to a command that changes a name of n in dir, if a session must give something back first. Else it returns nil.
+// recallFirst returns the answer to a command that changes a name of n in dir, if a session must give something back
+// first. Else it returns nil.
 func (g *grants) recallFirst(t *Tx, dir, n *Inode) *metapb.Response {
 	held := g.inTheWay(t, 0, dir.Inode)
 	if held == 0 && !n.IsDir() && n.Nlink > 0 {
@@ -226,7 +230,8 @@ func (g *grants) recallFirst(t *Tx, dir, n *Inode) *metapb.Response {
 	return &metapb.Response{Delegated: uint64(held)}
 }
 
-// noAccount refuses a directory for a trash, a rule or a snapshot, unless it has an account of its own. The root stands for all files without one.
+// noAccount refuses a directory for a trash, a rule or a snapshot, unless it has an account of its own. The root
+// stands for all files without one.
 func noAccount(dir *Inode) *metapb.Response {
 	if dir.Account == dir.Inode || dir.Inode == rfs.RootInode {
 		return nil

@@ -572,7 +572,7 @@ func TestOldInodesLearnTheirNames(t *testing.T) {
 
 // Random changes, with a trash and a stream. A scan and the stream after it give the final tree. The state does not depend on how the
 // commands are batched. When all is removed and the trash is freed, nothing is left.
-func TestThePastAtRandom(t *testing.T) {
+func TestSubtreeCommandsAtRandom(t *testing.T) {
 	rnd := metatest.Seeded(t)
 	for range 8 {
 		f := newFS(t)
@@ -693,16 +693,16 @@ func (m *machine) replayed() map[string]string {
 	return again.pairs()
 }
 
-// The bytes of an inode that knows its past.
+// The bytes of an inode that has an extension.
 func TestValueWithAPast(t *testing.T) {
-	n := &Inode{Attr: attr.Attr{Inode: 5, Mode: attr.TypeDir, Parent: 1}, past: past{cookie: 0x100, dir: 2, used: 3, ghosts: 4, trashed: true, origin: 6}}
+	n := &Inode{Attr: attr.Attr{Inode: 5, Mode: attr.TypeDir, Parent: 1}, ext: extension{cookie: 0x100, dir: 2, used: 3, ghosts: 4, trashed: true, origin: 6}}
 	b, plain := n.encode(), (&Inode{Attr: n.Attr}).encode()
 	const want = "023f" + "0001000000000000" + "0200000000000000" + "03000000" + "04000000" + "0600000000000000"
 	if got := fmt.Sprintf("%x", b); got != want+fmt.Sprintf("%x", plain[1:]) || plain[0] != 1 {
 		t.Errorf("the value is %s", got)
 	}
-	if back := metatest.Must[*Inode](t)(decodeNode(5, b)); back.past != n.past {
-		t.Errorf("it reads as %+v", back.past)
+	if back := metatest.Must[*Inode](t)(decodeNode(5, b)); back.ext != n.ext {
+		t.Errorf("it reads as %+v", back.ext)
 	}
 }
 

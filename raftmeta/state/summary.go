@@ -14,7 +14,7 @@ import (
 
 // Questions that concern several parts. Each method takes mu, and answers as of one applied index.
 
-// A Summary has the parts of the state of which there is one each. The maps and slices in it never change.
+// A Summary has the cluster-wide values of the state. The maps and slices in it never change.
 type Summary struct {
 	Half       byte
 	Index      uint64 // of the last entry that was applied
@@ -39,8 +39,9 @@ func (s *Machine) Summary() Summary {
 	}
 }
 
-// Delegations returns the grants of the sessions other than id to which a directory is delegated, or of the one which answers for the locks
-// of a file, and the applied index. A link group or tree is recalled from id, too (delegatedNames).
+// Delegations returns the grants to recall for a request of session id, and the applied index. These are the other
+// sessions' delegations of a directory, or the local locks of a file. A link group or tree is recalled from id, too
+// (delegatedNames).
 func (s *Machine) Delegations(id rfs.SessionID, ino rfs.InodeID) (gs []Grant, index uint64) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -90,7 +91,8 @@ func (s *Machine) SessionInfos() (out []*metapb.SessionInfo) {
 	return out
 }
 
-// FullQuotas returns the quotas of which at least a part is used, the fullest first. most bounds them.
+// FullQuotas returns the quotas of which at least the fraction part is used. It returns the fullest first, and no more
+// than most.
 func (s *Machine) FullQuotas(part float64, most int) (out []attr.Account) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()

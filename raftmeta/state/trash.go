@@ -12,20 +12,20 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// trash owns the names that were removed and can come back. Such a name is a ghost. It stays in its directory, also when that is moved, or
-// is removed itself. So the ghosts of a removed tree are a tree:
+// trash owns the names that were removed and can come back. Such a name is a ghost. It stays in its directory, also
+// when that is moved, or is removed itself. So the ghosts of a removed tree are a tree:
 //
 //	run/  ---- ghost "out" ----> out/ (trashed) ---- ghost "a" ----> a (trashed)
 //	                                            \--- ghost "b" ----> b, which has another name
 //
-// An inode counts its ghosts. Without names and openers it is trashed: no query finds it and no quota counts it, but it keeps its bytes. It goes
-// with its last ghost (undelete.go).
+// An inode counts its ghosts. Without names and openers it is trashed: no query finds it and no quota counts it, but
+// it keeps its bytes. It goes with its last ghost (undelete.go).
 //
 // A ghost belongs to the nearest account around it that has a trash. Each trash lists its ghosts by their age.
 //
-// Since version 7 a path leads to each ghost. A directory that has ghosts leaves one itself, also where no trash is
-// around it, and that ghost outlasts them: it belongs to their trash if need be. The ghosts in the space of a job go
-// with the space (jobs.go).
+// Since version 7, each ghost can be reached by a path. A removed directory that has ghosts leaves a ghost itself,
+// even if no trash covers it. That ghost outlasts the ones inside it, and joins their trash if necessary. The ghosts
+// in the space of a job are deleted with the space (jobs.go).
 type trash struct {
 	*store
 	cluster *cluster
@@ -33,7 +33,7 @@ type trash struct {
 	catalog *catalog
 
 	bins    map[rfs.InodeID]*metapb.Trash // by account
-	moved   map[rfs.InodeID]rfs.InodeID   // the accounts of the bins that have an origin, by that
+	moved   map[rfs.InodeID]rfs.InodeID   // maps the origin of each moved bin to its present account
 	next    uint64                        // number of the next ghost
 	changed map[rfs.InodeID]struct{}      // bins that the batch has changed
 }
@@ -168,7 +168,8 @@ func (tr *trash) move(t *Tx, from, to rfs.InodeID) {
 	tr.changed[from], tr.changed[to], t.effects.Queued = struct{}{}, struct{}{}, true
 }
 
-// set says how long the trash of an account keeps names. With 0 it takes no more, and keeps those that it has as before.
+// set sets how long the trash of an account keeps names. With 0 it accepts no new names, and keeps the existing ones
+// for the old time.
 func (tr *trash) set(t *Tx, account rfs.InodeID, keep int64) {
 	bin := tr.bins[account]
 	if hasEnded(bin) { // as if flush had come between the commands
@@ -190,12 +191,13 @@ func (tr *trash) dropIdle(t *Tx) {
 	}
 }
 
-// around returns the trash that takes the names of a directory, or nil. It passes over that of the account except.
+// around returns the trash that gets the names removed from a directory, or nil. It ignores the trash of the account
+// except.
 func (tr *trash) around(t *Tx, dir, except rfs.InodeID) *metapb.Trash {
 	if len(tr.bins) == 0 {
 		return nil
 	}
-	for at := tr.lineage.spotOf(t, dir); at != nil; at = at.up {
+	for at := tr.lineage.pathOf(t, dir); at != nil; at = at.up {
 		if bin := tr.bins[at.dir]; bin != nil && !bin.GetOff() && at.dir != except {
 			return bin
 		}
@@ -203,8 +205,8 @@ func (tr *trash) around(t *Tx, dir, except rfs.InodeID) *metapb.Trash {
 	return nil
 }
 
-// keep makes a ghost of a name that n is about to lose, if there is a trash for it. The caller stores n.
-func (tr *trash) keep(t *Tx, dir *Inode, name []byte, n *Inode, how removal) {
+// keepName makes a ghost of a name that n is about to lose, if a trash covers it. The caller stores n.
+func (tr *trash) keepName(t *Tx, dir *Inode, name []byte, n *Inode, how removal) {
 	bin := tr.bins[n.Inode] // a directory goes where its files went
 	if bin == nil || bin.GetOff() {
 		bin = tr.around(t, dir.Inode, 0)
@@ -221,7 +223,7 @@ func (tr *trash) keep(t *Tx, dir *Inode, name []byte, n *Inode, how removal) {
 	tr.add(t, bin, g, n)
 }
 
-// within returns a trash that needs n as the way to one of its ghosts, or nil.
+// within returns the trash of the first ghost inside the directory n, or nil if n has no ghosts.
 func (tr *trash) within(t *Tx, n *Inode) *metapb.Trash {
 	if len(tr.bins) == 0 || n == nil || !n.IsDir() || !tr.cluster.has(placement.Version7) {
 		return nil
@@ -232,11 +234,11 @@ func (tr *trash) within(t *Tx, n *Inode) *metapb.Trash {
 	return nil
 }
 
-// add makes g the newest ghost of a trash, and one of n. The caller stores n.
+// add adds g to a trash as its newest ghost, and counts it in n. The caller stores n.
 func (tr *trash) add(t *Tx, bin *metapb.Trash, g ghost, n *Inode) {
 	g.number, g.inode, g.time, g.bytes = tr.next, n.Inode, t.served, n.Attr.Counts().Bytes
 	tr.next++
-	n.past.ghosts++
+	n.ext.ghosts++
 	tr.put(t, bin, &g)
 }
 
@@ -265,13 +267,13 @@ func (tr *trash) count(g *ghost, sign int64) {
 	tr.changed[rfs.InodeID(bin.GetAccount())] = struct{}{}
 }
 
-// take removes a ghost of n. The caller stores n.
-func (tr *trash) take(t *Tx, g *ghost, n *Inode) {
+// removeGhost removes a ghost of n. The caller stores n.
+func (tr *trash) removeGhost(t *Tx, g *ghost, n *Inode) {
 	t.del(g.key(t.half))
 	t.del(g.ageKey(t.half))
 	tr.count(g, -1)
 	if n != nil {
-		n.past.ghosts--
+		n.ext.ghosts--
 	}
 }
 
@@ -327,7 +329,8 @@ func (t *Tx) oldest(bin *metapb.Trash, most int) (all []ghostKey) {
 	return all
 }
 
-// InTrash returns how many names all trashes have, and the bytes of their files. The kept copies of the stock are among them.
+// InTrash returns how many names all trashes have, and the bytes of their files. The kept copies of the stock are
+// among them.
 func (tr *trash) InTrash() (sum attr.Quota) {
 	tr.mu.RLock()
 	defer tr.mu.RUnlock()

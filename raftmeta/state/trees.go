@@ -7,11 +7,12 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// Trees (attr.TreeOf). A session that reads many directories gets all below one of them for reading, with one command and one record.
-// Each change that goes through the service looks for such a delegation above its directory, and no directory there is delegated for changes any more.
+// Trees (attr.TreeOf). A session that reads many directories gets all below one of them for reading, with one command
+// and one record. Each change that goes through the service looks for such a delegation above its directory, and no
+// directory there is delegated for changes any more.
 //
-// Directories that were delegated for changes before stay so. A session therefore asks about each directory before it relies on the tree (cover). That is
-// a query, which recalls such a delegation as any other does.
+// Directories that were delegated for changes before stay so. A session therefore asks about each directory before it
+// relies on the tree (cover). That is a query, which recalls such a delegation as any other does.
 
 // treeAbove returns the highest tree over a directory for which held is true, or 0. node reads an inode.
 func treeAbove(dir rfs.InodeID, node func(rfs.InodeID) *Inode, held func(tree rfs.InodeID) bool) (tree rfs.InodeID) {
@@ -36,7 +37,8 @@ func (g *grants) treeInTheWay(t *Tx, id rfs.SessionID, dir rfs.InodeID) rfs.Inod
 	return treeAbove(dir, t.readNode, func(tree rfs.InodeID) bool { return g.conflicts(id, tree, grant.Write) })
 }
 
-// inTheWay returns what sessions other than id must give back before a directory or link group changes: that itself, or a tree. 0: nothing.
+// inTheWay returns what sessions other than id must give back before a directory or link group changes: that itself,
+// or a tree. 0: nothing.
 func (g *grants) inTheWay(t *Tx, id rfs.SessionID, dir rfs.InodeID) rfs.InodeID {
 	if g.conflicts(id, dir, grant.Write) {
 		return dir
@@ -44,8 +46,9 @@ func (g *grants) inTheWay(t *Tx, id rfs.SessionID, dir rfs.InodeID) rfs.InodeID 
 	return g.treeInTheWay(t, id, dir)
 }
 
-// cover answers a Getattr with cover. The steps need no common moment: while the session has a tree, no directory enters or leaves it, and none gets
-// another session that changes it. The session checks that it has had the tree since the index in the answer.
+// cover answers a Getattr with cover. The steps need no common moment: while the session has a tree, no directory
+// enters or leaves it, and none gets another session that changes it. The session checks that it has had the tree
+// since the index in the answer.
 func (s *Machine) cover(id rfs.SessionID, q *metapb.Query) (*metapb.Response, error) {
 	dir, index := rfs.InodeID(q.GetGetattr().GetInode()), s.Summary().Index
 	var failed error

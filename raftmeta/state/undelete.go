@@ -26,10 +26,11 @@ type undelete struct {
 	stock    *stock
 }
 
-// restore makes a name of the ghost at the end of a route, and of those on the way. It replaces nothing. Where a removed directory was made
-// anew by the same owner, its ghosts come back in the new one, and a route that ends there gets StatusIsDir.
+// restore turns the ghost at the end of a route back into a name, together with the ghosts on the way. It replaces
+// nothing. If the same owner has made a removed directory anew, its ghosts come back in the new one, and a route that
+// ends there gets StatusIsDir.
 //
-// A route can be sent again after it has got stuck: a ghost on the way that has come back stands for its name.
+// A route that has failed halfway can be sent again: where a ghost has already come back, restore follows its name.
 func (u *undelete) restore(t *Tx, v visitor, top rfs.InodeID, r *metapb.Route) *metapb.Response {
 	dir := t.readNode(top) // where the name goes
 	from := dir            // where its ghost is
@@ -80,7 +81,7 @@ func (u *undelete) revive(t *Tx, v visitor, from, dir *Inode, g *ghost, n *Inode
 	if no := cmp.Or(u.grants.recallFirst(t, dir, n), u.mayCount(t, dir, g, n)); no != nil {
 		return no
 	}
-	u.trash.take(t, g, n)
+	u.trash.removeGhost(t, g, n)
 	switch {
 	case n.IsDir():
 		u.renumber(t, n)
@@ -91,10 +92,10 @@ func (u *undelete) revive(t *Tx, v visitor, from, dir *Inode, g *ghost, n *Inode
 	default:
 		n.Nlink, n.Parent = n.Nlink+1, 0
 	}
-	if !n.IsDir() && !v.ActsAsOwner(&n.Attr) { // its owner may have removed it for these
+	if !n.IsDir() && !v.ActsAsOwner(&n.Attr) { // its owner may have removed the file because of these bits
 		n.Mode &^= unix.S_ISUID | unix.S_ISGID
 	}
-	n.Account, n.Ctime, n.replaced, n.past.trashed = dir.Account, t.now, false, false
+	n.Account, n.Ctime, n.replaced, n.ext.trashed = dir.Account, t.now, false, false
 	if n.IsDir() {
 		u.restoreSettings(t, g, n)
 	}
@@ -106,7 +107,7 @@ func (u *undelete) revive(t *Tx, v visitor, from, dir *Inode, g *ghost, n *Inode
 	return nil
 }
 
-// mayCount checks whether the quotas have room for n with a name in dir.
+// mayCount checks whether n fits the quotas once it has a name in dir.
 func (u *undelete) mayCount(t *Tx, dir *Inode, g *ghost, n *Inode) *metapb.Response {
 	if n.Nlink > 0 {
 		return u.accounts.mayLink(t, n, dir)
@@ -115,7 +116,7 @@ func (u *undelete) mayCount(t *Tx, dir *Inode, g *ghost, n *Inode) *metapb.Respo
 		return keptAccount(n)
 	}
 	all := n.Accounts()
-	if all[0] = dir.Account; t.settingsIn(g).GetAccount() { // it counts for its own
+	if all[0] = dir.Account; t.settingsIn(g).GetAccount() { // the directory gets its own account back
 		all[0] = 0
 	}
 	for i, id := range all {
@@ -129,10 +130,10 @@ func (u *undelete) mayCount(t *Tx, dir *Inode, g *ghost, n *Inode) *metapb.Respo
 	return nil
 }
 
-// renumber gives a trashed directory a new inode number (past.origin). The caller stores it.
+// renumber gives a trashed directory a new inode number (see extension.origin). The caller stores it.
 func (u *undelete) renumber(t *Tx, n *Inode) {
 	old := *n
-	n.Inode, n.past = rfs.InodeID(u.cluster.newInodes(1)), past{origin: n.origin()}
+	n.Inode, n.ext = rfs.InodeID(u.cluster.newInodes(1)), extension{origin: n.origin()}
 	u.cluster.counters.Inodes++
 	if !n.plain {
 		t.fail(t.scan(keyOf(t.half, kXattr).ino(old.Inode), nil, func(k, v []byte) (bool, error) {
@@ -173,9 +174,9 @@ func (u *undelete) forget(t *Tx, v visitor, dir *Inode, r *metapb.Route, admin b
 
 // dropGhost frees a ghost, and returns how many bytes go with it.
 func (ns *names) dropGhost(t *Tx, g *ghost, n *Inode) int64 {
-	switch ns.trash.take(t, g, n); {
+	switch ns.trash.removeGhost(t, g, n); {
 	case n == nil: // fsck reports that
-	case n.past.trashed && n.past.ghosts == 0:
+	case n.ext.trashed && n.ext.ghosts == 0:
 		bytes := n.Attr.Counts().Bytes - n.Holes
 		ns.dropNode(t, n)
 		return bytes
@@ -188,8 +189,8 @@ func (ns *names) dropGhost(t *Tx, g *ghost, n *Inode) int64 {
 // freeStep is how many ghosts a FreeTrash frees. They take some milliseconds.
 const freeStep = 256
 
-// free frees the oldest ghosts of a trash. Those in a directory are older than the directory's own. So a directory that
-// still has ghosts has them in another trash, and moves there.
+// free frees the oldest ghosts of a trash. The ghosts inside a directory are older than the directory's own ghost. So
+// if a directory still has ghosts when its turn comes, they are in another trash, and its own ghost moves there.
 func (u *undelete) free(t *Tx, op *metapb.FreeTrash) *metapb.Response {
 	rep, bin := &metapb.Response{}, u.trash.bins[rfs.InodeID(op.GetAccount())]
 	if bin.GetFiles() == 0 {
@@ -207,7 +208,7 @@ func (u *undelete) free(t *Tx, op *metapb.FreeTrash) *metapb.Response {
 		}
 		n := t.readAnyNode(g.inode)
 		if other := u.trash.within(t, n); other != nil && other != bin {
-			u.trash.take(t, g, nil)
+			u.trash.removeGhost(t, g, nil)
 			u.trash.put(t, other, g)
 			continue
 		}

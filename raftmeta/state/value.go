@@ -59,21 +59,22 @@ type Inode struct {
 	unnamed bool // was made without a name, and has had none yet
 	plain   bool // never had an extended attribute
 	target  string
-	counted counted // by the accounts, as it is stored
-	packed  packed  // as the pack counts it
-	// reach is one more than the number of stripes, from the first on, that targets may ever have had bytes of. It never falls. 0: more than
-	// nearStripes, or not known, or the file was truncated.
+	counted counted // what the accounts count for the stored inode
+	packed  packed  // what its pack counts for it
+	// reach is 1 plus the number of leading stripes that may ever have had bytes on targets. It is 0 if that number is
+	// unknown or above nearStripes, or if the file was truncated. Otherwise it never decreases.
 	reach uint8
-	// replaced says that a rename has replaced the file, which is only kept for programs that are about to open it. It counts for no quota.
+	// replaced says that a rename has replaced the file, which is only kept for programs that are about to open it. It
+	// counts for no quota.
 	replaced bool
-	past     past
+	ext      extension
 }
 
-// nearStripes is how many stripes a file may have had so that only the targets of their slots hear of its removal. All targets
-// hear of longer files.
+// The removal of a file with at most nearStripes stripes is sent only to the targets of these stripes. That of a
+// longer file is sent to all targets.
 const nearStripes = 16
 
-// reaches notes that targets may have bytes of the first n stripes; nil: of any.
+// reaches notes that targets may have bytes of the given number of leading stripes, or of any stripe if it is nil.
 func (n *Inode) reaches(stripes *uint32) {
 	if stripes == nil || *stripes > nearStripes {
 		n.reach = 0
@@ -145,7 +146,7 @@ func decodeNode(ino rfs.InodeID, b []byte) (*Inode, error) {
 func (n *Inode) decode(ino rfs.InodeID, b []byte) error {
 	*n = Inode{Attr: attr.Attr{Inode: ino}}
 	d := codec.BareDecoder(b)
-	n.decodePast(d)
+	n.decodeExtension(d)
 	f := d.U8()
 	n.written, n.unnamed, n.plain, n.ACL = f&1 != 0, f&2 != 0, f&4 != 0, f&8 != 0
 	n.Layout.K, n.Layout.M = d.U8(), d.U8()
@@ -197,7 +198,7 @@ func (n *Inode) decode(ino rfs.InodeID, b []byte) error {
 	} else {
 		n.target = string(rest)
 	}
-	if d.End("") != nil { // most calls need no name
+	if d.End("") != nil { // the name for the error is only built when it is needed
 		return d.End("inode " + ino.String())
 	}
 	return nil
@@ -206,7 +207,7 @@ func (n *Inode) decode(ino rfs.InodeID, b []byte) error {
 // dirent is the value of an entry.
 type dirent struct {
 	typ   uint8 // st_mode >> 12; 0: a placeholder
-	more  bool  // the next place of the hash was taken after this one
+	more  bool  // the next cookie of the same hash has been used
 	inode rfs.InodeID
 	name  []byte
 }
@@ -226,12 +227,12 @@ func decodeDirent(b []byte) (dirent, error) {
 	return x, d.End("directory entry")
 }
 
-// open is a session's openings of a file.
+// open counts one session's opens of a file. It also represents a delegation.
 type open struct {
 	readers, writers uint32
 	cache            attr.CacheMode
 	grant            uint64 // Raft index at which cache was granted
-	idle             bool   // the session asks before it uses the file: others need not mind it
+	idle             bool   // the session has given the file up, and asks before it uses it again
 	counted          stance // in the inode's tally
 }
 
@@ -270,7 +271,7 @@ type session struct {
 	nonce   uint64
 	name    string
 	opens   map[rfs.InodeID]struct{} // rebuilt from the opens
-	locks   map[rfs.InodeID]struct{} // files that it has locked or waits to lock, nil if there are none; rebuilt from the locks
+	locks   map[rfs.InodeID]struct{} // files that it has locked or waits to lock, or nil; rebuilt from the locks
 	numbers []attr.InodeRange        // reserved for new inodes, under keys of their own
 	died    bool                     // of a session that ends or has ended: it did not end itself
 }

@@ -183,7 +183,7 @@ func TestGoldenValues(t *testing.T) {
 		}
 		unknown := byte(2)
 		if _, isInode := v.value.(*Inode); isInode {
-			unknown = pastVersion + 1
+			unknown = extensionVersion + 1
 		}
 		if _, err := v.decode(append([]byte{unknown}, want[1:]...)); err == nil {
 			t.Errorf("%s of version %d is taken", name, unknown)

@@ -8,29 +8,24 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// versions keeps what snapshots have. A snapshot copies nothing. The first change of an inode, entry, extended attribute or extent after the newest snapshot
-// of its account stores the old value as a version, under the Raft index of that snapshot. A version may say that there was no value.
-//
-//	snapshot      10            20            30          now
-//	versions                    20: a         30: b       the key: c
-//	value seen    a             a             b           c
-//
-// So a snapshot sees the first version from its index on, or else the key itself (moment.go). An inode needs no version for its absence: its Attr.Change
-// tells. For the same reason an inode that is in a snapshot never leaves its account. Each snapshot also lists the keys of its versions, for its removal and for diffs.
+// versions saves the old values that snapshots need. The package doc explains the mechanism.
 type versions struct {
 	catalog *catalog
 	extents *extents
 }
 
-// hasVersions reports whether a kind of key belongs to the inode with which it begins, and is kept by Tx.change.
+// hasVersions reports whether Tx.change saves the versions of a kind of key. Such keys begin with the number of their
+// inode.
 func hasVersions(kind byte) bool { return kind == kEntry || kind == kXattr || kind == kExtent }
 
-// A subject of versions is a key without its half. versionsOf returns the prefix of the versions of all subjects that begin with k.
+// versionsOf returns the key prefix of the versions of all subjects that begin with k. The subject of a version is the
+// key whose old value it holds, without the byte for the half.
 func versionsOf(half byte, account rfs.InodeID, k []byte) key {
 	return keyOf(half, kVersion).ino(account).bytes(k)
 }
 
-// versionSuffix is the length of what follows the subject in the key of a version: a zero, since names differ in length, and the index.
+// versionSuffix is the length of what follows the subject in the key of a version: a zero, since names differ in
+// length, and the index.
 const versionSuffix = 9
 
 func versionKey(half byte, m moment, k []byte) key {
@@ -47,8 +42,9 @@ func listOf(half byte, index uint64) key { return keyOf(half, kVersionList).u64(
 // home returns the account whose snapshots have an inode. The root stands in for files without one.
 func home(account rfs.InodeID) rfs.InodeID { return max(account, rfs.RootInode) }
 
-// keep precedes each change of an inode, and of the references to its bytes. It reports whether the stored inode is in the newest snapshot of its account.
-func (t *Tx) keep(n *Inode) bool {
+// saveVersion must be called before each change of an inode, or of the references to its bytes. If the stored inode is
+// in the newest snapshot of its account, saveVersion saves it as a version, once, and returns true.
+func (t *Tx) saveVersion(n *Inode) bool {
 	if t.versions == nil || n.counted.amount.Files == 0 { // it is new, or has no name
 		return false
 	}
@@ -67,8 +63,8 @@ func (t *Tx) keep(n *Inode) bool {
 	return true
 }
 
-// keepKey precedes the change of an entry, extended attribute or extent to the value v.
-func (vs *versions) keepKey(t *Tx, k key, v []byte) {
+// saveKey saves the old value of an entry, extended attribute or extent before it changes to v.
+func (vs *versions) saveKey(t *Tx, k key, v []byte) {
 	of := t.readAnyNode(inoAt(k[2:]))
 	if of == nil {
 		return
@@ -85,7 +81,7 @@ func (vs *versions) keepKey(t *Tx, k key, v []byte) {
 	}
 }
 
-// add stores a version. A nil value is none.
+// add stores a version. A nil value records that the key did not exist.
 func (vs *versions) add(t *Tx, m moment, subject, value []byte) {
 	if value == nil {
 		t.putVersion(m, subject, []byte{0})
@@ -118,7 +114,8 @@ func (vs *versions) refer(t *Tx, account rfs.InodeID, subject, value []byte, sig
 	vs.extents.refer(t, r, sign)
 }
 
-// referenceOf returns the reference of a version, which may have no object, and the inode if it refers to its own object.
+// referenceOf returns the reference of a version, which may have no object, and the inode if it refers to its own
+// object.
 func referenceOf(subject, value []byte) (r reference, owner *Inode, err error) {
 	switch subject[0] {
 	case kExtent:
@@ -153,8 +150,9 @@ func (t *Tx) inSnapshot(n *Inode) (is bool) {
 // versionsStep is how many versions a DropVersions takes. They take some milliseconds.
 const versionsStep = 256
 
-// drop takes versions from the oldest removed snapshot of an account. The snapshot before it gets those that it sees. A removed snapshot
-// goes with its last version, and until then new ones may come.
+// drop processes some versions of an account's oldest removed snapshot. The preceding snapshot inherits those that it
+// sees, and the others are deleted. The removed snapshot is forgotten when it has no versions left. Until then it may
+// get new ones.
 func (vs *versions) drop(t *Tx, account rfs.InodeID) *metapb.Response {
 	all := vs.catalog.sets[account].GetAll()
 	i := slices.IndexFunc(all, (*metapb.Snapshot).GetRemoved)
@@ -185,7 +183,7 @@ func (vs *versions) drop(t *Tx, account rfs.InodeID) *metapb.Response {
 	return &metapb.Response{}
 }
 
-// handOn moves a version to the snapshot before, if that sees it. Else the version goes.
+// handOn moves a version to the preceding snapshot if that sees it, and deletes it otherwise.
 func (vs *versions) handOn(t *Tx, from, before moment, subject []byte) {
 	kept := t.read(versionKey(t.half, from, subject))
 	if t.delVersion(from, subject); len(kept) == 0 {

@@ -6,9 +6,9 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// A whiteout is the character device 0:0. In the upper layer of an overlay it hides a name of the lower layers. A rename
-// leaves one under the old name in the same command, so that no crash brings the hidden file back. The kernel refuses a
-// network file system without such renames as an upper layer.
+// A whiteout is the character device 0:0. In the upper layer of an overlay it hides a name of the lower layers. A
+// rename leaves one under the old name in the same command, so that no crash brings the hidden file back. The kernel
+// refuses a network file system without such renames as an upper layer.
 
 // newWhiteout returns the whiteout that a rename out of d asks for, or nil. No refusal may follow it.
 func (ns *names) newWhiteout(t *Tx, d *Inode, op *metapb.Rename) (*Inode, *metapb.Response) {

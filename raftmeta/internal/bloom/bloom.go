@@ -1,6 +1,7 @@
 // Package bloom keeps sets of which it only matters what they surely lack, in little memory: Bloom filters.
 //
-//	a set  = parts; the first has room for as many members as expected, each new one for three times as many as all before
+//	a set  = parts; the first has room for as many members as expected, each new one for three times as many as all
+//	       before
 //	a part = 10 bits a member, of which each member sets 6
 package bloom
 

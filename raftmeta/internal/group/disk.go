@@ -17,8 +17,8 @@ import (
 // Disk watches the disk that has the store.
 //
 //	free >= reserve     the replica serves everything
-//	free <  reserve     the replica is short: it passes leadership to one that is not. If there is none, the leader refuses
-//	                    commands that make the state grow. The others go on in the reserve
+//	free <  reserve     the replica is short: it passes leadership to one that is not. If there is none, the leader
+//	                    refuses commands that make the state grow. The others go on in the reserve
 //	free =  0           writes to the store wait for space. The others elect a leader; when there is space,
 //	                    the replica follows it, and nothing was lost
 //
@@ -36,8 +36,8 @@ type Disk struct {
 }
 
 const (
-	// The reserve is a twentieth of the disk, within these bounds. It has space for compactions of the store, for a log
-	// of the usual size, and for names that clients have already made and will still report.
+	// The reserve is a twentieth of the disk, within these bounds. It has space for compactions of the store, for a
+	// log of the usual size, and for names that clients have already made and will still report.
 	minReserve = 64 << 20
 	maxReserve = 2 << 30
 	// spaceEvery is the time between two looks at the disk.
@@ -63,7 +63,8 @@ func (d *Disk) Short() bool { return d.Full() || d.free.Load() < d.reserve.Load(
 // Full reports whether a write waits for space.
 func (d *Disk) Full() bool { return d.full.Load() }
 
-// Crowded returns the leader's refusal of commands that make the state grow, or nil if they are allowed. Nobody may change it.
+// Crowded returns the leader's refusal of commands that make the state grow, or nil if they are allowed. Nobody may
+// change it.
 func (d *Disk) Crowded() *metapb.Response { return d.crowd.Load() }
 
 // String returns how full the disk is, and the remedy.
@@ -71,7 +72,8 @@ func (d *Disk) String() string {
 	return fmt.Sprintf("the disk of meta.dir %s has %d MiB free, want %d: remove what other programs keep there, or enlarge it", d.dir, d.free.Load()>>20, d.reserve.Load()>>20)
 }
 
-// await is called when a write to the store finds no space. All writes wait until it returns, and are then tried again.
+// await is called when a write to the store finds no space. All writes wait until it returns, and are then tried
+// again.
 func (d *Disk) await() {
 	if d.opening.Load() {
 		return
@@ -107,7 +109,7 @@ func (g *Group) watchDisk() {
 	}
 }
 
-// Followers report the space on their disks with these numbers. Replicas of the first release report none.
+// Followers report the space on their disks with these numbers. Replicas of release 0.1 report none.
 const (
 	spaceUnknown = iota
 	spaceEnough

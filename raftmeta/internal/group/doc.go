@@ -1,5 +1,6 @@
-// Package group owns one Raft group as one of its replicas sees it: the loop, the log and its store, snapshots and backups, the members
-// and the connections to them. It knows no file. The meaning of a command is the business of a [Machine].
+// Package group owns one Raft group as one of its replicas sees it: the loop, the log and its store, snapshots and
+// backups, the members and the connections to them. It knows no file. The meaning of a command is the business of a
+// [Machine].
 //
 //	Propose ------> proposals --+
 //	ConfirmRead --> reads ------+   loop: one goroutine
@@ -13,7 +14,8 @@
 //
 // The log and the state share one Pebble store and so one write-ahead log:
 //
-//	l index 8     entry: CRC32C 4 | raftpb.Entry; its data is a Command, or 0 | version n | Command if it needs a version above 1
+//	l index 8     entry: CRC32C 4 | raftpb.Entry; its data is a Command, or 0 | version n | Command if it needs a
+//	              version above 1
 //	h             hard state: CRC32C 4 | raftpb.HardState
 //	b             what the log begins after: index 8 | term 8
 //	H             which half is the state: 1
@@ -21,8 +23,8 @@
 //	V             version of all this, in decimal digits; absent: 1
 //	A.. B..       the two halves: package state
 //
-// Writes of a store survive a crash as a prefix of their order. The replica syncs the log before it promises anything. It
-// does not sync the state: each batch has the applied index in it, and follows the entries that it came from. So a crash
-// leaves some earlier state with its index, and a log that goes on from there. The replica receives a snapshot into the half
-// that is not the state; one synced batch then makes that half the state.
+// Writes of a store survive a crash as a prefix of their order. The replica syncs the log before it promises anything.
+// It does not sync the state: each batch has the applied index in it, and follows the entries that it came from. So a
+// crash leaves some earlier state with its index, and a log that goes on from there. The replica receives a snapshot
+// into the half that is not the state; one synced batch then makes that half the state.
 package group

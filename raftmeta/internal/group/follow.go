@@ -12,8 +12,9 @@ import (
 	"rfs/transport/wire"
 )
 
-// Reads on followers. A follower asks the leader how far a read there would see, and answers when it has applied as much. A follower may apply an
-// entry before the leader does, so reads on the leader wait for the commit index that it has told. So no read misses what an earlier one has seen.
+// Followers can answer reads, too. A follower asks the leader for its applied index, and answers once it has applied
+// that far. A follower may apply an entry before the leader does, so a read on the leader waits for the highest commit
+// index that the leader has sent out. Thus no read misses what an earlier one has seen.
 
 // progress says how far the log is committed and applied, for goroutines other than the loop.
 type progress struct {
@@ -59,7 +60,8 @@ func (p *progress) followersRead() bool {
 	return at != nil && time.Since(*at) < time.Second
 }
 
-// indexRounds has the questions of a follower for the leader's index. One is under way at a time, for all reads that had arrived before.
+// indexRounds has the questions of a follower for the leader's index. One is under way at a time, for all reads that
+// had arrived before.
 type indexRounds struct {
 	mu     sync.Mutex
 	next   *indexRound // nil: no read waits for another question

@@ -40,21 +40,23 @@ type Config struct {
 	Version placement.Version
 	// Machine returns the machine whose state is in the store.
 	Machine func(*pebble.DB) Machine
-	// The loop calls Lead when this replica has been elected and has applied the first entry of its term, and Resign when that
-	// leadership ends. Neither may wait for the group.
+	// The loop calls Lead when this replica has been elected and has applied the first entry of its term, and Resign
+	// when that leadership ends. Neither may wait for the group.
 	Lead   func(term uint64)
 	Resign func()
 }
 
 const electionTicks = 10
 
-// identity is a replica's cluster and number. A replica has none until Init, or until the leader of a cluster has taken it in.
+// identity is a replica's cluster and number. A replica has none until Init, or until the leader of a cluster has
+// taken it in.
 type identity struct {
 	cluster rfs.UUID
 	id      uint64
 }
 
-// Group is one replica of a Raft group. Any goroutine may call its methods. Those that take a request need the store: see Enter.
+// Group is one replica of a Raft group. Any goroutine may call its methods. Those that take a request need the store:
+// see Enter.
 type Group struct {
 	cfg     Config
 	log     *slog.Logger
@@ -188,7 +190,8 @@ func (g *Group) Context() context.Context { return g.ctx }
 // Go runs f in a goroutine that may use the store. f must return when Context ends: Close waits for it.
 func (g *Group) Go(f func()) { g.wg.Go(f) }
 
-// Enter keeps the store open until Leave. It reports false if the store is closed; the caller then does not call Leave.
+// Enter keeps the store open until Leave. It reports false if the store is closed; the caller then does not call
+// Leave.
 func (g *Group) Enter() bool {
 	g.inUse.RLock()
 	if g.closed {
@@ -242,8 +245,8 @@ func (g *Group) closeStore() error {
 	return g.db.Close()
 }
 
-// handOver transfers the leadership to the most advanced follower that may allows. It waits until that has happened, but
-// at most for an election's time.
+// handOver transfers the leadership to the most advanced follower for which may returns true. It waits until that has
+// happened, but at most for an election timeout.
 func (g *Group) handOver(may func(id uint64) bool) {
 	ctx, cancel := context.WithTimeout(g.ctx, electionTicks*g.cfg.Tick)
 	defer cancel()
@@ -272,7 +275,8 @@ func (g *Group) handOver(may func(id uint64) bool) {
 	}
 }
 
-// Propose has a command applied and returns its answer. The command may take several entries, which then follow each other in the log.
+// Propose has a command applied and returns its answer. The command may take several entries, which then follow each
+// other in the log.
 func (g *Group) Propose(ctx context.Context, id RequestID, entries ...[]byte) *metapb.Response {
 	p := &proposal{id: id, data: entries, done: make(chan *metapb.Response, 1)}
 	return cmp.Or(request(ctx, g, g.proposals, p, p.done))
@@ -297,7 +301,8 @@ func request[T, A any](ctx context.Context, g *Group, queue chan<- T, x T, answe
 	}
 }
 
-// call runs f in the loop and waits for it. It reports false if the replica ended before, or if ctx ended before the loop had room for f.
+// call runs f in the loop and waits for it. It returns false if the replica stops first, or if ctx ends before f is
+// queued.
 func (g *Group) call(ctx context.Context, f func()) bool {
 	ran := make(chan struct{})
 	select {

@@ -16,15 +16,16 @@ import (
 
 // A replica's id stands for its promises: its votes, and the entries that it has acknowledged. A replica that has lost
 // its store must not speak under its old id: it could vote twice in a term, and elect a leader that lacks committed
-// entries (Ongaro and Ousterhout, "In Search of an Understandable Consensus Algorithm", 5.2 and 5.4). So a replica with
-// an empty store takes an id only from a leader that calls it a learner, and that has never had an answer from the id.
-// If the leader calls it a voter, it has lost its store; it reports that, and waits until it is removed and added again.
+// entries (Ongaro and Ousterhout, "In Search of an Understandable Consensus Algorithm", 5.2 and 5.4). So a replica
+// with an empty store takes an id only from a leader that calls it a learner, and that has never had an answer from
+// the id. If the leader calls it a voter, it has lost its store; it reports that, and waits until it is removed and
+// added again.
 
 // joinTime bounds the question to the leader.
 const joinTime = time.Second
 
-// join gives this replica, whose store is empty, the identity that the sender of a message calls it by, if that is a new
-// one.
+// join gives this replica, whose store is empty, the identity that the sender of a message calls it by, if that is a
+// new one.
 func (g *Group) join(ctx context.Context, self identity, from uint64, addr transport.Addr) *metapb.Response {
 	if !g.joining.TryLock() {
 		return metapb.Refuse(wire.StatusUnavailable, "this replica is asking the leader what it is")
@@ -99,8 +100,8 @@ func (g *Group) emptied(ctx context.Context, m attr.Member) *metapb.Response {
 	return nil
 }
 
-// stranded returns why a member cannot be removed, or nil. A majority of the other members must answer, or no leader can
-// ever be elected again.
+// stranded returns why a member cannot be removed, or nil. A majority of the other members must answer, or no leader
+// can ever be elected again.
 func (g *Group) stranded(ctx context.Context, id uint64) *metapb.Response {
 	left := slices.DeleteFunc(slices.Clone(g.machine.Applied().Members), func(m attr.Member) bool { return m.ID == id || m.Learner })
 	var wg sync.WaitGroup

@@ -131,7 +131,8 @@ func (l *raftLog) remember(e *raftpb.Entry) {
 	}
 }
 
-// forget drops entries from the cache. It calls drop once for each, oldest first. The entries that stay must follow each other.
+// forget drops entries from the cache. It calls drop once for each, oldest first. The entries that stay must follow
+// each other.
 func (l *raftLog) forget(drop func(*raftpb.Entry) bool) {
 	l.cache = slices.DeleteFunc(l.cache, func(e *raftpb.Entry) bool {
 		if !drop(e) {
@@ -198,12 +199,12 @@ func (l *raftLog) compact(index uint64) error {
 	return nil
 }
 
-// keptLogs bounds the entries that the log keeps for slow replicas, in LogBytes.
+// For slow replicas the log may grow to keptLogs times LogBytes.
 const keptLogs = 8
 
-// compact drops the oldest half of the log when it is long enough. While a replica that answers still needs some of that
-// half, compact waits, within a bound: a snapshot is of use only with the entries that follow it, and may travel for a
-// long time.
+// compact drops the oldest half of the log when it is long enough. While a replica that answers still needs some of
+// that half, compact waits, within a bound: a snapshot is of use only with the entries that follow it, and may travel
+// for a long time.
 func (g *Group) compact() error {
 	var to uint64
 	n := g.applied.Index - g.rlog.base

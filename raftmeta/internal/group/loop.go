@@ -46,8 +46,8 @@ type delivery struct {
 	back chan [][]byte // capacity 1; nil: the messages came with an answer
 }
 
-// loop owns Raft and the log until the replica is closed or the disk fails. Each turn takes in the messages, proposals and reads that have
-// arrived, and then carries out what Raft makes of them.
+// loop owns Raft and the log until the replica is closed or the disk fails. Each turn takes in the messages, proposals
+// and reads that have arrived, and then carries out what Raft makes of them.
 func (g *Group) loop() {
 	ticker := time.NewTicker(g.cfg.Tick)
 	defer ticker.Stop()
@@ -205,9 +205,10 @@ func beforeSync(m *raftpb.Message) bool {
 }
 
 // canWait reports whether a message only tells a follower what is committed. The next append or heartbeat tells the
-// same, which saves a message for each follower and commit. There are three exceptions. Reads on followers wait for the commit. When members
-// change, the members that leave must hear of it before they are cut off. And an empty append after a heartbeat's answer asks how far the
-// follower's log is: if the answer to the last entries was lost, nothing else asks, and they would never be committed.
+// same, which saves a message for each follower and commit. There are three exceptions. Reads on followers wait for
+// the commit. When members change, the members that leave must hear of it before they are cut off. And an empty append
+// after a heartbeat's answer asks how far the follower's log is: if the answer to the last entries was lost, nothing
+// else asks, and they would never be committed.
 func (g *Group) canWait(m *raftpb.Message) bool {
 	return m.GetType() == raftpb.MsgApp && len(m.Entries) == 0 && len(g.changes) == 0 && !g.alive[m.GetTo()] && !g.progress.followersRead()
 }
@@ -216,8 +217,10 @@ func (g *Group) canWait(m *raftpb.Message) bool {
 //
 //  1. send appends and heartbeats (a leader may do so before its own disk has the entries: Raft thesis, 10.2.1)
 //  2. write entries and hard state, and sync them, all in one Pebble batch
-//  3. send the messages that promise durability: append and vote responses. The leader need not wait for step 4 of a follower
-//  4. apply committed entries, and answer their proposals. The state is not synced: after a crash the log is applied again
+//  3. send the messages that promise durability: append and vote responses.
+//     The leader need not wait for step 4 of a follower
+//  4. apply committed entries, and answer their proposals.
+//     The state is not synced: after a crash the log is applied again
 //  5. answer the reads that the applied index covers
 //
 // A leader takes step 4 before step 2 where it can, so that answers do not wait for the sync of later entries.
@@ -255,8 +258,8 @@ func (g *Group) ready() error {
 	return g.compact()
 }
 
-// applyEarly applies the committed entries of a leader's Ready, and takes them out of it, if the log has them all and others wait for a sync.
-// The store gets the commit index before the state, as it does from persist.
+// applyEarly applies the committed entries of a leader's Ready, and takes them out of it, if the log has them all and
+// others wait for a sync. The store gets the commit index before the state, as it does from persist.
 func (g *Group) applyEarly(rd *raft.Ready) error {
 	if !g.serves.Load() || len(rd.Entries) == 0 || len(rd.CommittedEntries) == 0 || len(g.changes) > 0 ||
 		rd.HardState == nil || rd.HardState.GetTerm() != g.rlog.hard.GetTerm() || rd.HardState.GetCommit() >= rd.Entries[0].GetIndex() {

@@ -13,8 +13,8 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// A Machine is the state that a group replicates, with the list of the group's members. Its keys in the store begin with the byte of a
-// half. Any goroutine may call Applied and View; only the loop calls the others.
+// A Machine is the state that a group replicates, with the list of the group's members. Its keys in the store begin
+// with the byte of a half. Any goroutine may call Applied and View; only the loop calls the others.
 type Machine interface {
 	// Init writes the first state of a new cluster, as of attr.InitIndex. All members write the same bytes.
 	Init(b *pebble.Batch, half byte, m *metapb.Init) error
@@ -22,11 +22,11 @@ type Machine interface {
 	InitEmpty(b *pebble.Batch, half byte, cluster rfs.UUID) error
 	// Open loads the state from a half.
 	Open(half byte) error
-	// Decode returns the command in the data of an entry, and about how many changes it makes. The error attr.ErrTooOld means that a
-	// later release can go on from here; any other means that the log is damaged.
+	// Decode returns the command in the data of an entry, and about how many changes it makes. The error
+	// attr.ErrTooOld means that a later release can go on from here; any other means that the log is damaged.
 	Decode(data []byte) (command any, changes int, err error)
-	// Apply applies entries in one batch of the store, which has the index and term of the last one and is not synced. It returns the
-	// answers to the commands. An error stops the replica.
+	// Apply applies entries in one batch of the store, which has the index and term of the last one and is not synced.
+	// It returns the answers to the commands. An error stops the replica.
 	Apply(entries []Entry) ([]Answer, error)
 	// Applied returns how far the state is.
 	Applied() Applied
@@ -54,7 +54,8 @@ func (a *Applied) member(id uint64) *attr.Member {
 	return nil
 }
 
-// An Entry is a committed entry of the log. It has a command or a change of the members; the first entry of a leader has neither.
+// An Entry is a committed entry of the log. It has a command or a change of the members; the first entry of a leader
+// has neither.
 type Entry struct {
 	Index, Term uint64
 	Command     any // from Machine.Decode
@@ -87,8 +88,8 @@ type View interface {
 	Close()
 }
 
-// applyChanges bounds the changes of a batch, unless one command has more. Reads wait for the whole batch. Most changes write about
-// five keys.
+// applyChanges bounds the changes of a batch, unless one command has more. Reads wait for the whole batch. Most
+// changes write about five keys.
 const applyChanges = 64
 
 // apply applies committed entries, batch by batch.
@@ -161,8 +162,9 @@ func (g *Group) applyBatch(batch []Entry) error {
 	return nil
 }
 
-// pinTables keeps the store's tables in use during a batch; another goroutine lets go of them. When a compaction has replaced a table, its last
-// reader drops it from Pebble's cache, block by block. If that reader were a look-up of the batch, all commands and reads would wait for it.
+// pinTables keeps the store's tables in use during a batch; another goroutine lets go of them. When a compaction has
+// replaced a table, its last reader drops it from Pebble's cache, block by block. If that reader were a look-up of the
+// batch, all commands and reads would wait for it.
 func (g *Group) pinTables() (unpin func(), err error) {
 	it, err := g.db.NewIter(&pebble.IterOptions{LowerBound: []byte{0}, UpperBound: []byte{1}})
 	return func() { g.wg.Go(func() { _ = it.Close() }) }, err

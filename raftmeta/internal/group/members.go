@@ -23,9 +23,9 @@ import (
 
 // The members of the cluster: its birth, and changes of its membership.
 //
-// A change is a ConfChangeV2 entry whose context is a confContext, so that the address comes with the id in one entry. A
-// new replica is a learner until its log has caught up, then a voter. Ids are never used again: a replica with a low id
-// that is no member was removed.
+// A change is a ConfChangeV2 entry whose context is a confContext, so that the address comes with the id in one entry.
+// A new replica is a learner until its log has caught up, then a voter. Ids are never used again: a replica with a low
+// id that is no member was removed.
 
 // confContext is the context of a change of membership.
 type confContext struct {
@@ -169,8 +169,8 @@ func (g *Group) change(ctx context.Context, typ raftpb.ConfChangeType, m attr.Me
 	return ctx.Err()
 }
 
-// AddMember adds the replica at addr as a learner, and makes it a voter when it has caught up. Until then the answer is
-// "pending". Only one call of AddMember or RemoveMember may be under way.
+// AddMember adds the replica at addr as a learner, and makes it a voter when it has caught up. Until then the answer
+// is "pending". Only one call of AddMember or RemoveMember may be under way.
 func (g *Group) AddMember(ctx context.Context, addr transport.Addr) *metapb.Response {
 	if addr.Address == "" {
 		return metapb.Refuse(wire.StatusInvalid, "no address of the replica to add")

@@ -19,9 +19,9 @@ import (
 	"rfs/transport/wire"
 )
 
-// peers are the connections to the other replicas. Each has a queue, and a goroutine that sends the queued messages, one
-// request at a time. The answer to a request comes when its entries are synced, and brings the messages for
-// its sender, so that followers seldom need requests of their own.
+// peers are the connections to the other replicas. Each has a queue, and a goroutine that sends the queued messages,
+// one request at a time. The answer to a request comes when its entries are synced, and brings the messages for its
+// sender, so that followers seldom need requests of their own.
 //
 // Raft makes up for lost messages: it hears of messages that did not leave, and an append after the answer to each
 // heartbeat asks which entries have arrived.
@@ -129,7 +129,8 @@ func (g *Group) updatePeers() {
 	}
 }
 
-// hintPeer opens a connection to a replica that is no member here yet: to the leader of a cluster that takes this replica in.
+// hintPeer opens a connection to a replica that is no member here yet: to the leader of a cluster that takes this
+// replica in.
 func (g *Group) hintPeer(id uint64, a transport.Addr) {
 	if a.Address == "" {
 		return
@@ -205,7 +206,8 @@ func (p *peer) rouse() {
 	}
 }
 
-// dequeue returns queued messages, marshalled: up to that many bytes, but at least so many messages.
+// dequeue removes queued messages and returns them marshalled. It stops at the limit of bytes, but not before it has
+// atLeast messages.
 func (p *peer) dequeue(bytes, atLeast int) (out [][]byte) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

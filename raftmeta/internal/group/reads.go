@@ -15,8 +15,8 @@ import (
 	"rfs/transport/wire"
 )
 
-// ConfirmRead returns nil when the applied state includes everything that was acknowledged to any client before the call. Else it
-// returns the refusal of the read.
+// ConfirmRead returns nil when the applied state includes everything that was acknowledged to any client before the
+// call. Else it returns the refusal of the read.
 func (g *Group) ConfirmRead(ctx context.Context) *metapb.Response {
 	defer trace.TimerOf(ctx).Enter(trace.Raft).Leave()
 	if g.HasLease() {
@@ -123,7 +123,8 @@ func (q *readQueue) refuse() {
 //   - A replica that starts has forgotten whom it heard. It votes only after leaseTicks.
 //   - A leader that hands over ends its lease before it asks another replica to stand.
 //
-// The lease is safe while clocks run at speeds that differ by less than a third. All leases of the service assume as much.
+// The lease is safe while clocks run at speeds that differ by less than a third. All leases of the service assume as
+// much.
 type readLease struct {
 	until atomic.Pointer[time.Time]
 	over  bool // owned by the loop: leadership is being handed over

@@ -85,7 +85,8 @@ func (g *Group) OtherCluster(cluster []byte) *metapb.Response {
 	return metapb.Refuse(wire.StatusPermission, "this replica is of cluster %v, the request for %v", self.cluster, attr.UUIDFrom(cluster))
 }
 
-// RefuseOld returns a refusal if the sender of a request does not understand the cluster's version, else nil. said is the sender's version.
+// RefuseOld returns a refusal if the sender of a request does not understand the cluster's version, else nil. said is
+// the sender's version.
 func (g *Group) RefuseOld(said uint32, sender, program string) *metapb.Response {
 	if attr.VersionFrom(said) >= g.cfg.Version {
 		return nil // the cluster's version is not higher

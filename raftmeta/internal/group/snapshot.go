@@ -26,12 +26,13 @@ import (
 //
 //	key length 2 | value length 4 | key (without its half) | value ...
 //
-// The receiver writes them into the half that is not its state. The last chunk brings Raft's message. When Raft accepts
-// it, one synced batch makes the half the state, empties the other half, and begins the log anew after the snapshot's
-// index. A crash before that batch leaves the old state as it was; the replica then drops the received half when it
-// starts.
+// The receiver writes them into the half that is not its state. The last chunk brings Raft's message. When Raft
+// accepts it, one synced batch makes the half the state, empties the other half, and begins the log anew after the
+// snapshot's index. A crash before that batch leaves the old state as it was; the replica then drops the received half
+// when it starts.
 
-// takeSnapshot implements raft.Storage.Snapshot: it fixes the applied state for the message that Raft is about to make.
+// takeSnapshot implements raft.Storage.Snapshot: it fixes the applied state for the message that Raft is about to
+// make.
 func (g *Group) takeSnapshot() (*raftpb.Snapshot, error) {
 	now := &g.applied
 	if g.snapshots[now.Index] == nil {
@@ -134,8 +135,8 @@ func (g *Group) sendChunk(conn transport.Conn, c *metapb.SnapshotChunk, body []b
 	return metapb.Error(wire.OpSnapshot, rep.Status, said)
 }
 
-// snapshotWriter has the snapshot that is being received. A complete snapshot is kept until Raft has accepted or refused
-// it; another may not begin before.
+// snapshotWriter has the snapshot that is being received. A complete snapshot is kept until Raft has accepted or
+// refused it; another may not begin before.
 type snapshotWriter struct {
 	mu       sync.Mutex
 	id       uint64

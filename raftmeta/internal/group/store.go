@@ -23,8 +23,8 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// storeFormat is the format of Pebble's files. Older releases of rfs cannot open a store with a higher format. So only a
-// later version of the cluster may raise it (DB.RatchetFormatMajorVersion).
+// storeFormat is the format of Pebble's files. Older releases of rfs cannot open a store with a higher format. So only
+// a later version of the cluster may raise it (DB.RatchetFormatMajorVersion).
 const storeFormat = pebble.FormatValueSeparation
 
 func storeOptions(fs vfs.FS) *pebble.Options {
@@ -32,7 +32,8 @@ func storeOptions(fs vfs.FS) *pebble.Options {
 	p.LoadBlockSema = fifo.NewSemaphore(diskReads)
 	for i := range p.Levels {
 		p.Levels[i].BlockSize = blockSize
-		p.Levels[i].FilterPolicy = bloom.FilterPolicy(10) // most keys are hashes, so that a table of each level spans each key
+		// Most keys are hashes, so that a table of each level spans each key.
+		p.Levels[i].FilterPolicy = bloom.FilterPolicy(10)
 	}
 	return p
 }
@@ -40,8 +41,9 @@ func storeOptions(fs vfs.FS) *pebble.Options {
 // diskReads is how many reads of a store may be at the disk. Each occupies a thread, and each request may need one.
 const diskReads = 256
 
-// blockSize is four times Pebble's default, so that its cache has fewer blocks: when a compaction has replaced a table, some reader drops the table's
-// blocks one by one, at 2 us or more each. A look-up that hits the cache is as fast as with the default, and one that misses takes 2 us longer.
+// blockSize is four times Pebble's default, so that its cache has fewer blocks: when a compaction has replaced a
+// table, some reader drops the table's blocks one by one, at 2 us or more each. A look-up that hits the cache is as
+// fast as with the default, and one that misses takes 2 us longer.
 const blockSize = 16 << 10
 
 // replaceStore is the remedy for a damaged store.
@@ -74,7 +76,8 @@ func (q filteredLog) Fatal(v ...any)               { panic("raft: " + fmt.Sprint
 func (q filteredLog) Panic(v ...any)               { panic("raft: " + fmt.Sprint(v...)) }
 func (q filteredLog) Panicf(f string, args ...any) { panic("raft: " + fmt.Sprintf(f, args...)) }
 
-// The state is in one half of the keys, and a snapshot is received into the other. The first byte of a key is its half.
+// The state is in one half of the keys, and a snapshot is received into the other. The first byte of a key is its
+// half.
 const firstHalf, secondHalf = 'A', 'B'
 
 func otherHalf(h byte) byte { return firstHalf + secondHalf - h }
@@ -176,7 +179,7 @@ func readIdentity(db *pebble.DB, dir string) (*identity, byte, error) {
 // the halves. The contents of a half belong to the cluster's version, which the map has.
 const storeVersion = 1
 
-// checkFormat refuses a store of a later release. A store of the first release has no version.
+// checkFormat refuses a store of a later release. A store of release 0.1 has no version.
 func checkFormat(db pebble.Reader, dir string) error {
 	b, err := get(db, []byte{lVersion})
 	if b == nil || err != nil {
@@ -215,8 +218,8 @@ func newStoreFailure() *storeFailure {
 // load returns the error, or nil while there is none.
 func (f *storeFailure) load() error { return context.Cause(f.ctx) }
 
-// recoverPanic is deferred around writes to the store, where Pebble panics with errors of the disk. Any other panic is a
-// bug.
+// recoverPanic is deferred around writes to the store, where Pebble panics with errors of the disk. Any other panic is
+// a bug.
 func (f *storeFailure) recoverPanic() {
 	x := recover()
 	err, ok := x.(error)
@@ -233,8 +236,8 @@ func (f *storeFailure) recoverPanic() {
 // abandonTime is how long a store that failed may take to close.
 const abandonTime = 5 * time.Second
 
-// abandon closes as much as possible of a store that failed. Pebble may wait for ever for something that the failure has
-// stopped.
+// abandon closes as much as possible of a store that failed. Pebble may wait for ever for something that the failure
+// has stopped.
 func (g *Group) abandon() error {
 	closed := make(chan error, 1)
 	go func() {

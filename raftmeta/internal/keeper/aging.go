@@ -7,7 +7,8 @@ import (
 	"rfs/transport/wire"
 )
 
-// An ager purges old files. For each rule it scans the tree now and then, page by page, and has the files of each page removed.
+// An ager carries out the rules of `rfs purge`. For each rule it scans the tree periodically, page by page, and
+// proposes the removal of the old files on each page.
 type ager struct {
 	*term
 	scans map[ruleID]*ageScan
@@ -27,7 +28,8 @@ type ageScan struct {
 }
 
 const (
-	// scansPerAge is how often a tree is scanned in the time that files may stay. The pause between two scans has bounds.
+	// A tree is scanned scansPerAge times within the age limit of its rule, but the time between two scans stays
+	// between leastPause and mostPause.
 	scansPerAge           = 32
 	leastPause, mostPause = 10 * time.Second, 6 * time.Hour
 	// expireStep is how many files a command removes.
@@ -81,7 +83,8 @@ func (a *ager) page(rule *metapb.AgeRule, s *ageScan, now int64) error {
 	for len(files) > 0 {
 		op := &metapb.Expire{Account: rule.GetAccount(), From: rule.GetFrom(), Files: &metapb.Routes{All: files[:min(len(files), expireStep)]}}
 		rep := a.Leader.RecallAndExecute(a.ctx, &metapb.Command{Op: &metapb.Command_Expire{Expire: op}})
-		if err := errorOf(rep); err != nil || rep.GetPending() { // a client is slow to answer: the next scan finds these files again
+		if err := errorOf(rep); err != nil || rep.GetPending() {
+			// A client is slow to answer: the next scan finds these files again.
 			return err
 		}
 		for _, st := range rep.GetSubtree().GetOutcomes() {
@@ -93,7 +96,7 @@ func (a *ager) page(rule *metapb.AgeRule, s *ageScan, now int64) error {
 	return nil
 }
 
-// noteNames tells some of the inodes their names that are older than version 4.
+// noteNames proposes the next step in which inodes from before version 4 record their names.
 func (t *term) noteNames() rest {
 	if !t.State.IsNaming() {
 		return idle

@@ -9,8 +9,8 @@ import (
 )
 
 // The leader has slots moved until each target has its share, and until draining targets are empty
-// (placement.PlanBalance). It begins a few moves at a time, and none to give targets their shares while lost targets are
-// being rebuilt. A new leader goes on from the map.
+// (placement.PlanBalance). It begins a few moves at a time, and none to give targets their shares while lost targets
+// are being rebuilt. A new leader goes on from the map.
 
 // balance is what the leader knows of the targets' shares.
 type balance struct {
@@ -25,12 +25,12 @@ type balance struct {
 	pace pace
 }
 
-// reportLeases is how many leases of targets it takes at most until the map has the used space as it is after a move. The
-// target that gave the position deletes its data and tells it with a heartbeat.
+// After a move, it takes at most reportLeases target leases until the map shows the new used space. The old target has
+// to delete its data, and report that with a heartbeat.
 const reportLeases = 3
 
-// planBalance returns the plan for the map. yield says that there is something to rebuild. A plan without moves is kept until
-// what it depends on changes.
+// planBalance returns the plan for the map. yield says that there is something to rebuild. A plan without moves is
+// kept until what it depends on changes.
 func (mv *Moves) planBalance(m *placement.Map, yield bool, now time.Time) placement.Balance {
 	x := &mv.shares
 	if x.moved.IsZero() || m.Moves() {
@@ -63,7 +63,7 @@ func (x *balance) progress() attr.Balance {
 	return attr.Balance{Left: x.plan.Left, Moving: x.plan.Moving, Stuck: x.plan.Stuck, TimeLeft: x.pace.timeLeft(x.plan.Left - x.plan.Stuck)}
 }
 
-// pace estimates how long the positions that are left take, from those that are done.
+// pace estimates the time for the remaining positions from the time that the finished ones took.
 type pace struct {
 	begun time.Time
 	left  int

@@ -17,7 +17,7 @@ import (
 const (
 	// callTime is how long a target may take for one request.
 	callTime = 5 * time.Second
-	// eachParallel is how many targets each calls at a time.
+	// eachParallel is how many targets the method each calls at a time.
 	eachParallel = 64
 )
 
@@ -44,7 +44,8 @@ func (t *term) call(m *placement.Map, id rfs.TargetID, op wire.Op, hdr []byte) (
 	if err != nil {
 		return nil, err
 	}
-	if rep.Status != wire.StatusOK { // NOT-FOUND, too: a daemon that has just started may not have opened the target yet
+	if rep.Status != wire.StatusOK {
+		// NOT-FOUND, too: a daemon that has just started may not have opened the target yet.
 		return nil, &transport.StatusError{Op: op, Status: rep.Status}
 	}
 	return rep.Header, nil
@@ -56,7 +57,8 @@ func (t *term) sync(m *placement.Map, id rfs.TargetID) error {
 	return err
 }
 
-// askInodes sends a request about many inodes, again until the target has come to the end of the list. It passes all replies on.
+// askInodes sends a request about many inodes, again until the target has come to the end of the list. It passes all
+// replies on.
 func (t *term) askInodes(m *placement.Map, id rfs.TargetID, op wire.Op, r wire.InodeRequest, heard func(*wire.InodeReply)) error {
 	r.Target = id
 	for {
@@ -78,8 +80,8 @@ func (t *term) askInodes(m *placement.Map, id rfs.TargetID, op wire.Op, r wire.I
 
 func allSlots(p *placement.Pool) []placement.Slot { return p.Slots }
 
-// each calls f for every live target of some slots of the pool, a few at a time, and also for targets that come up meanwhile:
-// these may have synced with peers that had not been called yet.
+// each calls f for every live target of some slots of the pool, a few at a time, and also for targets that come up
+// meanwhile: these may have synced with peers that had not been called yet.
 func (t *term) each(pool rfs.PoolID, slots func(*placement.Pool) []placement.Slot, f func(*placement.Map, rfs.TargetID) error) error {
 	done := map[rfs.TargetID]bool{}
 	for {
@@ -117,11 +119,11 @@ func toLeader(m *placement.Map, p *placement.Pool, sl *placement.Slot, ino rfs.I
 	}, nil
 }
 
-// packInodes encodes inodes in lists of up to room bytes.
-func packInodes(inodes []rfs.InodeID, room int) []wire.Inodes {
+// packInodes encodes inodes in lists of at most maxBytes each.
+func packInodes(inodes []rfs.InodeID, maxBytes int) []wire.Inodes {
 	rs := make([]rfs.InodeRange, len(inodes))
 	for i, ino := range inodes {
 		rs[i] = rfs.InodeRange{First: ino, End: ino + 1}
 	}
-	return wire.PackInodes(rfs.JoinInodes(rs), room)
+	return wire.PackInodes(rfs.JoinInodes(rs), maxBytes)
 }

@@ -7,7 +7,8 @@ import (
 	"rfs/internal/base/pause"
 )
 
-// A chore makes one pass after the other. Each pass does a bounded amount of work, and returns the rest before the next.
+// A chore is a background task that runs in passes. Each pass does a bounded amount of work, and returns how long to
+// rest before the next.
 type chore struct {
 	pass func() rest
 	work chan struct{} // has a value if there may be work that the last pass did not see
@@ -39,10 +40,11 @@ func goOnIf(more bool) rest {
 	return idle
 }
 
-// halfTime returns a pause that is as long as the step before it, so that other commands have at least half of the time.
+// halfTime returns a pause that is as long as the step before it, so that other commands have at least half of the
+// time.
 func halfTime(began time.Time) time.Duration { return max(time.Since(began), shortRest) }
 
-// after lengthens a rest to the halfTime of a pass.
+// after lengthens a rest so that it is at least as long as the pass that began at the given time.
 func (r rest) after(began time.Time) rest { return rest{max(r.least, halfTime(began)), r.idle} }
 
 func (c chore) run(ctx context.Context) {

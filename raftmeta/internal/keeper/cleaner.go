@@ -18,15 +18,18 @@ import (
 // The chores that finish what ended sessions and jobs left, and the count of files for a new quota.
 
 const (
-	// trimBatch is how many truncations a pass reads from the state, and trimParallel how many of them it finishes at a time.
+	// trimBatch is how many truncations a pass reads from the state, and trimParallel how many of them it finishes at
+	// a time.
 	trimBatch, trimParallel = 256, 16
-	// releaseFiles is how many files of ended sessions a command releases, and releaseParallel how many such commands share a sync.
+	// releaseFiles is how many files of ended sessions a command releases, and releaseParallel how many such commands
+	// share a sync.
 	releaseFiles, releaseParallel = 32, 8
 	// countDirsAtOnce is how many directories a command may count.
 	countDirsAtOnce = 128
 )
 
-// releaseLeftovers releases some files that ended sessions had open or locked. It does not linger, because other clients may wait for these.
+// releaseLeftovers releases some files that ended sessions had open or locked. It does not linger, because other
+// clients may wait for these.
 func (t *term) releaseLeftovers() rest {
 	files := t.State.Leftovers(releaseParallel * releaseFiles)
 	if len(files) == 0 {
@@ -58,8 +61,8 @@ func (t *term) countDirs() rest {
 	return goOnIf(rep.GetStatus() == 0).after(began)
 }
 
-// sweepTrims sends the TRIMs of truncations whose sessions ended. The next client that makes the file longer punches the
-// rest of the stripe: see Attr.Trims.
+// sweepTrims sends the TRIMs of truncations whose sessions ended. The next client that makes the file longer punches
+// the rest of the stripe: see Attr.Trims.
 func (t *term) sweepTrims() rest {
 	trims, err := t.State.OrphanTrims(trimBatch)
 	if err != nil {
@@ -93,11 +96,12 @@ func (t *term) sweep(o state.OrphanTrim) error {
 	return t.execute(&metapb.Command{Op: &metapb.Command_TrimSwept{TrimSwept: &metapb.TrimSwept{Inode: uint64(o.Inode), Tag: attr.TagToPB(o.Tag)}}})
 }
 
-// jobsParallel is how many ended spaces a pass empties at a time. Some may wait for clients that have their directories.
+// jobsParallel is how many ended spaces a pass empties at a time. Some may wait for clients that have their
+// directories.
 const jobsParallel = 8
 
-// cleanJobs ends the spaces of jobs whose time is over, and removes the files of ended spaces. A pass takes all that are due, so what is still due
-// afterwards cannot be done now.
+// cleanJobs ends the spaces of jobs whose time is over, and removes the files of ended spaces. A pass takes all that
+// are due, so what is still due afterwards cannot be done now.
 func (t *term) cleanJobs() rest {
 	over, removed := t.State.DueJobs(time.Now().UnixNano())
 	for _, space := range over {

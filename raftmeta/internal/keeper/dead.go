@@ -15,11 +15,12 @@ import (
 	"rfs/transport"
 )
 
-// A daemon that was killed need not cost its writers a whole lease. When its heartbeat is overdue, the leader dials it. A host that
-// refuses the connection has no process that could still serve, so the leader declares the daemon's targets down at once. A host
-// that does not answer, or answers anything else, keeps its lease.
+// Writers need not wait a whole lease for a daemon that was killed. When its heartbeat is overdue, the leader dials
+// it. If the host refuses the connection, no process there can still be serving, so the leader declares the daemon's
+// targets down at once. With any other result the targets keep their lease.
 //
-// If some slot could not be written without all such targets, they keep their leases, too: the daemons of a whole cluster may be starting.
+// If some slot could not be written without all such targets, they keep their leases, too: the daemons of a whole
+// cluster may be starting.
 
 // downDead is a pass that dials the daemons whose heartbeats are overdue.
 func (ts *Targets) downDead() rest {
@@ -49,7 +50,8 @@ func (ts *Targets) downDead() rest {
 	return next
 }
 
-// overdue returns the targets that are up, and have missed a heartbeat, by node. Daemons send six in a lease, and the first to a new leader sooner.
+// overdue returns the targets that are up, and have missed a heartbeat, by node. Daemons send six in a lease, and the
+// first to a new leader sooner.
 func (ts *Targets) overdue(m *placement.Map) map[rfs.NodeID][]rfs.TargetID {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
@@ -77,7 +79,7 @@ func (ts *Targets) refuses(ctx context.Context, at placement.Addr) bool {
 	return errors.Is(err, syscall.ECONNREFUSED)
 }
 
-// membersSuffice reports whether the other members of the targets' slots can write these.
+// membersSuffice reports whether the slots of some targets can still be written by their other members.
 func membersSuffice(m *placement.Map, ids []rfs.TargetID) bool {
 	next, err := placement.SetTargetState(m, placement.Down, ids...)
 	return err == nil && writable(next, ids...)

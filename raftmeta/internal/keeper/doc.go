@@ -1,4 +1,5 @@
-// Package keeper owns the chores of the metadata leader: all that it does to the state and to the targets without a client's request.
+// Package keeper owns the chores of the metadata leader: all that it does to the state and to the targets without a
+// client's request.
 //
 //	                  reads                      commands
 //	state.Machine <---------- Keeper's chores -------------> Leader --> the log
@@ -11,13 +12,13 @@
 //	Moves     rebuilds the data of lost targets, and balances the others
 //	Sizes     recovers the sizes of files whose writers died
 //	Trash     frees removed files when their time is over or space is short, and moves the clock by which files get old
-//	ager      scans for old files, and has them removed
-//	purger    has the targets delete the bytes of removed files
+//	ager      scans for old files, and has them removed (`rfs purge`)
+//	deleter   has the targets delete the bytes of removed files
 //	freer     has the targets free the parts of sealed objects that nothing refers to
 //
-// The other chores need no memory: they release the files of ended sessions, finish their truncations, count files for a new quota,
-// tell old inodes their names, remove the spaces of ended jobs, and rewrite sparse packs.
+// The other chores need no memory: they release the files of ended sessions, finish their truncations, count files for
+// a new quota, tell old inodes their names, remove the spaces of ended jobs, and rewrite sparse packs.
 //
-// A Keeper lasts for one leadership. What is left to do is part of the replicated state, so that the next leader goes on. Each chore
-// has a goroutine of its own, and none waits for another.
+// A Keeper lasts for one leadership. What is left to do is part of the replicated state, so that the next leader goes
+// on. Each chore has a goroutine of its own, and none waits for another.
 package keeper

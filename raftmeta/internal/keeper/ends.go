@@ -14,21 +14,23 @@ import (
 	"rfs/transport/wire"
 )
 
-// The ends of files, as the targets have them. A target that missed a truncation still has what it cut off, until it has been compared
-// with the others. So the stripe in which a file seems to end is settled first if one of its targets was not:
+// This file finds out from the targets where files end. A target that has missed a truncation still has the bytes that
+// were cut off, until it has synced with the others. So if a target of the stripe in which a file seems to end is not
+// in sync, that stripe is settled first:
 //
 //	EXTENTS   each target says how far its bytes of each file reach
 //	RESOLVE   the slot's leader drops what a truncation has cut off, in the last stripe, the last 2, 4, 8, ...
 //	EXTENTS   until the file ends in a stripe on which all targets agree
 //
-// The last bytes may lie on a target that is down, perhaps with the writer's own node. Parity shards then show in which stripe the file ends, and the
-// slot's leader rebuilds the missing shards of that one (EXTENT with FlagMissing). Zeros at their end look like padding, and do not count.
+// The last bytes may lie on a target that is down, perhaps with the writer's own node. Parity shards then show in
+// which stripe the file ends, and the slot's leader rebuilds the missing shards of that one (EXTENT with FlagMissing).
+// Zeros at their end look like padding, and do not count.
 
 // settleMost is how many stripes of a file are settled before the targets are asked for its end again.
 const settleMost = 1 << 10
 
-// longer returns the ends of the files that are longer than their attributes say. The files' layouts differ only in the first slot. unsettled has
-// the error of each file with a stripe that could not be settled yet.
+// longer returns the ends of the files that are longer than their attributes say. The files' layouts differ only in
+// the first slot. unsettled has the error of each file with a stripe that could not be settled yet.
 func (s *Sizes) longer(layout rfs.Layout, files map[rfs.InodeID]*attr.Attr) (longer map[rfs.InodeID]int64, unsettled map[rfs.InodeID]error, err error) {
 	longer, unsettled = map[rfs.InodeID]int64{}, map[rfs.InodeID]error{}
 	settled := map[rfs.InodeID]uint32{} // the last stripes that were settled
@@ -86,8 +88,8 @@ func eachFile[T any](inodes []rfs.InodeID, failed map[rfs.InodeID]error, f func(
 	return out
 }
 
-// missingEnd looks at the stripe in which the bytes of the live targets end. It returns the end of that stripe's bytes on targets that are down,
-// or 0 if they have none past the file's size.
+// missingEnd looks at the stripe in which the bytes of the live targets end. It returns the end of that stripe's bytes
+// on targets that are down, or 0 if they have none past the file's size.
 func (s *Sizes) missingEnd(m *placement.Map, a *attr.Attr, end int64) (int64, error) {
 	l := a.Layout
 	last, _ := l.Stripe(max(end, 1) - 1)

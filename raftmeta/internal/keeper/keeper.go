@@ -18,10 +18,12 @@ import (
 	"rfs/transport/wire"
 )
 
-// Leader is the replica for which a Keeper works. Its methods have a command applied, and return the answer. Any goroutine may call them.
+// Leader is the replica for which a Keeper works. Its methods have a command applied, and return the answer. Any
+// goroutine may call them.
 type Leader interface {
 	Execute(context.Context, *metapb.Command) *metapb.Response
-	// RecallAndExecute first recalls the delegations that are in the command's way. The answer is "pending" if their clients are slow.
+	// RecallAndExecute first recalls the delegations that are in the command's way. The answer is "pending" if their
+	// clients are slow.
 	RecallAndExecute(context.Context, *metapb.Command) *metapb.Response
 	// Recall asks for grants of an inode that the state had at an index. It does not wait.
 	Recall(kind grant.Kind, ino rfs.InodeID, held []state.Grant, at uint64)
@@ -68,10 +70,10 @@ func New(ctx context.Context, cfg Config) *Keeper {
 	k.Sizes = &Sizes{term: t, targets: k.Targets, awaited: map[rfs.InodeID]time.Time{}}
 	k.Trash = &Trash{term: t, targets: k.Targets}
 	age, drain := &ager{term: t}, &drainer{term: t}
-	purge := &purger{term: t, targets: k.Targets, first: firstCursors{}, busy: map[rfs.TargetID]bool{}}
+	deletion := &deleter{term: t, targets: k.Targets, first: firstCursors{}, busy: map[rfs.TargetID]bool{}}
 	for _, pass := range []func() rest{
 		t.releaseLeftovers, t.countDirs, t.sweepTrims, t.cleanJobs, t.repackSparse, t.noteNames,
-		purge.pass, age.pass, k.Trash.pass, k.Sizes.pass, k.Moves.pass, k.Targets.downDead,
+		deletion.pass, age.pass, k.Trash.pass, k.Sizes.pass, k.Moves.pass, k.Targets.downDead,
 		drain.pass, t.syncSnapshots, tender{t, k.Trash}.pass, (&freer{term: t}).pass,
 	} {
 		k.chores = append(k.chores, chore{pass, make(chan struct{}, 1)})
@@ -107,7 +109,7 @@ func (k *Keeper) Heartbeat(ctx context.Context, h *metapb.Heartbeat) (fenced boo
 	return fenced
 }
 
-// Forgive does not count against any target the time for which this process was stopped.
+// Forgive extends the deadlines of all targets by the time for which this process was stopped.
 func (k *Keeper) Forgive(gap time.Duration) {
 	k.Moves.losses.forgive(gap)
 	k.Targets.forgive(gap)
@@ -132,8 +134,8 @@ func (k *Keeper) Failures() (out []*metapb.TargetReport) {
 	return out
 }
 
-// execute is Leader.RecallAndExecute with an error. It fails if clients do not give their delegations back, or when the leadership is
-// about to end.
+// execute is Leader.RecallAndExecute with an error. It fails if clients do not give their delegations back, or when
+// the leadership is about to end.
 func (t *term) execute(cmd *metapb.Command) error {
 	rep := t.Leader.RecallAndExecute(t.ctx, cmd)
 	if rep.GetPending() {

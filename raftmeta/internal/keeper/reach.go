@@ -18,8 +18,8 @@ import (
 )
 
 // Reach finds targets that clients cannot reach although their heartbeats arrive: a daemon may advertise a wrong
-// address, or a firewall may block it. Each write to the target's slots would wait for ever. Clients report targets that
-// do not answer. The leader declares such a target down if its slots can be written without it, and if
+// address, or a firewall may block it. Each write to the target's slots would wait for ever. Clients report targets
+// that do not answer. The leader declares such a target down if its slots can be written without it, and if
 //
 //	the leader cannot reach it either, at the address that clients use, before a
 //	heartbeat and after it (a daemon that was restarted sends none between),
@@ -65,8 +65,8 @@ func newReach(t *term, targets *Targets) *Reach {
 	}
 }
 
-// Reported handles a client's report that a target does not answer. The target is declared down at once if its heartbeats, too, have
-// been missing for half a lease.
+// Reported handles a client's report that a target does not answer. The target is declared down at once if its
+// heartbeats, too, have been missing for half a lease.
 func (r *Reach) Reported(ctx context.Context, op *metapb.ReportTarget, by rfs.SessionID) {
 	switch id := attr.UUIDFrom(op.GetTarget()); {
 	case !r.State.Map().IsUp(id):

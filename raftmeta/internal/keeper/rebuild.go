@@ -14,12 +14,13 @@ import (
 )
 
 // The leader has the data of lost targets rebuilt on others. A target is lost when it has been down for
-// Config.RebuildAfter, or for a minute where one more loss would lose data, and its node is not in maintenance. The map
-// says since when a target is down, so that a new leader does not begin to count again. The leader only begins moves, a
-// few at a time (placement.PlanRebuild). The targets copy the data by themselves, and a new leader goes on from the map.
+// Config.RebuildAfter, or for a minute where one more loss would lose data, and its node is not in maintenance. The
+// map says since when a target is down, so that a new leader does not begin to count again. The leader only begins
+// moves, a few at a time (placement.PlanRebuild). The targets copy the data by themselves, and a new leader goes on
+// from the map.
 
-// soon is how long a target may be down where one more loss would lose data. A new leader waits as long for the targets:
-// after a power failure in the whole cluster, the map may say that a target has been down for hours.
+// soon is how long a target may be down where one more loss would lose data. A new leader waits as long for the
+// targets: after a power failure in the whole cluster, the map may say that a target has been down for hours.
 const soon = time.Minute
 
 // lookEvery is how often the leader looks for lost targets.
@@ -78,8 +79,8 @@ func (mv *Moves) move(moves []placement.Move) {
 	}
 }
 
-// planRebuild returns the plan for the map. A plan takes long in a large cluster where no target is left to take positions
-// over. So one without moves is kept until the map, the free space or the set of lost targets changes.
+// planRebuild returns the plan for the map. A plan takes long in a large cluster where no target is left to take
+// positions over. So one without moves is kept until the map, the free space or the set of lost targets changes.
 func (mv *Moves) planRebuild(m *placement.Map, now time.Time) placement.Rebuild {
 	x, lost := &mv.losses, mv.lost(m, now)
 	if m == x.of && slices.Equal(lost, x.lost) && len(x.plan.Moves) == 0 {
@@ -93,7 +94,8 @@ func (mv *Moves) planRebuild(m *placement.Map, now time.Time) placement.Rebuild 
 	return plan
 }
 
-// lost says of each target that is down whether it is lost, first in slots at risk and then in others.
+// lost returns two flags for each target that is down: whether it counts as lost in slots that are at risk, and
+// whether it does in other slots.
 func (mv *Moves) lost(m *placement.Map, now time.Time) (lost []bool) {
 	for i := range m.Targets {
 		if t := &m.Targets[i]; t.State != placement.Up {
@@ -103,7 +105,8 @@ func (mv *Moves) lost(m *placement.Map, now time.Time) (lost []bool) {
 	return lost
 }
 
-// waitFor returns how long the cluster still waits for a target that is down. The result is 0 or less if the target is lost.
+// waitFor returns how long the cluster still waits for a target that is down. The result is 0 or less if the target is
+// lost.
 func (mv *Moves) waitFor(m *placement.Map, t *placement.Target, atRisk bool, now time.Time) time.Duration {
 	if t.Draining {
 		return 0 // nobody expects it back

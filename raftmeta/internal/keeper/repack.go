@@ -12,13 +12,15 @@ import (
 	"rfs/transport/wire"
 )
 
-// Packs of small files (attr.Place) that are under half full are rewritten, so that the files that remain do not keep the space of
-// those that were removed. state/pack.go draws the steps. An attempt that fails, or whose leader is gone, is begun again after Config.PackRest.
+// Packs of small files (attr.Place) that are under half full are rewritten, so that the files that remain do not keep
+// the space of those that were removed. state/pack.go draws the steps. An attempt that fails, or whose leader is gone,
+// is begun again after Config.PackRest.
 
 const (
-	// repackBatch is how many packs a pass reads from the state, and repackParallel how many of them it rewrites at a time.
+	// repackBatch is how many packs a pass reads from the state, and repackParallel how many of them it rewrites at a
+	// time.
 	repackBatch, repackParallel = 64, 4
-	// repackTime is how long the targets may take for a pack. They leave their clients time.
+	// repackTime is how long the targets may take for a pack. It is long because they throttle this work.
 	repackTime = time.Minute
 )
 

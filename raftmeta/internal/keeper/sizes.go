@@ -15,17 +15,18 @@ import (
 	"rfs/transport/wire"
 )
 
-// The sizes of files whose writers died. Only the targets know how far the bytes reach. Each is asked for thousands of files
-// together, and answers for those of which it has something.
+// This file recovers the sizes of files whose writers have died. Only the targets know how far the bytes reach. Each
+// target is asked about thousands of files at once, and answers for those of which it has shards.
 
 const (
-	// recoverTime is how long an open of a file waits for its size to be recovered. The time begins when each target refuses the dead writer or is down: one
-	// that died with the writer takes a lease for that.
+	// recoverTime is how long an open of a file waits for its size to be recovered. The time begins when each target
+	// refuses the dead writer or is down: one that died with the writer takes a lease for that.
 	recoverTime = 10 * time.Second
-	// sizesBatch is how many files the targets are asked for together. Their sizes are known when all targets have answered.
+	// sizesBatch is how many files the targets are asked for together. Their sizes are known when all targets have
+	// answered.
 	sizesBatch = 8192
-	// sizesParallel is how many sizes are stored at a time, and how many files the targets of the first release, which take one
-	// file at a time, are asked for.
+	// sizesParallel is how many sizes are stored at a time. firstSizes is how many files are asked for at a time from
+	// targets of release 0.1, which need one request for each.
 	sizesParallel, firstSizes = 256, 8
 )
 
@@ -39,11 +40,12 @@ type Sizes struct {
 	awaited map[rfs.InodeID]time.Time // files that opens wait for, with the time at which recoverTime began
 }
 
-// ClockSlack is how far another host's clock may be ahead of the leader's. It is half of the limit of the clients, so that the clocks
-// of two clients may differ by the other half.
+// ClockSlack is how far another host's clock may be ahead of the leader's. It is half of the limit of the clients, so
+// that the clocks of two clients may differ by the other half.
 const ClockSlack = hlc.MaxAhead / 2
 
-// noteClocks notes the clocks in a heartbeat. A dead writer has not reported its own, and a later truncation needs a tag above its writes.
+// noteClocks notes the clocks in a heartbeat. A dead writer has not reported its own, and a later truncation needs a
+// tag above its writes.
 func (s *Sizes) noteClocks(h *metapb.Heartbeat) {
 	limit := hlc.FromTime(time.Now().Add(ClockSlack))
 	for _, t := range h.GetTargets() {
@@ -91,10 +93,12 @@ func (s *Sizes) pass() rest {
 	return goOnIf(more)
 }
 
-// recoverAlike recovers the sizes of files of one layout, in ascending order. While a truncation is not finished, the targets
-// may have bytes beyond the size that do not count. Such a file keeps its size, as does one that became shorter meanwhile.
+// recoverAlike recovers the sizes of files of one layout, in ascending order. While a truncation is not finished, the
+// targets may have bytes beyond the size that do not count. Such a file keeps its size, as does one that became
+// shorter meanwhile.
 func (s *Sizes) recoverAlike(layout rfs.Layout, inodes []rfs.InodeID) error {
-	before, objects := map[rfs.InodeID]*attr.Attr{}, map[rfs.InodeID]rfs.InodeID{} // the targets know the files by their objects
+	// The targets know the files by their objects.
+	before, objects := map[rfs.InodeID]*attr.Attr{}, map[rfs.InodeID]rfs.InodeID{}
 	for _, ino := range inodes {
 		a, err := s.State.Attr(ino)
 		if err != nil {
@@ -132,8 +136,8 @@ func (s *Sizes) recoverAlike(layout rfs.Layout, inodes []rfs.InodeID) error {
 	})
 }
 
-// settleWrites has the targets complete or drop the writes that dead clients had under way. A snapshot or clone of such a file would else change
-// when the targets do that by themselves, some seconds later.
+// settleWrites has the targets complete or drop the writes that dead clients had under way. A snapshot or clone of
+// such a file would else change when the targets do that by themselves, some seconds later.
 func (s *Sizes) settleWrites(layout rfs.Layout, objects []rfs.InodeID) error {
 	if !s.State.Map().Has(placement.Version4) {
 		return nil
@@ -142,7 +146,8 @@ func (s *Sizes) settleWrites(layout rfs.Layout, objects []rfs.InodeID) error {
 	return err
 }
 
-// certainAttr returns the attributes of a file as the state has them, or nil if the file is gone or a truncation of it is not finished.
+// certainAttr returns the attributes of a file as the state has them, or nil if the file is gone or a truncation of it
+// is not finished.
 func (s *Sizes) certainAttr(ino rfs.InodeID) (*attr.Attr, error) {
 	a, err := s.State.Attr(ino)
 	if err != nil || a == nil || len(a.Trims) > 0 {

@@ -16,7 +16,8 @@ import (
 	"rfs/raftmeta/state"
 )
 
-// The chores of snapshots and clones (raftmeta/state/pauses.go, catalog.go). All that they go by is in the state, so a new leader goes on with them.
+// This file has the chores for snapshots and clones, which package state explains. They depend only on the state, so a
+// new leader continues them.
 
 const (
 	// setsParallel is how many accounts get a command at a time. Scheduled snapshots come together.
@@ -61,7 +62,8 @@ func (d *drainer) pass() rest {
 	return next
 }
 
-// step recalls what a pause waits for, and reports whether the pause is to end. Clients get half a lease: that also covers the end of a killed one.
+// step recalls what a pause waits for, and reports whether the pause is to end. Clients get half a lease: that also
+// covers the end of a killed one.
 func (d *drainer) step(p *state.Drain, times *drainTimes, index uint64) (failure string, end bool) {
 	waited, limit := time.Since(times.began), d.SessionLease/2
 	switch {
@@ -159,7 +161,7 @@ func (t tender) pass() rest {
 	return goOnIf(true).after(c.now)
 }
 
-// conditions has all that a pass of the tender goes by, besides the sets of snapshots.
+// conditions has the inputs of a pass of the tender, apart from the snapshots themselves.
 type conditions struct {
 	now      time.Time
 	policies state.Policies
@@ -168,11 +170,11 @@ type conditions struct {
 	spares   bool // the cluster's version knows spared snapshots and evictions
 }
 
-// A census sorts the snapshots of an account. Those that it names can be read.
+// A census summarizes the snapshots of an account. Its pointers refer only to readable snapshots.
 type census struct {
 	newest, spared        *metapb.Snapshot
-	first, firstScheduled *metapb.Snapshot // that are not spared
-	scheduled             uint32           // likewise
+	first, firstScheduled *metapb.Snapshot // the oldest ones that are not spared
+	scheduled             uint32           // how many scheduled ones are not spared
 	removing, taking      bool
 }
 
@@ -207,7 +209,8 @@ func (c *conditions) nextFor(set *metapb.SnapshotSet, bound int64) *metapb.Comma
 	case set.GetRule().GetEvery() > 0 && n.scheduled > set.GetRule().GetKeep():
 		remove(n.firstScheduled, metapb.Eviction_NONE)
 	case set.GetRule().GetEvery() > 0 && n.scheduled == set.GetRule().GetKeep() && n.spared.GetScheduled() &&
-		n.spared.GetIndex() < n.firstScheduled.GetIndex() && c.isGraceOver(n.spared, policy): // also if it is protected
+		n.spared.GetIndex() < n.firstScheduled.GetIndex() && c.isGraceOver(n.spared, policy):
+		// Also if it is protected.
 		remove(n.spared, metapb.Eviction_GRACE_OVER)
 	case n.removing: // which lowers what is held
 		return &metapb.Command{Op: &metapb.Command_DropVersions{DropVersions: &metapb.DropVersions{Account: set.GetAccount()}}}
@@ -235,7 +238,7 @@ func (c *conditions) isGraceOver(spared *metapb.Snapshot, policy *metapb.Policy)
 	return c.now.UnixNano()-spared.GetSpared() >= policy.GetGrace()
 }
 
-// victim returns the snapshot that goes from an account which holds excess bytes too many, or nil.
+// victim chooses the snapshot to remove from an account that is excess bytes above its bound, or nil.
 //
 // The oldest goes first. A spared one stays for its time of grace (raftmeta/state/held.go). Later ones stay with it as
 // long as its own files can explain the excess, and the newest always does.

@@ -98,7 +98,7 @@ func TestTheOrderOfGivingWay(t *testing.T) {
 		}
 		trash := &Trash{term: r.term, targets: r.Targets} // beside the one that the keeper runs
 		for _, left := range []int64{100, 0} {
-			if trash.makeRoom(1); r.st.InTrash().Bytes != left {
+			if trash.freeSpace(1); r.st.InTrash().Bytes != left {
 				t.Errorf("the trashes have %d bytes, want %d", r.st.InTrash().Bytes, left)
 			}
 		}

@@ -77,7 +77,8 @@ func (ts *Targets) Down(ctx context.Context, why string, ids ...rfs.TargetID) {
 	ts.Leader.Execute(ctx, &metapb.Command{Op: &metapb.Command_TargetState{TargetState: op}})
 }
 
-// Watch declares silent targets down, and stores the space of targets once in a lease. One goroutine calls it many times in a lease.
+// Watch declares silent targets down, and stores the space of targets once in a lease. One goroutine calls it many
+// times in a lease.
 func (ts *Targets) Watch(now time.Time) {
 	ts.downLate(now)
 	if now.Sub(ts.spaced) >= ts.TargetLease {
@@ -140,8 +141,8 @@ func (ts *Targets) recordSpace() {
 	}
 }
 
-// noteFences notes up to which session end each target refuses ended sessions, and reports whether that is news. The targets of one
-// daemon may hear of an end one after the other.
+// noteFences notes up to which session end each target refuses ended sessions, and reports whether that is news. The
+// targets of one daemon may hear of an end one after the other.
 func (ts *Targets) noteFences(h *metapb.Heartbeat) (news bool) {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()

@@ -13,9 +13,11 @@ import (
 	"rfs/raftmeta/state"
 )
 
-// Trash frees removed files when their time is over, and earlier when space is short. A target that is full lets writes wait meanwhile:
+// Trash frees removed files when their time is over, and earlier when space is short. A target that is full lets
+// writes wait meanwhile:
 //
-//	a target has under 10% free, or a write waits -> the oldest files go, up to 12% -> all targets have deleted them -> heartbeats tell the new space
+//	a target has under 10% free, or a write waits -> the oldest files go, up to 12%
+//	-> all targets have deleted them -> heartbeats tell the new space
 //
 // Trash also moves the clock by which files get old.
 type Trash struct {
@@ -23,17 +25,17 @@ type Trash struct {
 	targets *Targets
 
 	ticked  time.Time // zero: not in this leadership, or not since there was nothing to get old
-	mark    uint64    // the targets are to pass this number in the queue of removed inodes
-	settled time.Time // their heartbeats have told of that by then; zero: they have not passed it
+	mark    uint64    // the last entry that freeSpace has added to the queue of removed inodes
+	settled time.Time // when heartbeats will show the freed space; zero until all targets have passed mark
 
-	freeing atomic.Bool // from the first file that goes for space until settled
+	freeing atomic.Bool // is set from the start of freeSpace until settled
 	starved atomic.Bool // a write waits for space
 }
 
 const (
-	// shortBelow is the free part of a target below which the trash is freed, and freeMore how much more it gets than that.
+	// The trash is freed when a target's free fraction falls below shortBelow, until it is freeMore above that.
 	shortBelow, freeMore = 0.10, 0.02
-	// tickEvery is the longest time between two Ticks. Short times to keep get shorter ones.
+	// tickEvery is the longest time between two Ticks. It is shortened if a trash or a rule has a short time limit.
 	tickEvery = time.Minute
 )
 
@@ -58,7 +60,7 @@ func (tr *Trash) pass() rest {
 		return idle
 	}
 	if need := tr.shortage(); need > 0 && tr.State.InTrash().Files > 0 {
-		tr.makeRoom(need)
+		tr.freeSpace(need)
 		return rest{least: linger}
 	}
 	more := false
@@ -96,7 +98,8 @@ func (tr *Trash) tick(u *state.Upkeep) error {
 	return nil
 }
 
-// space returns the free part of the fullest target, and the capacity of all. Files use all slots, so that one decides.
+// space returns the free part of the fullest target, and the capacity of all. Files use all slots, so that one
+// decides.
 func (tr *Trash) space() (least float64, capacity int64) {
 	m, least := tr.State.Map(), 1.0
 	for id, s := range tr.targets.Spaces() {
@@ -122,9 +125,9 @@ func (tr *Trash) shortage() int64 {
 	return int64((max(shortBelow-least, 0) + freeMore) * float64(capacity))
 }
 
-// makeRoom frees the kept copies of the stock, and then the oldest files of all trashes, until they make so many bytes.
-// Protected trashes come last.
-func (tr *Trash) makeRoom(need int64) {
+// freeSpace frees the kept copies of the stock, and then the oldest files of all trashes, until it has freed need
+// bytes. Protected trashes come last.
+func (tr *Trash) freeSpace(need int64) {
 	tr.freeing.Store(true)
 	tr.Log.Warn("space is short: kept copies of staged files, and then the oldest files in the trash, go before their time", "bytes", need)
 	for need > 0 {
@@ -141,7 +144,8 @@ func (tr *Trash) makeRoom(need int64) {
 		op := &metapb.FreeTrash{Account: bins[0].GetAccount(), Until: math.MaxInt64, Bytes: need}
 		if tr.State.InStock().Files > 0 {
 			op.Account = uint64(attr.StockAccount)
-		} else if len(bins) > 1 { // a second more spares a command for each file where two are filled at the same time
+		} else if len(bins) > 1 {
+			// The extra second avoids one command for each file if two trashes were filled at the same time.
 			op.Until = bins[1].GetOldest() + int64(time.Second)
 		}
 		freed, err := tr.free(op)
@@ -161,7 +165,8 @@ func (tr *Trash) free(op *metapb.FreeTrash) (bytes int64, err error) {
 	return rep.GetOffset(), err
 }
 
-// hasSettled reports whether the space of the targets shows what makeRoom has freed. It ends freeing then.
+// hasSettled reports whether the targets' heartbeats show the space that freeSpace has freed. If so, it clears
+// freeing.
 func (tr *Trash) hasSettled() bool {
 	if tr.settled.IsZero() {
 		m := tr.State.Map()

@@ -9,7 +9,8 @@ import (
 	"rfs/transport/wire"
 )
 
-// followers says when a client sends its look-ups and listings to a follower: while the replicas say that they are busy.
+// followers says when a client sends its look-ups and listings to a follower: while the replicas say that they are
+// busy.
 type followers struct {
 	until  atomic.Pointer[time.Time] // nil: not now
 	failed atomic.Pointer[time.Time] // when a follower last did not answer
@@ -34,8 +35,8 @@ func (f *followers) areWell() bool {
 	return failed == nil || time.Since(*failed) > followPause
 }
 
-// take reports whether a query goes to a follower. A scan always does.
-func (f *followers) take(q *metapb.Query) bool {
+// shouldAnswer reports whether a query should go to a follower. A scan does, unless a follower has failed lately.
+func (f *followers) shouldAnswer(q *metapb.Query) bool {
 	if q.GetSubtree() != nil {
 		return f.areWell()
 	}
@@ -43,9 +44,9 @@ func (f *followers) take(q *metapb.Query) bool {
 	return until != nil && !time.Now().After(*until)
 }
 
-// askFollower sends a query to a follower once, if they take it. It returns nil if the leader has to answer.
-func (s *Service) askFollower(ctx context.Context, req *metapb.Request, room int) *metapb.Response {
-	if !s.followers.take(req.GetQuery()) {
+// askFollower sends a query to a follower once, if one should answer it. It returns nil if the leader has to answer.
+func (s *Service) askFollower(ctx context.Context, req *metapb.Request, replyBytes int) *metapb.Response {
+	if !s.followers.shouldAnswer(req.GetQuery()) {
 		return nil
 	}
 	p := s.follower()
@@ -57,7 +58,7 @@ func (s *Service) askFollower(ctx context.Context, req *metapb.Request, room int
 	req.GetQuery().Anywhere = true
 	defer func() { req.GetQuery().Anywhere = false }()
 	rep := new(metapb.Response)
-	st, err := s.ask(attempt, p, wire.OpMeta, req, rep, room)
+	st, err := s.ask(attempt, p, wire.OpMeta, req, rep, replyBytes)
 	s.followers.note(rep)
 	switch rep.Status = uint32(st); {
 	case ctx.Err() != nil || err == nil && rep.GetPending(): // the follower is well

@@ -34,8 +34,8 @@ const (
 	LastPause  = 500 * time.Millisecond
 )
 
-// MaxLockWaits bounds the waits for locks and streams that are at the service, each for a second at a time. A replica takes 256 requests of
-// a client at once, and heartbeats, unlocks and all other calls need some of these.
+// MaxLockWaits bounds the waits for locks and streams that are at the service, each for a second at a time. A replica
+// takes 256 requests of a client at once, and heartbeats, unlocks and all other calls need some of these.
 const MaxLockWaits = 192
 
 // A Peer is a replica as a client sees it.
@@ -51,7 +51,7 @@ func (p *Peer) Close() { p.line.Close() }
 //
 // Each round asks one replica. A replica that does not lead may name the leader, which is asked next. A replica that
 // does not answer, or knows no leader, gives way to the next one. After each time round all replicas there is a pause.
-func (s *Service) Do(ctx context.Context, op wire.Op, req proto.Message, rep *metapb.Response, room int) error {
+func (s *Service) Do(ctx context.Context, op wire.Op, req proto.Message, rep *metapb.Response, replyBytes int) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer context.AfterFunc(s.ctx, func() { cancel(transport.ErrClosed) })()
@@ -65,11 +65,12 @@ func (s *Service) Do(ctx context.Context, op wire.Op, req proto.Message, rep *me
 	said := map[*Peer]error{}
 	wait, most := FirstAttempt, lastAttempt
 	poll, _ := req.(*metapb.EventsRequest)
-	if poll != nil { // it is answered when there are any
+	if poll != nil { // the leader holds a poll until there are events
 		wait += time.Duration(poll.GetWait())
 		poll.Nonce = s.nonce
 	}
-	if end, ok := ctx.Deadline(); ok { // a heartbeat has one: the client asks each replica in that time, also when some are dead
+	if end, ok := ctx.Deadline(); ok {
+		// A heartbeat has one: the client asks each replica in that time, also when some are dead.
 		most = min(most, max(time.Until(end)/time.Duration(s.peerCount()), leastAttempt))
 		wait = min(wait, most)
 	}
@@ -83,7 +84,7 @@ func (s *Service) Do(ctx context.Context, op wire.Op, req proto.Message, rep *me
 		attempt, done := context.WithTimeout(ctx, wait)
 		st, err := wire.Status(0), errHungUp
 		if !s.hungUp(p) {
-			st, err = s.ask(attempt, p, op, req, rep, room)
+			st, err = s.ask(attempt, p, op, req, rep, replyBytes)
 		}
 		late := attempt.Err() != nil
 		done()
@@ -130,7 +131,8 @@ func (s *Service) Do(ctx context.Context, op wire.Op, req proto.Message, rep *me
 	return s.unavailable(ctx, op, said)
 }
 
-// takeTurn delays a wait for a lock or a stream while too many others are at the service, or until ctx ends. Other requests pass.
+// takeTurn delays a wait for a lock or a stream while too many others are at the service, or until ctx ends. Other
+// requests pass.
 func (s *Service) takeTurn(ctx context.Context, req proto.Message) (end func()) {
 	if r, _ := req.(*metapb.Request); r.GetWait() != nil || r.GetQuery().GetSubtree().GetReadStream() != nil {
 		select {
@@ -183,12 +185,12 @@ func (s *Service) unavailable(ctx context.Context, op wire.Op, said map[*Peer]er
 }
 
 // ask sends req to one replica, once.
-func (s *Service) ask(ctx context.Context, p *Peer, op wire.Op, req proto.Message, rep *metapb.Response, room int) (wire.Status, error) {
+func (s *Service) ask(ctx context.Context, p *Peer, op wire.Op, req proto.Message, rep *metapb.Response, replyBytes int) (wire.Status, error) {
 	conn, err := p.line.Conn(ctx, s.cfg.Transport, p.Addr)
 	if err != nil {
 		return 0, err
 	}
-	return metapb.Exchange(ctx, conn, s.cfg.Arena, op, req, rep, room)
+	return metapb.Exchange(ctx, conn, s.cfg.Arena, op, req, rep, replyBytes)
 }
 
 func (s *Service) peerCount() int {
@@ -205,8 +207,8 @@ func (s *Service) leader() *Peer {
 
 var errHungUp = errors.New("has hung up")
 
-// hungUp reports whether the connection to p is broken, and another replica may lead. If all connections are broken, the cause is here, and a
-// request waits until one is mended.
+// hungUp reports whether the connection to p is broken, and another replica may lead. If all connections are broken,
+// the cause is here, and a request waits until one is mended.
 func (s *Service) hungUp(p *Peer) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -18,7 +18,7 @@ type mapCache struct {
 	atomic.Pointer[placement.Map]
 	one chan struct{} // capacity 1: one caller fetches at a time
 
-	near uint64 // the number of the replica that is asked for maps, and chooses the follower for queries, modulo their number; Service.mu guards it
+	near uint64 // selects the replica for maps and the follower for queries; Service.mu guards it
 }
 
 // put keeps the newer of the two and returns it.
@@ -55,11 +55,11 @@ func (s *Service) RefreshMap(ctx context.Context) (*placement.Map, error) {
 // CachedMap returns the newest map that the client has, or nil.
 func (s *Service) CachedMap() *placement.Map { return s.maps.Load() }
 
-// fetchMap brings the cached map up to date by the difference from it. If there is none, or it does not fit, fetchMap reads
-// the whole map.
+// fetchMap brings the cached map up to date by the difference from it. If there is none, or it does not fit, fetchMap
+// reads the whole map.
 //
-// The first map comes from any replica, so that the leader is not alone with it when all clients of a site start at once. It
-// may be old. The leader then only has the difference to tell.
+// The first map comes from any replica, so that the leader is not alone with it when all clients of a site start at
+// once. It may be old. The leader then only has the difference to tell.
 func (s *Service) fetchMap(ctx context.Context, min rfs.Epoch) (*placement.Map, error) {
 	old := s.maps.Load()
 	if old == nil {
@@ -79,8 +79,8 @@ func (s *Service) fetchMap(ctx context.Context, min rfs.Epoch) (*placement.Map, 
 	return s.maps.put(m), nil
 }
 
-// readMap reads a difference from the map old, or the whole encoded map piece by piece. It starts again if the map changes
-// meanwhile.
+// readMap reads a difference from the map old, or the whole encoded map piece by piece. It starts again if the map
+// changes meanwhile.
 func (s *Service) readMap(ctx context.Context, old *placement.Map, q *metapb.GetMap, ask func(context.Context, *metapb.GetMap) (*metapb.MapChunk, error)) (*placement.Map, error) {
 	var body []byte
 	for {
@@ -108,15 +108,15 @@ func (s *Service) readMap(ctx context.Context, old *placement.Map, q *metapb.Get
 	}
 }
 
-// askMap asks for a difference or a piece of the map. Only the leader knows the newest map. A map of which the client has
-// heard comes from the replica that it chose for that, so that the clients of a large site share the replicas.
+// askMap asks for a difference or a piece of the map. Only the leader knows the newest map. A map of which the client
+// has heard comes from the replica that it chose for that, so that the clients of a large site share the replicas.
 func (s *Service) askMap(ctx context.Context, q *metapb.GetMap) (*metapb.MapChunk, error) {
 	if q.GetHave() > 0 && q.GetMin() > 0 {
 		if chunk, err := s.askNear(ctx, q); err == nil {
 			return chunk, nil
 		}
 	}
-	rep, err := s.Query(ctx, mapQuery(q), roomFor(q))
+	rep, err := s.Query(ctx, mapQuery(q), replyBytesFor(q))
 	return rep.GetMap(), err
 }
 
@@ -124,20 +124,20 @@ func mapQuery(q *metapb.GetMap) *metapb.Query {
 	return &metapb.Query{Op: &metapb.Query_GetMap{GetMap: q}}
 }
 
-// differenceRoom is how much memory the client offers for a difference. A longer answer takes a second request.
-const differenceRoom = 64 << 10
+// differenceBytes is how much memory the client offers for a difference. A longer answer takes a second request.
+const differenceBytes = 64 << 10
 
-func roomFor(q *metapb.GetMap) int {
+func replyBytesFor(q *metapb.GetMap) int {
 	if q.GetHave() > 0 {
-		return differenceRoom
+		return differenceBytes
 	}
 	return codec.MapChunk + 4096
 }
 
 var errNotNear = errors.New("the client's replica for maps leads, or has no such map")
 
-// askNear asks the client's replica for maps, once. It fails if that is the leader, or does not have the map yet. If it does not
-// answer, the client chooses another one.
+// askNear asks the client's replica for maps, once. It fails if that is the leader, or does not have the map yet. If
+// it does not answer, the client chooses another one.
 func (s *Service) askNear(ctx context.Context, q *metapb.GetMap) (*metapb.MapChunk, error) {
 	s.mu.Lock()
 	near := s.maps.near
@@ -162,8 +162,8 @@ func (s *Service) askNear(ctx context.Context, q *metapb.GetMap) (*metapb.MapChu
 	return rep.GetMap(), nil
 }
 
-// tryMap asks one replica for a map. One that is dead costs little time. One that lives may take longer for a whole map,
-// because others want theirs too.
+// tryMap asks one replica for a map. One that is dead costs little time. One that lives may take longer for a whole
+// map, because others want theirs too.
 func (s *Service) tryMap(ctx context.Context, p *Peer, q *metapb.GetMap) (*metapb.Response, error) {
 	dial, dialled := context.WithTimeout(ctx, leastAttempt)
 	defer dialled()
@@ -178,7 +178,7 @@ func (s *Service) tryMap(ctx context.Context, p *Peer, q *metapb.GetMap) (*metap
 	defer cancel()
 	rep := new(metapb.Response)
 	req := &metapb.Request{Kind: &metapb.Request_Query{Query: mapQuery(q)}, Version: uint32(placement.Newest)}
-	_, err := s.ask(ctx, p, wire.OpMeta, req, rep, roomFor(q))
+	_, err := s.ask(ctx, p, wire.OpMeta, req, rep, replyBytesFor(q))
 	return rep, err
 }
 

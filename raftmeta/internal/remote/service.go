@@ -1,5 +1,5 @@
-// Package remote owns a client's connection to the metadata service: the replicas and which of them leads, the numbers of commands, the
-// lease of the session, and the newest cluster map. It knows no names and no files.
+// Package remote owns a client's connection to the metadata service: the replicas and which of them leads, the numbers
+// of commands, the lease of the session, and the newest cluster map. It knows no names and no files.
 //
 //	Command, Query --> Do --> the replica that led last --"does not lead"--> the one that it names
 //	                              | no answer
@@ -132,7 +132,8 @@ func (s *Service) LeaseUntil() time.Time {
 // LeaseHolds reports whether the session is known to be alive. All its grants are valid only then.
 func (s *Service) LeaseHolds() bool { return time.Now().Before(s.LeaseUntil()) }
 
-// Sequence returns the next sequence number. The service keeps the answers to this and all later commands until the caller calls end.
+// Sequence returns the next sequence number. The service keeps the answers to this and all later commands until the
+// caller calls end.
 func (s *Service) Sequence() (seq uint64, end func()) {
 	seq = s.seqs.Begin()
 	return seq, func() { s.seqs.End(seq) }
@@ -180,8 +181,9 @@ func IsAnswer(err error) bool {
 	return errors.As(err, &answer)
 }
 
-// CommandOrCancel is Command in a session. If the caller gives up before the answer, the client cancels the command in the background: it has taken
-// effect by then, or never will. A file that the command opened is closed again. settled is called when one of the two is known.
+// CommandOrCancel is Command in a session. If the caller gives up before the answer, the client cancels the command in
+// the background: it has taken effect by then, or never will. A file that the command opened is closed again. settled
+// is called when one of the two is known.
 func (s *Service) CommandOrCancel(ctx context.Context, cmd *metapb.Command, settled func(answered bool)) (*metapb.Response, error) {
 	seq := s.seqs.Begin()
 	rep, err := s.CommandAs(ctx, seq, cmd)
@@ -202,23 +204,24 @@ func (s *Service) CommandOrCancel(ctx context.Context, cmd *metapb.Command, sett
 	return rep, err
 }
 
-// Query sends a query. An answer of up to room bytes needs no second request.
-func (s *Service) Query(ctx context.Context, q *metapb.Query, room int) (*metapb.Response, error) {
+// Query sends a query. An answer of up to replyBytes needs no second request.
+func (s *Service) Query(ctx context.Context, q *metapb.Query, replyBytes int) (*metapb.Response, error) {
 	if q.Session == 0 {
 		q.Session = uint32(s.Session())
 	}
-	if q.Session == 0 && (q.GetUseRange() != nil || q.GetEventDone() != nil) { // else a client's key would be refused for it
+	if q.Session == 0 && (q.GetUseRange() != nil || q.GetEventDone() != nil) {
+		// Else a client's key would be refused for it.
 		return nil, ErrNoSession
 	}
 	q.Nonce = s.nonce
 	req := &metapb.Request{Kind: &metapb.Request_Query{Query: q}, Version: uint32(placement.Newest)}
 	if attr.IsPlainRead(q) {
-		if rep := s.askFollower(ctx, req, room); rep != nil {
+		if rep := s.askFollower(ctx, req, replyBytes); rep != nil {
 			return rep, metapb.Error(wire.OpMeta, wire.Status(rep.GetStatus()), rep)
 		}
 	}
 	rep := new(metapb.Response)
-	err := s.Do(ctx, wire.OpMeta, req, rep, room)
+	err := s.Do(ctx, wire.OpMeta, req, rep, replyBytes)
 	s.followers.note(rep)
 	return rep, err
 }

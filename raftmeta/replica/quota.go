@@ -15,13 +15,15 @@ import (
 )
 
 // Sessions empty, replace and remove files in their delegated directories, and report that later. Another session must
-// not be refused the room meanwhile. So a refusal names the full account (Response.quotas), and the leader holds it
-// back until the sessions with a reservation there have reported their changes. Clients try once more after a refusal.
+// not be refused the quota that they have freed. So a refusal names the full account (Response.quotas), and the leader
+// delays it until the sessions with a reservation there have reported their changes. Clients try once more after a
+// refusal.
 //
-// The request for these reports is the recall of a size, with the number attr.ReservedFiles in the place of a file.
+// The leader asks for these reports with a recall of the kind Size, whose object is attr.ReservedFiles.
 
-// collectRoom returns the answer to a command of session id, after the reports for the accounts that have refused it.
-func (l *lead) collectRoom(ctx context.Context, id rfs.SessionID, rep *metapb.Response) *metapb.Response {
+// collectFreed returns the answer to a command of session id. If an account has refused the command, it first collects
+// the unreported changes in that account.
+func (l *lead) collectFreed(ctx context.Context, id rfs.SessionID, rep *metapb.Response) *metapb.Response {
 	if full := fullAccount(rep); full != nil {
 		l.recallChanges(ctx, 0, full.Dir) // session id may keep a removed file open, too (client/reopen.go)
 	}

@@ -7,9 +7,9 @@ import (
 	"rfs/raftmeta/state"
 )
 
-// firstCursors has the cursors of targets in a cluster of the first version. There the state leaves the cursor of a target as it is when
-// the target is registered again, though that may have forgotten what it was told, and take shards back from a target that has not
-// deleted them yet. So the leader keeps the cursors itself, and the state gets only the lowest, as that of all targets.
+// firstCursors holds the targets' cursors in a cluster of version 1. There the state does not rewind the cursor of a
+// target that registers again, although that target may have forgotten its deletions, and may copy shards back from a
+// target that still has them. So the leader keeps the cursors in memory, and stores only the lowest, for all targets.
 type firstCursors map[rfs.TargetID]firstCursor
 
 // A firstCursor is valid while its target stays up since that epoch.

@@ -14,10 +14,10 @@ import (
 func TestListsOfRemovedFiles(t *testing.T) {
 	const targets = 100
 	m := &placement.Map{Version: placement.Newest, Targets: make([]placement.Target, targets)}
-	var runs []purgeRun
+	var runs []deleteRun
 	for i := range m.Targets {
 		m.Targets[i] = placement.Target{ID: rfs.UUID{1, byte(i)}, Node: rfs.UUID{2, byte(i)}, Capacity: 1 << 40, State: placement.Up}
-		runs = append(runs, purgeRun{target: m.Targets[i].ID})
+		runs = append(runs, deleteRun{target: m.Targets[i].ID})
 	}
 	m.Index()
 	m = metatest.Must[*placement.Map](t)(placement.AddPool(m, "p", placement.Scheme{K: 4, M: 2}, 0, 0, 256))

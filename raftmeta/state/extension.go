@@ -9,24 +9,27 @@ import (
 	"rfs/raftmeta/codec"
 )
 
-// past is what an inode knows since version 4. Clients see only content.
-type past struct {
-	// cookie and dir say which entry gave the inode its last name. A file with several names may have lost that one since.
+// An extension has the fields that inodes have gained since cluster version 4. Of these, clients see only content.
+type extension struct {
+	// cookie and dir say which entry gave the inode its last name. A file with several names may have lost that one
+	// since.
 	cookie uint64
 	dir    rfs.InodeID // 0: Attr.Parent
-	// used is when a client last read or changed a file, in seconds since 1970 by the leader's clock. The client's own may be wrong.
+	// used is when a client last read or changed a file, in seconds since 1970 by the leader's clock. The client's own
+	// may be wrong.
 	used uint32
 
-	ghosts  uint32 // its names in the trash
-	trashed bool   // it has no others, and is not open
-	// origin is the first number of a directory that came back from the trash. Each return gives it a new one, since kernels keep a
-	// removed directory dead while a process is in it.
+	ghosts  uint32 // how many names the inode has in the trash
+	trashed bool   // the inode has no other names, and is not open
+	// origin is the first number of a directory that came back from the trash. Each return gives it a new one, since
+	// kernels keep a removed directory dead while a process is in it.
 	origin rfs.InodeID
-	// content is the version of a file's bytes: the Raft index at which the service last heard that they changed; 0: not since the file was made.
+	// content is the version of a file's bytes: the Raft index at which the service last heard that they changed; 0:
+	// not since the file was made.
 	content uint64
 }
 
-// Flags of a past.
+// These flags say which fields a stored extension has.
 const (
 	hasCookie = 1 << iota
 	hasDir
@@ -38,12 +41,12 @@ const (
 	hasShared
 )
 
-// pastVersion begins the value of an inode that has a past.
-const pastVersion = 2
+// extensionVersion is the first byte of a stored inode that has an extension.
+const extensionVersion = 2
 
-// begin begins the value of an inode, which has about size bytes more.
+// begin starts the encoding of an inode with its extension, if it has one. About size more bytes will follow.
 func (n *Inode) begin(size int) codec.Encoder {
-	p := &n.past
+	p := &n.ext
 	var flags uint8
 	for i, has := range [...]bool{p.cookie != 0, p.dir != 0 && p.dir != n.Parent, p.used != 0, p.ghosts != 0, p.origin != 0, p.trashed, p.content != 0, n.Shared.Version != 0} {
 		flags |= codec.Bit(has) << i
@@ -51,7 +54,7 @@ func (n *Inode) begin(size int) codec.Encoder {
 	if flags == 0 {
 		return codec.NewEncoder(size)
 	}
-	e := append(make(codec.Encoder, 0, size+16), pastVersion, flags)
+	e := append(make(codec.Encoder, 0, size+16), extensionVersion, flags)
 	if flags&hasCookie != 0 {
 		e.U64(p.cookie)
 	}
@@ -78,10 +81,10 @@ func (n *Inode) begin(size int) codec.Encoder {
 	return e
 }
 
-// decodePast reads what begin wrote.
-func (n *Inode) decodePast(d *codec.Decoder) {
-	p := &n.past
-	if version := d.U8(); version != pastVersion {
+// decodeExtension reads what begin wrote.
+func (n *Inode) decodeExtension(d *codec.Decoder) {
+	p := &n.ext
+	if version := d.U8(); version != extensionVersion {
 		d.Check(version == 1)
 		return
 	}
@@ -113,27 +116,28 @@ func (n *Inode) decodePast(d *codec.Decoder) {
 }
 
 // origin returns the number under which the trash has the removed names of a directory.
-func (n *Inode) origin() rfs.InodeID { return cmp.Or(n.past.origin, n.Inode) }
+func (n *Inode) origin() rfs.InodeID { return cmp.Or(n.ext.origin, n.Inode) }
 
-// lastUse returns the time from which the age of an inode counts. Programs can set mtime, so that it says nothing.
+// lastUse returns the time from which the age of an inode counts. It ignores mtime, which programs can set to
+// anything.
 func (n *Inode) lastUse() int64 {
-	return max(n.Atime, n.Ctime, int64(n.past.used)*int64(time.Second))
+	return max(n.Atime, n.Ctime, int64(n.ext.used)*int64(time.Second))
 }
 
-// noteUse notes that the command uses a file, and reports whether that is news. The caller stores n.
+// noteUse records that the command uses a file, and reports whether that has changed n. The caller stores n.
 func (t *Tx) noteUse(n *Inode) bool {
 	now := uint32(t.served / int64(time.Second))
-	if n.IsDir() || now <= n.past.used {
+	if n.IsDir() || now <= n.ext.used {
 		return false
 	}
-	n.past.used = now
+	n.ext.used = now
 	return true
 }
 
 // noteContent notes that the command changes the bytes of a file. The caller stores n.
 func (t *Tx) noteContent(n *Inode) {
 	if t.lineage != nil { // since version 4
-		n.past.content = t.index
+		n.ext.content = t.index
 		t.voidHash(n.Inode)
 	}
 }

@@ -1,0 +1,374 @@
+package keeper
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"rfs"
+	"rfs/internal/base/parallel"
+	"rfs/internal/base/pause"
+	"rfs/placement"
+	"rfs/raftmeta/metapb"
+	"rfs/raftmeta/state"
+	"rfs/transport"
+	"rfs/transport/wire"
+)
+
+// This file deletes the shards of removed files. The request and the state's queue are called PURGE and state.Purge,
+// but have nothing to do with `rfs purge`, which removes old files (aging.go). Each target has a cursor into the queue
+// of removed inodes, and is sent the inodes after it:
+//
+//	queue ..|======== batch ========|......     sorted, as ranges of numbers: 1 to 3 bytes a file
+//	        cursor                  |           PURGE: the target looks only for what it has
+//	                                +---------> durable, then the cursor moves
+//
+// A batch is sent in two parts:
+//
+//   - A file with few stripes concerns only the targets of their slots, so each target gets its own list of such
+//     files. Writers report how many stripes they may have sent (attr.CommitSpec.Stripes). If a slot gets another
+//     target meanwhile, its files are queued again (state.Purge).
+//   - Long files, truncated files, and files whose writers died concern all targets. The leader sends their list to
+//     a few targets, and each passes it on to its share of the others (RELAY).
+//
+// If one list of all files takes fewer bytes in total, as after the removal of a whole tree, all targets get that list
+// instead.
+//
+// A target that was told of a file also refuses repairs of it.
+//
+// An entry leaves the queue when all targets of the map have passed it. A target that is down keeps the entries there
+// until it is back, or removed. A slow one delays those that share its relay by a second, once: afterwards it has a
+// cursor of its own. A target that is registered again may have forgotten what it was told: its cursor goes back to
+// the first entry that some target has not passed.
+
+const (
+	// deleteBatch is the number of inodes in a batch. firstBatch is that number in a cluster of version 1, whose
+	// targets get a DELETE for each inode.
+	deleteBatch, firstBatch = 1 << 16, 256
+	// deleteRelays is how many targets the leader calls for a batch. Each of these passes it on to its share of the
+	// others.
+	deleteRelays = 16
+	// deleteStarts is how many batches a pass reads. Most targets have the same cursor, and share one batch.
+	deleteStarts = 8
+	// firstParallel is how many DELETEs are under way to a target, and firstRate how many it gets per second.
+	firstParallel, firstRate = 8, 1000
+	// callBytes is the overhead of a call, in bytes of lists, and ownParallel how many targets of a relay get their
+	// own lists at a time.
+	callBytes, ownParallel = 256, 8
+	// ownGrace is how long targets that have finished wait for others.
+	ownGrace = time.Second
+	// lingerTarget is how much longer the leader waits for more removed files, for each target that has to hear of
+	// them.
+	lingerTarget = time.Millisecond
+)
+
+// deleter is the chore that deletes removed files.
+type deleter struct {
+	*term
+	targets *Targets
+	first   firstCursors // only pass uses it
+
+	mu    sync.Mutex
+	busy  map[rfs.TargetID]bool // targets that delete, or whose progress is not stored yet
+	ended []deleteRun
+}
+
+// A deleteRun is the work of one target on one batch. to is the target's new cursor, or 0 if the run has failed.
+type deleteRun struct {
+	target  rfs.TargetID
+	to      uint64
+	returns uint32 // of the target's cursor when the run began
+	since   rfs.Epoch
+}
+
+// removedFiles are a batch: the inodes of the queue between two cursors.
+type removedFiles struct {
+	files []state.Purge                  // for targets of release 0.1, which get those of their pools
+	lists []wire.Inodes                  // for all others
+	own   map[rfs.TargetID][]wire.Inodes // for single targets, in addition
+	last  uint64
+}
+
+// pass has each live target that is not busy delete the next batch.
+func (d *deleter) pass() rest {
+	d.recordProgress()
+	now := d.State.Summary()
+	if now.Purges == 0 {
+		return idle
+	}
+	m, last := now.Map, now.Counters.NextPurge-1
+	cursors, calls := d.State.PurgeCursors(), deleteRelays
+	if !m.Has(placement.Version2) {
+		cursors, calls = d.first.now(m, cursors), len(cursors) // version 1 has no relays
+	}
+	more, ready := false, map[uint64][]deleteRun{} // by cursor
+	for id, cursor := range cursors {
+		if !m.IsUp(id) || cursor.At >= last {
+			continue
+		}
+		more = true
+		if at := cursor.At; (len(ready[at]) > 0 || len(ready) < deleteStarts) && d.begin(id) {
+			ready[at] = append(ready[at], deleteRun{target: id, returns: cursor.Returns, since: m.Target(id).Since})
+		}
+	}
+	for at, runs := range ready {
+		b, err := d.removedAfter(m, at, runs)
+		if err != nil {
+			d.Log.Error("removed files not read", "err", err)
+		}
+		if err != nil || b == nil {
+			d.end(runs)
+			continue
+		}
+		for some := range slices.Chunk(runs, min((len(runs)+calls-1)/calls, wire.MaxRelay)) {
+			d.runs.Go(func() { d.deleteOn(m, some, b) })
+		}
+	}
+	if more {
+		return rest{least: linger + time.Duration(m.UpTargets())*lingerTarget}
+	}
+	return idle
+}
+
+// begin marks a target as busy. It returns false if the target was busy already.
+func (d *deleter) begin(id rfs.TargetID) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.busy[id] {
+		return false
+	}
+	d.busy[id] = true
+	return true
+}
+
+func (d *deleter) end(runs []deleteRun) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.ended = append(d.ended, runs...)
+}
+
+// recordProgress stores the cursors of the targets that have come to the end of a batch, and has the queue shrink.
+func (d *deleter) recordProgress() {
+	d.mu.Lock()
+	ended := d.ended
+	d.ended = nil
+	d.mu.Unlock()
+	op := &metapb.Purged{}
+	for _, run := range ended {
+		if run.to > 0 {
+			op.Cursors = append(op.Cursors, &metapb.Cursor{Target: run.target[:], Seq: run.to, Returns: run.returns})
+			d.first[run.target] = firstCursor{run.to, run.since}
+		}
+	}
+	if m := d.State.Map(); !m.Has(placement.Version2) {
+		op.Cursors = d.first.toStore(m, d.State.PurgeCursors())
+	}
+	for len(op.Cursors) > 0 || d.State.HasPurged() {
+		if d.execute(&metapb.Command{Op: &metapb.Command_Purged{Purged: op}}) != nil {
+			break // the leadership is about to end
+		}
+		op = &metapb.Purged{}
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for _, run := range ended {
+		delete(d.busy, run.target)
+	}
+}
+
+// removedAfter reads the batch after the cursor of some targets. It returns nil while bytes of files that a dead
+// client never reported may still arrive.
+func (d *deleter) removedAfter(m *placement.Map, at uint64, runs []deleteRun) (b *removedFiles, err error) {
+	b = new(removedFiles)
+	if !m.Has(placement.Version2) {
+		b.files, b.last, err = d.State.Queued(at, firstBatch)
+		return b, err
+	}
+	files, last, err := d.State.Queued(at, deleteBatch)
+	unreported := slices.ContainsFunc(files, func(f state.Purge) bool { return f.Layout.K == 0 })
+	if unreported && !d.targets.Fenced() {
+		return nil, err
+	}
+	b.last = last
+	// The map is read after the files, so that it has every target that their slots had by then.
+	b.divide(d.State.Map(), files, runs)
+	return b, err
+}
+
+// divide divides the files into lists for all targets and lists for single ones.
+func (b *removedFiles) divide(m *placement.Map, files []state.Purge, runs []deleteRun) {
+	near := make(map[rfs.TargetID][]rfs.InodeID, len(runs))
+	for _, run := range runs {
+		near[run.target] = nil
+	}
+	all, far := make([]rfs.InodeID, len(files)), []rfs.InodeID{}
+	for i := range files {
+		f := &files[i]
+		all[i] = f.Inode
+		slots := f.Slots(m)
+		if slots == nil {
+			far = append(far, f.Inode)
+		}
+		for j := range slots {
+			for _, ids := range [...][]rfs.TargetID{slots[j].Members, slots[j].Incoming} {
+				for _, id := range ids {
+					if list, asked := near[id]; asked {
+						near[id] = append(list, f.Inode)
+					}
+				}
+			}
+		}
+	}
+	const maxBytes = transport.MaxHeader - wire.MaxRelaySize
+	b.lists, b.own = packInodes(far, maxBytes), map[rfs.TargetID][]wire.Inodes{}
+	cost := len(runs) * costOf(b.lists)
+	for id, list := range near {
+		if len(list) > 0 {
+			b.own[id] = packInodes(list, transport.MaxHeader-wire.InodeRequestSize)
+			cost += costOf(b.own[id])
+		}
+	}
+	if one := packInodes(all, maxBytes); len(runs)*costOf(one) <= cost {
+		b.lists, b.own = one, nil
+	}
+}
+
+// costOf returns what it costs to tell a target of lists, in bytes.
+func costOf(lists []wire.Inodes) (sum int) {
+	for _, l := range lists {
+		sum += callBytes + len(l)
+	}
+	return sum
+}
+
+// deleteOn has some targets durably delete all files of a batch. Those that do not will be asked again.
+func (d *deleter) deleteOn(m *placement.Map, runs []deleteRun, b *removedFiles) {
+	var ids []rfs.TargetID
+	for _, run := range runs {
+		ids = append(ids, run.target)
+	}
+	var err error
+	if m.Has(placement.Version2) {
+		ids, err = d.relay(m, ids, b)
+	} else if err = errors.Join(d.deleteSingly(m, ids[0], b), d.sync(m, ids[0])); err != nil {
+		ids = nil
+	}
+	heard := func(run deleteRun) bool { return slices.Contains(ids, run.target) }
+	d.retryLater(slices.DeleteFunc(slices.Clone(runs), heard), err)
+	d.deleteOwnLists(m, slices.DeleteFunc(slices.Clone(runs), func(run deleteRun) bool { return !heard(run) }), b)
+}
+
+func (d *deleter) retryLater(failed []deleteRun, err error) {
+	if len(failed) == 0 {
+		return
+	}
+	d.Log.Debug("shards not deleted yet", "targets", len(failed), "first", failed[0].target, "err", err)
+	d.runs.Go(func() {
+		pause.For(d.ctx, retryAfter)
+		d.end(failed)
+	})
+}
+
+// deleteOwnLists has each of some targets durably delete the files of its own list. The targets that finish within
+// ownGrace move their cursors together, so that they share the next batch.
+func (d *deleter) deleteOwnLists(m *placement.Map, runs []deleteRun, b *removedFiles) {
+	var mu sync.Mutex
+	var done []deleteRun
+	end := func() {
+		mu.Lock()
+		defer mu.Unlock()
+		d.end(done)
+		done = nil
+	}
+	began := time.Now()
+	grace := time.AfterFunc(ownGrace, end)
+	_ = parallel.Each(runs, ownParallel, func(run deleteRun) error {
+		if err := d.tell(m, run.target, b.own[run.target]); err != nil {
+			d.retryLater([]deleteRun{run}, err)
+			return nil
+		}
+		run.to = b.last
+		mu.Lock()
+		done = append(done, run)
+		mu.Unlock()
+		if time.Since(began) > ownGrace {
+			end()
+		}
+		return nil
+	})
+	grace.Stop()
+	end()
+}
+
+// tell has a target durably delete the files of some lists.
+func (d *deleter) tell(m *placement.Map, id rfs.TargetID, lists []wire.Inodes) error {
+	found := uint32(0)
+	for i, l := range lists {
+		r := wire.InodeRequest{Inodes: l}
+		if i == len(lists)-1 {
+			r.Flags = wire.FlagDurable
+		}
+		if err := d.askInodes(m, id, wire.OpPurge, r, func(rep *wire.InodeReply) { found += rep.Count }); err != nil {
+			return err
+		}
+	}
+	d.pace(found)
+	return nil
+}
+
+// relay has the first target pass the shared lists of a batch on to the others. It returns the targets that have
+// durably deleted these files.
+func (d *deleter) relay(m *placement.Map, ids []rfs.TargetID, b *removedFiles) ([]rfs.TargetID, error) {
+	for i, l := range b.lists {
+		r := wire.Relay{Common: wire.Common{Target: ids[0]}, Targets: ids, Inodes: l}
+		if i == len(b.lists)-1 {
+			r.Flags = wire.FlagDurable
+		}
+		rep, err := d.call(m, ids[0], wire.OpRelay, wire.AppendRelay(nil, &r))
+		if err != nil {
+			return nil, err
+		}
+		found, err := wire.DecodeRelayReply(rep, len(ids))
+		if err != nil {
+			return nil, err
+		}
+		var finished []rfs.TargetID
+		most := uint32(0)
+		for j, n := range found {
+			if n != wire.NotRelayed {
+				finished = append(finished, ids[j])
+				most = max(most, n)
+			}
+		}
+		d.pace(most)
+		if ids = finished; len(ids) == 0 {
+			return nil, nil
+		}
+	}
+	return ids, nil
+}
+
+// pace waits for as long as n files take at CleanRate. Without a rate it does not wait.
+func (d *deleter) pace(n uint32) {
+	if d.CleanRate > 0 {
+		pause.For(d.ctx, time.Duration(n)*time.Second/time.Duration(d.CleanRate))
+	}
+}
+
+// deleteSingly has a target of release 0.1 delete the files of its pools, one by one.
+func (d *deleter) deleteSingly(m *placement.Map, id rfs.TargetID, b *removedFiles) error {
+	began := time.Now()
+	pools := map[rfs.PoolID]bool{}
+	for i := range m.Pools {
+		pools[m.Pools[i].ID] = slices.ContainsFunc(m.Pools[i].Slots, func(s placement.Slot) bool { return s.Names(id) })
+	}
+	mine := slices.DeleteFunc(slices.Clone(b.files), func(f state.Purge) bool { return !pools[f.Layout.Pool] })
+	err := parallel.Each(mine, firstParallel, func(f state.Purge) error {
+		_, err := d.call(m, id, wire.OpDelete, wire.AppendCommon(nil, &wire.Common{Target: id, Key: rfs.ShardKey{Inode: f.Inode}, Pool: f.Layout.Pool}))
+		return err
+	})
+	pause.For(d.ctx, time.Duration(len(mine))*time.Second/time.Duration(cmp.Or(d.CleanRate, firstRate))-time.Since(began))
+	return err
+}
