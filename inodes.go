@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// An InodeRange has the inodes from First up to End, without End.
+// An InodeRange is the half-open range of inodes [First, End).
 type InodeRange struct{ First, End InodeID }
 
 // JoinInodes sorts ranges, and joins those that touch or overlap. It changes rs.

@@ -8,9 +8,9 @@ type Segment struct {
 	Shard    uint8
 	Zero     bool
 	Off, Len uint32
-	// Mask says that the payload is no bytes of the shard, but a bit for each byte of the segment before, lowest bit first. That segment
-	// overwrites only the bytes whose bit is set, among them its first and its last. A mask has that segment's Shard and Off, so its
-	// range lies within it. Masks exist from cluster version 3 on.
+	// Mask says that the payload is a bitmap for the previous segment, with one bit for each byte, lowest bit first.
+	// That segment overwrites only the bytes whose bit is set, which include its first and its last. A mask has the
+	// same Shard and Off as that segment, so its range lies within it. Masks exist from cluster version 3 on.
 	Mask bool
 }
 

@@ -55,7 +55,8 @@ func (c *checker) pathOf(ctx context.Context, known map[rfs.InodeID]string, id r
 	return known[id]
 }
 
-// pathInSnapshot is pathOf for an inode in a snapshot. It lists the inode's directory, and notes all paths there that may be needed.
+// pathInSnapshot is pathOf for an inode in a snapshot. It lists the inode's directory, and notes all paths there that
+// may be needed.
 func (c *checker) pathInSnapshot(ctx context.Context, known map[rfs.InodeID]string, id rfs.InodeID, depth int) string {
 	known[id] = ""
 	a, err := c.cfg.Meta.GetattrLazy(ctx, id)

@@ -15,7 +15,8 @@ import (
 	"rfs/raftmeta/state"
 )
 
-// Clones and snapshots share sealed objects (attr.Shared). What is wrong with a stripe of one is reported for each file that has bytes there.
+// Clones and snapshots share sealed objects (attr.Shared). What is wrong with a stripe of one is reported for each
+// file that has bytes there.
 
 // shared is the metadata about objects that do not simply belong to the inode with the same number.
 type shared struct {

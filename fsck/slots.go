@@ -214,8 +214,8 @@ type part struct {
 	id     stripe.ID
 }
 
-// damageOf returns the parts that members lack, and the newest version that is complete but of which too few parts are left.
-// It leaves out slots in which not all positions can be read: their members will be compared, or rebuilt.
+// damageOf returns the parts that members lack, and the newest version that is complete but of which too few parts
+// are left. It leaves out slots in which not all positions can be read: their members will be compared, or rebuilt.
 func damageOf(h *server.Holding) (gone []part, stuck stripe.ID) {
 	var readable rfs.ShardSet
 	for _, m := range h.View.Members {

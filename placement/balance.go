@@ -24,9 +24,9 @@ const movesAtOnce = 2 * movesPerTarget
 // the other targets their fair shares of each pool. A share is proportional to a target's capacity and weight, and is
 // reduced by its Excess.
 //
-// One position of a slot moves at a time, and only while all members are readable, unless its target drains. No move puts
-// more members of a slot into a failure domain than the number of domains demands, or fills the target that takes the
-// position. Draining targets come first.
+// One position of a slot moves at a time, and only while all members are readable, unless its target drains. No move
+// puts more members of a slot into a failure domain than the number of domains demands, or fills the target that
+// takes the position. Draining targets come first.
 func PlanBalance(m *Map, excess Excess, level bool) (b Balance) {
 	q := newQueue(m)
 	shares := excess.shares(m)
@@ -148,8 +148,8 @@ func (q *queue) add(pl *placer, all bool) int {
 	return len(q.planned) - had
 }
 
-// restoreVacant gives positions back to their current members if they should leave a crowded failure domain, but no target can
-// take them.
+// restoreVacant gives positions back to their current members if they should leave a crowded failure domain, but no
+// target can take them.
 func (pl *placer) restoreVacant() {
 	for slot, h := range pl.holders {
 		for j, t := range h {

@@ -24,8 +24,8 @@ const (
 	steady = 0.05
 )
 
-// FindExcess measures the excess of the targets. The used space in the map must be as new as the positions. The excess of
-// a target stays as it was before if it has hardly changed.
+// FindExcess measures the excess of the targets. The used space in the map must be as new as the positions. The
+// excess of a target stays as it was before if it has hardly changed.
 func FindExcess(m *Map, before Excess) Excess {
 	var used, weight float64
 	for i := range m.Targets {

@@ -106,7 +106,8 @@ func (s *Slot) cloneHistory() []Span {
 	return history
 }
 
-// setHistory stores the history in its shortest form: equal neighbours are joined, and nil means that all members have all writes.
+// setHistory stores the history in its shortest form: equal neighbours are joined, and nil means that all members
+// have all writes.
 func (s *Slot) setHistory(history []Span) {
 	s.Past = slices.CompactFunc(history, func(a, b Span) bool {
 		a.First = b.First

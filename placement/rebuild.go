@@ -83,7 +83,8 @@ func PlanRebuild(m *Map, lost func(t *Target, atRisk bool) bool) (r Rebuild) {
 	return r
 }
 
-// movesPerTarget is how many positions move at a time for each target that is up. A target syncs as many slots at a time.
+// movesPerTarget is how many positions move at a time for each target that is up. A target syncs as many slots at a
+// time.
 const movesPerTarget = 4
 
 type position struct {

@@ -2,7 +2,8 @@ package placement
 
 import "rfs"
 
-// EpochLeap is the number by which Recovered raises epochs. No map changes that often while an old copy of it is in use.
+// EpochLeap is the number by which Recovered raises epochs. No map changes that often while an old copy of it is in
+// use.
 const EpochLeap rfs.Epoch = 1 << 16
 
 // Recovered returns the map with which a cluster goes on after it lost its newest one; m is an older copy. The lost

@@ -99,8 +99,8 @@ func (f *spares) take(n int) {
 	f.hosts[f.targets[n].host] = true
 }
 
-// next returns the number of the next spare target, or -1. Targets on hosts without a live member come first, one a host; the
-// others follow. Each group is in the order in which rendezvous hashing prefers them.
+// next returns the number of the next spare target, or -1. Targets on hosts without a live member come first, one a
+// host; the others follow. Each group is in the order in which rendezvous hashing prefers them.
 func (f *spares) next() int {
 	n := f.best(func(i int) bool { return !f.hosts[f.targets[i].host] })
 	if n < 0 {

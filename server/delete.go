@@ -57,8 +57,8 @@ func (s *Server) purge(ctx context.Context, q *request) {
 const (
 	// relayTime is the timeout for the targets of a RELAY. It is long because they may have much to flush.
 	relayTime = 15 * time.Second
-	// relayGrace is how long a RELAY waits for stragglers once half of its targets have answered. The metadata leader
-	// asks the stragglers again later.
+	// Once half of the targets of a RELAY have answered, the others get as much time again, plus relayGrace. The
+	// metadata leader asks the stragglers again later.
 	relayGrace = time.Second
 )
 

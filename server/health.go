@@ -10,8 +10,8 @@ import (
 
 // Condition is what a target knows of its own state.
 type Condition struct {
-	// Refuses is when the target began to refuse requests, because the metadata service did not acknowledge its daemon for
-	// half a lease. It is zero if the target serves, has failed, or is not registered yet.
+	// Refuses is when the target began to refuse requests, because the metadata service did not acknowledge its
+	// daemon for half a lease. It is zero if the target serves, has failed, or is not registered yet.
 	Refuses time.Time
 	Scrub   wire.ScrubReply // the progress of the scrub; its field Stored is not set
 }

@@ -11,7 +11,8 @@ import (
 	"rfs/transport/wire"
 )
 
-// An Ask sends a request with the header hdr to a target. It returns the header of the reply, and appends its payload to page.
+// An Ask sends a request with the header hdr to a target. It returns the header of the reply, and appends its payload
+// to page.
 type Ask = peer.Ask
 
 // An Inventory lists the stripes of a slot for an outside program such as fsck. It has the slot's View and the

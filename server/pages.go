@@ -11,18 +11,20 @@ import (
 	"rfs/transport/wire"
 )
 
-// A cachedPage is a range of a data shard that a client's kernel has in its page cache while other clients may write the file. The
-// kernel gives programs these bytes without a request to rfs. So a write returns only after the pages that it outdates are gone:
+// A cachedPage is a range of a data shard that a client's kernel has in its page cache while other clients may write
+// the file. The kernel gives programs these bytes without a request to rfs. So a write returns only after the pages
+// that it outdates are gone:
 //
 //	READ with FlagPages    the target records the page, and then reads
 //	PREPARE, RETAG, TRIM   the target stores the change, and then looks for other clients' pages: the reply has the number of the newest
 //	AWAIT                  the writer waits until all pages of the file up to this number are gone
 //	DROPPED                the reader's kernel has dropped pages
 //
-// So either the READ finds the new bytes, or the writer hears of the page. Storing a change does not wait for pages, because a
-// kernel may have to write a page before it can drop it.
+// So either the READ finds the new bytes, or the writer hears of the page. Storing a change does not wait for pages,
+// because a kernel may have to write a page before it can drop it.
 //
-// Pages are recorded in memory only. If the target ends, its pages expire in the kernels after a short time (mount/pages.go).
+// Pages are recorded in memory only. If the target ends, its pages expire in the kernels after a short time
+// (mount/pages.go).
 type cachedPage struct {
 	number uint64 // a sequence number, in the order in which pages were recorded
 	pageRead
@@ -32,7 +34,8 @@ type cachedPage struct {
 	since    time.Time
 }
 
-// maxPageTime is the age after which a page no longer delays writers, whatever its client does. It is longer than a session's lease.
+// maxPageTime is the age after which a page no longer delays writers, whatever its client does. It is longer than a
+// session's lease.
 const maxPageTime = time.Minute
 
 // awaitTime bounds an AWAIT. After it the writer asks again, or finds that the target is down.
@@ -63,7 +66,8 @@ type filePages struct {
 	fewer chan struct{} // closed when a page goes; nil: nobody waits for it
 }
 
-// add records the page that a READ is about to give to its client's kernel, and returns its number, or 0 if the client has given the READ up.
+// add records the page that a READ is about to give to its client's kernel, and returns its number, or 0 if the
+// client has given the READ up.
 func (ps *cachedPages) add(r *wire.Read) (number uint64) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()

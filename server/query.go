@@ -129,7 +129,8 @@ func (s *Server) list(ctx context.Context, q *request) {
 	q.push(wire.StatusOK, wire.AppendListReply(q.head[:0], &rep), out.buf, len(out.b))
 }
 
-// sync makes all acknowledged changes durable. The reply has the epoch of the target's map, which is newer after a restart.
+// sync makes all acknowledged changes durable. The reply has the epoch of the target's map, which is newer after a
+// restart.
 func (s *Server) sync(ctx context.Context, q *request) {
 	if q.c.Flags&wire.FlagCommits != 0 && !s.commitFirst(ctx, q) {
 		return

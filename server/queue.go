@@ -32,8 +32,8 @@ func newDiskQueues() diskQueues {
 	return diskQueues{semaphore.NewWeighted(readDepth), semaphore.NewWeighted(writeDepth), semaphore.NewWeighted(indexDepth)}
 }
 
-// acquireTokens waits for n tokens, which the caller must release. If the request is cancelled first, acquireTokens answers
-// it and returns false.
+// acquireTokens waits for n tokens, which the caller must release. If the request is cancelled first, acquireTokens
+// answers it and returns false.
 func (q *request) acquireTokens(queue *semaphore.Weighted, n int) bool {
 	if queue.TryAcquire(int64(n)) {
 		return true

@@ -60,7 +60,8 @@ func (s *Server) read(ctx context.Context, q *request) {
 	}
 }
 
-// admitRead is admit for a READ. Clients read only from members that are in sync. Servers (session 0) ask for exact versions, on any member.
+// admitRead is admit for a READ. Clients read only from members that are in sync. Servers (session 0) ask for exact
+// versions, on any member.
 func (s *Server) admitRead(ctx context.Context, q *request, malformed error) bool {
 	sl, ok := s.admit(ctx, q, malformed, inSlot)
 	if ok && q.c.Session != 0 && (sl.Members[sl.pos] != q.c.Target || !sl.Map.Readable(sl.Slot.Slot, sl.pos)) {
@@ -123,7 +124,8 @@ func (s *Server) readVersion(q *request, r *wire.Read, w *scratch, buf transport
 	s.pushSegments(q, w, &rep, segs, crcs, buf, n)
 }
 
-// ofShard returns the segments and checksums of an overlay that belong to one data shard, and moves their n bytes to dst's start.
+// ofShard returns the segments and checksums of an overlay that belong to one data shard, and moves their n bytes to
+// dst's start.
 func ofShard(segs []chunkstore.Segment, crcs []uint32, dst []byte, shard uint8) (keep []chunkstore.Segment, sums []uint32, n int) {
 	at := 0
 	for _, g := range segs {

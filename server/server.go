@@ -80,15 +80,17 @@ type Options struct {
 	Tick time.Duration
 	// SyncStripes is how many stripes of a slot are synced at a time. Default 4.
 	SyncStripes int
-	// MaxErrors is the number of disk errors in a row that takes a target out of service. Bad sectors do not count. Default 5.
+	// MaxErrors is the number of disk errors in a row that takes a target out of service. Bad sectors do not count.
+	// Default 5.
 	MaxErrors int
-	// ScrubEvery is the time in which a target reads and checks all that it stores. Default: it does so only when an admin asks.
+	// ScrubEvery is the time in which a target reads and checks all that it stores. Default: it does so only when an
+	// admin asks.
 	ScrubEvery time.Duration
 	// Heavy is a semaphore that limits concurrent repairs and folds, which take much memory. Servers that share
 	// Background must share it, too. Default: 2 at a time.
 	Heavy chan struct{}
-	// ProcessorsBusy reports whether goroutines of this process have to wait for processors, so that background work must
-	// leave some to clients. Default: never.
+	// ProcessorsBusy reports whether goroutines of this process have to wait for processors, so that background work
+	// must leave some to clients. Default: never.
 	ProcessorsBusy func() bool
 }
 

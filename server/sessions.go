@@ -54,8 +54,9 @@ func (e *endedSessions) hasAny(ids wire.Sessions) bool {
 	return false
 }
 
-// endSessions makes the targets refuse the writes of sessions, and returns when none of their writes is being stored any
-// more. The next heartbeat tells the metadata service, which then lets other clients read the files of these sessions.
+// endSessions makes the targets refuse the writes of sessions, and returns when none of their writes is being stored
+// any more. The next heartbeat tells the metadata service, which then lets other clients read the files of these
+// sessions.
 func (s *Server) endSessions(ids []rfs.SessionID) {
 	s.ended.add(ids)
 	s.gate.Lock() // waits for the changes under way, which began before

@@ -67,7 +67,8 @@ const (
 	classes = 3*sizes + 1
 )
 
-// classOf returns the class of a client's request of n bytes. ok is false if its latency depends on more than the target.
+// classOf returns the class of a client's request of n bytes. ok is false if its latency depends on more than the
+// target.
 func classOf(op wire.Op, flags uint8, n int) (class int, ok bool) {
 	size := min(bits.Len(uint(n)>>12), sizes-1)
 	switch {

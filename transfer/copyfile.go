@@ -64,7 +64,7 @@ func (r *copyRun) copyFiles(ctx context.Context, files []*plan.Step) {
 			add(s)
 		}
 	}
-	// Aim for one batch for each token, so that all batches run at once.
+	// Aim for one batch for each token.
 	for batch := range slices.Chunk(batched, min(max(len(batched)/r.tokens(), leastBatch), mostBatch)) {
 		add(batch...)
 	}

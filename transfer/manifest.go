@@ -232,8 +232,8 @@ func IsManifest(path string) bool {
 	return json.NewDecoder(io.LimitReader(f, maxLine)).Decode(&e) == nil && e.Path != "" && e.Type != "" && e.Mode != ""
 }
 
-// RemoveManifest removes the manifest of an earlier run, durably, if there is one. Staging.Run does that before anything changes what the manifest
-// describes. A caller does it if the staging fails before it can run.
+// RemoveManifest removes the manifest of an earlier run, durably, if there is one. Staging.Run does that before
+// anything changes what the manifest describes. A caller does it if the staging fails before it can run.
 func RemoveManifest(path string) error {
 	if err := checkManifestType(path); err != nil || path == "" {
 		return err

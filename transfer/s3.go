@@ -31,9 +31,9 @@ import (
 // SHA-256 as metadata, and downloads use them. As in s3fs, a directory is an empty object whose key ends in a slash,
 // and a symbolic link is an object with the target as its content and the type in its mode.
 //
-// Keys and endpoint come from where other programs for S3 look: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_SESSION_TOKEN,
-// ~/.aws/credentials with AWS_PROFILE, AWS_REGION, and AWS_ENDPOINT_URL for servers that are not Amazon's. Region and endpoint
-// can also be in ~/.aws/config.
+// Keys and endpoint come from where other programs for S3 look: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY,
+// AWS_SESSION_TOKEN, ~/.aws/credentials with AWS_PROFILE, AWS_REGION, and AWS_ENDPOINT_URL for servers that are not
+// Amazon's. Region and endpoint can also be in ~/.aws/config.
 type bucket struct {
 	client       *minio.Core
 	name, prefix string // the prefix is empty or ends in a slash
@@ -203,7 +203,8 @@ func (b *bucket) walk(ctx context.Context, visit func(path string, f access.Fact
 // describeObject returns what the metadata of an object says.
 func describeObject(i *minio.ObjectInfo) access.Facts {
 	mode := i.UserMetadata[metaMode]
-	// s3fs also stores pipes, sockets and devices, which become empty files here. The mode of a pipe looks like permissions in octal.
+	// s3fs also stores pipes, sockets and devices, which become empty files here. The mode of a pipe looks like
+	// permissions in octal.
 	if n, err := strconv.ParseUint(mode, 10, 16); err == nil && isOfS3fs(i) && mode[0] != '0' && plan.Special(uint32(n)) != "" {
 		mode = fmt.Sprintf("%04o", n&0o777)
 	}
@@ -276,7 +277,8 @@ type download struct {
 	next int64                                  // the offset of body's next byte
 }
 
-// ReadAt reads bytes that lie within the object. If the connection breaks after it has delivered some, another GET goes on.
+// ReadAt reads bytes that lie within the object. If the connection breaks after it has delivered some, another GET
+// goes on.
 func (d *download) ReadAt(p []byte, off int64) (n int, err error) {
 	for n < len(p) {
 		fresh := d.body == nil || d.next != off+int64(n)

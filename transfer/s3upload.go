@@ -117,7 +117,8 @@ type upload struct {
 	moved   func(int64)
 }
 
-// part returns the next n bytes and their MD5. For the last part it fails unless all parts together have the entry's sum.
+// part returns the next n bytes and their MD5. For the last part it fails unless all parts together have the entry's
+// sum.
 func (u *upload) part(ctx context.Context, off, n int64) (body io.Reader, sum string, err error) {
 	h := md5.New()
 	if _, err := io.Copy(io.MultiWriter(h, u.sent), &reader{ctx, io.NewSectionReader(u.in, off, n)}); err != nil {

@@ -17,8 +17,8 @@ import (
 	"rfs/transfer/internal/plan"
 )
 
-// A Staging copies a tree from one mounted file system to another: into a job's space before the job, and out of it after.
-// One of the two can be in S3.
+// A Staging copies a tree from one mounted file system to another: into a job's space before the job, and out of it
+// after. One of the two can be in S3.
 //
 //	plan      remove the old manifest; walk the source and make the directories
 //	copy      file --read, SHA-256--> .rfs-part-XXXX --read again, SHA-256--> rename; a line in the journal
@@ -30,20 +30,21 @@ import (
 // link that is named as the source is followed. The staging continues after a file fails. When it is started again,
 // it skips the files in its journal, and those whose copies already have the right sum.
 //
-// Several processes, on several nodes, can share one staging. Each copies its part of the files. The one that finishes last seals.
-// Different stagings can have the same destination at the same time.
+// Several processes, on several nodes, can share one staging. Each copies its part of the files. The one that
+// finishes last seals. Different stagings can have the same destination at the same time.
 type Staging struct {
 	// From and To are local directories, or s3://BUCKET/PREFIX. From can also be a file, which is copied into To.
 	From, To string
 	// Name is the only name of From that is copied, with everything below it. Empty: all are.
 	Name string
-	// ID tells this staging from others with the same destination. All shares and all tries need the same. Empty: From and Name.
+	// ID tells this staging from others with the same destination. All shares and all tries need the same. Empty:
+	// From and Name.
 	ID string
 	// Attempt identifies one joint start of all shares. It keeps a share from mistaking another share's journal from
 	// an earlier attempt for a finished one. Leave it empty if the shares are started separately.
 	Attempt string
-	// Manifest is the file that lists all names with their sums. It is removed first, and written when everything is copied and verified.
-	// Empty: there is none. Copies to S3 need one, because their journal stands beside it.
+	// Manifest is the file that lists all names with their sums. It is removed first, and written when everything is
+	// copied and verified. Empty: there is none. Copies to S3 need one, because their journal stands beside it.
 	Manifest string
 	// Share is the number, from 0, of this process among Shares. Shares 0 means 1.
 	Share, Shares int
@@ -187,7 +188,8 @@ func (c *stageCopy) topIsMarked() bool {
 // isShared reports whether one of the shares copies the name. The others are left to the process that seals.
 func (c *stageCopy) isShared(s *plan.Step) bool { return c.up != nil || s.Carries() }
 
-// share returns the files that this process copies. The largest ones are dealt out first, so that the shares are about equal.
+// share returns the files that this process copies. The largest ones are dealt out first, so that the shares are
+// about equal.
 func (c *stageCopy) share() (mine []*plan.Step) {
 	files := plan.Select(c.plan.Steps, c.isShared)
 	slices.SortStableFunc(files, func(a, b *plan.Step) int { return cmp.Compare(sizeOf(&b.Want), sizeOf(&a.Want)) })
@@ -266,7 +268,8 @@ func (c *stageCopy) files(ctx context.Context, names []*plan.Step) (err error) {
 	return c.copier.runJobs(ctx, jobsFor(names, c.note), func(job) int64 { return smallJobs })
 }
 
-// note copies a file and notes it in the journal, or among the failures. It returns an error if the staging cannot go on.
+// note copies a file and notes it in the journal, or among the failures. It returns an error if the staging cannot go
+// on.
 func (c *stageCopy) note(ctx context.Context, f *plan.Step) error {
 	c.mu.Lock()
 	had, known := c.journal.done[f.Dst()]

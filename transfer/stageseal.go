@@ -110,7 +110,8 @@ func (c *stageCopy) sealTop(ctx context.Context) error {
 	return nil
 }
 
-// removeNotes removes the journals, also those of tries with another number of shares, and then the mark of the top directory.
+// removeNotes removes the journals, also those of tries with another number of shares, and then the mark of the top
+// directory.
 func (c *stageCopy) removeNotes() error {
 	c.journal.f.Close() // NFS would keep an open file under another name
 	var paths []string

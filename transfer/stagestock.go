@@ -169,7 +169,8 @@ func (s *stocker) givesNothing(ctx context.Context, dir string) bool {
 	return err == nil && all[access.DefaultACL] == nil
 }
 
-// batches returns the jobs of a round: the largest files first, and the small ones in the order in which programs will read them.
+// batches returns the jobs of a round: the largest files first, and the small ones in the order in which programs
+// will read them.
 func (s *stocker) batches(all []*stocked) (jobs []job) {
 	slices.SortFunc(all, func(a, b *stocked) int {
 		return cmp.Or(cmp.Compare(b.Size/chunk, a.Size/chunk), cmp.Compare(a.in.path, b.in.path), cmp.Compare(a.path, b.path))

@@ -57,7 +57,8 @@ func (s *stream) free() {
 // hex returns the sum of the bytes so far.
 func (s *stream) hex() string { return hex.EncodeToString(s.sum.Sum(nil)) }
 
-// resume skips the first n bytes, which an earlier try has copied. It reads them for the sum, from the source or from the copy.
+// resume skips the first n bytes, which an earlier try has copied. It reads them for the sum, from the source or from
+// the copy.
 func (s *stream) resume(ctx context.Context, from io.ReaderAt, n int64) error {
 	if err := s.move(ctx, nil, from, n); err != nil {
 		return err

@@ -19,7 +19,8 @@ import (
 	"rfs/transfer/internal/plan"
 )
 
-// A Syncing makes a tree like another one, on any file systems and clusters: `rfs sync`. With BothWays each gets the changes of the other.
+// A Syncing makes a tree like another one, on any file systems and clusters: `rfs sync`. With BothWays each gets the
+// changes of the other.
 //
 //	compare   walk both trees, past directories whose recorded hashes are equal (package hashtree)
 //	change    file --> .rfs-sync-XXXX --flush, hash--> rename. New directories are listed only now. Removals come last
@@ -32,8 +33,8 @@ type Syncing struct {
 	From, To access.Location
 	// Also has further sources. To is a directory then.
 	Also []access.Location
-	// Delete removes the names that From lacks. Checksum compares the bytes of files with the same size and mtime, also where no hashes are
-	// recorded. Force goes on although a side seems to be emptied or not mounted.
+	// Delete removes the names that From lacks. Checksum compares the bytes of files with the same size and mtime,
+	// also where no hashes are recorded. Force goes on although a side seems to be emptied or not mounted.
 	BothWays, DryRun, Delete, Checksum, Force bool
 	// HardLinks, ACLs, Xattrs and Update are rsync's -H, -A, -X and -u. They, and Also, are not for BothWays.
 	HardLinks, ACLs, Xattrs, Update bool
@@ -49,7 +50,8 @@ type Syncing struct {
 	Rate int64
 	// Copier has the Jobs, Verify, Moved and Skipped. Its Planned may be called several times.
 	Copier Copier
-	// Scanned, Changed and Dropped may be nil, and are called from any goroutine. Changed also hears of each failure. Dropped is as in a Staging.
+	// Scanned, Changed and Dropped may be nil, and are called from any goroutine. Changed also hears of each failure.
+	// Dropped is as in a Staging.
 	Scanned func(hashtree.Counts)
 	Changed func(SyncChange)
 	Dropped func(path, attribute string)

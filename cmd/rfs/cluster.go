@@ -146,7 +146,7 @@ func newStatus(o *options) *cobra.Command {
 		Long: `Show the whole cluster: the metadata replicas, the nodes and the transport from this host to
 each, the targets, the pools, and at the end all problems with their remedies.
 
-It also shows how many bytes took which way since the metadata leader was elected: through FUSE, past it
+It also shows how many bytes took which way since the metadata leader was elected: through FUSE,
 through a ring (rfs run, librfs), or without a mount as a copy (rfs put and get). Clients report them every few seconds.
 
 If no metadata replica leads, the command shows the answer of each replica and exits with 3.`,

@@ -30,7 +30,8 @@ const exitCannotRun, exitNoCommand = 126, 127
 // before exec, because main installs handlers for them, and exec resets handled signals to their defaults.
 var ignored = slices.DeleteFunc([]os.Signal{syscall.SIGHUP, syscall.SIGINT}, func(s os.Signal) bool { return !signal.Ignored(s) })
 
-// The command inherits the state of the thread that calls exec. Only the first thread is sure to have the parent's timer slack and death signal.
+// The command inherits the state of the thread that calls exec. Only the first thread is sure to have the parent's
+// timer slack and death signal.
 func init() {
 	if slices.Contains(os.Args, "run") {
 		runtime.LockOSThread()

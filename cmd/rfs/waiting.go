@@ -49,7 +49,8 @@ func (o *options) configOf(c *cobra.Command, _ []string) (config.Client, error) 
 	return o.client()
 }
 
-// jobConfigOf returns the configuration of a command about jobs, or an error for one that copies files and needs no cluster for it.
+// jobConfigOf returns the configuration of a command about jobs, or an error for one that copies files and needs no
+// cluster for it.
 func (o *options) jobConfigOf(c *cobra.Command, args []string) (config.Client, error) {
 	if (c.Name() == "stage-in" || c.Name() == "stage-out") && staging.InJob() {
 		return config.Client{}, errors.ErrUnsupported

@@ -122,8 +122,8 @@ func Execute(ctx context.Context, root *cobra.Command) int {
 	return ExitCode(err)
 }
 
-// refuseUnknown returns where the error of a mistyped command like "rfs job craete" appears. Cobra itself shows the help of
-// "rfs job" then, and succeeds.
+// refuseUnknown turns a mistyped subcommand like "rfs job craete" into an error, which it stores through the returned
+// pointer. By default cobra would show the help of "rfs job" and succeed.
 func refuseUnknown(root *cobra.Command) *error {
 	unknown, help := new(error), root.HelpFunc()
 	root.SetHelpFunc(func(c *cobra.Command, args []string) {

@@ -8,10 +8,9 @@ import (
 	"time"
 )
 
-// MonitorSlack is the usual time by which the kernel may delay the wake-ups of Go's monitor thread. The
-// monitor sleeps for 20 us at a time after the process was idle, as a process is that waits for its
-// peers. With the kernel's default slack of 50 us, these wake-ups are a third to a half of the
-// context switches of a round trip.
+// MonitorSlack is how long the kernel may delay the wake-ups of Go's monitor thread (sysmon). After each idle period
+// that thread polls every 20 us, and a process that waits for its peers is idle often. With the kernel's default
+// slack of 50 us, these wake-ups cause a third to a half of the context switches of a round trip.
 const MonitorSlack = time.Millisecond
 
 // RestMonitor sets the timer slack of the monitor, which is the first thread that the runtime starts.

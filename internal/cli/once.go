@@ -7,8 +7,8 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// refuseRepeats makes it an error to give two values to a flag that holds one, in c and all commands below it. The parser
-// itself would drop the first value without a word. Flags that collect a list can be repeated.
+// refuseRepeats makes it an error to give two values to a flag that holds one, in c and all commands below it. The
+// parser itself would drop the first value without a word. Flags that collect a list can be repeated.
 func refuseRepeats(c *cobra.Command) {
 	guard := func(f *pflag.Flag) {
 		switch f.Value.(type) {

@@ -11,7 +11,8 @@ import (
 )
 
 // shown is a command's output or error output. File names and messages of peers may hold control characters, which a
-// terminal would obey. shown writes them as escapes like \u001b, which mean the same string in JSON. Line ends and tabs stay.
+// terminal would obey. shown writes them as escapes like \u001b, which mean the same string in JSON. Line ends and
+// tabs stay.
 type shown struct{ io.Writer }
 
 func (w shown) Write(b []byte) (int, error) {
@@ -24,8 +25,8 @@ func (w shown) Write(b []byte) (int, error) {
 // Name returns a file's name for a line of its own, with escapes for unprintable characters and line ends.
 func Name(s string) string { return visible(s, "") }
 
-// Raw returns the writer below w, which does not escape, and true if names may be written to it as they are. If the
-// output is a terminal, it returns false.
+// Raw returns the underlying writer of w, which does not escape. It also reports whether names may be written
+// unescaped, which is not the case on a terminal.
 func Raw(w io.Writer) (io.Writer, bool) {
 	s, ok := w.(shown)
 	if !ok {
@@ -52,7 +53,7 @@ func Terminal(w io.Writer) *os.File {
 // visible escapes all unprintable characters except those in keep.
 func visible(s, keep string) string {
 	plain := func(r rune) bool {
-		const joiners = "\u200c\u200d" // parts of words and pictures
+		const joiners = "\u200c\u200d" // zero-width joiners, which some scripts and emoji need
 		return r != utf8.RuneError && unicode.IsGraphic(r) || strings.ContainsRune(keep, r) || strings.ContainsRune(joiners, r)
 	}
 	if strings.IndexFunc(s, func(r rune) bool { return !plain(r) }) < 0 {

@@ -36,7 +36,7 @@ func LoadDaemon(path string) (Daemon, error) {
 // LoadClient reads and validates the file.
 func LoadClient(path string) (Client, error) {
 	c := DefaultClient()
-	c.Transport.Arena.Bytes = -1 // no file can say so
+	c.Transport.Arena.Bytes = -1 // an impossible value, to detect whether the file sets the key
 	unknown := load(path, &c)
 	if c.Transport.ArenaGrows = c.Transport.Arena.Bytes < 0; c.Transport.ArenaGrows {
 		c.Transport.Arena = defaultTransport().Arena
@@ -54,7 +54,7 @@ type fileError struct {
 	err  error
 }
 
-// inFile returns nil for nil.
+// inFile prefixes each line of err with the file's path. It returns nil if err is nil.
 func inFile(path string, err error) error {
 	if err == nil {
 		return nil

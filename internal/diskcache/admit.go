@@ -5,31 +5,34 @@ import (
 	"time"
 )
 
-// A store with space takes every piece. A full one keeps what it has, since a replacement gains nothing for scans, nor for epochs over more than its size, in whatever order.
-// It removes its least recently used segment only for a piece that misses for the third time since that segment's last use. Epochs read
-// each piece once, so they never get that far. A second miss would not do: the next epoch may have another order.
+// A store with free space admits every piece. A full store prefers what it has, because LRU replacement gains nothing
+// for a scan, or for training epochs over more data than fits. It evicts its least recently used segment only for a
+// piece that has missed three times since that segment was last used. An epoch reads each piece once, so it never
+// causes that. Two misses would not be enough, because the next epoch may read in another order.
 //
-// Time is counted in bytes that have missed. A tick is as many as a segment has.
+// Time is measured in missed bytes. One tick is the size of a segment.
 
 const (
-	// apart is how many ticks lie between two uses of a piece that count as two. Reads of its parts, and ranks that read side by side, count as one.
+	// Two uses of a piece count separately only if they are at least apart ticks apart. Reads of its parts, or by
+	// concurrent ranks, thus count as one use.
 	apart = 2
-	// useShare says that a segment is in use when one in so many of its bytes are. A few pieces in each must not keep all segments.
+	// A segment counts as used once 1/useShare of its bytes have been read. Otherwise a few hot pieces in each
+	// segment would pin all of them.
 	useShare = 8
-	// missBytes is the store's size for each miss that it remembers.
+	// The store remembers one miss for every missBytes of its size.
 	missBytes = 64 << 10
 	// fullTime is how long the store does not grow after its disk was full.
 	fullTime = time.Minute
 )
 
-// admission is the store's space, and the history that decides who gets it.
+// admission tracks the store's used space and recent misses, which decide whether a piece is admitted.
 type admission struct {
 	used    int64 // the cost of the segments, and of the arrivals
-	fits    int64 // the bytes that the disk could take; they count until fullEnd
+	fits    int64 // the store's size when its disk ran full; the limit until fullEnd
 	fullEnd time.Time
 
 	clock  int64
-	misses []miss // by key; a new one takes the place of another. It is nil until the store is full
+	misses []miss // a hash table in which collisions overwrite; nil until the store is full
 }
 
 // A miss has the last two ticks in which a piece was wanted; 0: none.
@@ -37,7 +40,7 @@ type miss struct{ tag, last, before uint32 }
 
 // use is the history of a segment.
 type use struct {
-	used    int64 // by room.clock
+	used    int64 // the time of the last use, on admission.clock
 	round   uint32
 	touched int64 // the cost of the pieces that were read in this round
 }
@@ -86,7 +89,8 @@ func (s *Store) admit(r Request) bool {
 	return true
 }
 
-// noteMiss notes that a full store lacks a piece. The piece may replace segments that were last used before the time that it returns. mu is held.
+// noteMiss records a miss in a full store, and returns a time: the piece may evict the segments whose last use was
+// before it. The caller holds mu.
 func (s *Store) noteMiss(key Key) (before int64) {
 	r := &s.admission
 	if r.misses == nil {

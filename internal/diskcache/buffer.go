@@ -14,9 +14,10 @@ type Buffer struct {
 }
 
 const (
-	// headroom is memory besides the bytes of blocks: for their checksums, and to begin anywhere in a page.
+	// headroom is the extra memory in a buffer. It holds the checksums, and lets the data start at any offset in a
+	// page.
 	headroom = 2 * blockSize
-	// leastBuffer makes each buffer a large object, which Go begins on a page.
+	// leastBuffer is the smallest buffer. It is large enough that Go's allocator aligns it to a page.
 	leastBuffer = 32 << 10
 )
 

@@ -36,8 +36,9 @@ func PrivatePath(parent string) string {
 	return filepath.Join(parent, fmt.Sprint("rfs-cache-", os.Geteuid()))
 }
 
-// Private opens and locks a directory in parent that only this user can enter, and makes it if need be. It does not make parent, whose
-// disk may not be mounted yet. Others may have the right to change names in parent, so all files are reached through the open directory.
+// Private opens and locks a directory in parent that only this user can enter, and makes it if need be. It does not
+// make parent, whose disk may not be mounted yet. Others may have the right to change names in parent, so all files
+// are reached through the open directory.
 func Private(parent string) (Dir, error) {
 	path := PrivatePath(parent)
 	if err := os.Mkdir(path, 0o700); err != nil && !errors.Is(err, os.ErrExist) {

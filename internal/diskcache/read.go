@@ -15,7 +15,7 @@ const (
 	maxReads = 256
 	// nearTime is the longest that a read from the kernel's page cache takes.
 	nearTime = 100 * time.Microsecond
-	// oneRead is the most bytes between checksums and their blocks that are read to save a second call.
+	// If checksums and their blocks are at most oneRead bytes apart, one system call reads both.
 	oneRead = 16 << 10
 )
 
@@ -23,7 +23,7 @@ const (
 type Request struct {
 	Piece
 	Off, Len int
-	// Insist has a full store make space for the piece, and wait for a slow disk.
+	// Insist makes a full store evict for the piece, and wait for a slow disk.
 	Insist bool
 }
 
@@ -39,8 +39,8 @@ func (a *arrival) bytes() []byte { return a.buf.mem[blockSize:][:a.Size] }
 
 // Read returns the bytes of a request, and their buffer, which the caller releases. Nobody may change them.
 //
-// If the store lacks the piece and has space, Read calls fetch for all its bytes, and keeps them unless that fails. Other reads of the piece wait for it.
-// fetch may be nil. Without a buffer the caller has to get the bytes elsewhere.
+// If the store lacks the piece and has space, Read calls fetch for all its bytes, and keeps them unless that fails.
+// Other reads of the piece wait for it. fetch may be nil. Without a buffer the caller has to get the bytes elsewhere.
 func (s *Store) Read(ctx context.Context, r Request, fetch func(piece []byte) error) ([]byte, *Buffer) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -119,10 +119,10 @@ func (s *Store) unlocked(do func() error) error {
 type diskRead struct {
 	Request
 	file   File
-	off    int64 // of the piece's bytes
+	off    int64 // the offset of the piece's bytes in the data file
 	buf    *Buffer
 	done   chan struct{}
-	atDisk chan struct{} // of the Store
+	atDisk chan struct{} // the semaphore Store.atDisk
 
 	// These are set when done is closed.
 	bytes []byte
@@ -131,7 +131,8 @@ type diskRead struct {
 
 var errChecksum = errors.New("a checksum does not match")
 
-// readAt reads a piece from the disk. It releases mu meanwhile. With again, the piece is not at that place, or the disk hangs.
+// readAt reads a piece from the disk, and releases mu meanwhile. If again is true, the caller must look the piece up
+// again, because it is no longer at that address or the disk hangs.
 func (s *Store) readAt(ctx context.Context, r Request, at pieceAddr) (p []byte, b *Buffer, again bool) {
 	g := s.segments[at.segment]
 	s.noteHit(g, r, &at)
@@ -158,7 +159,8 @@ func (s *Store) readAt(ctx context.Context, r Request, at pieceAddr) (p []byte, 
 	return d.bytes, d.buf, false
 }
 
-// await carries out the read. It calls ctx.Done only if the disk is far: that has a mount wake another worker, which costs more than a read from memory.
+// await runs the read and waits for it. It calls ctx.Done only if far is true, that is, if the read probably misses
+// the page cache. In a mount, ctx.Done wakes another worker, which costs more than a cached read.
 func (d *diskRead) await(ctx context.Context, far bool) error {
 	var ended <-chan struct{}
 	if far {
@@ -204,7 +206,8 @@ func (d *diskRead) run() {
 	d.bytes = b[d.Off-from:][:d.Len]
 }
 
-// giveUp has all reads pass the store by until some time after an overdue one has ended. mu is held.
+// giveUp abandons an overdue read. All reads bypass the store until some time after that read has returned. The
+// caller holds mu.
 func (s *Store) giveUp(d *diskRead) {
 	if s.problem() == nil {
 		s.counts.Faults++

@@ -29,7 +29,7 @@ type Piece struct {
 type Config struct {
 	// Dir opens the directory. The store calls it again after a failure.
 	Dir func() (Dir, error)
-	// Name is the directory's, for people.
+	// Name is the directory's name in logs and in Status.
 	Name string
 	// Size is the most that the store takes of the disk, in bytes.
 	Size int64
@@ -49,7 +49,7 @@ var (
 	errClosed  = errors.New("the cache is closed")
 )
 
-// A Store is a cache on one disk. Its methods may be called from any goroutine. A disk that fails makes it lack pieces, and nothing else.
+// A Store is a cache on one disk. It is safe for concurrent use. A failing disk causes only cache misses.
 type Store struct {
 	atDisk      chan struct{} // has a token for each read that is at the disk
 	cfg         Config
@@ -75,14 +75,14 @@ type Store struct {
 // A pieceAddr is where a piece lies.
 type pieceAddr struct {
 	segment, off uint32
-	round        uint32 // of the segment, in which the piece was last read
+	round        uint32 // the segment's round in which the piece was last read
 }
 
 // A segment is two files with pieces.
 type segment struct {
 	number uint32
 	data   File
-	keys   []Key // of its pieces; some may have left the index, or lie elsewhere by now
+	keys   []Key // the pieces written to it; some may have been dropped or moved since
 	cost   int64
 	use
 }
@@ -107,7 +107,8 @@ type Status struct {
 	Counts
 }
 
-// Open returns a store when it has read its index, or has failed to. It goes on trying in the background.
+// Open returns a store after its first attempt to read the index. If that has failed, the store keeps trying in the
+// background.
 func Open(cfg Config) *Store {
 	cfg.Log = cmp.Or(cfg.Log, slog.New(slog.DiscardHandler)).With("dir", cfg.Name)
 	ctx, stop := context.WithCancel(context.Background())

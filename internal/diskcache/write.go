@@ -19,7 +19,7 @@ const (
 	maxQueued = 64 << 20
 	// queueTime is how long a read waits for the disk to write one of them.
 	queueTime = 250 * time.Millisecond
-	// leastShare says that a segment costs at least this part of a full one, which bounds the open files.
+	// A segment counts as at least 1/leastShare of a full one, which limits the number of open files.
 	leastShare = 8
 )
 
@@ -29,7 +29,7 @@ type queue struct {
 	bytes   int
 	moved   chan struct{} // closed when the next job has ended; nil: nobody waits
 	restEnd time.Time     // reads do not wait for the queue before this time
-	open    *segment      // takes the next piece; nil: a new one does
+	open    *segment      // the segment that receives the next piece; nil if a new one is needed
 }
 
 func (q *queue) isFull() bool { return q.bytes >= maxQueued }
@@ -37,7 +37,7 @@ func (q *queue) isFull() bool { return q.bytes >= maxQueued }
 // A job is work for the writer.
 type job struct {
 	do  func(*writer) error
-	end func(error) // is called with mu held, also instead of do; it may be nil
+	end func(error) // called with mu held, even if do never ran; may be nil
 }
 
 // push queues a job. mu is held.
@@ -86,10 +86,10 @@ func (s *Store) awaitQueue(ctx context.Context, insist bool) {
 type writer struct {
 	*Store
 	dir     Dir
-	files   map[*segment]bool // whose data files are open
+	files   map[*segment]bool // the segments whose data files are open
 	next    uint32            // the number of the next segment
 	records File              // the index of the open segment
-	end     int               // of its data file
+	end     int               // the size of the open segment's data file
 }
 
 // run opens the directory and carries out jobs until ctx ends. After a failure it closes all files, and begins again.
@@ -173,12 +173,13 @@ func (w *writer) close(why error) {
 
 func (w *writer) closeRecords() {
 	if w.records != nil {
-		_ = w.records.Close() // a lost record is a piece less
+		_ = w.records.Close() // a lost record only costs a cache miss
 		w.records = nil
 	}
 }
 
-// load opens the directory and reads the index, newest segment first. It removes the segments that are damaged or do not fit.
+// load opens the directory and reads the index, newest segment first. It removes the segments that are damaged or do
+// not fit.
 func (w *writer) load() (err error) {
 	if w.dir, err = w.cfg.Dir(); err != nil {
 		return err
@@ -225,7 +226,8 @@ func (w *writer) list() (numbers []uint32, err error) {
 	return slices.Compact(numbers), err
 }
 
-// readIndex opens a segment and sets its cost. It returns the records whose pieces the data file is long enough for, or none if it cannot read them.
+// readIndex opens a segment and sets its cost. It returns the records whose pieces the data file is long enough for,
+// or none if it cannot read them.
 func (w *writer) readIndex(g *segment) (all []record) {
 	data, err := w.dir.Open(fileName(g.number, dataSuffix))
 	if err != nil {

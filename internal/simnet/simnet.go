@@ -52,7 +52,8 @@ func New(seed uint64) *Network {
 // Latency is how long each write takes on a steady network.
 const Latency = 50 * time.Microsecond
 
-// Steady returns a network on which each write takes Latency. In a bubble, a shorter chain of messages always ends before a longer one.
+// Steady returns a network on which each write takes Latency. In a bubble, a shorter chain of messages always ends
+// before a longer one.
 func Steady() *Network {
 	n := &Network{hosts: map[string]*Host{}, cuts: map[[2]string]time.Time{}, log: fnv.New64a()}
 	n.anybody = &Host{n: n, Name: "anybody", Life: context.Background()}
@@ -66,7 +67,7 @@ func (n *Network) Digest() uint64 {
 	return n.log.Sum64()
 }
 
-// Dial is Host.Dial for a caller that no fault concerns.
+// Dial is like Host.Dial, from a host that no fault affects.
 func (n *Network) Dial(ctx context.Context, network, address string) (net.Conn, error) {
 	return n.anybody.Dial(ctx, network, address)
 }
@@ -94,7 +95,7 @@ func (n *Network) Boot(name string) *Host {
 	h := &Host{n: n, Name: name, accept: make(chan *conn, 1024)}
 	h.Life, h.end = context.WithCancel(context.Background())
 	for _, s := range slices.Clone(n.streams) {
-		if s.from.Name == name { // that a power cut left open
+		if s.from.Name == name { // a stream that a power cut left open
 			s.end(syscall.ECONNRESET, true)
 		}
 	}
@@ -270,7 +271,7 @@ type stream struct {
 	last     time.Time // when the newest chunk arrives
 	err      error     // after the chunks: io.EOF, or a reset
 	void     bool      // written bytes go nowhere, without an error
-	deadline time.Time // of reads
+	deadline time.Time // the read deadline
 	wake     chan struct{}
 }
 
@@ -313,7 +314,8 @@ func (s *stream) write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// receive returns bytes that have arrived. With none it returns when the next will, or zero if no bytes are on their way.
+// receive returns bytes that have arrived. If there are none, it returns the arrival time of the next ones, or the
+// zero time if none are in flight.
 func (s *stream) receive(b []byte) (n int, until time.Time, err error) {
 	s.n.mu.Lock()
 	defer s.n.mu.Unlock()

@@ -52,8 +52,8 @@ type node struct {
 	// them in the place of the durable ones.
 	pending      map[int64][]sector
 	pendingSizes []int64
-	// forgotten are the sectors that a Sync failed to write. As on Linux, the page cache has them and marks them clean, so
-	// that only reads with O_DIRECT, or after a crash, find the durable bytes.
+	// forgotten are the sectors that a Sync failed to write. As on Linux, the page cache has them and marks them
+	// clean, so that only reads with O_DIRECT, or after a crash, find the durable bytes.
 	forgotten map[int64]bool
 	// bad are the sectors that cannot be read, with their errors.
 	bad map[int64]syscall.Errno

@@ -77,7 +77,8 @@ func (d *Disk) SetCapacity(n int64) {
 	d.capacity = n
 }
 
-// Crowd fills the disk with other files, which leave some bytes free. The function returned removes them.
+// Crowd simulates other files that fill the disk, except for the given number of bytes. The returned function removes
+// them.
 func (d *Disk) Crowd(but int64) (leave func()) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -9,16 +9,16 @@ import (
 	"time"
 )
 
-// A Guard is a file system that counts the operations under way. So its owner can
-// notice a disk that hangs, and can end all use of it, whatever has files open:
+// A Guard is a file system that counts the running operations. It lets its owner detect a hung disk, and cut off all
+// use of the disk even while files are open:
 //
 //	operation   counts in inFlight[now] until it returns
 //	Tick        moves now to the next place of the ring; if an operation still
 //	            counts there, it is overdue, and now stays
 //	End         makes all later operations fail; closes files, and locks after the last operation
 //
-// An overloaded disk has overdue operations too, but it goes on answering others that have waited. It gets busyTicks
-// more. Quick answers prove nothing: they may come from the page cache.
+// An overloaded disk also has overdue operations, but unlike a hung one it still completes other slow ones. It then
+// gets busyTicks more time. Fast operations prove nothing, because the page cache may have served them.
 //
 // The guard adds two atomic additions to each operation.
 type Guard struct {
@@ -28,10 +28,10 @@ type Guard struct {
 	ended    atomic.Bool
 	ticks    atomic.Int64 // calls of Tick
 	busyTo   atomic.Int64 // up to this tick the disk counts as overloaded
-	stalled  int          // ticks for which now has stayed; only Tick uses it
+	stalled  int          // how many ticks the field now has not advanced; only Tick uses it
 
 	mu   sync.Mutex
-	open map[io.Closer]bool // files, and, with true, locks
+	open map[io.Closer]bool // the open files (false) and locks (true)
 }
 
 // GuardTicks is the number of calls of Tick after which an operation is overdue.
@@ -111,7 +111,8 @@ func (g *Guard) do(op, name string, f func() error) error {
 	return err
 }
 
-// tracked is guarded for an operation that opens a file or takes a lock, which End closes. If the guard has ended meanwhile, tracked closes it.
+// tracked is like guarded, for an operation that opens a file or takes a lock. It registers the result so that End
+// closes it, or closes it at once if the guard has ended meanwhile.
 func tracked[T io.Closer](g *Guard, op, name string, open func() (T, error)) (T, error) {
 	return guarded(g, op, name, func() (T, error) {
 		c, err := open()

@@ -9,13 +9,14 @@ import (
 	"sync/atomic"
 )
 
-// Repeats is a file system for measurements with more data than there is disk. It keeps each block of 4 KiB that repeats
-// one word of 8 bytes as that word, in memory; all else goes to the file system below it:
+// Repeats is a file system for benchmarks with more data than the disk holds. If a 4 KiB block consists of one
+// repeated 8-byte word, it stores only that word, in memory. All other blocks go to the underlying file system:
 //
 //	write   block -> the word that it repeats, or 0 and the block goes to the file below
 //	read    word  -> the block, or from the file below if the word is 0
 //
-// The words end with the process. What goes through Pebble is not looked at. A file that has words must not grow.
+// The words are lost when the process ends. Pebble's files are passed through unchanged. A file that has words must
+// not grow.
 type Repeats struct {
 	FS
 	size  int64
@@ -98,7 +99,7 @@ func repeated(block []byte) uint64 {
 	return binary.LittleEndian.Uint64(block)
 }
 
-// repeat fills b, which begins at a distance from the block's begin, with the block's word.
+// repeat fills b with the repeated word. from is the offset of b in its block.
 func repeat(b []byte, word uint64, from int) {
 	var w [16]byte
 	binary.LittleEndian.PutUint64(w[:], word)

@@ -8,8 +8,9 @@ import (
 	"rfs/transport/wire"
 )
 
-// A FoldPolicy sets when a leader folds the overlays of a stripe into a Full version. That reads and writes the whole stripe, so the defaults
-// let programs that write a shared file in records finish a stripe of 4 MiB before it is folded.
+// A FoldPolicy sets when a leader folds the overlays of a stripe into a Full version. That reads and writes the whole
+// stripe, so the defaults let programs that write a shared file in records finish a stripe of 4 MiB before it is
+// folded.
 type FoldPolicy struct {
 	Overlays int           // fold when more overlays are above the base, counted by Weight; default 100
 	Bytes    uint64        // or when they have more bytes; default 8 MiB
@@ -25,7 +26,8 @@ func (p FoldPolicy) WithDefaults() FoldPolicy {
 // segments weigh more, because each costs readers and leaders memory and time.
 func Weight(segments int) int { return 1 + segments/20 }
 
-// Behind reports whether writers of a stripe should wait for its leader, given the Weight of the overlays that came since the leader last tried to fold.
+// Behind reports whether writers of a stripe should wait for its leader, given the Weight of the overlays that came
+// since the leader last tried to fold.
 func (p FoldPolicy) Behind(weight int) bool { return weight/4 > p.Overlays }
 
 // Want reports whether the leader should fold a stripe, given its versions and the time since the last overlay. It

@@ -50,7 +50,8 @@ func Open(ctx context.Context, cfg config.Client, log *slog.Logger) (*Files, err
 	return fs, err
 }
 
-// OpenJob is Open for the space of a job. It also returns the inode of the space. Without a job, that is the root directory.
+// OpenJob is Open for the space of a job. It also returns the inode of the space. Without a job, that is the root
+// directory.
 func OpenJob(ctx context.Context, cfg config.Client, job string, log *slog.Logger) (*Files, rfs.InodeID, error) {
 	c, err := node.Connect(cfg, log)
 	if err != nil {

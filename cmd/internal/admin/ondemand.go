@@ -53,7 +53,8 @@ type OndemandState struct {
 	up    int
 }
 
-// ReadOndemand returns the settings of the cluster that runs with a state directory. SetNodes adds the state of its nodes.
+// ReadOndemand returns the settings of the cluster that runs with a state directory. SetNodes adds the state of its
+// nodes.
 func ReadOndemand(state string) (*OndemandState, error) {
 	if !ondemand.Running(state) {
 		return nil, fmt.Errorf("no cluster %s was started on this host, or it has ended: `rfs ondemand start` starts one", filepath.Base(state))

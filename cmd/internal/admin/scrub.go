@@ -36,8 +36,8 @@ type ScrubStatus struct {
 	Stored   int64      `json:"stored"`          // bytes
 	Bad      int64      `json:"bad"`             // shards found bad
 	Repaired int64      `json:"repaired"`        // bad shards that were repaired
-	// Found has the last shards that were found bad or missing in this pass, and those of earlier ones that are still bad. With --report it
-	// also has those that were repaired.
+	// Found has the last shards that were found bad or missing in this pass, and those of earlier ones that are still
+	// bad. With --report it also has those that were repaired.
 	Found []ScrubFinding `json:"found"`
 	Error string         `json:"error,omitempty"` // the reason for having no answer
 

@@ -222,7 +222,8 @@ func showWays(w io.Writer, ways []attr.Way) {
 	t.Render()
 }
 
-// showProblems prints the problems with their remedies. Each command has a line of its own, so that it is easily copied.
+// showProblems prints the problems with their remedies. Each command has a line of its own, so that it is easily
+// copied.
 func showProblems(w io.Writer, ps []health.Problem, now time.Time) {
 	if len(ps) == 0 {
 		fmt.Fprintln(w, "\nhealth: ok")

@@ -93,13 +93,15 @@ var (
 	slurmUser   = regexp.MustCompile(`(?m)^SlurmUser\s*=.*\((\d+)\)`)
 )
 
-// hidesJobs reports whether Slurm, with the settings that "scontrol show config" prints, may hide jobs from a user who is not root.
+// hidesJobs reports whether Slurm, with the settings that "scontrol show config" prints, may hide jobs from a user
+// who is not root.
 func hidesJobs(settings []byte, uid int) bool {
 	user := slurmUser.FindSubmatch(settings)
 	return privateJobs.Match(settings) && (user == nil || string(user[1]) != strconv.Itoa(uid))
 }
 
-// askSlurm runs a command of Slurm without the caller's preferences, which would hide living jobs or show those of another cluster.
+// askSlurm runs a command of Slurm without the caller's preferences, which would hide living jobs or show those of
+// another cluster.
 func askSlurm(ctx context.Context, words ...string) ([]byte, error) {
 	cmd := exec.CommandContext(ctx, words[0], words[1:]...)
 	cmd.Env = slices.DeleteFunc(os.Environ(), func(v string) bool {

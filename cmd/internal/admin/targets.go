@@ -72,7 +72,8 @@ func FindNode(m *placement.Map, name string) (*placement.Node, error) {
 	return nil, cli.Usage("node %s: %d nodes have this name, or ids that begin with it: use more digits of the id, as `rfs status --json` shows it", name, len(found))
 }
 
-// RemoveTarget removes a target that has no slots, and its node if that has no other target. It calls removed in between.
+// RemoveTarget removes a target that has no slots, and its node if that has no other target. It calls removed in
+// between.
 func RemoveTarget(ctx context.Context, cl *node.Cluster, m *placement.Map, t *placement.Target, removed func()) error {
 	if err := cl.Meta.RemoveTarget(ctx, t.ID); err != nil {
 		return err

@@ -256,7 +256,8 @@ func (c *collector) operations(ctx context.Context, q TraceQuery) (all []reporte
 	return all[:min(len(all), q.Most)]
 }
 
-// callees returns the daemons that may have got the call of a step, the most likely first. A mount may know a replica by another address than the cluster does.
+// callees returns the daemons that may have got the call of a step, the most likely first. A mount may know a replica
+// by another address than the cluster does.
 func (c *collector) callees(x *reportedOp, s *trace.Step) []*daemon {
 	addr := s.Addr
 	if n := c.m.NodeOf(s.Call.Target); n != nil {

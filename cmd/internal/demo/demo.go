@@ -118,9 +118,9 @@ func (o *Options) phases(ctx context.Context, run *bench.Run, d *node.DevCluster
 		{"verify that too", 1, more.size, more.verify},
 		{"start them again, until in sync", 0, 0, func(ctx context.Context, _ bench.Progress) error { return startAgain(ctx, d) }},
 	} {
-		// A worker that waits in a system call on the mount keeps its processor until Go's monitor thread takes it away, a
-		// millisecond or more later. This process also answers the call, and so needs one more processor for each worker.
-		// Further ones would only spin.
+		// A worker that waits in a system call on the mount keeps its processor until Go's monitor thread takes it
+		// away, a millisecond or more later. This process also answers the call, and so needs one more processor for
+		// each worker. Further ones would only spin.
 		runtime.GOMAXPROCS(processors + min(max(o.Workers, 1), s.files, maxWaiting))
 		if err := do(ctx, run, s.name, s.files, s.bytes, s.do); err != nil {
 			return err

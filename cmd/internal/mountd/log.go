@@ -70,8 +70,8 @@ func mountLog(path, dir string, verbose bool) (*slog.Logger, func(), error) {
 	return slog.New(slog.DiscardHandler), func() {}, nil // a mount without a log is better than none
 }
 
-// openMountLog opens the log of a mount in the background on dir. path is the mount option log, or "". The journal gives each
-// line the priority.
+// openMountLog opens the log of a mount in the background on dir. path is the mount option log, or "". The journal
+// gives each line the priority.
 func openMountLog(path, dir string, priority int) (f *os.File, err error) {
 	if path == "" {
 		if f, err := journalStream(journal, "rfs-mount", priority); err == nil {
@@ -113,7 +113,8 @@ func journalStream(socket, name string, priority int) (*os.File, error) {
 		return nil, err
 	}
 	defer c.Close()
-	// The lines are: identifier, unit, priority, whether lines begin with a priority, and whether to forward them to syslog, kmsg and the console.
+	// The lines are: identifier, unit, priority, whether lines begin with a priority, and whether to forward them to
+	// syslog, kmsg and the console.
 	if _, err := fmt.Fprintf(c, "%s\n\n%d\n0\n0\n0\n0\n", name, priority); err != nil {
 		return nil, err
 	}

@@ -8,8 +8,9 @@ import (
 	"strings"
 )
 
-// WithheldOptions returns the options suid and dev if the user asked for them. mount(8) does not pass these two on, because
-// they are its defaults. So they are read from the command line of mount(8), which started this process, and from fstab.
+// WithheldOptions returns the options suid and dev if the user asked for them. mount(8) does not pass these two on,
+// because they are its defaults. So they are read from the command line of mount(8), which started this process, and
+// from fstab.
 func WithheldOptions(dir string) (asked []string) {
 	var lists []string
 	line, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", os.Getppid()))

@@ -40,7 +40,8 @@ const (
 	stopTime = 30 * time.Second
 )
 
-// stageAsOwner mounts the space of a job, and runs this command again there as the owner of the space. The snapshot may be empty.
+// stageAsOwner mounts the space of a job, and runs this command again there as the owner of the space. The snapshot
+// may be empty.
 func (order Order) stageAsOwner(ctx context.Context, mountFlags []string, snapshot string) (err error) {
 	job, manifest := order.Job, order.Manifest
 	ctx, cancel := context.WithCancel(ctx)

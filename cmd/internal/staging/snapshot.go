@@ -22,7 +22,8 @@ import (
 // because its mount is detached and has no path that a command could use.
 const snapshotEnv = "RFS_STAGING_SNAPSHOT"
 
-// withSnapshot makes a snapshot of a space, calls use with its name, and removes it, also after an error or an interrupt.
+// withSnapshot makes a snapshot of a space, calls use with its name, and removes it, also after an error or an
+// interrupt.
 func withSnapshot(ctx context.Context, space *subtree.Scope, use func(name string) error) error {
 	name := fmt.Sprintf("%s%08x", state.StageOutPrefix, uint32(random.Uint64()))
 	_, err := space.CreateSnapshot(ctx, name)

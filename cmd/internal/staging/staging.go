@@ -4,7 +4,8 @@
 //	as root        mount the space, run the command again as its owner -------+--> transfer.Staging
 //	on demand      Results: the mount of this host, before the cluster ends --+
 //
-// The package owns what rfs reads from the environment of a batch system to find a job's space and its share of the files.
+// The package owns what rfs reads from the environment of a batch system to find a job's space and its share of the
+// files.
 package staging
 
 import (
@@ -42,8 +43,8 @@ type Order struct {
 	Connect func(context.Context) (*admin.Files, rfs.InodeID, error)
 }
 
-// Run stages as the owner of the space. In a job it calls stage. As root it mounts the space with mountFlags, and runs the
-// command of this process again as the owner.
+// Run stages as the owner of the space. In a job it calls stage. As root it mounts the space with mountFlags, and
+// runs the command of this process again as the owner.
 func (order Order) Run(ctx context.Context, mountFlags []string, stage func(*transfer.Staging) error) (err error) {
 	s := transfer.Staging{Manifest: order.Manifest, Jobs: order.Jobs, Stock: order.In, Fresh: order.Fresh}
 	if s.Share, s.Shares, err = order.shares(); err != nil {
@@ -170,7 +171,8 @@ func BatchJob() string {
 	return ""
 }
 
-// InJob reports whether this process runs where the space of its job is mounted. It then needs no cluster to copy files.
+// InJob reports whether this process runs where the space of its job is mounted. It then needs no cluster to copy
+// files.
 func InJob() bool {
 	return os.Getenv(JobDir) != "" && (os.Geteuid() != 0 || os.Getenv(CopierEnv) != "")
 }

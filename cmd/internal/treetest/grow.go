@@ -1,5 +1,5 @@
-// Package treetest makes random trees for the tests of copying, and reads all that a copy can keep of them. One seed gives
-// the same tree on any file system, with the same mtimes. It needs root.
+// Package treetest makes random trees for the tests of copying, and reads all that a copy can keep of them. One seed
+// gives the same tree on any file system, with the same mtimes. It needs root.
 package treetest
 
 import (
@@ -17,8 +17,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Fixed begins the names that a Gardener leaves alone, with all below them, such as mount points. The directories at the
-// top of a tree keep their names, too.
+// Fixed begins the names that a Gardener leaves alone, with all below them, such as mount points. The directories at
+// the top of a tree keep their names, too.
 const Fixed = "fixed-"
 
 // names has plain names, awkward ones, and those that resemble the temporary files of rfs.
@@ -162,7 +162,8 @@ func (g *Gardener) symlink(path string) {
 	check(g.t, os.Symlink(pick(g, ".", "..", "f", "../out", "nowhere"), path))
 }
 
-// mknod takes a major number that is set aside for experiments, so that a copier which opens the device reaches no driver.
+// mknod takes a major number that is set aside for experiments, so that a copier which opens the device reaches no
+// driver.
 func (g *Gardener) mknod(path string, typ uint32) {
 	check(g.t, unix.Mknod(path, typ|0o640, int(unix.Mkdev(60, g.r.Uint32N(300)))))
 }

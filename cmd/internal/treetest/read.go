@@ -126,8 +126,8 @@ func attributes(t testing.TB, path string) Facts {
 	return f
 }
 
-// content sums the blocks that are not zero. File systems round holes differently, so it says only whether these make up
-// most of a large file.
+// content sums the blocks that are not zero. File systems round holes differently, so it says only whether these make
+// up most of a large file.
 func content(t testing.TB, path string, size int64) string {
 	f, err := os.Open(path)
 	check(t, err)

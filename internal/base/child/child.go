@@ -1,4 +1,4 @@
-// Package child owns a server that runs in a process of its own and must not outlive this one, also if this one is killed.
+// Package child runs a server in a child process that does not outlive this process, even if this one is killed.
 package child
 
 import (
@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// Find returns the path of the program that is beside this one, in the sbin beside its directory, or else on PATH.
+// Find returns the path of a program. It looks in this program's directory, then in ../sbin, and then on PATH.
 func Find(name string) (string, error) {
 	self, err := os.Executable()
 	if err != nil {
@@ -31,10 +31,11 @@ func Find(name string) (string, error) {
 type Process struct {
 	cmd   *exec.Cmd
 	ended chan struct{}
-	err   error // of Wait; set before ended is closed
+	err   error // the result of Wait; set before ended is closed
 }
 
-// Start starts cmd in a process group of its own. So Ctrl-C reaches only this process, which can end its servers in order.
+// Start starts cmd in a process group of its own. So Ctrl-C reaches only this process, which can end its servers in
+// order.
 func Start(cmd *exec.Cmd) (*Process, error) {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGTERM}
 	p, started := &Process{cmd: cmd, ended: make(chan struct{})}, make(chan error)

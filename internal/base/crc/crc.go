@@ -25,8 +25,8 @@ func Block(inode rfs.InodeID, stripe uint32, shard uint8, block uint32, b []byte
 	return Of(inode, stripe, shard).Block(block, b)
 }
 
-// A Shard is the checksum of the first 16 bytes of the names of a shard's blocks, which
-// all of them share. It saves time when many blocks follow.
+// A Shard is the checksum state after the inode, stripe and shard numbers, which all blocks of a shard have in
+// common. Reusing it saves time.
 type Shard uint32
 
 // Of returns the Shard of (inode, stripe, shard).

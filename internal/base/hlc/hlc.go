@@ -55,7 +55,7 @@ func (c *Clock) Observe(t uint64) error {
 	return nil
 }
 
-// Highest is the highest of some readings. Its methods may be called from any goroutine.
+// Highest tracks the maximum of the clock readings that it is given. It is safe for concurrent use.
 type Highest struct{ reading atomic.Uint64 }
 
 // Raise notes a reading.

@@ -1,4 +1,4 @@
-// Package parallel owns the loop that runs its steps side by side, waits for all of them, and keeps each error.
+// Package parallel runs the iterations of a loop concurrently, waits for all of them, and collects their errors.
 package parallel
 
 import (
@@ -6,7 +6,8 @@ import (
 	"sync"
 )
 
-// For calls f for the numbers below n, up to most at a time, and returns all errors together. An error does not end the other calls.
+// For calls f for the numbers below n, up to most at a time, and returns all errors together. An error does not end
+// the other calls.
 func For(n, most int, f func(i int) error) error {
 	errs := make([]error, n)
 	free := make(chan struct{}, most)

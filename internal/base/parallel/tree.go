@@ -6,7 +6,8 @@ import (
 	"sync/atomic"
 )
 
-// Spare bounds the goroutines of loops within loops, such as those of a walk through a tree. A loop for which none is spare runs on its caller's.
+// Spare is a shared budget of goroutines for nested loops, as in a walk through a tree. When the budget is used up, a
+// loop runs on its caller's goroutine.
 type Spare chan struct{}
 
 // For calls do for the numbers below n. It begins no call after the first error, and returns that.

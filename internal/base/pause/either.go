@@ -6,12 +6,12 @@ import (
 	"time"
 )
 
-// Either is the context of a call. It ends with First, with Second, at Until, and at End. Most calls never wait, so it
-// merges these only when somebody asks for Done. It has the values of both contexts.
+// Either is a context that ends when First or Second ends, when the time Until has come, or when End is called. It
+// has the values of both contexts. Most calls never wait, so it merges the contexts only when Done is called.
 type Either struct {
 	First, Second context.Context
 	Until         time.Time // zero: no limit
-	Late          error     // the cause from then on
+	Late          error     // the context's cause once Until has passed
 
 	merged atomic.Pointer[merged]
 }
@@ -60,7 +60,7 @@ func (m *merged) end() {
 	m.cancel(nil)
 }
 
-// End cancels the context. The call calls it when it returns.
+// End cancels the context. Call it when the operation returns.
 func (c *Either) End() {
 	if !c.merged.CompareAndSwap(nil, ended) {
 		c.merged.Load().end()

@@ -6,7 +6,7 @@ import (
 	"rfs/internal/base/random"
 )
 
-// Growing is the pause between tries. It doubles from First to Last.
+// Growing is an exponential backoff: the pause between attempts doubles from First up to Last.
 type Growing struct {
 	First, Last time.Duration
 	next        time.Duration

@@ -1,4 +1,4 @@
-// Package pause owns the waits that a context can end: between attempts, where work is done at intervals, and for a signal.
+// Package pause has waits that a context can cancel: sleeps, backoffs, and waits for a signal.
 package pause
 
 import (
@@ -28,7 +28,8 @@ func Await(ctx context.Context, done <-chan struct{}) error {
 	}
 }
 
-// Unlocked is Await with mu released meanwhile. It returns the cause of ctx whenever that has ended, so that a loop around it ends, too.
+// Unlocked is like Await, but releases mu while it waits. If ctx has ended, it returns the cause even if done is
+// ready, so that a loop around it terminates.
 func Unlocked(ctx context.Context, mu sync.Locker, done <-chan struct{}) error {
 	mu.Unlock()
 	_ = Await(ctx, done)

@@ -18,7 +18,7 @@ func Until(ctx context.Context, d time.Duration, wake <-chan struct{}) bool {
 	return true
 }
 
-// Signal wakes the goroutine that waits for c, now or when it waits next. c has space for one.
+// Signal wakes the goroutine that waits on c, now or at its next wait. c must have a capacity of 1.
 func Signal(c chan<- struct{}) {
 	select {
 	case c <- struct{}{}:

@@ -5,10 +5,11 @@ import (
 	"math/rand/v2"
 )
 
-// A Wide is a context from which many goroutines derive short ones at once. Each of these takes its parent's lock twice, so a Wide has several parents.
+// A Wide spreads one context over several equivalent ones, to avoid lock contention. Deriving and cancelling a
+// context both lock its parent, which is slow when many goroutines share that parent.
 type Wide struct {
 	parents [32]context.Context
-	cancels [32]context.CancelFunc // not called: the parents end with their own
+	cancels [32]context.CancelFunc // never called: the parents end with the widened context
 }
 
 // Widen returns the Wide of a context. It stays in memory until that ends.

@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Again repeats a call for as long as a signal interrupts it. Go's runtime sends signals of its own, and they interrupt even calls
-// on regular files if the mount cannot see its caller.
+// Again repeats a call for as long as a signal interrupts it. Go's runtime sends signals of its own, and they
+// interrupt even calls on regular files if the mount cannot see its caller.
 func Again(call func() error) error {
 	for {
 		if err := call(); !errors.Is(err, unix.EINTR) {

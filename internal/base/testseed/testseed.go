@@ -1,4 +1,5 @@
-// Package testseed owns the flag -seed of the random tests. Without it they run the same way each time; `make test-seeds` draws a new one.
+// Package testseed owns the flag -seed of the random tests. Without it they run the same way each time; `make
+// test-seeds` draws a new one.
 package testseed
 
 import (
@@ -15,7 +16,8 @@ func Of(t testing.TB) uint64 {
 	return *seed
 }
 
-// Steps returns the size of a random or long test: fixed without -seed, as in `make test`, and searching with it, as in `make test-all`.
+// Steps chooses the size of a random or long test. It returns searching if -seed is given, as in `make test-all`, and
+// otherwise fixed.
 func Steps[N any](fixed, searching N) N {
 	flag.Visit(func(f *flag.Flag) {
 		if f.Name == "seed" {

@@ -6,7 +6,8 @@ import (
 	"unicode/utf16"
 )
 
-// Plain undoes what an editor may have done to a text: a byte order mark, UTF-16, or "\r" as line end. Lines keep their numbers.
+// Plain undoes what an editor may have done to a text: a byte order mark, UTF-16, or "\r" as line end. Lines keep
+// their numbers.
 func Plain(b []byte) []byte {
 	switch {
 	case bytes.HasPrefix(b, []byte("\xef\xbb\xbf")):

@@ -1,5 +1,5 @@
-// Package textfile reads files that people name: configurations, keys, lists. The name may be wrong, and lead to a disk image or
-// to /dev/zero, so each kind of file has a limit.
+// Package textfile reads files that people name: configurations, keys, lists. The name may be wrong, and lead to a
+// disk image or to /dev/zero, so each kind of file has a limit.
 package textfile
 
 import (

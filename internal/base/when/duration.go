@@ -66,7 +66,7 @@ func ParseDuration(text string) (sum time.Duration, _ error) {
 	return sum, nil
 }
 
-// product returns a number of some unit.
+// product returns the duration of number times unit.
 func product(number, unit string) (time.Duration, error) {
 	if unit == "M" {
 		return 0, errCapitalM

@@ -13,20 +13,20 @@ type Flag struct {
 	parse func(string) (time.Duration, error)
 }
 
-// Span returns a flag for a duration, and sets that to its default.
+// Span returns a flag that sets *to, and initializes *to with the default.
 func Span(to *time.Duration, byDefault time.Duration) *Flag {
 	*to = byDefault
 	return &Flag{to, ParseDuration}
 }
 
-// Until is Span for a duration that begins now. It also takes the time of its end, like "tomorrow 8:00".
+// Until is like Span, for a duration that starts now. The flag also accepts an end time, like "tomorrow 8:00".
 func Until(to *time.Duration) *Flag {
 	return &Flag{to, func(text string) (time.Duration, error) {
 		now := time.Now()
 		switch end, err := withDay(strings.Join(strings.Fields(text), " "), now); {
 		case errors.Is(err, errTime):
 			return ParseDuration(text)
-		case err == nil && !end.After(now): // to most flags, 0 means that there is no end
+		case err == nil && !end.After(now): // refuse this, because most flags take a duration of 0 for "no end"
 			return 0, errors.New("want a time in the future")
 		default:
 			return end.Sub(now), err
@@ -34,7 +34,7 @@ func Until(to *time.Duration) *Flag {
 	}}
 }
 
-// Since is Span for a duration that ends now. It also takes the time of its beginning, like 14:00.
+// Since is like Span, for a duration that ends now. The flag also accepts a start time, like 14:00.
 func Since(to *time.Duration, byDefault time.Duration) *Flag {
 	*to = byDefault
 	return &Flag{to, func(text string) (time.Duration, error) {
@@ -81,7 +81,8 @@ func (m *Moment) Set(text string) error {
 	return err
 }
 
-// UnixNano returns the time in ns since 1970. Only a flag that was not given returns 0, which a scan takes for any time.
+// UnixNano returns the time in ns since 1970. Only a flag that was not given returns 0, which a scan takes for any
+// time.
 func (m *Moment) UnixNano() int64 { return m.nano }
 
 // IsZeroAgo reports whether the flag was given a duration of zero, as by a script whose arithmetic has gone wrong.

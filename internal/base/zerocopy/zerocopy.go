@@ -1,4 +1,5 @@
-// Package zerocopy names the two ways in which a read saves the copy from the arena to its caller. The mount chooses one, and the client and the transport carry it out.
+// Package zerocopy names the two ways in which a read saves the copy from the arena to its caller. The mount chooses
+// one, and the client and the transport carry it out.
 //
 //	Region   a program's buffer    the targets write each cell to its place there
 //	Loan     cells of the arena    the caller gets them in place of a copy, and hands them to the kernel
@@ -11,11 +12,12 @@ import (
 
 // A Dest says what a read may do besides filling its buffer. At most one field is set. The zero value allows nothing.
 type Dest struct {
-	Region *Region // the buffer is a part of it
-	Loan   *Loan   // is empty; if it has cells after the read, the buffer lacks the bytes
+	Region *Region // the region that contains the read's buffer
+	Loan   *Loan   // passed in empty; if the read adds cells, they hold the bytes instead of the buffer
 }
 
-// A Region is a mapping that a program shares with this process, and may change at any time. Its methods may be called from any goroutine.
+// A Region is a mapping that a program shares with this process, and may change at any time. Its methods may be
+// called from any goroutine.
 type Region struct {
 	Bytes []byte
 
@@ -30,7 +32,8 @@ type Conn interface {
 	Expose(r *Region) (rdma bool, err error)
 }
 
-// maxFailures bounds the reads that are done twice for one region. A program that has punched a hole has other pages than the device for good.
+// After maxFailures a region is no longer used, because each failure repeats a read. Failures can be permanent: once
+// a program punches a hole in the region, it sees other pages than the device does.
 const maxFailures = 8
 
 // Fail notes that a device has refused the region, or that bytes in it did not match their checksums.
@@ -46,7 +49,7 @@ func (r *Region) OnClose(f func()) {
 	r.undo = append(r.undo, f)
 }
 
-// Close takes the region from all devices. It comes after the last read, and before the memory is unmapped.
+// Close deregisters the region from all devices. Call it after the last read, and before the memory is unmapped.
 func (r *Region) Close() {
 	r.mu.Lock()
 	undo := r.undo

@@ -1,4 +1,5 @@
-// Package cachetest puts the store of package diskcache on a simulated disk. The store cannot import package vfs, since a mount must not carry Pebble.
+// Package cachetest puts the store of package diskcache on a simulated disk. The store cannot import package vfs,
+// since a mount must not carry Pebble.
 package cachetest
 
 import (

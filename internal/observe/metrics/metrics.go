@@ -11,10 +11,10 @@
 //	rfs_retries_total{reason}                   stale_tag, stale_epoch, broken, ...
 //	rfs_crc_failures_total{where,target}        blocks that did not match their checksum: wire, disk
 //
-// All other metrics are read from their owners when Prometheus asks (AddSource); the
-// table below names them. The label target has the first 8 digits of a target's id, or
-// "meta" for a metadata request; rfs_target_info has the names of the targets. The names are an interface, documented in
-// docs/admin/monitoring.md: they change only with a release note.
+// All other metrics are read from their owners when Prometheus asks (AddSource); the table below names them. The
+// label target has the first 8 digits of a target's id, or "meta" for a metadata request; rfs_target_info has the
+// names of the targets. The names are an interface, documented in docs/admin/monitoring.md: they change only with a
+// release note.
 package metrics
 
 import (

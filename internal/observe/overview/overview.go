@@ -4,7 +4,8 @@
 //	Watch.Ask ---> Overview ---+--> Page     HTML for the HTTP port of rfsd: no script, and nothing from elsewhere
 //	                           +--> package admin: text for a terminal
 //
-// Ask needs the metadata replicas only, so that it costs the same in a cluster of 1 000 targets, and does not wait for a node that hangs.
+// Ask needs the metadata replicas only, so that it costs the same in a cluster of 1 000 targets, and does not wait
+// for a node that hangs.
 package overview
 
 import (

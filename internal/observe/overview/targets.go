@@ -22,7 +22,8 @@ type Target struct {
 	Why      string       `json:"why,omitempty"` // reason why it is down, if known
 }
 
-// Condition returns the one word that matters most: down, draining, syncing, full (above 85%, where it is a problem) or up.
+// Condition returns the one word that matters most: down, draining, syncing, full (above 85%, where it is a problem)
+// or up.
 func (t Target) Condition() string {
 	switch state, draining := strings.CutSuffix(t.State, ", draining"); {
 	case state != "up" && state != "syncing":

@@ -124,7 +124,8 @@ func (w *Work) between(from, to time.Duration, out []Step) []Step {
 	return out
 }
 
-// A Task is a piece of background work, and the context of its calls. Its owner embeds it, so that it costs no allocation.
+// A Task is a piece of background work, and the context of its calls. Its owner embeds it, so that it costs no
+// allocation.
 type Task struct {
 	context.Context
 	Work
@@ -165,7 +166,8 @@ func WaitIn(ctx context.Context, p Part, addr string) Wait {
 	return Wait{work: w, from: Now(), part: p, addr: addr}
 }
 
-// WaitFor begins a wait for background work. The steps of that work become those of ctx, and the time between them goes to Queue.
+// WaitFor begins a wait for background work. The steps of that work become those of ctx, and the time between them
+// goes to Queue.
 func WaitFor(ctx context.Context, other *Work) Wait {
 	w := WaitIn(ctx, Queue, "")
 	w.other = other

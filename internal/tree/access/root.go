@@ -86,7 +86,8 @@ func (t *Root) Leave(f *Folder) {
 	}
 }
 
-// OpenRegular opens a regular file for reading. It fails if another file has taken its place, or a link leads elsewhere.
+// OpenRegular opens a regular file for reading. It fails if another file has taken its place, or a link leads
+// elsewhere.
 func (t *Root) OpenRegular(path string) (*os.File, fs.FileInfo, error) {
 	f, err := t.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0) // a pipe would wait for a writer
 	if err != nil {
@@ -103,8 +104,8 @@ func (t *Root) OpenRegular(path string) (*os.File, fs.FileInfo, error) {
 	return f, info, nil
 }
 
-// OpenPart opens the part file of a copy, or makes it if no earlier try did. It removes anything else that has this name,
-// also a part that is hard-linked elsewhere.
+// OpenPart opens the part file of a copy, or makes it if no earlier try did. It removes anything else that has this
+// name, also a part that is hard-linked elsewhere.
 func (t *Root) OpenPart(path string) (*os.File, error) {
 	f, err := t.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600)
 	if !errors.Is(err, os.ErrExist) {

@@ -15,8 +15,8 @@ import (
 
 type FileID struct{ Dev, Ino uint64 }
 
-// A Volume is a directory with all below it, on a mount or in a client. Paths begin at that directory. No call follows a symbolic link at the end of a
-// path, or leaves the volume. Several goroutines may call at once.
+// A Volume is a directory with all below it, on a mount or in a client. Paths begin at that directory. No call
+// follows a symbolic link at the end of a path, or leaves the volume. Several goroutines may call at once.
 type Volume interface {
 	Lstat(ctx context.Context, name string) (Facts, error)
 	// List returns the entries of a directory. If it fails only for some names, it still returns all names, and gives

@@ -10,8 +10,8 @@ import (
 // A Doubt says why a valid pattern may not match what its author meant, and what to write instead.
 type Doubt struct {
 	text string
-	// Grave is set if the pattern is almost certainly a mistake. A command that removes files refuses it, since a warning
-	// would come too late.
+	// Grave is set if the pattern is almost certainly a mistake. A command that removes files refuses it, since a
+	// warning would come too late.
 	Grave bool
 }
 

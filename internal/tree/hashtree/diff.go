@@ -39,8 +39,8 @@ type Rules struct {
 	// Unchanged, if set, decides whether two files of the same size are equal when a hash is missing. The comparison
 	// then reads no files.
 	Unchanged func(a, b *Entry) bool
-	// Alike, unless it is nil, tells whether two entries have the same attributes. It may look at permissions and mtimes, and with Owners at
-	// owners, groups and set-ID bits.
+	// Alike, unless it is nil, tells whether two entries have the same attributes. It may look at permissions and
+	// mtimes, and with Owners at owners, groups and set-ID bits.
 	Alike  func(a, b *Entry) bool
 	Owners bool
 }

@@ -75,7 +75,8 @@ type Counts struct {
 
 // Options are those of a Tree.
 type Options struct {
-	// Jobs is how many requests are under way at once, and how many leaves this process hashes at once. It must be at least 1.
+	// Jobs is how many requests are under way at once, and how many leaves this process hashes at once. It must be at
+	// least 1.
 	Jobs int
 	// Progress is called, from any goroutine, with the work since its last call. May be nil.
 	Progress func(Counts)
@@ -87,7 +88,8 @@ type Options struct {
 	Pace func(ctx context.Context, bytes int64)
 }
 
-// A Tree is a file, or a directory with all below it. Its methods may be called from any goroutine. Their errors are *fs.PathError, or that of ctx.
+// A Tree is a file, or a directory with all below it. Its methods may be called from any goroutine. Their errors are
+// *fs.PathError, or that of ctx.
 type Tree struct {
 	// Top is the entry of the tree itself, without a name.
 	Top Entry

@@ -5,7 +5,8 @@
 //	directory   SHA-256(2 | for each entry, in the order of the names' bytes: type 1 | name | 0 | hash 32)
 //	link        SHA-256(3 | target), for a symbolic link; pipes, sockets and devices count as links with an empty target
 //
-// The type is st_mode >> 12: 8 for a file, 4 for a directory, 10 for a symbolic link. An empty file has no leaves. Test vectors:
+// The type is st_mode >> 12: 8 for a file, 4 for a directory, 10 for a symbolic link. An empty file has no leaves.
+// Test vectors:
 //
 //	e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855  an empty file
 //	609f6e36d2405585188d5cfd761f407c7cc46a7d3f314c88270469dde315fcd1  a file with abc
@@ -29,7 +30,8 @@ import (
 const (
 	// LeafSize is the size of each leaf of a file but the last.
 	LeafSize = 1 << 20
-	// SpanLeaves is how many leaves are computed and stored together. It is a power of two, so that a span is a whole subtree.
+	// SpanLeaves is how many leaves are computed and stored together. It is a power of two, so that a span is a whole
+	// subtree.
 	SpanLeaves = 256
 	// SpanSize is the size of a span in a file.
 	SpanSize = SpanLeaves * LeafSize

@@ -1,5 +1,5 @@
-// Package permit checks modes, ACLs and sticky bits as Linux does, for requests that the kernel has not checked. Mounts use it for the
-// commands of users, and replicas for all that these commands reach below a directory.
+// Package permit checks modes, ACLs and sticky bits as Linux does, for requests that the kernel has not checked.
+// Mounts use it for the commands of users, and replicas for all that these commands reach below a directory.
 //
 // The checks follow generic_permission, posix_acl_permission and check_sticky of Linux.
 package permit
@@ -16,7 +16,8 @@ type Caller struct {
 	UIDs, GIDs IDMap
 }
 
-// An IDMap has three numbers for each range of ids of a user namespace: the first inside, the first outside, and how many.
+// An IDMap has three numbers for each range of ids of a user namespace: the first inside, the first outside, and how
+// many.
 type IDMap []uint32
 
 func (m IDMap) has(id uint32) bool {

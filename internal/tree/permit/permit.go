@@ -99,7 +99,8 @@ func (c *Caller) capable(capability int, a *attr.Attr) bool {
 	return c.Caps&(1<<capability) != 0 && c.UIDs.has(a.UID) && c.GIDs.has(a.GID)
 }
 
-// PassesSticky reports whether the sticky bit of a directory, if it has one, lets the caller remove or rename an inode in it.
+// PassesSticky reports whether the sticky bit of a directory, if it has one, lets the caller remove or rename an
+// inode in it.
 func (c *Caller) PassesSticky(dir, a *attr.Attr) bool {
 	return dir.Mode&unix.S_ISVTX == 0 || c.UID == dir.UID || c.ActsAsOwner(a)
 }

@@ -35,7 +35,8 @@ type Scan struct {
 	began int64
 }
 
-// Scan reads a side for Update. It lists only directories that may have changed, and hashes only such files. It fails if the top cannot be listed.
+// Scan reads a side for Update. It lists only directories that may have changed, and hashes only such files. It fails
+// if the top cannot be listed.
 func (sc *Scanner) Scan(ctx context.Context, s *State) (Scan, error) {
 	found := Scan{&node{Entry: sc.Tree.Top}, time.Now().UnixNano()}
 	found.root.Sum = [32]byte{}

@@ -47,7 +47,8 @@ func NewPart(name string) string {
 	return fmt.Sprintf("%s%08x", PartsOf(name), uint32(random.Uint64()))
 }
 
-// IsPart reports whether a name is that of an unfinished file or state. Others, such as .rfs-sync-exclude, are a user's.
+// IsPart reports whether a name is that of an unfinished file or state. Others, such as .rfs-sync-exclude, are a
+// user's.
 func IsPart(name string) bool {
 	number, ok := strings.CutPrefix(name, PartPrefix)
 	return ok && partNumber.MatchString(number)
@@ -151,7 +152,8 @@ func (s *State) Has(dir hashtree.Path) []hashtree.Entry { return s.root.list(dir
 // Wants returns the entries that a directory should get. It is for use after Merge.
 func (s *State) Wants(dir hashtree.Path) []hashtree.Entry { return s.next.list(dir, s.next) }
 
-// A History numbers the runs of the states that are merged. The zero History is ready. Only one goroutine may use it at a time.
+// A History numbers the runs of the states that are merged. The zero History is ready. Only one goroutine may use it
+// at a time.
 type History struct {
 	ids   []uint64
 	index map[uint64]run

@@ -29,8 +29,9 @@ func EntryOf(x *metapb.Hashed) Entry {
 	return e
 }
 
-// Attrs is a digest of the attributes of all below a directory, which its hash leaves out. With it, `rfs sync` finds a chmod without a listing of the
-// whole tree. The first half stands for permissions and mtimes. The second stands for owners, groups and set-ID bits, which only root copies.
+// Attrs is a digest of the attributes of all below a directory, which its hash leaves out. With it, `rfs sync` finds
+// a chmod without a listing of the whole tree. The first half stands for permissions and mtimes. The second stands
+// for owners, groups and set-ID bits, which only root copies.
 type Attrs [2 * half]byte
 
 const half = 16

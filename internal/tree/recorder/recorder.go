@@ -1,10 +1,11 @@
-// Package recorder computes the hashes of files and directories in a mount, and has the metadata service record them. No process of a user does
-// that, so that all who read a hash can trust it.
+// Package recorder computes the hashes of files and directories in a mount, and has the metadata service record them.
+// No process of a user does that, so that all who read a hash can trust it.
 //
 //	Leaves    stamp -> SYNC -> read and hash what has changed -> record the span, and the root of a file that has only one
 //	Seal      stamp -> the recorded spans of a file, or hashes of a directory's entries -> record the root
 //
-// A hash counts if its stamp still holds when it arrives (raftmeta/state/hashes.go). The recorder keeps nothing between two calls, and checks no permissions.
+// A hash counts if its stamp still holds when it arrives (raftmeta/state/hashes.go). The recorder keeps nothing
+// between two calls, and checks no permissions.
 package recorder
 
 import (
@@ -60,9 +61,11 @@ func New(files *resume.FS, meta Meta) *Recorder {
 type Span struct {
 	Inode rfs.InodeID
 	Size  int64 // of the file
-	// Like is a file of which this one may be a clone, or 0. Its recorded leaves count where the two still share their stripes.
+	// Like is a file of which this one may be a clone, or 0. Its recorded leaves count where the two still share
+	// their stripes.
 	Like rfs.InodeID
-	// Seen has the leaves of the file, if this process has read or written all its bytes. They count while the file has their stamp.
+	// Seen has the leaves of the file, if this process has read or written all its bytes. They count while the file
+	// has their stamp.
 	Seen Seen
 	// Leaves fills in:
 	Sums []merkle.Sum
@@ -77,8 +80,8 @@ type Seen struct {
 	Stamp  uint64
 }
 
-// Stamp makes up to attr.MaxHashed files durable, and sets the stamps of their Seen. It comes before the caller reads them, or after it has written files
-// that nobody else knows.
+// Stamp makes up to attr.MaxHashed files durable, and sets the stamps of their Seen. It comes before the caller reads
+// them, or after it has written files that nobody else knows.
 func (r *Recorder) Stamp(ctx context.Context, files []Span) error {
 	spans := 0
 	for _, f := range files {
@@ -200,7 +203,8 @@ func (r *Recorder) fill(ctx context.Context, x *Span, span int, read *atomic.Int
 	return marks, err
 }
 
-// reuse fills in the recorded leaves that are still good. It returns the marks of all, or nil if the span is recorded as it is.
+// reuse fills in the recorded leaves that are still good. It returns the marks of all, or nil if the span is recorded
+// as it is.
 func (r *Recorder) reuse(ctx context.Context, f *resume.File, x *Span, span int) (marks []uint64, _ error) {
 	b, stamp, err := r.meta.Leaves(ctx, x.Inode, span)
 	if err != nil {

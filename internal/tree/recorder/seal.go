@@ -10,7 +10,8 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// mostEntries is the size of the largest directory whose hash is recorded. Its entries are sorted in memory, some 130 bytes each.
+// mostEntries is the size of the largest directory whose hash is recorded. Its entries are sorted in memory, some 130
+// bytes each.
 const mostEntries = 1 << 21
 
 // Seal records the hash of a directory, or of a file with several spans, if those of all its parts are recorded.
@@ -45,7 +46,8 @@ func (r *Recorder) ofSpans(ctx context.Context, a *attr.Attr, rec *metapb.Record
 	return merkle.Root(roots), nil
 }
 
-// ofEntries returns the hash of a directory and sets its readers and the digest of its attributes. It returns zero if an entry has no hash, or can change unnoticed.
+// ofEntries returns the hash of a directory and sets its readers and the digest of its attributes. It returns zero if
+// an entry has no hash, or can change unnoticed.
 func (r *Recorder) ofEntries(ctx context.Context, a *attr.Attr, rec *metapb.Recorded) (none merkle.Sum, _ error) {
 	if a.Size > mostEntries {
 		return none, nil

@@ -2,7 +2,8 @@ package stock
 
 import "rfs/internal/tree/merkle"
 
-// A Tree computes the hash of a file whose bytes are written to it in their order. Its zero value is that of an empty file.
+// A Tree computes the hash of a file whose bytes are written to it in their order. Its zero value is that of an empty
+// file.
 type Tree struct {
 	leaves []merkle.Sum
 	rest   []byte // less than a leaf

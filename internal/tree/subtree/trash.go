@@ -33,7 +33,8 @@ func (h Hit) number() uint64 { return h.GetNumbers()[len(h.GetNumbers())-1] }
 
 func (h Hit) is(typ uint32) bool { return h.GetFacts().GetMode()&attr.TypeMask == typ }
 
-// SortGhosts orders removed names by their paths, and those of one path from the newest to the oldest. A directory comes before its files.
+// SortGhosts orders removed names by their paths, and those of one path from the newest to the oldest. A directory
+// comes before its files.
 func SortGhosts(all []Hit) {
 	slices.SortFunc(all, func(a, b Hit) int { return cmp.Or(cmp.Compare(a.Path, b.Path), cmp.Compare(b.number(), a.number())) })
 }
@@ -43,7 +44,8 @@ func Newest(sorted []Hit) []Hit {
 	return slices.CompactFunc(sorted, func(a, b Hit) bool { return a.Path == b.Path })
 }
 
-// Restore gives sorted ghosts their names back, and calls done with the outcome of each. StatusIsDir says that the directory has been made anew.
+// Restore gives sorted ghosts their names back, and calls done with the outcome of each. StatusIsDir says that the
+// directory has been made anew.
 func (p *Scope) Restore(ctx context.Context, sorted []Hit, done func(Hit, wire.Status)) error {
 	return p.route(ctx, sorted, done, func(r *metapb.Routes) *metapb.SubtreeCommand {
 		return &metapb.SubtreeCommand{Op: &metapb.SubtreeCommand_Restore{Restore: r}}

@@ -63,7 +63,8 @@ type Target struct {
 	Serves func() bool
 }
 
-// Call sends a request to a target of this server or of another. For a status other than OK it returns the reply and an error.
+// Call sends a request to a target of this server or of another. For a status other than OK it returns the reply and
+// an error.
 func (h *Host) Call(ctx context.Context, m *placement.Map, t rfs.TargetID, op wire.Op, hdr []byte, src, dst transport.Buf) (transport.Reply, error) {
 	return h.CallFor(ctx, CallTimeout, m, t, op, hdr, src, dst)
 }

@@ -97,7 +97,8 @@ func (h *Healer) RepairSoon(t *chore.Target, c wire.Common, err error) {
 	})
 }
 
-// RepairCorrupt rebuilds a version on t whose bytes are wrong or cannot be read. c names the shard, and the epoch of its slot.
+// RepairCorrupt rebuilds a version on t whose bytes are wrong or cannot be read. c names the shard, and the epoch of
+// its slot.
 func (h *Healer) RepairCorrupt(t *chore.Target, c wire.Common, id stripe.ID) {
 	if h.host.Ctx.Err() != nil {
 		return

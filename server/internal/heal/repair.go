@@ -267,7 +267,8 @@ type overlay struct {
 	crcs []uint32
 }
 
-// readVersion reads the segments of shard want, or all, of a Partial version from a member. Unless it fails, the caller releases the buffer.
+// readVersion reads the segments of shard want, or all, of a Partial version from a member. Unless it fails, the
+// caller releases the buffer.
 func (j *Job) readVersion(ctx context.Context, member int, id stripe.ID, want uint8, stored [][]stripe.Version) (o overlay, err error) {
 	if o.buf, err = j.host.Memory.Get(ctx, max(rfs.BlockSize, int(lengthOn(stored[member], id)))); err != nil {
 		return o, err

@@ -18,7 +18,8 @@ import (
 	"rfs/transport/wire"
 )
 
-// ErrCannotFold means that a fold must wait: a member is away or behind, a version is not settled, or a TRIM has overtaken it.
+// ErrCannotFold means that a fold must wait: a member is away or behind, a version is not settled, or a TRIM has
+// overtaken it.
 var ErrCannotFold = errors.New("stripe cannot be folded now")
 
 // Fold makes a new Full version out of the base and the complete overlays, on all live members:

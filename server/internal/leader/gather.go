@@ -93,7 +93,8 @@ func (ld *Leader) Part(tag rfs.Tag) (Part, bool) {
 	return Part{g, tag}, g != nil
 }
 
-// Announce adds a part to its stripe, and returns when the leader has memory for the whole stripe. jan is the janitor of the leading target.
+// Announce adds a part to its stripe, and returns when the leader has memory for the whole stripe. jan is the janitor
+// of the leading target.
 func (ld *Leader) Announce(ctx context.Context, jan *Janitor, j heal.Job, tag rfs.Tag, segs wire.Segments) error {
 	key := gatherKey{j.Stripe, jan.t.ID}
 	part := &gatherPart{tag, peer.AppendSegments(nil, segs)}

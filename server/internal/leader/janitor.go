@@ -54,7 +54,8 @@ func NewJanitor(ld *Leader, h *heal.Healer, t *chore.Target, fold stripe.FoldPol
 	}
 }
 
-// Prepared adds the stripe of a stored PREPARE to the backlog. An overlay also ends the wait for other parts of its stripe.
+// Prepared adds the stripe of a stored PREPARE to the backlog. An overlay also ends the wait for other parts of its
+// stripe.
 func (j *Janitor) Prepared(p *wire.Prepare, segments int) {
 	if j.add(p, segments) > j.fold.Overlays {
 		j.Wake()
@@ -64,7 +65,8 @@ func (j *Janitor) Prepared(p *wire.Prepare, segments int) {
 	}
 }
 
-// add adds the stripe of a PREPARE to the backlog, and returns the number of overlays since the janitor last looked at the stripe.
+// add adds the stripe of a PREPARE to the backlog, and returns the number of overlays since the janitor last looked
+// at the stripe.
 func (j *Janitor) add(p *wire.Prepare, segments int) int {
 	now := time.Now()
 	j.mu.Lock()

@@ -14,7 +14,8 @@ import (
 // ListBytes is the size of the buffer for one LIST reply.
 const ListBytes = 128 << 10
 
-// An Ask sends a request with the header hdr to a target. It returns the header of the reply, and appends its payload to page.
+// An Ask sends a request with the header hdr to a target. It returns the header of the reply, and appends its payload
+// to page.
 type Ask func(ctx context.Context, target rfs.TargetID, op wire.Op, hdr, page []byte) (reply, filled []byte, err error)
 
 // AskBy returns an Ask by which a server reaches the targets of a map.

@@ -121,8 +121,8 @@ func (s *Scrubber) decide(v *stripe.View, x stripe.Stripe, stored [][]stripe.Ver
 	return nil
 }
 
-// settleUnequal asks the members for their versions once more, and settles the stripe if these still differ. It returns the
-// shards that members lacked.
+// settleUnequal asks the members for their versions once more, and settles the stripe if these still differ. It
+// returns the shards that members lacked.
 func (s *Scrubber) settleUnequal(ctx context.Context, x *unequalStripe) (lacked []chunkstore.BadVersion, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 4*chore.CallTimeout)
 	defer cancel()

@@ -12,7 +12,8 @@ import (
 const (
 	// stepBytes is how many bytes a target reads at a time.
 	stepBytes = 1 << 20
-	// maxFindings is how many bad versions a target remembers and reports. It remembers more, up to maxUnrepaired, if they are not repaired yet.
+	// maxFindings is how many bad versions a target remembers and reports. It remembers more, up to maxUnrepaired, if
+	// they are not repaired yet.
 	maxFindings   = 64
 	maxUnrepaired = 4096
 )

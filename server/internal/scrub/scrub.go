@@ -30,7 +30,8 @@ const (
 	saveEvery = time.Minute
 	// retryEvery is the pause after a failed repair.
 	retryEvery = time.Minute
-	// repairTries is how often a step tries to repair a version. A member that was late with a heartbeat is back in seconds.
+	// repairTries is how often a step tries to repair a version. A member that was late with a heartbeat is back in
+	// seconds.
 	repairTries = 5
 	// urgentPeriod is the longest time that a step waits for clients when an admin has asked for the pass.
 	urgentPeriod = time.Second / 10

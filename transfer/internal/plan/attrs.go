@@ -25,7 +25,8 @@ type Keep struct {
 	OnlyPermissions bool
 	// Group, if not nil, is the group of all copies.
 	Group *uint32
-	// Atime keeps access times. HardLinks keeps the names of a file together. Specials copies pipes, sockets and devices.
+	// Atime keeps access times. HardLinks keeps the names of a file together. Specials copies pipes, sockets and
+	// devices.
 	Atime, HardLinks, Specials bool
 	// StripsACLs removes the ACLs that the source lacks, and StripsXattrs the other extended attributes. Without them a
 	// name keeps those that it has, or inherits from a directory of the destination, as with rsync -a.
