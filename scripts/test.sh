@@ -12,7 +12,7 @@ slow=(rfs/test/internal/cluster rfs/client rfs/mount rfs/cmd/rfs rfs/node rfs/te
 	rfs/raftmeta/replica rfs/transfer)
 # These packages have no goroutines, or test C. The race detector would find nothing, and make them ten times slower.
 serial=(rfs/raftmeta/state rfs/librfs/test rfs/placement rfs/raftmeta/codec rfs/client/internal/stripebuf
-	rfs/test/internal/archtest)
+	rfs/erasure rfs/test/internal/archtest)
 # These tests count allocations, to which the race detector and the coverage counters would add their own.
 counting='^TestBudget$|AllocateNothing|NothingAllocates'
 
