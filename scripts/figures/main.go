@@ -6,7 +6,8 @@
 // results of Go benchmarks. Rows without a header keep the header that the page has.
 //
 // With words as arguments, only commands that contain one of them run. All figures must come from one machine, so that works only on the
-// machine that the page names.
+// machine that the page names. A page with a line "Commit: ..." has all its figures from that commit, and is measured as a whole if
+// any of its commands is chosen. At the end the program draws the plot (plot.go).
 package main
 
 import (
@@ -30,6 +31,7 @@ const pages = "docs/*/performance*.md"
 
 var (
 	machineLine = regexp.MustCompile(`(?m)^Machine: .*$`)
+	commitLine  = regexp.MustCompile(`(?m)^Commit: .*$`)
 	figure      = regexp.MustCompile("(?m)^Measured by `([^`]+)`.*\n\n((?:\\|.*\n)+)")
 	row         = regexp.MustCompile(`(?m)^(?:\s+\S+\.go:\d+: )?(\|.*\|)\r?$`)
 	benchmark   = regexp.MustCompile(`(?m)^Benchmark(\S+?)(?:-\d+)?\s+\d+\s+(.* ns/op.*)$`)
@@ -51,7 +53,7 @@ func updateAll(words []string) (failed error) {
 	for _, path := range paths {
 		failed = errors.Join(failed, update(path, words))
 	}
-	return failed
+	return errors.Join(failed, plot())
 }
 
 func update(path string, words []string) error {
@@ -63,8 +65,20 @@ func update(path string, words []string) error {
 	if len(words) > 0 && machineLine.FindString(page) != here {
 		return fmt.Errorf("the figures of %s are from another machine: measure all of them", path)
 	}
+	if commitLine.MatchString(page) && slices.ContainsFunc(figure.FindAllStringSubmatch(page, -1), func(m []string) bool { return chosen(m[1], words) }) {
+		commit, err := run("git rev-parse --short=8 HEAD")
+		if err != nil {
+			return fmt.Errorf("%s names its commit, so it needs a git checkout: %w", path, err)
+		}
+		page, words = commitLine.ReplaceAllLiteralString(page, "Commit: "+strings.TrimSpace(commit)+"."), nil
+	}
 	page, err = measure(machineLine.ReplaceAllLiteralString(page, here), words, run)
 	return errors.Join(err, os.WriteFile(path, []byte(page), 0o644))
+}
+
+// chosen reports whether a command contains one of the words. Without words, all commands are chosen.
+func chosen(command string, words []string) bool {
+	return len(words) == 0 || slices.ContainsFunc(words, func(w string) bool { return strings.Contains(command, w) })
 }
 
 // machine returns the line that names this machine.
@@ -93,7 +107,7 @@ func run(command string) (string, error) {
 func measure(page string, words []string, run func(string) (string, error)) (_ string, failed error) {
 	for _, m := range figure.FindAllStringSubmatch(page, -1) {
 		whole, command, old := m[0], m[1], m[2]
-		if len(words) > 0 && !slices.ContainsFunc(words, func(w string) bool { return strings.Contains(command, w) }) {
+		if !chosen(command, words) {
 			continue
 		}
 		out, err := run(command)
