@@ -85,8 +85,8 @@ bench-programs: ## real programs in a job's space, beside GlusterFS and MooseFS 
 	@$(MAKE) --no-print-directory build
 	@bin/rfs-bench programs
 
-performance: ## measure the tables of docs/*/performance*.md again; takes root, an idle machine and 45 minutes; ONLY=WORD for the commands with that word
-	@scripts/deps.sh bench && scripts/deps.sh programs && scripts/deps.sh test && scripts/rig/deps.sh
+performance: ## measure the tables of docs/*/performance*.md again; takes root, an idle machine and about 90 minutes; ONLY=WORD for the commands with that word
+	@scripts/deps.sh figures && scripts/deps.sh programs && scripts/deps.sh test && scripts/rig/deps.sh
 	@$(MAKE) --no-print-directory build
 	PATH=$(CURDIR)/bin:$$PATH go run ./scripts/figures $(ONLY)
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# usage: scripts/deps.sh [--optional] [demo|bench|programs|test|lint|pip|slurm|site|s3|packages]
+# usage: scripts/deps.sh [--optional] [demo|bench|figures|programs|test|lint|pip|slurm|site|s3|packages]
 # Installs the missing packages for `make demo`, `make bench-...`, `make test`, `make lint`, `make test-slurm`, `make test-site`, `make test-s3` or `make packages`, with apt
 # on Debian and Ubuntu. On other systems it prints the names of the packages. Go itself must be installed already.
 # With --optional, a user other than root is only told what is missing, and the script succeeds.
@@ -16,6 +16,7 @@ need=("fusermount3:fuse3:fuse3")
 lint=("gcc:gcc libc6-dev:gcc glibc-devel" "py.numpy:python3-numpy:python3-numpy" "py.mypy:python3-mypy:python3-mypy")
 case $for_what in
 demo) ;;
+figures) need+=("gnuplot:gnuplot-nox:gnuplot") ;&
 bench) need+=("fio:fio:fio") ;;
 programs) # Debian has no pyarrow
 	need+=("py.numpy:python3-numpy:python3-numpy" "py.h5py:python3-h5py:python3-h5py" "py.netCDF4:python3-netcdf4:python3-netcdf4"
@@ -42,7 +43,7 @@ test)
 lint) need=("${lint[@]}") ;;
 pip) need=("py.pip:python3-pip:python3-pip") ;;
 *)
-	echo "usage: scripts/deps.sh [--optional] [demo|bench|programs|test|lint|pip|slurm|site|s3|packages]" >&2
+	echo "usage: scripts/deps.sh [--optional] [demo|bench|figures|programs|test|lint|pip|slurm|site|s3|packages]" >&2
 	exit 2
 	;;
 esac

@@ -171,5 +171,8 @@ func readable(value, unit string) (string, string) {
 	if unit == "ns/op" {
 		return time.Duration(v).String(), "time"
 	}
-	return strconv.FormatFloat(v, 'f', -1, 64), unit
+	return strconv.FormatFloat(v, 'f', -1, 64), unitWords.Replace(unit)
 }
+
+// unitWords spells a unit out for a header. Go allows no space in the unit of a benchmark.
+var unitWords = strings.NewReplacer("/", " per ", "cpu-", "CPU ", "-", " ")

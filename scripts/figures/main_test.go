@@ -12,8 +12,8 @@ func TestTablesComeFromTheOutput(t *testing.T) {
 	for name, c := range map[string]struct{ out, want string }{
 		"two runs in Markdown": {"| x |   y |\n| --- | ---:|\n| 1 |  2  s |\nnote\n| x | y |\n| --- | ---:|\n| 3 |  |\n", "| x | y |\n| --- | --- |\n| 1 | 2 s |\n| 3 | |\n"},
 		"a test's log":         {"=== RUN TestX\n    x_test.go:7: begins\n    x_test.go:9: | 1 | 2 |\r\nPASS\n", "| a | b |\n| --- | --- |\n| 1 | 2 |\n"},
-		"benchmarks": {"BenchmarkX/n=1/a_b-2 \t 1\t 1234567 ns/op\t 12.340 calls\nBenchmarkY \t 1\t 50 ns/op\t 123456 B\n",
-			"| case | time | calls | B |\n| --- | --- | --- | --- |\n| X, n=1, a b | 1.23ms | 12.3 | |\n| Y | 50ns | | 123000 |\n"},
+		"benchmarks": {"BenchmarkX/n=1/a_b-2 \t 1\t 1234567 ns/op\t 12.340 cpu-us/first-call\nBenchmarkY \t 1\t 50 ns/op\t 123456 B\n",
+			"| case | time | CPU us per first call | B |\n| --- | --- | --- | --- |\n| X, n=1, a b | 1.23ms | 12.3 | |\n| Y | 50ns | | 123000 |\n"},
 	} {
 		got, err := measure(head+old+tail, nil, func(string) (string, error) { return c.out, nil })
 		if want := head + c.want + tail; got != want || err != nil {
