@@ -1,7 +1,7 @@
 # rfs: `make help` lists what can be made.
 
 VERSION ?= $(shell scripts/version.sh)
-COMMIT  ?= $(shell git rev-parse HEAD 2>/dev/null)
+COMMIT  ?= $(shell [ -e .git ] && git rev-parse HEAD 2>/dev/null)
 PREFIX  ?= /usr/local
 DESTDIR ?=
 # The directories for mount.rfs, which mount(8) calls, and for the units of systemd.

@@ -23,4 +23,5 @@ if [[ $version == *-dev* ]]; then
 		stamp=$(date -u -r $file +%Y%m%d%H%M%S)
 	version="${version%%-dev*}~dev.$stamp${version#*-dev}"
 fi
+version=$(sed -E 's/^([0-9.]+)-(rc[0-9.]*)$/\1~\2/' <<<"$version") # a release candidate precedes its release, too
 echo "${version//-/+}"
