@@ -42,7 +42,7 @@ func ParseAddr(s string) transport.Addr { return connect.ParseAddr(s) }
 // Transports describes the transports that this process can use, for logs and reports.
 func Transports() string { return connect.Transports() }
 
-// Devices lists the RDMA devices that a process with this configuration could use.
+// Devices returns a provider of the RDMA devices that a process with this configuration could use.
 func Devices(cfg *config.Transport) (verbs.Provider, error) { return connect.Devices(cfg) }
 
 // Paths returns the port and the GID by which each rail of a process with this configuration reaches a peer.

@@ -22,8 +22,8 @@ import (
 // ErrCrowded is the reason why such a target left.
 var ErrCrowded = errors.New("other files fill its file system")
 
-// neededFor is how long a crowded target that the cluster cannot do without answers NO-SPACE, before it checks again
-// whether it may leave.
+// neededFor applies to a crowded target that may not leave, because the cluster needs it. The target answers
+// NO-SPACE for this long, and then checks again.
 const neededFor = 10 * time.Second
 
 // A target counts as full when less than the fraction fullBelow of it is free.

@@ -14,7 +14,7 @@ func ProcessCPU() (time.Duration, error) {
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano()), err
 }
 
-// MachineCPU returns the time for which the machine's processors were busy so far, in ticks of 10 ms.
+// MachineCPU returns the total busy time of the machine's processors since boot. Its resolution is 10 ms.
 func MachineCPU() (time.Duration, error) {
 	fs, err := procfs.NewDefaultFS()
 	if err != nil {

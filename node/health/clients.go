@@ -8,7 +8,7 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// clients are those that others wait for: they do not give back a file or directory that they have cached.
+// clients reports the clients that block others, because they do not give back a cached file or directory.
 func clients(p *Picture) (out []Problem) {
 	for i := range p.Replicas {
 		for _, h := range p.Replicas[i].HoldUps {

@@ -54,7 +54,8 @@ type Problem struct {
 	Command string `json:"command"` // does it, or shows more; it can be pasted into a shell
 	// Since is when the problem began, if that is known.
 	Since *time.Time `json:"since,omitempty"`
-	// Node is the node that the subject is or is on; zero for problems of the whole cluster.
+	// Node is the node with the problem, or the one that hosts the subject. It is zero for a problem of the whole
+	// cluster.
 	Node rfs.NodeID `json:"-"`
 	// Stops says that the daemon of the node does not do its work, or not all of it. Its /healthz then answers 503.
 	Stops bool `json:"-"`

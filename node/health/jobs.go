@@ -7,7 +7,7 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// endingJobs are the spaces of jobs whose files are removed within a day.
+// endingJobs reports the job spaces whose files will be removed within a day.
 func endingJobs(p *Picture) (out []Problem) {
 	for i := range p.Replicas {
 		for j := range p.Replicas[i].EndingJobs {

@@ -52,7 +52,7 @@ func leaderless(p *Picture) []Problem {
 	return []Problem{x}
 }
 
-// replicas are the problems of single metadata replicas.
+// replicas reports the problems of individual metadata replicas.
 func replicas(p *Picture) (out []Problem) {
 	for i := range p.Replicas {
 		r := &p.Replicas[i]
@@ -115,7 +115,7 @@ func (p *Picture) numberOf(r *attr.ReplicaStatus) uint64 {
 // maxSkew is how far the clocks of two machines may differ without a report.
 const maxSkew = 2 * time.Second
 
-// clocks are replicas whose clocks differ from the one here.
+// clocks reports the replicas whose clocks differ from this machine's.
 func clocks(p *Picture) (out []Problem) {
 	for i := range p.Replicas {
 		if r := &p.Replicas[i]; r.Skew.Abs() > maxSkew {
@@ -130,7 +130,7 @@ func clocks(p *Picture) (out []Problem) {
 // farBehind is the number of log entries by which a replica may be behind the leader.
 const farBehind = 10_000
 
-// followers are the problems of other replicas that only the leader sees.
+// followers reports the problems of other replicas that only the leader can see.
 func (p *Picture) followers(leader *attr.ReplicaStatus) (out []Problem) {
 	for _, x := range leader.Progress {
 		i := slices.IndexFunc(leader.Members, func(m attr.Member) bool { return m.ID == x.ID })
@@ -157,7 +157,7 @@ func (p *Picture) followers(leader *attr.ReplicaStatus) (out []Problem) {
 	return out
 }
 
-// ownDaemon are the problems that a daemon has with its place in the cluster.
+// ownDaemon reports the problems of this daemon as a member of the cluster.
 func ownDaemon(p *Picture) (out []Problem) {
 	if p.Own == nil {
 		return nil

@@ -53,7 +53,7 @@ func count(b bool) int {
 	return 0
 }
 
-// pools are the problems of the slots of each pool.
+// pools reports the problems of each pool's slots.
 func pools(p *Picture) (out []Problem) {
 	for i := range p.Map.Pools {
 		pool := &p.Map.Pools[i]
@@ -105,7 +105,7 @@ func (p *Picture) missing(down map[rfs.TargetID]bool) (text, remedy, command str
 	return fmt.Sprintf(" while %s %s down", firstFew(names, 4), verb), remedy, command
 }
 
-// rebuild says that data of lost or draining targets has nowhere to go.
+// rebuild reports shards of lost or draining targets that no other target can take.
 func rebuild(p *Picture) (out []Problem) {
 	for i := range p.Replicas {
 		if r := &p.Replicas[i].Rebuild; r.Stuck > 0 {
@@ -125,7 +125,7 @@ func rebuild(p *Picture) (out []Problem) {
 // soon is how long before its end a maintenance is reported.
 const soon = 15 * time.Minute
 
-// endingMaintenance are nodes that are still down when their maintenance is about to end.
+// endingMaintenance reports the nodes that are still down shortly before their maintenance ends.
 func endingMaintenance(p *Picture) (out []Problem) {
 	for i := range p.Map.Nodes {
 		n := &p.Map.Nodes[i]

@@ -7,7 +7,7 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// fullQuotas are the quotas that are nearly used up.
+// fullQuotas reports the quotas that are nearly used up.
 func fullQuotas(p *Picture) (out []Problem) {
 	for i := range p.Replicas {
 		for _, a := range p.Replicas[i].FullQuotas {

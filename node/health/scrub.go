@@ -10,7 +10,7 @@ import (
 	"rfs"
 )
 
-// scrubs are targets that are late with checking their data, and data that was bad and is not repaired yet.
+// scrubs reports the targets whose scrub is overdue, and bad data that has not been repaired yet.
 func scrubs(p *Picture) (out []Problem) {
 	byName := func(a, b rfs.TargetID) int { return cmp.Compare(p.names[a], p.names[b]) }
 	for _, id := range slices.SortedFunc(maps.Keys(p.Scrubs), byName) {

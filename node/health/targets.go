@@ -34,7 +34,8 @@ func (p *Picture) told(id rfs.TargetID) string {
 	return p.Down[id]
 }
 
-// failedTargets are the targets that this daemon does not serve. The daemon knows the reason before the metadata leader does.
+// failedTargets reports the targets that this daemon does not serve. The daemon knows the reason before the
+// metadata leader does.
 func failedTargets(p *Picture) (out []Problem) {
 	if p.Own == nil {
 		return nil
@@ -60,7 +61,8 @@ func failedTargets(p *Picture) (out []Problem) {
 	return out
 }
 
-// downTargets are the targets that the map has as down. If all targets of a node are, that is one problem.
+// downTargets reports the targets that are down according to the map. A node whose targets are all down counts as
+// one problem.
 func downTargets(p *Picture) (out []Problem) {
 	of := map[rfs.NodeID][]*placement.Target{}
 	var nodes []rfs.NodeID
@@ -157,7 +159,7 @@ func downSince(t *placement.Target) *time.Time {
 	return new(time.Unix(0, t.DownSince))
 }
 
-// syncingTargets are being compared with their peers after a restart.
+// syncingTargets reports the targets that are being compared with their peers after a restart.
 func syncingTargets(p *Picture) (out []Problem) {
 	for i := range p.Map.Targets {
 		t := &p.Map.Targets[i]

@@ -38,9 +38,9 @@ func (c *Client) RegisterTarget(ctx context.Context, t placement.Target, clean b
 	return failed(err, "register target %v (%s)", t.ID, t.Name)
 }
 
-// SessionOwners returns the nonces of the clients that opened the session first and some of the next ones, or 0 for a
-// session that has ended. The list is empty if first has not begun. It takes a member's key, and version 3 of the
-// cluster.
+// SessionOwners returns the nonces of the clients that own a run of consecutive sessions, starting at the ID first.
+// An ended session has the nonce 0. The list is empty if session first has not begun. The call needs a member's key
+// and cluster version 3.
 func (c *Client) SessionOwners(ctx context.Context, first rfs.SessionID) ([]uint64, error) {
 	rep, err := c.service.Query(ctx, &metapb.Query{Op: &metapb.Query_ListOwners{ListOwners: &metapb.ListOwners{First: uint32(first)}}}, 0)
 	return rep.GetOwners(), failed(err, "ask for the owner of session %d", first)
@@ -104,8 +104,8 @@ func (c *Client) CreatePool(ctx context.Context, s attr.PoolSpec) (rfs.PoolID, e
 	return rfs.PoolID(rep.GetPool()), failed(err, "create pool %q", s.Name)
 }
 
-// Drain begins to empty a target, or stops that with undo: each of its slots gets another target in its place. The
-// target is empty when no slot names it.
+// Drain starts moving a target's slots to other targets. The target is empty once it belongs to no slot. If undo is
+// true, Drain cancels the draining instead.
 func (c *Client) Drain(ctx context.Context, t rfs.TargetID, undo bool) error {
 	_, err := c.service.Command(ctx, &metapb.Command{Op: &metapb.Command_DrainTarget{DrainTarget: &metapb.DrainTarget{Target: t[:], Undo: undo}}})
 	return failed(err, "drain target %v", t)
@@ -118,13 +118,13 @@ func (c *Client) Maintain(ctx context.Context, n rfs.NodeID, length time.Duratio
 	return failed(err, "maintenance of node %v", n)
 }
 
-// RemoveTarget takes a target off the map that no slot names any more.
+// RemoveTarget removes a target from the map. The target must not belong to any slot.
 func (c *Client) RemoveTarget(ctx context.Context, t rfs.TargetID) error {
 	_, err := c.service.Command(ctx, &metapb.Command{Op: &metapb.Command_RemoveTarget{RemoveTarget: &metapb.RemoveTarget{Target: t[:]}}})
 	return failed(err, "remove target %v", t)
 }
 
-// RemoveNode takes a node off the map that has no targets any more.
+// RemoveNode removes a node from the map. The node must have no targets.
 func (c *Client) RemoveNode(ctx context.Context, n rfs.NodeID) error {
 	_, err := c.service.Command(ctx, &metapb.Command{Op: &metapb.Command_RemoveNode{RemoveNode: &metapb.RemoveNode{Node: n[:]}}})
 	return failed(err, "remove node %v", n)
@@ -165,8 +165,8 @@ func (c *Client) RemoveMember(ctx context.Context, id uint64) error {
 	return failed(err, "remove metadata replica %d", id)
 }
 
-// ClusterStatus asks every replica that the client knows of, or the leader
-// names, for its status. One that does not answer within 2 s has Err set.
+// ClusterStatus returns the status of every known replica, including those that the client has learned of from a
+// leader. Err is set for a replica that does not answer within 2 s.
 func (c *Client) ClusterStatus(ctx context.Context) (out []attr.ReplicaStatus) {
 	for _, p := range c.service.Peers() {
 		out = append(out, c.replicaStatus(ctx, p))
@@ -185,8 +185,8 @@ func (c *Client) replicaStatus(ctx context.Context, p *remote.Peer) attr.Replica
 	return out
 }
 
-// skew returns how far a clock that was read between two times is ahead at least. It is negative for a clock that is
-// behind.
+// skew returns the smallest possible offset of a remote clock that was read between the local times from and to. It
+// is positive if that clock is ahead, and negative if it is behind.
 func skew(clock int64, from, to time.Time) time.Duration {
 	switch at := time.Unix(0, clock); {
 	case clock == 0:

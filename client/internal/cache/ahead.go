@@ -70,9 +70,9 @@ type ahead struct {
 type urgency uint8
 
 const (
-	early  urgency = iota // the stream is not there yet
-	useful                // it is there, with long reads of a short file
-	needed                // it is there, with short reads or in a long file
+	early  urgency = iota // the reader has not reached the stripe yet
+	useful                // the reader is in the stripe, and makes long reads of a short file
+	needed                // the reader is in the stripe, and its reads are short or the file is long
 )
 
 const (
@@ -195,8 +195,8 @@ func (s *Stream) cover(fc Forecast, u urgency, atEnd bool) {
 	}
 }
 
-// lacks returns the first bytes of x that no part has. A fetch that got nothing is tried again only with a higher
-// urgency. mu is held.
+// lacks returns the first range within x that is neither fetched nor being fetched. The range of a failed fetch
+// counts as missing only if u is more urgent than that fetch was. mu is held.
 func (s *Stream) lacks(x Span, u urgency) Span {
 	for a := s.find(x.Off); a != nil && x.Len() > 0; a = s.find(x.Off) {
 		if a.urgency < u && a.failed() {
@@ -228,7 +228,7 @@ func (s *Stream) affordable(x, read Span) Span {
 	return x.clip(Span{read.Off, read.End + credit})
 }
 
-// isWriting reports whether a fetch from an offset on would get bytes that a write is about to make void.
+// isWriting reports whether the bytes at off are about to be written, so that fetching them would be wasted.
 func (f *File) isWriting(off int64) bool {
 	stripe, in := f.layout.Stripe(off)
 	b := f.Dirty(stripe)
@@ -257,7 +257,8 @@ func (s *Stream) Continues(off int64, n int) bool {
 	return window > 0
 }
 
-// Enter begins a read of n bytes by a program that may have many under way. Leave ends it.
+// Enter records that a read of n bytes has begun, so that the stream learns how many bytes the program reads
+// concurrently. The caller calls Leave when the read ends.
 func (s *Stream) Enter(n int) {
 	if others := s.open.Add(int64(n)) - int64(n); others > s.others.Load() {
 		s.others.Store(others) // a concurrent update may be lost
@@ -274,7 +275,7 @@ func (s *Stream) Waits(off int64, n int) bool {
 	return s.others.Load() == 0 && off > 0 && Blocks(off, 0).End == s.run.End && int64(n) < s.file.layout.StripeSize()
 }
 
-// enter notes a read in a stripe. mu is held.
+// enter records the stripe and the time of a read. mu is held.
 func (s *Stream) enter(stripe uint32, atEnd bool) {
 	now := s.file.cache.now()
 	if atEnd {
@@ -309,7 +310,7 @@ func (s *Stream) FetchFor(fc Forecast) {
 	fc.payer.credit.Add(-s.fetchAll(fc.Want, fc.payer.credit.Load()))
 }
 
-// fetchAll fetches the bytes that the stream lacks of want, but no more than limit, and returns how many. mu is held.
+// fetchAll fetches the missing bytes of want, up to limit, and returns their number. mu is held.
 func (s *Stream) fetchAll(want Span, limit int64) (n int64) {
 	for {
 		x := s.lacks(want, needed)
@@ -474,7 +475,7 @@ func (s *Stream) remove(a *ahead) {
 	}
 }
 
-// leave ends one use. The stream's mu is held.
+// leave drops one reference to a. The stream's mu is held.
 func (a *ahead) leave() {
 	if a.users--; a.users == 0 && a.r != nil {
 		a.r.Free()

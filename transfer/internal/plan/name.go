@@ -18,10 +18,10 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// ErrChanged is the error of a name in the destination that is no longer as the plan found it.
+// ErrChanged means that a name in the destination has changed since the plan looked at it.
 var ErrChanged = errors.New("it was changed meanwhile")
 
-// NewPart returns the path for an unfinished copy of a step.
+// NewPart returns the path of a new part file, which holds the step's copy until it is complete.
 func (p *Plan) NewPart(s *Step) string {
 	if p.PartName != nil {
 		return s.Beside(p.PartName(s))
@@ -29,7 +29,8 @@ func (p *Plan) NewPart(s *Step) string {
 	return s.Beside(fmt.Sprintf(".rfs-part-%016x", random.Uint64()))
 }
 
-// Publish gives a complete part its attributes, and then its name. want is the source as it was read.
+// Publish sets the attributes of a complete part file, and renames it to its final name. want describes the source
+// at the time when it was read.
 func (p *Plan) Publish(ctx context.Context, s *Step, want *access.Facts, part string) error {
 	if err := p.SetAttrs(ctx, s, want, part); err != nil {
 		return err
@@ -47,7 +48,7 @@ func (p *Plan) Rename(ctx context.Context, s *Step, old string) error {
 	})
 }
 
-// Discard removes a part, if it exists, also after an interrupt.
+// Discard removes a part file if it exists, even if ctx has been cancelled.
 func (s *Step) Discard(ctx context.Context, part string) {
 	ctx, cancel := ToCleanUp(ctx)
 	defer cancel()
@@ -57,7 +58,8 @@ func (s *Step) Discard(ctx context.Context, part string) {
 // Tries is how many times a file is copied if its part file keeps disappearing: see IsLost.
 const Tries = 5
 
-// IsLost reports whether an error says that a part has gone. Another process that copies the same name has taken it.
+// IsLost reports whether err means that a part file has disappeared. That happens when another process copies the
+// same name.
 func IsLost(err error) bool {
 	return (access.IsMissing(err) || errors.Is(err, syscall.ESTALE)) && !IsUnreadable(err)
 }

@@ -154,7 +154,8 @@ func (p *Plan) remove(ctx context.Context, s *Step) {
 	}
 }
 
-// SealDirs seals the directories among some steps. The deepest come first, since a mode may shut out the owner.
+// SealDirs calls Seal for the directories among the steps. The deepest come first, because the final mode of a
+// parent may deny its owner access.
 func (p *Plan) SealDirs(ctx context.Context, all []*Step) {
 	for _, level := range slices.Backward(levels(Select(all, func(s *Step) bool { return s.Want.IsDir() }))) {
 		p.each(ctx, level, func(s *Step) {

@@ -36,7 +36,8 @@ func SourceSide(ctx context.Context, dir *Step) ([]*Step, error) {
 	return LookUp(ctx, dir, sorted(all)), err
 }
 
-// LookUp sets Have for some names of a directory, and returns them. It leaves regular files to their Carrier.
+// LookUp looks up the given entries of dir in the destination, sets their Have, and returns them. It skips regular
+// files, which the Carrier looks up itself.
 func LookUp(ctx context.Context, dir *Step, all []*Step) []*Step {
 	for _, s := range all {
 		if !dir.Have.IsDir() || s.Want.IsFile() || s.Err != nil {
@@ -50,7 +51,8 @@ func LookUp(ctx context.Context, dir *Step, all []*Step) []*Step {
 	return all
 }
 
-// Into gives a top step its destination, and the view SourceSide.
+// Into is like Onto, but the plan will list only the source (SourceSide). The destination of a regular file is not
+// looked up.
 func (s *Step) Into(ctx context.Context, to *Dir, name string) (err error) {
 	if to.Volume != nil && !s.Want.IsFile() {
 		err = s.Onto(ctx, to, name)
@@ -59,7 +61,8 @@ func (s *Step) Into(ctx context.Context, to *Dir, name string) (err error) {
 	return err
 }
 
-// Onto gives a top step its destination, and the view BothSides.
+// Onto sets the destination of a root's step to name in the directory to, and looks that name up. The plan will
+// list both the source and the destination (BothSides).
 func (s *Step) Onto(ctx context.Context, to *Dir, name string) (err error) {
 	s.To, s.Target, s.View = to, name, BothSides
 	if s.Have, err = to.Lstat(ctx, name); access.IsMissing(err) {

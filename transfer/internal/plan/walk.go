@@ -47,7 +47,7 @@ func (p *Plan) Add(ctx context.Context, top *Step) error {
 	return ctx.Err()
 }
 
-// visit decides about a name and all below it. Directories are visited side by side.
+// visit chooses the actions for a name and everything below it. Directories are visited concurrently.
 func (p *Plan) visit(ctx context.Context, s *Step) error {
 	if s.Want.Exists() && p.Scanned != nil {
 		p.Scanned()
