@@ -2,7 +2,6 @@ package command
 
 import (
 	"bytes"
-	"os"
 	"regexp"
 	"testing"
 
@@ -10,9 +9,7 @@ import (
 )
 
 func TestCache(t *testing.T) {
-	if _, err := os.Stat("/dev/fuse"); err != nil {
-		t.Skip("mounting needs /dev/fuse")
-	}
+	skipWithout(t, "/dev/fuse")
 	var out, errs bytes.Buffer
 	root := newRoot()
 	root.SetOut(&out)

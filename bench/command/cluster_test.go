@@ -49,9 +49,7 @@ func wantEmpty(t *testing.T, dir string) {
 
 // mountTwice starts a cluster, and mounts it on DIR/a and DIR/b.
 func mountTwice(t *testing.T) (dir, clientFile string) {
-	if _, err := os.Stat("/dev/fuse"); err != nil {
-		t.Skip(err)
-	}
+	skipWithout(t, "/dev/fuse")
 	dir, err := os.MkdirTemp(mounttest.FastDir(), "rfs-")
 	mounttest.Check(t, err)
 	t.Cleanup(func() { os.RemoveAll(dir) })

@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"rfs/internal/host"
 	"rfs/mount/mounttest"
 )
 
@@ -74,6 +75,8 @@ func skipWithout(t *testing.T, needs string) {
 		switch {
 		case need == "netns":
 			err = exec.Command("unshare", "--net", "true").Run()
+		case need == "/dev/fuse":
+			err = host.CheckFUSE(os.Geteuid() == 0, false)
 		case filepath.IsAbs(need):
 			err = unix.Access(need, unix.R_OK|unix.W_OK)
 		default:

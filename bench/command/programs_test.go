@@ -32,9 +32,7 @@ func runPrograms(t *testing.T, args ...string) (r programs.Report, code int, std
 }
 
 func TestProgramsOnRFS(t *testing.T) {
-	if _, err := os.Stat("/dev/fuse"); err != nil {
-		t.Skip("mounting needs /dev/fuse")
-	}
+	skipWithout(t, "/dev/fuse")
 	some := []string{"lines", "sqlite_commit"}[:testseed.Steps(2, 0)] // the full test runs all
 	r, code, errs := runPrograms(t, append(some, "--only", "rfs", "--scale", "0.01", "--settle", "1ms")...)
 	if code != 0 {

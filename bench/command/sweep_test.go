@@ -32,9 +32,7 @@ func runSweep(t *testing.T, args ...string) *sweep.Map {
 
 // TestSweepByCounts keeps lines of the map flat. A cliff that must stay shows that the sweep would find another.
 func TestSweepByCounts(t *testing.T) {
-	if _, err := os.Stat("/dev/fuse"); err != nil {
-		t.Skip("mounting needs /dev/fuse")
-	}
+	skipWithout(t, "/dev/fuse")
 	for _, c := range []struct {
 		args   string
 		points int
