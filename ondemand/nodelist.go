@@ -19,8 +19,8 @@ const maxNodeFile = 16 << 20
 // remarks matches the comments of a file with names, and settings like the "slots=4" of MPI's host files.
 var remarks = regexp.MustCompile(`#.*|[ \t][\w-]+=\S*`)
 
-// ParseNodes returns the names in a list of nodes, each once. The list is written as Slurm does, like "n[01-03,07],gpu1", or is the
-// path of a file with a name on each line, which may repeat as in PBS_NODEFILE.
+// ParseNodes returns the names in a list of nodes, each once. The list is written as Slurm does, like
+// "n[01-03,07],gpu1", or is the path of a file with a name on each line, which may repeat as in PBS_NODEFILE.
 func ParseNodes(s string) (names []string, err error) {
 	if strings.Contains(s, "/") {
 		b, err := textfile.Read(s, maxNodeFile)

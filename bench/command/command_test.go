@@ -18,12 +18,7 @@ import (
 // TestCommands runs the commands that have no test file of their own, with tiny sizes. Each must print its table and
 // leave nothing behind. They run as processes, since they need rfs and rfsd, and can then wait for timers in parallel.
 func TestCommands(t *testing.T) {
-	bin := t.TempDir()
-	build := exec.Command("go", "build", "-buildvcs=false", "-ldflags=-s -w", "-o", bin+"/", "rfs/cmd/...")
-	build.Env = append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
-	}
+	bin := programDir(t)
 	for _, c := range []struct {
 		args  string
 		needs string // see skipWithout
@@ -59,6 +54,20 @@ func TestCommands(t *testing.T) {
 			wantEmpty(t, dir)
 		})
 	}
+}
+
+// programDir returns a directory with rfs, rfsd and rfs-bench. It builds them unless `make test` has done so.
+func programDir(t *testing.T) string {
+	if bin := os.Getenv("RFS_TEST_BIN"); bin != "" {
+		return bin
+	}
+	bin := t.TempDir()
+	build := exec.Command("go", "build", "-buildvcs=false", "-ldflags=-s -w", "-o", bin+"/", "rfs/cmd/...")
+	build.Env = append(os.Environ(), "CGO_ENABLED=0")
+	if out, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	return bin
 }
 
 // markdownRows returns the rows below the header of a table, with semicolons in place of the bars and their padding.

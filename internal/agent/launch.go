@@ -48,7 +48,7 @@ type Launch struct {
 	// Job is the Slurm job in which srun starts its step. The default is the job of this process.
 	Job string
 	// Detach takes the launchers off the terminal. Then ssh asks for no password, and Ctrl-C does not end it before
-	// the agent has cleaned up.
+	// the agent has cleaned up. A detached launcher counts as exited even if a child still holds its standard output.
 	Detach bool
 	// Log gets the launchers' standard error instead of the Handlers. Unlike a pipe, it stays writable if this
 	// process dies. It may be nil, and may be closed once Start has returned.
@@ -98,13 +98,14 @@ func (l Launch) launcher(nodes, argv []string) Launcher {
 		if l.Log != nil {
 			cmd.Stderr = l.Log
 		}
-		if l.Detach {
-			cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
-			cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGTERM) }
-		}
 		in, err := cmd.StdinPipe()
 		if err != nil {
 			return nil, nil, err
+		}
+		if l.Detach {
+			cmd.Stdout, cmd.SysProcAttr = stdout, &syscall.SysProcAttr{Setsid: true}
+			cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGTERM) }
+			return in, func() error { return waitFor(cmd) }, cmd.Start()
 		}
 		out, err := cmd.StdoutPipe()
 		if err != nil {
@@ -113,13 +114,19 @@ func (l Launch) launcher(nodes, argv []string) Launcher {
 		wait := func() error {
 			defer context.AfterFunc(ctx, func() { _ = out.Close() })() // a process that hangs may hold the other end
 			_, _ = io.Copy(stdout, out)
-			if err := cmd.Wait(); !errors.Is(err, exec.ErrWaitDelay) {
-				return err
-			}
-			return nil // the master process of ssh's shared connections keeps standard error open
+			return waitFor(cmd)
 		}
 		return in, wait, cmd.Start()
 	}}
+}
+
+// waitFor waits for a launcher. It is no error if its pipes stay open, as the master of ssh's shared connections
+// keeps them.
+func waitFor(cmd *exec.Cmd) error {
+	if err := cmd.Wait(); !errors.Is(err, exec.ErrWaitDelay) {
+		return err
+	}
+	return nil
 }
 
 // Simulated returns a launcher that is a function of this process, so that tests can have a thousand nodes and a fake

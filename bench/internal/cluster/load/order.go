@@ -5,7 +5,7 @@
 //
 //	Join, Make, Enter, Describe, Connect   first
 //	Dial                                   before the phases of a transport or rail
-//	Prepare, Go, (Go,) Collect             for each phase; all have answered Prepare before the first Go, which is the barrier
+//	Prepare, Go, (Go,) Collect             for each phase; the first Go waits until all have answered Prepare
 //	Mount, Describe                        last, when the mounts have reached all servers
 //
 // In each measured directory a run has these files:
