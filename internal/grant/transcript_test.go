@@ -17,8 +17,8 @@ import (
 
 var update = flag.Bool("update", false, "write the outputs of the transcripts in testdata anew")
 
-// TestTranscripts runs the files in testdata. Each line is an event, and the indented lines below it are what the core does then.
-// Sessions are letters. Objects are numbers, 1 unless the event names another.
+// TestTranscripts runs the files in testdata. Each line is an event, and the indented lines below it are what the core
+// does then. Sessions are letters. Objects are numbers, 1 unless the event names another.
 func TestTranscripts(t *testing.T) {
 	paths, _ := filepath.Glob("testdata/*.txt")
 	if len(paths) == 0 {

@@ -15,8 +15,8 @@ import (
 	"rfs/raftmeta/metatest"
 )
 
-// A client that follows a random history of the map by differences has exactly the map that the encoding gives, however
-// many epochs it has missed, and whichever replica it asks.
+// A client that follows a random history of the map by differences has exactly the map that the encoding gives,
+// however many epochs it has missed, and whichever replica it asks.
 func TestDifferenceEqualsTheMap(t *testing.T) {
 	rng := metatest.Seeded(t)
 	for range 6 {
@@ -142,7 +142,8 @@ func TestGoldenDifference(t *testing.T) {
 	was, now := goldenChange()
 	h := NewMapHistory(was)
 	h.Note(now)
-	want := metatest.Must[[]byte](t)(hex.DecodeString("01" + "ac02" + "ae02" + "02" + "0106000000000000000000000000000000" + // gone: t3
+	// Gone: t3.
+	want := metatest.Must[[]byte](t)(hex.DecodeString("01" + "ac02" + "ae02" + "02" + "0106000000000000000000000000000000" +
 		"010002000000000000000000000000000000016e03722f6e0374637003613a31022f73016806" +
 		"010104000000000000000000000000000000020000000000000000000000000000000274310000000000000000000000000000000000000000000000000200" + "05" +
 		"02000907020000" + // space of t0 and t2
@@ -203,8 +204,8 @@ func FuzzDifference(f *testing.F) {
 	})
 }
 
-// BenchmarkDifference shows the cost for a client of an epoch that a node of ten targets makes when it goes down. The first
-// number is that of the targets.
+// BenchmarkDifference shows the cost for a client of an epoch that a node of ten targets makes when it goes down. The
+// first number is that of the targets.
 func BenchmarkDifference(b *testing.B) {
 	for _, targets := range []int{100, 1000} {
 		m := metatest.Must[*placement.Map](b)(DecodeMap(EncodeMap(mapOf(b, targets/10, 10, placement.DefaultSlots(targets)))))

@@ -46,15 +46,16 @@ func threadTime() time.Duration {
 	return time.Duration(t.Nano())
 }
 
-// BenchmarkLongApplies measures for how long the largest commands keep all others waiting: the batch that took the longest
-// to apply while a case ran, and how many took more than 20 ms, by the clock and by the CPU time of the thread that applies them. The
-// cluster has 1 000 targets, and a client with 10^5 files.
+// BenchmarkLongApplies measures for how long the largest commands keep all others waiting: the batch that took the
+// longest to apply while a case ran, and how many took more than 20 ms, by the clock and by the CPU time of the thread
+// that applies them. The cluster has 1 000 targets, and a client with 10^5 files.
 //
 //	TMPDIR=/dev/shm go test ./raftmeta/replica -run - -bench LongApplies -benchtime 1x
 func BenchmarkLongApplies(b *testing.B) {
 	var cpu appliedCPU
 	c, _ := cleanerCluster(b, 1000, func(o *Options) {
-		o.Dir, o.FS = b.TempDir(), vfs.Default // a file in memory is copied as it grows, and the garbage collector cannot stop that
+		// A file in memory is copied as it grows, and the garbage collector cannot stop that.
+		o.Dir, o.FS = b.TempDir(), vfs.Default
 		o.applying = cpu.begin
 	})
 	r, ctx := c.Replicas[c.Leader()].R, c.CtxFor(time.Hour)

@@ -20,8 +20,8 @@ import (
 	"rfs/transport/wire"
 )
 
-// The benchmarks below measure one run of the cleaner for files on targets that answer at once, by the sizes of both: the
-// calls that the leader sends for a file, the CPU time of leader and targets for it, and the time of the whole.
+// The benchmarks below measure one run of the cleaner for files on targets that answer at once, by the sizes of both:
+// the calls that the leader sends for a file, the CPU time of leader and targets for it, and the time of the whole.
 //
 //	go test ./raftmeta/replica -run - -bench Cleaner -benchtime 1x
 
@@ -36,8 +36,8 @@ func BenchmarkCleanerDeletes(b *testing.B) {
 	}, func(r *Replica) bool { return r.Stats().Inodes == 1 && r.Stats().Purges == 0 })
 }
 
-// BenchmarkCleanerScattered removes every other file, at random: small ones, and some of which nobody knows how many stripes they have, so that all
-// targets hear of them.
+// BenchmarkCleanerScattered removes every other file, at random: small ones, and some of which nobody knows how many
+// stripes they have, so that all targets hear of them.
 func BenchmarkCleanerScattered(b *testing.B) {
 	for name, stripes := range map[string]*uint32{"small": new(uint32(1)), "unknown": nil} {
 		b.Run(name, func(b *testing.B) {
@@ -72,7 +72,8 @@ func BenchmarkCleanerSizes(b *testing.B) {
 	}, func(r *Replica) bool { return len(r.st.Leftovers(1)) == 0 && len(r.st.Unrecovered()) == 0 })
 }
 
-// benchCleaner has a client make files and hold them open for writing. It measures from begin until the cleaner is done.
+// benchCleaner has a client make files and hold them open for writing. It measures from begin until the cleaner is
+// done.
 func benchCleaner(b *testing.B, sizes []cleanerSize, begin func(*cluster, *session.Client, []rfs.InodeID), done func(*Replica) bool) {
 	for _, size := range sizes {
 		b.Run(fmt.Sprintf("files=%d/targets=%d", size.files, size.targets), func(b *testing.B) {
@@ -109,7 +110,8 @@ func benchCleaner(b *testing.B, sizes []cleanerSize, begin func(*cluster, *sessi
 	}
 }
 
-// served counts the calls of the leader, and the PURGEs that all targets get from it and from each other, with their bytes.
+// served counts the calls of the leader, and the PURGEs that all targets get from it and from each other, with their
+// bytes.
 type served struct{ calls, heard, bytes atomic.Int64 }
 
 // cleanerCluster makes a cluster of one replica and many targets. It counts the requests that these answer.

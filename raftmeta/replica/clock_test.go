@@ -43,7 +43,8 @@ func testAClockThatIsAhead(t *testing.T) {
 	refused("commit", err)
 	err = c.command(&metapb.Command{Time: time.Now().Add(48 * time.Hour).UnixNano(), Op: &metapb.Command_OpenSession{OpenSession: &metapb.OpenSession{Name: "x"}}})
 	refused("session", err)
-	metatest.Must[attr.Attr](t)(cl.CloseFile(c.Ctx(), ino, attr.OpenWrite, attr.CommitSpec{Size: 1, Clock: ahead(48 * time.Hour)})) // a close is never refused
+	// A close is never refused.
+	metatest.Must[attr.Attr](t)(cl.CloseFile(c.Ctx(), ino, attr.OpenWrite, attr.CommitSpec{Size: 1, Clock: ahead(48 * time.Hour)}))
 	if at := metatest.Must[uint64](t)(shorten(ahead(0))); at > ahead(hlc.MaxAhead) {
 		t.Errorf("a truncation has a tag of %v", hlc.Time(at))
 	}

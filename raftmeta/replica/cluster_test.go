@@ -23,7 +23,8 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // testNonce is that of commands which no client sends.
 const testNonce = 77
 
-// productionLease is the default of Options.TargetLease. The targets of began have a longer one, as they send no heartbeats.
+// productionLease is the default of Options.TargetLease. The targets of began have a longer one, as they send no
+// heartbeats.
 const productionLease = 6 * time.Second
 
 // cluster is a metadata service with its clients.

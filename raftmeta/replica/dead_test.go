@@ -12,8 +12,8 @@ import (
 	"rfs/raftmeta/metatest"
 )
 
-// Targets whose hosts refuse connections are down after a quarter of their lease, as long as the others suffice for writes.
-// All others keep their lease.
+// Targets whose hosts refuse connections are down after a quarter of their lease, as long as the others suffice for
+// writes. All others keep their lease.
 func TestKilledDaemonsLoseTheirLease(t *testing.T) {
 	for name, c := range map[string]struct{ killed, mute, down int }{
 		"one is killed":       {killed: 1, down: 1},

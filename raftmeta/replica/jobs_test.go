@@ -105,7 +105,8 @@ func testASpaceEndsByItself(t *testing.T) {
 	_, _, err := cl.OpenJobSession(c.Ctx(), "node17", "used", attr.Events{})
 	metatest.OK(t, err)
 	jobOf(t)(admin.ExtendJob(c.Ctx(), "used", time.Nanosecond, false))
-	jobOf(t)(admin.CreateJob(c.Ctx(), attr.JobSpec{Name: "next", TTL: time.Nanosecond})) // the leader looks at all, so that it has looked at the other one too
+	// The leader looks at all, so that it has looked at the other one too.
+	jobOf(t)(admin.CreateJob(c.Ctx(), attr.JobSpec{Name: "next", TTL: time.Nanosecond}))
 	c.Eventually("end of the next space", func() bool { return len(jobsOf(t)(admin.Jobs(c.Ctx(), "next"))) == 0 })
 	if used := jobsOf(t)(admin.Jobs(c.Ctx(), "used")); len(used) != 1 || used[0].State != attr.JobActive {
 		t.Errorf("it ended below its client: %+v", used)

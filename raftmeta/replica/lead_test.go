@@ -9,8 +9,8 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// An OpenSession that is sent again after its session has ended gets its old answer. The leader must not take that for a new session,
-// whose lease it could never end.
+// An OpenSession that is sent again after its session has ended gets its old answer. The leader must not take that for
+// a new session, whose lease it could never end.
 func TestAnEndedSessionGetsNoLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := began(t, 1, nil)

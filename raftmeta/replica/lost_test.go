@@ -34,8 +34,8 @@ func (c *cluster) away(id uint64) {
 	c.Eventually("leader that waits for it no more", func() bool { return !c.Replicas[c.Leader()].R.group.Peer(id).Answers })
 }
 
-// A replica that was away comes back by a snapshot, although more entries than the log usually keeps are added while the
-// snapshot travels.
+// A replica that was away comes back by a snapshot, although more entries than the log usually keeps are added while
+// the snapshot travels.
 func TestTheLogWaitsForASnapshot(t *testing.T) { synctest.Test(t, testTheLogWaitsForASnapshot) }
 
 func testTheLogWaitsForASnapshot(t *testing.T) {

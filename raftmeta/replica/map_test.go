@@ -12,8 +12,8 @@ import (
 	"rfs/transport/wire"
 )
 
-// A replica that does not lead gives clients a first map, and the difference to a map of which they have heard. It does not
-// answer clients that want the newest map, or that are of release 0.1: these would take it for the leader.
+// A replica that does not lead gives clients a first map, and the difference to a map of which they have heard. It
+// does not answer clients that want the newest map, or that are of release 0.1: these would take it for the leader.
 func TestAnyReplicaGivesMaps(t *testing.T) { synctest.Test(t, testAnyReplicaGivesMaps) }
 
 func testAnyReplicaGivesMaps(t *testing.T) {

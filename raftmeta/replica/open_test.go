@@ -14,7 +14,8 @@ import (
 	"rfs/transport/wire"
 )
 
-// A writer answers its recall while a pending open is on its way again. The opener gets the size that the writer has reported.
+// A writer answers its recall while a pending open is on its way again. The opener gets the size that the writer has
+// reported.
 func TestARepeatedOpenHasTheNewSize(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := began(t, 1, nil)

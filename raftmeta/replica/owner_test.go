@@ -107,7 +107,8 @@ func testASessionWithAClientsKey(t *testing.T) {
 	metatest.Must[rfs.SessionID](t)(cl.OpenSession(c.Ctx(), "test", attr.Events{}))
 	f := metatest.Must[attr.OpenResult](t)(cl.Create(c.Ctx(), rfs.RootInode, "f", attr.CreateSpec{Open: attr.OpenWrite}))
 	metatest.Must[[]attr.Opener](t)(cl.Openers(c.Ctx(), f.Attr.Inode))
-	metatest.Must[attr.OpenResult](t)(c.session(attr.Events{}).Open(c.Ctx(), f.Attr.Inode, attr.OpenWrite)) // it waits for a recall
+	// It waits for a recall.
+	metatest.Must[attr.OpenResult](t)(c.session(attr.Events{}).Open(c.Ctx(), f.Attr.Inode, attr.OpenWrite))
 	if cl.Session() == 0 {
 		t.Error("the session has ended")
 	}

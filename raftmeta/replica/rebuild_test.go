@@ -11,7 +11,8 @@ import (
 	"rfs/raftmeta/metatest"
 )
 
-// Nobody drains a target that is gone: the leader has its positions moved to the others, also after another was elected.
+// Nobody drains a target that is gone: the leader has its positions moved to the others, also after another was
+// elected.
 func TestLostTargetsAreRebuilt(t *testing.T) { synctest.Test(t, testLostTargetsAreRebuilt) }
 
 func testLostTargetsAreRebuilt(t *testing.T) {

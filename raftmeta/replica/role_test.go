@@ -27,8 +27,8 @@ var (
 	listJobs  = query(&metapb.Query{Op: &metapb.Query_ListJobs{ListJobs: &metapb.ListJobs{}}})
 )
 
-// A scheduler's key is for the spaces of jobs, and for reading the cluster's state. All other requests are refused, also those that a
-// later version adds.
+// A scheduler's key is for the spaces of jobs, and for reading the cluster's state. All other requests are refused,
+// also those that a later version adds.
 func TestWhatASchedulersKeyAllows(t *testing.T) {
 	allowed := []proto.Message{
 		createJob, endJob, extendJob, listJobs, topJobs, query(&metapb.Query{Op: &metapb.Query_GetMap{GetMap: &metapb.GetMap{}}}),
@@ -88,7 +88,8 @@ func TestWhatAClientsKeyAllows(t *testing.T) {
 		{command(batch(create, pool)), false},
 		{command(pool), false},
 		{command(&metapb.Command{Op: &metapb.Command_EndSession{EndSession: &metapb.EndSession{Silent: true}}}), false},
-		{command(&metapb.Command{Op: &metapb.Command_Close{Close: &metapb.Close{}}}), false}, // the leader releases files of ended sessions so
+		// The leader releases files of ended sessions so.
+		{command(&metapb.Command{Op: &metapb.Command_Close{Close: &metapb.Close{}}}), false},
 		{command(&metapb.Command{Session: 1, Op: &metapb.Command_Create{Create: &metapb.Create{Then: []*metapb.Command{pool}}}}), false},
 		{command(batch(&metapb.Command{Op: &metapb.Command_EndSession{EndSession: &metapb.EndSession{}}})), false},
 		{createJob, false}, {endJob, false}, {extendJob, false}, {listJobs, false}, {topJobs, false},

@@ -608,7 +608,8 @@ func testRemovedSmallFilesConcernFewTargets(t *testing.T) {
 	}
 }
 
-// A target that restarts forgets what it was told to delete. While another one still has the files, it hears of them again.
+// A target that restarts forgets what it was told to delete. While another one still has the files, it hears of them
+// again.
 func TestATargetThatRestartsHearsAgainOfRemovedFiles(t *testing.T) {
 	synctest.Test(t, testATargetThatRestartsHearsAgainOfRemovedFiles)
 }
@@ -749,7 +750,8 @@ func testTheCleanerFinishesForTheDead(t *testing.T) {
 	}
 }
 
-// A target that was away during a truncation still has the bytes that it cut off. They are not taken for those of a writer that died.
+// A target that was away during a truncation still has the bytes that it cut off. They are not taken for those of a
+// writer that died.
 func TestACutEndDoesNotComeBackWithItsTarget(t *testing.T) {
 	synctest.Test(t, testACutEndDoesNotComeBackWithItsTarget)
 }

@@ -27,8 +27,8 @@ func disks(size int64) (ds map[string]*vfs.Disk, options func(*Options)) {
 			ds[o.Addr.Address] = d
 		}
 		o.FS = d.Pebble()
-		// Timers do not drift in a bubble. With 100 ms each look at the disk could meet the instant, once in 10 ticks, at
-		// which Raft forgets which followers are active, so that the leader would never find one to hand over to.
+		// Timers do not drift in a bubble. With 100 ms each look at the disk could meet the instant, once in 10 ticks,
+		// at which Raft forgets which followers are active, so that the leader would never find one to hand over to.
 		o.Tick = 101 * time.Millisecond
 	}
 }
@@ -73,7 +73,8 @@ func testNoSpaceForNames(t *testing.T) {
 			return len(s.Wrong) == 0 || !strings.Contains(s.Wrong[0], "space")
 		})
 	})
-	metatest.Must[attr.OpenResult](t)(cl.Create(c.Ctx(), rfs.RootInode, "f", attr.CreateSpec{Mode: 0o644, Open: attr.OpenRead})) // it is there
+	// It is there.
+	metatest.Must[attr.OpenResult](t)(cl.Create(c.Ctx(), rfs.RootInode, "f", attr.CreateSpec{Mode: 0o644, Open: attr.OpenRead}))
 	metatest.Must[attr.Attr](t)(cl.Commit(c.Ctx(), o.Attr.Inode, attr.CommitSpec{Size: 9}))
 	metatest.Must[attr.Attr](t)(cl.Rmdir(c.Ctx(), rfs.RootInode, "there"))
 	metatest.Must[rfs.SessionID](t)(c.client().OpenSession(c.Ctx(), "late", attr.Events{}))
@@ -99,8 +100,10 @@ func testOneShortDiskRefusesNoNames(t *testing.T) {
 	d := ds[s.Addr.Address]
 	metatest.Must[int](t)(metatest.Must[vfs.File](t)(d.Create("junk")).WriteAt(bytes.Repeat([]byte{1}, 16<<20), 0))
 	d.SetCapacity(used(t, d) + 12<<20)
-	const spaceEvery = time.Second                                                                // as in package group
-	time.Sleep(time.Until(time.Now().Truncate(spaceEvery).Add(spaceEvery - 20*time.Millisecond))) // until just before it looks at its disk
+	// As in package group.
+	const spaceEvery = time.Second
+	// Until just before it looks at its disk.
+	time.Sleep(time.Until(time.Now().Truncate(spaceEvery).Add(spaceEvery - 20*time.Millisecond)))
 	for n := 0; s.R.lead.Load() != nil; n++ {
 		c.mkdir(cl, fmt.Sprint("d", n))
 	}

@@ -11,7 +11,8 @@ import (
 	"rfs/raftmeta/metatest"
 )
 
-// A large Batch becomes log entries with a bounded number of changes each. What a client says of such entries does not count.
+// A large Batch becomes log entries with a bounded number of changes each. What a client says of such entries does not
+// count.
 func TestLargeBatchesAreDivided(t *testing.T) { synctest.Test(t, testLargeBatchesAreDivided) }
 
 func testLargeBatchesAreDivided(t *testing.T) {

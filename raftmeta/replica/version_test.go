@@ -160,7 +160,8 @@ func testUpgradeWithATargetDown(t *testing.T) {
 	}
 }
 
-// Replicas of two releases make one state of a new cluster. One that is still old when the version rises stops, and is whole after its upgrade.
+// Replicas of two releases make one state of a new cluster. One that is still old when the version rises stops, and is
+// whole after its upgrade.
 func TestAnOldReplicaStopsAndComesBack(t *testing.T) {
 	synctest.Test(t, testAnOldReplicaStopsAndComesBack)
 }

@@ -27,7 +27,8 @@ func (h *homeLocks) atHome(ino rfs.InodeID) bool {
 	return h.files[ino] != nil && h.files[ino].home
 }
 
-// A session that alone has a file open asks the service once. When another one wants a lock, the service knows all that are held.
+// A session that alone has a file open asks the service once. When another one wants a lock, the service knows all
+// that are held.
 func TestLocksAtHome(t *testing.T) { synctest.Test(t, testLocksAtHome) }
 
 func testLocksAtHome(t *testing.T) {
@@ -291,8 +292,8 @@ func (m *lockModel) step() {
 	m.settle()
 }
 
-// Three sessions lock parts of three files at random, wait for locks, open the files and close them, end, and lose the leader. Wherever
-// the locks are, each request has the result that it has with all locks in one place.
+// Three sessions lock parts of three files at random, wait for locks, open the files and close them, end, and lose the
+// leader. Wherever the locks are, each request has the result that it has with all locks in one place.
 func TestLocksAgainstModel(t *testing.T) { synctest.Test(t, testLocksAgainstModel) }
 
 func testLocksAgainstModel(t *testing.T) {

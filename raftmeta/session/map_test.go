@@ -19,8 +19,8 @@ import (
 	"rfs/transport/wire"
 )
 
-// A client fetches the whole map once, and then differences, from whichever replica. A difference that is spoilt on the way
-// costs it a whole map.
+// A client fetches the whole map once, and then differences, from whichever replica. A difference that is spoilt on
+// the way costs it a whole map.
 func TestMapsArriveAsDifferences(t *testing.T) { synctest.Test(t, testMapsArriveAsDifferences) }
 
 func testMapsArriveAsDifferences(t *testing.T) {

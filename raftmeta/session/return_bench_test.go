@@ -21,8 +21,8 @@ import (
 	"rfs/transport/wire"
 )
 
-// BenchmarkNodeReturns has a node of ten targets, with a tenth or a hundredth of all data, leave and return while clients
-// follow the map. Each target reports its slots four at a time, as one does that has missed little.
+// BenchmarkNodeReturns has a node of ten targets, with a tenth or a hundredth of all data, leave and return while
+// clients follow the map. Each target reports its slots four at a time, as one does that has missed little.
 func BenchmarkNodeReturns(b *testing.B) {
 	for _, targets := range []int{100, 1000} {
 		for _, clients := range []int{1, 100, 1000} {
@@ -139,7 +139,8 @@ func newSite(b *testing.B, c *cluster, admin *Client, targets int) (node []place
 	return node
 }
 
-// BenchmarkNodeDrains has all other targets take over the positions of a node of ten targets. Each position takes 2 ms.
+// BenchmarkNodeDrains has all other targets take over the positions of a node of ten targets. Each position takes 2
+// ms.
 func BenchmarkNodeDrains(b *testing.B) {
 	c := newCluster(b, 3, nil)
 	admin := c.client()

@@ -64,7 +64,8 @@ func testLaterThanTheSession(t *testing.T) {
 	metatest.Must[*metapb.Response](t)(c.client().service.Command(c.Ctx(), &metapb.Command{Op: &metapb.Command_EndSession{EndSession: &metapb.EndSession{Sessions: []uint32{uint32(a.Session())}}}}))
 	<-lost
 	<-a.sess.Load().backlogDone
-	a.names.Editor.Close(&metapb.CloseOne{Inode: uint64(f), Mode: uint32(attr.OpenWrite)}, nil) // like a caller that found a session just before
+	// Like a caller that found a session just before.
+	a.names.Editor.Close(&metapb.CloseOne{Inode: uint64(f), Mode: uint32(attr.OpenWrite)}, nil)
 	ctx, cancel := context.WithTimeout(c.Ctx(), metatest.Patience/6)
 	defer cancel()
 	metatest.OK(t, a.CloseSession(ctx))

@@ -88,7 +88,8 @@ func TestClaimsAndCommands(t *testing.T) {
 	j.check()
 }
 
-// A leader does not know the claims of an earlier one, nor does a follower. The end of the delegations ends the claims.
+// A leader does not know the claims of an earlier one, nor does a follower. The end of the delegations ends the
+// claims.
 func TestClaimsOfAnotherLeader(t *testing.T) {
 	j := newJointFS(t)
 	j.claim(j.a, "x")

@@ -53,7 +53,8 @@ func TestNumbersOfTheDead(t *testing.T) {
 	}
 }
 
-// A session dies between two reports that have files of one pack. The pack has the number of a file that was never reported, and stays.
+// A session dies between two reports that have files of one pack. The pack has the number of a file that was never
+// reported, and stays.
 func TestAPackOfTheDeadKeepsItsReportedFiles(t *testing.T) {
 	f := newFS(t)
 	f.run("mkdir d")

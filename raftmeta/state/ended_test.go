@@ -7,7 +7,8 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// A daemon counts as refusing all sessions up to its cursor, so the cursor passes no end of which the daemon is not told.
+// A daemon counts as refusing all sessions up to its cursor, so the cursor passes no end of which the daemon is not
+// told.
 func TestADaemonThatFellBehindHearsOfAllEnds(t *testing.T) {
 	m := newMachine(t).pool()
 	end := func(ids ...uint32) {

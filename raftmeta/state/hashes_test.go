@@ -27,7 +27,8 @@ func (u user) listHashes(op *metapb.ListHashes) *metapb.Response {
 	return u.ask(&metapb.SubtreeQuery{Op: &metapb.SubtreeQuery_ListHashes{ListHashes: op}})
 }
 
-// hashAll does what a mount does, with the version of a file in the place of its bytes. It returns the sum as it is now, and fails if another is recorded.
+// hashAll does what a mount does, with the version of a file in the place of its bytes. It returns the sum as it is
+// now, and fails if another is recorded.
 func (f *fs) hashAll(x *metapb.Hashed, record bool) (sum []byte, readers *metapb.Readers, steady bool) {
 	f.t.Helper()
 	var stamp uint64

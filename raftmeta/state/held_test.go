@@ -56,7 +56,8 @@ func TestSnapshotsHoldOnlyTheirOwnFilesOfAPack(t *testing.T) {
 	f.checkBatched()
 }
 
-// Replicas of version 6 charge the whole pack. That charge ends with the versions, also if more come after the upgrade.
+// Replicas of version 6 charge the whole pack. That charge ends with the versions, also if more come after the
+// upgrade.
 func TestHeldBytesAcrossTheUpgrade(t *testing.T) {
 	f := newMachineAt(t, placement.Version6).fs()
 	mine, other := f.project("mine"), f.project("other")

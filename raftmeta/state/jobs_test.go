@@ -171,8 +171,8 @@ func TestAMountKeepsASpace(t *testing.T) {
 	m.check()
 }
 
-// Whatever a space has is removed: deep and wide trees, hard links from outside, open files, delegated directories. Nothing else is. The
-// state is read from the disk again in the middle.
+// Whatever a space has is removed: deep and wide trees, hard links from outside, open files, delegated directories.
+// Nothing else is. The state is read from the disk again in the middle.
 func TestRemoveFilesOfRandomTrees(t *testing.T) {
 	r := metatest.Seeded(t)
 	for range 20 {
@@ -238,7 +238,8 @@ func TestRemoveFilesOfRandomTrees(t *testing.T) {
 	}
 }
 
-// A client may have names in an ended space that it has not told of. It is asked for them before their directory is removed.
+// A client may have names in an ended space that it has not told of. It is asked for them before their directory is
+// removed.
 func TestRemovalWaitsForDelegatedDirectories(t *testing.T) {
 	m := newMachine(t).pool()
 	x := m.want(m.do(0, createJob("1", 5, 0)), wire.StatusOK).GetJobs()[0]
@@ -257,7 +258,8 @@ func TestRemovalWaitsForDelegatedDirectories(t *testing.T) {
 	m.check()
 }
 
-// The status names spaces on their last day, but none that was made for so short a time, that was kept, or that has ended.
+// The status names spaces on their last day, but none that was made for so short a time, that was kept, or that has
+// ended.
 func TestEndingJobs(t *testing.T) {
 	m := newMachine(t).pool()
 	day, made := int64(24*time.Hour), m.want(m.do(0, createJob("forever", 5, 0)), wire.StatusOK).GetJobs()[0].GetMade()

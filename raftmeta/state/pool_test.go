@@ -78,8 +78,8 @@ func TestPoolsAreAssignedBeforehand(t *testing.T) {
 	}
 }
 
-// BenchmarkCreatePool shows for how long the making of a pool keeps other commands waiting: the shortest of all rounds,
-// because other programs only add to it.
+// BenchmarkCreatePool shows for how long the making of a pool keeps other commands waiting: the shortest of all
+// rounds, because other programs only add to it.
 func BenchmarkCreatePool(b *testing.B) {
 	for _, before := range []bool{false, true} {
 		b.Run(fmt.Sprintf("assigned-before=%v", before), func(b *testing.B) {
@@ -98,8 +98,8 @@ func BenchmarkCreatePool(b *testing.B) {
 	}
 }
 
-// BenchmarkTargetsDown shows for how long other commands wait when a node of ten targets goes down, or ten nodes at once, and when they
-// are back: the shortest of all rounds.
+// BenchmarkTargetsDown shows for how long other commands wait when a node of ten targets goes down, or ten nodes at
+// once, and when they are back: the shortest of all rounds.
 func BenchmarkTargetsDown(b *testing.B) {
 	for _, targets := range []int{10, 100} {
 		b.Run(fmt.Sprint("targets=", targets), func(b *testing.B) {

@@ -61,8 +61,8 @@ func (f *fs) inodes() map[rfs.InodeID]*Inode {
 	return all
 }
 
-// checkCounters compares the counters with all inodes. If everything is counted, it also checks that each inode is in the
-// account of its directory.
+// checkCounters compares the counters with all inodes. If everything is counted, it also checks that each inode is in
+// the account of its directory.
 func (f *fs) checkCounters() {
 	f.t.Helper()
 	used, all := map[rfs.InodeID]attr.Quota{}, f.inodes()
@@ -262,7 +262,8 @@ func TestOwnersAreCountedInSteps(t *testing.T) {
 	f.checkCounters()
 }
 
-// Sessions that reserve, write and report in any order pass the limit by attr.Slack each at most, and get all of the limit.
+// Sessions that reserve, write and report in any order pass the limit by attr.Slack each at most, and get all of the
+// limit.
 func TestReservationsKeepTheLimit(t *testing.T) {
 	rnd := metatest.Seeded(t)
 	f := newFS(t)
@@ -384,7 +385,8 @@ func TestReservedRoomIsTaken(t *testing.T) {
 	}
 }
 
-// A session has written while the quota limited only files. It keeps no room from others when the quota gets a limit of bytes.
+// A session has written while the quota limited only files. It keeps no room from others when the quota gets a limit
+// of bytes.
 func TestALaterLimitOfBytes(t *testing.T) {
 	f := newFS(t)
 	f.run("mkdir q")

@@ -68,19 +68,22 @@ func BenchmarkEndSessions(b *testing.B) {
 	}
 }
 
-// Two clusters get the same random commands. In one, sessions end at once; in the other they leave their files, which are
-// released bit by bit. All who live get the same answers about locks, and in the end nothing differs.
+// Two clusters get the same random commands. In one, sessions end at once; in the other they leave their files, which
+// are released bit by bit. All who live get the same answers about locks, and in the end nothing differs.
 func TestLeftoversBlockNobody(t *testing.T) {
 	leaveFiles(t, metatest.Seeded(t), placement.Version1, placement.Version2)
-	leaveFiles(t, metatest.Seeded(t), placement.Newest, placement.Newest) // since version 3 a downgrade has other results than in version 1
+	// Since version 3 a downgrade has other results than in version 1.
+	leaveFiles(t, metatest.Seeded(t), placement.Newest, placement.Newest)
 }
 
-// Two sessions end one after the other, and leave files. A lock that was granted when the first one ended stays granted.
+// Two sessions end one after the other, and leave files. A lock that was granted when the first one ended stays
+// granted.
 func TestLeftoversKeepGrants(t *testing.T) {
 	leaveFiles(t, rand.New(rand.NewPCG(6853378532806885717, 1)), placement.Version1, placement.Version2)
 }
 
-// leaveFiles compares clusters of two versions. Release 0.1s the files of a session before the next command, as version 1 does by itself.
+// leaveFiles compares clusters of two versions. Release 0.1s the files of a session before the next command, as
+// version 1 does by itself.
 func leaveFiles(t *testing.T, rnd *rand.Rand, atOnce, later placement.Version) {
 	all := []*machine{newMachineAt(t, atOnce).pool(), newMachineAt(t, later).pool()}
 	do := func(id rfs.SessionID, op func() *metapb.Command) *metapb.Response {

@@ -78,7 +78,8 @@ func (u user) diff(from, to string) (lines []string) {
 	}
 }
 
-// missing returns a line for each entry of one tree that the other lacks. A directory that has moved keeps its entries.
+// missing returns a line for each entry of one tree that the other lacks. A directory that has moved keeps its
+// entries.
 func missing(kind string, of, in map[string]uint64) (lines []string) {
 	entry := func(tree map[string]uint64, name string) string {
 		dir, last := path.Split(name)
@@ -96,8 +97,9 @@ func missing(kind string, of, in map[string]uint64) (lines []string) {
 	return lines
 }
 
-// Random changes of names, with a trash, while snapshots come and go. Each keeps its tree, and a diff has just the entries that differ. The state does
-// not depend on how the commands are batched. When the snapshots are removed, none of their keys is left.
+// Random changes of names, with a trash, while snapshots come and go. Each keeps its tree, and a diff has just the
+// entries that differ. The state does not depend on how the commands are batched. When the snapshots are removed, none
+// of their keys is left.
 func TestSnapshotsOfNamesAtRandom(t *testing.T) {
 	rnd, f := metatest.Seeded(t), newFS(t)
 	u := f.admin()
@@ -148,7 +150,8 @@ func TestSnapshotsOfNamesAtRandom(t *testing.T) {
 	}
 }
 
-// Only the owner makes and removes snapshots. A diff shows a user what the permissions of its two moments let that user list.
+// Only the owner makes and removes snapshots. A diff shows a user what the permissions of its two moments let that
+// user list.
 func TestSnapshotsOfUsers(t *testing.T) {
 	f := newFS(t)
 	f.play("mkdir p; mkdir p/open; mkdir p/closed; touch p/open/gone; touch p/open/file; touch p/closed/gone; chmod p 755; chmod p/open 755; chmod p/closed 700")
@@ -175,7 +178,8 @@ func TestSnapshotsOfUsers(t *testing.T) {
 	}
 }
 
-// A pause keeps new writers and delegations from its account, and from nothing else. A writer's next open gives its file a new object.
+// A pause keeps new writers and delegations from its account, and from nothing else. A writer's next open gives its
+// file a new object.
 func TestAPauseKeepsWritersAway(t *testing.T) {
 	f := newFS(t)
 	f.play("mkdir p; mkdir q")

@@ -287,13 +287,20 @@ func TestNamesThatCannotBe(t *testing.T) {
 		}
 	}
 	for _, cmd := range []*metapb.Command{
-		{Op: &metapb.Command_Mknod{Mknod: &metapb.Mknod{Parent: 1, Name: []byte("y"), Mode: 0o644}}},                                      // no type
-		{Op: &metapb.Command_Mknod{Mknod: &metapb.Mknod{Parent: 1, Name: []byte("y"), Mode: attr.TypeLink}}},                              // no target
-		{Op: &metapb.Command_Rename{Rename: &metapb.Rename{Parent: 1, Name: []byte("a"), NewParent: 1, NewName: []byte("b"), Flags: 3}}},  // both flags
-		{Op: &metapb.Command_Rename{Rename: &metapb.Rename{Parent: 1, Name: []byte("a"), NewParent: 1, NewName: []byte(".."), Flags: 0}}}, // not a name
-		{Op: &metapb.Command_Setattr{Setattr: &metapb.Setattr{Inode: 99}}},                                                                // no inode
-		{Op: &metapb.Command_Link{Link: &metapb.Link{Inode: 99, Parent: 1, Name: []byte("y")}}},                                           // no inode
-		{Op: &metapb.Command_Mknod{Mknod: &metapb.Mknod{Parent: 99, Name: []byte("y"), Mode: attr.TypeDir}}},                              // no directory
+		// No type.
+		{Op: &metapb.Command_Mknod{Mknod: &metapb.Mknod{Parent: 1, Name: []byte("y"), Mode: 0o644}}},
+		// No target.
+		{Op: &metapb.Command_Mknod{Mknod: &metapb.Mknod{Parent: 1, Name: []byte("y"), Mode: attr.TypeLink}}},
+		// Both flags.
+		{Op: &metapb.Command_Rename{Rename: &metapb.Rename{Parent: 1, Name: []byte("a"), NewParent: 1, NewName: []byte("b"), Flags: 3}}},
+		// Not a name.
+		{Op: &metapb.Command_Rename{Rename: &metapb.Rename{Parent: 1, Name: []byte("a"), NewParent: 1, NewName: []byte(".."), Flags: 0}}},
+		// No inode.
+		{Op: &metapb.Command_Setattr{Setattr: &metapb.Setattr{Inode: 99}}},
+		// No inode.
+		{Op: &metapb.Command_Link{Link: &metapb.Link{Inode: 99, Parent: 1, Name: []byte("y")}}},
+		// No directory.
+		{Op: &metapb.Command_Mknod{Mknod: &metapb.Mknod{Parent: 99, Name: []byte("y"), Mode: attr.TypeDir}}},
 		{},
 	} {
 		if rep := f.do(f.id, cmd); rep.GetStatus() == 0 {
@@ -416,7 +423,8 @@ func TestFilesWithoutBytesAreNotQueued(t *testing.T) {
 	f.check()
 }
 
-// Only the targets of a file's slots hear of its removal, if its writers have said which stripes they wrote, and these are few.
+// Only the targets of a file's slots hear of its removal, if its writers have said which stripes they wrote, and these
+// are few.
 func TestRemovedFilesSayHowFarTheyReach(t *testing.T) {
 	f := newFS(t)
 	writes := func(stripes *uint32) *metapb.CloseOne {
@@ -467,7 +475,8 @@ func TestRemovedFilesSayHowFarTheyReach(t *testing.T) {
 	f.check()
 }
 
-// While targets hear of a removed file, one of its slots changes. Its members may have got shards of the file meanwhile, and hear of it again.
+// While targets hear of a removed file, one of its slots changes. Its members may have got shards of the file
+// meanwhile, and hear of it again.
 func TestRemovedFilesFollowTheirSlots(t *testing.T) {
 	f := newFS(t)
 	remove := func() {
@@ -551,8 +560,8 @@ func TestPurgeQueueWaitsForEachTarget(t *testing.T) {
 	}
 }
 
-// A target that restarts may get shards of a removed file back from one that has not deleted them yet. So it hears again of
-// all that is queued, also if the leader has just told it, before the restart.
+// A target that restarts may get shards of a removed file back from one that has not deleted them yet. So it hears
+// again of all that is queued, also if the leader has just told it, before the restart.
 func TestATargetThatIsRegisteredAgainHearsAgainOfRemovedFiles(t *testing.T) {
 	f := newFS(t)
 	f.run("create a")
@@ -584,7 +593,8 @@ func TestATargetThatIsRegisteredAgainHearsAgainOfRemovedFiles(t *testing.T) {
 	}
 }
 
-// In a cluster of the first version a target that comes back does not hear again of removed files. It does once the cluster is upgraded.
+// In a cluster of the first version a target that comes back does not hear again of removed files. It does once the
+// cluster is upgraded.
 func TestAnUpgradeTellsTargetsAgainOfRemovedFiles(t *testing.T) {
 	f := newMachineAt(t, placement.Version1).fs()
 	f.run("create a")

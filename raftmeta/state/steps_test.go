@@ -11,8 +11,8 @@ import (
 	"rfs/transport/wire"
 )
 
-// A large Batch is applied in steps. Another leader may send the steps again, from the first one on: each takes effect once, and the
-// answer comes when all have.
+// A large Batch is applied in steps. Another leader may send the steps again, from the first one on: each takes effect
+// once, and the answer comes when all have.
 func TestABatchContinues(t *testing.T) {
 	f := newFS(t)
 	f.run("mkdir d")

@@ -236,7 +236,8 @@ func TestAPackWithSharedPlacesIsNotRewritten(t *testing.T) {
 	}
 }
 
-// Whatever happens to files, kept copies, the trash and snapshots, a clone has bytes of its content that are not deleted, and nothing is left in the end.
+// Whatever happens to files, kept copies, the trash and snapshots, a clone has bytes of its content that are not
+// deleted, and nothing is left in the end.
 func TestTheStockAtRandom(t *testing.T) {
 	rnd, f := metatest.Seeded(t), newFS(t)
 	a, b := stockUsers(f)

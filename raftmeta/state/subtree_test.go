@@ -570,8 +570,8 @@ func TestOldInodesLearnTheirNames(t *testing.T) {
 	w.wantChanges(true, "@d/e/g @n500")
 }
 
-// Random changes, with a trash and a stream. A scan and the stream after it give the final tree. The state does not depend on how the
-// commands are batched. When all is removed and the trash is freed, nothing is left.
+// Random changes, with a trash and a stream. A scan and the stream after it give the final tree. The state does not
+// depend on how the commands are batched. When all is removed and the trash is freed, nothing is left.
 func TestSubtreeCommandsAtRandom(t *testing.T) {
 	rnd := metatest.Seeded(t)
 	for range 8 {

@@ -42,7 +42,8 @@ func TestRecallWhileAsking(t *testing.T) {
 	})
 }
 
-// script is a service that notes what it is asked, and delegates empty directories. A cache that needs more of it panics.
+// script is a service that notes what it is asked, and delegates empty directories. A cache that needs more of it
+// panics.
 type script struct {
 	Service
 	asked   []string

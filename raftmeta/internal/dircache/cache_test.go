@@ -153,7 +153,8 @@ func testLateAnswers(t *testing.T) {
 	a, dir := c.delegated()
 	old := metatest.Must[attr.Attr](t)(a.Getattr(c.Ctx(), dir))
 	f := metatest.Must[attr.Attr](t)(a.Mknod(c.Ctx(), rfs.RootInode, "f", attr.MknodSpec{Mode: attr.TypeFile})).Inode
-	metatest.Must[attr.Attr](t)(a.Link(c.Ctx(), f, rfs.RootInode, "g")) // without its link group, further links are commands
+	// Without its link group, further links are commands.
+	metatest.Must[attr.Attr](t)(a.Link(c.Ctx(), f, rfs.RootInode, "g"))
 
 	metatest.Must[attr.Attr](t)(a.Link(c.Ctx(), f, dir, "link1")) // so that the attributes of dir are not known
 	q := a.names.BeginQuestion(dircache.Spot(dir, ""))
@@ -229,7 +230,8 @@ func testGivenUpCommands(t *testing.T) {
 	c := began(t, 1, nil)
 	a, dir := c.delegated()
 	f := metatest.Must[attr.Attr](t)(a.Mknod(c.Ctx(), rfs.RootInode, "f", attr.MknodSpec{Mode: attr.TypeFile})).Inode
-	metatest.Must[attr.Attr](t)(a.Link(c.Ctx(), f, rfs.RootInode, "g")) // without its link group, further links are commands
+	// Without its link group, further links are commands.
+	metatest.Must[attr.Attr](t)(a.Link(c.Ctx(), f, rfs.RootInode, "g"))
 	busy := func() bool { return a.names.Changing()[dircache.Spot(dir, "link")] > 0 }
 	metatest.OK(t, errors.Join(a.Settle(c.Ctx(), dir), a.Settle(c.Ctx(), f)))
 	c.Stop(0)
@@ -251,7 +253,8 @@ func testAnEmptyNameLeavesTheDirectoryAlone(t *testing.T) {
 	c := began(t, 1, nil)
 	a, dir := c.delegated()
 	a.names.MakeIncomplete(dir)
-	metatest.OK(t, a.Rename(c.Ctx(), dir, "first0", dir, "first1", 0)) // by the service, so that the directory's size is not known
+	// By the service, so that the directory's size is not known.
+	metatest.OK(t, a.Rename(c.Ctx(), dir, "first0", dir, "first1", 0))
 	if _, err := a.Lookup(c.Ctx(), dir, ""); !errors.Is(err, rfs.ErrNotFound) {
 		t.Errorf("look-up of the empty name: %v", err)
 	}

@@ -12,8 +12,8 @@ import (
 	"rfs/raftmeta/session"
 )
 
-// A file that has come in the place of a checked one is not removed, moved or replaced, in a directory that is delegated
-// and in one that is not.
+// A file that has come in the place of a checked one is not removed, moved or replaced, in a directory that is
+// delegated and in one that is not.
 func TestOnlyWhatWasCheckedIsRemoved(t *testing.T) { synctest.Test(t, testOnlyWhatWasCheckedIsRemoved) }
 
 func testOnlyWhatWasCheckedIsRemoved(t *testing.T) {
@@ -35,7 +35,8 @@ func testOnlyWhatWasCheckedIsRemoved(t *testing.T) {
 		}
 		_, err := a.Unlink(session.WithChecked(c.Ctx(), session.Checked{Inode: was}), dir, "f")
 		stale("unlink", err)
-		late := &metapb.Unlink{Parent: uint64(dir), Name: []byte("f"), Inode: uint64(was)} // the name was changed after the check
+		// The name was changed after the check.
+		late := &metapb.Unlink{Parent: uint64(dir), Name: []byte("f"), Inode: uint64(was)}
 		if _, done := a.names.RemoveHere(&metapb.Command{Op: &metapb.Command_Unlink{Unlink: late}}); done {
 			t.Error("removed here, and the service will refuse it")
 		}

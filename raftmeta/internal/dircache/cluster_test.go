@@ -20,7 +20,8 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// A Client is a real session's, whose cache a test can look into (export_test.go). Package session does not export the cache.
+// A Client is a real session's, whose cache a test can look into (export_test.go). Package session does not export the
+// cache.
 type Client struct {
 	*session.Client
 	names   *dircache.Cache

@@ -147,7 +147,8 @@ func (c *Cache) KeepUntil(dir rfs.InodeID, until time.Time) {
 	c.table.dirs[dir].kept.extend(until)
 }
 
-// GetSharedAcrossGiveBack gives a directory back while the answer to its Delegate is on the way. It reports whether the cache then has it.
+// GetSharedAcrossGiveBack gives a directory back while the answer to its Delegate is on the way. It reports whether
+// the cache then has it.
 func (c *Cache) GetSharedAcrossGiveBack(ctx context.Context, dir rfs.InodeID) (bool, error) {
 	c.mu.Lock()
 	try := c.histories.of(dir)
@@ -160,7 +161,8 @@ func (c *Cache) GetSharedAcrossGiveBack(ctx context.Context, dir rfs.InodeID) (b
 	return c.acquirer.recordDelegation(try, cmd, rep, nil) != nil, err
 }
 
-// Claims returns how many names of a directory the session has claimed, or -1 if it does not have the directory jointly.
+// Claims returns how many names of a directory the session has claimed, or -1 if it does not have the directory
+// jointly.
 func (c *Cache) Claims(dir rfs.InodeID) int {
 	c.mu.Lock()
 	defer c.mu.Unlock()

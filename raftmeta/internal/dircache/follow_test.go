@@ -13,7 +13,8 @@ import (
 	"rfs/raftmeta/replica"
 )
 
-// Followers answer for a busy leader. They show each change that was acknowledged or made in a delegated directory, and the loss of one fails no call.
+// Followers answer for a busy leader. They show each change that was acknowledged or made in a delegated directory,
+// and the loss of one fails no call.
 func TestFollowersAnswer(t *testing.T) { synctest.Test(t, testFollowersAnswer) }
 
 func testFollowersAnswer(t *testing.T) {

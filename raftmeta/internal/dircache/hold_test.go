@@ -16,7 +16,8 @@ import (
 	"rfs/transport/wire"
 )
 
-// Until the hold ends, a file that a rename replaced can still be opened by a client that has looked its name up before.
+// Until the hold ends, a file that a rename replaced can still be opened by a client that has looked its name up
+// before.
 func TestRenameHold(t *testing.T) { synctest.Test(t, testRenameHold) }
 
 func testRenameHold(t *testing.T) {
@@ -51,7 +52,8 @@ func testRenameHold(t *testing.T) {
 	}
 }
 
-// In a delegated directory a rename replaces a file without a command. The old file can be opened until the hold ends, and has no name.
+// In a delegated directory a rename replaces a file without a command. The old file can be opened until the hold ends,
+// and has no name.
 func TestReplaceWithoutTheService(t *testing.T) { synctest.Test(t, testReplaceWithoutTheService) }
 
 func testReplaceWithoutTheService(t *testing.T) {

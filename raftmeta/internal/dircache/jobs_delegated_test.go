@@ -57,7 +57,8 @@ func testASpaceThatIsRemovedUnderADelegationIsNotListed(t *testing.T) {
 	}
 }
 
-// A client goes on making names in a space until it hears of the end. The service accepts them, and removes them with the rest.
+// A client goes on making names in a space until it hears of the end. The service accepts them, and removes them with
+// the rest.
 func TestASpaceEndsWhileItIsWritten(t *testing.T) { synctest.Test(t, testASpaceEndsWhileItIsWritten) }
 
 func testASpaceEndsWhileItIsWritten(t *testing.T) {

@@ -240,7 +240,8 @@ func testOneClaimWins(t *testing.T) {
 	}
 }
 
-// A request takes the directory only from the client that has claimed its name or file, and sees that client's last change.
+// A request takes the directory only from the client that has claimed its name or file, and sees that client's last
+// change.
 func TestAClaimIsRecalled(t *testing.T) { synctest.Test(t, testAClaimIsRecalled) }
 
 func testAClaimIsRecalled(t *testing.T) {

@@ -109,7 +109,8 @@ func testKernelTimesAreShortAfterARecall(t *testing.T) {
 	}
 }
 
-// First readers send no command for a file. The service gets the access times later, and keeps times that were set meanwhile.
+// First readers send no command for a file. The service gets the access times later, and keeps times that were set
+// meanwhile.
 func TestAccessTimesComeLate(t *testing.T) { synctest.Test(t, testAccessTimesComeLate) }
 
 func testAccessTimesComeLate(t *testing.T) {

@@ -218,7 +218,8 @@ func testLinksInDelegatedDirectories(t *testing.T) {
 	}
 }
 
-// A client that removes an environment, or links one more, gets the groups for changes. Both it and others see these changes under all names.
+// A client that removes an environment, or links one more, gets the groups for changes. Both it and others see these
+// changes under all names.
 func TestAGroupIsDelegatedForChanges(t *testing.T) { synctest.Test(t, testAGroupIsDelegatedForChanges) }
 
 func testAGroupIsDelegatedForChanges(t *testing.T) {

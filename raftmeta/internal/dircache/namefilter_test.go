@@ -13,7 +13,8 @@ import (
 	"rfs/raftmeta/session"
 )
 
-// A session works alone in a directory that is larger than its memory for names. It asks for those that it has forgotten, and seldom for new ones.
+// A session works alone in a directory that is larger than its memory for names. It asks for those that it has
+// forgotten, and seldom for new ones.
 func TestMoreNamesThanFit(t *testing.T) { synctest.Test(t, testMoreNamesThanFit) }
 
 func testMoreNamesThanFit(t *testing.T) {

@@ -11,8 +11,8 @@ import (
 	"rfs/raftmeta/metatest"
 )
 
-// A directory with files gets a quota while a client has it delegated. The files are counted, and so is what the client makes there
-// afterwards.
+// A directory with files gets a quota while a client has it delegated. The files are counted, and so is what the
+// client makes there afterwards.
 func TestQuotaOfADirectoryInUse(t *testing.T) { synctest.Test(t, testQuotaOfADirectoryInUse) }
 
 func testQuotaOfADirectoryInUse(t *testing.T) {

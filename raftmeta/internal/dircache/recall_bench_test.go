@@ -38,7 +38,8 @@ func BenchmarkRecall(b *testing.B) {
 	}
 }
 
-// BenchmarkOneFile has 10 000 clients open one file, ask for a segment each, and close it. It reports the time of a call for the first and the last thousand.
+// BenchmarkOneFile has 10 000 clients open one file, ask for a segment each, and close it. It reports the time of a
+// call for the first and the last thousand.
 func BenchmarkOneFile(b *testing.B) {
 	const clients, part, segment = 10_000, 1000, 1 << 30
 	c := began(b, 1, func(o *replica.Options) { o.Tick, o.SessionLease = 200*time.Millisecond, 5*time.Minute })

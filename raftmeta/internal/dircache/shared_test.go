@@ -180,7 +180,8 @@ func testAChangeIsSeenByReaders(t *testing.T) {
 	}
 }
 
-// A file that a client opened without the service lives on when another client removes it, and when the client removes it itself.
+// A file that a client opened without the service lives on when another client removes it, and when the client removes
+// it itself.
 func TestAnOpenThatTheServiceDoesNotKnow(t *testing.T) {
 	synctest.Test(t, testAnOpenThatTheServiceDoesNotKnow)
 }
@@ -227,7 +228,8 @@ func testReadersOutliveALeader(t *testing.T) {
 	c.Start(old, false)
 }
 
-// A client that has a directory for reading need not ask which files have extended attributes, and sees those that others set.
+// A client that has a directory for reading need not ask which files have extended attributes, and sees those that
+// others set.
 func TestXattrsInALentDirectory(t *testing.T) { synctest.Test(t, testXattrsInALentDirectory) }
 
 func testXattrsInALentDirectory(t *testing.T) {
@@ -262,7 +264,8 @@ func testXattrsInALentDirectory(t *testing.T) {
 	}
 }
 
-// The listing of a lent directory brings small extended attributes. The client asks for large ones, and forgets all when another one changes some.
+// The listing of a lent directory brings small extended attributes. The client asks for large ones, and forgets all
+// when another one changes some.
 func TestListedXattrs(t *testing.T) { synctest.Test(t, testListedXattrs) }
 
 func testListedXattrs(t *testing.T) {

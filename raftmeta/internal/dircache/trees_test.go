@@ -17,7 +17,8 @@ import (
 	"rfs/raftmeta/replica"
 )
 
-// forest makes /top with so many levels of so many subdirectories each, and a file f in every directory. It returns the top and the directories of the last level.
+// forest makes /top with so many levels of so many subdirectories each, and a file f in every directory. It returns
+// the top and the directories of the last level.
 func (c *cluster) forest(levels, width int) (top rfs.InodeID, leaves []rfs.InodeID) {
 	c.T.Helper()
 	w, ctx := c.session(attr.Events{}), c.T.Context()
@@ -147,7 +148,8 @@ func TestAChangeRecallsTheTree(t *testing.T) {
 	}
 }
 
-// A directory that was delegated for changes before the tree is recalled when the tree's client reads it, and no other one is.
+// A directory that was delegated for changes before the tree is recalled when the tree's client reads it, and no other
+// one is.
 func TestATreeAboveAWriter(t *testing.T) { synctest.Test(t, testATreeAboveAWriter) }
 
 func testATreeAboveAWriter(t *testing.T) {

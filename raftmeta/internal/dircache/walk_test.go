@@ -99,7 +99,8 @@ func visit(t *testing.T, cl *Client, top rfs.InodeID, numbers ...int) {
 	}
 }
 
-// A walk leaves a writer alone whose directory it has not reached, and finds the writer's last names when it gets there.
+// A walk leaves a writer alone whose directory it has not reached, and finds the writer's last names when it gets
+// there.
 func TestAWalkBesideAWriter(t *testing.T) { synctest.Test(t, testAWalkBesideAWriter) }
 
 func testAWalkBesideAWriter(t *testing.T) {

@@ -12,7 +12,8 @@ import (
 	"rfs/raftmeta/metatest"
 )
 
-// One client makes files while another runs ls -l there twice a second. The writer seldom waits for a command or for the other's kernel.
+// One client makes files while another runs ls -l there twice a second. The writer seldom waits for a command or for
+// the other's kernel.
 func TestAWatchedDirectory(t *testing.T) { synctest.Test(t, testAWatchedDirectory) }
 
 func testAWatchedDirectory(t *testing.T) {

@@ -19,7 +19,8 @@ func (s stalled) Apply(entries []Entry) ([]Answer, error) {
 	return s.Machine.Apply(entries)
 }
 
-// The append of a command tells the followers that the one before is committed. They answer before they apply that one.
+// The append of a command tells the followers that the one before is committed. They answer before they apply that
+// one.
 func TestACommandWaitsForNoFollowersState(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, goOn := found(t, 3), make(chan struct{})

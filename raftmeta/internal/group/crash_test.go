@@ -249,8 +249,8 @@ func stateOf(image string) string {
 	return state
 }
 
-// The power fails before each operation on the disk of a replica's life: its birth, entries, entries of a dead leader that are
-// replaced, a log that is cut, a snapshot that takes the place of everything, a restart.
+// The power fails before each operation on the disk of a replica's life: its birth, entries, entries of a dead leader
+// that are replaced, a log that is cut, a snapshot that takes the place of everything, a restart.
 func TestCrashEverywhere(t *testing.T) {
 	t.Parallel()
 	ahead := newLife(t)

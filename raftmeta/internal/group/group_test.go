@@ -185,7 +185,8 @@ func TestAMemberIsReplaced(t *testing.T) {
 		if role := first.Status(c.Ctx()).GetRole(); role != "removed" {
 			t.Errorf("its role is %q", role)
 		}
-		c.Eventually("next leader", func() bool { return c.Replicas[next].R.term.Load() != 0 }) // until it hears of the removal, it needs the first one's vote
+		// Until it hears of the removal, it needs the first one's vote.
+		c.Eventually("next leader", func() bool { return c.Replicas[next].R.term.Load() != 0 })
 		c.Stop(0)
 		if n := c.say("more"); n != len(alphabet)+1 {
 			t.Errorf("there are %d words", n)

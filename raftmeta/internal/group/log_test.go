@@ -12,8 +12,8 @@ import (
 	"rfs/raftmeta/metatest"
 )
 
-// The log returns the same entries from its cache and from the store, after the cache has overflowed, a new leader has replaced
-// entries, and old ones were dropped.
+// The log returns the same entries from its cache and from the store, after the cache has overflowed, a new leader has
+// replaced entries, and old ones were dropped.
 func TestTheCacheOfTheLog(t *testing.T) {
 	db := metatest.Must[*pebble.DB](t)(openPebble("", storeOptions(vfs.NewMem()), slog.New(slog.DiscardHandler), newStoreFailure()))
 	defer db.Close()

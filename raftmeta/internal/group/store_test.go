@@ -12,7 +12,8 @@ import (
 	"rfs/raftmeta/metatest"
 )
 
-// The files of a replica's store have the format that release 0.1 gives them, and a store of a later release is refused.
+// The files of a replica's store have the format that release 0.1 gives them, and a store of a later release is
+// refused.
 func TestStoreOfALaterRelease(t *testing.T) {
 	const released = 24
 	if storeFormat != released {

@@ -10,7 +10,8 @@ import (
 	"rfs/raftmeta/state"
 )
 
-// All targets get one list where that is shorter than a list for each, and where nobody knows which stripes a file has.
+// All targets get one list where that is shorter than a list for each, and where nobody knows which stripes a file
+// has.
 func TestListsOfRemovedFiles(t *testing.T) {
 	const targets = 100
 	m := &placement.Map{Version: placement.Newest, Targets: make([]placement.Target, targets)}

@@ -8,7 +8,8 @@ import (
 	"rfs/raftmeta/state"
 )
 
-// Two targets hear of removed files. One restarts before the other has deleted them, so it hears of them again before the queue drops them.
+// Two targets hear of removed files. One restarts before the other has deleted them, so it hears of them again before
+// the queue drops them.
 func TestATargetOfTheFirstVersionHearsAgainAfterARestart(t *testing.T) {
 	a, b := rfs.TargetID{1}, rfs.TargetID{2}
 	m := &placement.Map{Version: placement.Version1, Targets: []placement.Target{{ID: a, Since: 1}, {ID: b, Since: 1}}}

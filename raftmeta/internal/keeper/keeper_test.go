@@ -31,8 +31,8 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 const lease = 6 * time.Second
 
-// A rig is a running Keeper whose Leader applies commands at once, without a log. Its cluster has one node, which nobody reaches, with
-// the six targets of a 4+2 pool.
+// A rig is a running Keeper whose Leader applies commands at once, without a log. Its cluster has one node, which
+// nobody reaches, with the six targets of a 4+2 pool.
 type rig struct {
 	*Keeper
 	transport.Transport

@@ -93,8 +93,8 @@ func TestNothingIsPlannedAnew(t *testing.T) {
 	}
 }
 
-// A target that joins gets slots when the leader knows the used space, has nothing to rebuild, and may balance. A draining
-// target gives its slots away in any case.
+// A target that joins gets slots when the leader knows the used space, has nothing to rebuild, and may balance. A
+// draining target gives its slots away in any case.
 func TestWhenSlotsMove(t *testing.T) {
 	must := metatest.Must[*placement.Map](t)
 	m := &placement.Map{Version: placement.Version2, Epoch: 1}

@@ -68,7 +68,8 @@ func TestReportsOfUnreachableTargets(t *testing.T) {
 func TestReportsEndWithARestart(t *testing.T) {
 	r := newReach(nil, nil)
 	x := placement.Target{ID: rfs.TargetID{1}, Node: node}
-	m := &placement.Map{Nodes: []placement.Node{{ID: node}}, Targets: []placement.Target{x, {ID: rfs.TargetID{99}, Node: rfs.NodeID{99}}}} // on two nodes
+	// On two nodes.
+	m := &placement.Map{Nodes: []placement.Node{{ID: node}}, Targets: []placement.Target{x, {ID: rfs.TargetID{99}, Node: rfs.NodeID{99}}}}
 	m.Index()
 	now := time.Now()
 	r.report(m, x.ID, 1, 1, now)
@@ -83,7 +84,8 @@ func TestReportsEndWithARestart(t *testing.T) {
 	}
 }
 
-// A target that the leader does not reach goes down, unless its slots need it by the time that the leader has tried it.
+// A target that the leader does not reach goes down, unless its slots need it by the time that the leader has tried
+// it.
 func TestATargetThatIsNeededByThen(t *testing.T) {
 	for _, needed := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {

@@ -22,7 +22,8 @@ func TestEachRecoveryIsWaitedFor(t *testing.T) {
 	})
 }
 
-// An open does not go on with the old size while a target may still take the dead writer's bytes, however long its lease is.
+// An open does not go on with the old size while a target may still take the dead writer's bytes, however long its
+// lease is.
 func TestARecoveryWaitsForSilentTargets(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
