@@ -132,29 +132,31 @@ func use[T any](ctx context.Context, f *File, call func(context.Context, *client
 // Append is client.File.Append. If the session ends midway, the next session appends the rest of p, but only if the
 // file still ends where this call left it. Otherwise it may already contain more of p, or another writer's bytes.
 func (f *File) Append(ctx context.Context, p []byte) (off int64, n int, err error) {
-	end := int64(-1) // of the file after the last attempt
+	done, end := 0, int64(-1) // the bytes that earlier attempts have appended, and the file's size after them
 	err = f.do(ctx, func(ctx context.Context, h *client.File) error {
+		n = 0 // if this attempt fails, a count would make the caller append the rest, which may be there already
 		if end >= 0 && h.Size() != end {
 			return lost("an append to %v may have taken effect", h.Inode())
 		}
-		if h.Shared() { // others append too, so a retry would fail: wait out an outage before starting
+		if h.Shared() { // others make the file longer, so it is better to wait before the append than in it
 			if err := h.Confirm(ctx); err != nil {
 				return err
 			}
 		}
-		if n == 0 {
+		if done == 0 {
 			end = h.Size()
 		}
-		at, more, err := h.Append(ctx, p[n:])
-		if n == 0 {
+		at, more, err := h.Append(ctx, p[done:])
+		switch {
+		case more == 0 && err != nil:
+			return err
+		case done == 0:
 			off = at
-		} else if more > 0 && at != end {
-			n = 0 // a caller would take a count for a short write, and ignore the error
+		case at != end:
 			return lost("another writer came between two parts of an append to %v", h.Inode())
 		}
-		if n += more; n > 0 {
-			end = off + int64(n)
-		}
+		done += more
+		n, end = done, off+int64(done)
 		return err
 	})
 	return off, n, err
