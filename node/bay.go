@@ -104,8 +104,8 @@ func (b *bay) run(ctx context.Context) {
 	}
 }
 
-// openAndServe opens the target, calls opened, and serves the target until it fails. A target whose last failure was damage, or that is found damaged
-// now, gets a new index before.
+// openAndServe opens the target, calls opened, and serves the target until it fails. A target whose last failure was
+// damage, or that is found damaged now, gets a new index before.
 func (b *bay) openAndServe(ctx context.Context, last error, opened func()) error {
 	disk := vfs.NewGuard(b.d.disk)
 	over := make(chan struct{})

@@ -33,9 +33,9 @@ func waitFor(t *testing.T, what string, ok func() bool) {
 	}
 }
 
-// A node has four disks: one with another program's files, one that is not mounted, one that is missing, and a good one.
-// Its meta.dir cannot be opened. The node serves the good disk, and reports a reason for each other one. It serves each
-// of them as soon as its fault is repaired.
+// A node has four disks: one with another program's files, one that is not mounted, one that is missing, and a good
+// one. Its meta.dir cannot be opened. The node serves the good disk, and reports a reason for each other one. It
+// serves each of them as soon as its fault is repaired.
 func TestOneBadDiskOfFour(t *testing.T) { synctest.Test(t, testOneBadDiskOfFour) }
 
 func testOneBadDiskOfFour(t *testing.T) {
@@ -188,7 +188,8 @@ func TestPanicInAStore(t *testing.T) {
 	})
 }
 
-// A target is opened for the first time while the state directory cannot be written. It is served once that is possible.
+// A target is opened for the first time while the state directory cannot be written. It is served once that is
+// possible.
 func TestATargetThatCannotBeRemembered(t *testing.T) {
 	dir, cluster := t.TempDir(), rfs.NewUUID()
 	target := config.Target{Dir: filepath.Join(dir, "target"), Capacity: config.Size{Bytes: 64 << 20}}

@@ -18,7 +18,8 @@ func cacheOfRole(cfg *config.Daemon) int64 {
 	return cmp.Or(cfg.Node.Cache.Bytes, min(host.Memory()/32, maxCache)) / int64(max(1, len(cfg.Node.Roles)))
 }
 
-// storeCaches are the caches of a daemon's targets. Half of the role's memory is for the blocks of their indexes, and half for decoded records.
+// storeCaches are the caches of a daemon's targets. Half of the role's memory is for the blocks of their indexes, and
+// half for decoded records.
 type storeCaches struct {
 	index   *pebble.Cache // nil: the one that all stores of the process share
 	records int64         // bytes for each target

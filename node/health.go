@@ -28,8 +28,8 @@ func (d *Daemon) stoppedBy(found []health.Problem) (wrong []string) {
 	return wrong
 }
 
-// Problems returns the problems of the cluster, as far as this daemon knows them without asking others. It knows its own
-// targets and its metadata replica. If the replica leads, it knows those of the others, too.
+// Problems returns the problems of the cluster, as far as this daemon knows them without asking others. It knows its
+// own targets and its metadata replica. If the replica leads, it knows those of the others, too.
 func (d *Daemon) Problems(ctx context.Context) []health.Problem { return health.Find(d.picture(ctx)) }
 
 // ownCall bounds the time in which the daemon's own replica answers. It hangs with its disk.

@@ -42,7 +42,8 @@ func (d *Daemon) startHTTP() error {
 	return nil
 }
 
-// ServeMetrics serves /metrics, /healthz and /debug/pprof for a client until stop is called. Its /healthz always answers "ok".
+// ServeMetrics serves /metrics, /healthz and /debug/pprof for a client until stop is called. Its /healthz always
+// answers "ok".
 func ServeMetrics(listen string) (stop func(), err error) {
 	l, web, err := listenHTTP(listen, routes(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") }))
 	if err != nil {
@@ -91,8 +92,9 @@ type healthReport struct {
 	Problems []health.Problem `json:"problems"`
 }
 
-// serveHealth answers "ok", or 503 with one line for each problem that keeps this daemon from its work. In JSON the answer
-// has all problems that the daemon knows of. It comes from memory, except for a question to the daemon's own replica.
+// serveHealth answers "ok", or 503 with one line for each problem that keeps this daemon from its work. In JSON the
+// answer has all problems that the daemon knows of. It comes from memory, except for a question to the daemon's own
+// replica.
 func (d *Daemon) serveHealth(w http.ResponseWriter, r *http.Request) {
 	rep := healthReport{Node: d.node.Name, Problems: d.Problems(r.Context())}
 	wrong := d.stoppedBy(rep.Problems)

@@ -18,7 +18,8 @@ const (
 	logWindow = 10 * time.Second
 )
 
-// limited is a log handler with this limit. It does not limit debug lines. It also adds the trace id of a record's context.
+// limited is a log handler with this limit. It does not limit debug lines. It also adds the trace id of a record's
+// context.
 type limited struct {
 	slog.Handler
 	callSites *callSites
@@ -57,7 +58,8 @@ func (l limited) Handle(ctx context.Context, r slog.Record) error {
 	return l.Handler.Handle(ctx, r)
 }
 
-// count returns the number of this line in its window, from 1. With the first line it returns the number of lines dropped before.
+// count returns the number of this line in its window, from 1. With the first line it returns the number of lines
+// dropped before.
 func (p *callSites) count(pc uintptr, now time.Time) (line, before int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

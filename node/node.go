@@ -314,7 +314,8 @@ func (d *Daemon) startStorage() (err error) {
 	// Data requests get half of the memory, repair and metadata a quarter each, so that data cannot block them.
 	mem := d.cfg.Transport.Arena.Bytes
 	d.repairMem, d.heavy = d.network.Arena.Budget(mem/4), make(chan struct{}, 2)
-	// A disk that hangs holds the memory of all requests to its target. So each target has its own memory if there is enough.
+	// A disk that hangs holds the memory of all requests to its target. So each target has its own memory if there is
+	// enough.
 	each := mem / 2 / max(1, int64(len(d.cfg.Storage.Targets)))
 	shared := d.network.Arena.Budget(mem / 2)
 	for _, t := range d.cfg.Storage.Targets {

@@ -11,7 +11,8 @@ import (
 )
 
 const (
-	// pageLife is how long a status page serves all browsers. The port asks for no key, so that this bounds what they cost the metadata service.
+	// pageLife is how long a status page is cached for all browsers. The port asks for no key, so this bounds the load
+	// that they can put on the metadata service.
 	pageLife = 2 * time.Second
 	// pageWait bounds the questions for one page.
 	pageWait = 5 * time.Second

@@ -30,8 +30,8 @@ func restartWith(t *testing.T, d *DevCluster, change func(dir string) error) {
 	}
 }
 
-// A target loses its index, and some of the headers that the new one is made from. It serves again without help, has all of its
-// shards, and its scrub names those that were missing.
+// A target loses its index, and some of the headers that the new one is made from. It serves again without help, has
+// all of its shards, and its scrub names those that were missing.
 func TestLostIndex(t *testing.T) { synctest.Test(t, testLostIndex) }
 
 func testLostIndex(t *testing.T) {
@@ -115,8 +115,8 @@ func TestOnlyALastingReadErrorCostsTheIndex(t *testing.T) {
 	}
 }
 
-// An old copy of a target's directory is put back while the target is stopped. It does not serve what is old: it gets the files that were
-// written since, and drops those that were removed.
+// An old copy of a target's directory is put back while the target is stopped. It does not serve what is old: it gets
+// the files that were written since, and drops those that were removed.
 func TestOldCopyOfATarget(t *testing.T) { synctest.Test(t, testOldCopyOfATarget) }
 
 func testOldCopyOfATarget(t *testing.T) {

@@ -33,7 +33,8 @@ func restore(t *testing.T, d *DevCluster, between func()) {
 	}
 }
 
-// A restored backup has the snapshots and the clones, which go on as before. Writes to shared data after the backup went to new objects, so they are undone.
+// A restored backup has the snapshots and the clones, which go on as before. Writes to shared data after the backup
+// went to new objects, so they are undone.
 func TestRestoreKeepsSnapshotsAndClones(t *testing.T) {
 	synctest.Test(t, testRestoreKeepsSnapshotsAndClones)
 }

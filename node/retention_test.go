@@ -67,7 +67,8 @@ func (x *tenant) trash() (names []string) {
 	return names
 }
 
-// A writer that is faster than the heartbeats waits for the trash, which gives up its oldest files. Only a cluster whose files are in use is full.
+// A writer that is faster than the heartbeats waits for the trash, which gives up its oldest files. Only a cluster
+// whose files are in use is full.
 func TestTheTrashMakesRoom(t *testing.T) { synctest.Test(t, testTheTrashMakesRoom) }
 
 func testTheTrashMakesRoom(t *testing.T) {
@@ -102,7 +103,8 @@ func testTheTrashMakesRoom(t *testing.T) {
 	}
 }
 
-// The purge spares the file that another client has read a second ago from its delegated directory. The trash keeps the others for its time.
+// The purge spares the file that another client has read a second ago from its delegated directory. The trash keeps
+// the others for its time.
 func TestOldFilesArePurged(t *testing.T) { synctest.Test(t, testOldFilesArePurged) }
 
 func testOldFilesArePurged(t *testing.T) {

@@ -8,8 +8,8 @@ import (
 
 // A runQueue knows how long goroutines of this process wait for processors.
 //
-// Go looks for arrived requests only when a processor has no goroutine to run, or every 10 ms. So it takes few goroutines too many
-// to make clients wait long.
+// Go looks for arrived requests only when a processor has no goroutine to run, or every 10 ms. So it takes few
+// goroutines too many to make clients wait long.
 type runQueue struct {
 	mu     sync.Mutex
 	sample [1]metrics.Sample

@@ -314,7 +314,8 @@ func (h *history) checkDiff(x *tenant, from string) {
 	}
 }
 
-// Each snapshot stays as the tree was, whatever two clients do to its files and their clones. When all is removed, all space is free.
+// Each snapshot stays as the tree was, whatever two clients do to its files and their clones. When all is removed, all
+// space is free.
 func TestSnapshotsAndClonesAtRandom(t *testing.T) {
 	seed := testseed.Of(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -388,7 +389,8 @@ func withTenant(t *testing.T, limit attr.Quota, test func(d *DevCluster, x *tena
 	})
 }
 
-// A clone takes no space, and a change takes that of its bytes. A file of many unaligned extents is read ahead like any other.
+// A clone takes no space, and a change takes that of its bytes. A file of many unaligned extents is read ahead like
+// any other.
 func TestClonesShareTheirBytes(t *testing.T) {
 	withTenant(t, attr.Quota{}, func(d *DevCluster, x *tenant, _ *subtree.Scope) {
 		const parts, part = 300, smallStripe + 4099
@@ -422,7 +424,8 @@ func TestClonesShareTheirBytes(t *testing.T) {
 	})
 }
 
-// A snapshot cannot be changed, hides behind a real name, leaves nested accounts out, and keeps its files in their account.
+// A snapshot cannot be changed, hides behind a real name, leaves nested accounts out, and keeps its files in their
+// account.
 func TestTheBordersOfASnapshot(t *testing.T) {
 	withTenant(t, attr.Quota{}, func(d *DevCluster, x *tenant, top *subtree.Scope) {
 		ctx, other := x.Context(), x.account(d, "b", attr.Quota{})

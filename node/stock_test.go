@@ -15,7 +15,8 @@ import (
 	"rfs/transport/wire"
 )
 
-// When space is short the kept copies of the stock go, and the older files of the trash stay. No write fails while there is either.
+// When space is short the kept copies of the stock go, and the older files of the trash stay. No write fails while
+// there is either.
 func TestTheStockMakesRoomBeforeTheTrash(t *testing.T) {
 	if !testseed.Steps(false, true) {
 		t.Skip("it fills a cluster: run it with -seed")

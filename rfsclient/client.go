@@ -19,7 +19,8 @@ import (
 	"rfs/mount"
 )
 
-// A Client is a session with a cluster. Its methods may be called from any goroutine. One Client is enough for a program.
+// A Client is a session with a cluster. Its methods may be called from any goroutine. One Client is enough for a
+// program.
 type Client struct {
 	cluster *connect.Cluster
 	first   *client.FS // of the first session; closing it closes its successors
@@ -32,8 +33,9 @@ type Client struct {
 	calls  sync.RWMutex // shared by the calls under way, whose buffers Close must not unmap
 }
 
-// Open connects to the cluster that a client configuration names, such as /etc/rfs/client.toml. If the cluster does not
-// answer within the configuration's timeout (60 s by default), Open fails with rfs.ErrUnavailable, also without soft = true.
+// Open connects to the cluster that a client configuration names, such as /etc/rfs/client.toml. If the cluster does
+// not answer within the configuration's timeout (60 s by default), Open fails with rfs.ErrUnavailable, also without
+// soft = true.
 func Open(configPath string) (*Client, error) {
 	if _, err := os.Stat(configPath); err != nil { // LoadClient's error does not match fs.ErrNotExist, and names a flag
 		return nil, fmt.Errorf("rfsclient: configuration: %w", err)
@@ -84,9 +86,9 @@ func umask() uint32 {
 	return uint32(mask)
 }
 
-// Close writes all unwritten bytes and names, closes the open files, and ends the session. It does not sync. Calls under
-// way fail with fs.ErrClosed. If the cluster does not answer, Close gives up after the configuration's timeout. Small
-// new files that the targets do not take can add 30 s. An error means that bytes or names may be lost.
+// Close writes all unwritten bytes and names, closes the open files, and ends the session. It does not sync. Calls
+// under way fail with fs.ErrClosed. If the cluster does not answer, Close gives up after the configuration's timeout.
+// Small new files that the targets do not take can add 30 s. An error means that bytes or names may be lost.
 func (c *Client) Close() error {
 	c.cancel()
 	c.calls.Lock()

@@ -6,8 +6,8 @@
 //
 // A Client is a client of the cluster as a mount is: every reader on every node sees a write that has returned.
 //
-// A Ring is for programs that have a mount. It needs no Client and no key, and takes the bytes of an *os.File without FUSE.
-// The sections below are about a Client.
+// A Ring is for programs that have a mount. It needs no Client and no key, and takes the bytes of an *os.File without
+// FUSE. The sections below are about a Client.
 //
 // # Paths and symbolic links
 //
@@ -19,8 +19,8 @@
 // # Permissions
 //
 // The cluster key decides, not the user of the process. On a mount the kernel checks modes and ACLs. Here nothing
-// does: a program that can read the key file can read, change and remove every file, and its writes leave set-ID bits and
-// file capabilities in place. A program that acts for other users must check their rights itself.
+// does: a program that can read the key file can read, change and remove every file, and its writes leave set-ID bits
+// and file capabilities in place. A program that acts for other users must check their rights itself.
 //
 // New files belong to the effective user and group that the process had at Open, and get its umask of that time.
 // Set-group-ID directories, default ACLs and quotas apply as on a mount.
@@ -28,7 +28,8 @@
 // # Durability
 //
 //	Write, WriteAt   the bytes may be in this process only
-//	File.Close       the targets have the bytes, perhaps in memory only. A file that was just made or emptied follows about 50 ms later
+//	File.Close       the targets have the bytes, perhaps in memory only.
+//	                 A file that was just made or emptied follows about 50 ms later
 //	Client.Close     the targets have all bytes, and the metadata service has all names
 //	File.Sync        the bytes, the size and the name survive a power failure of the whole cluster
 //
@@ -48,8 +49,8 @@
 // # Errors
 //
 // Errors of files are *fs.PathError or *os.LinkError with the syscall.Errno that a mount returns. They match
-// fs.ErrNotExist, fs.ErrExist, syscall.EDQUOT and the like. A fault of the cluster matches syscall.EIO, and also its cause:
-// rfs.ErrUnavailable, rfs.ErrSessionLost or rfs.ErrCorrupt. Calls after Close match fs.ErrClosed.
+// fs.ErrNotExist, fs.ErrExist, syscall.EDQUOT and the like. A fault of the cluster matches syscall.EIO, and also its
+// cause: rfs.ErrUnavailable, rfs.ErrSessionLost or rfs.ErrCorrupt. Calls after Close match fs.ErrClosed.
 //
 // The Client logs warnings and errors, such as an ended session, to slog.Default.
 package rfsclient

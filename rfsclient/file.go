@@ -185,9 +185,9 @@ func (f *File) Sync() error {
 	})
 }
 
-// Close sends the file's unwritten bytes to the targets, and reports their refusal. It does not wait for their disks, nor
-// for the bytes of a file that was just made or emptied: see Durability in the package's documentation. The file is closed
-// even if Close fails.
+// Close sends the file's unwritten bytes to the targets, and reports their refusal. It does not wait for their disks,
+// nor for the bytes of a file that was just made or emptied: see Durability in the package's documentation. The file
+// is closed even if Close fails.
 func (f *File) Close() error {
 	if f.closed.Swap(true) {
 		return pathError("close", f.name, fs.ErrClosed)

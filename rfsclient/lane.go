@@ -82,7 +82,8 @@ func (l *lane) run(ios []IO) []IO {
 	}
 }
 
-// begin adds the first request of an IO, or carries it out through the kernel. It returns false if the IO has to wait for the stage.
+// begin adds the first request of an IO, or carries it out through the kernel. It returns false if the IO has to wait
+// for the stage.
 func (l *lane) begin(ios []IO, i int) bool {
 	x := &ios[i]
 	var b binding

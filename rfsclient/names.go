@@ -101,7 +101,8 @@ func (c *Client) Readlink(name string) (target string, err error) {
 	return target, pathError("readlink", name, err)
 }
 
-// Remove removes a file, a symbolic link or an empty directory. A file that is open anywhere lives until its last Close.
+// Remove removes a file, a symbolic link or an empty directory. A file that is open anywhere lives until its last
+// Close.
 func (c *Client) Remove(name string) error {
 	return pathError("remove", name, c.byPath(func() error {
 		e, err := c.find(name, false)

@@ -18,11 +18,12 @@ import (
 	"rfs/internal/mountapi/ring"
 )
 
-// A Ring reads and writes the files of one mount without FUSE, through memory that it shares with the mount. The files come from package os,
-// so the kernel checks names and permissions, and the program needs no cluster key. Its methods may be called from any goroutine.
+// A Ring reads and writes the files of one mount without FUSE, through memory that it shares with the mount. The files
+// come from package os, so the kernel checks names and permissions, and the program needs no cluster key. Its methods
+// may be called from any goroutine.
 //
-// The results are always those of the file's own ReadAt and WriteAt. A Ring calls these for files of other file systems and of mounts
-// without rings, and for requests that the mount leaves to the kernel.
+// The results are always those of the file's own ReadAt and WriteAt. A Ring calls these for files of other file
+// systems and of mounts without rings, and for requests that the mount leaves to the kernel.
 type Ring struct {
 	session *ring.Session // nil: the mount has no rings
 	device  uint64
@@ -87,9 +88,11 @@ func (r *Ring) Close() (err error) {
 }
 
 // Alloc returns size bytes of zeros that the mount reads into and writes from directly; any other memory costs a copy.
-// If the mount has no rings, or the user's limits are reached, they are plain memory. Alloc takes system calls, so allocate a few large buffers and slice them.
+// If the mount has no rings, or the user's limits are reached, they are plain memory. Alloc takes system calls, so
+// allocate a few large buffers and slice them.
 //
-// The garbage collector does not know a shared buffer. Its use after Free or Close crashes the program, as that of a mapping after munmap(2).
+// The garbage collector does not know a shared buffer. Its use after Free or Close crashes the program, as that of a
+// mapping after munmap(2).
 func (r *Ring) Alloc(size int) []byte {
 	r.life.RLock()
 	defer r.life.RUnlock()

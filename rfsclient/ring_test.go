@@ -65,7 +65,8 @@ func byKernel(t *testing.T, do func()) int {
 	return count() - before
 }
 
-// A batch has more requests than a ring has entries, more bytes than the stage, and one IO that is longer than a request.
+// A batch has more requests than a ring has entries, more bytes than the stage, and one IO that is longer than a
+// request.
 func testBatches(t *testing.T, s *mounttest.Server) {
 	for name, x := range map[string]struct {
 		dir          string

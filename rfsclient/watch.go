@@ -13,7 +13,8 @@ import (
 )
 
 var (
-	// ErrBehind is the error of a Watcher whose next changes the cluster no longer has. The program watches anew, and then reads the tree again.
+	// ErrBehind is the error of a Watcher whose next changes the cluster no longer has. The program watches anew, and
+	// then reads the tree again.
 	ErrBehind = subtree.ErrBehind
 	// ErrRemoved is the error of a Watcher whose directory was removed.
 	ErrRemoved = subtree.ErrGone
@@ -50,8 +51,8 @@ type WatchOptions struct {
 	Since     string // a cursor; empty: from the next change on
 }
 
-// A Watcher reads the changes of a directory or a file. It costs the cluster nothing while nobody calls Next, and needs no Close. One
-// goroutine may use it at a time.
+// A Watcher reads the changes of a directory or a file. It costs the cluster nothing while nobody calls Next, and
+// needs no Close. One goroutine may use it at a time.
 type Watcher struct {
 	c     *Client
 	place *subtree.Scope
@@ -88,8 +89,9 @@ func (w *Watcher) Next(ctx context.Context) (all []Change, _ error) {
 // Cursor returns the cursor after all changes that Next has returned.
 func (w *Watcher) Cursor() string { return w.from.Cursor() }
 
-// Wait returns when a file or directory exists, and no program has it open for writing, or when ctx ends. Its directories need not exist yet.
-// It follows symbolic links, and notices within about a second that a link or a directory on the way was replaced.
+// Wait returns when a file or directory exists, and no program has it open for writing, or when ctx ends. Its
+// directories need not exist yet. It follows symbolic links, and notices within about a second that a link or a
+// directory on the way was replaced.
 func (c *Client) Wait(ctx context.Context, name string) error {
 	return pathError("wait", name, c.await(ctx, func(ctx context.Context) error { return c.places().Wait(ctx, name, c.linkTarget) }))
 }
@@ -113,7 +115,8 @@ func (c *Client) places() subtree.Opener {
 	})
 }
 
-// await is call for one that also ends with the caller's context. That and the stream have errors for which a mount has no errno.
+// await is like call, but also ends with the caller's context. That context and the stream have errors for which a
+// mount has no errno.
 func (c *Client) await(caller context.Context, f func(context.Context) error) error {
 	ctx, cancel := context.WithCancel(c.ctx) // the caller's deadline would shorten each request
 	defer cancel()

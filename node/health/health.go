@@ -46,8 +46,8 @@ type Problem struct {
 	Severity Severity `json:"severity"`
 	// Name tells programs the kind of the problem, like target_down. It does not change between releases.
 	Name string `json:"name"`
-	// Subject is the thing that has the problem, as admins call it: a target node1/nvme0, a node, a pool, or the address
-	// of a metadata replica.
+	// Subject is the thing that has the problem, as admins call it: a target node1/nvme0, a node, a pool, or the
+	// address of a metadata replica.
 	Subject string `json:"subject"`
 	Text    string `json:"text"`    // a sentence that names the subject and the reason
 	Remedy  string `json:"remedy"`  // an instruction
@@ -70,7 +70,8 @@ func (p *Problem) String() string {
 type Picture struct {
 	Now time.Time
 	Map *placement.Map
-	// Replicas are the metadata replicas that were asked. The leader's entry has the rebuild, and the progress of the others.
+	// Replicas are the metadata replicas that were asked. The leader's entry has the rebuild, and the progress of the
+	// others.
 	Replicas []attr.ReplicaStatus
 	Leads    bool                             // some replica leads
 	Down     map[rfs.TargetID]string          // why targets are down, as the leader knows

@@ -180,7 +180,8 @@ func ownDaemon(p *Picture) (out []Problem) {
 	return out
 }
 
-// upgrade reminds of the last step of an upgrade. Without it, new features stay off; the rebuild of lost targets is one.
+// upgrade reminds of the last step of an upgrade. Without it, new features stay off; the rebuild of lost targets is
+// one.
 func upgrade(p *Picture) []Problem {
 	v := &p.Versions
 	x := Problem{Severity: Warning, Name: "upgrade_unfinished", Subject: "cluster"}

@@ -81,8 +81,8 @@ func pools(p *Picture) (out []Problem) {
 	return out
 }
 
-// missing names the first targets that are down, and returns the remedy, with a command that starts the daemon of one of them or shows
-// the state of all. Without such targets, the slots wait for others that are syncing.
+// missing names the first targets that are down, and returns the remedy, with a command that starts the daemon of one
+// of them or shows the state of all. Without such targets, the slots wait for others that are syncing.
 func (p *Picture) missing(down map[rfs.TargetID]bool) (text, remedy, command string) {
 	ids := slices.SortedFunc(maps.Keys(down), func(a, b rfs.TargetID) int { return cmp.Compare(p.names[a], p.names[b]) })
 	if len(ids) == 0 {

@@ -115,7 +115,8 @@ func (p *Picture) downTarget(t *placement.Target) Problem {
 	return p.expected(x)
 }
 
-// runs reports whether the rfsd of the node runs: it serves a target, or has said why it does not, and it can be reached.
+// runs reports whether the rfsd of the node runs: it serves a target, or has said why it does not, and it can be
+// reached.
 func (p *Picture) runs(id rfs.NodeID) bool {
 	return p.serves(id) || p.Cut[id] == "" && slices.ContainsFunc(p.Map.Targets, func(t placement.Target) bool { return t.Node == id && p.told(t.ID) != "" })
 }

@@ -1,7 +1,7 @@
 // Package recorder computes the hashes of files and directories in a mount, and has the metadata service record them.
 // No process of a user does that, so that all who read a hash can trust it.
 //
-//	Leaves    stamp -> SYNC -> read and hash what has changed -> record the span, and the root of a file that has only one
+//	Leaves    stamp -> SYNC -> read and hash what has changed -> record the span, and the root of a one-span file
 //	Seal      stamp -> the recorded spans of a file, or hashes of a directory's entries -> record the root
 //
 // A hash counts if its stamp still holds when it arrives (raftmeta/state/hashes.go). The recorder keeps nothing

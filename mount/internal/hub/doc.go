@@ -1,7 +1,7 @@
 // Package hub is a mount's end of the rings (package ring). It owns the socket, the sessions with their memory, and
 // the limits of each user. It knows no file system.
 //
-//	Hub ---- session (a process) ---- queue (a ring): a goroutine that takes requests, and tasks that carry them out through Files
+//	Hub ---- session (a process) ---- queue (a ring): a goroutine reads requests, and tasks pass them to Files
 //	                             \--- Region: memory
 //	                              \-- binding: the number of an open file ---- Bindings, a part of that file
 //

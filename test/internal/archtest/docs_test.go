@@ -17,7 +17,8 @@ const (
 	drawingHeading = "## The way of a write"
 )
 
-// TestWalksExist looks up each step of the walks through the code. Whoever renames or moves a function corrects the list.
+// TestWalksExist looks up each step of the walks through the code. Whoever renames or moves a function corrects the
+// list.
 func TestWalksExist(t *testing.T) {
 	declared := declarations(t)
 	for _, page := range []string{walksPage, grantsPage} {
@@ -91,7 +92,8 @@ func section(t *testing.T, heading string) string {
 	return part
 }
 
-// declarations returns the files that declare each function and method: by "function", and by "Type.method", also of interfaces.
+// declarations returns the files that declare each function and method: by "function", and by "Type.method", also of
+// interfaces.
 func declarations(t *testing.T) map[string][]string {
 	t.Helper()
 	declared := map[string][]string{}

@@ -5,7 +5,7 @@
 //	            the leader's tracker                 has the plan: the pieces of all files, in bundles of up to 4 MiB
 //	          claim |    ^ seal
 //	                v    |
-//	targets ---->  Member  <-- have, table, bytes --  Member  <-- ...     each pulls from 8 others, and serves whoever asks
+//	targets ---->  Member  <-- have, table, bytes --  Member  <-- ...     each pulls from 8 others, and serves any
 //	                  \                                 /
 //	                   +---- Status --> Judge <--------+                  in the command
 //
@@ -22,7 +22,7 @@
 //	1 plan                                     bundles 4 | their cost in a cache 8 | the tracker's public key 32
 //	2 claim   bundles that it lacks, 4 each    bundle 4 | for each piece: inode 8 | offset 8 | size 4
 //	3 seal    bundle 4 | digest 32             Ed25519 signature 64 of the request
-//	4 have    cursor 4 | wait 1                the member's bundles in the order of their arrival, from the cursor on, 4 each
+//	4 have    cursor 4 | wait 1                the member's bundles in order of arrival, from the cursor on, 4 each
 //	5 table   bundle 4                         signature 64 | for each piece: key 16 | size 4 | leaf 32
 //	6 bytes   bundle 4                         the pieces, pushed in the order of the table
 //
