@@ -11,7 +11,8 @@ import (
 	"rfs/transport/wire"
 )
 
-// A program reads long pieces of more files than there is memory to read ahead. No read waits for memory that the other files hold.
+// A program reads long pieces of more files than there is memory to read ahead. No read waits for memory that the
+// other files hold.
 func TestReadAheadWithLittleMemory(t *testing.T) {
 	const size, piece = 4 << 20, 1 << 20
 	for seed := range testseed.Steps[uint64](1, 20) {

@@ -43,7 +43,8 @@ func readOn(t *testing.T, f *client.File, got []byte) []byte {
 	}
 }
 
-// The only writer of a log keeps its lines although another client reads them, and the reader gets each line that was appended.
+// The only writer of a log keeps its lines although another client reads them, and the reader gets each line that was
+// appended.
 func TestAReaderLetsTheWriterKeepItsAppends(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const polls, lines = 5, 200
@@ -70,7 +71,8 @@ func TestAReaderLetsTheWriterKeepItsAppends(t *testing.T) {
 	})
 }
 
-// A second writer comes and goes while a reader follows the log. Each append has a place of its own, and a read sees all that have returned.
+// A second writer comes and goes while a reader follows the log. Each append has a place of its own, and a read sees
+// all that have returned.
 func TestWritersJoinALogThatIsRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d, r := newCluster(t), metatest.Seeded(t)
@@ -133,7 +135,8 @@ func TestWritersJoinALogThatIsRead(t *testing.T) {
 	})
 }
 
-// A write of another client may be under way without a lease, and make the file longer. So appends do not rely on one while that client has the file open.
+// A write of another client may be under way without a lease, and make the file longer. So appends do not rely on one
+// while that client has the file open.
 func TestAppendsBesideAWriterAreNotKept(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newCluster(t)

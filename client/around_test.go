@@ -115,14 +115,16 @@ func (j *jobs) run(t *testing.T, d time.Duration) result {
 	return r
 }
 
-// settle has the jobs read for a time, so that the client notices a change. Without -seed they rest between their reads.
+// settle has the jobs read for a time, so that the client notices a change. Without -seed they rest between their
+// reads.
 func (j *jobs) settle(t *testing.T, d time.Duration) {
 	j.rest = testseed.Steps(2*time.Millisecond, 0)
 	j.run(t, d)
 	j.rest = 0
 }
 
-// One of six targets becomes slow, and fast again. Its reads go around it, at a bounded cost for the others, and come back soon.
+// One of six targets becomes slow, and fast again. Its reads go around it, at a bounded cost for the others, and come
+// back soon.
 func TestReadsGoAroundASlowTarget(t *testing.T) {
 	for _, x := range []struct {
 		name       string
@@ -181,8 +183,8 @@ func TestNoReadGoesAroundWhenMostTargetsAreSlow(t *testing.T) {
 	})
 }
 
-// Jobs ask for far more than the disks deliver, all of a sudden. They wait, also beyond CallTimeout, and each read costs
-// as many READs as ever.
+// Jobs ask for far more than the disks deliver, all of a sudden. They wait, also beyond CallTimeout, and each read
+// costs as many READs as ever.
 func TestOverloadMakesReadersWait(t *testing.T) {
 	for _, x := range []struct {
 		jobs int

@@ -65,7 +65,8 @@ type short struct {
 	off, n int
 }
 
-// blocks returns a read of the first block of each cell in the first row of each whole stripe: 0 to 3 are of stripe 0, and 4 to 7 of stripe 1.
+// blocks returns a read of the first block of each cell in the first row of each whole stripe: 0 to 3 are of stripe 0,
+// and 4 to 7 of stripe 1.
 func (s *batchScene) blocks() (reads []short) {
 	for i := range 8 {
 		reads = append(reads, short{s.f, s.want, i/4*4*unit + i%4*cell, 4096})

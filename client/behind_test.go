@@ -11,7 +11,8 @@ import (
 	"rfs/transport/wire"
 )
 
-// neighbours are programs that write whole stripes: some to slots of the first target only, the others to slots without it.
+// neighbours are programs that write whole stripes: some to slots of the first target only, the others to slots
+// without it.
 type neighbours struct {
 	c     *model
 	fs    *FS
@@ -31,7 +32,8 @@ func startNeighbours(t *testing.T, memory int64, n int) *neighbours {
 	return b
 }
 
-// run has the programs write for a time. It returns the MiB/s of both kinds, and the longest write of those without the target.
+// run has the programs write for a time. It returns the MiB/s of both kinds, and the longest write of those without
+// the target.
 func (b *neighbours) run(t *testing.T, d time.Duration) (rate [2]float64, longest time.Duration) {
 	t.Helper()
 	first, p, began := b.c.Map.Targets[0].ID, randomBytes(1, 256<<10), time.Now()

@@ -176,7 +176,8 @@ func compare(t testing.TB, f *client.File, want []byte, n int) {
 	}
 }
 
-// The bytes are the same on a simulated network and on Unix sockets, where the targets copy them from the client's memory.
+// The bytes are the same on a simulated network and on Unix sockets, where the targets copy them from the client's
+// memory.
 func TestWriteReadOnACluster(t *testing.T) {
 	simnet.Run(t, "simulated", func(t *testing.T) { writeAndRead(t, newCluster(t)) })
 	t.Run("sockets", func(t *testing.T) { writeAndRead(t, startOn(t, nil, node.DevOptions{})) })
@@ -317,8 +318,8 @@ func (g *gate) call(ctx context.Context, op wire.Op, hdr []byte, src, dst transp
 	return send(ctx, op, hdr, src, dst)
 }
 
-// passes reports whether a request may leave. The PREPAREs of a stripe come at the same time, so it counts and decides in
-// one step: the death at a later one must not stop one that was counted.
+// passes reports whether a request may leave. The PREPAREs of a stripe come at the same time, so it counts and decides
+// in one step: the death at a later one must not stop one that was counted.
 func (g *gate) passes(op wire.Op) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()

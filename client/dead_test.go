@@ -11,8 +11,8 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// A node dies with a client and two targets, after close(2) has returned and before the service has the sizes. Each file is whole, wherever its last bytes lie,
-// already for a stat that begins before the service knows of the death.
+// A node dies with a client and two targets, after close(2) has returned and before the service has the sizes. Each
+// file is whole, wherever its last bytes lie, already for a stat that begins before the service knows of the death.
 func TestWriterDiesWithTargets(t *testing.T) { synctest.Test(t, testWriterDiesWithTargets) }
 
 func testWriterDiesWithTargets(t *testing.T) {

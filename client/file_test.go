@@ -191,8 +191,8 @@ func runHistory(t *testing.T, c *model, f *File, r *rand.Rand, seed uint64) {
 	check(t, f, want, 300_000)
 }
 
-// A read meets a write of its own client that one target does not have yet: the leader takes it back from the others. That
-// target refuses it then, and it is written again, to all.
+// A read meets a write of its own client that one target does not have yet: the leader takes it back from the others.
+// That target refuses it then, and it is written again, to all.
 func TestReadTakesBackAWriteUnderWay(t *testing.T) {
 	c := small(t)
 	fs := c.client(Config{})

@@ -13,7 +13,8 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// Clients make files in directories of their own, where they need not ask, and in one that they share. One stops early and keeps what it has reserved.
+// Clients make files in directories of their own, where they need not ask, and in one that they share. One stops early
+// and keeps what it has reserved.
 func TestALimitOfFilesIsExact(t *testing.T) { synctest.Test(t, testALimitOfFilesIsExact) }
 
 func testALimitOfFilesIsExact(t *testing.T) {

@@ -82,8 +82,8 @@ func awaitFold(ctx context.Context, d *node.DevCluster, l rfs.Layout, x stripe.S
 	}
 }
 
-// The leader of a slot folds old bytes and another client's write above a truncation together before any target has heard of the
-// truncation. The old bytes do not come back, whichever client carries the truncation out.
+// The leader of a slot folds old bytes and another client's write above a truncation together before any target has
+// heard of the truncation. The old bytes do not come back, whichever client carries the truncation out.
 func TestATruncationThatAFoldOvertook(t *testing.T) {
 	synctest.Test(t, testATruncationThatAFoldOvertook)
 }

@@ -110,7 +110,8 @@ func TestFreedRoomIsThereAtOnce(t *testing.T) {
 	}
 }
 
-// A program that has looked the name up can still open a replaced file. That counts only while it is open, and then goes.
+// A program that has looked the name up can still open a replaced file. That counts only while it is open, and then
+// goes.
 func TestAFileOutlivesItsRenameUnderAQuota(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newCluster(t)

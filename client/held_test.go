@@ -120,7 +120,8 @@ func testClosedFilesOutlastAFullCluster(t *testing.T) {
 	}
 }
 
-// Whatever happens to the names and attributes of a packed file, its bytes stay. A change of the bytes takes them out of the pack, an open does not.
+// Whatever happens to the names and attributes of a packed file, its bytes stay. A change of the bytes takes them out
+// of the pack, an open does not.
 func TestPackedFilesAreFiles(t *testing.T) { synctest.Test(t, testPackedFilesAreFiles) }
 
 func testPackedFilesAreFiles(t *testing.T) {

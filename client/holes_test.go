@@ -7,7 +7,8 @@ import (
 	"rfs/client"
 )
 
-// The space that stat says a file takes is never less than what was written, and for a sparse file much less than its size.
+// The space that stat says a file takes is never less than what was written, and for a sparse file much less than its
+// size.
 func TestHolesOfASparseFile(t *testing.T) { synctest.Test(t, testHolesOfASparseFile) }
 
 func testHolesOfASparseFile(t *testing.T) {

@@ -42,8 +42,8 @@ func (l *lateLegs) call(ctx context.Context, op wire.Op, hdr []byte, src, dst tr
 	return rep, err
 }
 
-// A read meets a write of its own client that is under way, and has the leader decide. Whether that completes the write or
-// takes it back, no byte of it is lost.
+// A read meets a write of its own client that is under way, and has the leader decide. Whether that completes the
+// write or takes it back, no byte of it is lost.
 func TestReadDecidesAWriteUnderWay(t *testing.T) {
 	for _, x := range []struct {
 		name  string

@@ -42,7 +42,8 @@ func modeOf(t *testing.T, meta *session.Client, fs *client.FS, ino rfs.InodeID) 
 	return 0
 }
 
-// A writer caches again after another client has closed the file, or does not use it any more. The next client that uses it sees all.
+// A writer caches again after another client has closed the file, or does not use it any more. The next client that
+// uses it sees all.
 func TestTheLeaseComesBack(t *testing.T) { synctest.Test(t, testTheLeaseComesBack) }
 
 func testTheLeaseComesBack(t *testing.T) {

@@ -10,7 +10,8 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// The recall's drop waits for the pages of a read until that steps aside, and the service holds the read up until then.
+// The recall's drop waits for the pages of a read until that steps aside, and the service holds the read up until
+// then.
 func TestAReadOfPagesStepsAsideForARecall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d, ctx := newCluster(t), t.Context()

@@ -10,8 +10,8 @@ import (
 	"rfs/client"
 )
 
-// Two clients were given the same bytes, and each writes back what it changed of them: both changes stay, over the border of
-// a stripe too, and the file does not get longer by what nobody changed.
+// Two clients were given the same bytes, and each writes back what it changed of them: both changes stay, over the
+// border of a stripe too, and the file does not get longer by what nobody changed.
 func TestWriteChanged(t *testing.T) { synctest.Test(t, testWriteChanged) }
 
 func testWriteChanged(t *testing.T) {
@@ -47,8 +47,8 @@ func testWriteChanged(t *testing.T) {
 	}
 }
 
-// Scattered changes make one version for each stripe, and leave the bytes between them to another client. They can be read
-// without a data target before they are folded.
+// Scattered changes make one version for each stripe, and leave the bytes between them to another client. They can be
+// read without a data target before they are folded.
 func TestScatteredChanges(t *testing.T) { synctest.Test(t, testScatteredChanges) }
 
 func testScatteredChanges(t *testing.T) {

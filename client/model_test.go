@@ -13,8 +13,8 @@ import (
 	"rfs/transport/arena"
 )
 
-// A model is a cluster in memory: the targets of package targettest, and a metadata service that is as plain. The tests in
-// cluster_test.go run on the real thing.
+// A model is a cluster in memory: the targets of package targettest, and a metadata service that is as plain. The
+// tests in cluster_test.go run on the real thing.
 type model struct {
 	*targettest.Cluster
 	t testing.TB

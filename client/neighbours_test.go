@@ -29,7 +29,8 @@ func (r *countedReads) call(ctx context.Context, op wire.Op, hdr []byte, src, ds
 	return send(ctx, op, hdr, src, dst)
 }
 
-// Most files of a pack come with a few requests if a program reads one after the other. A program that reads one here and there asks for no more than that.
+// Most files of a pack come with a few requests if a program reads one after the other. A program that reads one here
+// and there asks for no more than that.
 func TestNeighboursComeAlong(t *testing.T) { synctest.Test(t, testNeighboursComeAlong) }
 
 func testNeighboursComeAlong(t *testing.T) {

@@ -8,7 +8,8 @@ import (
 	"rfs/transport/wire"
 )
 
-// Targets of the first release know nothing of pages, and are asked nothing about them before the cluster has version 2.
+// Targets of the first release know nothing of pages, and are asked nothing about them before the cluster has version
+// 2.
 func TestPagesNeedVersion2(t *testing.T) {
 	c := small(t)
 	var asked atomic.Int32

@@ -16,7 +16,8 @@ import (
 	"rfs/transport/wire"
 )
 
-// A file is truncated and written anew while the READ for its old bytes is on its way. The reader gets the new content, not zeros or an error.
+// A file is truncated and written anew while the READ for its old bytes is on its way. The reader gets the new
+// content, not zeros or an error.
 func TestATruncationOvertakesARead(t *testing.T) {
 	for _, packed := range []bool{false, true} {
 		for _, sameClient := range []bool{false, true} {

@@ -91,8 +91,8 @@ func TestAnOpenFileIsOverwrittenThroughTheService(t *testing.T) {
 	})
 }
 
-// A client dies while it overwrites files of which some need shards of their own. The files are new up to one of them, which may be
-// cut short, and old after it. No byte of the dead client appears in an old file that grows later.
+// A client dies while it overwrites files of which some need shards of their own. The files are new up to one of them,
+// which may be cut short, and old after it. No byte of the dead client appears in an old file that grows later.
 func TestAnOverwriterDies(t *testing.T) {
 	for prepares := int64(0); prepares < 24; prepares += testseed.Steps[int64](4, 1) {
 		t.Run(fmt.Sprint(prepares), func(t *testing.T) { synctest.Test(t, func(t *testing.T) { testAnOverwriterDies(t, prepares) }) })

@@ -81,7 +81,8 @@ func testSmallFilesSharePacks(t *testing.T) {
 	}
 }
 
-// Times that a program gives a new small file stay, whether it sets them before it closes the file, as tar(1) does, or afterwards.
+// Times that a program gives a new small file stay, whether it sets them before it closes the file, as tar(1) does, or
+// afterwards.
 func TestTimesOfPackedFiles(t *testing.T) { synctest.Test(t, testTimesOfPackedFiles) }
 
 func testTimesOfPackedFiles(t *testing.T) {

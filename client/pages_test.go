@@ -12,7 +12,8 @@ import (
 	"rfs/client"
 )
 
-// readPages reads n bytes at off as a mount does for its kernel, and returns how to say that the kernel has dropped them.
+// readPages reads n bytes at off as a mount does for its kernel, and returns how to say that the kernel has dropped
+// them.
 func readPages(t *testing.T, f *client.File, off int64, n int) ([]byte, *client.Pages) {
 	t.Helper()
 	p := make([]byte, n)
@@ -32,7 +33,8 @@ func bytesAt(t *testing.T, f *client.File, off int64) (p [4]byte) {
 	return p
 }
 
-// A call that changes bytes in the page cache of another client's kernel returns only when that kernel has dropped them.
+// A call that changes bytes in the page cache of another client's kernel returns only when that kernel has dropped
+// them.
 func TestWritesWaitForPages(t *testing.T) { synctest.Test(t, testWritesWaitForPages) }
 
 func testWritesWaitForPages(t *testing.T) {

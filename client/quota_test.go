@@ -281,7 +281,8 @@ func testIdleWritersLeaveTheQuotaToOthers(t *testing.T) {
 	}
 }
 
-// One client truncates a file that another writes. What it cut off is free once, not also for the writer that knew the old size.
+// One client truncates a file that another writes. What it cut off is free once, not also for the writer that knew the
+// old size.
 func TestWritersHearOfCutOffRoom(t *testing.T) { synctest.Test(t, testWritersHearOfCutOffRoom) }
 
 func testWritersHearOfCutOffRoom(t *testing.T) {
@@ -311,7 +312,8 @@ func testWritersHearOfCutOffRoom(t *testing.T) {
 	}
 }
 
-// A write under way has asked for no room, since it lies within the old size. Nobody finishes a truncation of the file before that write has ended.
+// A write under way has asked for no room, since it lies within the old size. Nobody finishes a truncation of the file
+// before that write has ended.
 func TestCutOffRoomWaitsForAWriteUnderWay(t *testing.T) {
 	synctest.Test(t, testCutOffRoomWaitsForAWriteUnderWay)
 }
@@ -350,7 +352,8 @@ func testCutOffRoomWaitsForAWriteUnderWay(t *testing.T) {
 	}
 }
 
-// Writes that are under way at once make the file as long as the last of them, and not by the sum of their distances from its end.
+// Writes that are under way at once make the file as long as the last of them, and not by the sum of their distances
+// from its end.
 func TestWritesAtOnceShareTheirRoom(t *testing.T) { synctest.Test(t, testWritesAtOnceShareTheirRoom) }
 
 func testWritesAtOnceShareTheirRoom(t *testing.T) {

@@ -15,7 +15,8 @@ import (
 	"rfs/raftmeta/metatest"
 )
 
-// Clients that write one file, in records by turns or each in its own part, keep what they write, and see what the others wrote.
+// Clients that write one file, in records by turns or each in its own part, keep what they write, and see what the
+// others wrote.
 func TestRangesOfASharedFile(t *testing.T) { synctest.Test(t, testRangesOfASharedFile) }
 
 func testRangesOfASharedFile(t *testing.T) {

@@ -68,7 +68,8 @@ func wantNoSpace(t *testing.T, what string, err error) {
 	}
 }
 
-// A program meets a full file system, others make room, it writes the same bytes again and goes on: nothing is missing.
+// A program meets a full file system, others make room, it writes the same bytes again and goes on: nothing is
+// missing.
 func TestFullForAMoment(t *testing.T) {
 	c := small(t)
 	f := create(t, c.client(Config{}), "a")
@@ -104,7 +105,8 @@ func TestFullForAMoment(t *testing.T) {
 	check(t, g, want, 1<<20)
 }
 
-// A pool that is nearly full has writes wait for the stripes that they fill, so that the next hears at once that there is no space.
+// A pool that is nearly full has writes wait for the stripes that they fill, so that the next hears at once that there
+// is no space.
 func TestNearlyFull(t *testing.T) {
 	c := small(t)
 	f := create(t, c.client(Config{}), "a")
@@ -189,8 +191,8 @@ func TestTryThatOutlivesTheFile(t *testing.T) {
 	}
 }
 
-// A handle that is opened after the writer closed the file in vain reports that at its Sync, as on Linux's own file systems.
-// One that only reads the file, or begins it anew, does not.
+// A handle that is opened after the writer closed the file in vain reports that at its Sync, as on Linux's own file
+// systems. One that only reads the file, or begins it anew, does not.
 func TestSyncAfterACloseThatGaveUp(t *testing.T) {
 	c := small(t)
 	fs := c.client(Config{})
@@ -423,8 +425,8 @@ func TestRecallOfWhatIsRefused(t *testing.T) {
 	}
 }
 
-// A new leader of the metadata service recalls the lease once more, while the client still waits for room. Each answer means that
-// no refused byte can reach the targets any more: others have read there since.
+// A new leader of the metadata service recalls the lease once more, while the client still waits for room. Each answer
+// means that no refused byte can reach the targets any more: others have read there since.
 func TestRecallsOfWhatIsRefused(t *testing.T) {
 	c := small(t)
 	fs := c.client(Config{WriteBehind: time.Millisecond})

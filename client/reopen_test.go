@@ -201,7 +201,8 @@ func TestAClientDiesWithAKeptOpen(t *testing.T) {
 	})
 }
 
-// A client dies right after close(2), and its reports were slow. A file of 8 MiB is there, and a smaller one is as it was.
+// A client dies right after close(2), and its reports were slow. A file of 8 MiB is there, and a smaller one is as it
+// was.
 func TestAClientDiesAfterAClose(t *testing.T) {
 	const large = 8 << 20
 	for _, x := range []struct {

@@ -123,7 +123,8 @@ func TestSeekAfterPunch(t *testing.T) {
 	}
 }
 
-// SeekData never returns the size, though the parity of the last stripe makes its shorter shards look longer than the file.
+// SeekData never returns the size, though the parity of the last stripe makes its shorter shards look longer than the
+// file.
 func TestSeekInTheLastHole(t *testing.T) {
 	fs := small(t).client(Config{})
 	for i, written := range []int64{1, 5000, 70_000, 150_000, 300_000, 600_000} {

@@ -136,8 +136,8 @@ func testTheLastHandleIsClosedWhileTheNextIsOpened(t *testing.T) {
 	appended(t, g, 1000)
 }
 
-// The owner of a file is set, as SQLite does each time that it opens one, while another thread opens the file. The session notes the size
-// together with the owner, and the answer to the open lacks it.
+// The owner of a file is set, as SQLite does each time that it opens one, while another thread opens the file. The
+// session notes the size together with the owner, and the answer to the open lacks it.
 func TestTheSizeIsNotedWhileAnotherHandleIsOpened(t *testing.T) {
 	for name, closes := range map[string]bool{"kept open": false, "closed": true} {
 		simnet.Run(t, name, func(t *testing.T) {
@@ -190,8 +190,8 @@ func testAFileIsClosedWhileItIsListed(t *testing.T) {
 	}
 }
 
-// An answer that the close of a file has overtaken does not have the file's size. A kernel that believed it would end programs that
-// have mapped the file.
+// An answer that the close of a file has overtaken does not have the file's size. A kernel that believed it would end
+// programs that have mapped the file.
 func TestAFileIsClosedWhileItsAttributesAreAsked(t *testing.T) {
 	var fs *client.FS // of the subtest
 	for name, ask := range map[string]func(t *testing.T, id rfs.InodeID, name string) (attr.Attr, error){
@@ -299,8 +299,8 @@ func testATruncationIsCarriedOutTwice(t *testing.T) {
 	compare(t, openFile(t, helper, f.Inode()), want, len(want))
 }
 
-// A size that was set is seen from then on, whether the directory is delegated yet or not.
-// Writes within the size of a shared file cost no command each. The other client still sees their time, and the size that it sets stays.
+// A size that was set is seen from then on, whether the directory is delegated yet or not. Writes within the size of a
+// shared file cost no command each. The other client still sees their time, and the size that it sets stays.
 func TestWritesWithinASharedFile(t *testing.T) { synctest.Test(t, testWritesWithinASharedFile) }
 
 func testWritesWithinASharedFile(t *testing.T) {

@@ -10,7 +10,8 @@ import (
 	"rfs/internal/simnet"
 )
 
-// column reads 100 bytes of each row from first up to end, and returns how many of these reads needed no fetch of their own.
+// column reads 100 bytes of each row from first up to end, and returns how many of these reads needed no fetch of
+// their own.
 func (s *batchScene) column(first, end int) (hits int64) {
 	s.Helper()
 	before, p := s.fs.Stats().ReadAheadHits, make([]byte, 100)

@@ -27,8 +27,8 @@ func (l *lateReads) call(ctx context.Context, op wire.Op, hdr []byte, src, dst t
 	return send(ctx, op, hdr, src, dst)
 }
 
-// A client has bytes that the targets do not have yet, and reads them with others around them. Before the READ arrives, another client
-// takes the file over and writes over them: the reader must not lay its own over that.
+// A client has bytes that the targets do not have yet, and reads them with others around them. Before the READ
+// arrives, another client takes the file over and writes over them: the reader must not lay its own over that.
 func TestReadWhileAnotherTakesTheFileOver(t *testing.T) {
 	synctest.Test(t, testReadWhileAnotherTakesTheFileOver)
 }

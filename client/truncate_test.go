@@ -12,7 +12,8 @@ import (
 	"rfs/transport/wire"
 )
 
-// A truncation that drops no byte asks no target for anything: of a file that was just made, to the same size, and to a larger one.
+// A truncation that drops no byte asks no target for anything: of a file that was just made, to the same size, and to
+// a larger one.
 func TestTruncateThatDropsNothing(t *testing.T) {
 	c := small(t)
 	fs := c.client(Config{})
@@ -57,8 +58,8 @@ func TestTruncateThatDropsNothing(t *testing.T) {
 	check(t, f, append(want[:10:10], make([]byte, 990)...), 4096)
 }
 
-// A truncation asks only the targets of the stripes that it cuts off. While another client has the file open, it asks all: that one may
-// have written anywhere.
+// A truncation asks only the targets of the stripes that it cuts off. While another client has the file open, it asks
+// all: that one may have written anywhere.
 func TestTruncateAsksTheFilesTargets(t *testing.T) {
 	const stripe, width, targets = 4 * 64 << 10, 4 + 2, 40
 	c := newModel(t, 4, 2, 64<<10, 16<<10, targets)
@@ -111,8 +112,9 @@ func (c *model) trims() (n int) {
 	return n
 }
 
-// A client may give a truncation up when the metadata service has recorded it and the targets have not carried it out. The truncated bytes do
-// not come back between the new end and later writes past it, and these writes stay when others open the file.
+// A client may give a truncation up when the metadata service has recorded it and the targets have not carried it out.
+// The truncated bytes do not come back between the new end and later writes past it, and these writes stay when others
+// open the file.
 func TestTruncateThatWasGivenUp(t *testing.T) {
 	for _, at := range []wire.Op{wire.OpPrepare, wire.OpTrim} {
 		for name, grow := range map[string]func(f *File) error{
@@ -177,7 +179,8 @@ func (m forgetful) Setattr(ctx context.Context, id rfs.InodeID, set attr.SetAttr
 	return a, err
 }
 
-// A truncation that failed for all that this client knows, and was recorded, is carried out before the file gets longer.
+// A truncation that failed for all that this client knows, and was recorded, is carried out before the file gets
+// longer.
 func TestTruncateWhoseAnswerIsLost(t *testing.T) {
 	c := small(t)
 	f := create(t, c.client(Config{Meta: forgetful{&modelMeta{c: c}}}), "a")

@@ -19,8 +19,8 @@ import (
 	"rfs/transport/wire"
 )
 
-// In these tests other clients write to a file while a truncation of it is unfinished. The bytes of writes that returned stay,
-// whichever client finishes the truncation, and whenever.
+// In these tests other clients write to a file while a truncation of it is unfinished. The bytes of writes that
+// returned stay, whichever client finishes the truncation, and whenever.
 
 // giveUp has the client truncate f to size, and gives that up when the metadata service has recorded it.
 func giveUp(t *testing.T, m *slowOpens, f *client.File, size int64) {
@@ -105,7 +105,8 @@ func TestWritesPastATruncationThatWasGivenUp(t *testing.T) {
 	}
 }
 
-// A write is given up, too, when the file has got longer and the truncation is still unfinished: what was cut off stays away.
+// A write is given up, too, when the file has got longer and the truncation is still unfinished: what was cut off
+// stays away.
 func TestReadPastATruncationThatWasGivenUp(t *testing.T) {
 	synctest.Test(t, testReadPastATruncationThatWasGivenUp)
 }
@@ -157,8 +158,8 @@ func (l *lateAnswers) call(ctx context.Context, op wire.Op, hdr []byte, src, dst
 	return rep, err
 }
 
-// writeUnderWay returns a file of 10 000 bytes, of which another client is writing 3000 from 5000 on. The targets have them, and that client does not
-// hear of it before the call of end, which returns the error of its write.
+// writeUnderWay returns a file of 10 000 bytes, of which another client is writing 3000 from 5000 on. The targets have
+// them, and that client does not hear of it before the call of end, which returns the error of its write.
 func writeUnderWay(t *testing.T, path string) (f *client.File, end func() error) {
 	d := newCluster(t)
 	f = createFile(t, newClient(t, d), path)
@@ -191,7 +192,8 @@ func testAWriteUnderWayIsCutOff(t *testing.T) {
 	compare(t, f, want, len(want))
 }
 
-// A truncation cuts off the end of a write under way, and its client then writes over the begin. The first client writes only the end again.
+// A truncation cuts off the end of a write under way, and its client then writes over the begin. The first client
+// writes only the end again.
 func TestAWriteUnderWayIsCutOffAndOverwritten(t *testing.T) {
 	synctest.Test(t, testAWriteUnderWayIsCutOffAndOverwritten)
 }
@@ -207,8 +209,8 @@ func testAWriteUnderWayIsCutOffAndOverwritten(t *testing.T) {
 	compare(t, f, want, len(want))
 }
 
-// A client that is slow to carry out its truncation finds that another one has cut off more, and was finished: what was
-// written since stays.
+// A client that is slow to carry out its truncation finds that another one has cut off more, and was finished: what
+// was written since stays.
 func TestATruncationThatAnotherTookOver(t *testing.T) {
 	synctest.Test(t, testATruncationThatAnotherTookOver)
 }
@@ -258,8 +260,8 @@ func (l *trimFirst) call(ctx context.Context, op wire.Op, hdr []byte, src, dst t
 	return rep, err
 }
 
-// The zeros in the stripe with the new end cannot be written for a while. The later stripes are cut off nevertheless, before their
-// slot's leader may fold what they had with what another client writes there.
+// The zeros in the stripe with the new end cannot be written for a while. The later stripes are cut off nevertheless,
+// before their slot's leader may fold what they had with what another client writes there.
 func TestLaterStripesAreCutOffAtOnce(t *testing.T) { synctest.Test(t, testLaterStripesAreCutOffAtOnce) }
 
 func testLaterStripesAreCutOffAtOnce(t *testing.T) {

@@ -49,8 +49,8 @@ func (w *writers) run(t *testing.T, n int, span time.Duration) (wrote []int, syn
 	return wrote, synced
 }
 
-// 64 files are written through one slow target, by one client or by many. All get their share of its time, and of a memory that
-// holds a quarter of their stripes.
+// 64 files are written through one slow target, by one client or by many. All get their share of its time, and of a
+// memory that holds a quarter of their stripes.
 func TestWritersOnASlowTarget(t *testing.T) {
 	for _, x := range []struct {
 		name    string

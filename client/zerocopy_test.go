@@ -18,7 +18,8 @@ import (
 	"rfs/transport/wire"
 )
 
-// A placer is a transport whose connections say that RDMA carries them. A test can come between each READ and its target.
+// A placer is a transport whose connections say that RDMA carries them. A test can come between each READ and its
+// target.
 type placer struct {
 	transport.Transport
 	around atomic.Pointer[aroundRead]

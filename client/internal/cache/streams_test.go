@@ -24,7 +24,8 @@ func wantFree(t *testing.T, c *Cache, stripes int64) {
 	}
 }
 
-// More streams than the fixed budget has stripes for keep their half-filled stripes. Their memory goes back when these are launched.
+// More streams than the fixed budget has stripes for keep their half-filled stripes. Their memory goes back when these
+// are launched.
 func TestStreamsFillTheirStripes(t *testing.T) {
 	story(t, func(t *testing.T, c *Cache, o *owner) {
 		o.how = Manner{Long: true, InOrder: true}
@@ -159,7 +160,8 @@ func (r *reader) read() bool {
 	return hit
 }
 
-// Readers in step never lose a stripe that they are in, however slowly they go. With memory for a stripe each, all reads are hits.
+// Readers in step never lose a stripe that they are in, however slowly they go. With memory for a stripe each, all
+// reads are hits.
 func TestReadersKeepTheirStripes(t *testing.T) {
 	for _, n := range []int{16, 40} {
 		story(t, func(t *testing.T, c *Cache, o *owner) {

@@ -7,7 +7,8 @@ import (
 	"rfs"
 )
 
-// Columns take few round trips, also if their reads are rounded to a grain. No pattern fetches more than twice its blocks.
+// Columns take few round trips, also if their reads are rounded to a grain. No pattern fetches more than twice its
+// blocks.
 func TestRoundTripsOfStrides(t *testing.T) {
 	const reads, size = 1000, 1 << 40
 	column := func(step, n, grain int64) func(int64) Span {

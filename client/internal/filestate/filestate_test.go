@@ -8,7 +8,8 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// A write during a report waits for the next one, and an answer of the service does not make the file shorter than that write.
+// A write during a report waits for the next one, and an answer of the service does not make the file shorter than
+// that write.
 func TestSizeDuringAReport(t *testing.T) {
 	var s Size
 	write := func(end int64) {

@@ -69,7 +69,8 @@ func overRDMA(t *testing.T, device *sim.Fabric, c *targettest.Cluster, a *arena.
 	return toOne{tr, transport.Addr{Network: "tcp", Address: l.Addr().String()}}
 }
 
-// Over RDMA the client copies no byte of a read in place. A region that the device refuses gets its bytes from the arena.
+// Over RDMA the client copies no byte of a read in place. A region that the device refuses gets its bytes from the
+// arena.
 func TestReadsInPlaceCopyNothing(t *testing.T) {
 	device := sim.New(sim.Config{Addrs: []netip.Addr{netip.MustParseAddr("127.0.0.1")}})
 	_, o := startOver(t, func(c *targettest.Cluster, a *arena.Arena) transport.Transport { return overRDMA(t, device, c, a) })

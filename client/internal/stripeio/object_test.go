@@ -220,8 +220,8 @@ func TestReadAheadDoesNotWait(t *testing.T) {
 	}
 }
 
-// A read has two shards from their targets. It has to read them again, and both targets are down by then. Meanwhile a part of one shard was
-// written, which is no part of the version from which the other is rebuilt.
+// A read has two shards from their targets. It has to read them again, and both targets are down by then. Meanwhile a
+// part of one shard was written, which is no part of the version from which the other is rebuilt.
 func TestRebuiltShardIsNoBase(t *testing.T) {
 	_, o := start(t)
 	want := randomBytes(3, 4*64<<10)

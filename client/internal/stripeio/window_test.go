@@ -8,7 +8,8 @@ import (
 	"rfs"
 )
 
-// A target with 75% of the window gets no more stripes until it answers. Later stripes for other targets pass, and may use the spare memory.
+// A target with 75% of the window gets no more stripes until it answers. Later stripes for other targets pass, and may
+// use the spare memory.
 func TestWindowPassesATargetThatIsBehind(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, o := start(t)
