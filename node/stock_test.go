@@ -40,7 +40,7 @@ func testTheStockMakesRoomBeforeTheTrash(t *testing.T) {
 		f := &stock.File{Name: fmt.Sprint(i), Size: size - int64(i)}
 		x.ok(x.put(rfs.RootInode, f.Name, int(f.Size)))
 		time.Sleep(100 * time.Millisecond) // the service hears of the close
-		if x.ok(stock.In(ctx, key.Dir(rfs.RootInode), 1).Add(ctx, []*stock.File{f}, func() {})); f.Outcome != wire.StatusOK {
+		if x.ok(stock.In(ctx, access.DirAnchor(key, rfs.RootInode), 1).Add(ctx, []*stock.File{f}, func() {})); f.Outcome != wire.StatusOK {
 			t.Fatalf("file %d: %v", i, f.Outcome)
 		}
 		x.remove(f.Name)

@@ -95,7 +95,7 @@ api)
 	for n in "${!commits[@]}"; do
 		choose "$n"
 		once "$dir/source" source_code
-		breaks=$(go run ./scripts/apicheck "$dir/source") || {
+		breaks=$(go run ./scripts/apicheck -release "0.$n" "$dir/source") || {
 			[ -z "$breaks" ] || printf 'programs written for release 0.%s (%s) break:\n%s\n' "$n" "${commit::7}" "$breaks" >&2
 			status=1
 		}

@@ -135,7 +135,7 @@ func (r *syncRun) warnOfPurge(ctx context.Context, x *side, dir string) {
 	if r.Purged == nil || r.purged[x.String()] {
 		return
 	}
-	at, _, err := x.Below(hashtree.Path{dir}).OpenAnchor(ctx, nil)
+	at, _, err := access.OpenAnchor(ctx, x.Below(hashtree.Path{dir}), nil)
 	if err != nil || at == nil { // it is not on rfs
 		return
 	}

@@ -79,7 +79,7 @@ func (r *syncRun) make(ctx context.Context, at access.Location, within string, m
 // has not named.
 func (r *syncRun) makeBelow(ctx context.Context, top *side, name string) (*side, error) {
 	at := top.Below(hashtree.Path{name})
-	old, _, err := at.Stat(ctx, false)
+	old, _, err := access.Stat(ctx, at, false)
 	if err != nil || old.IsDir() || top.files.Volume == nil || r.sides[sideKey{at, name}] != nil {
 		return r.make(ctx, at, name, 0o700)
 	}

@@ -86,7 +86,7 @@ func (r *syncRun) openSource(ctx context.Context, from access.Location) (_ *sour
 }
 
 func isLink(ctx context.Context, at access.Location) bool {
-	f, _, err := at.Stat(ctx, false)
+	f, _, err := access.Stat(ctx, at, false)
 	return err == nil && f.Kind() == attr.TypeLink
 }
 

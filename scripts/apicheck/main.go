@@ -28,16 +28,17 @@ import (
 
 func main() {
 	listNew := flag.Bool("new", false, "list the names that no release has")
+	release := flag.String("release", "", "ignore the breaks that api/exceptions lists for this release")
 	if flag.Parse(); flag.NArg() != 1 {
-		fmt.Fprintln(os.Stderr, "usage: apicheck [-new] FOLDER")
+		fmt.Fprintln(os.Stderr, "usage: apicheck [-new | -release NUMBER] FOLDER")
 		os.Exit(2)
 	}
 	var lines []string
 	var err error
 	if *listNew {
 		lines, err = additions(flag.Arg(0), "api")
-	} else {
-		lines, err = compare(flag.Arg(0), ".")
+	} else if lines, err = compare(flag.Arg(0), "."); err == nil {
+		lines, err = withoutExceptions(lines, "api/exceptions", *release)
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "apicheck:", err)
@@ -49,6 +50,13 @@ func main() {
 	if len(lines) > 0 && !*listNew {
 		os.Exit(1)
 	}
+}
+
+// withoutExceptions removes the breaks that a file lists for the release.
+func withoutExceptions(breaks []string, file, release string) ([]string, error) {
+	text, err := os.ReadFile(file)
+	known := strings.Split(string(text), "\n")
+	return slices.DeleteFunc(breaks, func(b string) bool { return slices.Contains(known, release+" "+b) }), err
 }
 
 func compare(old, now string) ([]string, error) {

@@ -31,7 +31,7 @@ func MakeDir(ctx context.Context, at access.Location, parents bool) error {
 			return err
 		}
 	}
-	v, err := dir.OpenVolume(ctx, false)
+	v, err := access.OpenVolume(ctx, dir, false)
 	if err != nil {
 		return err
 	}
@@ -44,7 +44,7 @@ func MakeDir(ctx context.Context, at access.Location, parents bool) error {
 }
 
 func isDir(ctx context.Context, at access.Location) bool {
-	f, _, err := at.Stat(ctx, true)
+	f, _, err := access.Stat(ctx, at, true)
 	return err == nil && f.IsDir()
 }
 
@@ -79,7 +79,7 @@ func Remove(ctx context.Context, at access.Location, recursive bool) (err error)
 	if name == "" {
 		return fmt.Errorf("%w: it is the root directory", rfs.ErrPermission)
 	}
-	v, err := dir.OpenVolume(ctx, false)
+	v, err := access.OpenVolume(ctx, dir, false)
 	if err != nil {
 		return err
 	}

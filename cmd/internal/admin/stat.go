@@ -130,14 +130,14 @@ func List(ctx context.Context, at access.Location) (out []Entry, _ error) {
 		e.Link = target
 		out = append(out, e)
 	}
-	f, target, err := at.Stat(ctx, false)
+	f, target, err := access.Stat(ctx, at, false)
 	if err != nil {
 		return nil, err
 	} else if !f.IsDir() {
 		add(at.Path, &f, target)
 		return out, nil
 	}
-	err = at.List(ctx, add)
+	err = access.List(ctx, at, add)
 	slices.SortFunc(out, func(a, b Entry) int { return cmp.Compare(a.Name, b.Name) })
 	return out, err
 }

@@ -54,7 +54,7 @@ type ToHash struct {
 // OpenAnchor opens the anchor at a location, and follows a final symbolic link. An anchor in a cluster computes
 // hashes with reader. For a local path, the anchor is nil if no mount can record hashes there: the path is on another
 // file system or in a snapshot, the mount or the cluster is too old, or the mount cannot identify the caller.
-func (l Location) OpenAnchor(ctx context.Context, reader *merkle.Reader) (_ Anchor, records bool, _ error) {
+func OpenAnchor(ctx context.Context, l Location, reader *merkle.Reader) (_ Anchor, records bool, _ error) {
 	if l.Cluster != nil {
 		return l.openDirect(ctx, reader)
 	}

@@ -2,6 +2,7 @@ package access
 
 import (
 	"context"
+	"errors"
 	"path"
 	"slices"
 
@@ -25,8 +26,8 @@ type directAnchor struct {
 	records bool // false in a snapshot or an older cluster, where no hashes are recorded
 }
 
-// Dir returns the anchor of a directory.
-func (c *Cluster) Dir(dir rfs.InodeID) Anchor { return c.anchor(dir) }
+// DirAnchor returns the anchor of a directory.
+func DirAnchor(c *Cluster, dir rfs.InodeID) Anchor { return c.anchor(dir) }
 
 func (c *Cluster) anchor(ino rfs.InodeID) *directAnchor {
 	return &directAnchor{Cluster: c, inode: ino, dir: ino, hashes: recorder.New(c.Files, c.Meta), records: true}
@@ -60,7 +61,11 @@ func (p *directAnchor) AskSubtree(ctx context.Context, q *metapb.SubtreeQuery) (
 
 func (p *directAnchor) ChangeSubtree(ctx context.Context, cmd *metapb.SubtreeCommand) (*metapb.SubtreeReply, error) {
 	cmd.Dir = uint64(p.dir)
-	return p.Meta.ChangeSubtree(ctx, cmd)
+	service, ok := p.Meta.(Service)
+	if !ok {
+		return nil, errors.ErrUnsupported
+	}
+	return service.ChangeSubtree(ctx, cmd)
 }
 
 func (p *directAnchor) HashLeaves(ctx context.Context, dir []string, files []ToHash, span int) (leaves []control.Leaves, read int64, _ error) {

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"os"
 	"path"
+	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -26,7 +27,7 @@ type Meta interface {
 type Cluster struct {
 	Name  string // as in NAME:/path
 	Files *resume.FS
-	Meta  Meta
+	Meta  recorder.Meta // must be a whole Meta for an Anchor to change anything
 }
 
 // NewCluster wraps a client. The Cluster is valid as long as the client's session, and need not be closed.
@@ -34,7 +35,27 @@ func NewCluster(of *client.FS, meta Meta) *Cluster {
 	return &Cluster{Files: resume.New(of, false, nil, slog.New(slog.DiscardHandler)), Meta: meta}
 }
 
-// A Location is a path in a cluster, or a local one if there is no cluster.
+// A Path leads from the top of a tree to a name.
+type Path []string
+
+// With returns the path of a name in the directory p. The top has no name.
+func (p Path) With(name string) Path {
+	if name == "" {
+		return p
+	}
+	return append(slices.Clip(p), name)
+}
+
+// String returns the names with slashes between them, or "." for the top.
+func (p Path) String() string {
+	if len(p) == 0 {
+		return "."
+	}
+	return strings.Join(p, "/")
+}
+
+// A Location is a path in a cluster, or a local one if there is no cluster. transfer.Syncing exposes it, so its methods
+// and those of Cluster are public API. That is why Stat, List and the like are functions.
 type Location struct {
 	Cluster *Cluster
 	Path    string
@@ -49,7 +70,7 @@ func (l Location) String() string {
 }
 
 // Below returns the location to which names lead from l. It does not clean l: a ".." there may follow a symbolic link.
-func (l Location) Below(names []string) Location {
+func (l Location) Below(names Path) Location {
 	if len(names) > 0 && !strings.HasSuffix(l.Path, "/") {
 		l.Path += "/"
 	}
@@ -67,7 +88,7 @@ func (l Location) Split() (dir Location, name string) {
 
 // Stat describes the file at the location. If that is a symbolic link, Stat follows it if follow is true, and
 // otherwise returns its target. Unlike a Volume, Stat needs no permission to read the directory.
-func (l Location) Stat(ctx context.Context, follow bool) (f Facts, target string, err error) {
+func Stat(ctx context.Context, l Location, follow bool) (f Facts, target string, err error) {
 	if l.Cluster != nil {
 		a, err := l.walk(ctx, follow)
 		if err == nil && a.Type() == attr.TypeLink {
@@ -106,8 +127,8 @@ func (l Location) walk(ctx context.Context, follow bool) (attr.Attr, error) {
 }
 
 // List calls found with each name in the directory at the location, in no order. Only a symbolic link has a target.
-func (l Location) List(ctx context.Context, found func(name string, f *Facts, target string)) error {
-	v, err := l.OpenVolume(ctx, false)
+func List(ctx context.Context, l Location, found func(name string, f *Facts, target string)) error {
+	v, err := OpenVolume(ctx, l, false)
 	if err != nil {
 		return err
 	}

@@ -49,7 +49,7 @@ type Volume interface {
 }
 
 // OpenVolume opens the directory at the location. If owners is true, files in a cluster may be given any owner.
-func (l Location) OpenVolume(ctx context.Context, owners bool) (Volume, error) {
+func OpenVolume(ctx context.Context, l Location, owners bool) (Volume, error) {
 	if l.Cluster == nil && l.Path == "" {
 		return nil, fs.ErrNotExist
 	} else if l.Cluster == nil {

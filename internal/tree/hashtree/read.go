@@ -29,7 +29,7 @@ func (t *Tree) stat(ctx context.Context, at Path) (Entry, error) {
 		}
 		return recordedEntry(x), nil
 	}
-	f, target, err := t.Below(at).Stat(ctx, len(at) == 0)
+	f, target, err := access.Stat(ctx, t.Below(at), len(at) == 0)
 	if err != nil {
 		return Entry{}, err
 	}
@@ -49,13 +49,13 @@ func (t *Tree) list(ctx context.Context, dir Path) (all []Entry, err error) {
 		})
 		return all, err
 	}
-	itself, _, err := t.Below(dir).Stat(ctx, len(dir) == 0)
+	itself, _, err := access.Stat(ctx, t.Below(dir), len(dir) == 0)
 	if err != nil {
 		return nil, err
 	} else if !itself.IsDir() {
 		return nil, syscall.ENOTDIR
 	}
-	err = t.Below(dir).List(ctx, func(name string, f *access.Facts, target string) {
+	err = access.List(ctx, t.Below(dir), func(name string, f *access.Facts, target string) {
 		e := plainEntry(name, f, target)
 		e.Mounted = f.IsDir() && f.ID.Dev != itself.ID.Dev
 		all = append(all, e)

@@ -49,23 +49,7 @@ func (e *Entry) IsDir() bool { return e != nil && e.Kind() == attr.TypeDir }
 func (e *Entry) IsFile() bool { return e != nil && e.Kind() == attr.TypeFile }
 
 // A Path leads from the top of a tree to a name.
-type Path []string
-
-// With returns the path of a name in the directory p. The top has no name.
-func (p Path) With(name string) Path {
-	if name == "" {
-		return p
-	}
-	return append(slices.Clip(p), name)
-}
-
-// String returns the names with slashes between them, or "." for the top.
-func (p Path) String() string {
-	if len(p) == 0 {
-		return "."
-	}
-	return strings.Join(p, "/")
-}
+type Path = access.Path
 
 // Counts is the work that a Tree has done.
 type Counts struct {
@@ -116,7 +100,7 @@ func Open(ctx context.Context, at access.Location, o Options) (*Tree, error) {
 	}
 	var err error
 	if !o.WithMounts {
-		if t.anchor, t.Records, err = at.OpenAnchor(ctx, t.reader); err != nil {
+		if t.anchor, t.Records, err = access.OpenAnchor(ctx, at, t.reader); err != nil {
 			return nil, t.failed(nil, err)
 		}
 	}

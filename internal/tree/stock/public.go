@@ -26,7 +26,7 @@ type Announced struct {
 // progress with the counts so far.
 func Announce(ctx context.Context, c *access.Cluster, top rfs.InodeID, progress func(Announced)) (sum Announced, _ error) {
 	for dirs := []rfs.InodeID{top}; len(dirs) > 0; {
-		d := In(ctx, c.Dir(dirs[len(dirs)-1]), 0)
+		d := In(ctx, access.DirAnchor(c, dirs[len(dirs)-1]), 0)
 		dirs = dirs[:len(dirs)-1]
 		var files []*metapb.Hashed
 		flush := func() error {

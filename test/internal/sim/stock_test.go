@@ -35,7 +35,7 @@ func (a actor) inStock(meta access.Meta, files []*stock.File, want wire.Status, 
 		meta = a.Meta().(access.Meta)
 	}
 	key := access.NewCluster(a.FS, meta)
-	a.s.must(call(stock.In(a.s.ctx, key.Dir(a.s.dir), 1), files))
+	a.s.must(call(stock.In(a.s.ctx, access.DirAnchor(key, a.s.dir), 1), files))
 	for _, f := range files {
 		if f.Outcome != want {
 			a.s.Fatalf("%s: %v, want %v", f.Name, f.Outcome, want)
@@ -116,7 +116,7 @@ func overwriteWhileHashed(t *testing.T, untilRead time.Duration) {
 		}, func() {
 			key := access.NewCluster(b.FS, b.Meta().(access.Meta))
 			files := stocked("", fresh)
-			if s.must(stock.In(s.ctx, key.Dir(rfs.RootInode), 2).Take(files)); files[0].Outcome != wire.StatusNotFound {
+			if s.must(stock.In(s.ctx, access.DirAnchor(key, rfs.RootInode), 2).Take(files)); files[0].Outcome != wire.StatusNotFound {
 				t.Errorf("a take of the new bytes: %v", files[0].Outcome)
 			}
 		}}, stocked("", fresh), wire.StatusNotFound, s.addClosed)

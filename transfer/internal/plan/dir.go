@@ -35,7 +35,7 @@ type identity struct {
 
 // OpenDir opens a directory. If owners is true, files in a cluster may be given any owner.
 func OpenDir(ctx context.Context, at access.Location, owners bool) (*Dir, error) {
-	v, err := at.OpenVolume(ctx, owners)
+	v, err := access.OpenVolume(ctx, at, owners)
 	if err != nil {
 		return nil, &fs.PathError{Op: "open", Path: at.String(), Err: Plain(err)}
 	}
@@ -95,7 +95,7 @@ func Split(p string) (dir, name string) {
 
 // Stat returns the facts of a path in a cluster, or of a local one. It follows symbolic links.
 func Stat(ctx context.Context, cluster *access.Cluster, name string) (access.Facts, error) {
-	f, _, err := access.Location{Cluster: cluster, Path: name}.Stat(ctx, true)
+	f, _, err := access.Stat(ctx, access.Location{Cluster: cluster, Path: name}, true)
 	if err != nil {
 		return access.Facts{}, err
 	}
