@@ -67,7 +67,7 @@ func TestProgramsRefuseBadInput(t *testing.T) {
 		"--only ceph":        "rfs 4+2",
 		"--scale 0":          "--scale",
 		"--scale NaN":        "--scale",
-		"--dir main.go":      "not a directory",
+		"--dir command.go":   "not a directory",
 		"--stores none":      "no such file",
 		"--dir . --only rfs": "leave out",
 	} {

@@ -44,7 +44,11 @@ func (s *site) clones() error {
 	if _, err := s.run("mkdir a/c && " + fmt.Sprintf(fill+" && "+fill, n, "large", max(n/100, 1), "small")); err != nil {
 		return err
 	}
-	if err := s.join(); err != nil {
+	parts, count := joinedParts, "10 000"
+	if n < 100 { // joining so many parts would be most of a small run
+		parts, count = n, fmt.Sprint(n)
+	}
+	if err := s.join(parts); err != nil {
 		return err
 	}
 	read := fmt.Sprintf("dd of=/dev/null bs=1M count=%d if=b/c/", n)
@@ -52,7 +56,7 @@ func (s *site) clones() error {
 	for _, x := range [][4]string{
 		{fmt.Sprintf("`cp` of %d MiB", n), "cp a/c/large a/c/large$n", fmt.Sprintf("`cp` of %d MiB", max(n/100, 1)), "cp a/c/small a/c/small$n"},
 		{"a read of that clone", read + "large$n", "the original", read + "large"},
-		{"as much of a file with 10 000 unaligned extents", read + "joined", "the original", read + "large"},
+		{"as much of a file with " + count + " unaligned extents", read + "joined", "the original", read + "large"},
 		{"the first write over a clone's bytes", overwrite + "small$n", "the second", overwrite + "small$n"},
 	} {
 		took, base, err := s.compare(x[1], x[3])
@@ -66,14 +70,14 @@ func (s *site) clones() error {
 }
 
 // join makes a file of parts of the large one, each from another offset.
-func (s *site) join() (err error) {
+func (s *site) join(parts int) (err error) {
 	from, err := os.Open(s.work.Path("a/c/large"))
 	if err != nil {
 		return err
 	}
 	defer from.Close()
 	to, err := os.Create(s.work.Path("a/c/joined"))
-	for i := int64(0); i < joinedParts && err == nil; i++ {
+	for i := int64(0); i < int64(parts) && err == nil; i++ {
 		off := i * (partSize + 1) % (int64(s.MiB)*mib - partSize)
 		_, err = unix.CopyFileRange(int(from.Fd()), &off, int(to.Fd()), nil, partSize, 0)
 	}
