@@ -103,6 +103,10 @@ func TestStoppedProcess(t *testing.T) {
 	if err := server.Signal(syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
 	}
+	// The server's threads go on until one of them takes the signal. The parent hears when all have stopped.
+	if _, err := syscall.Wait4(server.Pid, nil, syscall.WUNTRACED, nil); err != nil {
+		t.Fatal(err)
+	}
 	for range 3 {
 		short, cancel := context.WithTimeout(ctx, 50*time.Millisecond)
 		if err := call(short); !errors.Is(err, context.DeadlineExceeded) {
