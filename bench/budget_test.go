@@ -7,8 +7,11 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"runtime"
+	"slices"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"rfs"
 	"rfs/client"
@@ -18,14 +21,99 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// TestBudget bounds the cost of operations on bytes and names: in system calls, copied bytes and allocations,
-// not in time. The counts are those of the whole embedded cluster and its client, without FUSE;
-// docs/internals/performance-data.md explains them. The heartbeats of the daemons count too, so each step has to be short: the stores are in memory,
-// and the race detector is off. A change that needs more says why in docs/internals/performance-data.md, and raises the budget here.
+// A cost is the mean of one operation.
+type cost struct{ syscalls, copied, allocs float64 }
+
+func (c cost) min(d cost) cost {
+	return cost{min(c.syscalls, d.syscalls), min(c.copied, d.copied), min(c.allocs, d.allocs)}
+}
+
+func (c cost) within(limit cost) bool { return c.min(limit) == c }
+
+// budgets has two limits for each operation. The first is at most 1.5 times the usual count. The second applies while
+// other programs use the processors: a step then takes longer, so that it includes more heartbeats and smaller batches.
+// A change that needs more says why in docs/internals/performance-data.md, in a commit of its own.
+var budgets = map[string]struct{ idle, busy cost }{
+	"MiB written and synced":          {cost{22, 1_650_000, 69}, cost{40, 1_650_000, 200}},
+	"MiB read":                        {cost{13, 1_150_000, 54}, cost{25, 3 << 19, 150}},
+	"4 KiB read at random":            {cost{9, 14 << 10, 22}, cost{12, 14 << 10, 50}},
+	"batch of 128 such reads":         {cost{220, 840_000, 60}, cost{250, 128 * 13 << 10, 120}},
+	"file created and closed":         {cost{0.27, 800, 160}, cost{5, 3 << 10, 400}},
+	"small file written":              {cost{0.75, 3800, 260}, cost{5, 8 << 10, 400}},
+	"small file overwritten":          {cost{0.7, 4000, 260}, cost{5, 8 << 10, 400}},
+	"name looked up":                  {cost{0.02, 1, 6}, cost{1, 1 << 8, 60}}, // reading the counters is I/O, too
+	"file unlinked":                   {cost{0.2, 500, 105}, cost{5, 3 << 10, 300}},
+	"name looked up elsewhere":        {cost{0.42, 110, 30}, cost{2, 1 << 10, 150}},
+	"MiB written by 64 ranks in step": {cost{25, 155 << 20 / 100, 165}, cost{40, 155 << 20 / 100, 200}},
+	"MiB read by 64 ranks in step":    {cost{40, 110 << 20 / 100, 200}, cost{40, 110 << 20 / 100, 200}},
+}
+
+// An operation has a name in budgets, and a measured cost.
+type operation struct {
+	what string
+	cost cost
+}
+
+// TestBudget bounds the cost of operations on bytes and names in system calls, copied bytes and allocations, not in
+// time. The counts are those of a whole embedded cluster and its client, without FUSE.
+//
+// Background work can fall into any step. So the test repeats the measurement while a count is too high, and takes the
+// lowest. A regression shows in every round.
 func TestBudget(t *testing.T) {
 	if _, err := OwnUsage(); err != nil {
 		t.Skip("this kernel does not count I/O:", err)
 	}
+	const mostRounds = 10
+	var lowest []operation
+	var busy bool
+	overBudget := func(o operation) bool {
+		b := budgets[o.what]
+		return !o.cost.within(b.idle) && (!busy || !o.cost.within(b.busy))
+	}
+	for range mostRounds {
+		var round []operation
+		began, others := time.Now(), otherProgramsCPU(t)
+		if !t.Run("round", func(t *testing.T) { round = measureCosts(t) }) {
+			return
+		}
+		busy = otherProgramsCPU(t)-others > time.Since(began)/4
+		for i := range lowest {
+			round[i].cost = round[i].cost.min(lowest[i].cost)
+		}
+		if lowest = round; !slices.ContainsFunc(lowest, overBudget) {
+			break
+		}
+	}
+	for _, o := range lowest {
+		t.Logf("| %s | %.2f | %.0f | %.0f |", o.what, o.cost.syscalls, o.cost.copied, o.cost.allocs)
+		if overBudget(o) {
+			t.Errorf("a %s costs %+v, and its budget is %+v", o.what, o.cost, budgets[o.what])
+		}
+	}
+	if busy {
+		t.Log("the machine was busy, so the wider budgets applied")
+	}
+}
+
+// otherProgramsCPU returns the CPU time that the machine has spent outside this process.
+func otherProgramsCPU(t *testing.T) time.Duration {
+	all, err1 := host.MachineCPU()
+	own, err2 := host.ProcessCPU()
+	mounttest.Check(t, errors.Join(err1, err2))
+	return all - own
+}
+
+// exactUsage is OwnUsage with an exact number of allocations, for which it has to stop the world.
+func exactUsage() Usage {
+	var m runtime.MemStats
+	runtime.ReadMemStats(&m)
+	u, _ := OwnUsage()
+	u.Allocs = int64(m.Mallocs)
+	return u
+}
+
+// measureCosts runs all operations on a new cluster, whose stores are in memory.
+func measureCosts(t *testing.T) (all []operation) {
 	dir, err := os.MkdirTemp(mounttest.FastDir(), "rfs-budget")
 	if err != nil {
 		t.Fatal(err)
@@ -133,7 +221,7 @@ func TestBudget(t *testing.T) {
 		t.Fatal(err)
 	}
 	const batches = 50
-	batch := func(n int) error { // one message for each of the six targets
+	batch := func(n int) error { // one message for each of the six targets, which read each block from their stores
 		var left atomic.Int32
 		fs.TryReads(ctx, 128, func(i int) (*client.File, []byte, int64) {
 			return f, buf[i<<12:][:4096], int64((n+i)*29%mib)<<20 + int64(i%8)<<17
@@ -148,16 +236,15 @@ func TestBudget(t *testing.T) {
 		return nil
 	}
 	type step struct {
-		what   string
-		n      int
-		do     func() error
-		budget Usage // of one; zero: the step prepares the next one
+		what string
+		n    int // operations; 0: the step prepares the next one
+		do   func() error
 	}
 	steps := []step{
-		{"MiB written and synced", mib, synced, Usage{Syscalls: 40, Copied: 2 << 20, Allocs: 200}},
-		{"MiB read", mib, each(mib, func(i int) error { _, err := f.ReadAt(ctx, buf, int64(i)<<20); return err }), Usage{Syscalls: 25, Copied: 3 << 19, Allocs: 150}},
-		{"4 KiB read at random", small, each(small, func(i int) error { _, err := f.ReadAt(ctx, buf[:4096], int64(i*29%mib)<<20); return err }), Usage{Syscalls: 12, Copied: 14 << 10, Allocs: 50}},
-		{"batch of 128 such reads", batches, each(batches, batch), Usage{Syscalls: 250, Copied: 128 * 13 << 10, Allocs: 120}},
+		{"MiB written and synced", mib, synced},
+		{"MiB read", mib, each(mib, func(i int) error { _, err := f.ReadAt(ctx, buf, int64(i)<<20); return err })},
+		{"4 KiB read at random", small, each(small, func(i int) error { _, err := f.ReadAt(ctx, buf[:4096], int64(i*29%mib)<<20); return err })},
+		{"batch of 128 such reads", batches, each(batches, batch)},
 		// The directory is delegated to the client, which reports all changes to the metadata service at the end.
 		{"file created and closed", names, reported(func(i int) error {
 			f, _, err := fs.Create(ctx, rfs.RootInode, fmt.Sprint("n", i), attr.CreateSpec{Excl: true}, client.OpenWrite)
@@ -165,37 +252,36 @@ func TestBudget(t *testing.T) {
 				return err
 			}
 			return f.Close(ctx)
-		}), Usage{Syscalls: 5, Copied: 3 << 10, Allocs: 400}},
-		{"small file written", names, putAll, Usage{Syscalls: 5, Copied: 8 << 10, Allocs: 400}},
-		{"small file overwritten", names, putAll, Usage{Syscalls: 5, Copied: 8 << 10, Allocs: 400}},
-		{"name looked up", names, reported(lookup(fs)), Usage{Syscalls: 1, Copied: 1 << 8, Allocs: 60}},
-		{"file unlinked", names, reported(func(i int) error { _, err := fs.Unlink(ctx, rfs.RootInode, fmt.Sprint("n", i)); return err }), Usage{Syscalls: 5, Copied: 3 << 10, Allocs: 300}},
-		{"name looked up elsewhere", names, each(names, lookup(other)), Usage{Syscalls: 10, Copied: 1 << 10, Allocs: 150}},
+		})},
+		{"small file written", names, putAll},
+		{"small file overwritten", names, putAll},
+		{"name looked up", names, reported(lookup(fs))},
+		{"file unlinked", names, reported(func(i int) error { _, err := fs.Unlink(ctx, rfs.RootInode, fmt.Sprint("n", i)); return err })},
+		{"name looked up elsewhere", names, each(names, lookup(other))},
 	}
 	if host.Memory() >= 4<<30 { // a smaller node has no memory for 64 streams
 		steps = append(steps, []step{
 			{what: "open for writing", do: reopen(fs, client.OpenWrite)},
-			{"MiB written by 64 ranks in step", ranks * perRank, inStep(1<<20, (*client.File).WriteAt), Usage{Syscalls: 40, Copied: 155 << 20 / 100, Allocs: 200}},
+			{"MiB written by 64 ranks in step", ranks * perRank, inStep(1<<20, (*client.File).WriteAt)},
 			{what: "open for reading", do: reopen(other, client.OpenRead)},
-			{"MiB read by 64 ranks in step", ranks * perRank, inStep(256<<10, (*client.File).ReadAt), Usage{Syscalls: 40, Copied: 110 << 20 / 100, Allocs: 200}},
+			{"MiB read by 64 ranks in step", ranks * perRank, inStep(256<<10, (*client.File).ReadAt)},
 		}...)
 	}
 	rebuilt := func() int64 { return fs.Stats().DegradedReads + other.Stats().DegradedReads }
 	for _, c := range steps {
 		rebuiltBefore := rebuilt()
-		before, _ := OwnUsage()
+		before := exactUsage()
 		if err := c.do(); err != nil {
 			t.Fatalf("%s: %v", c.what, err)
 		}
-		if c.budget == (Usage{}) {
+		if c.n == 0 {
 			continue
 		}
-		after, _ := OwnUsage()
-		u, n := after.Minus(before), int64(c.n)
-		t.Logf("| %s | %.1f | %d | %d |", c.what, float64(u.Syscalls)/float64(n), u.Copied/n, u.Allocs/n)
-		n += 4 * (rebuilt() - rebuiltBefore) // on a busy machine a client reads around a target that seems slow, from four others
-		if u.Syscalls > n*c.budget.Syscalls || u.Copied > n*c.budget.Copied || u.Allocs > n*c.budget.Allocs {
-			t.Errorf("a %s may cost %d system calls, %d bytes copied and %d allocations", c.what, c.budget.Syscalls, c.budget.Copied, c.budget.Allocs)
-		}
+		u := exactUsage().Minus(before)
+		// On a busy machine a client reads around a target that seems slow, from four others.
+		n := float64(c.n) + 4*float64(rebuilt()-rebuiltBefore)
+		mean := cost{float64(u.Syscalls) / n, float64(u.Copied) / n, float64(u.Allocs) / n}
+		all = append(all, operation{c.what, mean})
 	}
+	return all
 }
