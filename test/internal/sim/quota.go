@@ -8,6 +8,7 @@ import (
 
 	"rfs"
 	"rfs/internal/base/pause"
+	"rfs/placement"
 	"rfs/raftmeta/attr"
 )
 
@@ -42,15 +43,25 @@ func (c *cluster) setQuotas(ctx context.Context) error {
 	return nil
 }
 
-// limited returns an error if the files pass a limit by more than attr.Slack for each client that there was, until ctx ends.
-// A write that has failed holds no reservation, but targets may have its bytes. These count once a writer of the file has died.
+// limited watches the quotas until ctx ends, and returns an error if one is exceeded by more than the manual allows.
+//
+// A limit of files is exact in a cluster that began with version 3 or later. Other limits may be exceeded by attr.Slack
+// for each client, which spares clients waiting for each other. Clients that have ended count, since their files stay.
+//
+// A write that failed with ENOSPC and was given up holds no reservation, but some targets may have its bytes. If a
+// writer of that file dies later, the metadata service takes the file's size from the targets. It cannot tell these
+// bytes from acknowledged ones, so it has to keep them, even beyond the limit. Only such writes add to c.unreserved.
 func (c *cluster) limited(ctx context.Context) error {
+	slack := attr.Slack
+	if c.version() >= placement.Version3 {
+		slack.Files = 0
+	}
 	for pause.For(ctx, 100*time.Millisecond) {
 		for _, q := range quotas {
 			is, err := c.admin.Usage(ctx, q.Dir)
 			n := c.clients.Load()
 			over := is.Used.Sub(q.Limit)
-			if err == nil && (over.Bytes > n*attr.Slack.Bytes+c.unreserved.Load() || over.Files > n*attr.Slack.Files) {
+			if err == nil && (over.Bytes > n*slack.Bytes+c.unreserved.Load() || over.Files > n*slack.Files) {
 				return fmt.Errorf("%d clients use %+v of the quota of %s, which is %+v", n, is.Used, attr.NameAccount(q.Dir), q.Limit)
 			}
 		}
