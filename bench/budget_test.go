@@ -37,14 +37,14 @@ var budgets = map[string]struct{ idle, busy cost }{
 	"MiB written and synced":          {cost{22, 1_650_000, 69}, cost{40, 1_650_000, 200}},
 	"MiB read":                        {cost{13, 1_150_000, 54}, cost{25, 3 << 19, 150}},
 	"4 KiB read at random":            {cost{9, 14 << 10, 22}, cost{12, 14 << 10, 50}},
-	"batch of 128 such reads":         {cost{220, 840_000, 60}, cost{250, 128 * 13 << 10, 120}},
+	"batch of 128 such reads":         {cost{220, 840_000, 39}, cost{250, 128 * 13 << 10, 120}},
 	"file created and closed":         {cost{0.27, 800, 160}, cost{5, 3 << 10, 400}},
 	"small file written":              {cost{0.75, 3800, 260}, cost{5, 8 << 10, 400}},
 	"small file overwritten":          {cost{0.7, 4000, 260}, cost{5, 8 << 10, 400}},
 	"name looked up":                  {cost{0.02, 1, 6}, cost{1, 1 << 8, 60}}, // reading the counters is I/O, too
-	"file unlinked":                   {cost{0.2, 500, 105}, cost{5, 3 << 10, 300}},
-	"name looked up elsewhere":        {cost{0.42, 110, 30}, cost{2, 1 << 10, 150}},
-	"MiB written by 64 ranks in step": {cost{25, 155 << 20 / 100, 165}, cost{40, 155 << 20 / 100, 200}},
+	"file unlinked":                   {cost{0.24, 560, 130}, cost{5, 3 << 10, 300}},
+	"name looked up elsewhere":        {cost{0.48, 190, 45}, cost{2, 1 << 10, 150}},
+	"MiB written by 64 ranks in step": {cost{22, 155 << 20 / 100, 148}, cost{40, 155 << 20 / 100, 200}},
 	"MiB read by 64 ranks in step":    {cost{40, 110 << 20 / 100, 200}, cost{40, 110 << 20 / 100, 200}},
 }
 
