@@ -7,6 +7,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -43,6 +44,10 @@ func TestCommands(t *testing.T) {
 			var stderr strings.Builder
 			cmd := exec.Command(bin+"/rfs-bench", append(args, "--markdown", "--dir", dir)...)
 			cmd.Stderr = &stderr
+			if os.Geteuid() == 0 && c.needs != "" {
+				// A mount namespace that another test creates would inherit the mounts, and keep them from ending.
+				cmd.SysProcAttr = &syscall.SysProcAttr{Unshareflags: syscall.CLONE_NEWNS}
+			}
 			out, err := cmd.Output()
 			if err != nil {
 				t.Fatalf("%v: %s", err, &stderr)
