@@ -60,11 +60,11 @@ type diskCache struct {
 	losses map[rfs.PoolID]losses
 }
 
-// UseDiskCache has files that are opened from now on use a cache, also in the successors of fs. It is for rfs's own
-// mount, which closes the store.
+// UseDiskCache enables the disk cache for files that are opened from now on, also after the session is renewed. It is
+// meant for rfs's own mount, which closes the store.
 func (fs *FS) UseDiskCache(s *diskcache.Store) {
 	fs.disk.store.Store(s)
-	for _, p := range fs.Map().Pools { // resendTime begins
+	for _, p := range fs.Map().Pools { // start the wait of resendTime now, not at the first read
 		fs.lossesOf(p.ID)
 	}
 }
@@ -117,7 +117,7 @@ const resendTime = time.Minute
 type losses struct {
 	count uint64    // rises with each loss
 	since time.Time // when the client saw that count first; zero if it is 0
-	epoch rfs.Epoch // of the map
+	epoch rfs.Epoch // of the map from which count was computed
 }
 
 // lossesOf returns the losses of a pool by the newest map.
@@ -142,7 +142,7 @@ func (fs *FS) lossesOf(id rfs.PoolID) losses {
 	return l
 }
 
-// unsettled returns how long bytes may still be sent again.
+// unsettled returns how much longer writers may resend lost bytes. It is not positive once that time is over.
 func (l losses) unsettled() time.Duration {
 	if l.since.IsZero() {
 		return 0
@@ -201,8 +201,9 @@ func (f *File) usesDisk() bool {
 	return ok && ps.store.Problem() == nil
 }
 
-// checkEnd calls endRepair.checkEnd before a read, unless the cache has the file's last piece. The read that stored
-// that piece has already checked the end since the last loss.
+// checkEnd runs before a read. If the targets have lost writes, it checks that they still have the file's end. It
+// skips the check if the file's last piece is cached, because the read that cached it made the check after the last
+// loss.
 func (f *File) checkEnd(ctx context.Context) error {
 	if ps, ok := f.pieces(); ok && ps.losses.count > 0 && ps.size > 0 {
 		if last, _ := ps.at(ps.size - 1); ps.store.Has(last.Key) {
@@ -214,7 +215,7 @@ func (f *File) checkEnd(ctx context.Context) error {
 
 // readPieces is like fetch, but uses the cache. It fetches adjacent parts that the cache cannot serve in one call.
 func (f *File) readPieces(ctx context.Context, ps *pieces, p []byte, off int64, to zerocopy.Dest) error {
-	rest := 0 // from here on p lacks its bytes
+	rest := 0 // p[rest:] is not filled yet
 	for at := 0; at < len(p); {
 		part := p[at:][:inPiece(off+int64(at), off+int64(len(p)))]
 		got, buf := f.readPiece(ctx, ps, off+int64(at), len(part), false)
@@ -238,7 +239,7 @@ func (f *File) readPieces(ctx context.Context, ps *pieces, p []byte, off int64, 
 	}
 	if rest == len(p) {
 		return nil
-	} else if rest > 0 { // a loan is of the whole read
+	} else if rest > 0 { // a loan must cover the whole read
 		to.Loan = nil
 	}
 	return f.fetch(ctx, p[rest:], off+int64(rest), ps.size, to)
@@ -281,7 +282,7 @@ func (f *File) Warm(ctx context.Context, off, n int64) (kept int64, err error) {
 	}
 	flush, cancel := context.WithTimeout(ctx, flushTime)
 	defer cancel()
-	_ = ps.store.Flush(flush) // the count shows a failure
+	_ = ps.store.Flush(flush) // a failure shows as a lower count below
 	for at := off; at < end; at += inPiece(at, end) {
 		if piece, _ := ps.at(at); ps.store.Has(piece.Key) {
 			kept += inPiece(at, end)
@@ -338,5 +339,5 @@ func (f *File) warmPiece(ctx context.Context, ps *pieces, off int64, use func([]
 	return false, nil
 }
 
-// inPiece returns how many of the bytes from off to end lie in the first one's piece.
+// inPiece returns how many bytes of the range [off, end) lie in the piece that contains off.
 func inPiece(off, end int64) int64 { return min(end-off, pieceSize-off%pieceSize) }

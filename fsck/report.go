@@ -20,17 +20,17 @@ const (
 	NoName Kind = "no-name"
 	// WrongType is a name that has another type than its inode.
 	WrongType Kind = "wrong-type"
-	// WrongLinks is an inode that counts its names wrongly.
+	// WrongLinks is an inode whose link count is wrong.
 	WrongLinks Kind = "wrong-links"
-	// WrongEntries is a directory that counts its names wrongly.
+	// WrongEntries is a directory whose count of entries is wrong.
 	WrongEntries Kind = "wrong-entries"
 	// WrongCount is a wrong number of inodes in the whole file system.
 	WrongCount Kind = "wrong-count"
-	// WrongSize is a file whose targets have bytes behind its end.
+	// WrongSize is a file whose targets have bytes beyond its end.
 	WrongSize Kind = "wrong-size"
 	// Orphan is data on targets that no file or snapshot has.
 	Orphan Kind = "orphan"
-	// Degraded is a file of which targets lack shards that the others can rebuild.
+	// Degraded is a file with missing shards that can be rebuilt from the others.
 	Degraded Kind = "degraded"
 	// Lost is a file of which too few shards are left.
 	Lost Kind = "lost"
@@ -42,7 +42,7 @@ const (
 	NoRecord Kind = "no-record"
 	// WrongReferences is shared data whose references are counted wrongly. It may have none.
 	WrongReferences Kind = "wrong-references"
-	// Unreachable is a directory that is gone, and of which the trash still has files. Have is the sum of their sizes.
+	// Unreachable is a directory that is gone while its files are still in the trash. Have is the sum of their sizes.
 	Unreachable Kind = "unreachable"
 )
 
@@ -53,7 +53,7 @@ type Finding struct {
 	Inode rfs.InodeID `json:"inode,omitempty"` // for a file in a snapshot, the number includes the snapshot's tag
 	// Object is the number under which targets keep the data, if the finding is about one of several objects of a file.
 	Object rfs.InodeID `json:"object,omitempty"`
-	// Stripes is how many stripes are damaged, for damage of data. Offset is the least offset in the file.
+	// For damaged data, Stripes counts the damaged stripes, and Offset is where in the file the damage begins.
 	Stripes int   `json:"stripes,omitempty"`
 	Offset  int64 `json:"offset"`
 	// Names is how many removed names are unreachable.
@@ -121,7 +121,7 @@ func stripes(n int) string {
 // maxFindings is how many findings a check reports one by one.
 const maxFindings = 100_000
 
-// report collects findings, one for each kind, inode and object.
+// report collects findings, and merges those with the same kind, inode, object and directory entry.
 type report struct {
 	mu    sync.Mutex
 	found map[foundKey]*Finding

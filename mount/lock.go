@@ -94,7 +94,8 @@ func (l *lockOwners) heldThrough(f *file) bool {
 	return len(f.lockers) > 0
 }
 
-// tookThrough reports whether an owner with the number of o took locks through f.
+// tookThrough reports whether o took locks through f. The kernel reuses owner numbers, so the locks may belong to an
+// earlier owner with the same number.
 func (l *lockOwners) tookThrough(o lockOwner, f *file) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -170,7 +171,7 @@ func (fs *fileSystem) SetLk(cancel <-chan struct{}, in *fuse.LkIn) fuse.Status {
 	return fs.setLock("setlk", cancel, in, false)
 }
 
-// SetLkw waits. Unlike other requests it ends with EINTR at any signal.
+// SetLkw waits for the lock. Unlike other requests, it fails with EINTR on any signal.
 func (fs *fileSystem) SetLkw(cancel <-chan struct{}, in *fuse.LkIn) fuse.Status {
 	return fs.setLock("setlkw", cancel, in, true)
 }
@@ -235,7 +236,8 @@ func (fs *fileSystem) dropGuarded(cancel <-chan struct{}, h *fuse.InHeader) fuse
 	return c.status(fs.pins.Sync(c, ino, h.Pid))
 }
 
-// unlock releases all locks of o, for as long as that takes. A caller that is being killed does not wait for the end.
+// unlock releases all locks of o, however long that takes. If the calling process is killed, unlock returns early and
+// the release continues in the background.
 func (fs *fileSystem) unlock(c *call, o lockOwner) {
 	done := make(chan struct{})
 	go func() {

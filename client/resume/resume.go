@@ -54,10 +54,10 @@ type FS struct {
 // A term holds the client of one session, and tracks the calls that use it.
 type term struct {
 	c     *client.FS
-	ctx   context.Context // of c
-	wide  *pause.Wide     // ctx for calls
+	ctx   context.Context // c.Context(), which ends with the session
+	wide  *pause.Wide     // equivalents of ctx, so that calls do not contend for its lock
 	calls sync.RWMutex    // held shared by each call; locked for ever once the session is lost
-	left  chan struct{}   // capacity 1: a call has ended since the session was lost
+	left  chan struct{}   // wakes awaitCalls when a call ends after the session was lost; capacity 1
 	over  chan struct{}   // closed when the next term has begun, or err is set
 	err   error           // why there is no next term
 }
@@ -122,7 +122,7 @@ func (t *term) end(err error) {
 	close(t.over)
 }
 
-// run begins one term after the other.
+// run starts a new term whenever the session is lost, until ctx ends or no new session can be had.
 func (fs *FS) run(ctx context.Context, t *term) {
 	for {
 		_ = pause.Await(ctx, t.ctx.Done())
@@ -178,7 +178,7 @@ func (fs *FS) succeed(ctx context.Context, old *client.FS) (*client.FS, error) {
 	}
 }
 
-// renew asks for a session until it gets one, or a refusal that will last.
+// renew asks for a new session until it gets one, or a permanent refusal.
 func (fs *FS) renew(ctx context.Context, old *client.FS) (*client.FS, error) {
 	back := retryPause
 	for {

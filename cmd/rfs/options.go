@@ -30,8 +30,8 @@ type options struct {
 	timeout time.Duration
 	json    bool
 	verbose bool
-	local   bool // see paths.go
-	recalls bool // see withRecalls
+	local   bool // --local: path arguments are paths on this node (see readPaths)
+	recalls bool // the command may have to wait for a recall (see withRecalls)
 }
 
 func (o *options) flags(root *cobra.Command) {
@@ -68,7 +68,8 @@ func (o *options) client() (config.Client, error) {
 	return cfg, nil
 }
 
-// configPath returns the configuration file, or "" if the flags do without one.
+// configPath returns the path of the configuration file. It returns "" if --meta is given, no file is named, and the
+// default file is missing.
 func (o *options) configPath() string {
 	path := cmp.Or(o.config, os.Getenv("RFS_CONFIG"))
 	if _, err := os.Stat(config.ClientPath); path == "" && (len(o.meta) == 0 || err == nil) {

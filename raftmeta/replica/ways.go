@@ -7,10 +7,11 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// wayNames are the values of attr.Way.Name. A count that names none of them belongs to the first.
+// wayNames lists the access paths by which clients read and write: the values of attr.Way.Name. A reported count with
+// an empty or unknown name is added to "fuse".
 var wayNames = [...]string{"fuse", "ring", "copy", "s3"}
 
-// ways has the bytes that all clients have read and written in each way.
+// ways counts the bytes that all clients have read and written, for each access path in wayNames.
 type ways [len(wayNames)]struct{ read, written atomic.Uint64 }
 
 func (ws *ways) add(report []*metapb.OpCount) {

@@ -16,14 +16,14 @@ import (
 // directory, to its names. Other clients see the changes earlier, as soon as they look.
 func (c *Client) Settle(ctx context.Context, ino rfs.InodeID) error { return c.backlog.Flush(ctx, ino) }
 
-// Precede returns when the service knows the client's earlier changes, so that bytes of a file may follow them to the
-// targets. A file of which the service has not heard need not wait: its name follows these changes.
+// Precede waits until the service has the client's earlier changes, so that a file's next bytes cannot survive a crash
+// without them. It need not wait for a file whose creation is unreported, because that is queued behind those changes.
 func (c *Client) Precede(ctx context.Context, ino rfs.InodeID) error {
 	return c.backlog.Precede(ctx, ino)
 }
 
-// Unreported returns the directories and files with changes that the last session had made, and the service may lack.
-// The list is whole between CloseSession and the next OpenSession.
+// Unreported returns the directories and files whose changes in the last session may not have reached the service. The
+// list is complete only between CloseSession and the next OpenSession.
 func (c *Client) Unreported() []rfs.InodeID { return c.backlog.Lost() }
 
 // DelayNames delays the reports of changes until the caller calls end. A report still goes when somebody needs it,
@@ -38,7 +38,7 @@ func (c *Client) HoldName(ino rfs.InodeID) bool { return c.backlog.HoldName(ino)
 func (c *Client) ReleaseName(ino rfs.InodeID) { c.backlog.ReleaseName(ino) }
 
 // BeginPack notes that the client is about to write a pack, so that the service deletes the pack if no file ends up in
-// it. last is the pack's last file. BeginPack returns false if its name is no longer held back.
+// it. The argument is the last file in the pack. BeginPack returns false if HoldName no longer applies to that file.
 func (c *Client) BeginPack(last rfs.InodeID) bool { return c.backlog.BeginPack(last) }
 
 // A PackedFile is one file in a pack, for PackFiles: its Inode, a Spec that has the Place, and Settled, which says
@@ -51,12 +51,13 @@ func (c *Client) PackFiles(files []PackedFile) map[rfs.InodeID]bool {
 	return c.names.Editor.PackFiles(files, c.commitOf)
 }
 
-// Reopened notes that a program has opened a file for writing once more, without the service. Precede then waits for
-// the changes that follow the file's name.
+// Reopened notes that a program has opened a new file for writing again, without asking the service. From then on
+// Precede waits for this file too, because other changes may be queued behind its creation.
 func (c *Client) Reopened(ino rfs.InodeID) { c.backlog.Reopened(ino) }
 
-// Overwrite empties and opens a file without the service, which hears of it as of a new file. It returns the file's
-// new object, whose number also stands for its pack, or 0 if the file has to be opened like others.
+// Overwrite empties and opens a file without asking the service. The change is reported later, like the creation of a
+// file. Overwrite returns the file's new object, whose number also identifies its pack, or 0 if the file must be
+// opened through the service.
 func (c *Client) Overwrite(ino rfs.InodeID, mode attr.OpenMode) (attr.OpenResult, rfs.InodeID) {
 	return c.names.Editor.Overwrite(ino, mode)
 }
@@ -90,8 +91,8 @@ func (c *Client) KeepName(dir rfs.InodeID, name string, a *attr.Attr) time.Durat
 	return c.names.Kernel.KeepName(dir, name, a)
 }
 
-// KeepAttr is KeepName for the answer to a Getattr. A directory has to be delegated itself, and its time is always
-// short.
+// KeepAttr is KeepName for the answer to a Getattr. A directory's attributes are cached only if the directory itself
+// is delegated, and only briefly.
 func (c *Client) KeepAttr(a *attr.Attr) time.Duration {
 	if attr.IsSnapshot(a.Inode) && !isList(a.Inode) {
 		return snapshotTime
@@ -105,7 +106,7 @@ func (c *Client) LookupKept(dir rfs.InodeID, name string) (attr.Attr, time.Durat
 	return c.names.Kernel.LookupKept(dir, name)
 }
 
-// KeepNew lets the kernel keep the attributes of a file that it has just made and opened for attr.KernelTime, but not
-// its name. The caller calls closed when the kernel has closed the file, which it then reaches only by a Lookup. If
-// closed is nil, the kernel may keep nothing.
+// KeepNew lets the kernel cache the attributes, but not the name, of a file that it has just created and opened. The
+// timeout is attr.KernelTime. The caller must call closed when the kernel has closed the file, after which the kernel
+// needs a Lookup to reach it. If closed is nil, the kernel may cache nothing.
 func (c *Client) KeepNew(a *attr.Attr) (closed func()) { return c.names.Kernel.KeepNew(a) }

@@ -60,7 +60,7 @@ const (
 	JobsDir = "jobs"
 	// expiresName is the extended attribute of a space that says when it ends.
 	expiresName = "user.rfs.expires"
-	// removeStep is how many names a RemoveFiles removes. They take some milliseconds.
+	// removeStep is how many names one RemoveFiles command removes, which takes a few milliseconds.
 	removeStep = 512
 	// maxKept is how many spaces of one job can be kept at a time.
 	maxKept = 1000
@@ -109,12 +109,13 @@ func (t *Tx) jobsDir() *Inode {
 	return nil
 }
 
-// delegatedJob is delegatedCommand for the commands on spaces, which change names in the directory of all spaces.
+// delegatedJob returns a delegated directory or link group that must be recalled before a command on a space can run,
+// or 0. It is a part of delegatedCommand.
 func (js *jobs) delegatedJob(t *Tx, cmd *metapb.Command) rfs.InodeID {
 	var dirs []rfs.InodeID
 	switch op := cmd.GetOp().(type) {
 	case *metapb.Command_CreateJob, *metapb.Command_EndJob:
-		dirs = []rfs.InodeID{rfs.RootInode} // where CreateJob makes it
+		dirs = []rfs.InodeID{rfs.RootInode} // if /jobs is missing, CreateJob makes it in the root
 		if d := t.jobsDir(); d != nil {
 			dirs[0] = d.Inode
 		}
@@ -182,7 +183,7 @@ func (js *jobs) createJob(t *Tx, op *metapb.CreateJob) *metapb.Response {
 		return rep
 	}
 	n := t.readNode(rfs.InodeID(rep.GetAttr().GetInode()))
-	n.Mode, n.GID = attr.TypeDir|0o700, op.GetGid() // whatever the parent would have it inherit
+	n.Mode, n.GID = attr.TypeDir|0o700, op.GetGid() // override the setgid bit and group inherited from /jobs
 	if pool != nil {
 		n.Layout.Pool = pool.ID
 	}
@@ -200,7 +201,7 @@ func (js *jobs) createJob(t *Tx, op *metapb.CreateJob) *metapb.Response {
 	return js.answer(x)
 }
 
-// putExpiry stores a directory, and tells its user when the space ends.
+// putExpiry stores the directory of a space, with the extended attribute that shows users when the space ends.
 func (t *Tx) putExpiry(n *Inode, x *metapb.Job) {
 	k := keyOf(t.half, kXattr).ino(n.Inode).bytes([]byte(expiresName))
 	if x.GetUntil() == 0 {
@@ -297,9 +298,8 @@ func (t *Tx) keptName(parent rfs.InodeID, label string) (string, entryPos) {
 	return "", entryPos{}
 }
 
-// detach takes the last link of a directory, whose names RemoveFiles then removes. A directory that is delegated for
-// changes still counts as linked until RemoveFiles has recalled it, so that the service accepts the files that its
-// holder has made.
+// detach unlinks a directory, and queues its names for RemoveFiles. A directory that is delegated for changes still
+// counts as linked until RemoveFiles has recalled it, so that the service accepts the files that its holder has made.
 func (js *jobs) detach(t *Tx, space rfs.InodeID, n *Inode) {
 	if !js.cluster.has(placement.Version3) || !js.grants.conflicts(0, n.Inode, grant.Read) {
 		n.Nlink = 0
@@ -368,8 +368,8 @@ type doomed struct {
 	inode  rfs.InodeID
 }
 
-// removable returns up to most entries of a directory from a cookie on, and whether more follow. It stops at a file
-// whose link group a session has, and returns that group.
+// removable returns the entries of a directory from a cookie on, limited to the number most, and whether more follow.
+// It stops at a file whose link group is delegated, and returns that group.
 func (js *jobs) removable(t *Tx, dir rfs.InodeID, cookie uint64, most int) (found []doomed, more bool, group rfs.InodeID) {
 	// The scan begins after the tombstones of earlier steps.
 	t.fail(t.entries(dir, cookie, func(at uint64, e dirent) (bool, error) {
@@ -385,7 +385,8 @@ func (js *jobs) removable(t *Tx, dir rfs.InodeID, cookie uint64, most int) (foun
 	return found, more, group
 }
 
-// removeNames removes entries from a directory, and the directory unless it has more.
+// removeNames removes the found entries from a directory. It deletes the directory too, unless entries or ghosts may
+// be left.
 func (js *jobs) removeNames(t *Tx, space, dir rfs.InodeID, cookie uint64, found []doomed, more bool) {
 	d, left := t.readNode(dir), int64(0)
 	for _, e := range found {
@@ -417,7 +418,8 @@ func (js *jobs) removeNames(t *Tx, space, dir rfs.InodeID, cookie uint64, found 
 // that the other bits are the hash up to which its ghosts are gone.
 const atGhosts = 1 << 63
 
-// removeGhosts frees up to most ghosts of a directory, and the directory unless it may have more. It returns how many.
+// removeGhosts frees ghosts of a directory, limited to the number most, and returns how many. If it finds fewer than
+// that, it deletes the directory too.
 func (js *jobs) removeGhosts(t *Tx, space, dir rfs.InodeID, hash uint64, most int) int {
 	var found []ghost
 	if d := t.readAnyNode(dir); d != nil {
@@ -482,8 +484,8 @@ func (js *jobs) mountsOf(space rfs.InodeID) (n uint32) {
 	return n
 }
 
-// isOver reports whether a space ends by itself. One that is mounted waits for its clients, unless it was made with
-// force.
+// isOver reports whether a space has expired and should be ended now. A mounted space outlives its expiry until the
+// last client unmounts, unless it has Force.
 func (js *jobs) isOver(x *metapb.Job, now int64) bool {
 	return !x.GetEnded() && x.GetUntil() > 0 && x.GetUntil() <= now && (x.GetForce() || js.mountsOf(rfs.InodeID(x.GetInode())) == 0)
 }
@@ -502,13 +504,13 @@ func (js *jobs) describeJob(x *metapb.Job, mounts uint32) *metapb.Job {
 	return x
 }
 
-// listJobs returns the spaces of a job, or all, by their names. A directory that an administrator removed or moved is
-// no space any more.
+// listJobs returns the spaces of one job or of all jobs, sorted by name. It omits spaces whose directory an
+// administrator has removed or moved.
 func (js *jobs) listJobs(op *metapb.ListJobs) *metapb.Response {
 	js.mu.RLock()
 	rep, snap := js.recordedJobs(op), js.db.NewSnapshot()
 	r := reader{r: snap, half: js.half, cache: new(cache)}
-	js.mu.RUnlock() // the disk may take its time
+	js.mu.RUnlock() // do not hold the lock while reading the disk
 	defer snap.Close()
 	parent, err := r.find(rfs.RootInode, []byte(JobsDir))
 	js.mu.RLock()
@@ -549,7 +551,8 @@ func (js *jobs) recordedJobs(op *metapb.ListJobs) *metapb.Response {
 	return rep
 }
 
-// DueJobs returns the spaces whose time is over at a time, in ns since 1970, and those whose files are to be removed.
+// DueJobs returns the spaces that should be ended now, and the ended spaces whose files remain to be removed. now is
+// in ns since 1970.
 func (js *jobs) DueJobs(now int64) (over, removed []rfs.InodeID) {
 	js.mu.RLock()
 	defer js.mu.RUnlock()
@@ -572,8 +575,8 @@ const (
 	maxEnding = 10
 )
 
-// EndingJobs returns the spaces that end within a day of now, in ns since 1970, the first ones first. Spaces that were
-// kept after their job are not among them.
+// EndingJobs returns up to maxEnding spaces that end within a day, the earliest first. It omits spaces that were kept
+// after their job. now is in ns since 1970.
 func (js *jobs) EndingJobs(now int64) (out []*metapb.Job) {
 	js.mu.RLock()
 	defer js.mu.RUnlock()
@@ -599,7 +602,7 @@ func (js *jobs) JobOf(id rfs.SessionID) string {
 	return js.mounts[id].label
 }
 
-// JobClients returns how many sessions work for each job. Those that work for none count for "".
+// JobClients returns the number of sessions of each job. Sessions without a job are counted under "".
 func (js *jobs) JobClients() map[string]int {
 	js.mu.RLock()
 	defer js.mu.RUnlock()

@@ -15,10 +15,10 @@ import (
 	"rfs/transport/wire"
 )
 
-// Queries. They read the state as of one applied index. Their answers about openers and locks are of that moment or
-// later.
+// This file answers queries. A query reads the state as of one applied Raft index, but what it reports about openers
+// and locks may be newer.
 
-// Read answers a query that needs nothing but the state. An error is the disk's.
+// Read answers a query that needs nothing but the state. It returns an error only if reading the disk fails.
 func (s *Machine) Read(id rfs.SessionID, q *metapb.Query) (*metapb.Response, error) {
 	if q.GetSnapshot() != 0 {
 		return s.readSnapshot(q)
@@ -61,7 +61,7 @@ func (s *Machine) Read(id rfs.SessionID, q *metapb.Query) (*metapb.Response, err
 // maxQueries bounds the answers to one Queries.
 const maxQueries = 64
 
-// readAll answers Queries. Each listing's limit of bytes includes the answers before it.
+// readAll answers a batch of queries. The earlier answers in the batch count against each listing's byte limit.
 func (s *Machine) readAll(id rfs.SessionID, q *metapb.Query) (*metapb.Response, error) {
 	other := func(q *metapb.Query) bool { return q.GetLookup() == nil }
 	if !attr.IsPlainRead(q) && slices.ContainsFunc(q.GetQueries().GetAll(), other) { // look-ups may claim their names
@@ -102,12 +102,12 @@ func (s *Machine) read(id rfs.SessionID, q *metapb.Query) (*metapb.Response, err
 		if errors.Is(err, errNotCached) {
 			index, found, snap := s.index, new(cache), s.db.NewSnapshot()
 			r := reader{r: snap, half: s.half, cache: found}
-			s.mu.RUnlock() // the disk may take its time
+			s.mu.RUnlock() // do not hold the lock while reading the disk
 			rep, err = answerFrom(r, q)
 			snap.Close()
 			s.mu.RLock()
 			switch {
-			case err != nil: // there may be no answer
+			case err != nil: // rep may be nil
 			case s.index == index:
 				s.cache.merge(found)
 			default:
@@ -118,7 +118,8 @@ func (s *Machine) read(id rfs.SessionID, q *metapb.Query) (*metapb.Response, err
 			return &metapb.Response{Delegated: uint64(dir)}, nil
 		}
 		if s.grants.endedDelegations == returned {
-			// Otherwise a delegation has ended meanwhile, and the answer may lack its changes.
+			// No delegation ended during the read. If one did, the answer may lack its changes, so the loop reads
+			// again.
 			s.grants.noteWriters(rep, id)
 			if a := rep.GetAttr(); a.GetLayout().GetK() > 0 && s.grants.opens[rfs.InodeID(a.GetInode())][id] != nil {
 				s.shrunk.tell(a)
@@ -190,7 +191,7 @@ func getattr(r reader, ino rfs.InodeID) (*metapb.Response, error) {
 	return &metapb.Response{Attr: n.answer()}, nil
 }
 
-// dir returns a directory, or else the answer to a query on it, or the disk's error.
+// dir returns the directory ino. If it cannot, it returns the refusal to send to the client, and any disk error.
 func (r reader) dir(ino rfs.InodeID) (*Inode, *metapb.Response, error) {
 	d, err := r.node(ino)
 	switch {
@@ -305,7 +306,7 @@ func (l *listing) add(e *metapb.DirEntry, n *Inode) (fits bool, err error) {
 // maxListed bounds the bytes of a file's extended attributes in a listing.
 const maxListed = 256
 
-// maxValues bounds them in the answer to a Listxattr.
+// maxValues bounds the bytes of a file's extended attributes in the answer to a Listxattr.
 const maxValues = 512 << 10
 
 // xattrs returns the extended attributes of an inode, or nil if they have more than most bytes.

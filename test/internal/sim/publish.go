@@ -21,11 +21,13 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// From cluster version 5 on the clients also publish files, as gateways do, and read, list and remove them by the ordinary calls. The paths begin in
-// the top directory. d0 and d2 are the directories of made.go and crowd.go, which clients get delegated. The others come and go.
+// From cluster version 5 on, the clients also publish files as gateways do, and read, list and remove them with
+// ordinary calls. publishedPaths are relative to the top directory. d0 and d2 are the directories of made.go and
+// crowd.go, which get delegated to clients. The other directories are created and removed during the run.
 var publishedPaths = []string{"d0/p", "d0/q", "d2/p", "d0/s/p", "s/t/p"}
 
-// A version is what a published path has. Its number is in its extended attribute, and in all of its bytes. The zero value is a free name.
+// A version identifies the file at a published path. Its number is stored in an extended attribute, and determines the
+// file's bytes. The zero value means that no file has the name.
 type version struct {
 	number uint32
 	size   int64
@@ -39,12 +41,12 @@ func isAny(version) bool     { return true }
 func isFree(v version) bool  { return v.number == 0 }
 func isTaken(v version) bool { return v.number != 0 }
 
-// A publishedOp is a call about one of the paths.
+// A publishedOp records a call on one of the paths, for the linearizability check.
 type publishedOp struct {
 	client, path, text string
-	needs              func(version) bool // of the version before the call; nil: the call has shown and changed nothing
-	makes              *version           // nil: it only looks
-	call, ret          int64              // as numbers of history.seq; ret 0: its client died
+	needs              func(version) bool // tests the version before the call; nil: the check ignores the call
+	makes              *version           // the version after the call; nil if the call only reads
+	call, ret          int64              // start and end, counted by history.seq; ret is 0 if the client died
 	at                 time.Duration
 }
 
@@ -89,7 +91,7 @@ func (w *worker) beginPublished(path string) *publishedOp {
 	return o
 }
 
-// saw ends a call that changed nothing.
+// saw records the end of a call that changed nothing, and what the call observed.
 func (h *history) saw(o *publishedOp, needs func(version) bool, text ...any) {
 	o.needs, o.makes, o.text = needs, nil, fmt.Sprint(text...)
 	o.ret, _ = h.moment()
@@ -111,7 +113,7 @@ func (w *worker) usePublished(ctx context.Context) error {
 		return w.listPublished(ctx, p)
 	case 1, 2:
 		return w.removePublished(ctx, p)
-	case 3: // so often that the client gets the directory for reading
+	case 3: // read often enough that the client gets a read delegation of the directory
 		for range 10 {
 			if _, _, err := w.readPublished(ctx, p); err != nil {
 				return err
@@ -127,18 +129,19 @@ func (w *worker) usePublished(ctx context.Context) error {
 	return err
 }
 
-// A publication is a version on its way to a path.
+// A publication says which version to publish at which path, and how.
 type publication struct {
 	version
 	path  string
-	small bool       // by PublishBytes
+	small bool       // try PublishBytes first
 	blind bool       // the first try begins in the top directory, without a look-up
 	free  bool       // the name must be free
-	over  *attr.Attr // the file that the name must have; nil: any
-	was   version    // of that file
+	over  *attr.Attr // the only file that may be replaced; nil: any
+	was   version    // the version of over
 }
 
-// publishSome publishes up to four versions at once, so that they share a pack. The first goes to the path first.
+// publishSome publishes up to four versions at once, so that they share a pack. The argument first is the path of the
+// first version.
 func (w *worker) publishSome(ctx context.Context, first string) error {
 	all := make([]publication, 1+w.rng.IntN(4))
 	for i := range all {
@@ -161,7 +164,8 @@ func (w *worker) publishSome(ctx context.Context, first string) error {
 	return w.publishAll(ctx, all...)
 }
 
-// publishAll returns when ctx ends, although PublishBytes ends only with its client.
+// publishAll publishes concurrently. It returns as soon as ctx ends, and may leave calls of PublishBytes behind, which
+// run until their client stops.
 func (w *worker) publishAll(ctx context.Context, all ...publication) error {
 	errs, fs := make(chan error, len(all)), w.gateway()
 	for _, x := range all {
@@ -250,11 +254,11 @@ func (w *worker) tryToPublish(ctx context.Context, fs *client.FS, x publication,
 	return cmp.Or(err, file.Close(ctx))
 }
 
-// An end is how far a path exists.
+// An end is the result of resolving a path as far as it exists.
 type end struct {
-	dir  rfs.InodeID // its last directory
-	rest string      // from there on
-	file *attr.Attr  // nil: there is none
+	dir  rfs.InodeID // the deepest directory of the path that exists
+	rest string      // the rest of the path, relative to dir
+	file *attr.Attr  // the file at the full path, or nil
 }
 
 func (w *worker) follow(ctx context.Context, fs *client.FS, path string) (end, error) {
@@ -271,7 +275,7 @@ func (w *worker) follow(ctx context.Context, fs *client.FS, path string) (end, e
 	}
 }
 
-// isGone reports whether a call has found no name, or a directory that was removed, and so was empty.
+// isGone reports whether err means that the name does not exist, or that its directory was removed.
 func isGone(err error) bool { return errors.Is(err, rfs.ErrNotFound) || errors.Is(err, rfs.ErrStale) }
 
 // readPublished fails unless the file at a path is one whole version. It returns nil if there is none.
@@ -296,7 +300,7 @@ func (w *worker) readPublished(ctx context.Context, path string) (_ *attr.Attr, 
 	} else if err != nil {
 		return nil, v, fmt.Errorf("%s: %w", path, err)
 	}
-	number, _ := strconv.Atoi(string(all[versionXattr])) // else 0, which is wrong
+	number, _ := strconv.Atoi(string(all[versionXattr])) // an error gives 0, which fails the check below
 	if v = (version{uint32(number), at.file.Size}); number == 0 || !bytes.Equal(p, v.bytes()) {
 		return nil, v, fmt.Errorf("%s is %v, version %v, and has %d bytes: %.32x", path, at.file.Inode, v, len(p), p)
 	}
@@ -332,7 +336,8 @@ func (w *worker) listPublished(ctx context.Context, p string) error {
 	return nil
 }
 
-// removePublished removes a file, and the directories that this leaves empty. At times the client publishes to the path before it has reported the removal.
+// removePublished removes a file, and the directories that this leaves empty. Sometimes the client publishes to the
+// same path again before it has reported the removal.
 func (w *worker) removePublished(ctx context.Context, p string) error {
 	o, fs := w.beginPublished(p), w.gateway()
 	at, err := w.follow(ctx, fs, p)

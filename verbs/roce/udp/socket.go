@@ -45,8 +45,8 @@ func (n *name) get() netip.AddrPort {
 }
 
 const (
-	maxPackets  = 64    // of a burst; the kernel divides a message into as many
-	maxMessage  = 65000 // bytes that the kernel divides
+	maxPackets  = 64    // packets in a burst; UDP segmentation splits a message into at most this many
+	maxMessage  = 65000 // bytes in a message before segmentation
 	controlSize = 64
 )
 
@@ -70,7 +70,7 @@ type sender struct {
 	flow     roce.Flow
 	from, n  int
 	err      error
-	write    func(fd uintptr) bool // of this sender, made once
+	write    func(fd uintptr) bool // the method value of send, stored so that Send does not allocate it
 }
 
 var senders = sync.Pool{New: func() any {
@@ -168,7 +168,7 @@ const (
 	messageSize    = 1 << 16
 )
 
-// receiver takes what the kernel has received.
+// receiver holds the buffers for recvmmsg(2), and the packets of its last call.
 type receiver struct {
 	s        *socket
 	messages [messagesAtOnce]message
@@ -199,7 +199,7 @@ func (s *socket) Receive(f func([]roce.Datagram)) error {
 	}
 }
 
-// read waits for messages, and takes those that there are.
+// read waits for one message, and also receives those that are queued behind it.
 func (r *receiver) read(fd uintptr) bool {
 	for i := range r.messages {
 		r.pieces[i] = piece(r.buffer[i][:])
