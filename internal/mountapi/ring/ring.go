@@ -41,10 +41,13 @@ func (r *Ring) Add(q Request) {
 // Submit hands the added requests to the mount.
 func (r *Ring) Submit() {
 	if r.Submitted.Store(r.added); r.Asleep.Swap(0) != 0 {
-		one := [8]byte{1} // any number above 0 will do
-		_, _ = unix.Write(r.bell, one[:])
+		_, _ = unix.Write(r.bell, wakeUp[:])
 	}
 }
+
+// wakeUp is the number that Submit adds to the eventfd; any above 0 will do. A local variable would be allocated on the
+// heap in builds with the race detector.
+var wakeUp = [8]byte{1}
 
 // Wait returns when Next has n completions.
 func (r *Ring) Wait(n int) error {
