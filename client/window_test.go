@@ -21,18 +21,18 @@ type loader struct {
 	f       *File
 	want, p []byte
 
-	asked             int // in whole blocks
-	fetched, requests atomic.Int64
+	asked    int // in whole blocks
+	fetched  *atomic.Int64
+	requests atomic.Int64
 }
 
 func newLoader(t *testing.T, c *model, size int) *loader {
-	l := &loader{t: t, f: create(t, c.client(Config{}), "a"), want: randomBytes(1, size), p: make([]byte, mib)}
+	l := &loader{t: t, f: create(t, c.client(Config{}), "a"), want: randomBytes(1, size), p: make([]byte, mib), fetched: &c.Sent}
 	write(t, l.f, l.want, 0)
 	l.sync()
 	for _, s := range c.Stores {
-		s.Answer(func(op wire.Op, _ wire.Common, hdr []byte) (wire.Status, []byte, bool) {
-			if r, err := wire.DecodeRead(hdr); op == wire.OpRead && err == nil {
-				l.fetched.Add(int64(r.N))
+		s.Answer(func(op wire.Op, _ wire.Common, _ []byte) (wire.Status, []byte, bool) {
+			if op == wire.OpRead {
 				l.requests.Add(1)
 			}
 			return 0, nil, false

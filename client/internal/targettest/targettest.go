@@ -14,6 +14,7 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -30,6 +31,7 @@ type Cluster struct {
 	t      testing.TB
 	Layout rfs.Layout
 	Stores map[rfs.TargetID]*Target
+	Sent   atomic.Int64 // bytes of payload in the answers to READs
 
 	Mu       sync.Mutex // guards the next two
 	Map      *placement.Map
@@ -211,6 +213,9 @@ func (m *conn) Call(ctx context.Context, op wire.Op, hdr []byte, src, dst transp
 		into = dst.Bytes()
 	}
 	st, rep, pushed := t.serve(m.c, op, c, hdr, payload, into)
+	if op == wire.OpRead {
+		m.c.Sent.Add(int64(pushed))
+	}
 	return transport.Reply{Status: st, Header: rep, Pushed: pushed}, nil
 }
 
