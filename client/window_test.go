@@ -126,6 +126,7 @@ func TestCostOfReadPatterns(t *testing.T) {
 			{"16 bytes at a time", 520 * kib, 8, func() { l.walk(0, 16, 16, 20000) }},
 			{"the whole file in long reads", 16 * mib, 24, func() { l.walk(0, mib, mib, 16) }},
 			{"the whole file in short reads", 16 * mib, 41, func() { l.walk(0, 32*kib, 32*kib, 512) }},
+			{"the first stripe, while the window grows", 4 * mib, 24, func() { l.walk(0, 256*kib, 256*kib, 8) }},
 			{"across the borders of blocks", 16*mib + 4*kib, 41, func() { l.walk(0, 100001, 100001, 167) }},
 			{"backward", 4*mib + 20*kib, 31, func() { l.walk(4*mib, 4*kib, -4*kib, 1025) }},
 			{"every other block", 4 * mib, 64, func() { l.walk(0, 4*kib, 8*kib, 512) }},
@@ -159,6 +160,18 @@ func TestCostOfReadPatterns(t *testing.T) {
 			if n, requests := l.fetched.Load(), l.requests.Load(); n > x.bytes || requests > x.requests {
 				t.Errorf("%s: %d KiB in %d READs, want at most %d in %d", x.name, n/kib, requests, x.bytes/kib, x.requests)
 			}
+		}
+	})
+}
+
+// A target cannot answer until it has the COMMIT of the reader's own write. The other targets are not asked again.
+func TestReadAfterOwnWriteFetchesOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLoader(t, newModel(t, 3, 2, 64*kib, 16*kib, 6), mib)
+		l.change(200*kib, 1)
+		l.reopen()
+		if l.read(192*kib, 96*kib); l.fetched.Load() != 96*kib || l.requests.Load() != 4 {
+			t.Errorf("%d KiB in %d READs, want 96 in 4", l.fetched.Load()/kib, l.requests.Load())
 		}
 	})
 }

@@ -184,11 +184,8 @@ func (r *Fetch) run(ctx context.Context) error {
 				return err
 			}
 		}
-		// Pieces that were read before the leader decided may be older than the version in question: all are read
-		// again.
-		settled := r.any(pieceUnresolved)
 		for i := range r.pieces {
-			if pc := &r.pieces[i]; pc.state != pieceRead || settled && pc.buf != nil {
+			if pc := &r.pieces[i]; pc.state != pieceRead {
 				pc.state = pieceIdle
 			}
 		}
@@ -443,6 +440,12 @@ func (r *Fetch) resolve(ctx context.Context) error {
 		r.sentCommits = true
 		r.ts.PushCommits(ctx)
 		return nil
+	}
+	// The leader may complete the version on members that lacked it, so the pieces that have arrived are read again.
+	for i := range r.pieces {
+		if pc := &r.pieces[i]; pc.state == pieceRead && pc.buf != nil {
+			pc.state = pieceIdle
+		}
 	}
 	rep, err := r.obj.askLeader(ctx, wire.OpResolve, r.stripe, highest)
 	if err == nil && rep.Status == wire.StatusOK {
