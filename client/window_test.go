@@ -164,6 +164,21 @@ func TestCostOfReadPatterns(t *testing.T) {
 	})
 }
 
+// A read of bytes that a write has made void needs its own fetch, so it cannot pay for the window as well.
+func TestReadsOfVoidBytesEarnLess(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLoader(t, newModel(t, 3, 2, 64*kib, 16*kib, 6), mib)
+		for n := 8 * kib; n <= 64*kib; n += 8 * kib {
+			l.reopen()
+			for off := 0; off+2*n <= mib; off += n {
+				l.read(off, n)
+				l.change(off+n, 1)
+				l.sync()
+			}
+		}
+	})
+}
+
 // A target cannot answer until it has the COMMIT of the reader's own write. The other targets are not asked again.
 func TestReadAfterOwnWriteFetchesOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

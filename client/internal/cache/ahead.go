@@ -217,15 +217,29 @@ func (s *Stream) lacks(x Span, u urgency) Span {
 // only the part of x around that read. The rest waits until the credit allows one long fetch.
 func (s *Stream) affordable(x, read Span) Span {
 	credit := s.payer.credit.Load() / rfs.BlockSize * rfs.BlockSize
+	if s.serves(read, x) {
+		credit += read.Len()
+	}
 	switch {
-	case x.Len() <= credit+read.Len():
+	case x.Len() <= credit:
 		return x
-	case credit < 0 || !x.overlaps(read):
+	case credit < read.Len() || !x.overlaps(read):
 		return Span{}
 	case x.Off < read.Off:
-		return x.clip(Span{read.Off - credit, read.End})
+		return x.clip(Span{read.End - credit, read.End})
 	}
-	return x.clip(Span{read.Off, read.End + credit})
+	return x.clip(Span{read.Off, read.Off + credit})
+}
+
+// serves reports whether the read needs no fetch of its own if the stream also fetches x. mu is held.
+func (s *Stream) serves(read, x Span) bool {
+	n := read.clip(x).Len()
+	for _, a := range s.parts {
+		if !a.void.Overlaps(read.Off, read.End) {
+			n += read.clip(a.Span).Len()
+		}
+	}
+	return n == read.Len()
 }
 
 // isWriting reports whether the bytes at off are about to be written, so that fetching them would be wasted.
