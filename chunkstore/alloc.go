@@ -5,18 +5,16 @@ import (
 	"math/bits"
 )
 
-// A buddyMap has the free extents of one segment (Knowlton, "A fast storage
-// allocator", 1965). For each order it has the set of aligned extents that are free
-// as a whole, and every free block is in exactly one of them. An extent that is freed
-// joins its buddy if that is free too, and the result joins its own buddy, and so on.
+// A buddyMap tracks the free extents of one segment (Knowlton, "A fast storage allocator", 1965). It keeps a bitmap of
+// free, aligned extents for each order, and every free block belongs to exactly one such extent. A freed extent is
+// merged with its buddy if the buddy is free too, and so on upwards.
 type buddyMap struct {
 	free  [maxOrder + 1][]uint64 // bit i: the extent of blocks [i<<order, (i+1)<<order) is free
 	count [maxOrder + 1]uint32
-	low   [maxOrder + 1]uint32 // no bit is set in the words below this one
+	low   [maxOrder + 1]uint32 // index of the first word of free[order] that may have a bit set
 }
 
-// newBuddyMap returns the map of a segment of n blocks, a multiple of
-// 1<<maxOrder, with nothing free.
+// newBuddyMap returns a map for a segment of n blocks, none of them free. n must be a multiple of 1<<maxOrder.
 func newBuddyMap(n uint32) *buddyMap {
 	b := new(buddyMap)
 	for o := range b.free {
@@ -51,8 +49,7 @@ func (b *buddyMap) takeLowest(order uint8) uint32 {
 	return i
 }
 
-// release makes the extent at block free, and returns the order of the extent that
-// it became part of.
+// release frees the extent at block, and returns its order after merging it with free buddies.
 func (b *buddyMap) release(block uint32, order uint8) (uint8, error) {
 	i := block >> order
 	for o := order; o <= maxOrder; o++ {
@@ -69,7 +66,7 @@ func (b *buddyMap) release(block uint32, order uint8) (uint8, error) {
 	return order, nil
 }
 
-// carve removes the extent at block, which must be free, from the map, and splits larger ones for it.
+// carve allocates the extent at block, which must be free. It splits a larger free extent if necessary.
 func (b *buddyMap) carve(block uint32, order uint8) error {
 	o := order
 	for o <= maxOrder && !b.has(o, block>>o) {
@@ -92,11 +89,10 @@ const smallOrder = 4
 // An allocator allocates extents from the lowest segment that has one, so that
 // segments fill up one after the other. It is not safe for concurrent use.
 //
-// Small and large extents are in different segments while there are enough of them:
-// a write through the page cache locks the file, and waits for all writes with
-// O_DIRECT that are under way in it.
+// As long as there are enough segments, small and large extents are kept in separate ones. The reason is that a
+// buffered write locks the file, and so waits for all O_DIRECT writes in flight to that file.
 type allocator struct {
-	blocks uint32 // of a segment
+	blocks uint32 // blocks per segment
 	segs   []*buddyMap
 	// hasFree[o] has bit s set while segment s has a free extent of order o.
 	hasFree [maxOrder + 1][]uint64
@@ -202,7 +198,7 @@ func (a *allocator) free(e extent) error {
 	return nil
 }
 
-// markUsed makes an extent count as allocated. A store that opens calls it for each extent in the index.
+// markUsed marks an extent as allocated. Open calls it for each extent in the index.
 func (a *allocator) markUsed(e extent) error {
 	if int(e.seg) >= len(a.segs) || e.block+e.blocks() > a.blocks {
 		return fmt.Errorf("extent of order %d at block %d of segment %d: there are %d segments of %d blocks",

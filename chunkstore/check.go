@@ -23,7 +23,7 @@ type CheckOptions struct {
 	Progress func(done, total int64)
 }
 
-// maxProblems is the most problems that a Report lists.
+// maxProblems is the maximum number of problems that a Report lists.
 const maxProblems = 1000
 
 // A Report is the result of Check or Rebuild.
@@ -35,10 +35,10 @@ type Report struct {
 	Segments int          `json:"segments"`
 	Shards   int          `json:"shards"`
 	Versions int          `json:"versions"`
-	Prepared int          `json:"prepared"` // of Versions, those not known complete
+	Prepared int          `json:"prepared"` // how many of the Versions are not known to be complete
 	// Superseded is how many of the Versions are obsolete. They are dropped after the store is opened again.
 	Superseded int   `json:"superseded"`
-	Bytes      int64 `json:"bytes"`   // of payload
+	Bytes      int64 `json:"bytes"`   // payload bytes
 	Extents    int64 `json:"extents"` // bytes in extents
 
 	// Unsynced counts versions with bad bytes that were written after the last sync. A
@@ -50,7 +50,7 @@ type Report struct {
 
 	BadIndex   int `json:"bad_index_entries"`
 	BadHeaders int `json:"bad_headers"` // missing, with a wrong checksum, or different from the index
-	BadBlocks  int `json:"bad_blocks"`  // of payload
+	BadBlocks  int `json:"bad_blocks"`  // corrupt or unreadable payload blocks
 	Overlaps   int `json:"overlaps"`    // extents that overlap the extent of another version
 	BadSlots   int `json:"bad_slot_entries"`
 
@@ -61,7 +61,7 @@ type Report struct {
 	Problems []string `json:"problems,omitempty"`
 }
 
-// OK reports whether the store is in order, apart from what a crash leaves.
+// OK reports whether the store is consistent. It ignores the harmless leftovers of a crash.
 func (r *Report) OK() bool {
 	return r.BadIndex == 0 && r.BadHeaders == 0 && r.BadBlocks == 0 && r.Overlaps == 0 && r.BadSlots == 0
 }
@@ -116,7 +116,7 @@ func (s *Store) newReport() *Report {
 	}
 }
 
-// A checker is a Check under way. It has two bits for each block of the store.
+// A checker holds the state of a running Check. It needs two bits of memory for each block of the store.
 type checker struct {
 	s      *Store
 	o      CheckOptions
@@ -144,7 +144,7 @@ func (k *checker) run() error {
 	}
 	k.total = int64(k.rep.Segments) * int64(blocks) * slotSize
 	if k.o.Data {
-		k.total += int64(k.rep.Segments) * k.s.id.SegmentSize // at most
+		k.total += int64(k.rep.Segments) * k.s.id.SegmentSize // an upper bound
 	}
 	if err := k.index(); err != nil {
 		return err

@@ -7,9 +7,9 @@ import (
 	"rfs"
 )
 
-// Commit makes a version Complete. A Full version then supersedes all below it, and
-// their space returns after the next Sync. Commit returns rfs.ErrNotFound if there is
-// no such version, and nil if it was complete or superseded already.
+// Commit marks a version Complete. A Full version then supersedes all older versions, which are held (see
+// Options.Hold) or freed by the next Sync. Commit returns rfs.ErrNotFound if there is no such version, and nil if the
+// version is already complete or superseded.
 func (s *Store) Commit(key rfs.ShardKey, tag rfs.Tag, kind Kind) error {
 	if err := s.usable(); err != nil {
 		return err
@@ -53,9 +53,9 @@ func (s *Store) Commit(key rfs.ShardKey, tag rfs.Tag, kind Kind) error {
 	return nil
 }
 
-// supersede retires those of recs, which are all live, that the complete Full version with this tag replaces. They are
-// held if Options.Hold is set, and condemned otherwise. Readers ignore them from now on, but the index keeps them
-// until the new version is durable, because a crash could still lose it.
+// supersede retires the records in recs that are replaced by the complete Full version with this tag. None of recs may
+// be retired already. The records are held if Options.Hold is set, and condemned otherwise. Readers ignore them from
+// now on, but the index keeps them until the new version is durable, because a crash could still lose it.
 func (s *Store) supersede(key rfs.ShardKey, recs []record, tag rfs.Tag) {
 	for _, r := range recs {
 		if r.tag().Less(tag) || r.tag() == tag && r.kind() == Partial {
@@ -70,9 +70,9 @@ func (s *Store) supersede(key rfs.ShardKey, recs []record, tag rfs.Tag) {
 	}
 }
 
-// Retag changes the tag of a shard's Prepared versions from old to tag. If they have
-// the new tag already, that is no error. It returns rfs.ErrNotFound if there are none,
-// perhaps because a complete Full version superseded them: the caller must Put again.
+// Retag changes the tag of a shard's Prepared versions from old to tag. It also succeeds if they already have the new
+// tag. It returns rfs.ErrNotFound if there is no such version, perhaps because a complete Full version superseded it.
+// The caller must then Put it again.
 func (s *Store) Retag(key rfs.ShardKey, old, tag rfs.Tag) error {
 	if tag.IsZero() {
 		return fmt.Errorf("chunkstore: retag %v %v: to the zero tag: %w", key, old, rfs.ErrInvalid)

@@ -32,8 +32,8 @@ func (s *Store) noteComplete(b *pebble.Batch, tag rfs.Tag) {
 	s.completed.tags[h] = tag
 }
 
-// WasComplete reports whether the write that tag identifies was committed here, even if it had a lower tag then or has
-// been dropped since. The store remembers some tens of thousands of writes.
+// WasComplete reports whether the write that tag identifies was committed here, even if it was committed under a lower
+// tag or has been dropped since. The store remembers some tens of thousands of writes.
 func (s *Store) WasComplete(tag rfs.Tag) bool {
 	s.completed.mu.Lock()
 	defer s.completed.mu.Unlock()

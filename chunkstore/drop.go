@@ -6,8 +6,7 @@ import (
 	"rfs"
 )
 
-// Abort drops a Prepared version; if there is none, that is no error. For a
-// Complete version it returns rfs.ErrInvalid.
+// Abort drops a Prepared version. A missing version is not an error. For a Complete version it returns rfs.ErrInvalid.
 func (s *Store) Abort(key rfs.ShardKey, tag rfs.Tag, kind Kind) error {
 	complete := false
 	err := s.dropWhere(key, func(r, _ record) bool {
@@ -69,16 +68,16 @@ func (s *Store) dropWhere(key rfs.ShardKey, match func(r, base record) bool) err
 	}
 	if len(w.superseded) > 0 {
 		for _, r := range w.kept[moveSupersededFirst(w.kept):] {
-			s.forgetHeld(key, r) // its successor is gone
+			s.forgetHeld(key, r) // r is live again if the version that superseded it was dropped
 		}
 	}
 	s.stats.drops.Add(int64(n))
 	return nil
 }
 
-// Drop drops a version whatever its state, because the other targets of the slot have
-// dropped it. If the version was a base, the held versions that it superseded are visible
-// again, and the condemned ones go with it. A version that is not there is no error.
+// Drop drops a version whatever its state, because the other targets of the slot have dropped it. If the version was a
+// base, the held versions that it superseded become visible again, and the condemned ones are dropped too. A missing
+// version is not an error.
 func (s *Store) Drop(key rfs.ShardKey, tag rfs.Tag, kind Kind) error {
 	return s.dropWhere(key, func(r, b record) bool {
 		if r.tag() == tag && r.kind() == kind {

@@ -47,7 +47,7 @@ func (s *Store) FoldLocal(key rfs.ShardKey, v Version) error {
 	return s.Put(key, v, dst, w.crcs)
 }
 
-// payloads has aligned buffers of MaxPayload bytes, for folds, checks and recovery.
+// payloads is a pool of aligned buffers of MaxPayload bytes, for folds, checks and recovery.
 var payloads = invariants.Pool{New: func() any { b := alignedBytes(MaxPayload); return &b }}
 
 // alignedBytes returns n bytes of memory aligned for O_DIRECT.

@@ -5,10 +5,10 @@ import (
 	"rfs/internal/base/pause"
 )
 
-// With Options.Hold a superseded version is not condemned at once. A power failure may
-// take its successor from the targets that had not flushed it. If the other targets had
-// already dropped the old version, too few would have either. So each target holds the old
-// version until the server knows that the successor is durable on all of them:
+// With Options.Hold a superseded version is not condemned at once. After a power failure, its successor may be missing
+// on the targets that had not flushed it. If the other targets had already dropped the old version, neither version
+// would have enough shards. So each target holds the old version until the server knows that the successor is durable
+// on all targets:
 //
 //	complete Full version     the version below it is invisible, and held
 //	Held returns a mark       then the server has the peers flush
@@ -41,7 +41,7 @@ func (s *Store) holdVersion(d drop) {
 	}
 }
 
-// forgetHeld ends the hold of a version, and reports whether it was held.
+// forgetHeld removes a version from the held set without freeing it, and reports whether it was held.
 func (s *Store) forgetHeld(key rfs.ShardKey, r record) bool {
 	var k [versionKeyLen]byte
 	appendVersionKey(k[:0], key, r.tag(), r.kind())
@@ -76,7 +76,7 @@ func (s *Store) Held() (mark uint64, any bool) {
 // space. The caller should then call Release soon.
 func (s *Store) Crowded() <-chan struct{} { return s.crowded }
 
-// Release condemns the versions that were held when Held returned the mark. Their space returns with the next Sync.
+// Release condemns the versions that were held when Held returned the mark. The next Sync frees their space.
 func (s *Store) Release(mark uint64) {
 	s.barrier.Lock()
 	defer s.barrier.Unlock()

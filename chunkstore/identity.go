@@ -20,8 +20,7 @@ const (
 	segmentsDir  = "segments"
 	indexDir     = "index"
 
-	// FormatVersion is the version of everything below a target's directory. A
-	// store of a newer one is refused.
+	// FormatVersion is the version of the on-disk format of a target's directory. Open refuses a newer format.
 	FormatVersion = 1
 )
 
@@ -34,8 +33,7 @@ type Identity struct {
 	Capacity    int64        `json:"capacity"`     // bytes
 }
 
-// The errors of opening a directory; each comes wrapped in a message that
-// names the directory and the remedy.
+// Errors from opening or formatting a directory. Each is wrapped in a message that names the directory and the remedy.
 var (
 	ErrLocked    = errors.New("in use by another process")
 	ErrForeign   = errors.New("belongs to another cluster or target")

@@ -27,7 +27,7 @@ const (
 	keyCompleted = 'c' // hash of session and Seq 2                      -> tag 16
 	keySynced    = 'm' // "synced"                                       -> seq 8
 
-	shardPrefixLen = 14 // of a version's key: 'v', inode, stripe, shard
+	shardPrefixLen = 14 // the start of a version's key: 'v', inode, stripe, shard
 	versionKeyLen  = shardPrefixLen + 17
 	slotKeyLen     = 20
 )
@@ -59,7 +59,7 @@ func parseVersionKey(b []byte) (k rfs.ShardKey, t rfs.Tag, kind Kind, err error)
 	return k, t, Kind(b[30]), nil
 }
 
-// parseEntry checks a key and a value of the index against each other.
+// parseEntry decodes the index entry of a version, and checks that its key and value agree.
 func parseEntry(key, value []byte) (rfs.ShardKey, record, error) {
 	k, t, kind, err := parseVersionKey(key)
 	if err != nil {
@@ -102,8 +102,8 @@ func ofKind(kind byte) *pebble.IterOptions {
 	return &pebble.IterOptions{LowerBound: []byte{kind}, UpperBound: []byte{kind + 1}}
 }
 
-// entries yields the keys and values of the index within bounds. They are valid until the next step. If the index
-// cannot be read, entries ends and sets *failed.
+// entries yields the keys and values of the index within bounds. They are valid only until the next iteration. If the
+// index cannot be read, entries stops and sets *failed.
 func (s *Store) entries(bounds *pebble.IterOptions, failed *error) iter.Seq2[[]byte, []byte] {
 	return func(yield func(k, v []byte) bool) {
 		it, err := s.db.NewIter(bounds)
@@ -150,8 +150,8 @@ func (s *Store) shards(skipped func(error), failed *error) iter.Seq2[rfs.ShardKe
 	}
 }
 
-// comparer is Pebble's default with prefixes, so that one entry of a Bloom filter
-// stands for all versions of a shard.
+// comparer extends Pebble's default comparer with a key prefix per shard, so that one Bloom filter entry covers all
+// versions of a shard.
 var comparer = func() *pebble.Comparer {
 	c := *pebble.DefaultComparer
 	c.Name = "rfs.chunkstore.1"
@@ -161,8 +161,8 @@ var comparer = func() *pebble.Comparer {
 		}
 		return len(k)
 	}
-	// The successor of a shard's prefix is the next number of the same length. Pebble's
-	// default appends a byte, which would make a version of the same shard.
+	// The successor of a shard's prefix is the next number of the same length. Pebble's default appends a byte, and
+	// the resulting key would still belong to the same shard.
 	c.ImmediateSuccessor = func(dst, prefix []byte) []byte {
 		if len(prefix) != shardPrefixLen || prefix[0] != keyVersion {
 			return pebble.DefaultComparer.ImmediateSuccessor(dst, prefix)
@@ -211,9 +211,9 @@ func openIndex(fs vfs.FS, dir string, cache *pebble.Cache, logger pebble.Logger,
 	return pebble.Open(dir, o)
 }
 
-// indexLog is Pebble's logger. An error that is fatal to Pebble (it cannot write its
-// log or manifest) fails the store, not the process, which may have other stores. So
-// does an error of a flush or compaction, which Pebble would retry at once, for ever.
+// indexLog is Pebble's logger. An error that is fatal to Pebble (it cannot write its log or manifest) fails only the
+// store, because the process may serve other stores. A failed flush or compaction also fails the store, because Pebble
+// would otherwise retry it forever in a tight loop.
 type indexLog struct {
 	log  *slog.Logger
 	fail func(error)

@@ -38,7 +38,7 @@ func (s *Store) aboveFloor(key rfs.ShardKey, tag rfs.Tag) error {
 	return nil
 }
 
-// Trim drops the inode's versions that are older than tag, in all stripes numbered from or higher. It records a floor,
+// Trim drops the inode's versions that are older than tag, in all stripes with a number >= from. It records a floor,
 // so that Put refuses such versions from now on. An interrupted Trim can be repeated.
 func (s *Store) Trim(inode rfs.InodeID, from uint32, tag rfs.Tag) error {
 	if err := s.usable(); err != nil {
@@ -52,8 +52,8 @@ func (s *Store) Trim(inode rfs.InodeID, from uint32, tag rfs.Tag) error {
 	})
 }
 
-// Folds lists the stripes, numbered from or higher, that have a folded version newer than tag. The parameter most
-// limits their number. Such a version may contain bytes written before tag, which Trim can no longer drop.
+// Folds lists the stripes with a number >= from that have a folded version newer than tag. Such a version may contain
+// bytes written before tag, which Trim can no longer drop. The parameter most limits the length of the list.
 func (s *Store) Folds(inode rfs.InodeID, from uint32, tag rfs.Tag, most int) (stripes []uint32, err error) {
 	if err := s.usable(); err != nil {
 		return nil, err
@@ -90,7 +90,7 @@ func (s *Store) setFloor(inode rfs.InodeID, f floor) error {
 	defer s.floorMu.Unlock()
 	b := s.db.NewBatch()
 	defer b.Close()
-	// A floor is redundant if another one has a tag as high, and begins at the same stripe or before.
+	// A floor is redundant if another floor begins at the same or an earlier stripe, with an equal or higher tag.
 	var keep []floor
 	for _, o := range s.floors[inode] {
 		if o.stripe <= f.stripe && !o.tag.Less(f.tag) {
@@ -112,9 +112,8 @@ func (s *Store) setFloor(inode rfs.InodeID, f floor) error {
 	return nil
 }
 
-// Delete drops all shards of an inode, one after the other. If it does not finish, the
-// next Delete does the rest. The space returns with the following Syncs, the first of
-// which may come while Delete runs. An inode without shards is no error.
+// Delete drops all shards of an inode, one at a time. An interrupted Delete can be repeated. Later Syncs free the
+// space, and may begin to do so while Delete is still running. An inode without shards is not an error.
 func (s *Store) Delete(inode rfs.InodeID) error {
 	if err := s.usable(); err != nil {
 		return err
@@ -145,8 +144,8 @@ func (s *Store) clearFloors(inode rfs.InodeID) error {
 	return nil
 }
 
-// inodeBounds returns the bounds of the keys of an inode's versions, from a stripe on.
-// The upper bound is a prefix, because NextPrefix needs that.
+// inodeBounds returns the key range of an inode's versions, starting at the given stripe. The upper bound is a bare
+// prefix, as Pebble's NextPrefix requires.
 func inodeBounds(inode rfs.InodeID, from uint32) *pebble.IterOptions {
 	o := &pebble.IterOptions{
 		LowerBound: appendShardPrefix(nil, rfs.ShardKey{Inode: inode, Stripe: from}),
@@ -158,7 +157,7 @@ func inodeBounds(inode rfs.InodeID, from uint32) *pebble.IterOptions {
 	return o
 }
 
-// eachShard calls f for each shard of an inode that has versions, from a stripe on.
+// eachShard calls f for each stored shard of an inode, starting at the given stripe.
 func (s *Store) eachShard(inode rfs.InodeID, from uint32, f func(rfs.ShardKey) error) error {
 	it, err := s.db.NewIter(inodeBounds(inode, from))
 	if err != nil {
@@ -254,8 +253,8 @@ type Shard struct {
 	Versions []Version
 }
 
-// Scan yields the shards of a slot, from a key on, in the order of keys. It reads each
-// shard when it comes to it, and ends with the first error.
+// Scan yields the shards of a slot in key order, starting at the given key. It loads a shard's versions only when it
+// reaches that shard, and stops at the first error.
 func (s *Store) Scan(pool rfs.PoolID, slot rfs.SlotID, from rfs.ShardKey) iter.Seq2[Shard, error] {
 	return s.scan(pool, slot, from, ^rfs.InodeID(0))
 }

@@ -49,7 +49,7 @@ func (s *Store) InodesIn(ranges iter.Seq[rfs.InodeRange]) iter.Seq2[rfs.InodeID,
 // An inodeCursor moves through the inodes that have keys of one kind.
 type inodeCursor struct {
 	it  *pebble.Iterator
-	key []byte // begins with the kind
+	key []byte // seek buffer; its first byte is the kind of key
 	at  rfs.InodeID
 }
 

@@ -16,10 +16,10 @@ type scratch struct {
 	all        []record // all that were loaded: superseded, then live
 	superseded []record // versions that the base supersedes: each is held or condemned
 	live       []record // the base, if there is one, and the versions above it, in order
-	fromBase   bool     // load began at a tag: the index may have more versions below it
-	steps      int      // index entries that load passed
+	fromBase   bool     // loading skipped lower tags, so the index may have older versions
+	steps      int      // index entries that load stepped over
 
-	key, rec, head []byte // encoded: a key of the index, a record, an extent header
+	key, rec, head []byte // buffers for encoding an index key, a record and an extent header
 	freed          []extent
 	kept           []record
 	fragments      []fragment
@@ -33,7 +33,7 @@ type scratch struct {
 
 var scratches = sync.Pool{New: func() any { return &scratch{blockBuf: alignedBytes(blockSize)} }}
 
-// loadCached is load for readers: it takes the records from memory if they are there.
+// loadCached is like load, but tries the record cache first. Only readers use it.
 func (s *Store) loadCached(w *scratch, key rfs.ShardKey) error {
 	x := s.records.of(key)
 	changes, ok := x.get(w, key)
@@ -83,7 +83,7 @@ func (s *Store) loadFor(w *scratch, key rfs.ShardKey, tag rfs.Tag, kind Kind) er
 	return s.load(w, key)
 }
 
-// loadAll loads every record that the index has of the shard.
+// loadAll loads all of the shard's records from the index.
 func (s *Store) loadAll(w *scratch, key rfs.ShardKey) error { return s.loadFromTag(w, key, rfs.Tag{}) }
 
 // loadFromTag loads the shard's records with tag >= from.
@@ -142,7 +142,7 @@ func moveSupersededFirst(recs []record) int {
 	return 0
 }
 
-// base returns the base among live records, which is the first of them, or nil.
+// base returns the base among a shard's live records, or nil if there is none. The base is always the first record.
 func base(recs []record) record {
 	if len(recs) > 0 && recs[0].kind() == Full && recs[0].complete() {
 		return recs[0]

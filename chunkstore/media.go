@@ -20,8 +20,8 @@ import (
 //	a partial write   it fails because the kernel reads the block first: the store zeroes the block, and writes again
 //	the index         the error counts as Damaged, and Rebuild makes a new one
 //
-// The kernel reads more than it is asked for, so that a sector can fail the reads of its neighbours. A block
-// therefore counts as lost only if it cannot be read alone, bypassing the page cache.
+// Because of the kernel's read-ahead, a bad sector can make reads of its neighbours fail. A block therefore counts as
+// lost only if reading it on its own, bypassing the page cache, fails too.
 
 const selfTestName = "selftest.data"
 
@@ -41,7 +41,7 @@ func (s *Store) selfTest() error {
 	return err
 }
 
-// isLost reports whether err is that of a bad sector on a disk that works.
+// isLost reports whether err comes from a bad sector on an otherwise healthy disk.
 func (s *Store) isLost(err error) bool { return vfs.BadMedia(err) && s.selfTest() == nil }
 
 // readBlock reads an aligned block of a file, bypassing the page cache if the file system can do that.
@@ -58,8 +58,8 @@ func (s *Store) readBlock(name string, block []byte, off int64) (err error) {
 	return err
 }
 
-// salvage fills p from a file block by block, with zeros for lost blocks. It calls lost with the offset of each of
-// these, and ends if that returns an error.
+// salvage reads p from a file block by block, and fills lost blocks with zeros. It calls lost with the offset of each
+// lost block, and stops if lost returns an error.
 func (s *Store) salvage(name string, p []byte, off int64, lost func(at int64, why error) error) error {
 	block := alignedBytes(blockSize)
 	for at := off - off%blockSize; len(p) > 0; at += blockSize {
@@ -116,7 +116,7 @@ func (s *Store) writeAgain(f vfs.File, name string, p []byte, off int64, failure
 	return err
 }
 
-// writePayload stores p at off of a data file.
+// writePayload writes p to g's data file at offset off.
 func (s *Store) writePayload(g *segment, p []byte, off int64) error {
 	if err := g.write(off, p); err != nil {
 		return s.writeAgain(g.data, dataName(g.id), p, off, err)
@@ -124,7 +124,7 @@ func (s *Store) writePayload(g *segment, p []byte, off int64) error {
 	return nil
 }
 
-// writeHead stores p at off of a head file.
+// writeHead writes p to g's head file at offset off.
 func (s *Store) writeHead(g *segment, p []byte, off int64) error {
 	_, err := g.head.WriteAt(p, off)
 	if err != nil {
@@ -134,7 +134,7 @@ func (s *Store) writeHead(g *segment, p []byte, off int64) error {
 	return err
 }
 
-// readHead fills p from off of a head file, with zeros for lost blocks.
+// readHead reads p from g's head file at offset off. Lost blocks read as zeros.
 func (s *Store) readHead(g *segment, p []byte, off int64) error {
 	if err := readFull(g.head, p, off); !vfs.BadMedia(err) {
 		return err
@@ -156,7 +156,7 @@ func (s *Store) scrubHeader(key rfs.ShardKey, r record) error {
 		return diskError("read extent header", err)
 	}
 	defer s.lockKey(key).Unlock()
-	s.barrier.RLock() // no Sync frees the extent of a version that is live now
+	s.barrier.RLock() // keeps a Sync from freeing the extent of a version that load finds live
 	defer s.barrier.RUnlock()
 	if err := s.load(w, key); err != nil {
 		return err

@@ -9,8 +9,8 @@ import (
 	"rfs/internal/base/crc"
 )
 
-// A fragment is a range of a shard whose bytes come from one segment of one record.
-// With rec -1 it is zeros.
+// A fragment is a range of a shard whose bytes come from one segment of one record. If rec is -1, the range is all
+// zeros.
 type fragment struct {
 	off, end uint32
 	rec, seg int // seg is -1 for a Full record
@@ -99,7 +99,7 @@ func (w *scratch) firstAfter(off uint32) int {
 	return sort.Search(len(w.fragments), func(i int) bool { return w.fragments[i].end > off })
 }
 
-// findUncovered returns the parts of f that no fragment covers. They are good until the next call.
+// findUncovered returns the parts of f that no fragment covers. The result is valid until the next call.
 func (w *scratch) findUncovered(f fragment) []fragment {
 	w.uncovered = w.uncovered[:0]
 	if f.off >= f.end {
@@ -129,11 +129,11 @@ func (w *scratch) fillGaps(off, end uint32) {
 // A source is one segment of a record, or a whole Full record, and says where its bytes and checksums are stored.
 type source struct {
 	Segment
-	pos int // of its first byte in the payload
+	pos int // offset of its first byte in the payload
 	crc int // index of its first CRC
 }
 
-// source returns segment i of r. With -1 it returns all of a Full r.
+// source returns segment i of r. If i is -1, r must be a Full record, and the result covers all of it.
 func (r record) source(key rfs.ShardKey, i int) source {
 	if i < 0 {
 		return source{Segment: Segment{Shard: key.Shard, Len: r.length()}}
@@ -204,8 +204,8 @@ func (s *Store) fetchPatch(w *scratch, key rfs.ShardKey, recs []record, f fragme
 	return b, mask, int(f.off-start) % 8, err
 }
 
-// fetch fills dst with a fragment. It reads whole pieces straight into dst. A piece that
-// the fragment cuts must be read whole to be checked, so it goes through w.blockBuf.
+// fetch reads a fragment into dst. Whole pieces are read straight into dst. A piece that the fragment covers only in
+// part is read into w.blockBuf first, because its checksum covers the whole piece.
 func (s *Store) fetch(w *scratch, key rfs.ShardKey, recs []record, f fragment, dst []byte) error {
 	if f.rec < 0 {
 		clear(dst)

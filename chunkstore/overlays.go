@@ -8,11 +8,11 @@ import (
 	"rfs/internal/base/crc"
 )
 
-// OverlayResult has the merged complete overlays of a range of a data shard.
+// OverlayResult describes the merged complete overlays in a range of a data shard.
 type OverlayResult struct {
 	Tag  rfs.Tag // tag of the newest overlay, or of the base if there is none
-	Base rfs.Tag // the complete Full version below them; zero: none
-	// W and Length are the base's.
+	Base rfs.Tag // tag of the complete Full version below the overlays, or zero
+	// W and Length are the write set and the length of the base.
 	W      rfs.ShardSet
 	Length uint32
 	// Segments are the parts of the range that overlays changed, disjoint and in order. The bytes of the non-Zero
@@ -78,8 +78,8 @@ func (s *Store) overlays(w *scratch, key rfs.ShardKey, shard uint8, off, end uin
 	return res, nil
 }
 
-// patchedOverlays fills in res for a range with masks. It makes a segment of each run of written bytes, so that
-// readers need not know masks.
+// patchedOverlays fills in res for a range with masks. It turns each run of written bytes into a segment, so that
+// readers need not handle masks.
 func (s *Store) patchedOverlays(w *scratch, key rfs.ShardKey, shard uint8, off uint32, dst []byte, res *OverlayResult) error {
 	written := make([]byte, len(dst)+1) // the extra zero ends the last run
 	if err := s.fetchAll(w, key, w.live, off, dst, written); err != nil {

@@ -12,7 +12,7 @@ import (
 	"rfs"
 )
 
-// hashShard returns a hash of the key, of 32 bits.
+// hashShard returns a 32-bit hash of the key.
 func hashShard(key rfs.ShardKey) uint64 {
 	return (uint64(key.Inode)*0x9e3779b97f4a7c15 ^ (uint64(key.Stripe)<<8|uint64(key.Shard))*0xff51afd7ed558ccd) >> 32
 }
@@ -28,8 +28,8 @@ func (s *Store) lockKey(key rfs.ShardKey) *sync.Mutex {
 // and crcs are in the order of Version.CRCs; the caller must have verified them. A large payload in memory aligned to
 // 4 KiB bypasses the page cache. The version is durable after the next Sync.
 //
-// Put leaves a version that is stored already as it is, unless v.Repair is set. It
-// returns rfs.ErrStaleTag for a tag below a complete Full version, or below the floor of a Trim.
+// If the version is already stored, Put does nothing unless v.Repair is set. It returns rfs.ErrStaleTag for a tag
+// below a complete Full version, or below the floor of a Trim.
 func (s *Store) Put(key rfs.ShardKey, v Version, payload []byte, crcs []uint32) error {
 	if err := v.check(key, len(payload), len(crcs)); err != nil {
 		return err
@@ -41,7 +41,7 @@ func (s *Store) Put(key rfs.ShardKey, v Version, payload []byte, crcs []uint32) 
 	return err
 }
 
-// againAfterSync makes a change. If that returns errPending, it syncs and tries once more.
+// againAfterSync calls change. If change returns errPending, it runs a Sync and retries once.
 func (s *Store) againAfterSync(change func() error) error {
 	if err := change(); !errors.Is(err, errPending) {
 		return err
@@ -169,7 +169,7 @@ func (s *Store) applyToShard(key rfs.ShardKey, b *pebble.Batch) error {
 	return s.apply(b)
 }
 
-// apply changes the index; the next Sync makes that durable. The caller holds the barrier.
+// apply writes a batch to the index. The batch is durable after the next Sync. The caller holds the barrier.
 func (s *Store) apply(b *pebble.Batch) error {
 	if err := s.db.Apply(b, pebble.NoSync); err != nil {
 		err = diskError("write index", err)
@@ -180,7 +180,7 @@ func (s *Store) apply(b *pebble.Batch) error {
 	return s.usable() // Pebble reports fatal errors to indexLog, not here
 }
 
-// writeFailed counts a failed write of payload or header, and returns its error as the caller of the store sees it.
+// writeFailed counts a failed write of a payload or header, and wraps the error for the store's caller.
 func (s *Store) writeFailed(op string, err error) error {
 	s.stats.writeErrors.Add(1)
 	err = diskError(op, err)

@@ -17,9 +17,9 @@ type CorruptError struct {
 	Tag    rfs.Tag
 	Kind   Kind
 	Shard  uint8  // Key.Shard, or a data shard if the block is in an overlay at a parity target
-	Block  uint32 // number in that shard
+	Block  uint32 // block number within Shard
 	Path   string // the segment's file
-	Offset int64  // of the block in that file
+	Offset int64  // the block's offset in the file at Path
 
 	unreadable error // the disk's error, or nil for a wrong checksum
 }
@@ -39,10 +39,10 @@ func (e *CorruptError) Is(target error) bool { return errors.Is(e.unreadable, ta
 
 // ReadAt is a range of a shard to read.
 type ReadAt struct {
-	// Exact, unless zero, asks for the Full version of this tag, in any
-	// state and without overlays. Otherwise Read merges all complete versions.
+	// If Exact is not zero, Read returns the Full version with this tag, in any state and without overlays. Otherwise
+	// Read merges all complete versions.
 	Exact  rfs.Tag
-	Off, N uint32   // bytes of the shard
+	Off, N uint32   // offset and length within the shard, in bytes
 	CRCs   []uint32 // optional buffer for ReadResult.CRCs
 }
 
@@ -50,8 +50,8 @@ type ReadAt struct {
 type ReadResult struct {
 	Tag  rfs.Tag // the highest complete version merged
 	Base rfs.Tag // the Full version below it; if zero, the overlays were applied to zeros
-	// Length is the end of the shard's last byte, including those of versions that are not complete. All bytes beyond
-	// are zeros.
+	// Length is the offset at which the shard's data ends, counting incomplete overlays too. All bytes beyond it are
+	// zeros.
 	Length uint32
 	// N is the number of bytes in dst: as many as asked for, or up to Length.
 	N int
@@ -63,10 +63,9 @@ type ReadResult struct {
 	Unresolved rfs.Tag
 }
 
-// Read fills dst, at least at.N bytes long, with a range of a shard. It checks each
-// block that it reads from the disk, and returns a *CorruptError for a bad one. A shard
-// that was never written is no error: it has Length 0. Read returns ErrGone if there
-// is no version of the tag Exact.
+// Read reads a range of a shard into dst, which must hold at.N bytes. It verifies each block that it reads from the
+// disk, and returns a *CorruptError for a bad one. A shard that was never written reads as empty, with Length 0. Read
+// returns ErrGone if at.Exact names a version that is not stored.
 //
 // Read does not lock the shard, so a version may be superseded and its extent reused during the read. The checksums
 // detect this, because they cover a block's identity as well as its content, and Read starts again.
@@ -89,8 +88,8 @@ func (s *Store) Read(key rfs.ShardKey, at ReadAt, dst []byte) (ReadResult, error
 	return res, nil
 }
 
-// readOptimistic loads the shard's records and calls read. If a block does not match and
-// its version has gone meanwhile, it does both again.
+// readOptimistic loads the shard's records and calls read. If a checksum fails and the version has been dropped or
+// replaced meanwhile, it reloads the records and retries.
 func (s *Store) readOptimistic(w *scratch, key rfs.ShardKey, read func() error) error {
 	if err := s.usable(); err != nil {
 		return err
@@ -120,7 +119,8 @@ func (s *Store) readOptimistic(w *scratch, key rfs.ShardKey, read func() error) 
 	}
 }
 
-// findAny finds a record among all of the shard, superseded ones included. It may load them first.
+// findAny looks up a record of the shard, even a superseded one. If necessary, it loads the older records that w
+// lacks.
 func (s *Store) findAny(w *scratch, key rfs.ShardKey, tag rfs.Tag, kind Kind) (record, error) {
 	r := find(w.all, tag, kind)
 	if r != nil || !w.fromBase {
@@ -167,9 +167,8 @@ func (s *Store) read(w *scratch, key rfs.ShardKey, at ReadAt, dst []byte) (ReadR
 	return res, nil
 }
 
-// ReadVersion reads the payload of one version as it was put, in any state, into dst,
-// which must be large enough. It returns the version with its CRCs, and the payload's
-// length; or ErrGone if there is no such version.
+// ReadVersion reads the unmerged payload of one version, complete or not, into dst, which must be large enough. It
+// returns the version with its CRCs, and the payload's length. It returns ErrGone if there is no such version.
 func (s *Store) ReadVersion(key rfs.ShardKey, tag rfs.Tag, kind Kind, dst []byte) (Version, int, error) {
 	w := scratches.Get().(*scratch)
 	defer scratches.Put(w)
@@ -201,7 +200,8 @@ func (s *Store) readPayload(key rfs.ShardKey, r record, dst []byte) error {
 	return eachSource(key, r, dst, s.readPieces)
 }
 
-// eachSource calls f for each source of r that has bytes, with its first and last block and its part of the payload.
+// eachSource calls f for each source of r that has payload. It passes the source's first and last block, and its slice
+// of the payload.
 func eachSource(key rfs.ShardKey, r record, payload []byte, f func(key rfs.ShardKey, r record, src source, first, last uint32, p []byte) error) error {
 	first := 0
 	if r.kind() == Full {

@@ -18,17 +18,16 @@ const (
 	oldIndexDir = "index.old"
 )
 
-// Rebuild makes a new index of a target out of the extents' headers. No process may
-// have the target open:
+// Rebuild recreates a target's index from the extent headers. No process may have the target open. The steps are:
 //
 //	scan the headers; of two that overlap, or have the same version, the higher seq wins
 //	write the records to index.new; read and check all payloads, unless no crash can have lost any
 //	ask for a scrub
 //	rename index to index.old and index.new to index; remove index.old
 //
-// Versions that were dropped shortly before a crash may be back, and the floors of
-// Trims are gone. So the store counts as unclean, and its daemon compares it with
-// its peers before it serves. The scrub reads what was not read here.
+// Versions that were dropped shortly before a crash may reappear, and the floors of Trims are lost. So the store
+// counts as unclean, and the daemon compares it with its peers before serving it. The scrub later verifies the
+// payloads that Rebuild has not read.
 func Rebuild(ctx context.Context, o Options, progress func(done, total int64)) (_ *Report, err error) {
 	s := newStore(o.withDefaults())
 	defer func() { err = errors.Join(err, s.closeOffline()) }()
@@ -114,7 +113,7 @@ type foundHeader struct {
 
 func (b *rebuilder) run() error {
 	b.total = int64(b.rep.Segments) * int64(b.s.alloc.blocks) * slotSize
-	b.last = b.s.o.Opens << 32 // so that the next Open does not take the directory for an old copy
+	b.last = b.s.o.Opens << 32 // so that the next Open does not mistake the directory for an old copy
 	for _, g := range *b.s.segs.Load() {
 		found, err := b.scan(g)
 		if err != nil {
@@ -144,8 +143,8 @@ func (b *rebuilder) run() error {
 	return b.s.usable()
 }
 
-// scan returns the live headers of a segment. Where two have the same block, the later
-// one is live: it got the block after the earlier version was durably gone.
+// scan returns the live headers of a segment. If two extents overlap, the one with the higher seq is live, because
+// blocks are reused only after their previous version was durably deleted.
 func (b *rebuilder) scan(g *segment) ([]foundHeader, error) {
 	var all []foundHeader
 	err := b.s.eachHeader(g, b.progress, func(block uint32, head []byte) error {

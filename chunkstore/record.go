@@ -15,9 +15,9 @@ var le = binary.LittleEndian
 const (
 	blockSize = rfs.BlockSize
 	maxOrder  = 10 // extents of up to 4 MiB
-	// MaxPayload is the most bytes that one version holds.
+	// MaxPayload is the maximum payload of one version, in bytes.
 	MaxPayload = blockSize << maxOrder
-	// maxShard bounds offsets in a shard, so that sums of two do not wrap.
+	// maxShard bounds offsets in a shard, so that the sum of two cannot overflow.
 	maxShard    = 1 << 30
 	maxSegments = 4096
 )
@@ -42,15 +42,15 @@ func orderOf(n int) uint8 {
 	return uint8(bits.Len(uint((n - 1) / blockSize)))
 }
 
-// extentOrder returns the order of the extent for a payload and its header:
-// each block of the extent brings slotSize bytes for the header.
+// extentOrder returns the order of the smallest extent that fits both a payload and its header. Each block of an
+// extent provides slotSize bytes of header space.
 func extentOrder(payload, recLen int) uint8 {
 	slots := (headerPrefix + recLen + slotSize - 1) / slotSize
 	return max(orderOf(payload), orderOf(slots*blockSize))
 }
 
-// A record is an encoded version, as the index and the extent header have it. Its
-// methods read it in place. The package doc draws the layout.
+// A record is an encoded version, as stored in the index and in the extent header. Its methods read it in place. The
+// package doc draws the layout.
 type record []byte
 
 const (
@@ -158,8 +158,8 @@ func (r record) version() Version {
 	return v
 }
 
-// parseRecord checks that b is a record, and that its numbers fit each other, so that
-// the methods of record need no checks.
+// parseRecord checks that b is a well-formed record with consistent fields, so that the methods of record need no
+// checks.
 func parseRecord(b []byte) (record, error) {
 	r := record(b)
 	if len(b) < recFixed {
@@ -253,8 +253,8 @@ var (
 	errNoHeader = errors.New("no extent header")
 )
 
-// headerLen returns the length of the header that starts with the bytes p, of
-// which there are at least headerPrefix, or errNoHeader.
+// headerLen returns the length of the header at the start of p, or errNoHeader if there is none. p must be at least
+// headerPrefix bytes long.
 func headerLen(p []byte) (int, error) {
 	if le.Uint32(p) != headerMagic {
 		return 0, errNoHeader
@@ -266,8 +266,8 @@ func headerLen(p []byte) (int, error) {
 	return headerPrefix + int(n), nil
 }
 
-// parseHeader checks and decodes the header b, which must have the exact length. It
-// sets the record's state, in b, to that of the mark.
+// parseHeader verifies and decodes b, which must be exactly one header. It modifies b: the record's state is set
+// according to the header's mark.
 func parseHeader(b []byte) (target rfs.TargetID, key rfs.ShardKey, r record, err error) {
 	if len(b) < headerPrefix+recFixed {
 		return target, key, nil, errNoHeader

@@ -26,7 +26,7 @@ type cachedShard struct {
 	ends     []int  // as in scratch; empty if the entry is unused
 	fromBase bool   // as in scratch
 	changing int    // changes under way
-	changes  uint64 // changes that began or ended
+	changes  uint64 // incremented whenever a change begins or ends
 }
 
 func (c recordCache) of(key rfs.ShardKey) *cachedShard { return &c[hashShard(key)%uint64(len(c))] }

@@ -10,9 +10,9 @@ import (
 	"rfs/internal/vfs"
 )
 
-// recover reads the whole index. It rebuilds the free lists, loads the floors, and holds or
-// condemns superseded versions. Unless the last user closed the store, it also reads the
-// versions that the last Sync did not cover from the disk, and drops those whose bytes are bad.
+// recover reads the whole index. It rebuilds the free lists, loads the floors, and holds or condemns superseded
+// versions. After an unclean shutdown it also verifies the payload of each version written since the last Sync, and
+// drops the corrupt ones.
 func (s *Store) recover() error {
 	synced, err := s.readSynced()
 	if err == nil && s.recovery.Clean && synced < s.closedAt { // Pebble does not notice a truncated log
@@ -29,8 +29,8 @@ func (s *Store) recover() error {
 	if err := errors.Join(s.loadFloors(), s.loadCompleted()); err != nil {
 		return badIndex(s.o.Dir, err)
 	}
-	// The upper half of a seq counts opens. So no seq is given twice, even if the crash
-	// lost its index entry and left its header.
+	// The upper half of a seq counts opens. A seq is therefore never reused, even if a crash lost a version's index
+	// entry but left its header.
 	s.opens = rec.last>>32 + 1
 	s.recovery.OldCopy = s.opens <= s.o.Opens
 	s.seq.Store(s.opens << 32)

@@ -21,7 +21,7 @@ type ScrubPlace struct {
 	Pool  rfs.PoolID   `json:"pool"`
 	Slot  rfs.SlotID   `json:"slot"`
 	Key   rfs.ShardKey `json:"key"`
-	After bool         `json:"after"` // Scrub goes on after the shard Key, not with it
+	After bool         `json:"after"` // resume after Key rather than at Key
 }
 
 // A BadVersion is a complete version whose bytes on the disk are wrong or cannot be read.
@@ -36,12 +36,12 @@ type BadVersion struct {
 
 // Scrubbed is the result of one call of Scrub.
 type Scrubbed struct {
-	Next   ScrubPlace // where the next call goes on
+	Next   ScrubPlace // where the next call resumes
 	End    bool       // there is nothing more after Next
 	Blocks int64      // blocks checked
-	Space  int64      // bytes in extents that these took, as in Usage.Used
+	Space  int64      // bytes in the checked extents, counted as in Usage.Used
 	Bad    []BadVersion
-	Full   []FullVersion // the Full ones that are good
+	Full   []FullVersion // the Full versions that passed the check
 }
 
 // A FullVersion is a complete Full version.
@@ -82,7 +82,7 @@ func (s *Store) Scrub(from ScrubPlace, n int64) (res Scrubbed, err error) {
 		}
 		n -= blockSize // a shard costs time even if there is nothing to read
 		for _, r := range w.live {
-			// A shard that moved to another slot is read in that one.
+			// A version that belongs to another slot is checked when the scrub reaches that slot.
 			if !r.complete() || r.pool() != pos.Pool || r.slot() != pos.Slot {
 				continue
 			}
@@ -158,7 +158,7 @@ func (s *Store) verify(key rfs.ShardKey, tag rfs.Tag, kind Kind, failed uint64) 
 	}
 }
 
-// checkStored reads the payload of r from the disk into buf, which is of MaxPayload aligned bytes, and checks it.
+// checkStored reads the payload of r from the disk and verifies it. buf must be aligned, and MaxPayload bytes long.
 func (s *Store) checkStored(key rfs.ShardKey, r record, buf []byte) error {
 	e := r.extent()
 	p := buf[:rfs.Blocks(0, r.payload())*blockSize]
@@ -170,7 +170,8 @@ func (s *Store) checkStored(key rfs.ShardKey, r record, buf []byte) error {
 	return s.checkPayload(key, r, buf)
 }
 
-// readDisk fills p, which is whole blocks of aligned memory, bypassing the page cache if the file system can do that.
+// readDisk fills p, bypassing the page cache if the file system supports O_DIRECT. p must be aligned, and a whole
+// number of blocks long.
 func (g *segment) readDisk(off int64, p []byte) error {
 	if g.direct != nil && !g.noDirect.Load() {
 		if err := readFull(g.direct, p, off); !errors.Is(err, syscall.EINVAL) {
@@ -181,15 +182,16 @@ func (g *segment) readDisk(off int64, p []byte) error {
 	return readFull(g.data, p, off)
 }
 
-// ScrubState is what a target remembers of its scrubs, in the file scrub, as JSON.
+// ScrubState is the persistent state of a target's scrub. It is stored as JSON in the file "scrub".
 type ScrubState struct {
-	Pass  ScrubPass  `json:"pass"`  // under way
-	Next  ScrubPlace `json:"next"`  // of the pass
+	Pass  ScrubPass  `json:"pass"`  // the current pass
+	Next  ScrubPlace `json:"next"`  // where the current pass resumes
 	Asked bool       `json:"asked"` // the pass was requested, so its reads are not spread over time
-	Last  ScrubPass  `json:"last"`  // the last one that came to the end
-	// Found has the bad versions found last, the newest at the end.
+	Last  ScrubPass  `json:"last"`  // the last completed pass
+	// Found lists the most recently found bad versions, oldest first.
 	Found []ScrubFinding `json:"found"`
-	// Rebuilt is set by a Rebuild, until the pass that it asked for ends: the target may lack shards.
+	// Rebuilt means that the target may lack shards because its index was rebuilt. Rebuild sets it and requests a
+	// pass, and it is cleared when that pass ends.
 	Rebuilt bool `json:"rebuilt,omitempty"`
 }
 
@@ -198,21 +200,21 @@ func (st *ScrubState) Begin(now time.Time, asked bool) {
 	st.Pass, st.Next, st.Asked, st.Rebuilt = ScrubPass{Begun: now}, ScrubPlace{}, asked, false
 }
 
-// A ScrubPass is one reading of all that the target stores.
+// A ScrubPass describes one pass over all of the target's data.
 type ScrubPass struct {
 	Begun    time.Time `json:"begun"`
 	Ended    time.Time `json:"ended"`
-	Blocks   int64     `json:"blocks"`   // checked
+	Blocks   int64     `json:"blocks"`   // blocks checked
 	Space    int64     `json:"space"`    // bytes of extents that were checked
-	Bad      int64     `json:"bad"`      // versions
-	Repaired int64     `json:"repaired"` // of Bad
+	Bad      int64     `json:"bad"`      // bad versions found
+	Repaired int64     `json:"repaired"` // bad versions repaired
 }
 
 // A ScrubFinding is a bad version that a scrub found.
 type ScrubFinding struct {
 	BadVersion
 	At       time.Time `json:"at"`
-	Pass     time.Time `json:"pass"` // Begun of the pass that found it
+	Pass     time.Time `json:"pass"` // start time of the pass that found it
 	Repaired bool      `json:"repaired"`
 }
 

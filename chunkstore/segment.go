@@ -25,9 +25,9 @@ const directMin = 64 << 10
 type segment struct {
 	id         uint32
 	data, head vfs.File
-	direct     vfs.File // data with O_DIRECT, or nil
+	direct     vfs.File // the data file opened with O_DIRECT, or nil
 	noDirect   atomic.Bool
-	headCut    bool // head was shorter than it must be: headers are missing
+	headCut    bool // the head file was found truncated, so headers are missing
 	// The dirty marks are set after a write. Sync clears them before it flushes the file.
 	dataDirty, headDirty atomic.Bool
 }
@@ -136,8 +136,8 @@ func (s *Store) openSegments(refill bool) error {
 	return nil
 }
 
-// addSegment opens the files of the next segment, and makes those that are missing:
-// both of a new segment, or one that a crash lost before the segment was in use.
+// addSegment opens the two files of the next segment, and creates any that is missing. Both are missing for a new
+// segment. One can be missing after a crash that occurred before the segment was first used.
 func (s *Store) addSegment() (err error) {
 	g := &segment{id: uint32(len(*s.segs.Load()))}
 	defer func() {

@@ -42,7 +42,8 @@ func (s *Store) allocate(order uint8, privileged bool) (extent, error) {
 	return extent{}, s.spaceError()
 }
 
-// spaceError returns the error of an allocation for which no extent is free: errPending if a Sync frees some.
+// spaceError returns the error for an allocation that found no free extent. It is errPending if a Sync would free
+// space.
 func (s *Store) spaceError() error {
 	s.dropMu.Lock()
 	defer s.dropMu.Unlock()
@@ -56,7 +57,7 @@ func (s *Store) spaceError() error {
 	return fmt.Errorf("target %s: %d of %d bytes used, %d reserved: %w", s.o.Dir, s.alloc.used, s.capacity, s.reserve, rfs.ErrNoSpace)
 }
 
-// probeEvery is how many bytes are allocated between two looks at the disk's free space.
+// probeEvery is how many bytes are allocated between two checks of the disk's free space.
 const probeEvery = 16 << 20
 
 // probeDisk periodically checks the disk's free space, and refuses the allocation if there is too little. The
@@ -95,13 +96,13 @@ func (s *Store) unallocate(e extent) {
 // Usage is the space of a target, in bytes.
 type Usage struct {
 	Capacity int64 `json:"capacity"`
-	Used     int64 `json:"used"` // in extents, Pending and Held included
+	Used     int64 `json:"used"` // allocated extents, including Pending and Held
 	// Free is the space left for Put: Capacity less Used and Reserve, or the free
 	// space of the disk if that is less.
 	Free     int64 `json:"free"`
 	Reserve  int64 `json:"reserve"`
-	Pending  int64 `json:"pending"` // of Used, freed by the next Sync
-	Held     int64 `json:"held"`    // of Used, superseded by versions that may not be durable on all targets
+	Pending  int64 `json:"pending"` // the part of Used that the next Sync frees
+	Held     int64 `json:"held"`    // the part of Used whose successors may not be durable on all targets yet
 	Segments int   `json:"segments"`
 }
 

@@ -22,7 +22,7 @@ type Stats struct {
 	ReadErrors     int64
 	WriteErrors    int64
 	Syncs          int64 // calls of Sync
-	Flushes        int64 // flushes that they shared
+	Flushes        int64 // actual flushes; concurrent Syncs share one
 }
 
 // Stats returns the store's counters.

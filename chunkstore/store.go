@@ -27,7 +27,7 @@ import (
 const (
 	minSegment = MaxPayload
 	maxSegment = 1 << 30
-	// MinCapacity is the least capacity of a target in bytes.
+	// MinCapacity is the minimum capacity of a target in bytes.
 	MinCapacity = 8 * minSegment
 )
 
@@ -37,8 +37,8 @@ type Options struct {
 	Dir string
 	// FS is the file system of Dir; nil is the operating system's.
 	FS vfs.FS
-	// ClusterID and TargetID name the cluster and the target that the directory
-	// belongs to. Open refuses another's directory; zero accepts any.
+	// ClusterID and TargetID name the cluster and the target that the directory belongs to. Open refuses a directory
+	// with different IDs. A zero ID matches any.
 	ClusterID rfs.UUID
 	TargetID  rfs.TargetID
 	// Capacity limits the space for shards, in bytes, rounded down to whole segments. If it is 0, Format uses 95% of
@@ -47,23 +47,23 @@ type Options struct {
 	// SegmentSize is used only by Format. It is a multiple of 4 MiB up to 1 GiB. The default is 1 GiB, or at most an
 	// eighth of a small Capacity.
 	SegmentSize int64
-	// Reserve is the part of Capacity that only repair, folding and deletion
-	// may use, in bytes. 0: 2% but at least 64 MiB, and at most an eighth.
+	// Reserve is the part of Capacity that only repair, folding and deletion may use, in bytes. The default is 2% of
+	// Capacity, but at least 64 MiB and at most an eighth of Capacity.
 	Reserve int64
-	// MinAvail is the available space, in bytes, below which Put fails: the index grows
-	// on the same disk. 0: 1% of the disk, at most 256 MiB. Negative: no such check.
+	// MinAvail is how many bytes must stay free on the disk, so that the index has room to grow. Put fails if fewer
+	// are free. The default is 1% of the disk, at most 256 MiB. A negative value disables the check.
 	MinAvail int64
 	// NoDirect keeps the store from using O_DIRECT.
 	NoDirect bool
 	// FlushInterval is the time between background Syncs, which reclaim freed space and limit how much must be
 	// verified after a crash. The default is 5 s; a negative value disables them.
 	FlushInterval time.Duration
-	// Opens is what Store.Opens returned when the target's owner opened it last. A directory with an older number is
-	// an old copy, and does not count as clean. 0: the owner does not know.
+	// Opens is the value of Store.Opens when the caller last opened the target, or 0 if that is unknown. A directory
+	// with a lower count is an old copy, and does not count as clean.
 	Opens uint64
 	// Hold keeps superseded versions until Release (hold.go). A store without peers has no use for it.
 	Hold bool
-	// IndexCache is the block cache of the index; nil is one of 64 MiB for all stores of the process.
+	// IndexCache is the block cache of the index. By default all stores of the process share a 64 MiB cache.
 	IndexCache *pebble.Cache
 	// RecordCache is the memory for the records of recently read shards, in bytes. The default and minimum is 8 MiB,
 	// enough for 4096 shards.
@@ -114,8 +114,8 @@ func Format(o Options) error {
 	return diskError("format "+o.Dir, format(o, id))
 }
 
-// format writes the identity last. A directory without one is no target, and
-// can be formatted again after it was emptied.
+// format writes the identity file last. An interrupted format thus leaves a directory that does not count as a target,
+// and that can be emptied and formatted again.
 func format(o Options, id Identity) error {
 	if err := o.FS.Mkdir(o.Dir + "/" + segmentsDir); err != nil {
 		return err
@@ -139,8 +139,8 @@ func format(o Options, id Identity) error {
 
 // A Store is an open target directory. Its methods may be called from any goroutine.
 //
-// Locks are taken in this order: keys[...], barrier, then any one of allocMu, dropMu, floorMu, zeroMu, or those of
-// records.
+// The lock order is: keys[...], barrier, then any one of allocMu, dropMu, floorMu, zeroMu, or a lock of the record
+// cache.
 type Store struct {
 	o    Options
 	id   Identity
@@ -162,15 +162,15 @@ type Store struct {
 	// seq until it has updated the index and the dirty marks. A Sync holds it exclusively, but only while it collects
 	// what to flush.
 	barrier sync.RWMutex
-	seq     atomic.Uint64 // of the last change
+	seq     atomic.Uint64 // sequence number of the last change
 	changes atomic.Uint64 // number of changes so far
 
 	allocMu      sync.Mutex
 	alloc        allocator
 	capacity     int64
 	reserve      int64
-	sinceProbe   int64 // bytes allocated since the last look at the disk's free space
-	diskFull     bool  // the disk had less than MinAvail then
+	sinceProbe   int64 // bytes allocated since the disk's free space was last checked
+	diskFull     bool  // the last check found less than MinAvail free
 	noNewSegment bool  // adding a segment has failed since the last Sync
 	// segs is replaced when a segment is added, under allocMu.
 	segs atomic.Pointer[[]*segment]
@@ -179,11 +179,11 @@ type Store struct {
 	dropMu    sync.Mutex
 	drops     []drop
 	condemned map[[versionKeyLen]byte]struct{}    // index keys that the next or the running Sync deletes
-	pending   int64                               // bytes of the extents of drops, until they are free
+	pending   int64                               // size in bytes of the dropped extents that are not free yet
 	held      map[[versionKeyLen]byte]heldVersion // superseded versions that are not condemned yet
 	holds     uint64                              // number of versions ever held
 	heldBytes int64
-	crowded   chan struct{} // receives when held versions take much space
+	crowded   chan struct{} // signalled when held versions occupy too much space
 
 	records recordCache
 	bases   *baseHints
@@ -198,21 +198,21 @@ type Store struct {
 	zeroed  bool               // a lost block has been zeroed
 
 	group     syncGroup
-	flushed   uint64        // changes that the last flush made durable; only flush uses it
+	flushed   uint64        // the value of changes at the last flush; only flush uses it
 	flushedAt time.Time     // time of the last flush; only flush uses it
-	flushSoon chan struct{} // wakes flusher: drops are many or large
+	flushSoon chan struct{} // wakes flusher early when many or large drops are queued
 	stop      chan struct{}
 	stopped   sync.WaitGroup
 
 	stats counters
 }
 
-// A drop is an extent that the next Sync frees. A drop with a key is that of a
-// condemned version: one that is still in the index, because its successor may not
-// be durable. The Sync that makes the successor durable deletes the key.
+// A drop is an extent that the next Sync frees. If key is set, the extent belongs to a condemned version, which is
+// still in the index because its successor may not be durable. The Sync that makes the successor durable deletes the
+// key.
 type drop struct {
 	ext extent
-	key [versionKeyLen]byte // key[0] is 0: the version has left the index already
+	key [versionKeyLen]byte // key[0] is 0 if the version is already deleted from the index
 }
 
 // Recovery is the state in which Open found the store.
@@ -227,7 +227,7 @@ type Recovery struct {
 	// OldCopy is set if the directory is older than Options.Opens says, which means that it was replaced by an old
 	// copy.
 	OldCopy bool `json:"old_copy"`
-	// Cut is set if a segment was shorter than it must be: a part of what it had is lost.
+	// Cut is set if a segment file was found truncated, so that part of its contents is lost.
 	Cut bool `json:"cut"`
 	// Clock is the highest hybrid logical clock value among the stored tags.
 	Clock uint64 `json:"-"`
@@ -239,7 +239,7 @@ func Open(o Options) (_ *Store, err error) {
 	s := newStore(o)
 	defer func() {
 		if err != nil {
-			_ = s.closeOffline() // err matters more
+			_ = s.closeOffline() // keep the original error
 		}
 	}()
 	if err = s.openFiles(); err != nil {
@@ -286,7 +286,7 @@ func (s *Store) openFiles() (err error) {
 	return badIndex(s.o.Dir, err)
 }
 
-// openDir checks the identity of the directory, locks it, and reads the marks of its last user.
+// openDir checks the identity of the directory, locks it, and reads its marker files.
 func (s *Store) openDir() (err error) {
 	if s.id, err = ReadIdentity(s.o.FS, s.o.Dir); err != nil {
 		return err
@@ -312,8 +312,8 @@ func badIndex(dir string, err error) error {
 	return fmt.Errorf("target %s: %w: %w: rfsd makes a new one when it opens the target; without rfsd: rfs target check --rebuild %s", dir, ErrBadIndex, err, dir)
 }
 
-// Damaged reports whether err says that a store's index or segments are lost or damaged, and not that the disk fails.
-// Rebuild then makes a new index of what is left. A file of the index that cannot be read counts as damaged.
+// Damaged reports whether err means a lost or damaged index or segment, as opposed to a failing disk. Rebuild can then
+// create a new index from what is left. An unreadable index file counts as damage.
 func Damaged(err error) bool {
 	if errors.Is(err, ErrBadIndex) && vfs.Unreadable(err) != "" {
 		return true
@@ -345,8 +345,8 @@ func (s *Store) readMarks() error {
 	return diskError("open target "+s.o.Dir, err)
 }
 
-// markOpen makes the store count as in use, in this boot, until it is closed. It
-// comes after recovery, so that a recovery that a crash cut short is done again.
+// markOpen records the current boot id and removes the "clean" marker. It runs after recovery, so that a recovery that
+// is interrupted by a crash is repeated.
 func (s *Store) markOpen() error {
 	err := vfs.WriteFile(s.o.FS, s.o.Dir, bootName, []byte(s.o.FS.BootID()))
 	if err == nil {
@@ -407,11 +407,11 @@ func (s *Store) closeFiles() (err error) {
 	return err
 }
 
-// Clean reports whether no acknowledged version can be missing: the last user closed
-// the store, the machine has not restarted since, and the directory is not an old copy.
+// Clean reports whether the store is certain to have every acknowledged version: it was closed properly, the machine
+// has not restarted since, and the directory is not an old copy.
 func (s *Store) Clean() bool { return s.recovery.Clean && s.recovery.SameBoot && !s.recovery.OldCopy }
 
-// Opens returns a number that rises with each open. A Rebuild sets it back, but not below Options.Opens.
+// Opens returns a counter that increases with each Open. A Rebuild may lower it, but not below Options.Opens.
 func (s *Store) Opens() uint64 { return s.opens }
 
 // Recovery returns the state in which Open found the store.
@@ -420,5 +420,5 @@ func (s *Store) Recovery() Recovery { return s.recovery }
 // Identity returns the contents of the file rfs-target.
 func (s *Store) Identity() Identity { return s.id }
 
-// OnDisk reports whether a read may have to wait for a device. On tmpfs none does.
+// OnDisk reports whether a read may have to wait for a device. It is false on tmpfs.
 func (s *Store) OnDisk() bool { return !s.sparse }

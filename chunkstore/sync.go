@@ -17,7 +17,7 @@ import (
 // A syncGroup lets the callers of Sync that arrive during a flush share the next one.
 type syncGroup struct {
 	mu      sync.Mutex
-	next    *syncRound // not begun; nil: nobody waits for it
+	next    *syncRound // the round that starts next, or nil if nobody is waiting
 	running bool
 	idle    sync.WaitGroup
 }
@@ -83,7 +83,7 @@ func (s *Store) awaitFlush(ctx context.Context, lazy bool) error {
 	}
 }
 
-// probeInterval is how often an idle store writes to its disk, because nothing else would tell that the disk has died.
+// probeInterval is how often an idle store writes to its disk. Without these writes, a dead disk would go unnoticed.
 const probeInterval = time.Minute
 
 // flush runs one round of Sync. Rounds never overlap. The steps are:
@@ -108,7 +108,7 @@ func (s *Store) flush() error {
 		return nil
 	}
 	if err := syncFiles(dirty); err != nil {
-		// The kernel may have dropped the bytes that it could not write, and no later fdatasync would tell.
+		// The kernel may have dropped the bytes that it could not write, and a later fdatasync would not report that.
 		s.fail(diskError("flush", err))
 		return s.usable()
 	}
@@ -190,12 +190,12 @@ func (s *Store) freeDrops(drops []drop) error {
 		freed += d.ext.size()
 	}
 	s.dropMu.Lock()
-	s.pending -= freed // last: a Put that finds no space meanwhile waits instead of failing
+	s.pending -= freed // done last, so that a Put that finds no space meanwhile waits instead of failing
 	s.dropMu.Unlock()
 	return nil
 }
 
-// queueDrops leaves drops to the next Sync. The caller holds the barrier.
+// queueDrops queues extents for the next Sync to free. The caller holds the barrier.
 func (s *Store) queueDrops(ds ...drop) {
 	s.dropMu.Lock()
 	s.drops = append(s.drops, ds...)

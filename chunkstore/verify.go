@@ -8,12 +8,12 @@ import (
 	"rfs/internal/vfs"
 )
 
-// A diskVerifier finds out which versions that no Sync covered are on the disk, when a store is opened.
+// A diskVerifier checks during Open whether the versions written since the last Sync have reached the disk.
 //
-// The page cache cannot tell, even if the machine has not restarted. Linux reports a failed write-back once, to the
-// next caller that syncs the file, and marks the pages clean. They keep the right bytes until they are dropped, but
-// the disk never gets them. So the verifier syncs each file first, which writes the pages that are still dirty, and
-// then reads with O_DIRECT.
+// Reading through the page cache proves nothing, even if the machine has not restarted. Linux reports a failed
+// write-back once, to the next caller that syncs the file, and marks the pages clean. They keep the right bytes until
+// they are evicted, but are never written. So the verifier syncs each file first, which writes the pages that are
+// still dirty, and then reads with O_DIRECT.
 type diskVerifier struct {
 	s *Store
 	// direct has the data files of the segments synced so far, opened with O_DIRECT. An entry is nil if the file

@@ -6,12 +6,12 @@ import (
 	"rfs"
 )
 
-// Kind is Full or Partial. The numbers are on disk; those of wire.Kind differ, and
-// neither can change.
+// Kind is Full or Partial. Its values are stored on disk, and differ from those of wire.Kind. Neither set of values
+// may change.
 type Kind uint8
 
 const (
-	// Full is a version of the whole shard: Length bytes from 0, zeros beyond.
+	// Full is a version of the whole shard. It stores the first Length bytes, and the rest reads as zeros.
 	Full Kind = 1
 	// Partial is an overlay: its Segments lie over the versions below.
 	Partial Kind = 2
@@ -27,8 +27,8 @@ func (k Kind) String() string {
 	return fmt.Sprintf("kind %d", uint8(k))
 }
 
-// State tells whether all targets of the write set are known to have the version. The
-// numbers are on disk; those of wire.State differ, and neither can change.
+// State tells whether all targets of the write set are known to have the version. Its values are stored on disk, and
+// differ from those of wire.State. Neither set of values may change.
 type State uint8
 
 const (
@@ -58,19 +58,18 @@ type Version struct {
 	State State
 	// W is the write set: the shards of the stripe that have a part of this version.
 	W rfs.ShardSet
-	// Length is the length of a Full version in bytes; 0 is a shard of zeros. A Partial has none.
+	// Length is the length of a Full version in bytes; 0 means a shard of zeros. It is unused in a Partial version.
 	Length uint32
-	// Segments belong to a Partial version; later ones lie over earlier ones.
+	// Segments are the ranges that a Partial version writes. Where they overlap, the later one wins.
 	Segments []Segment
 	Slot     rfs.SlotID
 	Pool     rfs.PoolID
 	// Fold is set on a Full version that a leader made out of the versions below
 	// it, so that it has no new content. A Fold may use the reserve.
 	Fold bool
-	// Repair lets a Put use the reserve, and replace an equal version, whose bytes
-	// are bad. It is not stored.
+	// Repair lets a Put use the reserve, and replace a corrupt copy of the same version. The flag is not stored.
 	Repair bool
-	// Owed lets a Put use the reserve. It is not stored.
+	// Owed lets a Put use the reserve, because the program has already closed the file. The flag is not stored.
 	Owed bool
 
 	ext     extent
@@ -111,7 +110,7 @@ func (v *Version) CRCLen() int {
 	return n
 }
 
-// check returns an error if v is no valid argument of Put.
+// check returns an error if v is not a valid argument for Put.
 func (v *Version) check(key rfs.ShardKey, payload, crcs int) error {
 	bad := func(format string, args ...any) error {
 		return fmt.Errorf("chunkstore: put %v %v: %s: %w", key, v.Tag, fmt.Sprintf(format, args...), rfs.ErrInvalid)

@@ -12,8 +12,8 @@ import (
 	"rfs/chunkstore"
 )
 
-// RandomStep makes a random change to the model, and returns a function that makes the same
-// change to a store. Tags are given in order. A change of many shards adds many states.
+// RandomStep makes a random change to the model, and returns a function that makes the same change to a store. Tags
+// are assigned in ascending order. A change that affects several shards adds one model state for each.
 func RandomStep(rng *rand.Rand, m *Model, keys []rfs.ShardKey, tag *int, size int) func(*chunkstore.Store) error {
 	key := keys[rng.IntN(len(keys))]
 	vs := Visible(m.Now()[key])
@@ -58,7 +58,7 @@ func RandomStep(rng *rand.Rand, m *Model, keys []rfs.ShardKey, tag *int, size in
 	return func(s *chunkstore.Store) error { return s.Commit(key, v.Tag, v.Kind) }
 }
 
-// Keys returns shards for a random history: of a few inodes, stripes and members.
+// Keys returns the shard keys for a random history. They span a few inodes, stripes and positions.
 func Keys() (keys []rfs.ShardKey) {
 	for i := range 12 {
 		keys = append(keys, rfs.ShardKey{Inode: rfs.InodeID(i%2 + 1), Stripe: uint32(i / 4), Shard: uint8(i / 2 % 2 * 4)})

@@ -1,6 +1,5 @@
-// Package storetest tests a chunkstore on any file system. Run is a suite of tests.
-// A Model keeps in maps what a store should have, to compare the store with after
-// random histories.
+// Package storetest tests a chunkstore on any file system. Run runs the test suite. A Model is an in-memory reference
+// that the store is compared with after a random history of operations.
 package storetest
 
 import (
@@ -26,8 +25,8 @@ type Stored struct {
 	At int
 }
 
-// Shards is the state of a store. It has, in order, all versions of each shard that were not
-// aborted, trimmed or deleted, superseded ones included. It is never changed.
+// Shards is an immutable snapshot of a store. It lists each shard's versions in order. Superseded versions are
+// included, while aborted, trimmed and deleted ones are not.
 type Shards map[rfs.ShardKey][]Stored
 
 // A Model is a store's history: States[i] is the state after step i.
@@ -41,7 +40,7 @@ func NewModel() *Model { return &Model{States: []Shards{{}}} }
 // Now is the last state.
 func (m *Model) Now() Shards { return m.States[len(m.States)-1] }
 
-// step adds a state in which a shard has other versions.
+// step appends a state in which the shard's versions are replaced by vs.
 func (m *Model) step(key rfs.ShardKey, vs []Stored) {
 	next := maps.Clone(m.Now())
 	slices.SortFunc(vs, func(a, b Stored) int { return cmp.Or(a.Tag.Compare(b.Tag), cmp.Compare(a.Kind, b.Kind)) })
@@ -56,7 +55,7 @@ func (m *Model) index(key rfs.ShardKey, tag rfs.Tag, kind chunkstore.Kind) int {
 	return slices.IndexFunc(m.Now()[key], func(v Stored) bool { return v.Tag == tag && v.Kind == kind })
 }
 
-// Put is as Store.Put, of a version that the store will take.
+// Put models Store.Put. The version must be one that the store accepts.
 func (m *Model) Put(key rfs.ShardKey, v chunkstore.Version, payload []byte) {
 	if v.State == 0 {
 		v.State = chunkstore.Prepared
@@ -66,7 +65,7 @@ func (m *Model) Put(key rfs.ShardKey, v chunkstore.Version, payload []byte) {
 		if !v.Repair {
 			return
 		}
-		// A repair is not lost where its first copy was not.
+		// Keep At: if the original copy would survive a crash, the repaired version must survive too.
 		vs[i].Payload = payload
 		m.step(key, vs)
 		return
@@ -74,7 +73,7 @@ func (m *Model) Put(key rfs.ShardKey, v chunkstore.Version, payload []byte) {
 	m.step(key, append(vs, Stored{Version: v, Payload: payload, At: len(m.States)}))
 }
 
-// Commit is as Store.Commit, of a version that is there.
+// Commit models Store.Commit of an existing version.
 func (m *Model) Commit(key rfs.ShardKey, tag rfs.Tag, kind chunkstore.Kind) {
 	vs := slices.Clone(m.Now()[key])
 	if i := m.index(key, tag, kind); i >= 0 {
@@ -83,7 +82,7 @@ func (m *Model) Commit(key rfs.ShardKey, tag rfs.Tag, kind chunkstore.Kind) {
 	}
 }
 
-// Retag is as Store.Retag, of versions that the store will retag.
+// Retag models a successful Store.Retag.
 func (m *Model) Retag(key rfs.ShardKey, old, tag rfs.Tag) {
 	vs := slices.Clone(m.Now()[key])
 	for i := range vs {
@@ -94,12 +93,12 @@ func (m *Model) Retag(key rfs.ShardKey, old, tag rfs.Tag) {
 	m.step(key, vs)
 }
 
-// DropWhere drops versions of a shard: Abort, and one shard's part of Trim and Delete.
+// DropWhere drops the matching versions of a shard. It models Abort, and the effect of Trim or Delete on one shard.
 func (m *Model) DropWhere(key rfs.ShardKey, gone func(Stored) bool) {
 	m.step(key, slices.DeleteFunc(slices.Clone(m.Now()[key]), gone))
 }
 
-// Keys are the shards of an inode, from a stripe on, in order.
+// Keys returns the shards of an inode in order, starting at the given stripe.
 func (m *Model) Keys(inode rfs.InodeID, from uint32) []rfs.ShardKey {
 	all := slices.SortedFunc(maps.Keys(m.Now()), rfs.ShardKey.Compare)
 	return slices.DeleteFunc(all, func(k rfs.ShardKey) bool { return k.Inode != inode || k.Stripe < from })
@@ -117,8 +116,9 @@ func Visible(vs []Stored) []Stored {
 	return vs
 }
 
-// Merged returns the bytes that the complete versions in vs make up. If shard is own, these
-// are the shard's bytes; at a parity target, they are the overlays of a data shard, without its base.
+// Merged merges the complete versions in vs, which are stored for the shard numbered own. If shard == own, the result
+// is that shard's contents. Otherwise own is a parity shard, and the result holds only the overlays of the given data
+// shard, without its base.
 func Merged(vs []Stored, own, shard uint8) (data []byte, written []bool) {
 	grow := func(n int) {
 		for len(data) < n {
@@ -173,12 +173,12 @@ func CRCs(key rfs.ShardKey, v chunkstore.Version, payload []byte) (crcs []uint32
 	return crcs
 }
 
-// RangeCRCs returns the checksums of the blocks that p touches, which begins at off of a shard.
+// RangeCRCs returns the block checksums of p, which starts at offset off of a shard.
 func RangeCRCs(key rfs.ShardKey, shard uint8, off uint32, p []byte) []uint32 {
 	return crc.Of(key.Inode, key.Stripe, shard).Append(nil, off, p)
 }
 
-// Bytes returns n bytes that look random and differ from all others.
+// Bytes returns n pseudo-random bytes.
 func Bytes(rng *rand.Rand, n int) []byte {
 	b := make([]byte, n)
 	for part := range slices.Chunk(b, 8) {
@@ -189,7 +189,7 @@ func Bytes(rng *rand.Rand, n int) []byte {
 	return b
 }
 
-// RandomVersion returns a version of a shard of up to size bytes and its payload.
+// RandomVersion returns a random version and its payload, for a shard of up to size bytes.
 func RandomVersion(rng *rand.Rand, key rfs.ShardKey, tag rfs.Tag, size, k int) (chunkstore.Version, []byte) {
 	v := chunkstore.Version{Tag: tag, Kind: chunkstore.Full, Pool: 1, Slot: rfs.SlotID(key.Stripe % 3)}
 	v.W.Add(key.Shard)
@@ -216,7 +216,7 @@ func RandomVersion(rng *rand.Rand, key rfs.ShardKey, tag rfs.Tag, size, k int) (
 	return v, Bytes(rng, v.PayloadLen())
 }
 
-// Compare compares the shards named by names in a store and in a state, and returns the first difference.
+// Compare compares the named shards of the store with want, and returns the first difference.
 func Compare(s *chunkstore.Store, want Shards, names []rfs.ShardKey) error {
 	buf := make([]byte, 256<<10)
 	for _, key := range names {
@@ -294,7 +294,7 @@ func (m *Model) CompareCrashed(s *chunkstore.Store, synced, last int, names []rf
 	return fmt.Errorf("no step from %d to %d matches; the last tried: %w", synced, last, why)
 }
 
-// survivors is state i without those versions, put after synced, that the store does not have.
+// survivors returns state i, minus the versions that were written after step synced and are missing from the store.
 func (m *Model) survivors(i, synced int, have map[rfs.ShardKey][]chunkstore.Version) Shards {
 	out := Shards{}
 	for key, vs := range m.States[i] {

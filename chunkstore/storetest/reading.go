@@ -31,7 +31,7 @@ func testFull(t *testing.T, o chunkstore.Options) {
 	}
 }
 
-// mustRead reads n bytes at off, of which there are those of want.
+// mustRead reads n bytes at off and checks them against want, the expected contents of the whole shard.
 func mustRead(t testing.TB, s *chunkstore.Store, key rfs.ShardKey, want []byte, off, n int) {
 	t.Helper()
 	dst := Aligned(n)
@@ -215,7 +215,7 @@ func testFold(t *testing.T, o chunkstore.Options) {
 	wantErr(t, "fold over a version that is not complete", s.FoldLocal(testKey, full(len(data), Tag(10))), rfs.ErrUnavailable)
 }
 
-// Read names a rotten block and returns the others. A repair mends it.
+// Read reports a corrupt block, while the other blocks stay readable. A repair fixes the block.
 func testCorrupt(t *testing.T, o chunkstore.Options) {
 	s := Open(t, o)
 	m := NewModel()
@@ -245,7 +245,7 @@ func testCorrupt(t *testing.T, o chunkstore.Options) {
 	wantUsed(t, s, "the bad copy still takes space", 32<<10)
 }
 
-// rot changes a bit of p where the first segment has it.
+// rot finds the bytes p in the first segment's data file, and flips one of their bits.
 func rot(t testing.TB, o chunkstore.Options, p []byte) {
 	t.Helper()
 	name := o.Dir + "/segments/00000000.data"

@@ -15,7 +15,7 @@ import (
 	"rfs/internal/vfs"
 )
 
-// Options are those of a small store for tests, in an empty directory of fsys.
+// Options returns the options for a small test store in dir, an empty directory of fsys.
 func Options(fsys vfs.FS, dir string) chunkstore.Options {
 	return chunkstore.Options{
 		Dir: dir, FS: fsys, Capacity: 64 << 20, FlushInterval: -1, MinAvail: -1,
@@ -42,7 +42,7 @@ func Reopen(t testing.TB, o chunkstore.Options) *chunkstore.Store {
 // Tag returns the n-th tag.
 func Tag(n int) rfs.Tag { return rfs.Tag{HLC: uint64(n), Session: 9, Seq: uint32(n)} }
 
-// Run runs the suite on stores for which options returns each time a fresh directory.
+// Run runs the suite. Each call of options must return a fresh directory.
 func Run(t *testing.T, options func(t *testing.T) chunkstore.Options) {
 	for _, c := range []struct {
 		name string
@@ -71,7 +71,7 @@ func Run(t *testing.T, options func(t *testing.T) chunkstore.Options) {
 	}
 }
 
-// put puts a version, in the store and, unless nil, in the model.
+// put stores a version in the store, and also in the model if m is not nil.
 func put(t testing.TB, s *chunkstore.Store, m *Model, key rfs.ShardKey, v chunkstore.Version, payload []byte) {
 	t.Helper()
 	must(t, s.Put(key, v, payload, CRCs(key, v, payload)))
@@ -94,7 +94,7 @@ func putComplete(t testing.TB, s *chunkstore.Store, m *Model, key rfs.ShardKey, 
 	commit(t, s, m, key, v.Tag, v.Kind)
 }
 
-// wantUsed syncs the store, and reports an error unless its extents take so many bytes.
+// wantUsed syncs the store, and checks that its extents occupy the given number of bytes.
 func wantUsed(t testing.TB, s *chunkstore.Store, what string, used int64) {
 	t.Helper()
 	must(t, s.Sync(t.Context()))
@@ -133,7 +133,7 @@ func wantErr(t testing.TB, what string, err, want error) {
 
 var testKey = rfs.ShardKey{Inode: 0x17, Stripe: 5, Shard: 1}
 
-// A store keeps one of equal versions, and refuses versions below the base.
+// A store ignores a duplicate version, and refuses versions below the base.
 func testStale(t *testing.T, o chunkstore.Options) {
 	s := Open(t, o)
 	m := NewModel()
@@ -221,7 +221,7 @@ func testTrimAndDelete(t *testing.T, o chunkstore.Options) {
 		wantErr(t, "put below the floor", s.Put(rfs.ShardKey{Inode: 1, Stripe: 100}, full(0, Tag(19)), nil, nil), rfs.ErrStaleTag)
 	}
 	check()
-	must(t, s.Trim(1, 9, Tag(15))) // says nothing new
+	must(t, s.Trim(1, 9, Tag(15))) // already covered by the first Trim
 	check()
 	must(t, s.Close())
 	s = Reopen(t, o)
@@ -303,7 +303,7 @@ func testScan(t *testing.T, o chunkstore.Options) {
 	}
 }
 
-// A full target refuses writes, keeps a reserve for repair, and takes more after a delete.
+// A full target refuses writes, keeps a reserve for repair, and accepts writes again after a delete.
 func testNoSpace(t *testing.T, o chunkstore.Options) {
 	o.Capacity, o.Reserve = 32<<20, 8<<20
 	s := Open(t, o)
@@ -345,7 +345,7 @@ func testNoSpace(t *testing.T, o chunkstore.Options) {
 	for i := range 10 {
 		must(t, s.Abort(rfs.ShardKey{Inode: 1, Stripe: uint32(i)}, Tag(1), chunkstore.Full))
 	}
-	// The space has not returned yet. Put syncs to get it.
+	// The aborted extents are not free yet, so Put must run a Sync.
 	must(t, write(full(len(p), Tag(1))))
 	must(t, s.Delete(1))
 	must(t, s.Sync(t.Context()))
@@ -381,7 +381,7 @@ func testBadArguments(t *testing.T, o chunkstore.Options) {
 	}
 }
 
-// A store remembers which writes were complete after their versions are gone, and after a restart.
+// A store remembers completed writes even after their versions are gone, and across a restart.
 func testWasComplete(t *testing.T, o chunkstore.Options) {
 	s := Open(t, o)
 	p := Bytes(rand.New(rand.NewPCG(8, 8)), 5000)
@@ -405,7 +405,7 @@ func testWasComplete(t *testing.T, o chunkstore.Options) {
 	}
 }
 
-// A store that was closed opens clean and whole; one that was not does not open clean.
+// A store that was closed reopens clean and with all its data. While it is open, a second Open or a Check fails.
 func testReopen(t *testing.T, o chunkstore.Options) {
 	s := Open(t, o)
 	m := NewModel()
