@@ -9,7 +9,7 @@ import (
 	"rfs/transport/wire"
 )
 
-// permitted reports whether the peer's key allows the request. Else it refuses the request.
+// permitted reports whether the peer's key allows the request. If not, it also sends the refusal.
 func (q *request) permitted() bool {
 	role := q.Peer().Role
 	err := attr.PermitData(role, q.op, &q.c)

@@ -26,7 +26,8 @@ const (
 	atIndex
 )
 
-// admit checks a request in this order, and answers it if a check fails:
+// admit runs these checks in order, and refuses the request if one fails. malformed is the caller's error from
+// decoding the header.
 //
 //	its header decodes, which the caller has tried     else BAD-REQUEST
 //	inSlot                                             else STALE-EPOCH or UNAVAILABLE

@@ -29,7 +29,7 @@ type agent struct {
 	beat    chan struct{} // asks for a heartbeat at once, because a target has failed
 	cursor  uint32        // how far the agent has read the service's list of ended sessions
 	lease   atomic.Int64
-	freeing atomic.Bool // the last reply said that the trash will give space back
+	freeing atomic.Bool // the last heartbeat reply said that the trash is about to free space
 }
 
 // Start registers the node and its targets, and returns when they serve requests. The caller must already be serving
@@ -66,7 +66,7 @@ func (s *Server) Start(ctx context.Context) error {
 	return nil
 }
 
-// retry calls f until it succeeds, ctx ends, or the metadata service refuses for good.
+// retry calls f until it succeeds, ctx ends, or the metadata service returns a permanent error.
 func (s *Server) retry(ctx context.Context, what string, f func() error) error {
 	for again := (pause.Growing{First: firstRetry, Last: lastRetry}); ; {
 		err := f()
@@ -102,7 +102,7 @@ func (s *Server) heartbeats() {
 	}
 }
 
-// lease returns the lease of the last heartbeat that was acknowledged.
+// lease returns the lease duration from the last heartbeat reply.
 func (s *Server) lease() time.Duration { return time.Duration(s.agent.lease.Load()) }
 
 // heartbeat reports the state of all targets, and acts on the reply.

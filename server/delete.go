@@ -19,7 +19,7 @@ const (
 	// inodesTime limits the work on one request about many inodes. After this time the target replies with its
 	// progress.
 	inodesTime = time.Second
-	// inodesStep applies while clients use the target: it then alternates between working and pausing for this long.
+	// inodesStep paces such a request while clients use the target: it alternately works and pauses for this long.
 	inodesStep = 5 * time.Millisecond
 )
 
@@ -57,12 +57,12 @@ func (s *Server) purge(ctx context.Context, q *request) {
 const (
 	// relayTime is the timeout for the targets of a RELAY. It is long because they may have much to flush.
 	relayTime = 15 * time.Second
-	// Once half of the targets of a RELAY have answered, the others get as much time again, plus relayGrace. The
-	// metadata leader asks the stragglers again later.
+	// Once half of the targets of a RELAY have answered, the timeout for the rest becomes the time elapsed so far plus
+	// relayGrace. The metadata leader retries the stragglers later.
 	relayGrace = time.Second
 )
 
-// relay passes a PURGE on to other targets, and answers which of them have finished.
+// relay forwards a PURGE to other targets. The reply says which of them have finished it.
 func (s *Server) relay(ctx context.Context, q *request) {
 	r, err := wire.DecodeRelay(q.Header())
 	if _, ok := s.admit(ctx, q, err, 0); !ok {
@@ -196,7 +196,7 @@ func (d *deletions) has(ino rfs.InodeID) bool {
 	return (d.recent[ino/64]|d.older[ino/64])>>(ino%64)&1 != 0
 }
 
-// remember notes inodes that are about to be deleted, for repairs that arrive later.
+// remember records inodes that are about to be deleted, so that late repairs cannot recreate their shards.
 func (t *target) remember(rs iter.Seq[rfs.InodeRange]) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

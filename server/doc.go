@@ -92,7 +92,7 @@
 //
 // # Locks
 //
-// They are taken in this order. No call to a peer is made under any of them.
+// Locks are acquired in this order. None of them is held during a call to a peer.
 //
 //	Server.gate      shared: from the check of a slot's epoch until the change is stored;
 //	                 exclusive: while a newer map replaces the old one, or sessions end. So after a

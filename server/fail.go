@@ -7,9 +7,8 @@ import (
 	"rfs/internal/base/pause"
 )
 
-// A failed target refuses all requests, and the metadata service hears of it at once, so
-// that clients go on without it. Then the server's owner closes the server, repairs the
-// directory if it can, and serves it with a new one.
+// A failed target refuses all requests. It is reported to the metadata service at once, so that clients continue
+// without it. The server's owner then closes the server, repairs the directory if possible, and starts a new server.
 
 // Failed is closed when a target has failed.
 func (s *Server) Failed() <-chan struct{} { return s.failed.Done() }
@@ -17,8 +16,8 @@ func (s *Server) Failed() <-chan struct{} { return s.failed.Done() }
 // Err returns the reason why the first target failed. It is nil before Failed is closed.
 func (s *Server) Err() error { return context.Cause(s.failed) }
 
-// Barred returns the reason why the metadata service refuses to register a target again that is down but has not
-// failed. It returns nil if there is no such target.
+// Barred returns the error with which the metadata service refused to re-register a target that was declared down but
+// has not failed. It returns nil if there is no such target.
 func (s *Server) Barred() error {
 	for _, t := range s.targets {
 		if why := t.barred.Load(); why != nil && t.down.Load() {

@@ -15,22 +15,22 @@ import (
 // to page.
 type Ask = peer.Ask
 
-// An Inventory lists the stripes of a slot for an outside program such as fsck. It has the slot's View and the
-// Targets of its members. Its method Next returns the next stripe with the versions of each member, or no versions at
-// the end.
+// An Inventory lists the stripes of a slot for an outside program such as fsck. Its fields View and Targets describe
+// the slot's members. Its method Next returns the next stripe with the versions on each member, or nil versions at the
+// end.
 type Inventory = peer.Inventory
 
-// OpenInventory begins an Inventory with the stripe of a key. It fails if a live member does not answer.
+// OpenInventory returns an Inventory that starts at the given key's stripe. It fails if a live member does not answer.
 func OpenInventory(ctx context.Context, ask Ask, m *placement.Map, pool *placement.Pool, sl *placement.Slot, from rfs.ShardKey) (*Inventory, error) {
 	return peer.OpenInventory(ctx, ask, peer.Slot{Map: m, Pool: pool, Slot: sl}, from)
 }
 
-// A Holding is what the live members of a slot store of one stripe.
+// A Holding lists the versions of one stripe on each live member of its slot.
 type Holding struct {
 	View    stripe.View
 	Targets []rfs.TargetID // Targets[i] is the target of View.Members[i]
 	Held    [][]stripe.Version
-	Trimmed rfs.Tag // versions with lower tags are dead
+	Trimmed rfs.Tag // a TRIM has invalidated the versions below this tag
 }
 
 // AskStripe asks all live members of a slot for their versions of a stripe.
@@ -56,7 +56,7 @@ func AskStripe(ctx context.Context, ask Ask, m *placement.Map, pool *placement.P
 	return h, err
 }
 
-// Decide plans how the stripe would be settled, with all its versions.
+// Decide returns the plan that would settle all versions of the stripe.
 func (h *Holding) Decide() stripe.Plan {
 	return stripe.Decide(&h.View, peer.HighestTag(h.Held, true), h.Trimmed, h.Held)
 }

@@ -14,7 +14,7 @@ import (
 	"rfs/transport/wire"
 )
 
-// This file has the requests to the leader of a slot. Package leader carries them out.
+// This file contains the handlers for requests to a slot's leader. Package leader does the actual work.
 
 // minResolveAge is how old a prepared version must be before the leader settles it for a reader.
 const minResolveAge = 10 * time.Millisecond
@@ -109,7 +109,7 @@ func (s *Server) repack(ctx context.Context, q *request) {
 	}
 }
 
-// free frees the stripes of a sealed object that nothing refers to, for the metadata leader.
+// free frees unreferenced stripes of a sealed object, at the request of the metadata leader.
 func (s *Server) free(ctx context.Context, q *request) {
 	r, err := wire.DecodeFree(q.Header())
 	if sl, ok := s.admit(ctx, q, err, toLeader); ok {

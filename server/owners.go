@@ -22,7 +22,7 @@ type ownerMeta interface {
 	SessionOwners(ctx context.Context, first rfs.SessionID) ([]uint64, error)
 }
 
-// owners are the nonces of live sessions.
+// owners caches the nonces of live sessions.
 type owners struct {
 	meta   ownerMeta
 	asking chan struct{} // a semaphore that allows one call to the service at a time
@@ -36,8 +36,8 @@ func (o *owners) init(meta Meta) {
 	o.asking, o.nonces = make(chan struct{}, 1), map[rfs.SessionID]uint64{}
 }
 
-// ownsSession reports whether the peer may use the session that the request names. Else it refuses the request.
-// A session that has ended belongs to nobody.
+// ownsSession reports whether the peer may use the session that the request names. If not, it also sends the refusal.
+// Nobody owns a session that has ended.
 func (q *request) ownsSession(ctx context.Context) bool {
 	s, id, nonce := q.s, q.c.Session, wire.Nonce(q.Header())
 	if id == 0 || q.Peer().Role.IsMember() || s.owners.meta == nil || !s.cmap.Load().Has(placement.Version3) || s.owners.has(id, nonce) {

@@ -11,9 +11,9 @@ import (
 	"rfs/transport/wire"
 )
 
-// A cachedPage is a range of a data shard that a client's kernel has in its page cache while other clients may write
-// the file. The kernel gives programs these bytes without a request to rfs. So a write returns only after the pages
-// that it outdates are gone:
+// A cachedPage is a range of a data shard that is in a client's kernel page cache while other clients may write the
+// file. The kernel serves these bytes without asking rfs. A write therefore returns only after the pages that it makes
+// stale have been dropped:
 //
 //	READ with FlagPages    the target records the page, and then reads
 //	PREPARE, RETAG, TRIM   the target stores the change, and then looks for other clients' pages: the reply has the number of the newest
@@ -23,7 +23,7 @@ import (
 // So either the READ finds the new bytes, or the writer hears of the page. Storing a change does not wait for pages,
 // because a kernel may have to write a page before it can drop it.
 //
-// Pages are recorded in memory only. If the target ends, its pages expire in the kernels after a short time
+// Pages are recorded in memory only. If the target stops, the clients' cached pages expire after a short time
 // (mount/pages.go).
 type cachedPage struct {
 	number uint64 // a sequence number, in the order in which pages were recorded
@@ -38,7 +38,7 @@ type cachedPage struct {
 // session's lease.
 const maxPageTime = time.Minute
 
-// awaitTime bounds an AWAIT. After it the writer asks again, or finds that the target is down.
+// awaitTime is the timeout of an AWAIT. When it expires, the writer retries, or finds that the target is down.
 const awaitTime = time.Second
 
 // cachedPages are the pages recorded on a server.
@@ -63,11 +63,11 @@ type pageRead struct {
 // filePages are the pages of one file.
 type filePages struct {
 	list  []cachedPage
-	fewer chan struct{} // closed when a page goes; nil: nobody waits for it
+	fewer chan struct{} // closed when a page is removed; nil if nobody is waiting
 }
 
-// add records the page that a READ is about to give to its client's kernel, and returns its number, or 0 if the
-// client has given the READ up.
+// add records the page that a READ is about to deliver to its client's kernel. It returns the page's number, or 0 if
+// the client has abandoned the READ.
 func (ps *cachedPages) add(r *wire.Read) (number uint64) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
@@ -189,7 +189,7 @@ func (ps *cachedPages) wait(ctx context.Context, c *wire.Common, number uint64) 
 	return true
 }
 
-// awaited returns a channel that is closed when pages of the file go, or nil if no page delays the writer.
+// awaited returns a channel that is closed when a page of the file is removed, or nil if no page delays the writer.
 func (ps *cachedPages) awaited(c *wire.Common, number uint64) <-chan struct{} {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()

@@ -97,13 +97,13 @@ func (t *target) admitTag(w *scratch, p *wire.Prepare) (stripe.Verdict, rfs.Tag,
 	return verdict, highest, nil
 }
 
-// mayReplace reports whether p repairs a complete version: then it may replace the one that the target stores.
+// mayReplace reports whether p repairs a complete version, and so may replace the target's stored copy.
 func mayReplace(p *wire.Prepare) bool {
 	return p.Flags&wire.FlagRepair != 0 && p.Flags&wire.FlagComplete != 0
 }
 
-// admitRepair decides about the repair of a version that the target stores. It accepts it only if
-// the stored bytes are bad or cannot be read, or if the leader has found that they do not fit the other shards.
+// admitRepair decides whether a repair may replace the target's copy of a version. It may only if that copy is corrupt
+// or unreadable, or if the leader has found it inconsistent with the other shards.
 func (t *target) admitRepair(ctx context.Context, s *Server, p *wire.Prepare) (stripe.Verdict, error) {
 	if p.Flags&wire.FlagReplace != 0 {
 		return stripe.Accept, nil
@@ -114,7 +114,7 @@ func (t *target) admitRepair(ctx context.Context, s *Server, p *wire.Prepare) (s
 	}
 	defer buf.Release()
 	_, _, err = t.store.ReadVersion(p.Key, p.Tag, peer.StoreKind(p.Kind()), buf.Bytes())
-	if err == nil { // the page cache may have what the disk has lost
+	if err == nil { // the page cache may hide corruption on the disk
 		err = t.store.Verify(p.Key, p.Tag, peer.StoreKind(p.Kind()))
 	}
 	if err == nil || errors.Is(err, chunkstore.ErrGone) {

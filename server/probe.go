@@ -11,8 +11,8 @@ import (
 	"rfs/transport/wire"
 )
 
-// A disk probe writes and reads probeMiB, but stops after probeTime. It must be short, because client requests queue
-// behind it, and a disk that exceeds its timeout is taken out of the cluster.
+// A disk probe writes and reads up to probeMiB, or less if that would take longer than probeTime. It must be short,
+// because client requests queue behind it, and a disk that exceeds its timeout is taken out of the cluster.
 const (
 	probeMiB  = 32
 	probeTime = time.Second
@@ -45,7 +45,7 @@ func (s *Server) probe(ctx context.Context, q *request) {
 		}
 		q.bytes += n
 	}
-	clear(buf.Bytes()[:q.CapLen()]) // the arena has the bytes of earlier requests
+	clear(buf.Bytes()[:q.CapLen()]) // do not leak the data of earlier requests
 	q.push(wire.StatusOK, nil, buf, q.CapLen())
 }
 

@@ -51,7 +51,7 @@ func (t *target) promiseAndLoad(w *scratch, key rfs.ShardKey, floor rfs.Tag) (rf
 	return t.promise(peer.StripeOf(key), floor), t.loadFrom(w, key, rfs.Tag{})
 }
 
-// A page is a list for a peer, built in arena memory as large as the peer's buffer.
+// A page is the payload of a QUERY or LIST reply. It is built in an arena buffer as large as the peer's buffer.
 type page struct {
 	buf transport.Buf
 	max int
@@ -107,7 +107,7 @@ func (s *Server) list(ctx context.Context, q *request) {
 			return
 		}
 		if int(sh.Key.Shard) != sl.pos {
-			continue // a leftover of a position that the target had before
+			continue // left over from the target's earlier position in the slot
 		}
 		mark := len(out.b)
 		out.b = wire.AppendListed(out.b, sh.Key, len(sh.Versions))
@@ -149,7 +149,7 @@ func (s *Server) sync(ctx context.Context, q *request) {
 	}
 }
 
-// commitFirst carries out the COMMIT that a SYNC brings. If that fails, it answers q and returns false.
+// commitFirst executes the COMMIT that is piggybacked on a SYNC. On failure it answers q and returns false.
 func (s *Server) commitFirst(ctx context.Context, q *request) bool {
 	entries, ok := s.admitEntries(ctx, q)
 	if !ok {

@@ -37,7 +37,7 @@ func (s *Server) readRanges(ctx context.Context, q *request) {
 	b.head = b.head[:0]
 	for i := range b.reads {
 		p := &b.parts[i]
-		clear(p.dst[p.answer.Pushed:]) // the arena has other files' bytes
+		clear(p.dst[p.answer.Pushed:]) // do not leak other files' data from the arena
 		b.head = wire.AppendRangeAnswer(b.head, p.answer)
 		p.Request, p.dst = nil, nil
 	}
@@ -49,13 +49,13 @@ type rangeRead struct {
 	reads   []wire.Read
 	parts   [wire.MaxRanges]rangePart
 	head    []byte
-	taken   atomic.Int32 // ranges that a reader has begun
+	taken   atomic.Int32 // how many ranges the reader goroutines have claimed
 	readers sync.WaitGroup
 }
 
 var rangeReads = sync.Pool{New: func() any { return new(rangeRead) }}
 
-// A rangePart stands for the transport's request while one range is read, and keeps the answer.
+// A rangePart stands in for the transport's request while one range is read, and captures the reply.
 type rangePart struct {
 	transport.Request
 	dst    []byte

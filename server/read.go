@@ -45,7 +45,7 @@ func (s *Server) read(ctx context.Context, q *request) {
 	if r.Session == 0 {
 		queue = q.t.queues.writes
 	}
-	if !q.enterQueue(queue) || !s.admitRead(ctx, q, nil) { // the slot may have left the target meanwhile
+	if !q.enterQueue(queue) || !s.admitRead(ctx, q, nil) { // the slot may have moved away during the wait
 		return
 	}
 	w := scratches.Get().(*scratch)
@@ -60,8 +60,8 @@ func (s *Server) read(ctx context.Context, q *request) {
 	}
 }
 
-// admitRead is admit for a READ. Clients read only from members that are in sync. Servers (session 0) ask for exact
-// versions, on any member.
+// admitRead is admit for a READ. Clients may read only from members that are in sync. Servers (session 0) ask for
+// exact versions, so they may read from any member.
 func (s *Server) admitRead(ctx context.Context, q *request, malformed error) bool {
 	sl, ok := s.admit(ctx, q, malformed, inSlot)
 	if ok && q.c.Session != 0 && (sl.Members[sl.pos] != q.c.Target || !sl.Map.Readable(sl.Slot.Slot, sl.pos)) {
@@ -109,7 +109,7 @@ func (s *Server) readOverlays(q *request, r *wire.Read, w *scratch, buf transpor
 	s.pushSegments(q, w, &rep, res.Segments, res.CRCs, buf, res.N)
 }
 
-// readVersion reads an overlay as it was put, in any state.
+// readVersion reads a single unmerged overlay, complete or not.
 func (s *Server) readVersion(q *request, r *wire.Read, w *scratch, buf transport.Buf, dst []byte) {
 	v, n, err := q.t.store.ReadVersion(r.Key, r.Tag, chunkstore.Partial, dst)
 	if err != nil {
@@ -124,8 +124,8 @@ func (s *Server) readVersion(q *request, r *wire.Read, w *scratch, buf transport
 	s.pushSegments(q, w, &rep, segs, crcs, buf, n)
 }
 
-// ofShard returns the segments and checksums of an overlay that belong to one data shard, and moves their n bytes to
-// dst's start.
+// ofShard filters an overlay down to the segments and checksums of one data shard. It moves their payload to the start
+// of dst, and returns its length as n.
 func ofShard(segs []chunkstore.Segment, crcs []uint32, dst []byte, shard uint8) (keep []chunkstore.Segment, sums []uint32, n int) {
 	at := 0
 	for _, g := range segs {

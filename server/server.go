@@ -29,15 +29,15 @@ import (
 	"rfs/transport/wire"
 )
 
-// Meta has the calls of the metadata service that a server uses. *session.Client implements it.
+// Meta is the part of the metadata service's API that a server uses. *session.Client implements it.
 type Meta interface {
 	RegisterNode(ctx context.Context, n placement.Node) error
 	RegisterTarget(ctx context.Context, t placement.Target, clean bool) error
 	Heartbeat(ctx context.Context, node rfs.NodeID, targets []attr.TargetReport, cursor uint32) (attr.HeartbeatReply, error)
 	// Map returns the cluster map, of epoch min or later.
 	Map(ctx context.Context, min rfs.Epoch) (*placement.Map, error)
-	// SlotsSynced reports that the target is in sync in the slots, except those that changed
-	// after the given epochs. It returns the epoch of the map that shows it.
+	// SlotsSynced reports that the target is in sync in the slots. Slots that have changed since the given epochs are
+	// ignored. It returns the epoch of the updated map.
 	SlotsSynced(ctx context.Context, t rfs.TargetID, slots []placement.SlotEpoch) (rfs.Epoch, error)
 	ReportTarget(ctx context.Context, t rfs.TargetID, detail string) error
 }
@@ -61,11 +61,11 @@ type Options struct {
 	Meta    Meta
 	// Transport reaches the other nodes.
 	Transport transport.Transport
-	// Peers are the connections to the other nodes. Servers of one process share them, because each connection gets
-	// a share of the credits that the peer grants. Their owner closes them. Default: the server has its own.
+	// Peers are the connections to the other nodes. Servers in one process share them, because a peer divides its
+	// credits among all connections. The caller must close them. Default: the server opens its own.
 	Peers *transport.Lines
-	// Arena has the memory for the payload of requests, Background that for repairs and
-	// folds, so that neither starves the other. Default of Background: Arena.
+	// Arena provides memory for the payload of requests, and Background for repairs and folds. They are separate so
+	// that neither kind of work starves the other. Background defaults to Arena.
 	Arena      Arena
 	Background Arena
 	Log        *slog.Logger // default: slog.Default()
@@ -73,8 +73,8 @@ type Options struct {
 	Clock func() time.Time
 
 	Fold stripe.FoldPolicy
-	// ResolveAfter is the age at which the janitor has the stripe's leader settle a
-	// version that is still prepared: its writer may be dead. Default 5 s.
+	// ResolveAfter is how long a version may stay prepared. After that its writer may be dead, so the janitor asks the
+	// stripe's leader to settle it. Default 5 s.
 	ResolveAfter time.Duration
 	// Tick is the interval of the janitor. Default 1 s.
 	Tick time.Duration
@@ -83,14 +83,14 @@ type Options struct {
 	// MaxErrors is the number of disk errors in a row that takes a target out of service. Bad sectors do not count.
 	// Default 5.
 	MaxErrors int
-	// ScrubEvery is the time in which a target reads and checks all that it stores. Default: it does so only when an
-	// admin asks.
+	// ScrubEvery is the period in which a target reads and verifies all its data. By default a target scrubs only when
+	// an admin asks.
 	ScrubEvery time.Duration
 	// Heavy is a semaphore that limits concurrent repairs and folds, which take much memory. Servers that share
 	// Background must share it, too. Default: 2 at a time.
 	Heavy chan struct{}
-	// ProcessorsBusy reports whether goroutines of this process have to wait for processors, so that background work
-	// must leave some to clients. Default: never.
+	// ProcessorsBusy reports whether goroutines of this process are waiting for a CPU, in which case background work
+	// slows down in favour of clients. Default: always false.
 	ProcessorsBusy func() bool
 }
 
@@ -150,14 +150,14 @@ type Server struct {
 	healer  *heal.Healer
 	leader  *leader.Leader
 
-	gate          sync.RWMutex // see Locks
+	gate          sync.RWMutex // see "Locks" in the package doc
 	cmap          atomic.Pointer[placement.Map]
 	fetch         chan struct{} // a semaphore that allows one fetch of the map at a time
 	agent         agent
 	ended         endedSessions
 	owners        owners
 	cached        cachedPages
-	failed        context.Context // ends when the first target fails, with its reason as the cause
+	failed        context.Context // cancelled when the first target fails; the cause is that target's error
 	setFailed     context.CancelCauseFunc
 	removeMetrics func()
 
@@ -225,8 +225,8 @@ func (s *Server) End() {
 	s.stop()
 }
 
-// Close ends all background work and closes the stores, so that they are clean at the next
-// open. No request may be under way, or arrive later: the caller ends Serve before.
+// Close stops all background work and closes the stores, so that they are clean at the next open. The caller must stop
+// the transport's Serve first, because no request may run during or after Close.
 func (s *Server) Close() error {
 	s.End()
 	s.wg.Wait()
@@ -292,7 +292,7 @@ func (s *Server) ServeRPC(ctx context.Context, r transport.Request) {
 		t.traffic.begun.Add(1)
 	}
 	defer q.leaveQueue()
-	defer q.endChange() // after a panic; a gate that stays locked would block the heartbeats
+	defer q.endChange() // in case of a panic: a gate that stayed locked would block the heartbeats
 	if int(q.op) >= len(handlers) || handlers[q.op] == nil {
 		q.reply(wire.StatusUnknownOp, nil)
 		return
@@ -301,7 +301,7 @@ func (s *Server) ServeRPC(ctx context.Context, r transport.Request) {
 	handlers[q.op](s, ctx, q)
 }
 
-// handlers has the method that answers each operation.
+// handlers maps each operation to its handler.
 var handlers = [...]func(*Server, context.Context, *request){
 	wire.OpPrepare:    (*Server).prepare,
 	wire.OpCommit:     (*Server).commit,
@@ -335,7 +335,7 @@ var requests = sync.Pool{New: func() any { return new(request) }}
 // after its handler returns.
 type request struct {
 	transport.Request
-	ctx    context.Context // for the log, which shows its trace id
+	ctx    context.Context // carries the trace id for log lines
 	s      *Server
 	t      *target
 	op     wire.Op
@@ -371,13 +371,13 @@ func (q *request) fail(st wire.Status, err error) {
 	q.reply(st, nil)
 }
 
-// failStore answers with the status of an error of the store. For a bad block it starts the repair.
+// failStore replies with the status for a store error. If the error reports a bad block, it also starts a repair.
 func (q *request) failStore(err error) {
 	q.s.healer.RepairSoon(&q.t.chores, q.c, err)
 	q.fail(q.t.statusOf(q.s, err), err)
 }
 
-// answer answers with hdr, or with the status of an error of the store.
+// answer replies with hdr if err is nil. Otherwise it treats err as a store error.
 func (q *request) answer(hdr []byte, err error) {
 	if err != nil {
 		q.failStore(err)

@@ -12,12 +12,12 @@ import (
 type endedSessions struct {
 	mu  sync.RWMutex
 	ids map[rfs.SessionID]struct{}
-	// Every session with a number less than below has also ended, unless it is in the sorted list open.
+	// Every session with id < below has also ended, unless it is listed in open, which is sorted.
 	below rfs.SessionID
 	open  []rfs.SessionID
 }
 
-// reset replaces all that e knows.
+// reset replaces the whole set of ended sessions.
 func (e *endedSessions) reset(below rfs.SessionID, open []rfs.SessionID) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -54,11 +54,10 @@ func (e *endedSessions) hasAny(ids wire.Sessions) bool {
 	return false
 }
 
-// endSessions makes the targets refuse the writes of sessions, and returns when none of their writes is being stored
-// any more. The next heartbeat tells the metadata service, which then lets other clients read the files of these
-// sessions.
+// endSessions makes the targets refuse writes from the sessions, and waits for their writes in flight. The next
+// heartbeat tells the metadata service, which then lets other clients read the files of these sessions.
 func (s *Server) endSessions(ids []rfs.SessionID) {
 	s.ended.add(ids)
-	s.gate.Lock() // waits for the changes under way, which began before
+	s.gate.Lock() // waits for the changes that were admitted earlier
 	defer s.gate.Unlock()
 }

@@ -19,7 +19,7 @@ import (
 // So the target leaves the cluster, as a failed one does, and writes go on without it. If
 // too few other targets have space, the cluster is full, and the target answers NO-SPACE.
 
-// ErrCrowded is the reason why such a target left.
+// ErrCrowded is the error of a target that has left the cluster because other files fill its file system.
 var ErrCrowded = errors.New("other files fill its file system")
 
 // neededFor applies to a crowded target that may not leave, because the cluster needs it. The target answers
@@ -42,7 +42,7 @@ func (s *Server) Usage() (sum chunkstore.Usage) {
 // space is the state of a target's disk space. Times are in nanoseconds since the target started.
 type space struct {
 	usage        atomic.Pointer[chunkstore.Usage] // as of the last heartbeat
-	crowdedSince atomic.Int64                     // when other files filled the file system, or 0 if they do not fill it
+	crowdedSince atomic.Int64                     // when other files filled the file system; 0 if it is not crowded
 	refusedWrite atomic.Bool                      // a write found no space, and waits
 	starved      atomic.Bool                      // since the last heartbeat, a write has waited for the trash to free space
 	neededUntil  atomic.Int64                     // until this time the target stays, because the cluster needs it
@@ -127,7 +127,8 @@ func (t *target) waitAnew(lease time.Duration) {
 	}
 }
 
-// Spared reports whether all slots can be written without the target, and without all other full targets.
+// Spared reports whether the cluster can do without the target: all of its slots would stay writable if it and all
+// other full targets were down.
 func Spared(m *placement.Map, id rfs.TargetID) bool {
 	out := []rfs.TargetID{id}
 	for i := range m.Targets {
@@ -136,7 +137,7 @@ func Spared(m *placement.Map, id rfs.TargetID) bool {
 		}
 	}
 	without, err := placement.SetTargetState(m, placement.Down, out...)
-	if err != nil { // the map does not have the target
+	if err != nil { // the target is not in the map
 		return false
 	}
 	for sl := range peer.All(without) {

@@ -37,7 +37,8 @@ type target struct {
 	resync  *heal.Resync
 	scrub   *scrub.Scrubber
 
-	// serveUntil is the end of the first half of the lease, in nanoseconds since started; 0: the target is fenced.
+	// serveUntil is when the first half of the lease ends, in nanoseconds since started. It is 0 if the target is
+	// fenced.
 	serveUntil atomic.Int64
 	errors     atomic.Int64           // disk errors in a row
 	failed     atomic.Pointer[string] // the reason why the target is out of service for good
@@ -52,7 +53,7 @@ type target struct {
 
 	queues  diskQueues
 	traffic traffic
-	stripes [1024]sync.Mutex // see Server's Locks
+	stripes [1024]sync.Mutex // see "Locks" in the package doc
 
 	mu      sync.Mutex // guards all below
 	floors  *stripe.Floors
@@ -60,15 +61,15 @@ type target struct {
 	deleted deletions
 }
 
-// newTarget raises the floor of all stripes to the clock. Promises are in memory only, and
-// all those that the target made before its restart were below the clock.
+// newTarget returns a target with the floor of all stripes set to the current time. Promised floors are lost in a
+// restart, but all of them were lower than that.
 func newTarget(o TargetOptions, clock *hlc.Clock) *target {
 	t := &target{
 		id: o.Store.Identity().Target, name: o.Name, weight: o.Weight, store: o.Store, queues: newDiskQueues(),
 		floors: stripe.NewFloors(maxFloors), turns: make(map[stripe.Stripe]stripe.Turn),
 	}
 	t.label = t.id.String()[:8]
-	metrics.CRCFailures.WithLabelValues("disk", t.label).Add(0) // an alert sees only an increase, not a counter that begins at 1
+	metrics.CRCFailures.WithLabelValues("disk", t.label).Add(0) // start at 0, or alerts would miss the first increase
 	t.floors.Raise(rfs.Tag{HLC: clock.Now()})
 	// Report the newest stored tag again after a restart: its writer may be dead, and a truncation needs a higher
 	// tag. Skip a value far in the future, because the metadata service would ignore it, and it would mask all later
@@ -150,8 +151,8 @@ type scratch struct {
 
 var scratches = sync.Pool{New: func() any { return &scratch{head: make([]byte, 0, 8<<10)} }}
 
-// loadFrom reads into w the versions of a shard with tags at or above from. Lower versions do not affect whether that
-// tag is admitted.
+// loadFrom reads the shard's versions with tag >= from into w. Older versions do not affect whether that tag is
+// admitted.
 func (t *target) loadFrom(w *scratch, key rfs.ShardKey, from rfs.Tag) (err error) {
 	w.versions = w.versions[:0]
 	if w.stored, err = t.store.AppendVersionsFrom(w.stored[:0], key, from); err != nil {
@@ -163,14 +164,14 @@ func (t *target) loadFrom(w *scratch, key rfs.ShardKey, from rfs.Tag) (err error
 	return nil
 }
 
-// statusOf returns the status that tells the client of an error of the store. It counts
-// disk errors: after MaxErrors in a row the target is out of service.
+// statusOf converts a store error to a status for the client. It also counts disk errors, and takes the target out of
+// service after MaxErrors in a row.
 func (t *target) statusOf(s *Server, err error) wire.Status {
 	switch {
 	case err == nil:
 		t.errors.Store(0)
 		return wire.StatusOK
-	case chunkstore.Damaged(err): // the owner makes a new index
+	case chunkstore.Damaged(err): // the server's owner will rebuild the index
 		s.fail(t, err)
 		return wire.StatusIO
 	case errors.Is(err, rfs.ErrNoSpace):

@@ -22,7 +22,7 @@ import (
 // The measured latency misses the time that a request waits for a processor before it reaches the target. A second
 // window covers that: it shrinks when a task ends while all processors are busy, and grows otherwise.
 type throttle struct {
-	usual  [classes]float64 // percentile of each class, in seconds; 0: not known yet
+	usual  [classes]float64 // each class's 99th percentile latency in seconds, or 0 if unknown
 	window float64          // how many tasks may run at once; below 1, the fraction of time that one may run
 	cores  float64          // the second window, which follows the load of the processors
 
@@ -61,7 +61,7 @@ func newThrottle() throttle {
 	return throttle{window: firstWindow, cores: firstWindow, begun: never, ended: never, served: never}
 }
 
-// A class has the requests of one operation and of similar size.
+// Requests are grouped into classes by operation and size.
 const (
 	sizes   = 16
 	classes = 3*sizes + 1
@@ -84,7 +84,7 @@ func classOf(op wire.Op, flags uint8, n int) (class int, ok bool) {
 	return 0, false
 }
 
-// observe takes note of a client's request that ends now.
+// observe records the latency of a client request that has just finished.
 func (h *throttle) observe(class int, took, now time.Duration) {
 	h.served = now
 	x, usual := took.Seconds(), &h.usual[class]
@@ -137,7 +137,7 @@ func (h *throttle) delay(now time.Duration) time.Duration {
 	}
 	window := min(h.window, h.cores)
 	if float64(h.active) >= max(window, 1) {
-		return chore.MaxWait // until one ends
+		return chore.MaxWait // until a running task ends
 	}
 	return h.ended + time.Duration(float64(h.took)*max(1/window-1, 0)) - now
 }

@@ -30,8 +30,8 @@ type Ask struct {
 	Repair bool
 }
 
-// Admit decides about a PREPARE, given the versions that the member holds of the
-// shard, the floor that it promised, and the turn. A new tag must be above highest.
+// Admit decides whether a member accepts a PREPARE, given its versions of the shard, its promised floor, and the
+// current turn. It also returns the tag that a new write must exceed.
 func Admit(a Ask, held []Version, floor rfs.Tag, turn Turn, now time.Time) (v Verdict, highest rfs.Tag) {
 	highest = maxTag(Highest(held), floor)
 	switch {
@@ -49,8 +49,8 @@ func Admit(a Ask, held []Version, floor rfs.Tag, turn Turn, now time.Time) (v Ve
 	return Accept, highest
 }
 
-// AdmitRetag decides whether the version old may get the new tag next. A version at or below the floor must keep its
-// tag (invariant I4 in the package doc).
+// AdmitRetag decides whether a RETAG may change the tag of version old to next. A version at or below the floor must
+// keep its tag (invariant I4 in the package doc).
 func AdmitRetag(old ID, next rfs.Tag, session rfs.SessionID, held []Version, floor rfs.Tag, turn Turn, now time.Time) (v Verdict, highest rfs.Tag) {
 	highest = floor
 	for i := range held {
@@ -79,7 +79,8 @@ func AdmitRetag(old ID, next rfs.Tag, session rfs.SessionID, held []Version, flo
 // TurnTime is how long an unused turn lasts.
 const TurnTime = time.Second
 
-// A Turn lets only one session write a stripe until the time is over. With the zero Turn every session may write.
+// A Turn gives one session the exclusive right to write a stripe, until it expires. The zero Turn lets every session
+// write.
 type Turn struct {
 	Session rfs.SessionID
 	Until   time.Time
@@ -96,9 +97,9 @@ type Stripe struct {
 	Stripe uint32
 }
 
-// Floors are a member's promises: it takes no PREPARE of a stripe whose tag is at or
-// below the stripe's floor. They are in memory only. After a restart a target raises the
-// floor of all stripes to its clock (Raise), which is above all promises that it can have made.
+// Floors are a member's promises to refuse any PREPARE with a tag at or below the stripe's floor. They are kept in
+// memory only. After a restart, a target raises the floor of all stripes to its current clock (Raise), which is higher
+// than any floor that it can have promised.
 type Floors struct {
 	max   int
 	all   rfs.Tag // floor of all stripes

@@ -20,15 +20,14 @@
 //
 // # Invariants
 //
-//	I1  A version is made complete nowhere before every live member of its W has it.
-//	I2  A member that promised a floor takes no tag up to it that it does not hold.
-//	I3  A readable member holds every version of its W that is complete, or one that supersedes it.
-//	I4  A member that promised a floor lets no client change the tag of a version up to it: a leader may be completing that.
+//	I1  No member marks a version complete before every live member of its write set (W) has stored it.
+//	I2  A member that promised a floor accepts no new version with a tag at or below the floor.
+//	I3  A readable member holds every complete version whose W includes the member, or a version that supersedes it.
+//	I4  A member refuses to retag a version at or below its promised floor, because a leader may be completing it.
 //
-// The client keeps I1 by waiting for all PREPAREs of W at one epoch of the slot. A
-// leader keeps it by repairing all live members of W before it commits. So if one readable
-// member of W lacks a version, and has promised not to take it later, the version is not
-// complete and never will be: it may be dropped. Members that are not readable (they came
-// back and may have missed or lost writes) prove nothing, unless the map knows that no
-// write can have returned without them (Member.Whole).
+// The client maintains I1 by waiting until all members of W have acknowledged its PREPAREs in the same epoch of the
+// slot. A leader maintains I1 by repairing all live members of W before it commits. So if one readable member of W
+// lacks a version and has promised not to accept it later, the version can never be complete, and may be dropped. A
+// member that is not readable proves nothing, because it was down and may have missed or lost writes. The exception is
+// a member that, according to the map, has every acknowledged write (Member.Whole).
 package stripe

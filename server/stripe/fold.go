@@ -8,13 +8,13 @@ import (
 	"rfs/transport/wire"
 )
 
-// A FoldPolicy sets when a leader folds the overlays of a stripe into a Full version. That reads and writes the whole
-// stripe, so the defaults let programs that write a shared file in records finish a stripe of 4 MiB before it is
-// folded.
+// A FoldPolicy sets when a leader folds the overlays of a stripe into a Full version. A fold reads and writes the
+// whole stripe. The defaults are therefore high enough that programs which write a shared file record by record can
+// finish a 4 MiB stripe before it is folded.
 type FoldPolicy struct {
-	Overlays int           // fold when more overlays are above the base, counted by Weight; default 100
-	Bytes    uint64        // or when they have more bytes; default 8 MiB
-	Idle     time.Duration // or when none came for this time, and folding saves space; default 5 s
+	Overlays int           // fold when the total Weight of the overlays exceeds this; default 100
+	Bytes    uint64        // or when their total size exceeds this; default 8 MiB
+	Idle     time.Duration // or after this long without a new overlay, if folding saves space; default 5 s
 }
 
 // WithDefaults returns p with defaults for zero fields.
@@ -26,14 +26,14 @@ func (p FoldPolicy) WithDefaults() FoldPolicy {
 // segments weigh more, because each costs readers and leaders memory and time.
 func Weight(segments int) int { return 1 + segments/20 }
 
-// Behind reports whether writers of a stripe should wait for its leader, given the Weight of the overlays that came
-// since the leader last tried to fold.
+// Behind reports whether folding has fallen so far behind that a stripe's writers should wait. weight is the total
+// Weight of the overlays since the leader last tried to fold.
 func (p FoldPolicy) Behind(weight int) bool { return weight/4 > p.Overlays }
 
-// Want reports whether the leader should fold a stripe, given its versions and the time since the last overlay. It
-// leaves two kinds of idle stripes without a base alone, because a fold would save no space. One has a single
-// overlay, whose m+1 copies are as large as the shard and its parity would be. The other has a few bytes at a high
-// offset, as after a write to a clone: a fold would store all the zeros before them.
+// Want reports whether the leader should fold a stripe, given its versions and the time since the last overlay. An
+// idle stripe without a base is not folded in two cases, because a fold would save no space. In the first, it has a
+// single overlay on one shard, whose m+1 copies are as large as the shard and its parity would be. In the second, it
+// has a few bytes at a high offset, as after a write to a clone, and a fold would store all the zeros before them.
 func (p FoldPolicy) Want(vs []Version, since time.Duration) bool {
 	base := Base(vs)
 	n, weight, bytes, shards := 0, 0, uint64(0), map[uint8]bool{}

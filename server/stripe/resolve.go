@@ -7,8 +7,8 @@ import (
 	"rfs/transport/wire"
 )
 
-// A Member is one target that takes part in a stripe's writes. While a position
-// moves, two members have it.
+// A Member is one target that takes part in a stripe's writes. While a position is migrating, its old and its new
+// target are both members.
 type Member struct {
 	Pos      uint8
 	Readable bool // false: the member is being synced, and may have missed or lost writes
@@ -24,8 +24,8 @@ func (m *Member) hasReturned() bool { return m.Readable || m.Whole }
 type View struct {
 	K, M    int
 	Members []Member // live members
-	// Absent are the positions without a live target whose target may come back. (A
-	// target that its operator gave up is neither live nor absent.)
+	// Absent are the positions whose target is down but may come back. (A target that the operator has given up is
+	// neither live nor absent.)
 	Absent rfs.ShardSet
 	// Sync makes the Resolver also update the members that are not readable: they get the versions that they lack,
 	// and drop those that the others have dropped.
@@ -81,10 +81,11 @@ const (
 	// Repair builds Member's shard of Version from the members in From, and stores it on Member as prepared.
 	Repair
 	Commit // Member marks ID complete
-	Answer // the Resolver has ended: Result
+	Answer // the Resolver has finished; see Action.Result
 )
 
-// An Action is a step for the caller to carry out. It reports each one, except Answer, with an Event.
+// An Action is a step for the caller to carry out. The caller reports the outcome of each Action, except Answer, with
+// an Event.
 type Action struct {
 	Do      Do
 	Member  int // index in View.Members
@@ -102,7 +103,7 @@ type Event struct {
 	Member  int
 	OK      bool
 	Held    []Version // Query: the versions that the member holds
-	Trimmed rfs.Tag   // Query: versions with a lower tag are dead, because of a TRIM
+	Trimmed rfs.Tag   // Query: a TRIM has invalidated the versions below this tag
 	Missing bool      // Commit: the member does not hold the version, or not any more
 }
 
@@ -129,12 +130,11 @@ func (p *Plan) Empty() bool {
 	return len(p.Drops)+len(p.Repairs)+len(p.Commits) == 0 && p.Result.Settled
 }
 
-// Decide plans what happens to the versions up to floor, which every member has
-// promised. held has the versions of each member of v. Versions below trimmed are dead,
-// on any member.
+// Decide plans what happens to the versions up to floor, which every member must have promised. held[i] lists the
+// versions on member i of v. Versions below trimmed are dropped on all members.
 //
-// Decide goes downward from the newest version. It ends at the first Full version that is
-// or becomes complete, even above the floor, because that supersedes all below.
+// Decide works from the newest version to the oldest. It stops at the first Full version that is or becomes complete,
+// even above the floor, because that version supersedes all older ones.
 func Decide(v *View, floor, trimmed rfs.Tag, held [][]Version) (p Plan) {
 	var complete, undecided []Version
 	all := ids(held)
@@ -268,8 +268,8 @@ func (s *state) saves(below state) bool {
 	return below.complete && !below.buildable && !s.version.Fold && below.version.isWriteOf(s.version)
 }
 
-// full sets buildable and hopeless of a Full version. Any k parts give the others, and a
-// position outside of W counts as a part of zeros.
+// full sets buildable and hopeless for a Full version. Any k shards suffice to compute the others, and a position
+// outside W counts as a shard of zeros.
 func (s *state) full(v *View, at rfs.ShardSet) {
 	have, might := 0, 0
 	for i := range v.K + v.M {
@@ -283,8 +283,8 @@ func (s *state) full(v *View, at rfs.ShardSet) {
 	s.buildable, s.hopeless = have >= v.K, have+might < v.K
 }
 
-// partial sets buildable and hopeless of an overlay. A parity position has all bytes of the
-// overlay, and each data position has its own.
+// partial sets buildable and hopeless for an overlay. A parity position stores all bytes of the overlay, and a data
+// position stores only those of its own shard.
 func (s *state) partial(v *View, at rfs.ShardSet) {
 	parity, mightParity, all, might := false, false, true, true
 	for i := range v.K + v.M {
@@ -303,8 +303,8 @@ func (s *state) partial(v *View, at rfs.ShardSet) {
 	s.hopeless = !s.buildable && !mightParity && !might
 }
 
-// forward completes the version on every live member of W. Members outside of the W of
-// a Full version get a blank part if they hold older versions.
+// forward completes the version on every live member of W. For a Full version, members outside W are sent an empty
+// shard if they hold older versions.
 func (p *Plan) forward(v *View, s state, held [][]Version) {
 	before := len(p.Repairs) + len(p.Commits)
 	for i, m := range v.Members {
@@ -340,7 +340,7 @@ func (p *Plan) drop(s state) {
 	}
 }
 
-// maxRounds is the most rounds of a Resolver: it starts again when members changed meanwhile.
+// maxRounds limits the rounds of a Resolver, which starts over if the members' versions change while it runs.
 const maxRounds = 4
 
 // A Resolver settles the versions of one stripe up to a floor:
@@ -390,7 +390,7 @@ func (r *Resolver) await(as []Action) []Action {
 	return as
 }
 
-// Step takes an event, and returns the next actions: none while other events are due.
+// Step processes an event and returns the next actions. It returns none while other events are outstanding.
 func (r *Resolver) Step(e Event) []Action {
 	if e.Do != r.step || r.due == 0 {
 		return nil // an event of an earlier step
@@ -425,7 +425,7 @@ func (r *Resolver) next() []Action {
 		r.step = Commit
 		return r.await(r.plan.Commits)
 	case Commit:
-		if r.missing { // retagged meanwhile, for example
+		if r.missing { // for example, because the client has retagged the version meanwhile
 			return r.again()
 		}
 		return r.answer(r.plan.Result.Settled)
@@ -475,5 +475,5 @@ func (r *Resolver) answer(settled bool) []Action {
 // Held returns the versions of each member at the last query.
 func (r *Resolver) Held() [][]Version { return r.held }
 
-// Trimmed returns the tag below which versions were dead at the last query, because of a TRIM.
+// Trimmed returns the tag below which a TRIM had invalidated all versions, as of the last query.
 func (r *Resolver) Trimmed() rfs.Tag { return r.trimmed }

@@ -46,7 +46,7 @@ func find(vs []Version, id ID) *Version {
 	return nil
 }
 
-// Base returns the highest complete Full version, or nil: the shard was never written.
+// Base returns the highest complete Full version, or nil if there is none.
 func Base(vs []Version) (base *Version) {
 	for i := range vs {
 		v := &vs[i]

@@ -42,7 +42,7 @@ type Host struct {
 	Ctx    context.Context // ends when the server is closed
 	Go     func(func())    // starts a goroutine that the server's Close waits for
 	Log    *slog.Logger
-	Tick   time.Duration // the unit of pauses: server.Options.Tick
+	Tick   time.Duration // the time unit for pauses and retries (server.Options.Tick)
 	Memory interface {
 		Get(ctx context.Context, n int) (transport.Buf, error)
 	}
@@ -97,7 +97,8 @@ func (h *Host) CallForList(ctx context.Context, m *placement.Map, target rfs.Tar
 	}
 	buf.Release()
 	if need := wire.TooLong(rep.Status, rep.Header); need > bufSize && bufSize < transport.MaxPayload {
-		return h.CallForList(ctx, m, target, op, hdr, min(2*need, transport.MaxPayload), use) // more versions may have come
+		// Leave room for new versions.
+		return h.CallForList(ctx, m, target, op, hdr, min(2*need, transport.MaxPayload), use)
 	}
 	return err
 }
@@ -121,7 +122,7 @@ func (h *Host) Buffers(ctx context.Context, n, size int) (bufs []transport.Buf, 
 	return bufs, nil
 }
 
-// Release releases those of the buffers that are not nil.
+// Release releases all non-nil buffers.
 func Release(bufs []transport.Buf) {
 	for _, b := range bufs {
 		if b != nil {

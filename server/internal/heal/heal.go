@@ -33,11 +33,11 @@ import (
 )
 
 const (
-	// copiesPerLeader is how many stripes a target repairs at a time in the background, as their leader.
+	// copiesPerLeader limits the concurrent background repairs that one target runs as a leader.
 	copiesPerLeader = 2
 	// maxFound limits the running and queued repairs that RepairSoon has started.
 	maxFound = 256
-	// queryBytes is the first size of the buffer for the answer to a QUERY, in bytes: enough for some 800 overlays.
+	// queryBytes is the initial buffer size for the reply to a QUERY. It is enough for about 800 overlays.
 	queryBytes = 64 << 10
 )
 
@@ -64,7 +64,7 @@ type corruptShard struct {
 	key    rfs.ShardKey
 }
 
-// New returns the Healer of a server with these targets. Servers that share memory share heavy.
+// New returns the Healer of a server with these targets. Servers that share memory must share the semaphore heavy.
 func New(h *chore.Host, heavy chan struct{}, targets iter.Seq[rfs.TargetID]) *Healer {
 	x := &Healer{host: h, heavy: heavy, copies: make(map[rfs.TargetID]chan struct{}), found: map[corruptVersion]bool{}}
 	for id := range targets {

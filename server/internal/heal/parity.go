@@ -13,8 +13,8 @@ import (
 	"rfs/transport/wire"
 )
 
-// CheckParity compares the shards of a Full version with each other, and replaces those that do not fit. It returns
-// their positions.
+// CheckParity verifies the parity of a Full version. It replaces the shards that are inconsistent with the others, and
+// returns their positions.
 func (j *Job) CheckParity(f *chunkstore.FullVersion) (odd rfs.ShardSet, err error) {
 	ctx, cancel := context.WithTimeout(j.host.Ctx, chore.StripeTimeout)
 	defer cancel()

@@ -52,7 +52,7 @@ func (j *Job) repairStored(ctx context.Context, member int, id stripe.ID, except
 	for i := range j.Targets {
 		var err error
 		if _, stored[i], err = j.Query(ctx, i, rfs.Tag{}); err != nil {
-			continue // others may be enough
+			continue // the other members may be enough
 		}
 		for _, v := range stored[i] {
 			if v.ID != id {
@@ -107,7 +107,7 @@ func (j *Job) SendVersion(ctx context.Context, a stripe.Action, n int, buf trans
 	return err
 }
 
-// lengthOn returns the length of a version among those that a member stores.
+// lengthOn returns the length of version id in a member's list, or 0 if it is not listed.
 func lengthOn(stored []stripe.Version, id stripe.ID) uint32 {
 	if i := slices.IndexFunc(stored, func(v stripe.Version) bool { return v.ID == id }); i >= 0 {
 		return stored[i].Length
@@ -115,7 +115,8 @@ func lengthOn(stored []stripe.Version, id stripe.ID) uint32 {
 	return 0
 }
 
-// ReadExact reads a range of the Full version of a tag from a member, checks it, and returns its length.
+// ReadExact reads a range of the Full version with the given tag from a member. It verifies the checksums, and returns
+// the number of bytes read.
 func (j *Job) ReadExact(ctx context.Context, member int, tag rfs.Tag, off, n uint32, buf transport.Buf) (int, error) {
 	r := wire.Read{Common: j.Common(member), Tag: tag, Off: off, N: n}
 	r.Flags = wire.FlagExact | j.background
@@ -259,7 +260,7 @@ func (j *Job) readParts(ctx context.Context, tag rfs.Tag, w rfs.ShardSet, src ma
 	return have, nil
 }
 
-// An overlay is a Partial version in memory, whole or just its segments of one shard.
+// An overlay holds a Partial version in memory: either all its segments, or only those of one shard.
 type overlay struct {
 	buf  transport.Buf
 	n    int
@@ -267,8 +268,8 @@ type overlay struct {
 	crcs []uint32
 }
 
-// readVersion reads the segments of shard want, or all, of a Partial version from a member. Unless it fails, the
-// caller releases the buffer.
+// readVersion reads a Partial version from a member. want selects one shard's segments, or is wire.AllShards. On
+// success the caller must release the buffer.
 func (j *Job) readVersion(ctx context.Context, member int, id stripe.ID, want uint8, stored [][]stripe.Version) (o overlay, err error) {
 	if o.buf, err = j.host.Memory.Get(ctx, max(rfs.BlockSize, int(lengthOn(stored[member], id)))); err != nil {
 		return o, err

@@ -23,9 +23,8 @@ import (
 const (
 	// SyncSlots is how many slots a target syncs at a time. A more endangered slot may exceed it: see mayBegin.
 	SyncSlots = 4
-	// absentTicks is how many ticks a member waits for absent members, which may have the only
-	// copies of writes that it lost. Then it goes on without them, and fsync of these writes
-	// fails: see placement.Map.Lost.
+	// absentTicks is how many ticks a member waits for absent members, which may have the only copies of writes that
+	// it lost. After that it continues without them, and fsync fails for those writes (see placement.Map.Lost).
 	absentTicks = 30
 )
 
@@ -44,8 +43,8 @@ type ResyncOptions struct {
 	Stripes int                  // how many stripes of a slot are synced at a time
 }
 
-// A Resync brings a target up to date: it syncs the slots in which the target is a member that may have missed
-// writes, and those that move to it. It drops the shards of slots that moved away.
+// A Resync brings a target up to date. It syncs the slots in which the target may have missed writes, and the slots
+// that are moving to the target. It drops the shards of slots that have moved away.
 type Resync struct {
 	opts    ResyncOptions
 	host    *chore.Host
@@ -59,7 +58,7 @@ type Resync struct {
 	events    chan func()
 	work      sync.WaitGroup
 	running   map[peer.SlotRef]int       // the slots being compared, each with its Endangered.spare at the start
-	rest      map[peer.SlotRef]time.Time // slots that are not compared before this time
+	rest      map[peer.SlotRef]time.Time // the earliest time at which each slot may be compared again
 	ready     []comparison               // compared slots that are not yet reported to the metadata service
 	reporting bool
 	sweeping  bool
@@ -67,7 +66,7 @@ type Resync struct {
 	swept     *placement.Map // the map of the last successful call of dropStrays
 
 	mu        sync.Mutex               // guards all below
-	takeovers map[peer.SlotRef]int     // takeovers under way: the target takes no PREPARE in these slots yet
+	takeovers map[peer.SlotRef]int     // running takeovers; the target refuses PREPAREs in these slots
 	absences  map[peer.SlotRef]absence // the absent members that each syncing slot waits for
 }
 
@@ -105,7 +104,7 @@ func (r *Resync) Run() {
 	}
 }
 
-// step begins what can be done now, and returns the time until the next step if nothing happens before.
+// step starts all work that is due. It returns how long Run may sleep unless an event arrives.
 func (r *Resync) step(now time.Time) (wait time.Duration) {
 	m := r.host.Map()
 	todo := ToSync(m, r.t.ID)
@@ -131,8 +130,8 @@ func (r *Resync) step(now time.Time) (wait time.Duration) {
 	return wait
 }
 
-// mayBegin reports whether the target may start to sync a slot that can tolerate spare more member failures. Only
-// running syncs of equally or more endangered slots count against the limit.
+// mayBegin reports whether the target may start to sync another slot. spare is the number of further member failures
+// that the slot can tolerate. Only running syncs of equally or more endangered slots count against the limit.
 func (r *Resync) mayBegin(spare int) bool {
 	n := 0
 	for _, other := range r.running {
@@ -227,7 +226,7 @@ func ToSync(m *placement.Map, t rfs.TargetID) (list []Endangered) {
 	return list
 }
 
-// syncSlot syncs the target in one slot, as of the epoch that it returns:
+// syncSlot syncs the target in one slot. The result records the slot epoch for which the sync is valid. The steps are:
 //
 //	LIST all live members at the slot's epoch     from then on they refuse requests of older epochs
 //	compare the lists, stripe by stripe           stripe.Decide finds the stripes that differ
@@ -258,7 +257,7 @@ func (r *Resync) reportSynced(list []comparison) {
 			case !needsSync(sl, r.t.ID):
 				r.Synced.Add(1)
 			case sl.Epoch == x.Epoch, sl.Index(r.t.ID) >= 0 && m.Target(r.t.ID).Since == x.since:
-				// A member that was up since the comparison has got all writes since then.
+				// A member that has stayed up since the comparison has received all later writes.
 				x.Epoch = sl.Epoch
 				left, say = append(left, x), append(say, x.SlotEpoch)
 			}
@@ -280,8 +279,9 @@ type absence struct {
 	since  time.Time
 }
 
-// stillWaits reports whether the target should keep waiting for the absent members of a slot. The wait lasts for
-// limit. It starts again when the set of absent members changes, or up, the epoch in which the target came up.
+// stillWaits reports whether the target should keep waiting for the absent members of a slot. The wait times out after
+// limit. It restarts when the set of absent members changes, or when the target comes up again, as shown by a new
+// epoch in up.
 func (r *Resync) stillWaits(ref peer.SlotRef, absent rfs.ShardSet, up rfs.Epoch, limit time.Duration) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -326,7 +326,7 @@ func (r *Resync) compareSlot(ctx context.Context, sl peer.Slot) error {
 		return err
 	}
 	var wg sync.WaitGroup
-	failure, fail := context.WithCancelCause(context.Background()) // ends with the first RESOLVE that fails
+	failure, fail := context.WithCancelCause(context.Background()) // cancelled by the first failed RESOLVE
 	defer fail(nil)
 	free := make(chan struct{}, r.opts.Stripes)
 	defer wg.Wait()

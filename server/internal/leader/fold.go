@@ -18,8 +18,8 @@ import (
 	"rfs/transport/wire"
 )
 
-// ErrCannotFold means that a fold must wait: a member is away or behind, a version is not settled, or a TRIM has
-// overtaken it.
+// ErrCannotFold means that a fold must be retried later: a member is down or out of sync, a version is not settled, or
+// a TRIM arrived during the fold.
 var ErrCannotFold = errors.New("stripe cannot be folded now")
 
 // Fold makes a new Full version out of the base and the complete overlays, on all live members:
@@ -32,8 +32,8 @@ var ErrCannotFold = errors.New("stripe cannot be folded now")
 //	QUERY all                    if a TRIM has reached any since the stripe was settled, the fold may have dead bytes
 //	COMMIT to all
 //
-// The fold has the tag of the last overlay that it includes. It has no new content, so
-// that readers may see the fold or the overlays. If a step fails, the fold is dropped again.
+// The fold gets the tag of the last overlay that it includes. It has no new content, so it does not matter whether
+// readers see the fold or the overlays. If a step before the COMMIT fails, the fold is aborted.
 func (ld *Leader) Fold(ctx context.Context, t *chore.Target, j heal.Job) error {
 	f := ld.newFolding(t, j)
 	unlock, err := f.locks.Lock(ctx, f.Stripe)
@@ -90,7 +90,7 @@ func (f *folding) plan(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	// The fold ends with the last overlay known complete. Writes above it may be under way.
+	// The fold includes the overlays up to the last one known to be complete. Newer writes may still be in flight.
 	floor := peer.HighestOf(vs, func(v *stripe.Version) bool { return v.Kind == wire.Partial && v.State == wire.Complete })
 	if _, err := f.resolveLocked(ctx, floor); err != nil {
 		return err
@@ -163,7 +163,7 @@ func (f *folding) setLengths() error {
 	return nil
 }
 
-// followSegments changes the lengths of the data shards as an overlay does.
+// followSegments updates the lengths of the data shards for an overlay with the given segments.
 func followSegments(lengths []uint32, segs []wire.Segment) {
 	for _, g := range segs {
 		switch {
@@ -195,7 +195,7 @@ func (f *folding) run(ctx context.Context) error {
 	}
 	err := f.eachMember(func(i int) error { return f.prepare(ctx, i) })
 	if err == nil {
-		f.free() // the answers to the QUERYs take memory, too
+		f.free() // make room for the replies to the QUERYs
 		err = f.eachMember(func(i int) error { return f.checkTrims(ctx, i) })
 	}
 	if err != nil {

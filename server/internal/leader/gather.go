@@ -44,7 +44,7 @@ var (
 	ErrOverlaid = errors.New("a client has written its part of the stripe by itself")
 )
 
-// gatherings are the stripes that clients have announced parts of.
+// gatherings tracks the stripes for which clients have announced parts.
 type gatherings struct {
 	mu    sync.Mutex
 	open  map[gatherKey]*gathering // stripes that still wait for announcements
@@ -84,7 +84,7 @@ type Part struct {
 	tag rfs.Tag
 }
 
-// Part returns the part with a tag, or false if its stripe is not whole.
+// Part returns the part with the given tag. It returns false unless all parts of the stripe have been announced.
 func (ld *Leader) Part(tag rfs.Tag) (Part, bool) {
 	x := &ld.gatherings
 	x.mu.Lock()
@@ -180,7 +180,7 @@ func (g *gathering) isWhole(pool *placement.Pool) bool {
 	return true
 }
 
-// Result returns the reply when all members have the stripe.
+// Result waits until all members have stored the stripe, and appends the reply to hdr.
 func (pt Part) Result(ctx context.Context, hdr []byte) ([]byte, error) {
 	g := pt.g
 	select {
@@ -235,7 +235,7 @@ func (f *folding) writeGathered(g *gathering) {
 			err = ErrNotGathered
 		}
 	}
-	time.AfterFunc(gatherTime, func() { f.gatherings.forget(g) }) // clients still ask for the result
+	time.AfterFunc(gatherTime, func() { f.gatherings.forget(g) }) // delayed, so that clients can fetch the result
 	g.mu.Lock()
 	g.err = err
 	f.free()
@@ -247,14 +247,14 @@ func (f *folding) writeGathered(g *gathering) {
 	f.host.Log.Debug("stripe gathered", "inode", f.Inode, "stripe", f.Stripe.Stripe, "clients", len(g.parts), "err", err)
 }
 
-// overlaid ends the wait for the parts of a stripe that got an overlay.
+// overlaid cancels the gathering of a stripe that has received an overlay.
 func (x *gatherings) overlaid(key gatherKey) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	x.end(key, ErrOverlaid)
 }
 
-// end ends the wait for the parts of a stripe. mu is held.
+// end cancels a gathering that is still waiting for announcements. The caller holds mu.
 func (x *gatherings) end(key gatherKey, why error) {
 	if g := x.open[key]; g != nil {
 		delete(x.open, key)

@@ -19,8 +19,8 @@ import (
 	"rfs/transport/wire"
 )
 
-// A Janitor cleans up after the writes on one target. It keeps a backlog of recently changed stripes, has the
-// versions settled that dead writers left prepared, and folds overlays.
+// A Janitor cleans up after the writes on one target. It keeps a backlog of recently changed stripes, asks the leader
+// to settle versions that dead writers left prepared, and folds overlays.
 type Janitor struct {
 	host         *chore.Host
 	leader       *Leader
@@ -42,7 +42,7 @@ type item struct {
 	shard    uint8
 	last     time.Time // the time of the stripe's last PREPARE
 	overlays int       // the stripe.Weight of the overlays since the janitor's last visit
-	due      bool      // the janitor looks at it next time, whatever its age
+	due      bool      // visit the stripe in the next round, whatever its age
 }
 
 // NewJanitor returns the Janitor of a target. It asks the leader to settle any version that is still prepared after
@@ -54,8 +54,7 @@ func NewJanitor(ld *Leader, h *heal.Healer, t *chore.Target, fold stripe.FoldPol
 	}
 }
 
-// Prepared adds the stripe of a stored PREPARE to the backlog. An overlay also ends the wait for other parts of its
-// stripe.
+// Prepared adds the stripe of a stored PREPARE to the backlog. An overlay also cancels the gathering of its stripe.
 func (j *Janitor) Prepared(p *wire.Prepare, segments int) {
 	if j.add(p, segments) > j.fold.Overlays {
 		j.Wake()
@@ -65,8 +64,8 @@ func (j *Janitor) Prepared(p *wire.Prepare, segments int) {
 	}
 }
 
-// add adds the stripe of a PREPARE to the backlog, and returns the number of overlays since the janitor last looked
-// at the stripe.
+// add adds the stripe of a PREPARE to the backlog. It returns the total weight of the stripe's overlays since the
+// janitor's last visit.
 func (j *Janitor) add(p *wire.Prepare, segments int) int {
 	now := time.Now()
 	j.mu.Lock()
@@ -80,7 +79,7 @@ func (j *Janitor) add(p *wire.Prepare, segments int) int {
 	return x.overlays
 }
 
-// Wake ends the janitor's pause.
+// Wake makes the janitor start its next round now.
 func (j *Janitor) Wake() { pause.Signal(j.wake) }
 
 // Backlog returns the number of stripes that the janitor has to look at.
@@ -98,14 +97,14 @@ func (j *Janitor) AwaitsFold(sl peer.Slot, p *wire.Prepare) bool {
 		j.fold.Behind(j.newOverlays(peer.StripeOf(p.Key))) && sl.LeaderID() == j.t.ID
 }
 
-// newOverlays returns the overlays that the stripe got since the janitor last looked at it.
+// newOverlays returns the total weight of the stripe's overlays since the janitor's last visit.
 func (j *Janitor) newOverlays(s stripe.Stripe) int {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return j.items[s].overlays
 }
 
-// LookSoon makes the janitor look at the stripe next time.
+// LookSoon makes the janitor visit the stripe in its next round, if the stripe is in the backlog.
 func (j *Janitor) LookSoon(s stripe.Stripe) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -201,7 +200,8 @@ func highestPrepared(vs []stripe.Version) rfs.Tag {
 	return peer.HighestOf(vs, func(v *stripe.Version) bool { return v.State == wire.Prepared })
 }
 
-// load fills the backlog when the server starts. It adds each stored stripe that has prepared versions or overlays.
+// load fills the backlog when the server starts. It adds each stored stripe that has a prepared version, or more than
+// one version.
 func (j *Janitor) load() {
 	for sl := range peer.All(j.host.Map()) {
 		pos := sl.Position(j.t.ID)
@@ -220,8 +220,8 @@ func (j *Janitor) load() {
 	}
 }
 
-// resolveAndFold has a stripe's old prepared versions settled, and folds its overlays if this target
-// is the leader. It returns false if the janitor must look at the stripe again.
+// resolveAndFold asks the leader to settle a stripe's old prepared versions, and folds its overlays if this target is
+// the leader. It returns false if the janitor must visit the stripe again.
 func (j *Janitor) resolveAndFold(x stripe.Stripe, it item) (done bool) {
 	sl, ok := peer.Find(j.host.Map(), it.pool, it.slot)
 	if !ok {

@@ -62,8 +62,8 @@ type work struct {
 	trimmed rfs.Tag            // a TRIM had dropped all versions below this tag by then
 }
 
-// Resolve settles the versions of a stripe up to floor. It locks the stripe against the Leader's other work.
-// Background work lets other work on the stripe go first, and then begins again.
+// Resolve settles the versions of a stripe up to floor. It locks the stripe against the Leader's other work. If j is a
+// background job, foreground work on the stripe preempts it, and it then starts over.
 func (ld *Leader) Resolve(ctx context.Context, j heal.Job, floor rfs.Tag) (stripe.Result, error) {
 	l := &work{Leader: ld, Job: j}
 	for {
@@ -81,7 +81,7 @@ func (ld *Leader) Resolve(ctx context.Context, j heal.Job, floor rfs.Tag) (strip
 	}
 }
 
-// resolveLocked runs a Resolver, and each of its actions on a goroutine of its own.
+// resolveLocked drives a Resolver to its end, and runs each action on its own goroutine.
 func (l *work) resolveLocked(ctx context.Context, floor rfs.Tag) (stripe.Result, error) {
 	r, todo := stripe.NewResolver(&l.View, floor)
 	events := make(chan stripe.Event)

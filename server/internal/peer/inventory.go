@@ -18,7 +18,7 @@ const ListBytes = 128 << 10
 // to page.
 type Ask func(ctx context.Context, target rfs.TargetID, op wire.Op, hdr, page []byte) (reply, filled []byte, err error)
 
-// AskBy returns an Ask by which a server reaches the targets of a map.
+// AskBy returns an Ask that calls the targets of m through the server h.
 func AskBy(h *chore.Host, m *placement.Map) Ask {
 	return func(ctx context.Context, target rfs.TargetID, op wire.Op, hdr, page []byte) (reply, filled []byte, err error) {
 		err = h.CallForList(ctx, m, target, op, hdr, ListBytes, func(header, list []byte) error {
@@ -38,8 +38,8 @@ type Inventory struct {
 	lists []*lister
 }
 
-// OpenInventory fetches the first page of each live member's list, starting at the stripe of from. When it returns,
-// all these members know the slot's epoch.
+// OpenInventory fetches the first page of each live member's list, starting at the given key's stripe. When it
+// succeeds, all these members know the slot's epoch.
 func OpenInventory(ctx context.Context, ask Ask, sl Slot, from rfs.ShardKey) (*Inventory, error) {
 	v, ids := sl.View()
 	lists := make([]*lister, len(ids))
@@ -73,13 +73,13 @@ func (in *Inventory) Next(ctx context.Context) (x stripe.Stripe, stored [][]stri
 	return x, stored, nil
 }
 
-// A lister reads the list of shards that a member stores of a slot, page by page.
+// A lister pages through the shards that one member stores for a slot.
 type lister struct {
 	ask    Ask
 	req    wire.List
 	more   bool
 	key    rfs.ShardKey
-	stored []stripe.Version // versions of key; nil: the list has ended
+	stored []stripe.Version // the versions of key, or nil at the end of the list
 	page   []byte
 	left   uint32
 }

@@ -91,8 +91,8 @@ func (sl Slot) View() (v stripe.View, ids []rfs.TargetID) {
 	return v, ids
 }
 
-// Leader returns the position that resolves the slot's stripes, or -1. It is the slot's
-// leader, or, if no member is readable, the first live member from the parity positions on.
+// Leader returns the position that resolves the slot's stripes, or -1. Normally this is the slot's leader. If no
+// member is readable, it is the first live member, with parity positions tried first.
 func (sl Slot) Leader() int {
 	if i := sl.Map.Leader(sl.Pool, sl.Slot); i >= 0 {
 		return i

@@ -17,7 +17,7 @@ func StripeOf(k rfs.ShardKey) stripe.Stripe {
 	return stripe.Stripe{Inode: k.Inode, Stripe: k.Stripe}
 }
 
-// Stored returns the versions that a store has of a shard.
+// Stored returns a shard's live versions in the store.
 func Stored(store *chunkstore.Store, key rfs.ShardKey) ([]stripe.Version, error) {
 	stored, err := store.Versions(key)
 	if err != nil {
@@ -99,7 +99,7 @@ func HighestOf(vs []stripe.Version, pick func(*stripe.Version) bool) (t rfs.Tag)
 	return t
 }
 
-// HighestTag returns the highest tag of the complete versions in stored, or of all versions.
+// HighestTag returns the highest tag in stored. Unless all is set, it considers only complete versions.
 func HighestTag(stored [][]stripe.Version, all bool) (t rfs.Tag) {
 	for _, vs := range stored {
 		t = MaxTag(t, HighestOf(vs, func(v *stripe.Version) bool { return all || v.State == wire.Complete }))
@@ -142,7 +142,7 @@ func CheckBlocks(key rfs.ShardKey, shard uint8, off uint32, b []byte, crcs []uin
 	return nil
 }
 
-// BlockCRCs returns the checksums of the blocks of a shard that has the bytes b.
+// BlockCRCs returns the block checksums of b, the contents of a shard.
 func BlockCRCs(key rfs.ShardKey, b []byte) []uint32 {
 	return crc.Of(key.Inode, key.Stripe, key.Shard).Append(nil, 0, b)
 }

@@ -80,8 +80,8 @@ func passed(ref peer.SlotRef, from chunkstore.ScrubPlace, r *chunkstore.Scrubbed
 	return ref.Compare(peer.SlotRef{Pool: from.Pool, Slot: from.Slot}) >= 0 && (r.End || ref.Compare(peer.SlotRef{Pool: r.Next.Pool, Slot: r.Next.Slot}) < 0)
 }
 
-// lead returns a Job for a stripe if the target leads its slot. It returns false for slots with members that are
-// away or being synced, because those are compared when they return.
+// lead returns a Job for a stripe if the target leads its slot. It returns false if a member is down or being synced,
+// because that member's resync compares the slot anyway.
 func (s *Scrubber) lead(sl peer.Slot, x stripe.Stripe) (j heal.Job, ok bool) {
 	if i := sl.Map.Leader(sl.Pool, sl.Slot); i < 0 || sl.Members[i] != s.t.ID {
 		return j, false
@@ -90,7 +90,7 @@ func (s *Scrubber) lead(sl peer.Slot, x stripe.Stripe) (j heal.Job, ok bool) {
 	return j, j.AllReadable()
 }
 
-// compareMembers returns the stripes of which the members store different versions.
+// compareMembers returns the stripes whose versions differ between members.
 func (s *Scrubber) compareMembers(ctx context.Context, sl peer.Slot) (unequal []stripe.Stripe, err error) {
 	lists, err := peer.OpenInventory(ctx, peer.AskBy(s.host, sl.Map), sl, rfs.ShardKey{})
 	if err != nil {

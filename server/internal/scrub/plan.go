@@ -7,7 +7,7 @@ import (
 	"rfs/chunkstore"
 )
 
-// The plan of a scrub: what a target reads next, and when. It has no clock, no disk and no goroutine.
+// This file decides what a scrub reads next, and when. It uses no clock, disk or goroutine.
 
 const (
 	// stepBytes is how many bytes a target reads at a time.
@@ -21,8 +21,9 @@ const (
 // A plan is the state of a target's scrub.
 type plan struct{ chunkstore.ScrubState }
 
-// pause returns the time until the next step. It spreads the steps evenly over 90% of every, the time allowed for a
-// pass; the rest is slack for when the target is busy or down. used is the number of bytes that the target stores.
+// pause returns the time until the next step. The argument every is the time allowed for a pass. The steps are spread
+// evenly over 90% of it, and the rest is slack for when the target is busy or down. used is the number of bytes that
+// the target stores.
 func (p *plan) pause(now time.Time, every time.Duration, used int64) time.Duration {
 	if p.Asked {
 		return 0
@@ -68,7 +69,7 @@ func (p *plan) found(bad []chunkstore.BadVersion, now time.Time) {
 	p.Found = slices.Delete(p.Found, 0, max(len(p.Found)-maxUnrepaired, 0))
 }
 
-// repaired records that versions that were found bad are whole again.
+// repaired marks the findings for the given versions as repaired.
 func (p *plan) repaired(whole []chunkstore.BadVersion) {
 	for i := range p.Found {
 		f := &p.Found[i]

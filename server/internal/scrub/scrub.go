@@ -30,8 +30,8 @@ const (
 	saveEvery = time.Minute
 	// retryEvery is the pause after a failed repair.
 	retryEvery = time.Minute
-	// repairTries is how often a step tries to repair a version. A member that was late with a heartbeat is back in
-	// seconds.
+	// repairTries is how many times a step tries to repair a version. Retries help because a member that was only late
+	// with a heartbeat is back within seconds.
 	repairTries = 5
 	// urgentPeriod is the longest time that a step waits for clients when an admin has asked for the pass.
 	urgentPeriod = time.Second / 10
@@ -47,7 +47,7 @@ type Options struct {
 	// BeginTask waits until the throttle admits a background task. The throttle admits at least one in each
 	// period.
 	BeginTask func(period time.Duration) (end func(), err error)
-	// DiskError hears of each error of the store, so that a failing disk leaves the cluster.
+	// DiskError is called for each store error, so that a failing disk leaves the cluster.
 	DiskError func(error)
 }
 
@@ -70,10 +70,10 @@ type Scrubber struct {
 
 	mu    sync.Mutex // guards all below
 	plan  plan
-	saved time.Time // when plan was stored last; zero: store it soon
+	saved time.Time // when plan was last saved; zero forces a save after the next step
 }
 
-// New returns a Scrubber that goes on where that of an earlier server stopped.
+// New returns a Scrubber that resumes from the target's saved scrub state.
 func New(h *chore.Host, t *chore.Target, o Options) *Scrubber {
 	st, err := t.Store.ScrubState()
 	if err != nil {
@@ -169,7 +169,7 @@ func (s *Scrubber) step(period time.Duration) {
 	res.Bad, repaired = append(res.Bad, missing...), append(repaired, missing...)
 	now := time.Now()
 	s.mu.Lock()
-	if !s.plan.Pass.Begun.Equal(pass) { // an admin has asked for a new one
+	if !s.plan.Pass.Begun.Equal(pass) { // an admin has started a new pass meanwhile
 		s.mu.Unlock()
 		return
 	}
@@ -218,8 +218,8 @@ func (s *Scrubber) retryRepairs(now time.Time) {
 	s.Save()
 }
 
-// repairFound rebuilds a version that the scrub found bad, and reads it again. It reports whether
-// nothing bad is left.
+// repairFound rebuilds a version that the scrub found bad, and verifies it. It reports whether the version is now
+// intact or no longer stored.
 func (s *Scrubber) repairFound(bad *chunkstore.BadVersion) bool {
 	sl, ok := peer.Find(s.host.Map(), bad.Pool, bad.Slot)
 	s.tried = time.Now()
@@ -239,8 +239,8 @@ func (s *Scrubber) repairFound(bad *chunkstore.BadVersion) bool {
 // its old index.
 func (s *Scrubber) InSync() { s.rebuilt.Store(false) }
 
-// Restored records as repaired findings the versions that a target got from its peers after its index was rebuilt.
-// This may overcount, because some of them may have been written while the target was down.
+// Restored records the versions that a target received from its peers after an index rebuild, and counts them as found
+// and repaired. This may overcount, because some of them may have been written while the target was down.
 func (s *Scrubber) Restored(back []chunkstore.BadVersion) {
 	if len(back) == 0 || !s.rebuilt.Load() {
 		return
@@ -253,7 +253,7 @@ func (s *Scrubber) Restored(back []chunkstore.BadVersion) {
 	s.plan.repaired(back)
 }
 
-// Save stores how far the scrub is. Without that, a restart reads some parts again.
+// Save persists the scrub's progress. After a restart, the scrub repeats the work done since the last Save.
 func (s *Scrubber) Save() {
 	s.mu.Lock()
 	st := s.plan.ScrubState
@@ -290,7 +290,7 @@ func (s *Scrubber) Condition() wire.ScrubReply {
 	return s.reply(s.plan.Found)
 }
 
-// reply describes the pass under way and some findings. mu is held.
+// reply describes the current pass and the given findings. The caller holds mu.
 func (s *Scrubber) reply(found []chunkstore.ScrubFinding) wire.ScrubReply {
 	rep := wire.ScrubReply{Late: s.plan.late(time.Now(), s.opts.Every), Every: s.opts.Every, Pass: wire.ScrubPass(s.plan.Pass)}
 	for _, f := range found {
