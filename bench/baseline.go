@@ -26,11 +26,11 @@ type Baseline struct {
 	Name  string        `json:"name"` // "stream", "packets", "ib_read_bw" ...
 	Bytes int64         `json:"bytes"`
 	Time  time.Duration `json:"ns"`     // 0: it could not be measured
-	CPU   time.Duration `json:"cpu_ns"` // of both ends
-	P50   time.Duration `json:"p50_ns"` // of a round trip; 0 for the other kinds
+	CPU   time.Duration `json:"cpu_ns"` // CPU time of both ends
+	P50   time.Duration `json:"p50_ns"` // median round-trip time; 0 for the other kinds
 }
 
-// baseline measures the baseline of t. Round trips have one only at depth 1, and nil else.
+// baseline measures the baseline of t. It returns nil for round trips at a depth above 1, which have no baseline.
 func (c *peerClient) baseline(ctx context.Context, t Transfer) (*Baseline, error) {
 	switch {
 	case t.Kind == Echo && t.Depth > 1:
@@ -43,8 +43,8 @@ func (c *peerClient) baseline(ctx context.Context, t Transfer) (*Baseline, error
 	return c.stream(ctx, t)
 }
 
-// A bare stream begins with a head of the kind and the size. After it the server
-// discards the client's bytes, sends bytes, or returns them in pieces of the size.
+// streamHead is the length of a bare stream's header, which holds the kind and the call size. Depending on the kind,
+// the server then discards the client's bytes, sends bytes, or echoes each piece of that size.
 const streamHead = 5
 
 // stream measures one bare stream over the network of the connection, written and
@@ -141,8 +141,8 @@ func serveStream(nc net.Conn) {
 // trip is two SENDs.
 var perftests = map[string]string{Write: "ib_read_bw", Read: "ib_write_bw", Echo: "ib_send_lat"}
 
-// perftest runs the program on the device that carried t, for as many messages. Runs
-// with few messages show the CPU time of the program's start, which is subtracted.
+// perftest runs the matching perftest program on the device that carried t, with as many messages as t had calls (at
+// least 1000). It measures the program's startup CPU time in a few very short runs, and subtracts it.
 func (c *peerClient) perftest(ctx context.Context, t Transfer) (*Baseline, error) {
 	const few = 10
 	n := max(t.Calls, 1000)
@@ -191,7 +191,7 @@ func (c *peerClient) perftestOf(ctx context.Context, t Transfer, n int) (*Baseli
 	var out string
 	b := &Baseline{Name: program, Bytes: int64(n/pairs*pairs) * int64(t.Size)}
 	var before time.Duration
-	for try := 0; ; try++ { // until the other end listens
+	for try := 0; ; try++ { // retry until the other end listens
 		if before, err = c.cpu(ctx, t.Carrier); err != nil {
 			return nil, err
 		}

@@ -17,17 +17,17 @@ import (
 // CacheOptions say how much Measure measures of a mount's cache on the node's disk.
 type CacheOptions struct {
 	Rounds   int       // number of times that all jobs run
-	MiB      int       // of the large file
+	MiB      int       // size of the large file
 	Files    int       // number of small files
-	Dir      string    // a folder on the local disk; empty: that for temporary files
+	Dir      string    // a directory on the local disk; empty: os.TempDir
 	Progress io.Writer // gets a line for each measurement
 }
 
-// A cacheJob is an epoch over one kind of files.
+// A cacheJob is one epoch: a read pass over the large file or over the small files.
 type cacheJob struct {
 	name  string
 	small bool
-	cold  bool // the kernel has none of the local disk's pages at the start
+	cold  bool // drop the local disk's files from the page cache first
 }
 
 var cacheJobs = []cacheJob{
@@ -72,7 +72,7 @@ func (o CacheOptions) Measure(ctx context.Context) (out []Measurement, err error
 }
 
 func (o CacheOptions) byTurns(ctx context.Context, local string, systems map[string]harness.System) (out []Measurement, err error) {
-	for _, s := range systems { // the files, and the first epoch
+	for _, s := range systems { // create the files, and read them once to fill the cache
 		for _, step := range []string{"stream write", "small write", "stream read", "small random"} {
 			if _, err := o.epoch(ctx, s, step); err != nil {
 				return nil, err

@@ -35,7 +35,7 @@ func (o MountOptions) cliffJobs() []job {
 	return list
 }
 
-// apart runs a step in a directory of the process's own.
+// apart wraps a step so that each process runs it in its own subdirectory.
 func apart(start func(rank) (task, error)) func(rank) (task, error) {
 	return func(p rank) (task, error) {
 		p.dir = p.named("rank", 0)
@@ -46,7 +46,8 @@ func apart(start func(rank) (task, error)) func(rank) (task, error) {
 	}
 }
 
-// writeResults writes small files, new or over the old ones. With a suffix it writes under another name, and renames.
+// writeResults creates or overwrites small files. If suffix is set, it writes each file under a temporary name with
+// that suffix, and then renames it.
 func writeResults(suffix string) func(rank) (task, error) {
 	return func(p rank) (task, error) {
 		b := make([]byte, 64e3)

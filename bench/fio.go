@@ -41,7 +41,7 @@ func (f fio) ops(ctx context.Context, dirs ...string) (Work, error) {
 // warmUp is how long fio reads before it measures latencies.
 const warmUp = 2 * time.Second
 
-// latency runs the job until ctx ends, and returns how long its reads took after the first ones.
+// latency runs the job until ctx ends, and returns the latency of its reads, excluding the warm-up.
 func (f fio) latency(ctx context.Context, dir string) (Latency, error) {
 	c := f.command(context.Background(), dir, "--time_based", "--runtime=1d", fmt.Sprintf("--ramp_time=%d", warmUp/time.Second))
 	c.SysProcAttr.Pdeathsig = syscall.SIGKILL
@@ -50,7 +50,7 @@ func (f fio) latency(ctx context.Context, dir string) (Latency, error) {
 	if err := c.Start(); err != nil {
 		return Latency{}, err
 	}
-	defer context.AfterFunc(ctx, func() { _ = c.Process.Signal(os.Interrupt) })() // it then prints its results
+	defer context.AfterFunc(ctx, func() { _ = c.Process.Signal(os.Interrupt) })() // SIGINT makes fio print its results
 	exit := c.Wait()
 	r, _, err := f.parse(out.Bytes(), exit)
 	return Latency{time.Duration(r.Clat.Percentile["50.000000"]), time.Duration(r.Clat.Percentile["99.000000"]), r.Ops}, err
@@ -69,12 +69,12 @@ type fioResult struct {
 	Clat    struct{ Percentile map[string]int64 } `json:"clat_ns"`
 }
 
-// parse reads the output of fio. If it has no results, the error also has exit, with which fio ended.
+// parse parses the output of fio. If there are no results, the returned error wraps exit, fio's own exit error.
 func (f fio) parse(out []byte, exit error) (read, write fioResult, err error) {
 	var r struct {
 		Jobs []struct{ Read, Write fioResult }
 	}
-	text := out[max(0, bytes.IndexByte(out, '{')):] // warnings may stand before it
+	text := out[max(0, bytes.IndexByte(out, '{')):] // warnings may precede the JSON
 	if err := json.NewDecoder(bytes.NewReader(text)).Decode(&r); err != nil || len(r.Jobs) != 1 {
 		return read, write, fmt.Errorf("fio %q printed %q: %w", f, out, errors.Join(exit, err))
 	}

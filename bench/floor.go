@@ -12,7 +12,8 @@ import (
 	"rfs/internal/base/crc"
 )
 
-// The floor does to each MiB what the design of rfs needs for ec:4+2 with targets on the same host, and nothing else:
+// The floor is a lower bound on the cost of I/O. It performs only those steps that the design of rfs requires for each
+// MiB, with ec:4+2 and targets on the same host:
 //
 //	write   copy into the stripe; parity; checksums; copy to the target; checksums; write to its store
 //	read    read from the store; checksums; copy to the client; checksums; copy into the program's buffer
@@ -20,11 +21,11 @@ import (
 const (
 	floorK, floorM = 4, 2
 	floorShard     = 1 << 20 / floorK
-	// floorMemory is what the client and the targets each have in use: one stripe.
+	// floorMemory is the buffer size of the client, and also of the targets: one stripe.
 	floorMemory = (floorK + floorM) << 20
 )
 
-// A floor has the memory of a program, a client and the targets, and one file as their store.
+// A floor holds the buffers of a program, a client and the targets. One file serves as the targets' store.
 type floor struct {
 	store           *os.File
 	program         []byte
@@ -39,7 +40,7 @@ func openFloor(path string, step func(f *floor, mib int) error) (task, error) {
 	return task{do: func(i int) error { return step(f, i) }, end: store.Close}, err
 }
 
-// touched returns memory that has its pages, and no zeros.
+// touched returns n bytes of nonzero data, so that their pages are already faulted in.
 func touched(n int) []byte { return withoutZeros(make([]byte, n)) }
 
 func withoutZeros(b []byte) []byte {
@@ -49,7 +50,7 @@ func withoutZeros(b []byte) []byte {
 	return b
 }
 
-// shardOf returns the memory of a shard of a MiB.
+// shardOf returns the part of memory that holds one shard of the given MiB of the file.
 func shardOf(memory []byte, mib, shard int) []byte {
 	return memory[int(storeOffset(mib, shard)%floorMemory):][:floorShard]
 }

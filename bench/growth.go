@@ -28,7 +28,7 @@ import (
 type GrowthOptions struct {
 	Sizes    []int         // numbers of files at which to measure
 	Limit    time.Duration // time limit of each step; a step that reaches it handles fewer files
-	Clients  int           // clients to connect at once, for the memory of a connection
+	Clients  int           // clients to connect at once, to measure the memory per connection
 	Daemon   string        // path of rfsd
 	Dir      string        // directory for the stores
 	Progress io.Writer     // gets a line for each step
@@ -37,22 +37,23 @@ type GrowthOptions struct {
 // Growth holds the measurements of a cluster at one size.
 type Growth struct {
 	Names  int64 `json:"names"`  // empty files
-	Files  int64 `json:"files"`  // of 4 KiB
-	Shards int64 `json:"shards"` // of these files, on all targets
+	Files  int64 `json:"files"`  // files of 4 KiB
+	Shards int64 `json:"shards"` // shards of the 4 KiB files, on all targets
 	Create Work  `json:"create"`
 	Stat   Work  `json:"stat"`
 	Put    Work  `json:"put"`
 	Get    Work  `json:"get"`
-	// The same for other files, after random look-ups have filled the replica's cache.
+	// WarmStat and WarmGet repeat Stat and Get on a new sample, after random lookups have filled the replica's cache.
 	WarmStat Work `json:"warm_stat"`
 	WarmGet  Work `json:"warm_get"`
 	// Memory that the daemons use beyond that of the empty cluster, in bytes.
 	Meta    int64 `json:"meta_bytes"`    // the metadata replica
 	Storage int64 `json:"storage_bytes"` // all storage daemons
 	// Memory that one more client costs, in bytes.
-	MetaConn    int64         `json:"meta_bytes_a_connection"`
-	StorageConn int64         `json:"storage_bytes_a_connection"` // of each storage daemon
-	Restart     time.Duration `json:"restart_ns"`                 // of all daemons, until a file is read
+	MetaConn    int64 `json:"meta_bytes_a_connection"`
+	StorageConn int64 `json:"storage_bytes_a_connection"` // of each storage daemon
+	// Restart is the time from the restart of all daemons until a file is read.
+	Restart time.Duration `json:"restart_ns"`
 }
 
 const (
@@ -60,7 +61,7 @@ const (
 	growthWorkers = 32
 	growthCopies  = 3      // a small file of ec:4+2 has a data shard and two overlays
 	growthSample  = 20_000 // files that a step of stat or get reads
-	// growthWarmUp is the number of files for each look-up that warms the replica's cache.
+	// The warm-up of the replica's cache makes one lookup for every growthWarmUp files.
 	growthWarmUp = 20
 )
 
@@ -161,7 +162,7 @@ func (g *growthCluster) memory() (meta, storage int64, err error) {
 	return meta, storage, nil
 }
 
-// grow fills the cluster to n files, a tenth of them with bytes, and measures it.
+// grow fills the cluster to n files, and measures it. A tenth of the files contain data, and the rest are empty.
 func (g *growthCluster) grow(ctx context.Context, n int) (r Growth, err error) {
 	firstName, firstFile := g.names, g.files
 	stat := func(int) error {
@@ -210,7 +211,8 @@ func (g *growthCluster) grow(ctx context.Context, n int) (r Growth, err error) {
 	return r, err
 }
 
-// runWorkers has growthWorkers goroutines call do for 0 to n-1, in order, until the time limit.
+// runWorkers calls do for 0 to n-1 from growthWorkers goroutines. It hands out the numbers in order, and stops at the
+// time limit.
 func (g *growthCluster) runWorkers(ctx context.Context, n int, do func(i int) error) (Work, error) {
 	var next, done atomic.Int64
 	began := time.Now()

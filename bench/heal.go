@@ -23,13 +23,13 @@ import (
 	"rfs/placement"
 )
 
-// HealOptions describe the losses that Measure stages.
+// HealOptions describe the target failures that Measure causes.
 type HealOptions struct {
 	Sizes    []int // MiB that the lost target holds
-	Rate     int   // 4 KiB reads that clients make in a second meanwhile; 0: there are no clients
+	Rate     int   // 4 KiB client reads per second during the rebuild; 0: no clients
 	Scheme   placement.Scheme
-	Targets  int  // of rfs
-	Simulate bool // the disks of rfs are in memory, and the files have data that takes little there
+	Targets  int  // number of targets in the rfs cluster
+	Simulate bool // keep the disks of rfs in memory, and write data that compresses well there
 	Quiet    time.Duration
 	Only     []string  // measure only file systems whose name has one of these words; none: all
 	Dir      string    // directory for the stores
@@ -40,11 +40,12 @@ type HealOptions struct {
 type Heal struct {
 	System string        `json:"system"`
 	Lost   int64         `json:"lost_bytes"`
-	Busy   bool          `json:"busy"`                   // clients read meanwhile
-	Time   time.Duration `json:"ns"`                     // until all data has its full protection again
-	Disks  int64         `json:"disks_bytes_per_second"` // bytes a second that the disks alone would let a rebuild restore; 0: they are simulated
-	Before Latency       `json:"before"`                 // between the loss and the rebuild
-	During Latency       `json:"during"`
+	Busy   bool          `json:"busy"` // clients read meanwhile
+	Time   time.Duration `json:"ns"`   // until all data has its full protection again
+	// Disks is the rebuild rate in bytes per second if only the disks took time. It is 0 for simulated disks.
+	Disks  int64   `json:"disks_bytes_per_second"`
+	Before Latency `json:"before"` // between the loss and the rebuild
+	During Latency `json:"during"`
 }
 
 // Latency has percentiles of the clients' reads; zeros without clients.
@@ -59,7 +60,7 @@ type healer interface {
 	harness.System
 	// share returns the bytes on the next target to be lost, as a fraction of the size of all files.
 	share() float64
-	// lose takes the next target away, and its data. It returns how much that was.
+	// lose removes the next target with its data, and returns the number of bytes lost.
 	lose(ctx context.Context) (int64, error)
 	// heal starts the rebuild, and returns when it is over.
 	heal(ctx context.Context) error
@@ -225,7 +226,7 @@ func (c *healCluster) lose(ctx context.Context) (n int64, err error) {
 	return n, err
 }
 
-// heal does not wait for the time after which a target counts as lost.
+// heal drains the stopped target at once, instead of waiting for the timeout after which it counts as lost.
 func (c *healCluster) heal(ctx context.Context) error {
 	if err := c.Dev.Admin().Meta.Drain(ctx, c.lost, false); err != nil {
 		return err
@@ -267,7 +268,7 @@ func (g *healGluster) lose(context.Context) (n int64, err error) {
 	return 0, fmt.Errorf("no process serves %s", g.brick(g.next))
 }
 
-// heal replaces the brick, and waits until the new one has as many bytes and nothing is left to be healed.
+// heal replaces the brick, and waits until the new brick holds 99% of the bytes that were lost.
 func (g *healGluster) heal(ctx context.Context) error {
 	host, err := os.Hostname()
 	if err != nil {

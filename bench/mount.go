@@ -21,7 +21,7 @@ import (
 type MountOptions struct {
 	Rounds   int           // number of times that each file system runs all jobs
 	MiB      int           // data that the sequential jobs write and read
-	Files    int           // number of files that are created, looked at and unlinked, and of small files
+	Files    int           // number of files to create, stat and unlink; also the number of small files
 	Clients  []int         // numbers of clients that read the small files at once, a pair of jobs for each
 	Limit    time.Duration // time limit of each of these steps, and of each random job
 	Dir      string        // the folder for the data of all file systems; empty: memory
@@ -61,8 +61,8 @@ type job struct {
 	run  func(ctx context.Context, dirs ...string) (Work, error)
 	// remount mounts the file system anew before the job, so that the job reads nothing from a client's cache.
 	remount bool
-	// background is the longest time after which the file system begins work that the job
-	// left to the background: rfs folds overlays into a stripe that was idle for 5 s.
+	// background is the longest delay before the file system starts the background work that the job has caused. For
+	// example, rfs folds a stripe's overlays after it has been idle for 5 s.
 	background time.Duration
 	clients    int    // 0: one
 	needs      string // the job that makes its files, or reads them first

@@ -22,8 +22,8 @@ import (
 // workers are processes that run a step on many files or on parts of one file, as mdtest does. They are spread over
 // the mount points in turn.
 type workers struct {
-	count, procs int           // count: files or other parts, of all processes
-	limit        time.Duration // of each step; a slow file system gets less done in it
+	count, procs int           // count is the total number of files or other parts
+	limit        time.Duration // time limit of each step; a slow file system gets less done in it
 	made         []int         // parts that each process made
 }
 
@@ -34,10 +34,10 @@ const NamesWorker = "names-worker"
 type workDone struct {
 	Done       int
 	Start, End time.Time
-	CPU        time.Duration // of the process, between the two
+	CPU        time.Duration // CPU time of the process between Start and End
 }
 
-// A task is what one process does in a step: do for each part, and end, if there is one, after the last.
+// A task is one process's work in a step. do is called for each part, and the optional end after the last part.
 type task struct {
 	do  func(i int) error
 	end func() error
@@ -73,7 +73,7 @@ var steps = map[string]func(rank) (task, error){
 	"small sync":     writeSmall(true),
 	"small read":     func(p rank) (task, error) { return p.readListed(fmt.Sprintf("small%d.", p.worker)) },
 	"small stat":     statSmall,
-	"small all":      func(p rank) (task, error) { return p.readListed("small") }, // of all workers
+	"small all":      func(p rank) (task, error) { return p.readListed("small") }, // reads all workers' files
 	"small random":   readAtRandom,
 	"result new":     writeResults(""),
 	"result over":    writeResults(""),

@@ -28,8 +28,8 @@ type null struct {
 	files sync.Map // node id -> *nullFile
 	lists sync.Map // handle of an open directory -> []fuse.DirEntry
 
-	// If there is a store, it has the bytes, one file after the other. That suits files that are written at once, or
-	// alone and in order.
+	// store, if set, holds the data of all files, one after the other. This works only if each file is written in a
+	// single call, or sequentially while no other file is written.
 	store *os.File
 	end   atomic.Int64
 }
@@ -37,7 +37,7 @@ type null struct {
 type nullFile struct {
 	id   uint64
 	size atomic.Uint64
-	at   atomic.Int64 // in the store
+	at   atomic.Int64 // offset of the file's data in the store
 }
 
 func newNull(_ context.Context, dir string) (harness.System, error) {
@@ -64,7 +64,7 @@ func (n *null) Close() error {
 
 func (n *null) Usage() (Usage, error) { return OwnUsage() }
 
-// Mount gives all clients the same mount: nothing is behind it that they could share.
+// Mount gives all clients the same mount, because there is no back end that separate mounts could share.
 func (n *null) Mount(_ context.Context, clients int) (_ []string, err error) {
 	n.srv, err = fuse.NewServer(n, n.point, &fuse.MountOptions{FsName: "null", Name: "null", MaxWrite: 1 << 20, MaxBackground: 64,
 		DisableSplice: true, DirectMount: os.Geteuid() == 0,
@@ -191,9 +191,9 @@ func (n *null) Write(_ <-chan struct{}, in *fuse.WriteIn, data []byte) (uint32, 
 	return uint32(done), fuse.ToStatus(err)
 }
 
-// nullBytes are the payload of all reads. They begin 64 bytes into a page, as the answers of rfs do (mount/worker.go):
-// from the start of a page, Zen 3 copies them several times slower. Go gives an allocation of this size pages of its
-// own.
+// nullBytes are the payload of all reads. They begin 64 bytes into a page, like the replies of rfs (mount/worker.go),
+// because Zen 3 copies them several times slower from the start of a page. Go aligns an allocation of this size to a
+// page.
 var nullBytes = sync.OnceValue(func() []byte { return bytes.Repeat([]byte{1}, 64+1<<20)[64:] })
 
 func (n *null) Read(_ <-chan struct{}, in *fuse.ReadIn, buf []byte) (fuse.ReadResult, fuse.Status) {

@@ -16,18 +16,18 @@ import (
 	"rfs/transport/arena"
 )
 
-// Bare packets are as long as those of rfs: 4096 bytes of payload behind the headers of RoCE. Shorter ones end the
-// measurement.
+// Bare packets are as long as those of rfs: the RoCE headers, followed by 4096 bytes of payload. A shorter packet ends
+// the measurement.
 const (
 	barePayload    = 4096
 	bareHeaders    = 58
 	bareSize       = bareHeaders + barePayload
-	bareBufferSize = 4464 // as a port of rfs has
+	bareBufferSize = 4464 // the same as on a port of rfs
 	bareBurst      = 64
-	barePieces     = 32 // of 1 MiB, from which payload comes, and to which it goes: together they are as large as the processors' caches
+	barePieces     = 32 // number of 1 MiB payload buffers; together they are as large as the CPU caches
 )
 
-// barePort returns the device for bare packets beside a port of shared memory, or nothing beside one of another kind.
+// barePort returns a second shared-memory device for bare packets, or "" if d does not use a shared-memory port.
 func barePort(d *config.DPDK) string {
 	if d == nil || !strings.HasPrefix(d.Devices[0], sharedPort) {
 		return ""
@@ -35,8 +35,8 @@ func barePort(d *config.DPDK) string {
 	return "net_memif1,id=1" + strings.TrimPrefix(d.Devices[0], sharedPort)
 }
 
-// packets measures what the driver of shared memory moves without RoCE. One end copies payload into packets and the
-// other end out of them, in the direction of t.
+// packets measures the throughput of the shared-memory driver without RoCE. One end copies payload into packets and
+// the other end copies it out, in the direction of t.
 func (c *peerClient) packets(ctx context.Context, t Transfer) (*Baseline, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*t.Time+30*time.Second)
 	defer cancel()
@@ -84,7 +84,7 @@ func (c *peerClient) measurePackets(ctx context.Context, t Transfer, p *packetPo
 	return err
 }
 
-// servePackets is the server's end of packets, until the client ends it.
+// servePackets runs the server side of peerClient.packets until the client ends the measurement.
 func (p *peer) servePackets(ctx context.Context, kind string) error {
 	return onPacketPort(ctx, p.mem, p.bare, func(b *packetPort) error {
 		for !b.ended && ctx.Err() == nil {
@@ -103,12 +103,12 @@ type packetPort struct {
 	tx     *dpdk.Pool
 	burst  []*dpdk.Mbuf
 	mem    [barePieces]transport.Buf
-	at     int  // in mem
-	ended  bool // by the other end
+	at     int  // offset in mem of the next packet's payload
+	ended  bool // the other end has ended the measurement
 	serves bool
 }
 
-// onPacketPort opens a port, and calls f when it is connected. The process has set up DPDK.
+// onPacketPort opens a port, and calls f once it is connected. DPDK must already be initialized.
 func onPacketPort(ctx context.Context, mem *arena.Arena, device string, f func(*packetPort) error) error {
 	if device == "" {
 		return errors.New("the server has no port of shared memory")
@@ -151,7 +151,7 @@ func pinBare(last bool) {
 		}
 	}
 	one.Set(cpu - 1)
-	_ = unix.SchedSetaffinity(0, &one) // else they share one for a while
+	_ = unix.SchedSetaffinity(0, &one) // on failure, the two ends share a CPU for a while
 }
 
 func (p *packetPort) open(ctx context.Context, device string, f func(*packetPort) error) (err error) {
@@ -181,9 +181,9 @@ func (p *packetPort) open(ctx context.Context, device string, f func(*packetPort
 	return errors.Join(f(p), p.dev.Stop())
 }
 
-// connect starts the port until it is connected. A client's port connects only when it starts, and the server's may
-// not listen yet. The server's is not stopped again: the client may just have connected, and would send into memory
-// that its driver unmaps.
+// connect restarts the port until it is connected. A client port tries to connect only when it starts, and the server
+// may not be listening yet. A server port is never stopped for a retry: the client may just have connected, and would
+// then send into memory that its driver is unmapping.
 func (p *packetPort) connect(ctx context.Context) (err error) {
 	for ctx.Err() == nil {
 		err = p.dev.Start()
@@ -217,7 +217,7 @@ func (p *packetPort) send() int {
 // receive receives up to a burst, and returns the number of packets.
 func (p *packetPort) receive() int {
 	n := p.dev.Receive(p.burst, 0)
-	if n < bareBurst/2 { // to fetch packets one by one takes the driver longer
+	if n < bareBurst/2 { // let packets accumulate, because the driver is slower with small bursts
 		for start := time.Now(); time.Since(start) < 10*time.Microsecond; {
 		}
 	}

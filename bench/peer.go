@@ -31,7 +31,7 @@ const (
 	askRead     = 'r' // fill dst
 	askEcho     = 'e' // pull src and fill dst
 	askCPU      = 'c' // return the CPU time of the process
-	askMachine  = 'm' // return the CPU time of the machine, or 0 if it is the client's, which the request names
+	askMachine  = 'm' // return the CPU time of the machine, or 0 if the client has the same boot ID
 	askStream   = 's' // return an address for a bare stream
 	askPerftest = 'p' // run the server's end of a program of perftest
 	askPackets  = 'b' // run the server's end of bare packets
@@ -41,7 +41,7 @@ var asks = map[string]byte{Write: askWrite, Read: askRead, Echo: askEcho}
 
 type request struct {
 	kind byte
-	text string // of askMachine, askPerftest and askPackets
+	text string // the argument of askMachine, askPerftest and askPackets
 }
 
 func (r request) header() []byte { return append([]byte{r.kind}, r.text...) }
@@ -80,8 +80,7 @@ func (o TransportOptions) Serve(ctx context.Context, listen string, ready func(a
 // warnings is the transports' log. It leaves out lower levels, because the results show the rest.
 var warnings = slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
 
-// benchConfig returns the default configuration of a client's transport, with an arena that
-// holds the given bytes under way.
+// benchConfig returns the default configuration of a client's transport, with an arena of at least the given size.
 func benchConfig(name string, bytes int64) config.Transport {
 	cfg := config.DefaultClient().Transport
 	if cfg.Mode = name; name == "unix" {
@@ -134,7 +133,7 @@ func (p *peer) ServeRPC(ctx context.Context, r transport.Request) {
 	_ = r.Reply(wire.StatusOK, hdr, nil, 0)
 }
 
-// move pulls the payload that the client lends, and pushes as many bytes as it has room for.
+// move pulls the payload that the client lends, and pushes enough bytes to fill the client's receive buffer.
 func (p *peer) move(ctx context.Context, r transport.Request) error {
 	b, err := p.mem.Get(ctx, max(r.PayloadLen(), r.CapLen()))
 	if err != nil {
@@ -242,8 +241,8 @@ func SharedMemory(dir string, server bool) *config.DPDK {
 	if server {
 		role, address = "server", "10.0.0.2/24"
 	}
-	// A packet has 4096 bytes of data, and takes one buffer. There are 4096, so that a buffer has left the cache of
-	// the other processor before it is written again: else the two wait for each other longer.
+	// A packet carries 4096 bytes of data, and occupies one buffer. The ring has 4096 buffers, so that a buffer has
+	// left the other CPU's cache before it is rewritten. With fewer, the two CPUs wait longer for each other.
 	device := fmt.Sprintf(sharedPort+",role=%s,socket=%s,socket-abstract=no,bsize=4352,rsize=12", role, filepath.Join(dir, "memif"))
 	return &config.DPDK{Devices: []string{device}, Address: []string{address}, MTU: 4400, Memory: config.Size{Bytes: 64 << 20}, NoHuge: true}
 }

@@ -20,7 +20,7 @@ import (
 type RingOptions struct {
 	Rounds   int           // number of times that all jobs run
 	MiB      int           // data that the sequential jobs write and read
-	Limit    time.Duration // of each random job
+	Limit    time.Duration // time limit of each random job
 	Progress io.Writer     // gets a line for each measurement
 }
 
@@ -124,9 +124,9 @@ func oneProcessor() (undo func(), err error) {
 		}
 	}
 	move := func(to *unix.CPUSet) {
-		threads, _ := procfs.AllThreads(os.Getpid()) // OwnUsage fails without /proc
+		threads, _ := procfs.AllThreads(os.Getpid()) // without /proc, OwnUsage reports the error
 		for _, t := range threads {
-			_ = unix.SchedSetaffinity(t.PID, to) // it has ended
+			_ = unix.SchedSetaffinity(t.PID, to) // the thread may have exited
 		}
 	}
 	move(&one)
@@ -146,7 +146,7 @@ func warm(dir string, mib int) error {
 	return errors.Join(err, f.Close(), os.Remove(f.Name()))
 }
 
-// RingTable prints the round of each job and way that took the median CPU time.
+// RingTable prints, for each job and access path, the round with the median CPU time per operation.
 func RingTable(w io.Writer, list []Measurement) {
 	cost := func(m Measurement) float64 { return m.CPU.Seconds() / float64(m.Ops) }
 	median := func(job, way string) Measurement { return harness.Median(roundsOf(list, job, way), cost) }

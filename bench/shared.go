@@ -14,7 +14,7 @@ import (
 // mode.
 const recordSize = 47008
 
-// writeRecords writes records to the file and the position that at names, and syncs the file at the end.
+// writeRecords writes records, and syncs the file at the end. The function at chooses the file and the position.
 func writeRecords(at func(p rank, i int) (name string, record int)) func(rank) (task, error) {
 	return func(p rank) (task, error) {
 		name, _ := at(p, 0)

@@ -13,16 +13,17 @@ import (
 	"rfs/internal/mountapi/ring"
 )
 
-// A stream is the file of the ring's jobs, and the program's buffer. With a ring, that is a region.
+// A stream holds the file and the buffer for the jobs of the ring benchmark. With a ring, the buffer is a shared
+// region.
 type stream struct {
 	*os.File
 	buffer []byte
-	blocks int64 // of 4 KiB
+	blocks int64 // file size in 4 KiB blocks
 	ring   *ring.Ring
-	to     ring.Request // names the file and the region
+	to     ring.Request // request template with the file and the region
 }
 
-// streamStep returns a step that does something with the stream for each part, and syncs it at the end.
+// streamStep returns a step that calls do for each part, and syncs the file at the end.
 func streamStep(flags int, byRing bool, do func(s *stream, i int) error) func(rank) (task, error) {
 	return func(p rank) (task, error) {
 		f, err := os.OpenFile(p.named("stream", 0), flags, 0o644)

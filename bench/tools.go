@@ -12,11 +12,12 @@ import (
 	"rfs/bench/internal/harness"
 )
 
-// perDir is how many files a directory of the tree has, and how many subdirectories one of the upper two levels has.
+// perDir is the tree's fan-out: the files in each leaf directory, and the subdirectories in each directory of the two
+// levels above.
 const perDir = 8
 
-// toolJobs run the usual tools on a tree of small files, each on a new mount. The other jobs write while another
-// client watches.
+// toolJobs returns jobs that run common tools on a tree of small files, each on a new mount, and jobs that write while
+// another client watches.
 func (o MountOptions) toolJobs() []job {
 	const made = "tree: make x1"
 	tree := &workers{count: o.Files, procs: 1, limit: o.Limit}
@@ -58,7 +59,7 @@ func writeLog(p rank) (task, error) {
 	}}, err
 }
 
-// shell returns the job in which a line of the shell works on all parts that were made.
+// shell returns a job that runs a shell command. It counts one operation for each file that was created earlier.
 func (n *workers) shell(line string) func(context.Context, ...string) (Work, error) {
 	return func(ctx context.Context, dirs ...string) (Work, error) {
 		began := time.Now()
@@ -69,8 +70,7 @@ func (n *workers) shell(line string) func(context.Context, ...string) (Work, err
 	}
 }
 
-// watched returns the job in which a step runs in a new directory, while a line of the shell runs there on the second
-// client.
+// watched returns a job that runs a step in a new directory, while the second client runs a shell command there.
 func (n *workers) watched(step, line string) func(context.Context, ...string) (Work, error) {
 	return func(ctx context.Context, dirs ...string) (Work, error) {
 		dir, err := os.MkdirTemp(dirs[0], "watched")

@@ -6,11 +6,11 @@ import (
 	"rfs/bench/internal/harness"
 )
 
-// Traffic is what a job has asked of a cluster of rfs.
+// Traffic counts the work that a job has caused in an rfs cluster.
 type Traffic struct {
 	Commands int64 `json:"raft_commands,omitempty"`
 	Reads    int64 `json:"target_reads,omitempty"`
-	Stored   int64 `json:"stored_bytes,omitempty"` // more raw space is used on the targets
+	Stored   int64 `json:"stored_bytes,omitempty"` // increase in raw space used on the targets
 }
 
 // trafficSince returns the traffic of a file system since it had the given counts.

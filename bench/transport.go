@@ -47,8 +47,8 @@ type TransportOptions struct {
 	// bare packets on shared memory.
 	Baseline bool
 
-	// Connect is the address of a ServeTransport on another machine, which has the same Identity.
-	// If it is empty, Transport starts the command Peer, which runs one, for each transport.
+	// Connect is the address of a ServeTransport on another machine, which must have the same Identity. If it is
+	// empty, Transport starts a local server for each transport by running the command Peer.
 	Connect  string
 	Identity config.Identity
 	// DPDK are the ports of this machine. Without them two processes on this machine share memory.
@@ -165,7 +165,7 @@ type peerClient struct {
 	*node.Network
 	conns []transport.Conn
 	addr  transport.Addr
-	// software says that the processes themselves speak RoCE.
+	// software is set if RoCE is implemented by the processes themselves, not by a device or the kernel.
 	software bool
 	bare     string // device for bare packets
 }
@@ -285,7 +285,7 @@ func (c *peerClient) measure(ctx context.Context, l load) (Transfer, error) {
 		return Transfer{}, err
 	}
 	t.Time = time.Since(start)
-	if c.bare == "" { // else the driver copies it in any case
+	if c.bare == "" { // the shared-memory driver always copies, so the count would say nothing
 		t.Copied = c.Copied() - copied
 	}
 	after, err := c.cpu(ctx, t.Carrier)
@@ -391,7 +391,7 @@ func (t Transfer) String() string {
 	return s
 }
 
-// compare returns the baseline's figures and the part of them that t reaches.
+// compare formats the baseline's results, and the results of t relative to them.
 func (b *Baseline) compare(t Transfer) string {
 	if b.Time == 0 {
 		return b.Name + " could not measure the processor's clock: the machine is too busy"
@@ -403,7 +403,7 @@ func (b *Baseline) compare(t Transfer) string {
 		perGiB(b.CPU, b.Bytes), 100*perGiB(b.CPU, b.Bytes)/perGiB(t.CPU, t.bytes()))
 }
 
-// TransportTable prints a row a measurement.
+// TransportTable prints a row for each measurement.
 func TransportTable(w io.Writer, list []Transfer) {
 	t := harness.NewTable(w, "transport", "carried by", "call", "payload", "calls under way", "GB/s", "calls a second",
 		"p50, us", "p99, us", "p99.9, us", "CPU time, s/GiB", "without rfs")

@@ -16,7 +16,7 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// ioSize is what one read or write moves: a FUSE request of rfs.
+// ioSize is the size of each read and write. It matches the largest FUSE request of rfs.
 const ioSize = 1 << 20
 
 // Sum is a file's SHA-256.
@@ -118,7 +118,7 @@ func (t *Tree) Verify(ctx context.Context, dst string, workers int, p Progress) 
 	})
 }
 
-// ErrMismatch means that a file came back with other bytes.
+// ErrMismatch means that the data read differs from the data written.
 var ErrMismatch = errors.New("content differs from what was written")
 
 // each calls do for every file, in workers goroutines with a buffer each.

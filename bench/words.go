@@ -14,13 +14,13 @@ import (
 	"rfs/internal/vfs"
 )
 
-// The files for simulated disks (vfs.Repeats). Each block repeats one word, and no two blocks have the same one, so
-// that a misplaced block is found.
+// This file generates the data for simulated disks (vfs.Repeats). Each block repeats one 8-byte word. No two blocks
+// use the same word, so that a misplaced block is detected.
 
 // wordFiles is the number of files.
 const wordFiles = 4
 
-// fillWords fills p, which is whole blocks, with those of a file from off on.
+// fillWords fills p with the data of the given file at offset off. The length of p must be a multiple of a block.
 func fillWords(p []byte, file int, off int64) {
 	for len(p) > 0 {
 		binary.LittleEndian.PutUint64(p, uint64(file+1)<<56|uint64(off))

@@ -98,7 +98,7 @@ when the run ends, also by Ctrl-C or a crash. The run loads the whole cluster, s
 	return c
 }
 
-// checkWritable finds out before a long run whether its page can be written. It leaves an earlier page as it is.
+// checkWritable checks before a long run that the HTML report can be written. It does not change an existing file.
 func checkWritable(path string) error {
 	if path == "" {
 		return nil
@@ -122,7 +122,7 @@ func writePage(path string, page func(io.Writer) error) error {
 	return errors.Join(page(f), f.Close())
 }
 
-// sizeFlag takes sizes as IOR does, like 4k, 1m or 4096, and as the configuration does.
+// sizeFlag accepts sizes in IOR's syntax (4k, 1m or 4096) and in the syntax of the configuration files.
 type sizeFlag int64
 
 func (f *sizeFlag) Type() string   { return "size" }
@@ -134,7 +134,7 @@ func (f *sizeFlag) Set(s string) error {
 	return err
 }
 
-// secondsFlag takes seconds as IOR does, and times with a unit.
+// secondsFlag accepts a plain number of seconds, as IOR does, or a duration with a unit.
 type secondsFlag time.Duration
 
 func (f *secondsFlag) Type() string   { return "time" }
@@ -180,7 +180,7 @@ func newClusterWorker() *cobra.Command {
 		Hidden: true,
 		Args:   cli.Args(cobra.MaximumNArgs(1)),
 		Run: func(c *cobra.Command, args []string) {
-			signal.Ignore(syscall.SIGPIPE) // the worker cleans up when its run is gone
+			signal.Ignore(syscall.SIGPIPE) // the worker must survive a dead run, so that it can clean up
 			node := agent.NodeName(args)
 			crew.Serve(c.Context(), node, os.Stdin, os.Stdout, &load.Worker{Node: node})
 		},

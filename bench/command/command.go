@@ -41,7 +41,7 @@ func newRoot() *cobra.Command {
 	return root
 }
 
-// report prints the results of a measurement that has not failed: as a table, or with --json as JSON.
+// report returns err if the measurement failed. Otherwise it prints the results as a table, or as JSON with --json.
 func report[T any](c *cobra.Command, results T, err error, table func(io.Writer, T)) error {
 	if err != nil {
 		return err

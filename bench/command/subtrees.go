@@ -40,7 +40,7 @@ cost to make, read and change, and how long a snapshot holds writers up.`,
 	return c
 }
 
-// rfsBeside returns the absolute path of rfs: the one that is given, or else the one beside this program.
+// rfsBeside returns the absolute path of the rfs binary. If none is given, it is in this program's directory.
 func rfsBeside(given string) (string, error) {
 	self, _ := os.Executable()
 	return filepath.Abs(cmp.Or(given, filepath.Join(filepath.Dir(self), "rfs")))

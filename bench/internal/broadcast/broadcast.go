@@ -21,8 +21,8 @@ import (
 // Options say what Measure measures.
 type Options struct {
 	Nodes    int
-	MiB      int    // of the large file
-	Files    int    // of smallSize
+	MiB      int    // size of the large file
+	Files    int    // number of small files
 	Mbit     int    // the speed of each link
 	Programs string // the directory of rfs and rfsd
 	Dir      string // for the targets, the caches and the mounts
@@ -32,7 +32,7 @@ type Options struct {
 // smallSize is the size of each small file in bytes.
 const smallSize = 16 << 10
 
-// A Row is one way to fill caches.
+// A Row is the result for one method of filling the caches.
 type Row struct {
 	Data     string        `json:"data"`
 	Way      string        `json:"way"`
@@ -150,13 +150,13 @@ func (s *site) withSlowNode(path string, r *Row) error {
 	return errors.Join(s.limit("n2", s.Mbit*1000/20), s.broadcast(path, r), s.limit("n2", s.Mbit*1000))
 }
 
-// withDeath kills the mount of a node after a third of the time that one node needs.
+// withDeath runs a broadcast, and kills the mount of node n2 after a third of the single-node read time.
 func (s *site) withDeath(path string, r *Row) error {
 	defer time.AfterFunc(r.Alone/3, s.mounts["n2"].Kill).Stop()
 	return s.broadcast(path, r)
 }
 
-// Check returns what keeps a measurement from running.
+// Check verifies the options and the prerequisites of a measurement.
 func (o Options) Check() error {
 	if o.Nodes < 3 || o.Nodes > 200 || o.MiB < 1 || o.Files < 1 || o.Mbit < 1 {
 		return cli.Usage("broadcast: want 3 to 200 nodes, and at least 1 for --mib, --files and --mbit")

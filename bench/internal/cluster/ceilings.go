@@ -6,7 +6,7 @@ import (
 	"rfs/bench/internal/cluster/report"
 )
 
-// setCeilings gives each result the lowest of the rates that bound it.
+// setCeilings sets each result's ceiling to the rate of the slowest layer that it depends on.
 func (r *run) setCeilings() {
 	best := func(result, name string, factor float64) (c report.Ceiling) {
 		if res := r.report.Find(result); res != nil {

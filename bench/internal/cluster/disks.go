@@ -11,7 +11,8 @@ import (
 	"rfs/bench/internal/cluster/report"
 )
 
-// disks probes all targets at once, so that what they share on a server counts. The rate of all is the sum of theirs.
+// disks probes all targets at once, so that bottlenecks shared by a server's disks show up. The total rate is the sum
+// of the targets' rates.
 func (r *run) disks(ctx context.Context) error {
 	var names []string
 	var all []int
@@ -30,8 +31,8 @@ func (r *run) disks(ctx context.Context) error {
 		r.record(results[0])
 		r.record(results[1])
 	}
-	// On a busy server a healthy disk can be unlucky in all rounds. So those that look slow are probed again without
-	// the others, which can raise them up to the median.
+	// On a busy server a healthy disk can be unlucky in all rounds. So disks that look slow are probed again without
+	// the others. The rates from these extra rounds are capped at the median.
 	for range rounds {
 		medians := [2]float64{peers[0].Median(), peers[1].Median()}
 		slow := slices.DeleteFunc(slices.Clone(all), func(i int) bool {
@@ -48,7 +49,7 @@ func (r *run) disks(ctx context.Context) error {
 	return nil
 }
 
-// probeDisks runs a round on some targets, and gives peers the rates of their writes and reads, up to most.
+// probeDisks runs one round on the given targets. It records their write and read rates in peers, capped at most.
 func (r *run) probeDisks(ctx context.Context, targets []int, peers *[2]report.Peers, most [2]float64) (results [2]report.Result, err error) {
 	m, err := r.round(ctx, report.Result{Layer: diskLayer, Name: "disks", Unit: report.ByteRate}, load.Phase{Kind: load.Disk, Targets: targets})
 	for i, p := range peers {

@@ -38,8 +38,8 @@ func (r *run) fallbacks(ctx context.Context) error {
 	return nil
 }
 
-// outages records the targets that were down before the run or during it. Nothing else would name them, since only the
-// others are probed.
+// outages records the targets that were down before or during the run. The report would otherwise omit them, because
+// only targets that are up are probed.
 func (r *run) outages(ctx context.Context) error {
 	clusters, err := ask[load.Cluster](ctx, r, "asking the cluster", load.Order{Describe: true})
 	if err != nil {

@@ -9,14 +9,15 @@ import (
 	"rfs/bench/internal/cluster/report"
 )
 
-// A turn is a job on some nodes, in each file system.
+// A turn is a job with a node count. It runs once on each file system.
 type turn struct {
 	job
 	layer string
 	nodes int
 }
 
-// turns returns those of a layer that --only allows, without the phases that it does not.
+// turns returns a layer's turns with only the allowed phases. A job's first phase creates its files, so it is kept
+// even if it is not allowed, but is then not reported.
 func (r *run) turns(layer string, nodes int, allowed func(name string) bool) (list []turn) {
 	for _, j := range jobs(r.Settings) {
 		t := turn{job{set: j.set}, layer, nodes}
@@ -51,7 +52,8 @@ func (r *run) scalingTurns() (list []turn) {
 	return list
 }
 
-// files runs all jobs in each repetition, so that a disturbance spoils one of each at most.
+// files runs the whole list of jobs once per repetition, so that a short disturbance spoils at most one repetition of
+// each job.
 func (r *run) files(ctx context.Context) error {
 	nodes := map[string][]report.Part{report.EasyWrite: report.PartsOf(r.Nodes), report.EasyRead: report.PartsOf(r.Nodes)}
 	for i := range r.Repetitions {
@@ -114,7 +116,8 @@ func (r *run) runTurn(ctx context.Context, t turn, dir int, seen func(*measureme
 		if p.kind == load.Tree {
 			lap = load.Lap{}
 		}
-		flush := p.name == "" && (p.kind == load.Create || p.kind == load.Tree) // else the next phase would wait for their bytes
+		// Flush after an unreported setup phase, or the next phase would wait for its writes.
+		flush := p.name == "" && (p.kind == load.Create || p.kind == load.Tree)
 		m, err := r.measure(ctx, res, load.Phase{Kind: p.kind, Nodes: t.nodes, Ranks: r.Ranks, Steps: steps, Set: set, Flush: flush}, lap)
 		if err != nil {
 			return err

@@ -11,8 +11,8 @@ import (
 const (
 	hardRecord  = 47008
 	hardFile    = 3901
-	header      = 512      // of a checkpoint, after which no array is aligned
-	smallSample = 110_000  // a picture of ImageNet
+	header      = 512      // a checkpoint's header, which misaligns all later writes
+	smallSample = 110_000  // an ImageNet image
 	largeSample = 16 << 20 // a shard of a data set
 	module      = 16 << 10
 	modules     = 500
@@ -20,8 +20,8 @@ const (
 
 // A job is a set of files with the phases that make, use and remove it.
 type job struct {
-	set    load.Set // Count is what a rank makes at most
-	phases []phase  // the first makes the set
+	set    load.Set // Count is the maximum number of records or files per rank
+	phases []phase  // the first phase creates the files
 }
 
 type phase struct {
@@ -33,7 +33,7 @@ type phase struct {
 // jobs returns the jobs of a run, in their order.
 func jobs(s report.Settings) []job {
 	const bytes, ops = report.ByteRate, report.OpRate
-	part := s.Block / 4 // of the jobs beyond the IO500
+	part := s.Block / 4 // bytes per rank in the jobs that are not part of the IO500
 	return []job{
 		{load.Set{Name: "ior-easy", Size: s.Transfer, Count: s.Block / s.Transfer},
 			[]phase{{report.EasyWrite, load.Write, bytes}, {report.EasyRead, load.Read, bytes}, {randomRead, load.Random, ops}}},
@@ -59,10 +59,10 @@ const (
 	easyCreate = "mdtest-easy-write"
 )
 
-// steps returns the most that a rank makes in the phase, if each has made count records or files.
+// steps returns the maximum number of steps per rank in the phase, if each rank has count records or files.
 func (p phase) steps(count int64) int64 {
 	switch p.kind {
-	case load.Random, load.Find: // they know their end
+	case load.Random, load.Find: // these tasks stop by themselves
 		return math.MaxInt64
 	case load.Import:
 		return 1

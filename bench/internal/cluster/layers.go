@@ -30,10 +30,11 @@ const (
 	commands   = "commands"
 )
 
-// rounds is how often each part is measured. Its best round counts, so that a disturbance names nothing.
+// rounds is how often each part is measured. The best round counts, so that a short disturbance does not make a
+// healthy part look slow.
 const rounds = 3
 
-// layers measures what the files stand on. A layer that fails leaves a note, and the run goes on.
+// layers measures the layers below the file system. If a layer fails, the report says so and the run continues.
 func (r *run) layers(ctx context.Context) error {
 	err := r.layer(ctx, memoryLayer, r.memory)
 	switch {
@@ -98,10 +99,10 @@ func (r *run) repeat(ctx context.Context, res report.Result, p load.Phase) ([]re
 	return nodes, nil
 }
 
-// scheme returns that of the pool, or the usual one.
+// scheme returns the pool's numbers of data and parity shards. They default to 4 and 2.
 func (r *run) scheme() (k, m int) { return cmp.Or(r.cluster.K, 4), cmp.Or(r.cluster.M, 2) }
 
-// payload returns the share of a file's own bytes in those that the network and the disks move for it.
+// payload returns the fraction of network and disk traffic that is file data rather than parity.
 func (r *run) payload(direction string) float64 {
 	if k, m := r.scheme(); direction == report.Write {
 		return float64(k) / float64(k+m)
@@ -117,7 +118,7 @@ func (r *run) memory(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		for i := range nodes { // nodes of several sizes are no fault
+		for i := range nodes { // compare rates per CPU, so that a smaller node does not look slow
 			nodes[i].Rate /= float64(r.hosts[i].CPUs)
 		}
 		r.report.Peers = append(r.report.Peers, report.Peers{Kind: report.Node, In: name + " by a processor", Parts: nodes})

@@ -14,8 +14,8 @@ import (
 // A measurement is one run of a phase.
 type measurement struct {
 	report.Result
-	steps int64     // that the fastest rank has made; after a wear-out all have
-	nodes []float64 // the rate of each until the stonewall
+	steps int64     // steps of the fastest rank; after a wear-out, of every rank
+	nodes []float64 // each node's rate until the stonewall
 	disks []load.DiskSample
 }
 
@@ -57,7 +57,7 @@ func (m *measurement) amount(ops, bytes int64) float64 {
 	return float64(ops)
 }
 
-// takeLap reports whether ranks wait for another lap.
+// takeLap records the results of a lap, and reports whether any ranks are waiting for another lap.
 func (m *measurement) takeLap(done []load.Done) (waiting bool) {
 	first := m.nodes == nil
 	m.Ops, m.Bytes = 0, 0

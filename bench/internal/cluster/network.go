@@ -18,8 +18,8 @@ var (
 func pairOf(direction string) string   { return "network " + direction + ", a pair" }
 func allToAll(direction string) string { return "network " + direction + ", all to all" }
 
-// network measures the paths from the nodes to the servers: as the nodes are configured, then rail by rail, and over
-// TCP if that is another transport.
+// network measures the paths from the nodes to the servers with the configured transport. If that uses RDMA, it then
+// measures each rail alone, and TCP.
 func (r *run) network(ctx context.Context) error {
 	rails := float64(max(len(r.links[0].Rails), 1))
 	if err := r.way(ctx, "", rails); err != nil {
@@ -46,8 +46,8 @@ func (r *run) network(ctx context.Context) error {
 	return other(load.Way{TCP: true}, "tcp", 1)
 }
 
-// way measures the workers' current connections, which use the given number of rails. The name is empty if they are as
-// the nodes' configuration makes them.
+// way measures the workers' current connections, which use the given number of rails. The name is empty for the
+// configured transport.
 func (r *run) way(ctx context.Context, name string, rails float64) error {
 	var fastest, sum float64
 	known := true
@@ -88,7 +88,7 @@ func (r *run) pairs(ctx context.Context, res report.Result, direction string) er
 				servers[s].Reached(m.nodes[n])
 			}
 		}
-		slices.Sort(m.nodes) // those without a partner come first
+		slices.Sort(m.nodes) // nodes without a partner have rate 0, and sort first
 		m.Rate, m.Timeline = harness.MedianOf(m.nodes[max(len(nodes)-len(servers), 0):]), nil
 		r.report.Add(m.Result)
 		res.Rate, res.Time = max(res.Rate, m.Rate), res.Time+m.Time
@@ -104,9 +104,8 @@ func (r *run) pairs(ctx context.Context, res report.Result, direction string) er
 	return nil
 }
 
-// pairings returns for each round the server of each node, or -1. All rounds have equally many pairs, and nobody is in
-// two of them. Each node and each server meets as many partners as there are rounds of a layer, if there are that
-// many.
+// pairings returns, for each round, the server paired with each node, or -1. All rounds have the same number of pairs,
+// and no node or server appears twice in a round. Each meets at least `rounds` partners, if that many exist.
 func pairings(nodes, servers int) (schedule [][]int) {
 	few, many := min(nodes, servers), max(nodes, servers)
 	for shift := range rounds {

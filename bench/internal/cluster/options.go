@@ -37,11 +37,11 @@ const (
 type Options struct {
 	Nodes   []string // default: this machine
 	Launch  string   // see agent.Launch.Command; default: srun inside a Slurm job, else ssh
-	Program string   // rfs-bench on the nodes; default: the path of this one
-	Config  string   // of rfs on the nodes; default: each node's own
+	Program string   // path of rfs-bench on the nodes; default: the path of this program
+	Config  string   // path of the client configuration on the nodes; default: each node's own
 	Dir     string
 	Against []string // DIR=NAME
-	Only    []string // words, of which a phase's name or layer must have one; default: all
+	Only    []string // run only phases whose name or layer contains one of these words; default: all
 	report.Settings
 	Progress io.Writer
 }
@@ -141,14 +141,15 @@ func (o *Options) launchers() (_ []agent.Launcher, err error) {
 	} else if l.Command == "" && !agent.InSlurm() {
 		l.Command = ssh
 	}
-	if l.Command != "" && filepath.Base(strings.Fields(l.Command)[0]) == "ssh" { // a shell on the node reads the words
+	// Quote the path, because ssh passes the command to a shell on the node.
+	if l.Command != "" && filepath.Base(strings.Fields(l.Command)[0]) == "ssh" {
 		program = "'" + strings.ReplaceAll(program, "'", `'\''`) + "'"
 	}
 	l.Nodes, l.Argv = o.Nodes, []string{program, WorkerCommand}
 	return l.Launchers(), nil
 }
 
-// roundTime is how long a layer is measured at a time.
+// roundTime returns the duration of one round of a layer's measurement.
 func (o *Options) roundTime() time.Duration {
 	if o.Stonewall == 0 {
 		return time.Second

@@ -24,12 +24,12 @@ type run struct {
 	crew    *crew.Crew
 	screen  *screen
 	report  *report.Report
-	name    string // of its directories
-	made    bool   // these may exist
+	name    string // name of the run's directories
+	made    bool   // the directories may exist
 	hosts   []load.Host
 	cluster load.Cluster
 	links   []load.Links // of each worker; nil if they have not reached the cluster
-	sets    int          // made so far
+	sets    int          // number of file sets created so far
 }
 
 // Run measures a site. It leaves no file or process behind, even if ctx ends. After a failure it returns the phases
@@ -146,7 +146,8 @@ func (r *run) end() error {
 	if cleaned || !r.made {
 		return err
 	}
-	for _, s := range r.report.Systems { // all workers died, and this machine may have the directories too
+	// All workers died. Try to remove the directories from this machine, which may mount them too.
+	for _, s := range r.report.Systems {
 		dir := filepath.Join(strings.ReplaceAll(s.Dir, "{node}", r.Nodes[0]), r.name)
 		if _, missing := os.Stat(dir); missing != nil || os.RemoveAll(dir) != nil {
 			err = errors.Join(err, fmt.Errorf("no worker was left to remove %s: please remove it", dir))

@@ -14,10 +14,10 @@ import (
 	"rfs/internal/cli"
 )
 
-// logEvery is how often a log gets the progress of a long phase.
+// logEvery is how often the progress of a long phase is printed if the output is not a terminal.
 const logEvery = 10 * time.Second
 
-// A screen shows lines that stay, and on a terminal the progress in one below them.
+// A screen prints log lines. On a terminal it also keeps a progress line below them.
 type screen struct {
 	mu       sync.Mutex
 	out      io.Writer

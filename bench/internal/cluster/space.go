@@ -15,7 +15,7 @@ const (
 	// fillLimit is the share of the free space that a job may take. Other users go on writing, and a nearly full file
 	// system is slower.
 	fillLimit = 0.8
-	// freeLimit is how long a job waits for the space of the files that the one before has removed.
+	// freeLimit is how long a job waits for the space of the previous job's files to be freed.
 	freeLimit = 2 * time.Minute
 )
 
@@ -48,7 +48,7 @@ func (r *run) checkSpace(context.Context) error {
 
 func size(bytes float64) string { return cli.Bytes(int64(min(bytes, 1<<62))) }
 
-// fits returns an error that says with which option the turn would fit, if it does not.
+// fits checks that the turn fits into the free space. Its error says which option to reduce.
 func (r *run) fits(t turn, fs load.FileSystem) error {
 	bytes, files := t.need(t.nodes * r.Ranks)
 	if usable := fillLimit * float64(fs.Files); fs.Files >= 0 && files > usable {

@@ -148,8 +148,8 @@ func (m *Client) Disconnect(ctx context.Context) (err error) {
 	return err
 }
 
-// Unmount ends the mounts. The load has ended by now, so a mount that is still busy after a second is held only by a
-// container that has copied it, and is cut off.
+// Unmount unmounts all clients, by force if a mount is still busy after a second. The load has ended by now, so such a
+// mount can only be held by a container that has copied it.
 func (c *Cluster) Unmount() (err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()

@@ -5,7 +5,8 @@ import (
 	"rfs/transport/wire"
 )
 
-// Counts say what a load has asked of a cluster of rfs. Unlike times, they hardly depend on the machine.
+// Counts are the requests and bytes that a load has caused in an rfs cluster. Unlike times, they hardly depend on the
+// machine.
 type Counts struct {
 	Requests int64 `json:"fuse_requests"` // to the present mounts
 	Calls    int64 `json:"service_calls"` // to the metadata service, with a few heartbeats a second
@@ -26,7 +27,7 @@ func CountsOf(s System) (n Counts) {
 	for _, calls := range RequestsOf(s) {
 		n.Requests += calls
 	}
-	families, _ := metrics.Registry.Gather() // after an error it still has all that could be gathered
+	families, _ := metrics.Registry.Gather() // returns partial results after an error
 	for _, f := range families {
 		for _, m := range f.GetMetric() {
 			label := map[string]string{}
@@ -59,7 +60,7 @@ func (n *Counts) add(metric string, label map[string]string, value int64) {
 	}
 }
 
-// Since returns the counts since earlier ones.
+// Since returns the increase from the earlier counts m to n.
 func (n Counts) Since(m Counts) Counts {
 	return Counts{
 		n.Requests - m.Requests, n.Calls - m.Calls, n.Commands - m.Commands, n.Reads - m.Reads, n.Writes - m.Writes,

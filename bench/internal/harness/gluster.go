@@ -14,11 +14,11 @@ import (
 	"time"
 )
 
-// Gluster is a GlusterFS volume as `gluster volume create` makes it, with six bricks, of which any two may be
-// lost. Its glusterd keeps all files below dir, apart from those of a glusterd that the machine may run.
+// Gluster is a GlusterFS volume with default settings and six bricks, of which any two may be lost. Its glusterd keeps
+// all files below Dir, separate from those of any other glusterd on the machine.
 type Gluster struct {
 	Dir    string
-	points []string // mounted
+	points []string // active mount points
 	daemon *exec.Cmd
 }
 

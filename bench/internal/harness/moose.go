@@ -12,8 +12,8 @@ import (
 	"syscall"
 )
 
-// moose is a MooseFS with three chunk servers and three copies of each file, of which any two may be lost. It refuses
-// the addresses of the loopback device, and so runs in a network namespace of its own: that of its master.
+// moose is a MooseFS with three chunk servers and three copies of each file, of which any two may be lost. MooseFS
+// rejects loopback addresses, so all its processes run in a network namespace that is created for the master.
 type moose struct {
 	dir     string
 	servers []*exec.Cmd // the master first
@@ -58,7 +58,8 @@ func newMoose(ctx context.Context, dir string) (_ System, err error) {
 	return m, err
 }
 
-// startServer starts a daemon in a directory of its own with the files, in which $DIR stands for that directory.
+// startServer creates a directory with the given files, and starts a daemon that uses it. $DIR in the files' contents
+// is replaced by that directory.
 func (m *moose) startServer(program string, files map[string]string) error {
 	dir := filepath.Join(m.dir, fmt.Sprint(program, len(m.servers)))
 	files["cfg"] += fmt.Sprintf(mooseDaemon, dir)
@@ -101,7 +102,7 @@ func (m *moose) start(list *[]*exec.Cmd, args ...string) error {
 	return err
 }
 
-// awaitFile waits until a file has a text n times.
+// awaitFile waits until the file contains text at least n times.
 func awaitFile(ctx context.Context, path, text string, n int) error {
 	return retry(ctx, func() error {
 		if b, _ := os.ReadFile(path); strings.Count(string(b), text) < n {

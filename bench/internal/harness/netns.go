@@ -35,7 +35,7 @@ func (w *Workdir) NewNetns() (n Netns, _ error) {
 	return n, err
 }
 
-// Enter calls do in a namespace of NewNetns. The sockets and devices that it makes stay there.
+// Enter calls do inside n, which must come from NewNetns. Sockets and devices that do creates stay in the namespace.
 func (n Netns) Enter(do func() error) error {
 	f, err := os.Open(string(n))
 	if err != nil {

@@ -32,7 +32,7 @@ func run(ctx context.Context, name string, args ...string) error {
 	return runCommand(ctx, name, Command(ctx, name, args...))
 }
 
-// runCommand runs c. Its error has the given name and the output.
+// runCommand runs c. The returned error includes name and the command's output.
 func runCommand(ctx context.Context, name string, c *exec.Cmd) error {
 	out, err := c.CombinedOutput()
 	if ctx.Err() != nil {

@@ -31,8 +31,8 @@ func GroupBy[T any, K comparable](results []T, key func(T) K) (groups [][]T) {
 	return groups
 }
 
-// Middle returns the results in the middle of the order by key: one of an odd number, and two of an even number.
-// It serves results that can be added up, so that both of two rounds count.
+// Middle sorts by key and returns the middle result, or the middle two if the count is even. It is meant for results
+// that can be added up, so that a run with two rounds uses both.
 func Middle[T any, K cmp.Ordered](results []T, key func(T) K) []T {
 	if len(results) == 0 {
 		return nil

@@ -31,7 +31,8 @@ type Starter struct {
 	Start func(ctx context.Context, dir string) (System, error)
 }
 
-// Peers returns the other distributed file systems that can run here, and says on progress which cannot.
+// Peers returns the other distributed file systems that can run here. It prints a line to progress for each that
+// cannot.
 func Peers(progress io.Writer) (list []Starter) {
 	if CanRun("glusterd") {
 		list = append(list, Starter{"GlusterFS 4+2", NewGluster})
@@ -60,8 +61,8 @@ func Only(all []Starter, words []string) (list []Starter, _ error) {
 	return list, nil
 }
 
-// HasWord reports whether a name has one of the words, or there are no words. At the start of the name case does not
-// matter. Elsewhere it does, so that "rfs" is not in "GlusterFS".
+// HasWord reports whether name contains one of the words, or words is empty. A match at the start of the name ignores
+// case. Other matches are case-sensitive, so that "rfs" does not match "GlusterFS".
 func HasWord(name string, words []string) bool {
 	return len(words) == 0 || slices.ContainsFunc(words, func(w string) bool {
 		return strings.Contains(name, w) || strings.HasPrefix(strings.ToLower(name), strings.ToLower(w))
@@ -95,8 +96,9 @@ func Remount(ctx context.Context, s System, clients int) (dirs []string, _ error
 // FoldAfter is the time after a write within which rfs begins to fold its overlays.
 const FoldAfter = 6 * time.Second
 
-// WaitIdle waits until a system has finished the background work of the last job, and returns its usage by then. It
-// waits at least for the given time, within which that work begins, and then until the system hardly uses the CPU.
+// WaitIdle waits until a system has finished the last job's background work, and returns its usage at that point. It
+// waits for at least background, so that this work has begun, and then until the system is nearly idle, for up to 30 s
+// in all.
 func WaitIdle(ctx context.Context, s interface{ Usage() (Usage, error) }, background time.Duration) (Usage, error) {
 	const interval, idleCPU, timeout = 250 * time.Millisecond, 25 * time.Millisecond, 30 * time.Second
 	last, err := s.Usage()
@@ -112,7 +114,7 @@ func WaitIdle(ctx context.Context, s interface{ Usage() (Usage, error) }, backgr
 	return last, err
 }
 
-// Bare is a System that is only a directory, on whichever file system has it.
+// Bare is a System that is a plain directory on an existing file system.
 type Bare struct{ Dir string }
 
 // NewBare returns the directory as it is.

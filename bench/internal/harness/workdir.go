@@ -22,8 +22,8 @@ type Workdir struct {
 	undo []func() error
 }
 
-// NewWorkdir makes a directory below parent, or below that for temporary files if parent is empty. Its commands look
-// for programs in programDirs before PATH.
+// NewWorkdir makes a directory below parent, or below os.TempDir if parent is empty. Its commands look for programs in
+// programDirs before PATH.
 func NewWorkdir(parent string, programDirs ...string) (*Workdir, error) {
 	parent, err := filepath.Abs(cmp.Or(parent, os.TempDir()))
 	if err != nil {
@@ -89,7 +89,7 @@ func (w *Workdir) Mount(ctx context.Context, n Netns, name string, flags ...stri
 	})
 }
 
-// OnClose registers a function that Stop or Close calls, before those that were registered earlier.
+// OnClose registers a function for Stop or Close to call. The functions run in reverse order of registration.
 func (w *Workdir) OnClose(undo func() error) { w.undo = append(w.undo, undo) }
 
 // Stop ends everything that was started, but leaves the files.

@@ -58,9 +58,9 @@ func named(words []string) (names []string, _ error) {
 type installed struct {
 	name   string
 	python string
-	home   string // has the scripts and the temporary files
+	home   string // directory for the scripts and the temporary files
 	scale  float64
-	sums   map[string]uint32 // of each step's results, from its first run
+	sums   map[string]uint32 // checksum of each step's results, from its first run
 }
 
 // An outcome is the output of python/step.py.
@@ -87,11 +87,11 @@ func (p *installed) findPython(ctx context.Context) (missing string, _ error) {
 	return missing, nil
 }
 
-// step carries out a step in the program's directory below dir. It fails if the step has had other results before.
+// step runs a step in the program's directory below dir. It fails if the results differ from an earlier run's.
 func (p *installed) step(ctx context.Context, step, dir string) (o outcome, _ error) {
 	c := harness.Command(ctx, p.python, filepath.Join(p.home, "python/step.py"), p.name, step, filepath.Join(dir, p.name), fmt.Sprint(p.scale))
 	c.Cancel = func() error { return syscall.Kill(-c.Process.Pid, syscall.SIGKILL) }
-	c.Env = append(os.Environ(), "TMPDIR="+p.home, "OPENBLAS_NUM_THREADS=1") // its idle threads spin
+	c.Env = append(os.Environ(), "TMPDIR="+p.home, "OPENBLAS_NUM_THREADS=1") // OpenBLAS's idle threads spin
 	var stderr bytes.Buffer
 	c.Stderr = &stderr
 	out, err := c.Output()

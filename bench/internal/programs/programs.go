@@ -8,8 +8,8 @@
 //	run       is measured, without the start of Python and its imports
 //	check     reads what run has written
 //
-// The steps have fixed seeds, and sum up their results. All run on tmpfs first, and must have the same sums on each
-// other file system. The time on tmpfs is the program's own, which no file system can save.
+// The steps use fixed seeds, and compute a checksum of their results. All run on tmpfs first, and must produce the
+// same checksums on every other file system. The time on tmpfs is the program's own, which no file system can reduce.
 package programs
 
 import (
@@ -37,7 +37,7 @@ type Options struct {
 	Dirs     []string      // directories to run in; none: rfs and its peers are started
 	Only     []string      // start only file systems whose name has one of these words; none: all
 	Stores   string        // the directory for their stores; empty: memory
-	Settle   time.Duration // least time after writes for which the background work of rfs is counted
+	Settle   time.Duration // minimum time to keep counting the background work of rfs after writes
 	Progress io.Writer     // gets a line for each run
 }
 
@@ -48,7 +48,7 @@ type Run struct {
 	Program  string           `json:"program"`
 	Time     time.Duration    `json:"ns"`
 	CPU      time.Duration    `json:"cpu_ns,omitempty"` // of the file system's processes
-	Used     int64            `json:"used_bytes"`       // that the program wanted to read and write
+	Used     int64            `json:"used_bytes"`       // bytes that the program wanted to read and write
 	Counts   harness.Counts   `json:"counts,omitzero"`
 	Requests map[string]int64 `json:"fuse_requests_by_op,omitempty"`
 }
@@ -189,8 +189,8 @@ func (o Options) run(ctx context.Context, s harness.System, p *installed) (Run, 
 	}, err
 }
 
-// uncached returns a new mount of the file system. A given directory cannot be mounted anew, so its files below sub
-// are taken out of the kernel's cache instead.
+// uncached remounts the file system, and returns the mount point. A plain directory cannot be remounted, so its files
+// below sub are dropped from the page cache instead.
 func uncached(ctx context.Context, s harness.System, sub string) (string, error) {
 	if given, ok := s.(harness.Bare); ok {
 		return given.Dir, harness.EachFileIn(filepath.Join(given.Dir, sub), harness.DropPages)
@@ -202,7 +202,8 @@ func uncached(ctx context.Context, s harness.System, sub string) (string, error)
 	return dirs[0], nil
 }
 
-// settle waits for the background work of all that happened since the counts, and returns the usage by then.
+// settle waits for the system's background work, and returns its usage at that point. It waits for at least o.Settle
+// if there were writes after the counts in since were taken.
 func (o Options) settle(ctx context.Context, s harness.System, since harness.Counts) (harness.Usage, error) {
 	if _, given := s.(harness.Bare); given {
 		return s.Usage()

@@ -29,18 +29,18 @@ type conn struct {
 	Endpoint
 	net   net.Conn // nil before the first request, and after the server has closed it
 	in    *bufio.Reader
-	head  []byte       // of the request
-	piece []byte       // of a payload that is read
-	page  bytes.Buffer // of a listing
-	day   string       // for which mac has its key
+	head  []byte       // buffer for the request's headers
+	piece []byte       // buffer for a piece of a GET's payload
+	page  bytes.Buffer // buffer for a page of a listing
+	day   string       // the day for which mac's signing key is valid
 	mac   hash.Hash
 }
 
 // requestTimeout ends a run whose server hangs.
 const requestTimeout = 2 * time.Minute
 
-// do sends a request, and gives a successful answer to read, unless that is nil. The path needs no escapes, and the
-// query is in the canonical form.
+// do sends a request, and passes a successful response to read, if read is not nil. The path must not need escaping,
+// and the query must be in canonical form.
 func (c *conn) do(method, path, query string, body []byte, read func(*http.Response) error) (err error) {
 	defer func() {
 		if err != nil {

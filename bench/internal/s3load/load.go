@@ -32,7 +32,7 @@ type set struct {
 
 var large, small, listed = set{"large", 10 << 20}, set{"small", 10 << 10}, set{"listed", 0}
 
-// noise holds the content of all objects. Each begins at another place, so that a mix-up is found.
+// noise holds the content of all objects. Each object starts at a different offset, so that a mix-up is detected.
 var noise = sync.OnceValue(func() []byte {
 	p := make([]byte, 2*large.size)
 	_, _ = rand.NewChaCha8([32]byte{}).Read(p)
@@ -92,8 +92,8 @@ func (l *load) read(c *conn, s set, i, compared int) error {
 	})
 }
 
-// each calls f for the numbers below n on all connections, until ctx ends. It interrupts no request, so the numbers
-// below done are exactly those that were sent, and no PUT can arrive after the clean-up.
+// each calls f for 0 to n-1, spread over all connections, until ctx ends. It never interrupts a request, so exactly
+// the numbers below done were sent, and no PUT can arrive after the cleanup.
 func (l *load) each(ctx context.Context, n int, f func(c *conn, i int) error) (done int, err error) {
 	var next atomic.Int64
 	g, ctx := errgroup.WithContext(ctx)
@@ -116,7 +116,7 @@ func (l *load) each(ctx context.Context, n int, f func(c *conn, i int) error) (d
 	return min(int(next.Load()), n), err
 }
 
-// run is each for an op.
+// run applies an op to the first n objects of a set, using l.each.
 func (l *load) run(ctx context.Context, do op, s set, n int) (done int, err error) {
 	return l.each(ctx, n, func(c *conn, i int) error { return do(l, c, s, i) })
 }

@@ -25,9 +25,9 @@ type Options struct {
 	Small       int           // objects of 10 KiB
 	Keys        int           // empty objects that are listed
 	Concurrency int           // requests under way; a listing has one
-	Limit       time.Duration // after which a job begins no more requests
+	Limit       time.Duration // a job starts no more requests after this time
 	Rounds      int           // how often each system runs each job
-	Only, Jobs  []string      // words, of which the name of a system and of a job must have one; none: all
+	Only, Jobs  []string      // run only systems and jobs whose names contain one of these words; empty: all
 	Dir         string        // for the data of the systems
 	Progress    io.Writer
 }
@@ -50,7 +50,7 @@ type job struct {
 	do   op
 }
 
-// objectJobs has the jobs of each set, which begin with its PUT.
+// objectJobs lists the jobs for each set. The first job of each set is its PUT.
 var objectJobs = [][]job{
 	{{"PUT 10 MiB", large, (*load).put}, {"GET 10 MiB", large, (*load).get}},
 	{{"PUT 10 KiB", small, (*load).put}, {"GET 10 KiB", small, (*load).get}, {"HEAD 10 KiB", small, (*load).head}, {"DELETE 10 KiB", small, (*load).delete}},
@@ -132,7 +132,7 @@ func (r *run) objects(ctx context.Context, s *system) error {
 	return nil
 }
 
-// listing lists the keys, which it puts in the first round.
+// listing measures a listing. In the first round it creates the keys beforehand.
 func (r *run) listing(ctx context.Context, s *system) error {
 	j := job{name: listJob, set: listed}
 	if !r.wants(j) {

@@ -20,7 +20,7 @@ import (
 type link struct {
 	ends  [2]end
 	delay atomic.Int64 // ns, one way
-	rate  atomic.Int64 // bytes a second, each way; 0: any
+	rate  atomic.Int64 // bytes per second in each direction; 0: unlimited
 	down  atomic.Bool
 	pumps sync.WaitGroup
 }

@@ -22,9 +22,9 @@ import (
 
 // Options say how much Measure measures. A size of 0 leaves its part out.
 type Options struct {
-	Files     int   // of 1 KiB
-	MiB       int   // of the file of which one MiB changes
-	LinkMiB   int   // that cross the long link
+	Files     int   // number of 1 KiB files
+	MiB       int   // size of the large file, in which one MiB changes
+	LinkMiB   int   // data to send over the long link
 	Rate      int64 // of the long link, in bytes a second
 	RoundTrip time.Duration
 	Command   string // path of rfs
@@ -41,7 +41,7 @@ type Row struct {
 	// OfTime and OfBytes compare a run with the first one of its tree.
 	OfTime  float64 `json:"of_first_time,omitempty"`
 	OfBytes float64 `json:"of_first_bytes,omitempty"`
-	// Filled is the part of a long link's rate that the busier way has carried while it was up.
+	// Filled is the utilization of the long link in its busier direction, not counting the time that it was down.
 	Filled float64 `json:"filled,omitempty"`
 }
 
@@ -108,7 +108,7 @@ func (s *sites) measure(name string, first *Row, breaks bool, run func() error) 
 	return r, err
 }
 
-// A step is a change of the near tree, and the line that is measured after it.
+// A step is a shell command that changes the near tree, and a command line that is measured after the change.
 type step struct{ name, change, line string }
 
 // steps measures each step relative to the first. At the end it checks that both clusters have the same tree.
@@ -197,7 +197,7 @@ func (s *sites) longLink() error {
 	return s.shell("diff -r near/long near/back; diff -r near/long far/broken")
 }
 
-// breakLink takes the link down again and again until ctx ends, and returns for how long.
+// breakLink repeatedly takes the link down until ctx ends, and returns the total downtime.
 func (s *sites) breakLink(ctx context.Context) (down time.Duration) {
 	for pause.For(ctx, 7*time.Second) {
 		began := time.Now()
@@ -229,7 +229,7 @@ func (s *sites) stream() error {
 	defer context.AfterFunc(s.ctx, func() { in.Close() })()
 	go func() {
 		all := net.Buffers(slices.Repeat([][]byte{make([]byte, 1<<20)}, s.LinkMiB))
-		_, _ = all.WriteTo(out) // the reader sees the end
+		_, _ = all.WriteTo(out) // after an error, the reader fails with an early EOF
 		out.Close()
 	}()
 	_, err = io.CopyN(io.Discard, in, int64(s.LinkMiB)<<20)

@@ -12,16 +12,16 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// A bed prepares a file system for one point after the other, and measures them. They come inOrder.
+// A bed prepares a file system for each point, and measures the point. The points must be sorted by inOrder.
 type bed struct {
 	system harness.System
 	worker *worker
 	mounts []string
-	place  string // that the mounts show
+	place  string // the value of Point.Place for which the mounts are set up
 	serial int    // numbers the directories of the points
 
 	cluster *harness.Cluster // nil for other file systems
-	space   rfs.InodeID      // of the job
+	space   rfs.InodeID      // the inode of the job's space
 }
 
 const jobName = "sweep"
@@ -50,7 +50,8 @@ func (b *bed) isBare() bool {
 	return bare
 }
 
-// measure runs a point on a new mount, in a new directory. It returns nil if the file system refuses its way.
+// measure runs a point on a new mount, in a new directory. It returns nil if the file system does not support the
+// point's access method.
 func (b *bed) measure(ctx context.Context, p Point) (*Result, error) {
 	b.serial++
 	name := fmt.Sprint("p", b.serial)
@@ -71,7 +72,7 @@ func (b *bed) measure(ctx context.Context, p Point) (*Result, error) {
 	return res, b.do(p, 0, name, stepRemove)
 }
 
-// prepare makes the files of a point, gives them their age, and replaces the mount.
+// prepare creates the files of a point, brings them into the state that Point.Age names, and remounts.
 func (b *bed) prepare(ctx context.Context, p Point, name string) error {
 	aged := p.Age != absent && p.Age != fresh
 	err := b.moveTo(ctx, p.Place)
@@ -117,7 +118,7 @@ func (b *bed) run(p Point, dir string) (*Result, error) {
 	return res, err
 }
 
-// moveTo has the mounts show a place. A user's quota stays.
+// moveTo sets up the mounts for a value of Point.Place. Once a user quota is set, it is never removed.
 func (b *bed) moveTo(ctx context.Context, place string) error {
 	switch place {
 	case b.place:
@@ -150,7 +151,7 @@ func (b *bed) account() *subtree.Scope {
 	return p
 }
 
-// do has the worker carry out a step in a directory of a client.
+// do tells the worker to run a step in a directory on the given client's mount.
 func (b *bed) do(p Point, client int, dir string, s step) error {
 	_, err := b.worker.do(request{s, filepath.Join(b.mounts[client], dir), p})
 	return err

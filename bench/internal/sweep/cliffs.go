@@ -12,14 +12,14 @@ import (
 // steep is the factor above which a step is a cliff.
 const steep = 2
 
-// A Cliff is a pair of neighbouring points of which one costs over twice as much as its bytes explain.
+// A Cliff is a pair of neighbouring points where one costs more than twice what their bytes and opens would explain.
 type Cliff struct {
 	Workload string             `json:"workload"`
 	Axis     string             `json:"axis"`
 	From     string             `json:"from"` // the value of the cheap point
 	To       string             `json:"to"`
 	Factor   float64            `json:"factor"`  // of the time, or the highest of the counts
-	Factors  map[string]float64 `json:"factors"` // of each cost that is steep, by its key in a Result
+	Factors  map[string]float64 `json:"factors"` // each factor that exceeds steep, by the JSON key of its cost
 
 	foot, top *Result
 }
@@ -28,7 +28,7 @@ type Cliff struct {
 type cost struct {
 	key, name string
 	of        func(*Result) *int64
-	floor     int64 // a point may always cost this much: timers and heartbeats decide about smaller amounts
+	floor     int64 // the noise floor: smaller amounts are dominated by timers and heartbeats
 	format    func(float64) string
 }
 

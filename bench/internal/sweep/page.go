@@ -53,7 +53,7 @@ type strip struct {
 
 type cell struct {
 	Text, Title string  // empty if the point was not measured
-	Factor      float64 // of the highest cliff that has its top here
+	Factor      float64 // factor of the highest cliff whose expensive side is this point
 }
 
 // Heat returns the cell's colour, from 0 (no cliff) to 3.

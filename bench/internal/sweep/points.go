@@ -45,7 +45,7 @@ type workload struct {
 	size, call       int64
 	order, open, age string
 	least, most      int64 // its range of file sizes
-	calls            int64 // between an open and its close, at most
+	calls            int64 // maximum number of calls between an open and its close
 	oneFile          bool  // all opens are of the same file
 }
 
@@ -132,8 +132,9 @@ var axes = []axis{
 	{name: "second", word: func(p *Point) *string { return &p.Second }, words: []string{nobody, hasRead, reader, writer}},
 }
 
-// fileSizes returns the sizes of files. File systems change their methods at powers of two, and the bytes of a large
-// step would hide such a change. So the middle range has a size just below each power, and one just above.
+// fileSizes returns the values of the size axis. File systems switch strategies at powers of two, and in a large step
+// the extra bytes would hide the cost of a switch. So the middle range has one size just below each power, and one
+// just above.
 func fileSizes() []int64 {
 	list := []int64{kib, 2 * kib, 4 * kib, 8 * kib, 16 * kib, 32 * kib}
 	for n := int64(64 * kib); n <= 4*mib; n *= 2 {
@@ -149,8 +150,8 @@ func (a axis) value(p Point) string {
 	return *a.word(&p)
 }
 
-// through returns the points along the axis through a centre, with the centre.
-// It leaves out those that would do the same as another.
+// through returns the points that differ from centre only on this axis, including centre. It omits points that would
+// behave the same as another point.
 func (a axis) through(centre Point) (line []Point) {
 	p, w := centre, centre.workload()
 	for _, word := range a.words {
@@ -173,7 +174,7 @@ func (a axis) through(centre Point) (line []Point) {
 	return line
 }
 
-// set gives the point a value, like "age=cloned".
+// set applies a setting such as "age=cloned" to the point.
 func (p *Point) set(setting string) error {
 	name, value, _ := strings.Cut(setting, "=")
 	i, err := indexOf("axis", name, AxisNames())

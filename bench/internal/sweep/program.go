@@ -20,7 +20,7 @@ type step int
 const (
 	stepWarm   step = iota // have a new mount connect to its servers
 	stepMake               // make the directory, and the files that exist beforehand
-	stepEvict              // drop the files from the page cache, where there is no new mount
+	stepEvict              // drop the files from the page cache, if remounting is not possible
 	stepVisit              // be the second client
 	stepRun                // open, read or write, and close
 	stepCheck              // read back a sample of what was written
@@ -31,7 +31,7 @@ const (
 type program struct {
 	noise []byte // has the content of all files; it repeats after period bytes
 	buf   []byte
-	held  []*os.File // by the second client
+	held  []*os.File // files that the second client keeps open
 }
 
 // period is a prime number of blocks, so that a misplaced cell or stripe has other bytes.
@@ -83,7 +83,7 @@ func (g *program) do(req request) (rep reply, err error) {
 	return rep, err
 }
 
-// sources ends the name of the directory that has the sources of clones.
+// sources is the name suffix of the directory that holds the sources of clones.
 const sources = ".sources"
 
 func fileIn(dir string, i int) string { return filepath.Join(dir, strconv.Itoa(i)) }
@@ -161,7 +161,7 @@ func syncDir(dir string) error {
 	return errors.Join(err, f.Close())
 }
 
-// eachFile opens all files of a directory, and hands them over to use.
+// eachFile opens each file in a directory and passes it to use, which must close it.
 func eachFile(dir string, flags int, use func(*os.File) error) error {
 	entries, err := os.ReadDir(dir)
 	for i := 0; i < len(entries) && err == nil; i++ {
@@ -179,8 +179,9 @@ func evict(f *os.File) error {
 	return errors.Join(unix.SyncFileRange(fd, 0, 0, unix.SYNC_FILE_RANGE_WRITE_AND_WAIT), unix.Fadvise(fd, 0, 0, unix.FADV_DONTNEED), f.Close())
 }
 
-// visit lists the directory and reads the head of each file. A reader keeps the files open. A writer does so, too,
-// after it has written the same bytes back, and has made a file of its own beside them.
+// visit acts as the second client: it lists the directory and reads the start of each file. A reader then keeps the
+// files open. A writer also keeps them open, writes the same bytes back, and creates a file of its own in the
+// directory.
 func (g *program) visit(p Point, dir string) error {
 	flags, head := os.O_RDONLY, g.buf[:min(p.Size, block)]
 	if p.Second == writer {
@@ -250,7 +251,7 @@ func (g *program) read(f io.ReaderAt, version int, s span) error {
 func (g *program) check(p Point, dir string) error {
 	spans, i := p.spans(), p.files()-1
 	first, last := spans[0], spans[len(spans)-1]
-	var base int64 // of the spans in the file
+	var base int64 // file offset to which the spans are relative
 	if p.Open == appending {
 		if base = int64(p.opens()/p.files()-1) * (last.off + last.len); p.Age != absent {
 			base += p.Size

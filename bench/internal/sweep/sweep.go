@@ -10,8 +10,8 @@
 // system with a fixed price for an open and for a byte stays within that. A cliff is a pair that exceeds it by more
 // than a factor of 2.
 //
-// Other load on the machine only ever adds to a cost. So a point keeps the least of its measurements, and a cliff is
-// named only after its costly side was measured in each of several rounds. Very small costs are not compared.
+// Other load on the machine can only increase a cost. So a point keeps the minimum of its measurements, and a cliff is
+// reported only after its expensive side has been measured in several rounds. Very small costs are not compared.
 package sweep
 
 import (
@@ -55,11 +55,11 @@ type Map struct {
 	Cliffs []Cliff   `json:"cliffs"` // the highest first
 }
 
-// A Result has the least time and counts of all measurements of a point.
+// A Result holds the minimum time and counts over all measurements of a point.
 type Result struct {
 	Point
 	Opens  int            `json:"opens"`
-	Bytes  int64          `json:"bytes"` // that the program has read or written
+	Bytes  int64          `json:"bytes"` // bytes that the program has read or written
 	Time   time.Duration  `json:"ns"`    // from the first open to the last close
 	Counts harness.Counts `json:"counts,omitzero"`
 	Rounds int            `json:"rounds"`
@@ -72,7 +72,7 @@ type line struct {
 	points []Point
 }
 
-// Run sweeps each file system in turn. After an error the report has those that were finished, if there are any.
+// Run sweeps each file system in turn. After an error it still returns a report on those that were finished, if any.
 func Run(ctx context.Context, o Options) (*Report, error) {
 	lines, err := o.lines()
 	if err != nil {
@@ -126,7 +126,7 @@ func (o Options) lines() (list []line, _ error) {
 	return list, nil
 }
 
-// choose returns those of all whose names are asked for, or all if none is.
+// choose returns the elements of all whose names are in asked, or every element if asked is empty.
 func choose[T any](kind string, asked, names []string, all []T) (list []T, _ error) {
 	chosen := map[int]bool{}
 	for _, name := range asked {
@@ -144,7 +144,7 @@ func choose[T any](kind string, asked, names []string, all []T) (list []T, _ err
 	return list, nil
 }
 
-// sweep has all points measured in a first round, and the doubtful ones in more rounds until none is left.
+// sweep measures all points in a first round, and repeats the doubtful points in further rounds until none is left.
 func (o Options) sweep(m *Map, lines []line, round func(due []Point) error) error {
 	var due []Point
 	for _, l := range lines {
@@ -159,7 +159,8 @@ func (o Options) sweep(m *Map, lines []line, round func(due []Point) error) erro
 	return nil
 }
 
-// inOrder returns each point once, place by place. A user's quota comes last, since it changes a cluster for good.
+// inOrder removes duplicate points and sorts the rest by Place. Points under a user quota come last, because setting
+// the quota changes the cluster permanently.
 func inOrder(points []Point) (list []Point) {
 	for _, place := range []string{plain, inJob, userQuota} {
 		for _, p := range points {
@@ -200,8 +201,8 @@ func (o Options) round(ctx context.Context, s harness.System, m *Map, due []Poin
 	return nil
 }
 
-// doubtful returns the points that need another measurement. Noise at the top of a cliff may have made it,
-// and noise in the time of a centre would hide many.
+// doubtful returns the points that need another measurement: the expensive side of each cliff, because noise may have
+// caused the cliff, and the centres, because a noisy time there would hide many cliffs.
 func (o Options) doubtful(m *Map, lines []line) (list []Point) {
 	for _, l := range lines {
 		if !o.ByCounts {

@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A file is open in one of the ways. A program either reads or writes it.
+// A file is an open file, accessed as Point.Way specifies. A program either reads or writes it, never both.
 type file interface {
 	io.ReaderAt
 	io.WriterAt
@@ -65,17 +65,17 @@ type appender struct{ *os.File }
 
 func (a appender) WriteAt(b []byte, _ int64) (int, error) { return a.Write(b) }
 
-// buffered does what the buffered files of a language's library do, with a buffer of st_blksize as in Python: a read
-// that misses fills the buffer, writes in a row are gathered, and a call that is as large as the buffer bypasses it.
+// buffered imitates a language runtime's buffered I/O, with a buffer of st_blksize as in Python. A read that misses
+// fills the buffer, consecutive writes are coalesced, and a call at least as large as the buffer bypasses it.
 type buffered struct {
 	file
 	fd, size int
-	buf      []byte // has the bytes from off on
+	buf      []byte // the buffered data, which starts at file offset off
 	off      int64
 	dirty    bool
 }
 
-// spare is the memory of the last buffer. A new one for each file would measure the garbage collector.
+// spare is the buffer that all files reuse. Allocating one for each file would measure the garbage collector.
 var spare []byte
 
 func (f *buffered) restart(off int64) {

@@ -14,8 +14,8 @@ import (
 	"rfs/bench/internal/harness"
 )
 
-// WorkerCommand is the subcommand of rfs-bench that calls Work. All calls to the file system come from that process,
-// because the first one serves the mounts of rfs, and would deadlock on a page fault in one of them.
+// WorkerCommand is the subcommand of rfs-bench that calls Work. All file system calls come from that process, because
+// the parent serves the rfs mounts, and would deadlock on a page fault in one of them.
 const WorkerCommand = "sweep-worker"
 
 type request struct {
@@ -50,7 +50,7 @@ func Work(in io.Reader, out io.Writer) error {
 
 // A worker is the process that runs Work.
 type worker struct {
-	ctx      context.Context // kills it
+	ctx      context.Context // the process is killed when ctx ends
 	cmd      *exec.Cmd
 	requests io.WriteCloser
 	replies  *json.Decoder

@@ -16,15 +16,15 @@ import (
 )
 
 const (
-	startLimit   = 2 * time.Minute  // for a worker's first beat
-	silenceLimit = 30 * time.Second // between two beats
-	endLimit     = 3 * time.Second  // for the end of a process whose workers are gone
+	startLimit   = 2 * time.Minute  // timeout for a worker's first heartbeat
+	silenceLimit = 30 * time.Second // timeout between two heartbeats
+	endLimit     = 3 * time.Second  // timeout for a process to exit once its workers are gone
 )
 
 // ErrGone is wrapped by the error of a worker that takes no more orders.
 var ErrGone = errors.New("its worker is gone")
 
-// A Watcher is shown the sum of the workers' progress, and the nodes that the run waits for.
+// A Watcher is called with the workers' total progress, and with the nodes that have not answered yet.
 type Watcher func(done Progress, waiting []string)
 
 // A Crew has a worker on each node. One goroutine at a time may give it orders.
@@ -42,9 +42,9 @@ type Crew struct {
 type worker struct {
 	node     string
 	deadline time.Time // for its next message
-	pieces   []byte    // of a message that is not whole yet
+	pieces   []byte    // the pieces of an incomplete message
 	progress Progress
-	answer   *message // to the order under way
+	answer   *message // the answer to the current order
 	farewell *message
 	gone     error
 }
@@ -160,7 +160,7 @@ func (m *message) decode(node string, into any) error {
 	return json.Unmarshal(m.Answer, into)
 }
 
-// first returns the first error with the number of the others, since a thousand nodes tend to fail alike.
+// first returns the first error, annotated with the number of errors. A thousand nodes tend to fail in the same way.
 func first(errs []error) error {
 	switch len(errs) {
 	case 0:
@@ -179,7 +179,8 @@ func (c *Crew) await(ctx context.Context, watch Watcher, done func(*worker) (boo
 		var waiting []string
 		var errs []error
 		now := time.Now()
-		stopped := now.Sub(c.looked) > silenceLimit/2 // after Ctrl-Z, say, the workers' beats are still in the pipes
+		// If this process was suspended, for example by Ctrl-Z, the workers' heartbeats are still in the pipes.
+		stopped := now.Sub(c.looked) > silenceLimit/2
 		c.looked = now
 		c.mu.Lock()
 		for _, w := range c.workers {
@@ -215,7 +216,8 @@ func (c *Crew) await(ctx context.Context, watch Watcher, done func(*worker) (boo
 func (c *Crew) End(watch Watcher) (cleaned bool, err error) {
 	c.agents.CloseInput()
 	c.mu.Lock()
-	for _, w := range c.workers { // one that has not started yet has made nothing
+	// A worker that has not started yet has nothing to clean up, so wait only briefly for it.
+	for _, w := range c.workers {
 		if limit := time.Now().Add(silenceLimit); w.deadline.After(limit) {
 			w.deadline = time.Now().Add(endLimit)
 		}

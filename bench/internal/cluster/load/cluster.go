@@ -35,7 +35,7 @@ type cluster struct {
 	dir, name string // the run's first directory, and the node's directory in it
 
 	conn     *node.Cluster
-	run, own rfs.InodeID // of dir and name
+	run, own rfs.InodeID // the inodes of dir and name
 	pool     rfs.PoolID
 	session  *client.FS
 	tcp      *node.Network // without RDMA
@@ -43,12 +43,12 @@ type cluster struct {
 	Cluster
 	addrs    []transport.Addr // by server
 	carriers []string         // by server, as the node is configured
-	network  *node.Network    // of lines
+	network  *node.Network    // the network on which lines were dialed
 	lines    []transport.Conn // by server
-	disks    []DiskSample     // of the phase under way
+	disks    []DiskSample     // samples of the current phase
 }
 
-// open connects to the cluster of the node's configuration, and makes sure that it has the run's directory.
+// open connects to the cluster in the node's configuration, and checks that the run's directory is in that cluster.
 func (c *cluster) open(ctx context.Context, path string) error {
 	if c.conn != nil {
 		return nil

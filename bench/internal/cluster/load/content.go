@@ -7,12 +7,12 @@ import (
 	"math/rand/v2"
 )
 
-// Each piece that a rank writes is the start of one random pattern, so that nothing compresses it. Stamps of its file
-// and offset make it unlike all others. Where readers compare, each block has one, so that a block in the wrong place
-// is noticed.
+// Every write uses the start of one random pattern, so that the data is incompressible. Stamps derived from the file
+// and the offset make each write unique. If reads are verified, every block is stamped, so that a misplaced block is
+// detected.
 const (
 	block    = 4096
-	sparse   = 64 << 10 // the distance of the stamps elsewhere: each costs a miss of the processor's cache
+	sparse   = 64 << 10 // stamp interval if reads are not verified; each stamp costs a CPU cache miss
 	stampLen = 8
 )
 
@@ -27,14 +27,16 @@ func mix(x uint64) uint64 {
 	return hi ^ lo
 }
 
-// stamp makes b, a copy of the pattern, the piece at offset off of the file with this key.
+// stamp writes a stamp into b every distance bytes. b is a copy of the pattern that will be written at offset off of
+// the file with the given key.
 func stamp(b []byte, key uint64, off int64, distance int) {
 	for i := 0; i+stampLen <= len(b); i += distance {
 		binary.LittleEndian.PutUint64(b[i:], key+uint64(off)+uint64(i))
 	}
 }
 
-// firstWrong returns the offset of the first block of b that stamp would not have made of want, or -1.
+// firstWrong compares b with the stamped form of the pattern want. It returns the file offset of the first block that
+// differs, or -1.
 func firstWrong(b, want []byte, key uint64, off int64) int64 {
 	for i := 0; i < len(b); i += block {
 		from, end := i, min(i+block, len(b))
@@ -51,7 +53,7 @@ func firstWrong(b, want []byte, key uint64, off int64) int64 {
 	return -1
 }
 
-// shuffled returns the place of i in a fixed random order of the numbers below n.
+// shuffled maps i through a fixed pseudo-random permutation of the numbers below n.
 func shuffled(i, n int64) int64 {
 	width := max(bits.Len64(uint64(n-1)), 2)
 	mask := uint64(1)<<width - 1

@@ -16,10 +16,10 @@ import (
 type file struct {
 	fd   int
 	path string // "": it is not open
-	key  uint64 // of its stamps
+	key  uint64 // identifies the file in its stamps
 }
 
-// sys makes a system call, and gives its error the operation and the path.
+// sys makes a system call, and wraps its error with the operation and the path.
 func sys(op, path string, call func() error) error {
 	if err := syscalls.Again(call); err != nil {
 		return &os.PathError{Op: op, Path: path, Err: err}
@@ -53,7 +53,7 @@ func (f *file) sync() error { return sys("fsync", f.path, func() error { return 
 // forget drops the file from the node's page cache.
 func (f *file) forget() { _ = unix.Fadvise(f.fd, 0, 0, unix.FADV_DONTNEED) }
 
-// write stamps b at a distance of so many bytes, and writes it.
+// write stamps b every distance bytes, and writes it at off.
 func (f *file) write(b []byte, off int64, distance int) error {
 	stamp(b, f.key, off, distance)
 	return f.move("write", unix.Pwrite, b, off)

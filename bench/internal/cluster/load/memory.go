@@ -16,8 +16,8 @@ const (
 	coldRank  = 16 << 20
 )
 
-// memoryTasks returns a task for each processor. A step does to a row of a stripe what a client does, as far as the
-// phase's kind says.
+// memoryTasks returns a task for each processor. Each step processes one row of a stripe as a client would: it copies
+// the row and, depending on the phase's kind, computes checksums and parity.
 func memoryTasks(p *Phase) ([]task, error) {
 	code, err := erasure.New(p.K, p.M)
 	if err != nil {

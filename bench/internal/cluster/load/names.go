@@ -13,7 +13,8 @@ import (
 	"rfs"
 )
 
-// eachFile returns a task whose steps are the small files of a rank. do moves so many bytes.
+// eachFile returns a task that calls do on one of a rank's small files in each step. bytes is how much each call reads
+// or writes.
 func (r *fileRank) eachFile(rank int, bytes int64, do func(path string, key uint64) error) task {
 	name := r.names(rank)
 	return task{step: func(_ context.Context, i int64) (int64, int64, error) { return 1, bytes, do(name(i)) }}
@@ -67,7 +68,7 @@ func (r *fileRank) writePiece(b []byte, off int64) error {
 
 func (r *fileRank) readPiece(b []byte, off int64) error { return r.file.read(b, off, r.want) }
 
-// pieces moves all bytes of the open file, and closes it.
+// pieces reads or writes the whole open file in pieces of the transfer size, and closes it.
 func (r *fileRank) pieces(move func(b []byte, off int64) error) error {
 	for off := int64(0); off < r.Set.Size; off += r.Set.Transfer {
 		if err := move(r.buf[:min(r.Set.Transfer, r.Set.Size-off)], off); err != nil {
@@ -77,7 +78,7 @@ func (r *fileRank) pieces(move func(b []byte, off int64) error) error {
 	return r.file.close()
 }
 
-// find lists the directory of another rank, and looks at the files with "01" in their names, as the IO500 does.
+// find lists the directory of another rank, and stats the files with "01" in their names, as the IO500 does.
 func (r *fileRank) find() task {
 	path := r.dir(r.neighbour(2))
 	var dir *os.File

@@ -1,5 +1,5 @@
-// Package load owns what the worker of one node does for rfs-bench cluster: it finds the directories and the cluster,
-// and runs the ranks of a phase.
+// Package load implements the worker that rfs-bench cluster runs on each node. The worker finds the directories and
+// the cluster, and runs the ranks of each phase.
 //
 // The orders of a run come in this sequence:
 //
@@ -25,7 +25,7 @@ import (
 type Order struct {
 	Join     *Join    `json:",omitempty"` // Host
 	Make     bool     `json:",omitempty"` // the first node makes the run's directories
-	Enter    bool     `json:",omitempty"` // all make their own inside
+	Enter    bool     `json:",omitempty"` // each node makes its own subdirectory in them
 	Describe bool     `json:",omitempty"` // Cluster, from the first node
 	Space    bool     `json:",omitempty"` // []FileSystem, from the first node
 	Connect  *Cluster `json:",omitempty"` // Links
@@ -33,40 +33,40 @@ type Order struct {
 	Prepare  *Phase   `json:",omitempty"`
 	Go       *Lap     `json:",omitempty"` // Done
 	Collect  bool     `json:",omitempty"` // Sample
-	Mount    bool     `json:",omitempty"` // control.Links of the first directory; zeros if its mount does not tell
+	Mount    bool     `json:",omitempty"` // control.Links of the first directory; zero if unavailable
 }
 
 // Join tells a worker about its run.
 type Join struct {
 	Version string
 	Nodes   []string
-	Name    string   // of the run's directories
-	Dirs    []string // that are measured; {node} stands for the node's name
-	Config  string   // of the client; "": that of the node
+	Name    string   // name of the run's directories
+	Dirs    []string // the directories to measure; {node} stands for the node's name
+	Config  string   // path of the client configuration; "": the node's default
 }
 
 // A Host is the machine of a worker.
 type Host struct {
 	CPUs        int
-	Boot        string // nodes with the same share a machine
+	Boot        string // boot ID; nodes with the same ID share a machine
 	FileSystems []FileSystem
 }
 
-// A FileSystem is that of a measured directory.
+// A FileSystem describes the file system of a measured directory.
 type FileSystem struct {
 	Type  string
-	Bytes int64 // free
-	Files int64 // free; -1: it does not tell
+	Bytes int64 // free bytes
+	Files int64 // free inodes; -1 if unknown
 }
 
 // A Cluster is the part of an rfs cluster that has the files of the first directory.
 type Cluster struct {
-	Why     string // it cannot be measured; then the rest is empty
+	Why     string // why the cluster cannot be measured; if set, the other fields are empty
 	Pool    string
 	K, M    int
 	Servers []string
-	Targets []Target // that are up
-	Down    []string // the names of all targets that are not, of any pool
+	Targets []Target // the pool's targets that are up
+	Down    []string // names of the targets that are not up, in any pool
 }
 
 // A Target is a disk of a Cluster.
@@ -74,18 +74,18 @@ type Target struct {
 	ID     rfs.TargetID
 	Name   string
 	Server int
-	Since  rfs.Epoch // it last came up
+	Since  rfs.Epoch // the epoch in which it last came up
 }
 
 // Links are the connections of a node to the servers.
 type Links struct {
 	Carriers []string // by server
 	WhyTCP   []string // by server
-	Rails    []string // their devices, if there are several
+	Rails    []string // the devices of the rails, if there are several
 	Speed    float64  // of a rail, in bytes a second; 0: unknown
 }
 
-// A Way is a choice of the connections to the servers. The zero value is the node's configuration.
+// A Way selects the transport or rail for connections to the servers. The zero value follows the node's configuration.
 type Way struct {
 	TCP  bool
 	Rail *int
@@ -97,8 +97,8 @@ type Kind string
 // Kinds of phases.
 const (
 	Copy     Kind = "copy"     // copy a row of a stripe from memory
-	Checksum Kind = "checksum" // and take its checksums
-	Encode   Kind = "encode"   // and compute its parity
+	Checksum Kind = "checksum" // like Copy, plus checksums
+	Encode   Kind = "encode"   // like Checksum, plus parity
 
 	Send      Kind = "send"    // 1 MiB to a server
 	Receive   Kind = "receive" // 1 MiB from a server
@@ -107,10 +107,10 @@ const (
 	Lookup    Kind = "lookup"
 	Command   Kind = "command"
 
-	Write  Kind = "write"  // a record of a file
-	Read   Kind = "read"   // a record of a file of another node
-	Random Kind = "random" // 4 KiB of it
-	Create Kind = "create" // a file with its bytes
+	Write  Kind = "write"  // write one record
+	Read   Kind = "read"   // read one record that another node wrote
+	Random Kind = "random" // read a random 4 KiB block of a file
+	Create Kind = "create" // create a file and write its data
 	Stat   Kind = "stat"
 	Load   Kind = "load" // read a whole file
 	Unlink Kind = "unlink"
@@ -118,19 +118,19 @@ const (
 	Epoch  Kind = "epoch" // load the files of other nodes at random
 	Tree   Kind = "tree"  // make the modules of a Python environment
 	Import Kind = "import"
-	Remove Kind = "remove" // the whole set
+	Remove Kind = "remove" // remove the whole set
 )
 
 // A Phase is what all ranks do between two barriers.
 type Phase struct {
 	Kind  Kind
-	Nodes int   // the first so many take part
-	Ranks int   // on each
-	Steps int64 // of a rank, at most
+	Nodes int   // number of nodes that take part, starting with the first
+	Ranks int   // ranks per node
+	Steps int64 // maximum number of steps per rank
 
-	K, M     int   `json:",omitempty"` // of Encode
-	Partners []int `json:",omitempty"` // the one server of each node, or -1; nil: all servers
-	Targets  []int `json:",omitempty"` // of Disk
+	K, M     int   `json:",omitempty"` // numbers of data and parity shards in the memory phases
+	Partners []int `json:",omitempty"` // the server paired with each node, or -1; nil: all servers
+	Targets  []int `json:",omitempty"` // the targets that a Disk phase probes
 	Set      Set
 	Flush    bool // Create and Tree end when the servers have the files
 }
@@ -141,23 +141,23 @@ type Set struct {
 	Name     string
 	Shared   bool  // one file or directory for all ranks
 	Size     int64 // of a record or a small file
-	Header   int64 // bytes before the first record; such a file gets its name when it is whole
+	Header   int64 // bytes before the first record; if set, the file is renamed into place when complete
 	Transfer int64 // the longest read or write of a small file
 	Count    int64 // records or files that each rank has made
 	Check    bool  // readers compare the bytes
 }
 
-// A Lap lets the ranks run.
+// A Lap tells the ranks to run, and when to stop.
 type Lap struct {
-	Steps     int64         // after which a rank finishes; 0: those of the phase
-	Stonewall time.Duration // after which it stops; 0: never
-	WearOut   bool          // a rank that stops waits for another lap, and does not finish
+	Steps     int64         // a rank finishes after this many steps; 0: Phase.Steps
+	Stonewall time.Duration // a rank stops after this time; 0: never
+	WearOut   bool          // a rank stopped by the stonewall waits for another lap instead of finishing
 }
 
-// Done is how far the ranks of a node are after a lap.
+// Done reports the progress of a node's ranks after a lap.
 type Done struct {
-	Steps      int64 // of the fastest
-	Waiting    bool  // some have not finished
+	Steps      int64 // steps of the fastest rank
+	Waiting    bool  // some ranks have not finished
 	Ops, Bytes int64
 	Time       time.Duration // of the lap
 }
@@ -167,7 +167,7 @@ const Tick = 100 * time.Millisecond
 
 // A Sample is what a node has measured in a phase.
 type Sample struct {
-	Latencies    []byte     // of the steps in ns: an encoded HdrHistogram
+	Latencies    []byte     // step latencies in ns, as an encoded HdrHistogram
 	Timeline     [][2]int64 // operations and bytes of each Tick
 	CPU, NodeCPU time.Duration
 	Disks        []DiskSample

@@ -71,7 +71,7 @@ func (c *cluster) networkTask(ctx context.Context, kind Kind, targets []int, see
 	return t, nil
 }
 
-// diskTasks returns a task for each target in the node's share. A disk that fails ends only its own.
+// diskTasks returns a task for each target that is assigned to this node. A disk error ends only that disk's task.
 func (c *cluster) diskTasks(p *Phase, node int) (tasks []task) {
 	c.disks = nil
 	for i := node; i < len(p.Targets); i += p.Nodes {
@@ -111,7 +111,8 @@ func (c *cluster) probe(ctx context.Context, target int, flags uint8, src, dst t
 	case err != nil:
 	case rep.Status == wire.StatusOK:
 		return rep.Header, nil
-	case rep.Status == wire.StatusUnknownOp || rep.Status == wire.StatusPermission: // to a client's key, an older release refuses what it does not know
+	// An older release answers an unknown operation with StatusPermission if the caller has a client key.
+	case rep.Status == wire.StatusUnknownOp || rep.Status == wire.StatusPermission:
 		return nil, fmt.Errorf("server %s has an older release of rfsd, which cannot be probed: upgrade it", c.Servers[t.Server])
 	default:
 		err = &transport.StatusError{Op: wire.OpProbe, Status: rep.Status}
@@ -122,7 +123,8 @@ func (c *cluster) probe(ctx context.Context, target int, flags uint8, src, dst t
 // metaTasks return tasks that look up the node's directory, or change its mtime. No delegation serves them: each call
 // reaches the service.
 func (c *cluster) metaTasks(ctx context.Context, p *Phase) (tasks []task, err error) {
-	if p.Kind == Command && c.session == nil { // a session could cache, so the look-ups come before it
+	// The session is opened only after the Lookup phase, because it could cache lookups.
+	if p.Kind == Command && c.session == nil {
 		limited, cancel := context.WithTimeout(ctx, callLimit)
 		defer cancel()
 		if c.session, err = c.conn.Files(limited); err != nil {

@@ -7,8 +7,9 @@ import (
 	"os"
 )
 
-// A Python program imports Set.Count modules, of which a package has packageLen. The ranks make the calls of CPython's
-// import system themselves, so that no node needs a Python, and no figure depends on its version.
+// packageLen is the number of modules per package in the simulated Python program, which imports Set.Count modules.
+// The ranks imitate the system calls of CPython's importer, so that nodes need no Python and the results do not depend
+// on its version.
 const packageLen = 20
 
 // module returns the directory of a module's package, its source and its compiled file.
@@ -17,7 +18,7 @@ func (r *fileRank) module(i int64) (pkg, source, compiled string) {
 	return pkg, fmt.Sprintf("%s/module%d.py", pkg, i), fmt.Sprintf("%s/__pycache__/module%d.pyc", pkg, i)
 }
 
-// tree has the first rank install a module in each step.
+// tree returns a task in which the first rank installs one module per step. The other ranks do nothing.
 func (r *fileRank) tree() task {
 	return task{step: func(_ context.Context, i int64) (ops, bytes int64, err error) {
 		if r.me != 0 {
@@ -36,7 +37,7 @@ func (r *fileRank) tree() task {
 	}}
 }
 
-// imports starts the program in one step.
+// imports returns a task that simulates the whole start of the program in one step.
 func (r *fileRank) imports() task {
 	return task{step: func(ctx context.Context, _ int64) (ops, bytes int64, err error) {
 		for i := int64(0); i < r.Set.Count && err == nil && ctx.Err() == nil; i++ {
@@ -58,7 +59,8 @@ func (r *fileRank) importModule(i int64) error {
 			return err
 		}
 	}
-	for _, path := range [...]string{pkg, source, source} { // the finder looks at both, and the loader at the source again
+	// Python's finder stats the package and the source, and its loader stats the source again.
+	for _, path := range [...]string{pkg, source, source} {
 		if _, err := stat(path); err != nil {
 			return err
 		}

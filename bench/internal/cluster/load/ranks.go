@@ -19,7 +19,7 @@ var fileTasks = map[Kind]func(*fileRank) task{
 // A fileRank is a rank that works on a set. Ranks are numbered node by node.
 type fileRank struct {
 	*Phase
-	run  string // its directory, in the working directory
+	run  string // the run's directory, relative to the working directory
 	me   int
 	file file
 	buf  []byte // begins as a copy of the pattern
@@ -30,7 +30,7 @@ type fileRank struct {
 func (w *Worker) fileRanks(p *Phase, taskOf func(*fileRank) task) (tasks []task, err error) {
 	content := pattern(max(min(p.Set.Size, p.Set.Transfer), p.Set.Header, block))
 	parent := filepath.Dir(w.runs[p.Set.Dir])
-	if err := os.Chdir(parent); err != nil { // the depth of the measured directory does not count then
+	if err := os.Chdir(parent); err != nil { // so that the directory's depth does not affect the results
 		return nil, err
 	}
 	makes := p.Kind == Write || p.Kind == Create || p.Kind == Tree

@@ -46,7 +46,8 @@ func (r *fileRank) write() task {
 	}
 }
 
-// openCold opens a file to read it. The only node of a phase has written it itself, and drops it from its page cache.
+// openCold opens a file for reading. In a single-node phase this node also wrote the file, so openCold drops it from
+// the page cache.
 func (r *fileRank) openCold(path string, key uint64) error {
 	err := r.file.open(path, unix.O_RDONLY, key)
 	if err == nil && r.Nodes == 1 {

@@ -17,7 +17,7 @@ import (
 	"rfs/internal/host"
 )
 
-// A task is the work of one rank in one phase. Only step is never nil.
+// A task is the work of one rank in one phase. All functions except step are optional.
 type task struct {
 	prepare func() // runs on the rank's thread, outside the measured time
 	begin   func() error
@@ -26,7 +26,7 @@ type task struct {
 	release func() // runs in any case, outside the measured time
 }
 
-// errLast of a step says that the task has no more.
+// errLast is returned by a task's last step.
 var errLast = errors.New("the last step")
 
 // NewHistogram returns an empty histogram for Sample.Latencies.
@@ -39,7 +39,7 @@ type team struct {
 	ended sync.WaitGroup
 
 	// These are set from the first lap on.
-	cpu, nodeCPU time.Duration // used before it
+	cpu, nodeCPU time.Duration // CPU time used before the first lap
 	stopSampling func() [][2]int64
 }
 
@@ -51,10 +51,11 @@ type rank struct {
 	finished  bool
 
 	ops, bytes atomic.Int64
-	_          [64]byte // the next rank counts in another cache line
+	_          [64]byte // padding against false sharing between ranks
 }
 
-// newTeam starts the ranks. With threads each gets a thread and a processor of its own, as the processes of IOR have.
+// newTeam starts the ranks. If threads is set, each rank gets its own thread and Go processor, to behave like an IOR
+// process.
 func newTeam(tasks []task, steps int64, threads bool) *team {
 	t := &team{steps: steps}
 	if threads {
@@ -89,8 +90,8 @@ func newTeam(tasks []task, steps int64, threads bool) *team {
 	return t
 }
 
-// ownThread gives the goroutine a thread that ends with it. The signal by which Go preempts is blocked there: it would
-// interrupt requests to FUSE.
+// ownThread locks the goroutine to a thread that exits with it. It blocks Go's preemption signal on that thread,
+// because the signal would interrupt FUSE requests.
 func ownThread() {
 	runtime.LockOSThread()
 	var set unix.Sigset_t
@@ -186,7 +187,7 @@ func (t *team) sample() (stop func() [][2]int64) {
 				result <- line
 				return
 			}
-			// A busy node misses ticks: they share what was done meanwhile.
+			// A busy node can miss ticks. Spread the progress evenly over all ticks that have passed.
 			p, n := t.progress(), max(int64(time.Since(start)/Tick)-int64(len(line)), 1)
 			for range n {
 				line = append(line, [2]int64{(p.Ops - before.Ops) / n, (p.Bytes - before.Bytes) / n})

@@ -29,10 +29,10 @@ import (
 type Worker struct {
 	Node string
 
-	index   int // of the node
+	index   int // this node's index in join.Nodes
 	join    Join
-	runs    []string // the run's directory in each measured one
-	onRFS   bool     // the first of them
+	runs    []string // the run's directory in each measured directory
+	onRFS   bool     // runs[0] is on rfs
 	own     []string // the directories of its ranks in the newest set
 	cluster cluster
 	team    atomic.Pointer[team] // of the phase under way
@@ -137,7 +137,7 @@ func nodeDir(node int) string { return fmt.Sprint("n", node) }
 
 // prepare makes the tasks of a phase and their directories, outside the measured time.
 func (w *Worker) prepare(ctx context.Context, p *Phase) error {
-	if t := w.team.Swap(nil); t != nil { // of a phase that has failed
+	if t := w.team.Swap(nil); t != nil { // left over from a failed phase
 		t.end()
 	}
 	var tasks []task
@@ -158,8 +158,9 @@ func (w *Worker) prepare(ctx context.Context, p *Phase) error {
 	return err
 }
 
-// Close removes the run's files. Each node removes its own first, and then all that is left, which includes the files
-// of a worker that died. A node that still writes makes the others fail, and removes the rest itself.
+// Close removes the run's files. Each node removes its own files first, and then everything that is left, including
+// the files of a worker that died. If a node is still writing, the others get ENOTEMPTY. They ignore it, because that
+// node removes the rest later.
 func (w *Worker) Close() error {
 	if t := w.team.Swap(nil); t != nil {
 		t.end()

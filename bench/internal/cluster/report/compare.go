@@ -13,9 +13,9 @@ import (
 )
 
 const (
-	// leastNoise is by how much two runs differ even if the repetitions of each agree.
+	// leastNoise is the relative difference expected between two runs, even if each run's repetitions agree.
 	leastNoise = 0.05
-	// blindSpread stands for the spread of a result with fewer than three repetitions, at least.
+	// blindSpread is the minimum spread assumed for a result with fewer than three repetitions.
 	blindSpread = 0.15
 )
 
@@ -34,18 +34,18 @@ func Load(path string) (*Report, error) {
 
 // A Comparison says how a second run differs from a first.
 type Comparison struct {
-	Changes []Change `json:"changes"` // of each phase that both have
+	Changes []Change `json:"changes"` // one for each phase that is in both runs
 	Notes   []string `json:"notes,omitempty"`
 }
 
-// A Change is that of one phase.
+// A Change compares the rate of one phase in two runs.
 type Change struct {
 	Phase  string  `json:"phase"`
 	Unit   Unit    `json:"unit"`
 	Before float64 `json:"before"`
 	After  float64 `json:"after"`
-	// Noise is by which share the higher rate may exceed the lower one by chance: the spreads of both runs, and
-	// leastNoise.
+	// Noise is the fraction by which the higher rate may exceed the lower one by chance. It is the sum of both runs'
+	// spreads and leastNoise.
 	Noise  float64 `json:"noise"`
 	Beyond bool    `json:"beyond_noise"`
 }
@@ -108,7 +108,7 @@ func (c Comparison) Table(w io.Writer) {
 	var slower, faster int
 	for _, x := range c.Changes {
 		change, word, noise := "", "", x.Noise
-		if x.After < x.Before { // as a share of the rate before, like the change
+		if x.After < x.Before { // make the noise relative to the earlier rate, like the change
 			noise /= 1 + noise
 		}
 		if x.Before > 0 {

@@ -61,11 +61,11 @@ type page struct {
 
 type row struct {
 	Cells []string
-	Share int  // of the ceiling, in percent
-	First bool // of its layer
+	Share int  // the rate as a percentage of the ceiling
+	First bool // the row starts a new layer
 }
 
-// A latency has the percentiles of a phase: as text, and as places on a logarithmic axis in percent.
+// A latency holds the percentiles of a phase, as text and as positions (in percent) on a logarithmic axis.
 type latency struct {
 	Title, Median, Tail, Longest string
 	P50, P99, P999, Max          float64
@@ -95,7 +95,7 @@ type heatGroup struct {
 
 type heatCell struct {
 	Text string
-	Heat int // from 0, a quarter of the median or less, by 4, the median, to 5; -1: not measured
+	Heat int // 0 (at most a quarter of the median) to 5, where 4 is near the median; -1: not measured
 }
 
 // A heat map names up to mostNamed slow parts. It labels all if there are no more than mostLabelled.

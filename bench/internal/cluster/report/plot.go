@@ -8,7 +8,7 @@ import (
 	"rfs/internal/cli"
 )
 
-// A plot has a line for each file system. Places are in percent of its width and height.
+// A plot has a line for each file system. Coordinates are percentages of its width and height.
 type plot struct {
 	Title  string
 	Top    string // the rate at its upper edge
@@ -20,7 +20,7 @@ type plot struct {
 
 type line struct {
 	Name   string
-	Color  int // the number of its file system; -1: it is no measurement
+	Color  int // the index of its file system; -1 for a reference line
 	Dots   bool
 	Points []point
 }
@@ -41,7 +41,7 @@ func (l line) Path() string {
 	return b.String()
 }
 
-// lineFor returns the line of a result in the plot of its name. It adds what is missing.
+// lineFor returns the line for a result's file system in the plot for its phase. It creates both if needed.
 func (r *Report) lineFor(plots *[]plot, res *Result) *line {
 	i := slices.IndexFunc(*plots, func(p plot) bool { return p.Title == res.Name })
 	if i < 0 {
@@ -55,7 +55,7 @@ func (r *Report) lineFor(plots *[]plot, res *Result) *line {
 	return &p.Lines[j]
 }
 
-// scale turns the values of the points into places, and returns the value at the right edge.
+// scale converts the points from values to coordinates, and returns the x value at the right edge.
 func (p *plot) scale() (right float64) {
 	var top float64
 	for _, l := range p.Lines {
@@ -72,7 +72,7 @@ func (p *plot) scale() (right float64) {
 	return right
 }
 
-// mostPoints is how many a line of a timeline has, at most.
+// mostPoints is the maximum number of values that are plotted in a timeline.
 const mostPoints = 300
 
 // timelines plots the rate of each phase on files over its time.
@@ -125,7 +125,7 @@ func (r *Report) scalings() (plots []plot) {
 				top = max(top, pt.Y)
 			}
 		}
-		reach := min(nodes, 1.25*top/max(first[0].Y, 1e-9)) // further up it would flatten the other lines
+		reach := min(nodes, 1.25*top/max(first[0].Y, 1e-9)) // a longer line would flatten the other lines
 		p.Lines = append(p.Lines, line{Name: "linear", Color: -1, Points: []point{{0, 0}, {reach, reach * first[0].Y}}})
 		p.scale()
 	}

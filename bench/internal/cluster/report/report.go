@@ -26,8 +26,8 @@ type Report struct {
 	Results   []Result   `json:"results"`
 	Peers     []Peers    `json:"peers"`
 	Fallbacks []Fallback `json:"fallbacks,omitempty"`
-	Down      []string   `json:"down,omitempty"`      // targets, when the run began
-	WentDown  []string   `json:"went_down,omitempty"` // during the run
+	Down      []string   `json:"down,omitempty"`      // targets that were down when the run began
+	WentDown  []string   `json:"went_down,omitempty"` // targets that went down during the run
 	Failures  []string   `json:"failures,omitempty"`  // of layers, or of the run
 	Notes     []string   `json:"notes,omitempty"`
 }
@@ -108,7 +108,7 @@ type Ceiling struct {
 	Rate float64 `json:"rate"`
 }
 
-// Unit is that of a rate.
+// Unit is the unit of a rate.
 type Unit string
 
 // Units.
@@ -140,7 +140,7 @@ func digits(x float64) string {
 	return fmt.Sprintf("%.2f", x)
 }
 
-// phase names the result, but for its file system.
+// phase returns the result's title without the name of the file system.
 func (res *Result) phase() string {
 	name := res.Name
 	if res.Way != "" {
@@ -160,7 +160,7 @@ func (r *Report) Title(res *Result) string {
 	return res.phase()
 }
 
-// Add adds a repetition of a phase. The results of one phase in several file systems stand together.
+// Add adds a repetition of a phase. It keeps the results of one phase on different file systems adjacent.
 func (r *Report) Add(res Result) {
 	at := len(r.Results)
 	for i := range r.Results {
@@ -191,7 +191,7 @@ func (r *Report) Find(name string) *Result {
 	return nil
 }
 
-// Finish drops the ceilings that a result has passed, since they bound nothing, and finds the verdict.
+// Finish drops each ceiling that its result has exceeded, since it is evidently not a bound, and computes the verdict.
 func (r *Report) Finish() {
 	var passed []string
 	for i := range r.Results {

@@ -33,7 +33,7 @@ func (r *Report) cells(res *Result) []string {
 	return row
 }
 
-// spread is the distance of the fastest repetition from the slowest, as a share of the rate.
+// spread returns the difference between the fastest and the slowest repetition, as a fraction of the rate.
 func (res *Result) spread() float64 {
 	if res.Rate == 0 || len(res.Rates) == 0 {
 		return 0

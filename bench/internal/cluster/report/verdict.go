@@ -10,7 +10,7 @@ import (
 	"rfs/bench/internal/harness"
 )
 
-// slowFactor is how many times slower than the median of its peers a part is when the verdict names it.
+// The verdict names a part that is at least slowFactor times slower than the median of its peers.
 const slowFactor = 2
 
 // Kinds of parts.
@@ -33,8 +33,8 @@ type Peers struct {
 	Kind      string `json:"kind"`
 	In        string `json:"in"` // the work that was measured
 	Direction string `json:"direction,omitempty"`
-	// Payload is the share of a file's own bytes in those that the parts move. It is 0 unless all files are spread
-	// evenly over them.
+	// Payload is the fraction of the parts' traffic that is file data rather than parity. It is 0 unless all files are
+	// spread evenly over the parts.
 	Payload float64 `json:"payload,omitempty"`
 	Parts   []Part  `json:"parts"`
 }
@@ -55,7 +55,7 @@ func PartsOf(names []string) []Part {
 	return parts
 }
 
-// Reached takes note of one measurement.
+// Reached records a measured rate. The part keeps its best rate.
 func (p *Part) Reached(rate float64) { p.Rate = max(p.Rate, rate) }
 
 // IsSlow reports whether the verdict would name the part for its rate.
@@ -86,7 +86,7 @@ type Finding struct {
 	Text string `json:"text"`
 }
 
-// judge says how far the streams of the first file system come, and names the parts that stand out.
+// judge builds the verdict: the streaming rates of the first file system, and the parts that are slow or faulty.
 func (r *Report) judge() {
 	r.Verdict = []Finding{}
 	streams := map[string]*Result{Write: r.Find(EasyWrite), Read: r.Find(EasyRead)}
@@ -168,14 +168,15 @@ func (r *Report) slowParts(streams map[string]*Result) (findings []Finding) {
 	return findings
 }
 
-// blame returns the sentence on a slow part. files is the result on files that it may limit, or nil.
+// blame returns the verdict's sentence about a slow part. files is the file I/O result that the part may limit, or
+// nil.
 func (p *Peers) blame(part Part, median float64, files *Result) string {
 	if part.Error != "" {
 		return fmt.Sprintf("%s could not be measured: %s.", subject(p.Kind, part.Name), part.Error)
 	}
 	text := fmt.Sprintf("%s is %.1f times slower than the median in %s (%s, not %s)",
 		subject(p.Kind, part.Name), median/part.Rate, p.In, ByteRate.Format(part.Rate), ByteRate.Format(median))
-	// Files are spread evenly, so all parts together give as much as if each were this one.
+	// Files are spread evenly, so the total rate is at most this part's rate times the number of parts.
 	if files != nil && p.Payload > 0 && files.Rate >= part.Rate*float64(len(p.Parts))*p.Payload/2 {
 		text += ", and limits them"
 	}
