@@ -1,5 +1,5 @@
-// Rfs-bench measures a site's cluster from its nodes. On one machine it measures a mount beside other file systems,
-// its ring, its cache, a broadcast, the transports, a cluster as it fills, one that loses a target, and S3.
+// Rfs-bench measures a site's cluster from its nodes. It also has single-machine benchmarks: a mount compared with
+// other file systems, the ring, the cache, broadcasts, the transports, a growing cluster, rebuilds, and S3.
 package main
 
 import "rfs/bench/command"

@@ -31,7 +31,7 @@ A name that fails does not keep the others from being cloned. The command names 
 		Args:    cli.Args(cobra.MinimumNArgs(2)),
 		RunE: func(c *cobra.Command, args []string) error {
 			from, to := args[:len(args)-1], args[len(args)-1]
-			if len(from) > 1 { // it must be a directory
+			if len(from) > 1 { // with several sources, the destination must be a directory
 				to = strings.TrimSuffix(to, "/") + "/."
 			}
 			return flags.run(o, c, from, "cloned", func(cl *admin.Cloner, from string) (admin.Cloned, error) {

@@ -31,7 +31,7 @@ It does have the names of hosts, the mounts of rfs on this node, and the jobs an
 			ctx, cancel := context.WithTimeout(c.Context(), cmp.Or(o.timeout, admin.AskTimeout))
 			defer cancel()
 			cfg, err := o.client()
-			mounts, _ := mountPoints() // the other checks do without them
+			mounts, _ := mountPoints() // the other checks work without the mount points
 			facts := doctor.Examine(ctx, mounts, cfg, err, o.logger())
 			checks := facts.Checks()
 			if err = answer(o, c, checks, c.Context().Err(), doctor.Show); err == nil && bundle != "" {

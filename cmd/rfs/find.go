@@ -55,7 +55,7 @@ The default is the working directory then. Directories that you may not read are
 			}
 			list.Out, list.JSON = c.OutOrStdout(), o.json
 			return errors.Join(o.search(c, args, true, exact, func(ctx context.Context, s *admin.Search, p *subtree.Scope) error {
-				if cli.Terminal(list.Out) != nil { // the lines show the progress
+				if cli.Terminal(list.Out) != nil { // the printed results already show progress
 					s.Counter.End()
 				}
 				return s.Find(ctx, p, scan, &list)
@@ -81,7 +81,7 @@ type filterFlags struct {
 	names, types, sizes []string
 }
 
-// fileTypes has the letters of find(1).
+// fileTypes maps the type letters of find(1) to file types.
 var fileTypes = map[string]uint32{"f": attr.TypeFile, "d": attr.TypeDir, "l": attr.TypeLink, "p": attr.TypeFIFO, "s": attr.TypeSocket, "b": attr.TypeBlock, "c": attr.TypeChar}
 
 func (f *filterFlags) add(c *cobra.Command) {

@@ -20,7 +20,7 @@ import (
 const localHelp = `With a readable cluster key, paths are those of the cluster. Without one, or with --local, they are local paths on a mount
 of rfs, and the mount shows what your permissions allow. "rfs --help" has the rule for paths.`
 
-// mountPoints lists the mounts that commands ask. Tests replace it, so that they leave those of other tests alone.
+// mountPoints lists the mounts that commands query. Tests replace it, so that they do not touch other tests' mounts.
 var mountPoints = mount.Mounts
 
 // asksMount reports whether the command should send its requests to a local mount instead of the cluster.

@@ -89,7 +89,7 @@ func (o *options) openCluster(c *cobra.Command, name string) (_ *access.Cluster,
 	return &access.Cluster{Name: name, Files: files, Meta: fs.Cluster.Meta}, func() error { defer quiet(); files.Stop(); return fs.End() }, nil
 }
 
-// configOfCluster returns the file with the configuration of a cluster that has a name.
+// configOfCluster returns the path of the configuration file for a named cluster.
 func configOfCluster(name string) (string, error) {
 	dirs := filepath.SplitList(os.Getenv("RFS_CLUSTERS"))
 	if len(dirs) == 0 {

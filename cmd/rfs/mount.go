@@ -114,7 +114,7 @@ With --job the mount shows only the space of a job (rfs job create), and all tha
 	return c
 }
 
-// mountFlags returns the flags for o, for the process in the background.
+// mountFlags converts o back into command-line flags for the background process.
 func mountFlags(o *options) (args []string) {
 	for flag, v := range map[string]string{"--config": o.config, "--key-file": o.keyFile, "--meta": strings.Join(o.meta, ",")} {
 		if v != "" {

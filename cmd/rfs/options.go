@@ -167,7 +167,7 @@ func (o *options) withCluster(do clusterFunc) func(*cobra.Command, []string) err
 	}
 }
 
-// recallTime bounds a command of withRecalls. It is ten times the default lease of a session.
+// recallTime is the timeout of a command marked by withRecalls. It is ten times the default lease of a session.
 const recallTime = 5 * time.Minute
 
 // withRecalls marks a command that may have to recall a directory from a client. If that client has died, the recall

@@ -71,7 +71,7 @@ var (
 	usesNodeFile  = pathRule{rest: nodeFile, replaces: true}
 )
 
-// pathRules has each command that takes a path. TestEachCommandHasARuleForPaths finds those that are missing.
+// pathRules lists every command that takes a path. TestEachCommandHasARuleForPaths checks that none is missing.
 var pathRules = map[string]pathRule{
 	"ls":    {rest: keyOrFlag},
 	"mkdir": {rest: keyOrFlag, with: map[string]pathRule{"pool": setsWithKey}},
@@ -124,7 +124,8 @@ func (r pathRule) formOf(i, n int) pathForm {
 // commandName returns a name like "trash empty".
 func commandName(c *cobra.Command) string { return strings.TrimPrefix(c.CommandPath(), "rfs ") }
 
-// applyPathRules gives c and the commands below it the flag --local, and has them read their paths by the rule.
+// applyPathRules adds the flag --local to c and its subcommands, and makes them pass their arguments through
+// readPaths.
 func (o *options) applyPathRules(c *cobra.Command) {
 	for _, sub := range c.Commands() {
 		o.applyPathRules(sub)
@@ -206,7 +207,7 @@ type pathReader struct {
 
 func (r *pathReader) read(arg string, form pathForm) (string, error) {
 	switch {
-	case r.o.local && commandName(r.c) == "rm" && path.Base(arg) == "..": // most shells expand .* to it
+	case r.o.local && commandName(r.c) == "rm" && path.Base(arg) == "..": // most shells match ".." with .*
 		return "", cli.Usage(`as in rm(1), ".." is refused: give the name of that directory`)
 	case form == keyOrFlag && r.o.local && !strings.HasPrefix(arg, ":/"):
 		// Check that the path is on rfs. If the mount is gone, the command must not work on the node's own disk.
@@ -228,7 +229,7 @@ func (r *pathReader) read(arg string, form pathForm) (string, error) {
 	return arg, nil
 }
 
-// fromCluster reads :/path.
+// fromCluster converts an argument of the form :/path.
 func (r *pathReader) fromCluster(arg string, form pathForm) (string, error) {
 	switch form {
 	case nodeFile:
@@ -237,7 +238,7 @@ func (r *pathReader) fromCluster(arg string, form pathForm) (string, error) {
 		return arg, nil
 	}
 	switch err := r.o.lacksKey(); {
-	case err != nil: // a mount of this node may be one of another cluster
+	case err != nil: // do not fall back to a local mount, which may belong to another cluster
 		return "", fmt.Errorf("%w (:/path needs the cluster's key; --local takes the path on a mount)", err)
 	case form == anywhere:
 		return arg, nil
@@ -247,7 +248,7 @@ func (r *pathReader) fromCluster(arg string, form pathForm) (string, error) {
 	return r.translate((*admin.Mounts).OnNode, arg[1:])
 }
 
-// fromLocal reads a path after --local.
+// fromLocal converts a path argument when --local is given.
 func (r *pathReader) fromLocal(arg string, form pathForm) (string, error) {
 	switch {
 	case form == inCluster:

@@ -65,8 +65,8 @@ func (q *quotaOwners) each(o *options, c *cobra.Command, dirs []string, do func(
 	})
 }
 
-// accounts returns the names and accounts of the directories, users and groups. That of a directory is 0: it is
-// looked up later.
+// accounts returns the names and accounts of the directories, users and groups. A directory's account is returned as
+// 0, and is looked up later.
 func (q *quotaOwners) accounts(dirs []string) (names []string, accounts []rfs.InodeID, err error) {
 	names, accounts = slices.Clone(dirs), slices.Repeat([]rfs.InodeID{0}, len(dirs))
 	for _, name := range q.users {

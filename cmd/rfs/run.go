@@ -115,7 +115,7 @@ func addPreload(old, library string) string {
 	return strings.Join(append(all, library), ":")
 }
 
-// become replaces the process with a command, which it looks for as execvp(3) does. It returns only with an error.
+// become replaces the process with a command, searching PATH as execvp(3) does. It returns only on error.
 func become(args []string) error {
 	for _, s := range ignored {
 		signal.Ignore(s)

@@ -123,7 +123,7 @@ func (f *syncFlags) run(o *options, c *cobra.Command, args []string) error {
 // readLimits reads --max-delete, and refuses the flags that a two-way sync does not support.
 func (f *syncFlags) readLimits(c *cobra.Command, args []string) error {
 	if c.Flags().Changed("max-delete") {
-		f.MaxDelete = new(max(f.maxDelete, 0)) // rsync takes -1 for 0
+		f.MaxDelete = new(max(f.maxDelete, 0)) // rsync treats -1 as 0
 	}
 	if f.BothWays && (len(args) > 2 || f.HardLinks || f.ACLs || f.Xattrs || f.Update) {
 		return cli.Usage("--both-ways takes two directories, and none of -H, -A, -X and -u")

@@ -87,7 +87,7 @@ func (o *options) showSettings(c *cobra.Command, dirs []string, show func(io.Wri
 	return err
 }
 
-// ghostFlags choose among removed files.
+// ghostFlags select files in the trash.
 type ghostFlags struct {
 	filterFlags
 	since, before when.Moment

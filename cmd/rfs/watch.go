@@ -17,7 +17,7 @@ import (
 	"rfs/internal/tree/subtree"
 )
 
-// watchFlags are those of inotifywait, and --since, --for and --once.
+// watchFlags holds the flags of `rfs watch`: inotifywait's flags, plus --since, --for and --once.
 type watchFlags struct {
 	admin.Watch
 	events                              []string

@@ -53,7 +53,7 @@ replica ("meta"), storage targets ("storage"), or both. The configuration file i
 	return root
 }
 
-// load reads the configuration. An error in it exits with 2.
+// load reads the configuration. Its errors are usage errors, with exit code 2.
 func load(path string) (config.Daemon, error) {
 	c, err := config.LoadDaemon(path)
 	if err != nil {
@@ -170,8 +170,8 @@ If the cluster answers, the command also warns if transport.arena is too small f
 	return c
 }
 
-// checkFile returns all errors of a configuration file. It prints a warning for mistakes with which the daemon can
-// start: a certificate's key that all users can read, and an arena that is too small for the cluster's pools.
+// checkFile returns all errors of a configuration file. It only warns about mistakes that do not prevent a start: a
+// world-readable TLS key, and an arena that is too small for the cluster's pools.
 func checkFile(ctx context.Context, warnings io.Writer, path string) error {
 	cfg, err := config.CheckDaemon(path)
 	if errors.Is(err, config.ErrUnread) {

@@ -63,7 +63,7 @@ With --from the command makes the replica from a backup ("rfs meta backup") in a
 				}
 				if !confirm(c.InOrStdin(), prompt, rec, cfg.Meta.Dir) {
 					err := errors.New("cluster recover: nothing was changed")
-					if from != "" { // the directory was empty
+					if from != "" { // undo the restore; the directory was empty before
 						err = errors.Join(err, s.Close(), removeContent(cfg.Meta.Dir))
 					}
 					return err
@@ -89,7 +89,8 @@ next: start rfsd on this host; empty meta.dir on the hosts of the other replicas
 	return c
 }
 
-// openSurvivor opens the replica with which the cluster will continue: that of meta.dir, or a new one from a backup.
+// openSurvivor opens the replica with which the cluster will continue. If from is set, it first restores that backup
+// into meta.dir.
 func openSurvivor(cfg config.Daemon, from string) (*replica.Survivor, error) {
 	log := slog.New(slog.DiscardHandler)
 	if from == "" {

@@ -26,7 +26,8 @@ type CacheStatus struct {
 	diskcache.Status
 }
 
-// Caches returns the caches of the mounts of some paths, or of all mounts that have one.
+// Caches returns the cache status of the mounts that contain the paths. Without paths it covers all mounts with a
+// cache.
 func (m *Mounts) Caches(ctx context.Context, paths []string) ([]CacheStatus, error) {
 	return m.askCaches(ctx, "cache status", paths, (*control.Handle).Cache)
 }
@@ -109,7 +110,7 @@ func ShowWarmed(w io.Writer, r Warmed) {
 // A warming is one run of Warm.
 type warming struct {
 	progress *Progress
-	avail    map[string]int64 // the bytes that are left of each cache, by its directory
+	avail    map[string]int64 // remaining space in each cache, by cache directory
 	walker   reach.Walker
 	steps    []warmStep
 	planned  int64 // the bytes of all planned steps

@@ -22,7 +22,7 @@ func HostOf(s *attr.SessionInfo) string {
 	return s.Name
 }
 
-// Evict ends the session with a number, or all sessions of a node, and returns them.
+// Evict ends and returns the sessions that name selects: one session by its number, or all sessions of a node.
 func Evict(ctx context.Context, cl *node.Cluster, name string) ([]attr.SessionInfo, error) {
 	all, err := cl.Meta.Sessions(ctx)
 	if err != nil {

@@ -144,7 +144,7 @@ func (l *FileList) Add(f *FoundFile) (err error) {
 			name += " (purged)"
 		}
 	}
-	_, _ = l.w.WriteString(name) // the next call has the error
+	_, _ = l.w.WriteString(name) // WriteByte returns any error
 	if err = l.w.WriteByte(end); err == nil && !l.raw {
 		err = l.w.Flush()
 	}
@@ -159,7 +159,7 @@ func (l *FileList) End() error {
 	case l.w == nil:
 		return nil
 	case l.JSON:
-		_, _ = l.w.WriteString("\n]\n") // Flush has the error
+		_, _ = l.w.WriteString("\n]\n") // Flush returns any error
 	}
 	return l.w.Flush()
 }
@@ -174,7 +174,7 @@ type Share struct {
 	attr.Quota
 }
 
-// ageDays are the limits between the ages of `rfs du --by age`.
+// ageDays are the boundaries of the age groups of `rfs du --by age`.
 var ageDays = []int{0, 1, 7, 30, 90, 365}
 
 // Shares adds up the files in a scope by age if byAge is true, and otherwise by user. The oldest or largest group

@@ -17,14 +17,15 @@ import (
 	"rfs/node"
 )
 
-// Exit codes of `rfs fsck`, which are added up, as those of fsck(8) are.
+// Exit codes of `rfs fsck`. As in fsck(8), the command exits with the sum of those that apply.
 const (
 	fsckRepaired   = 1
 	fsckLeft       = 4
 	FsckIncomplete = 8
 )
 
-// Fsck checks the cluster until ctx ends, and shows its progress on stderr. The first answer must come before ask ends.
+// Fsck checks the cluster until ctx ends, and shows its progress on stderr. The context ask bounds only the first
+// request, so that an unreachable cluster causes a timeout.
 func Fsck(ctx, ask context.Context, cluster *node.Cluster, cfg fsck.Config, stderr io.Writer, quiet bool) (*FsckReport, error) {
 	leader, err := cluster.Meta.LeaderStatus(ask)
 	if err != nil {
@@ -46,7 +47,7 @@ func Fsck(ctx, ask context.Context, cluster *node.Cluster, cfg fsck.Config, stde
 	return newFsckReport(ctx, cluster, res)
 }
 
-// fsckFinding is a finding as people read it.
+// fsckFinding is a finding with human-readable text and target names.
 type fsckFinding struct {
 	fsck.Finding
 	Targets []string `json:"targets,omitempty"` // node/target
@@ -121,7 +122,7 @@ func (r *FsckReport) Show(w io.Writer, repair bool) {
 	fmt.Fprintf(w, "checked %d files and directories, %d stripes\n", r.Inodes, r.Stripes)
 }
 
-// Err returns an error with the exit code of the result, or nil if the cluster is whole.
+// Err returns an error with the exit code of the result, or nil if the check was complete and found nothing wrong.
 func (r *FsckReport) Err() error {
 	res := r.result
 	left := res.Left()
@@ -173,7 +174,7 @@ func (s *stages) show(now fsck.Stage, done, total int64) {
 // finish ends the present bar. mu is held.
 func (s *stages) finish() {
 	if s.bar != nil {
-		s.bar.Abort(false) // one that is full stays full
+		s.bar.Abort(false) // a completed bar stays complete
 	}
 }
 

@@ -52,7 +52,7 @@ type Difference struct {
 	Dir bool `json:"directory"`
 }
 
-// Diff compares two files or directories, without the files of `rfs sync` in them.
+// Diff compares two files or directories. It ignores the state files and part files of `rfs sync`.
 func (h *Hasher) Diff(ctx context.Context, a, b access.Location) (Compared, error) {
 	skip := func(at hashtree.Path, isDir bool) bool {
 		return reconcile.IsState(at[len(at)-1]) || reconcile.IsPart(at[len(at)-1]) || h.Exclude.Match(at, isDir)

@@ -25,7 +25,7 @@ func ShowJobs(w io.Writer, all []attr.JobSpace) {
 	t.Render()
 }
 
-// usedOf prints an amount and its limit.
+// usedOf formats an amount and its limit.
 func usedOf(format func(int64) string, used, limit int64) string {
 	if limit == 0 {
 		return format(used)

@@ -22,8 +22,8 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// Mounts answers the commands of a user without a key, through the mounts of this node. Paths are local. Its methods
-// go on after a path that fails, and return the answers of the others with the errors.
+// Mounts runs commands through the mounts of this node, for users without a key. Paths are local. If one path fails,
+// the methods continue, and return the other paths' results together with the errors.
 type Mounts struct {
 	Points  []string
 	Timeout time.Duration // how long to wait for each answer of a mount
@@ -99,7 +99,8 @@ func notFound(format string, args ...any) error {
 	return cli.WithCode(fmt.Errorf(format, args...), cli.ExitNotFound)
 }
 
-// Stat is StatFile for local paths. The kernel gives the attributes, so that owners are those of the user's namespace.
+// Stat is StatFile for local paths. The attributes come from the kernel, so that owners are mapped into the user's
+// namespace.
 func (m *Mounts) Stat(ctx context.Context, paths []string, stripes int) ([]FileStatus, error) {
 	return askEach(ctx, m, "stat", paths, func(p *control.Handle) (s FileStatus, err error) {
 		st := &p.Stat

@@ -11,7 +11,7 @@ import (
 	"rfs/placement"
 )
 
-// CheckOndemand returns what is wrong with the flags, and chooses a scheme if there is none.
+// CheckOndemand validates the flags, and chooses a scheme if none is given.
 func CheckOndemand(s *ondemand.Cluster) error {
 	for _, dir := range []struct{ flag, path string }{{"dir", s.Dir}, {"mount", s.Mount}} {
 		if !filepath.IsAbs(dir.path) {

@@ -21,7 +21,7 @@ type Progress struct {
 	bar         *mpb.Bar
 	files, done atomic.Int64
 	bytes, all  atomic.Int64
-	note        func() string // follows the bar; may be nil
+	note        func() string // optional text after the bar
 	printing    sync.Mutex
 }
 
@@ -38,7 +38,7 @@ func newBars(out io.Writer, quiet bool) *mpb.Progress {
 	return nil
 }
 
-// Planned adds to the size of the whole work. After its first call, any goroutine may call it.
+// Planned adds to the total amount of work. Once the first call has returned, it is safe for concurrent use.
 func (p *Progress) Planned(files int, bytes int64) {
 	p.files.Add(int64(files))
 	if p.all.Add(bytes); p.bars == nil {
@@ -121,7 +121,7 @@ func (p *Progress) setDone(done, total int64) {
 	}
 }
 
-// A Counter shows a number that grows, if the output is a terminal. It leaves no line behind.
+// A Counter shows a running count if the output is a terminal. Its line is erased at the end.
 type Counter struct {
 	bars *mpb.Progress
 	bar  *mpb.Bar

@@ -42,7 +42,7 @@ func parseCount(s string) (int64, error) {
 	return int64(n * float64(factor)), nil
 }
 
-// SetQuota sets the quota of an account. A limit that was not given stays as it is.
+// SetQuota sets the quota of an account. The flags bytes and files select the limits to change.
 func SetQuota(ctx context.Context, cl *node.Cluster, account rfs.InodeID, limit attr.Quota, bytes, files bool) error {
 	if !bytes || !files {
 		is, err := cl.Meta.Usage(ctx, account)
@@ -73,7 +73,7 @@ type QuotaLine struct {
 	Counting bool        `json:"counting,omitempty"` // not all files are counted yet
 }
 
-// NewQuotaLine describes an account. path is that of its directory, if it has one.
+// NewQuotaLine describes an account. path is the account's directory, and is ignored for a user or group.
 func NewQuotaLine(a attr.Account, path string) QuotaLine {
 	l := QuotaLine{Used: a.Used, Limit: a.Limit, Counting: a.Counting}
 	if l.UID, l.GID = a.Owner(); l.UID != nil {

@@ -27,7 +27,7 @@ func (f *Files) Scopes() subtree.Opener {
 	})
 }
 
-// Scopes returns the Opener for local paths. Without a Timeout it waits for as long as the mount does.
+// Scopes returns the Opener for local paths. If m.Timeout is 0, it waits for the mount indefinitely.
 func (m *Mounts) Scopes() subtree.Opener {
 	return func(ctx context.Context, path string, follow bool) (*subtree.Scope, error) {
 		p, err := access.LeaveBehind(ctx, m.Timeout, func() (*control.Handle, error) { return (&control.Client{Answered: func() {}}).Open(path, follow) })

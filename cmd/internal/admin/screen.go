@@ -81,7 +81,7 @@ func (s *topScreen) press(key *tcell.EventKey) bool {
 	case k == tcell.KeyRune && r == 's':
 		s.by = TopOrders[(slices.Index(TopOrders, s.by)+1)%len(TopOrders)]
 	case k == tcell.KeyCtrlZ && s.Suspend() == nil:
-		_ = syscall.Kill(os.Getpid(), syscall.SIGTSTP) // returns when the shell lets the process go on
+		_ = syscall.Kill(os.Getpid(), syscall.SIGTSTP) // returns when the shell resumes the process
 		return s.Resume() == nil
 	case k == tcell.KeyCtrlL:
 		s.Sync()

@@ -36,8 +36,8 @@ type ScrubStatus struct {
 	Stored   int64      `json:"stored"`          // bytes
 	Bad      int64      `json:"bad"`             // shards found bad
 	Repaired int64      `json:"repaired"`        // bad shards that were repaired
-	// Found has the last shards that were found bad or missing in this pass, and those of earlier ones that are still
-	// bad. With --report it also has those that were repaired.
+	// Found lists the most recent bad or missing shards of this pass, and shards from earlier passes that are still
+	// bad. With --report it also lists the repaired shards of earlier passes.
 	Found []ScrubFinding `json:"found"`
 	Error string         `json:"error,omitempty"` // the reason for having no answer
 
@@ -98,8 +98,8 @@ func targetsNamed(m *placement.Map, names []string) (ids []rfs.TargetID, err err
 	return ids, nil
 }
 
-// scrubsOf converts the targets' answers for display. If since has an entry for a target, and the pass of that entry
-// or a later one has ended, it shows the ended pass.
+// scrubsOf converts the targets' answers for display. since, if not nil, holds the pass that the caller is waiting for
+// on each target. Once that pass or a later one has ended, scrubsOf reports the ended pass instead of the current one.
 func scrubsOf(m *placement.Map, ids []rfs.TargetID, answers []node.TargetScrub, since []ScrubStatus) []ScrubStatus {
 	list, label := make([]ScrubStatus, len(ids)), targetLabels(m)
 	for i, r := range answers {
@@ -277,7 +277,7 @@ func (s *Status) addScrubs(ctx context.Context, c *node.Cluster, p *health.Pictu
 	p.Scrubs, p.Paths = map[rfs.TargetID]wire.ScrubReply{}, map[rfs.InodeID]string{}
 	for i := range list {
 		x := &list[i]
-		if x.err != nil { // an older release, or a problem that other lines name
+		if x.err != nil { // an older release, or a problem that the status reports elsewhere
 			continue
 		}
 		s.Targets[slices.IndexFunc(s.Targets, func(t TargetStatus) bool { return t.ID == x.ID })].Scrub = x

@@ -38,7 +38,7 @@ type Snapshots struct {
 	Failed  string      `json:"failed,omitempty"`
 	Failure string      `json:"failure,omitempty"`
 	Policy  Policy      `json:"policy"`
-	Evicted []Eviction  `json:"evicted"` // the last ones, the oldest first
+	Evicted []Eviction  `json:"evicted"` // recent evictions, oldest first
 }
 
 // An Eviction records that a snapshot was removed because its account's snapshots took too much space.
@@ -101,7 +101,7 @@ func dirOf(p *subtree.Scope) string {
 	return cmp.Or(dir, ".")
 }
 
-// Show prints a table of the snapshots, their rule, and those that it has removed.
+// Show prints a table of the snapshots, their schedule and limits, and the recent evictions.
 func (s *Snapshots) Show(w io.Writer) {
 	if len(s.All) == 0 {
 		fmt.Fprintf(w, "%s has no snapshots.\n", cli.Name(s.Top))
@@ -208,7 +208,7 @@ func ShowChanges(w io.Writer, all []Change, zero bool) {
 	ShowZero(w, names)
 }
 
-// ShowZero prints names as they are, each with a zero byte.
+// ShowZero prints names without escaping, each followed by a zero byte.
 func ShowZero(w io.Writer, names []string) {
 	if raw, _ := cli.Raw(w); len(names) > 0 {
 		fmt.Fprint(raw, strings.Join(names, "\x00"), "\x00")
@@ -232,7 +232,7 @@ type Cloner struct {
 	Open          subtree.Opener
 	Jobs          int
 	DryRun, Quiet bool
-	List          bool // the result has each change
+	List          bool // list each change in the result
 	Progress      io.Writer
 
 	last *transfer.Cloning // the Cloning of the previous source

@@ -61,12 +61,12 @@ type poolStatus struct {
 	Slots    int        `json:"slots"`
 	Degraded int        `json:"degraded"` // slots with a member that is down or syncing
 	Blocked  int        `json:"blocked"`  // slots that cannot be written now
-	Moving   int        `json:"moving"`   // slots with a member on its way to another target
+	Moving   int        `json:"moving"`   // slots with a member that is migrating to another target
 	// Capacity is how many bytes of files fit into the targets, if no other pool uses them.
 	Capacity int64 `json:"capacity"`
 }
 
-// AskStatus asks the cluster for its status. With an error it returns the parts that it got.
+// AskStatus asks the cluster for its status. On error it still returns a partial status.
 func AskStatus(ctx context.Context, c *node.Cluster) (s Status, err error) {
 	s = Status{Cluster: c.Identity.ID, Versions: attr.Versions{Behind: []attr.Participant{}}, Health: []string{}, Nodes: []NodeStatus{}, Targets: []TargetStatus{}, Pools: []poolStatus{}, Ways: []attr.Way{}}
 	p := health.Picture{Now: time.Now()}

@@ -100,8 +100,8 @@ func hidesJobs(settings []byte, uid int) bool {
 	return privateJobs.Match(settings) && (user == nil || string(user[1]) != strconv.Itoa(uid))
 }
 
-// askSlurm runs a command of Slurm without the caller's preferences, which would hide living jobs or show those of
-// another cluster.
+// askSlurm runs a Slurm command. It removes the environment variables that could hide live jobs, or select another
+// cluster.
 func askSlurm(ctx context.Context, words ...string) ([]byte, error) {
 	cmd := exec.CommandContext(ctx, words[0], words[1:]...)
 	cmd.Env = slices.DeleteFunc(os.Environ(), func(v string) bool {

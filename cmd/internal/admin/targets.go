@@ -19,8 +19,8 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// FindTarget finds a target by NODE/TARGET, by its id, or by at least 4 first digits of the id. A disk that replaces
-// another has the name of the old one: both are then found by their ids only.
+// FindTarget finds a target by NODE/TARGET, by its id, or by an id prefix of at least 4 digits. A replacement disk has
+// the same name as the old disk, in which case both can only be found by id.
 func FindTarget(m *placement.Map, name string) (*placement.Target, error) {
 	var named, found []*placement.Target
 	label := targetLabels(m)
@@ -44,7 +44,7 @@ func FindTarget(m *placement.Map, name string) (*placement.Target, error) {
 		return named[0], nil
 	}
 	if _, digits, ok := strings.Cut(name, "#"); ok && len(found) == 0 {
-		return FindTarget(m, digits) // rfs status tells targets of one name apart like this
+		return FindTarget(m, digits) // `rfs status` writes NAME#DIGITS for targets that share a name
 	}
 	switch len(found) {
 	case 1:
@@ -55,7 +55,7 @@ func FindTarget(m *placement.Map, name string) (*placement.Target, error) {
 	return nil, cli.Usage("target %s: the ids of %d targets begin with this: give more digits", name, len(found))
 }
 
-// FindNode finds a node by its name, or by at least 4 first digits of its id.
+// FindNode finds a node by its name, or by an id prefix of at least 4 digits.
 func FindNode(m *placement.Map, name string) (*placement.Node, error) {
 	var found []*placement.Node
 	for i := range m.Nodes {
@@ -72,8 +72,8 @@ func FindNode(m *placement.Map, name string) (*placement.Node, error) {
 	return nil, cli.Usage("node %s: %d nodes have this name, or ids that begin with it: use more digits of the id, as `rfs status --json` shows it", name, len(found))
 }
 
-// RemoveTarget removes a target that has no slots, and its node if that has no other target. It calls removed in
-// between.
+// RemoveTarget removes a target that has no slots, and calls removed. It then removes the node too, if this was the
+// node's last target.
 func RemoveTarget(ctx context.Context, cl *node.Cluster, m *placement.Map, t *placement.Target, removed func()) error {
 	if err := cl.Meta.RemoveTarget(ctx, t.ID); err != nil {
 		return err

@@ -18,7 +18,7 @@ import (
 	"rfs/node/health"
 )
 
-// AskTop asks for what `rfs top` shows. With an error it returns the parts that it got.
+// AskTop fetches the data for `rfs top`. On error it still returns a partial result.
 func AskTop(ctx context.Context, c *node.Cluster, w *overview.Watch) (overview.Overview, error) {
 	return w.Ask(ctx, c.Meta, &health.Picture{Now: time.Now()})
 }
@@ -35,8 +35,8 @@ func (by TopOrder) of(j overview.Rates) float64 {
 
 const (
 	topProblems = 3   // how many problems are shown above the jobs
-	topName     = 16  // characters of the name of a user or job
-	topWide     = 110 // the screen width from which the table shows the clients
+	topName     = 16  // maximum displayed length of a user or job name
+	topWide     = 110 // minimum screen width for the clients column
 )
 
 // ShowOverview prints the screen of `rfs top`. It fits the history and the targets into width columns.
@@ -66,7 +66,8 @@ func ShowOverview(w io.Writer, o *overview.Overview, by TopOrder, width int) {
 	showTargetMap(w, o.Nodes, width)
 }
 
-// showUsers prints the table of users. In 80 columns it still shows each one's most frequent request.
+// showUsers prints the table of users. On a narrow screen it hides the clients column, so that each user's most
+// frequent request still fits into 80 columns.
 func showUsers(w io.Writer, lines []overview.Line, width int) {
 	if len(lines) == 0 {
 		fmt.Fprintln(w, "no program uses a mount now")

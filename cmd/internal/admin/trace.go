@@ -33,7 +33,7 @@ type TraceQuery struct {
 	Job, Host string
 }
 
-// A TraceID is written as in the logs.
+// A TraceID identifies an operation. It prints as 16 hex digits, as in the logs.
 type TraceID uint64
 
 func (id TraceID) String() string { return fmt.Sprintf("%016x", uint64(id)) }
@@ -65,7 +65,7 @@ type TracedOp struct {
 	Took    time.Duration `json:"took_ns"`
 	Split   Split         `json:"split_ns"`
 	Largest string        `json:"largest"` // the part with the most time
-	By      string        `json:"by"`      // the target, replica or recalled client with the most time of that part
+	By      string        `json:"by"`      // the target, replica or recalled client that contributed most to Largest
 	Steps   []TracedStep  `json:"steps"`
 }
 
@@ -88,7 +88,7 @@ func (s *TracedStep) by(p trace.Part) string {
 	return s.At
 }
 
-// A Split has the time of each part.
+// A Split divides a duration into parts, such as network and disk time.
 type Split struct{ trace.Split }
 
 // MarshalJSON writes the parts by their names.
@@ -107,13 +107,13 @@ type SilentDaemon struct {
 }
 
 const (
-	// traceTimeout is how long a daemon has for its answer, and traceAtOnce how many are asked at a time.
+	// traceTimeout is the timeout for a daemon's answer. traceAtOnce is the number of daemons queried in parallel.
 	traceTimeout, traceAtOnce = 3 * time.Second, 256
 	// MaxTraces is the highest TraceQuery.Most.
 	MaxTraces = 500
 )
 
-// A collector joins what replicas know of operations with what daemons know of their calls.
+// A collector joins the replicas' records of slow operations with the daemons' records of those operations' calls.
 type collector struct {
 	cl       *node.Cluster
 	m        *placement.Map
@@ -135,7 +135,7 @@ type daemon struct {
 
 func (d *daemon) name() string { return cmp.Or(d.node, d.replica) }
 
-// A reportedOp is an operation as a replica has it.
+// A reportedOp is a slow operation that a mount has reported to a replica.
 type reportedOp struct {
 	*metapb.SlowOp
 	op    trace.Op
@@ -143,7 +143,7 @@ type reportedOp struct {
 	to    *daemon // the replica
 }
 
-// AskTraces asks the replicas for operations, and then the daemons that these have called.
+// AskTraces fetches slow operations from the replicas, and then asks the daemons about each operation's calls.
 func AskTraces(ctx context.Context, cl *node.Cluster, q TraceQuery) (Traces, error) {
 	// Check the key here, because ask would mistake a daemon's refusal for a sign of an older release.
 	if id := cl.Identity; len(id.WithRole(rfs.KeyScheduler).Keys) == len(id.Keys) {
@@ -256,8 +256,8 @@ func (c *collector) operations(ctx context.Context, q TraceQuery) (all []reporte
 	return all[:min(len(all), q.Most)]
 }
 
-// callees returns the daemons that may have got the call of a step, the most likely first. A mount may know a replica
-// by another address than the cluster does.
+// callees returns the daemons that may have received a step's call, most likely first. There can be several, because a
+// mount may reach a replica at an address that the cluster does not list.
 func (c *collector) callees(x *reportedOp, s *trace.Step) []*daemon {
 	addr := s.Addr
 	if n := c.m.NodeOf(s.Call.Target); n != nil {
@@ -272,7 +272,7 @@ func (c *collector) callees(x *reportedOp, s *trace.Step) []*daemon {
 	return nil
 }
 
-// want notes which daemons are to be asked for the calls of an operation.
+// want records which daemons to ask about each call of an operation.
 func (c *collector) want(x *reportedOp) {
 	for _, s := range x.op.Steps {
 		for _, d := range c.callees(x, &s) {
@@ -287,7 +287,7 @@ func (c *collector) askRequests(ctx context.Context, d *daemon) {
 	if len(d.wanted) == 0 || d.err != nil {
 		return
 	}
-	names, _ := json.Marshal(d.wanted) // all its types encode
+	names, _ := json.Marshal(d.wanted) // these types cannot fail to encode
 	rep, err := c.ask(ctx, d, wire.OpTrace, &metapb.FindRequests{Names: names})
 	if err == nil {
 		err = json.Unmarshal(rep.GetValue(), &d.answer)
@@ -360,7 +360,7 @@ func requestsOf(all []*daemon, most int) (out []TracedStep) {
 	return out[:min(len(out), most)]
 }
 
-// ParseTraceID reads an id as the logs have it.
+// ParseTraceID parses a trace id in the format of the logs.
 func ParseTraceID(s string) (TraceID, error) {
 	id, err := strconv.ParseUint(s, 16, 64)
 	if err != nil || id == 0 {

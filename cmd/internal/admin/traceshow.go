@@ -20,7 +20,7 @@ func ShowTraces(w io.Writer, t Traces, q TraceQuery) {
 		fmt.Fprintf(w, "no operation of %v or more was reported in the last %v%s\n", trace.SlowOp, q.Since, q.filters())
 		return
 	}
-	users := map[uint32]string{} // a look-up may start a program
+	users := map[uint32]string{} // cached, because a lookup may start a program
 	table := cli.Table(w, "began", "id", "host", "job", "user", "pid", "operation", "took", "time went to", "most at")
 	for _, x := range t.Operations {
 		if users[x.UID] == "" {

@@ -29,7 +29,7 @@ type mountedPath struct {
 	top          rfs.InodeID // the directory at the mount point
 }
 
-// splitAtMount resolves a local path on a mount of rfs. Its last names need not exist.
+// splitAtMount resolves a local path on a mount of rfs. The path's last components need not exist.
 func (m *Mounts) splitAtMount(ctx context.Context, local string) (mountedPath, error) {
 	return access.LeaveBehind(ctx, m.Timeout, func() (at mountedPath, _ error) {
 		there, missing, err := resolveLocal(local)
@@ -47,7 +47,8 @@ func (m *Mounts) splitAtMount(ctx context.Context, local string) (mountedPath, e
 	})
 }
 
-// resolveLocal returns the longest part of a path that exists, absolute and without symbolic links, and the rest.
+// resolveLocal splits a path into its longest existing prefix and the rest. The prefix is returned as an absolute path
+// without symbolic links.
 func resolveLocal(local string) (there, missing string, _ error) {
 	if local == "" {
 		return "", "", unix.ENOENT
@@ -70,7 +71,7 @@ func resolveLocal(local string) (there, missing string, _ error) {
 
 var errNamesNoCluster = errors.New("is a mount of an older release, which does not name its cluster")
 
-// InCluster returns the path in a cluster of a local path. It fails unless that is on a mount of this cluster.
+// InCluster translates a local path into a cluster path. It fails unless the local path is on a mount of cl.
 func (m *Mounts) InCluster(ctx context.Context, cl *node.Cluster, local string) (string, error) {
 	at, err := m.splitAtMount(ctx, local)
 	if err != nil {
@@ -98,7 +99,7 @@ func (m *Mounts) InCluster(ctx context.Context, cl *node.Cluster, local string) 
 	return withEndOf(local, path.Join(top, at.below)), nil
 }
 
-// OnNode returns the local path of a path in a cluster, on the first mount that shows it.
+// OnNode translates a cluster path into a local path, using the first mount that contains it.
 func (m *Mounts) OnNode(ctx context.Context, cl *node.Cluster, name string) (string, error) {
 	var hint string
 	for _, point := range m.Points {
@@ -114,7 +115,7 @@ func (m *Mounts) OnNode(ctx context.Context, cl *node.Cluster, name string) (str
 	return "", notFound("no mount of this node shows it%s: mount it, or give a local path", hint)
 }
 
-// InSpace returns the path from the top of a job's space to a local path in it. It needs no key.
+// InSpace translates a local path into a path relative to the top of a job's space. It needs no key.
 func (m *Mounts) InSpace(ctx context.Context, job, local string) (string, error) {
 	at, err := m.splitAtMount(ctx, local)
 	if err != nil {
@@ -125,7 +126,7 @@ func (m *Mounts) InSpace(ctx context.Context, job, local string) (string, error)
 		return "", err
 	}
 	for _, space := range spaces {
-		whole := space.Path != at.point || space.Inode == at.top // else only a part of it is mounted
+		whole := space.Path != at.point || space.Inode == at.top // false if only a subtree is mounted
 		if rest, ok := cutDir(path.Join(at.point, at.below), space.Path); ok && whole && space.Name == job {
 			return rest, nil
 		}
@@ -133,7 +134,7 @@ func (m *Mounts) InSpace(ctx context.Context, job, local string) (string, error)
 	return "", cli.Usage("it is not in a mounted space of job %s", cli.Name(job))
 }
 
-// cutDir returns the path from a directory to a name at or below it.
+// cutDir returns name relative to dir, and reports whether name is at or below dir.
 func cutDir(name, dir string) (string, bool) {
 	rest, err := filepath.Rel(dir, name)
 	return rest, err == nil && filepath.IsLocal(rest)

@@ -224,8 +224,8 @@ func ShowRules(w io.Writer, rules *metapb.SubtreeReply) {
 	showPause(w, rules)
 }
 
-// Days formats a duration in nanoseconds. It uses days if the duration is a whole number of them, and rounds to days
-// from 2 days on.
+// Days formats a duration given in nanoseconds. It prints days (rounded) for exactly 1 day and for 2 days or more, and
+// otherwise hours, minutes and seconds.
 func Days(ns int64) string {
 	const day = 24 * time.Hour
 	if d := time.Duration(ns); d < 2*day && d != day {
@@ -252,7 +252,7 @@ type Settings struct {
 	Paused float64        `json:"paused_seconds"`
 }
 
-// TrashSetting is a trash. Its counts are those of the whole account.
+// TrashSetting describes a trash. Its counts cover the whole account.
 type TrashSetting struct {
 	Account rfs.InodeID `json:"account"`
 	Keep    float64     `json:"keep_seconds"`

@@ -20,7 +20,7 @@ import (
 	"rfs/internal/tree/subtree"
 )
 
-// eventNames has the words of inotifywait, in the order in which it prints them.
+// eventNames lists inotifywait's event names, in the order in which inotifywait prints them.
 var eventNames = []struct {
 	bits uint32
 	name string
@@ -63,7 +63,7 @@ func eventWords(kind uint32) (words []string) {
 // A Watch prints changes as inotifywait does.
 type Watch struct {
 	Events           uint32
-	Include, Exclude *regexp.Regexp // for whole paths; nil: none
+	Include, Exclude *regexp.Regexp // matched against the whole path; nil: no filter
 	Format           string         // empty: "%w %e %f"
 	TimeFormat       *strftime.Strftime
 	CSV, Zero, JSON  bool
@@ -99,7 +99,7 @@ func (w *Watch) Run(ctx context.Context, p *subtree.Scope, from *subtree.Watcher
 			if c.Kind&w.Events == 0 || w.Exclude != nil && w.Exclude.MatchString(name) || w.Include != nil && !w.Include.MatchString(name) {
 				continue
 			}
-			_, _ = buffer.WriteString(w.line(p, &c, name, raw)) // Flush has the error
+			_, _ = buffer.WriteString(w.line(p, &c, name, raw)) // Flush returns any error
 			if printed++; w.Once {
 				return printed, c.Cursor, buffer.Flush()
 			}

@@ -25,7 +25,7 @@ type order struct {
 
 	// The second lists the nodes that take part.
 	Peers  []swarm.Peer
-	Names  []string // of the Peers
+	Names  []string // node names of the Peers
 	Leader int      // an index into Peers
 	Spent  int64
 
@@ -45,14 +45,14 @@ type note struct {
 	Told    bool     `json:",omitempty"` // the last Skipped was sent
 }
 
-// An Agent stands between the command and the mount of one node.
+// An Agent relays between the command and the mount of one node.
 type Agent struct {
 	Node string
 	// Resolve returns the local path of a path that may lie in the space of a job.
 	Resolve func(job, path string) (string, error)
 }
 
-// Serve does what the command says, until its stream or ctx ends. It tells the command of errors.
+// Serve executes the command's orders until the input or ctx ends. It reports errors to the command in a note.
 func (a Agent) Serve(ctx context.Context, in io.Reader, out io.Writer) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -92,7 +92,7 @@ func (a Agent) serve(ctx context.Context, first order, orders <-chan order, say 
 	if err != nil {
 		return err
 	}
-	defer func() { _ = p.EndBroadcast(addr) }() // else the mount ends it by itself
+	defer func() { _ = p.EndBroadcast(addr) }() // on failure, the mount ends the broadcast by itself
 	if err := say(note{Addr: addr, Surveys: true}); err != nil {
 		return err
 	}
@@ -121,7 +121,7 @@ func (a Agent) serve(ctx context.Context, first order, orders <-chan order, say 
 	return context.Cause(ctx)
 }
 
-// start waits for the addresses of the others, and starts the mount's member.
+// start waits for the other nodes' addresses, and then tells the mount to join the broadcast.
 func (a Agent) start(ctx context.Context, p *control.Handle, addr string, orders <-chan order) (leads bool, _ error) {
 	for {
 		select {

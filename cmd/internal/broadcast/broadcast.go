@@ -12,7 +12,7 @@
 //	             <-- names of all that is left out
 //	end of the stream ------------------------>  EndBroadcast ------->  closes its port
 //
-// If the leader dies, the other nodes do another round. They keep what they have.
+// If the leader dies, the other nodes run another round. They keep the data that they have already cached.
 package broadcast
 
 import (
@@ -32,11 +32,12 @@ import (
 )
 
 const (
-	// beat is how often an agent says that it lives.
+	// beat is the interval between an agent's heartbeats.
 	beat = time.Second
-	// The start waits up to startTime for the next node, but only lateTime once half of the nodes are ready.
+	// At startup the command waits up to startTime for the next node to report, but only lateTime once half of the
+	// nodes are ready.
 	lateTime, startTime = 5 * time.Second, time.Minute
-	// endTime is how long the agents have to end.
+	// endTime is the timeout for the agents to exit.
 	endTime = 2 * time.Second
 )
 
@@ -46,7 +47,7 @@ type Order struct {
 	Nodes     []string
 	Launch    string   // see agent.Launch.Command
 	Agent     []string // the command that runs Agent.Serve
-	// Progress is called from time to time with the plan, and the bytes that the nodes have on average.
+	// Progress is called periodically with the plan, and the average number of bytes cached per node.
 	Progress func(plan *swarm.Summary, cached int64)
 }
 
@@ -67,11 +68,11 @@ func (o Order) Run(ctx context.Context) (*Report, error) {
 	}
 }
 
-// A round is one start of the agents.
+// A round is one attempt at the broadcast, with newly started agents.
 type round struct {
 	Order
 	spent   int64
-	index   map[string]int // of the nodes
+	index   map[string]int // position in Nodes, by node name
 	agents  *agent.Group
 	notes   chan note
 	over    chan struct{} // closed when nobody reads the notes any more
@@ -202,7 +203,7 @@ func (r *round) awaitAddresses(ctx context.Context) ([]note, error) {
 	return first, nil
 }
 
-// start tells the nodes that are ready of each other. The first of them leads.
+// start sends the addresses of the ready nodes to all agents. The first ready node becomes the leader.
 func (r *round) start(first []note) error {
 	o := order{Spent: r.spent}
 	for i, n := range first {

@@ -18,18 +18,18 @@ type Report struct {
 	Files       int       `json:"files"`
 	Bytes       int64     `json:"bytes"`
 	Nodes       int       `json:"nodes"`
-	Complete    int       `json:"complete_nodes"` // have all that could be read
+	Complete    int       `json:"complete_nodes"` // nodes that have cached all readable data
 	FromTargets int64     `json:"bytes_from_targets"`
-	LeftOut     int64     `json:"left_out_bytes"`   // could not be read into a cache
-	Unreadable  int       `json:"unreadable_paths"` // by the user; they count in no other number
+	LeftOut     int64     `json:"left_out_bytes"`   // bytes that could not be read into a cache
+	Unreadable  int       `json:"unreadable_paths"` // paths that the user may not read; excluded from the other counts
 	Seconds     float64   `json:"seconds"`
 	Named       []Named   `json:"named"`
 	Skipped     []Skipped `json:"skipped"`
 
-	skipped, unreadable string // examples
+	skipped, unreadable string // an example of each, for Err
 }
 
-// Named is a node at fault.
+// Named describes a node that had a problem.
 type Named struct {
 	Node    string `json:"node"`
 	Problem string `json:"problem"`
@@ -40,10 +40,10 @@ type Named struct {
 type Skipped struct {
 	Path     string `json:"path"` // on the leading node
 	Reason   string `json:"reason"`
-	Harmless bool   `json:"harmless"` // it is no failure, like a link to another file system
+	Harmless bool   `json:"harmless"` // not a failure, such as a link to another file system
 }
 
-// add notes the end of a round. With again it returns the nodes of the next one.
+// add records the results of a round. If again is true, it returns the nodes for the next round.
 func (r *Report) add(nodes []string, verdicts []swarm.Verdict, plan *swarm.Summary, again bool) (next []string) {
 	if plan != nil {
 		r.Files, r.Bytes, r.Unreadable, r.unreadable = plan.Files, plan.Bytes, plan.Unreadable, plan.Example

@@ -9,21 +9,21 @@ import (
 	"rfs/internal/mountapi/control"
 )
 
-// A survey is the leading agent's walk through the tree. The mount lists the tree, too, but it cannot follow symbolic
-// links as the user would, and keeps no names. So the agent shows it the targets of the links, and names what is left
-// out.
+// A survey is the leading agent's walk through the tree. The mount lists the tree too, but it cannot follow symbolic
+// links as the user would, and does not remember paths. So the agent passes the link targets to the mount, and reports
+// the paths that are left out.
 type survey struct {
 	skipped []Skipped
-	names   map[rfs.InodeID]string // of the files
+	names   map[rfs.InodeID]string // the path of each visited inode
 }
 
 const oldMount = "the leading node's mount is of an older release, which follows no symbolic link: ask an admin to mount it anew"
 
-// lead takes the survey, and tells of it when the command asks. It returns with an error, or when ctx ends.
+// lead runs the survey, and reports its results when the command asks. It returns only on an error, or when ctx ends.
 func lead(ctx context.Context, p *control.Handle, addr string, orders <-chan order, say func(note) error) error {
 	s := takeSurvey(ctx, p, addr)
 	err := p.SealBroadcast(addr)
-	if errors.Is(err, control.ErrOldMount) { // it has not waited
+	if errors.Is(err, control.ErrOldMount) { // an older mount does not wait for the seal
 		err = nil
 	}
 	for err == nil {
@@ -39,7 +39,9 @@ func lead(ctx context.Context, p *control.Handle, addr string, orders <-chan ord
 
 func takeSurvey(ctx context.Context, p *control.Handle, addr string) *survey {
 	s := &survey{names: map[rfs.InodeID]string{}}
-	unfollowed := map[uint64][]string{} // links by their targets, which may still turn up in the tree itself
+	// unfollowed holds the links that an older mount cannot follow, by target inode. The walk may still reach a target
+	// directly.
+	unfollowed := map[uint64][]string{}
 	w := reach.Walker{
 		Visit: func(e reach.Entry) error {
 			err := e.MayRead()
@@ -71,7 +73,7 @@ func takeSurvey(ctx context.Context, p *control.Handle, addr string) *survey {
 // tell reports what the walk has left out, and the files that the nodes could not read.
 func (s *survey) tell(missed map[rfs.InodeID]string, say func(note) error) error {
 	for ino, why := range missed {
-		if name, ok := s.names[ino]; ok { // else it is newer than the walk
+		if name, ok := s.names[ino]; ok { // not found if the file was created after the walk
 			s.skipped = append(s.skipped, Skipped{Path: name, Reason: why})
 		}
 	}

@@ -1,4 +1,4 @@
-// Package demo is `rfs demo`. It owns an embedded cluster and its mount for the time of these steps:
+// Package demo is `rfs demo`. It starts and mounts an embedded cluster, and runs these steps:
 //
 //	copy a tree and a big file -> verify -> stop two of seven targets -> verify, write more -> start them again
 package demo
@@ -25,7 +25,7 @@ import (
 type Options struct {
 	Source  string // the tree to copy; default: the source of the Go toolchain
 	Dir     string // for the cluster's data; default: memory if there is enough, else the disk
-	MiB     int64  // of the big file
+	MiB     int64  // size of the big file
 	Workers int    // files that are copied at once
 	JSON    bool
 }
@@ -118,9 +118,9 @@ func (o *Options) phases(ctx context.Context, run *bench.Run, d *node.DevCluster
 		{"verify that too", 1, more.size, more.verify},
 		{"start them again, until in sync", 0, 0, func(ctx context.Context, _ bench.Progress) error { return startAgain(ctx, d) }},
 	} {
-		// A worker that waits in a system call on the mount keeps its processor until Go's monitor thread takes it
-		// away, a millisecond or more later. This process also answers the call, and so needs one more processor for
-		// each worker. Further ones would only spin.
+		// A worker that blocks in a system call on the mount keeps its Go processor until the runtime's monitor thread
+		// reclaims it, a millisecond or more later. This process also has to answer the call, so it needs one extra
+		// processor per worker. Any more would only spin.
 		runtime.GOMAXPROCS(processors + min(max(o.Workers, 1), s.files, maxWaiting))
 		if err := do(ctx, run, s.name, s.files, s.bytes, s.do); err != nil {
 			return err
@@ -129,8 +129,8 @@ func (o *Options) phases(ctx context.Context, run *bench.Run, d *node.DevCluster
 	return nil
 }
 
-// stopped lists the targets that the demo stops. Slots that had both get the seventh
-// target in place of one, and can be written again (placement.Relieve).
+// stopped lists the targets that the demo stops. In slots that contain both, the seventh target replaces one of them,
+// so that the slot is writable again (placement.Relieve).
 var stopped = [...]int{1, 4}
 
 func stopTwo(ctx context.Context, d *node.DevCluster) error {

@@ -23,7 +23,7 @@ type Check struct {
 	Name     string          `json:"name"`
 	Severity health.Severity `json:"severity"` // OK if the check found nothing wrong
 	Text     string          `json:"text"`
-	Remedy   string          `json:"remedy,omitempty"` // empty if the text has it
+	Remedy   string          `json:"remedy,omitempty"` // empty if Text already includes the remedy
 }
 
 // OK is the severity of a check that has found nothing wrong.
@@ -140,7 +140,7 @@ func (f *Facts) memlock() *Check {
 	return fine("the process may lock all of transport.arena")
 }
 
-// answered reports whether the cluster has told its status.
+// answered reports whether the cluster has returned its status.
 func (f *Facts) answered() bool { return f.Status != nil && f.StatusError == "" }
 
 func (f *Facts) metadata() *Check {

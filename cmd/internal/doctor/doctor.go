@@ -36,10 +36,10 @@ type Facts struct {
 	Kernel     string            `json:"kernel"`
 	Root       bool              `json:"root"`
 	Mounts     []string          `json:"mounts"`                // the mount points of rfs
-	DeadMounts map[string]string `json:"dead_mounts,omitempty"` // those that fail or do not answer, with the reason
+	DeadMounts map[string]string `json:"dead_mounts,omitempty"` // mounts that fail or do not answer, with the reason
 	FUSEError  string            `json:"fuse_error,omitempty"`
 
-	Config      *config.Client `json:"config"` // nil after ConfigError
+	Config      *config.Client `json:"config"` // nil if ConfigError is set
 	ConfigError string         `json:"config_error,omitempty"`
 	Keys        []Key          `json:"keys"`
 	KeyError    string         `json:"key_error,omitempty"`
@@ -60,7 +60,7 @@ type Key struct {
 	Made string      `json:"made"`
 }
 
-// Examine looks at this node, and asks the cluster until ctx ends. cfgErr says why there is no configuration.
+// Examine inspects this node, and queries the cluster until ctx ends. cfgErr is the error from loading cfg, if any.
 func Examine(ctx context.Context, mounts []string, cfg config.Client, cfgErr error, log *slog.Logger) *Facts {
 	f := &Facts{Version: version.Get(), Transports: node.Transports(), Root: os.Geteuid() == 0, Mounts: mounts, Lockable: host.LockableMemory(), MTUs: map[string]int{}}
 	f.examineHost()
@@ -98,7 +98,7 @@ func (f *Facts) examineHost() {
 	_ = unix.Uname(&u) // it fails only for a bad pointer
 	f.Kernel = unix.ByteSliceToString(u.Release[:])
 	f.FUSEError = textOf(host.CheckFUSE(f.Root, false))
-	devices, _ := filepath.Glob("/sys/class/infiniband/*") // the pattern is right
+	devices, _ := filepath.Glob("/sys/class/infiniband/*") // the pattern is valid
 	for _, d := range devices {
 		f.Devices = append(f.Devices, filepath.Base(d))
 	}
@@ -107,7 +107,7 @@ func (f *Facts) examineHost() {
 // mountTimeout is how long the mounts have to answer.
 const mountTimeout = 5 * time.Second
 
-// examineMounts asks all mounts at once for their free space. A call that hangs is left behind.
+// examineMounts calls statfs on all mounts in parallel. It abandons calls that hang for longer than mountTimeout.
 func (f *Facts) examineMounts() {
 	f.DeadMounts = map[string]string{}
 	answers := make(chan [2]string, len(f.Mounts))

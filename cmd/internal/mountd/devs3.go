@@ -64,7 +64,7 @@ type s3Key struct {
 	Secret string `json:"secret_key"`
 }
 
-// replaceKey revokes the key of the last start, which the file at path names, and makes a new one.
+// replaceKey revokes the previous run's key, whose ID is stored in the file at path, and creates a new key.
 func (g devGateway) replaceKey(ctx context.Context, path string) (key s3Key, err error) {
 	if last, err := os.ReadFile(path); err == nil {
 		_, _ = g.run(ctx, "key", "revoke", string(last)) // the user may have revoked it

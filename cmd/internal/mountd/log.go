@@ -70,8 +70,8 @@ func mountLog(path, dir string, verbose bool) (*slog.Logger, func(), error) {
 	return slog.New(slog.DiscardHandler), func() {}, nil // a mount without a log is better than none
 }
 
-// openMountLog opens the log of a mount in the background on dir. path is the mount option log, or "". The journal
-// gives each line the priority.
+// openMountLog opens the log for a background mount on dir. path is the mount option log, or "". priority applies only
+// if the log goes to the journal.
 func openMountLog(path, dir string, priority int) (f *os.File, err error) {
 	if path == "" {
 		if f, err := journalStream(journal, "rfs-mount", priority); err == nil {
@@ -84,7 +84,7 @@ func openMountLog(path, dir string, priority int) (f *os.File, err error) {
 	return os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o640)
 }
 
-// defaultLog returns the log file of a mount on dir, in a directory that exists.
+// defaultLog returns the path of the log file for a mount on dir, and creates the file's directory.
 func defaultLog(dir string) (string, error) {
 	abs, err := filepath.Abs(dir)
 	if err != nil {

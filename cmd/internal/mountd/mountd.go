@@ -116,7 +116,7 @@ func serveUntil(ctx context.Context, m *mount.Server) error {
 	return m.Unmount(force)
 }
 
-// Notify returns a context that the next signal ends.
+// Notify returns a context that is cancelled by the next SIGINT, SIGTERM or SIGHUP.
 func Notify(ctx context.Context) (context.Context, context.CancelFunc) {
 	return signal.NotifyContext(ctx, syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
 }

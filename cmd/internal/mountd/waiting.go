@@ -13,7 +13,7 @@ import (
 )
 
 // A command that runs longer than firstNotice prints to standard error why the metadata service does not answer. It
-// checks again after each noticeInterval, and prints a new reason.
+// checks again after each noticeInterval, and prints the reason if it has changed.
 const (
 	firstNotice    = 700 * time.Millisecond
 	noticeInterval = time.Minute

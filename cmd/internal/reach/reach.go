@@ -1,5 +1,5 @@
 // Package reach finds the files that a program can read through a local path, for the commands that fill caches. It
-// follows symbolic links, since the directory of a model often has nothing else. The walk runs in the user's process,
+// follows symbolic links, because a model's directory often contains only links. The walk runs in the user's process,
 // so that the kernel resolves each link with that user's mounts and permissions.
 //
 // Each file is visited once, however many names and links it has. The walk stays on the file system of its path.
@@ -48,11 +48,12 @@ func (e *Entry) MayRead() error {
 	return syscalls.Again(func() error { return unix.Faccessat(unix.AT_FDCWD, e.Path, unix.R_OK, unix.AT_EACCESS) })
 }
 
-// A Walker remembers the files of all its walks.
+// A Walker visits each file only once, even across several calls of Walk.
 type Walker struct {
-	// Visit gets a directory before its entries. An error leaves the entry out, and goes to Skip.
+	// Visit is called for each entry, for a directory before its contents. If it returns an error, the entry is left
+	// out and the error is passed to Skip.
 	Visit func(Entry) error
-	// Skip gets each name that is left out.
+	// Skip is called for each name that is left out.
 	Skip func(name string, why error)
 
 	seen  map[fileID]bool

@@ -34,9 +34,9 @@ import (
 const (
 	// CopierEnv is set for the process that copies, so that it does not mount the space again.
 	CopierEnv = "RFS_STAGING"
-	// passedSpace is where that process finds the space.
+	// passedSpace is the path at which the copying process finds the space.
 	passedSpace = "/proc/self/fd/3"
-	// stopTime is how long that process has to clean up after a signal.
+	// stopTime is how long the copying process may take to clean up after a signal.
 	stopTime = 30 * time.Second
 )
 
@@ -46,7 +46,7 @@ func (order Order) stageAsOwner(ctx context.Context, mountFlags []string, snapsh
 	job, manifest := order.Job, order.Manifest
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	runtime.LockOSThread() // Pdeathsig comes when this thread ends
+	runtime.LockOSThread() // Pdeathsig is sent when this thread exits
 	defer runtime.UnlockOSThread()
 	if startedBySudo() {
 		go cancelWithCaller(ctx, cancel, os.Getppid())
@@ -77,7 +77,7 @@ func (order Order) stageAsOwner(ctx context.Context, mountFlags []string, snapsh
 	}
 	cmd := exec.CommandContext(ctx, exe, order.Args...)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr, cmd.ExtraFiles = os.Stdin, os.Stdout, os.Stderr, []*os.File{space}
-	// The owner's HOME has the keys for S3.
+	// Set HOME to the owner's home directory, which contains the S3 credentials.
 	cmd.Env = append(os.Environ(), JobDir+"="+passedSpace, CopierEnv+"=1", snapshotEnv+"="+snapshot, "HOME="+home)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: cred, Pdeathsig: syscall.SIGKILL}
 	cmd.Cancel, cmd.WaitDelay = func() error { return cmd.Process.Signal(syscall.SIGTERM) }, stopTime

@@ -42,7 +42,7 @@ func Results(state string, results, manifests []string) ([]transfer.Staging, err
 		return nil, err
 	}
 	space, devices := mountsHere(&spec)
-	if space == "" { // the empty mount point would be copied without an error
+	if space == "" { // otherwise the copy of an empty mount point would succeed
 		return nil, fmt.Errorf("the cluster %s is not mounted on this host: nothing is copied; run `rfs job stage-out` on another node", spec.Name)
 	}
 	all := make([]transfer.Staging, len(results))
@@ -69,7 +69,8 @@ func Results(state string, results, manifests []string) ([]transfer.Staging, err
 	return all, nil
 }
 
-// mountsHere returns a mount point of the cluster on this host, or "", and the devices of all of them.
+// mountsHere returns one of the cluster's mount points on this host ("" if there is none), and the device numbers of
+// all its mounts here.
 func mountsHere(spec *ondemand.Cluster) (point string, devices []uint64) {
 	seen := map[string]bool{}
 	for _, node := range spec.Nodes {
@@ -83,7 +84,7 @@ func mountsHere(spec *ondemand.Cluster) (point string, devices []uint64) {
 	return point, devices
 }
 
-// deviceOf returns the file system in which a path is, or would be made.
+// deviceOf returns the device number of a path, or of its nearest existing ancestor.
 func deviceOf(path string) uint64 {
 	var st unix.Stat_t
 	for unix.Stat(path, &st) != nil && filepath.Dir(path) != path {
@@ -105,7 +106,7 @@ func checkOverlap(all []transfer.Staging) (overlap error) {
 			to, _ = filepath.Abs(to)
 		}
 		if info, err := os.Stat(s.From); err == nil && info.IsDir() {
-			top, walked = s.From, s.From+"/" // it may be a link
+			top, walked = s.From, s.From+"/" // the slash makes WalkDir follow a symbolic link
 		}
 		_ = filepath.WalkDir(walked, func(from string, e fs.DirEntry, _ error) error {
 			if e == nil || e.IsDir() {

@@ -4,8 +4,8 @@
 //	as root        mount the space, run the command again as its owner -------+--> transfer.Staging
 //	on demand      Results: the mount of this host, before the cluster ends --+
 //
-// The package owns what rfs reads from the environment of a batch system to find a job's space and its share of the
-// files.
+// The package also reads the batch system's environment variables, to find a job's space and this process's share of
+// the files.
 package staging
 
 import (
@@ -88,7 +88,7 @@ func (order Order) Run(ctx context.Context, mountFlags []string, stage func(*tra
 	} else {
 		err = stage(&s)
 	}
-	if err != nil && space == passedSpace { // that path means nothing to a person
+	if err != nil && space == passedSpace { // show the cluster path instead of /proc/self/fd/3
 		return cli.WithCode(errors.New(strings.ReplaceAll(err.Error(), space, "/jobs/"+order.Job)), cli.ExitCode(err))
 	}
 	return err
@@ -136,7 +136,7 @@ func spaceOf(job string) (string, error) {
 			return other, nil
 		}
 	}
-	mounts, _ := host.ReadMounts(host.MountTable) // without /proc none is known
+	mounts, _ := host.ReadMounts(host.MountTable) // without /proc, the list is empty
 	isOnDemand := func(m host.Mount) bool { return m.Source == "rfs:"+job && m.Point == dir }
 	if slices.Contains(own, job) || len(own) == 0 && !amongSpaces || slices.ContainsFunc(mounts, isOnDemand) {
 		return dir, nil

@@ -1,5 +1,5 @@
-// Package treetest makes random trees for the tests of copying, and reads all that a copy can keep of them. One seed
-// gives the same tree on any file system, with the same mtimes. It needs root.
+// Package treetest generates random trees for copy tests, and reads back every property that a copy can preserve. A
+// seed produces the same tree, with the same mtimes, on any file system. The package needs root.
 package treetest
 
 import (
@@ -17,8 +17,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Fixed begins the names that a Gardener leaves alone, with all below them, such as mount points. The directories at
-// the top of a tree keep their names, too.
+// Fixed is the prefix of names, such as mount points, that a Gardener never picks for a change. This includes
+// everything below them. The top-level directories of a tree are never renamed either.
 const Fixed = "fixed-"
 
 // names has plain names, awkward ones, and those that resemble the temporary files of rfs.
@@ -92,7 +92,7 @@ func (g *Gardener) Change() {
 	g.stamp()
 }
 
-// GiveTo makes the tree one that a user could have made and can read.
+// GiveTo changes the tree so that the user could have created it and can read it. This removes all device files.
 func (g *Gardener) GiveTo(user int) {
 	walk(g.t, g.top, func(path string, info fs.FileInfo) {
 		check(g.t, os.Lchown(path, user, user))
@@ -113,7 +113,7 @@ func isSmall(i fs.FileInfo) bool     { return isFile(i) && !isLarge(i) }
 func isFileOrDir(i fs.FileInfo) bool { return isFile(i) || i.IsDir() }
 func isInnerDir(i fs.FileInfo) bool  { return i.IsDir() && slices.Contains(names, i.Name()) }
 
-// some returns a path of some kind that a Gardener has made, or a directory at the top.
+// some returns a random path that satisfies kind: an entry that a Gardener has made, or a directory at the top.
 func (g *Gardener) some(kind func(fs.FileInfo) bool) string {
 	var all []string
 	walk(g.t, g.top, func(path string, info fs.FileInfo) {
@@ -162,13 +162,13 @@ func (g *Gardener) symlink(path string) {
 	check(g.t, os.Symlink(pick(g, ".", "..", "f", "../out", "nowhere"), path))
 }
 
-// mknod takes a major number that is set aside for experiments, so that a copier which opens the device reaches no
+// mknod uses a major number that is reserved for experiments, so that a copier that opens the device reaches no
 // driver.
 func (g *Gardener) mknod(path string, typ uint32) {
 	check(g.t, unix.Mknod(path, typ|0o640, int(unix.Mkdev(60, g.r.Uint32N(300)))))
 }
 
-// adorn changes an owner, a mode, an attribute and both kinds of ACL, each of some name.
+// adorn sets an owner, a mode, an extended attribute and both kinds of ACL, each on a randomly chosen path.
 func (g *Gardener) adorn() {
 	check(g.t, os.Lchown(g.some(func(fs.FileInfo) bool { return true }), pick(g, 0, 1201, 1202), pick(g, 0, 1300)))
 	check(g.t, unix.Chmod(g.some(isFileOrDir), pick[uint32](g, 0o600, 0o500, 0o775, 0o2770, 0o4755, 0o1777)))
@@ -177,7 +177,7 @@ func (g *Gardener) adorn() {
 	check(g.t, unix.Setxattr(g.some(fs.FileInfo.IsDir), "system.posix_acl_default", g.acl(), 0))
 }
 
-// acl returns an ACL that opens a file to one colleague and not to its group, as the kernel encodes it.
+// acl returns an ACL, in the kernel's encoding, that grants access to one other user but not to the file's group.
 func (g *Gardener) acl() []byte {
 	const version, owner, user, group, mask, other, nobody = 2, 0x01, 0x02, 0x04, 0x10, 0x20, 1<<32 - 1
 	rights := pick[uint64](g, 4, 6, 7)

@@ -18,11 +18,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A Tree has the Facts of each path, like "/a/f". The top has the path "".
+// A Tree maps each path, like "/a/f", to its Facts. The top directory has the path "".
 type Tree map[string]Facts
 
-// Facts has the keys type, mode, owner, mtime, content, inode and first name, and each extended attribute and ACL.
-// The type is a letter of fs.FileMode. The first name is the least path with the same inode.
+// Facts holds a file's properties under the keys "type", "mode", "owner", "mtime", "content", "inode" and "first
+// name", plus a key for each extended attribute and ACL. The type is a letter of fs.FileMode. The first name is the
+// alphabetically first path with the same inode.
 type Facts map[string]string
 
 // IsDir reports whether the name exists and is a directory.
@@ -31,12 +32,12 @@ func (f Facts) IsDir() bool { return f["type"] == "d" }
 // IsSpecial reports whether the name is a device, a pipe or a socket.
 func (f Facts) IsSpecial() bool { return strings.ContainsAny(f["type"], "DpS") }
 
-// Agree reports whether two names are equal in some facts.
+// Agree reports whether f and other have the same values for the given keys.
 func (f Facts) Agree(other Facts, keys ...string) bool {
 	return !slices.ContainsFunc(keys, func(key string) bool { return f[key] != other[key] })
 }
 
-// AddAttributes adds the extended attributes and ACLs that only another name has.
+// AddAttributes copies from other the extended attributes and ACLs that f lacks.
 func (f Facts) AddAttributes(other Facts) {
 	for key, value := range other {
 		if f[key] == "" && strings.Contains(key, ".") {
@@ -62,7 +63,7 @@ func (t Tree) Names(path string) []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(t)), func(other string) bool { return !t[other].Agree(t[path], "first name") })
 }
 
-// Detach makes a path count as a file of its own.
+// Detach makes a path count as a separate file rather than a hard link.
 func (t Tree) Detach(path string) {
 	others := slices.DeleteFunc(t.Names(path), func(other string) bool { return other == path })
 	for _, other := range others {
@@ -105,7 +106,7 @@ func Read(t testing.TB, top string) Tree {
 	return tree
 }
 
-// identity has the time of birth, since ext4 gives the number of a removed file to the next one.
+// identity returns a unique ID for a file. It includes the birth time, because ext4 reuses inode numbers at once.
 func identity(t testing.TB, path string) string {
 	var st unix.Statx_t
 	check(t, unix.Statx(unix.AT_FDCWD, path, unix.AT_SYMLINK_NOFOLLOW, unix.STATX_INO|unix.STATX_BTIME, &st))
@@ -117,7 +118,7 @@ func attributes(t testing.TB, path string) Facts {
 	n, err := unix.Llistxattr(path, buf)
 	check(t, err)
 	for name := range strings.SplitSeq(string(buf[:n]), "\x00") {
-		if name != "" && name != "security.selinux" { // the label depends on the place
+		if name != "" && name != "security.selinux" { // the label depends on the file's location
 			n, err := unix.Lgetxattr(path, name, buf)
 			check(t, err)
 			f[name] = fmt.Sprintf("0x%x", buf[:n])
@@ -126,8 +127,8 @@ func attributes(t testing.TB, path string) Facts {
 	return f
 }
 
-// content sums the blocks that are not zero. File systems round holes differently, so it says only whether these make
-// up most of a large file.
+// content describes a file by its size and a checksum of its nonzero blocks. File systems round holes differently, so
+// it records only whether holes make up more than a quarter of a large file.
 func content(t testing.TB, path string, size int64) string {
 	f, err := os.Open(path)
 	check(t, err)
