@@ -11,12 +11,13 @@ import (
 	"rfs/cgo/dpdk"
 	"rfs/internal/base/carrier"
 	"rfs/internal/config"
+	"rfs/internal/host/hosttest"
 )
 
 // TestPortDiesAndReturns takes down the port of DPDK of a client in mode "auto", and up again. Its calls go on over
 // TCP, and then over the port again. The server has ordinary sockets, and speaks RoCE over them.
 func TestPortDiesAndReturns(t *testing.T) {
-	if !dpdk.Built || os.Getuid() != 0 {
+	if !dpdk.Built || hosttest.Admin() != nil {
 		t.Skip("takes DPDK, and root for a network of its own")
 	}
 	const inside = "RFS_TEST_NETWORK"

@@ -10,6 +10,8 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
+
+	"rfs/internal/host/hosttest"
 )
 
 // A meeting is a file system whose look-ups wait for each other, and do not say so.
@@ -32,9 +34,7 @@ func (m *meeting) Lookup(<-chan struct{}, *fuse.InHeader, string, *fuse.EntryOut
 // Requests get workers, however many others are stuck, and all workers end with the mount.
 func TestStuckWorkersAreRelieved(t *testing.T) {
 	point, fs := t.TempDir(), &meeting{RawFileSystem: fuse.NewDefaultRawFileSystem()}
-	if _, err := os.Stat("/dev/fuse"); err != nil || os.Geteuid() != 0 {
-		t.Skip("mounting needs root and /dev/fuse")
-	}
+	hosttest.Needs(t, hosttest.RootMounts)
 	fd, err := openDevice(true, point, "test", DefaultOptions(true))
 	if err != nil {
 		t.Fatal(err)

@@ -7,9 +7,8 @@ import (
 	"math"
 	"slices"
 
-	"golang.org/x/sys/unix"
-
 	"rfs/internal/base/zerocopy"
+	"rfs/internal/host"
 	"rfs/transport/arena"
 	"rfs/verbs"
 )
@@ -76,19 +75,13 @@ const messageBytes = 1 << 30
 // spareMemlock returns how many bytes the regions of programs may lock. The arena must still be able to grow, or all
 // links would lose their queue pairs.
 func spareMemlock(cfg *Config) int64 {
-	var limit unix.Rlimit
-	if unix.Getrlimit(unix.RLIMIT_MEMLOCK, &limit) != nil || limit.Cur > math.MaxInt64 || mayLockAll() {
+	limit := host.LockableMemory()
+	if limit == math.MaxInt64 {
 		return math.MaxInt64
 	}
 	own := int64(messageBytes)
 	if a, ok := cfg.Memory.(*arena.Arena); ok {
 		own += a.Stats().Limit
 	}
-	return int64(limit.Cur) - own*int64(max(1, len(cfg.Devices))) // each device locks it anew
-}
-
-func mayLockAll() bool {
-	var caps [2]unix.CapUserData
-	err := unix.Capget(&unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}, &caps[0])
-	return err == nil && caps[0].Effective&(1<<unix.CAP_IPC_LOCK) != 0
+	return limit - own*int64(max(1, len(cfg.Devices))) // each device locks it anew
 }

@@ -16,6 +16,11 @@ serial=(rfs/raftmeta/state rfs/librfs/test rfs/placement rfs/raftmeta/codec rfs/
 # These tests count allocations, to which the race detector and the coverage counters would add their own.
 counting='^TestBudget$|AllocateNothing|NothingAllocates'
 
+# A test's new mount namespace inherits all mounts, and keeps them alive after their unmount. So each of the slow
+# packages runs in a namespace of its own, where it cannot see the mounts of the others.
+isolate=env
+! unshare --mount true 2>/dev/null || isolate='unshare --mount'
+
 flags=()
 status=0
 
@@ -39,7 +44,7 @@ plain() {
 	test_all_but "${slow[@]}"
 	make -s build >&2 || exit 1
 	flags=(-count 1) # Go's cache of test results does not notice when the programs change
-	RFS_TEST_BIN=$PWD/bin gotest . "${slow[@]}"
+	RFS_TEST_BIN=$PWD/bin gotest . -exec "$isolate" "${slow[@]}"
 	gotest s3 ./...
 }
 
@@ -49,7 +54,7 @@ race() {
 	flags=(-race)
 	[ $# = 0 ] || { gotest . "$@"; return; }
 	test_all_but "${slow[@]}" "${serial[@]}"
-	gotest . "${slow[@]}"
+	gotest . -exec "$isolate" "${slow[@]}"
 	gotest s3 ./...
 	flags=()
 	CGO_ENABLED=0 gotest . -tags invariants "${serial[@]}"
@@ -63,7 +68,7 @@ cover() {
 		go build -C $module -coverpkg 'rfs/...' -ldflags '-s -w' -o "$work/bin/" ./cmd/... || exit 1
 	done
 	export RFS_TEST_BIN=$work/bin
-	flags=(-coverpkg 'rfs/...' -skip "$counting" -exec "env GOCOVERDIR=$work/counters"
+	flags=(-coverpkg 'rfs/...' -skip "$counting" -exec "$isolate env GOCOVERDIR=$work/counters"
 		-args "-test.gocoverdir=$work/counters")
 	[ $# = 0 ] || { gotest . "$@"; return; }
 	test_all_but "${slow[@]}"

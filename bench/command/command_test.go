@@ -7,12 +7,11 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"syscall"
 	"testing"
 
 	"golang.org/x/sys/unix"
 
-	"rfs/internal/host"
+	"rfs/internal/host/hosttest"
 	"rfs/mount/mounttest"
 )
 
@@ -44,10 +43,6 @@ func TestCommands(t *testing.T) {
 			var stderr strings.Builder
 			cmd := exec.Command(bin+"/rfs-bench", append(args, "--markdown", "--dir", dir)...)
 			cmd.Stderr = &stderr
-			if os.Geteuid() == 0 && c.needs != "" {
-				// A mount namespace that another test creates would inherit the mounts, and keep them from ending.
-				cmd.SysProcAttr = &syscall.SysProcAttr{Unshareflags: syscall.CLONE_NEWNS}
-			}
 			out, err := cmd.Output()
 			if err != nil {
 				t.Fatalf("%v: %s", err, &stderr)
@@ -90,7 +85,7 @@ func skipWithout(t *testing.T, needs string) {
 		case need == "netns":
 			err = exec.Command("unshare", "--net", "true").Run()
 		case need == "/dev/fuse":
-			err = host.CheckFUSE(os.Geteuid() == 0, false)
+			err = hosttest.Mounts()
 		case filepath.IsAbs(need):
 			err = unix.Access(need, unix.R_OK|unix.W_OK)
 		default:

@@ -9,6 +9,7 @@ import (
 
 	"rfs"
 	"rfs/internal/config"
+	"rfs/internal/host/hosttest"
 	"rfs/node"
 )
 
@@ -87,9 +88,7 @@ func TestUsersSeeTheirOwn(t *testing.T) { runAsUsers(t, usersScript) }
 func runAsUsers(t *testing.T, script string) { runAsUsersOn(t, smallCluster, script) }
 
 func runAsUsersOn(t *testing.T, o node.DevOptions, script string) {
-	if _, err := os.Stat("/dev/fuse"); err != nil || os.Geteuid() != 0 {
-		t.Skip("mounting needs root and /dev/fuse")
-	}
+	hosttest.Needs(t, hosttest.RootMounts)
 	t.Parallel()
 	o.Dir = t.TempDir()
 	id, _, err := config.NewIdentity().Add(rfs.KeyClient, time.Now())

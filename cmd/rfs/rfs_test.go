@@ -22,6 +22,7 @@ import (
 	"rfs/cmd/internal/admin"
 	"rfs/internal/cli"
 	"rfs/internal/config"
+	"rfs/internal/host/hosttest"
 	"rfs/node"
 	"rfs/transfer"
 )
@@ -381,6 +382,7 @@ func (s *story) interrupted(dir string) {
 
 // mount8 mounts as an administrator does, with mount(8) and fstab. It works in a mount namespace of its own, where /sbin has only the helper.
 func (s *story) mount8(dir string) {
+	hosttest.Needs(s.t, hosttest.RootMounts)
 	l, err := net.Listen("tcp", "127.0.0.1:0") // a free port
 	if err != nil {
 		s.t.Fatal(err)

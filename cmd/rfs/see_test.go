@@ -24,7 +24,7 @@ import (
 	"rfs/internal/cli"
 	"rfs/internal/config"
 	"rfs/internal/diskcache"
-	"rfs/internal/host"
+	"rfs/internal/host/hosttest"
 	"rfs/internal/observe/overview"
 	"rfs/node"
 	"rfs/verbs/roce/rocetest"
@@ -165,9 +165,7 @@ func TestDashboard(t *testing.T) {
 
 // mountBeside gives the process the metrics of a mount and of a cache on disk, until the test ends.
 func mountBeside(t *testing.T, d *node.DevCluster) {
-	if err := host.CheckFUSE(os.Geteuid() == 0, false); err != nil {
-		t.Skip(err)
-	}
+	hosttest.Needs(t, hosttest.Mounts)
 	m, err := mountd.MountDev(t.Context(), d, t.TempDir(), slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)

@@ -13,6 +13,7 @@ import (
 
 	"rfs/cmd/internal/staging"
 	"rfs/internal/cli"
+	"rfs/internal/host/hosttest"
 )
 
 const oldManifest = `{"path":".","type":"dir","mode":"0755"}`
@@ -37,9 +38,7 @@ func TestAManifestGoesIfTheSpaceIsMissing(t *testing.T) {
 
 // Root stages for the owner of a space. Whatever ends the command also ends the copy and the mount.
 func TestStagingByRoot(t *testing.T) {
-	if os.Geteuid() != 0 || !fileExists("/dev/fuse") {
-		t.Skip("needs root and FUSE")
-	}
+	hosttest.Needs(t, hosttest.RootMounts)
 	dir := t.TempDir()
 	exe, holes := filepath.Join(dir, "rfs"), filepath.Join(dir, "holes") // the owner can reach neither the test's program nor its directory
 	program, err := os.ReadFile("/proc/self/exe")

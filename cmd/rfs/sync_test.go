@@ -1,8 +1,9 @@
 package main
 
 import (
-	"os"
 	"testing"
+
+	"rfs/internal/host/hosttest"
 )
 
 // syncScript syncs between a local disk, a mount, and a second cluster that has the name far. $FAR is its configuration.
@@ -61,9 +62,7 @@ says 1 '*near/t/c is inside :/t/: *' admin sync :/t/ near/t/c
 `
 
 func TestSyncBetweenClusters(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("mounting needs root")
-	}
+	hosttest.Needs(t, hosttest.RootMounts)
 	far, _ := newStory(t, smallCluster)
 	runAsUsers(t, "FAR="+far.config+syncScript)
 }

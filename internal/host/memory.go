@@ -50,8 +50,7 @@ func cgroupLimit(root fs.FS, process string) int64 {
 
 // LockableMemory returns how many bytes the process may lock in memory, as RDMA devices do.
 func LockableMemory() int64 {
-	var caps [2]unix.CapUserData
-	if unix.Capget(&unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}, &caps[0]) == nil && caps[0].Effective&(1<<unix.CAP_IPC_LOCK) != 0 {
+	if HasCapability(unix.CAP_IPC_LOCK) {
 		return math.MaxInt64
 	}
 	var limit unix.Rlimit

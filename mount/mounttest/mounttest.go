@@ -29,6 +29,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sys/unix"
 
+	"rfs/internal/host/hosttest"
 	"rfs/internal/observe/metrics"
 	"rfs/mount"
 )
@@ -298,9 +299,7 @@ type sharedServer struct {
 
 func (h *sharedServer) get(t testing.TB) *Server {
 	t.Helper()
-	if os.Geteuid() != 0 {
-		t.Skip("mounting needs root")
-	}
+	hosttest.Needs(t, hosttest.RootMounts)
 	h.once.Do(func() {
 		h.s, h.err = startServer(h.replicas)
 		if h.s != nil && h.err == nil {

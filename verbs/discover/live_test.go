@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"testing"
 
+	"rfs/internal/host/hosttest"
 	"rfs/verbs"
 	"rfs/verbs/sim"
 )
@@ -40,9 +41,7 @@ func TestWatchEnds(t *testing.T) {
 func TestWatchNetwork(t *testing.T) {
 	const inside = "RFS_TEST_NETWORK"
 	if os.Getenv(inside) == "" {
-		if os.Getuid() != 0 {
-			t.Skip("a network of its own takes root")
-		}
+		hosttest.Needs(t, hosttest.Admin)
 		cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestWatchNetwork$", "-test.v")
 		cmd.Env = append(os.Environ(), inside+"=1")
 		cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET}

@@ -28,7 +28,7 @@ import (
 
 	"rfs/internal/cli"
 	"rfs/internal/config"
-	"rfs/internal/host"
+	"rfs/internal/host/hosttest"
 	"rfs/mount"
 	"rfs/mount/mounttest"
 	"rfs/node"
@@ -53,7 +53,7 @@ func TestMain(m *testing.M) {
 	if os.Getenv(asProgram) != "" {
 		main()
 	}
-	if os.Geteuid() != 0 || host.CheckFUSE(true, false) != nil {
+	if hosttest.RootMounts() != nil {
 		os.Exit(m.Run())
 	}
 	if err := withSite(m); err != nil {

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"rfs/internal/config"
+	"rfs/internal/host/hosttest"
 	"rfs/mount/mounttest"
 	"rfs/node"
 	"rfs/placement"
@@ -25,7 +26,7 @@ const script = "../../../scripts/cluster.sh"
 var dir = os.Getenv("RFS_CLUSTER")
 
 func TestMain(m *testing.M) {
-	if dir != "" || os.Geteuid() != 0 {
+	if dir != "" || hosttest.RootMounts() != nil {
 		os.Exit(m.Run())
 	}
 	code, err := onClient()

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"rfs/internal/host/hosttest"
 	"rfs/mount/mounttest"
 )
 
@@ -37,9 +38,7 @@ var fixedSeeds = []int{19, 0, 4, 18, 1, 3, 5, 2}
 
 // TestTwin runs scripts on several sites at once, because a script mostly waits: for leases, and for what kernels keep.
 func TestTwin(t *testing.T) {
-	if _, err := os.Stat("/dev/fuse"); err != nil || os.Geteuid() != 0 {
-		t.Skip("mounting needs root and /dev/fuse")
-	}
+	hosttest.Needs(t, hosttest.RootMounts)
 	scripts, bin := chosenScripts(t), binaries(t)
 	sites := startSites(t, bin, min(max(1, *sitesFlag), len(scripts)))
 	var running sync.WaitGroup

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"rfs/cgo/dpdk"
+	"rfs/internal/host/hosttest"
 	"rfs/verbs/roce"
 	"rfs/verbs/roce/udp"
 	"rfs/verbs/verbstest"
@@ -38,7 +39,7 @@ func (b both) Open(name string) (roce.Carrier, error) {
 // TestKernel connects a port to the kernel's network. The kernel finds it and gets answers to its pings, and queue
 // pairs between the port and an ordinary socket move data.
 func TestKernel(t *testing.T) {
-	if !dpdk.Built || os.Getuid() != 0 {
+	if !dpdk.Built || hosttest.Admin() != nil {
 		t.Skip("takes DPDK, and root for a network of its own")
 	}
 	if os.Getenv(inside) == "" {
