@@ -40,8 +40,11 @@ linters:
       require-explanation: true
       require-specific: true
   exclusions:
-    generated: strict
+    generated: disable
     rules:
+      # Generated code has to pass go vet, but keeps the style of its generator.
+      - path: \.pb\.go$
+        linters: [errcheck, misspell, staticcheck, unconvert, unused]
       # A test that overlooks an error fails at what follows from it.
       - path: (_test\.go|test/[a-z]+\.go)$
         linters: [errcheck, errorlint, makezero, nilerr]
