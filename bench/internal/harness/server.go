@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"net"
 	"os"
 	"os/exec"
@@ -79,9 +80,10 @@ func (s *Server) Kill() {
 	})
 }
 
-// FreeAddress returns a TCP address on loopback that is not in use.
+// FreeAddress returns a TCP address on loopback that is not in use. Its host is random, because on 127.0.0.1 any
+// outgoing connection could take the port before the server binds it.
 func FreeAddress() (string, error) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	l, err := net.Listen("tcp", fmt.Sprintf("127.1.%d.%d:0", rand.N(256), 1+rand.N(254)))
 	if err != nil {
 		return "", err
 	}
