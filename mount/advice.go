@@ -17,10 +17,10 @@ type advice struct {
 	needsPages    atomic.Bool
 }
 
-// maxRefusals bounds the refused READs that the mount remembers of a file.
+// maxRefusals limits how many refused READs the mount remembers per file.
 const maxRefusals = 1024
 
-// isUselessReadAhead reports whether a READ of pages is surely a read-ahead, and probably of no use.
+// isUselessReadAhead reports whether a READ for the page cache is certainly read-ahead, and probably wasted.
 func (fs *fileSystem) isUselessReadAhead(f *file, read pageSpan) bool {
 	switch {
 	case fs.opts.Cache != CacheAuto || fs.disk != nil: // a disk cache would serve the later direct read

@@ -26,7 +26,7 @@ func (fs *fileSystem) tellAttr(out *fuse.Attr, a *attr.Attr) {
 	fillAttr(out, a)
 }
 
-// fillAttr writes a into the kernel's form.
+// fillAttr converts a to the kernel's format.
 func fillAttr(out *fuse.Attr, a *attr.Attr) {
 	out.Ino = uint64(a.Inode)
 	out.Size = uint64(a.Size)
@@ -42,8 +42,8 @@ func fillAttr(out *fuse.Attr, a *attr.Attr) {
 	}
 }
 
-// seconds splits nanoseconds since 1970 into seconds and the rest. Before 1970 the seconds are negative and the rest
-// still counts upwards.
+// seconds splits a time in nanoseconds since 1970 into seconds and nanoseconds. Before 1970 the seconds are negative,
+// but the nanoseconds never are.
 func seconds(ns int64) (uint64, uint32) {
 	t := time.Unix(0, ns)
 	return uint64(t.Unix()), uint32(t.Nanosecond())

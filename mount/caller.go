@@ -38,7 +38,7 @@ func graceOf(f fate, interrupted bool) time.Duration {
 	case f == unknown && interrupted:
 		return 5 * time.Second // most signals that reach a thread in a system call are meant to end it
 	case f == unknown:
-		return time.Minute // the program may be in close(2), and wait for the end of an outage
+		return time.Minute // the program may be in close(2), waiting for an outage to end
 	case f == leaves:
 		return 30 * time.Second // it cannot be killed any more: SIGKILL is dropped
 	}
@@ -167,7 +167,7 @@ func retriesOnESTALE(tid uint32) bool {
 			number, err := strconv.Atoi(word)
 			return err == nil && slices.Contains(retryingCalls, number)
 		}
-		time.Sleep(time.Millisecond) // it has sent the request, and is about to wait
+		time.Sleep(time.Millisecond) // the thread has sent the request, but is not asleep yet
 	}
 	return false
 }

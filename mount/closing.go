@@ -22,8 +22,8 @@ type closingFiles struct {
 // A closingFile stands for one FLUSH.
 type closingFile struct {
 	f       *file
-	expiry  *time.Timer   // stopped when the RELEASE has come
-	settled chan struct{} // closed when the locks are gone, or no RELEASE has come
+	expiry  *time.Timer   // stopped when the RELEASE arrives
+	settled chan struct{} // closed when the locks are released, or the wait for the RELEASE times out
 }
 
 // releaseTime is how long the RELEASE of a file may take to arrive on a busy machine.

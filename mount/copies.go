@@ -83,7 +83,7 @@ func (c *copies) send(d *device, in fuse.ReadIn, out []byte) {
 	c.end(in)
 }
 
-// end notes that the kernel has the answer to a request.
+// end records that a request has been answered.
 func (c *copies) end(in fuse.ReadIn) {
 	if isMappedWrite(&in) {
 		c.mu.Lock()

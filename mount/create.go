@@ -42,7 +42,7 @@ func (fs *fileSystem) Create(cancel <-chan struct{}, in *fuse.CreateIn, name str
 	return fuse.OK
 }
 
-// Tmpfile makes a file without a name (O_TMPFILE), which linkat(2) may give it.
+// Tmpfile creates an unnamed file (O_TMPFILE). The program may give it a name later with linkat(2).
 func (fs *fileSystem) Tmpfile(cancel <-chan struct{}, in *fuse.CreateIn, out *fuse.CreateOut) fuse.Status {
 	return fs.Create(cancel, in, "", out)
 }
@@ -100,7 +100,7 @@ func (fs *fileSystem) mayOpen(c *call, a *attr.Attr, in *fuse.CreateIn) error {
 	default:
 		return rfs.ErrAccess
 	}
-	// In a directory where all may make files, O_CREAT must not open a file of another user (fs.protected_regular).
+	// In a sticky directory, O_CREAT must not open another user's file (fs.protected_regular).
 	dir, err := fs.c.Getattr(c, node(in.NodeId))
 	if err != nil || dir.Mode&syscall.S_ISVTX != 0 && a.UID != in.Uid && a.UID != dir.UID {
 		return errors.Join(err, rfs.ErrAccess)

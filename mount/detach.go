@@ -13,8 +13,8 @@ import (
 	"rfs"
 )
 
-// Detach unmounts rfs from dir, which any process may have mounted: directly as root, and through fusermount3 as
-// another user. It returns an error while programs use the mount, unless it is lazy.
+// Detach unmounts rfs from dir, whichever process serves the mount. Root unmounts directly, and other users go through
+// fusermount3. Unless lazy is set, Detach fails while programs are using the mount.
 func Detach(dir string, lazy bool) error {
 	abs, err := filepath.Abs(dir)
 	if err != nil {

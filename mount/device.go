@@ -26,12 +26,12 @@ import (
 // package uses go-fuse only to decode requests and encode replies.
 type device struct {
 	file *os.File
-	fd   int // of file
+	fd   int // file's descriptor
 	wait syscall.RawConn
 	fs   *fuse.ProtocolServer
 	log  *slog.Logger
 	root uint64 // the inode of the directory that is mounted
-	caps uint64 // abilities of the kernel, fuse.CAP_...
+	caps uint64 // the kernel's capabilities, fuse.CAP_...
 
 	fullRead    int // size of the largest request, in bytes
 	maxRetrieve int // most bytes that one retrieval returns; a multiple of the page size
@@ -135,9 +135,9 @@ func (d *device) notify(m []byte) (err error) {
 	return cmp.Or(closed, err)
 }
 
-// neverPoll teaches the kernel that this mount does not support poll, by polling a special file for which go-fuse says
-// so. Otherwise the kernel would ask when this process first opens a file on its own mount, and could block the very
-// thread that has to answer.
+// neverPoll teaches the kernel that this mount does not support poll, by polling a special file for which go-fuse
+// refuses the request. Otherwise the kernel would ask when this process first opens a file on its own mount, and could
+// block the very thread that has to answer.
 func neverPoll(point string) {
 	if fd, err := unix.Open(point+"/.go-fuse-epoll-hack", unix.O_RDONLY|unix.O_CLOEXEC, 0); err == nil {
 		_, _ = unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, 0)
@@ -166,7 +166,8 @@ func openDevice(root bool, point, source string, o Options) (fd int, err error) 
 	return fd, nil
 }
 
-// askFusermount has fusermount3, which runs as root, mount for other users. It sends the descriptor over a socket.
+// askFusermount mounts for an unprivileged user by running fusermount3, which is set-user-ID root and passes the
+// descriptor back over a socket.
 func askFusermount(point string, words []string) (int, error) {
 	ends, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
 	if err != nil {

@@ -14,8 +14,8 @@ import (
 
 // The kernel has one dentry for a directory. When a LOOKUP finds the directory under another parent, because another
 // client has moved it, the kernel moves that dentry (d_splice_alias). It needs the mount's rename lock for that, and
-// fails with ESTALE if the lock is taken, as it always is inside a rename between two directories. So the mount knows
-// under which parent the kernel has each directory:
+// fails with ESTALE if the lock is taken, as it always is inside a rename between two directories. So the mount tracks
+// the parent under which the kernel has cached each directory:
 //
 //	LOOKUP under another parent   gives the same node id, and no time for the attributes
 //	GETATTR of it by the thread   shows that the kernel has moved the dentry
@@ -49,16 +49,17 @@ type dirNodes struct {
 type knownDir struct {
 	nodes  []dirNode
 	listed bool      // a program has opened it
-	last   fuse.Attr // as the kernel got them with the last LOOKUP or GETATTR
+	last   fuse.Attr // the attributes in the last reply to a LOOKUP or GETATTR
 }
 
 type dirNode struct {
 	id      uint64
 	lookups uint64 // the kernel's lookup count, which FORGET lowers
-	parent  uint64 // node id, as the kernel was told last; 0: not known
+	parent  uint64 // the parent's node id, as last reported to the kernel; 0 if unknown
 	sure    bool   // the kernel's dentry, if any, is certainly under parent
 	dead    bool   // the kernel may consider it removed
-	// told is the time of the last reply that named this node, and left of the last one that named a different parent.
+	// told is the time of the last reply that returned this node. left is the time of the last reply that placed it
+	// under a different parent.
 	told, left time.Time
 }
 
@@ -159,7 +160,7 @@ func (ds *dirNodes) isDoubled(id uint64) bool {
 	return d != nil && len(d.nodes) > 1
 }
 
-// arrived notes that the kernel has moved a node as a LOOKUP told it.
+// arrived records that the kernel has moved a node to the parent under which a LOOKUP found it.
 func (ds *dirNodes) arrived(id uint64) {
 	ds.mu.Lock()
 	defer ds.mu.Unlock()

@@ -16,7 +16,7 @@ import (
 	"rfs/mount/internal/broadcast"
 )
 
-// leastCache is the least cache_size in bytes.
+// leastCache is the minimum cache_size in bytes.
 const leastCache = 16 << 20
 
 func setCacheDir(o *Options, v string) error {
@@ -34,7 +34,7 @@ func setCacheSize(o *Options, v string) error {
 	return err
 }
 
-// checkCache returns an error if only one of the two options is set.
+// checkCache returns an error if only one of cache_dir and cache_size is set.
 func (o *Options) checkCache() error {
 	if (o.CacheDir == "") != (o.CacheSize == 0) {
 		return errors.New("mount options cache_dir and cache_size go together, as in cache_dir=/local/nvme,cache_size=500G")
@@ -59,8 +59,8 @@ type diskCache struct {
 	files *resume.FS
 }
 
-// openCache gives the client the cache that the options ask for. A disk that cannot be used is no error: the log and
-// `rfs cache status` tell of it.
+// openCache opens the disk cache that the options ask for, and attaches it to the client. An unusable disk does not
+// fail the mount: it is reported in the log and by `rfs cache status`.
 func (fs *fileSystem) openCache(c *client.FS, network any) {
 	dir := fs.opts.CacheDir
 	if dir == "" {

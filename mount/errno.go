@@ -9,9 +9,8 @@ import (
 	"rfs/transport"
 )
 
-// errnos is the one table from the errors of rfs to what a system call returns.
-// The first line that errors.Is finds in an error counts, so that an error which wraps
-// several is answered with the most telling of them.
+// errnos maps the errors of rfs to what a system call returns. The first entry that matches by errors.Is wins, so an
+// error that wraps several gets the most informative errno.
 //
 // Entries that are not quiet are faults of the service rather than of the caller. They are logged with the request's
 // trace id.
@@ -40,8 +39,8 @@ var errnos = []struct {
 	{rfs.ErrReadOnly, syscall.EROFS, true},
 	{rfs.ErrQuota, syscall.EDQUOT, true},
 	{rfs.ErrNoSpace, syscall.ENOSPC, false},
-	// A fault of the cluster is EIO, as on any file system whose disk fails: programs
-	// know how to handle that, but not the finer errno of networks.
+	// A fault of the cluster is EIO, as on any file system whose disk fails: programs know how to handle that, but not
+	// the more specific network errors.
 	{rfs.ErrCorrupt, syscall.EIO, false},
 	{rfs.ErrSessionLost, syscall.EIO, false},
 	{rfs.ErrUnavailable, syscall.EIO, false},

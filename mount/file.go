@@ -24,7 +24,7 @@ import (
 type file struct {
 	*resume.File
 	hub.Bindings
-	access uint32 // O_RDONLY, O_WRONLY or O_RDWR; a ring obeys it as the kernel does
+	access uint32 // O_RDONLY, O_WRONLY or O_RDWR; also enforced for ring requests
 	kept   *keptFile
 	// noCaps and noIDs cache the finding that the file has no capabilities, and no set-ID bits, that a write would
 	// have to clear. Each is valid while it equals fileSystem.privileged+1.
@@ -33,7 +33,7 @@ type file struct {
 	pageLife      pageLife
 	trial         trial
 	advice        advice
-	session       rfs.SessionID // in which it was opened
+	session       rfs.SessionID // the session in which it was opened
 	toldShrink    atomic.Uint64 // the LastShrink that the kernel knows of
 	toldSize      atomic.Int64  // the size at that time; LastShrink can change before the size does
 	direct        bool          // it was opened with FOPEN_DIRECT_IO
@@ -46,8 +46,8 @@ type file struct {
 	closed        func()        // returned by KernelTimes.KeepNew, and called at RELEASE; may be nil
 }
 
-// openFlags translates the flags of open(2). Append is not among them: it can be set and
-// unset while the file is open, so each write says whether it is one.
+// openFlags translates the flags of open(2). It ignores O_APPEND, which can be toggled while the file is open, so each
+// WRITE carries that flag itself.
 func (fs *fileSystem) openFlags(flags uint32) client.OpenFlags {
 	f := map[uint32]client.OpenFlags{
 		unix.O_RDONLY: client.OpenRead, unix.O_WRONLY: client.OpenWrite, unix.O_RDWR: client.OpenRead | client.OpenWrite,
@@ -386,7 +386,7 @@ func (fs *fileSystem) Release(_ <-chan struct{}, in *fuse.ReleaseIn) {
 	if c.uid = f.opener; f.closed != nil {
 		f.closed()
 	}
-	_ = f.Unbind(c)                // it fails only when the mount is cut off
+	_ = f.Unbind(c)                // fails only if the mount has been aborted
 	c.status(fs.releasePins(c, f)) // for the log
 	unlocked := fs.closing.release(f)
 	for _, o := range fs.locks.endFile(f) {

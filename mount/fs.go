@@ -23,7 +23,7 @@ import (
 
 // A fileSystem answers the kernel. Its methods are called by the workers of the device, several at once.
 type fileSystem struct {
-	fuse.RawFileSystem // answers ENOSYS to what is not here
+	fuse.RawFileSystem // answers ENOSYS to unimplemented requests
 
 	c       *resume.FS
 	control *controlserver.Server
@@ -128,7 +128,7 @@ func (fs *fileSystem) String() string { return "rfs" }
 // node returns the inode of a node id. They are the same number, except for some directories that other clients have
 // moved (dirnodes.go).
 func node(id uint64) rfs.InodeID {
-	if attr.IsSnapshot(rfs.InodeID(id)) { // the upper bits are its tag
+	if attr.IsSnapshot(rfs.InodeID(id)) { // the upper bits are the snapshot's tag
 		return rfs.InodeID(id)
 	}
 	return rfs.InodeID(id & (1<<inodeBits - 1))

@@ -9,8 +9,8 @@ import (
 	"rfs/internal/mountapi/ring"
 )
 
-// Ioctl answers the commands of users who have no cluster key (package controlserver) and those that set rings up, and
-// refuses all others.
+// Ioctl handles the commands of users without a cluster key (package controlserver), and the commands that set up
+// rings. It refuses all others.
 func (fs *fileSystem) Ioctl(cancel <-chan struct{}, in *fuse.IoctlIn, request []byte, out *fuse.IoctlOut, answer []byte) fuse.Status {
 	if in.Cmd != control.Command && in.Cmd != ring.HelloCommand && in.Cmd != ring.BindCommand {
 		return fuse.Status(syscall.ENOTTY)

@@ -24,10 +24,10 @@ type keptPages struct {
 
 type keptFile struct {
 	opens     int
-	session   rfs.SessionID // of the last open
+	session   rfs.SessionID // session of the last open
 	leased    int           // handles of that session which the client has not begun to close
 	found     uint64        // the file's version at the last open, while any handle is left; 0: not known
-	version   uint64        // when the file was closed; 0: not known
+	version   uint64        // the file's version when it was closed; 0: not known
 	forgotten bool          // the kernel has dropped the inode, with its pages
 
 	filled   atomic.Bool  // the kernel has read pages since it was last told to drop old ones at an open
@@ -38,7 +38,7 @@ type keptFile struct {
 	share    atomic.Int32 // limit of watched bytes, passed to pinned.Watch.Write
 	habit    readHabit
 
-	// opened counts the opens with O_RDWR. upgraded is its value when these were last upgraded to writers
+	// opened counts the opens with O_RDWR. upgraded is its value when those handles were last upgraded to writers
 	// (upgrades.go).
 	opened, upgraded atomic.Uint64
 }
@@ -51,7 +51,7 @@ func (f *keptFile) notePages() {
 	setOnce(&f.paged)
 }
 
-// open notes that a file is open once more, and reports whether the kernel may keep its pages.
+// open registers a new handle of a file, and reports whether the kernel may keep the file's cached pages.
 func (k *keptPages) open(ino rfs.InodeID, h *file, version uint64) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -60,7 +60,7 @@ func (k *keptPages) open(ino rfs.InodeID, h *file, version uint64) bool {
 		f = &keptFile{}
 		k.files[ino] = f
 	}
-	if f.session != h.session { // the handles of an earlier session may have lost the file
+	if f.session != h.session { // handles of an earlier session may have lost their lease
 		f.session, f.leased = h.session, 0
 	}
 	if f.leased == 0 && (version == 0 || version != f.version && version != f.found) {
@@ -91,7 +91,7 @@ func (k *keptPages) beginClose(h *file) {
 	}
 }
 
-// close notes that a handle was closed, and which version of the file it left.
+// close unregisters a handle, and records the file's version at the time of the close.
 func (k *keptPages) close(ino rfs.InodeID, h *file, version uint64) {
 	k.mu.Lock()
 	defer k.mu.Unlock()

@@ -49,7 +49,7 @@ func (fs *fileSystem) fetchPages(ctx context.Context, f *file, buf []byte, off i
 			fs.pages.upgrades.awaitDrop(ctx, f.Inode(), off, len(buf), dropped)
 		})
 		shrink := f.LastShrink()
-		valid := min(int64(n), max(f.Size()-off, 0)) // writes under way may have put bytes behind the end
+		valid := min(int64(n), max(f.Size()-off, 0)) // writes in flight may have put bytes beyond the end
 		if err != nil && !errors.Is(err, io.EOF) || !f.tellsOfShrink(int(valid), len(buf)) {
 			return n, given, false, err
 		}

@@ -77,7 +77,7 @@ func (d *dir) fetch(ctx context.Context, c *resume.FS, off uint64, plus bool) (e
 		}
 	}
 	if !d.eof && len(d.batch) > 0 {
-		d.batch = slices.Clip(d.batch) // the client may share the page
+		d.batch = slices.Clip(d.batch) // the client may still use the underlying array
 		for e, err := range paging.Dir(ctx, c.ReadDir, d.ino, plus).After(d.batch[len(d.batch)-1]).All() {
 			if err != nil {
 				return err

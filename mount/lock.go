@@ -25,7 +25,7 @@ import (
 type lockOwners struct {
 	mu     sync.Mutex
 	files  map[lockOwner]map[*file]struct{} // the open files through which the owner took its locks
-	ending map[lockOwner]chan struct{}      // closed when its locks are released
+	ending map[lockOwner]chan struct{}      // closed when the owner's locks are released
 }
 
 type lockOwner struct {
@@ -201,7 +201,8 @@ func (fs *fileSystem) setLock(op string, cancel <-chan struct{}, in *fuse.LkIn, 
 		f.flocked.Store(true)
 	} else {
 		o := lockOwner{node(in.NodeId), in.Owner}
-		// A new open file may have the number of one whose RELEASE is still to come, and must not inherit its locks.
+		// A new open file may reuse the owner number of a closed file whose RELEASE has not arrived yet. It must not
+		// inherit that file's locks.
 		awaitClosed(c, slices.DeleteFunc(slices.Clone(closing), func(x *closingFile) bool { return !fs.locks.tookThrough(o, x.f) }))
 		if err := fs.locks.add(c, o, f); err != nil { // before the lock is taken: a close may overtake the answer
 			return c.status(err)

@@ -29,8 +29,8 @@ type Config struct {
 	// FS is the client to serve. The mount does not close it.
 	FS *client.FS
 	// Alone promises that only this mount changes files through FS. It allows the kernel to cache the names of
-	// delegated directories, and pages without revalidation. It also lets the mount continue with a new session if
-	// that of FS is lost. Closing FS ends the newest session.
+	// delegated directories, and pages without revalidation. It also lets the mount continue with a new session if FS
+	// loses its session. Closing FS ends the newest session.
 	Alone bool
 	// Root is the directory that the mount shows; nothing outside of it can be reached. Default: the root directory.
 	Root rfs.InodeID
@@ -57,7 +57,7 @@ type Server struct {
 	ended chan struct{}
 }
 
-// Mount mounts cfg.FS and serves it. An error names the obstacle and the remedy.
+// Mount mounts cfg.FS and serves it. Its errors say what is wrong and how to fix it.
 func Mount(cfg Config) (*Server, error) {
 	cfg.Log = cmp.Or(cfg.Log, slog.New(slog.DiscardHandler))
 	if cfg.Options.Cache == CacheAuto && !cfg.Alone {
@@ -175,8 +175,8 @@ func (s *Server) protocol() *fuse.MountOptions {
 	}
 }
 
-// tune finds the connection's number. With cache=page it also lets the kernel read further ahead: its
-// default of 128 KiB would make eight requests a MiB.
+// tune finds the connection's number. With cache=page it also lets the kernel read further ahead: its default of 128
+// KiB would need eight requests per MiB.
 func (s *Server) tune() {
 	var st unix.Statx_t
 	if err := unix.Statx(unix.AT_FDCWD, s.point, unix.AT_STATX_DONT_SYNC, unix.STATX_TYPE, &st); err != nil {
@@ -201,9 +201,9 @@ func (s *Server) Done() <-chan struct{} { return s.ended }
 // Wait waits until the mount has ended and all its requests are answered.
 func (s *Server) Wait() { <-s.ended }
 
-// Unmount ends the mount. It takes the mount out of the tree at once. Programs that still use it keep it until they
-// are done: Unmount logs their names and waits for them. When ctx ends first, it cuts the mount off: the next calls of
-// these programs fail with ENOTCONN.
+// Unmount detaches the mount from the directory tree at once. Programs that are still using it can continue: Unmount
+// logs their names and waits for them. If ctx ends first, Unmount aborts the connection, and their next calls fail
+// with ENOTCONN.
 func (s *Server) Unmount(ctx context.Context) error {
 	if err := s.detach(); err != nil {
 		return err
@@ -217,7 +217,7 @@ func (s *Server) Unmount(ctx context.Context) error {
 // detach takes the mount out of the tree.
 func (s *Server) detach() error {
 	err := unmount(s.point)
-	// Files that were just closed are still being released. They get 75 ms.
+	// Files that were just closed are still being released. Retry for up to 75 ms.
 	for try := 1; errors.Is(err, unix.EBUSY) && try < 6 && !isClosed(s.ended); try++ {
 		time.Sleep(time.Duration(try) * 5 * time.Millisecond)
 		err = unmount(s.point)
@@ -233,12 +233,12 @@ func (s *Server) detach() error {
 	return fmt.Errorf("unmount %s: %w; try `umount -l %s` as root", s.point, err, quote(s.point))
 }
 
-// abort cuts the kernel's connection, ends all requests that are under way, and waits for them.
+// abort aborts the FUSE connection, cancels all requests in flight, and waits for them.
 func (s *Server) abort() error {
 	err := abortConnection(s.conn)
 	s.fs.cutOff()
 	select {
-	case <-s.ended: // a mount without users ends by itself, and has no connection to cut by then
+	case <-s.ended: // ignore err: an unused mount ends by itself, leaving no connection to abort
 		return nil
 	case <-time.After(10 * time.Second):
 	}

@@ -80,7 +80,7 @@ func (fs *fileSystem) remove(op string, cancel <-chan struct{}, h *fuse.InHeader
 	a, err := try(found)
 	for errors.Is(err, rfs.ErrStale) {
 		if !fs.retries.has(h.Pid) {
-			return c.inodeStatus(err) // the kernel looks again, once
+			return c.inodeStatus(err) // the kernel repeats the lookup, but only once
 		}
 		var now rfs.InodeID
 		if now, err = fs.removable(c, h.NodeId, name); err == nil {
@@ -148,7 +148,7 @@ func (fs *fileSystem) Rename(cancel <-chan struct{}, in *fuse.RenameIn, name, ne
 		is.New, err = fs.removable(c, in.Newdir, newName)
 		vacant := errors.Is(err, rfs.ErrNotFound)
 		if vacant {
-			if _, err = fs.c.Getattr(c, node(in.Newdir)); isGone(err) { // the rename would be stale for ever
+			if _, err = fs.c.Getattr(c, node(in.Newdir)); isGone(err) { // otherwise the loop would retry for ever
 				err = rfs.ErrNotFound
 			}
 		}
@@ -172,7 +172,7 @@ func (fs *fileSystem) Rename(cancel <-chan struct{}, in *fuse.RenameIn, name, ne
 	return c.status(err)
 }
 
-// inodeAt returns the inode that has a name, or 0. The rename itself reports any error.
+// inodeAt returns the inode that a name refers to, or 0. The rename itself reports any error.
 func (fs *fileSystem) inodeAt(c *call, dir uint64, name string) rfs.InodeID {
 	a, _ := fs.c.Lookup(c, node(dir), name)
 	return a.Inode
@@ -240,7 +240,7 @@ func (fs *fileSystem) StatFs(cancel <-chan struct{}, h *fuse.InHeader, out *fuse
 	if err != nil {
 		return c.pathStatus(err)
 	}
-	const inodes = 1 << 48 // the numbers of one metadata shard
+	const inodes = 1 << 48 // the range of inode numbers of one metadata shard
 	*out = fuse.StatfsOut{
 		Blocks: uint64(s.Usable) / statBlock, Bfree: uint64(s.Free) / statBlock, Bavail: uint64(s.Avail) / statBlock,
 		Files: inodes, Ffree: inodes - min(s.Inodes, inodes),

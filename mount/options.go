@@ -23,11 +23,11 @@ const (
 	// caches coherent with the other clients'. Only mapped files, small files and programs are in the kernel's page
 	// cache.
 	CacheNone Cache = iota
-	// CachePage lets the kernel's page cache keep the bytes of reads, and checks them at each open. Writes still go
-	// through.
+	// CachePage keeps read data in the kernel's page cache, and revalidates it at each open. The cache is
+	// write-through.
 	CachePage
 	// CacheAuto, the default, also lets the page cache answer short and repeated reads, coherently with other clients.
-	// It needs Config.Alone, and is CacheNone without.
+	// Without Config.Alone it falls back to CacheNone.
 	CacheAuto
 )
 
@@ -71,7 +71,7 @@ type Options struct {
 	// Above 0, programs see the changes of other clients that much later.
 	EntryTimeout, AttrTimeout time.Duration
 
-	MaxRead       int // bytes of a read request, default MaxIO
+	MaxRead       int // maximum size of a read request in bytes, default MaxIO
 	MaxBackground int // limit of asynchronous requests in flight (read-ahead, AIO), default 64
 
 	// NoRing disables rings, by which programs read and write without FUSE.
@@ -89,7 +89,7 @@ type Options struct {
 
 	Debug bool // log each FUSE request
 
-	// Remount changes a mount that is there; see the function Remount.
+	// Remount changes an existing mount; see the function Remount.
 	Remount bool
 
 	// These are for the program that connects to the cluster. They are parsed here because all options arrive in one
@@ -170,9 +170,8 @@ var valued = map[string]func(o *Options, v string) error{
 	"comment":        func(*Options, string) error { return nil },
 }
 
-// ParseOptions applies the comma-separated options s, in the form of `-o` and fstab, to base, and
-// reports all mistakes at once. Of two options that contradict each other the later counts.
-// With sloppy, for `mount -s`, it ignores unknown options.
+// ParseOptions applies the comma-separated options s, in the form of `-o` and fstab, to base, and reports all mistakes
+// at once. If two options conflict, the later one wins. With sloppy, for `mount -s`, it ignores unknown options.
 func ParseOptions(base Options, s string, sloppy bool) (Options, error) {
 	var errs []error
 	for opt := range strings.SplitSeq(s, ",") {

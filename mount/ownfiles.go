@@ -38,7 +38,7 @@ type ownFiles struct {
 	point, dir string
 
 	opening atomic.Int32 // entries in threads
-	threads sync.Map     // by thread id, the *ownFile that it opens
+	threads sync.Map     // thread id -> the *ownFile that the thread is opening
 
 	mu    sync.Mutex
 	files map[rfs.InodeID]*ownFile // guarded by mu
@@ -48,8 +48,8 @@ type ownFiles struct {
 type ownFile struct {
 	ino    rfs.InodeID
 	size   int64
-	flags  int         // of open(2); 0: for reading
-	lowers *kernelSize // if set, the thread opens nothing, and lowers the size of the file
+	flags  int         // flags for open(2); 0 is O_RDONLY
+	lowers *kernelSize // if set, the thread lowers the file's size instead of opening it
 	began  time.Time
 	users  map[*file]struct{} // the file stays open until these handles are released; guarded by ownFiles.mu
 
@@ -93,8 +93,8 @@ func (o *ownFiles) enter(own *ownFile) (leave func()) {
 	}
 }
 
-// use opens the file of a handle, if the mount needs that, and keeps it open until release. It waits until the open
-// has ended, or has taken longer than patience.
+// use opens a handle's file through the mount point, unless the retriever makes that unnecessary, and keeps it open
+// until release. It waits until the open has finished or has been running for the duration patience.
 func (o *ownFiles) use(ctx context.Context, f *file, patience time.Duration) {
 	if o.dev.retriever.fits {
 		return
@@ -135,11 +135,11 @@ func (o *ownFiles) open(own *ownFile) {
 		own.err = fmt.Errorf("open file %v in %s, as a mount must without CAP_SYS_RESOURCE or an fs.pipe-max-size of 2097152: %w", own.ino, o.point, err)
 		return
 	}
-	_ = unix.Fadvise(fd, 0, 0, unix.FADV_RANDOM) // it only saves read-ahead that would be refused
+	_ = unix.Fadvise(fd, 0, 0, unix.FADV_RANDOM) // best effort: avoids read-ahead that would be refused
 	own.file = os.NewFile(uintptr(fd), path)
 }
 
-// release ends a handle's use.
+// release undoes use. The file is closed when its last handle is released.
 func (o *ownFiles) release(f *file) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -157,7 +157,7 @@ func (own *ownFile) close() {
 	}
 }
 
-// close closes all descriptors. The mount has ended.
+// close closes all descriptors after the mount has ended.
 func (o *ownFiles) close() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -170,7 +170,7 @@ func (o *ownFiles) close() {
 	}
 }
 
-// retrieve is pinned.Config.Retrieve.
+// retrieve implements pinned.Config.Retrieve.
 func (o *ownFiles) retrieve(ino rfs.InodeID, off int64, n int, to *pinned.Pipe) (_ int, err error) {
 	if to == nil || writesCopies() && !o.dev.retriever.fits { // newer kernels keep a page until its WRITE ends
 		if n, err = o.dev.retrieve(ino, off, n, nil); n == 0 || to == nil {
@@ -203,7 +203,8 @@ func (o *ownFiles) retrieveCached(ino rfs.InodeID, off int64, n int, to *pinned.
 }
 
 // spliceTime is how long the first splice may take before the mount tries again with the pages that are still cached.
-// Some old kernels count unfilled pages as cached, so the tries end after one of maxSpliceTime.
+// Some old kernels count unfilled pages as cached, so the timeout doubles with each attempt, and the mount gives up
+// once it exceeds maxSpliceTime.
 const spliceTime, maxSpliceTime = 10 * time.Millisecond, time.Second
 
 // splice puts references to n bytes of cached pages into a pipe. splice(2) can deadlock: it reads pages that were just

@@ -70,7 +70,7 @@ func (r *ownRequests) GetAttr(cancel <-chan struct{}, in *fuse.GetAttrIn, out *f
 	return fuse.OK
 }
 
-// GetXAttr fetches no ACL for root, who needs none.
+// GetXAttr skips the ACL lookup for the mount's own threads if the mount runs as root, to whom ACLs do not apply.
 func (r *ownRequests) GetXAttr(cancel <-chan struct{}, h *fuse.InHeader, name string, dest []byte) (uint32, fuse.Status) {
 	if r.opens(h) == nil || name != "system.posix_acl_access" || os.Geteuid() != 0 {
 		return r.fileSystem.GetXAttr(cancel, h, name, dest)

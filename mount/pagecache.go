@@ -22,8 +22,8 @@ import (
 // size.
 //
 // With cache=auto the kernel does not ask for a file's attributes before each read (FUSE_AUTO_INVAL_DATA), so the
-// mount alone keeps the pages right: at an open (kept.go), when others write (pages.go), append (tails.go) or truncate
-// (kernelsize.go), and when the session's lease runs out (lapse.go).
+// mount alone keeps the pages coherent: at an open (kept.go), when others write (pages.go), append (tails.go) or
+// truncate (kernelsize.go), and when the session's lease runs out (lapse.go).
 
 // smallFile is the most that the kernel reads into its page cache with one request.
 const smallFile = 128 << 10
@@ -51,9 +51,9 @@ func (fs *fileSystem) usesPageCache(f *file, flags uint32) bool {
 // A readHabit records how a file has been read so far. It lasts until the kernel forgets the inode.
 type readHabit struct {
 	wantsPages atomic.Bool  // the file was mapped, or read in short steps
-	reread     atomic.Bool  // its present bytes were read before
-	end        atomic.Int64 // of the last short direct read
-	steps      atomic.Int32 // short direct reads in a row, each close behind the one before
+	reread     atomic.Bool  // its current contents have been read before
+	end        atomic.Int64 // end offset of the last short direct read
+	steps      atomic.Int32 // number of consecutive short direct reads that were nearly sequential
 }
 
 // After shortSteps consecutive reads of at most shortRead bytes, later opens of the file use the page cache.
@@ -102,7 +102,7 @@ const trialBytes, trialBurst, trialRate = 80 << 20, 24 << 20, 32 << 20
 
 // A trial records what pageTrials has charged one handle.
 type trial struct {
-	unread  atomic.Int64 // bytes that are paid for
+	unread  atomic.Int64 // bytes charged but not read yet
 	started atomic.Bool
 }
 

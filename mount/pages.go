@@ -24,7 +24,7 @@ import (
 // If no other client writes the file, its pages stay until a recall. Otherwise a lock or an unlock drops them at once
 // (fileSystem.dropGuarded).
 type pages struct {
-	drop     func(ino uint64, off, n int64) // returns when the kernel has written and dropped them
+	drop     func(ino uint64, off, n int64) // returns when the kernel has written back and dropped the pages
 	failed   atomic.Uint64                  // number of failed page writes
 	shrinks  shrinks
 	tails    tails
@@ -91,7 +91,7 @@ func (fs *fileSystem) fillPages(ctx context.Context, f *file, writable bool, buf
 	return n, longer, err
 }
 
-// add adds n to the count of a file, and reports whether that is above 0.
+// add adds n to a file's entry in counts, and reports whether the result is above 0.
 func (ps *pages) add(counts map[rfs.InodeID]int, ino rfs.InodeID, n int) bool {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
@@ -164,7 +164,7 @@ func (ps *pages) dropAll(ino rfs.InodeID, off, n int64) {
 	}
 }
 
-// startDrop begins dropAll of a whole file. The channel is closed at its end.
+// startDrop drops all pages of a file in the background. It closes the returned channel when it is done.
 func (ps *pages) startDrop(ino rfs.InodeID) <-chan struct{} { return ps.startDropWith(ino, 0) }
 
 // startDropWith is like startDrop, but afterwards waits until no WRITE has arrived for the duration lull. It also
@@ -272,7 +272,7 @@ func (ps *pages) before(ino rfs.InodeID, off int64, data []byte) []byte {
 	return all
 }
 
-// wrote remembers the written bytes as those that the kernel has now.
+// wrote updates the saved contents of pages after they were written back.
 func (ps *pages) wrote(ino rfs.InodeID, off int64, data []byte) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()

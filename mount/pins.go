@@ -51,7 +51,7 @@ func (p *pins) start(fs *fileSystem, dev *device) {
 	if writesCopies() && fs.opts.Cache != CachePage { // with cache=page, write(2) creates pages without a READ
 		p.spares = shelves
 	}
-	if os.Geteuid() != 0 { // all pipes of a user may have 64 MiB together
+	if os.Geteuid() != 0 { // an unprivileged user's pipes are limited to 64 MiB in total
 		shelves, p.spares = shelves/2, p.spares/4
 	}
 	var once sync.Once
@@ -93,7 +93,7 @@ func kernelFrom(major, minor int) bool {
 	var u unix.Utsname
 	_ = unix.Uname(&u) // it fails only for a bad pointer
 	is := make([]int, 2)
-	_, _ = fmt.Sscanf(unix.ByteSliceToString(u.Release[:]), "%d.%d", &is[0], &is[1]) // else it counts as old
+	_, _ = fmt.Sscanf(unix.ByteSliceToString(u.Release[:]), "%d.%d", &is[0], &is[1]) // unparsable counts as old
 	return slices.Compare(is, []int{major, minor}) >= 0
 }
 
@@ -122,7 +122,7 @@ func (p *pins) beforeStores(ctx context.Context, f *file, off int64, n int) {
 
 func (p *pins) mayGetUnfilled() bool { return p.dev.retriever.fits && !p.Trusted() }
 
-// keepSpares is Watch.KeepSpares for pages that have been filled. It reports whether nothing is left to do.
+// keepSpares calls Watch.KeepSpares for pages that have been filled. It returns false if the caller should retry.
 func (p *pins) keepSpares(f *file, off int64, n int) bool {
 	return p.spares == 0 || p.mayGetUnfilled() || p.KeepSpares(f.Inode(), off, n, int(f.kept.share.Load()), p.own.retrieve)
 }
@@ -181,5 +181,6 @@ func (fs *fileSystem) releasePins(ctx context.Context, f *file) error {
 	})
 }
 
-// largeFolios is pinned.Config.LargeFolios. FUSE is known to have none before this kernel.
+// largeFolios is the value of pinned.Config.LargeFolios. FUSE is known not to use large folios before this kernel
+// version.
 var largeFolios = kernelFrom(7, 4)

@@ -58,7 +58,7 @@ func preparePoint(dir string) (string, error) {
 	return abs, nil
 }
 
-// clearDead unmounts the mount at dir, whose serving process has died, if it is one of rfs.
+// clearDead unmounts the mount at dir, whose serving process has died, provided that it is an rfs mount.
 func clearDead(dir string) error {
 	m, ok := mountedAt(dir)
 	if !ok || m.Type != fsType {
@@ -86,7 +86,7 @@ func unmount(dir string) error {
 	err := unix.Unmount(dir, unix.UMOUNT_NOFOLLOW)
 	if errors.Is(err, unix.EPERM) {
 		if err = fusermount("-u", "-q", dir); err != nil {
-			// fusermount3 gives no reason, and a busy mount is the only one.
+			// fusermount3 does not say why it failed, so assume that the mount is busy.
 			return fmt.Errorf("%w (%w)", unix.EBUSY, err)
 		}
 	}
@@ -121,7 +121,7 @@ type mounted host.Mount
 func mountedAt(dir string) (mounted, bool) { return findMount(host.MountTable, dir) }
 
 func findMount(table, dir string) (last mounted, ok bool) {
-	all, _ := host.ReadMounts(table) // without /proc there is none
+	all, _ := host.ReadMounts(table) // without /proc, no mount is found
 	for _, m := range all {
 		if m.Point == dir {
 			last, ok = mounted(m), true

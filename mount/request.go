@@ -18,7 +18,7 @@ import (
 	"rfs/transport"
 )
 
-// A call is one kernel request under way: the context that its client calls run in.
+// A call represents one kernel request in flight. It is also the context for the client calls that serve the request.
 //
 // The kernel sends an interrupt for every signal that reaches the waiting thread, also for a
 // timer or a preemption of the Go runtime. Programs do not expect EINTR from regular files for those.
@@ -37,7 +37,7 @@ type call struct {
 	uid       uint32
 	began     time.Time
 	bytes     int        // file data transferred
-	work      trace.Work // has the trace id
+	work      trace.Work // holds the trace id
 	logged    error      // the error that was logged with that id
 	interrupt <-chan struct{}
 	anySignal bool // any signal ends it
@@ -45,7 +45,7 @@ type call struct {
 	isFlush   bool
 	byRing    bool                    // it came through a ring, not through FUSE
 	retry     *retry                  // the thread's retry, whose clock this call has paused; or nil
-	owner     uint64                  // the process's number as an owner of locks; 0: not known
+	owner     uint64                  // the process's lock owner number; 0 if unknown
 	waits     atomic.Pointer[waiting] // nil until the call first waits or ends
 }
 
@@ -122,7 +122,7 @@ func (c *call) count(now time.Time) { c.countOne(now, c.node, c.bytes) }
 func (c *call) countOne(now time.Time, id uint64, bytes int) {
 	took := now.Sub(c.began)
 	if c.anySignal || c.idle {
-		took = 0 // it waited for a lock or a change, which is no load
+		took = 0 // waiting for a lock or a change does not count as load
 	}
 	uid := c.user()
 	if n := c.fs.usage.of(uid, c.op); c.byRing {
@@ -146,7 +146,7 @@ const watchAfter = 20 * time.Millisecond
 // Done implements context.Context. Being asked for the channel means that the call is about to block. So Done also
 // wakes another worker for the next requests, and starts watching whether the caller gets killed.
 func (c *call) Done() <-chan struct{} {
-	if c.byRing { // it keeps no worker, and its context ends with the program
+	if c.byRing { // a ring request occupies no worker, and its context ends with the program
 		return c.base.Done()
 	}
 	if c.waits.Load() == nil {
@@ -172,8 +172,8 @@ func (c *call) watchCaller() {
 			interrupt, since = nil, time.Now()
 		}
 	}
-	// The kernel sends one interrupt only. A thread that a timer hit first may be killed later, so its fate is looked
-	// up again and again.
+	// The kernel sends only one interrupt. A thread that was first interrupted by a timer may be killed later, so keep
+	// polling its fate.
 	tick := time.NewTicker(200 * time.Millisecond)
 	defer tick.Stop()
 	for interrupt != nil || !c.anySignal {
@@ -204,7 +204,7 @@ func (c *call) status(err error) fuse.Status {
 		return fuse.OK
 	}
 	if why := context.Cause(c.context()); errors.Is(why, rfs.ErrSessionLost) {
-		err = why // all calls end with it
+		err = why // the lost session is why the call was cancelled
 	} else if why != nil {
 		return fuse.EINTR // the caller went away, or the mount is ending
 	}
@@ -225,8 +225,8 @@ func (c *call) inodeStatus(err error) fuse.Status {
 	return c.pathStatus(err)
 }
 
-// A limitedLog writes at most one line a second for each operation, with the number of omitted ones:
-// a program that writes to a cluster out of reach can fail a hundred thousand times a second.
+// A limitedLog writes at most one line a second for each operation, and reports how many it suppressed. A program that
+// writes to an unreachable cluster can fail a hundred thousand times a second.
 type limitedLog struct {
 	to *slog.Logger
 	mu sync.Mutex

@@ -48,8 +48,8 @@ type retrieval struct {
 	err  error
 }
 
-// open makes the pipe. A WRITE of MaxIO bytes and its header need one of 2 MiB, which takes CAP_SYS_RESOURCE or a
-// larger fs.pipe-max-size than the default.
+// open creates the largest pipe that it can. A WRITE of MaxIO bytes plus its header needs a 2 MiB pipe, which requires
+// CAP_SYS_RESOURCE or an fs.pipe-max-size above the default.
 func (r *retriever) open() (err error) {
 	for size := 2 * MaxIO; size >= max(128<<10, 16*unix.Getpagesize()); size /= 2 {
 		if r.pipe, err = pinned.NewPipe(size); err == nil {
@@ -60,7 +60,7 @@ func (r *retriever) open() (err error) {
 	return err
 }
 
-// retrieve is pinned.Config.Retrieve.
+// retrieve implements pinned.Config.Retrieve.
 func (d *device) retrieve(ino rfs.InodeID, off int64, n int, to *pinned.Pipe) (int, error) {
 	r, want := &d.retriever, &retrieval{to: to, done: make(chan struct{})}
 	r.turn.Lock()
@@ -136,8 +136,8 @@ func (r *retriever) next(device int, b []byte) (int, error) {
 	return int(n), err
 }
 
-// deliver moves len(spare) bytes of retrieved pages to the requester's pipe. It drains whatever does not fit into
-// spare, so that its own pipe ends up empty.
+// deliver moves len(spare) bytes of retrieved pages to the requester's pipe. If they do not all fit, it reads the rest
+// into spare, so that the retriever's own pipe ends up empty.
 func (r *retriever) deliver(spare []byte) {
 	want := r.wanted
 	defer close(want.done)

@@ -91,7 +91,7 @@ func (rs *rings) fence(c *call) error {
 	return rs.hub.Fence(c, c.pid)
 }
 
-// begin is fileSystem.begin for a request of a ring. It ends with ctx, and so with the program.
+// begin is like fileSystem.begin, for a ring request. The call is cancelled with ctx, and thus when the program exits.
 func (rs *rings) begin(ctx context.Context, op string, by hub.Program, f *file) *call {
 	return &call{base: ctx, fs: rs.fs, op: op, node: uint64(f.Inode()), pid: by.PID, uid: by.UID, began: time.Now(), work: trace.Work{ID: rs.fs.trace.Add(1)}, byRing: true}
 }
@@ -144,7 +144,7 @@ func (rs *rings) write(c *call, f *file, p []byte, off int64) int64 {
 	// cache is the only way to raise it.
 	rs.fs.sizes.store(c.node, off+int64(n)-1, p[n-1])
 	rs.fs.pages.dropAll(f.Inode(), off, int64(n))
-	return int64(n) // the program hears of an error when it writes the rest
+	return int64(n) // after a short write, the program gets the error when it writes the rest
 }
 
 var errPrivileged = errors.New("the file has set-ID bits or capabilities")

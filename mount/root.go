@@ -7,7 +7,7 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 )
 
-// A mount can show one directory of the file system alone, such as the space of a job. The kernel knows its root by
+// A mount can show a single subdirectory of the file system, such as the space of a job. The kernel knows its root by
 // the number 1, and all other inodes by what the mount has told it. So it is enough to put the directory's number into
 // requests for inode 1.
 //

@@ -22,12 +22,12 @@ import (
 //  3. After shrinkTime without such a READ the refused pages are dropped, so that the next READ is a read-ahead again.
 type shrinks struct {
 	mu    sync.Mutex
-	files map[rfs.InodeID]*shrink // guarded by mu, with their fields
+	files map[rfs.InodeID]*shrink // mu guards the map and its values
 }
 
 type shrink struct {
 	refused []pageSpan
-	reads   int // of step 2, under way
+	reads   int // READs of step 2 in flight
 	timer   *time.Timer
 	over    chan struct{}
 }

@@ -18,7 +18,7 @@ import (
 // one. So a concurrent stat could hide what another client has appended. When that may have happened, the mount also
 // stores the file's last byte into the page cache, which always raises the size.
 
-// sizes has the sizes that the kernel was told last, by inode number.
+// sizes records, by inode number, the file size that was last reported to the kernel.
 type sizes struct {
 	store func(ino uint64, off int64, b byte) // device.store
 	files [1 << sizeBits]toldSize
@@ -83,8 +83,8 @@ func (s *sizes) ask(ino rfs.InodeID, pid uint32) {
 	}
 }
 
-// noteDrop notes a READ whose pages the mount is about to drop. That, too, makes the kernel ignore an answer under
-// way.
+// noteDrop notes a READ whose pages the mount is about to drop. A drop also makes the kernel ignore the size in a
+// pending reply.
 func (s *sizes) noteDrop(ino rfs.InodeID) {
 	t := s.entry(ino)
 	t.mu.Lock()
@@ -94,7 +94,7 @@ func (s *sizes) noteDrop(ino rfs.InodeID) {
 	}
 }
 
-// noteAppend notes an append up to end, to which the kernel raises its size by itself.
+// noteAppend records an append that ends at the offset end. The kernel raises its size to that offset by itself.
 func (s *sizes) noteAppend(ino rfs.InodeID, end int64) {
 	t := s.entry(ino)
 	t.mu.Lock()
@@ -151,7 +151,7 @@ func (s *sizes) storeLast(ino rfs.InodeID, off int64, b byte, size func() int64)
 	return true
 }
 
-// raiseSize makes the kernel's size of a file at least that in a.
+// raiseSize raises the kernel's cached size of a file to at least a.Size.
 func (fs *fileSystem) raiseSize(ctx context.Context, a *attr.Attr) error {
 	f, err := fs.c.Open(ctx, a.Inode, client.OpenRead|client.OpenDirect|client.OpenNoAtime)
 	if err != nil {

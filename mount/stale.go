@@ -17,10 +17,10 @@ import (
 // retries are the threads that got ESTALE, because the name that they had looked up changed before they used it. The
 // kernel then walks the path once more, in the same system call, and returns the next ESTALE to the program.
 type retries struct {
-	threads sync.Map // by thread id, the *retry
-	found   sync.Map // by inode, the *foundInode
+	threads sync.Map // thread id -> *retry
+	found   sync.Map // inode -> *foundInode
 
-	isBlocked func(tid uint32) bool // the thread waits for a lock in the kernel
+	isBlocked func(tid uint32) bool // reports whether the thread is waiting for a lock in the kernel
 }
 
 // A retry is the time in which a thread may be walking its path for the second time.
@@ -29,7 +29,7 @@ type retry struct {
 
 	mu       sync.Mutex    // guards all below
 	until    time.Duration // deadline, measured from the start of this process
-	requests int           // of the thread, under way
+	requests int           // the thread's requests in flight
 	expiry   *time.Timer
 }
 
@@ -37,8 +37,8 @@ type retry struct {
 // file open for the same time.
 const retryTime = time.Second
 
-// retryTick is how often the mount looks whether such a thread waits in the kernel. It may wait there for the lock of
-// a directory, behind the slow requests of others.
+// retryTick is how often the mount checks whether a retrying thread is blocked in the kernel. It may be waiting for a
+// directory's lock, which other threads hold during slow requests.
 const retryTick = retryTime / 8
 
 var started = time.Now()
@@ -85,8 +85,8 @@ func (r *retries) tick(tid uint32, x *retry) {
 // left returns the time until the retry ends. mu is held.
 func (x *retry) left() time.Duration { return x.until - time.Since(started) }
 
-// end notes that a thread's system call ends. Threads outside the mount's pid namespace all have the id 0, and another
-// may still be trying.
+// end removes a thread from retries when its system call ends. Id 0 is left to expire, because all threads outside the
+// mount's pid namespace share it, and another of them may still be retrying.
 func (r *retries) end(tid uint32) {
 	if tid != 0 {
 		r.threads.Delete(tid)
@@ -104,8 +104,8 @@ func (r *retries) moved(tid uint32, id uint64) bool {
 	return true
 }
 
-// pause stops the clock of a thread that is in retries, for the time of a request. If the result is not nil, the
-// caller resumes it.
+// pause stops a retrying thread's clock for the duration of a request. If the result is not nil, the caller must call
+// its resume method.
 func (r *retries) pause(tid uint32) *retry {
 	x := r.of(tid)
 	if x != nil {
@@ -161,10 +161,11 @@ func (fs *fileSystem) lookupAndKeep(c context.Context, dir rfs.InodeID, name str
 // A foundInode is a symbolic link or special file that lookupAndKeep found for a retrying thread.
 type foundInode struct {
 	attr   attr.Attr
-	target string // of a symbolic link
+	target string // set for a symbolic link
 }
 
-// keepFound remembers such an inode for 1 s. Others may replace it before the thread asks about it.
+// keepFound caches a symbolic link or special file for 1 s, because another client may replace it before the thread
+// asks about it.
 func (fs *fileSystem) keepFound(c context.Context, a *attr.Attr) (err error) {
 	f := &foundInode{attr: *a}
 	if a.Type() == attr.TypeLink {
@@ -192,8 +193,8 @@ func (c *call) pathStatus(err error) fuse.Status {
 	return c.status(err)
 }
 
-// lastAttr answers a GETATTR of an inode that is gone with the last attributes, as a local file system does. It
-// reports whether it knows them.
+// lastAttr answers a GETATTR for a deleted inode with its last known attributes, as a local file system does. It
+// returns false if it has none.
 func (fs *fileSystem) lastAttr(h *fuse.InHeader, out *fuse.Attr) bool {
 	if last, ok := fs.removed.Load(h.NodeId); ok {
 		fillAttr(out, new(last.(attr.Attr)))

@@ -28,12 +28,12 @@ func (n *opSums) add(calls, bytes int, took time.Duration) {
 }
 
 const (
-	// maxUsers is how many users have counts of their own. The others share those of the user id otherUsers.
+	// maxUsers is how many users get their own counters. Any further users are counted together under otherUsers.
 	maxUsers   = 1000
-	otherUsers = ^uint32(0) // also sent by the kernel where it does not tell the user
+	otherUsers = ^uint32(0) // also the id that the kernel sends when it omits the user
 )
 
-// Add counts a request that moved some bytes of files.
+// Add counts one FUSE request, with the file bytes that it transferred and its duration.
 func (u *Usage) Add(uid uint32, op string, bytes int, took time.Duration) {
 	u.of(uid, op).byFUSE.add(1, bytes, took)
 }
@@ -55,7 +55,7 @@ func (u *Usage) of(uid uint32, op string) *opUsage {
 	return n
 }
 
-// table is a map that grows seldom and is read often. Each change makes a copy.
+// table is a copy-on-write map, for data that is read often and rarely grows.
 type table[K comparable, V any] struct {
 	grow sync.Mutex
 	m    atomic.Pointer[map[K]*V]
@@ -71,7 +71,7 @@ func (t *table[K, V]) all() map[K]*V {
 func (t *table[K, V]) size() int  { return len(t.all()) }
 func (t *table[K, V]) get(k K) *V { return t.all()[k] }
 
-// insert returns the value of a key, which is new if there was none.
+// insert returns the value for a key, and creates it if necessary.
 func (t *table[K, V]) insert(k K) *V {
 	t.grow.Lock()
 	defer t.grow.Unlock()

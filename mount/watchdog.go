@@ -28,7 +28,7 @@ import (
 // deathSignal is a real-time signal, which no batch system sends to the processes of a job.
 const deathSignal = syscall.Signal(50)
 
-// watchdogScript has the connection's abort file as descriptor 3, and prints a line when it is ready.
+// watchdogScript expects the connection's abort file on descriptor 3, and prints a line when it is ready.
 const watchdogScript = `trap '' HUP INT QUIT TERM USR1 USR2 ALRM TSTP; trap 'echo 1 >&3; exit' %d; echo; read -r line; echo 1 >&3`
 
 // startWatchdog starts the watchdog of a connection. It returns the function that ends it.

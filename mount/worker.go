@@ -24,7 +24,7 @@ import (
 // One idle worker, the listener, waits for the device. The other idle workers sleep.
 type workerPool struct {
 	listens atomic.Bool   // there is a listener, or one has been woken
-	calls   chan struct{} // wakes a worker that rests
+	calls   chan struct{} // wakes a sleeping worker
 	resting atomic.Int32
 	taken   atomic.Uint64 // requests so far
 	watched atomic.Bool   // the timer of watch is running
@@ -140,18 +140,18 @@ func isClosed(c <-chan struct{}) bool {
 	}
 }
 
-// A worker has the memory for one request at a time.
+// A worker serves one request at a time, and holds the buffers for it.
 type worker struct {
 	d *device
 	// small is the buffer for short requests and replies. The request is in its first page. The reply's header is at
 	// the end of that page, so that its payload is page-aligned. Longer requests and replies use pooled memory.
 	small []byte
 	in    []byte
-	large *[largeSize]byte // the memory that in is a part of, or nil
+	large *[largeSize]byte // the pooled buffer that backs w.in, or nil
 
 	ready func(fd uintptr) bool // w.poll, bound once to avoid allocations
-	err   error                 // of read
-	found int                   // requests without a pause
+	err   error                 // result of the last read
+	found int                   // requests read in a row without waiting
 
 	ins, outs [1][]byte
 }
@@ -213,7 +213,7 @@ type middleAnswer [pageSize + smallFile + pageSize]byte
 
 var middleAnswers = invariants.Pool{New: func() any { return new(middleAnswer) }}
 
-// answer carries out the request. The next request uses the same memory: a handler copies what it keeps.
+// answer carries out the request. The next request reuses the buffers, so a handler must copy anything that it keeps.
 func (w *worker) answer() {
 	var in fuse.ReadIn
 	copies := w.d.retriever.copies

@@ -33,7 +33,7 @@ func (w *writers) entry(ino rfs.InodeID, process uint32) (_ *atomic.Uint64, hash
 	return &w.pairs[hash>>(64-writerBits)], hash
 }
 
-// note notes that the caller has made an inode, or opened it for writing.
+// note records that the calling process has created an inode, or opened it for writing.
 func (w *writers) note(c *call, ino rfs.InodeID) {
 	at, hash := w.entry(ino, w.writing.of(c.pid, c.began).countsAs)
 	at.Store(hash)
@@ -51,7 +51,7 @@ func (w *writers) remover(c *call, ino rfs.InodeID) (process uint32, own bool) {
 	return p.countsAs, p.id != 0 && p.countsAs != subtree.AnyRm && (wrote(p.countsAs) || wrote(p.id))
 }
 
-// threadProcesses remembers the processes of threads, as threadUsers does their users.
+// threadProcesses caches which process each thread belongs to. It works like threadUsers.
 type threadProcesses [1024]atomic.Pointer[threadProcess]
 
 type threadProcess struct {
@@ -60,12 +60,12 @@ type threadProcess struct {
 	until    time.Time
 }
 
-// oneProcess has the programs whose processes all count as one.
+// oneProcess maps program names to a shared process id: all processes of such a program count as one.
 var oneProcess = map[string]uint32{
 	"rm": subtree.AnyRm, "rmdir": subtree.AnyRm, "unlink": subtree.AnyRm, "find": subtree.AnyRm, "git": subtree.AnyGit,
 }
 
-// of returns the process of a thread. A thread that /proc does not show counts as a process.
+// of returns the process of a thread. A thread that /proc does not show counts as a process of its own.
 func (ps *threadProcesses) of(tid uint32, now time.Time) *threadProcess {
 	slot := &ps[tid%uint32(len(ps))]
 	if p := slot.Load(); p != nil && p.tid == tid && now.Before(p.until) {

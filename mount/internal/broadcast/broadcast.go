@@ -1,5 +1,5 @@
-// Package broadcast is a mount's part in broadcasts. It owns their ports, their keys and their leases, the list of the
-// files, and the access to the cache.
+// Package broadcast runs a mount's side of broadcasts. It manages their ports, keys and leases, builds the list of
+// files, and provides access to the disk cache.
 //
 //	Open     listens on a new port, and returns the member's address: IP:PORT/NONCE
 //	Start    runs a member.Member there
@@ -37,13 +37,13 @@ import (
 )
 
 const (
-	// lease is how long a broadcast outlasts the last request of its user.
+	// lease is how long a broadcast stays alive after its user's last request.
 	lease = 10 * time.Second
-	// mostOfUser and mostOfMount bound the broadcasts that run at once.
+	// mostOfUser and mostOfMount limit the concurrent broadcasts per user and per mount.
 	mostOfUser, mostOfMount = 8, 64
 )
 
-// Swarms has the broadcasts of one mount. Its methods may be called from any goroutine.
+// Swarms manages the broadcasts of one mount. Its methods may be called from any goroutine.
 type Swarms struct {
 	cache cache
 	net   Network
@@ -51,10 +51,10 @@ type Swarms struct {
 
 	mu    sync.Mutex
 	all   map[string]*part        // by address; nil after Close
-	users map[uint32]*userNetwork // of those with a running member
+	users map[uint32]*userNetwork // only users with a running member
 }
 
-// A part is the mount's part in one broadcast.
+// A part is this mount's state for one broadcast.
 type part struct {
 	job      string
 	uid      uint32
@@ -63,10 +63,10 @@ type part struct {
 	ctx      context.Context
 	end      context.CancelFunc
 	member   *member.Member // nil before Start
-	more     *additions     // nil unless it leads, and its user adds files
+	more     *additions     // nil unless this mount is the leader and the user adds files
 }
 
-// New returns the broadcasts of a mount with a cache.
+// New returns the Swarms for a mount that has a disk cache.
 func New(files *resume.FS, meta recorder.Meta, store *diskcache.Store, net Network) *Swarms {
 	return &Swarms{cache: cache{store, files, meta}, net: net, all: map[string]*part{}, users: map[uint32]*userNetwork{}}
 }
@@ -101,15 +101,16 @@ func (s *Swarms) Open(uid uint32, job string) (string, error) {
 	return addr, nil
 }
 
-// ownAddress returns the address from which this node reaches the servers. Other nodes are taken to reach it there.
+// ownAddress returns the address from which this node reaches the servers. Other nodes are assumed to reach it at the
+// same address.
 func ownAddress(m *placement.Map) string {
 	for _, n := range m.Nodes {
 		if !strings.HasPrefix(n.Addr.Network, "tcp") {
 			continue
 		}
-		if c, err := net.Dial("udp", n.Addr.Address); err == nil { // that sends nothing
+		if c, err := net.Dial("udp", n.Addr.Address); err == nil { // dialling UDP sends no packet
 			ip := c.LocalAddr().(*net.UDPAddr).AddrPort().Addr()
-			if _ = c.Close(); !ip.IsLoopback() { // the name of a server may lead to the loopback on that server
+			if _ = c.Close(); !ip.IsLoopback() { // on a server, its own name may resolve to loopback
 				return ip.String()
 			}
 		}
@@ -129,13 +130,13 @@ func (s *Swarms) find(uid uint32, addr string) (*part, error) {
 	return p, nil
 }
 
-// label returns what the key of the links to an address is derived from.
+// label returns the string from which the key for connections to addr is derived.
 func (p *part) label(addr string) string {
 	return fmt.Sprintf("broadcast %q %d %s", p.job, p.uid, addr)
 }
 
-// Start runs the member of an address. If it is the leader, the broadcast has the files at and below top that the
-// caller may read. With adds it also waits for those of Add.
+// Start runs the member at addr. If that member is the leader, it broadcasts the files at and below top that the
+// caller may read. If adds is set, it also waits for further files from Add.
 func (s *Swarms) Start(caller *permit.Caller, addr string, role swarm.Role, top attr.Attr, adds bool) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -165,7 +166,7 @@ func (s *Swarms) Start(caller *permit.Caller, addr string, role swarm.Role, top 
 		defer s.leave(p.uid)
 		var serving sync.WaitGroup
 		defer serving.Wait()
-		serving.Go(func() { _ = t.Serve(p.ctx, p.listener, p.member) }) // the peers name a node that does not serve
+		serving.Go(func() { _ = t.Serve(p.ctx, p.listener, p.member) }) // if this fails, the peers report this node
 		p.member.Run(p.ctx)
 	})
 	return nil
@@ -173,7 +174,7 @@ func (s *Swarms) Start(caller *permit.Caller, addr string, role swarm.Role, top 
 
 func (n *userNetwork) dial(ctx context.Context, p *part, addr string) (transport.Conn, error) {
 	port, _, _ := strings.Cut(addr, "/")
-	if _, err := netip.ParseAddrPort(port); err != nil { // a name could lead elsewhere than on the node that it belongs to
+	if _, err := netip.ParseAddrPort(port); err != nil { // a host name could resolve differently on each node
 		return nil, fmt.Errorf("%w: %w", transport.ErrRefused, err)
 	}
 	t, _, err := n.Private(p.label(addr))
@@ -203,7 +204,8 @@ func (s *Swarms) Add(ctx context.Context, caller *permit.Caller, addr string, to
 	return ctx.Err()
 }
 
-// Status is that of the member of an address, after a short wait. The part ends if ctx does meanwhile.
+// Status returns the status of the member at addr, after a short wait. If ctx ends meanwhile, the mount leaves the
+// broadcast.
 func (s *Swarms) Status(ctx context.Context, uid uint32, addr string) (swarm.Status, error) {
 	s.mu.Lock()
 	p, err := s.find(uid, addr)
@@ -222,7 +224,7 @@ func (s *Swarms) Status(ctx context.Context, uid uint32, addr string) (swarm.Sta
 	return status, nil
 }
 
-// End ends the part of an address, if there is one.
+// End leaves the broadcast at addr, if there is one.
 func (s *Swarms) End(uid uint32, addr string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

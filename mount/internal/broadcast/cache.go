@@ -24,7 +24,7 @@ import (
 const (
 	// seedFiles is how many files of a bundle are read at once.
 	seedFiles = 16
-	// flushTime bounds the wait for the disk at the end.
+	// flushTime is the timeout for the final flush to disk.
 	flushTime = 30 * time.Second
 )
 
@@ -40,7 +40,7 @@ var (
 	errDiffers = errors.New("its bytes do not match its recorded hash")
 )
 
-// Seed reads the files of a bundle side by side. The parts of a file follow each other.
+// Seed reads the files of a bundle in parallel. The parts of each file must be adjacent in parts.
 func (c cache) Seed(ctx context.Context, parts []member.Part) (s member.Seeded, _ error) {
 	var files [][]member.Part
 	for rest := parts; len(rest) > 0; {
@@ -52,7 +52,7 @@ func (c cache) Seed(ctx context.Context, parts []member.Part) (s member.Seeded, 
 	}
 	var mu sync.Mutex
 	s.Skipped = map[rfs.InodeID]error{}
-	_ = parallel.Each(files, seedFiles, func(parts []member.Part) error { // the result has the errors
+	_ = parallel.Each(files, seedFiles, func(parts []member.Part) error { // errors go into s.Skipped
 		pieces, read, err := c.seedFile(ctx, parts)
 		mu.Lock()
 		defer mu.Unlock()
@@ -88,13 +88,14 @@ func (c cache) seedFile(ctx context.Context, parts []member.Part) (_ []member.Pi
 		}
 		return err
 	})
-	if joined, ok := err.(interface{ Unwrap() []error }); ok { // the parts fail alike
+	if joined, ok := err.(interface{ Unwrap() []error }); ok { // the parts fail alike, so one error is enough
 		return nil, read, joined.Unwrap()[0]
 	}
 	return pieces, read, c.compare(ctx, parts[0], pieces)
 }
 
-// compare checks the leaves of pieces, of which the first is at a part, against what is recorded of their file's tree.
+// compare checks the leaf hashes of consecutive pieces against the file's recorded Merkle tree, if there is one. The
+// argument at locates the first piece.
 func (c cache) compare(ctx context.Context, at member.Part, pieces []member.Piece) error {
 	if attr.IsSnapshot(at.Inode) || !c.files.Map().Has(placement.Version6) {
 		return nil
@@ -118,7 +119,7 @@ func (c cache) compare(ctx context.Context, at member.Part, pieces []member.Piec
 	return nil
 }
 
-// problem returns why the cache takes no pieces, or nil.
+// problem returns the reason why the cache is not accepting pieces, or nil.
 func (c cache) problem() error {
 	if err := c.Problem(); err != nil {
 		return fmt.Errorf("its cache is not in use: %w", err)

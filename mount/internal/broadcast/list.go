@@ -20,14 +20,14 @@ type lister struct {
 	files    *resume.FS
 	caller   *permit.Caller
 	plan     *member.Plan
-	capacity int64                // of the leader's cache, which so bounds the plan's memory
-	seen     map[rfs.InodeID]bool // links may lead to any file or directory again
+	capacity int64                // usable size of the leader's cache; also bounds the plan's memory
+	seen     map[rfs.InodeID]bool // links can lead to the same file or directory twice
 }
 
 // additions are the targets of symbolic links, which the user's process has resolved and opened.
 type additions struct {
 	next  chan addition
-	ended chan struct{} // is closed when the lister takes no more
+	ended chan struct{} // closed when the lister stops accepting additions
 }
 
 type addition struct {
@@ -35,7 +35,7 @@ type addition struct {
 	top    *attr.Attr // nil: the list is complete
 }
 
-// list adds a file, or all below a directory, and then the additions, unless these are nil.
+// list adds a file or a directory tree to the plan. If more is not nil, it then adds everything that arrives there.
 func (l *lister) list(ctx context.Context, top *attr.Attr, more *additions) error {
 	if more != nil {
 		defer close(more.ended)

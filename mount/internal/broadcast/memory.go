@@ -18,18 +18,19 @@ type isolated = interface {
 	Close() error
 }
 
-// memory is the most that the broadcasts of a user take for each direction, in bytes.
+// memory limits the buffer space of one user's broadcasts, in bytes per direction.
 const memory = 32 << 20
 
-// A userNetwork carries the broadcasts of one user. By RDMA their peers can reach all of its memory, so that has
-// neither the mount's buffers nor the bytes of another user's broadcast.
+// A userNetwork carries the broadcasts of one user. Peers can access all of its memory by RDMA, so it shares no memory
+// with the mount's buffers or with another user's broadcasts.
 type userNetwork struct {
 	isolated
 	in, out *arena.Budget
 	members int // guarded by Swarms.mu
 }
 
-// join returns the network of a user for one more member, and its transport for a label. mu is held.
+// join takes a reference to a user's network, creating it if necessary. It returns the network and its transport for
+// label. mu is held.
 func (s *Swarms) join(uid uint32, label string) (*userNetwork, transport.Transport, error) {
 	n := s.users[uid]
 	if n == nil {
@@ -53,7 +54,7 @@ func (s *Swarms) join(uid uint32, label string) (*userNetwork, transport.Transpo
 	return n, t, nil
 }
 
-// leave is called when a member has ended. The last one of a user closes the network.
+// leave drops the reference that join took, when a member has ended. The user's last member closes the network.
 func (s *Swarms) leave(uid uint32) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

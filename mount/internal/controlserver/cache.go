@@ -16,14 +16,15 @@ import (
 type Cache interface {
 	Status() diskcache.Status
 	Drop(ctx context.Context) error
-	// Warm reads n bytes from off of a file into the cache, and returns how many of them the cache has afterwards.
+	// Warm reads n bytes of a file, starting at off, into the cache. It returns how many of them are cached
+	// afterwards.
 	Warm(ctx context.Context, ino rfs.InodeID, off, n int64) (int64, error)
 }
 
 // SetCache gives the server the mount's cache. Call it before the first request.
 func (s *Server) SetCache(c Cache) { s.cache = c }
 
-// cacheStatus answers anybody. It returns nil without a cache.
+// cacheStatus needs no permission. It returns nil without a cache.
 func (c *call) cacheStatus(struct{}) (*diskcache.Status, error) {
 	if c.cache == nil {
 		return nil, nil

@@ -7,7 +7,7 @@ import (
 	"rfs/internal/mountapi/control"
 )
 
-// handlers has the handler of each request, by the request's name.
+// handlers maps each request's name to its handler.
 var handlers = map[string]func(*call, json.RawMessage) (any, error){}
 
 func init() {

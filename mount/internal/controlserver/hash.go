@@ -30,7 +30,7 @@ func (c *call) hashLeaves(args control.LeavesArgs) (p control.LeavesPage, err er
 			return p, err
 		}
 		_, _, leaves := merkle.Span(a.Size, args.Span)
-		if leavesLeft -= max(leaves, 2); leavesLeft < 0 || err != nil { // a file takes as much of the answer as two leaves
+		if leavesLeft -= max(leaves, 2); leavesLeft < 0 || err != nil { // each file costs at least two leaves
 			break
 		}
 		files = append(files, recorder.Span{Inode: a.Inode, Size: a.Size, Like: args.Like})
@@ -50,7 +50,7 @@ func (c *call) hashLeaves(args control.LeavesArgs) (p control.LeavesPage, err er
 		case f.Err != nil && i == 0:
 			return p, f.Err
 		case f.Err != nil:
-			return p, nil // the next request begins with it
+			return p, nil // the next request starts with this file
 		}
 		x := control.FileLeaves{Size: f.Size}
 		for _, sum := range f.Sums {
@@ -61,7 +61,8 @@ func (c *call) hashLeaves(args control.LeavesArgs) (p control.LeavesPage, err er
 	return p, nil
 }
 
-// readableFile returns a regular file in the subject, or without a name the subject itself, if the caller may read it.
+// readableFile looks up a regular file in the subject, and checks that the caller may read it. An empty name means the
+// subject itself.
 func (c *call) readableFile(name []byte) (a attr.Attr, err error) {
 	if a = c.subject; len(name) > 0 {
 		if a, err = c.walk([][]byte{name}); err != nil {

@@ -37,8 +37,8 @@ func (c *call) jobs(args control.JobArgs) (found []control.Job, err error) {
 	return found, unlessHidden(err)
 }
 
-// pathOfSpace returns the path of a space from the subject, if the caller may enter it. So a mount of one job shows no
-// other.
+// pathOfSpace returns the path of a job's space relative to the subject, if the caller may enter the space. A mount of
+// one job's space therefore reveals no other jobs.
 func (c *call) pathOfSpace(j *attr.JobSpace) (path string, err error) {
 	root := c.subject.Inode == rfs.RootInode
 	switch {

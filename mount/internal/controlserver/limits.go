@@ -24,7 +24,7 @@ type limiters struct {
 
 const (
 	procLimit = 8
-	userLimit = 32 // a replica takes 256 requests of a mount at once, and 192 may be waits
+	userLimit = 32 // a replica accepts 256 concurrent requests per mount, of which 192 may be long waits
 	bulkLimit = 32
 	listLimit = 4
 )

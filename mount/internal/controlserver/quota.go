@@ -13,7 +13,7 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// quota returns the account of a user or group, or for 0 the one that counts the subject.
+// quota returns the account of a user or group. If id is 0, it returns the account that the subject is charged to.
 func (c *call) quota(id rfs.InodeID) (control.Quota, error) {
 	switch {
 	case id == 0:
@@ -35,8 +35,8 @@ func (c *call) quota(id rfs.InodeID) (control.Quota, error) {
 	return c.show(a, ""), err
 }
 
-// maySeeQuota checks that the caller may see the quota that counts an inode. For a directory the caller must own it or
-// have search permission. A caller that has reached a file has already searched its directory.
+// maySeeQuota checks that the caller may see the quota that an inode is charged to. For a directory the caller must
+// own it or have search permission. A caller that has reached a file has already searched its directory.
 func (c *call) maySeeQuota(a *attr.Attr) error {
 	if !a.IsDir() || c.owns(a) {
 		return nil
@@ -142,10 +142,10 @@ func (c *call) mayListDownTo(ino rfs.InodeID, listable map[rfs.InodeID]bool) err
 	return err
 }
 
-// accounts is a list in the order of the accounts' numbers.
+// accounts is a list sorted by account number.
 type accounts []attr.Account
 
-// accounts returns all accounts of the cluster. The caller calls done when it needs them no more.
+// accounts returns all accounts of the cluster. The caller must call done when it has finished with them.
 func (c *call) accounts() (all accounts, done func(), err error) {
 	if done, err = c.limiters.lists.acquire(c.ctx); err != nil {
 		return nil, nil, err
@@ -156,7 +156,7 @@ func (c *call) accounts() (all accounts, done func(), err error) {
 	return all, done, err
 }
 
-// within leaves out the directories that are not in the tree of an account; 0: none is left out.
+// within removes the directory accounts that lie outside the tree of the account top. If top is 0, it removes none.
 func (all accounts) within(top rfs.InodeID) accounts {
 	around := map[rfs.InodeID]rfs.InodeID{}
 	for _, a := range all {
@@ -171,13 +171,13 @@ func (all accounts) within(top rfs.InodeID) accounts {
 	})
 }
 
-// Limits returns the quotas that statfs(2) shows a thread at an inode. They are ofDir, which counts the inode and may
-// be nil, and the quotas of the thread's user and of the group that its new files get there.
+// Limits returns the quotas that apply to a thread's statfs(2) of an inode: ofDir, which is the inode's directory
+// quota and may be nil, the quota of the thread's user, and the quota of the group that would own its new files there.
 func (s *Server) Limits(ctx context.Context, tid uint32, ino rfs.InodeID, ofDir *attr.Account) (all []attr.Account, err error) {
 	if ofDir != nil {
 		all = append(all, *ofDir)
 	}
-	const nobody = ^uint32(0) // Limited reports any id once some user or group has had a limit
+	const nobody = ^uint32(0) // Limited treats any id as limited once some user or group has had a limit
 	if s.meta == nil || ofDir == nil && s.meta.Limited(attr.Accounts{attr.UserAccount(nobody)}) == (attr.Accounts{}) {
 		return all, nil
 	}
@@ -195,8 +195,8 @@ func (s *Server) Limits(ctx context.Context, tid uint32, ino rfs.InodeID, ofDir 
 	return append(all, own...), nil
 }
 
-// callerLimits returns the quotas of the caller's user, and of the group that its new files get at the subject, if it
-// is in that group.
+// callerLimits returns the quota of the caller's user. It adds the quota of the group that would own the caller's new
+// files at the subject, if the caller is a member.
 func (c *call) callerLimits() (all []attr.Account, err error) {
 	if c.caller == nil {
 		return nil, nil

@@ -21,7 +21,7 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// A page counts the bytes of the items of an answer.
+// A page tracks the encoded size of the items in an answer.
 type page struct{ used int }
 
 // fits adds an item, and reports whether it still fits into the answer. 1 KiB is left for the other fields. The first
@@ -33,7 +33,7 @@ func (p *page) fits(item any) bool {
 	return first || p.used <= control.BufferSize-1<<10
 }
 
-// Meta is the metadata service of a mount, as session.Client has it.
+// Meta is the mount's interface to the metadata service. session.Client implements it.
 type Meta interface {
 	control.Names
 	recorder.Meta
@@ -52,7 +52,7 @@ type Server struct {
 	Root rfs.InodeID
 
 	files    control.Files
-	meta     Meta    // nil: the mount's client has none, and all requests are refused
+	meta     Meta    // nil if the mount's client does not implement it; all requests are then refused
 	net      Network // may be nil
 	cache    Cache   // may be nil
 	hashes   *recorder.Recorder
@@ -69,11 +69,11 @@ func New(files *resume.FS, meta Meta, net Network) *Server {
 // SetDevice tells the server the device number of the mount. Until then it refuses all callers.
 func (s *Server) SetDevice(dev uint64) { s.dev.Store(dev) }
 
-// Answer carries out the ioctl of a thread that has an inode open, and returns the length of the answer in out. It
-// calls startWaiting before the request waits for an event or for bulk work, so that the mount does not take the delay
-// for a slow cluster.
+// Answer handles an ioctl by the thread tid on the open inode ino. It writes the answer to out, and returns its
+// length. It calls startWaiting before the request waits for an event or for bulk work, so that the mount does not
+// mistake the delay for a slow cluster.
 func (s *Server) Answer(ctx context.Context, tid uint32, ino rfs.InodeID, in, out []byte, startWaiting func()) (int, error) {
-	clear(out) // the kernel copies all of it, and it has the bytes of earlier requests
+	clear(out) // the kernel copies the whole buffer, which still holds data of earlier requests
 	if s.meta == nil {
 		return 0, unix.ENOTTY
 	}
@@ -127,7 +127,7 @@ type call struct {
 	readOnly     bool     // the caller has a read-only mount of the file system
 	roots        []string // the directory that each of the caller's mounts shows
 	startWaiting func()
-	opened       rfs.InodeID // the caller has it open for reading
+	opened       rfs.InodeID // the inode that the caller has open for reading
 	subject      attr.Attr   // the inode that the request is about
 }
 
@@ -151,8 +151,9 @@ func (s *Server) identify(ctx context.Context, tid uint32) (*call, error) {
 	return c, nil
 }
 
-// may checks the caller's permission for an inode. An unknown caller has only the permissions that every user has. For
-// the open inode it has those that all users have who may read it, since the kernel has checked the open.
+// may checks the caller's permission for an inode. An unknown caller has only the permissions that every user has. The
+// kernel has already checked that it may read the open inode, so there it has the permissions common to all users with
+// read access.
 func (c *call) may(a *attr.Attr, want uint32) error {
 	switch {
 	case c.caller != nil:

@@ -11,23 +11,23 @@ import (
 	"rfs/internal/base/pause"
 )
 
-// A File is an open file of the kernel: a type that embeds Bindings.
+// A File is a file that the kernel has open. A type implements it by embedding Bindings.
 type File interface{ bindings() *Bindings }
 
-// Bindings are the numbers that sessions have for an open file. The zero value is ready.
+// Bindings holds the ids by which sessions refer to an open file. The zero value is ready to use.
 type Bindings struct {
 	mu   sync.Mutex
-	list []*binding // until their last requests have ended
+	list []*binding // a binding stays here until its last request has ended
 }
 
-// A binding is the number of a file in a session.
+// A binding gives an open file an id within one session.
 type binding struct {
 	of    *session
 	id    uint32
 	file  File
 	ended bool          // no request may begin; guarded by session.mu
-	users atomic.Int32  // requests, and one more until it has ended
-	idle  chan struct{} // closed when the last has left
+	users atomic.Int32  // refcount: one per request, plus one until the binding ends
+	idle  chan struct{} // closed when users reaches 0
 }
 
 func (bs *Bindings) bindings() *Bindings { return bs }
@@ -53,7 +53,8 @@ func (bs *Bindings) bind(s *session, f File) (uint32, error) {
 	return id, nil
 }
 
-// Unbind ends the file's bindings, and waits for their requests. Those that are still in a ring will get ring.Unbound.
+// Unbind ends the file's bindings, and waits for their requests. Requests that are still queued in a ring will get
+// ring.Unbound.
 func (bs *Bindings) Unbind(ctx context.Context) error {
 	bs.mu.Lock()
 	list := slices.Clone(bs.list)
@@ -66,7 +67,7 @@ func unbind(ctx context.Context, list []*binding) error {
 		b.end()
 	}
 	for _, b := range list {
-		if b.users.Load() == 0 { // a look at ctx would call another worker of the mount
+		if b.users.Load() == 0 { // avoid ctx.Done, which would wake another worker of the mount
 			continue
 		}
 		if err := pause.Await(ctx, b.idle); err != nil {

@@ -5,8 +5,8 @@
 //	                             \--- Region: memory
 //	                              \-- binding: the number of an open file ---- Bindings, a part of that file
 //
-// The program is not trusted. The hub copies each request once and checks the copy. It keeps its own counts of a ring,
-// and never reads what it wrote there. Seals keep the memory from shrinking. The hub never reads or writes the
-// eventfd, which the program could make block. A region stays mapped, and a file open, until the last request that
-// uses it has ended.
+// The program is not trusted. The hub copies each request once and checks the copy. It keeps private copies of a
+// ring's counters, and never reads back what it wrote to shared memory. Seals keep the memory from shrinking. The hub
+// never reads or writes the eventfd, which the program could make block. A region stays mapped, and a file open, until
+// the last request that uses it has ended.
 package hub

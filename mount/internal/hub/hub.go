@@ -24,20 +24,21 @@ import (
 // Files carries out requests. Its methods are called from many goroutines, and call Done of each Op before they return.
 // The program may change the bytes of an Op at any time.
 type Files interface {
-	// Read carries out one long read, or short ones that came together.
+	// Read carries out one long read, or a batch of short reads.
 	Read(ctx context.Context, by Program, ops []Op)
 	Write(ctx context.Context, by Program, op *Op)
 }
 
-// A Program is the process of a session, as the kernel saw it connect.
+// A Program identifies the process behind a session, by the peer credentials of its socket.
 type Program struct{ UID, PID uint32 }
 
 // Config is what a Hub needs.
 type Config struct {
 	Files Files
-	// AllowOther lets users connect other than the one of this process.
+	// AllowOther lets any user connect, and not only the user who runs this process.
 	AllowOther bool
-	// Memory bounds the bytes of one user's rings and regions, and Objects the number of these and of the sessions.
+	// Memory limits the total bytes of one user's rings and regions. Objects limits the total number of that user's
+	// rings, regions and sessions.
 	Memory  int64
 	Objects int
 	// Poll is how long a ring is watched for another request before its goroutine sleeps.
@@ -54,7 +55,7 @@ type Hub struct {
 	serves sync.WaitGroup
 	counts counts
 
-	lingering atomic.Int32 // rings
+	lingering atomic.Int32 // number of rings that are spinning in linger
 
 	mu       sync.Mutex
 	sessions map[ring.Token]*session
@@ -91,13 +92,13 @@ func (h *Hub) accept(ctx context.Context, l *net.UnixListener) {
 		conn, err := l.AcceptUnix()
 		if err == nil {
 			h.serves.Go(func() { h.serve(ctx, conn) })
-		} else if !pause.For(ctx, 100*time.Millisecond) { // else the process is out of descriptors
+		} else if !pause.For(ctx, 100*time.Millisecond) { // back off: the process may be out of descriptors
 			return
 		}
 	}
 }
 
-// serve is the life of a session.
+// serve runs a session from start to end.
 func (h *Hub) serve(ctx context.Context, conn *net.UnixConn) {
 	defer conn.Close() // last, since it tells the program that no request is under way
 	s := &session{hub: h, conn: conn, queues: map[uint32]*queue{}, regions: map[uint32]*Region{}, files: map[uint32]*binding{}}
@@ -124,7 +125,7 @@ func (h *Hub) serve(ctx context.Context, conn *net.UnixConn) {
 	h.mu.Unlock()
 }
 
-// hasThread reports whether a thread belongs to the program. It does not if either is outside the mount's pid
+// hasThread reports whether a thread belongs to the program. It returns false if either is outside the mount's pid
 // namespace.
 func (p Program) hasThread(tid uint32) bool {
 	err := unix.Tgkill(int(p.PID), int(tid), 0)
@@ -150,7 +151,7 @@ func (h *Hub) Bind(token ring.Token, tid uint32, f File) (uint32, error) {
 }
 
 // Fence ends all bindings of a thread's process, and waits for their requests. A process that dies loses its locks
-// while it closes its files. A write of it that came later could overwrite what the next holder of the lock wrote.
+// while it closes its files. A late write from that process could overwrite what the next holder of the lock wrote.
 func (h *Hub) Fence(ctx context.Context, tid uint32) error {
 	h.mu.Lock()
 	sessions := slices.Collect(maps.Values(h.sessions))

@@ -6,29 +6,29 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// limits counts what the sessions of each user hold. All users together may have four times as much as one, since a
-// user with subordinate ids is many.
+// limits counts what the sessions of each user hold. The total for all users is capped at four times the per-user
+// limit, because one person with subordinate ids can act as many users.
 type limits struct {
 	each, all amount
 
 	mu    sync.Mutex
 	used  amount
 	users map[uint32]*user
-	// refused counts the objects that did not fit, by the limit that they met.
+	// refused counts the refused objects, by the limit that they exceeded.
 	refused struct{ bytes, objects int }
 }
 
-// An amount has the bytes of some objects: sessions, rings and regions.
+// An amount is a number of objects (sessions, rings and regions) and their total size.
 type amount struct {
 	bytes   int64
 	objects int
 }
 
-// A user has at least one session.
+// A user tracks the usage of one user id that has at least one session.
 type user struct {
 	uid   uint32
 	used  amount        // guarded by limits.mu
-	tasks chan struct{} // has a value for each goroutine that carries out requests beside those of the rings
+	tasks chan struct{} // semaphore that limits the goroutines started by queue.spawn
 }
 
 const (
@@ -44,7 +44,7 @@ func (l *limits) init(each amount) {
 	l.all = amount{4 * min(each.bytes, 1<<60), min(4*each.objects, maxObjects, int(min(files.Cur/2, maxObjects)))}
 }
 
-// take counts one more object of a user.
+// take charges one object of the given size to a user, or fails with EDQUOT.
 func (l *limits) take(uid uint32, bytes int64) (*user, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

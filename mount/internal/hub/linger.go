@@ -8,8 +8,9 @@ import (
 // lingerTime is how long a ring is watched after a request with ring.Hurry. A sleep and a wake-up take about as long.
 const lingerTime = 25 * time.Microsecond
 
-// linger spins until the next request comes. Half of the processors may do so, since each serves a program that spins,
-// too. It does not yield as poll does, because that wakes another thread each time.
+// linger spins until the next request arrives, for up to lingerTime. At most half of the processors may spin here,
+// because each serves a program that is spinning too. Unlike poll, linger does not yield, because each yield wakes
+// another thread.
 func (q *queue) linger() {
 	h := q.of.hub
 	defer h.lingering.Add(-1)

@@ -7,16 +7,16 @@ import (
 	"rfs/internal/observe/metrics"
 )
 
-// reasons names the results from ring.Unbound downward.
+// reasons holds the metric labels of the fallback results, indexed by ring.Unbound minus the result.
 var reasons = [...]string{0: "unbound", ring.Unbound - ring.Mapped: "mapped", ring.Unbound - ring.Privileged: "privileged", ring.Unbound - ring.Cached: "cached"}
 
-// counts has what the metrics need beside the limits.
+// counts holds the counters for the metrics that limits does not provide.
 type counts struct {
 	rings     atomic.Int64
 	fallbacks [len(reasons)]atomic.Int64
 }
 
-// note counts a result that sends a request back to the program.
+// note counts a result if it is a fallback, which hands the request back to the program.
 func (c *counts) note(result int64) {
 	if i := uint64(ring.Unbound - result); i < uint64(len(c.fallbacks)) {
 		c.fallbacks[i].Add(1)

@@ -29,10 +29,10 @@ type Op struct {
 	write   bool
 }
 
-// Done completes the request with a count of bytes, a negative errno, or a reason of package ring. Bytes and File must
-// not be used after it.
+// Done completes the request with a count of bytes, a negative errno, or a fallback code such as ring.Unbound. Bytes
+// and File must not be used after it.
 func (op *Op) Done(result int64) {
-	if result == -int64(unix.EINTR) { // the ring or the mount ends
+	if result == -int64(unix.EINTR) { // the ring or the mount is shutting down
 		result = ring.Unbound
 	}
 	op.Region.release()
@@ -50,14 +50,14 @@ type queue struct {
 	stop   context.CancelFunc
 	ended  chan struct{}
 	tasks  sync.WaitGroup
-	taken  uint32 // only run uses it
+	taken  uint32 // number of requests taken from the ring; used only by run
 
 	mu        sync.Mutex
 	completed uint32
 }
 
 func newQueue(s *session, memory *Region, entries, bell int) *queue {
-	memory.keep = true // the program reads the last completions, and Ended
+	memory.keep = true // the program must still be able to read the last completions, and Ended
 	return &queue{Shared: ring.Lay(memory.memory, entries), of: s, memory: memory, bell: os.NewFile(uintptr(bell), "eventfd"), ended: make(chan struct{})}
 }
 
@@ -81,11 +81,11 @@ func (q *queue) start(ctx context.Context) {
 // run takes requests until ctx ends, or the program breaks the ring's rules.
 func (q *queue) run(ctx context.Context) {
 	bell, err := q.bell.SyscallConn()
-	ready := func(uintptr) bool { // the poller reports each write to the eventfd, also if nobody reads it
+	ready := func(uintptr) bool { // the poller reports each write to the eventfd, even if nobody reads it
 		if q.hasRequests() {
 			return true
 		}
-		q.Asleep.Swap(1) // under the race detector a Store would let the next load pass it
+		q.Asleep.Swap(1) // under the race detector, a Store could be reordered with the next load
 		return q.hasRequests()
 	}
 	for err == nil && ctx.Err() == nil {
@@ -99,7 +99,7 @@ func (q *queue) run(ctx context.Context) {
 
 func (q *queue) hasRequests() bool { return q.Submitted.Load() != q.taken }
 
-// poll watches for a request, for as long as the mount is told to.
+// poll busy-waits for a request, for up to Config.Poll.
 func (q *queue) poll(ctx context.Context) {
 	if limit := q.of.hub.cfg.Poll; limit > 0 {
 		for began := time.Now(); !q.hasRequests() && time.Since(began) < limit && ctx.Err() == nil; {
@@ -119,7 +119,8 @@ func (q *queue) startSubmitted(ctx context.Context) bool {
 		return false
 	}
 	ops, last := q.admit(int(n))
-	// Short reads stand first. All else keeps its order, so that reads and writes in sequence begin so.
+	// Move short reads to the front. Everything else keeps its order, so that sequential reads and writes start in
+	// sequence.
 	slices.SortStableFunc(ops, func(a, b Op) int { return a.rank() - b.rank() })
 	for len(ops) > 0 {
 		n := 1
@@ -166,7 +167,8 @@ func (q *queue) admit(n int) (ops []Op, last bool) {
 	return ops, last
 }
 
-// spawn carries requests out in a goroutine of their own or, if the user has too many, in the ring's.
+// spawn runs requests in a new goroutine. If the user already has maxTasks of them, it runs the requests in the ring's
+// goroutine instead.
 func (q *queue) spawn(ctx context.Context, ops []Op) {
 	tasks := q.of.user.tasks
 	select {

@@ -11,14 +11,14 @@ import (
 
 // A Region is memory that the mount shares with a program.
 type Region struct {
-	// InPlace is the memory as reads and RDMA devices know it.
+	// InPlace describes the same memory for zero-copy reads and RDMA devices.
 	InPlace zerocopy.Region
 
 	of     *session
 	id     uint32
 	memory []byte
-	users  atomic.Int32 // the session or the ring, and requests
-	keep   bool         // the pages stay for the program when the last user has left
+	users  atomic.Int32 // refcount: one for the owning session or ring, and one per request
+	keep   bool         // the last release leaves the pages for the program
 }
 
 // share makes a region within the user's limits, and returns its memfd.
@@ -58,8 +58,9 @@ func sealedMemory(name string, size int) (memory []byte, fd int, err error) {
 	return memory, fd, nil
 }
 
-// release ends one use. The last one discards the pages: those that the mount touched first count for its cgroup, and
-// the program could keep them beyond its limit.
+// release drops a reference. The last release also discards the pages, unless keep is set. Pages that the mount
+// touched first are charged to the mount's cgroup, and the program could otherwise hold on to more of them than its
+// limit allows.
 func (r *Region) release() {
 	if r.users.Add(-1) > 0 {
 		return

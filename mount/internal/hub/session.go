@@ -27,8 +27,8 @@ type session struct {
 	end    context.CancelFunc
 	queues map[uint32]*queue // only run uses it
 
-	mu      sync.RWMutex // after Bindings.mu
-	last    uint32       // the last number of a ring, a region or a file; none is used twice
+	mu      sync.RWMutex // lock order: after Bindings.mu
+	last    uint32       // the last id given to a ring, region or file; ids are never reused
 	regions map[uint32]*Region
 	files   map[uint32]*binding // nil when the session has ended
 }
@@ -54,7 +54,7 @@ func (s *session) run(outer context.Context) {
 		b.end()
 	}
 	for _, r := range s.regions {
-		r.keep = outer.Err() != nil // the mount ends, and the program goes on with what it has read
+		r.keep = outer.Err() != nil // if the mount is ending, the program keeps the data that it has read
 		r.release()
 	}
 }
@@ -122,7 +122,7 @@ func (s *session) newRing(ctx context.Context, entries uint64) error {
 	}
 	q := newQueue(s, r, int(entries), bell)
 	s.queues[r.id] = q
-	defer q.start(ctx) // after the answer, since its end closes the eventfd
+	defer q.start(ctx) // after the answer, because a queue that stops closes the eventfd
 	return s.answer(r.id, nil, fd, bell)
 }
 
@@ -144,7 +144,7 @@ func (s *session) free(id uint32) error {
 	return nil
 }
 
-// number returns a new number. It fits the result of an ioctl. mu is held.
+// number allocates an id that is small enough to be the result of an ioctl. mu is held.
 func (s *session) number() (uint32, error) {
 	if s.last == math.MaxInt32 {
 		return 0, unix.EOVERFLOW
@@ -159,8 +159,8 @@ func (s *session) bindings() []*binding {
 	return slices.Collect(maps.Values(s.files))
 }
 
-// admit checks the copy of a request. It fills op, which then uses a file and a region, or returns the result that
-// refuses the request. mu is held for reading.
+// admit validates the private copy of a request. On success it fills in op, takes references to its file and region,
+// and returns 0. Otherwise it returns the result with which to refuse the request. mu is held for reading.
 func (s *session) admit(q *ring.Request, op *Op) (refusal int64) {
 	r, b := s.regions[q.Region], s.files[q.File]
 	switch {

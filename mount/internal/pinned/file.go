@@ -15,10 +15,10 @@ const maxCopies = 16
 // maxThreads limits the size of file.synced. A thread that is forgotten checks all pages at its next Sync.
 const maxThreads = 1024
 
-// A file has the watched pages of an inode.
+// A file holds the watched pages of an inode.
 type file struct {
 	ino rfs.InodeID
-	// order keeps rescues apart from each other and from the kernel's WRITEs, which hold it for reading. Otherwise
+	// order serializes rescues with each other and with the kernel's WRITEs, which hold it for reading. Otherwise
 	// older bytes could overwrite newer ones.
 	order sync.RWMutex
 
@@ -91,7 +91,7 @@ func (f *file) loosen() {
 	f.witnesses = nil
 }
 
-// within returns the pages that overlap [off, end). Those of one offset come in the order of their age.
+// within returns the pages that overlap [off, end). Pages with the same offset are listed oldest first.
 func (f *file) within(off, end int64) (all []*page) {
 	for _, copies := range overlapping(f.at, off, end) {
 		all = append(all, copies...)
@@ -148,7 +148,8 @@ func (f *file) correct(data []byte, off int64) {
 	}
 }
 
-// overlapping yields the entries of the pages that overlap [off, end), in time that is bounded by the size of the map.
+// overlapping yields the entries of m whose pages overlap [off, end). It takes O(len(m)) time, however large the range
+// is.
 func overlapping[T any](m map[int64]T, off, end int64) iter.Seq2[int64, T] {
 	size := int64(pageSize)
 	first := off - off%size

@@ -42,7 +42,7 @@ func (w *Watch) BeforeFill(ctx context.Context, ino rfs.InodeID, off int64, n in
 	return nil
 }
 
-// refuses reports whether a READ over some watched pages is a read-ahead. mu is held.
+// refuses reports whether a READ that covers the given watched pages must be refused as read-ahead. mu is held.
 //
 // The READ of a large folio looks like a read-ahead, but refusing it would fail the program. It always follows a
 // refused read-ahead, so a second READ of the right size and alignment is let through.

@@ -6,7 +6,8 @@ import (
 	"fmt"
 )
 
-// rescue writes the bytes that have reached some pages of a file since they were last written.
+// rescue finds the bytes that have changed in the given pages since they were last written, and writes them to the
+// file.
 //
 // The first comparison runs without the file's lock, because it nearly always finds nothing. That is safe: a
 // concurrent rescue updates its pages only at the end, so this one sees the same difference and waits for the lock.
@@ -114,7 +115,7 @@ func (w *Watch) writeRun(ctx context.Context, f *file, h Handle, run []*change) 
 	return nil
 }
 
-// refresh has the kernel drop the pages that it had read before some changes were rescued.
+// refresh makes the kernel drop the pages that it read before the given changes were rescued.
 func (w *Watch) refresh(f *file, stale []*change) {
 	for _, c := range stale {
 		w.cfg.Drop(f.ino, c.page.off, int64(pageSize))

@@ -12,12 +12,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ShelfSize is the most bytes of pages that one pipe keeps.
+// ShelfSize is the capacity of one shelf, in bytes.
 const ShelfSize = 512 << 10
 
 var pageSize = os.Getpagesize()
 
-// A Pipe has the descriptors of a pipe that never blocks.
+// A Pipe holds the two descriptors of a non-blocking pipe.
 type Pipe struct{ Out, In int }
 
 // NewPipe returns a pipe that holds size bytes in whole pages.
@@ -34,7 +34,7 @@ func NewPipe(size int) (Pipe, error) {
 	return p, nil
 }
 
-// MoveTo passes the references to n bytes on to another pipe. It fails if it moves fewer.
+// MoveTo splices n bytes to another pipe, without copying them. It fails if it moves fewer.
 func (p Pipe) MoveTo(to *Pipe, n int) (int, error) {
 	moved, err := unix.Splice(p.Out, nil, to.In, nil, n, unix.SPLICE_F_NONBLOCK)
 	if err == nil && int(moved) < n {
@@ -43,7 +43,7 @@ func (p Pipe) MoveTo(to *Pipe, n int) (int, error) {
 	return max(int(moved), 0), err
 }
 
-// Close ends the pipe, and with it the references to its pages.
+// Close closes the pipe, which releases its page references.
 func (p Pipe) Close() {
 	_, _ = unix.Close(p.Out), unix.Close(p.In)
 }
@@ -52,8 +52,8 @@ func (p Pipe) Close() {
 type shelf struct {
 	pipe      Pipe
 	made      time.Time
-	born      int              // the tick of the clock in which it got its pages
-	pages     []*page          // in the order of the pipe, also those that are no longer watched
+	born      int              // the clock tick in which it was filled
+	pages     []*page          // in pipe order, including pages that are no longer watched
 	spareKeys []pageKey        // instead of pages, on a shelf of spares
 	size      int              // bytes in the pipe
 	watched   int              // how many of the pages are still watched
@@ -109,7 +109,7 @@ func (l *lens) read(s *shelf, from, to int) ([]byte, error) {
 	return b, nil
 }
 
-// duplicate puts references to the bytes [from, to) of a shelf into a pipe, and returns how many bytes these have.
+// duplicate puts references to the bytes [from, to) of a shelf into a pipe, and returns how many bytes they cover.
 func (l *lens) duplicate(s *shelf, from, to int, into *Pipe) (n int, err error) {
 	if err = l.focus(s, from, to); err == nil {
 		n, err = l.pipe.MoveTo(into, to-from)
@@ -128,7 +128,7 @@ func (l *lens) focus(s *shelf, from, to int) error {
 	return l.skip(from)
 }
 
-// skip discards n bytes. A signal interrupts splice(2) even if that does not wait.
+// skip discards n bytes. A signal interrupts splice(2) even in non-blocking mode.
 func (l *lens) skip(n int) error {
 	for n > 0 {
 		k, err := unix.Splice(l.pipe.Out, nil, l.null, nil, n, unix.SPLICE_F_NONBLOCK)

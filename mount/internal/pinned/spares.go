@@ -10,7 +10,7 @@ import (
 // spares are references to pages that the kernel has not written yet. A kernel that writes from copies (before Linux
 // 6.16) may drop a pinned page before its WRITE reaches the mount: one program's close(2) copies the page, which
 // leaves it clean, and another program's mmap(2) drops it. So the Watch takes a reference as soon as the page is read.
-// That costs no copy and no look, unless a WRITE needs it.
+// The page is neither copied nor compared unless a WRITE needs it.
 //
 // A spare is always the page from which the next WRITE of its offset was copied. A new page needs a READ, which ends
 // the spare, and the kernel sends that READ only after the old page's WRITEs are answered.
@@ -24,7 +24,7 @@ type pageKey struct {
 	off int64
 }
 
-// A spare is n bytes at pos of a shelf. It has no shelf while it is being retrieved.
+// A spare refers to n bytes at offset pos in a shelf. Its shelf is nil while it is being retrieved.
 type spare struct {
 	shelf  *shelf
 	pos, n int
@@ -162,7 +162,8 @@ func (w *Watch) useSpares(f *file, off int64, n int, to *Pipe) (int, error) {
 	return w.lens.duplicate(run.shelf, run.pos, run.pos+min(run.n, n), to)
 }
 
-// spareOf returns the spare of an offset. A page that is watched since an earlier WRITE serves as well. mu is held.
+// spareOf returns the spare of an offset. A page that is still watched because of an earlier WRITE can serve as the
+// spare. mu is held.
 func (w *Watch) spareOf(f *file, off int64) spare {
 	if p := f.newest(off); w.cfg.Spares > 0 && p != nil && p.sure && !p.replaced && (p.clearedTo == 0 || p.clearedFrom >= len(p.was)) {
 		return spare{p.shelf, p.pos, len(p.was)}

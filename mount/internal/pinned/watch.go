@@ -19,14 +19,14 @@ type Handle interface {
 	WriteChanged(ctx context.Context, p, was []byte, off int64) error
 }
 
-// Retrieve puts references to the cached pages of up to n bytes into a pipe, and returns how many bytes these have.
-// It stops at the first page that the kernel lacks. Without a pipe it only counts.
+// Retrieve puts references to up to n bytes of cached pages into a pipe, and returns how many bytes they cover. It
+// stops at the first page that is not cached. If the pipe is nil, it only counts.
 type Retrieve func(ino rfs.InodeID, off int64, n int, to *Pipe) (int, error)
 
 // Config connects a Watch to its mount.
 type Config struct {
 	Retrieve Retrieve
-	// Drop returns when the kernel has written and dropped some pages.
+	// Drop returns when the kernel has written back and dropped the pages in the range.
 	Drop func(ino rfs.InodeID, off, n int64)
 	// Wrote reports the bytes that were rescued from the kernel's newest copy of a page.
 	Wrote func(ino rfs.InodeID, off int64, data []byte)
@@ -36,7 +36,7 @@ type Config struct {
 	Spares int
 	// LargeFolios says that the kernel may cache several pages as one, which it cannot read one by one.
 	LargeFolios bool
-	// Warn reports an error for which no request waits.
+	// Warn reports an error that cannot be returned to any request.
 	Warn func(error)
 }
 
@@ -49,12 +49,12 @@ type Watch struct {
 	clock
 	// trusted says that Retrieve never returns a page that the kernel has yet to fill. See Trust.
 	trusted atomic.Bool
-	files   sync.Map // by inode, the *file; changed under mu
+	files   sync.Map // inode -> *file; changed under mu
 	count   atomic.Int32
-	spared  atomic.Bool // there have been spares
+	spared  atomic.Bool // set once the first spare is taken
 
 	evicting sync.Mutex // held during evict, so that only one waiting WRITE checks the shelf
-	adding   sync.Mutex // is held while a shelf gets pages
+	adding   sync.Mutex // held while pages are added to a shelf
 
 	mu      sync.Mutex // guards the fields below, and all shelves, pages and files
 	shelves []*shelf   // the oldest first
@@ -69,9 +69,9 @@ type Watch struct {
 type page struct {
 	file   *file
 	off    int64
-	number int // among the pages of its file, from 1 on
+	number int // sequence number within its file, starting at 1
 	shelf  *shelf
-	pos    int    // in the shelf's pipe
+	pos    int    // offset in the shelf's pipe
 	was    []byte // the bytes that were written from it; nil when it is no longer watched
 
 	sure     bool // it is surely the page of its WRITE (see Trust)
@@ -142,7 +142,7 @@ func (w *Watch) Write(h Handle, data []byte, off int64, share int, fleeting bool
 	return write()
 }
 
-// enter returns the entry of a file, which stays until leave.
+// enter finds or creates a file's entry, and keeps it alive until leave.
 func (w *Watch) enter(h Handle) *file {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -164,14 +164,14 @@ func (w *Watch) leave(f *file) {
 	w.tidy(f)
 }
 
-// tidy removes the entry of a file that needs none. mu is held.
+// tidy removes a file's entry if it is no longer needed. mu is held.
 func (w *Watch) tidy(f *file) {
 	if f.writes == 0 && len(f.queue) == 0 && len(f.stale) == 0 && f.lost == nil && w.files.CompareAndDelete(f.ino, f) {
 		w.count.Add(-1)
 	}
 }
 
-// hold puts the first pages of data on the newest shelf, and returns how many bytes they have.
+// hold puts the first pages of data on the newest shelf, and returns how many bytes they cover.
 func (w *Watch) hold(f *file, data []byte, off int64, share int) (int, error) {
 	w.adding.Lock()
 	defer w.adding.Unlock()
@@ -244,8 +244,8 @@ func (w *Watch) openShelf() (_ *shelf, err error) {
 	return s, nil
 }
 
-// Release is called before a handle is closed. If rescues write through that handle, Release calls another for a
-// replacement. If there is none, the file has no writable mapping left, and is no longer watched.
+// Release is called before a handle is closed. If rescues write through that handle, Release gets a replacement from
+// the callback another. If there is none, the file has no writable mapping left, and is no longer watched.
 func (w *Watch) Release(ctx context.Context, h Handle, another func() Handle) error {
 	f := w.find(h.Inode())
 	if f == nil {

@@ -21,24 +21,25 @@ import (
 const (
 	// lanes is how many peers a member pulls from, one bundle at a time from each.
 	lanes = 8
-	// seeders is how many bundles a member seeds at once. It claims one only while fewer than so many are on their way
-	// to it.
+	// seeders is how many bundles a member seeds at once. It claims another only while fewer than this many are in
+	// flight.
 	seeders = 4
-	// patience is the least time after which a bundle is overdue.
+	// patience is the minimum time after which a bundle is overdue.
 	patience = time.Second
-	// tick is the longest time for which a member does not look for overdue bundles.
+	// tick is the longest interval between a member's checks for overdue bundles.
 	tick = patience / 4
 )
 
-// A Cache is a node's cache, and its way to the targets. Its methods are called from many goroutines.
+// A Cache gives a member access to the node's disk cache and to the targets. Its methods are called from many
+// goroutines.
 type Cache interface {
-	// Seed reads parts into the cache. An error says that this node cannot go on.
+	// Seed reads parts into the cache. An error is fatal for this member.
 	Seed(ctx context.Context, parts []Part) (Seeded, error)
-	// Write adds a piece. An error says that this node cannot go on.
+	// Write adds a piece. An error is fatal for this member.
 	Write(ctx context.Context, p diskcache.Piece, b []byte) error
 	// Read fills b with a piece, and reports whether it could.
 	Read(ctx context.Context, p diskcache.Piece, b []byte) bool
-	// Keep reports whether the cache has a piece, which then counts as used.
+	// Keep reports whether a piece is cached, and if so marks it as recently used.
 	Keep(ctx context.Context, p diskcache.Piece) bool
 	// Flush waits until the pieces are on the disk. Has reports whether one is there.
 	Flush(ctx context.Context) error
@@ -47,21 +48,21 @@ type Cache interface {
 
 // Seeded is the result of Cache.Seed.
 type Seeded struct {
-	Pieces  []Piece               // of the parts that could be read
+	Pieces  []Piece               // one for each part that could be read
 	Read    int64                 // the bytes that came from the targets
-	Skipped map[rfs.InodeID]error // the files of the other parts, and why they could not be read
+	Skipped map[rfs.InodeID]error // the files that could not be read, and why
 }
 
-// Config is how a Member is made.
+// Config configures a Member.
 type Config struct {
 	swarm.Role
-	// List adds the files to the plan. Only the leader has it.
+	// List adds the files to the plan. It is set only on the leader.
 	List     func(context.Context, *Plan) error
 	Dial     func(ctx context.Context, addr string) (transport.Conn, error)
 	Cache    Cache
 	Capacity int64 // how much of the cache's size a broadcast may take
-	// In has the memory for bundles that arrive, Out for those that leave. If they were one, two members could wait
-	// for each other.
+	// In allocates buffers for incoming bundles, and Out for outgoing ones. With a single allocator, two members could
+	// deadlock.
 	In, Out transport.Allocator
 
 	// The simulation replaces these.
@@ -87,31 +88,31 @@ func noteSkipped(s *swarm.Status, files map[rfs.InodeID]error) {
 // A Member is one node of a swarm. Its methods may be called from any goroutine.
 type Member struct {
 	cfg     Config
-	tracker *tracker // nil: it is not the leader
+	tracker *tracker // nil unless this member is the leader
 	ended   chan struct{}
-	key     ed25519.PublicKey // of the tracker; set before the first pull
+	key     ed25519.PublicKey // the tracker's key; set before the first pull
 
 	mu       sync.Mutex // guards all below
 	changed  chan struct{}
 	status   swarm.Status
 	bundles  []bundle
-	log      []uint32 // the bundles that it has, in the order of their arrival
-	first    int      // it has all bundles before this one
+	log      []uint32 // the bundles that this member has, in order of arrival
+	first    int      // all bundles below this index have arrived
 	attempts []*attempt
-	typical  time.Duration // that a pull takes
+	typical  time.Duration // typical duration of a pull
 	fed      time.Time     // when the last bundle came from a peer
-	peers    int           // that answer
+	peers    int           // number of peers that respond
 	seeding  int           // seeders at work
-	unsent   int           // bundles that it has seeded, and for which nobody has asked
+	unsent   int           // bundles seeded here that no peer has requested yet
 	claiming bool          // a seeder waits for the tracker
-	starved  bool          // it has waited in vain after the last first grant, so the bundles that it lacks are stuck somewhere
+	starved  bool          // every bundle has been granted, yet waiting timed out: the missing ones are stuck
 	granted  bool          // the tracker has granted each bundle once
 }
 
-// A bundle is what a member knows of one.
+// A bundle is a member's state for one bundle.
 type bundle struct {
-	table  table // nil: it lacks the bundle. A table never changes
-	offers uint8 // of the peers that it pulls from, so many have it; counted only while it lacks it
+	table  table // nil while the bundle is missing; immutable once set
+	offers uint8 // how many of this member's peers have the bundle; counted only while it is missing
 	unsent bool
 }
 
@@ -119,7 +120,7 @@ type bundle struct {
 type attempt struct {
 	bundle uint32
 	began  time.Time
-	cancel context.CancelCauseFunc // nil: a seed
+	cancel context.CancelCauseFunc // nil for a seed
 }
 
 // New returns a member. It answers requests at once, and pulls in Run.
@@ -134,8 +135,8 @@ func New(cfg Config) *Member {
 	return m
 }
 
-// Run fills the cache. It returns when the member has all bundles or has given up, which Status tells. The member goes
-// on serving.
+// Run fills the cache. It returns when the member has all bundles or has given up; Status says which. The member keeps
+// serving its peers afterwards.
 func (m *Member) Run(ctx context.Context) {
 	defer close(m.ended)
 	err := m.run(ctx)
@@ -182,7 +183,8 @@ var ErrNoRoom = errors.New("the files take more than nine tenths of the cache: r
 // join connects to the tracker, and waits for the plan.
 func (m *Member) join(ctx context.Context) (transport.Conn, error) {
 	c, err := m.dial(ctx, m.cfg.Tracker)
-	for end := time.Now().Add(2 * swarm.Silence); err != nil; c, err = m.dial(ctx, m.cfg.Tracker) { // the leader turns some away if many come at once
+	// Retry, because the leader rejects some connections if many arrive at once.
+	for end := time.Now().Add(2 * swarm.Silence); err != nil; c, err = m.dial(ctx, m.cfg.Tracker) {
 		if errors.Is(err, transport.ErrRefused) || time.Now().After(end) || !pause.For(ctx, pause.Jitter(tick)) {
 			return nil, fmt.Errorf("cannot reach the leading node: %w", err)
 		}
@@ -241,7 +243,7 @@ func (m *Member) gather(ctx context.Context, tracker transport.Conn) error {
 	return nil
 }
 
-// settle waits for the disk, and counts what it has.
+// settle flushes the cache, and checks that all pieces have reached the disk.
 func (m *Member) settle(ctx context.Context) error {
 	if err := m.cfg.Cache.Flush(ctx); err != nil {
 		return err
@@ -284,13 +286,13 @@ func (m *Member) await(ctx context.Context, signal <-chan struct{}) {
 	pause.Until(ctx, tick, signal)
 }
 
-// wake ends the waits for a change. mu is held.
+// wake wakes the goroutines that wait on m.changed. mu is held.
 func (m *Member) wake() {
 	close(m.changed)
 	m.changed = make(chan struct{})
 }
 
-// overdue returns the time after which a bundle that has not come is looked for elsewhere. mu is held.
+// overdue returns how long to wait for a bundle before trying another source. mu is held.
 func (m *Member) overdue() time.Duration { return max(patience, 2*m.typical) }
 
 // isComing reports whether a bundle is being seeded here, or has a pull that is not overdue. mu is held.
@@ -300,11 +302,12 @@ func (m *Member) isComing(i uint32) bool {
 	})
 }
 
-// Why a pull is cancelled: the bundle has come from elsewhere, and in the first case much faster.
+// A pull is cancelled with one of these causes when its bundle has arrived from another source. errOvertaken means
+// that the other source was much faster.
 var errOvertaken, errNeedless = errors.New("overtaken"), errors.New("needless")
 
-// finish ends an attempt. With a table it has brought the bundle, of which found bytes were in the cache. It reports
-// whether the bundle is new. mu is held.
+// finish ends an attempt. t is the bundle's table, or nil if the attempt failed, and found is how many of its bytes
+// were already cached. finish reports whether the bundle is new. mu is held.
 func (m *Member) finish(a *attempt, t table, found int64) bool {
 	m.attempts = slices.DeleteFunc(m.attempts, func(b *attempt) bool { return b == a })
 	m.wake()

@@ -7,10 +7,10 @@ import (
 )
 
 const (
-	// bundleLeaves is how many whole pieces a bundle has. That is the largest payload of a call, and one stripe of
-	// ec:4+2.
+	// bundleLeaves is how many whole pieces fit into a bundle. Their total size is the largest payload of a call, and
+	// one stripe of ec:4+2.
 	bundleLeaves = 4
-	// bundlePieces is the most pieces of a bundle, so that its table fits into a header.
+	// bundlePieces limits the number of pieces in a bundle, so that its table fits into a header.
 	bundlePieces = 128
 )
 
@@ -21,16 +21,16 @@ type Part struct {
 	Size  int
 }
 
-// A Plan has the pieces of all files of a broadcast, cut into bundles.
+// A Plan lists the pieces of all files in a broadcast, grouped into bundles.
 type Plan struct {
 	swarm.Summary
 	piece  int // the size of a whole piece
 	parts  []Part
-	starts []int // of the bundles in parts
-	free   int   // the bytes that the last bundle can still take
+	starts []int // index in parts at which each bundle starts
+	free   int   // bytes of room left in the last bundle
 }
 
-// Add adds a regular file. Files share a bundle only if each lies whole in it, or ends there.
+// Add adds a regular file. The file starts a new bundle unless all of it fits into the last one.
 func (p *Plan) Add(ino rfs.InodeID, size int64) {
 	if p.Files, p.Bytes = p.Files+1, p.Bytes+size; size > int64(p.free) {
 		p.free = 0
@@ -44,7 +44,7 @@ func (p *Plan) Add(ino rfs.InodeID, size int64) {
 	}
 }
 
-// bundle returns the parts of a bundle, and their bytes.
+// bundle returns the parts of a bundle, and their total size.
 func (p *Plan) bundle(i int) (parts []Part, size int64) {
 	if parts = p.parts[p.starts[i]:]; i+1 < len(p.starts) {
 		parts = parts[:p.starts[i+1]-p.starts[i]]

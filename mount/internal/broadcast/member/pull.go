@@ -19,7 +19,7 @@ const (
 	// choice is how many of a peer's oldest offers a member chooses from. So the swarm works through the plan in
 	// order, and serves most bundles from memory.
 	choice = 64
-	// pullTime ends a pull of a bundle that nobody else offers.
+	// pullTime is the timeout of a pull. It matters only if no other peer offers the bundle.
 	pullTime = time.Minute
 )
 
@@ -27,14 +27,15 @@ const (
 type source struct {
 	conn   transport.Conn
 	cursor uint32   // how many bundles it has announced
-	offers []uint32 // of these, the ones that were lacking here; oldest first
+	offers []uint32 // the announced bundles that were missing here; oldest first
 }
 
-// A cacheError ends the member. All other errors of a pull are the peer's.
+// A cacheError is a failure of the local cache, and is fatal for the member. Any other error of a pull is blamed on
+// the peer.
 type cacheError struct{ error }
 
 // lane pulls from one waiting peer after the other. A peer that was slow or silent gets another turn later, and one
-// that has lied gets none.
+// that sent wrong data gets none.
 func (m *Member) lane(ctx context.Context, waiting chan swarm.Peer) error {
 	for ctx.Err() == nil {
 		var p swarm.Peer
@@ -88,7 +89,7 @@ func (m *Member) pullFrom(ctx context.Context, p swarm.Peer) error {
 	return err
 }
 
-// forget takes back the offers of a source.
+// forget withdraws the offers of a source that is no longer used.
 func (m *Member) forget(s *source) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -98,7 +99,8 @@ func (m *Member) forget(s *source) {
 	}
 }
 
-// listen asks a source for its new bundles. With wait, the answer comes when it has one, or after a tick.
+// listen asks a source for its new bundles. If wait is set, the source delays its reply until it has one, for up to a
+// tick.
 func (m *Member) listen(ctx context.Context, s *source, wait bool) error {
 	request := append(about(askHave, s.cursor), 0)
 	if wait {
@@ -149,8 +151,8 @@ func (m *Member) pullOne(ctx context.Context, s *source) (bool, error) {
 	return true, err
 }
 
-// choose begins an attempt for the bundle of a source that the fewest peers offer. Members break ties differently, so
-// that they soon have something to give each other.
+// choose picks the rarest of the source's bundles, and starts an attempt for it. Each member breaks ties differently,
+// so that members soon have bundles to exchange.
 func (m *Member) choose(s *source, cancel context.CancelCauseFunc) *attempt {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -161,7 +163,7 @@ func (m *Member) choose(s *source, cancel context.CancelCauseFunc) *attempt {
 			lacking = append(lacking, i)
 		}
 	}
-	s.offers = s.offers[seen-len(lacking):] // those that have come meanwhile leave, and the rest is not moved
+	s.offers = s.offers[seen-len(lacking):] // drop bundles that have arrived, without moving the rest of the slice
 	copy(s.offers, lacking)
 	best, least := uint32(0), uint64(1<<64-1)
 	for _, i := range lacking {
@@ -177,8 +179,8 @@ func (m *Member) choose(s *source, cancel context.CancelCauseFunc) *attempt {
 	return a
 }
 
-// pull gets a bundle from a source, checks it, and stores it. It asks for no bytes if the cache has them all, and then
-// returns their number.
+// pull fetches a bundle from a source, verifies it, and stores it. If all its pieces are already cached, pull skips
+// the transfer and returns their size as found.
 func (m *Member) pull(ctx context.Context, s *source, i uint32) (_ table, found int64, _ error) {
 	b, err := call(ctx, s.conn, about(askTable, i))
 	if err != nil {

@@ -11,7 +11,7 @@ import (
 	"rfs/transport"
 )
 
-// mostLacking is how many bundles a claim names.
+// mostLacking limits how many missing bundles one claim lists.
 const mostLacking = 64
 
 // seeder claims bundles and seeds them, until ctx ends or the cache fails.
@@ -42,16 +42,17 @@ func (m *Member) seeder(ctx context.Context, tracker transport.Conn) error {
 	return nil
 }
 
-// awaitHunger reports whether the member is to claim a bundle now, and if not waits for a change. It returns the
-// bundles that the member has waited for in vain.
+// awaitHunger reports whether the member should claim a bundle now. If not, it waits for a change before it returns.
+// lacking lists the overdue bundles to name in the claim.
 //
-// Pulling comes before seeding. And a member stops seeding while nobody takes its bundles, so that few are stuck on a
-// node that is slow or dies. With less than two peers it goes on, since the one would set its pace.
+// Pulling has priority over seeding. A member also stops seeding while nobody pulls its bundles, so that few are
+// stranded on a node that is slow or crashes. With fewer than two peers it keeps seeding, because a single peer would
+// otherwise dictate its pace.
 func (m *Member) awaitHunger(ctx context.Context) (lacking []uint32, ok bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	wait, stuck := m.overdue(), m.peers >= 2 && m.unsent+m.seeding >= seeders
-	if stuck { // others are to get the second grants
+	if stuck { // let other members get the repeat grants
 		wait *= 2
 	}
 	if m.starved && !stuck || time.Since(m.fed) > wait {
@@ -71,7 +72,7 @@ func (m *Member) awaitHunger(ctx context.Context) (lacking []uint32, ok bool) {
 	return lacking, true
 }
 
-// lacking returns the first bundles that are not coming, and that at most one peer offers. mu is held.
+// lacking returns the first missing bundles that are not on their way, and that at most one peer offers. mu is held.
 func (m *Member) lacking() (all []uint32) {
 	for m.first < len(m.bundles) && m.bundles[m.first].table != nil {
 		m.first++
@@ -84,8 +85,8 @@ func (m *Member) lacking() (all []uint32) {
 	return all
 }
 
-// seed reads a bundle from the targets, and has its table signed. If the tracker does not answer, the bundle stays
-// lacking.
+// seed reads a bundle from the targets, and has its table signed. If the tracker does not answer, the bundle still
+// counts as missing.
 func (m *Member) seed(ctx context.Context, tracker transport.Conn, i uint32, parts []Part) error {
 	a := &attempt{bundle: i, began: time.Now()}
 	m.mu.Lock()

@@ -11,8 +11,8 @@ import (
 // mostNews is how many bundles one answer announces.
 const mostNews = 1024
 
-// ServeRPC answers the other members. A request names a bundle of the plan, so no other piece of the cache can be
-// asked for.
+// ServeRPC answers the other members. Requests can name only bundles of the plan, so peers cannot read anything else
+// in the cache.
 func (m *Member) ServeRPC(ctx context.Context, r transport.Request) {
 	status, reply := wire.StatusBadRequest, []byte(nil)
 	switch h := r.Header(); {
@@ -34,10 +34,10 @@ func (m *Member) ServeRPC(ctx context.Context, r transport.Request) {
 			return
 		}
 	}
-	_ = r.Reply(status, reply, nil, 0) // the peer is gone
+	_ = r.Reply(status, reply, nil, 0) // fails only if the peer is gone
 }
 
-// news returns the bundles that have come after the first ones.
+// news returns the encoded numbers of the bundles in m.log, starting at cursor.
 func (m *Member) news(ctx context.Context, cursor int, wait bool) []byte {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -75,10 +75,10 @@ func (m *Member) push(ctx context.Context, r transport.Request, t table) {
 	b := buf.Bytes()
 	for _, p := range t.pieces() {
 		if !m.cfg.Cache.Read(ctx, p.Piece, b[:p.Size]) {
-			_ = r.Reply(wire.StatusNotFound, nil, nil, 0) // the peer is gone
+			_ = r.Reply(wire.StatusNotFound, nil, nil, 0) // fails only if the peer is gone
 			return
 		}
 		b = b[p.Size:]
 	}
-	_ = r.Reply(wire.StatusOK, nil, buf, t.size()) // the peer is gone
+	_ = r.Reply(wire.StatusOK, nil, buf, t.size()) // fails only if the peer is gone
 }

@@ -14,8 +14,8 @@ import (
 )
 
 // The window is how many bundles the swarm reads from the targets at once. It grows while a bundle takes less than a
-// tick, and else shrinks. If all members read at once, all bundles would come late, and the clients would take the
-// targets for slow and read around them.
+// tick, and shrinks otherwise. If all members read at once, all bundles would come late, and the clients would
+// consider the targets slow and read other shards instead.
 const leastWindow, mostWindow = 4, 32
 
 // A tracker decides who reads which bundle from the targets. Its work grows with the bundles, and not with the members.
@@ -23,21 +23,21 @@ type tracker struct {
 	planned chan struct{} // closed when plan and key are set
 	plan    *Plan
 	key     ed25519.PrivateKey
-	reading chan struct{} // has a token for each first grant that is neither sealed nor overdue, and those that are held back
+	reading chan struct{} // semaphore: one token per first grant that is neither sealed nor overdue, plus held
 
 	mu      sync.Mutex
-	grants  []grant       // of the first bundles; the others were never granted
-	held    int           // tokens by which the window is less than mostWindow
+	grants  []grant       // indexed by bundle; bundles beyond the end were never granted
+	held    int           // tokens withheld to keep the window below mostWindow
 	spare   int64         // the bytes that may still be granted again
-	typical time.Duration // from a grant to its seal; 0: not known yet
+	typical time.Duration // typical time from a grant to its seal; 0 if not known yet
 }
 
-// A grant is the history of a bundle.
+// A grant records when and how often a bundle was granted.
 type grant struct {
-	at     time.Time // of the last grant or seal
-	again  uint8     // how often it was granted again. The wait for the next time doubles with each
+	at     time.Time // time of the last grant or seal
+	again  uint8     // number of repeat grants; each one doubles the wait for the next
 	sealed bool
-	token  *time.Timer // returns its token to the window
+	token  *time.Timer // returns the grant's token to the window when the seal is overdue
 }
 
 func newTracker() *tracker {
@@ -74,8 +74,8 @@ func (t *tracker) answer(ctx context.Context, request []byte) (wire.Status, []by
 	return wire.StatusBadRequest, nil
 }
 
-// claim waits until the window is not full. It grants the next bundle or, after the last, one of those that a member
-// has waited for in vain.
+// claim waits for room in the window, and grants the next bundle. Once all have been granted, it grants one of the
+// overdue bundles in lacking again.
 func (t *tracker) claim(ctx context.Context, lacking []uint32) (wire.Status, []byte) {
 	ctx, cancel := context.WithTimeout(ctx, swarm.Silence/2)
 	defer cancel()
@@ -107,7 +107,8 @@ func (t *tracker) seedTime() time.Duration {
 	return max(patience, 3*t.typical)
 }
 
-// grantAgain returns the first of some bundles that has had its time, and fits into the spare bytes, or -1. mu is held.
+// grantAgain grants and returns the first bundle in lacking whose last grant has timed out and whose size fits into
+// t.spare. It returns -1 if there is none. mu is held.
 func (t *tracker) grantAgain(lacking []uint32) int {
 	for _, i := range lacking {
 		if int(i) >= len(t.grants) {
@@ -125,7 +126,8 @@ func (t *tracker) grantAgain(lacking []uint32) int {
 	return -1
 }
 
-// giveBack returns the token of a bundle, and fits the window to the time that it took. mu is held.
+// giveBack releases a bundle's token, and grows or shrinks the window according to how long the bundle took. mu is
+// held.
 func (t *tracker) giveBack(took time.Duration) {
 	switch {
 	case took > tick && t.held < mostWindow-leastWindow:
@@ -138,7 +140,7 @@ func (t *tracker) giveBack(took time.Duration) {
 	<-t.reading
 }
 
-// noteSeal reports whether a bundle was granted, and notes that it is seeded.
+// noteSeal records that a bundle has been seeded. It returns false if the bundle was never granted.
 func (t *tracker) noteSeal(i int) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -75,7 +75,7 @@ type Piece struct {
 	Leaf merkle.Sum
 }
 
-// A table is the tracker's signature and the entries of a bundle, as they travel.
+// A table is the tracker's signature and the entries of a bundle, in wire format.
 type table []byte
 
 // newTable returns a table that lacks its signature.
@@ -95,7 +95,8 @@ func (t table) sealRequest(bundle uint32) []byte {
 
 func (t table) signature() []byte { return t[:ed25519.SignatureSize] }
 
-// isWellFormed reports whether t has a signature, and sizes that a cache and a call take.
+// isWellFormed reports whether t is long enough for a signature, and its sizes are within the limits of the cache and
+// the transport.
 func (t table) isWellFormed() bool {
 	return len(t) >= ed25519.SignatureSize && t.size() <= transport.MaxPayload && !slices.ContainsFunc(t.pieces(), func(p Piece) bool { return p.Size < 1 || p.Size > diskcache.MaxPiece })
 }
@@ -107,7 +108,7 @@ func (t table) pieces() (all []Piece) {
 	return all
 }
 
-// size returns the bytes of the pieces.
+// size returns the total size of the pieces.
 func (t table) size() (n int) {
 	for _, p := range t.pieces() {
 		n += p.Size
