@@ -1,26 +1,26 @@
-// Package bloom keeps sets of which it only matters what they surely lack, in little memory: Bloom filters.
+// Package bloom implements Bloom filters that grow: compact sets that can tell when a value is definitely absent.
 //
 //	a set  = parts; the first has room for as many members as expected, each new one for three times as many as all
 //	       before
 //	a part = 10 bits a member, of which each member sets 6
 package bloom
 
-// A Set is a set of 64-bit hashes. A nil Set lacks nothing.
+// A Set is a set of 64-bit hashes. A nil Set never reports a hash as absent.
 type Set struct {
-	first int // members for which the first part has room
+	first int // capacity of the first part, in members
 	parts [][]uint64
-	room  int // members for which the last part still has room
+	room  int // unused capacity of the last part, in members
 }
 
 const (
-	bits   = 10 // a member
+	bits   = 10 // per member
 	probes = 6
 )
 
-// New returns an empty set that will soon have so many members.
+// New returns an empty set, sized for the expected number of members.
 func New(members int) *Set { return &Set{first: members} }
 
-// Room returns the number of members for which the set has memory: 1.25 bytes each.
+// Room returns the set's allocated capacity in members, at 1.25 bytes each.
 func (s *Set) Room() (n int) {
 	if s == nil {
 		return 0
@@ -48,7 +48,7 @@ func (s *Set) Add(h uint64) {
 	})
 }
 
-// Lacks reports whether h is surely no member. It misses some 2% of the others.
+// Lacks reports whether h is definitely not a member. It returns false for about 2% of non-members, too.
 func (s *Set) Lacks(h uint64) bool {
 	if s == nil {
 		return false
@@ -61,9 +61,9 @@ func (s *Set) Lacks(h uint64) bool {
 	return true
 }
 
-// probe calls do with the places of a member, until it returns false, and reports whether it never did.
+// probe calls do with each bit position of h. It stops and returns false as soon as do returns false.
 func probe(h uint64, do func(at uint64) bool) bool {
-	h = (h ^ h>>33) * 0xff51afd7ed558ccd // members may be alike
+	h = (h ^ h>>33) * 0xff51afd7ed558ccd // mix the bits, because members may be similar
 	h = (h ^ h>>33) * 0xc4ceb9fe1a85ec53
 	h ^= h >> 33
 	step := h>>32 | h<<32 | 1

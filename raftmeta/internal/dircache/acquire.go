@@ -44,7 +44,7 @@ type acquirer struct {
 	histories  *histories
 	trees      *treeSet
 	numbers    *numbers
-	background int // how many requests of listed are running
+	background int // number of running requests that the method listed has started
 }
 
 // wantChanges counts a change in a directory or link group that would cost the given number of commands, and asks for
@@ -103,7 +103,8 @@ func (aq *acquirer) lookedUp(ctx context.Context, dir rfs.InodeID) bool {
 	return true
 }
 
-// sawLinked counts an answer of the service about a file with several names as a look-up in the file's link group.
+// sawLinked is called with attributes from the service. If the file has several names, it counts a look-up in the
+// file's link group.
 func (aq *acquirer) sawLinked(ctx context.Context, a *attr.Attr) {
 	if !a.IsLinked() || a.Writers {
 		return
@@ -116,7 +117,7 @@ func (aq *acquirer) sawLinked(ctx context.Context, a *attr.Attr) {
 		return
 	}
 	name := attr.NameInGroup(a.Inode)
-	if _, there := d.names[name]; !there { // it has got its second name after the group was listed
+	if _, there := d.names[name]; !there { // the file got its second name after the group was listed
 		aq.table.put(d, name, &localFile{dir: d, name: name, attr: attr.Attr{Inode: a.Inode}})
 	}
 }

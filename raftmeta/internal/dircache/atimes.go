@@ -36,7 +36,7 @@ type Atimes struct {
 	recent   recentReads
 }
 
-// A lateRead is a read of a file of which the service has not heard.
+// A lateRead is a read of a file that has not been reported to the service yet.
 type lateRead struct {
 	inode rfs.InodeID
 	at    int64

@@ -26,8 +26,7 @@ import (
 // Invariants:
 //   - Changes are numbered from 1, and reach the service in that order, one batch at a time.
 //   - The changes up to told are answered. Those from there up to added are in the batch that is being sent, or in
-//
-// ops.
+//     ops.
 //   - If a change that a program has seen is refused or never sent, Flush of its inodes fails until the next session.
 type Backlog struct {
 	kick   chan struct{} // capacity 1: there are changes to report
@@ -50,7 +49,7 @@ type Backlog struct {
 
 	overwrites map[rfs.InodeID]uint64 // the number of each file's last overwrite, until the service has accepted it
 
-	waiting time.Time   // since when DelayNames has delayed the next report
+	waiting time.Time   // when DelayNames began to delay the next report
 	packed  uint64      // the number of the last Create of a file in a pack
 	changed uint64      // the number of the last change that other clients can see (isVisible)
 	named   uint64      // the number of the last change of a name
@@ -235,7 +234,7 @@ func (q *Backlog) Lost() []rfs.InodeID {
 	return slices.Collect(maps.Keys(q.lost))
 }
 
-// A lockedBacklog lets another part make several decisions while the backlog stands still. It is valid from
+// A lockedBacklog lets another part make several decisions while the backlog cannot change. It is valid from
 // Backlog.lock until unlock, and no method of the Backlog itself may be called in between.
 type lockedBacklog struct{ q *Backlog }
 
@@ -259,7 +258,7 @@ func (l lockedBacklog) hasChanges(ino rfs.InodeID) bool { return l.q.last[ino] !
 // hasRemoval reports whether an unlink or rename that removes a name is unanswered.
 func (l lockedBacklog) hasRemoval(at spot) bool { return l.q.vacated[at] > l.q.told }
 
-// pause waits for the time d. It returns false, and earlier, if a caller needs the report or ctx ends.
+// pause sleeps for the duration d. It returns false early if a caller needs the report or ctx ends.
 func (q *Backlog) pause(ctx context.Context, d time.Duration) bool {
 	select {
 	case <-time.After(d):
@@ -333,7 +332,8 @@ func (q *Backlog) answered(ops []deferred, rep *metapb.Response, err error) (ref
 			}
 		}
 		if r.Err != nil && op.cmd.GetClose() == nil && op.cmd.GetRecallDone() == nil && !op.cmd.GetSetattr().GetCommit().GetGaps() {
-			// A program has seen this change, unlike a close, an answer to a recall or a report of gaps.
+			// A program has seen this change succeed. That is not true of a close, an answer to a recall or a report
+			// of gaps.
 			refused = append(refused, fmt.Errorf("%v: %w", op.cmd, r.Err))
 			for _, ino := range op.on {
 				q.lost[ino] = struct{}{}

@@ -12,7 +12,7 @@ import (
 // Most calls of a client take up to three steps. They try locally. If that fails, they fetch what was missing where
 // that is worthwhile (prepare.go), and try again. If that fails too, they go to the service.
 
-// Lookup returns the attributes of the inode that has a name. The name is neither "." nor "..".
+// Lookup returns the attributes of the inode that a name refers to. The name is neither "." nor "..".
 func (c *Cache) Lookup(ctx context.Context, dir rfs.InodeID, name string) (attr.Attr, error) {
 	here, known, after := c.reader.lookupHere(dir, name)
 	if here == nil && !known && c.acquirer.lookedUp(ctx, dir) {
@@ -22,8 +22,8 @@ func (c *Cache) Lookup(ctx context.Context, dir rfs.InodeID, name string) (attr.
 		here, known, after = c.reader.lookupHere(dir, name)
 	}
 	if here == nil && after != dir && c.reader.cachesAttr(after) {
-		// A subdirectory or linked file has its attributes under another delegation, where only a Getattr stores
-		// them.
+		// The attributes of a subdirectory or linked file belong to another delegation, and only a Getattr caches them
+		// there.
 		_, _ = c.Getattr(ctx, after, false)
 		here, known, after = c.reader.lookupHere(dir, name)
 	}
@@ -48,7 +48,7 @@ func (c *Cache) Lookup(ctx context.Context, dir rfs.InodeID, name string) (attr.
 	}
 	if err == nil && a.IsDir() {
 		if cached, known := c.reader.getattrHere(a.Inode); known {
-			// The subdirectory is delegated, and the service may lack the last changes of its names.
+			// The subdirectory is delegated, and the service may not have its latest changes yet.
 			return cached, nil
 		}
 	}

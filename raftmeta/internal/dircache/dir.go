@@ -19,17 +19,17 @@ type localDir struct {
 
 	// Only the table and the methods in this file change what is known of the names.
 	names    map[string]*localFile // a nil value means that the name does not exist
-	complete bool                  // names has all names of the directory
+	complete bool                  // names contains every name in the directory
 	others   *nameFilter           // contains each existing name that is not in names; nil if unknown
 	coming   *nameFilter           // becomes others when the running listing ends
 	list     []attr.DirEntry       // all names by cookie, or nil if unknown; callers share it, so it is never modified
 	listings int                   // how many listings with attributes are running
 	edits    int                   // how often the session has changed a name
 
-	// Each of these belongs to one other part.
+	// Each of the following fields is owned by another part of the cache.
 	counting chan struct{} // the fetcher closes it when the exact attributes have arrived; nil if it is not asking
-	fetch    listFetch     // the lister's
-	kept     keptDir       // the Kernel's
+	fetch    listFetch     // owned by the lister
+	kept     keptDir       // owned by Kernel
 	joint    *joint        // nil unless the delegation is joint; the pointer never changes and is read without mu
 }
 
@@ -42,7 +42,7 @@ type localFile struct {
 	known   bool         // attr is valid; never set for a subdirectory, whose attributes are in its own localDir
 	private bool         // this session made or overwrote the file, and no other session has opened it since
 	changed bool         // this session has changed the file
-	writers int          // how often a private file is open for writing
+	writers int          // number of opens for writing, if the file is private
 	lookups int          // how often the kernel has looked the name up
 	target  string       // the target of a symbolic link; empty if unknown
 	xattrs  *attr.Xattrs // all extended attributes; nil if unknown
@@ -103,7 +103,7 @@ func (d *localDir) beginFilter() *nameFilter {
 	return d.coming
 }
 
-// endFilter puts f to use if it is full and has not been replaced or dropped meanwhile.
+// endFilter installs f if it contains all names (full), and has not been replaced or dropped meanwhile.
 func (d *localDir) endFilter(f *nameFilter, full bool) {
 	if full && d.coming == f {
 		d.others = f

@@ -33,11 +33,8 @@
 //   - A request to the service waits for the earlier changes that it depends on. If a client dies, a prefix of its
 //     changes survives, and no other client has seen the rest.
 //   - The cache may know only a part of a directory. It asks the service for the rest, and stores an answer only if
-//
-// no
-//
-//	  command of the session can have outdated it on the way.
-//	- A delegation goes back only after the kernel's entries have expired, and after all its changes and opens.
+//     no command of the session can have outdated it on the way.
+//   - A delegation goes back only after the kernel's entries have expired, and after all its changes and opens.
 //
 // # The parts
 //

@@ -124,10 +124,10 @@ func (ed *Editor) linkHere(cmd *metapb.Command) (a attr.Attr, ok bool) {
 
 // removeHere carries out an Unlink in a delegated directory.
 //
-// A file with several names also needs an exclusive delegation of its link group, and an empty directory one of
-// itself. With a shared one, the report would wait for a recall from the other holders. That could deadlock, since
-// their answers may be queued behind reports that wait for this session. The top directory of an account is left to
-// the service, which alone knows whether it has snapshots.
+// Removing a file with several names also needs an exclusive delegation of its link group. Removing an empty directory
+// needs an exclusive delegation of that directory. With a shared delegation, the report would wait for a recall from
+// the other holders. That could deadlock, since their answers may be queued behind reports that wait for this session.
+// The top directory of an account is left to the service, which alone knows whether it has snapshots.
 func (ed *Editor) removeHere(cmd *metapb.Command) (a attr.Attr, ok bool) {
 	op := cmd.GetUnlink()
 	ed.mu.Lock()
@@ -212,8 +212,8 @@ func (ed *Editor) setattrHere(cmd *metapb.Command) (a attr.Attr, ok bool) {
 	return *at, true
 }
 
-// maxCachedXattr limits the bytes of an extended attribute that is set locally, and of those that Xattrs caches for a
-// file.
+// maxCachedXattr limits the size of an extended attribute that is set locally. It also limits the bytes that Xattrs
+// caches per file.
 const maxCachedXattr = 256
 
 // setxattrHere sets a small extended attribute of a private file. The caller has checked the name and the value.

@@ -7,7 +7,7 @@ import (
 	"rfs/internal/observe/metrics"
 )
 
-// events counts how often the mechanisms came into play that save requests to the service.
+// events counts how often each mechanism for avoiding metadata requests was used.
 var events = promauto.With(metrics.Registry).NewCounterVec(prometheus.CounterOpts{
 	Name: "rfs_session_events_total",
 	Help: "What a client did to save metadata requests: delegations and their recalls, changes told later, packed files, answers that the kernel keeps.",

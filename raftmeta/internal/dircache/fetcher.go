@@ -37,7 +37,7 @@ type question struct {
 	rep *metapb.Response // the answer to a Lookup, once it has arrived
 }
 
-// askAttr sends a query whose answer has the attributes of an inode, and stores these.
+// askAttr sends a query that returns an inode's attributes, and caches them.
 func (ft *fetcher) askAttr(ctx context.Context, ino rfs.InodeID, query *metapb.Query) (attr.Attr, *metapb.Response, error) {
 	q := ft.beginQuestion(spot{inode: ino})
 	rep, err := ft.sender.Query(ctx, ino, query)
@@ -140,7 +140,7 @@ func (ft *fetcher) recordAnswer(q question, a *attr.Attr, err error) {
 }
 
 // recordClaim notes the claim in the answer to a Lookup in d. It reports whether the answer may be cached, which in a
-// joint directory takes a claim. mu is held.
+// joint directory requires a claim. mu is held.
 func (ft *fetcher) recordClaim(d *localDir, name string, rep *metapb.Response) bool {
 	j := d.joint
 	if j == nil || rep.GetClaim() == 0 {

@@ -52,10 +52,10 @@ type history struct {
 	crowded       bool                  // other sessions took part in the last joint delegation, or caused a refusal
 	uncachedUntil time.Time             // until then the kernel may not cache names of the directory
 
-	// These concern joint delegations.
-	left     time.Time // when a review last gave one back
-	patience int       // how many reviews without a change one survives
-	doubts   int       // how many were recalled early while the session had claimed names ahead (series.go)
+	// The remaining fields concern joint delegations.
+	left     time.Time // when a review last returned the delegation
+	patience int       // how many idle reviews the delegation survives
+	doubts   int       // number of early recalls while the session had claimed names ahead (series.go)
 }
 
 // backoffs delay the next request for a delegation.
@@ -147,7 +147,8 @@ func (h *history) refusedChanges(crowded bool) {
 	h.crowded = h.crowded || crowded
 }
 
-// recalled notes a recall after done local changes. j is nil unless the delegation was joint.
+// recalled records a recall. done is the number of local changes under the delegation, and j is nil unless it was
+// joint.
 func (h *history) recalled(shared bool, j *joint, done int) {
 	h.crowded = j != nil && j.hasMetOthers()
 	if j != nil && j.hasGuesses() && done < earlyRecall {
@@ -162,7 +163,7 @@ func (h *history) recalled(shared bool, j *joint, done int) {
 	h.changes.Recount()
 }
 
-// lasted adapts the back-off to a delegation for changes that has ended after done local changes.
+// lasted adapts the back-off when a delegation for changes ends. done is the number of local changes made under it.
 func (h *history) lasted(done int) { h.changes.Lasted(int64(done)) }
 
 // joined notes a new joint delegation. A session that comes back soon after it has left stays longer this time.
@@ -174,12 +175,12 @@ func (h *history) joined() {
 	}
 }
 
-// shouldLeave reports whether a joint delegation should go back, given for how many reviews the session has been idle
-// in the directory, and for how many alone.
+// shouldLeave reports whether to return a joint delegation. idle and alone are the numbers of reviews for which the
+// session has been idle in the directory, and its only holder.
 func (h *history) shouldLeave(idle, alone int) bool { return idle > h.patience || alone > 1+h.patience }
 
-// leftJoint notes that a review gives a joint delegation back after done local changes. crowded says that the next
-// delegation should be joint again.
+// leftJoint notes that a review gives a joint delegation back. done is the number of local changes made under it.
+// crowded says that the next delegation should be joint again.
 func (h *history) leftJoint(done int, crowded bool) {
 	h.left, h.crowded = time.Now(), crowded
 	h.lasted(done)

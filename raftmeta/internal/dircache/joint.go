@@ -33,13 +33,9 @@ type jointDirs struct {
 	histories *histories
 }
 
-// Directories that are delegated jointly (state/claims.go). The cache has only the names that the session has
-// claimed. Each look-up claims a name
-// that does not exist, so that the change which follows needs no request. Numbered names are claimed ahead
-// (series.go).
+// In a joint directory, the look-up of a missing name always claims it.
 //
-// The kernel keeps none of these names. The size and times of the directory are those of the service at the last
-// review, with this session's changes.
+// The directory's size and times are those that the service had at the last review, plus this session's changes.
 const (
 	// A session asks for a joint delegation once early recalls have raised its back-off to crowdedAfter.
 	crowdedAfter = 8
@@ -47,7 +43,7 @@ const (
 	worthJoining = 4
 	// reviewTime is the time between two reviews. It is longer than the kernel caches a new file's attributes.
 	reviewTime = 200 * time.Millisecond
-	// maxPatience is the most reviews without a change for which a session holds on to the directory.
+	// maxPatience is the maximum number of idle reviews for which a session keeps the directory.
 	maxPatience = 15
 	// maxReturned bounds the claims that one look-up gives back.
 	maxReturned = 16
@@ -60,13 +56,13 @@ type joint struct {
 	mark     uint64          // the number of the backlog's last change when claims were last returned
 	done     int             // localDir.done at the last review
 	existing bool            // a change since the last review needed an existing name, so look-ups claim those, too
-	met      bool            // an answer has said that other sessions have the directory
-	others   bool            // the answer to the last claim said so
-	alone    int             // reviews with changes since an answer last said so
+	met      bool            // some answer has reported other holders of the directory
+	others   bool            // the answer to the last claim reported other holders
+	alone    int             // reviews with changes since other holders were last reported
 	idle     int             // reviews since the last change
 	counting chan Closed     // receives the answer to recount; nil if none is awaited
 
-	reviews int // how many there have been
+	reviews int // number of reviews so far
 	series  map[pattern]series
 	guesses map[string]int // unused names that were claimed ahead, with the value of reviews at that time
 }

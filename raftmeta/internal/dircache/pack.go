@@ -40,7 +40,7 @@ type madeFile struct {
 	sealed   bool   // no more changes may merge into the Create
 	open     bool   // the Create's open for writing still lasts, and no Setattr has set the size
 	withheld bool   // the Create must not be sent yet
-	// The file's next bytes must not survive a crash unless the changes after the Create do.
+	// reopened means that the file's next bytes must not survive a crash unless the changes after the Create do.
 	reopened bool
 	later    []*metapb.Setattr // the changes of its attributes since the Create
 }
@@ -63,7 +63,7 @@ func (q *Backlog) noteMade(d *deferred) {
 			q.overwrites[d.on[2]], q.made[d.on[2]].reopened = q.added, op.GetOpen() == 0
 		}
 	case m != nil && (d.cmd.GetUnlink() != nil && !attr.IsGroup(d.on[1]) || set != nil && set.Size != nil):
-		// A linked file may have another name.
+		// Unlinks in a link group are excluded, because such a file may still have another name.
 		m.open, m.withheld = false, false
 	case m != nil && set != nil:
 		m.later = append(m.later, set)
@@ -197,8 +197,8 @@ func (l lockedBacklog) mayPack(x *PackedFile, delegated bool, last uint64) bool 
 	return delegated || l.q.last[rfs.InodeID(m.create.GetParent())] >= last
 }
 
-// pack puts the commit into a file's Create, and lets that be sent. It reports whether a Setattr follows, whose times
-// take precedence over those of the commit.
+// pack puts the commit into a file's Create, and releases the Create for sending. It reports whether a Setattr
+// follows, whose times take precedence over those of the commit.
 func (l lockedBacklog) pack(x *PackedFile, commit *metapb.Commit) (timesSet bool) {
 	m := l.q.made[x.Inode]
 	m.create.Open, m.create.Commit = 0, commit

@@ -71,7 +71,7 @@ func (c *Cache) prepareAllowance(ctx context.Context, dir rfs.InodeID, op attr.C
 	return c.Quota.askFiles(ctx, of)
 }
 
-// prepareReplace asks for the reservations that a rename needs to replace the file with a name (Quota.mayFree).
+// prepareReplace asks for the reservations that a rename needs to replace the named file (Quota.mayFree).
 func (c *Cache) prepareReplace(ctx context.Context, dir rfs.InodeID, name string) bool {
 	old, known := c.reader.getattrHere(c.reader.inodeOf(dir, name))
 	return known && c.Quota.prepareFree(ctx, &old)

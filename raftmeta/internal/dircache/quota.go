@@ -40,7 +40,7 @@ func (qt *Quota) Limited(of attr.Accounts) attr.Accounts {
 	return of
 }
 
-// LearnLimits asks the service whether the accounts have limits. If a user or group has none, the session can give
+// LearnLimits asks the service whether the accounts have limits. If a user or group has none, the session can chown
 // files to it locally.
 func (qt *Quota) LearnLimits(ctx context.Context, of attr.Accounts) { qt.askFiles(ctx, qt.Limited(of)) }
 
@@ -151,7 +151,7 @@ func (qt *Quota) returnFiles(ctx context.Context, account rfs.InodeID, answer *m
 		return
 	}
 	if qt.revoke(a); qt.backlog.Flush(ctx) == nil && id != 0 {
-		// It fails only with the session.
+		// Retry fails only if the session ends.
 		_, _ = qt.service.Retry(ctx, &metapb.Command{Session: uint32(id), Op: &metapb.Command_RecallDone{RecallDone: answer}})
 	}
 }

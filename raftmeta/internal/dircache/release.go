@@ -15,7 +15,7 @@ import (
 // large.
 //
 // Invariant: a directory leaves the table in the same critical section in which its unreported opens, and then its
-// return, enter the backlog. So the service knows all that happened under a delegation before that ends.
+// return, enter the backlog. So the service knows all that happened under a delegation before the delegation ends.
 type releaser struct {
 	log      *slog.Logger
 	maxNames int // how many names the table may hold
@@ -30,8 +30,9 @@ type releaser struct {
 	trees     *treeSet
 }
 
-// recalled gives a directory or tree back that another session needs, and reports whether it has answered the recall.
-// It does so for a shared delegation, in the same batch, which saves each of the many holders a command.
+// recalled returns a directory or tree that another session needs, and reports whether it has also answered the
+// recall. For a shared delegation it puts the answer into the same batch, which saves each of the many holders a
+// command.
 func (rl *releaser) recalled(ctx context.Context, answer *metapb.RecallDone) (answered bool) {
 	dir := rfs.InodeID(answer.GetInode())
 	rl.mu.Lock()
@@ -81,7 +82,7 @@ func (rl *releaser) leaveTree(ctx context.Context, id rfs.InodeID) {
 		if rl.kernel.awaitExpiry(ctx, dir); ctx.Err() != nil {
 			return
 		}
-		if d := rl.table.dir(dir); d != nil && d.tree == id { // else it has got a delegation of its own
+		if d := rl.table.dir(dir); d != nil && d.tree == id { // otherwise it now has its own delegation
 			rl.leave(dir)
 		}
 	}
@@ -135,8 +136,8 @@ func (rl *releaser) moved(dir rfs.InodeID) {
 	rl.inflight.noteChanged(spot{inode: dir})
 }
 
-// maybeMoved is moved for a command whose answer is lost: it gives all directories back that the command may have
-// moved or removed.
+// maybeMoved is like moved, for a command whose answer was lost. It returns the delegations of all directories that
+// the command may have moved or removed.
 func (rl *releaser) maybeMoved(cmd *metapb.Command) {
 	if cmd.GetRename() == nil && !cmd.GetUnlink().GetDir() {
 		return

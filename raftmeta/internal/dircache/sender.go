@@ -33,7 +33,7 @@ type Sender struct {
 // more.
 func (sn *Sender) Command(ctx context.Context, cmd *metapb.Command) (*metapb.Response, error) {
 	rep, err := sn.commandOnce(ctx, cmd)
-	// The backlog may have removals that free enough. A Reserve has flushed the backlog already.
+	// The backlog may contain removals that free enough quota. A Reserve has flushed the backlog already.
 	if errors.Is(err, rfs.ErrQuota) && cmd.GetReserve() == nil && sn.backlog.Flush(ctx) == nil {
 		return sn.commandOnce(ctx, cmd)
 	}
@@ -146,7 +146,7 @@ func (sn *Sender) beginChange(cmd *metapb.Command) (end func()) {
 	}
 	sn.mu.Lock()
 	defer sn.mu.Unlock()
-	for _, ino := range attr.Expected(cmd) { // the session may have its link group
+	for _, ino := range attr.Expected(cmd) { // the session may hold the inode's link group
 		if ino != 0 && sn.table.dir(ino) == nil {
 			ps = append(ps, spot{inode: ino})
 		}

@@ -158,8 +158,8 @@ func (tb *table) invalidate(p spot) {
 	}
 }
 
-// invalidateDoubtful follows an answer about d as a whole. It invalidates the names and attributes of d that commands
-// may have changed while the answer was on its way.
+// invalidateDoubtful is called after an answer about d as a whole. It invalidates the names and attributes of d that
+// commands may have changed while the answer was on its way.
 func (tb *table) invalidateDoubtful(d *localDir) {
 	for p := range tb.inflight.doubtful {
 		if p.inode == d.attr.Inode {

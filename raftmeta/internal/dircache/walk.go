@@ -67,8 +67,8 @@ type request struct {
 
 func (r request) dir() rfs.InodeID { return rfs.InodeID(r.cmd.GetDelegate().GetInode()) }
 
-// enter gets a shared delegation of the subdirectory with a name, if a program is walking there or a tree covers it.
-// That costs no more than a look-up would. It reports whether the caller should try the cache again.
+// enter gets a shared delegation of the named subdirectory, if a program is walking there or a tree covers it. That
+// costs no more than a look-up would. It reports whether the caller should try the cache again.
 func (w *walker) enter(ctx context.Context, dir rfs.InodeID, name string) bool {
 	w.mu.Lock()
 	_, f, _ := w.table.find(dir, name)

@@ -9,14 +9,14 @@ import (
 	"rfs/transport/wire"
 )
 
-// backupReader has the backup that a client is reading. There is one at a time.
+// backupReader holds the backup that a client is reading. Only one backup runs at a time.
 type backupReader struct {
 	mu   sync.Mutex
-	id   uint64 // 0: there is none
+	id   uint64 // 0 if no backup is running
 	view View
-	seq  uint64 // of the next chunk
-	at   []byte // where it begins; nil: there is none
-	last []byte // the chunk before, in case its answer was lost
+	seq  uint64 // number of the next chunk
+	at   []byte // key at which the next chunk begins; nil if there is none
+	last []byte // the previous chunk, in case its reply was lost
 	idle *time.Timer
 }
 
@@ -28,7 +28,7 @@ func (g *Group) Backup(op *metapb.Backup) *metapb.Response {
 	o := &g.outgoing
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if op.GetSeq() == 0 && o.id != op.GetId() && o.at == nil { // the backup before has been read to its end
+	if op.GetSeq() == 0 && o.id != op.GetId() && o.at == nil { // any previous backup has been read completely
 		o.drop()
 		o.id, o.seq, o.view = op.GetId(), 0, g.machine.View()
 		o.at = o.view.First()
@@ -54,7 +54,7 @@ func (g *Group) Backup(op *metapb.Backup) *metapb.Response {
 	return &metapb.Response{Value: o.last, Eof: o.at == nil}
 }
 
-// end closes the backup with the id; 0: any.
+// end closes the backup with the given id, or any backup if id is 0.
 func (o *backupReader) end(id uint64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -14,7 +14,7 @@ import (
 	"rfs/transport/wire"
 )
 
-// Disk watches the disk that has the store.
+// Disk monitors the free space on the disk that holds the store.
 //
 //	free >= reserve     the replica serves everything
 //	free <  reserve     the replica is short: it passes leadership to one that is not. If there is none, the leader
@@ -36,15 +36,15 @@ type Disk struct {
 }
 
 const (
-	// The reserve is a twentieth of the disk, within these bounds. It has space for compactions of the store, for a
+	// The reserve is a twentieth of the disk, within these bounds. It leaves room for compactions of the store, for a
 	// log of the usual size, and for names that clients have already made and will still report.
 	minReserve = 64 << 20
 	maxReserve = 2 << 30
-	// spaceEvery is the time between two looks at the disk.
+	// spaceEvery is the interval between checks of the free space.
 	spaceEvery = time.Second
 )
 
-// look reads the free space of the disk. A file system that does not tell counts as one with space.
+// look reads the free space of the disk. If the file system does not report it, look assumes that there is enough.
 func (d *Disk) look() {
 	u, err := d.fs.GetDiskUsage(d.dir)
 	if err != nil {
@@ -54,7 +54,7 @@ func (d *Disk) look() {
 	d.reserve.Store(min(max(u.TotalBytes/20, minReserve), maxReserve, u.TotalBytes/2))
 }
 
-// Space returns the free bytes, and how many the replica wants to be free. It reads no disk.
+// Space returns the free bytes and the size of the reserve, as of the last check. It does no I/O.
 func (d *Disk) Space() (free, reserve uint64) { return d.free.Load(), d.reserve.Load() }
 
 // Short reports whether less than the reserve is free.
@@ -63,8 +63,8 @@ func (d *Disk) Short() bool { return d.Full() || d.free.Load() < d.reserve.Load(
 // Full reports whether a write waits for space.
 func (d *Disk) Full() bool { return d.full.Load() }
 
-// Crowded returns the leader's refusal of commands that make the state grow, or nil if they are allowed. Nobody may
-// change it.
+// Crowded returns the leader's refusal of commands that make the state grow, or nil if they are allowed. The caller
+// must not modify the response.
 func (d *Disk) Crowded() *metapb.Response { return d.crowd.Load() }
 
 // String returns how full the disk is, and the remedy.
@@ -123,9 +123,9 @@ func (d *Disk) report() uint32 {
 	return spaceEnough
 }
 
-// crowded returns what Disk.Crowded is to return. The leader refuses growth when so many replicas are short
-// of space that the others are no majority, or when none is known to have enough. A leader that alone is short refuses
-// nothing: it is about to hand over, and its reserve lasts until then.
+// crowded computes the value for Disk.Crowded. The leader refuses growth if the voters that are not short of space do
+// not form a majority, or if none is known to have enough. If only the leader is short, it refuses nothing: it is
+// about to hand over, and its reserve lasts until then.
 func (g *Group) crowded() *metapb.Response {
 	voters := g.machine.Applied().Voters
 	short, enough := 0, 0

@@ -60,11 +60,11 @@ func (p *progress) followersRead() bool {
 	return at != nil && time.Since(*at) < time.Second
 }
 
-// indexRounds has the questions of a follower for the leader's index. One is under way at a time, for all reads that
-// had arrived before.
+// indexRounds batches a follower's requests for the leader's index. Only one request is in flight at a time, and it
+// serves all reads that arrived before it was sent.
 type indexRounds struct {
 	mu     sync.Mutex
-	next   *indexRound // nil: no read waits for another question
+	next   *indexRound // nil if no read is waiting for another request
 	asking bool
 }
 
@@ -92,7 +92,7 @@ func (g *Group) FollowRead(ctx context.Context) bool {
 	return pause.Await(ctx, round.done) == nil && round.index != 0 && g.progress.await(ctx, round.index)
 }
 
-// askIndexes asks the leader until no read waits.
+// askIndexes keeps requesting the leader's index until no read is waiting.
 func (g *Group) askIndexes() {
 	for q := &g.rounds; ; {
 		q.mu.Lock()
@@ -111,7 +111,7 @@ func (g *Group) askIndexes() {
 	}
 }
 
-// serveIndex answers a follower's question.
+// serveIndex answers a follower's request for the applied index.
 func (g *Group) serveIndex(ctx context.Context) *metapb.Response {
 	g.progress.asked.Store(new(time.Now()))
 	if no := g.ConfirmRead(ctx); no != nil {

@@ -49,14 +49,14 @@ type Config struct {
 const electionTicks = 10
 
 // identity is a replica's cluster and number. A replica has none until Init, or until the leader of a cluster has
-// taken it in.
+// added it.
 type identity struct {
 	cluster rfs.UUID
 	id      uint64
 }
 
-// Group is one replica of a Raft group. Any goroutine may call its methods. Those that take a request need the store:
-// see Enter.
+// Group is one replica of a Raft group. Any goroutine may call its methods. Methods that serve a request use the
+// store, so they must be called between Enter and Leave.
 type Group struct {
 	cfg     Config
 	log     *slog.Logger
@@ -68,7 +68,7 @@ type Group struct {
 	self    atomic.Pointer[identity]
 	lost    atomic.Pointer[identity] // the replica's identity before it lost its store
 	gone    atomic.Bool              // the cluster has removed the replica
-	joining sync.Mutex               // one question to the leader at a time
+	joining sync.Mutex               // allows only one call of join at a time
 	soft    atomic.Pointer[softState]
 	serves  atomic.Bool // between Config.Lead and Config.Resign
 	lease   readLease
@@ -87,7 +87,7 @@ type Group struct {
 	calls     chan func()
 	loopState
 
-	// Each request shares inUse, so that the store stays open until all requests have ended.
+	// Each request holds inUse for reading, so that the store stays open until all requests have ended.
 	inUse  sync.RWMutex
 	closed bool
 
@@ -133,7 +133,8 @@ func (g *Group) Start() {
 	g.wg.Go(g.watchDisk)
 }
 
-// startRaft begins Raft with the log and the state in the store. half is the half that is the state.
+// startRaft starts Raft from the log and the state in the store. half says which half of the key space holds the
+// state.
 func (g *Group) startRaft(self identity, half byte) error {
 	if err := checkFormat(g.db, g.cfg.Dir); err != nil {
 		return err
@@ -181,7 +182,7 @@ func (g *Group) ID() uint64 {
 	return 0
 }
 
-// Disk returns the disk that has the store.
+// Disk returns the disk that holds the store.
 func (g *Group) Disk() *Disk { return g.disk }
 
 // Context returns a context that ends when the replica begins to stop.
@@ -201,7 +202,7 @@ func (g *Group) Enter() bool {
 	return true
 }
 
-// Leave ends what Enter began.
+// Leave releases the store after a successful Enter.
 func (g *Group) Leave() { g.inUse.RUnlock() }
 
 // Done is closed when the replica has stopped, by Close or because its disk failed: see Err.
@@ -217,7 +218,7 @@ func (g *Group) Err() error {
 	}
 }
 
-// Close hands leadership over, if the replica has it, stops it and closes its store.
+// Close transfers the leadership if this replica leads. It then stops the replica and closes its store.
 func (g *Group) Close() error {
 	g.handOver(func(uint64) bool { return true })
 	g.stop()
@@ -239,7 +240,8 @@ func (g *Group) close() error {
 	return errors.Join(g.err, g.closeStore())
 }
 
-// closeStore closes the store when nothing of it is in use any more: see pinTables.
+// closeStore waits for the background goroutines, which may still hold iterators (see pinTables), and closes the
+// store.
 func (g *Group) closeStore() error {
 	g.wg.Wait()
 	return g.db.Close()
@@ -275,8 +277,8 @@ func (g *Group) handOver(may func(id uint64) bool) {
 	}
 }
 
-// Propose has a command applied and returns its answer. The command may take several entries, which then follow each
-// other in the log.
+// Propose submits a command, waits until it is applied, and returns its answer. A command may span several entries,
+// which are then consecutive in the log.
 func (g *Group) Propose(ctx context.Context, id RequestID, entries ...[]byte) *metapb.Response {
 	p := &proposal{id: id, data: entries, done: make(chan *metapb.Response, 1)}
 	return cmp.Or(request(ctx, g, g.proposals, p, p.done))
@@ -320,7 +322,7 @@ func (g *Group) call(ctx context.Context, f func()) bool {
 	}
 }
 
-// post has the loop run f later, or never if the replica ends.
+// post queues f to run in the loop, without waiting for it to run. If the replica stops first, f is dropped.
 func (g *Group) post(f func()) {
 	select {
 	case g.calls <- f:

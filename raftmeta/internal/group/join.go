@@ -15,17 +15,16 @@ import (
 )
 
 // A replica's id stands for its promises: its votes, and the entries that it has acknowledged. A replica that has lost
-// its store must not speak under its old id: it could vote twice in a term, and elect a leader that lacks committed
-// entries (Ongaro and Ousterhout, "In Search of an Understandable Consensus Algorithm", 5.2 and 5.4). So a replica
-// with an empty store takes an id only from a leader that calls it a learner, and that has never had an answer from
-// the id. If the leader calls it a voter, it has lost its store; it reports that, and waits until it is removed and
-// added again.
+// its store must not reuse its old id: it could vote twice in a term, and elect a leader that lacks committed entries
+// (Ongaro and Ousterhout, "In Search of an Understandable Consensus Algorithm", 5.2 and 5.4). So a replica with an
+// empty store accepts an id only if the leader lists that id as a learner that has never acknowledged an entry.
+// Otherwise the replica must have lost its store. It reports that, and waits until it is removed and added again.
 
-// joinTime bounds the question to the leader.
+// joinTime is the timeout for asking another replica for its status.
 const joinTime = time.Second
 
-// join gives this replica, whose store is empty, the identity that the sender of a message calls it by, if that is a
-// new one.
+// join is called when a replica with an empty store receives a message. It adopts the identity to which the message is
+// addressed, if the leader confirms that this identity is new.
 func (g *Group) join(ctx context.Context, self identity, from uint64, addr transport.Addr) *metapb.Response {
 	if !g.joining.TryLock() {
 		return metapb.Refuse(wire.StatusUnavailable, "this replica is asking the leader what it is")
@@ -55,7 +54,7 @@ func (g *Group) join(ctx context.Context, self identity, from uint64, addr trans
 	return nil
 }
 
-// lostStore says that a replica has lost its store, and which commands bring it back.
+// lostStore returns the message for a replica that has lost its store, including the commands to recover it.
 func lostStore(id uint64, a transport.Addr) string {
 	return fmt.Sprintf("metadata replica %d has lost its store: it holds nothing and does not vote; type `rfs meta remove %d`, then `rfs meta add %s`",
 		id, id, a.Address)
@@ -107,7 +106,7 @@ func (g *Group) stranded(ctx context.Context, id uint64) *metapb.Response {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	ctx, cancel := context.WithCancel(ctx)
-	defer cancel() // once enough members have answered, there is no time to wait for the others
+	defer cancel() // once enough members have answered, do not wait for the rest
 	said := make(chan string, len(left))
 	for _, m := range left {
 		wg.Go(func() { said <- g.silence(ctx, m) })

@@ -29,7 +29,7 @@ const (
 
 func entryKey(i uint64) []byte { return binary.BigEndian.AppendUint64([]byte{lEntry}, i) }
 
-// putSealed puts a message into the batch, after its checksum. It returns the size of the value.
+// putSealed writes a message to the batch, prefixed with its checksum. It returns the size of the value.
 func putSealed(b *pebble.Batch, key []byte, m proto.Message) (int, error) {
 	v, err := proto.MarshalOptions{}.MarshalAppend(make([]byte, 4, 4+proto.Size(m)), m)
 	if err != nil {
@@ -46,16 +46,16 @@ func unseal(b []byte, m proto.Message) error {
 	return proto.Unmarshal(b[4:], m)
 }
 
-// cacheBytes bounds the newest entries, which are kept in memory for the followers.
+// cacheBytes limits the in-memory cache of the newest entries, from which followers are served.
 const cacheBytes = 16 << 20
 
-// raftLog is the Raft log in Pebble. It implements raft.Storage. Only the replica's loop uses it, except for span. Its
-// entries are [first, last]; base is the index before the first, whose term is known.
+// raftLog is the Raft log in Pebble. It implements raft.Storage. Only the replica's loop uses it, except for span. It
+// holds the entries (base, last]. Of the entry at base, only the term is kept.
 type raftLog struct {
 	db  *pebble.DB
-	dir string // for messages
+	dir string // for error messages
 
-	mu       sync.Mutex // guards first and last for readers outside of the loop
+	mu       sync.Mutex // guards base and last for readers outside the loop
 	base     uint64
 	baseTerm uint64
 	last     uint64
@@ -64,12 +64,12 @@ type raftLog struct {
 	// snapshot makes a Raft snapshot of the applied state: Group.takeSnapshot.
 	snapshot func() (*raftpb.Snapshot, error)
 
-	cache []*raftpb.Entry // the newest, up to last
-	size  int             // of cache, bytes
+	cache []*raftpb.Entry // the newest entries, up to last
+	size  int             // size of cache in bytes
 	grown int64           // bytes appended since the start or the last compaction
 }
 
-// corrupt is an error that names the store and the remedy.
+// corrupt returns a corruption error that names the store and the remedy.
 func (l *raftLog) corrupt(format string, args ...any) error {
 	return fmt.Errorf("raft log in %s: %s: %w; %s", l.dir, fmt.Sprintf(format, args...), rfs.ErrCorrupt, replaceStore)
 }
@@ -131,8 +131,8 @@ func (l *raftLog) remember(e *raftpb.Entry) {
 	}
 }
 
-// forget drops entries from the cache. It calls drop once for each, oldest first. The entries that stay must follow
-// each other.
+// forget drops entries from the cache. It calls drop once for each, oldest first. The entries that stay must be
+// consecutive.
 func (l *raftLog) forget(drop func(*raftpb.Entry) bool) {
 	l.cache = slices.DeleteFunc(l.cache, func(e *raftpb.Entry) bool {
 		if !drop(e) {
@@ -202,9 +202,9 @@ func (l *raftLog) compact(index uint64) error {
 // For slow replicas the log may grow to keptLogs times LogBytes.
 const keptLogs = 8
 
-// compact drops the oldest half of the log when it is long enough. While a replica that answers still needs some of
-// that half, compact waits, within a bound: a snapshot is of use only with the entries that follow it, and may travel
-// for a long time.
+// compact drops the older half of the log once the log is long enough. If a responsive replica still needs some of
+// those entries, compaction is postponed, up to a limit. A snapshot can take a long time to transfer, and is useless
+// without the entries that follow it.
 func (g *Group) compact() error {
 	var to uint64
 	n := g.applied.Index - g.rlog.base
@@ -222,7 +222,7 @@ func (g *Group) compact() error {
 	return g.rlog.compact(to)
 }
 
-// needed returns the last entry that all replicas which answer already have, or will have with the snapshot under way.
+// needed returns the highest index that every responsive replica already has, or will have once its snapshot arrives.
 func (g *Group) needed() uint64 {
 	least := g.applied.Index
 	if !g.leading {
@@ -240,9 +240,9 @@ func (g *Group) needed() uint64 {
 	return least
 }
 
-// lacksEntries reports whether the leader counts on entries that this replica has acknowledged and does not have. Its
-// store is then an older copy that was put back. The replica stops, because to go on would break its promises (see
-// join).
+// lacksEntries reports whether the leader relies on entries that this replica once acknowledged but no longer has.
+// That means its store was restored from an older copy. The replica then stops, because continuing would break its
+// promises (see join.go).
 func (g *Group) lacksEntries(m *raftpb.Message) bool {
 	if m.GetType() != raftpb.MsgHeartbeat || m.GetCommit() <= g.rlog.last {
 		return false
@@ -252,7 +252,8 @@ func (g *Group) lacksEntries(m *raftpb.Message) bool {
 	return true
 }
 
-// restart has the log begin after index, as a part of the batch: a snapshot was installed.
+// restart empties the log and makes it begin after index, as part of the batch b. It is used when a snapshot is
+// installed, and in recovery.
 func (l *raftLog) restart(b *pebble.Batch, index, term uint64) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -17,37 +17,38 @@ import (
 type loopState struct {
 	raft     *raft.RawNode // nil while the replica belongs to no cluster
 	rlog     *raftLog
-	began    time.Time // when raft was made
+	began    time.Time // when Raft was started
 	applied  Applied
 	leading  bool
 	resigned chan struct{}             // closed when the leadership for which Config.Lead was called ends
-	unled    int                       // ticks since this replica last led or heard of its leader
+	unled    int                       // ticks since this replica last led or heard from its leader
 	waiting  map[RequestID][]*proposal // proposed, not applied
-	changes  map[uint64]chan error     // changes of the members that are proposed, by their tokens
+	changes  map[uint64]chan error     // proposed membership changes, by token
 	unread   readQueue
 
-	// These last for one turn.
+	// These fields last for one turn of the loop.
 	unanswered []*delivery
 	alive      map[uint64]bool // replicas that answered a heartbeat
-	snapshots  map[uint64]View // that Raft asked for, by index
+	snapshots  map[uint64]View // the views that Raft asked for, by index
 }
 
 // proposal is a command on its way through the log.
 type proposal struct {
 	id   RequestID
-	data [][]byte              // of its log entries
+	data [][]byte              // the data of its log entries
 	done chan *metapb.Response // capacity 1
 }
 
-// delivery has the messages of one request from another replica. The answer takes the messages for that replica back.
+// A delivery holds the messages of one request from another replica. Messages for that replica are piggybacked on the
+// reply.
 type delivery struct {
 	from uint64
 	msgs []*raftpb.Message
 	back chan [][]byte // capacity 1; nil: the messages came with an answer
 }
 
-// loop owns Raft and the log until the replica is closed or the disk fails. Each turn takes in the messages, proposals
-// and reads that have arrived, and then carries out what Raft makes of them.
+// loop owns Raft and the log until the replica is closed or the disk fails. Each turn feeds Raft the messages,
+// proposals and reads that have arrived, and then processes its output.
 func (g *Group) loop() {
 	ticker := time.NewTicker(g.cfg.Tick)
 	defer ticker.Stop()
@@ -121,7 +122,7 @@ func (g *Group) stepDelivery(d *delivery) {
 	}
 }
 
-// willAnswer reports whether another replica's request still gets its answer in this turn.
+// willAnswer reports whether this turn has yet to reply to a request from the given replica.
 func (g *Group) willAnswer(id uint64) bool {
 	return slices.ContainsFunc(g.unanswered, func(d *delivery) bool { return d.from == id })
 }
@@ -195,7 +196,7 @@ func (g *Group) answer(id RequestID, rep *metapb.Response) {
 	delete(g.waiting, id)
 }
 
-// beforeSync reports whether a message may leave before the disk has the entries and the hard state.
+// beforeSync reports whether a message may be sent before the entries and the hard state are synced.
 func beforeSync(m *raftpb.Message) bool {
 	switch m.GetType() {
 	case raftpb.MsgAppResp, raftpb.MsgVoteResp, raftpb.MsgPreVoteResp:
@@ -204,11 +205,11 @@ func beforeSync(m *raftpb.Message) bool {
 	return true
 }
 
-// canWait reports whether a message only tells a follower what is committed. The next append or heartbeat tells the
-// same, which saves a message for each follower and commit. There are three exceptions. Reads on followers wait for
-// the commit. When members change, the members that leave must hear of it before they are cut off. And an empty append
-// after a heartbeat's answer asks how far the follower's log is: if the answer to the last entries was lost, nothing
-// else asks, and they would never be committed.
+// canWait reports whether a message can be skipped because it only tells a follower the commit index. The next append
+// or heartbeat carries that index too, so skipping saves one message per follower and commit. There are three
+// exceptions. Reads on followers wait for the commit index. During a membership change, departing members must learn
+// of it before they are disconnected. And an empty append after a heartbeat response probes the follower's log: if the
+// acknowledgement of the last entries was lost, nothing else would ask again, and they would never be committed.
 func (g *Group) canWait(m *raftpb.Message) bool {
 	return m.GetType() == raftpb.MsgApp && len(m.Entries) == 0 && len(g.changes) == 0 && !g.alive[m.GetTo()] && !g.progress.followersRead()
 }
@@ -258,8 +259,9 @@ func (g *Group) ready() error {
 	return g.compact()
 }
 
-// applyEarly applies the committed entries of a leader's Ready, and takes them out of it, if the log has them all and
-// others wait for a sync. The store gets the commit index before the state, as it does from persist.
+// applyEarly lets a leader apply committed entries before it syncs new ones, provided that all the committed entries
+// are already in the log. It removes the applied entries from rd. As on the normal path, the commit index is written
+// before the state.
 func (g *Group) applyEarly(rd *raft.Ready) error {
 	if !g.serves.Load() || len(rd.Entries) == 0 || len(rd.CommittedEntries) == 0 || len(g.changes) > 0 ||
 		rd.HardState == nil || rd.HardState.GetTerm() != g.rlog.hard.GetTerm() || rd.HardState.GetCommit() >= rd.Entries[0].GetIndex() {
@@ -317,7 +319,7 @@ func (g *Group) resign() {
 
 var errNotLeader = errors.New("this replica does not lead any more")
 
-// ended is the loop's last act.
+// ended cleans up when the loop exits.
 func (g *Group) ended() {
 	if err := g.failure.load(); err != nil && g.err == nil {
 		g.err = fmt.Errorf("metadata replica %d stopped: its store in %s cannot be written: %w; see to the disk, then restart rfsd", g.ID(), g.cfg.Dir, err)

@@ -13,8 +13,9 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// A Machine is the state that a group replicates, with the list of the group's members. Its keys in the store begin
-// with the byte of a half. Any goroutine may call Applied and View; only the loop calls the others.
+// A Machine is the state that a group replicates, including the list of the group's members. Its keys in the store are
+// prefixed with one byte that names their half of the key space. Any goroutine may call Applied and View; only the
+// loop calls the others.
 type Machine interface {
 	// Init writes the first state of a new cluster, as of attr.InitIndex. All members write the same bytes.
 	Init(b *pebble.Batch, half byte, m *metapb.Init) error
@@ -25,26 +26,26 @@ type Machine interface {
 	// Decode returns the command in the data of an entry, and about how many changes it makes. The error
 	// attr.ErrTooOld means that a later release can go on from here; any other means that the log is damaged.
 	Decode(data []byte) (command any, changes int, err error)
-	// Apply applies entries in one batch of the store, which has the index and term of the last one and is not synced.
-	// It returns the answers to the commands. An error stops the replica.
+	// Apply applies entries in one unsynced batch, which also records the index and term of the last entry. It returns
+	// the answers to the commands. An error stops the replica.
 	Apply(entries []Entry) ([]Answer, error)
-	// Applied returns how far the state is.
+	// Applied returns the index and the membership of the applied state.
 	Applied() Applied
-	// ConfState returns the Conf of the last Change, or the first members.
+	// ConfState returns the Conf of the last Change, or the initial members.
 	ConfState() *raftpb.ConfState
-	// View fixes the present state for a snapshot or a backup. The caller closes it.
+	// View returns a consistent view of the current state, for a snapshot or a backup. The caller closes it.
 	View() View
 }
 
 // Applied is what the group needs to know of a state. Its slices never change.
 type Applied struct {
 	Half        byte
-	Index, Term uint64 // of the last entry
+	Index, Term uint64 // position of the last applied entry
 	Cluster     rfs.UUID
 	Version     placement.Version // each member must understand it
 	Members     []attr.Member
 	Voters      []uint64
-	NextMember  uint64 // above all ids that members ever had
+	NextMember  uint64 // higher than any member id used so far
 }
 
 func (a *Applied) member(id uint64) *attr.Member {
@@ -54,23 +55,23 @@ func (a *Applied) member(id uint64) *attr.Member {
 	return nil
 }
 
-// An Entry is a committed entry of the log. It has a command or a change of the members; the first entry of a leader
-// has neither.
+// An Entry is a committed entry of the log. It holds either a command or a membership change, except for a new
+// leader's first entry, which is empty.
 type Entry struct {
 	Index, Term uint64
 	Command     any // from Machine.Decode
 	Change      *Change
 }
 
-// A Change changes the members.
+// A Change is a membership change.
 type Change struct {
 	Added   []attr.Member
 	Removed []uint64
-	Conf    *raftpb.ConfState // afterwards
-	token   uint64            // by which the proposer waits
+	Conf    *raftpb.ConfState // the configuration after the change
+	token   uint64            // identifies the waiting proposer
 }
 
-// RequestID names a command. A command that is sent again has the same one.
+// RequestID identifies a command. A retried command keeps its ID.
 type RequestID struct{ Nonce, Seq uint64 }
 
 // An Answer is the result of a command.
@@ -83,7 +84,8 @@ type Answer struct {
 type View interface {
 	// First returns the key at which the first chunk begins.
 	First() []byte
-	// Chunk appends n pairs to body, from the key at on, as codec.Pairs reads them. next is nil after the last chunk.
+	// Chunk appends key-value pairs to body, starting with the key at, in the format that codec.Pairs reads. It
+	// returns their number n, and the key of the next chunk, which is nil after the last one.
 	Chunk(at, body []byte) (_ []byte, n uint64, next []byte, err error)
 	Close()
 }
@@ -120,7 +122,8 @@ func (g *Group) apply(ents []*raftpb.Entry) error {
 	return g.applyBatch(batch)
 }
 
-// decode returns an entry of a log with its command, if it has one, and about how many changes it makes.
+// decode converts a raw log entry, and decodes its command if it has one. It also estimates how many changes the entry
+// makes.
 func decode(m Machine, l *raftLog, raw *raftpb.Entry) (e Entry, changes int, err error) {
 	e = Entry{Index: raw.GetIndex(), Term: raw.GetTerm()}
 	if raw.GetType() != raftpb.EntryNormal || len(raw.GetData()) == 0 {
@@ -162,9 +165,9 @@ func (g *Group) applyBatch(batch []Entry) error {
 	return nil
 }
 
-// pinTables keeps the store's tables in use during a batch; another goroutine lets go of them. When a compaction has
-// replaced a table, its last reader drops it from Pebble's cache, block by block. If that reader were a look-up of the
-// batch, all commands and reads would wait for it.
+// pinTables holds a reference to the store's tables during a batch, and unpin releases it in another goroutine. After
+// a compaction has replaced a table, the table's last reader evicts it from Pebble's cache, block by block. If that
+// reader were a look-up in the batch, all commands and reads would wait for the eviction.
 func (g *Group) pinTables() (unpin func(), err error) {
 	it, err := g.db.NewIter(&pebble.IterOptions{LowerBound: []byte{0}, UpperBound: []byte{1}})
 	return func() { g.wg.Go(func() { _ = it.Close() }) }, err

@@ -21,11 +21,11 @@ import (
 	"rfs/transport/wire"
 )
 
-// The members of the cluster: its birth, and changes of its membership.
+// This file bootstraps a cluster and changes its membership.
 //
 // A change is a ConfChangeV2 entry whose context is a confContext, so that the address comes with the id in one entry.
-// A new replica is a learner until its log has caught up, then a voter. Ids are never used again: a replica with a low
-// id that is no member was removed.
+// A new replica is a learner until its log has caught up, then a voter. Ids are never reused, so a non-member whose id
+// is below Applied.NextMember must have been removed.
 
 // confContext is the context of a change of membership.
 type confContext struct {
@@ -65,7 +65,7 @@ func (g *Group) init(m *metapb.Init) error {
 	return g.create(identity{cluster, id}, attr.InitIndex, attr.InitTerm, func(b *pebble.Batch) error { return g.machine.Init(b, firstHalf, m) })
 }
 
-// adopt gives this replica, which waits to join, the identity that the leader calls it by.
+// adopt gives a joining replica the identity that the leader has assigned to it.
 func (g *Group) adopt(self identity) error {
 	if g.self.Load() != nil {
 		return nil
@@ -107,7 +107,7 @@ func (g *Group) applyChange(e *raftpb.Entry) (*Change, error) {
 	return c, nil
 }
 
-// changeApplied follows a change that the machine has applied, and answers its proposer.
+// changeApplied updates the peers after the machine has applied a membership change, and answers its proposer.
 func (g *Group) changeApplied(c *Change) {
 	if slices.Contains(c.Removed, g.ID()) {
 		g.removed()
@@ -149,7 +149,7 @@ func (g *Group) change(ctx context.Context, typ raftpb.ConfChangeType, m attr.Me
 			}
 			msg := &raftpb.Message{Type: raftpb.MsgProp.Enum(), From: new(g.ID()), Entries: []*raftpb.Entry{{Type: raftpb.EntryConfChangeV2.Enum(), Data: data}}}
 			err := g.raft.Step(msg)
-			// Raft puts an empty entry in place of a change that comes while another is not applied.
+			// If another membership change is still pending, Raft replaces this one with an empty entry.
 			if refused = err != nil || msg.GetEntries()[0].GetType() != raftpb.EntryConfChangeV2; !refused {
 				g.changes[c.Token] = applied
 			}
@@ -212,7 +212,8 @@ func (g *Group) changeFailed(ctx context.Context, err error) *metapb.Response {
 	return metapb.Refuse(wire.StatusUnavailable, "%v", err)
 }
 
-// caughtUp waits until a learner has all entries that were committed when it looked, or until ctx ends.
+// caughtUp waits until a learner's log has reached the commit index. It returns false if ctx ends or the replica stops
+// first.
 func (g *Group) caughtUp(ctx context.Context, id uint64) bool {
 	var up bool
 	look := func() {

@@ -20,15 +20,15 @@ import (
 )
 
 // peers are the connections to the other replicas. Each has a queue, and a goroutine that sends the queued messages,
-// one request at a time. The answer to a request comes when its entries are synced, and brings the messages for its
-// sender, so that followers seldom need requests of their own.
+// one request at a time. The answer to a request comes when its entries are synced, and carries any messages for the
+// requester, so that followers seldom need requests of their own.
 //
-// Raft makes up for lost messages: it hears of messages that did not leave, and an append after the answer to each
-// heartbeat asks which entries have arrived.
+// Raft recovers from lost messages. It is told when a message could not be sent, and after each heartbeat response it
+// sends an append that checks which entries have arrived.
 type peers struct {
 	mu   sync.Mutex
 	to   map[uint64]*peer
-	hint map[uint64]transport.Addr // of replicas that sent messages before they were members here
+	hint map[uint64]transport.Addr // addresses of senders that were not yet known here as members
 }
 
 const (
@@ -50,7 +50,7 @@ type peer struct {
 
 	mu        sync.Mutex
 	msgs      []*raftpb.Message
-	said      Peer      // Answers is not kept here
+	said      Peer      // its field Answers is computed by Group.Peer
 	answered  time.Time // when it last answered
 	versioned time.Time // when it last told its version
 }
@@ -69,9 +69,9 @@ func (ps *peers) addr(id uint64) (transport.Addr, bool) {
 // Peer is what this replica has heard from another. Lately means within two election timeouts.
 type Peer struct {
 	Answers bool              // it has answered lately
-	Refusal string            // why its last answer was a refusal, or ""
+	Refusal string            // the reason if its last answer was a refusal, else ""
 	Version placement.Version // the newest cluster version that it understands; 0 if it has not said so lately
-	space   uint32            // on its disk, as of its last answer
+	space   uint32            // the state of its disk in its last answer, such as spaceShort
 }
 
 // Peer returns what this replica has heard from another.
@@ -129,8 +129,8 @@ func (g *Group) updatePeers() {
 	}
 }
 
-// hintPeer opens a connection to a replica that is no member here yet: to the leader of a cluster that takes this
-// replica in.
+// hintPeer opens a connection to a replica that is not yet known here as a member, such as the leader of the cluster
+// that this replica is joining.
 func (g *Group) hintPeer(id uint64, a transport.Addr) {
 	if a.Address == "" {
 		return
@@ -176,8 +176,8 @@ func (g *Group) send(m *raftpb.Message) {
 	}
 }
 
-// dropped tells Raft, from within the loop, that a message did not leave. Without that, Raft takes an append or a
-// snapshot for sent, and does not send its entries again.
+// dropped tells Raft that a message was not sent. It must be called from the loop. Without it, Raft would assume that
+// an append or snapshot is on its way, and would not resend it.
 func (g *Group) dropped(m *raftpb.Message) {
 	if m.GetType() == raftpb.MsgSnap {
 		g.raft.ReportSnapshot(m.GetTo(), raft.SnapshotFailure)
@@ -197,7 +197,7 @@ func (p *peer) put(m *raftpb.Message) bool {
 	return true
 }
 
-// rouse has the peer send its queued messages.
+// rouse wakes the peer's goroutine if messages are queued.
 func (p *peer) rouse() {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -48,11 +48,11 @@ type read struct {
 	done  chan bool // capacity 1; false: the replica does not lead
 }
 
-// readQueue has the reads on their way. It belongs to the loop.
+// readQueue holds the pending reads. Only the loop uses it.
 type readQueue struct {
 	next      []*read                  // wait for the next ReadIndex
 	asked     map[uint64]*confirmation // ReadIndex requests under way, by number
-	number    uint64                   // of the last one
+	number    uint64                   // number of the last ReadIndex request
 	confirmed []*read                  // wait until their index is applied
 }
 
@@ -65,7 +65,7 @@ type confirmation struct {
 // maxConfirms bounds the ReadIndex requests under way. Reads that arrive meanwhile share the next request.
 const maxConfirms = 4
 
-// askReads has a quorum confirm the reads that have arrived.
+// askReads asks a quorum to confirm the leadership for the reads that have arrived.
 func (g *Group) askReads() {
 	switch q := &g.unread; {
 	case len(q.next) == 0:

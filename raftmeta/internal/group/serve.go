@@ -14,9 +14,9 @@ import (
 	"rfs/transport/wire"
 )
 
-// Requests of other replicas.
+// This file serves the requests of other replicas.
 
-// ServeRaft hands the messages of another replica to the loop. The answer has the messages for that replica.
+// ServeRaft hands the messages of another replica to the loop. The reply carries the messages for that replica.
 func (g *Group) ServeRaft(ctx context.Context, _ transport.Request, b *metapb.RaftBatch) *metapb.Response {
 	if rep := g.admit(ctx, b.GetCluster(), b.GetFrom(), b.GetTo(), b.GetFromAddr()); rep != nil {
 		return rep
@@ -89,7 +89,7 @@ func (g *Group) OtherCluster(cluster []byte) *metapb.Response {
 // the sender's version.
 func (g *Group) RefuseOld(said uint32, sender, program string) *metapb.Response {
 	if attr.VersionFrom(said) >= g.cfg.Version {
-		return nil // the cluster's version is not higher
+		return nil // the cluster's version never exceeds this replica's
 	}
 	version := g.machine.Applied().Version
 	if attr.VersionFrom(said) >= version {

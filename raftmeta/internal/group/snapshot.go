@@ -26,13 +26,13 @@ import (
 //
 //	key length 2 | value length 4 | key (without its half) | value ...
 //
-// The receiver writes them into the half that is not its state. The last chunk brings Raft's message. When Raft
-// accepts it, one synced batch makes the half the state, empties the other half, and begins the log anew after the
-// snapshot's index. A crash before that batch leaves the old state as it was; the replica then drops the received half
-// when it starts.
+// The receiver writes them into the spare half of its key space. The last chunk carries Raft's message. When Raft
+// accepts it, one synced batch makes that half the active one, empties the other half, and begins the log anew after
+// the snapshot's index. A crash before that batch leaves the old state as it was; the replica then drops the received
+// half when it starts.
 
-// takeSnapshot implements raft.Storage.Snapshot: it fixes the applied state for the message that Raft is about to
-// make.
+// takeSnapshot implements raft.Storage.Snapshot: it opens a view of the applied state for the message that Raft is
+// about to send.
 func (g *Group) takeSnapshot() (*raftpb.Snapshot, error) {
 	now := &g.applied
 	if g.snapshots[now.Index] == nil {
@@ -135,15 +135,15 @@ func (g *Group) sendChunk(conn transport.Conn, c *metapb.SnapshotChunk, body []b
 	return metapb.Error(wire.OpSnapshot, rep.Status, said)
 }
 
-// snapshotWriter has the snapshot that is being received. A complete snapshot is kept until Raft has accepted or
-// refused it; another may not begin before.
+// snapshotWriter tracks the snapshot that is being received. A complete snapshot is kept until Raft has accepted or
+// refused it, and no other may begin until then.
 type snapshotWriter struct {
 	mu       sync.Mutex
 	id       uint64
-	next     uint64 // chunk
+	next     uint64 // number of the next chunk
 	keys     uint64
 	complete bool
-	index    uint64 // of the snapshot, when it is complete
+	index    uint64 // the snapshot's Raft index, once it is complete
 }
 
 var errBusy = errors.New("another snapshot is being installed")
@@ -216,7 +216,7 @@ func (in *snapshotWriter) abandon() {
 	in.complete, in.id = false, 0
 }
 
-// install makes the received half the state, as a part of the batch.
+// install switches the state to the half that holds the received snapshot, as part of the batch b.
 func (g *Group) install(b *pebble.Batch, s *raftpb.Snapshot) error {
 	in := &g.incoming
 	in.mu.Lock()

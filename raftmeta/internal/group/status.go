@@ -109,7 +109,7 @@ type Stats struct {
 	Proposals, Elections, Fsyncs uint64
 	FsyncTime, FsyncMax          time.Duration
 	LogFirst, LogLast            uint64 // 0 while the replica belongs to no cluster, and once its store is closed
-	DiskBytes                    uint64 // the same
+	DiskBytes                    uint64 // 0 in the same cases
 }
 
 // counts are written by the loop alone.

@@ -55,8 +55,8 @@ func (s *Stopped) load(dir string) error {
 	return err
 }
 
-// Restore is OpenStopped for a new store, which it makes of a backup. cfg.Dir must be empty. The replica's id skips
-// the leap ids that the cluster may have handed out after the backup.
+// Restore creates a new store from a backup, and opens it like OpenStopped. cfg.Dir must be empty. leap is how many
+// replica ids to skip, because the cluster may have assigned more after the backup.
 func Restore(cfg Config, backup io.Reader, leap uint64) (*Stopped, error) {
 	if names, err := cfg.FS.List(cfg.Dir); err == nil && len(names) > 0 {
 		return nil, fmt.Errorf("%s is not empty: move its files away: %w", cfg.Dir, rfs.ErrNotEmpty)
@@ -107,8 +107,8 @@ func (s *Stopped) Command(index uint64) (any, error) {
 	return e.Command, err
 }
 
-// RestartLog has the log begin after an entry, in the term that follows that entry's. b is the machine's batch that
-// brings the state to that entry.
+// RestartLog empties the log so that it begins after the given entry, and sets the replica's term to term+1. b is the
+// machine's batch that brings the state up to that entry.
 func (s *Stopped) RestartLog(b *pebble.Batch, index, term uint64) error {
 	return errors.Join(putHard(b, &raftpb.HardState{Term: new(term + 1), Commit: new(index)}), s.rlog.restart(b, index, term))
 }

@@ -32,13 +32,13 @@ func storeOptions(fs vfs.FS) *pebble.Options {
 	p.LoadBlockSema = fifo.NewSemaphore(diskReads)
 	for i := range p.Levels {
 		p.Levels[i].BlockSize = blockSize
-		// Most keys are hashes, so that a table of each level spans each key.
+		// Most keys are hashes, so at every level some table's range covers any given key.
 		p.Levels[i].FilterPolicy = bloom.FilterPolicy(10)
 	}
 	return p
 }
 
-// diskReads is how many reads of a store may be at the disk. Each occupies a thread, and each request may need one.
+// diskReads limits a store's concurrent disk reads. Each one occupies a thread, and every request may need one.
 const diskReads = 256
 
 // blockSize is four times Pebble's default, so that its cache has fewer blocks: when a compaction has replaced a
@@ -76,8 +76,8 @@ func (q filteredLog) Fatal(v ...any)               { panic("raft: " + fmt.Sprint
 func (q filteredLog) Panic(v ...any)               { panic("raft: " + fmt.Sprint(v...)) }
 func (q filteredLog) Panicf(f string, args ...any) { panic("raft: " + fmt.Sprintf(f, args...)) }
 
-// The state is in one half of the keys, and a snapshot is received into the other. The first byte of a key is its
-// half.
+// The key space has two halves, which the first byte of a key selects. One holds the state, and the other receives
+// snapshots.
 const firstHalf, secondHalf = 'A', 'B'
 
 func otherHalf(h byte) byte { return firstHalf + secondHalf - h }
@@ -104,7 +104,7 @@ func writeDurably(db *pebble.DB, fill func(*pebble.Batch) error) error {
 	return b.Commit(pebble.Sync)
 }
 
-// dropHalf empties the half that is not the state. It may have a part of a snapshot.
+// dropHalf empties the spare half, which may contain a partial snapshot.
 func (g *Group) dropHalf(half byte) error {
 	return g.db.DeleteRange([]byte{half}, []byte{half + 1}, pebble.NoSync)
 }
@@ -175,8 +175,8 @@ func readIdentity(db *pebble.DB, dir string) (*identity, byte, error) {
 	return &identity{attr.UUIDFrom(b[:16]), binary.BigEndian.Uint64(b[16:])}, half[0], nil
 }
 
-// storeVersion is the newest version of a replica's store that this release knows: the keys of the log, and the use of
-// the halves. The contents of a half belong to the cluster's version, which the map has.
+// storeVersion is the newest store version that this release understands. It covers the keys of the log and the use of
+// the halves. The contents of a half are versioned by the cluster version in the map.
 const storeVersion = 1
 
 // checkFormat refuses a store of a later release. A store of release 0.1 has no version.
@@ -202,9 +202,10 @@ func beginLog(b *pebble.Batch, self identity, index, term uint64) error {
 	return errors.Join(err, putHard(b, &raftpb.HardState{Term: new(term), Commit: new(index)}))
 }
 
-// storeFailure is the reason why a store can be written no more. Pebble then wants the process to end, but the process
-// may also run storage targets. So only the goroutine that met the error ends, and with it the replica's loop and its
-// leadership. Nothing writes the store any more: the log has all that was promised.
+// storeFailure records the fatal error that made a store unwritable. Pebble expects the process to exit then, but the
+// process may also run storage targets. So only the goroutine that hit the error exits, and the replica's loop and
+// leadership end with it. Nothing writes to the store afterwards, and the log contains everything that was
+// acknowledged.
 type storeFailure struct {
 	ctx context.Context // ends with the first error
 	set context.CancelCauseFunc

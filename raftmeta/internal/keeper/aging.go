@@ -14,7 +14,7 @@ type ager struct {
 	scans map[ruleID]*ageScan
 }
 
-// ruleID tells a rule from one that replaces it.
+// ruleID distinguishes a rule from one that replaces it.
 type ruleID struct {
 	account uint64
 	from    int64
@@ -65,7 +65,7 @@ func (a *ager) pass() rest {
 	return goOnIf(more).after(began)
 }
 
-// page removes the files of the next page of a scan that are due.
+// page scans the next page, and removes the files on it that are due.
 func (a *ager) page(rule *metapb.AgeRule, s *ageScan, now int64) error {
 	scan := &metapb.Scan{Cursor: s.cursor, Kind: &metapb.Scan_Due{Due: &metapb.Due{Now: now, Within: new(int64(0)), Only: rule}}}
 	rep, err := a.State.Read(0, &metapb.Query{Op: &metapb.Query_Subtree{Subtree: &metapb.SubtreeQuery{Dir: rule.GetAccount(), Op: &metapb.SubtreeQuery_Scan{Scan: scan}}}})

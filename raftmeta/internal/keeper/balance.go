@@ -8,17 +8,17 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// The leader has slots moved until each target has its share, and until draining targets are empty
-// (placement.PlanBalance). It begins a few moves at a time, and none to give targets their shares while lost targets
-// are being rebuilt. A new leader goes on from the map.
+// The leader moves slots until each target holds its fair share and draining targets are empty
+// (placement.PlanBalance). It starts a few moves at a time, and does not even out shares while lost targets are being
+// rebuilt. A new leader resumes from the map.
 
 // balance is what the leader knows of the targets' shares.
 type balance struct {
-	excess placement.Excess // as of the last time at which the used space was known; nil: not yet
+	excess placement.Excess // computed when the used space was last up to date; nil before that
 	moved  time.Time        // when positions were last seen to move
-	of     *placement.Map   // the map of the plan
-	level  bool             // the plan gives targets their shares
-	fresh  bool             // excess is of the same map
+	of     *placement.Map   // the map from which plan was computed
+	level  bool             // the plan also evens out the targets' shares
+	fresh  bool             // excess was computed from the same map
 
 	mu   sync.Mutex
 	plan placement.Balance
@@ -68,7 +68,7 @@ type pace struct {
 	begun time.Time
 	left  int
 	done  int
-	each  time.Duration // 0 if none is done
+	each  time.Duration // average time per position; 0 until one is done
 }
 
 func (p *pace) note(left int, now time.Time) {

@@ -12,7 +12,7 @@ import (
 	"rfs/transport/wire"
 )
 
-// Requests to targets.
+// This file sends requests to targets.
 
 const (
 	// callTime is how long a target may take for one request.
@@ -45,20 +45,20 @@ func (t *term) call(m *placement.Map, id rfs.TargetID, op wire.Op, hdr []byte) (
 		return nil, err
 	}
 	if rep.Status != wire.StatusOK {
-		// NOT-FOUND, too: a daemon that has just started may not have opened the target yet.
+		// NOT-FOUND is an error, too: a daemon that has just started may not have opened the target yet.
 		return nil, &transport.StatusError{Op: op, Status: rep.Status}
 	}
 	return rep.Header, nil
 }
 
-// sync makes all that a target has answered durable.
+// sync makes everything that a target has acknowledged durable.
 func (t *term) sync(m *placement.Map, id rfs.TargetID) error {
 	_, err := t.call(m, id, wire.OpSync, wire.AppendCommon(nil, &wire.Common{Target: id}))
 	return err
 }
 
-// askInodes sends a request about many inodes, again until the target has come to the end of the list. It passes all
-// replies on.
+// askInodes sends a request about a list of inodes, and repeats it until the target has reached the end of the list.
+// It passes each reply to heard.
 func (t *term) askInodes(m *placement.Map, id rfs.TargetID, op wire.Op, r wire.InodeRequest, heard func(*wire.InodeReply)) error {
 	r.Target = id
 	for {
@@ -80,8 +80,8 @@ func (t *term) askInodes(m *placement.Map, id rfs.TargetID, op wire.Op, r wire.I
 
 func allSlots(p *placement.Pool) []placement.Slot { return p.Slots }
 
-// each calls f for every live target of some slots of the pool, a few at a time, and also for targets that come up
-// meanwhile: these may have synced with peers that had not been called yet.
+// each calls f for every live target in the selected slots of a pool, a few at a time. It includes targets that come
+// up meanwhile, because they may have synced from peers that had not been called yet.
 func (t *term) each(pool rfs.PoolID, slots func(*placement.Pool) []placement.Slot, f func(*placement.Map, rfs.TargetID) error) error {
 	done := map[rfs.TargetID]bool{}
 	for {
@@ -107,7 +107,7 @@ func (t *term) each(pool rfs.PoolID, slots func(*placement.Pool) []placement.Slo
 	}
 }
 
-// toLeader returns the common part of a request about a stripe to the leader of its slot.
+// toLeader returns the common header for a request about a stripe, addressed to the leader of the stripe's slot.
 func toLeader(m *placement.Map, p *placement.Pool, sl *placement.Slot, ino rfs.InodeID, stripe uint32, flags uint8) (wire.Common, error) {
 	lead := m.Leader(p, sl)
 	if lead < 0 {

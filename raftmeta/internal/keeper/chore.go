@@ -11,13 +11,13 @@ import (
 // rest before the next.
 type chore struct {
 	pass func() rest
-	work chan struct{} // has a value if there may be work that the last pass did not see
+	work chan struct{} // signalled if there may be work that the last pass did not see
 }
 
 // A rest is the pause between two passes.
 type rest struct {
 	least time.Duration
-	idle  time.Duration // follows least, and ends early when there is new work
+	idle  time.Duration // a further pause after least, which new work cuts short
 }
 
 const (

@@ -15,7 +15,7 @@ import (
 	"rfs/transport/wire"
 )
 
-// The chores that finish what ended sessions and jobs left, and the count of files for a new quota.
+// This file has the chores that clean up after ended sessions and jobs, and that count the files for a new quota.
 
 const (
 	// trimBatch is how many truncations a pass reads from the state, and trimParallel how many of them it finishes at
@@ -29,7 +29,7 @@ const (
 )
 
 // releaseLeftovers releases some files that ended sessions had open or locked. It does not linger, because other
-// clients may wait for these.
+// clients may be waiting for these files.
 func (t *term) releaseLeftovers() rest {
 	files := t.State.Leftovers(releaseParallel * releaseFiles)
 	if len(files) == 0 {
@@ -50,7 +50,7 @@ func (t *term) release(files []rfs.InodeID) error {
 	return errorOf(t.Leader.Execute(t.ctx, &metapb.Command{Op: &metapb.Command_Close{Close: op}}))
 }
 
-// countDirs counts some of the inodes that are older than a quota.
+// countDirs counts some of the inodes that already existed when their quota was set.
 func (t *term) countDirs() rest {
 	step := t.State.Uncounted(countDirsAtOnce)
 	if step == nil {
@@ -96,12 +96,12 @@ func (t *term) sweep(o state.OrphanTrim) error {
 	return t.execute(&metapb.Command{Op: &metapb.Command_TrimSwept{TrimSwept: &metapb.TrimSwept{Inode: uint64(o.Inode), Tag: attr.TagToPB(o.Tag)}}})
 }
 
-// jobsParallel is how many ended spaces a pass empties at a time. Some may wait for clients that have their
-// directories.
+// jobsParallel is how many ended spaces a pass empties at a time. Some may wait for clients that hold delegations of
+// their directories.
 const jobsParallel = 8
 
-// cleanJobs ends the spaces of jobs whose time is over, and removes the files of ended spaces. A pass takes all that
-// are due, so what is still due afterwards cannot be done now.
+// cleanJobs ends the job spaces that have expired, and removes the files of ended spaces. A pass handles all spaces
+// that are due, so there is no point in retrying at once.
 func (t *term) cleanJobs() rest {
 	over, removed := t.State.DueJobs(time.Now().UnixNano())
 	for _, space := range over {
@@ -117,7 +117,7 @@ func (t *term) cleanJobs() rest {
 	return idle
 }
 
-// removeFiles removes all that an ended space has, in steps. It leaves other commands at least half of the time.
+// removeFiles removes everything in an ended space, in steps. It leaves other commands at least half of the time.
 func (t *term) removeFiles(space rfs.InodeID) error {
 	for {
 		began := time.Now()

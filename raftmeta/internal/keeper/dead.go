@@ -19,8 +19,8 @@ import (
 // it. If the host refuses the connection, no process there can still be serving, so the leader declares the daemon's
 // targets down at once. With any other result the targets keep their lease.
 //
-// If some slot could not be written without all such targets, they keep their leases, too: the daemons of a whole
-// cluster may be starting.
+// The targets also keep their leases if declaring them all down would leave some slot unwritable: the daemons of a
+// whole cluster may be starting.
 
 // downDead is a pass that dials the daemons whose heartbeats are overdue.
 func (ts *Targets) downDead() rest {
@@ -50,8 +50,8 @@ func (ts *Targets) downDead() rest {
 	return next
 }
 
-// overdue returns the targets that are up, and have missed a heartbeat, by node. Daemons send six in a lease, and the
-// first to a new leader sooner.
+// overdue returns the targets that are up, and have missed a heartbeat, by node. Daemons send six heartbeats per
+// lease, and contact a new leader sooner than that.
 func (ts *Targets) overdue(m *placement.Map) map[rfs.NodeID][]rfs.TargetID {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
@@ -70,7 +70,7 @@ func (ts *Targets) overdue(m *placement.Map) map[rfs.NodeID][]rfs.TargetID {
 	return late
 }
 
-// refuses reports whether the host at an address says that nothing listens there.
+// refuses reports whether a connection to the address fails with ECONNREFUSED.
 func (ts *Targets) refuses(ctx context.Context, at placement.Addr) bool {
 	conn, err := ts.Transport.Dial(ctx, transport.Addr{Network: at.Network, Address: at.Address})
 	if err == nil {

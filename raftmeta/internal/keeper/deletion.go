@@ -36,12 +36,12 @@ import (
 // If one list of all files takes fewer bytes in total, as after the removal of a whole tree, all targets get that list
 // instead.
 //
-// A target that was told of a file also refuses repairs of it.
+// Once a target has been told to delete a file, it also refuses repairs of that file.
 //
 // An entry leaves the queue when all targets of the map have passed it. A target that is down keeps the entries there
-// until it is back, or removed. A slow one delays those that share its relay by a second, once: afterwards it has a
-// cursor of its own. A target that is registered again may have forgotten what it was told: its cursor goes back to
-// the first entry that some target has not passed.
+// until it is back, or removed. A slow target delays the others in its relay by a second, but only once: after that
+// its cursor differs from theirs. A target that is registered again may have forgotten what it was told: its cursor
+// goes back to the first entry that some target has not passed.
 
 const (
 	// deleteBatch is the number of inodes in a batch. firstBatch is that number in a cluster of version 1, whose
@@ -54,13 +54,13 @@ const (
 	deleteStarts = 8
 	// firstParallel is how many DELETEs are under way to a target, and firstRate how many it gets per second.
 	firstParallel, firstRate = 8, 1000
-	// callBytes is the overhead of a call, in bytes of lists, and ownParallel how many targets of a relay get their
-	// own lists at a time.
+	// callBytes is the overhead of one call, expressed as bytes of inode lists. ownParallel is how many targets of a
+	// relay are sent their own lists concurrently.
 	callBytes, ownParallel = 256, 8
 	// ownGrace is how long targets that have finished wait for others.
 	ownGrace = time.Second
-	// lingerTarget is how much longer the leader waits for more removed files, for each target that has to hear of
-	// them.
+	// lingerTarget is the extra time, per live target, for which the leader collects removed files before the next
+	// batch.
 	lingerTarget = time.Millisecond
 )
 
@@ -71,7 +71,7 @@ type deleter struct {
 	first   firstCursors // only pass uses it
 
 	mu    sync.Mutex
-	busy  map[rfs.TargetID]bool // targets that delete, or whose progress is not stored yet
+	busy  map[rfs.TargetID]bool // targets that are deleting, or whose progress is not stored yet
 	ended []deleteRun
 }
 
@@ -79,19 +79,19 @@ type deleter struct {
 type deleteRun struct {
 	target  rfs.TargetID
 	to      uint64
-	returns uint32 // of the target's cursor when the run began
+	returns uint32 // the cursor's Returns when the run began
 	since   rfs.Epoch
 }
 
 // removedFiles are a batch: the inodes of the queue between two cursors.
 type removedFiles struct {
-	files []state.Purge                  // for targets of release 0.1, which get those of their pools
-	lists []wire.Inodes                  // for all others
-	own   map[rfs.TargetID][]wire.Inodes // for single targets, in addition
+	files []state.Purge                  // for targets of release 0.1; each gets the files of its pools
+	lists []wire.Inodes                  // the lists that every newer target gets
+	own   map[rfs.TargetID][]wire.Inodes // additional lists for individual targets
 	last  uint64
 }
 
-// pass has each live target that is not busy delete the next batch.
+// pass sends the next batch to each live target that is not busy.
 func (d *deleter) pass() rest {
 	d.recordProgress()
 	now := d.State.Summary()
@@ -149,7 +149,7 @@ func (d *deleter) end(runs []deleteRun) {
 	d.ended = append(d.ended, runs...)
 }
 
-// recordProgress stores the cursors of the targets that have come to the end of a batch, and has the queue shrink.
+// recordProgress stores the cursors of the targets that have finished a batch, and trims the queue.
 func (d *deleter) recordProgress() {
 	d.mu.Lock()
 	ended := d.ended
@@ -235,7 +235,7 @@ func (b *removedFiles) divide(m *placement.Map, files []state.Purge, runs []dele
 	}
 }
 
-// costOf returns what it costs to tell a target of lists, in bytes.
+// costOf returns the cost of sending lists to one target, in bytes.
 func costOf(lists []wire.Inodes) (sum int) {
 	for _, l := range lists {
 		sum += callBytes + len(l)
@@ -243,7 +243,7 @@ func costOf(lists []wire.Inodes) (sum int) {
 	return sum
 }
 
-// deleteOn has some targets durably delete all files of a batch. Those that do not will be asked again.
+// deleteOn asks the targets of runs to durably delete all files of a batch. Targets that fail are retried later.
 func (d *deleter) deleteOn(m *placement.Map, runs []deleteRun, b *removedFiles) {
 	var ids []rfs.TargetID
 	for _, run := range runs {
@@ -271,7 +271,7 @@ func (d *deleter) retryLater(failed []deleteRun, err error) {
 	})
 }
 
-// deleteOwnLists has each of some targets durably delete the files of its own list. The targets that finish within
+// deleteOwnLists asks each target of runs to durably delete the files on its own list. The targets that finish within
 // ownGrace move their cursors together, so that they share the next batch.
 func (d *deleter) deleteOwnLists(m *placement.Map, runs []deleteRun, b *removedFiles) {
 	var mu sync.Mutex
@@ -302,7 +302,7 @@ func (d *deleter) deleteOwnLists(m *placement.Map, runs []deleteRun, b *removedF
 	end()
 }
 
-// tell has a target durably delete the files of some lists.
+// tell asks a target to durably delete the files on the given lists.
 func (d *deleter) tell(m *placement.Map, id rfs.TargetID, lists []wire.Inodes) error {
 	found := uint32(0)
 	for i, l := range lists {
@@ -350,7 +350,7 @@ func (d *deleter) relay(m *placement.Map, ids []rfs.TargetID, b *removedFiles) (
 	return ids, nil
 }
 
-// pace waits for as long as n files take at CleanRate. Without a rate it does not wait.
+// pace sleeps for the time that n deletions take at CleanRate. It does nothing if no rate is set.
 func (d *deleter) pace(n uint32) {
 	if d.CleanRate > 0 {
 		pause.For(d.ctx, time.Duration(n)*time.Second/time.Duration(d.CleanRate))

@@ -12,7 +12,7 @@ import (
 // target that still has them. So the leader keeps the cursors in memory, and stores only the lowest, for all targets.
 type firstCursors map[rfs.TargetID]firstCursor
 
-// A firstCursor is valid while its target stays up since that epoch.
+// A firstCursor is valid only while its target stays up, that is, while Target.Since equals since.
 type firstCursor struct {
 	at    uint64
 	since rfs.Epoch
@@ -32,7 +32,7 @@ func (f firstCursors) now(m *placement.Map, stored map[rfs.TargetID]state.PurgeC
 	return now
 }
 
-// toStore returns the cursors that the state should have, if it does not have them.
+// toStore returns the cursors to write to the state, or nil if the stored ones are up to date.
 func (f firstCursors) toStore(m *placement.Map, stored map[rfs.TargetID]state.PurgeCursor) (cs []*metapb.Cursor) {
 	low := lowest(f.now(m, stored))
 	if low <= lowest(stored) {

@@ -1,5 +1,5 @@
-// Package keeper owns the chores of the metadata leader: all that it does to the state and to the targets without a
-// client's request.
+// Package keeper runs the chores of the metadata leader: the background work on the state and the targets that no
+// client has requested.
 //
 //	                  reads                      commands
 //	state.Machine <---------- Keeper's chores -------------> Leader --> the log
@@ -16,9 +16,9 @@
 //	deleter   has the targets delete the bytes of removed files
 //	freer     has the targets free the parts of sealed objects that nothing refers to
 //
-// The other chores need no memory: they release the files of ended sessions, finish their truncations, count files for
-// a new quota, tell old inodes their names, remove the spaces of ended jobs, and rewrite sparse packs.
+// The other chores keep no state of their own: they release the files of ended sessions, finish their truncations,
+// count files for a new quota, record names in old inodes, remove the spaces of ended jobs, and rewrite sparse packs.
 //
-// A Keeper lasts for one leadership. What is left to do is part of the replicated state, so that the next leader goes
-// on. Each chore has a goroutine of its own, and none waits for another.
+// A Keeper lasts for one leadership. The remaining work is recorded in the replicated state, so the next leader can
+// resume it. Each chore has a goroutine of its own, and none waits for another.
 package keeper

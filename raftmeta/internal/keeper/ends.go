@@ -23,8 +23,8 @@ import (
 //	EXTENTS   until the file ends in a stripe on which all targets agree
 //
 // The last bytes may lie on a target that is down, perhaps with the writer's own node. Parity shards then show in
-// which stripe the file ends, and the slot's leader rebuilds the missing shards of that one (EXTENT with FlagMissing).
-// Zeros at their end look like padding, and do not count.
+// which stripe the file ends, and the slot's leader rebuilds the missing shards of that stripe (EXTENT with
+// FlagMissing). Zeros at their end look like padding, and do not count.
 
 // settleMost is how many stripes of a file are settled before the targets are asked for its end again.
 const settleMost = 1 << 10
@@ -33,7 +33,7 @@ const settleMost = 1 << 10
 // the first slot. unsettled has the error of each file with a stripe that could not be settled yet.
 func (s *Sizes) longer(layout rfs.Layout, files map[rfs.InodeID]*attr.Attr) (longer map[rfs.InodeID]int64, unsettled map[rfs.InodeID]error, err error) {
 	longer, unsettled = map[rfs.InodeID]int64{}, map[rfs.InodeID]error{}
-	settled := map[rfs.InodeID]uint32{} // the last stripes that were settled
+	settled := map[rfs.InodeID]uint32{} // for each file, the last stripe that was settled
 	ask, since := slices.Sorted(maps.Keys(files)), s.State.Map()
 	for n := int64(1); len(ask) > 0; n = min(2*n, settleMost) {
 		ends, err := s.askEnds(layout, ask, 0)
@@ -72,7 +72,7 @@ func (s *Sizes) longer(layout rfs.Layout, files map[rfs.InodeID]*attr.Attr) (lon
 	return longer, unsettled, nil
 }
 
-// eachFile calls f for some files at a time, and returns the results. It puts the errors into failed.
+// eachFile calls f for each inode, several at a time, and returns the results. It records the errors in failed.
 func eachFile[T any](inodes []rfs.InodeID, failed map[rfs.InodeID]error, f func(rfs.InodeID) (T, error)) map[rfs.InodeID]T {
 	var mu sync.Mutex
 	out := map[rfs.InodeID]T{}
@@ -124,7 +124,8 @@ func (s *Sizes) askExtent(m *placement.Map, e wire.Extent) (int64, error) {
 	return wire.DecodeExtentReply(b)
 }
 
-// settleTail settles up to n stripes of a file: those before end that reach past its size. It returns the last one.
+// settleTail settles up to n stripes at the end of a file, between its recorded size and the offset end. It returns
+// the number of the last stripe.
 func (s *Sizes) settleTail(m *placement.Map, a *attr.Attr, end, n int64) (last uint32, err error) {
 	first, _ := a.Layout.Stripe(a.Size)
 	last, _ = a.Layout.Stripe(end - 1)
@@ -134,7 +135,7 @@ func (s *Sizes) settleTail(m *placement.Map, a *attr.Attr, end, n int64) (last u
 	return last, err
 }
 
-// agree reports whether all live targets of a slot have been compared with each other.
+// agree reports whether all live targets of a slot are in sync.
 func agree(m *placement.Map, sl *placement.Slot) bool {
 	for i, id := range sl.Members {
 		if m.IsUp(id) && !m.Readable(sl, i) || m.IsUp(sl.IncomingAt(i)) {
@@ -157,7 +158,8 @@ func (s *Sizes) settle(m *placement.Map, ino rfs.InodeID, l rfs.Layout, stripe u
 	return err
 }
 
-// askEnds returns the ends of the bytes of files, which are in ascending order. It leaves out files without bytes.
+// askEnds asks the targets at which offset each file's data ends. inodes must be sorted. Files without data are left
+// out of the result.
 func (s *Sizes) askEnds(layout rfs.Layout, inodes []rfs.InodeID, flags uint8) (map[rfs.InodeID]int64, error) {
 	ends := map[rfs.InodeID]int64{}
 	var mu sync.Mutex

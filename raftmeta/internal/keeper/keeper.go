@@ -18,14 +18,15 @@ import (
 	"rfs/transport/wire"
 )
 
-// Leader is the replica for which a Keeper works. Its methods have a command applied, and return the answer. Any
-// goroutine may call them.
+// Leader is the replica for which a Keeper works. Execute and RecallAndExecute replicate a command and return its
+// answer. Any goroutine may call the methods.
 type Leader interface {
 	Execute(context.Context, *metapb.Command) *metapb.Response
 	// RecallAndExecute first recalls the delegations that are in the command's way. The answer is "pending" if their
 	// clients are slow.
 	RecallAndExecute(context.Context, *metapb.Command) *metapb.Response
-	// Recall asks for grants of an inode that the state had at an index. It does not wait.
+	// Recall starts to recall an inode's grants, which were read from the state at the given Raft index. It does not
+	// wait.
 	Recall(kind grant.Kind, ino rfs.InodeID, held []state.Grant, at uint64)
 }
 
@@ -42,7 +43,7 @@ type Config struct {
 	CleanRate                                         int
 }
 
-// Keeper has the chores of one leadership. Any goroutine may call its methods and those of its parts.
+// Keeper runs the chores for one term of leadership. Any goroutine may call its methods and those of its parts.
 type Keeper struct {
 	Targets *Targets
 	Reach   *Reach
@@ -58,7 +59,7 @@ type Keeper struct {
 type term struct {
 	Config
 	ctx   context.Context // ends with the leadership
-	lines transport.Lines // to the targets
+	lines transport.Lines // connections to the targets
 	runs  sync.WaitGroup
 }
 
@@ -97,10 +98,10 @@ func (k *Keeper) Wake() {
 	}
 }
 
-// Heartbeat takes in the heartbeat of a storage daemon. It reports whether Targets.Fenced may have changed.
+// Heartbeat processes the heartbeat of a storage daemon. It reports whether Targets.Fenced may have changed.
 func (k *Keeper) Heartbeat(ctx context.Context, h *metapb.Heartbeat) (fenced bool) {
 	k.Reach.noteFailures(h)
-	k.Sizes.noteClocks(h) // before the fences, which let sizes be recovered
+	k.Sizes.noteClocks(h) // must precede noteFences, which can unblock size recovery
 	starved := k.Trash.heartbeat(h)
 	if fenced = k.Targets.noteFences(h); fenced || starved {
 		k.Wake()
@@ -134,8 +135,8 @@ func (k *Keeper) Failures() (out []*metapb.TargetReport) {
 	return out
 }
 
-// execute is Leader.RecallAndExecute with an error. It fails if clients do not give their delegations back, or when
-// the leadership is about to end.
+// execute calls Leader.RecallAndExecute, and converts its answer to an error. It fails if clients do not give their
+// delegations back, or when the leadership is about to end.
 func (t *term) execute(cmd *metapb.Command) error {
 	rep := t.Leader.RecallAndExecute(t.ctx, cmd)
 	if rep.GetPending() {

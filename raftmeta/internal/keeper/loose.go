@@ -23,7 +23,7 @@ const (
 // freer is the chore that frees the parts of sealed objects that nothing refers to (state/loose.go).
 type freer struct {
 	*term
-	next rfs.InodeID // the objects take turns, so that one whose targets are away does not hold up the others
+	next rfs.InodeID // round-robin position, so that an object whose targets are down does not block the others
 }
 
 func (f *freer) pass() rest {

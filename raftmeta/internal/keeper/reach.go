@@ -26,8 +26,8 @@ import (
 //	or enough clients report it for some time: all, or three. A client that misses
 //	most nodes has trouble of its own, and does not count.
 //
-// The target may register again when the leader reaches it or, if the leader reached it all the time, after a while. A
-// new leader begins without reports.
+// The target may register again once the leader can reach it. If the leader could reach it all along, it must wait for
+// barLasts. A new leader starts with no reports.
 type Reach struct {
 	*term
 	targets *Targets
@@ -39,7 +39,7 @@ type Reach struct {
 	failed  map[rfs.TargetID]string // why targets failed, as their daemons say
 }
 
-// unheard has the times of a session's first and last report of a target.
+// unheard records when a session first and last reported a target as unreachable.
 type unheard struct{ first, last time.Time }
 
 // A bar keeps a target down.
@@ -50,7 +50,7 @@ type bar struct {
 }
 
 const (
-	reportAfter = 10 * time.Second // a session counts when it has got no answer for so long
+	reportAfter = 10 * time.Second // a session's reports count once they span this long
 	reportLasts = 30 * time.Second
 	barLasts    = time.Minute
 	enoughSay   = 3
@@ -73,7 +73,7 @@ func (r *Reach) Reported(ctx context.Context, op *metapb.ReportTarget, by rfs.Se
 	case time.Since(r.targets.lastSeen(id)) > r.TargetLease/2:
 		r.targets.Down(ctx, "reported and silent: "+op.GetDetail(), id)
 	default:
-		r.tryTarget(r.ctx, id, by) // the try takes longer than the client waits
+		r.tryTarget(r.ctx, id, by) // not ctx: probing takes longer than the client waits
 	}
 }
 
@@ -214,7 +214,7 @@ func (r *Reach) Barred(ctx context.Context, id rfs.TargetID) string {
 	x, ok := r.barred[id]
 	now := time.Now()
 	wait := now.Before(x.until) || now.Sub(x.tried) < probeEvery
-	if !ok { // clients got no answer because the target was down
+	if !ok { // any reports were caused by the target being down
 		delete(r.reports, id)
 	} else if !wait {
 		x.tried = now
@@ -238,7 +238,7 @@ func (r *Reach) noteFailures(h *metapb.Heartbeat) {
 	for _, t := range h.GetTargets() {
 		if id := attr.UUIDFrom(t.GetTarget()); t.GetFailed() {
 			r.failed[id] = t.GetDetail()
-			delete(r.barred, id) // the daemon's reason counts
+			delete(r.barred, id) // the daemon's reason takes precedence
 		} else {
 			delete(r.failed, id)
 		}

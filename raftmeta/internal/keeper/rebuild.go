@@ -13,14 +13,14 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// The leader has the data of lost targets rebuilt on others. A target is lost when it has been down for
-// Config.RebuildAfter, or for a minute where one more loss would lose data, and its node is not in maintenance. The
-// map says since when a target is down, so that a new leader does not begin to count again. The leader only begins
-// moves, a few at a time (placement.PlanRebuild). The targets copy the data by themselves, and a new leader goes on
-// from the map.
+// The leader arranges for the data of lost targets to be rebuilt on other targets. A target is lost when it has been
+// down for Config.RebuildAfter, or for a minute where one more loss would lose data, and its node is not in
+// maintenance. The map records when a target went down, so a new leader does not restart the timer. The leader only
+// begins moves, a few at a time (placement.PlanRebuild). The targets copy the data by themselves, and a new leader
+// resumes from the map.
 
-// soon is how long a target may be down where one more loss would lose data. A new leader waits as long for the
-// targets: after a power failure in the whole cluster, the map may say that a target has been down for hours.
+// soon is how long a target may be down where one more loss would lose data. A new leader also gives all targets this
+// long to return: after a power failure in the whole cluster, the map may say that a target has been down for hours.
 const soon = time.Minute
 
 // lookEvery is how often the leader looks for lost targets.
@@ -30,9 +30,9 @@ const lookEvery = time.Second
 type losses struct {
 	mu    sync.Mutex
 	since map[rfs.TargetID]time.Time // when this leader first saw that the target is down
-	plan  placement.Rebuild          // as of the last plan
-	of    *placement.Map             // the map of the plan, with the targets' free space
-	lost  []bool                     // as the plan had it: see Moves.lost
+	plan  placement.Rebuild          // the most recent plan
+	of    *placement.Map             // the map that plan is based on, including free space
+	lost  []bool                     // the result of Moves.lost that plan is based on
 	pace  pace
 }
 
@@ -45,14 +45,14 @@ type Moves struct {
 }
 
 func (mv *Moves) pass() rest {
-	if mv.begun { // a new leader first hears from the targets
+	if mv.begun { // skip the first pass, so that a new leader hears from the targets first
 		mv.rebuild(time.Now())
 	}
 	mv.begun = true
 	return rest{least: min(lookEvery, mv.RebuildAfter)}
 }
 
-// Progress returns how far the rebuild of lost targets is, and how far the others are from their shares.
+// Progress returns the progress of rebuilding lost targets, and of balancing the others.
 func (mv *Moves) Progress() (attr.Rebuild, attr.Balance) {
 	return mv.losses.progress(mv.State.Map()), mv.shares.progress()
 }
@@ -72,15 +72,17 @@ func (mv *Moves) rebuild(now time.Time) {
 	mv.move(mv.planBalance(m, plan.Left > countStuck(plan)+plan.Short, now).Moves)
 }
 
-// move begins moves. They are refused if the map has changed in a way that matters. The next look makes a new plan.
+// move begins moves. They are refused if the map has changed in a way that matters. The next pass then makes a new
+// plan.
 func (mv *Moves) move(moves []placement.Move) {
 	if len(moves) > 0 {
 		mv.Leader.Execute(mv.ctx, &metapb.Command{Op: &metapb.Command_MoveSlots{MoveSlots: attr.MovesToPB(moves)}})
 	}
 }
 
-// planRebuild returns the plan for the map. A plan takes long in a large cluster where no target is left to take
-// positions over. So one without moves is kept until the map, the free space or the set of lost targets changes.
+// planRebuild returns the rebuild plan for the map. Planning is slow in a large cluster in which no target can take
+// over more positions. So a plan without moves is cached until the map, the free space or the set of lost targets
+// changes.
 func (mv *Moves) planRebuild(m *placement.Map, now time.Time) placement.Rebuild {
 	x, lost := &mv.losses, mv.lost(m, now)
 	if m == x.of && slices.Equal(lost, x.lost) && len(x.plan.Moves) == 0 {
@@ -140,7 +142,7 @@ func (x *losses) look(m *placement.Map, now time.Time) {
 	x.since = since
 }
 
-// forgive does not count the time for which this process was stopped.
+// forgive excludes a period in which this process was stopped from the targets' downtime.
 func (x *losses) forgive(gap time.Duration) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -159,7 +161,7 @@ func (x *losses) seen(id rfs.TargetID, now time.Time) time.Duration {
 	return 0
 }
 
-// progress returns how far the rebuild of lost targets is.
+// progress returns the progress of rebuilding lost targets.
 func (x *losses) progress(m *placement.Map) attr.Rebuild {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -176,7 +178,7 @@ func countStuck(plan placement.Rebuild) (n int) {
 	return n
 }
 
-// stuck returns for how many slots of a lost target there is no other target.
+// stuck returns how many slots of a lost target have no replacement target.
 func (x *losses) stuck(id rfs.TargetID) int {
 	x.mu.Lock()
 	defer x.mu.Unlock()

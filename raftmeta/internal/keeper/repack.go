@@ -74,7 +74,7 @@ func (t *term) repack(p *state.SparsePack) error {
 	}
 }
 
-// copyPack has the leader of the pack's slot copy what is left of it.
+// copyPack asks the leader of the pack's slot to copy the remaining files into the new pack.
 func (t *term) copyPack(p *state.SparsePack, q *wire.Repack) (err error) {
 	m := t.State.Map()
 	pool := m.Pool(p.Layout.Pool)

@@ -16,14 +16,14 @@ import (
 )
 
 // This file recovers the sizes of files whose writers have died. Only the targets know how far the bytes reach. Each
-// target is asked about thousands of files at once, and answers for those of which it has shards.
+// target is asked about thousands of files at once, and answers for the files whose shards it holds.
 
 const (
-	// recoverTime is how long an open of a file waits for its size to be recovered. The time begins when each target
-	// refuses the dead writer or is down: one that died with the writer takes a lease for that.
+	// recoverTime is how long an open of a file waits for its size to be recovered. The timer starts once every target
+	// has fenced the dead writer or is down. A target that died along with the writer is declared down only after a
+	// lease.
 	recoverTime = 10 * time.Second
-	// sizesBatch is how many files the targets are asked for together. Their sizes are known when all targets have
-	// answered.
+	// sizesBatch is how many files are queried in one batch. Their sizes are known when all targets have answered.
 	sizesBatch = 8192
 	// sizesParallel is how many sizes are stored at a time. firstSizes is how many files are asked for at a time from
 	// targets of release 0.1, which need one request for each.
@@ -34,7 +34,7 @@ const (
 type Sizes struct {
 	*term
 	targets *Targets
-	stored  hlc.Highest // of the tags that targets have stored
+	stored  hlc.Highest // the highest clock among the tags that targets have stored
 
 	mu      sync.Mutex
 	awaited map[rfs.InodeID]time.Time // files that opens wait for, with the time at which recoverTime began
@@ -44,8 +44,8 @@ type Sizes struct {
 // that the clocks of two clients may differ by the other half.
 const ClockSlack = hlc.MaxAhead / 2
 
-// noteClocks notes the clocks in a heartbeat. A dead writer has not reported its own, and a later truncation needs a
-// tag above its writes.
+// noteClocks records the targets' clocks from a heartbeat. A dead writer never reported its clock, yet a later
+// truncation needs a tag that is higher than those of its writes.
 func (s *Sizes) noteClocks(h *metapb.Heartbeat) {
 	limit := hlc.FromTime(time.Now().Add(ClockSlack))
 	for _, t := range h.GetTargets() {
@@ -68,7 +68,7 @@ func (s *Sizes) pass() rest {
 		}
 	}
 	s.mu.Unlock()
-	if len(files) == 0 || !s.targets.Fenced() { // asked after the files were read, so that it covers all their writers
+	if len(files) == 0 || !s.targets.Fenced() { // checked after reading files, so that it covers all their writers
 		return idle // bytes of dead clients may still arrive; opens of the file wait
 	}
 	for ino, layout := range files {
@@ -87,14 +87,14 @@ func (s *Sizes) pass() rest {
 		slices.Sort(inodes)
 		if err := s.recoverAlike(layout, inodes); err != nil {
 			s.Log.Debug("sizes not recovered yet", "files", len(inodes), "err", err)
-			more = false // for now
+			more = false // rest before the retry
 		}
 	}
 	return goOnIf(more)
 }
 
-// recoverAlike recovers the sizes of files of one layout, in ascending order. While a truncation is not finished, the
-// targets may have bytes beyond the size that do not count. Such a file keeps its size, as does one that became
+// recoverAlike recovers the sizes of files that share a layout. inodes is sorted. While a truncation is not finished,
+// the targets may have bytes beyond the size that do not count. Such a file keeps its size, as does one that became
 // shorter meanwhile.
 func (s *Sizes) recoverAlike(layout rfs.Layout, inodes []rfs.InodeID) error {
 	// The targets know the files by their objects.
@@ -137,7 +137,7 @@ func (s *Sizes) recoverAlike(layout rfs.Layout, inodes []rfs.InodeID) error {
 }
 
 // settleWrites has the targets complete or drop the writes that dead clients had under way. A snapshot or clone of
-// such a file would else change when the targets do that by themselves, some seconds later.
+// such a file would otherwise change when the targets do that by themselves, some seconds later.
 func (s *Sizes) settleWrites(layout rfs.Layout, objects []rfs.InodeID) error {
 	if !s.State.Map().Has(placement.Version4) {
 		return nil
@@ -156,7 +156,8 @@ func (s *Sizes) certainAttr(ino rfs.InodeID) (*attr.Attr, error) {
 	return a, nil
 }
 
-// Await reports whether an open should wait for the file's size to be recovered. The file is then among the next ones.
+// Await reports whether an open should wait for the file's size to be recovered. It also puts the file into the next
+// batch.
 func (s *Sizes) Await(ino rfs.InodeID) bool {
 	fenced := s.targets.Fenced()
 	s.mu.Lock()

@@ -20,15 +20,17 @@ import (
 // new leader continues them.
 
 const (
-	// setsParallel is how many accounts get a command at a time. Scheduled snapshots come together.
+	// setsParallel is how many accounts get a command at a time. Scheduled snapshots of many accounts fall due at the
+	// same moment.
 	setsParallel = 32
-	// cloneTime is how long a file without writers stays paused for its clone, whose client may have gone.
+	// cloneTime is how long a file without writers stays paused for a clone. The limit is needed because the cloning
+	// client may have died.
 	cloneTime = 2 * time.Second
-	// namedClients is how many clients a failure names.
+	// namedClients limits how many clients a failure message lists.
 	namedClients = 3
 )
 
-// A drainer has the writers in each pause yield, and ends the pause.
+// A drainer handles the pauses that snapshots and clones need. It makes the writers yield, and then ends the pause.
 type drainer struct {
 	*term
 	homes state.Homes
@@ -62,8 +64,8 @@ func (d *drainer) pass() rest {
 	return next
 }
 
-// step recalls what a pause waits for, and reports whether the pause is to end. Clients get half a lease: that also
-// covers the end of a killed one.
+// step recalls the grants that a pause is waiting for, and reports whether to end the pause. Clients get half a lease
+// to respond, which is also long enough for a killed client's session to end.
 func (d *drainer) step(p *state.Drain, times *drainTimes, index uint64) (failure string, end bool) {
 	waited, limit := time.Since(times.began), d.SessionLease/2
 	switch {
@@ -107,7 +109,8 @@ func (d *drainer) blame(p *state.Drain) string {
 
 func isUnsynced(s *metapb.Snapshot) bool { return s.GetIndex() > 0 && !s.GetReady() && !s.GetRemoved() }
 
-// syncSnapshots has all targets flush, and makes the snapshots ready that were taken before. Writers go on meanwhile.
+// syncSnapshots flushes all targets, and then marks the snapshots that were taken before the flush as ready. Writers
+// are not blocked meanwhile.
 func (t *term) syncSnapshots() rest {
 	op := &metapb.SnapshotsSynced{}
 	for _, set := range t.State.SnapshotSets(func(set *metapb.SnapshotSet, _ int64) bool { return slices.ContainsFunc(set.GetAll(), isUnsynced) }) {
@@ -132,7 +135,8 @@ func (t *term) syncSnapshots() rest {
 	return next
 }
 
-// A tender makes scheduled snapshots, removes those that are too many or hold too much, and drops their versions.
+// A tender takes scheduled snapshots, removes snapshots that exceed the limit on their number or space, and drops
+// their versions.
 type tender struct {
 	*term
 	trash *Trash
@@ -167,7 +171,7 @@ type conditions struct {
 	policies state.Policies
 	crowded  bool // the disks of the replicas are nearly full
 	short    bool // the cluster is short of space
-	spares   bool // the cluster's version knows spared snapshots and evictions
+	spares   bool // the cluster's version supports spared snapshots and evictions
 }
 
 // A census summarizes the snapshots of an account. Its pointers refer only to readable snapshots.
@@ -210,9 +214,9 @@ func (c *conditions) nextFor(set *metapb.SnapshotSet, bound int64) *metapb.Comma
 		remove(n.firstScheduled, metapb.Eviction_NONE)
 	case set.GetRule().GetEvery() > 0 && n.scheduled == set.GetRule().GetKeep() && n.spared.GetScheduled() &&
 		n.spared.GetIndex() < n.firstScheduled.GetIndex() && c.isGraceOver(n.spared, policy):
-		// Also if it is protected.
+		// This applies even if the policy protects snapshots.
 		remove(n.spared, metapb.Eviction_GRACE_OVER)
-	case n.removing: // which lowers what is held
+	case n.removing: // finish the removal first, since it lowers the held space
 		return &metapb.Command{Op: &metapb.Command_DropVersions{DropVersions: &metapb.DropVersions{Account: set.GetAccount()}}}
 	case over:
 		if s, why := c.victim(n, policy, set.GetHeld()-bound); s != nil {
@@ -225,8 +229,9 @@ func (c *conditions) nextFor(set *metapb.SnapshotSet, bound int64) *metapb.Comma
 	return &metapb.Command{Op: &metapb.Command_Subtree{Subtree: cmd}}
 }
 
-// isDue reports whether a schedule makes a snapshot. These come at the multiples of its interval since 1970. A user's
-// schedule also waits for a multiple of the policy's interval, since it may be older than the policy, or be set anew.
+// isDue reports whether a scheduled snapshot is due. Snapshots are due at multiples of the schedule's interval since
+// 1970. A user's schedule must also wait for a multiple of the policy's interval, because the schedule may predate the
+// policy, or may have been set again.
 func (c *conditions) isDue(set *metapb.SnapshotSet, policy *metapb.Policy) bool {
 	hasTurned := func(since, interval int64) bool { return c.now.UnixNano()/interval != since/interval }
 	every, least := set.GetRule().GetEvery(), policy.GetInterval()
@@ -240,8 +245,9 @@ func (c *conditions) isGraceOver(spared *metapb.Snapshot, policy *metapb.Policy)
 
 // victim chooses the snapshot to remove from an account that is excess bytes above its bound, or nil.
 //
-// The oldest goes first. A spared one stays for its time of grace (raftmeta/state/held.go). Later ones stay with it as
-// long as its own files can explain the excess, and the newest always does.
+// The oldest snapshot is removed first. A spared snapshot is kept for its grace period (raftmeta/state/held.go).
+// During that period, later snapshots are kept too as long as the spared one's own files account for the excess, and
+// the newest is always kept.
 func (c *conditions) victim(n census, policy *metapb.Policy, excess int64) (*metapb.Snapshot, metapb.Eviction_Reason) {
 	oldest := n.first
 	if oldest == nil || n.spared != nil && n.spared.GetIndex() < oldest.GetIndex() {

@@ -51,7 +51,7 @@ func (ts *Targets) lastSeen(id rfs.TargetID) time.Time {
 	return ts.pulses[id].seen
 }
 
-// heartbeat renews the leases of a daemon's targets, and declares those down that have failed.
+// heartbeat renews the leases of a daemon's targets, and declares the failed ones down.
 func (ts *Targets) heartbeat(ctx context.Context, h *metapb.Heartbeat) {
 	var fell []rfs.TargetID
 	for _, t := range h.GetTargets() {
@@ -77,8 +77,8 @@ func (ts *Targets) Down(ctx context.Context, why string, ids ...rfs.TargetID) {
 	ts.Leader.Execute(ctx, &metapb.Command{Op: &metapb.Command_TargetState{TargetState: op}})
 }
 
-// Watch declares silent targets down, and stores the space of targets once in a lease. One goroutine calls it many
-// times in a lease.
+// Watch declares silent targets down, and stores the space of targets once per lease. One goroutine calls it many
+// times per lease.
 func (ts *Targets) Watch(now time.Time) {
 	ts.downLate(now)
 	if now.Sub(ts.spaced) >= ts.TargetLease {
@@ -112,7 +112,7 @@ func (ts *Targets) forgive(gap time.Duration) {
 	}
 }
 
-// Spaces returns what the targets have told of their disks with their last heartbeats.
+// Spaces returns each target's capacity and used space, as of its last heartbeat.
 func (ts *Targets) Spaces() map[rfs.TargetID]state.Space {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
@@ -141,8 +141,8 @@ func (ts *Targets) recordSpace() {
 	}
 }
 
-// noteFences notes up to which session end each target refuses ended sessions, and reports whether that is news. The
-// targets of one daemon may hear of an end one after the other.
+// noteFences records the last session end that each target has fenced, and reports whether anything changed. The
+// targets of one daemon may learn of a session's end at different times.
 func (ts *Targets) noteFences(h *metapb.Heartbeat) (news bool) {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()

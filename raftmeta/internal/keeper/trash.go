@@ -13,18 +13,18 @@ import (
 	"rfs/raftmeta/state"
 )
 
-// Trash frees removed files when their time is over, and earlier when space is short. A target that is full lets
-// writes wait meanwhile:
+// Trash frees removed files when they expire, and earlier when space is short. A target that is full makes writes wait
+// meanwhile:
 //
 //	a target has under 10% free, or a write waits -> the oldest files go, up to 12%
 //	-> all targets have deleted them -> heartbeats tell the new space
 //
-// Trash also moves the clock by which files get old.
+// Trash also advances the clock that measures the age of files.
 type Trash struct {
 	*term
 	targets *Targets
 
-	ticked  time.Time // zero: not in this leadership, or not since there was nothing to get old
+	ticked  time.Time // time of the last Tick; zero for a new leader, and while nothing ages
 	mark    uint64    // the last entry that freeSpace has added to the queue of removed inodes
 	settled time.Time // when heartbeats will show the freed space; zero until all targets have passed mark
 
@@ -73,7 +73,7 @@ func (tr *Trash) pass() rest {
 	return goOnIf(more).after(began)
 }
 
-// tick moves the clock if that is due, and renews u.
+// tick advances the clock if a Tick is due, and then refreshes u.
 func (tr *Trash) tick(u *state.Upkeep) error {
 	every := tickEvery
 	for _, bin := range u.Trash {
@@ -98,8 +98,8 @@ func (tr *Trash) tick(u *state.Upkeep) error {
 	return nil
 }
 
-// space returns the free part of the fullest target, and the capacity of all. Files use all slots, so that one
-// decides.
+// space returns the free fraction of the fullest live target, and the total capacity. Files are striped over all
+// slots, so the fullest target is the limit.
 func (tr *Trash) space() (least float64, capacity int64) {
 	m, least := tr.State.Map(), 1.0
 	for id, s := range tr.targets.Spaces() {

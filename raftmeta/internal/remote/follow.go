@@ -9,21 +9,21 @@ import (
 	"rfs/transport/wire"
 )
 
-// followers says when a client sends its look-ups and listings to a follower: while the replicas say that they are
-// busy.
+// followers decides when a client sends its look-ups and listings to a follower. It does so while the replicas report
+// that they are busy.
 type followers struct {
-	until  atomic.Pointer[time.Time] // nil: not now
+	until  atomic.Pointer[time.Time] // use followers until then; may be nil
 	failed atomic.Pointer[time.Time] // when a follower last did not answer
 }
 
 const (
-	// followTime is how long the client goes by an answer that says busy.
+	// followTime is how long the client uses followers after a reply with the Busy flag.
 	followTime = time.Second
-	// followPause is how long it asks the leader after a follower has failed.
+	// followPause is how long the client avoids followers after one has failed.
 	followPause = 5 * time.Second
 )
 
-// note takes in an answer.
+// note checks a reply for the Busy flag.
 func (f *followers) note(rep *metapb.Response) {
 	if rep.GetBusy() && f.areWell() {
 		f.until.Store(new(time.Now().Add(followTime)))
@@ -61,7 +61,7 @@ func (s *Service) askFollower(ctx context.Context, req *metapb.Request, replyByt
 	st, err := s.ask(attempt, p, wire.OpMeta, req, rep, replyBytes)
 	s.followers.note(rep)
 	switch rep.Status = uint32(st); {
-	case ctx.Err() != nil || err == nil && rep.GetPending(): // the follower is well
+	case ctx.Err() != nil || err == nil && rep.GetPending(): // not the follower's fault
 		return nil
 	case err != nil || st == wire.StatusNotLeader || st == wire.StatusUnavailable || st == wire.StatusCancelled || st == wire.StatusIO:
 		s.followers.until.Store(nil)

@@ -23,19 +23,19 @@ import (
 )
 
 const (
-	// The client gives an attempt up after FirstAttempt, and sends the request again, maybe to another replica. Each
-	// next attempt may take twice as long, up to lastAttempt. A leader that must wait for something says so
+	// The first attempt times out after FirstAttempt, and the client retries, perhaps on another replica. The timeout
+	// doubles each time it expires, up to lastAttempt. A leader that must wait for something says so
 	// (Response.Pending) within half of FirstAttempt.
 	FirstAttempt = 2 * time.Second
 	lastAttempt  = 16 * time.Second
-	leastAttempt = 200 * time.Millisecond // for callers with little time
-	// Pauses between attempts when all replicas failed.
+	leastAttempt = 200 * time.Millisecond // minimum timeout, for callers with a short deadline
+	// The back-off after all replicas have failed grows from firstPause to LastPause.
 	firstPause = 10 * time.Millisecond
 	LastPause  = 500 * time.Millisecond
 )
 
-// MaxLockWaits bounds the waits for locks and streams that are at the service, each for a second at a time. A replica
-// takes 256 requests of a client at once, and heartbeats, unlocks and all other calls need some of these.
+// MaxLockWaits limits the outstanding requests that wait for a lock or a stream, each for a second at a time. A
+// replica accepts 256 concurrent requests per client, and some must remain for heartbeats, unlocks and other calls.
 const MaxLockWaits = 192
 
 // A Peer is a replica as a client sees it.
@@ -49,8 +49,8 @@ func (p *Peer) Close() { p.line.Close() }
 
 // Do sends req to the leader until it is answered.
 //
-// Each round asks one replica. A replica that does not lead may name the leader, which is asked next. A replica that
-// does not answer, or knows no leader, gives way to the next one. After each time round all replicas there is a pause.
+// Each attempt asks one replica. If that replica names another as the leader, the leader is asked next. If it does not
+// answer or knows no leader, Do moves on to the next replica. Do backs off after each full round of failures.
 func (s *Service) Do(ctx context.Context, op wire.Op, req proto.Message, rep *metapb.Response, replyBytes int) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -70,7 +70,7 @@ func (s *Service) Do(ctx context.Context, op wire.Op, req proto.Message, rep *me
 		poll.Nonce = s.nonce
 	}
 	if end, ok := ctx.Deadline(); ok {
-		// A heartbeat has one: the client asks each replica in that time, also when some are dead.
+		// Heartbeats have a deadline. Divide the time, so that every replica is tried even if some are dead.
 		most = min(most, max(time.Until(end)/time.Duration(s.peerCount()), leastAttempt))
 		wait = min(wait, most)
 	}
@@ -108,7 +108,7 @@ func (s *Service) Do(ctx context.Context, op wire.Op, req proto.Message, rep *me
 		default:
 			if ctx.Err() != nil {
 				if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-					s.tryNext(p) // else callers with little time would ask a dead replica for ever
+					s.tryNext(p) // or callers with short deadlines would ask a dead replica for ever
 				}
 				break
 			}
@@ -131,8 +131,8 @@ func (s *Service) Do(ctx context.Context, op wire.Op, req proto.Message, rep *me
 	return s.unavailable(ctx, op, said)
 }
 
-// takeTurn delays a wait for a lock or a stream while too many others are at the service, or until ctx ends. Other
-// requests pass.
+// takeTurn enforces MaxLockWaits. It blocks a request that waits for a lock or a stream until there is room or ctx
+// ends. Other requests are not delayed.
 func (s *Service) takeTurn(ctx context.Context, req proto.Message) (end func()) {
 	if r, _ := req.(*metapb.Request); r.GetWait() != nil || r.GetQuery().GetSubtree().GetReadStream() != nil {
 		select {
@@ -144,8 +144,8 @@ func (s *Service) takeTurn(ctx context.Context, req proto.Message) (end func()) 
 	return func() {}
 }
 
-// refused is the error when every replica refuses to speak with this client at
-// all: the key or the version is wrong, and waiting does not help.
+// refused returns an error if every replica has rejected this client's connection. That means the key or the version
+// is wrong, so retrying would not help.
 func (s *Service) refused(op wire.Op, said map[*Peer]error) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -208,14 +208,14 @@ func (s *Service) leader() *Peer {
 var errHungUp = errors.New("has hung up")
 
 // hungUp reports whether the connection to p is broken, and another replica may lead. If all connections are broken,
-// the cause is here, and a request waits until one is mended.
+// the fault is probably local, and a request waits until one reconnects.
 func (s *Service) hungUp(p *Peer) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return p.line.Broken() && slices.ContainsFunc(s.peers, func(q *Peer) bool { return !q.line.Broken() })
 }
 
-// tryNext moves on from p, unless another call has already.
+// tryNext switches from p to the next replica, unless another call has already done so.
 func (s *Service) tryNext(p *Peer) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -224,7 +224,8 @@ func (s *Service) tryNext(p *Peer) {
 	}
 }
 
-// follow goes to the leader that p named. It reports false if it named none, or itself.
+// follow switches to the leader that p has named. If p named none, or itself, follow switches to the next replica and
+// returns false.
 func (s *Service) follow(p *Peer, hint *metapb.Addr) bool {
 	a := attr.AddrFromPB(hint)
 	if a.Address == "" || attr.SameAddr(a, p.Addr) {

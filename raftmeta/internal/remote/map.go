@@ -13,7 +13,7 @@ import (
 	"rfs/transport/wire"
 )
 
-// mapCache has the newest map that the client saw.
+// mapCache holds the newest cluster map that the client has seen.
 type mapCache struct {
 	atomic.Pointer[placement.Map]
 	one chan struct{} // capacity 1: one caller fetches at a time
@@ -21,7 +21,7 @@ type mapCache struct {
 	near uint64 // selects the replica for maps and the follower for queries; Service.mu guards it
 }
 
-// put keeps the newer of the two and returns it.
+// put caches n unless the cached map is newer, and returns the cached map.
 func (m *mapCache) put(n *placement.Map) *placement.Map {
 	for old := m.Load(); (old == nil || old.Epoch <= n.Epoch) && !m.CompareAndSwap(old, n); {
 		old = m.Load()
@@ -55,11 +55,11 @@ func (s *Service) RefreshMap(ctx context.Context) (*placement.Map, error) {
 // CachedMap returns the newest map that the client has, or nil.
 func (s *Service) CachedMap() *placement.Map { return s.maps.Load() }
 
-// fetchMap brings the cached map up to date by the difference from it. If there is none, or it does not fit, fetchMap
-// reads the whole map.
+// fetchMap updates the cached map by fetching only the difference. If no difference is available, or it cannot be
+// applied, fetchMap reads the whole map.
 //
-// The first map comes from any replica, so that the leader is not alone with it when all clients of a site start at
-// once. It may be old. The leader then only has the difference to tell.
+// A client fetches its first map from any replica, which spreads the load when all clients of a site start at once.
+// That map may be stale, but the leader then has to send only the difference.
 func (s *Service) fetchMap(ctx context.Context, min rfs.Epoch) (*placement.Map, error) {
 	old := s.maps.Load()
 	if old == nil {
@@ -108,8 +108,8 @@ func (s *Service) readMap(ctx context.Context, old *placement.Map, q *metapb.Get
 	}
 }
 
-// askMap asks for a difference or a piece of the map. Only the leader knows the newest map. A map of which the client
-// has heard comes from the replica that it chose for that, so that the clients of a large site share the replicas.
+// askMap asks for a difference or a piece of the map. Only the leader knows the newest map. If the client wants the
+// difference to a known epoch, it first asks its chosen replica (askNear), which spreads the load of a large site.
 func (s *Service) askMap(ctx context.Context, q *metapb.GetMap) (*metapb.MapChunk, error) {
 	if q.GetHave() > 0 && q.GetMin() > 0 {
 		if chunk, err := s.askNear(ctx, q); err == nil {
@@ -136,8 +136,9 @@ func replyBytesFor(q *metapb.GetMap) int {
 
 var errNotNear = errors.New("the client's replica for maps leads, or has no such map")
 
-// askNear asks the client's replica for maps, once. It fails if that is the leader, or does not have the map yet. If
-// it does not answer, the client chooses another one.
+// askNear sends one request to the replica that this client has chosen for maps. It fails if that replica does not
+// have the map yet, or if it is the leader and the request is for a difference. If the replica does not answer, the
+// client chooses another for next time.
 func (s *Service) askNear(ctx context.Context, q *metapb.GetMap) (*metapb.MapChunk, error) {
 	s.mu.Lock()
 	near := s.maps.near
@@ -162,8 +163,8 @@ func (s *Service) askNear(ctx context.Context, q *metapb.GetMap) (*metapb.MapChu
 	return rep.GetMap(), nil
 }
 
-// tryMap asks one replica for a map. One that is dead costs little time. One that lives may take longer for a whole
-// map, because others want theirs too.
+// tryMap asks one replica for a map. The dial has a short timeout, so a dead replica costs little time. A request for
+// a whole map gets a longer one, because other clients may be fetching theirs too.
 func (s *Service) tryMap(ctx context.Context, p *Peer, q *metapb.GetMap) (*metapb.Response, error) {
 	dial, dialled := context.WithTimeout(ctx, leastAttempt)
 	defer dialled()
@@ -182,7 +183,7 @@ func (s *Service) tryMap(ctx context.Context, p *Peer, q *metapb.GetMap) (*metap
 	return rep, err
 }
 
-// Has reports whether the cluster has a version, or a later one, as far as the client knows.
+// Has reports whether the cluster version in the cached map is at least v.
 func (s *Service) Has(v placement.Version) bool {
 	m := s.maps.Load()
 	return m != nil && m.Has(v)

@@ -1,12 +1,12 @@
-// Package remote owns a client's connection to the metadata service: the replicas and which of them leads, the numbers
-// of commands, the lease of the session, and the newest cluster map. It knows no names and no files.
+// Package remote owns a client's connection to the metadata service: the replicas and which of them leads, the
+// sequence numbers of commands, the lease of the session, and the newest cluster map. It knows no names and no files.
 //
 //	Command, Query --> Do --> the replica that led last --"does not lead"--> the one that it names
 //	                              | no answer
 //	                              v
 //	                          the next replica; a pause after each round
 //
-// A command is sent again under its first (nonce, sequence) until it is answered, and so takes effect once.
+// A command is retried with the same (nonce, sequence) until it is answered, so it takes effect only once.
 package remote
 
 import (
@@ -50,14 +50,14 @@ type Service struct {
 	maps      mapCache
 	followers followers
 	lease     atomic.Pointer[lease] // nil: no session is open
-	lockWaits chan struct{}         // has an element for each wait for a lock that is at the service
+	lockWaits chan struct{}         // semaphore for MaxLockWaits
 
 	mu    sync.Mutex
 	peers []*Peer
 	lead  int // the peer to ask first
 }
 
-// lease says until when a session is known to be alive, by the monotonic clock. It never changes.
+// lease says until when a session is known to be alive, by the monotonic clock. A lease value is immutable.
 type lease struct {
 	session rfs.SessionID
 	until   time.Time
@@ -78,7 +78,7 @@ func New(cfg Config) *Service {
 	return s
 }
 
-// Close ends the calls under way, waits for the functions of Go, and closes the connections.
+// Close ends the calls under way, waits for the functions started by Service.Go, and closes the connections.
 func (s *Service) Close() {
 	s.stop()
 	s.wg.Wait()
@@ -99,7 +99,7 @@ func (s *Service) Nonce() uint64 { return s.nonce }
 // BeginLease makes id the open session.
 func (s *Service) BeginLease(id rfs.SessionID, until time.Time) { s.lease.Store(&lease{id, until}) }
 
-// RenewLease moves the end of a session's lease, unless the session has ended. One goroutine renews a session.
+// RenewLease extends a session's lease, unless the session has ended. Only one goroutine may renew a session.
 func (s *Service) RenewLease(id rfs.SessionID, until time.Time) {
 	if l := s.lease.Load(); l != nil && l.session == id {
 		s.lease.CompareAndSwap(l, &lease{id, until})
@@ -139,14 +139,14 @@ func (s *Service) Sequence() (seq uint64, end func()) {
 	return seq, func() { s.seqs.End(seq) }
 }
 
-// Command has cmd applied once and returns its answer.
+// Command sends cmd and returns its answer. The service applies it only once, even if it is resent.
 func (s *Service) Command(ctx context.Context, cmd *metapb.Command) (*metapb.Response, error) {
 	seq := s.seqs.Begin()
 	defer s.seqs.End(seq)
 	return s.CommandAs(ctx, seq, cmd)
 }
 
-// CommandAs is Command under a sequence number that the caller ends.
+// CommandAs is like Command, but uses a sequence number that the caller has obtained and must release (see Sequence).
 func (s *Service) CommandAs(ctx context.Context, seq uint64, cmd *metapb.Command) (*metapb.Response, error) {
 	cmd.Nonce, cmd.Seq, cmd.Ack = s.nonce, seq, s.seqs.Ack()
 	if cmd.Time == 0 {
@@ -157,14 +157,14 @@ func (s *Service) CommandAs(ctx context.Context, seq uint64, cmd *metapb.Command
 	return rep, s.Do(ctx, wire.OpMeta, req, rep, 0)
 }
 
-// Retry is Command that ends only with an answer or with ctx.
+// Retry is like Command, but keeps trying until it gets an answer or ctx ends.
 func (s *Service) Retry(ctx context.Context, cmd *metapb.Command) (*metapb.Response, error) {
 	seq := s.seqs.Begin()
 	defer s.seqs.End(seq)
 	return s.RetryAs(ctx, seq, cmd)
 }
 
-// RetryAs is Retry under a sequence number that the caller ends.
+// RetryAs is like Retry, but uses a sequence number that the caller has obtained and must release (see Sequence).
 func (s *Service) RetryAs(ctx context.Context, seq uint64, cmd *metapb.Command) (*metapb.Response, error) {
 	for {
 		rep, err := s.CommandAs(ctx, seq, cmd)
@@ -181,9 +181,9 @@ func IsAnswer(err error) bool {
 	return errors.As(err, &answer)
 }
 
-// CommandOrCancel is Command in a session. If the caller gives up before the answer, the client cancels the command in
-// the background: it has taken effect by then, or never will. A file that the command opened is closed again. settled
-// is called when one of the two is known.
+// CommandOrCancel is like Command, for a command in a session. If the caller gives up before the answer, the client
+// cancels the command in the background. After the cancellation, the command either has taken effect or never will,
+// and any file that it opened is closed again. settled is called after the answer or the cancellation.
 func (s *Service) CommandOrCancel(ctx context.Context, cmd *metapb.Command, settled func(answered bool)) (*metapb.Response, error) {
 	seq := s.seqs.Begin()
 	rep, err := s.CommandAs(ctx, seq, cmd)
@@ -210,7 +210,7 @@ func (s *Service) Query(ctx context.Context, q *metapb.Query, replyBytes int) (*
 		q.Session = uint32(s.Session())
 	}
 	if q.Session == 0 && (q.GetUseRange() != nil || q.GetEventDone() != nil) {
-		// Else a client's key would be refused for it.
+		// Without a session, the service would refuse this query from a client key.
 		return nil, ErrNoSession
 	}
 	q.Nonce = s.nonce
