@@ -23,18 +23,18 @@ import (
 // program.
 type Client struct {
 	cluster *connect.Cluster
-	first   *client.FS // of the first session; closing it closes its successors
+	first   *client.FS // the first session's FS; closing it also closes its successors
 	files   *resume.FS
 
-	uid, gid, umask uint32 // of new files
+	uid, gid, umask uint32 // applied to new files
 
-	ctx    context.Context // of all calls; Close cancels it
+	ctx    context.Context // context of all calls; Close cancels it
 	cancel context.CancelFunc
-	calls  sync.RWMutex // shared by the calls under way, whose buffers Close must not unmap
+	calls  sync.RWMutex // read-locked by running calls, so that Close does not unmap their buffers
 }
 
 // Open connects to the cluster that a client configuration names, such as /etc/rfs/client.toml. If the cluster does
-// not answer within the configuration's timeout (60 s by default), Open fails with rfs.ErrUnavailable, also without
+// not answer within the configuration's timeout (60 s by default), Open fails with rfs.ErrUnavailable, even without
 // soft = true.
 func Open(configPath string) (*Client, error) {
 	if _, err := os.Stat(configPath); err != nil { // LoadClient's error does not match fs.ErrNotExist, and names a flag
@@ -88,7 +88,8 @@ func umask() uint32 {
 
 // Close writes all unwritten bytes and names, closes the open files, and ends the session. It does not sync. Calls
 // under way fail with fs.ErrClosed. If the cluster does not answer, Close gives up after the configuration's timeout.
-// Small new files that the targets do not take can add 30 s. An error means that bytes or names may be lost.
+// It can take 30 s longer if the targets do not accept the data of small new files. An error means that bytes or names
+// may be lost.
 func (c *Client) Close() error {
 	c.cancel()
 	c.calls.Lock()
@@ -124,8 +125,8 @@ func (c *Client) call(f func() error) error {
 	return withErrno(err)
 }
 
-// withErrno returns the errno that a mount has for err. The errno stands alone, as os.IsNotExist needs it, unless err
-// is a fault of the cluster: a mount logs these, and here the caller gets the cause.
+// withErrno converts err to the errno that a mount would return. The errno is normally not wrapped, because
+// os.IsNotExist requires that. For a fault of the cluster, which a mount would log, the result also wraps the cause.
 func withErrno(err error) error {
 	errno, fault := mount.Errno(err)
 	if !fault {

@@ -9,7 +9,8 @@ import (
 )
 
 // ReadDir returns the next n entries of a directory, or io.EOF if there are no more. With n <= 0 it returns all that
-// are left, and no io.EOF. The entries are not sorted. One that exists all the while is returned exactly once.
+// are left, and no io.EOF. The entries are not sorted. An entry that exists throughout the listing is returned exactly
+// once.
 func (f *File) ReadDir(n int) ([]fs.DirEntry, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -4,10 +4,10 @@
 //	Open(configPath) -> Client -> OpenFile -> File: io.ReaderAt, io.WriterAt, io.ReadWriteSeeker
 //	                       \----> FS: an io/fs.FS, for fs.ReadFile, fs.ReadDir, fs.WalkDir, fs.Glob
 //
-// A Client is a client of the cluster as a mount is: every reader on every node sees a write that has returned.
+// A Client has the same consistency as a mount: once a write has returned, every reader on every node sees it.
 //
-// A Ring is for programs that have a mount. It needs no Client and no key, and takes the bytes of an *os.File without
-// FUSE. The sections below are about a Client.
+// A Ring is for programs that have a mount. It needs no Client and no key, and reads and writes an *os.File without
+// going through FUSE. The sections below are about a Client.
 //
 // # Paths and symbolic links
 //
@@ -18,9 +18,10 @@
 //
 // # Permissions
 //
-// The cluster key decides, not the user of the process. On a mount the kernel checks modes and ACLs. Here nothing
-// does: a program that can read the key file can read, change and remove every file, and its writes leave set-ID bits
-// and file capabilities in place. A program that acts for other users must check their rights itself.
+// Access depends on the cluster key, not on the user who runs the process. On a mount the kernel checks modes and
+// ACLs. Here nothing does: a program that can read the key file can read, change and remove every file, and its writes
+// leave set-ID bits and file capabilities in place. A program that acts for other users must check their rights
+// itself.
 //
 // New files belong to the effective user and group that the process had at Open, and get its umask of that time.
 // Set-group-ID directories, default ACLs and quotas apply as on a mount.
@@ -33,18 +34,19 @@
 //	Client.Close     the targets have all bytes, and the metadata service has all names
 //	File.Sync        the bytes, the size and the name survive a power failure of the whole cluster
 //
-// Close the Client before the program exits. Else it can lose the files and changes of names of its last 50 ms, and
-// other clients wait up to 30 s for the files and directories that it used.
+// Close the Client before the program exits. Otherwise the files and namespace changes of its last 50 ms can be lost,
+// and other clients wait up to 30 s for the files and directories that it used.
 //
 // # Outages
 //
 // Calls wait while the cluster does not answer, as on a hard mount. With soft = true in the configuration they fail
 // after its timeout. Client.Close ends calls that wait.
 //
-// A Client that was cut off for more than 30 s has lost its session. It makes a new one and takes its open files back,
-// with their unwritten bytes. A File fails with rfs.ErrSessionLost if it was removed meanwhile, or if it had unwritten
-// bytes and another client may have written it. So does a change whose outcome is unknown, and the next change in a
-// directory whose last changes were lost. After `rfs client evict` all calls fail with that error.
+// A Client that was cut off for more than 30 s has lost its session. It starts a new session and reopens its files,
+// keeping their unwritten bytes. A File fails with rfs.ErrSessionLost if it was removed meanwhile, or if it had
+// unwritten bytes and another client may have written it. The same error is returned for a change whose outcome is
+// unknown, and for the next change in a directory whose last changes were lost. After `rfs client evict` all calls
+// fail with that error.
 //
 // # Errors
 //

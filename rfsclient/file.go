@@ -15,8 +15,8 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// A File is an open file or directory. Its methods may be called from any goroutine. Calls of ReadAt and WriteAt run in
-// parallel; those that use the offset take turns.
+// A File is an open file or directory. Its methods may be called from any goroutine. Calls of ReadAt and WriteAt run
+// in parallel; calls that use the file offset are serialized.
 type File struct {
 	c      *Client
 	name   string
@@ -54,7 +54,7 @@ func (f *File) Stat() (fs.FileInfo, error) {
 	return info, nil
 }
 
-// ReadAt reads len(p) bytes at off. It returns io.EOF with fewer at the end of the file. Holes read as zeros.
+// ReadAt reads len(p) bytes at off. If the file ends first, it returns fewer bytes and io.EOF. Holes read as zeros.
 func (f *File) ReadAt(p []byte, off int64) (n int, err error) {
 	err = f.call("read", func() (err error) {
 		switch {
@@ -109,7 +109,7 @@ func (f *File) Write(p []byte) (n int, err error) {
 	return n, err
 }
 
-// write writes p at off or at the end, and returns where.
+// write writes p at off, or at the end of the file in append mode. It returns the offset that it used.
 func (f *File) write(p []byte, off int64) (at int64, n int, err error) {
 	err = f.call("write", func() (err error) {
 		switch {
@@ -166,7 +166,7 @@ func (f *File) Truncate(size int64) error {
 		if size < 0 || !f.writes() {
 			return syscall.EINVAL
 		}
-		if err := f.data.Flush(f.c.ctx); err != nil { // a file that was lost with a session must not cut another writer's bytes
+		if err := f.data.Flush(f.c.ctx); err != nil { // a file lost with its session must not truncate others' data
 			return err
 		}
 		_, err := f.c.files.Setattr(f.c.ctx, f.inode, attr.SetAttr{Size: &size})
@@ -185,9 +185,9 @@ func (f *File) Sync() error {
 	})
 }
 
-// Close sends the file's unwritten bytes to the targets, and reports their refusal. It does not wait for their disks,
-// nor for the bytes of a file that was just made or emptied: see Durability in the package's documentation. The file
-// is closed even if Close fails.
+// Close sends the file's unwritten bytes to the targets, and returns an error if the targets refuse them. It does not
+// wait for their disks, nor for the bytes of a file that was just made or emptied: see Durability in the package's
+// documentation. The file is closed even if Close fails.
 func (f *File) Close() error {
 	if f.closed.Swap(true) {
 		return pathError("close", f.name, fs.ErrClosed)

@@ -13,7 +13,7 @@ type ioFS struct{ c *Client }
 func (s ioFS) Open(name string) (fs.File, error) {
 	f, err := ifValid("open", name, s.c.Open)
 	if err != nil {
-		return nil, err // not a nil *File in the interface
+		return nil, err // avoid returning a typed nil
 	}
 	return f, nil
 }

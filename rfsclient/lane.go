@@ -10,28 +10,29 @@ import (
 )
 
 const (
-	// depth is how many requests of a batch are under way at most.
+	// depth limits how many requests of a batch are in flight.
 	depth = 256
-	// The stage of a lane grows from minStage to maxStage bytes. One request takes maxStaged of them at most.
+	// The stage of a lane grows from minStage to maxStage bytes. One request uses at most maxStaged bytes of it.
 	minStage, maxStage, maxStaged = 64 << 10, 8 << 20, 1 << 20
 )
 
-// A lane is the ring of one batch at a time. Bytes of memory that is not shared go through its stage.
+// A lane is a ring that serves one batch at a time. Buffers outside shared memory are copied through its stage, a
+// shared bounce buffer.
 type lane struct {
 	*ring.Ring
 	of    *Ring
 	slots [depth]slot
-	free  []uint64 // numbers of slots, which are the tags of their requests
+	free  []uint64 // indexes of free slots; a slot's index is the tag of its requests
 
 	stage  *ring.Region // nil until it is needed
-	staged int          // slots that have a part of the stage
-	filled int          // the end of these parts
+	staged int          // number of slots that use the stage
+	filled int          // end of the used part of the stage
 }
 
-// A slot carries out one IO, by one request after the other.
+// A slot carries out one IO as a sequence of requests.
 type slot struct {
 	busy    bool
-	io      int // its place in the batch
+	io      int // the IO's index in the batch
 	request ring.Request
 	window  []byte // its part of the stage, or nil
 	rebound bool
@@ -57,7 +58,7 @@ func (l *lane) close() error {
 	return errors.Join(l.Close(), l.stage.Close())
 }
 
-// run carries out a batch. If the mount leaves the session, it returns the part that it has not begun.
+// run carries out a batch. If the mount ends the session, run returns the IOs that it has not started.
 func (l *lane) run(ios []IO) []IO {
 	for next := 0; ; {
 		for next < len(ios) && len(l.free) > 0 && l.begin(ios, next) {
@@ -120,7 +121,7 @@ func (l *lane) begin(ios []IO, i int) bool {
 	return true
 }
 
-// resetStage empties the stage, and gives it space for the next IOs. It reports whether there is one.
+// resetStage empties the stage, and grows it to fit the next IOs. It reports whether the stage is usable.
 func (l *lane) resetStage(ios []IO) bool {
 	size := 0
 	for i := range ios[:min(len(ios), depth)] {
@@ -135,7 +136,7 @@ func (l *lane) resetStage(ios []IO) bool {
 		return l.stage != nil && len(l.stage.Bytes) >= min(len(ios[0].Buf), maxStaged)
 	}
 	if l.stage != nil {
-		_ = l.stage.Close() // else it ends with the session
+		_ = l.stage.Close() // on failure it is freed with the session
 	}
 	l.stage = larger
 	return true
@@ -154,7 +155,7 @@ func (l *lane) add(x *IO, s *slot) {
 	l.Add(s.request)
 }
 
-// complete takes the result of a request, and adds the next one of its IO or ends that.
+// complete handles the result of a request. It queues the IO's next request, or frees its slot if the IO is done.
 func (l *lane) complete(x *IO, c ring.Completion) {
 	s := &l.slots[c.Tag]
 	if l.advance(x, s, c) {
@@ -193,7 +194,8 @@ func (l *lane) advance(x *IO, s *slot, c ring.Completion) bool {
 	return false
 }
 
-// abandon leaves the IOs under way to the kernel, since the mount has left the session. No lane is used after that.
+// abandon finishes the IOs in flight by system calls, after the mount has ended the session. No lane is used after
+// that.
 func (l *lane) abandon(ios []IO) {
 	l.of.ended.Store(true)
 	for i := range l.slots {

@@ -5,7 +5,7 @@ import (
 	"log/slog"
 )
 
-// logger returns the program's log without the levels below Warn, at which each connection has a line.
+// logger returns the default logger, limited to warnings and errors. Lower levels would log every connection.
 func logger() *slog.Logger { return slog.New(warnings{slog.Default().Handler()}) }
 
 type warnings struct{ slog.Handler }

@@ -22,7 +22,7 @@ func (c *Client) Lstat(name string) (fs.FileInfo, error) {
 func (c *Client) stat(op, name string, follow bool) (fs.FileInfo, error) {
 	var e entry
 	err := c.byPath(func() (err error) {
-		if e, err = c.find(name, follow); err == nil && e.attr.Writers { // only Getattr asks them for the size
+		if e, err = c.find(name, follow); err == nil && e.attr.Writers { // only Getattr asks writers for the size
 			e.attr, err = c.files.Getattr(c.ctx, e.attr.Inode)
 		}
 		return err
@@ -39,7 +39,7 @@ func (c *Client) Mkdir(name string, perm fs.FileMode) error {
 	return pathError("mkdir", name, c.mknod(name, attr.MknodSpec{Mode: mode, Umask: c.umask}))
 }
 
-// MkdirAll makes a directory and those above it that are missing. A directory that exists is no error.
+// MkdirAll creates a directory and any missing parents. It is not an error if the directory already exists.
 func (c *Client) MkdirAll(name string, perm fs.FileMode) error {
 	err := c.Mkdir(name, perm)
 	if parent, _ := path.Split(strings.TrimRight(name, "/")); parent != "" && errors.Is(err, fs.ErrNotExist) {

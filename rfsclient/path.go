@@ -13,7 +13,8 @@ import (
 const (
 	// maxSymlinks is how many symbolic links one path may pass, as in Linux.
 	maxSymlinks = 40
-	// maxWalks is how often a call walks its path while other clients keep removing what it finds.
+	// maxWalks limits how often a call resolves its path again because other clients keep removing the inodes that it
+	// finds.
 	maxWalks = 16
 )
 
@@ -30,7 +31,7 @@ func (e *entry) exists() bool { return e.attr.Inode != 0 }
 // dots reports whether the path ends in "." or "..", or is the root. Such an entry cannot be removed or renamed.
 func (e *entry) dots() bool { return e.name == "." || e.name == ".." }
 
-// walk looks a path up. It follows the symbolic links in the path, but one at its end only with follow.
+// walk resolves a path. It follows symbolic links, but a link in the last component only if follow is set.
 func (c *Client) walk(path string, follow bool) (e entry, err error) {
 	if path == "" {
 		return e, syscall.ENOENT
@@ -93,7 +94,8 @@ func (e *entry) check() error {
 	return nil
 }
 
-// byPath is call for an f that walks paths. f runs again if another client has removed an inode that it found.
+// byPath is like call, for a function that resolves paths. It runs f again if another client has removed an inode that
+// f found.
 func (c *Client) byPath(f func() error) error {
 	return c.call(func() error {
 		for range maxWalks {

@@ -22,19 +22,19 @@ import (
 // come from package os, so the kernel checks names and permissions, and the program needs no cluster key. Its methods
 // may be called from any goroutine.
 //
-// The results are always those of the file's own ReadAt and WriteAt. A Ring calls these for files of other file
-// systems and of mounts without rings, and for requests that the mount leaves to the kernel.
+// The results are always those of the file's own ReadAt and WriteAt. A Ring falls back on those methods for files of
+// other file systems and of mounts without rings, and for requests that the mount leaves to the kernel.
 type Ring struct {
 	session *ring.Session // nil: the mount has no rings
 	device  uint64
 	ended   atomic.Bool // the mount has left the session
 
-	life   sync.RWMutex // calls hold it for reading; before mu
+	life   sync.RWMutex // calls hold it for reading; acquired before mu
 	closed bool
 
 	mu      sync.Mutex
 	files   map[weak.Pointer[os.File]]binding
-	buffers []*ring.Region // by address
+	buffers []*ring.Region // sorted by address
 	idle    []*lane
 	lanes   int
 }
@@ -51,9 +51,9 @@ type IO struct {
 	Err error
 }
 
-// OpenRing returns a Ring for the mount that has a directory or file. It fails only if it cannot open that.
+// OpenRing returns a Ring for the mount that contains path. It fails only if path cannot be opened.
 func OpenRing(path string) (*Ring, error) {
-	f, err := os.OpenFile(path, os.O_RDONLY|unix.O_NONBLOCK, 0) // a FIFO would wait
+	f, err := os.OpenFile(path, os.O_RDONLY|unix.O_NONBLOCK, 0) // opening a FIFO would otherwise block
 	if err != nil {
 		return nil, err
 	}
@@ -61,7 +61,7 @@ func OpenRing(path string) (*Ring, error) {
 	r := &Ring{files: map[weak.Pointer[os.File]]binding{}}
 	control(f, func(fd int) {
 		if r.device = deviceOf(fd); r.device != 0 {
-			r.session, _ = ring.Connect(fd) // without one, calls use the kernel
+			r.session, _ = ring.Connect(fd) // without a session, calls go through the kernel
 		}
 	})
 	return r, nil
@@ -87,12 +87,12 @@ func (r *Ring) Close() (err error) {
 	return errors.Join(err, r.session.Close())
 }
 
-// Alloc returns size bytes of zeros that the mount reads into and writes from directly; any other memory costs a copy.
-// If the mount has no rings, or the user's limits are reached, they are plain memory. Alloc takes system calls, so
+// Alloc returns a zeroed buffer of size bytes that the mount can access directly; any other memory costs a copy. If
+// the mount has no rings, or the user's limits are reached, it returns ordinary memory. Alloc makes system calls, so
 // allocate a few large buffers and slice them.
 //
-// The garbage collector does not know a shared buffer. Its use after Free or Close crashes the program, as that of a
-// mapping after munmap(2).
+// A shared buffer is not managed by the garbage collector. Using it after Free or Close crashes the program, like
+// using a mapping after munmap(2).
 func (r *Ring) Alloc(size int) []byte {
 	r.life.RLock()
 	defer r.life.RUnlock()
@@ -110,7 +110,7 @@ func (r *Ring) Alloc(size int) []byte {
 	return b.Bytes[:size:size]
 }
 
-// Free frees a buffer of Alloc. It ignores other memory.
+// Free frees a buffer that Alloc returned. It ignores other memory.
 func (r *Ring) Free(buf []byte) error {
 	r.life.RLock()
 	defer r.life.RUnlock()
@@ -126,14 +126,14 @@ func (r *Ring) Free(buf []byte) error {
 	return b.Close()
 }
 
-// ReadAt is f.ReadAt.
+// ReadAt is like f.ReadAt, but goes through the ring.
 func (r *Ring) ReadAt(f *os.File, p []byte, off int64) (int, error) {
 	one := [1]IO{{File: f, Buf: p, Offset: off}}
 	err := r.Batch(one[:])
 	return one[0].N, err
 }
 
-// WriteAt is f.WriteAt.
+// WriteAt is like f.WriteAt, but goes through the ring.
 func (r *Ring) WriteAt(f *os.File, p []byte, off int64) (int, error) {
 	one := [1]IO{{File: f, Buf: p, Offset: off, Write: true}}
 	err := r.Batch(one[:])
@@ -196,12 +196,12 @@ func (r *Ring) takeLane() (l *lane) {
 
 func address(p []byte) uintptr { return uintptr(unsafe.Pointer(unsafe.SliceData(p))) }
 
-// search returns the place of p among the buffers, and whether one begins with it. mu is held.
+// search returns the position of p's address in r.buffers, and whether a buffer starts exactly there. mu is held.
 func (r *Ring) search(p []byte) (int, bool) {
 	return slices.BinarySearchFunc(r.buffers, address(p), func(b *ring.Region, at uintptr) int { return cmp.Compare(address(b.Bytes), at) })
 }
 
-// bufferOf returns the shared buffer that has p, or nil, and where p begins in it.
+// bufferOf returns the shared buffer that contains p, or nil, and p's offset in it.
 func (r *Ring) bufferOf(p []byte) (*ring.Region, int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -218,13 +218,15 @@ func (r *Ring) bufferOf(p []byte) (*ring.Region, int) {
 	return nil, 0
 }
 
-// A binding has the number by which requests name a file. It is 0 for a file that is not on the mount.
+// A binding holds the number by which requests refer to a file. The number is 0 if the file cannot use the ring, for
+// example because it is on another file system.
 type binding struct {
 	number  uint32
 	appends bool
 }
 
-// bindingOf returns a file's binding. It makes a new one if there is none, or only the one with the number stale.
+// bindingOf returns a file's binding. It binds the file if it has no binding yet, or if the cached number is the one
+// passed as stale.
 func (r *Ring) bindingOf(f *os.File, stale uint32) binding {
 	key := weak.Make(f)
 	r.mu.Lock()

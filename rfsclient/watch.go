@@ -13,8 +13,8 @@ import (
 )
 
 var (
-	// ErrBehind is the error of a Watcher whose next changes the cluster no longer has. The program watches anew, and
-	// then reads the tree again.
+	// ErrBehind means that a Watcher has fallen so far behind that the cluster has discarded its next changes. The
+	// program should start a new watch, and then read the tree again.
 	ErrBehind = subtree.ErrBehind
 	// ErrRemoved is the error of a Watcher whose directory was removed.
 	ErrRemoved = subtree.ErrGone
@@ -37,18 +37,18 @@ const (
 // A Change is what a program on any node has done to a name.
 type Change struct {
 	Op    Op
-	Path  string // as it was at that moment; it begins with the name that Watch got
+	Path  string // the path at the time of the change; it starts with the name passed to Watch
 	IsDir bool
 	Inode uint64 // the same for both halves of a move
 	Time  time.Time
-	// Cursor is the WatchOptions.Since with which a later Watch goes on after this change.
+	// Cursor can be passed as WatchOptions.Since to resume watching after this change.
 	Cursor string
 }
 
 // WatchOptions says what a Watcher returns.
 type WatchOptions struct {
-	Recursive bool   // the changes in all directories below, too
-	Since     string // a cursor; empty: from the next change on
+	Recursive bool   // also watch all subdirectories
+	Since     string // cursor to resume from; if empty, start with the next change
 }
 
 // A Watcher reads the changes of a directory or a file. It costs the cluster nothing while nobody calls Next, and
@@ -74,7 +74,8 @@ func (c *Client) Watch(name string, o WatchOptions) (*Watcher, error) {
 	return w, nil
 }
 
-// Next waits for changes until ctx ends, and returns them in their order. After an error it goes on where it was.
+// Next waits for changes until ctx ends, and returns them in order. After an error, the next call resumes at the same
+// position.
 func (w *Watcher) Next(ctx context.Context) (all []Change, _ error) {
 	err := w.c.await(ctx, func(ctx context.Context) error {
 		changes, err := w.from.Next(ctx)
@@ -115,8 +116,8 @@ func (c *Client) places() subtree.Opener {
 	})
 }
 
-// await is like call, but also ends with the caller's context. That context and the stream have errors for which a
-// mount has no errno.
+// await is like call, but also ends with the caller's context. Errors of that context and of the change stream are
+// returned unchanged, because they have no errno.
 func (c *Client) await(caller context.Context, f func(context.Context) error) error {
 	ctx, cancel := context.WithCancel(c.ctx) // the caller's deadline would shorten each request
 	defer cancel()
