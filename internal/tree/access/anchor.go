@@ -18,7 +18,7 @@ type Service interface {
 	ChangeSubtree(context.Context, *metapb.SubtreeCommand) (*metapb.SubtreeReply, error)
 }
 
-// PageBytes is the size of an answer of the Service. A mount asks for less.
+// PageBytes is the page size requested from the Service. A mount requests smaller pages.
 const PageBytes = 256 << 10
 
 // An Anchor is an open file or directory of rfs, from which requests about hashes and subtrees start. Its Service

@@ -26,7 +26,7 @@ type direct struct {
 	top      rfs.InodeID
 	dirs     *sync.Map // inodes by their paths
 	uid, gid uint32    // the owner of new files
-	groups   []int     // the groups that files may get; nil allows any
+	groups   []int     // the groups to which files may be assigned; nil allows any
 }
 
 // FactsOfAttr returns the facts of a file in a cluster.
@@ -256,7 +256,7 @@ func flock(ctx context.Context, files *resume.FS, ino rfs.InodeID) (unlock func(
 
 func (direct) Close() {}
 
-// A DirectFile is a File of a client.
+// A DirectFile is a File that is accessed through the process's own client.
 type DirectFile struct {
 	*resume.File
 	FS *resume.FS

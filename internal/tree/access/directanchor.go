@@ -50,7 +50,8 @@ func (l Location) openDirect(ctx context.Context, reader *merkle.Reader) (_ Anch
 		return nil, false, err
 	}
 	named, err := files.Lookup(ctx, dir.Inode, name)
-	p.dir, p.below, p.records = dir.Inode, [][]byte{[]byte(name)}, named.Inode == top.Inode // else it is a symbolic link
+	// The inodes differ if the name is a symbolic link.
+	p.dir, p.below, p.records = dir.Inode, [][]byte{[]byte(name)}, named.Inode == top.Inode
 	return p, p.records, err
 }
 
@@ -125,7 +126,7 @@ func (p *directAnchor) spans(ctx context.Context, dir []string, files []ToHash) 
 		return nil, err
 	}
 	all := make([]recorder.Span, min(len(files), attr.MaxHashed))
-	_ = parallel.For(len(all), len(all), func(i int) (err error) { // each file keeps its error
+	_ = parallel.For(len(all), len(all), func(i int) (err error) { // errors are stored per file
 		a := d
 		if files[i].Name != "" {
 			a, err = p.Files.Lookup(ctx, d.Inode, files[i].Name)
@@ -137,7 +138,7 @@ func (p *directAnchor) spans(ctx context.Context, dir []string, files []ToHash) 
 			err = merkle.ErrChanged
 		}
 		all[i] = recorder.Span{Inode: a.Inode, Size: a.Size, Like: files[i].Like, Err: err}
-		if a.Inode == files[i].Inode { // all files of one command have the same stamp
+		if a.Inode == files[i].Inode { // a stamp alone is not enough: the files of one command share it
 			all[i].Seen = files[i].Seen
 		}
 		return nil

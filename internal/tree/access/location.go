@@ -17,7 +17,7 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// Meta is the metadata service, as session.Client has it.
+// Meta is the part of session.Client that this package uses.
 type Meta interface {
 	Service
 	recorder.Meta
@@ -27,7 +27,7 @@ type Meta interface {
 type Cluster struct {
 	Name  string // as in NAME:/path
 	Files *resume.FS
-	Meta  recorder.Meta // must be a whole Meta for an Anchor to change anything
+	Meta  recorder.Meta // must also implement this package's Meta if an Anchor is to make changes
 }
 
 // NewCluster wraps a client. The Cluster is valid as long as the client's session, and need not be closed.
@@ -38,7 +38,7 @@ func NewCluster(of *client.FS, meta Meta) *Cluster {
 // A Path leads from the top of a tree to a name.
 type Path []string
 
-// With returns the path of a name in the directory p. The top has no name.
+// With returns p extended by name. The empty name, which the top of a tree has, leaves p unchanged.
 func (p Path) With(name string) Path {
 	if name == "" {
 		return p
@@ -77,7 +77,7 @@ func (l Location) Below(names Path) Location {
 	return Location{l.Cluster, l.Path + path.Join(names...)}
 }
 
-// Split returns the location of the directory that has l, and the name there. The root has no name.
+// Split returns the parent directory of l and the last name of its path. For the root, the name is empty.
 func (l Location) Split() (dir Location, name string) {
 	above, name := path.Split(strings.TrimRight(l.Path, "/"))
 	if name == "" {
@@ -162,6 +162,6 @@ func (l Location) IsMountPoint() bool {
 	if unix.Statx(unix.AT_FDCWD, l.Path, flags, 0, &st) != nil || unix.Statx(unix.AT_FDCWD, dir.Path, flags, 0, &above) != nil {
 		return false
 	}
-	// Linux has the attribute since 5.8.
+	// STATX_ATTR_MOUNT_ROOT needs Linux 5.8, so also compare the devices.
 	return st.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0 || st.Dev_major != above.Dev_major || st.Dev_minor != above.Dev_minor
 }

@@ -38,7 +38,7 @@ func (m mounted) in(name string, do func(dir *Folder, name string) error) error 
 	return do(dir, name)
 }
 
-// at calls do with a descriptor of O_PATH.
+// at opens a path with O_PATH and calls do with the file.
 func (m mounted) at(name string, do func(*os.File) error) error {
 	return m.in(name, func(dir *Folder, name string) error {
 		f, err := dir.OpenFile(name, unix.O_PATH|unix.O_NOFOLLOW, 0)
@@ -220,7 +220,7 @@ func (m mounted) lockTop() (func(), error) {
 		f.Close()
 		return nil, rfs.ErrWouldBlock
 	}
-	return func() { f.Close() }, nil // also where the file system has no such locks
+	return func() { f.Close() }, nil // this also succeeds on a file system without OFD locks
 }
 
 func (m mounted) Lock(ctx context.Context, name string) (func(), error) {
@@ -290,7 +290,7 @@ func (m MountedFile) TryLock(context.Context) (func(), bool) {
 	return func() { _ = unix.Flock(int(m.F.Fd()), unix.LOCK_UN) }, !errors.Is(err, unix.EWOULDBLOCK)
 }
 
-// CloneTo relies on os.File.ReadFrom, which calls copy_file_range(2), and copies by itself between two mounts.
+// CloneTo relies on os.File.ReadFrom, which uses copy_file_range(2) and falls back to an ordinary copy across mounts.
 func (m MountedFile) CloneTo(_ context.Context, to File, off, n int64) (int64, error) {
 	out := to.(MountedFile).F
 	for _, f := range []*os.File{m.F, out} {

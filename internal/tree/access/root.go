@@ -50,8 +50,8 @@ func (t *Root) Close() error {
 	return t.Root.Close()
 }
 
-// Enter opens the parent directory of a path, and returns it with the path's last name. The caller must leave the
-// Folder afterwards.
+// Enter opens the parent directory of a path, and returns it with the path's last name. The caller must release the
+// Folder with Leave.
 func (t *Root) Enter(path string) (f *Folder, name string, err error) {
 	dir, name := filepath.Split(path)
 	dir = filepath.Clean(dir)
@@ -86,8 +86,8 @@ func (t *Root) Leave(f *Folder) {
 	}
 }
 
-// OpenRegular opens a regular file for reading. It fails if another file has taken its place, or a link leads
-// elsewhere.
+// OpenRegular opens a regular file for reading. It fails if the path is a symbolic link or any other type of file, or
+// is replaced during the call.
 func (t *Root) OpenRegular(path string) (*os.File, fs.FileInfo, error) {
 	f, err := t.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0) // a pipe would wait for a writer
 	if err != nil {
@@ -104,8 +104,8 @@ func (t *Root) OpenRegular(path string) (*os.File, fs.FileInfo, error) {
 	return f, info, nil
 }
 
-// OpenPart opens the part file of a copy, or makes it if no earlier try did. It removes anything else that has this
-// name, also a part that is hard-linked elsewhere.
+// OpenPart opens the part file of a copy, and creates it unless an earlier attempt has left one. If the name is not a
+// regular file, or has other hard links, OpenPart replaces it.
 func (t *Root) OpenPart(path string) (*os.File, error) {
 	f, err := t.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600)
 	if !errors.Is(err, os.ErrExist) {
@@ -125,8 +125,8 @@ func (t *Root) OpenPart(path string) (*os.File, error) {
 	return t.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600)
 }
 
-// KeepsOwners reports whether copies belong to their sources' owners. Copies that root makes do, as with cp -a, tar and
-// rsync -a. Copies of other users belong to them, and lose their set-user-ID bits, which meant the old owner.
+// KeepsOwners reports whether copies preserve ownership. They do for root, as with cp -a, tar and rsync -a. Any other
+// user becomes the owner of the copies, which lose their set-user-ID bits because those referred to the old owner.
 func KeepsOwners() bool { return os.Geteuid() == 0 }
 
 // FileMode converts an st_mode to an fs.FileMode.

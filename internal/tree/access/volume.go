@@ -15,8 +15,8 @@ import (
 
 type FileID struct{ Dev, Ino uint64 }
 
-// A Volume is a directory with all below it, on a mount or in a client. Paths begin at that directory. No call
-// follows a symbolic link at the end of a path, or leaves the volume. Several goroutines may call at once.
+// A Volume is a directory tree, accessed through a mount or a client. Paths are relative to its top. No method follows
+// a symbolic link at the end of a path, or leaves the volume. A Volume is safe for concurrent use.
 type Volume interface {
 	Lstat(ctx context.Context, name string) (Facts, error)
 	// List returns the entries of a directory. If it fails only for some names, it still returns all names, and gives
@@ -30,7 +30,7 @@ type Volume interface {
 	// Edit opens a regular file for writing, and creates it if necessary. It replaces a symbolic link or a
 	// hard-linked file, so that the writes cannot reach another path.
 	Edit(ctx context.Context, name string) (File, error)
-	// Mknod makes a name of any other type.
+	// Mknod creates a directory, a symbolic link or a special file.
 	Mknod(ctx context.Context, name string, spec attr.MknodSpec) error
 	Link(ctx context.Context, old, name string) error
 	Rename(ctx context.Context, old, name string) error
@@ -84,11 +84,12 @@ type File interface {
 	// TryLock takes the flock of the file, unless another process holds it. It always succeeds on a file system
 	// without locks.
 	TryLock(ctx context.Context) (unlock func(), ok bool)
-	// CloneTo shares or copies up to n bytes to the same offset of a file of the same kind. It returns 0 at the end.
+	// CloneTo clones or copies up to n bytes to the same offset in another File of the same implementation. It returns
+	// 0 at the end of the file.
 	CloneTo(ctx context.Context, to File, off, n int64) (int64, error)
 }
 
-// Facts is the part of attr.Attr that a plan keeps of each name.
+// Facts is the subset of attr.Attr that a sync's plan keeps for each name.
 type Facts struct {
 	ID                          FileID
 	Mode, UID, GID, Nlink, Rdev uint32
@@ -110,7 +111,7 @@ func IsMissing(err error) bool {
 	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, rfs.ErrNotFound)
 }
 
-// IsNotDir reports whether an error says that a name on a path is no directory.
+// IsNotDir reports whether err means that a path component is not a directory.
 func IsNotDir(err error) bool {
 	return errors.Is(err, syscall.ENOTDIR) || errors.Is(err, rfs.ErrNotDir)
 }

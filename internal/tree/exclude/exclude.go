@@ -25,7 +25,7 @@ import (
 	"rfs/internal/base/textfile"
 )
 
-// A List has patterns. The zero List matches nothing.
+// A List is a set of patterns. The zero List matches nothing.
 type List struct {
 	all   []rule
 	empty []string // the files that had no pattern
@@ -33,7 +33,7 @@ type List struct {
 
 // A rule is a pattern for paths.
 type rule struct {
-	text, origin string // as it was written, and "FILE:LINE: " if that was in a file
+	text, origin string // the pattern as written, and "FILE:LINE: " if it came from a file
 	glob         Glob   // matches the last name or, if whole is set, "/" plus the path
 	whole        bool
 	dirsOnly     bool
@@ -107,7 +107,7 @@ func parse(text string) (r rule, err error) {
 // HasWildcard reports whether a pattern is more than a name or a path.
 func HasWildcard(text string) bool { return strings.ContainsAny(text, "*?[") }
 
-// clean returns a pattern with single slashes, and with none at its end.
+// clean removes repeated and trailing slashes from a pattern, and turns a leading "./" into "/".
 func clean(text string) (string, error) {
 	names, top := strings.FieldsFunc(text, func(r rune) bool { return r == '/' }), ""
 	if len(names) > 1 && names[0] == "." { // find(1) and shells write ./build

@@ -21,7 +21,7 @@ type step struct {
 	kind   kind
 	text   string    // the source text; for a literal, its last byte is the one to match
 	ranges [][2]rune // for a set, the first and last member of each range
-	not    bool      // the set has all but these
+	not    bool      // the set is negated
 }
 
 type kind uint8

@@ -40,8 +40,8 @@ func appendMember(b []byte, c rune) []byte {
 	return append(b, string(c)...)
 }
 
-// Stored returns the patterns for a rule of the purge. It drops a slash at the end, so that "software/" also spares a
-// symbolic link of that name.
+// Stored returns the patterns as a purge rule stores them. It drops a trailing slash, so that "software/" also spares
+// a symbolic link of that name.
 func (l *List) Stored() (all [][]byte, _ error) {
 	for _, r := range l.all {
 		body, _ := clean(r.text) // Add has checked it
@@ -60,7 +60,7 @@ func NeedsVersion7(pattern []byte) bool {
 	return bytes.Contains(pattern, []byte("**")) || bytes.IndexByte(pattern, '/') > 0
 }
 
-// Exemptions are the stored patterns of a rule of the purge.
+// Exemptions are the compiled patterns of a purge rule.
 type Exemptions struct {
 	list List
 	// twofold has the patterns that path.Match interprets differently. A file is exempt if either interpretation
@@ -83,7 +83,8 @@ func Exempt(patterns [][]byte) *Exemptions {
 	return e
 }
 
-// Match reports whether a pattern matches a path from the rule's directory. It does not look at the directories above.
+// Match reports whether a pattern matches a path relative to the rule's directory. It does not check the path's
+// ancestors.
 func (e *Exemptions) Match(below []byte, isDir bool) bool {
 	if len(e.list.all) > 0 && e.list.match(append(append(append(make([]byte, 0, usualPath), '/'), below...), '/'), isDir) {
 		return true

@@ -57,7 +57,7 @@ type differ struct {
 	a, b *Tree
 }
 
-// compare returns those pairs of a directory that differ.
+// compare compares pairs of entries in a directory, and returns the pairs that differ.
 func (r *differ) compare(ctx context.Context, dir Path, all []Difference) ([]Difference, error) {
 	var files [2][]*Entry
 	var dirs []*Difference
@@ -88,7 +88,7 @@ func (r *differ) compare(ctx context.Context, dir Path, all []Difference) ([]Dif
 	}
 	all = slices.DeleteFunc(all, func(d Difference) bool { return d.Kind == "" && d.Err == nil && len(d.Below) == 0 })
 	found := slices.Clone(all)
-	for i := range found { // so that the listings are freed
+	for i := range found { // copy the entries, so that the listings can be garbage collected
 		found[i].A, found[i].B = clone(found[i].A), clone(found[i].B)
 	}
 	return found, err

@@ -82,7 +82,8 @@ func SumOf(all []Entry) (merkle.Sum, recorder.Attrs) {
 // and itself fails only if ctx ends.
 func (t *Tree) HashFiles(ctx context.Context, dir Path, all []*Entry) error {
 	all = slices.DeleteFunc(slices.Clone(all), func(e *Entry) bool { return !e.IsFile() || e.Sum.Known() || e.Err != nil })
-	slices.SortStableFunc(all, func(a, b *Entry) int { return cmp.Compare(a.Inode, b.Inode) }) // neighbours share packs
+	// Sort by inode, because files with neighbouring numbers share packs.
+	slices.SortStableFunc(all, func(a, b *Entry) int { return cmp.Compare(a.Inode, b.Inode) })
 	var batches [][]*Entry
 	for first, i, bytes := 0, 0, int64(0); i < len(all); i++ {
 		if bytes += all[i].Size; i+1 == len(all) || i+1-first == attr.MaxHashed || bytes+all[i+1].Size > batchBytes || all[i].hints().Like != all[i+1].hints().Like {
@@ -128,7 +129,7 @@ func (t *Tree) hashRest(ctx context.Context, dir Path, file *Entry, first merkle
 	return merkle.Root(roots), nil
 }
 
-// Leaves returns all leaves of a file, which must still have its size.
+// Leaves returns all leaves of a file. It fails if the file's size has changed.
 func (t *Tree) Leaves(ctx context.Context, dir Path, file *Entry) ([]merkle.Sum, error) {
 	spans := make([][]merkle.Sum, merkle.Spans(file.Size))
 	err := t.spare.For(ctx, len(spans), func(ctx context.Context, i int) (err error) {

@@ -26,7 +26,7 @@ type Entry struct {
 	Inode       uint64 // files are read in this order
 	Size, Ctime int64
 	Writers     bool   // the file is open for writing, so its size may be out of date
-	Mounted     bool   // it is a directory on another file system than the one above
+	Mounted     bool   // the entry is a directory on a different file system than its parent
 	Err         error  // why a file could not be hashed
 	Hints       *Hints // may be nil
 }
@@ -57,7 +57,7 @@ type Counts struct {
 	Read  int64 `json:"bytes_read"` // bytes read by this process or by the mount
 }
 
-// Options are those of a Tree.
+// Options configure a Tree.
 type Options struct {
 	// Jobs is how many requests are under way at once, and how many leaves this process hashes at once. It must be at
 	// least 1.
@@ -68,16 +68,16 @@ type Options struct {
 	Skip func(at Path, isDir bool) bool
 	// WithMounts reads a local tree through the kernel, since recorded hashes know nothing of the mounts inside it.
 	WithMounts bool
-	// Pace is that of merkle.Reader, for a tree in a Cluster.
+	// Pace sets merkle.Reader.Pace. It applies only to a tree in a Cluster.
 	Pace func(ctx context.Context, bytes int64)
 }
 
-// A Tree is a file, or a directory with all below it. Its methods may be called from any goroutine. Their errors are
-// *fs.PathError, or that of ctx.
+// A Tree is a file, or a directory with everything below it. It is safe for concurrent use. Its methods fail with an
+// *fs.PathError or with the context's error.
 type Tree struct {
 	// Top is the entry of the tree itself, without a name.
 	Top Entry
-	// Records says that hashes are recorded there, so that the next run need not read the files again.
+	// Records is true if the tree's hashes are recorded, so that the next run need not read the files again.
 	Records bool
 	access.Location
 
@@ -104,7 +104,8 @@ func Open(ctx context.Context, at access.Location, o Options) (*Tree, error) {
 			return nil, t.failed(nil, err)
 		}
 	}
-	if t.Top, err = t.Stat(ctx, nil); err == nil && !t.Top.IsFile() && !t.Top.IsDir() { // the hash of /dev/stdin would say nothing of its bytes
+	// Reject special files such as /dev/stdin, whose hash would not depend on their content.
+	if t.Top, err = t.Stat(ctx, nil); err == nil && !t.Top.IsFile() && !t.Top.IsDir() {
 		err = t.failed(nil, errors.New("it is neither a regular file nor a directory"))
 	}
 	if err != nil {

@@ -45,10 +45,10 @@ const (
 	ofLink
 )
 
-// A Sum is a hash. Zero stands for one that is not known.
+// A Sum is a hash. The zero value means that the hash is unknown.
 type Sum [sha256.Size]byte
 
-// SumOf returns the hash in b, or zero if b is none.
+// SumOf converts b to a Sum. It returns zero if b has the wrong length.
 func SumOf(b []byte) Sum {
 	if len(b) != len(Sum{}) {
 		return Sum{}
@@ -110,7 +110,7 @@ func Span(size int64, span int) (off, end int64, leaves int) {
 	return off, end, int((end - off + LeafSize - 1) / LeafSize)
 }
 
-// Link returns the hash of a symbolic link. Without a target it is that of a pipe, socket or device.
+// Link returns the hash of a symbolic link. An empty target gives the hash of a pipe, socket or device.
 func Link(target []byte) Sum { return hash(ofLink, target) }
 
 // An Entry is a name in a directory.

@@ -1,8 +1,8 @@
 // Package paging reads a directory that the metadata service hands out in pages.
 //
-// Each entry has a cookie, and the request for a page names the cookie of the last entry before it. The service keeps
-// nothing between two requests. So a reader may stop at any time, and may remove entries while it reads: an entry that
-// exists all the while comes exactly once.
+// Each entry has a cookie, and a request for a page passes the cookie of the preceding entry. The service keeps no
+// state between requests. So a reader may stop at any time, and may remove entries while it reads. An entry that
+// exists throughout the listing is returned exactly once.
 package paging
 
 import (
@@ -24,7 +24,7 @@ type Cursor[E any] struct {
 	last   bool
 }
 
-// ReadDir is the method of that name of a client.
+// ReadDir is the signature of a client's ReadDir method.
 type ReadDir func(ctx context.Context, dir rfs.InodeID, cookie uint64, limit int, plus bool) ([]attr.DirEntry, bool, error)
 
 // Dir returns a cursor at the start of a directory. With plus the entries have their attributes.
@@ -46,7 +46,7 @@ func Hashes(ask func(*metapb.ListHashes) (*metapb.SubtreeReply, error)) *Cursor[
 	}
 }
 
-// After moves a new cursor behind an entry.
+// After positions a new cursor just after the entry e.
 func (c *Cursor[E]) After(e E) *Cursor[E] {
 	c.cookie = c.cookieOf(e)
 	return c

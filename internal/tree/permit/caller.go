@@ -1,23 +1,23 @@
 // Package permit checks modes, ACLs and sticky bits as Linux does, for requests that the kernel has not checked.
-// Mounts use it for the commands of users, and replicas for all that these commands reach below a directory.
+// Mounts use it for users' commands, and replicas for everything that these commands access below a directory.
 //
 // The checks follow generic_permission, posix_acl_permission and check_sticky of Linux.
 package permit
 
 import "rfs/raftmeta/metapb"
 
-// A Caller has the ids by which a thread accesses files, as the mount's user namespace numbers them.
+// A Caller holds the credentials with which a thread accesses files. Its ids are in the mount's user namespace.
 type Caller struct {
 	UID, GID uint32
 	Groups   []uint32
-	Caps     uint64 // effective, in the thread's own user namespace
+	Caps     uint64 // the effective capabilities, in the thread's own user namespace
 	// UIDs and GIDs are the ids that the thread's user namespace maps; nil means all. Capabilities apply only to
 	// files whose owner and group are mapped.
 	UIDs, GIDs IDMap
 }
 
-// An IDMap has three numbers for each range of ids of a user namespace: the first inside, the first outside, and how
-// many.
+// An IDMap lists the id ranges of a user namespace as triples: the first id inside, the first id outside, and the
+// length.
 type IDMap []uint32
 
 func (m IDMap) has(id uint32) bool {
@@ -40,7 +40,7 @@ func (c *Caller) ToPB() *metapb.Caller {
 	return &metapb.Caller{Uid: c.UID, Gid: c.GID, Groups: c.Groups, Caps: c.Caps, Uids: ids(c.UIDs), Gids: ids(c.GIDs)}
 }
 
-// FromPB is the inverse of ToPB. A request without a caller is root's.
+// FromPB is the inverse of ToPB. A request without a caller has root's privileges.
 func FromPB(p *metapb.Caller) *Caller {
 	if p == nil {
 		return &Caller{Caps: ^uint64(0)}

@@ -15,10 +15,10 @@ import (
 const (
 	Read   = 4
 	Write  = 2
-	Search = 1 // of a directory; a file is executed
+	Search = 1 // for a file, this bit means execute
 )
 
-// Xattrs has the ACLs of inodes.
+// Xattrs reads extended attributes, which is where ACLs are stored.
 type Xattrs interface {
 	Getxattr(ctx context.Context, ino rfs.InodeID, name string) ([]byte, error)
 }
@@ -52,7 +52,7 @@ func grant(has, want uint32) error {
 	return nil
 }
 
-// aclOf returns the ACL that counts for an inode, or nil. Linux ignores one whose mask is empty.
+// aclOf returns the effective ACL of an inode, or nil. Like Linux, it ignores an ACL whose mask is empty.
 func aclOf(ctx context.Context, x Xattrs, a *attr.Attr) (attr.ACL, error) {
 	if !a.ACL || a.Mode&0o070 == 0 {
 		return nil, nil
@@ -68,7 +68,7 @@ func aclOf(ctx context.Context, x Xattrs, a *attr.Attr) (attr.ACL, error) {
 	return acl, nil
 }
 
-// mayByACL is May for a caller that is not the owner. One entry has to grant all that is wanted.
+// mayByACL is May for a caller that is not the owner. A single ACL entry must grant all the wanted permissions.
 func (c *Caller) mayByACL(a *attr.Attr, acl attr.ACL, want uint32) error {
 	mask, inGroup := a.Mode>>3, false
 	for _, e := range acl {
@@ -113,7 +113,7 @@ func (c *Caller) ActsAsOwner(a *attr.Attr) bool {
 // InGroup reports whether the caller belongs to a group.
 func (c *Caller) InGroup(gid uint32) bool { return c.GID == gid || slices.Contains(c.Groups, gid) }
 
-// Owns reports whether an inode is the caller's, or the caller may read whatever its owner has.
+// Owns reports whether the caller owns an inode, or has a capability to read the files of all users.
 func (c *Caller) Owns(a *attr.Attr) bool {
 	return c.UID == a.UID || c.UIDs == nil && c.GIDs == nil && c.overrides(a, Read)
 }

@@ -35,7 +35,7 @@ const (
 // deepest limits the depth of a path, and thus the decoder's recursion.
 const deepest = 1 << 15
 
-// Encode returns the file of a state.
+// Encode returns the content of the state file.
 func (s *State) Encode() []byte {
 	e := encoder{b: []byte(magic), sets: map[runs]int{}}
 	e.uint(formatVersion, uint64(s.began), uint64(len(s.Partners)))
@@ -114,10 +114,10 @@ func (e *encoder) version(n *node) {
 	}
 }
 
-// ErrDamaged is the error of a file that Encode has not written.
+// ErrDamaged means that a state file is corrupt.
 var ErrDamaged = errors.New("it is damaged")
 
-// Decode returns the state in a file.
+// Decode parses the content of a state file.
 func (h *History) Decode(b []byte) (*State, error) {
 	end := len(b) - sha256.Size
 	if end < len(magic) || !bytes.HasPrefix(b, []byte(magic)) || sha256.Sum256(b[:end]) != [sha256.Size]byte(b[end:]) {

@@ -16,8 +16,8 @@ import (
 // like any change by a user.
 type Conflict struct {
 	Dir   hashtree.Path
-	Side  int             // 0 or 1
-	Entry *hashtree.Entry // on that side
+	Side  int             // the side that renames: 0 or 1
+	Entry *hashtree.Entry // the version on that side
 	Aside string          // its new name
 }
 
@@ -57,7 +57,8 @@ func (m *merger) merge(at hashtree.Path, a, b *node, known runs) *node {
 		}
 	}
 	ofA, ofB := survivors(a, b, m.own[1]), survivors(b, a, m.own[0])
-	needed := slices.ContainsFunc(n.kids, func(k *node) bool { return k.Mode != 0 }) // a change wins over the removal of its directory
+	// A change wins over the removal of its directory.
+	needed := slices.ContainsFunc(n.kids, func(k *node) bool { return k.Mode != 0 })
 	hasA, hasB := len(ofA) > 0 || needed && a.IsDir() && (len(ofB) == 0 || !b.IsDir()), len(ofB) > 0 || needed && b.IsDir() && (len(ofA) == 0 || !a.IsDir())
 	switch {
 	case hasA && hasB && !sameBytes(a, b):

@@ -24,7 +24,7 @@ type Scanner struct {
 	Spare     parallel.Spare
 }
 
-// coarseClock is the longest time in which a file system may give two changes one ctime.
+// coarseClock is the coarsest ctime granularity that a file system is assumed to have.
 const coarseClock = 2 * time.Second
 
 var errUnmounted = errors.New("it was a mount point: mount it again. With --force its files count as removed")
@@ -35,8 +35,8 @@ type Scan struct {
 	began int64
 }
 
-// Scan reads a side for Update. It lists only directories that may have changed, and hashes only such files. It fails
-// if the top cannot be listed.
+// Scan reads a side for Update. It lists only the directories, and hashes only the files, that may have changed. It
+// fails if the top cannot be listed.
 func (sc *Scanner) Scan(ctx context.Context, s *State) (Scan, error) {
 	found := Scan{&node{Entry: sc.Tree.Top}, time.Now().UnixNano()}
 	found.root.Sum = [32]byte{}
@@ -86,7 +86,7 @@ func (sc *Scanner) dir(ctx context.Context, dir hashtree.Path, n, old *node, ste
 	return err
 }
 
-// name returns the node for an entry, or nil. It gives a directory's entry its hash.
+// name returns the node for an entry, or nil. For a directory, it also stores the hash in e.
 func (sc *Scanner) name(ctx context.Context, at hashtree.Path, e *hashtree.Entry, old *node, steady int64) *node {
 	n := &node{Entry: *e}
 	switch {
@@ -102,7 +102,8 @@ func (sc *Scanner) name(ctx context.Context, at hashtree.Path, e *hashtree.Entry
 	if e.Err == nil {
 		return n
 	}
-	if e.Sum = [32]byte{}; ctx.Err() == nil && !errors.Is(e.Err, fs.ErrNotExist) && !errors.Is(e.Err, rfs.ErrNotFound) { // the next scan sees a removal
+	// A name that has vanished is not a failure: the next scan sees it as removed.
+	if e.Sum = [32]byte{}; ctx.Err() == nil && !errors.Is(e.Err, fs.ErrNotExist) && !errors.Is(e.Err, rfs.ErrNotFound) {
 		sc.Failed(at, e.Err)
 	}
 	return old
@@ -150,7 +151,8 @@ func (u *updater) update(found, old, next *node) *node {
 	case sameVersion(found, old):
 		n.found = old.found
 	}
-	if n.Mode != 0 && len(n.found) == 0 && n.Name != "" { // changed, or a directory that only stays for the names in it
+	// The name has changed, or is a directory that was kept only because of its entries.
+	if n.Mode != 0 && len(n.found) == 0 && n.Name != "" {
 		if u.run < 0 {
 			u.run = u.state.history.newRun()
 			u.state.own = union(u.state.own, setOf(u.run))

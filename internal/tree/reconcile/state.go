@@ -34,7 +34,7 @@ const (
 // IsState reports whether name is File or LockFile.
 func IsState(name string) bool { return name == File || name == LockFile }
 
-// PartPrefix begins the names of the files that a sync has not finished. They belong to no version.
+// PartPrefix is the name prefix of a sync's unfinished files. The state does not track them.
 const PartPrefix = File + "-"
 
 // PartsOf returns the common prefix of all part files for name.
@@ -47,8 +47,8 @@ func NewPart(name string) string {
 	return fmt.Sprintf("%s%08x", PartsOf(name), uint32(random.Uint64()))
 }
 
-// IsPart reports whether a name is that of an unfinished file or state. Others, such as .rfs-sync-exclude, are a
-// user's.
+// IsPart reports whether name is a part file, either of a copy or of the state. Other names with the same prefix, such
+// as .rfs-sync-exclude, belong to the user.
 func IsPart(name string) bool {
 	number, ok := strings.CutPrefix(name, PartPrefix)
 	return ok && partNumber.MatchString(number)
@@ -110,7 +110,7 @@ func (n *node) kid(name string) *node {
 	return nil
 }
 
-// kidOrAbsent is kid, but returns nil only for a nil n.
+// kidOrAbsent is like kid, but returns a tombstone for a missing name. It returns nil only if n is nil.
 func (n *node) kidOrAbsent(name string) *node {
 	if k := n.kid(name); k != nil || n == nil {
 		return k
@@ -138,7 +138,7 @@ func (n *node) list(dir hashtree.Path, merged *node) (all []hashtree.Entry) {
 	}
 	for i := 0; n != nil && i < len(n.kids); i++ {
 		if k, m := n.kids[i], merged.kid(n.kids[i].Name); k.Mode != 0 && (m == nil || m.Mode != undecided) {
-			if all = append(all, k.Entry); k.IsDir() { // its hash is of the last scan
+			if all = append(all, k.Entry); k.IsDir() { // a directory's hash is from the last scan, and may be stale
 				all[len(all)-1].Sum = [32]byte{}
 			}
 		}

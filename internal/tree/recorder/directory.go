@@ -11,10 +11,10 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// An Entry is what the record of a directory depends on, for one name.
+// An Entry holds the fields of a directory entry that go into the directory's hash and attribute digest.
 type Entry struct {
 	merkle.Entry
-	Attrs    Attrs // of a directory
+	Attrs    Attrs // set only for a directory
 	Mtime    int64
 	UID, GID uint32
 }
@@ -29,9 +29,9 @@ func EntryOf(x *metapb.Hashed) Entry {
 	return e
 }
 
-// Attrs is a digest of the attributes of all below a directory, which its hash leaves out. With it, `rfs sync` finds
-// a chmod without a listing of the whole tree. The first half stands for permissions and mtimes. The second stands
-// for owners, groups and set-ID bits, which only root copies.
+// Attrs is a digest of the attributes of everything below a directory, which the directory's hash does not cover. It
+// lets `rfs sync` detect a chmod without listing the whole tree. The first half covers permissions and mtimes. The
+// second covers owners, groups and set-ID bits, which only root copies.
 type Attrs [2 * half]byte
 
 const half = 16

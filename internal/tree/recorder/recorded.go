@@ -8,11 +8,11 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// A Record is what the metadata service has of a file's tree.
+// A Record is the part of a file's Merkle tree that the metadata service has stored.
 type Record struct {
-	Size   int64        // of the file
-	Root   merkle.Sum   // zero: it has nothing
-	Leaves []merkle.Sum // of one span; none for a file with few leaves
+	Size   int64        // the size of the whole file
+	Root   merkle.Sum   // zero if no hash is recorded
+	Leaves []merkle.Sum // the leaves of one span; empty for a file with at most fewLeaves
 }
 
 // Recorded returns the record of a file with one of its spans. It reads no byte of the file.

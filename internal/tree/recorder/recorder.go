@@ -1,11 +1,11 @@
 // Package recorder computes the hashes of files and directories in a mount, and has the metadata service record them.
-// No process of a user does that, so that all who read a hash can trust it.
+// Users' processes never record hashes, so every reader can trust them.
 //
 //	Leaves    stamp -> SYNC -> read and hash what has changed -> record the span, and the root of a one-span file
 //	Seal      stamp -> the recorded spans of a file, or hashes of a directory's entries -> record the root
 //
-// A hash counts if its stamp still holds when it arrives (raftmeta/state/hashes.go). The recorder keeps nothing
-// between two calls, and checks no permissions.
+// The service accepts a hash only if its stamp is still valid on arrival (raftmeta/state/hashes.go). The recorder
+// keeps no state between calls, and checks no permissions.
 package recorder
 
 import (
@@ -25,7 +25,7 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// Meta is the metadata service, as session.Client has it.
+// Meta is the part of session.Client that the recorder uses.
 type Meta interface {
 	AskSubtree(ctx context.Context, q *metapb.SubtreeQuery) (*metapb.SubtreeReply, error)
 	StampHashes(ctx context.Context, op *metapb.StampHashes) ([]*metapb.Response, error)
@@ -40,13 +40,13 @@ type Recorder struct {
 
 	files *resume.FS
 	meta  Meta
-	lists chan struct{} // bounds how many calls hold the entries of a directory
+	lists chan struct{} // a semaphore that limits how many directory listings are in memory
 }
 
 const (
-	// mostJobs bounds the leaves on which a mount works at once. Each takes 1 MiB.
+	// mostJobs limits how many leaves a mount hashes concurrently. Each needs 1 MiB of memory.
 	mostJobs = 32
-	// fewLeaves is the most leaves of a file that is hashed whole again after a change.
+	// A file with at most fewLeaves leaves is rehashed completely after a change.
 	fewLeaves = 8
 	// leafBytes is the size of a recorded leaf: its mark (client.File.LeafMarks) and its hash.
 	leafBytes = 8 + len(merkle.Sum{})
@@ -60,28 +60,28 @@ func New(files *resume.FS, meta Meta) *Recorder {
 // A Span is the leaves of one span of a file.
 type Span struct {
 	Inode rfs.InodeID
-	Size  int64 // of the file
-	// Like is a file of which this one may be a clone, or 0. Its recorded leaves count where the two still share
-	// their stripes.
+	Size  int64 // the size of the whole file
+	// Like is the file from which this one may have been cloned, or 0. Its recorded leaves are reused where the two
+	// files still share stripes.
 	Like rfs.InodeID
-	// Seen has the leaves of the file, if this process has read or written all its bytes. They count while the file
-	// has their stamp.
+	// Seen holds the file's leaves, if this process has already read or written all its bytes. They are used only if
+	// the file's stamp still equals Seen.Stamp.
 	Seen Seen
-	// Leaves fills in:
+	// The results of Recorder.Leaves.
 	Sums []merkle.Sum
 	Err  error
 
 	stamp uint64 // 0: the hashes cannot be recorded
 }
 
-// Seen is all leaves of a file, and the stamp under which the file has them.
+// Seen holds all leaves of a file, and the stamp for which they are valid.
 type Seen struct {
 	Leaves []merkle.Sum
 	Stamp  uint64
 }
 
-// Stamp makes up to attr.MaxHashed files durable, and sets the stamps of their Seen. It comes before the caller reads
-// them, or after it has written files that nobody else knows.
+// Stamp makes up to attr.MaxHashed files durable, and sets Seen.Stamp for each. Call it before reading the files, or
+// after writing files that nobody else knows about yet.
 func (r *Recorder) Stamp(ctx context.Context, files []Span) error {
 	spans := 0
 	for _, f := range files {
@@ -113,7 +113,7 @@ func (r *Recorder) Leaves(ctx context.Context, files []Span, span int) (int64, e
 	return read, r.record(ctx, all...)
 }
 
-// Read is Leaves for files of which nothing can be recorded.
+// Read is like Leaves, for files whose hashes cannot be recorded.
 func (r *Recorder) Read(ctx context.Context, files []Span, span int) int64 {
 	_, read := r.hashAll(ctx, files, span)
 	return read
@@ -122,7 +122,7 @@ func (r *Recorder) Read(ctx context.Context, files []Span, span int) int64 {
 func (r *Recorder) hashAll(ctx context.Context, files []Span, span int) ([]*metapb.Recorded, int64) {
 	var read atomic.Int64
 	all := make([]*metapb.Recorded, len(files))
-	_ = parallel.For(len(files), mostJobs, func(i int) error { // each file keeps its error
+	_ = parallel.For(len(files), mostJobs, func(i int) error { // errors are stored per file
 		all[i], files[i].Err = r.hash(ctx, &files[i], span, &read)
 		return nil
 	})
@@ -155,7 +155,7 @@ func (r *Recorder) record(ctx context.Context, all ...*metapb.Recorded) error {
 	return unlessFull(r.meta.RecordHashes(ctx, &metapb.RecordHashes{All: all}))
 }
 
-// unlessFull returns nil if the replicas have no space for hashes. These are then computed each time.
+// unlessFull suppresses rfs.ErrNoSpace. If the replicas have no space for hashes, they are recomputed each time.
 func unlessFull(err error) error {
 	if errors.Is(err, rfs.ErrNoSpace) {
 		return nil
@@ -187,7 +187,8 @@ func (r *Recorder) hash(ctx context.Context, x *Span, span int, read *atomic.Int
 
 // fill computes the leaves that are not known, and returns the marks to record.
 func (r *Recorder) fill(ctx context.Context, x *Span, span int, read *atomic.Int64) (marks []uint64, err error) {
-	f, err := r.files.Open(ctx, x.Inode, client.OpenRead|client.OpenDirect) // the reader has its own reads under way, and skips known leaves
+	// OpenDirect turns read-ahead off, because the Reader reads in parallel by itself and skips known leaves.
+	f, err := r.files.Open(ctx, x.Inode, client.OpenRead|client.OpenDirect)
 	if err != nil {
 		return nil, err
 	}
@@ -203,8 +204,8 @@ func (r *Recorder) fill(ctx context.Context, x *Span, span int, read *atomic.Int
 	return marks, err
 }
 
-// reuse fills in the recorded leaves that are still good. It returns the marks of all, or nil if the span is recorded
-// as it is.
+// reuse fills in the recorded leaves that are still valid. It returns the current marks of all leaves, or nil if the
+// span's record is up to date.
 func (r *Recorder) reuse(ctx context.Context, f *resume.File, x *Span, span int) (marks []uint64, _ error) {
 	b, stamp, err := r.meta.Leaves(ctx, x.Inode, span)
 	if err != nil {

@@ -10,11 +10,11 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// mostEntries is the size of the largest directory whose hash is recorded. Its entries are sorted in memory, some 130
-// bytes each.
+// mostEntries is the most entries that a directory can have for its hash to be recorded. They are sorted in memory, at
+// about 130 bytes each.
 const mostEntries = 1 << 21
 
-// Seal records the hash of a directory, or of a file with several spans, if those of all its parts are recorded.
+// Seal records the hash of a directory or a multi-span file, provided that the hashes of all its parts are recorded.
 func (r *Recorder) Seal(ctx context.Context, ino rfs.InodeID) error {
 	answers, err := r.meta.StampHashes(ctx, &metapb.StampHashes{Inodes: []uint64{uint64(ino)}})
 	if err != nil || len(answers) == 0 || answers[0].GetOffset() == 0 {
@@ -46,8 +46,8 @@ func (r *Recorder) ofSpans(ctx context.Context, a *attr.Attr, rec *metapb.Record
 	return merkle.Root(roots), nil
 }
 
-// ofEntries returns the hash of a directory and sets its readers and the digest of its attributes. It returns zero if
-// an entry has no hash, or can change unnoticed.
+// ofEntries returns the hash of a directory, and sets rec.Readers and rec.Attrs. It returns zero if the directory is
+// too large, or if an entry has no hash or can change unnoticed through another hard link.
 func (r *Recorder) ofEntries(ctx context.Context, a *attr.Attr, rec *metapb.Recorded) (none merkle.Sum, _ error) {
 	if a.Size > mostEntries {
 		return none, nil

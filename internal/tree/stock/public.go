@@ -13,7 +13,7 @@ import (
 	"rfs/transport/wire"
 )
 
-// Announced counts the files below a public directory. Empty ones count for nothing.
+// Announced counts the files below a public directory. Empty files are not counted.
 type Announced struct {
 	Files int64 `json:"files"` // files that any user's stage-in can clone
 	Bytes int64 `json:"bytes"`
@@ -30,7 +30,7 @@ func Announce(ctx context.Context, c *access.Cluster, top rfs.InodeID, progress 
 		dirs = dirs[:len(dirs)-1]
 		var files []*metapb.Hashed
 		flush := func() error {
-			slices.SortFunc(files, byInode) // neighbours share packs
+			slices.SortFunc(files, byInode) // files with neighbouring inode numbers share packs
 			for some := range slices.Chunk(files, attr.MaxWanted) {
 				if err := d.announce(ctx, some, &sum); err != nil {
 					return err
@@ -68,7 +68,7 @@ const sortedFiles = 4096
 
 func byInode(a, b *metapb.Hashed) int { return cmp.Compare(a.GetInode(), b.GetInode()) }
 
-// isGone reports whether an error is that of a file or directory which has been removed since its listing.
+// isGone reports whether err means that a file or directory was removed after it was listed.
 func isGone(err error) bool { return errors.Is(err, rfs.ErrNotFound) || errors.Is(err, rfs.ErrStale) }
 
 func (d *Dir) announce(ctx context.Context, listed []*metapb.Hashed, sum *Announced) error {
@@ -79,7 +79,8 @@ func (d *Dir) announce(ctx context.Context, listed []*metapb.Hashed, sum *Announ
 			unhashed = append(unhashed, f)
 		}
 	}
-	if d.record(ctx, unhashed, func() {}) != nil { // a file that cannot be read gets no hash, and the others get theirs
+	// After a failure, retry file by file, so that an unreadable file does not keep the others from being hashed.
+	if d.record(ctx, unhashed, func() {}) != nil {
 		for _, f := range unhashed {
 			if err := d.record(ctx, []*File{f}, func() {}); ctx.Err() != nil || errors.Is(err, rfs.ErrUnavailable) {
 				return err

@@ -32,7 +32,7 @@ type File struct {
 	Size      int64
 	Sum       merkle.Sum // the hash of the source; optional for Find
 	Source    uint64     // as in metapb.Wanted
-	Mode, GID uint32     // the permissions, the group and the mtime that Take gives
+	Mode, GID uint32     // the permissions, group and mtime that Take sets on the clone
 	Mtime     int64
 
 	// Each call sets Outcome to one of the values in stock.proto. Find also sets Other to the staging whose turn it
@@ -41,7 +41,7 @@ type File struct {
 	Other   uint64
 }
 
-// A Dir is a staging's use of a directory. Renew may be called during the other methods.
+// A Dir gives one staging access to the stock from one directory. Renew may run concurrently with the other methods.
 type Dir struct {
 	ctx     context.Context
 	anchor  access.Anchor
@@ -61,8 +61,8 @@ func Has(dir *os.File) bool {
 	return err == nil
 }
 
-// Mounted returns the Dir for an open directory for which Has is true. staging identifies the staging, and must stay
-// the same when that is retried.
+// Mounted returns the Dir for an open directory for which Has is true. staging is the ID of the staging, and must stay
+// the same across retries.
 func Mounted(dir *os.File, staging uint64) *Dir {
 	return In(context.Background(), access.ThroughMount(control.At(dir), 0), staging)
 }
@@ -127,7 +127,7 @@ func (d *Dir) Release() {
 	d.turns = nil
 }
 
-// Take makes the files as clones. After an error, those that it has not reached have the outcome StatusUnavailable.
+// Take creates the files as clones. After an error, the unprocessed files have the outcome StatusUnavailable.
 func (d *Dir) Take(files []*File) error {
 	return d.change(files, func(all []*metapb.Wanted) *metapb.SubtreeCommand {
 		return &metapb.SubtreeCommand{Op: &metapb.SubtreeCommand_TakeStock{TakeStock: &metapb.TakeStock{All: all}}}
@@ -149,7 +149,7 @@ func (d *Dir) Add(ctx context.Context, files []*File, hashed func()) error {
 	return d.add(files, true)
 }
 
-// record has the hashes of files computed and recorded.
+// record asks the anchor to compute and record the hashes of files.
 func (d *Dir) record(ctx context.Context, files []*File, hashed func()) error {
 	for left := files; len(left) > 0 && ctx.Err() == nil; hashed() {
 		n, err := d.hash(left, 0)

@@ -2,11 +2,10 @@ package stock
 
 import "rfs/internal/tree/merkle"
 
-// A Tree computes the hash of a file whose bytes are written to it in their order. Its zero value is that of an empty
-// file.
+// A Tree computes the hash of a file from sequential writes. The zero value represents an empty file.
 type Tree struct {
 	leaves []merkle.Sum
-	rest   []byte // less than a leaf
+	rest   []byte // the start of an incomplete leaf
 }
 
 // Write implements io.Writer, and never fails.

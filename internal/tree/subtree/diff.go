@@ -56,7 +56,8 @@ func (p *Scope) Changes(ctx context.Context, from, to string, scanned func(int64
 		if err == nil {
 			all, err = p.findNames(ctx, all, to == "", scanned)
 		}
-		if !errors.Is(err, rfs.ErrWouldBlock) { // else a snapshot between the two is being removed
+		// ErrWouldBlock means that a snapshot between the two is being removed.
+		if !errors.Is(err, rfs.ErrWouldBlock) {
 			return pairRenames(all), err
 		}
 		if pause.For(ctx, 250*time.Millisecond); ctx.Err() != nil {

@@ -32,7 +32,7 @@ type Scope struct {
 	Below      [][]byte
 	IsDir      bool   // the path names a directory
 	Mount      uint64 // tells the mounts of this host apart
-	InSnapshot bool   // the service answers no request about it
+	InSnapshot bool   // the path is in a snapshot, for which the service answers no subtree requests
 	Close      func()
 }
 
@@ -146,7 +146,7 @@ func (p *Scope) Scan(ctx context.Context, scan *metapb.Scan, page func(*metapb.S
 	}
 }
 
-// Rules returns the trash and the rules of the purge that apply at the scope.
+// Rules returns the trash settings and the purge rules that apply to the scope.
 func (p *Scope) Rules(ctx context.Context) (*metapb.SubtreeReply, error) {
 	return p.ask(ctx, &metapb.SubtreeQuery{Op: &metapb.SubtreeQuery_GetRules{GetRules: &metapb.GetRules{Below: p.Below}}})
 }
@@ -156,7 +156,7 @@ func (p *Scope) Itself() error {
 	switch {
 	case !p.IsDir:
 		return rfs.ErrNotDir
-	case len(p.Below) > 0: // the user may not read it
+	case len(p.Below) > 0: // the user may not read the directory, so an ancestor was opened
 		return rfs.ErrAccess
 	}
 	return nil

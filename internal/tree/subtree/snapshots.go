@@ -55,7 +55,7 @@ func (p *Scope) beginSnapshot(ctx context.Context, name string) (*metapb.Snapsho
 	return rep.GetSnapshot(), err
 }
 
-// ErrSnapshotFailed is wrapped by the error of a snapshot that had begun.
+// ErrSnapshotFailed is wrapped by the error for a snapshot that was started but did not complete.
 var ErrSnapshotFailed = errors.New("the snapshot has failed")
 
 // progressOf fetches the current state of a snapshot that is being created.
@@ -72,19 +72,19 @@ func (p *Scope) progressOf(ctx context.Context, s *metapb.Snapshot) (*metapb.Sna
 	return nil, fmt.Errorf("%w: it was removed meanwhile", ErrSnapshotFailed)
 }
 
-// RemoveSnapshot removes a snapshot of the account that begins at the scope. Its space comes back in the background.
+// RemoveSnapshot removes a snapshot of the account whose top is the scope. Its space is freed in the background.
 func (p *Scope) RemoveSnapshot(ctx context.Context, name string) error {
 	_, err := p.changeItself(ctx, &metapb.SubtreeCommand{Op: &metapb.SubtreeCommand_RemoveSnapshot{RemoveSnapshot: &metapb.RemoveSnapshot{Name: []byte(name)}}})
 	return err
 }
 
-// SetSnapshotRule replaces the rule of the account that begins at the scope.
+// SetSnapshotRule replaces the snapshot rule of the account whose top is the scope.
 func (p *Scope) SetSnapshotRule(ctx context.Context, rule *metapb.SnapshotRule) error {
 	_, err := p.changeItself(ctx, &metapb.SubtreeCommand{Op: &metapb.SubtreeCommand_SnapshotRule{SnapshotRule: rule}})
 	return err
 }
 
-// SetPolicy changes the policy of the account that begins at the scope. It takes a member's key.
+// SetPolicy changes the policy of the account whose top is the scope. It requires a key with the role "member".
 func (p *Scope) SetPolicy(ctx context.Context, op *metapb.SetPolicy) error {
 	_, err := p.changeItself(ctx, &metapb.SubtreeCommand{Op: &metapb.SubtreeCommand_SetPolicy{SetPolicy: op}})
 	return err

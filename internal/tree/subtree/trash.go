@@ -24,11 +24,11 @@ func (p *Scope) SetTrash(ctx context.Context, keep time.Duration) error {
 
 // A Hit is what a scan has found.
 type Hit struct {
-	Path string // from the directory of the scope
+	Path string // relative to the scope's directory
 	*metapb.Found
 }
 
-// number returns the number of a ghost. These rise in the order of the removals.
+// number returns the ghost's sequence number. Later removals have higher numbers.
 func (h Hit) number() uint64 { return h.GetNumbers()[len(h.GetNumbers())-1] }
 
 func (h Hit) is(typ uint32) bool { return h.GetFacts().GetMode()&attr.TypeMask == typ }
@@ -39,20 +39,20 @@ func SortGhosts(all []Hit) {
 	slices.SortFunc(all, func(a, b Hit) int { return cmp.Or(cmp.Compare(a.Path, b.Path), cmp.Compare(b.number(), a.number())) })
 }
 
-// Newest keeps the newest of each path among sorted ghosts.
+// Newest keeps only the newest ghost of each path. Its input must be sorted by SortGhosts.
 func Newest(sorted []Hit) []Hit {
 	return slices.CompactFunc(sorted, func(a, b Hit) bool { return a.Path == b.Path })
 }
 
-// Restore gives sorted ghosts their names back, and calls done with the outcome of each. StatusIsDir says that the
-// directory has been made anew.
+// Restore restores sorted ghosts, and calls done with the outcome of each. StatusIsDir means that the directory has
+// been recreated.
 func (p *Scope) Restore(ctx context.Context, sorted []Hit, done func(Hit, wire.Status)) error {
 	return p.route(ctx, sorted, done, func(r *metapb.Routes) *metapb.SubtreeCommand {
 		return &metapb.SubtreeCommand{Op: &metapb.SubtreeCommand_Restore{Restore: r}}
 	})
 }
 
-// Forget frees sorted ghosts for good, and calls done with the outcome of each.
+// Forget permanently deletes sorted ghosts, and calls done with the outcome of each.
 func (p *Scope) Forget(ctx context.Context, sorted []Hit, done func(Hit, wire.Status)) error {
 	filesFirst := slices.Clone(sorted)
 	slices.Reverse(filesFirst)

@@ -34,10 +34,10 @@ const (
 	lookEvery = 900 * time.Millisecond
 )
 
-// A Readlink returns the target of a symbolic link, or "" for any other file. It takes the paths of an Opener.
+// A Readlink returns the target of a symbolic link, or "" for any other file. It accepts the same paths as an Opener.
 type Readlink func(ctx context.Context, path string) (string, error)
 
-// Wait returns when a path leads to a file or directory, and no program has that open for writing.
+// Wait blocks until a path leads to a file or directory that no program has open for writing.
 func (open Opener) Wait(ctx context.Context, name string, readlink Readlink) error {
 	if name == "" {
 		return rfs.ErrNotFound
@@ -94,7 +94,7 @@ func (readlink Readlink) follow(ctx context.Context, rest string) (t trail, _ er
 	return t, nil
 }
 
-// errMoved says that a path has to be followed anew.
+// errMoved means that the path must be resolved again.
 var errMoved = errors.New("the path leads elsewhere")
 
 // A waiter waits at the end of one trail.
@@ -200,7 +200,8 @@ func (w *waiter) mark(ctx context.Context, name string) error {
 // watch checks the trail's end whenever that changes, and also periodically.
 func (w *waiter) watch(ctx context.Context, end *Scope) error {
 	stream, err := end.Watch(ctx, false, "")
-	if errors.Is(err, rfs.ErrPermission) || errors.Is(err, rfs.ErrAccess) { // the user may have no stream here
+	// The user may not be allowed to open a stream here. Fall back to polling.
+	if errors.Is(err, rfs.ErrPermission) || errors.Is(err, rfs.ErrAccess) {
 		stream, err = nil, nil
 	}
 	for err == nil {
@@ -216,7 +217,7 @@ func (w *waiter) watch(ctx context.Context, end *Scope) error {
 	return err
 }
 
-// awaitName returns when the watcher's name has appeared or was closed, or when it is time for a look.
+// awaitName returns when the watched name has appeared or was closed, or when the next poll is due.
 func (w *Watcher) awaitName(ctx context.Context) error {
 	matters := func(c Change) bool { return c.Kind&(unix.IN_CREATE|unix.IN_MOVED_TO|unix.IN_CLOSE_WRITE) != 0 }
 	for began := time.Now(); time.Since(began) < lookEvery; {

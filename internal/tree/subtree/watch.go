@@ -16,18 +16,18 @@ import (
 )
 
 var (
-	// ErrBehind is the error of a cursor whose changes are gone.
+	// ErrBehind means that the stream has already discarded changes after the cursor.
 	ErrBehind = errors.New("changes are missing: the stream keeps the last 262 144 of its account, for 7 days after the last watch; watch anew, and then scan")
-	// ErrGone is the error of a directory that was removed.
+	// ErrGone means that the watched directory was removed.
 	ErrGone = errors.New("the directory was removed")
-	// ErrCursor is the error of a text that is no cursor.
+	// ErrCursor means that a cursor is malformed.
 	ErrCursor = errors.New("not a cursor, like 0.1f.2a0000")
 )
 
 // A Change is what has happened to a name.
 type Change struct {
-	Kind   uint32 // a bit of inotify(7), and IN_ISDIR
-	Path   string // from the directory of the scope
+	Kind   uint32 // an inotify(7) event bit, possibly with IN_ISDIR
+	Path   string // relative to the scope's directory
 	Inode  rfs.InodeID
 	Time   time.Time
 	Cursor string // resumes the watch after this change
@@ -45,7 +45,8 @@ type Watcher struct {
 const (
 	// renewEvery is how often a watcher tells the service that the stream is still wanted.
 	renewEvery = time.Hour
-	// gather is the least time between two requests at the end of a stream, so that a busy job causes few.
+	// gather is the minimum interval between requests once a watcher has caught up, so that the changes of a busy job
+	// arrive in batches.
 	gather = 20 * time.Millisecond
 )
 
@@ -90,7 +91,7 @@ func (w *Watcher) cursorAt(number uint64) string {
 	return fmt.Sprintf("%x.%x.%x", w.at.GetGroup(), w.at.GetAccount(), number)
 }
 
-// Next waits for changes, and returns them in their order. After an error it goes on at the same cursor.
+// Next waits for changes and returns them in order. After an error, the next call resumes at the same cursor.
 func (w *Watcher) Next(ctx context.Context) (changes []Change, err error) {
 	for len(changes) == 0 && err == nil {
 		changes, err = w.read(ctx)
