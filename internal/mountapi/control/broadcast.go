@@ -14,7 +14,7 @@ type BroadcastArgs struct {
 	Job  string
 	Addr string
 	Role swarm.Role
-	Adds bool // the leader's list takes more files, until it is sealed
+	Adds bool // more files can be added to the leader's list until it is sealed
 }
 
 // A BroadcastAnswer answers any broadcast request.
@@ -31,20 +31,20 @@ func orRefusal(a BroadcastAnswer, err error) (BroadcastAnswer, error) {
 	return a, err
 }
 
-// OpenBroadcast has the handle's mount listen for the other nodes of a job, and returns its address.
+// OpenBroadcast tells the handle's mount to listen for the other nodes of a job, and returns its address.
 func (h *Handle) OpenBroadcast(job string) (addr string, _ error) {
 	a, err := orRefusal(BroadcastOpenRequest.ask(h, BroadcastArgs{Job: job}))
 	return a.Addr, err
 }
 
-// StartBroadcast has the mount begin. The files are those at the path of the leader's handle, and those that are added
-// until SealBroadcast.
+// StartBroadcast tells the mount to start the broadcast. It covers the files at the path of the leader's handle, plus
+// any that are added before SealBroadcast.
 func (h *Handle) StartBroadcast(addr string, r swarm.Role) error {
 	_, err := orRefusal(BroadcastStartRequest.ask(h, BroadcastArgs{Addr: addr, Role: r, Adds: true}))
 	return err
 }
 
-// AddToBroadcast has the leader also broadcast a file or a tree on the handle's file system.
+// AddToBroadcast adds a file or tree on the handle's file system to the leader's list.
 func (h *Handle) AddToBroadcast(addr, path string) error {
 	more, err := h.openOnMount(path)
 	if err != nil {
@@ -61,13 +61,14 @@ func (h *Handle) SealBroadcast(addr string) error {
 	return err
 }
 
-// BroadcastStatus keeps the broadcast alive. After the start it waits for up to a quarter of a second.
+// BroadcastStatus returns the status and keeps the broadcast alive. Once the broadcast has started, the call may block
+// for up to 250 ms.
 func (h *Handle) BroadcastStatus(addr string) (swarm.Status, error) {
 	a, err := orRefusal(BroadcastStatusRequest.ask(h.opened(), BroadcastArgs{Addr: addr}))
 	return a.Status, err
 }
 
-// EndBroadcast has the mount close its port.
+// EndBroadcast tells the mount to close the broadcast's port.
 func (h *Handle) EndBroadcast(addr string) error {
 	_, err := orRefusal(BroadcastEndRequest.ask(h.opened(), BroadcastArgs{Addr: addr}))
 	return err

@@ -57,7 +57,8 @@ func (c *Client) Open(path string, follow bool) (*Handle, error) {
 	if v.Type != "fuse.rfs" {
 		return nil, ErrNotMounted
 	}
-	if h.fd, h.below, err = h.openNearest(); err != nil && h.Stat.Mode&unix.S_IFMT == unix.S_IFREG { // a bind mount of one file has no directory
+	// If a single file is bind-mounted, its mount has no directory to open.
+	if h.fd, h.below, err = h.openNearest(); err != nil && h.Stat.Mode&unix.S_IFMT == unix.S_IFREG {
 		h.fd, err = open(unix.AT_FDCWD, path, 0)
 	}
 	return h, err
@@ -159,8 +160,8 @@ func At(dir *os.File) *Handle {
 	return &Handle{Path: dir.Name(), client: &Client{Answered: func() {}}, fd: int(dir.Fd())}
 }
 
-// MayAnswer reports whether an open directory is on a mount of rfs, or on a FUSE mount that is in no directory tree
-// and so has no name.
+// MayAnswer reports whether an open directory is on an rfs mount, or on a detached FUSE mount, whose type is unknown
+// because the mount table does not list it.
 func MayAnswer(dir *os.File) bool {
 	var fs unix.Statfs_t
 	st, err := statx(int(dir.Fd()), "", unix.AT_EMPTY_PATH)

@@ -22,12 +22,12 @@
 // caller holds the cursor. So a caller that is killed or stops reading costs nothing.
 //
 // A command that has a key computes the same answers by itself, with LayoutOf, SumOf and Paths. The mount uses the same
-// code, which therefore stands here.
+// code, which is why it is in this package.
 //
 // # Adding a request
 //
 // Declare it in protocol.go, send it from a method of Handle, and register its handler in the server's handlers.go.
-// The handler must check the caller's permissions, trust no argument, and do a bounded amount of work. Commands and
-// mounts of different releases meet, so the names of requests and fields keep their meaning. File names are []byte,
-// because JSON changes strings that are not UTF-8.
+// The handler must check the caller's permissions, trust no argument, and do a bounded amount of work. A command may
+// talk to a mount of another release, so the names of requests and fields must keep their meaning. File names are
+// []byte, because JSON alters strings that are not UTF-8.
 package control

@@ -12,10 +12,10 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// `rfs du` walks a tree in the same way with and without a key. It reads each directory as SumPages, which either a
-// mount fills or the command itself. All memory that grows with the tree is in the command.
+// `rfs du` walks a tree in the same way with and without a key. It reads each directory as SumPages, which are filled
+// either by a mount or by the command itself. Only the command's memory use grows with the size of the tree.
 
-// A Tally adds files up under keys, such as their users. A file with several names counts once.
+// A Tally sums up file usage by a key, such as the owner. A file with several hard links counts once.
 type Tally struct {
 	Sums   map[uint32]attr.Quota
 	linked map[rfs.InodeID]bool

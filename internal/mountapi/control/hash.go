@@ -34,9 +34,9 @@ type FileLeaves struct {
 	Sums []byte
 }
 
-// Leaves is the leaves of one span of a file.
+// Leaves holds the leaf hashes of one span of a file.
 type Leaves struct {
-	Size int64 // of the file
+	Size int64 // the size of the whole file
 	Sums []merkle.Sum
 }
 
@@ -44,7 +44,7 @@ type Leaves struct {
 // handle's own path. The result covers a prefix of names, with at least one file unless the first file fails. read is
 // how many bytes the mount has read. like is as in recorder.Span.
 func (h *Handle) HashLeaves(names []string, span int, like rfs.InodeID) (all []Leaves, read int64, err error) {
-	args, bytesLeft := LeavesArgs{Span: span, Like: like}, 6<<10 // Message.Below needs the rest
+	args, bytesLeft := LeavesArgs{Span: span, Like: like}, 6<<10 // leave room in the request for Message.Below
 	for _, name := range names[:min(len(names), attr.MaxHashed)] {
 		if bytesLeft -= len(name) + 4; bytesLeft < 0 {
 			break
@@ -70,8 +70,8 @@ func (h *Handle) HashLeaves(names []string, span int, like rfs.InodeID) (all []L
 	return all, page.Read, nil
 }
 
-// SealHash has the mount record the hash of the handle's path, a directory or a file with several spans, if those of
-// all its parts are recorded.
+// SealHash tells the mount to record the hash of the handle's path, provided that the hashes of all its parts are
+// recorded. The path is a directory, or a file with several spans.
 func (h *Handle) SealHash() error {
 	_, err := HashSealRequest.ask(h, struct{}{})
 	return err

@@ -13,10 +13,10 @@ type Layout struct {
 	Unit   uint32     `json:"unit,omitempty"`
 	Cell   uint32     `json:"cell,omitempty"`
 	Start  rfs.SlotID `json:"start_slot"`
-	Pack   string     `json:"pack,omitempty"`         // that has the bytes of a small file
-	Offset int64      `json:"pack_offset,omitempty"`  // of the file's bytes in the pack
-	Object string     `json:"object,omitempty"`       // under which targets keep the file's own stripes, if that is not its inode
-	Shared int64      `json:"shared_bytes,omitempty"` // that lie in other objects; Stripes does not say where
+	Pack   string     `json:"pack,omitempty"`         // the pack that holds a small file's bytes
+	Offset int64      `json:"pack_offset,omitempty"`  // where the file's bytes start in the pack
+	Object string     `json:"object,omitempty"`       // the object with the file's own stripes, if not its inode
+	Shared int64      `json:"shared_bytes,omitempty"` // bytes in other objects, which Stripes does not list
 	Count  int64      `json:"stripe_count"`
 
 	Stripes []Stripe `json:"stripes,omitempty"`
@@ -47,8 +47,9 @@ func LayoutOf(m *placement.Map, a *attr.Attr, stripes int) (Layout, error) {
 // LayoutArgs asks for a page of a layout. Stripes is as in LayoutOf.
 type LayoutArgs struct {
 	Stripes int
-	Stripe  uint32 // the page begins with this stripe, after Shard shards: a wide stripe is longer than a page
-	Shard   int
+	// The page starts at this Stripe and Shard, because a wide stripe may not fit into one page.
+	Stripe uint32
+	Shard  int
 }
 
 // LayoutPage is LayoutOf for one page. It adds shards for as long as fits accepts them.
@@ -86,7 +87,7 @@ func LayoutPage(m *placement.Map, a *attr.Attr, args LayoutArgs, fits func(any) 
 	return out, nil
 }
 
-// shown returns how many stripes the layout lists if the caller asks for that many. A negative number asks for all.
+// shown returns how many stripes are listed when the caller asks for the given number. A negative number means all.
 func (l *Layout) shown(stripes int) int64 {
 	if stripes < 0 {
 		return l.Count

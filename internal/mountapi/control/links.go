@@ -3,7 +3,7 @@ package control
 // Links counts the links of a mount to the servers.
 type Links struct {
 	RDMA, TCP int64
-	WhyTCP    string // the reason why the last one that uses TCP has no RDMA
+	WhyTCP    string // why the most recent TCP link does not use RDMA
 }
 
 // Links counts the links of the handle's mount.

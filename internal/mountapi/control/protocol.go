@@ -8,15 +8,15 @@ import (
 )
 
 const (
-	// Command is the number of the ioctl, _IOWR(0xf7, 'r', char[BufferSize]). The buffer has a message and a NUL. The
-	// answer replaces it, and the result of the call is the answer's length. A failure is an errno alone.
+	// Command is the ioctl number, _IOWR(0xf7, 'r', char[BufferSize]). The buffer holds a NUL-terminated Message. The
+	// mount overwrites it with the answer, and the call returns the answer's length. A failure returns only an errno.
 	Command = 3<<30 | BufferSize<<16 | 0xf7<<8 | 'r'
 
 	// BufferSize bounds a message and an answer. The number of an ioctl has 14 bits for the size.
 	BufferSize = 16<<10 - 8
 )
 
-// A Message is a request with its arguments. The ioctl's buffer has it as JSON.
+// A Message is a request with its arguments. It is passed in the ioctl's buffer as JSON.
 type Message struct {
 	Request string
 	Below   [][]byte // the names that lead from the open directory to what the request is about

@@ -11,7 +11,7 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// A caller sees the quotas of its own user and groups, and the quota that counts a directory which it may enter.
+// A caller can see the quotas of its own user and groups, and the quota that covers any directory that it may enter.
 
 // A Quota is an account, with the local path of its directory if it has one.
 type Quota struct {
@@ -24,8 +24,8 @@ type Quota struct {
 // ErrUnknownCaller says that the mount does not know whose quotas to show.
 var ErrUnknownCaller = errors.New("the mount cannot tell your user and groups, because it runs in another pid namespace or is mounted with mapped ids")
 
-// Quota returns the quota of a user or group, or for 0 the one that counts the handle's path. The list is empty if
-// there is none.
+// Quota returns the quota of a user or group. If account is 0, it returns the quota that covers the handle's path. The
+// list is empty if there is no such quota.
 func (h *Handle) Quota(account rfs.InodeID) ([]Quota, error) {
 	q, err := QuotaRequest.ask(h, account)
 	switch {
@@ -65,8 +65,8 @@ func (h *Handle) pathOf(dir rfs.InodeID) (path string, found bool) {
 	return path, found
 }
 
-// Limits returns the quotas that apply to the user at the handle's path: that of the directory, and those of the user
-// and the group. df chooses among the same.
+// Limits returns the quotas that apply to the user at the handle's path: the directory's, the user's and the group's.
+// The figures of df come from one of these.
 func (h *Handle) Limits() ([]Quota, error) {
 	list, err := h.Quota(0)
 	if err != nil {
@@ -83,8 +83,8 @@ type QuotaPage struct {
 	Unknown bool        // the mount cannot tell the caller's user and groups
 }
 
-// Quotas returns the quota that counts the handle's path, those of the directories below that the user can find, and
-// the user's own. If the mount cannot identify the user, it returns the directories' quotas together with
+// Quotas returns the quota that covers the handle's path, the quotas of the subdirectories that the user can find, and
+// the user's own quotas. If the mount cannot identify the user, it returns the directories' quotas together with
 // ErrUnknownCaller.
 func (h *Handle) Quotas() (all []Quota, err error) {
 	if all, err = h.Quota(0); err != nil {

@@ -19,11 +19,11 @@ type SubtreeAnswer struct {
 	Detail string
 }
 
-// Below returns the names that lead to the handle's path from the directory about which AskSubtree and ChangeSubtree
-// ask.
+// Below returns the names that lead from the open directory to the handle's path. AskSubtree and ChangeSubtree address
+// their requests to that directory.
 func (h *Handle) Below() [][]byte { return h.below }
 
-// AskSubtree has the mount ask the metadata service.
+// AskSubtree sends a query to the metadata service through the mount.
 func (h *Handle) AskSubtree(q *metapb.SubtreeQuery) (*metapb.SubtreeReply, error) {
 	return h.send(SubtreeQueryRequest, q)
 }
@@ -38,7 +38,8 @@ func (h *Handle) send(r Request[[]byte, SubtreeAnswer], m proto.Message) (*metap
 	if err != nil {
 		return nil, err
 	}
-	answer, err := r.ask(&Handle{client: h.client, fd: h.fd}, b) // a look-up of the names below would recall directories
+	// Omit h.below, because looking up these names would recall directory delegations.
+	answer, err := r.ask(&Handle{client: h.client, fd: h.fd}, b)
 	if err != nil {
 		return nil, err
 	}

@@ -14,7 +14,7 @@ import (
 // SumArgs asks for a page of a directory's sum.
 type SumArgs struct {
 	Cookie   uint64 // Next of the previous page, or 0 for the first page, which also counts the directory itself
-	Counters bool   // the counters of quotas may answer for the whole tree
+	Counters bool   // quota counters may be used instead of walking the tree
 }
 
 // A SumPage adds up some entries of a directory. The caller descends into Dirs, and counts each of Linked once.
@@ -24,7 +24,7 @@ type SumPage struct {
 	Linked []LinkedFile // files with several names
 	Next   uint64       // 0: this is the last page
 
-	attrs []*attr.Attr // of Dirs; they do not leave the process
+	attrs []*attr.Attr // the attributes of Dirs; not serialized
 }
 
 // A LinkedFile is the size of a file with several hard links.
@@ -33,8 +33,8 @@ type LinkedFile struct {
 	attr.Quota
 }
 
-// SumAfter returns the page of the inode at that follows a cookie. The page ends when fits refuses an item. SumAfter
-// checks no permission.
+// SumAfter returns one page of the sum for an inode, starting after cookie. The page ends when fits refuses an item.
+// SumAfter checks no permissions.
 func SumAfter(ctx context.Context, files Files, at *attr.Attr, cookie uint64, fits func(any) bool) (s SumPage, _ error) {
 	if cookie == 0 {
 		s.Sum = fresh(ctx, files, at).Counts()
@@ -84,8 +84,8 @@ func NewCounters(all []attr.Account) Counters {
 	return c
 }
 
-// Below returns what the account of a directory and those within it count. It reports false if the directory has none,
-// or if one of them is not counted yet, or is not accepted.
+// Below returns the total usage of a directory's account and all accounts nested in it. It returns false if the
+// directory has no account, or if any of the accounts is still being counted or is rejected by accept.
 func (c Counters) Below(dir rfs.InodeID, accept func(account rfs.InodeID) bool) (sum attr.Quota, ok bool) {
 	a := c.of[dir]
 	if a == nil || a.Counting || !accept(dir) {
@@ -101,7 +101,7 @@ func (c Counters) Below(dir rfs.InodeID, accept func(account rfs.InodeID) bool) 
 	return sum.Add(a.Used), true
 }
 
-// fresh returns a with the newest size of a file that is being written: Getattr asks its writers.
+// fresh returns a, or new attributes if the file is being written. Getattr asks the writers for the current size.
 func fresh(ctx context.Context, files Files, a *attr.Attr) *attr.Attr {
 	if a.Writers {
 		if fresh, err := files.Getattr(ctx, a.Inode); err == nil {
@@ -111,7 +111,7 @@ func fresh(ctx context.Context, files Files, a *attr.Attr) *attr.Attr {
 	return a
 }
 
-// Files is what the answers need of a client of the cluster.
+// Files is the part of a cluster client that is needed to answer requests.
 type Files interface {
 	permit.Xattrs
 	Getattr(ctx context.Context, ino rfs.InodeID) (attr.Attr, error)

@@ -39,8 +39,8 @@
 //
 // # Bytes
 //
-// All numbers have the machine's byte order. Programs and mounts of different releases meet, so fields keep their
-// meaning, and unused bytes are zero.
+// All numbers are in the machine's byte order. A program may talk to a mount of another release, so fields must keep
+// their meaning, and unused bytes must be zero.
 //
 //	HELLO    _IOR(0xf7, 'h', 64 bytes): version u32, name_len u32, name [56]
 //	         The name is that of an abstract socket, without the leading NUL
@@ -62,9 +62,9 @@
 //	                          op u8 (1 read, 2 write), flags u8, 10 unused
 //	         ... completions  16 bytes each: tag u64, result i64
 //
-// A request is outstanding until the program has read its completion. More outstanding requests than the ring has
-// entries end the session. Requests complete in any order. A result is a count of bytes, a negative errno, or a value
-// below -4095 that says why the request was sent back.
+// A request is outstanding until the program has read its completion. If there are more outstanding requests than the
+// ring has entries, the mount ends the session. Requests complete in any order. A result is a byte count, a negative
+// errno, or a value below -4095 that says why the request was sent back.
 //
 // Flag 1 on the last request promises that the program adds no request before all have completed, which saves the
 // mount a goroutine. Flag 2 says that the request is one of many short ones, for each of which the program spins. The

@@ -7,7 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Version is that of the protocol. A mount that has a later one still speaks this one.
+// Version is the protocol version. Mounts with a later version still support this one.
 const Version = 1
 
 // The numbers of the ioctls.
@@ -75,17 +75,16 @@ type Completion struct {
 
 // These results tell the program to use the system call instead.
 const (
-	Unbound    = -4096 - iota // a descriptor of the file was closed since the binding; another binding may follow
+	Unbound    = -4096 - iota // a descriptor of the file was closed since Bind; the file may be bound again
 	Mapped                    // the kernel may have changed pages of the file
-	Privileged                // the file has set-ID bits or capabilities, and the kernel knows whether this write clears them
-	Cached                    // only with Hurry: the kernel's page cache answers the calls of this open file, which is faster
+	Privileged                // only the kernel knows whether this write clears set-ID bits or capabilities
+	Cached                    // only with Hurry: the kernel's page cache would serve this open file faster
 )
 
 // SentBack reports whether the result tells the program to use the system call.
 func (c Completion) SentBack() bool { return c.Result <= Unbound }
 
-// Header is the first part of a ring. Each side writes a cache line of its own, but for the flags by which they wake
-// each other.
+// Header is the first part of a ring. Each side writes only to its own cache line, except for the wake-up flags.
 type Header struct {
 	Submitted, WakeAt, Waiting atomic.Uint32
 	_                          [52]byte
@@ -106,7 +105,7 @@ func Size(entries int) int {
 	return (int(unsafe.Sizeof(Header{})) + entries*int(unsafe.Sizeof(Request{})+unsafe.Sizeof(Completion{})) + page - 1) / page * page
 }
 
-// Lay divides a mapping of Size(entries) bytes.
+// Lay returns the parts of a ring within a mapping of Size(entries) bytes.
 func Lay(memory []byte, entries int) Shared {
 	head := unsafe.Pointer(&memory[:Size(entries)][0])
 	requests := unsafe.Add(head, unsafe.Sizeof(Header{}))
@@ -127,9 +126,10 @@ func (h *Header) Wake() {
 	_, _, _ = unix.RawSyscall(unix.SYS_FUTEX, uintptr(unsafe.Pointer(&h.Completed)), futexWake, 1)
 }
 
-// sleep waits while Completed is seen, and reports whether it has waited for 250 ms.
+// sleep blocks for up to 250 ms while Completed equals seen. It reports whether it timed out or was interrupted.
 func (h *Header) sleep(seen uint32) (late bool) {
 	timeout := unix.NsecToTimespec(250e6)
 	_, _, errno := unix.Syscall6(unix.SYS_FUTEX, uintptr(unsafe.Pointer(&h.Completed)), futexWait, uintptr(seen), uintptr(unsafe.Pointer(&timeout)), 0, 0)
-	return errno != 0 && errno != unix.EAGAIN // signals, too: a timer's could come more often than the timeout
+	// EINTR counts too, because frequent timer signals could prevent the timeout from ever expiring.
+	return errno != 0 && errno != unix.EAGAIN
 }

@@ -32,7 +32,7 @@ func (r *Ring) Close() error { return errors.Join(r.of.free(r.id, r.memory), uni
 // Pending returns how many requests were added whose completions Next has not returned.
 func (r *Ring) Pending() int { return int(r.added - r.read) }
 
-// Add puts a request into the ring, which must have fewer pending ones than entries.
+// Add puts a request into the ring. Pending must be less than the number of entries.
 func (r *Ring) Add(q Request) {
 	r.Requests[r.added%uint32(len(r.Requests))] = q
 	r.added++
@@ -49,7 +49,7 @@ func (r *Ring) Submit() {
 // heap in builds with the race detector.
 var wakeUp = [8]byte{1}
 
-// Wait returns when Next has n completions.
+// Wait blocks until n completions are available from Next.
 func (r *Ring) Wait(n int) error {
 	for gone := false; ; {
 		gone = gone || r.Ended.Load() != 0

@@ -14,7 +14,7 @@ import (
 var (
 	// ErrNoRing is the error of a file whose file system offers no rings.
 	ErrNoRing = errors.New("the file is not on a mount of rfs that has rings")
-	// ErrEnded is the error of a session that the mount has left.
+	// ErrEnded means that the mount has ended the session.
 	ErrEnded = errors.New("the mount has ended the ring")
 )
 
@@ -42,7 +42,7 @@ func Connect(fd int) (*Session, error) {
 	return Dial(&h)
 }
 
-// Dial begins a session with the mount that has said hello.
+// Dial begins a session with the mount whose socket h names.
 func Dial(h *Hello) (*Session, error) {
 	sock, err := unix.Socket(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
@@ -90,19 +90,21 @@ func (s *Session) NewRegion(size int) (*Region, error) {
 // Close unmaps the region.
 func (r *Region) Close() error { return r.of.free(r.ID, r.Bytes) }
 
-// share orders memory and maps it. The answer has to carry so many descriptors; share returns those after the memfd.
+// share requests shared memory and maps it. The answer must carry the given number of descriptors. The first is the
+// memfd, and share returns the rest.
 func (s *Session) share(o Order, size, descriptors int) (id uint32, memory []byte, rest []int, err error) {
 	a, fds, err := s.Order(o)
 	if err == nil && len(fds) != descriptors {
-		err = unix.EMFILE // the kernel has dropped some
+		err = unix.EMFILE // the kernel has dropped descriptors
 	}
-	if err == nil { // the program touches the pages first, so that they count for its cgroup and lie on its NUMA node
+	// Populate the pages here, so that they are charged to the program's cgroup and placed on its NUMA node.
+	if err == nil {
 		memory, err = unix.Mmap(fds[0], 0, size, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED|unix.MAP_POPULATE)
 	}
 	if err == nil {
 		fds, rest = fds[:1], fds[1:]
 	} else if a.ID != 0 {
-		_, _, _ = s.Order(Order{Kind: Free, ID: a.ID}) // else it ends with the session
+		_, _, _ = s.Order(Order{Kind: Free, ID: a.ID}) // if this fails, the memory is freed with the session
 	}
 	for _, fd := range fds {
 		_ = unix.Close(fd)

@@ -7,9 +7,9 @@ import (
 )
 
 const (
-	// Grace is what slow nodes get beyond one and a half times the time of the median node.
+	// Grace is the extra time that slow nodes get, on top of 1.5 times the median node's time.
 	Grace = 5 * time.Second
-	// stallTime ends a round in which no node gets anything, and none waits for the cluster.
+	// A round ends after stallTime in which no node has made progress or waited for the cluster.
 	stallTime = 3 * Silence
 )
 
@@ -24,8 +24,8 @@ type Judge struct {
 // heard is what a judge knows of a node.
 type heard struct {
 	Status
-	at   time.Time     // of the last status
-	took time.Duration // until it was done
+	at   time.Time     // when the last status arrived
+	took time.Duration // from the start of the round until the node was done
 	lost string        // why no more statuses come
 }
 
@@ -46,7 +46,7 @@ func (j *Judge) Hear(now time.Time, node int, s Status) {
 	n.Status, n.at = s, now
 }
 
-// Lose notes that a node takes no part any more. The first reason counts.
+// Lose notes that a node has dropped out. Only the first reason is kept.
 func (j *Judge) Lose(node int, why string) { j.nodes[node].lost = cmp.Or(j.nodes[node].lost, why) }
 
 func (n *heard) isGone(now time.Time) bool { return n.lost != "" || now.Sub(n.at) > Silence }
@@ -54,9 +54,10 @@ func (n *heard) isGone(now time.Time) bool { return n.lost != "" || now.Sub(n.at
 // Plan returns the summary of the plan, or nil if the leader has none yet.
 func (j *Judge) Plan() *Summary { return j.nodes[j.leader].Plan }
 
-// Over reports whether the round is over. With again, the leader is gone and the other nodes need a new round.
+// Over reports whether the round is over. If again is true, the leader is gone and the other nodes need a new round.
 func (j *Judge) Over(now time.Time) (over, again bool) {
-	var times []time.Duration // of the nodes that are done, and did not have most of the bytes before
+	// How long each finished node took, except for nodes that already had most of the bytes.
+	var times []time.Duration
 	pending, failed := 0, 0
 	for i := range j.nodes {
 		switch n := &j.nodes[i]; {
@@ -74,7 +75,7 @@ func (j *Judge) Over(now time.Time) (over, again bool) {
 	switch leader := &j.nodes[j.leader]; {
 	case leader.Err != "" && leader.Plan == nil:
 		return true, false
-	case leader.isGone(now): // nodes may have failed for that
+	case leader.isGone(now): // the loss of the leader may be why nodes have failed
 		return true, pending+failed > 0
 	case pending == 0:
 		return true, false
@@ -84,11 +85,11 @@ func (j *Judge) Over(now time.Time) (over, again bool) {
 	return now.Sub(j.moved) > stallTime, false
 }
 
-// A Verdict is what has become of a node.
+// A Verdict is the outcome of a round for one node.
 type Verdict struct {
 	Status
 	Gone    bool            // it has stopped answering, or Err says why it has left
-	Accused map[Fault][]int // the nodes that complain of it
+	Accused map[Fault][]int // the nodes that have complained about this one
 }
 
 // Verdicts returns a verdict for each node. A single complaint may be the fault of the node that complains, so it

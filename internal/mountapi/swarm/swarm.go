@@ -1,5 +1,5 @@
-// Package swarm has what `rfs job broadcast` and the mounts of a job tell each other about a broadcast. A swarm is
-// the set of mounts that take part, and each of them is a member.
+// Package swarm defines the messages that `rfs job broadcast` and the mounts of a job exchange during a broadcast. A
+// swarm is the set of mounts that take part, and each of them is a member.
 //
 //	command --- Role, once --------> member       which peers it pulls from, and where the tracker is
 //	Judge <---- Status, regularly -- member       its progress, and its complaints about peers
@@ -52,19 +52,19 @@ func Neighbours(all []Peer, i int) (peers []Peer) {
 	return peers
 }
 
-// Status is what a member says of itself. The numbers are bytes.
+// Status is a member's progress report. The counts are in bytes.
 type Status struct {
-	Plan *Summary `json:",omitempty"` // of the leader, when it has listed the files
+	Plan *Summary `json:",omitempty"` // set only by the leader, once it has listed the files
 
-	Cached int64 // of the plan
-	Found  int64 // of these: were in the cache before
-	Read   int64 // from the targets
+	Cached int64 // the bytes of the plan that are in the cache
+	Found  int64 // the part of Cached that was there before the broadcast
+	Read   int64 // the bytes read from the targets
 
 	Busy       bool                   `json:",omitempty"` // it waits for the cluster
 	Done       bool                   `json:",omitempty"` // it has all bundles
 	Err        string                 `json:",omitempty"` // why it has given up
 	Skipped    string                 `json:",omitempty"` // why it has left a piece out of a table
-	Missed     map[rfs.InodeID]string `json:",omitempty"` // the same for each of the first files
+	Missed     map[rfs.InodeID]string `json:",omitempty"` // like Skipped, per file, for the first files affected
 	Complaints []Complaint            `json:",omitempty"`
 }
 
@@ -72,9 +72,9 @@ type Status struct {
 type Summary struct {
 	Files int
 	Bytes int64
-	Cost  int64 // how much they take of a cache's size
+	Cost  int64 // the cache space that the files need
 
-	Unreadable int    // paths that the user may not read, which the plan lacks
+	Unreadable int    // paths left out of the plan because the user may not read them
 	Example    string // the first of them
 }
 
