@@ -3,7 +3,7 @@
 //
 //	client -> Meter -> the session's next report -> the leader's sums -> attr.JobSpace.Flow
 //
-// The counts go by the files' account and not by the mount, since one mount can serve many jobs.
+// The counts are kept per account, not per mount, because one mount can serve many jobs.
 package flow
 
 import (
@@ -49,8 +49,8 @@ func (m *Meter) Add(account rfs.InodeID, k Kind, n int) {
 	c.(*counters)[k].Add(int64(n))
 }
 
-// Take returns the counts of up to most accounts, and sets them to zero. It forgets idle accounts, and may miss an Add
-// to one of these at the same moment.
+// Take returns and resets the counts of a limited number of accounts. It drops idle accounts, and may lose a
+// concurrent Add to such an account.
 func (m *Meter) Take(most int) map[rfs.InodeID]Counts {
 	taken := map[rfs.InodeID]Counts{}
 	for account, c := range m.accounts.Range {

@@ -172,7 +172,8 @@ func AddSource(src func(Emit)) (remove func()) {
 	return func() {
 		sources.mu.Lock()
 		defer sources.mu.Unlock()
-		sources.all = slices.DeleteFunc(slices.Clone(sources.all), func(x *func(Emit)) bool { return x == s }) // Collect may be reading the old list
+		// Clone the list, because Collect may be reading the old one.
+		sources.all = slices.DeleteFunc(slices.Clone(sources.all), func(x *func(Emit)) bool { return x == s })
 	}
 }
 
@@ -245,8 +246,8 @@ func Observe(side, op, target, status string, start time.Time, bytes int) {
 	s.bytes.Add(float64(bytes))
 }
 
-// series holds the metrics of requests with the same labels. allSeries keeps them, because a lookup in the vectors
-// takes longer than the counting.
+// series holds the metrics of requests with the same labels. allSeries caches them, because a lookup in Prometheus's
+// vectors costs more than the update itself.
 type series struct {
 	seconds  prometheus.Observer
 	requests prometheus.Counter

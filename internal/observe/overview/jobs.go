@@ -87,7 +87,8 @@ type Line struct {
 // maxUsers and maxBelow bound the users of the table, and the jobs below each.
 const maxUsers, maxBelow = 20, 3
 
-// ByUser returns the table of the heaviest users. A user with a thousand small jobs weighs as much as they do together.
+// ByUser returns the table of the heaviest users. Users are ranked by the sum of their jobs, so many small jobs add
+// up.
 func ByUser(jobs []Job, weight func(Rates) float64) (lines []Line) {
 	heaviest := func(a, b Line) int { return cmp.Compare(weight(b.Rates), weight(a.Rates)) }
 	var users []Line

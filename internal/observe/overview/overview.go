@@ -42,11 +42,11 @@ type Overview struct {
 // maxJobs bounds the jobs of an Overview. The lighter ones are missing from its sums.
 const maxJobs = 500
 
-// Ask asks the metadata service, and adds its answers to what p has. With an error it returns the parts that it got.
+// Ask queries the metadata service and adds the answers to p. After an error, the Overview is partly filled in.
 func (w *Watch) Ask(ctx context.Context, meta *session.Client, p *health.Picture) (Overview, error) {
 	leader, err := Survey(ctx, meta, p)
 	o := overviewOf(p, &leader)
-	if err != nil || p.Versions.Cluster < placement.Version2 { // the first version counts nothing by job
+	if err != nil || p.Versions.Cluster < placement.Version2 { // cluster version 1 has no per-job statistics
 		return o, err
 	}
 	loads, history, err := meta.Activity(ctx, maxJobs)
@@ -72,7 +72,8 @@ func overviewOf(p *health.Picture, leader *attr.ReplicaStatus) Overview {
 
 func (o *Overview) addJobs(loads []attr.JobLoad) {
 	for _, j := range Jobs(loads, true) {
-		if o.Now.add(j.Rates); j.Calls >= 0.5 || j.Load >= 0.05 || j.Read+j.Written >= 1<<10 { // else its line would show only zeros
+		// Omit jobs whose row would show only zeros.
+		if o.Now.add(j.Rates); j.Calls >= 0.5 || j.Load >= 0.05 || j.Read+j.Written >= 1<<10 {
 			o.Jobs = append(o.Jobs, j)
 		}
 	}
@@ -128,7 +129,7 @@ func Moves(r attr.Rebuild, b attr.Balance) (lines []string) {
 	return lines
 }
 
-// hideNames takes the names of jobs, users and files out.
+// hideNames removes the names of jobs, users and files.
 func (o *Overview) hideNames() {
 	o.Jobs, o.Problems = slices.Clone(o.Jobs), slices.Clone(o.Problems)
 	jobs, users := map[string]string{"": ""}, map[string]string{}
@@ -150,7 +151,7 @@ func (o *Overview) hideNames() {
 	}
 }
 
-// namelessProblems has the problems that name a job, a user or a file, with a text that does not.
+// namelessProblems holds anonymous replacement texts for the problems that name a job, a user or a file.
 var namelessProblems = map[string]string{
 	"job_ends":          "the space of a job ends within a day, and its files are removed",
 	"quota_nearly_full": "a quota is nearly used up",

@@ -49,7 +49,7 @@ var page = sync.OnceValue(func() *template.Template {
 	}).Parse(pageText))
 })
 
-// ServeHTTP answers with the page. The query refresh=SECONDS has the browser load it again and again.
+// ServeHTTP serves the page. The query refresh=SECONDS makes the browser reload it periodically.
 func (p Page) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if n, err := strconv.Atoi(r.FormValue("refresh")); err == nil && n > 0 {
 		p.Refresh = n
@@ -80,7 +80,7 @@ func (p *Page) Verdict() string {
 	return "ok"
 }
 
-// openProblems is how many problems the page shows before the reader asks for the others.
+// openProblems is how many problems the page shows initially. The rest are collapsed.
 const openProblems = 5
 
 // ProblemParts returns the problems that the page shows at once, and the others.

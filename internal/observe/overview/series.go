@@ -45,13 +45,13 @@ func (s Series) Peak() (top float64) {
 	return top
 }
 
-// ByteRate prints bytes a second.
+// ByteRate formats a rate in bytes per second.
 func ByteRate(v float64) string { return cli.Bytes(int64(v)) + "/s" }
 
-// CallRate prints requests a second.
+// CallRate formats a rate in requests per second.
 func CallRate(v float64) string { return count(uint64(math.Round(v))) + "/s" }
 
-// count prints a number of more than four digits in groups of three.
+// count formats a number, with thousands separators if it has more than four digits.
 func count(n uint64) string {
 	s := strconv.FormatUint(n, 10)
 	for i := len(s) - 3; i > 0 && n >= 10_000; i -= 3 {

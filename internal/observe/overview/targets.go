@@ -22,8 +22,8 @@ type Target struct {
 	Why      string       `json:"why,omitempty"` // reason why it is down, if known
 }
 
-// Condition returns the one word that matters most: down, draining, syncing, full (above 85%, where it is a problem)
-// or up.
+// Condition sums up the target's state in one word. In order of precedence, it is down, draining, syncing, full (above
+// 85%, which counts as a problem) or up.
 func (t Target) Condition() string {
 	switch state, draining := strings.CutSuffix(t.State, ", draining"); {
 	case state != "up" && state != "syncing":
@@ -37,7 +37,7 @@ func (t Target) Condition() string {
 	}
 }
 
-// Targets lists the targets by name. why has the reasons of those that are down.
+// Targets lists the targets, sorted by name. why holds the reason for each target that is down.
 func Targets(m *placement.Map, why map[rfs.TargetID]string) []Target {
 	slots, syncing := map[rfs.TargetID]int{}, map[rfs.TargetID]int{}
 	for _, p := range m.Pools {
@@ -87,7 +87,7 @@ func (n Node) Down() (count int) {
 	return count
 }
 
-// nodesOf lists the nodes that have targets: node2 before node10.
+// nodesOf lists the nodes that have targets, in natural order: node2 before node10.
 func nodesOf(m *placement.Map, why map[rfs.TargetID]string) []Node {
 	of := map[rfs.NodeID][]Target{}
 	for _, t := range Targets(m, why) {

@@ -28,7 +28,7 @@ const (
 	minSpan, clientSpan = 500 * time.Millisecond, 200 * time.Microsecond
 )
 
-// recent returns the loads with the rates since the last answer. The first answer keeps the leader's.
+// recent returns the loads with rates computed since the previous poll. The first poll uses the leader's rates.
 func (w *Watch) recent(loads []attr.JobLoad, clients uint64, now time.Time) []attr.JobLoad {
 	span := now.Sub(w.at)
 	if span < minSpan+clientSpan*time.Duration(clients) {
@@ -53,7 +53,7 @@ func (w *Watch) recent(loads []attr.JobLoad, clients uint64, now time.Time) []at
 func setRates(x *attr.JobLoad, old attr.OpCount, span time.Duration) {
 	part := 1 / span.Seconds()
 	switch {
-	case x.Calls < old.Calls || x.Bytes < old.Bytes || x.Time < old.Time: // a new leader has begun its sums anew
+	case x.Calls < old.Calls || x.Bytes < old.Bytes || x.Time < old.Time: // a new leader has restarted the totals
 		old = attr.OpCount{}
 	case old.Calls == 0 && x.CallRate*leaderAverage.Seconds() < float64(x.Calls)/2:
 		// The previous answer omitted this job as idle or light, so most of its calls are old. Estimate the recent

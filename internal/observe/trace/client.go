@@ -43,7 +43,8 @@ const (
 // A Client traces the background work of one client, and holds its slow operations until they are reported. It is
 // safe for concurrent use.
 type Client struct {
-	// WriteBack has the calls that write buffered bytes, of all files. Names has those that report changes of names.
+	// WriteBack traces the calls that flush buffered writes, for all files. Names traces the calls that report
+	// namespace changes.
 	WriteBack, Names Work
 
 	mu    sync.Mutex
@@ -104,7 +105,7 @@ func (c *Client) Reports(budget int) (out []Report) {
 	slices.SortFunc(c.sent, byRank)
 	c.sent = c.sent[:min(len(c.sent), MaxReports)]
 	for _, x := range c.sent {
-		x.Op, _ = json.Marshal(x.op) // all its types encode
+		x.Op, _ = json.Marshal(x.op) // cannot fail for these types
 		if len(x.Op) <= min(budget-overhead, MaxOp) {
 			out, budget = append(out, x.Report), budget-overhead-len(x.Op)
 		}
@@ -112,7 +113,7 @@ func (c *Client) Reports(budget int) (out []Report) {
 	return out
 }
 
-// Answered notes that a replica has the last reports.
+// Answered notes that a replica has received the last reports.
 func (c *Client) Answered() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

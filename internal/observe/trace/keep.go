@@ -57,8 +57,8 @@ func (s *slowest[T]) add(v T, took, now time.Duration, most int) {
 	b.kept = slices.Insert(b.kept, at, timed[T]{took, v})
 }
 
-// find returns at most most matching entries, the slowest first. It also returns, for each period from the newest on,
-// the duration of the slowest entry that was dropped.
+// find returns a limited number of matching entries, the slowest first. It also returns the duration of the slowest
+// dropped entry of each period, the newest period first.
 func (s *slowest[T]) find(now time.Duration, most int, match func(*T) bool) (out []T, floors []time.Duration) {
 	var found []timed[T]
 	for ago := range periods {
@@ -102,7 +102,7 @@ func (o *Ops) Add(x ClientOp) {
 	}
 }
 
-// Find returns the slowest operations that match: up to most that have failed, and as many others.
+// Find returns the slowest matching operations. The limit applies separately to failed and to successful ones.
 func (o *Ops) Find(most int, match func(*ClientOp) bool) []ClientOp {
 	slow, _ := o.slow.find(Now(), most, match)
 	failed, _ := o.failed.find(Now(), most, match)
@@ -115,10 +115,10 @@ type Requests struct {
 	slowest slowest[Request]
 }
 
-// NewRequests returns the record of a daemon that starts.
+// NewRequests returns an empty record. A daemon calls it at startup.
 func NewRequests() *Requests { return &Requests{began: Now()} }
 
-// A Keeper is a handler whose slow requests the transport is to record.
+// A Keeper is a handler that wants the transport to record its slow requests.
 type Keeper interface{ SlowRequests() *Requests }
 
 // An Answer is what a daemon knows of some requests. It travels as JSON.

@@ -11,7 +11,7 @@
 // attributed to the network. Only durations are exchanged, so the hosts' clocks need not agree. All records are in
 // memory, and limited in size.
 //
-// What is faster than SlowCall takes no shared lock, allocates nothing and leaves no record.
+// Anything faster than SlowCall takes no shared lock, allocates nothing and leaves no record.
 package trace
 
 import (
@@ -20,9 +20,9 @@ import (
 )
 
 const (
-	// SlowOp is the duration from which a mount reports an operation.
+	// SlowOp is the threshold at which a mount reports an operation.
 	SlowOp = 10 * time.Millisecond
-	// SlowCall is the duration from which a client notes a call or a wait, and a daemon a request.
+	// SlowCall is the threshold at which a client records a call or a wait, and a daemon records a request.
 	SlowCall = time.Millisecond
 	// Memory is how long daemons keep their records.
 	Memory = time.Hour

@@ -26,7 +26,7 @@ type Call struct {
 	Name
 	Target rfs.TargetID  `json:"target,omitzero"`
 	Took   time.Duration `json:"took"`
-	Failed bool          `json:"failed,omitempty"` // the client gave it up
+	Failed bool          `json:"failed,omitempty"` // the client abandoned the call
 }
 
 // A Name identifies a request to both its client and its daemon.
@@ -64,7 +64,7 @@ func (w *Work) Note(s Step) {
 	}
 }
 
-// add adds a step, unless that is short or lies within another one.
+// add records a step, unless it is shorter than SlowCall or lies within another step.
 func (w *Work) add(s Step) {
 	if s.To-s.From < SlowCall {
 		return
@@ -107,7 +107,7 @@ func (w *Work) join() {
 	w.steps = slices.Replace(w.steps, least, least+2, both)
 }
 
-// length returns the duration of the step's call, or else its own.
+// length returns the duration of the step's call, or of the step itself if it has no call.
 func (s *Step) length() time.Duration { return cmp.Or(s.Call.Took, s.To-s.From) }
 
 // between returns the steps that cover the interval, cut so that they do not overlap. Where several ran at once, it
@@ -166,8 +166,8 @@ func WaitIn(ctx context.Context, p Part, addr string) Wait {
 	return Wait{work: w, from: Now(), part: p, addr: addr}
 }
 
-// WaitFor begins a wait for background work. The steps of that work become those of ctx, and the time between them
-// goes to Queue.
+// WaitFor starts a wait for background work. End copies that work's steps to the Work of ctx, and charges the gaps
+// between them to Queue.
 func WaitFor(ctx context.Context, other *Work) Wait {
 	w := WaitIn(ctx, Queue, "")
 	w.other = other
