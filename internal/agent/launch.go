@@ -21,10 +21,10 @@ func InSlurm() bool {
 	return err == nil && os.Getenv("SLURM_JOB_ID") != ""
 }
 
-// Check returns what is wrong with the values of --nodes and --launch.
+// Check validates the values of --nodes and --launch.
 func Check(nodes []string, how string) error {
 	for _, name := range nodes {
-		if strings.HasPrefix(name, "-") { // ssh would take it for a flag
+		if strings.HasPrefix(name, "-") { // ssh would parse it as a flag
 			return cli.Usage("--nodes: %q begins with \"-\": want names of hosts", name)
 		}
 		if i := strings.IndexAny(name, "\"'`$&|;<>(){}*?\\#~!"); i >= 0 { // ssh gives it to a shell
@@ -58,7 +58,8 @@ type Launch struct {
 // A Launcher runs the agents of some nodes.
 type Launcher struct {
 	Nodes []string
-	// start starts it, and has it killed when ctx ends. Nothing is written to the streams after wait has returned.
+	// start starts the launcher, which is killed when ctx ends. Nothing is written to the streams after wait has
+	// returned.
 	start func(ctx context.Context, stdout, stderr io.Writer) (stdin io.WriteCloser, wait func() error, err error)
 }
 
@@ -120,8 +121,8 @@ func (l Launch) launcher(nodes, argv []string) Launcher {
 	}}
 }
 
-// waitFor waits for a launcher. It is no error if its pipes stay open, as the master of ssh's shared connections
-// keeps them.
+// waitFor waits for a launcher to exit. Pipes that stay open are not an error, because the master process of a shared
+// ssh connection keeps them open.
 func waitFor(cmd *exec.Cmd) error {
 	if err := cmd.Wait(); !errors.Is(err, exec.ErrWaitDelay) {
 		return err

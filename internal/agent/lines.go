@@ -7,7 +7,7 @@ import (
 )
 
 const (
-	maxLine = 1 << 20 // bytes after which a line without an end is passed on, to bound the memory
+	maxLine = 1 << 20 // an unterminated line is passed on at this length, to bound memory use
 	maxLast = 512     // bytes of the last line that are kept for an error message
 )
 

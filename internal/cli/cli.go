@@ -61,7 +61,7 @@ type usageError struct{ error }
 func (e *usageError) Is(target error) bool { return target == ErrUsage }
 func (e *usageError) Unwrap() error        { return e.error }
 
-// WithCode returns err with an exit code of its own, for commands whose codes have a meaning of their own.
+// WithCode attaches an explicit exit code to err, for commands that define their own codes.
 func WithCode(err error, code int) error { return &codedError{err, code} }
 
 type codedError struct {
@@ -211,7 +211,7 @@ func ManCommand(section string) *cobra.Command {
 			}
 			root := c.Root()
 			root.DisableAutoGenTag = true
-			date := time.Unix(0, 0) // the same pages for the same source
+			date := time.Unix(0, 0) // a fixed date makes the pages reproducible
 			if err := doc.GenManTree(root, &doc.GenManHeader{Section: section, Source: "rfs " + version.Get().Version, Manual: "rfs", Date: &date}, args[0]); err != nil {
 				return err
 			}

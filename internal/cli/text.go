@@ -67,7 +67,7 @@ func visible(s, keep string) string {
 			b.WriteString(s[:n])
 		case r == utf8.RuneError && n == 1:
 			fmt.Fprintf(&b, `\x%02x`, s[0])
-		case r > 0xffff: // as JSON has it
+		case r > 0xffff: // a surrogate pair, as in JSON
 			high, low := utf16.EncodeRune(r)
 			fmt.Fprintf(&b, `\u%04x\u%04x`, high, low)
 		default:

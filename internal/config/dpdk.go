@@ -61,7 +61,8 @@ func (p *problems) dpdk(mode string, d *DPDK) {
 	}
 }
 
-// contains reports whether an address belongs to a network. A wrong network has an error of its own.
+// contains reports whether an address belongs to a network. It returns true for a malformed network, which is reported
+// separately.
 func contains(network string, a netip.Addr) bool {
 	x, err := netip.ParsePrefix(network)
 	return err != nil || x.Contains(a)

@@ -25,8 +25,8 @@ func CheckDaemon(path string) (Daemon, error) {
 	return c, errors.Join(err, inFile(path, CheckFiles(c.Cluster.KeyFile, c.Transport, host)))
 }
 
-// CheckFiles returns all errors of the files that a configuration names. Peers dial the process as host; host is ""
-// if nobody dials it.
+// CheckFiles checks the files that a configuration names, and returns all errors. host is the name by which peers dial
+// this process, or "" if it accepts no connections.
 func CheckFiles(keyFile string, t Transport, host string) error {
 	read := ReadKey
 	if host != "" {
@@ -65,7 +65,8 @@ func (t Transport) keyPair() (tls.Certificate, error) {
 	return tls.X509KeyPair(cert, key)
 }
 
-// CheckKeyMode returns an error if every user may read the certificate's key. A daemon starts in spite of it.
+// CheckKeyMode returns an error if the certificate's key is accessible to all users. This error does not prevent a
+// daemon from starting.
 func (t Transport) CheckKeyMode() error {
 	if info, err := os.Stat(t.TLSKey); err == nil && info.Mode().Perm()&0o007 != 0 {
 		return fmt.Errorf("transport.tls_key %s has mode %04o, so that every user may use it: chmod 600 %s", t.TLSKey, info.Mode().Perm(), t.TLSKey)
@@ -85,9 +86,9 @@ func (t Transport) authorities() (*x509.CertPool, error) {
 	return pool, nil
 }
 
-// CheckTLS returns all errors of the certificates. Peers dial the process as host; host is "" if nobody dials it.
+// CheckTLS checks the certificates and returns all errors. host is as in CheckFiles.
 func (t Transport) CheckTLS(host string, now time.Time) error {
-	if t.TLSCert == "" || t.TLSKey == "" || t.TLSCA == "" { // Validate reports that they go together
+	if t.TLSCert == "" || t.TLSKey == "" || t.TLSCA == "" { // Validate reports an incomplete set
 		return nil
 	}
 	var errs []error

@@ -55,7 +55,7 @@ type Key struct {
 // KeyRoles are the roles that a key can have.
 var KeyRoles = []rfs.KeyRole{rfs.KeyMember, rfs.KeyClient, rfs.KeyScheduler}
 
-// Name returns a name for people, which reveals nothing of the secret.
+// Name returns a short display name, which reveals nothing about the secret.
 func (k Key) Name() string {
 	id := rfs.KeyID(k.Secret)
 	return hex.EncodeToString(id[:4])
@@ -101,7 +101,7 @@ func (id Identity) Add(role rfs.KeyRole, now time.Time) (Identity, Key, error) {
 	return id, k, nil
 }
 
-// Retire returns id without the key of that name. It refuses to remove the last member's key.
+// Retire returns id without the named key. It refuses to remove the last key with the role "member".
 func (id Identity) Retire(name string) (Identity, error) {
 	left := slices.DeleteFunc(slices.Clone(id.Keys), func(k Key) bool { return k.Name() == name })
 	if len(left) == len(id.Keys) {
@@ -120,7 +120,8 @@ func (id Identity) WithRole(role rfs.KeyRole) Identity {
 	return id
 }
 
-// ReadKey reads a key file. It refuses a file that other users may read. The file's group may read keys that are not a member's.
+// ReadKey reads a key file. It refuses a file that other users may read. The file may be group-readable only if it
+// contains no key with the role "member".
 func ReadKey(path string) (id Identity, err error) {
 	info, err := os.Stat(path)
 	if errors.Is(err, os.ErrNotExist) {
@@ -224,7 +225,7 @@ func (id Identity) Write(path string) error {
 	return errors.Join(err, f.Sync(), f.Close())
 }
 
-// Replace replaces a key file in one step. The file keeps its owner and mode.
+// Replace replaces a key file atomically. The file keeps its owner and mode.
 func (id Identity) Replace(path string) (err error) {
 	defer func() {
 		if err != nil {

@@ -9,9 +9,9 @@ import (
 const (
 	maxText  = 256 << 10 // bytes of a configuration or a key file
 	maxPEM   = 4 << 20   // bytes of a file with certificates; a system's bundle of all authorities has about 200 KiB
-	maxItems = 5000      // keys and values of a file: the decoder's time grows with their square
+	maxItems = 5000      // keys and values in a file; decoding time is quadratic in their number
 	maxShown = 20        // unknown keys that an error names
-	maxName  = 100       // bytes of a key that an error repeats
+	maxName  = 100       // bytes of a key that an error message quotes
 )
 
 // checkItems refuses a text with more than maxItems keys and values. It leaves errors of syntax to the decoder.

@@ -159,7 +159,7 @@ func nearest(into any, key toml.Key) string {
 	have = have[:min(len(have), maxName)]
 	best := slices.MinFunc(known, func(a, b string) int { return distance(a, have) - distance(b, have) })
 	if last := have[strings.LastIndexByte(have, '.')+1:]; distance(best, have) > max(3, len(last)/2) {
-		// The name may be right, and its table wrong.
+		// The key may be spelled correctly but be in the wrong table.
 		for _, k := range known {
 			if k[strings.LastIndexByte(k, '.')+1:] == last {
 				return fmt.Sprintf("; did you mean %q?", k)

@@ -98,7 +98,7 @@ func (p *problems) targets(targets []Target) {
 	}
 }
 
-// fabric checks how the packets of RDMA are sent.
+// fabric checks the traffic class, service level and GID index for RDMA.
 func (p *problems) fabric(key string, class, level, gid int) {
 	p.between(key+".traffic_class", class, 0, 255, "0 to 255, which is 4 times the DSCP, and the ECN bits")
 	p.between(key+".service_level", level, 0, 15, "0 to 15")
@@ -186,7 +186,7 @@ func (p *problems) atLeast(key string, d Duration, least time.Duration) {
 	}
 }
 
-// between checks a number. want says in words which numbers are right.
+// between checks that a number is in a range. want describes the range for the error message.
 func (p *problems) between(key string, have, least, most int, want string) {
 	if have < least || have > most {
 		p.add(key, fmt.Sprintf("is %d: want %s", have, want))

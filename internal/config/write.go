@@ -9,12 +9,12 @@ import (
 	"github.com/pelletier/go-toml/v2"
 )
 
-// WriteClient writes DIR/client.toml, and returns its path. The file has only the keys whose values are not the defaults, since
-// older clients refuse keys that they do not know.
+// WriteClient writes DIR/client.toml and returns its path. It omits keys that have their default values, because older
+// clients reject keys that they do not know.
 func WriteClient(dir string, c Client) (string, error) {
 	set, err := asTable(c)
 	plain := DefaultClient()
-	if !c.Transport.ArenaGrows { // only a key that is set keeps the arena at its size
+	if !c.Transport.ArenaGrows { // write the key even at its default, or the arena would grow
 		plain.Transport.Arena = Size{}
 	}
 	defaults, derr := asTable(plain)
@@ -38,7 +38,7 @@ func asTable(c Client) (table map[string]any, err error) {
 	return table, err
 }
 
-// dropDefaults removes the keys and the tables that defaults has with the same value.
+// dropDefaults removes from table all keys and subtables that equal their defaults.
 func dropDefaults(table, defaults map[string]any) {
 	for key, value := range table {
 		if reflect.DeepEqual(value, defaults[key]) {

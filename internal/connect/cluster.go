@@ -90,8 +90,8 @@ func OpenAs(cfg config.Client, id config.Identity, log *slog.Logger) (*Cluster, 
 	return c, nil
 }
 
-// observed returns the transport with measured calls. Once the client has a session, refused connections are tried
-// again, because the client may get its new key soon.
+// observed returns a transport that records metrics for its calls. Once the client has a session, refused connections
+// are retried, because the client may receive a new key soon.
 func (c *Cluster) observed() transport.Transport {
 	return &observedTransport{c.Transport, func() bool { return c.frames.Session() != 0 }}
 }
@@ -99,7 +99,7 @@ func (c *Cluster) observed() transport.Transport {
 // Files opens a session and returns a client of the cluster's files.
 func (c *Cluster) Files(ctx context.Context) (*client.FS, error) { return c.files(ctx, c.Meta) }
 
-// JobFiles is Files for a client that uses the space of a job only. All that it does is counted for the job.
+// JobFiles is Files for a client that uses only one job's space. All its activity is attributed to the job.
 func (c *Cluster) JobFiles(ctx context.Context, job string) (*client.FS, attr.JobSpace, error) {
 	m := &jobMeta{Client: c.Meta, job: job}
 	fs, err := c.files(ctx, m)
@@ -119,7 +119,7 @@ func (m *jobMeta) OpenSession(ctx context.Context, name string, ev attr.Events) 
 	case err != nil:
 	case m.space.Inode == 0:
 		m.space = space
-	case m.space.Inode != space.Inode: // on a renewal, the name belongs to a newer space
+	case m.space.Inode != space.Inode: // the session was renewed, and the job's name now refers to a newer space
 		return 0, errors.Join(fmt.Errorf("the space of job %s has ended: %w", m.job, rfs.ErrNotFound), m.CloseSession(ctx))
 	}
 	return id, err

@@ -31,7 +31,7 @@ func (n *DaemonNetwork) SendEpochOf(meta *session.Client) { n.frames.meta.Store(
 // Observed returns a transport whose calls are counted and timed in the metrics.
 func (n *DaemonNetwork) Observed() transport.Transport { return observed(n.Transport) }
 
-// Fabric returns what gives the links their RDMA queue pairs, or nil and the reason why there is no RDMA.
+// Fabric returns the RDMA fabric that provides queue pairs for links, or nil and the reason why RDMA is unavailable.
 func (n *DaemonNetwork) Fabric() (*rdma.Fabric, error) { return n.fabric, n.why }
 
 // SetKeyFiles names the files from which the network's keys and certificates were read.

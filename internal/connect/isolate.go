@@ -10,9 +10,10 @@ import (
 	"rfs/verbs/roce"
 )
 
-// Isolate returns a network for links between clients, with an arena of its own. An RDMA key opens a whole chunk of an
-// arena, and is valid on all queue pairs of a protection domain. So the network has its own domains, too: its peers
-// reach none of n's memory, whatever key they use. It must be closed before n. It is for rfs's own mount.
+// Isolate returns a network for links between clients, with a separate arena. An RDMA key gives access to a whole
+// arena chunk, and is valid on all queue pairs of a protection domain. The new network therefore also has separate
+// protection domains, so that its peers cannot reach n's memory with any key. It must be closed before n. Isolate is
+// meant for rfs's own mount.
 func (n *Network) Isolate() (interface {
 	Private(label string) (transport.Transport, *arena.Arena, error)
 	Close() error
@@ -24,7 +25,7 @@ func (n *Network) Isolate() (interface {
 	isolated := &Network{Arena: a, Transport: n.Transport}
 	if n.fabric != nil {
 		fc := *n.fabricConfig
-		fc.Memory, fc.Busy, fc.Changed = a, false, nil // only n polls busily and hears of changed ports
+		fc.Memory, fc.Busy, fc.Changed = a, false, nil // only n busy-polls and is notified of port changes
 		if p, ok := fc.Provider.(*roce.Provider); ok {
 			fc.Provider = p.Copying()
 		}

@@ -12,7 +12,7 @@ import (
 const (
 	// maxStreamMemory is enough for 512 sequential streams with stripes of 8 MiB.
 	maxStreamMemory = 4 << 30
-	// trimEvery is how long memory stays idle, at least, before it goes back to the system.
+	// trimEvery is the minimum time for which memory stays idle before it is returned to the system.
 	trimEvery = 10 * time.Second
 	// lockedOverhead is the memory that an RDMA device locks in addition to the arena, for messages and queues.
 	lockedOverhead = 256 << 20
@@ -26,7 +26,7 @@ func streamMemory(cfg *config.Transport) int64 {
 	}
 	n := min(host.Memory()/16, maxStreamMemory)
 	if (cfg.Mode == config.ModeAuto || cfg.Mode == config.ModeRDMA) && anyDevice() == nil {
-		rails := int64(max(1, len(cfg.Devices))) // each locks all chunks
+		rails := int64(max(1, len(cfg.Devices))) // each rail pins all chunks
 		n = min(n, host.LockableMemory()/rails-cfg.Arena.Bytes-lockedOverhead)
 	}
 	return max(n, 0)

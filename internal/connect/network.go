@@ -28,9 +28,9 @@ type Network struct {
 	cluster      rfs.UUID
 	reloading    sync.Mutex // held while the key files are read again
 	keyFiles     atomic.Pointer[KeyFiles]
-	fabric       *rdma.Fabric   // gives links queue pairs; nil if there is no RDMA
+	fabric       *rdma.Fabric   // provides queue pairs for links; nil if there is no RDMA
 	why          error          // reason why fabric is nil
-	ports        *dpdk.Carriers // of the fabric; nil if it has none
+	ports        *dpdk.Carriers // the fabric's DPDK ports, or nil
 
 	fabricConfig *rdma.Config // a pointer, so that a Network stays comparable
 	roce         *roceMetrics // nil if there is no RoCE in software
@@ -54,7 +54,7 @@ func openNetwork(cfg config.Transport, id config.Identity, name string, log *slo
 		Session: frames.Session, MapEpoch: frames.MapEpoch,
 	}
 	if cfg.Sockets != nil {
-		tc.Dial, tc.Streams = cfg.Sockets.Dial, 1 // more are no faster there
+		tc.Dial, tc.Streams = cfg.Sockets.Dial, 1 // more streams are no faster on simulated sockets
 	}
 	var err error
 	if tc.TLS, err = cfg.LoadTLS(); err != nil {
@@ -182,7 +182,7 @@ func (n *Network) Links() (rdma, tcp int64, whyTCP string) {
 	return st.LinksRDMA, st.LinksTCP, n.reason(n.Transport, "tcp")
 }
 
-// reason returns the reason why a connection, or the transport, has this carrier.
+// reason explains why c, a connection or the transport, uses the given carrier.
 func (n *Network) reason(c any, carrier string) string {
 	switch carrier {
 	case "unix":
@@ -202,10 +202,9 @@ func (n *Network) reason(c any, carrier string) string {
 	return ""
 }
 
-// ownCRC reports whether an operation brings its own checksums of the payload, so that
-// the transport computes none. PREPARE and the reply of READ have one for each block,
-// which the target and the client check. PROBE and OpTest belong to rfs-bench, whose payload must
-// cost the same as theirs.
+// ownCRC reports whether an operation carries its own payload checksums, so that the transport need not compute any.
+// PREPARE requests and READ replies have a checksum per block, which the target and the client verify. PROBE and
+// OpTest are included because rfs-bench uses them, and its payload must cost as much as that of PREPARE and READ.
 func ownCRC(op wire.Op) bool {
 	return op == wire.OpPrepare || op == wire.OpRead || op == wire.OpProbe || op == wire.OpTest
 }

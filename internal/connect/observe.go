@@ -23,8 +23,8 @@ func observed(t transport.Transport) transport.Transport { return &observedTrans
 
 type observedTransport struct {
 	t transport.Transport
-	// retryRefused, if set, reports whether a refused connection is worth another try. A client with a
-	// session waits for its new key, as it waits for a server.
+	// retryRefused, if set, reports whether a refused connection should be retried. A client with a session waits for
+	// a new key, just as it waits for a server that is down.
 	retryRefused func() bool
 }
 
@@ -77,7 +77,7 @@ func (o *observedConn) CallInto(ctx context.Context, op wire.Op, hdr []byte, src
 // Carrier tells transport.Line whether the peer has hung up.
 func (o *observedConn) Carrier() string { return carrier.Of(o.Conn) }
 
-var _ zerocopy.Conn = (*observedConn)(nil) // else each read of a ring would be copied
+var _ zerocopy.Conn = (*observedConn)(nil) // without Expose, every read through a ring would be copied
 
 func (o *observedConn) Expose(region *zerocopy.Region) (rdma bool, err error) {
 	if conn, ok := o.Conn.(zerocopy.Conn); ok {
@@ -97,7 +97,7 @@ func (o observedHandler) ServeRPC(ctx context.Context, r transport.Request) {
 		_ = r.Reply(wire.StatusPermission, nil, nil, 0)
 		return
 	}
-	if r.Op() < wire.OpMeta { // server.Server measures its own, by target
+	if r.Op() < wire.OpMeta { // server.Server measures data requests itself, per target
 		o.h.ServeRPC(ctx, r)
 		return
 	}
@@ -151,7 +151,7 @@ func label(op wire.Op, hdr []byte) string {
 
 var (
 	labelMu sync.RWMutex
-	labels  = map[rfs.TargetID]string{} // as many as the cluster ever had targets
+	labels  = map[rfs.TargetID]string{} // one entry for each target ever seen
 )
 
 // HungUp implements transport.Hangup.

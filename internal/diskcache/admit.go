@@ -5,10 +5,10 @@ import (
 	"time"
 )
 
-// A store with free space admits every piece. A full store prefers what it has, because LRU replacement gains nothing
-// for a scan, or for training epochs over more data than fits. It evicts its least recently used segment only for a
-// piece that has missed three times since that segment was last used. An epoch reads each piece once, so it never
-// causes that. Two misses would not be enough, because the next epoch may read in another order.
+// A store with free space admits every piece. A full store prefers to keep its contents, because LRU replacement gains
+// nothing for a scan, or for training epochs over more data than fits. It evicts its least recently used segment only
+// for a piece that has missed three times since that segment was last used. An epoch reads each piece once, so it
+// never causes an eviction. Two misses would not be enough, because the next epoch may read in a different order.
 //
 // Time is measured in missed bytes. One tick is the size of a segment.
 
@@ -35,17 +35,17 @@ type admission struct {
 	misses []miss // a hash table in which collisions overwrite; nil until the store is full
 }
 
-// A miss has the last two ticks in which a piece was wanted; 0: none.
+// A miss records the ticks of a piece's last two cache misses. A tick of 0 means no miss.
 type miss struct{ tag, last, before uint32 }
 
-// use is the history of a segment.
+// use is the access history of a segment.
 type use struct {
 	used    int64 // the time of the last use, on admission.clock
 	round   uint32
 	touched int64 // the cost of the pieces that were read in this round
 }
 
-// limit returns how much the store may take now. mu is held.
+// limit returns how many bytes the store may currently occupy. mu is held.
 func (s *Store) limit() int64 {
 	if time.Now().Before(s.admission.fullEnd) {
 		return s.admission.fits
@@ -109,7 +109,7 @@ func (s *Store) noteMiss(key Key) (before int64) {
 	return before
 }
 
-// leastUsed returns the segment that was not used for the longest time, or nil. mu is held.
+// leastUsed returns the least recently used segment other than the open one, or nil. mu is held.
 func (s *Store) leastUsed() (least *segment) {
 	for _, g := range s.segments {
 		if g != s.queue.open && (least == nil || g.used < least.used || g.used == least.used && g.number < least.number) {
@@ -119,7 +119,7 @@ func (s *Store) leastUsed() (least *segment) {
 	return least
 }
 
-// forget takes a segment out of the index, and returns how many pieces it had there. mu is held.
+// forget removes a segment from the index, and returns the number of pieces removed. mu is held.
 func (s *Store) forget(g *segment) (pieces int) {
 	for _, key := range g.keys {
 		if at, ok := s.index[key]; ok && at.segment == g.number {

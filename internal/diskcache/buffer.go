@@ -6,9 +6,9 @@ import (
 	"sync/atomic"
 )
 
-// A Buffer is memory with bytes of a piece. It is a zerocopy.Buf.
+// A Buffer is reference-counted memory for the bytes of a piece. It implements zerocopy.Buf.
 type Buffer struct {
-	mem  []byte // begins on a page
+	mem  []byte // page-aligned
 	pool *sync.Pool
 	refs atomic.Int32
 }
@@ -21,7 +21,7 @@ const (
 	leastBuffer = 32 << 10
 )
 
-// pools have buffers for leastBuffer bytes, for twice as many, and so on up to MaxPiece.
+// pools holds free buffers by size class. The sizes double from leastBuffer up to MaxPiece.
 var pools [6]sync.Pool
 
 // newBuffer returns a buffer with n bytes and headroom.
@@ -35,10 +35,10 @@ func newBuffer(n int) *Buffer {
 	return b
 }
 
-// Retain adds a user.
+// Retain adds a reference.
 func (b *Buffer) Retain() { b.refs.Add(1) }
 
-// Release ends one use.
+// Release drops a reference. The last one returns the buffer to its pool.
 func (b *Buffer) Release() {
 	if b.refs.Add(-1) == 0 {
 		b.pool.Put(b)

@@ -10,10 +10,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A Dir is a directory that one store has for itself until Close. Only one goroutine calls its methods.
+// A Dir is a directory that one store uses exclusively until Close. Only one goroutine calls its methods.
 type Dir interface {
 	List() ([]string, error)
-	// Create makes a file that is not there.
+	// Create creates a file, which must not exist yet.
 	Create(name string) (File, error)
 	Open(name string) (File, error)
 	Remove(name string) error
@@ -28,7 +28,7 @@ type File interface {
 	Size() (int64, error)
 }
 
-// ErrInUse says that another store has the directory.
+// ErrInUse means that another store has locked the directory.
 var ErrInUse = errors.New("another mount uses it: give each mount a cache_dir of its own")
 
 // PrivatePath returns the directory that Private makes in parent.
@@ -36,9 +36,9 @@ func PrivatePath(parent string) string {
 	return filepath.Join(parent, fmt.Sprint("rfs-cache-", os.Geteuid()))
 }
 
-// Private opens and locks a directory in parent that only this user can enter, and makes it if need be. It does not
-// make parent, whose disk may not be mounted yet. Others may have the right to change names in parent, so all files
-// are reached through the open directory.
+// Private opens and locks a subdirectory of parent that only this user can enter, creating it if necessary. It does
+// not create parent, whose disk may not be mounted yet. Other users may be able to rename entries in parent, so all
+// files are opened relative to the directory's descriptor.
 func Private(parent string) (Dir, error) {
 	path := PrivatePath(parent)
 	if err := os.Mkdir(path, 0o700); err != nil && !errors.Is(err, os.ErrExist) {
@@ -88,7 +88,8 @@ func (d osDir) open(name string, flags int) (File, error) {
 	if err != nil {
 		return nil, &os.PathError{Op: "open", Path: path, Err: err}
 	}
-	_ = unix.Fadvise(fd, 0, 0, unix.FADV_SEQUENTIAL) // a hint: it doubles the kernel's read-ahead, which is often less than a piece
+	// This hint doubles the kernel's read-ahead, which is often smaller than a piece.
+	_ = unix.Fadvise(fd, 0, 0, unix.FADV_SEQUENTIAL)
 	return osFile{os.NewFile(uintptr(fd), path)}, nil
 }
 

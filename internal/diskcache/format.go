@@ -13,9 +13,9 @@ const (
 	blockSize  = 4096
 	sumSize    = 4
 	recordSize = 32
-	// alignedFrom is the size from which a piece begins on a page, so that the kernel copies whole pages.
+	// Pieces of at least alignedFrom bytes are page-aligned, so that the kernel copies whole pages.
 	alignedFrom = 64 << 10
-	// LeastCost is the least that a piece counts against the store's size. That bounds the memory of the index.
+	// LeastCost is the minimum that a piece counts against the store's size. It bounds the memory used by the index.
 	LeastCost = 32 << 10
 
 	dataSuffix, indexSuffix = ".data", ".index"
@@ -60,7 +60,7 @@ func putSums(sums []byte, key Key, b []byte) {
 	}
 }
 
-// matches reports whether b, which begins with the block first of a piece, has these checksums.
+// matches verifies b against its checksums. first is the number of b's first block within the piece.
 func matches(sums []byte, key Key, first int, b []byte) bool {
 	s := newSummer(key)
 	for i := range blocks(len(b)) {
@@ -96,7 +96,7 @@ func decodeRecord(b []byte) (r record, ok bool) {
 
 func fileName(number uint32, suffix string) string { return fmt.Sprintf("%08x%s", number, suffix) }
 
-// numberOf returns the segment of a file. It reports false for all names that the store does not make.
+// numberOf parses the segment number from a file name. It returns false for any name that the store would not create.
 func numberOf(name string) (uint32, bool) {
 	digits, _, _ := strings.Cut(name, ".")
 	n, err := strconv.ParseUint(digits, 16, 32)

@@ -11,9 +11,9 @@ import (
 const (
 	// readTime is how long a caller waits for a read of the disk.
 	readTime = 2 * time.Second
-	// maxReads is how many reads may be at the disk, where each occupies a thread.
+	// maxReads limits the number of concurrent disk reads, because each occupies a thread.
 	maxReads = 256
-	// nearTime is the longest that a read from the kernel's page cache takes.
+	// A read that takes longer than nearTime is assumed to have missed the kernel's page cache.
 	nearTime = 100 * time.Microsecond
 	// If checksums and their blocks are at most oneRead bytes apart, one system call reads both.
 	oneRead = 16 << 10
@@ -23,24 +23,25 @@ const (
 type Request struct {
 	Piece
 	Off, Len int
-	// Insist makes a full store evict for the piece, and wait for a slow disk.
+	// Insist makes a full store evict other pieces to admit this one, and makes the read wait for a slow disk.
 	Insist bool
 }
 
 // An arrival is a piece on its way into the store.
 type arrival struct {
 	Piece
-	buf     *Buffer       // has the bytes from blockSize on
+	buf     *Buffer       // the piece's bytes start at offset blockSize
 	fetched chan struct{} // closed when the fetch has ended
-	queued  bool          // it has succeeded
+	queued  bool          // the fetch succeeded, and the piece is queued for the disk
 }
 
 func (a *arrival) bytes() []byte { return a.buf.mem[blockSize:][:a.Size] }
 
-// Read returns the bytes of a request, and their buffer, which the caller releases. Nobody may change them.
+// Read returns the requested bytes, which must not be modified, and their buffer, which the caller must release.
 //
-// If the store lacks the piece and has space, Read calls fetch for all its bytes, and keeps them unless that fails.
-// Other reads of the piece wait for it. fetch may be nil. Without a buffer the caller has to get the bytes elsewhere.
+// If the piece is not cached and the store has space, Read calls fetch for the whole piece and caches it on success.
+// Concurrent reads of the piece wait for that fetch. fetch may be nil. If the returned buffer is nil, the caller must
+// get the bytes elsewhere.
 func (s *Store) Read(ctx context.Context, r Request, fetch func(piece []byte) error) ([]byte, *Buffer) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -76,7 +77,7 @@ func (s *Store) Read(ctx context.Context, r Request, fetch func(piece []byte) er
 	return nil, nil
 }
 
-// fill fetches a piece that has space, and queues it for the disk. It releases mu meanwhile.
+// fill fetches an admitted piece and queues it for the disk. It releases mu during the fetch.
 func (s *Store) fill(r Request, fetch func([]byte) error) ([]byte, *Buffer) {
 	a := &arrival{Piece: r.Piece, fetched: make(chan struct{})}
 	s.arriving[r.Key] = a
@@ -97,7 +98,7 @@ func (s *Store) fill(r Request, fetch func([]byte) error) ([]byte, *Buffer) {
 
 var errNotFetched = errors.New("the piece was not fetched")
 
-// arrived ends an arrival. mu is held.
+// arrived cleans up after an arrival has been written or has failed. mu is held.
 func (s *Store) arrived(a *arrival, failed error) {
 	delete(s.arriving, a.Key)
 	if a.queued {
@@ -190,7 +191,8 @@ func (d *diskRead) run() {
 	var sums, b []byte
 	if start := d.off + int64(from-gap); gap <= oneRead {
 		d.buf = newBuffer(to)
-		sums = d.buf.mem[start%blockSize:][:gap+to-from] // some processors copy slowly between different offsets in a page
+		// Use the same offset within a page as in the file, because some processors copy slowly otherwise.
+		sums = d.buf.mem[start%blockSize:][:gap+to-from]
 		b = sums[gap:]
 		_, d.err = d.file.ReadAt(sums, start)
 	} else {

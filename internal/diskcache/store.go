@@ -16,7 +16,7 @@ import (
 // MaxPiece is the largest size of a piece in bytes.
 const MaxPiece = 1 << 20
 
-// A Key names the bytes of a piece. Different bytes must never get the same one.
+// A Key identifies the content of a piece. Different contents must never have the same key.
 type Key [16]byte
 
 // A Piece is the unit that the store keeps.
@@ -31,7 +31,7 @@ type Config struct {
 	Dir func() (Dir, error)
 	// Name is the directory's name in logs and in Status.
 	Name string
-	// Size is the most that the store takes of the disk, in bytes.
+	// Size is the maximum disk space that the store uses, in bytes.
 	Size int64
 	Log  *slog.Logger // default: none
 }
@@ -39,7 +39,7 @@ type Config struct {
 const (
 	// openTime and closeTime bound how long Open and Close wait for the disk.
 	openTime, closeTime = 10 * time.Second, 5 * time.Second
-	// restTime is how long the store leaves a disk alone that has failed or was too slow.
+	// restTime is how long the store avoids the disk after a failure or a timeout.
 	restTime = 10 * time.Second
 )
 
@@ -51,17 +51,17 @@ var (
 
 // A Store is a cache on one disk. It is safe for concurrent use. A failing disk causes only cache misses.
 type Store struct {
-	atDisk      chan struct{} // has a token for each read that is at the disk
+	atDisk      chan struct{} // a semaphore that limits concurrent disk reads
 	cfg         Config
 	segmentSize int64
 	stop        context.CancelFunc
-	wake        chan struct{} // capacity 1: the queue has a job
+	wake        chan struct{} // signals the writer that a job is queued; capacity 1
 	ended       chan struct{} // closed when the writer has ended
 	unpublish   func()
 
 	mu        sync.Mutex // guards all below; never held during a call to the disk
-	down      error      // why the store has no directory; nil: it has one
-	overdue   int        // reads that their callers have given up
+	down      error      // why the directory is not open; nil if it is
+	overdue   int        // reads that have timed out and are still running
 	restEnd   time.Time  // the disk is not read before this time
 	far       bool       // the last read had to wait for the disk
 	index     map[Key]pieceAddr
@@ -78,7 +78,7 @@ type pieceAddr struct {
 	round        uint32 // the segment's round in which the piece was last read
 }
 
-// A segment is two files with pieces.
+// A segment is a data file of pieces, together with its index file.
 type segment struct {
 	number uint32
 	data   File
@@ -116,7 +116,7 @@ func Open(cfg Config) *Store {
 		cfg: cfg, segmentSize: min(max(cfg.Size/512, min(cfg.Size/16, 4<<20)), 1<<30), stop: stop, atDisk: make(chan struct{}, maxReads),
 		wake: make(chan struct{}, 1), ended: make(chan struct{}), down: errOpening, arriving: map[Key]*arrival{},
 	}
-	s.admission.clock = apart * s.segmentSize // later than the use of the segments on the disk
+	s.admission.clock = apart * s.segmentSize // start later than the last use (0) of segments loaded from disk
 	s.unpublish = metrics.AddSource(s.measure)
 	tried := make(chan struct{}, 1)
 	go s.run(ctx, tried)
@@ -124,7 +124,7 @@ func Open(cfg Config) *Store {
 	return s
 }
 
-// Close writes the pieces that wait for the disk, and gives the directory up.
+// Close writes the queued pieces and releases the directory.
 func (s *Store) Close() {
 	s.unpublish()
 	s.stop()
@@ -195,7 +195,7 @@ func (s *Store) Flush(ctx context.Context) error {
 // Drop removes all pieces.
 func (s *Store) Drop(ctx context.Context) error { return s.await(ctx, (*writer).dropAll) }
 
-// await has the writer do a job, and waits for it.
+// await queues a job for the writer and waits for its result.
 func (s *Store) await(ctx context.Context, do func(*writer) error) error {
 	done := make(chan error, 1)
 	s.mu.Lock()

@@ -17,13 +17,13 @@ import (
 const (
 	// maxQueued bounds the memory of the pieces that wait for the disk, in bytes.
 	maxQueued = 64 << 20
-	// queueTime is how long a read waits for the disk to write one of them.
+	// queueTime is how long a read waits for a full queue to make progress.
 	queueTime = 250 * time.Millisecond
 	// A segment counts as at least 1/leastShare of a full one, which limits the number of open files.
 	leastShare = 8
 )
 
-// A queue has the jobs of the writer.
+// A queue holds the writer's pending jobs.
 type queue struct {
 	jobs    []job
 	bytes   int
@@ -50,7 +50,7 @@ func (s *Store) push(j job) {
 	pause.Signal(s.wake)
 }
 
-// endJob ends a job. mu is held.
+// endJob reports a job's result, and wakes the reads that wait for the queue. mu is held.
 func (s *Store) endJob(j job, err error) {
 	if j.end != nil {
 		j.end(err)
@@ -131,7 +131,7 @@ func (w *writer) serve(ctx context.Context) error {
 	}
 }
 
-// noteFull has the store stay at its present size for some time. mu is held.
+// noteFull caps the store at its current size for fullTime. mu is held.
 func (w *writer) noteFull() {
 	r := &w.admission
 	if r.fullEnd.IsZero() {
@@ -146,7 +146,7 @@ func (w *writer) noteFull() {
 	}
 }
 
-// close leaves the store without a directory.
+// close marks the store as down, fails the queued jobs, and closes all files and the directory.
 func (w *writer) close(why error) {
 	w.mu.Lock()
 	news := w.down == nil || w.down.Error() != why.Error()
@@ -226,8 +226,8 @@ func (w *writer) list() (numbers []uint32, err error) {
 	return slices.Compact(numbers), err
 }
 
-// readIndex opens a segment and sets its cost. It returns the records whose pieces the data file is long enough for,
-// or none if it cannot read them.
+// readIndex opens a segment and sets its cost. It returns the valid records whose pieces lie within the data file, or
+// nil if the segment cannot be read.
 func (w *writer) readIndex(g *segment) (all []record) {
 	data, err := w.dir.Open(fileName(g.number, dataSuffix))
 	if err != nil {
@@ -243,7 +243,8 @@ func (w *writer) readIndex(g *segment) (all []record) {
 	if err != nil {
 		return nil
 	}
-	b, _ := io.ReadAll(io.NewSectionReader(index, 0, (size/sumSize+1)*recordSize)) // the records before an error count
+	// After a read error, the records that were read so far are still used.
+	b, _ := io.ReadAll(io.NewSectionReader(index, 0, (size/sumSize+1)*recordSize))
 	for r := range slices.Chunk(b, recordSize) {
 		if r, ok := decodeRecord(r); ok && int64(r.off)+int64(r.Size) <= size {
 			all, g.cost = append(all, r), g.cost+Cost(r.Size)
@@ -281,7 +282,7 @@ func (w *writer) append(a *arrival) error {
 	return nil
 }
 
-// begin makes a new segment the open one. One that has no piece yet stays open.
+// begin opens a new segment for appending, unless the open segment is still empty.
 func (w *writer) begin() (err error) {
 	if g := w.queue.open; g != nil && len(g.keys) == 0 {
 		return nil

@@ -2,14 +2,14 @@ package grant
 
 import "time"
 
-// A Rule says how a back-off grows. It measures uses or time.
+// A Rule defines how a back-off grows. T is either a number of uses or a duration.
 type Rule[T ~int64] struct {
 	first, last T
-	recalled    T // the factor after a grant that was not worthwhile
+	recalled    T // the growth factor after a grant that was not worthwhile
 	pays        T // a grant was worthwhile if it lasted this many times the back-off's length
 	enough      T // it was also worthwhile if it lasted this long, unless this is 0
-	refused     T // the factor after a refusal
-	plus        T // is added after each factor
+	refused     T // the growth factor after a refusal
+	plus        T // added after each multiplication
 }
 
 // The rules of all back-offs.
@@ -45,16 +45,16 @@ type Backoff[T ~int64] struct {
 // Length returns how many uses, or how much time, the session waits for.
 func (b *Backoff[T]) Length() T { return b.length }
 
-// IsFirst reports whether the back-off has its first length.
+// IsFirst reports whether the back-off is at its initial length.
 func (b *Backoff[T]) IsFirst() bool { return b.length == b.rule.first }
 
-// Reset goes back to the first length.
+// Reset restores the initial length.
 func (b *Backoff[T]) Reset() { b.length = b.rule.first }
 
 // Refused notes that the service has refused the grant.
 func (b *Backoff[T]) Refused() { b.grow(b.rule.refused) }
 
-// Lasted adapts the back-off when a grant ends. long is how many uses, or how much time, the grant has had.
+// Lasted adapts the back-off when a grant ends. long is the grant's lifetime, in uses or time.
 func (b *Backoff[T]) Lasted(long T) {
 	if long >= b.rule.pays*b.length || b.rule.enough > 0 && long >= b.rule.enough {
 		b.Reset()
@@ -71,7 +71,7 @@ type Tries struct {
 	uses int64
 }
 
-// NewTries returns a back-off at its first length.
+// NewTries returns a back-off at its initial length.
 func NewTries(r *Rule[int64]) Tries { return Tries{Backoff: Backoff[int64]{r, r.first}} }
 
 // Use counts a use that needs the service, and reports whether the grant is worth asking for.
@@ -80,7 +80,7 @@ func (t *Tries) Use() bool {
 	return t.uses >= t.length
 }
 
-// Recount forgets the uses, after an answer or a recall.
+// Recount resets the use count after an answer or a recall.
 func (t *Tries) Recount() { t.uses = 0 }
 
 // A Pause is a back-off in time.
@@ -89,7 +89,7 @@ type Pause struct {
 	began time.Time
 }
 
-// NewPause returns a back-off at its first length. No pause is running.
+// NewPause returns a back-off at its initial length. No pause is running.
 func NewPause(r *Rule[time.Duration]) Pause {
 	return Pause{Backoff: Backoff[time.Duration]{r, r.first}}
 }
@@ -100,7 +100,7 @@ func (p *Pause) Begin(now time.Time) { p.began = now }
 // Adapt chooses the next length by the time since the last pause began.
 func (p *Pause) Adapt(now time.Time) { p.Lasted(now.Sub(p.began)) }
 
-// Left returns how long the last pause still lasts.
+// Left returns the remaining time of the latest pause.
 func (p *Pause) Left(now time.Time) time.Duration { return max(p.began.Add(p.length).Sub(now), 0) }
 
 // Over reports whether the last pause has ended.

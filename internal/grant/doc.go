@@ -48,7 +48,7 @@
 // goroutine, so the tests are transcripts (testdata). Replica and session translate a Recall to and from the messages
 // of package metapb.
 //
-// A new kind needs a constant with its row in kinds, a Rule for its back-off, and a case in each of the two
-// translations. Trees and joint directories need none: they are Names, and the state machine says when they are in the
-// way.
+// A new kind needs a constant with a row in kinds, a Rule for its back-off, and a case in each of the two
+// translations. Trees and joint directories are not separate kinds. They use Names, and the state machine decides when
+// they conflict.
 package grant

@@ -19,7 +19,7 @@ type Grant struct {
 // A Scope is the part of an object that a grant covers.
 type Scope struct {
 	Kind Kind
-	Span // of a Range
+	Span // used only if Kind is Range
 }
 
 // A Span is the bytes of a file from one offset up to, but not including, another.
@@ -52,8 +52,8 @@ const (
 // kinds is the table of conflicts. The state machine uses it, so a change to a replicated row needs a new cluster
 // version.
 var kinds = [...]struct {
-	// endedBy has, for each mode of a grant, the weakest use by another session that conflicts with it. None: no use
-	// does.
+	// endedBy maps the mode of a grant to the weakest use by another session that conflicts with it. None means that
+	// no use conflicts.
 	endedBy [Write + 1]Mode
 	// replicated says that the grants are a part of Raft's state. Their numbers are Raft indexes, and a command
 	// answers their recalls. Only the leader knows the other kinds. Their numbers come from its counter, and a query

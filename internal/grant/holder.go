@@ -20,7 +20,7 @@ type Holder struct {
 	yielded  uint64    // the number of the last recall of Writes
 	users    int       // operations on the file's bytes that are under way
 	requests int       // unanswered requests for the file's lease
-	lastUse  time.Time // while the file was shared
+	lastUse  time.Time // updated only while the file is shared
 	atEnd    bool      // the last operation has read to the end of the file
 	regain   Pause     // begins with a recall
 	idle     Pause     // begins with GiveUp; its length is how long a file must be unused before GiveUp
@@ -31,7 +31,7 @@ type Holder struct {
 
 	newest  uint64    // the highest number of a range lease that has arrived
 	through time.Time // until then the leader grants no range leases
-	asked   Pause     // begins with each question about a range
+	asked   Pause     // begins with each request for a range
 }
 
 // NewHolder returns a Holder without a lease.
@@ -39,7 +39,7 @@ func NewHolder() Holder {
 	return Holder{regain: NewPause(ForFile), idle: NewPause(ForIdle), asked: NewPause(ForAlone)}
 }
 
-// Set takes over the mode of a grant or recall. It returns false, and does nothing, if a newer one has overtaken it.
+// Set applies the mode of a grant or recall. It returns false, and does nothing, if a newer one was already applied.
 func (h *Holder) Set(m Mode, number uint64, now time.Time) bool {
 	if number < h.Number {
 		return false
@@ -71,7 +71,7 @@ const endShare = 8
 // give the file up soon, because until then each append costs the writer a command.
 func (h *Holder) ReachEnd() { h.atEnd = true }
 
-// Touch restarts the time for which the file has been unused.
+// Touch resets the file's idle time.
 func (h *Holder) Touch(now time.Time) { h.lastUse = now }
 
 // BeginRequest counts a request for the file's lease until EndRequest.
@@ -120,8 +120,8 @@ func (h *Holder) Leased(number uint64, through time.Duration, sent time.Time) (h
 	return number > h.Returned && h.Mode == None
 }
 
-// WritesThrough reports whether the leader has said that nobody has or gets a range lease, so that a write need not
-// ask.
+// WritesThrough reports whether the leader has suspended range leases for the file. While that lasts, writes go to the
+// targets without asking the leader.
 func (h *Holder) WritesThrough(now time.Time) bool { return now.Before(h.through) }
 
 // AskAlone reports whether a session with range leases should ask now whether it has become the file's only user. If
@@ -133,7 +133,7 @@ func (h *Holder) AskAlone(now time.Time) (due bool) {
 	return due
 }
 
-// Return notes that the session gives its range leases back for the recall with a number.
+// Return notes that the session gives back its range leases in response to the recall with the given number.
 func (h *Holder) Return(number uint64) {
 	h.Returned, h.through = max(h.Returned, number), time.Time{}
 	h.Returns++

@@ -42,7 +42,7 @@ type Ready struct {
 // session has the recalls of one session.
 type session struct {
 	queue    []Recall                   // the recalls whose receipt the session has not acknowledged
-	sent     uint64                     // the highest number that it was sent
+	sent     uint64                     // the highest recall number sent to the session
 	recalled map[rfs.InodeID]unanswered // recalls of replicated kinds, the last one for each object
 	asked    map[uint64]rfs.InodeID     // the objects of the other unanswered recalls, by their numbers
 
@@ -56,7 +56,7 @@ type unanswered struct {
 	since time.Time
 }
 
-// NewLeader begins a leadership. Old are the sessions that exist already.
+// NewLeader returns the Leader for a new Raft term. old lists the sessions that already exist.
 func NewLeader(state State, term uint64, old iter.Seq[rfs.SessionID]) *Leader {
 	l := &Leader{state: state, number: term << 32, sessions: map[rfs.SessionID]*session{}, silent: map[rfs.SessionID]struct{}{}, files: map[rfs.InodeID]*file{}}
 	for id := range old {
@@ -156,15 +156,15 @@ func (l *Leader) Poll(id rfs.SessionID, seen uint64, asks bool, limit int) ([]Re
 	return out, true
 }
 
-// Applied notes that the state has a session's answer to the recall of a replicated grant.
+// Applied notes that the state machine has applied a session's answer to the recall of a replicated grant.
 func (l *Leader) Applied(id rfs.SessionID, object rfs.InodeID, at uint64) {
 	if s := l.sessions[id]; s != nil && s.recalled[object].At <= at {
 		delete(s.recalled, object)
 	}
 }
 
-// Answer notes a session's answer to the recall of a kind that is not replicated. Pages says that its kernel keeps
-// pages of the file.
+// Answer notes a session's answer to the recall of a kind that is not replicated. pages is true if the client's kernel
+// caches pages of the file.
 func (l *Leader) Answer(id rfs.SessionID, number uint64, pages bool) {
 	if !l.Awaits(id, number) {
 		return

@@ -10,20 +10,20 @@ import (
 	"rfs"
 )
 
-// Range leases. A session may hold ranges of a file that other sessions use, too, and keep what it writes there in
-// memory. It asks the leader before it reads or writes bytes of which it has no lease. The leader first recalls the
-// leases that are in the way.
+// Range leases. A session may lease ranges of a file that other sessions also use, and cache its writes to these
+// ranges. It asks the leader before it reads or writes bytes outside its leases. The leader first recalls any
+// conflicting leases.
 //
 // Only the leader knows the leases. A new leader therefore recalls them from all sessions of a file, when the file is
 // first used.
 //
-// For some time no leases are granted, and all sessions write through to the targets, in two cases: after a command
-// has changed the size, and after so many recalls that leases do not pay.
+// Leases are suspended for a while, and all sessions write through to the targets, in two cases: after a command has
+// changed the file's size, and after so many recalls that leases cost more than they save.
 
 const (
-	// resizeTime is how long nobody gets a lease after a change of the size: more changes may follow.
+	// resizeTime is how long leases are suspended after a size change, because more changes may follow.
 	resizeTime = 50 * time.Millisecond
-	// contendedTime is how long nobody gets one after more than maxRecalls recalls in that time.
+	// More than maxRecalls recalls within contendedTime suspend leases for another contendedTime.
 	contendedTime = time.Second
 	maxRecalls    = 8
 )
@@ -37,7 +37,7 @@ type file struct {
 	resizes int                    // changes of the size under way
 	voids   uint64                 // counts the calls of writeThrough
 	through time.Time              // until then nobody gets a lease
-	recalls int                    // counted from since
+	recalls int                    // recalls in the interval that began at since
 	since   time.Time
 }
 
@@ -48,9 +48,9 @@ type file struct {
 // The caller reads the file's attributes before each Ask.
 type Use struct {
 	Grant             // Mode Write asks for a lease; the leases up to Number are given back
-	More     []Span   // further leases that it would like, as far as nobody is in the way
-	Through  bool     // nobody shall have a lease for some time
-	Pages    bool     // nobody shall have one while this session uses the file: its kernel keeps pages
+	More     []Span   // additional ranges to lease, as far as they do not conflict
+	Through  bool     // suspends all range leases of the file for a while
+	Pages    bool     // suspends them while this session uses the file, because its kernel caches pages
 	Recalls  []Recall // set by Ask: the caller waits for their answers
 	Clearing bool     // set by Ask: the recalls are for leases of an earlier leader
 
@@ -62,7 +62,7 @@ type Use struct {
 type Lease struct {
 	Number  uint64
 	Held    []Span
-	Through time.Duration // for so long the session need not ask again: nobody has a lease, or gets one
+	Through time.Duration // how long leases are suspended; the session need not ask again during this time
 }
 
 func (l *Leader) file(ino rfs.InodeID) *file {
@@ -87,9 +87,9 @@ func (l *Leader) Begin(u *Use) {
 	u.voids = f.voids
 }
 
-// Ask decides whether a use may go on, and grants the leases for a write. If other sessions may have leases in the
-// way, it recalls these and returns false. size is the file's size, and truncating says that a truncation of it is
-// unfinished.
+// Ask decides whether a use may proceed, and grants the leases for a write. If other sessions may hold conflicting
+// leases, it recalls them and returns false. size is the file's size, and truncating is true while a truncation of the
+// file is in progress.
 func (l *Leader) Ask(u *Use, size int64, truncating bool) (Lease, bool) {
 	f := l.file(u.Object)
 	need := u.Span
@@ -118,8 +118,8 @@ func (l *Leader) Ask(u *Use, size int64, truncating bool) (Lease, bool) {
 	return Lease{}, false
 }
 
-// Returned drops the leases that Ask has recalled. All of u.Recalls are answered and, if a holder has died, the file's
-// size is recovered.
+// Returned drops the leases that Ask has recalled. Call it once all of u.Recalls are answered and, if a holder has
+// died, the file's size has been recovered.
 func (l *Leader) Returned(u *Use) {
 	f := l.file(u.Object)
 	for _, r := range u.Recalls {
@@ -128,15 +128,15 @@ func (l *Leader) Returned(u *Use) {
 	f.cleared, u.voids = f.cleared || u.Clearing, f.voids
 }
 
-// End ends a use, whether it went on or not.
+// End ends a use, whether or not it was allowed to proceed.
 func (l *Leader) End(u *Use) {
 	if f := u.waitsIn; f != nil {
 		f.waiting = slices.DeleteFunc(f.waiting, func(w *Use) bool { return w == u })
 	}
 }
 
-// inTheWay returns the sessions whose leases conflict with a use by id, each with the highest number of these. Until
-// the file is cleared, those are all sessions that may have leases of an earlier leader, and id may be one of them.
+// inTheWay maps each session whose leases conflict with a use by id to its highest conflicting lease number. Until the
+// file is cleared, it returns all sessions that may hold leases from an earlier leader, possibly including id.
 func (l *Leader) inTheWay(f *file, id rfs.SessionID, ino rfs.InodeID, x Span, use Mode) map[rfs.SessionID]uint64 {
 	out := map[rfs.SessionID]uint64{}
 	if !f.cleared {
@@ -161,7 +161,7 @@ func (l *Leader) lease(f *file, u *Use, truncating bool) Lease {
 		f.writeThrough(l.now, resizeTime)
 	}
 	switch left := f.through.Sub(l.now); {
-	case left > 0 && len(f.held) > 0: // the session may have some itself
+	case left > 0 && len(f.held) > 0: // the asking session may still hold leases itself
 		return Lease{}
 	case left > 0:
 		return Lease{Through: left}
@@ -184,9 +184,9 @@ func (l *Leader) Asks(id rfs.SessionID) bool {
 	return l.sessions[id] != nil && !silent
 }
 
-// BeginResize precedes a command that changes the size of a file, and EndResize follows it. If other sessions may have
-// leases, BeginResize returns their number, and the command must not run. A command that was applied before may always
-// get its answer again.
+// BeginResize is called before a command that changes a file's size, and EndResize after it. If other sessions may
+// hold leases, BeginResize returns how many such sessions there are, and the command must not run. A retry of an
+// already applied command is never held back, because it only fetches the answer again.
 func (l *Leader) BeginResize(id rfs.SessionID, ino rfs.InodeID, applied bool) (holders int) {
 	f := l.file(ino)
 	others := l.inTheWay(f, id, ino, Whole, Write)
@@ -198,7 +198,7 @@ func (l *Leader) BeginResize(id rfs.SessionID, ino rfs.InodeID, applied bool) (h
 	return 0
 }
 
-// EndResize follows the command of BeginResize.
+// EndResize is called after a command that BeginResize has allowed.
 func (l *Leader) EndResize(ino rfs.InodeID) {
 	f := l.file(ino)
 	f.resizes--
@@ -206,9 +206,9 @@ func (l *Leader) EndResize(ino rfs.InodeID) {
 	l.forgetUnused(ino, f)
 }
 
-// Left forgets the leases of a session that has ceased to use a file, unless it uses it again by now. A holder that
-// has ended may have died. The next use of the file then begins as under a new leader, and waits until the size is
-// recovered.
+// Left drops the leases of a session that has stopped using a file, unless the session is already using it again. If
+// the holder's session has ended, the client may have crashed. The next use of the file then starts as it would under
+// a new leader, and waits until the size is recovered.
 func (l *Leader) Left(id rfs.SessionID, ino rfs.InodeID) {
 	f := l.files[ino]
 	if f == nil || l.state.Uses(id, ino) {
@@ -234,7 +234,7 @@ func (f *file) keepPages(id rfs.SessionID) {
 	f.pages[id] = true
 }
 
-// writeThrough has all sessions write through for some time. Uses that are under way get no leases.
+// writeThrough suspends leases for the given time, so that all sessions write through. Uses in progress get no leases.
 func (f *file) writeThrough(now time.Time, long time.Duration) {
 	f.voids++
 	if until := now.Add(long); until.After(f.through) {
@@ -242,7 +242,7 @@ func (f *file) writeThrough(now time.Time, long time.Duration) {
 	}
 }
 
-// countRecall has all sessions write through after many recalls.
+// countRecall counts a recall, and suspends leases if recalls are too frequent.
 func (f *file) countRecall(now time.Time) {
 	if now.Sub(f.since) > contendedTime {
 		f.since, f.recalls = now, 0

@@ -17,8 +17,8 @@ func (t *Transit) UnderWay() bool { return t.arrived != nil }
 // Arrived returns a channel that End closes. The transit must be under way.
 func (t *Transit) Arrived() <-chan struct{} { return t.arrived }
 
-// Cross notes that the session gives the object back. If it is asking for it, too, the service may get the two in
-// either order.
+// Cross notes that the session gives the object back. If a request for the grant is also in flight, the service may
+// receive the two messages in either order.
 func (t *Transit) Cross() { t.crossed = t.UnderWay() }
 
 // End ends the transit, if one is under way. It returns false after Cross, in which case the session must not use the

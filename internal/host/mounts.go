@@ -17,13 +17,13 @@ const MountTable = "/proc/self/mountinfo"
 // A Mount is a line of the table.
 type Mount struct {
 	Device                       string // major:minor
-	Root                         string // the directory of the file system that it shows
+	Root                         string // the directory of the file system that appears at the mount point
 	Point, Options, Type, Source string
 }
 
-// ReadMounts parses a mount table. A mount comes after those that it covers. This is the only such parser in the Go
-// code of rfs. That of the procfs library leaves paths escaped, and rejects the whole table if any mount has a blank
-// in its options or a line above 64 KiB.
+// ReadMounts parses a mount table, in which each mount is listed after the mounts that it hides. This is the only such
+// parser in the Go code of rfs. The procfs library's parser leaves paths escaped, and rejects the whole table if any
+// mount has a space in its options or a line longer than 64 KiB.
 func ReadMounts(table string) (all []Mount, _ error) {
 	text, err := os.ReadFile(table)
 	for line := range strings.Lines(string(text)) {
@@ -49,10 +49,10 @@ func unescape(s string) string {
 
 var octal = regexp.MustCompile(`\\[0-3][0-7]{2}`)
 
-// MountPointsBelow returns the mount points below a directory, by their paths from there.
+// MountPointsBelow returns the mount points below dir, as paths relative to dir.
 func MountPointsBelow(dir string) map[string]bool {
 	points, prefix := map[string]bool{}, strings.TrimSuffix(RealPath(dir), "/")+"/"
-	all, _ := ReadMounts(MountTable) // without /proc none is known
+	all, _ := ReadMounts(MountTable) // without /proc the result is empty
 	for _, m := range all {
 		if name, ok := strings.CutPrefix(m.Point, prefix); ok && name != "" {
 			points[name] = true
@@ -61,12 +61,12 @@ func MountPointsBelow(dir string) map[string]bool {
 	return points
 }
 
-// RealPath returns a path as the table would have it: from the root, and without symbolic links.
+// RealPath returns a path in the form that the mount table uses: absolute, and without symbolic links.
 func RealPath(name string) string {
 	if resolved, err := filepath.EvalSymlinks(name); err == nil {
 		name = resolved
 	}
-	if cwd, err := syscall.Getwd(); err == nil && !filepath.IsAbs(name) { // $PWD may have links
+	if cwd, err := syscall.Getwd(); err == nil && !filepath.IsAbs(name) { // $PWD may contain symbolic links
 		return filepath.Join(cwd, name)
 	}
 	return name
@@ -74,7 +74,7 @@ func RealPath(name string) string {
 
 // A MountView says how a process sees a file system.
 type MountView struct {
-	Type     string   // empty: it has no mount of it
+	Type     string   // empty if the process has no mount of the file system
 	IDMapped bool     // one of its mounts maps ids
 	ReadOnly bool     // one of its mounts is read-only
 	Roots    []string // the directory that each of its mounts shows

@@ -7,7 +7,7 @@ import (
 	"strconv"
 )
 
-// UserID returns the number of a user. A number needs no name on this host.
+// UserID resolves a user name or a numeric ID. A numeric ID need not be known on this host.
 func UserID(name string) (uint32, error) {
 	return idOf(name, func() (string, error) { u, err := LookupUser(name); return cmp.Or(u, new(user.User)).Uid, err })
 }

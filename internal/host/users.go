@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sync/singleflight"
 )
 
-// LookupUser returns the user with a name.
+// LookupUser looks up a user by name.
 func LookupUser(name string) (*user.User, error) {
 	u, err := user.Lookup(name)
 	if err != nil {
@@ -23,7 +23,7 @@ func LookupUser(name string) (*user.User, error) {
 	return u, err
 }
 
-// LookupUserID returns the user with a number.
+// LookupUserID looks up a user by numeric ID.
 func LookupUserID(id string) (*user.User, error) {
 	u, err := user.LookupId(id)
 	if err != nil {
@@ -38,7 +38,7 @@ func userOf(f []string) *user.User {
 	return &user.User{Username: f[0], Uid: f[2], Gid: f[3], Name: f[4], HomeDir: f[5]}
 }
 
-// LookupGroup returns the group with a name.
+// LookupGroup looks up a group by name.
 func LookupGroup(name string) (*user.Group, error) {
 	g, err := user.LookupGroup(name)
 	if err != nil {
@@ -57,13 +57,13 @@ func GroupsOf(u *user.User) ([]string, error) {
 	return u.GroupIds()
 }
 
-// isNumber reports whether getent takes a name for a number.
+// isNumber reports whether getent would treat name as a numeric ID.
 func isNumber(name string) bool {
 	_, err := strconv.ParseUint(name, 10, 32)
 	return err == nil
 }
 
-// entries has the answers of getent by database and key, since a list asks for the same owners again and again.
+// entries caches getent's results by database and key, because a listing looks up the same owners repeatedly.
 var entries sync.Map
 
 type entry struct {
@@ -71,13 +71,14 @@ type entry struct {
 	at     time.Time
 }
 
-// entryLife is how long an answer is kept: a daemon outlives new users, and an outage of the name service.
+// entryLife is how long a result is cached. Results must expire, so that a long-running daemon sees new users and
+// recovers from an outage of the name service.
 const entryLife = time.Minute
 
 // getent returns the fields of an entry, or nil if there is none. A build without cgo reads only /etc/passwd and
 // /etc/group, while getent(1) also knows the users of LDAP, SSSD and the like.
 func getent(database, key string) []string {
-	if strings.HasPrefix(key, "-") { // an option
+	if strings.HasPrefix(key, "-") { // looks like an option
 		return nil
 	}
 	k := database + ":" + key
@@ -101,7 +102,7 @@ func UserName(uid uint32) string {
 	return id
 }
 
-var asked singleflight.Group // so that a name service that hangs holds one goroutine for each user
+var asked singleflight.Group // limits a hung name service to blocking one goroutine per user
 
 // UserNames is UserName for many users at once. If ctx ends before the name service has answered, a user gets its
 // number as its name.

@@ -37,12 +37,12 @@ type Network struct {
 	mu      sync.Mutex
 	rng     *rand.Rand // nil: the network is steady
 	hosts   map[string]*Host
-	cuts    map[[2]string]time.Time // until when no byte passes between two hosts
+	cuts    map[[2]string]time.Time // when the partition between two hosts ends
 	streams []*stream               // the open ones
 	log     hash.Hash64             // digest of each write: its length, where it goes and when it arrives
 }
 
-// New returns a network whose delays the seed decides: 20 to 220 µs, and up to 100 times as long for a few writes.
+// New returns a network with pseudo-random delays: 20 to 220 µs, and up to 100 times as long for a few writes.
 func New(seed uint64) *Network {
 	n := Steady()
 	n.slow, n.rng = int(seed%50), rand.New(rand.NewPCG(seed, 0))
@@ -60,7 +60,7 @@ func Steady() *Network {
 	return n
 }
 
-// Digest returns a digest of all writes on a network with a seed. Two runs of a seed must have the same.
+// Digest returns a digest of all writes on a seeded network. Two runs with the same seed must have the same digest.
 func (n *Network) Digest() uint64 {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -168,7 +168,7 @@ func (n *Network) Up() (out []*Host) {
 	return out
 }
 
-// delay draws when a message from one host arrives at another. mu is held.
+// delay picks the arrival time of a message from one host to another. mu is held.
 func (n *Network) delay(from, to string) time.Time {
 	at := time.Now()
 	if until := n.cuts[pair(from, to)]; until.After(at) {
@@ -200,7 +200,7 @@ func (h *Host) Dial(ctx context.Context, _, address string) (net.Conn, error) {
 	if to == nil || !h.Alive() || to.deaf && to.Alive() {
 		return nil, fmt.Errorf("dial %s: %w", address, syscall.ECONNREFUSED)
 	}
-	if !to.Alive() { // without power: no answer comes
+	if !to.Alive() { // a host that has lost power never answers
 		n.mu.Unlock()
 		<-ctx.Done()
 		n.mu.Lock()
@@ -237,7 +237,7 @@ func (l *listener) Accept() (net.Conn, error) {
 	}
 }
 
-// Close has a living host refuse connections, also those that wait to be accepted.
+// Close makes a live host refuse new connections, and resets those that are waiting to be accepted.
 func (l *listener) Close() error {
 	l.once.Do(func() { close(l.closed) })
 	h := l.h
@@ -269,7 +269,7 @@ type stream struct {
 	from, to *Host
 	chunks   []chunk
 	last     time.Time // when the newest chunk arrives
-	err      error     // after the chunks: io.EOF, or a reset
+	err      error     // returned after the last chunk: io.EOF or a reset
 	void     bool      // written bytes go nowhere, without an error
 	deadline time.Time // the read deadline
 	wake     chan struct{}

@@ -1,6 +1,6 @@
-// Package version describes the build of a program. The file VERSION has the number of the release: "0.4" in the
-// release's own commit, and "0.4-dev" on the way there. The commit comes from the Makefile, through the linker, or
-// else from the go command's build information.
+// Package version describes the build of a program. The file VERSION holds the release number: "0.4" in the release's
+// own commit, and "0.4-dev" in the commits leading up to it. The commit ID comes from the Makefile, through the
+// linker, or else from the go command's build information.
 package version
 
 import (

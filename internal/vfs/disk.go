@@ -15,21 +15,20 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// Disk is a simulated disk with a file system. Of every file it has the current
-// sectors, those of the last flush, and all writes in between; of every directory it
-// has the current names and the durable ones.
+// Disk is a simulated disk with a file system. For each file it keeps the current sectors, the sectors as of the last
+// flush, and all writes in between. For each directory it keeps the current and the durable names.
 //
 // CrashClone returns the disk as it may be after a power failure (diskcrash.go). Errors, a
-// full disk, bit rot and read-only mode come on demand (diskfaults.go).
+// full disk, bit rot and read-only mode can be injected (diskfaults.go).
 type Disk struct {
 	mu       sync.Mutex
 	root     *node
 	locks    map[string]bool
 	rules    []*rule
 	readOnly bool
-	capacity int64 // 0: endless
+	capacity int64 // 0 means unlimited
 	used     int64 // bytes of sectors that are not zeros
-	others   int64 // bytes of the files of Crowd
+	others   int64 // bytes occupied by Crowd
 	boot     string
 	onOp     func(Op, string)
 	hung     chan struct{} // closed when the disk answers again; nil: it does not hang
@@ -52,8 +51,8 @@ type node struct {
 	// them in the place of the durable ones.
 	pending      map[int64][]sector
 	pendingSizes []int64
-	// forgotten are the sectors that a Sync failed to write. As on Linux, the page cache has them and marks them
-	// clean, so that only reads with O_DIRECT, or after a crash, find the durable bytes.
+	// forgotten holds the sectors that a Sync failed to write. As on Linux, they stay in the page cache, marked clean.
+	// The older durable bytes show only in reads with O_DIRECT, or after a crash.
 	forgotten map[int64]bool
 	// bad are the sectors that cannot be read, with their errors.
 	bad map[int64]syscall.Errno
@@ -65,7 +64,8 @@ type node struct {
 	journal             []nameChange
 }
 
-// A nameChange sets one name to a file (nil: it removes the name) and removes another ("": none), in one step.
+// A nameChange is an atomic change to a directory. It points the name set at n, or removes that name if n is nil. It
+// also removes the name gone, unless gone is empty.
 type nameChange struct {
 	set  string
 	n    *node
@@ -96,7 +96,7 @@ func newDir() *node {
 	return &node{dir: true, names: map[string]*node{}, durableNames: map[string]*node{}, mod: time.Now()}
 }
 
-// NewDisk returns an empty disk. A capacity of 0 is endless.
+// NewDisk returns an empty disk. A capacity of 0 means unlimited.
 func NewDisk(capacity int64) *Disk {
 	return &Disk{root: newDir(), locks: map[string]bool{}, capacity: capacity, boot: "boot 1"}
 }
@@ -164,7 +164,7 @@ func (d *Disk) Create(name string) (File, error) {
 	return &diskFile{d: d, n: n, name: name, write: true}, nil
 }
 
-// Open is as in FS. Direct is checked for alignment and is otherwise ReadWrite.
+// Open implements FS. Direct behaves like ReadWrite, but checks alignment and does not see forgotten sectors.
 func (d *Disk) Open(name string, m Mode) (File, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -178,7 +178,7 @@ func (d *Disk) Open(name string, m Mode) (File, error) {
 	return &diskFile{d: d, n: n, name: name, write: m != ReadOnly, direct: m == Direct}, nil
 }
 
-// Mkdir is as in FS. A new directory's own name is durable at once, for simplicity.
+// Mkdir implements FS. For simplicity, a new directory's own name is durable at once.
 func (d *Disk) Mkdir(name string) error {
 	_, err := d.begin(OpCreate, name)
 	defer d.mu.Unlock()
@@ -220,7 +220,8 @@ func (d *Disk) Remove(name string) error {
 		return &os.PathError{Op: "remove", Path: name, Err: syscall.ENOTEMPTY}
 	}
 	dir.change(nameChange{set: last})
-	d.used -= int64(len(n.now)) * SectorSize // too early if the file has another name; only Pebble's checkpoints make links
+	// This frees the space too early if the file has another hard link, but only Pebble's checkpoints create links.
+	d.used -= int64(len(n.now)) * SectorSize
 	return nil
 }
 

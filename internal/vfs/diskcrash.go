@@ -17,8 +17,8 @@ type Crash struct {
 	Tear int
 }
 
-// CrashClone returns the disk as it may be after a crash at this moment, in a new boot. The
-// outcome is drawn from rng, which may be nil if Keep is 0. The disk itself goes on unharmed.
+// CrashClone returns a copy of the disk as it might be after a crash at this moment and a reboot. The outcome is drawn
+// from rng, which may be nil if Keep is 0. The original disk is not affected.
 func (d *Disk) CrashClone(c Crash, rng *rand.Rand) *Disk {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -88,8 +88,8 @@ func (c *crash) bytes(n, m *node) {
 	m.durable, m.durableSize = maps.Clone(m.now), m.size
 }
 
-// Fork returns the disk as a killed process leaves it to the next one: it has all
-// bytes written, flushed or not, in the same boot. The disk itself goes on unharmed.
+// Fork returns a copy of the disk as it would be after the process was killed. The copy has all written bytes, flushed
+// or not, and the same boot ID. The original disk is not affected.
 func (d *Disk) Fork() *Disk {
 	d.mu.Lock()
 	defer d.mu.Unlock()

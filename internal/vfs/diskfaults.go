@@ -38,7 +38,7 @@ func (o Op) String() string {
 // makes the same bytes durable, as on Linux (node.forgotten).
 type Rule struct {
 	Op    Op
-	Path  string // pattern of path.Match for the file's name without its directories; "" is any
+	Path  string // a path.Match pattern for the file's base name; "" matches all files
 	Skip  int
 	Times int
 	Err   syscall.Errno
@@ -70,7 +70,7 @@ func (d *Disk) SetReadOnly(ro bool) {
 	d.readOnly = ro
 }
 
-// SetCapacity changes the size of the disk; 0 is endless.
+// SetCapacity changes the size of the disk; 0 means unlimited.
 func (d *Disk) SetCapacity(n int64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -27,8 +27,8 @@ type Guard struct {
 	now      atomic.Uint32
 	ended    atomic.Bool
 	ticks    atomic.Int64 // calls of Tick
-	busyTo   atomic.Int64 // up to this tick the disk counts as overloaded
-	stalled  int          // how many ticks the field now has not advanced; only Tick uses it
+	busyTo   atomic.Int64 // the disk counts as overloaded until this tick
+	stalled  int          // consecutive ticks in which g.now could not advance; only Tick uses it
 
 	mu   sync.Mutex
 	open map[io.Closer]bool // the open files (false) and locks (true)
@@ -42,8 +42,8 @@ const busyTicks = 5 * GuardTicks
 // NewGuard returns a guard of fsys.
 func NewGuard(fsys FS) *Guard { return &Guard{FS: fsys, open: map[io.Closer]bool{}} }
 
-// Tick reports whether an operation has been under way for the time of 7 to 8
-// calls of Tick, or longer on an overloaded disk. One goroutine calls it, at even intervals.
+// Tick reports whether an operation is overdue, that is, has been running for 7 to 8 ticks. An overloaded disk gets
+// more time. A single goroutine must call Tick at regular intervals.
 func (g *Guard) Tick() (overdue bool) {
 	tick, next := g.ticks.Add(1), (g.now.Load()+1)%GuardTicks
 	if g.inFlight[next].Load() > 0 {
@@ -65,8 +65,8 @@ func (g *Guard) Idle() bool {
 	return true
 }
 
-// End makes all later operations fail with fs.ErrClosed, and closes all files and locks. It returns when the
-// operations under way have ended. It keeps the locks until then, because these may still change the disk.
+// End makes all later operations fail with fs.ErrClosed, and closes all files and locks. It waits for the running
+// operations, and releases the locks only afterwards, because those operations may still change the disk.
 func (g *Guard) End() error {
 	g.ended.Store(true)
 	g.mu.Lock()
@@ -100,7 +100,7 @@ func guarded[T any](g *Guard, op, name string, f func() (T, error)) (none T, err
 	}
 	began := g.ticks.Load()
 	result, err := f()
-	if tick := g.ticks.Load(); err == nil && tick > began+1 { // it has waited for a whole tick
+	if tick := g.ticks.Load(); err == nil && tick > began+1 { // the operation took at least one full tick
 		g.busyTo.Store(tick + GuardTicks)
 	}
 	return result, err

@@ -8,9 +8,9 @@ import (
 	"syscall"
 )
 
-// BadMedia reports whether err is one with which Linux fails the read of a bad sector. Through the page cache that is
-// EIO. With O_DIRECT it may be the block layer's own: a medium error, a failed check of integrity, an error of the
-// target, or a timeout. A disk that has failed as a whole gives the same errors.
+// BadMedia reports whether err is an error that Linux returns for reading a bad sector. Through the page cache, the
+// error is EIO. With O_DIRECT it may come straight from the block layer: a medium error, an integrity check failure, a
+// target error or a timeout. A completely failed disk returns the same errors.
 func BadMedia(err error) bool {
 	switch errno, _ := errors.AsType[syscall.Errno](err); errno {
 	case syscall.EIO, syscall.ENODATA, syscall.EILSEQ, syscall.EBADMSG, syscall.EREMOTEIO, syscall.ETIMEDOUT:
@@ -20,7 +20,7 @@ func BadMedia(err error) bool {
 	}
 }
 
-// Unreadable returns the name of the file if err is that of a read which met BadMedia, or "".
+// Unreadable returns the file's name if err is a read error for which BadMedia is true. Otherwise it returns "".
 func Unreadable(err error) string {
 	if e, ok := errors.AsType[*fs.PathError](err); ok && e.Op == "read" && BadMedia(e) {
 		return e.Path

@@ -59,8 +59,8 @@ func (osFS) SyncDir(dir string) error {
 	return errors.Join(f.Sync(), f.Close())
 }
 
-// Lock uses flock(2). Its lock belongs to the open file: it excludes other opens in
-// this process too, and ends with the process, however that ends.
+// Lock uses flock(2), whose lock belongs to the open file. So it also excludes other opens in this process, and is
+// released even if the process crashes.
 func (osFS) Lock(name string) (io.Closer, error) {
 	f, err := os.OpenFile(name, os.O_RDWR|os.O_CREATE, 0o640)
 	if err != nil {
@@ -85,8 +85,8 @@ func (osFS) Usage(dir string) (Usage, error) {
 	}, nil
 }
 
-// bootID is the kernel's id of this boot. In a container that hides /proc each process
-// has an id of its own, so that no two opens of a store count as the same boot.
+// bootID is the kernel's ID for this boot. In a container that hides /proc it falls back to the process ID, so that a
+// restart with a different PID counts as a reboot.
 var bootID = sync.OnceValue(func() string {
 	b, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
 	if err != nil {
@@ -124,7 +124,7 @@ func (f *osFile) Size() (int64, error) {
 	return st.Size(), nil
 }
 
-// sys makes a system call, again after EINTR, and wraps its error.
+// sys makes a system call, retries it after EINTR, and wraps its error.
 func sys(op, name string, call func() error) error {
 	for {
 		if err := call(); err == nil {

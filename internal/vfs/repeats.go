@@ -24,17 +24,17 @@ type Repeats struct {
 	files map[string]*words // by name
 }
 
-// words has a word for each block of a file; nil while there is none.
+// words holds the repeated word of each block of a file. The list is nil until the first word is stored.
 type words struct {
 	list atomic.Pointer[[]atomic.Uint64]
 }
 
-// NewRepeats returns a file system over fsys that says that it has size bytes.
+// NewRepeats returns a file system on top of fsys that reports a capacity of size bytes.
 func NewRepeats(fsys FS, size int64) *Repeats {
 	return &Repeats{FS: fsys, size: size, files: map[string]*words{}}
 }
 
-// Usage is as in FS. Preallocation would take space below.
+// Usage implements FS. It sets Sparse, because preallocation would take space in the underlying file system.
 func (r *Repeats) Usage(string) (Usage, error) {
 	return Usage{Total: r.size, Avail: r.size, Sparse: true}, nil
 }
@@ -146,7 +146,7 @@ func blockAt(off int64, n int) (i int64, from, length int) {
 }
 
 func (f *repeatsFile) WriteAt(p []byte, off int64) (int, error) {
-	below := 0 // the bytes from here to done go to the file below next
+	below := 0 // p[below:done] has yet to be written to the underlying file
 	for done := 0; done < len(p); {
 		i, _, n := blockAt(off+int64(done), len(p)-done)
 		var kept bool
@@ -172,7 +172,7 @@ func (f *repeatsFile) WriteAt(p []byte, off int64) (int, error) {
 	return len(p), nil
 }
 
-// writeBelow writes p to the file below, and drops the words of its blocks.
+// writeBelow writes p to the underlying file, and clears the words of its blocks.
 func (f *repeatsFile) writeBelow(p []byte, off int64) error {
 	if len(p) == 0 {
 		return nil
@@ -192,7 +192,7 @@ func (f *repeatsFile) ReadAt(p []byte, off int64) (done int, err error) {
 			done += n
 			continue
 		}
-		for i++; done+n < len(p) && f.words.of(i) == 0; i++ { // one read below takes all blocks up to the next word
+		for i++; done+n < len(p) && f.words.of(i) == 0; i++ { // read all blocks up to the next word at once
 			n = min(n+DirectAlign, len(p)-done)
 		}
 		got, err := f.File.ReadAt(p[done:done+n], off+int64(done))

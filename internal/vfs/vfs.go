@@ -27,8 +27,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// SectorSize is the unit in which a disk writes, in bytes. A crash may lose each
-// unflushed sector or not.
+// SectorSize is the unit in which a disk writes, in bytes. In a crash, each unflushed sector may be lost
+// independently.
 const SectorSize = 512
 
 // DirectAlign is the alignment that O_DIRECT needs of memory, offset and length, in bytes.
@@ -49,14 +49,14 @@ const (
 
 // FS is a file system. Its methods may be called from any goroutine.
 type FS interface {
-	// Create makes a file, or empties the one that is there, and opens it ReadWrite.
+	// Create creates or truncates a file, and opens it ReadWrite.
 	Create(name string) (File, error)
 	Open(name string, m Mode) (File, error)
-	// Mkdir makes a directory and those above it; one that exists is no error.
+	// Mkdir creates a directory and any missing parents. It succeeds if the directory already exists.
 	Mkdir(name string) error
 	// Remove removes a file or an empty directory.
 	Remove(name string) error
-	// Rename puts a file in the place of another, atomically.
+	// Rename renames a file, and atomically replaces any file that has the new name.
 	Rename(oldname, newname string) error
 	// List returns the names in a directory, sorted.
 	List(dir string) ([]string, error)
@@ -64,11 +64,11 @@ type FS interface {
 	// SyncDir makes the names in a directory durable: files created in it, renamed
 	// into it or removed from it.
 	SyncDir(dir string) error
-	// Lock locks the named file, and makes it if need be. It does not wait: if another
-	// process, or another caller in this one, has the lock, it returns
-	// syscall.EWOULDBLOCK. The lock ends with Close or with the process.
+	// Lock locks the named file, creating it if necessary. It does not wait: if another process or another caller in
+	// this process holds the lock, it returns syscall.EWOULDBLOCK. The lock is released by Close or when the process
+	// exits.
 	Lock(name string) (io.Closer, error)
-	// Usage returns the size of the disk below dir.
+	// Usage returns the size of the disk that holds dir.
 	Usage(dir string) (Usage, error)
 	// BootID names the current boot of the machine. After it has changed, unflushed
 	// bytes may be lost.

@@ -55,7 +55,7 @@ func Start(cmd *exec.Cmd) (*Process, error) {
 	return p, nil
 }
 
-// Pid returns the number of the process.
+// Pid returns the process ID.
 func (p *Process) Pid() int { return p.cmd.Process.Pid }
 
 // Ended is closed when the process has ended.
@@ -64,7 +64,8 @@ func (p *Process) Ended() <-chan struct{} { return p.ended }
 // patience is the time that a process has between SIGTERM and SIGKILL.
 const patience = time.Minute
 
-// Stop ends the process and waits for it. It returns an error if the process had ended already, or fails at SIGTERM.
+// Stop terminates the process and waits for it. It returns an error if the process had already exited, or does not
+// exit cleanly on SIGTERM.
 func (p *Process) Stop() error {
 	name := filepath.Base(p.cmd.Path)
 	if errors.Is(p.cmd.Process.Signal(syscall.SIGTERM), os.ErrProcessDone) {

@@ -39,7 +39,7 @@ func (c *Clock) physical() uint64 { return FromTime(c.wall()) }
 func (c *Clock) Now() uint64 {
 	p := c.physical()
 	c.last.Raise(max(p, 1) - 1)
-	return c.last.reading.Add(1) // a full counter runs over into the microseconds: still monotonic
+	return c.last.reading.Add(1) // a full counter carries into the microseconds, which is still monotonic
 }
 
 // Observe moves the clock up to a reading of another clock, so that the next Now is

@@ -7,8 +7,8 @@ import "sync"
 // Enabled is true: the costly checks run.
 const Enabled = true
 
-// A Pool is a sync.Pool for large buffers. This one keeps them all: under the race detector sync.Pool drops every
-// fourth, and a new buffer of 1 MiB costs more than the request that uses it.
+// A Pool replaces sync.Pool for large buffers, and never drops one. Under the race detector sync.Pool drops a quarter
+// of its items, and allocating 1 MiB costs more than the request that uses the buffer.
 type Pool struct {
 	New func() any
 

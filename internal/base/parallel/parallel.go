@@ -6,8 +6,8 @@ import (
 	"sync"
 )
 
-// For calls f for the numbers below n, up to most at a time, and returns all errors together. An error does not end
-// the other calls.
+// For calls f for each i in [0, n) and returns the joined errors. The argument most limits the number of concurrent
+// calls. An error does not stop the other calls.
 func For(n, most int, f func(i int) error) error {
 	errs := make([]error, n)
 	free := make(chan struct{}, most)

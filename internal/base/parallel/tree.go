@@ -10,7 +10,7 @@ import (
 // loop runs on its caller's goroutine.
 type Spare chan struct{}
 
-// For calls do for the numbers below n. It begins no call after the first error, and returns that.
+// For calls do for each i in [0, n). After the first error it starts no more calls, and returns that error.
 func (s Spare) For(ctx context.Context, n int, do func(ctx context.Context, i int) error) error {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)

@@ -23,7 +23,7 @@ type merged struct {
 	timer  *time.Timer // nil without Until
 }
 
-// ended stands for the context of calls that have ended without waiting.
+// ended is the cancelled context that all Eithers share if End is called before they have merged.
 var ended = func() *merged {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	cancel(nil)

@@ -22,5 +22,5 @@ func (g *Growing) Next() time.Duration {
 // Reset makes the next pause the first one again.
 func (g *Growing) Reset() { g.next = 0 }
 
-// Jitter shortens d by a random part, up to a half, so that those who failed together do not try again together.
+// Jitter shortens d randomly by up to half, so that callers that failed together do not retry together.
 func Jitter(d time.Duration) time.Duration { return d/2 + random.Duration(d/2+1) }

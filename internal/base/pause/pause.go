@@ -18,7 +18,7 @@ func For(ctx context.Context, d time.Duration) bool {
 	return ctx.Err() == nil
 }
 
-// Await returns nil when done is closed or signalled, or the cause of ctx when that ends first.
+// Await returns nil when done is closed or signalled. If ctx ends first, it returns the context's cause.
 func Await(ctx context.Context, done <-chan struct{}) error {
 	select {
 	case <-done:

@@ -12,7 +12,7 @@ type Wide struct {
 	cancels [32]context.CancelFunc // never called: the parents end with the widened context
 }
 
-// Widen returns the Wide of a context. It stays in memory until that ends.
+// Widen returns a Wide for ctx. Its contexts stay in memory until ctx ends.
 func Widen(ctx context.Context) *Wide {
 	w := new(Wide)
 	for i := range w.parents {
@@ -21,5 +21,5 @@ func Widen(ctx context.Context) *Wide {
 	return w
 }
 
-// Any returns a context that ends with the one that was widened, and has its values.
+// Any returns a random one of the contexts. It has the values of the original context, and ends with it.
 func (w *Wide) Any() context.Context { return w.parents[rand.N(len(w.parents))] }

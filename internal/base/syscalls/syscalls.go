@@ -1,4 +1,4 @@
-// Package syscalls has the ways of making a system call that several packages share.
+// Package syscalls contains system call wrappers that several packages share.
 package syscalls
 
 import (
@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Again repeats a call for as long as a signal interrupts it. Go's runtime sends signals of its own, and they
-// interrupt even calls on regular files if the mount cannot see its caller.
+// Again retries a call while it fails with EINTR. Go's runtime sends signals of its own. They interrupt even calls on
+// regular files, if these are on an rfs mount that cannot see the calling process.
 func Again(call func() error) error {
 	for {
 		if err := call(); !errors.Is(err, unix.EINTR) {
@@ -18,7 +18,7 @@ func Again(call func() error) error {
 	}
 }
 
-// Peer returns the process and the user at the other end of a connection, as the kernel saw them connect.
+// Peer returns the credentials that the process at the other end of conn had when the connection was made.
 func Peer(conn *net.UnixConn) (cred *unix.Ucred, err error) {
 	raw, err := conn.SyscallConn()
 	if err != nil {

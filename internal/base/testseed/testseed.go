@@ -1,5 +1,5 @@
-// Package testseed owns the flag -seed of the random tests. Without it they run the same way each time; `make
-// test-seeds` draws a new one.
+// Package testseed defines the -seed flag of randomized tests. Without the flag they run the same way each time. `make
+// test-seeds` picks a new seed.
 package testseed
 
 import (
@@ -9,7 +9,7 @@ import (
 
 var seed = flag.Uint64("seed", 1, "of the random tests")
 
-// Of returns the seed of a test, and logs how to have it again.
+// Of returns the seed for a test, and logs the flag that reproduces the run.
 func Of(t testing.TB) uint64 {
 	t.Helper()
 	t.Logf("to repeat: -seed %d", *seed)

@@ -1,5 +1,5 @@
-// Package textfile reads files that people name: configurations, keys, lists. The name may be wrong, and lead to a
-// disk image or to /dev/zero, so each kind of file has a limit.
+// Package textfile reads files whose paths a user supplies: configurations, keys and lists. A wrong path may lead to a
+// disk image or to /dev/zero, so each kind of file has a size limit.
 package textfile
 
 import (
@@ -22,7 +22,7 @@ func Read(path string, limit int64) ([]byte, error) {
 	return ReadFrom(f, path, limit)
 }
 
-// ReadFrom is Read for a file that is open. Errors call it name.
+// ReadFrom is Read for an open file. The name is used in error messages.
 func ReadFrom(r io.Reader, name string, limit int64) ([]byte, error) {
 	b, err := io.ReadAll(io.LimitReader(r, limit+1))
 	if int64(len(b)) <= limit {

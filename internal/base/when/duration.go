@@ -18,7 +18,8 @@ import (
 
 const day = 24 * time.Hour
 
-// units has the singular of each unit's names. A month and a year have fixed lengths, since a duration has no date.
+// units maps each unit name, in the singular, to its length. Months and years have fixed lengths, because a duration
+// is not tied to a date.
 var units = map[string]time.Duration{
 	"ns": time.Nanosecond, "us": time.Microsecond, "µs": time.Microsecond, "μs": time.Microsecond,
 	"ms": time.Millisecond, "msec": time.Millisecond,

@@ -81,8 +81,8 @@ func (m *Moment) Set(text string) error {
 	return err
 }
 
-// UnixNano returns the time in ns since 1970. Only a flag that was not given returns 0, which a scan takes for any
-// time.
+// UnixNano returns the time in nanoseconds since 1970. It returns 0 only if the flag was not given. A scan treats 0 as
+// "any time".
 func (m *Moment) UnixNano() int64 { return m.nano }
 
 // IsZeroAgo reports whether the flag was given a duration of zero, as by a script whose arithmetic has gone wrong.

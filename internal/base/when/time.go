@@ -24,8 +24,9 @@ var days = map[string]int{"yesterday": -1, "today": 0, "tomorrow": 1}
 
 var errTime = errors.New(`want a time like 14:00, yesterday or "2027-03-02 14:00", or how long it is ago, like 2h or 3d`)
 
-// ParseTime reads a time in the zone of now. A duration means so long ago, and a time of day means the last such one.
-// A date alone and "today" mean the beginning of that day. "yesterday" alone means 24 hours ago, as in date(1).
+// ParseTime parses a time in the time zone of now. A duration means that long ago, and a time of day means its most
+// recent occurrence. A date alone and "today" mean the beginning of that day. "yesterday" alone means 24 hours ago, as
+// in date(1).
 func ParseTime(text string, now time.Time) (time.Time, error) {
 	text = strings.Join(strings.Fields(text), " ")
 	if t, err := withDay(text, now); !errors.Is(err, errTime) {
@@ -43,7 +44,7 @@ func ParseTime(text string, now time.Time) (time.Time, error) {
 	return now.Add(-d), err
 }
 
-// withDay reads the forms that say which day they mean.
+// withDay parses the formats that specify a day.
 func withDay(text string, now time.Time) (time.Time, error) {
 	word, clock, hasClock := strings.Cut(strings.ToLower(text), " ")
 	switch distance, isDay := days[word]; {
@@ -66,7 +67,7 @@ func withDay(text string, now time.Time) (time.Time, error) {
 	return time.Time{}, errTime
 }
 
-// checkZone refuses the name of a foreign zone, which package time takes for UTC without an error.
+// checkZone rejects a zone name other than the local one, UTC or GMT. Package time would silently treat it as UTC.
 func checkZone(t time.Time, local *time.Location) error {
 	if name, _ := t.Zone(); t.Location() != local && name != "" && name != "UTC" && name != "GMT" {
 		return fmt.Errorf("%s is not the zone of this host: write its offset, like +02:00", name)

@@ -26,7 +26,7 @@ type Region struct {
 	undo     []func() // guarded by mu
 }
 
-// A Conn is a connection whose peer may be able to write to a region without this side's processor.
+// A Conn is a connection whose peer may be able to write to a region without involving the local CPU.
 type Conn interface {
 	// Expose lets calls lend parts of r as their dst. It reports whether RDMA carries them.
 	Expose(r *Region) (rdma bool, err error)
@@ -42,7 +42,7 @@ func (r *Region) Fail() { r.failures.Add(1) }
 // Usable reports whether r is a region that has not failed too often.
 func (r *Region) Usable() bool { return r != nil && r.failures.Load() < maxFailures }
 
-// OnClose has Close call f.
+// OnClose registers f to be called by Close.
 func (r *Region) OnClose(f func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -66,7 +66,7 @@ type Buf interface {
 	Release()
 }
 
-// A Loan is the result of one read, as pieces of the arena. Nobody may change them. One goroutine at a time may use it.
+// A Loan is the result of one read, as read-only slices of the arena. It is not safe for concurrent use.
 type Loan struct {
 	Cells [][]byte // in the file's order; the first and the last may be parts of cells
 	bufs  []Buf

@@ -1,5 +1,5 @@
 // Package cachetest puts the store of package diskcache on a simulated disk. The store cannot import package vfs,
-// since a mount must not carry Pebble.
+// because a mount must not link Pebble.
 package cachetest
 
 import (
@@ -12,7 +12,7 @@ import (
 // Path is the store's directory on the disk.
 const Path = "/cache"
 
-// Open opens a store of a size on a disk.
+// Open opens a store of the given size on disk.
 func Open(disk vfs.FS, size int64) *diskcache.Store {
 	return diskcache.Open(diskcache.Config{Name: Path, Size: size, Dir: func() (diskcache.Dir, error) {
 		if err := disk.Mkdir(Path); err != nil {
