@@ -134,7 +134,7 @@ func (s *serveOptions) run(ctx context.Context, o *options, out, logTo io.Writer
 		scheme = "https"
 	}
 	fmt.Fprintf(out, "serving %s://%v\n", scheme, l.Addr())
-	if err := g.Serve(ctx, l); err != nil { // requests may still use the memory of the cluster
+	if err := g.Serve(ctx, l); err != nil { // skip Close, because requests may still be using the cluster's arena
 		return err
 	}
 	return cluster.Close()

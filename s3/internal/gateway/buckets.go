@@ -69,7 +69,7 @@ func (*backend) DeleteBucket(ctx context.Context, bucket string) error {
 	return inBucket(ctx, bucket, func(r *request) error { return r.bucket.Remove(r) })
 }
 
-// GetBucketAcl is called for each request to a bucket. The ACL says only who owns it.
+// GetBucketAcl is called for every request to a bucket. The ACL names only the bucket's owner.
 func (*backend) GetBucketAcl(ctx context.Context, in *s3.GetBucketAclInput) (acl []byte, err error) {
 	err = inBucket(ctx, *in.Bucket, func(r *request) (err error) {
 		owner := ownerID(r.bucket.Owner())
@@ -87,7 +87,7 @@ func (*backend) GetObjectAcl(context.Context, *s3.GetObjectAclInput) (*s3.GetObj
 	return nil, notImplemented("?acl for objects")
 }
 
-// No bucket has versions, a policy, locks, or rules for CORS, and none can get them.
+// Buckets never have versioning, a policy, object locks or CORS rules.
 
 func (*backend) GetBucketVersioning(context.Context, string) (out s3response.GetBucketVersioningOutput, _ error) {
 	return out, nil

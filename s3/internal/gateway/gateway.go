@@ -40,8 +40,8 @@ import (
 // Options say how a gateway serves.
 type Options struct {
 	Root        string        // the directory whose subdirectories are the buckets
-	Region      string        // that signatures must name
-	Domain      string        // of virtual hosts, BUCKET.DOMAIN; "": none
+	Region      string        // the region that signatures must name
+	Domain      string        // the domain for virtual hosts, as in BUCKET.DOMAIN; "" disables them
 	TLS         *tls.Config   // nil: plain HTTP
 	Connections int           // limit of open connections
 	Transfers   int           // limit of concurrent uploads and downloads
@@ -51,14 +51,14 @@ type Options struct {
 }
 
 const (
-	// HealthPath needs no signature. It answers 200 while the gateway has a lease of the cluster, else 503. No bucket
-	// has that name.
+	// HealthPath is the health check endpoint, which needs no signature. It answers 200 while the gateway's session
+	// lease is valid, and 503 otherwise. It is not a valid bucket name.
 	HealthPath = "/.health"
 	// sweepEvery is the time between two searches for expired uploads and keys, unless uploads expire sooner.
 	sweepEvery = 10 * time.Minute
 	// idleTime is how long a connection waits for its next request.
 	idleTime = 2 * time.Minute
-	// endTime is how long a gateway that is told to end waits for the requests under way.
+	// endTime is how long a gateway waits for running requests when it shuts down.
 	endTime = 30 * time.Second
 )
 
@@ -73,7 +73,7 @@ type Gateway struct {
 	end     func(context.Context) error // ends the session
 }
 
-func init() { utils.SetBucketNameValidationStrict(false) } // directories have all kinds of names
+func init() { utils.SetBucketNameValidationStrict(false) } // directory names need not follow S3's rules
 
 // CheckCluster verifies that the cluster's version supports S3, and that this process may read the users' keys.
 func CheckCluster(ctx context.Context, c *node.Cluster) error {
@@ -102,7 +102,8 @@ func New(ctx context.Context, c *node.Cluster, o Options) (_ *Gateway, err error
 	if err != nil {
 		return nil, err
 	}
-	files := resume.New(first, true, func(rfs.InodeID) {}, o.Log) // no kernel keeps pages that a recall must drop
+	// The callback is empty, because there is no kernel page cache for a recall to invalidate.
+	files := resume.New(first, true, func(rfs.InodeID) {}, o.Log)
 	g := &Gateway{Options: o, keys: &keys.Ring{Meta: c.Meta}, buffers: newBuffers(o.Transfers)}
 	g.store = &objects.Store{FS: files, Meta: c.Meta, Root: o.Root, UploadTime: o.UploadTime}
 	g.end = func(ctx context.Context) error {
@@ -127,19 +128,19 @@ func (g *Gateway) newServer() (*fasthttp.Server, error) {
 	if err != nil {
 		return nil, err
 	}
-	// versitygw has no option for timeouts or for a listener, and does not hand its server out.
+	// versitygw has no options for timeouts or a listener, and does not expose its server.
 	app := (*fiber.App)(reflect.ValueOf(api).Elem().FieldByName("app").UnsafePointer())
 	app.Handler() // builds the routes
 	s := app.Server()
 	s.Name, s.ReadTimeout, s.WriteTimeout, s.IdleTimeout = "rfs-s3", g.Stall, g.Stall, idleTime
 	// Otherwise a form's file would be written to the local disk before any signature is checked.
 	s.DisablePreParseMultipartForm = true
-	s.WriteBufferSize = 16 << 10 // a small object leaves with its headers
+	s.WriteBufferSize = 16 << 10 // so that a small object is sent together with its headers
 	s.CloseOnShutdown = true
 	s.ConnState = func(c net.Conn, state fasthttp.ConnState) {
 		// Renew the deadline, or fasthttp would send "100 Continue" under the expired one of the last response.
 		if state == fasthttp.StateActive {
-			_ = c.SetWriteDeadline(time.Now().Add(2 * g.Stall)) // the headers may take the first half
+			_ = c.SetWriteDeadline(time.Now().Add(2 * g.Stall)) // reading the headers may use half of this
 		}
 	}
 	malformed := s.ErrorHandler
@@ -176,7 +177,7 @@ func (g *Gateway) Serve(ctx context.Context, l net.Listener) error {
 	drain, cancel := context.WithTimeout(context.Background(), endTime)
 	defer cancel()
 	err := g.server.ShutdownWithContext(drain)
-	_ = l.Close() // the server may not have begun to serve it
+	_ = l.Close() // in case the server had not started accepting yet
 	<-served
 	if err != nil { // requests still use the session's memory
 		return fmt.Errorf("requests were still under way after %v", endTime)
@@ -191,7 +192,7 @@ func (g *Gateway) Serve(ctx context.Context, l net.Listener) error {
 
 // accounts tells versitygw the secrets of keys.
 type accounts struct {
-	auth.IAMServiceSingle // refuses all else
+	auth.IAMServiceSingle // rejects all other IAM operations
 	g                     *Gateway
 }
 

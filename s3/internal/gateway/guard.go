@@ -22,8 +22,8 @@ import (
 const (
 	// maxPut is S3's limit for the body of a PUT.
 	maxPut = 5 << 30
-	// maxDocument bounds all other bodies, which versitygw keeps in memory. The completion of 10 000 parts with
-	// checksums fits.
+	// maxDocument limits the size of all other bodies, which versitygw holds in memory. It is enough for a
+	// CompleteMultipartUpload of 10 000 parts with checksums.
 	maxDocument = 4 << 20
 )
 
@@ -97,7 +97,7 @@ func (b *chunkedBody) Read(p []byte) (n int, err error) {
 	return n, err
 }
 
-// finish reads the end of the body, and reports whether it came.
+// finish consumes the last few bytes of the body, and reports whether it reached the end.
 func (b *chunkedBody) finish() bool {
 	_, _ = io.CopyN(io.Discard, b, 16) // a line break may be left
 	return b.ended
@@ -198,7 +198,7 @@ func (g *Gateway) tooLarge(rc *fasthttp.RequestCtx) s3err.S3Error {
 	return nil
 }
 
-// carriesObject reports whether the body of a request has the bytes of an object, which pass as a stream.
+// carriesObject reports whether a request's body is object data, which is streamed instead of buffered.
 func (g *Gateway) carriesObject(rc *fasthttp.RequestCtx) bool {
 	query := rc.QueryArgs()
 	path, _ := url.PathUnescape(string(rc.URI().PathOriginal()))
@@ -229,7 +229,7 @@ type conn struct {
 	lingers bool
 }
 
-// lingerTime is how long a refused body is read and dropped, while it keeps coming.
+// lingerTime limits how long Close keeps reading and discarding a refused body.
 const lingerTime = 30 * time.Second
 
 func linger(c net.Conn) {

@@ -19,7 +19,7 @@ import (
 // defaultType is the content type of an object that has none.
 const defaultType = "binary/octet-stream"
 
-// headers are those that are stored with an object.
+// headers holds the HTTP headers that are stored with an object.
 type headers struct{ cacheControl, disposition, encoding, language, typ, expires *string }
 
 // metaOf returns the metadata of a new object.
@@ -85,7 +85,7 @@ func putChecksum(message any, c objects.Checksum) types.ChecksumType {
 	return typ
 }
 
-// checksumType returns the type of a checksum, or "" if it is none.
+// checksumType returns the type of a checksum, or "" if the checksum is empty or has an unknown algorithm.
 func checksumType(c objects.Checksum) types.ChecksumType {
 	switch {
 	case c.Value == "" || !slices.Contains(algorithms, types.ChecksumAlgorithm(c.Algorithm)):

@@ -43,7 +43,7 @@ func (e encoding) text(s string) *string {
 	return &s
 }
 
-// optional is text for an element that is left out if it is empty.
+// optional is like text, but returns nil for an empty string, so that the XML element is omitted.
 func (e encoding) optional(s string) *string {
 	if s == "" {
 		return nil
@@ -56,7 +56,7 @@ func (e encoding) optional(s string) *string {
 type markers struct {
 	mu         sync.Mutex
 	young, old map[marker]uint64
-	since      time.Time // of young
+	since      time.Time // when the young generation was started
 }
 
 type marker struct {
@@ -65,7 +65,7 @@ type marker struct {
 }
 
 const (
-	// A marker is remembered for markerTime at least, unless more than maxMarkers come.
+	// A marker is kept for at least markerTime, unless more than maxMarkers are added in that time.
 	markerTime = time.Minute
 	maxMarkers = 4096
 )
@@ -91,7 +91,7 @@ func (ms *markers) put(m marker, listing uint64) {
 	ms.young[m] = listing
 }
 
-// age begins a new generation if that is due. mu is held.
+// age starts a new generation if the young one is full or older than markerTime. mu is held.
 func (ms *markers) age() {
 	if age := time.Since(ms.since); age > markerTime || len(ms.young) >= maxMarkers {
 		if ms.old, ms.young, ms.since = ms.young, map[marker]uint64{}, time.Now(); age > 2*markerTime {

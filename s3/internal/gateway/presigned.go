@@ -28,10 +28,10 @@ import (
 //	text   method \n Content-MD5 \n Content-Type \n SECONDS \n each x-amz- header as name:value \n
 //	       /BUCKET/KEY ? the signed parameters
 //
-// Version 2 leaves all other parameters unsigned, so that whoever has the URL could choose them. The gateway refuses
-// those.
+// Version 2 leaves all other query parameters unsigned, so anyone with the URL could set them. The gateway therefore
+// rejects requests that have such parameters.
 
-// signedQueries are the parameters that a signature of version 2 covers, of the features that the gateway offers.
+// signedQueries lists the supported query parameters that a version 2 signature covers.
 var signedQueries = []string{"uploads", "uploadId", "partNumber", "tagging", "delete", "versionId", "location",
 	"response-cache-control", "response-content-disposition", "response-content-encoding", "response-content-language", "response-content-type", "response-expires"}
 
@@ -42,8 +42,8 @@ var (
 		Description: "The signature of the URL does not fit the request. Version 2 also signs the headers Content-Type, Content-MD5 and x-amz-*: send those that were signed, and no others."}
 )
 
-// checkPresigned checks a URL of version 2, and hands versitygw a request that is authenticated. It leaves other
-// requests alone.
+// checkPresigned verifies a URL that was presigned with version 2, and marks the request as authenticated for
+// versitygw. It ignores other requests.
 func (r *request) checkPresigned(c fiber.Ctx) s3err.S3Error {
 	g, rc := r.g, r.http
 	query := rc.QueryArgs()

@@ -26,7 +26,7 @@ type excerpt struct {
 	off, n   int64
 	ranged   bool
 	parts    *int32           // the object's number of parts, if the request asks for a part
-	checksum objects.Checksum // of these bytes, if it is known
+	checksum objects.Checksum // the checksum of this range, if known
 }
 
 // excerpt checks the conditions of a GET or HEAD, and returns which bytes it wants.
@@ -41,7 +41,7 @@ func (r *request) excerpt(o *objects.Object, byteRange *string, part *int32) (x 
 		if x.off, x.n, x.ranged, err = vgw.ParseObjectRange(o.Size, aws.ToString(byteRange)); x.n == o.Size {
 			x.checksum = o.Checksum
 		}
-		if err != nil { // a client that resumes a download learns that it has all
+		if err != nil { // this tells a client that resumes a download that it already has all the bytes
 			r.http.Response.Header.Set("Content-Range", fmt.Sprint("bytes */", o.Size))
 		}
 		return x, err
@@ -137,7 +137,7 @@ func (r *request) openSource(b *objects.Bucket, key string) (err error) {
 // A download is the body of an answer.
 type download struct {
 	*request
-	off, left int64  // of the bytes that are still to be read
+	off, left int64  // the offset and length of the range that is still to be read
 	ready     []byte // read and not sent
 }
 

@@ -34,7 +34,7 @@ type request struct {
 	presigner *auth.Account // who signed the URL, if it has a valid version 2 signature
 
 	user   *objects.User
-	bucket *objects.Bucket // of the URL
+	bucket *objects.Bucket // the bucket named in the URL
 	buffer *[bufferSize]byte
 	source *objects.Reader
 
@@ -118,7 +118,7 @@ func (r *request) identify() error {
 	return nil
 }
 
-// open finds the user, and the bucket of the URL.
+// open identifies the user and opens the bucket named in the URL.
 func (r *request) open(bucket string) (err error) {
 	if err = r.identify(); err == nil && r.bucket == nil {
 		r.bucket, err = r.g.store.Bucket(r, r.user, strings.Clone(bucket))
@@ -140,7 +140,7 @@ func inBucket(ctx context.Context, bucket string, do func(*request) error) error
 // read in one step.
 const bufferSize = 256 << 10
 
-// buffers bounds the transfers under way.
+// buffers is a pool of transfer buffers that also limits the number of concurrent transfers.
 type buffers struct {
 	used chan struct{}
 	free sync.Pool
@@ -177,7 +177,7 @@ var (
 		Description: "A quota of the directory, the user or the group is full. Delete objects, abort unfinished uploads, or ask for more (rfs quota)."}
 )
 
-// explanations has the answer for each error of the cluster.
+// explanations maps rfs errors to S3 errors.
 var explanations = []struct {
 	answer s3err.S3Error
 	errs   []error
@@ -188,7 +188,7 @@ var explanations = []struct {
 	{errUnavailable, []error{rfs.ErrUnavailable, rfs.ErrSessionLost, rfs.ErrStale, rfs.ErrCrossDevice, client.ErrClosed, context.DeadlineExceeded}},
 }
 
-// explain returns an error as S3's clients understand it.
+// explain translates an error into an S3 error.
 func (g *Gateway) explain(err error) error {
 	if err == nil {
 		return nil

@@ -76,7 +76,7 @@ func (*backend) PutObject(ctx context.Context, in s3response.PutObjectInput) (ou
 	return out, err
 }
 
-// openCopied opens the source of a copy, and checks the conditions for it. It returns its bucket and key.
+// openCopied opens the source of a copy, checks its preconditions, and returns its bucket and key.
 //
 // S3 decodes a plus sign in the source as a space, and s5cmd relies on that. Other clients mean a literal plus, so
 // that is tried if the first reading finds no object.

@@ -49,7 +49,7 @@ const (
 	maxCached = 1 << 14
 )
 
-// A Ring has the keys of a cluster. Its methods may be called from any goroutine.
+// A Ring gives access to the S3 keys of a cluster. It is safe for concurrent use.
 type Ring struct {
 	Meta *session.Client
 
@@ -58,7 +58,7 @@ type Ring struct {
 }
 
 type cached struct {
-	key   *Key // nil: there is none
+	key   *Key // nil if the key does not exist or is no longer valid
 	until time.Time
 }
 
@@ -101,7 +101,7 @@ func (r *Ring) List(ctx context.Context) ([]*Key, error) {
 	return valid, err
 }
 
-// Sweep removes the keys that have ended.
+// Sweep removes the keys that have expired or whose job has ended.
 func (r *Ring) Sweep(ctx context.Context) error {
 	_, ended, err := r.read(ctx, "")
 	for _, k := range ended {

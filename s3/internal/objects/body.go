@@ -18,13 +18,13 @@ type Body struct {
 	Size   int64
 	// MD5, if set, is the sum that Reader checks, in hexadecimal.
 	MD5 string
-	// Checksum says which one to compute. Its value, if any, has to match.
+	// Checksum names the algorithm to use. If it also has a value, the computed checksum must match.
 	Checksum Checksum
 	// Buffer is the memory through which the bytes pass.
 	Buffer []byte
 	// Await, if not nil, is called each time before Buffer is filled.
 	Await func()
-	// Blame, unless it is nil, turns an error of Reader into the one that is returned.
+	// Blame, if not nil, translates Reader's errors before they are returned.
 	Blame func(error) error
 }
 
@@ -34,7 +34,7 @@ type intake struct {
 	left     int64
 	md5      hash.Hash // nil: Body.MD5 is known
 	checksum func() string
-	end      func() // is called after the last use
+	end      func() // releases the MD5 hasher; call it after the last use
 }
 
 func (s *Store) newIntake(b Body) (*intake, error) {
@@ -82,7 +82,7 @@ func (in *intake) next() (p []byte, last bool, err error) {
 	return in.Buffer[:n], last, nil
 }
 
-// digest returns the digest after the last bytes.
+// digest returns the body's digest. Call it after next has returned the last buffer.
 func (in *intake) digest() Digest {
 	d := Digest{ETag: in.MD5, Checksum: Checksum{in.Checksum.Algorithm, in.checksum()}}
 	if in.md5 != nil {

@@ -125,8 +125,8 @@ func (b *Bucket) mkdir(ctx context.Context, in *attr.Attr, name string) (attr.At
 // MayEnter returns rfs.ErrAccess unless the user may look names up in the bucket.
 func (b *Bucket) MayEnter(ctx context.Context) error { return b.may(ctx, &b.top, permit.Search) }
 
-// Remove removes a bucket with its unfinished uploads. It may have directories without files: jobs leave those behind
-// when their files are deleted.
+// Remove removes a bucket and its unfinished uploads. The bucket may still contain directories without files, which
+// remain when a job's files are deleted.
 func (b *Bucket) Remove(ctx context.Context) error {
 	if b.Job != "" {
 		return errJobBucket
@@ -140,7 +140,7 @@ func (b *Bucket) Remove(ctx context.Context) error {
 			return errPassOver
 		}
 		x, err := b.s.xattrs(ctx, dir)
-		if x[etagName] != nil && dir.Inode != b.top.Inode { // it was put as an object
+		if x[etagName] != nil && dir.Inode != b.top.Inode { // the directory was created by a PUT, and is an object
 			return rfs.ErrNotEmpty
 		}
 		return err

@@ -29,7 +29,7 @@ func (b *Bucket) Delete(ctx context.Context, all ...Deletion) []error {
 			}
 			return err
 		})
-		if errors.Is(errs[i], rfs.ErrUnavailable) { // each further key would wait as long
+		if errors.Is(errs[i], rfs.ErrUnavailable) { // give up, because every remaining key would time out too
 			for j := range errs {
 				errs[j] = cmp.Or(errs[j], errs[i])
 			}

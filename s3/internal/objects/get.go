@@ -18,7 +18,7 @@ type Reader struct {
 	file *resume.File // nil for a directory
 }
 
-// Open opens the object with a key. The caller closes it.
+// Open opens an object. The caller must close the Reader.
 func (b *Bucket) Open(ctx context.Context, key string) (r *Reader, err error) {
 	r = &Reader{s: b.s}
 	err = b.retryStale(ctx, func() (err error) {

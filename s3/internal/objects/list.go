@@ -67,10 +67,10 @@ func (b *Bucket) List(ctx context.Context, q Query) (p Page, err error) {
 	return p, err
 }
 
-// A bound is how far a listing has come.
+// A bound is the position that a listing has reached.
 type bound struct {
 	key   string
-	group bool // all keys with that prefix are passed, too
+	group bool // key is a common prefix, and all keys that start with it are covered too
 }
 
 func (q *Query) bound() bound {
@@ -98,21 +98,21 @@ func (b bound) passed(key string) bool {
 	return key <= b.key && !(strings.HasSuffix(key, "/") && strings.HasPrefix(b.key, key))
 }
 
-// A lister makes one page. It goes depth first, and sorts each directory as if the names of its directories ended with
-// a slash: that is the order of the keys.
+// A lister builds one page. It walks depth first, and sorts each directory as if subdirectory names ended with a
+// slash, which yields S3's key order.
 type lister struct {
 	*Bucket
 	Query
 	bound
 	page Page
-	last string // on the page
+	last string // the last key or common prefix on the page
 }
 
 var errPageFull = errors.New("the page is full")
 
 func (l *lister) remaining() int { return l.Most - len(l.page.Objects) - len(l.page.Prefixes) }
 
-// add puts an object on the page or, if that is nil, a common prefix.
+// add adds the object o to the page. If o is nil, it adds key as a common prefix.
 func (l *lister) add(key string, o *Object) error {
 	switch {
 	case l.remaining() == 0:
@@ -165,8 +165,8 @@ func sortName(e *attr.DirEntry) string {
 	return e.Name
 }
 
-// walkLarge is walk for a directory whose sorted names are kept from page to page. It asks for the attributes of as
-// many as the page has space for.
+// walkLarge is walk for a directory whose sorted names are cached between pages. It fetches attributes in batches that
+// are about as large as the space left on the page.
 func (l *lister) walkLarge(ctx context.Context, dir *attr.Attr, base string) error {
 	names, err := l.s.sortedNames(ctx, dir.Inode, l.Listing)
 	if err != nil {

@@ -25,7 +25,7 @@ const (
 	coresForEach = 4
 )
 
-// get returns a hash for a body of some size. The caller calls done after its last use.
+// get returns an MD5 hasher for a body of the given size. The caller must call done when it has finished.
 func (m *md5s) get(size int64) (h hash.Hash, done func()) {
 	if size < longBody {
 		return md5.New(), func() {}
@@ -42,7 +42,7 @@ func (m *md5s) get(size int64) (h hash.Hash, done func()) {
 	}
 	if len(m.free) == 0 {
 		server := md5simd.NewServer()
-		for range 16 { // its lanes
+		for range 16 { // a server has 16 lanes
 			m.free = append(m.free, server.NewHash())
 		}
 	}

@@ -45,17 +45,17 @@ type Object struct {
 	stored bool // the data is unchanged since a gateway stored it
 }
 
-// A Digest is what is known of the bytes of an object.
+// A Digest holds the ETag and the checksum of an object's data.
 type Digest struct {
 	ETag     string // without quotes
 	Checksum Checksum
 	upload   string
 }
 
-// A Checksum is one of S3's, such as CRC32. The zero value is none.
+// A Checksum is an S3 checksum, such as CRC32. The zero value means no checksum.
 type Checksum struct {
 	Algorithm string
-	Value     string // in base64; that of a multipart upload may end with "-" and the number of parts
+	Value     string // in base64; after a multipart upload it may end with "-" and the number of parts
 }
 
 // HasMD5 reports whether the ETag is based on MD5, as in S3. The substitutes that objectOf makes have fewer digits.
@@ -205,7 +205,7 @@ func (m Meta) with(d *Digest) []*metapb.Xattr {
 	return all
 }
 
-// xattrs returns the extended attributes of an inode, or none if they are too many.
+// xattrs returns the extended attributes of an inode, or nil if they are too large to fetch at once.
 func (s *Store) xattrs(ctx context.Context, a *attr.Attr) (attr.Xattrs, error) {
 	if a.Plain {
 		return nil, nil
@@ -280,7 +280,7 @@ func (b *Bucket) find(ctx context.Context, w *keyPath) (*attr.Attr, *Object, err
 	return a, o, err
 }
 
-// object returns the object with a key.
+// object looks up an object by its key.
 func (b *Bucket) object(ctx context.Context, key string) (*Object, error) {
 	if !isPath(key) {
 		return nil, errNoSuchKey
@@ -306,7 +306,7 @@ func (b *Bucket) readable(ctx context.Context, key string) (*Object, error) {
 	return o, b.may(ctx, &o.attr, permit.Read)
 }
 
-// Stat returns the object with a key.
+// Stat looks up an object, and checks that the user may read it.
 func (b *Bucket) Stat(ctx context.Context, key string) (o *Object, err error) {
 	err = b.retryStale(ctx, func() (err error) {
 		o, err = b.readable(ctx, key)

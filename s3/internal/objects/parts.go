@@ -48,7 +48,7 @@ func (p *Parts) Copy(ctx context.Context, number int, src *Reader, off, n int64,
 	return p.dir.Copy(ctx, Target{Key: partName(number)}, src, off, n, p.Algorithm, buffer)
 }
 
-// List returns up to most parts after a number, and whether more follow.
+// List returns a page of parts whose numbers are greater than after, and reports whether more follow.
 func (p *Parts) List(ctx context.Context, after, most int) (parts []*Object, more bool, err error) {
 	page, err := p.dir.List(ctx, Query{Delimiter: "/", After: partName(min(after, maxParts)), Most: most, Listing: random.Uint64()})
 	for _, o := range page.Objects {
@@ -69,9 +69,9 @@ type Part struct {
 type Completion struct {
 	Parts    []Part
 	If       func(*Object) error // as in Target
-	Size     *int64              // that the object must have
-	Checksum Checksum            // likewise, unless it is zero
-	Type     string              // of that checksum, or ""
+	Size     *int64              // the expected size of the object, or nil
+	Checksum Checksum            // the expected checksum, or zero
+	Type     string              // the type of Checksum, or ""
 }
 
 // Complete assembles the object by cloning the parts, and ends the upload. A client that has lost the response can
@@ -90,7 +90,7 @@ func (b *Bucket) Complete(ctx context.Context, key, id string, c Completion) (*O
 		return nil, s3err.GetNoSuchUploadErr(id)
 	}
 	if p != nil {
-		_ = b.s.end(ctx, p.Upload) // the object is there, and what is left expires
+		_ = b.s.end(ctx, p.Upload) // the object is complete, and any leftovers will expire
 	}
 	return o, nil
 }
@@ -105,7 +105,7 @@ func (o *Object) isJoinedFrom(parts []Part) bool {
 	return spans == nil || len(spans) == len(parts)
 }
 
-// joinETags returns S3's ETag for an object of some parts, or "" if one was copied without an MD5.
+// joinETags returns S3's ETag for a multipart object, or "" if any part was copied without an MD5.
 func joinETags(parts []Part) string {
 	var sums []byte
 	for _, p := range parts {

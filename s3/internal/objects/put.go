@@ -135,7 +135,7 @@ type destination struct {
 	keyPath
 	file *metapb.Published
 	old  *attr.Attr // the existing file; nil if there is none, or findDestination has not looked
-	bare bareTree   // if old is a directory
+	bare bareTree   // the directories to remove first, if old is a directory
 }
 
 // findDestination finds where an object goes, and checks that the user may put it there. It looks up the existing file
@@ -220,7 +220,7 @@ func (b *Bucket) putDirectory(ctx context.Context, t Target, d Digest) (*Object,
 	err = b.retryStale(ctx, func() error {
 		w, err := b.walk(ctx, t.Key)
 		if err != nil || w.rest != "" {
-			return cmp.Or(err, rfs.ErrUnavailable) // it has just been removed, and the client tries again
+			return cmp.Or(err, rfs.ErrUnavailable) // the directory has just been removed; the client will retry
 		}
 		if _, o, err = b.find(ctx, &w); err == nil && t.If != nil {
 			err = t.If(o)

@@ -13,7 +13,7 @@ import (
 // sortedNames caches the sorted names of large directories. The metadata service returns names in hash order, so a
 // listing must read them all before its first page.
 type sortedNames struct {
-	mu   sync.Mutex // guards dirs, and used and count of each
+	mu   sync.Mutex // guards dirs, and the fields used and count of each sortedDir
 	dirs map[rfs.InodeID]*sortedDir
 }
 
@@ -22,9 +22,9 @@ type sortedDir struct {
 	count int
 
 	mu       sync.Mutex // held while the names are read
-	names    []string   // never changed
+	names    []string   // replaced, but never modified in place
 	of       dirVersion
-	listings []uint64 // that have seen these names or older ones
+	listings []uint64 // the listings that began before names was last read or revalidated
 }
 
 // A dirVersion differs after each change of a directory's names.
@@ -34,8 +34,8 @@ type dirVersion struct {
 }
 
 const (
-	// maxSorted bounds the names that are kept, apart from those of the directory that was listed last. Each takes
-	// some 50 bytes.
+	// maxSorted limits the number of cached names, not counting the most recently listed directory. Each name takes
+	// about 50 bytes.
 	maxSorted = 4 << 20
 	// sortedTime is how long names are kept after their last use.
 	sortedTime = 5 * time.Minute

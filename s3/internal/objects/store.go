@@ -20,7 +20,7 @@ import (
 	"rfs/raftmeta/session"
 )
 
-// A Store is the files of a cluster as buckets. Its methods may be called from any goroutine.
+// A Store presents the files of a cluster as buckets. It is safe for concurrent use.
 type Store struct {
 	FS   *resume.FS
 	Meta *session.Client // with a member's key
@@ -31,7 +31,7 @@ type Store struct {
 
 	sorted   sortedNames
 	md5s     md5s
-	discards atomic.Int32 // files that got no name, and are being closed
+	discards atomic.Int32 // the number of unpublished files that are being closed
 }
 
 // A User is the POSIX identity with whose permissions a request runs.
@@ -54,7 +54,7 @@ type Bucket struct {
 }
 
 const (
-	// JobPrefix begins the names of the buckets that are the spaces of jobs.
+	// JobPrefix is the name prefix of the buckets for job spaces.
 	JobPrefix = "job-"
 	jobsDir   = "jobs"
 	// maxKey is the longest key that S3 allows, in bytes.
@@ -210,7 +210,7 @@ func isPath(key string) bool { return checkKey(key) == nil }
 type keyPath struct {
 	dirs []attr.Attr // the existing directories, starting with the bucket's
 	key  string
-	rest string // the key below the last of them
+	rest string // the part of key below the last of dirs
 }
 
 func (w *keyPath) dir() *attr.Attr { return &w.dirs[len(w.dirs)-1] }

@@ -20,9 +20,9 @@ import (
 )
 
 const (
-	// uploadPrefix begins the name of the directory with the parts of an upload.
+	// uploadPrefix is the name prefix of the directory that holds an upload's parts.
 	uploadPrefix = ".rfs-upload-"
-	// uploadRecords begins the keys of the records of uploads.
+	// uploadRecords is the key prefix of upload records.
 	uploadRecords = "upload/"
 	recordVersion = 1
 )
@@ -39,7 +39,7 @@ type Upload struct {
 	Created time.Time   `json:"created"`
 	Expires time.Time   `json:"expires"`
 	Meta    Meta        `json:"xattrs,omitempty"`
-	// Algorithm is that of the checksums of the parts and the object, if any. Type is "COMPOSITE" or "FULL_OBJECT".
+	// Algorithm is the checksum algorithm of the parts and the object, if any. Type is "COMPOSITE" or "FULL_OBJECT".
 	Algorithm string `json:"algorithm,omitempty"`
 	Type      string `json:"checksum_type,omitempty"`
 
@@ -51,8 +51,8 @@ func (b *Bucket) uploadKey(prefix string) string {
 	return fmt.Sprintf("%s%016x/%s", uploadRecords, uint64(b.top.Inode), prefix)
 }
 
-// Begin begins an upload, and returns its id. The parts lie where the object will, so that they count for the same
-// quotas and share its pool.
+// Begin starts an upload and returns its id. The parts are stored where the object will be, so that they count against
+// the same quotas and use the same pool.
 func (b *Bucket) Begin(ctx context.Context, t Target, algorithm, typ string) (id string, err error) {
 	if err := checkNewKey(t.Key, 1); err != nil {
 		return "", err
@@ -77,14 +77,14 @@ func (b *Bucket) Begin(ctx context.Context, t Target, algorithm, typ string) (id
 			return err
 		}
 		dir, err := b.mkdir(ctx, at.dir(), uploadPrefix+u.ID)
-		if err == nil { // else a restore of the object would bring its parts back, too
+		if err == nil { // keep the parts out of the trash, or a restore would bring them back with the object
 			err = b.s.FS.Setxattr(ctx, dir.Inode, attr.NoTrash, []byte("1"), 0)
 		}
 		if err == nil {
 			err = b.setUploadPermissions(ctx, &dir, at.old)
 		}
 		if err != nil && !errors.Is(err, rfs.ErrUnavailable) {
-			_ = b.s.end(ctx, u) // else it expires
+			_ = b.s.end(ctx, u) // if this fails, the upload expires later
 		}
 		if errors.Is(err, rfs.ErrNotFound) {
 			return rfs.ErrStale
@@ -137,14 +137,15 @@ func (s *Store) uploads(ctx context.Context, prefix, from string) iter.Seq2[*Upl
 	}
 }
 
-// owns reports whether the user may use an upload, as only its owner and root may change its directory.
+// owns reports whether the user may use an upload. Only its owner and root may, because only they can modify its
+// directory.
 func (b *Bucket) owns(u *Upload) bool { return b.u.ActsAsOwner(&attr.Attr{UID: u.Owner}) }
 
 // Parts is the directory of an upload, as the user of a request sees it.
 type Parts struct {
 	*Upload
 	bucket *Bucket
-	dir    *Bucket // whose objects are the parts
+	dir    *Bucket // the upload's directory, as a bucket whose objects are the parts
 }
 
 // Upload finds an upload.
@@ -261,7 +262,7 @@ func (s *Store) endUploads(ctx context.Context, prefix string, due func(*Upload)
 	return failed
 }
 
-// Sweep removes the uploads that have expired, and forgets the names of listings that have ended.
+// Sweep removes expired uploads, and evicts unused directories from the cache of sorted names.
 func (s *Store) Sweep(ctx context.Context) error {
 	s.sorted.trim(new(sortedDir), 0)
 	return s.endUploads(ctx, uploadRecords, func(u *Upload) bool { return time.Now().After(u.Expires) })
