@@ -9,10 +9,11 @@ import (
 	"strings"
 )
 
-// nextList is the file in the folder api with the names that no release has yet.
+// nextList is the file in the api directory that lists the unreleased names.
 const nextList = "next.txt"
 
-// additions returns the lines for those names of the module in dir that no list of a release in the folder lists has.
+// additions returns the API lines of the module in dir whose names are not in any release's list. lists is the
+// directory that holds those lists.
 func additions(dir, lists string) ([]string, error) {
 	files, err := os.ReadDir(lists)
 	if err != nil {
@@ -38,8 +39,8 @@ func additions(dir, lists string) ([]string, error) {
 	return slices.DeleteFunc(list(api), func(line string) bool { return released[nameIn(line)] }), nil
 }
 
-// nameIn returns the name at the start of a line. The rest of a released line may change when a type moves, so only
-// compare can judge it.
+// nameIn returns the name at the start of a line. The rest of a released line may change when a type moves, so
+// checking it is left to the function compare.
 func nameIn(line string) string {
 	name, _, _ := strings.Cut(line, " ")
 	return name
@@ -69,7 +70,7 @@ func list(api []*types.Package) []string {
 type lister struct {
 	lines   []string
 	reached []*types.TypeName        // hidden types that the lines mention
-	listed  map[*types.TypeName]bool // types whose members have their lines
+	listed  map[*types.TypeName]bool // types whose members are already listed
 }
 
 func (l *lister) object(name string, o types.Object) {

@@ -3,13 +3,13 @@
 //	apicheck FOLDER         compare the module in the working directory with the earlier source in FOLDER
 //	apicheck -new FOLDER    list the names of the module in FOLDER that no release's list in ./api has
 //
-// A type may move to another package if its old name stays as an alias. So a type of the old
-// API stands for the type that has its name now. That a program can see a difference by
-// reflection, or by a type switch on two types that are one now, is no break.
+// A type may move to another package if its old name remains as an alias. So each type of the old API is matched with
+// the type that its name refers to now. A difference does not count as a break if a program can see it only through
+// reflection, or through a type switch on two types that have been merged.
 //
 // A type is hidden if other modules cannot name it, because it is unexported or in an internal package. Programs can
 // still use its fields and methods if a public name mentions it. So a hidden type may move or be renamed, but must keep
-// these. The lists show it in parentheses, as in (config.Client).Validate.
+// those fields and methods. The lists show it in parentheses, as in (config.Client).Validate.
 package main
 
 import (
@@ -80,7 +80,7 @@ func compare(old, now string) ([]string, error) {
 	return slices.Compact(c.breaks), nil
 }
 
-// load returns all packages that the module in dir needs, by path, and those that other
+// load returns all packages that the module in dir needs, by import path. api is the module's own packages that other
 // modules can import.
 func load(dir string) (all map[string]*types.Package, api []*types.Package, err error) {
 	list := exec.Command("go", "list", "-export", "-deps", "-f", "{{.ImportPath}} {{.Name}} {{.Export}} {{with .Module}}{{.Main}}{{end}}", "./...")
@@ -90,7 +90,7 @@ func load(dir string) (all map[string]*types.Package, api []*types.Package, err 
 	if err != nil {
 		return nil, nil, fmt.Errorf("%s: go list: %w", dir, err)
 	}
-	files := map[string]string{} // of the compiler, with each package's declarations
+	files := map[string]string{} // the compiler's export data file for each package
 	var own []string
 	for line := range strings.Lines(string(out)) {
 		f := strings.Fields(line)
@@ -149,7 +149,7 @@ func (c *checker) object(o types.Object) {
 	switch o := o.(type) {
 	case *types.Const:
 		stays := token.EQL
-		if o.Pkg().Name() == "placement" && o.Name() == "Newest" { // it stands for the program's own release
+		if o.Pkg().Name() == "placement" && o.Name() == "Newest" { // Newest may grow with each release
 			stays = token.LEQ
 		}
 		if n, ok := n.(*types.Const); !ok || !c.fits(o.Type(), n.Type()) || !constant.Compare(o.Val(), stays, n.Val()) {
@@ -176,7 +176,8 @@ func (c *checker) object(o types.Object) {
 	}
 }
 
-// declaration compares what programs can do with a defined type: more is allowed, less is not.
+// declaration compares the old and the new declaration of a defined type. Additions are allowed, and removals are
+// breaks.
 func (c *checker) declaration(o, n *types.TypeName) {
 	if c.became[o] != nil {
 		return
@@ -225,7 +226,7 @@ func (c *checker) methods(o *types.TypeName, ot, nt types.Type) {
 	}
 }
 
-// fits reports whether old, in a program that is compiled now, is the type new.
+// fits reports whether source code that referred to the type old would now get the type new.
 func (c *checker) fits(old, new types.Type) bool {
 	old, new = types.Unalias(old), types.Unalias(new)
 	switch o := old.(type) {

@@ -1,13 +1,15 @@
-// Figures measures the tables of docs/*/performance*.md again (make performance). Each page names its own commands: a line that begins with
+// Figures remeasures the tables in docs/*/performance*.md (make performance). Each page names its own commands. A line
+// that begins with
 //
 //	Measured by `COMMAND`
 //
-// stands before each table. The table is made from the command's output: from its rows in Markdown, also those that a test logs, or from the
-// results of Go benchmarks. Rows without a header keep the header that the page has.
+// precedes each table. The table is built from the command's output: either from Markdown rows, which may also be
+// logged by a test, or from Go benchmark results. If the output has no header row, the page's header is kept.
 //
-// With words as arguments, only commands that contain one of them run. All figures must come from one machine, so that works only on the
-// machine that the page names. A page with a line "Commit: ..." has all its figures from that commit, and is measured as a whole if
-// any of its commands is chosen. At the end the program draws the plot (plot.go).
+// If arguments are given, only the commands that contain one of them run. All figures must come from one machine, so
+// this works only on the machine that the page names. A page with a line "Commit: ..." takes all its figures from that
+// commit, so it is remeasured as a whole if any of its commands is chosen. Finally, the program draws the plot
+// (plot.go).
 package main
 
 import (
@@ -44,7 +46,8 @@ func main() {
 	}
 }
 
-// updateAll goes on after a page has failed, so that one missing peer does not cost the other figures.
+// updateAll updates all pages. It continues after a failure, so that one missing peer does not prevent the other
+// measurements.
 func updateAll(words []string) (failed error) {
 	paths, _ := filepath.Glob(pages)
 	if len(paths) == 0 {
@@ -103,7 +106,8 @@ func run(command string) (string, error) {
 	return string(out), err
 }
 
-// measure returns the page with new tables. A command that fails leaves an empty table, so that no figure of another machine stays.
+// measure returns the page with new tables. A failed command leaves an empty table, so that no figures from another
+// machine remain.
 func measure(page string, words []string, run func(string) (string, error)) (_ string, failed error) {
 	for _, m := range figure.FindAllStringSubmatch(page, -1) {
 		whole, command, old := m[0], m[1], m[2]
@@ -123,7 +127,8 @@ func measure(page string, words []string, run func(string) (string, error)) (_ s
 	return page, failed
 }
 
-// tableOf returns the lines of the table in a command's output. A header that stands twice is left out, so that two runs make one table.
+// tableOf returns the lines of the table in a command's output. Repeated headers are dropped, so that two runs form
+// one table.
 func tableOf(out, header string) []string {
 	var rows []string
 	for _, m := range row.FindAllStringSubmatch(out+"\n"+benchmarkRows(out), -1) {

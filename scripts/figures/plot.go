@@ -22,7 +22,7 @@ var plottedColumns = []string{"rfs 4+2", "MooseFS x3", "GlusterFS 4+2"}
 //go:embed plot.gp
 var plotScript string
 
-// plot has gnuplot draw plotFile from the tables that the page has now.
+// plot runs gnuplot to draw plotFile from the current tables of plottedPage.
 func plot() error {
 	page, err := os.ReadFile(plottedPage)
 	if err != nil {

@@ -17,7 +17,8 @@ import (
 	"strings"
 )
 
-// A section of the page shows the doc of a package, the comment on one of its symbols, or the comment with certain words ("~words").
+// A section of the page shows a package's doc comment, the comment on one of its symbols, or, if symbol is "~words",
+// the comment that contains these words.
 type section struct{ title, text, dir, symbol string }
 
 var sections = []section{
@@ -132,7 +133,8 @@ func parse(dir string) (files []*ast.File, err error) {
 	return files, err
 }
 
-// constant returns the value of a package's constant. For a constant that is defined by another package's, it returns that one's name.
+// constant returns the value of a package's constant. If it is defined as a constant of another package, the result is
+// the name of that constant.
 func constant(dir, name string) (string, error) {
 	files, err := parse(dir)
 	if err != nil {
@@ -177,7 +179,8 @@ func markdown(text string) string {
 	return string(pr.Markdown(p.Parse(text)))
 }
 
-// docOf returns the comment on a package or on one of its types or values, or the comment that has the words after "~".
+// docOf returns the comment on a package, or on one of its types or values. If symbol begins with "~", it returns the
+// first comment that contains the rest of symbol.
 func docOf(dir, symbol string) (string, error) {
 	files, err := parse(dir)
 	if err != nil {

@@ -1,8 +1,9 @@
 //go:build countlocks
 
-// Locks measures what would stop a mount and its servers on a node with many cores. 64 ranks use a file each, on an embedded cluster, and each
-// mutex counts its time. No more operations than 1 s holds can pass the busiest mutex of a kind, however many cores there are.
-// run.sh builds the program with such a sync.Mutex.
+// Locks finds the mutexes that would limit a mount and its servers on a node with many cores. 64 ranks each use one
+// file on an embedded cluster, while every mutex records how long it is held. If each operation holds the busiest
+// mutex of a kind for t seconds, the rate cannot exceed 1/t, however many cores there are. run.sh builds the program
+// with an instrumented sync.Mutex.
 package main
 
 import (
@@ -77,11 +78,12 @@ func jobs(dir string) error {
 		job(dir, "write 1 MiB", mib, fileMiB, unix.Pwrite),
 		job(dir, "read 1 MiB", mib, fileMiB, unix.Pread),
 		job(dir, "random read 4 KiB", 4096, smallReads, func(fd int, p []byte, off int64) (int, error) {
-			return unix.Pread(fd, p, (off/4096%2*fileMiB*3/4*mib)+rand.Int64N(mib/4096)*4096) // far apart, so that nothing is read ahead
+			// The reads are far apart, so that they trigger no read-ahead.
+			return unix.Pread(fd, p, (off/4096%2*fileMiB*3/4*mib)+rand.Int64N(mib/4096)*4096)
 		}))
 }
 
-// job has each rank do n operations of a size, once to warm up and once to count.
+// job runs n operations of the given size on each rank, once to warm up and once to measure.
 func job(dir, name string, size, n int, do func(fd int, p []byte, off int64) (int, error)) error {
 	for round := range 2 {
 		for u := sync.MutexUses.Load(); u != nil; u = u.Next {
@@ -110,7 +112,7 @@ func job(dir, name string, size, n int, do func(fd int, p []byte, off int64) (in
 	return nil
 }
 
-// A kind is the mutexes that the methods of one type take.
+// A kind groups the mutexes that are acquired by the methods of one type.
 type kind struct {
 	name                string
 	locks, taken, worst int64
@@ -135,7 +137,8 @@ func report(job string, size int, operations float64) {
 	}
 }
 
-// nameOf returns the type whose method has taken a mutex. For one of a library it adds the type of rfs that has called that.
+// nameOf returns the type whose method acquired a mutex. If that type belongs to a library, nameOf adds the calling
+// rfs type.
 func nameOf(stack []uintptr) string {
 	var names []string
 	for frames, more := runtime.CallersFrames(stack), true; more; {

@@ -4,8 +4,8 @@
 //
 //	1234 passed, 0 failed, 2 skipped
 //
-// A failed test may say in its output how it is run again, on a line that ends with "run again: COMMAND". These commands are printed
-// last, for logs of which people see only the end.
+// A failed test may print a line that ends with "run again: COMMAND". These commands are repeated at the very end,
+// because people often see only the tail of a log.
 //
 // It exits 1 when a test or a package failed, or when none ran.
 package main
@@ -34,7 +34,7 @@ type name struct{ pkg, test string }
 type summary struct {
 	passed, failed, skipped int
 	badPackages             int
-	output                  map[name][]string // of tests and packages that still run
+	output                  map[name][]string // the output of tests and packages that are still running
 	skips                   map[string][]name // by their reason
 	slow                    []event
 	again                   []string // commands that run failed tests again
@@ -123,7 +123,7 @@ func (s *summary) endPackage(e event, w io.Writer) {
 	}
 }
 
-// failure returns the output of a test that failed, and notes how it is run again.
+// failure returns the output of a failed test, and collects the commands that rerun it.
 func (s *summary) failure(output []string) string {
 	for _, l := range output {
 		if _, command, ok := strings.Cut(l, "run again: "); ok {

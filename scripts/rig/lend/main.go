@@ -3,9 +3,9 @@
 //	lend 10.0.1.2                            # here
 //	ib_write_bw --size 65536 10.0.1.2        # on a host with an RDMA device
 //
-// It serves one client after the other on perftest's port. A client exchanges each of its messages for one of the same meaning: so
-// lend returns what it gets, except for the address of the memory. When a client has ended, lend prints how many bytes of the memory
-// it has changed, and the packets.
+// It serves one client at a time on perftest's port. In perftest's handshake both sides send the same kinds of
+// messages, so lend echoes each one, except that it sends its own queue pair and memory address. After each client,
+// lend prints the number of changed bytes in the memory, and the packet counts.
 package main
 
 import (
@@ -82,13 +82,14 @@ func serve(address string) error {
 	}
 }
 
-// keys is the message with the address of an end's memory: LID, READs, queue pair, PSN, key, address, GID, shared receive queue.
+// keys is the format of the message in which each side announces its queue pair and memory. The message holds the LID,
+// outstanding READs, queue pair number, PSN, remote key and address, followed by the GID and shared receive queue.
 const (
 	keys       = "%04x:%04x:%06x:%06x:%08x:%016x:"
 	keysLength = 108
 )
 
-// lend serves one client, until that has ended.
+// lend serves one client until it disconnects.
 func lend(conn net.Conn, dev *verbs.Context, pd *verbs.PD, mr *verbs.MR, own netip.Addr) (err error) {
 	defer conn.Close()
 	cq, err := dev.CreateCQ(16)
@@ -134,7 +135,7 @@ func lend(conn net.Conn, dev *verbs.Context, pd *verbs.PD, mr *verbs.MR, own net
 	}
 }
 
-// connect connects the queue pair to the client's, which the message names.
+// connect connects qp to the client's queue pair, which the message describes.
 func connect(qp *verbs.QP, message []byte, mtu verbs.MTU) error {
 	var lid, reads, number, psn, key uint32
 	var addr uint64
