@@ -24,9 +24,9 @@ import (
 // reads copy from those. A write of this client invalidates only the bytes that it changes. File.Invalidate
 // invalidates all, after a truncation or a recall.
 //
-// Each fetch is paid from the stream's credit, which begins at firstWindow. A read adds its length, and adds it again
-// if it needs no fetch of its own. So a handle fetches at most twice the blocks that it reads, and firstWindow,
-// whatever its pattern is and however often its bytes are evicted or made void.
+// Each fetch is paid from the stream's credit, which starts at firstWindow. A read adds its length to the credit, and
+// adds it again if it needs no fetch of its own. So a handle fetches at most firstWindow plus twice the blocks that it
+// reads, whatever its pattern is and however often its bytes are evicted or invalidated.
 //
 // A stream never evicts a stripe that another one is about to read. If it finds no memory, it reads less far ahead, or
 // not at all.
@@ -35,35 +35,35 @@ type Stream struct {
 	at     atomic.Uint32 // the stripe that the stream is in; math.MaxUint32 at the end of the file
 	usedAt atomic.Int64  // the time of the last read, as Cache.now gives it
 
-	open   atomic.Int64 // bytes of the reads between Enter and Leave
-	others atomic.Int64 // the highest value of open that a read has found
+	open   atomic.Int64 // total size of the reads that are between Enter and Leave
+	others atomic.Int64 // the highest value of open that a starting read has seen
 
 	credit atomic.Int64 // bytes that may be fetched ahead
-	payer  *Stream      // whose credit pays: this stream, or the handle's if this one reads an extent
-	listed bool         // it is in File.streams; guarded by the file's lock
+	payer  *Stream      // owner of the credit: this stream, or the handle's if this one reads an extent
+	listed bool         // the stream is in File.streams; guarded by the file's lock
 
 	mu     sync.Mutex // guards all below, and each ahead
 	run    run
 	stride stride
-	gen    uint64   // of the file, when the parts were fetched
+	gen    uint64   // File.gen when the parts were fetched
 	parts  []*ahead // they do not overlap
 
-	entered, took time.Duration // when the stream came to its stripe, and how long it was in the one before
+	entered, took time.Duration // when the stream entered its stripe, and how long it spent in the previous one
 }
 
 // ahead is a part of one stripe, fetched or being fetched.
 type ahead struct {
-	Span                          // in the file
+	Span                          // file offsets
 	void stripebuf.Extents[int64] // bytes that this client has written since the fetch began
 
 	of      *Stream
 	stripe  uint32
 	ready   chan struct{}   // closed when the fetch has ended
 	r       *stripeio.Fetch // nil if it failed
-	users   int             // the stream, the fetch itself, and readers that copy from it; the last one frees it
-	apart   bool            // r has memory of Memory.Streams
+	users   int             // refcount, held by the stream, the fetch, and readers that copy from r
+	apart   bool            // r's memory counts against Memory.Streams
 	urgency urgency
-	task    trace.Task // the fetch
+	task    trace.Task // traces the fetch
 }
 
 // An urgency says how much a stream gains by fetching a stripe.
@@ -80,10 +80,10 @@ const (
 	// longWay stripes. Fetching a whole stripe saves a third of the CPU time, but fresh memory costs as much as up to
 	// three stripes save.
 	longRead, longWay = 512 << 10, 2
-	// leastIdle is how long a stream must have been idle before others may evict its stripes. A slow stream demands as
-	// long as it took for its own last stripe, and a stream that has not finished a stripe demands firstIdle.
+	// A stream may evict another stream's stripes only if the other has been idle for as long as this one spent in its
+	// own last stripe, and for at least leastIdle. A stream that has not finished a stripe yet uses firstIdle.
 	leastIdle, firstIdle = 100 * time.Millisecond, 5 * time.Second
-	// abandoned is how long a stream that stands still keeps memory of Memory.Streams.
+	// abandoned is how long an idle stream may keep memory from Memory.Streams.
 	abandoned = 30 * time.Second
 )
 
@@ -95,15 +95,15 @@ func (s *Stream) Init(f *File) {
 
 // A Forecast is what a handle is expected to read. Want is empty if its reads are not worth read-ahead.
 type Forecast struct {
-	Read Span // the read at hand
-	Want Span // that read and its window
-	Keep Span // fetched bytes outside are of no more use
+	Read Span // the current read
+	Want Span // the current read plus its read-ahead window
+	Keep Span // fetched bytes outside this span can be dropped
 
 	payer *Stream
 }
 
-// Within translates the forecast for a part of the file into the offsets of another object, in which that part begins
-// at at.
+// Within translates the forecast for a part of the file into the offsets of another object. The parameter at is the
+// part's offset in that object.
 func (fc Forecast) Within(part Span, at int64) Forecast {
 	move := func(x Span) Span { return Span{x.Off + at - part.Off, x.End + at - part.Off} }
 	return Forecast{move(fc.Read), move(fc.Want.clip(part)), move(fc.Keep), fc.payer}
@@ -141,7 +141,8 @@ func (s *Stream) Advance(off int64, n int, size int64, allowed bool) Forecast {
 		s.listed, f.streams = true, append(f.streams, s)
 	}
 	end := off + int64(n)
-	if a := s.find(off); a != nil && a.void.Covers(off, end+1) { // the program reads on in bytes that it has written
+	// The program is reading through bytes that it has overwritten.
+	if a := s.find(off); a != nil && a.void.Covers(off, end+1) {
 		s.remove(a)
 	}
 	u := needed
@@ -157,8 +158,8 @@ func (s *Stream) limit() int64 {
 	return int64(max(s.file.cache.cfg.ReadAhead+1, 0)) * s.file.layout.StripeSize()
 }
 
-// earn adds to the credit. It stops at two windows, so that a long sequential read does not pay for wasted fetches
-// later.
+// earn adds n to the credit, unless that has reached two windows. The cap keeps a long sequential read from paying for
+// wasted fetches later.
 func (s *Stream) earn(n int64) {
 	if credit := &s.payer.credit; credit.Load() < 2*s.limit() {
 		credit.Add(n)
@@ -305,10 +306,10 @@ func (s *Stream) enter(stripe uint32, atEnd bool) {
 // idle returns the time since the last read.
 func (s *Stream) idle() time.Duration { return s.file.cache.now() - time.Duration(s.usedAt.Load()) }
 
-// now returns a time that is above 0, and never goes back.
+// now returns a monotonic time that is always positive.
 func (c *Cache) now() time.Duration { return time.Since(c.began) + 1 }
 
-// Fetch begins to fetch the first stripe up to a size, and reports whether that was needed and allowed.
+// Fetch starts fetching the first size bytes of stripe 0, and reports whether it started any fetch.
 func (s *Stream) Fetch(size int64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -316,7 +317,8 @@ func (s *Stream) Fetch(size int64) bool {
 	return s.limit() > 0 && s.fetchAll(Span{0, size}, math.MaxInt64) > 0
 }
 
-// FetchFor is Fetch for the bytes that one of several handles wants, as far as its credit goes.
+// FetchFor is like Fetch, for a stream that several handles share. It fetches the bytes of one handle's forecast, as
+// far as that handle's credit allows.
 func (s *Stream) FetchFor(fc Forecast) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -392,9 +394,9 @@ func (s *Stream) fetch(a *ahead, in int64, n int, idle time.Duration) {
 	a.leave()
 }
 
-// Read copies p, which begins at offset in of the stripe, from the read-ahead, and reports whether that had valid
-// bytes. It waits for a fetch under way. After that it calls check, which returns what the targets must have, and
-// whether cached bytes may be used. The file's lock is not held. If there is a loan, that gets the bytes instead of p.
+// Read fills p, which begins at offset in of the stripe, from the read-ahead, and reports whether it was a hit. It
+// waits for any fetch in flight. It then calls check, which returns what the targets must have, and whether cached
+// bytes may be used. If loan is not nil, it receives the bytes instead of p. The file's lock is not held.
 func (s *Stream) Read(ctx context.Context, stripe uint32, in int64, p []byte, loan *zerocopy.Loan, check func() (stripeio.Expected, bool)) (hit bool, err error) {
 	off := int64(stripe)*s.file.layout.StripeSize() + in
 	x := Span{off, off + int64(len(p))}
@@ -461,7 +463,7 @@ func (a *ahead) await(ctx context.Context) error {
 	return pause.Await(ctx, a.ready)
 }
 
-// Drop frees the stream's bytes. The file's lock is held if the stream has had an Advance.
+// Drop frees the stream's bytes. The caller must hold the file's lock if Advance was ever called.
 func (s *Stream) Drop() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -507,7 +509,7 @@ func (c *Cache) evictAhead(pick func(*ahead) bool) bool {
 	return a != nil
 }
 
-// find returns the part with the byte at an offset, or nil. mu is held.
+// find returns the part that contains off, or nil. mu is held.
 func (s *Stream) find(off int64) *ahead {
 	for _, a := range s.parts {
 		if a.Off <= off && off < a.End {
@@ -517,7 +519,7 @@ func (s *Stream) find(off int64) *ahead {
 	return nil
 }
 
-// aheadList has the stripes that were read ahead, oldest first.
+// aheadList lists the fetched parts of all streams, oldest first.
 type aheadList struct {
 	mu   sync.Mutex
 	list []*ahead
@@ -529,7 +531,7 @@ func (l *aheadList) add(a *ahead) {
 	l.list = append(l.list, a)
 }
 
-// removeOldest removes the oldest stripe that pick returns true for and returns it, or nil.
+// removeOldest removes and returns the oldest part that pick accepts. It returns nil if there is none.
 func (l *aheadList) removeOldest(pick func(*ahead) bool) (a *ahead) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -12,32 +12,32 @@ import (
 // begins. From then on its bytes do not change, and may be read without the lock.
 type Buffer struct {
 	stripebuf.Buffer
-	Passed bool // for the owner: other clients have the rest of the stripe, and write it now
+	Passed bool // set by the Owner: other clients are writing the rest of the stripe now
 
 	file   *File
-	serial uint64 // the file's buffers are numbered
-	pins   int    // one until its write has landed, and one for each read under way (Pins)
-	listed bool   // it has had dirty bytes
+	serial uint64 // sequence number among the file's buffers
+	pins   int    // refcount: one until the write has landed, plus one for each read under way (Pins)
+	listed bool   // the buffer has received bytes and was added to the dirty list
 
-	// The file's lock guards these always.
-	mustKeep    bool   // a write that put bytes here has returned: refused bytes must be kept
-	waiters     int    // writes that wait for the next try
-	tries       int    // tries to write the buffer that have ended
-	err         error  // of the last try
-	lastTry     uint64 // number of the last try, among all tries of the file
-	lastRefused uint64 // number of the last refused try; 0: none. The buffer is kept since then
-	resting     bool   // the buffer is kept, and no try is under way
+	// The file's lock guards these fields, even after the write has begun.
+	mustKeep    bool   // a write to this buffer has returned, so its bytes must be kept if they are refused
+	waiters     int    // writes that wait for the next attempt
+	tries       int    // finished attempts to write the buffer
+	err         error  // result of the last attempt
+	lastTry     uint64 // number of the last attempt, counted over the whole file
+	lastRefused uint64 // number of the last attempt after which the buffer was kept as refused, or 0
+	resting     bool   // the buffer was refused and kept, and no retry is under way
 	copying     bool   // a write copies into the buffer without the lock
-	inOrder     bool   // a stream began it at its first byte
-	raised      int64  // its bytes of Memory.Streams
-	turn        int64  // the bytes of its turn
+	inOrder     bool   // a sequential writer started the buffer at its first byte
+	raised      int64  // bytes acquired from Memory.Streams
+	turn        int64  // bytes acquired through a turn (turns.go)
 
 	apart atomic.Bool // raised or turn covers all its memory: it is not evicted for other writers
 
 	// Guarded by the dirty list's mu.
 	dirtySince   time.Time // when the first byte became dirty
-	queued       bool      // this buffer is written as soon as the stripe's write under way, or the copy, has ended
-	delayed      uint64    // for stripeio.Object.Delayed
+	queued       bool      // launch the buffer as soon as the stripe's write in flight, or the copy, has ended
+	delayed      uint64    // cached result of stripeio.Object.Delayed
 	older, newer *Buffer
 }
 
@@ -66,7 +66,7 @@ func (b *Buffer) unpin() {
 	b.reuse()
 }
 
-// leave ends the wait of a write for b.
+// leave records that a write has stopped waiting for b.
 func (b *Buffer) leave() {
 	b.waiters--
 	b.reuse()

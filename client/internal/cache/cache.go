@@ -24,20 +24,20 @@ type Config struct {
 	ReadAhead   int           // stripes ahead of a sequential reader; negative: none
 }
 
-// A Cache has what all files of a client share. Its methods may be called from any goroutine that holds no file's
-// lock.
+// A Cache holds the state that all files of a client share. Its methods may be called from any goroutine that holds no
+// file's lock.
 type Cache struct {
 	cfg   Config
 	began time.Time
 
 	dirty   list // buffers with dirty bytes that are not in flight
-	refused list // buffers that the targets refused, and that no try is writing
+	refused list // refused buffers that are not being retried right now
 	ahead   aheadList
 
 	recent      func() *recentBlocks
-	recentFiles atomic.Uint64 // the last id
+	recentFiles atomic.Uint64 // the last recent.id that was given to a file
 
-	trying  atomic.Int64 // tries under way, of all buffers
+	trying  atomic.Int64 // write attempts under way, across all buffers
 	waiters atomic.Int32 // writers that wait for memory
 	stall   stall
 	turns   turns
@@ -75,7 +75,7 @@ func (c *Cache) WriteBehind() {
 // pass returns true.
 func (c *Cache) launchOlder(t time.Time, n int, pass func(*Buffer) bool) (done int) {
 	for ; done < n; done++ {
-		// A buffer that waits behind one in flight is passed over: it follows by itself.
+		// Skip queued buffers: they are launched automatically.
 		f, stripe, since := c.dirty.first(func(b *Buffer) bool { return !b.queued && !pass(b) })
 		if f == nil || !since.Before(t) {
 			break
@@ -119,7 +119,7 @@ func (c *Cache) withOldest(pick func(*Buffer) bool, do func(*File, *Buffer)) boo
 	return true
 }
 
-// A list has buffers, oldest first.
+// A list is a linked list of buffers, oldest first.
 type list struct {
 	mu             sync.Mutex
 	oldest, newest *Buffer

@@ -31,23 +31,23 @@ type File struct {
 	stripes atomic.Pointer[stripeio.Object]
 	layout  rfs.Layout
 	owner   Owner
-	gen     atomic.Uint64 // raised when the bytes that were read ahead become void
+	gen     atomic.Uint64 // incremented to invalidate all read-ahead
 
 	mu     *sync.Mutex // guards all below
-	change sync.Cond   // a try has ended, or err was set
+	change sync.Cond   // broadcast when a write attempt or a copy ends, or err is set
 	err    error       // the session ended or the client was closed
 
 	dirty      map[uint32]*Buffer // buffers whose write has not begun
 	inFlight   map[uint32]*Buffer // buffers whose write is under way or was refused
-	lastSerial uint64             // of the last Buffer
-	tries      uint64             // tries to write a stripe
-	streams    []*Stream          // that have read ahead
+	lastSerial uint64             // serial of the newest Buffer
+	tries      uint64             // counts the attempts to write a stripe
+	streams    []*Stream          // the streams that have read ahead
 	recent     recent
 
-	refusedCount   int       // of inFlight, the buffers that the targets refused
-	suspended      bool      // refused buffers are not tried again now
+	refusedCount   int       // number of refused buffers in inFlight
+	suspended      bool      // retries of refused buffers are paused
 	recallsWaiting int       // recalls that wait for the writes of refused buffers
-	keepUntil      time.Time // when the first of these gives refused buffers up
+	keepUntil      time.Time // deadline after which those recalls drop refused buffers
 	Lost           Losses
 }
 
@@ -75,7 +75,7 @@ func (f *File) Fail(err error) {
 	f.change.Broadcast()
 }
 
-// Invalidate marks all bytes as stale that were read ahead or remembered.
+// Invalidate marks all read-ahead and all cached blocks as stale.
 func (f *File) Invalidate() { f.gen.Add(1) }
 
 // Has reports whether the stripe has a buffer.
@@ -95,7 +95,7 @@ func (f *File) Dirty(stripe uint32) *Buffer {
 	return nil
 }
 
-// all yields the buffers that have bytes. Of two for one stripe the older comes first.
+// all yields the buffers that hold bytes. If a stripe has two, the older comes first.
 func (f *File) all(yield func(*Buffer) bool) {
 	for _, buffers := range [...]map[uint32]*Buffer{f.inFlight, f.dirty} {
 		for _, b := range buffers {

@@ -45,7 +45,7 @@ func Divide(a *arena.Arena, total, streams int64) Memory {
 // Least returns the smallest total with which a client can rebuild or encode one stripe of a layout.
 func Least(l rfs.Layout) int64 { return 8 * int64(max(l.K+1, l.M)) * stripebuf.ClassSize(l.Unit) }
 
-// TryMemory returns n bytes for a stripe buffer, if that needs no wait.
+// TryMemory returns n bytes for a stripe buffer, if they are available without waiting.
 func (c *Cache) TryMemory(n int) (transport.Buf, bool) { return c.cfg.Memory.Dirty.TryGet(n) }
 
 // Memory waits for n bytes for a stripe buffer, and writes the oldest buffers to free some. If refused stripes hold
@@ -115,7 +115,7 @@ type stall struct {
 	end context.CancelFunc
 }
 
-// wake ends the contexts of watch.
+// wake cancels all contexts that watch has returned.
 func (s *stall) wake() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

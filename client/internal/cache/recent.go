@@ -11,7 +11,7 @@ import (
 // take consecutive slots from a hashed start, and replace whatever was there. A write removes the blocks that it
 // changes, and File.Invalidate invalidates all of the file's.
 
-// recentSlots is the size of the table: 32 MiB on the heap, once all slots were used.
+// recentSlots is the size of the table. A full table takes 32 MiB of heap.
 const recentSlots = 8192
 
 type recentBlocks [recentSlots]recentSlot
@@ -50,7 +50,7 @@ func (f *File) Stamp() Stamp {
 	return Stamp{f.recent, f.gen.Load()}
 }
 
-// lockSlot returns the slot for the block with an offset, which the caller unlocks, and the block's key.
+// lockSlot locks and returns the slot for the block that contains off, along with the block's key.
 func (f *File) lockSlot(off int64) (*recentSlot, blockKey) {
 	key := blockKey{f.recent.id, f.gen.Load(), off / rfs.BlockSize}
 	// Each lap around the table starts elsewhere. Otherwise strides of a power of two would share few slots.
@@ -60,7 +60,7 @@ func (f *File) lockSlot(off int64) (*recentSlot, blockKey) {
 	return s, key
 }
 
-// Remember keeps p, which begins with a block, unless the file has changed since the stamp.
+// Remember caches p, unless the file has changed since the stamp. off must be block-aligned.
 func (f *File) Remember(since Stamp, p []byte, off int64) {
 	if since.id == 0 || since != f.Stamp() {
 		return
@@ -75,7 +75,7 @@ func (f *File) Remember(since Stamp, p []byte, off int64) {
 	}
 }
 
-// ReadRecent reads p from remembered blocks, and reports whether these had all of it.
+// ReadRecent reads p from cached blocks, and reports whether all of it was cached.
 func (f *File) ReadRecent(p []byte, off int64) bool {
 	for n := 1; len(p) > 0 && n > 0; p, off = p[n:], off+int64(n) {
 		s, key := f.lockSlot(off)

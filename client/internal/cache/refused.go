@@ -27,7 +27,7 @@ import (
 // Losses counts how often bytes of a file were lost.
 type Losses struct {
 	Count    uint64
-	Last     error // why bytes were lost last
+	Last     error // the cause of the latest loss
 	Unsynced error // why refused bytes were lost, until a sync through any handle has reported it
 }
 
@@ -74,7 +74,7 @@ func (f *File) Refusal() error {
 	return nil
 }
 
-// keepRefused puts b, which was refused, aside.
+// keepRefused keeps the refused buffer b for a later retry.
 func (f *File) keepRefused(b *Buffer) {
 	if b.lastRefused == 0 {
 		f.refusedCount++
@@ -142,7 +142,7 @@ func (f *File) GiveAway(ctx context.Context) error {
 	}
 }
 
-// mustWait reports whether a recall has to wait for refused bytes. It drops them when their time is over.
+// mustWait reports whether a recall has to wait for refused bytes. It drops them once keepUntil has passed.
 func (f *File) mustWait() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -16,8 +16,8 @@ import (
 // A reader with short reads or a long file uses it for its current stripe when Memory.AheadShare is exhausted. It
 // reads further ahead only within that share.
 
-// beginStripe gives a stream its next buffer, with the right to the memory of a whole stripe. That comes from
-// Memory.Streams, or else from a turn (turns.go). The file's lock is held, and released during the wait for the turn.
+// beginStripe creates a stream's next buffer, and reserves memory for a whole stripe. The reservation comes from
+// Memory.Streams, or else from a turn (turns.go). The file's lock is held, but released while waiting for the turn.
 func (f *File) beginStripe(ctx context.Context, stripe uint32) {
 	c, whole := f.cache, f.stripeMemory()
 	raised, turn := c.raise(whole), false
@@ -28,7 +28,7 @@ func (f *File) beginStripe(ctx context.Context, stripe uint32) {
 		done()
 		f.mu.Lock()
 	}
-	if f.dirty[stripe] != nil || f.err != nil { // since the lock was released
+	if f.dirty[stripe] != nil || f.err != nil { // the state may have changed while the lock was released
 		if turn {
 			c.endTurn(whole)
 		}

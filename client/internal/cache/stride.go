@@ -2,8 +2,9 @@ package cache
 
 import "math"
 
-// A program that reads a column of an array makes short reads that are one stride apart. A window would fetch all
-// between them. So the client fetches just the next reads, many at once, into the remembered blocks (recent.go):
+// A program that reads a column of an array makes short reads that are one stride apart. A read-ahead window would
+// also fetch everything in between. So the client fetches just the next reads, in batches, into the block cache
+// (recent.go):
 //
 //	read      1   2   3   4     8      16     32     64
 //	fetches   1   2   3   4-7   8-15   16-31  32-63  64-127    as far as the stream's credit goes
@@ -14,18 +15,19 @@ import "math"
 const (
 	// ShortRead is the longest read whose blocks the client remembers.
 	ShortRead = 64 << 10
-	// One batch has MaxStrides reads and MaxStrideBytes at most.
+	// A batch has at most MaxStrides reads and MaxStrideBytes bytes.
 	MaxStrides, MaxStrideBytes = 64, 1 << 20
-	// leastStrides is the number of reads that make a stride.
+	// leastStrides is the number of reads needed to detect a stride.
 	leastStrides = 4
-	// sparse is the least stride as a multiple of a read's blocks. Closer reads keep a window (window.go).
+	// sparse is the minimum stride, as a multiple of the read size in whole blocks. Reads that are closer together use
+	// a read-ahead window (window.go).
 	sparse = 3
 )
 
 // A stride describes a handle's latest short reads, which are about equally far apart. It has no clock and no lock.
 type stride struct {
-	reads, fetched int64 // the counts of reads so far, and of those that batches have covered
-	origin         int64 // of the first read
+	reads, fetched int64 // the number of reads so far, and the number that batches have covered
+	origin         int64 // offset of the first read
 	last           Span
 	steps, lengths bounds
 	// Sums for a least-squares fit: of the reads' midpoints relative to origin, and of each midpoint times the index
@@ -33,12 +35,12 @@ type stride struct {
 	sum, moment float64
 }
 
-// bounds has the least and the greatest of some numbers.
+// bounds holds the minimum and maximum of some numbers.
 type bounds struct{ lo, hi int64 }
 
 func (b bounds) with(n int64) bounds { return bounds{min(b.lo, n), max(b.hi, n)} }
 
-// follow adds a read, and reports whether it continues a stride. One that does not fit begins another.
+// follow records a read, and reports whether it continues a stride. A read that does not fit starts a new stride.
 func (s *stride) follow(x Span) bool {
 	if s.reads > 0 {
 		s.steps, s.lengths = s.steps.with(x.Off-s.last.Off), s.lengths.with(x.Len())
@@ -52,7 +54,8 @@ func (s *stride) follow(x Span) bool {
 	return s.reads >= leastStrides
 }
 
-// fits reports whether the reads go one way, are sparse, and vary so little that a guess is at most twice as long.
+// fits reports whether the reads move in one direction, are sparse, and are so regular that a guess is at most twice
+// as long as a read.
 func (s *stride) fits() bool {
 	n := s.lengths.lo
 	return max(s.steps.lo, -s.steps.hi) >= sparse*Blocks(0, int(n)).Len() && s.grain() <= n
@@ -80,9 +83,9 @@ func (s *Stream) Strides(off int64, n int) bool {
 	return s.stride.follow(Span{off, off + int64(n)}) && s.limit() > 0
 }
 
-// NextStrides appends the blocks of the stride's last read and of the next ones, in a file of the given size, and pays
-// for them. It appends none if an earlier batch was meant to cover that read, or if the credit allows for no second
-// one.
+// NextStrides appends the block ranges of the stride's last read and of the predicted next reads, and charges them to
+// the credit. size is the file's size. It returns nil if an earlier batch was meant to cover the last read, or if the
+// batch would have fewer than two reads.
 func (s *Stream) NextStrides(spans []Span, size int64) []Span {
 	s.mu.Lock()
 	defer s.mu.Unlock()

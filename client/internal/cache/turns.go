@@ -17,13 +17,13 @@ import (
 // waiting, and send their stripes in parts.
 
 const (
-	// turnPatience is how long the holders of turns may stand still while others wait.
+	// turnPatience is how long the holders of turns may make no progress while others wait.
 	turnPatience = 100 * time.Millisecond
-	// turnPause is how long nobody waits for a turn after that.
+	// turnPause is how long streams skip waiting for a turn after turnPatience has run out.
 	turnPause = 2 * time.Second
 )
 
-// turns gives out bytes in the order of arrival.
+// turns hands out memory to streams in FIFO order.
 type turns struct {
 	moved atomic.Int64 // when a holder last wrote or got its turn, as Cache.now gives it
 
@@ -31,7 +31,7 @@ type turns struct {
 	all    int64
 	used   int64
 	queue  []*turn
-	paused time.Duration // until then
+	paused time.Duration // nobody waits for a turn before this time
 }
 
 type turn struct {
@@ -39,7 +39,7 @@ type turn struct {
 	ready chan struct{}
 }
 
-// awaitTurn waits for a turn of n bytes, and reports whether it got one. hurry says that waiting is of no use.
+// awaitTurn waits for a turn of n bytes, and reports whether it got one. It stops waiting if hurry returns true.
 func (c *Cache) awaitTurn(ctx context.Context, n int64, hurry func() bool) bool {
 	ts, x := &c.turns, &turn{n, make(chan struct{})}
 	if n > ts.all {
@@ -55,7 +55,7 @@ func (c *Cache) awaitTurn(ctx context.Context, n int64, hurry func() bool) bool 
 			ts.mu.Unlock()
 			return true
 		}
-		if c.waiters.Load() > 0 { // the holders wait for the targets
+		if c.waiters.Load() > 0 { // the holders are not idle, but waiting for the targets
 			ts.moved.Store(int64(now))
 		} else if now >= ts.paused && now-time.Duration(ts.moved.Load()) >= turnPatience {
 			ts.paused = now + turnPause

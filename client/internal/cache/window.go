@@ -21,7 +21,8 @@ import (
 const (
 	// firstWindow is how many bytes a handle may fetch that it has not earned.
 	firstWindow = 128 << 10
-	// streamRead is the size from which a handle's first read, at the start of the file, has a window already.
+	// streamRead is the minimum size at which a handle's very first read triggers read-ahead, if it starts at offset
+	// 0.
 	streamRead = 256 << 10
 	// The requests of one read(2), and of a kernel's read-ahead, arrive in any order. So a read still belongs to a run
 	// if it misses the expected offset by up to disorder times its size plus the window, and by jump bytes at most.
@@ -38,7 +39,7 @@ func (x Span) clip(to Span) Span { return Span{max(x.Off, to.Off), min(x.End, to
 
 func (x Span) overlaps(y Span) bool { return x.clip(y).Len() > 0 }
 
-// Blocks returns the blocks with n bytes at off. Targets send no less than that.
+// Blocks rounds the n bytes at off outward to whole blocks, which is the least that targets send.
 func Blocks(off int64, n int) Span {
 	const b = rfs.BlockSize
 	return Span{off / b * b, (off + int64(n) + b - 1) / b * b}
@@ -47,17 +48,17 @@ func Blocks(off int64, n int) Span {
 // A run is the latest reads of a handle that lie near each other. It has no clock and no lock.
 type run struct {
 	Span          // from the lowest byte that was read to the highest
-	origin  int64 // of the first read
+	origin  int64 // offset of the first read
 	last    Span  // the latest read
-	earned  int64 // bytes read, less the penalty for those passed over
-	skipped int64 // bytes passed over, for which late reads may still come
+	earned  int64 // bytes read, minus the penalty for skipped bytes
+	skipped int64 // skipped bytes, which late reads may still ask for
 	expect  int64 // the length of the last run that had a window
 	opened  bool  // this run has had a window
-	long    bool  // one of the reads was long. The kernel cuts a short rest off such reads
+	long    bool  // some read was long; sticky, because the kernel splits a short tail off long reads
 	late    bool  // the last read lay far behind the run, and was ignored
 }
 
-// penalty is what a run loses by passing over n bytes. A program that reads every other record keeps a window.
+// penalty is what skipping n bytes costs a run. It is low enough that reading every other record keeps a window.
 func penalty(n int64) int64 { return n / 4 * 3 }
 
 func (r *run) backward() bool { return r.origin-r.Off > 2*(r.End-r.origin) }
@@ -94,7 +95,8 @@ func (r *run) follow(x Span, others, limit int64) (window int64, jumped bool) {
 		return 0, false
 	}
 	r.opened = true
-	return min(3*before, r.earned+firstWindow, limit), false // the body after a short header earns nothing by itself
+	// The limit of 3*before keeps one long read after a short header from opening a wide window.
+	return min(3*before, r.earned+firstWindow, limit), false
 }
 
 // wanted returns the latest read together with its window, in a file of the given size. The window's far edge moves in
@@ -113,7 +115,7 @@ func (r *run) wanted(window, stripe, size int64) Span {
 	if end < size {
 		end = edge(end)
 	}
-	if r.expect > 0 && r.Len() <= r.expect+rfs.BlockSize { // samples of one size differ by a block
+	if r.expect > 0 && r.Len() <= r.expect+rfs.BlockSize { // equal-sized samples can differ by a block after rounding
 		end = min(end, r.Off+r.expect)
 	}
 	return Span{x.Off, min(max(end, x.End), size)}

@@ -10,11 +10,11 @@ import (
 // A Manner says how a program writes.
 type Manner struct {
 	Long    bool // the write gets memory for whole shards at once
-	InOrder bool // it begins where the last write of its handle ended
+	InOrder bool // the write begins where the handle's previous write ended
 }
 
-// Put copies the part of p that belongs to shard i into the stripe's buffer, and returns that, or nil if p has no such
-// part. p begins at offset in of the stripe. The caller then calls Keep of the buffer, or adds it to its Waits.
+// Put copies the part of p that belongs to shard i into the stripe's buffer. It returns the buffer, or nil if p has no
+// such part. p begins at offset in of the stripe. The caller must then call Buffer.Keep or Waits.Add.
 func (f *File) Put(ctx context.Context, stripe uint32, i uint8, p []byte, in int64, how Manner) (*Buffer, error) {
 	off, end := stripebuf.ShardRange(f.layout, in, len(p), i)
 	if off == end {
@@ -47,15 +47,15 @@ func (f *File) Put(ctx context.Context, stripe uint32, i uint8, p []byte, in int
 			f.Stripes().WillSend(stripe)
 			f.cache.dirty.push(b)
 		}
-		if b.queued && f.inFlight[stripe] == nil { // it was launched during the copy
+		if b.queued && f.inFlight[stripe] == nil { // Launch was called during the copy
 			f.Launch(b)
 		}
 		return b, nil
 	}
 }
 
-// longCopy is the number of bytes from which a copy releases the file's lock, so that the ranks of a node can write
-// one file at once.
+// longCopy is the minimum size of a copy that releases the file's lock, so that the ranks on a node can write one file
+// concurrently.
 const longCopy = 32 << 10
 
 // writeUnlocked is Buffer.Write that releases the lock for the copy. Other writes to b, and its launch, wait
@@ -120,7 +120,7 @@ func (f *File) bufferFor(ctx context.Context, stripe uint32, i uint8, off, end u
 			buf.Release()
 		}
 		if err != nil {
-			if f.dirty[stripe] == b && !b.listed && !b.copying { // nothing would launch it
+			if f.dirty[stripe] == b && !b.listed && !b.copying { // an empty buffer would never release its reservation
 				f.cache.endApart(b)
 			}
 			return nil, err
@@ -131,13 +131,13 @@ func (f *File) bufferFor(ctx context.Context, stripe uint32, i uint8, off, end u
 // Waits are the buffers that one write waits for.
 type Waits []awaited
 
-// awaited is a buffer that has bytes of the write, from a file offset on.
+// awaited is a buffer that holds bytes of the write, and the file offset at which those bytes start.
 type awaited struct {
 	b    *Buffer
 	from int64
 }
 
-// Add has the write wait for b, which has its bytes from a file offset on. The file's lock is held.
+// Add makes the write wait for b, which holds its bytes starting at the file offset from. The file's lock is held.
 func (w *Waits) Add(b *Buffer, from int64) {
 	if n := len(*w); n == 0 || (*w)[n-1].b != b {
 		b.waiters++

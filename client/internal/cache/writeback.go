@@ -35,7 +35,7 @@ func (f *File) LaunchAll() {
 	}
 }
 
-// startAttempt begins a try to write b.
+// startAttempt starts an attempt to write b.
 func (f *File) startAttempt(b *Buffer) {
 	f.tries++
 	b.lastTry = f.tries
@@ -43,7 +43,7 @@ func (f *File) startAttempt(b *Buffer) {
 	f.owner.Send(b)
 }
 
-// Land ends a try to write b.
+// Land handles the result of an attempt to write b.
 func (f *File) Land(b *Buffer, err error) {
 	c := f.cache
 	f.Stripes().NoteWriteBack(err)
@@ -51,18 +51,18 @@ func (f *File) Land(b *Buffer, err error) {
 	for _, s := range f.streams {
 		s.overwritten(b)
 	}
-	if err != nil { // remembered blocks may have its bytes
+	if err != nil { // cached blocks may contain b's bytes
 		f.Invalidate()
 	}
 	again := b.err != nil && err == nil
 	b.tries, b.err = b.tries+1, err
 	switch {
-	case err == nil, f.err != nil, !f.owner.IsOpen(): // the last close has reported that the bytes are refused
+	case err == nil, f.err != nil, !f.owner.IsOpen(): // if the file is closed, its last close has reported the error
 		f.endFlight(b)
 	case !b.mustKeep: // all writes that have bytes in b wait for it, and fail
 		f.endFlight(b)
 	case errors.Is(err, rfs.ErrSessionLost):
-		// The client is about to hear of that, and then saves the bytes for its next session.
+		// The client will soon learn that the session is lost, and then saves the bytes for its next session.
 		f.keepRefused(b)
 	case !f.owner.Keeps(b) && !f.Stripes().Owed.Load() && (f.recallsWaiting == 0 || !time.Now().Before(f.keepUntil)):
 		// Other clients may have written there since.
@@ -81,7 +81,7 @@ func (f *File) Land(b *Buffer, err error) {
 	}
 }
 
-// endFlight ends the flight of b, and launches the buffer that waits behind it.
+// endFlight removes b from the buffers in flight, and launches the stripe's queued buffer, if any.
 func (f *File) endFlight(b *Buffer) {
 	delete(f.inFlight, b.Stripe)
 	f.cache.endApart(b)
@@ -113,7 +113,7 @@ func (f *File) Flush(ctx context.Context) error {
 				continue
 			}
 			if first != nil {
-				f.retry(first) // the try that failed had begun before
+				f.retry(first) // the failed attempt began before this Flush
 			}
 			return true
 		}
@@ -131,7 +131,7 @@ func (f *File) detach(b *Buffer) {
 	delete(f.dirty, b.Stripe)
 	f.cache.endApart(b)
 	if !b.listed {
-		b.pins = 1 // it never had a byte
+		b.pins = 1 // b never held bytes, so Put has not pinned it
 		return
 	}
 	f.cache.dirty.remove(b)

@@ -26,7 +26,7 @@ type Copier struct {
 	onHeap  *semaphore.Weighted // bounds the calls of CopyExtents
 }
 
-// heapCopies is how many calls of CopyExtents are under way, and copyReads how many reads of each.
+// heapCopies limits the concurrent calls of CopyExtents, and copyReads limits the concurrent reads of each call.
 const heapCopies, copyReads = 8, 8
 
 // NewCopier returns a Copier whose copies together use at most memory bytes of the cache, or one stripe if that is
@@ -62,7 +62,8 @@ func (c *Copier) CopyExtents(ctx context.Context, own *stripeio.Object, stripe u
 	}); err != nil {
 		return err
 	}
-	// A copy that is given up on its way could land on a later write. So it ends only with the client.
+	// An abandoned copy could arrive late and overwrite a newer write. So use a context that ends only with the
+	// client.
 	return own.Write(&own.WriteBack, b, stripeio.Plan{Kind: wire.Partial, Masks: true, Synced: true})
 }
 
@@ -71,14 +72,14 @@ func (c *Copier) CopyExtents(ctx context.Context, own *stripeio.Object, stripe u
 // longer needed.
 //
 // Several clients may copy a stripe at once, and one may be late. All write the same bytes with the same tag, which is
-// below those of all changes. So the copy takes effect once, and covers no change.
+// lower than the tag of any change. So the copy takes effect once, and never overwrites a change.
 func (c *Copier) Copy(ctx context.Context, own *stripeio.Object, stripe uint32, n int64, read func(p []byte) (int, error), still func() error) error {
 	share := min(2*n+int64(own.Layout.K)*rfs.BlockSize, own.Layout.StripeSize(), c.limit) // buffers are rounded up
 	if err := work.Acquire(ctx, c.memory, share); err != nil {
 		return err
 	}
 	defer c.memory.Release(share)
-	p := make([]byte, n) // once for each stripe and snapshot
+	p := make([]byte, n) // allocated only once per stripe and snapshot
 	needed, err := read(p)
 	if needed == 0 || err != nil {
 		return err

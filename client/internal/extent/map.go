@@ -8,14 +8,14 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// A Map has the extents of the parts of a file that the client has asked the metadata service about. The file's lock
+// A Map caches a file's extents, for the ranges that the client has asked the metadata service about. The file's lock
 // guards it.
 //
 // A file gains no extents while its object stays the same. So a new version invalidates the known extents, but the
 // gaps between them remain gaps.
 type Map struct {
 	attr.Shared
-	known stripebuf.Extents[int64] // the parts in which list has all extents
+	known stripebuf.Extents[int64] // the ranges for which list is complete
 	list  []attr.Extent            // in order
 }
 
@@ -47,8 +47,8 @@ func (m *Map) Cut(s attr.Shared, off, end int64) {
 	}
 }
 
-// Learn notes that a version has these extents with bytes from off to end, and no others there. It ignores all
-// versions but the present one.
+// Learn records the complete list of extents that overlap the range from off to end. It does nothing unless s is the
+// current version.
 func (m *Map) Learn(s attr.Shared, off, end int64, all []attr.Extent) {
 	if s == m.Shared {
 		if len(all) > 0 {
@@ -79,7 +79,7 @@ func (m *Map) within(off, end int64) []attr.Extent {
 	return rest[:sort.Search(len(rest), func(i int) bool { return rest[i].Off >= end })]
 }
 
-// Find appends the known extents between off and end. upTo says how far its knowledge goes. It equals off if the
+// Find appends the known extents between off and end. The result is complete up to upTo, which equals off if the
 // service must be asked.
 func (m *Map) Find(all []attr.Extent, off, end int64) (_ []attr.Extent, upTo int64) {
 	if m.Bytes == 0 {

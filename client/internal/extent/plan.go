@@ -13,11 +13,11 @@ import (
 // Ranges is a set of offsets in a file.
 type Ranges = stripebuf.Extents[int64]
 
-// MaxPerStripe is how many extents a change leaves in a stripe. With half as many, the copies would cost random writes
-// of 4 KiB three times their own bytes.
+// MaxPerStripe is the maximum number of extents in a stripe after a change. With half as many, random 4 KiB writes
+// would copy three times as many bytes as they write.
 const MaxPerStripe = 64
 
-// MaxObjects is how many sealed objects a write leaves in a stripe.
+// MaxObjects is the maximum number of sealed objects in a stripe after a write.
 const MaxObjects = 3
 
 // Compare orders extents by their offsets in the file.
@@ -39,7 +39,7 @@ func Split(all []attr.Extent, r Ranges) (inside, outside []attr.Extent) {
 	return inside, outside
 }
 
-// Excess returns the shortest extents of a stripe, as many as exceed MaxPerStripe. It sorts all.
+// Excess returns the shortest extents of a stripe, as many as exceed MaxPerStripe. It sorts its argument in place.
 func Excess(all []attr.Extent) []attr.Extent {
 	slices.SortStableFunc(all, func(a, b attr.Extent) int { return cmp.Compare(a.Len, b.Len) })
 	return all[:max(len(all)-MaxPerStripe, 0)]

@@ -20,10 +20,10 @@ const maxAhead = 64
 // Sealed bytes never change, so they need no lease. But an object is deleted with its last reference, and then reads
 // as zeros or as absent. After such a result the caller checks that the file still has the extent.
 type Reader struct {
-	Account rfs.InodeID // counts the bytes; it is set before the first call
+	Account rfs.InodeID // the account to which traffic is charged; set before the first call
 
 	mu      sync.Mutex
-	streams []*stream // in the order of the file
+	streams []*stream // one for each extent that is being read ahead
 }
 
 // A stream is the read-ahead in one extent.
@@ -38,8 +38,7 @@ func Object(ts *stripeio.Targets, l rfs.Layout, x attr.Extent) *stripeio.Object 
 	return ts.Object(x.Object, x.Layout(l))
 }
 
-// Ahead begins to fetch the bytes of a forecast, which lie in these extents. It drops the bytes that are of no more
-// use.
+// Ahead starts fetching the bytes of a forecast from the given extents. It drops read-ahead that is no longer useful.
 func (r *Reader) Ahead(c *cache.Cache, ts *stripeio.Targets, l rfs.Layout, all []attr.Extent, fc cache.Forecast) {
 	all = all[:min(len(all), maxAhead)]
 	r.mu.Lock()
@@ -75,7 +74,7 @@ func (r *Reader) Drop() {
 	r.streams = nil
 }
 
-// find returns the stream that has a piece, or nil.
+// find returns the stream whose extent contains x, or nil.
 func (r *Reader) find(x attr.Extent) *stream {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -87,7 +86,7 @@ func (r *Reader) find(x attr.Extent) *stream {
 	return nil
 }
 
-// Read reads a piece of an extent that lies in one stripe of its object. p has its length.
+// Read reads the piece x of an extent into p, which has the same length. x must lie in one stripe of its object.
 func (r *Reader) Read(ctx context.Context, ts *stripeio.Targets, l rfs.Layout, x attr.Extent, p []byte, to zerocopy.Dest) error {
 	stripe, in := l.Stripe(x.At)
 	var must stripeio.Expected

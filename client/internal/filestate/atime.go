@@ -18,7 +18,7 @@ const (
 // Invariant: at most one read waits for its report, and only one caller of BeginReport gets it.
 type AccessTime struct {
 	due        atomic.Int64 // reads before this time, in ns since 1970, need no report
-	unreported atomic.Int64 // the time of the read that waits, or 0
+	unreported atomic.Int64 // the time of the unreported read, or 0
 }
 
 // Adopt accepts the times that the metadata service has.
@@ -45,7 +45,7 @@ func (t *AccessTime) Read(now time.Time, strict bool) (overdue bool) {
 // Unreported reports whether a read waits for its report.
 func (t *AccessTime) Unreported() bool { return t.unreported.Load() != 0 }
 
-// BeginReport hands the waiting read to the caller. It returns false if there is none.
+// BeginReport makes the caller responsible for reporting the unreported read. It returns false if there is none.
 func (t *AccessTime) BeginReport() bool { return t.Unreported() && t.unreported.Swap(0) != 0 }
 
 // Reported records that a read is reported now.

@@ -2,8 +2,8 @@ package filestate
 
 import "math"
 
-// Blank tracks the end of a file in which the targets have no bytes. A write there may fill the rest of its stripe
-// with zeros, and so become a Full version. The zero value suits a new object.
+// Blank tracks the tail of a file for which the targets store no bytes. A write there may pad its stripe with zeros,
+// and so become a Full version. The zero value describes a new object.
 //
 // Invariant: while the client has the write lease, both offsets may be too high, but never too low. Without that lease
 // they mean nothing.

@@ -7,8 +7,8 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// Filled tracks the beginning of a file that has no holes (attr.Filled), and the run of written bytes by which the
-// next report extends it. The zero value suits an empty file.
+// Filled tracks the hole-free prefix of a file (attr.Filled), and the run of written bytes that the next report adds
+// to that prefix. The zero value describes an empty file.
 //
 // Invariant: the run has no gap. It may leave writes out, which only means that readers would not notice their loss. A
 // run that claimed too much would make reads of a real hole fail.
@@ -18,7 +18,7 @@ type Filled struct {
 	checked rfs.Epoch   // the file's end has survived the losses of all epochs before this one
 }
 
-// Known returns what the metadata service has said last.
+// Known returns the latest value from the metadata service.
 func (f *Filled) Known() attr.Filled { return f.known }
 
 // Sure returns the offset at which the unsure bytes begin.
@@ -72,7 +72,7 @@ func (f *Filled) Checked(upTo rfs.Epoch) bool { return f.checked > upTo }
 // SetChecked records that the file's end has survived the losses of all epochs before next. 0 asks for a new check.
 func (f *Filled) SetChecked(next rfs.Epoch) { f.checked = next }
 
-// FirstGap remembers the first byte that the targets lack of a file whose writer has died.
+// FirstGap caches the offset of the first missing byte in a file whose writer has died.
 //
 // Invariant: a result is used only with the attr.Filled for which it was found.
 type FirstGap struct {

@@ -43,7 +43,7 @@ func (g *Grants) Cached() bool { return g.Mode != grant.None }
 // MayBuffer reports whether only this client uses the bytes from off to end, so that writes there may stay in memory.
 func (g *Grants) MayBuffer(off, end int64) bool { return g.Alone() || g.ranges.Covers(off, end) }
 
-// Ranges returns the bytes of which the client has range leases. The caller must not change them.
+// Ranges returns the ranges that the client has leased. The caller must not modify the result.
 func (g *Grants) Ranges() stripebuf.Extents[int64] { return g.ranges }
 
 // AddRanges accepts the answer to a request that was sent at the given time. It returns false if a recall, or a lease
@@ -58,7 +58,7 @@ func (g *Grants) AddRanges(l attr.RangeLease, sent time.Time) bool {
 	return true
 }
 
-// RecallRanges gives all range leases back for the recall with a number, and reports whether there were any.
+// RecallRanges gives up all range leases in response to the given recall, and reports whether there were any.
 func (g *Grants) RecallRanges(number uint64) (had bool) {
 	had, g.ranges = len(g.ranges) > 0, nil
 	g.Return(number)

@@ -29,7 +29,7 @@ func (o *Opens) Open(write bool) {
 	}
 }
 
-// AddGuest counts a new guest. It returns false if there is no open on which that could rely.
+// AddGuest counts a new guest. It returns false if there is no open that the guest could share.
 func (o *Opens) AddGuest() bool {
 	if !o.hasHost() {
 		return false
@@ -56,7 +56,7 @@ func (o *Opens) hasHost() bool {
 	return o.handles > o.guests+o.closingReaders+o.borrowers+o.closingWriters
 }
 
-// AddBorrower counts a new borrower. It returns false if there is no open for writing on which that could rely.
+// AddBorrower counts a new borrower. It returns false if there is no open for writing to borrow.
 func (o *Opens) AddBorrower() bool {
 	if o.writers <= o.borrowers+o.closingWriters {
 		return false

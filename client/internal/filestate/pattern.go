@@ -6,13 +6,13 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// A prediction has at most maxPredicted ranges. That of sequential writes has at most maxPredictedBytes.
+// A prediction covers at most maxPredicted ranges for strided writes, and maxPredictedBytes for sequential writes.
 const maxPredicted, maxPredictedBytes = 256, 1 << 30
 
 // A Pattern recognizes sequential and strided writes through one handle. A nil Pattern recognizes nothing.
 type Pattern struct {
-	off, end int64 // of the last write
-	step     int64 // from the start of the write before it to off
+	off, end int64 // the range of the last write
+	step     int64 // the distance between the starts of the last two writes
 	run      int   // how many writes in a row have repeated the step and the length
 	follows  bool  // the last write was the first, or began where the one before it ended
 }

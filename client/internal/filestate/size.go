@@ -20,7 +20,7 @@ import (
 //   - Answers can overtake each other, but older attributes never replace newer ones.
 type Size struct {
 	now   int64      // the size as this client knows it
-	mtime int64      // of this client's last write, in ns
+	mtime int64      // the time of this client's last write, in ns
 	place attr.Place // from the newest attributes
 
 	change   uint64 // Attr.Change of the newest attributes from the service
@@ -39,7 +39,7 @@ type Size struct {
 	written       int64 // bytes that this client has written since it opened the file
 	reportedBytes int64 // how many of them the service knows
 	settledBytes  int64 // the value of written at the last Settled
-	otherBytes    int64 // an upper bound of the file's bytes without holes and unreported writes
+	otherBytes    int64 // upper bound of the file's data bytes, not counting holes or unreported writes
 }
 
 // NewSize returns the Size of a file that was opened with the attributes a.
@@ -89,8 +89,8 @@ func (s *Size) LoseLease() { s.leasedEdits = s.edits }
 // ServiceLacksEnd reports whether the service needs a report before it can tell where the file ends.
 func (s *Size) ServiceLacksEnd() bool { return s.reportedEdits < s.leasedEdits || s.unreportedEnd > 0 }
 
-// OnlyOverwritten reports whether the file is unpacked and has its reported size, and all writes that the service may
-// not know wait for the next report and lie before end.
+// OnlyOverwritten reports whether the unreported writes have only overwritten bytes before end. That also requires
+// that the file is not packed, still has its reported size, and has no unconfirmed report of writes.
 func (s *Size) OnlyOverwritten(end int64) bool {
 	return s.reportingEnd == 0 && s.place.Pack == 0 && s.now == s.reported && s.unreportedEnd <= end
 }
@@ -130,7 +130,7 @@ func (s *Size) EndReportWithName(at attr.Place) {
 	s.change++ // session.Client.PackFiles does the same
 }
 
-// Unsettled returns how many bytes were written since the last Settled, and the argument for the next one.
+// Unsettled returns how many bytes were written since the last call of Settled, and the Mark to pass to the next call.
 func (s *Size) Unsettled() (int64, Mark) { return s.written - s.settledBytes, s.mark() }
 
 // Settled records that the service knows the name and object that the file had at m.

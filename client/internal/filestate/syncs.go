@@ -6,11 +6,11 @@ package filestate
 // the part of a file that has no holes, and only if a stripe is missing or the last one is short. So close waits for a
 // SYNC after these writes:
 //
-//   - writes behind a hole, which include the parts that many ranks write of one file
+//   - writes after a hole, as when many ranks each write their part of one file
 //   - the write that completes a stripe of which the targets had an earlier part, once the file has grown beyond it
 //
-// A write is foreign if another client made it. This client does not know its targets, so fsync asks all of the
-// file's.
+// A write is foreign if another client made it. This client does not know which targets it went to, so fsync sends
+// SYNC to all of the file's targets.
 //
 // Invariant: a write counts as synced only when a sync that began after it has succeeded. The caller runs one sync at
 // a time, from Begin to Succeed or Fail.

@@ -16,7 +16,7 @@ import (
 type Truncations struct {
 	from     atomic.Int64
 	count    atomic.Uint64
-	sizes    [8]int64 // of the latest truncations; a ring whose index is count
+	sizes    [8]int64 // sizes of the latest truncations; a ring buffer indexed by count
 	newest   uint64   // the highest Attr.Change of attributes that listed a truncation
 	finished uint64   // the truncations in attributes up to this Change are finished
 }

@@ -19,7 +19,7 @@
 //     is lost together with its name, and an overwritten file keeps its old content.
 //   - A pack never changes. What a client has read from it is valid for as long as the file's attributes name it.
 //   - A file that is opened again, changed or synced before Writer.End gets no place. It is written to its own object.
-//   - A file leaves its pack only when its copy is durable. The last file that leaves takes the pack with it.
+//   - A file leaves its pack only when its copy is durable. A pack is deleted when its last file has left.
 //
 // # Full targets
 //

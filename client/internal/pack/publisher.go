@@ -16,33 +16,34 @@ import (
 	"rfs/transport/wire"
 )
 
-// A Publisher makes small files whose bytes are durable before they have names. The files that come for a directory
-// while its last batch is under way share a pack, a SYNC and a command. Its methods may be called from any goroutine.
+// A Publisher creates small files whose bytes are durable before their names appear. Files that arrive for a directory
+// while its previous batch is in flight share one pack, one SYNC and one command. Its methods may be called from any
+// goroutine.
 type Publisher struct {
 	Targets *stripeio.Targets
 	Cache   *cache.Cache
 	Work    *work.Group
-	// Send sends the command.
+	// Send sends a Publish command to the metadata service.
 	Send func(context.Context, *metapb.Publish) (*metapb.Response, error)
 
 	mu      sync.Mutex
 	lanes   map[rfs.InodeID]*lane
-	numbers []rfs.InodeID // for packs, from the service
+	numbers []rfs.InodeID // unused object numbers for packs, allocated by the service
 }
 
 // A lane queues the batches of one directory, so that waiting for the recall of one directory delays no other.
 type lane struct {
 	running int
-	next    *batch // nil: no file waits
+	next    *batch // nil if no file is waiting
 }
 
 type batch struct {
 	op     *metapb.Publish
 	layout rfs.Layout
-	bytes  [][]byte // of op.Files
+	bytes  [][]byte // the content of each of op.Files
 	size   int64
 
-	done chan struct{} // closed when the next two are set
+	done chan struct{} // closed when rep and err are set
 	rep  *metapb.Response
 	err  error
 }
@@ -111,7 +112,7 @@ func (pb *Publisher) run(b *batch) (*metapb.Response, error) {
 	defer done()
 	if b.size > 0 {
 		if err := pb.write(ctx, b); err != nil {
-			if b.op.Files = nil; b.op.GetPack() != 0 { // the service deletes what the targets have of it
+			if b.op.Files = nil; b.op.GetPack() != 0 { // a command without files makes the service delete the pack
 				go func() { _, _ = pb.send(pb.Work.Ctx, b.op) }()
 			}
 			return nil, err
@@ -120,7 +121,7 @@ func (pb *Publisher) run(b *batch) (*metapb.Response, error) {
 	return pb.send(ctx, b.op)
 }
 
-// send sends a command, and keeps the number in its answer.
+// send sends a command, and saves the new pack number that comes with the answer.
 func (pb *Publisher) send(ctx context.Context, op *metapb.Publish) (*metapb.Response, error) {
 	rep, err := pb.Send(ctx, op)
 	if number := rfs.InodeID(rep.GetOffset()); number != 0 {
@@ -131,7 +132,7 @@ func (pb *Publisher) send(ctx context.Context, op *metapb.Publish) (*metapb.Resp
 	return rep, err
 }
 
-// number returns a number for a pack.
+// number returns an unused object number for a pack.
 func (pb *Publisher) number(ctx context.Context) (rfs.InodeID, error) {
 	pb.mu.Lock()
 	if last := len(pb.numbers) - 1; last >= 0 {

@@ -18,14 +18,14 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// Small files that a program reads one after the other often lie in one pack. Once it has read three of them, the
-// client fetches the rest of the pack with the next one, and further reads copy from that. Reads at random rarely meet
-// a pack again while it is remembered.
+// Small files that a program reads one after the other often lie in one pack. After three of them, the next read
+// fetches the whole pack, and further reads copy from memory. Random reads rarely trigger this, because they seldom
+// hit the same pack again while it is remembered.
 
 const (
-	// rememberedPacks is how many packs are remembered, those that were read last.
+	// rememberedPacks is how many of the most recently read packs are remembered.
 	rememberedPacks = 16
-	// neighbourReads is how many files of a remembered pack are read by themselves.
+	// neighbourReads is how many files of a pack are read individually before the whole pack is fetched.
 	neighbourReads = 3
 )
 
@@ -35,7 +35,7 @@ type Reader struct {
 	Cache   *cache.Cache
 	// Valid reports whether the session is certainly alive, so that cached bytes may be used.
 	Valid func() bool
-	// Turn has a weight of 1. A copy holds it while it gets its memory, so that no two wait for each other's.
+	// Turn has a weight of 1. CopyOut holds it while acquiring memory, so that two copies cannot deadlock on memory.
 	Turn *semaphore.Weighted
 
 	mu   sync.Mutex
@@ -47,7 +47,7 @@ type remembered struct {
 	stripes *stripeio.Object
 	ahead   cache.Stream
 	of      rfs.InodeID // the file that was read last
-	files   int         // that were read one by one
+	files   int         // number of files that were read individually
 }
 
 // whole says that a pack has no holes.
@@ -64,7 +64,7 @@ func (r *Reader) Read(ctx context.Context, file *stripeio.Object, at attr.Place,
 	return pk.stripes.Read(ctx, 0, at.Off+off, p, whole, nil)
 }
 
-// Ahead begins to fetch the bytes of a forecast, which has the pack's offsets.
+// Ahead starts fetching the bytes of a forecast, whose offsets are relative to the pack.
 func (r *Reader) Ahead(file *stripeio.Object, at attr.Place, fc cache.Forecast) {
 	r.visit(file, at).ahead.FetchFor(fc)
 }
@@ -74,8 +74,8 @@ func (r *Reader) ReadAlone(ctx context.Context, file *stripeio.Object, at attr.P
 	return r.Targets.Object(at.Pack, at.Layout(file.Layout)).For(file.Account()).Read(ctx, 0, at.Off+off, p, whole, nil)
 }
 
-// visit returns the pack of a file that is about to be read. It begins to fetch all of the pack if the file has enough
-// neighbours that were read.
+// visit returns the pack of a file that is about to be read. It starts fetching the whole pack once enough of its
+// files have been read.
 func (r *Reader) visit(file *stripeio.Object, at attr.Place) (p *remembered) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -84,7 +84,7 @@ func (r *Reader) visit(file *stripeio.Object, at attr.Place) (p *remembered) {
 		r.last = slices.Delete(r.last, i, i+1)
 	} else {
 		p = &remembered{stripes: r.Targets.Object(at.Pack, at.Layout(file.Layout)).For(file.Account())}
-		p.ahead.Init(r.Cache.NewFile(p.stripes, nil, new(sync.Mutex))) // nobody writes it, so that it needs no owner
+		p.ahead.Init(r.Cache.NewFile(p.stripes, nil, new(sync.Mutex))) // a pack is never written, so it needs no owner
 	}
 	if r.last = append(r.last, p); len(r.last) > rememberedPacks {
 		r.last[0].ahead.Drop()
@@ -95,16 +95,16 @@ func (r *Reader) visit(file *stripeio.Object, at attr.Place) (p *remembered) {
 		p.files++
 	}
 	if p.files > neighbourReads && p.ahead.Fetch(capacity(p.stripes.Layout)) {
-		p.files = 0 // if its memory is wanted for something else, the pack is not fetched again at once
+		p.files = 0 // so that an evicted pack is not fetched again right away
 	}
 	return p
 }
 
-// capacity returns the most bytes that a pack has: one row of cells.
+// capacity returns the maximum size of a pack, which is one row of cells.
 func capacity(l rfs.Layout) int64 { return int64(l.K) * int64(l.Cell) }
 
 // Largest returns the size of the largest file that goes into a pack. A file of more than half a pack would gain
-// nothing there. Clients before cluster version 7 can only copy a file of one cell out again.
+// nothing there. Clients before cluster version 7 cannot unpack a file that is larger than one cell.
 func Largest(m *placement.Map, l rfs.Layout) int64 {
 	if !m.Has(placement.Version7) {
 		return int64(l.Cell)

@@ -22,17 +22,17 @@ import (
 )
 
 const (
-	// writeTime is how long a report of names waits for the targets at a time.
+	// writeTime is the timeout of one attempt to write the queued files, for which a report of names waits.
 	writeTime = 5 * time.Second
-	// slowTime is how long Add refuses files after the targets were slower than that.
+	// slowTime is how long Add refuses files after an attempt has timed out.
 	slowTime = 15 * time.Second
 	// maxWaiting bounds the bytes of the files that wait, and so the space that a client takes from the targets'
 	// reserves.
 	maxWaiting = 32 << 20
 	// atOnce is how many packs or files are written in parallel.
 	atOnce = 16
-	// maxSpan bounds how far the inode number of a file is from that of its pack's first one. The metadata leader
-	// reads all inodes between them to rewrite a pack.
+	// maxSpan bounds the distance between the inode numbers of a pack's first file and of any other member. The
+	// metadata leader reads all inodes in between when it rewrites a pack.
 	maxSpan = 1 << 16
 )
 
@@ -44,7 +44,7 @@ type Names interface {
 
 // A File is a handle of a new or overwritten file. The Writer calls it without a lock.
 type File interface {
-	// Stripes returns the file's object, which has a reserved inode number. Names are reported in the order of these.
+	// Stripes returns the file's object, whose id is a reserved inode number. Names are reported in order of that id.
 	Stripes() *stripeio.Object
 	// Content calls do with the file's content, which does not change meanwhile.
 	Content(do func(Content))
@@ -55,7 +55,7 @@ type File interface {
 
 // Content is a file's bytes at one moment. It is zero if the file cannot go into a pack.
 type Content struct {
-	Buffer *cache.Buffer // has all bytes
+	Buffer *cache.Buffer // holds the whole file
 	Size   int64
 	Edits  uint64 // differs after each change
 }
@@ -63,7 +63,7 @@ type Content struct {
 // A Member is a file in a pack that is being written.
 type Member struct {
 	File    File
-	Content Content // that went into the pack
+	Content Content // the content that was copied into the pack
 	Place   attr.Place
 	Ended   bool // set by Writer.End: the name has its place, and the handle is closed
 }
@@ -75,7 +75,7 @@ type Pack struct {
 	size    int64
 }
 
-// A Writer has the files that wait for a pack. Its methods may be called from any goroutine.
+// A Writer queues small files and writes them as packs. Its methods may be called from any goroutine.
 type Writer struct {
 	Names   Names
 	Targets *stripeio.Targets
@@ -95,7 +95,7 @@ type Writer struct {
 
 type waiter struct {
 	file   File
-	closed bool // by its program; else it was only flushed
+	closed bool // the program has closed the file, not just flushed it
 }
 
 // Add queues a file for the next Write, and withholds its name. It returns false if the caller has to write the file
@@ -105,7 +105,7 @@ func (w *Writer) Add(f File, size int64, closed bool) bool {
 	defer w.mu.Unlock()
 	if _, again := w.waiting[f.Stripes()]; again {
 		size = 0
-	} else if f.Stripes().Owed.Load() { // a Write has the file, and is about to release its name
+	} else if f.Stripes().Owed.Load() { // a running Write is handling the file, and is about to release its name
 		return false
 	}
 	if w.bytes+size > maxWaiting || time.Now().Before(w.slow) || !w.Targets.HasPlenty() || !w.Names.HoldName(f.Stripes().File) {
@@ -116,7 +116,7 @@ func (w *Writer) Add(f File, size int64, closed bool) bool {
 	return true
 }
 
-// put is called with mu held.
+// put queues x, unless its file is already queued as closed. mu is held.
 func (w *Writer) put(x waiter) {
 	if w.waiting == nil {
 		w.waiting = map[*stripeio.Object]waiter{}
@@ -126,7 +126,8 @@ func (w *Writer) put(x waiter) {
 	}
 }
 
-// TryWrite is Write, unless one is under way: the next report of names then has its files.
+// TryWrite is like Write, but does nothing if a write is already under way. That write's files then go into the next
+// report of names.
 func (w *Writer) TryWrite() {
 	if w.Turn.TryAcquire(1) {
 		defer w.Turn.Release(1)
@@ -216,7 +217,7 @@ func (w *Writer) divide(files []waiter) (packs []*Pack) {
 		if x.closed {
 			x.file.Content(func(c Content) { m.Content = c })
 		}
-		if m.Content.Buffer == nil || !w.Names.HoldName(o.File) { // without its name the file was removed
+		if m.Content.Buffer == nil || !w.Names.HoldName(o.File) { // HoldName fails if the file was removed
 			continue
 		}
 		p := open[o.Layout.Pool]

@@ -16,7 +16,7 @@ import "rfs"
 type Buffer struct {
 	Layout rfs.Layout
 	Stripe uint32
-	Shards []Shard // k
+	Shards []Shard // the k data shards
 }
 
 // New returns an empty buffer.
@@ -26,7 +26,7 @@ func New(l rfs.Layout, stripe uint32) *Buffer {
 	return b
 }
 
-// Reuse makes a released or zero buffer the empty buffer of a stripe.
+// Reuse reinitializes a released or zero Buffer as an empty buffer for the given stripe.
 func (b *Buffer) Reuse(l rfs.Layout, stripe uint32) {
 	if cap(b.Shards) < int(l.K) {
 		b.Shards = make([]Shard, l.K)
@@ -63,7 +63,8 @@ func (b *Buffer) Write(i uint8, p []byte, in int64) {
 	}
 }
 
-// WriteToHeap is Write for all shards that takes memory from the heap. Only Partial versions can carry such a buffer.
+// WriteToHeap is like Write, but writes all shards, and allocates their memory on the heap. Such a buffer can only be
+// sent as Partial versions.
 func (b *Buffer) WriteToHeap(p []byte, in int64) {
 	for i := range b.Layout.K {
 		s := &b.Shards[i]
@@ -84,8 +85,8 @@ func CopyShard(l rfs.Layout, dst []byte, i uint8, p []byte, in int64) {
 	}
 }
 
-// Ranges yields the file offsets at which each run of dirty bytes begins and ends, shard by shard. A run ends with its
-// cell.
+// Ranges yields the start and end file offsets of each run of dirty bytes, shard by shard. Runs are split at cell
+// boundaries.
 func (b *Buffer) Ranges(yield func(off, end int64) bool) {
 	l, start := b.Layout, b.Start()
 	for i := range b.Shards {
@@ -174,13 +175,13 @@ func EachPiece(l rfs.Layout, in int64, n int, f func(shard uint8, off uint32, at
 	}
 }
 
-// ShardRange returns the bytes of the shard that file range [in, in+n) of a
-// stripe touches: they are contiguous, as cells of one shard follow each other.
+// ShardRange maps the range [in, in+n) of a stripe to the range that it touches in one shard. The result is
+// contiguous, because a shard stores its cells back to back.
 func ShardRange(l rfs.Layout, in int64, n int, shard uint8) (off, end uint32) {
 	return l.ShardLen(shard, in), l.ShardLen(shard, in+int64(n))
 }
 
-// ClassSize is what the arena takes for n bytes: a power of two of blocks.
+// ClassSize returns how much the arena allocates for n bytes: a power-of-two number of blocks.
 func ClassSize(n uint32) int64 {
 	size := int64(rfs.BlockSize)
 	for size < int64(n) {

@@ -2,7 +2,7 @@ package stripebuf
 
 import "slices"
 
-// Extents is a set of bytes: ranges in order, disjoint, not adjacent.
+// Extents is a set of byte offsets, stored as sorted ranges that neither overlap nor touch.
 type Extents[T uint32 | int64] []Extent[T]
 
 // An Extent is the bytes from Off up to, not including, End.
@@ -50,7 +50,7 @@ func (e *Extents[T]) Cut(off, end T) {
 	for i := s.Find(off); i < len(s) && s[i].Off < end; {
 		x := s[i]
 		switch {
-		case x.End <= off: // only touches
+		case x.End <= off: // adjacent, but not overlapping
 			i++
 		case x.Off < off && x.End > end:
 			s[i].End = off

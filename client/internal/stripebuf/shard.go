@@ -8,15 +8,15 @@ import (
 	"rfs/transport"
 )
 
-// A Shard is the part of a Buffer on one data shard. Its memory consists of windows on
-// the shard, which cover all dirty bytes. A stream has one window, which grows.
-// Scattered writes have one each, so that many of them fit before memory is short.
+// A Shard is the part of a Buffer on one data shard. Its memory consists of windows onto the shard, which cover all
+// dirty bytes. Sequential writes share one growing window. Scattered writes get a small window each, so that many of
+// them fit in memory.
 type Shard struct {
 	windows []window // in order, disjoint, not empty
 	Dirty   Extents[uint32]
 }
 
-// A window is memory for the bytes of a shard from base on: whole blocks, a power of two of them.
+// A window is memory for the bytes of a shard starting at base. Its size is a power-of-two number of blocks.
 type window struct {
 	buf  transport.Buf
 	base uint32
@@ -36,7 +36,7 @@ func (s *Shard) first(off uint32) int {
 	return sort.Search(len(s.windows), func(i int) bool { return s.windows[i].end() > off })
 }
 
-// windowOf returns the window that has all of [off, end), or nil.
+// windowOf returns the window that contains [off, end), or nil.
 func (s *Shard) windowOf(off, end uint32) *window {
 	if i := s.first(off); i < len(s.windows) && s.windows[i].base <= off && end <= s.windows[i].end() {
 		return &s.windows[i]
@@ -44,7 +44,7 @@ func (s *Shard) windowOf(off, end uint32) *window {
 	return nil
 }
 
-// Has reports whether one window has all of [off, end).
+// Has reports whether a single window contains [off, end).
 func (s *Shard) Has(off, end uint32) bool { return s.windowOf(off, end) != nil }
 
 // InPlace returns the arena memory that has all of [off, end), and the offset of these bytes in it. It returns nil if
@@ -75,7 +75,7 @@ func (s *Shard) Bytes(off, end uint32) []byte {
 	return w.buf.Bytes()[off-w.base : end-w.base]
 }
 
-// Read copies [off, off+len(p)) of the shard, which windows cover, to p.
+// Read copies [off, off+len(p)) of the shard to p. Windows must cover that range.
 func (s *Shard) Read(p []byte, off uint32) {
 	for i := s.first(off); len(p) > 0; i++ {
 		w := &s.windows[i]
@@ -84,9 +84,10 @@ func (s *Shard) Read(p []byte, off uint32) {
 	}
 }
 
-// WindowFor returns the window that the shard needs for [off, end). If an existing window has the range, it is that
-// one. For a long write, or when the windows would cover half the shard, it is the whole shard. Otherwise it is a new
-// window. If that absorbs windows that it touches, it is four times as long as they are, so that growth copies little.
+// WindowFor returns the window that the shard needs for [off, end). That is an existing window if one contains the
+// range. It is the whole shard for a long write, or if the windows would cover more than half the shard. Otherwise it
+// is a new window. A new window absorbs the windows that it touches, and is at least four times as large as each, so
+// that growing copies few bytes.
 func (s *Shard) WindowFor(off, end, unit uint32, long bool) (base, size uint32) {
 	if w := s.windowOf(off, end); w != nil {
 		return w.base, w.end() - w.base
@@ -105,7 +106,7 @@ func (s *Shard) WindowFor(off, end, unit uint32, long bool) (base, size uint32) 
 			size = max(size, 4*(w.end()-w.base))
 		}
 	}
-	for again := true; again; { // until it contains each window that it meets
+	for again := true; again; { // grow the window until it fully contains every window that it overlaps
 		for base+size < end {
 			size *= 2
 		}

@@ -33,7 +33,7 @@ const (
 	probeMin, probeMax = 50 * time.Millisecond, time.Second
 )
 
-// sizeClass returns the index of a pace for READs of n bytes: short ones are measured apart from longer ones.
+// sizeClass returns the index of the pace for READs of n bytes. Short and long READs are measured separately.
 func sizeClass(n uint32) int {
 	if n > ring.ShortRead {
 		return 1
@@ -44,9 +44,9 @@ func sizeClass(n uint32) int {
 // A pace measures how fast a target answers READs of one size class. It has no lock, so one of two concurrent updates
 // may be lost.
 type pace struct {
-	mean     atomic.Int64 // time to an answer in ns, exponentially weighted; 0: there was none yet
-	last     atomic.Int64 // time to the last answer in ns
-	busy     atomic.Int64 // as mean, but without the time in which the target answered earlier READs of this client
+	mean     atomic.Int64 // exponentially weighted mean latency in ns; 0 before the first answer
+	last     atomic.Int64 // latency of the last answer in ns
+	busy     atomic.Int64 // like mean, but excluding the time spent queued behind this client's earlier READs
 	inFlight atomic.Int64 // READs that wait for an answer
 	silent   atomic.Int64 // since when an answer is outstanding, in ns since 1970; 0 if none is
 	slow     atomic.Bool
@@ -58,7 +58,7 @@ func (p *pace) begin(now time.Time) {
 	p.silent.CompareAndSwap(0, now.UnixNano())
 }
 
-// answered notes the time of an answer. A single late one changes little.
+// answered records the latency of an answer. A single outlier has little effect on the means.
 func (p *pace) answered(now time.Time, took time.Duration) {
 	weigh(&p.busy, min(took, time.Duration(now.UnixNano()-p.silent.Load())))
 	if p.inFlight.Add(-1) > 0 {
@@ -78,14 +78,15 @@ func weigh(mean *atomic.Int64, took time.Duration) {
 	mean.Store(old + (min(d, 4*old)-old)/8)
 }
 
-// gaveUp notes that the client waits no longer. If it waited much longer than usual, the target stays silent.
+// gaveUp records that the client has stopped waiting for a READ. If it waited much longer than usual, the target still
+// counts as silent.
 func (p *pace) gaveUp(took time.Duration) {
 	if p.inFlight.Add(-1) == 0 && took < max(time.Duration(4*p.mean.Load()), worthwhile) {
 		p.silent.Store(0)
 	}
 }
 
-// probed notes the answer to a probe, which counts as much as all before.
+// probed records the latency of a probe, which weighs as much as all earlier samples together.
 func (p *pace) probed(took time.Duration) {
 	p.silent.Store(0)
 	p.last.Store(int64(took))
@@ -93,7 +94,7 @@ func (p *pace) probed(took time.Duration) {
 	p.busy.Store((p.busy.Load() + int64(took)/(p.inFlight.Load()+1)) / 2)
 }
 
-// expected returns how long the next READ will take, in ns: at least as long as the target is silent already.
+// expected estimates the latency of the next READ in ns. It is at least as long as the target has been silent.
 func (p *pace) expected(now int64) int64 { return p.orSilence(p.mean.Load(), now) }
 
 // orSilence returns d, or the duration of the target's silence if that is longer.
@@ -104,10 +105,10 @@ func (p *pace) orSilence(d, now int64) int64 {
 	return d
 }
 
-// readers is the client's experience with the READs of one size class to all targets.
+// readers holds the statistics of READs of one size class, across all targets.
 type readers struct {
-	all    pace         // of all targets; stands in for that of a target without answers
-	credit atomic.Int64 // READs that reads around slow targets may still cost
+	all    pace         // mean over all targets; used for a target that has not answered yet
+	credit atomic.Int64 // how many more READs may be spent on reading around slow targets
 }
 
 // read sends a READ for a range of a shard, and notes how long the answer takes.
@@ -115,7 +116,7 @@ func (ts *Targets) read(ctx context.Context, id rfs.TargetID, hdr []byte, dst tr
 	return ts.readAs(ctx, sizeClass(uint32(len(dst.Bytes()))), id, hdr, dst, into)
 }
 
-// readAs is read for a READ that counts in a size class.
+// readAs is like read, but with an explicit size class.
 func (ts *Targets) readAs(ctx context.Context, class int, id rfs.TargetID, hdr []byte, dst transport.Buf, into []byte) (transport.Reply, error) {
 	conn, err := ts.conn(ctx, id)
 	if err != nil {
@@ -139,9 +140,9 @@ func (ts *Targets) readAs(ctx context.Context, class int, id rfs.TargetID, hdr [
 
 // forecast finds the slow members of the fetch's slot.
 //
-// To read around a target takes an answer of a parity target and k pieces, of which the fetch reads some anyway. A
-// target becomes slow when it takes longer than all these READs one after the other, and stops being slow at two
-// thirds of that.
+// Reading around a target needs an answer from a parity target plus k pieces, some of which the fetch reads anyway. A
+// target becomes slow when it takes longer than all these READs would in sequence. It stops being slow at two thirds
+// of that threshold.
 func (r *Fetch) forecast() {
 	longest, work := uint32(0), int64(r.obj.Layout.K)+3
 	for i := range r.pieces {
@@ -156,7 +157,7 @@ func (r *Fetch) forecast() {
 		most, doubt = max(most, r.times[i]), doubt || p.slow.Load()
 	}
 	if r.usual = time.Duration(most); r.usual <= worthwhile && !doubt {
-		return // as nearly always
+		return // the common case
 	}
 	r.sorted = r.sorted[:0]
 	for i, t := range r.times {
@@ -187,9 +188,9 @@ func (r *Fetch) forecast() {
 	}
 }
 
-// isOutpaced reports whether k members of the slot get through READs twice as fast as a target. If they do not, the
-// target is late only because this client's READs happen to queue there, and reads around it would move a longer queue
-// elsewhere.
+// isOutpaced reports whether k members of the slot serve READs twice as fast as the target with the pace p. If not,
+// that target is late only because this client's READs happen to queue there, and reading around it would just create
+// a longer queue elsewhere.
 func (r *Fetch) isOutpaced(p *pace) bool {
 	busy, faster := p.orSilence(p.busy.Load(), time.Now().UnixNano()), 0
 	for i, other := range r.paces {
@@ -236,7 +237,7 @@ func (r *Fetch) earn() {
 	}
 }
 
-// spend counts a READ that a read around a slow target costs.
+// spend charges one READ to the credit, if pc is being read around a slow target.
 func (r *Fetch) spend(pc *piece) {
 	if errors.Is(pc.why, errAround) {
 		r.ts.readers[r.class].credit.Add(-1)
@@ -257,7 +258,7 @@ func (r *Fetch) probe(i int) {
 	}
 	t := r.slot.Members[i]
 	hdr := wire.AppendRead(nil, &wire.Read{Common: r.common(uint8(i)), Off: pc.off, N: pc.end - pc.off})
-	ts := r.ts // the fetch is free before the probe ends
+	ts := r.ts // r may be freed before the probe ends
 	ts.work.Go(func() {
 		defer buf.Release()
 		ctx, cancel := context.WithTimeout(ts.work.Ctx, ts.cfg.CallTimeout)

@@ -15,19 +15,19 @@ import (
 	"rfs/transport/wire"
 )
 
-// A Batch is the first try of many short reads, with one READ for each target. It is the first round of a Fetch and no
-// more: Object.Read has to repeat a read that needs a rebuild, a new map, or the slot's leader. One goroutine uses a
-// Batch, once.
+// A Batch is a first attempt at many short reads, with one READ for each target. It does only the first round of a
+// Fetch. A read that needs a rebuild, a new map or the slot's leader must be retried with Object.Read. A Batch is used
+// once, by one goroutine.
 type Batch struct {
 	ts       *Targets
 	m        *placement.Map
 	reads    []batchRead
 	parts    []batchPart
-	messages []*message                // beyond its length are those of earlier batches
-	open     map[rfs.TargetID]*message // the last one to each target
+	messages []*message                // the spare capacity keeps earlier batches' messages for reuse
+	open     map[rfs.TargetID]*message // the latest message to each target
 	fast     map[rfs.TargetID]bool
-	asked    []rfs.TargetID // of the messages
-	detour   detour         // of the slot that is expected to take longest, which stands for all
+	asked    []rfs.TargetID // the targets of the messages
+	detour   detour         // the detour of the slot expected to be slowest, used for the whole batch
 	sending  sync.WaitGroup
 }
 
@@ -39,16 +39,16 @@ type batchRead struct {
 	in       int64
 	p        []byte
 	must     Expected
-	from, to int          // its parts
+	from, to int          // the read's parts are Batch.parts[from:to]
 	left     atomic.Int32 // parts without an answer
 }
 
-// A batchPart is what a read wants of one cell.
+// A batchPart is the part of a read that lies in one cell.
 type batchPart struct {
 	read   int
 	shard  uint8
-	off, n uint32 // in the shard
-	got    []byte // in a message's buffer; nil: it has not come
+	off, n uint32 // offset and length in the shard
+	got    []byte // points into a message's buffer; nil until the bytes arrive
 }
 
 // A message is a READ with a range for each of its parts.
@@ -57,9 +57,9 @@ type message struct {
 	parts    []int
 	bytes    uint32
 	hdr, rep []byte
-	buf      transport.Buf // it lasts as long as the batch: a read may wait for a part from another target
+	buf      transport.Buf // kept until the batch ends, since a read may still wait for another target
 
-	// One answer at a time is checked as a fetch of one piece.
+	// Scratch space for checking each answer as if it were a fetch of one piece.
 	fetch    Fetch
 	piece    [1]piece
 	rangeBuf rangeBuf
@@ -86,7 +86,8 @@ func (ts *Targets) NewBatch() *Batch {
 	return b
 }
 
-// Add takes a read with the arguments of Object.Read, if it is short, and its targets are up and fast.
+// Add adds a read with the arguments of Object.Read. It returns false unless the read is short, and its targets are up
+// and fast.
 func (b *Batch) Add(id int, o *Object, stripe uint32, in int64, p []byte, must Expected) bool {
 	_, slot, err := b.m.Slot(o.Layout, stripe)
 	if err != nil || len(p) > ring.ShortRead {
@@ -114,7 +115,8 @@ func (b *Batch) Add(id int, o *Object, stripe uint32, in int64, p []byte, must E
 	return true
 }
 
-// isFast reports whether a Fetch would ask a member of a slot. A target's first read in the batch decides.
+// isFast reports whether a Fetch would ask this member of the slot instead of reading around it. The result is cached
+// per target for the batch.
 func (b *Batch) isFast(o *Object, slot *placement.Slot, shard uint8) bool {
 	fast, known := b.fast[slot.Members[shard]]
 	if !known {
@@ -130,7 +132,7 @@ func (b *Batch) isFast(o *Object, slot *placement.Slot, shard uint8) bool {
 	return fast
 }
 
-// messageFor returns a message to the target of a READ that has space for its range.
+// messageFor returns a message to req's target that has room for req's range.
 func (b *Batch) messageFor(req *wire.Read) *message {
 	m := b.open[req.Target]
 	if m != nil && len(m.parts) < wire.MaxRanges && m.bytes+req.N <= wire.MaxRangeBytes {
@@ -147,12 +149,13 @@ func (b *Batch) messageFor(req *wire.Read) *message {
 	return m
 }
 
-// A Reader hears of the reads of a batch, by the ids from Add. Its methods are called from several goroutines.
+// A Reader receives the results of a batch's reads, identified by the ids passed to Add. Its methods are called from
+// several goroutines.
 type Reader interface {
 	// Wants reports whether the bytes that have just come for a read may be used.
 	Wants(id int) bool
-	// Done ends a read, as soon as its own targets have answered. With ok its buffer has the bytes; else that is
-	// unchanged.
+	// Done is called as soon as the read's own targets have answered. If ok is true, the read's buffer holds the
+	// bytes. Otherwise the buffer is unchanged.
 	Done(id int, ok bool)
 }
 
@@ -185,7 +188,7 @@ func growStack() {
 	runtime.KeepAlive(&frame)
 }
 
-// exchange sends a message, and ends each read whose last part it brings.
+// exchange sends a message, and completes each read that was waiting only for this answer.
 func (b *Batch) exchange(ctx context.Context, m *message, to Reader) {
 	answers, payload := b.send(ctx, m)
 	for _, i := range m.parts {
@@ -199,8 +202,8 @@ func (b *Batch) exchange(ctx context.Context, m *message, to Reader) {
 	}
 }
 
-// send returns the target's answers and their payload, or nothing. It never waits for memory: other batches keep
-// theirs while they wait.
+// send returns the target's answers and their payload, or nil on failure. It never waits for memory, because batches
+// hold on to their memory while they wait and could deadlock.
 func (b *Batch) send(ctx context.Context, m *message) (answers, payload []byte) {
 	ts, mem := b.ts, &b.ts.cfg.Memory
 	if !mem.ReadShare.TryAcquire(stripebuf.ClassSize(m.bytes)) {
@@ -227,8 +230,8 @@ func (b *Batch) send(ctx context.Context, m *message) (answers, payload []byte) 
 	return rep.Header, buf.Bytes()
 }
 
-// acceptAnswer gives part i its bytes if the first of the answers passes the checks of a fetch. It returns the other
-// answers, and their payload.
+// acceptAnswer consumes the first of the answers, and gives its bytes to part i if they pass the checks of a fetch. It
+// returns the remaining answers and payload.
 func (m *message) acceptAnswer(b *Batch, i int, answers, payload []byte) (_, _ []byte) {
 	x, r, pc := &b.parts[i], &m.fetch, &m.piece[0]
 	read := &b.reads[x.read]

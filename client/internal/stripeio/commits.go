@@ -17,7 +17,7 @@ import (
 // needs this client's versions complete. A SYNC takes them along. A lost hint costs a reader one RESOLVE.
 type commits struct {
 	ts   *Targets
-	kick chan struct{} // capacity 1: hints wait
+	kick chan struct{} // signals that hints are queued; capacity 1
 
 	mu sync.Mutex
 	by map[rfs.TargetID]*hints
@@ -25,9 +25,9 @@ type commits struct {
 
 // hints is the queue of COMMIT hints for one target.
 type hints struct {
-	sending chan struct{}      // capacity 1, full while hints are on their way: one sender at a time
+	sending chan struct{}      // admits one sender at a time; capacity 1, full while hints are in flight
 	entries []wire.CommitEntry // guarded by commits.mu
-	taken   uint64             // how often a sender has taken them; guarded by commits.mu
+	taken   uint64             // how often a sender has drained entries; guarded by commits.mu
 	batch   []wire.CommitEntry // batch and hdr belong to the sender
 	hdr     []byte
 }
@@ -75,8 +75,7 @@ func (c *commits) run() {
 	}
 }
 
-// PushCommits sends all queued hints, and returns when the targets have answered these and those that were on their
-// way.
+// PushCommits sends all queued hints. It returns when the targets have answered them and any hints already in flight.
 func (ts *Targets) PushCommits(ctx context.Context) {
 	c := &ts.commits
 	var wg sync.WaitGroup

@@ -5,7 +5,8 @@ import (
 	"rfs/placement"
 )
 
-// fewNodes is the size of a cluster of which a client reaches all nodes with its first few stripes.
+// fewNodes is the largest cluster for DialAhead. In such a cluster, a client's first few stripes reach all nodes
+// anyway.
 const fewNodes = 16
 
 // DialAhead connects to the nodes of the targets that are up, in the background, unless the cluster is large.

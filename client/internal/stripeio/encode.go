@@ -121,7 +121,7 @@ func (w *version) nextPartial(ctx context.Context, b *stripebuf.Buffer, at *curs
 	w.reset()
 	masks = masks && scattered(b) && w.ts.Map().Has(placement.Version3)
 	most := segmentsMax
-	if masks { // the last segment may need one, too
+	if masks { // leave room for the last segment's mask
 		most--
 	}
 	total := uint32(0)
@@ -167,8 +167,8 @@ func (w *version) attachPayload(ctx context.Context, b *stripebuf.Buffer, total 
 	return nil
 }
 
-// overlay fills in the parts of a Partial version from w.segs, in order of their
-// shards, and the payload of those that are not Zero.
+// overlay fills in the parts of a Partial version from w.segs, which are sorted by shard. whole is the payload of the
+// segments that are not Zero.
 func (w *version) overlay(whole view) {
 	k := int(w.obj.Layout.K)
 	at := 0
@@ -191,7 +191,7 @@ func (w *version) overlay(whole view) {
 		}
 		w.ranges = append(w.ranges, [3]int{int(shard), firstCRC, len(w.crcs)})
 	}
-	for _, r := range w.ranges { // w.crcs does not move any more
+	for _, r := range w.ranges { // slice w.crcs only now, because append may have reallocated it
 		w.parts[r[0]].crcs = w.crcs[r[1]:r[2]]
 	}
 	w.ranges = w.ranges[:0]

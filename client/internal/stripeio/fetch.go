@@ -27,23 +27,23 @@ type Fetch struct {
 	stripe      uint32
 	pieces      []piece // by data shard
 	budget      *semaphore.Weighted
-	reserved    int64 // of budget
+	reserved    int64 // bytes acquired from budget
 	done        chan int
-	asked       []rfs.TargetID // memory for the targets of a watch
-	sentCommits bool           // this client's COMMITs were sent: the leader has to decide about the rest
-	pages       *Pages         // nil: the bytes are not for a kernel's page cache
+	asked       []rfs.TargetID // scratch space for the targets of a watch
+	sentCommits bool           // this client's COMMITs were sent, so the leader must settle any remaining doubt
+	pages       *Pages         // nil unless the bytes are for a kernel's page cache
 
-	// of the map that the round uses
+	// the map and slot that the current round uses
 	m    *placement.Map
 	slot *placement.Slot
 
 	// the forecast for READs of this size (around.go)
 	class         int
 	slow          rfs.ShardSet  // members that are slow
-	usual         time.Duration // the others take no longer
+	usual         time.Duration // the highest expected latency among the other members
 	paces         []*pace       // by member
-	times, sorted []int64       // in ns
-	direct        bool          // slow targets are asked, too: reading around them failed
+	times, sorted []int64       // expected latencies in ns
+	direct        bool          // ask slow targets too, instead of reading around them
 
 	inPlaceRead
 }
@@ -51,12 +51,12 @@ type Fetch struct {
 // A piece is the range of one data shard.
 type piece struct {
 	shard    uint8
-	off, end uint32 // on blocks; off == end: nothing wanted
+	off, end uint32 // block-aligned; equal if nothing is wanted from this shard
 	buf      transport.Buf
 	state    pieceState
 	reply    wire.ReadReply
 	hdr, rep []byte
-	why      error // of pieceLost
+	why      error // the reason for pieceLost or pieceBusy
 	empty    bool  // the shard has no version
 	corrupt  bool  // the target's bytes do not match their checksums: repair them
 }
@@ -69,7 +69,7 @@ const (
 	pieceRead                  // buf has the bytes
 	pieceUnresolved            // a version is not known complete: ask the leader
 	pieceStale                 // the map has changed
-	pieceBusy                  // the target cannot now
+	pieceBusy                  // the target is temporarily unavailable
 	pieceLost                  // to be rebuilt from the others
 )
 
@@ -95,7 +95,7 @@ func (o *Object) newFetch(stripe uint32, in int64, n int) (r *Fetch, need int64)
 	return r, need
 }
 
-// waitFetch returns a new fetch with its memory, for which it waits.
+// waitFetch returns a new fetch, after waiting for its memory.
 func (o *Object) waitFetch(ctx context.Context, stripe uint32, in int64, n int) (*Fetch, error) {
 	r, need := o.newFetch(stripe, in, n)
 	if err := r.getMemory(ctx, need); err != nil {
@@ -141,8 +141,8 @@ func (r *Fetch) Free() {
 	r.ts.fetches.Put(r)
 }
 
-// copyTo copies the fetched bytes to p, which begins at offset in of the stripe. If there is a loan, that gets them
-// instead.
+// copyTo copies the fetched bytes to p, which begins at offset in of the stripe. If loan is not nil, they are added to
+// the loan instead.
 func (r *Fetch) copyTo(p []byte, in int64, loan *zerocopy.Loan) {
 	if loan == nil {
 		r.ts.counts.Copied.Add(int64(len(p)))
@@ -157,9 +157,9 @@ func (r *Fetch) copyTo(p []byte, in int64, loan *zerocopy.Loan) {
 	})
 }
 
-// run reads all pieces. Each round asks the data targets for the missing pieces.
-// A piece that its target cannot give is rebuilt from the others. A piece of a
-// version that is not known complete waits for the leader's decision.
+// run reads all pieces. Each round asks the data targets for the missing pieces. If a target cannot deliver its piece,
+// the piece is rebuilt from the other shards. If a version is not known to be complete, the read waits for the
+// leader's decision.
 func (r *Fetch) run(ctx context.Context) error {
 	r.countFetched()
 	back := retryPause
@@ -215,8 +215,8 @@ func (r *Fetch) remap(ctx context.Context) (err error) {
 	return err
 }
 
-// round sends a READ for each idle piece and takes the answers. It does not ask a slow target, nor wait for one that
-// is suddenly much slower than usual, if the others suffice.
+// round sends a READ for each idle piece and collects the answers. If the other targets suffice for a rebuild, it
+// skips a slow target, and stops waiting for one that is suddenly much slower than usual.
 func (r *Fetch) round(ctx context.Context, news <-chan struct{}) {
 	open, last := 0, 0
 	for i := range r.pieces {
@@ -257,7 +257,7 @@ func (r *Fetch) round(ctx context.Context, news <-chan struct{}) {
 	}
 }
 
-// readBeside is readPiece in a new goroutine.
+// readBeside is the body of a goroutine that runs readPiece and then signals done.
 func (r *Fetch) readBeside(ctx context.Context, i int) {
 	growStack()
 	r.readPiece(ctx, i)
@@ -310,7 +310,8 @@ func (r *Fetch) spare() int {
 	return n
 }
 
-// slowAfter is the least time that a READ gets: four times as long as is usual in the slot.
+// slowAfter returns how long a READ may take before it counts as slow: four times the slot's usual latency, and at
+// least SlowRead.
 func (r *Fetch) slowAfter() time.Duration { return max(r.ts.cfg.SlowRead, 4*r.usual) }
 
 // readPiece asks a data target for its piece, and checks the answer.
@@ -358,7 +359,7 @@ func (r *Fetch) readPiece(ctx context.Context, i int) {
 
 func (r *Fetch) common(shard uint8) wire.Common { return r.obj.common(r.slot, r.stripe, shard) }
 
-// check compares the payload with its checksums, and puts zeros behind it.
+// check verifies the payload's checksums, and zeroes the rest of the piece's buffer.
 func (r *Fetch) check(pc *piece, t rfs.TargetID, rep transport.Reply) error {
 	reply, _, crcs, err := wire.DecodeReadReply(rep.Header)
 	if err != nil {
@@ -385,7 +386,7 @@ func (r *Fetch) verify(shard uint8, off uint32, p []byte, crcs wire.CRCs) error 
 	return fmt.Errorf("block %d of shard %v/%d/%d: %w", bad, r.obj.ID, r.stripe, shard, rfs.ErrCorrupt)
 }
 
-// mend gets the pieces that the round did not bring, and says whether another round is needed.
+// mend recovers the pieces that the round failed to read, and reports whether another round is needed.
 func (r *Fetch) mend(ctx context.Context) (again bool, err error) {
 	if r.any(pieceUnresolved) {
 		if err := r.resolve(ctx); err != nil {
@@ -423,8 +424,8 @@ func (r *Fetch) mend(ctx context.Context) (again bool, err error) {
 	return again, nil
 }
 
-// resolve removes doubt about versions of the stripe. For those of this client it
-// sends the waiting COMMITs; for others it asks the slot's leader to decide.
+// resolve settles the stripe's versions that are not known to be complete. For this client's own versions it first
+// sends the queued COMMITs. Otherwise it asks the slot's leader to decide.
 func (r *Fetch) resolve(ctx context.Context) error {
 	r.ts.counts.Resolves.Inc()
 	mine, highest := true, rfs.Tag{}

@@ -19,20 +19,20 @@ import (
 //	                 its bytes go to the leader
 //	                 it waits until all members have the stripe
 //
-// The client keeps the bytes until then. Without an answer it writes them itself, and does not wait for others for 1
-// to 60 s.
+// The client keeps the bytes until then. If it gets no answer, it writes them itself, and backs off from gathering for
+// 1 to 60 s.
 
 const (
-	// maxGathered is the most separate parts of a stripe in one GATHER: its header must fit a message.
+	// maxGathered limits the segments in one GATHER, whose header must fit in a message.
 	maxGathered = 512
-	// firstApart is how long the client writes a file's stripes by itself after others did not come. The time doubles
-	// up to lastApart.
+	// firstApart is the initial backoff after a failed GATHER, during which the client writes the file's stripes by
+	// itself. The backoff doubles up to lastApart.
 	firstApart, lastApart = time.Second, time.Minute
 )
 
-// apart is the pause after other clients have failed to send the rest of a stripe.
+// apart is the backoff after other clients have failed to send the rest of a stripe.
 type apart struct {
-	until time.Time // no GATHER before
+	until time.Time // no GATHER is sent before this time
 	pause time.Duration
 }
 
@@ -44,7 +44,7 @@ func (o *Object) Apart() bool {
 	return time.Now().Before(o.apart.until)
 }
 
-// note notes whether a stripe was gathered.
+// note resets the backoff if a stripe was gathered, and otherwise increases it.
 func (a *apart) note(gathered bool) {
 	if gathered {
 		*a = apart{}
@@ -59,8 +59,8 @@ var (
 	errOverlaid = errors.New("the stripe has overlays already")
 )
 
-// writeTogether has the slot's leader write b with the bytes of other clients. After an error the targets may have b
-// all the same.
+// writeTogether asks the slot's leader to write b together with the bytes of other clients. The targets may have
+// stored b even if it fails.
 func (w *version) writeTogether(ctx context.Context, b *stripebuf.Buffer) error {
 	o := w.obj
 	segs := segments(b)
@@ -102,8 +102,8 @@ func segments(b *stripebuf.Buffer) (segs []wire.Segment) {
 	return segs
 }
 
-// sendGather sends a GATHER to the slot's leader, and returns the header of the answer. src is nil, or has the next
-// bytes of the part.
+// sendGather sends a GATHER to the slot's leader, and returns the header of the answer. src is nil, or holds the next
+// chunk of this client's bytes.
 func (w *version) sendGather(ctx context.Context, g *wire.Gather, segs []wire.Segment, src transport.Buf) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, w.ts.cfg.CallTimeout)
 	defer cancel()
@@ -118,7 +118,7 @@ func (w *version) sendGather(ctx context.Context, g *wire.Gather, segs []wire.Se
 	return rep.Header, err
 }
 
-// awaitGathered returns when all members have the stripe. One of the clients, whose tag the version has, queues the
+// awaitGathered returns when all members have the stripe. The client whose tag was used for the version queues the
 // COMMIT hints.
 func (w *version) awaitGathered(ctx context.Context, g *wire.Gather, segs []wire.Segment) error {
 	o := w.obj

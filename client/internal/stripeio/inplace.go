@@ -14,18 +14,19 @@ import (
 	"rfs/transport/wire"
 )
 
-// A read in place has the targets write to a program's buffer. The cells of a shard are not adjacent there, so each
-// has a READ of its own.
+// An in-place read lets the targets write directly into a program's buffer. The cells of a shard are not adjacent
+// there, so each cell needs its own READ.
 //
 // The program can change the buffer at any time, so a wrong checksum there proves nothing. After any problem,
 // including a slow or missing target, the client waits for all READs and reads the whole range again through the
 // arena. Only that second read blames a target, rebuilds or repairs. Targets check each block before they send it, so
 // the buffer never gets bytes of another file.
 
-// A cellRead is the READ of a cell, or of a part of one. It is its own transport.Buf: the region outlives the call.
+// A cellRead is the READ of all or part of a cell. It implements transport.Buf without a refcount, because the region
+// outlives the call.
 type cellRead struct {
 	shard    uint8
-	off      uint32 // in the shard
+	off      uint32 // offset in the shard
 	dst      []byte
 	expected bool // the target must have some of these bytes
 	hdr, rep []byte
@@ -49,12 +50,14 @@ func (o *Object) ReadsInPlace(to *zerocopy.Region, off int64, n int) bool {
 	return o.fitsInPlace(to, off, n) && !o.ts.noRDMA.Load()
 }
 
-// fitsInPlace reports whether a range is as long as a cell, and whole blocks: checksums are of blocks.
+// fitsInPlace reports whether a range can be read in place. It must be at least a cell long, and block-aligned because
+// checksums cover whole blocks.
 func (o *Object) fitsInPlace(to *zerocopy.Region, off int64, n int) bool {
 	return to.Usable() && n >= int(o.Layout.Cell) && off%rfs.BlockSize == 0 && n%rfs.BlockSize == 0
 }
 
-// readInPlace reports whether it has read p, which lies in the region. If not, p may have any bytes of that range.
+// readInPlace tries to read directly into p, which lies in the region, and reports whether it succeeded. After a
+// failure, p may be partly overwritten with bytes of that range.
 func (o *Object) readInPlace(ctx context.Context, stripe uint32, in int64, p []byte, must Expected, to *zerocopy.Region) bool {
 	r, need := o.newFetch(stripe, in, len(p))
 	defer r.Free()
@@ -83,7 +86,7 @@ func (o *Object) readInPlace(ctx context.Context, stripe uint32, in int64, p []b
 	return !r.failed.Load()
 }
 
-// cut lays out the READs for p.
+// cut splits p into one READ for each cell.
 func (r *Fetch) cut(in int64, p []byte, must Expected) {
 	r.cells = r.cells[:0]
 	stripebuf.EachPiece(r.obj.Layout, in, len(p), func(shard uint8, off uint32, at, n int) {
@@ -91,7 +94,7 @@ func (r *Fetch) cut(in int64, p []byte, must Expected) {
 			r.cells = append(r.cells, cellRead{})[:len(r.cells)]
 		}
 		r.cells = r.cells[:len(r.cells)+1]
-		c := &r.cells[len(r.cells)-1] // it keeps the memory of its headers
+		c := &r.cells[len(r.cells)-1] // reuse the element's header buffers
 		c.shard, c.off, c.dst, c.expected = shard, off, p[at:at+n], in+int64(at) < must.End
 	})
 }
@@ -125,7 +128,7 @@ func (r *Fetch) expose(ctx context.Context, to *zerocopy.Region) (rdma bool, sha
 	return rdma, shards
 }
 
-// readCell reads a cell, and checks it in its place.
+// readCell reads a cell, and verifies its checksums in place.
 func (r *Fetch) readCell(ctx context.Context, c *cellRead, to *zerocopy.Region) {
 	n := uint32(len(c.dst))
 	c.hdr = wire.AppendRead(c.hdr[:0], &wire.Read{Common: r.common(c.shard), Off: c.off, N: n})

@@ -13,8 +13,8 @@ import (
 // listBytes is the memory for the answer to a LIST, in bytes.
 const listBytes = 256 << 10
 
-// listMember asks a member of a slot for the versions of at most most stripes, starting at stripe. The page is valid
-// until use returns.
+// listMember asks a member of a slot to list versions, starting at stripe. The parameter most limits the number of
+// stripes. The page is valid until use returns.
 func (o *Object) listMember(ctx context.Context, slot *placement.Slot, pos int, stripe, most uint32, use func(r wire.ListReply, page []byte) error) error {
 	ctx, cancel := context.WithTimeout(ctx, o.ts.cfg.CallTimeout)
 	defer cancel()
@@ -48,7 +48,7 @@ func (o *Object) listMember(ctx context.Context, slot *placement.Slot, pos int, 
 // not known to be complete.
 func (o *Object) Versions(ctx context.Context, stripe uint32) (all []byte, ok bool) {
 	all, doubt, ok := o.versions(ctx, stripe)
-	if ok && doubt != (rfs.Tag{}) { // a busy link loses COMMITs
+	if ok && doubt != (rfs.Tag{}) { // COMMITs can get lost on a busy link
 		if _, err := o.askLeader(ctx, wire.OpResolve, stripe, doubt); err == nil {
 			all, doubt, ok = o.versions(ctx, stripe)
 		}
@@ -56,7 +56,7 @@ func (o *Object) Versions(ctx context.Context, stripe uint32) (all []byte, ok bo
 	return all, ok && doubt == rfs.Tag{}
 }
 
-// versions also returns the highest tag that is not known to be complete, if there is one.
+// versions is one attempt of Versions. doubt is the highest tag that is not known to be complete, or zero.
 func (o *Object) versions(ctx context.Context, stripe uint32) (all []byte, doubt rfs.Tag, ok bool) {
 	m := o.ts.Map()
 	_, slot, err := m.Slot(o.Layout, stripe)
@@ -72,7 +72,7 @@ func (o *Object) versions(ctx context.Context, stripe uint32) (all []byte, doubt
 	return nil, rfs.Tag{}, false
 }
 
-// versionsIn is versions for the answer to a LIST that begins at the stripe.
+// versionsIn extracts the results of versions from the answer to a LIST that starts at the stripe.
 func (o *Object) versionsIn(r wire.ListReply, page []byte, stripe uint32) (all []byte, doubt rfs.Tag, err error) {
 	if r.Count == 0 {
 		return nil, doubt, nil

@@ -16,7 +16,7 @@ import (
 // mapNews tells waiting goroutines of newer cluster maps.
 type mapNews struct {
 	mu      sync.Mutex                    // held while a map is announced
-	epoch   rfs.Epoch                     // of the newest one
+	epoch   rfs.Epoch                     // epoch of the newest map
 	changed atomic.Pointer[chan struct{}] // closed when a newer map comes
 }
 
@@ -36,8 +36,7 @@ func (ts *Targets) MapChanged(m *placement.Map) {
 // nextMap returns a channel that is closed when the map changes after the call.
 func (ts *Targets) nextMap() <-chan struct{} { return *ts.news.changed.Load() }
 
-// refresh asks for the newest map. Without an answer the client goes on with the one that it has. The error is that of
-// ctx.
+// refresh asks for the newest map. Without an answer the client keeps its current map. It fails only if ctx has ended.
 func (ts *Targets) refresh(ctx context.Context) error {
 	_, err := ts.tryRefresh(ctx)
 	return err
@@ -57,7 +56,7 @@ func (ts *Targets) tryRefresh(ctx context.Context) (bool, error) {
 	return err == nil, nil
 }
 
-// awaitMap pauses for d or until news, and then asks for the newest map.
+// awaitMap sleeps for d or until news is closed, and then asks for the newest map.
 func (ts *Targets) awaitMap(ctx context.Context, d time.Duration, news <-chan struct{}) error {
 	if err := work.Pause(ctx, d, news); err != nil {
 		return err
@@ -65,7 +64,7 @@ func (ts *Targets) awaitMap(ctx context.Context, d time.Duration, news <-chan st
 	return ts.refresh(ctx)
 }
 
-// retryPause is the pause between the tries of a call to targets. Each caller has a copy.
+// retryPause is the backoff between retries of a call to targets. Each caller uses its own copy.
 var retryPause = pause.Growing{First: 5 * time.Millisecond, Last: 500 * time.Millisecond}
 
 // liveMembers yields the targets that a write to the slot goes to, with their positions: the members that are up, and

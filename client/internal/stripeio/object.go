@@ -21,8 +21,8 @@ type Object struct {
 	File   rfs.InodeID // the file that writes to the object, or ID if that is unknown
 	Layout rfs.Layout
 
-	// Owed says that close(2) has returned before the targets had the bytes. Targets then take them from their
-	// reserves (wire.FlagOwed).
+	// Owed says that close(2) has returned before the targets had the bytes. Targets may then use their reserved space
+	// to store them (wire.FlagOwed).
 	Owed atomic.Bool
 
 	// WriteBack is the context in which buffered bytes are written. It ends with the client.
@@ -32,9 +32,9 @@ type Object struct {
 	stripes atomic.Uint32 // see Stripes; stored with mu held
 
 	mu      sync.Mutex
-	sent    bool                    // a write has got a tag
-	clock   uint64                  // the highest clock in the tag of a write that is not reported; 0: none
-	touched Changes                 // since the last SYNC
+	sent    bool                    // at least one write was given a tag
+	clock   uint64                  // the highest clock among the tags of unreported writes, or 0
+	touched Changes                 // the changes since the last SYNC
 	old     map[rfs.TargetID]uint64 // by target, the newest page of another client that a write has made stale
 	apart   apart
 }
@@ -53,7 +53,7 @@ func (o *Object) Successor(id rfs.InodeID) *Object {
 	return next
 }
 
-// Stripes returns one more than the highest stripe of which the targets may have got bytes, or 0.
+// Stripes returns one more than the highest stripe that may have been sent to the targets, or 0.
 func (o *Object) Stripes() uint32 { return o.stripes.Load() }
 
 // WillSend counts a stripe in Stripes.
@@ -110,7 +110,7 @@ func (o *Object) key(stripe uint32, shard uint8) rfs.ShardKey {
 	return rfs.ShardKey{Inode: o.ID, Stripe: stripe, Shard: shard}
 }
 
-// common returns the first part of a request about a shard to the slot's member that has it.
+// common returns the common header of a request to the slot member that stores a shard.
 func (o *Object) common(slot *placement.Slot, stripe uint32, shard uint8) wire.Common {
 	return wire.Common{Target: slot.Members[shard], Key: o.key(stripe, shard), Pool: o.Layout.Pool, Slot: slot.ID, Epoch: slot.Epoch, Session: o.ts.Session()}
 }
@@ -121,7 +121,7 @@ func (o *Object) outdated(stripe uint32, had *placement.Slot) bool {
 	return err == nil && slot.Epoch > had.Epoch
 }
 
-// leaderOf returns the first part of a request about a stripe to its slot's leader.
+// leaderOf returns the common header of a request to the leader of a stripe's slot.
 func (o *Object) leaderOf(stripe uint32) (c wire.Common, err error) {
 	m := o.ts.Map()
 	pool, slot, err := m.Slot(o.Layout, stripe)

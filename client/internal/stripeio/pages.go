@@ -23,16 +23,17 @@ import (
 //	writer   outdate         the answer to a PREPARE numbers the newest page that it made stale
 //	         AwaitPages      AWAIT, before write(2) returns
 //
-// The writer holds no lock while it waits, and a store through a mapping does not wait at all: the kernel that has to
-// drop a page may have to write it first, and others may wait for that.
+// The writer holds no lock while it waits, and a store through a mapping does not wait at all. Either could deadlock:
+// a kernel may have to write a page back before it can drop it, while others wait for the drop.
 
-// Pages are the notes that targets keep of one read for a kernel.
+// Pages tracks the records that targets keep of one read into a kernel's page cache.
 type Pages struct {
 	obj  *Object
-	read uint32 // number of the READs
+	read uint32 // identifies this read in READ and DROPPED messages
 
 	mu sync.Mutex
-	// at has the targets that have noted the pages. It is nil if the cluster is too old for that. mu guards it.
+	// at is the set of targets that have recorded the pages. It is nil if the cluster is too old for that. mu guards
+	// it.
 	at map[rfs.TargetID]bool
 }
 
@@ -45,7 +46,7 @@ func (o *Object) NewPages() *Pages {
 	return pg
 }
 
-// Object returns the object whose targets keep the notes.
+// Object returns the object whose targets have recorded the pages.
 func (pg *Pages) Object() *Object { return pg.obj }
 
 // mark makes r one of the READs for the pages. pg may be nil.
@@ -81,7 +82,7 @@ func (pg *Pages) Dropped() {
 // for the following one.
 type drops struct {
 	mu sync.Mutex
-	by map[rfs.TargetID]*[]wire.CommitEntry // by target, while a goroutine sends there
+	by map[rfs.TargetID]*[]wire.CommitEntry // a target has a queue only while a goroutine is sending to it
 }
 
 // add sends an entry to the target, or queues it if another goroutine is already sending there.
@@ -102,7 +103,7 @@ func (d *drops) add(ts *Targets, t rfs.TargetID, e wire.CommitEntry) {
 	}
 }
 
-// next returns the queued entries. Without any the sender is done.
+// next dequeues the next batch. If the queue is empty, it removes the queue, and the sender must stop.
 func (d *drops) next(t rfs.TargetID, queue *[]wire.CommitEntry) (batch []wire.CommitEntry) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -114,8 +115,8 @@ func (d *drops) next(t rfs.TargetID, queue *[]wire.CommitEntry) (batch []wire.Co
 	return batch
 }
 
-// sayDropped tries again until the target has answered: writers wait for that. Otherwise only the end of the target or
-// of the session would free them.
+// sayDropped sends DROPPED, and retries until the target answers. Writers wait for this message, and would otherwise
+// be blocked until the target or the session goes away.
 func (ts *Targets) sayDropped(t rfs.TargetID, batch []wire.CommitEntry, hdr []byte) []byte {
 	hdr = wire.AppendCommit(hdr[:0], &wire.Common{Target: t, Session: ts.Session()}, batch)
 	back := retryPause
@@ -134,8 +135,7 @@ func (ts *Targets) sayDropped(t rfs.TargetID, batch []wire.CommitEntry, hdr []by
 	return hdr
 }
 
-// noteAwaited calls Config.Awaited for each file for whose pages, according to the answer to a DROPPED, a writer had
-// to wait.
+// noteAwaited decodes the answer to a DROPPED, and calls Config.Awaited for each file whose pages made a writer wait.
 func (ts *Targets) noteAwaited(batch []wire.CommitEntry, hdr []byte) {
 	awaited, err := wire.DecodeCommitReply(hdr, nil)
 	if err != nil {
@@ -148,7 +148,7 @@ func (ts *Targets) noteAwaited(batch []wire.CommitEntry, hdr []byte) {
 	}
 }
 
-// allPages stands for the number of the newest page.
+// allPages is a page number that covers all pages up to the newest.
 const allPages = math.MaxUint64
 
 // outdate records that a change has made other clients' pages stale, up to the page with that number on the target. It
@@ -210,5 +210,5 @@ func (o *Object) awaitPagesAt(ctx context.Context, t rfs.TargetID, number uint64
 	return nil
 }
 
-// maxAwaits is the most AWAITs under way: they take message credits that writes need.
+// maxAwaits limits the AWAITs in flight, because they use message credits that writes need.
 const maxAwaits = 32

@@ -12,9 +12,9 @@ import (
 	"rfs/placement"
 )
 
-// A READ has no timeout. A READ that is given up loses its place in the target's queue, and a rebuild sends k+1 others
-// in its stead, so timeouts would multiply the load just when the disks cannot bear it. A watch looks at late READs
-// now and then, and gives them up only if that helps:
+// A READ has no fixed timeout. An abandoned READ loses its place in the target's queue, and a rebuild sends k+1 READs
+// instead, so timeouts would multiply the load just when the disks are overloaded. A watch checks late READs
+// periodically, and cancels them only if that helps:
 //
 //	slow     k members of the slot answer within SlowRead, and four times as fast as these READs
 //	silent   a target has answered nothing for CallTimeout, and no link to its node is up
@@ -35,7 +35,7 @@ type watch struct {
 type detour struct {
 	slot     *placement.Slot
 	k, class int
-	after    time.Duration // the least time that the READs get
+	after    time.Duration // how long to wait for the READs at least
 }
 
 func (r *Fetch) detour() detour { return detour{r.slot, int(r.obj.Layout.K), r.class, r.slowAfter()} }
@@ -60,7 +60,7 @@ func (ts *Targets) watch(ctx context.Context, d detour, targets ...rfs.TargetID)
 
 func (w *watch) interval() time.Duration { return min(w.ts.cfg.SlowRead, w.ts.cfg.CallTimeout/4) }
 
-// allow gives the READs a detour from now on.
+// allow lets the watch cancel the READs in favour of the detour d.
 func (w *watch) allow(d detour) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -76,7 +76,7 @@ func (w *watch) end() {
 	w.ts.watches.Put(w)
 }
 
-// look gives the READs up, or looks again later. A late call for an earlier use of the watch does no harm.
+// look cancels the READs, or rearms the timer. A stale call from an earlier use of the watch is harmless.
 func (w *watch) look() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -90,7 +90,7 @@ func (w *watch) look() {
 	w.timer.Reset(w.interval())
 }
 
-// verdict returns the reason to give the READs up, or nil.
+// verdict returns the reason to cancel the READs, or nil.
 func (w *watch) verdict() error {
 	ts := w.ts
 	if ts.isFaster(w.detour, time.Since(w.began)) {
@@ -108,7 +108,7 @@ func (w *watch) verdict() error {
 	return nil
 }
 
-// wasSlow reports whether the watch of ctx has given its READs up for a detour.
+// wasSlow reports whether the watch of ctx has cancelled its READs in favour of a detour.
 func wasSlow(ctx context.Context) bool { return errors.Is(context.Cause(ctx), errSlow) }
 
 // isFaster reports whether a detour is better than READs that have waited for some time.
@@ -135,9 +135,9 @@ func (ts *Targets) delayOf(d detour) time.Duration {
 	return time.Duration(delays[d.k-1])
 }
 
-// silence returns for how long a target has answered nothing, counted from began at the earliest. It returns 0 instead
-// of CallTimeout or more while a link to its node is up: the transport's keepalives pass all queues, and end a dead
-// link.
+// silence returns how long a target has been silent, counted from began at the earliest. If that reaches CallTimeout
+// while a link to its node is up, it returns 0. Such a target is only busy: the transport's keepalives bypass all
+// queues, and would have closed a dead link.
 func (ts *Targets) silence(id rfs.TargetID, began time.Time) time.Duration {
 	d := min(time.Since(began), time.Since(time.Unix(0, ts.target(id).answered.Load())))
 	if d >= ts.cfg.CallTimeout && ts.isLinked(id) {
@@ -149,7 +149,7 @@ func (ts *Targets) silence(id rfs.TargetID, began time.Time) time.Duration {
 // isLinked reports whether a link to a target's node is known to be up.
 func (ts *Targets) isLinked(id rfs.TargetID) bool {
 	ended, cancel := context.WithCancel(ts.work.Ctx)
-	cancel() // so that it waits for no dial
+	cancel() // so that conn does not wait for a dial
 	conn, err := ts.conn(ended, id)
 	by := carrier.Of(conn)
 	return err == nil && by != "" && by != "unknown"

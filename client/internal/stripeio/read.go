@@ -23,11 +23,11 @@ import (
 //	  rebuild     shards that are missing, slow or corrupt, from the others (rebuild.go)
 //	  repair      rewrites corrupt shards in the background (repair.go)
 
-// ErrAbsent is the error of a read of bytes that were written, and that no target has.
+// ErrAbsent says that a read found bytes missing from the targets although they were written.
 var ErrAbsent = fmt.Errorf("the targets lost these bytes before they were durable: write the file again, or remove it: %w", rfs.ErrCorrupt)
 
-// Expected says what the targets must have of a stripe. Each shard with bytes before End must have a version, and each
-// byte from Unsure to End must be stored.
+// Expected says which bytes of a stripe the targets must have. Each shard with bytes before End must have a version,
+// and each byte from Unsure to End must be stored.
 type Expected struct{ Unsure, End int64 }
 
 // Read reads p from offset in of a stripe. Bytes that were never written are zeros, unless they are expected. pages
@@ -36,7 +36,7 @@ func (o *Object) Read(ctx context.Context, stripe uint32, in int64, p []byte, mu
 	return o.readByArena(ctx, stripe, in, p, must, pages, nil)
 }
 
-// ReadZeroCopy is Read without pages, and without a copy where to allows that.
+// ReadZeroCopy is like Read without pages, but avoids the copy to p if the destination allows it.
 func (o *Object) ReadZeroCopy(ctx context.Context, stripe uint32, in int64, p []byte, must Expected, to zerocopy.Dest) error {
 	if o.fitsInPlace(to.Region, in, len(p)) && o.readInPlace(ctx, stripe, in, p, must, to.Region) {
 		return nil
@@ -61,9 +61,9 @@ func (o *Object) readByArena(ctx context.Context, stripe uint32, in int64, p []b
 	return nil
 }
 
-// ReadAhead fetches n bytes from offset in of a stripe, or returns nil. getMemory acquires their memory and returns
-// the share that gave it, or nil. ReadAhead never waits for memory: the readers that could free some may be waiting
-// for this fetch.
+// ReadAhead fetches n bytes from offset in of a stripe, and returns nil on failure. getMemory reserves the memory, and
+// returns the semaphore that it acquired, or nil. ReadAhead never waits for memory, because the readers that could
+// free some may be waiting for this fetch.
 func (o *Object) ReadAhead(ctx context.Context, stripe uint32, in int64, n int, getMemory func(bytes int64) *semaphore.Weighted) *Fetch {
 	r, need := o.newFetch(stripe, in, n)
 	share := getMemory(need)
@@ -83,7 +83,7 @@ func (o *Object) ReadAhead(ctx context.Context, stripe uint32, in int64, n int, 
 	return r
 }
 
-// Read is Object.Read from the fetched bytes. It returns false if it lacks some. loan may be nil.
+// Read is like Object.Read, but uses the fetched bytes. It returns false if some are missing. loan may be nil.
 func (r *Fetch) Read(in int64, p []byte, must Expected, loan *zerocopy.Loan) bool {
 	for i := range r.pieces {
 		pc := &r.pieces[i]
@@ -98,7 +98,7 @@ func (r *Fetch) Read(in int64, p []byte, must Expected, loan *zerocopy.Loan) boo
 	return true
 }
 
-// absent reports whether the targets lack one of the n bytes from offset in of the stripe that they must have.
+// absent reports whether any expected byte in the stripe's range [in, in+n) is missing from the targets.
 func (r *Fetch) absent(in int64, n int, must Expected) bool {
 	end := min(in+int64(n), must.End)
 	for i := range r.pieces {
@@ -106,7 +106,7 @@ func (r *Fetch) absent(in int64, n int, must Expected) bool {
 		if !pc.empty {
 			from = max(in, must.Unsure)
 		}
-		if from >= end || !pc.empty && pc.reply.Tag.IsZero() { // a shard that was computed from others has no length
+		if from >= end || !pc.empty && pc.reply.Tag.IsZero() { // the length of a rebuilt shard is unknown
 			continue
 		}
 		if off, to := stripebuf.ShardRange(r.obj.Layout, from, int(end-from), pc.shard); off < to && (pc.empty || to > pc.reply.Length) {
@@ -119,7 +119,8 @@ func (r *Fetch) absent(in int64, n int, must Expected) bool {
 // gapScans is how many stripes a client looks at in parallel.
 const gapScans = 32
 
-// FirstGap returns the first offset between from and to whose byte the targets lack, or to.
+// FirstGap returns the offset of the first byte in [from, to) that the targets lack, or the range's end if they have
+// all.
 func (o *Object) FirstGap(ctx context.Context, from, to int64) (int64, error) {
 	var mu sync.Mutex
 	first := to

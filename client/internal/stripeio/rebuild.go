@@ -32,12 +32,12 @@ var errGone = errors.New("the base version was superseded meanwhile")
 // errUnresolved means that the leader must be asked first.
 var errUnresolved = errors.New("a version is not known complete")
 
-// isFinal says whether another try cannot help: enough targets answered, but with corrupt bytes.
+// isFinal reports whether a retry is pointless, because enough targets answered but their bytes were corrupt.
 func isFinal(err error) bool { return errors.Is(err, errTooCorrupt) }
 
 var errTooCorrupt = fmt.Errorf("too many of its stripe's shards: %w", rfs.ErrCorrupt)
 
-// rebuild fills a piece that its target cannot give.
+// rebuild reconstructs a piece that its target cannot deliver.
 func (r *Fetch) rebuild(ctx context.Context, pc *piece) error {
 	var err error
 	for range 8 {
@@ -61,8 +61,8 @@ func (r *Fetch) rebuild(ctx context.Context, pc *piece) error {
 type base struct {
 	tag    rfs.Tag
 	w      rfs.ShardSet
-	length uint32  // of its parity: no shard is longer
-	top    rfs.Tag // of the newest complete version, which may be an overlay
+	length uint32  // length of the parity shards; no shard is longer
+	top    rfs.Tag // tag of the newest complete version, which may be an overlay
 }
 
 func (r *Fetch) rebuildOnce(ctx context.Context, pc *piece) error {
@@ -80,7 +80,7 @@ func (r *Fetch) rebuildOnce(ctx context.Context, pc *piece) error {
 	defer over.free()
 	pc.empty = b.tag.IsZero() && over.segs.Len() == 0
 	if b.tag.IsZero() || !b.w.Has(pc.shard) {
-		clear(pc.buf.Bytes()) // never written, or written without bytes here
+		clear(pc.buf.Bytes()) // the stripe has no base, or the base has no bytes in this shard
 	} else if err := r.rebuildBase(ctx, pc, b); err != nil {
 		return err
 	}
@@ -186,8 +186,9 @@ func (r *Fetch) overlaysAt(ctx context.Context, pc *piece, parity uint8) (b base
 // errScattered means that the overlays of a range have more segments than a reply can list.
 var errScattered = fmt.Errorf("the overlays are too scattered for one reply: %w", rfs.ErrUnavailable)
 
-// overlaysInParts is overlaysAt for scattered overlays: it asks for ranges that are short enough. It collects them on
-// the heap, which is rare: the data target is away, and the stripe is not folded yet.
+// overlaysInParts is overlaysAt for scattered overlays. It asks for subranges that fit in a reply, and collects them
+// on the heap. That is acceptable because the case is rare: the data target is unavailable, and the stripe is not
+// folded yet.
 func (r *Fetch) overlaysInParts(ctx context.Context, pc *piece, parity uint8) (b base, all overlaid, err error) {
 	for at, n := pc.off, (pc.end-pc.off+1)/2; at < pc.end; {
 		part := piece{shard: pc.shard, off: at, end: min(at+n, pc.end)}
@@ -237,7 +238,7 @@ func (r *Fetch) checkSegments(pc *piece, o *overlaid, crcs wire.CRCs, pushed int
 type source struct {
 	shard uint8
 	buf   transport.Buf // released by the reader
-	n     int           // bytes of buf that count
+	n     int           // number of valid bytes in buf
 	err   error
 }
 
@@ -311,7 +312,7 @@ func (r *Fetch) rebuildBase(ctx context.Context, pc *piece, b base) error {
 	return code.Reconstruct(shards, have, want)
 }
 
-// hasBase says whether a piece that was read has the base without overlays, over pc's range.
+// hasBase reports whether the piece o was read, covers pc's range, and holds the base without overlays.
 func (r *Fetch) hasBase(o, pc *piece, b base) bool {
 	return o.state == pieceRead && o.buf != nil && o.reply.Tag == b.tag && o.reply.Base == b.tag && o.off <= pc.off && pc.end <= o.end
 }
@@ -345,8 +346,8 @@ func (r *Fetch) nextSources(tried *rfs.ShardSet, n int) (next []*source) {
 	return next
 }
 
-// slowLast yields the readable positions from a first one on, those of slow targets at the end. Each stripe has an
-// order of its own, so that the load of a slow target spreads over the others.
+// slowLast yields the readable positions starting at first, with the slow targets last. The order differs from stripe
+// to stripe, so that a slow target's load spreads over the others.
 func (r *Fetch) slowLast(first int) iter.Seq[int] {
 	n := r.obj.Layout.Width() - first
 	h := (uint64(r.obj.ID) + uint64(r.stripe)) * 0x9e3779b97f4a7c15 >> 33
@@ -366,7 +367,7 @@ func (r *Fetch) slowLast(first int) iter.Seq[int] {
 	}
 }
 
-// readBase reads the piece's range of the base from each source, at once.
+// readBase reads the piece's range of the base from all sources concurrently.
 func (r *Fetch) readBase(ctx context.Context, d detour, pc *piece, b base, from []*source) {
 	r.asked = r.asked[:0]
 	for _, s := range from {

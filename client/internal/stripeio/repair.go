@@ -9,7 +9,7 @@ import (
 	"rfs/transport/wire"
 )
 
-// maxRepairs is how many repairs a client has under way. It leaves further shards to their targets.
+// maxRepairs limits a client's concurrent repairs. Beyond that, it leaves corrupt shards for their targets to repair.
 const maxRepairs = 64
 
 // repair rewrites a corrupt shard on its target, in the

@@ -26,7 +26,7 @@ import (
 const (
 	// maxCopies limits the bytes of all copies, as does Memory.Copies. New copies evict the oldest.
 	maxCopies = 64 << 20
-	// copyOverhead is what a copy takes beside its payload, in bytes.
+	// copyOverhead is the memory that a copy uses in addition to its payload, in bytes.
 	copyOverhead = 512
 	// copyTime is how long the client keeps a copy while nothing happens to its slot. Targets flush every 5 s.
 	copyTime = 15 * time.Second
@@ -35,7 +35,7 @@ const (
 // A Copy is a committed version that the targets may not have flushed.
 type Copy struct {
 	ID, File rfs.InodeID   // as in Object
-	Files    []rfs.InodeID // of a pack
+	Files    []rfs.InodeID // for a pack, its member files
 	layout   rfs.Layout
 	stripe   uint32
 	kind     wire.Kind
@@ -43,18 +43,18 @@ type Copy struct {
 	tag      rfs.Tag
 	change   change
 	at       time.Time
-	segs     []wire.Segment // of a Full version: one for each data shard with bytes
+	segs     []wire.Segment // a Full version has one for each non-empty data shard
 	payload  []byte
 }
 
 func (c *Copy) size() int64 { return int64(cap(c.payload)) + copyOverhead }
 
-// sentCopies has the copies, oldest first.
+// sentCopies holds the copies, oldest first.
 type sentCopies struct {
 	mu    sync.Mutex
 	list  []*Copy
 	size  int64
-	limit int64 // the most that size may be
+	limit int64 // upper bound of size
 }
 
 // commitCopy commits the version, and keeps a copy of it. For a pack, files lists its members.
@@ -104,9 +104,9 @@ func (s *sentCopies) add(c *Copy) {
 	}
 }
 
-// memory returns an empty slice with a capacity of at least n. If possible, it reuses that of a copy of similar size
-// that must be evicted anyway. Fresh memory costs page faults and garbage collections, which take longer than the rest
-// of a write.
+// memory returns an empty slice with a capacity of at least n. If possible, it reuses the payload of a similar-sized
+// copy that must be evicted anyway. Fresh memory costs page faults and garbage collections, which take longer than the
+// rest of a write.
 func (s *sentCopies) memory(n int) (old []byte) {
 	s.mu.Lock()
 	for old == nil && len(s.list) > 0 && s.size+int64(n)+copyOverhead > s.limit {
@@ -175,16 +175,16 @@ func (s *sentCopies) hasBefore(t time.Time) bool {
 	return len(s.list) > 0 && s.list[0].at.Before(t)
 }
 
-// A Resender has what ResendLost needs of the client.
+// A Resender holds the client's callbacks for ResendLost.
 type Resender struct {
-	// Needed reports whether a file still has the copy's bytes, and no other client may have changed them. This client
-	// wrote to the object last at written.
+	// Needed reports whether a file still contains the copy's bytes, and no other client may have changed them.
+	// written is the time of this client's last write to the object.
 	Needed func(ctx context.Context, c *Copy, written time.Time) (bool, error)
 	// Memory waits for n bytes for the buffer of a stripe.
 	Memory func(ctx context.Context, o *Object, stripe uint32, n int) (transport.Buf, error)
 }
 
-// ResendLost sends the versions again that targets have lost, until the client is closed.
+// ResendLost resends the versions that targets have lost. It runs until the client is closed.
 func (ts *Targets) ResendLost(with Resender) {
 	news := ts.nextMap()
 	for work.Pause(ts.work.Ctx, copyTime/3, news) == nil {
@@ -200,7 +200,7 @@ func (ts *Targets) ResendLost(with Resender) {
 		for _, c := range lost {
 			bySlot[c.change.slot] = append(bySlot[c.change.slot], c)
 		}
-		for _, list := range bySlot { // each slot comes back in its own time
+		for _, list := range bySlot { // slots recover independently, so none waits for another
 			ts.work.Go(func() { ts.resendAll(with, list, written) })
 		}
 	}
@@ -208,9 +208,9 @@ func (ts *Targets) ResendLost(with Resender) {
 
 var errSuperseded = errors.New("a later change has replaced the write")
 
-// resendAll sends copies of one slot again, in their order.
+// resendAll resends the copies of one slot in their original order.
 func (ts *Targets) resendAll(with Resender, list []*Copy, written map[rfs.InodeID]time.Time) {
-	again := map[uint32]bool{} // the Seq of the new tags
+	again := map[uint32]bool{} // the Seq of each tag used for resending
 	for _, c := range list {
 		o, tag := ts.Object(c.ID, c.layout), ts.Tag() // writes that begin after the checks get higher tags
 		needed, err := with.Needed(ts.work.Ctx, c, written[c.ID])
@@ -239,7 +239,7 @@ func (c *Copy) End() (end int64) {
 	return int64(c.stripe)*c.layout.StripeSize() + end
 }
 
-// newestTag returns the tag of the stripe's newest complete version. A parity target has them all.
+// newestTag returns the tag of the stripe's newest complete version. It asks a parity target, which sees every write.
 func (o *Object) newestTag(ctx context.Context, stripe uint32) (rfs.Tag, error) {
 	r, err := o.waitFetch(ctx, stripe, 0, 1)
 	if err != nil {
@@ -255,7 +255,7 @@ func (o *Object) newestTag(ctx context.Context, stripe uint32) (rfs.Tag, error) 
 			return b.top, nil
 		}
 		if errors.Is(err, errUnresolved) {
-			_, _ = o.askLeader(ctx, wire.OpResolve, stripe, r.pieces[0].reply.Unresolved) // the next try tells
+			_, _ = o.askLeader(ctx, wire.OpResolve, stripe, r.pieces[0].reply.Unresolved) // the retry shows the result
 		}
 		if err := o.ts.awaitMap(ctx, back.Next(), nil); err != nil {
 			return rfs.Tag{}, err
@@ -268,7 +268,7 @@ func (c *Copy) resend(ctx context.Context, with Resender, o *Object, tag rfs.Tag
 	w := o.newVersion(c.stripe, c.kind)
 	defer w.free()
 	w.above = func() error {
-		if w.core.newer.Session != 0 { // a write, and not the clock of a target that has restarted
+		if w.core.newer.Session != 0 { // the higher tag belongs to a real write, not to a restarted target's clock
 			return errSuperseded
 		}
 		return nil
@@ -290,7 +290,8 @@ func (c *Copy) resend(ctx context.Context, with Resender, o *Object, tag rfs.Tag
 	})
 }
 
-// restore puts the payload into b: shard by shard, or all segments of a Partial version into the first.
+// restore copies the payload into b. A Full version is restored shard by shard. All segments of a Partial version go
+// into the first shard.
 func (c *Copy) restore(ctx context.Context, with Resender, o *Object, b *stripebuf.Buffer) error {
 	segs, rest := c.segs, c.payload
 	if c.kind == wire.Partial {

@@ -15,10 +15,10 @@ import (
 const (
 	// A shard with more than fewRuns runs of dirty bytes is scattered.
 	fewRuns = 8
-	// Runs of up to shortRun bytes share a segment if no more bytes than that lie between them. So a page makes 16
-	// segments at most.
+	// Runs of up to shortRun bytes share a segment if they are at most shortRun bytes apart. So a page needs at most
+	// 16 segments.
 	shortRun = 512
-	// maskedMax bounds a segment with a mask, in bytes.
+	// maskedMax is the maximum size of a masked segment, in bytes.
 	maskedMax = partialMax / 4
 )
 
@@ -32,8 +32,8 @@ func scattered(b *stripebuf.Buffer) bool {
 	return false
 }
 
-// nextRuns returns the range of the next segment from off on, and whether it has several runs, which needs masks. It
-// is empty if nothing is left.
+// nextRuns returns the range of the next segment at or after off, or an empty range if nothing is left. several says
+// that the segment spans several runs, and so needs a mask.
 func nextRuns(dirty stripebuf.Extents[uint32], off uint32, masks bool) (x stripebuf.Extent[uint32], several bool) {
 	runs := dirty[dirty.Find(off+1):]
 	if len(runs) == 0 {
@@ -57,7 +57,7 @@ func readSegments(b *stripebuf.Buffer, p []byte, segs []wire.Segment) {
 	for i, g := range segs {
 		s := &b.Shards[g.Shard]
 		switch {
-		case g.Mask: // it was filled with its segment
+		case g.Mask: // already filled together with the preceding segment
 		case i+1 == len(segs) || !segs[i+1].Mask:
 			s.Read(p[:g.Len], g.Off)
 		default:

@@ -44,7 +44,7 @@ func (o *Object) Find(ctx context.Context, off, size int64, data bool) (int64, e
 	return size, nil
 }
 
-// extents are bytes of a shard.
+// extents is a set of offsets in a shard.
 type extents = stripebuf.Extents[uint32]
 
 // seekIn returns the first offset of a stripe, at or after in, that was written or, if data is false, that was not. It
@@ -73,10 +73,11 @@ type seeker struct {
 	obj   *Object
 	slots map[rfs.SlotID]*listing
 	max   uint32 // the most stripes that the next LIST covers
-	empty int    // stripes without bytes in a row
+	empty int    // number of consecutive empty stripes
 }
 
-// A listing has the written bytes of each data shard, by stripe, of all the file's stripes below end in one slot.
+// A listing covers the file's stripes below end in one slot. It maps each stripe to the written ranges of its data
+// shards.
 type listing struct {
 	end     uint64
 	written map[uint32][]extents
@@ -123,7 +124,7 @@ func (x *seeker) skip(stripe uint32) int64 {
 	return int64(max(next, far))
 }
 
-// list asks the targets of a stripe's slot for a listing from the stripe on, until they answer.
+// list gets a listing that starts at stripe from the targets of its slot. It retries until they answer.
 func (x *seeker) list(ctx context.Context, stripe uint32) (*listing, error) {
 	back := retryPause
 	for {
@@ -212,8 +213,8 @@ func (l *listing) add(o *Object, pos uint8, count uint32, page []byte) error {
 	return nil
 }
 
-// addWritten adds a version, in the form of the member at pos, to the written bytes of the data shards. A version that
-// is not complete may still be dropped, so it makes no holes.
+// addWritten adds a version, as listed by the member at pos, to the written ranges of the data shards. An incomplete
+// version may still be dropped, so it creates no holes.
 func addWritten(written []extents, v *wire.Version, pos uint8) {
 	complete := v.State == wire.Complete
 	if v.Kind == wire.Full {

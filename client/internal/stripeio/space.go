@@ -21,7 +21,7 @@ type refusals struct {
 }
 
 type refusal struct {
-	err error // of the last write-back; nil: it succeeded
+	err error // result of the last write-back
 	at  time.Time
 }
 
@@ -41,13 +41,14 @@ func (r *refusals) expect(p rfs.PoolID) {
 	r.put(p, x)
 }
 
-// put is called with mu held.
+// put stores the state of a pool. mu is held.
 func (r *refusals) put(p rfs.PoolID, x refusal) {
 	r.by[p] = x
 	r.any.Store(true)
 }
 
-// Refusal returns whether the pool has refused bytes lately, and why it still does, or nil.
+// Refusal reports whether the pool has recently refused bytes or been nearly full. err is the error of the last
+// write-back, or nil if that succeeded.
 func (o *Object) Refusal() (tight bool, err error) {
 	r, p := &o.ts.refusals, o.Layout.Pool
 	if !r.any.Load() {
@@ -81,14 +82,14 @@ const spaceTime = 10 * time.Second
 // has to poll.
 type space struct {
 	mu     sync.Mutex
-	since  time.Time // when the client last heard of it
+	since  time.Time // when the free space was last refreshed
 	asking bool
-	of     *placement.Map // from which plenty was computed
+	of     *placement.Map // the map from which plenty was computed
 	plenty bool
 }
 
-// HasPlenty reports whether each target has more space than the owed bytes of all clients take (Object.Owed).
-// A target needs 2% of its capacity and 32 GiB free, or 25% if that is less.
+// HasPlenty reports whether every target has enough free space for the owed bytes of all clients (Object.Owed). A
+// target needs 2% of its capacity plus 32 GiB, or 25% of its capacity if that is less.
 func (ts *Targets) HasPlenty() bool {
 	s := &ts.space
 	s.mu.Lock()
@@ -109,7 +110,7 @@ func (ts *Targets) HasPlenty() bool {
 	return s.plenty
 }
 
-// askSpace asks for the targets' space.
+// askSpace refreshes the map to learn the targets' free space.
 func (ts *Targets) askSpace() {
 	known, _ := ts.tryRefresh(ts.work.Ctx)
 	ts.space.mu.Lock()

@@ -43,8 +43,8 @@ func (o *Object) touch(c change) {
 	o.touched[c] = true
 }
 
-// touchShards is touch for a version with the write set w. A short write thus leaves the other disks of its slot
-// alone.
+// touchShards is like touch, but records only the shards in the write set w. Syncing a short write then does not flush
+// the slot's other disks.
 func (o *Object) touchShards(c change, w rfs.ShardSet) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -73,14 +73,14 @@ func (touched Changes) Widen() {
 	}
 }
 
-// TouchStripe has the next SYNC cover a stripe, which other clients may have written.
+// TouchStripe makes the next SYNC cover a stripe, which other clients may have written.
 func (o *Object) TouchStripe(stripe uint32) {
 	if _, s, err := o.ts.Map().Slot(o.Layout, stripe); err == nil {
 		o.touch(changeIn(s.ID, s.Epoch))
 	}
 }
 
-// Touch has the next SYNC cover further changes.
+// Touch makes the next SYNC cover further changes.
 func (o *Object) Touch(more Changes) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -102,20 +102,20 @@ func (o *Object) TakeTouched() (touched Changes) {
 	return touched
 }
 
-// Sync makes changes durable, in slots of the layout's pool. After ErrLost it has removed the lost ones from touched.
+// Sync makes the changes in touched durable. They belong to the pool of l. If it returns ErrLost, it has removed the
+// lost changes from touched.
 //
-// A target that is lost, or restarts, before its SYNC may have lost writes that it
-// acknowledged. The other members of the slot have them, and it compares its shards with theirs before
-// it serves again. So SYNC need succeed only on the live members, as long as k
-// of them have every write. If fewer had a write when another member was
-// compared with them, its bytes may be gone: the map says so (Slot.Lost), and Sync fails.
+// A target that fails or restarts before its SYNC may have lost writes that it acknowledged. The other members of the
+// slot still have them, and the target resynchronizes with those members before it serves again. So SYNC only has to
+// succeed on the live members, as long as k of them have every write. If a member was resynchronized while fewer than
+// k had a write, that write may be gone. The map records this in Slot.Lost, and Sync fails.
 func (ts *Targets) Sync(ctx context.Context, l rfs.Layout, touched Changes) error {
 	if len(touched) == 0 {
 		return nil
 	}
 	back := retryPause
 	synced := map[rfs.TargetID]bool{}
-	newest := rfs.Epoch(0) // of the maps by which the targets answered
+	newest := rfs.Epoch(0) // the highest map epoch in the targets' answers
 	for {
 		news := ts.nextMap()
 		m := ts.Map()
@@ -189,7 +189,7 @@ func (ts *Targets) syncTargets(ctx context.Context, pool rfs.PoolID, want, synce
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	all = true
-	mu.Lock() // the first answers wait until all are asked
+	mu.Lock() // keep the goroutines from changing synced until the loop has ended
 	for t := range want {
 		if synced[t] {
 			continue
@@ -215,15 +215,15 @@ func (ts *Targets) syncTargets(ctx context.Context, pool rfs.PoolID, want, synce
 	return all, newest
 }
 
-// A flush is a SYNC to one target. The syncs of all files that begin before it is sent share it, so that a disk that
-// hangs has one request of each client, and not one of each file.
+// A flush is one SYNC to one target. All file syncs that begin before it is sent share it. A hung disk therefore has
+// one pending request per client, and not one per file.
 type flush struct {
 	done chan struct{} // closed when rep and err are set
 	rep  transport.Reply
 	err  error
 }
 
-// syncTarget has a target make durable what it has taken so far.
+// syncTarget asks a target to make all writes durable that it has accepted so far.
 func (ts *Targets) syncTarget(ctx context.Context, t rfs.TargetID) (transport.Reply, error) {
 	defer trace.WaitFor(ctx, &ts.target(t).flushes.Work).End()
 	f := ts.nextFlush(t)
@@ -257,7 +257,7 @@ func (ts *Targets) nextFlush(id rfs.TargetID) *flush {
 	return s.next
 }
 
-// flush sends one flush after the other, until none is wanted.
+// flush sends the target's flushes one at a time, until none is queued.
 func (ts *Targets) flush(id rfs.TargetID, s *target) {
 	for {
 		s.mu.Lock()

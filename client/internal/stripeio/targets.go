@@ -67,7 +67,7 @@ type Targets struct {
 
 	// Nonce proves to targets that the session is this client's. It is set before the first call.
 	Nonce   uint64
-	Clock   *hlc.Clock // of tags
+	Clock   *hlc.Clock // the clock for tags
 	session atomic.Uint32
 	seq     atomic.Uint32
 
@@ -76,12 +76,12 @@ type Targets struct {
 	watches           sync.Pool           // of *watch
 	readers           [2]readers          // by size class
 	repairing         sync.Map            // the rfs.ShardKey of each repair under way
-	repairs           *semaphore.Weighted // bounds these
-	awaits            *semaphore.Weighted // AWAITs under way
-	pageReads         atomic.Uint32       // numbers Pages
+	repairs           *semaphore.Weighted // limits concurrent repairs
+	awaits            *semaphore.Weighted // limits the AWAITs in flight
+	pageReads         atomic.Uint32       // the last number given to a Pages
 
 	noRDMA        atomic.Bool // the last read in place found only sockets
-	refusedRegion sync.Once   // for the log
+	refusedRegion sync.Once   // logs a refused region only once
 
 	news     mapNews
 	window   window
@@ -112,7 +112,7 @@ func New(cfg Config) *Targets {
 	return ts
 }
 
-// SetSession sets the session that requests name.
+// SetSession sets the session id that is sent with requests.
 func (ts *Targets) SetSession(id rfs.SessionID) { ts.session.Store(uint32(id)) }
 
 // Start begins the background work. Config.Maps must have a map.
@@ -127,13 +127,14 @@ func (ts *Targets) Close() { ts.lines.Close() }
 // Follow takes over the clock and the copies of a predecessor whose work has ended. Its session may have ended because
 // all servers were without power.
 func (ts *Targets) Follow(old *Targets) {
-	_ = ts.Clock.Observe(old.Clock.Now()) // it refuses only a clock that has leapt, and targets correct a low tag
+	// Observe fails only if the clock has jumped. That is harmless, because targets correct a tag that is too low.
+	_ = ts.Clock.Observe(old.Clock.Now())
 	for _, c := range old.copies.list {
 		ts.copies.add(c)
 	}
 }
 
-// WriteBack returns the work that writes the buffered bytes of all files.
+// WriteBack returns the trace record for the write-back of all files.
 func (ts *Targets) WriteBack() *trace.Work { return &ts.cfg.Trace.WriteBack }
 
 // Session returns the id of the client's session.
@@ -144,8 +145,8 @@ func (ts *Targets) Tag() rfs.Tag {
 	return rfs.Tag{HLC: ts.Clock.Now(), Session: ts.Session(), Seq: ts.seq.Add(1)}
 }
 
-// call sends one request to a target, and measures its time. It writes the nonce into hdr, so two calls cannot share
-// one.
+// call sends one request to a target, and measures its latency. It writes the nonce into hdr, so concurrent calls must
+// not share a header.
 func (ts *Targets) call(ctx context.Context, id rfs.TargetID, op wire.Op, hdr []byte, src, dst transport.Buf) (transport.Reply, error) {
 	conn, err := ts.conn(ctx, id)
 	if err != nil {
@@ -170,8 +171,7 @@ func statusError(id rfs.TargetID, op wire.Op, rep transport.Reply) error {
 
 func targetError(id rfs.TargetID, err error) error { return fmt.Errorf("target %v: %w", id, err) }
 
-// callOver is call over the connection to the target's node. The reply's header goes into the given memory, if it
-// fits.
+// callOver is like call, but uses the given connection. The reply's header is stored in the buffer into, if it fits.
 func (ts *Targets) callOver(ctx context.Context, conn transport.Conn, seen *target, id rfs.TargetID, op wire.Op, hdr []byte, src, dst transport.Buf, into []byte) (transport.Reply, error) {
 	wire.SetNonce(hdr, ts.Nonce)
 	begin := time.Now()
@@ -230,7 +230,7 @@ func (ts *Targets) report(id rfs.TargetID, err error) {
 	ts.work.Go(func() {
 		ctx, cancel := context.WithTimeout(ts.work.Ctx, ts.cfg.CallTimeout)
 		defer cancel()
-		if ts.cfg.Maps.ReportTarget(ctx, id, err.Error()) == nil { // a hint, after which there may be a newer map
+		if ts.cfg.Maps.ReportTarget(ctx, id, err.Error()) == nil { // the report may lead to a newer map
 			_ = ts.refresh(ctx)
 		}
 	})
@@ -246,7 +246,7 @@ type target struct {
 
 	mu       sync.Mutex // guards all below
 	reported time.Time
-	next     *flush // to be sent
+	next     *flush // the flush to send next, or nil
 	flushing bool   // a goroutine sends flushes
 }
 

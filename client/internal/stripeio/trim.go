@@ -24,9 +24,9 @@ type trimmer struct {
 	recorded func(context.Context, rfs.Tag) (bool, error)
 }
 
-// Trim carries out truncations, and has the targets flush: once the service has dropped the records, a power failure
-// would bring the bytes back for good. No byte was written beyond reach. recorded reports whether the metadata service
-// still has the record of the truncation with a tag.
+// Trim carries out truncations on the targets, and syncs them. Without the sync, a power failure after the service has
+// dropped its records would bring the bytes back permanently. No byte was written beyond the offset reach. recorded
+// reports whether the metadata service still has the record of the truncation with the given tag.
 func (o *Object) Trim(ctx context.Context, trims []attr.Trim, reach int64, recorded func(context.Context, rfs.Tag) (bool, error)) error {
 	least := reach
 	for _, t := range trims {
@@ -53,8 +53,8 @@ func (o *Object) Trim(ctx context.Context, trims []attr.Trim, reach int64, recor
 	}
 }
 
-// trim makes the targets drop all bytes beyond the new ends with lower tags than the truncations. Several clients may
-// do that for one truncation, and some of them late.
+// trim makes the targets drop the bytes beyond each truncation's size, if their tags are lower than the truncation's.
+// Several clients may do that for the same truncation, and some may be late.
 //
 // The stripe with the new end gets zeros, and all later stripes get a TRIM. The TRIMs do not wait for the zeros,
 // because they are urgent. Another client may be writing to the later stripes with a higher tag, and once a slot's
@@ -73,7 +73,7 @@ func (o trimmer) trim(ctx context.Context, trims []attr.Trim, reach int64) error
 			return failed(t, err)
 		}
 	}
-	for _, t := range trims { // also if the metadata leader has sent the TRIM: it cannot erase folds
+	for _, t := range trims { // sweep even if the metadata leader has sent the TRIM, since it cannot erase folds
 		g.Go(func() error { return failed(t, o.sweep(ctx, t, reach)) })
 	}
 	g.Go(func() error {
@@ -115,8 +115,8 @@ func (o trimmer) zeroRest(ctx context.Context, stripe uint32, from int64, tag, t
 
 var errFinished = errors.New("another client has finished the truncation")
 
-// sweep sends TRIM, from the first stripe after the new end on, to each target that may have bytes up to reach. One
-// that is down compares with its peers before it serves again.
+// sweep sends a TRIM for all stripes after the new end to each target that may have bytes below the offset reach. A
+// target that is down resynchronizes with its peers before it serves again.
 func (o trimmer) sweep(ctx context.Context, t attr.Trim, reach int64) error {
 	from, in := o.Layout.Stripe(t.Size)
 	if in > 0 {
@@ -164,9 +164,9 @@ func (o trimmer) sendTrim(ctx context.Context, id rfs.TargetID, from uint32, tag
 	return rep.Status, folds, err
 }
 
-// eraseFold writes zeros over a stripe in which the slot's leader had folded old bytes and a write above the
-// truncation together, before any TRIM arrived. The client of that write hears of the truncation before the write
-// returns, and repeats it.
+// eraseFold zeroes a stripe that the slot's leader folded before any TRIM arrived, merging old bytes with a write that
+// is newer than the truncation. That write is not lost: its client learns of the truncation before the write returns,
+// and repeats it.
 func (o trimmer) eraseFold(ctx context.Context, stripe uint32, truncation rfs.Tag) error {
 	tag := o.ts.Tag()
 	// The targets refuse this low tag. The retag then checks that the truncation is still recorded, and goes above the
@@ -175,14 +175,12 @@ func (o trimmer) eraseFold(ctx context.Context, stripe uint32, truncation rfs.Ta
 	return o.zeroRest(ctx, stripe, 0, tag, truncation)
 }
 
-// eachTarget calls f for all members of some slots of a pool that are up, at once, and again
-// for those that fail, until each has succeeded or is down. While too many are
-// down it waits: no target would know of the call when they come back.
+// eachTarget calls f concurrently for all live members of the given slots, and retries until each has succeeded or is
+// down. It waits while too many are down, because they could not learn of the call from any peer when they come back.
 //
-// No epoch of a slot guards these calls. With an old map, the client would miss
-// a target that has just come back, and that may have compared itself with its
-// peers before these were called. So eachTarget ends only with a map that the client asked for
-// after the last call: a target that comes back later finds the result on its peers.
+// These calls are not fenced by slot epochs. With a stale map, the client would miss a target that has just come back,
+// and that may have resynchronized with its peers before they were called. So eachTarget returns only after checking a
+// map that was fetched after the last call. A target that comes back later gets the result from its peers.
 func (ts *Targets) eachTarget(ctx context.Context, pool rfs.PoolID, slots func(*placement.Pool) []placement.Slot, f func(context.Context, rfs.TargetID) (wire.Status, error)) error {
 	done := map[rfs.TargetID]bool{}
 	back := retryPause
@@ -215,7 +213,7 @@ func (ts *Targets) roundOf(ctx context.Context, m *placement.Map, slots []placem
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	var errs []error
-	mu.Lock() // the first answers wait until all are asked
+	mu.Lock() // keep the goroutines from changing done and missing until the loop has ended
 	for t := range placement.MembersOf(slots) {
 		if done[t] || !m.IsUp(t) {
 			continue

@@ -24,28 +24,28 @@ type version struct {
 	parts  []part   // by position
 	shards [][]byte // by position, while they are encoded
 	pieces [][]byte
-	ranges [][3]int // of w.crcs by data shard, while an overlay is made
+	ranges [][3]int // each data shard's range in crcs, while an overlay is built
 
-	pending []rfs.TargetID // the targets that were asked to take it, and have not answered (window.go)
-	cost    int64          // its bytes in the send window
+	pending []rfs.TargetID // the targets that have not accepted the version yet (window.go)
+	cost    int64          // bytes charged to the send window
 
 	bufs []transport.Buf // parity, or the copied segments; ours to release
 	segs []wire.Segment  // of all shards, in the order of the payload
-	crcs []uint32        // of all parts
+	crcs []uint32        // the checksums of all parts
 
-	// above, if set, is called before the version gets a higher tag, with which it would overwrite other writes. Its
-	// error ends the write.
+	// above, if set, is called before the version is retagged, since a higher tag would overwrite other writes. If it
+	// returns an error, the write fails.
 	above func() error
 
 	core    writeCore
 	slot    *placement.Slot
-	change  change // once it is committed
+	change  change // set when the version is committed
 	legs    []leg
 	hdrs    [][]byte // by leg
 	answers chan answer
 }
 
-// A part is the request to one position of W. Its slices are views of the version's.
+// A part is the request to one position of the write set W. Its slices point into those of the version.
 type part struct {
 	length uint32 // of the shard (Full) or of the payload (Partial)
 	segs   []wire.Segment
@@ -53,7 +53,7 @@ type part struct {
 	view   view
 }
 
-// A view is a piece of a buffer, as a buffer of its own.
+// A view is a transport.Buf for a subrange of another buffer.
 type view struct {
 	transport.Buf
 	off, n int
@@ -94,7 +94,7 @@ func (o *Object) newVersion(stripe uint32, kind wire.Kind) *version {
 	return w
 }
 
-// reset drops the bytes, so that the version can send other ones of the same stripe.
+// reset releases the payload, so that w can be reused for other bytes of the same stripe.
 func (w *version) reset() {
 	for _, b := range w.bufs {
 		b.Release()
@@ -110,8 +110,8 @@ func (w *version) free() {
 	w.ts.versions.Put(w)
 }
 
-// commit brings the version to all live members of W, and returns nil when they have it. If it fails, it aborts the
-// version.
+// commit sends the version to all live members of W, and returns nil once all have accepted it. If it fails, it aborts
+// the version.
 func (w *version) commit(ctx context.Context, tag rfs.Tag) error {
 	w.core = writeCore{}
 	w.obj.tagged(w.stripe, tag)
@@ -232,7 +232,7 @@ func (w *version) send(ctx context.Context) error {
 	return nil
 }
 
-// maxPatience is how many CallTimeouts a request may wait at a target that answers others.
+// maxPatience is how many CallTimeouts a request may wait at a target that still answers other requests.
 const maxPatience = 6
 
 var errSilent = errors.New("it is silent")
@@ -256,7 +256,7 @@ func (w *version) patience(began time.Time) time.Duration {
 	return least
 }
 
-// receive brings an answer to the core.
+// receive passes an answer to the writeCore.
 func (w *version) receive(a answer) {
 	if a.err != nil {
 		w.ts.report(w.legs[a.leg].target, a.err)
@@ -294,7 +294,7 @@ func (w *version) call(ctx context.Context, i int, act legAction, l leg) {
 	w.answers <- a
 }
 
-// common is the first part of a request to the leg.
+// common returns the common header of a request to the leg.
 func (w *version) common(l leg) wire.Common {
 	c := w.obj.common(w.slot, w.stripe, l.shard)
 	c.Target = l.target // it may be an incoming member
@@ -310,7 +310,7 @@ func (w *version) common(l leg) wire.Common {
 	return c
 }
 
-// retag begins a round with a tag above all that refused this one.
+// retag starts a new round, with a tag higher than all those that the targets named in their refusals.
 func (w *version) retag() error {
 	if w.above != nil {
 		if err := w.above(); err != nil {
@@ -318,9 +318,9 @@ func (w *version) retag() error {
 		}
 	}
 	err := w.ts.Clock.Observe(w.core.newer.HLC)
-	tag := w.core.tag // Session and Seq name the write
+	tag := w.core.tag // keep Session and Seq, which identify the write
 	tag.HLC = w.ts.Clock.Now()
-	if w.above != nil { // a write that is allowed later gets a higher tag, whatever the clocks say
+	if w.above != nil { // raise the tag minimally, so that later writes get higher tags whatever the clocks say
 		tag.HLC = w.core.newer.HLC + 1
 	}
 	if err == nil {
@@ -360,7 +360,7 @@ func (w *version) committed(in placement.Epochs) {
 	legs := w.core.legs
 	if w.core.done { // the slot's leader completed it, perhaps under a lower tag, and tells the members itself
 		for _, l := range legs {
-			if l.state != legTaken { // it has the write, and did not answer this client
+			if l.state != legTaken { // this target has the write, but its answer about stale pages is missing
 				w.obj.outdate(l.target, allPages)
 			}
 		}
@@ -383,7 +383,7 @@ func (w *version) committed(in placement.Epochs) {
 	}
 }
 
-// abort tells the members that took the version to drop it. Where it does not arrive, the slot's leader rolls the
+// abort tells the members that accepted the version to drop it. If an ABORT is lost, the slot's leader rolls the
 // version back later.
 func (w *version) abort() {
 	if w.ts.work.Ctx.Err() != nil || w.slot == nil {

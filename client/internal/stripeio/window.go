@@ -50,8 +50,8 @@ func (w *version) inTurn(ctx context.Context, set rfs.ShardSet, send func() erro
 	return send()
 }
 
-// updatePending tells the send window which targets no longer hold the version up: all but the legs that have not
-// accepted it yet.
+// updatePending releases the version's pending bytes in the send window for all targets, except for those legs that
+// have not accepted it yet.
 func (w *version) updatePending(legs []leg) {
 	w.pending = slices.DeleteFunc(w.pending, func(t rfs.TargetID) bool {
 		if slices.ContainsFunc(legs, func(l leg) bool { return l.target == t && l.state != legTaken }) {
@@ -62,24 +62,24 @@ func (w *version) updatePending(legs []leg) {
 	})
 }
 
-// window is the send window. It lets stripes go in order, and counts the pending bytes of each target.
+// window is the send window. It admits stripes in order, and counts the pending bytes of each target.
 type window struct {
-	share int64 // of Memory.Send, for all targets
-	most  int64 // that may be pending at one target
+	share int64 // the window's total size: the limit of Memory.Send
+	most  int64 // the most bytes that may be pending at one target
 
 	mu      sync.Mutex
-	used    int64 // of share
-	crowded bool  // a sender waits for share
+	used    int64 // bytes of the window in use
+	crowded bool  // a sender is waiting for space in the window
 	bytes   map[rfs.TargetID]int64
 	caught  uint64    // how often a target caught up
 	senders []*sender // in order of arrival
 
 	behind   atomic.Pointer[[]rfs.TargetID] // targets that get no more stripes now; changed with mu held
-	spare    *arena.Budget                  // is open while some target is behind
+	spare    *arena.Budget                  // usable only while some target is behind
 	spareMax int64
 }
 
-// A sender waits for share, and for its targets to catch up.
+// A sender waits for space in the window, and for its targets to catch up.
 type sender struct {
 	members []rfs.TargetID
 	n       int64
@@ -102,7 +102,7 @@ func (s *window) isBehind(members []rfs.TargetID) bool {
 	return len(behind) > 0 && slices.ContainsFunc(members, func(t rfs.TargetID) bool { return slices.Contains(behind, t) })
 }
 
-// setBehind opens the spare memory for stripes without a part on these targets. mu is held.
+// setBehind records which targets are behind, and enables the spare memory if there are any. mu is held.
 func (s *window) setBehind(targets []rfs.TargetID) {
 	s.behind.Store(&targets)
 	open := s.spareMax
@@ -139,7 +139,7 @@ func (s *window) begin(ctx context.Context, members []rfs.TargetID, n int64, new
 	return false, err
 }
 
-// end gives share back.
+// end returns n bytes to the window.
 func (s *window) end(n int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -204,8 +204,8 @@ func (ts *Targets) WindowFull() bool {
 	return s.crowded || s.used >= s.share
 }
 
-// Beside returns a function that reports whether some target is behind, but no member of the stripe. The function
-// takes no lock.
+// Beside returns a function that reports whether some target is behind while none of the stripe's members is. The
+// function takes no lock.
 func (o *Object) Beside(stripe uint32) func() bool {
 	s, members := &o.ts.window, o.members(stripe)
 	return func() bool { return len(*s.behind.Load()) > 0 && !s.isBehind(members) }

@@ -14,12 +14,12 @@ type Plan struct {
 	// All puts every data target into W of a Full version. Targets without bytes may have an older version, which this
 	// one replaces.
 	All bool
-	// Together has the slot's leader write the stripe with the bytes of other clients, if they come soon. Otherwise
+	// Together asks the slot's leader to combine the bytes with those of other clients. If these do not arrive soon,
 	// Kind applies.
 	Together bool
 	// Masks lets short runs of bytes share a segment of a Partial version (scattered.go).
 	Masks bool
-	// Files are the files whose bytes a pack has.
+	// Files lists the member files, if the stripe is a pack.
 	Files []rfs.InodeID
 	// Synced says that the caller syncs the bytes before anybody relies on them, so that the client needs no copy to
 	// send them again.
@@ -66,7 +66,7 @@ func (o *Object) WriteDurably(ctx context.Context, b *stripebuf.Buffer, tag rfs.
 // it.
 func (o *Object) Durably(ctx context.Context, stripe uint32, write func(*Object) error) error {
 	o.tagged(stripe, o.ts.Tag())
-	apart := o.ts.Object(o.ID, o.Layout).For(o.account) // the losses of the file's other writes do not count
+	apart := o.ts.Object(o.ID, o.Layout).For(o.account) // a separate Object ignores losses of the file's other writes
 	apart.Owed.Store(o.Owed.Load())
 	err := write(apart)
 	if o.tagged(stripe, rfs.Tag{HLC: apart.UnreportedClock()}); err != nil {
@@ -104,8 +104,8 @@ func (o *Object) Zero(ctx context.Context, stripe uint32, in, n int64) error {
 	return o.zero(ctx, stripe, in, n, o.ts.Tag(), nil)
 }
 
-// zero writes a Full version without bytes for a whole stripe, else a Partial one whose segments are Zero. above is as
-// in WriteAs.
+// zero implements Zero. A whole stripe gets an empty Full version, and a part of one gets a Partial version with Zero
+// segments. above is as in WriteAs.
 func (o *Object) zero(ctx context.Context, stripe uint32, in, n int64, tag rfs.Tag, above func() error) error {
 	w := o.newVersion(stripe, wire.Partial)
 	defer w.free()

@@ -25,13 +25,13 @@ import (
 //	  the payload did not arrive intact  -> resume: the same, a few times
 //	  no space, session lost, bad input  -> stepFail: ABORT to the legs that took it
 //
-// A write that starts again must not take effect twice: the slot's leader may have completed the
-// first try for a reader, and another writer may have overwritten it since. So the write
-// keeps its tag, or gets a higher one with the same Seq: members remember which writes were complete.
+// A restarted write must not take effect twice: the slot's leader may have completed the first attempt for a reader,
+// and another writer may have overwritten it since. So the write keeps its tag, or gets a higher one with the same
+// Seq, by which members recognize a write that is already complete.
 type writeCore struct {
 	legs  []leg
-	tag   rfs.Tag // of this round
-	newer rfs.Tag // the highest tag for which a member refused this write
+	tag   rfs.Tag // the tag of this round
+	newer rfs.Tag // the highest tag that a member named when it refused this write
 	open  int     // actions whose answer is outstanding
 	turns int     // refused rounds
 	bad   int     // payloads that arrived damaged
@@ -45,7 +45,7 @@ type leg struct {
 	shard  uint8
 	target rfs.TargetID
 	state  legState
-	tag    rfs.Tag // of the version that it took, when taken
+	tag    rfs.Tag // the tag with which the target accepted the version
 }
 
 type legState uint8
@@ -140,7 +140,7 @@ func (c *writeCore) answered(i int, act legAction, st wire.Status, newer rfs.Tag
 			c.newer = newer
 		}
 	case wire.StatusGone:
-		// A RETAG of what a leader has rolled back meanwhile, or is resolving: the bytes go again.
+		// A leader has rolled the version back or is resolving it, so the RETAG failed. Send the bytes again.
 		l.state = legIdle
 		if act != actRetag {
 			c.fail(fmt.Errorf("prepare on target %v: %v", l.target, st))
@@ -155,7 +155,7 @@ func (c *writeCore) answered(i int, act legAction, st wire.Status, newer rfs.Tag
 			c.fail(fmt.Errorf("target %v: payload arrived damaged %d times: %w", l.target, c.bad, rfs.ErrCorrupt))
 		}
 	case wire.StatusIO, wire.StatusReadOnly, wire.StatusCorrupt, wire.StatusInternal, wire.StatusNotFound:
-		l.state, c.remap = legLost, true // the target's disk is gone, or the target moved, not its node
+		l.state, c.remap = legLost, true // the node answers, but the target's disk is gone or has moved
 	case wire.StatusNoSpace:
 		c.fail(fmt.Errorf("target %v: %w", l.target, rfs.ErrNoSpace))
 	case wire.StatusSessionLost:
@@ -169,7 +169,7 @@ func (c *writeCore) answered(i int, act legAction, st wire.Status, newer rfs.Tag
 	}
 }
 
-// lost says that leg i gave no answer: it may have applied the request or not.
+// lost records that leg i gave no answer. The target may or may not have applied the request.
 func (c *writeCore) lost(i int) {
 	c.open--
 	c.legs[i].state, c.remap = legLost, true

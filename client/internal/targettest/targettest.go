@@ -1,5 +1,5 @@
-// Package targettest has storage targets in memory, for the tests of the client and its parts. They follow the
-// protocol's rules as plainly as these can be said, so that a test can break what it likes:
+// Package targettest provides in-memory storage targets for the tests of the client and its parts. They implement the
+// protocol as simply as possible, so that a test can inject any fault:
 //
 //	Cluster    the map, and the transport to its targets
 //	  Target   the versions of its shards; it can be silent or slow, or give the answers of a test
@@ -26,7 +26,7 @@ import (
 	"rfs/transport/wire"
 )
 
-// A Cluster has one pool.
+// A Cluster is a set of in-memory targets with one pool.
 type Cluster struct {
 	t      testing.TB
 	Layout rfs.Layout
@@ -37,7 +37,7 @@ type Cluster struct {
 	Map      *placement.Map
 	Watchers []func(*placement.Map) // are called with each new map
 
-	resolving sync.Mutex // held before several targets' Mu
+	resolving sync.Mutex // acquired before locking the Mu of several targets
 }
 
 // Member returns the target that has a shard.
@@ -53,12 +53,12 @@ func (c *Cluster) Member(l rfs.Layout, stripe uint32, shard int) (rfs.TargetID, 
 type Target struct {
 	Mu     sync.Mutex                  // guards the fields
 	Shards map[rfs.ShardKey][]*Version // in order of tags
-	Floors map[rfs.ShardKey]rfs.Tag    // up to which no new version is taken
+	Floors map[rfs.ShardKey]rfs.Tag    // new versions up to this tag are refused
 	Calls  map[wire.Op]int
 	answer func(wire.Op, wire.Common, []byte) (wire.Status, []byte, bool)
 	Silent bool                      // answers nothing
-	takes  map[wire.Op]time.Duration // that a request keeps it busy
-	turn   chan struct{}             // full while it is busy
+	takes  map[wire.Op]time.Duration // service time of each kind of request
+	turn   chan struct{}             // full while the target is busy
 	ended  map[rfs.SessionID]bool
 }
 
@@ -74,7 +74,7 @@ type Version struct {
 	Data   []byte
 }
 
-// New makes a cluster of n targets with one pool of 8 slots, or of n if all targets need them.
+// New creates a cluster of n targets with one pool. The pool has 8 slots, or n if 8 would leave some targets unused.
 func New(t testing.TB, k, m uint8, unit, cell uint32, n int) *Cluster {
 	c := &Cluster{t: t, Stores: map[rfs.TargetID]*Target{}}
 	c.Layout = rfs.Layout{Pool: 1, K: k, M: m, Unit: unit, Cell: cell}
@@ -132,7 +132,7 @@ func (c *Cluster) Kill(id rfs.TargetID) {
 	c.SetState(id, placement.Down)
 }
 
-// Heal has all targets answer for themselves.
+// Heal makes all targets answer normally again.
 func (c *Cluster) Heal() {
 	for _, s := range c.Stores {
 		s.Mu.Lock()
@@ -167,7 +167,7 @@ type conn struct {
 func (m *conn) Close() error          { return nil }
 func (m *conn) Done() <-chan struct{} { return m.done }
 
-// Carrier says that the link to a silent target is down.
+// Carrier returns "" for a silent target, so that its link counts as down.
 func (m *conn) Carrier() string {
 	for id, t := range m.c.Stores {
 		t.Mu.Lock()
@@ -219,7 +219,8 @@ func (m *conn) Call(ctx context.Context, op wire.Op, hdr []byte, src, dst transp
 	return transport.Reply{Status: st, Header: rep, Pushed: pushed}, nil
 }
 
-// spend takes the target's time for a request. A cancelled one leaves the queue. mu is held, but not meanwhile.
+// spend simulates the queueing and service time of a request. A cancelled request leaves the queue. Mu is held, but
+// released while waiting.
 func (t *Target) spend(ctx context.Context, op wire.Op) error {
 	d := t.takes[op]
 	if d == 0 {
@@ -271,7 +272,7 @@ func (t *Target) serve(c *Cluster, op wire.Op, h wire.Common, hdr, src, dst []by
 		t.sort(h.Key)
 		return wire.StatusOK, nil, 0
 	case wire.OpCommit, wire.OpAbort, wire.OpSync:
-		_, entries, _ := wire.DecodeCommit(hdr) // a plain SYNC has none
+		_, entries, _ := wire.DecodeCommit(hdr) // a plain SYNC has no entries
 		for i := range entries.Len() {
 			e := entries.At(i)
 			if v := t.find(e.Key, e.Tag, e.Kind); v != nil && op != wire.OpAbort {
@@ -289,7 +290,7 @@ func (t *Target) serve(c *Cluster, op wire.Op, h wire.Common, hdr, src, dst []by
 		return t.read(r, dst)
 	case wire.OpResolve:
 		r, _ := wire.DecodeTagRequest(hdr)
-		t.Mu.Unlock() // resolve holds all members'
+		t.Mu.Unlock() // resolve locks all members
 		defer t.Mu.Lock()
 		return c.resolve(h, r.Tag)
 	case wire.OpOrder:
@@ -427,7 +428,7 @@ func crcBytes(key rfs.ShardKey, v *Version) (b []byte) {
 	return b
 }
 
-// Base returns the newest complete Full version, and what is above it.
+// Base returns the newest complete Full version, and the versions after it.
 func (t *Target) Base(key rfs.ShardKey) (b *Version, above []*Version) {
 	vs := t.Shards[key]
 	for i := len(vs) - 1; i >= 0; i-- {
@@ -500,15 +501,15 @@ func (t *Target) read(r wire.Read, dst []byte) (wire.Status, []byte, int) {
 	return wire.StatusOK, wire.AppendReadReply(nil, rep, segs, crcs), n
 }
 
-// push answers a READ with what data has of the range.
+// push answers a READ with the part of data that lies in the requested range.
 func push(r wire.Read, rep *wire.ReadReply, data, dst []byte) (wire.Status, []byte, int) {
 	p := data[min(int(r.Off), len(data)):min(int(r.Off+r.N), len(data))]
 	crcs := crc.Of(r.Key.Inode, r.Key.Stripe, r.Key.Shard).Append(nil, r.Off, p)
 	return wire.StatusOK, wire.AppendReadReply(nil, rep, nil, crcs), copy(dst, p)
 }
 
-// resolve is the leader's part, seen from above: it knows all members' versions. What is decided of those up to floor
-// holds, since the members take no more of them.
+// resolve plays the slot's leader, with direct access to all members' versions. Its decisions about versions up to
+// floor are final, because the members accept no more such versions.
 func (c *Cluster) resolve(h wire.Common, floor rfs.Tag) (wire.Status, []byte, int) {
 	c.resolving.Lock()
 	defer c.resolving.Unlock()
@@ -568,14 +569,15 @@ func (c *Cluster) resolve(h wire.Common, floor rfs.Tag) (wire.Status, []byte, in
 	return wire.StatusOK, wire.AppendResolveReply(nil, &wire.ResolveReply{}), 0
 }
 
-// Answer lets f answer in the target's place: ok says that it did. f runs under Mu, and may be nil.
+// Answer installs f to intercept the target's requests. If f returns ok, its answer replaces the target's. f runs
+// under Mu, and may be nil.
 func (t *Target) Answer(f func(op wire.Op, c wire.Common, hdr []byte) (st wire.Status, rep []byte, ok bool)) {
 	t.Mu.Lock()
 	defer t.Mu.Unlock()
 	t.answer = f
 }
 
-// Take has a target serve its requests of one kind one after the other, in d each.
+// Take makes the target serve requests of one kind serially, taking d for each.
 func (t *Target) Take(op wire.Op, d time.Duration) {
 	t.Mu.Lock()
 	defer t.Mu.Unlock()

@@ -47,7 +47,7 @@ func (g *Group) Context() context.Context {
 	return g.bound
 }
 
-// Bind is Context for a context that also ends with ctx, and when the caller calls the function.
+// Bind is like Context, but the result also ends with ctx, or when it is cancelled.
 func (g *Group) Bind(ctx context.Context) (context.Context, context.CancelFunc) {
 	if g.soft > 0 { // each call gets a timeout of its own
 		return ctx, func() {}
@@ -84,7 +84,7 @@ func Acquire(ctx context.Context, s *semaphore.Weighted, n int64) error {
 	return nil
 }
 
-// Pause waits for d, for news, or for the end of ctx, whose cause it returns. news may be nil.
+// Pause sleeps for d, or until news fires or ctx ends. In the last case it returns the cause of ctx. news may be nil.
 func Pause(ctx context.Context, d time.Duration, news <-chan struct{}) error {
 	defer trace.WaitIn(ctx, trace.Queue, "").End()
 	if pause.Until(ctx, d, news) {
