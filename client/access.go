@@ -14,10 +14,10 @@ import (
 // OpenNoAtime leaves the access time as it is (O_NOATIME).
 const OpenNoAtime OpenFlags = 1 << 16
 
-// OpenStrictAtime has each read count for the access time, as on a mount with strictatime.
+// OpenStrictAtime makes every read update the access time, as on a mount with strictatime.
 const OpenStrictAtime OpenFlags = 1 << 17
 
-// NoteRead notes that a program may have read the file without this client, from pages that the kernel kept.
+// NoteRead records a read for the access time, including one that the kernel may have served from its page cache.
 func (f *File) NoteRead() {
 	if f.flags&OpenNoAtime != 0 || f.ino.fs.keepAtimes.Load() {
 		return
@@ -34,7 +34,7 @@ func (f *File) reportAccess() {
 	}
 }
 
-// ReadUnreported reports whether a read is still to change the file's access time.
+// ReadUnreported reports whether a read has caused an update of the access time that is not reported yet.
 func (f *File) ReadUnreported() bool { return f.ino.access.Unreported() }
 
 // accessMode returns the mode that makes a release of the file report a read, or 0 if there is none to report.

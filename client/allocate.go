@@ -15,7 +15,7 @@ func (f *File) allocate(ctx context.Context, off, n int64) error {
 	}
 	defer ino.lease.endUse()
 	ino.mu.Lock()
-	ino.size.CountWritten(n) // first, so that they are reported with the size
+	ino.size.CountWritten(n) // counted first, so that the bytes are reported together with the size
 	within := size <= ino.size.Now() && ino.grants.Alone()
 	ino.mu.Unlock()
 	if within {

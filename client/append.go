@@ -44,7 +44,7 @@ type appender struct {
 
 	// mu guards the fields below.
 	pinned   bool          // an append relies on a lease for its offset
-	unpinned chan struct{} // closed when that ends; nil if no recall waits for it
+	unpinned chan struct{} // closed when pinned is cleared; nil if no recall is waiting
 	leased   bool          // no other client had the file open for writing when this one last got a lease of the end
 	crowded  bool          // other clients had it open for writing at the last append
 	backoff  grant.Pause   // delays the next request after a lease of the end was recalled
@@ -55,7 +55,7 @@ func (ap *appender) beginTurn(ctx context.Context) error { return work.Acquire(c
 
 func (ap *appender) endTurn() { ap.turn.Release(1) }
 
-// recalled records that the client gives its range leases back. mu is held.
+// recalled starts the backoff if a recall of range leases included the lease of the file's end. mu is held.
 func (ap *appender) recalled(now time.Time) {
 	if ap.leased {
 		ap.backoff.Adapt(now)
@@ -93,13 +93,13 @@ func (f *File) append(ctx context.Context, p []byte) (off int64, n int, err erro
 	return off, n, err
 }
 
-// appending stands for the pattern of all handles that append. It never changes.
+// appending is the write pattern shared by all handles that append. It never changes.
 var appending = filestate.Appending()
 
 // A fileEnd is the offset at which an append writes.
 type fileEnd struct {
 	off     int64
-	returns uint64 // grant.Holder.Returns when a lease covered it, or noLease
+	returns uint64 // the value of grant.Holder.Returns while a lease covered off, or noLease
 }
 
 // appendAt writes p at the offset that end returns. If a truncation makes it repeat the write, it uses the same
@@ -174,8 +174,8 @@ func (ap *appender) leaseEnd(ctx context.Context) error {
 	}
 	ctx, done := fs.work.Call(ctx)
 	defer done()
-	// The last lease ends first. Otherwise the leader would join the two, and a reader that waits for the old one
-	// would recall the new one, too.
+	// Finish returning the previous lease first. Otherwise the leader would merge the two leases, and a reader that
+	// waits for the old one would recall the new one, too.
 	if err := cmp.Or(ap.flushAll(ctx), ap.attrs.commit(ctx)); err != nil {
 		return err
 	}
@@ -242,7 +242,7 @@ func (f *File) appendShared(ctx context.Context, p []byte) (int64, int, error) {
 		}
 		close(appended)
 		if err != nil {
-			_ = ino.buffers.Flush(fs.ctx) // the handle reports what is refused
+			_ = ino.buffers.Flush(fs.ctx) // the handle reports refused bytes later
 		}
 		ino.appender.unlockAppends()
 	}()
@@ -252,7 +252,8 @@ func (f *File) appendShared(ctx context.Context, p []byte) (int64, int, error) {
 	return off, n, err
 }
 
-// lockAppends takes the file's lock for appends. The caller has the turn, and calls unlockAppends also after an error.
+// lockAppends acquires the file's append lock. The caller holds the turn, and must call unlockAppends even after an
+// error.
 func (ap *appender) lockAppends(ctx context.Context) error {
 	return ap.fs.meta.Lock(ctx, ap.id, attr.LockSpec{Owner: attr.Appender, Flock: true, Type: attr.WriteLock}, true)
 }
@@ -264,7 +265,8 @@ func (ap *appender) unlockAppends() {
 // releaseLock releases a lock that the client took for itself. It tries for as long as the service is unavailable.
 func (fs *FS) releaseLock(id rfs.InodeID, spec attr.LockSpec) {
 	spec.Type = attr.Unlock
-	for errors.Is(fs.meta.Lock(fs.ctx, id, spec, false), rfs.ErrUnavailable) && fs.ctx.Err() == nil { // a soft timeout
+	// The call fails with ErrUnavailable when the soft timeout expires.
+	for errors.Is(fs.meta.Lock(fs.ctx, id, spec, false), rfs.ErrUnavailable) && fs.ctx.Err() == nil {
 	}
 }
 
@@ -285,7 +287,7 @@ func (ap *appender) sharedEnd(ctx context.Context) (fileEnd, error) {
 	return at, cmp.Or(err, ap.mayBeTorn())
 }
 
-// reserveEnd has the metadata service make the file n bytes longer, and returns where they begin.
+// reserveEnd asks the metadata service to extend the file by n bytes, and returns the offset of the new bytes.
 func (ap *appender) reserveEnd(ctx context.Context, n int64) (off int64, err error) {
 	ap.mu.Lock()
 	behind := ap.size.ServiceLacksEnd()

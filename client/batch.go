@@ -41,7 +41,7 @@ func (fs *FS) tryReads(ctx context.Context, n int, guessed bool, read func(int) 
 	readBatches.Put(b)
 }
 
-// A readBatch is the memory of a call of TryReads, used again by later ones.
+// A readBatch holds the state of one call of TryReads. It is pooled for reuse.
 type readBatch struct {
 	stripes *stripeio.Batch
 	reads   []batchRead
@@ -54,7 +54,7 @@ var readBatches = sync.Pool{New: func() any { return new(readBatch) }}
 
 type batchRead struct {
 	file   *File
-	p      []byte // up to the file's size
+	p      []byte // clipped to the file's size
 	off    int64
 	stripe uint32
 	since  readStart
@@ -75,7 +75,8 @@ func (b *readBatch) begin(i int) bool {
 		return false
 	}
 	ahead := f.flags&OpenDirect == 0 && !b.guessed
-	if ahead && f.ahead.Continues(r.off, len(r.p)) { // read-ahead serves it better, and the handle's next reads, too
+	// Read-ahead serves a sequential read better, as well as the handle's next reads.
+	if ahead && f.ahead.Continues(r.off, len(r.p)) {
 		b.streams = append(b.streams, f)
 		return false
 	}

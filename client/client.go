@@ -33,9 +33,9 @@ type Config struct {
 	Transport transport.Transport
 	Arena     *arena.Arena
 
-	// Memory is the most that the client takes of the arena, in bytes: a half for
-	// bytes not yet written, a quarter for read-ahead, an eighth each for parity
-	// on its way and for reads. Default: 128 MiB; at least 8 stripes' data.
+	// Memory limits the client's use of the arena, in bytes. Half of it is for unwritten bytes, a quarter for
+	// read-ahead, an eighth for parity in flight, and an eighth for reads. It must hold the data of at least 8
+	// stripes. Default: 128 MiB.
 	Memory int64
 	// StreamMemory is how many more bytes of the arena the client may use when many handles write or read
 	// sequentially. Each such handle needs memory for its current stripe.
@@ -46,9 +46,10 @@ type Config struct {
 	// CallTimeout is how long a target may take for one answer. After that the client reports it and
 	// goes on without it. Reads and writes wait longer for a target that is connected. Default: 10 s.
 	CallTimeout time.Duration
-	// SlowRead is the least time that a READ gets. If a target takes longer, and four times as long as usual,
-	// the client gives the READ up and rebuilds the bytes from other targets. Targets that are slow for some
-	// time are not asked at all. If the others take longer than SlowRead, too, the READ waits. Default: 250 ms.
+	// SlowRead is the minimum timeout of a READ. If a target takes longer than this and four times as long as usual,
+	// the client abandons the READ and rebuilds the bytes from other targets. Targets that stay slow for some time are
+	// not asked at all. If the other targets also take longer than SlowRead, the client keeps waiting for the READ.
+	// Default: 250 ms.
 	SlowRead time.Duration
 	// WriteBehind is the age at which the client writes dirty bytes by itself. Default: 5 s.
 	WriteBehind time.Duration
@@ -56,10 +57,10 @@ type Config struct {
 	NoCache bool
 	// ReadAhead is how many stripes are read ahead of a sequential reader. 0 is 2; -1 is none.
 	ReadAhead int
-	// Name is the session's name, for people. Default: the host's name and the process id.
+	// Name is a human-readable name for the session. Default: the host name and the process id.
 	Name   string
 	Logger *slog.Logger // default: none
-	// Clock gives the time in the tags of versions. Default: time.Now.
+	// Clock is the time source for the tags of versions. Default: time.Now.
 	Clock func() time.Time
 }
 
@@ -109,12 +110,12 @@ type FS struct {
 	disk      diskCache
 	streak    streak
 
-	mu           sync.Mutex // guards the next five; taken before an inode's mu, never inside it
+	mu           sync.Mutex // guards the next five fields; acquired before an inode's mu
 	inodes       map[rfs.InodeID]*inode
-	opening      map[rfs.InodeID]int // opens on their way; creates count for inode 0
+	opening      map[rfs.InodeID]int // number of opens in flight; creates are counted under inode 0
 	questions    questions
 	earlyRecalls map[rfs.InodeID]attr.Recall // recalls that may have overtaken the answer to an open
-	unsynced     map[rfs.InodeID]unsynced    // of closed files
+	unsynced     map[rfs.InodeID]unsynced    // changes of closed files that are not synced yet
 
 	shared     sharedFiles
 	keepAtimes atomic.Bool
@@ -211,14 +212,14 @@ func (fs *FS) OnRecall(f func(rfs.InodeID)) { fs.onRecall.Store(&f) }
 // Session returns the id of the client's session.
 func (fs *FS) Session() rfs.SessionID { return fs.targets.Session() }
 
-// Trace returns the record of slow operations that `rfs trace` shows, for the packages of rfs. The successors of fs
-// have the same.
+// Trace returns the record of slow operations that `rfs trace` shows. It is meant for rfs's own packages. The
+// successors of fs share the same record.
 func (fs *FS) Trace() *trace.Client { return fs.meta.Trace() }
 
 // Map returns the newest cluster map that the client has.
 func (fs *FS) Map() *placement.Map { return fs.meta.CachedMap() }
 
-// sessionLost ends the client. Its dirty bytes are void, since other clients may have the leases by now.
+// sessionLost shuts the client down. It discards dirty bytes, since other clients may hold the leases by now.
 func (fs *FS) sessionLost(err error) {
 	err = fmt.Errorf("%w: %w", rfs.ErrSessionLost, err)
 	if !fs.renewal.wanted.Load() {
@@ -234,11 +235,11 @@ func (fs *FS) sessionLost(err error) {
 	}
 }
 
-// Context returns a context that ends with the client. Calls whose contexts are made from it cost less.
+// Context returns a context that ends with the client. Calls are cheaper with a context derived from it.
 func (fs *FS) Context() context.Context { return fs.work.Context() }
 
-// Bind returns a context for many calls, which cost less with it. It ends with ctx or with the client, and when the
-// caller calls the function.
+// Bind returns a context that makes calls cheaper, and is meant to be reused for many of them. It ends when ctx or the
+// client ends, or when it is cancelled.
 func (fs *FS) Bind(ctx context.Context) (context.Context, context.CancelFunc) {
 	return fs.work.Bind(ctx)
 }

@@ -14,9 +14,9 @@ import (
 // CloneRange is like CopyRange, but moves no bytes: dst shares them with f until one of the two changes them. It may
 // share fewer than n bytes even if f has more. Clients that write f pause meanwhile.
 //
-// It fails with rfs.ErrUnsupported where the caller has to copy: the files are the same or in different pools, another
-// client uses dst, dst was opened with OpenAppend, or the cluster has no version 4. That is also the answer where a
-// copy costs less: for up to one cell, and for less than a stripe at different offsets.
+// It fails with rfs.ErrUnsupported if the caller has to copy instead: the files are the same or in different pools,
+// another client uses dst, dst was opened with OpenAppend, or the cluster version is below 4. It returns the same
+// error if a copy is cheaper: for up to one cell, and for less than a stripe at different offsets.
 func (f *File) CloneRange(ctx context.Context, off int64, dst *File, dstOff, n int64) (int64, error) {
 	fs := f.ino.fs
 	if off < 0 || dstOff < 0 || n < 0 {

@@ -24,23 +24,23 @@ import (
 type File struct {
 	ino    *inode
 	flags  OpenFlags
-	once   sync.Once // of Close
+	once   sync.Once // makes Close idempotent
 	ahead  cache.Stream
 	sealed extent.Reader
 	wrote  filestate.Pattern // guarded by ino.mu
 
 	// guarded by ino.mu
-	seen   uint64 // the inode's count of write errors when this handle last reported
+	seen   uint64 // the inode's count of lost writes when this handle last reported errors
 	closed bool
 
 	opened, left uint64 // see Versions
-	mode         uint32 // of the file, when the handle was opened
-	losses       uint64 // how often the pool had lost writes by then (ondisk.go)
+	mode         uint32 // the file's mode when the handle was opened
+	losses       uint64 // the pool's loss count when the handle was opened (ondisk.go)
 
-	borrowed bool // it has no open of its own at the service (reopen.go)
+	borrowed bool // the handle has no open of its own at the service (reopen.go)
 
 	stage atomic.Int32 // see upgrade.go
-	exact atomic.Bool  // it fetches only the bytes that are asked for (WarmPiece)
+	exact atomic.Bool  // fetch only the requested bytes, without read-ahead (WarmPiece)
 }
 
 // OpenFlags say how a file is opened.
@@ -51,9 +51,9 @@ const (
 	OpenRead     OpenFlags = 1 << iota
 	OpenWrite              // may be combined with OpenRead
 	OpenAppend             // WriteAt ignores its offset: the bytes go to the end, atomically among clients
-	OpenTruncate           // to size 0 first
+	OpenTruncate           // truncate the file to size 0 first
 	OpenSync               // each write returns when it is durable (O_SYNC)
-	OpenDirect             // not read ahead (O_DIRECT)
+	OpenDirect             // disable read-ahead (O_DIRECT)
 )
 
 // AllocateMode is how Allocate treats the range.
@@ -61,16 +61,16 @@ type AllocateMode uint8
 
 // AllocateMode values.
 const (
-	AllocateExtend   AllocateMode = iota // the file is at least as long as the range's end; its bytes stay
-	AllocateKeepSize                     // the size stays; space is not reserved, so that this does nothing
+	AllocateExtend   AllocateMode = iota // grow the file to the range's end if it is shorter; keep its bytes
+	AllocateKeepSize                     // does nothing: the size stays, and rfs reserves no space
 	AllocatePunch                        // the range reads as zeros; the size stays
-	AllocateZero                         // the range reads as zeros; the file grows to its end if that is beyond
+	AllocateZero                         // the range reads as zeros; a shorter file grows to the range's end
 )
 
 // ErrClosed is returned by the methods of a File or FS that was closed.
 var ErrClosed = cache.ErrClosed
 
-// Inode returns which file this is.
+// Inode returns the file's inode number.
 func (f *File) Inode() rfs.InodeID { return f.ino.id }
 
 // Layout returns how the file is striped.
@@ -120,16 +120,16 @@ func (f *File) Append(ctx context.Context, p []byte) (off int64, n int, err erro
 	defer f.ino.lease.endUse()
 	p = invariants.Borrow(p)
 	defer invariants.Spoil(p)
-	if off, n, err = f.append(ctx, p); errors.Is(err, errTorn) { // it has waited for a writer that died
+	if off, n, err = f.append(ctx, p); errors.Is(err, errTorn) { // the append waited for a writer that died
 		return f.Append(ctx, p)
 	}
 	n, err = f.ino.awaitVisible(ctx, n, err)
 	return off, n, err
 }
 
-// Flush writes the file's dirty bytes to the targets, and reports errors of
-// write-back that this handle has not reported. close(2) waits for it:
-// the bytes survive the loss of m targets, but not of the cluster's power.
+// Flush writes the file's dirty bytes to the targets, and returns any write-back error that this handle has not
+// reported yet. close(2) waits for it. Flushed bytes survive the loss of m targets, but not a power failure of the
+// whole cluster.
 func (f *File) Flush(ctx context.Context) error {
 	if err := f.usable(0); err != nil {
 		return err
@@ -144,8 +144,8 @@ func (f *File) Flush(ctx context.Context) error {
 	return errors.Join(f.ino.attrs.awaitEarlierNames(ctx), f.reportErrors(f.ino.syncer.flushToClose(ctx)), f.ino.stripes().AwaitPages(ctx))
 }
 
-// Sync makes all bytes of the file durable that any client has written, and its size and names.
-// It returns the errors that Flush returns.
+// Sync makes the file durable: its size, its names, and the bytes written by any client. It returns the same errors as
+// Flush.
 func (f *File) Sync(ctx context.Context) error {
 	if err := f.usable(0); err != nil {
 		return err
@@ -205,11 +205,11 @@ func (f *File) Allocate(ctx context.Context, mode AllocateMode, off, n int64) er
 	return fmt.Errorf("allocate mode %d: %w", mode, rfs.ErrUnsupported)
 }
 
-// SeekData returns the first offset from off on that may have data, and io.EOF if there is none.
+// SeekData returns the first offset at or after off that may hold data, or io.EOF if there is none.
 func (f *File) SeekData(ctx context.Context, off int64) (int64, error) { return f.seek(ctx, off, true) }
 
-// SeekHole returns the first offset from off on that certainly has no data: the file's size at the latest. It returns
-// io.EOF if off is not below the size.
+// SeekHole returns the first offset at or after off that certainly holds no data, which is at most the file's size. It
+// returns io.EOF if off is at or beyond the end of the file.
 func (f *File) SeekHole(ctx context.Context, off int64) (int64, error) {
 	return f.seek(ctx, off, false)
 }

@@ -26,7 +26,7 @@ import (
 // If the loss of a write could not be detected in this way, close syncs it (filestate.Syncs). The file of a dead
 // writer ends before its first gap (torn.go).
 
-// absentTime is how long a reader waits for absent bytes, which a living writer sends again
+// absentTime is how long a reader waits for absent bytes. If their writer is still alive, it resends them
 // (stripeio.Targets.ResendLost).
 const absentTime = 2 * time.Second
 
@@ -48,11 +48,11 @@ var zeroBlock [1024]byte
 // thousands of lost files.
 type patience struct {
 	mu          sync.Mutex
-	first, last time.Time // when absent bytes were met
+	first, last time.Time // when reads first and last found bytes absent
 }
 
-// untilPresent repeats read while that finds bytes absent, for up to absentTime. It repeats at least once, because
-// another client may have truncated the file, and the next try has newer attributes.
+// untilPresent retries read while it finds bytes absent, for up to absentTime. It retries at least once, because
+// another client may have truncated the file, and the retry sees newer attributes.
 func (fs *FS) untilPresent(ctx context.Context, read func() error) error {
 	for again := false; ; again = true {
 		err := read()
@@ -112,10 +112,10 @@ func (er *endRepair) checkEnd(ctx context.Context, write bool) error {
 		return err
 	})
 	switch {
-	case errors.Is(err, stripeio.ErrAbsent) && end > 0 && attr.IsSnapshot(er.id): // it cannot be cut
+	case errors.Is(err, stripeio.ErrAbsent) && end > 0 && attr.IsSnapshot(er.id): // a snapshot cannot be truncated
 	case errors.Is(err, stripeio.ErrAbsent) && end > 0:
 		err = er.cutBack(ctx, end, func() bool { now, _ := er.doubtfulEnd(); return now == last })
-	case errors.Is(err, stripeio.ErrAbsent) && !write: // a read fails where it meets the loss
+	case errors.Is(err, stripeio.ErrAbsent) && !write: // a read fails only when it reaches the lost bytes
 		return nil
 	}
 	if err != nil {
@@ -178,7 +178,7 @@ func (er *endRepair) storedEnd(ctx context.Context, last int64) (int64, error) {
 	if len(all) > 0 {
 		x = all[len(all)-1]
 	}
-	if x.End() < last { // only the bytes behind the stripe's extents can be a lost append
+	if x.End() < last { // only bytes after the stripe's extents can belong to a lost append
 		end, err := storedEndOf(ctx, er.stripes(), last)
 		return max(end, x.End()), err
 	}

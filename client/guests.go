@@ -16,22 +16,21 @@ import (
 //	program   open A  open B  close A  open C  close B  close C
 //	service   Open                                      Close
 //
-// A writer must not stay open for its guests, since other clients could not cache the file. They get an open of their
-// own before the last writer ends.
+// A writer's open must not outlive it just for the guests, since that would keep other clients from caching the file.
+// The guests therefore get an open of their own before the last writer closes.
 
 // lastOpen is what the latest open at the service has told the client. Handles without an open of their own inherit
 // it. The file's mu guards it. It is only ever replaced as a whole.
 type lastOpen struct {
-	mode    uint32 // of the file
+	mode    uint32 // the file's mode
 	change  uint64 // Size.Change at that time; after a change, the next reader needs new attributes
-	version uint64 // of the file's bytes, as in File.Versions
+	version uint64 // identifies the file's content, as in File.Versions
 }
 
 // outdated reports whether the file has changed since the open.
 func (o lastOpen) outdated(s *filestate.Size) bool { return o.change != s.Change() }
 
-// passTo gives a new handle the file's mode. If the bytes are unchanged since the open, it also gives it their
-// version.
+// passTo copies the file's mode to a new handle, and also the version if the bytes are unchanged since the open.
 func (o lastOpen) passTo(f *File, unchanged bool) {
 	if f.mode = o.mode; unchanged {
 		f.opened = o.version
@@ -84,9 +83,9 @@ func (fs *FS) endHost(ctx context.Context, f *File) error {
 	reader, err := fs.Open(ctx, ino.id, OpenRead)
 	switch {
 	case err == nil:
-		err = fs.endReader(ctx, reader) // its open stays
+		err = fs.endReader(ctx, reader) // the reader's open stays for the guests
 	case fs.ctx.Err() == nil && (ctx.Err() != nil || errors.Is(err, rfs.ErrUnavailable)):
-		fs.work.Go(func() { _ = fs.endHost(fs.ctx, f) }) // the caller has got an error
+		fs.work.Go(func() { _ = fs.endHost(fs.ctx, f) }) // the caller already gets an error
 		return err
 	}
 	return errors.Join(err, fs.endOpen(ctx, f))

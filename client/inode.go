@@ -17,8 +17,8 @@ import (
 // An inode is what all handles of one file in one FS share. It consists of a fileState, which is what the client knows
 // of the file, and of parts that each run one protocol with the metadata service or the targets.
 //
-// Only a part's own methods touch its fields. A part refers only to the parts that its type names, and these stand
-// before it in the list below. Operations that need many parts, such as a write or a recall, are methods of File, FS
+// Only a part's own methods touch its fields. A part refers only to the parts declared in its struct, which all
+// precede it in the list below. Operations that need many parts, such as a write or a recall, are methods of File, FS
 // or inode.
 //
 // The lock order is:
@@ -51,7 +51,8 @@ type inode struct {
 	appender   appender      // chooses the offsets of appends
 	repair     endRepair     // cuts off an end that a crash has damaged
 
-	// A closed inode stays in FS.inodes until the questions with lower numbers have ended. FS.mu guards this field.
+	// A closed inode stays in FS.inodes until all questions (questions.go) numbered below rememberedFor have ended.
+	// FS.mu guards this field.
 	rememberedFor uint64
 }
 
@@ -116,17 +117,18 @@ func (fs *FS) dropAll(err error) {
 	}
 }
 
-// A change tells beginChange what an operation does to a file. With the zero value, a torn file is always cut first.
+// A change tells beginChange what an operation does to a file. With the zero value, a torn file is always truncated at
+// its first gap before the operation.
 type change struct {
-	off       int64 // n bytes at off must fit the largest file
+	off       int64 // off+n must not exceed the maximum file size
 	n         int
 	truncates bool // it truncates the file to the size off
 	mapped    bool // it is a store through a mapping
 	refills   bool // it writes the bytes that a torn file lacks
 }
 
-// beginChange starts every operation that changes a file's bytes or size, and fileLease.endUse ends it. It first cuts
-// a torn file (torn.go), because the change would otherwise turn the lost bytes into holes that nobody notices.
+// beginChange starts every operation that changes a file's bytes or size, and fileLease.endUse ends it. It first
+// truncates a torn file (torn.go), because the change would otherwise silently turn the lost bytes into holes.
 func (ino *inode) beginChange(ctx context.Context, c change) error {
 	if err := ino.lease.beginUse(ctx); err != nil {
 		return err
@@ -138,7 +140,9 @@ func (ino *inode) beginChange(ctx context.Context, c change) error {
 	switch {
 	case err != nil || !torn || c.refills:
 	case c.truncates && c.off <= end: // the gaps below the new size stay unsure
-	case c.mapped && shared: // ReadPages has cut the file: a store must not wait for a client that waits for its page
+	case c.mapped && shared:
+		// ReadPages has already truncated the file. A store must not wait for another client, which may itself be
+		// waiting for the store's page.
 	default:
 		err = ino.repair.cutTorn(ctx)
 	}

@@ -18,13 +18,13 @@ type KernelTimes interface {
 
 var _ KernelTimes = (*session.Client)(nil)
 
-// KernelTimes is for a mount through which all calls of the client come. It returns nil if Config.Meta has no
-// delegations.
+// KernelTimes returns the source of timeouts for the kernel's caches, or nil if Config.Meta has no delegations. It is
+// meant for a mount that is the client's only caller.
 func (fs *FS) KernelTimes() KernelTimes {
 	k, _ := fs.cfg.Meta.(KernelTimes)
 	return k
 }
 
-// DialAhead begins to connect to the servers of a small cluster, so that the first reads and writes of a mount need
-// not.
+// DialAhead starts connecting to the servers of a small cluster, so that a mount's first reads and writes do not wait
+// for connections.
 func (fs *FS) DialAhead() { fs.targets.DialAhead() }

@@ -37,7 +37,7 @@ const idleCheck = 25 * time.Millisecond
 type fileLease struct {
 	*fileState
 	disk *diskVersion
-	file sharedFile // what it adds to sharedFiles
+	file sharedFile // the file's entry for sharedFiles
 
 	watched bool // the file is in sharedFiles; guarded by mu
 }
@@ -167,7 +167,7 @@ func (fl *fileLease) claim(ctx context.Context) error {
 	return err
 }
 
-// regain claims the file in the background, since the service would grant a better lease.
+// regain claims the file in the background. It is called when the service says that it would grant a better lease.
 func (fl *fileLease) regain() {
 	fs := fl.fs
 	fl.mu.Lock()
@@ -221,7 +221,7 @@ func (ino *inode) checkIdle() bool {
 
 // sharedFiles are the files that this client uses without a cache, because other clients have them open.
 type sharedFiles struct {
-	kick chan struct{} // capacity 1: there is a file
+	kick chan struct{} // signals that a file was added; capacity 1
 	mu   sync.Mutex    // may be taken inside an inode's mu
 	list []sharedFile
 }

@@ -33,9 +33,8 @@ func (f *File) Size() int64 {
 // which is mapped again and again.
 func (f *File) Program() bool { return f.mode&0o111 != 0 }
 
-// WriteMapped writes p, which a program has stored through a mapping, at off. The program cannot learn that there is
-// no space, nor write the bytes again. So the client takes them as long as it has memory for them, and Sync reports
-// the refusal.
+// WriteMapped writes p, which a program has stored through a mapping, at off. The program can neither see an
+// out-of-space error nor retry. So the client accepts the bytes as long as it has memory, and Sync reports the error.
 func (f *File) WriteMapped(ctx context.Context, p []byte, off int64) (n int, err error) {
 	if off < 0 {
 		return 0, rfs.ErrInvalid
@@ -47,8 +46,9 @@ func (f *File) WriteMapped(ctx context.Context, p []byte, off int64) (n int, err
 	return f.write(ctx, p, off, true)
 }
 
-// WriteChanged writes those bytes of p at off that differ from was, which is as long as p. Other clients may have
-// changed the equal ones since was read. The call waits once, like a single write.
+// WriteChanged writes only those bytes of p at off that differ from the old content in was, which has the same length.
+// Other clients may have changed the remaining bytes since the old content was read. The call waits for the targets
+// only once, like a single write.
 func (f *File) WriteChanged(ctx context.Context, p, was []byte, off int64) error {
 	if off < 0 || len(was) != len(p) {
 		return rfs.ErrInvalid

@@ -12,15 +12,15 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// A mount records the hashes of files (internal/tree/recorder). It first makes their bytes durable, so that no power
-// failure takes back what it has hashed. After a change of a file, marks tell it which leaves are still good.
+// A mount records the hashes of files (internal/tree/recorder). It first makes their bytes durable, so that a power
+// failure cannot undo writes that it has hashed. After a file has changed, marks tell it which leaves are still valid.
 
-// SyncSpans is for rfs's own mount. It makes one span (merkle.Span) of each file durable, whoever wrote it. Each
-// target gets one SYNC for all.
+// SyncSpans makes one span (merkle.Span) of each file durable, whichever client wrote it. Each target gets a single
+// SYNC for all files. It is meant for rfs's own mount.
 func (fs *FS) SyncSpans(ctx context.Context, files []attr.Attr, span int) error {
 	ctx, done := fs.work.Call(ctx)
 	defer done()
-	pools := map[rfs.PoolID]unsynced{} // each stands for the files of a pool
+	pools := map[rfs.PoolID]unsynced{} // the files' touched slots, merged by pool
 	for i := range files {
 		a := &files[i]
 		if pools[a.Layout.Pool].touched == nil {
@@ -83,7 +83,8 @@ func (sb *sealedBytes) describe(ctx context.Context, off, end int64) (b []byte, 
 	}
 	if len(all) == 1 && all[0].At == off && all[0].Off == off && all[0].End() == end {
 		o = sb.objectOf(all[0])
-	} else if len(all) > 0 { // extents alone say too little: an object that is no longer shared is written in place
+	} else if len(all) > 0 {
+		// Extents alone do not identify the content, because an object that is no longer shared is written in place.
 		return nil, nil
 	}
 	stripe, _ := sb.layout.Stripe(off)

@@ -14,8 +14,8 @@ import (
 
 // Meta is the part of the metadata service that a client needs. *raftmeta.Client implements and documents it.
 //
-// A wrapper should embed the *raftmeta.Client. With no more than these methods the client works without packs, quotas,
-// range leases and successors, cannot read files that share bytes, and logs a warning.
+// A wrapper should embed the *raftmeta.Client. If it has only the methods below, the client logs a warning and works
+// without packs, quotas, range leases and session renewal. It then cannot read files that share bytes.
 type Meta interface {
 	OpenSession(ctx context.Context, name string, ev attr.Events) (rfs.SessionID, error)
 	CloseSession(ctx context.Context) error

@@ -15,7 +15,7 @@ import (
 // Names are linearizable: session.Client decides which calls it answers without the metadata service.
 // The caller checks permissions; uid and gid are only recorded.
 
-// Lookup returns the attributes of what name stands for in dir; "." and ".." too.
+// Lookup returns the attributes of the entry name in dir. It also resolves "." and "..".
 func (fs *FS) Lookup(ctx context.Context, dir rfs.InodeID, name string) (attr.Attr, error) {
 	ctx, done := fs.work.Call(ctx)
 	defer done()
@@ -59,7 +59,8 @@ func (fs *FS) Setattr(ctx context.Context, id rfs.InodeID, set attr.SetAttr) (at
 	if err != nil || set.Mtime == nil || !a.Writers {
 		return a, err
 	}
-	// Other writers report the times of their earlier writes, which the new one must replace.
+	// Getattr makes other writers report the mtimes of their earlier writes. Then set the mtime again to override
+	// them.
 	if _, err := fs.meta.Getattr(ctx, id); err != nil {
 		return a, err
 	}
@@ -70,7 +71,7 @@ func (fs *FS) Setattr(ctx context.Context, id rfs.InodeID, set attr.SetAttr) (at
 func (fs *FS) setattr(ctx context.Context, id rfs.InodeID, set attr.SetAttr) (attr.Attr, error) {
 	defer fs.endQuestion(fs.beginQuestion())
 	told := func(attr.Attr) {}
-	// The new times must replace those of earlier writes, so these are reported first.
+	// Report earlier writes first, so that their times cannot override the new ones.
 	if ino := fs.lookupOpen(id); ino != nil {
 		defer ino.access.Changed()
 		if err := ino.attrs.beginTurn(ctx); err != nil {
@@ -99,7 +100,7 @@ func (fs *FS) resize(ctx context.Context, id rfs.InodeID, set attr.SetAttr) (a a
 	if err != nil {
 		return a, err
 	}
-	defer fs.work.Go(func() { _ = f.Close(fs.ctx) }) // in the background, where it can share a command with others
+	defer fs.work.Go(func() { _ = f.Close(fs.ctx) }) // in the background, so that closes can be batched
 	return f.Setattr(ctx, set)
 }
 
@@ -131,7 +132,7 @@ func (fs *FS) Readlink(ctx context.Context, id rfs.InodeID) (string, error) {
 	return fs.meta.Readlink(ctx, id)
 }
 
-// Link gives an inode, not a directory, one more name.
+// Link creates a hard link to an inode, which must not be a directory.
 func (fs *FS) Link(ctx context.Context, id, dir rfs.InodeID, name string) (attr.Attr, error) {
 	ctx, done := fs.work.Call(ctx)
 	defer done()
@@ -140,8 +141,8 @@ func (fs *FS) Link(ctx context.Context, id, dir rfs.InodeID, name string) (attr.
 	return fs.withOpen(a, err)
 }
 
-// Unlink removes a name that is not a directory's, and returns the attributes of what had it. A file that is open
-// anywhere lives until its last close.
+// Unlink removes the name of a non-directory, and returns the inode's attributes. A file that is open on any client
+// lives until its last close.
 func (fs *FS) Unlink(ctx context.Context, dir rfs.InodeID, name string) (attr.Attr, error) {
 	ctx, done := fs.work.Call(ctx)
 	defer done()
@@ -157,15 +158,15 @@ func (fs *FS) Rmdir(ctx context.Context, dir rfs.InodeID, name string) (attr.Att
 	return fs.meta.Rmdir(ctx, dir, name)
 }
 
-// SyncDir makes all that this client changed in a directory durable.
+// SyncDir makes this client's changes to a directory durable.
 func (fs *FS) SyncDir(ctx context.Context, dir rfs.InodeID) error {
 	ctx, done := fs.work.Call(ctx)
 	defer done()
 	return fs.meta.Settle(ctx, dir)
 }
 
-// Rename moves a name, and replaces the file or empty directory that has the new one unless flags say otherwise.
-// Concurrent opens of the new name always find a file.
+// Rename moves a name. Unless flags say otherwise, it replaces a file or empty directory at the new name. Concurrent
+// opens of the new name always find a file.
 func (fs *FS) Rename(ctx context.Context, dir rfs.InodeID, name string, newDir rfs.InodeID, newName string, flags attr.RenameFlags) error {
 	ctx, done := fs.work.Call(ctx)
 	defer done()
@@ -186,9 +187,9 @@ func (fs *FS) releaseReplaced(replaced rfs.InodeID) {
 	}
 }
 
-// ReadDir returns entries of a directory after the one with the cookie, at most
-// limit (0: as many as fit a message), and whether these are the last; with plus,
-// their attributes. See session.Client.Readdir.
+// ReadDir returns the directory entries that follow cookie, and whether they are the last. It returns at most limit
+// entries, or as many as fit in a message if limit is 0. With plus, they include attributes. See
+// session.Client.Readdir.
 func (fs *FS) ReadDir(ctx context.Context, dir rfs.InodeID, cookie uint64, limit int, plus bool) ([]attr.DirEntry, bool, error) {
 	ctx, done := fs.work.Call(ctx)
 	defer done()
@@ -230,22 +231,21 @@ func (fs *FS) Removexattr(ctx context.Context, id rfs.InodeID, name string) erro
 	return fs.meta.Removexattr(ctx, id, name)
 }
 
-// Statfs returns the space of the cluster.
+// Statfs returns the cluster's capacity and usage.
 func (fs *FS) Statfs(ctx context.Context) (attr.Statfs, error) {
 	ctx, done := fs.work.Call(ctx)
 	defer done()
 	return fs.meta.Statfs(ctx)
 }
 
-// Lock takes or releases a lock, cluster-wide. With wait it waits for one that
-// another holds, for as long as ctx lasts, on a soft client too; without, it
-// fails with rfs.ErrWouldBlock. The next holder sees the bytes that were written before:
-// a file that two clients have open is write-through.
+// Lock acquires or releases a cluster-wide lock. On a conflict it fails with rfs.ErrWouldBlock, unless wait is set. It
+// then blocks until it gets the lock or ctx ends, regardless of Config.Soft. The next holder sees all earlier writes,
+// because a read on any client sees every write that has returned.
 func (fs *FS) Lock(ctx context.Context, id rfs.InodeID, spec attr.LockSpec, wait bool) error {
 	return fs.meta.Lock(ctx, id, spec, wait)
 }
 
-// TestLock returns a lock of another owner in the way of spec, or nil.
+// TestLock returns another owner's lock that conflicts with spec, or nil.
 func (fs *FS) TestLock(ctx context.Context, id rfs.InodeID, spec attr.LockSpec) (*attr.LockSpec, error) {
 	ctx, done := fs.work.Call(ctx)
 	defer done()
@@ -255,8 +255,8 @@ func (fs *FS) TestLock(ctx context.Context, id rfs.InodeID, spec attr.LockSpec) 
 // maxSymlinks is how many symbolic links Walk follows.
 const maxSymlinks = 40
 
-// Walk returns the attributes of what a path, from the root of the file system,
-// stands for. Symbolic links are followed, within the file system.
+// Walk resolves a path from the root of the file system, and returns its attributes. It follows symbolic links within
+// the file system.
 func (fs *FS) Walk(ctx context.Context, path string) (attr.Attr, error) {
 	return fs.walk(ctx, path, true)
 }
@@ -314,8 +314,7 @@ func (fs *FS) OpenPath(ctx context.Context, path string, flags OpenFlags) (*File
 	return fs.Open(ctx, a.Inode, flags)
 }
 
-// CreatePath makes the file at a path, in a directory that is there, or opens
-// the one that is there unless spec.Excl.
+// CreatePath creates the file at a path whose directory must exist. It opens an existing file unless spec.Excl is set.
 func (fs *FS) CreatePath(ctx context.Context, path string, spec attr.CreateSpec, flags OpenFlags) (*File, error) {
 	dir, name := "", strings.TrimRight(path, "/")
 	if i := strings.LastIndexByte(name, '/'); i >= 0 {

@@ -43,7 +43,7 @@ type version struct {
 // Invariant: there is a version only while the client has the file's lease, and has not opened the file for writing.
 type diskVersion struct {
 	version *version
-	written bool // the file was opened for writing here, so attributes that were on their way may be outdated
+	written bool // the file was opened for writing here, so attributes in flight may be stale
 }
 
 // current returns the version, or nil if reads must bypass the cache.
@@ -80,7 +80,7 @@ func (d *diskVersion) learn(st *fileState, res *attr.OpenResult) {
 	if fs.disk.store.Load() == nil {
 		return
 	}
-	// If a later grant or recall has overtaken this grant, the version stays as that one has left it.
+	// If a later grant or recall has overtaken this grant, leave the version unchanged.
 	if d.written = d.written || st.opens.Writers() > 0; !d.written && st.grants.Number != res.Grant {
 		return
 	}
@@ -90,7 +90,7 @@ func (d *diskVersion) learn(st *fileState, res *attr.OpenResult) {
 		a.Writers || len(a.Trims) > 0 || a.Filled.Unsure > 0 {
 		return
 	}
-	_, id := attr.SnapshotOf(a.Inode) // a snapshot has the pieces of the file as it was
+	_, id := attr.SnapshotOf(a.Inode) // a snapshot shares cached pieces with the original file
 	sum := func(change uint64, ctime int64) [sha256.Size]byte {
 		b := append(make([]byte, 0, 96), m.ClusterID[:]...)
 		for _, n := range [...]int64{int64(id), int64(a.Place.Pack), int64(change), a.Btime, a.Mtime, ctime, a.Size} {
@@ -116,11 +116,11 @@ const resendTime = time.Minute
 // losses says how often a pool has lost writes.
 type losses struct {
 	count uint64    // rises with each loss
-	since time.Time // when the client saw that count first; zero if it is 0
+	since time.Time // when the client first saw this count; zero if count is 0
 	epoch rfs.Epoch // of the map from which count was computed
 }
 
-// lossesOf returns the losses of a pool by the newest map.
+// lossesOf returns the losses of a pool according to the newest map.
 func (fs *FS) lossesOf(id rfs.PoolID) losses {
 	d := &fs.disk
 	d.mu.Lock()
@@ -178,7 +178,7 @@ func (f *File) pieces() (ps pieces, ok bool) {
 	return ps, ps.version != nil && ps.losses.count == f.losses && ino.fs.leaseHolds()
 }
 
-// at returns the piece with the byte at an offset, and where it begins.
+// at returns the piece that contains off, and the piece's start offset.
 func (ps *pieces) at(off int64) (diskcache.Piece, int64) {
 	start := off - off%pieceSize
 	keyOf := func(sum []byte) diskcache.Key {
@@ -245,7 +245,7 @@ func (f *File) readPieces(ctx context.Context, ps *pieces, p []byte, off int64, 
 	return f.fetch(ctx, p[rest:], off+int64(rest), ps.size, to)
 }
 
-// errChanged says that fetched bytes may not be those of the version.
+// errChanged says that fetched bytes may not belong to the expected version of the file.
 var errChanged = errors.New("the file may have changed")
 
 // readPiece is diskcache.Store.Read for n bytes at off, which lie in one piece.
@@ -332,7 +332,7 @@ func (f *File) warmPiece(ctx context.Context, ps *pieces, off int64, use func([]
 		use(b)
 		return true, nil
 	}
-	// An ordinary read shows whether the file is at fault, and not the cache.
+	// Read the bytes normally, to find out whether the file or the cache caused the failure.
 	if _, err := f.ReadAt(ctx, make([]byte, piece.Size), start); !errors.Is(err, io.EOF) {
 		return false, err
 	}

@@ -33,8 +33,8 @@ func (fs *FS) Open(ctx context.Context, id rfs.InodeID, flags OpenFlags) (*File,
 	return fs.opened(ctx, res, flags)
 }
 
-// Create makes the file name in the directory, or opens the one that is there unless spec.Excl. It ignores spec.Open,
-// and opens the file as flags say.
+// Create creates the file name in parent. It opens an existing file unless spec.Excl is set. The open mode comes from
+// flags, and spec.Open is ignored.
 func (fs *FS) Create(ctx context.Context, parent rfs.InodeID, name string, spec attr.CreateSpec, flags OpenFlags) (*File, attr.Attr, error) {
 	ctx, done := fs.work.Call(ctx)
 	defer done()
@@ -54,9 +54,9 @@ func (fs *FS) Create(ctx context.Context, parent rfs.InodeID, name string, spec 
 	return f, attr, nil
 }
 
-// beginOpen notes that an open of the inode (0: of an unknown one) is on its way, until the caller calls end.
-// Meanwhile the client remembers recalls, which may overtake the answer, and the
-// size of the inode if its last handle is closed.
+// beginOpen records that an open of the inode is in flight, until the caller calls end. id is 0 if the inode is not
+// known yet. Meanwhile the client remembers recalls, which may overtake the answer. It also remembers the inode's
+// size, even if its last handle is closed.
 func (fs *FS) beginOpen(id rfs.InodeID) (end func()) {
 	fs.mu.Lock()
 	fs.opening[id]++
@@ -151,8 +151,8 @@ func (fs *FS) opened(ctx context.Context, res attr.OpenResult, flags OpenFlags) 
 	return f.ready(ctx, res.Created)
 }
 
-// newHandle returns a handle that the caller has counted in opens. unchanged says that the file's bytes are those of
-// lastOpen. mu is held.
+// newHandle returns a handle that the caller has counted in opens. unchanged says that the file's bytes have not
+// changed since lastOpen. mu is held.
 func (ino *inode) newHandle(flags OpenFlags, unchanged bool) *File {
 	if flags&(OpenAppend|OpenTruncate) != 0 {
 		flags |= OpenWrite
@@ -188,8 +188,8 @@ func (fs *FS) canUse(l rfs.Layout) error {
 	return nil
 }
 
-// prepare finishes truncations of others, and truncates the file if the open asks for it, before the first use of a
-// new handle.
+// prepare runs before the first use of a new handle. For a writer, it finishes other clients' truncations, and
+// truncates the file if the flags ask for it.
 func (f *File) prepare(ctx context.Context, created bool) error {
 	ino := f.ino
 	if f.flags&OpenWrite == 0 {
@@ -203,7 +203,7 @@ func (f *File) prepare(ctx context.Context, created bool) error {
 		return err
 	}
 	defer ino.lease.endUse()
-	if err := ino.gate.enter(ctx, withWrites); err != nil { // finishes what others left of their truncations
+	if err := ino.gate.enter(ctx, withWrites); err != nil { // finishes other clients' unfinished truncations
 		return err
 	}
 	ino.gate.unlock(withWrites)
@@ -236,13 +236,13 @@ func (fs *FS) endOpen(ctx context.Context, f *File) error {
 	if ino.opens.Handles() == 0 {
 		ino.buffers.Discard()
 		ino.grants.DropRanges()
-		// No byte is on its way any more. A snapshot or a clone would mistake unsure bytes for holes.
+		// No bytes are in flight any more. A snapshot or a clone would mistake bytes marked as unsure for holes.
 		if spec != nil {
 			spec.Unsent = 0
 		}
 	}
 	gone, left := ino.buffers.Err(), uint64(0)
-	// Targets keep a record of each TRIM, also without shards.
+	// A target keeps a record of each TRIM, even if it has no shards of the file.
 	written := ino.stripes().Stripes() > 0 || ino.truncations.Any()
 	if ino.opens.Handles() == 0 && ino.grants.Cached() && gone == nil {
 		left = ino.size.Change() // nobody has written since

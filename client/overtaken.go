@@ -16,7 +16,7 @@ import (
 type readStart struct {
 	change, grant uint64
 	size          int64
-	version       uint64 // of the extents
+	version       uint64 // the version of the file's extents
 	own           *stripeio.Object
 }
 
@@ -26,7 +26,7 @@ func (st *fileState) beginRead() readStart {
 	return readStart{st.size.Change(), st.grants.Number, st.size.Now(), st.extents.Version, st.stripes()}
 }
 
-// overtaken reports whether a truncation has come since a read began.
+// overtaken reports whether the file was truncated since a read began.
 func (ino *inode) overtaken(ctx context.Context, since readStart) (bool, error) {
 	ino.mu.Lock()
 	known := ino.cachedSince(since) && !ino.cloner.busy()

@@ -29,7 +29,7 @@ func (fs *FS) open(ctx context.Context, id rfs.InodeID, flags OpenFlags) (attr.O
 
 // overwrite empties a file that nobody else here uses, and forgets all that the client remembers of its old content.
 func (fs *FS) overwrite(id rfs.InodeID, flags OpenFlags) attr.OpenResult {
-	fs.mu.Lock() // no other open begins
+	fs.mu.Lock() // keeps new opens from starting
 	defer fs.mu.Unlock()
 	if fs.opening[id] > 1 {
 		return attr.OpenResult{}

@@ -32,7 +32,7 @@ func (f *File) closeBehind(closed bool) bool {
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
 	small := ino.deferred.packContent().Buffer != nil
-	// Longer files could fill the targets before any close reports it.
+	// Larger files are excluded, because they could fill the targets before any close reports the lack of space.
 	middle := ino.size.Now() < min(ino.layout.StripeSize(), largeFile) && ino.deferred.isWrittenInOrder()
 	if f.closed || !small && !middle || !ino.fs.packs.Add((*heldFile)(f), ino.size.Now(), closed) {
 		return false
@@ -97,8 +97,8 @@ func (dc *deferredClose) packContent() pack.Content {
 	return pack.Content{}
 }
 
-// writeOwed writes the bytes that closeBehind has left, since the file is about to change again. It reports whether
-// the targets have them.
+// writeOwed writes the bytes that closeBehind deferred. It is called before the file changes again, and reports
+// whether the targets now have the bytes.
 func (dc *deferredClose) writeOwed(ctx context.Context) bool {
 	o := dc.stripes()
 	if o.Owed.Load() {
@@ -164,7 +164,7 @@ func (f *heldFile) endWritten() bool {
 		return false
 	}
 	defer ino.attrs.endTurn()
-	fs.mu.Lock() // no open begins
+	fs.mu.Lock() // keeps new opens from starting
 	defer fs.mu.Unlock()
 	defer fs.forgetLater(ino.id)
 	ino.mu.Lock()
@@ -184,7 +184,7 @@ func (f *heldFile) endWritten() bool {
 	return true
 }
 
-// report returns what the service must hear of the file, apart from where its bytes lie. mu is held.
+// report returns the file's report to the service, without the location of its bytes. mu is held.
 func (f *heldFile) report() session.PackedFile {
 	s := &f.ino.size
 	return session.PackedFile{Inode: f.ino.id, Settled: !s.Edited(), Spec: s.ReportWithName()}
@@ -217,7 +217,7 @@ func (fs *FS) closeInBackground(f *File) {
 // It locks all files of the pack at once, so that all get their places before any of them can leave the pack. That
 // cannot deadlock, because FS.mu admits one such caller at a time.
 func (fs *FS) endPacked(p *pack.Pack) {
-	fs.mu.Lock() // no open begins
+	fs.mu.Lock() // keeps new opens from starting
 	defer fs.mu.Unlock()
 	var list []session.PackedFile
 	for _, m := range p.Members {

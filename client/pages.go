@@ -14,15 +14,15 @@ import (
 	"rfs/internal/base/zerocopy"
 )
 
-// Pages are bytes that a kernel keeps while other clients may write them.
+// Pages represents bytes that a kernel caches while other clients may write them.
 type Pages struct {
 	ino   *inode
-	notes *stripeio.Pages // that the targets keep, so that writers can wait
+	notes *stripeio.Pages // the targets' records of the pages, which make writers wait
 }
 
-// ReadPages is ReadAt for the page cache of a kernel. If other clients may write the file now, it returns pages, for
-// which their writes wait. The caller must make the kernel drop the bytes soon, and then call Dropped. If pages is
-// nil, the kernel may keep the bytes until OnRecall's function is called.
+// ReadPages is ReadAt for a kernel's page cache. If other clients may currently write the file, pages is not nil, and
+// their writes to these bytes block. The caller must then make the kernel drop the bytes soon, and call pages.Dropped.
+// If pages is nil, the kernel may cache the bytes until the OnRecall function is called.
 func (f *File) ReadPages(ctx context.Context, p []byte, off int64) (n int, pages *Pages, err error) {
 	return f.ReadLockedPages(ctx, p, off, nil)
 }
@@ -146,7 +146,7 @@ func (pg *Pages) Dropped() {
 	pg.ino.lease.endUse() // ends the use that ReadPages began: until now the client had to keep the file
 }
 
-// kernelPages passes news about a file's cached pages between recalls, the targets and the mount. It needs no lock.
+// kernelPages holds the state of a file's cached pages that recalls, reads and the mount share. It needs no lock.
 type kernelPages struct {
 	awaited atomic.Bool                   // another client's write has had to wait for the pages
 	dropped atomic.Pointer[chan struct{}] // see beginDrop
@@ -171,11 +171,11 @@ func (k *kernelPages) lastDrop() <-chan struct{} {
 	return nil
 }
 
-// Awaited reports whether a writer had to wait for pages of the file since the last call: they should be dropped
-// sooner.
+// Awaited reports whether a writer had to wait for the file's pages since the last call. If so, the caller should drop
+// pages sooner.
 func (f *File) Awaited() bool { return f.ino.pages.resetAwaited() }
 
-// noteAwaited marks a file for whose pages a writer had to wait.
+// noteAwaited records that a writer had to wait for a file's pages.
 func (fs *FS) noteAwaited(id rfs.InodeID) {
 	if ino := fs.lookupOpen(id); ino != nil {
 		ino.pages.setAwaited()
@@ -193,8 +193,8 @@ func (ino *inode) awaitVisible(ctx context.Context, n int, err error) (int, erro
 	return n, err
 }
 
-// cutTime bounds how long a truncation waits for other clients' pages. The kernel writes no page of a file while it
-// truncates it: two clients that truncate one file would wait for each other.
+// cutTime bounds how long a truncation waits for other clients' pages. The kernel does not write back a file's pages
+// while it truncates the file, so two clients that truncate the same file would otherwise deadlock.
 const cutTime = time.Second
 
 // awaitCut waits until other clients have dropped the pages that a truncation or a punched hole has made stale. The

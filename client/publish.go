@@ -67,8 +67,8 @@ func (fs *FS) Xattrs(ctx context.Context, id rfs.InodeID) (attr.Xattrs, error) {
 	return fs.meta.Xattrs(ctx, id)
 }
 
-// Entries returns the entries with these names that a directory has, in the same order, and as ReadDir with attributes
-// does.
+// Entries looks up several names in a directory. It returns the entries that exist, in the order of names, with
+// attributes as in ReadDir.
 func (fs *FS) Entries(ctx context.Context, dir rfs.InodeID, names []string) ([]attr.DirEntry, error) {
 	ctx, done := fs.work.Call(ctx)
 	defer done()

@@ -11,12 +11,12 @@ import (
 // before this client closes a file, and arrive afterwards with the old size. To correct it, the client remembers a
 // closed file until all calls that were under way at the close have ended. FS.mu guards this state.
 type questions struct {
-	oldest uint64 // number of the oldest question under way; if there is none, of the next one
-	ended  []bool // by question, from oldest on
+	oldest uint64 // the oldest question in flight, or the next question if there is none
+	ended  []bool // ended[i] says whether question oldest+i has ended
 	closed []closedFile
 }
 
-// A closedFile is remembered until all questions before a number have ended.
+// A closedFile is remembered until all questions with a number below its field before have ended.
 type closedFile struct {
 	id     rfs.InodeID
 	before uint64

@@ -19,10 +19,10 @@ type quota struct {
 	fs       *FS
 	accounts *filestate.Accounts
 
-	mu      *sync.Mutex     // the file's; it guards the fields below
-	size    *filestate.Size // is only read here
+	mu      *sync.Mutex     // the file's mutex, which guards the fields below
+	size    *filestate.Size // read-only here
 	growing []growth        // the changes under way
-	changes *sync.WaitGroup // counts those of them that began after the last awaitChanges
+	changes *sync.WaitGroup // counts the changes in growing that began after the last awaitChanges
 }
 
 // A growth describes a change that extends a file to end, or that appends a number of bytes.
@@ -99,14 +99,14 @@ func (q *quota) reserve(ctx context.Context, g growth) (done func(), err error) 
 func (fs *FS) grow(ctx context.Context, account rfs.InodeID, more int64) error {
 	unreported := func() int64 { return fs.unreportedIn(account, nil) }
 	err := fs.meta.Grow(ctx, account, more, unreported)
-	if errors.Is(err, rfs.ErrQuota) { // bytes that the service has heard of meanwhile may have counted twice
+	if errors.Is(err, rfs.ErrQuota) { // bytes that were reported meanwhile may have been counted twice
 		fs.unreportedIn(account, func(ino *inode) { _ = ino.attrs.commit(ctx) })
 		err = fs.meta.Grow(ctx, account, more, unreported)
 	}
 	return err
 }
 
-// learnLimits is called before a file gets another user or group.
+// learnLimits loads the quota limits of a file's new user or group, before set changes them.
 func (fs *FS) learnLimits(ctx context.Context, set *attr.SetAttr) {
 	if set.UID == nil && set.GID == nil {
 		return

@@ -16,17 +16,18 @@ import (
 // these ranges as if it had the whole file.
 //
 //	beforeWrite    asks for the range, and for those that filestate.Pattern predicts; others flush and give them back
-//	sizeForRead    has others flush the range before a read
+//	sizeForRead    makes others flush the range before a read
 //	rangesWanted   another client needs leased bytes: this one flushes, and gives all ranges of the file back
 //	writeThrough   nobody gets a lease for now: each write waits for the targets
 
-// maxRanges is how many separate ranges of a file the client may hold. It then writes its bytes and gives all back.
+// maxRanges is how many separate range leases the client may hold on a file. At the limit, it flushes the file and
+// returns them all.
 const maxRanges = 4096
 
 // rangeLeases asks the metadata service for the use of parts of a shared file. fileState.grants holds the leases.
 //
-// Invariant: before the client reads or writes bytes of which it has no lease, other clients have written what they
-// had buffered there.
+// Invariant: before the client reads or writes bytes that it has not leased, other clients have flushed their buffered
+// writes to these bytes.
 type rangeLeases struct {
 	*fileState
 	attrs *reporter
@@ -96,7 +97,7 @@ func (rl *rangeLeases) askAlone() {
 	ask := len(rl.grants.Ranges()) > 0 && rl.grants.AskAlone(time.Now())
 	rl.mu.Unlock()
 	if ask {
-		_, _ = rl.attrs.refresh(rl.fs.ctx) // after an error it asks again
+		_, _ = rl.attrs.refresh(rl.fs.ctx) // the next call retries after an error
 	}
 }
 
@@ -164,8 +165,8 @@ func (rl *rangeLeases) sizeForRead(ctx context.Context, off, end int64) (int64, 
 		a, err := rl.ask(ctx, attr.RangeUse{Range: attr.Range{From: off, To: end}})
 		rl.mu.Lock()
 		defer rl.mu.Unlock()
-		// A later answer may have overtaken this one, with the size of bytes that another client keeps under a new
-		// lease.
+		// A later answer may have overtaken this one. Its size may include bytes that another client still buffers
+		// under a new lease.
 		return min(rl.size.Now(), max(a.Size, own)), err
 	}
 	// The others write through: the metadata service knows the size of every write that returned.
@@ -185,7 +186,7 @@ func (rl *rangeLeases) launchPassed(last attr.Range, next int64) {
 	}
 }
 
-// hasAllLeased reports whether all bytes of the stripe of which the client has leases are in b. mu is held.
+// hasAllLeased reports whether b contains all bytes of its stripe that the client has leased. mu is held.
 func (rl *rangeLeases) hasAllLeased(b *cache.Buffer) bool {
 	size := rl.layout.StripeSize()
 	start, held := b.Start(), rl.grants.Ranges()

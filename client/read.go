@@ -25,8 +25,8 @@ import (
 //	readStripe    bytes that are dirty here, else read ahead, else a fetch; newer dirty bytes are laid over
 //	Object.Read   from the targets (package stripeio)
 //
-// Batches of short reads skip these steps where none has anything to do. So a new step needs its condition in
-// batchRead.isPlain (batch.go).
+// Batches of short reads skip these steps when none of them applies. A new step therefore needs a matching condition
+// in batchRead.isPlain (batch.go).
 
 // ReadZeroCopy is ReadAt for rfs's own mount, which can avoid the copy to p. The caller returns the loan, even after
 // an error.
@@ -50,8 +50,9 @@ func (f *File) read(ctx context.Context, p []byte, off int64, to zerocopy.Dest) 
 	ctx, done := ino.fs.work.Call(ctx)
 	defer done()
 	filled := 0
-	defer func() { clear(p[n:max(n, filled)]) }() // a truncation may have removed what an earlier try has left there
-	// A read may learn only while it waits for its targets that they have lost power. It then checks the end again.
+	// Clear bytes that an earlier attempt put into p, and that a truncation has since removed.
+	defer func() { clear(p[n:max(n, filled)]) }()
+	// The client may learn of a power failure only during the read. It then checks the file's end again, and retries.
 	for range 2 {
 		if err := f.checkEnd(ctx); err != nil {
 			return 0, err
@@ -116,7 +117,7 @@ func (f *File) readUpToSize(ctx context.Context, p []byte, off int64, to zerocop
 	case len(p) == 0:
 		return 0, nil
 	case off >= size:
-		f.NoteRead() // an empty file has no other reads
+		f.NoteRead() // counts as a read, or an empty file's access time would never change
 		return 0, io.EOF
 	}
 	eof := int64(len(p)) > size-off
@@ -165,7 +166,7 @@ func (f *File) fetch(ctx context.Context, p []byte, off, size int64, to zerocopy
 func (f *File) readStripes(ctx context.Context, p []byte, off int64, pages *stripeio.Pages, to zerocopy.Dest) error {
 	ino := f.ino
 	for at := ino.unpacker.placeNow(); at.Pack != 0; at = ino.unpacker.placeNow() {
-		if pages != nil { // writers look for the notes of pages in the file's own object
+		if pages != nil { // writers look for records of cached pages in the file's own object
 			if err := ino.unpacker.unpack(ctx); err != nil {
 				return err
 			}
@@ -183,7 +184,7 @@ func (f *File) readStripes(ctx context.Context, p []byte, off int64, pages *stri
 		}
 		ino.mu.Unlock()
 		err := read(f, ctx, p, off, pages, to)
-		if ino.stripes() == own && !errors.Is(err, errMoved) || pages != nil { // readThenSize begins again by itself
+		if ino.stripes() == own && !errors.Is(err, errMoved) || pages != nil { // readThenSize retries by itself
 			return err
 		}
 		to.Loan.Return()
@@ -197,7 +198,7 @@ func (f *File) readOwn(ctx context.Context, p []byte, off int64, pages *stripeio
 	if int64(len(p)) <= ino.layout.StripeSize()-in {
 		return f.readStripe(ctx, stripe, in, p, pages, to)
 	}
-	region := zerocopy.Dest{Region: to.Region} // a loan is of one stripe
+	region := zerocopy.Dest{Region: to.Region} // a loan cannot span stripes
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(4)
 	for len(p) > 0 {
@@ -211,9 +212,8 @@ func (f *File) readOwn(ctx context.Context, p []byte, off int64, pages *stripeio
 
 // readStripe reads p from offset in of a stripe.
 //
-// readStripe pins the buffers that are dirty or on their way when it begins, and lays them
-// over the bytes from the targets, which may not have them yet. Bytes that became dirty
-// meanwhile are laid over that.
+// It first pins the buffers that are dirty or in flight, because the targets may not have their bytes yet. It copies
+// them over the bytes from the targets, followed by any bytes that became dirty during the read.
 //
 // If another client took the file over meanwhile, it may have written after a pinned buffer had landed. That buffer is
 // then older than the bytes from the targets, so readStripe begins again.
@@ -254,7 +254,7 @@ func (ino *inode) withBuffers(stripe uint32, in int64, p []byte, loan *zerocopy.
 	err = read()
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
-	// Others read the same cells, so dirty bytes go over a copy.
+	// Other readers share the loaned cells, so copy them before overlaying dirty bytes.
 	if loan.Has() && (pins != cache.Pins{} || ino.buffers.Has(stripe)) {
 		ino.fs.counts.Copied.Add(int64(loan.MoveTo(p)))
 	}

@@ -9,7 +9,7 @@ import (
 	"rfs/internal/base/zerocopy"
 )
 
-// shortRead is the longest read whose bytes the client remembers.
+// shortRead is the longest read whose bytes the client caches.
 const shortRead = cache.ShortRead
 
 // wholeBlocks is large enough for the blocks of a short read.
@@ -17,7 +17,7 @@ type wholeBlocks [shortRead + rfs.BlockSize]byte
 
 var blockBuffers = sync.Pool{New: func() any { return new(wholeBlocks) }}
 
-// readShort is like fetch, but uses the blocks that the client remembers under its lease.
+// readShort is like fetch, but uses the blocks that the client has cached under its lease.
 func (f *File) readShort(ctx context.Context, p []byte, off, size int64, to zerocopy.Dest) error {
 	strided, remembers := !f.exact.Load() && f.ahead.Strides(off, len(p)), f.remembers(off, len(p), size)
 	if !strided && !remembers {
@@ -40,13 +40,13 @@ func (f *File) readShort(ctx context.Context, p []byte, off, size int64, to zero
 	return nil
 }
 
-// remembers reports whether the client keeps the bytes of a short read, because the kernel does not. That holds for a
-// mount's handles that can write, and for a part of a block, which no page cache asks for.
+// remembers reports whether the client caches the bytes of a short read, because the kernel does not. That applies to
+// a mount's writable handles, and to reads of a partial block, which never come from the page cache.
 func (f *File) remembers(off int64, n int, size int64) bool {
 	return f.flags&OpenReadFirst != 0 && (f.flags&OpenWrite != 0 || n < rfs.BlockSize && off+int64(n) < size)
 }
 
-// readRecent tries to read p from remembered blocks. cached says that the client may remember the blocks that it
+// readRecent tries to read p from cached blocks. The result cached says that the client may cache the blocks that it
 // fetches next.
 func (ino *inode) readRecent(p []byte, off, size int64) (since cache.Stamp, cached, hit bool) {
 	alive := ino.fs.leaseHolds()
@@ -62,7 +62,7 @@ func (ino *inode) remember(since cache.Stamp, blocks []byte, off int64) {
 	ino.buffers.Remember(since, blocks, off)
 }
 
-// fetchBlocks fetches the whole blocks that contain p, and remembers them.
+// fetchBlocks fetches the whole blocks that contain p, and caches them.
 func (f *File) fetchBlocks(ctx context.Context, since cache.Stamp, p []byte, off, size int64) error {
 	buf := blockBuffers.Get().(*wholeBlocks) // a program may change p at any time
 	defer blockBuffers.Put(buf)
@@ -76,7 +76,7 @@ func (f *File) fetchBlocks(ctx context.Context, since cache.Stamp, p []byte, off
 	return nil
 }
 
-// A strideBatch is the memory of fetchStrides.
+// A strideBatch is scratch memory for fetchStrides.
 type strideBatch struct {
 	spans [cache.MaxStrides]cache.Span
 	parts [cache.MaxStrides][]byte
@@ -85,8 +85,8 @@ type strideBatch struct {
 
 var strideBatches = sync.Pool{New: func() any { return new(strideBatch) }}
 
-// fetchStrides fetches and remembers the blocks of the strided read at off and of the next ones, with one message to
-// each target. It reports whether it has tried that.
+// fetchStrides fetches and caches the blocks of the strided read at off and of the reads predicted to follow. It sends
+// one message to each target, and reports whether it attempted the fetch.
 func (f *File) fetchStrides(ctx context.Context, since cache.Stamp, off int64) bool {
 	first := batchRead{file: f, since: f.ino.beginRead()}
 	if first.stripe, _ = f.ino.layout.Stripe(off); !first.isPlain() {

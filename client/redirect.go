@@ -26,18 +26,18 @@ import (
 //	sync     the extents have the only durable bytes until now
 //	drop     the service takes these bytes out of the extents; the stripes that wait meanwhile share the next command
 //
-// The buffer lands only after that. So a crash leaves the old bytes or the new ones, and all that waits for buffers
-// (fsync, close, a recall) covers the extents, too.
+// The buffer counts as written only after these steps. So a crash leaves either the old bytes or the new ones, and
+// everything that waits for buffers (fsync, close, a recall) also waits for the change of the extents.
 //
-// A copy must not cross another client's write or truncation. A client that shares the file therefore locks the stripe
-// for these steps. If it writes through, it first redirects a copy of the old bytes, and then writes as usual. That
-// order is needed because the other clients drop their pages when the targets get the write, and must find the new
-// bytes from then on.
+// A copy must not race with another client's write or truncation. A client that shares the file therefore locks the
+// stripe for these steps. If it writes through, it first redirects a copy of the old bytes, and then writes as usual.
+// That order is needed because the other clients drop their pages when the targets get the write, and must find the
+// new bytes from then on.
 //
 // A file that is not attr.Shared.Bytewise copies whole stripes instead (unshare.go).
 
 const (
-	// maxDropped is how many ranges a command drops.
+	// maxDropped is the maximum number of ranges that one command drops.
 	maxDropped = 256
 	// maxStripeLocks is how many stripes of a file a client locks at a time. The service stores them in one value.
 	maxStripeLocks = 16
@@ -62,7 +62,7 @@ type redirection struct {
 	changed extent.Ranges
 	alone   bool // no other client can use the file before the change has ended
 	through bool // other clients may keep pages of the changed bytes
-	zeros   bool // it is a hole, which should take no space
+	zeros   bool // the change punches a hole, which should use no space
 	// write makes the change in an object. If synced, the caller syncs it at once.
 	write func(o *stripeio.Object, synced bool) error
 }
@@ -90,12 +90,12 @@ func (rd *redirector) writeBuffer(ctx context.Context, b *cache.Buffer, r *redir
 	for off, end := range b.Ranges {
 		runs = append(runs, attr.Extent{Off: off, Len: end - off})
 	}
-	slices.SortFunc(runs, extent.Compare) // a set is slow to take many ranges out of order
+	slices.SortFunc(runs, extent.Compare) // inserting many ranges out of order is slow
 	for _, x := range runs {
 		r.changed.Add(x.Off, x.End())
 	}
 	r.write = func(o *stripeio.Object, synced bool) error {
-		p.Synced, p.Together = synced, p.Together && !synced // the others wait for the lock
+		p.Synced, p.Together = synced, p.Together && !synced // other writers are waiting for the lock
 		return o.Write(ctx, &b.Buffer, p)
 	}
 	return rd.redirect(ctx, r)
@@ -149,8 +149,8 @@ func (rd *redirector) replaceLocked(ctx context.Context, r *redirection) error {
 	return rd.replace(ctx, r, all)
 }
 
-// replace takes the changed bytes out of the stripe's extents. It fails with errMoved if the change is still to be
-// made.
+// replace removes the changed bytes from the stripe's extents. It fails with errMoved if it has not made the change,
+// and the caller must retry.
 func (rd *redirector) replace(ctx context.Context, r *redirection, all []attr.Extent) error {
 	dropped, left := extent.Split(all, r.changed)
 	remnants := r.remnants(rd.layout, all)
@@ -196,7 +196,7 @@ func (rd *redirector) copyExtents(ctx context.Context, o *stripeio.Object, strip
 	})
 }
 
-// dropExtents has the service drop extents whose bytes are durable in the file's own object.
+// dropExtents asks the service to drop extents whose bytes are durable in the file's own object.
 func (rd *redirector) dropExtents(ctx context.Context, all []attr.Extent) error {
 	rd.mu.Lock()
 	for _, x := range all {
@@ -246,8 +246,8 @@ func (rd *redirector) dropDurable(ctx context.Context, next extent.Ranges) error
 	return nil
 }
 
-// lockEnd locks the stripes from size onwards before a truncation, if other clients might copy their extents. The
-// caller has the reporter's turn. A recall waits for that, so a client with the write lease needs no lock.
+// lockEnd locks the stripes from size onwards before a truncation, if other clients might copy their extents. A client
+// with the write lease needs no lock, because the caller holds the reporter's turn, which blocks recalls.
 func (rd *redirector) lockEnd(ctx context.Context, size int64) (unlock func(), err error) {
 	rd.mu.Lock()
 	free := rd.grants.Alone() || !rd.extents.Bytewise() || rd.extents.IsOwn(size, attr.MaxFileSize)
@@ -273,7 +273,7 @@ func (rd *redirector) lockStripes(ctx context.Context, first, last uint32) (unlo
 	// All these locks of a client have the same owner, so the service may report a deadlock where there is none.
 	for err = rfs.ErrDeadlock; errors.Is(err, rfs.ErrDeadlock); {
 		if err = rd.fs.meta.Lock(ctx, rd.id, spec, true); errors.Is(err, rfs.ErrDeadlock) {
-			_ = work.Pause(ctx, 5*time.Millisecond, nil) // the next Lock fails for the same reason
+			_ = work.Pause(ctx, 5*time.Millisecond, nil) // if ctx has ended, the next Lock fails too
 		}
 	}
 	if err == nil {

@@ -14,7 +14,7 @@ import (
 
 // An FS has one session, and ends with it. This file has what package resume needs to continue with a successor.
 
-// renewal is what an FS leaves to its successor.
+// renewal is the state that an FS passes on to its successor.
 type renewal struct {
 	wanted atomic.Bool
 	next   atomic.Pointer[FS]
@@ -23,7 +23,7 @@ type renewal struct {
 	unwritten map[rfs.InodeID][]Piece
 }
 
-// A Piece is bytes of a file.
+// A Piece is a run of a file's bytes, with its offset.
 type Piece struct {
 	Off   int64
 	Bytes []byte
@@ -33,11 +33,11 @@ type Piece struct {
 type Remains struct {
 	Unwritten []Piece // bytes that the targets may lack, in the order in which to write them
 	End       int64   // the file reaches this far, though the metadata service may not know it
-	Lost      error   // why other bytes were lost, which the handle has not reported
+	Lost      error   // a loss of other bytes that the handle has not reported yet
 }
 
-// ExpectRenewal has the client copy its unwritten bytes when its session is lost, for File.Remains. It returns false
-// if Config.Meta allows no successor.
+// ExpectRenewal makes the client save its unwritten bytes for File.Remains when its session is lost. It returns false
+// if Config.Meta does not support renewal.
 func (fs *FS) ExpectRenewal() bool {
 	fs.renewal.wanted.Store(fs.complete)
 	return fs.complete
@@ -51,7 +51,7 @@ func (fs *FS) saveUnwritten(err error) {
 		return
 	}
 	all := map[rfs.InodeID][]Piece{}
-	r.mu.Lock() // Remains waits for all
+	r.mu.Lock() // blocks Remains until all files are saved
 	defer r.mu.Unlock()
 	for _, ino := range fs.openInodes() {
 		ino.mu.Lock()
@@ -73,22 +73,22 @@ func (f *File) Remains() Remains {
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
 	left := Remains{End: ino.size.UnreportedEnd()}
-	// A loss by the session's end counts even if it was reported, because the call that got it may be repeated.
+	// A loss caused by the session's end counts even if it was reported, because the failed call may be retried.
 	if f.seen != ino.buffers.Lost.Count || errors.Is(ino.buffers.Lost.Last, rfs.ErrSessionLost) {
 		left.Lost = ino.buffers.Lost.Last
 	}
-	if ino.fs.meta.AwaitOverwrite(ino.fs.ctx, ino.id) != nil { // later writes would lie over the old content
+	if ino.fs.meta.AwaitOverwrite(ino.fs.ctx, ino.id) != nil { // later writes would be mixed with the old content
 		left.Lost = fmt.Errorf("the truncation of %v may be lost: %w", ino.id, rfs.ErrSessionLost)
 	}
 	for _, p := range pieces {
-		if n := min(int64(len(p.Bytes)), ino.size.Now()-p.Off); n > 0 { // the rest is of a write that failed
+		if n := min(int64(len(p.Bytes)), ino.size.Now()-p.Off); n > 0 { // the rest belongs to a failed write
 			left.Unwritten = append(left.Unwritten, Piece{p.Off, p.Bytes[:n]})
 		}
 	}
 	return left
 }
 
-// Rewrite writes a piece of Remains at its offset, also with OpenAppend.
+// Rewrite writes a piece of Remains at its offset, even if the handle has OpenAppend.
 func (f *File) Rewrite(ctx context.Context, p Piece) error {
 	if err := f.beginChange(ctx, change{refills: true}); err != nil {
 		return err
@@ -102,7 +102,7 @@ func (f *File) Rewrite(ctx context.Context, p Piece) error {
 // Retire ends a client whose session was lost, and on which no call is under way. It returns the directories and files
 // with changes that may not have reached the metadata service. ExpectRenewal must have returned true.
 func (fs *FS) Retire() []rfs.InodeID {
-	_ = fs.Close(context.Background()) // it sends nothing, and says only that the session is lost
+	_ = fs.Close(context.Background()) // sends nothing, and only reports the lost session
 	fs.renewal.mu.Lock()
 	defer fs.renewal.mu.Unlock()
 	fs.renewal.unwritten = nil
@@ -125,7 +125,7 @@ func (fs *FS) Renew(ctx context.Context) (*FS, error) {
 	return next, nil
 }
 
-// Untouched returns the uses that certainly no other client has made of a file since the session of a predecessor
+// Untouched returns the ways in which other clients have certainly not used a file since the given earlier session
 // expired.
 func (fs *FS) Untouched(ctx context.Context, id rfs.InodeID, since rfs.SessionID) (attr.Uses, error) {
 	ctx, done := fs.work.Call(ctx)
@@ -136,7 +136,7 @@ func (fs *FS) Untouched(ctx context.Context, id rfs.InodeID, since rfs.SessionID
 // Timeout returns Config.Soft.
 func (fs *FS) Timeout() time.Duration { return fs.cfg.Soft }
 
-// Confirm returns nil if the session is alive. It asks the metadata service only if the lease is due.
+// Confirm returns nil if the session is alive. It asks the metadata service only if the lease may have expired.
 //
 // Every read ends with this check. The targets may have deleted a file that only an expired session had open, and a
 // deleted shard reads as zeros.
@@ -148,7 +148,7 @@ func (f *File) Confirm(ctx context.Context) error {
 	ctx, done := fs.work.Call(ctx)
 	defer done()
 	_, err := fs.meta.GetattrLazy(ctx, f.ino.id)
-	if fs.meta.LeaseUntil().IsZero() { // the question was asked in no session
+	if fs.meta.LeaseUntil().IsZero() { // the request was sent outside a session
 		return fmt.Errorf("file %v: %w", f.ino.id, rfs.ErrSessionLost)
 	}
 	return err

@@ -23,7 +23,7 @@ import (
 const (
 	// reportEvery is how often the client reports the size of a file whose handles were closed without the service.
 	reportEvery = 40 * time.Millisecond
-	// maxPeriod is the longest time between two opens for which the client keeps the second one.
+	// maxPeriod is the longest interval between two opens of a file that makes the client keep the file open.
 	maxPeriod = time.Second
 )
 
@@ -57,7 +57,7 @@ type recentOpens struct {
 	}
 }
 
-// note notes an open, and returns how long the client should keep it after its close.
+// note records an open, and returns how long the client should keep the file open after its close.
 func (r *recentOpens) note(id rfs.InodeID) (keepFor time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -102,7 +102,7 @@ func (ino *inode) borrow(flags OpenFlags) *File {
 	return f
 }
 
-// release ends a handle whose bytes are written, and its open unless the client keeps that.
+// release ends a handle whose bytes are written. It also closes the open at the service, unless the client keeps it.
 func (fs *FS) release(ctx context.Context, f *File) error {
 	if !f.IsWriter() {
 		return fs.endReader(ctx, f)
@@ -170,14 +170,14 @@ func (ko *keptOpen) watch() {
 }
 
 // stopKeeping ends the kept open of a file that a program has removed, or whose mtime it has set. Otherwise the space
-// would come back late, and the client's death would change that time.
+// would be freed late, or a crash of the client would change the mtime.
 func (fs *FS) stopKeeping(ctx context.Context, id rfs.InodeID) {
 	if ino := fs.lookupOpen(id); ino != nil {
 		ino.kept.stop(ctx)
 	}
 }
 
-// stop closes the kept open, unless it has borrowers. In that case it ends with the last of them.
+// stop closes the kept open. If it has borrowers, it is closed with the last of them instead.
 func (ko *keptOpen) stop(ctx context.Context) {
 	ko.mu.Lock()
 	if ko.keepFor = 0; ko.handle == nil || ko.needed() {
@@ -190,7 +190,7 @@ func (ko *keptOpen) stop(ctx context.Context) {
 // stopKeepingIn ends the kept opens in an account that is full. Their files may have been replaced, or removed by
 // another client, and count until they are closed.
 func (fs *FS) stopKeepingIn(account rfs.InodeID) {
-	var closes sync.WaitGroup // they share a command
+	var closes sync.WaitGroup // concurrent closes are batched into one command
 	for _, ino := range fs.openInodes() {
 		if ino.quota.countsIn(account) {
 			closes.Go(func() { fs.stopKeeping(fs.ctx, ino.id) })

@@ -103,7 +103,7 @@ func (rp *reporter) beginReport() (spec *attr.CommitSpec, told func(attr.Attr)) 
 		rp.mu.Lock()
 		defer rp.mu.Unlock()
 		rp.size.EndReport(r)
-		if spec.Unsent == 0 { // otherwise a later report says that the targets have all
+		if spec.Unsent == 0 { // otherwise a later report must say that all bytes were sent
 			rp.stripes().Reported(clock)
 		}
 		rp.adopt(&a)
@@ -214,8 +214,8 @@ func (rp *reporter) wroteInPlace() bool {
 	return rp.extents.Bytes == 0 && rp.size.OnlyOverwritten(rp.filled.Known().End) && rp.filled.StillValid()
 }
 
-// settleLarge waits until the service knows the file's name and object, if largeFile bytes were written since the last
-// time. The service can recover the size from the targets.
+// settleLarge waits until the service knows the file's name and object, if largeFile bytes were written since it last
+// waited. The size need not be reported, because the service can recover it from the targets.
 func (rp *reporter) settleLarge(ctx context.Context) error {
 	rp.mu.Lock()
 	unsettled, mark := rp.size.Unsettled()
@@ -234,6 +234,6 @@ func (rp *reporter) settleLarge(ctx context.Context) error {
 	return err
 }
 
-// largeFile is the size from which a closed file survives a crash of its client. Writing so much takes about as long
-// as a name stays unreported, so close(2) seldom has to wait for the name.
+// largeFile is the minimum size at which a closed file is sure to survive a crash of its client. Writing that much
+// takes about as long as a name stays unreported, so close(2) seldom has to wait for the name.
 const largeFile = 8 << 20

@@ -10,8 +10,7 @@ import (
 
 // seek returns the first offset at or after off that may have data or, if data is false, that certainly has none.
 //
-// Dirty bytes of this client are written first; those of other clients are on the
-// targets when their write returns.
+// Buffered bytes are flushed first, both by this client and by other clients that hold range leases.
 func (f *File) seek(ctx context.Context, off int64, data bool) (int64, error) {
 	ino := f.ino
 	if err := f.begin(ctx, 0); err != nil {

@@ -24,14 +24,14 @@ import (
 
 // sealedBytes finds and reads the bytes of a file that lie in sealed objects. fileState.extents caches where they are.
 //
-// Invariant: a read never returns the zeros of an object that was deleted meanwhile. If its result could be that, it
-// checks that the file still has the extent.
+// Invariant: a read never returns zeros from an object that was deleted during the read. If the result looks like such
+// zeros, the read checks that the file still has the extent.
 type sealedBytes struct {
 	*fileState
 	attrs *reporter
 }
 
-// errMoved says that the bytes of a read lie elsewhere by now.
+// errMoved says that the bytes have moved to another object during the operation.
 var errMoved = errors.New("the file's bytes have moved")
 
 // locate appends the extents that overlap the range from off to end. Each belonged to the file at some instant since
@@ -59,7 +59,7 @@ func (sb *sealedBytes) locate(ctx context.Context, all []attr.Extent, off, end i
 	}
 }
 
-// askExtents asks the service for the next extents that end after off, and notes them.
+// askExtents asks the service for the next extents that end after off, and caches them.
 func (sb *sealedBytes) askExtents(ctx context.Context, off int64) (page []attr.Extent, upTo int64, err error) {
 	page, upTo, of, err := sb.fs.meta.Extents(ctx, sb.id, off)
 	if err != nil {
@@ -86,7 +86,7 @@ func (sb *sealedBytes) objectOf(x attr.Extent) *stripeio.Object {
 // readShared is readOwn for a file with extents.
 func (f *File) readShared(ctx context.Context, p []byte, off int64, pages *stripeio.Pages, to zerocopy.Dest) error {
 	ino, end := f.ino, off+int64(len(p))
-	if pages != nil { // a writer finds the note of the pages in the file's own object
+	if pages != nil { // writers look for records of cached pages in the file's own object
 		if err := f.readOwn(ctx, p, off, pages, zerocopy.Dest{}); err != nil && !errors.Is(err, stripeio.ErrAbsent) {
 			return err
 		}
@@ -98,7 +98,7 @@ func (f *File) readShared(ctx context.Context, p []byte, off int64, pages *strip
 	}
 	return ino.sealed.eachPiece(ctx, all, off, end, func(ctx context.Context, x attr.Extent) error {
 		part, to := p[x.Off-off:x.End()-off], to
-		if len(part) < len(p) { // a loan is of one stripe
+		if len(part) < len(p) { // a loan must cover the whole read
 			to = zerocopy.Dest{Region: to.Region}
 		}
 		if x.Object == 0 {
@@ -130,8 +130,8 @@ func (f *File) readBelowBuffers(ctx context.Context, x attr.Extent, p []byte, to
 	return err
 }
 
-// eachPiece calls read for the pieces of the bytes from off to end, several at once. Each lies in one stripe of the
-// file, and in one of its object.
+// eachPiece splits the range from off to end into pieces, and calls read for several of them concurrently. No piece
+// crosses a stripe boundary, either in the file or in the object that stores it.
 func (sb *sealedBytes) eachPiece(ctx context.Context, all []attr.Extent, off, end int64, read func(context.Context, attr.Extent) error) error {
 	var g *errgroup.Group
 	for x := range extent.Pieces(all, off, end) {

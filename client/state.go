@@ -41,8 +41,9 @@ type fileState struct {
 	firstGap    filestate.FirstGap
 	blank       filestate.Blank
 	syncs       filestate.Syncs
-	extents     extent.Map  // the bytes that lie in sealed objects
-	buffers     *cache.File // dirty and refused bytes, and the file's own object, whose Owed is set with mu held
+	extents     extent.Map // the bytes that lie in sealed objects
+	// buffers holds dirty and refused bytes, and the file's own object. The object's Owed is set with mu held.
+	buffers *cache.File
 }
 
 func (st *fileState) init(fs *FS, a *attr.Attr, owner cache.Owner) {

@@ -1,24 +1,24 @@
 package client
 
-// Stats are counts since the client was made.
+// Stats are counters since the client was created.
 type Stats struct {
-	BytesWritten, BytesRead int64 // of file bytes, by callers
-	BytesCopied             int64 // that reads have fetched into the arena, and copied from there
+	BytesWritten, BytesRead int64 // file bytes that callers wrote and read
+	BytesCopied             int64 // bytes that reads fetched into the arena and then copied out
 	FullWrites              int64 // versions of whole stripes
 	PartialWrites           int64 // overlays
 	GatheredWrites          int64 // parts of stripes that were written with those of other clients
 	LostWrites              int64 // write-backs that failed for good
-	Retags, Orders          int64 // conflicts of writers
-	Retries                 int64 // rounds that had to wait or take a newer map
+	Retags, Orders          int64 // conflicts between writers
+	Retries                 int64 // rounds that had to wait or fetch a newer map
 	DegradedReads           int64 // shard ranges rebuilt from others
-	HedgedReads             int64 // of these, because a target was slow
-	ReadsAround             int64 // of these, without asking the target first
-	CRCFailures             int64 // blocks that did not check
-	Repairs                 int64 // shards rewritten because of that
-	Resolves                int64 // versions about which a slot's leader had to decide
+	HedgedReads             int64 // degraded reads caused by a slow target
+	ReadsAround             int64 // degraded reads that skipped the target without asking it
+	CRCFailures             int64 // blocks with a wrong checksum
+	Repairs                 int64 // shards rewritten because of a wrong checksum
+	Resolves                int64 // versions that a slot's leader had to settle
 	ReadAheadHits           int64
 	Recalls                 int64 // leases given back
-	RangeLeases             int64 // of ranges of files that other clients write, too
+	RangeLeases             int64 // range leases granted on shared files
 }
 
 // Stats returns the counts of this client.

@@ -30,9 +30,8 @@ type syncer struct {
 	turn semaphore.Weighted
 }
 
-// sync makes all that was written to the file durable: it writes what is dirty,
-// has each target that took bytes since the last SYNC make them durable, and
-// commits size and mtime meanwhile.
+// sync makes all writes to the file durable. It flushes the dirty bytes, and sends SYNC to each target that was
+// written since the last SYNC. It commits size and mtime concurrently with the SYNCs.
 //
 // With whole, sync also covers what other clients have written to the file.
 func (sy *syncer) sync(ctx context.Context, whole bool) error {

@@ -15,13 +15,13 @@ import (
 // service less.
 func (fs *FS) DelayNames() (end func()) { return fs.meta.DelayNames() }
 
-// SyncFiles makes the bytes of files durable that this client wrote and closed. Each of their targets gets one SYNC
-// for all. The files' names are durable after SyncDir. Nobody else may sync the files meanwhile.
+// SyncFiles syncs the data of files that this client has written and closed. Each target gets a single SYNC for all of
+// them. The files' names are durable after SyncDir. Nobody else may sync the files meanwhile.
 func (fs *FS) SyncFiles(ctx context.Context, files []rfs.InodeID) error {
 	ctx, done := fs.work.Call(ctx)
 	defer done()
 	fs.packs.Write(ctx)
-	pools := map[rfs.PoolID]unsynced{} // each stands for the files of a pool
+	pools := map[rfs.PoolID]unsynced{} // the files' touched slots, merged by pool
 	closed := map[rfs.InodeID]unsynced{}
 	var open []rfs.InodeID
 	fs.mu.Lock()
@@ -58,8 +58,8 @@ func (fs *FS) SyncFiles(ctx context.Context, files []rfs.InodeID) error {
 	return nil
 }
 
-// takeUnsynced returns what is not synced of a file, and forgets it. It returns false for files that are open, or have
-// lost bytes. mu is held.
+// takeUnsynced removes and returns the record of a file's unsynced changes. It returns false if the file is open or
+// has lost bytes. mu is held.
 func (fs *FS) takeUnsynced(id rfs.InodeID) (u unsynced, ok bool) {
 	ino := fs.inodes[id]
 	if ino == nil {
@@ -94,7 +94,7 @@ type unsynced struct {
 	since   time.Time
 }
 
-// unsyncedFor is how long the client remembers them. Targets sync by themselves every few seconds.
+// unsyncedFor is how long the client remembers unsynced changes. Targets sync by themselves every few seconds.
 const unsyncedFor = time.Minute
 
 // dropSynced forgets changes that the targets have synced by themselves.

@@ -96,7 +96,7 @@ func (er *endRepair) cutTorn(ctx context.Context) error {
 	return er.cutTorn(ctx) // another client may have cut the file first
 }
 
-// vouch has the next report say that the unsure bytes have no gaps.
+// vouch makes the next report declare that the unsure bytes have no gaps.
 func (er *endRepair) vouch() {
 	er.mu.Lock()
 	defer er.mu.Unlock()

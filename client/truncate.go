@@ -14,8 +14,8 @@ import (
 // truncate sets the size, and the other attributes of set. The file must be open for writing, so that the leases of
 // other clients are recalled; else it fails with ErrClosed.
 //
-// Where no byte can be beyond the new size, it only reports that to the metadata service. A file that this client
-// alone uses is emptied by a new object (overwrite.go).
+// If no byte can exist beyond the new size, truncate only reports the size to the metadata service. A file that only
+// this client uses is emptied by replacing its object (overwrite.go).
 //
 // To make the file shorter, it waits for all writes. The metadata service then records the new size and a tag above
 // theirs, and the targets drop all bytes beyond the size with lower tags. A later write beyond the size finds zeros
@@ -60,7 +60,7 @@ func (ino *inode) truncate(ctx context.Context, set attr.SetAttr) (a attr.Attr, 
 		} else if err = ino.ranges.writeThrough(ctx); err == nil {
 			a, err = ino.resizer.shrink(ctx, size, set)
 		}
-		if !errors.Is(err, rfs.ErrWouldBlock) { // otherwise another client has a lease of a range by now
+		if !errors.Is(err, rfs.ErrWouldBlock) { // otherwise another client has acquired a range lease meanwhile
 			return a, err
 		}
 	}
@@ -92,7 +92,7 @@ func (rs *resizer) shrink(ctx context.Context, size int64, set attr.SetAttr) (a 
 	if a, err = rs.setSize(ctx, set); errors.Is(err, rfs.ErrQuota) || errors.Is(err, rfs.ErrWouldBlock) {
 		return a, err
 	} else if err != nil {
-		rs.mu.Lock() // the service may have recorded it
+		rs.mu.Lock() // the service may have recorded the truncation despite the error
 		rs.truncations.Suspect(size)
 		rs.mu.Unlock()
 		return a, err
@@ -122,7 +122,8 @@ func (rs *resizer) writtenEnd(ctx context.Context) (end int64, certain func() bo
 	end, grant, shared := max(rs.size.Now(), rs.blank.ZerosFrom()), rs.grants.Number, !rs.grants.Alone()
 	rs.mu.Unlock()
 	ask := rs.fs.meta.GetattrLazy
-	// Programs may have read bytes of writes under way: the service asks the writers for their highest tags.
+	// Programs may already have read bytes of writes in flight, so make the service ask the writers for their highest
+	// tags.
 	if shared {
 		ask = rs.fs.Getattr
 	}

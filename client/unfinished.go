@@ -23,8 +23,8 @@ import (
 //	betweenTruncations    a client repeats a write if it hears of a truncation meanwhile
 //	dropRecords           all writers learn of a truncation before the service drops its record
 
-// A changeGate admits the changes of a file. Writes pass it together. Truncations, punched holes and clones hold it
-// exclusively, because their tags must not cross those of writes.
+// A changeGate is a shared/exclusive lock for changes of a file. Writes hold it shared. Truncations, hole punches and
+// clones hold it exclusively, because their tags must not interleave with those of writes.
 //
 // Invariants:
 //   - A write enters only when all truncations that the client knows are finished.
@@ -79,7 +79,7 @@ func (cg *changeGate) betweenTruncations(ctx context.Context, write func(from in
 		if err == nil {
 			n, end, err = write(from)
 		}
-		cut := cg.truncations.From() < end // read before the unlock, after which it could be finished
+		cut := cg.truncations.From() < end // check before unlocking, or the truncation could finish unnoticed
 		cg.unlock(withWrites)
 		if again && errors.Is(err, rfs.ErrQuota) {
 			return written, nil
@@ -163,8 +163,8 @@ func (cg *changeGate) finishTruncations(ctx context.Context) error {
 	return cg.trim(ctx, &a, math.MaxInt64)
 }
 
-// trim removes the bytes of the truncations in a from the targets, and has the service drop their records. No byte was
-// written beyond reach. The gate is held exclusively.
+// trim carries out the truncations in a.Trims on the targets, and asks the service to drop their records. No byte was
+// written beyond the offset reach. The gate is held exclusively.
 func (cg *changeGate) trim(ctx context.Context, a *attr.Attr, reach int64) error {
 	ctx, done := cg.fs.work.Call(ctx)
 	defer done()
@@ -187,8 +187,8 @@ func (cg *changeGate) isRecorded(ctx context.Context, tag rfs.Tag) (bool, error)
 	return slices.ContainsFunc(a.Trims, func(t attr.Trim) bool { return t.Tag == tag }), err
 }
 
-// dropRecords has the metadata service drop the records of finished truncations. The other writers of the file hear of
-// them before that: the zeros may have covered their writes under way.
+// dropRecords asks the metadata service to drop the records of finished truncations. It first makes sure that the
+// file's other writers learn of the truncations, which may have zeroed their writes in flight.
 func (cg *changeGate) dropRecords(ctx context.Context, trims []attr.Trim) error {
 	if len(trims) == 0 {
 		return nil

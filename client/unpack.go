@@ -97,7 +97,7 @@ func (up *unpacker) unpack(ctx context.Context) error {
 			continue
 		}
 		stripes, touched := up.stripes().Stripes(), up.stripes().Touched()
-		// The place in the pack is the only durable copy until then.
+		// Until this sync, the pack holds the only durable copy.
 		if err := up.syncer.syncSlots(ctx, touched); err != nil {
 			return err
 		}

@@ -64,7 +64,7 @@ func (sc *stripeCopier) copyStripe(ctx context.Context, stripe uint32, off, end 
 		if all, err = sc.sealed.locate(ctx, nil, off, end); err == nil && len(all) == 0 {
 			sc.mu.Lock()
 			defer sc.mu.Unlock()
-			sc.extents.Cut(sc.extents.Shared, off, end) // also if the answer was of an older version
+			sc.extents.Cut(sc.extents.Shared, off, end) // even if the answer described an older version
 			return errMoved
 		}
 		return err
@@ -95,7 +95,7 @@ func (sc *stripeCopier) copyStripe(ctx context.Context, stripe uint32, off, end 
 }
 
 // readToCopy reads the extents of the stripe that begins at off, and returns how many bytes the targets must store. It
-// returns 0 for a hole, so that this takes no space.
+// returns 0 for a hole, so that the copy of a hole uses no space.
 func (sc *stripeCopier) readToCopy(ctx context.Context, all []attr.Extent, p []byte, off int64, still func() error) (int, error) {
 	err := sc.fs.untilPresent(ctx, func() error {
 		return sc.sealed.eachPiece(ctx, all, off, off+int64(len(p)), func(ctx context.Context, x attr.Extent) error {
@@ -125,7 +125,8 @@ func (sc *stripeCopier) readToLoss(ctx context.Context, all []attr.Extent, p []b
 	lost := end
 	for _, x := range all {
 		x = x.Clip(off, end)
-		if (x.At-x.Off)%sc.layout.StripeSize() != 0 { // other shards would lack the bytes
+		// In the copy, the missing bytes would fall into different shards.
+		if (x.At-x.Off)%sc.layout.StripeSize() != 0 {
 			return 0, stripeio.ErrAbsent
 		}
 		gap, err := sc.sealed.objectOf(x).FirstGap(ctx, x.At, x.At+x.Len)
@@ -140,7 +141,7 @@ func (sc *stripeCopier) readToLoss(ctx context.Context, all []attr.Extent, p []b
 			return 0, err
 		}
 	}
-	if err := still(); err != nil { // an object that has gone meanwhile lacks all
+	if err := still(); err != nil { // an object that was deleted meanwhile also looks like a loss
 		return 0, err
 	}
 	if lost == end || nonZeroEnd(p, off) > lost {

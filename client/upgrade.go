@@ -29,9 +29,9 @@ const OpenReadFirst OpenFlags = 1 << 19
 
 // The stages of a handle.
 const (
-	asOpened  int32 = iota // the service knows it with the mode of its flags
-	asReader               // the service knows it as a reader; it is in inode.upgradable
-	predicted              // it was opened for writing on a streak, and has changed nothing yet
+	asOpened  int32 = iota // open at the service in the mode that its flags ask for
+	asReader               // open at the service for reading only; listed in inode.upgradable
+	predicted              // opened for writing because of a streak, but has changed nothing yet
 )
 
 // A streak counts the handles with OpenReadFirst that have changed their files, one soon after the other.
@@ -57,8 +57,8 @@ func (s *streak) note(changed bool) {
 	}
 }
 
-// predict reports whether the next handle will probably change its file. Each prediction must come true before it
-// makes the next one.
+// predict reports whether the next handle will probably change its file. After returning true, it does so again only
+// when another handle has changed its file.
 func (s *streak) predict() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -69,13 +69,14 @@ func (s *streak) predict() bool {
 	return full
 }
 
-// readsFirst reports whether an open may begin as one for reading. A snapshot refuses writers at once.
+// readsFirst reports whether an open may start out read-only. Snapshots are excluded, so that opening them for writing
+// fails at once.
 func readsFirst(id rfs.InodeID, flags OpenFlags) bool {
 	const all = OpenRead | OpenWrite | OpenReadFirst
 	return flags&(all|OpenTruncate) == all && !attr.IsSnapshot(id)
 }
 
-// openReadFirst is Open where readsFirst holds.
+// openReadFirst implements Open when readsFirst is true.
 func (fs *FS) openReadFirst(ctx context.Context, id rfs.InodeID, flags OpenFlags) (*File, error) {
 	stage, as := asReader, OpenRead
 	if fs.streak.predict() {
@@ -127,7 +128,7 @@ func (f *File) upgrade(ctx context.Context) error {
 	if first {
 		return nil
 	}
-	if err := fs.release(ctx, w); err != nil || f.IsWriter() { // another call has been faster
+	if err := fs.release(ctx, w); err != nil || f.IsWriter() { // a concurrent call upgraded the handle first
 		return err
 	}
 	return ErrClosed
@@ -161,7 +162,7 @@ func (f *File) forgoUpgrade() {
 }
 
 // ExpectStores upgrades all of the file's handles with OpenReadFirst, since a kernel does not report the first store
-// into a mapping. It waits for recalls, also for one of this client. It is for rfs's own mount.
+// into a mapping. It waits for recalls, including a recall of this client's lease. It is for rfs's own mount.
 func (f *File) ExpectStores(ctx context.Context) error {
 	f.ino.mu.Lock()
 	readers := f.ino.upgradable.list()

@@ -30,18 +30,18 @@ type writer struct {
 	tight   bool   // the pool is nearly full: the write waits for the stripes that it fills
 	returns uint64 // from rangeLeases.beforeWrite
 	mapped  bool   // the bytes come from a mapping: the write waits only if the file is shared
-	inside  int64  // if not 0: the write ended there, within the size that the metadata service knew
+	inside  int64  // the write's end if that is within the size known to the service, or 0
 	last    int64  // as in attr.Run
-	filled  int64  // where the write's bytes in buffers end
+	filled  int64  // the end of the bytes copied into buffers so far
 	on      cache.Waits
-	of      *filestate.Pattern // of the handle; nil for a mapping
+	of      *filestate.Pattern // the handle's write pattern; nil for a mapping
 }
 
 // writer returns the state of a new write through the handle.
 func (f *File) writer() writer { return writer{ino: f.ino, sync: f.flags&OpenSync != 0} }
 
-// write copies p into the stripe buffers, and waits for the targets if the client may not keep the bytes. It follows
-// checkEnd.
+// write copies p into the stripe buffers, and waits for the targets if the client may not buffer the bytes. If
+// checkEnd is needed, the caller has already called it.
 func (f *File) write(ctx context.Context, p []byte, off int64, mapped bool) (n int, err error) {
 	return f.ino.gate.betweenTruncations(ctx, func(from int64) (n int, end int64, err error) {
 		w, pattern := f.writer(), &f.wrote
@@ -60,7 +60,7 @@ func (f *File) write(ctx context.Context, p []byte, off int64, mapped bool) (n i
 // begin gets the range and the quota for a write from off to end. The gate is held. The caller calls grown after the
 // write.
 func (w *writer) begin(ctx context.Context, p *filestate.Pattern, off, end int64) (grown func(), err error) {
-	if !w.mapped { // the bytes of a mapping are always taken
+	if !w.mapped { // stores through a mapping are always admitted
 		if err := w.ino.buffers.Admit(ctx); err != nil {
 			return nil, err
 		}
@@ -92,7 +92,7 @@ func (w *writer) writeFrom(ctx context.Context, p []byte, off, from int64) (n in
 	return had + n, off + int64(n), err
 }
 
-// fillAll copies p to the buffers of its stripes, and returns how many bytes they took.
+// fillAll copies p to the buffers of its stripes, and returns the number of bytes copied.
 func (w *writer) fillAll(ctx context.Context, p []byte, off int64) (n int, err error) {
 	l := w.ino.layout
 	for n < len(p) && err == nil {
@@ -193,7 +193,7 @@ func (w *writer) await(ctx context.Context, off int64, n int, err error) (int, e
 	ctx, done := ino.fs.work.Call(ctx)
 	defer done()
 	if w.shared {
-		_ = ino.attrs.awaitEarlierNames(ctx) // the wait below ends for the same reasons
+		_ = ino.attrs.awaitEarlierNames(ctx) // if this fails, so does the wait below
 	}
 	ino.mu.Lock()
 	defer ino.mu.Unlock()

@@ -17,7 +17,7 @@ type writeBack struct {
 	redirector *redirector
 }
 
-// Send begins a try to write b. mu is held.
+// Send starts an attempt to write b in the background. mu is held.
 func (wb *writeBack) Send(b *cache.Buffer) {
 	p := wb.plan(b)
 	wb.fs.work.Go(func() { wb.buffers.Land(b, wb.writeStripe(b, p)) })
@@ -37,9 +37,9 @@ type plan struct {
 	stripeio.Plan
 	// changes says that the write may replace bytes that other clients can already see.
 	changes bool
-	// gaps says that the bytes may lie behind a hole of which the metadata service has not heard.
+	// gaps says that the bytes may follow a hole that the metadata service does not know about.
 	gaps bool
-	// shared is not nil if extents may have some of the bytes.
+	// shared is not nil if the bytes may overlap the file's extents.
 	shared *redirection
 }
 
@@ -55,7 +55,7 @@ func (wb *writeBack) plan(b *cache.Buffer) plan {
 	case wb.grants.Alone() && start >= wb.blank.ZerosFrom() && stripeio.CheaperFull(&b.Buffer):
 		p.Plan = stripeio.Plan{Kind: wire.Full, All: start < wb.blank.EmptyFrom()}
 	}
-	// The report of a closed new file waits for its bytes.
+	// Owed bytes are not visible to others yet, because a closed new file is reported only after they are written.
 	p.changes = wb.size.Reported() > 0 && !wb.stripes().Owed.Load()
 	p.gaps = wb.syncs.HasGaps() && !wb.filled.Known().Gaps && !wb.stripes().Owed.Load()
 	p.shared = wb.redirector.redirectionOf(b)

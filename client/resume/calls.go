@@ -11,8 +11,8 @@ import (
 )
 
 // change is like do, for an operation that changes a directory or attributes. If the session is lost midway, the first
-// attempt may have taken effect, and the retry then fails with the error twice, such as rfs.ErrExist. change reports
-// that as a lost session, so that the caller does not blame another program.
+// attempt may have taken effect. The parameter twice is the error that the retry then gets, such as rfs.ErrExist.
+// change reports that error as a lost session, so that the caller does not blame another program.
 func (fs *FS) change(ctx context.Context, at rfs.InodeID, twice error, f func(context.Context, *client.FS) error) error {
 	repeated, heard := false, fs.heard.Load()
 	return fs.do(ctx, func(ctx context.Context, c *client.FS) error {

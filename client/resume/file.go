@@ -17,9 +17,9 @@ type File struct {
 	fs     *FS
 	of     *openFile
 	flags  client.OpenFlags
-	handle atomic.Pointer[client.File] // of the last session that could open the file
-	failed atomic.Pointer[error]       // why all calls fail
-	owners map[owner]struct{}          // that took locks through this handle; guarded by FS.mu
+	handle atomic.Pointer[client.File] // the handle from the last session that could open the file
+	failed atomic.Pointer[error]       // if set, all calls fail with this error
+	owners map[owner]struct{}          // the owners that took locks through this handle; guarded by FS.mu
 }
 
 func (fs *FS) Open(ctx context.Context, id rfs.InodeID, flags client.OpenFlags) (f *File, err error) {
@@ -138,7 +138,7 @@ func (f *File) Append(ctx context.Context, p []byte) (off int64, n int, err erro
 		if end >= 0 && h.Size() != end {
 			return lost("an append to %v may have taken effect", h.Inode())
 		}
-		if h.Shared() { // others make the file longer, so it is better to wait before the append than in it
+		if h.Shared() { // others may extend the file, so detect a lost session before the append starts
 			if err := h.Confirm(ctx); err != nil {
 				return err
 			}

@@ -49,7 +49,7 @@ func (fs *FS) lock(ctx context.Context, id rfs.InodeID, f *File, spec attr.LockS
 	})
 }
 
-// noteLock notes a lock that was taken through f, or released.
+// noteLock records that a lock was acquired through f, or that a lock was released.
 func (fs *FS) noteLock(id rfs.InodeID, f *File, spec attr.LockSpec) {
 	l, ok := locks.FromPB(0, attr.LockToPB(spec))
 	if !ok {
@@ -72,7 +72,7 @@ func (fs *FS) noteLock(id rfs.InodeID, f *File, spec attr.LockSpec) {
 	fs.forget(of)
 }
 
-// loseLocks fails the handles through which an owner took its locks, and forgets these.
+// loseLocks forgets an owner's locks, and fails the handles through which it acquired them.
 func (fs *FS) loseLocks(of *openFile, who owner) {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()

@@ -19,7 +19,7 @@ import (
 
 // A new session reclaims each file in these steps:
 //
-//	reopen      each handle. Other clients give their caches up, as for any open
+//	reopen      each handle. Other clients drop their caches, as for any open
 //	relock      each lock, without waiting
 //	Untouched   ask the service whether others may have written or locked the file since the session expired.
 //	            From here on they cannot do so unnoticed
@@ -32,7 +32,7 @@ type openFile struct {
 	locks   []locks.Lock
 
 	oldPages atomic.Bool // the kernel may have pages that others have overwritten
-	claim    *claim      // nil once the file is taken back; set under FS.mu
+	claim    *claim      // nil once the file is reclaimed; set under FS.mu
 }
 
 // A claim holds what a lost session left unfinished in a file. It is kept until a later session has reclaimed the
@@ -40,10 +40,10 @@ type openFile struct {
 type claim struct {
 	session rfs.SessionID
 	client.Remains
-	done chan struct{} // closed when the file is taken back
+	done chan struct{} // closed when the file is reclaimed
 }
 
-// file returns the entry of a file, which it makes if there is none. mu is held.
+// file returns the entry of a file, and creates it if necessary. mu is held.
 func (fs *FS) file(id rfs.InodeID) *openFile {
 	if fs.files[id] == nil {
 		fs.files[id] = &openFile{id: id}
@@ -254,7 +254,7 @@ func (fs *FS) recalled(id rfs.InodeID) {
 	fs.recall(id)
 }
 
-// dropPages has the kernel write and drop the pages that it read in earlier sessions.
+// dropPages makes the kernel write back and drop the pages that it read in earlier sessions.
 func (fs *FS) dropPages(files []*openFile) {
 	_ = parallel.Each(files, reclaims, func(of *openFile) error {
 		fs.recall(of.id)

@@ -75,8 +75,8 @@ func (t *term) leave() {
 	}
 }
 
-// awaitCalls returns when no call is under way, and none can begin. It waits on a channel: simulated time stands still
-// while anybody waits for a mutex.
+// awaitCalls returns when no call is under way, and none can begin. It waits on a channel, because simulated time does
+// not advance while a goroutine is blocked on a mutex.
 func (t *term) awaitCalls() {
 	for !t.calls.TryLock() {
 		<-t.left
@@ -213,7 +213,7 @@ func lost(format string, args ...any) error { return loss(fmt.Sprintf(format, ar
 func (l loss) Error() string { return rfs.ErrSessionLost.Error() + ": " + string(l) }
 func (l loss) Unwrap() error { return rfs.ErrSessionLost }
 
-// do calls f with the client of the present term, and once more in the next term if the session is lost meanwhile.
+// do calls f with the client of the current term, and retries in the next term whenever the session is lost meanwhile.
 func (fs *FS) do(ctx context.Context, f func(context.Context, *client.FS) error) error {
 	for {
 		t := fs.term.Load()
