@@ -33,19 +33,19 @@ type Cloning struct {
 	plan     *plan.Plan
 	cluster  *access.Cluster // wraps FS
 	restores bool
-	tops     map[string]*plan.Step // the sources so far that are no directories, by the paths of their clones
+	tops     map[string]*plan.Step // the non-directory sources so far, keyed by the paths of their clones
 
 	mu     sync.Mutex // guards failed, and the calls of the user's functions
 	failed []Change
 }
 
-// A Change is what a Cloning does to a name, or why it cannot.
+// A Change describes what a Cloning does to a name, or why that failed.
 type Change struct {
 	Path string
 	// Action is "create", "replace", "attributes" or "remove". It is empty if the name has failed.
 	Action string
 	Mode   uint32 // st_mode
-	Size   int64  // of a regular file
+	Size   int64  // set for regular files only
 	Err    error
 }
 
@@ -69,8 +69,8 @@ func (c *Cloning) options() plan.Options {
 	return o
 }
 
-// PlanClone plans a clone of from. If to is a directory, the clone goes into it, as with cp. Only a recursive clone
-// takes a directory, and leaves a symbolic link at the end of from as it is.
+// PlanClone plans a clone of the path from. If the destination is a directory, the clone goes into it, as with cp. If
+// recursive is set, the source may be a directory, and a source that is a symbolic link is not followed.
 func (c *Cloning) PlanClone(ctx context.Context, from, to string, recursive bool) error {
 	c.plan, c.tops = plan.New(c.options()), map[string]*plan.Step{}
 	top, passed, err := c.plan.Named(ctx, c.cluster, from, !recursive)
@@ -105,16 +105,16 @@ func (c *Cloning) PlanClone(ctx context.Context, from, to string, recursive bool
 	return c.plan.Add(ctx, top)
 }
 
-// PlanRestore plans to restore a path below the directory to from the directory from, which is in a snapshot. names
-// are the components of that path; if there are none, the whole directory is restored. Missing parent directories are
-// recreated. Files with unchanged content are not replaced.
+// PlanRestore plans to restore a path from a snapshot. from is the directory in the snapshot, and to is the live
+// directory. names are the components of the path below both; if there are none, the whole directory is restored.
+// Missing parent directories are recreated. Files with unchanged content are not replaced.
 //
 // If removes is nil, names that the snapshot lacks are kept. Otherwise they are removed, except in other accounts and
 // mounts. removes is called for each directory that is newer than the snapshot, and can return false to protect it.
 func (c *Cloning) PlanRestore(ctx context.Context, from, to string, names []string, removes func(dir string) (bool, error)) error {
 	c.restores = true
 	o := c.options()
-	o.TrustsSnapshots = true // the destination is the present directory
+	o.TrustsSnapshots = true // the destination is the live directory
 	if o.Removes = removes != nil; o.Removes {
 		o.MayEmpty = func(dir string) (bool, error) {
 			c.mu.Lock()
@@ -158,15 +158,15 @@ func (c *Cloning) compare(ctx context.Context, s *plan.Step) (action string, _ e
 	return c.plan.CompareAttrs(ctx, s)
 }
 
-// Close ends the use of both trees.
+// Close releases both trees.
 func (c *Cloning) Close() {
 	if c.plan != nil {
 		c.plan.Close()
 	}
 }
 
-// Run carries the plan out, with the Jobs, Planned and Moved of a Copier. It returns an error only if ctx ends: Changes
-// has the names that have failed.
+// Run carries out the plan, using the Jobs, Planned and Moved fields of copier. It returns an error only if ctx ends.
+// Changes lists the names that have failed.
 func (c *Cloning) Run(ctx context.Context, copier *Copier) error {
 	if c.plan == nil {
 		return ctx.Err()
@@ -254,7 +254,7 @@ func cloneFile(ctx context.Context, s *plan.Step, part string, copier *Copier) (
 // interrupt.
 const cloneStep = 1 << 30
 
-// cloneBytes clones all but the holes.
+// cloneBytes clones the data of a file, and skips its holes.
 func cloneBytes(ctx context.Context, in, out access.File, of *access.Facts, copier *Copier) error {
 	for end := int64(0); end < of.Size; {
 		from := plan.NextData(ctx, in, of, end)

@@ -32,7 +32,7 @@ type copyRun struct {
 	*Copier
 	verb             string
 	isPut, recursive bool
-	src, dst         *access.Cluster // nil: that side is local
+	src, dst         *access.Cluster // nil for a local side
 	plan             *plan.Plan
 	stop             context.CancelFunc
 
@@ -75,10 +75,10 @@ func (r *copyRun) options() plan.Options {
 		HardLinks: r.Archive, Specials: r.Archive, Ignored: []string{sumAttr, partAttr},
 		Dropped: r.drop, Refused: func(s *plan.Step, key string, _ error) { r.drop(s, key) },
 	}
-	if !r.isPut { // a client caches more of the directories that it lists one after the other
+	if !r.isPut { // a client caches more if it lists directories sequentially
 		o.Jobs = 1
 	}
-	if !r.Archive { // a symbolic link replaces no file
+	if !r.Archive { // a symbolic link must not replace a file
 		o.Displaces = func(want, have *access.Facts) bool { return want.Kind() != attr.TypeLink && plan.Displaces(want, have) }
 	}
 	return o

@@ -24,7 +24,7 @@ import (
 //	file --read, SHA-256--> .rfs-part-XXXX --sync, verify--> rename
 //
 // Put records the SHA-256 in sumAttr, with the file's size and mtime. Get compares its copy with this sum if the file
-// still has that size and mtime. An interrupted copy leaves its part, and the same copy goes on with it.
+// still has that size and mtime. An interrupted copy leaves its part file, and resumes it when it is run again.
 
 const (
 	// Put copies files of up to smallFile bytes in batches. A batch is made durable together, so that its files share
@@ -71,7 +71,7 @@ func (r *copyRun) copyFiles(ctx context.Context, files []*plan.Step) {
 	_ = r.runJobs(ctx, jobs, bySize) // a job fails only if ctx ends
 }
 
-// A fileCopy is a file of a Put or a Get on its way.
+// A fileCopy is the state of one file during a Put or a Get.
 type fileCopy struct {
 	*copyRun
 	*plan.Step
@@ -154,7 +154,7 @@ func (r *copyRun) flush(ctx context.Context, all []*fileCopy) (err error) {
 	return err
 }
 
-// write fills the part, unless an earlier copy is there.
+// write fills the part file, unless the destination already has an up-to-date copy.
 func (f *fileCopy) write(ctx context.Context) (err error) {
 	if same, err := f.keepOld(ctx); same || err != nil {
 		return err
@@ -186,7 +186,7 @@ func (f *fileCopy) write(ctx context.Context) (err error) {
 	return err
 }
 
-// openPart opens the part of an earlier try, or makes it.
+// openPart opens the part file of an earlier attempt, or creates it.
 func openPart(ctx context.Context, p *plan.Plan, s *plan.Step, part string) (out access.File, err error) {
 	err = p.InWritable(ctx, s, func() (err error) {
 		out, err = s.To.Edit(ctx, part)
@@ -221,10 +221,10 @@ func (c *Copier) recordedSum(ctx context.Context, in *plan.Dir, name string, of 
 	}
 	var all map[string][]byte
 	var err error
-	if in.Cluster != nil { // the inode needs no look-up
+	if in.Cluster != nil { // asking by inode number saves a lookup
 		all, err = c.FS.Xattrs(ctx, rfs.InodeID(of.ID.Ino))
 	}
-	if len(all) == 0 { // the file is local, or the service is too old to tell the values
+	if len(all) == 0 { // the file is local, or the service is too old to return the values
 		all, err = in.Xattrs(ctx, name)
 	}
 	record := strings.Fields(string(all[sumAttr]))
@@ -242,7 +242,7 @@ func (f *fileCopy) fillMarked(ctx context.Context, s *stream, out access.File) (
 		return err
 	}
 	if f.marked = f.out.Size > 0; f.marked {
-		all, _ := f.To.Xattrs(ctx, f.part) // without them the copy begins anew
+		all, _ := f.To.Xattrs(ctx, f.part) // after an error the copy starts from the beginning
 		if off, _ := strconv.ParseInt(string(all[partAttr]), 10, 64); off > 0 && off <= min(f.Want.Size, f.out.Size) {
 			f.counts.Resumed = off
 		}
@@ -271,7 +271,8 @@ func (f *fileCopy) save(ctx context.Context, out access.File, off int64) error {
 	return f.note(ctx, partAttr, strconv.AppendInt(nil, off, 10))
 }
 
-// note sets or removes an attribute of the part, where the file system has attributes.
+// note sets an extended attribute of the part file, or removes it if value is nil. It does nothing if the file system
+// has no extended attributes.
 func (f *fileCopy) note(ctx context.Context, key string, value []byte) error {
 	err := f.To.SetXattr(ctx, f.part, key, value)
 	if errors.Is(err, rfs.ErrNoAttr) || errors.Is(err, syscall.ENODATA) || errors.Is(err, errors.ErrUnsupported) {

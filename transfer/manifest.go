@@ -31,9 +31,9 @@ type Entry struct {
 	Size   int64     `json:"size,omitempty"`
 	Mode   string    `json:"mode"` // octal, as chmod takes it
 	Mtime  time.Time `json:"mtime"`
-	SHA256 string    `json:"sha256,omitempty"` // of a file
-	Target string    `json:"target,omitempty"` // of a symbolic link
-	Same   string    `json:"same,omitempty"`   // the path of the file whose other name (hard link) this is
+	SHA256 string    `json:"sha256,omitempty"` // regular files only
+	Target string    `json:"target,omitempty"` // symbolic links only
+	Same   string    `json:"same,omitempty"`   // for a hard link, the path of the file's first name
 	// RawTarget and RawSame are to Target and Same what Raw is to Path.
 	RawTarget []byte `json:"raw_target,omitempty"`
 	RawSame   []byte `json:"raw_same,omitempty"`
@@ -106,7 +106,7 @@ const (
 	maxLine = 16 * maxPath
 )
 
-// openJournal opens or makes the journal of a share. Only one process at a time may have it.
+// openJournal opens or creates the journal of a share, and locks it against other processes.
 func openJournal(path string) (*journal, error) {
 	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
@@ -159,7 +159,7 @@ func (j *journal) read() (whole int64, err error) {
 	r := bufio.NewReaderSize(j.f, maxLine)
 	for {
 		line, err := r.ReadSlice('\n')
-		if errors.Is(err, io.EOF) || errors.Is(err, bufio.ErrBufferFull) { // perhaps within a line
+		if errors.Is(err, io.EOF) || errors.Is(err, bufio.ErrBufferFull) { // an incomplete last line is ignored
 			return whole, nil
 		}
 		if err != nil {
@@ -232,8 +232,8 @@ func IsManifest(path string) bool {
 	return json.NewDecoder(io.LimitReader(f, maxLine)).Decode(&e) == nil && e.Path != "" && e.Type != "" && e.Mode != ""
 }
 
-// RemoveManifest removes the manifest of an earlier run, durably, if there is one. Staging.Run does that before
-// anything changes what the manifest describes. A caller does it if the staging fails before it can run.
+// RemoveManifest durably removes the manifest of an earlier run, if there is one. Staging.Run calls it before changing
+// any file that the manifest describes. Call it directly if the staging fails before Run.
 func RemoveManifest(path string) error {
 	if err := checkManifestType(path); err != nil || path == "" {
 		return err
@@ -247,7 +247,7 @@ func RemoveManifest(path string) error {
 	return syncDir(filepath.Dir(path))
 }
 
-// writeManifest writes the manifest. It exists whole, or not at all.
+// writeManifest writes the manifest atomically.
 func writeManifest(path string, entries []Entry) error {
 	dir := filepath.Dir(path)
 	f, err := os.CreateTemp(dir, ".rfs-manifest-")

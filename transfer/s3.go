@@ -31,7 +31,7 @@ import (
 // SHA-256 as metadata, and downloads use them. As in s3fs, a directory is an empty object whose key ends in a slash,
 // and a symbolic link is an object with the target as its content and the type in its mode.
 //
-// Keys and endpoint come from where other programs for S3 look: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY,
+// Credentials and endpoint come from the usual places for S3 tools: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY,
 // AWS_SESSION_TOKEN, ~/.aws/credentials with AWS_PROFILE, AWS_REGION, and AWS_ENDPOINT_URL for servers that are not
 // Amazon's. Region and endpoint can also be in ~/.aws/config.
 type bucket struct {
@@ -47,7 +47,7 @@ const (
 	metaCtime = "Ctime" // only s3fs writes it, with each change
 )
 
-// InS3 reports whether one side of a staging is in S3, and no local path.
+// InS3 reports whether address is an S3 URL rather than a local path.
 func InS3(address string) bool { return strings.HasPrefix(address, "s3://") }
 
 // openBucket returns the bucket of an address.
@@ -118,7 +118,7 @@ func awsConfig() (setting func(key string) string, err error) {
 	return func(key string) string { return file.Section(profile).Key(key).String() }, nil
 }
 
-// The limits of the files in ~/.aws. The parser's time grows with the square of the lines.
+// Size limits for the files in ~/.aws. The parser's time is quadratic in the number of lines.
 const (
 	maxAWSFile  = 4 << 20
 	maxAWSLines = 20_000
@@ -175,12 +175,14 @@ func (b *bucket) walk(ctx context.Context, visit func(path string, f access.Fact
 			dirs[dir] = true
 			visit(dir, newObject(0, o.LastModified, syscall.S_IFDIR|0o755))
 		}
-		info := newObject(o.Size, o.LastModified, syscall.S_IFREG|0o644) // a list has no metadata: open finds out about symbolic links
+		// A listing has no metadata, so symbolic links are recognized only when they are opened.
+		info := newObject(o.Size, o.LastModified, syscall.S_IFREG|0o644)
 		if strings.HasSuffix(o.Key, "/") {
 			dirs[key] = true
 			if i, err := b.client.StatObject(ctx, b.name, o.Key, minio.StatObjectOptions{}); err == nil {
 				o = i
-			} else if minio.ToErrorResponse(err).Code != minio.NoSuchKey { // some servers list directories that are no objects
+			} else if minio.ToErrorResponse(err).Code != minio.NoSuchKey {
+				// Some servers list directories for which no object exists, so NoSuchKey is not an error.
 				return fmt.Errorf("object %q: %w", o.Key, err)
 			}
 			info = describeObject(&o)
@@ -270,15 +272,15 @@ func (b *bucket) open(ctx context.Context, path string) (*original, error) {
 	return in, nil
 }
 
-// A download is an object that one goroutine reads. Reads that follow each other share one GET.
+// A download reads an object, for a single goroutine. Sequential reads share one GET.
 type download struct {
 	get  func(off int64) (io.ReadCloser, error) // returns the bytes from off to the end
-	body io.ReadCloser                          // of the GET under way, or nil
+	body io.ReadCloser                          // the body of the current GET, or nil
 	next int64                                  // the offset of body's next byte
 }
 
-// ReadAt reads bytes that lie within the object. If the connection breaks after it has delivered some, another GET
-// goes on.
+// ReadAt reads a range that lies within the object. If the connection breaks after delivering some bytes, it resumes
+// with a new GET.
 func (d *download) ReadAt(p []byte, off int64) (n int, err error) {
 	for n < len(p) {
 		fresh := d.body == nil || d.next != off+int64(n)

@@ -35,7 +35,7 @@ func (c *stageCopy) uploadName(ctx context.Context, s *plan.Step) (e Entry, err 
 	}
 	e = newEntry(s.Dst(), &s.Want)
 	e.Mode, e.Target, e.RawTarget = octal(s.From.ModeWithoutACL(ctx, s.Src(), s.Want.Mode)), s.Link, raw(s.Link)
-	if e.Path == "." && (c.up.prefix == "" || len(c.plan.Steps) > 1) { // the keys below it say that it exists
+	if e.Path == "." && (c.up.prefix == "" || len(c.plan.Steps) > 1) { // the keys below the top directory imply it
 		return e, nil
 	}
 	stored := e
@@ -55,7 +55,7 @@ func (b *bucket) key(e *Entry) string {
 	return b.prefix + e.Path
 }
 
-// metadata returns what an entry's object carries.
+// metadata returns the user metadata for an entry's object.
 func metadata(e *Entry) map[string]string {
 	m := map[string]string{metaMtime: fmt.Sprintf("%d.%09d", e.Mtime.Unix(), e.Mtime.Nanosecond()), metaMode: e.Mode, metaSum: e.SHA256}
 	switch {

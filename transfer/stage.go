@@ -35,18 +35,18 @@ import (
 type Staging struct {
 	// From and To are local directories, or s3://BUCKET/PREFIX. From can also be a file, which is copied into To.
 	From, To string
-	// Name is the only name of From that is copied, with everything below it. Empty: all are.
+	// Name restricts the copy to this entry of From and everything below it. If it is empty, all entries are copied.
 	Name string
-	// ID tells this staging from others with the same destination. All shares and all tries need the same. Empty:
-	// From and Name.
+	// ID distinguishes this staging from others with the same destination. All shares and all attempts must use the
+	// same ID. The default is derived from From and Name.
 	ID string
 	// Attempt identifies one joint start of all shares. It keeps a share from mistaking another share's journal from
 	// an earlier attempt for a finished one. Leave it empty if the shares are started separately.
 	Attempt string
-	// Manifest is the file that lists all names with their sums. It is removed first, and written when everything is
-	// copied and verified. Empty: there is none. Copies to S3 need one, because their journal stands beside it.
+	// Manifest is the path of a file that lists all names with their sums. It is removed first, and written when
+	// everything is copied and verified. It is optional, except for copies to S3, whose journal is stored next to it.
 	Manifest string
-	// Share is the number, from 0, of this process among Shares. Shares 0 means 1.
+	// Share is the zero-based index of this process among Shares processes. If Shares is 0, it defaults to 1.
 	Share, Shares int
 	// Jobs is the number of files that are copied at once. 0 means 4.
 	Jobs int
@@ -57,7 +57,7 @@ type Staging struct {
 	// Planned, Moved and Skipped are as in a Copier.
 	Planned, Moved func(files int, bytes int64)
 	Skipped        func(path, why string)
-	// Dropped is called once for each name of an extended attribute that the destination does not take. May be nil.
+	// Dropped is called once for each extended attribute name that the destination does not support. May be nil.
 	Dropped func(path, attribute string)
 }
 
@@ -67,12 +67,12 @@ type StageResult struct {
 	// Sealed means that the whole tree is there. Otherwise other processes still copy their shares.
 	Sealed bool     `json:"sealed"`
 	Failed []string `json:"failed,omitempty"` // a line for each file that is not copied, with the reason
-	// Cloned counts the files that share bytes which the cluster had. They are among Files and Bytes.
+	// Cloned counts the files that were cloned from data already in the cluster. Files and Bytes include them.
 	Cloned      int   `json:"cloned"`
 	ClonedBytes int64 `json:"cloned_bytes"`
 }
 
-// Run copies the tree. If files could not be copied, the error names the first ones, and the result all of them.
+// Run copies the tree. If some files could not be copied, the error lists the first few, and the result lists all.
 func (s *Staging) Run(ctx context.Context) (r StageResult, err error) {
 	s.Shares = cmp.Or(s.Shares, 1)
 	if s.Share < 0 || s.Share >= s.Shares {
@@ -107,7 +107,7 @@ func (s *Staging) Run(ctx context.Context) (r StageResult, err error) {
 	return c.result, errors.Join(err, failure(c.result.Failed))
 }
 
-// failure is the error that names files which are not copied.
+// failure returns an error that lists the files that were not copied, or nil if there are none.
 func failure(failed []string) error {
 	if len(failed) == 0 {
 		return nil
@@ -123,13 +123,13 @@ func failure(failed []string) error {
 // stageCopy is a Staging under way.
 type stageCopy struct {
 	*Staging
-	copier       Copier // without FS
-	key          string // stands for the ID in the names of journals and part files
+	copier       Copier // its FS is nil
+	key          string // a hash of the ID, used in the names of journals and part files
 	plan         *plan.Plan
 	source       *plan.Step // the top of the plan
 	only         string     // the source's name in the destination; empty if its entries go there directly
 	to           *plan.Dir
-	download, up *bucket      // the source or the destination is in S3
+	download, up *bucket      // download is set for a source in S3, and up for a destination in S3
 	top          access.Facts // the attributes of the local destination
 	topIsCopy    bool         // the destination is the copy of the source's top directory, and gets its attributes
 	journal      *journal
@@ -148,8 +148,9 @@ func (c *stageCopy) options() plan.Options {
 			c.fail(s.Dst(), s.Err)
 		}
 	}
-	o.Refused = func(s *plan.Step, _ string, err error) { c.fail(s.Dst(), err) } // the bytes still arrive
-	if c.Skipped != nil {                                                        // the path of a job's space may be one that only this process has
+	o.Refused = func(s *plan.Step, _ string, err error) { c.fail(s.Dst(), err) } // the content is still copied
+	// Report relative paths, since a job's space may have a path private to this process.
+	if c.Skipped != nil {
 		o.Skipped = serial(func(path, why string) { c.Skipped(strings.TrimPrefix(path, c.source.From.Show("")), why) })
 	}
 	if c.Dropped != nil {
@@ -268,8 +269,8 @@ func (c *stageCopy) files(ctx context.Context, names []*plan.Step) (err error) {
 	return c.copier.runJobs(ctx, jobsFor(names, c.note), func(job) int64 { return smallJobs })
 }
 
-// note copies a file and notes it in the journal, or among the failures. It returns an error if the staging cannot go
-// on.
+// note copies a file, and records it in the journal or as a failure. It returns an error only if the staging cannot
+// continue.
 func (c *stageCopy) note(ctx context.Context, f *plan.Step) error {
 	c.mu.Lock()
 	had, known := c.journal.done[f.Dst()]
@@ -299,7 +300,7 @@ func (c *stageCopy) note(ctx context.Context, f *plan.Step) error {
 func (c *stageCopy) count(f *plan.Step, e Entry, r Result, cloned, write bool) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.failed[f.Dst()] { // it lacks an attribute
+	if c.failed[f.Dst()] { // an attribute could not be set
 		return nil
 	}
 	if f.Want.IsFile() {

@@ -21,7 +21,7 @@ func (c *stageCopy) has(ctx context.Context, e *Entry) bool {
 	return err == nil && old.IsFile() && old.Size == e.Size && isTimeOf(old.Mtime, e.Mtime.UnixNano())
 }
 
-// file copies one file and reads the copy again.
+// file copies one file and verifies the copy.
 func (c *stageCopy) file(ctx context.Context, s *plan.Step) (e Entry, r Result, err error) {
 	if !s.Want.IsFile() {
 		e, err = c.uploadName(ctx, s)
@@ -97,7 +97,8 @@ func (c *stageCopy) store(ctx context.Context, s *plan.Step, in *original, e *En
 	}
 	defer func() { err = cmp.Or(err, out.Close(ctx)) }()
 	e.SHA256, r.Resumed, err = c.copyTo(ctx, in, out)
-	if errors.Is(err, ErrMismatch) && r.Resumed > 0 && out.Truncate(ctx, 0) == nil { // the begun part may have lost bytes in a crash
+	// A resumed part file may have lost bytes in a crash, so after a mismatch copy the file again from the start.
+	if errors.Is(err, ErrMismatch) && r.Resumed > 0 && out.Truncate(ctx, 0) == nil {
 		c.copier.moved(0, -e.Size)
 		e.SHA256, r.Resumed, err = c.copyTo(ctx, in, out)
 	}
@@ -132,7 +133,7 @@ func (c *stageCopy) keepOld(ctx context.Context, s *plan.Step, in *original) str
 	return sum
 }
 
-// copyTo copies a file into the part, makes that durable, and reads it again.
+// copyTo copies a file into its part file, syncs it, and reads it back to verify it.
 func (c *stageCopy) copyTo(ctx context.Context, in *original, out access.File) (sum string, resumed int64, err error) {
 	part := bound{ctx: ctx, f: out}
 	s := newStream(&c.copier, part, in)
@@ -143,7 +144,8 @@ func (c *stageCopy) copyTo(ctx context.Context, in *original, out access.File) (
 	if err != nil {
 		return "", resumed, err
 	}
-	_ = unix.Fadvise(int(out.(access.MountedFile).F.Fd()), 0, 0, unix.FADV_DONTNEED) // the bytes come from the disk, if the system allows
+	// Drop the cached pages if the system allows it, so that the verification reads from the disk.
+	_ = unix.Fadvise(int(out.(access.MountedFile).F.Fd()), 0, 0, unix.FADV_DONTNEED)
 	if sum, err = sumOf(ctx, part, in.Size); err == nil {
 		err = cmp.Or(compareSums(sum, s.hex()), compareSums(sum, cmp.Or(in.sum, sum)))
 	}

@@ -105,7 +105,7 @@ func (c *stageCopy) topGotTimeOf(source *access.Facts) bool {
 	return c.top.Mode&0o777 == source.Mode&0o777 || known && time.Unix(x.Btime.Sec, int64(x.Btime.Nsec)).After(timeOf(source.Mtime))
 }
 
-// prepare makes the plan, and its directories.
+// prepare builds the plan, and creates the destination's directories.
 func (c *stageCopy) prepare(ctx context.Context) (err error) {
 	view := c.withoutNotes
 	if c.download != nil {

@@ -53,7 +53,7 @@ func (c *stageCopy) syncAll() error {
 	return errors.Join(access.SyncOpenDir(d), unix.Syncfs(int(d.Fd()))) // syncfs does not reach rfs
 }
 
-// entries returns the lines of the manifest. done has those of the shares.
+// entries returns the lines of the manifest. done holds the entries from the journals of all shares.
 func (c *stageCopy) entries(done map[string]Entry) (all []Entry) {
 	for _, s := range plan.Select(c.plan.Steps, func(s *plan.Step) bool { return s.Want.Exists() && (s != c.source || c.download == nil) }) {
 		first := cmp.Or(s.First, s)
@@ -110,8 +110,8 @@ func (c *stageCopy) sealTop(ctx context.Context) error {
 	return nil
 }
 
-// removeNotes removes the journals, also those of tries with another number of shares, and then the mark of the top
-// directory.
+// removeNotes removes the journals, including those of attempts with a different number of shares, and then the marker
+// file (see topMark).
 func (c *stageCopy) removeNotes() error {
 	c.journal.f.Close() // NFS would keep an open file under another name
 	var paths []string

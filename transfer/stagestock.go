@@ -25,17 +25,18 @@ import (
 // A stocker stages files into a cluster that has a stock (package stock). It handles the files of a directory in
 // batches:
 //
-//	find     which sizes has the stock? Hash these sources, and ask again
-//	clone    those that it has
-//	write    those that it lacks, without fsync, so that small ones share packs. The mount makes them durable, reads them again and records their hashes
-//	wait     for those that another staging of the user writes: they come again in the next round
+//	find     ask the stock for files of the same sizes, hash the sources that match, and ask again by hash
+//	clone    the files that the stock has
+//	write    the files that the stock lacks, without fsync, so that small ones share packs. The mount makes them
+//	         durable, reads them back and records their hashes
+//	wait     for the files that another staging of the same user is writing; they are retried in the next round
 //
 // If anything unusual happens to a file, the stocker leaves it to the plain copy, which resumes its part file and
 // reports any error.
 type stocker struct {
 	*stageCopy
 	id     uint64
-	origin string        // the same on all nodes that stage this tree
+	origin string        // identifies the source tree, identically on all nodes that stage it
 	tokens chan struct{} // bounds the files that are read or written at once
 	steps  atomic.Int64  // grows while the staging makes progress
 
@@ -46,13 +47,13 @@ type stocker struct {
 // A stocked is the state of one file in a stocker.
 type stocked struct {
 	step *plan.Step
-	path string // in the destination
+	path string // the path in the destination
 	stock.File
 	in    *directory
 	e     Entry        // the journal entry of the source as it was read
 	read  access.Facts // the source's attributes at that time
-	shown int64        // bytes that count as moved
-	tries int          // how often it has waited in vain
+	shown int64        // bytes reported as progress so far
+	tries int          // counts waits for other stagings, and clones whose source had vanished
 
 	onlyMode bool // see hasOnlyMode
 	resumed  int64
@@ -231,7 +232,8 @@ func (s *stocker) holdTurns(dir *stock.Dir) (end func()) {
 	}
 }
 
-// find returns the files that the stock has, and those that this staging is to write. The others wait.
+// find returns the files that the stock has, and those that this staging must write. The rest wait for the next round,
+// or are left to the plain copy.
 func (s *stocker) find(ctx context.Context, dir *stock.Dir, files []*stocked) (there, missing []*stocked) {
 	if s.Fresh {
 		return nil, files
@@ -278,7 +280,7 @@ func wanted(files []*stocked) []*stock.File {
 // the plain copy, unless they failed for lack of space.
 func (s *stocker) each(ctx context.Context, files []*stocked, step func(context.Context, *stocked) error) (passed []*stocked) {
 	errs := make([]error, len(files))
-	_ = parallel.For(len(files), cap(s.tokens), func(i int) error { // each file keeps its error
+	_ = parallel.For(len(files), cap(s.tokens), func(i int) error { // errors are collected in errs
 		s.tokens <- struct{}{}
 		defer func() { <-s.tokens }()
 		if errs[i] = ctx.Err(); errs[i] == nil {
@@ -299,14 +301,14 @@ func (s *stocker) each(ctx context.Context, files []*stocked, step func(context.
 	return passed
 }
 
-// leave puts files into one of the lists for later.
+// leave appends files to s.waiting or s.plain, to be handled later.
 func (s *stocker) leave(list *[]*stocked, files ...*stocked) {
 	s.left.Lock()
 	defer s.left.Unlock()
 	*list = append(*list, files...)
 }
 
-// show counts bytes of a file as moved.
+// show reports progress on a file.
 func (s *stocker) show(x *stocked, bytes int64) {
 	x.shown += bytes
 	s.steps.Add(1)

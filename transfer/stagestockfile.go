@@ -22,7 +22,7 @@ var errPlain = errors.New("the file needs no stock")
 
 func (x *stocked) base() string { return filepath.Base(x.path) }
 
-// isNew returns errPlain for a file of which the destination seems to have a copy.
+// isNew returns errPlain if the destination already seems to have a copy of the file.
 func (s *stocker) isNew(ctx context.Context, x *stocked) error {
 	if !x.in.found().names[x.base()] || x.Sum.Known() {
 		return nil
@@ -37,7 +37,7 @@ func (s *stocker) isNew(ctx context.Context, x *stocked) error {
 	case s.Fresh || err != nil || old.Size != x.Size:
 		return nil
 	}
-	in, err := s.openFile(ctx, x.step) // S3 lists another mtime
+	in, err := s.openFile(ctx, x.step) // the mtime in an S3 listing is not the one in the object's metadata
 	if err != nil {
 		return err
 	}
@@ -48,7 +48,7 @@ func (s *stocker) isNew(ctx context.Context, x *stocked) error {
 	return nil
 }
 
-// sums computes the hash of a file, and its SHA-256 if somebody needs that.
+// sums computes the Merkle hash of a file, and also its SHA-256 if whole is set.
 type sums struct {
 	hash.Hash
 	whole bool
@@ -62,7 +62,7 @@ func (h *sums) Write(p []byte) (int, error) {
 	return h.tree.Write(p)
 }
 
-// open opens the source of a file, and notes what it is like now.
+// open opens the source of a file, and records its current attributes.
 func (s *stocker) open(ctx context.Context, x *stocked) (*original, error) {
 	in, err := s.openFile(ctx, x.step)
 	if err != nil {
@@ -98,7 +98,7 @@ type nowhere struct{}
 
 func (nowhere) WriteAt(p []byte, _ int64) (int, error) { return len(p), nil }
 
-// hash reads a source.
+// hash reads a source to compute its sums.
 func (s *stocker) hash(ctx context.Context, x *stocked) error {
 	in, err := s.open(ctx, x)
 	if err != nil {
@@ -140,7 +140,7 @@ func (s *stocker) cloneAll(ctx context.Context, dir *stock.Dir, files []*stocked
 		switch x.Outcome {
 		case wire.StatusOK:
 			made = append(made, x)
-		case wire.StatusNotFound: // it has just gone
+		case wire.StatusNotFound: // the file has just left the stock
 			x.tries++
 			s.leave(&s.waiting, x)
 		case wire.StatusQuota:
@@ -152,7 +152,7 @@ func (s *stocker) cloneAll(ctx context.Context, dir *stock.Dir, files []*stocked
 	return s.finishAll(ctx, made, true)
 }
 
-// writeAll writes part files, and has them verified.
+// writeAll writes part files, and asks the mount to verify them.
 func (s *stocker) writeAll(ctx context.Context, dir *stock.Dir, files []*stocked) error {
 	files = s.each(ctx, files, s.write)
 	err := dir.Add(ctx, wanted(files), func() { s.steps.Add(1) })

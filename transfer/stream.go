@@ -22,9 +22,9 @@ import (
 // output, to verify.
 type stream struct {
 	in  *original
-	out io.WriterAt // nil: the bytes are only summed
+	out io.WriterAt // nil if the bytes are only hashed
 	c   *Copier     // receives the progress
-	off int64       // the bytes before it are in sum
+	off int64       // number of bytes hashed so far
 	end int64       // the offset at which the last write ended
 	sum hash.Hash   // SHA-256
 
@@ -32,7 +32,7 @@ type stream struct {
 	small *[smallFile]byte // from smallBuffers, if buf is a part of it
 }
 
-// smallBuffers has buffers for smallFile bytes.
+// smallBuffers pools buffers of smallFile bytes.
 var smallBuffers = sync.Pool{New: func() any { return new([smallFile]byte) }}
 
 // newStream returns a stream for a file. The caller frees it.
@@ -171,7 +171,7 @@ type original struct {
 	close        func()
 }
 
-// open opens a regular file as a source. In a cluster it opens the inode that of describes, with read-ahead.
+// open opens a regular file as a source. In a cluster it opens the inode of.ID, with read-ahead.
 func (c *Copier) open(ctx context.Context, in *plan.Dir, name string, of *access.Facts) (_ *original, err error) {
 	o := &original{isFar: in.Cluster != nil}
 	o.close = func() { _ = closeLate(ctx, o.file) } // nothing was written
@@ -195,7 +195,7 @@ func (c *Copier) open(ctx context.Context, in *plan.Dir, name string, of *access
 	return o, nil
 }
 
-// closeLate closes a file, also after an interrupt.
+// closeLate closes a file, even if ctx has been cancelled.
 func closeLate(ctx context.Context, f access.File) error {
 	ctx, cancel := plan.ToCleanUp(ctx)
 	defer cancel()

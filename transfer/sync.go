@@ -19,8 +19,8 @@ import (
 	"rfs/transfer/internal/plan"
 )
 
-// A Syncing makes a tree like another one, on any file systems and clusters: `rfs sync`. With BothWays each gets the
-// changes of the other.
+// A Syncing implements `rfs sync`. It updates a tree to match another one, across any file systems and clusters. With
+// BothWays, each tree receives the changes of the other.
 //
 //	compare   walk both trees, past directories whose recorded hashes are equal (package hashtree)
 //	change    file --> .rfs-sync-XXXX --flush, hash--> rename. New directories are listed only now. Removals come last
@@ -31,34 +31,35 @@ type Syncing struct {
 	// From and To work as in rsync: a directory From without a trailing slash is copied into To. With BothWays, the
 	// two directories themselves are synced.
 	From, To access.Location
-	// Also has further sources. To is a directory then.
+	// Also lists further sources. If there are any, To is a directory.
 	Also []access.Location
-	// Delete removes the names that From lacks. Checksum compares the bytes of files with the same size and mtime,
-	// also where no hashes are recorded. Force goes on although a side seems to be emptied or not mounted.
+	// Delete removes the names that From lacks. Checksum compares the content of files with the same size and mtime,
+	// even if no hashes are recorded. Force continues even if a side seems to be emptied or not mounted.
 	BothWays, DryRun, Delete, Checksum, Force bool
-	// HardLinks, ACLs, Xattrs and Update are rsync's -H, -A, -X and -u. They, and Also, are not for BothWays.
+	// HardLinks, ACLs, Xattrs and Update are rsync's -H, -A, -X and -u. BothWays allows neither these nor Also.
 	HardLinks, ACLs, Xattrs, Update bool
-	// Sparse makes holes of the zeros in all files, and not only in those that have holes.
+	// Sparse turns runs of zeros into holes in all files, not only in those that are sparse already.
 	Sparse bool
 	// MaxDelete, if not nil, limits the removals on a side. If more names would be removed, none is, and the sync
 	// reports a failure.
 	MaxDelete *int
-	// Exclude reports whether a name is left out, with all below it. May be nil.
+	// Exclude reports whether to skip a name and everything below it. May be nil.
 	Exclude func(names []string, isDir bool) bool
 	// Rate limits the bytes per second that are copied, plus those that are read for hashing in a cluster. 0 means no
 	// limit.
 	Rate int64
-	// Copier has the Jobs, Verify, Moved and Skipped. Its Planned may be called several times.
+	// Copier supplies Jobs, Verify, Moved and Skipped. Its Planned may be called several times.
 	Copier Copier
-	// Scanned, Changed and Dropped may be nil, and are called from any goroutine. Changed also hears of each failure.
-	// Dropped is as in a Staging.
+	// Scanned, Changed and Dropped may be nil, and are called from any goroutine. Changed is also called for each
+	// failure. Dropped is as in a Staging.
 	Scanned func(hashtree.Counts)
 	Changed func(SyncChange)
 	Dropped func(path, attribute string)
-	// Waits is called when another sync is at work in a directory. May be nil.
+	// Waits is called when the sync has to wait because another sync has locked a directory. May be nil.
 	Waits func(dir string)
-	// Purged, if not nil, warns that a directory on one side has a purge rule, which removes files that are unused
-	// for the time after. It is called before any change, and only if the sync removes names.
+	// Purged, if not nil, warns that a directory on one side has a purge rule. Its parameter after is how long files
+	// may stay unused before the rule removes them. It is called before any change, and only if the sync removes
+	// names.
 	Purged func(dir string, after time.Duration)
 }
 
@@ -84,13 +85,13 @@ type SyncResult struct {
 // syncRun is a Syncing under way.
 type syncRun struct {
 	*Syncing
-	limit   *rate.Limiter       // nil: none
+	limit   *rate.Limiter       // nil if the rate is unlimited
 	dirs    parallel.Spare      // goroutines for directories
 	tokens  *semaphore.Weighted // limits concurrent files, as in Copier.runJobs
 	memory  *semaphore.Weighted // limits the memory for their chunks
 	stop    context.CancelCauseFunc
 	sides   map[sideKey]*side    // the open sides
-	named   map[string][]*source // by their names in To
+	named   map[string][]*source // the sources, keyed by their names in To
 	plan    *plan.Plan
 	purged  map[string]bool // the sides already reported to Purged
 	unlocks []func()
@@ -120,7 +121,7 @@ func (s *Syncing) Run(ctx context.Context) (_ SyncResult, err error) {
 		err = r.once(ctx)
 		lost := r.lost
 		if r.lost = nil; !slices.Equal(r.sessions(), before) && ctx.Err() == nil && (len(lost) > 0 || errors.Is(err, rfs.ErrSessionLost)) {
-			continue // a link was down for longer than the lease
+			continue // the session was lost and renewed, so start over
 		}
 		for _, c := range lost {
 			r.changed(c)
@@ -163,7 +164,7 @@ func (r *syncRun) pace(ctx context.Context, bytes int64) {
 	}
 }
 
-// report counts a change, and passes it or a failure on. A side that does not answer ends the run.
+// report counts a change, and passes the change or failure to Changed. It stops the run if a side does not answer.
 func (r *syncRun) report(ctx context.Context, c SyncChange) {
 	if isOutage(c.Err) {
 		r.stop(fmt.Errorf("%s: %w", c.Path, c.Err))
@@ -204,7 +205,7 @@ func (r *syncRun) copied(bytes int64) {
 	r.result.Copied += bytes
 }
 
-// skipped names a path that is passed over, once.
+// skipped calls Copier.Skipped, at most once for each path.
 func (r *syncRun) skipped(path, why string) {
 	if _, said := r.passed.LoadOrStore(path, true); !said && r.Copier.Skipped != nil {
 		r.Copier.Skipped(path, why)

@@ -26,7 +26,7 @@ import (
 type partner struct {
 	*side
 	state    *reconcile.State
-	name     string          // as the other side remembers it
+	name     string          // the name under which the other side's state lists this side
 	uid, gid uint32          // the owner of the state file, which root preserves
 	lost     []hashtree.Path // the paths that the scan could not read
 }
@@ -90,7 +90,7 @@ func (r *syncRun) openPartners(ctx context.Context) (both [2]*partner, err error
 	if err := cmp.Or(r.checkApart(ctx, locations[0], both[1].side), r.checkApart(ctx, locations[1], both[0].side)); err != nil {
 		return both, err
 	}
-	if err := r.checkMounted(ctx, both); err != nil { // before anything is made there
+	if err := r.checkMounted(ctx, both); err != nil { // check before creating anything there
 		return both, err
 	}
 	for i, p := range both {
@@ -171,7 +171,7 @@ func (p *partner) load(ctx context.Context, history *reconcile.History) error {
 	return nil
 }
 
-// mostState is the size of the largest state, which has some 50 million names.
+// mostState is the maximum size of a state file, enough for about 50 million names.
 const mostState = 4 << 30
 
 func readAll(ctx context.Context, v access.Volume, name string) (b []byte, _ error) {
@@ -205,7 +205,8 @@ func (r *syncRun) save(ctx context.Context, both [2]*partner) error {
 		}
 		for _, name := range []string{part, reconcile.LockFile} {
 			if err == nil && access.KeepsOwners() {
-				_ = p.files.Setattr(ctx, name, attr.SetAttr{UID: &p.uid, GID: &p.gid}) // else it stays root's
+				// On failure root stays the owner.
+				_ = p.files.Setattr(ctx, name, attr.SetAttr{UID: &p.uid, GID: &p.gid})
 			}
 		}
 		if err == nil {
@@ -255,7 +256,7 @@ func (r *syncRun) scan(ctx context.Context, sides []*partner, report bool) error
 	return nil
 }
 
-// merge decides what both sides are to get. It first moves one version of each conflict aside.
+// merge decides what each side should contain. It first renames one version of each conflicting file.
 func (r *syncRun) merge(ctx context.Context, both [2]*partner) error {
 	var changed []*partner
 	for _, c := range reconcile.Merge(both[0].state, both[1].state) {
@@ -284,7 +285,7 @@ func (r *syncRun) merge(ctx context.Context, both [2]*partner) error {
 	if err := r.scan(ctx, changed, false); err != nil {
 		return err
 	}
-	reconcile.Merge(both[0].state, both[1].state) // a conflict that is new by now waits for the next run
+	reconcile.Merge(both[0].state, both[1].state) // any new conflict is left for the next run
 	return nil
 }
 

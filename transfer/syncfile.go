@@ -37,9 +37,9 @@ type part struct {
 	path   string
 	want   *access.Facts // the source's attributes when the copy began
 	leaves []merkle.Sum  // the leaf hashes that the part must have
-	like   uint64        // the inode that it is a clone of
+	like   uint64        // the inode from which the part was cloned
 	whole  bool          // all its bytes were read from the source, and written to a new file
-	grown  bool          // the source has more bytes by now
+	grown  bool          // the source has grown during the copy
 	err    error
 }
 
@@ -59,7 +59,7 @@ func (r *syncRun) each(ctx context.Context, n int, weight func(i int) int64, do 
 
 // eachDir is like each, for work on whole directories or batches. Its calls may be nested.
 func (r *syncRun) eachDir(ctx context.Context, n int, do func(i int)) {
-	_ = r.dirs.For(ctx, n, func(_ context.Context, i int) error { do(i); return nil }) // only ctx ends it
+	_ = r.dirs.For(ctx, n, func(_ context.Context, i int) error { do(i); return nil }) // fails only if ctx ends
 }
 
 // copyFiles is the plan.Carrier of a sync: it copies the content of regular files.
@@ -196,13 +196,13 @@ func (m *mirror) watchSources(ctx context.Context, dir hashtree.Path, batch []*p
 				sources[i] = nil
 			}
 		}
-		_ = m.src.HashFiles(ctx, dir, sources) // the next comparison reads what is not recorded
+		_ = m.src.HashFiles(ctx, dir, sources) // after an error, the next comparison reads the files instead
 	}
 }
 
 func (p *part) publish(ctx context.Context) error { return p.plan.Publish(ctx, p.step, p.want, p.path) }
 
-// write makes the part of a regular file, and sets the hash that it must have.
+// write writes the part file of a regular file, and sets the leaf hashes that it must have.
 func (p *part) write(ctx context.Context) (err error) {
 	if err := p.lookAtSource(ctx, p.step); err != nil {
 		return err
@@ -219,7 +219,7 @@ func (p *part) write(ctx context.Context) (err error) {
 	defer func() { err = cmp.Or(err, out.Close(ctx)) }()
 	if p.want.Size > leastPatched { // see leftovers
 		unlock, ok := out.TryLock(ctx)
-		if !ok { // another sync is taking it
+		if !ok { // another sync is taking the part over
 			return fs.ErrNotExist
 		}
 		defer unlock()
@@ -330,12 +330,12 @@ func (p *part) resume(ctx context.Context) (access.File, []merkle.Sum, int64) {
 		}
 	}
 	if ctx.Err() == nil {
-		_ = p.dst.files.Remove(ctx, p.path, false) // else the new part fails, and says so
+		_ = p.dst.files.Remove(ctx, p.path, false) // if this fails, creating the new part reports an error
 	}
 	return nil, nil, 0
 }
 
-// cloneFrom gives the part the bytes of a file of the destination, and returns their leaves.
+// cloneFrom clones a file of the destination into the part, and returns that file's leaf hashes.
 func (p *part) cloneFrom(ctx context.Context, basis *spare, out access.File) ([]merkle.Sum, error) {
 	leaves, err := p.dst.Leaves(ctx, basis.dir, &basis.Entry)
 	if err != nil {
@@ -356,8 +356,8 @@ func (p *part) cloneFrom(ctx context.Context, basis *spare, out access.File) ([]
 
 var chunks = sync.Pool{New: func() any { return new([chunk]byte) }}
 
-// copyChunks copies the chunks in which the wanted leaves differ from had, the leaves of the part's current size
-// bytes. It updates leaves to match what it has really read. It reads chunks in parallel to hide latency, and writes
+// copyChunks copies the chunks whose wanted leaves differ from had. had and size describe the part's current content.
+// copyChunks updates leaves to match what it has really read. It reads chunks in parallel to hide latency, and writes
 // them in order.
 func (p *part) copyChunks(ctx context.Context, in, out access.File, leaves, had []merkle.Sum, size int64) error {
 	const perChunk = chunk / merkle.LeafSize
@@ -375,7 +375,7 @@ func (p *part) copyChunks(ctx context.Context, in, out access.File, leaves, had 
 			data = plan.NextData(ctx, in, p.want, off)
 		}
 		if err := p.memory.Acquire(ctx, n); err != nil {
-			g.Go(func() error { return err }) // the first error stays
+			g.Go(func() error { return err }) // an earlier error takes precedence
 			break
 		}
 		before, next, isHole := turn, make(chan struct{}), data >= off+n

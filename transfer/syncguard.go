@@ -81,7 +81,7 @@ func weightOf(name string, mode uint32) int {
 
 // weigh returns the most significant file type below a directory. It stops at the first regular file.
 func weigh(ctx context.Context, t *hashtree.Tree, dir hashtree.Path) (most int) {
-	all, _ := t.List(ctx, dir) // a directory that cannot be listed shows no file
+	all, _ := t.List(ctx, dir) // a directory that cannot be listed counts as empty
 	for _, e := range all {
 		most = max(most, weightOf(e.Name, e.Mode))
 	}
@@ -110,7 +110,7 @@ func (r *syncRun) checkRemovals(ctx context.Context, all []*source) error {
 		f := foundOf(s)
 		if lost[f.dst] = max(lost[f.dst], weightOf(s.Name, s.Have.Mode)); s.Parent.Want.Exists() && !asked[s.Parent] {
 			asked[s.Parent] = true
-			r.warnOfPurge(ctx, f.src, s.Parent.Src()) // an account further in may have a rule of its own
+			r.warnOfPurge(ctx, f.src, s.Parent.Src()) // a nested account may have a rule of its own
 		}
 	}
 	for _, s := range all {

@@ -31,7 +31,7 @@ type leftovers struct {
 
 type leftover struct {
 	*hashtree.Entry
-	in             *plan.Step // nil: the source is a file
+	in             *plan.Step // the step of the parent directory; nil if the source is a single file
 	at             hashtree.Path
 	copied, failed bool // what this run did with the file that the part was for
 }
@@ -46,7 +46,7 @@ func (l *leftovers) add(in *plan.Step, dir hashtree.Path, e *hashtree.Entry) {
 	l.all[key] = append(l.all[key], &leftover{Entry: e, in: in, at: dir.With(e.Name)})
 }
 
-// of returns the parts for the name of a step.
+// of returns the leftover parts that belong to a step's file.
 func (l *leftovers) of(s *plan.Step) []*leftover {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -62,10 +62,10 @@ func (l *leftovers) noteCopy(s *plan.Step) {
 	}
 }
 
-// findLeftovers looks for the parts of sources that are files.
+// findLeftovers looks for leftover parts of sources that are single files.
 func (m *mirror) findLeftovers(ctx context.Context) {
 	m.left.listed.Do(func() {
-		all, _ := m.dst.List(ctx, nil) // without them the copy begins anew
+		all, _ := m.dst.List(ctx, nil) // after an error the copy starts from the beginning
 		for _, e := range all {
 			if reconcile.IsPart(e.Name) {
 				m.left.add(nil, nil, &e)

@@ -32,7 +32,7 @@ func (m *mirror) byHash() bool { return m.src.Records && m.dst.Records && !m.Bot
 
 func (m *mirror) rules() hashtree.Rules {
 	rules := hashtree.Rules{Owners: m.plan.Owners, Alike: func(a, b *hashtree.Entry) bool {
-		isDevice := a.Kind() == attr.TypeChar || a.Kind() == attr.TypeBlock // listings lack its number
+		isDevice := a.Kind() == attr.TypeChar || a.Kind() == attr.TypeBlock // listings lack the device number
 		return (!isDevice || m.BothWays) && m.alike(factsOf(a), factsOf(b))
 	}}
 	if !m.byHash() && !m.Checksum || m.BothWays {
@@ -76,7 +76,8 @@ func (r *syncRun) options(ctx context.Context) plan.Options {
 func (r *syncRun) mirrorAll(ctx context.Context, all []*source) error {
 	r.plan = plan.New(r.options(ctx))
 	defer r.plan.Close()
-	r.plan.Lazy = !slices.ContainsFunc(all, (*source).isMerged) // else one source fills the directories of another
+	// Merged sources cannot be planned lazily, because one source may fill the directories of another.
+	r.plan.Lazy = !slices.ContainsFunc(all, (*source).isMerged)
 	if top := r.sides[sideKey{r.To, ""}]; top != nil {
 		r.plan.Around = top.files.Volume
 	}
@@ -120,7 +121,7 @@ func (r *syncRun) planAll(ctx context.Context, all []*source) error {
 	return err
 }
 
-// action decides about a name that has one type on both sides.
+// action returns the action for a name that has the same type on both sides.
 func (r *syncRun) action(ctx context.Context, s *plan.Step) (action string, err error) {
 	have := s.Have
 	switch {

@@ -18,7 +18,7 @@ import (
 type spare struct {
 	dir hashtree.Path
 	hashtree.Entry
-	removal *plan.Step // counts only if the plan removes names
+	removal *plan.Step // used only if the plan removes names
 }
 
 // moveDirs detects renamed directories by their recorded hashes, and renames them in the destination. It marks their
@@ -44,8 +44,8 @@ func (s *source) moveDirs(ctx context.Context) (moved bool) {
 			break
 		}
 		at, sum := to.dir.With(to.d.A.Name), to.d.A.Sum
-		if !sum.Known() { // a rename voids it
-			below, _ := s.src.List(ctx, at) // the copy meets the error again
+		if !sum.Known() { // a rename invalidates the directory's hash
+			below, _ := s.src.List(ctx, at) // the copy will run into the same error and report it
 			sum, _ = hashtree.SumOf(below)
 		}
 		from, ok := old[sum]
@@ -85,7 +85,7 @@ func (m *mirror) noteMove(ctx context.Context, from *spare, to string) {
 type spares struct {
 	tops   []spare
 	listed sync.Once
-	alike  map[likeness]func() // each hashes its files, once
+	alike  map[likeness]func() // each function hashes one group of spares, once
 
 	mu    sync.Mutex
 	bySum map[merkle.Sum][]*spare
@@ -122,7 +122,7 @@ func (m *mirror) hashAlike(ctx context.Context, e *hashtree.Entry) bool {
 		for key, group := range groups {
 			s.alike[key] = sync.OnceFunc(func() {
 				for _, x := range group {
-					_ = m.dst.HashFiles(ctx, x.dir, []*hashtree.Entry{&x.Entry}) // without a hash it is no spare
+					_ = m.dst.HashFiles(ctx, x.dir, []*hashtree.Entry{&x.Entry}) // add ignores a file without a hash
 					s.add(x)
 				}
 			})
@@ -135,7 +135,8 @@ func (m *mirror) hashAlike(ctx context.Context, e *hashtree.Entry) bool {
 	return hash != nil
 }
 
-// listSpares calls add, from any goroutine, for each file at or below some names. What cannot be listed has no spares.
+// listSpares calls add concurrently for each file at or below the given names. It skips directories that cannot be
+// listed.
 func (m *mirror) listSpares(ctx context.Context, all []spare, add func(*spare)) {
 	m.eachDir(ctx, len(all), func(i int) {
 		if x := &all[i]; x.IsFile() && x.Size > 0 && !reconcile.IsPart(x.Name) && (x.removal == nil || !x.removal.Gone) {

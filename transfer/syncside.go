@@ -19,10 +19,10 @@ import (
 type side struct {
 	*hashtree.Tree
 	files     *plan.Dir
-	within    hashtree.Path // the name that it has in To, for Exclude
+	within    hashtree.Path // the directory's name in To, for Exclude
 	isSource  bool
-	isNew     bool      // this run has made it, and the plan is to report that
-	skippedIn *sync.Map // the paths of the directories whose listings lack names
+	isNew     bool      // this run created the directory, and the plan must still report that
+	skippedIn *sync.Map // the paths of the directories in which names were skipped
 }
 
 type sideKey struct {
@@ -42,7 +42,7 @@ func newSide(at access.Location, within string, dir *plan.Dir) *side {
 	return &side{Tree: hashtree.Empty(at), files: dir, within: hashtree.Path{}.With(within), skippedIn: new(sync.Map)}
 }
 
-// open opens a directory, until the run ends.
+// open opens a directory, and keeps it open until the run ends.
 func (r *syncRun) open(ctx context.Context, at access.Location, within string) (*side, error) {
 	if x := r.sides[sideKey{at, within}]; x != nil {
 		return x, nil
@@ -104,7 +104,7 @@ func (r *syncRun) makeNew(ctx context.Context, at access.Location, within string
 		if x, err = r.open(ctx, at, within); err != nil {
 			return nil, &fs.PathError{Op: "make", Path: at.String(), Err: plan.Plain(cmp.Or(failed, err))}
 		} else if failed != nil {
-			return x, nil // another has made it
+			return x, nil // another process has created it
 		}
 	}
 	x.isNew, r.sides[sideKey{at, within}] = true, x
@@ -138,7 +138,7 @@ func (r *syncRun) leavesOut(x *side, at hashtree.Path, isDir bool) bool {
 	return true
 }
 
-// skip reports whether a path from To is excluded, or the state of a sync.
+// skip reports whether a path relative to To is excluded, or names a sync's state file.
 func (r *syncRun) skip(at hashtree.Path, isDir bool) bool {
 	return !isDir && reconcile.IsState(at[len(at)-1]) || r.excludes(at, isDir)
 }

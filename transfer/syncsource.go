@@ -112,9 +112,9 @@ func (r *syncRun) openDestination(ctx context.Context, s *source) (err error) {
 	return err
 }
 
-// compare sets the difference of the source and its copy.
+// compare compares the source with its copy, and stores the difference in s.top.
 func (s *source) compare(ctx context.Context) (err error) {
-	a, b := s.dst.Top, new(s.dst.Top) // both ways, the tops keep their own attributes
+	a, b := s.dst.Top, new(s.dst.Top) // in a two-way sync, the top directories keep their own attributes
 	if !s.BothWays {
 		if a, err = s.src.Stat(ctx, hashtree.Path{}.With(s.file)); err != nil {
 			return err
@@ -140,7 +140,7 @@ func (s *source) target() string {
 	return s.name
 }
 
-// isMerged reports whether another source may have names of this one.
+// isMerged reports whether another source may contain the same names as this one.
 func (s *source) isMerged() bool {
 	return len(s.Also) > 0 && (len(s.named[""]) > 0 || len(s.named[s.name]) > 1)
 }
@@ -172,7 +172,7 @@ func (s *source) yields(ctx context.Context, step *plan.Step, at hashtree.Path) 
 	return false
 }
 
-// lookUp returns what the source has for a path from To, if anything.
+// lookUp returns the source's file for a path relative to To, or zero Facts if there is none.
 func (s *source) lookUp(ctx context.Context, inTo hashtree.Path) (access.Facts, error) {
 	at, has := inTo, access.Facts{Mode: attr.TypeDir}
 	if s.file == "" && s.name != "" {

@@ -138,7 +138,7 @@ func (s *source) withTheRest(ctx context.Context, dir *plan.Step, at hashtree.Pa
 	return all, err
 }
 
-// takeIdentity adds the facts that the listings of a comparison lack.
+// takeIdentity copies from full those facts that a comparison's listings lack.
 func takeIdentity(f, full *access.Facts) {
 	if f.Kind() == full.Kind() {
 		f.ID, f.Nlink, f.Rdev, f.Plain = full.ID, full.Nlink, full.Rdev, full.Plain
@@ -171,7 +171,8 @@ func (f *found) lookAtSource(ctx context.Context, step *plan.Step) error {
 		return plan.Unreadable(cmp.Or(err, errChangedThere))
 	}
 	if f.BothWays {
-		if now.Mode = now.Mode&^0o777 | f.A.Mode&0o777; now.IsFile() && now.Size > f.A.Size { // the version that was merged
+		// If the file has grown since the merge, copy only the version that was merged.
+		if now.Mode = now.Mode&^0o777 | f.A.Mode&0o777; now.IsFile() && now.Size > f.A.Size {
 			now.Size, now.Mtime = f.A.Size, f.A.Mtime
 		}
 	}

@@ -1,14 +1,14 @@
-// Package transfer copies files and trees. One planner (internal/plan) walks the trees, makes and removes the names and
-// sets the attributes for all commands. Each command gives it options, and brings the bytes of regular files:
+// Package transfer copies files and trees. One planner (internal/plan) walks the trees, creates and removes names, and
+// sets attributes for all commands. Each command configures the planner, and copies the content of regular files:
 //
 //	Copier    rfs put, get        reads and writes with a client, and compares SHA-256              copy*.go
 //	Staging   rfs job stage-*     shares the files among processes, with journals, the stock and S3   stage*.go, s3*.go
 //	Cloning   rfs clone, restore  shares the bytes within rfs                                       clone.go
 //	Syncing   rfs sync            copies what differs by the hashes                                 sync*.go
 //
-// The bytes go to a part file beside their name, which is renamed when it is complete. So a destination has either its
-// old content or all of the new. Copies that root makes belong to their sources' owners. Symbolic links inside a tree
-// are copied, and never followed on either side.
+// The content goes to a part file next to the destination, which is renamed when it is complete. So a destination has
+// either its old content or all of the new. Copies made by root keep their sources' owners. Symbolic links inside a
+// tree are copied, and never followed on either side.
 package transfer
 
 import (
@@ -39,11 +39,11 @@ const (
 	partAttr = "user.rfs.part"   // on a part file: the length of its durable prefix
 	// chunk is the size of a read or write: a stripe of the default pool.
 	chunk = 4 << 20
-	// saveEvery is the most bytes that a resumed put copies again.
+	// saveEvery is the number of bytes between a put's checkpoints, and so the most that a resumed put copies again.
 	saveEvery = 256 << 20
 )
 
-// ErrMismatch means that a copy has other bytes than its source.
+// ErrMismatch means that the content of a copy differs from its source.
 var ErrMismatch = fmt.Errorf("the copy differs from its source: %w", rfs.ErrCorrupt)
 
 // A Copier copies files.
@@ -56,8 +56,8 @@ type Copier struct {
 	// Jobs is the number of files of 4 MiB or more that are copied at once; 0 means 4. Up to 16 times as many small
 	// files are copied at once.
 	Jobs int
-	// Verify makes a put read each file back, and a get without a recorded sum read
-	// the source a second time, to compare the sums.
+	// Verify makes Put read each file back to compare the sums. It makes Get read the source a second time, unless the
+	// source has a recorded sum.
 	Verify bool
 	// Planned is called once with the size of the whole copy, Moved with the files and
 	// bytes done since its last call. Either may be nil.
@@ -83,7 +83,7 @@ func (r *Result) add(more Result) {
 	*r = Result{r.Files + more.Files, r.Same + more.Same, r.Bytes + more.Bytes, r.Resumed + more.Resumed}
 }
 
-// job copies files of the given size together.
+// A job copies one or more files. size is their total size.
 type job struct {
 	files int
 	size  int64

@@ -19,21 +19,20 @@ import (
 // Keep says which attributes of the source a copy preserves. It always preserves the permissions, the mtime, the ACLs
 // and the extended attributes.
 type Keep struct {
-	// Owners gives copies the owners of their sources. Else they get the group if the user is in it.
+	// Owners preserves the owner and the group. Without it, the group is preserved if the user is a member.
 	Owners bool
 	// OnlyPermissions leaves out the group, the set-ID bits and the sticky bit.
 	OnlyPermissions bool
 	// Group, if not nil, is the group of all copies.
 	Group *uint32
-	// Atime keeps access times. HardLinks keeps the names of a file together. Specials copies pipes, sockets and
-	// devices.
+	// Atime preserves access times, and HardLinks preserves hard links. Specials copies pipes, sockets and devices.
 	Atime, HardLinks, Specials bool
-	// StripsACLs removes the ACLs that the source lacks, and StripsXattrs the other extended attributes. Without them a
-	// name keeps those that it has, or inherits from a directory of the destination, as with rsync -a.
+	// StripsACLs removes the ACLs that the source lacks, and StripsXattrs does the same for other extended attributes.
+	// Otherwise a copy keeps those that it already has or inherits in the destination, as with rsync -a.
 	StripsACLs, StripsXattrs bool
 	// Ignored lists the extended attributes that the command manages itself.
 	Ignored []string
-	// Exact makes a name fail if the destination does not take its type or one of its attributes.
+	// Exact makes a name fail if the destination does not support its type or one of its attributes.
 	Exact bool
 	// Dropped is called once for each attribute that the destination does not support, with the first step that has
 	// it.
@@ -216,7 +215,7 @@ func (p *Plan) setXattrs(ctx context.Context, s *Step, name string, changes map[
 				p.Dropped(s, key)
 			}
 		case p.Refused != nil && (name != s.Dst() || !s.Carries()) && !IsLost(err) && ctx.Err() == nil:
-			// This does not apply to an old copy, which is made again instead.
+			// An existing copy of a regular file gets the error instead, so that the file is copied again.
 			p.Refused(s, key, err)
 		default:
 			return mode, err
@@ -232,7 +231,7 @@ func isUnsupported(err error) bool {
 	return errors.Is(err, errors.ErrUnsupported) || errors.Is(err, rfs.ErrUnsupported)
 }
 
-// ModeWithoutACL returns the mode for a copy of a name that cannot have its ACL.
+// ModeWithoutACL returns a safe mode for a copy of name that will not get the source's ACL.
 func (d *Dir) ModeWithoutACL(ctx context.Context, name string, mode uint32) uint32 {
 	all, err := d.xattrs(ctx, name, &access.Facts{Mode: mode})
 	if err != nil {

@@ -11,7 +11,7 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// IsSameInode reports whether a file of a snapshot is an earlier state of a present one.
+// IsSameInode reports whether then, a file in a snapshot, is an earlier state of the live file now.
 func IsSameInode(then, now *access.Facts) bool {
 	_, ino := attr.SnapshotOf(rfs.InodeID(then.ID.Ino))
 	return access.FileID{Dev: then.ID.Dev, Ino: uint64(ino)} == now.ID

@@ -18,7 +18,7 @@ import (
 // A Dir is an open directory at one end of a copy. Its Volume is nil if it is in S3, or a dry run has not made it.
 type Dir struct {
 	access.Volume
-	Cluster *access.Cluster // nil: Path is local
+	Cluster *access.Cluster // nil if Path is local
 	Path    string
 	Prefix  string // shown before Path in messages, as in "far:"
 	ID      access.FileID
@@ -27,7 +27,7 @@ type Dir struct {
 	mounts map[string]bool
 }
 
-// An identity tells files apart, also in several clusters.
+// An identity identifies a file uniquely, even across clusters.
 type identity struct {
 	cluster *access.Cluster
 	access.FileID

@@ -90,7 +90,7 @@ func (d *Dir) CheckUnchanged(ctx context.Context, name string, was access.Facts)
 // makeDir makes a directory, unless another process has just done so.
 func (p *Plan) makeDir(ctx context.Context, s *Step) (err error) {
 	open, spec := s.Want, attr.MknodSpec{Mode: attr.TypeDir | 0o700}
-	open.Mode |= 0o700 // until it is sealed
+	open.Mode |= 0o700 // the owner needs full access until the directory is sealed
 	switch {
 	case s.Dst() == ".": // the command has already created it
 	case p.Guarded:
@@ -126,7 +126,7 @@ func WithoutUmask(f func() error) error {
 	return <-done
 }
 
-// MakeName carries out a step that needs no file content and is no directory, such as a link or a special file. It sets
+// MakeName carries out a step for a non-directory that needs no content, such as a link or a special file. It sets
 // Passed if the name is skipped.
 func (p *Plan) MakeName(ctx context.Context, s *Step) error {
 	return p.InWritable(ctx, s, func() error {

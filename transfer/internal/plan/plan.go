@@ -8,11 +8,11 @@
 //	         makes symbolic links and special files, and then hard links                   name.go
 //	Finish   removes what the source lacks, and gives directories their attributes         run.go, attrs.go
 //
-// These rules hold for every command. All that differs between them is in Options.
+// These rules hold for every command. All differences between the commands are in Options.
 //
 //   - A name keeps its old file until the new one is complete.
 //   - A name that fails or is skipped is reported, its copy is left alone, and the others go on.
-//   - A name is removed only if the source could have shown it.
+//   - A name is removed only if the source really lacks it, and does not merely hide it (protect.go).
 //   - No symbolic link below a root is followed, on either side.
 //   - A copy that loses its ACL gives nobody more rights than the ACL did.
 package plan
@@ -56,7 +56,7 @@ type Options struct {
 	TrustsSnapshots bool
 	// LeavesDirs keeps the attributes of the directories that the destination has already.
 	LeavesDirs bool
-	// OpensDirs gives a new directory its attributes at once. Else only its owner can use it until it is sealed.
+	// OpensDirs gives a new directory its attributes at once. Otherwise only its owner can use it until it is sealed.
 	OpensDirs bool
 	// Durable flushes each directory when it is sealed.
 	Durable bool
@@ -82,13 +82,13 @@ type Options struct {
 	Scanned func()
 }
 
-// A Plan has the steps of one command. It must be closed.
+// A Plan holds the steps of one command. It must be closed.
 type Plan struct {
 	Options
 	// Steps lists each directory before its entries, or after them if it is removed. A Lazy plan drops the files that
 	// are done.
 	Steps []*Step
-	// Kept has the names that stay although the source lacks them. A directory counts as one.
+	// Kept lists the names that stay although the source lacks them. A directory counts as one.
 	Kept []*Step
 	// Around is the directory that holds all roots, if these have several destinations. See Root.Within.
 	Around access.Volume
@@ -139,8 +139,8 @@ type Step struct {
 
 	*Root
 	Parent *Step
-	Path   string // from the root, which is "."
-	Action string // empty: none
+	Path   string // relative to the root, whose own Path is "."
+	Action string // empty if there is nothing to do
 	First  *Step  // an earlier name of the same file
 	Old    *Step  // the removal of a name of another type that is in the way
 	Link   string // the target of a symbolic link, once it is read
@@ -149,8 +149,8 @@ type Step struct {
 
 	depth    int
 	below    []*Step // the children, until they are added to Plan.Steps
-	inTheWay bool    // it is the Old of a step, or below one
-	covered  bool    // it may be a mount point in a blind root
+	inTheWay bool    // this step or an ancestor is the Old of another step
+	covered  bool    // the root is blind, and this directory may be a mount point
 	shielded bool    // nothing is removed at or below it
 }
 
@@ -201,7 +201,7 @@ type sourceError struct{ error }
 
 func (e sourceError) Unwrap() error { return e.error }
 
-// Unreadable marks an error as one of the source. It returns nil for nil.
+// Unreadable marks an error as caused by the source. It returns nil for nil.
 func Unreadable(err error) error {
 	if err == nil {
 		return nil
@@ -209,7 +209,7 @@ func Unreadable(err error) error {
 	return sourceError{err}
 }
 
-// IsUnreadable reports whether an error is one of the source.
+// IsUnreadable reports whether an error was caused by the source.
 func IsUnreadable(err error) bool { return errors.As(err, new(sourceError)) }
 
 // Plain strips the paths from an error of package os. They would confuse users, because they name part files or are

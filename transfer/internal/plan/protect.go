@@ -19,11 +19,11 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// A name that is missing from the source has not always been removed: a snapshot does not cover the accounts and
+// A name that is missing from the source was not necessarily removed: a snapshot does not cover the accounts and
 // mounts nested in its directory. The plan finds these in the live directory, reports them, and leaves their copies
-// alone. It also keeps a mount point that only the destination has, and, if the source is a snapshot, such an
-// account. If the live directory cannot be reached, as on a mount of the snapshot, any directory might be such a
-// copy.
+// alone. It also keeps mount points that exist only in the destination. If the source is a snapshot, the same goes for
+// accounts. If the live directory cannot be reached, as on a mount of the snapshot, any directory might be the copy of
+// a nested account or mount.
 
 const (
 	aMount    = "a mount point"
@@ -64,7 +64,7 @@ func (s *Step) isEmptyInSource(ctx context.Context) bool {
 	return err != nil || len(all) == 0
 }
 
-// apart returns the reason why snapshots of its parent do not cover a directory, or "" if they do.
+// apart returns the reason why a directory is not covered by snapshots of its parent, or "" if it is covered.
 func (d *Dir) apart(ctx context.Context, name string) (string, error) {
 	if d.Mounts()[name] {
 		return aMount, nil
@@ -103,7 +103,7 @@ func (d *Dir) IsSnapshot(id access.FileID) bool {
 	if err == nil {
 		at.Close()
 	}
-	return !errors.Is(err, control.ErrNotMounted) // the number means something else on other file systems
+	return !errors.Is(err, control.ErrNotMounted) // inode numbers mark snapshots only on rfs
 }
 
 // findHidden sets Root.hidden if the source is in a snapshot.
@@ -139,7 +139,8 @@ func isOutOfSight(err error) bool {
 	return err == nil || access.IsMissing(err) || access.IsNotDir(err) || errors.Is(err, fs.ErrPermission) || errors.Is(err, rfs.ErrAccess)
 }
 
-// presentPath returns the path of a source without its .snapshots/NAME, or "" if it has none, as on a snapshot's mount.
+// presentPath returns the live path of a source, by removing .snapshots/NAME from its path. It returns "" if the path
+// has no such part, as on a mount of the snapshot.
 func (d *Dir) presentPath(ctx context.Context, source string) string {
 	at := d.join(source)
 	if d.Cluster == nil {
@@ -165,7 +166,7 @@ type hiddenSearch struct {
 	present *Dir
 
 	mu    sync.Mutex
-	found map[string]string // by their paths, with the reason
+	found map[string]string // maps each path to the reason why it is not covered
 }
 
 func (h *hiddenSearch) visit(ctx context.Context, name string, now access.Facts) error {
@@ -183,7 +184,7 @@ func (h *hiddenSearch) visit(ctx context.Context, name string, now access.Facts)
 			return nil
 		}
 	}
-	if now.Nlink == 2 { // it has no directories
+	if now.Nlink == 2 { // no subdirectories
 		return nil
 	}
 	all, err := h.present.List(ctx, name)

@@ -21,7 +21,7 @@ type Carrier func(ctx context.Context, files []*Step)
 // roundSteps is how many steps a Lazy plan collects before it carries them out.
 const roundSteps = 1 << 15
 
-// Copy makes and replaces all names. Finish must follow, also if ctx has ended.
+// Copy creates and replaces all names. The caller must then call Finish, even if ctx has ended.
 func (p *Plan) Copy(ctx context.Context, carry Carrier) {
 	for done := 0; ctx.Err() == nil; done = len(p.Steps) {
 		p.listMore(ctx, done+roundSteps)
@@ -64,7 +64,7 @@ func (p *Plan) removesFirst(s *Step) bool {
 	return s.Action == Remove && (s.inTheWay || !p.RemovesLast)
 }
 
-// Select returns the pending steps for which a function is true.
+// Select returns the pending steps that satisfy the predicate.
 func Select(all []*Step, is func(*Step) bool) (some []*Step) {
 	for _, s := range all {
 		if is(s) && s.Pending() {
@@ -76,7 +76,7 @@ func Select(all []*Step, is func(*Step) bool) (some []*Step) {
 
 // each calls do for the pending steps, several at a time, until ctx ends.
 func (p *Plan) each(ctx context.Context, all []*Step, do func(*Step)) {
-	_ = p.spare.For(ctx, len(all), func(_ context.Context, i int) error { // steps keep their errors
+	_ = p.spare.For(ctx, len(all), func(_ context.Context, i int) error { // errors are stored in the steps
 		if all[i].Pending() {
 			do(all[i])
 		}
@@ -144,7 +144,7 @@ func (p *Plan) remove(ctx context.Context, s *Step) {
 		return s.To.Remove(ctx, s.Dst(), s.Have.IsDir())
 	})
 	switch {
-	case access.IsMissing(err), s.inTheWay && errors.Is(err, syscall.EISDIR): // another process was first
+	case access.IsMissing(err), s.inTheWay && errors.Is(err, syscall.EISDIR): // another process removed it first
 		s.Gone = true
 	case !p.Exact && (errors.Is(err, syscall.ENOTEMPTY) || errors.Is(err, rfs.ErrNotEmpty)):
 		p.skip(s.To.Show(s.Dst()), withOtherNames)
@@ -183,7 +183,7 @@ func (p *Plan) Seal(ctx context.Context, s *Step) (err error) {
 	case s.Passive:
 	case s.Action != "":
 		err = p.Update(ctx, s)
-	case !p.Guarded: // only its owner may set a time
+	case !p.Guarded: // restore the mtime, which only the directory's owner may set
 		var now access.Facts
 		if now, err = s.To.Lstat(ctx, s.Dst()); err == nil && now.Mtime != s.Want.Mtime && (p.Owners || int(now.UID) == os.Geteuid()) {
 			err = p.Update(ctx, s)

@@ -44,7 +44,7 @@ func LookUp(ctx context.Context, dir *Step, all []*Step) []*Step {
 			continue
 		}
 		s.Have, s.Err = dir.To.Lstat(ctx, path.Join(dir.Dst(), s.Name))
-		if access.IsMissing(s.Err) || errors.Is(s.Err, fs.ErrPermission) { // InWritable may still open the directory
+		if access.IsMissing(s.Err) || errors.Is(s.Err, fs.ErrPermission) { // InWritable may still unlock the directory
 			s.Err = nil
 		}
 	}

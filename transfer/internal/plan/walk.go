@@ -15,7 +15,7 @@ import (
 // ErrInside means that the destination is inside the source, so that the copy would never end.
 var ErrInside = fmt.Errorf("the destination is inside it: name another one: %w", rfs.ErrInvalid)
 
-// A clash is the error of a name that has another type in the destination.
+// A clash is the error for a name whose type differs between source and destination.
 type clash struct {
 	text string
 	is   error
@@ -126,7 +126,7 @@ func (p *Plan) decide(ctx context.Context, s *Step) (err error) {
 	return err
 }
 
-// Displaces is the default of Options.Displaces. A symbolic link gives way, since it could lead the copy elsewhere.
+// Displaces is the default of Options.Displaces. A symbolic link is always replaced, since it could redirect the copy.
 func Displaces(want, have *access.Facts) bool {
 	return !have.IsDir() && (!want.IsDir() || have.Kind() == attr.TypeLink)
 }
@@ -186,7 +186,7 @@ func (s *Step) leadsToItsCopy(ctx context.Context) bool {
 	return err == nil && (isAt(s.From.Cluster, s.From.join(s.Src())) || path.IsAbs(s.Link) && isAt(nil, s.Link))
 }
 
-// visitExtra decides about a name that only the destination has.
+// visitExtra chooses the action for a name that only the destination has.
 func (p *Plan) visitExtra(ctx context.Context, s *Step) error {
 	if !p.Removes {
 		return nil
@@ -194,7 +194,7 @@ func (p *Plan) visitExtra(ctx context.Context, s *Step) error {
 	return p.planRemoval(ctx, s)
 }
 
-// planRemoval plans to remove a name with all below it. A directory stays if one of its names does.
+// planRemoval plans to remove a name and everything below it. A directory stays if any of its entries stays.
 func (p *Plan) planRemoval(ctx context.Context, s *Step) error {
 	if err := p.shield(ctx, s); err != nil {
 		p.Done(ctx, s, err)
@@ -279,7 +279,7 @@ func (p *Plan) link(s *Step) {
 	}
 }
 
-// Special returns the words for a pipe, a socket or a device, and "" for any other st_mode.
+// Special returns a description of a pipe, a socket or a device for messages, and "" for any other st_mode.
 func Special(mode uint32) string {
 	switch mode & attr.TypeMask {
 	case attr.TypeBlock, attr.TypeChar:
