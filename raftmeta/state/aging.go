@@ -17,8 +17,8 @@ import (
 )
 
 // aging owns the rules by which old files are purged. The leader scans for such files (keeper/aging.go), and Expire
-// checks each again when it removes it. A rule covers all below its directory, also other accounts, so that a rule
-// further in cannot weaken it.
+// checks each file again before removing it. A rule covers everything below its directory, including nested accounts,
+// so a nested rule cannot weaken it.
 //
 // Clients report reads up to a minute late, except for files that have reached half of the lowest age in any rule
 // (PurgeAge). The service learns of those reads when it recalls the directory. A new rule removes nothing until all
@@ -40,7 +40,7 @@ type aging struct {
 type clock struct{ last, owed int64 }
 
 const (
-	// clockSlack is by how much two clocks may differ, or one may jump, and still count as right.
+	// clockSlack is the largest difference between two clocks, or jump of one clock, that is tolerated.
 	clockSlack = int64(10 * time.Minute)
 	// leastWarning is the least time from a new rule to its first removal.
 	leastWarning = int64(2 * time.Minute)
@@ -72,8 +72,8 @@ func (ag *aging) putClock(t *Tx, c clock) {
 	t.set(keyOf(t.half, kClock), encodeNumbers(c.last, c.owed))
 }
 
-// startClock is called before a trash or rule is added. If it is the first, the clock has not been ticking, and is set
-// anew.
+// startClock is called before a trash or rule is added. If none existed before, the clock has not been ticking, so
+// startClock resets it.
 func (ag *aging) startClock(t *Tx) {
 	for _, bin := range ag.trash.bins {
 		if !hasEnded(bin) {
@@ -129,7 +129,7 @@ func (ag *aging) setRule(t *Tx, rule *metapb.AgeRule) *metapb.Response {
 		return metapb.Refuse(wire.StatusInvalid, "purged files go to the trash, and there is none: set one (rfs trash set DIR --keep 7d), or say --no-trash")
 	}
 	rule = proto.CloneOf(rule)
-	if rule.From = old.GetFrom(); !proto.Equal(rule, old) { // users get their warning anew
+	if rule.From = old.GetFrom(); !proto.Equal(rule, old) { // a changed rule restarts the warning period
 		rule.From = warnedUntil(t, rule)
 	}
 	ag.putClock(t, clock{last: t.served})
@@ -203,7 +203,7 @@ func (ag *aging) expire(t *Tx, op *metapb.Expire) *metapb.Response {
 	})
 }
 
-// mayExpire refuses to remove a file that may be in use although its own times are old. way is the path from the
+// mayExpire refuses to remove a file that may be in use although its own timestamps are old. way is the path from the
 // rule's directory to n.
 func (ag *aging) mayExpire(t *Tx, ps pycaches, rule *metapb.AgeRule, dir *Inode, way []byte, n *Inode) *metapb.Response {
 	switch {

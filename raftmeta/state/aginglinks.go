@@ -10,18 +10,19 @@ import (
 	"rfs/transport/wire"
 )
 
-// Only a regular file has an age that says whether it is in use. Kernels keep the targets of symbolic links, and serve
-// FIFOs, sockets and devices by themselves, so that no client hears of their use. The purge therefore leaves these
-// alone, but for an old link that surely leads nowhere:
+// Only the age of a regular file shows whether it is in use. Kernels cache the targets of symbolic links, and handle
+// FIFOs, sockets and devices themselves, so no client sees them being used. The purge therefore skips all of these,
+// except for old links that are certain to dangle:
 //
 //	libx.so -> libx.so.1         goes with the first scan after the purge has taken libx.so.1
 //	lib64 -> lib                 stays, as the directory does
 //	python -> /usr/bin/python3   stays: only a client knows where an absolute path, or one out of the tree, leads
 
-// maxLinkSteps bounds the names that are looked up for one link. A link with a longer way, or in a loop, stays.
+// maxLinkSteps bounds the look-ups for resolving one link. A link that needs more, or that loops, is not purged.
 const maxLinkSteps = 256
 
-// A linkEnd says where a symbolic link leads. The zero value stands for any other target, for which the link stays.
+// A linkEnd is the result of resolving a symbolic link. It is zero unless the link dangles or leads to a regular file,
+// and a zero result keeps the link from being purged.
 type linkEnd struct {
 	missingIn *Inode   // if the link dangles, the directory that lacks the next name
 	file, dir *Inode   // if the link leads to a regular file, that file and its directory
@@ -66,8 +67,8 @@ func (v visitor) endOfLink(dir *Inode, path []byte, link *Inode) (linkEnd, error
 	return linkEnd{}, nil
 }
 
-// linkDue returns when a rule removes the link at the end of the scan's path, or 0 if it stays. A link whose target
-// exists is never due yet, but gets a time so that users are warned of both together.
+// linkDue returns when a rule will remove the link at the end of the scan's path, or 0 for never. A link whose target
+// exists is not due yet, but still gets a future time, so that users are warned of link and target together.
 func (s *scanner) linkDue(rule scope, dir, link *Inode, now int64) (int64, error) {
 	end, err := s.endOfLink(dir, s.path[rule.from:], link)
 	switch {
@@ -93,5 +94,5 @@ func (ag *aging) mayExpireLink(t *Tx, dir *Inode, path []byte, n *Inode) *metapb
 	if t.fail(err); end.missingIn == nil {
 		return metapb.Refused(wire.StatusStale)
 	}
-	return ag.grants.recallFirst(t, end.missingIn, n) // a session may have made the target by itself
+	return ag.grants.recallFirst(t, end.missingIn, n) // a session may have created the target locally
 }

@@ -18,7 +18,7 @@ import (
 // maxBytecode bounds the names that are read in one __pycache__, since a command may read several.
 const maxBytecode = 1 << 13
 
-// pycaches has the directories of bytecode that one command, or one page of a scan, has read.
+// pycaches caches the __pycache__ directories that one command, or one page of a scan, has read.
 type pycaches map[pycacheKey]pycache
 
 type pycacheKey struct {

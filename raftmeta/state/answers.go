@@ -27,8 +27,8 @@ type answers struct {
 
 	askers map[uint64]*asker
 	dirty  map[uint64]struct{} // askers that the batch has changed
-	// partial has the last answers to Batches that are under way, so that each step need not decode them. It belongs
-	// to the goroutine that calls Update.
+	// partial caches the answers so far of Batches in progress, so that each step need not decode them. It belongs to
+	// the goroutine that calls Update.
 	partial map[RequestID]*metapb.Response
 }
 
@@ -183,7 +183,7 @@ func (as *answers) dropIdleAskers(t *Tx) {
 	})
 	for _, nonce := range idle[:max(len(idle)-maxIdleAskers*3/4, 0)] {
 		if as.askers[nonce].last == 0 {
-			continue // it is asking now
+			continue // the new asker, whose first command is being applied
 		}
 		for seq := range as.askers[nonce].results {
 			t.del(keyOf(t.half, kResult).u64(nonce).u64(seq))

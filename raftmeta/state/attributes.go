@@ -148,7 +148,7 @@ func (ns *names) commitSize(t *Tx, op *metapb.Commit) *metapb.Response {
 func (ns *names) commitTo(t *Tx, n *Inode, op *metapb.Commit) {
 	ns.cluster.seeClock(op.GetClock())
 	if op.GetMtime() != 0 || op.Written == nil && ns.cluster.has(placement.Version7) {
-		// A close that gave up reports nothing.
+		// A close that gave up sends no report of its writes, so the bytes may have changed.
 		t.noteContent(n)
 	}
 	shared := (n.Filled.Unsure > 0 || op.GetUnsent() > 0) && ns.grants.hasWriters(n.Inode)

@@ -7,12 +7,12 @@ import (
 	"rfs"
 )
 
-// cache has the inodes, entries, packs and hashes that were used last, and notes which of them do not exist, so that
-// commands and queries on them need not search the store. Its values include the changes of the batch that is being
-// applied. Its users hold store.mu. A nil cache keeps nothing.
+// cache holds recently used inodes, entries, packs and hashes, including negative entries, so that commands and
+// queries need not search the store. Its values include the changes of the batch that is being applied. Callers hold
+// store.mu. A nil cache stores nothing.
 //
-// There are two generations. What is used moves to the young one. When that is full, it becomes the old one, and the
-// old one is dropped.
+// There are two generations, and a hit moves an entry to the young generation. When the young generation is full, it
+// replaces the old generation, which is dropped.
 type cache struct {
 	mu         sync.Mutex // serializes readers, which hold store.mu only for reading
 	young, old map[string][]byte
@@ -59,7 +59,7 @@ func (h *cache) noteMaking(d *Inode) {
 	}
 }
 
-// put notes the value of a key; nil: there is none.
+// put caches the value of a key. A nil value records that the key does not exist.
 func (h *cache) put(k key, v []byte) {
 	if h == nil || k[1] != kInode && k[1] != kEntry && k[1] != kPack && k[1] != kHash {
 		return

@@ -66,7 +66,7 @@ func (c *catalog) flush(t *Tx) {
 	clear(c.changed)
 }
 
-// hold adds to the bytes that only the snapshots of an account have.
+// hold adjusts the count of bytes that only an account's snapshots keep alive.
 func (c *catalog) hold(account rfs.InodeID, bytes int64) {
 	if set := c.sets[account]; set != nil && bytes != 0 {
 		set.Held += bytes

@@ -10,17 +10,18 @@ import (
 	"rfs/transport/wire"
 )
 
-// Joint delegations. Sessions that change different names of one directory have it together. Each claims a name with
-// the look-up that precedes the change, and then treats the name and its file as in a directory of its own. So a
-// change costs one query and no command. Since version 7 one Queries may claim many names, so that a session can claim
-// ahead.
+// Joint delegations. Sessions that change different names in one directory share its delegation. Each session claims a
+// name with the look-up that precedes the change, and then treats the name and its file as if it held the directory
+// exclusively. So a change costs one query and no command. Since version 7 one Queries may claim many names, so that a
+// session can claim ahead.
 //
 //	the state        the sessions that have the directory jointly: open for reading and writing, with CacheNames
 //	the leader       the claims, in memory
 //
-// A request for a claimed name or file recalls the directory from the session with the claim. Requests for other names
-// go on: the leader clears each command before it proposes it, and grants no claim in its way until it is applied.
-// Listings, and changes of the directory itself, recall it from all.
+// A request for a claimed name or file recalls the directory from the session that holds the claim. Requests for other
+// names proceed: the leader checks each command against the claims before proposing it (Clear), and grants no
+// conflicting claim until the command is applied. Listings, and changes to the directory itself, recall the directory
+// from all holders.
 //
 // A leader does not know the claims under delegations from earlier terms. It recalls those delegations before another
 // session may use or join the directory. So all holders of a directory got it in the same term, and it is enough to
@@ -34,7 +35,7 @@ type claims struct {
 	number  uint64     // of the last claim
 	of      map[subject]*claim
 	held    map[Opener]map[*claim]struct{} // by session and directory
-	cleared map[subject]int                // commands that are not applied yet
+	cleared map[subject]int                // number of cleared commands that are not applied yet
 }
 
 // A subject is a name in a directory or, without a name, an inode.
@@ -67,8 +68,8 @@ func (o *open) isJoint() bool {
 // isJoint reports whether a directory is delegated jointly.
 func (g *grants) isJoint(dir rfs.InodeID) bool { return g.holder(0, dir).isJoint() }
 
-// goesByClaims reports whether sessions other than id have a directory jointly, and the leader knows their claims.
-// since is the index at which it began to lead, or 0 on a follower.
+// goesByClaims reports whether sessions other than id hold a directory jointly, and the leader knows their claims.
+// since is the Raft index at which the leadership began, or 0 on a follower.
 func (g *grants) goesByClaims(id rfs.SessionID, dir rfs.InodeID, since uint64) bool {
 	o := g.holder(id, dir)
 	return o.isJoint() && since != 0 && o.grant > since
@@ -145,7 +146,7 @@ func (s *Machine) claim(id rfs.SessionID, q *metapb.Query) (*metapb.Response, er
 	c, op := s.grants.claims.Load(), q.GetLookup()
 	name := subject{rfs.InodeID(op.GetParent()), string(op.GetName())}
 	c.giveBack(id, name.inode, op.GetReturned())
-	plain, err := s.read(id, q) // it waits for the disk without the lock
+	plain, err := s.read(id, q) // do the disk reads before taking the lock
 	if err != nil || c == nil || !mayClaim(op, plain) {
 		return plain, err
 	}
@@ -202,7 +203,7 @@ func (c *claims) grant(id rfs.SessionID, name subject, file rfs.InodeID) uint64 
 	return x.number
 }
 
-// setFile notes which file has the name of a claim; 0: none. mu is held.
+// setFile records the file to which a claimed name refers, or 0 for none. mu is held.
 func (c *claims) setFile(x *claim, file rfs.InodeID) {
 	if c.of[x.file] == x {
 		delete(c.of, x.file)

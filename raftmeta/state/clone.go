@@ -20,7 +20,7 @@ type clones struct {
 	streams *streams
 }
 
-// cloneStep is how many extents a Clone takes from its source. They take some milliseconds.
+// cloneStep is how many extents one Clone copies from its source, which takes a few milliseconds.
 const cloneStep = 512
 
 // clone makes a file share bytes of another. If that is impossible, it answers StatusUnsupported, and the client
@@ -50,7 +50,7 @@ func (c *clones) clone(t *Tx, id rfs.SessionID, op *metapb.Clone) *metapb.Respon
 			return no
 		}
 	}
-	if src.Filled.Doubt { // only a reader finds its end
+	if src.Filled.Doubt { // the true size is unknown until a reader checks the targets
 		return metapb.Refused(wire.StatusUnsupported)
 	}
 	length := min(op.GetLength(), src.Size-op.GetFrom())

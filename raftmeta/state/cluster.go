@@ -72,7 +72,7 @@ func (c *cluster) setMap(t *Tx, m *placement.Map) (old *placement.Map) {
 	return old
 }
 
-// newInodes hands out n inode numbers in a row, and returns the first.
+// newInodes allocates n consecutive inode numbers, and returns the first.
 func (c *cluster) newInodes(n uint64) uint64 {
 	c.counters.NextInode += n
 	return c.counters.NextInode - n
@@ -94,7 +94,7 @@ func (c *cluster) nextMap(cmd *metapb.Command) (next *placement.Map, rep *metapb
 	case *metapb.Command_TargetSpace:
 		for _, sp := range op.TargetSpace.GetSpaces() {
 			if m, err := placement.UpdateTargetSpace(next, attr.UUIDFrom(sp.GetTarget()), sp.GetCapacity(), sp.GetUsed()); err == nil {
-				next = m // one that is gone is of no interest
+				next = m // targets that were removed are ignored
 			}
 		}
 	case *metapb.Command_SlotSynced:
@@ -125,7 +125,7 @@ func (c *cluster) nextMap(cmd *metapb.Command) (next *placement.Map, rep *metapb
 	return next, rep, err
 }
 
-// slotsSynced puts slots in sync on the targets that report them.
+// slotsSynced marks slots as synced on the targets that report them.
 func (c *cluster) slotsSynced(reports ...*metapb.SlotSynced) *placement.Map {
 	var synced []placement.Synced
 	for _, r := range reports {

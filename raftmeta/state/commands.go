@@ -11,8 +11,9 @@ import (
 	"rfs/transport/wire"
 )
 
-// A command passes three functions: Apply makes sure that it takes effect only once, delegatedCommand checks that no
-// grant is in its way, and step dispatches it. This file also has the commands that concern several parts.
+// A command passes through three functions: Apply makes sure that it takes effect only once, delegatedCommand checks
+// that no grant conflicts with it, and step dispatches it. This file also contains the commands that involve several
+// parts of the state machine.
 
 // Apply applies the command of the log entry index, once: a command that was applied before under its (nonce,
 // sequence) gets the same answer again.
@@ -36,7 +37,7 @@ func (s *Machine) Apply(t *Tx, index uint64, cmd *metapb.Command) *metapb.Respon
 	switch {
 	case before != nil && (before.GetStatus() != 0 || done >= of):
 		return before
-	case int(cmd.GetBatch().GetAt()) != done: // it was applied before, or waits for one that was refused
+	case int(cmd.GetBatch().GetAt()) != done: // this step is a duplicate, or follows a step that was refused
 		return nil
 	}
 	if id := rfs.SessionID(cmd.GetSession()); id != 0 && s.sessions.live[id] == nil {
@@ -63,8 +64,8 @@ func (s *Machine) Apply(t *Tx, index uint64, cmd *metapb.Command) *metapb.Respon
 	return s.answers.whole(RequestID{cmd.GetNonce(), cmd.GetSeq()}, rep, of)
 }
 
-// delegatedCommand returns what a session must give back before cmd: a delegated directory or tree, a file for whose
-// locks it answers, or a link group (attr.GroupSize). 0: there is nothing.
+// delegatedCommand returns the object that must be recalled before cmd can run, or 0. That is a delegated directory,
+// tree or link group (attr.GroupSize), or a file whose locks a session manages locally.
 func (s *Machine) delegatedCommand(t *Tx, cmd *metapb.Command, batched bool) rfs.InodeID {
 	id := rfs.SessionID(cmd.GetSession())
 	switch op := cmd.GetOp().(type) {
@@ -114,15 +115,15 @@ func needsNames(cmd *metapb.Command) bool {
 
 // delegatedNames is delegatedCommand for a command with subjects. Directories and trees come before link groups.
 //
-// A link group is in the way of a command that reaches one of its files by a name, unless the command is part of a
-// Batch. The sender may keep its own delegation of the group if its command says which inode has the name. Otherwise
-// it could not know which cached attributes to forget. For the same reason a session gives its own tree back before it
-// moves a directory there.
+// A delegated link group conflicts with a command that reaches one of its files by name, unless the command is part of
+// a Batch. The sender may keep its own delegation of the group if the command states which inode it expects under the
+// name. Otherwise the sender could not know which cached attributes to invalidate. For the same reason a session must
+// return its own tree delegation before it moves a directory in that tree.
 func (s *Machine) delegatedNames(t *Tx, cmd *metapb.Command, batched bool) (group rfs.InodeID) {
 	id, rename := rfs.SessionID(cmd.GetSession()), cmd.GetRename() != nil
-	// It may move or remove a directory.
+	// The command may move or remove a directory.
 	moves := rename || cmd.GetUnlink().GetDir()
-	// It changes or opens a file that it finds by a name.
+	// The command changes or opens a file that it finds by name.
 	byName := !batched && (rename || cmd.GetUnlink() != nil || cmd.GetCreate() != nil && !cmd.GetCreate().GetExcl())
 	mover := id
 	if rename {
@@ -296,7 +297,7 @@ func (s *Machine) step(t *Tx, cmd *metapb.Command) *metapb.Response {
 	return s.stepMap(t, cmd)
 }
 
-// batch applies the changes that a session has already made by itself, or its requests for several directories.
+// batch applies the changes that a session has already made locally, or its requests for several delegations.
 func (s *Machine) batch(t *Tx, id rfs.SessionID, op *metapb.Batch) *metapb.Response {
 	rep := &metapb.Response{Batch: make([]*metapb.Response, len(op.GetCommands()))}
 	t.told = true
@@ -366,7 +367,7 @@ func (s *Machine) endSessions(t *Tx, op *metapb.EndSession) *metapb.Response {
 	return &metapb.Response{}
 }
 
-// setQuota sets or removes a quota, unless that would move what a snapshot has to another account.
+// setQuota sets or removes a quota, unless that would move inodes that are in a snapshot to another account.
 func (s *Machine) setQuota(t *Tx, op *metapb.SetQuota) *metapb.Response {
 	d := t.readNode(rfs.InodeID(op.GetInode()))
 	moves := d != nil && d.Inode != rfs.RootInode && op.GetRemove() == (d.Account == d.Inode)

@@ -42,7 +42,8 @@ func (ac *accounts) dropCut(t *Tx, ino rfs.InodeID) {
 	}
 }
 
-// dropOldCuts drops the sizes of files that no session writes any more: the client that truncated them has died.
+// dropOldCuts drops the recorded sizes of files that no longer have a writer. Such records are left behind when the
+// truncating client dies.
 func (ac *accounts) dropOldCuts(t *Tx) {
 	for ino := range ac.cut {
 		if _, writers := ac.grants.users(ino); !writers && !ac.grants.recovers(ino) {

@@ -11,15 +11,16 @@ import (
 
 // This file has the service's side of delegations. Package dircache explains them, and has the client's side.
 //
-// In the state, a delegated directory is open for writing, with CacheNames, by that session. A request of another
-// session that concerns the directory is not carried out: its answer is Response.Delegated. The leader then recalls
-// the delegation, waits until the session has reported all changes and closed the directory, and tries again.
+// The state records a delegated directory as open for writing, with CacheNames, by the holder. A request from another
+// session that concerns the directory is not executed, but answered with Response.Delegated. The leader then recalls
+// the delegation, waits until the holder has reported all changes and closed the directory, and retries.
 //
 // A directory can also be delegated for reading, to many sessions at once. They have it open for reading, with
-// CacheNames, and answer look-ups, listings and opens for reading from memory. Only changes of others recall these
-// delegations. An open for writing is one, because attributes follow from it. The delegations are a part of the state,
-// like all that sessions have open: a new leader knows them, and a change never waits for a lease whose holder is not
-// known. That costs one command for each directory and session, or for a whole tree (trees.go).
+// CacheNames, and answer look-ups, listings and read-only opens from memory. These delegations are recalled only when
+// another session makes a change. An open for writing counts as a change, because it leads to new attributes. Like all
+// opens, the delegations are part of the replicated state. So a new leader knows them, and a change never has to wait
+// out the lease of an unknown holder. The cost is one command per session for each directory, or for a whole tree
+// (trees.go).
 //
 // Sessions that change different names of one directory have it jointly (claims.go).
 //
@@ -45,8 +46,8 @@ func (g *grants) revokeNames(t *Tx, dir rfs.InodeID) {
 	}
 }
 
-// holder returns the delegation that some session other than id has of a directory, link group or tree, or nil. All
-// have the same mode.
+// holder returns any delegation of a directory, link group or tree that is held by a session other than id, or nil.
+// All holders have the same mode.
 func (g *grants) holder(id rfs.SessionID, dir rfs.InodeID) *open {
 	if g.tallies[dir].caches[attr.CacheNames] == 0 { // it may be a file with thousands of openers
 		return nil
@@ -102,14 +103,15 @@ func (g *grants) hiddenIn(id rfs.SessionID, rep *metapb.Response, c *claims) rfs
 	return dir
 }
 
-// reads reports whether an open counts as read-only. It does not if the session has the file open for writing and has
-// given it up, because any open makes it a writer again.
+// reads reports whether an open counts as read-only. It does not if the session already has the file open for writing,
+// even if idle, because any open makes the session an active writer again.
 func (g *grants) reads(id rfs.SessionID, op *metapb.Open) bool {
 	o := g.opens[rfs.InodeID(op.GetInode())][id]
 	return attr.OpenMode(op.GetMode())&attr.OpenWrite == 0 && (o == nil || o.writers == 0)
 }
 
-// delegatedQuery returns the answer to a query whose names another session must give back first, or nil.
+// delegatedQuery returns the answer that triggers a recall if another session's delegation or claim conflicts with a
+// query, and otherwise nil.
 func (g *grants) delegatedQuery(id rfs.SessionID, q *metapb.Query, c *claims) *metapb.Response {
 	switch op := q.GetOp().(type) {
 	case *metapb.Query_Lookup:
@@ -157,7 +159,7 @@ func (g *grants) delegate(t *Tx, id rfs.SessionID, cmd *metapb.Command) *metapb.
 		}
 		g.grantNames(t, id, object, mode)
 		if rep.Joint = mode == jointly; rep.Joint {
-			// Programs that have listed the directory see at once that it changes.
+			// Update the times, so that programs that have listed the directory see at once that it is changing.
 			t.touchDir(d, 0)
 		}
 		rep.Attr, rep.Open = attr.ToPB(&d.Attr), &metapb.OpenResult{Cache: uint32(attr.CacheNames), Grant: t.index}

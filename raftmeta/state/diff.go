@@ -25,7 +25,7 @@ type differ struct {
 // A side is a tree at one of the two moments.
 type side struct {
 	visitor
-	paths map[rfs.InodeID]*dirPath // of the directories that were met
+	paths map[rfs.InodeID]*dirPath // cache of the directories visited so far
 }
 
 // A dirPath leads from the top of the diff to a directory that the caller can reach.
@@ -34,7 +34,7 @@ type dirPath struct {
 	listed bool   // the caller may read its names
 }
 
-// diffStep is how many versions a page looks at. They take some 20 ms.
+// diffStep is how many versions one page examines, which takes about 20 ms.
 const diffStep = 1024
 
 func diff(v visitor, top *Inode, op *metapb.Diff, budget int) (*metapb.Response, error) {
@@ -73,8 +73,8 @@ func diff(v visitor, top *Inode, op *metapb.Diff, budget int) (*metapb.Response,
 	return &metapb.Response{Subtree: d.rep}, nil
 }
 
-// UnreportedIn returns the files whose writers must report before the first page of a diff to the present. These have
-// extents, and so were opened for writing since a snapshot or a clone.
+// UnreportedIn returns the files whose writers must report before the first page of a diff against the live tree. Such
+// files have extents, because they were opened for writing after a snapshot or a clone.
 func (s *Machine) UnreportedIn(q *metapb.SubtreeQuery) (files []rfs.InodeID) {
 	if op := q.GetDiff(); op == nil || len(op.GetTo()) > 0 || len(op.GetCursor()) > 0 {
 		return nil
@@ -88,7 +88,7 @@ func (s *Machine) UnreportedIn(q *metapb.SubtreeQuery) (files []rfs.InodeID) {
 	s.mu.RUnlock()
 	v := s.View()
 	defer v.Close()
-	top, _ := v.node(rfs.InodeID(q.GetDir())) // the diff reports what cannot be read
+	top, _ := v.node(rfs.InodeID(q.GetDir())) // on an error, the diff itself will report it
 	return slices.DeleteFunc(files, func(ino rfs.InodeID) bool {
 		n, _ := v.node(ino)
 		return top == nil || n == nil || n.Shared.Bytes == 0 || home(n.Account) != home(top.Account)
@@ -117,7 +117,7 @@ func (d *differ) list(r reader, s *metapb.Snapshot, cursor []byte) error {
 			return true, nil
 		}
 		if first, err := r.firstVersion(*d.was.moment, subject); first.index != s.GetIndex() || err != nil {
-			// An earlier list has it.
+			// The list of an earlier snapshot already covers this key.
 			return true, err
 		}
 		if subject[0] == kEntry {
@@ -217,7 +217,7 @@ func (d *differ) add(kind metapb.Difference_Kind, path []byte, n *Inode) {
 	d.budget -= len(path) + 32
 }
 
-// path returns the way from top to a directory, or nil if that is not below it, or the caller may not go there.
+// path returns the path from top to dir, or nil if dir is not below top or the caller may not reach it.
 func (s *side) path(top, dir rfs.InodeID) (p *dirPath, err error) {
 	if p, known := s.paths[dir]; known {
 		return p, nil

@@ -41,15 +41,15 @@ func (ss *sessions) listOwners(op *metapb.ListOwners) *metapb.Response {
 	return rep
 }
 
-// tellEnded puts all sessions into rep that have ended since the daemon's cursor. The state lists only the last
-// maxEnded, so a daemon that is further behind hears which sessions have not ended. mu is held.
+// tellEnded adds to rep the sessions that have ended since the daemon's cursor. The state lists only the last
+// maxEnded, so a daemon that is further behind gets the list of live sessions instead. mu is held.
 func (ss *sessions) tellEnded(h *metapb.Heartbeat, rep *metapb.HeartbeatReply) {
 	since, next := h.GetEndedSince(), ss.cluster.counters.nextEnded
 	first := max(next, maxEnded+1) - maxEnded
 	rep.EndedCursor = next
 	behind := max(since, 1) < first
 	switch {
-	case (behind || since > next) && h.GetTakesOpen(): // a cursor from the future is of a state that was lost
+	case (behind || since > next) && h.GetTakesOpen(): // a cursor from the future belongs to a state that was lost
 		rep.EndedBelow = ss.cluster.counters.NextSession
 		for id := range ss.live {
 			rep.Open = append(rep.Open, uint32(id))
@@ -91,8 +91,8 @@ type OrphanTrim struct {
 	Layout        rfs.Layout
 }
 
-// OrphanTrims returns the first truncations whose sessions ended, about as many as asked for. It leaves out those that
-// the cleaner has swept.
+// OrphanTrims returns up to most unfinished truncations whose sessions have ended. It omits those that the cleaner has
+// swept.
 func (ss *sessions) OrphanTrims(most int) (out []OrphanTrim, err error) {
 	v := ss.View()
 	defer v.Close()

@@ -11,18 +11,18 @@ import (
 
 // An extension has the fields that inodes have gained since cluster version 4. Of these, clients see only content.
 type extension struct {
-	// cookie and dir say which entry gave the inode its last name. A file with several names may have lost that one
-	// since.
+	// cookie and dir identify the directory entry that most recently gave the inode a name. For a file with several
+	// names, that entry may have been removed since.
 	cookie uint64
 	dir    rfs.InodeID // 0: Attr.Parent
-	// used is when a client last read or changed a file, in seconds since 1970 by the leader's clock. The client's own
-	// may be wrong.
+	// used is when a client last read or changed a file, in seconds since 1970. It comes from the leader's clock,
+	// because the client's clock may be wrong.
 	used uint32
 
 	ghosts  uint32 // how many names the inode has in the trash
 	trashed bool   // the inode has no other names, and is not open
-	// origin is the first number of a directory that came back from the trash. Each return gives it a new one, since
-	// kernels keep a removed directory dead while a process is in it.
+	// origin is the original inode number of a directory that was restored from the trash. Each restore assigns a new
+	// number, because kernels treat a removed directory as dead for as long as a process is in it.
 	origin rfs.InodeID
 	// content is the version of a file's bytes: the Raft index at which the service last heard that they changed; 0:
 	// not since the file was made.
@@ -115,7 +115,7 @@ func (n *Inode) decodeExtension(d *codec.Decoder) {
 	p.trashed = flags&isTrashed != 0
 }
 
-// origin returns the number under which the trash has the removed names of a directory.
+// origin returns the number under which the trash stores the removed names of a directory.
 func (n *Inode) origin() rfs.InodeID { return cmp.Or(n.ext.origin, n.Inode) }
 
 // lastUse returns the time from which the age of an inode counts. It ignores mtime, which programs can set to

@@ -64,7 +64,8 @@ func (r reader) extentsIn(n *Inode, from, to int64, most int) (all []attr.Extent
 	return all, upTo, err
 }
 
-// ownsBytes reports whether the file's own object may have bytes of it. That is exact while the file has no writer.
+// ownsBytes reports whether the file's own object may contain any of its bytes. The result is exact while the file has
+// no writer.
 func (n *Inode) ownsBytes() bool { return n.IsRegular() && n.reach != 1 && n.Place.Pack == 0 }
 
 // content describes all bytes in a range of a file without writers as extents. It clips the result of extentsIn to the
@@ -133,8 +134,8 @@ func (xs *extents) seal(t *Tx, n *Inode) {
 	}
 }
 
-// refer adds a reference to a sealed object or a pack, or with the sign -1 takes one away. The last one queues the
-// object for deletion.
+// refer adds a reference to a sealed object or a pack, or removes a reference if sign is -1. Removing the last
+// reference queues the object for deletion.
 func (xs *extents) refer(t *Tx, r reference, sign int) {
 	x := xs.objects.read(t, r.object)
 	var p *pack
@@ -145,7 +146,7 @@ func (xs *extents) refer(t *Tx, r reference, sign int) {
 	if first {
 		x = &object{size: p.size, stored: p.size, live: p.live, layout: p.layout}
 		xs.objects.create(t, r.object, x)
-	} else if x == nil { // fsck reports that
+	} else if x == nil { // fsck reports the missing record
 		if invariants.Enabled {
 			panic(fmt.Sprintf("object %v has no record", r.object))
 		}

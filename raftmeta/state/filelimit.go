@@ -15,13 +15,13 @@ import (
 //	                              directory (attr.ReservedFiles)
 //	RecallDone                    ends the session's reservation, after it has reported its files
 //
-// A reservation counts in full until it is replaced or recalled, also if the session has reported files meanwhile.
+// A reservation counts in full until it is replaced or recalled, even if the session has reported files meanwhile.
 
 // reservedFiles returns how many files the sessions other than except may still make in an account without asking.
 func (ac *accounts) reservedFiles(a *account, except rfs.SessionID) (sum int64) {
 	for id, q := range a.reserved {
 		if id != except && ac.sessions.live[id] != nil {
-			sum += min(q.Files, a.limit.Files) // it may be from the time before the limit
+			sum += min(q.Files, a.limit.Files) // the reservation may predate the limit
 		}
 	}
 	return sum
@@ -38,7 +38,7 @@ func (ac *accounts) shareOfFiles(a *account, id rfs.SessionID, need int64) int64
 	return min(need+spare, free/2)
 }
 
-// allReserved reports whether reservations take all files that an account has left.
+// allReserved reports whether all of an account's remaining file quota is reserved.
 func (ac *accounts) allReserved(a *account) bool {
 	return a != nil && a.used.Files < a.limit.Files && ac.cluster.has(placement.Version3) && a.used.Files+ac.reservedFiles(a, 0) >= a.limit.Files
 }
@@ -55,7 +55,7 @@ func (ac *accounts) fileReservers(account rfs.InodeID) (gs []Grant) {
 	return gs
 }
 
-// unreserveFiles ends a session's reservation of files. It keeps its bytes.
+// unreserveFiles cancels a session's reservation of files, but not its reservation of bytes.
 func (ac *accounts) unreserveFiles(t *Tx, id rfs.SessionID, account rfs.InodeID) {
 	if a := ac.byID[account]; a != nil && a.reserved[id].Files > 0 {
 		a.reserve(id, attr.Quota{Bytes: a.reserved[id].Bytes})

@@ -88,7 +88,7 @@ func (ns *names) close(t *Tx, id rfs.SessionID, op *metapb.Close) *metapb.Respon
 	return rep
 }
 
-// closed stores the openings that remain. The last close of a file without a name deletes the file.
+// closed stores the remaining open counts. The last close of a file without a name deletes the file.
 func (ns *names) closed(t *Tx, id rfs.SessionID, ino rfs.InodeID, o *open) {
 	if !ns.grants.closed(t, id, ino, o) {
 		return

@@ -10,7 +10,8 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// A scan passes the names that it meets through its filter, and then to the sums or the rules of the purge.
+// A scan passes each name through its filter, and then either adds it to the sums or checks it against the purge
+// rules.
 
 // wantsName applies the part of the filter that needs no inode. typ is 0 if the type is not known yet.
 func (s *scanner) wantsName(name []byte, typ uint32) bool {
@@ -106,8 +107,8 @@ func (s *scanner) add(key uint32, n *Inode) {
 	sum.Files++
 }
 
-// due returns when the first of some rules removes a file, if that is within the time that the scan asks for. Else it
-// returns 0.
+// due returns the earliest time at which one of the rules removes a file, or 0 if that is beyond the scan's time
+// window.
 func (s *scanner) due(op *metapb.Due, dir *Inode, x *item, rules []scope) (first int64, err error) {
 	n := x.node
 	for _, rule := range rules {

@@ -24,9 +24,9 @@ import (
 //	more, some of them writing     none
 //
 // A session that does not use an open file for a while may give up its cache (a close with Idle). It then does not
-// count as an opener. Before it reads or writes again, it sends another Open. A session that may cache more than it
-// does hears so with the answers to its commits and getattrs (mayRegain), and gets the higher mode by another Open,
-// too.
+// count as an opener, and must send another Open before it reads or writes again. When a session becomes eligible for
+// a higher cache mode, the answers to its commits and getattrs say so (mayRegain). It gets that mode by sending
+// another Open.
 //
 // An Open takes effect at once. Before the leader answers it, it recalls the caches of all sessions whose mode is now
 // too high. The opening session may be one of them, because it may still have unwritten bytes from its earlier
@@ -38,7 +38,7 @@ type grants struct {
 	lapses   *lapses
 
 	opens            map[rfs.InodeID]map[rfs.SessionID]*open
-	tallies          map[rfs.InodeID]tally      // of opens
+	tallies          map[rfs.InodeID]tally      // summary counts over opens
 	recover          map[rfs.InodeID]rfs.Layout // files whose sizes are still to be recovered
 	endedDelegations uint64                     // how many delegations have ended since the start
 	trees            int                        // how many trees are delegated
@@ -86,7 +86,7 @@ func openKey(half byte, ino rfs.InodeID, id rfs.SessionID) key {
 	return keyOf(half, kOpen).ino(ino).u32(uint32(id))
 }
 
-// put stores a session's openings of a file.
+// put stores a session's open record for a file.
 func (g *grants) put(t *Tx, id rfs.SessionID, ino rfs.InodeID, o *open) {
 	t.set(openKey(t.half, ino, id), o.encode())
 	g.changed(t, id, ino, o)
@@ -121,7 +121,7 @@ func (g *grants) addOpener(t *Tx, id rfs.SessionID, ino rfs.InodeID, mode attr.O
 	res.Cache, res.Grant = uint32(may), t.index
 }
 
-// closed stores the openings that remain after a close, and reports whether no session has the inode open any more.
+// closed stores the open counts that remain after a close, and reports whether no session has the inode open any more.
 func (g *grants) closed(t *Tx, id rfs.SessionID, ino rfs.InodeID, o *open) (last bool) {
 	if o.readers+o.writers > 0 {
 		if o.writers == 0 {
@@ -195,12 +195,12 @@ func (g *grants) allowed(ino rfs.InodeID, id rfs.SessionID) attr.CacheMode {
 	return mayCache(id == only, writers)
 }
 
-// A Grant is the cache mode of an inode that a session must lower.
+// A Grant identifies a session that must lower its cache mode for an inode.
 type Grant struct {
 	Session rfs.SessionID
-	Mode    attr.CacheMode // that it may keep
+	Mode    attr.CacheMode // the highest mode that the session may keep
 	Index   uint64         // Raft index of the grant
-	Locks   bool           // the session answers for the locks of the file
+	Locks   bool           // the session manages the file's locks locally
 }
 
 // PendingRecalls returns the sessions that must lower their cache of a file, the applied index, and whether the file's
@@ -220,14 +220,14 @@ func (g *grants) PendingRecalls(ino rfs.InodeID) (gs []Grant, index uint64, reco
 	return gs, g.index, g.recovers(ino)
 }
 
-// MayRegain reports whether a session that uses a file may have a higher cache mode than it has.
+// MayRegain reports whether a session that uses a file is eligible for a higher cache mode.
 func (g *grants) MayRegain(ino rfs.InodeID, id rfs.SessionID) bool {
 	g.mu.RLock()
 	defer g.mu.RUnlock()
 	return g.mayRegain(ino, id)
 }
 
-// mayRegain reports whether a session that uses the file may have a higher cache mode than it has.
+// mayRegain is MayRegain for callers that hold mu.
 func (g *grants) mayRegain(ino rfs.InodeID, id rfs.SessionID) bool {
 	o := g.opens[ino][id]
 	return o != nil && !o.idle && o.cache < attr.CacheReadWrite && o.cache < g.allowed(ino, id)
@@ -269,7 +269,7 @@ func (g *grants) othersWrite(id rfs.SessionID, ino rfs.InodeID) bool {
 	return n > 0
 }
 
-// mayBeWritten reports whether a session has a file open for writing, also an idle one, or had it so when it died.
+// mayBeWritten reports whether any session, even an idle one, has a file open for writing, or died while it had.
 func (g *grants) mayBeWritten(ino rfs.InodeID) bool {
 	for _, o := range g.opens[ino] {
 		if o.writers > 0 {
@@ -312,9 +312,9 @@ func (g *grants) noteWriters(rep *metapb.Response, id rfs.SessionID) {
 	}
 }
 
-// writtenEnd returns the end of all bytes that clients have written to a file and not truncated, or MaxFileSize if it
-// is not known. A write to a shared file returns after the service knows the size. The session that asks reports its
-// own with its request.
+// writtenEnd returns the end offset of all bytes that clients have written to a file and not truncated, or MaxFileSize
+// if it is unknown. The stored size normally suffices: a write to a shared file returns only after the service knows
+// the size, and session id reports its own size with its request.
 func (g *grants) writtenEnd(id rfs.SessionID, n *Inode) int64 {
 	if !g.cluster.has(placement.Version2) || g.recovers(n.Inode) {
 		return attr.MaxFileSize
@@ -372,7 +372,7 @@ func (g *grants) Recovers(ino rfs.InodeID) bool {
 	return g.recovers(ino)
 }
 
-// recovers reports whether the size of a file is still to be recovered, because a session died that wrote it.
+// recovers reports whether the size of a file is still to be recovered because a writer died.
 func (g *grants) recovers(ino rfs.InodeID) bool {
 	if _, ok := g.recover[ino]; ok || len(g.sessions.leftovers) == 0 {
 		return ok
@@ -392,7 +392,7 @@ func (g *grants) Unrecovered() map[rfs.InodeID]rfs.Layout {
 	return maps.Clone(g.recover)
 }
 
-// noteLapses begins the lapses of a session that is about to end.
+// noteLapses records a lapse for each file that an expiring session was writing or locking.
 func (g *grants) noteLapses(t *Tx, id rfs.SessionID, l *session) {
 	add := func(ino rfs.InodeID, locked bool) {
 		x := &lapse{file: ino, session: id, nonce: l.nonce, at: t.now, locked: locked, spared: attr.AllUses}

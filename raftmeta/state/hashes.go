@@ -31,14 +31,14 @@ type hashes struct {
 	used bool // false: there is no hash, and changes need not look for any
 }
 
-// A hash is the record of an inode.
+// A hash is the hash record of an inode.
 type hash struct {
 	stamp   uint64 // the Raft index since which the inode is unchanged; 0: the record only says that there are leaves
 	leaves  bool
 	sum     []byte // nil: not recorded yet
 	attrs   []byte // the digest of the attributes of all below a directory; set together with sum
 	readers *metapb.Readers
-	listed  shelf // of a file in the stock
+	listed  shelf // how the file is indexed in the stock, if at all
 }
 
 // Flags of a hash.
@@ -132,7 +132,7 @@ func (t *Tx) putHash(ino rfs.InodeID, h hash) {
 	}
 }
 
-// voidHash ends the stamp of an inode, and reports whether it had one.
+// voidHash invalidates the stamp of an inode, and reports whether it had one.
 func (t *Tx) voidHash(ino rfs.InodeID) bool {
 	h := t.readHash(ino)
 	if h.stamp != 0 {
@@ -141,7 +141,7 @@ func (t *Tx) voidHash(ino rfs.InodeID) bool {
 	return h.stamp != 0
 }
 
-// voidTree ends the stamps of a directory and of those above it.
+// voidTree invalidates the stamps of a directory and its ancestors.
 func (t *Tx) voidTree(dir rfs.InodeID) {
 	for t.voidHash(dir) {
 		if d := t.readAnyNode(dir); d != nil {
@@ -150,7 +150,7 @@ func (t *Tx) voidTree(dir rfs.InodeID) {
 	}
 }
 
-// voidAbove ends the stamps of the directories whose hashes or readers depend on n.
+// voidAbove invalidates the stamps of the directories whose hashes or readers depend on n.
 func (t *Tx) voidAbove(n *Inode) {
 	if n.IsDir() {
 		t.voidTree(n.Inode)
@@ -181,8 +181,8 @@ func (t *Tx) dropLeaves(ino rfs.InodeID, from uint32) {
 	}))
 }
 
-// isSteady reports whether a file or directory can get a stamp, because it cannot change without a command that voids
-// it.
+// isSteady reports whether a file or directory can be stamped, which requires that it cannot change without a command
+// that voids the stamp.
 func (g *grants) isSteady(n *Inode) bool {
 	if n == nil || n.Nlink == 0 || !n.IsRegular() && !n.IsDir() {
 		return false

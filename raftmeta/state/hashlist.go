@@ -73,7 +73,7 @@ func (s *Machine) listHashes(v visitor, at *Inode, q *metapb.SubtreeQuery, budge
 	return &metapb.Response{Subtree: page}, nil
 }
 
-// walk returns the inode to which names lead, or else the answer to a query on it, or the disk's error.
+// walk resolves a path of names, starting from at. It returns either the inode, or a refusal, or a disk error.
 func (v visitor) walk(at *Inode, names [][]byte) (*Inode, *metapb.Response, error) {
 	for _, name := range names {
 		if !at.IsDir() {
@@ -132,7 +132,7 @@ func (l hashLister) hashed(n *Inode) (*metapb.Hashed, error) {
 	return x, err
 }
 
-// isAmong reports whether the caller is one of some readers, or may read all anyway.
+// isAmong reports whether the caller is one of the readers r, or is allowed to read everything.
 func (v visitor) isAmong(r *metapb.Readers) bool {
 	if r == nil {
 		return true

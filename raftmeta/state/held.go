@@ -40,8 +40,8 @@ func (ss *snapshots) isOverBound(account rfs.InodeID) bool {
 	return bound > 0 && ss.catalog.sets[account].GetHeld() > bound
 }
 
-// spare marks the newest snapshot of an account that is above its bound, unless one is marked. Within the bound it
-// takes the mark away.
+// spare marks the newest snapshot as spared when an account exceeds its bound, unless a snapshot is already marked. It
+// clears the mark when the account is within its bound.
 func (ss *snapshots) spare(t *Tx, account rfs.InodeID) {
 	var newest, spared *metapb.Snapshot
 	for _, s := range ss.catalog.sets[account].GetAll() {

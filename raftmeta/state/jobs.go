@@ -20,19 +20,18 @@ import (
 	"rfs/transport/wire"
 )
 
-// jobs owns the spaces of jobs, and knows which sessions use them. A space is a directory in /jobs, and a record with
-// its owner, its end and the job's label.
+// jobs owns the spaces of jobs, and knows which sessions use them. A space is a directory in /jobs, plus a record with
+// its owner, its expiry time and the job's label.
 //
 //	CreateJob  ->  /jobs/4711  ->  EndJob, with time to keep  ->  /jobs/4711~1  ->  EndJob
 //	                    \                                                             |
 //	                     +------------------ EndJob ------------------------------->  the directory loses its name
 //	                                                                                  RemoveFiles, ... -> gone
 //
-// The directory of an ended space is removed like a file that is still open: it has no links, so that nobody can make
-// names in it. RemoveFiles takes the names out of it in steps, so that no command takes long. A directory that it
-// finds there loses its name, too, and its own names are removed later. So the depth of the tree does not matter. The
-// leader goes on until the record is gone. Since version 7 the ghosts of each directory go after its entries, in the
-// same way.
+// The directory of an ended space is unlinked like a file that is still open: its link count is 0, so nobody can
+// create names in it. RemoveFiles deletes its entries in steps, so that no command takes long. Each subdirectory is
+// unlinked in the same way and emptied later, so the depth of the tree does not matter. The leader repeats the command
+// until the space's record is gone. Since version 7 it also deletes each directory's ghosts, after its entries.
 type jobs struct {
 	*store
 	cluster  *cluster
@@ -172,7 +171,7 @@ func (js *jobs) createJob(t *Tx, op *metapb.CreateJob) *metapb.Response {
 	switch wire.Status(rep.GetStatus()) {
 	case wire.StatusOK:
 		if rep.GetDelegated() != 0 {
-			// Sessions have reserved the owner's last files: the command comes again after the recall.
+			// Sessions have reserved the owner's remaining file quota. The command is retried after the recall.
 			return rep
 		}
 	case wire.StatusExist:

@@ -88,7 +88,7 @@ func (k key) tag(t rfs.Tag) key {
 	return k.u64(t.HLC).u32(uint32(t.Session)).u32(t.Seq)
 }
 
-// inoAt and sessionAt read the first field of a key's rest.
+// inoAt and sessionAt decode the first field of a key whose half and kind have been stripped.
 func inoAt(k []byte) rfs.InodeID       { return rfs.InodeID(binary.BigEndian.Uint64(k)) }
 func sessionAt(k []byte) rfs.SessionID { return rfs.SessionID(binary.BigEndian.Uint32(k)) }
 
@@ -107,7 +107,7 @@ func (k key) after() key {
 // hash are numbered from 0. While a higher number is in use, a removed entry leaves a placeholder, so that a lookup
 // can stop at the first unused number.
 //
-// The hash is cut from SHA-256, so that nobody can choose 256 names of one hash.
+// The hash is a truncated SHA-256, so that nobody can craft 256 names with the same hash.
 const (
 	cookieNumbers = 256
 	firstCookie   = 16

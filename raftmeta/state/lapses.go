@@ -26,9 +26,9 @@ type lapses struct {
 type lapse struct {
 	file    rfs.InodeID
 	session rfs.SessionID
-	nonce   uint64    // of its client, whose later sessions do not count as others
+	nonce   uint64    // identifies the client, whose later sessions do not count as other clients
 	at      int64     // ns since 1970
-	locked  bool      // the session had locks of the file, or answered for them
+	locked  bool      // the session held locks on the file, or managed them locally
 	spared  attr.Uses // uses that no other client has made since
 }
 
@@ -64,7 +64,8 @@ func (ls *lapses) noteUse(id rfs.SessionID, ino rfs.InodeID, use attr.Uses) {
 	}
 }
 
-// noteLocks is noteUse for all who hold locks of a file. A session that answers for them itself may take any.
+// noteLocks calls noteUse for the holders of a file's locks. A session that manages the locks locally could take any
+// lock, so it counts as holding a write lock.
 func (ls *lapses) noteLocks(ino rfs.InodeID, lt *lockTable) {
 	if len(ls.of[ino]) == 0 {
 		return

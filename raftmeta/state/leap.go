@@ -12,16 +12,17 @@ const (
 	numberLeap = 1 << 32
 	// sessionLeap is how many sessions may have begun since.
 	sessionLeap = 1 << 16
-	// MemberLeap is how many replicas may have been added since. One of them that comes back is refused by its number.
+	// MemberLeap is how many replicas may have been added since. If such a replica comes back, its ID is refused.
 	MemberLeap = 100
 )
 
-// Leap skips all numbers and epochs that the cluster may have handed out since, as of the entry index. It queues the
-// next lost inode numbers, so that the cleaner deletes bytes written under them. clock is the current time.
+// Leap skips all numbers and epochs that the cluster may have handed out after the log entry index. lost is how many
+// of the skipped inode numbers it queues for the cleaner, which deletes any bytes written under them. clock is the
+// current time.
 func (s *Machine) Leap(t *Tx, index, lost, clock uint64) {
 	t.index = index
 	c := &s.cluster.counters
-	for n := uint64(0); n < lost; n += attr.MaxNumbers { // the cleaner takes such a piece at a time
+	for n := uint64(0); n < lost; n += attr.MaxNumbers { // the cleaner handles one such range at a time
 		s.queue.addUnknown(t, attr.InodeRange{Next: c.NextInode + n, End: c.NextInode + n + attr.MaxNumbers})
 	}
 	c.NextInode += numberLeap

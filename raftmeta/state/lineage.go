@@ -39,7 +39,7 @@ type pathNode struct {
 const (
 	// maxPathNodes bounds lineage.paths.
 	maxPathNodes = 1 << 16
-	// namingStep is how many entries a NoteNames takes. They take some milliseconds.
+	// namingStep is how many entries one NoteNames processes, which takes a few milliseconds.
 	namingStep = 512
 )
 
@@ -110,7 +110,7 @@ func (l *lineage) pathOf(t *Tx, dir rfs.InodeID) *pathNode {
 	return s
 }
 
-// fromRoot returns s and all above it, the root first.
+// fromRoot returns s and its ancestors, the root first.
 func (s *pathNode) fromRoot() (all []*pathNode) {
 	for ; s != nil; s = s.up {
 		all = append(all, s)
@@ -141,7 +141,7 @@ func (l *lineage) putNaming(t *Tx, at *naming) {
 	t.effects.Queued = true
 }
 
-// noteNames tells the inodes of the next entries their names.
+// noteNames processes the next namingStep directory entries, and records each entry in the inode that it names.
 func (l *lineage) noteNames(t *Tx) *metapb.Response {
 	if l.naming == nil {
 		return &metapb.Response{}

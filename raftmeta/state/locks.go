@@ -37,7 +37,7 @@ type fileLocks struct {
 	grants   *grants
 
 	tables map[rfs.InodeID]*lockTable
-	waits  map[RequestID]rfs.InodeID // where each wait is
+	waits  map[RequestID]rfs.InodeID // the file of each waiting request or claim
 }
 
 func (fl *fileLocks) load(r reader) error {
@@ -133,7 +133,7 @@ func (fl *fileLocks) sendHome(t *Tx, id rfs.SessionID, ino rfs.InodeID, lt *lock
 	return rep
 }
 
-// fromHome takes over the locks of a file from the session that answered for them.
+// fromHome takes a file's locks back from the session that managed them locally.
 func (fl *fileLocks) fromHome(t *Tx, id rfs.SessionID, ino rfs.InodeID, op *metapb.HeldLocks) {
 	lt := fl.tables[ino]
 	if lt == nil || lt.home != id || id == 0 {
@@ -204,7 +204,7 @@ func (fl *fileLocks) confirmClaim(t *Tx, k RequestID) {
 func (fl *fileLocks) endWait(t *Tx, ino rfs.InodeID, k RequestID, confirmed bool) {
 	fl.unlockLeftovers(t, ino)
 	if _, ok := fl.waits[k]; !ok {
-		return // it was a leftover's
+		return // the request belonged to a leftover, and was just dropped
 	}
 	lt := fl.tables[ino]
 	w := lt.find(k)
@@ -220,7 +220,7 @@ func (fl *fileLocks) dropWait(t *Tx, k RequestID) {
 	t.effects.Waits = append(t.effects.Waits, k)
 }
 
-// unlockSessions drops all locks and waits on a file of the sessions that pick chooses.
+// unlockSessions drops a file's locks and waits for all sessions for which pick returns true.
 func (fl *fileLocks) unlockSessions(t *Tx, ino rfs.InodeID, pick func(rfs.SessionID) bool) {
 	lt := fl.tables[ino]
 	if lt == nil {
@@ -268,7 +268,7 @@ func (fl *fileLocks) drop(t *Tx, ino rfs.InodeID) {
 	t.del(keyOf(t.half, kLocks).ino(ino))
 }
 
-// note records whether a session is in the table of a file.
+// note updates the session's set of locked files, according to whether the session appears in the file's table.
 func (fl *fileLocks) note(t *Tx, id rfs.SessionID, ino rfs.InodeID, lt *lockTable) {
 	l := fl.sessions.orLeftover(id)
 	if l == nil {

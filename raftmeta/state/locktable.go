@@ -15,7 +15,7 @@ type wait struct {
 	want    locks.Lock
 	granted bool
 	atOnce  bool         // granted by its command, whose answer is not acknowledged yet
-	spans   []locks.Span // of a claim: the parts that later requests of the owner have not replaced
+	spans   []locks.Span // for a claim, the parts that the owner's later requests have not replaced
 }
 
 // lockTable has the locks of one file.
@@ -23,7 +23,7 @@ type lockTable struct {
 	held  []locks.Lock // confirmed: sorted; those of one owner neither overlap nor touch
 	waits []*wait
 	home  rfs.SessionID // the session that manages the locks locally, or 0; if it is set, held and waits are empty
-	since uint64        // the Raft index at which home got them
+	since uint64        // the Raft index at which the locks were handed to home
 }
 
 func (lt *lockTable) empty() bool { return len(lt.held)+len(lt.waits) == 0 && lt.home == 0 }
@@ -88,7 +88,7 @@ func (lt *lockTable) blocked(l *locks.Lock) bool {
 }
 
 // put makes l a confirmed lock of its owner, or unlocks its span. It also removes the span from the owner's earlier
-// claims. Those are all claims or, if l confirms the claim of, the ones before that.
+// claims. If l confirms a claim, the last argument is that claim, and only claims before it count as earlier.
 func (lt *lockTable) put(l locks.Lock, of *wait) {
 	for _, w := range lt.waits {
 		if w == of {
@@ -117,8 +117,8 @@ func (lt *lockTable) end(w *wait, confirmed bool) {
 	lt.waits = slices.DeleteFunc(lt.waits, func(x *wait) bool { return x == w })
 }
 
-// downgrades reports whether l turns a write lock of its owner into a read lock. Such a lock is confirmed at once,
-// because others may wait for it. With claims, a write lock that is not confirmed yet counts, too.
+// downgrades reports whether l turns a write lock of its owner into a read lock. A downgrade is confirmed at once,
+// because others may be waiting for it. If claims is true, unconfirmed write locks count too.
 func (lt *lockTable) downgrades(l *locks.Lock, claims bool) bool {
 	replaces := func(h locks.Lock) bool { return h.Same(l) && h.Type == attr.WriteLock && h.Overlaps(l.Span) }
 	return l.Type == attr.ReadLock && (slices.ContainsFunc(lt.held, replaces) ||

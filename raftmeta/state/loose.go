@@ -43,7 +43,7 @@ func (t *Tx) listReference(x *object, r reference, sign int) {
 	}
 }
 
-// rangeAt reads the range in the rest of a listed or loose key.
+// rangeAt decodes the range in a kListed or kLoose key whose half and kind have been stripped.
 func rangeAt(k []byte) attr.Range {
 	return attr.Range{From: int64(binary.BigEndian.Uint64(k[8:])), To: int64(binary.BigEndian.Uint64(k[16:]))}
 }
@@ -56,7 +56,8 @@ type Loose struct {
 	Keys   [][]byte     // for metapb.Freed
 }
 
-// LooseObjects returns the objects from a number on that have loose ranges, with up to most of these in all.
+// LooseObjects returns the objects that have loose ranges, starting at the object number from. most limits the total
+// number of ranges.
 func (s *Machine) LooseObjects(from rfs.InodeID, most int) (all []Loose, err error) {
 	v := s.View()
 	defer v.Close()

@@ -24,8 +24,8 @@ func (c *cluster) Version() placement.Version {
 	return attr.VersionFrom(uint32(c.Map().Version))
 }
 
-// MapChunkOf returns what the client needs to have the newest map: the difference from its own one, or a piece of the
-// encoded map if the difference is not known or not smaller.
+// MapChunkOf answers a GetMap. It returns the difference between the client's map and the newest map. If the
+// difference is unknown or too large, it returns a chunk of the full encoded map instead.
 func (c *cluster) MapChunkOf(op *metapb.GetMap) *metapb.Response {
 	c.mu.RLock()
 	body, sum, epoch := c.mapBytes, c.mapSum, uint32(c.cmap.Epoch)
@@ -50,7 +50,7 @@ type prepared struct {
 	cmd        *metapb.Command
 	from, next *placement.Map
 	rep        *metapb.Response
-	bytes      []byte // of next
+	bytes      []byte // the encoding of next
 }
 
 // Prepare computes and encodes the map that a command will produce. That takes some milliseconds in a large cluster,
@@ -66,7 +66,7 @@ func (c *cluster) Prepare(cmd *metapb.Command) {
 	}
 }
 
-// mapAfter is nextMap, which Prepare may have called already.
+// mapAfter is like nextMap, but reuses the result of Prepare if it still applies.
 func (c *cluster) mapAfter(cmd *metapb.Command) (*placement.Map, *metapb.Response, error) {
 	if p := &c.prepared; p.cmd == cmd && p.from == c.cmap {
 		return p.next, p.rep, nil
@@ -74,7 +74,7 @@ func (c *cluster) mapAfter(cmd *metapb.Command) (*placement.Map, *metapb.Respons
 	return c.nextMap(cmd)
 }
 
-// Space is what a target has told of its disk, in bytes.
+// Space is the capacity and usage that a target has reported, in bytes.
 type Space struct{ Capacity, Used int64 }
 
 // StatfsWith answers a Statfs query from the map and from the newer figures that targets have reported. The map

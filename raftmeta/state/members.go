@@ -38,7 +38,7 @@ func (m *Membership) ConfState() *raftpb.ConfState {
 	}
 }
 
-// AddMember adds a replica to the list, unless it is there, as a part of an Update.
+// AddMember adds a replica to the list if it is missing. It must be called within Update.
 func (c *cluster) AddMember(id uint64, addr transport.Addr) {
 	if c.members.Member(id) == nil {
 		c.members.Members = append(slices.Clone(c.members.Members), attr.Member{ID: id, Addr: addr})
@@ -46,7 +46,7 @@ func (c *cluster) AddMember(id uint64, addr transport.Addr) {
 	}
 }
 
-// DropMember removes a replica from the list, as a part of an Update.
+// DropMember removes a replica from the list. It must be called within Update.
 func (c *cluster) DropMember(id uint64) {
 	var ms []attr.Member
 	for _, m := range c.members.Members {
@@ -57,7 +57,7 @@ func (c *cluster) DropMember(id uint64) {
 	c.members.Members = ms
 }
 
-// Configure stores the Raft configuration, as a part of an Update, and returns the list of replicas.
+// Configure stores the Raft configuration, and returns the list of replicas. It must be called within Update.
 func (c *cluster) Configure(t *Tx, cs *raftpb.ConfState) []attr.Member {
 	m := &c.members
 	m.Voters, m.Learners, m.Outgoing, m.Next, m.AutoLeave = cs.GetVoters(), cs.GetLearners(), cs.GetVotersOutgoing(), cs.GetLearnersNext(), cs.GetAutoLeave()

@@ -39,7 +39,8 @@ func (r reader) getAt(k key) ([]byte, error) {
 	return r.moment.filter(k, v)
 }
 
-// filter returns the value of a key, unless that is an inode which came later or is in another account.
+// filter returns v, or nil if v is an inode that is not part of the snapshot because it is newer, has no name, or
+// belongs to another account.
 func (m *moment) filter(k key, v []byte) ([]byte, error) {
 	if k[1] != kInode || v == nil {
 		return v, nil
@@ -51,7 +52,8 @@ func (m *moment) filter(k key, v []byte) ([]byte, error) {
 	return v, nil
 }
 
-// A version is the value that a key had at the snapshot with an index; nil: it had none.
+// A version is the value that a key had at the snapshot with the given Raft index. A nil value means that the key did
+// not exist.
 type version struct {
 	index uint64
 	value []byte
@@ -72,7 +74,8 @@ func (r reader) firstVersion(m moment, subject []byte) (first version, err error
 	return first, err
 }
 
-// scanAt is scan for a reader with a moment, and the keys of one inode. It merges them with their versions.
+// scanAt implements scan for a reader with a moment. It merges the current keys with their versions. The prefix must
+// lie within the keys of one inode.
 func (r reader) scanAt(prefix, start key, f func(k, v []byte) (bool, error)) (err error) {
 	of := versionsOf(r.half, r.moment.account, prefix[1:])
 	keys, err := r.r.NewIter(&pebble.IterOptions{LowerBound: prefix, UpperBound: prefix.after()})
@@ -144,8 +147,8 @@ func (s *Machine) readSnapshot(q *metapb.Query) (*metapb.Response, error) {
 	return rep, err
 }
 
-// present gives the attributes of an inode in a snapshot the form in which clients read it (getExtents). They may be
-// nil.
+// present converts the attributes of an inode in a snapshot to the form that clients expect, in which all bytes of an
+// unpacked file are extents (getExtents). a may be nil.
 func (m *moment) present(a *metapb.Attr) {
 	if a == nil {
 		return

@@ -15,8 +15,8 @@ import (
 	"rfs/transport/wire"
 )
 
-// names owns the inodes, with their attributes (attributes.go), and the entries of directories. They have no mirror:
-// the cache has those that were used last. Each command checks everything before it changes anything.
+// names owns the inodes, with their attributes (attributes.go), and the entries of directories. They are not mirrored
+// in memory, but recently used ones are cached. Each command checks everything before it changes anything.
 type names struct {
 	cluster   *cluster
 	queue     *queue
@@ -197,7 +197,7 @@ func (ns *names) create(t *Tx, id rfs.SessionID, op *metapb.Create, pick uint64)
 	return ns.fillNew(t, id, n, op)
 }
 
-// overwrite is create for a file that the session has emptied by itself.
+// overwrite implements a Create for an existing file that the session has emptied locally.
 func (ns *names) overwrite(t *Tx, id rfs.SessionID, op *metapb.Create) *metapb.Response {
 	n := t.readNode(rfs.InodeID(op.GetOver()))
 	if n == nil || !n.IsRegular() || op.OldStripes == nil && !n.hasNoShards() || uint64(n.Parent) != op.GetParent() || op.GetMade() == nil || ns.grants.othersUse(id, n.Inode) {
@@ -220,7 +220,7 @@ func (ns *names) overwrite(t *Tx, id rfs.SessionID, op *metapb.Create) *metapb.R
 	return ns.fillNew(t, id, n, op)
 }
 
-// replaceObject takes all bytes from a file, as its removal would, and gives it the object that its session has
+// replaceObject discards all bytes of a file, as its removal would, and gives it the new object that the session has
 // chosen.
 func (ns *names) replaceObject(t *Tx, n *Inode, op *metapb.Create) {
 	version := n.Shared.Version
@@ -320,7 +320,7 @@ func (ns *names) finishNew(t *Tx, n *Inode, then []*metapb.Command) (reps []*met
 	return reps
 }
 
-// createUnnamed makes a file without name, open, that may get one by link.
+// createUnnamed creates and opens a file without a name. A later link can name it.
 func (ns *names) createUnnamed(t *Tx, id rfs.SessionID, op *metapb.Create, pick uint64) *metapb.Response {
 	d, st := t.readDir(rfs.InodeID(op.GetParent()))
 	switch {
@@ -340,7 +340,7 @@ func (ns *names) createUnnamed(t *Tx, id rfs.SessionID, op *metapb.Create, pick 
 	return rep
 }
 
-// createExisting is create of a name that is there: it opens the file.
+// createExisting handles a Create whose name already exists, by opening that file.
 func (ns *names) createExisting(t *Tx, id rfs.SessionID, op *metapb.Create, p entryPos) *metapb.Response {
 	switch uint32(p.ent.typ) << 12 {
 	case attr.TypeFile:
@@ -474,7 +474,7 @@ func notEmpty(dir *Inode) *metapb.Response {
 	return metapb.Refuse(wire.StatusNotEmpty, "it has snapshots: remove these first (rfs snapshot rm)")
 }
 
-// remove takes the name at p from n.
+// remove unlinks n by deleting its entry at position p in d.
 func (ns *names) remove(t *Tx, d *Inode, p entryPos, n *Inode) {
 	if n.IsDir() {
 		d.Nlink--
@@ -660,8 +660,8 @@ func (t *Tx) touchBoth(d, nd *Inode, gone, come int64) {
 	t.touchDir(nd, come)
 }
 
-// move gives n the new name. An inode that had the name loses it. If the session asks for that, it gets the inode
-// opened.
+// move renames n, replacing the inode old if it is not nil. With attr.RenameHold, the replaced file is opened for the
+// session.
 func (ns *names) move(t *Tx, id rfs.SessionID, d, nd, n, old *Inode, from, to entryPos, op *metapb.Rename) *metapb.Response {
 	flags := attr.RenameFlags(op.GetFlags())
 	switch {

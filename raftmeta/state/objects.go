@@ -18,8 +18,8 @@ import (
 //	each extent of a file
 //	each version of an inode or an extent      these are kept for the snapshots of an account
 //
-// Bytes that only versions refer to count as held by the snapshots of these accounts. An object goes with its last
-// reference, and loose.go frees its parts before that.
+// Bytes that only versions refer to count as held by the snapshots of the versions' accounts. An object is deleted
+// with its last reference. loose.go frees unreferenced parts earlier.
 //
 // An account is charged only for as much of an object as its versions refer to, since the rest may have belonged to
 // another account. A pack mixes files of all accounts that a client writes to, and many versions may refer to the same
@@ -36,7 +36,7 @@ type objects struct {
 // An object is the record of a sealed object, a pack or a piece.
 type object struct {
 	refs    uint32
-	size    int64 // bytes that its file had there
+	size    int64 // bytes that the original file had in the object
 	stored  int64 // an upper bound of those bytes without the holes
 	live    int64 // the bytes that live files refer to
 	layout  rfs.Layout
@@ -49,7 +49,7 @@ type versionHolder struct {
 	account rfs.InodeID
 	refs    uint32
 	sized   bool  // false for a record from before cluster version 7, which is charged all bytes that no live file has
-	bytes   int64 // that the versions refer to, apart from pieces
+	bytes   int64 // bytes that the versions refer to, not counting pieces
 }
 
 // sizedHolder is the bit that stores versionHolder.sized, in the count of references.
@@ -69,7 +69,7 @@ func referenceTo(x attr.Extent) reference {
 	return reference{object: x.Object, bytes: x.Len, in: attr.Range{From: x.At, To: x.At + x.Len}}
 }
 
-// referenceToOwn returns the reference of an inode to so many bytes of its own object.
+// referenceToOwn returns an inode's reference to the given number of bytes in its own object.
 func (n *Inode) referenceToOwn(bytes int64) reference {
 	return reference{object: n.Object(), bytes: bytes, in: attr.Range{To: n.Size}, own: true}
 }

@@ -16,7 +16,7 @@ type tally struct {
 	caches  [attr.CacheNames + 1]int32
 }
 
-// A stance is what a tally knows of one opener.
+// A stance is one opener's contribution to a tally.
 type stance struct {
 	open, uses, writes bool
 	cache              attr.CacheMode
@@ -34,7 +34,7 @@ func (t *tally) add(id rfs.SessionID, s stance, n int32) {
 	}
 }
 
-// cachesMore reports whether some opener has a higher cache mode than that.
+// cachesMore reports whether some opener's cache mode is higher than the given mode.
 func (t *tally) cachesMore(than attr.CacheMode) bool {
 	for _, n := range t.caches[than+1:] {
 		if n > 0 {
@@ -107,8 +107,8 @@ func (g *grants) UsedByAny(these map[rfs.SessionID]struct{}, ino rfs.InodeID) bo
 	return false
 }
 
-// usersAmong yields the openings of the users that are in a set, each with its entry there. It goes through the
-// smaller map.
+// usersAmong yields the open record of each non-idle session that is in set, together with its value in set. It
+// iterates over the smaller of the two maps.
 func usersAmong[T any](opens map[rfs.SessionID]*open, set map[rfs.SessionID]T) iter.Seq2[*open, T] {
 	return func(yield func(*open, T) bool) {
 		if len(set) < len(opens) {

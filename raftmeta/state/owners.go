@@ -10,19 +10,19 @@ import (
 	"rfs/transport/wire"
 )
 
-// Users and groups. Each of them has an account that counts its inodes, wherever these are. The accounts begin with
-// the first quota of any user or group. Inodes that are there by then are counted in steps, which the leader asks for,
-// in the order of their numbers:
+// Users and groups. Each has an account that counts its inodes anywhere in the file system. This accounting starts
+// when the first quota is set for any user or group. Existing inodes are then counted in the order of their numbers,
+// in steps that the leader proposes:
 //
 //	inode   1 ........ counted | counted+1 .........
 //	        in its accounts    | not yet, whatever happens to it
 //
-// So it follows from an inode's number whether the accounts have it, and one pass counts for all users and groups.
+// So an inode's number tells whether it has been counted, and a single pass covers all users and groups.
 
 // owners records how far the inodes have been counted for their users and groups.
 type owners struct {
-	limited uint64      // the Raft index of the last change to such a quota; while it is 0, nothing is counted
-	counted rfs.InodeID // up to this inode
+	limited uint64      // Raft index of the last change to a user or group quota; 0: nothing is counted
+	counted rfs.InodeID // all inodes up to this number have been counted
 }
 
 const allInodes = rfs.InodeID(math.MaxUint64)

@@ -12,8 +12,8 @@ import (
 	"rfs/transport/wire"
 )
 
-// packs owns the records of packs. A record counts the files that have their bytes in the pack, and these bytes. When
-// the last file leaves a pack, the pack is queued for deletion.
+// packs owns the records of packs. A record counts the files in the pack and their bytes. When the last file leaves a
+// pack, the pack is queued for deletion.
 //
 // A session reports all names of a pack before any of these files can leave it (session.PackFiles). So a pack cannot
 // become empty while one of its names is still unreported.
@@ -48,7 +48,7 @@ type packed struct {
 	size int64
 }
 
-// inPack returns n as its pack has to count it.
+// inPack returns the position and size under which n should now be counted in its pack.
 func (n *Inode) inPack() packed {
 	if n.Place.Pack == 0 {
 		return packed{}
@@ -58,12 +58,12 @@ func (n *Inode) inPack() packed {
 
 // pack is the record of a pack.
 type pack struct {
-	files       uint32      // that have their bytes in it
-	live, size  int64       // bytes of these files, and of all that were ever in it
+	files       uint32      // files currently in the pack
+	live, size  int64       // bytes of the current files, and of all files that were ever in the pack
 	first, last rfs.InodeID // the range of the files' inode numbers; first is 0 once clones share bytes in the pack
 	since       int64       // when it became sparse or the last rewrite began, in Unix ns; 0 if it is not sparse
 	next        rfs.InodeID // the new pack of an attempt under way; 0: none
-	layout      rfs.Layout  // of both; only the first stripe has bytes
+	layout      rfs.Layout  // shared by this pack and next; only the first stripe has bytes
 }
 
 // isSparse reports whether a pack is under half full, and a rewrite would free at least a block. A pack whose bytes
@@ -118,8 +118,8 @@ func sparseKey(half byte, x *pack, id rfs.InodeID) key {
 	return keyOf(half, kSparse).u64(uint64(x.since)).ino(id)
 }
 
-// putPack stores a pack, or drops it if nothing refers to it. since is when it becomes sparse, if it does. One that
-// extents or versions refer to is not rewritten.
+// putPack stores a pack, or drops it if nothing refers to it. If the pack is sparse, since is recorded as the time at
+// which it became so. A pack that extents or versions refer to is not listed for a rewrite.
 func (ps *packs) putPack(t *Tx, id rfs.InodeID, x *pack, since int64) {
 	was, pinned := x.since != 0, ps.objects.read(t, id) != nil
 	if was {
@@ -188,7 +188,7 @@ func (ps *packs) repack(t *Tx, op *metapb.Repack) *metapb.Response {
 	id, next := rfs.InodeID(op.GetPack()), rfs.InodeID(op.GetNext())
 	x := t.readPack(id)
 	switch {
-	case x == nil || next != 0 && next != x.next || next == 0 && x.since == 0: // it went, or another attempt has begun
+	case x == nil || next != 0 && next != x.next || next == 0 && x.since == 0: // gone, not sparse, or superseded
 		return metapb.Refused(wire.StatusStale)
 	case next != 0:
 		x.next = 0
@@ -203,7 +203,7 @@ func (ps *packs) repack(t *Tx, op *metapb.Repack) *metapb.Response {
 		x.next = attr.PackOf(rfs.InodeID(ps.cluster.newInodes(1)))
 	}
 	ps.putPack(t, id, x, t.now)
-	if pinned { // the old pack could not go
+	if pinned { // a cached file would keep the old pack alive
 		return metapb.Refused(wire.StatusWouldBlock)
 	}
 	return &metapb.Response{Offset: int64(x.next)}

@@ -14,34 +14,35 @@ import (
 // which may be nil. The pairs come in the order of their keys: first the counters and what is shared, then the
 // entries, the inodes, the open files, and the rest.
 type Pairs struct {
-	// Counters gets the number that the next inode has, and how many inodes there are.
+	// Counters receives the next inode number to allocate, and the number of inodes.
 	Counters func(next rfs.InodeID, inodes uint64) error
 	Entry    func(e Entry) error
 	Inode    func(n *Inode) error
 	// Ghost gets the names in the trash, by their directories.
 	Ghost func(g Ghost) error
-	// Open gets an inode that a session has open, or had when it ended, and directories that are being removed.
+	// Open receives the inodes that a session has open, or had open when it ended, and the directories that are being
+	// removed.
 	Open func(ino rfs.InodeID) error
-	// Unnamed gets inode numbers that may have shards on the targets, although there are no such inodes: sessions have
-	// them reserved, or they were removed lately.
+	// Unnamed receives numbers that have no inode but may have shards on the targets: numbers reserved by sessions,
+	// packs, and recently removed inodes.
 	Unnamed func(r attr.InodeRange) error
-	// Record gets how many references the record of a sealed object counts: first those of files, with the account 0,
-	// and then those of the versions of each account.
+	// Record receives the reference counts in the record of a sealed object: first the count for live files, with
+	// account 0, and then the count for each account's versions.
 	Record func(object, account rfs.InodeID, refs int64) error
-	// Reference gets the references of versions, then the extents of files by their inodes, and with each inode its
-	// own object, if that has another number.
+	// Reference receives first the references of versions, and then the extents of files in inode order. It also
+	// receives each inode's own object, if its number differs from the inode number.
 	Reference func(r Reference) error
 
-	tags map[uint64]uint32 // of the snapshots that can be read, by their indexes
+	tags map[uint64]uint32 // tags of the readable snapshots, by Raft index
 }
 
 // A Reference says that a file has bytes in an object or a pack.
 type Reference struct {
 	attr.Extent
-	// File has the tag of a snapshot if the reference is a version's (attr.InSnapshot). It is 0 if that snapshot
-	// cannot be read.
+	// File is the referring inode. For a version it carries the snapshot's tag (attr.InSnapshot), or is 0 if that
+	// snapshot is not readable.
 	File    rfs.InodeID
-	Account rfs.InodeID // that keeps the version; 0: the reference is no version's
+	Account rfs.InodeID // the account that keeps the version; 0 for a live file
 	// Own says that the object is the file's own. The extent then spans the file, and Whole says that targets must
 	// have some of it.
 	Own bool
@@ -57,7 +58,7 @@ type Entry struct {
 // A Ghost is a name in the trash. Dir is the Origin of its directory.
 type Ghost struct{ Dir, Inode rfs.InodeID }
 
-// Origin returns the first number of a directory, which gets a new one each time that it comes back from the trash.
+// Origin returns the original inode number of a directory. Each restore from the trash gives a directory a new number.
 func (n *Inode) Origin() rfs.InodeID { return n.origin() }
 
 // Written reports whether a client may have sent bytes of the file to targets.

@@ -28,7 +28,7 @@ type pauses struct {
 	grants *grants
 
 	all      map[rfs.InodeID]*metapb.Pause // by file or account
-	accounts int                           // how many are of accounts
+	accounts int                           // number of paused accounts
 }
 
 func (ps *pauses) load(r reader) error {
@@ -92,8 +92,8 @@ func (ps *pauses) over(n *Inode) *metapb.Pause {
 	return ps.all[home(n.Account)]
 }
 
-// inTheWay returns the pause that a command has to wait for, or nil. A command waits if it would add a writer to what
-// is paused, also by moving a file there that is being written.
+// inTheWay returns the pause that a command has to wait for, or nil. A command waits if it could add a writer to a
+// paused file or account. That includes moving a file into the account, because the file may be open for writing.
 func (ps *pauses) inTheWay(t *Tx, cmd *metapb.Command) *metapb.Pause {
 	if len(ps.all) == 0 {
 		return nil
@@ -152,7 +152,7 @@ func (o *open) writes() bool {
 	return o != nil && o.writers > 0 && !o.idle && o.cache != attr.CacheNames
 }
 
-// Waits reports whether a command that has met the pause of a file or account would meet it again.
+// Waits reports whether a command that was blocked by the pause of a file or account would still be blocked.
 func (ps *pauses) Waits(cmd *metapb.Command, object rfs.InodeID) bool {
 	ps.mu.RLock()
 	defer ps.mu.RUnlock()
@@ -167,7 +167,7 @@ type Drain struct {
 	Dead          bool                    // a writer has died, and the size of its file is not known yet
 }
 
-// IsOver reports whether nobody is left.
+// IsOver reports whether the pause has nothing left to wait for.
 func (d *Drain) IsOver() bool { return len(d.Names)+len(d.Writes) == 0 && !d.Dead }
 
 // Homes caches the accounts of inodes between calls of Drains, until another pause begins. That is safe because no

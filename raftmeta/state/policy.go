@@ -16,10 +16,10 @@ import (
 // policies owns the admin's policies (policy.proto). A policy binds all requests but the admin's: those of users
 // through any mount, and those of programs with a client's key.
 //
-// An account takes the bounds that it lacks from the root, and not from the accounts between. So an owner cannot shed
-// a bound by moving a directory.
+// An account inherits unset bounds directly from the root, not from intermediate accounts. So an owner cannot escape a
+// bound by moving a directory.
 //
-// Protection closes each way by which such a request could end snapshots or ghosts:
+// Protection blocks every way in which such a request could destroy snapshots or ghosts:
 //
 //	RemoveSnapshot, Forget                 are refused, but for the snapshot of a user's stage-out
 //	a shorter schedule, bound or keep      is refused, and so is a new trash further in
@@ -28,7 +28,7 @@ import (
 //	removing the directory                 is refused, also in a Batch
 //	moving it into a space that will end   is refused, like each move into another account
 type policies struct {
-	stored Policies // a change replaces the map and the policy, so that readers may keep both
+	stored Policies // copied on write, both the map and each policy, so that readers may keep them
 }
 
 // Policies has the policies that are set, by account.
@@ -41,7 +41,7 @@ const (
 	longestFlushInterval = time.Minute
 )
 
-// Of returns all that applies to an account. The caller must not change it.
+// Of returns the effective policy of an account, including inherited values. The caller must not change it.
 func (ps Policies) Of(account rfs.InodeID) *metapb.Policy {
 	var none metapb.Policy
 	own, root := cmp.Or(ps[account], &none), cmp.Or(ps[rfs.RootInode], &none)
@@ -101,7 +101,7 @@ func badPolicy(account rfs.InodeID, p *metapb.Policy) *metapb.Response {
 	return cmp.Or(badTime(p.GetInterval()), badTime(p.GetGrace()))
 }
 
-// put replaces the policy of an account. A nil or empty one ends it.
+// put replaces the policy of an account. A nil or empty policy deletes it.
 func (ps *policies) put(t *Tx, account rfs.InodeID, p *metapb.Policy) {
 	if p == nil && ps.stored[account] == nil {
 		return
@@ -118,7 +118,8 @@ func (ps *policies) put(t *Tx, account rfs.InodeID, p *metapb.Policy) {
 
 func (ps *policies) protects(account rfs.InodeID) bool { return ps.stored[account].GetProtect() }
 
-// adminsOnly refuses a command that only an admin may give in a directory. Forget is judged for each ghost.
+// adminsOnly returns a refusal if only an admin may run the command in this directory. Forget is checked separately
+// for each ghost.
 func (s *Machine) adminsOnly(t *Tx, dir *Inode, cmd *metapb.SubtreeCommand) *metapb.Response {
 	protected := s.policies.protects(dir.Inode)
 	switch cmd.GetOp().(type) {
@@ -140,7 +141,7 @@ func (s *Machine) adminsOnly(t *Tx, dir *Inode, cmd *metapb.SubtreeCommand) *met
 const StageOutPrefix = "stage-out-"
 
 // isTemporary reports whether a snapshot is a user's snapshot for a stage-out, which protection does not cover.
-// Snapshots cannot be renamed, so only its maker can have chosen that.
+// Snapshots cannot be renamed, so only a snapshot's creator can opt out of protection this way.
 func isTemporary(s *metapb.Snapshot) bool {
 	return strings.HasPrefix(string(s.GetName()), StageOutPrefix) && s.User != nil
 }

@@ -8,8 +8,8 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// maxAssigned bounds the positions that a command assigns, so that its entry has a few MiB at most. Apply assigns
-// those of a larger pool.
+// maxAssigned bounds the slot positions that AssignSlots writes into a command, which limits the log entry to a few
+// MiB. For a larger pool, Apply chooses the targets itself.
 const maxAssigned = 1 << 20
 
 // AssignSlots chooses the targets for the slots of a new pool, and writes them into the command, so that Apply only
@@ -22,7 +22,7 @@ func (c *cluster) AssignSlots(op *metapb.CreatePool) {
 	}
 	next, id, err := addPool(m, op)
 	if err != nil {
-		return // Apply says why
+		return // Apply will report the error
 	}
 	p := next.Pool(rfs.PoolID(id))
 	if len(p.Slots)*p.Scheme.Width() > maxAssigned {

@@ -95,7 +95,7 @@ func (pb *publisher) publish(t *Tx, id rfs.SessionID, op *metapb.Publish, pick u
 	for i, f := range op.GetFiles() {
 		one := pb.publishOne(t, op, f, pick+uint64(i))
 		if one.GetDelegated() != 0 {
-			if i == 0 { // the command comes again after the recall
+			if i == 0 { // the command is retried after the recall
 				return one
 			}
 			one = metapb.Refused(wire.StatusStale)
@@ -111,10 +111,10 @@ func (pb *publisher) publish(t *Tx, id rfs.SessionID, op *metapb.Publish, pick u
 	return rep
 }
 
-// A destination is the last directory of a path that exists, and the names below it.
+// A destination is the deepest existing directory on a path, plus the remaining path components.
 type destination struct {
 	dir   *Inode
-	names [][]byte       // the last one is empty if the path is a directory's
+	names [][]byte       // the last is empty if the path names a directory
 	old   *Inode         // the file that has the name now, or nil
 	kept  *permit.Access // the access that the new file takes over from old, or nil
 }
@@ -178,8 +178,8 @@ func checkPublished(op *metapb.Publish, f *metapb.Published, names [][]byte) wir
 	return st
 }
 
-// find follows a path as far as it exists. The leader has recalled only the first directory, and the asker forgets
-// only its name there. So the path must pass no other directory that is delegated.
+// find follows a path as far as it exists. The leader has recalled only the first directory, and the client
+// invalidates only the name in that directory. So the path must not pass through any other delegated directory.
 func (pb *publisher) find(t *Tx, v visitor, top rfs.InodeID, to *destination) *metapb.Response {
 	if to.dir, _ = t.readDir(top); to.dir == nil {
 		return metapb.Refused(wire.StatusStale)
@@ -210,7 +210,8 @@ func (pb *publisher) find(t *Tx, v visitor, top rfs.InodeID, to *destination) *m
 	}
 }
 
-// mayReplace checks the caller's permissions as Linux does for a rename, and the condition of the file.
+// mayReplace checks the caller's permissions as Linux does for a rename, and the request's precondition on the file to
+// be replaced.
 func (pb *publisher) mayReplace(t *Tx, v visitor, f *metapb.Published, to *destination) *metapb.Response {
 	old, want := to.old, rfs.InodeID(f.GetReplaces())
 	switch {
@@ -278,7 +279,7 @@ func (pb *publisher) keepAccess(t *Tx, v visitor, f *metapb.Published, to *desti
 	return pb.accounts.mayGive(t, n, &metapb.Setattr{Uid: &to.kept.UID, Gid: &to.kept.GID})
 }
 
-// fileOf returns the inode that gets the name. It makes one for bytes in the pack.
+// fileOf returns the inode that will get the name. Unless the request names an existing inode, fileOf creates it.
 func (pb *publisher) fileOf(t *Tx, v visitor, op *metapb.Publish, f *metapb.Published, dir *Inode, pick uint64) (*Inode, *metapb.Response) {
 	if f.GetInode() != 0 {
 		return t.readNode(rfs.InodeID(f.GetInode())), nil
@@ -321,7 +322,7 @@ func (pb *publisher) name(t *Tx, n *Inode, f *metapb.Published, to *destination)
 	return rep
 }
 
-// putXattrs stores an inode with more extended attributes.
+// putXattrs adds extended attributes to an inode, and stores the inode.
 func (t *Tx) putXattrs(n *Inode, all []*metapb.Xattr) {
 	n.plain = n.plain && len(all) == 0
 	t.putNode(n)

@@ -11,7 +11,7 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// queue owns the removed inodes whose shards are still to be deleted, and how far each target has come with them.
+// queue owns the queue of removed inodes whose shards are still to be deleted, and each target's position in it.
 type queue struct {
 	*store
 	cluster *cluster
@@ -31,9 +31,9 @@ func (q *queue) loadCursor(k, v []byte) (err error) {
 	return err
 }
 
-// Queued returns the removed inodes that follow the entry number at, about most of them, and the number of the last
-// entry. Among the reserved numbers of a dead session it skips packs that are in use, since the session may have
-// reported the first files of a pack.
+// Queued returns the removed inodes after entry number at, and the number of the last entry that it read. most is a
+// soft limit on the inodes. Within the reserved numbers of a dead session it skips packs that are in use, because the
+// session may have reported the first files of a pack.
 func (q *queue) Queued(at uint64, most int) (out []Purge, last uint64, err error) {
 	v := q.View()
 	defer v.Close()
@@ -99,7 +99,8 @@ func (q *queue) again(t *Tx, ids ...rfs.TargetID) {
 	t.effects.Queued = t.effects.Queued || q.length > 0
 }
 
-// followMap drops the cursors of the targets that only the old map has, and the inodes that waited for these alone.
+// followMap drops the cursors of targets that were removed from the map, and the inodes that were waiting only for
+// those targets.
 func (q *queue) followMap(t *Tx, old *placement.Map) {
 	for i := range old.Targets {
 		if id := old.Targets[i].ID; q.cluster.cmap.Target(id) == nil {
@@ -122,15 +123,16 @@ func (q *queue) passedByAll() uint64 {
 	return passed
 }
 
-// HasPurged reports whether a Purged without cursors drops more of the queue.
+// HasPurged reports whether the queue still has entries that all targets have passed. A Purged without cursors drops
+// them.
 func (q *queue) HasPurged() bool {
 	q.mu.RLock()
 	defer q.mu.RUnlock()
 	return q.length > 0 && q.passedByAll() > q.purgedUpTo
 }
 
-// dropStep is how many queued inodes a command drops: it takes some milliseconds. The leader sends a command for the
-// next.
+// dropStep is how many queued inodes one command drops, which takes a few milliseconds. The leader sends further
+// commands for the rest.
 const dropStep = 4096
 
 // dropPurged drops queued inodes that every target of the map has passed.
@@ -184,11 +186,11 @@ func (q *queue) add(t *Tx, p *Purge) {
 	t.effects.Queued = true
 }
 
-// addUnknown queues inode numbers whose files the service never heard of, and the packs that end with them. The
+// addUnknown queues inode numbers whose files the service never heard of, and the pack numbers derived from them. The
 // cleaner deletes their bytes.
 func (q *queue) addUnknown(t *Tx, x attr.InodeRange) {
 	all := []attr.InodeRange{x}
-	last := attr.PackOf(rfs.InodeID(x.End - 1)) // other files may be in it if the service refused its last one
+	last := attr.PackOf(rfs.InodeID(x.End - 1)) // still in use if the service refused only its last file
 	if q.cluster.has(placement.Version2) && t.read(keyOf(t.half, kPack).ino(last)) == nil {
 		all = append(all, attr.PacksOf(x))
 	}

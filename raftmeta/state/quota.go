@@ -12,7 +12,7 @@ import (
 	"rfs/transport/wire"
 )
 
-// accounts owns the quotas: their limits, what counts for them, and what sessions have reserved (reserve.go).
+// accounts owns the quotas: their limits, their usage, and the sessions' reservations (reserve.go).
 //
 // A directory with a quota is the root of an account, whose number is the directory's inode. Each inode names the
 // account that counts it, and inherits that from its directory. Trees with accounts of their own do not count for the
@@ -36,10 +36,10 @@ type accounts struct {
 	byID      map[rfs.InodeID]*account
 	cut       map[rfs.InodeID]int64 // files whose writers may not have heard of truncations, with the size before
 	uncounted map[rfs.InodeID]uncounted
-	toCount   []rfs.InodeID // uncounted directories, and some that were
+	toCount   []rfs.InodeID // uncounted directories, plus stale entries
 	owners    owners
 
-	// The batch has changed these, and flush stores them.
+	// The accounts and reservations that the batch has changed, which flush stores.
 	changed         map[rfs.InodeID]struct{}
 	changedReserved map[reservation]struct{}
 }
@@ -52,10 +52,10 @@ func (ac *accounts) load(r reader) error {
 		loader{kReserved, ac.loadReserved}, loader{kCut, ac.loadCut})
 }
 
-// account is what has a quota: a tree whose inodes are counted, a user or a group.
+// account holds the limit and usage of a directory tree, a user or a group.
 type account struct {
 	limit, used attr.Quota
-	reserved    map[rfs.SessionID]attr.Quota // under keys of their own
+	reserved    map[rfs.SessionID]attr.Quota // stored under separate keys
 }
 
 func (a *account) encode() []byte {
@@ -71,7 +71,7 @@ func (ac *accounts) loadAccount(k, v []byte) error {
 
 // uncounted is a directory whose entries past a cookie may be in another account than the directory itself.
 type uncounted struct {
-	account rfs.InodeID // of the directory, when it was noted
+	account rfs.InodeID // the directory's account when it was listed as uncounted
 	cookie  uint64
 }
 
@@ -117,7 +117,8 @@ func (n *Inode) Counts() attr.Quota {
 	return n.Attr.Counts()
 }
 
-// countAgain is called when a program opens a file. One that a rename has replaced counts again from then on.
+// countAgain is called when a program opens a file. If a rename had replaced the file, it counts toward the quotas
+// again.
 func (ac *accounts) countAgain(t *Tx, n *Inode) {
 	if !n.replaced {
 		return
@@ -147,9 +148,8 @@ func (ac *accounts) addUsed(id rfs.InodeID, q attr.Quota) {
 	}
 }
 
-// flush stores the accounts and reservations that the batch has changed. It deletes a directory's account when that
-// counts no inode, not even the directory. It deletes the account of a user or group when that has neither inodes nor
-// a limit.
+// flush stores the accounts and reservations that the batch has changed. A directory's account is deleted once it
+// counts no inodes, not even the directory. A user or group account is deleted once it has neither inodes nor a limit.
 func (ac *accounts) flush(t *Tx) {
 	for id := range ac.changed {
 		a := ac.byID[id]
@@ -197,7 +197,7 @@ func (ac *accounts) refuse(id rfs.InodeID, format string, args ...any) *metapb.R
 	return no
 }
 
-// allowsNew refuses a new inode in dir that would pass a limit.
+// allowsNew refuses a new inode in dir that would exceed a limit.
 func (ac *accounts) allowsNew(t *Tx, dir *Inode, op attr.Creation) *metapb.Response {
 	for _, id := range attr.AccountsOfNew(&dir.Attr, op) {
 		if no := ac.allows(t, id, attr.Quota{Files: 1}); no != nil {
@@ -226,7 +226,7 @@ func (ac *accounts) mayMove(t *Tx, n, from, to *Inode) *metapb.Response {
 	return ac.allows(t, to.Account, n.Counts())
 }
 
-// keptAccount refuses to take an inode out of the account whose snapshots have it.
+// keptAccount returns the refusal for moving an inode out of an account whose snapshots contain it.
 func keptAccount(n *Inode) *metapb.Response {
 	return metapb.Refuse(wire.StatusCrossDevice, "%v is in a snapshot, and the new place has another quota: copy it", n.Inode)
 }
@@ -328,7 +328,7 @@ func (ac *accounts) setQuota(t *Tx, op *metapb.SetQuota) *metapb.Response {
 	return &metapb.Response{}
 }
 
-// open sets the limits of a directory's account, which begins if there is none. The caller stores d.
+// open sets the limits of a directory's account, and creates the account if necessary. The caller stores d.
 func (ac *accounts) open(t *Tx, d *Inode, limit attr.Quota) {
 	ac.byID[d.Inode] = cmp.Or(ac.byID[d.Inode], new(account))
 	ac.byID[d.Inode].limit = limit
@@ -389,8 +389,8 @@ func (ac *accounts) countDirs(t *Tx, op *metapb.CountStep) *metapb.Response {
 	return &metapb.Response{}
 }
 
-// Uncounted returns the next step of the counting, nil if all is counted. It has some of the directories whose entries
-// are still to be counted: first those that were found last, so that their number stays small.
+// Uncounted returns the next CountStep, or nil if everything is counted. The step lists the most recently found
+// uncounted directories first. This depth-first order keeps their number small.
 func (ac *accounts) Uncounted(most int) *metapb.CountStep {
 	ac.mu.Lock()
 	defer ac.mu.Unlock()

@@ -132,8 +132,8 @@ func (s *Machine) read(id rfs.SessionID, q *metapb.Query) (*metapb.Response, err
 	}
 }
 
-// renew puts newer attributes into an answer that was read from the disk. A writer may have closed its file meanwhile,
-// and then nothing marks the old attributes as old. mu is held.
+// renew refreshes the attributes in an answer that was read from disk without the lock. A writer may have closed its
+// file meanwhile, in which case nothing would mark the old attributes as stale. mu is held.
 func (st *store) renew(rep *metapb.Response) {
 	newest := func(a *metapb.Attr) *metapb.Attr {
 		// Recent changes are in the cache.

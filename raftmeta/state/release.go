@@ -16,11 +16,11 @@ import (
 //
 //	EndSession -> leftover -> Close, Close, ... -> gone
 //
-// Meanwhile nobody takes a leftover for a client that lives. Its locks block nothing: queries leave them out, and the
-// next command on the locks of the file drops them. Its open files count as open. An open of such a file waits for the
-// release, as for any cache that is to be lowered, and then for the file's size.
+// Meanwhile a leftover is never treated as a live client. Its locks block nothing: queries omit them, and the next
+// lock command on the file drops them. Its open files still count as open. Another open of such a file waits for the
+// release, as it would for a recall, and then for the recovery of the file's size.
 
-// ReleaseStep is how many openings and locked files a command releases. They take some milliseconds.
+// ReleaseStep is how many open and locked files one command releases, which takes a few milliseconds.
 const ReleaseStep = 128
 
 // releaseOrLeave releases all opens and locks of a session if their number is within the budget. Otherwise it makes
@@ -42,9 +42,9 @@ func (ns *names) releaseOrLeave(t *Tx, id rfs.SessionID, l *session, budget int)
 	return budget
 }
 
-// keepGrants is called before a session becomes a leftover. On each file where it has locks or waits, and where
-// requests are waiting, it drops the locks of earlier leftovers. Waiters have already been told of the grants that
-// this causes, so no other request may overtake them.
+// keepGrants is called before a session becomes a leftover. It drops the locks of earlier leftovers on each file that
+// has waiting requests and that this session has locked or is waiting to lock. Waiters have already been told of the
+// resulting grants, so no other request may overtake them.
 func (fl *fileLocks) keepGrants(t *Tx, ends *session) {
 	if len(fl.sessions.leftovers) == 0 {
 		return
@@ -64,7 +64,7 @@ func (ns *names) closeEnded(t *Tx, id rfs.SessionID, l *session, ino rfs.InodeID
 		if ns.cluster.has(placement.Version7) {
 			t.noteContent(n)
 		}
-		// Its bytes may have changed, and clients that have some of them go by Attr.Change or Attr.Content.
+		// The bytes may have changed. Clients that cache them detect this by Attr.Change or Attr.Content.
 		t.putNode(n)
 	}
 	if n := t.readNode(ino); l.died && o.writers > 0 && !o.idle && n != nil && n.Nlink+n.ext.ghosts > 0 && n.IsRegular() {
@@ -103,7 +103,8 @@ func (fl *fileLocks) unlockLeftovers(t *Tx, ino rfs.InodeID) {
 	}
 }
 
-// of returns the locks of a file as they are once the leftovers' are dropped, or nil. Nobody may change them.
+// of returns a file's lock table as it will be once the leftovers' locks are dropped, or nil. The caller must not
+// change it.
 func (fl *fileLocks) of(ino rfs.InodeID) *lockTable {
 	lt := fl.tables[ino]
 	left := func(id rfs.SessionID) bool { return fl.sessions.leftovers[id] != nil }

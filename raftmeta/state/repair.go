@@ -10,9 +10,9 @@ import (
 	"rfs/transport/wire"
 )
 
-// repair corrects what a check of the whole state has found. The command carries the right counts, because computing
-// them takes all entries, which no command can read. They are valid if the inode is unchanged since the check, since
-// each change of its names also changes the inode.
+// repair corrects a problem found by a check of the whole state. The command carries the correct counts, because
+// computing them requires reading all entries, which is too much for a command. The counts are valid if the inode is
+// unchanged since the check, because every change to its names also changes the inode.
 func (ns *names) repair(t *Tx, op *metapb.Repair) *metapb.Response {
 	ns.cluster.counters.Inodes += uint64(op.GetInodes()) // may be negative
 	if op.GetInode() == 0 {
@@ -21,7 +21,7 @@ func (ns *names) repair(t *Tx, op *metapb.Repair) *metapb.Response {
 	n := t.readAnyNode(rfs.InodeID(op.GetInode()))
 	switch {
 	case op.GetGhosts() && (n != nil || !t.hasGhosts(rfs.InodeID(op.GetInode()))):
-		return &metapb.Response{} // they have expired since the check
+		return &metapb.Response{} // the ghosts have expired since the check
 	case op.GetGhosts():
 		return ns.adoptGhosts(t, op)
 	case n == nil && op.GetDir() != 0:
@@ -56,7 +56,7 @@ func (ns *names) repair(t *Tx, op *metapb.Repair) *metapb.Response {
 	return &metapb.Response{}
 }
 
-// adoptGhosts makes a directory that has the ghosts of one that is gone.
+// adoptGhosts creates a directory that takes over the ghosts of a directory that no longer exists.
 func (ns *names) adoptGhosts(t *Tx, op *metapb.Repair) *metapb.Response {
 	rep := ns.mknod(t, 0, &metapb.Mknod{Parent: op.GetDir(), Name: op.GetName(), Mode: attr.TypeDir | 0o700}, 0)
 	if n := t.readNode(rfs.InodeID(rep.GetAttr().GetInode())); n != nil {
@@ -66,8 +66,8 @@ func (ns *names) adoptGhosts(t *Tx, op *metapb.Repair) *metapb.Response {
 	return rep
 }
 
-// repairName repairs a name whose inode does not exist. If targets have data of it, it gets a new inode, and else it
-// is removed.
+// repairName repairs an entry whose inode does not exist. If the targets have data for the inode, it is recreated.
+// Otherwise the entry is removed.
 func (ns *names) repairName(t *Tx, op *metapb.Repair) *metapb.Response {
 	d, st := t.readDir(rfs.InodeID(op.GetDir()))
 	if st != wire.StatusOK {

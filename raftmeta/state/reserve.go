@@ -12,17 +12,17 @@ import (
 	"rfs/transport/wire"
 )
 
-// A session reports late what it writes, and which files it makes in delegated directories. If an account has a limit,
-// the session therefore reserves bytes and files first, and its reports use the reservation up.
+// A session reports its writes, and the files that it creates in delegated directories, only after the fact. So if an
+// account has a limit, the session first reserves bytes and files, and its reports then use up the reservation.
 //
-// Since version 3 a limit of files is exact (filelimit.go). Other limits may be passed by attr.Slack for each session
-// that has reserved something:
+// Since version 3 a limit on files is exact (filelimit.go). Other limits may be exceeded by attr.Slack for each
+// session that holds a reservation:
 //
 //	used + sum of reserved <= limit + sessions * Slack
 //
-// So sessions with little do not wait for those that have reserved much. The reservation of a session that died counts
-// until the sizes of its files are known. Since version 6 the commands that add bytes without a reservation, such as
-// Publish and Rename, keep to this rule, too.
+// So a session that needs little does not wait for sessions with large reservations. The reservation of a dead session
+// counts until the sizes of its files are known. Since version 6, commands that add bytes without a reservation, such
+// as Publish and Rename, obey this rule too.
 
 // reservation names what a session has reserved in an account.
 type reservation struct {
@@ -132,7 +132,7 @@ func (ac *accounts) reserve(t *Tx, id rfs.SessionID, op *metapb.Reserve) *metapb
 	return &metapb.Response{Reserved: attr.QuotaToPB(q)}
 }
 
-// Reservers returns the sessions that have got a reservation in an account, and what counts there.
+// Reservers returns the sessions that hold a reservation in an account, and the account's usage.
 func (ac *accounts) Reservers(id rfs.InodeID) (sessions []rfs.SessionID, used attr.Quota) {
 	ac.mu.RLock()
 	defer ac.mu.RUnlock()
@@ -156,8 +156,8 @@ func (ac *accounts) held(q attr.Quota) attr.Quota {
 	return q
 }
 
-// beyondSlack returns by how many bytes the reservations of an account exceed the slack of their sessions. These have
-// been written, or are about to be.
+// beyondSlack returns by how many bytes an account's reservations exceed the slack of their sessions. The excess bytes
+// have been written, or are about to be.
 func (ac *accounts) beyondSlack(a *account) (sum int64) {
 	if !ac.cluster.has(placement.Version6) {
 		return 0

@@ -23,15 +23,15 @@ import (
 type scanner struct {
 	visitor
 	op     *metapb.Scan
-	globs  []exclude.Glob // the names of its filter
+	globs  []exclude.Glob // the name patterns of the filter
 	rep    *metapb.SubtreeReply
 	budget int  // bytes that the page has left
 	attrs  bool // the inodes of all names are needed, not only of directories
 
 	keys, inodes *pebble.Iterator
 	levels       []*level
-	path         []byte // of the name that is looked at
-	top          int    // path has the directory of the query before this offset
+	path         []byte // path of the current name
+	top          int    // path[:top] is the path of the query's directory
 	last         []byte // the path that was found last
 	sums         map[uint32]*metapb.Sum
 	resumes      int64 // when a pause of the purge ends
@@ -41,8 +41,8 @@ type scanner struct {
 // A level is a directory on the way down.
 type level struct {
 	batch []item // the next names
-	at    *item  // the one that is looked at
-	names []byte // their memory
+	at    *item  // the current item
+	names []byte // backing storage for the names in batch
 	nodes []Inode
 	order []int32 // the indexes in batch of the items whose inodes are read, sorted by inode number
 }
@@ -51,19 +51,19 @@ type level struct {
 type item struct {
 	cookie, number uint64 // as in metapb.Position
 	ino            rfs.InodeID
-	typ            uint32 // 0: a ghost, whose type only its inode has
+	typ            uint32 // 0 for a ghost, whose type is stored only in its inode
 	name           []byte
 	node           *Inode // nil: not read
-	wanted         bool   // as far as the name and the type tell
-	time           int64  // of a ghost
+	wanted         bool   // the name and the type pass the filter
+	time           int64  // when a ghost's name was removed
 	removal
 }
 
 const (
 	// scanStep is how many names a page looks at. They take some 20 ms.
 	scanStep = 1 << 14
-	// scanBatch is how many names are read before their inodes. The store finds these fastest in the order of their
-	// numbers.
+	// scanBatch is how many names are read before their inodes are fetched. Batching lets the store read the inodes in
+	// numerical order, which is fastest.
 	scanBatch = 2048
 	// maxTimes bounds Sums.times.
 	maxTimes = 64
@@ -130,7 +130,7 @@ func (s *scanner) walk(dir *Inode, depth int, resume []*metapb.Position, rules [
 		resume = resume[1:]
 	}
 	most := scanBatch
-	if len(resume) > 0 { // the page may end in the first directories here
+	if len(resume) > 0 { // start small: the page may fill up within the first subdirectories
 		most = 4
 	}
 	for more := true; more; resume, most = nil, min(2*most, scanBatch) {
@@ -160,7 +160,7 @@ func (s *scanner) walk(dir *Inode, depth int, resume []*metapb.Position, rules [
 	return nil
 }
 
-// step looks at a name, unless an earlier page has, and goes into it if it is a directory.
+// step visits a name, unless an earlier page already did, and descends into it if it is a directory.
 func (s *scanner) step(dir *Inode, x *item, depth int, resume []*metapb.Position, rules []scope) error {
 	rules = s.notSparing(rules, x.node != nil && x.node.IsDir())
 	if x.wanted && len(resume) == 0 && (x.number == 0 || s.seesGhost(dir, x.node)) {
@@ -197,12 +197,13 @@ func (s *scanner) enters(dir *Inode, depth int, first bool) bool {
 	return false
 }
 
-// isFull reports whether the page ends. The next path is at most a name longer than this one.
+// isFull reports whether the page should end. The next path is at most one component longer than the current path.
 func (s *scanner) isFull() bool {
 	return s.budget <= 0 || s.budget < len(s.path) && len(s.rep.Found) > 0 || s.rep.Scanned >= scanStep
 }
 
-// stop ends the page after the name at a depth, or at the beginning of the directory that it names.
+// stop ends the page and sets its cursor to just after the current name at depth. If inside is true, the cursor points
+// to the start of that subdirectory instead.
 func (s *scanner) stop(depth int, inside bool) error {
 	c := &metapb.ScanCursor{}
 	for _, l := range s.levels[:depth+1] {
@@ -215,8 +216,8 @@ func (s *scanner) stop(depth int, inside bool) error {
 	return errPageFull
 }
 
-// read fills a level with up to most names after from, or from that one on, and reads the inodes that are needed. It
-// reports whether more may follow.
+// read fills a level with up to most names that follow from, or that start with from if including is true. It also
+// reads the inodes that are needed, and reports whether more names may follow.
 func (s *scanner) read(l *level, dir *Inode, depth int, from item, including bool, most int) (more bool, err error) {
 	l.batch, l.names = l.batch[:0], l.names[:0]
 	first, end := uint64(0), ^uint64(0)
@@ -258,7 +259,7 @@ func (s *scanner) read(l *level, dir *Inode, depth int, from item, including boo
 	return len(l.batch) == most, s.readNodes(l)
 }
 
-// each is reader.scan for the keys from one on and below another, with the scanner's iterator.
+// each is like reader.scan for the keys in [from, end), but reuses the scanner's iterator.
 func (s *scanner) each(from, end key, f func(k, v []byte) (bool, error)) error {
 	if bytes.Compare(from, end) >= 0 {
 		return nil

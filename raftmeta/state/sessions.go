@@ -11,8 +11,8 @@ import (
 	"rfs/transport/wire"
 )
 
-// sessions owns the sessions of clients: those that live, the inode numbers that are reserved for them, the leftovers
-// of ended ones (release.go), and the list of the last ends.
+// sessions owns the clients' sessions: the live sessions with their reserved inode numbers, the leftovers of ended
+// sessions (release.go), and the list of recently ended sessions.
 type sessions struct {
 	*store
 	cluster *cluster
@@ -20,8 +20,8 @@ type sessions struct {
 
 	live       map[rfs.SessionID]*session
 	leftovers  map[rfs.SessionID]*session // ended, with files still to be released
-	ended      map[uint32]rfs.SessionID   // by number, the last maxEnded
-	fenceBelow uint32                     // the ends of all sessions that died have numbers below this one
+	ended      map[uint32]rfs.SessionID   // the last maxEnded ended sessions, by sequence number
+	fenceBelow uint32                     // all sessions that died have a lower sequence number
 }
 
 // maxEnded is how many of the last ended sessions a daemon is told of when it starts.
@@ -171,8 +171,8 @@ func (t *Tx) putNumbers(id rfs.SessionID, x attr.InodeRange) {
 	t.set(keyOf(t.half, kNumbers).u32(uint32(id)).u64(x.End), binary.BigEndian.AppendUint64(nil, x.Next))
 }
 
-// useNumber notes that the session made an inode under a reserved number, and reports whether it may: it uses the
-// numbers in their order, each once.
+// useNumber notes that the session created an inode under a reserved number, and reports whether the number is valid.
+// A session must use its numbers in ascending order, each only once.
 func (ss *sessions) useNumber(t *Tx, id rfs.SessionID, made *metapb.Made) bool {
 	if made == nil {
 		return true

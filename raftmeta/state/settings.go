@@ -43,8 +43,8 @@ func (t *Tx) settingsIn(g *ghost) *metapb.DirSettings {
 	return s
 }
 
-// restoreSettings gives dir the settings of a ghost's directory, except for a trash or a purge that it has already.
-// The caller stores dir.
+// restoreSettings applies the settings saved in a ghost to dir. If dir already has a trash or a purge rule, it keeps
+// them. The caller stores dir.
 func (u *undelete) restoreSettings(t *Tx, g *ghost, dir *Inode) {
 	if !u.cluster.has(placement.Version7) {
 		return
@@ -87,7 +87,8 @@ func (u *undelete) handOver(t *Tx, v visitor, g *ghost, dir *Inode) *metapb.Resp
 	return nil
 }
 
-// movePublic makes the directory to public instead of the removed directory from, unless the list is full.
+// movePublic transfers the public status of a removed directory to its replacement, unless the list of public
+// directories is full.
 func (st *stock) movePublic(t *Tx, from, to rfs.InodeID) {
 	delete(st.public, from)
 	t.del(keyOf(t.half, kPublic).ino(from))

@@ -27,7 +27,7 @@ func (s *shrunk) bucket(ino rfs.InodeID) *uint64 {
 	return &s.at[uint64(ino)*0x9e3779b97f4a7c15>>(64-shrunkBits)]
 }
 
-// tell puts the index into an answer. mu is held.
+// tell sets Shrunk in the attributes of an answer. mu is held.
 func (s *shrunk) tell(a *metapb.Attr) {
 	a.Shrunk = min(*s.bucket(rfs.InodeID(a.GetInode())), a.GetChange())
 }

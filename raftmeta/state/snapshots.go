@@ -35,8 +35,8 @@ const (
 	usersTags = 28000
 )
 
-// mayManage refuses a command about the snapshots of a directory, unless that is the top of an account and the
-// caller's.
+// mayManage refuses a command on a directory's snapshots, unless the directory is the top of an account and the caller
+// acts as its owner.
 func mayManage(v visitor, dir *Inode) *metapb.Response {
 	if !v.ActsAsOwner(&dir.Attr) {
 		return metapb.Refuse(wire.StatusPermission, "only the owner of the directory, or an admin, makes and removes its snapshots")
@@ -86,13 +86,14 @@ func (ss *snapshots) create(t *Tx, v visitor, dir *Inode, op *metapb.CreateSnaps
 	if s.User != nil && ss.policies.stored.Of(dir.Inode).GetInterval() > 0 {
 		set.Began = t.served
 	}
-	ss.spare(t, dir.Inode) // the leader may not have looked since the bound was passed
+	ss.spare(t, dir.Inode) // the leader may not have noticed yet that the bound is exceeded
 	set.All, ss.catalog.tags[s.Tag] = append(set.All, s), dir.Inode
 	ss.pauses.put(t, &metapb.Pause{Object: uint64(dir.Inode), Index: t.index, Account: true})
 	return &metapb.Response{Subtree: &metapb.SubtreeReply{Snapshot: proto.CloneOf(s)}}
 }
 
-// mayAdd refuses a user's snapshot that the policy does not allow. Only one that comes too soon gets StatusQuota.
+// mayAdd refuses a user's snapshot that the policy does not allow. It uses StatusQuota only for a snapshot that comes
+// too soon after the previous one.
 func (ss *snapshots) mayAdd(set *metapb.SnapshotSet, s *metapb.Snapshot) *metapb.Response {
 	account := rfs.InodeID(set.GetAccount())
 	policy, keep := ss.policies.stored.Of(account), set.GetRule().GetKeep()
@@ -101,7 +102,7 @@ func (ss *snapshots) mayAdd(set *metapb.SnapshotSet, s *metapb.Snapshot) *metapb
 		return metapb.Refuse(wire.StatusTooManyLinks, format+": remove some (rfs snapshot rm), or ask an admin", n)
 	}
 	switch since := s.GetTime() - set.GetBegan(); {
-	case s.GetScheduled() && scheduled >= keep: // it replaces one
+	case s.GetScheduled() && scheduled >= keep: // it replaces an older scheduled snapshot
 	case policy.GetSnapshots() > 0 && all >= policy.GetSnapshots():
 		return tooMany("the admin allows it %d snapshots", policy.GetSnapshots())
 	case policy.GetUserSnapshots() > 0 && ss.countOfUser(s.GetUser()) >= policy.GetUserSnapshots():
@@ -113,14 +114,14 @@ func (ss *snapshots) mayAdd(set *metapb.SnapshotSet, s *metapb.Snapshot) *metapb
 	case policy.GetProtect() && ss.isOverBound(account):
 		return isProtected("makes more snapshots while they hold more than their bound")
 	case !s.GetScheduled() && set.GetBegan() != 0 && since >= 0 && since < policy.GetInterval():
-		// The leader spaces the others.
+		// For scheduled snapshots, the leader enforces the interval.
 		left := time.Duration(policy.GetInterval()-since).Truncate(time.Second) + time.Second
 		return metapb.Refuse(wire.StatusQuota, "the admin allows it one snapshot in %v: try again in %v", time.Duration(policy.GetInterval()), left)
 	}
 	return nil
 }
 
-// countOf counts some of the snapshots that are not removed.
+// countOf counts the snapshots that are not removed and for which counts returns true.
 func countOf(set *metapb.SnapshotSet, counts func(*metapb.Snapshot) bool) (n uint32) {
 	for _, s := range set.GetAll() {
 		if !s.GetRemoved() && counts(s) {
@@ -137,8 +138,8 @@ func (ss *snapshots) countOfUser(uid uint32) (n uint32) {
 	return n
 }
 
-// notYet refuses a snapshot while the one before is being taken, and while inodes below the directory are changed in
-// steps.
+// notYet refuses a snapshot while the previous snapshot is being taken, and while a background pass (naming or quota
+// counting) is still changing inodes below the directory.
 func (ss *snapshots) notYet(t *Tx, dir *Inode) *metapb.Response {
 	switch {
 	case ss.pauses.all[dir.Inode] != nil:
@@ -154,7 +155,7 @@ func (ss *snapshots) notYet(t *Tx, dir *Inode) *metapb.Response {
 	return nil
 }
 
-// freeName returns a name for a snapshot of a time, in ns since 1970.
+// freeName returns an unused snapshot name that is derived from now, in ns since 1970.
 func freeName(set *metapb.SnapshotSet, now int64) []byte {
 	first := time.Unix(0, now).UTC().Format("2006-01-02T150405Z")
 	name := []byte(first)
@@ -174,7 +175,7 @@ func losses(m *placement.Map) (sum uint64) {
 	return sum
 }
 
-// endPause ends a pause. The leader has seen that it has no writers left, unless it names a failure.
+// endPause ends a pause. Unless op reports a failure, the leader has verified that no writers are left.
 func (ss *snapshots) endPause(t *Tx, op *metapb.EndPause) *metapb.Response {
 	p := ss.pauses.all[rfs.InodeID(op.GetObject())]
 	switch {
@@ -190,8 +191,8 @@ func (ss *snapshots) endPause(t *Tx, op *metapb.EndPause) *metapb.Response {
 	return &metapb.Response{}
 }
 
-// takeSnapshot gives the snapshot for which an account was paused its Raft index. If the pause has failed, it drops
-// the snapshot.
+// takeSnapshot assigns the current Raft index to the snapshot for which an account was paused. If the pause has
+// failed, it drops the snapshot.
 func (ss *snapshots) takeSnapshot(t *Tx, account rfs.InodeID, failure string) {
 	all := ss.catalog.sets[account].GetAll()
 	if len(all) == 0 || all[len(all)-1].GetIndex() != 0 || all[len(all)-1].GetRemoved() { // it was removed meanwhile
@@ -207,8 +208,8 @@ func (ss *snapshots) takeSnapshot(t *Tx, account rfs.InodeID, failure string) {
 	s.Index, s.Time, s.Files, s.Bytes = t.index, t.served, used.Files, used.Bytes
 }
 
-// synced makes snapshots ready. They fail if targets have lost writes since they began, because their files might lack
-// these for good.
+// synced marks snapshots as ready. A snapshot fails instead if targets have lost writes since it began, because its
+// files might lack those writes permanently.
 func (ss *snapshots) synced(t *Tx, op *metapb.SnapshotsSynced) *metapb.Response {
 	lost := losses(ss.cluster.cmap)
 	for _, tag := range op.GetTags() {
@@ -259,7 +260,7 @@ func (ss *snapshots) setRule(t *Tx, v visitor, dir *Inode, cmd *metapb.SubtreeCo
 	}
 	set, rule := ss.catalog.setOf(t, dir.Inode), proto.CloneOf(op)
 	if ss.cluster.has(placement.Version7) {
-		if !sameSchedule(op, old) || isAdmins(cmd) && proto.Equal(op, old) { // an admin adopts one by setting it again
+		if !sameSchedule(op, old) || isAdmins(cmd) && proto.Equal(op, old) { // admins adopt a schedule by repeating it
 			set.AdminsSchedule = isAdmins(cmd) && op.GetEvery() > 0
 		}
 		switch changed := op.GetMost() != old.GetMost(); {
@@ -279,7 +280,7 @@ func sameSchedule(a, b *metapb.SnapshotRule) bool {
 	return a.GetEvery() == b.GetEvery() && a.GetKeep() == b.GetKeep()
 }
 
-// mayHaveRule refuses the changes of a rule that pass the admin's bounds.
+// mayHaveRule refuses changes to a rule that exceed the admin's bounds.
 func (ss *snapshots) mayHaveRule(account rfs.InodeID, cmd *metapb.SubtreeCommand) *metapb.Response {
 	op, set, policy := cmd.GetSnapshotRule(), ss.catalog.sets[account], ss.policies.stored.Of(account)
 	quota, ceiling, byUser := ss.accounts.limitOf(account).Bytes, ss.ceiling(account), cmd.GetCaller() != nil

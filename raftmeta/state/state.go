@@ -118,7 +118,7 @@ func New(db *pebble.DB) *Machine {
 	return s
 }
 
-// OpenHalf reads the state that a half of the store has.
+// OpenHalf loads the state from one half of the store.
 func (s *Machine) OpenHalf(half byte) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -166,21 +166,21 @@ func EmptyState(b *pebble.Batch, half byte, cluster rfs.UUID) error {
 	return t.end()
 }
 
-// Update has f change the state, and commits the changes as of the entry with that index and term. f may call the
-// methods that are a part of an Update, and none that takes the lock.
+// Update calls f to change the state, and commits the changes with the given applied index and term. The lock is held
+// throughout, so f may call only the methods that are meant for use within Update.
 func (s *Machine) Update(index, term uint64, f func(t *Tx) error) (Effects, error) {
 	s.mu.Lock()
-	defer s.mu.Unlock() // also when the store ends this goroutine
+	defer s.mu.Unlock() // also runs if the store terminates this goroutine
 	t := s.begin()
 	if err := f(t); err != nil {
-		_ = t.Batch.Close() // nothing of it is wanted
+		_ = t.Batch.Close() // discard all changes
 		return Effects{}, err
 	}
 	err := s.commit(t, index, term)
 	return t.effects, err
 }
 
-// begin opens a batch. commit, with mu held throughout, makes its changes the state.
+// begin opens a batch. The caller holds mu until commit has applied it.
 func (s *Machine) begin() *Tx {
 	t := newTx(s.db.NewIndexedBatch(), s.half, s.cache)
 	t.accounts, t.grants, t.hashes = &s.accounts, &s.grants, &s.hashes

@@ -13,9 +13,9 @@ import (
 	"rfs/transport/wire"
 )
 
-// stock lets a stage-in clone files that the cluster has. Each file with a recorded hash stands in an index under its
-// owner, and under the public if it is in a public directory (stocklist.go). It leaves the index when its stamp is
-// void, so a clone has the bytes that a mount has hashed.
+// stock lets a stage-in clone files that the cluster already has. Each file with a recorded hash is indexed under its
+// owner and, if it is in a public directory, also as public (stocklist.go). A file leaves the index when its stamp is
+// voided, so a clone always gets the bytes that a mount has hashed.
 //
 //	first stage-in    FindStock: not found -> write -> the mount records the hash -> AddStock: a kept copy
 //	later ones        FindStock: ok -> TakeStock: a clone, and the kept copy is young again
@@ -79,7 +79,7 @@ func (st *stock) set(t *Tx, op *metapb.SetStock) *metapb.Response {
 	if st.public = next; op.Keep != nil {
 		st.aging.startClock(t)
 		st.trash.set(t, attr.StockAccount, op.GetKeep())
-		// With 0 the copies go at once, unlike the names in a trash.
+		// With a Keep of 0 the copies are freed at once, unlike the names in a trash.
 		st.trash.bins[attr.StockAccount].Keep = op.GetKeep()
 	}
 	return &metapb.Response{}
@@ -212,7 +212,7 @@ func (st *stock) add(t *Tx, v visitor, dir *Inode, op *metapb.AddStock) *metapb.
 	})
 }
 
-// keepAnew gives a file a kept copy in the place of an older one, whose bytes may be damaged. It returns how many
+// keepAnew makes a kept copy of a file. It replaces any older copy, whose bytes may be damaged. It returns how many
 // extents it has shared or dropped.
 func (st *stock) keepAnew(t *Tx, n *Inode, sum []byte) int {
 	from, ok, err := t.supplyOf(n)
@@ -228,7 +228,7 @@ func (st *stock) keepAnew(t *Tx, n *Inode, sum []byte) int {
 	return len(from.extents) + len(old.extents)
 }
 
-// bin returns the trash of the kept copies, or nil if it takes none.
+// bin returns the trash that holds the kept copies, or nil if keeping copies is turned off.
 func (st *stock) bin() *metapb.Trash {
 	if bin := st.trash.bins[attr.StockAccount]; !bin.GetOff() {
 		return bin

@@ -22,24 +22,25 @@ type shelf struct {
 	uid    uint32
 	pool   rfs.PoolID
 	size   int64
-	public bool // it has a second key
+	public bool // the file is also indexed under everybody
 	kept   bool // it is a kept copy
 }
 
 const (
 	// everybody is the owner in the keys of public files.
 	everybody = 1 << 32
-	// mostTried is how many files of one owner a search looks at. The first one will do, unless it has left the public
-	// directory or has very many extents.
+	// mostTried is how many files of one owner a search examines. The first file is usable unless it has left the
+	// public directory or has too many extents.
 	mostTried = 16
 )
 
-// stockPrefix returns the beginning of the keys of files with a size and, unless that is empty, a hash.
+// stockPrefix returns the key prefix for files with the given size and hash. An empty sum matches any hash.
 func stockPrefix(half byte, owner uint64, pool rfs.PoolID, size int64, sum []byte) key {
 	return keyOf(half, kStock).u64(owner).u32(uint32(pool)).u64(uint64(size)).bytes(sum[:min(len(sum), 8)])
 }
 
-// stockKeys returns the keys of the inode that has the record. Kept copies come first, and then the newest files.
+// stockKeys returns the index keys for an inode with this hash record. Kept copies sort first, followed by the newest
+// files.
 func (h *hash) stockKeys(half byte, ino rfs.InodeID) (all []key) {
 	l := h.listed
 	add := func(owner uint64) {
@@ -54,7 +55,7 @@ func (h *hash) stockKeys(half byte, ino rfs.InodeID) (all []key) {
 	return all
 }
 
-// isOf reports whether a hash is recorded and, if w has one, equals that.
+// isOf reports whether a hash is recorded and matches the hash in w, if w has any.
 func (h *hash) isOf(w *metapb.Wanted) bool { return h.sum != nil && bytes.HasPrefix(h.sum, w.GetSum()) }
 
 // listForOwner updates the index after a file's owner has changed.
@@ -69,7 +70,7 @@ func (t *Tx) listForOwner(n *Inode) {
 // directories from there down.
 func (r reader) isPublic(n *Inode) (bool, error) {
 	at := n.Parent
-	if n.IsLinked() { // the name that it got last decides
+	if n.IsLinked() { // the most recently added name decides
 		dir, name, err := r.nameOf(n)
 		if at = dir; name == nil {
 			return false, err
@@ -101,8 +102,8 @@ func (r reader) supplyOf(n *Inode) (supply, bool, error) {
 	return supply{Inode: n, extents: all}, upTo == n.Size && err == nil, err
 }
 
-// supplyFor returns a file of a user, or else a public one, that has the wanted size and, if that is given, the hash.
-// Its Inode is nil if there is none.
+// supplyFor finds a file with the wanted size and, if given, the wanted hash. It searches the user's files first, and
+// then the public files. The result's Inode is nil if there is no match.
 func (r reader) supplyFor(uid uint32, pool rfs.PoolID, w *metapb.Wanted) (s supply, err error) {
 	for _, owner := range [...]uint64{uint64(uid), everybody} {
 		tried := 0

@@ -25,8 +25,8 @@ type store struct {
 	mu    sync.RWMutex
 	half  byte
 	cache *cache
-	index uint64 // applied
-	term  uint64 // of index
+	index uint64 // the last applied Raft index
+	term  uint64 // the term of that entry
 }
 
 func (st *store) load(r reader) error {
@@ -145,7 +145,7 @@ func (r reader) entryKey(dir rfs.InodeID, cookie uint64) key {
 	return keyOf(r.half, kEntry).ino(dir).u64(cookie)
 }
 
-// node returns an inode, or nil if there is none. One in the trash counts as none.
+// node returns an inode, or nil if it does not exist or is trashed.
 func (r reader) node(ino rfs.InodeID) (*Inode, error) {
 	n, err := r.anyNode(ino)
 	if n == nil || n.ext.trashed {
@@ -166,7 +166,7 @@ func (r reader) anyNode(ino rfs.InodeID) (*Inode, error) {
 // An entryPos is the position that a name has in a directory, or would get.
 type entryPos struct {
 	cookie uint64
-	spare  uint64 // the first placeholder before, where a new entry may go; 0: none
+	spare  uint64 // the first earlier placeholder, which a new entry may reuse; 0: none
 	ent    dirent // typ 0: the name is not there
 }
 
@@ -209,15 +209,15 @@ type Tx struct {
 	changes  changes
 	accounts *accounts // putNode counts each inode there; nil outside an Update
 	grants   *grants   // changes of entries look at joint delegations; nil outside an Update
-	lineage  *lineage  // inodes get their names from it; nil outside an Update, and before version 4
+	lineage  *lineage  // records each inode's name; nil outside an Update, and before version 4
 	versions *versions // keeps old values; nil while there are no snapshots
-	hashes   *hashes   // changes void them; nil outside an Update
+	hashes   *hashes   // changes void recorded hashes; nil outside an Update
 	effects  Effects
 
 	// The command that is being applied:
 	index   uint64
-	now     int64 // by the clock of its asker
-	served  int64 // by that of the leader, since version 4
+	now     int64 // its time by the sender's clock
+	served  int64 // its time by the leader's clock, since version 4
 	session rfs.SessionID
 	told    bool // the session has already made the change, which must not be refused for a quota
 }
@@ -225,12 +225,12 @@ type Tx struct {
 // Effects are the changes for which requests may wait on the leader.
 type Effects struct {
 	Opens   []rfs.InodeID // opens or caches changed
-	Left    []Opener      // do not use their files any more
+	Left    []Opener      // sessions that stopped using a file
 	Waits   []RequestID   // lock waits granted or gone
 	Ended   []rfs.SessionID
 	Streams []rfs.InodeID // accounts whose streams have new changes
 	Mapped  bool          // the cluster map changed
-	Queued  bool          // something for the cleaner
+	Queued  bool          // there is new work for the cleaner
 }
 
 func (t *Tx) fail(err error) {

@@ -14,9 +14,9 @@ import (
 	"rfs/transport/wire"
 )
 
-// streams owns the changes that programs watch. An account has a stream from the time that somebody asks for it until
-// streamLife after the last such request. Each change goes to the streams of all accounts around it, with the path
-// that it has at that moment.
+// streams owns the change streams that programs watch. An account's stream exists from the first request for it until
+// streamLife after the last request. Each change is appended to the streams of all enclosing accounts, with the file's
+// path at that moment.
 //
 // A stream is a ring of the last ringSize changes. Readers keep their own cursors, so the state knows nothing of them.
 type streams struct {
@@ -29,7 +29,7 @@ type streams struct {
 }
 
 type stream struct {
-	first, next uint64 // numbers of changes. Those of an earlier stream of the account are lower
+	first, next uint64 // change numbers, higher than those of any earlier stream of the account
 	until       int64
 }
 
@@ -50,9 +50,9 @@ type change struct {
 	kind  uint32 // as in metapb.Change
 	time  int64
 	inode rfs.InodeID
-	owner uint32        // of its directory
-	dirs  []rfs.InodeID // on the path
-	path  []byte        // from the account's directory
+	owner uint32        // owner of the containing directory
+	dirs  []rfs.InodeID // the directories along path
+	path  []byte        // relative to the account's directory
 }
 
 func (c *change) encode() []byte {
@@ -107,8 +107,8 @@ func (ss *streams) flush(t *Tx) {
 	clear(ss.changed)
 }
 
-// open begins or prolongs the stream of an account around a directory. Where the policy leaves that to the admin,
-// others may read the stream while it lasts.
+// open starts or extends the stream of an account that contains dir. If the policy allows only the admin to do that,
+// others may still read the stream while it lasts.
 func (ss *streams) open(t *Tx, v visitor, dir *Inode, op *metapb.OpenStream, admin bool) *metapb.Response {
 	at, account := ss.lineage.pathOf(t, dir.Inode), rfs.InodeID(op.GetCursor().GetAccount())
 	switch {
@@ -132,7 +132,7 @@ func (ss *streams) open(t *Tx, v visitor, dir *Inode, op *metapb.OpenStream, adm
 	if s == nil && !allowed {
 		return metapb.Refuse(wire.StatusPermission, "the admin has turned watching off here: use the space of a job, or ask for a directory with a quota of its own")
 	} else if s == nil {
-		first := t.index << 16 // no entry of the log has that many changes
+		first := t.index << 16 // unique, because no log entry causes 65 536 changes
 		s = &stream{first: first, next: first}
 		ss.byAccount[account] = s
 	}
@@ -165,7 +165,7 @@ func (ss *streams) end(t *Tx, account rfs.InodeID) {
 // inOrder has the kinds of changes in the order in which they happen to a new file.
 var inOrder = [...]uint32{unix.IN_CREATE, unix.IN_MODIFY, unix.IN_ATTRIB, unix.IN_CLOSE_WRITE, unix.IN_MOVED_FROM, unix.IN_MOVED_TO, unix.IN_DELETE}
 
-// note records some kinds of changes of n, which has or had a name in dir.
+// note records a change of n for each bit in kinds. n has, or had, the given name in dir.
 func (ss *streams) note(t *Tx, kinds uint32, dir *Inode, name []byte, n *Inode) {
 	if len(ss.byAccount) == 0 {
 		return
@@ -307,7 +307,7 @@ func readStream(v visitor, top *Inode, op *metapb.ReadStream, budget int) (*meta
 	return &metapb.Response{Subtree: rep}, err
 }
 
-// streamAround returns the stream of an account, or nil if there is none or the account does not have the directory.
+// streamAround returns the stream of an account, or nil if there is no stream or the account does not contain dir.
 func (r reader) streamAround(dir *Inode, account rfs.InodeID) (*stream, error) {
 	at, err := r.pathNode(dir.Inode, map[rfs.InodeID]*pathNode{})
 	if err != nil || !at.isWithin(account) {
@@ -333,11 +333,11 @@ func (c *change) cutAt(dir rfs.InodeID) bool {
 // A sieve says which changes a caller may see.
 type sieve struct {
 	visitor
-	dirs map[rfs.InodeID]*Inode // nil: it is gone
+	dirs map[rfs.InodeID]*Inode // cache; a nil value means that the directory is gone
 }
 
-// shows reports whether the caller may list all directories on the path of a change. If one no longer exists, only the
-// owner of the change's own directory passes it.
+// shows reports whether the caller may list all directories on the path of a change. A directory that no longer exists
+// counts as listable only for the owner of the directory in which the change happened.
 func (s sieve) shows(c *change) bool {
 	for _, ino := range c.dirs {
 		d, known := s.dirs[ino]

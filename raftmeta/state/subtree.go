@@ -31,7 +31,7 @@ func (v visitor) Getxattr(_ context.Context, ino rfs.InodeID, name string) ([]by
 	return v.get(keyOf(v.half, kXattr).ino(ino).bytes([]byte(name)))
 }
 
-// may reports whether the caller has each of some permissions. An ACL that cannot be read allows nothing.
+// may reports whether the caller has all the given permissions. An ACL that cannot be read allows nothing.
 func (v visitor) may(n *Inode, each ...uint32) bool {
 	for _, want := range each {
 		if v.May(context.Background(), v, &n.Attr, want) != nil {
@@ -54,8 +54,8 @@ func (v visitor) mayClimb(at *pathNode, top rfs.InodeID) bool {
 	return at != nil
 }
 
-// seesGhost reports whether the trash shows the caller a removed name of n. The permissions of today do not tell who
-// could read the file before its removal, so only the owners count.
+// seesGhost reports whether the caller may see a removed name of n in the trash. The current permissions do not tell
+// who could read the file before its removal, so only the owners of the file and of the directory may see it.
 func (v visitor) seesGhost(dir, n *Inode) bool {
 	return v.ActsAsOwner(&n.Attr) || v.ActsAsOwner(&dir.Attr)
 }
@@ -217,8 +217,8 @@ func eachRoute(routes *metapb.Routes, do func(*metapb.Route) *metapb.Response) *
 
 func namesOf(r *metapb.Route) [][]byte { return bytes.Split(r.GetPath(), []byte("/")) }
 
-// recallFirst returns the answer to a command that changes a name of n in dir, if a session must give something back
-// first. Else it returns nil.
+// recallFirst checks whether a delegation must be recalled before a command can change a name of n in dir. It returns
+// the answer that triggers the recall, or nil.
 func (g *grants) recallFirst(t *Tx, dir, n *Inode) *metapb.Response {
 	held := g.inTheWay(t, 0, dir.Inode)
 	if held == 0 && !n.IsDir() && n.Nlink > 0 {
@@ -275,7 +275,7 @@ func (s *Machine) setTrash(t *Tx, v visitor, dir *Inode, op *metapb.SetTrash) *m
 	return &metapb.Response{}
 }
 
-// tick moves the clock, and ends what nobody needs any more.
+// tick advances the aging clock, and drops unused trashes and expired streams.
 func (s *Machine) tick(t *Tx, op *metapb.Tick) *metapb.Response {
 	s.aging.tick(t, op.GetElapsed())
 	s.trash.dropIdle(t)
@@ -286,7 +286,7 @@ func (s *Machine) tick(t *Tx, op *metapb.Tick) *metapb.Response {
 // Upkeep is what the leader needs to free the trash, purge old files and end streams.
 type Upkeep struct {
 	Now     int64         // the last reading of the clock by which files get old
-	Paused  time.Duration // after a jump of that clock
+	Paused  time.Duration // how much longer the purge is paused after a jump of that clock
 	Trash   []*metapb.Trash
 	Rules   []*metapb.AgeRule
 	Streams int

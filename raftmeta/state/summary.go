@@ -26,7 +26,7 @@ type Summary struct {
 	Waits      int    // requests for locks that wait, or were granted and not acknowledged
 	Purges     uint64 // inodes, and ranges of numbers, whose shards are still to be deleted
 	Sparse     int    // packs that are under half full
-	FenceBelow uint32 // each target must refuse the sessions whose ends have numbers below this one
+	FenceBelow uint32 // targets must refuse the ended sessions with lower sequence numbers
 }
 
 // Summary returns the present summary.

@@ -12,14 +12,14 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// trash owns the names that were removed and can come back. Such a name is a ghost. It stays in its directory, also
-// when that is moved, or is removed itself. So the ghosts of a removed tree are a tree:
+// trash owns the removed names that can still be restored. Such a name is a ghost. It stays in its directory even if
+// the directory is moved or removed. So the ghosts of a removed tree form a tree:
 //
 //	run/  ---- ghost "out" ----> out/ (trashed) ---- ghost "a" ----> a (trashed)
 //	                                            \--- ghost "b" ----> b, which has another name
 //
-// An inode counts its ghosts. Without names and openers it is trashed: no query finds it and no quota counts it, but
-// it keeps its bytes. It goes with its last ghost (undelete.go).
+// An inode counts its ghosts. Once it has no names and no openers, it is trashed: no query finds it and no quota
+// counts it, but it keeps its bytes. It is deleted with its last ghost (undelete.go).
 //
 // A ghost belongs to the nearest account around it that has a trash. Each trash lists its ghosts by their age.
 //
@@ -64,7 +64,7 @@ const (
 )
 
 type ghostKey struct {
-	dir          rfs.InodeID // its origin
+	dir          rfs.InodeID // the directory's origin (Inode.origin)
 	hash, number uint64
 }
 
@@ -144,10 +144,10 @@ func (tr *trash) flush(t *Tx) {
 	clear(tr.changed)
 }
 
-// hasEnded reports whether a bin is gone, or goes with the next flush.
+// hasEnded reports whether a bin does not exist, or will be deleted by the next flush.
 func hasEnded(bin *metapb.Trash) bool { return bin == nil || bin.GetOff() && bin.GetFiles() == 0 }
 
-// originOf returns the account that the ghosts of a bin name.
+// originOf returns the account number that is stored in a bin's ghosts. It stays the same when the bin moves.
 func originOf(bin *metapb.Trash) rfs.InodeID {
 	return rfs.InodeID(cmp.Or(bin.GetOrigin(), bin.GetAccount()))
 }
@@ -207,7 +207,7 @@ func (tr *trash) around(t *Tx, dir, except rfs.InodeID) *metapb.Trash {
 
 // keepName makes a ghost of a name that n is about to lose, if a trash covers it. The caller stores n.
 func (tr *trash) keepName(t *Tx, dir *Inode, name []byte, n *Inode, how removal) {
-	bin := tr.bins[n.Inode] // a directory goes where its files went
+	bin := tr.bins[n.Inode] // a directory goes into the same trash as its files
 	if bin == nil || bin.GetOff() {
 		bin = tr.around(t, dir.Inode, 0)
 	}
@@ -242,7 +242,7 @@ func (tr *trash) add(t *Tx, bin *metapb.Trash, g ghost, n *Inode) {
 	tr.put(t, bin, &g)
 }
 
-// put stores a ghost in a trash that is empty, or has an older one.
+// put stores a ghost in a trash. The trash must be empty or already contain an older ghost.
 func (tr *trash) put(t *Tx, bin *metapb.Trash, g *ghost) {
 	g.account = originOf(bin)
 	t.set(g.key(t.half), g.encode())
@@ -303,10 +303,10 @@ func (t *Tx) ghostOn(dir *Inode, r *metapb.Route, i int, name []byte) (*ghost, *
 	return nil, nil
 }
 
-// hasGhosts reports whether the trash has names that were removed from the directory with an origin.
+// hasGhosts reports whether the directory with the given origin has any ghosts.
 func (t *Tx) hasGhosts(origin rfs.InodeID) bool { return len(t.ghostsIn(origin, 0, 1)) > 0 }
 
-// ghostsIn returns the first ghosts in the directory with an origin, from a hash on.
+// ghostsIn returns up to most ghosts of the directory with the given origin, starting at a name hash.
 func (t *Tx) ghostsIn(origin rfs.InodeID, hash uint64, most int) (all []ghost) {
 	from := keyOf(t.half, kGhost).ino(origin).u64(hash)
 	t.fail(t.scan(keyOf(t.half, kGhost).ino(origin), from, func(k, v []byte) (bool, error) {
@@ -340,7 +340,7 @@ func (tr *trash) InTrash() (sum attr.Quota) {
 	return sum
 }
 
-// InStock returns the part of InTrash that the kept copies are.
+// InStock returns the kept copies' share of InTrash.
 func (tr *trash) InStock() attr.Quota {
 	tr.mu.RLock()
 	defer tr.mu.RUnlock()

@@ -7,12 +7,12 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// Trees (attr.TreeOf). A session that reads many directories gets all below one of them for reading, with one command
-// and one record. Each change that goes through the service looks for such a delegation above its directory, and no
-// directory there is delegated for changes any more.
+// Trees (attr.TreeOf). A session that reads many directories can get a read delegation for a whole tree, with one
+// command and one record. Every change that goes through the service checks for such a delegation above its directory.
+// No new write delegations are granted inside the tree.
 //
-// Directories that were delegated for changes before stay so. A session therefore asks about each directory before it
-// relies on the tree (cover). That is a query, which recalls such a delegation as any other does.
+// Existing write delegations stay in force. A session therefore sends a query for each directory before it relies on
+// the tree (cover). Like any other query, it recalls a write delegation of that directory.
 
 // treeAbove returns the highest tree over a directory for which held is true, or 0. node reads an inode.
 func treeAbove(dir rfs.InodeID, node func(rfs.InodeID) *Inode, held func(tree rfs.InodeID) bool) (tree rfs.InodeID) {
@@ -37,8 +37,8 @@ func (g *grants) treeInTheWay(t *Tx, id rfs.SessionID, dir rfs.InodeID) rfs.Inod
 	return treeAbove(dir, t.readNode, func(tree rfs.InodeID) bool { return g.conflicts(id, tree, grant.Write) })
 }
 
-// inTheWay returns what sessions other than id must give back before a directory or link group changes: that itself,
-// or a tree. 0: nothing.
+// inTheWay returns the object that must be recalled from sessions other than id before a directory or link group can
+// change. That is dir itself, a tree that contains dir, or 0 if there is no conflict.
 func (g *grants) inTheWay(t *Tx, id rfs.SessionID, dir rfs.InodeID) rfs.InodeID {
 	if g.conflicts(id, dir, grant.Write) {
 		return dir
@@ -46,9 +46,9 @@ func (g *grants) inTheWay(t *Tx, id rfs.SessionID, dir rfs.InodeID) rfs.InodeID 
 	return g.treeInTheWay(t, id, dir)
 }
 
-// cover answers a Getattr with cover. The steps need no common moment: while the session has a tree, no directory
-// enters or leaves it, and none gets another session that changes it. The session checks that it has had the tree
-// since the index in the answer.
+// cover answers a Getattr with the cover flag. Its steps need not be atomic: while the session holds a tree, no
+// directory enters or leaves the tree, and none is newly delegated to another session for changes. The session checks
+// that it has held the tree since the index in the answer.
 func (s *Machine) cover(id rfs.SessionID, q *metapb.Query) (*metapb.Response, error) {
 	dir, index := rfs.InodeID(q.GetGetattr().GetInode()), s.Summary().Index
 	var failed error

@@ -13,7 +13,7 @@ import (
 	"rfs/transport/wire"
 )
 
-// undelete takes ghosts out of the trash: it makes names of them again, or frees them.
+// undelete takes ghosts out of the trash, either by restoring their names or by freeing them.
 type undelete struct {
 	cluster  *cluster
 	grants   *grants
@@ -26,9 +26,9 @@ type undelete struct {
 	stock    *stock
 }
 
-// restore turns the ghost at the end of a route back into a name, together with the ghosts on the way. It replaces
-// nothing. If the same owner has made a removed directory anew, its ghosts come back in the new one, and a route that
-// ends there gets StatusIsDir.
+// restore turns the ghost at the end of a route back into a name, along with the ghosts of its ancestors on the route.
+// It never replaces an existing name. If the same owner has recreated a removed directory, the ghosts are restored
+// into the new directory, and a route that ends at that directory gets StatusIsDir.
 //
 // A route that has failed halfway can be sent again: where a ghost has already come back, restore follows its name.
 func (u *undelete) restore(t *Tx, v visitor, top rfs.InodeID, r *metapb.Route) *metapb.Response {
@@ -120,7 +120,7 @@ func (u *undelete) mayCount(t *Tx, dir *Inode, g *ghost, n *Inode) *metapb.Respo
 		all[0] = 0
 	}
 	for i, id := range all {
-		if n.counted.amount.Files > 0 && id == n.counted.by[i] { // it is still open
+		if n.counted.amount.Files > 0 && id == n.counted.by[i] { // the file is still open, so it is already counted
 			continue
 		}
 		if no := u.accounts.allows(t, id, n.Attr.Counts()); no != nil {
@@ -144,7 +144,8 @@ func (u *undelete) renumber(t *Tx, n *Inode) {
 	u.names.dropNode(t, &old)
 }
 
-// forget frees the ghost at the end of a route. A directory stays while it has ghosts, which may be of other users.
+// forget frees the ghost at the end of a route. It refuses a directory that still has ghosts, because they may belong
+// to other users.
 func (u *undelete) forget(t *Tx, v visitor, dir *Inode, r *metapb.Route, admin bool) *metapb.Response {
 	names := namesOf(r)
 	for i, name := range names {
@@ -172,10 +173,10 @@ func (u *undelete) forget(t *Tx, v visitor, dir *Inode, r *metapb.Route, admin b
 	return metapb.Refused(wire.StatusNotFound)
 }
 
-// dropGhost frees a ghost, and returns how many bytes go with it.
+// dropGhost frees a ghost, and returns how many bytes that frees.
 func (ns *names) dropGhost(t *Tx, g *ghost, n *Inode) int64 {
 	switch ns.trash.removeGhost(t, g, n); {
-	case n == nil: // fsck reports that
+	case n == nil: // fsck reports the missing inode
 	case n.ext.trashed && n.ext.ghosts == 0:
 		bytes := n.Attr.Counts().Bytes - n.Holes
 		ns.dropNode(t, n)

@@ -70,8 +70,8 @@ type Inode struct {
 	ext      extension
 }
 
-// The removal of a file with at most nearStripes stripes is sent only to the targets of these stripes. That of a
-// longer file is sent to all targets.
+// The deletion of a file with at most nearStripes stripes is sent only to the targets of those stripes. For a longer
+// file it is sent to all targets.
 const nearStripes = 16
 
 // reaches notes that targets may have bytes of the given number of leading stripes, or of any stripe if it is nil.
@@ -126,7 +126,7 @@ func (n *Inode) encode() []byte {
 		e.U32(uint32(n.Place.Start))
 		e.I64(n.Place.Off)
 	}
-	if n.Filled != (attr.Filled{}) { // of a regular file, which has no target
+	if n.Filled != (attr.Filled{}) { // only regular files have this, and they have no link target
 		e.I64(n.Filled.End)
 		e.I64(n.Filled.Last)
 		e.U8(codec.Bit(n.Filled.Doubt) | codec.Bit(n.Filled.Gaps)<<1)
@@ -142,7 +142,7 @@ func decodeNode(ino rfs.InodeID, b []byte) (*Inode, error) {
 	return n, n.decode(ino, b)
 }
 
-// decode replaces all that n has.
+// decode decodes b into n, overwriting all fields.
 func (n *Inode) decode(ino rfs.InodeID, b []byte) error {
 	*n = Inode{Attr: attr.Attr{Inode: ino}}
 	d := codec.BareDecoder(b)
@@ -233,7 +233,7 @@ type open struct {
 	cache            attr.CacheMode
 	grant            uint64 // Raft index at which cache was granted
 	idle             bool   // the session has given the file up, and asks before it uses it again
-	counted          stance // in the inode's tally
+	counted          stance // what the inode's tally currently counts for this open
 }
 
 // add counts one more opening.
@@ -273,7 +273,7 @@ type session struct {
 	opens   map[rfs.InodeID]struct{} // rebuilt from the opens
 	locks   map[rfs.InodeID]struct{} // files that it has locked or waits to lock, or nil; rebuilt from the locks
 	numbers []attr.InodeRange        // reserved for new inodes, under keys of their own
-	died    bool                     // of a session that ends or has ended: it did not end itself
+	died    bool                     // the session expired or was evicted, rather than closed
 }
 
 func (s *session) encode() []byte {
@@ -292,7 +292,7 @@ func decodeSession(b []byte) (*session, error) {
 // asker is a sender of commands (its nonce is the key), with the answers that it has not acknowledged.
 type asker struct {
 	session rfs.SessionID     // 0: none, or ended
-	low     uint64            // answers to sequences below are not kept
+	low     uint64            // answers with lower sequence numbers are not kept
 	last    uint64            // Raft index of its last command
 	results map[uint64][]byte // by sequence; each is stored under a key of its own
 }
@@ -314,7 +314,7 @@ func decodeAsker(b []byte) (*asker, error) {
 
 // A PurgeCursor is how far a target has come in the queue of removed inodes.
 type PurgeCursor struct {
-	At      uint64 // the number up to which it has deleted them
+	At      uint64 // the last queue entry that the target has processed
 	Returns uint32 // how often it was registered again
 }
 
@@ -341,7 +341,7 @@ func decodePurgeCursor(b []byte) (c PurgeCursor, err error) {
 type Purge struct {
 	Inode  rfs.InodeID
 	Layout rfs.Layout // K 0: a range of Unit inode numbers, from inode on, whose files the service never heard of
-	// Stripes is how many stripes, from the first on, targets can have shards of; 0: any.
+	// Stripes is the number of leading stripes that may have shards on targets. 0 means that any stripe may.
 	Stripes uint8
 	// epochs is the sum of the epochs that the slots of these stripes had when the inode was queued.
 	epochs uint64
@@ -356,7 +356,7 @@ func (p *Purge) Slots(m *placement.Map) []placement.Slot {
 	return pool.SlotsOf(p.Layout, 0, int64(p.Stripes)*p.Layout.StripeSize())
 }
 
-// epochsIn returns the sum of the epochs that the slots have by a map. It rises with each change of one of them.
+// epochsIn returns the sum of the epochs of the inode's slots in m. The sum rises whenever one of the slots changes.
 func (p *Purge) epochsIn(m *placement.Map) (sum uint64) {
 	for _, s := range p.Slots(m) {
 		sum += uint64(s.Epoch)
@@ -385,7 +385,7 @@ func decodePurge(b []byte) (Purge, error) {
 	return p, d.End("removed inode")
 }
 
-// truncation is a truncation that the session which asked for it still carries out.
+// truncation records a truncation that the requesting session is still carrying out.
 type truncation struct {
 	session rfs.SessionID
 	size    int64
@@ -443,7 +443,7 @@ func decodeCounters(b []byte) (c counters, err error) {
 	d := codec.NewDecoder(b)
 	c.NextInode, c.NextSession, c.NextPurge = d.U64(), d.U32(), d.U64()
 	c.nextEnded, c.Inodes, c.NextMember, c.Made = d.U32(), d.U64(), d.U64(), d.I64()
-	if d.More() { // of versions that have it
+	if d.More() { // older versions did not store Clock
 		c.Clock = d.U64()
 	}
 	return c, d.End("counters")

@@ -39,7 +39,7 @@ func splitVersion(k []byte) (subject []byte, index uint64) {
 
 func listOf(half byte, index uint64) key { return keyOf(half, kVersionList).u64(index) }
 
-// home returns the account whose snapshots have an inode. The root stands in for files without one.
+// home returns the account whose snapshots cover the inodes of the given account. The root stands in for account 0.
 func home(account rfs.InodeID) rfs.InodeID { return max(account, rfs.RootInode) }
 
 // saveVersion must be called before each change of an inode, or of the references to its bytes. If the stored inode is
@@ -114,8 +114,8 @@ func (vs *versions) refer(t *Tx, account rfs.InodeID, subject, value []byte, sig
 	vs.extents.refer(t, r, sign)
 }
 
-// referenceOf returns the reference of a version, which may have no object, and the inode if it refers to its own
-// object.
+// referenceOf returns the reference that a version holds. r.object is 0 if there is none. If the version is an inode
+// that refers to its own object, owner is that inode.
 func referenceOf(subject, value []byte) (r reference, owner *Inode, err error) {
 	switch subject[0] {
 	case kExtent:
@@ -131,7 +131,7 @@ func referenceOf(subject, value []byte) (r reference, owner *Inode, err error) {
 	return r, nil, nil
 }
 
-// inSnapshot reports whether a snapshot may have an inode.
+// inSnapshot reports whether some snapshot may contain the inode.
 func (t *Tx) inSnapshot(n *Inode) (is bool) {
 	if t.versions == nil {
 		return false
@@ -147,7 +147,7 @@ func (t *Tx) inSnapshot(n *Inode) (is bool) {
 	return is
 }
 
-// versionsStep is how many versions a DropVersions takes. They take some milliseconds.
+// versionsStep is how many versions one DropVersions processes, which takes a few milliseconds.
 const versionsStep = 256
 
 // drop processes some versions of an account's oldest removed snapshot. The preceding snapshot inherits those that it
@@ -183,7 +183,7 @@ func (vs *versions) drop(t *Tx, account rfs.InodeID) *metapb.Response {
 	return &metapb.Response{}
 }
 
-// handOn moves a version to the preceding snapshot if that sees it, and deletes it otherwise.
+// handOn moves a version to the preceding snapshot if it is visible there, and otherwise deletes it.
 func (vs *versions) handOn(t *Tx, from, before moment, subject []byte) {
 	kept := t.read(versionKey(t.half, from, subject))
 	if t.delVersion(from, subject); len(kept) == 0 {

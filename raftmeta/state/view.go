@@ -24,7 +24,7 @@ func (st *store) View() View {
 	return ViewOf(st.db.NewSnapshot(), st.half)
 }
 
-// ViewOf returns the view of a half that a snapshot of the store has. Closing it closes the snapshot.
+// ViewOf returns a view of one half of a Pebble snapshot. Closing the view closes the snapshot.
 func ViewOf(snap *pebble.Snapshot, half byte) View {
 	return View{reader{r: snap, half: half}, snap}
 }
@@ -32,7 +32,7 @@ func ViewOf(snap *pebble.Snapshot, half byte) View {
 // Close closes the snapshot of the store.
 func (v View) Close() { v.snap.Close() }
 
-// Attr returns the attributes of an inode, also of one in the trash; nil if there is none.
+// Attr returns the attributes of an inode, even if it is trashed, or nil if it does not exist.
 func (st *store) Attr(ino rfs.InodeID) (*attr.Attr, error) {
 	n, err := st.node(ino)
 	if n == nil || err != nil {
@@ -41,7 +41,8 @@ func (st *store) Attr(ino rfs.InodeID) (*attr.Attr, error) {
 	return &n.Attr, nil
 }
 
-// node returns an inode, also one in the trash; nil if there is none. It waits for the disk without the lock.
+// node returns an inode, even if it is trashed, or nil if it does not exist. It does not hold the lock while it reads
+// the disk.
 func (st *store) node(ino rfs.InodeID) (*Inode, error) {
 	st.mu.RLock()
 	n, err := reader{r: memoryOnly{}, half: st.half, cache: st.cache}.anyNode(ino)
@@ -57,8 +58,8 @@ func (st *store) node(ino rfs.InodeID) (*Inode, error) {
 // First returns the key with which the first chunk begins.
 func (v View) First() []byte { return []byte{v.half} }
 
-// Chunk appends a chunk of the state's pairs to body, from the key at on, and returns how many they are and the key
-// with which the next chunk begins: nil if there is none.
+// Chunk appends a chunk of the state's key-value pairs to body, starting at the key at. It returns the number of
+// pairs, and the first key of the next chunk, or nil at the end.
 func (v View) Chunk(at, body []byte) (_ []byte, n uint64, next []byte, err error) {
 	it, err := v.r.NewIter(&pebble.IterOptions{LowerBound: at, UpperBound: []byte{v.half + 1}})
 	if err != nil {

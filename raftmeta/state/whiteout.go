@@ -10,7 +10,8 @@ import (
 // rename leaves one under the old name in the same command, so that no crash brings the hidden file back. The kernel
 // refuses a network file system without such renames as an upper layer.
 
-// newWhiteout returns the whiteout that a rename out of d asks for, or nil. No refusal may follow it.
+// newWhiteout creates the whiteout that a rename out of d asks for, or returns nil. It changes the state, so the
+// caller must not refuse the rename afterwards.
 func (ns *names) newWhiteout(t *Tx, d *Inode, op *metapb.Rename) (*Inode, *metapb.Response) {
 	w := op.GetWhiteout()
 	if w == nil {
