@@ -10,10 +10,10 @@ import (
 	"rfs/transport/wire"
 )
 
-// The service gives a truncation a tag above the clocks of all earlier writers (Counters.Clock). One host whose clock
-// is far ahead would move that clock ahead, too. Other clients refuse tags more than hlc.MaxAhead ahead of their own
-// clocks, so that no file could be truncated until time has caught up. So the leader refuses such readings before it
-// proposes them.
+// The service gives a truncation a tag above the clocks of all earlier writers (Counters.Clock). A single host whose
+// clock is far ahead would drag Counters.Clock along. Other clients refuse tags more than hlc.MaxAhead ahead of their
+// own clocks, so no file could be truncated until real time caught up. The leader therefore rejects such clock
+// readings instead of proposing them.
 
 // readings calls f with each reading of the client's clock in a command.
 func readings(cmd *metapb.Command, f func(at *uint64)) {
@@ -47,9 +47,9 @@ func readings(cmd *metapb.Command, f func(at *uint64)) {
 	}
 }
 
-// checkClock refuses commands of a client whose clock is far ahead. A reading just above the stored clock is good at
-// any time, because its client has followed that clock. Closes, and changes that the client has already made, are not
-// refused: their readings are lowered to the limit of the other clients.
+// checkClock refuses the commands of a client whose clock is far ahead. A reading just above the stored clock is
+// always accepted, because the client has merely followed that clock. Closes, and changes that the client has already
+// made locally, are not refused. Their readings are clamped to the limit instead.
 func (r *Replica) checkClock(cmd *metapb.Command) (no *metapb.Response) {
 	now := time.Now()
 	setTimes(cmd, now)
@@ -81,7 +81,7 @@ func clockRefused(theirs, now time.Time) *metapb.Response {
 		theirs.Sub(now).Round(time.Second))
 }
 
-// clockAhead returns a warning if the stored clock runs ahead, as an older release could let it.
+// clockAhead returns a warning if the stored clock is far ahead, which older releases did not prevent.
 func (r *Replica) clockAhead() string {
 	by := time.Until(hlc.Time(r.st.Summary().Counters.Clock))
 	if by <= hlc.MaxAhead {
@@ -90,8 +90,8 @@ func (r *Replica) clockAhead() string {
 	return fmt.Sprintf("the clock of truncations is %v ahead, as a client with a wrong clock left it, and files cannot be made shorter: see `rfs meta reset-clock --help`", by.Round(time.Second))
 }
 
-// setTimes puts the times into a command that follow from the leader's clock: when a job's space or a maintenance
-// ends, and the clock after a reset.
+// setTimes fills in the fields of a command that depend on the leader's clock: the end of a job's space or of a
+// maintenance, and the clock value after a reset.
 func setTimes(cmd *metapb.Command, now time.Time) {
 	after := func(length int64) int64 {
 		if length <= 0 {

@@ -1,7 +1,7 @@
 // Package replica owns a server of the metadata service. It checks and serves the requests of clients, storage daemons
-// and administrators, and keeps what the leader alone knows of sessions (type lead): their leases, the events that
-// they poll for, and the requests that wait. Package group replicates the commands, package state applies them, and
-// package keeper does the leader's chores.
+// and administrators. It also holds the session state that exists only on the leader (type lead): leases, pending
+// events and waiting requests. Package group replicates the commands, package state applies them, and package keeper
+// does the leader's background work.
 //
 //	session.Client                       Replica (leader)           group.Group <--> the other replicas
 //	  Create --- OpMeta: Command ----->  serveCommand --- Propose --->  |

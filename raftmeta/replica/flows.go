@@ -41,7 +41,7 @@ func (fl *flows) add(report []*metapb.Flow, now time.Time) {
 	}
 }
 
-// describe gives the spaces of an answer their sums.
+// describe fills in the Flow of each job space in an answer.
 func (fl *flows) describe(spaces []*metapb.Job) {
 	for _, x := range spaces {
 		fl.mu.Lock()

@@ -13,15 +13,15 @@ import (
 	"rfs/transport"
 )
 
-// Followers answer look-ups and listings while the leader is busy. Each first asks the leader how far it must apply
-// the log, once for all queries that wait. That round trip is why clients ask the leader as long as it has time for
-// them.
+// Followers answer look-ups and listings while the leader is busy. A follower first asks the leader how far it must
+// apply the log, with one request for all waiting queries. Because of this extra round trip, clients prefer the leader
+// unless it is busy.
 const (
-	// busyPerProcessor is the default of Options.BusyReads. A query takes some 60 us, so these take 15% of the
-	// processors.
+	// busyPerProcessor is the default of Options.BusyReads. A query takes about 60 us, so this rate uses 15% of a
+	// processor.
 	busyPerProcessor = 2500
-	// The leader does not count as busy with fewer than busySessions sessions. So few clients would only wait longer
-	// if they asked followers.
+	// The leader does not count as busy with fewer than busySessions sessions. With so few clients, asking followers
+	// would only add latency.
 	busySessions = 64
 	// A follower keeps its clients while it gets more than 1/followerShare of the queries that make a leader busy.
 	followerShare = 4
@@ -47,7 +47,7 @@ func (r *Replica) serveAsFollower(ctx context.Context, p transport.Peer, q *meta
 	return rep
 }
 
-// isBusy counts a query, and reports whether this replica gets more than a share of Options.BusyReads.
+// isBusy counts a query, and reports whether this replica's query rate has reached Options.BusyReads/share.
 func (r *Replica) isBusy(q *metapb.Query, share int) bool {
 	rate, most := r.reads.count(time.Now(), max(1, len(q.GetQueries().GetAll()))), r.opts.BusyReads
 	if most == 0 {
@@ -63,11 +63,11 @@ func (r *Replica) isBusy(q *metapb.Query, share int) bool {
 // readRate counts the queries that followers can answer.
 type readRate struct {
 	all          atomic.Uint64
-	period       atomic.Int64  // the number of the present one, of rateTime each
-	before, last atomic.Uint64 // all at its beginning, and the queries of the period before
+	period       atomic.Int64  // number of the current period; each lasts rateTime
+	before, last atomic.Uint64 // the value of all when the period began; queries in the previous period
 }
 
-// count counts n queries, and returns how many there are in a second.
+// count adds n queries, and returns the rate per second.
 func (r *readRate) count(now time.Time, n int) int {
 	all, period := r.all.Add(uint64(n)), now.UnixNano()/int64(rateTime)
 	if old := r.period.Load(); old != period && r.period.CompareAndSwap(old, period) {
@@ -76,8 +76,8 @@ func (r *readRate) count(now time.Time, n int) int {
 	return int(r.last.Load()) * int(time.Second/rateTime)
 }
 
-// needsFence reports whether a query is for the extents of a file whose writer has died. The answer waits until all
-// targets refuse that client: its copy of an extent must not land on a write of the asker.
+// needsFence reports whether a query asks for the extents of a file whose writer has died. The answer must wait until
+// all targets refuse the dead client. Otherwise its delayed copy of an extent could overwrite the caller's writes.
 func (r *Replica) needsFence(q *metapb.Query) bool {
 	op := q.GetGetExtents()
 	return op != nil && q.GetSnapshot() == 0 && r.st.Recovers(rfs.InodeID(op.GetInode()))

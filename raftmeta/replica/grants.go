@@ -19,12 +19,12 @@ import (
 
 // grants drives the core of package grant: it adds the lock and the clock, and wakes the requests that wait.
 type grants struct {
-	mu      sync.Mutex // taken after leases.mu, and before the state's
+	mu      sync.Mutex // acquired after leases.mu and before the state's lock
 	core    *grant.Leader
 	polls   watch[rfs.SessionID]
 	answers watch[uint64] // by the number of the recall
 
-	overdue map[rfs.SessionID]uint64 // by holder, the number of a late recall of recallChanges
+	overdue map[rfs.SessionID]uint64 // for each holder, the number of the recall on which recallChanges timed out
 }
 
 // step hands one event to the core.
@@ -42,18 +42,18 @@ func (g *grants) step(event func(*grant.Leader)) {
 	}
 }
 
-// asks reports whether a session asks before it uses a shared file.
+// asks reports whether a session sends UseRange before it uses a shared file.
 func (g *grants) asks(id rfs.SessionID) (yes bool) {
 	g.step(func(core *grant.Leader) { yes = core.Asks(id) })
 	return yes
 }
 
-// applied notes that the state has the answer to a recall.
+// applied notes that the answer to a recall has been applied to the state.
 func (g *grants) applied(id rfs.SessionID, done *metapb.RecallDone) {
 	g.step(func(core *grant.Leader) { core.Applied(id, rfs.InodeID(done.GetInode()), done.GetAt()) })
 }
 
-// recall recalls grants of the state, which has applied the index at.
+// recall recalls the grants in held, which were read from the state at Raft index at.
 func (g *grants) recall(kind grant.Kind, ino rfs.InodeID, held []state.Grant, at uint64) {
 	for _, h := range held {
 		x := grant.Grant{Holder: h.Session, Object: ino, Scope: grant.Scope{Kind: kind}, Number: h.Index}
@@ -80,8 +80,8 @@ func eventOf(r grant.Recall) *metapb.Event {
 // maxEvents bounds the events of one answer, which must fit a header.
 const maxEvents = 128
 
-// poll waits for recalls that the session has not seen, or for a newer map, until ctx ends or the session is to
-// report.
+// poll waits for recalls that the session has not seen, or for a newer map. It returns early if ctx ends or the leader
+// asks the clients for reports.
 func (l *lead) poll(ctx context.Context, m *metapb.EventsRequest) (events []*metapb.Event, epoch rfs.Epoch, alive bool) {
 	id, report := rfs.SessionID(m.GetSession()), l.reports.on(struct{}{})
 	for {
@@ -129,7 +129,7 @@ func (l *lead) withNames(ctx context.Context, id rfs.SessionID, f func() *metapb
 
 const (
 	manyHolders = 100
-	// answerTime is less than the leader needs for the answer to a recall.
+	// answerTime is a lower bound on the time that the leader needs to process one answer to a recall.
 	answerTime = 10 * time.Microsecond
 )
 
@@ -155,8 +155,8 @@ func (l *lead) recallNames(ctx context.Context, id rfs.SessionID, ino rfs.InodeI
 	})
 }
 
-// recallCaches recalls the leases of a file that conflict with its present openers. It waits until their holders have
-// answered or ended, and until the file's size is known. It returns false if that takes long.
+// recallCaches recalls the leases of a file that conflict with its current openers. It waits until their holders have
+// answered or ended, and until the file's size is known. It returns false on a timeout.
 func (l *lead) recallCaches(ctx context.Context, ino rfs.InodeID) bool {
 	return l.await(ctx, func() (<-chan struct{}, bool) {
 		change := l.opens.on(ino)
@@ -169,7 +169,8 @@ func (l *lead) recallCaches(ctx context.Context, ino rfs.InodeID) bool {
 	})
 }
 
-// recallSize has the other sessions that write a file report its size. It reports false if some have not answered yet.
+// recallSize asks the other sessions that write a file to report its size. It returns false if some have not answered
+// in time.
 func (l *lead) recallSize(ctx context.Context, id rfs.SessionID, ino rfs.InodeID) bool {
 	st := l.r.st
 	writers, recovering := st.Writers(id, ino)
@@ -188,7 +189,7 @@ func (l *lead) recallSize(ctx context.Context, id rfs.SessionID, ino rfs.InodeID
 	if !l.awaitAnswers(ctx, recalls) {
 		return false
 	}
-	return !st.Recovers(ino) || l.recallCaches(ctx, ino) // also if a writer has died instead of answering
+	return !st.Recovers(ino) || l.recallCaches(ctx, ino) // a writer may have died instead of answering
 }
 
 // awaitAnswers waits for the answers to recalls that are not replicated. It reports false if ctx or the leadership
@@ -220,7 +221,7 @@ const (
 	maxHoldUps  = 20
 )
 
-// holdUps returns the clients that hold others up, the slowest first. names has those of all sessions.
+// holdUps returns the clients that keep others waiting, the slowest first. names maps every session to its name.
 func (l *lead) holdUps(names map[rfs.SessionID]string) []*metapb.HoldUp {
 	of := map[rfs.SessionID]*metapb.HoldUp{}
 	l.grants.step(func(core *grant.Leader) {

@@ -11,11 +11,11 @@ import (
 const (
 	// periods is the length of the history: an hour.
 	periods = int64(time.Hour / attr.PeriodTime)
-	// reportLag is how long after its end a period is shown. Clients report with each poll for events.
+	// reportLag is the delay before a finished period is shown, because clients report only when they poll for events.
 	reportLag = 3 * time.Second
 )
 
-// history has what the programs of all mounts did in each period of the last hour.
+// history records the activity of all mounts for each period of the last hour.
 type history struct {
 	began time.Time
 
@@ -32,7 +32,7 @@ func periodOf(t time.Time) int64 { return t.UnixNano() / int64(attr.PeriodTime) 
 
 func beginOf(number int64) time.Time { return time.Unix(0, number*int64(attr.PeriodTime)) }
 
-// add spreads a report evenly over the time before now that it covers.
+// add spreads a report evenly over the interval from now-over to now.
 func (h *history) add(report []*metapb.OpCount, over time.Duration, now time.Time) {
 	var sum period
 	for _, x := range report {
@@ -58,7 +58,7 @@ func (h *history) add(report []*metapb.OpCount, over time.Duration, now time.Tim
 	}
 }
 
-// until returns the periods that are over at a time, the oldest first.
+// until returns the periods that ended at least reportLag before now, the oldest first.
 func (h *history) until(now time.Time) (all []*metapb.Period) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -13,10 +13,10 @@ import (
 	"rfs/raftmeta/state"
 )
 
-// lead is the volatile knowledge of a leader: the leases of sessions, recalls and range leases (grants.go), and
-// requests that wait for changes. A new leader begins with nothing. Every lease then lasts for its full length, and
-// pending recalls follow from the state. Leases run on the monotonic clock. A leader that was itself stopped for a
-// while extends all leases by that time.
+// lead is a leader's volatile state: session leases, recalls and range leases (grants.go), and requests that wait for
+// changes. A new leader starts empty: it gives every session a full lease, and derives pending recalls from the
+// replicated state. Leases run on the monotonic clock. If the leader's process was paused, it extends all leases by
+// the length of the pause.
 type lead struct {
 	r    *Replica
 	done chan struct{} // closed when the leadership ends
@@ -31,7 +31,7 @@ type lead struct {
 	fence watch[struct{}]        // a storage daemon has heard of sessions that ended, or the map changed
 
 	streams watch[rfs.InodeID] // the stream of an account has new changes
-	reports watch[struct{}]    // clients are to report what they did
+	reports watch[struct{}]    // the leader wants the clients' statistics
 
 	clientVersions heardVersions[rfs.SessionID] // versions that clients understand
 	targetVersions heardVersions[rfs.TargetID]  // versions that the targets' daemons understand
@@ -48,7 +48,7 @@ type lead struct {
 	turns   turns
 }
 
-// newLead begins the leadership, in the loop, when the state has the leader's own first entry.
+// newLead begins the leadership. It runs in the group's loop, once the leader's own first entry has been applied.
 func (r *Replica) newLead(term uint64) *lead {
 	l := &lead{r: r, done: make(chan struct{}), history: history{began: time.Now()}}
 	r.st.Lead(term)
@@ -122,7 +122,7 @@ func (l *lead) changed(e *state.Effects) {
 	}
 }
 
-// watchLeases ends sessions and declares targets down whose leases have ended.
+// watchLeases watches for expired leases. It ends the affected sessions, and declares the affected targets down.
 func (l *lead) watchLeases() {
 	every := max(min(l.r.opts.SessionLease, l.r.opts.TargetLease)/20, time.Millisecond)
 	t := time.NewTicker(every)
@@ -142,7 +142,7 @@ func (l *lead) watchLeases() {
 		}
 		l.endExpired(now)
 		l.keeper.Targets.Watch(now)
-		last = time.Now() // the time of the commands is no pause of the process
+		last = time.Now() // time spent on the commands must not count as a pause of the process
 	}
 }
 

@@ -15,14 +15,14 @@ import (
 
 // leases are the leases of all sessions.
 //
-// A session lasts for its lease after the leader heard from its client, because a client whose network is cut may come
-// back. The leader notices the end of a process earlier: the process's kernel closes its connections. If the client
-// does not come back within attr.TrustTime, during which it may still use its caches, the session ends. The storage
-// daemons then refuse (fence) the session's writes, and only after that may others open a file that it wrote.
+// A session survives for a full lease after the leader last heard from its client, because a client may come back
+// after a network outage. The leader notices a dead process sooner, because the kernel closes its connections. If the
+// client does not reconnect within attr.TrustTime, during which it may still use its caches, the session ends. The
+// storage daemons then refuse (fence) the session's writes, and only after that may others open a file that it wrote.
 type leases struct {
 	length time.Duration
-	exists func(rfs.SessionID) bool // in the state
-	grants *grants                  // hears when a lease begins and ends
+	exists func(rfs.SessionID) bool // whether the replicated state has the session
+	grants *grants                  // is notified when a lease begins or ends
 
 	mu sync.Mutex
 	of map[rfs.SessionID]*lease
@@ -32,7 +32,7 @@ type leases struct {
 type lease struct {
 	contact
 	until   time.Time
-	report  uint64 // number of its last counts that were added up
+	report  uint64 // number of the last statistics report that was counted
 	expired bool   // the session's end is under way, and no renewal stops it
 }
 
@@ -42,7 +42,7 @@ type contact struct {
 	addr    string
 	trusted time.Time       // until when the client may use its caches
 	hangup  <-chan struct{} // closed when the client's connection closes; nil: the transport does not tell
-	hungUp  time.Time       // when the leader saw that
+	hungUp  time.Time       // when the leader noticed the hangup
 }
 
 // init gives each session that a new leader finds a full lease.
@@ -88,8 +88,8 @@ func (ls *leases) count() int {
 	return len(ls.of)
 }
 
-// polled notes that a session asked for events. It returns the time since its last poll (0 if there was none), and
-// whether the poll has counts that no earlier one had.
+// polled notes that a session asked for events. It returns the time since the previous poll (0 if there was none), and
+// whether this poll carries a report that has not been counted yet.
 func (ls *leases) polled(x *lease, req transport.Request, m *metapb.EventsRequest) (since time.Duration, newCounts bool) {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
@@ -113,8 +113,8 @@ func (ls *leases) polled(x *lease, req transport.Request, m *metapb.EventsReques
 // maxExpired bounds the sessions that one command ends, which takes some milliseconds. The others follow soon.
 const maxExpired = 1000
 
-// expired returns sessions whose leases have ended, or whose processes have. If more than half of all clients hang
-// up at once, the cause is a network or a firewall that closes connections, and only the leases count.
+// expired returns the sessions whose lease has expired or whose process has died. If more than half of all clients
+// hang up at once, the likely cause is the network or a firewall, so hangups are ignored and only the leases count.
 func (ls *leases) expired(now time.Time) (ids []uint32) {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
@@ -146,7 +146,7 @@ func (c *contact) isGone(now time.Time) bool {
 	return true
 }
 
-// isDead reports whether the process is gone and has had the time to come back.
+// isDead reports whether the process has hung up and its grace period for reconnecting is over.
 func (c *contact) isDead(now time.Time, lease time.Duration) bool {
 	return c.isGone(now) && now.After(c.trusted) && now.Sub(c.hungUp) > attr.TrustTime(lease)
 }
@@ -175,9 +175,9 @@ func (ls *leases) contacts(all []*metapb.SessionInfo) []*metapb.SessionInfo {
 	return all
 }
 
-// evictions are the sessions that administrators have ended through this replica. Their clients hear so, and make no
-// new session. A client that comes back to another leader does make one, but takes no bytes and no locks back
-// (state.lapses).
+// evictions records the sessions that administrators have ended through this replica. Their clients are told of the
+// eviction, and do not open a new session. A client that reconnects to a different leader does open one, but reclaims
+// neither its unwritten bytes nor its locks (state.lapses).
 type evictions struct {
 	mu            sync.Mutex
 	recent, older map[uint32]struct{}

@@ -20,15 +20,16 @@ import (
 // once, so that the clients report what is new.
 
 const (
-	// loadTime is the time over which rates are averaged: what is older counts less and less.
+	// loadTime is the time constant of the exponential moving average of the rates.
 	loadTime = 5 * time.Second
 	// idleTime is how long a job is still shown after its last request.
 	idleTime = 10 * time.Minute
-	// askTime is how long clients have to report, and askPause the time between two questions, for each session.
+	// askTime is how long the leader waits for the clients' reports. The minimum interval between two requests for
+	// reports is askTime plus askPause per session.
 	askTime, askPause = 200 * time.Millisecond, 100 * time.Microsecond
-	// maxLoads bounds the sums in memory. Those that were idle for the longest time go first.
+	// maxLoads bounds the sums in memory. The sums that have been idle longest are evicted first.
 	maxLoads = 100_000
-	// maxJobSeries bounds the sums that the metrics have, and maxMetered their jobs.
+	// maxJobSeries bounds the sums that are exported as metrics, and maxMetered bounds the exported jobs.
 	maxJobSeries, maxMetered = 1000, 100
 )
 
@@ -44,7 +45,7 @@ type load struct {
 	calls, bytes uint64
 	time         time.Duration
 	recent       work
-	at           time.Time // of recent
+	at           time.Time // when recent was last updated
 }
 
 // work has calls, their bytes, and their time in seconds.
@@ -56,7 +57,7 @@ func (l *load) recentAt(now time.Time) work {
 	return work{l.recent.calls * f, l.recent.bytes * f, l.recent.time * f}
 }
 
-// add adds a client's report. The fraction part of it counts as recent.
+// add adds a client's report. part is the fraction of the report that counts as recent.
 func (l *load) add(x *metapb.OpCount, part float64, now time.Time) {
 	took := time.Duration(x.GetTime())
 	l.calls, l.bytes, l.time = l.calls+x.GetCalls(), l.bytes+x.GetBytes(), l.time+took
@@ -64,7 +65,8 @@ func (l *load) add(x *metapb.OpCount, part float64, now time.Time) {
 	l.recent, l.at = work{r.calls + part*float64(x.GetCalls()), r.bytes + part*float64(x.GetBytes()), r.time + part*took.Seconds()}, now
 }
 
-// recentPart returns the fraction that has not decayed yet of work that was spread evenly over a time.
+// recentPart assumes that work was spread evenly over an interval, and returns the fraction that has not decayed by
+// the interval's end.
 func recentPart(over time.Duration) float64 {
 	if over <= 0 {
 		return 1
@@ -80,7 +82,7 @@ type loads struct {
 	asked time.Time // when the clients were asked for reports
 }
 
-// add adds a report on what a client did over some time, until now.
+// add adds a client's report, which covers the interval from now-over to now.
 func (l *loads) add(job string, report []*metapb.OpCount, over time.Duration, now time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -100,7 +102,8 @@ func (l *loads) add(job string, report []*metapb.OpCount, over time.Duration, no
 	}
 }
 
-// top returns the sums of the jobs with the highest load, up to most jobs (0: all that were not idle for long).
+// top returns the sums of the recently active jobs, highest load first. most limits the number of jobs; 0 means no
+// limit.
 func (l *loads) top(most int, now time.Time) (out []attr.JobLoad) {
 	l.mu.Lock()
 	heavy, active := map[string]float64{}, map[string]bool{}
@@ -145,7 +148,7 @@ func (r *Replica) JobLoads() []attr.JobLoad {
 	return all[:min(len(all), maxJobSeries)]
 }
 
-// mayAsk reports whether the clients may be asked for reports again, and if so notes that they are.
+// mayAsk reports whether the clients may be asked for reports again, and if so records the time.
 func (l *loads) mayAsk(sessions int, now time.Time) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -163,7 +166,7 @@ func (l *lead) askReports() {
 	}
 }
 
-// topJobs answers what the clients of the heaviest jobs do.
+// topJobs returns the current activity of the jobs with the highest load.
 func (l *lead) topJobs(ctx context.Context, op *metapb.TopJobs) *metapb.Response {
 	if no := l.r.lacks(placement.Version2); no != nil {
 		return no

@@ -14,7 +14,7 @@ import (
 	"rfs/raftmeta/state"
 )
 
-// machine is the file system's state as the group drives it: a group.Machine.
+// machine adapts the file system's state machine to group.Machine.
 type machine struct {
 	st     *state.Machine
 	newest placement.Version
@@ -22,7 +22,7 @@ type machine struct {
 	// Only Apply needs these.
 	counts   *applyCounts
 	applying func() (end func()) // see Options
-	changed  func(state.Effects) // hears of each batch before its commands are answered
+	changed  func(state.Effects) // called for each batch before its commands are answered
 }
 
 func (*machine) Init(b *pebble.Batch, half byte, m *metapb.Init) error {

@@ -12,17 +12,17 @@ import (
 // second, and maps change often while slots move. So one message may announce several maps. A client that needs a map
 // earlier learns of it from the targets, which refuse its requests.
 type mapNews struct {
-	epoch atomic.Uint32 // of the newest map of which the clients may hear
+	epoch atomic.Uint32 // the newest map epoch that has been announced
 
 	mu     sync.Mutex
-	next   time.Time // when they may hear of the next one
+	next   time.Time // earliest time for the next announcement
 	queued bool      // a newer map is waiting for that time
 }
 
 // The pause between two announcements is newsTime times the number of sessions.
 const newsTime = 50 * time.Microsecond
 
-// mapChanged has the clients hear of the newest map, now or soon.
+// mapChanged announces the newest map to the clients, now or when the rate limit allows.
 func (l *lead) mapChanged() {
 	n := &l.news
 	n.mu.Lock()
@@ -50,5 +50,5 @@ func (l *lead) tellMap() {
 	n.queued, n.next = false, time.Now().Add(newsTime*time.Duration(l.leases.count()))
 }
 
-// told returns the epoch of the newest map of which clients may hear.
+// told returns the newest map epoch that has been announced to clients.
 func (n *mapNews) told() rfs.Epoch { return rfs.Epoch(n.epoch.Load()) }

@@ -28,7 +28,7 @@ func (l *lead) collectFreed(ctx context.Context, id rfs.SessionID, rep *metapb.R
 		l.recallChanges(ctx, 0, full.Dir) // session id may keep a removed file open, too (client/reopen.go)
 	}
 	var asked []rfs.InodeID
-	for i, file := range rep.GetBatch() { // of a Publish, whose sender tries again only after StatusStale
+	for i, file := range rep.GetBatch() { // the results of a Publish, whose sender retries only after StatusStale
 		full := fullAccount(file)
 		if full == nil {
 			continue
@@ -52,8 +52,8 @@ func fullAccount(rep *metapb.Response) *attr.Account {
 	return new(attr.AccountFromPB(rep.GetQuotas()[0]))
 }
 
-// recallChanges has the sessions other than id report their changes, if they have a reservation in an account. A
-// session that takes longer than pendingAfter may be dead, and is not asked again until it has answered.
+// recallChanges asks all sessions with a reservation in the account, except id, to report their changes. A session
+// that takes longer than pendingAfter may be dead, and is not asked again until it has answered.
 func (l *lead) recallChanges(ctx context.Context, id rfs.SessionID, account rfs.InodeID) {
 	g := &l.grants
 	holders, _ := l.r.st.Reservers(account)

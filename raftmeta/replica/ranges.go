@@ -13,7 +13,7 @@ import (
 
 // The requests that concern range leases. Package grant decides; this file reads the state and waits.
 
-// useOf returns a session's UseRange as package grant knows it.
+// useOf converts a session's UseRange to a grant.Use.
 func useOf(id rfs.SessionID, op *metapb.UseRange) *grant.Use {
 	span := func(x *metapb.Range) grant.Span { return grant.Span{From: x.GetFrom(), To: x.GetTo()} }
 	u := &grant.Use{Through: op.GetThrough(), Pages: op.GetPages()}
@@ -36,7 +36,7 @@ func leaseToPB(l grant.Lease) *metapb.RangeLease {
 	return p
 }
 
-// useRange answers a UseRange with the file's attributes, when no other session has a lease in the way.
+// useRange waits until no other session holds a conflicting lease, and then answers with the file's attributes.
 func (l *lead) useRange(ctx context.Context, id rfs.SessionID, op *metapb.UseRange) *metapb.Response {
 	r, u := l.r, useOf(id, op)
 	if u.From < 0 || u.From > u.To {
@@ -81,8 +81,8 @@ func (l *lead) useRange(ctx context.Context, id rfs.SessionID, op *metapb.UseRan
 	}
 }
 
-// awaitRanges waits for the answers to the recalls of a use. If a holder has died, or may have died under an earlier
-// leader, it also waits until the file's size is known. It reports false if that takes long.
+// awaitRanges waits for the answers to the recalls that u caused. If a holder has died, or may have died under an
+// earlier leader, it also waits until the file's size is known. It returns false on a timeout.
 func (l *lead) awaitRanges(ctx context.Context, u *grant.Use) bool {
 	if !l.awaitAnswers(ctx, u.Recalls) {
 		return false
@@ -99,9 +99,9 @@ func resized(cmd *metapb.Command) rfs.InodeID {
 	return rfs.InodeID(cmd.GetReserveAppend().GetInode())
 }
 
-// resize executes a command that changes the size of a file while no other session has a lease. If some may have, it
-// refuses the command, and the session sends a UseRange first. For a session that never sends one, it recalls the
-// leases itself.
+// resize executes a command that changes a file's size, provided that no other session holds a range lease. If one
+// might, resize refuses the command, and the client must send a UseRange first. For clients that never send UseRange,
+// resize recalls the leases itself.
 func (l *lead) resize(ctx context.Context, ino rfs.InodeID, cmd *metapb.Command, execute func() *metapb.Response) *metapb.Response {
 	id := rfs.SessionID(cmd.GetSession())
 	for {
@@ -116,8 +116,8 @@ func (l *lead) resize(ctx context.Context, ino rfs.InodeID, cmd *metapb.Command,
 	}
 }
 
-// tryResize executes the command if no other session can have a lease. One that was executed before only gets its
-// answer again.
+// tryResize executes the command if no other session can hold a lease. A retry of a command that was already executed
+// just gets the earlier answer.
 func (l *lead) tryResize(ino rfs.InodeID, cmd *metapb.Command, execute func() *metapb.Response) *metapb.Response {
 	holders := 0
 	l.grants.step(func(core *grant.Leader) {

@@ -20,8 +20,8 @@ import (
 	"rfs/transport"
 )
 
-// A Survivor is the store of a replica that does not run, and whose cluster has lost the majority of its replicas for
-// good. Recover makes the replica the only member, so that the cluster can go on with it.
+// A Survivor is the store of a stopped replica whose cluster has permanently lost the majority of its replicas.
+// Recover makes this replica the only member, so that the cluster can continue.
 //
 // The survivor may lack the newest acknowledged commands, and may have some that were never acknowledged. It keeps all
 // that it has. Machine.Leap skips the numbers and epochs that the cluster may have handed out since.
@@ -32,7 +32,7 @@ type Survivor struct {
 	lost  uint64 // how many later inode numbers to delete from the targets
 }
 
-// Recovery describes the state with which a cluster goes on.
+// Recovery describes the state from which a recovered cluster continues.
 type Recovery struct {
 	Cluster rfs.UUID      `json:"cluster"`
 	Replica uint64        `json:"replica"` // the only member from now on
@@ -71,7 +71,7 @@ func newSurvivor(dir string, fs vfs.FS, log *slog.Logger, lost uint64, open func
 // Close closes the store.
 func (s *Survivor) Close() error { return s.store.Close() }
 
-// Report describes the state with which the cluster would go on.
+// Report describes the state from which the cluster would continue.
 func (s *Survivor) Report() (Recovery, error) {
 	now := s.st.Summary()
 	first, last, term := s.store.Log()

@@ -44,9 +44,9 @@ type Options struct {
 	// RebuildAfter is how long a target may be down before other targets rebuild its data. It is a minute at most in
 	// slots that would lose data with one more target. Default 10 min.
 	RebuildAfter time.Duration
-	// PackRest is how long a pack of small files is under half full before it is rewritten. Default 1 min.
+	// PackRest is how long a pack of small files must stay under half full before it is rewritten. Default 1 min.
 	PackRest time.Duration
-	// NoBalance keeps slots on their targets, except for those of lost and draining ones.
+	// NoBalance turns balancing off: slots move only away from lost and draining targets.
 	NoBalance bool
 	// Tick is the unit of Raft's time. A leader sends a heartbeat each tick, and followers that hear none for 10 to 20
 	// ticks elect another. Default 100 ms.
@@ -58,8 +58,8 @@ type Options struct {
 	LogBytes int64
 	// CacheBytes is the size of the store's block cache. Default, and at least, 64 MiB.
 	CacheBytes int64
-	// CleanRate is the most removed files per second of which a target deletes the shards. Default: no limit, as a
-	// target leaves its clients half of the time; 1000 for targets of release 0.1.
+	// CleanRate limits how many removed files per second a target deletes. By default there is no limit, because a
+	// target reserves half of its time for clients anyway. For targets of release 0.1 the default is 1000.
 	CleanRate int
 	// BusyReads is how many look-ups and listings a second the leader answers before it sends its clients to the
 	// followers, where each takes one more round trip. Default: 2 500 for each processor, if there are 64 sessions or
@@ -69,8 +69,8 @@ type Options struct {
 	OnFsync func(time.Duration)
 
 	newest placement.Version // the newest cluster version that the replica understands. Tests set older ones
-	// applying, if set, is called when a batch begins to be applied, and what it returns when the batch ends.
-	// Benchmarks measure by it.
+	// applying, if set, is called before a batch is applied, and the function that it returns is called afterwards.
+	// Benchmarks use it for measurements.
 	applying func() (end func())
 }
 
@@ -153,10 +153,10 @@ func Open(opts Options) (_ *Replica, err error) {
 	return r, nil
 }
 
-// changed follows a batch that was applied.
+// changed is called after each batch has been applied.
 func (r *Replica) changed(e state.Effects) {
 	if dir := r.st.WantsPlaces(); dir != 0 {
-		r.group.Go(func() { _ = r.st.FindPlaces(r.group.Context(), dir) }) // without it, names are searched for
+		r.group.Go(func() { _ = r.st.FindPlaces(r.group.Context(), dir) }) // on failure, names are found by searching
 	}
 	if l := r.lead.Load(); l != nil {
 		l.changed(&e)
@@ -175,7 +175,7 @@ func (r *Replica) Err() error { return r.group.Err() }
 // Close hands leadership over, if the replica has it, stops it and closes its store.
 func (r *Replica) Close() error { return r.group.Close() }
 
-// execute has a command applied and returns its answer.
+// execute proposes a command, waits until it is applied, and returns its answer.
 func (r *Replica) execute(ctx context.Context, cmd *metapb.Command) *metapb.Response {
 	var entries [][]byte
 	for _, step := range r.stepsOf(cmd) {
@@ -196,15 +196,15 @@ func (r *Replica) execute(ctx context.Context, cmd *metapb.Command) *metapb.Resp
 	return r.group.Propose(ctx, requestID(cmd), entries...)
 }
 
-// batchStep is how many changes of a Batch are one log entry. They take a millisecond or two.
+// batchStep is how many changes of a Batch go into one log entry. Applying them takes a millisecond or two.
 const batchStep = 32
 
-// stepsOf divides a large Batch into commands that follow each other in the log, so that others get their turn between
-// them. They are one request, with one answer: see state.Machine.Apply.
+// stepsOf splits a large Batch into consecutive log entries, so that other requests can be served between them. The
+// steps remain one request with one answer: see state.Machine.Apply.
 func (r *Replica) stepsOf(cmd *metapb.Command) (steps []*metapb.Command) {
 	all := cmd.GetBatch().GetCommands()
 	if b := cmd.GetBatch(); b != nil {
-		b.At, b.Of = 0, 0 // only the leader divides
+		b.At, b.Of = 0, 0 // only the leader may split a Batch
 	}
 	if len(all) <= batchStep || !r.st.Map().Has(placement.Version2) {
 		return []*metapb.Command{cmd}
@@ -219,7 +219,7 @@ func (r *Replica) stepsOf(cmd *metapb.Command) (steps []*metapb.Command) {
 	return steps
 }
 
-// executeOwn is execute for commands that the leader itself gives.
+// executeOwn is execute for commands that the leader itself issues.
 func (r *Replica) executeOwn(ctx context.Context, cmd *metapb.Command) *metapb.Response {
 	seq := r.seqs.Begin()
 	defer r.seqs.End(seq)

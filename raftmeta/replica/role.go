@@ -22,9 +22,9 @@ func permitted(p transport.Peer, m proto.Message) error {
 	return nil
 }
 
-// A session belongs to the client that opened it. The client proves that by the nonce of its commands: a random number
-// that the state stores with the session, so that each leader knows it, and that no answer reveals. Members may act on
-// all sessions.
+// A session belongs to the client that opened it. The client proves ownership with the nonce in its commands. This
+// random number is stored with the session in the replicated state, so every leader knows it, but no answer to a
+// client reveals it. Members may act on all sessions.
 
 // checkSessions refuses a request that names the session of another client.
 func (r *Replica) checkSessions(ctx context.Context, p transport.Peer, m *metapb.Request) *metapb.Response {
@@ -50,8 +50,8 @@ func (r *Replica) checkAsker(ctx context.Context, p transport.Peer, id uint32, n
 	return r.checkOwner(ctx, p, id, nonce)
 }
 
-// checkOwner refuses the use of a session with another nonce than its own. A session that has ended is left to the
-// request's handler.
+// checkOwner refuses a request whose nonce does not match the session's. If the session has ended, the request's
+// handler deals with it.
 func (r *Replica) checkOwner(ctx context.Context, p transport.Peer, id uint32, nonce uint64) *metapb.Response {
 	if p.Role.IsMember() || id == 0 {
 		return nil
@@ -64,7 +64,7 @@ func (r *Replica) checkOwner(ctx context.Context, p transport.Peer, id uint32, n
 		owner, begun = r.st.SessionOwner(rfs.SessionID(id))
 	}
 	switch {
-	case !begun: // it may be another client's by the time that a command is applied
+	case !begun: // another client could get this ID before the command is applied
 		return metapb.Refuse(wire.StatusSessionLost, "there is no session %d", id)
 	case owner != 0 && owner != nonce:
 		return metapb.Refuse(wire.StatusPermission, "session %d belongs to another client than %s: only a member's cluster key acts on the sessions of others", id, p.Node)

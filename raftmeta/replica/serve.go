@@ -36,7 +36,7 @@ func (r *Replica) ServeRPC(ctx context.Context, req transport.Request) {
 	}
 }
 
-// serve decodes a request, and has it served.
+// serve decodes and dispatches a request.
 func (r *Replica) serve(ctx context.Context, req transport.Request) *metapb.Response {
 	switch req.Op() {
 	case wire.OpMeta:
@@ -53,7 +53,7 @@ func (r *Replica) serve(ctx context.Context, req transport.Request) *metapb.Resp
 	return metapb.Refuse(wire.StatusUnknownOp, "a metadata replica does not serve %v", req.Op())
 }
 
-// serveAs decodes the message of a request into m, checks that the peer may send it, and has it served.
+// serveAs decodes the message of a request into m, checks that the peer may send it, and passes it to serve.
 func serveAs[M proto.Message](ctx context.Context, r *Replica, req transport.Request, m M, serve func(context.Context, transport.Request, M) *metapb.Response) *metapb.Response {
 	err := metapb.Receive(ctx, req, r.opts.Arena, m)
 	if err == nil {
@@ -99,8 +99,8 @@ func (r *Replica) serveMeta(ctx context.Context, req transport.Request, m *metap
 	return metapb.Refuse(wire.StatusBadRequest, "a request of no kind")
 }
 
-// serveCommand has a command applied. If the command opened a file, it waits until no session caches more of the file
-// than it may.
+// serveCommand executes a command. If the command opened a file, it waits until all conflicting caches have been
+// recalled.
 func (r *Replica) serveCommand(ctx context.Context, l *lead, cmd *metapb.Command) *metapb.Response {
 	if cmd.GetNonce() == 0 || cmd.GetOp() == nil {
 		return metapb.Refuse(wire.StatusBadRequest, "a command without nonce or operation")
@@ -174,8 +174,8 @@ func (r *Replica) serveCommand(ctx context.Context, l *lead, cmd *metapb.Command
 	return rep
 }
 
-// afterPauses executes a command again until it meets no pause (raftmeta/state/pauses.go). The answer is "pending" if
-// that takes long.
+// afterPauses retries a command until no pause blocks it (raftmeta/state/pauses.go). On a timeout the answer is
+// "pending".
 func (l *lead) afterPauses(ctx context.Context, cmd *metapb.Command) *metapb.Response {
 	for {
 		rep := l.clearAndExecute(ctx, cmd)
@@ -189,7 +189,7 @@ func (l *lead) afterPauses(ctx context.Context, cmd *metapb.Command) *metapb.Res
 	}
 }
 
-// clearAndExecute is execute while no other session can claim what the command uses.
+// clearAndExecute executes a command, and meanwhile keeps other sessions from claiming the names that it uses.
 func (l *lead) clearAndExecute(ctx context.Context, cmd *metapb.Command) *metapb.Response {
 	end, no := l.r.st.Clear(cmd)
 	if no != nil {
@@ -208,8 +208,8 @@ func (l *lead) clearAndExecute(ctx context.Context, cmd *metapb.Command) *metapb
 	return rep
 }
 
-// grows reports whether a command makes names, or lets a client make some. The changes of a Batch do not count: they
-// have been made.
+// grows reports whether a command adds metadata, or allows a client to add some. The changes in a Batch do not count,
+// because the client has already made them.
 func (r *Replica) grows(cmd *metapb.Command) bool {
 	switch op := cmd.GetOp().(type) {
 	case *metapb.Command_Create: // may also open an existing file
@@ -230,9 +230,9 @@ func (r *Replica) grows(cmd *metapb.Command) bool {
 	return false
 }
 
-// opened answers an open: it waits for the sessions that must lower their caches because of it, and returns the
-// attributes as they are then. Those in rep can be old without any wait: a client repeats an open that was pending,
-// and the command's first answer comes back.
+// opened completes the answer to an open. It waits for the sessions that must lower their cache mode, and returns the
+// current attributes. The attributes in rep can be stale even if there was no wait: when a client retries a pending
+// open, rep is the stored answer of the first attempt.
 func (r *Replica) opened(ctx context.Context, l *lead, id rfs.SessionID, rep *metapb.Response) *metapb.Response {
 	ino := rfs.InodeID(rep.GetAttr().GetInode())
 	settled := l.recallCaches(ctx, ino)

@@ -18,9 +18,9 @@ import (
 
 // Commands and the versions of the cluster.
 //
-// A replica ignores the fields that it does not know, so that two releases would make different states of one log. The
-// leader therefore proposes no command with a field that the cluster's version does not have. An entry that needs a
-// version above 1 begins with a byte that begins no Command:
+// A replica ignores unknown fields, so two releases could derive different states from the same log. The leader
+// therefore never proposes a command with a field that is newer than the cluster's version. An entry that needs a
+// version above 1 starts with a zero byte, which cannot start a Command:
 //
 //	entry     Command, or 0 | version n | Command
 //
@@ -87,12 +87,12 @@ var commandFields = []map[protoreflect.Name]string{{
 	"SetStock": "1-3", "TakeStock": "1", "AddStock": "1-2", "Wanted": "1-7",
 }}
 
-// fieldSet has, by its number, the version of each field of a message.
+// fieldSet maps each field number of a message to the version that introduced the field.
 type fieldSet struct{ fields []fieldSince }
 
 type fieldSince struct {
 	since placement.Version // 0: there is no such field
-	of    *fieldSet         // of a message: its fields
+	of    *fieldSet         // the nested fields, if the field is a message
 }
 
 // commandSet is the fieldSet of a Command.
@@ -105,7 +105,7 @@ func newFieldSet(d protoreflect.MessageDescriptor, made map[protoreflect.Name]*f
 		return s
 	}
 	s := new(fieldSet)
-	made[d.Name()] = s // a Batch has Commands
+	made[d.Name()] = s // ends the recursion: a Batch contains Commands
 	for i := range d.Fields().Len() {
 		f := d.Fields().Get(i)
 		for int(f.Number()) >= len(s.fields) {
@@ -163,7 +163,7 @@ func (s *fieldSet) needs(b []byte) placement.Version {
 	return v
 }
 
-// drop removes the fields from m that a version does not have, as replicas of that version ignore them.
+// drop clears the fields of m that are newer than version, because replicas of that version ignore them.
 func (s *fieldSet) drop(m protoreflect.Message, version placement.Version) {
 	m.Range(func(f protoreflect.FieldDescriptor, v protoreflect.Value) bool {
 		switch x := s.fields[f.Number()]; {

@@ -18,12 +18,12 @@ type Stats struct {
 	Proposals uint64        // commands proposed here
 	Reads     uint64        // look-ups, listings and other queries that followers can answer, too
 	Entries   uint64        // entries applied
-	Batches   uint64        // of the store that applied them
-	ApplyMax  time.Duration // of the batch that took the longest. Reads and other commands waited for it
+	Batches   uint64        // store batches in which they were applied
+	ApplyMax  time.Duration // duration of the slowest batch; reads and other commands waited for it
 	ApplyLong uint64        // batches that took longer than longApply
 	Elections uint64        // times this replica began or ceased to lead
 	Fsyncs    uint64
-	FsyncTime time.Duration // of all syncs
+	FsyncTime time.Duration // total duration of all syncs
 	FsyncMax  time.Duration
 	LogFirst  uint64
 	LogLast   uint64
@@ -34,7 +34,7 @@ type Stats struct {
 	Trash     attr.Quota // names in all trashes, and the bytes of their files
 	Stock     attr.Quota // kept copies of staged files
 	DiskBytes uint64
-	Snapshots int   // that can be read
+	Snapshots int   // readable snapshots
 	Held      int64 // bytes that only snapshots keep, summed over the accounts
 	// FailedSchedules counts the accounts with a schedule whose last snapshot has failed.
 	FailedSchedules int
@@ -49,7 +49,7 @@ type applyCounts struct {
 	longest                atomic.Int64
 }
 
-// longApply is how long commands may keep others waiting before it counts.
+// longApply is the duration above which a batch counts toward Stats.ApplyLong.
 const longApply = 20 * time.Millisecond
 
 func (c *applyCounts) note(entries int, took time.Duration) {
@@ -90,8 +90,8 @@ func (s *Stats) countSnapshots(set *metapb.SnapshotSet) {
 	}
 }
 
-// Space returns the free bytes of the disk with the store, and how many the replica wants to be free. It reads no
-// disk.
+// Space returns the free bytes on the store's disk, and the reserve that the replica wants to keep free. It does no
+// I/O.
 func (r *Replica) Space() (free, reserve uint64) { return r.group.Disk().Space() }
 
 // Map returns the cluster map as this replica has it, which may be old, or nil if it belongs to no cluster.
@@ -105,7 +105,7 @@ func (r *Replica) Map() *placement.Map {
 // maxMeteredQuotas bounds the quotas that have a metric.
 const maxMeteredQuotas = 100
 
-// FullestQuotas returns the quotas of which most is used, if this replica leads.
+// FullestQuotas returns the quotas that are closest to their limits, or nil if this replica is not the leader.
 func (r *Replica) FullestQuotas() []attr.Account {
 	if r.lead.Load() == nil {
 		return nil

@@ -12,15 +12,15 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// A target that was away, or that takes positions over, reports its slots in sync as it is done with them, and each
-// report changes the map for all clients and targets. So the leader collects the reports of all targets for up to 0.5
-// s, and proposes them as one command.
+// A target that was away, or that takes over positions, reports slots as it finishes syncing them. Each report changes
+// the map for all clients and targets. So the leader collects the reports of all targets for up to 0.5 s, and proposes
+// them as one command.
 
 const (
-	// The leader collects reports for syncedPause for each slot of the cluster, and at most for maxSyncedPause.
+	// The leader collects reports for syncedPause times the cluster's number of slots, up to maxSyncedPause.
 	syncedPause    = 100 * time.Microsecond
 	maxSyncedPause = 500 * time.Millisecond
-	// maxSynced is how many slots are enough for one command.
+	// maxSynced is the number of reported slots at which the command is proposed without further delay.
 	maxSynced = 2000
 )
 
@@ -28,20 +28,20 @@ const (
 type syncedReports struct {
 	mu   sync.Mutex
 	next *syncedBatch // nil: no report waits
-	free time.Time    // when the next command may follow the last one
+	free time.Time    // earliest time for the next command
 }
 
 type syncedBatch struct {
-	at      time.Time // when the command is to go
+	at      time.Time // when to propose the command
 	reports []*metapb.SlotSynced
 	slots   int
-	full    chan struct{} // has a value once there are enough slots for the command
+	full    chan struct{} // signaled once maxSynced is reached
 	done    chan struct{} // closed when there is an answer
 	answer  *metapb.Response
 }
 
-// slotSynced has a target's report applied, maybe with those of others. Nobody waits for it: members and incoming
-// members serve their positions as before until they have the new map.
+// slotSynced applies a target's report, possibly batched with others. The delay blocks no I/O: members and incoming
+// members serve their positions as before until they get the new map.
 func (l *lead) slotSynced(ctx context.Context, op *metapb.SlotSynced) *metapb.Response {
 	b, first := l.synced.add(op)
 	if first {

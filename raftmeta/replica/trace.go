@@ -12,10 +12,10 @@ import (
 	"rfs/raftmeta/state"
 )
 
-// Mounts report their slow operations with each poll for events. The replica keeps them in memory, also when it leads
-// no more: elections make operations slow.
+// Mounts report their slow operations with each poll for events. The replica keeps them in memory even after it loses
+// the leadership, because elections are a cause of slow operations.
 
-// keepSlowOps keeps the operations of a poll.
+// keepSlowOps stores the slow operations reported in a poll.
 func (r *Replica) keepSlowOps(m *metapb.EventsRequest) {
 	id, all := rfs.SessionID(m.GetSession()), m.GetSlowOps()
 	for _, x := range all[:min(len(all), trace.MaxReports)] {
@@ -28,7 +28,7 @@ func (r *Replica) keepSlowOps(m *metapb.EventsRequest) {
 // maxSlowBytes bounds the operations of an answer, which must fit a payload.
 const maxSlowBytes = 3 << 20
 
-// listSlowOps answers with the slowest operations. The leader first has the clients report.
+// listSlowOps answers with the slowest operations. The leader first asks the clients for fresh reports.
 func (r *Replica) listSlowOps(ctx context.Context, q *metapb.ListSlowOps) *metapb.Response {
 	if l := r.lead.Load(); l != nil {
 		l.askReports()

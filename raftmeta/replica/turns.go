@@ -23,15 +23,15 @@ type turns struct {
 
 type turn struct {
 	staging uint64
-	session rfs.SessionID // of its mount
+	session rfs.SessionID // the session of the mount that runs the stage-in
 	until   time.Time
 }
 
 // maxTurns bounds the turns of a user. Further files are copied without one.
 const maxTurns = 1 << 16
 
-// find answers a FindStock. It calls look under the lock: a staging gives its turn up after the stock has got the
-// file, so another one sees the turn or the file.
+// find answers a FindStock. It calls look under the lock. A stage-in releases its turn only after it has added the
+// file to the stock, so other stage-ins always see either the turn or the file.
 func (ts *turns) find(id rfs.SessionID, q *metapb.SubtreeQuery, now time.Time, look func() *metapb.Response) *metapb.Response {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
@@ -57,7 +57,7 @@ func (ts *turns) find(id rfs.SessionID, q *metapb.SubtreeQuery, now time.Time, l
 	return rep
 }
 
-// of returns the turns of a user. Now and then it forgets all that are over.
+// of returns the turns of a user. It periodically drops the expired turns of all users.
 func (ts *turns) of(uid uint32, now time.Time) map[uint64]turn {
 	if now.Sub(ts.swept) > attr.StagingTurn {
 		left := map[uint32]map[uint64]turn{}

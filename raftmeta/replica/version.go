@@ -23,11 +23,11 @@ import (
 //	targets    have daemons, which tell it with each heartbeat
 //	clients    tell it with each poll for events
 //
-// This knowledge is volatile: a new leader waits until it has heard from all. The command names the state that the
-// leader looked at, and has no effect on another, so that nobody joins unseen. Members that do not understand the
-// cluster's version are refused.
+// This knowledge is volatile, so a new leader waits until it has heard from all members. The command identifies the
+// state that the leader checked, and has no effect if that state has changed. So no member can join unnoticed. Members
+// that do not understand the cluster's version are refused.
 
-// heardVersions has the versions that others understand; 0: not heard yet.
+// heardVersions records the newest version that each peer understands, or 0 if the peer has not reported it yet.
 type heardVersions[K comparable] struct {
 	mu sync.Mutex
 	of map[K]placement.Version
@@ -108,7 +108,7 @@ func (l *lead) checkVersion(m *metapb.Request) *metapb.Response {
 // checkClientVersion notes the version that the client of a session understands. If its release is too old, its lease
 // is not renewed.
 func (l *lead) checkClientVersion(m *metapb.EventsRequest) *metapb.Response {
-	if l.r.st.Version() < l.r.opts.newest { // else no upgrade is possible, and nobody asks
+	if l.r.st.Version() < l.r.opts.newest { // otherwise no upgrade is possible, so the version is not needed
 		l.clientVersions.note(rfs.SessionID(m.GetSession()), m.GetVersion())
 	}
 	return l.r.group.RefuseOld(m.GetVersion(), fmt.Sprint("the client of session ", m.GetSession()), "rfs")
@@ -187,8 +187,8 @@ func (l *lead) upgrade(ctx context.Context, force bool) *metapb.Response {
 	return rep
 }
 
-// split separates the members that keep the cluster from the newest version from those that the leader may only not
-// have heard yet.
+// split separates the members that block the upgrade (old) from those that may just not have reported their version
+// yet (silent).
 func split(behind []attr.Participant, force bool) (old, silent []attr.Participant) {
 	for _, p := range behind {
 		switch {

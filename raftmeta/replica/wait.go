@@ -39,7 +39,7 @@ func (l *lead) sleep(ctx context.Context, until <-chan struct{}) bool {
 	return false
 }
 
-// pending is the answer to a request that has waited in vain.
+// pending is the answer to a request whose wait has timed out.
 func (l *lead) pending() *metapb.Response {
 	if l.ended() {
 		return l.r.group.NotLeader()
@@ -72,7 +72,7 @@ type watch[K comparable] struct {
 	m  map[K]chan struct{}
 }
 
-// on returns a channel that is closed at the next change of k. The caller takes it before it looks at the state.
+// on returns a channel that is closed at the next change of k. Call it before reading the state.
 func (w *watch[K]) on(k K) <-chan struct{} {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -81,8 +81,9 @@ func (c *Client) ReportTarget(ctx context.Context, t rfs.TargetID, detail string
 	return failed(err, "report target %v", t)
 }
 
-// SlotsSynced says that the target, a member or incoming member of the slots, holds all that its peers have, as of the
-// slots' epochs. It returns the epoch of the map that says so. That map leaves out slots that have changed since.
+// SlotsSynced reports that the target, a member or incoming member of the slots, has caught up with its peers as of
+// the given slot epochs. It returns the epoch of the map that records this. Slots that have changed in the meantime
+// are skipped.
 func (c *Client) SlotsSynced(ctx context.Context, t rfs.TargetID, slots []placement.SlotEpoch) (rfs.Epoch, error) {
 	op := &metapb.SlotSynced{Target: t[:]}
 	for _, s := range slots {
@@ -152,8 +153,8 @@ func (c *Client) LeaderStatus(ctx context.Context) (attr.ReplicaStatus, error) {
 	return attr.ReplicaFromPB(rep.GetReplica()), failed(err, "status of the metadata service")
 }
 
-// AddMember adds a replica that was started to join, first as a learner, and
-// returns its id when it has caught up and votes. It may be asked again.
+// AddMember adds a replica that was started with Join, at first as a learner. It returns the replica's id once the
+// replica has caught up and become a voter. It is safe to retry.
 func (c *Client) AddMember(ctx context.Context, addr transport.Addr) (uint64, error) {
 	rep, err := c.admin(ctx, &metapb.AdminRequest{Kind: &metapb.AdminRequest_AddMember{AddMember: &metapb.AddMember{Addr: attr.AddrToPB(addr)}}})
 	return rep.GetMember(), failed(err, "add metadata replica %v", addr)
@@ -232,13 +233,13 @@ func (c *Client) ClusterInitAt(ctx context.Context, version placement.Version) (
 	return id, nil
 }
 
-// initialMembers chooses the cluster's id and version, and numbers the replicas, unless an
-// earlier init that failed half-way has.
+// initialMembers chooses the cluster's id and version, and numbers the replicas. If an earlier init failed half-way,
+// it reuses that init's choices.
 func (c *Client) initialMembers(ctx context.Context, version placement.Version) (birth *metapb.Init, members []attr.Member, err error) {
 	var id rfs.UUID
 	var now int64
-	var made placement.Version // that an earlier init gave the cluster
-	least := placement.Newest  // that a replica understands
+	var made placement.Version // the version chosen by an earlier init
+	least := placement.Newest  // the newest version that all replicas understand
 	var errs []error
 	for i, p := range c.service.Peers() {
 		members = append(members, attr.Member{ID: uint64(i + 1), Addr: p.Addr})
@@ -276,7 +277,7 @@ func (c *Client) initialMembers(ctx context.Context, version placement.Version) 
 	return &metapb.Init{Cluster: id[:], Members: attr.MembersToPB(members), Time: now, Version: uint32(version)}, members, errors.Join(errs...)
 }
 
-// Sessions returns the sessions that have not ended, by their numbers.
+// Sessions returns the live sessions, sorted by ID.
 func (c *Client) Sessions(ctx context.Context) ([]attr.SessionInfo, error) {
 	return c.listSessions(ctx, false)
 }
@@ -311,8 +312,8 @@ func (c *Client) Evict(ctx context.Context, ids ...rfs.SessionID) error {
 	return failed(err, "sessions %v have ended, but it is not known yet that all storage targets refuse their writes", ids)
 }
 
-// ResetClock sets the clock of truncations to the leader's time, when it has run ahead. Bytes from the client with the
-// wrong clock stay newer than all truncations until that time comes.
+// ResetClock resets the clock of truncations to the leader's time after it has run ahead. Bytes written by the client
+// with the wrong clock remain newer than all truncations until real time catches up with their tags.
 func (c *Client) ResetClock(ctx context.Context) error {
 	_, err := c.service.Command(ctx, &metapb.Command{Op: &metapb.Command_ResetClock{ResetClock: &metapb.ResetClock{}}})
 	return failed(err, "reset the clock of truncations")
@@ -343,7 +344,7 @@ func (c *Client) Troubles(ctx context.Context) (map[rfs.TargetID]string, error) 
 	return out, nil
 }
 
-// Versions returns the cluster's version, the newest possible one, and the members that keep the cluster from it.
+// Versions returns the cluster's version, the newest possible version, and the members that block an upgrade.
 func (c *Client) Versions(ctx context.Context) (attr.Versions, error) {
 	rep, err := c.leaderStatus(ctx)
 	if err != nil {

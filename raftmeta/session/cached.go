@@ -26,12 +26,13 @@ func (c *Client) Precede(ctx context.Context, ino rfs.InodeID) error {
 // list is complete only between CloseSession and the next OpenSession.
 func (c *Client) Unreported() []rfs.InodeID { return c.backlog.Lost() }
 
-// DelayNames delays the reports of changes until the caller calls end. A report still goes when somebody needs it,
-// after 1 s, or at 2 048 changes.
+// DelayNames delays the reporting of changes until the caller calls end. A report is still sent when somebody needs
+// it, after 1 s, or at 2 048 changes.
 func (c *Client) DelayNames() (end func()) { return c.backlog.DelayNames() }
 
-// HoldName keeps the service from hearing of a new file until PackFiles or ReleaseName. The session must have made the
-// file, and have it open for writing exactly once. HoldName returns false if the service may have heard of it already.
+// HoldName delays reporting a new file to the service until PackFiles or ReleaseName. The session must have created
+// the file, and have it open for writing exactly once. HoldName returns false if the file may already have been
+// reported.
 func (c *Client) HoldName(ino rfs.InodeID) bool { return c.backlog.HoldName(ino) }
 
 // ReleaseName undoes HoldName.
@@ -78,9 +79,9 @@ func (c *Client) AwaitOverwrite(ctx context.Context, ino rfs.InodeID) error {
 	return c.backlog.AwaitOverwrite(ctx, ino)
 }
 
-// KeepName returns how long the kernel may keep the answer to a Lookup: the name and its attributes or, if a is nil,
-// that the name does not exist. Other sessions cannot change them meanwhile. All changes of this session must pass
-// through that kernel.
+// KeepName returns how long the kernel may cache the answer to a Lookup: the name and its attributes or, if a is nil,
+// a negative entry. Other sessions cannot change them meanwhile. All changes of this session must pass through that
+// kernel.
 func (c *Client) KeepName(dir rfs.InodeID, name string, a *attr.Attr) time.Duration {
 	switch {
 	case isList(dir) || isSnapshotsDir(name):

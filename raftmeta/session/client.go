@@ -20,7 +20,7 @@ import (
 
 // Config is what a Client needs.
 type Config struct {
-	// Replicas are where the metadata service is. One that answers is enough: it names the leader.
+	// Replicas are the addresses of the metadata service. One reachable replica is enough to find the leader.
 	Replicas []transport.Addr
 	// Cluster, if set, is the only cluster that may answer.
 	Cluster   rfs.UUID
@@ -28,12 +28,12 @@ type Config struct {
 	// Arena has the memory for long messages and answers.
 	Arena  metapb.Arena
 	Logger *slog.Logger // default: none
-	// Timeout ends a call that no replica answers, with rfs.ErrUnavailable (a
-	// "soft" mount). 0, the default: only the call's context does ("hard").
+	// Timeout is how long a call waits for any replica to answer before it fails with rfs.ErrUnavailable (a "soft"
+	// mount). With the default of 0, it waits until its context ends (a "hard" mount).
 	Timeout time.Duration
-	// SyncNames has each change of names reach the service before the call returns, rather than soon after.
+	// SyncNames makes each namespace change reach the service before the call returns, rather than soon after.
 	SyncNames bool
-	// Names is how many names of delegated directories the client keeps. Each takes some 400 bytes. 0 means 131 072.
+	// Names is how many names of delegated directories the client caches, at about 400 bytes each. 0 means 131 072.
 	Names int
 }
 
@@ -60,14 +60,12 @@ func (c *Config) validate() error {
 	return nil
 }
 
-// A Client speaks with the metadata service. It finds the leader, follows it
-// through elections, and sends a command again under its first (nonce, seq)
-// until it is answered, so that each is applied once. Its methods may be called
-// from any goroutine.
+// A Client talks to the metadata service. It finds the leader and follows it through elections. It retries a command
+// with the same (nonce, seq) until it is answered, so each command is applied once. Its methods may be called from any
+// goroutine.
 //
-// Errors wrap those of package rfs. When no replica leads, a call blocks until
-// its context ends (or Config.Timeout), and then returns rfs.ErrUnavailable
-// with what each replica said, besides the context's error.
+// Errors wrap those of package rfs. While there is no leader, a call blocks until its context ends or Config.Timeout
+// passes. It then returns rfs.ErrUnavailable, together with each replica's response and the context's error.
 type Client struct {
 	cfg           Config
 	log           *slog.Logger
@@ -79,10 +77,10 @@ type Client struct {
 	snapshotCache snapshotCache
 	trace         *trace.Client
 
-	sess atomic.Pointer[session] // the last one that was opened, until CloseSession; nil: none
+	sess atomic.Pointer[session] // the most recently opened session; nil after CloseSession
 }
 
-// NewClient returns a client of the metadata service. It does not wait for it.
+// NewClient returns a client of the metadata service. It does not wait for a connection.
 func NewClient(cfg Config) (*Client, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err

@@ -13,29 +13,29 @@ import (
 	"rfs/transport/wire"
 )
 
-// CountBy has the client report what a mount does: f returns its sums by user and operation. A report goes with each
-// poll for events.
+// CountBy makes the client report a mount's activity with each poll for events. f returns the mount's totals by user
+// and operation.
 func (c *Client) CountBy(f func() []attr.OpCount) {
 	c.counted.mu.Lock()
 	defer c.counted.mu.Unlock()
 	c.counted.sums = f
 }
 
-// Flows returns the meter whose counts go with the reports, for rfs's own client.
+// Flows returns the meter whose counts are included in the reports. It is meant for rfs's own client.
 func (c *Client) Flows() *flow.Meter { return &c.counted.meter }
 
-// maxCounts bounds the counts and flows of a report, which must fit a header. The others come with the next one.
+// maxCounts bounds the counts and flows in a report, which must fit a header. The rest goes into the next report.
 const maxCounts = 100
 
-// counted makes the reports. A report has what was done since the one before. It is sent unchanged until a leader has
-// answered it, so that the leader knows by its number whether it has counted it.
+// counted builds the reports. Each report covers the activity since the previous report. It is resent unchanged until
+// a leader answers, so that the leader can recognize a duplicate by its number.
 type counted struct {
 	meter flow.Meter
 
 	mu     sync.Mutex
 	sums   func() []attr.OpCount // nil: nothing is counted
 	told   map[countKey]attr.OpCount
-	report []*metapb.OpCount // that is not answered
+	report []*metapb.OpCount // the report that awaits an answer
 	flows  []*metapb.Flow    // of the report
 	number uint64            // of the report
 }
@@ -81,8 +81,8 @@ func (n *counted) next() ([]*metapb.OpCount, []*metapb.Flow, uint64) {
 	return n.report, n.flows, n.number
 }
 
-// forget drops what was told of sums that the client no longer has, as a gateway does for jobs that have ended. mu is
-// held.
+// forget removes the entries of told that are no longer in sums. A gateway, for example, drops the sums of jobs that
+// have ended. mu is held.
 func (n *counted) forget(sums []attr.OpCount) {
 	kept := make(map[countKey]attr.OpCount, len(sums))
 	for _, x := range sums {
@@ -102,15 +102,14 @@ func (n *counted) answered(number uint64) {
 	}
 }
 
-// addCounts adds the next report to a poll. Leaders of the first version do not count.
+// addCounts adds the next report to a poll. Cluster version 1 has no such reports.
 func (c *Client) addCounts(req *metapb.EventsRequest) {
 	if c.service.Has(placement.Version2) {
 		req.Counts, req.Flows, req.Report = c.counted.next()
 	}
 }
 
-// lastCounts reports what the session did since its last poll. Nobody waits for statistics: without an answer they are
-// lost.
+// lastCounts reports the session's activity since its last poll. It is best effort, and gives up after a second.
 func (c *Client) lastCounts(ctx context.Context, id rfs.SessionID) {
 	req := &metapb.EventsRequest{Cluster: c.clusterBytes(), Session: uint32(id), Version: uint32(placement.Newest)}
 	c.addCounts(req)

@@ -12,17 +12,17 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// Open records that the session has the file open, and says what it may cache.
-// It returns when the sessions that must cache less have flushed.
+// Open records that the session has the file open, and returns its cache mode. It waits until the sessions with
+// conflicting caches have flushed them.
 func (c *Client) Open(ctx context.Context, ino rfs.InodeID, mode attr.OpenMode) (attr.OpenResult, error) {
 	res, err := c.readerOf(ino).Open(ctx, ino, mode)
 	return res, inode("open", ino, err)
 }
 
-// CloseFile commits spec, which only writers have, and undoes one Open or Create with the same mode. The caller writes
-// its cached bytes before: afterwards other sessions may cache the file, or it may be deleted. The close shares a
-// command with others, and waits for them. Of the attributes, CloseFile returns Size and Change. A mode that ends no
-// open only commits, and at once.
+// CloseFile undoes one Open or Create with the same mode and, for a writer, commits spec. The caller must flush its
+// cached bytes first, because afterwards other sessions may cache the file, or it may be deleted. The close is batched
+// with others, and waits for that batch. The returned attributes are incomplete, but include Size and Change. If mode
+// has neither OpenRead nor OpenWrite, CloseFile only commits, and sends the batch at once.
 func (c *Client) CloseFile(ctx context.Context, ino rfs.InodeID, mode attr.OpenMode, spec attr.CommitSpec) (attr.Attr, error) {
 	s := c.sess.Load()
 	if c.Session() == 0 {
@@ -62,8 +62,8 @@ func (c *Client) Commit(ctx context.Context, ino rfs.InodeID, spec attr.CommitSp
 	return a, inode("commit", ino, err)
 }
 
-// UseRange asks for the use of a range of a file that other sessions use, too. It returns when none of them keeps
-// bytes there, with the attributes that a reader of the range must see.
+// UseRange requests access to a range of a file that other sessions also use. It waits until none of them caches bytes
+// in that range, and returns the attributes that a reader of the range must see.
 func (c *Client) UseRange(ctx context.Context, ino rfs.InodeID, use attr.RangeUse) (attr.Attr, attr.RangeLease, error) {
 	op := &metapb.UseRange{
 		Inode: uint64(ino), Range: rangeToPB(use.Range), Write: use.Write, Returned: use.Returned, Through: use.Through, Pages: use.Pages,
@@ -118,9 +118,9 @@ func (c *Client) commitOf(ino rfs.InodeID, spec *attr.CommitSpec) *metapb.Commit
 	return p
 }
 
-// Untouched returns the uses that no other client has made of a file since an earlier session of this client expired,
-// which wrote or locked it. There are none if the service does not know: the session was evicted, the leader has
-// restarted since, or the cluster is below version 3.
+// Untouched returns the ways in which no other client has used a file after the expiry of since, an earlier session of
+// this client that wrote or locked the file. The result is empty if the service cannot tell: the session was evicted,
+// the leader has restarted, or the cluster is below version 3.
 func (c *Client) Untouched(ctx context.Context, ino rfs.InodeID, since rfs.SessionID) (attr.Uses, error) {
 	if attr.IsSnapshot(ino) {
 		return attr.AllUses, nil

@@ -20,8 +20,8 @@ func (c *Client) RecordHashes(ctx context.Context, op *metapb.RecordHashes) erro
 	return failed(err, "record %d hashes", len(op.GetAll()))
 }
 
-// afterBacklog sends a command when the service knows of all files that this session has made or overwritten by
-// itself.
+// afterBacklog flushes the backlog and then sends a command, so that the service knows all files that this session has
+// created or overwritten locally.
 func (c *Client) afterBacklog(ctx context.Context, cmd *metapb.Command) (*metapb.Response, error) {
 	if err := c.backlog.Flush(ctx); err != nil {
 		return nil, err

@@ -37,7 +37,7 @@ type homeLocks struct {
 	mu    sync.Mutex
 	files map[rfs.InodeID]*lockedFile
 	homes int // files at home
-	away  int // waits of fcntl(2) at the service
+	away  int // fcntl(2) requests that are waiting at the service
 	// When homes exceeds sendBackAt, or files exceeds forgetAt, files without locks are dropped. Files with locks
 	// always stay, so the next pass over all files comes only after their number has doubled.
 	sendBackAt, forgetAt int
@@ -46,11 +46,11 @@ type homeLocks struct {
 // lockedFile is a file with locks, or one about which the service was asked. homeLocks.mu guards it.
 type lockedFile struct {
 	home   bool
-	move   grant.Transit // of the locks, in either direction
+	move   grant.Transit // tracks a move of the locks, in either direction
 	tries  grant.Tries   // decides when to ask the service to hand them over
 	asking int           // requests under way at the service
 	held   []locks.Lock  // at home
-	waits  []*homeWait   // at home, in their order
+	waits  []*homeWait   // requests waiting at home, oldest first
 }
 
 // homeWait is a request that waits at home.
@@ -79,7 +79,8 @@ func (h *homeLocks) begin() {
 	h.sendBackAt, h.forgetAt = maxHomes, maxLockedFiles
 }
 
-// drop ends what is at home. The requests that wait there go to the service. homeLocks.mu is held.
+// drop discards the file's local locks, and wakes the waiting requests so that they retry at the service. homeLocks.mu
+// is held.
 func (f *lockedFile) drop() {
 	for _, w := range f.waits {
 		close(w.done)
@@ -108,13 +109,13 @@ func (h *homeLocks) file(ctx context.Context, ino rfs.InodeID) (*lockedFile, err
 	}
 }
 
-// forget drops files of which nothing is known. mu is held.
+// forget drops the records of files that are not at home and have no move or request in flight. mu is held.
 func (h *homeLocks) forget() {
 	maps.DeleteFunc(h.files, func(_ rfs.InodeID, f *lockedFile) bool { return !f.home && !f.move.UnderWay() && f.asking == 0 })
 	h.forgetAt = max(maxLockedFiles, 2*len(h.files))
 }
 
-// blockers calls f with each held lock that keeps l from being granted, until f returns false. homeLocks.mu is held.
+// blockers calls do with each held lock that conflicts with l, until do returns false. homeLocks.mu is held.
 func (f *lockedFile) blockers(l *locks.Lock, do func(*locks.Lock) bool) {
 	for i := range f.held {
 		if f.held[i].Excludes(l) && !do(&f.held[i]) {
@@ -190,7 +191,7 @@ func (h *homeLocks) tryLock(ctx context.Context, ino rfs.InodeID, l locks.Lock, 
 		switch {
 		case err != nil:
 			return nil, false, err
-		case !f.home && h.mustWaitAtService(&l, wait): // it would have to send the locks back, and ask again, for ever
+		case !f.home && h.mustWaitAtService(&l, wait): // asking for the locks would bounce them back and forth forever
 			f.asking++
 			return f, false, nil
 		case !f.home:
@@ -261,8 +262,8 @@ func (h *homeLocks) tryTest(ctx context.Context, ino rfs.InodeID, l locks.Lock) 
 	return nil, found, nil
 }
 
-// askFor counts a request to the service, and reports whether it should ask for the file's locks. Their move has then
-// begun. mu is held.
+// askFor counts a request to the service, and reports whether the request should also ask for the file's locks. If so,
+// it marks the locks as moving. mu is held.
 func (h *homeLocks) askFor(f *lockedFile, l *locks.Lock) bool {
 	f.asking++
 	worth := f.tries.Use()
@@ -273,7 +274,8 @@ func (h *homeLocks) askFor(f *lockedFile, l *locks.Lock) bool {
 	return true
 }
 
-// gotHome ends a request that asked the service for the locks of a file. home has them; nil: the service keeps them.
+// gotHome handles the answer to a request for a file's locks. home contains the locks, or is nil if the service keeps
+// them.
 func (h *homeLocks) gotHome(ino rfs.InodeID, f *lockedFile, id rfs.SessionID, home *metapb.HeldLocks) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -298,7 +300,7 @@ func (h *homeLocks) gotHome(ino rfs.InodeID, f *lockedFile, id rfs.SessionID, ho
 	}
 }
 
-// sendSomeBack gives files without locks back to the service, until half as many are at home. mu is held.
+// sendSomeBack returns files without locks to the service, until only maxHomes/2 files are at home. mu is held.
 func (h *homeLocks) sendSomeBack(but *lockedFile) {
 	for ino, f := range h.files {
 		if h.homes <= maxHomes/2 {
@@ -317,8 +319,8 @@ func (h *homeLocks) sendBack(ino rfs.InodeID, f *lockedFile) {
 	h.backlog.Send(&metapb.Command{Op: &metapb.Command_RecallDone{RecallDone: done}}, ino, h.leave(f, done))
 }
 
-// leave begins to move the locks of a file to the service, in done. The caller sends that, and then calls end. mu is
-// held.
+// leave starts moving a file's locks to the service by adding them to done. The caller sends done, and then calls end.
+// mu is held.
 func (h *homeLocks) leave(f *lockedFile, done *metapb.RecallDone) (end func()) {
 	done.Home = &metapb.HeldLocks{}
 	for i := range f.held {
@@ -354,8 +356,8 @@ func (h *homeLocks) waitAtService() (end func()) {
 	}
 }
 
-// recall adds the locks of a file that are at home to done, which the caller sends before it calls end. With must, the
-// service waits for them; else they go along with the cache.
+// recall adds a file's local locks to done. The caller sends done, and then calls end. must says that the service has
+// recalled the locks themselves. Otherwise they are returned along with the file's lease, if they are at home.
 func (h *homeLocks) recall(ctx context.Context, done *metapb.RecallDone, must bool) (end func()) {
 	ino := rfs.InodeID(done.GetInode())
 	h.mu.Lock()

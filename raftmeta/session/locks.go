@@ -17,15 +17,15 @@ import (
 const undoTime = time.Second
 
 // Lock sets or releases (spec.Type Unlock) a lock for the session. If another owner has a conflicting lock, Lock fails
-// with rfs.ErrWouldBlock. With wait it waits instead: until the lock is granted, until ctx ends, or until owners would
-// wait for each other in a circle (rfs.ErrDeadlock, POSIX locks only, as on Linux).
+// with rfs.ErrWouldBlock. With wait it blocks instead, until the lock is granted or ctx ends. If waiting would
+// deadlock, it fails with rfs.ErrDeadlock (POSIX locks only, as on Linux).
 //
 // When ctx ends, the client withdraws the request. A lock that was granted meanwhile is released, except where the
-// same owner holds it by another request. While no replica answers, Lock returns, and the client goes on trying for as
-// long as the session lasts.
+// same owner holds it through another request. If no replica answers, Lock returns anyway, and the client retries the
+// withdrawal for as long as the session lasts.
 //
-// A session that alone uses the file needs no service for that (homeLocks). A file in a snapshot has no writers, and
-// grants all locks.
+// A session that is a file's only user manages its locks locally (homeLocks). Locks on a file in a snapshot are always
+// granted, because the file has no writers.
 func (c *Client) Lock(ctx context.Context, ino rfs.InodeID, spec attr.LockSpec, wait bool) error {
 	for !attr.IsSnapshot(ino) {
 		l, ok := locks.FromPB(c.Session(), attr.LockToPB(spec))
@@ -43,8 +43,8 @@ func (c *Client) Lock(ctx context.Context, ino rfs.InodeID, spec attr.LockSpec, 
 	return nil
 }
 
-// lockThere has the service carry a request out. If the service hands the locks of the file over instead, lockThere
-// returns home, and the caller tries again.
+// lockThere sends a lock request to the service. If the service hands the file's locks over instead, home is true, and
+// the caller retries locally.
 func (c *Client) lockThere(ctx context.Context, ino rfs.InodeID, f *lockedFile, spec attr.LockSpec, wait, ask bool) (home bool, err error) {
 	cmd := &metapb.Command{Op: &metapb.Command_Lock{Lock: &metapb.Lock{Inode: uint64(ino), Spec: attr.LockToPB(spec), Wait: wait, Home: ask}}}
 	if err := c.names.Sender.Bind(ctx, cmd); err != nil {
@@ -76,7 +76,7 @@ func (c *Client) lockThere(ctx context.Context, ino rfs.InodeID, f *lockedFile, 
 	var serr error
 	c.service.Go(func() {
 		defer close(told)
-		if !answered && ask { // the answer may have the locks of the file, which exist nowhere else
+		if !answered && ask { // the lost answer may contain the only copy of the file's locks
 			rep, _ = c.service.RetryAs(c.service.Context(), seq, cmd)
 		}
 		if rep.GetHome() == nil {
@@ -88,7 +88,7 @@ func (c *Client) lockThere(ctx context.Context, ino rfs.InodeID, f *lockedFile, 
 		}
 		c.home.answered(ino, f, cmd, rep)
 	})
-	if err == nil { // the lock is granted, and the service keeps it as a claim until this confirms it
+	if err == nil { // granted, but the service treats the lock as provisional until the Settle confirms it
 		if pause.Await(ctx, told) == nil {
 			err = serr
 		}

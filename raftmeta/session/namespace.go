@@ -56,7 +56,7 @@ func (c *Client) Lookup(ctx context.Context, dir rfs.InodeID, n string) (attr.At
 	if err := name("lookup", n); err != nil {
 		return attr.Attr{}, err
 	}
-	if n == "." || n == ".." { // no entries
+	if n == "." || n == ".." { // these names are not stored as entries
 		a, err := c.Getattr(ctx, dir)
 		if err == nil && !a.IsDir() {
 			err = metapb.Error(wire.OpMeta, wire.StatusNotDir, nil)
@@ -80,7 +80,7 @@ func (c *Client) Getattr(ctx context.Context, ino rfs.InodeID) (attr.Attr, error
 	return a, inode("getattr", ino, err)
 }
 
-// GetattrLazy is Getattr that asks no writers: Size and Mtime lag if Attr.Writers is set.
+// GetattrLazy is like Getattr but does not ask the writers, so Size and Mtime may lag if Attr.Writers is set.
 func (c *Client) GetattrLazy(ctx context.Context, ino rfs.InodeID) (attr.Attr, error) {
 	a, err := c.readerOf(ino).Getattr(ctx, ino, false)
 	return a, inode("getattr", ino, err)
@@ -117,7 +117,8 @@ func (c *Client) Create(ctx context.Context, dir rfs.InodeID, n string, spec att
 	return res, entry("create", dir, n, err)
 }
 
-// masked returns the mode and the umask to ask for: replicas of release 0.1 know no umask.
+// masked returns the mode and the umask to send. For replicas of release 0.1, which know no umask, it applies the
+// umask itself.
 func (c *Client) masked(mode, umask uint32) (uint32, uint32) {
 	if !c.service.Has(placement.Version2) {
 		return mode &^ (umask & attr.Permissions), 0
@@ -161,8 +162,8 @@ func (c *Client) Link(ctx context.Context, ino, dir rfs.InodeID, n string) (attr
 	return a, entry("link", dir, n, err)
 }
 
-// Unlink removes a name that is not a directory's, and returns the inode as it
-// is afterwards. A file that is open lives on without name until its last close.
+// Unlink removes the name of a non-directory, and returns the inode's new attributes. An open file lives on without a
+// name until its last close.
 func (c *Client) Unlink(ctx context.Context, dir rfs.InodeID, n string) (attr.Attr, error) {
 	a, err := c.names.Unlink(ctx, c.removal(ctx, dir, n, false))
 	return a, entry("unlink", dir, n, err)
@@ -183,7 +184,7 @@ func (c *Client) removal(ctx context.Context, dir rfs.InodeID, n string, isDir b
 	return op
 }
 
-// Rename moves a name, replacing what has the new one unless flags say otherwise.
+// Rename moves a name. It replaces an existing destination unless flags say otherwise.
 func (c *Client) Rename(ctx context.Context, dir rfs.InodeID, n string, newDir rfs.InodeID, newName string, flags attr.RenameFlags) error {
 	_, err := c.rename(ctx, dir, n, newDir, newName, flags)
 	return err
@@ -220,17 +221,17 @@ func (c *Client) rename(ctx context.Context, dir rfs.InodeID, n string, newDir r
 	return rep, entry("rename", dir, n, err)
 }
 
-// Readdir returns the entries of a directory after the one with the cookie (0: from the start), at most limit (0: as
-// many as fit a message), with their attributes if plus is set, and whether these are the last. "." and ".." are not
-// among them; cookies below 16 are free for the caller's use for them.
+// Readdir returns the entries of a directory that follow cookie (0: from the start), and whether it has reached the
+// end. It returns at most limit entries (0: as many as fit a message), with attributes if plus is set. It omits "."
+// and "..", for which the caller may use the cookies below 16.
 //
-// An entry that exists all the while is returned exactly once, whatever else changes.
+// An entry that exists throughout the listing is returned exactly once, whatever else changes.
 func (c *Client) Readdir(ctx context.Context, dir rfs.InodeID, cookie uint64, limit int, plus bool) ([]attr.DirEntry, bool, error) {
 	list, last, err := c.readerOf(dir).Readdir(ctx, dir, cookie, limit, plus)
 	return list, last, inode("readdir", dir, err)
 }
 
-// SetPool makes a pool the one where new files of a directory go, and those of directories made in it.
+// SetPool sets the pool for new files in a directory. New subdirectories inherit it.
 func (c *Client) SetPool(ctx context.Context, dir rfs.InodeID, pool rfs.PoolID) error {
 	_, err := c.names.Sender.Command(ctx, &metapb.Command{Op: &metapb.Command_SetLayout{SetLayout: &metapb.SetLayout{Inode: uint64(dir), Pool: uint32(pool)}}})
 	return inode("set the pool of", dir, err)
@@ -282,8 +283,8 @@ func (c *Client) Statfs(ctx context.Context) (attr.Statfs, error) {
 // Checked has the inodes that the caller of Unlink, Rmdir or Rename has checked. If another client has put a different
 // inode in the place of one, the call fails with rfs.ErrStale. 0 allows any inode.
 type Checked struct {
-	Inode rfs.InodeID // of the name; for Rename, of the old name
-	New   rfs.InodeID // of the new name of Rename. RenameNoReplace says that the new name does not exist
+	Inode rfs.InodeID // expected under the name; for Rename, under the old name
+	New   rfs.InodeID // expected under Rename's new name; use RenameNoReplace to expect none
 	// Process is the id of the process that calls Unlink or Rmdir, and Own says that it has made the inode or opened
 	// it for writing. The trash keeps both, so that a restore can tell a program's own cleanup from a mistake.
 	Process uint32
@@ -294,7 +295,7 @@ type Checked struct {
 
 type checkedKey struct{}
 
-// WithChecked returns a context for one such call. While the cluster has version 1, the names are not compared.
+// WithChecked returns a context that passes c to one Unlink, Rmdir or Rename. Cluster version 1 ignores it.
 func WithChecked(ctx context.Context, c Checked) context.Context {
 	return context.WithValue(ctx, checkedKey{}, c)
 }

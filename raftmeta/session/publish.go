@@ -26,8 +26,8 @@ func (c *Client) Xattrs(ctx context.Context, ino rfs.InodeID) (attr.Xattrs, erro
 	return all, inode("extended attributes of", ino, err)
 }
 
-// Entries returns the entries with these names that a directory has, in the same order, and as Readdir with attributes
-// does. It recalls what Readdir recalls.
+// Entries looks up several names in a directory, and returns the existing entries in the same order, with attributes.
+// It causes the same recalls as Readdir.
 func (c *Client) Entries(ctx context.Context, dir rfs.InodeID, names []string) (all []attr.DirEntry, err error) {
 	for last := false; !last && len(names) > 0; {
 		var page []attr.DirEntry
@@ -56,14 +56,15 @@ func (s *snapshots) Entries(ctx context.Context, dir rfs.InodeID, names []string
 	return s.readdir(ctx, dir, &metapb.Readdir{Names: dircache.Bytes(names)}, true)
 }
 
-// PutRecord stores a value that gateways share. Without a value it removes the record, or fails with rfs.ErrNotFound.
-// It takes a member's key.
+// PutRecord stores a value that gateways share. With an empty value it removes the record, and fails with
+// rfs.ErrNotFound if there is none. It requires a member's key.
 func (c *Client) PutRecord(ctx context.Context, key string, value []byte) error {
 	_, err := c.service.Command(ctx, &metapb.Command{Op: &metapb.Command_Record{Record: &metapb.Record{Key: []byte(key), Value: value}}})
 	return err
 }
 
-// Records yields the records whose keys have a prefix, from a key on, in their order. It takes a member's key.
+// Records yields the records whose keys start with prefix, in key order, beginning at from. It requires a member's
+// key.
 func (c *Client) Records(ctx context.Context, prefix, from string) iter.Seq2[*metapb.Record, error] {
 	return func(yield func(*metapb.Record, error) bool) {
 		for op := (&metapb.ListRecords{Prefix: []byte(prefix), From: []byte(from)}); ; {

@@ -9,15 +9,15 @@ import (
 	"rfs/transport/wire"
 )
 
-// SetQuota has the tree below a directory counted, and limits it; 0 is no limit. What the tree already has is counted
-// in the background (attr.Account.Counting). Instead of a directory it takes a user or group (attr.UserAccount,
+// SetQuota enables accounting for the tree below a directory, and sets its limit; 0 means no limit. Existing files are
+// counted in the background (attr.Account.Counting). dir may also be the account of a user or group (attr.UserAccount,
 // attr.GroupAccount).
 func (c *Client) SetQuota(ctx context.Context, dir rfs.InodeID, limit attr.Quota) error {
 	return c.setQuota(ctx, &metapb.SetQuota{Inode: uint64(dir), Limit: attr.QuotaToPB(limit)})
 }
 
-// RemoveQuota ends the quota of a directory, a user or a group. The files of a directory count for the quota around
-// it, if there is one.
+// RemoveQuota removes the quota of a directory, a user or a group. A directory's files then count toward the enclosing
+// quota, if there is one.
 func (c *Client) RemoveQuota(ctx context.Context, dir rfs.InodeID) error {
 	return c.setQuota(ctx, &metapb.SetQuota{Inode: uint64(dir), Remove: true})
 }
@@ -28,9 +28,9 @@ func (c *Client) setQuota(ctx context.Context, op *metapb.SetQuota) error {
 	return account("set the quota of", rfs.InodeID(op.GetInode()), err)
 }
 
-// Usage returns what the tree below a directory with a quota has, without the trees in it that have quotas of their
-// own, or what a user or group has. It fails with rfs.ErrNotFound for a directory without a quota. Bytes that clients
-// have not reported yet are missing.
+// Usage returns the usage of a user, a group, or a directory with a quota. A directory's usage excludes subtrees with
+// quotas of their own. Usage fails with rfs.ErrNotFound for a directory without a quota. Bytes that clients have not
+// reported yet are not included.
 func (c *Client) Usage(ctx context.Context, dir rfs.InodeID) (attr.Account, error) {
 	as, err := c.accounts(ctx, dir)
 	if err == nil && len(as) == 0 {
@@ -50,15 +50,15 @@ func account(what string, id rfs.InodeID, err error) error {
 	return failed(err, "%s %s", what, attr.NameAccount(id))
 }
 
-// Accounts returns all directories with quotas, by their inodes. Once a user or group has had a quota, all users and
-// groups follow.
+// Accounts returns all directories with quotas, sorted by inode. If any user or group has ever had a quota, the
+// accounts of all users and groups follow.
 func (c *Client) Accounts(ctx context.Context) ([]attr.Account, error) {
 	as, err := c.accounts(ctx, 0)
 	return as, failed(err, "list the quotas")
 }
 
 func (c *Client) accounts(ctx context.Context, dir rfs.InodeID) ([]attr.Account, error) {
-	if err := c.backlog.Flush(ctx); err != nil { // the files that this session has just made count
+	if err := c.backlog.Flush(ctx); err != nil { // include the files that this session has just created
 		return nil, err
 	}
 	rep, err := c.service.Query(ctx, &metapb.Query{Op: &metapb.Query_ListQuotas{ListQuotas: &metapb.ListQuotas{Account: uint64(dir)}}}, 64<<10)
@@ -88,8 +88,8 @@ func (c *Client) AccountOf(ctx context.Context, ino rfs.InodeID) (*attr.Account,
 // Limited returns the given accounts, with 0 for each one that is known to have no limit.
 func (c *Client) Limited(of attr.Accounts) attr.Accounts { return c.names.Quota.Limited(of) }
 
-// LearnLimits asks the service whether the accounts have limits. If a user or group has none, the session can give
-// files to it without the service.
+// LearnLimits asks the service whether the accounts have limits. If a user or group has none, the session can chown
+// files to it without asking the service.
 func (c *Client) LearnLimits(ctx context.Context, of attr.Accounts) {
 	c.names.Quota.LearnLimits(ctx, of)
 }

@@ -25,12 +25,11 @@ type session struct {
 	stop        context.CancelFunc
 	pollsDone   chan struct{} // closed when poll has ended
 	backlogDone chan struct{} // closed when Backlog.Report has ended
-	lease       time.Duration // as the leader told it last; belongs to poll
+	lease       time.Duration // the length last announced by the leader; owned by poll
 }
 
-// OpenSession begins a session, named for people, and starts to tell ev of its
-// events. A client has one at a time; the next may be opened after Events.Lost
-// or CloseSession.
+// OpenSession begins a session with a human-readable name, and starts delivering its events to ev. A client has one
+// session at a time. It may open the next after Events.Lost or CloseSession.
 func (c *Client) OpenSession(ctx context.Context, name string, ev attr.Events) (rfs.SessionID, error) {
 	id, _, err := c.openSession(ctx, &metapb.OpenSession{Name: name}, ev)
 	return id, err
@@ -80,18 +79,18 @@ func (c *Client) openSession(ctx context.Context, op *metapb.OpenSession, ev att
 // Session returns the id of the open session, or 0.
 func (c *Client) Session() rfs.SessionID { return c.service.Session() }
 
-// LeaseUntil returns until when the session is known to be alive; zero without a session. After that time the client
-// must not use cached data until a renewal has moved it on, because the session may have ended.
+// LeaseUntil returns the time until which the session is known to be alive, or zero without a session. After that time
+// the session may have ended, so the client must not use cached data until the lease is renewed.
 func (c *Client) LeaseUntil() time.Time { return c.service.LeaseUntil() }
 
-// CloseSession ends the session: its opens and locks go. It does nothing without one.
+// CloseSession ends the session, which releases its open files and locks. It does nothing if there is no session.
 func (c *Client) CloseSession(ctx context.Context) error {
 	id := c.Session()
 	s := c.sess.Load()
 	if s == nil {
 		return nil
 	}
-	err := c.names.Atimes.TellReads(ctx) // and all other changes
+	err := c.names.Atimes.TellReads(ctx) // also flushes all other changes
 	s.stop()
 	<-s.backlogDone
 	if pause.Await(ctx, s.pollsDone) == nil && id != 0 {
@@ -110,8 +109,9 @@ func (c *Client) CloseSession(ctx context.Context) error {
 	return nil
 }
 
-// renewed returns the end of the lease in an answer, which runs from the time at which the request was sent. The
-// client trusts its caches for a part of it only, so that the service can end the session of a dead process early.
+// renewed records the lease in an answer, and returns until when the client may trust its caches, counted from when
+// the request was sent. That is only a fraction of the lease, so that the service can end the session of a dead
+// process early.
 func (s *session) renewed(sent time.Time, rep *metapb.Response) time.Time {
 	s.lease = time.Duration(rep.GetLease())
 	return sent.Add(attr.TrustTime(s.lease))

@@ -8,8 +8,8 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// Extents returns the next extents of a file that end after the offset from. The result is complete up to the offset
-// upTo, and belongs to the version in of.
+// Extents returns a page of the file's extents that end after the offset from. The page is complete up to the offset
+// upTo. of.Version says which version of the extents it describes.
 func (c *Client) Extents(ctx context.Context, ino rfs.InodeID, from int64) (all []attr.Extent, upTo int64, of attr.Shared, err error) {
 	rep, err := c.readerOf(ino).Query(ctx, ino, &metapb.Query{Op: &metapb.Query_GetExtents{GetExtents: &metapb.GetExtents{Inode: present(ino), From: from}}})
 	for _, x := range rep.GetExtents().GetAll() {
@@ -30,9 +30,10 @@ func (c *Client) UnshareBytes(ctx context.Context, op *metapb.Unshare) (attr.Att
 	return attr.FromPB(rep.GetAttr()), inode("unshare bytes of", rfs.InodeID(op.GetInode()), err)
 }
 
-// Clone has a file share a range of another, from an offset on, and returns how many bytes it shares now. It fails
-// with rfs.ErrUnsupported if they have to be copied. The session must alone use the file, and must not change it
-// meanwhile: it gets a new object. So Clone ends only with an answer or with ctx.
+// Clone makes ino share a range of source, starting at the offset at, and returns how many bytes were cloned. It fails
+// with rfs.ErrUnsupported if the bytes have to be copied instead. Because ino gets a new object, the session must be
+// its only user and must not modify it meanwhile. For the same reason Clone retries until it has an answer or ctx
+// ends.
 func (c *Client) Clone(ctx context.Context, ino rfs.InodeID, at int64, source rfs.InodeID, of attr.Range) (attr.Attr, int64, error) {
 	op := &metapb.Clone{Inode: uint64(ino), To: at, Source: present(source), From: of.From, Length: of.To - of.From}
 	op.Snapshot, _ = attr.SnapshotOf(source)

@@ -15,18 +15,18 @@ import (
 // not freed.
 const (
 	provenTime = 100 * time.Millisecond
-	// maxCachedSnapshots and maxSnapshotNames, of each, bound the memory: some 30 MB.
+	// maxCachedSnapshots and maxSnapshotNames (per snapshot) limit the cache to about 30 MB.
 	maxCachedSnapshots = 4
 	maxSnapshotNames   = 1 << 14
 )
 
-// snapshotCache has the snapshots that programs have entered last.
+// snapshotCache caches names for the snapshots that programs have entered most recently.
 type snapshotCache struct {
 	mu    sync.Mutex
 	byTag map[uint32]*snapshotNames
 }
 
-// snapshotNames are the known names of one snapshot. A nil one keeps nothing.
+// snapshotNames holds the cached names of one snapshot. A nil *snapshotNames caches nothing.
 type snapshotNames struct {
 	index uint64 // tells it from an earlier snapshot with the same tag
 
@@ -41,7 +41,8 @@ type nameIn struct {
 	name       string
 }
 
-// listed notes snapshots that existed at a time, and forgets those whose tags they have taken over.
+// listed records that the given snapshots existed at the time asked. It drops cached snapshots whose tags have been
+// reused.
 func (c *snapshotCache) listed(all []*metapb.Snapshot, asked time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -54,7 +55,7 @@ func (c *snapshotCache) listed(all []*metapb.Snapshot, asked time.Time) {
 	}
 }
 
-// enter begins to keep the names of a snapshot that was just listed.
+// enter starts caching the names of a snapshot that was just listed.
 func (c *snapshotCache) enter(x *metapb.Snapshot) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -67,7 +68,7 @@ func (c *snapshotCache) enter(x *metapb.Snapshot) {
 	c.byTag[x.GetTag()] = &snapshotNames{index: x.GetIndex(), names: map[nameIn]*attr.Attr{}}
 }
 
-// of returns the names of the snapshot that has an inode, or nil.
+// of returns the cached names of the snapshot that contains an inode, or nil.
 func (c *snapshotCache) of(id rfs.InodeID) *snapshotNames {
 	tag, _ := attr.SnapshotOf(id)
 	c.mu.Lock()
@@ -96,7 +97,7 @@ func (n *snapshotNames) put(at nameIn, a attr.Attr) {
 	n.names[at], n.names[nameIn{inode: a.Inode}] = &a, &a
 }
 
-// get returns the attributes of a name or inode, and calls ask unless it has them.
+// get returns the attributes of a name or inode. It calls ask on a cache miss.
 func (n *snapshotNames) get(at nameIn, ask func() (attr.Attr, error)) (attr.Attr, error) {
 	if n == nil {
 		return ask()

@@ -21,10 +21,12 @@ import (
 //	DIR/.snapshots       DIR with attr.SnapshotsTag; it lists the snapshots
 //	DIR/.snapshots/NAME  DIR with the tag of that snapshot
 
-// snapshotTime is how long the kernel keeps names and attributes in a snapshot. It may show a removed one for so long.
+// snapshotTime is how long the kernel caches names and attributes in a snapshot. A removed snapshot may stay visible
+// for that long.
 const snapshotTime = time.Second
 
-// reader answers the questions about names and inodes: dircache.Cache for the present, and snapshots.
+// reader answers queries about names and inodes. dircache.Cache implements it for the live file system, and type
+// snapshots for snapshots.
 type reader interface {
 	Lookup(ctx context.Context, dir rfs.InodeID, name string) (attr.Attr, error)
 	Getattr(ctx context.Context, ino rfs.InodeID, fresh bool) (attr.Attr, error)
@@ -55,7 +57,7 @@ func isSnapshotsDir(name string) bool {
 	return name == attr.SnapshotsDir || name == attr.OtherSnapshotsDir
 }
 
-// enter looks up the directory of an account's snapshots. It exists while there are some.
+// enter looks up the directory that lists an account's snapshots. It exists only while the account has snapshots.
 func (s *snapshots) enter(ctx context.Context, dir rfs.InodeID) (attr.Attr, error) {
 	if s.service.Has(placement.Version4) && !attr.IsSnapshot(dir) {
 		if a, err := s.Getattr(ctx, attr.InSnapshot(attr.SnapshotsTag, dir), false); a.Size > 0 || err != nil && !errors.Is(err, rfs.ErrStale) {
@@ -65,7 +67,7 @@ func (s *snapshots) enter(ctx context.Context, dir rfs.InodeID) (attr.Attr, erro
 	return attr.Attr{}, refused(wire.StatusNotFound)
 }
 
-// list returns the snapshots that can be read of the account that begins at a directory.
+// list returns the readable snapshots of the account whose top directory is top.
 func (s *snapshots) list(ctx context.Context, top rfs.InodeID) ([]*metapb.Snapshot, error) {
 	asked := time.Now()
 	rep, err := (*Client)(s).AskSubtree(ctx, &metapb.SubtreeQuery{Dir: uint64(top), Bytes: listingBytes, Op: &metapb.SubtreeQuery_ListSnapshots{ListSnapshots: &metapb.ListSnapshots{}}})
@@ -76,7 +78,7 @@ func (s *snapshots) list(ctx context.Context, top rfs.InodeID) ([]*metapb.Snapsh
 	return nil, err
 }
 
-// Query sends a query, which has the inode's number in the present.
+// Query runs q in the snapshot that contains id. q must use the untagged inode number (see present).
 func (s *snapshots) Query(ctx context.Context, id rfs.InodeID, q *metapb.Query) (*metapb.Response, error) {
 	q.Snapshot, _ = attr.SnapshotOf(id)
 	names, asked := s.snapshotCache.of(id), time.Now()
@@ -95,7 +97,7 @@ func present(id rfs.InodeID) uint64 {
 
 func isList(id rfs.InodeID) bool { return uint32(id.Shard()) == attr.SnapshotsTag }
 
-// attrIn returns the attributes in an answer about the snapshot that has an inode.
+// attrIn converts the attributes in an answer, and tags their inode numbers with the snapshot that contains id.
 func attrIn(id rfs.InodeID, p *metapb.Attr) attr.Attr {
 	a := attr.FromPB(p)
 	tag, _ := attr.SnapshotOf(id)
@@ -118,7 +120,7 @@ func (s *snapshots) Getattr(ctx context.Context, id rfs.InodeID, _ bool) (attr.A
 		return attr.Attr{}, cmp.Or(err, refused(wire.StatusStale))
 	}
 	all, err := s.list(ctx, top.Inode)
-	// Those who have come through the top may list it: the permissions of each snapshot decide further.
+	// Anyone who can enter the top directory may list the snapshots. Each snapshot then has its own permissions.
 	a := attr.Attr{
 		Inode: id, Parent: top.Inode, Account: top.Account, Mode: attr.TypeDir | 0o555, UID: top.UID, GID: top.GID,
 		Nlink: 2 + uint32(len(all)), Size: int64(len(all)), Plain: true, Btime: top.Btime,

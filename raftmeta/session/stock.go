@@ -9,7 +9,7 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// Stock returns the settings and the size of the stock. It takes a member's key.
+// Stock returns the settings and the size of the stock. It requires a member's key.
 func (c *Client) Stock(ctx context.Context) (*metapb.Stock, error) {
 	if err := c.hasStock(ctx); err != nil {
 		return nil, err
@@ -18,7 +18,7 @@ func (c *Client) Stock(ctx context.Context) (*metapb.Stock, error) {
 	return rep.GetStock(), failed(err, "get the stock")
 }
 
-// SetStock changes the settings of the stock. It takes a member's key.
+// SetStock changes the settings of the stock. It requires a member's key.
 func (c *Client) SetStock(ctx context.Context, op *metapb.SetStock) error {
 	if err := c.hasStock(ctx); err != nil {
 		return err
@@ -27,7 +27,8 @@ func (c *Client) SetStock(ctx context.Context, op *metapb.SetStock) error {
 	return failed(err, "set the stock")
 }
 
-// hasStock refuses for an older cluster, whose replicas could not say what is wrong.
+// hasStock returns an error if the cluster is too old for a stock. Old replicas could not give a useful error
+// themselves.
 func (c *Client) hasStock(ctx context.Context) error {
 	m, err := c.Map(ctx, 0)
 	if err == nil && !m.Has(placement.Version6) {

@@ -7,8 +7,8 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// AskSubtree sends a query about a directory and what is below it. Only a listing of hashes recalls anything. Else the
-// changes of other clients show when these have reported them, usually within 50 ms. A follower answers a scan.
+// AskSubtree sends a query about a directory tree. Only ListHashes recalls delegations. Other queries see the changes
+// of other clients once they are reported, usually within 50 ms. Scans are answered by a follower.
 func (c *Client) AskSubtree(ctx context.Context, q *metapb.SubtreeQuery) (*metapb.SubtreeReply, error) {
 	if q.GetScan() != nil && q.GetScan().GetCursor() == nil || q.GetDiff() != nil && q.GetDiff().GetCursor() == nil || q.GetListHashes().GetItself() || len(q.GetFindStock().GetAll()) > 0 {
 		if err := c.backlog.Flush(ctx); err != nil {
@@ -25,8 +25,8 @@ func (c *Client) ChangeSubtree(ctx context.Context, cmd *metapb.SubtreeCommand) 
 	return rep.GetSubtree(), err
 }
 
-// SetAgeRule has the old files below a directory purged, and returns the rule as it is stored. It takes a member's
-// key.
+// SetAgeRule sets the rule that purges old files below a directory, and returns the rule as stored. It requires a
+// member's key.
 func (c *Client) SetAgeRule(ctx context.Context, rule *metapb.AgeRule) (*metapb.AgeRule, error) {
 	rep, err := c.service.Command(ctx, &metapb.Command{Op: &metapb.Command_AgeRule{AgeRule: rule}})
 	if stored := rep.GetSubtree().GetRules(); len(stored) > 0 {
