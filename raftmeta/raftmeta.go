@@ -14,7 +14,7 @@ type (
 	Arena  = metapb.Arena
 )
 
-// NewClient returns a client of the metadata service. It does not wait for it.
+// NewClient returns a client of the metadata service. It does not wait for a connection.
 func NewClient(cfg Config) (*Client, error) { return session.NewClient(cfg) }
 
 // The server: see rfs/raftmeta/replica.

@@ -10,7 +10,7 @@ import (
 	"rfs/transport/wire"
 )
 
-// A right says who may use an operation besides members, who may use all.
+// A right lists the key roles that may use an operation. Members may always use every operation.
 type right uint8
 
 const (
@@ -22,8 +22,8 @@ const (
 	sessions right = 1 << 2
 )
 
-// rights is the one table of what the keys' roles allow. It has the operations of the wire by their names, and the
-// messages of the metadata service by their names in meta.proto. An operation that it lacks is for members, and makes
+// rights is the single table of what each key role may do. Wire operations are listed by name, and messages of the
+// metadata service by their names in meta.proto. An operation that is missing here is restricted to members, and makes
 // a test fail.
 var rights = map[string]right{
 	// Targets. clientFlags restricts some of these further, and a target checks that the session is the client's own.
@@ -32,7 +32,7 @@ var rights = map[string]right{
 	"target-stat": clients, "scrub": clients, "probe": clients,
 	"query": members, "delete": members, "purge": members, "relay": members, "extent": members, "extents": members, "repack": members, "free": members,
 
-	// Replicas. The message decides further.
+	// Replicas. The message inside the request is checked as well.
 	"meta": clients | schedulers, "admin": clients | schedulers, "events": clients, "raft": members, "snapshot": members,
 
 	// All daemons.
@@ -48,7 +48,7 @@ var rights = map[string]right{
 	"Setxattr": sessions, "Removexattr": sessions, "SetLayout": sessions, "Lock": sessions, "Settle": sessions,
 	"Delegate": sessions, "RecallDone": sessions, "Batch": sessions, "Reserve": sessions, "Clone": sessions, "Unshare": sessions, "Publish": sessions,
 	"StampHashes": clients, "RecordHashes": clients, "SetStock": members,
-	"SubtreeCommand": clients, // the policy of the account decides further (raftmeta/state/policy.go)
+	"SubtreeCommand": clients, // the account's policy restricts it further (raftmeta/state/policy.go)
 	"AgeRule":        members, "Expire": members, "FreeTrash": members, "Tick": members, "NoteNames": members,
 	"EndPause": members, "SnapshotsSynced": members, "DropVersions": members, "Freed": members, "Record": members,
 	"CreateJob": schedulers, "EndJob": schedulers, "ExtendJob": schedulers,
@@ -74,7 +74,7 @@ var rights = map[string]right{
 // clientFlags reports whether a client may send a data request with these flags.
 func clientFlags(op wire.Op, flags uint8) bool {
 	switch op {
-	case wire.OpPrepare: // the target takes a repair only in the place of a version that it finds corrupt
+	case wire.OpPrepare: // the target accepts a repair only to replace a version that it finds corrupt
 		return flags&^(wire.FlagPartial|wire.FlagOrdered|wire.FlagOwed) == 0 || flags == wire.FlagRepair|wire.FlagComplete
 	case wire.OpResolve:
 		return flags&wire.FlagSync == 0
@@ -128,7 +128,7 @@ func PermitMessage(role rfs.KeyRole, m proto.Message) error {
 	return permit(role, string(m.ProtoReflect().Descriptor().Name()), false)
 }
 
-// permitCommand checks a command and those inside it, which must be changes of a session.
+// permitCommand checks a command and the commands nested in it. Only operations with the right sessions may be nested.
 func permitCommand(role rfs.KeyRole, c *metapb.Command, inSession bool) error {
 	if end := c.GetEndSession(); end.GetExpired() || end.GetSilent() {
 		return refusal(role, "the eviction of a client", members)

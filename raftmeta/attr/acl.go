@@ -41,7 +41,7 @@ type ACLEntry struct {
 // ACL is a POSIX ACL. nil is none.
 type ACL []ACLEntry
 
-// DecodeACL returns the ACL, and whether it is one. An empty one is nil.
+// DecodeACL decodes an ACL and reports whether it is valid. An empty ACL is returned as nil.
 func DecodeACL(b []byte) (a ACL, ok bool) {
 	if len(b) == 0 {
 		return nil, true

@@ -32,21 +32,20 @@ const (
 	MaxFileSize = 1<<63 - 1
 )
 
-// Attr is what stat says of an inode, and the layout of its bytes. Times are
-// nanoseconds since 1970.
+// Attr holds an inode's stat attributes and the layout of its data. Times are nanoseconds since 1970.
 type Attr struct {
 	Inode    rfs.InodeID
 	Mode     uint32 // type and permission bits, as st_mode
 	Nlink    uint32
 	UID, GID uint32
 	Rdev     uint32
-	Size     int64 // of a directory: how many entries it has
-	Holes    int64 // of a file: bytes that were surely never written. There may be more
+	Size     int64 // for a directory, the number of entries
+	Holes    int64 // for a file, a lower bound on the bytes that were never written
 	Atime    int64
 	Mtime    int64
 	Ctime    int64
 	Btime    int64
-	// Parent is the directory that has the inode. It is 0 for files that have had a second name, or none.
+	// Parent is the directory that contains the inode. It is 0 if the file has no name or has ever had a second name.
 	Parent rfs.InodeID
 	// Layout says where the bytes of a regular file are. A directory has only Layout.Pool: its new files go there (0:
 	// the first pool).
@@ -68,26 +67,26 @@ type Attr struct {
 	ACL bool
 	// Account is the directory whose quota counts the inode; 0: none.
 	Account rfs.InodeID
-	// Regain says that the session, which has the file open, may cache more of it than it does: another Open grants
-	// that.
+	// Regain says that the session, which has the file open, is now eligible for a higher cache mode. It gets that
+	// mode by sending another Open.
 	Regain bool
-	// Plain says that the inode surely has no extended attributes.
+	// Plain says that the inode is known to have no extended attributes.
 	Plain bool
-	// Overwritable says that no other session has the file open and, before cluster version 7, that it has never had
-	// shards of its own. Only the session that has the file's directory for changes is told so.
+	// Overwritable says that no other session has the file open and, before cluster version 7, that the file has never
+	// had shards of its own. It is set only for the session that holds the write delegation of the file's directory.
 	Overwritable bool
-	// Filled is the beginning of a regular file that has no holes.
+	// Filled describes the leading part of a regular file that is known to have no holes.
 	Filled Filled
 	// Shared says which bytes of a regular file lie in sealed objects.
 	Shared Shared
-	// Content is the version of a regular file's bytes, as far as writers have reported them. Only look-ups, Getattr
-	// and listings have it, and opens since cluster version 7, but not for a file that the session has changed in a
-	// directory that is delegated to it.
+	// Content is the version of a regular file's bytes, as far as writers have reported them. It is set only in the
+	// answers to look-ups, Getattr, listings and, since cluster version 7, opens. It is not set for a file that the
+	// session has changed under a directory delegation.
 	Content uint64
 }
 
-// KernelTime is how long a kernel keeps the attributes of directories, against which it checks each step of a path,
-// and the least time for which it keeps a name.
+// KernelTime is how long a kernel caches the attributes of directories, which it needs to check each component of a
+// path. It is also the shortest timeout for a cached name.
 const KernelTime = 10 * time.Millisecond
 
 func (a *Attr) Type() uint32    { return a.Mode & TypeMask }
@@ -101,9 +100,10 @@ type Trim struct {
 	Tag  rfs.Tag
 	// Swept says that the cleaner has sent the TRIM, for a session that ended. Only the punch remains.
 	Swept bool
-	// End is the end of all bytes that the truncation cuts off, or 0 if it is not known. Clients do not hear of it.
-	// The cleaner asks only the targets of the stripes before it. The client that finishes a truncation for the others
-	// asks all: afterwards, no target takes a write with a lower tag, which a late TRIM of another client would drop.
+	// End is the end offset of the bytes that the truncation cuts off, or 0 if unknown. It is not sent to clients. The
+	// cleaner contacts only the targets of the stripes before End. A client that finishes the truncation on behalf of
+	// others contacts all targets, so that none accepts a write with a lower tag afterwards. A late TRIM from another
+	// client would drop such a write.
 	End int64
 }
 
@@ -121,14 +121,14 @@ type SetAttr struct {
 	Mode, UID, GID      *uint32 // Mode without the type
 	Size                *int64
 	Atime, Mtime, Ctime *int64 // Ctime nil means now
-	// Tag comes with a smaller Size. It is above the tags of all that the client wrote to the file.
-	// The service records it as a Trim until TrimDone.
+	// Tag is set when Size shrinks the file. It is higher than the tags of all the client's writes to the file. The
+	// service records it as a Trim until TrimDone.
 	Tag rfs.Tag
-	// Commit, if set, comes first.
+	// Commit, if set, is applied before the other changes.
 	Commit *CommitSpec
 }
 
-// CommitSpec is what a writer knows of a file.
+// CommitSpec is a writer's report of a file's size, times and written bytes.
 type CommitSpec struct {
 	Size  int64
 	Exact bool  // Size may be smaller than the size that the service knows
@@ -140,19 +140,19 @@ type CommitSpec struct {
 	// Written is an upper bound of the bytes that the client wrote since its last Commit that succeeded; nil: the
 	// client did not count.
 	Written *int64
-	// Stripes is the number of leading stripes of which the client may have sent bytes to targets since it opened the
-	// file, whether or not these stored them. It is nil if the client did not count.
+	// Stripes is the number of leading stripes for which the client may have sent bytes since it opened the file,
+	// whether or not the targets stored them. It is nil if the client did not count.
 	Stripes *uint32
 	// Place, if set, is where the file's bytes lie from now on: in a pack, or, if it is zero, where Layout says.
 	Place *Place
-	// Run is bytes that the client wrote since its last Commit; zero: it does not say.
+	// Run is a contiguous range that the client wrote since its last Commit. It is zero if the client reports none.
 	Run Run
 	// Forward says that Mtime is the time of a write, and is adjusted by Attr.MtimeAfter.
 	Forward bool
 	// Gaps sets Filled.Gaps.
 	Gaps bool
-	// Unsent is one more than the offset of the first byte behind Filled.Sure that the targets may lack; 0: they have
-	// all.
+	// Unsent is 1 plus the offset of the first byte, from Filled.Sure on, that the targets may lack. It is 0 if the
+	// targets have every byte.
 	Unsent int64
 }
 
@@ -161,8 +161,8 @@ type DirEntry struct {
 	Name  string
 	Inode rfs.InodeID
 	Type  uint32 // as in st_mode
-	// Cookie continues a listing after this entry. It is at least 16, fits an int64, and
-	// stays good when the directory changes.
+	// Cookie continues a listing after this entry. It is at least 16, fits an int64, and stays valid when the
+	// directory changes.
 	Cookie uint64
 	// Attr is set when asked for. Its Size lags if Writers is set.
 	Attr *Attr
@@ -178,7 +178,7 @@ type CreateSpec struct {
 	Mode     uint32 // permission bits
 	Umask    uint32 // is taken off Mode, unless the directory has a default ACL
 	UID, GID uint32
-	Excl     bool // Create fails if the name exists; else it opens the file that has it
+	Excl     bool // fail if the name exists, instead of opening the existing file
 	Open     OpenMode
 }
 
@@ -197,10 +197,9 @@ type RenameFlags uint32
 const (
 	RenameNoReplace RenameFlags = 1
 	RenameExchange  RenameFlags = 2
-	// RenameWhiteout leaves the character device 0:0 under the old name, as overlayfs needs it. It takes cluster
-	// version 7.
+	// RenameWhiteout leaves the character device 0:0 under the old name, for overlayfs. It requires cluster version 7.
 	RenameWhiteout RenameFlags = 4
-	// RenameHold keeps a file that is replaced open for the session that renames.
+	// RenameHold keeps the replaced file open for the renaming session.
 	RenameHold RenameFlags = 1 << 31
 )
 
@@ -212,7 +211,7 @@ const (
 	XattrReplace XattrFlags = 2
 )
 
-// InodeRange has the inode numbers from Next to below End.
+// InodeRange is the range of inode numbers [Next, End).
 type InodeRange struct{ Next, End uint64 }
 
 // MaxNumbers bounds the inode numbers that a session reserves at once. When a session dies, the

@@ -9,14 +9,14 @@ import (
 	"rfs/transport/wire"
 )
 
-// stat shows the size of a file less its holes (st_blocks). Programs look for holes if that is less than the size, and
-// take a file without any blocks for one great hole. So the number may be too high, but never too low:
+// In st_blocks, stat reports a file's size minus its holes. Programs look for holes if st_blocks is less than the
+// size, and treat a file without blocks as one large hole. So the number may be too high, but never too low:
 //
 //	a writer reports how many bytes it wrote, the same bytes twice or not: that many fewer are in holes
 //	a size that is raised adds a hole
 //	without such a report there are no holes: the writer died, or the cluster has version 1
 
-// sized sets the size, after up to written bytes were written since the last time.
+// sized sets the size and updates Holes. written is an upper bound on the bytes written since the last update.
 func (a *Attr) sized(size, written int64) {
 	data := min(a.Size-a.Holes, size)
 	a.Size, a.Holes = size, max(size-data-min(written, size), 0)
@@ -36,7 +36,7 @@ func (a *Attr) Resize(op *metapb.Setattr, now int64) {
 	}
 }
 
-// CheckName refuses what cannot be the name of a new entry.
+// CheckName validates the name of a new directory entry.
 func CheckName(n []byte) wire.Status {
 	switch {
 	case len(n) > rfs.MaxName:
@@ -47,7 +47,7 @@ func CheckName(n []byte) wire.Status {
 	return wire.StatusOK
 }
 
-// CheckXattr refuses what cannot be an extended attribute.
+// CheckXattr validates the name and value of an extended attribute.
 func CheckXattr(name, value []byte) wire.Status {
 	switch {
 	case len(name) == 0:
@@ -60,7 +60,7 @@ func CheckXattr(name, value []byte) wire.Status {
 	return wire.StatusOK
 }
 
-// Touch changes the attributes of a directory to which so many entries were added.
+// Touch adds entries, which may be negative, to a directory's entry count, and updates its times.
 func (a *Attr) Touch(entries, now int64) {
 	a.Size += entries
 	a.Mtime, a.Ctime = now, now
@@ -92,8 +92,8 @@ type Creation interface {
 	GetMade() *metapb.Made
 }
 
-// ChooseStart is placement.ChooseStart with random numbers that all follow from pick, so that all replicas choose the
-// same.
+// ChooseStart is placement.ChooseStart with a random generator seeded by pick, so that all replicas choose the same
+// slot.
 func ChooseStart(m *placement.Map, p *placement.Pool, pick uint64) rfs.SlotID {
 	return placement.ChooseStart(m, p, func() uint64 { // splitmix64
 		pick += 0x9e3779b97f4a7c15
@@ -103,7 +103,7 @@ func ChooseStart(m *placement.Map, p *placement.Pool, pick uint64) rfs.SlotID {
 	})
 }
 
-// MayMake checks whether dir can get an inode of that type, with that target of a symbolic link.
+// MayMake checks whether an inode of type typ can be created in dir. target is used only for symbolic links.
 func MayMake(dir *Attr, typ uint32, target []byte) wire.Status {
 	switch typ {
 	case TypeDir:
@@ -124,7 +124,8 @@ func MayMake(dir *Attr, typ uint32, target []byte) wire.Status {
 	return wire.StatusOK
 }
 
-// IsExpected reports whether a name stands for the inode that the caller has checked; 0: the caller has checked none.
+// IsExpected reports whether a name still refers to the inode that the caller checked. If checked is 0, any inode
+// matches.
 func IsExpected(is rfs.InodeID, checked uint64) bool { return checked == 0 || uint64(is) == checked }
 
 // Set changes the attributes as a Setattr does, except for the size.
@@ -163,7 +164,7 @@ func (a *Attr) Commit(op *metapb.Commit) {
 		size = max(size, a.Size)
 	}
 	if op.GetMtime() != 0 || op.Written == nil {
-		a.Content = 0 // only the service knows the next one
+		a.Content = 0 // only the service knows the next content version
 	}
 	changed, whole := size != a.Size, a.Filled.End == a.Size
 	if a.sized(size, max(op.GetWritten(), 0)); op.Written == nil {

@@ -10,8 +10,8 @@ import (
 
 // Statfs is the space of the cluster. Usable, Free and Avail do not count the parity of the first pool.
 type Statfs struct {
-	Capacity, Used int64 // of the targets, bytes
-	Usable, Free   int64 // of file bytes in the first pool
+	Capacity, Used int64 // raw bytes on the targets
+	Usable, Free   int64 // bytes of file data, if stored in the first pool
 	Avail          int64 // the part of Free that can be written before a target is full
 	Inodes         uint64
 }
@@ -23,7 +23,7 @@ type TargetReport struct {
 	// Failed says that the target cannot serve, and Detail why. The leader declares it down at once.
 	Failed bool
 	Detail string
-	// Clock is the highest reading in a tag that the target has found on its disk or stored since.
+	// Clock is the highest clock value of any tag that the target has found on its disk or stored since.
 	Clock uint64
 	// Starved says that a write has waited for HeartbeatReply.Freeing since the last report.
 	Starved bool
@@ -32,13 +32,13 @@ type TargetReport struct {
 // HeartbeatReply is the answer to a daemon's heartbeat.
 type HeartbeatReply struct {
 	MapEpoch rfs.Epoch
-	// Ended are the sessions that ended since the reply with this Cursor; cursor 0 stands for all that are kept. The
-	// daemon refuses their PREPAREs.
+	// Ended lists the sessions that ended since the cursor in the request, which is the Cursor of an earlier reply.
+	// Cursor 0 asks for all that the service remembers. The daemon refuses the PREPAREs of these sessions.
 	Ended  []rfs.SessionID
 	Cursor uint32
-	// EndedBelow, if it is not 0, replaces all that the daemon knew: the sessions with lower numbers have ended,
-	// except those in Open, which is in ascending order. The service says so to a daemon that has missed more ends
-	// than it lists.
+	// EndedBelow, if it is not 0, replaces the daemon's set of ended sessions: all sessions with lower numbers have
+	// ended, except those in Open, which is sorted in ascending order. The service sends it when a daemon has missed
+	// too many ended sessions to list.
 	EndedBelow rfs.SessionID
 	Open       []rfs.SessionID
 	// Lease is how long the daemon may serve after it sent the heartbeat.
@@ -46,7 +46,7 @@ type HeartbeatReply struct {
 	// Down are targets of the node that are down in the map, or not in it.
 	// RegisterTarget brings them back.
 	Down []rfs.TargetID
-	// Freeing says that the trash will give space back. A write that finds none is to wait.
+	// Freeing says that the trash is about to free space, so a write that finds the target full should wait.
 	Freeing bool
 }
 
@@ -62,14 +62,14 @@ type PoolSpec struct {
 // SessionInfo is a session, that is, a mount or a command that moves files.
 type SessionInfo struct {
 	ID   rfs.SessionID `json:"id"`
-	Name string        `json:"name"`           // its client's choice: by default host:process
-	Addr string        `json:"addr,omitempty"` // where the leader heard from it last; empty if it has not yet
-	// Silent is how long ago that was.
+	Name string        `json:"name"`           // chosen by the client; host:process by default
+	Addr string        `json:"addr,omitempty"` // the last address seen by the leader, if any
+	// Silent is the time since the leader last heard from the client.
 	Silent  time.Duration `json:"silent_ns"`
-	Files   int           `json:"files"`   // that it has open
-	Writing int           `json:"writing"` // of these, for writing
-	Dirs    int           `json:"dirs"`    // that are delegated to it
-	Locks   int           `json:"locks"`   // files that it has locked
+	Files   int           `json:"files"`   // open files
+	Writing int           `json:"writing"` // files open for writing
+	Dirs    int           `json:"dirs"`    // delegated directories
+	Locks   int           `json:"locks"`   // locked files
 }
 
 // Member is a replica of the metadata service.
@@ -88,7 +88,7 @@ const (
 
 // ReplicaStatus is what a replica says of itself.
 type ReplicaStatus struct {
-	Addr       transport.Addr `json:"addr"` // as it was asked
+	Addr       transport.Addr `json:"addr"` // the address at which it was queried
 	Cluster    rfs.UUID       `json:"cluster"`
 	ID         uint64         `json:"id"`
 	Role       string         `json:"role"` // uninitialized, follower, learner, candidate, leader, removed
@@ -96,7 +96,7 @@ type ReplicaStatus struct {
 	Term       uint64         `json:"term"`
 	Commit     uint64         `json:"commit"`
 	Applied    uint64         `json:"applied"`
-	First      uint64         `json:"first"` // of the log
+	First      uint64         `json:"first"` // first index in the log
 	Last       uint64         `json:"last"`
 	Members    []Member       `json:"members"`
 	Progress   []Progress     `json:"progress,omitempty"` // as the leader sees the others
@@ -110,18 +110,17 @@ type ReplicaStatus struct {
 	Balance    Balance        `json:"-"`               // of the other targets, as the leader sees it
 	Err        error          `json:"-"`               // why it did not answer
 	Error      string         `json:"error,omitempty"`
-	// Faults has a name for each of Wrong, which does not change between releases. Older replicas send none.
+	// Faults has a stable name for each entry of Wrong, the same in all releases. Older replicas send none.
 	Faults []Fault `json:"faults,omitempty"`
-	// Skew is how far the clock of the replica's host is ahead of the asker's, as far as the time of the call lets it
-	// tell.
+	// Skew is how far the replica's clock is ahead of the caller's. The round-trip time limits its precision.
 	Skew time.Duration `json:"skew_ns,omitempty"`
 	// HoldUps are the clients that others wait for, as the leader sees it.
 	HoldUps []HoldUp `json:"hold_ups,omitempty"`
-	// EndingJobs are the spaces of jobs that end first, if that is within a day, as the leader sees it.
+	// EndingJobs are the job spaces that expire soonest, within the next day. Only the leader reports them.
 	EndingJobs []JobSpace `json:"ending_jobs,omitempty"`
-	// FullQuotas are the quotas of which most is used, if that is 90% or more, as the leader sees it.
+	// FullQuotas are the fullest quotas that are at least 90% used. Only the leader reports them.
 	FullQuotas []Account `json:"-"`
-	// Ways come from the leader. Older ones send none.
+	// Ways are the byte counts for each access path. Only the leader reports them, and older releases send none.
 	Ways []Way `json:"-"`
 }
 
@@ -130,8 +129,8 @@ type HoldUp struct {
 	Session rfs.SessionID `json:"session"`
 	Client  string        `json:"client"`    // HOST:PROCESS
 	Inode   rfs.InodeID   `json:"inode"`     // the file or directory that was recalled first
-	Waited  time.Duration `json:"waited_ns"` // since then
-	Recalls int           `json:"recalls"`   // how many files and directories
+	Waited  time.Duration `json:"waited_ns"` // time since that recall
+	Recalls int           `json:"recalls"`   // number of overdue recalls
 }
 
 // Fault names a problem of a replica for programs.
@@ -148,12 +147,13 @@ const (
 // Lag is how many committed entries the replica has not applied.
 func (s *ReplicaStatus) Lag() uint64 { return s.Commit - min(s.Commit, s.Applied) }
 
-// Progress is how far a replica's log is.
+// Progress is the leader's view of how far a replica's log has been replicated.
 type Progress struct {
 	ID     uint64 `json:"id"`
 	Match  uint64 `json:"match"`
 	State  string `json:"state"`
 	Active bool   `json:"active"`
-	// Refuses is why the replica takes no part, though it answers: it has lost its store, for example.
+	// Refuses is why the replica does not participate although it is reachable, for example that it has lost its
+	// store.
 	Refuses string `json:"refuses,omitempty"`
 }

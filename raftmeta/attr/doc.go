@@ -1,7 +1,7 @@
-// Package attr owns what a client and the metadata service both know of files: attributes, the specifications and
-// answers of calls, and the rules by which a change becomes new attributes. A client that holds a directory's
-// delegation applies these rules by itself, and the state machine applies them again when it hears of the change; both
-// must get the same attributes.
+// Package attr owns the types and rules that clients and the metadata service share: file attributes, the arguments
+// and results of calls, and how each change affects the attributes. A client that holds a directory's delegation
+// applies these rules locally, and the state machine applies them again when the change is reported. Both must arrive
+// at the same attributes.
 //
 //	attr.go      attributes, and what calls on names take and return
 //	open.go      open files: modes, caches, recalls, events, locks

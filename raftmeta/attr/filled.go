@@ -6,30 +6,30 @@ import "rfs/raftmeta/metapb"
 // bytes that nobody wrote, so readers use it to detect a loss. It is zero for files that were written before the
 // cluster had version 3.
 type Filled struct {
-	// End says that each byte before it was written.
+	// End is the offset up to which every byte was written.
 	End int64
-	// Last is the end of a byte that is not zero, near End; 0: none is known. A shard that was rebuilt lacks the zeros
-	// at its end, but not this byte.
+	// Last is the offset just after a non-zero byte near End, or 0 if none is known. A rebuilt shard lacks its
+	// trailing zeros, but must contain this byte.
 	Last int64
-	// Unsure is the length of the range before End of which the targets may lack parts, because its writer had not
-	// sent everything yet. One writer has appended the whole range.
+	// Unsure is the length of the range just before End that may be incomplete on the targets, because the writer had
+	// not sent everything yet. A single writer appended the whole range.
 	Unsure int64
-	// Doubt says that the writer of the unsure bytes has died. The file then ends before the first one that the
-	// targets lack.
+	// Doubt says that the writer of the unsure range has died. The file then ends at the first byte of that range that
+	// the targets lack.
 	Doubt bool
-	// Gaps says that the targets may have bytes behind a hole that is not reported. Writers set it before they send
-	// such bytes, and it stays set.
+	// Gaps says that the targets may have bytes after an unreported hole. Writers set it before they send such bytes,
+	// and it stays set.
 	Gaps bool
 }
 
-// A Run is bytes without a gap that a client has written since its last commit.
+// A Run is a contiguous range that a client has written since its last commit.
 type Run struct {
 	From, To int64
 	Last     int64 // as in Filled
 }
 
-// Add notes a write, whose last byte that is not zero ends at last (0: not known). A write that does not touch the run
-// is left out.
+// Add extends the run by a write. last is the offset just after the write's last non-zero byte, or 0 if unknown. A
+// write that neither overlaps nor adjoins the run is ignored.
 func (r *Run) Add(from, to, last int64) {
 	if *r == (Run{}) {
 		r.From, r.To = from, to
@@ -46,21 +46,21 @@ func (r *Run) Add(from, to, last int64) {
 // Sure returns where the unsure bytes begin.
 func (f *Filled) Sure() int64 { return f.End - f.Unsure }
 
-// DropUnsure makes the unsure bytes count as possible holes, since bytes of others may lie behind them.
+// DropUnsure treats the unsure range as possible holes, because other writers' bytes may follow it.
 func (f *Filled) DropUnsure() {
 	f.cut(f.Sure())
 	f.Doubt = false
 }
 
-// fill notes the writes of a commit, after its size. whole says that the file had no holes before. A truncation that
-// is not finished may still cut their bytes off.
+// fill updates Filled for the writes of a commit whose size is already applied. whole says that the file had no holes
+// before. Filled does not grow while a truncation is unfinished, because that may still drop the new bytes.
 func (a *Attr) fill(op *metapb.Commit, whole bool) {
 	f, run := &a.Filled, op.GetRun()
 	f.Gaps = f.Gaps || op.GetGaps()
 	if op.GetMtime() == 0 && op.GetClock() == 0 && run == nil { // no report of writes
 		return
 	}
-	if f.Doubt { // a writer that has found them whole has them in its run
+	if f.Doubt { // if this writer found the unsure bytes complete, its run includes them
 		f.DropUnsure()
 	}
 	sure := f.Sure()
@@ -80,8 +80,8 @@ func (a *Attr) fill(op *metapb.Commit, whole bool) {
 	}
 }
 
-// Recover notes the size that the targets have of a file whose writer died. If the writer made no holes, a stripe
-// before that end that the targets lack was on its way, or lost with their power.
+// Recover records the size that was found on the targets for a file whose writer died. If the writer made no holes,
+// any missing stripe below that size was still in flight, or was lost in a power failure of the targets.
 func (a *Attr) Recover(size, now int64) {
 	f := &a.Filled
 	if a.Place.Pack != 0 { // its writer may have reported the size before the pack

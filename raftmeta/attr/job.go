@@ -9,17 +9,17 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// JobSpec is what a job's space is to be.
+// JobSpec describes a job space to create.
 type JobSpec struct {
 	Name     string // number of the job, or any name of letters, digits and "._-"
 	UID, GID uint32
-	Pool     string        // "": that of the directory of all spaces
+	Pool     string        // "": inherit the pool of /jobs
 	TTL      time.Duration // 0: for ever
-	Force    bool          // it ends then, even if it is mounted
+	Force    bool          // end the space after TTL even if it is mounted
 	Limit    Quota         // 0: none
 }
 
-// JobState says what becomes of a space.
+// JobState is the stage of a space's life cycle.
 type JobState string
 
 const (
@@ -31,7 +31,7 @@ const (
 // JobSpace is the space of a job.
 type JobSpace struct {
 	Name    string      `json:"name"`
-	Job     string      `json:"job"` // by which its clients are counted; Name differs once the job has ended
+	Job     string      `json:"job"` // label for its clients' statistics; Name differs after the job ends
 	State   JobState    `json:"state"`
 	Path    string      `json:"path,omitempty"` // empty while the files are being removed
 	Inode   rfs.InodeID `json:"inode"`
@@ -40,15 +40,15 @@ type JobSpace struct {
 	Pool    rfs.PoolID  `json:"pool_id"`
 	Created time.Time   `json:"created"`
 	Expires *time.Time  `json:"expires,omitempty"` // nil: never
-	Force   bool        `json:"force,omitempty"`   // it ends then, even if it is mounted
+	Force   bool        `json:"force,omitempty"`   // it expires even if it is mounted
 	Mounts  int         `json:"mounts"`            // clients that have mounted it
 	Removed uint64      `json:"removed,omitempty"` // files and directories, so far
 	Limit   Quota       `json:"limit"`             // 0: none
 	Used    Quota       `json:"used"`
-	Flow    Flow        `json:"flow,omitzero"` // of its files, since the leader leads
+	Flow    Flow        `json:"flow,omitzero"` // I/O on its files since the leader was elected
 }
 
-// JobFromPB returns a space as an answer has it.
+// JobFromPB converts a message to a JobSpace.
 func JobFromPB(x *metapb.Job) JobSpace {
 	j := JobSpace{
 		Name: x.GetName(), Job: x.GetLabel(), State: JobActive, Path: "/jobs/" + x.GetName(), Inode: rfs.InodeID(x.GetInode()),
@@ -71,7 +71,7 @@ func JobFromPB(x *metapb.Job) JobSpace {
 	return j
 }
 
-// maxJobName is short enough for the suffix that the name gets when the space is kept.
+// maxJobName leaves room for the suffix that is appended to the name of a kept space.
 const maxJobName = rfs.MaxName - 5
 
 // CheckJobName returns what is wrong with the name of a new space.

@@ -2,7 +2,8 @@ package attr
 
 import "errors"
 
-// Uses are the kinds of use of a file that matter to a client which takes the file back after its session has expired.
+// Uses is a set of ways in which a file was used. They matter to a client that reclaims the file after its session has
+// expired.
 type Uses uint32
 
 // Uses values.

@@ -7,12 +7,13 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// Link groups. A file that has had a second name belongs to no one directory, and its inode does not say which ones
-// name it. So no delegation of a directory covers its attributes. That of its link group does: all such files among
-// GroupSize inode numbers in a row. Files that were made together, as those of a package are, share a group.
+// Link groups. A file that has ever had a second name has no single parent, and its inode does not record which
+// directories link to it. So no directory delegation can cover its attributes. Instead they are covered by the
+// delegation of its link group, which consists of all such files among GroupSize consecutive inode numbers. Files that
+// were created together, such as those of a software package, share a group.
 //
-// Sessions get a group, list it, and give it back like a directory. Its entries are named by their inode numbers.
-// Nothing is stored for a group but its delegations.
+// Sessions acquire, list and return a group like a directory. Its entries are named by their inode numbers. Only a
+// group's delegations are stored.
 
 const (
 	// GroupSize is how many inode numbers a link group has.
@@ -24,8 +25,8 @@ const (
 // IsLinked reports whether the inode belongs to a link group.
 func (a *Attr) IsLinked() bool { return a.Parent == 0 && a.Nlink > 0 && !a.IsDir() }
 
-// CoveredBy returns the directory or link group whose delegation covers the attributes of anything but a directory. 0:
-// the inode has no name.
+// CoveredBy returns the directory or link group whose delegation covers the attributes of a non-directory. It returns
+// 0 if the inode has no name.
 func (a *Attr) CoveredBy() rfs.InodeID {
 	if a.IsLinked() {
 		return GroupOf(a.Inode)
@@ -33,7 +34,7 @@ func (a *Attr) CoveredBy() rfs.InodeID {
 	return a.Parent
 }
 
-// GroupOf returns the link group that has an inode number.
+// GroupOf returns the link group that contains an inode number.
 func GroupOf(ino rfs.InodeID) rfs.InodeID { return ino&^(GroupSize-1) | groupBit }
 
 // IsGroup reports whether a number is that of a link group.

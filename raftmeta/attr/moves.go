@@ -12,18 +12,18 @@ import (
 type Rebuild struct {
 	Degraded int `json:"degraded"` // slots with a member that is down or syncing, whether or not it is lost
 	Left     int `json:"left"`     // positions whose member is lost
-	Moving   int `json:"moving"`   // of these: another target is taking the position over
-	Stuck    int `json:"stuck"`    // of these: no other target can take it, for lack of targets or of space
-	Short    int `json:"short"`    // of these: too few members of the slot are up to rebuild its data
+	Moving   int `json:"moving"`   // part of Left: another target is taking the position over
+	Stuck    int `json:"stuck"`    // part of Left: nowhere to move it, for lack of targets or space
+	Short    int `json:"short"`    // part of Left: too few members of the slot are up to rebuild its data
 	// TimeLeft is an estimate from the positions that are done; 0 if there are none yet.
 	TimeLeft time.Duration `json:"time_left_ns"`
 }
 
 // Balance is the progress of balancing the targets and of emptying draining ones, counted in positions of slots.
 type Balance struct {
-	Left   int `json:"left"`   // positions that are to go from one target to another
-	Moving int `json:"moving"` // of these: on their way
-	Stuck  int `json:"stuck"`  // of these: their target drains, and no other can take them
+	Left   int `json:"left"`   // positions that still have to move to another target
+	Moving int `json:"moving"` // part of Left: being moved now
+	Stuck  int `json:"stuck"`  // part of Left: on a draining target, with nowhere to move
 	// TimeLeft is an estimate from the positions that are done; 0 if there are none yet.
 	TimeLeft time.Duration `json:"time_left_ns"`
 }
@@ -33,7 +33,7 @@ func BalanceFromPB(p *metapb.Balance) Balance {
 	return Balance{Left: int(p.GetLeft()), Moving: int(p.GetMoving()), Stuck: int(p.GetStuck()), TimeLeft: time.Duration(p.GetTimeLeft())}
 }
 
-// BalanceToPB encodes how far the targets are from their shares.
+// BalanceToPB encodes the progress of balancing.
 func BalanceToPB(b Balance) *metapb.Balance {
 	return &metapb.Balance{Left: uint64(b.Left), Moving: uint64(b.Moving), Stuck: uint64(b.Stuck), TimeLeft: int64(b.TimeLeft)}
 }

@@ -8,7 +8,7 @@ import (
 	"rfs/placement"
 )
 
-// OpenMode is what a file is opened for. Some of its bits come with a close only.
+// OpenMode is what a file is opened for. Some of its bits are used only in a close.
 type OpenMode uint32
 
 const (
@@ -17,14 +17,14 @@ const (
 	// Unwritten, with a close, says that the client has sent no bytes of the file to any target since
 	// it opened it. If all closes of a file say so, the file has no shards to delete.
 	Unwritten OpenMode = 4
-	// Idle, with a close, says that the session has nothing unwritten or uncommitted of the file, and will open it
-	// once more before it reads or writes. Others may cache the file until then. The session's handles stay open.
+	// Idle, with a close, says that the session has no unwritten or uncommitted changes to the file, and will open it
+	// again before it reads or writes. Others may cache the file until then. The session's handles stay open.
 	Idle OpenMode = 8
 	// Accessed, with a close, says that the session has read the file: the access time becomes the command's time, or
 	// stays if it is later. No other session loses its cache for that.
 	Accessed OpenMode = 16
-	// Kept, with a close that ends no open, says that a program has closed the file after writing. The session keeps
-	// its open for the next one. It needs cluster version 7.
+	// Kept says that a program has closed the file after writing, but the session keeps it open for reuse. It is sent
+	// with a close that releases no open, and needs cluster version 7.
 	Kept OpenMode = 32
 )
 
@@ -32,12 +32,12 @@ const (
 type CacheMode uint32
 
 const (
-	// CacheNone: every read asks the targets. Every write returns when the targets have the bytes and the service the
-	// size, unless the session has a lease of the range.
+	// CacheNone: every read goes to the targets. Unless the session holds a range lease, a write returns only once the
+	// targets have the bytes and the service has the size.
 	CacheNone CacheMode = iota
-	// CacheRead: the session may keep what it read. No session has the file open for writing.
+	// CacheRead: the session may cache reads. No session has the file open for writing.
 	CacheRead
-	// CacheReadWrite: the session may keep writes, too. No other session has the file open.
+	// CacheReadWrite: the session may also cache writes. No other session has the file open.
 	CacheReadWrite
 	// CacheNames, of a directory: the directory is delegated to the session. No other session knows or changes its
 	// names.
@@ -86,10 +86,9 @@ type Recall struct {
 	At uint64
 }
 
-// Events are the functions that a client with a session calls, each on a goroutine of its
-// own. Any of them may be nil.
+// Events are the callbacks of a client with a session. Each runs on its own goroutine. Any of them may be nil.
 type Events struct {
-	// Opening gets the nonce with which requests to targets prove that the session is theirs. It is called before the
+	// Opening receives the nonce that proves ownership of the session in requests to targets. It is called before the
 	// session is opened.
 	Opening func(nonce uint64)
 	// MapChanged: the cluster map has a higher epoch than at the last call.
@@ -97,33 +96,33 @@ type Events struct {
 	// Recall writes and commits what is dirty, uses r.Mode from then on, and returns.
 	// The client then acknowledges the recall.
 	Recall func(r Recall)
-	// Yield is Recall for a snapshot or a clone. It also waits for the changes of the file under way. It reports
-	// whether the targets and the service have all of them, and the client will open the file again before the next.
+	// Yield is Recall for a snapshot or a clone. It also waits for in-flight changes to the file. It returns true if
+	// the targets and the service have all changes, and the client will reopen the file before it makes another.
 	Yield func(r Recall) bool
 	// SizeWanted commits the size and mtime of the file, if they are not committed, and returns.
 	SizeWanted func(rfs.InodeID)
-	// RangesWanted writes and commits what is dirty of the file, and gives back all range leases of it with numbers
-	// below the one given. It reports whether the kernel keeps pages of the file.
+	// RangesWanted writes and commits the file's dirty data, and returns all its range leases with numbers below
+	// number. It reports whether the kernel caches pages of the file.
 	RangesWanted func(ino rfs.InodeID, number uint64) (pages bool)
-	// Reporting is called before the client tells the service of names that Client.HoldName keeps back. It returns
-	// soon, and has called PackFiles or ReleaseName for all of them.
+	// Reporting is called before the client reports names that Client.HoldName is holding back. It must call PackFiles
+	// or ReleaseName for all of them, and return promptly.
 	Reporting func()
 	// Lost: the session has ended. Its caches, locks and unsynced writes are void. Client.OpenSession
 	// may open the next one.
 	Lost func(error)
 }
 
-// Range is the bytes of a file from one offset up to, not including, another.
+// Range is the byte range [From, To) of a file.
 type Range struct{ From, To int64 }
 
 // RangeUse is what a session is about to do with a range of a file that other sessions use, too.
 type RangeUse struct {
 	Range    Range
 	Write    bool    // the session would like a lease of the range
-	More     []Range // and of these, as far as no other session has one
+	More     []Range // further ranges to lease, where no other session holds them
 	Returned uint64  // the session has given back the leases with numbers up to this one
-	Through  bool    // nobody shall have a lease of the file for some time
-	Pages    bool    // nobody shall have one while this session uses the file: its kernel keeps pages
+	Through  bool    // grant no leases of the file for a while
+	Pages    bool    // grant none while this session uses the file, because its kernel caches pages
 }
 
 // A RangeLease gives a session the sole use of some ranges of a file, so that it may cache its writes there.
@@ -133,8 +132,8 @@ type RangeLease struct {
 	Through time.Duration // for how long the service grants no leases of the file
 }
 
-// TrustTime is how long a client trusts what it caches after it has asked for events: a part of its session's lease.
-// The client asks again well before.
+// TrustTime is how long a client trusts its caches after it has polled for events. It is a fraction of the session's
+// lease. The client polls again well before the time is up.
 func TrustTime(lease time.Duration) time.Duration { return lease / 5 }
 
 // LockType is what a lock excludes.
@@ -146,7 +145,7 @@ const (
 	WriteLock
 )
 
-// Appender is the owner of the lock by which the appends of clients take turns. It excludes only other Appenders.
+// Appender is the owner of the lock that serializes appends between clients. It conflicts only with other Appenders.
 const Appender = 1<<64 - 1
 
 // LockSpec is a lock of the bytes Start to End (inclusive; ^0 is the end of any
@@ -156,6 +155,6 @@ type LockSpec struct {
 	Flock      bool
 	Type       LockType
 	Start, End uint64
-	PID        uint32        // for people
+	PID        uint32        // informational only
 	Session    rfs.SessionID // in answers
 }

@@ -5,12 +5,12 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// A pack has the bytes of small files that one client closed within 50 ms, one after the other in one stripe. So a
-// target gets one request for all of them, and they are erasure-coded together. A pack has no inode. On the targets it
-// has the number that was reserved for the last of its files, with packBit, and its bytes never change. The state
-// machine counts the files that have their bytes there; the last one that leaves ends the pack.
+// A pack holds the bytes of small files that one client closed within 50 ms, back to back in one stripe. So a target
+// gets one request for all of them, and they are erasure-coded together. A pack has no inode, and its bytes never
+// change. Its number on the targets is the number reserved for its last file, with packBit set. The state machine
+// counts the files in a pack, and deletes the pack when none is left.
 //
-// A file leaves with its first change: the client first copies its bytes to where the file's own layout says.
+// A file leaves the pack when it is first modified: the client copies its bytes to the file's own stripes beforehand.
 
 // packBit tells the number of a pack from that of an inode.
 const packBit = 1 << 47
@@ -18,7 +18,7 @@ const packBit = 1 << 47
 // A Place is where the bytes of a small file lie in a pack. All of the file is there, without holes.
 type Place struct {
 	Pack rfs.InodeID // 0: the file is in no pack
-	// Start is that of the pack's layout, which is like the file's in all else.
+	// Start is the start slot of the pack's layout, which otherwise equals the file's layout.
 	Start rfs.SlotID
 	Off   int64
 }
@@ -26,7 +26,7 @@ type Place struct {
 // PackOf returns the number of the pack whose last file is ino.
 func PackOf(ino rfs.InodeID) rfs.InodeID { return ino | packBit }
 
-// LastOf returns the last file of a pack, and whether the number is one of a pack.
+// LastOf returns the last file of a pack. ok is false if the number does not identify a pack.
 func LastOf(pack rfs.InodeID) (ino rfs.InodeID, ok bool) { return pack &^ packBit, pack&packBit != 0 }
 
 // PacksOf returns the numbers of the packs whose last files are in a range.

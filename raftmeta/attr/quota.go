@@ -8,7 +8,7 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// Quota is an amount of what an account has, or a limit of it.
+// Quota is an account's usage or limit.
 type Quota struct {
 	Bytes int64 `json:"bytes"` // sizes of files. Two hard links of a file count once, and its holes count like bytes
 	Files int64 `json:"files"` // inodes of all types
@@ -18,15 +18,16 @@ type Quota struct {
 // with an account of its own does not count.
 type Account struct {
 	Dir   rfs.InodeID // or the number of a user's or group's account
-	Path  string      // of a job's space, if the leader names the account by itself
+	Path  string      // set for a job's space when the leader reports the account unasked
 	Limit Quota       // 0: none
 	Used  Quota
-	// Counting says that Used lacks files that were there before the account.
+	// Counting says that Used does not yet include all files that existed before the account was created.
 	Counting bool
-	Around   rfs.InodeID // the account that has the directory above; 0: none
+	Around   rfs.InodeID // the account of the parent directory; 0: none
 }
 
-// Full returns which part of the limit is used, of the bytes or of the files, whichever is more; 0: there is no limit.
+// Full returns the used fraction of the byte limit or the file limit, whichever is higher. It returns 0 if there is no
+// limit.
 func (a *Account) Full() (part float64) {
 	if a.Limit.Bytes > 0 {
 		part = float64(a.Used.Bytes) / float64(a.Limit.Bytes)
@@ -37,7 +38,7 @@ func (a *Account) Full() (part float64) {
 	return part
 }
 
-// Name returns the path of a job's space, or else the words of NameAccount.
+// Name returns the path of a job's space, or else the result of NameAccount.
 func (a *Account) Name() string { return cmp.Or(a.Path, NameAccount(a.Dir)) }
 
 // Slack is the most by which each session may exceed a limit. Since version 3 a limit of files is exact, and
@@ -47,10 +48,11 @@ var Slack = Quota{Bytes: 64 << 20, Files: 1024}
 // Unlimited is more than any session adds.
 var Unlimited = Quota{Bytes: 1 << 62, Files: 1 << 62}
 
-// Accounts are those that count an inode: of a directory above it, of its user and of its group; 0: none.
+// Accounts are the accounts to which an inode is charged: those of an ancestor directory, its user and its group. 0
+// means none.
 type Accounts [3]rfs.InodeID
 
-// The accounts of users and groups have numbers of metadata shards that no inode is in.
+// User and group accounts are numbered within two metadata shards that contain no inodes.
 const (
 	users  = 0xfffe
 	groups = 0xffff
@@ -59,11 +61,11 @@ const (
 func UserAccount(uid uint32) rfs.InodeID  { return users<<48 | rfs.InodeID(uid) }
 func GroupAccount(gid uint32) rfs.InodeID { return groups<<48 | rfs.InodeID(gid) }
 
-// reservedBit tells the number of reserved files from that of an inode, a link group or a pack.
+// reservedBit distinguishes the result of ReservedFiles from the number of an inode, a link group or a pack.
 const reservedBit = 1 << 45
 
-// ReservedFiles returns the number under which the leader recalls the files that sessions have reserved in an account,
-// as it recalls a directory.
+// ReservedFiles returns the object number that stands for the file reservations in an account. The leader recalls this
+// object like a directory.
 func ReservedFiles(account rfs.InodeID) rfs.InodeID { return account | reservedBit }
 
 // ReservedIn is the inverse of ReservedFiles. It returns 0 for other numbers.
@@ -74,10 +76,10 @@ func ReservedIn(recalled rfs.InodeID) rfs.InodeID {
 	return recalled &^ reservedBit
 }
 
-// IsOwner reports whether an account is of a user or group.
+// IsOwner reports whether an account belongs to a user or group.
 func IsOwner(account rfs.InodeID) bool { return account.Shard() >= users }
 
-// Owner returns the user or group that has the account. Of the account of a directory it returns neither.
+// Owner returns the user or group to which the account belongs. Both are nil for a directory's account.
 func (a *Account) Owner() (uid, gid *uint32) {
 	id := uint32(a.Dir)
 	switch a.Dir.Shard() {
@@ -89,7 +91,7 @@ func (a *Account) Owner() (uid, gid *uint32) {
 	return nil, nil
 }
 
-// NameAccount returns the words for an account in messages.
+// NameAccount describes an account for use in messages.
 func NameAccount(account rfs.InodeID) string {
 	switch account.Shard() {
 	case users:
@@ -110,10 +112,10 @@ func AccountsOfNew(dir *Attr, op Creation) Accounts {
 	return a.Accounts()
 }
 
-// Add returns q and x together.
+// Add returns q + x.
 func (q Quota) Add(x Quota) Quota { return Quota{q.Bytes + x.Bytes, q.Files + x.Files} }
 
-// Sub returns q without x.
+// Sub returns q - x.
 func (q Quota) Sub(x Quota) Quota { return Quota{q.Bytes - x.Bytes, q.Files - x.Files} }
 
 // Counts returns what an inode adds to its account.

@@ -7,9 +7,10 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// An object is the stripes that targets keep under one number. A file writes to its own object, which at first has the
-// number of its inode. A snapshot or a clone seals that object: its bytes never change again, and it goes with its
-// last reference. The file's next writer gets a new object, and extents say which bytes still lie in sealed ones:
+// An object is the set of stripes that targets store under one number. A file writes to its own object, which at first
+// has the number of its inode. A snapshot or a clone seals that object: its bytes never change again, and it is
+// deleted with its last reference. The file's next writer gets a new object, and extents say which bytes are still in
+// sealed objects:
 //
 //	file         |   extent    |    own     |  extent   |  own  |
 //	sealed 17    |-------------|############|-----------|
@@ -19,30 +20,30 @@ import (
 // to the own object, makes them durable, and then asks the service to drop that part of the extent (Unshare). So a
 // file never gains extents while its object stays the same.
 
-// Shared is the part of a file's attributes that says where its bytes lie. It is zero for a file that has always had
-// the object of its own number.
+// Shared is the part of a file's attributes that says where its bytes are stored. It is zero for a file that has only
+// ever used the object with its inode number.
 type Shared struct {
-	Object  rfs.InodeID // the file's own
-	Bytes   int64       // in extents
+	Object  rfs.InodeID // the file's own object
+	Bytes   int64       // total length of the extents
 	Version uint64      // counts the changes of the object and the extents
 }
 
 // VersionBytewise is the bit of Shared.Version that Bytewise reports. It is never cleared.
 const VersionBytewise = 1 << 62
 
-// Bytewise reports whether a stripe may have both extents and bytes of its own. Else writers copy a whole stripe
-// before they change it, as before cluster version 7. All writers must do the same, so it changes only while there is
-// none.
+// Bytewise reports whether a stripe may mix extents with the file's own bytes. Otherwise writers copy a whole stripe
+// before they change it, as before cluster version 7. All writers must agree on this, so the bit changes only while
+// the file has no writer.
 func (s Shared) Bytewise() bool { return s.Version&VersionBytewise != 0 }
 
 // Object returns the number under which targets keep the file's own stripes.
 func (a *Attr) Object() rfs.InodeID { return cmp.Or(a.Shared.Object, a.Inode) }
 
-// An Extent is bytes of a file that lie in a sealed object or in a pack.
+// An Extent is a range of a file that is stored in a sealed object or in a pack.
 type Extent struct {
 	Off, Len int64 // in the file
 	Object   rfs.InodeID
-	Start    rfs.SlotID // of the object's layout, which is like the file's in all else
+	Start    rfs.SlotID // start slot of the object's layout, which otherwise equals the file's
 	At       int64      // the offset in the object
 	Whole    bool       // the bytes have no holes, so that the targets must have them (Filled)
 }
@@ -50,7 +51,7 @@ type Extent struct {
 // End returns the offset in the file after the extent.
 func (x Extent) End() int64 { return x.Off + x.Len }
 
-// Clip returns the part of x from off to end. Its Len is not above 0 if there is none.
+// Clip returns the part of x within [off, end). If there is no overlap, the result's Len is zero or negative.
 func (x Extent) Clip(off, end int64) Extent {
 	off, end = max(off, x.Off), min(end, x.End())
 	x.Off, x.Len, x.At = off, end-off, x.At+off-x.Off

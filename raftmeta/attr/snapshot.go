@@ -2,8 +2,8 @@ package attr
 
 import "rfs"
 
-// Clients know the inodes in a snapshot by numbers of their own, which have the snapshot's tag in the place of the
-// metadata shard.
+// Clients identify the inodes in a snapshot by separate numbers, in which the snapshot's tag replaces the metadata
+// shard.
 const (
 	// SnapshotsTag is the tag of the directory that lists the snapshots of an account.
 	SnapshotsTag = 0x8000
@@ -11,8 +11,8 @@ const (
 	FirstTag, LastTag = SnapshotsTag + 1, users - 1
 )
 
-// SnapshotsDir leads from the top of an account to its snapshots, unless a real entry has that name. OtherSnapshotsDir
-// does the same.
+// SnapshotsDir is the name under which an account's top directory shows its snapshots, unless a real entry has that
+// name. OtherSnapshotsDir is an alias.
 const SnapshotsDir, OtherSnapshotsDir = ".snapshots", ".rfs-snapshots"
 
 // InSnapshot returns the number of an inode in the snapshot with a tag.

@@ -7,11 +7,11 @@ import (
 )
 
 const (
-	// StockAccount has the trash in which the kept copies of the stock lie. No inode reaches its number.
+	// StockAccount is the account whose trash holds the stock's kept copies. Inode numbers never get this high.
 	StockAccount rfs.InodeID = treeBit - 1
 	// MaxWanted bounds the files of a request about the stock.
 	MaxWanted = 64
-	// StagingTurn is how long the other stagings of a user wait for the one that copies a file, unless that asks again
-	// (metapb.FindStock).
+	// StagingTurn is how long a user's other stage-ins wait for the stage-in that is copying a file. The copier
+	// extends the time by repeating its metapb.FindStock.
 	StagingTurn = 20 * time.Second
 )

@@ -11,10 +11,10 @@ const (
 	TreeDepth = 64
 )
 
-// TreeOf returns the number of the tree that begins with a directory.
+// TreeOf returns the number of the tree rooted at a directory.
 func TreeOf(top rfs.InodeID) rfs.InodeID { return top | treeBit }
 
-// TopOf returns the directory with which a tree begins, or 0 if the number is not that of a tree.
+// TopOf returns the top directory of a tree, or 0 if the number does not identify a tree.
 func TopOf(tree rfs.InodeID) rfs.InodeID {
 	if tree&treeBit == 0 {
 		return 0

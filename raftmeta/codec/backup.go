@@ -11,8 +11,8 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// A backup is the state of the metadata service at one moment. The leader reads it from a snapshot of its store, while
-// it goes on, and gives it out in chunks:
+// A backup is the state of the metadata service at one moment. The leader reads it from a snapshot of its store while
+// it continues to serve requests, and sends it in chunks:
 //
 //	"rfs metadata backup 1\n"
 //	chunk ...                length 4 | CRC32C 4 | pairs, as in the chunk of a snapshot
@@ -33,7 +33,7 @@ var ErrBackup = errors.New("not a whole backup of rfs metadata")
 // ReadBackup calls f with each chunk of a backup, and checks that it is whole.
 func ReadBackup(rd io.Reader, f func(chunk []byte) (keys uint64, err error)) error {
 	in := bufio.NewReaderSize(rd, ChunkSize)
-	first, _ := in.ReadSlice('\n') // a longer first line is not of a backup
+	first, _ := in.ReadSlice('\n') // an overlong line fails the check below
 	var version int
 	if n, _ := fmt.Sscanf(string(first), BackupMagic+"%d\n", &version); n != 1 {
 		return fmt.Errorf("%w: it does not begin with %q", ErrBackup, BackupMagic)
@@ -69,7 +69,7 @@ func ReadBackup(rd io.Reader, f func(chunk []byte) (keys uint64, err error)) err
 	}
 }
 
-// ChunkSize is the most bytes of a chunk, except for a single longer pair.
+// ChunkSize is the maximum size of a chunk in bytes, unless a single pair is larger.
 const ChunkSize = 1 << 20
 
 // Pairs calls f with each pair of a chunk.

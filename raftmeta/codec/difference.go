@@ -10,37 +10,38 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// A MapHistory knows in which epoch each part of the cluster map last changed. So it can tell the difference between
-// any earlier map that it has seen and the newest one, without the earlier map. Any number of goroutines may call
-// Difference together, but none during Note.
+// A MapHistory records the epoch in which each part of the cluster map last changed. So it can compute the difference
+// from any earlier map that it has seen to the newest map, without storing the earlier maps. Difference may be called
+// concurrently, but not during Note.
 type MapHistory struct {
 	m    *placement.Map
-	from rfs.Epoch // of the oldest map from which it knows a difference
+	from rfs.Epoch // the oldest epoch that Difference accepts
 
-	// An item's epoch is the lowest one whose map surely has the item as it is now.
-	items  map[rfs.UUID]rfs.Epoch // nodes and targets, but for the space of targets
+	// An item's epoch is the lowest epoch whose map is certain to contain the item in its current state.
+	items  map[rfs.UUID]rfs.Epoch // nodes and targets, ignoring capacity and usage
 	spaces map[rfs.TargetID]rfs.Epoch
 	pools  []rfs.Epoch
 	slots  [][]slotSince // by the pool's index in the map
 	gone   []departure
 
 	mu   sync.Mutex
-	made map[rfs.Epoch][]byte // differences to m, by the epoch of the earlier map
-	sum  uint32               // of m, if made is not empty
+	made map[rfs.Epoch][]byte // cached differences to m, by the epoch of the earlier map
+	sum  uint32               // sumOf(m); valid if made is not empty
 }
 
-// slotSince has the epochs of a slot's last change, and of the last one of its members and incoming members.
+// slotSince holds the epoch in which a slot last changed at all, and the epoch in which its members or incoming
+// members last changed.
 type slotSince struct{ changed, moved rfs.Epoch }
 
-// departure is the end of a node or target.
+// departure records the removal of a node or target.
 type departure struct {
 	id rfs.UUID
 	at rfs.Epoch
 }
 
 const (
-	maxGone = 1000 // departures that a history knows
-	maxMade = 1000 // differences that it keeps
+	maxGone = 1000 // departures that a history remembers
+	maxMade = 1000 // differences that it caches
 )
 
 // NewMapHistory returns a history that begins with m.
@@ -71,7 +72,7 @@ func (h *MapHistory) addPool(p *placement.Pool) {
 	h.slots = append(h.slots, slices.Repeat([]slotSince{{h.m.Epoch, h.m.Epoch}}, len(p.Slots)))
 }
 
-// Note makes m the newest map. It must get each map of the cluster, in their order.
+// Note makes m the newest map. It must be called with every map of the cluster, in order.
 func (h *MapHistory) Note(m *placement.Map) {
 	was := h.m
 	if !samePools(was, m) || len(h.gone) > maxGone {
@@ -111,7 +112,7 @@ func samePools(was, m *placement.Map) bool {
 	})
 }
 
-// shared reports whether two maps have one list in common: then nothing in it has changed.
+// shared reports whether a and b are the same slice in memory, which means that the list has not changed.
 func shared[T any](a, b []T) bool {
 	return len(a) == len(b) && (len(a) == 0 || &a[0] == &b[0])
 }
@@ -139,7 +140,7 @@ func (h *MapHistory) noteTargets(was *placement.Map) {
 		if old.Capacity != t.Capacity || old.Used != t.Used {
 			h.spaces[t.ID] = h.m.Epoch
 			if was.Epoch == h.m.Epoch {
-				h.spaces[t.ID]++ // not all maps of this epoch have it
+				h.spaces[t.ID]++ // earlier maps of this epoch lack the change
 			}
 		}
 		if old.Capacity, old.Used = t.Capacity, t.Used; old != *t {
@@ -227,7 +228,7 @@ func (h *MapHistory) encode(from rfs.Epoch) []byte {
 	return e
 }
 
-// changed appends the items of a list of n that have changed, each after the step to it.
+// changed encodes the changed items of a list of n. Each is preceded by its distance from the previous changed item.
 func (e *Encoder) changed(n int, has func(i int) bool, item func(i int)) {
 	var at []int
 	for i := range n {
@@ -244,8 +245,8 @@ func (e *Encoder) changed(n int, has func(i int) bool, item func(i int)) {
 	}
 }
 
-// sumOf returns the sum that ends a difference. It has the epochs of the slots in place of the slots, because a slot
-// that changes has a new epoch.
+// sumOf returns the checksum at the end of a difference. For slots it covers only the epochs, because every change
+// gives a slot a new epoch.
 func sumOf(m *placement.Map) uint32 {
 	e := make(Encoder, 0, 64<<10)
 	for i := range m.Nodes {
@@ -264,7 +265,7 @@ func sumOf(m *placement.Map) uint32 {
 	return Checksum(e)
 }
 
-// Advance returns the map that a difference makes of m. It returns an error if the difference is not one from m.
+// Advance applies a difference to m and returns the new map. It fails if the difference is not based on m.
 func Advance(m *placement.Map, difference []byte) (*placement.Map, error) {
 	d, next := NewDecoder(difference), *m
 	d.Check(d.epoch() == m.Epoch)

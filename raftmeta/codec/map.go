@@ -11,7 +11,7 @@ import (
 // The cluster map is encoded once for each change. The same bytes are the value in the state and the answer to
 // clients.
 
-// Bits below a target's number in a position of a slot.
+// Flags in the low bits of an encoded slot position. The target's number is stored above them.
 const (
 	posSyncing = 1 << iota
 	posMoves   // followed by the number of the target to which the position moves
@@ -83,7 +83,7 @@ func (e *Encoder) pool(p *placement.Pool, numbers *placement.Numbers) {
 	}
 }
 
-// times appends those of n times that are not 0, with their numbers.
+// times encodes the non-zero values among n timestamps, each with its index.
 func (e *Encoder) times(n int, at func(i int) int64) {
 	var set []int
 	for i := range n {
@@ -253,5 +253,5 @@ func (d *Decoder) shards(n int) (s rfs.ShardSet) {
 	return s
 }
 
-// MapChunk is how many bytes of a map one answer has.
+// MapChunk is the maximum number of bytes of an encoded map in one answer.
 const MapChunk = 1 << 20

@@ -40,13 +40,13 @@ func (e *Encoder) Layout(l rfs.Layout) {
 	e.U32(l.Cell)
 }
 
-// Decoder reads a value. After the first thing that is missing or malformed it returns zeros, and End the error.
+// Decoder reads a value. After the first missing or malformed field it returns zeros, and End returns an error.
 type Decoder struct {
 	b   []byte
 	bad bool
 }
 
-// NewEncoder begins a value, of about so many bytes, with its version.
+// NewEncoder starts a value with the version byte. size is a capacity hint.
 func NewEncoder(size int) Encoder { return append(make(Encoder, 0, size), valueVersion) }
 
 // NewDecoder begins to read a value, and checks its version.
@@ -133,5 +133,5 @@ func Bit(b bool) uint8 {
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// Checksum returns the CRC32C that log entries, chunks and the map have.
+// Checksum returns the CRC32C that protects log entries, chunks and the map.
 func Checksum(b []byte) uint32 { return crc32.Checksum(b, castagnoli) }

@@ -1,6 +1,6 @@
-// Package locks owns the rules of file locks: which locks exclude each other, how locks of one owner on parts of a
-// file add up, and when owners would wait for each other in a circle. The metadata service and the clients that answer
-// for a file's locks (session.Client.Lock) follow the same rules.
+// Package locks owns the rules of file locks: which locks conflict, how one owner's byte-range locks merge, and when
+// owners would deadlock. The metadata service follows these rules, and so do clients that manage a file's locks
+// locally (session.Client.Lock).
 //
 //	held   [ A: read      ][ A: write ]     sorted; those of one owner neither overlap nor touch
 //	Set          [ A: write    ]

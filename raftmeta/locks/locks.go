@@ -10,7 +10,7 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// Owner is the owner of locks: a session, and the kernel's owner in it.
+// Owner identifies the owner of locks by its session and the kernel's lock owner within that session.
 type Owner struct {
 	Session rfs.SessionID
 	Owner   uint64
@@ -42,10 +42,10 @@ type Lock struct {
 	Who   Owner
 	Flock bool
 	Type  attr.LockType
-	PID   uint32 // for people
+	PID   uint32 // informational only
 }
 
-// Same reports whether l and o are of one owner and kind.
+// Same reports whether l and o have the same owner and the same kind (flock or fcntl).
 func (l *Lock) Same(o *Lock) bool { return l.Who == o.Who && l.Flock == o.Flock }
 
 // Excludes reports whether l keeps o from being granted.
@@ -54,7 +54,7 @@ func (l *Lock) Excludes(o *Lock) bool {
 	return kind && l.Who != o.Who && (l.Type == attr.WriteLock || o.Type == attr.WriteLock) && l.Overlaps(o.Span)
 }
 
-// FromPB returns the lock of a session that a message describes, and whether it makes sense.
+// FromPB converts a message to a lock of session id, and reports whether the lock is valid.
 func FromPB(id rfs.SessionID, p *metapb.LockSpec) (Lock, bool) {
 	l := Lock{
 		Span: Span{p.GetStart(), p.GetEnd()}, Who: Owner{id, p.GetOwner()},
@@ -71,7 +71,8 @@ func (l *Lock) Spec() attr.LockSpec {
 	return attr.LockSpec{Owner: l.Who.Owner, Flock: l.Flock, Type: l.Type, Start: l.Start, End: l.End, PID: l.PID, Session: l.Who.Session}
 }
 
-// Set returns the held locks after l has replaced what its owner held of l's span. It does not look at other owners.
+// Set applies l to the held locks, replacing its owner's locks within l's span, and returns the result. It does not
+// check for conflicts with other owners.
 func Set(held []Lock, l Lock) []Lock {
 	var next []Lock
 	for _, h := range held {
@@ -114,11 +115,11 @@ type Blockers func(l *Lock, f func(*Lock) bool)
 // A Wait is a request that waits for a lock of a file.
 type Wait struct {
 	Want *Lock
-	At   Blockers // of that file
+	At   Blockers // finds the conflicting locks on that file
 }
 
-// Circle reports whether the owner of want would wait for itself: it follows the owners that block want, and the locks
-// for which these wait.
+// Circle reports whether waiting for want would deadlock. It follows the owners that block want, then the locks that
+// those owners wait for, and so on.
 func Circle(want Wait, waits map[Owner][]Wait) bool {
 	seen := map[Owner]bool{}
 	var reaches func(w Wait) bool

@@ -12,14 +12,14 @@ import (
 	"rfs/transport/wire"
 )
 
-// Arena gives memory that a transport can offer to a peer.
+// Arena allocates memory that a transport can offer to a peer.
 type Arena interface {
 	Get(ctx context.Context, n int) (transport.Buf, error)
 }
 
-// A message is the header of its request or reply if it fits one. A longer request is the payload of a request without
-// a header. A longer reply is pushed into memory that the client offers, beside an empty header. If the client offers
-// too little memory, the reply is StatusBadRequest with the size in Response.Need.
+// A message travels in the header of its request or reply if it fits there. A longer request is sent as the payload,
+// and a longer reply is pushed into memory that the client offers. In both cases the header is empty. If the client
+// offers too little memory, the reply is StatusBadRequest with the size in Response.Need.
 
 // Exchange sends req and decodes the answer into rep. It offers the peer replyBytes for the answer.
 func Exchange(ctx context.Context, conn transport.Conn, arena Arena, op wire.Op, req proto.Message, rep *Response, replyBytes int) (wire.Status, error) {

@@ -32,7 +32,7 @@ type Replica interface {
 // A Server is a replica with its store and its listener.
 type Server[R Replica] struct {
 	Addr transport.Addr
-	FS   vfs.FS // has the store; a test may exchange it while the replica is stopped
+	FS   vfs.FS // holds the store; a test may replace it while the replica is stopped
 	R    R
 	Stop func() error
 }
@@ -51,12 +51,12 @@ type Cluster[R Replica] struct {
 	leads    func(R) bool
 }
 
-// NewCluster returns a cluster without replicas. open opens one, which serves by the transport; leads says whether one
-// leads.
+// NewCluster returns a cluster without replicas. open opens a replica on the given transport, and leads reports
+// whether a replica is the leader.
 func NewCluster[R Replica](t testing.TB, open func(s *Server[R], t transport.Transport, join bool) (R, error), leads func(R) bool) *Cluster[R] {
 	t.Helper()
 	c := &Cluster[R]{T: t, Arena: Must[*arena.Arena](t)(arena.New(arena.Config{Bytes: 64 << 20})), open: open, leads: leads}
-	if time.Now().UTC().Year() == 2000 { // the time of a bubble
+	if time.Now().UTC().Year() == 2000 { // the clock of a synctest bubble starts in 2000
 		c.network, c.patience = simnet.Steady(), 3*Patience
 	} else {
 		c.Dir, c.patience = t.TempDir(), Patience
@@ -72,10 +72,10 @@ func NewCluster[R Replica](t testing.TB, open func(s *Server[R], t transport.Tra
 	return c
 }
 
-// Transport returns a transport of the cluster's key.
+// Transport returns a transport that uses the cluster's key.
 func (c *Cluster[R]) Transport(name string) transport.Transport {
 	cfg := tcp.Config{Key: bytes.Repeat([]byte{7}, 32), Cluster: ClusterID, Name: name, Streams: 1, Log: slog.New(slog.DiscardHandler),
-		// So that the first call reaches a replica that has started again.
+		// A short backoff lets the first call reach a replica that has just restarted.
 		BackoffMin: 5 * time.Millisecond, BackoffMax: 50 * time.Millisecond,
 	}
 	if c.network != nil {
@@ -99,7 +99,7 @@ func (c *Cluster[R]) Listen(a transport.Addr) net.Listener {
 	return Must[net.Listener](c.T)(listen(a.Network, a.Address))
 }
 
-// Add starts one more replica with an empty store, and returns its place in Replicas.
+// Add starts one more replica with an empty store, and returns its index in Replicas.
 func (c *Cluster[R]) Add(join bool) int {
 	i := len(c.Replicas)
 	c.Replicas = append(c.Replicas, &Server[R]{Addr: c.Addr(fmt.Sprint("r", i)), FS: vfs.NewMem()})
@@ -149,7 +149,7 @@ func (c *Cluster[R]) CtxFor(d time.Duration) context.Context {
 	return ctx
 }
 
-// Leader waits until a replica leads, and returns its place in Replicas.
+// Leader waits until there is a leader, and returns its index in Replicas.
 func (c *Cluster[R]) Leader() int {
 	c.T.Helper()
 	found := -1
@@ -165,7 +165,7 @@ func (c *Cluster[R]) Leader() int {
 	return found
 }
 
-// Eventually waits until f returns true. Its pauses grow, so that the wait for a lease takes some 100 calls.
+// Eventually polls until f returns true. The interval grows, so that waiting out a lease takes only about 100 calls.
 func (c *Cluster[R]) Eventually(what string, f func() bool) {
 	c.T.Helper()
 	for began := time.Now(); !f(); time.Sleep(time.Millisecond + time.Since(began)/16) {
@@ -183,7 +183,7 @@ type Admin interface {
 	CreatePool(context.Context, attr.PoolSpec) (rfs.PoolID, error)
 }
 
-// Found makes a cluster of the replicas, with six targets that nobody serves and a pool.
+// Found initializes the cluster, registers six targets that no daemon serves, and creates a pool.
 func (c *Cluster[R]) Found(cl Admin) {
 	c.T.Helper()
 	Must[rfs.UUID](c.T)(cl.ClusterInit(c.Ctx()))

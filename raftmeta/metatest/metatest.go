@@ -1,6 +1,6 @@
-// Package metatest has what the tests of raftmeta's packages share: a metadata service on a simulated
-// network, and short words for what every test does. It imports neither the client nor the replica, so that the
-// tests inside of both can use it.
+// Package metatest provides what the tests of raftmeta's packages share: a metadata service on a simulated network,
+// and small test helpers. It imports neither the client nor the replica, so that the internal tests of both can use
+// it.
 package metatest
 
 import (
@@ -19,7 +19,7 @@ const Patience = 60 * time.Second
 // ClusterID is the id of the clusters that tests make.
 var ClusterID = rfs.UUID{0xc1}
 
-// Seeded returns the random numbers of a test, and logs how to have them again.
+// Seeded returns a random generator for a test, and logs how to replay its seed.
 func Seeded(t testing.TB) *rand.Rand {
 	return rand.New(rand.NewPCG(testseed.Of(t), 1))
 }

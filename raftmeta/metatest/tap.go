@@ -10,8 +10,8 @@ import (
 // A Call is the method Call of a connection.
 type Call func(ctx context.Context, op wire.Op, hdr []byte, src, dst transport.Buf) (transport.Reply, error)
 
-// Tap returns a transport on which each call of a connection goes through a function: change gets the address and the
-// connection's own Call, and returns the one to use.
+// Tap wraps a transport to intercept calls. For each new connection, change receives the address and the connection's
+// own Call, and returns the Call to use instead.
 func Tap(t transport.Transport, change func(to transport.Addr, call Call) Call) transport.Transport {
 	return tapped{t, change}
 }
