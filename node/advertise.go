@@ -17,7 +17,8 @@ import (
 // advertiseEvery is the interval at which a daemon dials its own address.
 const advertiseEvery = time.Minute
 
-// CheckAdvertise returns an error if the advertised address leads every other machine to itself, as "localhost" does.
+// CheckAdvertise returns an error if the advertised address is a loopback address such as "localhost", although a
+// metadata replica is on another machine.
 func CheckAdvertise(cfg config.Daemon) error {
 	if !isLoopback(cfg.Node.Advertise) {
 		return nil
@@ -30,8 +31,8 @@ func CheckAdvertise(cfg config.Daemon) error {
 	return nil
 }
 
-// isLoopback reports whether host:port leads each machine to itself. It looks up no names, because a host's own name
-// may lead to itself only on that host.
+// isLoopback reports whether host:port is "localhost" or a loopback IP address. It does not resolve names, because a
+// host's name may resolve to loopback on that host and still work from others.
 func isLoopback(addr string) bool {
 	host, _, err := net.SplitHostPort(addr)
 	ip := net.ParseIP(host)
@@ -51,7 +52,7 @@ func isOwnAddress(addr string) bool {
 	})
 }
 
-// watchAdvertise checks regularly, until ctx ends, whether the advertised address leads to this daemon.
+// watchAdvertise periodically checks that this daemon is reachable at its advertised address, until ctx ends.
 func (d *Daemon) watchAdvertise(ctx context.Context) {
 	if network, _ := config.SplitAddress(d.cfg.Node.Advertise); network != "tcp" || d.cfg.Transport.Mode == config.ModeRDMA {
 		return

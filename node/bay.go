@@ -26,9 +26,8 @@ import (
 	"rfs/transport/wire"
 )
 
-// A bay is the place of one target: the directory of a [[storage.target]]. Each
-// target has a server of its own, so that a disk that is dead, missing or hangs
-// disturbs neither the daemon nor the other targets:
+// A bay manages the target in the directory of one [[storage.target]]. Each target has its own server, so that a dead,
+// missing or hung disk disturbs neither the daemon nor the other targets:
 //
 //	open the store -> serve it -> it fails -> close it -> wait -> make a new index if it is damaged -> open it again ...
 //
@@ -38,19 +37,19 @@ import (
 type bay struct {
 	d         *Daemon
 	cfg       config.Target
-	name      string                       // of the target, for people
+	name      string                       // the target's display name
 	mem       *arena.Budget                // for the payload of requests
-	id        atomic.Pointer[rfs.TargetID] // of the target that is or was here; nil if unknown
+	id        atomic.Pointer[rfs.TargetID] // the current or last target in this bay; nil if unknown
 	current   atomic.Pointer[served]       // nil while no target is open
-	attempted chan struct{}                // closed after the first attempt to open it
-	changed   chan struct{}                // gets a value when why changes
-	closeErr  error                        // of the close when the daemon stopped; read it after run has returned
-	rebuilds  atomic.Int64                 // indexes that were made anew
-	rebuilt   atomic.Int64                 // percent of the index that is being made anew
+	attempted chan struct{}                // closed after the first attempt to open the target
+	changed   chan struct{}                // signalled by setFailure
+	closeErr  error                        // error from closing the target at shutdown; valid after run returns
+	rebuilds  atomic.Int64                 // number of completed index rebuilds
+	rebuilt   atomic.Int64                 // progress of the current index rebuild, in percent
 
 	mu    sync.Mutex
-	why   error     // reason why the target is not served; nil if it is served, or is being opened for the first time
-	since time.Time // when the target was served last, or its first failure
+	why   error     // why the target is not served; nil while it is served, and during the first open
+	since time.Time // when the current outage began
 }
 
 // served is an open target, with the server that answers for it.
@@ -60,7 +59,7 @@ type served struct {
 	store  *chunkstore.Store
 	server *server.Server
 	use    sync.RWMutex  // requests hold it shared; close locks it and never unlocks it
-	broken chan struct{} // gets a value after a panic
+	broken chan struct{} // signalled when a request panics
 }
 
 // The pause before a failed target is opened again grows from firstPause to lastPause. reportEvery is the interval of
@@ -71,8 +70,9 @@ const (
 	reportEvery = 2 * time.Second
 )
 
-// Go ends a process that has more threads than a limit, by default baseThreads. A target's queues (server/queue.go) and
-// its background work occupy fewer than threadsPerTarget, so a node with many disks raises the limit by these.
+// The Go runtime kills a process that exceeds its thread limit, which is baseThreads by default. A target's queues
+// (server/queue.go) and background work use fewer than threadsPerTarget threads, so the daemon raises the limit by
+// that number for each target.
 const baseThreads, threadsPerTarget = 10_000, 200
 
 // diskTimeout is the default of config.Target.Timeout.
@@ -104,8 +104,8 @@ func (b *bay) run(ctx context.Context) {
 	}
 }
 
-// openAndServe opens the target, calls opened, and serves the target until it fails. A target whose last failure was
-// damage, or that is found damaged now, gets a new index before.
+// openAndServe opens the target, calls opened, and serves the target until it fails. It first rebuilds the index if
+// the target's last failure, or the attempt to open it, shows damage.
 func (b *bay) openAndServe(ctx context.Context, last error, opened func()) error {
 	disk := vfs.NewGuard(b.d.disk)
 	over := make(chan struct{})
@@ -134,7 +134,7 @@ func (b *bay) openAndServe(ctx context.Context, last error, opened func()) error
 	return b.serve(ctx, x)
 }
 
-// watchDisk fails the target whenever an operation of the disk is overdue. It returns when over is closed.
+// watchDisk fails the target whenever a disk operation times out. It returns when the channel over is closed.
 func (b *bay) watchDisk(disk *vfs.Guard, over <-chan struct{}) {
 	t := time.NewTicker(b.cfg.Timeout.Duration / vfs.GuardTicks)
 	defer t.Stop()
@@ -192,8 +192,8 @@ func (b *bay) checkSpace(disk vfs.FS) error {
 	return fmt.Errorf("%w: remove them, or drain the target: %w", server.ErrCrowded, rfs.ErrNoSpace)
 }
 
-// serve registers the target and serves it until it fails or ctx ends. Then it closes
-// the target, which takes as long as the disk does not answer.
+// serve registers the target and serves it until it fails or ctx ends. Then it closes the target, which blocks for as
+// long as the disk hangs.
 func (b *bay) serve(ctx context.Context, x *served) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -220,9 +220,9 @@ func (b *bay) serve(ctx context.Context, x *served) error {
 	return why
 }
 
-// close closes the target when the requests under way have ended. After a panic, locks
-// of the store may stay held, so that the store cannot be closed. Then close closes
-// the store's files below it, and requests that still wait for the locks have no disk.
+// close waits for the requests in flight and closes the target. A panic may leave the store's locks held, so that the
+// store cannot be closed. In that case close shuts the underlying files instead, which cuts any blocked requests off
+// from the disk.
 func (x *served) close() error {
 	closed := make(chan error, 1)
 	go func() {
@@ -234,11 +234,11 @@ func (x *served) close() error {
 		return err
 	case <-x.broken:
 	}
-	x.server.End() // or it would report the failure for ever
+	x.server.End() // otherwise its heartbeats would report the failure forever
 	return x.disk.End()
 }
 
-// serve answers a request. The caller holds use shared, and serve releases it.
+// serve answers a request. The caller holds a read lock on x.use, which serve releases.
 func (x *served) serve(ctx context.Context, r transport.Request, log *slog.Logger) {
 	defer x.use.RUnlock()
 	defer func() {
@@ -254,7 +254,7 @@ func (x *served) serve(ctx context.Context, r transport.Request, log *slog.Logge
 	x.server.ServeRPC(ctx, r)
 }
 
-// setFailure records why the target is not served, or with nil that it is served. It logs each change once.
+// setFailure records why the target is not served; nil means that it is served. It logs each change once.
 func (b *bay) setFailure(why error) {
 	if why != nil {
 		why = fmt.Errorf("%w%s", why, remedy(why))
@@ -274,7 +274,7 @@ func (b *bay) setFailure(why error) {
 	pause.Signal(b.changed)
 }
 
-// remedy returns the remedy for errors that hold only the system's message.
+// remedy returns advice to append to a bare system error, or "" if there is none.
 func remedy(err error) string {
 	for _, e := range []error{syscall.EIO, syscall.ENODATA, syscall.ENXIO, syscall.ENODEV, syscall.ENOTCONN, syscall.EUCLEAN, syscall.ESTALE} {
 		if errors.Is(err, e) {
@@ -293,7 +293,7 @@ func (b *bay) failure() error {
 	return why
 }
 
-// outage is failure, with the time at which it began.
+// outage is like failure, but also returns when the failure began.
 func (b *bay) outage() (since time.Time, why error) {
 	if x := b.current.Load(); x != nil && x.server.Err() == nil {
 		return time.Time{}, nil // watchDisk may have reported a hang just before the disk answered
@@ -306,7 +306,8 @@ func (b *bay) outage() (since time.Time, why error) {
 	return b.since, b.why
 }
 
-// report reports the target to the metadata service while it is not served, until ctx ends.
+// report runs until ctx ends. Whenever the target is not served, it periodically sends the reason to the metadata
+// service.
 func (b *bay) report(ctx context.Context) {
 	every := time.NewTicker(reportEvery)
 	defer every.Stop()

@@ -13,7 +13,7 @@ import (
 // maxCache bounds the default of node.cache.
 const maxCache = 16 << 30
 
-// cacheOfRole returns the bytes of node.cache for each role of a daemon.
+// cacheOfRole returns each role's equal share of node.cache, in bytes.
 func cacheOfRole(cfg *config.Daemon) int64 {
 	return cmp.Or(cfg.Node.Cache.Bytes, min(host.Memory()/32, maxCache)) / int64(max(1, len(cfg.Node.Roles)))
 }
@@ -21,7 +21,7 @@ func cacheOfRole(cfg *config.Daemon) int64 {
 // storeCaches are the caches of a daemon's targets. Half of the role's memory is for the blocks of their indexes, and
 // half for decoded records.
 type storeCaches struct {
-	index   *pebble.Cache // nil: the one that all stores of the process share
+	index   *pebble.Cache // nil selects chunkstore's process-wide cache
 	records int64         // bytes for each target
 }
 

@@ -11,8 +11,8 @@ import (
 	"rfs/placement"
 )
 
-// CheckArena asks the cluster for its pools, and returns an error for each pool that transport.arena is too small
-// for. Operations that need the memory of a whole stripe would wait for ever there. daemon says whether the arena is
+// CheckArena fetches the cluster's pools, and returns an error for each pool that needs a larger transport.arena. In
+// such a pool, an operation that needs memory for a whole stripe would block forever. daemon says whether the arena is
 // a server's or a client's. CheckArena returns ErrUnavailable if the cluster does not answer before ctx ends.
 func CheckArena(ctx context.Context, cfg config.Client, daemon bool) error {
 	size := cfg.Transport.Arena
@@ -35,16 +35,18 @@ func CheckArena(ctx context.Context, cfg config.Client, daemon bool) error {
 	return errors.Join(errs...)
 }
 
-// leastArena returns the smallest arena for the pool, rounded up to MiB.
+// leastArena returns the minimum arena size for the pool, rounded up to whole MiB.
 func leastArena(p *placement.Pool, daemon bool) int64 {
 	unit := int64(rfs.BlockSize) // the arena hands out powers of two
 	for unit < int64(p.Unit) {
 		unit *= 2
 	}
 	k, m := int64(p.Scheme.K), int64(p.Scheme.M)
-	need := max(k+1, m) * unit * 8 * 4 / 3 // a client rebuilds a shard in an eighth of three quarters (client.Config.Memory)
+	// A client uses three quarters of the arena (client.Config.Memory), and must be able to rebuild a shard in an
+	// eighth of that.
+	need := max(k+1, m) * unit * 8 * 4 / 3
 	if daemon {
-		need = 2 * (k + m + 1) * unit * 4 // a server folds two stripes at a time in a quarter
+		need = 2 * (k + m + 1) * unit * 4 // a server folds two stripes at a time in a quarter of the arena
 	}
 	return (need + 1<<20 - 1) >> 20 << 20
 }

@@ -11,10 +11,10 @@ import (
 	"rfs/verbs/discover"
 )
 
-// This file has the public names of the client's half, which package internal/connect implements.
+// This file re-exports the client-side API of package internal/connect.
 
-// A Cluster is a client's connection to a cluster. Its method Files opens a session and returns a client of the
-// files, its field Meta calls the metadata service, and Close ends the connection.
+// A Cluster is a client's connection to a cluster. Its method Files opens a session and returns a file system client,
+// its field Meta is the metadata client, and Close ends the connection.
 type Cluster = connect.Cluster
 
 // A Network holds a process's memory for payload (Arena) and the transport that moves it (Transport).
@@ -31,7 +31,7 @@ func Connect(cfg config.Client, log *slog.Logger) (*Cluster, error) { return con
 // Otherwise the error has a line for each replica, with its address and the reason.
 func Reach(ctx context.Context, cfg config.Client) error { return connect.Reach(ctx, cfg) }
 
-// OpenNetwork returns the network of a process that calls itself name.
+// OpenNetwork sets up a process's arena and transport. name identifies the process to its peers.
 func OpenNetwork(cfg config.Transport, id config.Identity, name string, log *slog.Logger) (*Network, error) {
 	return connect.OpenNetwork(cfg, id, name, log)
 }

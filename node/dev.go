@@ -29,8 +29,8 @@ import (
 type DevOptions struct {
 	// Dir is the directory of the cluster's data. Default: a new temporary directory, removed by Close.
 	Dir string
-	// Replicas is the number of metadata replicas, Targets that of storage nodes with one
-	// target each. Defaults: 3, 7.
+	// Replicas is the number of metadata replicas (default 3). Targets is the number of storage nodes, each with one
+	// target (default 7).
 	Replicas, Targets int
 	// Scheme of the pool "default". Default "ec:4+2".
 	Scheme string
@@ -70,12 +70,12 @@ func (o *DevOptions) defaults() {
 type DevCluster struct {
 	opts     DevOptions
 	id       config.Identity
-	sockets  config.Sockets // nil: those of the operating system
-	metaDisk pebblevfs.FS   // of the replicas; nil: the operating system's
+	sockets  config.Sockets // nil means the operating system's sockets
+	metaDisk pebblevfs.FS   // the replicas' file system; nil means the operating system's
 	temp     bool
 	replicas []*Daemon // nil while stopped
 	targets  []*Daemon
-	ids      []rfs.TargetID // of each storage node's target, once it was started
+	ids      []rfs.TargetID // each storage node's target; zero until its first start
 	admin    *Cluster
 }
 
@@ -91,7 +91,7 @@ func Dev(ctx context.Context, o DevOptions) (d *DevCluster, err error) {
 		return nil, err
 	}
 	d = &DevCluster{opts: o, sockets: config.SocketsOf(ctx), replicas: make([]*Daemon, o.Replicas), targets: make([]*Daemon, o.Targets), ids: make([]rfs.TargetID, o.Targets)}
-	if d.sockets != nil && o.Dir == "" { // a simulated cluster has its disks in memory, unless a test wants the files
+	if d.sockets != nil && o.Dir == "" { // a simulated cluster keeps its disks in memory, unless the test sets Dir
 		d.metaDisk, d.opts.Disk = pebblevfs.NewMem(), cmp.Or[vfs.FS](o.Disk, vfs.NewDisk(0))
 	}
 	defer func() {
@@ -201,7 +201,7 @@ func (d *DevCluster) capacity() int64 {
 	return max(u.Avail/20*19/int64(len(d.targets)), chunkstore.MinCapacity)
 }
 
-// HTTPAddr returns the address of the status page, or nil. The first replica is not stopped.
+// HTTPAddr returns the address of the status page, or nil. The first replica must be running.
 func (d *DevCluster) HTTPAddr() net.Addr { return d.replicas[0].HTTPAddr() }
 
 // Dir returns the directory of the cluster's data.
@@ -209,7 +209,7 @@ func (d *DevCluster) Dir() string { return d.opts.Dir }
 
 func (d *DevCluster) keyFile() string { return filepath.Join(d.opts.Dir, "cluster.key") }
 
-// socket returns the path of the socket of "meta" or "node" i, from 0.
+// socket returns the socket path of daemon i, counting from 0. kind is "meta" or "node".
 func (d *DevCluster) socket(kind string, i int) string {
 	return filepath.Join(d.opts.Dir, fmt.Sprintf("%s%d", kind, i+1), "sock")
 }
@@ -228,7 +228,7 @@ func (d *DevCluster) ClientConfig() config.Client {
 	return c
 }
 
-// daemon returns the configuration of "meta" or "node" i.
+// daemon returns the configuration of daemon i. kind is "meta" or "node".
 func (d *DevCluster) daemon(kind string, i int) config.Daemon {
 	c := config.DefaultDaemon()
 	dir := filepath.Dir(d.socket(kind, i))
@@ -243,7 +243,7 @@ func (d *DevCluster) daemon(kind string, i int) config.Daemon {
 	return c
 }
 
-// StartMeta starts metadata replica i, from 0.
+// StartMeta starts metadata replica i, counting from 0.
 func (d *DevCluster) StartMeta(ctx context.Context, i int) (err error) {
 	if d.replicas[i] != nil {
 		return nil
@@ -258,7 +258,7 @@ func (d *DevCluster) StartMeta(ctx context.Context, i int) (err error) {
 	return err
 }
 
-// StartTarget starts storage node i, from 0.
+// StartTarget starts storage node i, counting from 0.
 func (d *DevCluster) StartTarget(ctx context.Context, i int) (err error) {
 	if d.targets[i] != nil {
 		return nil
@@ -323,7 +323,7 @@ func (d *DevCluster) Target(i int) *Daemon { return d.targets[i] }
 // Meta returns the daemon of replica i, or nil while it is stopped.
 func (d *DevCluster) Meta(i int) *Daemon { return d.replicas[i] }
 
-// WatchKeys has all daemons that run now use new keys soon after the cluster's key file has changed.
+// WatchKeys makes all running daemons watch the cluster's key file, and reload it when it changes.
 func (d *DevCluster) WatchKeys() error {
 	for _, dm := range slices.Concat(d.replicas, d.targets) {
 		if dm == nil {
@@ -340,7 +340,7 @@ func (d *DevCluster) WatchKeys() error {
 // Admin returns the connection that the DevCluster itself uses.
 func (d *DevCluster) Admin() *Cluster { return d.admin }
 
-// Connect returns a new connection to the cluster. The caller closes it before the cluster.
+// Connect returns a new connection to the cluster. The caller must close it before closing the cluster.
 func (d *DevCluster) Connect() (*Cluster, error) {
 	return connect.OpenAs(d.ClientConfig(), d.id, d.opts.Log)
 }

@@ -15,10 +15,10 @@ import (
 	"rfs/transport/wire"
 )
 
-// Health returns the problems that keep this daemon from its work, or nil.
+// Health returns the problems that prevent this daemon from working, or nil.
 func (d *Daemon) Health(ctx context.Context) []string { return d.stoppedBy(d.Problems(ctx)) }
 
-// stoppedBy returns a line for each of the problems that keeps this daemon from its work.
+// stoppedBy returns one line for each problem that prevents this daemon from working.
 func (d *Daemon) stoppedBy(found []health.Problem) (wrong []string) {
 	for _, p := range found {
 		if p.Stops && p.Node == d.node.ID {
@@ -28,14 +28,14 @@ func (d *Daemon) stoppedBy(found []health.Problem) (wrong []string) {
 	return wrong
 }
 
-// Problems returns the problems of the cluster, as far as this daemon knows them without asking others. It knows its
-// own targets and its metadata replica. If the replica leads, it knows those of the others, too.
+// Problems returns the cluster's problems, as far as this daemon knows them without asking other daemons. These cover
+// its own targets and its metadata replica. If that replica is the leader, they cover the other nodes too.
 func (d *Daemon) Problems(ctx context.Context) []health.Problem { return health.Find(d.picture(ctx)) }
 
-// ownCall bounds the time in which the daemon's own replica answers. It hangs with its disk.
+// ownCall is the timeout for calls to the daemon's own replica, which hangs if its disk does.
 const ownCall = time.Second
 
-// picture is ownPicture with the answers of the daemon's own replica.
+// picture returns ownPicture plus the status of the daemon's own replica.
 func (d *Daemon) picture(ctx context.Context) *health.Picture {
 	ctx, cancel := context.WithTimeout(ctx, ownCall)
 	defer cancel()
@@ -46,7 +46,7 @@ func (d *Daemon) picture(ctx context.Context) *health.Picture {
 	return p
 }
 
-// ownPicture returns what the daemon has in memory.
+// ownPicture builds a Picture from the daemon's in-memory state.
 func (d *Daemon) ownPicture() *health.Picture {
 	p := &health.Picture{Now: time.Now(), Leads: true, Own: &health.Daemon{Node: d.node, Storage: len(d.bays) > 0}}
 	if d.meta != nil {
@@ -89,11 +89,11 @@ func (d *Daemon) lookAtReplica(ctx context.Context, p *health.Picture) {
 	}
 	p.Replicas, p.Leads = []attr.ReplicaStatus{st}, st.Err != nil || st.Leader != 0
 	if st.Err == nil && st.Role == "leader" {
-		_ = overview.AskLeader(ctx, d.ownReplica, p) // an error means that the replica leads no longer
+		_ = overview.AskLeader(ctx, d.ownReplica, p) // an error means that the replica is no longer the leader
 	}
 }
 
-// measure emits the daemon's metrics. Those of requests are counted as the requests run.
+// measure emits the daemon's metrics, except the request metrics, which are updated as requests run.
 func (d *Daemon) measure(emit metrics.Emit) {
 	d.measureTransport(emit)
 	p := d.picture(context.Background())
@@ -110,13 +110,14 @@ func (d *Daemon) measure(emit metrics.Emit) {
 	}
 }
 
-// maxProblems bounds the problems that a daemon names in its metrics. rfs_problems counts all.
+// maxProblems limits how many problems a daemon exports individually as rfs_problem. The metric rfs_problems counts
+// all of them.
 const maxProblems = 200
 
 // measureProblems emits the problems of this daemon. The metadata leader emits those of the whole cluster.
 func (d *Daemon) measureProblems(emit metrics.Emit, found []health.Problem, leads bool) {
 	for _, s := range health.Severities {
-		emit("rfs_problems", 0, string(s)) // no gap in the series, once a problem has gone
+		emit("rfs_problems", 0, string(s)) // keep the series at 0 when there are no problems
 	}
 	named := 0
 	for _, p := range found {
@@ -221,7 +222,7 @@ func (d *Daemon) measureReplica(emit metrics.Emit, st *attr.ReplicaStatus) bool 
 	return leads
 }
 
-// oneIf returns a condition as the value of a metric.
+// oneIf returns 1 if b is true, and 0 otherwise.
 func oneIf(b bool) float64 {
 	if b {
 		return 1
@@ -229,7 +230,7 @@ func oneIf(b bool) float64 {
 	return 0
 }
 
-// measureJobs emits what programs did by job. Only the metadata leader knows it.
+// measureJobs emits the I/O statistics of each job. Only the metadata leader has them.
 func measureJobs(emit metrics.Emit, all []attr.JobLoad) {
 	for i := range all {
 		x := &all[i]

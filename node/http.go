@@ -58,7 +58,7 @@ func listenHTTP(listen string, mux *http.ServeMux) (net.Listener, *http.Server, 
 	return l, &http.Server{Handler: mux, ReadHeaderTimeout: 10 * time.Second}, err
 }
 
-// routes returns what daemons and clients serve.
+// routes returns the HTTP endpoints that daemons and clients have in common.
 func routes(health http.HandlerFunc) *http.ServeMux {
 	mux := http.NewServeMux()
 	mux.Handle("GET /metrics", metrics.Handler())
@@ -71,7 +71,7 @@ func routes(health http.HandlerFunc) *http.ServeMux {
 	return mux
 }
 
-// onHost lets h answer only requests from this host, because profiles cost time and reveal what runs.
+// onHost restricts h to requests from this host, because profiling is expensive and reveals what the process is doing.
 func onHost(h http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		from, err := netip.ParseAddrPort(r.RemoteAddr)
@@ -84,17 +84,16 @@ func onHost(h http.HandlerFunc) http.HandlerFunc {
 	}
 }
 
-// healthReport is what /healthz?format=json answers.
+// healthReport is the response body of /healthz?format=json.
 type healthReport struct {
 	Node string `json:"node"`
-	OK   bool   `json:"ok"` // this daemon does its work
-	// Problems are those of this daemon and, as far as it knows them, of the cluster.
+	OK   bool   `json:"ok"` // no problem prevents this daemon from working
+	// Problems lists this daemon's problems, and the cluster's problems that it knows of.
 	Problems []health.Problem `json:"problems"`
 }
 
-// serveHealth answers "ok", or 503 with one line for each problem that keeps this daemon from its work. In JSON the
-// answer has all problems that the daemon knows of. It comes from memory, except for a question to the daemon's own
-// replica.
+// serveHealth answers "ok", or 503 with one line for each problem that prevents this daemon from working. The JSON
+// form lists all problems that the daemon knows of. The only call that it makes is to the daemon's own replica.
 func (d *Daemon) serveHealth(w http.ResponseWriter, r *http.Request) {
 	rep := healthReport{Node: d.node.Name, Problems: d.Problems(r.Context())}
 	wrong := d.stoppedBy(rep.Problems)

@@ -7,11 +7,11 @@ import (
 	"rfs/internal/config"
 )
 
-// NewLogger returns a log to w. Log entries of a request carry its trace id, which is
-// the same on the client, the targets and the metadata service.
+// NewLogger returns a logger that writes to w. Log entries of a request carry its trace id, which is the same on the
+// client, the targets and the metadata service.
 func NewLogger(w io.Writer, cfg config.Log) *slog.Logger {
 	var level slog.LevelVar
-	_ = level.UnmarshalText([]byte(cfg.Level)) // else it is "info"
+	_ = level.UnmarshalText([]byte(cfg.Level)) // on error the level stays "info"
 	return NewLoggerAt(w, cfg, &level)
 }
 

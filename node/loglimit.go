@@ -10,16 +10,16 @@ import (
 	"rfs/transport"
 )
 
-// An error can occur thousands of times a second. Therefore each call site
-// may log at most logBurst lines in a logWindow. The last of these lines says that
-// more may follow unseen, and the first line of the next window gives their number.
+// An error can occur thousands of times a second. Therefore each call site may log at most logBurst lines in a
+// logWindow. The last of these lines warns that further ones are suppressed, and the first line of the next window
+// says how many were.
 const (
 	logBurst  = 50
 	logWindow = 10 * time.Second
 )
 
-// limited is a log handler with this limit. It does not limit debug lines. It also adds the trace id of a record's
-// context.
+// limited is a log handler that enforces this rate limit, except for debug lines. It also adds the trace id from the
+// record's context.
 type limited struct {
 	slog.Handler
 	callSites *callSites
@@ -58,8 +58,8 @@ func (l limited) Handle(ctx context.Context, r slog.Record) error {
 	return l.Handler.Handle(ctx, r)
 }
 
-// count returns the number of this line in its window, from 1. With the first line it returns the number of lines
-// dropped before.
+// count returns this line's 1-based position in its window. For the first line, it also returns how many lines the
+// previous window dropped.
 func (p *callSites) count(pc uintptr, now time.Time) (line, before int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -63,8 +63,8 @@ type Daemon struct {
 	slow       *trace.Requests
 	replica    atomic.Pointer[replica.Replica] // nil without the role "meta", and while meta.dir cannot be opened
 	metaErr    atomic.Pointer[error]           // reason why meta.dir cannot be opened
-	ownReplica *session.Client                 // a client that asks only replica; nil without the role "meta"
-	metaDisk   pebblevfs.FS                    // has meta.dir; nil: the operating system's
+	ownReplica *session.Client                 // talks only to the local replica; nil without the role "meta"
+	metaDisk   pebblevfs.FS                    // the file system of meta.dir; nil means the operating system's
 	web        *http.Server
 	webAddr    net.Addr
 	page       *statusPage // nil without http.listen
@@ -72,20 +72,20 @@ type Daemon struct {
 	// Fields of the role "storage"; nil without it.
 	meta         *session.Client
 	bays         []*bay
-	peers        transport.Lines // from all targets to other nodes
+	peers        transport.Lines // connections to other nodes, shared by all targets
 	repairMem    *arena.Budget
 	caches       storeCaches
 	heavy        chan struct{} // server.Options.Heavy
 	runQueue     runQueue
-	disk         vfs.FS                // of the targets
-	advertiseErr atomic.Pointer[error] // reason why the advertised address does not lead here; nil if not checked yet
+	disk         vfs.FS                // the targets' file system
+	advertiseErr atomic.Pointer[error] // result of the last check of the advertised address; nil before the first
 
 	ctx    context.Context // ends when the daemon stops
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 
 	removeMetrics func()          // nil before the daemon serves
-	failed        context.Context // ends when the daemon cannot serve any more, with the reason as the cause
+	failed        context.Context // cancelled when the daemon can no longer serve; the cause says why
 	fail          context.CancelCauseFunc
 }
 
@@ -104,7 +104,8 @@ func Start(ctx context.Context, cfg config.Daemon, log *slog.Logger) (*Daemon, e
 	return d, err
 }
 
-// start is Start with the cluster's identity. Tests can change the daemon before it does anything.
+// start is like Start, but takes the cluster's identity as an argument. The change functions let tests modify the
+// daemon before it runs.
 func start(ctx context.Context, cfg config.Daemon, id config.Identity, log *slog.Logger, change ...func(*Daemon)) (d *Daemon, err error) {
 	d = &Daemon{cfg: cfg, identity: id, log: log, disk: vfs.OS, slow: trace.NewRequests()}
 	d.failed, d.fail = context.WithCancelCause(context.Background())
@@ -151,7 +152,7 @@ func start(ctx context.Context, cfg config.Daemon, id config.Identity, log *slog
 	return d, nil
 }
 
-// identify returns this node as the cluster map will show it. The state directory has its id.
+// identify returns this node's entry for the cluster map. The node's id is stored in the state directory.
 func (d *Daemon) identify() (placement.Node, error) {
 	id, err := nodeID(d.cfg.Node.StateDir)
 	if err != nil {
@@ -240,8 +241,8 @@ func (d *Daemon) ServeRPC(ctx context.Context, r transport.Request) {
 	}
 }
 
-// startMeta opens the metadata replica. If that fails in a daemon that also has targets,
-// the daemon serves the targets and tries the replica again.
+// startMeta opens the metadata replica. If that fails in a daemon that also has targets, the daemon serves the targets
+// and retries the replica in the background.
 func (d *Daemon) startMeta() error {
 	if !d.cfg.Has(config.RoleMeta) {
 		return nil
@@ -272,8 +273,8 @@ func (d *Daemon) retryMeta(why error) {
 	}
 }
 
-// watchMeta ends the daemon when the replica finds that this release is too old for the cluster. The targets have the
-// same release.
+// watchMeta fails the whole daemon if the replica finds that this release is too old for the cluster, because the
+// targets run the same release.
 func (d *Daemon) watchMeta(r *replica.Replica) {
 	select {
 	case <-r.Done():
@@ -314,8 +315,8 @@ func (d *Daemon) startStorage() (err error) {
 	// Data requests get half of the memory, repair and metadata a quarter each, so that data cannot block them.
 	mem := d.cfg.Transport.Arena.Bytes
 	d.repairMem, d.heavy = d.network.Arena.Budget(mem/4), make(chan struct{}, 2)
-	// A disk that hangs holds the memory of all requests to its target. So each target has its own memory if there is
-	// enough.
+	// A hung disk ties up the memory of all requests to its target. So each target gets its own budget if there is
+	// enough memory.
 	each := mem / 2 / max(1, int64(len(d.cfg.Storage.Targets)))
 	shared := d.network.Arena.Budget(mem / 2)
 	for _, t := range d.cfg.Storage.Targets {
@@ -358,7 +359,7 @@ func (d *Daemon) Stop(ctx context.Context) error {
 	}()
 	select {
 	case <-over:
-	case <-ctx.Done(): // goroutines that hang may still use everything below
+	case <-ctx.Done(): // close nothing, because hung goroutines may still be using it
 		return errors.Join(append(errs, fmt.Errorf("a disk or a peer does not answer: %w", ctx.Err()))...)
 	}
 	for _, b := range d.bays {

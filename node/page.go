@@ -11,10 +11,10 @@ import (
 )
 
 const (
-	// pageLife is how long a status page is cached for all browsers. The port asks for no key, so this bounds the load
-	// that they can put on the metadata service.
+	// pageLife is how long the daemon caches the status page. The HTTP port needs no authentication, so the cache
+	// limits the load that browsers can put on the metadata service.
 	pageLife = 2 * time.Second
-	// pageWait bounds the questions for one page.
+	// pageWait is the timeout for gathering the data of one page.
 	pageWait = 5 * time.Second
 )
 
@@ -23,7 +23,7 @@ type statusPage struct {
 	d    *Daemon
 	meta *session.Client
 
-	mu   sync.Mutex // held while the next page is asked for
+	mu   sync.Mutex // held while the page is refreshed
 	last overview.Page
 	at   time.Time
 }

@@ -8,15 +8,15 @@ import (
 	"rfs/internal/config"
 )
 
-// MakePrivate closes meta.dir to all other users, because it holds the names of all users' files. A directory that the
-// daemon makes is private from the start; this is for one that existed before.
+// MakePrivate denies other users access to meta.dir, because it holds the names of all users' files. This matters only
+// for a directory that existed before: the daemon creates new ones as private.
 func MakePrivate(cfg config.Daemon, log *slog.Logger) {
 	if cfg.Has(config.RoleMeta) {
 		makePrivate(cfg.Meta.Dir, log)
 	}
 }
 
-// makePrivate closes a directory of the daemon to other users.
+// makePrivate sets a directory's mode to 0700 if other users have access to it.
 func makePrivate(dir string, log *slog.Logger) {
 	info, err := os.Stat(dir)
 	if err == nil && info.Mode().Perm()&0o077 != 0 {

@@ -12,17 +12,17 @@ import (
 
 var errRebuilding = errors.New(health.NewIndex)
 
-// needsIndex reports whether a target that failed with err needs a new index. After a failed read it does only if the
-// file is still unreadable: a disk that was away for a moment keeps its index.
+// needsIndex reports whether a target that failed with err needs its index rebuilt. A read error counts only if the
+// file is still unreadable, so that a brief outage of the disk does not cause a rebuild.
 func needsIndex(disk vfs.FS, err error) bool {
 	name := vfs.Unreadable(err)
 	return chunkstore.Damaged(err) && (name == "" || vfs.Unreadable(vfs.ReadThrough(disk, name)) != "")
 }
 
-// rebuildIndex makes a new index of the target from the headers in its segments. What these do not have any more comes
-// back from the other targets: the target counts as one that may have lost writes, and scrubs all that it has.
+// rebuildIndex rebuilds the target's index from the headers in its segments. Anything missing there is restored from
+// the other targets, because the target then registers as unclean and scrubs all its data.
 func (b *bay) rebuildIndex(ctx context.Context, disk vfs.FS, why error) error {
-	if why != nil { // else the failure of the target was logged
+	if why != nil { // otherwise the error was logged when the target failed
 		b.d.log.Error("target is damaged", "target", b.name, "dir", b.cfg.Dir, "err", why)
 	}
 	b.rebuilt.Store(0)

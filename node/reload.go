@@ -5,12 +5,12 @@ import (
 	"rfs/internal/connect"
 )
 
-// WatchKeys starts to use new keys and certificates soon after their files have changed, until the daemon stops.
+// WatchKeys reloads the keys and certificates whenever their files change, until the daemon stops.
 func (d *Daemon) WatchKeys() {
 	d.wg.Go(func() { d.network.WatchKeys(d.ctx, d.log) })
 }
 
-// Reload reads the keys and certificates that cfg names at once. After an error the old ones stay valid.
+// Reload immediately rereads the key and certificate files that cfg names. If that fails, the old ones stay in use.
 func (d *Daemon) Reload(cfg config.Daemon) error { return d.network.ReloadKeys(keyFilesOf(&cfg)) }
 
 func keyFilesOf(cfg *config.Daemon) *connect.KeyFiles {

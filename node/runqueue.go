@@ -6,31 +6,32 @@ import (
 	"time"
 )
 
-// A runQueue knows how long goroutines of this process wait for processors.
+// A runQueue tracks the scheduling latency of this process's goroutines.
 //
-// Go looks for arrived requests only when a processor has no goroutine to run, or every 10 ms. So it takes few
-// goroutines too many to make clients wait long.
+// The Go runtime polls the network only when a processor is idle, or every 10 ms. So even a small excess of runnable
+// goroutines adds much latency for clients.
 type runQueue struct {
 	mu     sync.Mutex
 	sample [1]metrics.Sample
 	looked time.Time
-	waits  uint64 // so far
-	late   uint64 // those that took longer than lateWait
+	waits  uint64 // scheduling waits counted up to the last sample
+	late   uint64 // how many of them took longer than lateWait
 	long   bool
 }
 
 const (
 	lateWait = 1e-3 // seconds
-	// lateShare of the waits may be late.
+	// lateShare is the fraction of late waits above which the processors count as busy.
 	lateShare = 0.03
-	// lookEvery is the time for which an answer holds.
+	// lookEvery is how long isLong caches its result.
 	lookEvery = 20 * time.Millisecond
 )
 
-// processorsBusy is server.Options.ProcessorsBusy. A simulated cluster must not depend on the load of the machine.
+// processorsBusy implements server.Options.ProcessorsBusy. It is always false in a simulated cluster, which must not
+// depend on the load of the machine.
 func (d *Daemon) processorsBusy() bool { return d.cfg.Transport.Sockets == nil && d.runQueue.isLong() }
 
-// isLong reports whether goroutines had to wait lately.
+// isLong reports whether too many goroutines have recently been scheduled late.
 func (q *runQueue) isLong() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -116,7 +116,7 @@ func formatTarget(t config.Target, disk vfs.FS, stateDir string, cluster rfs.UUI
 // remembered is the content of a file in targets/.
 type remembered struct {
 	Target rfs.TargetID `json:"target"`
-	Opens  uint64       `json:"opens"` // chunkstore.Store.Opens; 0: unknown, an older release wrote the file
+	Opens  uint64       `json:"opens"` // chunkstore.Store.Opens; 0 if an older release wrote the file
 }
 
 func targetFile(dir string) string { return url.PathEscape(filepath.Clean(dir)) }
@@ -136,7 +136,7 @@ func rememberTarget(stateDir, dir string, r remembered) error {
 	return vfs.WriteFile(vfs.OS, folder, targetFile(dir), append(b, '\n'))
 }
 
-// recallTarget returns which target was in the directory when it was open last, or zeros.
+// recallTarget returns the record of the target that was last opened in dir, or the zero value if there is none.
 func recallTarget(stateDir, dir string) (r remembered, err error) {
 	path := filepath.Join(stateDir, "targets", targetFile(dir))
 	b, err := os.ReadFile(path)
@@ -152,7 +152,8 @@ func recallTarget(stateDir, dir string) (r remembered, err error) {
 	return r, nil
 }
 
-// ForgetTarget lets rfsd format the directory as a new target when it next tries to open it, if it is empty.
+// ForgetTarget removes the record of the target in dir. If dir is empty, rfsd then formats it as a new target on its
+// next attempt to open it.
 func ForgetTarget(stateDir, dir string) error {
 	err := os.Remove(filepath.Join(stateDir, "targets", targetFile(dir)))
 	if errors.Is(err, os.ErrNotExist) {

@@ -10,7 +10,7 @@ import (
 	"rfs/transport/wire"
 )
 
-// tracedHandler is the handler of a daemon's listeners. It has the transport record slow requests.
+// tracedHandler is the handler of a daemon's listeners. It makes the transport record slow requests.
 type tracedHandler struct {
 	transport.Handler
 	slow *trace.Requests
@@ -19,7 +19,7 @@ type tracedHandler struct {
 // SlowRequests implements trace.Keeper.
 func (h tracedHandler) SlowRequests() *trace.Requests { return h.slow }
 
-// serveTrace tells `rfs trace` where the time of some requests went.
+// serveTrace sends `rfs trace` the timing breakdown of the requests that it asks about.
 func (d *Daemon) serveTrace(ctx context.Context, r transport.Request) {
 	var m metapb.FindRequests
 	var names []trace.Name
@@ -27,6 +27,6 @@ func (d *Daemon) serveTrace(ctx context.Context, r transport.Request) {
 		_ = r.Reply(wire.StatusBadRequest, nil, nil, 0)
 		return
 	}
-	answer, _ := json.Marshal(d.slow.Find(names)) // all its types encode
+	answer, _ := json.Marshal(d.slow.Find(names)) // cannot fail for these types
 	_ = metapb.Reply(ctx, r, d.metaMem, wire.StatusOK, &metapb.Response{Value: answer})
 }

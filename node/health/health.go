@@ -1,4 +1,5 @@
-// Package health says what is wrong with a cluster, and what to do about it. All that shows problems uses it:
+// Package health says what is wrong with a cluster, and what to do about it. Every command and endpoint that shows
+// problems uses it:
 //
 //	rfs status                     /healthz and /metrics of a daemon
 //	asks all servers               asks only the daemon itself
@@ -9,8 +10,8 @@
 //	                      |
 //	                  []Problem              severity, name, subject, remedy
 //
-// A new condition is one more function in checks. It reads the Picture, and returns nothing where the Picture does not
-// have what it needs.
+// To detect a new condition, add a function to checks. The function reads the Picture, and reports nothing if the
+// information that it needs is missing.
 package health
 
 import (
@@ -26,7 +27,7 @@ import (
 	"rfs/transport/wire"
 )
 
-// Severity says how soon a problem needs somebody.
+// Severity says how urgently a problem needs attention.
 type Severity string
 
 const (
@@ -34,30 +35,31 @@ const (
 	Critical Severity = "critical"
 	// Warning: protection or space is lower than it should be, and somebody has to act.
 	Warning Severity = "warning"
-	// Info: it passes by itself, or there is no hurry.
+	// Info: the problem resolves itself, or is not urgent.
 	Info Severity = "info"
 )
 
-// Severities has all severities, the worst first.
+// Severities lists all severities, worst first.
 var Severities = []Severity{Critical, Warning, Info}
 
 // A Problem is one thing that is wrong.
 type Problem struct {
 	Severity Severity `json:"severity"`
-	// Name tells programs the kind of the problem, like target_down. It does not change between releases.
+	// Name is the machine-readable kind of the problem, such as target_down. It does not change between releases.
 	Name string `json:"name"`
-	// Subject is the thing that has the problem, as admins call it: a target node1/nvme0, a node, a pool, or the
+	// Subject is the affected component, named as admins know it: a target such as node1/nvme0, a node, a pool, or the
 	// address of a metadata replica.
 	Subject string `json:"subject"`
 	Text    string `json:"text"`    // a sentence that names the subject and the reason
-	Remedy  string `json:"remedy"`  // an instruction
-	Command string `json:"command"` // does it, or shows more; it can be pasted into a shell
+	Remedy  string `json:"remedy"`  // what the admin should do
+	Command string `json:"command"` // a shell command that applies the remedy or shows details
 	// Since is when the problem began, if that is known.
 	Since *time.Time `json:"since,omitempty"`
 	// Node is the node with the problem, or the one that hosts the subject. It is zero for a problem of the whole
 	// cluster.
 	Node rfs.NodeID `json:"-"`
-	// Stops says that the daemon of the node does not do its work, or not all of it. Its /healthz then answers 503.
+	// Stops is set if the problem prevents the node's daemon from doing some or all of its work. The daemon's /healthz
+	// then answers 503.
 	Stops bool `json:"-"`
 }
 
@@ -70,28 +72,28 @@ func (p *Problem) String() string {
 type Picture struct {
 	Now time.Time
 	Map *placement.Map
-	// Replicas are the metadata replicas that were asked. The leader's entry has the rebuild, and the progress of the
-	// others.
+	// Replicas are the metadata replicas that were asked. The leader's entry includes the state of the rebuild and the
+	// progress of its followers.
 	Replicas []attr.ReplicaStatus
-	Leads    bool                             // some replica leads
-	Down     map[rfs.TargetID]string          // why targets are down, as the leader knows
+	Leads    bool                             // the metadata service has a leader
+	Down     map[rfs.TargetID]string          // why targets are down, according to the leader
 	Cut      map[rfs.NodeID]string            // why nodes cannot be reached from here
-	Versions attr.Versions                    // of the cluster
-	Scrubs   map[rfs.TargetID]wire.ScrubReply // of targets that answered
-	Paths    map[rfs.InodeID]string           // of files that scrubs found bad
-	Own      *Daemon                          // the daemon that makes the picture; nil: a client does
+	Versions attr.Versions                    // the cluster's version and the state of its upgrade
+	Scrubs   map[rfs.TargetID]wire.ScrubReply // the scrub state of each target that answered
+	Paths    map[rfs.InodeID]string           // paths of the inodes that problems mention
+	Own      *Daemon                          // the daemon that built the picture; nil if a client did
 
 	names     map[rfs.TargetID]string
-	positions map[rfs.TargetID]int // in slots
-	syncing   map[rfs.TargetID]int // of these: being compared with their peers
+	positions map[rfs.TargetID]int // how many slot positions each target holds
+	syncing   map[rfs.TargetID]int // how many of those positions are syncing
 }
 
 // Daemon is what a daemon knows of itself.
 type Daemon struct {
 	Node      placement.Node
 	Storage   bool      // it has targets
-	Refuses   time.Time // its targets refuse requests since then, because the metadata service does not answer; zero: they serve
-	Advertise error     // the advertised address does not lead here
+	Refuses   time.Time // when missing heartbeat replies made its targets refuse requests; zero if they serve
+	Advertise error     // why the daemon is not reachable at its advertised address
 	Failed    []Failure // targets that are not served
 }
 
@@ -157,7 +159,7 @@ func (p *Picture) index() {
 	}
 }
 
-// nodeName returns what people call a node.
+// nodeName returns a node's display name.
 func (p *Picture) nodeName(id rfs.NodeID) string {
 	if p.Map != nil {
 		if n := p.Map.Node(id); n != nil {
@@ -167,10 +169,10 @@ func (p *Picture) nodeName(id rfs.NodeID) string {
 	return id.String()[:8]
 }
 
-// on returns a command that runs on a node.
+// on returns an ssh command line that runs command on the node.
 func on(node, command string) string { return "ssh " + Quote(node) + " " + command }
 
-// Quote returns a word as a shell reads it.
+// Quote quotes s as one shell word, if it needs quoting.
 func Quote(s string) string {
 	if s != "" && strings.Trim(s, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789/._-:@%+,#") == "" && s[0] != '#' {
 		return s
@@ -185,7 +187,7 @@ func plural(n int, thing string) string {
 	return fmt.Sprintf("%d %ss", n, thing)
 }
 
-// firstFew lists up to few names, and says how many more there are.
+// firstFew joins the first few names, and says how many it has left out.
 func firstFew(names []string, few int) string {
 	if more := len(names) - few; more > 0 {
 		return fmt.Sprintf("%s, %d more", strings.Join(names[:few], ", "), more)

@@ -28,7 +28,7 @@ func (p *Picture) nodeOf(r *attr.ReplicaStatus) rfs.NodeID {
 	return rfs.NodeID{}
 }
 
-// leaderless: no metadata replica leads. Nothing else is known for certain then.
+// leaderless reports that the metadata service has no leader. All other information may be stale in that case.
 func leaderless(p *Picture) []Problem {
 	if p.Leads || len(p.Replicas) == 0 {
 		return nil
@@ -40,7 +40,7 @@ func leaderless(p *Picture) []Problem {
 		r := &p.Replicas[i]
 		switch {
 		case r.Role == "uninitialized":
-			return nil // replicas names it
+			return nil // the function replicas reports this case
 		case r.Err != nil && x.Command == "" && p.Own == nil:
 			x.Command = on(hostOf(r), "systemctl start rfsd")
 		}
@@ -80,12 +80,12 @@ func replicas(p *Picture) (out []Problem) {
 	return out
 }
 
-// mend gives the fault of a replica its remedy.
+// mend sets the remedy and the command for a replica's fault.
 func (p *Picture) mend(x *Problem, r *attr.ReplicaStatus, f attr.Fault) {
 	switch f {
 	case attr.FaultLost:
 		x.Remedy = "remove it, and add it again under a new number"
-		x.Command = "rfs status" // asks the leader for the number, which the replica has forgotten
+		x.Command = "rfs status" // gets the replica's ID from the leader; the replica itself has lost it
 		if id := p.numberOf(r); id != 0 {
 			x.Command = fmt.Sprintf("rfs meta remove %d && rfs meta add %s", id, Quote(r.Addr.Address))
 		}
@@ -100,7 +100,8 @@ func (p *Picture) mend(x *Problem, r *attr.ReplicaStatus, f attr.Fault) {
 	}
 }
 
-// numberOf returns the number by which the leader knows the replica at an address, or 0.
+// numberOf returns the ID under which the replica's address is a member of the Raft group. It falls back to the ID
+// that the replica reports, which may be 0.
 func (p *Picture) numberOf(r *attr.ReplicaStatus) uint64 {
 	for _, l := range p.Replicas {
 		for _, m := range l.Members {
@@ -180,8 +181,8 @@ func ownDaemon(p *Picture) (out []Problem) {
 	return out
 }
 
-// upgrade reminds of the last step of an upgrade. Without it, new features stay off; the rebuild of lost targets is
-// one.
+// upgrade reports an unfinished upgrade. Until its last step is done, new features stay off, such as the rebuild of
+// lost targets.
 func upgrade(p *Picture) []Problem {
 	v := &p.Versions
 	x := Problem{Severity: Warning, Name: "upgrade_unfinished", Subject: "cluster"}
@@ -203,7 +204,7 @@ func upgrade(p *Picture) []Problem {
 	return []Problem{x}
 }
 
-// domainOf returns the failure domain of a target's node, to tell whether a pool can lose one.
+// domainOf returns the failure domain of a target's node.
 func domainOf(m *placement.Map, id rfs.TargetID) string {
 	n := m.NodeOf(id)
 	if n == nil {

@@ -11,14 +11,14 @@ import (
 	"rfs/placement"
 )
 
-// SlotCounts counts the slots of a pool by what they lack.
+// SlotCounts counts the slots of a pool by how degraded they are.
 type SlotCounts struct {
-	Degraded   int // have a member that is down or syncing
-	Blocked    int // of these: cannot be written
-	Unreadable int // of these: too few members can be read
-	AtRisk     int // of these: neither, but one more lost target would lose data
+	Degraded   int // slots with a member that is down or syncing
+	Blocked    int // degraded slots that cannot be written
+	Unreadable int // degraded slots with too few readable members
+	AtRisk     int // degraded slots that still work, but would lose data if one more target failed
 
-	crowded int // would lose data with one more node
+	crowded int // slots with more than m members in one failure domain
 	down    map[rfs.TargetID]bool
 }
 
@@ -81,8 +81,9 @@ func pools(p *Picture) (out []Problem) {
 	return out
 }
 
-// missing names the first targets that are down, and returns the remedy, with a command that starts the daemon of one
-// of them or shows the state of all. Without such targets, the slots wait for others that are syncing.
+// missing returns a phrase that names the first few targets that are down, a remedy, and a command. The command either
+// starts the daemon of one such target or lists all targets. If no target is down, the remedy is to wait for the
+// targets that are syncing.
 func (p *Picture) missing(down map[rfs.TargetID]bool) (text, remedy, command string) {
 	ids := slices.SortedFunc(maps.Keys(down), func(a, b rfs.TargetID) int { return cmp.Compare(p.names[a], p.names[b]) })
 	if len(ids) == 0 {
@@ -122,7 +123,7 @@ func rebuild(p *Picture) (out []Problem) {
 	return out
 }
 
-// soon is how long before its end a maintenance is reported.
+// soon is how far in advance the end of a node's maintenance is reported.
 const soon = 15 * time.Minute
 
 // endingMaintenance reports the nodes that are still down shortly before their maintenance ends.

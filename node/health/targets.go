@@ -11,18 +11,19 @@ import (
 	"rfs/placement"
 )
 
-// NewIndex begins the reason of a target that is down because it gets a new index. The percentage that is done follows.
+// NewIndex is the reason given for a target that is down while its index is rebuilt. The progress in percent is
+// appended to it.
 const NewIndex = "its index was lost or damaged, and a new one is being made from the segments"
 
-// awaitIndex is the remedy for such a target, with a command that shows how far the index is.
+// awaitIndex returns the remedy for such a target, and a command that shows the progress of the rebuild.
 func awaitIndex() (remedy, command string) {
 	return "wait until the index is complete: the target then serves again by itself", "rfs target ls"
 }
 
-// getsIndex reports whether a target is down because it gets a new index.
+// getsIndex reports whether a target is down because its index is being rebuilt.
 func (p *Picture) getsIndex(id rfs.TargetID) bool { return strings.Contains(p.told(id), NewIndex) }
 
-// told returns what the daemon of a target has said about why the target is down, or "".
+// told returns why a target is down, as reported by its daemon, or "".
 func (p *Picture) told(id rfs.TargetID) string {
 	if p.Own != nil {
 		for _, f := range p.Own.Failed {
@@ -115,8 +116,8 @@ func (p *Picture) downTarget(t *placement.Target) Problem {
 	return p.expected(x)
 }
 
-// runs reports whether the rfsd of the node runs: it serves a target, or has said why it does not, and it can be
-// reached.
+// runs reports whether the node's rfsd is running. It is if it serves a target, or if it is reachable and has reported
+// why a target is down.
 func (p *Picture) runs(id rfs.NodeID) bool {
 	return p.serves(id) || p.Cut[id] == "" && slices.ContainsFunc(p.Map.Targets, func(t placement.Target) bool { return t.Node == id && p.told(t.ID) != "" })
 }
@@ -173,7 +174,7 @@ func syncingTargets(p *Picture) (out []Problem) {
 	return out
 }
 
-// Shares of a target's capacity, in percent. At fullPercent a target refuses writes.
+// Fill levels of a target, in percent of its capacity. At fullPercent a target refuses writes.
 const (
 	nearlyFullPercent = 85
 	fullPercent       = 99
@@ -197,7 +198,7 @@ func fullTargets(p *Picture) (out []Problem) {
 	return out
 }
 
-// cutNodes cannot be reached from here, although their targets are up.
+// cutNodes reports the nodes that are unreachable from here although their targets are up.
 func cutNodes(p *Picture) (out []Problem) {
 	for i := range p.Map.Nodes {
 		n := &p.Map.Nodes[i]
