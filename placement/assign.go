@@ -16,12 +16,11 @@ import (
 //  3. level:  targets above their share give positions to targets below theirs,
 //     one at a time, in the order in which rendezvous would have done it.
 //
-// Assign runs these three steps on empty slots. Rebalance runs them on slots
-// that have members: only the positions of members that must leave are vacant,
-// and only targets that deviate from their share are levelled. So a change moves
-// little more than it must, and the result is balanced. Rendezvous hashing alone
-// deviates by the square root of a share, and favours small targets when a slot
-// takes several.
+// Assign runs these three steps on empty slots. Rebalance runs them on slots that have members: only the positions of
+// members that must leave are vacant, and only targets that deviate from their share are levelled. So a change moves
+// little more than it must, and the result is balanced. With rendezvous hashing alone, a target's load would deviate
+// from its share by about the square root of that share, and small targets would be favoured because each slot picks
+// several targets.
 
 // DefaultSlots returns the default number of slots of a new pool: 16 for each
 // target, at least 64, rounded up to a power of two. With k+m of 6 a target then
@@ -77,12 +76,10 @@ func Assign(m *Map, pool rfs.PoolID, s Scheme, nslots int) ([]Slot, error) {
 	return slots, nil
 }
 
-// Rebalance returns the moves that balance the pool. Every position leaves a
-// target that is draining or gone, or that shares a failure domain with too many
-// members of the slot. Beyond these, as few positions move as give each Up target
-// its share within 2%. Targets that are Down but not draining keep their positions.
-// Positions that are moving already are left alone, unless the target that they
-// move to went Down or drains.
+// Rebalance returns the moves that balance the pool. A position always moves if its target is draining or gone, or
+// shares a failure domain with too many members of the slot. Beyond that, Rebalance moves only as many positions as it
+// takes to bring each Up target within 2% of its share. Targets that are Down but not draining keep their positions.
+// Positions that are already moving are left alone, unless their destination is Down or draining.
 func Rebalance(m *Map, pool rfs.PoolID) []Move { return plan(m, pool, true) }
 
 // evacuate returns only the moves of Rebalance that cannot be put off: those off
@@ -105,9 +102,8 @@ func plan(m *Map, pool rfs.PoolID, level bool) []Move {
 	return pl.moves()
 }
 
-// Replace returns the target that rendezvous hashing chooses as the next holder of
-// position index of the slot. The slot does not name that target yet, and the
-// failure domains admit it if they admit any.
+// Replace returns the target that rendezvous hashing chooses to take over the given position of the slot. The target
+// is not in the slot yet, and respects the limits on failure domains if any candidate does.
 func Replace(m *Map, pool rfs.PoolID, slot rfs.SlotID, index int) (rfs.TargetID, error) {
 	p := m.Pool(pool)
 	if p == nil || int(slot) >= len(p.Slots) || index < 0 || index >= len(p.Slots[slot].Members) {
@@ -128,9 +124,9 @@ func Replace(m *Map, pool rfs.PoolID, slot rfs.SlotID, index int) (rfs.TargetID,
 	return pl.targets[t].id, nil
 }
 
-// ChooseStart returns the slot of a new file's first stripe. It draws two random
-// slots and returns the one whose fullest member has more space (Mitzenmacher,
-// "The power of two choices", 2001). A slot that cannot be written now loses.
+// ChooseStart returns the slot of a new file's first stripe. It draws two random slots and returns the one whose
+// fullest member has more space (Mitzenmacher, "The power of two choices", 2001). A writable slot is always preferred
+// to an unwritable one.
 func ChooseStart(m *Map, p *Pool, rand func() uint64) rfs.SlotID {
 	n := uint64(len(p.Slots))
 	a, b := rfs.SlotID(rand()%n), rfs.SlotID(rand()%n)
@@ -140,7 +136,7 @@ func ChooseStart(m *Map, p *Pool, rand func() uint64) rfs.SlotID {
 	return a
 }
 
-// leastFree returns the free share of the slot's fullest member, or -1 if the slot cannot be written.
+// leastFree returns the fraction of free space on the slot's fullest member, or -1 if the slot cannot be written.
 func (m *Map) leastFree(p *Pool, id rfs.SlotID) float64 {
 	s, least := &p.Slots[id], 1.0
 	if !m.CanWrite(p, s) {

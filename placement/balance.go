@@ -10,23 +10,23 @@ import (
 // A Balance is the result of PlanBalance. It counts the slot positions that must move before each live target has its
 // fair share.
 type Balance struct {
-	Left   int    // positions that are to go from one target to another
+	Left   int    // positions that still have to move
 	Moving int    // the part of Left that is moving now
 	Stuck  int    // the part of Left on draining targets that no other target can take
 	Moves  []Move // the moves to pass to StartMoves now
 }
 
-// movesAtOnce limits the positions that move to one target at a time, and those that leave one. It is twice what a
-// target syncs at a time, so that the target always has more work queued.
+// movesAtOnce limits the concurrent moves to one target, and also the concurrent moves from one target. It is twice
+// the number of slots that a target syncs at a time, so that the target always has more work queued.
 const movesAtOnce = 2 * movesPerTarget
 
 // PlanBalance returns the next moves that empty the draining targets. If level is true, it also plans moves that give
 // the other targets their fair shares of each pool. A share is proportional to a target's capacity and weight, and is
 // reduced by its Excess.
 //
-// One position of a slot moves at a time, and only while all members are readable, unless its target drains. No move
-// puts more members of a slot into a failure domain than the number of domains demands, or fills the target that
-// takes the position. Draining targets come first.
+// Only one position of a slot moves at a time. Unless its target is draining, it moves only while all members are
+// readable. A move never fills up its destination, or puts more members of a slot into one failure domain than
+// necessary. Moves off draining targets come first.
 func PlanBalance(m *Map, excess Excess, level bool) (b Balance) {
 	q := newQueue(m)
 	shares := excess.shares(m)
@@ -52,11 +52,11 @@ func (p Pool) moves() bool {
 	return slices.ContainsFunc(p.Slots, func(s Slot) bool { return s.Incoming != nil })
 }
 
-// A queue has the moves that are planned, and chooses those that begin now.
+// A queue holds the planned moves, and chooses which of them start now.
 type queue struct {
 	m       *Map
 	size    float64 // the typical number of bytes in one position
-	moving  int     // positions on their way from a target that is up
+	moving  int     // moves in progress whose source target is up
 	coming  map[rfs.TargetID]int
 	leaving map[rfs.TargetID]int
 	planned []planned
@@ -65,7 +65,7 @@ type queue struct {
 type planned struct {
 	Move
 	drains bool // the position leaves a draining target
-	fits   bool // the failure domains admit it beside the slot's present members
+	fits   bool // the move respects the failure domains, given the slot's current members
 }
 
 func newQueue(m *Map) *queue {
@@ -114,7 +114,7 @@ func (q *queue) level(shares *Map, p *Pool) *placer {
 	pl.restoreVacant()
 	for t := range pl.targets {
 		if c := &pl.targets[t]; !q.hasSpace(c.id) {
-			c.share = min(c.share, float64(c.load)) // it gives positions, and takes none
+			c.share = min(c.share, float64(c.load)) // a full target may lose positions, but gain none
 		}
 	}
 	pl.level(0.02)
@@ -148,8 +148,8 @@ func (q *queue) add(pl *placer, all bool) int {
 	return len(q.planned) - had
 }
 
-// restoreVacant gives positions back to their current members if they should leave a crowded failure domain, but no
-// target can take them.
+// restoreVacant gives vacant positions back to their current holders. It handles positions that should leave a crowded
+// failure domain, but that no other target can take.
 func (pl *placer) restoreVacant() {
 	for slot, h := range pl.holders {
 		for j, t := range h {

@@ -1,5 +1,5 @@
-// Package placement owns the cluster map and decides which targets hold what.
-// It is pure: no clock, no I/O, no goroutine, no randomness but the caller's.
+// Package placement owns the cluster map and decides which targets hold what. It is pure: it uses no clock, I/O or
+// goroutines, and any randomness comes from the caller.
 //
 //	file --Layout--> slots, one a stripe --Members--> targets --Node--> nodes
 //
@@ -29,12 +29,11 @@
 // are syncing. Only readable members are read, and the first readable parity member
 // leads the slot.
 //
-// A member that returns must be compared with the others, but it need not have missed a write: while fewer than k
-// others were up, no write could complete. The slot's history, Slot.Past, records which members may lack the writes
-// of which epochs (history.go). Any k members that lack none are enough to bring a slot back.
+// A member that returns must be compared with the others, but it has not necessarily missed a write: while fewer than
+// k others were up, no write could complete. The slot's history, Slot.Past, records which members may lack the writes
+// of which epochs (history.go). Any k members that have missed no writes are enough to bring a slot back.
 //
-// Weighted rendezvous hashing chooses the targets of a slot, within shares and
-// failure domains (assign.go). The map stores the result, and nobody computes it anew
-// from the list of targets. So a target that joins or leaves moves few positions, and
-// an admin can see a slot that is moving.
+// Weighted rendezvous hashing chooses the targets of a slot, subject to fair shares and failure domains (assign.go).
+// The result is stored in the map, and is never recomputed from the list of targets. So few positions move when a
+// target joins or leaves, and an admin can see which slots are moving.
 package placement

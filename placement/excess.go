@@ -13,9 +13,9 @@ import (
 type Excess map[rfs.TargetID]float64
 
 const (
-	// tolerated is the fraction of a target's capacity that may be used beyond what its positions explain. Positions
-	// must move when a target is 10 points fuller than the mean. The value is a little lower, because a small excess
-	// disappears in the planner's slack.
+	// tolerated is the fraction of a target's capacity that may be used beyond what its positions explain. The goal is
+	// to move positions when a target is 10 percentage points fuller than the mean. The value is a little lower,
+	// because the planner's slack absorbs a small excess.
 	tolerated = 0.08
 	// leastFull is the lowest fill level that FindExcess assumes for the cluster. In an emptier cluster, moving
 	// positions would free few bytes, and they would move back as it fills.
@@ -24,8 +24,8 @@ const (
 	steady = 0.05
 )
 
-// FindExcess measures the excess of the targets. The used space in the map must be as new as the positions. The
-// excess of a target stays as it was before if it has hardly changed.
+// FindExcess computes each target's excess. The used space in the map must reflect the current positions. If a
+// target's excess has hardly changed, it keeps its previous value from before.
 func FindExcess(m *Map, before Excess) Excess {
 	var used, weight float64
 	for i := range m.Targets {
@@ -53,10 +53,10 @@ func FindExcess(m *Map, before Excess) Excess {
 	return e
 }
 
-// takesPart reports whether the target counts for the mean.
+// takesPart reports whether the target counts towards the cluster's mean fill level.
 func (t *Target) takesPart() bool { return t.State == Up && !t.Draining && t.Capacity > 0 }
 
-// loads returns the number of positions that each target is the member of.
+// loads returns the number of slots in which each target is a member.
 func (m *Map) loads() map[rfs.TargetID]int {
 	n := make(map[rfs.TargetID]int, len(m.Targets))
 	for _, s := range m.slots {

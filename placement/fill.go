@@ -95,10 +95,9 @@ func (pl *placer) class(c *candidate, left int) int {
 // remaining slots.
 func (d *domain) presses(left int) bool { return d.share-float64(d.load) > float64(d.limit*(left-1)) }
 
-// chooseDespiteDomains returns the target for a position when the failure domains
-// admit no open target. The position stays where it is; if it cannot, it breaks the
-// domains' limits, since two shards on one host are better than a shard that is lost.
-// It returns -1 if there is no target at all.
+// chooseDespiteDomains picks a target for a position when every open target would exceed a failure domain's limit. It
+// keeps the position where it is if possible. Otherwise it exceeds the limits, because two shards on one host are
+// better than a lost shard. It returns -1 if there is no target at all.
 func (pl *placer) chooseDespiteDomains(slot, j int) int {
 	if t := pl.plannedHolder(&pl.pool.Slots[slot], j); t >= 0 && !slices.Contains(pl.holders[slot], t) {
 		return t

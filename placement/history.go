@@ -9,7 +9,7 @@ import (
 // A slot's history, Slot.Past, records which of its targets have the writes of which epochs. It decides which members
 // can bring a slot back, and which unsynced writes are lost.
 
-// Epochs is a range of a slot's epochs: from First up to End, without End. It is empty if End is 0.
+// Epochs is the half-open range [First, End) of a slot's epochs. It is empty if End is 0.
 type Epochs struct{ First, End rfs.Epoch }
 
 // Join returns the smallest range that contains both a and b.
@@ -20,15 +20,15 @@ func (a Epochs) Join(b Epochs) Epochs {
 	return Epochs{min(a.First, b.First), max(a.End, b.End)}
 }
 
-// Meet reports whether any epoch is in both.
+// Meet reports whether the two ranges overlap.
 func (a Epochs) Meet(b Epochs) bool { return a.First < b.End && b.First < a.End }
 
 // A Span is a run of epochs whose writes are on the same targets. It ends where the next Span begins.
 type Span struct {
 	First rfs.Epoch
-	// Behind has the members that may lack some of the writes: they were down, or lost writes that they had not synced.
+	// Behind is the set of members that may lack some of the writes, because they were down or lost unsynced writes.
 	Behind rfs.ShardSet
-	// Incoming has the positions whose incoming target has all of the writes.
+	// Incoming is the set of positions whose incoming target has all of the writes.
 	Incoming rfs.ShardSet
 }
 
@@ -43,11 +43,11 @@ func (s *Slot) Behind(i int) bool {
 //
 // No other completed write is ever lost, and fsync relies on that:
 //
-//   - Past knows the targets that have a write: all that were up in its epoch, until one loses
+//   - Past records which targets have a write: all that were up in its epoch, until one loses
 //     unsynced writes or leaves the slot.
 //   - A target that is compared with any k such positions gets the write. The write set of a
-//     Partial version has m+1 positions or more, so k positions include one of them. Of a Full
-//     version k positions have k shards, as the shards outside its write set are zeros.
+//     Partial version has m+1 positions or more, so k positions include one of them. For a Full
+//     version, any k positions supply k shards, because the shards outside its write set are zeros.
 //   - An fsync needs k members that never missed a write, or have been compared since.
 func (m *Map) Lost(p *Pool, s *Slot) (lost Epochs) {
 	end := s.Epoch
@@ -85,8 +85,8 @@ func (m *Map) beginEpoch(p *Pool, s *Slot) {
 	s.setHistory(append(s.cloneHistory(), now))
 }
 
-// canComplete reports whether a write can complete now: by its client, or by the slot's
-// leader. The leader is a member, and needs only k live positions.
+// canComplete reports whether a client or the slot's leader can complete a write now. The leader needs only k live
+// positions, but must be a member rather than an incoming target.
 func (m *Map) canComplete(p *Pool, s *Slot) bool {
 	return m.CanWrite(p, s) || m.Live(s) >= int(p.Scheme.K) && slices.ContainsFunc(s.Members, m.IsUp)
 }

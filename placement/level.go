@@ -178,7 +178,7 @@ func (pl *placer) augment(b int) bool {
 				for t := from; t != b; t = via[t].to {
 					s := via[t]
 					if pl.holders[s.slot][s.j] != t || !pl.canReassign(s.slot, s.j, s.to) {
-						return false // two steps of the chain met in one slot
+						return false // two steps of the chain conflict in the same slot
 					}
 					pl.reassign(s.slot, s.j, s.to)
 				}

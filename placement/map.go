@@ -16,8 +16,8 @@ type Map struct {
 	ClusterID rfs.UUID
 	// Version is the cluster's version: all its replicas, targets and clients understand it.
 	Version Version
-	// Epoch rises with every change except that of a target's space (Target.Used
-	// and Capacity), which heartbeats report too often.
+	// Epoch increases with every change, except changes of Target.Used and Capacity, which heartbeats report too
+	// often.
 	Epoch   rfs.Epoch
 	Nodes   []Node
 	Targets []Target
@@ -30,7 +30,7 @@ type Map struct {
 // A Node is a machine, or rather one storage daemon on it.
 type Node struct {
 	ID   rfs.NodeID
-	Name string // for people; the host's name
+	Name string // the host name, for display
 	// Domain is the failure domain, "rack/host", outermost first and of any
 	// depth. The part before the last slash is the rack. A node with an empty
 	// Domain is a domain of its own, in no rack.
@@ -48,7 +48,7 @@ type Addr = rfs.Addr
 type Target struct {
 	ID       rfs.TargetID
 	Node     rfs.NodeID
-	Name     string // for people; unique on its node
+	Name     string // the display name; unique on its node
 	Capacity int64  // bytes
 	Used     int64  // bytes, as of its last report
 	// Weight scales the share of slots that Capacity gives the target; 0 means 1.
@@ -65,7 +65,7 @@ type Target struct {
 	Draining bool
 }
 
-// Free returns the share of the capacity that is free, 0 to 1.
+// Free returns the fraction of the capacity that is free, from 0 to 1.
 func (t *Target) Free() float64 {
 	if t.Capacity <= 0 {
 		return 0
@@ -128,8 +128,8 @@ type Slot struct {
 	// Past is the slot's history: it says which targets have the writes of which epochs, from epoch 0 on. It is nil
 	// if all members have all writes. A Syncing member that is not Behind in any Span has missed only deletions.
 	Past []Span
-	// Lost is a range of epochs whose completed writes may be lost if they were not synced:
-	// a member was compared with the others while too few of them had these writes (Map.Lost).
+	// Lost is a range of epochs whose completed but unsynced writes may be lost. That happens when a member is
+	// resynced while too few of the live members have these writes (Map.Lost).
 	Lost Epochs
 	// Incoming is nil, or as long as Members. Incoming[i] is the target that position i
 	// moves to, or zero. It takes part in writes as a second holder of the position,
@@ -137,7 +137,7 @@ type Slot struct {
 	Incoming []rfs.TargetID
 }
 
-// Index returns the position that t is the member of, or -1.
+// Index returns t's position among the members, or -1.
 func (s *Slot) Index(t rfs.TargetID) int { return slices.Index(s.Members, t) }
 
 // IncomingAt returns the target that position i moves to, or the zero id.
@@ -245,17 +245,17 @@ func (p *Pool) Layout(start rfs.SlotID) rfs.Layout {
 	return rfs.Layout{Pool: p.ID, Start: start, K: p.Scheme.K, M: p.Scheme.M, Unit: p.Unit, Cell: p.Cell}
 }
 
-// SlotOf returns the slot of the given stripe of a file with the layout.
-// Stripes walk all slots, from l.Start in steps of a stride that is coprime to
-// their number. So len(p.Slots) consecutive stripes are in as many slots, and
-// files with different starts walk in different orders. This function must never
-// change, because it says where the bytes of existing files are.
+// SlotOf returns the slot of the given stripe of a file with the layout. A file's stripes cycle through all slots,
+// starting at l.Start, with a stride that is coprime to the number of slots. So any len(p.Slots) consecutive stripes
+// are all in different slots, and files with different starts visit the slots in different orders. This function must
+// never change, because it says where the bytes of existing files are.
 func (p *Pool) SlotOf(l rfs.Layout, stripe uint32) rfs.SlotID {
 	n := uint64(len(p.Slots))
 	return rfs.SlotID((uint64(l.Start) + uint64(stripe)%n*stride(uint64(l.Start), n)) % n)
 }
 
-// SlotsOf returns the slots that hold a file's stripes, from the stripe from up to the byte offset end.
+// SlotsOf returns the slots that hold a part of a file. from is the part's first stripe, and end is the file offset at
+// which it ends.
 func (p *Pool) SlotsOf(l rfs.Layout, from uint32, end int64) []Slot {
 	n := (end-1)/l.StripeSize() + 1 - int64(from)
 	if n >= int64(len(p.Slots)) {
@@ -359,7 +359,7 @@ func (m *Map) CanWrite(p *Pool, s *Slot) bool {
 }
 
 // Reaches reports whether every slot of p has k live positions. If so, a change that all live targets apply now, such
-// as a deletion, also reaches every other target when that syncs later.
+// as a deletion, also reaches the other targets when they resync.
 func (m *Map) Reaches(p *Pool) bool { return m.ReachesSlots(p, p.Slots) }
 
 // ReachesSlots is Reaches for some slots of p.
@@ -375,7 +375,7 @@ func (m *Map) ReachesSlots(p *Pool, slots []Slot) bool {
 	return true
 }
 
-// MembersOf returns the targets that slots name, once each.
+// MembersOf returns the set of all members and incoming targets of the slots.
 func MembersOf(slots []Slot) map[rfs.TargetID]bool {
 	all := map[rfs.TargetID]bool{}
 	for i := range slots {

@@ -7,9 +7,9 @@ import (
 	"rfs"
 )
 
-// StartMoves makes each move's To the incoming target of its position, in place of
-// an earlier one. A move to the current member cancels an earlier move. If the From
-// of any move is no longer the member, StartMoves refuses all of them.
+// StartMoves makes each move's To the incoming target of its position, replacing any earlier incoming target. A move
+// to the current member cancels an earlier move. If the From of any move is no longer the member, StartMoves refuses
+// all moves.
 func StartMoves(m *Map, moves []Move) (*Map, error) {
 	if len(moves) == 0 {
 		return m, nil
@@ -70,8 +70,8 @@ func (m *Map) startMove(p *Pool, mv Move) (*Slot, error) {
 	return s, nil
 }
 
-// setIncoming changes Incoming[i] in a copy; Incoming becomes nil when it has no target
-// left. A new incoming target has none of the slot's writes yet.
+// setIncoming sets Incoming[i] in a fresh copy of the slice. Incoming becomes nil if no position is moving. A new
+// incoming target has none of the slot's writes yet.
 func (s *Slot) setIncoming(i int, t rfs.TargetID) {
 	s.changeHistory(func(x *Span) { x.Incoming.Remove(uint8(i)) })
 	in := make([]rfs.TargetID, len(s.Members))

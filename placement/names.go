@@ -2,8 +2,8 @@ package placement
 
 import "rfs"
 
-// TargetNames returns the names of all targets for people: NODE/TARGET. Where several targets have the same name, as a
-// disk and its replacement do, the first digits of the id follow: NODE/TARGET#1a2b3c4d.
+// TargetNames returns the display names of all targets, as NODE/TARGET. If several targets have the same name, as a
+// disk and its replacement do, the first digits of the id are appended: NODE/TARGET#1a2b3c4d.
 func (m *Map) TargetNames() map[rfs.TargetID]string {
 	names, count := make(map[rfs.TargetID]string, len(m.Targets)), make(map[string]int, len(m.Targets))
 	for i := range m.Targets {

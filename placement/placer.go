@@ -32,13 +32,13 @@ type candidate struct {
 	cost       float64 // the rendezvous cost for the slot of the last setCosts
 }
 
-// quota is the most positions that fill gives the target.
+// quota returns the target's share, rounded up. fill exceeds it only if no other target fits.
 func (c *candidate) quota() int { return int(math.Ceil(c.share)) }
 
 // A domain is a host or a rack.
 type domain struct {
 	rack  int     // index of the host's rack; unused for a rack
-	limit int     // most members of one slot
+	limit int     // maximum number of one slot's members in this domain
 	open  int     // number of open targets
 	share float64 // sum of the shares of its open targets
 	load  int     // sum of the loads of its open targets
@@ -124,8 +124,8 @@ func (pl *placer) setLimits() {
 	}
 }
 
-// addHolders sets holders to the map's members and moves under way, and leaves
-// the positions vacant whose member must leave.
+// addHolders fills holders from the map's members and the moves in progress. A position stays vacant if its member
+// must leave.
 func (pl *placer) addHolders() {
 	all := make([]int, len(pl.pool.Slots)*pl.width)
 	pl.holders = make([][]int, len(pl.pool.Slots))
@@ -143,8 +143,8 @@ func (pl *placer) addHolders() {
 	}
 }
 
-// plannedHolder returns the target that holds position j of s after the moves under
-// way, or -1 if the position needs another: its incoming target, else its member.
+// plannedHolder returns the target that holds position j of s after the moves in progress: the incoming target, or
+// else the member. It returns -1 if the position needs a new target.
 func (pl *placer) plannedHolder(s *Slot, j int) int {
 	if in := s.IncomingAt(j); !in.IsZero() {
 		if t, ok := pl.number[in]; ok && pl.targets[t].open {
@@ -210,10 +210,9 @@ func (pl *placer) namedElsewhere(slot, j, t int) bool {
 	return at >= 0 && at != j
 }
 
-// setShares divides the positions among the open targets, but for those that
-// other targets hold. Each open target gets lambda * weight positions, within two
-// bounds: a target has at most one position of a slot, a host and a rack at most
-// their limit. The search finds the lambda for which the shares add up.
+// setShares divides the positions among the open targets, except the positions that other targets hold. Each open
+// target gets lambda * weight positions, with two caps: a target holds at most one position of a slot, and a host or
+// rack at most its limit. A binary search finds the lambda for which the shares add up to the total.
 func (pl *placer) setShares() {
 	n := float64(len(pl.pool.Slots))
 	total := n * float64(pl.width)

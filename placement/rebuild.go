@@ -26,12 +26,12 @@ const (
 	freeToGoOn  = 0.01
 )
 
-// PlanRebuild returns the next moves by which other targets take over the positions of lost targets. The function
-// lost decides whether a target that is Down has been waited for long enough. It may give up sooner for a slot at
-// risk, which would lose data if one more member failed.
+// PlanRebuild returns the next moves by which other targets take over the positions of lost targets. The function lost
+// decides whether a target has been Down long enough to be given up. It may give up sooner for a slot at risk, which
+// would lose data if one more member failed.
 //
-// Only some positions move at a time, those of the most endangered slots first. A target that returns early keeps the
-// others. Call PlanRebuild again whenever positions have moved.
+// Only some positions move at a time, starting with the most endangered slots. A target that returns early keeps the
+// positions that have not moved. Call PlanRebuild again whenever positions have moved.
 func PlanRebuild(m *Map, lost func(t *Target, atRisk bool) bool) (r Rebuild) {
 	gone := map[rfs.TargetID]bool{} // lost, at least in slots at risk
 	for i := range m.Targets {
@@ -62,7 +62,7 @@ func PlanRebuild(m *Map, lost func(t *Target, atRisk bool) bool) (r Rebuild) {
 				switch {
 				case !isLost(member):
 					if ok && isLost(in) {
-						begin = append(begin, rated{mv, spare}) // back to the member, or on to another target
+						begin = append(begin, rated{mv, spare}) // the destination is lost: cancel or redirect the move
 					}
 					continue
 				case m.Lost(p, s).End > 0:
@@ -83,8 +83,8 @@ func PlanRebuild(m *Map, lost func(t *Target, atRisk bool) bool) (r Rebuild) {
 	return r
 }
 
-// movesPerTarget is how many positions move at a time for each target that is up. A target syncs as many slots at a
-// time.
+// movesPerTarget is the number of concurrent moves allowed for each target that is up. It equals the number of slots
+// that a target syncs at a time.
 const movesPerTarget = 4
 
 type position struct {
@@ -151,7 +151,7 @@ func (m *Map) Degraded() (n int) {
 	return n
 }
 
-// SetDownSince notes when targets that are Down went down. The time is in ns since 1970.
+// SetDownSince records when the given targets went down, in ns since 1970. It ignores targets that are not Down.
 func SetDownSince(m *Map, at int64, ids ...rfs.TargetID) *Map {
 	next := m.next().cloneTargets()
 	for _, id := range ids {

@@ -2,13 +2,13 @@ package placement
 
 import "rfs"
 
-// EpochLeap is the number by which Recovered raises epochs. No map changes that often while an old copy of it is in
-// use.
+// EpochLeap is the amount by which Recovered raises epochs. It exceeds the number of changes that a map can be
+// expected to see while an old copy of it is in use.
 const EpochLeap rfs.Epoch = 1 << 16
 
-// Recovered returns the map with which a cluster goes on after it lost its newest one; m is an older copy. The lost
-// map's content is unknown. Therefore the epochs leap over all that it may have used, each target is Down until it
-// registers, and no target counts as having all writes before it has been compared with the others.
+// Recovered returns the map with which a cluster continues after losing its newest map. m is an older copy, and the
+// changes since then are unknown. Therefore the epochs jump past any that the lost map may have used, each target is
+// Down until it registers, and no target counts as having all writes until it has been compared with the others.
 func Recovered(m *Map) *Map {
 	next := m.next().cloneTargets()
 	next.Epoch += EpochLeap

@@ -42,7 +42,7 @@ type spare struct {
 	host   int
 	hash   uint64
 	weight float64
-	may    bool // it is Up and does not drain
+	may    bool // eligible as a spare: Up and not draining
 }
 
 func newSpares(m *Map) *spares {
@@ -99,8 +99,8 @@ func (f *spares) take(n int) {
 	f.hosts[f.targets[n].host] = true
 }
 
-// next returns the number of the next spare target, or -1. Targets on hosts without a live member come first, one a
-// host; the others follow. Each group is in the order in which rendezvous hashing prefers them.
+// next returns the index of the next spare target, or -1. It prefers hosts that have neither a live member nor another
+// spare of the slot. Among equally suitable targets, rendezvous hashing decides.
 func (f *spares) next() int {
 	n := f.best(func(i int) bool { return !f.hosts[f.targets[i].host] })
 	if n < 0 {

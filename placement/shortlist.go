@@ -6,18 +6,18 @@ import "math"
 // ends, so that not every target has to be examined. It gives either the same answer as placer.choose, or none.
 type shortlist struct {
 	pl    *placer
-	until int // the floors are computed again when fewer slots are left
+	until int // recompute the floors when fewer slots than this are left
 	// These slices have an element for each open target below its quota.
 	hashes []uint64
-	floors []uint64 // a target makes the list if its hash with the slot reaches its floor
+	floors []uint64 // a target is listed if the hash of target and slot is at least its floor
 	number []int
 
 	bound float64 // no target outside the list costs less than this
-	list  []int   // by cost
+	list  []int   // target indexes, cheapest first
 	calm  int     // while more slots than this are left, no target or host is in the class must
 }
 
-// begin makes the list for a slot. left is as for choose.
+// begin builds the list for a slot. left has the same meaning as in placer.choose.
 func (s *shortlist) begin(slot, left int) {
 	if left < s.until || s.number == nil {
 		s.setFloors()
@@ -45,7 +45,7 @@ func (s *shortlist) add(t int, u uint64) {
 	s.list[i] = t
 }
 
-// setFloors chooses floors such that a list has a few times as many targets as a slot has positions.
+// setFloors chooses the floors so that a list is a few times as long as a slot is wide.
 func (s *shortlist) setFloors() {
 	s.hashes, s.floors, s.number, s.bound = s.hashes[:0], s.floors[:0], s.number[:0], math.Inf(1)
 	weight := 0.0
@@ -59,7 +59,7 @@ func (s *shortlist) setFloors() {
 	x := float64(3*s.pl.width+8) / weight / math.Ln2
 	for _, t := range s.number {
 		c := &s.pl.targets[t]
-		// The results do not depend on how exactly this is computed: the bound follows from the floor.
+		// Rounding differences here cannot change a placement, because the bound is derived from the actual floor.
 		floor := uint64(math.Exp2(63-x*c.weight)) << 1
 		s.floors = append(s.floors, floor)
 		if floor > 0 {
@@ -68,7 +68,7 @@ func (s *shortlist) setFloors() {
 	}
 }
 
-// choose returns what placer.choose returns, or -1 if the list does not tell.
+// choose returns the same target as placer.choose, or -1 if the list is not enough to decide.
 func (s *shortlist) choose(slot, j, left int) int {
 	calm := s.isCalm(left)
 	for _, t := range s.list {

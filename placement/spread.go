@@ -3,9 +3,8 @@ package placement
 // spreadAtOnce is how many positions of a pool move at a time to give targets their shares.
 const spreadAtOnce = 32
 
-// Spread starts the next moves of Rebalance, by which a target that joined gets its
-// share of each pool. It skips a pool while any of its members is down, being synced
-// or moving. Call it again whenever the last of these may have ended.
+// Spread starts the next moves of Rebalance, which give a new target its share of each pool. It skips a pool while any
+// of its members is down, being synced or moving. Call it again whenever a pool may have left that state.
 //
 // From Version2 on, the metadata leader plans these moves: see PlanBalance.
 func Spread(m *Map) *Map {

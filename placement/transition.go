@@ -18,7 +18,8 @@ import (
 //   - the same Map, if there is nothing to change;
 //   - an error that names what is wrong.
 
-// AddNode registers a node, or changes the name, domain and address of one. A known node stays in maintenance.
+// AddNode registers a node, or updates the name, domain and address of a known one. A known node keeps its
+// Maintenance.
 func AddNode(m *Map, n Node) (*Map, error) {
 	if n.ID.IsZero() {
 		return nil, fmt.Errorf("node %q has no id: %w", n.Name, rfs.ErrInvalid)
@@ -54,9 +55,8 @@ func RemoveNode(m *Map, id rfs.NodeID) (*Map, error) {
 	return next.indexed(), nil
 }
 
-// AddTarget registers a new target, or updates the node, name, capacity and use of
-// a known one. A known target keeps its weight, its state, and whether it drains;
-// SetTargetState changes the state.
+// AddTarget registers a new target, or updates the node, name, capacity and used space of a known one. A known target
+// keeps its weight, its state, and whether it drains; SetTargetState changes the state.
 func AddTarget(m *Map, t Target) (*Map, error) {
 	switch {
 	case t.ID.IsZero():
@@ -107,8 +107,7 @@ func SetTargetWeight(m *Map, id rfs.TargetID, weight float64) (*Map, error) {
 	return m.withTarget(id, func(t *Target) { t.Weight = weight }), nil
 }
 
-// SetTargetState raises the epoch of every slot that names one of the targets,
-// once, and says that they are
+// SetTargetState sets the state of the targets, and raises the epoch of each of their slots once. The states mean:
 //
 //	Down: left out of reads and writes until they come back;
 //	Up:   back, with everything that they ever acknowledged. They are Syncing in
@@ -119,8 +118,8 @@ func SetTargetState(m *Map, state TargetState, ids ...rfs.TargetID) (*Map, error
 	return m.setStates(state, false, ids)
 }
 
-// ReviveTarget says that the target is Up, but may have lost writes that it had not
-// synced. It may have been Down or not.
+// ReviveTarget marks the target as Up, and records that it may have lost unsynced writes. It does not matter whether
+// the target was Down before.
 func ReviveTarget(m *Map, id rfs.TargetID) (*Map, error) {
 	return m.setStates(Up, true, []rfs.TargetID{id})
 }
@@ -197,7 +196,7 @@ func SetSlotsSynced(m *Map, target rfs.TargetID, synced ...SlotEpoch) *Map {
 	return SetTargetsSynced(m, Synced{target, synced})
 }
 
-// Synced has the slots that a target reports.
+// Synced lists the slots that a target reports as in sync.
 type Synced struct {
 	Target rfs.TargetID
 	Slots  []SlotEpoch
@@ -225,7 +224,8 @@ func SetTargetsSynced(m *Map, reports ...Synced) *Map {
 	return next
 }
 
-// setSynced changes a slot, and reports false if the target has no position to sync there.
+// setSynced marks the target as in sync in one slot. It returns false if the target is neither incoming nor syncing
+// there.
 func (m *Map) setSynced(target rfs.TargetID, x SlotEpoch) bool {
 	p := m.Pool(x.Pool)
 	s := &p.Slots[x.Slot]
@@ -285,11 +285,10 @@ func AddPoolOn(m *Map, name string, s Scheme, unit, cell uint32, nslots int, mem
 	return next.indexed(), nil
 }
 
-// StartDrain marks the target as draining. From Version2 on, PlanBalance then moves its
-// positions, a few at a time. Before, StartDrain gives each position that the target has, or
-// was about to get, an incoming target. The drain ends when SetSlotsSynced has been
-// called for all of them; RemoveTarget then succeeds. StartDrain on a draining target
-// starts the moves for which there was no other target before.
+// StartDrain marks the target as draining. From Version2 on, PlanBalance then moves its positions, a few at a time. In
+// older versions StartDrain itself starts a move for each position that the target holds or was about to receive, and
+// calling it again starts the moves that had no destination before. The drain ends when SetSlotsSynced has been called
+// for all positions; RemoveTarget then succeeds.
 func StartDrain(m *Map, id rfs.TargetID) (*Map, error) {
 	t := m.Target(id)
 	if t == nil {
@@ -317,7 +316,7 @@ func StartDrain(m *Map, id rfs.TargetID) (*Map, error) {
 		return next, nil
 	}
 	next, err := StartMoves(next, moves)
-	if err == nil && next.Epoch > m.Epoch+1 { // two changes, one transition
+	if err == nil && next.Epoch > m.Epoch+1 { // a transition raises the epoch only once
 		next.Epoch = m.Epoch + 1
 	}
 	return next, err
@@ -395,7 +394,7 @@ func (m *Map) indexed() *Map {
 	return m
 }
 
-// withTarget returns the next map, with a change of one target.
+// withTarget returns the next map, in which change has been applied to one target.
 func (m *Map) withTarget(id rfs.TargetID, change func(*Target)) *Map {
 	next := m.next().cloneTargets()
 	change(next.Target(id))

@@ -6,11 +6,10 @@ import (
 	"rfs"
 )
 
-// A Version numbers the messages that the replicas, targets and clients of a
-// cluster may send to each other, and the rules by which the transitions compute
-// the next Map. The cluster's version is a part of the Map. A command raises it
-// once all replicas, targets and clients understand the next one. Until then the
-// commands, fields and behaviour of a later version stay unused.
+// A Version identifies the set of messages that the replicas, targets and clients of a cluster may exchange, and the
+// rules by which the transitions compute the next Map. The cluster's version is a part of the Map. A command raises it
+// once all replicas, targets and clients understand the next one. Until then the commands, fields and behaviour of a
+// later version stay unused.
 type Version uint32
 
 const (
@@ -22,7 +21,7 @@ const (
 	Version3 Version = 3
 	// Version4 adds the names of inodes, the trash, the purge of old files and the streams of changes.
 	Version4 Version = 4
-	// Version5 adds what gateways need: files that appear whole, and their records.
+	// Version5 adds what gateways need: files that are published atomically, and their records.
 	Version5 Version = 5
 	// Version6 adds the recorded hashes of files and directories.
 	Version6 Version = 6
