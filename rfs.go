@@ -52,11 +52,11 @@ func (i InodeID) String() string { return fmt.Sprintf("%x", uint64(i)) }
 // Epoch counts changes of the cluster map or of a slot.
 type Epoch uint32
 
-// SessionID names a client's session with the metadata service. Tags contain it, and
-// it is never used again. Zero is the cluster itself (leaders, repair).
+// SessionID identifies a client's session with the metadata service. It is part of each Tag, and is never reused. Zero
+// stands for the cluster itself (leaders, repair).
 type SessionID uint32
 
-// PoolID names a pool; SlotID one of the pool's slots, from 0.
+// PoolID identifies a pool. SlotID identifies a slot within a pool, counting from 0.
 type (
 	PoolID uint16
 	SlotID uint32
@@ -170,23 +170,23 @@ type Layout struct {
 // Width returns k+m.
 func (l Layout) Width() int { return int(l.K) + int(l.M) }
 
-// StripeSize returns the file bytes of a full stripe.
+// StripeSize returns the number of file bytes in a full stripe.
 func (l Layout) StripeSize() int64 { return int64(l.K) * int64(l.Unit) }
 
-// Stripe returns the stripe of file offset off, and the offset in it.
+// Stripe maps a file offset to a stripe and an offset within that stripe.
 func (l Layout) Stripe(off int64) (stripe uint32, in int64) {
 	return uint32(off / l.StripeSize()), off % l.StripeSize()
 }
 
-// Locate returns the data shard that holds offset in of a stripe, the offset
-// in that shard, and how many bytes from there are contiguous (to the cell's end).
+// Locate maps an offset within a stripe to a data shard and an offset within that shard. n is the number of contiguous
+// bytes from there to the end of the cell.
 func (l Layout) Locate(in int64) (shard uint8, off uint32, n uint32) {
 	cell := int64(l.Cell)
 	row, col := in/(cell*int64(l.K)), in/cell%int64(l.K)
 	return uint8(col), uint32(row*cell + in%cell), uint32(cell - in%cell)
 }
 
-// StripeOffset is the inverse of Locate: the offset in the stripe of byte off of a data shard.
+// StripeOffset is the inverse of Locate: it maps an offset within a data shard to an offset within the stripe.
 func (l Layout) StripeOffset(shard uint8, off uint32) int64 {
 	cell := int64(l.Cell)
 	row := int64(off) / cell
@@ -230,8 +230,8 @@ func (s *ShardSet) Remove(i uint8)  { s[i/64] &^= 1 << (i % 64) }
 func (s ShardSet) Has(i uint8) bool { return s[i/64]&(1<<(i%64)) != 0 }
 func (s ShardSet) IsEmpty() bool    { return s == ShardSet{} }
 
-// The errors that cross layers. Each layer wraps them with the operation and
-// the object; mount has the one table from these to errno.
+// The errors that cross layers. Each layer wraps them with the operation and the object. Package mount has the only
+// table that maps them to errno.
 var (
 	ErrNotFound     = errors.New("no such file or directory")
 	ErrExist        = errors.New("file exists")
@@ -248,14 +248,14 @@ var (
 	ErrCrossDevice  = errors.New("invalid cross-device link")
 	ErrTooManyLinks = errors.New("too many links")
 	ErrFileTooBig   = errors.New("file too large")
-	ErrWouldBlock   = errors.New("resource temporarily unavailable") // a lock is held by another
+	ErrWouldBlock   = errors.New("resource temporarily unavailable") // another owner holds the lock
 	ErrDeadlock     = errors.New("resource deadlock avoided")
 	ErrReadOnly     = errors.New("read-only file system")
 	ErrStale        = errors.New("stale file handle")                       // the inode is gone
 	ErrSessionLost  = errors.New("session with the metadata service ended") // its leases and unsynced writes are lost
-	ErrUnavailable  = errors.New("service unavailable")                     // no quorum, or too few live targets; may pass
-	ErrCorrupt      = errors.New("checksum does not match")                 // and could not be rebuilt
+	ErrUnavailable  = errors.New("service unavailable")                     // no quorum or too few targets for now
+	ErrCorrupt      = errors.New("checksum does not match")                 // and the data cannot be rebuilt
 	ErrStaleEpoch   = errors.New("epoch is out of date")                    // fetch the map and try again
-	ErrStaleTag     = errors.New("a newer version is stored")               // tag above it and try again
+	ErrStaleTag     = errors.New("a newer version is stored")               // retry with a higher tag
 	ErrUnsupported  = errors.ErrUnsupported
 )

@@ -19,12 +19,14 @@ func MaskOf(g Segment) Segment {
 	return Segment{Shard: g.Shard, Off: g.Off, Len: (g.Len + 7) / 8, Mask: true}
 }
 
-// Follows reports whether g may stand behind prev in a version. The first segment follows the zero Segment.
+// Follows reports whether g may come directly after prev in a version. For the first segment, prev is the zero
+// Segment.
 func (g Segment) Follows(prev Segment) bool {
 	return !g.Mask || !prev.Zero && !prev.Mask && g == MaskOf(prev)
 }
 
-// CopyMasked copies those bytes of src to dst whose bit in mask is set, up to the end of the shorter one. Bit number first belongs to src[0].
+// CopyMasked copies src[i] to dst[i] wherever bit first+i of mask is set. It stops at the end of the shorter of src
+// and dst.
 func CopyMasked(dst, src, mask []byte, first int) {
 	for i := range min(len(dst), len(src)) {
 		if bit := first + i; mask[bit/8]>>(bit%8)&1 != 0 {
@@ -45,7 +47,7 @@ func (g Segment) CRCs() int {
 	return Blocks(g.Off, g.Len)
 }
 
-// Blocks returns how many blocks of a shard the n bytes from off touch.
+// Blocks returns how many blocks of a shard the byte range [off, off+n) touches.
 func Blocks(off, n uint32) int {
 	if n == 0 {
 		return 0

@@ -26,12 +26,11 @@ type Sums struct {
 // Deprecated: use rfs.Blocks.
 func Blocks(n uint32) int { return rfs.Blocks(0, n) }
 
-// EncodeStripe computes the parity of the first len(stripe) bytes of a stripe,
-// which lie in the file's order: rows of k cells. Each parity shard must be
-// l.ShardLen(l.K, len(stripe)) bytes long at least; so many are written. If sums
-// is not nil, EncodeStripe sets the checksums of all blocks of all shards in the same pass.
+// EncodeStripe computes the parity of the first len(stripe) bytes of a stripe, given in file order as rows of k cells.
+// It writes l.ShardLen(l.K, len(stripe)) bytes to each parity shard, which must be at least that long. If sums is not
+// nil, EncodeStripe computes the block checksums of all shards in the same pass.
 //
-// Deprecated: use Encode, which takes shards that lie in one piece each.
+// Deprecated: use Encode, which takes each shard as one contiguous slice.
 func (c *Code) EncodeStripe(l rfs.Layout, stripe []byte, parity [][]byte, sums *Sums) error {
 	if err := c.checkStripe(l, stripe, parity, sums); err != nil {
 		return err
@@ -39,10 +38,10 @@ func (c *Code) EncodeStripe(l rfs.Layout, stripe []byte, parity [][]byte, sums *
 	s := scratch.Get().(*buffers)
 	defer s.put(c.k + c.m)
 	cell, row := int(l.Cell), int(l.Cell)*c.k
-	shards := s.ins[:c.k+c.m] // their parts in one column
+	shards := s.ins[:c.k+c.m] // each shard's part of the current column
 	for r := 0; r*row < len(stripe); r++ {
 		in := stripe[r*row : min(len(stripe), (r+1)*row)]
-		n := min(len(in), cell) // no cell of the row is longer
+		n := min(len(in), cell) // length of the row's longest cell
 		for at := 0; at < n; at += Piece {
 			end := min(n, at+Piece)
 			for i := range c.k {
@@ -95,9 +94,8 @@ func (c *Code) checkStripe(l rfs.Layout, stripe []byte, parity [][]byte, sums *S
 	return nil
 }
 
-// Update changes parity for new bytes of one data shard: parity[j] += A[j][i] *
-// (new - old). All slices have the same range of the shard; old and new may be
-// shorter than the parity, and count as zeros from there on.
+// Update adjusts the parity after a change to one data shard: parity[j] += A[j][i] * (new - old). All slices start at
+// the same offset of their shards. oldData and newData may be shorter than the parity, and count as padded with zeros.
 //
 // Deprecated: rfs never changes parity in place, because a crash would leave it half changed.
 func (c *Code) Update(parity [][]byte, shard int, oldData, newData []byte) error {

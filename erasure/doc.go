@@ -11,21 +11,19 @@
 //
 // # Order of work
 //
-// A byte of parity depends on the same byte of each data shard. So a stripe is encoded
-// in columns of at most Piece bytes: k+m pieces of 64 KiB stay in a core's L2 cache
-// while the multiplication and the checksum read each of them once. By measurement
-// that takes a quarter of the time that whole shards of 1 MiB take.
+// A byte of parity depends only on the bytes at the same offset of each data shard. So a stripe is encoded in columns
+// of at most Piece bytes: k+m pieces of 64 KiB stay in a core's L2 cache while the multiplication and the checksum
+// read each of them once. In measurements this is four times as fast as processing whole 1 MiB shards.
 //
 //	stripe, in the file's order            columns of row 0
 //	row 0  [cell 0 | cell 1 | .. | k-1]    [0..64K) of each cell, then [64K..128K)
 //	row 1  [cell 0 | cell 1 | .. | k-1]    ...
 //
-// Cells are multiplied in place, without copies or padding. Where a shard ends before
-// the others the column is cut, and from there on a shared page of zeros replaces the
-// shard. So the time for a short stripe depends on the bytes that it has.
+// Cells are multiplied in place, without copies or padding. If a shard ends before the others, the column is split at
+// that point, and a shared buffer of zeros stands in for the rest of the shard. So the time to encode a short stripe
+// depends on its actual length.
 //
-// This package does not allocate after the first use of a Code: scratch memory is
-// pooled, and the matrices that rebuild a set of lost shards are cached. The library
-// allocates 900 bytes of coefficients a column where it multiplies by GFNI, which takes
-// some 100 ns of a column's 5 to 7 us.
+// This package does not allocate after the first use of a Code: scratch memory is pooled, and the matrices that
+// rebuild a set of lost shards are cached. When the library uses GFNI, it allocates 900 bytes of coefficients for each
+// column, which costs about 100 ns of the column's 5 to 7 us.
 package erasure

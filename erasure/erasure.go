@@ -10,7 +10,7 @@ import (
 	"rfs"
 )
 
-// Piece is the most bytes of a shard that are encoded at a time.
+// Piece is the maximum number of bytes of a shard that are encoded at a time.
 const Piece = 64 << 10
 
 // zeros replaces the missing bytes of short shards. It is never written to.
@@ -116,8 +116,8 @@ func (c *Code) Reconstruct(shards [][]byte, have, want rfs.ShardSet) error {
 	return multiply(dec, c.k, ins, outs, n)
 }
 
-// multiply computes outs = matrix of enc * ins for bytes 0 to n of the shards, in
-// pieces. Outs may be shorter than n; ins may have any length.
+// multiply multiplies enc's matrix by the first n bytes of ins, one piece at a time, and stores the product in outs.
+// An output may be shorter than n, and an input may have any length.
 func multiply(enc reedsolomon.Encoder, k int, ins, outs [][]byte, n int) error {
 	s := scratch.Get().(*buffers)
 	defer s.put(k + len(outs))
@@ -152,8 +152,7 @@ func multiply(enc reedsolomon.Encoder, k int, ins, outs [][]byte, n int) error {
 	return nil
 }
 
-// cut returns where the piece that starts at offset at ends: the smallest of end, at+Piece, a and b. It ignores a or b
-// if that is not greater than at.
+// cut returns the end offset of the next piece: min(end, at+Piece, a, b). It ignores a if a <= at, and b likewise.
 func cut(at, end, a, b int) int {
 	end = min(end, at+Piece)
 	if a > at {
@@ -165,7 +164,7 @@ func cut(at, end, a, b int) int {
 	return end
 }
 
-// span returns bytes at to end of b, or zeros if b ends at or before at.
+// span returns b[at:end], or as many zeros if len(b) <= at.
 func span(b []byte, at, end int) []byte {
 	if at >= len(b) {
 		return zeros[:end-at]
@@ -173,8 +172,8 @@ func span(b []byte, at, end int) []byte {
 	return b[at:end]
 }
 
-// buffers is the scratch memory of one call. It has the slices that are passed to the
-// library's interface, because they would escape to the heap otherwise.
+// buffers is the pooled scratch memory of one call. The slices that are passed to the library's interface live here,
+// because they would otherwise be allocated on the heap for each call.
 type buffers struct {
 	pieces [rfs.MaxShards][]byte
 	ins    [rfs.MaxShards][]byte
@@ -184,7 +183,7 @@ type buffers struct {
 
 var scratch = sync.Pool{New: func() any { return new(buffers) }}
 
-// put returns the scratch memory of a call on n shards, and clears its pointers to the caller's memory.
+// put returns s to the pool after a call on n shards. It first clears the pointers to the caller's memory.
 func (s *buffers) put(n int) {
 	clear(s.pieces[:n])
 	clear(s.ins[:n])
@@ -195,11 +194,10 @@ func (s *buffers) put(n int) {
 // A pattern names k known shards, and the lost shards to rebuild from them.
 type pattern struct{ have, want rfs.ShardSet }
 
-// maxDecoders is the most patterns whose decoders a Code caches.
+// maxDecoders is the maximum number of decoders that a Code caches.
 const maxDecoders = 256
 
-// pattern reduces have to its first k shards. Data shards come first: with them most
-// of the matrix is zeros and ones.
+// pattern selects the first k known shards. This prefers data shards, with which most of the matrix is zeros and ones.
 func (c *Code) pattern(have, want rfs.ShardSet) (p pattern, err error) {
 	n := 0
 	for i := range c.k + c.m {
@@ -235,7 +233,7 @@ func (c *Code) decoder(p pattern) (reedsolomon.Encoder, error) {
 		return nil, fmt.Errorf("erasure code %d+%d: %w", c.k, c.m, err)
 	}
 	if len(c.decoders) >= maxDecoders {
-		for old := range c.decoders { // any one
+		for old := range c.decoders { // evict an arbitrary entry
 			delete(c.decoders, old)
 			break
 		}
@@ -244,8 +242,8 @@ func (c *Code) decoder(p pattern) (reedsolomon.Encoder, error) {
 	return d, nil
 }
 
-// rows returns the coefficients of the known shards in each wanted one. The code is
-// linear, so they are what it rebuilds when the known shards are the unit vectors.
+// rows returns the decoding matrix: for each wanted shard, the coefficients of the known shards. The code is linear,
+// so reconstructing from unit vectors yields exactly these coefficients.
 func (c *Code) rows(p pattern) ([][]byte, error) {
 	shards, want, unit := make([][]byte, c.k+c.m), make([]bool, c.k+c.m), 0
 	for i := range shards {

@@ -6,7 +6,7 @@ import (
 	"github.com/klauspost/cpuid/v2"
 )
 
-// SIMD names the instructions by which this processor multiplies in GF(2^8).
+// SIMD names the instruction set that is used on this processor to multiply in GF(2^8).
 func SIMD() string {
 	c := &cpuid.CPU
 	switch {

@@ -26,13 +26,13 @@ type suspect struct {
 
 	orphan bool      // nothing refers to its object
 	gone   []part    // versions that members lack
-	stuck  stripe.ID // a version of which too few parts are left
+	stuck  stripe.ID // a version with too few surviving shards
 	end    int64     // the file offset at which the stripe's bytes end, if that exceeds the file's size
 
 	repairs int // how many repairs were tried
 }
 
-// maxRepairs is how often the check tries to repair a stripe. Its slot may change meanwhile.
+// maxRepairs is how many times the check tries to repair a stripe. An attempt can fail because the slot changes.
 const maxRepairs = 3
 
 // lookAgain checks a suspect a second time, after Config.Settle has passed. It asks the members and the metadata
@@ -71,7 +71,7 @@ func (c *checker) judge(ctx context.Context, s *suspect) error {
 	if err := c.judgeParts(ctx, s, m, h); err != nil {
 		return err
 	}
-	for i, vs := range h.Held { // a target that missed a truncation may still have what it cut off
+	for i, vs := range h.Held { // a target that missed a truncation may still hold the truncated versions
 		h.Held[i] = slices.DeleteFunc(vs, func(v stripe.Version) bool { return v.Tag.Less(h.Trimmed) })
 	}
 	if s.end == 0 || !owned || a.Writers || len(a.Trims) > 0 || endOf(pool, s.Stripe, h) <= a.Size {
@@ -137,8 +137,8 @@ func (c *checker) judgeOrphan(s *suspect, h *server.Holding) {
 	}
 }
 
-// judgeParts reports the versions that members lacked at the first look, and still lack. To repair them, it asks the
-// leader of the slot to settle the stripe, as readers do.
+// judgeParts reports the versions that were missing on members at the first check, and still are. To repair them, it
+// asks the slot's leader to settle the stripe, as readers do.
 func (c *checker) judgeParts(ctx context.Context, s *suspect, m *placement.Map, h *server.Holding) error {
 	pool, _ := s.ref.find(m)
 	gone, stuck := damageOf(h)
@@ -175,7 +175,7 @@ func (c *checker) judgeParts(ctx context.Context, s *suspect, m *placement.Map, 
 	return nil
 }
 
-// settle has the leader of the slot rebuild the parts, and checks that they are there.
+// settle asks the slot's leader to rebuild the missing parts, and verifies that they are back.
 func (c *checker) settle(ctx context.Context, s *suspect, m *placement.Map, gone []part) error {
 	pool, sl := s.ref.find(m)
 	lead := m.Leader(pool, sl)
@@ -199,9 +199,9 @@ func (c *checker) settle(ctx context.Context, s *suspect, m *placement.Map, gone
 	return nil
 }
 
-// lastByte returns the file offset just after the stripe's last nonzero byte. If there is no such byte beyond size,
-// the result is only known not to exceed size. Zeros are ignored because a truncation may leave some beyond the end
-// of a file.
+// lastByte returns the file offset just after the stripe's last nonzero byte. It stops searching at size, so a result
+// <= size means only that there is no data beyond size. Zeros are ignored because a truncation may leave some beyond
+// the end of a file.
 func (c *checker) lastByte(ctx context.Context, s *suspect, m *placement.Map, h *server.Holding, size int64) (end int64, err error) {
 	pool, sl := s.ref.find(m)
 	l := pool.Layout(0)

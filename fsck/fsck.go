@@ -20,9 +20,10 @@ type Config struct {
 	Meta      *session.Client
 	Transport transport.Transport
 	Arena     Arena
-	// TempDir gets temporary files of some 90 bytes for each file of the cluster. Default: the system's.
+	// TempDir is the directory for temporary files, which need about 90 bytes for each file in the cluster. Default:
+	// the system's temporary directory.
 	TempDir string
-	// Repair repairs what was found.
+	// Repair makes the check repair the damage that it finds.
 	Repair bool
 	// State is a file in which the check saves its progress, so that it can resume after an interruption. A finished
 	// check removes the file. Default: none.
@@ -38,7 +39,7 @@ type Config struct {
 // maxInMemory is the number of inodes that are checked in one batch. They take about 2 GB.
 const maxInMemory = 1 << 25
 
-// Arena is the memory for answers.
+// Arena provides the buffers for replies from targets.
 type Arena interface {
 	Get(ctx context.Context, n int) (transport.Buf, error)
 }
@@ -47,11 +48,12 @@ type Arena interface {
 type Stage string
 
 const (
-	// ReadingNames counts the bytes of the metadata.
+	// ReadingNames reports its progress in bytes of metadata.
 	ReadingNames Stage = "reading names"
-	// CheckingNames counts names.
+	// CheckingNames reports its progress in directory entries.
 	CheckingNames Stage = "checking names"
-	// CheckingData counts slots, once for each 32 million inodes, or 4 million with a state file.
+	// CheckingData reports its progress in slots. Each slot counts once for every batch of 32 million inodes, or of 4
+	// million with a state file.
 	CheckingData Stage = "checking data"
 )
 
@@ -60,7 +62,7 @@ type Result struct {
 	Inodes   int       `json:"inodes"`  // inodes checked
 	Stripes  int64     `json:"stripes"` // stripes checked
 	Findings []Finding `json:"findings"`
-	// More is how many findings there are beyond these.
+	// More is the number of further findings that Findings omits.
 	More int `json:"more"`
 	// Unchecked lists the targets that could not be checked completely.
 	Unchecked []Unchecked `json:"unchecked"`

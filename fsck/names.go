@@ -68,17 +68,17 @@ type names struct {
 	missing map[rfs.InodeID]*remains
 	// origins holds the original inode numbers of directories that were restored from the trash.
 	origins map[rfs.InodeID]rfs.InodeID
-	// packs have the bytes of several files (attr.Place).
+	// packs indexes the packs, each of which stores several small files (attr.Place).
 	packs map[rfs.InodeID]*pack
 	shared
 }
 
-// remains is what targets have of a file whose inode does not exist.
+// remains describes the data left on the targets by a file whose inode is missing.
 type remains struct {
 	mu     sync.Mutex
 	layout rfs.Layout // K is 0 if no target has the first stripe
 	size   int64
-	shared bool // extents or a sealed object have bytes of it
+	shared bool // some of the file's data is in extents or a sealed object
 }
 
 func (r *remains) add(pool *placement.Pool, slot rfs.SlotID, x stripe.Stripe, h *server.Holding) {
@@ -134,7 +134,7 @@ func (n *names) find(id rfs.InodeID) *inode {
 	return &part[at]
 }
 
-// parts splits the inode numbers from first on into ranges, each with the given number of existing inodes.
+// parts splits the inode numbers >= first into ranges, each with the given number of existing inodes.
 func (n *names) parts(first rfs.InodeID, inodes int) (parts []rfs.InodeRange) {
 	for i := n.below(first) + inodes; i < len(n.inodes.all); i += inodes {
 		end := n.inodes.all[i].id
@@ -150,10 +150,10 @@ func (n *names) below(id rfs.InodeID) int {
 	return i
 }
 
-// mayHaveShards reports whether a number without inode may have shards: a client may just have made a file with it, or
-// the file was removed lately.
+// mayHaveShards reports whether a number that has no inode may legitimately have shards. That is the case if a client
+// may just have created a file with this number, or if the file was removed recently.
 func (n *names) mayHaveShards(id rfs.InodeID) bool {
-	if last, ok := attr.LastOf(id); ok && n.mayHaveShards(last) { // its names are not reported yet
+	if last, ok := attr.LastOf(id); ok && n.mayHaveShards(last) { // a pack whose files are not reported yet
 		return true
 	}
 	i := sort.Search(len(n.unnamed), func(i int) bool { return n.unnamed[i].End > id })
@@ -206,7 +206,7 @@ func (c *checker) fill(ctx context.Context, n *names) error {
 	return err
 }
 
-// pairs returns functions that add the pairs of a backup to n.
+// pairs returns the callbacks that add a backup's key-value pairs to n.
 func (n *names) pairs() *state.Pairs {
 	return &state.Pairs{
 		Counters: func(next rfs.InodeID, inodes uint64) error { n.next, n.counted = next, inodes; return nil },
@@ -284,7 +284,7 @@ func (c *checker) checkNames(ctx context.Context) error {
 		}
 		x := n.find(e.Inode)
 		if dir == nil {
-			continue // its inodes have no name that can be reached
+			continue // an entry in a missing directory does not count as a name
 		}
 		dir.files++
 		if e.Type == attr.TypeDir {
@@ -323,7 +323,7 @@ func (x *inode) links() uint32 {
 	return max(x.names, 1)
 }
 
-// checkInode compares the numbers in an inode with the entries that were counted.
+// checkInode compares an inode's link count and entry count with the entries that were found.
 func (c *checker) checkInode(x *inode) {
 	switch links := x.links(); {
 	case x.names == 0 && x.nlink == 0 && x.has(isOpen):

@@ -9,15 +9,15 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// Packs have the bytes of many small files (attr.Place). What is wrong with a pack is reported for each of its files.
+// A pack stores the bytes of many small files (attr.Place). Damage to a pack is reported for each of its files.
 
 // A pack is checked like a file.
 type pack struct {
 	inode
-	first, last rfs.InodeID // all its files are between these
+	first, last rfs.InodeID // the lowest and the highest inode number of its files
 }
 
-// addPacked notes a file that has its bytes in a pack. The files come in the order of their numbers.
+// addPacked records a file whose bytes are in a pack. Files must be added in order of inode number.
 func (n *names) addPacked(x *inode) {
 	p := n.packs[x.pack]
 	if p == nil {
@@ -41,7 +41,7 @@ func (n *names) filesOf(id rfs.InodeID) iter.Seq[*inode] {
 	}
 }
 
-// isInUse reports whether one of the files of a pack still has its bytes there.
+// isInUse reports whether any of the pack's files is still stored in it.
 func (c *checker) isInUse(ctx context.Context, pack rfs.InodeID) (bool, error) {
 	for x := range c.names.filesOf(pack) {
 		if a, err := c.cfg.Meta.GetattrLazy(ctx, x.id); err == nil && a.Place.Pack == pack || err != nil && !errors.Is(err, rfs.ErrStale) {
@@ -51,7 +51,7 @@ func (c *checker) isInUse(ctx context.Context, pack rfs.InodeID) (bool, error) {
 	return false, nil
 }
 
-// findEmptyPacks finds packs of which no target has anything.
+// findEmptyPacks reports the files whose pack has no shard on any target.
 func (c *checker) findEmptyPacks(ctx context.Context) {
 	for id, pack := range c.names.packs {
 		if pack.has(isSeen) {

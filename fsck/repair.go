@@ -80,7 +80,7 @@ func (c *checker) repairInode(ctx context.Context, f *Finding) error {
 	return c.cfg.Meta.Repair(ctx, r)
 }
 
-// deleteShards deletes an object to which nothing refers. Numbers are never used again.
+// deleteShards deletes an unreferenced object. This is safe because object numbers are never reused.
 func (c *checker) deleteShards(ctx context.Context, f *Finding) error {
 	if _, owned, err := c.askOwner(ctx, f.Inode); owned || err != nil {
 		return fmt.Errorf("the file exists: its data is kept: %w", cmp.Or(err, rfs.ErrExist))

@@ -16,9 +16,9 @@ type Kind string
 const (
 	// NoInode is a name whose inode does not exist.
 	NoInode Kind = "no-inode"
-	// NoName is an inode that no directory has, and that is not open.
+	// NoName is an inode that has no directory entry and is not open.
 	NoName Kind = "no-name"
-	// WrongType is a name that has another type than its inode.
+	// WrongType is a directory entry whose file type differs from its inode's.
 	WrongType Kind = "wrong-type"
 	// WrongLinks is an inode whose link count is wrong.
 	WrongLinks Kind = "wrong-links"
@@ -28,19 +28,19 @@ const (
 	WrongCount Kind = "wrong-count"
 	// WrongSize is a file whose targets have bytes beyond its end.
 	WrongSize Kind = "wrong-size"
-	// Orphan is data on targets that no file or snapshot has.
+	// Orphan is data on targets that belongs to no file or snapshot.
 	Orphan Kind = "orphan"
 	// Degraded is a file with missing shards that can be rebuilt from the others.
 	Degraded Kind = "degraded"
-	// Lost is a file of which too few shards are left.
+	// Lost is a file with too few surviving shards to rebuild its data.
 	Lost Kind = "lost"
-	// NoData is a file of which no target has any data.
+	// NoData is a file whose data is missing from all targets.
 	NoData Kind = "no-data"
-	// WrongExtents is a file that counts the bytes in its extents wrongly.
+	// WrongExtents is a file whose count of shared bytes differs from the total length of its extents.
 	WrongExtents Kind = "wrong-extents"
-	// NoRecord is shared data whose references are not counted.
+	// NoRecord is shared data that has no reference count.
 	NoRecord Kind = "no-record"
-	// WrongReferences is shared data whose references are counted wrongly. It may have none.
+	// WrongReferences is shared data whose reference count is wrong. The true count may be zero.
 	WrongReferences Kind = "wrong-references"
 	// Unreachable is a directory that is gone while its files are still in the trash. Have is the sum of their sizes.
 	Unreachable Kind = "unreachable"
@@ -49,7 +49,7 @@ const (
 // A Finding is something wrong with one inode.
 type Finding struct {
 	Kind  Kind        `json:"kind"`
-	Path  string      `json:"path,omitempty"`  // missing if there is none, or if the file was removed since
+	Path  string      `json:"path,omitempty"`  // empty if the inode has no path, or was removed since
 	Inode rfs.InodeID `json:"inode,omitempty"` // for a file in a snapshot, the number includes the snapshot's tag
 	// Object is the number under which targets keep the data, if the finding is about one of several objects of a file.
 	Object rfs.InodeID `json:"object,omitempty"`
@@ -58,10 +58,10 @@ type Finding struct {
 	Offset  int64 `json:"offset"`
 	// Names is how many removed names are unreachable.
 	Names int `json:"names,omitempty"`
-	// Targets have the damaged data, or lack it.
+	// Targets lists the targets on which the data is damaged or missing.
 	Targets []rfs.TargetID `json:"targets,omitempty"`
-	Have    int64          `json:"have"` // the wrong number
-	Want    int64          `json:"want"` // the right one
+	Have    int64          `json:"have"` // the value that was found
+	Want    int64          `json:"want"` // the correct value
 	// Repaired is true if the damage is gone. If a repair was requested but failed, Problem gives the reason.
 	Repaired bool   `json:"repaired"`
 	Problem  string `json:"problem,omitempty"`
@@ -118,7 +118,7 @@ func stripes(n int) string {
 	return fmt.Sprintf("%d stripes", n)
 }
 
-// maxFindings is how many findings a check reports one by one.
+// maxFindings limits the findings that a check lists. Further ones are only counted.
 const maxFindings = 100_000
 
 // report collects findings, and merges those with the same kind, inode, object and directory entry.
@@ -168,7 +168,7 @@ func (f *Finding) merge(g *Finding) {
 	}
 }
 
-// Remedy says what --repair does about it, or what else helps.
+// Remedy says what --repair does about the finding, or what the admin can do instead.
 func (f *Finding) Remedy() string {
 	switch f.Kind {
 	case NoInode:

@@ -27,21 +27,21 @@ const savedVersion = 1
 // maxSaved limits the size of the state file. It is enough for maxFindings with long paths.
 const maxSaved = 256 << 20
 
-// saved is what the state file has, in JSON.
+// saved is the JSON content of the state file.
 type saved struct {
 	Version int         `json:"version"`
 	Cluster rfs.UUID    `json:"cluster"`
 	Repair  bool        `json:"repair"`
 	Next    rfs.InodeID `json:"next"` // the data of all inodes below it is checked
 	Stripes int64       `json:"stripes"`
-	// Findings are those of data. More and Unchecked are as in Result.
+	// Findings holds only the findings about data. More and Unchecked are as in Result.
 	Findings  []*Finding     `json:"findings"`
 	More      int            `json:"more"`
 	Unchecked []Unchecked    `json:"unchecked"`
 	Remains   []savedRemains `json:"remains"`
 }
 
-// savedRemains is what targets have of a file whose inode does not exist.
+// savedRemains is the saved form of a remains.
 type savedRemains struct {
 	Inode  rfs.InodeID `json:"inode"`
 	Layout rfs.Layout  `json:"layout"`
@@ -82,7 +82,7 @@ func (c *checker) load() error {
 	return nil
 }
 
-// resume takes over what the earlier check found in data. Files that were removed since are left out.
+// resume restores the interrupted check's findings about data, except those for files that have since been removed.
 func (c *checker) resume() {
 	s := &c.before
 	c.stripes.Store(s.Stripes)

@@ -15,8 +15,8 @@ import (
 	"rfs/raftmeta/state"
 )
 
-// Clones and snapshots share sealed objects (attr.Shared). What is wrong with a stripe of one is reported for each
-// file that has bytes there.
+// Clones and snapshots share sealed objects (attr.Shared). Damage to a stripe of such an object is reported for each
+// file that has bytes in that stripe.
 
 // shared is the metadata about objects that do not simply belong to the inode with the same number.
 type shared struct {
@@ -136,7 +136,7 @@ func (s *shared) seeShared(object rfs.InodeID) bool {
 	return len(all) > 0 || len(s.recordOf(object)) > 0
 }
 
-// checkExtents compares the extents of each file with the bytes that its inode counts.
+// checkExtents compares the total length of each file's extents with the count in its inode.
 func (c *checker) checkExtents() {
 	n := c.names
 	for file, all := range runs(n.sums.all, (*sum).key) {
@@ -154,7 +154,7 @@ func (c *checker) checkExtents() {
 	}
 }
 
-// checkReferences compares the records of objects with the references to them.
+// checkReferences compares the recorded reference counts of objects with the actual references.
 func (c *checker) checkReferences() {
 	n := c.names
 	for object, record := range runs(n.counts.all, (*count).key) {
@@ -182,7 +182,7 @@ func (c *checker) checkReferences() {
 	}
 }
 
-// countReferences counts the references to an object as its record should.
+// countReferences returns the reference counts, by account, that the object's record should contain.
 func (n *names) countReferences(object rfs.InodeID) map[rfs.InodeID]int64 {
 	refs := map[rfs.InodeID]int64{}
 	if x := n.find(object); x != nil && !x.has(isMoved) {
@@ -245,7 +245,7 @@ func (c *checker) findEmptyObjects(ctx context.Context, part rfs.InodeRange) {
 	}
 }
 
-// isUnchanged reports whether a file surely still needs the bytes of a reference.
+// isUnchanged reports whether the file of r is known to still need the referenced bytes.
 func (c *checker) isUnchanged(ctx context.Context, r *reference) bool {
 	if !r.isOwner() {
 		is, _ := c.stillRefers(ctx, r)

@@ -26,7 +26,7 @@ const (
 	lookers = 8
 	// answerBytes is the size of the buffer for a target's answer.
 	answerBytes = 128 << 10
-	// answerTime bounds a request to a target. A repair may take longer.
+	// answerTime is the timeout of a request to a target, and repairTime that of a repair.
 	answerTime, repairTime = 5 * time.Second, 20 * time.Second
 	// silence is how long the check waits for a target that does not answer. It is longer than the metadata service
 	// takes to declare the target down.
@@ -76,7 +76,7 @@ func (c *checker) checkData(ctx context.Context) error {
 	return nil
 }
 
-// checkPart compares the lists of all slots with the inodes of a part, and looks at suspects again.
+// checkPart checks all slots for one range of inodes, and then rechecks the suspects.
 func (c *checker) checkPart(ctx context.Context, refs []slotRef, part rfs.InodeRange, workers int, progress func(slots int64)) {
 	suspects := make(chan *suspect, 1<<12)
 	var looking sync.WaitGroup
@@ -119,14 +119,14 @@ func (c *checker) checkSlot(ctx context.Context, ref slotRef, part rfs.InodeRang
 }
 
 // tryAgain reports whether to retry work on a slot that ended with err. If so, it first pauses and fetches the map.
-// It gives up on the slot if too much time has passed since heard, the last answer of its members.
+// heard is when the slot's members last answered; if that is too long ago, it gives up on the slot.
 func (c *checker) tryAgain(ctx context.Context, ref slotRef, heard time.Time, err error) bool {
 	if err == nil {
 		return false
 	}
 	if time.Since(heard) <= silence {
 		pause.For(ctx, 200*time.Millisecond)
-		_ = c.refresh(ctx) // the next round says if that failed, too
+		_ = c.refresh(ctx) // on failure, the retry uses the old map
 		return true
 	}
 	_, sl := ref.find(c.newest())
@@ -214,8 +214,8 @@ type part struct {
 	id     stripe.ID
 }
 
-// damageOf returns the parts that members lack, and the newest version that is complete but of which too few parts
-// are left. It leaves out slots in which not all positions can be read: their members will be compared, or rebuilt.
+// damageOf returns the parts that members lack, and the oldest version that is stuck because too few of its shards are
+// left. It skips slots with an unreadable position, because their members will be resynced or rebuilt anyway.
 func damageOf(h *server.Holding) (gone []part, stuck stripe.ID) {
 	var readable rfs.ShardSet
 	for _, m := range h.View.Members {
@@ -243,8 +243,8 @@ func isComplete(h *server.Holding, id stripe.ID) bool {
 	return slices.ContainsFunc(slices.Concat(h.Held...), func(v stripe.Version) bool { return v.ID == id && v.State == wire.Complete })
 }
 
-// endOf returns the offset in the file behind the last byte that the data shards have of a stripe. Bytes that were
-// zeroed at the end do not count, unless the stripe was folded since.
+// endOf returns the file offset at which the stripe's data ends, according to its data shards. Bytes that were zeroed
+// at the end do not count, unless the stripe was folded since.
 func endOf(pool *placement.Pool, x stripe.Stripe, h *server.Holding) (end int64) {
 	l := pool.Layout(0)
 	for i, m := range h.View.Members {
@@ -258,7 +258,7 @@ func endOf(pool *placement.Pool, x stripe.Stripe, h *server.Holding) (end int64)
 	return end
 }
 
-// shardEnd returns the length of a data shard, from its versions in their order.
+// shardEnd computes the length of a data shard from its versions, which must be sorted oldest first.
 func shardEnd(vs []stripe.Version, pos uint8) (end uint32) {
 	for i := range vs {
 		if vs[i].Kind == wire.Full {

@@ -9,10 +9,11 @@ import (
 	"rfs/raftmeta/state"
 )
 
-// A removed name stays in its directory as a ghost. No path leads to it once that directory is gone for good, which
-// happens in clusters below version 7. Its file then takes space that nobody can restore or free.
+// A removed name stays in its directory as a ghost. In clusters below version 7 that directory can be deleted
+// permanently, which makes the ghost unreachable. The ghost's file then occupies space, but can be neither restored
+// nor freed.
 
-// checkGhosts finds the directories that are gone and have ghosts. It also marks the inodes that ghosts name.
+// checkGhosts reports deleted directories that still have ghosts. It also marks the inodes that ghosts refer to.
 func (c *checker) checkGhosts() {
 	n := c.names
 	restored := map[rfs.InodeID]bool{}

@@ -1,11 +1,11 @@
-// Package ondemand runs a cluster on the nodes of a job, for as long as the job.
+// Package ondemand runs a cluster on the nodes of a job, for the lifetime of that job.
 //
 //	rfs ondemand start --background--> keeper --srun, or one command a node--> member, on each node:
 //	                                     |                                        a daemon (package node)
 //	                                state directory <--- rfs ondemand stop        a mount of the job's space
 //
-// The keeper runs where the cluster was started. Its state directory has the cluster's settings, its key, and a lock
-// that is held while it lives. The members end when their keeper does.
+// The keeper runs on the host where the cluster was started. Its state directory contains the cluster's settings, the
+// cluster's key, and a lock that the keeper holds while it runs. The members exit when the keeper does.
 package ondemand
 
 import (
@@ -23,7 +23,7 @@ import (
 
 const prefix = "rfs-ondemand-"
 
-// A Cluster is what `rfs ondemand start` was asked for.
+// A Cluster holds the settings that were given to `rfs ondemand start`.
 type Cluster struct {
 	Name     string   `json:"name"`
 	Nodes    []string `json:"nodes"`
@@ -34,7 +34,7 @@ type Cluster struct {
 	Launch   string   `json:"launch"`
 }
 
-// nodeDir returns the directory of a node's data. Nodes that share a machine, as in a test, have one each.
+// nodeDir returns a node's data directory. It is different for each node, because in tests nodes share a machine.
 func (s *Cluster) nodeDir(node string) string {
 	return filepath.Join(s.Dir, prefix+s.Name+"."+node)
 }
@@ -42,13 +42,14 @@ func (s *Cluster) nodeDir(node string) string {
 // MountOn returns the mount point on a node.
 func (s *Cluster) MountOn(node string) string { return strings.ReplaceAll(s.Mount, "{node}", node) }
 
-// replicas returns how many nodes have a metadata replica, so that the cluster outlasts the loss of m nodes.
+// replicas returns the number of metadata replicas: 2m+1, to survive the loss of m nodes, or else the largest odd
+// number that the nodes allow.
 func (s *Cluster) replicas(m int) int {
 	n := min(2*m+1, len(s.Nodes))
 	return n - 1 + n%2
 }
 
-// Read returns the cluster of a state directory.
+// Read reads a cluster's settings from its state directory.
 func Read(state string) (s Cluster, err error) {
 	b, err := os.ReadFile(filepath.Join(state, "spec.json"))
 	if err == nil {
@@ -71,7 +72,7 @@ func SchemeFor(n int) string {
 	return "replica:2"
 }
 
-// StateDir returns the directory on this host that belongs to this user's cluster of a name.
+// StateDir returns the local state directory of the current user's cluster with the given name.
 func StateDir(name string) (string, error) {
 	base := filepath.Join(os.TempDir(), prefix+strconv.Itoa(os.Getuid()))
 	if err := os.Mkdir(base, 0o700); err != nil && !errors.Is(err, os.ErrExist) {
@@ -126,14 +127,14 @@ func (s *Cluster) Start(state string, keep func() error) error {
 	return nil
 }
 
-// Stop ends the keeper, and returns when it has ended. down names the nodes that were down, and may still have data.
+// Stop signals the keeper and waits for it to exit. down lists the nodes that were down, and may still hold data.
 func Stop(ctx context.Context, state string) (down string, err error) {
 	b, err := os.ReadFile(filepath.Join(state, "lock"))
 	if err != nil {
 		return "", err
 	}
 	pid, err := strconv.Atoi(strings.TrimSpace(string(b)))
-	if err != nil { // it has just been started
+	if err != nil { // the keeper has not written its PID yet
 		return "", fmt.Errorf("the cluster %s is starting: try again", filepath.Base(state))
 	}
 	if err := syscall.Kill(pid, syscall.SIGTERM); err != nil && !errors.Is(err, syscall.ESRCH) {

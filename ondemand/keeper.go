@@ -20,13 +20,13 @@ import (
 )
 
 const (
-	startTime = time.Minute      // timeout of each step of the start
-	endTime   = 30 * time.Second // longest time until all nodes have ended
-	clearTime = 10 * time.Second // longest time until the nodes that were down have removed their data
+	startTime = time.Minute      // timeout for each step of the startup
+	endTime   = 30 * time.Second // timeout for all members to exit
+	clearTime = 10 * time.Second // timeout for removing the data on nodes that were down
 )
 
-// A keeper starts the members of a cluster on demand. They end when it is told to stop, or when it dies. It runs on
-// the machine where `rfs ondemand start` ran.
+// A keeper starts the members of an on-demand cluster. The members exit when the keeper is stopped or dies. The keeper
+// runs on the machine where `rfs ondemand start` ran.
 type keeper struct {
 	Cluster
 	state   string
@@ -60,11 +60,11 @@ func Keep(ctx context.Context, state string, ready func()) error {
 			alive = false
 		case <-k.agents.Exited():
 			alive = false
-		case <-k.replies: // of a node that has ended
+		case <-k.replies: // discard the final reply of a member that has exited
 		}
 	}
 	err = k.end()
-	if err != nil { // Stop returns it
+	if err != nil { // save the error for Stop to return
 		_ = os.WriteFile(filepath.Join(state, "problems"), []byte(err.Error()), 0o600)
 	}
 	return err
@@ -90,7 +90,7 @@ func (k *keeper) launch(ctx context.Context) error {
 	return err
 }
 
-// start makes a cluster of the nodes, with a pool and a space for the job, and mounts that on all nodes.
+// start forms a cluster from the nodes, creates a pool and the job's space, and mounts that space on all nodes.
 func (k *keeper) start(ctx context.Context) error {
 	scheme, err := placement.ParseScheme(k.Scheme)
 	if err != nil {
@@ -200,8 +200,8 @@ func (k *keeper) noAnswer(nodes []string, until string) error {
 	return fmt.Errorf("no answer from %s until %s%s: %w", strings.Join(nodes[:min(len(nodes), 10)], ", "), until, said, rfs.ErrUnavailable)
 }
 
-// end stops all members, and returns what they could not clean up. It lists the nodes that may still have data in the
-// file "down".
+// end stops all members, and returns their cleanup errors. It writes the names of the nodes that may still hold data
+// to the file "down".
 func (k *keeper) end() error {
 	down, err := k.endNodes()
 	if k.cluster == nil { // the start has failed

@@ -28,14 +28,14 @@ type member struct {
 	spec    Cluster
 	dir     string
 	lock    *os.File // held while this process lives
-	address string   // at which the daemon serves
+	address string   // the daemon's address
 	daemon  *node.Daemon
 	mount   *mount.Server
 	made    bool // the member has created the mount point
 }
 
-// Serve runs the member on the named node. It carries out the keeper's orders until in or ctx ends, and then removes
-// its mount and its data.
+// Serve runs the member on the named node. It carries out the keeper's orders until its input is closed or ctx ends,
+// and then removes its mount and its data.
 func Serve(ctx context.Context, name string, in io.Reader, out io.Writer, log *slog.Logger) (err error) {
 	n := &member{name: name, log: log}
 	answer := func(r reply, err error) error {
@@ -115,7 +115,7 @@ func (n *member) prepare(o *order) (address string, err error) {
 	if err := os.WriteFile(n.keyFile(), []byte(o.Key), 0o600); err != nil {
 		return "", err
 	}
-	l, err := net.Listen("tcp", ":0") // for a free port
+	l, err := net.Listen("tcp", ":0") // only to find a free port
 	if err != nil {
 		return "", err
 	}
@@ -124,8 +124,8 @@ func (n *member) prepare(o *order) (address string, err error) {
 	return n.address, nil
 }
 
-// clear removes the data that killed members have left in dir. It returns dir with a lock, which keeps other members
-// on this machine from clearing it until the caller closes it.
+// clear removes the data that killed members have left in dir. It returns the directory open and locked, so that other
+// members on this machine cannot clear it until the caller closes the file.
 func (n *member) clear(dir string) (*os.File, error) {
 	f, err := os.Open(dir)
 	if err != nil {
@@ -141,7 +141,8 @@ func (n *member) clear(dir string) (*os.File, error) {
 
 func (n *member) keyFile() string { return filepath.Join(n.dir, "cluster.key") }
 
-// ownAddress returns an address at which other nodes reach this one: that of its name, or else of any interface.
+// ownAddress returns an IP address at which other nodes can reach this one. It prefers a local address that the node's
+// name or the host name resolves to, and falls back to the address of any interface.
 func ownAddress(name string) string {
 	own, _ := net.InterfaceAddrs()
 	var ips []net.IP
@@ -165,7 +166,7 @@ func ownAddress(name string) string {
 	return "127.0.0.1"
 }
 
-// serve starts the daemon. The nodes that meta names have a metadata replica, too.
+// serve starts the daemon. If the node's address is listed in meta, the daemon also runs a metadata replica.
 func (n *member) serve(ctx context.Context, meta []string) error {
 	c := config.DefaultDaemon()
 	c.Cluster = config.Cluster{KeyFile: n.keyFile(), Meta: meta}
@@ -176,7 +177,7 @@ func (n *member) serve(ctx context.Context, meta []string) error {
 		c.Node.Roles = append(c.Node.Roles, config.RoleMeta)
 	}
 	c.Meta.Dir, c.HTTP.Listen = filepath.Join(n.dir, "meta"), ""
-	c.Node.Cache = config.Size{Bytes: 16 << 20} // the node's memory is the job's
+	c.Node.Cache = config.Size{Bytes: 16 << 20} // small, to leave the node's memory to the job
 	target := config.Target{Dir: filepath.Join(n.dir, "target"), Capacity: config.Size{Bytes: n.spec.Capacity}, Timeout: config.Seconds(20)}
 	if target.Capacity.Bytes == 0 {
 		u, err := vfs.OS.Usage(n.dir)
@@ -190,7 +191,7 @@ func (n *member) serve(ctx context.Context, meta []string) error {
 		return err
 	}
 	user := config.DefaultClient()
-	user.Meta, user.KeyFile, user.Transport.ArenaGrows = meta, n.keyFile(), false // the job has counted its memory
+	user.Meta, user.KeyFile, user.Transport.ArenaGrows = meta, n.keyFile(), false // the job's memory budget is fixed
 	if _, err := config.WriteClient(n.dir, user); err != nil {
 		return err
 	}
@@ -252,7 +253,8 @@ func (n *member) end() (err error) {
 	return errors.Join(err, left)
 }
 
-// lockDir locks a directory for as long as this process lives. The file "lock" has the process's number.
+// lockDir locks a directory until the returned file is closed or the process exits. It writes the PID to the file
+// "lock".
 func lockDir(dir string) (*os.File, error) {
 	f, err := os.OpenFile(filepath.Join(dir, "lock"), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
@@ -268,10 +270,11 @@ func lockDir(dir string) (*os.File, error) {
 	return f, err
 }
 
-// A mountNote is in the file "mount" of a node's directory, for clearLeftovers.
+// A mountNote records a member's mount point for clearLeftovers. It is stored in the file "mount" in the node's
+// directory.
 type mountNote struct {
 	Point string
-	Made  bool // by the node
+	Made  bool // the member created the mount point
 }
 
 // clearLeftovers removes the directories and mounts of members that were killed or lost power.
@@ -280,7 +283,7 @@ func clearLeftovers(dir string, log *slog.Logger) {
 	for _, d := range left {
 		lock, err := lockDir(d)
 		if err != nil {
-			continue // it lives, or belongs to another user
+			continue // the member is still running, or belongs to another user
 		}
 		var m mountNote
 		if b, err := os.ReadFile(filepath.Join(d, "mount")); err == nil && json.Unmarshal(b, &m) == nil {

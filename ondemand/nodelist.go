@@ -10,17 +10,18 @@ import (
 	"rfs/internal/base/textfile"
 )
 
-// maxNodes limits how many nodes a list may name. A slip like n[1-10000000] is an error, not gigabytes of names.
+// maxNodes limits the length of a node list, so that a typo like n[1-10000000] fails instead of expanding to millions
+// of names.
 const maxNodes = 1 << 16
 
-// maxNodeFile limits the bytes of a file with names.
+// maxNodeFile limits the size of a host file, in bytes.
 const maxNodeFile = 16 << 20
 
-// remarks matches the comments of a file with names, and settings like the "slots=4" of MPI's host files.
+// remarks matches the comments in a host file, and settings like MPI's "slots=4".
 var remarks = regexp.MustCompile(`#.*|[ \t][\w-]+=\S*`)
 
-// ParseNodes returns the names in a list of nodes, each once. The list is written as Slurm does, like
-// "n[01-03,07],gpu1", or is the path of a file with a name on each line, which may repeat as in PBS_NODEFILE.
+// ParseNodes returns the distinct names in a list of nodes. s is either a list in Slurm's syntax, like
+// "n[01-03,07],gpu1", or the path of a file with one name per line. Names may repeat, as they do in PBS_NODEFILE.
 func ParseNodes(s string) (names []string, err error) {
 	if strings.Contains(s, "/") {
 		b, err := textfile.Read(s, maxNodeFile)
@@ -54,7 +55,7 @@ func ParseNodes(s string) (names []string, err error) {
 	}), nil
 }
 
-// expandNodes appends all names that a word with any number of ranges stands for.
+// expandNodes expands all bracketed ranges in word, and appends the resulting names.
 func expandNodes(names []string, word string) ([]string, error) {
 	before, rest, ranged := strings.Cut(word, "[")
 	if !ranged {

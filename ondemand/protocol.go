@@ -14,15 +14,15 @@ package ondemand
 // A node also ends at SIGTERM, or when its keeper dies.
 type order struct {
 	Do   string   `json:"do"`
-	Spec *Cluster `json:"spec,omitempty"` // of prepare and clear
-	Key  string   `json:"key,omitempty"`  // text of the cluster's key file, of prepare
-	Meta []string `json:"meta,omitempty"` // metadata replicas, of serve
+	Spec *Cluster `json:"spec,omitempty"` // for prepare and clear
+	Key  string   `json:"key,omitempty"`  // for prepare: the contents of the cluster's key file
+	Meta []string `json:"meta,omitempty"` // for serve: the addresses of the metadata replicas
 }
 
 // A reply says that a node has done what it was told, or why not.
 type reply struct {
 	Node    string `json:"node"`
 	Done    string `json:"done"`
-	Address string `json:"address,omitempty"` // of prepare
+	Address string `json:"address,omitempty"` // in reply to prepare: the daemon's address
 	Err     string `json:"err,omitempty"`
 }
