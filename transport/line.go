@@ -14,7 +14,7 @@ import (
 // them first needs it, and again when it has ended for good or the peer's address changed.
 // The zero value is ready. Its methods may be called from any goroutine.
 type Line struct {
-	now atomic.Pointer[dialled] // nil: none; changed with mu held
+	now atomic.Pointer[dialled] // the current connection, or nil; changed with mu held
 
 	mu      sync.Mutex
 	dialing chan struct{} // closed when the dial under way ends; nil: there is none

@@ -39,9 +39,9 @@ const (
 	MaxPayload = 4 << 20
 )
 
-// A Buf is memory of the process's arena, which an RDMA device can reach. Retain and
-// Release count its owners. The transport is one of them for as long as a peer may
-// touch the memory. Bytes has the length that was requested from the arena.
+// A Buf is memory in the process's arena, which an RDMA device can access. Retain and Release maintain its reference
+// count. The transport counts as an owner for as long as a peer may access the memory. Bytes returns a slice of the
+// length that was requested from the arena.
 type Buf interface {
 	Bytes() []byte
 	Retain()
@@ -102,12 +102,12 @@ type Handler interface {
 	ServeRPC(ctx context.Context, r Request)
 }
 
-// HandlerFunc is a function as a Handler.
+// HandlerFunc adapts a function to the Handler interface.
 type HandlerFunc func(ctx context.Context, r Request)
 
 func (f HandlerFunc) ServeRPC(ctx context.Context, r Request) { f(ctx, r) }
 
-// Request is one call, for its Handler. It is valid until Reply returns.
+// Request is a call as its Handler sees it. It is valid until Reply returns.
 type Request interface {
 	Op() wire.Op
 	// Header is valid until Reply.
@@ -117,8 +117,8 @@ type Request interface {
 	CapLen() int
 	// Peer describes the client.
 	Peer() Peer
-	// Pull copies n bytes from offset off of the client's src into dst, from its
-	// start. It fails when the client cancelled or is gone. Then dst may have any bytes.
+	// Pull copies n bytes from offset off of the client's src to the start of dst. It fails if the client has
+	// cancelled or is gone, and the contents of dst are then undefined.
 	Pull(ctx context.Context, dst Buf, off, n int) error
 	// Reply sends the reply, and pushes the first n bytes of push (nil: none) into the
 	// client's dst. It copies hdr. push may be released when Reply returns.
@@ -129,9 +129,9 @@ type Request interface {
 type Peer struct {
 	// Node is the peer's process as it named itself in its HELLO.
 	Node    string
-	Role    rfs.KeyRole // of its cluster key; "" allows everything
+	Role    rfs.KeyRole // role of the peer's cluster key; "" allows everything
 	Session uint32      // rfs.SessionID of a client, 0 for a daemon
-	Addr    string      // for messages
+	Addr    string      // for logs and errors
 	Carrier string      // "tcp", "unix", "rdma", ...
 }
 

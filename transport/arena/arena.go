@@ -80,7 +80,7 @@ type block struct {
 	chunk *chunk
 	mem   []byte
 	class int
-	at    int   // its index in Arena.partial, while it is there
+	at    int   // index in Arena.partial, while the block is listed there
 	bufs  []buf // one for each buffer of the class; kept while the block is empty
 	free  []uint16
 	cuts  [classes][]buf // cached bufs for each class that the block has been cut into
@@ -243,7 +243,7 @@ func (a *Arena) takeEmpty(class int) *block {
 	return blk
 }
 
-// reclaim makes the memory of x free and serves waiters. a.mu is held.
+// reclaim frees the memory of x and serves waiters. a.mu is held.
 func (a *Arena) reclaim(x *buf) {
 	blk, size := x.blk, int64(len(x.mem))
 	x.budget.used -= size
@@ -266,7 +266,7 @@ func (a *Arena) push(blk *block) {
 	a.partial[blk.class] = append(a.partial[blk.class], blk)
 }
 
-// drop takes a block out of partial, and the last one takes its place. a.mu is held.
+// drop removes a block from a.partial, and moves the last block of the list into its place. a.mu is held.
 func (a *Arena) drop(blk *block) {
 	all := a.partial[blk.class]
 	last := all[len(all)-1]
@@ -329,7 +329,7 @@ func (x *buf) Retain() {
 	}
 }
 
-// Release drops an owner. When the last one is gone the memory is free.
+// Release drops a reference. The last Release frees the memory.
 func (x *buf) Release() {
 	switch refs := x.refs.Add(-1); {
 	case refs > 0:

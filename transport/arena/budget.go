@@ -127,7 +127,7 @@ func toBuf(x *buf, err error) (transport.Buf, error) {
 	return x, nil
 }
 
-// check refuses what the budget can never give. a.mu is held.
+// check rejects a size that the budget could never satisfy. a.mu is held.
 func (b *Budget) check(n int) error {
 	if _, size := classOf(n); n < 0 || n > MaxClass || int64(size) > b.limit {
 		return fmt.Errorf("%w: %d bytes of at most %d", ErrTooBig, n, min(MaxClass, b.limit))
@@ -217,8 +217,8 @@ func (a *Arena) serveWaiters() {
 	}
 }
 
-// allowedOne returns the first waiter that may use the budget's spare now, if that has memory, and the waiter before
-// it. a.mu is held.
+// allowedOne returns the first waiter that may use the spare budget now, and its predecessor in the queue. It returns
+// nil if the spare budget is exhausted. a.mu is held.
 func (b *Budget) allowedOne() (prev, w *waiter) {
 	if b.spare == nil || b.spare.used >= b.spare.limit {
 		return nil, nil

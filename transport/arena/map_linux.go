@@ -27,8 +27,8 @@ func mapMemory(n int, huge, hurry bool) (mem []byte, isHuge bool, err error) {
 	}()
 	const prot, flags = unix.PROT_READ | unix.PROT_WRITE, unix.MAP_PRIVATE | unix.MAP_ANONYMOUS
 	if huge {
-		// A container may have no share of the reserved pages: then mmap succeeds, and the first touch of a missing
-		// page would end the process.
+		// A container may not be allowed to use the reserved pages. mmap still succeeds then, but the first access to
+		// a missing page would kill the process.
 		if mem, err = unix.Mmap(-1, 0, n, prot, flags|unix.MAP_HUGETLB|unix.MAP_HUGE_2MB|unix.MAP_POPULATE); err == nil {
 			if isResident(mem) {
 				return mem, true, nil
@@ -51,12 +51,12 @@ func mapMemory(n int, huge, hurry bool) (mem []byte, isHuge bool, err error) {
 	}
 	isHuge = unix.Madvise(mem, advice) == nil && huge
 	if hurry && isHuge {
-		if mem[0] = 0; isResident(mem[:hugePage]) { // the system does give huge pages
+		if mem[0] = 0; isResident(mem[:hugePage]) { // one fault mapped 2 MiB, so the kernel does use huge pages
 			return mem, true, nil
 		}
 	}
 	if err := unix.Madvise(mem, unix.MADV_POPULATE_WRITE); err == unix.EINVAL {
-		for i := 0; i < n; i += 4096 { // a kernel before 5.14
+		for i := 0; i < n; i += 4096 { // kernels before 5.14 lack MADV_POPULATE_WRITE
 			mem[i] = 0
 		}
 	} else if err != nil {
@@ -66,7 +66,7 @@ func mapMemory(n int, huge, hurry bool) (mem []byte, isHuge bool, err error) {
 	return mem, isHuge, nil
 }
 
-// isResident reports whether all pages of mem are there, so that no touch of them can fail.
+// isResident reports whether all pages of mem are resident, so that no access to them can fail.
 func isResident(mem []byte) bool {
 	pages := make([]byte, (len(mem)+os.Getpagesize()-1)/os.Getpagesize())
 	_, _, errno := unix.Syscall(unix.SYS_MINCORE, uintptr(unsafe.Pointer(unsafe.SliceData(mem))), uintptr(len(mem)), uintptr(unsafe.Pointer(unsafe.SliceData(pages))))

@@ -42,7 +42,7 @@ func testHeaders(e *env) {
 	}
 }
 
-// The server takes src in pieces: out of order, twice, several at once.
+// The server can pull src in pieces: out of order, repeatedly and concurrently.
 func testPullInPieces(e *env) {
 	const size, piece = 1 << 20, 64 << 10
 	c := e.pair(e.withBuf(size, func(ctx context.Context, r transport.Request, whole transport.Buf) {
@@ -208,7 +208,7 @@ func testWriters64(e *env) {
 	})
 }
 
-// part is the start of a Buf.
+// part is the first n bytes of a Buf.
 type part struct {
 	transport.Buf
 	n int
@@ -338,7 +338,7 @@ func testLatePush(e *env) {
 	c := e.pair(onOther(func(ctx context.Context, r transport.Request) {
 		b := e.filled(1<<20, 66)
 		close(running)
-		<-release // whatever ctx says
+		<-release // deliberately ignores ctx
 		_ = r.Reply(wire.StatusOK, nil, b, 1<<20)
 		close(pushed)
 	}), oneLink)
@@ -379,7 +379,7 @@ func testMessageCredits(e *env) {
 		wg.Go(func() { e.want("a call that waits for credits", wire.StatusOK, c, opEcho, nil) })
 	}
 	e.until("the credits are used up", func() bool { return now.Load() == credits })
-	// A call that ends while it waits for credits says so, and uses none.
+	// While the credits are used up, a cancelled call returns its context's error and uses no credit.
 	ctx, cancel := context.WithCancel(e.ctx)
 	cancel()
 	if _, err := c.Call(ctx, opEcho, nil, nil, nil); !errors.Is(err, context.Canceled) {

@@ -85,7 +85,7 @@ func testServerRestarts(e *env) {
 	running, release := make(chan struct{}), make(chan struct{})
 	first := e.serveOn(e.transport(), l, addr, func(ctx context.Context, r transport.Request) {
 		close(running)
-		<-release // by then no reply can be sent
+		<-release // released while the server is stopping
 		_ = r.Reply(wire.StatusOK, nil, nil, 0)
 	})
 	c := e.dial(e.transport(), addr)
@@ -112,7 +112,7 @@ func testServerRestarts(e *env) {
 	for {
 		r, err := c.Call(ctx, opEcho, nil, nil, nil)
 		if errors.Is(err, transport.ErrBroken) && ctx.Err() == nil {
-			continue // it was sent over the old link, before the client saw that this ended
+			continue // sent over the old link, before the client noticed that it was closed
 		}
 		if err != nil || r.Status != wire.StatusOK {
 			e.Errorf("a new call: %+v, %v", r, err)
@@ -199,7 +199,7 @@ func (e *env) goaway(nc net.Conn) (g wire.Goaway) {
 func testWrongVersion(e *env) {
 	s := e.serve(e.transport(), ok)
 	hello := wire.Hello{Major: 9, Minor: 3, Cluster: Cluster, Name: "from the future"}
-	for _, version := range []uint8{9, wire.Major} { // by the frame's header, by the HELLO
+	for _, version := range []uint8{9, wire.Major} { // detected in the frame header, then in the HELLO
 		nc := e.raw(s.addr, frame(wire.FrameHeader{Version: version, Type: wire.TypeHello}, hello.Append(nil)))
 		g := e.goaway(nc)
 		if g.Reason != wire.ReasonVersion || !strings.Contains(g.Text, "version 1") || !strings.Contains(g.Text, "version 9") {
@@ -228,8 +228,8 @@ func testWrongVersion(e *env) {
 	}
 }
 
-// To malformed bytes before authentication the server sends at most one GOAWAY. Then it
-// closes the connection. Other connections are not affected.
+// The server answers malformed bytes before authentication with at most one GOAWAY, and closes the connection. Other
+// connections are not affected.
 func testGarbage(e *env) {
 	s := e.serve(e.transport(), e.echo)
 	c := e.dial(e.transport(), s.addr)

@@ -139,7 +139,7 @@ func testLostPush(e *env) {
 	}
 }
 
-// Under cuts at random moments each write is applied exactly once.
+// Each write is applied exactly once, even if links are cut at random moments.
 func testAppliedOnce(e *env) {
 	load := OnceEach{Mem: e.Mem}
 	c, p := e.throughProxy(load.Serve)
@@ -158,7 +158,7 @@ func testAppliedOnce(e *env) {
 	load.Run(e.ctx, e, c)
 }
 
-// Bits that flip on the link break it; they are never taken for data.
+// A flipped bit breaks the link. Corrupted bytes are never delivered as data.
 func testBitFlips(e *env) {
 	const n = 50_000
 	c, p := e.throughProxy(e.echo)
@@ -199,8 +199,8 @@ func testSlowLink(e *env) {
 	}
 }
 
-// A peer that stops reading and writing, like a stopped process, does not hold a call beyond
-// its deadline. When the peer goes on, the bytes that it sends do not reach the call's memory.
+// A peer that stops reading and writing, like a stopped process, does not delay a call beyond its deadline. When the
+// peer resumes, the bytes that it sends do not reach the call's memory.
 func testStalledPeer(e *env) {
 	running, release := make(chan struct{}), make(chan struct{})
 	c, p := e.throughProxy(onOther(func(_ context.Context, r transport.Request) {
@@ -244,7 +244,7 @@ func testSilentPeer(e *env) {
 	hole := make(chan struct{})
 	go func() {
 		<-running
-		// The present streams are silent for ever; later ones work.
+		// The existing streams go silent for good, but new ones work.
 		p.silence(hole)
 		close(release)
 	}()

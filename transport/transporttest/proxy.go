@@ -20,7 +20,7 @@ type Proxy struct {
 	mu     sync.Mutex
 	piece  int // the longest piece forwarded at once
 	filter Filter
-	conns  map[net.Conn]<-chan struct{} // each with a channel that it waits for before it forwards, or nil
+	conns  map[net.Conn]<-chan struct{} // value: the channel passed to silence, or nil if the stream is not silenced
 	closed bool
 }
 
@@ -53,7 +53,7 @@ func (p *Proxy) Set(f Filter) {
 	p.filter = f
 }
 
-// Shred cuts further streams into pieces of at most n bytes.
+// Shred makes streams that are opened from now on forward at most n bytes at a time.
 func (p *Proxy) Shred(n int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -69,7 +69,7 @@ func (p *Proxy) Cut() {
 	}
 }
 
-// silence makes the present streams forward nothing until ch is closed. They stay open.
+// silence makes the existing streams stop forwarding. They stay open until ch is closed.
 func (p *Proxy) silence(ch <-chan struct{}) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

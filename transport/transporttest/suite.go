@@ -37,7 +37,7 @@ type Options struct {
 	Session    rfs.SessionID
 	MapEpoch   rfs.Epoch
 	OnMapEpoch func(rfs.Epoch)
-	Links      int   // of a connection, if the implementation has several
+	Links      int   // links per connection, if the implementation has several
 	Messages   int   // message credits that a server grants a client
 	Bytes      int64 // byte credits
 	CancelWait time.Duration
@@ -52,7 +52,7 @@ type Fixture struct {
 	New    func(t testing.TB, o Options) transport.Transport
 	Listen func(t testing.TB) (net.Listener, transport.Addr)
 	Mem    transport.Allocator
-	// Stream says that links are streams of bytes to Addr, so that a Proxy can stand between.
+	// Stream says that links are byte streams to Addr, so that a Proxy can be put between the ends.
 	Stream bool
 }
 
@@ -138,7 +138,7 @@ func Run(t *testing.T, make func(t *testing.T) Fixture) {
 type env struct {
 	*testing.T
 	Fixture
-	ctx context.Context // ends after any healthy test
+	ctx context.Context // has a timeout that no passing test reaches
 }
 
 // transport makes a transport of the suite's cluster.
@@ -233,7 +233,7 @@ func (e *env) get(n int) transport.Buf {
 	return b
 }
 
-// filled is like get, and fills the memory with random bytes of the seed.
+// filled is like get, but fills the memory with pseudo-random bytes generated from seed.
 func (e *env) filled(n int, seed uint64) transport.Buf {
 	e.Helper()
 	b := e.get(n)
@@ -241,7 +241,8 @@ func (e *env) filled(n int, seed uint64) transport.Buf {
 	return b
 }
 
-// withBuf returns a handler that calls h with n bytes of memory. The client gets StatusInternal if there are none.
+// withBuf returns a handler that calls h with a buffer of n bytes. If the allocation fails, the client gets
+// StatusInternal.
 func (e *env) withBuf(n int, h func(context.Context, transport.Request, transport.Buf)) transport.HandlerFunc {
 	return func(ctx context.Context, r transport.Request) {
 		if b, err := e.Mem.Get(ctx, n); err == nil {
@@ -259,7 +260,7 @@ func (e *env) want(what string, st wire.Status, c transport.Conn, op wire.Op, sr
 	}
 }
 
-// cancelled makes a call that it cancels once running is closed. It fails the test unless the call says so.
+// cancelled makes a call and cancels it once running is closed. The call must return context.Canceled.
 func (e *env) cancelled(running <-chan struct{}, c transport.Conn, src, dst transport.Buf) {
 	e.Helper()
 	ctx, cancel := context.WithCancel(e.ctx)
@@ -324,7 +325,7 @@ func onOther(h transport.HandlerFunc) transport.HandlerFunc {
 	}
 }
 
-// together calls do with 0 to n-1, all at once, and returns when all have.
+// together runs do(0) to do(n-1) concurrently, and waits for all of them.
 func together(n int, do func(i int)) {
 	var wg sync.WaitGroup
 	for i := range n {

@@ -191,7 +191,7 @@ func AppendCommon(b []byte, c *Common) []byte { return c.append(b) }
 // SetNonce puts the nonce of a client into an encoded data request.
 func SetNonce(request []byte, nonce uint64) { le.PutUint64(request, nonce) }
 
-// Nonce returns the nonce in a data request whose common part decodes.
+// Nonce returns the nonce in a data request. DecodeCommon must have accepted the request.
 func Nonce(request []byte) uint64 { return le.Uint64(request) }
 
 // DecodeCommon decodes the common part of any data request.
@@ -237,7 +237,7 @@ func (s Segments) At(i int) Segment {
 	return Segment{Shard: b[0], Zero: b[1]&1 != 0, Mask: b[1]&2 != 0, Off: le.Uint32(b[4:]), Len: le.Uint32(b[8:])}
 }
 
-// Totals returns the number of payload bytes of the segments, and that of their CRCs.
+// Totals returns the total payload length of the segments, and the number of CRCs that cover it.
 func (s Segments) Totals() (payload, crcs int) {
 	for i := range s.Len() {
 		if g := s.At(i); !g.Zero {
@@ -291,7 +291,7 @@ func appendUint32s(b []byte, list []uint32) []byte {
 	return b
 }
 
-// decodeList decodes the n elements, of size bytes each, with which b begins.
+// decodeList decodes n elements of size bytes each from the start of b.
 func decodeList[T any](what string, b []byte, n, size int, at func([]byte) T) (list []T, err error) {
 	if len(b)/size < n {
 		return nil, short(what, len(b), n*size)
@@ -309,7 +309,7 @@ func appendLists(b []byte, segs []Segment, crcs []uint32) []byte {
 	return appendUint32s(appendSegments(b, segs), crcs)
 }
 
-// lists cuts nseg segments and ncrc checksums off b.
+// lists returns the nseg segments and ncrc checksums at the start of b.
 func lists(what string, b []byte, nseg, ncrc int) (Segments, CRCs, error) {
 	n := nseg*SegmentSize + 4*ncrc
 	if len(b) < n {

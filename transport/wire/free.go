@@ -1,7 +1,7 @@
 package wire
 
-// Free is the header of a FREE: nobody needs the bytes From up to To of the sealed object Key.Inode any more. The
-// slot's leader empties or shortens its stripes that end in this range. It needs cluster version 7.
+// Free is the header of a FREE, which says that the byte range [From, To) of the sealed object Key.Inode is no longer
+// needed. The slot's leader empties or shortens its stripes that end in this range. It needs cluster version 7.
 type Free struct {
 	Common
 	From, To uint64

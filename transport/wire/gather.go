@@ -14,7 +14,7 @@ import (
 //	                                     the answer comes when the leader has them
 //	once more, without payload           the answer comes when all members have the stripe
 //
-// Any other status than OK means that the client has to write its bytes itself, with a tag above this one.
+// Any status other than OK means that the client must write its bytes itself, with a tag higher than Tag.
 type Gather struct {
 	Common
 	Tag rfs.Tag

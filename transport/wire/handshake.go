@@ -21,7 +21,7 @@ const (
 	MaxHandshake = goawayFixed + maxReason
 )
 
-// Features of a HELLO and an ACK. The HELLO has those of the client, the ACK those of both ends.
+// Feature bits. A HELLO lists the features that the client supports, and an ACK those that both ends support.
 const (
 	FeatureQPair = 1 << 0 // the link can have a queue pair
 	FeatureBound = 1 << 1 // proofs cover a secret of the TLS connection
@@ -36,9 +36,9 @@ type Hello struct {
 	Major, Minor uint16
 	Features     uint64
 	Cluster      rfs.UUID
-	Nonce        rfs.UUID // of the client's connection: the same on all its links
+	Nonce        rfs.UUID // identifies the client's connection; the same on all its links
 	Challenge    [ChallengeSize]byte
-	Stream       uint16 // which of the connection's links
+	Stream       uint16 // index of this link within the connection
 	Name         string
 	Keys         [MaxKeys]KeyID // with FeatureKeys: the client's keys, the preferred one first, then zeros
 }
@@ -87,9 +87,9 @@ func (h *Hello) Parse(b []byte) (err error) {
 // Ack is the body of an ACK, in which the server proves that it has the key and challenges the client.
 type Ack struct {
 	Major, Minor uint16
-	Features     uint64 // of both ends
+	Features     uint64 // supported by both ends
 	Cluster      rfs.UUID
-	Nonce        rfs.UUID // of the server's process
+	Nonce        rfs.UUID // identifies the server's process
 	Challenge    [ChallengeSize]byte
 	Proof        [ProofSize]byte
 	Name         string
@@ -147,7 +147,7 @@ const (
 	ReasonCluster                    // another cluster
 	ReasonAuth                       // the proof does not match
 	ReasonBusy                       // too many handshakes; dial again later
-	ReasonBye                        // the client is done: forget its answers
+	ReasonBye                        // the client is done, so the server can drop its cached replies
 )
 
 // Final reports whether the peer would refuse the next dial too.
@@ -186,7 +186,7 @@ func (g *Goaway) Parse(b []byte) error {
 
 // QPair is the body of a QPAIR.
 type QPair struct {
-	Offer []byte // describes this end of the queue pair, in the bytes of package rdma
+	Offer []byte // describes this end of the queue pair, encoded by package rdma
 	Text  string // why there is no queue pair
 }
 

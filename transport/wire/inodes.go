@@ -67,7 +67,7 @@ type InodeRequest struct {
 	Inodes Inodes
 }
 
-// FlagDurable in a PURGE asks the target to answer when all that it has deleted for PURGEs is durable.
+// FlagDurable in a PURGE asks the target to reply only when the deletions of all PURGEs so far are durable.
 const FlagDurable = 1
 
 // FlagSettle changes the meaning of an EXTENTS: instead of reporting ends, the target gets the incomplete versions of
@@ -106,7 +106,7 @@ type InodeReply struct {
 	Next rfs.InodeID
 	// Count is how many inodes the target had shards of.
 	Count uint32
-	// Ends has the ends of these files' bytes for EXTENTS, and nothing for PURGE.
+	// Ends lists where each of those files' data ends. It is empty in the reply to a PURGE.
 	Ends []InodeEnd
 }
 

@@ -6,7 +6,7 @@ import (
 	"rfs"
 )
 
-// List is the header of a LIST of at most Max stripes of (Pool, Slot), from (Inode, Stripe) on.
+// List is the header of a LIST, which asks for at most Max stripes of (Pool, Slot), starting at (Inode, Stripe).
 type List struct {
 	Common
 	Max uint32
@@ -26,8 +26,8 @@ func DecodeList(b []byte) (l List, err error) {
 	return l, nil
 }
 
-// ListReply is the header of a LIST's reply, whose payload of Bytes bytes has Count entries. With
-// More, the next LIST goes on from (NextInode, NextStripe).
+// ListReply is the header of a LIST's reply. The payload is Bytes long and contains Count entries. If More is set, the
+// next LIST continues at (NextInode, NextStripe).
 type ListReply struct {
 	NextInode    rfs.InodeID
 	NextStripe   uint32
@@ -69,8 +69,8 @@ func DecodeListed(b []byte) (key rfs.ShardKey, n int, rest []byte, err error) {
 // has. The leader reconstructs them to find out (since version 2).
 const FlagMissing = 1
 
-// Extent is the header of an EXTENT, which asks for the end of the inode's bytes on a target, as an
-// offset in a file of the layout.
+// Extent is the header of an EXTENT, which asks where the inode's data on a target ends. The answer is a file offset,
+// computed with the given layout.
 type Extent struct {
 	Common
 	K, M       uint8

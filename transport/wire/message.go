@@ -128,7 +128,7 @@ func (h *RespHeader) Parse(b []byte, n int) error {
 	return nil
 }
 
-// Range is the body of a PULL and opens that of a DATA: a range of the client's src.
+// Range is a range of the client's src. It is the whole body of a PULL, and the start of the body of a DATA.
 type Range struct {
 	Off, Len uint32
 	Pull     uint32 // tells the pulls of one request apart
@@ -161,7 +161,7 @@ type Grant struct {
 	Messages uint32
 	Serial   uint32
 	Bytes    uint64
-	Cookie   uint64 // names the server's session of this client; a new one means that the old replies are lost
+	Cookie   uint64 // identifies this client's session on the server; if it changes, cached replies were lost
 }
 
 // Put writes g into the first GrantSize bytes of b.

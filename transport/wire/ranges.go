@@ -11,7 +11,7 @@ import (
 // order; short results are padded with zeros.
 const FlagRanges = 1 << 4
 
-// Limits of a READ with FlagRanges, under which its answers fit one reply.
+// Limits of a READ with FlagRanges. They ensure that all answers fit in one reply.
 const (
 	MaxRanges     = 64
 	MaxRangeBytes = 1 << 20 // of all ranges together
@@ -66,8 +66,8 @@ func AppendRangeAnswer(b []byte, a RangeAnswer) []byte {
 	return append(le.AppendUint32(b, uint32(a.Pushed)), a.Header...)
 }
 
-// DecodeRangeAnswer decodes the first answer in b, to a range of n bytes, and returns the rest. Its Header is a view
-// of b.
+// DecodeRangeAnswer decodes the first answer in b, and returns the rest of b. n is the length of the range that was
+// requested. The answer's Header points into b.
 func DecodeRangeAnswer(b []byte, n uint32) (a RangeAnswer, rest []byte, err error) {
 	if len(b) < rangeAnswerSize {
 		return a, nil, short("answer to a range", len(b), rangeAnswerSize)

@@ -48,9 +48,9 @@ func DecodeRead(b []byte) (r Read, err error) {
 
 // ReadReply is the header of a READ's reply. The meaning of its fields depends on the flags.
 //
-// Without flags, the pushed bytes begin at Off and end at the shard's Length at the latest;
-// the bytes beyond are zeros. Tag is that of the newest version among them, Base that of
-// the Full version below the overlays. Each CRC covers the bytes read of one block.
+// Without flags, the pushed bytes begin at Off and do not extend past the shard's Length; the bytes beyond it are
+// zeros. Tag identifies the newest version that contributed to them, and Base the Full version below the overlays.
+// There is one CRC per block, and it covers the bytes that were read from that block.
 //
 // With FlagExact, the same is true of the Full version alone.
 //
@@ -130,7 +130,7 @@ func AppendTrimReply(b []byte, page uint64, folds []uint32) []byte {
 	return appendUint32s(le.AppendUint64(b, uint64(len(folds))), folds)
 }
 
-// TrimFolds decodes the stripes in the reply of a TRIM. Its page number is that of PageNumber.
+// TrimFolds decodes the list of stripes in the reply of a TRIM. PageNumber decodes the reply's page number.
 func TrimFolds(b []byte) (folds []uint32, err error) {
 	if len(b) <= pageNumberSize {
 		return nil, nil

@@ -5,12 +5,13 @@ import "rfs"
 // A Relay is the header of a RELAY. It asks a target to send a PURGE of Inodes to each of Targets, which may include
 // itself, so that the metadata leader need not call them all.
 type Relay struct {
-	Common  // Flags are those of the PURGEs
+	Common  // Flags is passed on in the PURGEs
 	Targets []rfs.TargetID
 	Inodes  Inodes
 }
 
-// MaxRelay is how many targets a RELAY names at most, and MaxRelaySize the length of one without its list in bytes.
+// MaxRelay is the maximum number of targets in a RELAY. MaxRelaySize is the maximum length of a RELAY in bytes,
+// excluding its list of inodes.
 const (
 	MaxRelay     = 128
 	MaxRelaySize = relaySize + 16*MaxRelay
@@ -44,7 +45,7 @@ func DecodeRelay(b []byte) (r Relay, err error) {
 	return r, r.Inodes.validate()
 }
 
-// NotRelayed stands in the reply of a RELAY for a target that has not finished.
+// NotRelayed is the count that the reply of a RELAY reports for a target that has not finished.
 const NotRelayed = ^uint32(0)
 
 // AppendRelayReply encodes how many inodes each target had shards of.

@@ -4,7 +4,7 @@ import (
 	"rfs"
 )
 
-// FlagSync of RESOLVE also brings members up to date that are being synced.
+// FlagSync makes a RESOLVE also update the members that are being synced.
 const FlagSync = 1
 
 // TagRequest is the header of a RESOLVE, an ORDER, a QUERY and a TRIM.
@@ -86,7 +86,7 @@ func AppendVersion(b []byte, v *Version, segs []Segment) []byte {
 	return appendSegments(b, segs)
 }
 
-// DecodeVersion cuts a version off b.
+// DecodeVersion decodes the version at the start of b, and returns the rest of b.
 func DecodeVersion(b []byte) (v Version, rest []byte, err error) {
 	if len(b) < versionSize {
 		return v, nil, short("version", len(b), versionSize)

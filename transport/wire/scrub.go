@@ -6,21 +6,21 @@ import (
 	"rfs"
 )
 
-// FlagScrub of SCRUB makes the target read and check all that it stores now.
+// FlagScrub in a SCRUB tells the target to start reading and checking all its data now.
 const FlagScrub = 1
 
-// ScrubReply says how far a target is with reading and checking what it stores.
+// ScrubReply reports the progress of a target's scrub.
 type ScrubReply struct {
-	Pass   ScrubPass     // under way
-	Last   ScrubPass     // the last one that came to the end, if Ended is not zero
+	Pass   ScrubPass     // the current pass
+	Last   ScrubPass     // the last completed pass; valid if Ended is not zero
 	Every  time.Duration // the time that a pass should take; 0: the target scrubs only when asked
 	Stored int64         // bytes of extents that the target holds
 	Asked  bool          // an admin asked for the pass under way
-	Late   bool          // the pass under way should have ended
+	Late   bool          // the current pass is overdue
 	Found  []ScrubFinding
 }
 
-// ScrubPass is one reading of all that a target stores.
+// ScrubPass describes one pass over all of a target's data.
 type ScrubPass struct {
 	Begun, Ended  time.Time
 	Blocks        int64 // checked

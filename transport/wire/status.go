@@ -118,16 +118,16 @@ const (
 	OpResolve                  // ask the slot's leader whether a version is complete
 	OpQuery                    // a leader asks a member what it holds of a stripe
 	OpOrder                    // ask the slot's leader for a turn after three refusals
-	OpSync                     // make all that was acknowledged durable
+	OpSync                     // make all acknowledged writes durable
 	OpTrim                     // drop an inode's older versions, from a given stripe on
-	OpDelete                   // drop all of an inode
+	OpDelete                   // drop all shards of an inode
 	OpList                     // list what a target holds of a slot
 	OpExtent                   // how far an inode's bytes reach on this target
 	OpTargetStat               // space and health
 	OpDropped                  // a client's kernel has dropped pages (batched)
 	OpAwait                    // wait until other clients have dropped the pages that a write made stale
-	OpScrub                    // read and check all that a target stores, or say how far that is
-	OpPurge                    // drop all of many inodes
+	OpScrub                    // start a scrub of the target, or report its progress
+	OpPurge                    // drop all shards of many inodes
 	OpExtents                  // how far the bytes of many inodes reach on this target
 	OpRelay                    // pass a PURGE on to other targets
 	OpRepack                   // copy what is left of a pack of small files into a new one
@@ -146,8 +146,8 @@ const (
 	OpTrace                   // where the time of slow requests went; every daemon serves it
 )
 
-// OpSwarm is a request of a mount to another during a broadcast. Package mount/internal/broadcast/member has its
-// headers.
+// OpSwarm is a request from one mount to another during a broadcast. Package mount/internal/broadcast/member defines
+// its headers.
 const OpSwarm Op = 96
 
 // OpTest is the first of 16 operations that tests may use.

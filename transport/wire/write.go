@@ -162,6 +162,6 @@ func DecodeRetag(b []byte) (r Retag, err error) {
 // FlagLater makes a SYNC wait for the target's next flush instead of starting one.
 const FlagLater = 1
 
-// FlagCommits of SYNC says that the request has the form of a COMMIT, which the target carries out first. It needs
-// cluster version 7.
+// FlagCommits says that a SYNC is encoded like a COMMIT, and that the target commits the entries before it syncs. It
+// needs cluster version 7.
 const FlagCommits = 2

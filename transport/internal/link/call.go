@@ -36,13 +36,13 @@ type call struct {
 	deadline time.Time
 	ownCRC   bool
 
-	link    *link  // carries the request; nil: it waits for one
-	sent    bool   // it has been sent to the session that cookie names
-	cookie  uint64 // of the server's session
+	link    *link  // the link that carries the request; nil while the call waits for one
+	sent    bool   // the request has been sent to the session identified by cookie
+	cookie  uint64 // identifies the server's session
 	attempt uint16
 	pending int // frames of this call that a link has yet to write
 
-	reading    bool // a reader writes a reply into dst
+	reading    bool // a link's reader is writing a reply into dst
 	replied    bool
 	cancelling bool
 	acked      bool // the server acknowledged the CANCEL
@@ -50,7 +50,7 @@ type call struct {
 	reply      transport.Reply
 
 	reqFrame, cancelFrame frame
-	spareData             *frame // DATA frames to use again
+	spareData             *frame // free list of DATA frames
 }
 
 func newCall(c *Conn, ch uint16) *call {
@@ -105,8 +105,8 @@ func (k *call) dispatch(mode sendMode) {
 	}
 }
 
-// chooseLink binds the call to a link and returns that. It returns nil if the call needs none, finds none, or has
-// failed.
+// chooseLink binds the call to a link and returns the link. It returns nil if the call needs no link, if none is up,
+// or if the call has failed.
 func (k *call) chooseLink() (l *link) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -116,8 +116,8 @@ func (k *call) chooseLink() (l *link) {
 	switch {
 	case l == nil:
 	case k.sent && l.cookie != k.cookie:
-		// The server has lost its memory of this request. If it had been
-		// applied, sending it again would apply it twice.
+		// The server no longer remembers this request. It may have been applied already, so resending it could apply
+		// it twice.
 		k.err = fmt.Errorf("%w: the peer was restarted; the request may have been applied", transport.ErrBroken)
 	default:
 		if k.err = k.bind(l); k.err == nil {
@@ -175,7 +175,7 @@ func (k *call) detach(l *link) bool {
 	return k.waitsForLink()
 }
 
-// fail makes the call end with err as soon as no link has it.
+// fail makes the call end with err as soon as no link is using it.
 func (k *call) fail(err error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -217,8 +217,8 @@ func (k *call) beginReply(id wire.RequestID, l *link, hdr []byte) (dst []byte, o
 	return k.dst, true
 }
 
-// endReply ends the reading that beginReply allowed: the payload is in dst, or err says
-// why not. With an error the call goes on waiting.
+// endReply finishes the read that beginReply started. If err is nil, the payload is in dst. Otherwise the call keeps
+// waiting for a reply.
 func (k *call) endReply(st wire.Status, pushed int, err error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -295,8 +295,8 @@ func (k *call) wait(ctx context.Context) (transport.Reply, error) {
 	}
 }
 
-// result returns the call's outcome, and frees the call, if nothing touches the memory
-// any more. Else it reports false.
+// result returns the call's outcome and frees the call for reuse. It reports false instead while the call is
+// unfinished or the caller's memory may still be accessed.
 func (k *call) result(ctx context.Context) (r transport.Reply, done bool, err error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -341,8 +341,8 @@ func (k *call) cancel() {
 	}
 }
 
-// tearDown ends the link, and with it the peer's access to the memory: the peer did not
-// acknowledge a CANCEL in time.
+// tearDown is called when the peer has not acknowledged a CANCEL in time. It closes the link, which ends the peer's
+// access to the caller's memory.
 func (k *call) tearDown() {
 	k.mu.Lock()
 	l := k.link

@@ -19,14 +19,14 @@ import (
 type Config struct {
 	// Key is the cluster key: at least 16 random bytes, the same on all nodes and clients.
 	Key []byte
-	// Keys, if set, replace Key. All are valid; the first that the peer has too is used.
+	// Keys, if set, replaces Key. All of the keys are valid, and a link uses the first one that both ends have.
 	Keys []Key
 	// Cluster is the id of the cluster. Peers of another cluster are refused.
 	Cluster rfs.UUID
 	// TLS, if set, encrypts TCP links. Without Key it must require and verify the
 	// peer's certificate (mutual TLS), and is used on Unix sockets too.
 	TLS *tls.Config
-	// TLSOptional accepts peers without TLS too, while a cluster changes over (SetTLS).
+	// TLSOptional also accepts peers without TLS, for use while a cluster switches TLS on or off (see SetTLS).
 	TLSOptional bool
 	// OnFailedSetUp, if set, is called when a peer that was dialled has not accepted a link. It may call SetKeys and
 	// SetTLS.
@@ -36,8 +36,8 @@ type Config struct {
 	// HostID identifies this host. A peer with the same Addr.HostID is dialled by its Unix socket. Default: host.ID().
 	HostID string
 
-	// Session and MapEpoch provide two fields of every frame sent. OnMapEpoch is
-	// called, on a reader's goroutine, when a peer shows a map epoch higher than any before.
+	// Session and MapEpoch supply the header fields of those names for every outgoing frame. OnMapEpoch is called, on
+	// a reader's goroutine, when a peer sends a higher map epoch than any seen before.
 	Session    func() rfs.SessionID
 	MapEpoch   func() rfs.Epoch
 	OnMapEpoch func(rfs.Epoch)
@@ -72,15 +72,15 @@ type Config struct {
 	// CancelWait is how long a cancelled call waits for the server to acknowledge
 	// that it no longer touches the memory. Then the call tears the link down. Default 1 s.
 	CancelWait time.Duration
-	// Linger is how long a server remembers a client without links: it keeps the
-	// client's replies, and handlers that run for it go on. Default 30 s.
+	// Linger is how long a server remembers a client that has lost all its links. During that time it keeps the
+	// client's replies, and running handlers continue. Default 30 s.
 	Linger time.Duration
-	// Handshake bounds a connection's set-up. Default 5 s.
+	// Handshake is the timeout for setting up a connection. Default 5 s.
 	Handshake time.Duration
 	// BackoffMin and BackoffMax bound the wait before a link is dialled again. Default 50 ms, 5 s.
 	BackoffMin, BackoffMax time.Duration
-	// MaxHandshakes is how many peers on TCP may be unauthenticated at once; as many
-	// more may be on Unix sockets. Default 256.
+	// MaxHandshakes limits the number of peers that are connected but not yet authenticated. The limit applies
+	// separately to TCP and to Unix sockets. Default 256.
 	MaxHandshakes int
 
 	Log *slog.Logger // default: slog.Default()

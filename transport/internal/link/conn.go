@@ -125,10 +125,10 @@ func (c *Conn) closeReason(ctx context.Context) error {
 // longPayload is the payload in bytes from which a call counts as long.
 const longPayload = 64 << 10
 
-// pickLink returns a link for a call, or nil if none is up. A link whose server is
-// stopping gets no new calls. Short calls share the first stream, where one read gets
-// several of them and no payload delays them; long calls use the other streams. Queue
-// pairs, which may be on several networks, are used in turn.
+// pickLink returns a link for a call, or nil if none is up. A link whose server is stopping gets no new calls. Short
+// calls share the first stream, so that one read from the socket can receive several of them and no long payload
+// delays them. Long calls use the other streams. With RDMA, calls are spread over all queue pairs, which may be on
+// different networks.
 func (c *Conn) pickLink(ch uint16, payload int) *link {
 	n, first, base := c.t.cfg.Streams, 0, 0
 	if rail := c.onlyRail.Load(); rail != nil {
@@ -157,7 +157,7 @@ func (c *Conn) UseRail(rail int) bool {
 	return true
 }
 
-// publish makes a link available to calls, and sends those that wait for one.
+// publish makes a link available to calls, and sends the calls that were waiting for a link.
 func (c *Conn) publish(l *link) {
 	c.links[l.stream].Store(l)
 	c.t.cfg.Log.Debug("transport: link up", "peer", l.peer, "stream", l.stream, "carrier", l.carrier())
@@ -199,8 +199,7 @@ func (c *Conn) Carrier() string {
 	return ""
 }
 
-// Why returns why no queue pair carries the connection. It returns "" if one does, or
-// if none is wanted.
+// Why returns the reason why the connection does not use RDMA. It returns "" if RDMA is in use or was not requested.
 func (c *Conn) Why() string {
 	if why := c.noQPair.Load(); why != nil && *why != nil {
 		return (*why).Error()
@@ -217,7 +216,7 @@ func (c *Conn) Close() error {
 	return nil
 }
 
-// close ends the Conn once, and all calls with err.
+// close shuts the Conn down and fails all its calls with err. Only the first close has an effect.
 func (c *Conn) close(err error) {
 	c.mu.Lock()
 	if c.err != nil {
@@ -268,7 +267,7 @@ func (c *Conn) receive(l *link, h *wire.FrameHeader) error {
 			return err
 		}
 		c.window.update(g)
-		if l.confirmed != nil && l.cookie == 0 { // the first
+		if l.confirmed != nil && l.cookie == 0 { // first CREDIT on a queue pair: start the MTU probe
 			l.cookie, l.probing = g.Cookie, true
 			l.sendPadded(wire.TypePing, fullPacket)
 		}

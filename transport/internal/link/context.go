@@ -63,9 +63,9 @@ func (c *handlerCtx) cancel(err error) {
 	}
 }
 
-// finish ends the context with err, and calls the functions that wait for that. mu is held.
+// finish ends the context with err, and starts the AfterFunc callbacks. mu is held.
 func (c *handlerCtx) finish(err error) {
-	c.parts.End() // the handler may hang, and the client waits no longer
+	c.parts.End() // stop timing now: the client no longer waits, and the handler may hang
 	c.err = err
 	if c.done != nil {
 		close(c.done)
@@ -84,7 +84,7 @@ func (c *handlerCtx) end() {
 	if c.timer != nil {
 		c.timer.Stop()
 	}
-	if len(c.after) > 0 { // a context that has ended has none
+	if len(c.after) > 0 { // c.after is empty if the context has already ended
 		c.finish(context.Canceled)
 	}
 }

@@ -13,9 +13,8 @@ import (
 	"rfs/transport/wire"
 )
 
-// Two processes of one user on one host do not send each other long payload through their
-// Unix socket. The receiver copies it straight from the sender's memory, once, with
-// process_vm_readv(2).
+// When two processes of the same user run on the same host, long payloads bypass their Unix socket. The receiver
+// copies the payload straight from the sender's memory, once, with process_vm_readv(2).
 //
 //	client                                              server
 //	REQ, with the addresses of src and its mark  ---->
@@ -41,12 +40,12 @@ func newMark(nonce rfs.UUID, id wire.RequestID) (s mark) {
 	return s
 }
 
-// address returns where another process finds b.
+// address returns the address at which another process can read b.
 func address(b []byte) wire.Remote {
 	return wire.Remote{Addr: uint64(uintptr(unsafe.Pointer(unsafe.SliceData(b))))}
 }
 
-// A copier keeps the arguments of one copy at a time, so that a copy allocates nothing.
+// A copier holds the system call's arguments, so that copying does not allocate. It serves one copy at a time.
 type copier struct {
 	local  [2]unix.Iovec
 	remote [2]unix.RemoteIovec

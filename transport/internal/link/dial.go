@@ -103,7 +103,7 @@ func (c *Conn) connectTo(ctx context.Context, network, address string, stream in
 	for errors.Is(err, errAgain) && ctx.Err() == nil {
 		l, err = c.dial(ctx, network, address, stream, mode)
 	}
-	if mode == qpMay && errors.Is(err, errNoQPair) { // also when one was set up, but nothing came through
+	if mode == qpMay && errors.Is(err, errNoQPair) { // includes a queue pair that connected but carried no traffic
 		l, err = c.dial(ctx, network, address, stream, qpNever)
 	}
 	return l, err
@@ -191,8 +191,8 @@ func (c *Conn) setNoQPair(why error) error {
 	return why
 }
 
-// setUp authenticates both ends of a new stream, and gives it a queue pair if mode and
-// the peer allow. With bare it does not use TLS.
+// setUp authenticates both ends of a new stream, and adds a queue pair if mode and the peer allow it. If bare is set,
+// it skips TLS.
 func (c *Conn) setUp(ctx context.Context, plain net.Conn, stream int, mode qpMode, bare bool) (l *link, err error) {
 	defer context.AfterFunc(ctx, func() { _ = plain.SetDeadline(time.Unix(1, 0)) })()
 	host, _, _ := net.SplitHostPort(c.addr.Address)
@@ -235,7 +235,7 @@ func (c *Conn) setUp(ctx context.Context, plain net.Conn, stream int, mode qpMod
 		l.confirmed = make(chan struct{})
 		return l, nil
 	}
-	var grant wire.Grant // its CREDIT ends the set-up
+	var grant wire.Grant // the server's CREDIT completes the set-up
 	if err = c.t.expect(nc, wire.TypeCredit, grant.Parse); err == nil {
 		l.cookie = grant.Cookie
 		c.window.update(grant)

@@ -4,8 +4,8 @@ import "rfs/internal/base/zerocopy"
 
 var _ zerocopy.Conn = (*Conn)(nil)
 
-// Expose lets calls lend parts of a program's buffer as their dst, and reports whether RDMA carries them. It is for
-// rfs's own client. A call fails if it gets on a link whose device has come since.
+// Expose allows calls to use parts of an application's buffer as their dst, and reports whether any link uses RDMA. It
+// is meant for rfs's own client. Such a call fails if it is sent over a device that was added after Expose.
 func (c *Conn) Expose(r *zerocopy.Region) (rdma bool, err error) {
 	for i := range c.t.cfg.Streams {
 		l := c.links[i].Load()

@@ -7,8 +7,8 @@ import (
 	"rfs/transport/wire"
 )
 
-// A link gets an RDMA queue pair beside its stream where both ends have a Fabric. The queue
-// pair carries all frames, and the device moves payload between the memories of the ends:
+// If both ends have a Fabric, a link gets an RDMA queue pair in addition to its stream. The queue pair carries all
+// frames, and the device moves payload directly between the client's and the server's memory:
 //
 //	client                                              server
 //	REQ, with the addresses of src and dst  -- SEND -->
@@ -16,8 +16,8 @@ import (
 //	                                   dst  <-- WRITE -   Reply
 //	RESP, with the length of the payload    <-- SEND --
 //
-// The stream carries the set-up and GOAWAY, and its end shows that the peer's process
-// ended. The set-up has these steps between READY and CREDIT:
+// The stream carries only the set-up and GOAWAY. Its closing shows that the peer's process has exited. The set-up has
+// these additional steps between READY and CREDIT:
 //
 //	QPAIR with the client's offer   ---->  the server makes and connects its queue pair
 //	the client connects its own     <----  QPAIR with the server's offer; or with the reason
@@ -28,13 +28,12 @@ import (
 
 // A Fabric makes queue pairs. Package rdma implements it.
 type Fabric interface {
-	// Rails returns the number of networks that are used side by side. Each gets two links of a Conn.
+	// Rails returns the number of networks that are used in parallel. By default a Conn opens two links on each.
 	Rails() int
-	// Open makes one end of a link's queue pair. Only the client's end lets its peer
-	// reach memory.
+	// Open creates one end of a link's queue pair. Only the client's end allows remote access to its memory.
 	Open(local, remote net.Addr, stream int, client bool) (QPair, error)
-	// Added returns a channel that is closed when there is a new device, address or route,
-	// with which Open may work where it failed before.
+	// Added returns a channel that is closed when a new device, address or route appears. An Open that failed before
+	// may then succeed.
 	Added() <-chan struct{}
 }
 
@@ -70,8 +69,8 @@ type QPair interface {
 // first writes Payload, if any, to the peer's memory, and then sends the message.
 type Work struct {
 	Next    *Work     // for the queue pair's use
-	Message [3][]byte // its pieces have at most transport.MaxMessage bytes together; no pieces: a READ
-	Payload []byte    // the device has it until Done
+	Message [3][]byte // at most transport.MaxMessage bytes in all; empty for a READ
+	Payload []byte    // owned by the device until Done
 	Remote  wire.Remote
 	Owner   WorkOwner
 }

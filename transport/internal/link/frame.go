@@ -11,14 +11,14 @@ type frame struct {
 	hdr     wire.FrameHeader
 	msg     []byte // space for the header, then the body up to the payload
 	payload []byte // lent by the owner
-	tail    []byte // the end of the body: the lent memory, in a REQ on a queue pair
+	tail    []byte // end of the body: the encoded wire.Lent, in a REQ on a queue pair
 	owner   frameOwner
-	small   [wire.HeaderSize + 32]byte // msg of a control frame, tail of a REQ
+	small   [wire.HeaderSize + 32]byte // storage for a control frame's msg, or a REQ's tail
 
-	// These are for a queue pair.
+	// These fields are used only on a link with a queue pair.
 	link   *link
 	work   Work
-	placed bool // the device writes payload to remote; the message does not have it
+	placed bool // payload goes to remote by RDMA WRITE, and is not part of the message
 	remote wire.Remote
 }
 
@@ -54,7 +54,8 @@ func (l *link) notifyOwner(f *frame, err error) *frame {
 	return next
 }
 
-// newControl returns a frame of the link's own. The caller fills in its body of n bytes, at most 32.
+// newControl returns a control frame that the link recycles after sending. The caller fills in its body of n bytes, at
+// most 32.
 func (l *link) newControl(typ wire.Type, id wire.RequestID, n int) *frame {
 	l.mu.Lock()
 	f := l.spareControl

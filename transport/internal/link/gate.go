@@ -11,10 +11,9 @@ import (
 	"rfs/internal/base/syscalls"
 )
 
-// A gate bounds how many peers are unauthenticated at once. While it is full, a newcomer
-// displaces the oldest peer of the source that has the most, so that no source can keep
-// the others out. A source is an IPv4 address, an IPv6 network of 64 bits, or, on a Unix
-// socket, a user.
+// A gate limits the number of peers that are not yet authenticated. When it is full, a newcomer displaces the oldest
+// peer of the source with the most connections, so that no source can lock the others out. A source is an IPv4
+// address, an IPv6 /64 network, or, on a Unix socket, a user.
 type gate struct {
 	mu    sync.Mutex
 	limit int
@@ -50,7 +49,7 @@ func (g *gate) displace(by string) bool {
 		return false
 	}
 	i := slices.IndexFunc(g.in, func(n *newcomer) bool { return have[n.source] == most })
-	_ = g.in[i].nc.SetDeadline(time.Unix(1, 0)) // its goroutine closes it
+	_ = g.in[i].nc.SetDeadline(time.Unix(1, 0)) // the connection's own goroutine then closes it
 	g.in = slices.Delete(g.in, i, i+1)
 	return true
 }

@@ -71,8 +71,8 @@ func newProofs(nc net.Conn, hello []byte, ack wire.Ack) *proofs {
 	return p
 }
 
-// handshakeClient carries out the client's side of the set-up, up to READY. It returns
-// which of features both ends have, and the key that both used.
+// handshakeClient performs the client's side of the set-up, up to READY. It returns the subset of features that both
+// ends support, and the id of the key that they used.
 func (t *Transport) handshakeClient(nc net.Conn, nonce rfs.UUID, stream int, features uint64) (uint64, wire.KeyID, error) {
 	keys := t.keys.Load().offered()
 	hello := wire.Hello{Major: wire.Major, Minor: wire.Minor, Features: features | wire.FeatureBound, Cluster: t.cfg.Cluster,
@@ -197,8 +197,8 @@ func (t *Transport) readFrame(nc net.Conn) (h wire.FrameHeader, body []byte, err
 	return h, body, checkCRC(&h, wire.CRC(0, body))
 }
 
-// expect reads a frame of the type, and gives its body to parse. If the peer sent GOAWAY instead, the error has
-// the peer's reason.
+// expect reads a frame of the given type, and passes its body to parse. If the peer sent GOAWAY instead, the error
+// contains the peer's reason.
 func (t *Transport) expect(nc net.Conn, typ wire.Type, parse func([]byte) error) error {
 	h, body, err := t.readFrame(nc)
 	switch {

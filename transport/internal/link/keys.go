@@ -9,7 +9,7 @@ import (
 	"rfs/transport/wire"
 )
 
-// A Key is a cluster key: a secret that peers prove to have, and the role that it gives them.
+// A Key is a cluster key: a secret with which peers authenticate, and the role that it gives them.
 type Key struct {
 	Secret []byte // at least 16 random bytes
 	Role   rfs.KeyRole
@@ -39,8 +39,8 @@ func newKeyring(keys []Key) (keyring, error) {
 	return ring, nil
 }
 
-// offered returns the keys that a HELLO lists: those with the role of the first one.
-// So a server that dials another never accepts a proof made with a key that clients have.
+// offered returns the keys that a HELLO lists: those with the same role as the preferred key. This ensures that a
+// server that dials another server never accepts a proof made with a client key.
 func (r keyring) offered() keyring {
 	return slices.DeleteFunc(slices.Clone(r), func(k ownKey) bool { return k.Role != r[0].Role })
 }

@@ -15,27 +15,26 @@ import (
 	"rfs/transport/wire"
 )
 
-// link is one stream to a peer, with an RDMA queue pair beside it where both ends have
-// a device. A reader goroutine runs it (run); a writer goroutine writes what no sender
-// could write by itself.
+// link is one stream to a peer, plus an RDMA queue pair if both ends have a device. Its reader goroutine executes run.
+// Its writer goroutine writes the frames that senders could not write themselves.
 type link struct {
 	t      *Transport
 	nc     net.Conn
-	qp     QPair           // nil: the stream carries all
+	qp     QPair           // nil if all traffic uses the stream
 	raw    syscall.RawConn // nil under TLS
 	unix   bool
-	peer   string // for messages
+	peer   string // for logs and errors
 	ep     endpoint
 	stream int        // number of the link within its Conn
 	key    wire.KeyID // the cluster key of both ends
 
 	// These fields are used only at the client's end.
 	cookie    uint64          // names the session that the server had for this link
-	confirmed chan struct{}   // closed when the queue pair has carried CREDIT, and then packets of full size both ways
-	probing   bool            // CREDIT came, and a PONG has to come
-	added     <-chan struct{} // closed when there is a new device since this link was set up
+	confirmed chan struct{}   // closed once the queue pair has carried CREDIT and a full-size PING and PONG
+	probing   bool            // CREDIT has arrived, and the PONG of the MTU probe is outstanding
+	added     <-chan struct{} // closed when a device is added after this link was set up
 
-	server *server // of the server's end
+	server *server // nil at the client's end
 
 	process atomic.Pointer[process] // the peer on this host whose memory may be read; or nil
 
@@ -46,8 +45,8 @@ type link struct {
 
 	dead       atomic.Bool
 	draining   atomic.Bool   // the server is stopping: no new calls
-	gone       chan struct{} // closed when nothing of the link runs any more
-	wakeWriter chan struct{} // a token gives the writer goroutine the batch
+	gone       chan struct{} // closed when the link has shut down completely
+	wakeWriter chan struct{} // a send hands the batch over to the writer goroutine
 
 	// These fields belong to the keepalive timer.
 	timer       *time.Timer
@@ -55,11 +54,11 @@ type link struct {
 	silentTicks int    // ticks without a read
 
 	mu           sync.Mutex
-	idle         sync.Cond // signalled when nobody writes to a dead link any more
+	idle         sync.Cond // signalled when writing becomes false
 	head, tail   *frame    // the queue
 	queued       int
 	writing      bool   // a goroutine owns the batch
-	spareControl *frame // control frames to use again
+	spareControl *frame // free list of control frames
 	err          error  // why the link is dead
 	closed       bool   // the stream is closed too
 
@@ -69,7 +68,7 @@ type link struct {
 	next     int // first of iovs that is not wholly written
 	blocking bool
 	werr     error
-	rawFn    func(fd uintptr) bool // writev
+	rawFn    func(fd uintptr) bool // l.writev, stored to avoid an allocation for each write
 	iovArray [batchIOVs]unix.Iovec
 }
 
@@ -83,12 +82,12 @@ type endpoint interface {
 }
 
 const (
-	maxQueued  = 8192 // frames; a longer queue means that the peer asks and does not read
+	maxQueued  = 8192 // frames; a longer queue means that the peer is not reading its replies
 	batchIOVs  = 64
 	batchBytes = 1 << 20
 	readBuffer = 16 << 10
-	// unixBuffer holds a whole shard, so that the socket wakes its writer less often. That takes a fifth less CPU than
-	// the system's default of 208 KiB.
+	// unixBuffer is the send buffer size of a Unix socket. It holds a whole shard, so that the writer is woken less
+	// often. That uses a fifth less CPU than the system's default of 208 KiB.
 	unixBuffer = 1 << 20
 )
 
@@ -144,7 +143,7 @@ func (l *link) gauge() *atomic.Int64 {
 	return &l.t.stats.linksTCP
 }
 
-// run reads from the link until it breaks, then tells the owners of all frames and the endpoint.
+// run reads from the link until it breaks, and then notifies the owners of unsent frames and the endpoint.
 func (l *link) run() {
 	l.gauge().Add(1)
 	var beside sync.WaitGroup
@@ -231,14 +230,14 @@ func (l *link) closeUnused() {
 	}
 }
 
-// writeFailed ends the link after a failed write. The reader goes on for CancelWait:
-// the peer may have sent replies, or its reason, before it went.
+// writeFailed ends the link after a failed write. The reader continues for up to CancelWait, because the peer may have
+// sent replies or a GOAWAY before it disconnected.
 func (l *link) writeFailed(err error) {
 	l.markDead(err)
 	_ = l.nc.SetReadDeadline(time.Now().Add(l.t.cfg.CancelWait))
 }
 
-// markDead notes why the link ends, once, and stops all writing.
+// markDead stops all writing, and records err as the reason unless the link is already dead.
 func (l *link) markDead(err error) {
 	l.mu.Lock()
 	first := l.err == nil
@@ -266,7 +265,7 @@ func (l *link) closedByPeer() bool {
 	return errors.Is(l.err, io.EOF) || errors.Is(l.err, io.ErrUnexpectedEOF) || errors.Is(l.err, syscall.ECONNRESET) || errors.Is(l.err, syscall.EPIPE)
 }
 
-// tick runs each Keepalive: it pings a silent peer, and fails the link of one that stays silent.
+// tick runs once per Keepalive interval. It pings a silent peer, and fails the link if the peer stays silent.
 func (l *link) tick() {
 	if l.dead.Load() {
 		return

@@ -30,7 +30,7 @@ func peerProcess(uc *net.UnixConn) *process {
 		return nil
 	}
 	pin, err := peerPIDFD(uc)
-	if errors.Is(err, unix.ENOPROTOOPT) { // before Linux 6.5; the peer connected a moment ago and still has its number
+	if errors.Is(err, unix.ENOPROTOOPT) { // before Linux 6.5; the peer has just connected, so its pid is still valid
 		pin, err = unix.PidfdOpen(int(cred.Pid), 0)
 	}
 	if err != nil {

@@ -32,7 +32,7 @@ type pull struct {
 type pullState int
 
 const (
-	pullIdle    pullState = iota // no link has it
+	pullIdle    pullState = iota // not assigned to a link
 	pullAsked                    // PULL was sent on link
 	pullReading                  // a reader or a device writes to dst
 	pullDone                     // dst has the payload
@@ -40,8 +40,7 @@ const (
 
 // Pull copies a range of the client's src. See transport.Request.
 //
-// When the link breaks, Pull waits until the client sends the request over another, and
-// goes on there.
+// If the link breaks, Pull waits until the client resends the request over another link, and continues on that one.
 func (r *request) Pull(ctx context.Context, dst transport.Buf, off, n int) error {
 	b := bytesOf(dst)
 	if off < 0 || n < 0 || off+n > r.srcLen || n > len(b) {

@@ -12,11 +12,11 @@ import (
 // errNoQPair is wrapped by each reason why a link has no queue pair.
 var errNoQPair = errors.New("no RDMA")
 
-// errAgain is wrapped by errors after which another set-up may work: with another queue pair, shorter packets or new
-// keys.
+// errAgain is wrapped by errors after which a retry of the set-up may succeed, with another queue pair, a smaller MTU
+// or new keys.
 var errAgain = errors.New("will try again at once")
 
-// fullPacket is the longest payload of a packet of RDMA.
+// fullPacket is the largest payload of an RDMA packet, in bytes.
 const fullPacket = 4096
 
 // qpMode says whether a link is to get a queue pair.
@@ -24,8 +24,8 @@ type qpMode int
 
 const (
 	qpNever qpMode = iota
-	qpMay          // if it works; else the stream carries all
-	qpMust         // there is no link without one
+	qpMay          // try a queue pair, and fall back to the stream
+	qpMust         // fail the set-up if no queue pair can be had
 )
 
 func (t *Transport) qpMode(network string) qpMode {
@@ -46,8 +46,8 @@ func qpFeature(have bool) uint64 {
 	return 0
 }
 
-// offerQPair carries out the client's side of connecting the queue pairs (see Fabric). If
-// they cannot be connected, it returns the reason as why, and the stream carries all.
+// offerQPair performs the client's side of connecting the queue pairs (see Fabric). If they cannot be connected, it
+// returns the reason in why, and the link falls back to the stream.
 func (t *Transport) offerQPair(nc net.Conn, qp QPair) (why, err error) {
 	if err := t.writeFrame(nc, wire.TypeQPair, (&wire.QPair{Offer: qp.Offer()}).Append(nil)); err != nil {
 		return nil, err
@@ -65,8 +65,8 @@ func (t *Transport) offerQPair(nc net.Conn, qp QPair) (why, err error) {
 	return why, t.writeFrame(nc, wire.TypeQPair, ready.Append(nil))
 }
 
-// acceptQPair carries out the server's side. If it returns neither a queue pair nor an
-// error, the stream carries all.
+// acceptQPair performs the server's side of connecting the queue pairs. If it returns neither a queue pair nor an
+// error, the link falls back to the stream.
 func (t *Transport) acceptQPair(nc net.Conn, stream int) (QPair, error) {
 	var q, ready wire.QPair
 	if err := t.expect(nc, wire.TypeQPair, q.Parse); err != nil {
@@ -126,7 +126,7 @@ func (endOfMessage) Read([]byte) (int, error) {
 	return 0, fmt.Errorf("%w: the message is shorter than its frame: %w", wire.ErrFrame, io.ErrUnexpectedEOF)
 }
 
-// post gives f to the queue pair. It reports false if that has failed.
+// post submits f to the queue pair. It reports false if the queue pair has failed.
 func (l *link) post(f *frame) bool {
 	w := &f.work
 	w.Owner, w.Message, w.Payload, w.Remote = f, [3][]byte{f.msg, f.payload, f.tail}, nil, f.remote
@@ -147,7 +147,8 @@ func (l *link) post(f *frame) bool {
 // Done implements WorkOwner.
 func (f *frame) Done(_ *Work, err error) { f.link.notifyOwner(f, err) }
 
-// describe returns how the server's device reaches the call's memory, for the REQ. k.mu is held.
+// describe returns the addresses and keys that a REQ carries so that the server's device can access the call's memory.
+// k.mu is held.
 func (k *call) describe(l *link) (lent wire.Lent, err error) {
 	if len(k.src) > k.inline {
 		if lent.Src, err = l.qp.Lend(k.src); err != nil {

@@ -63,7 +63,7 @@ func (l *link) body(h *wire.FrameHeader) ([]byte, error) {
 	return b, cmp.Or(err, checkCRC(h, wire.CRC(0, b)))
 }
 
-// parseBody gives the body of a frame without payload to parse.
+// parseBody reads the body of a frame that has no payload, and passes it to parse.
 func (l *link) parseBody(h *wire.FrameHeader, parse func([]byte) error) error {
 	b, err := l.body(h)
 	if err != nil {
@@ -112,7 +112,7 @@ type reader struct {
 	nc    io.Reader
 	buf   []byte
 	r, w  int
-	reads atomic.Uint64 // counts reads: the keepalive sees that the peer lives
+	reads atomic.Uint64 // number of reads so far, from which the keepalive sees that the peer is alive
 }
 
 // message returns the next n bytes, which must fit the buffer. They are valid until the next call.
@@ -136,8 +136,8 @@ func (d *reader) message(n int) ([]byte, error) {
 	return d.buf[d.r-n : d.r], nil
 }
 
-// readFull fills dst: it copies the bytes that the buffer has, and reads the rest in
-// place. With check it continues crc piece by piece, while each is hot in the cache.
+// readFull fills dst. It copies the bytes that are already buffered, and reads the rest directly into dst. If check is
+// set, it updates crc after each read, while the bytes are still in the CPU cache.
 func (d *reader) readFull(dst []byte, crc uint32, check bool) (uint32, error) {
 	n := copy(dst, d.buf[d.r:d.w])
 	d.r += n

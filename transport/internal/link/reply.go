@@ -11,8 +11,8 @@ import (
 
 var errTwice = errors.New("transport: Reply called twice")
 
-// Reply sends the reply. See transport.Request. A reply without payload needs no link: the
-// request keeps it until the client sends the request again.
+// Reply sends the reply. See transport.Request. A reply without payload succeeds even if the link is down, because it
+// is kept and delivered when the client resends the request.
 func (r *request) Reply(st wire.Status, hdr []byte, push transport.Buf, n int) error {
 	if n > 0 {
 		return r.reply(st, hdr, push, n, blockWrite)
@@ -89,9 +89,9 @@ func (r *request) sendReply(mode sendMode) {
 	}
 }
 
-// layReply lays out the reply for link l. Payload travels in the frame, unless it is long:
-// on a queue pair the device then writes it to the client's memory, and on one host the
-// client may copy it from this process. r.mu is held.
+// layReply encodes the reply for link l. A short payload travels in the frame. A long one is written to the client's
+// memory by the device if l has a queue pair, and may be copied from this process by a client on the same host. r.mu
+// is held.
 func (r *request) layReply(l *link) {
 	f := &r.respFrame
 	n := len(r.push)
@@ -114,7 +114,7 @@ func (r *request) layReply(l *link) {
 	rh.Put(f.msg[wire.HeaderSize:])
 }
 
-// reclaimReply notes that no link has respFrame any more.
+// reclaimReply records that the link has finished with respFrame.
 func (r *request) reclaimReply(err error) {
 	r.mu.Lock()
 	r.sending = false

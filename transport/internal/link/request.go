@@ -41,7 +41,7 @@ type request struct {
 	peer   transport.Peer
 
 	mu          sync.Mutex
-	link        *link // over which the client waits; nil: that link broke
+	link        *link // the link on which the client awaits the reply; nil if it broke
 	attempt     uint16
 	lent        wire.Lent // where the client's memory is, for a device or a copy
 	isCancelled bool      // the client does not want a reply
@@ -53,12 +53,12 @@ type request struct {
 	push      []byte // its payload
 	respFrame frame
 	replyLink *link // the last link that respFrame was queued on
-	sending   bool  // that link has respFrame
+	sending   bool  // replyLink is still using respFrame
 	copying   bool  // the client copies push from this process
 	arrived   bool  // the client has the payload
 	mark      mark  // proves to the client that push is still valid
 
-	// The work of an RDMA device on the client's memory.
+	// These fields track RDMA operations on the client's memory.
 	deviceOps int   // READs and WRITEs under way
 	ackLink   *link // gets the CANCEL_ACK when they are done
 
@@ -136,9 +136,8 @@ func (r *request) supersede() bool {
 	return r.refs.Add(-1) == 0
 }
 
-// cancelled handles a CANCEL: no reply and no PULL is queued from now on. It reports whether
-// the server no longer touches the client's memory. If a device still does, the client gets
-// its CANCEL_ACK on l later.
+// cancelled handles a CANCEL, after which no reply or PULL is queued. It reports whether the server has stopped
+// accessing the client's memory. If RDMA operations are still in flight, the CANCEL_ACK is sent on l when they finish.
 func (r *request) cancelled(id wire.RequestID, l *link) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -154,7 +153,7 @@ func (r *request) cancelled(id wire.RequestID, l *link) bool {
 	return r.deviceOps == 0
 }
 
-// detach takes a link that broke off the request. Pulls go on over the client's next link.
+// detach removes a broken link from the request. Pulls continue over the client's next link.
 func (r *request) detach(l *link) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -170,9 +169,8 @@ func (r *request) detach(l *link) {
 	}
 }
 
-// resent handles a copy of the request that came over l. It reports true if the request must
-// be executed again, because its reply had payload that is gone. Else the caller calls
-// sendReply.
+// resent handles a duplicate of the request that arrived over l. It reports true if the request must be executed again
+// because its reply's payload is no longer available. Otherwise the caller must call sendReply.
 func (r *request) resent(l *link, attempt uint16, lent wire.Lent) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()

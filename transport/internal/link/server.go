@@ -28,11 +28,11 @@ type server struct {
 
 	mu      sync.Mutex
 	closing bool
-	links   map[*link]int // with their order of arrival, in which close ends them to keep simulations repeatable
+	links   map[*link]int // value: order of arrival, which close follows to keep simulations repeatable
 	came    int           // links so far
-	running int           // handlers
+	running int           // number of running handlers
 	drained chan struct{} // closed when closing is set and no handler runs
-	idle    []worker      // wait for a request
+	idle    []worker      // workers waiting for a request
 }
 
 // maxIdle is how many workers may wait for a request.
@@ -129,9 +129,9 @@ func (s *server) handshake(nc net.Conn) (hello wire.Hello, secured net.Conn, key
 	return hello, secured, key, qp, err
 }
 
-// hangUp closes a connection whose set-up failed. It first sends a refused peer the reason,
-// and reads on for up to 1 s: closing a socket with unread bytes resets the connection, and
-// the peer would lose the reason.
+// hangUp closes a connection whose set-up failed. If the peer was refused, hangUp first sends it the reason and drains
+// the socket for up to 1 s. Closing a socket with unread bytes would reset the connection, and the peer would lose the
+// reason.
 func (s *server) hangUp(nc, secured net.Conn, err error) {
 	defer nc.Close()
 	r, refused := errors.AsType[*refusal](err)

@@ -24,7 +24,7 @@ type session struct {
 
 	mu            sync.Mutex
 	links         map[*link]struct{}
-	requests      []*request // by channel: the newest, under way or with its reply
+	requests      []*request // the newest request of each channel, whether running or replied to
 	spareRequests *request
 	expiry        *time.Timer   // runs while the session has no links
 	hungUp        chan struct{} // closed when the client closed the last of its links
@@ -66,8 +66,8 @@ func (t *Transport) attach(hello wire.Hello, role rfs.KeyRole, l *link) (*sessio
 	return s, g
 }
 
-// regrant divides TotalBytes among the clients. If their share changed, it returns the
-// sessions to tell. Shares are powers of two apart, so that they seldom change. t.mu is held.
+// regrant divides TotalBytes among the clients. If their share has changed, it returns the sessions to notify. The
+// number of clients is rounded up to a power of two, so that the share seldom changes. t.mu is held.
 func (t *Transport) regrant(clients int) []*session {
 	share := t.cfg.TotalBytes
 	for n := 1; n < clients; n *= 2 {
@@ -82,8 +82,8 @@ func (t *Transport) regrant(clients int) []*session {
 	return slices.Collect(maps.Values(t.sessions))
 }
 
-// sendGrants tells clients their new share. The caller holds no lock, because a link that
-// sends calls the owners of frames.
+// sendGrants tells clients their new share. The caller must hold no lock, because sending may call back into the
+// owners of frames.
 func (t *Transport) sendGrants(changed []*session) {
 	for _, s := range changed {
 		t.mu.Lock()
@@ -138,8 +138,8 @@ func isDone(c <-chan struct{}) bool {
 	}
 }
 
-// forget ends the session: it cancels the contexts of its requests and drops their
-// replies. Without force, a session that has a link again stays.
+// forget ends the session: it cancels the contexts of its requests and drops their replies. Unless force is set, it
+// does nothing if the client has reconnected.
 func (s *session) forget(force bool) {
 	var changed []*session
 	defer func() { s.t.sendGrants(changed) }()
@@ -212,7 +212,7 @@ func (s *session) receive(l *link, h *wire.FrameHeader) error {
 	return fmt.Errorf("%w: %v from a client", wire.ErrFrame, h.Type)
 }
 
-// find returns the newest request on the channel that id names. Its id may be a different one.
+// find returns the newest request on id's channel, which is not necessarily the request with that id.
 func (s *session) find(id wire.RequestID) *request {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -258,7 +258,7 @@ func (s *session) register(l *link, h *wire.FrameHeader, rh *wire.ReqHeader, res
 	var known *request
 	defer func() {
 		if known != nil {
-			known.sendReply(queueOnly) // without s.mu: a queue pair may call the owners of frames
+			known.sendReply(queueOnly) // outside s.mu, because a queue pair may call back into the owners of frames
 		}
 	}()
 	s.mu.Lock()
@@ -297,7 +297,7 @@ func (s *session) register(l *link, h *wire.FrameHeader, rh *wire.ReqHeader, res
 	return r
 }
 
-// recycle keeps a request without references for register to use again.
+// recycle puts an unreferenced request on the free list that register uses.
 func (s *session) recycle(r *request) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -62,9 +62,8 @@ func (t *Transport) secure(ctx context.Context, nc net.Conn, server bool, host s
 	return tc, nil
 }
 
-// outdated reports whether a server's link was set up with a key that has been removed
-// since, or without the TLS that is required now. Clients do not check: a client that
-// closes its last link by itself counts as dead.
+// outdated reports whether a server's link uses a key that has since been removed, or lacks TLS although TLS is now
+// required. Only servers check this, because a client that closed its own last link would be taken for dead.
 func (l *link) outdated() bool {
 	if l.server == nil {
 		return false

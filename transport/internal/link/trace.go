@@ -23,7 +23,7 @@ func (c *Conn) watch(ctx context.Context) stopwatch {
 	return stopwatch{w, c.addr.Address, trace.Now()}
 }
 
-// waited ends a wait for credits. The call begins now.
+// waited records the time spent waiting for credits, and restarts the stopwatch for the call itself.
 func (s *stopwatch) waited() {
 	if s.work != nil {
 		from := s.began
@@ -42,7 +42,7 @@ func (s *stopwatch) ended(id wire.RequestID, op wire.Op, hdr []byte, err error) 
 	}
 	call := trace.Call{Name: trace.Name{ID: s.work.ID, Request: uint64(id), Op: uint16(op)}, Took: now - s.began, Failed: err != nil}
 	if op < wire.OpMeta {
-		c, _ := wire.DecodeCommon(hdr) // without it the step names no target
+		c, _ := wire.DecodeCommon(hdr) // if this fails, the step names no target
 		call.Target = c.Target
 	}
 	s.work.Note(trace.Step{From: s.began, To: now, Addr: s.addr, Call: call})

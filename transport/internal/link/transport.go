@@ -24,7 +24,7 @@ type Transport struct {
 	remote, local gate
 	refusing      atomic.Int32 // peers that are being told why they were refused
 	refusalLog    logLimit
-	outdatedLog   logLimit // of peers with an old key
+	outdatedLog   logLimit // limits log lines about peers with an old key
 
 	mu       sync.Mutex
 	sessions map[clientKey]*session

@@ -15,10 +15,10 @@ type window struct {
 	grant    wire.Grant
 	messages uint32 // in use
 	bytes    uint64
-	channels []uint16  // free ones; the one freed last is used first
+	channels []uint16  // stack of free channels
 	next     uint16    // first channel that was never used
 	waiting  []*waiter // served in this order
-	spare    []*waiter // to use again
+	spare    []*waiter // free list
 }
 
 // waiter is a caller that waits for credits.
@@ -84,7 +84,7 @@ func (w *window) release(channel uint16, cost uint64) {
 	w.wakeWaiters()
 }
 
-// update replaces the grant, unless a later one of the same server has overtaken it.
+// update replaces the grant with g, unless a newer grant from the same server session has already arrived.
 func (w *window) update(g wire.Grant) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -12,7 +12,7 @@ type sendMode int
 const (
 	queueOnly  sendMode = iota // nothing; used by readers, which must never write
 	tryWrite                   // as much as the socket takes without blocking
-	blockWrite                 // all, up to its own frame
+	blockWrite                 // everything up to and including its own frame, blocking if necessary
 )
 
 // send queues f, or reports false if the link is dead. Even in mode blockWrite f may
@@ -167,7 +167,7 @@ func (l *link) writev(fd uintptr) bool {
 	return true
 }
 
-// advance takes n written bytes off the list.
+// advance removes n written bytes from the front of l.iovs.
 func (l *link) advance(n uint64) {
 	for n > 0 {
 		v := &l.iovs[l.next]
