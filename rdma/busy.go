@@ -5,8 +5,8 @@ import (
 	"slices"
 )
 
-// busyPoller polls all completion queues of a device without a pause, for the queue pairs of a Fabric with
-// Config.Busy. It never sleeps while there are any, so that a completion costs neither an interrupt nor a wakeup.
+// busyPoller continuously polls all completion queues of a device when Config.Busy is set. It never sleeps while the
+// device has queue pairs, so a completion costs neither an interrupt nor a wakeup.
 type busyPoller struct {
 	d      *device
 	added  chan *qpair
@@ -25,7 +25,7 @@ func newBusyPoller(d *device) *busyPoller {
 // maxIdle is the number of empty polling rounds, some 50 us in all, after which the poller yields the processor.
 const maxIdle = 500
 
-// serve polls the queue pair's queue until it has failed.
+// serve hands q to the poller, and waits until q has failed.
 func (p *busyPoller) serve(q *qpair) {
 	q.left = make(chan struct{})
 	select {
@@ -74,7 +74,7 @@ func (p *busyPoller) run() {
 	}
 }
 
-// poll polls each queue once. It appends those queue pairs to busy that had completions or have failed.
+// poll polls each completion queue once. It appends to busy the queue pairs that had completions or have failed.
 func (p *busyPoller) poll(all, busy []*qpair) []*qpair {
 	// Lock the thread while polling, or threads that the Go runtime starts from it would inherit its CPU
 	// affinity.

@@ -13,23 +13,22 @@ import (
 	"rfs/verbs"
 )
 
-// device is an open device, with the memory regions that its queue pairs share. After an
-// error it gets no new queue pairs and is closed after the last one. It is opened again
-// when a link needs it.
+// device is an open device, with the memory regions that its queue pairs share. After an error it accepts no new queue
+// pairs, and is closed when its last queue pair is. It is reopened when a link needs it.
 type device struct {
 	f      *Fabric
 	c      *verbs.Context
 	pd     *verbs.PD
 	ctx    context.Context // ends when the device must be closed
 	cancel context.CancelFunc
-	poller *busyPoller // of all queue pairs; nil: each has its own
+	poller *busyPoller // shared by all queue pairs; nil if each polls for itself
 
 	// guarded by f.mu
 	users   int // queue pairs, including those that are being made
 	qps     map[*qpair]struct{}
 	retired bool
 
-	regions atomic.Pointer[[]region] // by address
+	regions atomic.Pointer[[]region] // sorted by address
 	mu      sync.Mutex               // held while the regions change
 }
 
@@ -48,8 +47,7 @@ var errNotArena = errors.New("rdma: the memory of a call must come from the aren
 
 func addrOf(b []byte) uint64 { return uint64(uintptr(unsafe.Pointer(unsafe.SliceData(b)))) }
 
-// region returns the region of b. It first registers chunks that the arenas have mapped
-// since, if necessary.
+// region returns the region that contains b. If there is none, it registers newly mapped arena chunks and looks again.
 func (d *device) region(b []byte) (region, error) {
 	if r, ok := d.find(b); ok {
 		return r, nil
@@ -145,7 +143,7 @@ func (d *device) fail(port int, err error) {
 	}
 }
 
-// retire makes the device get no new queue pairs. f.mu is held.
+// retire stops new queue pairs from being created on the device. f.mu is held.
 func (d *device) retire() {
 	d.retired = true
 	d.f.ports = nil

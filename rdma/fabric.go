@@ -50,8 +50,8 @@ type Config struct {
 type Settings struct {
 	TrafficClass uint8  // on RoCE: DSCP and ECN
 	ServiceLevel uint8  // on InfiniBand
-	PKey         uint16 // on InfiniBand; 0: the first of a full member
-	GIDIndex     int    // of the port; -1: the one that fits
+	PKey         uint16 // on InfiniBand; 0 selects the first P_Key with full membership
+	GIDIndex     int    // index in the port's GID table; -1 selects it automatically
 }
 
 // Fabric implements tcp.Fabric with verbs.
@@ -59,7 +59,7 @@ type Fabric struct {
 	cfg      Config
 	messages *arena.Arena // the buffers for messages of all queue pairs
 	epoch    atomic.Uint32
-	lockable atomic.Int64 // bytes that the regions of programs may still lock
+	lockable atomic.Int64 // how many more bytes of applications' buffers may be locked in memory
 	stats    counters
 	ctx      context.Context // ends with the Fabric
 	cancel   context.CancelFunc
@@ -67,10 +67,10 @@ type Fabric struct {
 
 	mu           sync.Mutex // guards the fields below, and the queue pairs of each device
 	closed       bool
-	added        chan struct{}            // closed when a device, an address or a route is new
-	devices      map[string]*device       // by name: those that get new queue pairs
-	ports        []discover.Port          // as read last; nil: read them again
-	portsChanged bool                     // ports has changed since links were told last
+	added        chan struct{}            // closed when a device, an address or a route is added
+	devices      map[string]*device       // devices that accept new queue pairs, by name
+	ports        []discover.Port          // cached result of the last scan; nil forces a new scan
+	portsChanged bool                     // ports has changed since links were last notified
 	narrow       map[netip.Addr]narrowing // peers to which long packets get lost
 }
 
@@ -167,8 +167,7 @@ func (f *Fabric) watch() {
 	}
 }
 
-// rescan reads the ports again, and reports whether they have changed or belong to one of
-// the interfaces.
+// rescan reads the ports again. It reports whether they have changed, or any of them uses an interface in netdevs.
 func (f *Fabric) rescan(netdevs map[string]bool) bool {
 	ports, err := discover.Scan(f.cfg.Provider)
 	if err != nil {
@@ -237,7 +236,7 @@ func (f *Fabric) Open(local, remote net.Addr, stream int, client bool) (tcp.QPai
 	return q, nil
 }
 
-// narrowed returns the path MTU to a peer.
+// narrowed returns mtu, or the smaller MTU that Narrow has recently set for the peer.
 func (f *Fabric) narrowed(peer netip.Addr, mtu verbs.MTU) verbs.MTU {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -247,8 +246,7 @@ func (f *Fabric) narrowed(peer netip.Addr, mtu verbs.MTU) verbs.MTU {
 	return mtu
 }
 
-// Narrow makes the next queue pairs to the same peer use packets half as long, for a while. It fails if this one's are
-// the shortest already.
+// Narrow temporarily halves the MTU of new queue pairs to the same peer. It fails if q already uses the smallest MTU.
 func (q *qpair) Narrow() error {
 	if q.mtu <= 1 {
 		return fmt.Errorf("rdma: not even packets of %v bytes reach %v", q.mtu, q.peer)
@@ -289,8 +287,7 @@ func routeOf(local, remote net.Addr) (discover.Route, error) {
 	return r, nil // a container may not see the interface: then the address alone selects the port
 }
 
-// path chooses the port and the GID of a rail. If there is none among the ports that were
-// read before, it reads them again.
+// path chooses the port and the GID of a rail. If no cached port is suitable, it scans the ports again.
 func (f *Fabric) path(r discover.Route, rail int) (discover.Path, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -364,7 +361,7 @@ func railRoute(r discover.Route, ports []discover.Port, near []netip.Addr) disco
 
 // addressesNear returns this machine's addresses that are in the same subnet as peer.
 func addressesNear(peer netip.Addr) (near []netip.Addr) {
-	addrs, _ := net.InterfaceAddrs() // without them the first address that fits must do
+	addrs, _ := net.InterfaceAddrs() // on error, railRoute falls back to the first usable address
 	for _, a := range addrs {
 		if p, err := netip.ParsePrefix(a.String()); err == nil && p.Contains(peer) {
 			near = append(near, p.Addr())
@@ -388,19 +385,19 @@ func (f *Fabric) Close() error {
 
 // Stats counts the work of a Fabric since it was made.
 type Stats struct {
-	QPairs   int64 // now
-	Regions  int64 // now
+	QPairs   int64 // currently open
+	Regions  int64 // currently registered
 	Messages int64 // sent
 	Placed   int64 // bytes written to peers
 	Read     int64 // bytes read from peers
-	Calls    int64 // of libibverbs, on the data path
+	Calls    int64 // libibverbs calls on the data path
 	// Wakes is always 0.
 	//
 	// Deprecated: the pollers' sleeps are not counted.
 	Wakes     int64
-	NoCredit  int64 // times that messages waited for the peer's receives
+	NoCredit  int64 // times that a message had to wait for credits
 	Stale     int64 // completions for requests of an earlier queue pair
-	QPErrors  int64 // queue pairs that failed, and were not closed
+	QPErrors  int64 // queue pairs that ended with an error, not by being closed
 	DeviceErr int64 // failures of devices
 }
 

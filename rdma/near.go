@@ -58,13 +58,13 @@ type thread struct {
 	id   atomic.Int64 // of the thread that is pinned; 0: none
 }
 
-// pinned has the threads that are pinned.
+// pinned maps the id of each pinned OS thread to the thread value that pinned it.
 var pinned = struct {
 	sync.Mutex
 	by map[int]*thread
 }{by: map[int]*thread{}}
 
-// everywhere returns the processors of this process, as they are before a thread is pinned.
+// everywhere returns the process's original CPU affinity. It must first be called before any thread is pinned.
 var everywhere = sync.OnceValue(func() (set unix.CPUSet) {
 	_ = unix.SchedGetaffinity(os.Getpid(), &set) // it fails only for threads that do not exist
 	return set
@@ -81,7 +81,7 @@ func (t *thread) pin() {
 	pinned.Lock()
 	defer pinned.Unlock()
 	if unix.SchedSetaffinity(id, t.near) != nil {
-		return // a container without these processors
+		return // for example, in a container that may not use these processors
 	}
 	if other := pinned.by[id]; other != nil {
 		other.id.Store(0)

@@ -10,7 +10,7 @@ import (
 	"rfs/verbs"
 )
 
-// Run implements tcp.QPair. It is the poller of the queue pair, unless the device has one for all.
+// Run implements tcp.QPair. It polls the queue pair's completion queue, unless the device has a shared busyPoller.
 func (q *qpair) Run(received func(msg []byte) error) error {
 	q.received = received
 	if q.d.poller != nil {
@@ -93,7 +93,7 @@ func (q *qpair) complete(n int) (err error) {
 	return err
 }
 
-// postLeftover posts the work that callers have left to the poller, before the poller may sleep.
+// postLeftover posts the work that callers have left to the poller. The poller must call it before it sleeps.
 func (q *qpair) postLeftover() {
 	q.mu.Lock()
 	q.polling = false
@@ -123,7 +123,7 @@ func (q *qpair) completeSends(id uint32) (list *tcp.Work) {
 	return list
 }
 
-// freeReceive adds a receive to those that postReceives posts.
+// freeReceive queues a receive buffer for the next postReceives.
 func (q *qpair) freeReceive(slot uint32) {
 	q.recvWR = append(q.recvWR, verbs.RecvWR{ID: uint64(q.epoch)<<32 | isReceive | uint64(slot), NumSGE: 1})
 	q.recvSGE = append(q.recvSGE, verbs.SGE{Addr: addrOf(q.recvBuf.Bytes()) + uint64(slot)*transport.MaxMessage, Length: transport.MaxMessage, LKey: q.recvKey})

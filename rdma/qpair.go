@@ -18,22 +18,22 @@ import (
 )
 
 const (
-	// Receives are buffers of transport.MaxMessage each that a queue pair has posted.
+	// receives is the number of receive buffers that a queue pair posts. Each holds transport.MaxMessage bytes.
 	receives    = 64
-	maxReceives = 4096 // that a peer may offer
+	maxReceives = 4096 // the most receives that a peer may offer
 	// Each message costs one credit, which stands for a receive that the peer has posted. The last reservedCredits are
 	// kept for messages that only return credits.
 	reservedCredits = 4
 	announceAt      = 32 // with this many credits to return, an empty message is sent
 	receiveBatch    = 16 // receives are reposted in batches of this size
 
-	sendWRs     = 256 // work requests under way
-	postWRs     = 64  // work requests in one call
+	sendWRs     = 256 // maximum number of send work requests in flight
+	postWRs     = 64  // maximum number of work requests in one PostSend
 	sendBufSize = 128 << 10
 	signalAfter = 16      // a SEND asks for a completion at least this often
 	maxSegment  = 1 << 20 // the longest READ or WRITE
 	minSegment  = 128 << 10
-	maxLeft     = 8 // messages that callers leave to the poller to post
+	maxLeft     = 8 // with this many queued, Post no longer leaves posting to the poller
 	maxReads    = 16
 	maxInline   = 256
 	hopLimit    = 64
@@ -58,7 +58,7 @@ type qpair struct {
 	segment          int // the longest READ or WRITE on this port
 	qp               *verbs.QP
 	cq               *verbs.CQ
-	recvBuf, sendBuf transport.Buf // messages
+	recvBuf, sendBuf transport.Buf // message buffers
 	recvKey, sendKey uint32        // local keys of these buffers
 
 	ctx    context.Context // ends when the queue pair has failed
@@ -72,13 +72,13 @@ type qpair struct {
 	posting     bool // a goroutine owns wr and sge
 	polling     bool // the poller is at work and will post the queue
 	draining    bool
-	credits     int // receives that the peer has for messages of this side
-	unannounced int // free receives of this side that the peer does not know of
+	credits     int // receives that the peer has posted for this side's messages
+	unannounced int // reposted receives whose credits have not been returned to the peer yet
 
 	// Requests are numbered. Those from done up to next are under way.
 	next, done uint32
 	inFlight   [sendWRs]sendSlot
-	unsignaled int // requests since the last one that makes a completion
+	unsignaled int // requests since the last signalled one
 
 	// The send buffer is a ring, and these positions only grow. They say how far it is filled, how far it is free
 	// again, and how far it was filled at the last signalled SEND.
@@ -89,7 +89,7 @@ type qpair struct {
 
 	// These fields belong to the poller.
 	received  func(msg []byte) error
-	left      chan struct{} // closed when the busy poller has left the queue pair
+	left      chan struct{} // closed when the busy poller has stopped polling this queue pair
 	wc        [64]verbs.WC
 	recvWR    []verbs.RecvWR // receives to be posted again
 	recvSGE   []verbs.SGE
@@ -99,7 +99,7 @@ type qpair struct {
 
 // sendSlot is a work request under way.
 type sendSlot struct {
-	work *tcp.Work // done when this request is
+	work *tcp.Work // the Work that completes with this request, if any
 	end  uint64    // the send buffer is free up to here when this request is done
 }
 
@@ -213,8 +213,8 @@ func (q *qpair) Connect(peer []byte) error {
 	return nil
 }
 
-// otherSubnet reports whether two InfiniBand ports belong to different subnets, which the first halves of their GIDs
-// name. RoCE always uses GIDs.
+// otherSubnet reports whether two InfiniBand ports are in different subnets. The first half of a GID is the subnet
+// prefix. This does not matter for RoCE, which always addresses by GID.
 func otherSubnet(a, b verbs.GID) bool {
 	return a != verbs.GID{} && b != verbs.GID{} && [8]byte(a[:8]) != [8]byte(b[:8])
 }

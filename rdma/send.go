@@ -7,7 +7,8 @@ import (
 	"rfs/verbs"
 )
 
-// Post implements tcp.QPair. It also posts the queue, unless another goroutine does or will.
+// Post implements tcp.QPair. It queues w and posts the queued work to the device, unless another goroutine is doing so
+// or is about to.
 func (q *qpair) Post(w *tcp.Work) bool {
 	if len(w.Payload) > 0 {
 		if _, err := q.d.region(w.Payload); errors.Is(err, errNotArena) {
