@@ -30,7 +30,7 @@ type Context struct {
 	events sync.Mutex // one goroutine at a time waits for events
 }
 
-// Open opens the device of the name.
+// Open opens the named device.
 func Open(p Provider, name string) (*Context, error) {
 	names, err := p.Devices()
 	if err != nil {
@@ -53,11 +53,11 @@ func Open(p Provider, name string) (*Context, error) {
 	return &Context{name: name, dev: d, attr: attr, cqs: map[CQProvider]*CQ{}, qps: map[uint32]*QP{}}, nil
 }
 
-// Name returns the device's name, Attr what it can do.
+// Name returns the device's name, and Attr its capabilities.
 func (c *Context) Name() string     { return c.name }
 func (c *Context) Attr() DeviceAttr { return c.attr }
 
-// Port reads the state of a port; the first is 1.
+// Port reads the state of a port. Ports are numbered from 1.
 func (c *Context) Port(port int) (PortAttr, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -260,7 +260,7 @@ func (p *PD) RegMR(mem []byte, access Access) (*MR, error) {
 func (m *MR) LKey() uint32 { return m.mr.LKey() }
 func (m *MR) RKey() uint32 { return m.mr.RKey() }
 
-// Addr returns the address of the region's byte off.
+// Addr returns the address of the byte at offset off in the region.
 func (m *MR) Addr(off int) uint64 {
 	return uint64(uintptr(unsafe.Pointer(unsafe.SliceData(m.mem)))) + uint64(off)
 }

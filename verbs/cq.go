@@ -35,7 +35,7 @@ type CQStats struct {
 	Polls, Spins, Arms, Waits, Completions uint64
 }
 
-// Spinning pays if the next completion comes before a goroutine could fall asleep and wake.
+// Spinning pays off if the next completion arrives sooner than a goroutine could go to sleep and wake up again.
 const (
 	minSpin = 20 * time.Microsecond
 	maxSpin = 50 * time.Microsecond
@@ -98,9 +98,9 @@ func (q *CQ) checkCompletions(wc []WC, err error) error {
 	return nil
 }
 
-// Next takes up to len(wc) completions and waits for the first. It polls; spins if the last
-// ones came in quick succession; arms the queue; polls again, because a completion from
-// before the arming makes no event; and then sleeps in the netpoller.
+// Next waits for at least one completion, and returns up to len(wc). It polls first, and spins if recent completions
+// arrived in quick succession. Then it arms the queue and polls again, because a completion that arrived before the
+// arming raises no event. Finally it sleeps in the netpoller.
 func (q *CQ) Next(ctx context.Context, wc []WC) (int, error) {
 	q.wc, q.n, q.err = wc, 0, nil
 	for !q.pollOrSpin() {
@@ -116,7 +116,7 @@ func (q *CQ) Next(ctx context.Context, wc []WC) (int, error) {
 	return q.n, q.err
 }
 
-// pollOrSpin polls without an event, and reports whether n or err is set.
+// pollOrSpin polls without arming the queue, and reports whether it has set q.n or q.err.
 func (q *CQ) pollOrSpin() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()

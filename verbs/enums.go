@@ -167,7 +167,7 @@ func nameOf[T ~uint8 | ~uint32](names map[T]string, v T, kind string) string {
 	return fmt.Sprintf("%s %d", kind, v)
 }
 
-// In JSON these types are their names.
+// These types are encoded in JSON by name.
 func (s PortState) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
 func (l LinkLayer) MarshalText() ([]byte, error) { return []byte(l.String()), nil }
 func (g GIDType) MarshalText() ([]byte, error)   { return []byte(g.String()), nil }

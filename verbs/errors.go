@@ -59,7 +59,7 @@ func Err(wc *WC) error {
 
 // MemlockError means that a registration exceeds what the process may lock.
 type MemlockError struct {
-	Need  uint64 // bytes: those that this device has locked, and those to be locked now
+	Need  uint64 // bytes that this device has already locked, plus those of the new region
 	Limit uint64 // RLIMIT_MEMLOCK
 	Err   error
 }

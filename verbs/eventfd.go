@@ -38,7 +38,7 @@ func newEventFD(fd int, name string) (*eventFD, error) {
 	if err != nil {
 		return nil, fmt.Errorf("verbs: duplicate the descriptor of the %s: %w", name, err)
 	}
-	// Both descriptors share the flag: the library's reads do not block from now on either.
+	// Both descriptors share the flag, so the library's reads become non-blocking too.
 	if err := unix.SetNonblock(dup, true); err != nil {
 		unix.Close(dup)
 		return nil, fmt.Errorf("verbs: %s: %w", name, err)

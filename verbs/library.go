@@ -78,7 +78,7 @@ type device struct {
 	l     *ibverbs.Lib
 	c     *ibverbs.Context
 	async *eventFD
-	next  atomic.Uint32 // completion vector
+	next  atomic.Uint32 // counter for assigning completion vectors in turn
 
 	mu  sync.Mutex
 	cqs map[*cqueue]bool
@@ -113,7 +113,7 @@ func (d *device) NextEvent(ctx context.Context) (EventProvided, error) {
 	if err := d.async.wait(ctx, nil, func() error { return d.l.GetAsyncEvent(d.c, &e) }); err != nil {
 		return EventProvided{}, err
 	}
-	defer d.l.AckAsyncEvent(&e) // the event's object exists until then
+	defer d.l.AckAsyncEvent(&e) // the event's object cannot be destroyed before this acknowledgement
 	out := EventProvided{Type: EventType(e.Type)}
 	switch out.Type {
 	case EventQPFatal, EventQPReqError, EventQPAccess, EventEstablished, EventLastWQE:
@@ -148,7 +148,8 @@ type domain struct {
 func (p *domain) Dealloc() error { return p.l.DeallocPD(p.pd) }
 
 func (p *domain) RegMR(mem []byte, access Access) (MRProvider, error) {
-	// With relaxed ordering the host's bridge may write payload in any order. A completion still comes after it.
+	// Relaxed ordering lets the PCIe host bridge write payload in any order. The completion is still written after the
+	// payload.
 	at := unsafe.Pointer(unsafe.SliceData(mem))
 	mr, err := p.l.RegMRIova2(p.pd, at, len(mem), uint32(access)|ibverbs.AccessRelaxedOrdering)
 	if errors.Is(err, syscall.ENOSYS) {
@@ -188,7 +189,7 @@ func (d *device) CreateCQ(depth int) (CQProvider, error) {
 	if err != nil {
 		return nil, errors.Join(err, d.l.DestroyCompChannel(ch))
 	}
-	// Events must be acknowledged only before the queue is destroyed. Each acknowledgement takes a lock in C, so they
+	// Events need not be acknowledged until the queue is destroyed. Each acknowledgement takes a lock in C, so they
 	// are counted here and acknowledged all at once.
 	q.readEvent = func() error {
 		err := d.l.GetCQEvent(ch)
@@ -209,7 +210,7 @@ type cqueue struct {
 	cq        *ibverbs.CQ
 	events    *eventFD
 	readEvent func() error
-	unacked   atomic.Int64 // events read
+	unacked   atomic.Int64 // events that were read but not yet acknowledged
 }
 
 func (q *cqueue) Depth() int                { return q.cq.CQE() }

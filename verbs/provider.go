@@ -73,15 +73,15 @@ type CQProvider interface {
 	// Arm makes the next completion cause an event. Completions that are in the queue
 	// already cause none.
 	Arm(solicited bool) error
-	// Wait calls ready, which arms the queue, and returns if that reports true. Else it
-	// sleeps until an event, in Go's netpoller if there is a descriptor. An event after
-	// the arming ends the sleep; an earlier one may end it. Wait is called from one
-	// goroutine at a time. It fails with ErrClosed when another destroys the queue.
+	// Wait calls ready, which arms the queue, and returns at once if ready reports true. Otherwise it sleeps until an
+	// event, in Go's netpoller if there is a descriptor. An event after the arming always ends the sleep, and an
+	// earlier one may. Only one goroutine at a time may call Wait. It fails with ErrClosed if another goroutine
+	// destroys the queue.
 	Wait(ctx context.Context, ready func() bool) error
 	Destroy() error
 }
 
-// QPProvider is a queue pair. Its posts may be called from any goroutine.
+// QPProvider is a queue pair. PostSend and PostRecv may be called from any goroutine.
 type QPProvider interface {
 	Num() uint32
 	Modify(a *QPAttr, mask uint32) error

@@ -22,13 +22,13 @@ type QPConfig struct {
 	SendWR, RecvWR, SendSGE, RecvSGE, Inline int
 }
 
-// QP is an RC queue pair. Its posts may be called from any goroutine.
+// QP is an RC queue pair. PostSend and PostRecv may be called from any goroutine.
 type QP struct {
 	pd         *PD
 	send, recv *CQ
 	cap        QPCap
 	num        uint32
-	maxMsg     atomic.Uint64 // of the port, once connected
+	maxMsg     atomic.Uint64 // the port's maximum message size, once connected
 
 	mu     sync.RWMutex // held for writing by state changes and Close
 	qp     QPProvider
@@ -112,10 +112,10 @@ func (q *QP) State() (QPState, error) {
 
 // Connection has the settings with which a queue pair reaches its peer.
 type Connection struct {
-	Port     int // of this side; the first is 1
+	Port     int // local port, numbered from 1
 	PathMTU  MTU // the smaller active MTU of the two ports
 	LocalPSN uint32
-	// Of the peer.
+	// The peer's queue pair number and initial PSN.
 	RemoteQPN, RemotePSN uint32
 	// The address on RoCE, and on InfiniBand across subnets, is a GID.
 	Global       bool
@@ -129,17 +129,17 @@ type Connection struct {
 	ServiceLevel uint8
 
 	Timers
-	// MaxReads is how many READs this side may have under way, MaxReadsServed how many
-	// it serves. Neither may be more than the device allows and the peer was told.
+	// MaxReads limits the READs that this side has in flight, and MaxReadsServed those that it serves concurrently.
+	// Neither may exceed what the device allows or what was agreed with the peer.
 	MaxReads, MaxReadsServed int
 }
 
 // Timers are the retry settings of a connection.
 type Timers struct {
-	Timeout     uint8 // 4.096 us x 2^Timeout until a packet is sent again; 0 means for ever
-	RetryCount  uint8 // how often, 1 to 7
-	MinRNRTimer uint8 // code of the pause that a sender makes when this side has no receive posted; 0 means 655 ms
-	RNRRetry    uint8 // how many such pauses this side makes as sender, 1 to 6; 7 means for ever
+	Timeout     uint8 // retransmission timeout of 4.096 us x 2^Timeout; 0 means infinite
+	RetryCount  uint8 // number of retransmissions, 1 to 7
+	MinRNRTimer uint8 // code for how long the peer waits if this side has no receive posted; 0 means 655 ms
+	RNRRetry    uint8 // retries when the peer has no receive posted, 1 to 6; 7 means infinite
 }
 
 // DefaultTimers retransmit after one second, since a lossless fabric may pause for long, and give up after about
@@ -155,7 +155,7 @@ func TimeoutCode(d time.Duration) uint8 {
 	return code
 }
 
-// Validate reports all values with which a failure would never be noticed, or late.
+// Validate reports all values that are out of range, or with which a failure would be noticed late or never.
 func (t Timers) Validate() error {
 	var errs []error
 	bad := func(format string, args ...any) { errs = append(errs, fmt.Errorf("verbs: "+format, args...)) }
@@ -318,8 +318,8 @@ func (q *QP) PostSend(wr []SendWR, sge []SGE) (int, error) {
 	return posted, nil
 }
 
-// fit returns how many requests of wr come before the first that is longer than the port
-// allows, and the length of that one.
+// fit returns the index and the length of the first request in wr that is longer than the port allows. If there is
+// none, it returns len(wr) and 0.
 func (q *QP) fit(wr []SendWR, sge []SGE) (int, uint64) {
 	limit := q.maxMsg.Load()
 	for i := range wr {
@@ -353,9 +353,8 @@ func (q *QP) PostRecv(wr []RecvWR, sge []SGE) (int, error) {
 	return posted, nil
 }
 
-// Close destroys the queue pair. The completion queues may still have completions of it, and
-// the device may give its number to the next queue pair. So work request ids must tell the
-// two apart.
+// Close destroys the queue pair. Its completions may remain in the completion queues, and the device may reuse its
+// number for the next queue pair. So work request ids must tell the two apart.
 func (q *QP) Close() error {
 	c := q.pd.c
 	c.mu.Lock()

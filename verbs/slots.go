@@ -40,7 +40,7 @@ func (s *Slots[T]) Take() (id uint64, v *T, ok bool) {
 	x := &s.slot[i]
 	x.gen++
 	if x.gen == 0 {
-		x.gen = 1 // 0 names nothing
+		x.gen = 1 // generation 0 is never valid
 	}
 	x.used = true
 	return uint64(x.gen)<<32 | uint64(i), &x.v, true

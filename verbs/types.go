@@ -2,7 +2,7 @@ package verbs
 
 import "rfs/cgo/ibverbs"
 
-// The plain structs of the data path are those of the binding.
+// The plain structs of the data path are aliases of those in package ibverbs.
 type (
 	// SGE is a piece of registered memory.
 	SGE = ibverbs.SGE
@@ -35,8 +35,8 @@ const (
 	Inline   = ibverbs.SendInline
 )
 
-// Opcodes of completions. OpcodeNone stands in every completion with an error,
-// where the device's own is not defined.
+// Opcodes of completions. Every completion with an error has OpcodeNone, because the device leaves the opcode
+// undefined in that case.
 const (
 	WCSend         = ibverbs.WCSend
 	WCWrite        = ibverbs.WCWrite

@@ -59,11 +59,11 @@ type Path struct {
 	GIDIndex int        `json:"gid_index"`
 	GID      netip.Addr `json:"gid"`
 	LID      uint16     `json:"lid,omitempty"`
-	// Global says that the peer's address is its GID, else its LID.
+	// Global says that the peer is addressed by GID, not by LID.
 	Global bool      `json:"global"`
 	MTU    verbs.MTU `json:"mtu"`
-	// Why names the rule that chose the path. NotTaken lists the alternatives before it, and
-	// why they were not chosen.
+	// Why names the rule that chose the path. NotTaken lists the ports and GIDs that were rejected, each with the
+	// reason.
 	Why      string   `json:"why"`
 	NotTaken []string `json:"not_taken,omitempty"`
 }
@@ -95,7 +95,8 @@ func (e *NoPathError) Unwrap() error { return verbs.ErrNoDevice }
 //  4. the InfiniBand port of the route's interface: by LID, or by GID if the port requires a GRH. A route
 //     without an interface belongs to a device that was named, whose port needs none either.
 //
-// RoCE v1 does not cross a router, and a link-local address names no interface to the peer.
+// RoCE v1 and link-local GIDs are skipped. RoCE v1 does not cross routers, and a link-local address does not tell the
+// peer which interface to use.
 func Choose(r Route, ports []Port) (Path, error) {
 	var (
 		best Path
@@ -130,7 +131,7 @@ func Choose(r Route, ports []Port) (Path, error) {
 	return best, nil
 }
 
-// rules are those of Choose, the best first.
+// rules describes the rules of Choose, in order of preference.
 var rules = []string{
 	"RoCE v2 GID of the route's interface and source address",
 	"RoCE v2 GID of the route's source address, on an interface that is not visible here",
@@ -154,7 +155,7 @@ func unusable(p Port) string {
 
 // infiniband returns the rule that an InfiniBand port satisfies, or len(rules).
 func infiniband(r Route, p Port) int {
-	named := r.Netdev == "" && len(p.Netdevs) == 0 // a device that was named, without IPoIB
+	named := r.Netdev == "" && len(p.Netdevs) == 0 // an explicitly configured device without IPoIB
 	if p.Link == verbs.LinkInfiniBand && (named || slices.Contains(p.Netdevs, r.Netdev)) {
 		return 3
 	}

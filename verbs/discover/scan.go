@@ -20,7 +20,7 @@ func Scan(p verbs.Provider) ([]Port, error) {
 	if err != nil {
 		return nil, err
 	}
-	ifs, _ := net.Interfaces() // without them the GIDs must do
+	ifs, _ := net.Interfaces() // on error, go on with the GIDs alone
 	slices.Sort(names)
 	var out []Port
 	for _, name := range names {
@@ -80,11 +80,11 @@ func netdev(g verbs.GIDEntry, ifs []net.Interface) string {
 	return ""
 }
 
-// addNetdevs asks rdmamap for the interfaces of a device whose GIDs have none: with IPoIB, and on
+// addNetdevs finds the network interfaces of a device whose GIDs do not name any. That is the case with IPoIB, and on
 // kernels that do not report them.
 //
-// It first matches IPoIB interfaces itself: their hardware address ends with the port's GUID, as the port's GID does.
-// rdmamap matches by the node's GUID, which can differ on a virtual function.
+// It first matches IPoIB interfaces by their hardware address, which ends with the port's GUID, as the port's GID
+// does. Only then does it ask rdmamap, which matches by the node's GUID, and that can differ on a virtual function.
 func addNetdevs(device string, ports []Port, ifs []net.Interface) {
 	for i := range ports {
 		p := &ports[i]
@@ -98,7 +98,7 @@ func addNetdevs(device string, ports []Port, ifs []net.Interface) {
 		}
 	}
 	if len(ports) != 1 || len(ports[0].Netdevs) > 0 {
-		return // with several ports it is not known which has the interface
+		return // already found, or there are several ports and rdmamap cannot tell them apart
 	}
 	for _, i := range ifs {
 		if d, err := rdmamap.GetRdmaDeviceForNetdevice(i.Name); err == nil && d == device {

@@ -20,10 +20,10 @@ type Change uint8
 
 const (
 	Listening      Change = iota // the first event: Watch reports all changes from now on
-	DeviceAdded                  // an RDMA device
-	LinkChanged                  // an interface, for example up or down
+	DeviceAdded                  // an RDMA device was added
+	LinkChanged                  // an interface changed, for example by going up or down
 	AddressChanged               // an interface got an address, or lost one
-	RouteChanged                 // a route by the interface
+	RouteChanged                 // a route through an interface changed
 )
 
 func (c Change) String() string {
@@ -33,11 +33,11 @@ func (c Change) String() string {
 // Event is a change that the kernel reported.
 type Event struct {
 	Change Change
-	Netdev string // of a link, address or route; "" if it is gone already
+	Netdev string // the affected interface, if any; "" if it no longer exists
 }
 
-// Watch calls f for one event after the other until ctx ends, and returns the error of ctx. If the
-// kernel could not deliver events, f gets one DeviceAdded for them.
+// Watch calls f for each event in turn until ctx ends, and returns the error of ctx. If the kernel has dropped events,
+// f receives a single DeviceAdded in their place.
 func Watch(ctx context.Context, f func(Event)) error {
 	var both sync.WaitGroup
 	defer both.Wait()
@@ -67,7 +67,7 @@ func Watch(ctx context.Context, f func(Event)) error {
 	}
 }
 
-// until makes the reads of a socket end with ctx.
+// until interrupts reads from a socket when ctx ends.
 func until(ctx context.Context, s interface{ SetReadDeadline(time.Time) error }) (stop func() bool) {
 	return context.AfterFunc(ctx, func() { _ = s.SetReadDeadline(time.Unix(1, 0)) })
 }

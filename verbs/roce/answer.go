@@ -15,17 +15,17 @@ type answers struct {
 	queue [maxReads]answer
 	n     int
 
-	size, least, most int       // packets of the window
-	left              int       // packets that may still leave in this round
-	began             time.Time // this round
-	shrunk            bool      // in this round
+	size, least, most int       // current, minimum and maximum window, in packets
+	left              int       // packets that may still be sent in this round
+	began             time.Time // start of this round
+	shrunk            bool      // the window has already shrunk in this round
 }
 
 // answer is the data of one READ.
 type answer struct {
 	addr             uint64
 	key, length, msn uint32
-	first, next, end uint32 // packets
+	first, next, end uint32 // PSNs: the response is [first, end), and next is the first unsent packet
 }
 
 const (
@@ -61,7 +61,7 @@ func (q *qpair) nextRound() {
 	}
 }
 
-// answersDue returns when more data may leave; zero: there is none.
+// answersDue returns when more READ data may be sent, or the zero time if none is queued.
 func (q *qpair) answersDue() time.Time {
 	if q.in.answers.n == 0 {
 		return time.Time{}
@@ -69,7 +69,8 @@ func (q *qpair) answersDue() time.Time {
 	return q.in.answers.began.Add(q.round())
 }
 
-// serve takes a READ, and sends what the window allows. It reports false if the queue pair has failed.
+// serve accepts a READ request, and sends as much data as the window allows. It reports false if the queue pair has
+// failed.
 func (q *qpair) serve(h *header) bool {
 	a := &q.in.answers
 	if _, ok := q.grant(h.key, h.addr, int(h.length), verbs.RemoteRead); !ok {
@@ -87,11 +88,12 @@ func (q *qpair) serve(h *header) bool {
 	a.queue[a.n] = answer{addr: h.addr, key: h.key, length: h.length, msn: q.in.messages,
 		first: h.psn, next: h.psn, end: (h.psn + packets(int(h.length), q.mtu)) & psnMask}
 	a.n++
-	q.in.ackDue = false // the data acknowledges what was before it
+	q.in.ackDue = false // the response implicitly acknowledges all earlier packets
 	return q.paceAnswers()
 }
 
-// serveAgain takes a READ whose data was lost. The peer asks again for all that came after it, too.
+// serveAgain handles a READ that the peer has repeated because its data was lost. Queued responses from that PSN on
+// are dropped, because the peer repeats those requests too.
 func (q *qpair) serveAgain(h *header) {
 	a := &q.in.answers
 	for a.n > 0 && ahead(a.queue[a.n-1].end, h.psn) > 0 {
@@ -107,8 +109,8 @@ func (q *qpair) paceAnswers() bool {
 	return q.sendAnswers(q.in.answers.left)
 }
 
-// sendAnswers sends up to n packets. It reports false if the queue pair has failed, because the memory is not granted
-// any more.
+// sendAnswers sends up to n packets. If the peer may no longer read the memory, it fails the queue pair and reports
+// false.
 func (q *qpair) sendAnswers(n int) bool {
 	a := &q.in.answers
 	for a.n > 0 && n > 0 {

@@ -12,11 +12,11 @@ type Carrier interface {
 	// Addr is the address, and the port's only GID. Interface is the index of its network interface, or 0.
 	Addr() netip.Addr
 	Interface() int
-	// Loops reports whether packets to its own address come back. Those of a network card are lost.
+	// Loops reports whether packets sent to the carrier's own address are delivered. A network card loses them.
 	Loops() bool
 	// MTU is the longest IP packet in bytes.
 	MTU() int
-	// Window is how many bytes may be under way to this end, because it has buffers for them.
+	// Window is how many bytes may be in flight to this end without overflowing its buffers.
 	Window() int
 	// Send sends packets to one address, in order, and may lose them. class is the IP traffic class (DSCP and ECN).
 	// The packets' memory may be reused when Send returns. Any goroutine may call it.
@@ -24,7 +24,7 @@ type Carrier interface {
 	// Without packets, Send only resolves the peer's hardware address. That keeps the first real packet from being
 	// lost, which matters if it is a NAK that is never repeated.
 	Send(to netip.Addr, class uint8, packets []Packet)
-	// Receive calls f with the packets that arrive, some at a time, until Close. Their memory is free again when f
+	// Receive calls f with each batch of incoming packets, until Close. The packets' memory is valid only until f
 	// returns.
 	Receive(f func([]Datagram)) error
 	Close() error
@@ -36,12 +36,12 @@ type Lender interface {
 	Lend(mem []byte)
 }
 
-// Counter is a Carrier that has counts of its own.
+// Counter is a Carrier that keeps its own statistics.
 type Counter interface {
 	Count() Counts
 }
 
-// Counts are those of a port of DPDK.
+// Counts holds the statistics of a DPDK port.
 type Counts struct {
 	Unsent int64 // packets dropped because the port was full or did not know the neighbour
 	Missed int64 // incoming packets dropped because the port was full

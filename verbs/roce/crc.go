@@ -33,7 +33,7 @@ func rest(crc uint32, p []byte) uint32 {
 	return crc32.Update(crc, crc32.IEEETable, p)
 }
 
-// tables[i][b] is the CRC of the byte b and i bytes of zeros behind it ("slicing by 4", Kounavis and Berry, 2005).
+// tables[i][b] is the CRC of the byte b followed by i zero bytes ("slicing by 4", Kounavis and Berry, 2005).
 var tables = func() (t [4][256]uint32) {
 	t[0] = *crc32.IEEETable
 	for i := 1; i < len(t); i++ {

@@ -17,7 +17,7 @@ import (
 
 // Carriers opens the carriers of one kind.
 type Carriers interface {
-	// Names are those of the devices that there are.
+	// Names returns the names of the available devices.
 	Names() ([]string, error)
 	Open(name string) (Carrier, error)
 }
@@ -36,8 +36,8 @@ func New(c Carriers) *Provider { return &Provider{carriers: c, devices: map[stri
 // Devices implements verbs.Provider.
 func (p *Provider) Devices() ([]string, error) { return p.carriers.Names() }
 
-// Open implements verbs.Provider. A device may be open several times: then they share the carrier, unless that has
-// failed.
+// Open implements verbs.Provider. If a device is opened several times, the handles share one carrier. A carrier that
+// has failed is replaced by a new one.
 func (p *Provider) Open(name string) (verbs.DeviceProvider, error) { return p.open(name, false) }
 
 // Copying returns a provider with the same devices, for memory that may be unmapped while they are open. Such memory
@@ -71,10 +71,10 @@ type device struct {
 	name    string
 	carrier Carrier
 	mem     *soft.Memory
-	wg      sync.WaitGroup // of the goroutine that receives
+	wg      sync.WaitGroup // waits for the receiving goroutine
 	opens   int            // guarded by p.mu
 	stats   counters
-	failed  atomic.Bool // the carrier
+	failed  atomic.Bool // the carrier has failed
 
 	mu     sync.RWMutex // guards the fields below
 	qps    map[uint32]*qpair
@@ -87,14 +87,14 @@ type counters struct{ sent, sentAgain, received, duplicate, strange, damaged, ma
 // Stats describes a device. It counts packets since the device was opened.
 type Stats struct {
 	Received  int64
-	Strange   int64 // dropped: no packet of RoCE, or no connection names its sender
+	Strange   int64 // dropped: not a RoCE packet, or not from the peer of a connected queue pair
 	Damaged   int64 // dropped: wrong ICRC
 	Again     int64 // sent again
 	Sent      int64
-	Duplicate int64 // received again, and not executed again
-	Marked    int64 // received from a congested switch
-	Window    int64 // bytes that the queue pairs may have under way, together
-	Counts          // zero but for ports of DPDK
+	Duplicate int64 // duplicates received, and not executed again
+	Marked    int64 // received with a congestion mark (ECN)
+	Window    int64 // sum of the queue pairs' congestion windows, in bytes
+	Counts          // zero except on DPDK ports
 }
 
 // Stats returns the counts of an open device, or zeros.
@@ -136,7 +136,7 @@ func (d *device) receive() {
 	flow := &Flow{To: netip.AddrPortFrom(d.carrier.Addr(), Port)}
 	err := d.carrier.Receive(func(burst []Datagram) {
 		d.stats.received.Add(int64(len(burst)))
-		var q *qpair // locked: a burst is mostly for one
+		var q *qpair // stays locked between packets, since a burst is usually for one queue pair
 		for i := range burst {
 			q = d.input(q, flow, &burst[i])
 		}
@@ -210,7 +210,7 @@ type handle struct {
 func (h *handle) event(e verbs.EventProvided) {
 	select {
 	case h.events <- e:
-	default: // nobody listens
+	default: // nobody is reading events: drop this one
 	}
 }
 
@@ -219,7 +219,8 @@ func (h *handle) QueryDevice() (verbs.DeviceAttr, error) {
 		MaxMR: 1 << 20, MaxPD: 1 << 20, MaxRdAtom: maxReads, MaxRdInit: maxReads, Ports: 1}, nil
 }
 
-// maxMessage is as long as that of soft-RoCE. It also bounds the data that one READ makes this end send.
+// maxMessage is the maximum message size, the same as in soft-RoCE. It also bounds the data that one READ can make
+// this end send.
 const maxMessage = 8 << 20
 
 func (h *handle) QueryPort(port int) (verbs.PortAttr, error) {
@@ -267,7 +268,7 @@ func (h *handle) Close() error {
 	if h.opens--; h.opens > 0 {
 		return nil
 	}
-	if h.p.devices[h.name] == h.device { // else it has failed, and another took its place
+	if h.p.devices[h.name] == h.device { // otherwise the device has failed and been replaced
 		delete(h.p.devices, h.name)
 	}
 	err := h.carrier.Close()
@@ -324,8 +325,8 @@ func (p *domain) CreateQP(send, recv verbs.CQProvider, c *verbs.QPCap) (verbs.QP
 	d := p.h.device
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	// Numbers follow each other, so that one is used again only after all others: a late packet finds no queue pair.
-	// Those below 2 have other uses.
+	// Numbers are assigned in sequence, so that they are reused as late as possible and a delayed packet finds no
+	// queue pair. The numbers 0 and 1 are reserved.
 	for q.num = d.nextQP & psnMask; q.num < 2 || d.qps[q.num] != nil; q.num = (q.num + 1) & psnMask {
 	}
 	d.nextQP = q.num + 1

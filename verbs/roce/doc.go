@@ -7,16 +7,15 @@
 //	                 |                                        |
 //	              Carrier: UDP datagrams                   Carrier
 //
-// A Carrier carries packets: package udp has one over ordinary sockets. A packet is
+// A Carrier sends and receives the packets. Package udp provides one that uses ordinary sockets. A packet is
 //
 //	+--------+--------------------------------+---------+---------+--------+
 //	| BTH 12 | RETH 16, AETH 4, immediate 4:  | payload | 0 to 3  | ICRC 4 |
 //	|        | as the opcode says             |         | padding |        |
 //	+--------+--------------------------------+---------+---------+--------+
 //
-// A lost packet is noticed by a gap in the sequence numbers (PSNs) or by a timeout, and is sent
-// again with all that follow it. The number of packets under way is bounded by a window, which a
-// loss or a mark of a congested switch makes smaller. A READ is sent as several requests, which the
-// window bounds too: so the end that receives the data says how much of it is under way. Adapters ask
-// for all at once, so the data has a window at its sender, too (answer.go).
+// A lost packet is detected by a gap in the sequence numbers (PSNs) or by a timeout, and is retransmitted together
+// with all later packets. A window limits the packets in flight, and shrinks after a loss or an ECN mark. A READ is
+// split into several requests, which count against the same window, so the reader controls how much data is in flight.
+// Hardware adapters request a whole READ at once, so the responder has a window of its own too (answer.go).
 package roce

@@ -53,7 +53,7 @@ func (f *Flow) Append(b []byte, p *Packet, id uint16) []byte {
 	return append(b, p.end(updateCopy(crc, b[n:], p.Payload))...)
 }
 
-// end returns what follows the payload. crc is the CRC of all before.
+// end returns the padding and the ICRC that follow the payload. crc covers everything up to the end of the payload.
 func (p *Packet) end(crc uint32) []byte {
 	pad := -len(p.Payload) & 3
 	if pad > 0 {
@@ -71,8 +71,9 @@ const (
 	maxCovered = 8 + ipv6Size + udpSize
 )
 
-// cover writes what the ICRC of a packet of n bytes covers before the BTH (annex A17.3.3): eight bytes of ones, the
-// IP header and the UDP header, with ones for the fields that change on the way.
+// cover builds the pseudo-header that the ICRC covers before the BTH, for a packet of n bytes (annex A17.3.3). It
+// consists of eight bytes of ones, the IP header and the UDP header. Fields that can change in transit are set to
+// ones.
 func cover(b *[maxCovered]byte, from, to netip.AddrPort, id uint16, n int) []byte {
 	for i := range b {
 		b[i] = 0xff
@@ -123,8 +124,8 @@ func (f *Flow) intact(d *Datagram) bool {
 	return words < len(divisors) && multiply(divisors[words], got^want) < 1<<16
 }
 
-// A CRC is a polynomial over GF(2): its highest bit is the factor of x^0. Another 32 bits of message multiply it by
-// x^32. divisors has x^(-32 i).
+// A CRC is a polynomial over GF(2), whose highest bit is the coefficient of x^0. Each further 32 bits of message
+// multiply it by x^32. divisors[i] is x^(-32 i), which undoes i such steps.
 var divisors = func() (d [(maxPacket + 20 + 3) / 4]uint32) {
 	v := uint32(1) << 31
 	for i := range d {
@@ -143,7 +144,7 @@ var divisors = func() (d [(maxPacket + 20 + 3) / 4]uint32) {
 // maxPacket is the longest packet, with 4096 bytes of payload.
 const maxPacket = maxHeader + 4096 + icrcSize
 
-// multiply returns the product of two polynomials, modulo that of the CRC.
+// multiply returns the product of two polynomials, modulo the CRC polynomial.
 func multiply(a, b uint32) (product uint32) {
 	for ; a != 0; a <<= 1 {
 		if a&(1<<31) != 0 {

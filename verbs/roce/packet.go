@@ -37,10 +37,10 @@ const (
 	hasRETH  traits = 1 << iota // remote address, key and length
 	hasAETH                     // acknowledgement
 	hasImm                      // immediate data
-	begins                      // the message
-	ends                        // the message
-	isWrite                     // else a SEND, if it is a request
-	response                    // of a READ
+	begins                      // first packet of a message
+	ends                        // last packet of a message
+	isWrite                     // part of a WRITE, as opposed to a SEND
+	response                    // part of a READ response
 )
 
 var traitsOf = [...]traits{
@@ -56,7 +56,7 @@ var traitsOf = [...]traits{
 
 // Syndromes of an AETH: the upper three bits are the kind (table 45), the lower five its value.
 const (
-	syndromeACK  = 0x1f // without a count of receives
+	syndromeACK  = 0x1f // carries no credit count
 	syndromeRNR  = 0x20 // receiver not ready; with the code of its timer
 	syndromeNAK  = 0x60
 	syndromeKind = 0xe0
@@ -70,15 +70,15 @@ const (
 const (
 	bthSize    = 12
 	icrcSize   = 4
-	maxHeader  = bthSize + 16 + 4 // of a WRITE with immediate data
-	defaultKey = 0xffff           // the P_Key of all RoCE
+	maxHeader  = bthSize + 16 + 4 // the longest is that of a WRITE with immediate data
+	defaultKey = 0xffff           // RoCE always uses the default P_Key
 
 	ackRequested = 0x80 // in the byte before the PSN
 	migrated     = 0x40 // set by queue pairs without an alternate path
 	becn         = 0x40 // in the byte before the queue pair's number
 )
 
-// header is all that stands before a packet's payload.
+// header holds the RoCE headers that precede a packet's payload.
 type header struct {
 	op       opcode
 	traits   traits
@@ -129,8 +129,8 @@ func (h *header) encode(b *[maxHeader]byte, n int) int {
 	return at
 }
 
-// parse reads a packet from its BTH to its ICRC, and returns its payload. It reports false for what
-// is no packet of a reliable connection.
+// parse reads a packet from its BTH to its ICRC, and returns its payload. It reports false if b is not a valid packet
+// of a reliable connection.
 func (h *header) parse(b []byte) (payload []byte, ok bool) {
 	if len(b) < bthSize+icrcSize || len(b)&3 != 0 || b[1]&0xf != 0 {
 		return nil, false

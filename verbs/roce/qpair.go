@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	maxReads  = 16  // that a queue pair has under way, or serves, at once
+	maxReads  = 16  // READs that a queue pair may have in flight, or serve, at once
 	maxInline = 512 // bytes
 	burstSize = 64  // packets that are given to the carrier at once
 )
@@ -36,8 +36,8 @@ type qpair struct {
 	state  verbs.QPState
 	access verbs.Access
 	peer   netip.Addr
-	class  uint8  // of all packets
-	dest   uint32 // the peer's number
+	class  uint8  // IP traffic class of outgoing packets
+	dest   uint32 // the peer's queue pair number
 	mtu    int
 	burst  *burst // nil if it is empty
 
@@ -45,7 +45,7 @@ type qpair struct {
 	in  recvHalf
 
 	timer *time.Timer
-	alarm time.Time // for which the timer is set; zero: it is not
+	alarm time.Time // when the timer will fire; zero if it is not set
 }
 
 func newQPair(p *domain, send, recv *soft.CQ, c verbs.QPCap) *qpair {
@@ -114,7 +114,8 @@ func (q *qpair) Modify(a *verbs.QPAttr, mask uint32) error {
 		if !a.Global || a.SGIDIndex != 0 || peer.Is4() != own.Is4() || peer == own && !q.pd.h.carrier.Loops() {
 			return syscall.EINVAL
 		}
-		// Switches may mark packets instead of dropping them, whatever the settings say: the window heeds the marks.
+		// Packets are always ECN-capable, whatever traffic class is configured. Switches may then mark them instead of
+		// dropping them, and the window reacts to the marks.
 		q.class = a.TrafficClass&^ecnMask | ecnCapable
 		q.peer, q.dest, q.mtu = peer, a.DestQPN, verbs.MTU(a.PathMTU).Bytes()
 		q.in.expected, q.in.serves, q.in.rnrTimer = a.RQPSN, a.MaxDestRd > 0, a.MinRNRTimer
@@ -147,7 +148,8 @@ func (q *qpair) Destroy() error {
 	return nil
 }
 
-// fail takes the queue pair to ERR, with an event unless it is 0, and flushes all requests, also unsignalled ones.
+// fail moves the queue pair to ERR and flushes all requests, including unsignalled ones. It raises the event e unless
+// e is 0.
 func (q *qpair) fail(e verbs.EventType) {
 	if q.state == verbs.QPReset {
 		return
@@ -233,7 +235,7 @@ func (q *qpair) input(h *header, payload []byte, congested bool) {
 	case q.state == verbs.QPRTS && h.op == acknowledge:
 		q.acknowledged(h)
 	case q.state == verbs.QPRTS && h.traits&response != 0:
-		if congested { // this window bounds the data that is asked for
+		if congested { // the send window also limits how much READ data is requested
 			q.out.window.shrink(8, q.out.sent)
 		}
 		q.answered(h, payload)
@@ -244,7 +246,7 @@ func (q *qpair) input(h *header, payload []byte, congested bool) {
 
 var reserved [16]byte // the payload of a congestion notification
 
-// endBurst sends what is due after some packets from the peer, and releases the lock.
+// endBurst is called after a burst of incoming packets. It sends whatever has become due, and releases the lock.
 func (q *qpair) endBurst() {
 	q.acknowledge()
 	q.transmit()
@@ -263,12 +265,12 @@ type burst struct {
 	packets [burstSize]Packet
 	n       int
 	ask     int    // 1 + index of the last SEND or WRITE packet, which requests an ACK
-	copied  []byte // payloads that were in several pieces
+	copied  []byte // contiguous copies of payloads that span several SGEs
 }
 
 var bursts = sync.Pool{New: func() any { return new(burst) }}
 
-// add adds a packet to the peer.
+// add appends a packet to the outgoing burst, and sends the burst if it is full.
 func (q *qpair) add(h *header, payload []byte) {
 	if q.burst == nil {
 		q.burst = bursts.Get().(*burst)
@@ -315,7 +317,8 @@ func (q *qpair) piece(list []verbs.SGE, off int, want verbs.Access) []byte {
 	return nil
 }
 
-// store copies b to byte off of a list. It reports false if the list is too short or its memory is not registered.
+// store copies b into a scatter list at offset off. It reports false if the list is too short or its memory is not
+// registered.
 func (q *qpair) store(list []verbs.SGE, off int, b []byte) bool {
 	for len(b) > 0 {
 		n := copy(q.piece(list, off, verbs.LocalWrite), b)

@@ -19,22 +19,22 @@ type recvHalf struct {
 	ring       []receive
 	head, tail uint64
 
-	expected uint32 // the next packet
-	messages uint32 // executed
-	serves   bool   // READs
+	expected uint32 // PSN of the next packet
+	messages uint32 // number of messages executed (the MSN)
+	serves   bool   // the queue pair serves READs
 	rnrTimer uint8
-	told     bool      // the peer knows which packet is missing
+	told     bool      // a NAK for the expected packet has already been sent
 	ackDue   bool      // the peer has asked for an acknowledgement
 	marked   time.Time // when the last congestion notification was sent
 	answers  answers
 
-	// The message that has begun.
+	// These fields describe the message that is being received.
 	inside  bool
-	writes  bool // it is a WRITE, else a SEND
+	writes  bool // the message is a WRITE, not a SEND
 	got     int
-	addr    uint64 // of a WRITE
+	addr    uint64 // destination address of a WRITE
 	key     uint32
-	promise int // its length
+	promise int // announced length of a WRITE
 }
 
 const markPause = 50 * time.Microsecond
@@ -90,7 +90,7 @@ func (q *qpair) requested(h *header, payload []byte) {
 	}
 }
 
-// grant returns memory that the peer may reach. A request of no bytes needs none.
+// grant returns the n bytes at addr if the peer may access them. A request for zero bytes is always allowed.
 func (q *qpair) grant(key uint32, addr uint64, n int, want verbs.Access) ([]byte, bool) {
 	if n == 0 {
 		return nil, true
@@ -157,7 +157,8 @@ func (q *qpair) writePayload(payload []byte, isLast bool) bool {
 	return true
 }
 
-// deliver writes the payload of a SEND to the oldest receive. It reports false if that is too short or has no memory.
+// deliver copies the payload of a SEND into the oldest posted receive. It reports false if the receive is too short or
+// its memory is not registered.
 func (q *qpair) deliver(payload []byte) bool {
 	in := &q.in
 	r := in.oldest()

@@ -14,7 +14,7 @@ type request struct {
 	sge        []verbs.SGE
 	inline     []byte
 	length     int
-	first, end uint32 // its packets: from first up to end
+	first, end uint32 // its packets have the PSNs [first, end)
 }
 
 // sendHalf sends the requests of a queue pair:
@@ -30,7 +30,7 @@ type sendHalf struct {
 	head, at, tail       uint64
 	una, nxt, sent, free uint32
 
-	asked    []uint32 // the ends of the READ requests under way
+	asked    []uint32 // end PSN of each READ request in flight
 	maxAsked int
 	window   window
 	clock    clock
@@ -38,14 +38,14 @@ type sendHalf struct {
 	limit      time.Duration // the longest retransmission timeout
 	retries    int
 	rnrRetries int
-	rnr        int       // pauses for the receiver since the last progress
+	rnr        int       // receiver-not-ready NAKs since the last progress
 	pause      time.Time // end of the receiver-not-ready pause, or zero
 	waits      time.Time // start of the current wait for an acknowledgement
-	silent     time.Time // the last progress
+	silent     time.Time // time of the last progress
 	wentBack   bool      // retransmission from una has already begun
 }
 
-// begin takes the settings of the change to RTS. most is how many packets the peer has space for.
+// begin initializes o from the attributes of the transition to RTS. most is how many packets the peer can buffer.
 func (o *sendHalf) begin(a *verbs.QPAttr, most int) {
 	*o = sendHalf{ring: o.ring, una: a.SQPSN, nxt: a.SQPSN, sent: a.SQPSN, free: a.SQPSN, asked: o.asked[:0], maxAsked: int(a.MaxRdAtomic),
 		window: newWindow(most), limit: 4096 * time.Nanosecond << a.Timeout, retries: int(a.RetryCount), rnrRetries: int(a.RNRRetry)}
@@ -120,7 +120,7 @@ func (q *qpair) transmit() {
 	}
 }
 
-// check returns the status with which a request fails before it is sent.
+// check validates a request before it is sent. It returns StatusSuccess, or the status with which the request fails.
 func (q *qpair) check(r *request) verbs.Status {
 	want := verbs.Access(0)
 	switch {
@@ -217,7 +217,7 @@ func (q *qpair) askNext(r *request, avail int) bool {
 	return true
 }
 
-// moveTo notes that the packets of the oldest request before psn are done.
+// moveTo marks the oldest request's packets before psn as acknowledged, and completes the request if none is left.
 func (q *qpair) moveTo(psn uint32) {
 	o := &q.out
 	r := o.oldest()
@@ -241,8 +241,8 @@ func (q *qpair) moveTo(psn uint32) {
 	}
 }
 
-// advance notes that the peer has executed all packets before psn. It reports false if the data of a READ among them
-// did not come: it is asked for again.
+// advance records that the peer has executed all packets before psn. If they include a READ whose data has not
+// arrived, it requests the data again and reports false.
 func (q *qpair) advance(psn uint32) bool {
 	for ahead(psn, q.out.una) > 0 {
 		r := q.out.oldest()
@@ -277,14 +277,14 @@ func (q *qpair) rewind() {
 	o.waits = q.now
 }
 
-// underWay reports whether a packet has been sent and is not done.
+// underWay reports whether a packet has been sent but not yet acknowledged.
 func (o *sendHalf) underWay(psn uint32) bool { return ahead(psn, o.una) >= 0 && ahead(psn, o.sent) < 0 }
 
 // acknowledged handles an acknowledgement.
 func (q *qpair) acknowledged(h *header) {
 	o := &q.out
 	if h.syndrome == nakSequence {
-		// The packet that the peer misses may be one that it has not been sent.
+		// The NAK may name o.sent, the first packet that has not been sent yet.
 		if ahead(h.psn, o.una) >= 0 && ahead(h.psn, o.sent) <= 0 && q.advance(h.psn) {
 			q.goBack()
 		}
@@ -341,7 +341,7 @@ func (q *qpair) refuse(st verbs.Status) {
 	q.fail(0)
 }
 
-// due returns when the timer has something to do; zero: never.
+// due returns when the send half next needs the timer, or the zero time if it does not.
 func (q *qpair) due() time.Time {
 	o := &q.out
 	switch {
@@ -355,7 +355,7 @@ func (q *qpair) due() time.Time {
 	return time.Time{}
 }
 
-// expire ends a pause for the receiver, or sends packets again that were not acknowledged in time.
+// expire ends a receiver-not-ready pause, or retransmits packets that were not acknowledged in time.
 func (q *qpair) expire() {
 	o := &q.out
 	if !o.pause.IsZero() {

@@ -7,11 +7,11 @@ import "time"
 // once per round trip. It needs no timer per packet, and no switch configuration, whereas hardware adapters depend on
 // pause frames or ECN (DCQCN, Zhu et al., SIGCOMM 2015).
 type window struct {
-	size, most int // packets
+	size, most int // current and maximum size, in packets
 	steep      int // slow-start threshold
-	acked      int // packets since it grew by one
+	acked      int // packets acknowledged since the window last grew by one
 	calm       uint32
-	calmSet    bool // until the packet calm is acknowledged the window does not shrink again
+	calmSet    bool // if set, the window does not shrink again until all packets before calm are acknowledged
 }
 
 const leastWindow = 4
@@ -21,7 +21,7 @@ func newWindow(most int) window {
 	return window{size: min(32, most), most: most, steep: most}
 }
 
-// grow counts n packets acknowledged, up to una.
+// grow enlarges the window for n newly acknowledged packets. una is the first packet that is still unacknowledged.
 func (w *window) grow(n int, una uint32) {
 	if w.calmSet && ahead(una, w.calm) >= 0 {
 		w.calmSet = false
@@ -46,7 +46,7 @@ func (w *window) shrink(parts int, next uint32) {
 	w.calm, w.calmSet = next, true
 }
 
-// collapse makes the window as small as it gets, after a timeout. It grows fast to half of what it was.
+// collapse shrinks the window to its minimum after a timeout. Slow start then grows it to half its former size.
 func (w *window) collapse() {
 	w.steep = max(w.size/2, leastWindow)
 	w.size, w.acked, w.calmSet = leastWindow, 0, false
@@ -55,9 +55,9 @@ func (w *window) collapse() {
 // clock estimates the round-trip time, from which the retransmission timeout follows.
 type clock struct {
 	mean  time.Duration // smoothed round trip
-	psn   uint32        // this packet's acknowledgement is the next measurement
-	sent  time.Time     // zero: none is measured
-	tries uint          // timeouts since the last progress: each doubles the next one
+	psn   uint32        // the packet whose round trip is being measured
+	sent  time.Time     // when that packet was sent; zero if no measurement is running
+	tries uint          // timeouts since the last progress; each one doubles the timeout
 }
 
 const leastTimeout = 5 * time.Millisecond
@@ -67,7 +67,7 @@ func (c *clock) timeout(limit time.Duration) time.Duration {
 	return min(max(4*c.mean, leastTimeout)<<min(c.tries, 10), limit)
 }
 
-// start measures the round trip of a packet, if none is measured.
+// start begins to measure a packet's round trip, unless a measurement is already running.
 func (c *clock) start(psn uint32, now time.Time) {
 	if c.sent.IsZero() {
 		c.psn, c.sent = psn, now

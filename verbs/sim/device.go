@@ -22,7 +22,7 @@ type device struct {
 func (d *device) event(e verbs.EventProvided) {
 	select {
 	case d.events <- e:
-	default: // nobody listens
+	default: // nobody is reading events: drop this one
 	}
 }
 
@@ -89,7 +89,7 @@ func (p *domain) RegMR(mem []byte, access verbs.Access) (verbs.MRProvider, error
 	return r, nil
 }
 
-// scatter returns the pieces of a request's list.
+// scatter resolves a scatter list to memory. It reports false if an element is not registered with the wanted access.
 func (p *domain) scatter(sge []verbs.SGE, want verbs.Access) ([][]byte, bool) {
 	var out [][]byte
 	for _, s := range sge {
@@ -102,7 +102,7 @@ func (p *domain) scatter(sge []verbs.SGE, want verbs.Access) ([][]byte, bool) {
 	return out, true
 }
 
-// inline returns a copy of memory that need not be registered.
+// inline returns a copy of a request's inline data, whose memory need not be registered.
 func inline(sge []verbs.SGE) []byte {
 	var out []byte
 	for _, s := range sge {

@@ -9,7 +9,7 @@ import (
 	"rfs/verbs/soft"
 )
 
-// sendReq is a posted send request. With inline data it needs no memory any more.
+// sendReq is a posted send request. Inline data is copied, so that the caller can reuse its memory.
 type sendReq struct {
 	verbs.SendWR
 	sge    []verbs.SGE
@@ -31,7 +31,7 @@ func (p *domain) CreateQP(send, recv verbs.CQProvider, c *verbs.QPCap) (verbs.QP
 	}
 	c.MaxInline = d.cfg.MaxInline
 	q := &qpair{p: p, cap: *c, send: send.(*soft.CQ), recv: recv.(*soft.CQ)}
-	// The lowest free number is used, so that numbers are used again at once, as on a busy device.
+	// Take the lowest free number, so that numbers are reused immediately, as on a busy device.
 	for q.num = 17; d.qps[q.num] != nil; q.num++ {
 	}
 	d.qps[q.num] = q

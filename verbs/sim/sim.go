@@ -49,8 +49,8 @@ type Attempt struct {
 	Opcode  uint32
 	ID      uint64
 	Length  int
-	Packet  int // payload of its longest packet
-	Attempt int // from 0
+	Packet  int // payload bytes in the message's longest packet
+	Attempt int // 0 for the first attempt
 }
 
 // Fabric is a network. It implements verbs.Provider for all its devices.
@@ -86,8 +86,8 @@ func Pair() *Fabric {
 	return New(Config{Addrs: []netip.Addr{netip.MustParseAddr("10.0.0.1")}}, Config{Addrs: []netip.Addr{netip.MustParseAddr("10.0.0.2")}})
 }
 
-// Fault sets the function that decides the fate of each attempt. With nil all arrive. The
-// network's lock is held while the function runs.
+// Fault sets the function that decides the fate of each attempt. If it is nil, all messages arrive. The network's lock
+// is held while the function runs.
 func (f *Fabric) Fault(decide func(Attempt) Verdict) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -101,7 +101,8 @@ func (f *Fabric) SetMemlock(name string, bytes uint64) {
 	f.find(name).mem.SetLimit(bytes)
 }
 
-// SetPort takes a port down or up, with its event. Messages to and from it are lost while it is down.
+// SetPort takes a port down or up, and raises the matching event. Messages to and from the port are lost while it is
+// down.
 func (f *Fabric) SetPort(name string, up bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -117,7 +118,7 @@ func (f *Fabric) SetPort(name string, up bool) {
 	d.event(verbs.EventProvided{Type: t, Port: 1})
 }
 
-// Kill makes a device fail for good: its queue pairs go to ERR, with the event.
+// Kill makes a device fail for good. It raises EventDeviceFatal, and moves the device's queue pairs to ERR.
 func (f *Fabric) Kill(name string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

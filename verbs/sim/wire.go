@@ -25,13 +25,13 @@ type qpair struct {
 	sgid, dgid       verbs.GID
 	dest             uint32
 	mtu              int
-	rqPSN, sqPSN     uint32 // expected next from the peer; of the head
+	rqPSN, sqPSN     uint32 // the next PSN expected from the peer, and the PSN of sq[0]
 	serve, reads     uint8
 	timeout          uint8
 	rnrTimer         uint8
 	retries          int
 	rnrRetries       int
-	tried, rnr, made int // of the head: repeats, pauses for the receiver, attempts
+	tried, rnr, made int // for sq[0]: retries, receiver-not-ready pauses, and all attempts
 	waiting          bool
 	running          bool
 	timer            *time.Timer
@@ -55,7 +55,7 @@ func (q *qpair) stop() {
 	q.timer, q.waiting = nil, false
 }
 
-// fail takes the queue pair to ERR, with an event unless it is 0.
+// fail moves the queue pair to ERR. It raises the event e unless e is 0.
 func (q *qpair) fail(e verbs.EventType) {
 	if q.state == verbs.QPReset {
 		return
@@ -110,7 +110,7 @@ func (q *qpair) run(epoch int) {
 	}
 }
 
-// again repeats the head after d.
+// again retries the request at the head of sq after d.
 func (q *qpair) again(d time.Duration) {
 	q.waiting = true
 	epoch, f := q.epoch, q.p.d.f
@@ -162,7 +162,7 @@ func (q *qpair) attempt() {
 	}
 }
 
-// deliver has the head arrive at the peer, and acts on the answer.
+// deliver passes the request at the head of sq to the peer, and acts on the answer.
 func (q *qpair) deliver(peer *qpair, local [][]byte, v Verdict) {
 	r := &q.sq[0]
 	ans := peer.arrive(q, r, local, v.Flip)
@@ -245,7 +245,7 @@ func (r *sendReq) length() int {
 	return n
 }
 
-// An answer is the reaction of a responder: one of these, or a verbs.Status if it refuses.
+// An answer is a responder's reaction: one of the constants below, or a verbs.Status if it refuses the request.
 type answer int
 
 const (

@@ -44,7 +44,7 @@ func (q *CQ) Poll(wc []verbs.WC) (int, error) {
 	return n, nil
 }
 
-// Spin polls once: to spin would keep the goroutine that makes the completions from running.
+// Spin polls only once, because spinning would starve the goroutine that produces the completions.
 func (q *CQ) Spin(wc []verbs.WC, _ time.Duration) (int, error) { return q.Poll(wc) }
 
 // Arm implements verbs.CQProvider.

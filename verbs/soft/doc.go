@@ -1,3 +1,3 @@
-// Package soft has what the providers of verbs in software share: completion queues, the memory
-// regions of a device, and the transitions of queue pairs.
+// Package soft contains the parts that the software providers of verbs share: completion queues, a device's memory
+// regions, and the state transitions of queue pairs.
 package soft

@@ -10,7 +10,8 @@ import (
 	"rfs/verbs"
 )
 
-// Memory has the regions of a device. A domain is whatever tells protection domains apart.
+// Memory holds the regions of a device. The domain argument of its methods can be any comparable value that identifies
+// a protection domain.
 type Memory struct {
 	regions atomic.Pointer[map[uint32]*Region] // by key; replaced as a whole
 
@@ -30,7 +31,7 @@ type Region struct {
 	access verbs.Access
 }
 
-// NewMemory returns a memory without regions. Their keys follow key.
+// NewMemory returns a Memory without regions. The keys that it assigns start after key.
 func NewMemory(key uint32) *Memory {
 	m := &Memory{key: key}
 	m.regions.Store(&map[uint32]*Region{})
@@ -52,7 +53,7 @@ func (m *Memory) Register(domain any, mem []byte, access verbs.Access) (*Region,
 		return nil, syscall.ENOMEM
 	}
 	all := maps.Clone(*m.regions.Load())
-	for m.key += 0x101; m.key == 0 || all[m.key] != nil; m.key += 0x101 { // a key is used again after all others
+	for m.key += 0x101; m.key == 0 || all[m.key] != nil; m.key += 0x101 { // keys are reused as late as possible
 	}
 	r := &Region{m: m, domain: domain, mem: mem, base: addrOf(mem), key: m.key, access: access}
 	all[r.key] = r
@@ -98,7 +99,8 @@ func (m *Memory) Reach(domain any, key uint32, addr uint64, n int, want verbs.Ac
 	return r.mem[off : off+uint64(n)], true
 }
 
-// Unregistered returns the memory of an element that need not be registered, as that of a request with inline data.
+// Unregistered returns the memory that s describes, without checking that it is registered. It is used for inline
+// data.
 func Unregistered(s verbs.SGE) []byte {
 	if s.Length == 0 {
 		return nil

@@ -286,11 +286,10 @@ func testPartialPost(t *testing.T, e Env) {
 	}
 }
 
-// testLongLists posts more requests in one call than fit a list on the C stack, and than fit
-// the queue.
+// testLongLists posts more requests in one call than fit in the list on the C stack, or in the send queue.
 func testLongLists(t *testing.T, e Env) {
 	a, b := pair(t, e, options{})
-	const asked = 20000 // more than any device makes of a queue of 64
+	const asked = 20000 // more than any device rounds a queue depth of 64 up to
 	wr := make([]verbs.SendWR, asked)
 	sge := make([]verbs.SGE, asked)
 	for i := range wr {

@@ -105,8 +105,7 @@ func testRegionBusy(t *testing.T, e Env) {
 	must(t, b.mr.Close())
 }
 
-// testClosedTwice checks that a second close does not close another file that has got the number
-// of the descriptor meanwhile.
+// testClosedTwice checks that a second close does not close an unrelated file that has reused the descriptor's number.
 func testClosedTwice(t *testing.T, e Env) {
 	a := open(t, e, 0, options{})
 	a.closeAll()
@@ -118,7 +117,7 @@ func testClosedTwice(t *testing.T, e Env) {
 	}
 	must(t, a.cq.Close())
 	must(t, a.dev.Close())
-	runtime.GC() // finalizers close too
+	runtime.GC() // finalizers could close the descriptors too
 	runtime.GC()
 	for _, f := range files {
 		if err := f.Close(); err != nil {
@@ -209,7 +208,7 @@ func testMemlock(t *testing.T, e Env) {
 	must(t, register())
 }
 
-// testLeaks makes and closes connections and counts what stays.
+// testLeaks opens and closes connections, and checks that no descriptors or goroutines are leaked.
 func testLeaks(t *testing.T, e Env) {
 	cycle := func(t *testing.T) {
 		a, b := pair(t, e, options{})

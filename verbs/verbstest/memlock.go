@@ -6,9 +6,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// LimitMemlock runs f while the process may lock only limit bytes. f runs on a thread of its own,
-// which drops root's right to lock more and ends afterwards: uverbs serves a thread only if it
-// has the credentials with which the device was opened.
+// LimitMemlock runs f while the process may lock only limit bytes. f runs on a dedicated thread, which drops
+// CAP_IPC_LOCK and exits afterwards. The thread cannot be reused, because uverbs serves a thread only if it has the
+// credentials with which the device was opened.
 func LimitMemlock(limit uint64, f func() error) error {
 	got := make(chan error)
 	go func() {

@@ -134,7 +134,7 @@ func testScatterGather(t *testing.T, e Env) {
 	if n != 2 || err != nil {
 		t.Fatal(n, err)
 	}
-	// two requests of 3 and 1 elements from one slice
+	// Two requests, with 3 SGEs and 1 SGE, share one slice.
 	n, err = a.qp.PostSend([]verbs.SendWR{{ID: 3, Opcode: verbs.OpSend, NumSGE: 3}, {ID: 4, Opcode: verbs.OpSend, NumSGE: 1, Flags: verbs.Signaled}},
 		[]verbs.SGE{a.mr.SGE(0, 7), a.mr.SGE(1000, 0), a.mr.SGE(2000, 4096), a.mr.SGE(8000, 64)})
 	if n != 2 || err != nil {
@@ -209,7 +209,7 @@ func testPingPong(t *testing.T, e Env) {
 				x.post(verbs.SendWR{ID: id, Opcode: verbs.OpSend, Flags: verbs.Signaled | verbs.Inline}, x.mr.SGE(64, 8))
 			}
 			got := 0
-			for got < 2 { // its own send and the peer's
+			for got < 2 { // one completion for this end's send, and one for the peer's message
 				w := x.next()
 				if err := verbs.Err(&w); err != nil {
 					return err

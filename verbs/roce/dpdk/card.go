@@ -10,7 +10,7 @@ import (
 // sysfs is the directory in which the kernel describes the cards.
 type sysfs string
 
-// card returns the directory of a port's PCI device. That of a virtual device does not exist.
+// card returns the sysfs directory of a port's PCI device. For a virtual device that directory does not exist.
 func (s sysfs) card(p *Port) string {
 	name := strings.ToLower(strings.TrimPrefix(p.Name(), "pci:"))
 	if strings.Count(name, ":") == 1 {
@@ -31,7 +31,8 @@ func (s sysfs) driver(p *Port) string {
 // addresses, and so do those bound to vfio in no-IOMMU mode (pci_device_iova_mode in DPDK's
 // drivers/bus/pci/linux/pci.c).
 func (s sysfs) addressing(cfg *Config) ([]string, error) {
-	unsafe, _ := os.ReadFile(string(s) + "/module/vfio/parameters/enable_unsafe_noiommu_mode") // missing: it is off
+	// If this file is missing, no-IOMMU mode is off.
+	unsafe, _ := os.ReadFile(string(s) + "/module/vfio/parameters/enable_unsafe_noiommu_mode")
 	for i := range cfg.Ports {
 		p := &cfg.Ports[i]
 		driver := s.driver(p)
@@ -46,8 +47,7 @@ func (s sysfs) addressing(cfg *Config) ([]string, error) {
 	return nil, nil
 }
 
-// keepsRoCE returns an error if the card takes the packets of RoCE for itself, as a ConnectX does while it has GIDs of
-// RoCE.
+// keepsRoCE returns an error if the card intercepts RoCE packets, as a ConnectX does while it has RoCE GIDs.
 func (s sysfs) keepsRoCE(p *Port) error {
 	if s.driver(p) != "mlx5_core" {
 		return nil

@@ -72,7 +72,7 @@ const (
 	defaultMemory = 128 << 20
 )
 
-// Carriers has open ports. It implements roce.Carriers.
+// Carriers is a set of open ports. It implements roce.Carriers.
 type Carriers struct {
 	ports   []*port
 	changed chan struct{} // has a value when a link has come up or gone down
@@ -93,8 +93,8 @@ func Open(cfg Config) (_ *Carriers, err error) {
 	if environment.err != nil {
 		return nil, environment.err
 	}
-	// The thread of a port holds one of Go's processors while it polls. Goroutines need another one, also where the
-	// process has a single CPU.
+	// Each port's thread occupies one of Go's processors while it polls. Other goroutines need one more, even if the
+	// process has only a single CPU.
 	if n := len(cfg.Ports) + 1; runtime.GOMAXPROCS(0) < n {
 		runtime.GOMAXPROCS(n)
 	}
@@ -136,7 +136,7 @@ func setUp(cfg *Config) error {
 	}
 	done := make(chan error)
 	go func() {
-		runtime.LockOSThread() // the thread ends with the goroutine, because DPDK pins it
+		runtime.LockOSThread() // never unlocked: DPDK pins the thread, so it must exit with the goroutine
 		done <- dpdk.Init(append(args, addressing...))
 	}()
 	err = <-done
@@ -184,7 +184,7 @@ func (c *Carriers) WaitLinks(ctx context.Context) error {
 	return nil
 }
 
-// Close closes all ports. The carriers must be closed.
+// Close closes all ports. Their carriers must have been closed first.
 func (c *Carriers) Close() error {
 	var errs []error
 	for _, p := range c.ports {

@@ -5,6 +5,6 @@
 //	                     |
 //	                     +--> ARP, neighbour discovery, echo requests: answered at once
 //
-// Each port has one thread that polls it, and one address. A port that is bound to a driver of user space has no
-// network interface. So the kernel knows nothing of the address, and the port itself answers for it.
+// Each port has one address and one polling thread. A port that is bound to a user-space driver has no network
+// interface. So the kernel does not know the address, and the port itself answers ARP, neighbour discovery and ping.
 package dpdk

@@ -51,7 +51,7 @@ func (h *host) ethernet(b []byte, to mac, kind uint16) []byte {
 	return binary.BigEndian.AppendUint16(b, kind)
 }
 
-// ip appends the header of an IP packet with n bytes behind it. class is its traffic class.
+// ip appends the header of an IP packet with n bytes of payload. class is its traffic class.
 func (h *host) ip(b []byte, to netip.Addr, class, protocol, hops uint8, n int) []byte {
 	if to.Is4() {
 		at := len(b)
@@ -70,7 +70,7 @@ func (h *host) ip(b []byte, to netip.Addr, class, protocol, hops uint8, n int) [
 	return append(append(b, src[:]...), dst[:]...)
 }
 
-// udp appends all headers of a packet of RoCE with n bytes.
+// udp appends the Ethernet, IP and UDP headers for a RoCE packet of n bytes.
 func (h *host) udp(b []byte, to netip.Addr, class uint8, at mac, from uint16, n int) []byte {
 	kind := uint16(typeIPv6)
 	if to.Is4() {
@@ -83,7 +83,7 @@ func (h *host) udp(b []byte, to netip.Addr, class uint8, at mac, from uint16, n 
 	return append(b, 0, 0) // over IPv4 the checksum is optional, and the ICRC is a better one
 }
 
-// sum adds b to a checksum of the Internet (RFC 1071), without its last negation.
+// sum adds b to an Internet checksum (RFC 1071). It does not take the final complement.
 func sum(b []byte, start uint64) uint16 {
 	s, carry := start, uint64(0)
 	for len(b) >= 8 {
@@ -108,15 +108,15 @@ func pseudo(from, to netip.Addr, protocol uint8, n int) uint64 {
 	return uint64(sum(src[:], uint64(sum(dst[:], uint64(n)+uint64(protocol)))))
 }
 
-// packet is what an Ethernet frame holds.
+// packet is a parsed Ethernet frame.
 type packet struct {
 	source   mac
-	kind     uint16 // type of the frame
+	kind     uint16 // EtherType
 	from, to netip.Addr
 	protocol uint8
-	marked   bool // by a congested switch
+	marked   bool // has a congestion mark (ECN)
 	hops     uint8
-	body     []byte // behind the IP header, or behind the Ethernet header of another kind
+	body     []byte // the IP payload, or the Ethernet payload if the frame is not IP
 }
 
 // parse reads a frame. It reports false for one that is damaged, or not for this port.
@@ -178,19 +178,19 @@ func (p *packet) datagram(h *host) (d roce.Datagram, ok bool) {
 	return roce.Datagram{From: netip.AddrPortFrom(p.from, binary.BigEndian.Uint16(b)), Bytes: b[udpSize:n], Congested: p.marked}, true
 }
 
-// last is the packet of RoCE that was received last. Most packets have the same headers as the one before, and need
-// not be parsed.
+// last caches the headers of the most recently received RoCE packet. Most packets have the same headers as the
+// previous one, and need not be parsed.
 type last struct {
 	from      netip.AddrPort
 	congested bool
-	frame     int // bytes
-	packet    int // bytes
+	frame     int // length of the frame
+	packet    int // length of the RoCE packet in it
 	headers   []byte
 	backing   [maxHeaders]byte
 }
 
-// datagram returns the packet of RoCE in a frame that has the headers of the last one. The checksum of UDP, at their
-// end, may differ.
+// datagram returns the RoCE packet in frame b if the frame's headers match the cached ones. It ignores their last two
+// bytes, the UDP checksum.
 func (l *last) datagram(b []byte) (d roce.Datagram, ok bool) {
 	n := len(l.headers)
 	if n == 0 || len(b) != l.frame || !bytes.Equal(b[:n-2], l.headers[:n-2]) {
@@ -199,7 +199,7 @@ func (l *last) datagram(b []byte) (d roce.Datagram, ok bool) {
 	return roce.Datagram{From: l.from, Bytes: b[n:][:l.packet], Congested: l.congested}, true
 }
 
-// note remembers the headers of a frame that has the packet d.
+// note caches the headers of frame b, which contains the packet d.
 func (l *last) note(b []byte, d *roce.Datagram) {
 	l.from, l.congested, l.frame, l.packet = d.From, d.Congested, len(b), len(d.Bytes)
 	l.headers = append(l.backing[:0], b[:cap(b)-cap(d.Bytes)]...)

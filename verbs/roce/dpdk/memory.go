@@ -5,14 +5,14 @@ import (
 	"unsafe"
 )
 
-// leastLent is the shortest payload that is worth two more mbufs.
+// leastLent is the shortest payload that is sent without a copy. For less, the two extra mbufs do not pay off.
 const leastLent = 1024
 
 // memory lists the regions outside DPDK's own memory that the device can read.
 type memory struct {
 	all     [][]byte
-	last    []byte // where the last payload was
-	refused bool   // by the device or DPDK: further memory is not even tried
+	last    []byte // the region that contained the previous payload
+	refused bool   // a registration has failed, so no more are attempted
 }
 
 func (m *memory) has(b []byte) bool {

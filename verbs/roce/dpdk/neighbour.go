@@ -26,13 +26,14 @@ type neighbours map[netip.Addr]*neighbour
 type neighbour struct {
 	mac   mac
 	known bool
-	heard time.Time // the last answer
+	heard time.Time // when the neighbour last answered
 	asked time.Time
 }
 
 const (
 	askAgain = 100 * time.Millisecond
-	// After this time a neighbour is asked again, and its address used meanwhile: another host may have taken over.
+	// After refresh, a neighbour is resolved again, because another host may have taken over its IP address. The
+	// cached hardware address is used in the meantime.
 	refresh = 30 * time.Second
 )
 
@@ -49,7 +50,7 @@ func (n neighbours) find(a netip.Addr, now time.Time) (at mac, known, ask bool) 
 	return x.mac, x.known, ask
 }
 
-// learn notes the hardware address of a neighbour that was asked for.
+// learn records a neighbour's hardware address, but only if this port has asked for it.
 func (n neighbours) learn(a netip.Addr, at mac, now time.Time) {
 	if x := n[a]; x != nil {
 		x.mac, x.known, x.heard = at, true, now
@@ -69,7 +70,7 @@ func (h *host) ask(b []byte, a netip.Addr) []byte {
 	return h.icmp6(b, mac{0x33, 0x33, 0xff, x[13], x[14], x[15]}, group, m)
 }
 
-// arp returns a message of ARP (RFC 826) about a.
+// arp appends to b an ARP message (RFC 826) with the target address a.
 func (h *host) arp(b []byte, op uint16, to mac, a netip.Addr) []byte {
 	b = h.ethernet(b, to, typeARP)
 	b = append(b, 0, 1, typeIPv4>>8, 0, 6, 4, 0, byte(op))
@@ -81,15 +82,15 @@ func (h *host) arp(b []byte, op uint16, to mac, a netip.Addr) []byte {
 	return append(append(b, to[:]...), dst[:]...)
 }
 
-// icmp6 returns a packet with a message of ICMPv6, whose checksum it sets. 255 hops show that no router has passed it
-// on.
+// icmp6 appends to b a frame with the ICMPv6 message m, and sets the message's checksum. The hop limit of 255 shows
+// the receiver that no router has forwarded it.
 func (h *host) icmp6(b []byte, at mac, to netip.Addr, m []byte) []byte {
 	m[2], m[3] = 0, 0
 	binary.BigEndian.PutUint16(m[2:], ^sum(m, pseudo(h.addr, to, protocolICMPv6, len(m))))
 	return append(h.ip(h.ethernet(b, at, typeIPv6), to, 0, protocolICMPv6, 255, len(m)), m...)
 }
 
-// answer handles a packet that is not of RoCE. It appends the frame to return to b, if there is one.
+// answer handles a non-RoCE packet. If the packet needs a reply, answer appends the reply's frame to b.
 func (h *host) answer(b []byte, p *packet, n neighbours, now time.Time) []byte {
 	m := p.body
 	switch {

@@ -23,12 +23,12 @@ const (
 	burstSize = 64
 	maxWindow = 1 << 20
 
-	spin      = 20 * time.Microsecond // polls without a pause, after a packet
+	spin      = 20 * time.Microsecond // how long one Receive busy-polls for a packet
 	shortNap  = 10 * time.Microsecond // in the first millisecond after a packet
 	nap       = 50 * time.Microsecond
 	longNap   = 500 * time.Microsecond // after a second without a packet
 	linkCheck = 100 * time.Millisecond
-	// A link that is down so long is dead. A shorter flap costs only lost packets.
+	// A link that stays down for linkPatience counts as dead. A shorter flap only loses packets.
 	linkPatience = time.Second
 	restartAfter = 5 * time.Second
 )
@@ -41,15 +41,15 @@ type port struct {
 	cfg     Port
 	log     *slog.Logger
 	dev     dpdk.Port
-	pieces  bool // the device sends packets of several pieces, and reads memory that is not DPDK's own
+	pieces  bool // the device can send chained mbufs, and read memory outside DPDK's own
 	mtu     int
 	window  int
 	rx, tx  *dpdk.Pool
 	stop    atomic.Bool
-	wg      sync.WaitGroup // of the poller
+	wg      sync.WaitGroup // waits for the poller
 	stats   counters
-	started bool // of the poller: the device is running
-	last    last // of the poller
+	started bool // the device is running; used only by the poller
+	last    last // used only by the poller
 
 	sending    sync.Mutex // guards the fields below, and the device's transmit queue
 	neighbours neighbours
@@ -65,7 +65,7 @@ type port struct {
 	changed  chan struct{} // closed when up changes
 }
 
-// counters count packets.
+// counters count unsent packets, and the bytes of payload that were lent or copied.
 type counters struct{ unsent, lent, copied atomic.Int64 }
 
 func (all *Carriers) openPort(cfg *Config, c Port) (_ *port, err error) {
@@ -107,10 +107,10 @@ func (p *port) setUp(cfg *Config) error {
 	if info.Driver == "net_memif" { // it reports 1500, but carries whatever fits its buffers
 		mtu = 1500
 	} else if info.MaxPacket > 0 {
-		p.mtu = min(p.mtu, info.MaxPacket-ethernetSize-4) // the frame's own checksum has 4
+		p.mtu = min(p.mtu, info.MaxPacket-ethernetSize-4) // 4 bytes for the frame check sequence
 		mtu = p.mtu
 	}
-	mbufSize := max(p.mtu+64, 2048)                                 // some drivers want as much
+	mbufSize := max(p.mtu+64, 2048)                                 // some drivers require at least 2048
 	each := int(cfg.Memory) / len(cfg.Ports) / (mbufSize + 512) / 3 // a third to send, two to receive
 	if each < 8*burstSize {
 		return fmt.Errorf("%d bytes are too few for %d ports: raise dpdk.memory", cfg.Memory, len(cfg.Ports))
@@ -131,7 +131,7 @@ func (p *port) setUp(cfg *Config) error {
 	if err := p.dev.Configure(mtu, p.pieces); err != nil {
 		return fmt.Errorf("MTU %d: %w", mtu, err)
 	}
-	// Some drivers, as ena, tell the card only in this call. Every card takes 1500 without it.
+	// Some drivers, such as ena, pass the MTU to the card only in SetMTU. Every card accepts 1500 without it.
 	if mtu > 1500 {
 		if err := p.dev.SetMTU(mtu); err != nil && !errors.Is(err, unix.ENOTSUP) {
 			return fmt.Errorf("the card refuses the MTU %d: %w: lower dpdk.mtu", mtu, err)
@@ -144,7 +144,7 @@ func (p *port) close() error {
 	p.stop.Store(true)
 	p.wg.Wait()
 	for _, m := range p.lent.all {
-		_ = p.dev.Unregister(m) // another port may have done so
+		_ = p.dev.Unregister(m) // another port may have unregistered it already
 	}
 	err := p.dev.Remove()
 	if err != nil {
@@ -155,9 +155,9 @@ func (p *port) close() error {
 	return nil
 }
 
-// poll is the thread of the port.
+// poll is the main loop of the port's thread.
 func (p *port) poll() {
-	runtime.LockOSThread() // for ever: the thread may be pinned, and ends with the goroutine
+	runtime.LockOSThread() // never unlocked: the thread may be pinned, so it must exit with the goroutine
 	if p.cfg.Core >= 0 {
 		var cpu unix.CPUSet
 		cpu.Set(p.cfg.Core)
@@ -165,17 +165,17 @@ func (p *port) poll() {
 			p.log.Warn("dpdk: cannot use the processor of dpdk.cores", "device", p.name, "core", p.cfg.Core, "err", err)
 		}
 	}
-	// A nap may take a millisecond longer without this: a thread inherits the slack of the one that started it.
+	// A thread inherits its creator's timer slack, which could lengthen each nap by a millisecond.
 	_ = unix.Prctl(unix.PR_SET_TIMERSLACK, 1, 0, 0, 0)
-	if dpdk.RegisterThread() == nil { // without caches of its own the thread is slower
+	if dpdk.RegisterThread() == nil { // on failure the thread only lacks its mbuf caches, and is slower
 		defer dpdk.UnregisterThread()
 	}
 	var (
 		in     = dpdk.NewBurst(burstSize)
 		burst  = make([]roce.Datagram, 0, burstSize)
-		last   = time.Now() // a packet came
+		last   = time.Now() // when the last packet arrived
 		check  time.Time
-		broken = last // the link is down since then; zero: it is up
+		broken = last // when the link went down; zero while it is up
 		try    time.Time
 	)
 	for !p.stop.Load() {
@@ -255,7 +255,7 @@ func (p *port) halt() {
 	p.started = false
 }
 
-// setLink notes whether the link is up. Without one the carrier ends.
+// setLink records whether the link is up. If the link has gone down, it ends the port's carrier.
 func (p *port) setLink(up bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -273,7 +273,7 @@ func (p *port) setLink(up bool) {
 	p.log.Warn("dpdk: link is down", "device", p.name, "address", p.addr)
 	if p.user != nil {
 		p.user.end(fmt.Errorf("dpdk: %s: the link is down", p.name))
-		p.user = nil // its queue pairs may take a while to end, and the link may be up again before
+		p.user = nil // allow a new carrier at once: the link may be back before the old queue pairs have ended
 	}
 }
 
@@ -294,7 +294,7 @@ func (p *port) waitUp(ctx context.Context) error {
 	}
 }
 
-// handle gives packets of RoCE to the carrier, and answers others.
+// handle passes RoCE packets to the carrier, and answers other packets itself.
 func (p *port) handle(in []*dpdk.Mbuf, burst []roce.Datagram, now time.Time) {
 	var x packet
 	for _, m := range in {
@@ -327,7 +327,7 @@ func (p *port) handle(in []*dpdk.Mbuf, burst []roce.Datagram, now time.Time) {
 	}
 }
 
-// reply answers a packet that is not of RoCE.
+// reply answers a non-RoCE packet.
 func (p *port) reply(x *packet, now time.Time) {
 	p.sending.Lock()
 	defer p.sending.Unlock()
@@ -350,7 +350,7 @@ type carrier struct {
 	*port
 	receive func([]roce.Datagram)
 	ended   chan struct{}
-	err     error // why; set before ended closes
+	err     error // why the carrier ended; set before ended is closed
 }
 
 func (p *port) carrier() (*carrier, error) {

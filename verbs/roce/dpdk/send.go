@@ -10,7 +10,7 @@ import (
 	"rfs/verbs/roce"
 )
 
-// sendWait is how long a full transmit queue may hold up its senders. Then packets are lost.
+// sendWait is how long a sender waits for room in a full transmit queue before it drops its packets.
 const sendWait = time.Millisecond
 
 func (p *port) Send(to netip.Addr, class uint8, packets []roce.Packet) {
@@ -51,8 +51,8 @@ func (p *port) Send(to netip.Addr, class uint8, packets []roce.Packet) {
 	}
 }
 
-// route is where the packets of one queue pair go. Each has a source port of its own, by which switches spread the
-// packets over their links.
+// route is where the packets of one queue pair go. Each queue pair has its own UDP source port, which switches use to
+// spread traffic over their links.
 type route struct {
 	to    netip.Addr
 	class uint8
@@ -60,11 +60,11 @@ type route struct {
 	port  uint16
 }
 
-// headers are those before the BTH. Packets that follow each other mostly have the same.
+// headers caches the Ethernet, IP and UDP headers, which are usually the same for consecutive packets.
 type headers struct {
 	route
 	flow    roce.Flow
-	n       int // bytes of the packet behind them
+	n       int // length of the RoCE packet for which bytes was built
 	bytes   []byte
 	backing [maxHeaders]byte
 }
@@ -104,7 +104,7 @@ func (p *port) fill(m *dpdk.Mbuf, x *roce.Packet, more []*dpdk.Mbuf) {
 	m.Append(payload, end)
 }
 
-// checksum sets the checksum of a UDP packet over IPv6, on which the kernel's sockets insist. The packet is in up to
+// checksum sets the UDP checksum of an IPv6 packet, because kernel sockets require one. The packet is given in up to
 // three pieces.
 func (p *port) checksum(udp, payload, tail []byte) {
 	h := &p.headers
@@ -112,15 +112,16 @@ func (p *port) checksum(udp, payload, tail []byte) {
 		return
 	}
 	c := sum(udp, pseudo(p.addr, h.to, protocolUDP, udpSize+h.n))
-	odd := len(payload) & 1 // its last byte has been added with the first one of the padding
+	odd := len(payload) & 1 // sum pads an odd payload with a zero, which stands for the first byte of tail
 	if c = ^sum(tail[odd:], uint64(sum(payload, uint64(c)))); c == 0 {
 		c = 0xffff
 	}
 	binary.BigEndian.PutUint16(udp[6:], c)
 }
 
-// locate returns the hardware address to which packets for a peer go: its own, or that of the gateway. If it is not
-// known, it is asked for, and the packets are lost: they are sent again soon. p.sending is held.
+// locate returns the hardware address of the next hop to a peer, which is the peer itself or the gateway. If the
+// address is unknown, locate sends a request for it and reports false. The caller then drops its packets, which are
+// soon retransmitted. p.sending is held.
 func (p *port) locate(to netip.Addr) (at mac, ok bool) {
 	if !p.running {
 		return at, false

@@ -1,5 +1,5 @@
-// Package rocetest has what the tests of RoCE in software share: carriers within a process, and a
-// carrier that loses and reorders packets.
+// Package rocetest provides helpers for tests of software RoCE: in-process carriers, and a carrier that loses and
+// reorders packets.
 package rocetest
 
 import (
@@ -16,7 +16,7 @@ import (
 
 // Wire connects carriers in this process. It implements roce.Carriers.
 type Wire struct {
-	// Ports are the addresses by the names of their devices.
+	// Ports maps device names to addresses.
 	Ports map[string]netip.Addr
 
 	mu   sync.Mutex
@@ -67,7 +67,7 @@ func (p *port) Loops() bool      { return true }
 func (p *port) MTU() int         { return 9000 }
 func (p *port) Window() int      { return 1 << 20 }
 
-// A port has capacity for as much as this; further packets are lost.
+// capacity is the size of a port's receive buffer in bytes. Packets that do not fit are lost.
 const capacity = 4 << 20
 
 func (p *port) Send(to netip.Addr, _ uint8, packets []roce.Packet) {
@@ -130,13 +130,14 @@ func (p *port) Close() error {
 	return nil
 }
 
-// Loopback returns the i-th loopback address of this process: another process may use port 4791 of 127.0.0.1.
+// Loopback returns the i-th loopback address for this process. It is derived from the pid, because another process may
+// be using port 4791 of 127.0.0.1.
 func Loopback(i int) netip.Addr {
 	pid := os.Getpid()
 	return netip.AddrFrom4([4]byte{127, byte(100 + i), byte(pid >> 8), byte(pid)})
 }
 
-// Lossy returns carriers that lose one packet in a hundred, and send one in a hundred after the next ones.
+// Lossy returns carriers that drop 1% of the packets, and delay another 1% until the end of their burst.
 func Lossy(c roce.Carriers, seed uint64) roce.Carriers { return &lossy{Carriers: c, seed: seed} }
 
 type lossy struct {
@@ -168,7 +169,7 @@ func (c *lossyCarrier) Send(to netip.Addr, class uint8, packets []roce.Packet) {
 		case 0: // lost
 			c.Carrier.Send(to, class, packets[from:i])
 			from = i + 1
-		case 1: // after the others
+		case 1: // reordered: sent after the rest of the burst
 			c.Carrier.Send(to, class, packets[from:i])
 			from = i + 1
 			defer c.Carrier.Send(to, class, packets[i:i+1])

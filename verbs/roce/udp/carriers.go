@@ -43,7 +43,7 @@ func (c Carriers) Names() ([]string, error) {
 }
 
 const (
-	wantedBuffer = 8 << 20 // of the socket
+	wantedBuffer = 8 << 20 // requested size of each socket buffer
 	maxWindow    = 1 << 20
 )
 
@@ -71,7 +71,7 @@ type socket struct {
 	file       *os.File
 	raw        syscall.RawConn
 	closed     atomic.Bool
-	whole      atomic.Bool // the kernel cannot divide a message into packets
+	whole      atomic.Bool // UDP segmentation does not work, so each message holds a single packet
 }
 
 func (s *socket) Addr() netip.Addr { return s.addr }
@@ -82,7 +82,7 @@ func (s *socket) Window() int      { return s.window }
 
 func (s *socket) Close() error {
 	s.closed.Store(true)
-	// This wakes Receive, although it fails, because the socket is not connected.
+	// Shutdown returns an error because the socket is not connected, but it still wakes Receive.
 	_ = s.raw.Control(func(fd uintptr) { _ = unix.Shutdown(int(fd), unix.SHUT_RD) })
 	return s.file.Close()
 }
@@ -134,20 +134,20 @@ func newSocket(name string) (*socket, error) {
 
 // setOptions sets the socket options. UDP_GRO and ECN reporting are optional, since older kernels lack them.
 func (s *socket) setOptions(fd int) error {
-	if unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, wantedBuffer) != nil { // takes a privilege
+	if unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, wantedBuffer) != nil { // needs CAP_NET_ADMIN
 		_ = unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUF, wantedBuffer)
 	}
 	if unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_SNDBUFFORCE, wantedBuffer) != nil {
 		_ = unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_SNDBUF, wantedBuffer)
 	}
 	_ = unix.SetsockoptInt(fd, unix.IPPROTO_UDP, unix.UDP_GRO, 1)
-	// The kernel counts a packet with its overhead, up to twice its length.
+	// The kernel charges each packet to the buffer together with its overhead, which can double its length.
 	got, err := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUF)
 	s.window = min(got/4, maxWindow)
 	if s.addr.Is4() {
 		_ = unix.SetsockoptInt(fd, unix.IPPROTO_IP, unix.IP_RECVTOS, 1)
-		// The ICRC covers the identification, which is 0 if a packet must not be fragmented and its socket is not
-		// connected.
+		// The ICRC covers the IPv4 identification field, so that field must be predictable. It is 0 if the socket is
+		// not connected and fragmentation is forbidden.
 		return errors.Join(err, unix.SetsockoptInt(fd, unix.IPPROTO_IP, unix.IP_MTU_DISCOVER, unix.IP_PMTUDISC_DO))
 	}
 	_ = unix.SetsockoptInt(fd, unix.IPPROTO_IPV6, unix.IPV6_RECVTCLASS, 1)

@@ -3,6 +3,6 @@
 //	packets of equal length --one system call, UDP_SEGMENT--> the kernel or the NIC divides them
 //	packets of a burst <--------one system call, UDP_GRO----- the kernel has joined them
 //
-// A socket has port 4791 of one address. So one process on a host can use an address: soft-RoCE, or
-// one daemon or mount. The others do without, and the error of Open says so.
+// A socket binds port 4791 of one address. So each address can have only one user: the kernel's soft-RoCE, one daemon,
+// or one mount. For any other, Open fails with an error that explains this.
 package udp
