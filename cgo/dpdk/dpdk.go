@@ -49,8 +49,8 @@ func Load() error {
 	return nil
 }
 
-// Init sets up the environment (EAL) with arguments as those of dpdk-testpmd. It can be called once in a process. It pins the calling
-// thread to the main core.
+// Init sets up the environment (EAL). It takes the same EAL arguments as dpdk-testpmd, and can be called only once in
+// a process. It pins the calling thread to the main core.
 //
 // Implements:
 //
@@ -65,7 +65,7 @@ func Init(args []string) error {
 	return errnoOf(C.rfs_dpdk_eal_init(C.int(len(args)), list))
 }
 
-// RuntimeDir returns the directory for files that processes share, which Init makes.
+// RuntimeDir returns the directory that Init creates for files shared between processes.
 //
 // Implements:
 //
@@ -86,7 +86,7 @@ func VirtualAddresses() bool { return C.rfs_dpdk_iova_as_va() != 0 }
 //	int rte_thread_register(void);
 func RegisterThread() error { return errnoOf(C.rfs_dpdk_thread_register()) }
 
-// UnregisterThread ends RegisterThread.
+// UnregisterThread undoes RegisterThread.
 //
 // Implements:
 //
@@ -150,7 +150,7 @@ func (p Port) MAC() (mac [6]byte, err error) {
 	return mac, err
 }
 
-// Configure gives a port one queue each way. pieces says that packets of several pieces will be sent.
+// Configure gives a port one receive queue and one transmit queue. pieces enables sending multi-segment packets.
 //
 // Implements:
 //
@@ -163,7 +163,7 @@ func (p Port) Configure(mtu int, pieces bool) error {
 	return errnoOf(C.rfs_dpdk_configure(C.uint16_t(p), C.uint16_t(mtu), m))
 }
 
-// SetMTU sets the longest IP packet of a port that is configured and not started. Some drivers say ENOTSUP.
+// SetMTU sets the MTU of a port that is configured but not started. Some drivers return ENOTSUP.
 //
 // Implements:
 //
@@ -184,7 +184,7 @@ func (p Port) SetupQueues(rx, tx int, pool *Pool) error {
 	return errnoOf(C.rfs_dpdk_queue_setup(C.uint16_t(p), C.uint16_t(rx), C.uint16_t(tx), pool.c))
 }
 
-// Start lets packets flow.
+// Start starts the port, and enables the reception of all multicast packets.
 //
 // Implements:
 //
@@ -192,7 +192,7 @@ func (p Port) SetupQueues(rx, tx int, pool *Pool) error {
 //	int rte_eth_allmulticast_enable(uint16_t port_id);
 func (p Port) Start() error { return errnoOf(C.rfs_dpdk_start(C.uint16_t(p))) }
 
-// Stop ends Start.
+// Stop stops the port.
 //
 // Implements:
 //
@@ -226,12 +226,14 @@ func (p Port) Removed() bool { return C.rfs_dpdk_is_removed(C.uint16_t(p)) != 0 
 //	int rte_eth_stats_get(uint16_t port_id, struct rte_eth_stats *stats);
 func (p Port) Missed() int64 { return int64(C.rfs_dpdk_missed(C.uint16_t(p))) }
 
-// NewBurst returns room for n packets in the memory of C, which the calls take without the checks of cgo. It is never freed.
+// NewBurst returns a slice of n mbuf pointers in C memory, which can be passed to C without cgo's pointer checks. It
+// is never freed.
 func NewBurst(n int) []*Mbuf {
 	return unsafe.Slice((**Mbuf)(C.calloc(C.size_t(n), C.size_t(unsafe.Sizeof((*Mbuf)(nil))))), n)
 }
 
-// Receive fills m with packets that have arrived, and returns their number. It polls until there is one, or for the time of spin.
+// Receive fills m with incoming packets, and returns their number. It polls until a packet arrives or spin has
+// elapsed.
 //
 // Implements:
 //
@@ -240,7 +242,8 @@ func (p Port) Receive(m []*Mbuf, spin time.Duration) int {
 	return int(C.rfs_dpdk_rx_burst(C.uint16_t(p), (**C.struct_rte_mbuf)(unsafe.Pointer(unsafe.SliceData(m))), C.uint16_t(len(m)), C.int64_t(spin)))
 }
 
-// Send sends packets, and returns the number of those that the device has taken. It waits for room for the time of spin.
+// Send sends packets, and returns how many the device accepted. If the queue is full, it retries until spin has
+// elapsed.
 //
 // Implements:
 //
@@ -259,7 +262,7 @@ func (p Port) Register(mem []byte, page int) error {
 	return errnoOf(C.rfs_dpdk_extmem_register(C.uint16_t(p), unsafe.Pointer(unsafe.SliceData(mem)), C.size_t(len(mem)), C.size_t(page)))
 }
 
-// Unregister ends Register.
+// Unregister undoes Register.
 //
 // Implements:
 //
@@ -269,11 +272,11 @@ func (p Port) Unregister(mem []byte) error {
 	return errnoOf(C.rfs_dpdk_extmem_unregister(C.uint16_t(p), unsafe.Pointer(unsafe.SliceData(mem)), C.size_t(len(mem))))
 }
 
-// Pool has free mbufs.
+// Pool is a pool of mbufs.
 type Pool struct{ c *C.struct_rte_mempool }
 
-// NewPool makes a pool of n mbufs with room for so many bytes each, in the memory of a NUMA node (-1: any). Each registered thread
-// keeps up to cache free ones.
+// NewPool creates a pool of n mbufs of room bytes each, on the NUMA node socket (-1 for any). Each registered thread
+// keeps up to cache free mbufs for itself.
 //
 // Implements:
 //
@@ -297,7 +300,7 @@ func NewPool(name string, n, cache, room, socket int) (*Pool, error) {
 //	void rte_mempool_free(struct rte_mempool *mp);
 func (p *Pool) Close() { C.rfs_dpdk_pool_free(p.c) }
 
-// Get fills m with free mbufs. It reports false, and takes none, if there are fewer.
+// Get fills m with free mbufs. If the pool has too few, it allocates none and reports false.
 //
 // Implements:
 //

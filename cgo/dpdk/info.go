@@ -3,8 +3,8 @@ package dpdk
 // Info describes a port.
 type Info struct {
 	Driver    string
-	MaxPacket int  // bytes of the longest frame; some software drivers name less than they take
+	MaxPacket int  // longest frame in bytes; some software drivers report less than they accept
 	MaxMTU    int  // bytes
 	Socket    int  // NUMA node, or -1
-	Pieces    bool // sends packets of several pieces
+	Pieces    bool // the port can send multi-segment packets
 }

@@ -2,7 +2,8 @@ package dpdk
 
 import "unsafe"
 
-// Mbuf is a buffer with a piece of a packet: the fields of struct rte_mbuf that rfs uses. lib.c checks where they stand.
+// Mbuf is a buffer that holds one segment of a packet. It mirrors the fields of struct rte_mbuf that rfs uses, and
+// lib.c checks their offsets.
 type Mbuf struct {
 	bufAddr unsafe.Pointer
 	bufIOVA uint64
@@ -28,7 +29,7 @@ const (
 	cacheLine = 64
 )
 
-// external marks an mbuf whose memory belongs to others (RTE_MBUF_F_EXTERNAL).
+// external marks an mbuf with an attached external buffer (RTE_MBUF_F_EXTERNAL).
 const external = 1 << 61
 
 // Data returns the bytes of this piece. They are valid until the mbuf is freed or sent.
@@ -41,7 +42,8 @@ func (m *Mbuf) Room() []byte {
 	return unsafe.Slice((*byte)(unsafe.Add(m.bufAddr, m.dataOff)), m.bufLen-m.dataOff)
 }
 
-// Align moves the begin of Room, so that byte n of the packet begins a cache line: the processor copies whole lines faster.
+// Align moves the start of Room so that byte n of the packet starts a cache line, because whole lines are copied
+// faster.
 func (m *Mbuf) Align(n int) { m.dataOff = uint16(headroom - cacheLine + -n&(cacheLine-1)) }
 
 // Len returns the length of the whole packet.
@@ -50,10 +52,10 @@ func (m *Mbuf) Len() int { return int(m.pktLen) }
 // Next returns the next piece of the packet, or nil.
 func (m *Mbuf) Next() *Mbuf { return m.next }
 
-// SetLen makes the packet one piece of the first n bytes of Room.
+// SetLen sets the length of a single-segment packet, which then consists of the first n bytes of Room.
 func (m *Mbuf) SetLen(n int) { m.dataLen, m.pktLen = uint16(n), uint32(n) }
 
-// Append adds a piece to a packet of one or more. last is the last one.
+// Append chains piece to the packet whose first segment is m and whose last segment is last.
 //
 // Implements:
 //
@@ -64,7 +66,8 @@ func (m *Mbuf) Append(last, piece *Mbuf) {
 	m.pktLen += piece.pktLen
 }
 
-// Lend makes b the memory of the mbuf. It must be registered with Port.Register, and stay so until the mbuf is sent.
+// Lend attaches b as the mbuf's buffer. b must be registered with Port.Register, and stay registered until the mbuf is
+// sent.
 //
 // Implements:
 //

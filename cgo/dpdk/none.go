@@ -20,7 +20,7 @@ var (
 // Port is an Ethernet device.
 type Port uint16
 
-// Pool has free mbufs.
+// Pool is a pool of mbufs.
 type Pool struct{}
 
 func Load() error                     { return errNone }

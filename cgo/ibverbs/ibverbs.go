@@ -64,7 +64,7 @@ func Load(name string) (*Lib, error) {
 	return &Lib{table}, nil
 }
 
-// FromTable returns the library whose functions stand in the C struct rfs_ibv at table.
+// FromTable returns a Lib that calls the functions in table, which points to a C struct rfs_ibv.
 func FromTable(table unsafe.Pointer) *Lib { return &Lib{(C.rfs_lib)(table)} }
 
 func errnoOf(rc C.int) error {
@@ -81,7 +81,7 @@ func orErrno(err error) error {
 	return err
 }
 
-// made returns the result of a verb that makes an object. errno means something only if there is no object.
+// made returns the result of a verb that creates an object. errno is meaningful only if object is nil.
 func made[T any](object *T, errno error) (*T, error) {
 	if object == nil {
 		return nil, orErrno(errno)
@@ -114,7 +114,7 @@ func (l *Lib) GetDeviceList() (DeviceList, error) {
 	return DeviceList{list, int(n)}, nil
 }
 
-// FreeDeviceList frees the list; a device of it that was opened stays.
+// FreeDeviceList frees the list. Devices that were opened from it remain valid.
 //
 // Implements:
 //
@@ -159,7 +159,7 @@ func (l *Lib) CloseDevice(c *Context) error {
 // AsyncFD returns the descriptor that is readable when there is an asynchronous event.
 func (c *Context) AsyncFD() int { return int(c.async_fd) }
 
-// CompVectors returns how many completion vectors the device has: CreateCQ takes those below.
+// CompVectors returns the device's number of completion vectors. The vector passed to CreateCQ must be less than this.
 func (c *Context) CompVectors() int { return int(c.num_comp_vectors) }
 
 // QueryDevice reads what a device can do.
@@ -262,8 +262,8 @@ func (l *Lib) RegMR(pd *PD, addr unsafe.Pointer, length int, access uint32) (*MR
 	return made((*MR)(mr), err)
 }
 
-// RegMRIova2 registers length bytes at addr with optional access, which devices and kernels that do not know it ignore. ENOSYS:
-// rdma-core is older than 28.
+// RegMRIova2 is like RegMR, but also accepts optional access flags, which devices and kernels ignore if they do not
+// support them. It returns ENOSYS if rdma-core is older than 28.
 //
 // Implements:
 //
@@ -327,8 +327,8 @@ func (cq *CQ) CQE() int { return int(cq.cqe) }
 //	int ibv_destroy_cq(struct ibv_cq *cq);
 func (l *Lib) DestroyCQ(cq *CQ) error { return errnoOf(C.rfs_destroy_cq(l.c, (*C.struct_ibv_cq)(cq))) }
 
-// GetCQEvent takes one event from the channel: EAGAIN if there is none and its
-// descriptor does not block. Each is to be acknowledged by AckCQEvents.
+// GetCQEvent reads one event from the channel. It returns EAGAIN if there is none and the descriptor is non-blocking.
+// Every event must be acknowledged with AckCQEvents.
 //
 // Implements:
 //
@@ -359,7 +359,7 @@ func PollCQ(cq *CQ, wc []WC) (int, error) {
 	return int(n), nil
 }
 
-// SpinCQ is PollCQ until there is a completion or ns nanoseconds have passed.
+// SpinCQ polls repeatedly until there is a completion or ns nanoseconds have passed.
 //
 // Implements:
 //
@@ -385,7 +385,7 @@ func ReqNotifyCQ(cq *CQ, solicitedOnly bool) error {
 	return errnoOf(C.rfs_errno(C.rfs_req_notify_cq((*C.struct_ibv_cq)(cq), s)))
 }
 
-// CreateQP creates an RC queue pair; what it got is written to cap.
+// CreateQP creates an RC queue pair, and updates cap with the limits that the device granted.
 //
 // Implements:
 //
@@ -480,9 +480,8 @@ func (l *Lib) SetECE(qp *QP, x ECE) error {
 //	int ibv_destroy_qp(struct ibv_qp *qp);
 func (l *Lib) DestroyQP(qp *QP) error { return errnoOf(C.rfs_destroy_qp(l.c, (*C.struct_ibv_qp)(qp))) }
 
-// PostSend posts wr in order, in lists of Batch, with their elements from sge.
-// It returns how many were posted; on an error the one after them was refused,
-// and it and those after it will never complete.
+// PostSend posts wr in order, in lists of up to Batch requests, and takes their scatter elements from sge. It returns
+// the number n of requests posted. On error wr[n] was refused, and the requests in wr[n:] will never complete.
 //
 // Implements:
 //
@@ -506,8 +505,8 @@ func PostRecv(qp *QP, wr []RecvWR, sge []SGE) (int, error) {
 	return int(p.posted), errnoOf(p.err)
 }
 
-// GetAsyncEvent takes one asynchronous event of the device: EAGAIN if there is
-// none and AsyncFD does not block. Each is to be acknowledged.
+// GetAsyncEvent reads one asynchronous event of the device. It returns EAGAIN if there is none and AsyncFD is
+// non-blocking. Every event must be acknowledged with AckAsyncEvent.
 //
 // Implements:
 //
@@ -525,10 +524,10 @@ func (l *Lib) AckAsyncEvent(e *AsyncEvent) {
 	C.rfs_ack_async_event(l.c, (*C.struct_ibv_async_event)(unsafe.Pointer(e)))
 }
 
-// QPNum returns the number of the queue pair of a QP event that is not yet acknowledged.
+// QPNum returns the number of the queue pair that a QP event refers to. Call it before acknowledging the event.
 func (e *AsyncEvent) QPNum() uint32 {
 	return uint32((*(**C.struct_ibv_qp)(unsafe.Pointer(&e.Element))).qp_num)
 }
 
-// Is reports whether a CQ event that is not yet acknowledged is of cq.
+// Is reports whether a CQ event refers to cq. Call it before acknowledging the event.
 func (e *AsyncEvent) Is(cq *CQ) bool { return e.Element == uint64(uintptr(unsafe.Pointer(cq))) }

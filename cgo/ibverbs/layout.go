@@ -63,9 +63,8 @@ import "C"
 
 import "unsafe"
 
-// The layouts that Go and C share. An array of a negative or a wrong length does
-// not compile: sizes and constants are checked by the compiler, offsets and
-// bytes by the tests.
+// These declarations compile only if Go and C agree on Batch and on the sizes of the structs that they share. The
+// tests check the field offsets, the bytes and the other constants.
 var (
 	_ [0]struct{} = [unsafe.Sizeof(WC{}) - C.sizeof_struct_ibv_wc]struct{}{}
 	_ [0]struct{} = [unsafe.Sizeof(SGE{}) - C.sizeof_struct_ibv_sge]struct{}{}
@@ -76,7 +75,8 @@ var (
 	_ [0]struct{} = [Batch - C.RFS_BATCH]struct{}{}
 )
 
-// fields says where Go and where C has each field of the shared structs. It is for the tests, which cannot use cgo themselves.
+// fields lists the offset in Go and in C of each field of the shared structs. It is for the tests, which cannot use
+// cgo themselves.
 var fields = []struct {
 	name        string
 	goOff, cOff uintptr
@@ -115,7 +115,7 @@ var fields = []struct {
 	{"recv_wr.num_sge", unsafe.Offsetof(RecvWR{}.NumSGE), C.off_rfs_recv_wr_num_sge},
 }
 
-// constants are what the header says of each number of types.go.
+// constants pairs each constant of types.go with its value in the C header.
 var constants = []struct {
 	name  string
 	got   int64
@@ -162,7 +162,7 @@ var constants = []struct {
 	{"EVENT_CLIENT_REREGISTER", EventClientReregist, C.IBV_EVENT_CLIENT_REREGISTER}, {"EVENT_GID_CHANGE", EventGIDChange, C.IBV_EVENT_GID_CHANGE},
 }
 
-// golden fills Go values with the C compiler's idea of them.
+// golden writes known values into the structs from C, so that tests can check that Go reads them back correctly.
 func golden(w *WC, s *SGE, g *GIDEntry, e *AsyncEvent) {
 	C.rfs_golden_wc((*C.struct_ibv_wc)(unsafe.Pointer(w)))
 	C.rfs_golden_sge((*C.struct_ibv_sge)(unsafe.Pointer(s)))

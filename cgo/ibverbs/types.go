@@ -131,7 +131,7 @@ type QPCap struct {
 	MaxSendWR, MaxRecvWR, MaxSendSGE, MaxRecvSGE, MaxInline uint32
 }
 
-// ECE is struct ibv_ece: enhancements of a connection, as the vendor of both ends defines them.
+// ECE is struct ibv_ece: vendor-defined options for Enhanced Connection Establishment.
 type ECE struct{ Vendor, Options, Mask uint32 }
 
 // QPAttr is what rfs sets of struct ibv_qp_attr, with the address vector.

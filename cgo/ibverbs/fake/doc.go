@@ -1,5 +1,5 @@
-// Package fake is a libibverbs in C without a device: a table of its functions
-// and contexts whose ops it fills, so that the true cgo path runs in any process.
+// Package fake is a C implementation of libibverbs that needs no device. It provides the library's function table and
+// fills in the ops of its contexts, so that the real cgo path can run in any process.
 //
 //	verbs -> ibverbs.PostSend -> qp->context->ops.post_send = fake_post_send
 //	                                 queue -> one thread a context -> regions, queues of the peer
