@@ -1,7 +1,6 @@
-// Package archtest keeps the shape of the tree: its tests parse all sources and
-// fail when a package has no package doc, imports a package that is not below
-// it, uses cgo outside cgo/, or names a path or host that has no place in the repository.
-// They also look up the functions that the manual names.
+// Package archtest enforces the structure of the source tree. Its tests parse all sources, and fail if a package has
+// no package doc, imports a package that is not below it, uses cgo outside cgo/, or names a path or host that does not
+// belong in the repository. They also check that the functions named in the manual exist.
 //
 // The table of layers is in layers_test.go. The drawing in docs/design.md is generated from it.
 //

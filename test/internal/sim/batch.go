@@ -10,8 +10,8 @@ import (
 	"rfs/internal/base/pause"
 )
 
-// readInBatch is ReadAt as a ring does it: in pieces of some blocks, which it tries together, and reads by themselves if that fails.
-// The client of an earlier release has no batches.
+// readInBatch reads as a ring does. It splits the range into pieces of the given number of blocks, tries them as one
+// batch, and reads each piece that failed on its own. Clients of earlier releases use a plain ReadAt.
 func (w *worker) readInBatch(ctx context.Context, f file, p []byte, off int64, blocks int) (n int, err error) {
 	h, ok := f.(*client.File)
 	if !ok {
@@ -46,8 +46,8 @@ func (w *worker) readInBatch(ctx context.Context, f file, p []byte, off int64, b
 	return n, nil
 }
 
-// readColumn reads grains that are one stride apart, so that the client fetches the later ones ahead, in batches. Others
-// may write them during its pause.
+// readColumn reads grains that are one stride apart, so that the client prefetches the later ones in batches. It
+// pauses near the end, which gives other clients time to overwrite the prefetched grains.
 func (w *worker) readColumn(ctx context.Context, i int, f file, off int) error {
 	const stride = 4 * perBlock
 	for w.batchBlocks(off, 1) > 0 {
@@ -64,5 +64,6 @@ func (w *worker) readColumn(ctx context.Context, i int, f file, off int) error {
 	return nil
 }
 
-// batchBlocks returns the blocks of each piece in which the worker reads n grains, or 0 if it uses no batch.
+// batchBlocks returns the piece size, in blocks, for a batched read of n grains at off. It returns 0 if the read
+// should not be batched.
 func (w *worker) batchBlocks(off, n int) int { return (off + n + w.number) % 4 }

@@ -22,8 +22,8 @@ import (
 	"rfs/transport/wire"
 )
 
-// A bug is planted to see that the seeds find it. It sits between the processes and their network, so that the shipped code
-// has no trace of it.
+// A bug is a deliberate defect, planted to check that the simulation finds it. It is injected between the processes
+// and their network, so the shipped code has no trace of it.
 type bug string
 
 const (
@@ -32,11 +32,12 @@ const (
 	noFencing bug = "no-fencing"
 	// rashReader makes readers use the newest complete version when a newer one may be complete.
 	rashReader bug = "rash-reader"
-	// earlyCommit makes writers send COMMIT to each target as soon as that has answered its PREPARE.
+	// earlyCommit makes writers send COMMIT to each target as soon as that target has answered its PREPARE.
 	earlyCommit bug = "early-commit"
-	// rudeGuest makes clients that gave a shared file up use it again without asking.
+	// rudeGuest makes clients reuse a shared file that they have given up, without asking the metadata service.
 	rudeGuest bug = "rude-guest"
-	// hastyAnswer answers the recall of a directory that a client has for reading before the client has dropped its names.
+	// hastyAnswer acknowledges the recall of a read delegation before the client has dropped the directory's cached
+	// names.
 	hastyAnswer bug = "hasty-answer"
 	// slowKernel has the kernel keep names after the client has answered their recall.
 	slowKernel bug = "slow-kernel"
@@ -48,11 +49,11 @@ const (
 	nearWriter bug = "near-writer"
 	// twoOwners gives a client leases of ranges that others may have, too.
 	twoOwners bug = "two-owners"
-	// falseClaim tells a client that it has claimed a name, of which the leader has not heard.
+	// falseClaim tells a client that its claim of a name succeeded, although the leader never saw the claim.
 	falseClaim bug = "false-claim"
-	// earlyFree deletes a sealed object when its file has left it, although snapshots and clones have not.
+	// earlyFree deletes a sealed object once its file has stopped using it, although snapshots and clones still do.
 	earlyFree bug = "early-free"
-	// unsyncedCopy has clients drop extents whose bytes the targets have not flushed to the file's own object.
+	// unsyncedCopy makes clients drop an extent before the targets have flushed its copy in the file's own object.
 	unsyncedCopy bug = "unsynced-copy"
 	// hastySnapshot answers the recall of a directory for a snapshot before the client has reported its changes there.
 	hastySnapshot bug = "hasty-snapshot"
@@ -72,7 +73,7 @@ func (t tap) Dial(ctx context.Context, a transport.Addr) (transport.Conn, error)
 	return t.wrap(c), nil
 }
 
-// A tapped is a connection from a client to a target. It has the bugs of readers and writers.
+// A tapped is a connection from a client to a target. It injects the bugs of readers and writers.
 type tapped struct {
 	transport.Conn
 	bug       bug
@@ -143,7 +144,7 @@ func (c *tapped) purge(ctx context.Context, hdr []byte) error {
 	return err
 }
 
-// unfenced is a storage daemon that believes every epoch.
+// unfenced is a storage daemon that accepts requests with any slot epoch.
 type unfenced struct{ s *server.Server }
 
 func (u unfenced) ServeRPC(ctx context.Context, r transport.Request) {
@@ -158,7 +159,8 @@ func (u unfenced) ServeRPC(ctx context.Context, r transport.Request) {
 // epochAt is the offset of the slot's epoch in the header of a data request.
 const epochAt = 68
 
-// deafMeta is the metadata service as a daemon sees it that treats a missing answer as a good one, and never hears of ended sessions.
+// deafMeta wraps a daemon's metadata client for noFencing. It replaces a failed heartbeat's result with the last good
+// reply, and hides ended sessions.
 type deafMeta struct {
 	server.Meta
 	last atomic.Pointer[attr.HeartbeatReply]
@@ -176,7 +178,7 @@ func (d *deafMeta) Heartbeat(ctx context.Context, n rfs.NodeID, ts []attr.Target
 	return r, err
 }
 
-// rudeMeta is the metadata service as a client sees it that uses a file which it gave up without asking.
+// rudeMeta wraps a metadata client for rudeGuest. It reopens files that were given up without telling the service.
 type rudeMeta struct {
 	*session.Client
 	mu   sync.Mutex
@@ -213,12 +215,12 @@ func (m *rudeMeta) Open(ctx context.Context, ino rfs.InodeID, mode attr.OpenMode
 	return attr.OpenResult{Attr: a}, err
 }
 
-// forgetfulMeta is the metadata service as a client sees it that never asks for space.
+// forgetfulMeta wraps a metadata client for forgetfulWriter. It never reserves quota.
 type forgetfulMeta struct{ impatientMeta }
 
 func (forgetfulMeta) Grow(context.Context, rfs.InodeID, int64, func() int64) error { return nil }
 
-// nearMeta is the metadata service as a client sees it that never says how far it wrote.
+// nearMeta wraps a metadata client for nearWriter. It always reports that only one stripe was written.
 type nearMeta struct{ impatientMeta }
 
 func (m nearMeta) Commit(ctx context.Context, ino rfs.InodeID, s attr.CommitSpec) (attr.Attr, error) {
@@ -239,7 +241,7 @@ func (m nearMeta) Setattr(ctx context.Context, ino rfs.InodeID, s attr.SetAttr) 
 	return m.impatientMeta.Setattr(ctx, ino, s)
 }
 
-// greedyMeta is the metadata service as a client sees it that takes leases of ranges without asking.
+// greedyMeta wraps a metadata client for twoOwners. It grants range leases for writing without asking the service.
 type greedyMeta struct{ impatientMeta }
 
 func (m greedyMeta) UseRange(ctx context.Context, ino rfs.InodeID, use attr.RangeUse) (attr.Attr, attr.RangeLease, error) {
@@ -250,15 +252,16 @@ func (m greedyMeta) UseRange(ctx context.Context, ino rfs.InodeID, use attr.Rang
 	return a, attr.RangeLease{Number: math.MaxUint64, Held: []attr.Range{use.Range}}, err
 }
 
-// A hastyConn is a connection from a client to the metadata service. It has the bug of recalls.
+// A hastyConn is a connection from a client to the metadata service that injects hastyAnswer or hastySnapshot.
 type hastyConn struct {
 	transport.Conn
 	lent *sync.Map // the directories that the client has asked for, on any connection
-	// snapshots, if set, counts those that are being made. The bug is then one of directories for changes, at such times.
+	// snapshots is set for hastySnapshot, and counts the snapshots being created. The bug then affects delegations for
+	// writing, and only while the count is positive.
 	snapshots *atomic.Int32
 }
 
-// hastyTime is how long the client works on with the names.
+// hastyTime is how long the client keeps using the names after their recall was acknowledged.
 const hastyTime = 50 * time.Millisecond
 
 func (c *hastyConn) Call(ctx context.Context, op wire.Op, hdr []byte, src, dst transport.Buf) (transport.Reply, error) {
@@ -292,7 +295,7 @@ func (c *hastyConn) Call(ctx context.Context, op wire.Op, hdr []byte, src, dst t
 	return rep, err
 }
 
-// A claimingConn is a connection from a client to the metadata service. It has the bug of claims.
+// A claimingConn is a connection from a client to the metadata service that injects falseClaim.
 type claimingConn struct{ transport.Conn }
 
 func (c claimingConn) Call(ctx context.Context, op wire.Op, hdr []byte, src, dst transport.Buf) (transport.Reply, error) {
@@ -315,7 +318,7 @@ func (c claimingConn) Call(ctx context.Context, op wire.Op, hdr []byte, src, dst
 // sharingMeta notes which files have extents.
 type sharingMeta struct {
 	impatientMeta
-	sealed *sync.Map // by the own object of each file, one that it shares
+	sealed *sync.Map // maps a file's own object to one of the sealed objects that the file shares
 }
 
 func (m sharingMeta) Extents(ctx context.Context, ino rfs.InodeID, from int64) ([]attr.Extent, int64, attr.Shared, error) {
@@ -326,7 +329,8 @@ func (m sharingMeta) Extents(ctx context.Context, ino rfs.InodeID, from int64) (
 	return all, upTo, of, err
 }
 
-// freeingMeta is the metadata service as a client sees it that deletes a sealed object when it has written over its bytes.
+// freeingMeta wraps a metadata client for earlyFree. It deletes a sealed object as soon as the client has overwritten
+// bytes that the file shared with it.
 type freeingMeta struct {
 	sharingMeta
 	transport transport.Transport

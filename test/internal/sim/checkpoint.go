@@ -15,8 +15,9 @@ import (
 )
 
 // Each client has a directory in which it replaces a checkpoint: it writes a draft, closes it, and renames it over the
-// last one without a sync. Some renames leave a whiteout. Whenever a client dies, the name must have a whole file, and
-// none older than the last that another client has found there. The files count for the root's quota.
+// previous checkpoint without a sync. Some renames leave a whiteout. No matter when a client dies, the checkpoint must
+// be a complete file, and at least as new as any that another client has seen. The files count towards the root's
+// quota.
 const (
 	checkpointName = "checkpoint"
 	draftName      = "draft"
@@ -25,8 +26,8 @@ const (
 
 // checkpoints is the history of one such directory. The history's mu guards it.
 type checkpoints struct {
-	number map[rfs.InodeID]int // of each draft that was written, from 1
-	sure   int                 // the last one that the service is known to have
+	number map[rfs.InodeID]int // sequence number of each draft, starting at 1
+	sure   int                 // the highest number that the service is known to have
 }
 
 // useCheckpoints reads the checkpoint of some client, and replaces its own several times.

@@ -39,7 +39,7 @@ import (
 const (
 	k, m         = 2, 2
 	width        = k + m
-	targets      = 6 // and one that joins when something has broken
+	targets      = 6 // plus one more that joins after a fault
 	replicas     = 3
 	slots        = 4
 	unit         = 16 << 10
@@ -61,30 +61,30 @@ type cluster struct {
 	id    rfs.UUID
 	arena *arena.Arena
 	cache *pebble.Cache
-	turns atomic.Int64 // how many clients have begun to write blocks by turns
+	turns atomic.Int64 // calls of takeTurns so far; odd while a writer has no partner
 
 	crowdBegan atomic.Pointer[time.Time] // nil: not yet
 
-	born     placement.Version // with which the cluster begins; 0: the seed chooses
+	born     placement.Version // the initial cluster version; 0 lets the seed choose
 	released release           // nil: all processes run today's code
-	mixed    bool              // a daemon or client that starts again changes between both releases
+	mixed    bool              // daemons and clients switch release whenever they restart
 	upgraded atomic.Bool
 
-	logEntries uint64 // of a replica's log; 0: the default
+	logEntries uint64 // limit of a replica's Raft log; 0: the default
 	logBytes   int64
 
-	dirs          []rfs.InodeID // that have entries: the root, those of made.go, small.go and crowd.go, and the one above these
-	empty         []rfs.InodeID // beside these three
+	dirs          []rfs.InodeID // the root, the directories of made.go, small.go and crowd.go, and their parent
+	empty         []rfs.InodeID // empty siblings of those three directories
 	metas, stores []*daemon
 	admin         *session.Client
 	sharing       *sharing     // nil in a run without snapshots
-	snapshotting  atomic.Int32 // calls under way that make one
+	snapshotting  atomic.Int32 // snapshots being created
 	cacheDisks    cacheDisks
 	mountMu       sync.Mutex
 	mounts        map[*mount]bool
-	clients       atomic.Int64   // that there were
-	unreserved    atomic.Int64   // the sum of the ends of writes that failed for want of space, and were given up
-	zombies       sync.WaitGroup // code of killed processes that has not ended yet
+	clients       atomic.Int64   // clients started so far
+	unreserved    atomic.Int64   // sum of the end offsets of writes that were abandoned after ENOSPC
+	zombies       sync.WaitGroup // goroutines of killed processes that are still running
 	metaBack      atomic.Int64   // when all replicas last started after an outage, in ns
 	calmAt        time.Time      // no fault begins after it
 }
@@ -105,8 +105,8 @@ type process struct {
 	host    *simnet.Host
 	stop    func()                               // ends it cleanly
 	failure func() error                         // why a storage daemon's target failed, or nil
-	inodes  func() iter.Seq2[rfs.InodeID, error] // of which a storage daemon has shards
-	fenced  func() bool                          // a storage daemon has not renewed its lease; nil for a released one
+	inodes  func() iter.Seq2[rfs.InodeID, error] // the inodes for which a storage daemon has shards
+	fenced  func() bool                          // whether the daemon's lease has expired; nil in earlier releases
 }
 
 var key = bytes.Repeat([]byte{7}, 32)
@@ -129,15 +129,16 @@ func (c *cluster) version() placement.Version {
 	if c.born != 0 {
 		return c.born
 	}
-	if c.bug == rudeGuest || c.bug == nearWriter { // clients of version 1 never give an idle file up, nor say how far they wrote
+	// Clients of version 1 never give up an idle file, and do not report how far they wrote.
+	if c.bug == rudeGuest || c.bug == nearWriter {
 		return placement.Newest
 	}
 	return []placement.Version{placement.Newest, placement.Version1, placement.Newest, placement.Version2}[c.seed/2%4]
 }
 
-// rand returns the random numbers of one part of a run: of a fault, of a worker.
+// rand returns the random source for one part of a run, such as a kind of fault or a worker.
 func (c *cluster) rand(part int) *rand.Rand {
-	if c.mixed { // these parts come a second time afterwards
+	if c.mixed { // the second storm uses the same part numbers
 		part += 1000
 	}
 	return rand.New(rand.NewPCG(c.seed, uint64(part)))
@@ -244,7 +245,7 @@ func (c *cluster) startMeta(d *daemon) {
 	c.runMeta(d, h, r, func(ctx context.Context, l net.Listener) error { return tr.Serve(ctx, l, r) })
 }
 
-// runMeta makes a replica of any release the process of d.
+// runMeta serves the replica r, which may be of any release, and records it as d's running process.
 func (c *cluster) runMeta(d *daemon, h *simnet.Host, r io.Closer, serve func(context.Context, net.Listener) error) {
 	stop := c.serve(h, serve)
 	d.run = &process{host: h, stop: func() {
@@ -291,7 +292,8 @@ func (c *cluster) startStore(ctx context.Context, d *daemon) {
 	c.must(d.name, err)
 	meta, tr := c.metaClient(h), c.transport(h)
 	o := server.Options{Node: d.node, Targets: []server.TargetOptions{{Name: d.name, Store: st}}, Meta: meta,
-		Transport: tr, Arena: c.arena, Clock: c.clock(d.name), Log: log, Fold: stripe.FoldPolicy{Overlays: 16}} // so that writers meet folds
+		// Fold after few overlays, so that writes race with folds.
+		Transport: tr, Arena: c.arena, Clock: c.clock(d.name), Log: log, Fold: stripe.FoldPolicy{Overlays: 16}}
 	if c.bug == noFencing {
 		o.Meta = &deafMeta{Meta: meta}
 	}
@@ -320,7 +322,7 @@ func (c *cluster) startStore(ctx context.Context, d *daemon) {
 
 // close ends all processes.
 func (c *cluster) close() {
-	for m := range maps.Clone(c.mounts) { // of workers that failed
+	for m := range maps.Clone(c.mounts) { // left behind by workers that failed
 		m.host.Kill(false)
 		_ = c.unmount(context.Background(), m)
 	}

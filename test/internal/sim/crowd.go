@@ -7,18 +7,21 @@ import (
 	"rfs/internal/base/pause"
 )
 
-// Once in a run all clients make and remove files in one more directory, each mostly under names of its own, so that they have the directory
-// jointly. The names follow those of made.go, and are checked like them. The files are another user's, whose quota has no limit.
+// Once in a run, all clients create and remove files in a separate directory. Each mostly uses its own names, so that
+// the directory is delegated to them jointly. The names are numbered after those of made.go, and are checked in the
+// same way. The files belong to a different user, who has no quota limit.
 const (
 	crowdNames = 8 * clients
 	allNames   = madeNames + crowdNames
 	crowdUser  = 1
 	crowdTime  = 1500 * time.Millisecond
-	// nameTime is how long a client stays with a name. It comes back to it after it has given the claim back.
+	// nameTime is how long a client keeps using one name. By the time it returns to that name, it has released its
+	// claim.
 	nameTime = 100 * time.Millisecond
 )
 
-// crowds reports whether the clients are in the crowd's directory now. The first client begins that, sooner or later.
+// crowds reports whether the clients are working in the crowd's directory now. The first client starts this phase at a
+// random step.
 func (w *worker) crowds() bool {
 	began := w.c.crowdBegan.Load()
 	if began == nil && w.name == "client0" && !w.c.mixed && w.rng.IntN(steps/2) == 0 {
@@ -54,7 +57,8 @@ func (w *worker) crowd(ctx context.Context) error {
 	return nil
 }
 
-// crowdInOrder removes all names of the client and makes them again, in their order, so that it claims them ahead.
+// crowdInOrder removes all of the client's names and recreates them in order, so that the client claims names in
+// advance.
 func (w *worker) crowdInOrder(ctx context.Context) error {
 	for _, verb := range []madeVerb{doRemove, doMake} {
 		for name := w.number % clients; name < crowdNames; name += clients {

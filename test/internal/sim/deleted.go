@@ -14,8 +14,8 @@ import (
 // longestDeletion is how long the bytes of removed files may stay on the targets when nothing is broken.
 const longestDeletion = time.Minute
 
-// deleted waits until no target has shards of a file that was removed, or of a pack or sealed object without files. No
-// client is left that could hold others open.
+// deleted waits until no target has shards of a removed file, or of a pack or sealed object that no file uses. No
+// client may be running, since it could hold removed files open.
 func (c *cluster) deleted(ctx context.Context) error {
 	var left map[rfs.InodeID][]string
 	for end := time.Now().Add(longestDeletion); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {

@@ -14,9 +14,10 @@
 //	   |
 //	vfs.Disk ....... a kill leaves the page cache, a power cut loses and tears it
 //
-// A seed runs in a testing/synctest bubble. Its time moves on when all goroutines wait, so that minutes of timeouts
-// pass in a second. A goroutine that waits for a sync.Mutex does not count as waiting. So no code may hold a mutex while
-// it waits for time or for other goroutines: such a run is ended, with all stacks.
+// A seed runs in a testing/synctest bubble. Its clock advances whenever all goroutines are waiting, so minutes of
+// timeouts pass in a second. A goroutine that waits for a sync.Mutex does not count as waiting. So no code may hold a
+// mutex while it waits for time or for other goroutines. A run in which that happens is aborted with a dump of all
+// stacks.
 //
 // Now and then all disks are full for some seconds. Clients then write the same bytes again until there is space. A try that failed
 // may have changed the file all the same, as on any file system.
@@ -27,12 +28,17 @@
 //     all replicas are away. Three of four reads are tried as a batch first (batch.go). Two clients have a cache on a disk (ondisk.go).
 //   - A lock has one owner at a time.
 //   - Each file has one name, which changes for all clients at once.
-//   - A name exists for all clients or for none: also in a tree, in a directory that they have jointly, and when followers answer.
-//   - A published file is one whole version, and stays until it is replaced or removed. Of those that need a free name one wins (publish.go).
-//   - A file that renames replace is always whole, and does not go back once another client has seen it (checkpoint.go).
-//   - The files pass no quota by more than the clients may reserve. A call that a quota refuses changes nothing, and no other fails for it.
+//   - A name exists for all clients or for none, even in a delegated tree, in a jointly delegated directory, and when
+//     followers answer.
+//   - A published file is one complete version, and stays until it is replaced or removed. If several publications
+//     require the same name to be free, only one succeeds (publish.go).
+//   - A file that is replaced by renames is always complete, and never reverts to an older version once another client
+//     has seen it (checkpoint.go).
+//   - Usage exceeds a quota by no more than the clients may reserve. A call that a quota refuses changes nothing, and
+//     does not make other calls fail.
 //   - Every call ends once the faults have ended.
-//   - A scan and the stream after it give the final tree. Small files come back from the trash with their bytes (past.go).
+//   - A scan plus the stream of later changes yields the final tree. Small files come back from the trash with their
+//     bytes (retention.go).
 //   - A snapshot or a clone shows one moment between its call and its return, and never changes (snapshots.go).
 //   - No target leaves because of bad sectors, and its scrub repairs them (sectors.go).
 //   - No target keeps shards of files that were removed.
@@ -42,28 +48,29 @@
 // The writes of a client that died, and truncations, are checked by the KiB, all others by the block. In a cluster of version 2
 // with wrong clocks, a truncation may miss the last writes of a client that died (forgotten.go).
 //
-// Others may read the bytes of a write under way. If one of them then truncates the file, the bytes are gone, and there again when the
-// write returns.
+// Other clients may read the bytes of a write that is still in progress. If one of them then truncates the file, the
+// bytes disappear, and reappear by the time the write returns.
 //
 // # Replay
 //
-// A seed decides everything, to the last message: the seeds run in a binary whose Go runtime takes
-// its random numbers from the bubble (replay_test.go). So a failure comes again with its seed,
-// as long as the code is the same: a change that draws or sends one thing more makes another history of it.
+// The seed determines the whole run, down to the last message, because the binary's Go runtime takes its random
+// numbers from the bubble (replay_test.go). So a failure is reproducible with its seed as long as the code is
+// unchanged. A change that draws one more random number or sends one more message leads to a different history.
 //
 // # Earlier releases
 //
-// With -release N a cluster is born with an earlier release of rfs. Its code comes from git, is compiled into the same
-// binary (released_test.go) and runs on the same network and disks (testdata/released.go). A life then has two storms:
+// With -release N a cluster starts on an earlier release of rfs. That release's code comes from git, is compiled into
+// the same binary (released_test.go) and runs on the same network and disks (testdata/released.go). The run then has
+// two storms:
 //
 //   - In the first, each daemon that is killed starts again with the other release, and so does each client.
-//   - In the second, all that starts is today's code. The daemons of the earlier release are killed before others, and the
-//     cluster is upgraded as soon as none is left.
+//   - In the second, every process that starts runs today's code. The daemons of the earlier release are killed first,
+//     and the cluster is upgraded as soon as none is left.
 //
-// The logs of the replicas are so short that both releases send each other snapshots. One history of both storms is
-// checked. Disks fill up only after the exchange, as release 0.1 then loses bytes that write had taken.
-// With release 0.3, the trash, the stream, snapshots and clones are there in both storms. Today's clients make the
-// snapshots and clones, and the clients of both releases write to the files that share their bytes.
+// The replicas' logs are kept so short that the two releases send each other Raft snapshots. Both storms are checked
+// as one history. Disks fill up only after all daemons run today's code, because release 0.1 loses acknowledged writes
+// when they are full. With release 0.3, the trash, the stream, snapshots and clones are used in both storms. Today's
+// clients create the snapshots and clones, and clients of both releases write to the files that share bytes with them.
 //
 // # Planted bugs
 //

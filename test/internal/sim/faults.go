@@ -79,10 +79,10 @@ func (c *cluster) breakMeta(_ context.Context, rng *rand.Rand) error {
 	return nil
 }
 
-// fillDisks fills the disks of all storage daemons with other files, for longer than a daemon waits for space on other targets.
-// A daemon that saw only its own disk full has left the cluster by then, and heal opens it again. Daemons that were merely
-// declared down keep running: all targets may be down when the replicas were away, and a power cut would then lose
-// bytes that were not synced.
+// fillDisks fills the disks of all storage daemons with unrelated files, for longer than a daemon waits for space on
+// other targets. A daemon that saw only its own disk full has left the cluster by then, and heal reopens it. Daemons
+// that were merely declared down keep running. All targets may be marked down after an outage of the replicas, and
+// cutting their power would then lose unsynced bytes.
 func (c *cluster) fillDisks(ctx context.Context, rng *rand.Rand) error {
 	long := 2*targetLease + millis(rng, 4000)
 	c.log.Info("sim: no space", "for", long)
@@ -97,20 +97,22 @@ func (c *cluster) fillDisks(ctx context.Context, rng *rand.Rand) error {
 	return c.heal(ctx)
 }
 
-// breakStores crashes up to m storage daemons, or cuts them off from all hosts or from the replicas only, or fills all disks,
-// or spoils sectors of one.
-// All slots are in sync before: an outage of the metadata can leave some without a member, and they would lose more than m.
+// breakStores causes one storage fault. It crashes up to m storage daemons, cuts them off from all hosts or only from
+// the replicas, fills all disks, or gives one disk bad sectors. Before it takes targets away, it waits until all slots
+// are in sync. A metadata outage can leave a slot short of a member, and that slot would then lose more than m.
 func (c *cluster) breakStores(ctx context.Context, rng *rand.Rand) error {
 	if rng.IntN(4) == 0 && !c.anyReleased() {
 		return c.fillDisks(ctx, rng)
 	}
-	// After an outage, a new leader may still declare targets down that the map calls up: they have a lease to find it. The next outage may come meanwhile.
+	// After a metadata outage, targets have one lease period to find the new leader. So a target that is up in the map
+	// may still be declared down. Wait in a loop, because another outage may begin in the meantime.
 	for {
 		if err := c.heal(ctx); err != nil {
 			return err
 		}
 		unsure := time.Until(time.Unix(0, c.metaBack.Load()).Add(3 * targetLease))
-		if slices.ContainsFunc(c.stores, func(d *daemon) bool { return d.run.fenced != nil && d.run.fenced() }) { // it has not found a new leader yet
+		// A fenced daemon has not found the new leader yet.
+		if slices.ContainsFunc(c.stores, func(d *daemon) bool { return d.run.fenced != nil && d.run.fenced() }) {
 			unsure = max(unsure, 100*time.Millisecond)
 		}
 		if unsure <= 0 {
@@ -121,7 +123,7 @@ func (c *cluster) breakStores(ctx context.Context, rng *rand.Rand) error {
 	if c.hasBadSectors() && rng.IntN(2) == 0 {
 		return c.spoilForAWhile(rng)
 	}
-	var unnoticed time.Duration // how long the map may call a target up that was cut off
+	var unnoticed time.Duration // how long a cut-off target may still be up in the map
 	for _, i := range rng.Perm(targets + 1)[:1+rng.IntN(m)] {
 		d, how, long := c.victim(c.stores, i), rng.IntN(4), millis(rng, 6000)
 		if d.run == nil { // has not joined yet
@@ -143,7 +145,7 @@ func (c *cluster) breakStores(ctx context.Context, rng *rand.Rand) error {
 	return c.heal(ctx)
 }
 
-// reap ends the code of a killed process, whose calls fail from now on.
+// reap stops a killed process's goroutines in the background. All of its calls fail from now on.
 func (c *cluster) reap(stop func()) { c.zombies.Go(stop) }
 
 // crash kills a daemon or cuts the power of its machine, at once or at one of the next operations of its disk.

@@ -9,13 +9,14 @@ import (
 	"rfs/raftmeta/session"
 )
 
-// Some users give a truncation up once the metadata service has recorded it, as programs do that are killed. Other clients finish
-// it, and it must not take what they write after that. (Clients of release 0.1 lose such bytes, so that none takes part.)
+// Some workers abandon a truncation as soon as the metadata service has recorded it, as a killed program would. Other
+// clients then finish the truncation, and it must not remove what they write afterwards. Clients of release 0.1 do
+// lose such bytes, so runs with an earlier release leave this out.
 
-// recordedKey is the key of a context's func() that is to be called when a truncation is recorded.
+// recordedKey is the context key for a func() to call once the metadata service has recorded a truncation.
 type recordedKey struct{}
 
-// impatientMeta is the metadata service to a client whose users may give truncations up.
+// impatientMeta wraps a metadata client so that workers can abandon truncations.
 type impatientMeta struct{ *session.Client }
 
 func (m impatientMeta) Setattr(ctx context.Context, ino rfs.InodeID, set attr.SetAttr) (attr.Attr, error) {
@@ -43,7 +44,8 @@ func (w *worker) giveUp(ctx context.Context, o *op, f file, size int64) error {
 
 var errGaveUp = errors.New("the user gave the truncation up")
 
-// over returns when a truncation that was given up has cut a grain off at the latest: before the end of any write that began later.
+// over returns the latest time at which the abandoned truncation o can have taken effect on a grain. It must take
+// effect before the end of any write to that grain that began after o was recorded.
 func (h *history) over(o *op, grain int) int64 {
 	end := o.ret
 	for _, w := range h.ops {

@@ -22,13 +22,13 @@ const (
 	fileGrains = 3 * k * unit / grain // three stripes
 )
 
-// An op is a call that read or changed a file. A write puts its number into its grains, a truncation puts 0 into all grains
-// from off on, and a read found the numbers got.
+// An op is a call that read or changed a file. A write stores its id in its grains, and a truncation stores 0 in all
+// grains from off on. A read records the ids that it found in got.
 type op struct {
 	client    string
 	file      int
 	read      bool
-	id        uint32 // of the write
+	id        uint32 // the write's number; 0 for a read or a truncation
 	off, n    int    // in grains
 	got       []uint32
 	call, ret int64 // when it began and returned, as numbers of history.seq
@@ -36,7 +36,7 @@ type op struct {
 	synced    bool  // its client's fsync returned after it
 	forgotten bool  // a write whose clock the metadata service may never hear of (forgotten.go)
 	recorded  int64 // when a truncation was given up; 0: it was not
-	refused   int   // how often it failed for want of space before, each time after it may have taken effect
+	refused   int   // attempts that failed with ENOSPC; each may still have taken effect
 	at, till  time.Duration
 }
 
@@ -66,7 +66,7 @@ func (o *op) String() string {
 	return fmt.Sprintf("%v..%v %s: file %d grains %d+%d: %s", o.at, o.till, o.client, o.file, o.off, o.n, what)
 }
 
-// A history has the calls of all clients, in one order of all beginnings and returns.
+// A history records the calls of all clients, with a total order of their starts and returns.
 type history struct {
 	mu           sync.Mutex
 	began        time.Time
@@ -79,8 +79,8 @@ type history struct {
 	holds        []*holdOp
 	checkpoints  [clients]checkpoints
 	small        []rfs.InodeID        // small files that must be there (small.go)
-	removedSmall map[rfs.InodeID]bool // that were among them
-	links        sync.Map             // how many names each of them was given, if several
+	removedSmall map[rfs.InodeID]bool // files that were in small and have been removed
+	links        sync.Map             // link count of each small file that was given more names
 	sizes        sync.Map             // by inode, the bytes that a file was last filled with
 
 	deaths map[string]int64 // when each client was killed last
@@ -114,7 +114,8 @@ func (h *history) end(o *op) {
 	o.ret, o.till = h.tick()
 }
 
-// forget removes a call that changed nothing. If it also failed for want of space, these tries may have changed something.
+// forget removes a call that changed nothing. If earlier attempts of the call failed with ENOSPC, they may have
+// changed the file, so the call is marked as unsure instead.
 func (h *history) forget(o *op) {
 	if o.refused > 0 {
 		h.markUnsure([]*op{o})
@@ -177,11 +178,11 @@ func parse(p []byte, off, n int) ([]uint32, error) {
 // A block of a file is a register. It holds the number of the write in each grain.
 type block [perBlock]uint32
 
-// A blockOp is the part of an op that concerns one block: its grains from to to.
+// A blockOp is the part of an op that concerns one block. It covers the block's grains [from, to).
 type blockOp struct {
 	*op
 	from, to int
-	first    int      // grain of the file
+	first    int      // index in the file of the block's first grain
 	refused  bool     // a try that failed, and may have taken effect
 	spares   []uint32 // the writes that a truncation may leave in its grain
 }
@@ -220,8 +221,8 @@ func (h *history) check() error {
 			ops := by[[2]int{o.file, b}]
 			from, to := max(o.off-first, 0), min(o.off+o.n-first, perBlock)
 			step := to - from
-			// Writes of dead clients, and truncations, may reach the targets late and then lie below later writes:
-			// each byte is linearizable, not the whole.
+			// Truncations and the writes of dead clients may reach the targets late, and are then ordered before later
+			// writes. They are linearizable only byte by byte, so each grain is checked separately.
 			if o.maybe || !o.read && o.id == 0 {
 				step = 1
 			}
@@ -257,8 +258,8 @@ func (h *history) check() error {
 	return nil
 }
 
-// found reports whether a read found what o left in some grains. An effect that may have happened and that none found changes
-// no verdict, and would only take the checker longer.
+// found reports whether any read saw the effect of o in the n grains at off. An uncertain effect that no read saw
+// cannot change the verdict, and would only slow the checker down.
 func (h *history) found(o *op, off, n int) bool {
 	return slices.ContainsFunc(h.ops, func(r *op) bool {
 		from, to := max(off, r.off), min(off+n, r.off+r.n)
@@ -266,9 +267,10 @@ func (h *history) found(o *op, off, n int) bool {
 	})
 }
 
-// again returns the first of some grains from which on o may have changed what others read once more: after a refused try, or, if it is a write, after
-// a truncation meanwhile, as its client writes bytes again that were cut off before the write returned. (More often is possible, and
-// would take the checker too long.)
+// again returns the first of the n grains at off in which o may have taken effect twice, or off+n if there is none.
+// That can happen if an attempt was refused and retried. It can also happen to a write that is concurrent with a
+// truncation, because the client rewrites bytes that were cut off before the write returned. More than two effects are
+// possible, but would take too long to check.
 func (h *history) again(o *op, off, n int) int {
 	first := off + n
 	for _, w := range h.ops {
@@ -283,11 +285,12 @@ func (h *history) again(o *op, off, n int) int {
 	return first
 }
 
-// checkSynced returns the first grain that is older, after a power cut of the whole cluster, than the write that a client had synced there.
+// checkSynced checks the files after a power cut of the whole cluster. It returns an error for the first grain that is
+// older than a write that a client had synced there.
 func (h *history) checkSynced(after [files][]uint32) error {
 	for file, got := range after {
 		for g, id := range got {
-			var till int64 // when the last op returned that can have left this grain
+			var till int64 // the latest return of any op that could have written this value
 			var by []*op
 			for _, o := range h.ops {
 				if o.read || o.file != file || g < o.off || g >= o.off+o.n {
@@ -307,14 +310,14 @@ func (h *history) checkSynced(after [files][]uint32) error {
 	return nil
 }
 
-// explain lists the shortest beginning of a history that is not linearizable.
+// explain lists the shortest prefix of a history that is not linearizable.
 func explain(ops []porcupine.Operation) string {
 	slices.SortFunc(ops, func(a, b porcupine.Operation) int { return cmp.Compare(a.Return, b.Return) })
 	n := 1
 	for n < len(ops) {
 		end := ops[n-1].Return
 		part := slices.Clone(ops[:n])
-		for _, o := range ops[n:] { // had begun by then: may have happened
+		for _, o := range ops[n:] { // writes that had begun by then may have taken effect
 			if in := o.Input.(blockOp); o.Call < end && !in.read {
 				x := *in.op
 				x.maybe, in.op = true, &x

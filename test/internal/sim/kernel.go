@@ -10,14 +10,15 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// A keptName is the answer to a look-up, which the kernel of a mount gives again by itself for as long as the client has allowed.
+// A keptName is a look-up result in the simulated kernel's cache. The kernel reuses it for as long as the client
+// allows.
 type keptName struct {
 	attr  attr.Attr
 	err   error
 	until time.Time
 }
 
-// lookThrough looks one of the made names up as a program does: through the kernel.
+// lookThrough looks up one of the names of made.go through the kernel's cache, as a program would.
 func (w *worker) lookThrough(ctx context.Context, name int) (attr.Attr, error) {
 	k := &w.m.kept[name]
 	if time.Now().Before(k.until) {
@@ -42,8 +43,8 @@ func (w *worker) lookThrough(ctx context.Context, name int) (attr.Attr, error) {
 // emptyDirs is how many directories a client has to read before it asks for their tree.
 const emptyDirs = 4
 
-// watchMade looks the names up again and again, so that the client gets their directory for reading, and its kernel keeps them. Half of the
-// time it first walks beside that directory.
+// watchMade looks the names up repeatedly, so that the client gets a read delegation of their directory and its kernel
+// caches them. Half of the time it first walks the sibling directories.
 func (w *worker) watchMade(ctx context.Context) error {
 	if w.rng.IntN(2) == 1 {
 		if err := w.walkBeside(ctx); err != nil {
@@ -59,7 +60,8 @@ func (w *worker) watchMade(ctx context.Context) error {
 	return nil
 }
 
-// walkBeside lists the empty directories and the one above, and looks up one more. The client gets their tree, and the directory of the made names ahead.
+// walkBeside lists the empty directories and their parent, and looks up one more sibling. That gets the whole tree
+// delegated to the client, which then prefetches the directory of made.go.
 func (w *worker) walkBeside(ctx context.Context) error {
 	top := w.c.dirs[4]
 	for _, dir := range append([]rfs.InodeID{top}, w.c.empty...) {

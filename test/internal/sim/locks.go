@@ -10,8 +10,8 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// A holdOp is a time in which a client surely had the lock of a file: from the return of the call that took it until a later
-// moment at which the client's session was still alive. The times are numbers of history.seq.
+// A holdOp is an interval during which a client certainly held a file's lock. It runs from the return of the locking
+// call to a later moment at which the client's session was still alive. The times are values of history.seq.
 type holdOp struct {
 	client   string
 	file     int
@@ -23,7 +23,7 @@ func (o *holdOp) String() string {
 	return fmt.Sprintf("%v..%v %s has the lock of file %d", o.at, o.till, o.client, o.file)
 }
 
-// lock takes the lock of a file, and releases it. Clients of release 0.1 take none.
+// lock acquires a file's lock, holds it for a while, and releases it. Clients of earlier releases skip this.
 func (w *worker) lock(ctx context.Context, i int) error {
 	fs, ok := w.m.fileSystem.(todays)
 	if !ok {
@@ -41,7 +41,7 @@ func (w *worker) lock(ctx context.Context, i int) error {
 	o.from, o.at = w.h.moment()
 	time.Sleep(millis(w.rng, 300))
 	o.to, o.till = w.h.moment()
-	// A lock that nobody refuses shows that the session is alive.
+	// Take a second lock that never conflicts. If that succeeds, the session is still alive.
 	if err := fs.Lock(ctx, w.ids[i], attr.LockSpec{Owner: 1, Type: attr.ReadLock, Start: 20, End: 29}, false); err != nil {
 		return err
 	}
@@ -63,7 +63,7 @@ func (h *history) noteHold(o *holdOp) {
 	h.holds = append(h.holds, o)
 }
 
-// checkLocks returns two clients that had the same lock at once.
+// checkLocks returns an error if two clients held the same lock at once.
 func (h *history) checkLocks() error {
 	for i, a := range h.holds {
 		for _, b := range h.holds[:i] {

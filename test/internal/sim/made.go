@@ -19,9 +19,9 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// In one more directory all clients make and remove files of the same few names. The directory may be delegated to one client,
-// which reports its changes later: if it dies, changes that no other client can have seen may be undone. Some files hold
-// their inode's number, which clients that find them check.
+// In a separate directory, all clients create and remove files under the same few names. The directory may be
+// delegated to one client, which reports its changes later. If that client dies, changes that no other client can have
+// seen may be undone. Some files contain their own inode number, and clients that find such a file check it.
 const madeNames = 3
 
 func madeName(i int) string { return fmt.Sprint("m", i) }
@@ -34,7 +34,8 @@ func (w *worker) dirOf(name int) (rfs.InodeID, uint32) {
 	return w.c.dirs[3], crowdUser
 }
 
-// isSeenBy reports whether a later call of another client shows the change o. In the crowd's directory it has to be about the same name.
+// isSeenBy reports whether p, a later call of another client, must have seen the change o. In the crowd's directory
+// that is only true if p uses the same name.
 func (o *madeOp) isSeenBy(p *madeOp) bool { return p.name == o.name || max(o.name, p.name) < madeNames }
 
 type madeVerb string
@@ -43,7 +44,7 @@ const (
 	doMake   madeVerb = "make"
 	doRemove madeVerb = "remove"
 	doLook   madeVerb = "look up"
-	undo     madeVerb = "undo" // of changes by a client that died
+	undo     madeVerb = "undo" // rolls back changes of a client that died
 )
 
 // A madeOp is a call that changed or looked up one of the names.
@@ -51,7 +52,7 @@ type madeOp struct {
 	client    string
 	verb      madeVerb
 	name      int
-	inode     rfs.InodeID   // that was made, removed or found; 0: the call failed, as the name existed or did not
+	inode     rfs.InodeID   // the inode made, removed or found; 0 after ErrExist or ErrNotFound
 	before    []rfs.InodeID // undo: inodes that the name may have again
 	call, ret int64         // when it began and returned, as numbers of history.seq; ret 0: its client died
 	at        time.Duration
@@ -64,7 +65,7 @@ func (o *madeOp) String() string {
 	return fmt.Sprintf("%v..%v at %v %s: %s %s: %v %v", o.call, o.ret, o.at, o.client, o.verb, madeName(o.name), o.inode, o.before)
 }
 
-// unknown is the inode of a file whose maker died before it heard of it.
+// unknown stands for the inode of a file whose creator died before it learnt the inode's number.
 const unknown = ^rfs.InodeID(0)
 
 var made = (&porcupine.NondeterministicModel{
@@ -121,8 +122,8 @@ func (h *history) noteDeath(client string) {
 	h.deaths[client], _ = h.tick()
 }
 
-// undone notes that a client is gone, and which of its changes may be undone: all that it did not sync. If it was killed, a
-// change stays that another client can have seen, as it made a call between the change and the death.
+// undone records that a client is gone, and that its unsynced changes may be rolled back. If the client was killed, a
+// change must survive if another client can have seen it, by making a call between the change and the death.
 func (h *history) undone(client string, died bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -147,7 +148,7 @@ func (h *history) undone(client string, died bool) {
 			was = 0
 		}
 		before[o.name] = append(before[o.name], was)
-		o.synced = true // the next client of that name is another
+		o.synced = true // so that a later client with the same name does not undo it again
 	}
 	for name, was := range before {
 		if len(was) > 0 {
@@ -156,7 +157,8 @@ func (h *history) undone(client string, died bool) {
 	}
 }
 
-// makeSome makes, removes or looks up a file of one of the names, or syncs them. Now and then it turns to the checkpoints.
+// makeSome creates, removes, looks up or rewrites a file under one of the names, or syncs their directory.
+// Occasionally it works on the checkpoints instead.
 func (w *worker) makeSome(ctx context.Context) error {
 	if w.rng.IntN(10) == 0 {
 		err := w.m.SyncDir(ctx, w.c.dirs[1])
@@ -234,7 +236,8 @@ func (w *worker) madeStep(ctx context.Context, o *madeOp) error {
 	return nil
 }
 
-// readMade reads a file if it still exists, and fails if the file lacks a number that was written before a time.
+// readMade reads a file if it still exists. If the file was written earlier than the time before, it must contain its
+// inode number.
 func (w *worker) readMade(ctx context.Context, before int64, ino rfs.InodeID) error {
 	f, err := w.m.Open(ctx, ino, client.OpenRead)
 	if errors.Is(err, rfs.ErrStale) {
@@ -245,9 +248,10 @@ func (w *worker) readMade(ctx context.Context, before int64, ino rfs.InodeID) er
 	}
 	var p [8]byte
 	n, err := f.ReadAt(ctx, p[:], 0)
-	// An open file must stay readable while its session lasts. Replicas of release 0.1 also answer a session that has
-	// ended, with ErrStale if the file was deleted since. Today's code cannot change their answer, so that error passes
-	// in their clusters only, and only if the next call shows that the session is lost.
+	// An open file must stay readable while its session lasts. But replicas of release 0.1 keep answering a session
+	// that has ended, and return ErrStale if the file has been deleted since. Today's code cannot change their answer.
+	// So that error is tolerated only in clusters that began with that release, and only if the next call shows that
+	// the session is lost.
 	if errors.Is(err, rfs.ErrStale) && w.c.born == placement.Version1 {
 		if _, err := w.m.Open(ctx, ino, client.OpenRead); errors.Is(err, rfs.ErrSessionLost) {
 			return err
@@ -264,7 +268,8 @@ func (w *worker) readMade(ctx context.Context, before int64, ino rfs.InodeID) er
 		return errors.Join(err, f.Close(ctx))
 	}
 	if written && binary.BigEndian.Uint64(p[:]) != uint64(ino) {
-		// A client whose session has ended may not have heard of it. The file may have been removed, and its bytes with it, since then.
+		// The client may not know yet that its session has ended, and the file and its bytes may have been deleted
+		// since.
 		if _, err := w.m.Open(ctx, ino, client.OpenRead); errors.Is(err, rfs.ErrSessionLost) {
 			return err
 		}
@@ -273,7 +278,8 @@ func (w *worker) readMade(ctx context.Context, before int64, ino rfs.InodeID) er
 	return f.Close(ctx)
 }
 
-// rewriteMade writes the number of its inode into a file again, or changes the size behind it. A small file may lie in a pack, which it leaves then.
+// rewriteMade rewrites the inode number in a file, or truncates the file to a size that keeps the number. That moves a
+// small file out of its pack.
 func (w *worker) rewriteMade(ctx context.Context, name string) error {
 	a, err := w.m.Lookup(ctx, w.c.dirs[1], name)
 	if errors.Is(err, rfs.ErrNotFound) {

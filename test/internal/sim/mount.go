@@ -20,12 +20,12 @@ type mount struct {
 	fileSystem
 	host      *simnet.Host
 	countdown *countdown
-	kept      [allNames]keptName // by its kernel
+	kept      [allNames]keptName // the simulated kernel's cache of names
 	cache     *diskcache.Store   // may be nil
 	meta      interface{ Close(context.Context) error }
 }
 
-// A fileSystem is the API that workers call. testdata/released.go gives that of release 0.1 the same types.
+// A fileSystem is the API that workers call. testdata/released.go adapts the clients of earlier releases to it.
 type fileSystem interface {
 	Open(context.Context, rfs.InodeID, client.OpenFlags) (file, error)
 	Create(ctx context.Context, dir rfs.InodeID, name string, spec attr.CreateSpec, flags client.OpenFlags) (file, attr.Attr, error)
@@ -40,7 +40,7 @@ type fileSystem interface {
 	Close(context.Context) error
 }
 
-// A file is an open file. Those of both releases have these methods.
+// A file is an open file. These methods exist in every release.
 type file interface {
 	Inode() rfs.InodeID
 	ReadAt(ctx context.Context, p []byte, off int64) (int, error)
@@ -51,7 +51,7 @@ type file interface {
 	Close(context.Context) error
 }
 
-// todays returns the files of today's client as the interface.
+// todays adapts today's client to the fileSystem interface.
 type todays struct{ *client.FS }
 
 func (fs todays) Open(ctx context.Context, ino rfs.InodeID, flags client.OpenFlags) (file, error) {
@@ -74,7 +74,7 @@ func opened(f file, err error) (file, error) {
 	return f, nil
 }
 
-// mount starts a client process of release 0.1 or of today's.
+// mount starts a client process, which runs the earlier release if released is set.
 func (c *cluster) mount(ctx context.Context, name string, released, noCache bool) (*mount, error) {
 	h := c.net.Boot(name)
 	c.clients.Add(1)
@@ -155,7 +155,7 @@ var errDied = errors.New("the client was killed")
 type countdown struct {
 	host     *simnet.Host
 	armed    atomic.Bool
-	left     atomic.Int32 // PREPAREs that may leave
+	left     atomic.Int32 // PREPAREs that may still be sent
 	answered atomic.Int32 // answers until the client dies
 }
 
@@ -166,7 +166,8 @@ func (d *countdown) arm(n int) {
 	d.armed.Store(true)
 }
 
-// pass makes a call. For a PREPARE that may not leave, it waits until the caller gives up, and reports false.
+// pass runs call and reports true, unless the call is a PREPARE beyond the armed limit. In that case it waits until
+// the caller gives up, and reports false.
 func (d *countdown) pass(ctx context.Context, isPrepare bool, call func()) bool {
 	if !isPrepare || !d.armed.Load() {
 		call()

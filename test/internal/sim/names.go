@@ -15,12 +15,12 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// The files have names in one directory and change them. Each file has one name at any time, and some names are free.
+// Workers rename the files within one directory. Each file has exactly one name at any time, and some names are free.
 const names = files + 2
 
 func nameOf(i int) string { return fmt.Sprint("f", i) }
 
-// A dir has the number of the file for each name, counted from 1. 0 is a free name.
+// A dir maps each name to the number of its file, counted from 1. 0 means that the name is free.
 type dir [names]int
 
 // A nameOp is a call that moved a file to a free name, exchanged two names, or listed all.
@@ -99,7 +99,7 @@ func (h *history) checkNames() error {
 	return nil
 }
 
-// name calls do, which is o, and notes when it began and returned.
+// name runs do, and records it in the history as the operation o.
 func (h *history) name(o *nameOp, do func() error) error {
 	h.mu.Lock()
 	o.call, o.at = h.tick()

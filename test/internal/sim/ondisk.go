@@ -14,7 +14,8 @@ import (
 	"rfs/internal/vfs"
 )
 
-// The first and the last worker have a cache on a disk, which outlasts their mounts. So have the actors of stories whose names begin with "caching".
+// The first and the last worker have a disk cache, which survives their remounts. So does any actor in a story whose
+// name begins with "caching".
 
 // cacheSize is small, so that the cache gets full.
 const cacheSize = 64 * diskcache.LeastCost
@@ -25,7 +26,8 @@ type cacheDisks struct {
 	all map[string]*vfs.Disk
 }
 
-// openCache gives a new client its cache, if it has one. The host's last process may still use its disk, so the new one gets what a kill or a power cut leaves of that.
+// openCache gives a new client its disk cache, if its host has one. The host's previous process may still be using the
+// disk, so the new client gets a copy, in the state that a kill or a power cut would leave.
 func (c *cluster) openCache(m *mount, fs *client.FS) {
 	name := m.host.Name
 	if c.bug != "" || name != "client0" && name != "client2" && !strings.HasPrefix(name, "caching") { // a cache would hide some planted bugs

@@ -12,20 +12,21 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// All files of a run count for two quotas: that of the root, which limits their bytes, and that of the user who owns most, which
-// limits their number. The clients often meet both.
+// The files of a run count towards two quotas. The root's quota limits their bytes, and the quota of the user who owns
+// most of them limits their number. The clients often reach both limits.
 var quotas = []attr.Account{
 	{Dir: rfs.RootInode, Limit: attr.Quota{Bytes: files * fileGrains * grain * 2 / 3, Files: 1 << 20}},
 	{Dir: attr.UserAccount(0), Limit: attr.Quota{Bytes: 1 << 30, Files: 5 + emptyDirs + files + madeNames - 1 + smallFiles}},
 }
 
-// The clients reserve so little room that the files are large beside it.
+// Make the clients' quota reservations small compared with the files.
 func init() { attr.Slack = attr.Quota{Bytes: 2 * grain, Files: 1} }
 
 // longestCount is how long the counters may differ from the files when nothing is broken.
 const longestCount = time.Minute
 
-// setQuotas returns when the quotas count the files that are there. They limit only files that they count.
+// setQuotas sets the quotas and waits until the existing files are counted, because a quota only limits files that it
+// has counted.
 func (c *cluster) setQuotas(ctx context.Context) error {
 	for _, q := range quotas {
 		if err := c.admin.SetQuota(ctx, q.Dir, q.Limit); err != nil {
@@ -69,7 +70,8 @@ func (c *cluster) limited(ctx context.Context) error {
 	return nil
 }
 
-// counted waits until the quotas count what is there. No client is left that could hold others open.
+// counted waits until the quotas' counters match the existing files. No client may be running, since it could hold
+// removed files open.
 func (c *cluster) counted(ctx context.Context) error {
 	var there attr.Quota
 	var counted attr.Account

@@ -30,7 +30,8 @@ func (c *cluster) anyReleased() bool {
 	return slices.ContainsFunc(append(slices.Clone(c.metas), c.stores...), func(d *daemon) bool { return d.released })
 }
 
-// victim returns the daemon that a fault hits: the i-th, or, once no more of them start, one that runs the earlier release.
+// victim returns the daemon that a fault hits, normally ds[i]. Once daemons restart only with today's code, it prefers
+// one that still runs the earlier release.
 func (c *cluster) victim(ds []*daemon, i int) *daemon {
 	if old := slices.IndexFunc(ds, func(d *daemon) bool { return d.released }); !c.mixed && old >= 0 {
 		i = old
@@ -56,7 +57,7 @@ func (c *cluster) exchange(ctx context.Context) error {
 	return nil
 }
 
-// upgrade raises the cluster's version to the newest, whatever breaks meanwhile.
+// upgrade raises the cluster's version to the newest. It retries until it succeeds or ctx ends.
 func (c *cluster) upgrade(ctx context.Context) error {
 	for {
 		_, err := c.admin.UpgradeCluster(ctx, false)

@@ -21,10 +21,10 @@ import (
 	"rfs/transport/wire"
 )
 
-// A quarter of the runs have a trash and a stream of changes. In half of these the trash keeps files for some seconds only, so that
-// they go during the storm.
+// A quarter of the runs have a trash and a stream of changes. In half of those runs the trash keeps files for only a
+// few seconds, so that they expire during the storm.
 
-// A retention is what a run knows from before its storm.
+// A retention holds a scan of the tree from before the storm, and a watcher for the changes since then.
 type retention struct {
 	root    *subtree.Scope
 	watcher *subtree.Watcher
@@ -91,7 +91,8 @@ func (c *cluster) endRetention(ctx context.Context, p *retention, w *worker) err
 	return errors.Join(err, p.root.Forget(ctx, all, func(subtree.Hit, wire.Status) {}))
 }
 
-// checkStream fails unless the first scan and the changes after it give the tree. No run moves a directory.
+// checkStream checks that applying the stream's changes to the initial scan yields the current tree. It need not
+// handle renamed directories, because no run renames one.
 func (p *retention) checkStream(ctx context.Context) error {
 	for {
 		quiet, cancel := context.WithTimeout(ctx, 10*time.Second)

@@ -43,8 +43,8 @@ func (c *cluster) spoil(d *daemon, rng *rand.Rand) (mend func()) {
 	return func() { set(0) }
 }
 
-// spoilForAWhile has clients, folds and deletions meet bad sectors on one target. Those that nobody has met become
-// good again, since the next fault may take m other targets.
+// spoilForAWhile gives one target bad sectors for a few seconds, so that clients, folds and deletions run into them.
+// It then restores the remaining ones, because the next fault may take out m other targets.
 func (c *cluster) spoilForAWhile(rng *rand.Rand) error {
 	d := c.stores[rng.IntN(len(c.stores))]
 	defer c.spoil(d, rng)()
@@ -77,7 +77,7 @@ func (c *cluster) scrub(ctx context.Context, d *daemon) error {
 		if err != nil {
 			return err
 		}
-		if rep.Status != wire.StatusOK { // it has not found a new metadata leader yet
+		if rep.Status != wire.StatusOK { // the target has not found the new metadata leader yet
 			continue
 		}
 		if r, err := wire.DecodeScrubReply(rep.Header); err != nil || !r.Asked {

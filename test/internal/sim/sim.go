@@ -29,14 +29,15 @@ func run(ctx context.Context, t testing.TB, seed uint64, b bug, born placement.V
 	return c.net.Digest()
 }
 
-// run has workers use the cluster in a storm, then checks that the bytes outlast a power cut, the loss of all targets that
-// can be rebuilt on others, one after the other, and that of m more.
+// run lets workers use the cluster during a storm. Then it checks that the data survives a power cut (in some seeds),
+// the successive loss of as many targets as can be rebuilt elsewhere, and finally the loss of m more.
 func (c *cluster) run(ctx context.Context, h *history) error {
 	ids, err := makeFiles(ctx, c)
 	if err != nil {
 		return err
 	}
-	// Quotas need the upgrade. Some other runs get them late, too, because clients take other ways without them.
+	// A cluster of version 1 gets its quotas only after the upgrade. Some other runs get them late too, because
+	// clients take different code paths without quotas.
 	late := c.version() < placement.Version2 || c.born == 0 && c.seed%8 == 4
 	if !late {
 		if err := c.setQuotas(ctx); err != nil {
@@ -83,7 +84,7 @@ func (c *cluster) run(ctx context.Context, h *history) error {
 	if err != nil {
 		return err
 	}
-	if c.sharing == nil || c.seed%2 == 1 { // else the snapshots and clones stay, and have to outlast what follows
+	if c.sharing == nil || c.seed%2 == 1 { // otherwise snapshots and clones must survive the faults below
 		if err := c.checkRemoved(ctx, retention, newWorker("restorer", clients, false)); err != nil {
 			return err
 		}
@@ -135,7 +136,8 @@ func (c *cluster) run(ctx context.Context, h *history) error {
 	return err
 }
 
-// checkRemoved removes snapshots, clones and the trash. Then the targets must have, and the quotas count, just the files that are left.
+// checkRemoved removes the snapshots and clones, and empties the trash. It then checks that the targets store, and the
+// quotas count, only the remaining files.
 func (c *cluster) checkRemoved(ctx context.Context, p *retention, w *worker) error {
 	if c.sharing != nil {
 		if err := w.endSharing(ctx); err != nil {
@@ -151,7 +153,7 @@ func (c *cluster) checkRemoved(ctx context.Context, p *retention, w *worker) err
 // recovery is how long it takes until the sessions of dead clients have ended, and their writes are complete or gone.
 const recovery = 15 * time.Second
 
-// longestStorm limits how long faults come. In an endless storm a call may never return.
+// longestStorm limits the duration of a storm. In an endless storm a call might never return.
 const longestStorm = time.Minute
 
 // workInStorm has workers use the cluster in a storm, and returns when all slots are in sync again.
@@ -168,7 +170,7 @@ func (c *cluster) workInStorm(ctx context.Context, newWorker func(string, int, b
 	for i := range clients {
 		w := newWorker(fmt.Sprint("client", i), i, i > 0 && c.seed%2 == 0)
 		w.released = c.released != nil && (c.seed/4+uint64(i))%2 == 0
-		// The last client dies after 0 to width answers to its PREPAREs, by the seed.
+		// The last client dies after 0 to width of its PREPAREs are answered. The seed chooses the number.
 		dies := 0
 		if i == clients-1 {
 			dies = steps / 2

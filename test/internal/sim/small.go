@@ -16,9 +16,10 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// In a directory of its own the first client makes several small files at a time, which share a pack, and soon removes most of them. The pack is
-// then rewritten. Each file is full of its inode's number, some are overwritten with another length, and all clients read those that are left. These get more and more names, which all
-// clients must count at once.
+// In a separate directory, the first client creates batches of small files that share a pack, and soon removes most of
+// them, so that the pack is rewritten. Each file is filled with its inode number, and some are overwritten with a
+// different length. All clients read the remaining files. Those files also gain more and more hard links, and every
+// client must see the new link count at once.
 const (
 	smallFiles = 6 // at a time
 	smallSize  = 7 << 10
@@ -38,7 +39,7 @@ func (w *worker) makeSmall(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	for _, e := range all { // those of clients that died, too
+	for _, e := range all { // including files left by clients that died
 		if slices.Contains(keep, e.Inode) {
 			continue
 		}
@@ -102,7 +103,8 @@ func (w *worker) overwriteSmall(ctx context.Context, all []rfs.InodeID) (full []
 			}
 			if err == nil && w.rng.IntN(4) == 0 {
 				if f, err = w.m.Open(ctx, ino, client.OpenRead); err == nil {
-					// The first sync reports refused bytes that were dropped, also if they are written again since.
+					// The first sync reports ENOSPC for bytes that were dropped, even if they have been rewritten
+					// since.
 					err = errors.Join(retryOnNoSpace(ctx, func() error { return f.Sync(ctx) }), f.Close(ctx))
 				}
 			}
@@ -117,7 +119,7 @@ func (w *worker) overwriteSmall(ctx context.Context, all []rfs.InodeID) (full []
 	return full, w.m.SyncDir(ctx, w.c.dirs[2])
 }
 
-// lengthen opens a small file to add its number once more, if the quota has space.
+// lengthen appends one more copy of its inode number to a small file, if the quota allows.
 func (w *worker) lengthen(ctx context.Context, ino rfs.InodeID) error {
 	f, err := w.m.Open(ctx, ino, client.OpenWrite)
 	if err != nil {
@@ -213,8 +215,8 @@ func numbers(ino rfs.InodeID, n int) []byte {
 	return bytes.Repeat(binary.BigEndian.AppendUint64(nil, uint64(ino)), n)
 }
 
-// makeFull makes a file of up to size bytes, fills it with its inode's number if the quota has space, and closes it. The same bytes also stand
-// at a later offset, if that is not 0, so that targets of several slots have shards of the file.
+// makeFull creates a file of up to size bytes, fills it with its inode number if the quota allows, and closes it. If
+// later is not 0, it also writes the same bytes at that offset, so that the file has shards in several slots.
 func (w *worker) makeFull(ctx context.Context, dir rfs.InodeID, name string, user uint32, size int, later int64) (a attr.Attr, written bool, err error) {
 	f, a, err := w.m.Create(ctx, dir, name, attr.CreateSpec{Mode: 0o644, UID: user, Excl: true}, client.OpenWrite)
 	if err != nil {

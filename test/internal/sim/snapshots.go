@@ -18,19 +18,20 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// In a third of the runs the workers also make snapshots of the root, and clones of the files. What they find there counts as read between the call
-// and its return, and at one moment: not before any write began that it shows. After that it must never change.
+// In a third of the runs the workers also take snapshots of the root and clone files. The contents of a snapshot or
+// clone enter the history as reads at a single moment between the call and its return. That moment cannot precede the
+// start of any write that the contents show. Afterwards the contents must never change.
 
 // sharing is what a run knows of its snapshots and clones. The history's lock guards all.
 type sharing struct {
 	root *subtree.Scope
-	dirs [cloneDir + 1]rfs.InodeID // one for each worker, and that of the clones, which has an account of its own
+	dirs [cloneDir + 1]rfs.InodeID // one per worker, then one for clones that is its own account
 	all  []*frozen
 }
 
 // A frozen is a snapshot or a clone, with the bytes of its files. Nobody changes it.
 type frozen struct {
-	name  string // of a snapshot
+	name  string // the snapshot's name; "" for a clone
 	files map[rfs.InodeID][]byte
 }
 
@@ -42,12 +43,13 @@ const (
 	marks = 4
 )
 
-// shares holds for two thirds of the runs whose earlier release has snapshots, since these runs are few.
+// shares reports whether the run uses snapshots and clones. A third of all runs do. Of the runs with an earlier
+// release that supports snapshots two thirds do, because there are few such runs.
 func (c *cluster) shares() bool {
 	return c.seed%3 == 0 || c.seed%3 == 2 && c.released != nil && c.born >= placement.Version4
 }
 
-// beginSharing needs version 4.
+// beginSharing prepares the cluster for snapshots and clones. It needs cluster version 4.
 func (c *cluster) beginSharing(ctx context.Context) error {
 	m, err := c.mount(ctx, "maker", false, false)
 	if err != nil {
@@ -95,7 +97,7 @@ func (w *worker) share(ctx context.Context) error {
 	return w.snapshot(ctx)
 }
 
-// snapshot makes one through the admin, so that the worker's own client has to give back what it holds, too.
+// snapshot takes a snapshot through the admin client, so that the grants of the worker's own client are recalled too.
 func (w *worker) snapshot(ctx context.Context) error {
 	h := w.h
 	x := &frozen{name: fmt.Sprint("s", h.write()), files: map[rfs.InodeID][]byte{}}
@@ -117,7 +119,8 @@ func (w *worker) snapshot(ctx context.Context) error {
 		return err
 	}
 	w.c.log.Info("sim: snapshot", "at", w.name, "name", x.name, "began", at)
-	if _, err := w.m.Lookup(ctx, attr.InSnapshot(attr.SnapshotsTag, rfs.RootInode), x.name); err != nil { // the client keeps its names from now on
+	// After this look-up the client caches the snapshot's names.
+	if _, err := w.m.Lookup(ctx, attr.InSnapshot(attr.SnapshotsTag, rfs.RootInode), x.name); err != nil {
 		return fmt.Errorf("snapshot %s: %w", x.name, err)
 	}
 	if _, err := w.m.Lookup(ctx, attr.InSnapshot(s.GetTag(), mine), fmt.Sprint(x.name, ".", marks-1)); err != nil {
@@ -152,14 +155,15 @@ func (w *worker) snapshot(ctx context.Context) error {
 	return nil
 }
 
-// find makes o the read that has found p at the beginning of its file.
+// find turns o into a read that returned p from the start of its file.
 func (o *op) find(p []byte) (err error) {
 	o.read, o.n = true, len(p)/grain
 	o.got, err = parse(p, 0, o.n)
 	return err
 }
 
-// addAtOnce adds reads that happened at one moment, and returns the earliest that this can be. mu is held.
+// addAtOnce adds reads that happened at a single moment, and returns the earliest time at which that moment can have
+// been. mu is held.
 func (h *history) addAtOnce(reads []*op) (call int64) {
 	call = reads[0].call
 	for _, w := range h.ops {
@@ -168,7 +172,7 @@ func (h *history) addAtOnce(reads []*op) (call int64) {
 		}
 	}
 	for _, r := range reads {
-		r.call = min(call, r.ret-1) // a write that began after the return must not explain it
+		r.call = min(call, r.ret-1) // a write that began after the read returned must not explain its result
 	}
 	h.ops = append(h.ops, reads...)
 	return reads[0].call
@@ -185,7 +189,8 @@ func (w *worker) readFrozenDir(ctx context.Context, x *frozen, dir rfs.InodeID) 
 		}
 		p, err := w.readWhole(ctx, e.Inode)
 		switch {
-		case errors.Is(err, rfs.ErrCorrupt) && !slices.Contains(w.ids[:], ino): // its writer has died with the bytes, after a stat
+		// ErrCorrupt is expected if a stat published the file's size, and its writer then died with unsent bytes.
+		case errors.Is(err, rfs.ErrCorrupt) && !slices.Contains(w.ids[:], ino):
 		case err != nil:
 			return nil, fmt.Errorf("%s: %w", e.Name, err)
 		case dir == attr.InSnapshot(uint32(dir.Shard()), w.c.dirs[2]) && !bytes.Equal(p, numbers(ino, len(p)/8)):
@@ -210,7 +215,7 @@ func (w *worker) readWhole(ctx context.Context, ino rfs.InodeID) ([]byte, error)
 	return p[:n], errors.Join(err, f.Close(ctx))
 }
 
-// clone makes a file that shares the bytes of one that the workers write, and changes a grain of it.
+// clone clones the workers' file i, and changes one byte of the clone.
 func (w *worker) clone(ctx context.Context, i int) error {
 	h := w.h
 	read := &op{client: fmt.Sprint("c", h.write()), file: i}
@@ -220,7 +225,8 @@ func (w *worker) clone(ctx context.Context, i int) error {
 	}
 	read.call, read.at = h.moment()
 	_, err = w.files[i].(*client.File).CloneRange(ctx, 0, f.(*client.File), 0, fileGrains*grain)
-	if read.ret, read.till = h.moment(); errors.Is(err, rfs.ErrUnsupported) { // it is short or torn, or a writer was cut off
+	// The clone is refused if the source is short or torn, or if a writer was cut off.
+	if read.ret, read.till = h.moment(); errors.Is(err, rfs.ErrUnsupported) {
 		return f.Close(ctx)
 	} else if err != nil {
 		return err
@@ -258,7 +264,7 @@ func (w *worker) checkFrozen(ctx context.Context, x *frozen) error {
 	return nil
 }
 
-// explainChange says how a file has changed, and lists the calls that concern the first such grain.
+// explainChange describes how a file has changed, and lists the calls that wrote to the first changed grain.
 func (h *history) explainChange(was, is []byte) error {
 	at := 0
 	for at < min(len(was), len(is)) && was[at] == is[at] {
@@ -292,7 +298,7 @@ func (w *worker) removeIn(ctx context.Context, dir rfs.InodeID, which func(rfs.I
 	return err
 }
 
-// checkAllFrozen does nothing in a run without snapshots.
+// checkAllFrozen checks that no snapshot or clone has changed.
 func (w *worker) checkAllFrozen(ctx context.Context) error {
 	if w.c.sharing == nil {
 		return nil
@@ -326,7 +332,8 @@ func (w *worker) endSharing(ctx context.Context) error {
 	}), w.unmount(ctx))
 }
 
-// copyAndDie makes a snapshot, and writes a grain to each file. Its write-back replaces synced bytes, and the power is about to fail.
+// copyAndDie runs just before a power cut. It takes a snapshot and writes one grain to each file, so that the
+// write-back replaces bytes that were synced.
 func (w *worker) copyAndDie(ctx context.Context) error {
 	err := w.step(ctx, func(ctx context.Context) error {
 		err := w.snapshot(ctx)

@@ -30,11 +30,11 @@ type worker struct {
 	h        *history
 	name     string
 	rng      *rand.Rand
-	noCache  bool // it writes through, and reads what others wrote at once
+	noCache  bool // the client writes through, and sees others' writes at once
 	ids      [files]rfs.InodeID
 	number   int
 	m        *mount
-	released bool // its next mount runs release 0.1
+	released bool // the next mount runs the earlier release
 	files    [files]file
 	dirty    []*op // calls whose effect is unsure if the client dies now
 	lost     int64 // LostWrites of the client so far
@@ -42,7 +42,8 @@ type worker struct {
 	untold   []*op // writes that are forgotten if the client dies now
 }
 
-// run makes steps calls. Before call dies, unless that is 0, it arms the client to die after some more PREPAREs.
+// run performs the worker's random steps. If dies is not 0, it calls countdown.arm(after) before the step with that
+// number, which kills the client a few PREPAREs later.
 func (w *worker) run(ctx context.Context, dies, after int) error {
 	for i := range steps {
 		longest := 50
@@ -66,7 +67,7 @@ func (w *worker) run(ctx context.Context, dies, after int) error {
 	return w.unmount(ctx)
 }
 
-// step makes one call. A dead client is no error. A call that does not return in time is.
+// step makes one call. The client's death is not an error, but a call that does not return in time is.
 func (w *worker) step(ctx context.Context, do func(context.Context) error) error {
 	limit := longestCall + max(0, time.Until(w.c.calmAt))
 	ctx, cancel := context.WithTimeout(ctx, limit)
@@ -93,8 +94,8 @@ func (w *worker) step(ctx context.Context, do func(context.Context) error) error
 	return err
 }
 
-// noteLostWrites marks writes as unsure that the client could not write back: targets had no space when another client
-// opened the file. A sync or flush reports that once. The next one succeeds without these bytes.
+// noteLostWrites marks the dirty writes as unsure if the client has dropped any. That happens if the targets are full
+// when another client opens the file. One sync or flush reports the loss, and the next succeeds without those bytes.
 func (w *worker) noteLostWrites() {
 	if w.m == nil {
 		return
@@ -115,7 +116,7 @@ func (w *worker) while(ctx context.Context, do func(context.Context) error) erro
 		cancel()
 		select {
 		case <-returned:
-		case <-time.After(longestCall): // the release of a lock ends only with its client
+		case <-time.After(longestCall): // a pending unlock returns only when its client is closed
 			_ = m.Close(ctx)
 		}
 	})()
@@ -154,7 +155,7 @@ func (w *worker) abandonMount() {
 	w.changeRelease()
 }
 
-// changeRelease gives the next mount the other release, or today's once no more of the first start.
+// changeRelease switches the next mount to the other release, or to today's once the mixed phase is over.
 func (w *worker) changeRelease() { w.released = w.c.mixed && !w.released }
 
 // unmount writes all bytes and unmounts.
@@ -315,7 +316,8 @@ func (w *worker) write(ctx context.Context, i int, f file, off, n int) error {
 	return w.endUnlessOver(o, err)
 }
 
-// takeTurns writes each second block of a file. The next client writes the others at the same time, so that the slots' leaders may gather the stripes.
+// takeTurns writes every other block of a file. The next client writes the remaining blocks at the same time, so that
+// the slots' leaders may gather the stripes.
 func (w *worker) takeTurns(ctx context.Context) error {
 	for off := int(w.c.turns.Add(1)) % 2 * perBlock; off < fileGrains; off += 2 * perBlock {
 		if err := w.write(ctx, byTurns, w.files[byTurns], off, perBlock); err != nil {
@@ -325,7 +327,8 @@ func (w *worker) takeTurns(ctx context.Context) error {
 	return nil
 }
 
-// endUnlessOver ends o, or forgets it if a quota refused it, as it must not have changed anything then.
+// endUnlessOver records that o has returned. If a quota refused o, it forgets o instead, because such a call must not
+// have changed anything.
 func (w *worker) endUnlessOver(o *op, err error) error {
 	switch {
 	case err == nil:
@@ -341,7 +344,7 @@ func (w *worker) endUnlessOver(o *op, err error) error {
 	return err
 }
 
-// retryOnNoSpace calls do until it does not fail for want of space.
+// retryOnNoSpace retries do for as long as it fails with ErrNoSpace.
 func retryOnNoSpace(ctx context.Context, do func() error) error {
 	for {
 		err := do()
@@ -370,18 +373,18 @@ func (w *worker) truncate(ctx context.Context, i int, f file, off int) error {
 	}
 	err := o.untilTaken(ctx, truncate)
 	if errors.Is(err, errGaveUp) {
-		w.dirty = w.dirty[:len(w.dirty)-1] // the metadata service has it, whatever becomes of this client
+		w.dirty = w.dirty[:len(w.dirty)-1] // the truncation is recorded, even if this client dies
 		return nil
 	}
 	return w.endUnlessOver(o, err)
 }
 
-// read reads a range. Bytes past the end of the file do not count: the client learns the size before it reads, and the
-// size that a dead writer left may be found later.
+// read reads a range. Bytes past the end of the file are not checked, because the client learns the size before it
+// reads, and the size left by a dead writer may be discovered only later.
 func (w *worker) read(ctx context.Context, i int, f file, off, n int) error {
 	const block = rfs.BlockSize / grain
 	blocks := w.batchBlocks(off, n)
-	if blocks == 0 && n*grain >= cell && n%2 == 0 { // such a read can go to its place
+	if blocks == 0 && n*grain >= cell && n%2 == 0 { // align the read, so that it can go straight into p
 		off, n = off/block*block, n/block*block
 	}
 	o := w.begin(op{file: i, read: true, off: off, n: n})

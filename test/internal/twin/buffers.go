@@ -9,7 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// These steps use a shared mapping as the buffer of a call. The kernel pins its pages, while other steps have them dropped.
+// These steps use a shared mapping as the buffer of a read or write. The kernel pins the mapping's pages, while other
+// steps cause them to be invalidated.
 
 // readInto reads from a second handle into the mapping of the first.
 func (c *caller) readInto() error {
@@ -40,7 +41,7 @@ func (c *caller) isSameFile(i, k int) bool {
 	return unix.Fstat(c.fd(i), &a) == nil && unix.Fstat(c.fd(k), &b) == nil && a.Ino == b.Ino
 }
 
-// addMerge adds a merge into the third of a file that belongs to the program.
+// addMerge adds a merge step. Each program merges into its own third of the file.
 func (g *generator) addMerge() {
 	const third, most = canvas / 3, 100 << 10
 	how, off, n := pick(g, "mount", "disk"), int(g.who[0]-'a')*third+g.IntN(third-most), g.IntN(most)
@@ -66,7 +67,7 @@ func (c *caller) merge() error {
 		return err
 	}
 	if c.Args[1] == "disk" {
-		_, _ = unix.FcntlInt(in.Fd(), unix.F_SETFL, unix.O_DIRECT) // a file system without it copies the bytes
+		_, _ = unix.FcntlInt(in.Fd(), unix.F_SETFL, unix.O_DIRECT) // without O_DIRECT support, the bytes are copied
 	}
 	return withFile(c.Args[0], unix.O_RDWR, func(fd int) error {
 		m, err := unix.Mmap(fd, 0, canvas, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)

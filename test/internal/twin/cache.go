@@ -10,8 +10,8 @@ import (
 	"strings"
 )
 
-// The first two mounts of each run have a cache on a disk, which outlasts them. Scripts of the kind "cache" read the same files again and again,
-// change them from all mounts, and have the judge do these:
+// The first two mounts of each run have a disk cache, which survives their restarts. Scripts of the kind "cache" read
+// the same files repeatedly, change them from all mounts, and contain these steps for the judge:
 //
 //	restart PROGRAM           ends its mount; the next step there starts another, with the same cache
 //	spoil PROGRAM HOW SEED    damages the files of its mount's cache: flip, cut, swap or remove
@@ -24,7 +24,8 @@ const cachingMounts = 2
 
 func (r *run) cacheDir(mount int) string { return r.site.path(fmt.Sprint("caches/", mount)) }
 
-// mountOptions returns the options of a mount's cache, or none. The first mount's gets full.
+// mountOptions returns the mount options for the disk cache, or "" if the mount has none. The first mount's cache is
+// small enough to fill up.
 func (r *run) mountOptions(mount int) (string, error) {
 	if mount >= cachingMounts || !r.site.hasCache {
 		return "", nil
@@ -50,7 +51,7 @@ func (g *generator) epoch() {
 	}
 }
 
-// changeInPlace changes a file between two reads. Its size stays, and often its mtime.
+// changeInPlace changes a file between two reads. It keeps the file's size, and often its mtime too.
 func (g *generator) changeInPlace() {
 	f, writer, size, mtime := g.file(), pick(g, "a", "b", "c"), 1+g.size(), 2+g.Int64N(backdatedBefore-2)
 	for _, call := range []string{"put", pick(g, "put", "overwrite")} {
@@ -62,7 +63,8 @@ func (g *generator) changeInPlace() {
 	}
 }
 
-// readBesideWriter reads through a handle in all ways, while a writer comes and goes.
+// readBesideWriter reads through one handle by pread, mmap and sendfile, while a writer opens, changes and closes the
+// file.
 func (g *generator) readBesideWriter() {
 	f, writer := g.file(), g.anyone()
 	read := func() {
@@ -133,7 +135,8 @@ func (t *turns) cacheStep(s Step) error {
 	if err != nil {
 		return err
 	}
-	if t.site.command(t.site.bin+"/rfs", "cache", s.Call, dir) == nil { // it fails for files that are being written, and for a cache that was removed
+	// The command fails for files that are being written, and if the cache was removed.
+	if t.site.command(t.site.bin+"/rfs", "cache", s.Call, dir) == nil {
 		t.used["cache_"+s.Call]++
 	}
 	return nil

@@ -26,14 +26,14 @@ type caller struct {
 	ids       ids
 	handles   map[string]*handle
 	way       *shortWay  // nil until it is used
-	requested chan error // has the result of a request for a lock
+	requested chan error // receives the result of a pending lock request
 }
 
 // A handle is an open file. Scripts give it a name.
 type handle struct {
 	fd      int
 	mapping []byte   // nil until it is used
-	read    []dirent // of a directory
+	read    []dirent // the directory entries read so far
 }
 
 // A call is something that a step can do. Step.check describes the form.
@@ -42,7 +42,8 @@ type call struct {
 	do   func(*caller) error
 }
 
-// calls has the arguments of each call in a comment. H is a handle. SEED stands for bytes, as in data.
+// calls lists the calls by name. The comment on an entry names its arguments. H is a handle, and SEED selects the
+// bytes to write (see data).
 var calls = map[string]call{
 	"mkdir":    {"pn", func(c *caller) error { return unix.Mkdir(c.Args[0], uint32(c.num(1))) }},    // PATH MODE
 	"mknod":    {"pn", func(c *caller) error { return unix.Mknod(c.Args[0], uint32(c.num(1)), 0) }}, // PATH MODE
@@ -135,13 +136,14 @@ var calls = map[string]call{
 	"s3publish": {"pnn", func(c *caller) error { return c.storeObject(c.Args[0], record(c.num(1), c.num(2))) }},
 	"s3fetch":   {"p", func(c *caller) error { _, err := readObject(c.Args[0]); return err }},
 
-	// The judge starts these tools itself, as root (turns.go): a child of a program would close the program's files. FROM TO
+	// These tools take the arguments FROM TO. The judge starts them itself, as root (turns.go), because a child of a
+	// program would close the program's files.
 	"cp":    {"pp", nil},
 	"tar":   {"pp", nil},
 	"rsync": {"pp", nil},
 }
 
-// data returns the n bytes for which a seed stands. None of them is zero.
+// data returns n pseudo-random bytes generated from seed. None of them is zero.
 func data(n, seed int) []byte {
 	b, r := make([]byte, n+8), rand.NewPCG(uint64(seed), 1)
 	for i := 0; i < n; i += 8 {
@@ -353,7 +355,7 @@ func (c *caller) close() (err error) {
 	return errors.Join(err, unix.Close(h.fd))
 }
 
-// handle returns an argument that is a handle. Calls fail with EBADF on one that is not open.
+// handle returns the handle named by argument i. If that handle is not open, calls on the result fail with EBADF.
 func (c *caller) handle(i int) *handle { return cmp.Or(c.handles[c.Args[i]], &handle{fd: -1}) }
 
 func (c *caller) fd(i int) int { return c.handle(i).fd }
@@ -375,7 +377,7 @@ func (c *caller) createAt() error {
 	return unix.Close(fd)
 }
 
-// signals has the next calls meet signals that do not kill, one in a millisecond.
+// signals sends harmless signals to the program's thread, one per millisecond, to interrupt the calls that follow.
 func (c *caller) signals() error {
 	runtime.LockOSThread()
 	go func(thread, n int) {
@@ -424,7 +426,8 @@ func (c *caller) fallocate() error {
 	if err := unix.Fallocate(fd, mode, int64(c.num(2)), int64(c.num(3))); err != nil || mode&^unix.FALLOC_FL_KEEP_SIZE != 0 {
 		return err
 	}
-	// docs/user/posix.md: only ext4 sets the times where the file does not grow. Both get the same, unless the caller may not write the file any more.
+	// If the file does not grow, only ext4 updates its times (docs/user/posix.md). Set them on both sides so that they
+	// agree. This fails if the caller may no longer write the file.
 	_ = unix.UtimesNanoAt(unix.AT_FDCWD, fmt.Sprint("/proc/self/fd/", fd), nil, 0)
 	return nil
 }
@@ -468,7 +471,7 @@ func (c *caller) seek() error {
 
 func (c *caller) copyRange() error { return c.copyBetween(c.fd(0), c.fd(2)) }
 
-// clone copies a range to a file that may be new. rfs shares the bytes of large ones.
+// clone copies a range to a file, which it creates if necessary. rfs shares the bytes of large ranges.
 func (c *caller) clone() error {
 	return withFile(c.Args[0], unix.O_RDONLY, func(src int) error {
 		return withFile(c.Args[2], unix.O_WRONLY|unix.O_CREAT, func(dst int) error { return c.copyBetween(src, dst) })
@@ -551,7 +554,8 @@ func (c *caller) private() error {
 	return unix.Munmap(m)
 }
 
-// mapped returns the bytes that the file has of the step's range, in a shared mapping that stays until the handle is closed.
+// mapped returns the handle's shared mapping, and the step's range within it, clipped to the file's size. The mapping
+// stays until the handle is closed.
 func (c *caller) mapped() (all, part []byte, err error) {
 	const length = 16 << 20
 	size, err := sizeOf(c.fd(0))

@@ -51,7 +51,8 @@ func generateCrash(g *generator) {
 	}
 }
 
-// results adds small files, and a change that has the service hear of them. Later steps may overwrite them.
+// results creates small files, and then makes a change that forces the client to report them to the metadata service.
+// Later steps may overwrite them.
 func (g *generator) results(own, shared string) {
 	for range 12 {
 		g.add("put", g.newFile(own), g.IntN(5000), g.next())
@@ -102,8 +103,9 @@ type moment struct {
 	result result
 }
 
-// untilCrash takes steps by turns until a death. The tree must then be the twin's after a step that had begun, and not one before the last that
-// was made durable. A mount that lives loses no step that has returned.
+// untilCrash runs the steps in turn until a program or its mount dies. The tree must then equal the twin's tree after
+// some step that had begun, and must include the last step that was made durable. If the mount survives, it must not
+// lose any step that has returned.
 func (r *run) untilCrash(steps []Step) error {
 	moments, err := r.rehearse(append([]Step{{Who: judge, Call: "settle"}}, steps...))
 	if err != nil {
@@ -147,7 +149,7 @@ func (r *run) untilCrash(steps []Step) error {
 	return r.compareWithPrefixes(moments[durable:])
 }
 
-// rehearse takes all steps on the twin, so that the mount then gets them as fast as from a real program.
+// rehearse runs all steps on the twin first, so that they can then run on the mount as fast as a real program's would.
 func (r *run) rehearse(steps []Step) (moments []moment, err error) {
 	for _, s := range steps {
 		m := moment{step: s}
@@ -191,7 +193,8 @@ func (r *run) compareWithPrefixes(moments []moment) error {
 	return differs("prefix", "the tree is not the twin's after any step; it is nearest to that after %q: %v", nearest.step, got.compare(nearest.tree))
 }
 
-// isPartOf reports whether got is a tree between the one before a step and the one after it, because the step had not closed its file.
+// isPartOf reports whether got can be the result of a step that was interrupted before it closed its file. Such a tree
+// lies between the trees before and after the step.
 func isPartOf(got, before tree, after moment) bool {
 	switch after.step.Call {
 	case "put", "putsync", "append", "overwrite", "pwrite", "clone":
@@ -213,7 +216,8 @@ func isPartOf(got, before tree, after moment) bool {
 	return true
 }
 
-// hasNewMtime reports whether two trees differ only in the mtime of one file. docs/user/crashes.md gives a new one to each file that a dead client had open for writing.
+// hasNewMtime reports whether two trees differ only in the mtime of one file. Every file that a dead client had open
+// for writing gets a new mtime (docs/user/crashes.md).
 func hasNewMtime(got, want tree, file string) bool {
 	for _, name := range got.differences(want) {
 		g, w := got[name], want[name]
@@ -225,8 +229,9 @@ func hasNewMtime(got, want tree, file string) bool {
 	return true
 }
 
-// isBetween reports whether each byte of a file is old or new. The stripes of one write land in any order, so the file may have holes behind its
-// old end, but not after an append. New bytes have a new mtime.
+// isBetween reports whether each byte of a file has either its old or its new value. The stripes of one write land in
+// any order, so the file may also have holes beyond its old end, unless the write was an append. If the bytes have
+// changed, the mtime must be new.
 func isBetween(got, was, will entry, appended bool) bool {
 	if len(got.bytes) > max(len(was.bytes), len(will.bytes)) || len(got.bytes) < min(len(was.bytes), len(will.bytes)) {
 		return false

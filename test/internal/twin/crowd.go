@@ -12,11 +12,11 @@ import (
 )
 
 const (
-	crowdFiles = 300 // of a crowd: enough for the mounts to have their directory jointly
-	crowdStep  = 30  // of one of its steps, whose last argument is the number of the first
+	crowdFiles = 300 // files per crowd: enough to get the directory delegated jointly
+	crowdStep  = 30  // files per step; a step's last argument is the number of its first file
 )
 
-// crowdFile returns the last name of a crowd's file i, and its last bytes: nil if it is removed.
+// crowdFile returns the final name and contents of a crowd's file i. The contents are nil if the file gets removed.
 func crowdFile(s Step, i int) (name string, last []byte) {
 	name = path.Join(s.Args[0], fmt.Sprint(s.num(1), ".", i))
 	if i%4 == 0 {
@@ -25,8 +25,8 @@ func crowdFile(s Step, i int) (name string, last []byte) {
 	return name, record(i*13, s.num(1)+i%4/3)
 }
 
-// crowd makes files, and then removes, keeps, renames or overwrites each. It does so 10 files later, and for the last ones at the end. All crowds also
-// race for some common names.
+// crowd creates files, and then removes, keeps, renames or overwrites each one. This second pass lags 10 files behind
+// the first. All crowds also race to create some common names.
 func (c *caller) crowd() (err error) {
 	first := c.num(2)
 	for i := first; i < first+crowdStep+10 && err == nil; i++ {

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// A death is that of a program, or of its mount, at a moment that no step waits for. So it mostly comes within a call.
+// A death kills a program or its mount asynchronously, so it usually strikes in the middle of a call.
 //
 //   - kill PROGRAM MICROSECONDS    the program dies that much later
 //   - crash PROGRAM MICROSECONDS   its mount does
@@ -19,7 +19,7 @@ func (g *generator) addDeath(who string) {
 	g.addFor(judge, pick(g, "crash", "kill"), who, g.IntN(pick(g, 300, 3000, 3000, 30000)))
 }
 
-// doom takes the step of a death.
+// doom schedules the death that a kill or crash step describes.
 func (r *run) doom(s Step) (*death, error) {
 	p, err := r.program(programKey{who: s.Args[0]})
 	if err != nil {
@@ -40,5 +40,5 @@ func (r *run) doom(s Step) (*death, error) {
 	return d, nil
 }
 
-// hasBegun is false for nil.
+// hasBegun reports whether the killing has started. d may be nil.
 func (d *death) hasBegun() bool { return d != nil && d.begun.Load() }

@@ -1,10 +1,11 @@
-// Package twin judges real mounts. It runs a script of system calls on three mounts of a real cluster, and on a local ext4 as their twin.
+// Package twin tests real mounts against a reference. It runs a script of system calls on three mounts of a real
+// cluster, and on a local ext4, which is called the twin.
 //
 //	seed ─► script ─┬─► programs a A, b B, c ─► mounts a, b, c ─► rfsd ─► a disk that can lose its power
 //	                └─► programs a A, b B, c ─► ext4
 //
-// A program is a process. Those with capital letters run as an ordinary user, the others as root. The twin knows rfs only by its commands, rings and S3, so it
-// judges any release. Each kind of script has its own judge:
+// A program is a process. Programs named by a capital letter run as an ordinary user, the others as root. This package
+// uses rfs only through its commands, rings and S3, so it can test any release. Each kind of script has its own judge:
 //
 //	turns     one step after the other: each result, each change of a time, and the last tree equal the twin's (turns.go)
 //	away      the same, and a mount is silent for longer than its lease
@@ -22,11 +23,13 @@
 //	a setxattr f user.x 20 7 0
 //	b getxattr f user.x
 //
-// Scripts by turns, with a crash or with a power cut also have clones and snapshots (snapshots.go).
+// Scripts of the kinds turns, crash and power also use clones and snapshots (snapshots.go).
 //
-// Scripts by turns, together or with a power cut also use the files as objects, through two gateways (s3.go, objects.go).
+// Scripts of the kinds turns, together and power also use the files as S3 objects, through two gateways (s3.go,
+// objects.go).
 //
 // Half of the reads and writes go by a ring (ring.go).
 //
-// Only differences that docs/user/posix.md, coherence.md and crashes.md list are exempt. The code says so at each of them.
+// The only differences tolerated are those listed in docs/user/posix.md, coherence.md and crashes.md. A comment in the
+// code marks each such exemption.
 package twin

@@ -74,7 +74,7 @@ func (g *generator) file() string {
 
 func (g *generator) fileOrDir() string { return pick(g, g.file(), g.file(), g.dir()) }
 
-// moved notes that all below from is now below to, or gone if to is empty.
+// moved records that the path from, with everything below it, was renamed to the path to, or removed if to is empty.
 func (g *generator) moved(from, to string) {
 	for _, names := range []*[]string{&g.files, &g.dirs} {
 		for i, name := range *names {
@@ -93,7 +93,7 @@ func generateTurns(g *generator) {
 	g.phrases(600)
 }
 
-// generateAway leaves a mount alone with open files and a lock while it is silent.
+// generateAway writes a script in which a mount goes silent while it holds open files and a lock.
 func generateAway(g *generator) {
 	g.newFiles()
 	log, input := g.newFile("."), g.newFile(".")
@@ -122,7 +122,7 @@ func (g *generator) phrases(steps int) {
 	}
 }
 
-// newFiles does what an archiver does.
+// newFiles creates a batch of files, as unpacking an archive does.
 func (g *generator) newFiles() {
 	dir := g.dir()
 	if !g.oneIn(3) {
@@ -137,7 +137,8 @@ func (g *generator) newFiles() {
 	}
 }
 
-// runAgain does what a job does that writes its small results over those of its last run. Some are read at once, or turn out long.
+// runAgain imitates a job that overwrites the small results of its previous run. Some of the files are read back at
+// once, and some turn out large.
 func (g *generator) runAgain() {
 	dir := path.Dir(g.file())
 	for _, f := range g.files {
@@ -154,7 +155,7 @@ func (g *generator) runAgain() {
 	}
 }
 
-// logLines does what a job does that opens its log or its state for each step. Its mount then keeps the file open.
+// logLines imitates a job that reopens its log or state file for each step. Its mount then keeps the file open.
 func (g *generator) logLines() {
 	f := g.file()
 	for range 3 + g.IntN(6) {
@@ -170,7 +171,7 @@ func (g *generator) logLines() {
 	}
 }
 
-// watched has stats around a change, at times. They come from any mount.
+// watched adds a change. Half of the time it also adds a stat before and after, which may come from any mount.
 func (g *generator) watched(name string, change func()) {
 	if g.oneIn(2) {
 		change()
@@ -206,7 +207,7 @@ func (g *generator) changeNames() {
 	})
 }
 
-// moveDir has mounts hand a directory on.
+// moveDir renames a directory up to three times, each time from a random mount.
 func (g *generator) moveDir() {
 	d := g.dir()
 	if d == "." {
@@ -231,7 +232,7 @@ func (g *generator) xattrName() string {
 }
 
 func (g *generator) setAttr(name string) {
-	if name == "." { // the programs need it
+	if name == "." { // the programs need access to their working directory
 		return
 	}
 	switch g.IntN(9) {
@@ -245,12 +246,12 @@ func (g *generator) setAttr(name string) {
 		g.add("setacl", name, pick(g, "access", "access", "default"), octal(0o70000|g.IntN(0o10000)))
 	case 4:
 		g.add("removexattr", name, pick(g, g.xattrName(), "system.posix_acl_access"))
-	default: // never the value that is there: ext4, unlike other file systems, would leave the ctime
+	default: // always a new value: ext4, unlike other file systems, keeps the ctime if the value is unchanged
 		g.add("setxattr", name, g.xattrName(), 2+g.IntN(400), g.next(), pick(g, 0, 0, 0, unix.XATTR_CREATE, unix.XATTR_REPLACE))
 	}
 }
 
-// look does what a program does that searches a tree.
+// look imitates a program that searches a tree.
 func (g *generator) look() {
 	dir := path.Dir(g.file())
 	g.add("list", dir)
@@ -306,7 +307,7 @@ func (g *generator) rewrite() {
 	g.addFor(g.anyone(), "get", f)
 }
 
-// handle returns a handle of a program, which may be one of long ago.
+// handle returns one of a program's open handles, possibly a very old one, or opens a new one.
 func (g *generator) handle(who string) string {
 	if len(g.open[who]) > 0 && !g.oneIn(3) {
 		return pick(g, g.open[who]...)
@@ -410,7 +411,7 @@ func (g *generator) follow() {
 	}
 }
 
-// rare has the phrases that are dear, or that need files of their own.
+// rare adds one of the phrases that are expensive or need their own files.
 func (g *generator) rare() {
 	switch g.IntN(8) {
 	case 0:
@@ -444,7 +445,7 @@ func (g *generator) kill(who string) {
 	delete(g.open, who)
 }
 
-// special has the phrases that each try one promise of docs/user/posix.md.
+// special adds one of the phrases that each test a single guarantee of docs/user/posix.md.
 func (g *generator) special() {
 	pick(g, g.stream, g.circle, g.deadWaiter, g.accessTimes, g.accessTimes, g.privileges, g.removedWhileOpen, g.largeXattr,
 		g.column, func() { g.add("signals", 200) })()
@@ -474,9 +475,11 @@ func (g *generator) privileges() {
 	g.add("xattrs", f)
 }
 
-// accessTimes has a file of its own, because docs/user/posix.md lets other mounts learn of a read a minute later, and lets an open count as one.
+// accessTimes tests atime. It uses a dedicated file, because other mounts may learn of a read a minute late, and an
+// open may count as a read (docs/user/posix.md).
 func (g *generator) accessTimes() {
-	f, root := g.newName(g.dir(), "r"), strings.ToLower(g.who) // whether a new file counts as read depends on a tick of the clock, so utimes must succeed
+	// Use root, so that utimes succeeds. Without it, a clock tick would decide whether the new file counts as read.
+	f, root := g.newName(g.dir(), "r"), strings.ToLower(g.who)
 	g.addFor(root, "put", f, 1+g.size(), g.next())
 	g.addFor(root, "utimes", f, 2+g.Int64N(backdatedBefore-2))
 	switch who := g.anyone(); g.IntN(4) {

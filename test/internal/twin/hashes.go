@@ -9,8 +9,8 @@ import (
 	"rfs/internal/tree/merkle"
 )
 
-// compareHash has a mount hash the tree, which must give the hash of the twin's. The judge does so at each snapshot and in the end, so that each change
-// in between must have voided what was recorded.
+// compareHash runs rfs hash on a mount, and compares the result with the hash of the twin's tree. The judge does this
+// at each snapshot and at the end, which checks that every change in between invalidated the recorded hashes.
 func (r *run) compareHash(mount int, twin tree) error {
 	if !r.site.hasHashes {
 		return nil

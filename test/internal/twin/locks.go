@@ -27,7 +27,8 @@ func (g *generator) lockFile() {
 	}
 }
 
-// circle has programs wait for each other's locks, of one file or of several. Exactly one of them must get EDEADLK, and all others the lock.
+// circle creates a deadlock: programs wait for each other's locks, on one file or on several. Exactly one of them must
+// get EDEADLK, and all others must get their lock.
 func (g *generator) circle() {
 	var who, files []string
 	victims := g.newName(".", "victims")
@@ -44,7 +45,7 @@ func (g *generator) circle() {
 	for i, w := range who {
 		g.addFor(w, "open", "wanted", files[(i+1)%len(who)], "rw")
 		g.addFor(w, "open", "held", files[i], "rw")
-		for range pick(g, 1, 1, 6) { // a mount that locks a file again and again gets its locks
+		for range pick(g, 1, 1, 6) { // a mount that locks a file repeatedly is granted local locks
 			g.addFor(w, "lock", "held", "set", "u", i, 1)
 			g.addFor(w, "lock", "held", "set", "w", i, 1)
 		}
@@ -76,7 +77,8 @@ func (c *caller) flock() error {
 	return unix.Flock(c.fd(0), map[string]int{"r": unix.LOCK_SH, "w": unix.LOCK_EX, "u": unix.LOCK_UN}[c.Args[1]]|unix.LOCK_NB)
 }
 
-// lock says of a query only whether there is a conflict: POSIX leaves open which of several locks is named.
+// lock sets or queries an fcntl lock. For a query it reports only whether there is a conflict, because POSIX does not
+// specify which of several conflicting locks is returned.
 func (c *caller) lock() error {
 	cmd := map[string]int{"set": unix.F_SETLK, "get": unix.F_GETLK, "ofdset": unix.F_OFD_SETLK, "ofdget": unix.F_OFD_GETLK}[c.Args[1]]
 	l := unix.Flock_t{Type: map[string]int16{"r": unix.F_RDLCK, "w": unix.F_WRLCK, "u": unix.F_UNLCK}[c.Args[2]], Start: int64(c.num(3)), Len: int64(c.num(4))}
@@ -87,8 +89,8 @@ func (c *caller) lock() error {
 	return err
 }
 
-// request waits for the lock of a byte while the program takes further steps, and then unlocks both files.
-// Timing decides which request of a circle gets EDEADLK, so that one appends a byte to a file instead of failing.
+// request waits in the background for the lock on one byte, and then unlocks both files. Timing decides which request
+// of a deadlock gets EDEADLK. So the victim does not fail, but appends a byte to a file that counts the victims.
 func (c *caller) request() error {
 	wanted, off, held, victims := c.fd(0), c.num(1), c.fd(2), c.Args[3]
 	done := make(chan error, 1)

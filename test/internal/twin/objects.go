@@ -13,22 +13,24 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// On the twin the calls of S3 are the system calls that docs/user/s3.md likens them to. So the kernel judges the permissions, and gives new files their
-// owners, modes and ACLs.
+// On the twin, each S3 call is emulated by the system calls that docs/user/s3.md gives as its equivalent. So the
+// kernel checks the permissions, and gives new files their owners, modes and ACLs.
 
 const (
-	// gatewayXattrs begins the names of the extended attributes that a gateway sets. The twin has only implied, which marks the directories of a PUT.
+	// gatewayXattrs is the prefix of the extended attributes that a gateway sets. The twin sets only implied, which
+	// marks directories that a PUT has created.
 	gatewayXattrs = "user.s3."
 	implied       = gatewayXattrs + "implied"
-	// spare is a directory of the twin, beside those of the runs. A file has a name there before it gets its key, so that a refusal leaves no trace.
+	// spare is a directory on the twin, next to the runs' directories. A new object is linked there and then renamed
+	// to its key, so that a refused PUT leaves no trace.
 	spare = "spare"
 )
 
 // statuses has the HTTP status for each error of the twin.
 var statuses = map[string]string{"EACCES": "403", "EPERM": "403", "ENOENT": "404", "ENOTDIR": "409", "EISDIR": "409", "EEXIST": "412", "ERANGE": "416"}
 
-// asOfGateway returns a result of the twin as a gateway gives it. A listing lacks the empty directories that a PUT has made, which
-// the program cannot tell unless it may read them.
+// asOfGateway converts a result of the twin to what a gateway would return. It removes from a listing the empty
+// directories that a PUT has created. The program cannot do that itself, since it may lack permission to read them.
 func (r *run) asOfGateway(s Step, got result) result {
 	if got.Errno = cmp.Or(statuses[got.Errno], got.Errno); s.Call != "s3list" {
 		return got
@@ -42,7 +44,7 @@ func (r *run) asOfGateway(s Step, got result) result {
 }
 
 func isImplied(dir string) bool {
-	names, _ := xattrNames(dir) // else it has none
+	names, _ := xattrNames(dir) // treat an error as no attributes
 	return slices.Contains(names, implied)
 }
 
@@ -112,7 +114,8 @@ func (c *caller) storeObject(key string, b []byte) error {
 		return err
 	}
 	defer os.Remove(next)
-	// Of several reasons for a refusal, a gateway names a directory first and a taken name last.
+	// If there are several reasons to refuse, a gateway reports a directory at the key first, and an existing name
+	// last.
 	var old unix.Stat_t
 	switch taken := unix.Lstat(key, &old) == nil; {
 	case old.Mode&unix.S_IFMT == unix.S_IFDIR:
@@ -136,7 +139,8 @@ func passesSticky(name string) bool {
 		(dir.Mode&unix.S_ISVTX == 0 || me == 0 || me == dir.Uid || me == file.Uid)
 }
 
-// removeBare removes a tree of directories. It fails with EISDIR, and removes nothing, unless all of it can go.
+// removeBare removes a tree that contains only directories. If any part cannot be removed, it fails with EISDIR and
+// removes nothing.
 func removeBare(top string) error {
 	var dirs []string
 	err := filepath.WalkDir(top, func(name string, e os.DirEntry, err error) error {
@@ -156,7 +160,7 @@ func removeBare(top string) error {
 
 // copyAccess gives a file the permissions of another, and its owner and group as far as the kernel allows.
 func copyAccess(from string, old *unix.Stat_t, to string) error {
-	_ = unix.Chown(to, int(old.Uid), -1) // only root may
+	_ = unix.Chown(to, int(old.Uid), -1) // succeeds only for root
 	ofGroup := uint32(7)
 	if unix.Chown(to, -1, int(old.Gid)) != nil {
 		ofGroup &= old.Mode
@@ -222,10 +226,10 @@ func (c *caller) listObjects() error {
 	return err
 }
 
-// objectsIn returns the lines of a listing for the directory with a key.
+// objectsIn returns the listing's lines for the directory whose key is dir.
 func (c *caller) objectsIn(dir string) (lines []string, _ error) {
 	prefix, delimiter := c.listing()
-	entries, err := os.ReadDir(dir + ".") // the dot needs the permission to search
+	entries, err := os.ReadDir(dir + ".") // the dot makes the kernel check search permission
 	if err != nil {
 		return nil, err
 	}

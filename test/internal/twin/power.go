@@ -73,8 +73,9 @@ func (g *generator) putSome(dir string, n int) {
 	}
 }
 
-// untilPowerCut takes steps by turns until the power fails for the servers, or for all machines. The PUTs behind the cut are under way
-// then: they begin together, and the power fails when the first has returned.
+// untilPowerCut runs the steps in turn until the power fails, for the servers or for all machines. The PUTs that
+// follow the cut in the script are in flight at that moment: they start together, and the power fails when the first
+// has returned.
 func (r *run) untilPowerCut(steps []Step) error {
 	synced := map[string]int{} // the length of each file at its last fsync
 	for i, s := range steps {
@@ -174,7 +175,8 @@ func (r *run) amid(steps []Step, fail func() error) ([]result, error) {
 	return results, errors.Join(err, errors.Join(errs...))
 }
 
-// checkSurvivor judges what a read of a file gave. Behind what was synced, the file may be shorter, or reading may fail.
+// checkSurvivor checks the result of reading a file after a power cut. The synced part must be intact. Beyond it the
+// file may end early, or the read may fail.
 func checkSurvivor(name string, got []byte, err error, written []byte, least int, isSynced bool) error {
 	switch {
 	case isSynced && (errors.Is(err, fs.ErrNotExist) || !bytes.HasPrefix(got, written[:min(least, len(written))])):

@@ -20,7 +20,8 @@ const programEnv = "RFS_TWIN_PROGRAM"
 // The ids of the ordinary user.
 const userID, otherGroup = 1000, 2000
 
-// ids is added to the ids of a script, but for root's. Each run has its own, so that no other run's files count for its quotas.
+// ids is an offset that is added to the user and group ids in a script, except root's. Each run has its own offset, so
+// that other runs' files do not count towards its quotas.
 type ids int
 
 func (i ids) of(id int) int {
@@ -30,7 +31,8 @@ func (i ids) of(id int) int {
 	return id + int(i)
 }
 
-// A program is a process that takes steps in one directory. It is this executable again, in Serve.
+// A program is a process that executes steps in one directory. It is another instance of this executable, running
+// Serve.
 type program struct {
 	*process
 	steps   *json.Encoder
@@ -40,9 +42,9 @@ type program struct {
 // A result is what a step gave.
 type result struct {
 	Text  string            // the same on all file systems, if there is no error
-	Errno string            // or the text of an error that has no number
-	Times *times            // of a stat
-	ETags map[string]string // that a gateway gave, by key
+	Errno string            // the errno's name, or the text of an error that has no errno
+	Times *times            // set by a stat
+	ETags map[string]string // returned by a gateway, by object key
 }
 
 type times struct {

@@ -85,7 +85,8 @@ func (r *run) underQuota(steps []Step) (err error) {
 	return r.compareUsage(limit)
 }
 
-// awaitFreed returns when no removed file counts any more. One does until the other mount has reported its close, as docs/user/quotas.md says.
+// awaitFreed waits until removed files no longer count towards the quota. A removed file counts until every mount has
+// reported closing it (docs/user/quotas.md).
 func (r *run) awaitFreed(q quota) error {
 	want, err := r.usageOf(q)
 	if err != nil {
@@ -109,7 +110,7 @@ func (r *run) quotaCommand(verb string, q quota, flags ...string) (string, error
 	return r.site.output(r.site.bin+"/rfs", append([]string{"quota", verb, account}, flags...)...)
 }
 
-// removeQuota keeps the limit of a user or group from changing how the mounts of later runs work.
+// removeQuota removes q, so that a user's or group's limit does not affect the mounts of later runs.
 func (r *run) removeQuota(q quota) error {
 	_, err := r.quotaCommand("remove", q)
 	return err
@@ -131,12 +132,15 @@ func (r *run) counted(q quota) (usage, error) {
 	return usage{lines[0].Used.Bytes, lines[0].Used.Files}, nil
 }
 
-// setQuota returns when the mount that made the directory knows the limit. All others start later.
+// setQuota sets the limit, and waits until the mount that created the run's directory knows it. The other mounts have
+// not started yet.
 func (r *run) setQuota(limit quota) error {
 	if _, err := r.quotaCommand("set", limit, "--size", fmt.Sprint(limit.bytes, "B"), "--files", fmt.Sprint(limit.files)); err != nil {
 		return err
 	}
-	if limit.of != "dir" { // docs/user/quotas.md: a mount may learn of it 10 s later, and nothing shows when it has
+	// A mount may learn of a user's or group's limit 10 s late (docs/user/quotas.md), and there is no way to tell when
+	// it has. So restart the mounts.
+	if limit.of != "dir" {
 		r.killPrograms()
 		r.unmountAll()
 		return until("old files are counted", func() error { _, err := r.counted(limit); return err })
@@ -180,7 +184,8 @@ func (r *run) takeUnder(limit quota, i int, s Step) error {
 		return nil
 	}
 	r.used[limit.of+"_quota_met_by_"+s.Call]++
-	// The two sides have got differently far. They agree again once the file is empty, root's, and gone.
+	// The step has got further on the twin than on the mount. To make them agree again, empty the file, give it to
+	// root, and remove it.
 	root, name := strings.ToLower(s.Who), s.Args[0]
 	for _, undo := range []Step{{root, "truncate", []string{name, "0"}}, {root, "chown", []string{name, "0", "0"}}, {root, "unlink", s.Args[:1]}, {root, "rmdir", s.Args[:1]}} {
 		for _, twin := range []bool{true, false} {
@@ -192,7 +197,7 @@ func (r *run) takeUnder(limit quota, i int, s Step) error {
 	return nil
 }
 
-// usageOf returns what the twin has that counts for q.
+// usageOf returns the bytes and files on the twin that count towards q.
 func (r *run) usageOf(q quota) (u usage, err error) {
 	counted, id := map[uint64]bool{}, uint32(r.ids.of(userID))
 	err = filepath.WalkDir(r.twinDir(), func(path string, d fs.DirEntry, err error) error {
@@ -212,7 +217,8 @@ func (r *run) usageOf(q quota) (u usage, err error) {
 	return u, err
 }
 
-// compareUsage checks the counters of the quota. statfs shows those of a directory, too, in whole blocks.
+// compareUsage compares the quota's counters with the twin. For a directory quota it also checks statfs, which reports
+// whole blocks.
 func (r *run) compareUsage(q quota) error {
 	want, err := r.usageOf(q)
 	if err != nil {

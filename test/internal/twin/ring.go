@@ -9,8 +9,9 @@ import (
 	"rfs/internal/mountapi/ring"
 )
 
-// Half of the steps that read or write at an offset do so by a ring, so that both ways meet in each file and each kind of script.
-// The text of a step decides, which stays the same while a script shrinks. The twin, and releases without rings, get system calls.
+// Half of the steps that read or write at an offset use a ring, so that rings and system calls are mixed in every file
+// and every kind of script. The choice depends only on the step's text, so it is stable while a script is shrunk. The
+// twin, and releases without rings, always use system calls.
 
 // A shortWay is a program's ring.
 type shortWay struct {
@@ -22,7 +23,8 @@ type shortWay struct {
 // dice returns a number that depends only on the step.
 func (c *caller) dice() uint32 { return crc32.ChecksumIEEE([]byte(c.Step.String())) }
 
-// bind returns the number of a file in the program's session, or false if the step takes the kernel's way.
+// bind returns the file's number in the program's ring session. It reports false if the step should use a system call
+// instead.
 func (c *caller) bind(fd, length int) (file uint32, ok bool) {
 	if flags, err := unix.FcntlInt(uintptr(fd), unix.F_GETFL, 0); err != nil || flags&unix.O_APPEND != 0 || c.dice()%2 == 0 || length == 0 || length > ring.MaxLength {
 		return 0, false

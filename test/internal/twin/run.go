@@ -46,7 +46,7 @@ type Mechanisms map[string]int
 // A run is one script in a new directory, on new mounts.
 type run struct {
 	site     *Site
-	name     string // of the directory
+	name     string // name of the run's directory
 	ids      ids
 	programs map[programKey]*program
 	used     Mechanisms
@@ -61,7 +61,7 @@ type run struct {
 	put       map[twinVersion]string // the ETag of each PUT
 
 	mu     sync.Mutex
-	keys   map[bool]*credentials.Credentials // guarded by mu; true: root's
+	keys   map[bool]*credentials.Credentials // guarded by mu; the key true is for root
 	mounts map[int]*mount                    // guarded by mu; they start when they are first used
 }
 
@@ -71,10 +71,10 @@ type programKey struct {
 	twin bool
 }
 
-// newMount is the number of the mount on which no program runs. Those of the gateways follow.
+// newMount is the number of the mount on which no program runs. The gateways are numbered after it.
 const newMount, firstGateway = mounts, mounts + 1
 
-// Run runs a script. The error has a *Difference if rfs did wrong.
+// Run runs a script. If rfs misbehaved, the error wraps a *Difference.
 func (s *Site) Run(script Script) (Mechanisms, error) {
 	s.serial++
 	if err := os.Truncate(s.path("log"), 0); err != nil {
@@ -166,8 +166,8 @@ func (r *run) start(i int) (*mount, error) {
 	return r.site.mount(options)
 }
 
-// dir returns the directory of the run on a mount, or in a snapshot whose path is given. It refuses a dead mount: that leaves
-// an empty directory, in which all files would seem lost.
+// dir returns the run's directory on a mount, or in the snapshot with the given path. It fails if the mount has died,
+// because the mount point is then empty and all files would seem lost.
 func (r *run) dir(mount int, snapshot ...string) (string, error) {
 	m, err := r.mount(mount)
 	if err != nil {

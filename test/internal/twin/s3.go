@@ -21,9 +21,9 @@ import (
 	"github.com/minio/minio-go/v7/pkg/credentials"
 )
 
-// S3 is one more way to the files. The directory of the run is a bucket. The judge sends the calls of this file to one of two gateways, with a key
-// of the program's user. On the twin the program makes system calls for them (objects.go). A refusal is compared by its HTTP status.
-// A release without rfs-s3 passes these steps over.
+// Scripts also access the files through S3, with the run's directory as the bucket. The judge sends the calls in this
+// file to one of two gateways, with an access key for the program's user. On the twin, the program emulates them with
+// system calls (objects.go). Errors are compared by HTTP status. These steps are skipped for a release without rfs-s3.
 
 // A request is a step on its way to a gateway.
 type request struct {
@@ -34,7 +34,7 @@ type request struct {
 	bucket string
 }
 
-// requests has the calls of S3. calls has their arguments.
+// requests implements the S3 calls. Their arguments are described in calls.
 var requests = map[string]func(*request) error{
 	"s3put":     func(q *request) error { return q.put(data(q.num(1), q.num(2))) },
 	"s3create":  func(q *request) error { return q.put(data(q.num(1), q.num(2))) },
@@ -52,10 +52,10 @@ var requests = map[string]func(*request) error{
 
 func isOfS3(s Step) bool { return requests[s.Call] != nil }
 
-// puts reports whether a step stores the bytes that its second and third arguments stand for.
+// puts reports whether a step is an S3 upload whose bytes are given by a length and a seed.
 func puts(s Step) bool { return s.Call == "s3put" || s.Call == "s3create" || s.Call == "s3parts" }
 
-// partSize is the least that S3 allows for a part but the last.
+// partSize is the minimum size that S3 allows for any part except the last.
 const partSize = 5 << 20
 
 // objects uses S3 on files that the mounts use, too.
@@ -99,7 +99,8 @@ func (g *generator) guardedDir() string {
 	return dir
 }
 
-// key returns the key of a file, a new one, one below missing directories, or one that no file can have.
+// key returns an object key: that of an existing file, a new one, one below missing directories, or one that no file
+// can have.
 func (g *generator) key(dir string) string {
 	switch g.IntN(12) {
 	case 0, 1:
@@ -145,10 +146,10 @@ func (g *generator) useObject(key string) {
 	}
 }
 
-// gatewayOf returns the number under which a run keeps the gateway of a program among its mounts.
+// gatewayOf returns the index in run.mounts of the gateway that a program uses.
 func gatewayOf(who string) int { return firstGateway + mountOf(who)%gateways }
 
-// gateway returns a new gateway when it serves.
+// gateway starts a new gateway, and waits until it accepts connections.
 func (s *Site) gateway() (m *mount, err error) {
 	m = new(mount)
 	if m.endpoint, err = s.freeAddress(); err != nil {
@@ -171,7 +172,8 @@ func (s *Site) gateway() (m *mount, err error) {
 	return m, nil
 }
 
-// client returns a client of a program's gateway, with a key of its user. It repeats no request.
+// client returns an S3 client for a program's gateway, with an access key for the program's user. The client never
+// retries.
 func (r *run) client(who string) (*minio.Core, error) {
 	gateway, err := r.mount(gatewayOf(who))
 	if err != nil {
@@ -283,7 +285,7 @@ func (q *request) get() error {
 	return err
 }
 
-// fetch checks that an object is one record of together.go, or empty as before the first.
+// fetch checks that an object holds exactly one record (see together.go), or is still empty.
 func (q *request) fetch() error {
 	b, err := q.read(minio.GetObjectOptions{})
 	if err != nil || len(b) == 0 {
@@ -332,7 +334,7 @@ func (q *request) list() error {
 	}
 }
 
-// madeUp matches the ETags of objects whose MD5 the gateway does not know. Release 0.3 has the prefix.
+// madeUp matches the ETags of objects whose MD5 the gateway does not know. Release 0.3 prefixes them with "rfs".
 var madeUp = regexp.MustCompile(`^(rfs)?[0-9a-f]{24}-1$`)
 
 // A twinVersion is the bytes of a file of the twin between two changes.
@@ -342,8 +344,9 @@ type twinVersion struct {
 	bytes string
 }
 
-// checkETags judges the ETags that a step has got. An ETag always stands for the same bytes, and is S3's or made up. That of a PUT stays until
-// the bytes change. A listing shows it only to users who may read the file.
+// checkETags checks the ETags that a step returned. An ETag must always stand for the same bytes, and must be either
+// the standard S3 ETag or match madeUp. The ETag of a PUT must stay the same until the bytes change, but a listing
+// shows it only to users who may read the file.
 func (r *run) checkETags(i int, s Step, etags map[string]string) error {
 	for key, etag := range etags {
 		if strings.HasSuffix(key, "/") {

@@ -34,7 +34,7 @@ const (
 type kind struct {
 	generate func(*generator)
 	judge    func(*run, []Step) error
-	steps    map[string]string // that the judge takes, with the form of their arguments
+	steps    map[string]string // the judge's own steps, with the form of their arguments
 }
 
 var kinds = map[string]kind{
@@ -47,7 +47,7 @@ var kinds = map[string]kind{
 	"power":    {generatePower, (*run).untilPowerCut, withSnapshots(map[string]string{"cut": "s"})},
 }
 
-// mix gives the kind of a seed. Kinds that wait for a lease are rare.
+// mix assigns a kind of script to each seed. Kinds that wait for a lease to expire are rare.
 var mix = strings.Fields("turns together quota crash turns power turns crash together turns turns quota crash turns power turns together crash cache away")
 
 // Generate returns the script of a seed. Without a kind the seed chooses that, too.
@@ -122,7 +122,7 @@ func isProgram(who string) bool { return len(who) == 1 && strings.Contains(progr
 // mountOf returns the number of the mount on which a program runs.
 func mountOf(who string) int { return int(strings.ToLower(who)[0] - 'a') }
 
-// program returns the program that takes the step, or whose death it is.
+// program returns the program that executes the step or, for a kill or crash step, the victim.
 func (s Step) program() string {
 	if s.Who == judge {
 		return s.Args[0]
@@ -132,7 +132,7 @@ func (s Step) program() string {
 
 // num returns an argument that is a number.
 func (s Step) num(i int) int {
-	n, _ := strconv.ParseInt(s.Args[i], 0, 64) // check has seen it
+	n, _ := strconv.ParseInt(s.Args[i], 0, 64) // check has validated it
 	return int(n)
 }
 

@@ -18,10 +18,10 @@ import (
 )
 
 const (
-	lease    = 10 * time.Second // of a session
-	patience = 90 * time.Second // a step that takes longer never ends
+	lease    = 10 * time.Second // the session lease
+	patience = 90 * time.Second // a step that takes longer counts as hung
 	targets  = 4
-	stripe   = 512 << 10 // of the pool: small, so that files of many stripes are cheap
+	stripe   = 512 << 10 // the pool's stripe size; small, so that files of many stripes are cheap
 )
 
 // A Site is a cluster of one daemon, and the twin's file system. It needs root, FUSE and loop devices.
@@ -33,19 +33,19 @@ const (
 //	DIR/caches   their caches
 type Site struct {
 	bin, dir string
-	host     string // a loopback address of its own, so that no other site takes a port that is free for a moment
+	host     string // a private loopback address, so that other sites cannot take its briefly unused ports
 	daemon   *process
 	guard    *exec.Cmd
 	alive    io.Closer // the guard removes the site when this is closed
-	serial   int       // of runs and mounts
+	serial   int       // last number given to a run or a mount
 
-	hasSnapshots, hasS3, hasCache, hasHashes bool // the release has them
+	hasSnapshots, hasS3, hasCache, hasHashes bool // features of the release under test
 }
 
 // ErrNoDisk says that the machine does not let the twin mount an image.
 var ErrNoDisk = errors.New("the twin needs root, mkfs.ext4 and loop devices")
 
-// guardScript waits for the end of the process that made the site, however that ends.
+// guardScript waits until the process that created the site exits for any reason, and then removes the site.
 const guardScript = `cat; for m in "$0"/mnt/* "$0"/disk "$0"/local; do umount -clf "$m"; done; rm -rf --one-file-system "$0"`
 
 // NewSite starts a cluster of the programs rfs, rfsd and rfs-s3 in bin, in a new directory below tmp.
@@ -152,7 +152,8 @@ func (s *Site) mountImage(name string) error {
 	return s.command("mount", "-o", "X-mount.mkdir,loop,noinit_itable,discard", s.path(name+".img"), s.path(name))
 }
 
-// cutPower stops the daemon and the mounts that fail with it at one moment, drops what the disk has not flushed, and starts the daemon again.
+// cutPower simulates a power failure of the daemon and of the mounts in failing. It stops them at the same moment,
+// discards what the disk has not flushed, and restarts the daemon.
 func (s *Site) cutPower(failing []*mount) error {
 	for _, m := range failing {
 		m.signal(unix.SIGSTOP)
@@ -163,7 +164,8 @@ func (s *Site) cutPower(failing []*mount) error {
 	for _, m := range failing {
 		m.kill()
 	}
-	// A mount namespace that somebody has made meanwhile has a copy of the mount, and keeps the stopped disk until the mount point is removed.
+	// Any mount namespace that was created in the meantime has a copy of the mount, which keeps the stopped disk in
+	// use until the mount point is removed.
 	if err := errors.Join(err, unix.Unmount(s.path("disk"), 0), os.Remove(s.path("disk")), s.mountImage("disk")); err != nil {
 		return fmt.Errorf("cut the power: %w", err)
 	}
@@ -228,11 +230,11 @@ func (s *Site) start(name string, args ...string) (*process, error) {
 type mount struct {
 	*process
 	point    string
-	metrics  string // address
-	endpoint string // address of a gateway, which has neither of the others
+	metrics  string // address of the metrics server
+	endpoint string // address of a gateway, which has no point and no metrics
 }
 
-// mount returns a new mount when it serves. Each of the options has a comma before it.
+// mount starts a new mount, and waits until it is serving. Each option in options must be preceded by a comma.
 func (s *Site) mount(options string) (*mount, error) {
 	metrics, err := s.freeAddress()
 	if err != nil {
@@ -260,7 +262,7 @@ func (s *Site) mount(options string) (*mount, error) {
 	return m, nil
 }
 
-// kill ends the mount as a crash does. The forced unmount frees its programs in any case.
+// kill ends the mount as a crash would. The forced unmount ensures that no program stays blocked on it.
 func (m *mount) kill() {
 	m.signal(unix.SIGKILL)
 	if m.point != "" {
@@ -269,7 +271,7 @@ func (m *mount) kill() {
 	<-m.ended
 }
 
-// unmount ends the mount in order.
+// unmount shuts the mount down cleanly.
 func (m *mount) unmount() {
 	m.signal(unix.SIGTERM)
 	<-m.ended
@@ -277,7 +279,7 @@ func (m *mount) unmount() {
 	os.Remove(m.point)
 }
 
-// A process ends with the one that started it, at the latest.
+// A process is a child process that is killed when its parent exits.
 type process struct {
 	cmd   *exec.Cmd
 	ended chan struct{}
@@ -312,7 +314,7 @@ func (p *process) kill() {
 	<-p.ended
 }
 
-// until waits for something that sends no event.
+// until retries try until it succeeds or a timeout expires. It is for conditions that have no event to wait for.
 func until(what string, try func() error) error {
 	for end := time.Now().Add(patience / 2); ; time.Sleep(10 * time.Millisecond) {
 		if err := try(); err == nil {

@@ -7,8 +7,9 @@ import (
 	"strconv"
 )
 
-// The judge takes snapshots of the whole file system, and keeps the twin's tree of that moment. The two must be equal for ever. A run ends
-// by forgetting all that are left, so that they are compared after deaths and power cuts, too. A release without snapshots passes these steps over.
+// The judge takes snapshots of the whole file system, and saves the twin's tree at the same moment. The two must stay
+// equal for ever. A run ends with a forget of each remaining snapshot, so snapshots are also compared after crashes
+// and power cuts. These steps are skipped for a release without snapshots.
 //
 //   - snapshot NUMBER
 //   - revisit NUMBER PROGRAM    compares it on the program's mount
@@ -37,7 +38,7 @@ func (g *generator) snapshot() {
 	g.snapshots = slices.Delete(g.snapshots, i, i+1)
 }
 
-// clones has files share bytes, also while one of them is open, and then changes them.
+// clones clones files, sometimes while they are open, and then changes them.
 func (g *generator) clones() {
 	files := []string{g.file(), g.newFile(g.dir())}
 	g.add("put", files[1], stripe+g.size(), g.next())
@@ -54,7 +55,8 @@ func (g *generator) clones() {
 	}
 }
 
-// addClone copies a range that begins in the first stripe. rfs shares more than a cell at equal offsets, and at least a stripe at others.
+// addClone copies a range that begins in the first stripe. If the source and destination offsets are equal, rfs shares
+// a range that is longer than a cell. Otherwise the range must be at least a stripe long.
 func (g *generator) addClone(who, from, to string) {
 	off := pick(g, 0, 0, g.size()%stripe)
 	g.addFor(who, "clone", from, off, to, pick(g, off, off, g.size()), pick(g, 8*stripe, stripe/4+g.size()))

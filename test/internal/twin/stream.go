@@ -12,12 +12,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// File systems list a directory in different orders. So a program keeps what it has read of a stream, and only the whole is compared.
+// File systems list a directory in different orders. So a program accumulates the entries that it reads from a
+// directory stream, and only the complete listing is compared.
 
 // A dirent is an entry that a program has read.
 type dirent struct {
 	name string
-	next int64 // the position behind it, as telldir gives it
+	next int64 // the position after this entry, as telldir returns it
 }
 
 // stream reads a directory in pieces and goes back in it, while others make and remove names that begin with t.
@@ -70,7 +71,7 @@ func (c *caller) seekdir() error {
 	return h.seekdir(min(max(0, c.num(1)), len(h.read)))
 }
 
-// seekdir goes to the position behind the first n entries, and forgets the others.
+// seekdir seeks to the position after the first n entries, and forgets the later ones.
 func (h *handle) seekdir(n int) error {
 	var at int64
 	if h.read = h.read[:n]; n > 0 {

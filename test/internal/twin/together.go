@@ -15,7 +15,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Programs that run together have no order that the twin could follow. So their bytes prove themselves:
+// Programs that run concurrently have no order that the twin could reproduce. So they write data that can be verified
+// on its own:
 //
 //	log, tail        a file of records, which each say what bytes they have
 //	publish, fetch   a file of one record, which is replaced by rename and has its head as an attribute; s3publish and s3fetch use it as an object
@@ -92,7 +93,7 @@ func generateTogether(g *generator) {
 	}
 }
 
-// possibleErrors are the errors that one machine can give while others change the names.
+// possibleErrors lists the errors that each call can return on a local file system while other programs change names.
 var possibleErrors = map[string]string{
 	"mkdir": "ENOENT ENOTDIR EEXIST", "rmdir": "ENOENT ENOTDIR ENOTEMPTY", "unlink": "ENOENT ENOTDIR EISDIR", "link": "ENOENT ENOTDIR EEXIST EPERM",
 	"rename": "ENOENT ENOTDIR EISDIR ENOTEMPTY EINVAL", "put": "ENOENT ENOTDIR EISDIR", "append": "ENOENT ENOTDIR EISDIR",
@@ -253,7 +254,7 @@ func record(n, seed int) []byte {
 	return append(fmt.Appendf(nil, headFormat, n, seed), data(n, seed)...)
 }
 
-// records returns the seeds of the whole records in b, and the length of a right beginning of another one.
+// records returns the seeds of the complete records in b, and the length of a valid but incomplete record at its end.
 func records(b []byte) (seeds []int, rest int, err error) {
 	for off := 0; off < len(b); {
 		var n, seed int
@@ -313,7 +314,7 @@ func (c *caller) fetch() error {
 		if _, err := unix.Fgetxattr(fd, "user.head", head); n == 0 && errors.Is(err, unix.ENODATA) {
 			return nil // nobody has published yet
 		} else if errors.Is(err, unix.ENODATA) {
-			head = nil // a gateway has, whose attribute must be there instead
+			head = nil // published by a gateway, so the ETag attribute must be there instead
 			if _, err := unix.Fgetxattr(fd, gatewayXattrs+"etag", nil); err != nil {
 				return err
 			}

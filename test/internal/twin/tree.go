@@ -17,7 +17,7 @@ type tree map[string]entry
 
 type entry struct {
 	stat  unix.Stat_t
-	attrs string // all that two file systems must agree on, but for the bytes
+	attrs string // everything except the bytes that the two file systems must agree on
 	bytes []byte
 }
 

@@ -11,10 +11,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// turns is what the judge of a run by turns remembers.
+// turns is the judge's state during a run whose steps execute one at a time.
 type turns struct {
 	*run
-	seen   map[uint64][2]times // by the inode of rfs: the times at its last stat, and those of the twin's file
+	seen   map[uint64][2]times // times of rfs and of the twin at each file's last stat, by rfs inode
 	closed bool                // a file was closed, so that its flock or open-file-description lock may be about to end
 }
 
@@ -73,7 +73,8 @@ func (t *turns) step(i int, s Step) error {
 	return t.compareTimes(i, s, *got.Times, *want.Times)
 }
 
-// mayComeLate reports whether docs/user/posix.md lets the twin's result come a moment after a close: the end of a lock, or the time of a read.
+// mayComeLate reports whether rfs may give the twin's result with a short delay. docs/user/posix.md allows that after
+// a close, for the release of a lock and for the update of atime.
 func (t *turns) mayComeLate(s Step, got, want result) bool {
 	if s.Call == "flock" || s.Call == "lock" {
 		return t.closed && got.Errno == "EAGAIN" && want.Errno == ""
@@ -95,7 +96,7 @@ func (t *turns) wasReportedLate(got, was times) bool {
 	return counts["delegation_joint"] > 0
 }
 
-// compareTimes checks that each time of a file has changed since its last stat exactly if the twin's has.
+// compareTimes checks that a file's mtime and ctime have changed since its last stat if and only if the twin's have.
 func (t *turns) compareTimes(i int, s Step, got, want times) error {
 	was, known := t.seen[got.Inode]
 	t.seen[got.Inode] = [2]times{got, want}

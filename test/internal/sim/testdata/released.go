@@ -99,7 +99,7 @@ func (r *released) startClient(ctx context.Context, m *mount, noCache bool) erro
 
 func (r *released) close() error { return r.arena.Close() }
 
-// A releasedTap has the countdown of a client see its PREPAREs.
+// A releasedTap passes a client's PREPAREs through its countdown.
 type releasedTap struct {
 	transport.Transport
 	countdown *countdown
@@ -125,7 +125,8 @@ func (c *releasedConn) Call(ctx context.Context, op wire.Op, hdr []byte, src, ds
 	return rep, err
 }
 
-// A releasedFS takes and returns today's types. Of an Attr users want the inode only.
+// A releasedFS adapts an earlier client to today's types. It fills in only the Inode of an Attr, since workers need no
+// more.
 type releasedFS struct{ *releasedclient.FS }
 
 func releasedInode(a releasedmeta.Attr, err error) (attr.Attr, error) {
