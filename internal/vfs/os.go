@@ -1,8 +1,9 @@
 package vfs
 
 import (
+	"cmp"
+	"crypto/rand"
 	"errors"
-	"fmt"
 	"io"
 	"os"
 	"slices"
@@ -85,15 +86,14 @@ func (osFS) Usage(dir string) (Usage, error) {
 	}, nil
 }
 
-// bootID is the kernel's ID for this boot. In a container that hides /proc it falls back to the process ID, so that a
-// restart with a different PID counts as a reboot.
-var bootID = sync.OnceValue(func() string {
-	b, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
-	if err != nil {
-		return fmt.Sprintf("unknown-%d", os.Getpid())
-	}
-	return strings.TrimSpace(string(b))
-})
+var bootID = sync.OnceValue(func() string { return readBootID("/proc/sys/kernel/random/boot_id") })
+
+// readBootID returns the kernel's ID for this boot. If a container hides or empties the file, it returns a random ID,
+// so that each restart of the process counts as a reboot.
+func readBootID(path string) string {
+	b, _ := os.ReadFile(path)
+	return cmp.Or(strings.TrimSpace(string(b)), "unknown-"+rand.Text())
+}
 
 func (osFS) BootID() string { return bootID() }
 func (osFS) Pebble() vfs.FS { return vfs.Default }
