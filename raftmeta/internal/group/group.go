@@ -136,9 +136,6 @@ func (g *Group) Start() {
 // startRaft starts Raft from the log and the state in the store. half says which half of the key space holds the
 // state.
 func (g *Group) startRaft(self identity, half byte) error {
-	if err := checkFormat(g.db, g.cfg.Dir); err != nil {
-		return err
-	}
 	if err := g.dropHalf(otherHalf(half)); err != nil {
 		return err
 	}

@@ -157,8 +157,11 @@ func (g *Group) openStore() error {
 }
 
 // readIdentity returns the replica's identity, nil if it belongs to no cluster, and which half of the store is the
-// state.
+// state. It refuses a store of a later release.
 func readIdentity(db *pebble.DB, dir string) (*identity, byte, error) {
+	if err := checkFormat(db, dir); err != nil {
+		return nil, 0, err
+	}
 	b, err := get(db, []byte{lIdentity})
 	switch {
 	case err != nil:
@@ -182,8 +185,11 @@ const storeVersion = 1
 // checkFormat refuses a store of a later release. A store of release 0.1 has no version.
 func checkFormat(db pebble.Reader, dir string) error {
 	b, err := get(db, []byte{lVersion})
-	if b == nil || err != nil {
-		return err
+	if err != nil {
+		return openError(dir, err)
+	}
+	if b == nil {
+		return nil
 	}
 	v, err := strconv.Atoi(string(b))
 	if err != nil || v > storeVersion {

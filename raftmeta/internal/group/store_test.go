@@ -28,7 +28,7 @@ func TestStoreOfALaterRelease(t *testing.T) {
 		refused bool
 	}{{"1", false}, {"2", true}, {"?", true}} {
 		metatest.OK(t, db.Set([]byte{lVersion}, []byte(tt.version), nil))
-		if err := checkFormat(db, "store"); errors.Is(err, attr.ErrTooOld) != tt.refused {
+		if _, _, err := readIdentity(db, "store"); errors.Is(err, attr.ErrTooOld) != tt.refused {
 			t.Errorf("version %s: %v", tt.version, err)
 		}
 	}
