@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"rfs/bench/internal/harness"
+	"rfs/internal/cli"
 	"rfs/internal/config"
 	"rfs/internal/host"
 	"rfs/internal/vfs"
@@ -54,6 +55,9 @@ func ServeTransport(ctx context.Context, name, listen string, id config.Identity
 
 // Serve is ServeTransport with the first of o.Transports, o.Identity and o.DPDK.
 func (o TransportOptions) Serve(ctx context.Context, listen string, ready func(addr string)) error {
+	if len(o.Transports) == 0 {
+		return cli.Usage("no transport to listen on: want tcp, unix, rdma, roce, dpdk or auto")
+	}
 	cfg := benchConfig(o.Transports[0], 0)
 	cfg.DPDK = o.DPDK
 	if host, _, _ := net.SplitHostPort(listen); host == roceServer {

@@ -99,6 +99,9 @@ func (o *TransportOptions) Validate() error {
 			bad("depth %d: want 1 to 1024", d)
 		}
 	}
+	if len(o.Sizes) == 0 {
+		bad("no size: want a list such as 4KiB,1MiB")
+	}
 	if o.Conns < 1 || o.Time <= 0 {
 		bad("%d connections for %v: want at least one, and a time", o.Conns, o.Time)
 	}

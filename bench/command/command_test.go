@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"rfs/internal/cli"
 	"rfs/internal/host/hosttest"
 	"rfs/mount/mounttest"
 )
@@ -53,6 +54,24 @@ func TestCommands(t *testing.T) {
 			}
 			wantEmpty(t, dir)
 		})
+	}
+}
+
+func TestCommandsRefuseBadNumbers(t *testing.T) {
+	for args, want := range map[string]string{
+		"transport --size=":   "no size",
+		"heal --rate -2":      "--rate",
+		"heal --sizes=":       "--sizes",
+		"growth --sizes 1,-1": "--sizes",
+		"mount --rounds 0":    "--rounds",
+	} {
+		var errs strings.Builder
+		root := newRoot()
+		root.SetErr(&errs)
+		root.SetArgs(strings.Fields(args))
+		if code := cli.Execute(t.Context(), root); code != cli.ExitUsage || !strings.Contains(errs.String(), want) {
+			t.Errorf("%s: exit %d, want %d and %q: %s", args, code, cli.ExitUsage, want, &errs)
+		}
 	}
 }
 

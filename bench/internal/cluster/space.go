@@ -59,10 +59,10 @@ func (r *run) fits(t turn, fs load.FileSystem) error {
 		return nil
 	}
 	option, now := "--block-size %dm", r.Block>>20
-	switch t.set.Size {
-	case hardRecord:
+	switch t.set.Name {
+	case "ior-hard":
 		option, now = "--segments %d", r.Segments
-	case hardFile, module:
+	case "mdtest-hard", "python":
 		option, now = "--items %d", t.set.Count
 	}
 	remedy := "free some space"
