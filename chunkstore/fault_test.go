@@ -334,6 +334,27 @@ func TestWriteFails(t *testing.T) {
 	}
 }
 
+// A header that cannot be voided costs its own extent, and not those that were dropped with it.
+func TestVoidingFails(t *testing.T) {
+	d := vfs.NewDisk(0)
+	s := storetest.Open(t, storetest.Options(d, "/target"))
+	const size = 64 << 10
+	if err := errors.Join(putFull(s, 1, size), putFull(s, 2, size), putFull(s, 3, size), s.Sync(t.Context())); err != nil {
+		t.Fatal(err)
+	}
+	defer d.Inject(vfs.Rule{Op: vfs.OpWrite, Path: "*.head", Times: 1, Err: syscall.ENOSPC})()
+	if err := s.Delete(faultKey.Inode); err != nil {
+		t.Fatal(err)
+	}
+	_ = s.Sync(t.Context()) // this flush fails, or one in the background has
+	if err := s.Sync(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	if u, err := s.Stat(); err != nil || u.Pending != 0 || u.Used != size {
+		t.Errorf("%+v, %v; want %d bytes used and none pending", u, err, size)
+	}
+}
+
 // After a failed flush the store refuses all calls until it is opened again. Then it has
 // everything that was synced before.
 func TestFlushFails(t *testing.T) {

@@ -166,11 +166,15 @@ func (s *Store) syncIndex(seq uint64, drops []drop) error {
 
 // freeDrops frees the extents of drops, whose versions are durably gone from the index. It voids each header first,
 // because doing so after the extent was reused would erase the new version's header.
-func (s *Store) freeDrops(drops []drop) error {
+// If a header cannot be written, its extent stays allocated until the store is opened again.
+func (s *Store) freeDrops(drops []drop) (failed error) {
+	voided, settled := make([]extent, 0, len(drops)), int64(0)
 	for _, d := range drops {
-		g := s.segment(d.ext.seg)
-		if err := s.writeHead(g, voidMagic, int64(d.ext.block)*slotSize); err != nil {
-			return s.writeFailed("void extent header", err)
+		settled += d.ext.size()
+		if err := s.writeHead(s.segment(d.ext.seg), voidMagic, int64(d.ext.block)*slotSize); err != nil {
+			failed = s.writeFailed("void extent header", err)
+		} else {
+			voided = append(voided, d.ext)
 		}
 	}
 	s.dropMu.Lock()
@@ -181,18 +185,16 @@ func (s *Store) freeDrops(drops []drop) error {
 	s.allocMu.Lock()
 	defer s.allocMu.Unlock()
 	s.noNewSegment = false
-	freed := int64(0)
-	for _, d := range drops {
-		if err := s.alloc.free(d.ext); err != nil {
+	for _, e := range voided {
+		if err := s.alloc.free(e); err != nil {
 			s.fail(fmt.Errorf("%w: free list: %w", rfs.ErrCorrupt, err))
 			return s.usable()
 		}
-		freed += d.ext.size()
 	}
 	s.dropMu.Lock()
-	s.pending -= freed // done last, so that a Put that finds no space meanwhile waits instead of failing
+	s.pending -= settled // done last, so that a Put that finds no space meanwhile waits instead of failing
 	s.dropMu.Unlock()
-	return nil
+	return failed
 }
 
 // queueDrops queues extents for the next Sync to free. The caller holds the barrier.
