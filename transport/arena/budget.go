@@ -60,7 +60,7 @@ func (b *Budget) GetOr(ctx context.Context, n int, allowed func() bool) (transpo
 	case <-w.ready:
 	case <-ctx.Done():
 		if b.remove(w) {
-			return nil, fmt.Errorf("arena: wait for %d bytes (%d of %d in use): %w", n, b.Used(), b.limit, context.Cause(ctx))
+			return nil, fmt.Errorf("arena: wait for %d bytes (%d of %d in use): %w", n, b.Used(), b.Limit(), context.Cause(ctx))
 		}
 		<-w.ready // it was served meanwhile
 	}
