@@ -158,6 +158,28 @@ func (c *cluster) loseShards(ino rfs.InodeID, l rfs.Layout, stripeNo uint32, n i
 	}
 }
 
+func TestListLongerThanItsBuffer(t *testing.T) { synctest.Test(t, testListLongerThanItsBuffer) }
+
+func testListLongerThanItsBuffer(t *testing.T) {
+	c := startCluster(t, "")
+	fs, end := c.connect()
+	defer end()
+	c.write(fs, "/f", 256<<10)
+	a, err := fs.Lookup(t.Context(), rfs.RootInode, "f")
+	c.ok(err)
+	x, m := &checker{cfg: c.config()}, fs.Map()
+	x.lines.T = x.cfg.Transport
+	defer x.lines.Close()
+	pool, slot, err := m.Slot(a.Layout, 0)
+	c.ok(err)
+	h, err := server.AskStripe(t.Context(), func(ctx context.Context, id rfs.TargetID, op wire.Op, hdr, page []byte) ([]byte, []byte, error) {
+		return x.call(ctx, m.NodeOf(id).Addr, op, hdr, page, 8)
+	}, m, pool, slot, stripe.Stripe{Inode: a.Inode})
+	if c.ok(err); len(slices.Concat(h.Held...)) != 4 {
+		t.Errorf("the members hold %v, want a version each", h.Held)
+	}
+}
+
 // store is the state of the metadata service, for a test that damages it. The package doc of raftmeta/state draws it.
 type store struct {
 	t  *testing.T

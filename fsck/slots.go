@@ -308,22 +308,35 @@ func (c *checker) ask(m *placement.Map, d time.Duration) server.Ask {
 		}
 		ctx, cancel := context.WithTimeout(ctx, d)
 		defer cancel()
-		buf, err := c.cfg.Arena.Get(ctx, answerBytes)
-		if err != nil {
-			return nil, page, err
-		}
-		defer buf.Release()
-		conn, err := c.lines.Conn(ctx, n.Addr)
-		var rep transport.Reply
-		if err == nil {
-			rep, err = conn.Call(ctx, op, hdr, nil, buf)
-		}
-		if err == nil && rep.Status != wire.StatusOK {
-			err = &transport.StatusError{Op: op, Status: rep.Status}
-		}
-		if err != nil {
+		if reply, filled, err = c.call(ctx, n.Addr, op, hdr, page, answerBytes); err != nil {
 			return nil, page, fmt.Errorf("node %s: %w", n.Name, err)
 		}
-		return rep.Header, append(page, buf.Bytes()[:rep.Pushed]...), nil
+		return reply, filled, nil
 	}
+}
+
+// call sends a request, and appends the answer's payload to page. If a stripe has so many versions that their list
+// exceeds size bytes, it asks again with a larger buffer.
+func (c *checker) call(ctx context.Context, to placement.Addr, op wire.Op, hdr, page []byte, size int) (reply, filled []byte, err error) {
+	conn, err := c.lines.Conn(ctx, to)
+	if err != nil {
+		return nil, nil, err
+	}
+	buf, err := c.cfg.Arena.Get(ctx, size)
+	if err != nil {
+		return nil, nil, err
+	}
+	rep, err := conn.Call(ctx, op, hdr, nil, buf)
+	if need := wire.TooLong(rep.Status, rep.Header); need > size && size < transport.MaxPayload {
+		buf.Release()
+		return c.call(ctx, to, op, hdr, page, min(2*need, transport.MaxPayload))
+	}
+	defer buf.Release()
+	if err == nil && rep.Status != wire.StatusOK {
+		err = &transport.StatusError{Op: op, Status: rep.Status}
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	return rep.Header, append(page, buf.Bytes()[:rep.Pushed]...), nil
 }
