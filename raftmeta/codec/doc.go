@@ -12,7 +12,8 @@
 //	target    id 16 | node 16 | name s | capacity 8 | used 8 | weight 8 (IEEE 754) | flags 1 (1: up, 2: draining) |
 //	          since n
 //	pool      id 2 | k 1 | m 1 | unit 4 | cell 4 | name s | slots n | slot x slots
-//	slot      epoch n | lost n | position x (k+m) | spans n | span x spans
+//	slot      epoch n | lost | position x (k+m) | spans n | span x spans
+//	lost      end of the epochs whose writes may be lost n | the first of them n, unless the end is 0
 //	position  member's number among the targets, from 0, << 2 | flags (1: syncing, 2: moves), n | if it moves: number
 //	          of the next member n
 //	times     number of times n, each followed by number of the target or node n | ns since 1970 8; those that are
@@ -28,7 +29,7 @@
 //	targets     number n, each: step n | target | down since n
 //	spaces      number n, each: step n | capacity n | used n; of targets that are as before but for these
 //	pool        0 and a pool that is new, or 1 | number n, each: step n | 0 | slot; or, if it has the same members:
-//	            step n | 1 | epoch n | lost n | syncing | spans n | span x spans
+//	            step n | 1 | epoch n | lost | syncing | spans n | span x spans
 //	sum         CRC32C of all nodes (each with its time 8), all targets (the same) and the epochs of all slots (4
 //	            each), as the new map has them
 //

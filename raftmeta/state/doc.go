@@ -133,7 +133,7 @@
 //	          size 8 | atime 8 | mtime 8 | ctime 8 | btime 8 | parent 8 | change 8 |
 //	          pool 2 | trims 2 | start 4 | unit 4 | cell 4 | 96 trims |
 //	          holes 8, with flag 16 | account 8, with flag 32 |
-//	          1 + stripes of which targets may have had bytes 1, with flag 64 |
+//	          1 + stripes of which targets may have had bytes 1 (128: a rename has replaced the file), with flag 64 |
 //	          place: pack 8, start 4, offset 8, with flag 128 |
 //	          target of a symbolic link, or filled of a regular file unless all of that is 0
 //	filled    end of the file's beginning without holes 8 | end of a byte there that is not zero 8 |
@@ -159,8 +159,8 @@
 //	change    version 1 | kind 4 | time 8 | inode 8 | owner of its directory 4 | depth 4 | depth x directory 8, below
 //	          the account's | path
 //	extent    version 1 | length 8 | object 8 | start 4 | offset in the object 8 | flags 1 (1: it has no holes)
-//	object    version 1 | references 4 | bytes 8 | bytes that files refer to 8 | layout 16 | stripes that may have
-//	          shards 1 | n x (account 8 | references of its versions 4 |
+//	object    version 1 | references 4 | bytes 8 | bytes without holes, at most 8 | bytes that files refer to 8 |
+//	          layout 16 | stripes that may have shards 1 | n x (account 8 | references of its versions 4 |
 //	          with bit 31 of these, since cluster version 7: bytes that they refer to 8)
 //	policy    version 1 | metapb.Policy
 //	snapshots version 1 | metapb.SnapshotSet
