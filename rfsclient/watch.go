@@ -63,7 +63,7 @@ type Watcher struct {
 func (c *Client) Watch(name string, o WatchOptions) (*Watcher, error) {
 	w := &Watcher{c: c}
 	err := c.await(c.ctx, func(ctx context.Context) (err error) {
-		if w.place, err = c.places()(ctx, name, true); err == nil {
+		if w.place, err = c.scopes()(ctx, name, true); err == nil {
 			w.from, err = w.place.Watch(ctx, o.Recursive, o.Since)
 		}
 		return err
@@ -94,7 +94,7 @@ func (w *Watcher) Cursor() string { return w.from.Cursor() }
 // directories need not exist yet. It follows symbolic links, and notices within about a second that a link or a
 // directory on the way was replaced.
 func (c *Client) Wait(ctx context.Context, name string) error {
-	return pathError("wait", name, c.await(ctx, func(ctx context.Context) error { return c.places().Wait(ctx, name, c.linkTarget) }))
+	return pathError("wait", name, c.await(ctx, func(ctx context.Context) error { return c.scopes().Wait(ctx, name, c.linkTarget) }))
 }
 
 // linkTarget is a subtree.Readlink.
@@ -106,7 +106,7 @@ func (c *Client) linkTarget(ctx context.Context, path string) (string, error) {
 	return c.files.Readlink(ctx, e.attr.Inode)
 }
 
-func (c *Client) places() subtree.Opener {
+func (c *Client) scopes() subtree.Opener {
 	return subtree.ByNames(c.cluster.Meta, func(_ context.Context, path string, follow bool) (attr.Attr, error) {
 		e, err := c.walk(path, follow)
 		if err == nil && !e.exists() {

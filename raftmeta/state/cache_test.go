@@ -33,8 +33,8 @@ func TestCacheKnowsFreePlaces(t *testing.T) {
 		h.noteMaking(dir(2+ino, 0))
 		h.put(entry(2+ino, 1), []byte("x"))
 	}
-	if n := len(h.free.dirs); n > maxDirs || h.free.taken.Room() > maxCookies {
-		t.Errorf("%d directories, and room for %d places", n, h.free.taken.Room())
+	if n := len(h.free.dirs); n > maxDirs || h.free.taken.Capacity() > maxCookies {
+		t.Errorf("%d directories, and room for %d places", n, h.free.taken.Capacity())
 	}
 }
 

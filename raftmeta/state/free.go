@@ -44,7 +44,7 @@ func (f *freeCookies) markTaken(dir rfs.InodeID, cookie uint64) {
 	if _, known := f.dirs[dir]; !known && f.coming != dir {
 		return
 	}
-	if f.taken.Add(cookieHash(dir, cookie)); f.taken.Room() > maxCookies {
+	if f.taken.Add(cookieHash(dir, cookie)); f.taken.Capacity() > maxCookies {
 		f.begin()
 	}
 }

@@ -9,7 +9,7 @@ package bloom
 type Set struct {
 	first int // capacity of the first part, in members
 	parts [][]uint64
-	room  int // unused capacity of the last part, in members
+	free  int // unused capacity of the last part, in members
 }
 
 const (
@@ -20,8 +20,8 @@ const (
 // New returns an empty set, sized for the expected number of members.
 func New(members int) *Set { return &Set{first: members} }
 
-// Room returns the set's allocated capacity in members, at 1.25 bytes each.
-func (s *Set) Room() (n int) {
+// Capacity returns the set's allocated capacity in members, at 1.25 bytes each.
+func (s *Set) Capacity() (n int) {
 	if s == nil {
 		return 0
 	}
@@ -36,11 +36,11 @@ func (s *Set) Add(h uint64) {
 	if !s.Lacks(h) {
 		return
 	}
-	if s.room == 0 {
-		s.room = max(s.first, 3*s.Room(), 64)
-		s.parts = append(s.parts, make([]uint64, (s.room*bits+63)/64))
+	if s.free == 0 {
+		s.free = max(s.first, 3*s.Capacity(), 64)
+		s.parts = append(s.parts, make([]uint64, (s.free*bits+63)/64))
 	}
-	s.room--
+	s.free--
 	p := s.parts[len(s.parts)-1]
 	probe(h, func(at uint64) bool {
 		p[at/64%uint64(len(p))] |= 1 << (at % 64)

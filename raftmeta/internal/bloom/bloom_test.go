@@ -27,8 +27,8 @@ func TestSet(t *testing.T) {
 		if wrong > n/20 {
 			t.Errorf("%s: %d of %d others pass for members", what, wrong, n)
 		}
-		if len(s.parts) != 2 || s.Room() < n || s.Room() > 2*n {
-			t.Errorf("%s: %d parts have room for %d", what, len(s.parts), s.Room())
+		if len(s.parts) != 2 || s.Capacity() < n || s.Capacity() > 2*n {
+			t.Errorf("%s: %d parts have room for %d", what, len(s.parts), s.Capacity())
 		}
 	}
 	if (*Set)(nil).Lacks(1) {

@@ -35,5 +35,5 @@ func (f *nameFilter) capacity() int {
 	if f == nil {
 		return 0
 	}
-	return f.names.Room()
+	return f.names.Capacity()
 }
