@@ -93,7 +93,8 @@ func (o RingOptions) run(ctx context.Context, s harness.System, dir string, j ri
 	if j.ops > 0 {
 		n = workers{limit: o.Limit, made: []int{1 << 30}}
 	}
-	if _, lone := s.(*null); lone { // a request that wakes another processor costs three times as much
+	// The baseline runs on one processor, because waking another triples a request's cost.
+	if _, lone := s.(*null); lone {
 		undo, err := oneProcessor()
 		if err != nil {
 			return m, err

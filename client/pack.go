@@ -23,7 +23,7 @@ type heldFile File
 
 // closeBehind lets close(2) of a new file return before the targets have its bytes. The bytes of a small file stay in
 // their buffer until the next report of names. closeBehind returns false if the caller has to wait for the targets.
-// closed says that the program closes the handle, and does not only flush it.
+// The argument closed is true for a close, and false for a flush.
 func (f *File) closeBehind(closed bool) bool {
 	ino := f.ino
 	if !f.IsWriter() || f.flags&OpenSync != 0 {

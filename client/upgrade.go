@@ -29,7 +29,7 @@ const OpenReadFirst OpenFlags = 1 << 19
 
 // The stages of a handle.
 const (
-	asOpened  int32 = iota // open at the service in the mode that its flags ask for
+	asOpened  int32 = iota // the metadata service has the handle open in the requested mode
 	asReader               // open at the service for reading only; listed in inode.upgradable
 	predicted              // opened for writing because of a streak, but has changed nothing yet
 )

@@ -52,7 +52,8 @@ type callers struct {
 	abandoned sync.Map // lock owner numbers of the processes that had a request cancelled
 }
 
-// callerTime is how long callers remembers a process, since the kernel reuses thread ids and lock owner numbers.
+// callerTime is the lifetime of an entry in callers. Entries must expire because the kernel reuses thread ids and lock
+// owner numbers.
 const callerTime = 10 * time.Minute
 
 func (cs *callers) closingSince(tid uint32) time.Time {

@@ -69,7 +69,7 @@ func (f *File) Close(ctx context.Context) error {
 		flushed = f.Flush(ctx) // unlike the close, this can be repeated
 	}
 	closed, err := f.close(ctx)
-	if err != nil { // the caller gave up, but the next session may already have reopened the file
+	if err != nil { // no session was available. The next one may reopen the file, so it is closed in the background
 		go f.closeLate()
 	}
 	return errors.Join(flushed, closed, err)

@@ -118,7 +118,8 @@ func (l *lead) checkClientVersion(m *metapb.EventsRequest) *metapb.Response {
 // has changed since.
 func (l *lead) census() (attr.Versions, *metapb.RaiseVersion) {
 	r, s := l.r, l.r.st.Summary()
-	sessions := l.r.st.SessionNames() // a session that begins after the summary changes its counters
+	// These are read after the summary, so a session that is missing here makes raise.NextSession stale.
+	sessions := l.r.st.SessionNames()
 	v := attr.Versions{Cluster: attr.VersionFrom(uint32(s.Map.Version)), Possible: r.opts.newest}
 	raise := &metapb.RaiseVersion{
 		Version: uint32(r.opts.newest), MapEpoch: uint32(s.Map.Epoch), NextSession: s.Counters.NextSession, NextMember: s.Counters.NextMember,

@@ -73,7 +73,8 @@ func (s *Machine) listHashes(v visitor, at *Inode, q *metapb.SubtreeQuery, budge
 	return &metapb.Response{Subtree: page}, nil
 }
 
-// walk resolves a path of names, starting from at. It returns either the inode, or a refusal, or a disk error.
+// walk resolves a path of names, starting from at. It returns the inode or a refusal. After a disk error, the refusal
+// means nothing.
 func (v visitor) walk(at *Inode, names [][]byte) (*Inode, *metapb.Response, error) {
 	for _, name := range names {
 		if !at.IsDir() {

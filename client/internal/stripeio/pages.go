@@ -23,8 +23,8 @@ import (
 //	writer   outdate         the answer to a PREPARE numbers the newest page that it made stale
 //	         AwaitPages      AWAIT, before write(2) returns
 //
-// The writer holds no lock while it waits, and a store through a mapping does not wait at all. Either could deadlock:
-// a kernel may have to write a page back before it can drop it, while others wait for the drop.
+// The writer holds no lock while it waits, and a store through a mapping does not wait at all. Without these rules it
+// could deadlock: a kernel may have to write a page back before it can drop it, while others wait for the drop.
 
 // Pages tracks the records that targets keep of one read into a kernel's page cache.
 type Pages struct {

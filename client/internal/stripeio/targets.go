@@ -230,7 +230,7 @@ func (ts *Targets) report(id rfs.TargetID, err error) {
 	ts.work.Go(func() {
 		ctx, cancel := context.WithTimeout(ts.work.Ctx, ts.cfg.CallTimeout)
 		defer cancel()
-		if ts.cfg.Maps.ReportTarget(ctx, id, err.Error()) == nil { // the report may lead to a newer map
+		if ts.cfg.Maps.ReportTarget(ctx, id, err.Error()) == nil { // only a hint, which may lead to a newer map
 			_ = ts.refresh(ctx)
 		}
 	})
