@@ -43,6 +43,9 @@ func newCrashRun(t *testing.T, seed uint64) *crashRun {
 		disk: d, o: crashOptions(d), keys: storetest.Keys()[:5], model: storetest.NewModel(),
 		rng: rand.New(rand.NewPCG(seed, 99)),
 	}
+	if seed%5 == 0 {
+		r.o = r.o.WithSegmentFiles(1)
+	}
 	r.store = storetest.Open(t, r.o)
 	return r
 }

@@ -11,3 +11,9 @@ func (s *Store) CompactIndex() error {
 	_, err := s.db.AsyncFlush()
 	return err
 }
+
+// WithSegmentFiles returns options for a store that keeps only n descriptors for its segments.
+func (o Options) WithSegmentFiles(n int) Options {
+	o.segmentFiles = n
+	return o
+}

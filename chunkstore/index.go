@@ -196,7 +196,6 @@ func openIndex(fs vfs.FS, dir string, cache *pebble.Cache, logger pebble.Logger,
 		Comparer:                   comparer,
 		FormatMajorVersion:         pebble.FormatColumnarBlocks,
 		MemTableSize:               8 << 20,
-		MaxOpenFiles:               128,
 		L0CompactionThreshold:      4,
 		L0StopWritesThreshold:      24,
 		LBaseMaxBytes:              32 << 20,
@@ -205,6 +204,7 @@ func openIndex(fs vfs.FS, dir string, cache *pebble.Cache, logger pebble.Logger,
 		Logger:                     logger,
 		EventListener:              &pebble.EventListener{BackgroundError: func(err error) { logger.Fatalf("background: %v", err) }},
 	}
+	o.MaxOpenFiles, o.Experimental.FileCacheShards = indexFiles()
 	for i := range o.Levels {
 		o.Levels[i].FilterPolicy = bloom.FilterPolicy(10)
 	}

@@ -163,7 +163,7 @@ func (s *Store) addSegment() (err error) {
 		}
 	}
 	if !s.o.NoDirect {
-		if g.direct, err = s.o.FS.Open(s.path(dataName(g.id)), vfs.Direct); err != nil {
+		if g.direct, err = s.files.Open(s.path(dataName(g.id)), vfs.Direct); err != nil {
 			g.direct = nil // a file system without O_DIRECT
 		}
 	}
@@ -203,5 +203,5 @@ func (s *Store) openSized(name string, size int64, sparse bool) (f vfs.File, mad
 		}
 		return nil, false, false, err
 	}
-	return f, made, cut, nil
+	return s.files.Adopt(f, s.path(name), vfs.ReadWrite), made, cut, nil
 }

@@ -69,9 +69,12 @@ type Options struct {
 	// enough for 4096 shards.
 	RecordCache int64
 	Log         *slog.Logger // nil: slog.Default()
+
+	segmentFiles int // descriptors for segments; only tests set it
 }
 
 func (o Options) withDefaults() Options {
+	o.segmentFiles = cmp.Or(o.segmentFiles, segmentFiles())
 	o.FS = cmp.Or(o.FS, vfs.OS)
 	o.FlushInterval = cmp.Or(o.FlushInterval, 5*time.Second)
 	o.Log = cmp.Or(o.Log, slog.Default())
@@ -142,11 +145,12 @@ func format(o Options, id Identity) error {
 // The lock order is: keys[...], barrier, then any one of allocMu, dropMu, floorMu, zeroMu, or a lock of the record
 // cache.
 type Store struct {
-	o    Options
-	id   Identity
-	log  *slog.Logger
-	lock io.Closer
-	db   *pebble.DB
+	o     Options
+	id    Identity
+	log   *slog.Logger
+	lock  io.Closer
+	db    *pebble.DB
+	files *vfs.FileCache // holds the descriptors of the segments
 
 	recovery Recovery
 	closedAt uint64 // the synced seq of the last clean close; 0: unknown
@@ -268,7 +272,7 @@ func newStore(o Options) *Store {
 	s := &Store{
 		o: o, log: o.Log.With("target", o.Dir), records: newRecordCache(o.RecordCache), bases: new(baseHints),
 		condemned: map[[versionKeyLen]byte]struct{}{}, held: map[[versionKeyLen]byte]heldVersion{}, crowded: make(chan struct{}, 1), floors: map[rfs.InodeID][]floor{},
-		flushSoon: make(chan struct{}, 1), stop: make(chan struct{}),
+		flushSoon: make(chan struct{}, 1), stop: make(chan struct{}), files: vfs.NewFileCache(o.FS, o.segmentFiles),
 	}
 	s.segs.Store(new([]*segment))
 	return s

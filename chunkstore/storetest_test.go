@@ -23,3 +23,9 @@ func TestStoreBuffered(t *testing.T) {
 func TestStoreDisk(t *testing.T) {
 	storetest.Run(t, func(*testing.T) chunkstore.Options { return storetest.Options(vfs.NewDisk(0), "/target") })
 }
+
+func TestStoreWithOneDescriptor(t *testing.T) {
+	storetest.Run(t, func(*testing.T) chunkstore.Options {
+		return storetest.Options(vfs.NewDisk(0), "/target").WithSegmentFiles(1)
+	})
+}

@@ -40,7 +40,7 @@ func (v *diskVerifier) read(e extent, p []byte) error {
 		if err := syncFiles([]vfs.File{g.data, g.head}); err != nil { // lost versions will fail their checksums
 			v.s.log.Error("disk has lost writes from before the crash", "segment", e.seg, "err", err)
 		}
-		f, _ = v.s.o.FS.Open(v.s.path(dataName(e.seg)), vfs.Direct)
+		f, _ = v.s.files.Open(v.s.path(dataName(e.seg)), vfs.Direct)
 		v.direct[e.seg] = f
 	}
 	if f != nil {
