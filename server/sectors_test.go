@@ -1,6 +1,7 @@
 package server
 
 import (
+	"errors"
 	"math/rand/v2"
 	"slices"
 	"syscall"
@@ -66,6 +67,32 @@ func TestFoldsRepairBadSectors(t *testing.T) {
 			spoil(t, c.member(pos), [][]byte{w.shards[pos], over}[i%2])
 			c.until("the stripe is folded", func() bool { return c.member(c.leader()).s.Stats().Folds > 0 })
 			c.check(one, model)
+		})
+	}
+}
+
+// A repair that reaches too few members leaves the shard bad. It must not take their silence, or one empty data shard,
+// for a stripe of zeros.
+func TestRepairWithoutSources(t *testing.T) {
+	for _, x := range []struct {
+		bad    int
+		silent []int
+	}{{0, []int{1, 2, 3}}, {0, []int{2, 3}}, {3, []int{0, 1, 2}}, {3, []int{0, 2}}} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newClusterOn(t, func() *vfs.Disk { return vfs.NewDisk(0) }, "ec:2+2", 4)
+			model, d := c.model(), c.member(x.bad)
+			w := c.full(one, [][]byte{random(rand.New(rand.NewPCG(1, 2)), unit), {}}).send().commit()
+			w.apply(model)
+			spoil(t, d, w.shards[x.bad])
+			for _, pos := range x.silent {
+				c.stop(c.member(pos))
+			}
+			at, own := c.common(one, x.bad), d.s.targets[d.id]
+			c.readRanges([]wire.Read{{Common: at, Off: unit / 2, N: rfs.BlockSize}})
+			time.Sleep(5 * time.Minute) // the repair that the READ has started ends
+			if err := own.store.Verify(at.Key, w.tag, chunkstore.Full); !errors.Is(err, rfs.ErrCorrupt) {
+				t.Errorf("%+v: the shard's check returns %v", x, err)
+			}
 		})
 	}
 }

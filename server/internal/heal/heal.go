@@ -97,8 +97,7 @@ func (h *Healer) RepairSoon(t *chore.Target, c wire.Common, err error) {
 	})
 }
 
-// RepairCorrupt rebuilds a version on t whose bytes are wrong or cannot be read. c names the shard, and the epoch of
-// its slot.
+// RepairCorrupt rebuilds a version on t whose bytes are wrong or cannot be read. c names the shard and its slot.
 func (h *Healer) RepairCorrupt(t *chore.Target, c wire.Common, id stripe.ID) {
 	if h.host.Ctx.Err() != nil {
 		return
@@ -110,12 +109,18 @@ func (h *Healer) RepairCorrupt(t *chore.Target, c wire.Common, id stripe.ID) {
 		return
 	}
 	defer unlock()
-	sl, ok := peer.Find(h.host.Map(), c.Pool, c.Slot)
-	if !ok || sl.Epoch != c.Epoch || sl.Position(t.ID) < 0 || !sl.Map.IsUp(t.ID) {
-		return
+	for range 3 { // the peers may have a newer map
+		sl, ok := peer.Find(h.host.Map(), c.Pool, c.Slot)
+		if !ok || sl.Position(t.ID) != int(c.Key.Shard) || !sl.Map.IsUp(t.ID) {
+			return
+		}
+		j := h.Job(sl, peer.StripeOf(c.Key))
+		if err = j.repairStored(ctx, slices.Index(j.Targets, t.ID), id, rfs.ShardSet{}); !errors.Is(err, rfs.ErrStaleEpoch) {
+			break
+		}
+		h.host.RefreshIfStale(err, sl.Map)
 	}
-	j := h.Job(sl, peer.StripeOf(c.Key))
-	if err := j.repairStored(ctx, slices.Index(j.Targets, t.ID), id, rfs.ShardSet{}); err != nil {
+	if err != nil {
 		h.host.Log.Warn("corrupt shard not repaired", "target", t.Name, "key", c.Key, "version", id.Tag, "err", err)
 		return
 	}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -49,9 +50,14 @@ func (j *Job) Repair(ctx context.Context, a stripe.Action, stored [][]stripe.Ver
 func (j *Job) repairStored(ctx context.Context, member int, id stripe.ID, except rfs.ShardSet) error {
 	a := stripe.Action{Do: stripe.Repair, Member: member, ID: id}
 	stored := make([][]stripe.Version, len(j.Targets))
+	var unanswered error
 	for i := range j.Targets {
 		var err error
 		if _, stored[i], err = j.Query(ctx, i, rfs.Tag{}); err != nil {
+			if i == member {
+				return err
+			}
+			unanswered = errors.Join(unanswered, err)
 			continue // the other members may be enough
 		}
 		for _, v := range stored[i] {
@@ -69,7 +75,10 @@ func (j *Job) repairStored(ctx context.Context, member int, id stripe.ID, except
 		return nil // superseded meanwhile
 	}
 	a.Version.State = wire.Complete
-	return j.Repair(ctx, a, stored)
+	if err := j.Repair(ctx, a, stored); err != nil {
+		return errors.Join(err, unanswered)
+	}
+	return nil
 }
 
 // sendRepair calls SendVersion, and counts the result in the repair statistics.
@@ -155,6 +164,9 @@ func (j *Job) rebuild(ctx context.Context, a stripe.Action, stored [][]stripe.Ve
 	pos := j.View.Members[a.Member].Pos
 	src, size := j.sources(a, stored)
 	if size == 0 {
+		if !j.provesEmpty(a.Version.W, src) {
+			return fmt.Errorf("rebuild position %d of %v/%d: too few parts of version %v: %w", pos, j.Inode, j.Stripe.Stripe, a.ID.Tag, rfs.ErrUnavailable)
+		}
 		return j.sendRepair(ctx, a, 0, nil, nil, nil)
 	}
 	out, err := j.host.Memory.Get(ctx, int(size))
@@ -183,6 +195,23 @@ func (j *Job) sources(a stripe.Action, stored [][]stripe.Version) (src map[uint8
 		size = max(size, lengthOn(stored[h], a.ID))
 	}
 	return src, size
+}
+
+// provesEmpty reports whether a version is all zeros, given that its parts at the positions in src are empty. One
+// parity part proves that, because it is as long as the longest data part. Otherwise it takes all data parts of the
+// write set w.
+func (j *Job) provesEmpty(w rfs.ShardSet, src map[uint8]int) bool {
+	allData := true
+	for i := range j.View.K + j.View.M {
+		switch _, empty := src[uint8(i)]; {
+		case !w.Has(uint8(i)):
+		case i < j.View.K:
+			allData = allData && empty
+		case empty:
+			return true
+		}
+	}
+	return allData
 }
 
 // Reconstruct computes the shard at position pos of the Full version with the given tag, into dst. src maps each

@@ -221,12 +221,8 @@ func (s *Scrubber) retryRepairs(now time.Time) {
 // repairFound rebuilds a version that the scrub found bad, and verifies it. It reports whether the version is now
 // intact or no longer stored.
 func (s *Scrubber) repairFound(bad *chunkstore.BadVersion) bool {
-	sl, ok := peer.Find(s.host.Map(), bad.Pool, bad.Slot)
 	s.tried = time.Now()
-	if !ok {
-		return false
-	}
-	c := wire.Common{Key: bad.Key, Pool: bad.Pool, Slot: bad.Slot, Epoch: sl.Epoch}
+	c := wire.Common{Key: bad.Key, Pool: bad.Pool, Slot: bad.Slot}
 	s.opts.Healer.RepairCorrupt(s.t, c, stripe.ID{Tag: bad.Tag, Kind: peer.WireKind(bad.Kind)})
 	if err := s.t.Store.Verify(bad.Key, bad.Tag, bad.Kind); err != nil && !errors.Is(err, chunkstore.ErrGone) {
 		return false
