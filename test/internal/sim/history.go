@@ -84,6 +84,8 @@ type history struct {
 	sizes        sync.Map             // by inode, the bytes that a file was last filled with
 
 	deaths map[string]int64 // when each client was killed last
+
+	dropped []*op // see markDropped
 }
 
 // tick returns the next number of the history, and its time. h.mu is held.

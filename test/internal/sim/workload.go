@@ -101,7 +101,7 @@ func (w *worker) noteLostWrites() {
 		return
 	}
 	if n := w.m.Stats().LostWrites; n > w.lost {
-		w.h.markUnsure(w.dirty)
+		w.h.markDropped(w.dirty)
 		w.dirty, w.lost = nil, n
 	}
 }
@@ -395,6 +395,10 @@ func (w *worker) read(ctx context.Context, i int, f file, off, n int) error {
 		m, err = w.readInBatch(ctx, f, p, int64(off)*grain, blocks)
 	} else {
 		m, err = readWithoutCopy(ctx, f, p, int64(off)*grain)
+	}
+	if errors.Is(err, rfs.ErrCorrupt) && w.h.meetsDropped(o) {
+		m, err = 0, nil
+		clear(p)
 	}
 	if err != nil && !errors.Is(err, io.EOF) {
 		return err
