@@ -28,7 +28,8 @@ user() { as /mnt/rfs "$@"; }
 says() {
 	local code=0 out
 	out=$("${@:3}" 2>&1) || code=$?
-	out=$(tr -s ' \n' ' ' <<< "$out")
+	# On a slow machine any command may say that it is waiting.
+	out=$(sed '/^rfs: the metadata service does not answer; rfs keeps trying:$/,+1d' <<< "$out" | tr -s ' \n' ' ')
 	[[ $code == "$1" && ${out% } == $2 ]] || { echo "${*:3}: exit $code: $out; want $1: $2"; exit 1; }
 }
 `
