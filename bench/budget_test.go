@@ -90,8 +90,8 @@ func TestBudget(t *testing.T) {
 			t.Errorf("a %s costs %+v, and its budget is %+v", o.what, o.cost, budgets[o.what])
 		}
 	}
-	if busy {
-		t.Log("the machine was busy, so the wider budgets applied")
+	if !t.Failed() && slices.ContainsFunc(lowest, func(o operation) bool { return !o.cost.within(budgets[o.what].idle) }) {
+		t.Skip("the machine was busy, so only the wider budgets could be checked")
 	}
 }
 

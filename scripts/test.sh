@@ -50,7 +50,8 @@ plain() {
 
 race() {
 	unset CGO_ENABLED # the detector needs cgo, and the programs that tests build stay static
-	export GORACE=atexit_sleep_ms=0
+	# By default the detector maps new shadow memory for each large allocation, which costs more than clearing it.
+	export GORACE="atexit_sleep_ms=0 clear_shadow_mmap_threshold=$((32 << 20))"
 	flags=(-race)
 	[ $# = 0 ] || { gotest . "$@"; return; }
 	test_all_but "${slow[@]}" "${serial[@]}"
@@ -58,7 +59,7 @@ race() {
 	gotest s3 ./...
 	flags=()
 	CGO_ENABLED=0 gotest . -tags invariants "${serial[@]}"
-	CGO_ENABLED=0 gotest . -run "$counting" ./bench ./erasure ./transport/internal/link
+	CGO_ENABLED=0 gotest . -run "$counting" ./erasure ./transport/internal/link # .ci/checks runs TestBudget last
 }
 
 # cover has the tests, and the daemons, mounts and commands that they start, write their counters into one directory.
