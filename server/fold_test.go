@@ -1,6 +1,7 @@
 package server
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"math/rand/v2"
@@ -178,6 +179,29 @@ func testAFoldEndsWhereTheFileWasTruncated(t *testing.T) {
 			t.Errorf("the targets have bytes up to %d, want %d", end, want)
 		}
 	}
+}
+
+// With one parity shard, writes go on while its target is down. A data target then leads, which stores only the
+// overlays of its own shard. The fold must keep the bytes that others have added to theirs.
+func TestFoldWithoutParity(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newTestCluster(t, "ec:2+1", 3, func(o *Options) { o.Fold = stripe.FoldPolicy{Overlays: 100, Idle: time.Hour} })
+		rng, model, parity := rand.New(rand.NewPCG(1, 2)), c.model(), c.member(2)
+		c.full(one, [][]byte{random(rng, 100), random(rng, 100)}).send().commit().apply(model)
+		c.stop(parity)
+		c.down(parity)
+		for _, shard := range []uint8{1, 0, 1} { // the fold includes the first two
+			off := uint32(len(bytes.TrimRight(model[shard], "\x00")))
+			c.partial(one, seg(shard, off, 5000), random(rng, 5000)).send().commit().apply(model)
+		}
+		if err := c.foldOn(c.member(0), one); err != nil {
+			t.Fatal(err)
+		}
+		c.check(one, model)
+		c.start(parity)
+		c.synced()
+		c.check(one, model)
+	})
 }
 
 // job returns a Job of d for a stripe of the cluster's slot, under d's map.

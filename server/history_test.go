@@ -4,11 +4,11 @@ import (
 	"bytes"
 	"math/rand/v2"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"rfs"
 	"rfs/internal/base/testseed"
+	"rfs/internal/simnet"
 	"rfs/placement"
 	"rfs/server/stripe"
 	"rfs/transport/wire"
@@ -17,16 +17,20 @@ import (
 // In a random history writers finish or die, and targets stop, crash and come back, while the janitor
 // and folds run in the background. After each step every stripe equals its model, from whatever
 // members it is read.
-func TestRandomHistory(t *testing.T) { synctest.Test(t, testRandomHistory) }
+func TestRandomHistory(t *testing.T) {
+	for _, scheme := range []string{"ec:2+2", "ec:2+1"} {
+		simnet.Run(t, scheme, func(t *testing.T) { testRandomHistory(t, scheme) })
+	}
+}
 
-func testRandomHistory(t *testing.T) {
+func testRandomHistory(t *testing.T, scheme string) {
 	steps := 60
 	if testing.Short() {
 		steps = 20
 	}
 	s := testseed.Of(t)
 	rng := rand.New(rand.NewPCG(s, 1))
-	c := newTestCluster(t, "ec:2+2", 5, func(o *Options) {
+	c := newTestCluster(t, scheme, 5, func(o *Options) {
 		o.Fold = stripe.FoldPolicy{Overlays: 3, Idle: 30 * time.Millisecond}
 		o.ResolveAfter = 50 * time.Millisecond
 	})
@@ -79,7 +83,7 @@ func testRandomHistory(t *testing.T) {
 			if c.looksLike(x, after) {
 				models[x] = after
 			}
-		case op < 9 && len(away) < 2:
+		case op < 9 && len(away) < int(c.scheme.M):
 			what = "a target goes"
 			d := c.daemons[rng.IntN(len(c.daemons))]
 			if d.s == nil || !c.meta.get().IsUp(d.id) {
@@ -92,7 +96,7 @@ func testRandomHistory(t *testing.T) {
 			}
 			c.down(d)
 			away = append(away, d)
-		case op == 10 && len(away) < 2:
+		case op == 10 && len(away) < int(c.scheme.M):
 			what = "all crash at once, and come back"
 			for _, d := range c.daemons {
 				if d.s != nil {
@@ -106,7 +110,7 @@ func testRandomHistory(t *testing.T) {
 			away = nil
 		case op == 11 && len(away) == 0:
 			what = "a target is drained"
-			d := c.member(rng.IntN(4))
+			d := c.member(rng.IntN(c.n()))
 			c.meta.change(t, func(m *placement.Map) (*placement.Map, error) { return placement.StartDrain(m, d.id) })
 			w.sendEventually().apply(models[x])
 			c.synced()

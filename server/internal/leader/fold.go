@@ -34,6 +34,9 @@ var ErrCannotFold = errors.New("stripe cannot be folded now")
 //
 // The fold gets the tag of the last overlay that it includes. It has no new content, so it does not matter whether
 // readers see the fold or the overlays. If a step before the COMMIT fails, the fold is aborted.
+//
+// A scheme with one parity shard also folds while that shard's target is down. The data targets then only merge their
+// own versions.
 func (ld *Leader) Fold(ctx context.Context, t *chore.Target, j heal.Job) error {
 	f := ld.newFolding(t, j)
 	unlock, err := f.locks.Lock(ctx, f.Stripe)
@@ -154,14 +157,36 @@ func (f *folding) setLengths() error {
 		}
 	}
 	data, parity := f.length[:f.View.K], f.length[f.View.K:]
-	for _, o := range f.overlays {
+	overlays, err := f.allOverlays()
+	for _, o := range overlays {
 		followSegments(data, o.Segments)
 	}
 	for i := range parity {
 		parity[i] = slices.Max(data)
 	}
-	return nil
+	return err
 }
+
+// allOverlays returns the overlays that the fold includes, for each data shard in the order of their tags. A parity
+// target stores them all. A data target has only those of its own shard, so it takes the members' lists.
+func (f *folding) allOverlays() (all []stripe.Version, err error) {
+	if f.hasParity() {
+		return f.overlays, nil
+	}
+	for _, v := range slices.Concat(f.stored...) {
+		switch {
+		case f.id.Tag.Less(v.Tag) || !f.base.ID.Less(v.ID):
+		case v.State == wire.Prepared: // the lists are from before the stripe was settled
+			return nil, fmt.Errorf("%w: version %v was not settled", ErrCannotFold, v.Tag)
+		case v.Kind == wire.Partial:
+			all = append(all, v)
+		}
+	}
+	return all, nil
+}
+
+// hasParity reports whether the leader is a parity target. A data target leads only if no parity target is readable.
+func (f *folding) hasParity() bool { return int(f.key.Shard) >= f.View.K }
 
 // followSegments updates the lengths of the data shards for an overlay with the given segments.
 func followSegments(lengths []uint32, segs []wire.Segment) {
@@ -182,16 +207,10 @@ func (f *folding) free() {
 }
 
 func (f *folding) run(ctx context.Context) error {
-	if err := f.read(ctx); err != nil {
-		return err
-	}
-	for _, o := range f.overlays {
-		if err := f.applyOverlay(ctx, o); err != nil {
+	if f.hasParity() {
+		if err := f.computeParity(ctx); err != nil {
 			return err
 		}
-	}
-	if err := f.encode(); err != nil {
-		return err
 	}
 	err := f.eachMember(func(i int) error { return f.prepare(ctx, i) })
 	if err == nil {
@@ -202,6 +221,19 @@ func (f *folding) run(ctx context.Context) error {
 		return errors.Join(err, f.tellAll(ctx, wire.OpAbort))
 	}
 	return f.tellAll(ctx, wire.OpCommit)
+}
+
+// computeParity fills f.shards with the base, the overlays on top of it, and their parity.
+func (f *folding) computeParity(ctx context.Context) error {
+	if err := f.read(ctx); err != nil {
+		return err
+	}
+	for _, o := range f.overlays {
+		if err := f.applyOverlay(ctx, o); err != nil {
+			return err
+		}
+	}
+	return f.encode()
 }
 
 // tellAll sends a COMMIT or an ABORT of the new version to all members. The caller must not abort once any member may
@@ -327,7 +359,7 @@ func (f *folding) prepare(ctx context.Context, member int) error {
 	c := f.Common(member)
 	pos := c.Key.Shard
 	p := wire.Prepare{Common: c, Tag: f.id.Tag, Length: f.length[pos]}
-	for i := range f.shards {
+	for i := range f.length {
 		p.W.Add(uint8(i))
 	}
 	p.Flags = wire.FlagFold
