@@ -40,7 +40,7 @@ func (c *FileCache) Adopt(open File, name string, m Mode) File {
 }
 
 // admit adds a file that has just got a descriptor, and evicts others while there are too many. The first lap of the
-// clock spares the files that were used lately, and the second only those that are in use.
+// clock spares the files that were used lately or would need a sync, and the second only those that are in use.
 func (c *FileCache) admit(f *cachedFile) {
 	c.mu.Lock()
 	c.clock = append(c.clock, f)
@@ -81,7 +81,7 @@ func (f *cachedFile) evict(spareRecent bool) bool {
 	if f.closed {
 		return true
 	}
-	if f.users > 0 || f.recent && spareRecent {
+	if f.users > 0 || spareRecent && (f.recent || f.dirty) {
 		f.recent = false
 		return false
 	}
