@@ -62,7 +62,7 @@ func (s *Store) supersede(key rfs.ShardKey, recs []record, tag rfs.Tag) {
 			d := drop{ext: r.extent()}
 			appendVersionKey(d.key[:0], key, r.tag(), r.kind())
 			if s.o.Hold {
-				s.holdVersion(d)
+				s.holdVersion(d, r)
 			} else {
 				s.queueDrops(d)
 			}

@@ -17,10 +17,12 @@ import (
 // If the successor is dropped before the Release, because too few targets have it, the held version becomes visible
 // again.
 
-// A heldVersion is the extent of a held version, and a sequence number that Release compares with its mark.
+// A heldVersion is the extent of a held version, its slot, and a number that Release compares with its mark.
 type heldVersion struct {
-	ext extent
-	n   uint64
+	ext  extent
+	pool rfs.PoolID
+	slot rfs.SlotID
+	n    uint64
 }
 
 // Crowded signals when more than maxHeld versions are held, or more than 1/maxHeldPart of the capacity.
@@ -30,11 +32,11 @@ const (
 )
 
 // holdVersion keeps a superseded version. The caller holds the barrier.
-func (s *Store) holdVersion(d drop) {
+func (s *Store) holdVersion(d drop, r record) {
 	s.dropMu.Lock()
 	defer s.dropMu.Unlock()
 	s.holds++
-	s.held[d.key] = heldVersion{d.ext, s.holds}
+	s.held[d.key] = heldVersion{d.ext, r.pool(), r.slot(), s.holds}
 	s.heldBytes += d.ext.size()
 	if len(s.held) > maxHeld || s.heldBytes > s.capacity/maxHeldPart {
 		pause.Signal(s.crowded)
@@ -78,12 +80,18 @@ func (s *Store) Crowded() <-chan struct{} { return s.crowded }
 
 // Release condemns the versions that were held when Held returned the mark. The next Sync frees their space.
 func (s *Store) Release(mark uint64) {
+	s.ReleaseExcept(mark, func(rfs.PoolID, rfs.SlotID) bool { return false })
+}
+
+// ReleaseExcept is Release, but goes on holding the versions of the slots for which keep returns true. The store is
+// locked while keep runs.
+func (s *Store) ReleaseExcept(mark uint64, keep func(rfs.PoolID, rfs.SlotID) bool) {
 	s.barrier.Lock()
 	defer s.barrier.Unlock()
 	var ripe []drop
 	s.dropMu.Lock()
 	for key, h := range s.held {
-		if h.n <= mark {
+		if h.n <= mark && !keep(h.pool, h.slot) {
 			ripe = append(ripe, drop{h.ext, key})
 			delete(s.held, key)
 			s.heldBytes -= h.ext.size()

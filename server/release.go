@@ -18,7 +18,7 @@ const releaseEvery = 5 * time.Second
 
 // releaser frees the target's superseded versions until the server is closed. An old version must stay until its
 // successor can survive a power failure. That is the case once every live member has flushed after the successor
-// became complete. Members that are down are not waited for.
+// became complete. Members that are down are not waited for, as long as k others have the successor.
 func (s *Server) releaser(t *target) {
 	for {
 		flags := uint8(wire.FlagLater)
@@ -30,15 +30,39 @@ func (s *Server) releaser(t *target) {
 			return
 		}
 		mark, some := t.store.Held()
-		if some && t.outOfService(time.Now()) == "" && s.syncPeers(t, flags) {
-			t.store.Release(mark)
+		m := s.cmap.Load()
+		if some && t.outOfService(time.Now()) == "" && s.syncPeers(m, t, flags) {
+			short := shortSlots(t.id, m, s.cmap.Load())
+			t.store.ReleaseExcept(mark, func(pool rfs.PoolID, slot rfs.SlotID) bool { return short[peer.SlotRef{Pool: pool, Slot: slot}] })
 		}
 	}
 }
 
+// shortSlots returns the slots of t in which, by any of the maps, fewer than k members are up and have all writes. The
+// other members may come back from a power failure with only the old versions, which then need t's shards.
+func shortSlots(t rfs.TargetID, all ...*placement.Map) map[peer.SlotRef]bool {
+	short := map[peer.SlotRef]bool{}
+	for _, m := range all {
+		for sl := range peer.All(m) {
+			if !sl.Names(t) {
+				continue
+			}
+			whole := 0
+			for i := range sl.Members {
+				if m.Whole(sl.Slot, i) {
+					whole++
+				}
+			}
+			if whole < int(sl.Pool.Scheme.K) {
+				short[sl.Ref()] = true
+			}
+		}
+	}
+	return short
+}
+
 // syncPeers makes all live targets that share a slot with t flush, and reports whether all of them did.
-func (s *Server) syncPeers(t *target, flags uint8) bool {
-	m := s.cmap.Load()
+func (s *Server) syncPeers(m *placement.Map, t *target, flags uint8) bool {
 	peers := slices.Collect(maps.Keys(peersOf(m, t.id)))
 	return parallel.For(len(peers), len(peers), func(i int) error {
 		hdr := wire.AppendCommon(nil, &wire.Common{Target: peers[i], Flags: flags})

@@ -13,6 +13,7 @@ import (
 
 	"rfs"
 	"rfs/internal/base/pause"
+	"rfs/internal/simnet"
 	"rfs/internal/vfs"
 	"rfs/placement"
 	"rfs/server/internal/heal"
@@ -404,10 +405,14 @@ func testNewSlotsDoNotWait(t *testing.T) {
 }
 
 // The power fails everywhere after half of the targets have flushed an overwrite that nobody synced. Too
-// few targets have it. All of them then have the version that was synced before.
-func TestPowerLoss(t *testing.T) { synctest.Test(t, testPowerLoss) }
+// few targets have it. All of them then have the version that was synced before. That also holds if the half that has
+// flushed keeps running, and waits long for the others.
+func TestPowerLoss(t *testing.T) {
+	simnet.Run(t, "everywhere", func(t *testing.T) { testPowerLoss(t, 0, 1, 2, 3, 4, 5) })
+	simnet.Run(t, "in one rack", func(t *testing.T) { testPowerLoss(t, 1, 3, 5) })
+}
 
-func testPowerLoss(t *testing.T) {
+func testPowerLoss(t *testing.T, dark ...int) {
 	c := newClusterOn(t, func() *vfs.Disk { return vfs.NewDisk(0) }, "ec:4+2", 6)
 	rng := rand.New(rand.NewPCG(37, 38))
 	write := func() *write {
@@ -434,11 +439,26 @@ func testPowerLoss(t *testing.T) {
 	for _, d := range c.daemons {
 		after[d] = d.disk.CrashClone(vfs.Crash{}, nil)
 	}
-	for _, d := range c.daemons {
+	for _, pos := range dark {
+		d := c.member(pos)
 		c.stop(d)
-		d.disk = after[d]
+		if d.disk = after[d]; len(dark) < c.n() {
+			c.down(d)
+		}
 	}
-	c.startAll()
+	for range 5 { // the others look for old versions to release
+		time.Sleep(releaseEvery)
+		for pos := range c.n() {
+			if c.member(pos).s != nil {
+				flush(pos)
+			}
+		}
+	}
+	for _, pos := range dark {
+		c.start(c.member(pos))
+		c.spread()
+	}
+	c.synced()
 	c.check(one, model)
 	if lost := c.slot().Lost; !lost.Meet(placement.Epochs{First: wrote, End: wrote + 1}) {
 		t.Errorf("a write of epoch %d is gone, and the map says that only those of epochs %v may be", wrote, lost)
