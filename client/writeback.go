@@ -53,7 +53,8 @@ func (wb *writeBack) plan(b *cache.Buffer) plan {
 		p.Plan = stripeio.Plan{Kind: wire.Full, All: true}
 		wb.syncs.SendWhole(start + wb.layout.StripeSize())
 	case wb.grants.Alone() && start >= wb.blank.ZerosFrom() && stripeio.CheaperFull(&b.Buffer):
-		p.Plan = stripeio.Plan{Kind: wire.Full, All: start < wb.blank.EmptyFrom()}
+		// While a sole parity target is down, each data target has to order later writes after this one by itself.
+		p.Plan = stripeio.Plan{Kind: wire.Full, All: start < wb.blank.EmptyFrom() || wb.layout.M == 1}
 	}
 	// Owed bytes are not visible to others yet, because a closed new file is reported only after they are written.
 	p.changes = wb.size.Reported() > 0 && !wb.stripes().Owed.Load()
