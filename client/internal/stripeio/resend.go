@@ -268,7 +268,9 @@ func (c *Copy) resend(ctx context.Context, with Resender, o *Object, tag rfs.Tag
 	w := o.newVersion(c.stripe, c.kind)
 	defer w.free()
 	w.above = func() error {
-		if w.core.newer.Session != 0 { // the higher tag belongs to a real write, not to a restarted target's clock
+		// Targets also refuse with a restarted target's clock, which has no session, and with this write's own tag
+		// after a resync has rolled it back. Neither is a later write.
+		if newer := w.core.newer; newer.Session != 0 && (newer.Session != tag.Session || newer.Seq != tag.Seq) {
 			return errSuperseded
 		}
 		return nil
