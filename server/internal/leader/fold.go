@@ -104,14 +104,8 @@ func (f *folding) plan(ctx context.Context) error {
 	if b := stripe.Base(vs); b != nil {
 		f.base = *b
 	}
-	for _, v := range vs {
-		switch {
-		case floor.Less(v.Tag) || !f.base.ID.Less(v.ID):
-		case v.State == wire.Prepared:
-			return fmt.Errorf("%w: version %v is not settled", ErrCannotFold, v.Tag)
-		case v.Kind == wire.Partial:
-			f.overlays = append(f.overlays, v)
-		}
+	if f.overlays, err = f.overlaysUpTo(floor, vs); err != nil {
+		return err
 	}
 	if len(f.overlays) == 0 {
 		return ErrCannotFold
@@ -169,20 +163,27 @@ func (f *folding) setLengths() error {
 
 // allOverlays returns the overlays that the fold includes, for each data shard in the order of their tags. A parity
 // target stores them all. A data target has only those of its own shard, so it takes the members' lists.
-func (f *folding) allOverlays() (all []stripe.Version, err error) {
+func (f *folding) allOverlays() ([]stripe.Version, error) {
 	if f.hasParity() {
 		return f.overlays, nil
 	}
-	for _, v := range slices.Concat(f.stored...) {
+	// The lists are from before the stripe was settled. If they show a prepared version, the next attempt folds.
+	return f.overlaysUpTo(f.id.Tag, slices.Concat(f.stored...))
+}
+
+// overlaysUpTo returns the overlays in vs that lie above the base, up to the tag last. It fails if a version in that
+// range is only prepared.
+func (f *folding) overlaysUpTo(last rfs.Tag, vs []stripe.Version) (overlays []stripe.Version, err error) {
+	for _, v := range vs {
 		switch {
-		case f.id.Tag.Less(v.Tag) || !f.base.ID.Less(v.ID):
-		case v.State == wire.Prepared: // the lists are from before the stripe was settled
-			return nil, fmt.Errorf("%w: version %v was not settled", ErrCannotFold, v.Tag)
+		case last.Less(v.Tag) || !f.base.ID.Less(v.ID):
+		case v.State == wire.Prepared:
+			return nil, fmt.Errorf("%w: version %v is not settled", ErrCannotFold, v.Tag)
 		case v.Kind == wire.Partial:
-			all = append(all, v)
+			overlays = append(overlays, v)
 		}
 	}
-	return all, nil
+	return overlays, nil
 }
 
 // hasParity reports whether the leader is a parity target. A data target leads only if no parity target is readable.
