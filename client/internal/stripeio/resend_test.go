@@ -2,7 +2,14 @@ package stripeio
 
 import (
 	"bytes"
+	"context"
+	"errors"
 	"testing"
+	"testing/synctest"
+
+	"rfs"
+	"rfs/transport"
+	"rfs/transport/wire"
 )
 
 // A copy takes the memory of the one that it displaces, and never that of one that stays.
@@ -21,5 +28,32 @@ func TestCopiesUseTheirMemoryAgain(t *testing.T) {
 	}
 	if len(buffers) != kept || len(s.list) != kept {
 		t.Errorf("%d buffers for %d copies, want %d of each", len(buffers), len(s.list), kept)
+	}
+}
+
+// A resync may roll back a resent write, and the targets then refuse its tag. Only the tag of another write means that
+// the copy is outdated.
+func TestResendAfterRefusal(t *testing.T) {
+	for _, x := range []struct {
+		whose   string
+		session rfs.SessionID
+		seq     uint32
+		want    error
+	}{{"its own", 0, 0, nil}, {"a later write's", 0, 1, errSuperseded}, {"another client's", 1, 0, errSuperseded}} {
+		synctest.Test(t, func(t *testing.T) {
+			c, o := start(t)
+			write(t, o, wire.Full, 0, 0, randomBytes(1, 1000))
+			tag := o.ts.Tag()
+			_, target := c.Member(o.Layout, 0, 0)
+			target.Mu.Lock()
+			target.Floors[o.key(0, 0)] = rfs.Tag{HLC: tag.HLC, Session: tag.Session + x.session, Seq: tag.Seq + x.seq}
+			target.Mu.Unlock()
+			with := Resender{Memory: func(ctx context.Context, _ *Object, _ uint32, n int) (transport.Buf, error) {
+				return o.ts.cfg.Memory.Read.Get(ctx, n)
+			}}
+			if err := o.ts.copies.list[0].resend(t.Context(), with, o, tag); !errors.Is(err, x.want) {
+				t.Errorf("refused with %s tag: %v, want %v", x.whose, err, x.want)
+			}
+		})
 	}
 }
