@@ -28,8 +28,10 @@ const (
 	// Version7 adds the admin's bounds and protection for snapshots, streams and the trash, and corrects what a restore
 	// brings back and what a snapshot holds.
 	Version7 Version = 7
+	// Version8 lets the targets convert their stores to format 2, and adds the messages between them that build on it.
+	Version8 Version = 8
 	// Newest is the highest version that this program understands.
-	Newest = Version7
+	Newest = Version8
 )
 
 // Has reports whether the cluster has reached version v.

@@ -85,6 +85,10 @@ var commandFields = []map[protoreflect.Name]string{{
 	"Command": "98-100", "SubtreeCommand": "15-16",
 	"StampHashes": "1", "RecordHashes": "1", "Recorded": "1-7", "Readers": "1-2",
 	"SetStock": "1-3", "TakeStock": "1", "AddStock": "1-2", "Wanted": "1-7",
+}, {
+	"Command": "110", "SubtreeCommand": "7 24-25",
+	"Create": "14", "Unlink": "5-6", "Rename": "8", "Repair": "10", "RemoveSnapshot": "2", "Unshare": "4-5",
+	"Extent": "1-6", "Freed": "1", "SetPolicy": "1-2", "Policy": "1-8",
 }}
 
 // fieldSet maps each field number of a message to the version that introduced the field.
