@@ -2,8 +2,11 @@ package vfs
 
 import (
 	"cmp"
+	"errors"
 	"os"
 	"sync"
+	"syscall"
+	"time"
 )
 
 // A FileCache opens any number of files with a bounded number of descriptors. Above its limit it closes a descriptor
@@ -26,6 +29,9 @@ func NewFileCache(fsys FS, limit int) *FileCache { return &FileCache{fsys: fsys,
 // Open is FS.Open.
 func (c *FileCache) Open(name string, m Mode) (File, error) {
 	open, err := c.fsys.Open(name, m)
+	for attempt := 0; c.makeRoom(err, attempt); attempt++ {
+		open, err = c.fsys.Open(name, m)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -39,12 +45,39 @@ func (c *FileCache) Adopt(open File, name string, m Mode) File {
 	return f
 }
 
-// admit adds a file that has just got a descriptor, and evicts others while there are too many. The first lap of the
-// clock spares the files that were used lately or would need a sync, and the second only those that are in use.
+// admit adds a file that has just got a descriptor, and evicts others while there are too many.
 func (c *FileCache) admit(f *cachedFile) {
 	c.mu.Lock()
+	defer c.mu.Unlock()
 	c.clock = append(c.clock, f)
-	for i, lap := 0, len(c.clock); i < 2*lap && len(c.clock) > c.limit; i++ {
+	c.shrink(c.limit)
+}
+
+// A file waits for a free descriptor in up to maxOpenPauses steps of openPause.
+const (
+	openPause     = 10 * time.Millisecond
+	maxOpenPauses = 1000
+)
+
+// makeRoom reports whether a failed open should be repeated. A process that is out of descriptors, perhaps after a
+// flood of connections, has no bad disk. The cache then closes half of its own. If that has not helped, it also waits.
+func (c *FileCache) makeRoom(err error, attempt int) bool {
+	if !errors.Is(err, syscall.EMFILE) && !errors.Is(err, syscall.ENFILE) || attempt > maxOpenPauses {
+		return false
+	}
+	if attempt > 0 {
+		time.Sleep(openPause)
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.shrink(len(c.clock) / 2)
+	return true
+}
+
+// shrink evicts files until keep are left. The first lap of the clock spares the files that were used lately or would
+// need a sync, and the second only those that are in use. The caller holds mu, which shrink releases meanwhile.
+func (c *FileCache) shrink(keep int) {
+	for i, lap := 0, len(c.clock); i < 2*lap && len(c.clock) > keep; i++ {
 		candidate := c.clock[0]
 		c.clock = c.clock[1:]
 		c.mu.Unlock()
@@ -54,7 +87,6 @@ func (c *FileCache) admit(f *cachedFile) {
 			c.clock = append(c.clock, candidate)
 		}
 	}
-	c.mu.Unlock()
 }
 
 // A cachedFile is a File whose descriptor comes and goes.
@@ -96,6 +128,9 @@ func (f *cachedFile) evict(spareRecent bool) bool {
 // acquire returns the descriptor, which stays open until release.
 func (f *cachedFile) acquire() (File, error) {
 	open, reopened, err := f.pin()
+	for attempt := 0; err != nil && f.cache.makeRoom(err, attempt); attempt++ {
+		open, reopened, err = f.pin()
+	}
 	if reopened {
 		f.cache.admit(f)
 	}

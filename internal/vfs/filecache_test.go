@@ -8,6 +8,7 @@ import (
 	"syscall"
 	"testing"
 	"testing/synctest"
+	"time"
 )
 
 // cachedFiles returns n files named "0", "1" and so on, and a function that counts their descriptors.
@@ -103,6 +104,39 @@ func TestFileCacheSparesSlowOperations(t *testing.T) {
 		}
 		close(goOn)
 		must(t, <-slow)
+	})
+}
+
+// A scarceFS has no descriptor while exhausted says so.
+type scarceFS struct {
+	FS
+	exhausted func() bool
+}
+
+func (s *scarceFS) Open(name string, m Mode) (File, error) {
+	if s.exhausted != nil && s.exhausted() {
+		return nil, &os.PathError{Op: "open", Path: name, Err: syscall.EMFILE}
+	}
+	return s.FS.Open(name, m)
+}
+
+func TestFileCacheOutOfDescriptors(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		fsys := &scarceFS{FS: NewDisk(0)}
+		files, descriptors := cachedFiles(t, fsys, "", 20, 8)
+		fsys.exhausted = func() bool { return descriptors() >= 1 }
+		for _, f := range files {
+			must(t, writeAndRead(f, 1, 0))
+		}
+		floodEnds := time.Now().Add(5 * time.Second)
+		fsys.exhausted = func() bool { return time.Now().Before(floodEnds) }
+		must(t, files[0].Sync())
+		fsys.exhausted = func() bool { return true }
+		if err := files[1].Sync(); !errors.Is(err, syscall.EMFILE) {
+			t.Errorf("Sync returns %v if the shortage lasts, want EMFILE", err)
+		}
+		fsys.exhausted = nil
+		must(t, files[1].Sync())
 	})
 }
 
