@@ -11,6 +11,7 @@ import (
 	"rfs"
 	"rfs/internal/base/parallel"
 	"rfs/internal/base/pause"
+	"rfs/internal/longlist"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/server"
@@ -315,28 +316,26 @@ func (c *checker) ask(m *placement.Map, d time.Duration) server.Ask {
 	}
 }
 
-// call sends a request, and appends the answer's payload to page. If a stripe has so many versions that their list
-// exceeds size bytes, it asks again with a larger buffer.
+// call sends a request, and appends the answer's payload to page. size is that of the first buffer.
 func (c *checker) call(ctx context.Context, to placement.Addr, op wire.Op, hdr, page []byte, size int) (reply, filled []byte, err error) {
 	conn, err := c.lines.Conn(ctx, to)
 	if err != nil {
 		return nil, nil, err
 	}
-	buf, err := c.cfg.Arena.Get(ctx, size)
-	if err != nil {
-		return nil, nil, err
-	}
-	rep, err := conn.Call(ctx, op, hdr, nil, buf)
-	if need := wire.TooLong(rep.Status, rep.Header); need > size && size < transport.MaxPayload {
-		buf.Release()
-		return c.call(ctx, to, op, hdr, page, min(2*need, transport.MaxPayload))
-	}
-	defer buf.Release()
-	if err == nil && rep.Status != wire.StatusOK {
-		err = &transport.StatusError{Op: op, Status: rep.Status}
-	}
-	if err != nil {
-		return nil, nil, err
-	}
-	return rep.Header, append(page, buf.Bytes()[:rep.Pushed]...), nil
+	err = longlist.Fetch(size, func(size int) (rep transport.Reply, err error) {
+		buf, err := c.cfg.Arena.Get(ctx, size)
+		if err != nil {
+			return rep, err
+		}
+		defer buf.Release()
+		if rep, err = conn.Call(ctx, op, hdr, nil, buf); err != nil {
+			return rep, err
+		}
+		if rep.Status != wire.StatusOK {
+			return rep, &transport.StatusError{Op: op, Status: rep.Status}
+		}
+		reply, filled = rep.Header, append(page, buf.Bytes()[:rep.Pushed]...)
+		return rep, nil
+	})
+	return reply, filled, err
 }

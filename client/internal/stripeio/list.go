@@ -5,12 +5,15 @@ import (
 	"slices"
 
 	"rfs"
+	"rfs/client/internal/stripebuf"
 	"rfs/client/internal/work"
+	"rfs/internal/longlist"
 	"rfs/placement"
+	"rfs/transport"
 	"rfs/transport/wire"
 )
 
-// listBytes is the memory for the answer to a LIST, in bytes.
+// listBytes is the initial memory for the answer to a LIST, in bytes.
 const listBytes = 256 << 10
 
 // listMember asks a member of a slot to list versions, starting at stripe. The parameter most limits the number of
@@ -18,29 +21,31 @@ const listBytes = 256 << 10
 func (o *Object) listMember(ctx context.Context, slot *placement.Slot, pos int, stripe, most uint32, use func(r wire.ListReply, page []byte) error) error {
 	ctx, cancel := context.WithTimeout(ctx, o.ts.cfg.CallTimeout)
 	defer cancel()
-	if err := work.Acquire(ctx, o.ts.cfg.Memory.ReadShare, listBytes); err != nil {
-		return err
-	}
-	defer o.ts.cfg.Memory.ReadShare.Release(listBytes)
-	buf, err := o.ts.cfg.Memory.Read.Get(ctx, listBytes)
-	if err != nil {
-		return err
-	}
-	defer buf.Release()
-	t := slot.Members[pos]
+	t, mem := slot.Members[pos], &o.ts.cfg.Memory
 	req := wire.List{Max: most, Common: o.common(slot, stripe, uint8(pos))}
-	rep, err := o.ts.ask(ctx, t, wire.OpList, wire.AppendList(nil, &req), buf)
-	if err != nil {
-		return err
-	}
-	if rep.Status != wire.StatusOK {
-		return statusError(t, wire.OpList, rep)
-	}
-	r, err := wire.DecodeListReply(rep.Header)
-	if err != nil {
-		return err
-	}
-	return use(r, buf.Bytes()[:rep.Pushed])
+	return longlist.Fetch(listBytes, func(size int) (rep transport.Reply, err error) {
+		share := stripebuf.ClassSize(uint32(size))
+		if err := work.Acquire(ctx, mem.ReadShare, share); err != nil {
+			return rep, err
+		}
+		defer mem.ReadShare.Release(share)
+		buf, err := mem.Read.Get(ctx, size)
+		if err != nil {
+			return rep, err
+		}
+		defer buf.Release()
+		if rep, err = o.ts.ask(ctx, t, wire.OpList, wire.AppendList(nil, &req), buf); err != nil {
+			return rep, err
+		}
+		if rep.Status != wire.StatusOK {
+			return rep, statusError(t, wire.OpList, rep)
+		}
+		r, err := wire.DecodeListReply(rep.Header)
+		if err != nil {
+			return rep, err
+		}
+		return rep, use(r, buf.Bytes()[:rep.Pushed])
+	})
 }
 
 // Versions returns the versions of a stripe as a parity target lists them. A parity target takes part in every write,

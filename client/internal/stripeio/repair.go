@@ -12,9 +12,8 @@ import (
 // maxRepairs limits a client's concurrent repairs. Beyond that, it leaves corrupt shards for their targets to repair.
 const maxRepairs = 64
 
-// repair rewrites a corrupt shard on its target, in the
-// background. It rebuilds the base's bytes from the other shards and stores them as the same version. The next fold
-// removes corrupt overlays.
+// repair rewrites a corrupt shard on its target, in the background. It rebuilds the base's bytes from the other shards
+// and stores them as the same version. A target repairs corrupt overlays by itself, when it merges or scrubs them.
 func (o *Object) repair(stripe uint32, shard uint8) {
 	key := o.key(stripe, shard)
 	if o.ts.work.Ctx.Err() != nil || !o.ts.repairs.TryAcquire(1) {

@@ -20,6 +20,7 @@ import (
 
 	"rfs"
 	"rfs/chunkstore"
+	"rfs/internal/longlist"
 	"rfs/placement"
 	"rfs/transport"
 	"rfs/transport/wire"
@@ -84,23 +85,19 @@ func (h *Host) CallFor(ctx context.Context, d time.Duration, m *placement.Map, t
 }
 
 // CallForList asks a target for a list of versions, and passes the reply to use. It starts with a buffer of bufSize
-// bytes, and retries with a larger one if the list does not fit. Otherwise a stripe with many versions could never be
-// folded or synced.
+// bytes, and retries with a larger one if the list does not fit.
 func (h *Host) CallForList(ctx context.Context, m *placement.Map, target rfs.TargetID, op wire.Op, hdr []byte, bufSize int, use func(header, list []byte) error) error {
-	buf, err := h.Memory.Get(ctx, bufSize)
-	if err != nil {
-		return err
-	}
-	rep, err := h.Call(ctx, m, target, op, hdr, nil, buf)
-	if err == nil {
-		err = use(rep.Header, buf.Bytes()[:rep.Pushed])
-	}
-	buf.Release()
-	if need := wire.TooLong(rep.Status, rep.Header); need > bufSize && bufSize < transport.MaxPayload {
-		// Leave room for new versions.
-		return h.CallForList(ctx, m, target, op, hdr, min(2*need, transport.MaxPayload), use)
-	}
-	return err
+	return longlist.Fetch(bufSize, func(size int) (rep transport.Reply, err error) {
+		buf, err := h.Memory.Get(ctx, size)
+		if err != nil {
+			return rep, err
+		}
+		defer buf.Release()
+		if rep, err = h.Call(ctx, m, target, op, hdr, nil, buf); err != nil {
+			return rep, err
+		}
+		return rep, use(rep.Header, buf.Bytes()[:rep.Pushed])
+	})
 }
 
 // RefreshIfStale fetches the map if err says that a peer has a newer one.

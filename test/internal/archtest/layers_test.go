@@ -62,7 +62,7 @@ var layers = []struct {
 		{"parity and checksums", []string{"erasure"}},
 	}},
 	{"network", []component{
-		{"calls over TCP, Unix sockets and RDMA", []string{"rdma", "transport", "verbs", "cgo"}},
+		{"calls over TCP, Unix sockets and RDMA", []string{"rdma", "transport", "verbs", "cgo", "internal/longlist"}},
 	}},
 	{"support", []component{
 		{"shared rules, formats and tools that call no cluster", []string{
@@ -107,7 +107,7 @@ var innerOrders = [][]string{
 	},
 	{
 		"rdma", "transport/tcp", "transport/internal/link", "transport/transporttest", "transport/arena",
-		"transport", "transport/wire", "verbs", "cgo",
+		"internal/longlist", "transport", "transport/wire", "verbs", "cgo",
 	},
 	{"internal/host", "internal/base", "rfs"},
 }
