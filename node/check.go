@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"runtime"
 
 	"rfs"
 	"rfs/internal/config"
@@ -35,6 +36,10 @@ func CheckArena(ctx context.Context, cfg config.Client, daemon bool) error {
 	return errors.Join(errs...)
 }
 
+// concurrentFolds returns the size of server.Options.Heavy, given the memory for repairs and folds: one for each
+// processor, as far as each gets 32 MiB.
+func concurrentFolds(memory int64) int { return max(2, min(runtime.GOMAXPROCS(0), int(memory>>25))) }
+
 // leastArena returns the minimum arena size for the pool, rounded up to whole MiB.
 func leastArena(p *placement.Pool, daemon bool) int64 {
 	unit := int64(rfs.BlockSize) // the arena hands out powers of two
@@ -46,7 +51,7 @@ func leastArena(p *placement.Pool, daemon bool) int64 {
 	// eighth of that.
 	need := max(k+1, m) * unit * 8 * 4 / 3
 	if daemon {
-		need = 2 * (k + m + 1) * unit * 4 // a server folds two stripes at a time in a quarter of the arena
+		need = 2 * (k + m + 1) * unit * 4 // a server folds at least two stripes at a time in a quarter of the arena
 	}
 	return (need + 1<<20 - 1) >> 20 << 20
 }

@@ -314,7 +314,7 @@ func (d *Daemon) startStorage() (err error) {
 	d.caches = newStoreCaches(&d.cfg)
 	// Data requests get half of the memory, repair and metadata a quarter each, so that data cannot block them.
 	mem := d.cfg.Transport.Arena.Bytes
-	d.repairMem, d.heavy = d.network.Arena.Budget(mem/4), make(chan struct{}, 2)
+	d.repairMem, d.heavy = d.network.Arena.Budget(mem/4), make(chan struct{}, concurrentFolds(mem/4))
 	// A hung disk ties up the memory of all requests to its target. So each target gets its own budget if there is
 	// enough memory.
 	each := mem / 2 / max(1, int64(len(d.cfg.Storage.Targets)))

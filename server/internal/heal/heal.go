@@ -35,6 +35,8 @@ import (
 const (
 	// copiesPerLeader limits the concurrent background repairs that one target runs as a leader.
 	copiesPerLeader = 2
+	// heavyBytes is the memory that one token of server.Options.Heavy stands for.
+	heavyBytes = 32 << 20
 	// maxFound limits the running and queued repairs that RepairSoon has started.
 	maxFound = 256
 	// queryBytes is the initial buffer size for the reply to a QUERY. It is enough for about 800 overlays.
@@ -179,12 +181,12 @@ func (j *Job) AllReadable() bool {
 // StartHeavy waits until another repair or fold may begin. Their number is limited because each takes much memory.
 // Background work has a separate limit, so that a throttled repair does not block an urgent one.
 func (j *Job) StartHeavy(ctx context.Context) (unlock func(), err error) {
-	select {
-	case j.tokens <- struct{}{}:
-		return func() { <-j.tokens }, nil
-	case <-ctx.Done():
-		return nil, ctx.Err()
+	need := 1
+	if !j.IsBackground() { // a very large stripe counts several times, but there is always memory for two
+		size := (j.View.K + j.View.M + 1) * int(j.Slot.Pool.Unit)
+		need = min(1+(size-1)/heavyBytes, (cap(j.tokens)+1)/2)
 	}
+	return chore.TakeTokens(ctx, j.tokens, need)
 }
 
 // Call sends a request to a member.
