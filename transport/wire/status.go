@@ -134,6 +134,7 @@ const (
 	OpGather                   // have the slot's leader write a stripe of which several clients have parts
 	OpProbe                    // measure the network or the target's disk
 	OpFree                     // free stripes of a sealed object that nothing refers to
+	OpChanges                  // list or clear the stripes of a slot that have changed since its members agreed
 )
 
 // Metadata operations carry protobuf messages (raftmeta/metapb).
@@ -159,7 +160,7 @@ var opNames = map[Op]string{
 	OpDelete: "delete", OpList: "list", OpExtent: "extent", OpTargetStat: "target-stat",
 	OpDropped: "dropped", OpAwait: "await", OpScrub: "scrub",
 	OpPurge: "purge", OpExtents: "extents", OpRelay: "relay", OpRepack: "repack", OpGather: "gather", OpProbe: "probe",
-	OpFree: "free",
+	OpFree: "free", OpChanges: "changes",
 	OpMeta: "meta", OpEvents: "events", OpRaft: "raft", OpSnapshot: "snapshot", OpAdmin: "admin", OpTrace: "trace",
 	OpSwarm: "swarm",
 }
