@@ -9,16 +9,22 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"golang.org/x/sys/unix"
+
+	"rfs/internal/host"
 )
 
 // OS is the operating system's file system.
 var OS FS = osFS{}
 
-type osFS struct{}
+// NewOS returns the operating system's file system, with other options for its queues than OS has.
+func NewOS(o QueueOptions) FS { return osFS{o} }
+
+type osFS struct{ queue QueueOptions }
 
 func (osFS) Create(name string) (File, error) {
 	return openOS(name, os.O_RDWR|os.O_CREATE|os.O_TRUNC)
@@ -33,7 +39,7 @@ func openOS(name string, flag int) (File, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &osFile{f}, nil
+	return &osFile{File: f, fd: int(f.Fd()), direct: flag&unix.O_DIRECT != 0}, nil
 }
 
 func (osFS) Mkdir(name string) error               { return os.MkdirAll(name, 0o700) }
@@ -98,7 +104,63 @@ func readBootID(path string) string {
 func (osFS) BootID() string { return bootID() }
 func (osFS) Pebble() vfs.FS { return vfs.Default }
 
-type osFile struct{ *os.File }
+// NodeOf returns the NUMA node of the disk that holds dir.
+func NodeOf(fsys FS, dir string) host.NUMANode {
+	if info, err := fsys.Stat(dir); err == nil {
+		if st, ok := info.Sys().(*syscall.Stat_t); ok {
+			return host.NodeOfDevice(st.Dev)
+		}
+	}
+	return host.AnyNode
+}
+
+type osFile struct {
+	*os.File
+	fd     int
+	direct bool
+	pins   atomic.Int32 // the number of reads that use fd without os.File's knowledge, plus closing after Close
+}
+
+const closing = 1 << 30
+
+// pin keeps the descriptor open until unpin, so that its number cannot pass to another file. It fails after Close.
+func (f *osFile) pin() bool {
+	for {
+		if n := f.pins.Load(); n >= closing || f.pins.CompareAndSwap(n, n+1) {
+			return n < closing
+		}
+	}
+}
+
+func (f *osFile) unpin() {
+	if f.pins.Add(-1) == closing {
+		_ = f.File.Close() // the caller of Close has gone
+	}
+}
+
+// Close leaves a pinned descriptor to the last unpin. It does not wait for that, because the disk may hang.
+func (f *osFile) Close() error {
+	if f.pins.Or(closing)&^closing != 0 {
+		return nil
+	}
+	return f.File.Close()
+}
+
+// readCached reads as much as it can without waiting for the disk, and returns the number of bytes. f is pinned.
+func (f *osFile) readCached(p []byte, off int64) int {
+	n, _ := unix.Preadv2(f.fd, [][]byte{p}, off, unix.RWF_NOWAIT)
+	return max(n, 0)
+}
+
+// NoReadAhead tells the kernel to read only the pages of f that are asked for. f must not belong to a FileCache.
+func NoReadAhead(f File) {
+	switch f := f.(type) {
+	case *guardedFile:
+		NoReadAhead(f.File)
+	case *osFile:
+		_ = unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_RANDOM) // it is only advice
+	}
+}
 
 func (f *osFile) Sync() error {
 	return sys("fdatasync", f.Name(), func() error { return unix.Fdatasync(int(f.Fd())) })

@@ -10,7 +10,7 @@
 //	    |          it fails and hangs on demand
 //	    \--- Guard wraps any of them: it notices a disk that hangs, and ends its use
 //
-// A FileCache lets a store have more open files than descriptors.
+// A FileCache lets a store have more open files than descriptors. A Queue runs many reads at once.
 //
 // Stores rely on what POSIX promises and no more: bytes are durable after Sync of their
 // file, names after SyncDir of their directory.
