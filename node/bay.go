@@ -22,7 +22,6 @@ import (
 	"rfs/raftmeta/attr"
 	"rfs/server"
 	"rfs/transport"
-	"rfs/transport/arena"
 	"rfs/transport/wire"
 )
 
@@ -38,7 +37,7 @@ type bay struct {
 	d         *Daemon
 	cfg       config.Target
 	name      string                       // the target's display name
-	mem       *arena.Budget                // for the payload of requests
+	mem       diskMemory                   // for the payload of requests
 	id        atomic.Pointer[rfs.TargetID] // the current or last target in this bay; nil if unknown
 	current   atomic.Pointer[served]       // nil while no target is open
 	attempted chan struct{}                // closed after the first attempt to open the target
@@ -107,7 +106,7 @@ func (b *bay) run(ctx context.Context) {
 // openAndServe opens the target, calls opened, and serves the target until it fails. It first rebuilds the index if
 // the target's last failure, or the attempt to open it, shows damage.
 func (b *bay) openAndServe(ctx context.Context, last error, opened func()) error {
-	disk := vfs.NewGuard(b.d.disk)
+	disk := vfs.NewGuard(cmp.Or(b.d.disk, b.mem.fileSystem(&b.d.cfg)))
 	over := make(chan struct{})
 	var watch sync.WaitGroup
 	watch.Go(func() { b.watchDisk(disk, over) })
@@ -161,6 +160,7 @@ func (b *bay) open(disk *vfs.Guard) (*served, error) {
 	if err := b.checkSpace(disk); err != nil {
 		return nil, err
 	}
+	b.mem.placeNear(disk, b.cfg.Dir)
 	store, err := openTarget(b.cfg, disk, d.cfg.Node.StateDir, d.identity.ID, d.caches, d.log)
 	if err != nil {
 		return nil, err
@@ -169,7 +169,7 @@ func (b *bay) open(disk *vfs.Guard) (*served, error) {
 	x := &served{id: store.Identity().Target, disk: disk, store: store, broken: make(chan struct{}, 1)}
 	b.id.Store(&x.id)
 	x.server, err = server.New(server.Options{Node: d.node, Targets: []server.TargetOptions{{Name: b.name, Store: store}}, Meta: d.meta,
-		Transport: d.peers.T, Peers: &d.peers, Arena: b.mem, Background: d.repairMem, Heavy: d.heavy, ProcessorsBusy: d.processorsBusy, Log: d.log, ScrubEvery: d.cfg.Storage.ScrubEvery.Duration})
+		Transport: d.peers.T, Peers: &d.peers, Arena: b.mem.Budget, Background: d.repairMem, Heavy: d.heavy, ProcessorsBusy: d.processorsBusy, Log: d.log, ScrubEvery: d.cfg.Storage.ScrubEvery.Duration})
 	if err != nil {
 		return nil, errors.Join(err, store.Close())
 	}

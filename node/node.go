@@ -35,7 +35,6 @@ import (
 
 	pebblevfs "github.com/cockroachdb/pebble/v2/vfs"
 
-	"rfs/chunkstore"
 	"rfs/internal/base/pause"
 	"rfs/internal/config"
 	"rfs/internal/connect"
@@ -77,7 +76,7 @@ type Daemon struct {
 	caches       storeCaches
 	heavy        chan struct{} // server.Options.Heavy
 	runQueue     runQueue
-	disk         vfs.FS                // the targets' file system
+	disk         vfs.FS                // the targets' file system; nil means the operating system's
 	advertiseErr atomic.Pointer[error] // result of the last check of the advertised address; nil before the first
 
 	ctx    context.Context // ends when the daemon stops
@@ -107,7 +106,8 @@ func Start(ctx context.Context, cfg config.Daemon, log *slog.Logger) (*Daemon, e
 // start is like Start, but takes the cluster's identity as an argument. The change functions let tests modify the
 // daemon before it runs.
 func start(ctx context.Context, cfg config.Daemon, id config.Identity, log *slog.Logger, change ...func(*Daemon)) (d *Daemon, err error) {
-	d = &Daemon{cfg: cfg, identity: id, log: log, disk: vfs.OS, slow: trace.NewRequests()}
+	connect.SizeArena(&cfg, host.Memory())
+	d = &Daemon{cfg: cfg, identity: id, log: log, slow: trace.NewRequests()}
 	d.failed, d.fail = context.WithCancelCause(context.Background())
 	d.ctx, d.cancel = context.WithCancel(context.WithoutCancel(ctx))
 	for _, f := range change {
@@ -315,15 +315,9 @@ func (d *Daemon) startStorage() (err error) {
 	// Data requests get half of the memory, repair and metadata a quarter each, so that data cannot block them.
 	mem := d.cfg.Transport.Arena.Bytes
 	d.repairMem, d.heavy = d.network.Arena.Budget(mem/4), make(chan struct{}, concurrentFolds(mem/4))
-	// A hung disk ties up the memory of all requests to its target. So each target gets its own budget if there is
-	// enough memory.
-	each := mem / 2 / max(1, int64(len(d.cfg.Storage.Targets)))
-	shared := d.network.Arena.Budget(mem / 2)
-	for _, t := range d.cfg.Storage.Targets {
-		b := newBay(d, t)
-		if b.mem = shared; each >= 2*chunkstore.MaxPayload {
-			b.mem = d.network.Arena.Budget(each)
-		}
+	for i, m := range divideMemory(d.network.Arena, mem/2, len(d.cfg.Storage.Targets)) {
+		b := newBay(d, d.cfg.Storage.Targets[i])
+		b.mem = m
 		d.bays = append(d.bays, b)
 	}
 	return nil

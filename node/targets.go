@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -76,13 +77,15 @@ func checkFormat(stateDir string) error {
 func openTarget(t config.Target, disk vfs.FS, stateDir string, cluster rfs.UUID, caches storeCaches, log *slog.Logger) (*chunkstore.Store, error) {
 	id, err := chunkstore.ReadIdentity(disk, t.Dir)
 	if errors.Is(err, chunkstore.ErrNotTarget) {
-		id.Target, err = formatTarget(t, disk, stateDir, cluster)
+		if err = formatTarget(t, disk, stateDir, cluster); err == nil {
+			id, err = chunkstore.ReadIdentity(disk, t.Dir)
+		}
 	}
 	if err != nil {
 		return nil, err
 	}
 	o := chunkstore.Options{Dir: t.Dir, FS: disk, ClusterID: cluster, TargetID: id.Target, Capacity: t.Capacity.Bytes, Hold: true, Log: log}
-	caches.set(&o)
+	defer caches.set(&o, cmp.Or(o.Capacity, id.Capacity))()
 	if was, err := recallTarget(stateDir, t.Dir); err == nil && was.Target == id.Target {
 		o.Opens = was.Opens
 	}
@@ -100,17 +103,16 @@ func openTarget(t config.Target, disk vfs.FS, stateDir string, cluster rfs.UUID,
 }
 
 // formatTarget makes a new target in an empty directory.
-func formatTarget(t config.Target, disk vfs.FS, stateDir string, cluster rfs.UUID) (rfs.TargetID, error) {
+func formatTarget(t config.Target, disk vfs.FS, stateDir string, cluster rfs.UUID) error {
 	was, err := recallTarget(stateDir, t.Dir)
 	if err != nil {
-		return was.Target, err
+		return err
 	}
 	if !was.Target.IsZero() {
-		return was.Target, fmt.Errorf("the directory held target %v and is now empty: is its disk mounted? If the disk was replaced, run `rfsd target forget %s`",
+		return fmt.Errorf("the directory held target %v and is now empty: is its disk mounted? If the disk was replaced, run `rfsd target forget %s`",
 			was.Target, t.Dir)
 	}
-	id := rfs.NewUUID()
-	return id, chunkstore.Format(chunkstore.Options{Dir: t.Dir, FS: disk, ClusterID: cluster, TargetID: id, Capacity: t.Capacity.Bytes})
+	return chunkstore.Format(chunkstore.Options{Dir: t.Dir, FS: disk, ClusterID: cluster, TargetID: rfs.NewUUID(), Capacity: t.Capacity.Bytes})
 }
 
 // remembered is the content of a file in targets/.

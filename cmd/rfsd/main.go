@@ -22,6 +22,8 @@ import (
 	"rfs/internal/base/when"
 	"rfs/internal/cli"
 	"rfs/internal/config"
+	"rfs/internal/connect"
+	"rfs/internal/host"
 	"rfs/node"
 	"rfs/placement"
 )
@@ -185,6 +187,7 @@ func checkFile(ctx context.Context, warnings io.Writer, path string) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Second) // short, because the unit runs this check before each start, and there may be no cluster yet
 	defer cancel()
+	connect.SizeArena(&cfg, host.Memory())
 	arena := node.CheckArena(ctx, clientConfig(cfg), true)
 	if errors.Is(arena, rfs.ErrUnavailable) {
 		arena = nil

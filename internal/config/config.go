@@ -78,7 +78,7 @@ type Node struct {
 	// StateDir is the directory for the node's id and the ids of its targets. Default "/var/lib/rfs".
 	StateDir string `toml:"state_dir"`
 	// Cache is the memory for the caches of metadata and of the targets' indexes; the roles share it equally. Each role has at least 64 MiB.
-	// Default "0": 1/32 of the node's memory or of the cgroup's limit, and 16 GiB at most.
+	// Default "0": 1/32 of the node's memory or of the cgroup's limit, and 16 GiB at most. The indexes of large targets get more.
 	Cache Size `toml:"cache"`
 }
 
@@ -125,8 +125,9 @@ type Transport struct {
 	// Streams is the number of links to each peer. Default 0: 4, or 2 for each of Devices if that is more.
 	Streams int `toml:"streams"`
 	// Arena is the most memory for payload. Default "256MiB"; a client then takes more while many ranks stream, up to 1/16 of its memory and 4 GiB.
+	// A daemon takes as much for each of its targets, within 1/16 of its memory.
 	Arena Size `toml:"arena"`
-	// ArenaGrows says that a client's file does not set Arena.
+	// ArenaGrows says that the file does not set Arena.
 	ArenaGrows bool `toml:"-"`
 	// Window is the most payload bytes that a client may have under way to this daemon. Default "64MiB".
 	Window Size `toml:"window"`
@@ -214,6 +215,8 @@ type Storage struct {
 	// ScrubEvery is the time in which each target reads and checks all that it stores. "0": only when
 	// `rfs target scrub` asks. Default "30 days".
 	ScrubEvery Duration `toml:"scrub_every"`
+	// IOUring lets targets read through io_uring where the host allows it. Otherwise they use threads. Default true.
+	IOUring bool `toml:"io_uring"`
 	// Targets has one target for each disk.
 	Targets []Target `toml:"target"`
 }
@@ -282,7 +285,7 @@ func DefaultDaemon() Daemon {
 		Meta:      Meta{Dir: "/var/lib/rfs/meta", TargetLease: Seconds(6), SessionLease: Seconds(30)},
 		Rebuild:   Rebuild{After: Seconds(600)},
 		Balance:   Balance{Enabled: true},
-		Storage:   Storage{ScrubEvery: Seconds(30 * 24 * 3600)},
+		Storage:   Storage{ScrubEvery: Seconds(30 * 24 * 3600), IOUring: true},
 		HTTP:      HTTP{Listen: "127.0.0.1:7441"},
 		Log:       Log{Level: "info", Format: "text"},
 	}

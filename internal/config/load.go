@@ -20,7 +20,7 @@ import (
 // LoadDaemon reads and validates the file.
 func LoadDaemon(path string) (Daemon, error) {
 	c := DefaultDaemon()
-	unknown := load(path, &c)
+	unknown := loadWithArena(path, &c, &c.Transport)
 	if errors.Is(unknown, ErrUnread) {
 		return c, unknown
 	}
@@ -36,16 +36,22 @@ func LoadDaemon(path string) (Daemon, error) {
 // LoadClient reads and validates the file.
 func LoadClient(path string) (Client, error) {
 	c := DefaultClient()
-	c.Transport.Arena.Bytes = -1 // an impossible value, to detect whether the file sets the key
-	unknown := load(path, &c)
-	if c.Transport.ArenaGrows = c.Transport.Arena.Bytes < 0; c.Transport.ArenaGrows {
-		c.Transport.Arena = defaultTransport().Arena
-	}
+	unknown := loadWithArena(path, &c, &c.Transport)
 	if errors.Is(unknown, ErrUnread) {
 		return c, unknown
 	}
 	c.Transport.DPDK = c.DPDK.ifAny()
 	return c, errors.Join(unknown, inFile(path, c.Validate()))
+}
+
+// loadWithArena is load, and also sets t.ArenaGrows. t is a part of into.
+func loadWithArena(path string, into any, t *Transport) error {
+	t.Arena.Bytes = -1 // an impossible value, to detect whether the file sets the key
+	err := load(path, into)
+	if t.ArenaGrows = t.Arena.Bytes < 0; t.ArenaGrows {
+		t.Arena = defaultTransport().Arena
+	}
+	return err
 }
 
 // fileError is an error with the file's name before each line.

@@ -12,6 +12,8 @@ import (
 const (
 	// maxStreamMemory is enough for 512 sequential streams with stripes of 8 MiB.
 	maxStreamMemory = 4 << 30
+	// maxDPDKMemory leaves room among the 100 chunks or so that DPDK accepts.
+	maxDPDKMemory = 1 << 30
 	// trimEvery is the minimum time for which memory stays idle before it is returned to the system.
 	trimEvery = 10 * time.Second
 	// lockedOverhead is the memory that an RDMA device locks in addition to the arena, for messages and queues.
@@ -24,7 +26,26 @@ func streamMemory(cfg *config.Transport) int64 {
 	if !cfg.ArenaGrows || cfg.DPDK != nil { // DPDK accepts about 100 chunks
 		return 0
 	}
-	n := min(host.Memory()/16, maxStreamMemory)
+	return lockableGrowth(cfg, min(host.Memory()/16, maxStreamMemory))
+}
+
+// SizeArena settles the size of a daemon's arena. Unless the configuration names one, each target gets the default
+// size, within 1/16 of memory, which is what the process may use.
+func SizeArena(cfg *config.Daemon, memory int64) {
+	t := &cfg.Transport
+	if !t.ArenaGrows {
+		return
+	}
+	want := min(t.Arena.Bytes*int64(len(cfg.Storage.Targets)), memory/16)
+	if t.DPDK != nil {
+		want = min(want, maxDPDKMemory)
+	}
+	t.Arena.Bytes += lockableGrowth(t, want-t.Arena.Bytes)
+	t.ArenaGrows = false
+}
+
+// lockableGrowth returns how many of n more bytes the arena can have, if the RDMA devices must be able to lock it all.
+func lockableGrowth(cfg *config.Transport, n int64) int64 {
 	if (cfg.Mode == config.ModeAuto || cfg.Mode == config.ModeRDMA) && anyDevice() == nil {
 		rails := int64(max(1, len(cfg.Devices))) // each rail pins all chunks
 		n = min(n, host.LockableMemory()/rails-cfg.Arena.Bytes-lockedOverhead)

@@ -8,7 +8,7 @@
 //	         it is free again when its last buffer is
 //
 // Users that must not starve each other (a client's write-back, a server's pulls)
-// get buffers from budgets of their own, whose sum stays within the arena.
+// get buffers from budgets of their own, whose sum stays within the arena. A Part has chunks of its own.
 package arena
 
 import (
@@ -22,6 +22,7 @@ import (
 	"sync/atomic"
 
 	"rfs/internal/base/invariants"
+	"rfs/internal/host"
 	"rfs/transport"
 )
 
@@ -56,6 +57,8 @@ type Arena struct {
 	mu           sync.Mutex // guards all below, and the fields of blocks and budgets
 	limit        int64
 	mapped       int64
+	node         host.NUMANode
+	parts        []*Arena // their locks come after mu
 	chunks       []*chunk
 	empty        []*block             // blocks without a buffer in use
 	partial      [classes][]*block    // partly used blocks; the last, still cache-warm, is used next
@@ -114,18 +117,19 @@ func New(cfg Config) (*Arena, error) {
 	if cfg.Bytes == 0 {
 		cfg.Bytes = 256 << 20
 	}
-	a := &Arena{
-		huge:    !cfg.NoHugePages,
-		limit:   (cfg.Bytes + blockSize - 1) / blockSize * blockSize,
-		waiting: map[*Budget]struct{}{},
-	}
-	a.root = a.Budget(a.limit)
+	a := newUnmapped((cfg.Bytes+blockSize-1)/blockSize*blockSize, !cfg.NoHugePages)
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if err := a.grow(); err != nil {
+	if err := a.grow(false); err != nil {
 		return nil, err
 	}
 	return a, nil
+}
+
+func newUnmapped(limit int64, huge bool) *Arena {
+	a := &Arena{huge: huge, limit: limit, node: host.AnyNode, waiting: map[*Budget]struct{}{}}
+	a.root = a.Budget(limit)
+	return a
 }
 
 // Get returns a buffer of n bytes, not zeroed, with one owner. It waits until memory
@@ -152,28 +156,30 @@ func (a *Arena) Stats() Stats {
 	defer a.mu.Unlock()
 	s := a.stats
 	s.Limit, s.Mapped = a.limit, a.mapped
+	for _, p := range a.parts {
+		s.add(p.Stats())
+	}
 	return s
 }
 
 // Chunks calls f with each mapped chunk, for a device to register. These stay mapped until Close.
 func (a *Arena) Chunks(f func(mem []byte)) {
-	a.mu.Lock()
-	chunks := slices.Clone(a.chunks)
-	for _, c := range chunks {
-		c.pinned = true
-	}
-	a.mu.Unlock()
-	for _, c := range chunks {
+	for _, c := range a.pinChunks() {
 		f(c.mem)
 	}
 }
 
-// Close unmaps the arena. It fails, and unmaps nothing, while a buffer is in use.
+// Close unmaps the arena. It fails while a buffer is in use, whose memory then stays mapped.
 func (a *Arena) Close() error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.stats.Buffers != 0 {
 		return fmt.Errorf("arena: close with %d buffers in use", a.stats.Buffers)
+	}
+	for _, p := range a.parts {
+		if err := p.Close(); err != nil {
+			return err
+		}
 	}
 	var errs []error
 	for _, c := range a.chunks {
@@ -196,7 +202,7 @@ func classOf(n int) (class, size int) {
 // allocate returns a buffer of the class, or nil if no memory is free. a.mu is held.
 func (a *Arena) allocate(b *Budget, class, n int) (*buf, error) {
 	size := MinClass << class
-	if b.used+int64(size) > b.limit {
+	if !b.fits(int64(size)) {
 		return nil, nil
 	}
 	if len(a.partial[class]) == 0 {
@@ -204,7 +210,7 @@ func (a *Arena) allocate(b *Budget, class, n int) (*buf, error) {
 			if a.mapped >= a.limit {
 				return nil, nil
 			}
-			if err := a.grow(); err != nil {
+			if err := a.grow(true); err != nil {
 				return nil, err
 			}
 		}
@@ -221,7 +227,7 @@ func (a *Arena) allocate(b *Budget, class, n int) (*buf, error) {
 	}
 	x.budget, x.n = b, n
 	x.refs.Store(1)
-	b.used += int64(size)
+	b.charge(int64(size))
 	a.stats.Used += int64(size)
 	a.stats.Buffers++
 	return x, nil
@@ -246,7 +252,7 @@ func (a *Arena) takeEmpty(class int) *block {
 // reclaim frees the memory of x and serves waiters. a.mu is held.
 func (a *Arena) reclaim(x *buf) {
 	blk, size := x.blk, int64(len(x.mem))
-	x.budget.used -= size
+	x.budget.charge(-size)
 	a.stats.Used -= size
 	a.stats.Buffers--
 	if len(blk.free) > 0 {
@@ -276,12 +282,13 @@ func (a *Arena) drop(blk *block) {
 
 // grow maps the next chunk. a.mu is held meanwhile, because other callers would have to
 // wait for the chunk too.
-func (a *Arena) grow() error {
+func (a *Arena) grow(hurry bool) error {
 	n := min(chunkSize, a.limit-a.mapped)
-	mem, huge, err := mapMemory(int(n), a.huge, a.mapped > 0)
+	mem, huge, err := mapMemory(int(n), a.huge, hurry)
 	if err != nil {
 		return fmt.Errorf("arena: map %d bytes beyond %d: %w: lower the arena's limit (%d) or give the process more memory", n, a.mapped, err, a.limit)
 	}
+	a.node.Place(mem)
 	c := &chunk{mem: mem, huge: huge}
 	a.chunks = append(a.chunks, c)
 	a.mapped += n

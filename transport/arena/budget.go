@@ -11,7 +11,8 @@ import (
 
 // A Budget is a share of an arena. Its methods may be called from any goroutine.
 type Budget struct {
-	a *Arena
+	a      *Arena
+	parent *Budget // the budget that this one is a Share of, or nil
 
 	// guarded by a.mu
 	limit, used int64
@@ -106,6 +107,23 @@ func (b *Budget) Limit() int64 {
 func (b *Budget) Spare(bytes int64) *Budget {
 	b.spare = b.a.Budget(bytes)
 	return b.spare
+}
+
+// Share returns a budget of at most bytes whose buffers also count against b. The shares may add up to more than b.
+func (b *Budget) Share(bytes int64) *Budget {
+	share := b.a.Budget(bytes)
+	share.parent = b
+	return share
+}
+
+// fits reports whether n more bytes stay within the limits. a.mu is held.
+func (b *Budget) fits(n int64) bool { return b == nil || b.used+n <= b.limit && b.parent.fits(n) }
+
+// charge adds n to the bytes in use. a.mu is held.
+func (b *Budget) charge(n int64) {
+	for ; b != nil; b = b.parent {
+		b.used += n
+	}
 }
 
 // SetLimit changes the limit. Buffers in use stay valid even if they exceed it.

@@ -89,7 +89,7 @@ import (
 //	PURGE       next inode 8 (0: all is done) | inodes found 4 | count 4 | 16 (inode 8 | extent 8) x count
 //	            (EXTENTS: the same)
 //	RELAY       inodes found 4 x targets                       (2^32-1: the target has not finished)
-//	TARGET-STAT capacity 8 | used 8 | shards 8 | state 1 | reserved 3 | map epoch 4 | 32   (SYNC: the same)
+//	TARGET-STAT capacity 8 | used 8 | shards 8 | state 1 | read method 1 | reserved 2 | map epoch 4 | 32   (SYNC: the same)
 //	SCRUB       pass 48 (under way) | pass 48 (the last one) | every ns 8 | stored 8 |
 //	            flags 1 (1: asked for, 2: late) | reserved 3 | count 4 | 120 finding x count
 //	PROBE       bytes 8 | ns to write and flush them 8 | ns to read them 8 | 24      of the disk; else nothing
