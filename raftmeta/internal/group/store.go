@@ -142,7 +142,7 @@ func (g *Group) openStore() error {
 	g.disk = &Disk{fs: g.cfg.FS, dir: g.cfg.Dir, log: g.log, ctx: g.ctx}
 	g.disk.opening.Store(true)
 	defer g.disk.opening.Store(false)
-	o := storeOptions(vfs.OnDiskFull(g.cfg.FS, g.disk.await))
+	o := storeOptions(vfs.OnDiskFull(paddedWALs{g.cfg.FS}, g.disk.await))
 	o.CacheSize = max(o.CacheSize, g.cfg.CacheBytes)
 	db, err := openPebble(g.cfg.Dir, o, g.log, g.failure)
 	g.disk.look()

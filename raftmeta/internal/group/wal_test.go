@@ -1,0 +1,103 @@
+package group
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"rfs/internal/vfs"
+)
+
+func walGroup(t *testing.T, d *vfs.Disk) *Group {
+	g := &Group{cfg: Config{FS: d.Pebble(), Dir: "meta"}, log: slog.New(slog.DiscardHandler), ctx: t.Context()}
+	if err := g.openStore(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { g.db.Close() })
+	return g
+}
+
+func appendSynced(t *testing.T, g *Group, i int) {
+	if err := g.db.Set(fmt.Append(nil, i), make([]byte, 500), pebble.Sync); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// An append is one sync, and hardly any sync has to commit the file system's journal for a new size.
+func TestAppendsSeldomLengthenTheWAL(t *testing.T) {
+	const appends = 3000
+	d := vfs.NewDisk(0)
+	g := walGroup(t, d)
+	syncs, sizes := 0, map[string]bool{}
+	d.OnOp(func(op vfs.Op, name string) {
+		if st, err := d.Stat(name); err == nil && op == vfs.OpSync && strings.HasSuffix(name, ".log") {
+			syncs++
+			sizes[fmt.Sprint(name, st.Size())] = true
+		}
+	})
+	for i := range appends {
+		appendSynced(t, g, i)
+	}
+	if syncs > appends+appends/100 || len(sizes) > appends/100 {
+		t.Errorf("%d appends took %d syncs, %d of them with a new size", appends, syncs, len(sizes))
+	}
+}
+
+// Earlier releases open the store without paddedWALs. They find all synced records, in new logs and in reused ones.
+func TestPaddedWALAfterCrash(t *testing.T) {
+	d, rng := vfs.NewDisk(0), rand.New(rand.NewPCG(1, 2))
+	g := walGroup(t, d)
+	for i := range 400 {
+		if i == 20 || i == 60 || i == 200 {
+			if err := g.db.Flush(); err != nil { // begins the next log
+				t.Fatal(err)
+			}
+		}
+		if i%15 != 0 {
+			appendSynced(t, g, i)
+			continue
+		}
+		var clone *vfs.Disk
+		d.OnOp(func(op vfs.Op, name string) {
+			if op == vfs.OpSync && strings.HasSuffix(name, ".log") {
+				clone = d.CrashClone(vfs.Crash{Keep: 50, Tear: 20}, rng)
+			}
+		})
+		appendSynced(t, g, i)
+		d.OnOp(nil)
+		db, err := openPebble("meta", storeOptions(clone.Pebble()), g.log, newStoreFailure())
+		if err != nil {
+			t.Fatalf("crash in append %d: %v", i, err)
+		}
+		for key := range i {
+			if v, err := get(db, fmt.Append(nil, key)); len(v) != 500 {
+				t.Errorf("crash in append %d: record %d has %d bytes: %v", i, key, len(v), err)
+			}
+		}
+		db.Close()
+	}
+}
+
+func TestWALNeedsNoSpaceForPadding(t *testing.T) {
+	f, err := paddedWALs{vfs.NewDisk(1024).Pebble()}.Create("1.log", "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for range 2 {
+		if _, err := f.Write(make([]byte, 512)); err != nil {
+			t.Fatal(err)
+		}
+		if err := f.SyncData(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if _, err := f.Write([]byte{1}); !errors.Is(err, syscall.ENOSPC) {
+		t.Errorf("a write to the full disk returns %v", err)
+	}
+}
