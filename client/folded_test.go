@@ -107,12 +107,12 @@ func testATruncationThatAFoldOvertook(t *testing.T) {
 		m.committed = nil
 		err = awaitFold(t.Context(), d, a.Layout, stripe.Stripe{Inode: f.Inode(), Stripe: 1})
 	}
-	_, wrote := g.WriteAt(t.Context(), pattern(3, 1000), size+200_000)
+	_, wrote := g.WriteAt(t.Context(), pattern(3, unit), size+100_000)
 	close(l.goOn)
 	if err := errors.Join(err, wrote, <-over); err != nil {
 		t.Fatal(err)
 	}
-	want := append(append(pattern(1, size), make([]byte, 200_000)...), pattern(3, 1000)...)
+	want := append(append(pattern(1, size), make([]byte, 100_000)...), pattern(3, unit)...)
 	compare(t, g, want, len(want))
 	compare(t, f, want, len(want))
 }

@@ -89,6 +89,21 @@ func TestSeekFindsWhatIsNotComplete(t *testing.T) {
 	check(g)
 }
 
+// A list of versions that does not fit the first buffer is fetched with a larger one.
+func TestSeekWithALongList(t *testing.T) {
+	c := small(t)
+	f := create(t, c.client(Config{}), "f")
+	write(t, f, []byte("tail"), 1<<20)
+	for _, s := range c.Stores {
+		s.Mu.Lock()
+		s.ListBytes = 300 << 10
+		s.Mu.Unlock()
+	}
+	if off, err := f.SeekData(t.Context(), 0); off != 1<<20 || err != nil {
+		t.Errorf("data is at %d, %v", off, err)
+	}
+}
+
 // A hole of a petabyte costs a few calls for each slot.
 func TestSeekOverALongHole(t *testing.T) {
 	c := small(t)

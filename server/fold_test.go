@@ -213,7 +213,7 @@ func (c *cluster) job(d *daemon, x stripe.Stripe) heal.Job {
 
 // foldOn has d fold a stripe.
 func (c *cluster) foldOn(d *daemon, x stripe.Stripe) error {
-	return d.s.leader.Fold(c.t.Context(), &d.s.targets[d.id].chores, c.job(d, x))
+	return d.s.leader.Fold(c.t.Context(), &d.s.targets[d.id].chores, c.job(d, x), rfs.Tag{})
 }
 
 func (t *target) versions(key rfs.ShardKey) ([]stripe.Version, error) {

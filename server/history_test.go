@@ -34,6 +34,9 @@ func testRandomHistory(t *testing.T, scheme string) {
 		o.Fold = stripe.FoldPolicy{Overlays: 3, Idle: 30 * time.Millisecond}
 		o.ResolveAfter = 50 * time.Millisecond
 	})
+	if c.scheme.M == 1 {
+		c.letMembersAskForFolds()
+	}
 	models := map[stripe.Stripe][][]byte{}
 	stripeAt := func() stripe.Stripe {
 		x := stripe.Stripe{Inode: rfs.InodeID(1 + rng.IntN(2)), Stripe: uint32(rng.IntN(3))}

@@ -19,7 +19,8 @@ import (
 // minResolveAge is how old a prepared version must be before the leader settles it for a reader.
 const minResolveAge = 10 * time.Millisecond
 
-// resolve settles a stripe's versions for a reader, or for a target that is being synced.
+// resolve settles a stripe's versions for a reader, or for a target that is being synced. With FlagFold it
+// folds the stripe for another member.
 func (s *Server) resolve(ctx context.Context, q *request) {
 	r, err := wire.DecodeTagRequest(q.Header())
 	sl, ok := s.admit(ctx, q, err, toLeader)
@@ -27,6 +28,10 @@ func (s *Server) resolve(ctx context.Context, q *request) {
 		return
 	}
 	j := s.healer.Job(sl.Slot, peer.StripeOf(r.Key))
+	if r.Flags&wire.FlagFold != 0 && r.Session == 0 && q.Peer().Role.IsMember() {
+		q.answerLed(wire.AppendResolveReply(q.head[:0], &wire.ResolveReply{}), s.leader.Fold(ctx, &q.t.chores, j, r.Tag))
+		return
+	}
 	if r.Flags&wire.FlagSync != 0 {
 		j.View.Sync = true
 		j.InBackground(q.t.id)

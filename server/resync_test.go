@@ -563,7 +563,7 @@ func testFoldAfterDelete(t *testing.T) {
 		return rep, err
 	}
 	job := heal.New(&host, d.s.opts.Heavy, maps.Keys(d.s.targets)).Job(c.job(d, one).Slot, one)
-	err := d.s.leader.Fold(t.Context(), &d.s.targets[d.id].chores, job)
+	err := d.s.leader.Fold(t.Context(), &d.s.targets[d.id].chores, job, rfs.Tag{})
 	if !errors.Is(err, rfs.ErrStale) || int(refused.Load()) != c.n() {
 		t.Errorf("%d of %d positions refused a fold of a deleted inode: %v", refused.Load(), c.n(), err)
 	}

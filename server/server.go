@@ -72,6 +72,8 @@ type Options struct {
 	// Clock gives the time to which a starting target raises the floor of all stripes. Default: time.Now.
 	Clock func() time.Time
 
+	// Fold says when overlays are folded. A limit that is set holds at any cost. At the defaults of Overlays and Idle a
+	// stripe is folded only if that pays, because a fold writes all of it.
 	Fold stripe.FoldPolicy
 	// ResolveAfter is how long a version may stay prepared. After that its writer may be dead, so the janitor asks the
 	// stripe's leader to settle it. Default 5 s.
@@ -87,7 +89,7 @@ type Options struct {
 	// an admin asks.
 	ScrubEvery time.Duration
 	// Heavy is a semaphore that limits concurrent repairs and folds, which take much memory. Servers that share
-	// Background must share it, too. Default: 2 at a time.
+	// Background must share it, too, and Background should have 32 MiB for each token. Default: 2 at a time.
 	Heavy chan struct{}
 	// ProcessorsBusy reports whether goroutines of this process are waiting for a CPU, in which case background work
 	// slows down in favour of clients. Default: always false.
@@ -97,7 +99,6 @@ type Options struct {
 func (o Options) withDefaults() Options {
 	o.Background = cmp.Or(o.Background, o.Arena)
 	o.Log = cmp.Or(o.Log, slog.Default())
-	o.Fold = o.Fold.WithDefaults()
 	o.ResolveAfter = cmp.Or(o.ResolveAfter, 5*time.Second)
 	o.Tick = cmp.Or(o.Tick, time.Second)
 	o.SyncStripes = cmp.Or(o.SyncStripes, 4)
@@ -206,7 +207,10 @@ func (s *Server) newChores() {
 		return s.targets[id] != nil && s.targets[id].wasDeleted(inode)
 	})
 	for _, t := range s.targets {
-		t.janitor = leader.NewJanitor(s.leader, s.healer, &t.chores, o.Fold, o.ResolveAfter)
+		t.janitor = leader.NewJanitor(s.leader, s.healer, &t.chores, leader.JanitorOptions{
+			Fold: o.Fold, ResolveAfter: o.ResolveAfter, Usage: t.space.usage.Load,
+			BeginTask: func() (func(), error) { return s.beginTask(s.ctx, t, taskPeriod) },
+		})
 		t.scrub = scrub.New(s.host, &t.chores, scrub.Options{
 			Every: o.ScrubEvery, Label: t.label, Healer: s.healer, Resolve: s.leader.Resolve,
 			BeginTask: func(period time.Duration) (func(), error) { return s.beginTask(s.ctx, t, period) },

@@ -51,15 +51,16 @@ func (c *Cluster) Member(l rfs.Layout, stripe uint32, shard int) (rfs.TargetID, 
 
 // A Target is a storage target.
 type Target struct {
-	Mu     sync.Mutex                  // guards the fields
-	Shards map[rfs.ShardKey][]*Version // in order of tags
-	Floors map[rfs.ShardKey]rfs.Tag    // new versions up to this tag are refused
-	Calls  map[wire.Op]int
-	answer func(wire.Op, wire.Common, []byte) (wire.Status, []byte, bool)
-	Silent bool                      // answers nothing
-	takes  map[wire.Op]time.Duration // service time of each kind of request
-	turn   chan struct{}             // full while the target is busy
-	ended  map[rfs.SessionID]bool
+	Mu        sync.Mutex                  // guards the fields
+	Shards    map[rfs.ShardKey][]*Version // in order of tags
+	Floors    map[rfs.ShardKey]rfs.Tag    // new versions up to this tag are refused
+	Calls     map[wire.Op]int
+	ListBytes int // a LIST with a smaller buffer is answered as too long
+	answer    func(wire.Op, wire.Common, []byte) (wire.Status, []byte, bool)
+	Silent    bool                      // answers nothing
+	takes     map[wire.Op]time.Duration // service time of each kind of request
+	turn      chan struct{}             // full while the target is busy
+	ended     map[rfs.SessionID]bool
 }
 
 // A Version is one version of a shard.
@@ -318,6 +319,9 @@ func (t *Target) serve(c *Cluster, op wire.Op, h wire.Common, hdr, src, dst []by
 }
 
 func (t *Target) list(hdr, dst []byte) (wire.Status, []byte, int) {
+	if len(dst) < t.ListBytes {
+		return wire.StatusUnavailable, wire.AppendTooLong(nil, t.ListBytes), 0
+	}
 	l, _ := wire.DecodeList(hdr)
 	var keys []rfs.ShardKey
 	for key, vs := range t.Shards {

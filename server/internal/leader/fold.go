@@ -36,15 +36,16 @@ var ErrCannotFold = errors.New("stripe cannot be folded now")
 // readers see the fold or the overlays. If a step before the COMMIT fails, the fold is aborted.
 //
 // A scheme with one parity shard also folds while that shard's target is down. The data targets then only merge their
-// own versions.
-func (ld *Leader) Fold(ctx context.Context, t *chore.Target, j heal.Job) error {
+// own versions. The leader is one of them and does not see the others' overlays, so a member that asks for the fold
+// passes the tag of its last complete overlay as upTo.
+func (ld *Leader) Fold(ctx context.Context, t *chore.Target, j heal.Job, upTo rfs.Tag) error {
 	f := ld.newFolding(t, j)
 	unlock, err := f.locks.Lock(ctx, f.Stripe)
 	if err != nil {
 		return err
 	}
 	defer unlock()
-	if err := f.plan(ctx); err != nil {
+	if err := f.plan(ctx, upTo); err != nil {
 		return err
 	}
 	done, err := f.StartHeavy(ctx)
@@ -81,24 +82,29 @@ func (ld *Leader) newFolding(t *chore.Target, j heal.Job) *folding {
 	return &folding{work: work{Leader: ld, Job: j}, t: t, key: rfs.ShardKey{Inode: j.Inode, Stripe: j.Stripe.Stripe, Shard: uint8(j.Slot.Index(t.ID))}}
 }
 
+// canFold reports whether the slot's live members are all readable, and enough for a write. The overlays are on m+1
+// members, and a fold must not be on too few.
+func canFold(sl peer.Slot) bool {
+	v, _ := sl.View()
+	return sl.CanWrite() && !slices.ContainsFunc(v.Members, func(m stripe.Member) bool { return !m.Readable })
+}
+
+// lastOverlay returns the tag of the last overlay that is known to be complete.
+func lastOverlay(vs []stripe.Version) rfs.Tag {
+	return peer.HighestOf(vs, func(v *stripe.Version) bool { return v.Kind == wire.Partial && v.State == wire.Complete })
+}
+
 // plan settles the stripe, and checks that all members are readable and have the same base.
-func (f *folding) plan(ctx context.Context) error {
-	if !f.Slot.CanWrite() { // the overlays are on m+1 members, and a fold would be on too few
-		return ErrCannotFold
-	}
-	if slices.ContainsFunc(f.View.Members, func(m stripe.Member) bool { return !m.Readable }) {
+func (f *folding) plan(ctx context.Context, upTo rfs.Tag) error {
+	if !canFold(f.Slot) {
 		return ErrCannotFold
 	}
 	vs, err := peer.Stored(f.t.Store, f.key)
 	if err != nil {
 		return err
 	}
-	// The fold includes the overlays up to the last one known to be complete. Newer writes may still be in flight.
-	floor := peer.HighestOf(vs, func(v *stripe.Version) bool { return v.Kind == wire.Partial && v.State == wire.Complete })
-	if _, err := f.resolveLocked(ctx, floor); err != nil {
-		return err
-	}
-	if vs, err = peer.Stored(f.t.Store, f.key); err != nil {
+	floor := peer.MaxTag(upTo, lastOverlay(vs)) // newer writes may still be in flight
+	if vs, err = f.settleUpTo(ctx, floor); err != nil {
 		return err
 	}
 	if b := stripe.Base(vs); b != nil {
@@ -112,6 +118,26 @@ func (f *folding) plan(ctx context.Context) error {
 	}
 	f.id = stripe.ID{Tag: f.overlays[len(f.overlays)-1].Tag, Kind: wire.Full}
 	return f.setLengths()
+}
+
+// settleUpTo settles the stripe up to floor, and returns the versions of all its data shards in order. A parity target
+// stores them all. A data target has only those of its own shard, so it joins the members' lists.
+func (f *folding) settleUpTo(ctx context.Context, floor rfs.Tag) ([]stripe.Version, error) {
+	res, err := f.resolveLocked(ctx, floor)
+	if err != nil {
+		return nil, err
+	}
+	if f.hasParity() {
+		return peer.Stored(f.t.Store, f.key)
+	}
+	if res.Forward+res.Back > 0 { // the lists are from before these changes
+		if res, err = f.resolveLocked(ctx, floor); err != nil || res.Forward+res.Back > 0 {
+			return nil, cmp.Or(err, ErrCannotFold)
+		}
+	}
+	vs := slices.Concat(f.stored...)
+	slices.SortFunc(vs, func(a, b stripe.Version) int { return a.Compare(b.ID) })
+	return vs, nil
 }
 
 // settleAll settles all versions that the leader has, and returns those that are left.
@@ -151,24 +177,13 @@ func (f *folding) setLengths() error {
 		}
 	}
 	data, parity := f.length[:f.View.K], f.length[f.View.K:]
-	overlays, err := f.allOverlays()
-	for _, o := range overlays {
+	for _, o := range f.overlays {
 		followSegments(data, o.Segments)
 	}
 	for i := range parity {
 		parity[i] = slices.Max(data)
 	}
-	return err
-}
-
-// allOverlays returns the overlays that the fold includes, for each data shard in the order of their tags. A parity
-// target stores them all. A data target has only those of its own shard, so it takes the members' lists.
-func (f *folding) allOverlays() ([]stripe.Version, error) {
-	if f.hasParity() {
-		return f.overlays, nil
-	}
-	// The lists are from before the stripe was settled. If they show a prepared version, the next attempt folds.
-	return f.overlaysUpTo(f.id.Tag, slices.Concat(f.stored...))
+	return nil
 }
 
 // overlaysUpTo returns the overlays in vs that lie above the base, up to the tag last. It fails if a version in that

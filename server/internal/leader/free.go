@@ -48,7 +48,7 @@ func (f *folding) shorten(ctx context.Context, keep int64) error {
 	defer unlock()
 	l := f.Slot.Pool.Layout(0)
 	vs, err := peer.Stored(f.t.Store, f.key)
-	if err != nil || longestShard(vs, f.View.K) <= spaceOf(l.ShardLen(0, keep)) {
+	if err != nil || blocksOf(longestShard(vs, f.View.K)) <= blocksOf(l.ShardLen(0, keep)) {
 		return err
 	}
 	if !f.Slot.CanWrite() {
@@ -76,15 +76,6 @@ func (f *folding) shorten(ctx context.Context, keep int64) error {
 	}
 	f.id = v.ID
 	return f.tellAll(ctx, wire.OpCommit)
-}
-
-// spaceOf returns the disk space that a shard of the given length takes. A store rounds the number of blocks up to a
-// power of two.
-func spaceOf(length uint32) (space uint32) {
-	for space < length {
-		space = max(2*space, rfs.BlockSize)
-	}
-	return space
 }
 
 // longestShard returns an upper bound for the length of the data shards, given the versions on a parity target. A

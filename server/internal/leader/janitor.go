@@ -22,16 +22,15 @@ import (
 // A Janitor cleans up after the writes on one target. It keeps a backlog of recently changed stripes, asks the leader
 // to settle versions that dead writers left prepared, and folds overlays.
 type Janitor struct {
-	host         *chore.Host
-	leader       *Leader
-	healer       *heal.Healer
-	t            *chore.Target
-	fold         stripe.FoldPolicy
-	resolveAfter time.Duration
-	wake         chan struct{}
-	loaded       chan struct{} // closed when load has added the stripes from before the server's start
+	opts   JanitorOptions
+	host   *chore.Host
+	t      *chore.Target
+	folder *folder
+	fold   stripe.FoldPolicy // opts.Fold with its defaults
+	wake   chan struct{}
+	loaded chan struct{} // closed when load has added the stripes from before the server's start
 
-	mu    sync.Mutex // guards items; taken after gatherings.mu
+	mu    sync.Mutex // guards items; taken after gatherings.mu, and before folder.mu
 	items map[stripe.Stripe]item
 }
 
@@ -45,11 +44,24 @@ type item struct {
 	due      bool      // visit the stripe in the next round, whatever its age
 }
 
-// NewJanitor returns the Janitor of a target. It asks the leader to settle any version that is still prepared after
-// resolveAfter.
-func NewJanitor(ld *Leader, h *heal.Healer, t *chore.Target, fold stripe.FoldPolicy, resolveAfter time.Duration) *Janitor {
+// JanitorOptions connect a Janitor with its server.
+type JanitorOptions struct {
+	Fold         stripe.FoldPolicy // server.Options.Fold
+	ResolveAfter time.Duration     // a version that is still prepared after this time is settled
+	// BeginTask waits until the target's throttle admits a background task.
+	BeginTask func() (end func(), err error)
+	// Usage returns the target's space, or nil if that is not known yet.
+	Usage func() *chunkstore.Usage
+}
+
+// NewJanitor returns the Janitor of a target.
+func NewJanitor(ld *Leader, h *heal.Healer, t *chore.Target, o JanitorOptions) *Janitor {
+	f := &folder{
+		opts: o, host: ld.host, leader: ld, healer: h, t: t, policy: newPolicy(o.Fold),
+		wake: make(chan struct{}, 1), queue: map[stripe.Stripe]queued{}, unswept: map[peer.SlotRef]time.Time{},
+	}
 	return &Janitor{
-		host: ld.host, leader: ld, healer: h, t: t, fold: fold, resolveAfter: resolveAfter,
+		opts: o, host: ld.host, t: t, folder: f, fold: f.policy.may,
 		wake: make(chan struct{}, 1), loaded: make(chan struct{}), items: make(map[stripe.Stripe]item),
 	}
 }
@@ -60,7 +72,7 @@ func (j *Janitor) Prepared(p *wire.Prepare, segments int) {
 		j.Wake()
 	}
 	if p.Kind() == wire.Partial {
-		j.leader.gatherings.overlaid(gatherKey{peer.StripeOf(p.Key), j.t.ID})
+		j.folder.leader.gatherings.overlaid(gatherKey{peer.StripeOf(p.Key), j.t.ID})
 	}
 }
 
@@ -86,15 +98,15 @@ func (j *Janitor) Wake() { pause.Signal(j.wake) }
 func (j *Janitor) Backlog() int {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	return len(j.items)
+	return len(j.items) + j.folder.backlog()
 }
 
-// AwaitsFold reports whether the target should push back on a client's overlay, because it leads the slot and its
-// folds have fallen behind. The client then retries later. The janitor's next attempt to fold lifts the block even if
-// it fails, so that writes go on while a member is being synced.
+// AwaitsFold reports whether the target should push back on a client's overlay, because the stripe's folds have
+// fallen behind. The client then retries later. The janitor's next visit lifts the block even if the fold
+// fails, so that writes go on while a member is being synced.
 func (j *Janitor) AwaitsFold(sl peer.Slot, p *wire.Prepare) bool {
 	return p.Kind() == wire.Partial && p.Session != 0 && p.Flags&wire.FlagRepair == 0 &&
-		j.fold.Behind(j.newOverlays(peer.StripeOf(p.Key))) && sl.LeaderID() == j.t.ID
+		j.fold.Behind(j.newOverlays(peer.StripeOf(p.Key))) && j.folder.isInCharge(sl)
 }
 
 // newOverlays returns the total weight of the stripe's overlays since the janitor's last visit.
@@ -151,11 +163,13 @@ func (j *Janitor) finishItem(s stripe.Stripe, was item, done bool) {
 func (j *Janitor) Run() {
 	j.load()
 	close(j.loaded)
-	quiet := min(j.resolveAfter, j.fold.Idle)
+	j.host.Go(j.folder.run)
+	quiet := min(j.opts.ResolveAfter, j.fold.Idle)
 	for pause.Until(j.host.Ctx, j.host.Tick, j.wake) {
 		if !j.t.Serves() {
 			continue
 		}
+		j.folder.watchSpace(j.opts.Usage())
 		due := j.dueItems(quiet, time.Now())
 		for _, x := range slices.SortedFunc(maps.Keys(due), func(a, b stripe.Stripe) int { return due[a].last.Compare(due[b].last) }) {
 			if j.host.Ctx.Err() != nil {
@@ -220,8 +234,8 @@ func (j *Janitor) load() {
 	}
 }
 
-// resolveAndFold asks the leader to settle a stripe's old prepared versions, and folds its overlays if this target is
-// the leader. It returns false if the janitor must visit the stripe again.
+// resolveAndFold asks the leader to settle a stripe's old prepared versions, and has its overlays folded if the policy
+// says so. It returns false if the janitor must visit the stripe again.
 func (j *Janitor) resolveAndFold(x stripe.Stripe, it item) (done bool) {
 	sl, ok := peer.Find(j.host.Map(), it.pool, it.slot)
 	if !ok {
@@ -239,7 +253,7 @@ func (j *Janitor) resolveAndFold(x stripe.Stripe, it item) (done bool) {
 	defer cancel()
 	since := time.Since(it.last)
 	if tag := highestPrepared(vs); !tag.IsZero() {
-		aged := since >= j.resolveAfter || it.due
+		aged := since >= j.opts.ResolveAfter || it.due
 		if !aged && it.overlays <= j.fold.Overlays {
 			return false
 		}
@@ -252,15 +266,17 @@ func (j *Janitor) resolveAndFold(x stripe.Stripe, it item) (done bool) {
 	}
 	// A stripe with a prepared version stays in the backlog: if the writer dies, nothing else remembers the version.
 	settled := highestPrepared(vs).IsZero()
-	if sl.LeaderID() != j.t.ID || !slices.ContainsFunc(vs, func(v stripe.Version) bool { return v.Kind == wire.Partial }) {
+	if !j.folder.isInCharge(sl) || !slices.ContainsFunc(vs, func(v stripe.Version) bool { return v.Kind == wire.Partial }) {
 		return settled
 	}
-	if !j.fold.Want(vs, since) {
+	how := j.folder.judge(sl, vs, since)
+	if how == keep {
 		return settled && since >= j.fold.Idle
 	}
-	if err := j.leader.Fold(ctx, j.t, j.healer.Job(sl, x)); err != nil {
-		j.host.Log.Debug("stripe not folded", "inode", x.Inode, "stripe", x.Stripe, "err", err)
-		return false
+	// The janitor folds a busy stripe itself, ahead of the queue. Its writers may have to wait for that (AwaitsFold).
+	now := how == overdue || how == urgent && it.overlays > j.fold.Overlays
+	if !now || j.folder.fold(sl, x, vs) != nil {
+		j.folder.add(x, queued{sl.Ref(), time.Now()}, maxQueued)
 	}
 	return settled
 }

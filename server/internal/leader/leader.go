@@ -1,7 +1,7 @@
 // Package leader does the work of a slot's leader. It owns the locks that serialize this work for each stripe, the
 // stripes that are being gathered, and each target's backlog of recently changed stripes.
 //
-//	PREPARE ---> Janitor ---> Fold         merges overlays into a new Full version
+//	PREPARE ---> Janitor ---> Fold         merges overlays into a new Full version, when the policy says so
 //	                |
 //	RESOLVE <-------+
 //	   +--------------------> Resolve      completes or drops each version that is not known complete

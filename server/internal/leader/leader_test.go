@@ -8,6 +8,7 @@ import (
 	"rfs"
 	"rfs/placement"
 	"rfs/server/internal/chore"
+	"rfs/server/internal/peer"
 	"rfs/server/stripe"
 	"rfs/transport/wire"
 )
@@ -15,7 +16,7 @@ import (
 // A stripe stays in the backlog until the janitor is done with it and no PREPARE has come meanwhile.
 func TestBacklog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		j := NewJanitor(New(&chore.Host{}, nil), nil, &chore.Target{}, stripe.FoldPolicy{Overlays: 2}, time.Hour)
+		j := NewJanitor(New(&chore.Host{}, nil), nil, &chore.Target{}, JanitorOptions{Fold: stripe.FoldPolicy{Overlays: 2}})
 		x, p := stripe.Stripe{Inode: 7}, &wire.Prepare{Common: wire.Common{Key: rfs.ShardKey{Inode: 7}, Flags: wire.FlagPartial}}
 		for n := 1; n <= 3; n++ {
 			j.Prepared(p, 1)
@@ -33,6 +34,17 @@ func TestBacklog(t *testing.T) {
 			t.Error("a stripe that is done stays")
 		}
 	})
+}
+
+// Stripes that do not fit the queue cost no memory: a sweep of their slot finds them.
+func TestTheQueueOfFoldsIsBounded(t *testing.T) {
+	f := NewJanitor(New(&chore.Host{}, nil), nil, &chore.Target{}, JanitorOptions{}).folder
+	for i := range uint32(100) {
+		f.add(stripe.Stripe{Stripe: i}, queued{SlotRef: peer.SlotRef{Slot: rfs.SlotID(i / 10)}}, 25)
+	}
+	if f.backlog() != 25 || len(f.unswept) != 8 {
+		t.Errorf("%d stripes are queued, and %d slots are to be swept", f.backlog(), len(f.unswept))
+	}
 }
 
 // Parts are a whole stripe only if they have each byte once.

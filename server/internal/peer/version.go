@@ -23,11 +23,16 @@ func Stored(store *chunkstore.Store, key rfs.ShardKey) ([]stripe.Version, error)
 	if err != nil {
 		return nil, err
 	}
+	return VersionsOf(stored), nil
+}
+
+// VersionsOf calls VersionOf for each version.
+func VersionsOf(stored []chunkstore.Version) []stripe.Version {
 	vs := make([]stripe.Version, len(stored))
 	for i := range stored {
 		vs[i] = VersionOf(&stored[i])
 	}
-	return vs, nil
+	return vs
 }
 
 // VersionOf describes a stored version. The result shares no memory with v.

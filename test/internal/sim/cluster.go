@@ -294,6 +294,9 @@ func (c *cluster) startStore(ctx context.Context, d *daemon) {
 	o := server.Options{Node: d.node, Targets: []server.TargetOptions{{Name: d.name, Store: st}}, Meta: meta,
 		// Fold after few overlays, so that writes race with folds.
 		Transport: tr, Arena: c.arena, Clock: c.clock(d.name), Log: log, Fold: stripe.FoldPolicy{Overlays: 16}}
+	if c.seed%3 == 0 { // the other seeds fold an idle stripe only if that pays
+		o.Fold.Idle = 5 * time.Second
+	}
 	if c.bug == noFencing {
 		o.Meta = &deafMeta{Meta: meta}
 	}
