@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"rfs"
 )
@@ -22,6 +23,9 @@ type Map struct {
 	Nodes   []Node
 	Targets []Target
 	Pools   []Pool // Pools[i].ID need not be i
+	// RebuildWithin is the time from the failure of a target to the end of its rebuild that the admin has asked for,
+	// or 0. It needs Version8.
+	RebuildWithin time.Duration
 
 	targets *Numbers // positions in Targets; see Index
 	nodes   *Numbers

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"time"
 
 	"rfs"
 )
@@ -180,5 +181,18 @@ func SetMaintenance(m *Map, id rfs.NodeID, until int64) (*Map, error) {
 	next.Nodes = slices.Clone(m.Nodes)
 	next.Index()
 	next.Node(id).Maintenance = until
+	return next, nil
+}
+
+// SetRebuildWithin sets Map.RebuildWithin.
+func SetRebuildWithin(m *Map, d time.Duration) (*Map, error) {
+	switch {
+	case d < 0:
+		return nil, fmt.Errorf("a rebuild within %v: %w", d, rfs.ErrInvalid)
+	case d == m.RebuildWithin:
+		return m, nil
+	}
+	next := m.next()
+	next.RebuildWithin = d
 	return next, nil
 }

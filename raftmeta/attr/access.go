@@ -54,7 +54,7 @@ var rights = map[string]right{
 	"EndPause": members, "SnapshotsSynced": members, "DropVersions": members, "Freed": members, "Record": members,
 	"CreateJob": schedulers, "EndJob": schedulers, "ExtendJob": schedulers,
 	"SetQuota": members, "CreatePool": members, "DrainTarget": members, "RemoveTarget": members, "RemoveNode": members,
-	"Maintenance": members, "Repair": members, "ResetClock": members,
+	"Maintenance": members, "RebuildWithin": members, "Repair": members, "ResetClock": members,
 	"RegisterNode": members, "RegisterTarget": members, "SlotSynced": members,
 	"TargetState": members, "TargetSpace": members, "TargetsSynced": members, "MoveSlots": members, "RaiseVersion": members,
 	"Purged": members, "TrimSwept": members, "Recovered": members, "CountStep": members, "Repack": members, "RemoveFiles": members,
@@ -80,7 +80,7 @@ func clientFlags(op wire.Op, flags uint8) bool {
 	case wire.OpResolve:
 		return flags&wire.FlagSync == 0
 	case wire.OpScrub:
-		return flags&wire.FlagScrub == 0
+		return flags == 0
 	}
 	return true
 }

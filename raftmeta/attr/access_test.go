@@ -57,7 +57,7 @@ func TestWhatAClientMaySendToTargets(t *testing.T) {
 		{wire.OpList, 7, 0, true}, {wire.OpList, 0, 0, false},
 		{wire.OpTrim, 7, 0, true}, {wire.OpTrim, 0, 0, false},
 		{wire.OpResolve, 7, 0, true}, {wire.OpResolve, 7, wire.FlagSync, false},
-		{wire.OpScrub, 0, 0, true}, {wire.OpScrub, 0, wire.FlagScrub, false},
+		{wire.OpScrub, 0, 0, true}, {wire.OpScrub, 0, wire.FlagScrub, false}, {wire.OpScrub, 0, 2, false},
 		{wire.OpDelete, 7, 0, false}, {wire.OpPurge, 7, 0, false}, {wire.OpQuery, 7, 0, false}, {wire.OpMeta - 1, 7, 0, false},
 	} {
 		c := &wire.Common{Session: tt.session, Flags: tt.flags}

@@ -184,6 +184,7 @@ func (h *MapHistory) encode(from rfs.Epoch) []byte {
 	e.num(uint64(from))
 	e.num(uint64(m.Epoch))
 	e.num(uint64(max(m.Version, placement.Version1)))
+	e.settings(m)
 	gone := slices.DeleteFunc(slices.Clone(h.gone), func(x departure) bool { return x.at <= from })
 	e.num(uint64(len(gone)))
 	for _, x := range gone {
@@ -273,6 +274,7 @@ func Advance(m *placement.Map, difference []byte) (*placement.Map, error) {
 	if !d.bad && next.Version > placement.Newest {
 		return nil, attr.TooOld(next.Version, placement.Newest)
 	}
+	d.settings(&next)
 	gone := map[rfs.UUID]bool{}
 	for range d.count(len(rfs.UUID{})) {
 		gone[d.uuid()] = true

@@ -106,6 +106,10 @@ func randomStep(t *testing.T, m *placement.Map, rng *rand.Rand) *placement.Map {
 		if m.Has(placement.Version2) {
 			next = metatest.Must[*placement.Map](t)(placement.SetMaintenance(m, node.ID, rng.Int64()))
 			next = placement.SetDownSince(next, rng.Int64(), target.ID)
+			if m.Epoch%2 == 0 {
+				next = metatest.Must[*placement.Map](t)(placement.RaiseVersion(next, placement.Version8))
+				next, err = placement.SetRebuildWithin(next, 1+m.RebuildWithin)
+			}
 		} else if rng.IntN(4) == 0 {
 			next = metatest.Must[*placement.Map](t)(placement.RaiseVersion(m, placement.Version2))
 		}

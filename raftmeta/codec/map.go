@@ -2,6 +2,7 @@ package codec
 
 import (
 	"math"
+	"time"
 
 	"rfs"
 	"rfs/placement"
@@ -45,7 +46,15 @@ func EncodeMap(m *placement.Map) []byte {
 		e.times(len(m.Targets), func(i int) int64 { return m.Targets[i].DownSince })
 		e.times(len(m.Nodes), func(i int) int64 { return m.Nodes[i].Maintenance })
 	}
+	e.settings(m)
 	return e
+}
+
+// settings appends what the admin has set for the whole cluster.
+func (e *Encoder) settings(m *placement.Map) {
+	if m.Has(placement.Version8) {
+		e.num(uint64(m.RebuildWithin))
+	}
 }
 
 func (e *Encoder) node(n *placement.Node) {
@@ -163,12 +172,19 @@ func DecodeMap(b []byte) (*placement.Map, error) {
 		d.times(len(m.Targets), func(i int, at int64) { m.Targets[i].DownSince = at })
 		d.times(len(m.Nodes), func(i int, at int64) { m.Nodes[i].Maintenance = at })
 	}
+	d.settings(m)
 	d.Rest() // fields of a later version
 	if err := d.End("cluster map"); err != nil {
 		return nil, err
 	}
 	m.Index()
 	return m, nil
+}
+
+func (d *Decoder) settings(m *placement.Map) {
+	if m.Has(placement.Version8) {
+		m.RebuildWithin = time.Duration(d.num(1 << 63))
+	}
 }
 
 func (d *Decoder) node(n *placement.Node) {

@@ -253,6 +253,7 @@ type Command struct {
 	//	*Command_Maintenance
 	//	*Command_TargetsSynced
 	//	*Command_Repair
+	//	*Command_RebuildWithin
 	//	*Command_Purged
 	//	*Command_TrimSwept
 	//	*Command_Recovered
@@ -711,6 +712,15 @@ func (x *Command) GetRepair() *Repair {
 	return nil
 }
 
+func (x *Command) GetRebuildWithin() *RebuildWithin {
+	if x != nil {
+		if x, ok := x.Op.(*Command_RebuildWithin); ok {
+			return x.RebuildWithin
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetPurged() *Purged {
 	if x != nil {
 		if x, ok := x.Op.(*Command_Purged); ok {
@@ -1106,6 +1116,10 @@ type Command_Repair struct {
 	Repair *Repair `protobuf:"bytes,61,opt,name=repair,proto3,oneof"`
 }
 
+type Command_RebuildWithin struct {
+	RebuildWithin *RebuildWithin `protobuf:"bytes,62,opt,name=rebuild_within,json=rebuildWithin,proto3,oneof"`
+}
+
 type Command_Purged struct {
 	Purged *Purged `protobuf:"bytes,64,opt,name=purged,proto3,oneof"`
 }
@@ -1287,6 +1301,8 @@ func (*Command_Maintenance) isCommand_Op() {}
 func (*Command_TargetsSynced) isCommand_Op() {}
 
 func (*Command_Repair) isCommand_Op() {}
+
+func (*Command_RebuildWithin) isCommand_Op() {}
 
 func (*Command_Purged) isCommand_Op() {}
 
@@ -4929,6 +4945,51 @@ func (x *Maintenance) GetUntil() int64 {
 	return 0
 }
 
+// RebuildWithin sets the time from the failure of a target to the end of its rebuild.
+type RebuildWithin struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Length        int64                  `protobuf:"varint,1,opt,name=length,proto3" json:"length,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RebuildWithin) Reset() {
+	*x = RebuildWithin{}
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[57]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RebuildWithin) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RebuildWithin) ProtoMessage() {}
+
+func (x *RebuildWithin) ProtoReflect() protoreflect.Message {
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[57]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RebuildWithin.ProtoReflect.Descriptor instead.
+func (*RebuildWithin) Descriptor() ([]byte, []int) {
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{57}
+}
+
+func (x *RebuildWithin) GetLength() int64 {
+	if x != nil {
+		return x.Length
+	}
+	return 0
+}
+
 // RaiseVersion raises the cluster's version, if no member has joined since the leader checked that all understand it.
 type RaiseVersion struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -4942,7 +5003,7 @@ type RaiseVersion struct {
 
 func (x *RaiseVersion) Reset() {
 	*x = RaiseVersion{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[57]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4954,7 +5015,7 @@ func (x *RaiseVersion) String() string {
 func (*RaiseVersion) ProtoMessage() {}
 
 func (x *RaiseVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[57]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4967,7 +5028,7 @@ func (x *RaiseVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RaiseVersion.ProtoReflect.Descriptor instead.
 func (*RaiseVersion) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{57}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *RaiseVersion) GetVersion() uint32 {
@@ -5023,7 +5084,7 @@ type Repair struct {
 
 func (x *Repair) Reset() {
 	*x = Repair{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[58]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5035,7 +5096,7 @@ func (x *Repair) String() string {
 func (*Repair) ProtoMessage() {}
 
 func (x *Repair) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[58]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5048,7 +5109,7 @@ func (x *Repair) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Repair.ProtoReflect.Descriptor instead.
 func (*Repair) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{58}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *Repair) GetInode() uint64 {
@@ -5131,7 +5192,7 @@ type Purged struct {
 
 func (x *Purged) Reset() {
 	*x = Purged{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[59]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5143,7 +5204,7 @@ func (x *Purged) String() string {
 func (*Purged) ProtoMessage() {}
 
 func (x *Purged) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[59]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5156,7 +5217,7 @@ func (x *Purged) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Purged.ProtoReflect.Descriptor instead.
 func (*Purged) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{59}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *Purged) GetCursors() []*Cursor {
@@ -5177,7 +5238,7 @@ type Cursor struct {
 
 func (x *Cursor) Reset() {
 	*x = Cursor{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[60]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5189,7 +5250,7 @@ func (x *Cursor) String() string {
 func (*Cursor) ProtoMessage() {}
 
 func (x *Cursor) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[60]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5202,7 +5263,7 @@ func (x *Cursor) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cursor.ProtoReflect.Descriptor instead.
 func (*Cursor) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{60}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *Cursor) GetTarget() []byte {
@@ -5236,7 +5297,7 @@ type TrimSwept struct {
 
 func (x *TrimSwept) Reset() {
 	*x = TrimSwept{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[61]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5248,7 +5309,7 @@ func (x *TrimSwept) String() string {
 func (*TrimSwept) ProtoMessage() {}
 
 func (x *TrimSwept) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[61]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5261,7 +5322,7 @@ func (x *TrimSwept) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrimSwept.ProtoReflect.Descriptor instead.
 func (*TrimSwept) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{61}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *TrimSwept) GetInode() uint64 {
@@ -5290,7 +5351,7 @@ type Recovered struct {
 
 func (x *Recovered) Reset() {
 	*x = Recovered{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[62]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5302,7 +5363,7 @@ func (x *Recovered) String() string {
 func (*Recovered) ProtoMessage() {}
 
 func (x *Recovered) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[62]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5315,7 +5376,7 @@ func (x *Recovered) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Recovered.ProtoReflect.Descriptor instead.
 func (*Recovered) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{62}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *Recovered) GetInode() uint64 {
@@ -5380,7 +5441,7 @@ type Query struct {
 
 func (x *Query) Reset() {
 	*x = Query{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[63]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5392,7 +5453,7 @@ func (x *Query) String() string {
 func (*Query) ProtoMessage() {}
 
 func (x *Query) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[63]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5405,7 +5466,7 @@ func (x *Query) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Query.ProtoReflect.Descriptor instead.
 func (*Query) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{63}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *Query) GetSession() uint32 {
@@ -5848,7 +5909,7 @@ type Queries struct {
 
 func (x *Queries) Reset() {
 	*x = Queries{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[64]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5860,7 +5921,7 @@ func (x *Queries) String() string {
 func (*Queries) ProtoMessage() {}
 
 func (x *Queries) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[64]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5873,7 +5934,7 @@ func (x *Queries) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Queries.ProtoReflect.Descriptor instead.
 func (*Queries) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{64}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *Queries) GetAll() []*Query {
@@ -5893,7 +5954,7 @@ type ListOwners struct {
 
 func (x *ListOwners) Reset() {
 	*x = ListOwners{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[65]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5905,7 +5966,7 @@ func (x *ListOwners) String() string {
 func (*ListOwners) ProtoMessage() {}
 
 func (x *ListOwners) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[65]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5918,7 +5979,7 @@ func (x *ListOwners) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListOwners.ProtoReflect.Descriptor instead.
 func (*ListOwners) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{65}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *ListOwners) GetFirst() uint32 {
@@ -5939,7 +6000,7 @@ type Untouched struct {
 
 func (x *Untouched) Reset() {
 	*x = Untouched{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[66]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5951,7 +6012,7 @@ func (x *Untouched) String() string {
 func (*Untouched) ProtoMessage() {}
 
 func (x *Untouched) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[66]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5964,7 +6025,7 @@ func (x *Untouched) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Untouched.ProtoReflect.Descriptor instead.
 func (*Untouched) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{66}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *Untouched) GetInode() uint64 {
@@ -5998,7 +6059,7 @@ type UseRange struct {
 
 func (x *UseRange) Reset() {
 	*x = UseRange{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[67]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6010,7 +6071,7 @@ func (x *UseRange) String() string {
 func (*UseRange) ProtoMessage() {}
 
 func (x *UseRange) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[67]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6023,7 +6084,7 @@ func (x *UseRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UseRange.ProtoReflect.Descriptor instead.
 func (*UseRange) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{67}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *UseRange) GetInode() uint64 {
@@ -6085,7 +6146,7 @@ type Range struct {
 
 func (x *Range) Reset() {
 	*x = Range{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[68]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6097,7 +6158,7 @@ func (x *Range) String() string {
 func (*Range) ProtoMessage() {}
 
 func (x *Range) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[68]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6110,7 +6171,7 @@ func (x *Range) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Range.ProtoReflect.Descriptor instead.
 func (*Range) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{68}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *Range) GetFrom() int64 {
@@ -6137,7 +6198,7 @@ type ListQuotas struct {
 
 func (x *ListQuotas) Reset() {
 	*x = ListQuotas{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[69]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6149,7 +6210,7 @@ func (x *ListQuotas) String() string {
 func (*ListQuotas) ProtoMessage() {}
 
 func (x *ListQuotas) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[69]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6162,7 +6223,7 @@ func (x *ListQuotas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListQuotas.ProtoReflect.Descriptor instead.
 func (*ListQuotas) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{69}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *ListQuotas) GetAccount() uint64 {
@@ -6186,7 +6247,7 @@ type Lookup struct {
 
 func (x *Lookup) Reset() {
 	*x = Lookup{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[70]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6198,7 +6259,7 @@ func (x *Lookup) String() string {
 func (*Lookup) ProtoMessage() {}
 
 func (x *Lookup) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[70]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6211,7 +6272,7 @@ func (x *Lookup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lookup.ProtoReflect.Descriptor instead.
 func (*Lookup) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{70}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *Lookup) GetParent() uint64 {
@@ -6259,7 +6320,7 @@ type Claim struct {
 
 func (x *Claim) Reset() {
 	*x = Claim{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[71]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6271,7 +6332,7 @@ func (x *Claim) String() string {
 func (*Claim) ProtoMessage() {}
 
 func (x *Claim) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[71]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6284,7 +6345,7 @@ func (x *Claim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Claim.ProtoReflect.Descriptor instead.
 func (*Claim) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{71}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *Claim) GetName() []byte {
@@ -6312,7 +6373,7 @@ type Getattr struct {
 
 func (x *Getattr) Reset() {
 	*x = Getattr{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[72]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6324,7 +6385,7 @@ func (x *Getattr) String() string {
 func (*Getattr) ProtoMessage() {}
 
 func (x *Getattr) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[72]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6337,7 +6398,7 @@ func (x *Getattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Getattr.ProtoReflect.Descriptor instead.
 func (*Getattr) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{72}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *Getattr) GetInode() uint64 {
@@ -6376,7 +6437,7 @@ type Readdir struct {
 
 func (x *Readdir) Reset() {
 	*x = Readdir{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[73]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6388,7 +6449,7 @@ func (x *Readdir) String() string {
 func (*Readdir) ProtoMessage() {}
 
 func (x *Readdir) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[73]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6401,7 +6462,7 @@ func (x *Readdir) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Readdir.ProtoReflect.Descriptor instead.
 func (*Readdir) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{73}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *Readdir) GetInode() uint64 {
@@ -6462,7 +6523,7 @@ type Readlink struct {
 
 func (x *Readlink) Reset() {
 	*x = Readlink{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[74]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6474,7 +6535,7 @@ func (x *Readlink) String() string {
 func (*Readlink) ProtoMessage() {}
 
 func (x *Readlink) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[74]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6487,7 +6548,7 @@ func (x *Readlink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Readlink.ProtoReflect.Descriptor instead.
 func (*Readlink) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{74}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *Readlink) GetInode() uint64 {
@@ -6507,7 +6568,7 @@ type Getxattr struct {
 
 func (x *Getxattr) Reset() {
 	*x = Getxattr{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[75]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6519,7 +6580,7 @@ func (x *Getxattr) String() string {
 func (*Getxattr) ProtoMessage() {}
 
 func (x *Getxattr) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[75]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6532,7 +6593,7 @@ func (x *Getxattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Getxattr.ProtoReflect.Descriptor instead.
 func (*Getxattr) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{75}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *Getxattr) GetInode() uint64 {
@@ -6559,7 +6620,7 @@ type Listxattr struct {
 
 func (x *Listxattr) Reset() {
 	*x = Listxattr{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[76]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6571,7 +6632,7 @@ func (x *Listxattr) String() string {
 func (*Listxattr) ProtoMessage() {}
 
 func (x *Listxattr) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[76]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6584,7 +6645,7 @@ func (x *Listxattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Listxattr.ProtoReflect.Descriptor instead.
 func (*Listxattr) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{76}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *Listxattr) GetInode() uint64 {
@@ -6611,7 +6672,7 @@ type TestLock struct {
 
 func (x *TestLock) Reset() {
 	*x = TestLock{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[77]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6623,7 +6684,7 @@ func (x *TestLock) String() string {
 func (*TestLock) ProtoMessage() {}
 
 func (x *TestLock) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[77]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6636,7 +6697,7 @@ func (x *TestLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestLock.ProtoReflect.Descriptor instead.
 func (*TestLock) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{77}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *TestLock) GetInode() uint64 {
@@ -6661,7 +6722,7 @@ type StatfsQuery struct {
 
 func (x *StatfsQuery) Reset() {
 	*x = StatfsQuery{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[78]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6673,7 +6734,7 @@ func (x *StatfsQuery) String() string {
 func (*StatfsQuery) ProtoMessage() {}
 
 func (x *StatfsQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[78]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6686,7 +6747,7 @@ func (x *StatfsQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatfsQuery.ProtoReflect.Descriptor instead.
 func (*StatfsQuery) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{78}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{79}
 }
 
 type GetMap struct {
@@ -6701,7 +6762,7 @@ type GetMap struct {
 
 func (x *GetMap) Reset() {
 	*x = GetMap{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[79]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6713,7 +6774,7 @@ func (x *GetMap) String() string {
 func (*GetMap) ProtoMessage() {}
 
 func (x *GetMap) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[79]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6726,7 +6787,7 @@ func (x *GetMap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMap.ProtoReflect.Descriptor instead.
 func (*GetMap) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{79}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *GetMap) GetMin() uint32 {
@@ -6767,7 +6828,7 @@ type EventDone struct {
 
 func (x *EventDone) Reset() {
 	*x = EventDone{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[80]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6779,7 +6840,7 @@ func (x *EventDone) String() string {
 func (*EventDone) ProtoMessage() {}
 
 func (x *EventDone) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[80]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6792,7 +6853,7 @@ func (x *EventDone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EventDone.ProtoReflect.Descriptor instead.
 func (*EventDone) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{80}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *EventDone) GetNumber() uint64 {
@@ -6818,7 +6879,7 @@ type Openers struct {
 
 func (x *Openers) Reset() {
 	*x = Openers{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[81]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6830,7 +6891,7 @@ func (x *Openers) String() string {
 func (*Openers) ProtoMessage() {}
 
 func (x *Openers) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[81]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6843,7 +6904,7 @@ func (x *Openers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Openers.ProtoReflect.Descriptor instead.
 func (*Openers) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{81}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *Openers) GetInode() uint64 {
@@ -6862,7 +6923,7 @@ type ListSessions struct {
 
 func (x *ListSessions) Reset() {
 	*x = ListSessions{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[82]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6874,7 +6935,7 @@ func (x *ListSessions) String() string {
 func (*ListSessions) ProtoMessage() {}
 
 func (x *ListSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[82]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6887,7 +6948,7 @@ func (x *ListSessions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSessions.ProtoReflect.Descriptor instead.
 func (*ListSessions) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{82}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *ListSessions) GetFenced() bool {
@@ -6910,7 +6971,7 @@ type Heartbeat struct {
 
 func (x *Heartbeat) Reset() {
 	*x = Heartbeat{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[83]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6922,7 +6983,7 @@ func (x *Heartbeat) String() string {
 func (*Heartbeat) ProtoMessage() {}
 
 func (x *Heartbeat) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[83]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6935,7 +6996,7 @@ func (x *Heartbeat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Heartbeat.ProtoReflect.Descriptor instead.
 func (*Heartbeat) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{83}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *Heartbeat) GetNode() []byte {
@@ -6988,7 +7049,7 @@ type TargetReport struct {
 
 func (x *TargetReport) Reset() {
 	*x = TargetReport{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[84]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7000,7 +7061,7 @@ func (x *TargetReport) String() string {
 func (*TargetReport) ProtoMessage() {}
 
 func (x *TargetReport) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[84]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7013,7 +7074,7 @@ func (x *TargetReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TargetReport.ProtoReflect.Descriptor instead.
 func (*TargetReport) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{84}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *TargetReport) GetTarget() []byte {
@@ -7075,7 +7136,7 @@ type ReportTarget struct {
 
 func (x *ReportTarget) Reset() {
 	*x = ReportTarget{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[85]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7087,7 +7148,7 @@ func (x *ReportTarget) String() string {
 func (*ReportTarget) ProtoMessage() {}
 
 func (x *ReportTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[85]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7100,7 +7161,7 @@ func (x *ReportTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportTarget.ProtoReflect.Descriptor instead.
 func (*ReportTarget) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{85}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *ReportTarget) GetTarget() []byte {
@@ -7185,7 +7246,7 @@ type Response struct {
 
 func (x *Response) Reset() {
 	*x = Response{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[86]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7197,7 +7258,7 @@ func (x *Response) String() string {
 func (*Response) ProtoMessage() {}
 
 func (x *Response) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[86]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7210,7 +7271,7 @@ func (x *Response) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Response.ProtoReflect.Descriptor instead.
 func (*Response) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{86}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *Response) GetStatus() uint32 {
@@ -7638,7 +7699,7 @@ type RangeLease struct {
 
 func (x *RangeLease) Reset() {
 	*x = RangeLease{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[87]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7650,7 +7711,7 @@ func (x *RangeLease) String() string {
 func (*RangeLease) ProtoMessage() {}
 
 func (x *RangeLease) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[87]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7663,7 +7724,7 @@ func (x *RangeLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RangeLease.ProtoReflect.Descriptor instead.
 func (*RangeLease) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{87}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *RangeLease) GetNumber() uint64 {
@@ -7702,7 +7763,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[88]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7714,7 +7775,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[88]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7727,7 +7788,7 @@ func (x *Quota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quota.ProtoReflect.Descriptor instead.
 func (*Quota) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{88}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *Quota) GetAccount() uint64 {
@@ -7789,7 +7850,7 @@ type SessionInfo struct {
 
 func (x *SessionInfo) Reset() {
 	*x = SessionInfo{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[89]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7801,7 +7862,7 @@ func (x *SessionInfo) String() string {
 func (*SessionInfo) ProtoMessage() {}
 
 func (x *SessionInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[89]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7814,7 +7875,7 @@ func (x *SessionInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionInfo.ProtoReflect.Descriptor instead.
 func (*SessionInfo) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{89}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *SessionInfo) GetId() uint32 {
@@ -7907,7 +7968,7 @@ type Attr struct {
 
 func (x *Attr) Reset() {
 	*x = Attr{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[90]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7919,7 +7980,7 @@ func (x *Attr) String() string {
 func (*Attr) ProtoMessage() {}
 
 func (x *Attr) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[90]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7932,7 +7993,7 @@ func (x *Attr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Attr.ProtoReflect.Descriptor instead.
 func (*Attr) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{90}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *Attr) GetInode() uint64 {
@@ -8131,7 +8192,7 @@ type Layout struct {
 
 func (x *Layout) Reset() {
 	*x = Layout{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[91]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8143,7 +8204,7 @@ func (x *Layout) String() string {
 func (*Layout) ProtoMessage() {}
 
 func (x *Layout) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[91]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8156,7 +8217,7 @@ func (x *Layout) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Layout.ProtoReflect.Descriptor instead.
 func (*Layout) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{91}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *Layout) GetPool() uint32 {
@@ -8212,7 +8273,7 @@ type Trim struct {
 
 func (x *Trim) Reset() {
 	*x = Trim{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[92]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8224,7 +8285,7 @@ func (x *Trim) String() string {
 func (*Trim) ProtoMessage() {}
 
 func (x *Trim) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[92]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8237,7 +8298,7 @@ func (x *Trim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Trim.ProtoReflect.Descriptor instead.
 func (*Trim) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{92}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *Trim) GetSize() int64 {
@@ -8272,7 +8333,7 @@ type OpenResult struct {
 
 func (x *OpenResult) Reset() {
 	*x = OpenResult{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[93]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8284,7 +8345,7 @@ func (x *OpenResult) String() string {
 func (*OpenResult) ProtoMessage() {}
 
 func (x *OpenResult) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[93]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8297,7 +8358,7 @@ func (x *OpenResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenResult.ProtoReflect.Descriptor instead.
 func (*OpenResult) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{93}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *OpenResult) GetCache() uint32 {
@@ -8335,7 +8396,7 @@ type DirEntry struct {
 
 func (x *DirEntry) Reset() {
 	*x = DirEntry{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[94]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8347,7 +8408,7 @@ func (x *DirEntry) String() string {
 func (*DirEntry) ProtoMessage() {}
 
 func (x *DirEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[94]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8360,7 +8421,7 @@ func (x *DirEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DirEntry.ProtoReflect.Descriptor instead.
 func (*DirEntry) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{94}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *DirEntry) GetName() []byte {
@@ -8416,7 +8477,7 @@ type Xattrs struct {
 
 func (x *Xattrs) Reset() {
 	*x = Xattrs{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[95]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8428,7 +8489,7 @@ func (x *Xattrs) String() string {
 func (*Xattrs) ProtoMessage() {}
 
 func (x *Xattrs) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[95]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8441,7 +8502,7 @@ func (x *Xattrs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Xattrs.ProtoReflect.Descriptor instead.
 func (*Xattrs) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{95}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *Xattrs) GetNames() [][]byte {
@@ -8471,7 +8532,7 @@ type Opener struct {
 
 func (x *Opener) Reset() {
 	*x = Opener{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[96]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8483,7 +8544,7 @@ func (x *Opener) String() string {
 func (*Opener) ProtoMessage() {}
 
 func (x *Opener) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[96]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8496,7 +8557,7 @@ func (x *Opener) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Opener.ProtoReflect.Descriptor instead.
 func (*Opener) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{96}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *Opener) GetSession() uint32 {
@@ -8548,7 +8609,7 @@ type Statfs struct {
 
 func (x *Statfs) Reset() {
 	*x = Statfs{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[97]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8560,7 +8621,7 @@ func (x *Statfs) String() string {
 func (*Statfs) ProtoMessage() {}
 
 func (x *Statfs) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[97]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8573,7 +8634,7 @@ func (x *Statfs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Statfs.ProtoReflect.Descriptor instead.
 func (*Statfs) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{97}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *Statfs) GetCapacity() int64 {
@@ -8632,7 +8693,7 @@ type MapChunk struct {
 
 func (x *MapChunk) Reset() {
 	*x = MapChunk{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[98]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8644,7 +8705,7 @@ func (x *MapChunk) String() string {
 func (*MapChunk) ProtoMessage() {}
 
 func (x *MapChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[98]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8657,7 +8718,7 @@ func (x *MapChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapChunk.ProtoReflect.Descriptor instead.
 func (*MapChunk) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{98}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *MapChunk) GetEpoch() uint32 {
@@ -8719,7 +8780,7 @@ type HeartbeatReply struct {
 
 func (x *HeartbeatReply) Reset() {
 	*x = HeartbeatReply{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[99]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8731,7 +8792,7 @@ func (x *HeartbeatReply) String() string {
 func (*HeartbeatReply) ProtoMessage() {}
 
 func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[99]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8744,7 +8805,7 @@ func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatReply.ProtoReflect.Descriptor instead.
 func (*HeartbeatReply) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{99}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *HeartbeatReply) GetMapEpoch() uint32 {
@@ -8825,7 +8886,7 @@ type EventsRequest struct {
 
 func (x *EventsRequest) Reset() {
 	*x = EventsRequest{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[100]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8837,7 +8898,7 @@ func (x *EventsRequest) String() string {
 func (*EventsRequest) ProtoMessage() {}
 
 func (x *EventsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[100]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8850,7 +8911,7 @@ func (x *EventsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EventsRequest.ProtoReflect.Descriptor instead.
 func (*EventsRequest) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{100}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *EventsRequest) GetCluster() []byte {
@@ -8965,7 +9026,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[101]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8977,7 +9038,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[101]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8990,7 +9051,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{101}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *Event) GetNumber() uint64 {
@@ -9055,7 +9116,7 @@ type Recall struct {
 
 func (x *Recall) Reset() {
 	*x = Recall{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[102]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9067,7 +9128,7 @@ func (x *Recall) String() string {
 func (*Recall) ProtoMessage() {}
 
 func (x *Recall) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[102]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9080,7 +9141,7 @@ func (x *Recall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Recall.ProtoReflect.Descriptor instead.
 func (*Recall) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{102}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *Recall) GetInode() uint64 {
@@ -9135,7 +9196,7 @@ type SizeWanted struct {
 
 func (x *SizeWanted) Reset() {
 	*x = SizeWanted{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[103]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9147,7 +9208,7 @@ func (x *SizeWanted) String() string {
 func (*SizeWanted) ProtoMessage() {}
 
 func (x *SizeWanted) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[103]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9160,7 +9221,7 @@ func (x *SizeWanted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SizeWanted.ProtoReflect.Descriptor instead.
 func (*SizeWanted) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{103}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *SizeWanted) GetInode() uint64 {
@@ -9192,7 +9253,7 @@ type RaftBatch struct {
 
 func (x *RaftBatch) Reset() {
 	*x = RaftBatch{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[104]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9204,7 +9265,7 @@ func (x *RaftBatch) String() string {
 func (*RaftBatch) ProtoMessage() {}
 
 func (x *RaftBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[104]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9217,7 +9278,7 @@ func (x *RaftBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RaftBatch.ProtoReflect.Descriptor instead.
 func (*RaftBatch) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{104}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *RaftBatch) GetCluster() []byte {
@@ -9286,7 +9347,7 @@ type SnapshotChunk struct {
 
 func (x *SnapshotChunk) Reset() {
 	*x = SnapshotChunk{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[105]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9298,7 +9359,7 @@ func (x *SnapshotChunk) String() string {
 func (*SnapshotChunk) ProtoMessage() {}
 
 func (x *SnapshotChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[105]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9311,7 +9372,7 @@ func (x *SnapshotChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotChunk.ProtoReflect.Descriptor instead.
 func (*SnapshotChunk) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{105}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *SnapshotChunk) GetCluster() []byte {
@@ -9397,7 +9458,7 @@ type AdminRequest struct {
 
 func (x *AdminRequest) Reset() {
 	*x = AdminRequest{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[106]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9409,7 +9470,7 @@ func (x *AdminRequest) String() string {
 func (*AdminRequest) ProtoMessage() {}
 
 func (x *AdminRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[106]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9422,7 +9483,7 @@ func (x *AdminRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdminRequest.ProtoReflect.Descriptor instead.
 func (*AdminRequest) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{106}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *AdminRequest) GetCluster() []byte {
@@ -9572,7 +9633,7 @@ type Status struct {
 
 func (x *Status) Reset() {
 	*x = Status{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[107]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9584,7 +9645,7 @@ func (x *Status) String() string {
 func (*Status) ProtoMessage() {}
 
 func (x *Status) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[107]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9597,7 +9658,7 @@ func (x *Status) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Status.ProtoReflect.Descriptor instead.
 func (*Status) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{107}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *Status) GetLeader() bool {
@@ -9620,7 +9681,7 @@ type Init struct {
 
 func (x *Init) Reset() {
 	*x = Init{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[108]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9632,7 +9693,7 @@ func (x *Init) String() string {
 func (*Init) ProtoMessage() {}
 
 func (x *Init) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[108]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9645,7 +9706,7 @@ func (x *Init) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Init.ProtoReflect.Descriptor instead.
 func (*Init) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{108}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *Init) GetCluster() []byte {
@@ -9692,7 +9753,7 @@ type AddMember struct {
 
 func (x *AddMember) Reset() {
 	*x = AddMember{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[109]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9704,7 +9765,7 @@ func (x *AddMember) String() string {
 func (*AddMember) ProtoMessage() {}
 
 func (x *AddMember) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[109]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9717,7 +9778,7 @@ func (x *AddMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMember.ProtoReflect.Descriptor instead.
 func (*AddMember) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{109}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *AddMember) GetAddr() *Addr {
@@ -9736,7 +9797,7 @@ type RemoveMember struct {
 
 func (x *RemoveMember) Reset() {
 	*x = RemoveMember{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[110]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9748,7 +9809,7 @@ func (x *RemoveMember) String() string {
 func (*RemoveMember) ProtoMessage() {}
 
 func (x *RemoveMember) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[110]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9761,7 +9822,7 @@ func (x *RemoveMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMember.ProtoReflect.Descriptor instead.
 func (*RemoveMember) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{110}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *RemoveMember) GetId() uint64 {
@@ -9782,7 +9843,7 @@ type Backup struct {
 
 func (x *Backup) Reset() {
 	*x = Backup{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[111]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9794,7 +9855,7 @@ func (x *Backup) String() string {
 func (*Backup) ProtoMessage() {}
 
 func (x *Backup) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[111]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9807,7 +9868,7 @@ func (x *Backup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backup.ProtoReflect.Descriptor instead.
 func (*Backup) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{111}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *Backup) GetId() uint64 {
@@ -9833,7 +9894,7 @@ type Transfer struct {
 
 func (x *Transfer) Reset() {
 	*x = Transfer{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[112]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9845,7 +9906,7 @@ func (x *Transfer) String() string {
 func (*Transfer) ProtoMessage() {}
 
 func (x *Transfer) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[112]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9858,7 +9919,7 @@ func (x *Transfer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Transfer.ProtoReflect.Descriptor instead.
 func (*Transfer) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{112}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *Transfer) GetId() uint64 {
@@ -9878,7 +9939,7 @@ type Upgrade struct {
 
 func (x *Upgrade) Reset() {
 	*x = Upgrade{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[113]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9890,7 +9951,7 @@ func (x *Upgrade) String() string {
 func (*Upgrade) ProtoMessage() {}
 
 func (x *Upgrade) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[113]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9903,7 +9964,7 @@ func (x *Upgrade) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Upgrade.ProtoReflect.Descriptor instead.
 func (*Upgrade) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{113}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *Upgrade) GetForce() bool {
@@ -9925,7 +9986,7 @@ type Versions struct {
 
 func (x *Versions) Reset() {
 	*x = Versions{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[114]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9937,7 +9998,7 @@ func (x *Versions) String() string {
 func (*Versions) ProtoMessage() {}
 
 func (x *Versions) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[114]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9950,7 +10011,7 @@ func (x *Versions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Versions.ProtoReflect.Descriptor instead.
 func (*Versions) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{114}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *Versions) GetCluster() uint32 {
@@ -9986,7 +10047,7 @@ type Participant struct {
 
 func (x *Participant) Reset() {
 	*x = Participant{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[115]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9998,7 +10059,7 @@ func (x *Participant) String() string {
 func (*Participant) ProtoMessage() {}
 
 func (x *Participant) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[115]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10011,7 +10072,7 @@ func (x *Participant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Participant.ProtoReflect.Descriptor instead.
 func (*Participant) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{115}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *Participant) GetKind() string {
@@ -10053,7 +10114,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[116]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10065,7 +10126,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[116]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10078,7 +10139,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{116}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *Member) GetId() uint64 {
@@ -10138,7 +10199,7 @@ type ReplicaStatus struct {
 
 func (x *ReplicaStatus) Reset() {
 	*x = ReplicaStatus{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[117]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10150,7 +10211,7 @@ func (x *ReplicaStatus) String() string {
 func (*ReplicaStatus) ProtoMessage() {}
 
 func (x *ReplicaStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[117]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10163,7 +10224,7 @@ func (x *ReplicaStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaStatus.ProtoReflect.Descriptor instead.
 func (*ReplicaStatus) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{117}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *ReplicaStatus) GetCluster() []byte {
@@ -10374,7 +10435,7 @@ type Way struct {
 
 func (x *Way) Reset() {
 	*x = Way{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[118]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10386,7 +10447,7 @@ func (x *Way) String() string {
 func (*Way) ProtoMessage() {}
 
 func (x *Way) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[118]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10399,7 +10460,7 @@ func (x *Way) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Way.ProtoReflect.Descriptor instead.
 func (*Way) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{118}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *Way) GetName() string {
@@ -10437,7 +10498,7 @@ type HoldUp struct {
 
 func (x *HoldUp) Reset() {
 	*x = HoldUp{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[119]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10449,7 +10510,7 @@ func (x *HoldUp) String() string {
 func (*HoldUp) ProtoMessage() {}
 
 func (x *HoldUp) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[119]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10462,7 +10523,7 @@ func (x *HoldUp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldUp.ProtoReflect.Descriptor instead.
 func (*HoldUp) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{119}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *HoldUp) GetSession() uint32 {
@@ -10515,7 +10576,7 @@ type Rebuild struct {
 
 func (x *Rebuild) Reset() {
 	*x = Rebuild{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[120]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10527,7 +10588,7 @@ func (x *Rebuild) String() string {
 func (*Rebuild) ProtoMessage() {}
 
 func (x *Rebuild) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[120]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10540,7 +10601,7 @@ func (x *Rebuild) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rebuild.ProtoReflect.Descriptor instead.
 func (*Rebuild) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{120}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *Rebuild) GetLeft() uint64 {
@@ -10598,7 +10659,7 @@ type Balance struct {
 
 func (x *Balance) Reset() {
 	*x = Balance{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[121]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10610,7 +10671,7 @@ func (x *Balance) String() string {
 func (*Balance) ProtoMessage() {}
 
 func (x *Balance) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[121]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10623,7 +10684,7 @@ func (x *Balance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Balance.ProtoReflect.Descriptor instead.
 func (*Balance) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{121}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *Balance) GetLeft() uint64 {
@@ -10667,7 +10728,7 @@ type Progress struct {
 
 func (x *Progress) Reset() {
 	*x = Progress{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[122]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10679,7 +10740,7 @@ func (x *Progress) String() string {
 func (*Progress) ProtoMessage() {}
 
 func (x *Progress) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[122]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10692,7 +10753,7 @@ func (x *Progress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Progress.ProtoReflect.Descriptor instead.
 func (*Progress) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{122}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *Progress) GetId() uint64 {
@@ -10746,7 +10807,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\bLockWait\x12\x18\n" +
 	"\asession\x18\x01 \x01(\rR\asession\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\x04R\x05nonce\x12\x19\n" +
-	"\bwait_seq\x18\x03 \x01(\x04R\awaitSeq\"\xd3\x1c\n" +
+	"\bwait_seq\x18\x03 \x01(\x04R\awaitSeq\"\x97\x1d\n" +
 	"\aCommand\x12\x14\n" +
 	"\x05nonce\x18\x01 \x01(\x04R\x05nonce\x12\x10\n" +
 	"\x03seq\x18\x02 \x01(\x04R\x03seq\x12\x10\n" +
@@ -10799,7 +10860,8 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"move_slots\x18: \x01(\v2\x15.rfs.metapb.MoveSlotsH\x00R\tmoveSlots\x12;\n" +
 	"\vmaintenance\x18; \x01(\v2\x17.rfs.metapb.MaintenanceH\x00R\vmaintenance\x12B\n" +
 	"\x0etargets_synced\x18< \x01(\v2\x19.rfs.metapb.TargetsSyncedH\x00R\rtargetsSynced\x12,\n" +
-	"\x06repair\x18= \x01(\v2\x12.rfs.metapb.RepairH\x00R\x06repair\x12,\n" +
+	"\x06repair\x18= \x01(\v2\x12.rfs.metapb.RepairH\x00R\x06repair\x12B\n" +
+	"\x0erebuild_within\x18> \x01(\v2\x19.rfs.metapb.RebuildWithinH\x00R\rrebuildWithin\x12,\n" +
 	"\x06purged\x18@ \x01(\v2\x12.rfs.metapb.PurgedH\x00R\x06purged\x126\n" +
 	"\n" +
 	"trim_swept\x18A \x01(\v2\x15.rfs.metapb.TrimSweptH\x00R\ttrimSwept\x125\n" +
@@ -11113,7 +11175,9 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\vMaintenance\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\fR\x04node\x12\x16\n" +
 	"\x06length\x18\x02 \x01(\x03R\x06length\x12\x14\n" +
-	"\x05until\x18\x03 \x01(\x03R\x05until\"\x89\x01\n" +
+	"\x05until\x18\x03 \x01(\x03R\x05until\"'\n" +
+	"\rRebuildWithin\x12\x16\n" +
+	"\x06length\x18\x01 \x01(\x03R\x06length\"\x89\x01\n" +
 	"\fRaiseVersion\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x1b\n" +
 	"\tmap_epoch\x18\x02 \x01(\rR\bmapEpoch\x12!\n" +
@@ -11607,7 +11671,7 @@ func file_raftmeta_metapb_meta_proto_rawDescGZIP() []byte {
 	return file_raftmeta_metapb_meta_proto_rawDescData
 }
 
-var file_raftmeta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 123)
+var file_raftmeta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 124)
 var file_raftmeta_metapb_meta_proto_goTypes = []any{
 	(*Request)(nil),         // 0: rfs.metapb.Request
 	(*LockWait)(nil),        // 1: rfs.metapb.LockWait
@@ -11666,114 +11730,115 @@ var file_raftmeta_metapb_meta_proto_goTypes = []any{
 	(*MoveSlots)(nil),       // 54: rfs.metapb.MoveSlots
 	(*Move)(nil),            // 55: rfs.metapb.Move
 	(*Maintenance)(nil),     // 56: rfs.metapb.Maintenance
-	(*RaiseVersion)(nil),    // 57: rfs.metapb.RaiseVersion
-	(*Repair)(nil),          // 58: rfs.metapb.Repair
-	(*Purged)(nil),          // 59: rfs.metapb.Purged
-	(*Cursor)(nil),          // 60: rfs.metapb.Cursor
-	(*TrimSwept)(nil),       // 61: rfs.metapb.TrimSwept
-	(*Recovered)(nil),       // 62: rfs.metapb.Recovered
-	(*Query)(nil),           // 63: rfs.metapb.Query
-	(*Queries)(nil),         // 64: rfs.metapb.Queries
-	(*ListOwners)(nil),      // 65: rfs.metapb.ListOwners
-	(*Untouched)(nil),       // 66: rfs.metapb.Untouched
-	(*UseRange)(nil),        // 67: rfs.metapb.UseRange
-	(*Range)(nil),           // 68: rfs.metapb.Range
-	(*ListQuotas)(nil),      // 69: rfs.metapb.ListQuotas
-	(*Lookup)(nil),          // 70: rfs.metapb.Lookup
-	(*Claim)(nil),           // 71: rfs.metapb.Claim
-	(*Getattr)(nil),         // 72: rfs.metapb.Getattr
-	(*Readdir)(nil),         // 73: rfs.metapb.Readdir
-	(*Readlink)(nil),        // 74: rfs.metapb.Readlink
-	(*Getxattr)(nil),        // 75: rfs.metapb.Getxattr
-	(*Listxattr)(nil),       // 76: rfs.metapb.Listxattr
-	(*TestLock)(nil),        // 77: rfs.metapb.TestLock
-	(*StatfsQuery)(nil),     // 78: rfs.metapb.StatfsQuery
-	(*GetMap)(nil),          // 79: rfs.metapb.GetMap
-	(*EventDone)(nil),       // 80: rfs.metapb.EventDone
-	(*Openers)(nil),         // 81: rfs.metapb.Openers
-	(*ListSessions)(nil),    // 82: rfs.metapb.ListSessions
-	(*Heartbeat)(nil),       // 83: rfs.metapb.Heartbeat
-	(*TargetReport)(nil),    // 84: rfs.metapb.TargetReport
-	(*ReportTarget)(nil),    // 85: rfs.metapb.ReportTarget
-	(*Response)(nil),        // 86: rfs.metapb.Response
-	(*RangeLease)(nil),      // 87: rfs.metapb.RangeLease
-	(*Quota)(nil),           // 88: rfs.metapb.Quota
-	(*SessionInfo)(nil),     // 89: rfs.metapb.SessionInfo
-	(*Attr)(nil),            // 90: rfs.metapb.Attr
-	(*Layout)(nil),          // 91: rfs.metapb.Layout
-	(*Trim)(nil),            // 92: rfs.metapb.Trim
-	(*OpenResult)(nil),      // 93: rfs.metapb.OpenResult
-	(*DirEntry)(nil),        // 94: rfs.metapb.DirEntry
-	(*Xattrs)(nil),          // 95: rfs.metapb.Xattrs
-	(*Opener)(nil),          // 96: rfs.metapb.Opener
-	(*Statfs)(nil),          // 97: rfs.metapb.Statfs
-	(*MapChunk)(nil),        // 98: rfs.metapb.MapChunk
-	(*HeartbeatReply)(nil),  // 99: rfs.metapb.HeartbeatReply
-	(*EventsRequest)(nil),   // 100: rfs.metapb.EventsRequest
-	(*Event)(nil),           // 101: rfs.metapb.Event
-	(*Recall)(nil),          // 102: rfs.metapb.Recall
-	(*SizeWanted)(nil),      // 103: rfs.metapb.SizeWanted
-	(*RaftBatch)(nil),       // 104: rfs.metapb.RaftBatch
-	(*SnapshotChunk)(nil),   // 105: rfs.metapb.SnapshotChunk
-	(*AdminRequest)(nil),    // 106: rfs.metapb.AdminRequest
-	(*Status)(nil),          // 107: rfs.metapb.Status
-	(*Init)(nil),            // 108: rfs.metapb.Init
-	(*AddMember)(nil),       // 109: rfs.metapb.AddMember
-	(*RemoveMember)(nil),    // 110: rfs.metapb.RemoveMember
-	(*Backup)(nil),          // 111: rfs.metapb.Backup
-	(*Transfer)(nil),        // 112: rfs.metapb.Transfer
-	(*Upgrade)(nil),         // 113: rfs.metapb.Upgrade
-	(*Versions)(nil),        // 114: rfs.metapb.Versions
-	(*Participant)(nil),     // 115: rfs.metapb.Participant
-	(*Member)(nil),          // 116: rfs.metapb.Member
-	(*ReplicaStatus)(nil),   // 117: rfs.metapb.ReplicaStatus
-	(*Way)(nil),             // 118: rfs.metapb.Way
-	(*HoldUp)(nil),          // 119: rfs.metapb.HoldUp
-	(*Rebuild)(nil),         // 120: rfs.metapb.Rebuild
-	(*Balance)(nil),         // 121: rfs.metapb.Balance
-	(*Progress)(nil),        // 122: rfs.metapb.Progress
-	(*CreateJob)(nil),       // 123: rfs.metapb.CreateJob
-	(*EndJob)(nil),          // 124: rfs.metapb.EndJob
-	(*ExtendJob)(nil),       // 125: rfs.metapb.ExtendJob
-	(*RemoveFiles)(nil),     // 126: rfs.metapb.RemoveFiles
-	(*SubtreeCommand)(nil),  // 127: rfs.metapb.SubtreeCommand
-	(*AgeRule)(nil),         // 128: rfs.metapb.AgeRule
-	(*Expire)(nil),          // 129: rfs.metapb.Expire
-	(*FreeTrash)(nil),       // 130: rfs.metapb.FreeTrash
-	(*Tick)(nil),            // 131: rfs.metapb.Tick
-	(*Clone)(nil),           // 132: rfs.metapb.Clone
-	(*Unshare)(nil),         // 133: rfs.metapb.Unshare
-	(*EndPause)(nil),        // 134: rfs.metapb.EndPause
-	(*SnapshotsSynced)(nil), // 135: rfs.metapb.SnapshotsSynced
-	(*DropVersions)(nil),    // 136: rfs.metapb.DropVersions
-	(*Publish)(nil),         // 137: rfs.metapb.Publish
-	(*Record)(nil),          // 138: rfs.metapb.Record
-	(*StampHashes)(nil),     // 139: rfs.metapb.StampHashes
-	(*RecordHashes)(nil),    // 140: rfs.metapb.RecordHashes
-	(*SetStock)(nil),        // 141: rfs.metapb.SetStock
-	(*Freed)(nil),           // 142: rfs.metapb.Freed
-	(*ListJobs)(nil),        // 143: rfs.metapb.ListJobs
-	(*TopJobs)(nil),         // 144: rfs.metapb.TopJobs
-	(*GetExtents)(nil),      // 145: rfs.metapb.GetExtents
-	(*SubtreeQuery)(nil),    // 146: rfs.metapb.SubtreeQuery
-	(*ListRecords)(nil),     // 147: rfs.metapb.ListRecords
-	(*GetLeaves)(nil),       // 148: rfs.metapb.GetLeaves
-	(*GetStock)(nil),        // 149: rfs.metapb.GetStock
-	(*Job)(nil),             // 150: rfs.metapb.Job
-	(*JobLoad)(nil),         // 151: rfs.metapb.JobLoad
-	(*Period)(nil),          // 152: rfs.metapb.Period
-	(*SlowOp)(nil),          // 153: rfs.metapb.SlowOp
-	(*SubtreeReply)(nil),    // 154: rfs.metapb.SubtreeReply
-	(*Extents)(nil),         // 155: rfs.metapb.Extents
-	(*Stock)(nil),           // 156: rfs.metapb.Stock
-	(*Shared)(nil),          // 157: rfs.metapb.Shared
-	(*OpCount)(nil),         // 158: rfs.metapb.OpCount
-	(*Flow)(nil),            // 159: rfs.metapb.Flow
-	(*ListSlowOps)(nil),     // 160: rfs.metapb.ListSlowOps
+	(*RebuildWithin)(nil),   // 57: rfs.metapb.RebuildWithin
+	(*RaiseVersion)(nil),    // 58: rfs.metapb.RaiseVersion
+	(*Repair)(nil),          // 59: rfs.metapb.Repair
+	(*Purged)(nil),          // 60: rfs.metapb.Purged
+	(*Cursor)(nil),          // 61: rfs.metapb.Cursor
+	(*TrimSwept)(nil),       // 62: rfs.metapb.TrimSwept
+	(*Recovered)(nil),       // 63: rfs.metapb.Recovered
+	(*Query)(nil),           // 64: rfs.metapb.Query
+	(*Queries)(nil),         // 65: rfs.metapb.Queries
+	(*ListOwners)(nil),      // 66: rfs.metapb.ListOwners
+	(*Untouched)(nil),       // 67: rfs.metapb.Untouched
+	(*UseRange)(nil),        // 68: rfs.metapb.UseRange
+	(*Range)(nil),           // 69: rfs.metapb.Range
+	(*ListQuotas)(nil),      // 70: rfs.metapb.ListQuotas
+	(*Lookup)(nil),          // 71: rfs.metapb.Lookup
+	(*Claim)(nil),           // 72: rfs.metapb.Claim
+	(*Getattr)(nil),         // 73: rfs.metapb.Getattr
+	(*Readdir)(nil),         // 74: rfs.metapb.Readdir
+	(*Readlink)(nil),        // 75: rfs.metapb.Readlink
+	(*Getxattr)(nil),        // 76: rfs.metapb.Getxattr
+	(*Listxattr)(nil),       // 77: rfs.metapb.Listxattr
+	(*TestLock)(nil),        // 78: rfs.metapb.TestLock
+	(*StatfsQuery)(nil),     // 79: rfs.metapb.StatfsQuery
+	(*GetMap)(nil),          // 80: rfs.metapb.GetMap
+	(*EventDone)(nil),       // 81: rfs.metapb.EventDone
+	(*Openers)(nil),         // 82: rfs.metapb.Openers
+	(*ListSessions)(nil),    // 83: rfs.metapb.ListSessions
+	(*Heartbeat)(nil),       // 84: rfs.metapb.Heartbeat
+	(*TargetReport)(nil),    // 85: rfs.metapb.TargetReport
+	(*ReportTarget)(nil),    // 86: rfs.metapb.ReportTarget
+	(*Response)(nil),        // 87: rfs.metapb.Response
+	(*RangeLease)(nil),      // 88: rfs.metapb.RangeLease
+	(*Quota)(nil),           // 89: rfs.metapb.Quota
+	(*SessionInfo)(nil),     // 90: rfs.metapb.SessionInfo
+	(*Attr)(nil),            // 91: rfs.metapb.Attr
+	(*Layout)(nil),          // 92: rfs.metapb.Layout
+	(*Trim)(nil),            // 93: rfs.metapb.Trim
+	(*OpenResult)(nil),      // 94: rfs.metapb.OpenResult
+	(*DirEntry)(nil),        // 95: rfs.metapb.DirEntry
+	(*Xattrs)(nil),          // 96: rfs.metapb.Xattrs
+	(*Opener)(nil),          // 97: rfs.metapb.Opener
+	(*Statfs)(nil),          // 98: rfs.metapb.Statfs
+	(*MapChunk)(nil),        // 99: rfs.metapb.MapChunk
+	(*HeartbeatReply)(nil),  // 100: rfs.metapb.HeartbeatReply
+	(*EventsRequest)(nil),   // 101: rfs.metapb.EventsRequest
+	(*Event)(nil),           // 102: rfs.metapb.Event
+	(*Recall)(nil),          // 103: rfs.metapb.Recall
+	(*SizeWanted)(nil),      // 104: rfs.metapb.SizeWanted
+	(*RaftBatch)(nil),       // 105: rfs.metapb.RaftBatch
+	(*SnapshotChunk)(nil),   // 106: rfs.metapb.SnapshotChunk
+	(*AdminRequest)(nil),    // 107: rfs.metapb.AdminRequest
+	(*Status)(nil),          // 108: rfs.metapb.Status
+	(*Init)(nil),            // 109: rfs.metapb.Init
+	(*AddMember)(nil),       // 110: rfs.metapb.AddMember
+	(*RemoveMember)(nil),    // 111: rfs.metapb.RemoveMember
+	(*Backup)(nil),          // 112: rfs.metapb.Backup
+	(*Transfer)(nil),        // 113: rfs.metapb.Transfer
+	(*Upgrade)(nil),         // 114: rfs.metapb.Upgrade
+	(*Versions)(nil),        // 115: rfs.metapb.Versions
+	(*Participant)(nil),     // 116: rfs.metapb.Participant
+	(*Member)(nil),          // 117: rfs.metapb.Member
+	(*ReplicaStatus)(nil),   // 118: rfs.metapb.ReplicaStatus
+	(*Way)(nil),             // 119: rfs.metapb.Way
+	(*HoldUp)(nil),          // 120: rfs.metapb.HoldUp
+	(*Rebuild)(nil),         // 121: rfs.metapb.Rebuild
+	(*Balance)(nil),         // 122: rfs.metapb.Balance
+	(*Progress)(nil),        // 123: rfs.metapb.Progress
+	(*CreateJob)(nil),       // 124: rfs.metapb.CreateJob
+	(*EndJob)(nil),          // 125: rfs.metapb.EndJob
+	(*ExtendJob)(nil),       // 126: rfs.metapb.ExtendJob
+	(*RemoveFiles)(nil),     // 127: rfs.metapb.RemoveFiles
+	(*SubtreeCommand)(nil),  // 128: rfs.metapb.SubtreeCommand
+	(*AgeRule)(nil),         // 129: rfs.metapb.AgeRule
+	(*Expire)(nil),          // 130: rfs.metapb.Expire
+	(*FreeTrash)(nil),       // 131: rfs.metapb.FreeTrash
+	(*Tick)(nil),            // 132: rfs.metapb.Tick
+	(*Clone)(nil),           // 133: rfs.metapb.Clone
+	(*Unshare)(nil),         // 134: rfs.metapb.Unshare
+	(*EndPause)(nil),        // 135: rfs.metapb.EndPause
+	(*SnapshotsSynced)(nil), // 136: rfs.metapb.SnapshotsSynced
+	(*DropVersions)(nil),    // 137: rfs.metapb.DropVersions
+	(*Publish)(nil),         // 138: rfs.metapb.Publish
+	(*Record)(nil),          // 139: rfs.metapb.Record
+	(*StampHashes)(nil),     // 140: rfs.metapb.StampHashes
+	(*RecordHashes)(nil),    // 141: rfs.metapb.RecordHashes
+	(*SetStock)(nil),        // 142: rfs.metapb.SetStock
+	(*Freed)(nil),           // 143: rfs.metapb.Freed
+	(*ListJobs)(nil),        // 144: rfs.metapb.ListJobs
+	(*TopJobs)(nil),         // 145: rfs.metapb.TopJobs
+	(*GetExtents)(nil),      // 146: rfs.metapb.GetExtents
+	(*SubtreeQuery)(nil),    // 147: rfs.metapb.SubtreeQuery
+	(*ListRecords)(nil),     // 148: rfs.metapb.ListRecords
+	(*GetLeaves)(nil),       // 149: rfs.metapb.GetLeaves
+	(*GetStock)(nil),        // 150: rfs.metapb.GetStock
+	(*Job)(nil),             // 151: rfs.metapb.Job
+	(*JobLoad)(nil),         // 152: rfs.metapb.JobLoad
+	(*Period)(nil),          // 153: rfs.metapb.Period
+	(*SlowOp)(nil),          // 154: rfs.metapb.SlowOp
+	(*SubtreeReply)(nil),    // 155: rfs.metapb.SubtreeReply
+	(*Extents)(nil),         // 156: rfs.metapb.Extents
+	(*Stock)(nil),           // 157: rfs.metapb.Stock
+	(*Shared)(nil),          // 158: rfs.metapb.Shared
+	(*OpCount)(nil),         // 159: rfs.metapb.OpCount
+	(*Flow)(nil),            // 160: rfs.metapb.Flow
+	(*ListSlowOps)(nil),     // 161: rfs.metapb.ListSlowOps
 }
 var file_raftmeta_metapb_meta_proto_depIdxs = []int32{
 	2,   // 0: rfs.metapb.Request.command:type_name -> rfs.metapb.Command
-	63,  // 1: rfs.metapb.Request.query:type_name -> rfs.metapb.Query
+	64,  // 1: rfs.metapb.Request.query:type_name -> rfs.metapb.Query
 	1,   // 2: rfs.metapb.Request.wait:type_name -> rfs.metapb.LockWait
 	3,   // 3: rfs.metapb.Command.cleared:type_name -> rfs.metapb.Cleared
 	6,   // 4: rfs.metapb.Command.open_session:type_name -> rfs.metapb.OpenSession
@@ -11808,169 +11873,170 @@ var file_raftmeta_metapb_meta_proto_depIdxs = []int32{
 	51,  // 33: rfs.metapb.Command.drain_target:type_name -> rfs.metapb.DrainTarget
 	52,  // 34: rfs.metapb.Command.remove_target:type_name -> rfs.metapb.RemoveTarget
 	53,  // 35: rfs.metapb.Command.remove_node:type_name -> rfs.metapb.RemoveNode
-	57,  // 36: rfs.metapb.Command.raise_version:type_name -> rfs.metapb.RaiseVersion
+	58,  // 36: rfs.metapb.Command.raise_version:type_name -> rfs.metapb.RaiseVersion
 	54,  // 37: rfs.metapb.Command.move_slots:type_name -> rfs.metapb.MoveSlots
 	56,  // 38: rfs.metapb.Command.maintenance:type_name -> rfs.metapb.Maintenance
 	48,  // 39: rfs.metapb.Command.targets_synced:type_name -> rfs.metapb.TargetsSynced
-	58,  // 40: rfs.metapb.Command.repair:type_name -> rfs.metapb.Repair
-	59,  // 41: rfs.metapb.Command.purged:type_name -> rfs.metapb.Purged
-	61,  // 42: rfs.metapb.Command.trim_swept:type_name -> rfs.metapb.TrimSwept
-	62,  // 43: rfs.metapb.Command.recovered:type_name -> rfs.metapb.Recovered
-	4,   // 44: rfs.metapb.Command.reset_clock:type_name -> rfs.metapb.ResetClock
-	38,  // 45: rfs.metapb.Command.count_step:type_name -> rfs.metapb.CountStep
-	21,  // 46: rfs.metapb.Command.repack:type_name -> rfs.metapb.Repack
-	123, // 47: rfs.metapb.Command.create_job:type_name -> rfs.metapb.CreateJob
-	124, // 48: rfs.metapb.Command.end_job:type_name -> rfs.metapb.EndJob
-	125, // 49: rfs.metapb.Command.extend_job:type_name -> rfs.metapb.ExtendJob
-	126, // 50: rfs.metapb.Command.remove_files:type_name -> rfs.metapb.RemoveFiles
-	127, // 51: rfs.metapb.Command.subtree:type_name -> rfs.metapb.SubtreeCommand
-	128, // 52: rfs.metapb.Command.age_rule:type_name -> rfs.metapb.AgeRule
-	129, // 53: rfs.metapb.Command.expire:type_name -> rfs.metapb.Expire
-	130, // 54: rfs.metapb.Command.free_trash:type_name -> rfs.metapb.FreeTrash
-	131, // 55: rfs.metapb.Command.tick:type_name -> rfs.metapb.Tick
-	5,   // 56: rfs.metapb.Command.note_names:type_name -> rfs.metapb.NoteNames
-	132, // 57: rfs.metapb.Command.clone:type_name -> rfs.metapb.Clone
-	133, // 58: rfs.metapb.Command.unshare:type_name -> rfs.metapb.Unshare
-	134, // 59: rfs.metapb.Command.end_pause:type_name -> rfs.metapb.EndPause
-	135, // 60: rfs.metapb.Command.snapshots_synced:type_name -> rfs.metapb.SnapshotsSynced
-	136, // 61: rfs.metapb.Command.drop_versions:type_name -> rfs.metapb.DropVersions
-	137, // 62: rfs.metapb.Command.publish:type_name -> rfs.metapb.Publish
-	138, // 63: rfs.metapb.Command.record:type_name -> rfs.metapb.Record
-	139, // 64: rfs.metapb.Command.stamp_hashes:type_name -> rfs.metapb.StampHashes
-	140, // 65: rfs.metapb.Command.record_hashes:type_name -> rfs.metapb.RecordHashes
-	141, // 66: rfs.metapb.Command.set_stock:type_name -> rfs.metapb.SetStock
-	142, // 67: rfs.metapb.Command.freed:type_name -> rfs.metapb.Freed
-	9,   // 68: rfs.metapb.Create.made:type_name -> rfs.metapb.Made
-	18,  // 69: rfs.metapb.Create.commit:type_name -> rfs.metapb.Commit
-	2,   // 70: rfs.metapb.Create.then:type_name -> rfs.metapb.Command
-	9,   // 71: rfs.metapb.Mknod.made:type_name -> rfs.metapb.Made
-	10,  // 72: rfs.metapb.Rename.whiteout:type_name -> rfs.metapb.Mknod
-	40,  // 73: rfs.metapb.Setattr.tag:type_name -> rfs.metapb.Tag
-	18,  // 74: rfs.metapb.Setattr.commit:type_name -> rfs.metapb.Commit
-	17,  // 75: rfs.metapb.Close.files:type_name -> rfs.metapb.CloseOne
-	18,  // 76: rfs.metapb.CloseOne.commit:type_name -> rfs.metapb.Commit
-	23,  // 77: rfs.metapb.Commit.place:type_name -> rfs.metapb.Place
-	19,  // 78: rfs.metapb.Commit.run:type_name -> rfs.metapb.Run
-	22,  // 79: rfs.metapb.Repack.files:type_name -> rfs.metapb.Moved
-	40,  // 80: rfs.metapb.TrimDone.tag:type_name -> rfs.metapb.Tag
-	29,  // 81: rfs.metapb.RecallDone.home:type_name -> rfs.metapb.HeldLocks
-	39,  // 82: rfs.metapb.HeldLocks.held:type_name -> rfs.metapb.LockSpec
-	39,  // 83: rfs.metapb.Lock.spec:type_name -> rfs.metapb.LockSpec
-	2,   // 84: rfs.metapb.Batch.commands:type_name -> rfs.metapb.Command
-	36,  // 85: rfs.metapb.SetQuota.limit:type_name -> rfs.metapb.Amount
-	36,  // 86: rfs.metapb.Reserve.need:type_name -> rfs.metapb.Amount
-	41,  // 87: rfs.metapb.RegisterNode.addr:type_name -> rfs.metapb.Addr
-	46,  // 88: rfs.metapb.TargetSpace.spaces:type_name -> rfs.metapb.Space
-	49,  // 89: rfs.metapb.SlotSynced.slots:type_name -> rfs.metapb.SlotEpoch
-	47,  // 90: rfs.metapb.TargetsSynced.reports:type_name -> rfs.metapb.SlotSynced
-	55,  // 91: rfs.metapb.MoveSlots.moves:type_name -> rfs.metapb.Move
-	91,  // 92: rfs.metapb.Repair.layout:type_name -> rfs.metapb.Layout
-	60,  // 93: rfs.metapb.Purged.cursors:type_name -> rfs.metapb.Cursor
-	40,  // 94: rfs.metapb.TrimSwept.tag:type_name -> rfs.metapb.Tag
-	70,  // 95: rfs.metapb.Query.lookup:type_name -> rfs.metapb.Lookup
-	72,  // 96: rfs.metapb.Query.getattr:type_name -> rfs.metapb.Getattr
-	73,  // 97: rfs.metapb.Query.readdir:type_name -> rfs.metapb.Readdir
-	74,  // 98: rfs.metapb.Query.readlink:type_name -> rfs.metapb.Readlink
-	75,  // 99: rfs.metapb.Query.getxattr:type_name -> rfs.metapb.Getxattr
-	76,  // 100: rfs.metapb.Query.listxattr:type_name -> rfs.metapb.Listxattr
-	77,  // 101: rfs.metapb.Query.test_lock:type_name -> rfs.metapb.TestLock
-	78,  // 102: rfs.metapb.Query.statfs:type_name -> rfs.metapb.StatfsQuery
-	79,  // 103: rfs.metapb.Query.get_map:type_name -> rfs.metapb.GetMap
-	80,  // 104: rfs.metapb.Query.event_done:type_name -> rfs.metapb.EventDone
-	83,  // 105: rfs.metapb.Query.heartbeat:type_name -> rfs.metapb.Heartbeat
-	85,  // 106: rfs.metapb.Query.report_target:type_name -> rfs.metapb.ReportTarget
-	81,  // 107: rfs.metapb.Query.openers:type_name -> rfs.metapb.Openers
-	82,  // 108: rfs.metapb.Query.list_sessions:type_name -> rfs.metapb.ListSessions
-	69,  // 109: rfs.metapb.Query.list_quotas:type_name -> rfs.metapb.ListQuotas
-	143, // 110: rfs.metapb.Query.list_jobs:type_name -> rfs.metapb.ListJobs
-	144, // 111: rfs.metapb.Query.top_jobs:type_name -> rfs.metapb.TopJobs
-	67,  // 112: rfs.metapb.Query.use_range:type_name -> rfs.metapb.UseRange
-	66,  // 113: rfs.metapb.Query.untouched:type_name -> rfs.metapb.Untouched
-	65,  // 114: rfs.metapb.Query.list_owners:type_name -> rfs.metapb.ListOwners
-	64,  // 115: rfs.metapb.Query.queries:type_name -> rfs.metapb.Queries
-	145, // 116: rfs.metapb.Query.get_extents:type_name -> rfs.metapb.GetExtents
-	146, // 117: rfs.metapb.Query.subtree:type_name -> rfs.metapb.SubtreeQuery
-	147, // 118: rfs.metapb.Query.list_records:type_name -> rfs.metapb.ListRecords
-	148, // 119: rfs.metapb.Query.get_leaves:type_name -> rfs.metapb.GetLeaves
-	149, // 120: rfs.metapb.Query.get_stock:type_name -> rfs.metapb.GetStock
-	63,  // 121: rfs.metapb.Queries.all:type_name -> rfs.metapb.Query
-	68,  // 122: rfs.metapb.UseRange.range:type_name -> rfs.metapb.Range
-	68,  // 123: rfs.metapb.UseRange.more:type_name -> rfs.metapb.Range
-	71,  // 124: rfs.metapb.Lookup.returned:type_name -> rfs.metapb.Claim
-	39,  // 125: rfs.metapb.TestLock.spec:type_name -> rfs.metapb.LockSpec
-	84,  // 126: rfs.metapb.Heartbeat.targets:type_name -> rfs.metapb.TargetReport
-	90,  // 127: rfs.metapb.Response.attr:type_name -> rfs.metapb.Attr
-	93,  // 128: rfs.metapb.Response.open:type_name -> rfs.metapb.OpenResult
-	94,  // 129: rfs.metapb.Response.entries:type_name -> rfs.metapb.DirEntry
-	39,  // 130: rfs.metapb.Response.lock:type_name -> rfs.metapb.LockSpec
-	97,  // 131: rfs.metapb.Response.statfs:type_name -> rfs.metapb.Statfs
-	98,  // 132: rfs.metapb.Response.map:type_name -> rfs.metapb.MapChunk
-	99,  // 133: rfs.metapb.Response.heartbeat:type_name -> rfs.metapb.HeartbeatReply
-	41,  // 134: rfs.metapb.Response.leader_addr:type_name -> rfs.metapb.Addr
-	96,  // 135: rfs.metapb.Response.openers:type_name -> rfs.metapb.Opener
-	101, // 136: rfs.metapb.Response.events:type_name -> rfs.metapb.Event
-	117, // 137: rfs.metapb.Response.replica:type_name -> rfs.metapb.ReplicaStatus
-	90,  // 138: rfs.metapb.Response.committed:type_name -> rfs.metapb.Attr
-	86,  // 139: rfs.metapb.Response.batch:type_name -> rfs.metapb.Response
-	114, // 140: rfs.metapb.Response.versions:type_name -> rfs.metapb.Versions
-	89,  // 141: rfs.metapb.Response.sessions:type_name -> rfs.metapb.SessionInfo
-	88,  // 142: rfs.metapb.Response.quotas:type_name -> rfs.metapb.Quota
-	36,  // 143: rfs.metapb.Response.reserved:type_name -> rfs.metapb.Amount
-	150, // 144: rfs.metapb.Response.jobs:type_name -> rfs.metapb.Job
-	151, // 145: rfs.metapb.Response.loads:type_name -> rfs.metapb.JobLoad
-	152, // 146: rfs.metapb.Response.history:type_name -> rfs.metapb.Period
-	153, // 147: rfs.metapb.Response.slow_ops:type_name -> rfs.metapb.SlowOp
-	29,  // 148: rfs.metapb.Response.home:type_name -> rfs.metapb.HeldLocks
-	87,  // 149: rfs.metapb.Response.ranges:type_name -> rfs.metapb.RangeLease
-	154, // 150: rfs.metapb.Response.subtree:type_name -> rfs.metapb.SubtreeReply
-	155, // 151: rfs.metapb.Response.extents:type_name -> rfs.metapb.Extents
-	138, // 152: rfs.metapb.Response.records:type_name -> rfs.metapb.Record
-	95,  // 153: rfs.metapb.Response.xattrs:type_name -> rfs.metapb.Xattrs
-	156, // 154: rfs.metapb.Response.stock:type_name -> rfs.metapb.Stock
-	68,  // 155: rfs.metapb.RangeLease.held:type_name -> rfs.metapb.Range
-	36,  // 156: rfs.metapb.Quota.limit:type_name -> rfs.metapb.Amount
-	36,  // 157: rfs.metapb.Quota.used:type_name -> rfs.metapb.Amount
-	91,  // 158: rfs.metapb.Attr.layout:type_name -> rfs.metapb.Layout
-	92,  // 159: rfs.metapb.Attr.trims:type_name -> rfs.metapb.Trim
-	23,  // 160: rfs.metapb.Attr.place:type_name -> rfs.metapb.Place
-	20,  // 161: rfs.metapb.Attr.filled:type_name -> rfs.metapb.Filled
-	157, // 162: rfs.metapb.Attr.shared:type_name -> rfs.metapb.Shared
-	40,  // 163: rfs.metapb.Trim.tag:type_name -> rfs.metapb.Tag
-	90,  // 164: rfs.metapb.DirEntry.attr:type_name -> rfs.metapb.Attr
-	95,  // 165: rfs.metapb.DirEntry.xattrs:type_name -> rfs.metapb.Xattrs
-	158, // 166: rfs.metapb.EventsRequest.counts:type_name -> rfs.metapb.OpCount
-	153, // 167: rfs.metapb.EventsRequest.slow_ops:type_name -> rfs.metapb.SlowOp
-	159, // 168: rfs.metapb.EventsRequest.flows:type_name -> rfs.metapb.Flow
-	102, // 169: rfs.metapb.Event.recall:type_name -> rfs.metapb.Recall
-	103, // 170: rfs.metapb.Event.size_wanted:type_name -> rfs.metapb.SizeWanted
-	41,  // 171: rfs.metapb.RaftBatch.from_addr:type_name -> rfs.metapb.Addr
-	41,  // 172: rfs.metapb.SnapshotChunk.from_addr:type_name -> rfs.metapb.Addr
-	107, // 173: rfs.metapb.AdminRequest.status:type_name -> rfs.metapb.Status
-	108, // 174: rfs.metapb.AdminRequest.init:type_name -> rfs.metapb.Init
-	109, // 175: rfs.metapb.AdminRequest.add_member:type_name -> rfs.metapb.AddMember
-	110, // 176: rfs.metapb.AdminRequest.remove_member:type_name -> rfs.metapb.RemoveMember
-	112, // 177: rfs.metapb.AdminRequest.transfer:type_name -> rfs.metapb.Transfer
-	111, // 178: rfs.metapb.AdminRequest.backup:type_name -> rfs.metapb.Backup
-	113, // 179: rfs.metapb.AdminRequest.upgrade:type_name -> rfs.metapb.Upgrade
-	160, // 180: rfs.metapb.AdminRequest.list_slow_ops:type_name -> rfs.metapb.ListSlowOps
-	116, // 181: rfs.metapb.Init.members:type_name -> rfs.metapb.Member
-	41,  // 182: rfs.metapb.AddMember.addr:type_name -> rfs.metapb.Addr
-	115, // 183: rfs.metapb.Versions.behind:type_name -> rfs.metapb.Participant
-	41,  // 184: rfs.metapb.Member.addr:type_name -> rfs.metapb.Addr
-	116, // 185: rfs.metapb.ReplicaStatus.members:type_name -> rfs.metapb.Member
-	122, // 186: rfs.metapb.ReplicaStatus.progress:type_name -> rfs.metapb.Progress
-	84,  // 187: rfs.metapb.ReplicaStatus.failed:type_name -> rfs.metapb.TargetReport
-	120, // 188: rfs.metapb.ReplicaStatus.rebuild:type_name -> rfs.metapb.Rebuild
-	121, // 189: rfs.metapb.ReplicaStatus.balance:type_name -> rfs.metapb.Balance
-	119, // 190: rfs.metapb.ReplicaStatus.hold_ups:type_name -> rfs.metapb.HoldUp
-	150, // 191: rfs.metapb.ReplicaStatus.ending_jobs:type_name -> rfs.metapb.Job
-	88,  // 192: rfs.metapb.ReplicaStatus.full_quotas:type_name -> rfs.metapb.Quota
-	118, // 193: rfs.metapb.ReplicaStatus.ways:type_name -> rfs.metapb.Way
-	194, // [194:194] is the sub-list for method output_type
-	194, // [194:194] is the sub-list for method input_type
-	194, // [194:194] is the sub-list for extension type_name
-	194, // [194:194] is the sub-list for extension extendee
-	0,   // [0:194] is the sub-list for field type_name
+	59,  // 40: rfs.metapb.Command.repair:type_name -> rfs.metapb.Repair
+	57,  // 41: rfs.metapb.Command.rebuild_within:type_name -> rfs.metapb.RebuildWithin
+	60,  // 42: rfs.metapb.Command.purged:type_name -> rfs.metapb.Purged
+	62,  // 43: rfs.metapb.Command.trim_swept:type_name -> rfs.metapb.TrimSwept
+	63,  // 44: rfs.metapb.Command.recovered:type_name -> rfs.metapb.Recovered
+	4,   // 45: rfs.metapb.Command.reset_clock:type_name -> rfs.metapb.ResetClock
+	38,  // 46: rfs.metapb.Command.count_step:type_name -> rfs.metapb.CountStep
+	21,  // 47: rfs.metapb.Command.repack:type_name -> rfs.metapb.Repack
+	124, // 48: rfs.metapb.Command.create_job:type_name -> rfs.metapb.CreateJob
+	125, // 49: rfs.metapb.Command.end_job:type_name -> rfs.metapb.EndJob
+	126, // 50: rfs.metapb.Command.extend_job:type_name -> rfs.metapb.ExtendJob
+	127, // 51: rfs.metapb.Command.remove_files:type_name -> rfs.metapb.RemoveFiles
+	128, // 52: rfs.metapb.Command.subtree:type_name -> rfs.metapb.SubtreeCommand
+	129, // 53: rfs.metapb.Command.age_rule:type_name -> rfs.metapb.AgeRule
+	130, // 54: rfs.metapb.Command.expire:type_name -> rfs.metapb.Expire
+	131, // 55: rfs.metapb.Command.free_trash:type_name -> rfs.metapb.FreeTrash
+	132, // 56: rfs.metapb.Command.tick:type_name -> rfs.metapb.Tick
+	5,   // 57: rfs.metapb.Command.note_names:type_name -> rfs.metapb.NoteNames
+	133, // 58: rfs.metapb.Command.clone:type_name -> rfs.metapb.Clone
+	134, // 59: rfs.metapb.Command.unshare:type_name -> rfs.metapb.Unshare
+	135, // 60: rfs.metapb.Command.end_pause:type_name -> rfs.metapb.EndPause
+	136, // 61: rfs.metapb.Command.snapshots_synced:type_name -> rfs.metapb.SnapshotsSynced
+	137, // 62: rfs.metapb.Command.drop_versions:type_name -> rfs.metapb.DropVersions
+	138, // 63: rfs.metapb.Command.publish:type_name -> rfs.metapb.Publish
+	139, // 64: rfs.metapb.Command.record:type_name -> rfs.metapb.Record
+	140, // 65: rfs.metapb.Command.stamp_hashes:type_name -> rfs.metapb.StampHashes
+	141, // 66: rfs.metapb.Command.record_hashes:type_name -> rfs.metapb.RecordHashes
+	142, // 67: rfs.metapb.Command.set_stock:type_name -> rfs.metapb.SetStock
+	143, // 68: rfs.metapb.Command.freed:type_name -> rfs.metapb.Freed
+	9,   // 69: rfs.metapb.Create.made:type_name -> rfs.metapb.Made
+	18,  // 70: rfs.metapb.Create.commit:type_name -> rfs.metapb.Commit
+	2,   // 71: rfs.metapb.Create.then:type_name -> rfs.metapb.Command
+	9,   // 72: rfs.metapb.Mknod.made:type_name -> rfs.metapb.Made
+	10,  // 73: rfs.metapb.Rename.whiteout:type_name -> rfs.metapb.Mknod
+	40,  // 74: rfs.metapb.Setattr.tag:type_name -> rfs.metapb.Tag
+	18,  // 75: rfs.metapb.Setattr.commit:type_name -> rfs.metapb.Commit
+	17,  // 76: rfs.metapb.Close.files:type_name -> rfs.metapb.CloseOne
+	18,  // 77: rfs.metapb.CloseOne.commit:type_name -> rfs.metapb.Commit
+	23,  // 78: rfs.metapb.Commit.place:type_name -> rfs.metapb.Place
+	19,  // 79: rfs.metapb.Commit.run:type_name -> rfs.metapb.Run
+	22,  // 80: rfs.metapb.Repack.files:type_name -> rfs.metapb.Moved
+	40,  // 81: rfs.metapb.TrimDone.tag:type_name -> rfs.metapb.Tag
+	29,  // 82: rfs.metapb.RecallDone.home:type_name -> rfs.metapb.HeldLocks
+	39,  // 83: rfs.metapb.HeldLocks.held:type_name -> rfs.metapb.LockSpec
+	39,  // 84: rfs.metapb.Lock.spec:type_name -> rfs.metapb.LockSpec
+	2,   // 85: rfs.metapb.Batch.commands:type_name -> rfs.metapb.Command
+	36,  // 86: rfs.metapb.SetQuota.limit:type_name -> rfs.metapb.Amount
+	36,  // 87: rfs.metapb.Reserve.need:type_name -> rfs.metapb.Amount
+	41,  // 88: rfs.metapb.RegisterNode.addr:type_name -> rfs.metapb.Addr
+	46,  // 89: rfs.metapb.TargetSpace.spaces:type_name -> rfs.metapb.Space
+	49,  // 90: rfs.metapb.SlotSynced.slots:type_name -> rfs.metapb.SlotEpoch
+	47,  // 91: rfs.metapb.TargetsSynced.reports:type_name -> rfs.metapb.SlotSynced
+	55,  // 92: rfs.metapb.MoveSlots.moves:type_name -> rfs.metapb.Move
+	92,  // 93: rfs.metapb.Repair.layout:type_name -> rfs.metapb.Layout
+	61,  // 94: rfs.metapb.Purged.cursors:type_name -> rfs.metapb.Cursor
+	40,  // 95: rfs.metapb.TrimSwept.tag:type_name -> rfs.metapb.Tag
+	71,  // 96: rfs.metapb.Query.lookup:type_name -> rfs.metapb.Lookup
+	73,  // 97: rfs.metapb.Query.getattr:type_name -> rfs.metapb.Getattr
+	74,  // 98: rfs.metapb.Query.readdir:type_name -> rfs.metapb.Readdir
+	75,  // 99: rfs.metapb.Query.readlink:type_name -> rfs.metapb.Readlink
+	76,  // 100: rfs.metapb.Query.getxattr:type_name -> rfs.metapb.Getxattr
+	77,  // 101: rfs.metapb.Query.listxattr:type_name -> rfs.metapb.Listxattr
+	78,  // 102: rfs.metapb.Query.test_lock:type_name -> rfs.metapb.TestLock
+	79,  // 103: rfs.metapb.Query.statfs:type_name -> rfs.metapb.StatfsQuery
+	80,  // 104: rfs.metapb.Query.get_map:type_name -> rfs.metapb.GetMap
+	81,  // 105: rfs.metapb.Query.event_done:type_name -> rfs.metapb.EventDone
+	84,  // 106: rfs.metapb.Query.heartbeat:type_name -> rfs.metapb.Heartbeat
+	86,  // 107: rfs.metapb.Query.report_target:type_name -> rfs.metapb.ReportTarget
+	82,  // 108: rfs.metapb.Query.openers:type_name -> rfs.metapb.Openers
+	83,  // 109: rfs.metapb.Query.list_sessions:type_name -> rfs.metapb.ListSessions
+	70,  // 110: rfs.metapb.Query.list_quotas:type_name -> rfs.metapb.ListQuotas
+	144, // 111: rfs.metapb.Query.list_jobs:type_name -> rfs.metapb.ListJobs
+	145, // 112: rfs.metapb.Query.top_jobs:type_name -> rfs.metapb.TopJobs
+	68,  // 113: rfs.metapb.Query.use_range:type_name -> rfs.metapb.UseRange
+	67,  // 114: rfs.metapb.Query.untouched:type_name -> rfs.metapb.Untouched
+	66,  // 115: rfs.metapb.Query.list_owners:type_name -> rfs.metapb.ListOwners
+	65,  // 116: rfs.metapb.Query.queries:type_name -> rfs.metapb.Queries
+	146, // 117: rfs.metapb.Query.get_extents:type_name -> rfs.metapb.GetExtents
+	147, // 118: rfs.metapb.Query.subtree:type_name -> rfs.metapb.SubtreeQuery
+	148, // 119: rfs.metapb.Query.list_records:type_name -> rfs.metapb.ListRecords
+	149, // 120: rfs.metapb.Query.get_leaves:type_name -> rfs.metapb.GetLeaves
+	150, // 121: rfs.metapb.Query.get_stock:type_name -> rfs.metapb.GetStock
+	64,  // 122: rfs.metapb.Queries.all:type_name -> rfs.metapb.Query
+	69,  // 123: rfs.metapb.UseRange.range:type_name -> rfs.metapb.Range
+	69,  // 124: rfs.metapb.UseRange.more:type_name -> rfs.metapb.Range
+	72,  // 125: rfs.metapb.Lookup.returned:type_name -> rfs.metapb.Claim
+	39,  // 126: rfs.metapb.TestLock.spec:type_name -> rfs.metapb.LockSpec
+	85,  // 127: rfs.metapb.Heartbeat.targets:type_name -> rfs.metapb.TargetReport
+	91,  // 128: rfs.metapb.Response.attr:type_name -> rfs.metapb.Attr
+	94,  // 129: rfs.metapb.Response.open:type_name -> rfs.metapb.OpenResult
+	95,  // 130: rfs.metapb.Response.entries:type_name -> rfs.metapb.DirEntry
+	39,  // 131: rfs.metapb.Response.lock:type_name -> rfs.metapb.LockSpec
+	98,  // 132: rfs.metapb.Response.statfs:type_name -> rfs.metapb.Statfs
+	99,  // 133: rfs.metapb.Response.map:type_name -> rfs.metapb.MapChunk
+	100, // 134: rfs.metapb.Response.heartbeat:type_name -> rfs.metapb.HeartbeatReply
+	41,  // 135: rfs.metapb.Response.leader_addr:type_name -> rfs.metapb.Addr
+	97,  // 136: rfs.metapb.Response.openers:type_name -> rfs.metapb.Opener
+	102, // 137: rfs.metapb.Response.events:type_name -> rfs.metapb.Event
+	118, // 138: rfs.metapb.Response.replica:type_name -> rfs.metapb.ReplicaStatus
+	91,  // 139: rfs.metapb.Response.committed:type_name -> rfs.metapb.Attr
+	87,  // 140: rfs.metapb.Response.batch:type_name -> rfs.metapb.Response
+	115, // 141: rfs.metapb.Response.versions:type_name -> rfs.metapb.Versions
+	90,  // 142: rfs.metapb.Response.sessions:type_name -> rfs.metapb.SessionInfo
+	89,  // 143: rfs.metapb.Response.quotas:type_name -> rfs.metapb.Quota
+	36,  // 144: rfs.metapb.Response.reserved:type_name -> rfs.metapb.Amount
+	151, // 145: rfs.metapb.Response.jobs:type_name -> rfs.metapb.Job
+	152, // 146: rfs.metapb.Response.loads:type_name -> rfs.metapb.JobLoad
+	153, // 147: rfs.metapb.Response.history:type_name -> rfs.metapb.Period
+	154, // 148: rfs.metapb.Response.slow_ops:type_name -> rfs.metapb.SlowOp
+	29,  // 149: rfs.metapb.Response.home:type_name -> rfs.metapb.HeldLocks
+	88,  // 150: rfs.metapb.Response.ranges:type_name -> rfs.metapb.RangeLease
+	155, // 151: rfs.metapb.Response.subtree:type_name -> rfs.metapb.SubtreeReply
+	156, // 152: rfs.metapb.Response.extents:type_name -> rfs.metapb.Extents
+	139, // 153: rfs.metapb.Response.records:type_name -> rfs.metapb.Record
+	96,  // 154: rfs.metapb.Response.xattrs:type_name -> rfs.metapb.Xattrs
+	157, // 155: rfs.metapb.Response.stock:type_name -> rfs.metapb.Stock
+	69,  // 156: rfs.metapb.RangeLease.held:type_name -> rfs.metapb.Range
+	36,  // 157: rfs.metapb.Quota.limit:type_name -> rfs.metapb.Amount
+	36,  // 158: rfs.metapb.Quota.used:type_name -> rfs.metapb.Amount
+	92,  // 159: rfs.metapb.Attr.layout:type_name -> rfs.metapb.Layout
+	93,  // 160: rfs.metapb.Attr.trims:type_name -> rfs.metapb.Trim
+	23,  // 161: rfs.metapb.Attr.place:type_name -> rfs.metapb.Place
+	20,  // 162: rfs.metapb.Attr.filled:type_name -> rfs.metapb.Filled
+	158, // 163: rfs.metapb.Attr.shared:type_name -> rfs.metapb.Shared
+	40,  // 164: rfs.metapb.Trim.tag:type_name -> rfs.metapb.Tag
+	91,  // 165: rfs.metapb.DirEntry.attr:type_name -> rfs.metapb.Attr
+	96,  // 166: rfs.metapb.DirEntry.xattrs:type_name -> rfs.metapb.Xattrs
+	159, // 167: rfs.metapb.EventsRequest.counts:type_name -> rfs.metapb.OpCount
+	154, // 168: rfs.metapb.EventsRequest.slow_ops:type_name -> rfs.metapb.SlowOp
+	160, // 169: rfs.metapb.EventsRequest.flows:type_name -> rfs.metapb.Flow
+	103, // 170: rfs.metapb.Event.recall:type_name -> rfs.metapb.Recall
+	104, // 171: rfs.metapb.Event.size_wanted:type_name -> rfs.metapb.SizeWanted
+	41,  // 172: rfs.metapb.RaftBatch.from_addr:type_name -> rfs.metapb.Addr
+	41,  // 173: rfs.metapb.SnapshotChunk.from_addr:type_name -> rfs.metapb.Addr
+	108, // 174: rfs.metapb.AdminRequest.status:type_name -> rfs.metapb.Status
+	109, // 175: rfs.metapb.AdminRequest.init:type_name -> rfs.metapb.Init
+	110, // 176: rfs.metapb.AdminRequest.add_member:type_name -> rfs.metapb.AddMember
+	111, // 177: rfs.metapb.AdminRequest.remove_member:type_name -> rfs.metapb.RemoveMember
+	113, // 178: rfs.metapb.AdminRequest.transfer:type_name -> rfs.metapb.Transfer
+	112, // 179: rfs.metapb.AdminRequest.backup:type_name -> rfs.metapb.Backup
+	114, // 180: rfs.metapb.AdminRequest.upgrade:type_name -> rfs.metapb.Upgrade
+	161, // 181: rfs.metapb.AdminRequest.list_slow_ops:type_name -> rfs.metapb.ListSlowOps
+	117, // 182: rfs.metapb.Init.members:type_name -> rfs.metapb.Member
+	41,  // 183: rfs.metapb.AddMember.addr:type_name -> rfs.metapb.Addr
+	116, // 184: rfs.metapb.Versions.behind:type_name -> rfs.metapb.Participant
+	41,  // 185: rfs.metapb.Member.addr:type_name -> rfs.metapb.Addr
+	117, // 186: rfs.metapb.ReplicaStatus.members:type_name -> rfs.metapb.Member
+	123, // 187: rfs.metapb.ReplicaStatus.progress:type_name -> rfs.metapb.Progress
+	85,  // 188: rfs.metapb.ReplicaStatus.failed:type_name -> rfs.metapb.TargetReport
+	121, // 189: rfs.metapb.ReplicaStatus.rebuild:type_name -> rfs.metapb.Rebuild
+	122, // 190: rfs.metapb.ReplicaStatus.balance:type_name -> rfs.metapb.Balance
+	120, // 191: rfs.metapb.ReplicaStatus.hold_ups:type_name -> rfs.metapb.HoldUp
+	151, // 192: rfs.metapb.ReplicaStatus.ending_jobs:type_name -> rfs.metapb.Job
+	89,  // 193: rfs.metapb.ReplicaStatus.full_quotas:type_name -> rfs.metapb.Quota
+	119, // 194: rfs.metapb.ReplicaStatus.ways:type_name -> rfs.metapb.Way
+	195, // [195:195] is the sub-list for method output_type
+	195, // [195:195] is the sub-list for method input_type
+	195, // [195:195] is the sub-list for extension type_name
+	195, // [195:195] is the sub-list for extension extendee
+	0,   // [0:195] is the sub-list for field type_name
 }
 
 func init() { file_raftmeta_metapb_meta_proto_init() }
@@ -12028,6 +12094,7 @@ func file_raftmeta_metapb_meta_proto_init() {
 		(*Command_Maintenance)(nil),
 		(*Command_TargetsSynced)(nil),
 		(*Command_Repair)(nil),
+		(*Command_RebuildWithin)(nil),
 		(*Command_Purged)(nil),
 		(*Command_TrimSwept)(nil),
 		(*Command_Recovered)(nil),
@@ -12059,7 +12126,7 @@ func file_raftmeta_metapb_meta_proto_init() {
 	file_raftmeta_metapb_meta_proto_msgTypes[8].OneofWrappers = []any{}
 	file_raftmeta_metapb_meta_proto_msgTypes[14].OneofWrappers = []any{}
 	file_raftmeta_metapb_meta_proto_msgTypes[18].OneofWrappers = []any{}
-	file_raftmeta_metapb_meta_proto_msgTypes[63].OneofWrappers = []any{
+	file_raftmeta_metapb_meta_proto_msgTypes[64].OneofWrappers = []any{
 		(*Query_Lookup)(nil),
 		(*Query_Getattr)(nil),
 		(*Query_Readdir)(nil),
@@ -12087,12 +12154,12 @@ func file_raftmeta_metapb_meta_proto_init() {
 		(*Query_GetLeaves)(nil),
 		(*Query_GetStock)(nil),
 	}
-	file_raftmeta_metapb_meta_proto_msgTypes[97].OneofWrappers = []any{}
-	file_raftmeta_metapb_meta_proto_msgTypes[101].OneofWrappers = []any{
+	file_raftmeta_metapb_meta_proto_msgTypes[98].OneofWrappers = []any{}
+	file_raftmeta_metapb_meta_proto_msgTypes[102].OneofWrappers = []any{
 		(*Event_Recall)(nil),
 		(*Event_SizeWanted)(nil),
 	}
-	file_raftmeta_metapb_meta_proto_msgTypes[106].OneofWrappers = []any{
+	file_raftmeta_metapb_meta_proto_msgTypes[107].OneofWrappers = []any{
 		(*AdminRequest_Status)(nil),
 		(*AdminRequest_Init)(nil),
 		(*AdminRequest_AddMember)(nil),
@@ -12108,7 +12175,7 @@ func file_raftmeta_metapb_meta_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftmeta_metapb_meta_proto_rawDesc), len(file_raftmeta_metapb_meta_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   123,
+			NumMessages:   124,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

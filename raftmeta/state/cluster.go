@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"time"
 
 	"rfs"
 	"rfs/placement"
@@ -117,6 +118,8 @@ func (c *cluster) nextMap(cmd *metapb.Command) (next *placement.Map, rep *metapb
 		next, err = placement.StartMoves(c.cmap, attr.MovesFromPB(op.MoveSlots))
 	case *metapb.Command_Maintenance:
 		next, err = placement.SetMaintenance(c.cmap, attr.UUIDFrom(op.Maintenance.GetNode()), op.Maintenance.GetUntil())
+	case *metapb.Command_RebuildWithin:
+		next, err = placement.SetRebuildWithin(c.cmap, time.Duration(op.RebuildWithin.GetLength()))
 	case *metapb.Command_RaiseVersion:
 		next, err = c.raiseVersion(op.RaiseVersion)
 	default:

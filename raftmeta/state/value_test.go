@@ -257,6 +257,7 @@ func hostile() (out []*metapb.Command) {
 		{Op: &metapb.Command_RemoveNode{RemoveNode: &metapb.RemoveNode{Node: target}}},
 		{Op: &metapb.Command_MoveSlots{MoveSlots: &metapb.MoveSlots{Moves: []*metapb.Move{{Slot: 1, Index: 1, From: target, To: target}}}}},
 		{Op: &metapb.Command_Maintenance{Maintenance: &metapb.Maintenance{Node: target, Until: 5}}},
+		{Op: &metapb.Command_RebuildWithin{RebuildWithin: &metapb.RebuildWithin{Length: 5}}},
 		{Op: &metapb.Command_Purged{Purged: &metapb.Purged{Cursors: []*metapb.Cursor{{Target: target, Seq: 1}}}}},
 		{Op: &metapb.Command_Recovered{Recovered: &metapb.Recovered{Inode: file, Size: 9}}},
 	} {
