@@ -4,6 +4,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -19,6 +20,7 @@ type Mount struct {
 	Device                       string // major:minor
 	Root                         string // the directory of the file system that appears at the mount point
 	Point, Options, Type, Source string
+	Discard                      bool // the file system has the option discard
 }
 
 // ReadMounts parses a mount table, in which each mount is listed after the mounts that it hides. This is the only such
@@ -30,7 +32,8 @@ func ReadMounts(table string) (all []Mount, _ error) {
 		// 36 35 98:0 /root /point options optional... - type source superoptions
 		left, right, _ := strings.Cut(line, " - ")
 		if l, r := strings.Split(left, " "), strings.Split(right, " "); len(l) >= 6 && len(r) >= 2 {
-			all = append(all, Mount{l[2], unescape(l[3]), unescape(l[4]), l[5], r[0], unescape(r[1])})
+			discard := slices.Contains(strings.Split(strings.TrimSpace(r[len(r)-1]), ","), "discard")
+			all = append(all, Mount{l[2], unescape(l[3]), unescape(l[4]), l[5], r[0], unescape(r[1]), discard})
 		}
 	}
 	return all, err
@@ -77,6 +80,7 @@ type MountView struct {
 	Type     string   // empty if the process has no mount of the file system
 	IDMapped bool     // one of its mounts maps ids
 	ReadOnly bool     // one of its mounts is read-only
+	Discard  bool     // it tells its device about the blocks that it frees
 	Roots    []string // the directory that each of its mounts shows
 }
 
@@ -86,7 +90,7 @@ func ViewOf(table string, dev uint64) (v MountView, err error) {
 	device := strconv.Itoa(int(unix.Major(dev))) + ":" + strconv.Itoa(int(unix.Minor(dev)))
 	for _, m := range all {
 		if m.Device == device {
-			v.Type, v.Roots = m.Type, append(v.Roots, m.Root)
+			v.Type, v.Discard, v.Roots = m.Type, m.Discard, append(v.Roots, m.Root)
 			v.IDMapped = v.IDMapped || strings.Contains(m.Options, "idmapped")
 			v.ReadOnly = v.ReadOnly || strings.HasPrefix(m.Options+",", "ro,")
 		}

@@ -32,7 +32,7 @@ func TestReadMountsWithOddLines(t *testing.T) {
 		got, err := ReadMounts(writeTable(t, "2 1 0:7 / "+c.line+"\n"))
 		want := []Mount{{Device: "0:7", Root: "/", Point: c.point, Options: "rw", Type: "fs", Source: c.source}}
 		if err != nil || !slices.Equal(got, want) {
-			t.Errorf("%s: %q, %v; want %q", c.name, got, err, want)
+			t.Errorf("%s: %#v, %v; want %#v", c.name, got, err, want)
 		}
 	}
 }
@@ -40,6 +40,8 @@ func TestReadMountsWithOddLines(t *testing.T) {
 // Users choose the paths in mountinfo.
 func TestViews(t *testing.T) {
 	for lines, want := range map[string]MountView{
+		"1 1 0:7 / /a rw - xfs x rw,discard\n":                                               {Type: "xfs", Discard: true, Roots: []string{"/"}},
+		"1 1 0:7 / /a rw - ext4 x rw,nodiscard":                                              {Type: "ext4", Roots: []string{"/"}},
 		`1 1 0:77 / /0:7\040-\040fuse.rfs rw - fuse.rfs rfs rw`:                              {},
 		`1 1 0:7 /ro, /idmapped\040-\040x rw,nodev shared:1 - fuse.rfs rfs ro`:               {Type: "fuse.rfs", Roots: []string{"/ro,"}},
 		"1 1 0:7 / /a ro,idmapped - fuse.rfs rfs rw\n2 1 0:7 / /b rw - fuse.rfs rfs rw\n3 1": {Type: "fuse.rfs", IDMapped: true, ReadOnly: true, Roots: []string{"/", "/"}},

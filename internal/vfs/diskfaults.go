@@ -26,10 +26,11 @@ const (
 	OpRename
 	OpLink
 	OpTruncate // and allocate
+	OpPunch
 )
 
 func (o Op) String() string {
-	return [...]string{"read", "write", "sync", "create", "remove", "rename", "link", "truncate"}[o]
+	return [...]string{"read", "write", "sync", "create", "remove", "rename", "link", "truncate", "punch"}[o]
 }
 
 // A Rule makes operations fail. Of those that match, the first Skip succeed, and the
@@ -150,7 +151,7 @@ func (d *Disk) Spoil(name string, off int64, errno syscall.Errno) error {
 	return nil
 }
 
-// Written returns the offsets of the sectors of a file that were ever written, in order.
+// Written returns the offsets of the sectors of a file that were written and not freed, in order.
 func (d *Disk) Written(name string) (offsets []int64, err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -158,14 +158,19 @@ func (d *Disk) put(n *node, i int64, s sector) error {
 	return nil
 }
 
+// unmap frees a sector that has been written.
+func (d *Disk) unmap(n *node, i int64) {
+	n.pending[i] = append(n.pending[i], zeroSector)
+	delete(n.now, i)
+	delete(n.forgotten, i)
+	d.used -= SectorSize
+}
+
 func (d *Disk) resize(n *node, size int64) {
 	if size < n.size {
 		for i := range n.now {
 			if i*SectorSize >= size {
-				n.pending[i] = append(n.pending[i], zeroSector)
-				delete(n.now, i)
-				delete(n.forgotten, i)
-				d.used -= SectorSize
+				d.unmap(n, i)
 			}
 		}
 		n.size = size

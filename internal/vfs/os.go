@@ -106,10 +106,8 @@ func (osFS) Pebble() vfs.FS { return vfs.Default }
 
 // NodeOf returns the NUMA node of the disk that holds dir.
 func NodeOf(fsys FS, dir string) host.NUMANode {
-	if info, err := fsys.Stat(dir); err == nil {
-		if st, ok := info.Sys().(*syscall.Stat_t); ok {
-			return host.NodeOfDevice(st.Dev)
-		}
+	if st := sysStat(fsys, dir); st != nil {
+		return host.NodeOfDevice(st.Dev)
 	}
 	return host.AnyNode
 }

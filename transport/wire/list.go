@@ -126,12 +126,14 @@ type TargetStat struct {
 	// ReadMethod is 1 if the target reads through io_uring, and otherwise the number of the reason why not. It is 0
 	// from a release before 0.4, and in the reply to a SYNC.
 	ReadMethod uint8
+	// Discards is the number of the way in which the device learns of freed space. It is 0 when ReadMethod is.
+	Discards uint8
 }
 
 // AppendTargetStat encodes s.
 func AppendTargetStat(b []byte, s *TargetStat) []byte {
 	b = le.AppendUint64(le.AppendUint64(le.AppendUint64(b, s.Capacity), s.Used), s.Shards)
-	return le.AppendUint32(append(b, s.State, s.ReadMethod, 0, 0), uint32(s.MapEpoch))
+	return le.AppendUint32(append(b, s.State, s.ReadMethod, s.Discards, 0), uint32(s.MapEpoch))
 }
 
 // DecodeTargetStat decodes the reply of a TARGET-STAT.
@@ -141,6 +143,6 @@ func DecodeTargetStat(b []byte) (s TargetStat, err error) {
 	}
 	return TargetStat{
 		Capacity: le.Uint64(b), Used: le.Uint64(b[8:]), Shards: le.Uint64(b[16:]),
-		State: b[24], ReadMethod: b[25], MapEpoch: rfs.Epoch(le.Uint32(b[28:])),
+		State: b[24], ReadMethod: b[25], Discards: b[26], MapEpoch: rfs.Epoch(le.Uint32(b[28:])),
 	}, nil
 }
