@@ -6,12 +6,10 @@ import (
 	"sync"
 	"testing"
 	"testing/synctest"
-	"time"
 
 	"rfs"
 	"rfs/placement"
 	"rfs/server/stripe"
-	"rfs/transport/wire"
 )
 
 // A stripe that is synced again and again is still there for others.
@@ -71,25 +69,9 @@ func testRebuildOfBusyTargets(t *testing.T) {
 		x.throttle.window = minWindow
 		x.mu.Unlock()
 	}
-	read := &request{op: wire.OpRead, c: wire.Common{Session: 1}, status: wire.StatusOK, bytes: 4096}
-	stop, clients := make(chan struct{}), sync.WaitGroup{}
-	for pos := 1; pos < 4; pos++ {
-		tr := &c.member(pos).s.targets[c.slot().Members[pos]].traffic
-		clients.Go(func() {
-			for {
-				select {
-				case <-stop:
-					return
-				case <-time.After(time.Millisecond):
-					tr.observe(read, time.Now())
-				}
-			}
-		})
-	}
+	c.feignClients()
 	c.start(d)
 	c.synced()
-	close(stop)
-	clients.Wait()
 	for x, model := range models {
 		c.check(x, model)
 	}

@@ -272,7 +272,7 @@ func (s *Server) ServeRPC(ctx context.Context, r transport.Request) {
 		return
 	}
 	if isBackground(q) {
-		end, err := s.beginTask(ctx, t, s.periodOf(&c))
+		end, err := s.beginRequest(ctx, q)
 		if err != nil {
 			q.fail(wire.StatusUnavailable, err)
 			return

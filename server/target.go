@@ -78,7 +78,7 @@ func newTarget(o TargetOptions, clock *hlc.Clock) *target {
 		t.newest.Raise(stored)
 	}
 	t.started = time.Now()
-	t.traffic = traffic{started: t.started, freed: make(chan struct{}, 1), throttle: newThrottle()}
+	t.traffic = newTraffic(t.started)
 	t.chores = chore.Target{ID: t.id, Name: t.name, Store: t.store, Serves: func() bool { return t.outOfService(time.Now()) == "" }}
 	return t
 }

@@ -110,7 +110,7 @@ func (h *throttle) observe(class int, took, now time.Duration) {
 // caller should retry earlier if another task ends. asked is when the caller first tried. At least one task starts
 // in each period, whatever that costs the clients. With a period of 0, a task starts as soon as no other is running.
 func (h *throttle) begin(now, asked, period time.Duration) (wait time.Duration) {
-	idle := now-h.served > idleAfter
+	idle := h.idle(now)
 	if idle && h.active >= maxWindow {
 		return idleAfter
 	}
@@ -129,6 +129,9 @@ func (h *throttle) begin(now, asked, period time.Duration) (wait time.Duration) 
 	h.begun = now
 	return 0
 }
+
+// idle reports whether the target has no clients.
+func (h *throttle) idle(now time.Duration) bool { return now-h.served > idleAfter }
 
 // delay returns how long the next task must wait for the sake of client requests.
 func (h *throttle) delay(now time.Duration) time.Duration {

@@ -78,19 +78,26 @@ func (c simClients) String() string {
 	return fmt.Sprintf("%.0f reads of %d KiB a second", c.rate, c.bytes>>10)
 }
 
+// A claimer returns the claim of a simulated task.
+type claimer func(*traffic) claim
+
+func moving(*traffic) claim       { return claim{period: taskPeriod} }
+func rebuilding(x *traffic) claim { return claim{period: taskPeriod, allowance: &x.share} }
+func atRisk(x *traffic) claim     { return claim{period: noPeriod, allowance: &x.share} }
+
 // simulate runs a disk with clients and with some callers that always have a background task of 1 MiB. It returns
 // the 99th percentile of the clients' latency, and the tasks done in a second.
-func simulate(d *simDisk, load simClients, callers int, period, length time.Duration) (p99 time.Duration, rate float64) {
+func simulate(d *simDisk, load simClients, callers int, claimAt claimer, length time.Duration) (p99 time.Duration, rate float64) {
 	r := rand.New(rand.NewPCG(1, 2))
 	var events simEvents
 	at := func(t time.Duration, do func(time.Duration)) { heap.Push(&events, simEvent{t, do}) }
-	h := newThrottle()
+	x := newTraffic(time.Time{})
 	begin := length / 4 // of the measurement
 	var latency []time.Duration
 	class, _ := classOf(wire.OpRead, 0, load.bytes)
 	read := func(now time.Duration, then func(time.Duration)) {
 		at(d.serve(r, now, load.bytes), func(end time.Duration) {
-			h.observe(class, end-now, end)
+			x.throttle.observe(class, end-now, end)
 			if now > begin {
 				latency = append(latency, end-now)
 			}
@@ -114,7 +121,7 @@ func simulate(d *simDisk, load simClients, callers int, period, length time.Dura
 	done, retry := 0, never
 	work = func(now time.Duration) {
 		for len(asked) > 0 {
-			pause := h.begin(now, asked[0], period)
+			k, pause := x.begin(now, asked[0], claimAt(&x))
 			if pause > 0 {
 				if retry <= now || now+pause < retry {
 					retry = now + pause
@@ -129,7 +136,7 @@ func simulate(d *simDisk, load simClients, callers int, period, length time.Dura
 			}
 			asked = asked[1:]
 			at(d.serve(r, now, 1<<20), func(end time.Duration) {
-				h.end(end-now, end, false)
+				x.end(k, end, 1<<20, false)
 				if end > begin {
 					done++
 				}
@@ -152,6 +159,7 @@ func simulate(d *simDisk, load simClients, callers int, period, length time.Dura
 }
 
 // Background work uses a disk that has no clients, costs clients at most a fifth of their 99th percentile, and never stops.
+// A rebuild gets a fifth of the disk, unless the clients alone would fill it, and leaves them most of the rest.
 func TestThrottle(t *testing.T) {
 	for _, disk := range []struct {
 		name   string
@@ -168,16 +176,21 @@ func TestThrottle(t *testing.T) {
 			{rate: 1000, bytes: 4 << 10}, {rate: 10000, bytes: 4 << 10}, {threads: 4, bytes: 4 << 10}, {threads: 2, bytes: 1 << 20},
 		}},
 	} {
-		_, idle := simulate(disk.make(), simClients{}, 8, taskPeriod, disk.length)
+		_, idle := simulate(disk.make(), simClients{}, 8, moving, disk.length)
 		t.Logf("%s: %.0f of %.0f MiB/s while it is idle", disk.name, idle, disk.most)
 		if idle < 0.8*disk.most {
 			t.Errorf("%s: background work gets %.0f of %.0f MiB/s while there are no clients", disk.name, idle, disk.most)
 		}
 		for _, load := range disk.loads {
-			without, _ := simulate(disk.make(), load, 0, taskPeriod, disk.length)
-			with, rate := simulate(disk.make(), load, 8, taskPeriod, disk.length)
-			worst, urgent := simulate(disk.make(), load, 8, noPeriod, disk.length)
-			t.Logf("| %s, %v | %.3g | %.3g | %.1f | %.3g | %.0f |", disk.name, load, without.Seconds()*1e3, with.Seconds()*1e3, rate, worst.Seconds()*1e3, urgent)
+			without, _ := simulate(disk.make(), load, 0, moving, disk.length)
+			with, rate := simulate(disk.make(), load, 8, moving, disk.length)
+			worst, urgent := simulate(disk.make(), load, 8, atRisk, disk.length)
+			slowed, rebuilt := simulate(disk.make(), load, 8, rebuilding, disk.length)
+			t.Logf("| %s, %v | %.3g | %.3g | %.1f | %.3g | %.0f | %.3g | %.0f |", disk.name, load, without.Seconds()*1e3, with.Seconds()*1e3, rate,
+				slowed.Seconds()*1e3, rebuilt, worst.Seconds()*1e3, urgent)
+			if share := rebuilt / disk.most; share > 0.35 || share < 0.2 && load.rate > 0 || share < 0.1 {
+				t.Errorf("%s, %+v: a rebuild gets %.2f of the disk", disk.name, load, share)
+			}
 			if float64(with) > 1.2*float64(without) {
 				t.Errorf("%s, %+v: background work raises the 99th percentile from %v to %v", disk.name, load, without, with)
 			}

@@ -16,10 +16,52 @@ import (
 )
 
 func newCluster(o *options) *cobra.Command {
-	c := &cobra.Command{Use: "cluster", Short: "Finish the upgrade to a newer release", Example: "  rfs cluster upgrade"}
-	c.AddCommand(newClusterUpgrade(o))
+	c := &cobra.Command{Use: "cluster", Short: "Finish an upgrade, or set the pace of rebuilds", Example: "  rfs cluster upgrade\n  rfs cluster rebuild --within 4h"}
+	c.AddCommand(newClusterUpgrade(o), newClusterRebuild(o))
 	return c
 }
+
+func newClusterRebuild(o *options) *cobra.Command {
+	var within time.Duration
+	var reset bool
+	c := &cobra.Command{
+		Use:   "rebuild",
+		Short: "Show or set how long the rebuild of a lost target may take",
+		Long: `By default a rebuild gets at least a fifth of what the disks can do, and more where clients do not notice.
+
+With --within the targets instead work as fast as is needed to end TIME after the target has failed,
+whatever that costs the clients. A short time protects the data sooner, and a long one spares the clients.
+If the disks cannot do it in that time, the rebuild takes all that they can do. Slots that would lose
+data with one more failure are always rebuilt without pauses.
+
+The setting holds for the rebuild that is under way and for all later ones. "rfs status" shows it.`,
+		Example: "  rfs cluster rebuild\n  rfs cluster rebuild --within 4h\n  rfs cluster rebuild --reset",
+		Args:    cli.Args(cobra.NoArgs),
+		PreRunE: func(c *cobra.Command, _ []string) error {
+			switch {
+			case !c.Flags().Changed("within"):
+			case reset:
+				return cli.Usage("cluster rebuild: give either --within or --reset")
+			case within < time.Second || within > longestRebuild:
+				return cli.Usage("cluster rebuild: --within %v: want 1s to 30 days, or --reset for the default", within)
+			}
+			return nil
+		},
+		RunE: o.withMap(func(ctx context.Context, c *cobra.Command, cl *node.Cluster, m *placement.Map, _ []string) error {
+			if within == 0 && !reset {
+				within = m.RebuildWithin
+			} else if err := cl.Meta.SetRebuildWithin(ctx, within); err != nil {
+				return err
+			}
+			return answer(o, c, admin.RebuildPace{RebuildWithin: within}, nil, admin.ShowRebuildPace)
+		}),
+	}
+	c.Flags().Var(when.Span(&within, 0), "within", "end a rebuild within `TIME` after the failure, like 4h")
+	c.Flags().BoolVar(&reset, "reset", false, "go back to the default")
+	return c
+}
+
+const longestRebuild = 30 * 24 * time.Hour
 
 func newClusterUpgrade(o *options) *cobra.Command {
 	var force bool

@@ -229,6 +229,14 @@ func (s *story) listings(t *testing.T) {
 			t.Errorf("after %v: in maintenance: %v", x.args, on)
 		}
 	}
+	s.must("cluster", "rebuild", "--within", "4h")
+	if out := s.must("status") + s.must("cluster", "rebuild"); strings.Count(out, "within 4h") != 2 {
+		t.Errorf("the time of rebuilds is not shown:\n%s", out)
+	}
+	s.must("cluster", "rebuild", "--reset")
+	if out := s.must("cluster", "rebuild", "--json"); !strings.Contains(out, `"rebuild_within_ns": 0`) {
+		t.Errorf("after --reset: %s", out)
+	}
 	s.must("pool", "create", "copies", "replica:3", "--slots", "4")
 	s.fails(4, "rfs pool ls", "mkdir", "--pool", "copy", "/copies")
 	s.must("mkdir", "--pool", "copies", "/copies")
@@ -448,6 +456,8 @@ func (s *story) mistakes(dir string) {
 		{cli.ExitError, "targets", []string{"pool", "create", "x", "ec:8+4"}},
 		{cli.ExitNotFound, "`rfs target ls` lists them", []string{"target", "drain", "nowhere/t9"}},
 		{cli.ExitNotFound, "`rfs status` lists them", []string{"node", "maintenance", "nowhere", "--for", "1h"}},
+		{cli.ExitUsage, "want 1s to 30 days", []string{"cluster", "rebuild", "--within", "0"}},
+		{cli.ExitUsage, "either --within or --reset", []string{"cluster", "rebuild", "--within", "1h", "--reset"}},
 		{cli.ExitUsage, "--for 1h, or --end", []string{"node", "maintenance", "node1"}},
 		{cli.ExitUsage, "want at most 720h0m0s", []string{"node", "maintenance", "node1", "--for", "9999h"}},
 		{cli.ExitUsage, "`rfs meta members` lists them", []string{"meta", "remove", "x"}},

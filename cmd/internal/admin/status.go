@@ -32,6 +32,12 @@ type Status struct {
 	Rebuild  attr.Rebuild         `json:"rebuild"` // the progress of rebuilding lost targets
 	Balance  attr.Balance         `json:"balance"` // moves between the other targets
 	Ways     []attr.Way           `json:"ways"`    // bytes read and written since the metadata leader was elected
+	RebuildPace
+}
+
+// RebuildPace is what `rfs cluster rebuild` shows.
+type RebuildPace struct {
+	RebuildWithin time.Duration `json:"rebuild_within_ns"` // 0: the default
 }
 
 // NodeStatus is a node, with the link to it.
@@ -82,7 +88,7 @@ func AskStatus(ctx context.Context, c *node.Cluster) (s Status, err error) {
 	}
 	m := p.Map
 	s.MapEpoch, s.Versions, s.Ways = m.Epoch, p.Versions, append(s.Ways, leader.Ways...)
-	s.Nodes = nodesOf(ctx, c, m)
+	s.Nodes, s.RebuildWithin = nodesOf(ctx, c, m), m.RebuildWithin
 	p.Cut = map[rfs.NodeID]string{}
 	for _, n := range s.Nodes {
 		if n.Transport == "" {
@@ -276,6 +282,19 @@ func showRebuild(w io.Writer, s Status) {
 	for _, line := range overview.Moves(s.Rebuild, s.Balance) {
 		fmt.Fprintf(w, "\n%s\n", line)
 	}
+	if s.RebuildWithin > 0 || s.Rebuild.Left > 0 {
+		fmt.Fprintln(w)
+		ShowRebuildPace(w, s.RebuildPace)
+	}
+}
+
+// ShowRebuildPace prints how fast lost targets are rebuilt.
+func ShowRebuildPace(w io.Writer, p RebuildPace) {
+	if p.RebuildWithin == 0 {
+		fmt.Fprintln(w, "rebuilds get at least a fifth of what the disks can do: `rfs cluster rebuild --within TIME` names a time instead")
+		return
+	}
+	fmt.Fprintf(w, "rebuilds are to end within %v after a target's failure: `rfs cluster rebuild` changes that\n", p.RebuildWithin)
 }
 
 // ShowVersions prints the cluster's version, and the participants that must be upgraded before the next one.
