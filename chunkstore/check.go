@@ -5,10 +5,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
 
 	"rfs"
+	"rfs/chunkstore/internal/space"
 )
 
 // CheckOptions set how thorough a Check is.
@@ -16,7 +18,8 @@ type CheckOptions struct {
 	// Data makes Check read every payload and compare its checksums.
 	Data bool
 	// Repair rewrites headers that differ from the index, and voids the headers of free
-	// extents. Bad payload stays: the cluster rebuilds it from the other shards when
+	// extents. In format 2 it has a damaged catalog written anew when the store is next opened.
+	// Bad payload stays: the cluster rebuilds it from the other shards when
 	// it is read.
 	Repair bool
 	// Progress, if not nil, is called now and then with the bytes done and the total.
@@ -49,7 +52,7 @@ type Report struct {
 	Stale int `json:"stale_headers"`
 
 	BadIndex   int `json:"bad_index_entries"`
-	BadHeaders int `json:"bad_headers"` // missing, with a wrong checksum, or different from the index
+	BadHeaders int `json:"bad_headers"` // missing, with a wrong checksum, or different from the index; or a damaged catalog
 	BadBlocks  int `json:"bad_blocks"`  // corrupt or unreadable payload blocks
 	Overlaps   int `json:"overlaps"`    // extents that overlap the extent of another version
 	BadSlots   int `json:"bad_slot_entries"`
@@ -79,14 +82,15 @@ func (r *Report) count(recs []record) {
 	for _, x := range recs {
 		r.Versions++
 		r.Bytes += int64(x.payload())
-		r.Extents += x.extent().size()
+		r.Extents += x.extent().Size()
 		if !x.complete() {
 			r.Prepared++
 		}
 	}
 }
 
-// Check verifies that the index of a target and the extent headers agree. No process may have the target open.
+// Check verifies that the index of a target agrees with the extent headers, or in format 2 with the free lists, and
+// that the catalog can be read. No process may have the target open.
 // Problems of the store are listed in the Report. An error means that the check itself could not be completed.
 func Check(ctx context.Context, o Options, c CheckOptions) (_ *Report, err error) {
 	s := newStore(o.withDefaults())
@@ -95,6 +99,15 @@ func Check(ctx context.Context, o Options, c CheckOptions) (_ *Report, err error
 		return nil, err
 	}
 	k := &checker{s: s, o: c, rep: s.newReport(), ctx: ctx}
+	if j := s.journal.Load(); j != nil {
+		deferred, err := s.replay(j)
+		if err == nil && s.hasFreeLists() {
+			err = s.loadFreeLists(slices.Concat(deferred...))
+		}
+		if err != nil {
+			return nil, badIndex(s.o.Dir, err)
+		}
+	}
 	if k.synced, err = s.readSynced(); err != nil {
 		return nil, badIndex(s.o.Dir, err)
 	}
@@ -136,13 +149,37 @@ type bitset []uint64
 func (b bitset) has(i uint32) bool { return b[i/64]&(1<<(i%64)) != 0 }
 func (b bitset) set(i uint32)      { b[i/64] |= 1 << (i % 64) }
 
-func (k *checker) run() error {
-	blocks := k.s.alloc.blocks
-	for range *k.s.segs.Load() {
-		k.used = append(k.used, make(bitset, (blocks+63)/64))
-		k.heads = append(k.heads, make(bitset, (blocks+63)/64))
+// overlaps reports whether a block of e is set.
+func (b bitset) overlaps(e space.Extent) bool {
+	for r := range e.Runs() {
+		for i := r.Start; i < r.End(); i++ {
+			if b.has(i) {
+				return true
+			}
+		}
 	}
-	k.total = int64(k.rep.Segments) * int64(blocks) * slotSize
+	return false
+}
+
+// add sets the blocks of e.
+func (b bitset) add(e space.Extent) {
+	for r := range e.Runs() {
+		for i := r.Start; i < r.End(); i++ {
+			b.set(i)
+		}
+	}
+}
+
+func (s *Store) newBitset() bitset { return make(bitset, s.segmentBlocks()/64) }
+
+func (k *checker) run() error {
+	for range *k.s.segs.Load() {
+		k.used = append(k.used, k.s.newBitset())
+		if k.s.hasHeaders() {
+			k.heads = append(k.heads, k.s.newBitset())
+			k.total += int64(k.s.segmentBlocks()) * slotSize
+		}
+	}
 	if k.o.Data {
 		k.total += int64(k.rep.Segments) * k.s.id.SegmentSize // an upper bound
 	}
@@ -152,13 +189,17 @@ func (k *checker) run() error {
 	if err := k.slots(); err != nil {
 		return err
 	}
+	if !k.s.hasHeaders() {
+		k.freeLists()
+		return diskError("check", k.catalog())
+	}
 	for _, g := range *k.s.segs.Load() {
 		if err := k.segment(g); err != nil {
 			return err
 		}
 	}
 	if k.o.Repair && k.rep.Repaired > 0 {
-		return diskError("check", syncFiles(k.s.collectDirty()))
+		return diskError("check", syncFiles(k.s.dirty.take()))
 	}
 	return nil
 }
@@ -203,24 +244,27 @@ func (k *checker) shard(key rfs.ShardKey, recs []record) error {
 
 func (k *checker) version(key rfs.ShardKey, r record) error {
 	e := r.extent()
-	if int(e.seg) >= len(k.used) || e.block+e.blocks() > k.s.alloc.blocks {
-		k.rep.problem(&k.rep.BadIndex, "version %v %v %v: extent at block %d of segment %d is beyond the end", key, r.tag(), r.kind(), e.block, e.seg)
+	if err := k.s.checkExtent(e); err != nil {
+		k.rep.problem(&k.rep.BadIndex, "version %v %v %v: %v", key, r.tag(), r.kind(), err)
 		return nil
 	}
-	k.heads[e.seg].set(e.block)
-	for b := e.block; b < e.block+e.blocks(); b++ {
-		if k.used[e.seg].has(b) {
-			k.rep.problem(&k.rep.Overlaps, "version %v %v %v: block %d of segment %d belongs to another version too", key, r.tag(), r.kind(), b, e.seg)
-			break
-		}
-		k.used[e.seg].set(b)
+	if e.First.Len == 0 {
+		return nil
 	}
+	if k.used[e.Segment].overlaps(e) {
+		k.rep.problem(&k.rep.Overlaps, "version %v %v %v: extent at block %d of segment %d belongs to another version too", key, r.tag(), r.kind(), e.First.Start, e.Segment)
+	}
+	k.used[e.Segment].add(e)
 	durable := k.s.recovery.Clean || k.s.recovery.SameBoot || r.seq() <= k.synced
 	if k.o.Data || !durable {
 		if err := k.payload(key, r, durable); err != nil {
 			return err
 		}
 	}
+	if !k.s.hasHeaders() {
+		return k.ctx.Err()
+	}
+	k.heads[e.Segment].set(e.First.Start)
 	return k.header(key, r, durable)
 }
 
@@ -243,9 +287,9 @@ func (k *checker) payload(key rfs.ShardKey, r record, durable bool) error {
 func (k *checker) header(key rfs.ShardKey, r record, durable bool) error {
 	want := appendHeader(k.w.head[:0], k.s.id.Target, key, r)
 	k.w.head = want
-	g := k.s.segment(r.extent().seg)
+	g := k.s.segment(r.extent().Segment)
 	got := make([]byte, len(want))
-	off := int64(r.extent().block) * slotSize
+	off := int64(r.extent().First.Start) * slotSize
 	if err := k.s.readHead(g, got, off); err != nil {
 		return diskError("check", err)
 	}
@@ -260,7 +304,7 @@ func (k *checker) header(key rfs.ShardKey, r record, durable bool) error {
 		err = fmt.Errorf("has seq %d, %v; the index has %d, %v", was.seq(), was.state(), r.seq(), r.state())
 	}
 	k.rep.problem(&k.rep.BadHeaders, "version %v %v %v: extent header at block %d of segment %d: %v",
-		key, r.tag(), r.kind(), r.extent().block, g.id, err)
+		key, r.tag(), r.kind(), r.extent().First.Start, g.id, err)
 	return k.rewrite(g, want, off)
 }
 
@@ -269,7 +313,7 @@ func (k *checker) rewrite(g *segment, head []byte, off int64) error {
 		return nil
 	}
 	k.rep.Repaired++
-	return diskError("repair extent header", k.s.writeHead(g, head, off))
+	return diskError("repair extent header", k.s.patchHeader(space.Extent{Segment: g.id}, off, head))
 }
 
 // slots finds slot entries of shards without versions.
@@ -303,32 +347,36 @@ func (k *checker) segment(g *segment) error {
 	})
 }
 
-// eachHeader calls f for each header in g's head file, in block order. It recognizes headers by their magic number
-// alone, so f must validate them.
-func (s *Store) eachHeader(g *segment, progress func(int64) error, f func(block uint32, head []byte) error) error {
-	const chunk = 1 << 20
-	buf := make([]byte, chunk+maxHeader)
-	size := int64(s.alloc.blocks) * slotSize
-	for at := int64(0); at < size; at += chunk {
-		part := buf[:min(chunk+maxHeader, size-at)]
-		if err := s.readHead(g, part, at); err != nil {
-			return diskError("read extent headers", err)
+// freeLists compares the stored free lists with the extents in the index.
+func (k *checker) freeLists() {
+	if !k.s.hasFreeLists() {
+		return
+	}
+	for seg, used := range k.used {
+		free := k.s.newBitset()
+		for _, r := range k.s.alloc.List(uint32(seg)) {
+			free.add(space.Extent{First: r})
 		}
-		for off := 0; off < len(part) && off < chunk; off += slotSize {
-			n, err := headerLen(part[off:])
-			if errors.Is(err, errNoHeader) {
-				continue
-			}
-			if err != nil || off+n > len(part) {
-				n = headerPrefix // the length is wrong; f reports it
-			}
-			if err := f(uint32((at+int64(off))/slotSize), part[off:off+n]); err != nil {
-				return err
-			}
-		}
-		if err := progress(min(chunk, size-at)); err != nil {
-			return err
+		if !slices.EqualFunc(free, used, func(a, b uint64) bool { return a == ^b }) {
+			k.rep.problem(&k.rep.BadIndex, "the free list of segment %d differs from the extents in the index", seg)
 		}
 	}
-	return nil
+}
+
+// catalog reads the catalog.
+func (k *checker) catalog() error {
+	last := k.s.checkpoints.last
+	lost, err := k.s.lostCatalogPages(last.Catalog)
+	if lost == 0 {
+		return err
+	}
+	k.rep.problem(&k.rep.BadHeaders, "%d pages of the catalog are damaged", lost)
+	if !k.o.Repair {
+		return nil
+	}
+	k.rep.Repaired++
+	last.Catalog = last.Catalog.afterDamage()
+	var c change
+	c.setCheckpoint(last)
+	return k.s.writeIndexDurably(c)
 }

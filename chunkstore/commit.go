@@ -31,19 +31,15 @@ func (s *Store) Commit(key rfs.ShardKey, tag rfs.Tag, kind Kind) error {
 		return nil
 	}
 	r.setState(Complete)
-	e := r.extent()
-	g := s.segment(e.seg)
 	s.barrier.RLock()
 	defer s.barrier.RUnlock()
-	if err := s.writeHead(g, completeMark, int64(e.block)*slotSize+4); err != nil {
-		return s.writeFailed("commit "+key.String(), err)
+	if err := s.patchHeader(r.extent(), 4, completeMark); err != nil {
+		return err
 	}
-	w.key = appendVersionKey(w.key[:0], key, tag, kind)
-	b := s.db.NewBatch()
-	defer b.Close()
-	_ = b.Set(w.key, r, nil)
-	s.noteComplete(b, tag)
-	if err := s.applyToShard(key, b); err != nil {
+	c := w.newChange()
+	c.setVersion(key, r)
+	s.noteComplete(c, tag)
+	if err := s.applyToShard(key, *c); err != nil {
 		return err
 	}
 	if kind == Full {
@@ -59,8 +55,7 @@ func (s *Store) Commit(key rfs.ShardKey, tag rfs.Tag, kind Kind) error {
 func (s *Store) supersede(key rfs.ShardKey, recs []record, tag rfs.Tag) {
 	for _, r := range recs {
 		if r.tag().Less(tag) || r.tag() == tag && r.kind() == Partial {
-			d := drop{ext: r.extent()}
-			appendVersionKey(d.key[:0], key, r.tag(), r.kind())
+			d := drop{r.extent().Clone(), versionKey(key, r.tag(), r.kind())}
 			if s.o.Hold {
 				s.holdVersion(d, r)
 			} else {
@@ -93,8 +88,7 @@ func (s *Store) retag(key rfs.ShardKey, old, tag rfs.Tag) error {
 	if b := base(w.live); b != nil && !b.tag().Less(tag) {
 		return fmt.Errorf("chunkstore: retag %v %v to %v: below %v: %w", key, old, tag, b.tag(), rfs.ErrStaleTag)
 	}
-	b := s.db.NewBatch()
-	defer b.Close()
+	c := w.newChange()
 	s.barrier.RLock()
 	defer s.barrier.RUnlock()
 	if err := s.aboveFloor(key, tag); err != nil {
@@ -111,20 +105,21 @@ func (s *Store) retag(key rfs.ShardKey, old, tag rfs.Tag) error {
 			return errPending
 		}
 		w.key = appendVersionKey(w.key[:0], key, old, r.kind())
-		_ = b.Delete(w.key, nil)
+		c.delete(w.key)
 		r.setTag(tag)
-		r.setSeq(s.seq.Add(1))
+		if s.hasHeaders() { // so that Open rewrites the header after a crash
+			r.setSeq(s.seq.Add(1))
+		}
 		if err := s.writeHeader(w, key, r); err != nil {
 			return err
 		}
-		w.key = appendVersionKey(w.key[:0], key, tag, r.kind())
-		_ = b.Set(w.key, r, nil)
+		c.setVersion(key, r)
 	}
 	if !found {
 		return fmt.Errorf("chunkstore: retag %v %v to %v: %w", key, old, tag, rfs.ErrNotFound)
 	}
-	if b.Count() == 0 {
+	if len(*c) == 0 {
 		return nil
 	}
-	return s.applyToShard(key, b)
+	return s.applyToShard(key, *c)
 }

@@ -5,8 +5,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2"
-
 	"rfs"
 	"rfs/internal/base/hlc"
 )
@@ -22,11 +20,11 @@ func hashWrite(t rfs.Tag) uint16 {
 	return uint16((uint64(t.Session)<<32 | uint64(t.Seq)) * 0x9e3779b97f4a7c15 >> 48)
 }
 
-// noteComplete records a complete write, in memory and in b.
-func (s *Store) noteComplete(b *pebble.Batch, tag rfs.Tag) {
+// noteComplete records a complete write, in memory and in c.
+func (s *Store) noteComplete(c *change, tag rfs.Tag) {
 	h, v := hashWrite(tag), [rfs.TagSize]byte{}
 	rfs.PutTag(v[:], tag)
-	_ = b.Set([]byte{keyCompleted, byte(h >> 8), byte(h)}, v[:], nil)
+	c.set([]byte{keyCompleted, byte(h >> 8), byte(h)}, v[:])
 	s.completed.mu.Lock()
 	defer s.completed.mu.Unlock()
 	s.completed.tags[h] = tag

@@ -1,6 +1,7 @@
 package chunkstore_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -19,18 +20,19 @@ import (
 func crashOptions(d *vfs.Disk) chunkstore.Options {
 	o := storetest.Options(d, "/target")
 	o.Capacity = chunkstore.MinCapacity
-	return o
+	return o.WithoutCheckpointer()
 }
 
 // A crashRun is a store on a simulated disk with its model. mu guards the history, which
 // the disk's hook reads on any goroutine.
 type crashRun struct {
-	disk  *vfs.Disk
-	o     chunkstore.Options
-	store *chunkstore.Store
-	keys  []rfs.ShardKey
-	rng   *rand.Rand
-	tag   int
+	disk             *vfs.Disk
+	o                chunkstore.Options
+	store            *chunkstore.Store
+	keys             []rfs.ShardKey
+	rng              *rand.Rand
+	tag              int
+	steps, upgradeAt int
 
 	mu     sync.Mutex
 	model  *storetest.Model
@@ -41,7 +43,7 @@ func newCrashRun(t *testing.T, seed uint64) *crashRun {
 	d := vfs.NewDisk(0)
 	r := &crashRun{
 		disk: d, o: crashOptions(d), keys: storetest.Keys()[:5], model: storetest.NewModel(),
-		rng: rand.New(rand.NewPCG(seed, 99)),
+		rng: rand.New(rand.NewPCG(seed, 99)), upgradeAt: []int{1, 20, 40, 1000}[seed%4],
 	}
 	if seed%5 == 0 {
 		r.o = r.o.WithSegmentFiles(1)
@@ -54,13 +56,23 @@ func newCrashRun(t *testing.T, seed uint64) *crashRun {
 // that the hook sees the step as begun while the store changes.
 func (r *crashRun) step(t *testing.T) {
 	t.Helper()
-	switch r.rng.IntN(12) {
-	case 0:
-		if err := r.store.FlushIndex(); err != nil {
-			t.Fatal(err)
-		}
+	if r.steps++; r.steps == r.upgradeAt {
+		must(t, r.store.Upgrade())
+	}
+	switch r.rng.IntN(24) {
+	case 0, 1:
+		must(t, r.store.FlushIndex())
 		return
-	case 1:
+	case 2:
+		must(t, r.store.FlushTables())
+		return
+	case 3:
+		must(t, r.store.Checkpoint())
+		return
+	case 4, 5, 6:
+		must(t, r.store.Convert(2))
+		return
+	case 7, 8:
 		last := len(r.model.States) - 1
 		if err := r.store.Sync(t.Context()); err != nil {
 			t.Fatal(err)
@@ -71,7 +83,7 @@ func (r *crashRun) step(t *testing.T) {
 		return
 	}
 	r.mu.Lock()
-	op := storetest.RandomStep(r.rng, r.model, r.keys, &r.tag, 12000)
+	op := storetest.RandomStep(r.rng, r.model, r.keys, &r.tag, []int{12000, 12000, 60000, 200000}[r.rng.IntN(4)])
 	r.mu.Unlock()
 	if err := op(r.store); err != nil {
 		t.Fatal(err)
@@ -97,6 +109,12 @@ func (r *crashRun) crash(c vfs.Crash, rng *rand.Rand, at string) crashPoint {
 func (r *crashRun) verify(p crashPoint) error {
 	o := r.o
 	o.FS = p.disk
+	// In format 2 a rebuilt index is as good as a recovered one.
+	if id, _ := chunkstore.ReadIdentity(o.FS, o.Dir); id.Format > 1 && r.rng.IntN(3) == 0 {
+		if _, err := chunkstore.Rebuild(context.Background(), o, nil); err != nil {
+			return err
+		}
+	}
 	s, err := chunkstore.Open(o)
 	if err != nil {
 		return err
@@ -108,7 +126,13 @@ func (r *crashRun) verify(p crashPoint) error {
 	if err == nil {
 		err = r.goOn(s, p)
 	}
-	return errors.Join(err, s.Close())
+	if err = errors.Join(err, s.Convert(100), s.Close()); err != nil || s.Identity().Format == 1 {
+		return err
+	}
+	if rep, err := chunkstore.Check(context.Background(), o, chunkstore.CheckOptions{}); err != nil || !rep.OK() {
+		return errors.Join(err, fmt.Errorf("check: %+v", rep))
+	}
+	return nil
 }
 
 func (r *crashRun) goOn(s *chunkstore.Store, p crashPoint) error {

@@ -26,7 +26,7 @@ func (s *Store) Abort(key rfs.ShardKey, tag rfs.Tag, kind Kind) error {
 // base, which may be nil. Unlike superseded versions, dropped ones leave the index at once. The next Sync frees their
 // extents.
 func (s *Store) dropWhere(key rfs.ShardKey, match func(r, base record) bool) error {
-	if err := s.usable(); err != nil {
+	if err := s.awaitLog(); err != nil {
 		return err
 	}
 	defer s.lockKey(key).Unlock()
@@ -35,37 +35,36 @@ func (s *Store) dropWhere(key rfs.ShardKey, match func(r, base record) bool) err
 	if err := s.loadAll(w, key); err != nil {
 		return err
 	}
-	b := s.db.NewBatch()
-	defer b.Close()
+	c := w.newChange()
 	s.barrier.RLock()
 	defer s.barrier.RUnlock()
 	n := 0
 	w.freed, w.kept = w.freed[:0], w.kept[:0]
 	for i, r := range w.all {
+		if i < len(w.superseded) && !s.awaitsDrop(key, r) {
+			continue // a Sync has dropped it since it was loaded, and its blocks may have a new owner
+		}
 		if !match(r, base(w.live)) {
 			w.kept = append(w.kept, r)
 			continue
 		}
-		w.key = appendVersionKey(w.key[:0], key, r.tag(), r.kind())
-		_ = b.Delete(w.key, nil)
+		c.deleteVersion(key, r)
 		n++
 		if i >= len(w.superseded) || s.forgetHeld(key, r) { // a condemned version's extent is queued already
-			w.freed = append(w.freed, r.extent())
+			w.freed = append(w.freed, drop{ext: r.extent().Clone()})
 		}
 	}
 	if n == 0 {
 		return nil
 	}
-	if n == len(w.all) {
+	if len(w.kept) == 0 {
 		w.key = appendSlotKey(w.key[:0], w.all[0].pool(), w.all[0].slot(), key)
-		_ = b.Delete(w.key, nil)
+		c.delete(w.key)
 	}
-	if err := s.applyToShard(key, b); err != nil {
+	if err := s.applyToShard(key, *c); err != nil {
 		return err
 	}
-	for _, e := range w.freed {
-		s.queueDrops(drop{ext: e})
-	}
+	s.queueDrops(w.freed...)
 	if len(w.superseded) > 0 {
 		for _, r := range w.kept[moveSupersededFirst(w.kept):] {
 			s.forgetHeld(key, r) // r is live again if the version that superseded it was dropped

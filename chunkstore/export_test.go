@@ -1,10 +1,7 @@
 package chunkstore
 
-import "github.com/cockroachdb/pebble/v2"
-
-// FlushIndex makes the index durable before the data. Pebble does that by itself when
-// its log has a full block.
-func (s *Store) FlushIndex() error { return s.db.LogData(nil, pebble.Sync) }
+// FlushIndex makes the changes of the index durable before the data. The kernel may do that at any time.
+func (s *Store) FlushIndex() error { return s.syncChanges() }
 
 // CompactIndex makes Pebble write its memtable to a file, in the background.
 func (s *Store) CompactIndex() error {
@@ -17,3 +14,24 @@ func (o Options) WithSegmentFiles(n int) Options {
 	o.segmentFiles = n
 	return o
 }
+
+// WithoutCheckpointer returns options for a store that converts only by Convert, and makes only the checkpoints that it
+// cannot do without.
+func (o Options) WithoutCheckpointer() Options {
+	o.noCheckpointer = true
+	return o
+}
+
+// Checkpoint makes a checkpoint.
+func (s *Store) Checkpoint() error { return s.checkpoint() }
+
+// Convert converts n shards, if any are left.
+func (s *Store) Convert(n int) error {
+	if !s.Converting() {
+		return nil
+	}
+	return s.convert(n)
+}
+
+// FlushTables makes Pebble write its memtable to a file, as it does when that is full.
+func (s *Store) FlushTables() error { return s.db.Flush() }

@@ -94,7 +94,7 @@ func TestOpenRefuses(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	rewrite(strings.Replace(string(id), `"format": 1`, `"format": 2`, 1))
+	rewrite(strings.Replace(string(id), `"format": 1`, `"format": 3`, 1))
 	_, err = chunkstore.Open(o)
 	wantRemedy(t, err, chunkstore.ErrNewer, "upgrade")
 	rewrite("garbage")

@@ -5,13 +5,13 @@ import (
 	"encoding/hex"
 	"flag"
 	"fmt"
-	"math/rand/v2"
 	"os"
 	"slices"
 	"strings"
 	"testing"
 
 	"rfs"
+	"rfs/chunkstore/internal/space"
 )
 
 var update = flag.Bool("update", false, "write testdata/golden.txt anew; its old lines are on disks already")
@@ -20,7 +20,7 @@ func goldenVersions() map[string]Version {
 	tag := rfs.Tag{HLC: 0x0102030405060708, Session: 0x11121314, Seq: 0x21222324}
 	full := Version{
 		Tag: tag, Kind: Full, State: Prepared, Length: 5000, Slot: 0x31323334, Pool: 0x4142,
-		ext: extent{seg: 0x51, block: 0x62, order: 1}, payload: 5000, seq: 0x7172737475767778,
+		ext: space.Extent{Segment: 0x51, First: space.Run{Start: 0x62, Len: 2}}, payload: 5000, seq: 0x7172737475767778,
 	}
 	full.W.Add(0)
 	full.W.Add(255)
@@ -119,7 +119,7 @@ func FuzzRecord(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
 		r, err := parseRecord(b)
-		if err != nil {
+		if err != nil || r[0] == recPacked { // FuzzEntry has the packed ones
 			return
 		}
 		v := r.version()
@@ -153,94 +153,12 @@ func FuzzEntry(f *testing.F) {
 		f.Add(k, records[i])
 	}
 	f.Fuzz(func(t *testing.T, k, v []byte) {
-		key, r, err := parseEntry(k, v)
-		if err == nil && !bytes.Equal(k, appendVersionKey(nil, key, r.tag(), r.kind())) {
+		key, b, err := appendEntry(nil, k, v)
+		if r := record(b); err == nil && !bytes.Equal(k, appendVersionKey(nil, key, r.tag(), r.kind())) {
 			t.Fatalf("key %x is written as another", k)
 		}
 		if key, err := parseSlotKey(k); err == nil && len(appendSlotKey(nil, 0, 0, key)) != len(k) {
 			t.Fatal("slot key")
 		}
 	})
-}
-
-// The allocator gives out no block twice and loses none, and at the end all buddies have
-// joined. A map of blocks checks it.
-func TestAllocator(t *testing.T) {
-	for seed := range uint64(10) {
-		rng := rand.New(rand.NewPCG(seed, 1))
-		a := allocator{blocks: 4 << maxOrder}
-		for range 3 {
-			a.grow()
-		}
-		taken := map[[2]uint32]bool{}
-		var live []extent
-		for range 3000 {
-			if rng.IntN(100) < 55 {
-				apart := rng.IntN(2) == 0
-				e, ok := a.alloc(uint8(rng.IntN(maxOrder+1)), apart)
-				if !ok {
-					continue
-				}
-				mixed := slices.ContainsFunc(live, func(o extent) bool { return o.seg == e.seg && o.order > smallOrder }) &&
-					!slices.ContainsFunc(live, func(o extent) bool { return o.seg == e.seg && o.order <= smallOrder })
-				if apart && e.order <= smallOrder && mixed {
-					t.Fatalf("seed %d: %v among large ones", seed, e)
-				}
-				if apart && e.order > smallOrder && slices.ContainsFunc(live, func(o extent) bool { return o.seg == e.seg && o.order <= smallOrder }) {
-					t.Fatalf("seed %d: %v among small ones", seed, e)
-				}
-				if e.block%e.blocks() != 0 {
-					t.Fatalf("seed %d: %v is not aligned", seed, e)
-				}
-				for b := range e.blocks() {
-					at := [2]uint32{e.seg, e.block + b}
-					if taken[at] {
-						t.Fatalf("seed %d: %v handed out twice", seed, e)
-					}
-					taken[at] = true
-				}
-				live = append(live, e)
-			} else if len(live) > 0 {
-				i := rng.IntN(len(live))
-				e := live[i]
-				live = slices.Delete(live, i, i+1)
-				for b := range e.blocks() {
-					delete(taken, [2]uint32{e.seg, e.block + b})
-				}
-				if err := a.free(e); err != nil {
-					t.Fatal(err)
-				}
-				if a.free(e) == nil {
-					t.Fatalf("seed %d: %v freed twice", seed, e)
-				}
-			}
-			if a.used != int64(len(taken))*blockSize {
-				t.Fatalf("seed %d: %d used, want %d", seed, a.used, len(taken)*blockSize)
-			}
-		}
-		b := allocator{blocks: a.blocks} // as at open
-		for range 3 {
-			b.grow()
-		}
-		for _, e := range live {
-			if err := b.markUsed(e); err != nil {
-				t.Fatal(err)
-			}
-			if b.markUsed(e) == nil {
-				t.Fatalf("seed %d: %v marked twice", seed, e)
-			}
-		}
-		for _, e := range live {
-			if a.free(e) != nil || b.free(e) != nil {
-				t.Fatal("free")
-			}
-		}
-		for _, x := range []*allocator{&a, &b} {
-			for range 12 {
-				if _, ok := x.alloc(maxOrder, false); !ok {
-					t.Fatalf("seed %d: buddies did not join", seed)
-				}
-			}
-		}
-	}
 }

@@ -2,6 +2,7 @@ package chunkstore
 
 import (
 	"rfs"
+	"rfs/chunkstore/internal/space"
 	"rfs/internal/base/pause"
 )
 
@@ -19,7 +20,7 @@ import (
 
 // A heldVersion is the extent of a held version, its slot, and a number that Release compares with its mark.
 type heldVersion struct {
-	ext  extent
+	ext  space.Extent
 	pool rfs.PoolID
 	slot rfs.SlotID
 	n    uint64
@@ -37,7 +38,7 @@ func (s *Store) holdVersion(d drop, r record) {
 	defer s.dropMu.Unlock()
 	s.holds++
 	s.held[d.key] = heldVersion{d.ext, r.pool(), r.slot(), s.holds}
-	s.heldBytes += d.ext.size()
+	s.heldBytes += d.ext.Size()
 	if len(s.held) > maxHeld || s.heldBytes > s.capacity/maxHeldPart {
 		pause.Signal(s.crowded)
 	}
@@ -45,25 +46,28 @@ func (s *Store) holdVersion(d drop, r record) {
 
 // forgetHeld removes a version from the held set without freeing it, and reports whether it was held.
 func (s *Store) forgetHeld(key rfs.ShardKey, r record) bool {
-	var k [versionKeyLen]byte
-	appendVersionKey(k[:0], key, r.tag(), r.kind())
+	k := versionKey(key, r.tag(), r.kind())
 	s.dropMu.Lock()
 	defer s.dropMu.Unlock()
 	h, ok := s.held[k]
 	if ok {
 		delete(s.held, k)
-		s.heldBytes -= h.ext.size()
+		s.heldBytes -= h.ext.Size()
 	}
 	return ok
 }
 
 func (s *Store) isHeld(key rfs.ShardKey, r record) bool {
-	var k [versionKeyLen]byte
-	appendVersionKey(k[:0], key, r.tag(), r.kind())
+	k := versionKey(key, r.tag(), r.kind())
 	s.dropMu.Lock()
 	defer s.dropMu.Unlock()
 	_, ok := s.held[k]
 	return ok
+}
+
+// awaitsDrop reports whether a superseded version is still in the index. The caller holds the barrier.
+func (s *Store) awaitsDrop(key rfs.ShardKey, r record) bool {
+	return s.isHeld(key, r) || s.isCondemned(key, r.tag(), r.kind())
 }
 
 // Held returns a mark that covers all versions held so far, to be passed to Release. It also reports whether there are
@@ -94,7 +98,7 @@ func (s *Store) ReleaseExcept(mark uint64, keep func(rfs.PoolID, rfs.SlotID) boo
 		if h.n <= mark && !keep(h.pool, h.slot) {
 			ripe = append(ripe, drop{h.ext, key})
 			delete(s.held, key)
-			s.heldBytes -= h.ext.size()
+			s.heldBytes -= h.ext.Size()
 		}
 	}
 	s.dropMu.Unlock()

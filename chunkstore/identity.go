@@ -20,8 +20,9 @@ const (
 	segmentsDir  = "segments"
 	indexDir     = "index"
 
-	// FormatVersion is the version of the on-disk format of a target's directory. Open refuses a newer format.
-	FormatVersion = 1
+	// FormatVersion is the newest on-disk format of a target's directory. Format makes format 1, which all releases
+	// open, and Store.Upgrade raises it. Open refuses a newer format.
+	FormatVersion = 2
 )
 
 // Identity is the contents of the file rfs-target, as JSON.
@@ -66,6 +67,14 @@ func ReadIdentity(fsys vfs.FS, dir string) (Identity, error) {
 			dir, identityName, id.Format, id.SegmentSize, id.Capacity, ErrNotTarget)
 	}
 	return id, nil
+}
+
+func writeIdentity(o Options, id Identity) error {
+	b, err := json.MarshalIndent(id, "", "  ")
+	if err != nil {
+		return err
+	}
+	return vfs.WriteFile(o.FS, o.Dir, identityName, append(b, '\n'))
 }
 
 func (id Identity) check(dir string, cluster rfs.UUID, target rfs.TargetID) error {

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"iter"
 	"log/slog"
-	"slices"
 	"strings"
 	"sync"
 
@@ -25,20 +24,34 @@ const (
 	keySlot      = 's' // pool 2 | slot 4 | inode 8 | stripe 4 | shard 1 -> nothing
 	keyFloor     = 'f' // inode 8 | stripe 4                             -> tag 16
 	keyCompleted = 'c' // hash of session and Seq 2                      -> tag 16
-	keySynced    = 'm' // "synced"                                       -> seq 8
+	keyFreeList  = 'a' // segment 4                                      -> free list
 
 	shardPrefixLen = 14 // the start of a version's key: 'v', inode, stripe, shard
 	versionKeyLen  = shardPrefixLen + 17
 	slotKeyLen     = 20
 )
 
-var syncedKey = []byte("msynced")
+// Single keys of the index.
+var (
+	syncedKey     = []byte("msynced")
+	checkpointKey = []byte("mcheckpoint")
+	convertedKey  = []byte("mconverted")
+)
 
 func appendShardPrefix(b []byte, k rfs.ShardKey) []byte {
 	b = append(b, keyVersion)
 	b = be.AppendUint64(b, uint64(k.Inode))
 	b = be.AppendUint32(b, k.Stripe)
 	return append(b, k.Shard)
+}
+
+func parseShardPrefix(b []byte) rfs.ShardKey {
+	return rfs.ShardKey{Inode: rfs.InodeID(be.Uint64(b[1:])), Stripe: be.Uint32(b[9:]), Shard: b[13]}
+}
+
+func versionKey(k rfs.ShardKey, t rfs.Tag, kind Kind) (b [versionKeyLen]byte) {
+	appendVersionKey(b[:0], k, t, kind)
+	return b
 }
 
 func appendVersionKey(b []byte, k rfs.ShardKey, t rfs.Tag, kind Kind) []byte {
@@ -54,25 +67,34 @@ func parseVersionKey(b []byte) (k rfs.ShardKey, t rfs.Tag, kind Kind, err error)
 	if len(b) != versionKeyLen || b[0] != keyVersion {
 		return k, t, 0, fmt.Errorf("index key %x is not of a version", b)
 	}
-	k = rfs.ShardKey{Inode: rfs.InodeID(be.Uint64(b[1:])), Stripe: be.Uint32(b[9:]), Shard: b[13]}
+	k = parseShardPrefix(b)
 	t = rfs.Tag{HLC: be.Uint64(b[14:]), Session: rfs.SessionID(be.Uint32(b[22:])), Seq: be.Uint32(b[26:])}
 	return k, t, Kind(b[30]), nil
 }
 
-// parseEntry decodes the index entry of a version, and checks that its key and value agree.
-func parseEntry(key, value []byte) (rfs.ShardKey, record, error) {
+// appendEntry appends the record of a version's index entry to b, and checks that key and value agree.
+func appendEntry(b, key, value []byte) (rfs.ShardKey, []byte, error) {
 	k, t, kind, err := parseVersionKey(key)
 	if err != nil {
 		return k, nil, err
 	}
-	r, err := parseRecord(value)
+	start := len(b)
+	if len(value) > 0 && value[0] == recPacked {
+		b, err = appendUnpacked(b, t, kind, value)
+	} else {
+		b = append(b, value...)
+	}
+	var r record
+	if err == nil {
+		r, err = parseRecord(b[start:])
+	}
 	if err != nil {
 		return k, nil, fmt.Errorf("index entry of %v: %w", k, err)
 	}
 	if r.tag() != t || r.kind() != kind {
 		return k, nil, fmt.Errorf("index entry of %v: record of %v %v under key of %v %v", k, r.tag(), r.kind(), t, kind)
 	}
-	return k, r, nil
+	return k, b, nil
 }
 
 func appendSlotKey(b []byte, pool rfs.PoolID, slot rfs.SlotID, k rfs.ShardKey) []byte {
@@ -102,6 +124,27 @@ func ofKind(kind byte) *pebble.IterOptions {
 	return &pebble.IterOptions{LowerBound: []byte{kind}, UpperBound: []byte{kind + 1}}
 }
 
+// versionsFrom returns the bounds of the versions from a key on, or of all versions if the key is nil.
+func versionsFrom(key []byte) *pebble.IterOptions {
+	bounds := ofKind(keyVersion)
+	if key != nil {
+		bounds.LowerBound = key
+	}
+	return bounds
+}
+
+// get returns a copy of a key's value. It is nil only if there is no such key, or with an error.
+func (s *Store) get(key []byte) ([]byte, error) {
+	v, c, err := s.db.Get(key)
+	if errors.Is(err, pebble.ErrNotFound) {
+		return nil, nil
+	} else if err != nil {
+		return nil, err
+	}
+	defer c.Close()
+	return append([]byte{}, v...), nil
+}
+
 // entries yields the keys and values of the index within bounds. They are valid only until the next iteration. If the
 // index cannot be read, entries stops and sets *failed.
 func (s *Store) entries(bounds *pebble.IterOptions, failed *error) iter.Seq2[[]byte, []byte] {
@@ -128,7 +171,7 @@ func (s *Store) shards(skipped func(error), failed *error) iter.Seq2[rfs.ShardKe
 		var at rfs.ShardKey
 		var recs []record
 		for k, v := range s.entries(ofKind(keyVersion), failed) {
-			key, r, err := parseEntry(k, v)
+			key, r, err := appendEntry(nil, k, v)
 			switch {
 			case err != nil && skipped == nil:
 				*failed = err
@@ -142,7 +185,7 @@ func (s *Store) shards(skipped func(error), failed *error) iter.Seq2[rfs.ShardKe
 				}
 				recs = recs[:0]
 			}
-			at, recs = key, append(recs, slices.Clone(r))
+			at, recs = key, append(recs, r)
 		}
 		if *failed == nil && len(recs) > 0 {
 			yield(at, recs)
@@ -183,15 +226,15 @@ var comparer = func() *pebble.Comparer {
 // stores in one process.
 var sharedCache = sync.OnceValue(func() *pebble.Cache { return pebble.NewCache(64 << 20) })
 
-// openIndex opens the index of a store. The settings suit a small database: a terabyte of 1 MiB shards has a gigabyte
-// of records. A missing index is an error unless create is set, because an empty index would make all extents look
-// free.
-func openIndex(fs vfs.FS, dir string, cache *pebble.Cache, logger pebble.Logger, create bool) (*pebble.DB, error) {
+// openIndex opens the index in a directory of the store. A missing index is an error unless create is set, because an
+// empty index would make all extents look free.
+func (s *Store) openIndex(dir string, create bool) (err error) {
+	cache, logger := s.o.IndexCache, indexLog{s.log, s.fail}
 	if cache == nil {
 		cache = sharedCache()
 	}
 	o := &pebble.Options{
-		FS:                         fs.Pebble(),
+		FS:                         indexFS{s.o.FS.Pebble(), s},
 		Cache:                      cache,
 		Comparer:                   comparer,
 		FormatMajorVersion:         pebble.FormatColumnarBlocks,
@@ -208,7 +251,8 @@ func openIndex(fs vfs.FS, dir string, cache *pebble.Cache, logger pebble.Logger,
 	for i := range o.Levels {
 		o.Levels[i].FilterPolicy = bloom.FilterPolicy(10)
 	}
-	return pebble.Open(dir, o)
+	s.db, err = pebble.Open(s.path(dir), o)
+	return err
 }
 
 // indexLog is Pebble's logger. An error that is fatal to Pebble (it cannot write its log or manifest) fails only the

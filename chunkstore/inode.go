@@ -88,8 +88,7 @@ func (s *Store) setFloor(inode rfs.InodeID, f floor) error {
 	defer s.barrier.Unlock()
 	s.floorMu.Lock()
 	defer s.floorMu.Unlock()
-	b := s.db.NewBatch()
-	defer b.Close()
+	var c change
 	// A floor is redundant if another floor begins at the same or an earlier stripe, with an equal or higher tag.
 	var keep []floor
 	for _, o := range s.floors[inode] {
@@ -97,15 +96,15 @@ func (s *Store) setFloor(inode rfs.InodeID, f floor) error {
 			return nil
 		}
 		if f.stripe <= o.stripe && !f.tag.Less(o.tag) {
-			_ = b.Delete(appendFloorKey(nil, inode, o.stripe), nil)
+			c.delete(appendFloorKey(nil, inode, o.stripe))
 			continue
 		}
 		keep = append(keep, o)
 	}
 	var v [rfs.TagSize]byte
 	rfs.PutTag(v[:], f.tag)
-	_ = b.Set(appendFloorKey(nil, inode, f.stripe), v[:], nil)
-	if err := s.apply(b); err != nil {
+	c.set(appendFloorKey(nil, inode, f.stripe), v[:])
+	if err := s.apply(c); err != nil {
 		return err
 	}
 	s.floors[inode] = append(keep, f)
@@ -132,12 +131,11 @@ func (s *Store) clearFloors(inode rfs.InodeID) error {
 	if len(s.floors[inode]) == 0 {
 		return nil
 	}
-	b := s.db.NewBatch()
-	defer b.Close()
+	var c change
 	for _, f := range s.floors[inode] {
-		_ = b.Delete(appendFloorKey(nil, inode, f.stripe), nil)
+		c.delete(appendFloorKey(nil, inode, f.stripe))
 	}
-	if err := s.apply(b); err != nil {
+	if err := s.apply(c); err != nil {
 		return err
 	}
 	delete(s.floors, inode)

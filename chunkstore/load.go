@@ -20,7 +20,9 @@ type scratch struct {
 	steps      int      // index entries that load stepped over
 
 	key, rec, head []byte // buffers for encoding an index key, a record and an extent header
-	freed          []extent
+	freed          []drop
+	change         change
+	padded         []byte // the end of a payload, filled up to whole blocks
 	kept           []record
 	fragments      []fragment
 	uncovered      []fragment
@@ -33,19 +35,10 @@ type scratch struct {
 
 var scratches = sync.Pool{New: func() any { return &scratch{blockBuf: alignedBytes(blockSize)} }}
 
-// loadCached is like load, but tries the record cache first. Only readers use it.
-func (s *Store) loadCached(w *scratch, key rfs.ShardKey) error {
-	x := s.records.of(key)
-	changes, ok := x.get(w, key)
-	if ok {
-		w.split()
-		return nil
-	}
-	err := s.load(w, key)
-	if err == nil {
-		x.put(w, key, changes)
-	}
-	return err
+// newChange returns an empty change, which is valid until the next call.
+func (w *scratch) newChange() *change {
+	w.change = w.change[:0]
+	return &w.change
 }
 
 // load reads the records of a shard from the index into w: the base, the versions above it, and maybe some that the
@@ -95,12 +88,10 @@ func (s *Store) loadFromTag(w *scratch, key rfs.ShardKey, from rfs.Tag) error {
 		return badIndex(s.o.Dir, err)
 	}
 	for ok := it.SeekPrefixGE(w.key); ok; ok = it.Next() {
-		_, r, err := parseEntry(it.Key(), it.Value())
-		if err != nil {
+		if _, w.buf, err = appendEntry(w.buf, it.Key(), it.Value()); err != nil {
 			it.Close()
 			return badIndex(s.o.Dir, err)
 		}
-		w.buf = append(w.buf, r...)
 		w.ends = append(w.ends, len(w.buf))
 	}
 	st := it.Stats()
@@ -114,14 +105,19 @@ func (s *Store) loadFromTag(w *scratch, key rfs.ShardKey, from rfs.Tag) error {
 
 // split cuts w.buf into records, and divides them into superseded and live ones.
 func (w *scratch) split() {
+	w.cut()
+	n := moveSupersededFirst(w.all)
+	w.superseded, w.live = w.all[:n], w.all[n:]
+}
+
+// cut sets w.all to the records of w.buf, in the order of the index.
+func (w *scratch) cut() {
 	w.all = w.all[:0]
 	start := 0
 	for _, end := range w.ends {
 		w.all = append(w.all, record(w.buf[start:end:end]))
 		start = end
 	}
-	n := moveSupersededFirst(w.all)
-	w.superseded, w.live = w.all[:n], w.all[n:]
 }
 
 // moveSupersededFirst moves the records that the shard's base supersedes to the front,
@@ -160,6 +156,16 @@ func find(recs []record, tag rfs.Tag, kind Kind) record {
 	return nil
 }
 
+// findSeq returns the record with a seq, or nil.
+func findSeq(recs []record, seq uint64) record {
+	for _, r := range recs {
+		if r.seq() == seq {
+			return r
+		}
+	}
+	return nil
+}
+
 // Versions returns the versions of a shard that are not superseded, in the order
 // of (Tag, Kind). The base comes first, if there is one: it is the only complete
 // Full version among them.
@@ -189,7 +195,11 @@ func (s *Store) AppendVersionsFrom(vs []Version, key rfs.ShardKey, from rfs.Tag)
 		return vs, err
 	}
 	for _, r := range w.live {
-		vs = append(vs, r.version())
+		v := r.version()
+		if r.sumsUnread() {
+			v.store, v.key = s, key
+		}
+		vs = append(vs, v)
 	}
 	return vs, nil
 }

@@ -1,7 +1,6 @@
 package chunkstore
 
 import (
-	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -16,9 +15,10 @@ import (
 // lost, and the remedy depends on what it held:
 //
 //	payload           the read returns a CorruptError, and the cluster repairs the version
-//	headers           they read as zeros, and the scrub writes them again from the index
+//	checksums         their blocks count as corrupt
+//	headers, catalog  they read as zeros, and the scrub has them written again from the index
 //	a partial write   it fails because the kernel reads the block first: the store zeroes the block, and writes again
-//	the index         the error counts as Damaged, and Rebuild makes a new one
+//	index, log        the error counts as Damaged, and Rebuild makes a new one
 //
 // Because of the kernel's read-ahead, a bad sector can make reads of its neighbours fail. A block therefore counts as
 // lost only if reading it on its own, bypassing the page cache, fails too.
@@ -82,7 +82,7 @@ func (s *Store) salvage(name string, p []byte, off int64, lost func(at int64, wh
 // returns nil if the retry filled p, and a *CorruptError if a block is lost.
 func (s *Store) readAgain(key rfs.ShardKey, r record, p []byte, off int64, err error) error {
 	s.stats.readErrors.Add(1)
-	name := dataName(r.extent().seg)
+	name := dataName(r.extent().Segment)
 	if vfs.BadMedia(err) {
 		err = s.salvage(name, p, off, func(at int64, why error) error {
 			return &CorruptError{Key: key, Tag: r.tag(), Kind: r.kind(), Path: s.path(name), Offset: at, unreadable: why}
@@ -94,9 +94,9 @@ func (s *Store) readAgain(key rfs.ShardKey, r record, p []byte, off int64, err e
 	return diskError(fmt.Sprintf("read %v: %s offset %d", key, s.path(name), off), err)
 }
 
-// writeAgain handles a failed write of p at offset off. If bad sectors caused the failure, it overwrites them with
-// zeros and repeats the write.
-func (s *Store) writeAgain(f vfs.File, name string, p []byte, off int64, failure error) error {
+// writeOver writes p at offset off. If bad sectors make that fail, it overwrites them with zeros and repeats the write.
+func (s *Store) writeOver(file *blockFile, p []byte, off int64) error {
+	f, name, failure := file.buffered, file.name, file.write(off, p)
 	if !vfs.BadMedia(failure) {
 		return failure
 	}
@@ -116,53 +116,11 @@ func (s *Store) writeAgain(f vfs.File, name string, p []byte, off int64, failure
 	return err
 }
 
-// writePayload writes p to g's data file at offset off.
-func (s *Store) writePayload(g *segment, p []byte, off int64) error {
-	if err := g.write(off, p); err != nil {
-		return s.writeAgain(g.data, dataName(g.id), p, off, err)
-	}
-	return nil
-}
-
-// writeHead writes p to g's head file at offset off.
-func (s *Store) writeHead(g *segment, p []byte, off int64) error {
-	_, err := g.head.WriteAt(p, off)
-	if err != nil {
-		err = s.writeAgain(g.head, headName(g.id), p, off, err)
-	}
-	g.headDirty.Store(true)
-	return err
-}
-
-// readHead reads p from g's head file at offset off. Lost blocks read as zeros.
-func (s *Store) readHead(g *segment, p []byte, off int64) error {
-	if err := readFull(g.head, p, off); !vfs.BadMedia(err) {
-		return err
-	}
+// readAround repeats a read that has met bad sectors. Lost blocks read as zeros.
+func (s *Store) readAround(name string, p []byte, off int64) error {
 	s.stats.readErrors.Add(1)
-	return s.salvage(headName(g.id), p, off, func(at int64, why error) error {
-		s.log.Warn("extent headers cannot be read", "file", headName(g.id), "offset", at, "err", why)
+	return s.salvage(name, p, off, func(at int64, why error) error {
+		s.log.Warn("block cannot be read", "file", name, "offset", at, "err", why)
 		return nil
 	})
-}
-
-// scrubHeader writes the header of a version again if it differs from the index.
-func (s *Store) scrubHeader(key rfs.ShardKey, r record) error {
-	w := scratches.Get().(*scratch)
-	defer scratches.Put(w)
-	w.head = appendHeader(w.head[:0], s.id.Target, key, r)
-	got, e := make([]byte, len(w.head)), r.extent()
-	if err := s.readHead(s.segment(e.seg), got, int64(e.block)*slotSize); err != nil || bytes.Equal(got, w.head) {
-		return diskError("read extent header", err)
-	}
-	defer s.lockKey(key).Unlock()
-	s.barrier.RLock() // keeps a Sync from freeing the extent of a version that load finds live
-	defer s.barrier.RUnlock()
-	if err := s.load(w, key); err != nil {
-		return err
-	}
-	if r = find(w.live, r.tag(), r.kind()); r == nil {
-		return nil
-	}
-	return s.writeHeader(w, key, r)
 }

@@ -241,16 +241,27 @@ func (s *Store) fetch(w *scratch, key rfs.ShardKey, recs []record, f fragment, d
 
 // readPieces fills dst with the pieces first to last of src, and checks each one.
 func (s *Store) readPieces(key rfs.ShardKey, r record, src source, first, last uint32, dst []byte) error {
-	e := r.extent()
-	g := s.segment(e.seg)
 	start, _ := src.piece(first)
-	off := e.offset() + int64(src.pos) + int64(start-src.Off)
-	if err := g.read(off, dst); err != nil {
-		if err = s.readAgain(key, r, dst, off, err); err != nil {
-			return err
-		}
+	if err := s.readExtent(key, r, int64(src.pos)+int64(start-src.Off), dst, (*blockFile).read); err != nil {
+		return err
 	}
 	return s.checkPieces(key, r, src, first, last, dst)
+}
+
+// readExtent fills dst from byte pos of r's extent, and makes sure that r has its checksums. It checks nothing.
+func (s *Store) readExtent(key rfs.ShardKey, r record, pos int64, dst []byte, read func(f *blockFile, off int64, p []byte) error) error {
+	e := r.extent()
+	if err := s.checkExtent(e); err != nil {
+		return badIndex(s.o.Dir, err)
+	}
+	for off, p := range e.Parts(blockSize, pos, dst) {
+		if err := read(s.segment(e.Segment).data, off, p); err != nil {
+			if err = s.readAgain(key, r, p, off, err); err != nil {
+				return err
+			}
+		}
+	}
+	return s.readSums(r, read)
 }
 
 // checkPieces verifies the checksums of p, which holds the pieces first to last of src.
@@ -265,7 +276,7 @@ func (s *Store) checkPieces(key rfs.ShardKey, r record, src source, first, last 
 	e := r.extent()
 	return &CorruptError{
 		Key: key, Tag: r.tag(), Kind: r.kind(), Shard: src.Shard, Block: b,
-		Path: s.path(dataName(e.seg)), Offset: e.offset() + int64(src.pos) + int64(from-src.Off),
+		Path: s.path(dataName(e.Segment)), Offset: e.Offset(int64(src.pos) + int64(from-src.Off)),
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"context"
 	"time"
 
+	"rfs/chunkstore/internal/space"
 	"rfs/internal/base/parallel"
 )
 
@@ -12,42 +13,44 @@ import (
 const probeShard = 1 << 20
 
 // Probe measures the disk's speed. It writes mib MiB to free extents, flushes them, and reads them back. The extents
-// get neither a header nor an index entry, so they are free afterwards, even after a crash. It runs one concurrent
+// get no index entry, so they are free afterwards, even after a crash. It runs one concurrent
 // transfer for each MiB of buf.
 func (s *Store) Probe(ctx context.Context, buf []byte, mib int) (write, read time.Duration, err error) {
 	if err := s.usable(); err != nil {
 		return 0, 0, err
 	}
-	extents := make([]extent, mib)
+	extents := make([]space.Extent, mib)
 	for i := range extents {
-		if extents[i], err = s.allocate(orderOf(probeShard), false); err != nil {
+		if extents[i], err = s.allocate(probeShard, 0, false); err != nil {
 			return 0, 0, err
 		}
 		defer s.unallocate(extents[i])
 	}
 	depth := len(buf) / probeShard
-	each := func(move func(g *segment, off int64, p []byte) error) error {
+	each := func(move func(f *blockFile, off int64, p []byte) error) error {
 		return parallel.For(depth, depth, func(lane int) (err error) {
 			for i := lane; i < mib && err == nil; i += depth {
-				err = cmp.Or(move(s.segment(extents[i].seg), extents[i].offset(), buf[lane*probeShard:][:probeShard]), ctx.Err())
+				for off, p := range extents[i].Parts(blockSize, 0, buf[lane*probeShard:][:probeShard]) {
+					err = cmp.Or(err, move(s.segment(extents[i].Segment).data, off, p), ctx.Err())
+				}
 			}
 			return err
 		})
 	}
 	start := time.Now()
-	if err := each((*segment).write); ctx.Err() != nil {
+	if err := each((*blockFile).write); ctx.Err() != nil {
 		return 0, 0, ctx.Err()
 	} else if err != nil {
 		return 0, 0, s.writeFailed("probe", err)
 	}
 	for _, e := range extents {
-		s.segment(e.seg).dataDirty.Store(true)
+		s.dirty.add(s.segment(e.Segment).data)
 	}
 	if err := s.Sync(ctx); err != nil {
 		return 0, 0, err
 	}
 	written := time.Now()
-	if err := each((*segment).read); err != nil {
+	if err := each((*blockFile).read); err != nil {
 		return 0, 0, diskError("probe", err)
 	}
 	return written.Sub(start), time.Since(written), nil

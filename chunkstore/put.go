@@ -1,13 +1,12 @@
 package chunkstore
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"sync"
-
-	"github.com/cockroachdb/pebble/v2"
 
 	"rfs"
 )
@@ -56,7 +55,7 @@ func (s *Store) againAfterSync(change func() error) error {
 var errPending = errors.New("waits for a sync")
 
 func (s *Store) put(key rfs.ShardKey, v Version, payload []byte, crcs []uint32) error {
-	if err := s.usable(); err != nil {
+	if err := s.awaitLog(); err != nil {
 		return err
 	}
 	defer s.lockKey(key).Unlock()
@@ -86,7 +85,7 @@ func (s *Store) put(key rfs.ShardKey, v Version, payload []byte, crcs []uint32) 
 // writeVersion writes a version that Put has admitted. The key's lock is held:
 //
 //	allocate an extent; write the payload; flush it if it replaces a bad copy
-//	under the shared barrier: take a seq, write the header, change the index
+//	under the shared barrier: take a seq, write the checksums or the header, log the change and apply it
 //
 // A Sync takes the barrier exclusively, so it sees each change whole or not at all.
 func (s *Store) writeVersion(w *scratch, key rfs.ShardKey, v Version, payload []byte, crcs []uint32, old record) error {
@@ -98,34 +97,30 @@ func (s *Store) writeVersion(w *scratch, key rfs.ShardKey, v Version, payload []
 	}
 	v.payload = uint32(len(payload))
 	// Versions without payload may use the reserve, because they come from truncations, which free space.
-	ext, err := s.allocate(extentOrder(len(payload), recordLen(len(v.Segments), len(crcs))), v.Fold || v.Repair || v.Owed || len(payload) == 0)
+	ext, err := s.allocate(len(payload), recordLen(len(v.Segments), len(crcs)), v.Fold || v.Repair || v.Owed || len(payload) == 0)
 	if err != nil {
 		return fmt.Errorf("chunkstore: put %v %v: %w", key, v.Tag, err)
 	}
 	v.ext = ext
-	g := s.segment(ext.seg)
-	if len(payload) > 0 {
-		if err := s.writePayload(g, payload, ext.offset()); err != nil {
-			err = s.writeFailed("put "+key.String(), err)
-			if errors.Is(err, rfs.ErrNoSpace) || errors.Is(err, rfs.ErrReadOnly) {
-				s.unallocate(ext)
-			} // Otherwise the extent may be damaged. It stays allocated until the store is reopened.
-			return err
-		}
+	if err := s.writePayload(w, ext, payload); err != nil {
+		err = s.writeFailed("put "+key.String(), err)
+		if errors.Is(err, rfs.ErrNoSpace) || errors.Is(err, rfs.ErrReadOnly) {
+			s.unallocate(ext)
+		} // Otherwise the extent may be damaged. It stays allocated until the store is reopened.
+		return err
 	}
-	if old != nil {
+	if old != nil && len(payload) > 0 {
 		// The index is about to forget the old copy, which may have been synced and have
 		// mostly good blocks. The new copy must be durable first.
-		if err := g.data.Sync(); err != nil {
-			s.fail(diskError("flush", err))
-			return s.usable()
+		if err := s.segment(ext.Segment).data.sync(); err != nil {
+			return s.failWith("flush", err)
 		}
 	}
-	return s.indexVersion(w, key, v, crcs, old)
+	return s.indexVersion(w, key, v, payload, crcs, old)
 }
 
-// indexVersion writes the header and the index entry of a version whose payload is in its extent.
-func (s *Store) indexVersion(w *scratch, key rfs.ShardKey, v Version, crcs []uint32, old record) error {
+// indexVersion adds a version to the index whose payload is in its extent.
+func (s *Store) indexVersion(w *scratch, key rfs.ShardKey, v Version, payload []byte, crcs []uint32, old record) error {
 	s.barrier.RLock()
 	defer s.barrier.RUnlock()
 	if err := s.aboveFloor(key, v.Tag); err != nil {
@@ -134,24 +129,32 @@ func (s *Store) indexVersion(w *scratch, key rfs.ShardKey, v Version, crcs []uin
 	}
 	v.seq = s.seq.Add(1)
 	w.rec = appendRecord(w.rec[:0], &v, crcs)
-	if err := s.writeHeader(w, key, w.rec); err != nil {
+	if !s.hasHeaders() {
+		w.rec = record(w.rec).toFormat2(v.ext)
+	}
+	c := w.newChange()
+	if err := cmp.Or(s.writeHeader(w, key, w.rec), s.storeSums(c, key, w.rec)); err != nil {
 		s.unallocate(v.ext)
 		return err
 	}
-	b := s.db.NewBatch()
-	defer b.Close()
-	w.key = appendVersionKey(w.key[:0], key, v.Tag, v.Kind)
-	_ = b.Set(w.key, w.rec, nil)
+	unflushed := s.securePayload(c, key, w.rec, payload)
+	c.setVersion(key, w.rec)
+	c.blocks(opTake, v.ext)
+	if old != nil {
+		c.blocks(opFree, old.extent())
+	}
 	if !slices.ContainsFunc(w.live, func(r record) bool { return r.pool() == v.Pool && r.slot() == v.Slot }) {
 		w.key = appendSlotKey(w.key[:0], v.Pool, v.Slot, key)
-		_ = b.Set(w.key, nil, nil)
+		c.set(w.key, nil)
 	}
-	if err := s.applyToShard(key, b); err != nil {
+	if err := s.applyToShard(key, *c); err != nil {
 		return err
 	}
-	s.segment(v.ext.seg).dataDirty.Store(true)
+	if len(payload) > 0 {
+		unflushed.add(s.segment(v.ext.Segment).data)
+	}
 	if old != nil {
-		s.queueDrops(drop{ext: old.extent()})
+		s.queueDrops(drop{ext: old.extent().Clone()})
 	}
 	if v.Kind == Full && v.State == Complete {
 		s.supersede(key, w.live, v.Tag)
@@ -161,23 +164,15 @@ func (s *Store) indexVersion(w *scratch, key rfs.ShardKey, v Version, crcs []uin
 	return nil
 }
 
-// applyToShard applies a change of a shard's records, and keeps readers from caching them meanwhile.
-func (s *Store) applyToShard(key rfs.ShardKey, b *pebble.Batch) error {
-	x := s.records.of(key)
-	x.beginChange()
-	defer x.endChange()
-	return s.apply(b)
-}
-
-// apply writes a batch to the index. The batch is durable after the next Sync. The caller holds the barrier.
-func (s *Store) apply(b *pebble.Batch) error {
-	if err := s.db.Apply(b, pebble.NoSync); err != nil {
-		err = diskError("write index", err)
-		s.fail(err)
-		return err
+// securePayload decides how the next Sync makes a written payload durable: by a copy in the log, which it adds to c, or
+// by flushing the segment, which costs nothing on tmpfs. It returns the set to which the segment must be added.
+func (s *Store) securePayload(c *change, key rfs.ShardKey, r record, payload []byte) *dirtySet {
+	j := s.journal.Load()
+	if j == nil || s.sparse || len(payload) == 0 || !j.takesPayload(len(payload)) {
+		return &s.dirty
 	}
-	s.changes.Add(1)
-	return s.usable() // Pebble reports fatal errors to indexLog, not here
+	c.copyOf(opPayload, key, r, payload)
+	return &j.covered
 }
 
 // writeFailed counts a failed write of a payload or header, and wraps the error for the store's caller.
@@ -190,14 +185,4 @@ func (s *Store) writeFailed(op string, err error) error {
 		s.allocMu.Unlock()
 	}
 	return err
-}
-
-func (s *Store) writeHeader(w *scratch, key rfs.ShardKey, r record) error {
-	e := r.extent()
-	g := s.segment(e.seg)
-	w.head = appendHeader(w.head[:0], s.id.Target, key, r)
-	if err := s.writeHead(g, w.head, int64(e.block)*slotSize); err != nil {
-		return s.writeFailed("write extent header of "+key.String(), err)
-	}
-	return nil
 }

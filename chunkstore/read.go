@@ -94,11 +94,19 @@ func (s *Store) readOptimistic(w *scratch, key rfs.ShardKey, read func() error) 
 	if err := s.usable(); err != nil {
 		return err
 	}
-	if err := s.loadCached(w, key); err != nil {
+	x := s.records.of(key)
+	changes, cached := x.get(w, key)
+	if cached {
+		w.split()
+	} else if err := s.load(w, key); err != nil {
 		return err
 	}
-	for {
+	unread := func() bool { b := base(w.live); return b != nil && b.sumsUnread() }
+	for wasUnread := unread(); ; {
 		err := read()
+		if err == nil && (!cached || wasUnread && !unread()) {
+			x.put(w, key, changes) // after the read, so that the cache gets the checksums, too
+		}
 		bad, corrupt := errors.AsType[*CorruptError](err)
 		if !corrupt {
 			return err
@@ -184,8 +192,9 @@ func (s *Store) ReadVersion(key rfs.ShardKey, tag rfs.Tag, kind Kind, dst []byte
 		if int(r.payload()) > len(dst) {
 			return fmt.Errorf("chunkstore: read %v %v %v: %d bytes into %d: %w", key, tag, kind, r.payload(), len(dst), rfs.ErrInvalid)
 		}
+		err = s.readPayload(key, r, dst)
 		v = r.version()
-		return s.readPayload(key, r, dst)
+		return err
 	})
 	if err != nil {
 		return Version{}, 0, err

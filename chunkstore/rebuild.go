@@ -10,7 +10,6 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"rfs"
-	"rfs/internal/vfs"
 )
 
 const (
@@ -18,10 +17,12 @@ const (
 	oldIndexDir = "index.old"
 )
 
-// Rebuild recreates a target's index from the extent headers. No process may have the target open. The steps are:
+// Rebuild recreates a target's index from the catalog and the log, or in format 1 from the extent headers. No process
+// may have the target open. The steps are:
 //
-//	scan the headers; of two that overlap, or have the same version, the higher seq wins
-//	write the records to index.new; read and check all payloads, unless no crash can have lost any
+//	scan the headers, if there are any; of two that overlap, or have the same version, the higher seq wins
+//	write the records to index.new; in format 1 read and check all payloads, unless no crash can have lost any
+//	in format 2 replay the catalog and the log on top of them (history.go)
 //	ask for a scrub
 //	rename index to index.old and index.new to index; remove index.old
 //
@@ -46,7 +47,7 @@ func Rebuild(ctx context.Context, o Options, progress func(done, total int64)) (
 	if err := s.o.FS.Mkdir(s.path(newIndexDir)); err != nil {
 		return nil, diskError("rebuild", err)
 	}
-	if s.db, err = openIndex(s.o.FS, s.path(newIndexDir), s.o.IndexCache, indexLog{s.log, s.fail}, true); err != nil {
+	if err := s.openIndex(newIndexDir, true); err != nil {
 		return nil, diskError("rebuild", err)
 	}
 	b := &rebuilder{checker: checker{s: s, o: CheckOptions{Progress: progress}, rep: s.newReport(), ctx: ctx}}
@@ -85,10 +86,7 @@ func (s *Store) removeIndex(dir string) error {
 // swapIndex replaces index by index.new. A crash between the two renames leaves no
 // index: Open refuses that, and Rebuild starts again.
 func (s *Store) swapIndex() error {
-	if err := s.removeIndex(oldIndexDir); err != nil {
-		return err
-	}
-	if err := s.o.FS.Rename(s.path(indexDir), s.path(oldIndexDir)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := s.setIndexAside(); err != nil {
 		return err
 	}
 	if err := s.o.FS.Rename(s.path(newIndexDir), s.path(indexDir)); err != nil {
@@ -100,21 +98,33 @@ func (s *Store) swapIndex() error {
 	return s.removeIndex(oldIndexDir)
 }
 
-type rebuilder struct {
-	checker
-	last uint64 // the highest seq
+// setIndexAside renames index, if it exists, to index.old.
+func (s *Store) setIndexAside() error {
+	if err := s.removeIndex(oldIndexDir); err != nil {
+		return err
+	}
+	if err := s.o.FS.Rename(s.path(indexDir), s.path(oldIndexDir)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return s.o.FS.SyncDir(s.o.Dir)
 }
 
-// A foundHeader is a header whose checksum matches.
-type foundHeader struct {
+type rebuilder struct {
+	checker
+	last uint64 // the payloads up to this seq are durable
+}
+
+// A foundVersion is a record that Rebuild has found intact.
+type foundVersion struct {
 	key rfs.ShardKey
 	rec record
 }
 
 func (b *rebuilder) run() error {
-	b.total = int64(b.rep.Segments) * int64(b.s.alloc.blocks) * slotSize
+	withHeads := slices.DeleteFunc(slices.Clone(*b.s.segs.Load()), func(g *segment) bool { return g.head == nil })
+	b.total = int64(len(withHeads)) * int64(b.s.segmentBlocks()) * slotSize
 	b.last = b.s.o.Opens << 32 // so that the next Open does not mistake the directory for an old copy
-	for _, g := range *b.s.segs.Load() {
+	for _, g := range withHeads {
 		found, err := b.scan(g)
 		if err != nil {
 			return err
@@ -125,15 +135,27 @@ func (b *rebuilder) run() error {
 			}
 		}
 	}
+	if b.s.id.Format > 1 {
+		if err := b.replayHistory(); err != nil {
+			return diskError("rebuild", err)
+		}
+	}
 	var failed error
-	for _, recs := range b.s.shards(nil, &failed) {
+	for key, recs := range b.s.shards(nil, &failed) {
 		b.rep.count(recs)
+		c := b.w.newChange()
+		for _, r := range recs {
+			c.set(appendSlotKey(nil, r.pool(), r.slot(), key), nil)
+		}
+		if err := cmp.Or(b.s.writeIndex(*c), b.ctx.Err()); err != nil {
+			return diskError("rebuild", err)
+		}
 	}
 	if failed != nil {
 		return diskError("rebuild", failed)
 	}
-	for _, g := range *b.s.segs.Load() { // a killed process may have left bytes in the page cache
-		if err := syncFiles([]vfs.File{g.data, g.head}); err != nil {
+	for _, g := range withHeads { // a killed process may have left bytes in the page cache
+		if err := syncFiles(g.files()); err != nil {
 			return diskError("rebuild", err)
 		}
 	}
@@ -143,10 +165,9 @@ func (b *rebuilder) run() error {
 	return b.s.usable()
 }
 
-// scan returns the live headers of a segment. If two extents overlap, the one with the higher seq is live, because
-// blocks are reused only after their previous version was durably deleted.
-func (b *rebuilder) scan(g *segment) ([]foundHeader, error) {
-	var all []foundHeader
+// scan returns the live headers of a segment.
+func (b *rebuilder) scan(g *segment) ([]foundVersion, error) {
+	var all []foundVersion
 	err := b.s.eachHeader(g, b.progress, func(block uint32, head []byte) error {
 		target, key, r, err := parseHeader(slices.Clone(head))
 		switch {
@@ -154,43 +175,40 @@ func (b *rebuilder) scan(g *segment) ([]foundHeader, error) {
 			b.rep.problem(&b.rep.BadHeaders, "extent header at block %d of segment %d: %v", block, g.id, err)
 		case target != b.s.id.Target:
 			b.rep.problem(&b.rep.BadHeaders, "extent header at block %d of segment %d: belongs to target %v", block, g.id, target)
-		case r.extent().seg != g.id || r.extent().block != block || block+r.extent().blocks() > b.s.alloc.blocks:
-			b.rep.problem(&b.rep.BadHeaders, "extent header at block %d of segment %d: belongs to block %d of segment %d", block, g.id, r.extent().block, r.extent().seg)
+		case r.extent().Segment != g.id || r.extent().First.Start != block || b.s.checkExtent(r.extent()) != nil:
+			b.rep.problem(&b.rep.BadHeaders, "extent header at block %d of segment %d: belongs to block %d of segment %d", block, g.id, r.extent().First.Start, r.extent().Segment)
 		default:
-			all = append(all, foundHeader{key: key, rec: r})
+			all = append(all, foundVersion{key: key, rec: r})
+			b.last = max(b.last, r.seq())
 		}
 		return nil
 	})
-	if err != nil {
-		return nil, err
+	live, _ := b.disjoint(all)
+	return live, err
+}
+
+// disjoint sorts out the versions of one segment. If two extents overlap, the one with the higher seq is live, because
+// blocks are reused only after their previous version was durably deleted.
+func (b *rebuilder) disjoint(all []foundVersion) (live, stale []foundVersion) {
+	slices.SortFunc(all, func(x, y foundVersion) int { return cmp.Compare(y.rec.seq(), x.rec.seq()) })
+	used := b.s.newBitset()
+	for _, v := range all {
+		if used.overlaps(v.rec.extent()) {
+			stale = append(stale, v)
+		} else {
+			used.add(v.rec.extent())
+			live = append(live, v)
+		}
 	}
-	slices.SortFunc(all, func(x, y foundHeader) int { return cmp.Compare(y.rec.seq(), x.rec.seq()) })
-	used := make(bitset, (b.s.alloc.blocks+63)/64)
-	live := all[:0]
-	for _, h := range all {
-		b.last = max(b.last, h.rec.seq())
-		e := h.rec.extent()
-		free := true
-		for i := e.block; i < e.block+e.blocks(); i++ {
-			free = free && !used.has(i)
-		}
-		if !free {
-			b.rep.Stale++
-			continue
-		}
-		for i := e.block; i < e.block+e.blocks(); i++ {
-			used.set(i)
-		}
-		live = append(live, h)
-	}
-	return live, nil
+	b.rep.Stale += len(stale)
+	return live, stale
 }
 
 // add puts a version into the new index, unless its payload is bad, or the index has
 // it already with a higher seq.
 func (b *rebuilder) add(key rfs.ShardKey, r record) error {
 	s := b.s
-	if !s.recovery.Clean && !s.recovery.SameBoot {
+	if s.id.Format == 1 && !s.recovery.Clean && !s.recovery.SameBoot {
 		buf := payloads.Get().(*[]byte)
 		err := s.readPayload(key, r, *buf)
 		payloads.Put(buf)
@@ -214,9 +232,5 @@ func (b *rebuilder) add(key rfs.ShardKey, r record) error {
 	} else if !errors.Is(err, pebble.ErrNotFound) {
 		return diskError("rebuild", err)
 	}
-	batch := s.db.NewBatch()
-	defer batch.Close()
-	_ = batch.Set(k, r, nil)
-	_ = batch.Set(appendSlotKey(nil, r.pool(), r.slot(), key), nil, nil)
-	return diskError("rebuild", s.db.Apply(batch, pebble.NoSync))
+	return diskError("rebuild", s.db.Set(k, r, pebble.NoSync))
 }

@@ -4,10 +4,9 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"hash/crc32"
-	"math/bits"
 
 	"rfs"
+	"rfs/chunkstore/internal/space"
 )
 
 var le = binary.LittleEndian
@@ -15,6 +14,7 @@ var le = binary.LittleEndian
 const (
 	blockSize = rfs.BlockSize
 	maxOrder  = 10 // extents of up to 4 MiB
+	maxBlocks = 1 << maxOrder
 	// MaxPayload is the maximum payload of one version, in bytes.
 	MaxPayload = blockSize << maxOrder
 	// maxShard bounds offsets in a shard, so that the sum of two cannot overflow.
@@ -22,49 +22,27 @@ const (
 	maxSegments = 4096
 )
 
-// An extent is a range of a segment's data file: 4096<<order bytes from block*4096. It
-// is aligned to its size.
-type extent struct {
-	seg   uint32
-	block uint32
-	order uint8
-}
-
-func (e extent) blocks() uint32 { return 1 << e.order }
-func (e extent) size() int64    { return blockSize << e.order }
-func (e extent) offset() int64  { return int64(e.block) * blockSize }
-
-// orderOf returns the order of the smallest extent of at least n bytes.
-func orderOf(n int) uint8 {
-	if n <= blockSize {
-		return 0
-	}
-	return uint8(bits.Len(uint((n - 1) / blockSize)))
-}
-
-// extentOrder returns the order of the smallest extent that fits both a payload and its header. Each block of an
-// extent provides slotSize bytes of header space.
-func extentOrder(payload, recLen int) uint8 {
-	slots := (headerPrefix + recLen + slotSize - 1) / slotSize
-	return max(orderOf(payload), orderOf(slots*blockSize))
-}
-
-// A record is an encoded version, as stored in the index and in the extent header. Its methods read it in place. The
-// package doc draws the layout.
+// A record is an encoded version. Its methods read it in place. Format 1 stores it as it is, and the package doc draws
+// that layout. A record of format 2 is stored packed (packed.go). In memory it has the same layout, but for its extent:
+// bytes 70 and 71 have the length of the first run, bytes 86 and 87 the number of other runs, which follow the CRCs.
 type record []byte
 
 const (
 	recFormat  = 1
 	recMasked  = 2 // format of a record with masks; older programs would mistake them for data
+	recPacked  = 3
 	recFixed   = 88
 	segmentLen = 12
 
-	flagFold = 1
+	flagFold       = 1
+	flagSumsApart  = 2 // the CRCs are stored in the file of checksums
+	flagSumsUnread = 4 // and the record has only the room for them so far
 )
 
+// appendRecord appends a record of format 1.
 func appendRecord(b []byte, v *Version, crcs []uint32) []byte {
 	i := len(b)
-	b = append(b, make([]byte, recFixed)...) // does not allocate
+	b = appendZeros(b, recFixed)
 	r := b[i:]
 	r[0], r[1], r[2] = recFormat, byte(v.Kind), byte(v.State)
 	if v.Fold {
@@ -78,9 +56,9 @@ func appendRecord(b []byte, v *Version, crcs []uint32) []byte {
 	}
 	le.PutUint32(r[64:], uint32(v.Slot))
 	le.PutUint16(r[68:], uint16(v.Pool))
-	r[70] = v.ext.order
-	le.PutUint32(r[72:], v.ext.seg)
-	le.PutUint32(r[76:], v.ext.block)
+	r[70] = orderOf(int(v.ext.First.Len) * blockSize)
+	le.PutUint32(r[72:], v.ext.Segment)
+	le.PutUint32(r[76:], v.ext.First.Start)
 	le.PutUint32(r[80:], v.payload)
 	le.PutUint16(r[84:], uint16(len(v.Segments)))
 	for _, g := range v.Segments {
@@ -112,9 +90,20 @@ func (r record) slot() rfs.SlotID { return rfs.SlotID(le.Uint32(r[64:])) }
 func (r record) pool() rfs.PoolID { return rfs.PoolID(le.Uint16(r[68:])) }
 func (r record) payload() uint32  { return le.Uint32(r[80:]) }
 func (r record) segments() int    { return int(le.Uint16(r[84:])) }
-func (r record) extent() extent {
-	return extent{seg: le.Uint32(r[72:]), block: le.Uint32(r[76:]), order: r[70]}
+func (r record) sumsApart() bool  { return r[3]&flagSumsApart != 0 }
+func (r record) sumsUnread() bool { return r[3]&flagSumsUnread != 0 }
+
+// extent returns the blocks of the payload. The result may share memory with r.
+func (r record) extent() space.Extent {
+	e := space.Extent{Segment: le.Uint32(r[72:]), First: space.Run{Start: le.Uint32(r[76:]), Len: 1 << r[70]}}
+	if r[0] == recPacked {
+		e.First.Len, e.More = uint32(le.Uint16(r[70:])), r[len(r)-r.moreRunsLen():]
+	}
+	return e
 }
+
+// moreRunsLen returns the number of bytes after the CRCs.
+func (r record) moreRunsLen() int { return int(le.Uint16(r[86:])) * space.RunSize }
 
 func (r record) w() (w rfs.ShardSet) {
 	for i := range w {
@@ -130,11 +119,14 @@ func (r record) segment(i int) Segment {
 
 // masked reports whether a mask follows segment i.
 func (r record) masked(i int) bool {
-	return r[0] == recMasked && i+1 < r.segments() && r.segment(i+1).Mask
+	return i+1 < r.segments() && r.segment(i+1).Mask
 }
 
 func (r record) crc(i int) uint32 { return le.Uint32(r[recFixed+segmentLen*r.segments()+4*i:]) }
-func (r record) crcs() int        { return (len(r) - recFixed - segmentLen*r.segments()) / 4 }
+func (r record) crcs() int        { return len(r.sums()) / sumSize }
+
+// sums returns the bytes of the CRCs.
+func (r record) sums() []byte { return r[recordLen(r.segments(), 0) : len(r)-r.moreRunsLen()] }
 
 func (r record) setState(s State)  { r[2] = byte(s) }
 func (r record) setTag(t rfs.Tag)  { rfs.PutTag(r[8:], t) }
@@ -146,10 +138,13 @@ func (r record) version() Version {
 	v := Version{
 		Tag: r.tag(), Kind: r.kind(), State: r.state(), W: r.w(), Length: r.length(),
 		Slot: r.slot(), Pool: r.pool(), Fold: r.fold(),
-		ext: r.extent(), payload: r.payload(), seq: r.seq(),
+		ext: r.extent().Clone(), payload: r.payload(), seq: r.seq(),
 	}
 	for i := range r.segments() {
 		v.Segments = append(v.Segments, r.segment(i))
+	}
+	if r.sumsUnread() {
+		return v
 	}
 	v.crcs = make([]uint32, r.crcs())
 	for i := range v.crcs {
@@ -165,8 +160,11 @@ func parseRecord(b []byte) (record, error) {
 	if len(b) < recFixed {
 		return nil, fmt.Errorf("record of %d bytes: want %d or more", len(b), recFixed)
 	}
-	if r[0] != recFormat && (r[0] != recMasked || r.kind() != Partial) {
-		return nil, fmt.Errorf("record format %d: this rfs knows %d, and %d for overlays: upgrade it", r[0], recFormat, recMasked)
+	if r[0] != recFormat && r[0] != recPacked && (r[0] != recMasked || r.kind() != Partial) {
+		return nil, fmt.Errorf("record format %d: this rfs knows %d to %d: upgrade it", r[0], recFormat, recPacked)
+	}
+	if r[3]&^flagFold != 0 && (r[0] != recPacked || r.kind() != Full) || r[0] != recPacked && r.moreRunsLen() > 0 {
+		return nil, fmt.Errorf("record of format %d with the flags %#x and %d bytes of runs", r[0], r[3], r.moreRunsLen())
 	}
 	n := r.segments()
 	if n > maxSegments || len(b) < recordLen(n, 0) {
@@ -191,7 +189,7 @@ func parseRecord(b []byte) (record, error) {
 			if g.Len == 0 || g.Len > maxShard || g.Off > maxShard-g.Len {
 				return nil, fmt.Errorf("segment of %d bytes at %d", g.Len, g.Off)
 			}
-			if g.Mask && (r[0] != recMasked || i == 0 || !g.Follows(r.segment(i-1))) {
+			if g.Mask && (r[0] == recFormat || i == 0 || !g.Follows(r.segment(i-1))) {
 				return nil, fmt.Errorf("mask of %d bytes at %d without its segment", g.Len, g.Off)
 			}
 			if !g.Zero {
@@ -202,93 +200,21 @@ func parseRecord(b []byte) (record, error) {
 	default:
 		return nil, fmt.Errorf("record of kind %d", r.kind())
 	}
-	e := r.extent()
-	switch {
+	switch want := recordLen(n, crcs) + r.moreRunsLen(); {
 	case payload != uint64(r.payload()) || payload > MaxPayload:
 		return nil, fmt.Errorf("record with %d bytes of payload for %d", r.payload(), payload)
-	case len(b) != recordLen(n, crcs):
-		return nil, fmt.Errorf("record of %d bytes: want %d", len(b), recordLen(n, crcs))
-	case e.order > maxOrder || e.order < extentOrder(int(payload), len(b)) || e.block%e.blocks() != 0:
-		return nil, fmt.Errorf("record with extent of order %d at block %d", e.order, e.block)
+	case len(b) != want:
+		return nil, fmt.Errorf("record of %d bytes: want %d", len(b), want)
+	case !r.fitsExtent():
+		return nil, fmt.Errorf("record with %d bytes of payload in %d blocks from block %d", payload, r.extent().Blocks(), r.extent().First.Start)
 	}
 	return r, nil
 }
 
-// The header of an extent: a prefix, then the record.
-const (
-	slotSize     = 256
-	headerPrefix = 48
-	headerMagic  = 0x58736672 // "rfsX"
-	// The header's CRC does not cover the mark, so that Commit writes only these four bytes.
-	markComplete = 0x454e4f44 // "DONE"
-	maxHeader    = slotSize << maxOrder
-)
-
-var castagnoli = crc32.MakeTable(crc32.Castagnoli)
-
-// appendHeader appends the header of record r of the shard to b.
-func appendHeader(b []byte, target rfs.TargetID, key rfs.ShardKey, r record) []byte {
-	i := len(b)
-	b = append(b, make([]byte, headerPrefix)...)
-	h := b[i:]
-	le.PutUint32(h, headerMagic)
-	if r.complete() {
-		le.PutUint32(h[4:], markComplete)
+func (r record) fitsExtent() bool {
+	e := r.extent()
+	if r[0] == recPacked {
+		return int64(r.payload()) <= e.Size() && (e.First.Len > 0 || len(e.More) == 0)
 	}
-	le.PutUint32(h[12:], uint32(len(r)))
-	le.PutUint64(h[16:], uint64(key.Inode))
-	le.PutUint32(h[24:], key.Stripe)
-	h[28] = key.Shard
-	copy(h[32:], target[:])
-	b = append(b, r...)
-	b[i+headerPrefix+2] = byte(Prepared) // the real state is in the mark
-	le.PutUint32(b[i+8:], crc32.Checksum(b[i+12:], castagnoli))
-	return b
-}
-
-var (
-	completeMark = le.AppendUint32(nil, markComplete) // a header's mark, written by Commit
-	voidMagic    = make([]byte, 4)                    // overwrites headerMagic when the extent is freed
-
-	errNoHeader = errors.New("no extent header")
-)
-
-// headerLen returns the length of the header at the start of p, or errNoHeader if there is none. p must be at least
-// headerPrefix bytes long.
-func headerLen(p []byte) (int, error) {
-	if le.Uint32(p) != headerMagic {
-		return 0, errNoHeader
-	}
-	n := le.Uint32(p[12:])
-	if n < recFixed || n > maxHeader-headerPrefix {
-		return 0, fmt.Errorf("header with a record of %d bytes", n)
-	}
-	return headerPrefix + int(n), nil
-}
-
-// parseHeader verifies and decodes b, which must be exactly one header. It modifies b: the record's state is set
-// according to the header's mark.
-func parseHeader(b []byte) (target rfs.TargetID, key rfs.ShardKey, r record, err error) {
-	if len(b) < headerPrefix+recFixed {
-		return target, key, nil, errNoHeader
-	}
-	n, err := headerLen(b)
-	if err != nil {
-		return target, key, nil, err
-	}
-	if n != len(b) {
-		return target, key, nil, fmt.Errorf("header of %d bytes: want %d", len(b), n)
-	}
-	if c := crc32.Checksum(b[12:], castagnoli); c != le.Uint32(b[8:]) {
-		return target, key, nil, fmt.Errorf("header's checksum is %08x, want %08x", c, le.Uint32(b[8:]))
-	}
-	copy(target[:], b[32:])
-	key = rfs.ShardKey{Inode: rfs.InodeID(le.Uint64(b[16:])), Stripe: le.Uint32(b[24:]), Shard: b[28]}
-	if r, err = parseRecord(b[headerPrefix:]); err != nil {
-		return target, key, nil, err
-	}
-	if le.Uint32(b[4:]) == markComplete {
-		r.setState(Complete)
-	}
-	return target, key, r, nil
+	return r[70] <= maxOrder && r[70] >= extentOrder(int(r.payload()), len(r)) && e.First.Start%e.First.Len == 0
 }

@@ -5,12 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"syscall"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 
 	"rfs"
+	"rfs/internal/base/pause"
 	"rfs/internal/vfs"
 )
 
@@ -55,7 +55,8 @@ type FullVersion struct {
 }
 
 // Scrub verifies every block of the complete versions, starting at the position from, and stops after about n bytes.
-// It bypasses the page cache, which may hold bytes that the disk has lost. It also rewrites wrong or missing headers.
+// It bypasses the page cache, which may hold bytes that the disk has lost. It also mends what Rebuild would need:
+// the headers, or the catalog, which is read in the background when a pass begins.
 func (s *Store) Scrub(from ScrubPlace, n int64) (res Scrubbed, err error) {
 	if err := s.usable(); err != nil {
 		return res, err
@@ -66,6 +67,10 @@ func (s *Store) Scrub(from ScrubPlace, n int64) (res Scrubbed, err error) {
 	begin := appendSlotKey(nil, from.Pool, from.Slot, from.Key)
 	if from.After {
 		begin = append(begin, 0)
+	}
+	if from == (ScrubPlace{}) {
+		s.checkpoints.scrub.Store(true)
+		pause.Signal(s.checkpoints.due)
 	}
 	res.Next = from
 	var failed error
@@ -95,7 +100,7 @@ func (s *Store) Scrub(from ScrubPlace, n int64) (res Scrubbed, err error) {
 			blocks := int64(rfs.Blocks(0, r.payload()))
 			n -= blocks * blockSize
 			res.Blocks += blocks
-			res.Space += r.extent().size()
+			res.Space += r.extent().Size()
 			if s.checkStored(pos.Key, r, *buf) == nil {
 				if r.kind() == Full {
 					res.Full = append(res.Full, FullVersion{Pool: pos.Pool, Slot: pos.Slot, Key: pos.Key, Tag: r.tag(), W: r.w(), Length: r.length()})
@@ -160,26 +165,10 @@ func (s *Store) verify(key rfs.ShardKey, tag rfs.Tag, kind Kind, failed uint64) 
 
 // checkStored reads the payload of r from the disk and verifies it. buf must be aligned, and MaxPayload bytes long.
 func (s *Store) checkStored(key rfs.ShardKey, r record, buf []byte) error {
-	e := r.extent()
-	p := buf[:rfs.Blocks(0, r.payload())*blockSize]
-	if err := s.segment(e.seg).readDisk(e.offset(), p); err != nil {
-		if err = s.readAgain(key, r, p, e.offset(), err); err != nil {
-			return err
-		}
+	if err := s.readExtent(key, r, 0, buf[:roundToBlocks(int(r.payload()))], (*blockFile).readDisk); err != nil {
+		return err
 	}
-	return s.checkPayload(key, r, buf)
-}
-
-// readDisk fills p, bypassing the page cache if the file system supports O_DIRECT. p must be aligned, and a whole
-// number of blocks long.
-func (g *segment) readDisk(off int64, p []byte) error {
-	if g.direct != nil && !g.noDirect.Load() {
-		if err := readFull(g.direct, p, off); !errors.Is(err, syscall.EINVAL) {
-			return err
-		}
-		g.noDirect.Store(true)
-	}
-	return readFull(g.data, p, off)
+	return eachSource(key, r, buf, s.checkPieces)
 }
 
 // ScrubState is the persistent state of a target's scrub. It is stored as JSON in the file "scrub".

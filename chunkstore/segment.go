@@ -4,91 +4,70 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"slices"
 	"strings"
-	"sync/atomic"
-	"syscall"
-	"unsafe"
 
 	"rfs"
+	"rfs/chunkstore/internal/space"
 	"rfs/internal/vfs"
 )
 
-// directMin is the smallest transfer, in bytes, that uses O_DIRECT. A smaller write is acknowledged from the page
-// cache and made durable by the next Sync.
-const directMin = 64 << 10
-
-// A segment is a pair of files. The data file is divided into extents. The head file holds their headers, and has
-// slotSize bytes for each block of the data file.
+// A segment is a file of payload blocks.
 type segment struct {
-	id         uint32
-	data, head vfs.File
-	direct     vfs.File // the data file opened with O_DIRECT, or nil
-	noDirect   atomic.Bool
-	headCut    bool // the head file was found truncated, so headers are missing
-	// The dirty marks are set after a write. Sync clears them before it flushes the file.
-	dataDirty, headDirty atomic.Bool
+	id   uint32
+	data *blockFile
+	made bool // the file did not exist when the store was opened
+	// head has the extents' headers. It is nil if the store was converted to format 2 before it was opened.
+	head    *blockFile
+	headCut bool // the head file was found truncated, so headers are missing
 }
 
 func dataName(id uint32) string { return fmt.Sprintf("segments/%08d.data", id) }
 func headName(id uint32) string { return fmt.Sprintf("segments/%08d.head", id) }
 
-func (g *segment) close() (err error) {
-	for _, f := range []vfs.File{g.data, g.head, g.direct} {
-		if f != nil {
-			err = errors.Join(err, f.Close())
-		}
+func (g *segment) close() error { return errors.Join(g.data.close(), g.head.close()) }
+
+func (g *segment) files() []*blockFile {
+	if g.head == nil {
+		return []*blockFile{g.data}
 	}
-	return err
+	return []*blockFile{g.data, g.head}
 }
 
-// write stores p at offset off of the data file. Whole blocks of aligned memory bypass the page cache, and a partial
-// last block goes through it. Direct and buffered writes never share a block, because a block belongs to one extent.
-func (g *segment) write(off int64, p []byte) error {
-	return g.move(off, p, func(f vfs.File, p []byte, off int64) error {
-		_, err := f.WriteAt(p, off)
+func (s *Store) segmentBlocks() uint32 { return uint32(s.id.SegmentSize / blockSize) }
+
+// checkExtent returns an error if the store lacks blocks of e.
+func (s *Store) checkExtent(e space.Extent) error {
+	if !e.Within(len(*s.segs.Load()), s.segmentBlocks()) {
+		return fmt.Errorf("extent at block %d of segment %d is beyond the end", e.First.Start, e.Segment)
+	}
+	return nil
+}
+
+// writePayload writes p to an extent. On a disk it fills the last block with zeros, because the kernel would read the
+// block before it changes a part of it.
+func (s *Store) writePayload(w *scratch, e space.Extent, p []byte) error {
+	whole := len(p)
+	if !s.sparse && whole%blockSize != 0 {
+		if whole -= whole % blockSize; whole < directMin {
+			whole = 0 // copying costs less than a second system call
+		}
+	}
+	if err := s.writeExtent(e, 0, p[:whole]); err != nil || whole == len(p) {
 		return err
-	})
+	}
+	w.padded = appendZeros(append(w.padded[:0], p[whole:]...), roundToBlocks(len(p))-len(p))
+	return s.writeExtent(e, int64(whole), w.padded)
 }
 
-// read fills p from offset off of the data file. If the file is too short, because its preallocation was lost, the
-// missing bytes read as zeros.
-func (g *segment) read(off int64, p []byte) error { return g.move(off, p, readFull) }
-
-// move reads or writes p: as much as it can with O_DIRECT, and the rest through the page cache.
-func (g *segment) move(off int64, p []byte, transfer func(f vfs.File, p []byte, off int64) error) error {
-	if n := g.directLen(off, p); n > 0 {
-		switch err := transfer(g.direct, p[:n], off); {
-		case errors.Is(err, syscall.EINVAL):
-			g.noDirect.Store(true)
-		case err != nil || n == len(p):
+func (s *Store) writeExtent(e space.Extent, pos int64, p []byte) error {
+	for off, part := range e.Parts(blockSize, pos, p) {
+		if err := s.writeOver(s.segment(e.Segment).data, part, off); err != nil {
 			return err
-		default:
-			p, off = p[n:], off+int64(n)
 		}
 	}
-	return transfer(g.data, p, off)
-}
-
-func readFull(f vfs.File, p []byte, off int64) error {
-	n, err := f.ReadAt(p, off)
-	if errors.Is(err, io.EOF) {
-		clear(p[n:])
-		return nil
-	}
-	return err
-}
-
-// directLen is how many bytes of p can be moved with O_DIRECT.
-func (g *segment) directLen(off int64, p []byte) int {
-	n := len(p) &^ (vfs.DirectAlign - 1)
-	if g.direct == nil || n < directMin || off%vfs.DirectAlign != 0 ||
-		uintptr(unsafe.Pointer(unsafe.SliceData(p)))%vfs.DirectAlign != 0 || g.noDirect.Load() {
-		return 0
-	}
-	return n
+	return nil
 }
 
 // openSegments opens all segments, in order. A missing data file is an error, unless refill is set, which replaces it
@@ -105,7 +84,11 @@ func (s *Store) openSegments(refill bool) error {
 	}
 	s.reserve = cmp.Or(s.o.Reserve, min(max(s.capacity/50, 64<<20), s.capacity/8))
 	s.o.MinAvail = cmp.Or(s.o.MinAvail, MinAvail(u))
-	s.alloc.blocks = uint32(s.id.SegmentSize / blockSize)
+	if s.largeLanes = 1; u.SerialWrites {
+		s.largeLanes = serialLanes
+	}
+	s.alloc = space.NewAllocator(s.segmentBlocks(), 1+s.largeLanes)
+	s.alloc.SetAligned(s.id.Format == 1)
 	names, err := s.o.FS.List(s.path(segmentsDir))
 	if err != nil {
 		return diskError("open target "+s.o.Dir, err)
@@ -119,7 +102,7 @@ func (s *Store) openSegments(refill bool) error {
 			if err := s.o.FS.Remove(s.path(headName(n))); err != nil && !errors.Is(err, fs.ErrNotExist) {
 				return diskError("rebuild", err)
 			}
-			if err := s.addSegment(); err != nil {
+			if err := s.addSegment(s.id.Format == 1); err != nil {
 				return err
 			}
 			n++
@@ -128,48 +111,61 @@ func (s *Store) openSegments(refill bool) error {
 			return fmt.Errorf("target %s: file %s is missing: %w: %w: rfsd goes on without it; without rfsd: rfs target check --rebuild %s",
 				s.o.Dir, dataName(n), errNoSegment, rfs.ErrCorrupt, s.o.Dir)
 		}
-		if err := s.addSegment(); err != nil {
+		_, hasHead := slices.BinarySearch(names, strings.TrimSuffix(name, ".data")+".head")
+		if err := s.addSegment(hasHead || s.id.Format == 1); err != nil {
 			return err
 		}
 		n++
 	}
-	return nil
+	if s.id.Format == 1 {
+		return nil
+	}
+	cut, err := s.openSums()
+	if cut {
+		s.log.Warn("file of checksums was cut short")
+		s.recovery.Cut = true
+	}
+	return err
 }
 
-// addSegment opens the two files of the next segment, and creates any that is missing. Both are missing for a new
-// segment. One can be missing after a crash that occurred before the segment was first used.
-func (s *Store) addSegment() (err error) {
+// addSegment opens the files of the next segment, and creates any that is missing. All are missing for a new segment.
+// One can be missing after a crash that occurred before the segment was first used.
+func (s *Store) addSegment(withHead bool) (err error) {
 	g := &segment{id: uint32(len(*s.segs.Load()))}
 	defer func() {
 		if err != nil {
 			err = errors.Join(diskError(fmt.Sprintf("segment %d of target %s", g.id, s.o.Dir), err), g.close())
 		}
 	}()
-	var madeHead, madeData bool
-	if g.head, madeHead, g.headCut, err = s.openSized(headName(g.id), s.id.SegmentSize/blockSize*slotSize, true); err != nil {
+	if s.sums != nil {
+		if _, err := extend(s.sums.buffered, s.sumsOffset(g.id+1), s.sparse, s.sums.sync); err != nil {
+			return err
+		}
+	}
+	var f vfs.File
+	var madeHead, cut bool
+	if withHead {
+		if f, madeHead, g.headCut, err = s.openSized(headName(g.id), int64(s.segmentBlocks())*slotSize, true); err != nil {
+			return err
+		}
+		g.head = bufferedFile(headName(g.id), f)
+	}
+	if f, g.made, cut, err = s.openSized(dataName(g.id), s.id.SegmentSize, s.sparse); err != nil {
 		return err
 	}
-	var cut bool
-	if g.data, madeData, cut, err = s.openSized(dataName(g.id), s.id.SegmentSize, s.sparse); err != nil {
-		return err
-	}
+	g.data = s.newBlockFile(dataName(g.id), f)
 	if cut || g.headCut {
 		s.log.Warn("segment was cut short", "segment", g.id, "data", cut, "headers", g.headCut)
 		s.recovery.Cut = true
 	}
-	if madeHead || madeData {
+	if madeHead || g.made {
 		if err := s.o.FS.SyncDir(s.path(segmentsDir)); err != nil {
 			return err
 		}
 	}
-	if !s.o.NoDirect {
-		if g.direct, err = s.files.Open(s.path(dataName(g.id)), vfs.Direct); err != nil {
-			g.direct = nil // a file system without O_DIRECT
-		}
-	}
-	segs := append(slices.Clip(*s.segs.Load()), g)
+	segs := append(*s.segs.Load(), g) // readers of the old slice never look beyond its length
 	s.segs.Store(&segs)
-	s.alloc.grow()
+	s.alloc.Grow()
 	return nil
 }
 
@@ -184,18 +180,7 @@ func (s *Store) openSized(name string, size int64, sparse bool) (f vfs.File, mad
 	if err != nil {
 		return nil, false, false, err
 	}
-	has, err := f.Size()
-	if err == nil && has < size {
-		cut = !made
-		if sparse {
-			err = f.Truncate(size)
-		} else {
-			err = f.Allocate(0, size)
-		}
-		if err == nil {
-			err = f.Sync()
-		}
-	}
+	short, err := extend(f, size, sparse, f.Sync)
 	if err != nil {
 		f.Close()
 		if made {
@@ -203,5 +188,22 @@ func (s *Store) openSized(name string, size int64, sparse bool) (f vfs.File, mad
 		}
 		return nil, false, false, err
 	}
-	return s.files.Adopt(f, s.path(name), vfs.ReadWrite), made, cut, nil
+	return s.files.Adopt(f, s.path(name), vfs.ReadWrite), made, short && !made, nil
+}
+
+// extend makes a file at least size bytes long, durably, and reports whether it was shorter.
+func extend(f vfs.File, size int64, sparse bool, sync func() error) (short bool, err error) {
+	has, err := f.Size()
+	switch {
+	case err != nil || has >= size:
+		return false, err
+	case sparse:
+		err = f.Truncate(size)
+	default:
+		err = f.Allocate(has, size-has)
+	}
+	if err != nil {
+		return true, err
+	}
+	return true, sync()
 }

@@ -4,42 +4,60 @@ import (
 	"fmt"
 
 	"rfs"
+	"rfs/chunkstore/internal/space"
 	"rfs/internal/base/pause"
 	"rfs/internal/vfs"
 )
 
-// allocate returns an extent of the given order. Only privileged callers may use the reserve.
-func (s *Store) allocate(order uint8, privileged bool) (extent, error) {
+// Buffered writes have lane 0 of the allocator, because each waits for all direct writes to its file. Direct writes
+// share one lane, or take turns among serialLanes where the file system lets only one at a time into a file.
+const serialLanes = 8
+
+// allocate returns an extent for a payload, and in format 1 for the header of a record of recLen bytes. Only privileged
+// callers may use the reserve.
+func (s *Store) allocate(payload, recLen int, privileged bool) (space.Extent, error) {
 	s.allocMu.Lock()
 	defer s.allocMu.Unlock()
-	size := extent{order: order}.size()
+	n := uint32(roundToBlocks(payload) / blockSize)
+	if s.alloc.Aligned() {
+		n = 1 << extentOrder(payload, recLen)
+	}
+	size := int64(n) * blockSize
 	limit := s.capacity
 	if !privileged {
 		limit -= s.reserve
 	}
-	if s.alloc.used+size > limit {
-		return extent{}, s.spaceError()
+	if n > 0 && s.alloc.Used()*blockSize+size > limit {
+		return space.Extent{}, s.spaceError()
 	}
-	if err := s.probeDisk(size, privileged); err != nil {
-		return extent{}, err
+	if err := s.probeDisk(max(size, blockSize), privileged); err != nil || n == 0 {
+		return space.Extent{}, err
 	}
-	e, ok := s.alloc.alloc(order, !s.noNewSegment)
+	lane := 0
+	if size > directMin {
+		s.lastLane = s.lastLane%s.largeLanes + 1
+		lane = s.lastLane
+	}
+	e, ok := s.alloc.Take(n, lane)
+	if !ok && s.noNewSegment {
+		e, ok = s.alloc.TakeAnywhere(n)
+	}
 	var err error
-	if !ok && int64(len(s.alloc.segs)+1)*s.id.SegmentSize <= s.capacity {
-		err = s.addSegment()
+	if !ok && int64(len(*s.segs.Load())+1)*s.id.SegmentSize <= s.capacity {
+		err = s.addSegment(s.alloc.Aligned())
 		s.noNewSegment = err != nil
-		e, ok = s.alloc.alloc(order, !s.noNewSegment)
+		e, ok = s.alloc.Take(n, lane)
 	}
 	if !ok {
-		e, ok = s.alloc.alloc(order, false)
+		e, ok = s.alloc.TakeAnywhere(n)
 	}
 	switch {
 	case ok:
 		return e, nil
 	case err != nil:
-		return extent{}, err
+		return space.Extent{}, err
 	}
-	return extent{}, s.spaceError()
+	return space.Extent{}, s.spaceError()
 }
 
 // spaceError returns the error for an allocation that found no free extent. It is errPending if a Sync would free
@@ -54,7 +72,7 @@ func (s *Store) spaceError() error {
 		pause.Signal(s.crowded)
 		return fmt.Errorf("target %s: overwritten versions take the space until the other targets have synced: %w", s.o.Dir, rfs.ErrUnavailable)
 	}
-	return fmt.Errorf("target %s: %d of %d bytes used, %d reserved: %w", s.o.Dir, s.alloc.used, s.capacity, s.reserve, rfs.ErrNoSpace)
+	return fmt.Errorf("target %s: %d of %d bytes used, %d reserved: %w", s.o.Dir, s.alloc.Used()*blockSize, s.capacity, s.reserve, rfs.ErrNoSpace)
 }
 
 // probeEvery is how many bytes are allocated between two checks of the disk's free space.
@@ -85,12 +103,18 @@ func (s *Store) probeDisk(size int64, privileged bool) error {
 }
 
 // unallocate frees an extent that never had an index entry.
-func (s *Store) unallocate(e extent) {
+func (s *Store) unallocate(e space.Extent) { _ = s.freeExtents([]drop{{ext: e}}) }
+
+// freeExtents gives extents back to the allocator. An error has put the store out of service.
+func (s *Store) freeExtents(drops []drop) error {
 	s.allocMu.Lock()
 	defer s.allocMu.Unlock()
-	if err := s.alloc.free(e); err != nil {
-		s.fail(err)
+	for _, d := range drops {
+		if err := s.alloc.Free(d.ext); err != nil {
+			return s.failWith("free list", badIndex(s.o.Dir, err))
+		}
 	}
+	return nil
 }
 
 // Usage is the space of a target, in bytes.
@@ -120,7 +144,7 @@ func (s *Store) Stat() (Usage, error) {
 	}
 	s.allocMu.Lock()
 	defer s.allocMu.Unlock()
-	u := Usage{Capacity: s.capacity, Used: s.alloc.used, Reserve: s.reserve, Segments: len(s.alloc.segs)}
+	u := Usage{Capacity: s.capacity, Used: s.alloc.Used() * blockSize, Reserve: s.reserve, Segments: len(*s.segs.Load())}
 	u.Free = u.Capacity - u.Used - u.Reserve
 	if s.o.MinAvail >= 0 {
 		avail := disk.Avail - s.o.MinAvail

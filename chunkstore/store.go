@@ -3,7 +3,6 @@ package chunkstore
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -21,6 +20,7 @@ import (
 	"golang.org/x/sync/singleflight"
 
 	"rfs"
+	"rfs/chunkstore/internal/space"
 	"rfs/internal/vfs"
 )
 
@@ -53,7 +53,7 @@ type Options struct {
 	// MinAvail is how many bytes must stay free on the disk, so that the index has room to grow. Put fails if fewer
 	// are free. The default is 1% of the disk, at most 256 MiB. A negative value disables the check.
 	MinAvail int64
-	// NoDirect keeps the store from using O_DIRECT.
+	// NoDirect keeps the store from using O_DIRECT, except to verify what is on the disk.
 	NoDirect bool
 	// FlushInterval is the time between background Syncs, which reclaim freed space and limit how much must be
 	// verified after a crash. The default is 5 s; a negative value disables them.
@@ -63,6 +63,8 @@ type Options struct {
 	Opens uint64
 	// Hold keeps superseded versions until Release (hold.go). A store without peers has no use for it.
 	Hold bool
+	// Upgrade makes Open call Store.Upgrade.
+	Upgrade bool
 	// IndexCache is the block cache of the index. By default all stores of the process share a 64 MiB cache.
 	IndexCache *pebble.Cache
 	// RecordCache is the memory for the records of recently read shards, in bytes. The default and minimum is 8 MiB,
@@ -70,7 +72,8 @@ type Options struct {
 	RecordCache int64
 	Log         *slog.Logger // nil: slog.Default()
 
-	segmentFiles int // descriptors for segments; only tests set it
+	segmentFiles   int  // descriptors for segments; only tests set it
+	noCheckpointer bool // the test takes the checkpointer's steps itself
 }
 
 func (o Options) withDefaults() Options {
@@ -102,7 +105,7 @@ func Format(o Options) error {
 	if err != nil {
 		return diskError("format "+o.Dir, err)
 	}
-	id := Identity{Format: FormatVersion, Cluster: o.ClusterID, Target: o.TargetID, Capacity: cmp.Or(o.Capacity, usage.Avail/20*19), SegmentSize: o.SegmentSize}
+	id := Identity{Format: 1, Cluster: o.ClusterID, Target: o.TargetID, Capacity: cmp.Or(o.Capacity, usage.Avail/20*19), SegmentSize: o.SegmentSize}
 	if id.SegmentSize == 0 {
 		for id.SegmentSize = maxSegment; id.SegmentSize > minSegment && id.SegmentSize*8 > id.Capacity; id.SegmentSize /= 2 {
 		}
@@ -126,24 +129,19 @@ func format(o Options, id Identity) error {
 	if err := o.FS.Mkdir(o.Dir + "/" + indexDir); err != nil {
 		return err
 	}
-	db, err := openIndex(o.FS, o.Dir+"/"+indexDir, o.IndexCache, indexLog{o.Log, func(error) {}}, true)
-	if err != nil {
+	s := &Store{o: o, log: o.Log, down: make(chan struct{})}
+	if err := s.openIndex(indexDir, true); err != nil {
 		return err
 	}
-	if err := db.Close(); err != nil {
+	if err := s.db.Close(); err != nil {
 		return err
 	}
-	b, err := json.MarshalIndent(id, "", "  ")
-	if err != nil {
-		return err
-	}
-	return vfs.WriteFile(o.FS, o.Dir, identityName, append(b, '\n'))
+	return writeIdentity(o, id)
 }
 
 // A Store is an open target directory. Its methods may be called from any goroutine.
 //
-// The lock order is: keys[...], barrier, then any one of allocMu, dropMu, floorMu, zeroMu, or a lock of the record
-// cache.
+// The lock order is: checkpoints.turn, flushing or keys[...], barrier, allocMu, dropMu or floorMu, then any other.
 type Store struct {
 	o     Options
 	id    Identity
@@ -152,10 +150,16 @@ type Store struct {
 	db    *pebble.DB
 	files *vfs.FileCache // holds the descriptors of the segments
 
+	// These are unused in format 1. The journal is set once, under the exclusive barrier.
+	journal     atomic.Pointer[journal]
+	sums        *blockFile
+	checkpoints checkpoints
+
 	recovery Recovery
 	closedAt uint64 // the synced seq of the last clean close; 0: unknown
 	opens    uint64
 	failed   atomic.Pointer[error] // the first error that put the store out of service
+	down     chan struct{}         // closed when such an error occurs
 	closed   atomic.Bool
 	sparse   bool // segments are not preallocated
 
@@ -170,7 +174,9 @@ type Store struct {
 	changes atomic.Uint64 // number of changes so far
 
 	allocMu      sync.Mutex
-	alloc        allocator
+	alloc        *space.Allocator
+	largeLanes   int // the allocator's lanes for direct writes
+	lastLane     int
 	capacity     int64
 	reserve      int64
 	sinceProbe   int64 // bytes allocated since the disk's free space was last checked
@@ -196,12 +202,15 @@ type Store struct {
 	floors  map[rfs.InodeID][]floor
 
 	completed completed
+	unsettled unsettled
 
 	testing singleflight.Group // lets concurrent callers share one selfTest
 	zeroMu  sync.Mutex         // held while lost blocks are zeroed, so that no writer erases another's data
 	zeroed  bool               // a lost block has been zeroed
 
 	group     syncGroup
+	dirty     dirtySet      // the files that the next flush must sync
+	flushing  chan struct{} // held during a flush
 	flushed   uint64        // the value of changes at the last flush; only flush uses it
 	flushedAt time.Time     // time of the last flush; only flush uses it
 	flushSoon chan struct{} // wakes flusher early when many or large drops are queued
@@ -215,7 +224,7 @@ type Store struct {
 // still in the index because its successor may not be durable. The Sync that makes the successor durable deletes the
 // key.
 type drop struct {
-	ext extent
+	ext space.Extent
 	key [versionKeyLen]byte // key[0] is 0 if the version is already deleted from the index
 }
 
@@ -231,9 +240,9 @@ type Recovery struct {
 	// OldCopy is set if the directory is older than Options.Opens says, which means that it was replaced by an old
 	// copy.
 	OldCopy bool `json:"old_copy"`
-	// Cut is set if a segment file was found truncated, so that part of its contents is lost.
+	// Cut is set if a segment or the checksums were found truncated, so that part of the contents is lost.
 	Cut bool `json:"cut"`
-	// Clock is the highest hybrid logical clock value among the stored tags.
+	// Clock is the highest hybrid logical clock value among the stored tags. In format 2, dropped ones may count.
 	Clock uint64 `json:"-"`
 }
 
@@ -260,11 +269,19 @@ func Open(o Options) (_ *Store, err error) {
 			return nil, err
 		}
 	}
+	s.log.Info("target opened", "id", s.id.Target, "format", s.id.Format, "clean", s.recovery.Clean, "same_boot", s.recovery.SameBoot,
+		"used", s.alloc.Used()*blockSize, "capacity", s.capacity, "verified", s.recovery.Verified, "lost", s.recovery.Lost)
+	if o.Upgrade {
+		if err = s.Upgrade(); err != nil {
+			return nil, err
+		}
+	}
+	if !o.noCheckpointer {
+		s.stopped.Go(s.checkpointer)
+	}
 	if o.FlushInterval > 0 {
 		s.stopped.Go(s.flusher)
 	}
-	s.log.Info("target opened", "id", s.id.Target, "clean", s.recovery.Clean, "same_boot", s.recovery.SameBoot,
-		"used", s.alloc.used, "capacity", s.capacity, "verified", s.recovery.Verified, "lost", s.recovery.Lost)
 	return s, nil
 }
 
@@ -273,12 +290,14 @@ func newStore(o Options) *Store {
 		o: o, log: o.Log.With("target", o.Dir), records: newRecordCache(o.RecordCache), bases: new(baseHints),
 		condemned: map[[versionKeyLen]byte]struct{}{}, held: map[[versionKeyLen]byte]heldVersion{}, crowded: make(chan struct{}, 1), floors: map[rfs.InodeID][]floor{},
 		flushSoon: make(chan struct{}, 1), stop: make(chan struct{}), files: vfs.NewFileCache(o.FS, o.segmentFiles),
+		down: make(chan struct{}), flushing: make(chan struct{}, 1), unsettled: unsettled{versions: map[[versionKeyLen]byte]struct{}{}},
+		checkpoints: checkpoints{turn: make(chan struct{}, 1), due: make(chan struct{}, 1)},
 	}
 	s.segs.Store(new([]*segment))
 	return s
 }
 
-// openFiles opens the directory, the segments and the index.
+// openFiles opens the directory, the segments, the log and the index.
 func (s *Store) openFiles() (err error) {
 	if err = s.openDir(); err != nil {
 		return err
@@ -286,8 +305,14 @@ func (s *Store) openFiles() (err error) {
 	if err = s.openSegments(false); err != nil {
 		return err
 	}
-	s.db, err = openIndex(s.o.FS, s.path(indexDir), s.o.IndexCache, indexLog{s.log, s.fail}, false)
-	return badIndex(s.o.Dir, err)
+	if s.id.Format > 1 {
+		j, err := s.openJournal()
+		if err != nil {
+			return badIndex(s.o.Dir, err)
+		}
+		s.journal.Store(j)
+	}
+	return badIndex(s.o.Dir, s.openIndex(indexDir, false))
 }
 
 // openDir checks the identity of the directory, locks it, and reads its marker files.
@@ -367,7 +392,16 @@ func (s *Store) segment(id uint32) *segment { return (*s.segs.Load())[id] }
 func (s *Store) fail(err error) {
 	if s.failed.CompareAndSwap(nil, &err) {
 		s.log.Error("target out of service until it is opened again", "err", err)
+		close(s.down)
 	}
+}
+
+// failWith puts the store out of service if a step has failed, and returns the result of usable.
+func (s *Store) failWith(step string, err error) error {
+	if err != nil {
+		s.fail(diskError(step, err))
+	}
+	return s.usable()
 }
 
 // usable returns the error that put the store out of service, or nil.
@@ -388,7 +422,7 @@ func (s *Store) Close() error {
 	}
 	close(s.stop)
 	s.stopped.Wait()
-	err := s.Sync(context.Background())
+	err := cmp.Or(s.Sync(context.Background()), s.checkpoint())
 	s.group.idle.Wait()
 	synced, serr := s.readSynced()
 	err = errors.Join(err, serr)
@@ -400,7 +434,7 @@ func (s *Store) Close() error {
 	return errors.Join(err, s.lock.Close())
 }
 
-// closeFiles closes the index and the segments; the directory stays locked.
+// closeFiles closes all files; the directory stays locked.
 func (s *Store) closeFiles() (err error) {
 	if s.db != nil {
 		err = s.db.Close()
@@ -408,7 +442,10 @@ func (s *Store) closeFiles() (err error) {
 	for _, g := range *s.segs.Load() {
 		err = errors.Join(err, g.close())
 	}
-	return err
+	if j := s.journal.Load(); j != nil {
+		err = errors.Join(err, j.close())
+	}
+	return errors.Join(err, s.sums.close())
 }
 
 // Clean reports whether the store is certain to have every acknowledged version: it was closed properly, the machine
@@ -422,7 +459,13 @@ func (s *Store) Opens() uint64 { return s.opens }
 func (s *Store) Recovery() Recovery { return s.recovery }
 
 // Identity returns the contents of the file rfs-target.
-func (s *Store) Identity() Identity { return s.id }
+func (s *Store) Identity() Identity {
+	id := s.id
+	if s.journal.Load() != nil {
+		id.Format = FormatVersion
+	}
+	return id
+}
 
 // OnDisk reports whether a read may have to wait for a device. It is false on tmpfs.
 func (s *Store) OnDisk() bool { return !s.sparse }

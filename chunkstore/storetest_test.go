@@ -8,24 +8,20 @@ import (
 	"rfs/internal/vfs"
 )
 
-func TestStoreOS(t *testing.T) {
-	storetest.Run(t, func(t *testing.T) chunkstore.Options { return storetest.Options(vfs.OS, t.TempDir()) })
-}
-
-func TestStoreBuffered(t *testing.T) {
-	storetest.Run(t, func(t *testing.T) chunkstore.Options {
-		o := storetest.Options(vfs.OS, t.TempDir())
-		o.NoDirect = true
-		return o
-	})
-}
-
-func TestStoreDisk(t *testing.T) {
-	storetest.Run(t, func(*testing.T) chunkstore.Options { return storetest.Options(vfs.NewDisk(0), "/target") })
-}
-
-func TestStoreWithOneDescriptor(t *testing.T) {
-	storetest.Run(t, func(*testing.T) chunkstore.Options {
-		return storetest.Options(vfs.NewDisk(0), "/target").WithSegmentFiles(1)
-	})
+func TestStore(t *testing.T) {
+	for name, change := range map[string]func(*testing.T, *chunkstore.Options){
+		"os":             func(t *testing.T, o *chunkstore.Options) { o.FS, o.Dir = vfs.OS, t.TempDir() },
+		"buffered":       func(t *testing.T, o *chunkstore.Options) { o.FS, o.Dir, o.NoDirect = vfs.OS, t.TempDir(), true },
+		"one descriptor": func(_ *testing.T, o *chunkstore.Options) { *o = o.WithSegmentFiles(1) },
+		"format 1":       func(_ *testing.T, o *chunkstore.Options) { o.Upgrade = false },
+	} {
+		t.Run(name, func(t *testing.T) {
+			storetest.Run(t, func(t *testing.T) chunkstore.Options {
+				o := storetest.Options(vfs.NewDisk(0), "/target")
+				o.Upgrade = true
+				change(t, &o)
+				return o
+			})
+		})
+	}
 }

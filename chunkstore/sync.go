@@ -2,16 +2,13 @@ package chunkstore
 
 import (
 	"context"
-	"fmt"
 	"sync"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 
 	"rfs"
-	"rfs/internal/base/parallel"
 	"rfs/internal/base/pause"
-	"rfs/internal/vfs"
 )
 
 // A syncGroup lets the callers of Sync that arrive during a flush share the next one.
@@ -66,6 +63,10 @@ func (s *Store) SyncLater(ctx context.Context) error { return s.awaitFlush(ctx, 
 
 func (s *Store) awaitFlush(ctx context.Context, lazy bool) error {
 	s.stats.syncs.Add(1)
+	return s.joinFlush(ctx, lazy)
+}
+
+func (s *Store) joinFlush(ctx context.Context, lazy bool) error {
 	r, lead := s.group.enter(lazy)
 	if lead {
 		go func() {
@@ -86,114 +87,122 @@ func (s *Store) awaitFlush(ctx context.Context, lazy bool) error {
 // probeInterval is how often an idle store writes to its disk. Without these writes, a dead disk would go unnoticed.
 const probeInterval = time.Minute
 
-// flush runs one round of Sync. Rounds never overlap. The steps are:
+// flush runs one round of Sync. The steps are:
 //
 //	under the barrier: collect the drops, the dirty files and the last seq
-//	fdatasync the files                                                  data is durable
-//	delete the condemned versions, store the seq, sync Pebble's log      the index is durable
-//	void the headers of the drops, free their extents                    extents can be used again
+//	fdatasync the files, if there are any                         payloads that the log lacks are durable
+//	delete the condemned versions, store the seq, sync the log    all changes are durable
+//	free the extents of the drops                                 they can be used again
 func (s *Store) flush() error {
+	s.flushing <- struct{}{}
+	defer func() { <-s.flushing }()
 	if err := s.usable(); err != nil {
 		return err
 	}
 	s.barrier.Lock()
-	changes, seq := s.changes.Load(), s.seq.Load()
-	dirty := s.collectDirty()
-	s.dropMu.Lock()
-	drops := s.drops
-	s.drops = nil
-	s.dropMu.Unlock()
+	round := s.beginFlush()
 	s.barrier.Unlock()
-	if changes == s.flushed && len(drops) == 0 && len(dirty) == 0 && time.Since(s.flushedAt) < probeInterval {
+	if round.changes == s.flushed && len(round.drops) == 0 && len(round.dirty) == 0 && time.Since(s.flushedAt) < probeInterval {
 		return nil
 	}
-	if err := syncFiles(dirty); err != nil {
-		// The kernel may have dropped the bytes that it could not write, and a later fdatasync would not report that.
-		s.fail(diskError("flush", err))
-		return s.usable()
-	}
-	if err := s.syncIndex(seq, drops); err != nil {
-		s.fail(diskError("flush index", err))
-		return s.usable()
-	}
-	s.flushed, s.flushedAt = changes, time.Now()
-	s.stats.flushes.Add(1)
-	return s.freeDrops(drops)
+	return s.finishFlush(round, func(round flushRound) error {
+		s.barrier.Lock()
+		defer s.barrier.Unlock()
+		return s.forget(round)
+	})
 }
 
-// collectDirty returns the files written since the last round, and clears their marks.
-func (s *Store) collectDirty() (dirty []vfs.File) {
-	for _, g := range *s.segs.Load() {
-		if g.dataDirty.Swap(false) {
-			dirty = append(dirty, g.data)
-		}
-		if g.headDirty.Swap(false) {
-			dirty = append(dirty, g.head)
-		}
-	}
-	return dirty
+// A flushRound is what one flush makes durable.
+type flushRound struct {
+	changes, seq uint64
+	dirty        []*blockFile
+	drops        []drop
 }
 
-func syncFiles(files []vfs.File) error {
-	if len(files) == 1 {
-		return files[0].Sync()
+// beginFlush collects a round. The caller holds the barrier exclusively.
+func (s *Store) beginFlush() flushRound {
+	if j := s.journal.Load(); j != nil {
+		j.logged.Store(0)
 	}
-	return parallel.Each(files, 8, vfs.File.Sync)
+	round := flushRound{changes: s.changes.Load(), seq: s.seq.Load(), dirty: s.dirty.take()}
+	s.dropMu.Lock()
+	defer s.dropMu.Unlock()
+	round.drops, s.drops = s.drops, nil
+	return round
 }
 
-// syncIndex makes all changes of the index so far durable, and records that the data
-// of versions up to seq is durable too.
-func (s *Store) syncIndex(seq uint64, drops []drop) error {
-	b := s.db.NewBatch()
-	defer b.Close()
-	for i := range drops {
-		if drops[i].key[0] != 0 {
-			_ = b.Delete(drops[i].key[:], nil)
-		}
+// finishFlush takes the other steps of flush. forget must call s.forget under the barrier.
+func (s *Store) finishFlush(round flushRound, forget func(flushRound) error) error {
+	// After an error the kernel may have dropped the bytes that it could not write, and would not report that again.
+	if err := syncFiles(round.dirty); err != nil {
+		return s.failWith("flush", err)
 	}
-	_ = b.Set(syncedKey, be.AppendUint64(nil, seq), nil)
-	if err := s.db.Apply(b, pebble.Sync); err != nil {
+	if err := forget(round); err != nil {
 		return err
 	}
-	for i := range drops {
-		if drops[i].key[0] != 0 {
-			key, _, _, _ := parseVersionKey(drops[i].key[:]) // always valid
-			s.records.of(key).invalidate(0)
-		}
+	if err := s.syncChanges(); err != nil {
+		return err
 	}
-	return s.usable()
+	s.flushed, s.flushedAt = round.changes+1, time.Now() // forget has made one change
+	s.stats.flushes.Add(1)
+	return s.freeDrops(round.drops)
 }
 
-// freeDrops frees the extents of drops, whose versions are durably gone from the index. It voids each header first,
-// because doing so after the extent was reused would erase the new version's header.
-// If a header cannot be written, its extent stays allocated until the store is opened again.
-func (s *Store) freeDrops(drops []drop) (failed error) {
-	voided, settled := make([]extent, 0, len(drops)), int64(0)
-	for _, d := range drops {
-		settled += d.ext.size()
-		if err := s.writeHead(s.segment(d.ext.seg), voidMagic, int64(d.ext.block)*slotSize); err != nil {
-			failed = s.writeFailed("void extent header", err)
-		} else {
-			voided = append(voided, d.ext)
+// forget deletes the round's condemned versions, and records that the payloads up to its seq are durable once this
+// change is. The caller holds the barrier exclusively.
+func (s *Store) forget(round flushRound) error {
+	c := make(change, 0, 32)
+	for _, d := range round.drops {
+		if d.key[0] != 0 {
+			c.delete(d.key[:])
+			c.blocks(opFree, d.ext)
 		}
 	}
-	s.dropMu.Lock()
-	for _, d := range drops {
-		delete(s.condemned, d.key)
+	c.set(syncedKey, be.AppendUint64(make([]byte, 0, 8), round.seq))
+	if err := s.apply(c); err != nil {
+		return err
 	}
-	s.dropMu.Unlock()
+	s.dropMu.Lock()
+	defer s.dropMu.Unlock()
+	for _, d := range round.drops {
+		if d.key[0] != 0 {
+			delete(s.condemned, d.key)
+			s.records.of(parseShardPrefix(d.key[:])).invalidate(0)
+		}
+	}
+	return nil
+}
+
+// syncChanges makes all applied changes durable, by the store's log or in format 1 by Pebble's.
+func (s *Store) syncChanges() error {
+	if j := s.journal.Load(); j != nil {
+		return s.failWith("flush log", j.sync())
+	}
+	return s.failWith("flush index", s.db.LogData(nil, pebble.Sync))
+}
+
+// freeDrops frees the extents of drops, whose versions are durably gone from the index. In format 1 it voids each
+// header first, because doing so after the extent was reused would erase the new version's header. If a header cannot
+// be written, its extent stays allocated until the store is opened again.
+func (s *Store) freeDrops(drops []drop) (failed error) {
+	voided, settled := drops[:0], int64(0)
+	for _, d := range drops {
+		settled += d.ext.Size()
+		if err := s.patchHeader(d.ext, 0, voidMagic); err != nil {
+			failed = err
+		} else {
+			voided = append(voided, d)
+		}
+	}
+	if err := s.freeExtents(voided); err != nil {
+		return err
+	}
 	s.allocMu.Lock()
 	defer s.allocMu.Unlock()
 	s.noNewSegment = false
-	for _, e := range voided {
-		if err := s.alloc.free(e); err != nil {
-			s.fail(fmt.Errorf("%w: free list: %w", rfs.ErrCorrupt, err))
-			return s.usable()
-		}
-	}
 	s.dropMu.Lock()
+	defer s.dropMu.Unlock()
 	s.pending -= settled // done last, so that a Put that finds no space meanwhile waits instead of failing
-	s.dropMu.Unlock()
 	return failed
 }
 
@@ -202,7 +211,7 @@ func (s *Store) queueDrops(ds ...drop) {
 	s.dropMu.Lock()
 	s.drops = append(s.drops, ds...)
 	for _, d := range ds {
-		s.pending += d.ext.size()
+		s.pending += d.ext.Size()
 		if d.key[0] != 0 {
 			s.condemned[d.key] = struct{}{}
 		}
@@ -221,9 +230,7 @@ func (s *Store) isCondemned(key rfs.ShardKey, tag rfs.Tag, kind Kind) bool {
 	if len(s.condemned) == 0 {
 		return false
 	}
-	var k [versionKeyLen]byte
-	appendVersionKey(k[:0], key, tag, kind)
-	_, ok := s.condemned[k]
+	_, ok := s.condemned[versionKey(key, tag, kind)]
 	return ok
 }
 

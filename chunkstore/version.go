@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"rfs"
+	"rfs/chunkstore/internal/space"
 )
 
 // Kind is Full or Partial. Its values are stored on disk, and differ from those of wire.Kind. Neither set of values
@@ -72,16 +73,27 @@ type Version struct {
 	// Owed lets a Put use the reserve, because the program has already closed the file. The flag is not stored.
 	Owed bool
 
-	ext     extent
+	ext     space.Extent
 	payload uint32
 	seq     uint64
 	crcs    []uint32
+	// If the index does not have the CRCs, CRCs reads them from this shard of this store.
+	store *Store
+	key   rfs.ShardKey
 }
 
 // CRCs returns the stored checksums: those of the blocks of a Full version in order, or
 // those of the blocks of a Partial's segments, one segment after the other. Zero
 // segments have none.
-func (v *Version) CRCs() []uint32 { return v.crcs }
+//
+// After Upgrade, listing a long Full version does not read its checksums. CRCs then reads them, and returns nil if the
+// store is closed or no longer has the version.
+func (v *Version) CRCs() []uint32 {
+	if v.crcs == nil && v.store != nil {
+		return v.store.sumsOf(v.key, v.seq)
+	}
+	return v.crcs
+}
 
 // PayloadLen returns the length of v's payload in bytes: the Length of a Full version,
 // or the sum of a Partial's segments that are not Zero.

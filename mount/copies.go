@@ -11,10 +11,11 @@ import (
 
 	"rfs"
 	"rfs/internal/base/pause"
+	"rfs/internal/host"
 )
 
 // writesCopies reports whether the kernel writes a mapped page from a copy, and not from the cached page itself.
-var writesCopies = sync.OnceValue(func() bool { return !kernelFrom(6, 16) })
+var writesCopies = sync.OnceValue(func() bool { return !host.KernelFrom(6, 16) })
 
 // copies tracks the WRITEs of mapped pages before Linux 6.16. These kernels copy a dirty page for write-back, and mark
 // it clean at once. Dropping the page therefore does not wait for its WRITE, which may arrive long after the page is

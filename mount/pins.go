@@ -2,9 +2,7 @@ package mount
 
 import (
 	"context"
-	"fmt"
 	"os"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -86,15 +84,6 @@ func (fs *fileSystem) drainWrites(ino rfs.InodeID) bool {
 func (p *pins) Close() {
 	p.Watch.Close()
 	p.own.close()
-}
-
-// kernelFrom reports whether Linux has at least this version.
-func kernelFrom(major, minor int) bool {
-	var u unix.Utsname
-	_ = unix.Uname(&u) // it fails only for a bad pointer
-	is := make([]int, 2)
-	_, _ = fmt.Sscanf(unix.ByteSliceToString(u.Release[:]), "%d.%d", &is[0], &is[1]) // unparsable counts as old
-	return slices.Compare(is, []int{major, minor}) >= 0
 }
 
 // beforeFill calls Watch.BeforeFill. On the first read-ahead it also tests whether the kernel lets unfilled pages be
@@ -183,4 +172,4 @@ func (fs *fileSystem) releasePins(ctx context.Context, f *file) error {
 
 // largeFolios is the value of pinned.Config.LargeFolios. FUSE is known not to use large folios before this kernel
 // version.
-var largeFolios = kernelFrom(7, 4)
+var largeFolios = host.KernelFrom(7, 4)

@@ -53,6 +53,9 @@ func (s *Server) Start(ctx context.Context) error {
 	}
 	s.wg.Go(s.heartbeats)
 	for _, t := range s.targets {
+		if !s.upgradeStore(t) {
+			s.wg.Go(func() { s.upgrader(t) })
+		}
 		s.wg.Go(t.janitor.Run)
 		s.wg.Go(t.resync.Run)
 		s.wg.Go(func() { s.releaser(t) })

@@ -238,11 +238,13 @@ func testCorrupt(t *testing.T, o chunkstore.Options) {
 		t.Error("read of one byte of it:", err)
 	}
 
+	before, err := s.Stat()
+	must(t, err)
 	v := full(len(p), Tag(1))
 	v.Repair = true
 	put(t, s, m, testKey, v, p)
 	mustCompare(t, s, m, testKey)
-	wantUsed(t, s, "the bad copy still takes space", 32<<10)
+	wantUsed(t, s, "the bad copy still takes space", before.Used)
 }
 
 // rot finds the bytes p in the first segment's data file, and flips one of their bits.

@@ -351,7 +351,7 @@ func testNoSpace(t *testing.T, o chunkstore.Options) {
 	must(t, s.Sync(t.Context()))
 	big := full(chunkstore.MaxPayload, Tag(1))
 	p = make([]byte, chunkstore.MaxPayload)
-	for range 6 { // all buddies have joined again
+	for range 6 { // all free runs have joined again
 		must(t, write(big))
 	}
 }

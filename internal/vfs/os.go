@@ -89,6 +89,8 @@ func (osFS) Usage(dir string) (Usage, error) {
 		Total:  int64(st.Blocks) * st.Bsize,
 		Avail:  int64(st.Bavail) * st.Bsize,
 		Sparse: st.Type == unix.TMPFS_MAGIC || st.Type == unix.RAMFS_MAGIC,
+
+		SerialWrites: st.Type == unix.EXT4_SUPER_MAGIC && !host.KernelFrom(6, 3),
 	}, nil
 }
 

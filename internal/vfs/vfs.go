@@ -84,6 +84,9 @@ type Usage struct {
 	Total, Avail int64
 	// Sparse is set where preallocation would take memory rather than disk: tmpfs.
 	Sparse bool
+	// SerialWrites is set where direct writes into the preallocated blocks of one file wait for each other: ext4 before
+	// Linux 6.3.
+	SerialWrites bool
 }
 
 // File is an open file. ReadAt and WriteAt may be called from any goroutine.
