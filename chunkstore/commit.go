@@ -39,7 +39,7 @@ func (s *Store) Commit(key rfs.ShardKey, tag rfs.Tag, kind Kind) error {
 	c := w.newChange()
 	c.setVersion(key, r)
 	s.noteComplete(c, tag)
-	if err := s.applyToShard(key, *c); err != nil {
+	if err := s.changeShard(key, r, c); err != nil {
 		return err
 	}
 	if kind == Full {
@@ -121,5 +121,5 @@ func (s *Store) retag(key rfs.ShardKey, old, tag rfs.Tag) error {
 	if len(*c) == 0 {
 		return nil
 	}
-	return s.applyToShard(key, *c)
+	return s.changeShard(key, w.live[0], c)
 }

@@ -61,7 +61,7 @@ func (s *Store) dropWhere(key rfs.ShardKey, match func(r, base record) bool) err
 		w.key = appendSlotKey(w.key[:0], w.all[0].pool(), w.all[0].slot(), key)
 		c.delete(w.key)
 	}
-	if err := s.applyToShard(key, *c); err != nil {
+	if err := s.changeShard(key, w.all[0], c); err != nil {
 		return err
 	}
 	s.queueDrops(w.freed...)

@@ -25,6 +25,7 @@ const (
 	keyFloor     = 'f' // inode 8 | stripe 4                             -> tag 16
 	keyCompleted = 'c' // hash of session and Seq 2                      -> tag 16
 	keyFreeList  = 'a' // segment 4                                      -> free list
+	keyChanged   = 'd' // as keySlot, or only pool 2 | slot 4             -> nothing, or positions
 
 	shardPrefixLen = 14 // the start of a version's key: 'v', inode, stripe, shard
 	versionKeyLen  = shardPrefixLen + 17
@@ -36,6 +37,7 @@ var (
 	syncedKey     = []byte("msynced")
 	checkpointKey = []byte("mcheckpoint")
 	convertedKey  = []byte("mconverted")
+	runsKey       = []byte("mruns")
 )
 
 func appendShardPrefix(b []byte, k rfs.ShardKey) []byte {

@@ -147,7 +147,7 @@ func (s *Store) indexVersion(w *scratch, key rfs.ShardKey, v Version, payload []
 		w.key = appendSlotKey(w.key[:0], v.Pool, v.Slot, key)
 		c.set(w.key, nil)
 	}
-	if err := s.applyToShard(key, *c); err != nil {
+	if err := s.changeShard(key, w.rec, c); err != nil {
 		return err
 	}
 	if len(payload) > 0 {

@@ -35,6 +35,9 @@ func (s *Store) recover() (err error) {
 	s.opens = rc.last>>32 + 1
 	s.recovery.OldCopy = s.opens <= s.o.Opens
 	s.seq.Store(s.opens << 32)
+	if err := s.loadChanges(&rc.lost, rc.synced); err != nil {
+		return badIndex(s.o.Dir, err)
+	}
 	rc.lost.set(syncedKey, be.AppendUint64(nil, s.seq.Load()))
 	return diskError("open target "+s.o.Dir, s.resume(j, deferred, &rc))
 }

@@ -73,10 +73,12 @@ type Options struct {
 	Log         *slog.Logger // nil: slog.Default()
 
 	segmentFiles   int  // descriptors for segments; only tests set it
+	maxChanged     int  // the bound of a change set
 	noCheckpointer bool // the test takes the checkpointer's steps itself
 }
 
 func (o Options) withDefaults() Options {
+	o.maxChanged = cmp.Or(o.maxChanged, maxChanged)
 	o.segmentFiles = cmp.Or(o.segmentFiles, segmentFiles())
 	o.FS = cmp.Or(o.FS, vfs.OS)
 	o.FlushInterval = cmp.Or(o.FlushInterval, 5*time.Second)
@@ -141,7 +143,8 @@ func format(o Options, id Identity) error {
 
 // A Store is an open target directory. Its methods may be called from any goroutine.
 //
-// The lock order is: checkpoints.turn, flushing or keys[...], barrier, allocMu, dropMu or floorMu, then any other.
+// The lock order is: checkpoints.turn, flushing or keys[...], barrier, allocMu, dropMu or floorMu,
+// changeSets.mu, then any other.
 type Store struct {
 	o     Options
 	id    Identity
@@ -201,8 +204,9 @@ type Store struct {
 	floorMu sync.RWMutex
 	floors  map[rfs.InodeID][]floor
 
-	completed completed
-	unsettled unsettled
+	completed  completed
+	unsettled  unsettled
+	changeSets changeSets
 
 	testing singleflight.Group // lets concurrent callers share one selfTest
 	zeroMu  sync.Mutex         // held while lost blocks are zeroed, so that no writer erases another's data
@@ -422,6 +426,7 @@ func (s *Store) Close() error {
 	}
 	close(s.stop)
 	s.stopped.Wait()
+	s.changes.Add(1) // so that lazy changes are flushed, too
 	err := cmp.Or(s.Sync(context.Background()), s.checkpoint())
 	s.group.idle.Wait()
 	synced, serr := s.readSynced()

@@ -144,6 +144,7 @@ func (s *Store) finishFlush(round flushRound, forget func(flushRound) error) err
 		return err
 	}
 	s.flushed, s.flushedAt = round.changes+1, time.Now() // forget has made one change
+	s.changeSets.flushed(round.seq)
 	s.stats.flushes.Add(1)
 	return s.freeDrops(round.drops)
 }
@@ -158,6 +159,7 @@ func (s *Store) forget(round flushRound) error {
 			c.blocks(opFree, d.ext)
 		}
 	}
+	s.limitChanges(&c)
 	c.set(syncedKey, be.AppendUint64(make([]byte, 0, 8), round.seq))
 	if err := s.apply(c); err != nil {
 		return err
