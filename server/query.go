@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"iter"
 
 	"rfs"
 	"rfs/chunkstore"
@@ -84,24 +85,27 @@ func (p *page) version(v *chunkstore.Version) {
 // list answers with the shards that this target stores for a slot, sorted by stripe. A client gets only the shards of
 // one file.
 func (s *Server) list(ctx context.Context, q *request) {
+	l, err := wire.DecodeList(q.Header())
+	scan := q.t.store.Scan
+	if q.c.Session != 0 {
+		scan = q.t.store.ScanInode
+	}
+	s.listShards(ctx, q, err, l.Max, scan(l.Pool, l.Slot, rfs.ShardKey{Inode: l.Key.Inode, Stripe: l.Key.Stripe}))
+}
+
+// listShards admits a request, and answers with as many shards as fit the reply, up to most.
+func (s *Server) listShards(ctx context.Context, q *request, malformed error, most uint32, shards iter.Seq2[chunkstore.Shard, error]) {
 	out := newPage(ctx, s, q)
 	if out == nil {
 		return
 	}
 	defer out.buf.Release()
-	l, err := wire.DecodeList(q.Header())
-	sl, ok := s.admit(ctx, q, err, inSlot|atIndex)
+	sl, ok := s.admit(ctx, q, malformed, inSlot|atIndex)
 	if !ok {
 		return
 	}
-	w := scratches.Get().(*scratch)
-	defer scratches.Put(w)
 	var rep wire.ListReply
-	scan := q.t.store.Scan
-	if q.c.Session != 0 {
-		scan = q.t.store.ScanInode
-	}
-	for sh, err := range scan(l.Pool, l.Slot, rfs.ShardKey{Inode: l.Key.Inode, Stripe: l.Key.Stripe}) {
+	for sh, err := range shards {
 		if err != nil {
 			q.failStore(err)
 			return
@@ -114,7 +118,7 @@ func (s *Server) list(ctx context.Context, q *request) {
 		for i := range sh.Versions {
 			out.version(&sh.Versions[i])
 		}
-		if rep.Count == l.Max || !out.fits() {
+		if rep.Count == most || !out.fits() {
 			if rep.Count == 0 {
 				q.tooLong(len(out.b))
 				return

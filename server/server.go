@@ -331,6 +331,7 @@ var handlers = [...]func(*Server, context.Context, *request){
 	wire.OpAwait:      (*Server).await,
 	wire.OpScrub:      (*Server).scrub,
 	wire.OpProbe:      (*Server).probe,
+	wire.OpChanges:    (*Server).changes,
 }
 
 var requests = sync.Pool{New: func() any { return new(request) }}

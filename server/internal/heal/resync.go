@@ -50,6 +50,7 @@ type Resync struct {
 	host    *chore.Host
 	t       *chore.Target
 	changed chan struct{} // the map changed
+	agreer  agreer
 
 	Syncing          atomic.Int64 // slots still to be synced
 	Synced, Compared atomic.Int64 // count the slots synced and the stripes compared
@@ -83,6 +84,7 @@ func NewResync(h *chore.Host, t *chore.Target, o ResyncOptions) *Resync {
 		opts: o, host: h, t: t, changed: make(chan struct{}, 1), events: make(chan func()), swept: &placement.Map{},
 		running: make(map[peer.SlotRef]int), rest: make(map[peer.SlotRef]time.Time),
 		takeovers: make(map[peer.SlotRef]int), absences: make(map[peer.SlotRef]absence),
+		agreer: agreer{host: h, t: t, slots: make(map[peer.SlotRef]*roundState)},
 	}
 }
 
@@ -92,6 +94,7 @@ func (r *Resync) MapChanged() { pause.Signal(r.changed) }
 // Run keeps the target in sync until the server is closed.
 func (r *Resync) Run() {
 	defer r.work.Wait()
+	r.work.Go(r.agreer.run)
 	for {
 		select {
 		case <-time.After(r.step(time.Now())):
@@ -228,7 +231,8 @@ func ToSync(m *placement.Map, t rfs.TargetID) (list []Endangered) {
 
 // syncSlot syncs the target in one slot. The result records the slot epoch for which the sync is valid. The steps are:
 //
-//	LIST all live members at the slot's epoch     from then on they refuse requests of older epochs
+//	ask all live members at the slot's epoch      from then on they refuse requests of older epochs
+//	list the stripes that have changed            or all stripes, if the change sets do not suffice (agree.go)
 //	compare the lists, stripe by stripe           stripe.Decide finds the stripes that differ
 //	RESOLVE these with FlagSync                   the leader repairs, drops and completes versions
 //	SYNC                                          the versions that the target got are durable
@@ -302,7 +306,7 @@ func (r *Resync) AwaitsAbsent() bool {
 	return len(r.absences) > 0
 }
 
-// compareSlot compares the slot's stripes on all live members, and sends RESOLVE to the leader for those that differ.
+// compareSlot brings the target up to date with the slot's live members, if enough of them are up.
 func (r *Resync) compareSlot(ctx context.Context, sl peer.Slot) error {
 	m := sl.Map
 	v, ids := sl.View()
@@ -321,10 +325,40 @@ func (r *Resync) compareSlot(ctx context.Context, sl peer.Slot) error {
 	if v.Cold() && !v.Quorate() || waits && m.Lost(sl.Pool, sl.Slot).End > 0 {
 		return fmt.Errorf("slot %d of pool %d: too few targets are up again: %w", sl.ID, sl.Pool.ID, rfs.ErrUnavailable)
 	}
-	lists, err := peer.OpenInventory(ctx, peer.AskBy(r.host, m), sl, rfs.ShardKey{})
+	lists, short, err := r.inventory(ctx, sl, me)
+	if err == nil {
+		err = r.resolveDiffering(ctx, sl, v, me, lists)
+	}
 	if err != nil {
 		return err
 	}
+	if !short {
+		return r.t.Store.ForgetChanges(sl.Pool.ID, sl.ID) // so that the slot gets a round, which starts valid sets
+	}
+	r.agreer.afterResync(ctx, sl.Ref())
+	return nil
+}
+
+// inventory lists the stripes that member me must compare. If short is false, these are all stripes of the slot.
+func (r *Resync) inventory(ctx context.Context, sl peer.Slot, me int) (lists *peer.Inventory, short bool, err error) {
+	ask := peer.AskBy(r.host, sl.Map)
+	if sl.Map.Has(placement.Version8) && sl.Index(r.t.ID) >= 0 {
+		sets, err := peer.AskChanges(ctx, r.host, sl, peer.StepList)
+		if err != nil {
+			return nil, false, err
+		}
+		if sets.Suffice(me) {
+			lists, err = sets.Inventory(ctx, ask)
+			return lists, true, err
+		}
+		r.host.Log.Debug("change sets do not suffice: comparing all stripes", "target", r.t.Name, "pool", sl.Pool.ID, "slot", sl.ID)
+	}
+	lists, err = peer.OpenInventory(ctx, ask, sl, rfs.ShardKey{})
+	return lists, false, err
+}
+
+// resolveDiffering compares the listed stripes, and sends RESOLVE to the leader for those that differ.
+func (r *Resync) resolveDiffering(ctx context.Context, sl peer.Slot, v stripe.View, me int, lists *peer.Inventory) error {
 	var wg sync.WaitGroup
 	failure, fail := context.WithCancelCause(context.Background()) // cancelled by the first failed RESOLVE
 	defer fail(nil)
@@ -394,6 +428,9 @@ func (r *Resync) dropStrays(m, swept *placement.Map) *placement.Map {
 			continue
 		}
 		member, incoming := sl.Index(r.t.ID), sl.IncomingIndex(r.t.ID)
+		if member < 0 && r.t.Store.ForgetChanges(sl.Pool.ID, sl.ID) != nil {
+			return swept
+		}
 		for sh, err := range r.t.Store.Scan(sl.Pool.ID, sl.ID, rfs.ShardKey{}) {
 			if err != nil || r.host.Ctx.Err() != nil {
 				return swept

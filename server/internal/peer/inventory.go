@@ -2,6 +2,7 @@ package peer
 
 import (
 	"context"
+	"slices"
 
 	"rfs"
 	"rfs/internal/base/parallel"
@@ -13,6 +14,9 @@ import (
 
 // ListBytes is the size of the buffer for one LIST reply.
 const ListBytes = 128 << 10
+
+// namedStripes is how many stripes one request asks for by name. They must fit its header.
+const namedStripes = 512
 
 // An Ask sends a request with the header hdr to a target. It returns the header of the reply, and appends its payload
 // to page.
@@ -41,10 +45,16 @@ type Inventory struct {
 // OpenInventory fetches the first page of each live member's list, starting at the given key's stripe. When it
 // succeeds, all these members know the slot's epoch.
 func OpenInventory(ctx context.Context, ask Ask, sl Slot, from rfs.ShardKey) (*Inventory, error) {
+	return openInventory(ctx, sl, from, lister{ask: ask, more: true})
+}
+
+// openInventory gives each live member a copy of the lister.
+func openInventory(ctx context.Context, sl Slot, from rfs.ShardKey, l lister) (*Inventory, error) {
 	v, ids := sl.View()
 	lists := make([]*lister, len(ids))
 	return &Inventory{v, ids, lists}, parallel.For(len(ids), len(ids), func(i int) error {
-		lists[i] = &lister{ask: ask, more: true, req: wire.List{Max: 1 << 20, Common: sl.Common(ids[i], StripeOf(from), v.Members[i].Pos)}}
+		lists[i] = new(l)
+		lists[i].req = wire.List{Max: 1 << 20, Common: sl.Common(ids[i], StripeOf(from), v.Members[i].Pos)}
 		return lists[i].next(ctx)
 	})
 }
@@ -77,6 +87,7 @@ func (in *Inventory) Next(ctx context.Context) (x stripe.Stripe, stored [][]stri
 type lister struct {
 	ask    Ask
 	req    wire.List
+	only   []stripe.Stripe // the stripes that are still to be fetched; nil: all that the member stores
 	more   bool
 	key    rfs.ShardKey
 	stored []stripe.Version // the versions of key, or nil at the end of the list
@@ -105,7 +116,12 @@ func (l *lister) next(ctx context.Context) (err error) {
 }
 
 func (l *lister) fetch(ctx context.Context) error {
-	head, page, err := l.ask(ctx, l.req.Target, wire.OpList, wire.AppendList(nil, &l.req), l.page[:0])
+	op, hdr, named := wire.OpList, wire.AppendList(nil, &l.req), min(len(l.only), namedStripes)
+	if named > 0 {
+		l.req.Flags = StepVersions
+		op, hdr = wire.OpChanges, AppendStripes(wire.AppendCommon(nil, &l.req.Common), l.only[:named]...)
+	}
+	head, page, err := l.ask(ctx, l.req.Target, op, hdr, l.page[:0])
 	if err != nil {
 		return err
 	}
@@ -115,5 +131,12 @@ func (l *lister) fetch(ctx context.Context) error {
 	}
 	l.page, l.left = page, r.Count
 	l.more, l.req.Key.Inode, l.req.Key.Stripe = r.More, r.NextInode, r.NextStripe
+	if named > 0 {
+		if r.More {
+			named, _ = slices.BinarySearchFunc(l.only, StripeOf(l.req.Key), compareStripes)
+		}
+		l.only = l.only[named:]
+		l.more = len(l.only) > 0
+	}
 	return nil
 }

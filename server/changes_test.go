@@ -1,0 +1,222 @@
+package server
+
+import (
+	"context"
+	"math/rand/v2"
+	"testing"
+	"time"
+
+	"rfs"
+	"rfs/chunkstore"
+	"rfs/internal/simnet"
+	"rfs/internal/vfs"
+	"rfs/placement"
+	"rfs/server/internal/peer"
+	"rfs/server/stripe"
+	"rfs/transport/wire"
+)
+
+// restingStripes is the number of stripes that a resting cluster begins with.
+const restingStripes = 12
+
+// A resting cluster has one slot of 2+2 with empty change sets. Each of its stripes is a file of its own.
+type resting struct {
+	*cluster
+	rng    *rand.Rand
+	models map[stripe.Stripe][][]byte
+}
+
+func runResting(t *testing.T, name string, targets int, story func(c *resting)) {
+	simnet.Run(t, name, func(t *testing.T) {
+		c := &resting{rng: rand.New(rand.NewPCG(51, 52)), models: map[stripe.Stripe][][]byte{}}
+		c.cluster = newClusterOn(t, func() *vfs.Disk { return vfs.NewDisk(0) }, "ec:2+2", targets)
+		for i := range restingStripes {
+			c.overwrite(i)
+		}
+		c.meta.change(t, func(m *placement.Map) (*placement.Map, error) { return placement.RaiseVersion(m, placement.Version8) })
+		c.spread()
+		c.rest()
+		story(c)
+		for x, model := range c.models {
+			c.check(x, model)
+		}
+	})
+}
+
+func nth(i int) stripe.Stripe { return stripe.Stripe{Inode: rfs.InodeID(100 + i)} }
+
+func (c *resting) fresh(i int) *write {
+	return c.full(nth(i), [][]byte{random(c.rng, 100), random(c.rng, 100)})
+}
+
+func (c *resting) overwrite(i int) {
+	c.models[nth(i)] = c.model()
+	c.fresh(i).sendEventually().commit().apply(c.models[nth(i)])
+}
+
+// remove sends a TRIM or a DELETE of a stripe to some positions.
+func (c *resting) remove(op wire.Op, i int, positions ...int) {
+	c.models[nth(i)] = c.model()
+	tag := c.nextTag()
+	for _, pos := range positions {
+		r := wire.TagRequest{Common: c.common(nth(i), pos), Tag: tag}
+		if rep := c.call(r.Target, op, wire.AppendTagRequest(nil, &r), nil, nil); rep.Status != wire.StatusOK {
+			c.t.Fatal(rep.Status)
+		}
+	}
+}
+
+func (c *resting) store(pos int) *chunkstore.Store {
+	d := c.member(pos)
+	return d.s.targets[d.id].store
+}
+
+// rest leaves time for a reminder and some rounds, while the given members flush. By default all do.
+func (c *resting) rest(flushing ...int) {
+	if flushing == nil {
+		flushing = []int{0, 1, 2, 3}
+	}
+	for range 20 {
+		time.Sleep(5 * time.Second)
+		for _, pos := range flushing {
+			if err := c.store(pos).Sync(context.Background()); err != nil {
+				c.t.Fatal(err)
+			}
+		}
+	}
+}
+
+// cut cuts the power of a member.
+func (c *resting) cut(pos int) {
+	d := c.member(pos)
+	after := d.disk.CrashClone(vfs.Crash{}, nil)
+	c.stop(d)
+	d.disk = after
+	c.down(d)
+}
+
+// back starts a member, and checks how many stripes it compares.
+func (c *resting) back(pos int, want int64) {
+	c.t.Helper()
+	c.start(c.member(pos))
+	c.until("it is in sync", func() bool { return c.meta.get().Readable(c.slot(), pos) })
+	c.spread()
+	if got := c.member(pos).s.Stats().StripesCompared; got != want {
+		c.t.Errorf("position %d compared %d stripes, want %d", pos, got, want)
+	}
+}
+
+func TestReturnComparesWhatChanged(t *testing.T) {
+	runResting(t, "in a rolling restart", 4, func(c *resting) {
+		for pos := range 4 {
+			c.stop(c.member(pos))
+			c.down(c.member(pos))
+			for i := range pos {
+				c.overwrite(3*pos + i)
+			}
+			c.back(pos, int64(pos))
+		}
+	})
+	runResting(t, "although rounds saw the changes on only some members", 4, func(c *resting) {
+		c.remove(wire.OpTrim, 0, 1, 2, 3)
+		c.remove(wire.OpDelete, 1, 1, 2, 3)
+		c.fresh(2).prepare(0)
+		c.rest()
+		c.overwrite(3)
+		c.rest(1, 2, 3)
+		c.cut(0)
+		c.back(0, 4)
+		if vs, err := c.store(0).Versions(c.common(nth(2), 0).Key); err != nil || len(vs) != 1 {
+			c.t.Errorf("the version that only the returning target had was not dropped: %+v, %v", vs, err)
+		}
+	})
+	runResting(t, "after a power cut of all", 4, func(c *resting) {
+		c.overwrite(0) // two members will have it, which is enough
+		c.rest(1, 2)
+		c.fresh(1).send().commit() // one member will have it, and must go back to its held version
+		c.rest(1)
+		for pos := range 4 {
+			c.cut(pos)
+		}
+		c.startAll()
+		for _, d := range c.daemons {
+			if n := d.s.Stats().StripesCompared; n > 4 {
+				c.t.Errorf("%s compared %d stripes, of which 2 had changed", d.node.Name, n)
+			}
+		}
+	})
+}
+
+func TestReturnComparesAllAsTheLastResort(t *testing.T) {
+	runResting(t, "after the loss of flushed changes", 4, func(c *resting) {
+		snapshot := c.member(0).disk.Fork()
+		c.overwrite(0)
+		c.rest()
+		c.cut(0)
+		c.member(0).disk = snapshot
+		c.back(0, restingStripes)
+		c.rest()
+		c.cut(0)
+		c.back(0, 0)
+	})
+	runResting(t, "after all that knew of a change were replaced", 7, func(c *resting) {
+		c.cut(0)
+		c.remove(wire.OpTrim, 0, 1, 2, 3)
+		var moves []placement.Move
+		for _, d := range c.daemons {
+			if pos := len(moves) + 1; !c.slot().Names(d.id) {
+				moves = append(moves, placement.Move{Index: pos, From: c.member(pos).id, To: d.id})
+			}
+		}
+		c.meta.change(c.t, func(m *placement.Map) (*placement.Map, error) { return placement.StartMoves(m, moves) })
+		c.spread()
+		c.synced()
+		c.back(0, restingStripes)
+	})
+}
+
+// The stripes of a change set need several requests, and their versions need several replies to one request.
+func TestLongChangeSet(t *testing.T) {
+	runResting(t, "", 4, func(c *resting) {
+		const stripes = 700
+		zeros := make([]chunkstore.Segment, 30)
+		for i := range zeros {
+			zeros[i] = chunkstore.Segment{Zero: true, Off: uint32(2 * i), Len: 1}
+		}
+		for i := range uint32(stripes) {
+			v := chunkstore.Version{Tag: c.nextTag(), Kind: chunkstore.Partial, Segments: zeros}
+			if err := c.store(0).Put(rfs.ShardKey{Inode: 9, Stripe: i}, v, nil, nil); err != nil {
+				c.t.Fatal(err)
+			}
+		}
+		host := c.member(1).s.host
+		sl, _ := peer.Find(c.meta.get(), 0, 0)
+		sets, err := peer.AskChanges(c.ctx(), host, sl, peer.StepList)
+		if err != nil {
+			c.t.Fatal(err)
+		}
+		ctx := c.ctx()
+		lists, err := sets.Inventory(ctx, peer.AskBy(host, sl.Map))
+		if err != nil {
+			c.t.Fatal(err)
+		}
+		for i := range uint32(stripes + 1) {
+			if x, stored, err := lists.Next(ctx); err != nil || (stored == nil) != (i == stripes) || stored != nil && x.Stripe != i {
+				c.t.Fatalf("entry %d is %v with %d members: %v", i, x, len(stored), err)
+			}
+		}
+	})
+}
+
+func TestMalformedChanges(t *testing.T) {
+	simnet.Run(t, "", func(t *testing.T) {
+		c := newTestCluster(t, "replica:2", 2)
+		sl, _ := peer.Find(c.meta.get(), 0, 0)
+		for step, tail := range map[uint8][]byte{peer.StepVersions: {1}, peer.StepClear: {2, 0, 1}, 99: nil} {
+			id := sl.Members[0]
+			if rep := c.call(id, wire.OpChanges, append(sl.Step(id, step), tail...), nil, nil); rep.Status != wire.StatusBadRequest {
+				t.Errorf("step %d: %v", step, rep.Status)
+			}
+		}
+	})
+}
