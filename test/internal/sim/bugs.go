@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"rfs"
+	"rfs/chunkstore"
 	"rfs/internal/base/pause"
 	"rfs/internal/base/random"
 	"rfs/placement"
@@ -57,6 +58,8 @@ const (
 	unsyncedCopy bug = "unsynced-copy"
 	// hastySnapshot answers the recall of a directory for a snapshot before the client has reported its changes there.
 	hastySnapshot bug = "hasty-snapshot"
+	// earlyClear makes a round of agreement clear the change sets before the members have flushed.
+	earlyClear bug = "early-clear"
 )
 
 // A tap is a transport that wraps each of its connections.
@@ -154,6 +157,25 @@ func (u unfenced) ServeRPC(ctx context.Context, r transport.Request) {
 		}
 	}
 	u.s.ServeRPC(ctx, r)
+}
+
+// unflushed is a storage daemon that injects earlyClear. When a round awaits its flush, it answers at once with the
+// start of its run.
+type unflushed struct {
+	*server.Server
+	store *chunkstore.Store
+}
+
+func (u unflushed) ServeRPC(ctx context.Context, r transport.Request) {
+	const await = 3 // a step of CHANGES
+	if c, err := wire.DecodeCommon(r.Header()); err == nil && r.Op() == wire.OpChanges && c.Flags == await {
+		if set, _ := u.store.Changes(c.Pool, c.Slot, false); len(set.Runs) > 0 {
+			hdr, _ := binary.Append([]byte{1, 0}, binary.LittleEndian, chunkstore.Position{Run: set.Runs[len(set.Runs)-1].Run})
+			_ = r.Reply(wire.StatusOK, hdr, nil, 0)
+			return
+		}
+	}
+	u.Server.ServeRPC(ctx, r)
 }
 
 // epochAt is the offset of the slot's epoch in the header of a data request.

@@ -306,6 +306,9 @@ func (c *cluster) startStore(ctx context.Context, d *daemon) {
 	if c.bug == noFencing {
 		to = unfenced{s}
 	}
+	if c.bug == earlyClear {
+		to = unflushed{s, st}
+	}
 	serve := c.serve(h, func(ctx context.Context, l net.Listener) error { return tr.Serve(ctx, l, to) })
 	ctx, cancel := context.WithCancel(ctx)
 	inodes := func() iter.Seq2[rfs.InodeID, error] {

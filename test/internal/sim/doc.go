@@ -41,6 +41,8 @@
 //     bytes (retention.go).
 //   - A snapshot or a clone shows one moment between its call and its return, and never changes (snapshots.go).
 //   - No target leaves because of bad sectors, and its scrub repairs them (sectors.go).
+//   - A full comparison finds no difference between members that have compared only the changed stripes. Synced bytes
+//     survive a power cut of more than m targets while the others keep running (returns.go).
 //   - No target keeps shards of files that were removed.
 //   - All slots get in sync. Targets are then lost for good, one after the other, until as many are left as a slot needs. Each
 //     time the cluster rebuilds the slots by itself. When m more are lost at once, all bytes are still there.

@@ -245,7 +245,27 @@ func whole(cm *placement.Map) bool {
 // has not flushed.
 func (c *cluster) blackout(ctx context.Context, rng *rand.Rand, keep int) error {
 	c.log.Info("sim: blackout")
-	all := append(slices.Clone(c.stores), c.metas...)
+	c.cutPower(append(slices.Clone(c.stores), c.metas...), rng, keep)
+	for _, d := range c.metas {
+		c.startMeta(d)
+	}
+	return c.heal(ctx)
+}
+
+// rackOutage cuts the power of more than m storage daemons, but not of all. The others keep running and flushing, at
+// times for long enough to release old versions and to begin rebuilds.
+func (c *cluster) rackOutage(ctx context.Context, rng *rand.Rand) error {
+	var dark []*daemon
+	for _, i := range rng.Perm(len(c.stores))[:m+1+rng.IntN(len(c.stores)-m-1)] {
+		c.log.Info("sim: power cut", "at", c.stores[i].name)
+		dark = append(dark, c.stores[i])
+	}
+	c.cutPower(dark, rng, 100)
+	time.Sleep(millis(rng, []int{1000, 20000}[rng.IntN(2)]))
+	return c.heal(ctx)
+}
+
+func (c *cluster) cutPower(all []*daemon, rng *rand.Rand, keep int) {
 	for _, d := range all {
 		d.run.host.Kill(true)
 	}
@@ -254,8 +274,4 @@ func (c *cluster) blackout(ctx context.Context, rng *rand.Rand, keep int) error 
 		c.reap(d.run.stop)
 		d.run = nil
 	}
-	for _, d := range c.metas {
-		c.startMeta(d)
-	}
-	return c.heal(ctx)
 }

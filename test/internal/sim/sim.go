@@ -80,6 +80,9 @@ func (c *cluster) run(ctx context.Context, h *history) error {
 	}
 	time.Sleep(recovery)
 	h.endUnsure()
+	if err := c.agree(ctx); err != nil {
+		return err
+	}
 	before, err := newWorker("reader", clients, false).readAll(ctx)
 	if err != nil {
 		return err
@@ -96,7 +99,7 @@ func (c *cluster) run(ctx context.Context, h *history) error {
 		} else {
 			err = newWorker("publisher", clients, false).publishAndDie(ctx)
 		}
-		if err := cmp.Or(err, c.blackout(ctx, rng, 100)); err != nil {
+		if err := cmp.Or(err, c.blackout(ctx, rng, 100), c.agree(ctx)); err != nil {
 			return err
 		}
 		// Bytes that were not synced may be lost, so the checks of the history begin anew here.
@@ -109,6 +112,11 @@ func (c *cluster) run(ctx context.Context, h *history) error {
 		}
 		h.ops = slices.DeleteFunc(h.ops, func(o *op) bool { return o.client == "witness" })
 		if err := h.checkSynced(before); err != nil {
+			return err
+		}
+	}
+	if c.seed%2 == 1 {
+		if err := c.returns(ctx, c.rand(2)); err != nil {
 			return err
 		}
 	}

@@ -24,7 +24,7 @@ var (
 	firstFlag = flag.Int("first", 1, "the first of these seeds")
 	logFlag   = flag.Bool("log", false, "print what all processes log")
 	bornFlag  = flag.Int("release", 0, "begin with this earlier release: 1, 2 or 3")
-	bugFlag   = flag.String("bug", "", "plant this bug: no-fencing, rash-reader, early-commit, rude-guest, hasty-answer, slow-kernel, two-owners, forgetful-writer, near-writer, early-purge, false-claim, early-free, unsynced-copy or hasty-snapshot")
+	bugFlag   = flag.String("bug", "", "plant this bug: no-fencing, rash-reader, early-commit, rude-guest, hasty-answer, slow-kernel, two-owners, forgetful-writer, near-writer, early-purge, false-claim, early-free, unsynced-copy, early-clear or hasty-snapshot")
 )
 
 func logger() *slog.Logger {
@@ -68,7 +68,7 @@ func TestSeeds(t *testing.T) {
 	if testing.Short() { // the search for a planted bug takes up to 200 seeds
 		return
 	}
-	for _, b := range []bug{rashReader, earlyCommit, noFencing, rudeGuest, hastyAnswer, slowKernel, forgetfulWriter, nearWriter, twoOwners, earlyPurge, falseClaim, earlyFree, unsyncedCopy, hastySnapshot} {
+	for _, b := range []bug{rashReader, earlyCommit, noFencing, rudeGuest, hastyAnswer, slowKernel, forgetfulWriter, nearWriter, twoOwners, earlyPurge, falseClaim, earlyFree, unsyncedCopy, hastySnapshot, earlyClear} {
 		t.Run(string(b), func(t *testing.T) { testPlanted(t, bin, b) })
 	}
 }
