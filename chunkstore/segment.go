@@ -21,6 +21,7 @@ type segment struct {
 	// head has the extents' headers. It is nil if the store was converted to format 2 before it was opened.
 	head    *blockFile
 	headCut bool // the head file was found truncated, so headers are missing
+	holes   holes
 }
 
 func dataName(id uint32) string { return fmt.Sprintf("segments/%08d.data", id) }
@@ -131,7 +132,7 @@ func (s *Store) openSegments(refill bool) error {
 // addSegment opens the files of the next segment, and creates any that is missing. All are missing for a new segment.
 // One can be missing after a crash that occurred before the segment was first used.
 func (s *Store) addSegment(withHead bool) (err error) {
-	g := &segment{id: uint32(len(*s.segs.Load()))}
+	g := &segment{id: uint32(len(*s.segs.Load())), holes: holes{turn: make(chan struct{}, 1)}}
 	defer func() {
 		if err != nil {
 			err = errors.Join(diskError(fmt.Sprintf("segment %d of target %s", g.id, s.o.Dir), err), g.close())
@@ -163,6 +164,7 @@ func (s *Store) addSegment(withHead bool) (err error) {
 			return err
 		}
 	}
+	s.measureHoles(g)
 	segs := append(*s.segs.Load(), g) // readers of the old slice never look beyond its length
 	s.segs.Store(&segs)
 	s.alloc.Grow()

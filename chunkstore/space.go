@@ -16,6 +16,15 @@ const serialLanes = 8
 // allocate returns an extent for a payload, and in format 1 for the header of a record of recLen bytes. Only privileged
 // callers may use the reserve.
 func (s *Store) allocate(payload, recLen int, privileged bool) (space.Extent, error) {
+	e, err := s.takeExtent(payload, recLen, privileged)
+	if e.First.Len > 0 {
+		s.claim(s.segment(e.Segment))
+	}
+	return e, err
+}
+
+// takeExtent is the part of allocate that runs under the allocator's lock.
+func (s *Store) takeExtent(payload, recLen int, privileged bool) (space.Extent, error) {
 	s.allocMu.Lock()
 	defer s.allocMu.Unlock()
 	n := uint32(roundToBlocks(payload) / blockSize)
@@ -148,8 +157,8 @@ func (s *Store) Stat() (Usage, error) {
 	u.Free = u.Capacity - u.Used - u.Reserve
 	if s.o.MinAvail >= 0 {
 		avail := disk.Avail - s.o.MinAvail
-		if !s.sparse { // the disk counts the free extents of preallocated segments as used
-			avail += int64(u.Segments)*s.id.SegmentSize - u.Used
+		if !s.sparse { // the disk counts the free extents of preallocated segments as used, except for the holes
+			avail += int64(u.Segments)*s.id.SegmentSize - u.Used - s.holeBytes.Load()
 		}
 		u.Free = min(u.Free, avail)
 		if s.diskFull = disk.Avail < s.o.MinAvail; s.diskFull { // Put refuses everything then

@@ -56,7 +56,7 @@ type Options struct {
 	// NoDirect keeps the store from using O_DIRECT, except to verify what is on the disk.
 	NoDirect bool
 	// FlushInterval is the time between background Syncs, which reclaim freed space and limit how much must be
-	// verified after a crash. The default is 5 s; a negative value disables them.
+	// verified after a crash. The default is 5 s; a negative value disables them, and the discarding of freed space.
 	FlushInterval time.Duration
 	// Opens is the value of Store.Opens when the caller last opened the target, or 0 if that is unknown. A directory
 	// with a lower count is an old copy, and does not count as clean.
@@ -188,6 +188,9 @@ type Store struct {
 	// segs is replaced when a segment is added, under allocMu.
 	segs atomic.Pointer[[]*segment]
 
+	holeBytes atomic.Int64  // the sum of the segments' holes.bytes
+	discards  atomic.Uint32 // a vfs.Discards
+
 	// dropMu guards the extents and versions that a Sync is going to free.
 	dropMu    sync.Mutex
 	drops     []drop
@@ -283,8 +286,10 @@ func Open(o Options) (_ *Store, err error) {
 	if !o.noCheckpointer {
 		s.stopped.Go(s.checkpointer)
 	}
+	s.examineDiscards()
 	if o.FlushInterval > 0 {
 		s.stopped.Go(s.flusher)
+		s.stopped.Go(s.discardFreed)
 	}
 	return s, nil
 }

@@ -53,6 +53,9 @@ func (a *Allocator) Grow() {
 // List returns the free list of a segment. It is valid until the next change.
 func (a *Allocator) List(segment uint32) FreeList { return a.lists[segment] }
 
+// FreeBlocks returns the number of a segment's free blocks.
+func (a *Allocator) FreeBlocks(segment uint32) uint32 { return a.rooms[segment].free }
+
 // SetList replaces the free list of a segment.
 func (a *Allocator) SetList(segment uint32, l FreeList) {
 	var sum room

@@ -1,0 +1,61 @@
+package chunkstore
+
+import (
+	"sync/atomic"
+
+	"rfs/internal/vfs"
+)
+
+// holes keeps the discarder and the writers of a segment apart, and counts the space that the file has given up.
+//
+// Blocks stay in the allocator while they are punched, so that no Put lacks space because of a punch. Instead, a writer
+// claims the segment between its allocation and its write. The claim waits for a running punch, as the write would in
+// the kernel, and cancels all further punches that rest on an older copy of the free list.
+type holes struct {
+	turn   chan struct{} // capacity 1: held during a punch or a claim
+	claims atomic.Uint64 // how many there have been
+	bytes  int64         // the part of a preallocated file that has no blocks; guarded by turn
+}
+
+// claim must precede the writes to a new extent of g.
+//
+// It fills the file's holes at once, because writes that allocate are slower and fragment the file system. If other
+// files have taken the space, the writes go into the holes, and probeDisk limits them as in a sparse segment.
+func (s *Store) claim(g *segment) {
+	g.holes.turn <- struct{}{}
+	defer func() { <-g.holes.turn }()
+	if g.holes.claims.Add(1); g.holes.bytes == 0 {
+		return
+	}
+	u, err := s.o.FS.Usage(s.o.Dir)
+	if err == nil && u.Avail-g.holes.bytes >= 2*s.o.MinAvail && g.data.buffered.Allocate(0, s.id.SegmentSize) == nil {
+		s.setHoles(g, 0)
+	} else {
+		s.measureHoles(g)
+	}
+}
+
+// punch is like Puncher.Punch, but does nothing if g has had more than so many claims.
+func (s *Store) punch(g *segment, claims uint64, p *vfs.Puncher, off, n int64) (punched int64, err error) {
+	g.holes.turn <- struct{}{}
+	defer func() { <-g.holes.turn }()
+	if g.holes.claims.Load() != claims || s.usable() != nil {
+		return 0, nil
+	}
+	if punched, err = p.Punch(off, n); punched > 0 {
+		s.measureHoles(g)
+	}
+	return punched, err
+}
+
+// measureHoles asks the file system about the holes of g. The caller has the turn, or is the only user of g.
+func (s *Store) measureHoles(g *segment) {
+	if !s.sparse {
+		s.setHoles(g, vfs.Holes(s.o.FS, s.path(dataName(g.id))))
+	}
+}
+
+func (s *Store) setHoles(g *segment, n int64) {
+	s.holeBytes.Add(n - g.holes.bytes)
+	g.holes.bytes = n
+}
