@@ -63,6 +63,7 @@
 //	access.go            refuses what the peer's key does not allow
 //	owners.go            refuses requests that name the session of another client
 //	commit.go, read.go, query.go   the other requests
+//	changes.go           lists and clears the stripes that have changed since a slot's members agreed
 //	queue.go             bounds the requests that are at a disk
 //	ranges.go            a READ of many short ranges
 //	leader.go            the requests to a slot's leader
@@ -86,7 +87,7 @@
 //
 //   - At once, when a read or the scrub finds a block that has a wrong checksum or cannot be read.
 //   - When a target comes back that was down, or lost data in a crash: its heal.Resync compares
-//     its slots with the other members, and the leader repairs the stripes that differ.
+//     the changed stripes with the other members, and the leader repairs those that differ.
 //   - When a slot gets a new target, because it has too few live members to be written,
 //     because the operator drains the old target, or because the old target stays down.
 //
