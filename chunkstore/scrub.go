@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"math"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -22,6 +23,21 @@ type ScrubPlace struct {
 	Slot  rfs.SlotID   `json:"slot"`
 	Key   rfs.ShardKey `json:"key"`
 	After bool         `json:"after"` // resume after Key rather than at Key
+}
+
+// key returns the first key of the index at or after p.
+func (p ScrubPlace) key() []byte {
+	b := appendSlotKey(nil, p.Pool, p.Slot, p.Key)
+	if p.After {
+		return append(b, 0)
+	}
+	return b
+}
+
+// A ScrubSpan is the part of the index between two places.
+type ScrubSpan struct {
+	From ScrubPlace `json:"from"`
+	To   ScrubPlace `json:"to"`
 }
 
 // A BadVersion is a complete version whose bytes on the disk are wrong or cannot be read.
@@ -58,27 +74,30 @@ type FullVersion struct {
 // It bypasses the page cache, which may hold bytes that the disk has lost. It also mends what Rebuild would need:
 // the headers, or the catalog, which is read in the background when a pass begins.
 func (s *Store) Scrub(from ScrubPlace, n int64) (res Scrubbed, err error) {
+	end := ScrubPlace{Pool: math.MaxUint16, Slot: math.MaxUint32}
+	return s.ScrubWithin(ScrubSpan{from, end}, n, func(FullVersion, []byte) {})
+}
+
+// ScrubWithin is Scrub up to the end of a span. It stops only between stripes. It calls passed for each version in
+// Scrubbed.Full, and passed may overwrite the payload.
+func (s *Store) ScrubWithin(span ScrubSpan, n int64, passed func(f FullVersion, payload []byte)) (res Scrubbed, err error) {
 	if err := s.usable(); err != nil {
 		return res, err
 	}
 	w, buf := scratches.Get().(*scratch), payloads.Get().(*[]byte)
 	defer scratches.Put(w)
 	defer payloads.Put(buf)
-	begin := appendSlotKey(nil, from.Pool, from.Slot, from.Key)
-	if from.After {
-		begin = append(begin, 0)
-	}
-	if from == (ScrubPlace{}) {
+	if span.From == (ScrubPlace{}) {
 		s.checkpoints.scrub.Store(true)
 		pause.Signal(s.checkpoints.due)
 	}
-	res.Next = from
+	res.Next = span.From
 	var failed error
-	for entry := range s.entries(&pebble.IterOptions{LowerBound: begin, UpperBound: []byte{keySlot + 1}}, &failed) {
-		if n <= 0 {
+	for entry := range s.entries(&pebble.IterOptions{LowerBound: span.From.key(), UpperBound: span.To.key()}, &failed) {
+		pos, err := parseScrubPlace(entry)
+		if n <= 0 && (pos.Key.Inode != res.Next.Key.Inode || pos.Key.Stripe != res.Next.Key.Stripe) {
 			return res, nil
 		}
-		pos, err := parseScrubPlace(entry)
 		if err == nil {
 			err = s.load(w, pos.Key)
 		}
@@ -94,16 +113,14 @@ func (s *Store) Scrub(from ScrubPlace, n int64) (res Scrubbed, err error) {
 			if err := s.scrubHeader(pos.Key, r); err != nil {
 				return res, err
 			}
-			if r.payload() == 0 {
-				continue
-			}
 			blocks := int64(rfs.Blocks(0, r.payload()))
-			n -= blocks * blockSize
+			n -= max(blocks, 1) * blockSize
 			res.Blocks += blocks
 			res.Space += r.extent().Size()
-			if s.checkStored(pos.Key, r, *buf) == nil {
+			if r.payload() == 0 || s.checkStored(pos.Key, r, *buf) == nil {
 				if r.kind() == Full {
 					res.Full = append(res.Full, FullVersion{Pool: pos.Pool, Slot: pos.Slot, Key: pos.Key, Tag: r.tag(), W: r.w(), Length: r.length()})
+					passed(res.Full[len(res.Full)-1], (*buf)[:r.length()])
 				}
 				continue
 			}
@@ -177,6 +194,8 @@ type ScrubState struct {
 	Next  ScrubPlace `json:"next"`  // where the current pass resumes
 	Asked bool       `json:"asked"` // the pass was requested, so its reads are not spread over time
 	Last  ScrubPass  `json:"last"`  // the last completed pass
+	// Done lists the spans behind Next that the pass has read already, in their order.
+	Done []ScrubSpan `json:"done,omitempty"`
 	// Found lists the most recently found bad versions, oldest first.
 	Found []ScrubFinding `json:"found"`
 	// Rebuilt means that the target may lack shards because its index was rebuilt. Rebuild sets it and requests a
@@ -186,7 +205,7 @@ type ScrubState struct {
 
 // Begin begins a pass.
 func (st *ScrubState) Begin(now time.Time, asked bool) {
-	st.Pass, st.Next, st.Asked, st.Rebuilt = ScrubPass{Begun: now}, ScrubPlace{}, asked, false
+	st.Pass, st.Next, st.Done, st.Asked, st.Rebuilt = ScrubPass{Begun: now}, ScrubPlace{}, nil, asked, false
 }
 
 // A ScrubPass describes one pass over all of the target's data.

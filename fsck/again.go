@@ -24,10 +24,11 @@ type suspect struct {
 	ref slotRef
 	at  time.Time
 
-	orphan bool      // nothing refers to its object
-	gone   []part    // versions that members lack
-	stuck  stripe.ID // a version with too few surviving shards
-	end    int64     // the file offset at which the stripe's bytes end, if that exceeds the file's size
+	orphan  bool      // nothing refers to its object
+	emptied bool      // a shard may have lost its bytes
+	gone    []part    // versions that members lack
+	stuck   stripe.ID // a version with too few surviving shards
+	end     int64     // the file offset at which the stripe's bytes end, if that exceeds the file's size
 
 	repairs int // how many repairs were tried
 }
@@ -67,6 +68,9 @@ func (c *checker) judge(ctx context.Context, s *suspect) error {
 	if s.orphan {
 		c.judgeOrphan(s, h)
 		return nil
+	}
+	if err := c.judgeEmptied(ctx, s, m, h); err != nil {
+		return err
 	}
 	if err := c.judgeParts(ctx, s, m, h); err != nil {
 		return err

@@ -1,7 +1,6 @@
 package server
 
 import (
-	"context"
 	"time"
 
 	"rfs"
@@ -28,16 +27,4 @@ func (s *Server) Conditions() map[rfs.TargetID]Condition {
 		out[id] = c
 	}
 	return out
-}
-
-// scrub answers with the progress of the target's scrub. With FlagScrub it also starts a pass.
-func (s *Server) scrub(_ context.Context, q *request) {
-	u, err := q.t.store.Stat()
-	if err != nil {
-		q.failStore(err)
-		return
-	}
-	rep := q.t.scrub.Progress(q.c.Flags&wire.FlagScrub != 0)
-	rep.Stored = u.Used
-	q.reply(wire.StatusOK, wire.AppendScrubReply(q.head[:0], &rep))
 }

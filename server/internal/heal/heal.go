@@ -117,7 +117,7 @@ func (h *Healer) RepairCorrupt(t *chore.Target, c wire.Common, id stripe.ID) {
 			return
 		}
 		j := h.Job(sl, peer.StripeOf(c.Key))
-		if err = j.repairStored(ctx, slices.Index(j.Targets, t.ID), id, rfs.ShardSet{}); !errors.Is(err, rfs.ErrStaleEpoch) {
+		if err = j.repairStored(ctx, slices.Index(j.Targets, t.ID), id, nil); !errors.Is(err, rfs.ErrStaleEpoch) {
 			break
 		}
 		h.host.RefreshIfStale(err, sl.Map)

@@ -1,66 +1,66 @@
 package heal
 
 import (
-	"bytes"
 	"context"
+	"fmt"
 	"slices"
 
 	"rfs"
-	"rfs/chunkstore"
-	"rfs/erasure"
+	"rfs/internal/parity"
 	"rfs/server/internal/chore"
 	"rfs/server/stripe"
 	"rfs/transport/wire"
 )
 
-// CheckParity verifies the parity of a Full version. It replaces the shards that are inconsistent with the others, and
-// returns their positions.
-func (j *Job) CheckParity(f *chunkstore.FullVersion) (odd rfs.ShardSet, err error) {
-	ctx, cancel := context.WithTimeout(j.host.Ctx, chore.StripeTimeout)
+// CheckParity reads all shards of a Full version, and returns the positions of those that do not fit the others. With
+// replace it also rebuilds them, unless it returns parity.ErrUndecided. All members must be readable.
+func (j *Job) CheckParity(ctx context.Context, tag rfs.Tag, replace bool) (odd []uint8, err error) {
+	ctx, cancel := context.WithTimeout(ctx, chore.StripeTimeout)
 	defer cancel()
-	if odd, err = j.findOdd(ctx, f); err != nil || odd.IsEmpty() {
+	id := stripe.ID{Tag: tag, Kind: wire.Full}
+	if odd, err = j.findOdd(ctx, id); err != nil || len(odd) == 0 || !replace {
 		return odd, err
 	}
-	j.host.Log.Error("shards have right checksums and do not fit each other: they are replaced", "inode", j.Inode, "stripe", j.Stripe.Stripe, "positions", odd)
+	j.host.Log.Error("shards have right checksums and do not fit each other: they are replaced", "inode", j.Inode, "stripe", j.Stripe.Stripe, "positions", fmt.Sprint(odd))
 	j.replace = true
 	for i, m := range j.View.Members {
-		if odd.Has(m.Pos) {
-			if err := j.repairStored(ctx, i, stripe.ID{Tag: f.Tag, Kind: wire.Full}, odd); err != nil {
-				return rfs.ShardSet{}, err
+		if slices.Contains(odd, m.Pos) {
+			if err := j.repairStored(ctx, i, id, odd); err != nil {
+				return nil, err
 			}
 		}
 	}
 	return odd, nil
 }
 
-// findOdd returns the shards of a Full version that are inconsistent with the others. It compares one range at a
-// time, and stops at the first inconsistent range.
-func (j *Job) findOdd(ctx context.Context, f *chunkstore.FullVersion) (odd rfs.ShardSet, err error) {
+// findOdd compares one range of the shards at a time, and stops at the first that does not fit.
+func (j *Job) findOdd(ctx context.Context, id stripe.ID) (odd []uint8, err error) {
+	parts, w, err := j.queryParts(ctx, id)
+	if err != nil {
+		return nil, err
+	}
 	done, err := j.StartHeavy(ctx)
 	if err != nil {
-		return odd, err
+		return nil, err
 	}
 	defer done()
-	code, err := erasure.New(j.View.K, j.View.M)
-	if err != nil {
-		return odd, err
-	}
-	window := min(rebuildWindow, max(int(f.Length), rfs.BlockSize))
+	length := int(parts.Longest())
+	window := min(rebuildWindow, max(length, rfs.BlockSize))
 	bufs, err := j.host.Buffers(ctx, j.View.K+2*j.View.M, window) // the last m are for the parity that is computed
 	if err != nil {
-		return odd, err
+		return nil, err
 	}
 	defer chore.Release(bufs)
-	for off := 0; off < int(f.Length) && odd.IsEmpty(); off += window {
-		n := min(window, int(f.Length)-off)
+	for off := 0; off < length && len(odd) == 0 && err == nil; off += window {
+		n := min(window, length-off)
 		shards := make([][]byte, j.View.K+j.View.M)
 		for i, m := range j.View.Members {
-			if !f.W.Has(m.Pos) {
+			if !w.Has(m.Pos) {
 				continue // this shard counts as zeros
 			}
-			got, err := j.ReadExact(ctx, i, f.Tag, uint32(off), uint32(n), bufs[m.Pos])
+			got, err := j.ReadExact(ctx, i, id.Tag, uint32(off), uint32(n), bufs[m.Pos])
 			if err != nil {
-				return odd, err
+				return nil, err
 			}
 			shards[m.Pos] = bufs[m.Pos].Bytes()[:got]
 		}
@@ -68,72 +68,32 @@ func (j *Job) findOdd(ctx context.Context, f *chunkstore.FullVersion) (odd rfs.S
 		for i := range spare {
 			spare[i] = bufs[len(shards)+i].Bytes()[:n]
 		}
-		if odd, err = oddShards(code, shards, spare); err != nil {
-			return odd, err
-		}
+		odd, err = parts.Odd(shards, spare)
 	}
-	return odd, nil
+	return odd, err
 }
 
-// oddShards returns the shards that are inconsistent with the others. If leaving out one shard makes the rest
-// consistent, it blames that shard. Otherwise it blames the parity, because readers get the data shards. spare is
-// scratch space: m buffers as long as the longest shard.
-func oddShards(code *erasure.Code, shards, spare [][]byte) (odd rfs.ShardSet, err error) {
-	k, m := code.K(), code.M()
-	if err := code.Encode(shards[:k], spare); err != nil {
-		return odd, err
-	}
-	for j, p := range spare {
-		if !equalPadded(shards[k+j], p) {
-			odd.Add(uint8(k + j))
-		}
-	}
-	if odd.IsEmpty() || m == 1 {
-		return odd, nil
-	}
-	for i := range shards {
-		fits, err := fitWithout(code, shards, spare, i)
+// queryParts returns the lengths and the write set of a version. It returns no parts if a member of the write set does
+// not list the version, mostly because the stripe has a newer one.
+func (j *Job) queryParts(ctx context.Context, id stripe.ID) (parts *parity.Parts, w rfs.ShardSet, err error) {
+	layout := j.Slot.Pool.Layout(0)
+	var listed rfs.ShardSet
+	parts = parity.NewParts(layout)
+	for i, m := range j.View.Members {
+		_, stored, err := j.Query(ctx, i, rfs.Tag{})
 		if err != nil {
-			return odd, err
+			return nil, w, err
 		}
-		if fits {
-			odd = rfs.ShardSet{}
-			odd.Add(uint8(i))
-			break
-		}
-	}
-	return odd, nil
-}
-
-// fitWithout reports whether the shards are consistent when one is left out. It recomputes m-1 of the rest from the
-// other k, and compares them.
-func fitWithout(code *erasure.Code, shards, spare [][]byte, without int) (bool, error) {
-	var have, want rfs.ShardSet
-	try, count := slices.Clone(shards), 0
-	for i := range shards {
-		switch {
-		case i == without:
-		case count < code.K():
-			have.Add(uint8(i))
-			count++
-		default:
-			want.Add(uint8(i))
-			try[i], spare = spare[0], spare[1:]
+		for _, v := range stored {
+			if v.ID == id && v.W.Has(m.Pos) {
+				w = v.W
+				listed.Add(m.Pos)
+				parts.Add(m.Pos, v.Length)
+			}
 		}
 	}
-	if err := code.Reconstruct(try, have, want); err != nil {
-		return false, err
+	if listed != w {
+		parts = parity.NewParts(layout)
 	}
-	for i := range shards {
-		if want.Has(uint8(i)) && !equalPadded(shards[i], try[i]) {
-			return false, nil
-		}
-	}
-	return true, nil
-}
-
-// equalPadded reports whether b equals a followed by any number of zeros.
-func equalPadded(a, b []byte) bool {
-	rest, ok := bytes.CutPrefix(b, a)
-	return ok && len(bytes.TrimLeft(rest, "\x00")) == 0
+	return parts, w, nil
 }

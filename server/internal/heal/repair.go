@@ -1,7 +1,6 @@
 package heal
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -47,7 +46,7 @@ func (j *Job) Repair(ctx context.Context, a stripe.Action, stored [][]stripe.Ver
 }
 
 // repairStored rebuilds a version that the member already stores. It does not read from the positions in except.
-func (j *Job) repairStored(ctx context.Context, member int, id stripe.ID, except rfs.ShardSet) error {
+func (j *Job) repairStored(ctx context.Context, member int, id stripe.ID, except []uint8) error {
 	a := stripe.Action{Do: stripe.Repair, Member: member, ID: id}
 	stored := make([][]stripe.Version, len(j.Targets))
 	var unanswered error
@@ -66,7 +65,7 @@ func (j *Job) repairStored(ctx context.Context, member int, id stripe.ID, except
 			}
 			if i == a.Member {
 				a.Version = v
-			} else if !except.Has(j.View.Members[i].Pos) {
+			} else if !slices.Contains(except, j.View.Members[i].Pos) {
 				a.From = append(a.From, i)
 			}
 		}
@@ -164,7 +163,7 @@ func (j *Job) rebuild(ctx context.Context, a stripe.Action, stored [][]stripe.Ve
 	pos := j.View.Members[a.Member].Pos
 	src, size := j.sources(a, stored)
 	if size == 0 {
-		if !j.provesEmpty(a.Version.W, src) {
+		if lengthOn(stored[a.Member], a.ID) > 0 || !j.provesEmpty(a.Version.W, src) {
 			return fmt.Errorf("rebuild position %d of %v/%d: too few parts of version %v: %w", pos, j.Inode, j.Stripe.Stripe, a.ID.Tag, rfs.ErrUnavailable)
 		}
 		return j.sendRepair(ctx, a, 0, nil, nil, nil)
@@ -178,8 +177,8 @@ func (j *Job) rebuild(ctx context.Context, a stripe.Action, stored [][]stripe.Ve
 	if err := j.Reconstruct(ctx, a.ID.Tag, a.Version.W, src, pos, b); err != nil {
 		return err
 	}
-	if int(pos) < j.View.K { // trailing zeros may be padding: the shard's length is unknown here
-		b = b[:len(bytes.TrimRight(b, "\x00"))]
+	if int(pos) < j.View.K {
+		b = b[:j.dataLength(ctx, a, stored, b)]
 	}
 	return j.sendRepair(ctx, a, len(b), out, nil, peer.BlockCRCs(j.Common(a.Member).Key, b))
 }
@@ -216,7 +215,7 @@ func (j *Job) provesEmpty(w rfs.ShardSet, src map[uint8]int) bool {
 
 // Reconstruct computes the shard at position pos of the Full version with the given tag, into dst. src maps each
 // available position to the member that stores it. Positions outside the write set w count as zeros. Sources that
-// fail are skipped as long as k remain.
+// fail are skipped as long as k remain, and so are empty ones: a repair of release 0.3 may have emptied them.
 func (j *Job) Reconstruct(ctx context.Context, tag rfs.Tag, w rfs.ShardSet, src map[uint8]int, pos uint8, dst []byte) error {
 	code, err := erasure.New(j.View.K, j.View.M)
 	if err != nil {
@@ -227,13 +226,14 @@ func (j *Job) Reconstruct(ctx context.Context, tag rfs.Tag, w rfs.ShardSet, src 
 		return err
 	}
 	defer chore.Release(bufs)
-	var bad, want rfs.ShardSet
+	var skip skipped
+	var want rfs.ShardSet
 	want.Add(pos)
 	for off := 0; off < len(dst); off += rebuildWindow {
 		n := min(rebuildWindow, len(dst)-off)
 		shards := make([][]byte, j.View.K+j.View.M)
 		shards[pos] = dst[off : off+n]
-		have, err := j.readParts(ctx, tag, w, src, pos, &bad, uint32(off), uint32(n), bufs, shards)
+		have, err := j.readParts(ctx, tag, w, src, pos, &skip, uint32(off), uint32(n), bufs, shards)
 		if err != nil {
 			return err
 		}
@@ -244,13 +244,29 @@ func (j *Job) Reconstruct(ctx context.Context, tag rfs.Tag, w rfs.ShardSet, src 
 	return nil
 }
 
+// skipped has the positions that Reconstruct does not read again.
+type skipped struct{ failed, empty rfs.ShardSet }
+
+// takeEmpty adds up to n empty shards to have, and returns their number. The last data shards come first, because a
+// short stripe leaves them empty. Parity comes last, because it is never shorter than the data.
+func (j *Job) takeEmpty(empty rfs.ShardSet, n int, have *rfs.ShardSet) (taken int) {
+	width := j.View.K + j.View.M
+	for i := range width {
+		if p := uint8((width + j.View.K - 1 - i) % width); empty.Has(p) && taken < n {
+			have.Add(p)
+			taken++
+		}
+	}
+	return taken
+}
+
 // readParts reads one range of k shards other than pos in parallel. If a read fails, it tries another shard.
-func (j *Job) readParts(ctx context.Context, tag rfs.Tag, w rfs.ShardSet, src map[uint8]int, pos uint8, bad *rfs.ShardSet, off, n uint32, bufs []transport.Buf, shards [][]byte) (have rfs.ShardSet, err error) {
+func (j *Job) readParts(ctx context.Context, tag rfs.Tag, w rfs.ShardSet, src map[uint8]int, pos uint8, skip *skipped, off, n uint32, bufs []transport.Buf, shards [][]byte) (have rfs.ShardSet, err error) {
 	var left []uint8
 	count := 0
 	for i := range shards {
 		p := uint8(i)
-		if _, ok := src[p]; p == pos || bad.Has(p) || w.Has(p) && !ok {
+		if _, ok := src[p]; p == pos || skip.failed.Has(p) || skip.empty.Has(p) || w.Has(p) && !ok {
 			continue
 		}
 		if w.Has(p) {
@@ -264,6 +280,12 @@ func (j *Job) readParts(ctx context.Context, tag rfs.Tag, w rfs.ShardSet, src ma
 	for bufs = slices.Clone(bufs); count < j.View.K; {
 		now := left[:min(j.View.K-count, len(left))]
 		if left = left[len(now):]; len(now) == 0 {
+			if failed == nil || errors.Is(failed, rfs.ErrCorrupt) { // a retry would find no better source
+				count += j.takeEmpty(skip.empty, j.View.K-count, &have)
+			}
+			if count == j.View.K {
+				break
+			}
 			return have, fmt.Errorf("rebuild position %d of %v/%d: %d parts of version %v, it takes %d: %w", pos, j.Inode, j.Stripe.Stripe, count, tag, j.View.K, cmp.Or(failed, rfs.ErrUnavailable))
 		}
 		got, errs := make([]int, len(now)), make([]error, len(now))
@@ -274,15 +296,18 @@ func (j *Job) readParts(ctx context.Context, tag rfs.Tag, w rfs.ShardSet, src ma
 		wg.Wait()
 		var free []transport.Buf
 		for i, p := range now {
-			if errs[i] != nil {
-				bad.Add(p)
-				failed = errs[i]
+			switch {
+			case errs[i] != nil:
+				skip.failed.Add(p)
+				failed, free = errs[i], append(free, bufs[i])
+			case got[i] == 0 && off == 0:
+				skip.empty.Add(p)
 				free = append(free, bufs[i])
-				continue
+			default:
+				shards[p] = bufs[i].Bytes()[:got[i]]
+				have.Add(p)
+				count++
 			}
-			shards[p] = bufs[i].Bytes()[:got[i]]
-			have.Add(p)
-			count++
 		}
 		bufs = append(free, bufs[len(now):]...)
 	}

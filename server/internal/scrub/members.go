@@ -8,7 +8,6 @@ import (
 	"rfs/chunkstore"
 	"rfs/internal/base/hlc"
 	"rfs/internal/base/pause"
-	"rfs/placement"
 	"rfs/server/internal/chore"
 	"rfs/server/internal/heal"
 	"rfs/server/internal/peer"
@@ -39,13 +38,11 @@ type unequalStripe struct {
 	due time.Time
 }
 
-// compareSlots compares the members of each slot that this target leads and that the last scrub step has finished. It
-// returns the shards that were missing and have been restored. At the end of a pass it waits until all differing
-// stripes are settled.
-func (s *Scrubber) compareSlots(from chunkstore.ScrubPlace, r *chunkstore.Scrubbed) (missing []chunkstore.BadVersion) {
-	for sl := range peer.All(s.host.Map()) {
-		ref := sl.Ref()
-		if !passed(ref, from, r) {
+// compareSlots compares the members of each slot that this target leads and whose end lies in a span that it has read.
+func (s *Scrubber) compareSlots(read chunkstore.ScrubSpan) {
+	for _, x := range s.stations(s.host.Map()) {
+		sl, ref := x.Slot, x.Ref()
+		if end := spanOf(ref).To; !before(read.From, end) || before(read.To, end) {
 			continue
 		}
 		if _, ok := s.lead(sl, stripe.Stripe{}); !ok {
@@ -60,9 +57,14 @@ func (s *Scrubber) compareSlots(from chunkstore.ScrubPlace, r *chunkstore.Scrubb
 			s.unequal = append(s.unequal, unequalStripe{ref, st, due})
 		}
 	}
+}
+
+// settleDue settles the differing stripes that are due, and records the shards that were missing. With all it waits
+// until each of them is due.
+func (s *Scrubber) settleDue(all bool) {
 	for len(s.unequal) > 0 {
 		u := s.unequal[0]
-		if left := time.Until(u.due); left > 0 && (!r.End || !pause.Until(s.host.Ctx, left, nil)) {
+		if left := time.Until(u.due); left > 0 && (!all || !pause.Until(s.host.Ctx, left, nil)) {
 			break
 		}
 		s.unequal = s.unequal[1:]
@@ -70,20 +72,19 @@ func (s *Scrubber) compareSlots(from chunkstore.ScrubPlace, r *chunkstore.Scrubb
 		if err != nil && s.host.Ctx.Err() == nil {
 			s.host.Log.Warn("members of a stripe disagree, and could not be settled: the next scrub does it", "inode", u.Inode, "stripe", u.Stripe.Stripe, "err", err)
 		}
-		missing = append(missing, lacked...)
+		s.record(true, lacked...)
 	}
-	return missing
 }
 
-// passed reports whether the scrub step that began at from, with the result r, has finished the slot.
-func passed(ref peer.SlotRef, from chunkstore.ScrubPlace, r *chunkstore.Scrubbed) bool {
-	return ref.Compare(peer.SlotRef{Pool: from.Pool, Slot: from.Slot}) >= 0 && (r.End || ref.Compare(peer.SlotRef{Pool: r.Next.Pool, Slot: r.Next.Slot}) < 0)
+func (s *Scrubber) leads(sl peer.Slot) bool {
+	i := sl.Map.Leader(sl.Pool, sl.Slot)
+	return i >= 0 && sl.Members[i] == s.t.ID
 }
 
 // lead returns a Job for a stripe if the target leads its slot. It returns false if a member is down or being synced,
-// because that member's resync compares the slot anyway.
+// because the members differ then.
 func (s *Scrubber) lead(sl peer.Slot, x stripe.Stripe) (j heal.Job, ok bool) {
-	if i := sl.Map.Leader(sl.Pool, sl.Slot); i < 0 || sl.Members[i] != s.t.ID {
+	if !s.leads(sl) {
 		return j, false
 	}
 	j = s.opts.Healer.Job(sl, x)
@@ -151,38 +152,4 @@ func (s *Scrubber) settleUnequal(ctx context.Context, x *unequalStripe) (lacked 
 		lacked = append(lacked, heal.Lacked(p, x.SlotRef, x.Stripe, &j.View, i)...)
 	}
 	return lacked, nil
-}
-
-// Checksums show that a shard has not changed since it was written, but not that data and parity agree: a memory
-// fault in an encoding client gives wrong parity with right checksums. So whenever the scrub of a slot's leader reads
-// a parity shard, it also reads the stripe's other shards and recomputes the parity.
-
-// checkParity verifies the parity of the given Full versions, in the slots that the target leads. It returns the
-// shards that were wrong and have been replaced.
-func (s *Scrubber) checkParity(full []chunkstore.FullVersion) (replaced []chunkstore.BadVersion) {
-	for i := range full {
-		f := &full[i]
-		sl, ok := peer.Find(s.host.Map(), f.Pool, f.Slot)
-		if !ok || !sl.Map.Has(placement.Version2) {
-			continue
-		}
-		j, ok := s.lead(sl, peer.StripeOf(f.Key))
-		if !ok {
-			continue
-		}
-		j.InBackground(s.t.ID)
-		odd, err := j.CheckParity(f)
-		if err != nil { // mostly because the stripe has a newer version
-			s.host.Log.Debug("parity not checked", "inode", f.Key.Inode, "stripe", f.Key.Stripe, "err", err)
-			continue
-		}
-		for pos := range sl.Members {
-			if odd.Has(uint8(pos)) {
-				key := f.Key
-				key.Shard = uint8(pos)
-				replaced = append(replaced, chunkstore.BadVersion{Pool: f.Pool, Slot: f.Slot, Key: key, Tag: f.Tag, Kind: chunkstore.Full})
-			}
-		}
-	}
-	return replaced
 }

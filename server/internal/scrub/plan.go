@@ -7,7 +7,7 @@ import (
 	"rfs/chunkstore"
 )
 
-// This file decides what a scrub reads next, and when. It uses no clock, disk or goroutine.
+// This file paces a pass, and keeps its findings. It uses no clock, disk or goroutine.
 
 const (
 	// stepBytes is how many bytes a target reads at a time.
@@ -39,17 +39,29 @@ func (p *plan) late(now time.Time, every time.Duration) bool {
 	return every > 0 && now.Sub(p.Pass.Begun) > every
 }
 
-// add adds the result of a step. At the end of a pass it begins the next one.
-func (p *plan) add(r *chunkstore.Scrubbed, now time.Time) {
-	p.Pass.Blocks += r.Blocks
-	p.Pass.Space += r.Space
-	p.found(r.Bad, now)
-	p.Next = r.Next
-	if r.End {
-		p.Last = p.Pass
-		p.Last.Ended = now
-		p.Begin(now, false)
+// until returns the time until the pass has the given age. It returns 0 if the clock was set back before its beginning.
+func (p *plan) until(now time.Time, age time.Duration) time.Duration {
+	if now.Before(p.Pass.Begun) {
+		return 0
 	}
+	return age - now.Sub(p.Pass.Begun)
+}
+
+// add adds the result of a step that began at from. What the pass has read before does not count again.
+func (p *plan) add(from chunkstore.ScrubPlace, r *chunkstore.Scrubbed) {
+	span := chunkstore.ScrubSpan{From: from, To: r.Next}
+	if _, ok := p.unread(span); ok {
+		p.Pass.Blocks += r.Blocks
+		p.Pass.Space += r.Space
+		p.cover(span)
+	}
+}
+
+// end ends the pass, and begins the next one.
+func (p *plan) end(now time.Time) {
+	p.Last = p.Pass
+	p.Last.Ended = now
+	p.Begin(now, false)
 }
 
 func (p *plan) found(bad []chunkstore.BadVersion, now time.Time) {

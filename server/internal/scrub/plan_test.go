@@ -1,9 +1,12 @@
 package scrub
 
 import (
+	"math/rand/v2"
+	"slices"
 	"testing"
 	"time"
 
+	"rfs"
 	"rfs/chunkstore"
 )
 
@@ -23,7 +26,10 @@ func TestScrubPlan(t *testing.T) {
 			if now = now.Add(pause); p.Pass.Space == used/4 {
 				now = now.Add(down)
 			}
-			p.add(&chunkstore.Scrubbed{Blocks: 256, Space: stepBytes, End: p.Pass.Space == used-stepBytes}, now)
+			p.add(p.Next, &chunkstore.Scrubbed{Blocks: 256, Space: stepBytes, Next: chunkstore.ScrubPlace{Slot: p.Next.Slot + 1}})
+			if p.Pass.Space == used {
+				p.end(now)
+			}
 		}
 		if took := p.Last.Ended.Sub(begin); took > every || took < every*8/10 {
 			t.Errorf("down for %v: the pass took %v", down, took)
@@ -39,5 +45,33 @@ func TestScrubPlan(t *testing.T) {
 	}
 	if p.Begin(begin, true); p.pause(begin, every, used) != 0 {
 		t.Error("a pass that was asked for waits")
+	}
+}
+
+// A pass knows what it has not read, in whatever order it reads.
+func TestSpans(t *testing.T) {
+	rng := rand.New(rand.NewPCG(31, 32))
+	span := func(from, to int) chunkstore.ScrubSpan {
+		return chunkstore.ScrubSpan{From: chunkstore.ScrubPlace{Slot: rfs.SlotID(from)}, To: chunkstore.ScrubPlace{Slot: rfs.SlotID(to)}}
+	}
+	for range 20 {
+		var p plan
+		for read := make([]bool, 40); slices.Contains(read, false); {
+			from := rng.IntN(len(read))
+			to := min(from+1+rng.IntN(5), len(read))
+			first := slices.Index(read[from:to], false)
+			end := from + max(first, 0)
+			for end < to && !read[end] {
+				end++
+			}
+			if got, ok := p.unread(span(from, to)); ok != (first >= 0) || ok && got != span(from+first, end) {
+				t.Fatalf("%d to %d of %v: %v, %v", from, to, read, got, ok)
+			}
+			p.cover(span(from, to))
+			copy(read[from:], slices.Repeat([]bool{true}, to-from))
+		}
+		if len(p.Done) != 0 {
+			t.Fatalf("spans are not merged: %v", p.Done)
+		}
 	}
 }

@@ -4,6 +4,8 @@
 //	wait until the plan says so -> wait until clients allow it -> read and check 1 MiB
 //	-> rebuild bad versions from the other members -> as a slot's leader, check parity and compare the members
 //	-> store now and then how far the pass is
+//
+// route.go says in which order a pass reads, and parity.go how the members of a slot read together.
 package scrub
 
 import (
@@ -18,6 +20,8 @@ import (
 	"rfs/chunkstore"
 	"rfs/internal/base/pause"
 	"rfs/internal/observe/metrics"
+	"rfs/internal/parity"
+	"rfs/placement"
 	"rfs/server/internal/chore"
 	"rfs/server/internal/heal"
 	"rfs/server/internal/peer"
@@ -53,10 +57,10 @@ type Options struct {
 
 // A Scrubber scrubs one target.
 type Scrubber struct {
-	opts  Options
-	host  *chore.Host
-	t     *chore.Target
-	asked chan struct{} // an admin wants a pass now
+	opts Options
+	host *chore.Host
+	t    *chore.Target
+	wake chan struct{} // an admin wants a pass now, or Follow has found damage
 
 	// rebuilt is true if the target's index has been rebuilt (ScrubState.Rebuilt), until the target is in sync again.
 	rebuilt atomic.Bool
@@ -65,12 +69,17 @@ type Scrubber struct {
 	tried   time.Time       // when a repair was tried last
 	turn    int             // rotates through the failed repairs, so that each is retried
 	unequal []unequalStripe // stripes that wait to be settled
+	route   []station       // caches stations
+	routeOf *placement.Map
+	alone   step // a step in the last slot whose leader does not come
 
 	blocks, bad, repaired, settled atomic.Int64 // since New; for metrics
 
-	mu    sync.Mutex // guards all below
-	plan  plan
-	saved time.Time // when plan was last saved; zero forces a save after the next step
+	mu      sync.Mutex // guards all below
+	plan    plan
+	damaged []chunkstore.BadVersion // found, and not yet recorded in plan
+	unsaved bool                    // plan has changed since it was saved
+	saved   time.Time               // when plan was last saved; zero forces a save after the next step
 }
 
 // New returns a Scrubber that resumes from the target's saved scrub state.
@@ -79,7 +88,7 @@ func New(h *chore.Host, t *chore.Target, o Options) *Scrubber {
 	if err != nil {
 		h.Log.Warn("state of the scrub cannot be read: it begins anew", "target", t.Name, "err", err)
 	}
-	s := &Scrubber{opts: o, host: h, t: t, asked: make(chan struct{}, 1), plan: plan{st}}
+	s := &Scrubber{opts: o, host: h, t: t, wake: make(chan struct{}, 1), plan: plan{st}}
 	s.rebuilt.Store(st.Rebuilt)
 	if st.Pass.Begun.IsZero() {
 		s.plan.Begin(time.Now(), false)
@@ -89,61 +98,49 @@ func New(h *chore.Host, t *chore.Target, o Options) *Scrubber {
 
 // Run scrubs until the server is closed.
 func (s *Scrubber) Run() {
-	for planned, ok := s.awaitStep(); ok; planned, ok = s.awaitStep() {
-		s.step(max(planned, urgentPeriod))
+	for st, ok := s.awaitStep(); ok; st, ok = s.awaitStep() {
+		s.step(&st)
 	}
+	s.repairDamaged() // records them, so that the next start repairs them
 }
 
-// awaitStep waits until the next step is due, and returns the pause that was planned before it. ok is false if the
-// server was closed.
-func (s *Scrubber) awaitStep() (planned time.Duration, ok bool) {
-	planned = s.nextPause()
-	for due := time.Now().Add(planned); ; {
-		now := time.Now()
-		serves := s.t.Serves()
-		if serves {
-			s.retryRepairs(now)
+// awaitStep waits until the next step is due, and does the work between steps. ok is false if the server was closed.
+func (s *Scrubber) awaitStep() (st step, ok bool) {
+	for last := time.Now(); s.host.Ctx.Err() == nil; {
+		if !s.t.Serves() {
+			pause.For(s.host.Ctx, s.host.Tick)
+			continue
 		}
-		left := due.Sub(now)
-		switch {
-		case left <= 0 && serves:
-			return planned, true
-		case left <= 0:
-			left = s.host.Tick
-		}
-		if !pause.Until(s.host.Ctx, min(left, retryEvery), s.asked) {
-			return 0, false
-		}
-		if s.nextPause() == 0 {
-			planned, due = 0, now
+		s.repairDamaged()
+		s.retryRepairs(time.Now())
+		s.settleDue(false)
+		s.saveIfDue()
+		st = s.nextStep(last)
+		switch left := max(st.pause-time.Since(last), st.hold); {
+		case left > 0:
+			pause.Until(s.host.Ctx, min(left, retryEvery), s.wake)
+		case !st.mayWait || s.alone.pass.Equal(st.pass) && s.alone.slot.Ref() == st.slot.Ref():
+			return st, true
+		case s.leaderComes(st.slot):
+			pause.Until(s.host.Ctx, s.host.Tick/4, s.wake)
+		default:
+			s.alone = st // the step is chosen again, because the leader may just have finished the slot
 		}
 	}
+	return st, false
 }
 
-// nextPause returns how long the target waits before it reads the next part.
-func (s *Scrubber) nextPause() time.Duration {
-	u, err := s.t.Store.Stat()
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	switch {
-	case err != nil:
-		return retryEvery
-	case s.opts.Every == 0 && !s.plan.Asked:
-		return 1 << 62 // until an admin asks
+// step verifies the next stepBytes of the target, and repairs bad versions.
+func (s *Scrubber) step(st *step) {
+	period, pos := max(st.pause, urgentPeriod), -1
+	if st.leads {
+		pos = st.slot.Index(s.t.ID)
 	}
-	return s.plan.pause(time.Now(), s.opts.Every, u.Used)
-}
-
-// step verifies the next stepBytes of the target, and repairs bad versions. It passes period to BeginTask.
-func (s *Scrubber) step(period time.Duration) {
-	s.mu.Lock()
-	from, pass := s.plan.Next, s.plan.Pass.Begun
-	s.mu.Unlock()
 	end, err := s.opts.BeginTask(period)
 	if err != nil {
 		return
 	}
-	res, err := s.t.Store.Scrub(from, stepBytes)
+	res, own, err := s.read(st.ScrubSpan, stepBytes, pos)
 	end()
 	if err != nil {
 		if s.host.Ctx.Err() == nil {
@@ -153,32 +150,72 @@ func (s *Scrubber) step(period time.Duration) {
 		}
 		return
 	}
-	s.blocks.Add(res.Blocks)
-	var repaired []chunkstore.BadVersion
-	for _, bad := range res.Bad {
-		s.bad.Add(1)
-		metrics.CRCFailures.WithLabelValues("disk", s.opts.Label).Inc()
-		if s.repairSoon(&bad) {
-			repaired = append(repaired, bad)
-		}
+	s.repairDamaged()
+	read := chunkstore.ScrubSpan{From: st.From, To: res.Next}
+	if st.leads {
+		signed := s.askMembers(st.slot, read, period, own)
+		res.Full = slices.DeleteFunc(res.Full, func(f chunkstore.FullVersion) bool { return fit(&f, int(st.slot.Pool.Scheme.K), signed) })
 	}
-	odd := s.checkParity(res.Full)
-	res.Bad, repaired = append(res.Bad, odd...), append(repaired, odd...)
-	s.settled.Add(int64(len(odd)))
-	missing := s.compareSlots(from, &res)
-	res.Bad, repaired = append(res.Bad, missing...), append(repaired, missing...)
-	now := time.Now()
+	s.checkParity(res.Full)
+	s.compareSlots(read)
+	last := read.To == everything.To
+	s.settleDue(last)
 	s.mu.Lock()
-	if !s.plan.Pass.Begun.Equal(pass) { // an admin has started a new pass meanwhile
-		s.mu.Unlock()
+	defer s.mu.Unlock()
+	if !s.plan.Pass.Begun.Equal(st.pass) || s.host.Ctx.Err() != nil { // a new pass has begun, or checks were cut short
 		return
 	}
-	s.plan.add(&res, now)
-	s.plan.repaired(repaired)
-	save := len(res.Bad) > 0 && len(s.plan.Found) <= maxFindings || res.End || now.Sub(s.saved) >= saveEvery
+	s.plan.add(read.From, &res)
+	if s.unsaved = true; last {
+		s.plan.end(time.Now())
+		s.saved = time.Time{}
+	}
+}
+
+// read verifies about n bytes from the start of a span, and queues the bad versions for repairDamaged. It signs the Full
+// versions of position pos. The result's Next is a place that all members have in common.
+func (s *Scrubber) read(span chunkstore.ScrubSpan, n int64, pos int) (chunkstore.Scrubbed, signatures, error) {
+	signed := signatures{}
+	res, err := s.t.Store.ScrubWithin(span, n, func(f chunkstore.FullVersion, payload []byte) {
+		if int(f.Key.Shard) == pos {
+			signed[versionOf(&f)] = parity.Sign(payload)
+		}
+	})
+	if err != nil {
+		return res, nil, err
+	}
+	if res.Next = afterStripe(res.Next, res.Next.Key.Inode, res.Next.Key.Stripe); res.End {
+		res.Next = span.To
+	}
+	s.blocks.Add(res.Blocks)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.damaged = append(s.damaged, res.Bad...)
+	return res, signed, nil
+}
+
+// repairDamaged repairs and records the bad versions that read has found.
+func (s *Scrubber) repairDamaged() {
+	s.mu.Lock()
+	damaged := s.damaged
+	s.damaged = nil
 	s.mu.Unlock()
-	if save {
-		s.Save()
+	for _, bad := range damaged {
+		s.bad.Add(1)
+		metrics.CRCFailures.WithLabelValues("disk", s.opts.Label).Inc()
+		s.record(s.host.Ctx.Err() == nil && s.repairSoon(&bad), bad)
+	}
+}
+
+// record adds findings to the current pass.
+func (s *Scrubber) record(repaired bool, bad ...chunkstore.BadVersion) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.plan.found(bad, time.Now()); repaired {
+		s.plan.repaired(bad)
+	}
+	if s.unsaved = true; len(bad) > 0 && len(s.plan.Found) <= maxFindings {
+		s.saved = time.Time{}
 	}
 }
 
@@ -222,6 +259,11 @@ func (s *Scrubber) retryRepairs(now time.Time) {
 // intact or no longer stored.
 func (s *Scrubber) repairFound(bad *chunkstore.BadVersion) bool {
 	s.tried = time.Now()
+	sl, ok := peer.Find(s.host.Map(), bad.Pool, bad.Slot)
+	if ok && bad.Kind == chunkstore.Full && s.leads(sl) && sl.Index(s.t.ID) != int(bad.Key.Shard) { // see checkParity
+		_, err := s.replaceOdd(bad)
+		return err == nil
+	}
 	c := wire.Common{Key: bad.Key, Pool: bad.Pool, Slot: bad.Slot}
 	s.opts.Healer.RepairCorrupt(s.t, c, stripe.ID{Tag: bad.Tag, Kind: peer.WireKind(bad.Kind)})
 	if err := s.t.Store.Verify(bad.Key, bad.Tag, bad.Kind); err != nil && !errors.Is(err, chunkstore.ErrGone) {
@@ -243,18 +285,24 @@ func (s *Scrubber) Restored(back []chunkstore.BadVersion) {
 	}
 	s.bad.Add(int64(len(back)))
 	s.repaired.Add(int64(len(back)))
+	s.record(true, back...)
+}
+
+func (s *Scrubber) saveIfDue() {
 	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.plan.found(back, time.Now())
-	s.plan.repaired(back)
+	due := s.unsaved && time.Since(s.saved) >= saveEvery
+	s.mu.Unlock()
+	if due {
+		s.Save()
+	}
 }
 
 // Save persists the scrub's progress. After a restart, the scrub repeats the work done since the last Save.
 func (s *Scrubber) Save() {
 	s.mu.Lock()
 	st := s.plan.ScrubState
-	st.Found = slices.Clone(st.Found)
-	s.saved = time.Now()
+	st.Found, st.Done = slices.Clone(st.Found), slices.Clone(st.Done)
+	s.saved, s.unsaved = time.Now(), false
 	s.mu.Unlock()
 	if err := s.t.Store.SetScrubState(&st); err != nil {
 		s.host.Log.Warn("state of the scrub not stored", "target", s.t.Name, "err", err)
@@ -272,7 +320,7 @@ func (s *Scrubber) Progress(begin bool) wire.ScrubReply {
 			p.Begin(time.Now(), true)
 			s.saved = time.Time{}
 		}
-		pause.Signal(s.asked)
+		pause.Signal(s.wake)
 	}
 	rep := s.reply(p.Found[max(len(p.Found)-maxFindings, 0):])
 	rep.Asked, rep.Last = p.Asked, wire.ScrubPass(p.Last)

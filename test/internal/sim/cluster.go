@@ -297,6 +297,9 @@ func (c *cluster) startStore(ctx context.Context, d *daemon) {
 	if c.seed%3 == 0 { // the other seeds fold an idle stripe only if that pays
 		o.Fold.Idle = 5 * time.Second
 	}
+	if c.seed%4 == 2 && c.bug == "" { // not in all seeds, because a scrub would hide what a resync has missed
+		o.ScrubEvery = 15 * time.Second
+	}
 	if c.bug == noFencing {
 		o.Meta = &deafMeta{Meta: meta}
 	}

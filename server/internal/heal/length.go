@@ -1,0 +1,87 @@
+package heal
+
+import (
+	"bytes"
+	"context"
+	"slices"
+
+	"rfs"
+	"rfs/internal/parity"
+	"rfs/server/internal/peer"
+	"rfs/server/stripe"
+	"rfs/transport/wire"
+)
+
+// Parity does not record how long each data shard was, so the zeros at the end of a rebuilt shard may be data or
+// padding. The difference shows when a writer dies. Its file then ends at the first shard that is too short, and its
+// size is recovered from the shard that reaches furthest. A rebuilt shard therefore keeps the zeros that lie before
+// other bytes of the file, and loses only those at the file's very end.
+
+// dataLength returns the length of the data shard that a repair has rebuilt into b.
+func (j *Job) dataLength(ctx context.Context, a stripe.Action, stored [][]stripe.Version, b []byte) int {
+	l, pos := j.Slot.Pool.Layout(0), j.View.Members[a.Member].Pos
+	n := uint32(len(bytes.TrimRight(b, "\x00")))
+	if known := lengthOn(stored[a.Member], a.ID); known > 0 {
+		return min(int(max(n, known)), len(b))
+	}
+	parts := parity.NewParts(l)
+	for _, h := range a.From {
+		parts.Add(j.View.Members[h].Pos, lengthOn(stored[h], a.ID))
+	}
+	end := parts.End()
+	for _, h := range a.From {
+		if j.View.Members[h].Readable {
+			end = max(end, overlaidEnd(l, a.ID, stored[h]))
+		}
+	}
+	if n = max(n, l.ShardLen(pos, end)); n < l.Unit && len(b) == int(l.Unit) && j.hasNextStripe(ctx) {
+		return len(b)
+	}
+	return min(int(n), len(b))
+}
+
+// overlaidEnd returns the offset in the stripe at which the bytes of the complete overlays above a base end. Overlays
+// before a truncation do not count.
+func overlaidEnd(l rfs.Layout, base stripe.ID, stored []stripe.Version) (end int64) {
+	for _, v := range stored {
+		for _, g := range v.Segments {
+			switch {
+			case v.State != wire.Complete || !base.Less(v.ID) || g.Mask:
+			case g.Zero:
+				end = min(end, l.StripeOffset(g.Shard, g.Off))
+			default:
+				end = max(end, l.StripeOffset(g.Shard, g.End()-1)+1)
+			}
+		}
+	}
+	return end
+}
+
+// hasNextStripe reports whether the file has bytes in its next stripe. A target does not know in which slot the file
+// starts, so it tries the starts that lead to this slot: two on average.
+func (j *Job) hasNextStripe(ctx context.Context) bool {
+	pool, next := j.Slot.Pool, stripe.Stripe{Inode: j.Inode, Stripe: j.Stripe.Stripe + 1}
+	for start := range pool.Slots {
+		if l := pool.Layout(rfs.SlotID(start)); pool.SlotOf(l, j.Stripe.Stripe) == j.Slot.ID {
+			sl, _ := peer.Find(j.Slot.Map, pool.ID, pool.SlotOf(l, next.Stripe))
+			if other := j.healer.Job(sl, next); other.mayHaveBytes(ctx) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// mayHaveBytes asks a member whether the stripe has bytes. Without an answer it returns true, because needless zeros do
+// less harm than a file that is cut.
+func (j *Job) mayHaveBytes(ctx context.Context) bool {
+	for i, m := range slices.Backward(j.View.Members) {
+		if !m.Whole || m.Pos > 0 && int(m.Pos) < j.View.K { // a short stripe skips these positions
+			continue
+		}
+		if _, stored, err := j.Query(ctx, i, rfs.Tag{}); err == nil {
+			return slices.ContainsFunc(stored, func(v stripe.Version) bool { return v.Length > 0 })
+		}
+	}
+	return true
+}

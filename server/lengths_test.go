@@ -1,0 +1,119 @@
+package server
+
+import (
+	"bytes"
+	"math/rand/v2"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"rfs"
+	"rfs/internal/simnet"
+	"rfs/placement"
+	"rfs/server/stripe"
+	"rfs/transport/wire"
+)
+
+// sendEmptied stores the write as the faulty repair of release 0.3 left it: without bytes at some positions.
+func (w *write) sendEmptied(positions ...int) *write {
+	bad := *w
+	bad.shards = append([][]byte(nil), w.shards...)
+	for _, pos := range positions {
+		bad.shards[pos] = nil
+	}
+	bad.send().commit()
+	return w
+}
+
+// rebuildAt takes a member's shard away, and has the leader rebuild it.
+func (w *write) rebuildAt(pos int) {
+	c, d := w.c, w.c.member(pos)
+	c.t.Helper()
+	if err := d.s.targets[d.id].store.DropShard(c.common(w.x, pos).Key); err != nil {
+		c.t.Fatal(err)
+	}
+	if rep := c.resolve(w.x, c.nextTag()); rep.Status != wire.StatusOK {
+		c.t.Fatal(rep.Status)
+	}
+}
+
+// expectAt fails unless a member has exactly the shard that was written.
+func (w *write) expectAt(pos int) {
+	w.c.t.Helper()
+	if got, _, _, st := w.c.readAt(w.x, pos, wire.FlagExact, 0, w.tag); st != wire.StatusOK || !bytes.Equal(got, w.shards[pos]) {
+		w.c.t.Errorf("%v, position %d: %v, %d bytes that are not the %d written", w.x, pos, st, len(got), len(w.shards[pos]))
+	}
+}
+
+// A rebuilt shard keeps its trailing zeros if the file goes on behind them, and gains none at the file's end.
+func TestRebuiltShardsKeepZeros(t *testing.T) { synctest.Test(t, testRebuiltShardsKeepZeros) }
+
+func testRebuiltShardsKeepZeros(t *testing.T) {
+	c := newTestCluster(t, "ec:2+2", 4)
+	ones := func(n, zeros int) []byte { return append(bytes.Repeat([]byte{1}, n-zeros), make([]byte, zeros)...) }
+	put := func(inode rfs.InodeID, n uint32, data ...[]byte) *write {
+		return c.full(stripe.Stripe{Inode: inode, Stripe: n}, data).send().commit()
+	}
+	all := []*write{
+		put(1, 0, ones(unit, 10), ones(unit, 10)), put(1, 1, ones(unit, unit), ones(unit, unit)),
+		put(1, 2, ones(unit, 10), ones(unit-5, 0)), put(2, 0, ones(cell+9, 20), ones(cell, cell)),
+		put(3, 0, ones(cell, 0), ones(7, 0)), put(4, 0, ones(cell, 0), ones(cell, 3)),
+	}
+	c.partial(stripe.Stripe{Inode: 4}, seg(0, cell, 1), []byte{1}).send().commit()
+	for _, w := range all {
+		for pos := range c.n() {
+			w.rebuildAt(pos)
+			w.expectAt(pos)
+		}
+	}
+}
+
+// The scrub restores an emptied shard at any position. If it cannot tell which one that is, it keeps the parity.
+func TestScrubRestoresEmptiedShards(t *testing.T) {
+	for _, scheme := range []string{"ec:2+1", "ec:2+2", "replica:2"} {
+		simnet.Run(t, scheme, func(t *testing.T) {
+			c := newTestCluster(t, scheme, 4)
+			rng, leader := rand.New(rand.NewPCG(37, 38)), c.member(c.leader())
+			write := func() *write {
+				return c.full(stripe.Stripe{Inode: rfs.InodeID(1 + c.tags)}, [][]byte{random(rng, cell+9), random(rng, cell)}[:c.scheme.K])
+			}
+			for _, v := range []placement.Version{placement.Version7, placement.Version8} {
+				c.meta.change(t, func(m *placement.Map) (*placement.Map, error) { return placement.RaiseVersion(m, v) })
+				c.spread()
+				for pos := range c.n() {
+					w := write().sendEmptied(pos)
+					if r := c.scrubNow(leader).Last; r.Bad != 1 || r.Repaired != 1 {
+						t.Errorf("version %d, position %d: %+v", v, pos, r)
+					}
+					for pos := range c.n() {
+						w.expectAt(pos)
+					}
+				}
+			}
+			if scheme == "ec:2+1" {
+				w := write().sendEmptied(0, 1)
+				c.scrubNow(leader)
+				time.Sleep(3 * time.Minute) // the repair is tried again
+				if r := c.scrub(leader, 0).Last; r.Bad != 1 || r.Repaired != 0 {
+					t.Errorf("two shards are lost: %+v", r)
+				}
+				w.expectAt(2)
+			}
+		})
+	}
+}
+
+// A rebuild does not take an emptied shard for zeros, also beside one that is rightly empty.
+func TestRebuildAvoidsEmptiedShards(t *testing.T) { synctest.Test(t, testRebuildAvoidsEmptiedShards) }
+
+func testRebuildAvoidsEmptiedShards(t *testing.T) {
+	c := newTestCluster(t, "ec:3+2", 5)
+	for emptied := range c.n() {
+		for lost := range c.n() {
+			w := c.full(stripe.Stripe{Inode: rfs.InodeID(1 + c.tags)}, [][]byte{bytes.Repeat([]byte{7}, cell), {1, 2, 3}, nil})
+			w.w.Add(2)
+			w.sendEmptied(emptied).rebuildAt(lost)
+			w.expectAt(lost)
+		}
+	}
+}
