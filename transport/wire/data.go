@@ -54,6 +54,10 @@ import (
 //	          offsets in the object
 //	GATHER    80 tag 16 | nseg 4 | reserved 4 | 104 segment 12 x nseg
 //	SYNC, DELETE, TARGET-STAT, SCRUB   the common part alone (SYNC with flag 2: as COMMIT)
+//	SCRUB     with these flags, since version 8:
+//	          2: 80 last inode 8 (0: all) | last stripe 4 | wait ms 4 | 96      scrub the slot after inode, stripe
+//	          4: the common part alone                  is the slot still ahead in a pass that was asked for?
+//	          8: as RESOLVE                             check the version's parity; with 16, replace odd shards
 //	PROBE     the common part alone
 //	          flag 1: of the disk; else the payload is dropped, and zeros are pushed
 //	DROPPED   as COMMIT: an entry's inode, and its tag, are those of a READ with FlagPages
@@ -92,6 +96,8 @@ import (
 //	TARGET-STAT capacity 8 | used 8 | shards 8 | state 1 | read method 1 | reserved 2 | map epoch 4 | 32   (SYNC: the same)
 //	SCRUB       pass 48 (under way) | pass 48 (the last one) | every ns 8 | stored 8 |
 //	            flags 1 (1: asked for, 2: late) | reserved 3 | count 4 | 120 finding x count
+//	            with flag 2: (inode 8 | stripe 4 | tag 16 | signature 32) x Full versions; with 4: one byte for yes
+//	            with flag 8: nothing, or cannot be repaired 1 | position 1 x odd shards
 //	PROBE       bytes 8 | ns to write and flush them 8 | ns to read them 8 | 24      of the disk; else nothing
 //	PREPARE     page number 8, or nothing: the newest page, of another client's kernel, that it made stale
 //	            (RETAG: the same)

@@ -59,7 +59,7 @@ var layers = []struct {
 	}},
 	{"layout", []component{
 		{"stripes to slots, and slots to targets", []string{"placement"}},
-		{"parity and checksums", []string{"erasure"}},
+		{"parity and checksums", []string{"erasure", "internal/parity"}},
 	}},
 	{"network", []component{
 		{"calls over TCP, Unix sockets and RDMA", []string{"rdma", "transport", "verbs", "cgo", "internal/longlist"}},
