@@ -1,5 +1,7 @@
 package chunkstore
 
+import "rfs"
+
 // FlushIndex makes the changes of the index durable before the data. The kernel may do that at any time.
 func (s *Store) FlushIndex() error { return s.syncChanges() }
 
@@ -35,3 +37,8 @@ func (s *Store) Convert(n int) error {
 
 // FlushTables makes Pebble write its memtable to a file, as it does when that is full.
 func (s *Store) FlushTables() error { return s.db.Flush() }
+
+// SpoilEntry makes the index entry of a Full version malformed.
+func (s *Store) SpoilEntry(key rfs.ShardKey, tag rfs.Tag) error {
+	return s.db.Set(appendVersionKey(nil, key, tag, Full), []byte{recPacked}, nil)
+}

@@ -19,7 +19,7 @@ func needsIndex(disk vfs.FS, err error) bool {
 	return chunkstore.Damaged(err) && (name == "" || vfs.Unreadable(vfs.ReadThrough(disk, name)) != "")
 }
 
-// rebuildIndex rebuilds the target's index from the headers in its segments. Anything missing there is restored from
+// rebuildIndex rebuilds the target's index from its catalog and its log. Anything missing there is restored from
 // the other targets, because the target then registers as unclean and scrubs all its data.
 func (b *bay) rebuildIndex(ctx context.Context, disk vfs.FS, why error) error {
 	if why != nil { // otherwise the error was logged when the target failed

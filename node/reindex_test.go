@@ -30,7 +30,7 @@ func restartWith(t *testing.T, d *DevCluster, change func(dir string) error) {
 	}
 }
 
-// A target loses its index, and some of the headers that the new one is made from. It serves again without help, has
+// A target loses its index, and the catalog and log that the new one is made from. It serves again without help, has
 // all of its shards, and its scrub names those that were missing.
 func TestLostIndex(t *testing.T) { synctest.Test(t, testLostIndex) }
 
@@ -42,27 +42,8 @@ func testLostIndex(t *testing.T) {
 	used := func() int64 { return d.Target(0).bays[0].current.Load().server.Usage().Used }
 	time.Sleep(d.opts.TargetLease) // a heartbeat measures the usage
 	had := used()
-	var cut int64
 	restartWith(t, d, func(dir string) error {
-		heads, err := filepath.Glob(filepath.Join(dir, "segments", "*.head"))
-		for _, name := range heads {
-			f, ferr := vfs.OS.Open(name, vfs.ReadWrite)
-			if ferr != nil {
-				return ferr
-			}
-			size, _ := f.Size()
-			for off := int64(0); off < size; off += 256 << 4 { // one block of 16
-				if b := make([]byte, 4); cut < 5 {
-					if _, err := f.ReadAt(b, off); err == nil && string(b) == "rfsX" {
-						cut++
-						_, err = f.WriteAt(make([]byte, 4), off)
-						ferr = errors.Join(ferr, err)
-					}
-				}
-			}
-			err = errors.Join(err, ferr, f.Close())
-		}
-		return errors.Join(err, os.RemoveAll(filepath.Join(dir, "index")))
+		return errors.Join(os.RemoveAll(dir+"/index"), os.RemoveAll(dir+"/catalog"), os.RemoveAll(dir+"/log"))
 	})
 	b := d.Target(0).bays[0]
 	waitFor(t, "the target is served again", func() bool { return b.current.Load() != nil && b.failure() == nil })
@@ -80,8 +61,8 @@ func testLostIndex(t *testing.T) {
 			found++
 		}
 	}
-	if cut == 0 || found == 0 { // not each header is that of a version that must come back
-		t.Errorf("%d headers were lost, %d shards were found missing", cut, found)
+	if found == 0 {
+		t.Error("no shards were found missing")
 	}
 	mustRead(t, connectFS(t, d), "/one", one)
 }

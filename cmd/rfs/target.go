@@ -107,11 +107,12 @@ func newTargetCheck(o *options) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "check DIR",
 		Short: "Check the directory of a stopped target",
-		Long: `Check the store in DIR. No rfsd may have it open. The check compares the index with the headers
-on the disk, and all data with its checksums. It does not change bad data: the cluster rebuilds
-that from the other shards when it is read.
+		Long: `Check the store in DIR. No rfsd may have it open. The check compares the index with the lists of
+free blocks, reads the catalog, which is a second copy of the index, and compares all data with its
+checksums. A store of format 1 has headers in place of the catalog. The check does not change bad
+data: the cluster rebuilds that from the other shards when it is read.
 
-If the index itself cannot be read, --rebuild makes a new one from the headers on the disk. The
+If the index itself cannot be read, --rebuild makes a new one from the catalog and the log. The
 daemon then compares the target with its peers before it serves it again.
 
 The exit code is 5 if the check finds damage. Leftovers of a crash are no damage.`,
@@ -132,8 +133,8 @@ The exit code is 5 if the check finds damage. Leftovers of a crash are no damage
 			return nil
 		},
 	}
-	c.Flags().BoolVar(&quick, "quick", false, "check only the index and the headers, not the data")
-	c.Flags().BoolVar(&opts.Repair, "repair", false, "rewrite bad headers from the index")
-	c.Flags().BoolVar(&rebuild, "rebuild", false, "make a new index from the headers on the disk")
+	c.Flags().BoolVar(&quick, "quick", false, "check only the index and the catalog, not the data")
+	c.Flags().BoolVar(&opts.Repair, "repair", false, "have a damaged catalog written anew from the index")
+	c.Flags().BoolVar(&rebuild, "rebuild", false, "make a new index from the catalog and the log")
 	return c
 }

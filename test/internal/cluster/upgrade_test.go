@@ -124,6 +124,7 @@ func (m *machines) upgrade() {
 	th.use(notUpgraded)
 
 	m.raise(placement.Newest)
+	m.awaitConversion()
 	a.check()
 	s.check()
 	a.write("upgraded", content(10, 3<<20))
@@ -178,6 +179,19 @@ func (m *machines) exchangeDaemons(a *aged, release string) {
 	if out, err := exec.Command("rfs", "cluster", "upgrade").CombinedOutput(); err == nil {
 		m.t.Errorf("the cluster is upgraded while a client of the %s release is mounted: %s", release, out)
 	}
+}
+
+// awaitConversion waits until all stores have format 2. One of them then gets its index from the new catalog.
+func (m *machines) awaitConversion() {
+	mounttest.Eventually(m.t, "the stores are converted", func() bool {
+		heads, _ := filepath.Glob(dir + "/store*/target/segments/*.head")
+		logs, _ := filepath.Glob(dir + "/store*/target/log")
+		return len(heads) == 0 && len(logs) == 7
+	})
+	m.do("kill", "store7", "TERM")
+	run(m.t, ".", "rfs", "target", "check", dir+"/store7/target")
+	run(m.t, ".", "rfs", "target", "check", "--rebuild", dir+"/store7/target")
+	m.restart("store7")
 }
 
 // raise upgrades the cluster, which must then have version v.
