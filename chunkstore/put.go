@@ -168,7 +168,7 @@ func (s *Store) indexVersion(w *scratch, key rfs.ShardKey, v Version, payload []
 // by flushing the segment, which costs nothing on tmpfs. It returns the set to which the segment must be added.
 func (s *Store) securePayload(c *change, key rfs.ShardKey, r record, payload []byte) *dirtySet {
 	j := s.journal.Load()
-	if j == nil || s.sparse || len(payload) == 0 || !j.takesPayload(len(payload)) {
+	if j == nil || !s.OnDisk() || len(payload) == 0 || !j.takesPayload(len(payload)) {
 		return &s.dirty
 	}
 	c.copyOf(opPayload, key, r, payload)

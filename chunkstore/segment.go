@@ -50,7 +50,7 @@ func (s *Store) checkExtent(e space.Extent) error {
 // block before it changes a part of it.
 func (s *Store) writePayload(w *scratch, e space.Extent, p []byte) error {
 	whole := len(p)
-	if !s.sparse && whole%blockSize != 0 {
+	if s.OnDisk() && whole%blockSize != 0 {
 		if whole -= whole % blockSize; whole < directMin {
 			whole = 0 // copying costs less than a second system call
 		}

@@ -1,6 +1,9 @@
 package server
 
-import "rfs/internal/observe/metrics"
+import (
+	"rfs/chunkstore"
+	"rfs/internal/observe/metrics"
+)
 
 // measure passes Stats to Prometheus.
 func (s *Server) measure(emit metrics.Emit) {
@@ -15,6 +18,11 @@ func (s *Server) measure(emit metrics.Emit) {
 	emit("rfs_resync_stripes_total", float64(st.StripesCompared), n)
 	for _, t := range s.targets {
 		t.scrub.Measure(emit)
+		unconverted := 0.0
+		if t.store.Identity().Format < chunkstore.FormatVersion || t.store.Converting() {
+			unconverted = 1
+		}
+		emit("rfs_store_unconverted", unconverted, t.label)
 	}
 	emit("rfs_stripe_backlog", float64(st.Backlog), n)
 }

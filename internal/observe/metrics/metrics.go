@@ -121,6 +121,7 @@ var families = []family{
 	{"rfs_resync_slots", "Slots of the node's targets that are still to be synced.", gauge, []string{"node"}},
 	{"rfs_resync_slots_total", "Slots that were synced.", counter, []string{"node"}},
 	{"rfs_resync_stripes_total", "Stripes that were compared with their peers'.", counter, []string{"node"}},
+	{"rfs_store_unconverted", "1 while the store of a target has an older format, or is being converted.", gauge, []string{"target"}},
 	{"rfs_scrub_blocks_total", "Blocks that the scrub of a target has read and checked.", counter, []string{"target"}},
 	{"rfs_scrub_shards_total", "Shards that the scrub of a target found bad, and those of them that were repaired.", counter, []string{"target", "event"}},
 	{"rfs_scrub_stripes_total", "Stripes whose members disagreed, and which the scrub of their leader has settled.", counter, []string{"target"}},
