@@ -12,7 +12,7 @@ import (
 	"rfs/transport/wire"
 )
 
-// A repair of release 0.3 could replace a shard by an empty one of the same version. The lists of the targets show which
+// A repair of release 0.3 could replace a shard by an empty one of the same version. The targets' lists show which
 // shards may have been emptied. Holes look the same there, so the slot's leader checks the parity of these stripes.
 
 // mayBeEmptied returns the tag of a stripe's base if one of its shards may have been emptied, and otherwise the zero

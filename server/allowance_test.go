@@ -69,7 +69,7 @@ func newMeteredCluster(t *testing.T, scheme string, targets int, delay time.Dura
 	return c
 }
 
-// Beside clients that close the throttle, a rebuild gets a fifth of the disks, or ends in the time that the admin has named.
+// Beside clients that close the throttle, a rebuild gets a fifth of the disks, or ends in the named time.
 func TestRebuildBesideClients(t *testing.T) {
 	const (
 		stripes = 60

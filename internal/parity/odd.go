@@ -17,7 +17,7 @@ var ErrUndecided = errors.New("the parity does not fit, and too many shards are 
 //
 //  1. The rest fits without one shard: that shard. Suspects do not outvote a parity shard or the only one with bytes.
 //  2. No shard is empty, or the parity that differs is: that parity, because readers get the data shards.
-//  3. The rest fits without the empty shards: those. With m of them nothing is left to compare, so all must be suspects.
+//  3. The rest fits without the empty shards: those. With m of them nothing is compared, so all must be suspects.
 //
 // Otherwise Odd returns the empty shards with ErrUndecided.
 func (p *Parts) Odd(shards, spare [][]byte) ([]uint8, error) {

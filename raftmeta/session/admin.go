@@ -119,7 +119,7 @@ func (c *Client) Maintain(ctx context.Context, n rfs.NodeID, length time.Duratio
 	return failed(err, "maintenance of node %v", n)
 }
 
-// SetRebuildWithin asks that the rebuild of a lost target ends within the given time after its failure. With 0, rebuilds
+// SetRebuildWithin asks that the rebuild of a lost target ends within d after its failure. With 0, rebuilds
 // take their default share of the disks.
 func (c *Client) SetRebuildWithin(ctx context.Context, d time.Duration) error {
 	_, err := c.service.Command(ctx, &metapb.Command{Op: &metapb.Command_RebuildWithin{RebuildWithin: &metapb.RebuildWithin{Length: int64(d)}}})

@@ -19,8 +19,8 @@ import (
 //	after 90% of the time          what is left, alone: its leader was down, is late, or has changed
 //
 // Each slot has a fixed time in its leader's pass. So it comes once in each pass of a member, too, although their
-// passes begin at different times. A pass that an admin has asked for takes the same route without pauses. It waits only
-// for leaders that were also asked. Before cluster version 8 a target reads everything alone, in the index's order.
+// passes begin at different times. A pass that an admin has asked for takes the same route without pauses. It waits
+// only for leaders that were also asked. Before cluster version 8 a target reads everything alone, in order.
 
 // lastTurn is the fraction of the time for a pass after which the last slot of the map has its turn.
 const lastTurn = 0.7

@@ -172,8 +172,8 @@ func (s *Scrubber) step(st *step) {
 	}
 }
 
-// read verifies about n bytes from the start of a span, and queues the bad versions for repairDamaged. It signs the Full
-// versions of position pos. The result's Next is a place that all members have in common.
+// read verifies about n bytes from the start of a span, and queues the bad versions for repairDamaged. It signs the
+// Full versions of position pos. The result's Next is a place that all members have in common.
 func (s *Scrubber) read(span chunkstore.ScrubSpan, n int64, pos int) (chunkstore.Scrubbed, signatures, error) {
 	signed := signatures{}
 	res, err := s.t.Store.ScrubWithin(span, n, func(f chunkstore.FullVersion, payload []byte) {
