@@ -124,8 +124,20 @@ func TestAFoldOutlastsARestart(t *testing.T) {
 		c.overlay(model, 0, 6)
 		c.stop(d)
 		c.start(d)
-		c.wantFolds(3*time.Minute, 1)
+		c.wantFolds(time.Minute, 0)
+		c.wantFolds(2*time.Minute, 1)
 		c.check(one, model)
+	})
+}
+
+// A target that starts finds the version that a dead writer has left on it.
+func TestJanitorSettlesAfterARestart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newTestCluster(t, "ec:2+2", 4, func(o *Options) { o.ResolveAfter = time.Minute })
+		c.partial(one, seg(0, 0, 1), []byte{1}).prepare(0)
+		c.stop(c.member(0))
+		c.start(c.member(0))
+		c.untilSettled(0, 1)
 	})
 }
 

@@ -214,22 +214,16 @@ func highestPrepared(vs []stripe.Version) rfs.Tag {
 	return peer.HighestOf(vs, func(v *stripe.Version) bool { return v.State == wire.Prepared })
 }
 
-// load fills the backlog when the server starts. It adds each stored stripe that has a prepared version, or more than
-// one version.
+// load fills the backlog when the server starts. It adds each stripe that has a prepared version.
 func (j *Janitor) load() {
-	for sl := range peer.All(j.host.Map()) {
-		pos := sl.Position(j.t.ID)
-		if pos < 0 {
-			continue
+	for sh, err := range j.t.Store.Unsettled() {
+		if err != nil {
+			j.host.Log.Warn("could not list the unfinished writes: readers and the scrub settle them", "target", j.t.Name, "err", err)
+			return
 		}
-		for sh, err := range j.t.Store.Scan(sl.Pool.ID, sl.ID, rfs.ShardKey{}) {
-			if err != nil || j.host.Ctx.Err() != nil {
-				break
-			}
-			n := len(sh.Versions)
-			if int(sh.Key.Shard) == pos && (n > 1 || sh.Versions[n-1].State != chunkstore.Complete) {
-				j.add(&wire.Prepare{Common: wire.Common{Key: sh.Key, Pool: sl.Pool.ID, Slot: sl.ID}}, 0)
-			}
+		v := &sh.Versions[len(sh.Versions)-1]
+		if sl, ok := peer.Find(j.host.Map(), v.Pool, v.Slot); ok && sl.Position(j.t.ID) == int(sh.Key.Shard) {
+			j.add(&wire.Prepare{Common: wire.Common{Key: sh.Key, Pool: v.Pool, Slot: v.Slot}}, 0)
 		}
 	}
 }
