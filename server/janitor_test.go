@@ -28,7 +28,7 @@ func (c *cluster) letMembersAskForFolds() {
 	c.spread()
 }
 
-// overlay writes n overlays to a shard of the stripe one. Six take a quarter of the space of a stripe of ec:2+2.
+// overlay writes n overlays to a shard of the stripe one. Eight take a third of the space of a stripe of ec:2+2.
 func (c *cluster) overlay(model [][]byte, shard uint8, n int) {
 	for i := range n {
 		c.partial(one, seg(shard, uint32(i), 1), []byte{byte(c.tags)}).send().commit().apply(model)
@@ -52,7 +52,7 @@ func (c *cluster) wantFolds(after time.Duration, want int64) {
 func TestOverlaysStayUntilAFoldPays(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, model := newFoldingCluster(t)
-		c.overlay(model, 0, 5)
+		c.overlay(model, 0, 7)
 		c.wantFolds(time.Minute, 0)
 		c.check(one, model)
 		c.overlay(model, 1, 1)
@@ -121,7 +121,7 @@ func TestAFoldOutlastsARestart(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		c.overlay(model, 0, 6)
+		c.overlay(model, 0, 8)
 		c.stop(d)
 		c.start(d)
 		c.wantFolds(time.Minute, 0)

@@ -13,15 +13,15 @@ import (
 )
 
 // A fold writes the whole stripe: 6 MiB with ec:4+2, where an overlay of 4 KiB has taken 12 KiB. So overlays stay
-// until their copies take a quarter of the space of the folded stripe. Folds then write at most four times what the
-// overlays did, whatever the pattern of writes, and overlays add at most a quarter to the space of a file at rest.
+// until their copies take a third of the space of the folded stripe. Folds then write at most three times what the
+// overlays did, whatever the pattern of writes, and overlays add at most a third to the space of a file at rest.
 //
 // Updating the parity of only the changed blocks would write less, but in place: a power cut could then leave data and
 // parity that do not fit each other.
 const (
 	// A fold pays if it writes at most usualCost times the space of the overlays, or tightCost times on a target that
 	// is nearly full.
-	usualCost, tightCost = 4, 64
+	usualCost, tightCost = 3, 64
 	// mostOverlays is the default for the total stripe.Weight above which a stripe is folded at any cost.
 	mostOverlays = 400
 )

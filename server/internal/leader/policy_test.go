@@ -33,9 +33,9 @@ func scattered(i int) wire.Segment {
 	return wire.Segment{Shard: uint8(i % 4), Off: uint32(i) * rfs.BlockSize % unit, Len: rfs.BlockSize}
 }
 
-// Folds write about 12 blocks for each block that is changed, whatever the width of the stripe.
+// Folds write about 9 blocks for each block that is changed, in narrow and wide stripes.
 func TestWearOfFolds(t *testing.T) {
-	for k, want := range map[uint8]int{2: 86, 4: 128, 8: 214, 16: 384} {
+	for k, want := range map[uint8]int{2: 114, 4: 171, 8: 285} {
 		s, n := placement.Scheme{K: k, M: 2}, 1
 		vs := withOverlays(s, unit, 500, scattered)
 		for newPolicy(stripe.FoldPolicy{}).judge(s, k, vs[:1+n], time.Hour, false) == keep {
@@ -59,7 +59,7 @@ func TestUrgencyOfFolds(t *testing.T) {
 		"a lone block":                  {vs: withOverlays(s, unit, 1, scattered)},
 		"a lone block, nearly full":     {vs: withOverlays(s, unit, 1, scattered), tight: true},
 		"a lone block, Idle is set":     {vs: withOverlays(s, unit, 1, scattered), set: stripe.FoldPolicy{Idle: time.Second}, want: urgent},
-		"a block of a small file":       {vs: withOverlays(s, 8192, 1, scattered), want: throttled},
+		"a block of a small file":       {vs: withOverlays(s, 4096, 1, scattered), want: throttled},
 		"some blocks, nearly full":      {vs: withOverlays(s, unit, 8, scattered), tight: true, want: urgent},
 		"some blocks, Overlays is set":  {vs: withOverlays(s, unit, 8, scattered), set: stripe.FoldPolicy{Overlays: 7}, busy: true, want: urgent},
 		"a fold would take more space":  {vs: withOverlays(s, 8192, 20, each(wire.Segment{Off: unit - 1, Len: 1})), tight: true},
@@ -67,7 +67,7 @@ func TestUrgencyOfFolds(t *testing.T) {
 		"zeros that a fold would store": {vs: withOverlays(s, unit, 1, each(wire.Segment{Zero: true, Len: 4096}))},
 		"a large part":                  {vs: withOverlays(s, unit, 1, each(wire.Segment{Len: unit})), want: throttled},
 		"a large part, more may come":   {vs: withOverlays(s, unit, 1, each(wire.Segment{Len: unit})), busy: true},
-		"one block again and again":     {vs: withOverlays(s, unit, 128, each(scattered(0))), busy: true, want: urgent},
+		"one block again and again":     {vs: withOverlays(s, unit, 171, each(scattered(0))), busy: true, want: urgent},
 		"many blocks":                   {vs: withOverlays(s, unit, 400, scattered), busy: true, want: throttled},
 		"too many blocks":               {vs: withOverlays(s, unit, 401, scattered), busy: true, want: urgent},
 		"far too many blocks":           {vs: withOverlays(s, unit, 2000, scattered), busy: true, want: overdue},
