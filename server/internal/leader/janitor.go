@@ -101,9 +101,9 @@ func (j *Janitor) Backlog() int {
 	return len(j.items) + j.folder.backlog()
 }
 
-// AwaitsFold reports whether the target should push back on a client's overlay, because the stripe's folds have
-// fallen behind. The client then retries later. The janitor's next visit lifts the block even if the fold
-// fails, so that writes go on while a member is being synced.
+// AwaitsFold reports whether the target should push back on a client's overlay, because the stripe's folds have fallen
+// behind. The client then retries later. The janitor's next visit lifts the block even if the fold fails, so that
+// writes go on while a member is being synced.
 func (j *Janitor) AwaitsFold(sl peer.Slot, p *wire.Prepare) bool {
 	return p.Kind() == wire.Partial && p.Session != 0 && p.Flags&wire.FlagRepair == 0 &&
 		j.fold.Behind(j.newOverlays(peer.StripeOf(p.Key))) && j.folder.isInCharge(sl)
