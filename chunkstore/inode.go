@@ -31,6 +31,29 @@ func (s *Store) Floor(inode rfs.InodeID, stripe uint32) (tag rfs.Tag) {
 	return tag
 }
 
+// A Floor has the arguments of a Trim.
+type Floor struct {
+	Inode  rfs.InodeID
+	Stripe uint32
+	Tag    rfs.Tag
+}
+
+// FloorsAfter returns the next floors after a stripe of an inode, at most n, sorted by inode and stripe.
+func (s *Store) FloorsAfter(inode rfs.InodeID, stripe uint32, n int) (floors []Floor, err error) {
+	if err := s.usable(); err != nil {
+		return nil, err
+	}
+	bounds := ofKind(keyFloor)
+	bounds.LowerBound = append(appendFloorKey(nil, inode, stripe), 0)
+	for k, v := range s.entries(bounds, &err) { // Open has checked their lengths
+		if len(floors) == n {
+			break
+		}
+		floors = append(floors, Floor{rfs.InodeID(be.Uint64(k[1:])), be.Uint32(k[9:]), rfs.GetTag(v)})
+	}
+	return floors, badIndex(s.o.Dir, err)
+}
+
 func (s *Store) aboveFloor(key rfs.ShardKey, tag rfs.Tag) error {
 	if f := s.Floor(key.Inode, key.Stripe); tag.Less(f) {
 		return fmt.Errorf("chunkstore: put %v %v: trimmed below %v: %w", key, tag, f, rfs.ErrStaleTag)

@@ -27,6 +27,8 @@ func (s *Server) changes(ctx context.Context, q *request) {
 		q.answer(peer.AppendPositions(q.head[:0], at), err)
 	case peer.StepClear:
 		s.clearChanges(ctx, q)
+	case peer.StepFloors:
+		s.listFloors(ctx, q)
 	case peer.StepRemind:
 		if sl, ok := s.admit(ctx, q, nil, toLeader); ok {
 			q.t.resync.Remind(sl.Ref())
@@ -72,6 +74,27 @@ func (s *Server) listVersions(ctx context.Context, q *request) {
 			}
 		}
 	})
+}
+
+// listFloors answers with as many floors as fit the reply.
+func (s *Server) listFloors(ctx context.Context, q *request) {
+	out := newPage(ctx, s, q)
+	if out == nil {
+		return
+	}
+	defer out.buf.Release()
+	if _, ok := s.admit(ctx, q, nil, inSlot|atIndex); !ok {
+		return
+	}
+	floors, err := q.t.store.FloorsAfter(q.c.Key.Inode, q.c.Key.Stripe, out.max/peer.FloorSize)
+	if err != nil {
+		q.failStore(err)
+		return
+	}
+	for _, f := range floors {
+		out.b = peer.AppendFloor(out.b, f)
+	}
+	q.push(wire.StatusOK, nil, out.buf, len(out.b))
 }
 
 // clearChanges ends a round. It checks no epoch, because what the round has seen stays true when the map changes.

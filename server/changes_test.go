@@ -2,7 +2,9 @@ package server
 
 import (
 	"context"
+	"errors"
 	"math/rand/v2"
+	"slices"
 	"testing"
 	"time"
 
@@ -106,6 +108,15 @@ func (c *resting) back(pos int, want int64) {
 	}
 }
 
+func (c *resting) comparedAtMost(most int64) {
+	c.t.Helper()
+	for _, d := range c.daemons {
+		if n := d.s.Stats().StripesCompared; n > most {
+			c.t.Errorf("%s compared %d stripes, want at most %d", d.node.Name, n, most)
+		}
+	}
+}
+
 func TestReturnComparesWhatChanged(t *testing.T) {
 	runResting(t, "in a rolling restart", 4, func(c *resting) {
 		for pos := range 4 {
@@ -139,11 +150,39 @@ func TestReturnComparesWhatChanged(t *testing.T) {
 			c.cut(pos)
 		}
 		c.startAll()
-		for _, d := range c.daemons {
-			if n := d.s.Stats().StripesCompared; n > 4 {
-				c.t.Errorf("%s compared %d stripes, of which 2 had changed", d.node.Name, n)
-			}
+		c.comparedAtMost(2 * 2)
+	})
+}
+
+func TestReturnLearnsFromAnIncomingTarget(t *testing.T) {
+	runResting(t, "", 5, func(c *resting) {
+		spare := c.daemons[slices.IndexFunc(c.daemons, func(d *daemon) bool { return !c.slot().Names(d.id) })]
+		for pos := range 4 {
+			c.cut(pos)
 		}
+		c.stop(spare)
+		c.opts.Tick = time.Hour // its own resync fails now, and does not try again
+		c.meta.change(c.t, func(m *placement.Map) (*placement.Map, error) {
+			return placement.StartMoves(m, []placement.Move{{Index: 2, From: m.Pools[0].Slots[0].Members[2], To: spare.id}})
+		})
+		c.start(spare)
+		time.Sleep(time.Second)
+		c.opts.Tick = 0
+
+		w := c.partial(nth(0), seg(0, 0, 10), random(c.rng, 10))
+		w.apply(c.models[nth(0)])
+		c.models[nth(2)] = c.model()
+		store := spare.s.targets[spare.id].store
+		err := errors.Join(store.Trim(nth(1).Inode, 0, rfs.Tag{HLC: 1}), store.Trim(nth(2).Inode, 0, c.nextTag()))
+		if rep := w.prepareAt(spare.id, 2); rep.Status != wire.StatusOK || err != nil {
+			c.t.Fatal(rep.Status, err)
+		}
+		for pos := range 4 {
+			c.start(c.member(pos))
+		}
+		c.spread()
+		c.synced()
+		c.comparedAtMost(4 * 2) // a member may start again each time that another one gets in sync
 	})
 }
 

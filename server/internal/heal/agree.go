@@ -179,7 +179,7 @@ func (r *Resync) Remind(ref peer.SlotRef) {
 func (a *agreer) lead(ctx context.Context, sl peer.Slot) error {
 	r := round{agreer: a, sl: sl}
 	err := a.changed.do(ctx, func() error { return r.compareChanged(ctx, a.changed.versions) })
-	if err == nil && !r.sets.Valid() {
+	if err == nil && !r.sets.AllValid() {
 		err = a.whole.do(ctx, func() error { return r.compareWhole(ctx) })
 	}
 	if err != nil {
@@ -197,7 +197,7 @@ func (a *agreer) afterResync(ctx context.Context, ref peer.SlotRef) {
 	}
 	r := round{agreer: a, sl: sl}
 	err := r.compareChanged(ctx, rate.NewLimiter(rate.Inf, 0))
-	if err == nil && r.sets.Valid() {
+	if err == nil && r.sets.AllValid() {
 		ctx, cancel := context.WithTimeout(ctx, chore.CallTimeout) // a slow member must not keep the slot degraded
 		defer cancel()
 		err = r.finish(ctx, peer.StepFlush)
@@ -215,7 +215,7 @@ type round struct {
 
 // compareChanged fetches the change sets, and compares their stripes if all sets are valid.
 func (r *round) compareChanged(ctx context.Context, pace *rate.Limiter) (err error) {
-	if r.sets, err = peer.AskChanges(ctx, r.host, r.sl, peer.StepTrack); err != nil || !r.sets.Valid() {
+	if r.sets, err = peer.AskChanges(ctx, r.host, r.sl, peer.StepTrack); err != nil || !r.sets.AllValid() {
 		return err
 	}
 	lists, err := r.sets.Inventory(ctx, peer.AskBy(r.host, r.sl.Map))

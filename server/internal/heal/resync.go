@@ -329,14 +329,10 @@ func (r *Resync) compareSlot(ctx context.Context, sl peer.Slot) error {
 	if err == nil {
 		err = r.resolveDiffering(ctx, sl, v, me, lists)
 	}
-	if err != nil {
-		return err
+	if err == nil && short {
+		r.agreer.afterResync(ctx, sl.Ref())
 	}
-	if !short {
-		return r.t.Store.ForgetChanges(sl.Pool.ID, sl.ID) // so that the slot gets a round, which starts valid sets
-	}
-	r.agreer.afterResync(ctx, sl.Ref())
-	return nil
+	return err
 }
 
 // inventory lists the stripes that member me must compare. If short is false, these are all stripes of the slot.
@@ -344,11 +340,16 @@ func (r *Resync) inventory(ctx context.Context, sl peer.Slot, me int) (lists *pe
 	ask := peer.AskBy(r.host, sl.Map)
 	if sl.Map.Has(placement.Version8) && sl.Index(r.t.ID) >= 0 {
 		sets, err := peer.AskChanges(ctx, r.host, sl, peer.StepList)
+		if err == nil && !sets.Valid(me) {
+			err = r.t.Store.ForgetChanges(sl.Pool.ID, sl.ID) // so that the slot gets a round, which starts a valid set
+		}
 		if err != nil {
 			return nil, false, err
 		}
-		if sets.Suffice(me) {
-			lists, err = sets.Inventory(ctx, ask)
+		if sets.Valid(me) && sets.Suffice() {
+			if err = sets.AddIncoming(ctx, ask, r.t.Store); err == nil {
+				lists, err = sets.Inventory(ctx, ask)
+			}
 			return lists, true, err
 		}
 		r.host.Log.Debug("change sets do not suffice: comparing all stripes", "target", r.t.Name, "pool", sl.Pool.ID, "slot", sl.ID)

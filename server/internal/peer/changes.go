@@ -25,6 +25,7 @@ const (
 	StepFlush           // the same, but flush at once
 	StepClear           // remove the stripes on which all members agree from the change set
 	StepRemind          // ask the slot's leader for a round of agreement
+	StepFloors          // return the floors of TRIMs after a stripe
 )
 
 const (
@@ -38,10 +39,11 @@ var le = binary.LittleEndian
 
 // Changes are the change sets of a slot's live members, in the order of Slot.View.
 type Changes struct {
-	slot    Slot
-	view    stripe.View
-	targets []rfs.TargetID
-	sets    []changeSet
+	slot     Slot
+	view     stripe.View
+	targets  []rfs.TargetID
+	sets     []changeSet
+	incoming []stripe.Stripe // see AddIncoming
 }
 
 // A changeSet is a member's chunkstore.Changes.
@@ -54,7 +56,7 @@ type changeSet struct {
 // epoch.
 func AskChanges(ctx context.Context, h *chore.Host, sl Slot, step uint8) (*Changes, error) {
 	v, ids := sl.View()
-	c := &Changes{sl, v, ids, make([]changeSet, len(ids))}
+	c := &Changes{slot: sl, view: v, targets: ids, sets: make([]changeSet, len(ids))}
 	return c, parallel.For(len(ids), len(ids), func(i int) error {
 		return h.CallForList(ctx, sl.Map, ids[i], wire.OpChanges, sl.Step(ids[i], step), changesBytes, c.sets[i].decode)
 	})
@@ -86,33 +88,37 @@ func (c *Changes) Mark(member int) (p chunkstore.Position) {
 	return p
 }
 
-// Valid reports whether the change sets of all live members are valid.
-func (c *Changes) Valid() bool {
+// AllValid reports whether the change sets of all live members are valid, and at least k. Incoming targets do not count.
+func (c *Changes) AllValid() bool {
+	valid := c.count(c.Valid)
+	return valid == c.count(c.isMember) && valid >= c.view.K
+}
+
+// Suffice reports whether a syncing member with a valid set needs to compare only the changed stripes.
+func (c *Changes) Suffice() bool { return c.enoughReadable() || c.AllValid() }
+
+// enoughReadable reports whether k readable members have valid sets. Each write set includes one of them.
+func (c *Changes) enoughReadable() bool {
+	return c.count(func(i int) bool { return c.view.Members[i].Readable && c.Valid(i) }) >= c.view.K
+}
+
+func (c *Changes) count(pick func(member int) bool) (n int) {
 	for i := range c.sets {
-		if !c.valid(i) {
-			return false
+		if pick(i) {
+			n++
 		}
 	}
-	return true
+	return n
 }
 
-// Suffice reports whether a syncing member needs to compare only the stripes of the valid change sets. Its own must be
-// valid, and so must those of k readable members, or of all live members if these are at least k.
-func (c *Changes) Suffice(member int) bool {
-	readable := 0
-	for i, m := range c.view.Members {
-		if m.Readable && c.valid(i) {
-			readable++
-		}
-	}
-	return c.valid(member) && readable >= c.view.K || c.Valid() && len(c.sets) >= c.view.K
-}
+// isMember is false for an incoming target.
+func (c *Changes) isMember(i int) bool { return c.slot.Index(c.targets[i]) >= 0 }
 
-// valid reports whether a member has tracked its changes since a round, and still has all that it had in the last round
+// Valid reports whether a member has tracked its changes since a round, and still has all that it had in the last round
 // that any other member remembers.
-func (c *Changes) valid(member int) bool {
+func (c *Changes) Valid(member int) bool {
 	pos, width := c.view.Members[member].Pos, len(c.slot.Members)
-	if c.slot.Members[pos] != c.targets[member] || len(c.sets[member].agreed) != width {
+	if !c.isMember(member) || len(c.sets[member].agreed) != width {
 		return false
 	}
 	return !slices.ContainsFunc(c.sets, func(other changeSet) bool {
@@ -127,11 +133,11 @@ func (s *changeSet) reached(p chunkstore.Position) bool {
 	return i >= 0 && (i == len(s.runs)-1 || s.runs[i].Seq >= p.Seq)
 }
 
-// Inventory returns an Inventory of only the stripes in the valid change sets.
+// Inventory returns an Inventory of only the stripes in the valid change sets, and those of AddIncoming.
 func (c *Changes) Inventory(ctx context.Context, ask Ask) (*Inventory, error) {
-	var all []stripe.Stripe
+	all := slices.Clone(c.incoming)
 	for i := range c.sets {
-		if c.valid(i) {
+		if c.Valid(i) {
 			all = append(all, c.sets[i].stripes...)
 		}
 	}

@@ -15,6 +15,9 @@ import (
 // ListBytes is the size of the buffer for one LIST reply.
 const ListBytes = 128 << 10
 
+// listMax is so high that only the buffer limits a reply.
+const listMax = 1 << 20
+
 // namedStripes is how many stripes one request asks for by name. They must fit its header.
 const namedStripes = 512
 
@@ -54,7 +57,7 @@ func openInventory(ctx context.Context, sl Slot, from rfs.ShardKey, l lister) (*
 	lists := make([]*lister, len(ids))
 	return &Inventory{v, ids, lists}, parallel.For(len(ids), len(ids), func(i int) error {
 		lists[i] = new(l)
-		lists[i].req = wire.List{Max: 1 << 20, Common: sl.Common(ids[i], StripeOf(from), v.Members[i].Pos)}
+		lists[i].req = wire.List{Max: listMax, Common: sl.Common(ids[i], StripeOf(from), v.Members[i].Pos)}
 		return lists[i].next(ctx)
 	})
 }
