@@ -63,8 +63,8 @@ import (
 //	DROPPED   as COMMIT: an entry's inode, and its tag, are those of a READ with FlagPages
 //	AWAIT     80 page number 8 | 88
 //	CHANGES   since version 8; the flags are the number of a step (server/internal/peer)
-//	          0 list, 1 list and track, 3 await a flush, 4 flush, 6 remind: the common part alone
-//	          2 versions: as LIST | 88 stripes
+//	          0 list, 1 list and track, 3 await a flush, 4 flush, 6 remind, 7 floors after a stripe: the common part alone
+//	          2 versions: 80 stripes
 //	          5 clear: 80 positions: the mark, then one for each member      payload: stripes
 //
 //	segment   shard 1 | flags 1 (1: zeros, without payload; 2: the mask of the segment before, since version 3) |
@@ -73,7 +73,7 @@ import (
 //	range     inode 8 | stripe 4 | shard 1 | reserved 1 | pool 2 | slot 4 | slot epoch 4 | off 4 | n 4
 //	          whole blocks, 1 MiB in all
 //	stripes   (inode 8 | stripe 4) x any number, ascending
-//	positions n 2 | (run 8 | place in the store's log 8) x n
+//	positions n 2 | (run 8 | seq 8) x n
 //
 // Replies with StatusOK carry
 //
@@ -88,7 +88,7 @@ import (
 //	            payload: versions
 //	LIST        next inode 8 | next stripe 4 | more 1 | reserved 3 | count 4 | bytes 4 | 24       payload: entries
 //	CHANGES     steps 0, 1: positions (the ends of the runs) | positions (of the members)         payload: stripes
-//	            step 2: as LIST; steps 3, 4: positions (one)
+//	            step 2: as LIST; steps 3, 4: positions (one); step 7, payload: (inode 8 | stripe 4 | tag 16) x n
 //	EXTENT      extent 8
 //	PURGE       next inode 8 (0: all is done) | inodes found 4 | count 4 | 16 (inode 8 | extent 8) x count
 //	            (EXTENTS: the same)
