@@ -3,17 +3,12 @@ package connect
 import (
 	"context"
 	"fmt"
-	"time"
 
 	"rfs"
-	"rfs/internal/base/parallel"
 	"rfs/placement"
 	"rfs/transport"
 	"rfs/transport/wire"
 )
-
-// scrubTimeout is how long Scrubs waits for each target.
-const scrubTimeout = 5 * time.Second
 
 // A TargetScrub is a target's report on its scrub.
 type TargetScrub struct {
@@ -25,34 +20,20 @@ type TargetScrub struct {
 // already running. The answers are in the order of ids.
 func (c *Cluster) Scrubs(ctx context.Context, m *placement.Map, begin bool, ids ...rfs.TargetID) []TargetScrub {
 	out := make([]TargetScrub, len(ids))
-	lines := transport.Lines{T: c.Transport}
-	defer lines.Close()
-	_ = parallel.For(len(ids), 32, func(i int) error { // each answer has its own error
-		ctx, cancel := context.WithTimeout(ctx, scrubTimeout)
-		defer cancel()
-		out[i].ScrubReply, out[i].Err = askScrub(ctx, &lines, m, ids[i], begin)
-		return nil
+	var q wire.Common
+	if begin {
+		q.Flags = wire.FlagScrub
+	}
+	c.askTargets(ctx, m, ids, wire.OpScrub, q, func(i int, rep transport.Reply, err error) {
+		if out[i].Err = err; err == nil {
+			out[i].ScrubReply, out[i].Err = decodeScrub(rep, m.NodeOf(ids[i]))
+		}
 	})
 	return out
 }
 
-func askScrub(ctx context.Context, lines *transport.Lines, m *placement.Map, id rfs.TargetID, begin bool) (r wire.ScrubReply, err error) {
-	n := m.NodeOf(id)
-	if n == nil {
-		return r, fmt.Errorf("target %v: %w", id, rfs.ErrNotFound)
-	}
-	conn, err := lines.Conn(ctx, n.Addr)
-	if err != nil {
-		return r, err
-	}
-	q := wire.Common{Target: id}
-	if begin {
-		q.Flags = wire.FlagScrub
-	}
-	rep, err := conn.Call(ctx, wire.OpScrub, wire.AppendCommon(nil, &q), nil, nil)
+func decodeScrub(rep transport.Reply, n *placement.Node) (r wire.ScrubReply, err error) {
 	switch {
-	case err != nil:
-		return r, err
 	case rep.Status == wire.StatusUnknownOp:
 		return r, fmt.Errorf("node %s has an older release, which does not scrub: upgrade it: %w", n.Name, rfs.ErrUnsupported)
 	case rep.Status == wire.StatusPermission:

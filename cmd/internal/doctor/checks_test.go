@@ -71,3 +71,10 @@ func TestEachFaultHasItsCheck(t *testing.T) {
 		}
 	}
 }
+
+func TestDisksThatReadDifferentlyAreNamed(t *testing.T) {
+	f := Facts{ReadMethods: map[string][]string{"io_uring": {"a/t1", "a/t0"}, "threads": {"b/t0"}}}
+	if got, want := f.disks().Text, "targets read: 2 by io_uring, such as a/t0; 1 by threads, such as b/t0"; got != want {
+		t.Errorf("%q, want %q", got, want)
+	}
+}

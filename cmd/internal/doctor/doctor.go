@@ -52,6 +52,8 @@ type Facts struct {
 	Status      *admin.Status  `json:"status"` // nil without a configuration or a key
 	StatusError string         `json:"status_error,omitempty"`
 	MTUs        map[string]int `json:"mtus"` // the MTU of each interface that leads to a node
+
+	ReadMethods map[string][]string `json:"read_methods,omitempty"` // the targets that use each method
 }
 
 // A Key is a key without its secret.
@@ -142,7 +144,9 @@ func (f *Facts) examineCluster(ctx context.Context, cfg config.Client, log *slog
 	}
 	defer c.Close()
 	s, err := admin.AskStatus(ctx, c)
-	f.Status = &s
+	if f.Status = &s; err == nil {
+		f.examineDisks(ctx, c)
+	}
 	for _, n := range s.Nodes {
 		host, _, err := net.SplitHostPort(n.Address)
 		if err != nil || n.Transport == "unix" {
