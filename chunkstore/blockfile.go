@@ -78,7 +78,7 @@ func (f *blockFile) read(off int64, p []byte) error { return f.move(off, p, read
 
 // move reads or writes p: as much as it can with O_DIRECT, and the rest through the page cache.
 func (f *blockFile) move(off int64, p []byte, transfer func(f vfs.File, p []byte, off int64) error) error {
-	if n := f.directLen(off, p); n > 0 {
+	if n := f.directLen(off, p, directMin); n > 0 {
 		switch err := transfer(f.direct, p[:n], off); {
 		case errors.Is(err, syscall.EINVAL):
 			f.noDirect.Store(true)
@@ -91,10 +91,10 @@ func (f *blockFile) move(off int64, p []byte, transfer func(f vfs.File, p []byte
 	return transfer(f.buffered, p, off)
 }
 
-// directLen is how many bytes of p can be moved with O_DIRECT.
-func (f *blockFile) directLen(off int64, p []byte) int {
+// directLen is how many bytes of p can be moved with O_DIRECT, or 0 if these are fewer than least.
+func (f *blockFile) directLen(off int64, p []byte, least int) int {
 	n := len(p) &^ (vfs.DirectAlign - 1)
-	if f.direct == nil || n < directMin || off%vfs.DirectAlign != 0 ||
+	if f.direct == nil || n < least || off%vfs.DirectAlign != 0 ||
 		uintptr(unsafe.Pointer(unsafe.SliceData(p)))%vfs.DirectAlign != 0 || f.noDirect.Load() {
 		return 0
 	}

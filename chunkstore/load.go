@@ -30,10 +30,15 @@ type scratch struct {
 	patch          []byte     // the bytes and the mask of the current patch
 	exact          [1]record
 	crcs           []uint32
-	blockBuf       []byte // one block, aligned for O_DIRECT
+
+	merged []record // the records that the fragments of a Read refer to
+	fetchPlan
+
+	cached, unsummedBase bool   // what beginRead has found
+	changes              uint64 // the counter of the shard's entry in the record cache at that time
 }
 
-var scratches = sync.Pool{New: func() any { return &scratch{blockBuf: alignedBytes(blockSize)} }}
+var scratches = sync.Pool{New: func() any { return new(scratch) }}
 
 // newChange returns an empty change, which is valid until the next call.
 func (w *scratch) newChange() *change {

@@ -154,95 +154,20 @@ func (src source) piece(block uint32) (off, end uint32) {
 	return max(src.Off, block*blockSize), min(src.End(), (block+1)*blockSize)
 }
 
+// posOf returns where a block's piece begins in the payload.
+func (src source) posOf(block uint32) int64 {
+	off, _ := src.piece(block)
+	return int64(src.pos) + int64(off-src.Off)
+}
+
 // crcOf returns the stored CRC of a block of src.
 func (src source) crcOf(r record, block uint32) uint32 {
 	return r.crc(src.crc + int(block-src.Off/blockSize))
 }
 
-// fetchAll reads w.fragments into dst, and then applies w.patches. dst[0] is byte off of the shard. If written is not
-// nil, it must be as long as dst, and written[i] is set to 1 for each dst[i] that was filled.
-func (s *Store) fetchAll(w *scratch, key rfs.ShardKey, recs []record, off uint32, dst, written []byte) error {
-	for _, f := range w.fragments {
-		if err := s.fetch(w, key, recs, f, dst[f.off-off:f.end-off]); err != nil {
-			return err
-		}
-		if written != nil {
-			setOnes(written[f.off-off : f.end-off])
-		}
-	}
-	for _, f := range slices.Backward(w.patches) {
-		b, mask, first, err := s.fetchPatch(w, key, recs, f)
-		if err != nil {
-			return err
-		}
-		rfs.CopyMasked(dst[f.off-off:], b, mask, first)
-		if written != nil {
-			setOnes(b)
-			rfs.CopyMasked(written[f.off-off:], b, mask, first)
-		}
-	}
-	return nil
-}
-
-func setOnes(b []byte) {
-	for i := range b {
-		b[i] = 1
-	}
-}
-
-// fetchPatch reads a fragment of a masked segment, and the matching part of the mask. The result first is the index of
-// the mask bit that belongs to b[0].
-func (s *Store) fetchPatch(w *scratch, key rfs.ShardKey, recs []record, f fragment) (b, mask []byte, first int, err error) {
-	start := recs[f.rec].segment(f.seg).Off
-	m := fragment{off: start + (f.off-start)/8, end: start + (f.end-start+7)/8, rec: f.rec, seg: f.seg + 1}
-	n, all := int(f.end-f.off), int(f.end-f.off+m.end-m.off)
-	w.patch = slices.Grow(w.patch[:0], all)[:all]
-	b, mask = w.patch[:n], w.patch[n:]
-	if err = s.fetch(w, key, recs, f, b); err == nil {
-		err = s.fetch(w, key, recs, m, mask)
-	}
-	return b, mask, int(f.off-start) % 8, err
-}
-
-// fetch reads a fragment into dst. Whole pieces are read straight into dst. A piece that the fragment covers only in
-// part is read into w.blockBuf first, because its checksum covers the whole piece.
-func (s *Store) fetch(w *scratch, key rfs.ShardKey, recs []record, f fragment, dst []byte) error {
-	if f.rec < 0 {
-		clear(dst)
-		return nil
-	}
-	r := recs[f.rec]
-	src := r.source(key, f.seg)
-	for at := f.off; at < f.end; {
-		block := at / blockSize
-		off, end := src.piece(block)
-		if off == at && end <= f.end {
-			// Read all whole pieces that follow: each but the last ends at a block's end.
-			last := (f.end - 1) / blockSize
-			if _, e := src.piece(last); e > f.end {
-				last--
-			}
-			_, end = src.piece(last)
-			if err := s.readPieces(key, r, src, block, last, dst[at-f.off:end-f.off]); err != nil {
-				return err
-			}
-		} else {
-			edge := w.blockBuf[:end-off]
-			if err := s.readPieces(key, r, src, block, block, edge); err != nil {
-				return err
-			}
-			end = min(end, f.end)
-			copy(dst[at-f.off:], edge[at-off:end-off])
-		}
-		at = end
-	}
-	return nil
-}
-
 // readPieces fills dst with the pieces first to last of src, and checks each one.
 func (s *Store) readPieces(key rfs.ShardKey, r record, src source, first, last uint32, dst []byte) error {
-	start, _ := src.piece(first)
-	if err := s.readExtent(key, r, int64(src.pos)+int64(start-src.Off), dst, (*blockFile).read); err != nil {
+	if err := s.readExtent(key, r, src.posOf(first), dst, (*blockFile).read); err != nil {
 		return err
 	}
 	return s.checkPieces(key, r, src, first, last, dst)
@@ -272,11 +197,10 @@ func (s *Store) checkPieces(key rfs.ShardKey, r record, src source, first, last 
 	if !bad {
 		return nil
 	}
-	from, _ := src.piece(b)
 	e := r.extent()
 	return &CorruptError{
 		Key: key, Tag: r.tag(), Kind: r.kind(), Shard: src.Shard, Block: b,
-		Path: s.path(dataName(e.Segment)), Offset: e.Offset(int64(src.pos) + int64(from-src.Off)),
+		Path: s.path(dataName(e.Segment)), Offset: e.Offset(src.posOf(b)),
 	}
 }
 

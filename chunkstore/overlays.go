@@ -40,8 +40,7 @@ func (s *Store) Overlays(key rfs.ShardKey, shard uint8, off, n uint32, dst []byt
 		return err
 	})
 	if err == nil {
-		s.stats.reads.Add(1)
-		s.stats.readBytes.Add(int64(res.N))
+		s.countRead(res.N)
 	}
 	return res, err
 }
@@ -61,19 +60,25 @@ func (s *Store) overlays(w *scratch, key rfs.ShardKey, shard uint8, off, end uin
 		err := s.patchedOverlays(w, key, shard, off, dst[:end-off], &res)
 		return res, err
 	}
-	name := crc.Of(key.Inode, key.Stripe, shard)
 	for _, f := range w.fragments {
 		g := Segment{Shard: shard, Zero: f.rec < 0, Off: f.off, Len: f.end - f.off}
 		res.Segments = append(res.Segments, g)
 		if g.Zero {
 			continue
 		}
-		p := dst[res.N:][:g.Len]
-		if err := s.fetch(w, key, w.live, f, p); err != nil {
+		if err := s.planFetch(w, key, w.live, f, dst[res.N:][:g.Len]); err != nil {
 			return res, err
 		}
-		res.N += len(p)
-		res.CRCs = name.Append(res.CRCs, f.off, p)
+		res.N += int(g.Len)
+	}
+	if err := s.fetchPlanned(w, key); err != nil {
+		return res, err
+	}
+	name := crc.Of(key.Inode, key.Stripe, shard)
+	for _, g := range res.Segments {
+		if !g.Zero {
+			res.CRCs, dst = name.Append(res.CRCs, g.Off, dst[:g.Len]), dst[g.Len:]
+		}
 	}
 	return res, nil
 }

@@ -46,6 +46,13 @@ type ReadAt struct {
 	CRCs   []uint32 // optional buffer for ReadResult.CRCs
 }
 
+func (at *ReadAt) check(key rfs.ShardKey, dst []byte) error {
+	if int(at.N) > len(dst) || at.Off > maxShard || at.N > maxShard {
+		return fmt.Errorf("chunkstore: read %v: %d bytes at %d into %d: %w", key, at.N, at.Off, len(dst), rfs.ErrInvalid)
+	}
+	return nil
+}
+
 // ReadResult describes the bytes that Read returned.
 type ReadResult struct {
 	Tag  rfs.Tag // the highest complete version merged
@@ -70,8 +77,8 @@ type ReadResult struct {
 // Read does not lock the shard, so a version may be superseded and its extent reused during the read. The checksums
 // detect this, because they cover a block's identity as well as its content, and Read starts again.
 func (s *Store) Read(key rfs.ShardKey, at ReadAt, dst []byte) (ReadResult, error) {
-	if int(at.N) > len(dst) || at.Off > maxShard || at.N > maxShard {
-		return ReadResult{}, fmt.Errorf("chunkstore: read %v: %d bytes at %d into %d: %w", key, at.N, at.Off, len(dst), rfs.ErrInvalid)
+	if err := at.check(key, dst); err != nil {
+		return ReadResult{}, err
 	}
 	w := scratches.Get().(*scratch)
 	defer scratches.Put(w)
@@ -83,29 +90,50 @@ func (s *Store) Read(key rfs.ShardKey, at ReadAt, dst []byte) (ReadResult, error
 	if err != nil {
 		return ReadResult{}, err
 	}
-	s.stats.reads.Add(1)
-	s.stats.readBytes.Add(int64(res.N))
+	s.countRead(res.N)
 	return res, nil
+}
+
+func (s *Store) countRead(bytes int) {
+	s.stats.reads.Add(1)
+	s.stats.readBytes.Add(int64(bytes))
 }
 
 // readOptimistic loads the shard's records and calls read. If a checksum fails and the version has been dropped or
 // replaced meanwhile, it reloads the records and retries.
 func (s *Store) readOptimistic(w *scratch, key rfs.ShardKey, read func() error) error {
+	if err := s.beginRead(w, key); err != nil {
+		return err
+	}
+	return s.endRead(w, key, read(), read)
+}
+
+// beginRead loads the shard's records, from the record cache if they are there.
+func (s *Store) beginRead(w *scratch, key rfs.ShardKey) error {
 	if err := s.usable(); err != nil {
 		return err
 	}
-	x := s.records.of(key)
-	changes, cached := x.get(w, key)
-	if cached {
+	if w.changes, w.cached = s.records.of(key).get(w, key); w.cached {
 		w.split()
 	} else if err := s.load(w, key); err != nil {
 		return err
 	}
-	unread := func() bool { b := base(w.live); return b != nil && b.sumsUnread() }
-	for wasUnread := unread(); ; {
-		err := read()
-		if err == nil && (!cached || wasUnread && !unread()) {
-			x.put(w, key, changes) // after the read, so that the cache gets the checksums, too
+	w.dropFetches()
+	w.unsummedBase, w.bypass = w.lacksSums(), !w.cached && s.OnDisk() && s.recent.add(key)
+	return nil
+}
+
+// lacksSums reports whether the shard has a base whose checksums have not been read.
+func (w *scratch) lacksSums() bool {
+	b := base(w.live)
+	return b != nil && b.sumsUnread()
+}
+
+// endRead takes the result of a read's first attempt, and makes the retries of readOptimistic.
+func (s *Store) endRead(w *scratch, key rfs.ShardKey, err error, retry func() error) error {
+	for ; ; err = retry() {
+		if err == nil && (!w.cached || w.unsummedBase && !w.lacksSums()) {
+			s.records.of(key).put(w, key, w.changes) // after the read, so that the cache gets the checksums, too
 		}
 		bad, corrupt := errors.AsType[*CorruptError](err)
 		if !corrupt {
@@ -141,6 +169,18 @@ func (s *Store) findAny(w *scratch, key rfs.ShardKey, tag rfs.Tag, kind Kind) (r
 }
 
 func (s *Store) read(w *scratch, key rfs.ShardKey, at ReadAt, dst []byte) (ReadResult, error) {
+	res, err := s.planRead(w, key, at, dst)
+	if err == nil {
+		err = s.fetchPlanned(w, key)
+	}
+	if err == nil {
+		err = s.finishRead(w, key, at.Off, dst, &res)
+	}
+	return res, err
+}
+
+// planRead plans the fetches of a Read, and returns its result but for the CRCs.
+func (s *Store) planRead(w *scratch, key rfs.ShardKey, at ReadAt, dst []byte) (ReadResult, error) {
 	res := ReadResult{CRCs: at.CRCs[:0]}
 	recs := w.live
 	if !at.Exact.IsZero() {
@@ -167,12 +207,20 @@ func (s *Store) read(w *scratch, key rfs.ShardKey, at ReadAt, dst []byte) (ReadR
 	res.N = int(end - at.Off)
 	w.compose(recs, key.Shard, at.Off, end, res.Base)
 	w.fillGaps(at.Off, end)
-	dst = dst[:res.N]
-	if err := s.fetchAll(w, key, recs, at.Off, dst, nil); err != nil {
-		return res, err
+	w.merged = recs
+	return res, s.planFragments(w, key, recs, at.Off, dst[:res.N])
+}
+
+// finishRead completes dst and res after the planned fetches.
+func (s *Store) finishRead(w *scratch, key rfs.ShardKey, off uint32, dst []byte, res *ReadResult) error {
+	if dst = dst[:res.N]; res.N == 0 {
+		return nil
 	}
-	res.CRCs = w.checksums(res.CRCs, key, key.Shard, recs, at.Off, dst)
-	return res, nil
+	if err := s.applyPatches(w, key, w.merged, off, dst, nil); err != nil {
+		return err
+	}
+	res.CRCs = w.checksums(res.CRCs, key, key.Shard, w.merged, off, dst)
+	return nil
 }
 
 // ReadVersion reads the unmerged payload of one version, complete or not, into dst, which must be large enough. It
@@ -199,8 +247,7 @@ func (s *Store) ReadVersion(key rfs.ShardKey, tag rfs.Tag, kind Kind, dst []byte
 	if err != nil {
 		return Version{}, 0, err
 	}
-	s.stats.reads.Add(1)
-	s.stats.readBytes.Add(int64(v.payload))
+	s.countRead(int(v.payload))
 	return v, int(v.payload), nil
 }
 

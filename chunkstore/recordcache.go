@@ -13,11 +13,11 @@ type recordCache []cachedShard
 
 // newRecordCache returns a cache that occupies roughly the given number of bytes when full.
 func newRecordCache(bytes int64) recordCache {
-	return make(recordCache, max(bytes/(maxCachedRecords/2), 1<<12))
+	return make(recordCache, max(bytes/usualRecords, 1<<12))
 }
 
-// maxCachedRecords limits the bytes of records in one entry. A shard of 1 MiB without overlays needs 1112.
-const maxCachedRecords = 4 << 10
+// The bytes of records in one entry. A shard of 1 MiB needs 1112, and each overlay of one block 104 more.
+const usualRecords, maxCachedRecords = 2 << 10, 8 << 10
 
 type cachedShard struct {
 	mu       sync.Mutex
@@ -48,6 +48,9 @@ func (x *cachedShard) put(w *scratch, key rfs.ShardKey, changes uint64) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if x.changing == 0 && x.changes == changes && len(w.buf) <= maxCachedRecords {
+		if cap(x.buf) > max(2*len(w.buf), usualRecords) {
+			x.buf, x.ends = nil, nil // or all entries would in time grow to the limit
+		}
 		x.key, x.buf, x.ends, x.fromBase = key, append(x.buf[:0], w.buf...), append(x.ends[:0], w.ends...), w.fromBase
 	}
 }

@@ -152,6 +152,7 @@ type Store struct {
 	lock  io.Closer
 	db    *pebble.DB
 	files *vfs.FileCache // holds the descriptors of the segments
+	queue *vfs.Queue
 
 	// These are unused in format 1. The journal is set once, under the exclusive barrier.
 	journal     atomic.Pointer[journal]
@@ -202,6 +203,7 @@ type Store struct {
 	crowded   chan struct{} // signalled when held versions occupy too much space
 
 	records recordCache
+	recent  recentShards
 	bases   *baseHints
 
 	floorMu sync.RWMutex
@@ -339,6 +341,9 @@ func (s *Store) openDir() (err error) {
 		return diskError("lock target "+s.o.Dir, err)
 	}
 	s.lock = lock
+	if s.queue, err = vfs.OpenQueue(s.o.FS, s.o.Dir); err != nil {
+		return diskError("open target "+s.o.Dir, err)
+	}
 	return s.readMarks()
 }
 
@@ -449,6 +454,9 @@ func (s *Store) closeFiles() (err error) {
 	if s.db != nil {
 		err = s.db.Close()
 	}
+	if s.queue != nil {
+		err = errors.Join(err, s.queue.Close())
+	}
 	for _, g := range *s.segs.Load() {
 		err = errors.Join(err, g.close())
 	}
@@ -478,4 +486,4 @@ func (s *Store) Identity() Identity {
 }
 
 // OnDisk reports whether a read may have to wait for a device. It is false on tmpfs.
-func (s *Store) OnDisk() bool { return !s.sparse }
+func (s *Store) OnDisk() bool { return s.queue.Method() != vfs.InMemory }

@@ -10,7 +10,10 @@ import (
 
 func TestStore(t *testing.T) {
 	for name, change := range map[string]func(*testing.T, *chunkstore.Options){
-		"os":             func(t *testing.T, o *chunkstore.Options) { o.FS, o.Dir = vfs.OS, t.TempDir() },
+		"os": func(t *testing.T, o *chunkstore.Options) { o.FS, o.Dir = vfs.OS, t.TempDir() },
+		"threads": func(t *testing.T, o *chunkstore.Options) {
+			o.FS, o.Dir = vfs.NewOS(vfs.QueueOptions{NoRing: true}), t.TempDir()
+		},
 		"buffered":       func(t *testing.T, o *chunkstore.Options) { o.FS, o.Dir, o.NoDirect = vfs.OS, t.TempDir(), true },
 		"one descriptor": func(_ *testing.T, o *chunkstore.Options) { *o = o.WithSegmentFiles(1) },
 		"format 1":       func(_ *testing.T, o *chunkstore.Options) { o.Upgrade = false },

@@ -31,6 +31,7 @@ func (s *Store) openSums() (cut bool, err error) {
 	if err != nil {
 		return false, diskError("open "+s.path(sumsName), err)
 	}
+	vfs.NoReadAhead(f) // a page has the checksums of 4 MiB
 	s.sums = s.newBlockFile(sumsName, f)
 	return cut || made && size > 0, nil
 }
@@ -80,9 +81,14 @@ func (s *Store) readSums(r record, read func(f *blockFile, off int64, p []byte) 
 			return diskError("read checksums", err)
 		}
 	}
+	r.acceptSums()
+	return nil
+}
+
+// acceptSums makes the checksums usable that have been read into r in their stored form.
+func (r record) acceptSums() {
 	r.salt(r.sums())
 	r[3] &^= flagSumsUnread
-	return nil
 }
 
 // sumsOf returns the checksums of a listed version, or nil if it is gone or they cannot be read.

@@ -3,6 +3,7 @@ package server
 import (
 	"golang.org/x/sync/semaphore"
 
+	"rfs/internal/vfs"
 	"rfs/transport/wire"
 )
 
@@ -15,7 +16,7 @@ import (
 // its tokens before it waits for memory or the network. Each kind of work has its own queue, so that a flood of one
 // kind does not stop the others.
 type diskQueues struct {
-	reads  *semaphore.Weighted // clients' READs, with one token for each range
+	reads  *semaphore.Weighted // clients' READs; see tokensFor
 	writes *semaphore.Weighted // the payload of PREPAREs, and the READs of folds and repairs, for which writers wait
 	index  *semaphore.Weighted // requests that need only the index and the headers
 }
@@ -30,6 +31,18 @@ const (
 
 func newDiskQueues() diskQueues {
 	return diskQueues{semaphore.NewWeighted(readDepth), semaphore.NewWeighted(writeDepth), semaphore.NewWeighted(indexDepth)}
+}
+
+// ringRanges is the number of ranges for one token if they need no thread each. A drive then has work from several
+// batches while others are looked up and checked.
+const ringRanges = 4
+
+// tokensFor returns how many tokens a READ of so many ranges takes.
+func (t *target) tokensFor(ranges int) int {
+	if t.store.ReadMethod() == vfs.ByRing {
+		return (ranges + ringRanges - 1) / ringRanges
+	}
+	return ranges
 }
 
 // acquireTokens waits for n tokens, which the caller must release. If the request is cancelled first, acquireTokens

@@ -3,10 +3,9 @@ package server
 import (
 	"context"
 	"fmt"
-	"runtime/debug"
 	"sync"
-	"sync/atomic"
 
+	"rfs/chunkstore"
 	"rfs/transport"
 	"rfs/transport/wire"
 )
@@ -30,10 +29,9 @@ func (s *Server) readRanges(ctx context.Context, q *request) {
 		return
 	}
 	defer buf.Release()
-	if !q.acquireTokens(q.t.queues.reads, len(b.reads)) {
+	if !b.run(q, buf.Bytes()) {
 		return
 	}
-	b.run(q, buf.Bytes())
 	b.head = b.head[:0]
 	for i := range b.reads {
 		p := &b.parts[i]
@@ -46,11 +44,11 @@ func (s *Server) readRanges(ctx context.Context, q *request) {
 
 // A rangeRead holds the state of a READ of many ranges. It is pooled and reused.
 type rangeRead struct {
-	reads   []wire.Read
-	parts   [wire.MaxRanges]rangePart
-	head    []byte
-	taken   atomic.Int32 // how many ranges the reader goroutines have claimed
-	readers sync.WaitGroup
+	reads  []wire.Read
+	parts  [wire.MaxRanges]rangePart
+	head   []byte
+	batch  [wire.MaxRanges]chunkstore.BatchRead // the admitted ranges
+	places [wire.MaxRanges]int                  // the index in reads of each of those
 }
 
 var rangeReads = sync.Pool{New: func() any { return new(rangeRead) }}
@@ -67,51 +65,33 @@ func (p *rangePart) Reply(st wire.Status, hdr []byte, _ transport.Buf, n int) er
 	return nil
 }
 
-// run reads all ranges into dst. Each range holds a token of the read queue, which is released when the range is
-// answered.
-func (b *rangeRead) run(q *request, dst []byte) {
-	for i := range b.reads {
-		p, n := &b.parts[i], b.reads[i].N
-		p.Request, p.dst, dst = q.Request, dst[:n], dst[n:]
-		_ = p.Reply(wire.StatusInternal, nil, nil, 0)
+// run reads the ranges into dst as one batch, and leaves an answer in each part. It returns false if the request was
+// cancelled while it waited for the disk's queue, and has been answered.
+func (b *rangeRead) run(whole *request, dst []byte) bool {
+	t, tokens := whole.t, whole.t.tokensFor(len(b.reads))
+	if !whole.acquireTokens(t.queues.reads, tokens) {
+		return false
 	}
-	b.taken.Store(0)
-	b.readers.Add(1)
-	b.read(q)
-	b.readers.Wait()
-	if left := len(b.reads) - int(b.taken.Load()); left > 0 { // after a panic
-		q.t.queues.reads.Release(int64(left))
-	}
-}
-
-// read reads ranges until none is left. Before it reads from a disk, it starts one more reader goroutine. Ranges that
-// miss the page cache thus wait for the disk in parallel, while cached ranges finish before many goroutines have
-// started.
-func (b *rangeRead) read(whole *request) {
-	defer b.readers.Done()
-	s := whole.s
-	defer func() { // the transport recovers only the handler's own goroutine
-		if v := recover(); v != nil {
-			s.log.Error("bug: the read of a range panicked", "panic", fmt.Sprint(v), "stack", string(debug.Stack()))
-		}
-	}()
+	defer t.queues.reads.Release(int64(tokens))
 	q, w := requests.Get().(*request), scratches.Get().(*scratch)
 	defer requests.Put(q)
 	defer scratches.Put(w)
-	defer q.leaveQueue()
-	q.ctx, q.s, q.t, q.op, q.others = whole.ctx, s, whole.t, whole.op, nil
-	for last := !whole.t.store.OnDisk(); ; last = true {
-		i := int(b.taken.Add(1)) - 1
-		if i >= len(b.reads) {
-			return
-		}
-		if !last && i+1 < len(b.reads) {
-			b.readers.Add(1)
-			go b.read(whole)
-		}
+	q.ctx, q.s, q.t, q.op, q.others = whole.ctx, whole.s, t, whole.op, nil
+	n := 0
+	for i := range b.reads {
 		r, p := &b.reads[i], &b.parts[i]
-		if q.Request, q.c, q.queue = p, r.Common, q.t.queues.reads; s.admitRead(q.ctx, q, nil) {
-			s.readMerged(q, r, w, nil, p.dst)
+		p.Request, p.dst, dst = whole.Request, dst[:r.N], dst[r.N:]
+		if q.Request, q.c = p, r.Common; q.s.admitRead(q.ctx, q, nil) {
+			x := &b.batch[n]
+			x.Key, x.At, x.Dst = r.Key, chunkstore.ReadAt{Off: r.Off, N: r.N, CRCs: x.Result.CRCs}, p.dst
+			b.places[n] = i
+			n++
 		}
 	}
+	t.store.ReadBatch(b.batch[:n])
+	for j, i := range b.places[:n] {
+		q.Request, q.c = &b.parts[i], b.reads[i].Common
+		q.answerRead(w, &b.batch[j].Result, b.batch[j].Err, nil)
+	}
+	return true
 }

@@ -98,7 +98,7 @@ type slowDisk struct {
 
 func (d *slowDisk) Usage(dir string) (vfs.Usage, error) {
 	u, err := d.FS.Usage(dir)
-	u.Sparse = d.memory
+	u.InMemory = d.memory
 	return u, err
 }
 

@@ -80,12 +80,17 @@ func (s *Server) readMerged(q *request, r *wire.Read, w *scratch, buf transport.
 		}
 	}
 	res, err := q.t.store.Read(r.Key, at, dst)
+	if res.CRCs != nil {
+		w.crcs = res.CRCs
+	}
+	q.answerRead(w, &res, err, buf)
+}
+
+// answerRead replies with the result of the store's Read.
+func (q *request) answerRead(w *scratch, res *chunkstore.ReadResult, err error, buf transport.Buf) {
 	if err != nil {
 		q.failRead(err)
 		return
-	}
-	if res.CRCs != nil {
-		w.crcs = res.CRCs
 	}
 	rep := wire.ReadReply{Tag: res.Tag, Base: res.Base, Unresolved: res.Unresolved, Length: res.Length}
 	if !res.Unresolved.IsZero() {

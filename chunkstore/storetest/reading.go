@@ -31,18 +31,22 @@ func testFull(t *testing.T, o chunkstore.Options) {
 	}
 }
 
-// mustRead reads n bytes at off and checks them against want, the expected contents of the whole shard.
+// mustRead reads n bytes at off, alone and in a batch, and checks them against want, the contents of the whole shard.
 func mustRead(t testing.TB, s *chunkstore.Store, key rfs.ShardKey, want []byte, off, n int) {
 	t.Helper()
-	dst := Aligned(n)
-	res, err := s.Read(key, chunkstore.ReadAt{Off: uint32(off), N: uint32(n)}, dst)
-	must(t, err)
+	at := chunkstore.ReadAt{Off: uint32(off), N: uint32(n)}
+	reads := []chunkstore.BatchRead{{Key: key, At: at, Dst: Aligned(n)}, {Dst: Aligned(n)}}
+	s.ReadBatch(reads[:1])
+	reads[1].Result, reads[1].Err = s.Read(key, at, reads[1].Dst)
 	want = want[min(off, len(want)):min(off+n, len(want))]
-	if res.N != len(want) || !bytes.Equal(dst[:res.N], want) {
-		t.Fatalf("read %v %d+%d: %d bytes, want %d, or other bytes", key, off, n, res.N, len(want))
-	}
-	if crcs := RangeCRCs(key, key.Shard, uint32(off), want); !slices.Equal(res.CRCs, crcs) {
-		t.Fatalf("read %v %d+%d: CRCs %x, want %x", key, off, n, res.CRCs, crcs)
+	for _, r := range reads {
+		must(t, r.Err)
+		if !bytes.Equal(r.Dst[:r.Result.N], want) {
+			t.Fatalf("read %v %d+%d: %d bytes, want %d, or other bytes", key, off, n, r.Result.N, len(want))
+		}
+		if crcs := RangeCRCs(key, key.Shard, uint32(off), want); !slices.Equal(r.Result.CRCs, crcs) {
+			t.Fatalf("read %v %d+%d: CRCs %x, want %x", key, off, n, r.Result.CRCs, crcs)
+		}
 	}
 }
 

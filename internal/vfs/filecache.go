@@ -102,6 +102,8 @@ type cachedFile struct {
 	dirty  bool       // a buffered write has ended since the last Sync began
 	lost   error      // why an eviction could not sync or close the file
 	closed bool
+
+	noReadAhead bool // each new descriptor needs the advice again
 }
 
 // evict closes the descriptor unless it is in use, and reports whether the file is left without one.
@@ -148,7 +150,9 @@ func (f *cachedFile) pin() (open File, reopened bool, err error) {
 		if open, err = f.cache.fsys.Open(f.name, f.mode); err != nil {
 			return nil, false, err
 		}
-		f.open, reopened = open, true
+		if f.open, reopened = open, true; f.noReadAhead {
+			NoReadAhead(open)
+		}
 	}
 	f.users++
 	f.recent = true

@@ -85,10 +85,12 @@ func (osFS) Usage(dir string) (Usage, error) {
 	if err := sys("statfs", dir, func() error { return unix.Statfs(dir, &st) }); err != nil {
 		return Usage{}, err
 	}
+	inMemory := st.Type == unix.TMPFS_MAGIC || st.Type == unix.RAMFS_MAGIC
 	return Usage{
-		Total:  int64(st.Blocks) * st.Bsize,
-		Avail:  int64(st.Bavail) * st.Bsize,
-		Sparse: st.Type == unix.TMPFS_MAGIC || st.Type == unix.RAMFS_MAGIC,
+		Total:    int64(st.Blocks) * st.Bsize,
+		Avail:    int64(st.Bavail) * st.Bsize,
+		Sparse:   inMemory,
+		InMemory: inMemory,
 
 		SerialWrites: st.Type == unix.EXT4_SUPER_MAGIC && !host.KernelFrom(6, 3),
 	}, nil
@@ -152,9 +154,14 @@ func (f *osFile) readCached(p []byte, off int64) int {
 	return max(n, 0)
 }
 
-// NoReadAhead tells the kernel to read only the pages of f that are asked for. f must not belong to a FileCache.
+// NoReadAhead tells the kernel to read only the pages of f that are asked for.
 func NoReadAhead(f File) {
 	switch f := f.(type) {
+	case *cachedFile:
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		f.noReadAhead = true
+		NoReadAhead(f.open)
 	case *guardedFile:
 		NoReadAhead(f.File)
 	case *osFile:

@@ -86,7 +86,7 @@ func OpenQueue(fsys FS, dir string) (*Queue, error) {
 	}
 	q := new(Queue)
 	switch system, ok := fsys.(osFS); {
-	case u.Sparse:
+	case u.InMemory:
 		q.method = InMemory
 	case system.queue.NoRing:
 		q.method = RingSwitchedOff

@@ -84,6 +84,8 @@ type Usage struct {
 	Total, Avail int64
 	// Sparse is set where preallocation would take memory rather than disk: tmpfs.
 	Sparse bool
+	// InMemory is set where no operation waits for a device: on tmpfs, but not on a simulated disk.
+	InMemory bool
 	// SerialWrites is set where direct writes into the preallocated blocks of one file wait for each other: ext4 before
 	// Linux 6.3.
 	SerialWrites bool

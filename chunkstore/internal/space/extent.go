@@ -80,6 +80,7 @@ func (e Extent) Within(segments int, blocks uint32) bool {
 // from pos on. Parts yields each piece of p that is contiguous in the file, after its offset there.
 func (e Extent) Parts(unit, pos int64, p []byte) iter.Seq2[int64, []byte] {
 	return func(yield func(int64, []byte) bool) {
+		pos, p := pos, p // changing the arguments would move them to the heap
 		for r := range e.Runs() {
 			size := int64(r.Len) * unit
 			if pos >= size {

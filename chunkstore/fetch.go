@@ -1,0 +1,238 @@
+package chunkstore
+
+import (
+	"errors"
+	"io"
+	"slices"
+	"syscall"
+
+	"rfs"
+	"rfs/internal/vfs"
+)
+
+// The index says where all payloads and checksums of a read are, so the read waits for the disk only once:
+//
+//	planFetch       notes the pieces that a fragment needs
+//	appendReads     turns them into reads of files, and adds the base's checksums if they are not in memory
+//	vfs.Queue.Read  runs these reads together, and for ReadBatch with those of other shards
+//	finishFetches   deals with failed reads, checks the pieces, and copies those that are needed only in part
+
+// A fetchPlan is the part of a scratch that holds these steps' state.
+type fetchPlan struct {
+	fetches   []fetch
+	transfers []transfer // one for each read that appendReads has made for payload
+	unsummed  record     // the record whose checksums the reads after those are for, or nil
+	edges     []byte     // memory for the pieces that are needed only in part
+	bypass    bool       // even short reads of a long payload should bypass the page cache
+	batch     vfs.Batch
+}
+
+// A fetch reads the pieces first to last of src into buf. If dst is not nil, it then gets the bytes from buf[skip] on.
+type fetch struct {
+	r           record
+	src         source
+	first, last uint32
+	buf, dst    []byte
+	skip        uint32
+}
+
+// A transfer says what a vfs.Read is for.
+type transfer struct {
+	r      record
+	file   *blockFile
+	direct bool
+}
+
+// maxFetches bounds a plan, and so its memory. A read of more fragments takes several rounds.
+const maxFetches = 256
+
+// fetchAll reads w.fragments into dst, and then applies w.patches. dst[0] is byte off of the shard. If written is not
+// nil, it must be as long as dst, and written[i] is set to 1 for each dst[i] that was filled.
+func (s *Store) fetchAll(w *scratch, key rfs.ShardKey, recs []record, off uint32, dst, written []byte) error {
+	if err := s.planFragments(w, key, recs, off, dst); err != nil {
+		return err
+	}
+	if err := s.fetchPlanned(w, key); err != nil {
+		return err
+	}
+	if written != nil {
+		for _, f := range w.fragments {
+			setOnes(written[f.off-off : f.end-off])
+		}
+	}
+	return s.applyPatches(w, key, recs, off, dst, written)
+}
+
+func (s *Store) planFragments(w *scratch, key rfs.ShardKey, recs []record, off uint32, dst []byte) error {
+	w.bypass = w.bypass || len(dst) >= directMin // overlays may cut a stream into short pieces
+	for _, f := range w.fragments {
+		if err := s.planFetch(w, key, recs, f, dst[f.off-off:f.end-off]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// planFetch plans to read a fragment into dst. Whole pieces go straight into dst. A piece that the fragment covers
+// only in part goes into w.edges first, because its checksum covers the whole piece.
+func (s *Store) planFetch(w *scratch, key rfs.ShardKey, recs []record, f fragment, dst []byte) error {
+	if f.rec < 0 {
+		clear(dst)
+		return nil
+	}
+	r := recs[f.rec]
+	if err := s.checkExtent(r.extent()); err != nil {
+		return badIndex(s.o.Dir, err)
+	}
+	src := r.source(key, f.seg)
+	for at := f.off; at < f.end; {
+		x := fetch{r: r, src: src, first: at / blockSize, last: at / blockSize}
+		off, end := src.piece(x.first)
+		if off == at && end <= f.end {
+			// Read all whole pieces that follow: each but the last ends at a block's end.
+			x.last = (f.end - 1) / blockSize
+			if _, e := src.piece(x.last); e > f.end {
+				x.last--
+			}
+			_, end = src.piece(x.last)
+			x.buf = dst[at-f.off : end-f.off]
+		} else {
+			x.buf, x.dst, x.skip = w.edge()[:end-off], dst[at-f.off:], at-off
+		}
+		w.fetches, at = append(w.fetches, x), end
+	}
+	if len(w.fetches) >= maxFetches {
+		return s.fetchPlanned(w, key)
+	}
+	return nil
+}
+
+// edge returns a block of memory, aligned for O_DIRECT.
+func (p *fetchPlan) edge() []byte {
+	if cap(p.edges)-len(p.edges) < blockSize { // earlier fetches keep the old memory
+		p.edges = alignedBytes(max(2*len(p.edges), 2*blockSize))[:0]
+	}
+	p.edges = p.edges[:len(p.edges)+blockSize]
+	return p.edges[len(p.edges)-blockSize:]
+}
+
+func (p *fetchPlan) dropFetches() { p.fetches, p.edges = p.fetches[:0], p.edges[:0] }
+
+// fetchPlanned carries out the plan of a single read.
+func (s *Store) fetchPlanned(w *scratch, key rfs.ShardKey) error {
+	w.batch.Reads = s.appendReads(w.batch.Reads[:0], w)
+	s.queue.Read(&w.batch)
+	return s.finishFetches(w, key, w.batch.Reads)
+}
+
+func (s *Store) appendReads(reads []vfs.Read, w *scratch) []vfs.Read {
+	w.transfers, w.unsummed = w.transfers[:0], nil
+	for i := range w.fetches {
+		x := &w.fetches[i]
+		e, least := x.r.extent(), directMin
+		if w.bypass && x.r.payload() >= directMin { // a shorter one was written through the page cache
+			least = blockSize
+		}
+		file := s.segment(e.Segment).data
+		for off, p := range e.Parts(blockSize, x.src.posOf(x.first), x.buf) {
+			n := file.directLen(off, p, least)
+			if n > 0 {
+				reads = append(reads, vfs.Read{File: file.direct, Buf: p[:n], Off: off})
+				w.transfers = append(w.transfers, transfer{x.r, file, true})
+			}
+			if n < len(p) {
+				reads = append(reads, vfs.Read{File: file.buffered, Buf: p[n:], Off: off + int64(n)})
+				w.transfers = append(w.transfers, transfer{x.r, file, false})
+			}
+		}
+		if x.r.sumsUnread() { // a read has at most one Full record
+			w.unsummed = x.r
+		}
+	}
+	if r := w.unsummed; r != nil {
+		e := r.extent()
+		for off, p := range e.Parts(sumSize, 0, r.sums()) {
+			reads = append(reads, vfs.Read{File: s.sums.buffered, Buf: p, Off: s.sumsOffset(e.Segment) + off})
+		}
+	}
+	return reads
+}
+
+// finishFetches takes the reads that appendReads has made, with their results.
+func (s *Store) finishFetches(w *scratch, key rfs.ShardKey, reads []vfs.Read) error {
+	defer w.dropFetches()
+	for i, t := range w.transfers {
+		if err := s.finishTransfer(key, t, &reads[i]); err != nil {
+			return err
+		}
+	}
+	if r := w.unsummed; r != nil {
+		if !slices.ContainsFunc(reads[len(w.transfers):], func(x vfs.Read) bool { return x.Err != nil }) {
+			r.acceptSums()
+		} else if err := s.readSums(r, (*blockFile).read); err != nil {
+			return err
+		}
+	}
+	for i := range w.fetches {
+		x := &w.fetches[i]
+		if err := s.checkPieces(key, x.r, x.src, x.first, x.last, x.buf); err != nil {
+			return err
+		}
+		copy(x.dst, x.buf[x.skip:])
+	}
+	return nil
+}
+
+// finishTransfer treats the result of a read as blockFile.read does, and looks into a failure.
+func (s *Store) finishTransfer(key rfs.ShardKey, t transfer, read *vfs.Read) error {
+	err := read.Err
+	switch {
+	case errors.Is(err, io.EOF):
+		clear(read.Buf[read.N:])
+		return nil
+	case t.direct && errors.Is(err, syscall.EINVAL):
+		t.file.noDirect.Store(true)
+		err = t.file.read(read.Off, read.Buf)
+	}
+	if err != nil {
+		return s.readAgain(key, t.r, read.Buf, read.Off, err)
+	}
+	return nil
+}
+
+// applyPatches applies w.patches to dst, with the arguments of fetchAll. Patches may overlap, and so be much longer
+// than dst in sum. They are therefore read one after the other.
+func (s *Store) applyPatches(w *scratch, key rfs.ShardKey, recs []record, off uint32, dst, written []byte) error {
+	for _, f := range slices.Backward(w.patches) {
+		b, mask, first, err := s.fetchPatch(w, key, recs, f)
+		if err != nil {
+			return err
+		}
+		rfs.CopyMasked(dst[f.off-off:], b, mask, first)
+		if written != nil {
+			setOnes(b)
+			rfs.CopyMasked(written[f.off-off:], b, mask, first)
+		}
+	}
+	return nil
+}
+
+func setOnes(b []byte) {
+	for i := range b {
+		b[i] = 1
+	}
+}
+
+// fetchPatch reads a fragment of a masked segment, and the matching part of the mask. The result first is the index of
+// the mask bit that belongs to b[0].
+func (s *Store) fetchPatch(w *scratch, key rfs.ShardKey, recs []record, f fragment) (b, mask []byte, first int, err error) {
+	start := recs[f.rec].segment(f.seg).Off
+	m := fragment{off: start + (f.off-start)/8, end: start + (f.end-start+7)/8, rec: f.rec, seg: f.seg + 1}
+	n, all := int(f.end-f.off), int(f.end-f.off+m.end-m.off)
+	w.patch = slices.Grow(w.patch[:0], all)[:all]
+	b, mask = w.patch[:n], w.patch[n:]
+	if err = errors.Join(s.planFetch(w, key, recs, f, b), s.planFetch(w, key, recs, m, mask)); err == nil {
+		err = s.fetchPlanned(w, key)
+	}
+	return b, mask, int(f.off-start) % 8, err
+}
