@@ -36,6 +36,7 @@ const (
 var (
 	syncedKey     = []byte("msynced")
 	checkpointKey = []byte("mcheckpoint")
+	loggedKey     = []byte("mlogged")
 	convertedKey  = []byte("mconverted")
 	runsKey       = []byte("mruns")
 )
@@ -236,7 +237,7 @@ func (s *Store) openIndex(dir string, create bool) (err error) {
 		cache = sharedCache()
 	}
 	o := &pebble.Options{
-		FS:                         indexFS{s.o.FS.Pebble(), s},
+		FS:                         &indexFS{FS: s.o.FS.Pebble(), s: s},
 		Cache:                      cache,
 		Comparer:                   comparer,
 		FormatMajorVersion:         pebble.FormatColumnarBlocks,
@@ -254,6 +255,9 @@ func (s *Store) openIndex(dir string, create bool) (err error) {
 		o.Levels[i].FilterPolicy = bloom.FilterPolicy(10)
 	}
 	s.db, err = pebble.Open(s.path(dir), o)
+	if failed := s.usable(); failed != nil && err == nil {
+		err, s.db = errors.Join(failed, s.db.Close()), nil
+	}
 	return err
 }
 
