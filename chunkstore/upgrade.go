@@ -2,6 +2,7 @@ package chunkstore
 
 import (
 	"errors"
+	"fmt"
 	"io/fs"
 	"slices"
 
@@ -41,10 +42,27 @@ func (s *Store) Upgrade() error {
 func (s *Store) createSums() (err error) {
 	s.allocMu.Lock()
 	defer s.allocMu.Unlock()
-	if s.sums == nil {
+	if s.sums != nil {
+		return s.roomToConvert(0)
+	}
+	need := s.sumsOffset(uint32(len(*s.segs.Load())))
+	if st, err := s.o.FS.Stat(s.path(sumsName)); err == nil {
+		need = max(need-st.Size(), 0)
+	}
+	if err = s.roomToConvert(need); err == nil {
 		_, err = s.openSums()
 	}
 	return err
+}
+
+// roomToConvert returns an error unless the disk can spare n bytes. The upgrade and the conversion can wait, but a store
+// without room for its log and index can neither serve nor be opened.
+func (s *Store) roomToConvert(n int64) error {
+	u, err := s.o.FS.Usage(s.o.Dir)
+	if lack := n + s.o.MinAvail/2 - u.Avail; err == nil && s.o.MinAvail >= 0 && lack > 0 {
+		return fmt.Errorf("target %s: format 2 needs %d more bytes on the disk: %w: free some, or drain the target", s.o.Dir, lack, rfs.ErrNoSpace)
+	}
+	return diskError("convert target "+s.o.Dir, err)
 }
 
 // switchFormat makes the index and the headers durable, and sends all later changes to the log. The headers stay as they
@@ -72,7 +90,7 @@ func (s *Store) switchFormat(j *journal) error {
 	s.allocMu.Lock()
 	s.alloc.SetAligned(false)
 	s.allocMu.Unlock()
-	_, err := s.db.AsyncFlush() // Pebble begins a new log of its own, which stays empty
+	_, err := s.db.AsyncFlush() // Pebble begins a new log of its own, which is discarded
 	return s.failWith("upgrade", err)
 }
 
@@ -96,6 +114,9 @@ func (s *Store) Converting() bool { return s.checkpoints.converting.Load() }
 
 // convert converts the next n shards. Only one call may run at a time.
 func (s *Store) convert(n int) (failed error) {
+	if err := s.roomToConvert(0); err != nil {
+		return err
+	}
 	from, err := s.get(convertedKey)
 	if err != nil {
 		return badIndex(s.o.Dir, err)
