@@ -47,6 +47,11 @@ const (
 
 func catalogName(file uint32) string { return fmt.Sprintf("%s/%010d", catalogDir, file) }
 
+// outgrown reports whether it is time for the next file.
+func (c catalogState) outgrown() bool {
+	return c.Whole > 0 && c.Pages > c.Whole+max(c.Whole/2, minCatalogPages)
+}
+
 // afterDamage returns the state that replaces all files so far.
 func (c catalogState) afterDamage() catalogState {
 	return catalogState{File: c.File + 1, Damaged: true}
@@ -55,7 +60,7 @@ func (c catalogState) afterDamage() catalogState {
 // extendCatalog appends the versions among the ops of the log's generation last.Log, and the next piece of the copy.
 func (s *Store) extendCatalog(j *journal, last checkpoint, ops change) (_ catalogState, err error) {
 	c := last.Catalog
-	if c.Whole > 0 && c.Pages > c.Whole+max(c.Whole/2, minCatalogPages) {
+	if c.outgrown() {
 		c = catalogState{File: c.File + 1}
 	}
 	if st, err := s.o.FS.Stat(s.path(catalogName(c.File))); c.Pages > 0 && (errors.Is(err, fs.ErrNotExist) || err == nil && st.Size() < int64(c.Pages)*pagelog.PageSize) {
@@ -99,21 +104,25 @@ func (s *Store) copyIndex(c *change, from []byte, n int) (next []byte, failed er
 }
 
 // appendCatalog durably appends the versions among ops to the file of c, and returns its number of pages. The last
-// entry says that the catalog now covers the log up to the given generation.
+// entry says that the catalog now covers the log up to the given generation. It is written after the others are flushed,
+// so that a reader does not take a damaged page among them for the end of the file.
 func (s *Store) appendCatalog(c catalogState, ops change, generation uint32, synced uint64) (pages uint32, err error) {
 	f, err := s.openCatalog(c)
 	if err != nil {
 		return 0, err
 	}
 	w := pagelog.NewWriter(pagelog.Options{File: f, Generation: c.File, Pages: c.Pages})
-	ops.add(opCovers, be.AppendUint32(nil, generation), be.AppendUint64(nil, synced))
 	for len(ops) > 0 {
 		o, rest := ops.first()
-		if o.ofVersion() || o.kind == opCovers {
+		if o.ofVersion() {
 			w.Append(ops[:len(ops)-len(rest)])
 		}
 		ops = rest
 	}
+	_ = w.Sync() // the next Sync returns its error
+	var covers change
+	covers.add(opCovers, be.AppendUint32(nil, generation), be.AppendUint64(nil, synced))
+	w.Append(covers)
 	return w.Pages(), errors.Join(w.Sync(), f.Close())
 }
 

@@ -157,7 +157,7 @@ func (s *Store) retire(j *journal, deferred change) error {
 		return err
 	}
 	s.checkpoints.last = next
-	if catalog.Whole == 0 || catalog.File == last.Catalog.File && last.Catalog.Whole > 0 {
+	if catalog.Whole == 0 {
 		return nil
 	}
 	return s.removeCatalogs(func(file uint32) bool { return file < catalog.File })

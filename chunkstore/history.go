@@ -111,6 +111,9 @@ func (h *history) replayLog() (log []generation, err error) {
 		if number <= h.covered {
 			continue
 		}
+		if number > h.covered+1 {
+			h.rep.problem(&h.rep.BadHeaders, "the catalog is missing or cut short: it lacks %d checkpoints", number-h.covered-1)
+		}
 		g, err := h.s.readGeneration(number)
 		if err != nil {
 			return nil, err
@@ -131,7 +134,7 @@ func (h *history) noteDamage(name string, sum pagelog.Summary) {
 // dropHomeless drops the versions whose segment is lost, or whose blocks belong to a later version.
 func (h *history) dropHomeless() error {
 	var drops change
-	used, contested := map[uint32]bitset{}, map[uint32][]foundVersion{}
+	used, twice, contested := map[uint32]bitset{}, map[uint32]bitset{}, map[uint32][]foundVersion{}
 	err := h.eachExtent(func(v foundVersion, e space.Extent) {
 		switch {
 		case h.s.checkExtent(e) != nil || h.s.segment(e.Segment).made:
@@ -141,14 +144,17 @@ func (h *history) dropHomeless() error {
 		case used[e.Segment] == nil:
 			used[e.Segment] = h.s.newBitset()
 		case used[e.Segment].overlaps(e):
-			contested[e.Segment] = []foundVersion{}
+			if twice[e.Segment] == nil {
+				twice[e.Segment] = h.s.newBitset()
+			}
+			twice[e.Segment].add(e)
 		}
 		used[e.Segment].add(e)
 	})
-	if err == nil && len(contested) > 0 {
+	if err == nil && len(twice) > 0 {
 		err = h.eachExtent(func(v foundVersion, e space.Extent) {
-			if all := contested[e.Segment]; all != nil && h.s.checkExtent(e) == nil {
-				contested[e.Segment] = append(all, v)
+			if blocks := twice[e.Segment]; blocks != nil && h.s.checkExtent(e) == nil && blocks.overlaps(e) {
+				contested[e.Segment] = append(contested[e.Segment], v)
 			}
 		})
 	}
