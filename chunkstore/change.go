@@ -1,6 +1,7 @@
 package chunkstore
 
 import (
+	"cmp"
 	"encoding/binary"
 	"iter"
 
@@ -116,24 +117,32 @@ func (s *Store) applyToShard(key rfs.ShardKey, c change) error {
 
 // apply logs a change and writes it to the index. It is durable after the next Sync. The caller holds the barrier, and
 // a lock that orders the changes of each key, so that the log and the index see them in the same order.
-func (s *Store) apply(c change) error {
+func (s *Store) apply(c change) (err error) {
+	var end logEnd
 	if j := s.journal.Load(); j != nil {
-		if err := j.append(c); err != nil {
+		if end, err = j.append(c); err != nil {
 			return s.failWith("write log", err)
 		}
 	}
-	if err := s.writeIndex(c); err != nil {
+	if err := s.writeIndexAt(c, end); err != nil {
 		return s.failWith("write index", err)
 	}
 	s.unsettled.follow(c)
 	s.changes.Add(1)
-	return s.usable() // Pebble reports fatal errors to indexLog, not here
+	return nil
 }
 
 // writeIndex applies the ops of c that concern the index, without logging them.
-func (s *Store) writeIndex(c change) error {
+func (s *Store) writeIndex(c change) error { return s.writeIndexAt(c, 0) }
+
+// writeIndexAt also stores the end of the log, unless it is 0. Open can then tell that the log has lost changes which
+// the index has. Their blocks would count as free.
+func (s *Store) writeIndexAt(c change, end logEnd) error {
 	b := s.db.NewBatch()
 	defer b.Close()
+	if end != 0 {
+		_ = b.Set(loggedKey, be.AppendUint64(make([]byte, 0, 8), uint64(end)), nil)
+	}
 	for o := range c.ops() {
 		switch o.kind {
 		case opSet:
@@ -144,5 +153,5 @@ func (s *Store) writeIndex(c change) error {
 			_ = b.DeleteRange(o.key, o.value, nil)
 		}
 	}
-	return s.db.Apply(b, pebble.NoSync)
+	return cmp.Or(s.db.Apply(b, pebble.NoSync), s.usable())
 }

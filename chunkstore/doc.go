@@ -42,6 +42,7 @@
 //	"mruns"                                     -> positions    the ends of the last runs; each is run 8 | seq 8
 //	"mcheckpoint"                               -> JSON         where Open begins (checkpoint.go)
 //	"mconverted"                                -> key          of the next shard to convert, or "done" (upgrade.go)
+//	"mlogged"                                   -> 4 + 4        generation and pages of the log that the index has seen
 //	"msynced"                                   -> seq 8        the data of versions up to this seq is durable
 //
 // A record is packed. Numbers without a size are varints, and the others little-endian:

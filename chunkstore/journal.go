@@ -38,6 +38,7 @@ type journal struct {
 	generation uint32
 	writer     *pagelog.Writer // nil until the first rotate
 	replayed   uint32          // until then: the pages of the generation that Open has read
+	end        logEnd          // as of the last append
 	deferred   change          // the generation's ops that its checkpoint needs
 }
 
@@ -95,19 +96,28 @@ func (j *journal) takesPayload(n int) bool {
 	return n <= maxLoggedPayload && j.logged.Add(int64(n)) <= maxLoggedPerFlush
 }
 
-// append adds an entry to the log.
-func (j *journal) append(c change) error {
+// A logEnd is a generation << 32 | its number of pages.
+type logEnd uint64
+
+func endOf(generation, pages uint32) logEnd { return logEnd(generation)<<32 | logEnd(pages) }
+
+// append adds an entry to the log. It returns the log's end if that has moved since the last call, and otherwise 0.
+func (j *journal) append(c change) (moved logEnd, err error) {
 	j.mu.Lock()
 	w := j.writer
 	w.Append(c)
 	j.deferred.addDeferred(c)
-	fill := max(int64(w.Pages())*pagelog.PageSize/j.limit, int64(len(j.deferred)/maxDeferred))
+	pages := w.Pages()
+	if end := endOf(j.generation, pages); end != j.end {
+		moved, j.end = end, end
+	}
+	fill := max(int64(pages)*pagelog.PageSize/j.limit, int64(len(j.deferred)/maxDeferred))
 	j.fill.Store(fill)
 	j.mu.Unlock()
 	if fill > 0 {
 		pause.Signal(j.due)
 	}
-	return w.Spill()
+	return moved, w.Spill()
 }
 
 // addDeferred adds the ops of entry that a checkpoint carries into the catalog and the stored free lists.
@@ -128,6 +138,13 @@ func (j *journal) sync() error {
 		return nil
 	}
 	return w.Sync()
+}
+
+// clearNext empties the file of the next generation. A power cut may have left torn pages of that generation in it,
+// and nothing else. A second torn write could complete one of them.
+func (j *journal) clearNext() error {
+	f := j.files[(j.generation+1)%2]
+	return errors.Join(f.Truncate(0), f.Sync())
 }
 
 // rotate begins the next generation, and returns the deferred ops of the one that ends. The checkpoint of the

@@ -45,6 +45,14 @@ func (s *Store) recover() (err error) {
 // resume makes the result of a recovery durable. The log goes on in a new generation, because the last one may have
 // stray pages after its end.
 func (s *Store) resume(j *journal, deferred []change, rc *indexRecovery) error {
+	if err := s.syncNames(); err != nil {
+		return err
+	}
+	if len(deferred) == 1 && !s.recovery.Clean && !s.recovery.SameBoot {
+		if err := j.clearNext(); err != nil {
+			return err
+		}
+	}
 	if len(deferred) > 1 {
 		if err := s.retire(j, deferred[0]); err != nil {
 			return err
@@ -66,13 +74,24 @@ func (s *Store) resume(j *journal, deferred []change, rc *indexRecovery) error {
 	return s.retire(j, last)
 }
 
-func (s *Store) readSynced() (uint64, error) {
-	v, err := s.get(syncedKey)
+// syncNames flushes the directories, in which a killed process may just have made or renamed a file.
+func (s *Store) syncNames() error {
+	if s.recovery.Clean {
+		return nil
+	}
+	return errors.Join(s.o.FS.SyncDir(s.o.Dir), s.o.FS.SyncDir(s.path(segmentsDir)))
+}
+
+func (s *Store) readSynced() (uint64, error) { return s.readNumber(syncedKey) }
+
+// readNumber returns the value of an index key, or 0 if there is none.
+func (s *Store) readNumber(key []byte) (uint64, error) {
+	v, err := s.get(key)
 	if v == nil {
 		return 0, err
 	}
 	if len(v) != 8 {
-		return 0, fmt.Errorf("index key %q has %d bytes", syncedKey, len(v))
+		return 0, fmt.Errorf("index key %q has %d bytes", key, len(v))
 	}
 	return be.Uint64(v), nil
 }

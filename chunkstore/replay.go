@@ -96,15 +96,17 @@ func (s *Store) readLog() ([]generation, error) {
 	number := s.checkpoints.last.Log
 	first, err1 := s.readGeneration(number)
 	second, err2 := s.readGeneration(number + 1)
-	indexed, err3 := s.readSynced()
+	indexed, err3 := s.readNumber(loggedKey)
 	if err := errors.Join(err1, err2, err3); err != nil {
 		return nil, err
 	}
-	logged := max(first.synced, second.synced)
+	short := func(number uint32, g generation) bool {
+		return endOf(number, g.Pages) < logEnd(indexed) && logEnd(indexed) < endOf(number+1, 0)
+	}
 	switch {
-	case !first.Found || first.Lost > 0 || first.Pages < second.follows || logged > 0 && logged < indexed:
+	case !first.Found || first.Lost > 0 || first.Pages < second.follows || short(number, first):
 		return nil, fmt.Errorf("file %s is damaged", logName(number))
-	case second.Lost > 0:
+	case second.Lost > 0 || short(number+1, second):
 		return nil, fmt.Errorf("file %s is damaged", logName(number+1))
 	case !s.recovery.Clean && (second.endUnknown || first.endUnknown && second.Pages == 0):
 		return nil, errors.New("the end of the log is in a bad sector")
