@@ -1,208 +1,137 @@
 package chunkstore_test
 
 import (
-	"context"
+	"bytes"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"sync"
 	"testing"
 
-	"rfs"
 	"rfs/chunkstore"
 	"rfs/chunkstore/storetest"
 	"rfs/internal/base/testseed"
 	"rfs/internal/vfs"
 )
 
-// crashOptions returns the options of a store so small that its history fills many
-// segments and reuses extents.
-func crashOptions(d *vfs.Disk) chunkstore.Options {
-	o := storetest.Options(d, "/target")
-	o.Capacity = chunkstore.MinCapacity
-	return o.WithoutCheckpointer()
-}
-
-// A crashRun is a store on a simulated disk with its model. mu guards the history, which
-// the disk's hook reads on any goroutine.
-type crashRun struct {
-	disk             *vfs.Disk
-	o                chunkstore.Options
-	store            *chunkstore.Store
-	keys             []rfs.ShardKey
-	rng              *rand.Rand
-	tag              int
-	steps, upgradeAt int
-
-	mu     sync.Mutex
-	model  *storetest.Model
-	synced int // the last step whose Sync was acknowledged
-}
-
-func newCrashRun(t *testing.T, seed uint64) *crashRun {
-	d := vfs.NewDisk(0)
-	r := &crashRun{
-		disk: d, o: crashOptions(d), keys: storetest.Keys()[:5], model: storetest.NewModel(),
-		rng: rand.New(rand.NewPCG(seed, 99)), upgradeAt: []int{1, 20, 40, 1000}[seed%4],
-	}
-	if seed%5 == 0 {
-		r.o = r.o.WithSegmentFiles(1)
-	}
-	r.store = storetest.Open(t, r.o)
-	return r
-}
-
-// step changes the store in one way, or syncs it. The model changes first, under mu, so
-// that the hook sees the step as begun while the store changes.
-func (r *crashRun) step(t *testing.T) {
-	t.Helper()
-	if r.steps++; r.steps == r.upgradeAt {
-		must(t, r.store.Upgrade())
-	}
-	switch r.rng.IntN(24) {
+// randomStep changes the store in one way, syncs it, or does a piece of background work.
+func (w *writer) randomStep() {
+	switch w.rng.IntN(24) {
 	case 0, 1:
-		must(t, r.store.FlushIndex())
-		return
+		w.do(w.store.FlushIndex)
 	case 2:
-		must(t, r.store.FlushTables())
-		return
+		w.do(w.store.FlushTables)
 	case 3:
-		must(t, r.store.Checkpoint())
-		return
-	case 4, 5, 6:
-		must(t, r.store.Convert(2))
-		return
-	case 7, 8:
-		last := len(r.model.States) - 1
-		if err := r.store.Sync(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-		r.mu.Lock()
-		r.synced = last
-		r.mu.Unlock()
-		return
-	}
-	r.mu.Lock()
-	op := storetest.RandomStep(r.rng, r.model, r.keys, &r.tag, []int{12000, 12000, 60000, 200000}[r.rng.IntN(4)])
-	r.mu.Unlock()
-	if err := op(r.store); err != nil {
-		t.Fatal(err)
+		w.do(w.store.Checkpoint)
+	case 4:
+		release(w.store)
+	case 5:
+		w.do(w.store.DiscardNow)
+	case 6, 7:
+		w.sync()
+	default:
+		w.randomChange()
 	}
 }
 
-// A crashPoint is a disk after a crash, and the steps of the history that it must or may have.
-type crashPoint struct {
-	disk         *vfs.Disk
-	synced, last int
-	at           string
-	closed       bool
-}
-
-func (r *crashRun) crash(c vfs.Crash, rng *rand.Rand, at string) crashPoint {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return crashPoint{disk: r.disk.CrashClone(c, rng), synced: r.synced, last: len(r.model.States) - 1, at: at}
-}
-
-// verify opens the crashed disk and compares it with the history. Then it writes to the store,
-// which overwrites the space that recovery believes to be free, and compares again.
-func (r *crashRun) verify(p crashPoint) error {
-	o := r.o
-	o.FS = p.disk
-	// In format 2 a rebuilt index is as good as a recovered one.
-	if id, _ := chunkstore.ReadIdentity(o.FS, o.Dir); id.Format > 1 && r.rng.IntN(3) == 0 {
-		if _, err := chunkstore.Rebuild(context.Background(), o, nil); err != nil {
-			return err
-		}
-	}
-	s, err := chunkstore.Open(o)
-	if err != nil {
-		return err
-	}
-	if s.Clean() || s.Recovery().Clean && !p.closed {
-		return errors.New("clean after a crash")
-	}
-	err = r.model.CompareCrashed(s, p.synced, p.last, r.keys)
-	if err == nil {
-		err = r.goOn(s, p)
-	}
-	if err = errors.Join(err, s.Convert(100), s.Close()); err != nil || s.Identity().Format == 1 {
-		return err
-	}
-	if rep, err := chunkstore.Check(context.Background(), o, chunkstore.CheckOptions{}); err != nil || !rep.OK() {
-		return errors.Join(err, fmt.Errorf("check: %+v", rep))
-	}
-	return nil
-}
-
-func (r *crashRun) goOn(s *chunkstore.Store, p crashPoint) error {
-	for i := range 12 {
-		key := rfs.ShardKey{Inode: 77, Stripe: uint32(i)}
-		v, payload := storetest.RandomVersion(rand.New(rand.NewPCG(1, uint64(i))), key, storetest.Tag(1), 30000, 4)
-		if err := s.Put(key, v, payload, storetest.CRCs(key, v, payload)); err != nil {
-			return err
-		}
-	}
-	return r.model.CompareCrashed(s, p.synced, p.last, r.keys)
-}
-
-// crashAgain lets recovery crash too, before one of its operations.
-func (r *crashRun) crashAgain(p crashPoint, c vfs.Crash) crashPoint {
-	var mu sync.Mutex
-	first, n, at := p.disk, 0, 1+r.rng.IntN(40)
-	first.OnOp(func(vfs.Op, string) {
-		mu.Lock()
-		defer mu.Unlock()
-		if n++; n == at {
-			p.disk = first.CrashClone(c, r.rng)
-		}
-	})
-	o := r.o
-	o.FS = first
-	if s, err := chunkstore.Open(o); err == nil {
-		_ = s.Close()
-	}
-	first.OnOp(nil)
-	if n < at {
-		// Recovery ended before the crash, and the store was closed.
-		p.disk = first.CrashClone(c, r.rng)
-		p.closed = true
-	}
-	return p
-}
-
-// A crash at any moment of a random history may lose or tear any unflushed sectors. The
-// store then has everything that an acknowledged Sync covered, and each other version
-// whole or not at all.
+// A crash at any moment of a random history may lose or tear any unflushed sectors. The store then has everything that
+// an acknowledged Sync covered, and each other version whole or not at all.
 func TestCrashRandom(t *testing.T) {
-	seeds := uint64(25)
-	if testing.Short() {
-		seeds = 5
-	}
-	crashes := 0
 	first := testseed.Of(t)
-	for seed := first; seed < first+seeds; seed++ {
-		r := newCrashRun(t, seed)
-		for range 100 {
-			r.step(t)
-			if r.rng.IntN(25) > 0 {
-				continue
+	for seed := first; seed < first+testseed.Steps[uint64](8, 40); seed++ {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			d := vfs.NewDisk(0)
+			o := crashOptions(d)
+			if o.Hold = seed%3 == 0; seed%5 == 0 {
+				o = o.WithSegmentFiles(1)
 			}
-			crashes++
-			c := vfs.Crash{Keep: []int{0, 10, 50, 90, 100}[r.rng.IntN(5)], Tear: []int{0, 20}[r.rng.IntN(2)]}
-			p := r.crash(c, r.rng, "")
-			if r.rng.IntN(2) == 0 {
-				p = r.crashAgain(p, c)
+			r := newCrashRun(t, d, o, seed)
+			w := r.newWriter(5)
+			for step := range 100 {
+				if step == []int{0, 20, 40, -1}[seed%4] {
+					w.do(r.store.Upgrade)
+				} else if step%8 == 0 {
+					w.do(func() error { return r.store.Convert(2) })
+				}
+				w.randomStep()
+				if must(t, w.err); step%25 != 24 {
+					continue
+				}
+				p := r.point(fmt.Sprint("step ", step))
+				if r.rng.IntN(2) == 0 {
+					again := r.recoveryPoints(t, p.after(powerCuts[r.rng.IntN(len(powerCuts))], r.rng), false)
+					p = again[r.rng.IntN(len(again))]
+				}
+				r.survive(t, p)
 			}
-			if err := r.verify(p); err != nil {
-				t.Fatalf("-seed=%d: %+v: %v", seed, c, err)
-			}
-		}
-		if err := r.store.Close(); err != nil {
-			t.Fatal(err)
-		}
+		})
 	}
-	t.Logf("%d crashes", crashes)
+}
+
+// The upgrade, the conversion, checkpoints, releases and a scrub run beside writers.
+func TestCrashBesideWriters(t *testing.T) {
+	first := testseed.Of(t)
+	for seed := first; seed < first+testseed.Steps[uint64](1, 20); seed++ {
+		d := vfs.NewDisk(0)
+		o := crashOptions(d)
+		o.Hold = seed%2 == 1
+		r := newCrashRun(t, d, o, seed)
+		const writers, steps = 4, 80
+		for range writers {
+			r.newWriter(4)
+		}
+		var wg sync.WaitGroup
+		var mu sync.Mutex
+		var points []crashPoint
+		stepped := make(chan struct{}, writers)
+		for i, w := range r.writers {
+			wg.Go(func() {
+				for step := range steps {
+					stepped <- struct{}{}
+					if w.randomStep(); step%30 == 15+i {
+						mu.Lock()
+						points = append(points, r.point(fmt.Sprintf("seed %d, step %d", seed, step)))
+						mu.Unlock()
+					}
+				}
+			})
+		}
+		var errs []error
+		for step := range writers * steps {
+			switch <-stepped; {
+			case step == 60:
+				errs = append(errs, r.store.Upgrade())
+			case step%10 == 0:
+				errs = append(errs, r.store.Convert(1))
+			case step%40 == 1:
+				res, err := r.store.Scrub(chunkstore.ScrubPlace{}, 1<<30)
+				if errs = append(errs, err); len(res.Bad) > 0 {
+					t.Error("the scrub finds", res.Bad)
+				}
+			}
+		}
+		wg.Wait()
+		for _, w := range r.writers {
+			errs = append(errs, w.err, storetest.Compare(r.store, w.model.Now(), w.keys))
+		}
+		release(r.store)
+		must(t, append(errs, r.store.Settle(), r.store.Sync(t.Context()))...)
+		o.FS = d.Fork()
+		must(t, agrees(r.store, o), r.store.Close())
+		r.survive(t, points...)
+	}
+}
+
+// A power cut tears all pages of a new generation of the log. Open uses that generation again, so the pages must go: the
+// next torn write could complete one of them.
+func TestTornPagesDoNotStay(t *testing.T) {
+	d, o, s := convertedStore(t, 1, 100)
+	next, torn := otherLog(s.LogFile()), []byte("most of a page")
+	o.FS = d.CrashClone(vfs.Crash{}, nil)
+	must(t, vfs.WriteFile(o.FS, "", next, append(make([]byte, 5*4096), torn...)))
+	storetest.Reopen(t, o)
+	if b, err := vfs.ReadFile(o.FS, next); err != nil || bytes.Contains(b, torn) {
+		t.Error("the torn page is still there:", err)
+	}
 }
 
 // If a crash keeps the index entry of a full version and loses its data, the version that it
@@ -238,36 +167,5 @@ func TestCrashKeepsBase(t *testing.T) {
 	}
 	if s.Recovery().Lost != 0 {
 		t.Error("lost again:", s.Recovery())
-	}
-}
-
-// The store survives a crash before each single write, flush and name change of one history.
-func TestCrashEverywhere(t *testing.T) {
-	r := newCrashRun(t, 4242)
-	var points []crashPoint
-	rng := rand.New(rand.NewPCG(5, 5))
-	var mu sync.Mutex
-	n := 0
-	r.disk.OnOp(func(op vfs.Op, name string) {
-		mu.Lock()
-		defer mu.Unlock()
-		n++
-		points = append(points, r.crash(vfs.Crash{Keep: []int{0, 50, 100}[n%3], Tear: n % 2 * 30}, rng, fmt.Sprintf("operation %d, %v %s", n, op, name)))
-	})
-	for range 150 {
-		r.step(t)
-	}
-	r.disk.OnOp(nil)
-	if err := r.store.Close(); err != nil {
-		t.Fatal(err)
-	}
-	for _, p := range points {
-		if err := r.verify(p); err != nil {
-			t.Fatalf("crash before %s: %v", p.at, err)
-		}
-	}
-	t.Logf("%d crash points", len(points))
-	if len(points) < 100 {
-		t.Errorf("only %d crash points", len(points))
 	}
 }

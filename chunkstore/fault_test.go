@@ -26,8 +26,23 @@ func putFull(s *chunkstore.Store, stripe uint32, n int) error {
 	key.Stripe = stripe
 	v := chunkstore.Version{Tag: storetest.Tag(1), Kind: chunkstore.Full, Length: uint32(n), State: chunkstore.Complete}
 	p := make([]byte, n)
-	p[0] = byte(stripe)
+	p[n-1], p[0] = 1, byte(stripe)
 	return s.Put(key, v, p, storetest.CRCs(key, v, p))
+}
+
+type formatOptions func(*vfs.Disk) chunkstore.Options
+
+func format1(d *vfs.Disk) chunkstore.Options { return storetest.Options(d, "/target") }
+
+func format2(d *vfs.Disk) chunkstore.Options {
+	o := format1(d).WithoutCheckpointer()
+	o.Upgrade = true
+	return o
+}
+
+func eachFormat(t *testing.T, test func(*testing.T, formatOptions)) {
+	t.Run("format 1", func(t *testing.T) { test(t, format1) })
+	t.Run("format 2", func(t *testing.T) { test(t, format2) })
 }
 
 // wantRemedy checks that an error is the right one and names the remedy.
@@ -107,7 +122,9 @@ func TestOpenRefuses(t *testing.T) {
 }
 
 // Open names a rotten or lost index and the remedy, and the remedy works.
-func TestRebuildIndex(t *testing.T) {
+func TestRebuildIndex(t *testing.T) { eachFormat(t, testRebuildIndex) }
+
+func testRebuildIndex(t *testing.T, options formatOptions) {
 	for name, harm := range map[string]func(*testing.T, *vfs.Disk){
 		"manifest rots": func(t *testing.T, d *vfs.Disk) { harmIndex(t, d, "MANIFEST") },
 		"tables rot":    func(t *testing.T, d *vfs.Disk) { harmIndex(t, d, ".sst") },
@@ -118,16 +135,19 @@ func TestRebuildIndex(t *testing.T) {
 				t.Fatal(err)
 			}
 		},
-		"table is cut": func(t *testing.T, d *vfs.Disk) { cutFile(t, d, indexFile(t, d, ".sst"), 4711) },
+		"table is cut": func(t *testing.T, d *vfs.Disk) { cutFile(t, d, indexFile(t, d, ".sst"), 471) },
 		"all is gone": func(t *testing.T, d *vfs.Disk) {
 			if err := d.Pebble().RemoveAll("/target/index"); err != nil {
 				t.Fatal(err)
 			}
 		},
 	} {
+		d := vfs.NewDisk(0)
+		o := options(d)
+		if o.Upgrade && strings.HasPrefix(name, "log") {
+			continue // TestDamagedLog has the log of format 2
+		}
 		t.Run(name, func(t *testing.T) {
-			d := vfs.NewDisk(0)
-			o := storetest.Options(d, "/target")
 			s := storetest.Open(t, o)
 			for i := range 200 {
 				if err := putFull(s, uint32(i), 100+i*50); err != nil {
@@ -234,9 +254,11 @@ func TestCutSegment(t *testing.T) {
 }
 
 // An old copy of a directory that was closed cleanly does not count as clean.
-func TestOldCopy(t *testing.T) {
+func TestOldCopy(t *testing.T) { eachFormat(t, testOldCopy) }
+
+func testOldCopy(t *testing.T, options formatOptions) {
 	d := vfs.NewDisk(0)
-	o := storetest.Options(d, "/target")
+	o := options(d)
 	s := storetest.Open(t, o)
 	for range 3 {
 		o.Opens = s.Opens()
@@ -390,10 +412,12 @@ func TestFlushFails(t *testing.T) {
 }
 
 // A store that nobody uses finds out that its disk has died.
-func TestADiskDiesWhileItIsIdle(t *testing.T) {
+func TestADiskDiesWhileItIsIdle(t *testing.T) { eachFormat(t, testADiskDiesWhileItIsIdle) }
+
+func testADiskDiesWhileItIsIdle(t *testing.T, options formatOptions) {
 	synctest.Test(t, func(t *testing.T) {
 		d := vfs.NewDisk(0)
-		o := storetest.Options(d, "/target")
+		o := options(d)
 		o.FlushInterval = 5 * time.Second
 		s := storetest.Open(t, o)
 		if err := errors.Join(putFull(s, 1, 5000), s.Sync(t.Context())); err != nil {
@@ -413,9 +437,11 @@ func TestADiskDiesWhileItIsIdle(t *testing.T) {
 }
 
 // The disk may be full although the target is not.
-func TestDiskFull(t *testing.T) {
+func TestDiskFull(t *testing.T) { eachFormat(t, testDiskFull) }
+
+func testDiskFull(t *testing.T, options formatOptions) {
 	d := vfs.NewDisk(24 << 20)
-	o := storetest.Options(d, "/target")
+	o := options(d)
 	o.MinAvail = 8 << 20
 	s := storetest.Open(t, o)
 	var err error
@@ -436,9 +462,11 @@ func TestDiskFull(t *testing.T) {
 
 // If other programs leave no space for the index's files, the store stops Pebble, which would retry at once
 // and for ever, and logs a line or two. After there is space again, the store has all versions.
-func TestIndexWithoutSpace(t *testing.T) {
+func TestIndexWithoutSpace(t *testing.T) { eachFormat(t, testIndexWithoutSpace) }
+
+func testIndexWithoutSpace(t *testing.T, options formatOptions) {
 	d := vfs.NewDisk(0)
-	o := storetest.Options(d, "/target")
+	o := options(d)
 	var log lines
 	o.Log = slog.New(slog.NewTextHandler(&log, nil))
 	s := storetest.Open(t, o)
@@ -463,6 +491,9 @@ func TestIndexWithoutSpace(t *testing.T) {
 	}
 	if n := log.n.Load() - before; n > 3 {
 		t.Errorf("%d lines in the log", n)
+	}
+	if _, err := chunkstore.Open(o); !errors.Is(err, rfs.ErrNoSpace) || chunkstore.Damaged(err) {
+		t.Error("open on the full disk:", err)
 	}
 	heal()
 	s = storetest.Reopen(t, o)

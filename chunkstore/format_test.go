@@ -6,6 +6,7 @@ import (
 	"flag"
 	"fmt"
 	"os"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -47,7 +48,7 @@ func TestGolden(t *testing.T) {
 		lines = append(lines, fmt.Sprintf("slot %s %x", name, appendSlotKey(nil, v.Pool, v.Slot, key)))
 	}
 	lines = append(lines, fmt.Sprintf("floor %x", appendFloorKey(nil, key.Inode, key.Stripe)))
-	got := strings.Join(lines, "\n") + "\n"
+	got := strings.Join(append(lines, goldenFormat2(key)...), "\n") + "\n"
 	if *update {
 		if err := os.WriteFile("testdata/golden.txt", []byte(got), 0o644); err != nil {
 			t.Fatal(err)
@@ -60,6 +61,42 @@ func TestGolden(t *testing.T) {
 	if got != string(want) {
 		t.Errorf("got\n%swant\n%s", got, want)
 	}
+}
+
+// goldenFormat2 returns the lines for what format 2 has added. Package pagelog has those of a page.
+func goldenFormat2(key rfs.ShardKey) (lines []string) {
+	line := func(name string, b []byte) { lines = append(lines, fmt.Sprintf("%s %x", name, b)) }
+	vs := goldenVersions()
+	fold, long := vs["fold"], vs["full"]
+	fold.ext = space.Extent{}
+	long.Length, long.payload, long.ext.More = 33000, 33000, space.Run{Start: 0x0102, Len: 7}.Append(nil)
+	vs["fold"], vs["long"] = fold, long
+	var r record
+	for _, name := range []string{"full", "partial", "fold", "long"} {
+		v := vs[name]
+		r = record(appendRecord(nil, &v, []uint32{0xc0c1c2c3, 0xd0d1d2d3, 8: 1}[:v.CRCLen()])).toFormat2(v.ext)
+		line("packed "+name, r.indexValue(nil))
+	}
+	var put, drop, other, point change
+	r.salt(r.sums())
+	put.copyOf(opSums, key, r, r.sums())
+	put.copyOf(opPayload, key, r, []byte("payload"))
+	put.setVersion(key, r)
+	put.blocks(opTake, r.extent())
+	line("ops put", put)
+	drop.deleteVersion(key, r)
+	line("ops drop", drop)
+	other.add(opDeleteRange, []byte("a"), []byte("b"))
+	other.add(opFollows, nil, []byte{1, 0, 0, 0})
+	other.add(opCovers, []byte{3: 2}, []byte{7: 3})
+	other.set(convertedKey, conversionDone)
+	other.set(loggedKey, be.AppendUint64(nil, uint64(endOf(4, 5))))
+	line("ops other", other)
+	line("free key", freeListKey(0x01020304))
+	line("free list", space.FreeList{{Start: 0, Len: 1}, {Start: 300, Len: 70000}}.Append(nil))
+	point.setCheckpoint(checkpoint{1, 1<<63 + 2, appendShardPrefix(nil, key), catalogState{3, 4, []byte("v"), 5, true}})
+	o, _ := point.first()
+	return append(lines, fmt.Sprintf("checkpoint %s %s", o.key, o.value), fmt.Sprint("files ", logName(3), " ", catalogName(3), " ", sumsName))
 }
 
 // An encoded header parses to the same values, and to an error after any change that its
@@ -119,7 +156,7 @@ func FuzzRecord(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
 		r, err := parseRecord(b)
-		if err != nil || r[0] == recPacked { // FuzzEntry has the packed ones
+		if err != nil || r[0] == recPacked { // FuzzPacked has the packed ones
 			return
 		}
 		v := r.version()
@@ -159,6 +196,48 @@ func FuzzEntry(f *testing.F) {
 		}
 		if key, err := parseSlotKey(k); err == nil && len(appendSlotKey(nil, 0, 0, key)) != len(k) {
 			t.Fatal("slot key")
+		}
+	})
+}
+
+// A packed record that parses is packed to an equal one again.
+func FuzzPacked(f *testing.F) {
+	for _, b := range goldenBytes(f, "packed") {
+		f.Add(b[1:], uint8(Full))
+		f.Add(b[1:], uint8(Partial))
+	}
+	f.Fuzz(func(t *testing.T, b []byte, kind uint8) {
+		key, value := appendVersionKey(nil, rfs.ShardKey{}, rfs.Tag{HLC: 1}, Kind(kind)), append([]byte{recPacked}, b...)
+		_, unpacked, err := appendEntry(nil, key, value)
+		if err != nil {
+			return
+		}
+		r := record(unpacked)
+		if v := r.version(); v.CRCLen() != r.crcs() || int64(v.PayloadLen()) > v.ext.Size() || isCompleteValue(value) != r.complete() {
+			t.Fatalf("%+v", v)
+		}
+		if _, again, err := appendEntry(nil, key, r.indexValue(nil)); err != nil || !bytes.Equal(again, r) {
+			t.Fatalf("%x, then %x, %v", unpacked, again, err)
+		}
+	})
+}
+
+// The ops of an entry that the log accepts are encoded to equal ones again.
+func FuzzOps(f *testing.F) {
+	for _, b := range goldenBytes(f, "ops") {
+		f.Add(b)
+		f.Add(b[:len(b)-1])
+	}
+	f.Fuzz(func(t *testing.T, b []byte) {
+		if new(generation).add(b) != nil {
+			return
+		}
+		var again change
+		for o := range change(b).ops() {
+			again.add(o.kind, o.key, o.value)
+		}
+		if len(again) > len(b) || !reflect.DeepEqual(slices.Collect(again.ops()), slices.Collect(change(b).ops())) {
+			t.Fatalf("%x, then %x", b, again)
 		}
 	})
 }

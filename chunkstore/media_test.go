@@ -22,9 +22,9 @@ func must(t *testing.T, errs ...error) {
 }
 
 // twentyShards returns a store whose stripe i lies in block i. The first page of headers has 16 of them.
-func twentyShards(t *testing.T) (*vfs.Disk, chunkstore.Options, *chunkstore.Store) {
+func twentyShards(t *testing.T, options formatOptions) (*vfs.Disk, chunkstore.Options, *chunkstore.Store) {
 	d := vfs.NewDisk(0)
-	o := storetest.Options(d, "/target")
+	o := options(d)
 	s := storetest.Open(t, o)
 	for i := range uint32(20) {
 		must(t, putFull(s, i, 4096))
@@ -37,9 +37,11 @@ func readStripe(s *chunkstore.Store, stripe uint32) error {
 	return err
 }
 
-func TestABadSectorIsNoFailedDisk(t *testing.T) {
+func TestABadSectorIsNoFailedDisk(t *testing.T) { eachFormat(t, testABadSectorIsNoFailedDisk) }
+
+func testABadSectorIsNoFailedDisk(t *testing.T, options formatOptions) {
 	for _, errno := range []syscall.Errno{syscall.EIO, syscall.ENODATA, syscall.EILSEQ} {
-		d, _, s := twentyShards(t)
+		d, _, s := twentyShards(t, options)
 		d.Inject(vfs.Rule{Op: vfs.OpRead, Path: "*.data", Times: 1, Err: errno})
 		must(t, readStripe(s, 5), d.Spoil(dataFile, 5*4096+600, errno), readStripe(s, 4), readStripe(s, 6))
 		for _, free := range []int64{0, 1 << 30} {
@@ -65,7 +67,7 @@ func TestABadSectorIsNoFailedDisk(t *testing.T) {
 
 // Each change works over a bad sector, and a scrub brings back the headers that it took.
 func TestChangesOverBadSectors(t *testing.T) {
-	d, o, s := twentyShards(t)
+	d, o, s := twentyShards(t, format1)
 	key, p := rfs.ShardKey{Inode: 9}, []byte("a part of a block")
 	v := chunkstore.Version{Tag: storetest.Tag(1), Kind: chunkstore.Full, Length: uint32(len(p))}
 	spoil := func() error { return d.Spoil(headFile, 4096, syscall.EIO) }
@@ -84,7 +86,7 @@ func TestChangesOverBadSectors(t *testing.T) {
 }
 
 func TestCheckAndRebuildPassBadHeaders(t *testing.T) {
-	d, o, s := twentyShards(t)
+	d, o, s := twentyShards(t, format1)
 	must(t, s.Close(), d.Spoil(headFile, 0, syscall.EIO))
 	if rep, err := chunkstore.Check(t.Context(), o, chunkstore.CheckOptions{Repair: true}); err != nil || rep.Repaired != 16 {
 		t.Errorf("check: %+v, %v", rep, err)
@@ -95,8 +97,10 @@ func TestCheckAndRebuildPassBadHeaders(t *testing.T) {
 	}
 }
 
-func TestOpenWithABadSector(t *testing.T) {
-	d, o, s := twentyShards(t)
+func TestOpenWithABadSector(t *testing.T) { eachFormat(t, testOpenWithABadSector) }
+
+func testOpenWithABadSector(t *testing.T, options formatOptions) {
+	d, o, s := twentyShards(t, options)
 	must(t, s.Close())
 	must(t, storetest.Reopen(t, o).Close()) // the index has a table now
 	names, err := d.List("/target/index")
@@ -104,7 +108,7 @@ func TestOpenWithABadSector(t *testing.T) {
 	for _, name := range append(names, "../boot", "../clean") {
 		t.Run(name, func(t *testing.T) {
 			d := d.Fork()
-			o := storetest.Options(d, "/target")
+			o := options(d)
 			must(t, d.Spoil("/target/index/"+name, 0, syscall.EIO))
 			s, err := chunkstore.Open(o)
 			if chunkstore.Damaged(err) {

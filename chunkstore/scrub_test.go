@@ -36,7 +36,9 @@ func scrubAll(t *testing.T, s *chunkstore.Store, n int64) (blocks int64, bad []u
 const dataFile = "/target/segments/00000000.data"
 
 // A scrub finds each kind of damage where it is, and nothing else.
-func TestScrub(t *testing.T) {
+func TestScrub(t *testing.T) { eachFormat(t, testScrub) }
+
+func testScrub(t *testing.T, options formatOptions) {
 	for _, x := range []struct {
 		name string
 		bad  []uint32
@@ -69,7 +71,7 @@ func TestScrub(t *testing.T) {
 	} {
 		t.Run(x.name, func(t *testing.T) {
 			d := vfs.NewDisk(0)
-			s := storetest.Open(t, storetest.Options(d, "/target"))
+			s := storetest.Open(t, options(d))
 			for i := range 20 {
 				if err := putFull(s, uint32(i), 8192); err != nil {
 					t.Fatal(err)

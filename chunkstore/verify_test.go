@@ -74,9 +74,11 @@ func TestOpenAfterFailedSync(t *testing.T) {
 }
 
 // Open makes bytes durable that a killed process had not synced.
-func TestPowerFailureAfterRestart(t *testing.T) {
+func TestPowerFailureAfterRestart(t *testing.T) { eachFormat(t, testPowerFailureAfterRestart) }
+
+func testPowerFailureAfterRestart(t *testing.T, options formatOptions) {
 	d := vfs.NewDisk(0)
-	o := storetest.Options(d, "/target")
+	o := options(d)
 	s := storetest.Open(t, o)
 	for i := range 4 {
 		if err := putFull(s, uint32(i+1), 5000+30_000*i); err != nil {
