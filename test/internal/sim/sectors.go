@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"math/rand/v2"
 	"syscall"
 	"time"
@@ -16,16 +17,26 @@ import (
 // hasBadSectors is true for every third seed, once the daemons of earlier releases are gone.
 func (c *cluster) hasBadSectors() bool { return c.seed%3 == 0 && !c.anyReleased() }
 
-// spoil makes sectors of a storage daemon's payload and headers unreadable. The function returned makes them good again.
-func (c *cluster) spoil(d *daemon, rng *rand.Rand) (mend func()) {
+// spoil makes sectors of a storage daemon's payload, headers, catalog and of the given files unreadable. The function
+// returned makes them good again.
+func (c *cluster) spoil(d *daemon, rng *rand.Rand, files ...string) (mend func()) {
 	c.log.Info("sim: bad sectors", "at", d.name)
-	names, err := d.disk.List("t/segments")
-	c.must(d.name, err)
+	unlessGone := func(err error) { // each format has only some files, and the store removes others meanwhile
+		if !errors.Is(err, fs.ErrNotExist) {
+			c.must(d.name, err)
+		}
+	}
+	for _, dir := range []string{"t/segments/", "t/catalog/"} {
+		names, err := d.disk.List(dir)
+		unlessGone(err)
+		for _, name := range names {
+			files = append(files, dir+name)
+		}
+	}
 	bad := map[string][]int64{}
-	for _, name := range names {
-		name = "t/segments/" + name
+	for _, name := range files {
 		written, err := d.disk.Written(name)
-		c.must(d.name, err)
+		unlessGone(err)
 		for _, off := range written {
 			if rng.IntN(50) == 0 {
 				bad[name] = append(bad[name], off)
@@ -35,7 +46,7 @@ func (c *cluster) spoil(d *daemon, rng *rand.Rand) (mend func()) {
 	set := func(errno syscall.Errno) {
 		for name, offsets := range bad {
 			for _, off := range offsets {
-				c.must(d.name, d.disk.Spoil(name, off, errno))
+				unlessGone(d.disk.Spoil(name, off, errno))
 			}
 		}
 	}
@@ -44,7 +55,8 @@ func (c *cluster) spoil(d *daemon, rng *rand.Rand) (mend func()) {
 }
 
 // spoilForAWhile gives one target bad sectors for a few seconds, so that clients, folds and deletions run into them.
-// It then restores the remaining ones, because the next fault may take out m other targets.
+// It then restores the remaining ones, because the next fault may take out m other targets. It spares the checksums,
+// because a write into a bad page of them erases the others for good.
 func (c *cluster) spoilForAWhile(rng *rand.Rand) error {
 	d := c.stores[rng.IntN(len(c.stores))]
 	defer c.spoil(d, rng)()
@@ -55,7 +67,7 @@ func (c *cluster) spoilForAWhile(rng *rand.Rand) error {
 // spoilAndScrub gives each target in turn bad sectors for good, and waits for its scrub.
 func (c *cluster) spoilAndScrub(ctx context.Context, rng *rand.Rand) error {
 	for _, d := range c.stores {
-		c.spoil(d, rng)
+		c.spoil(d, rng, "t/sums")
 		if err := errors.Join(c.scrub(ctx, d), d.inService()); err != nil {
 			return fmt.Errorf("scrub of %s: %w", d.name, err)
 		}
