@@ -58,16 +58,14 @@ const discardShard = 32 << 10
 
 // inBothFormats runs a test in a bubble, with options for a store that has its background work.
 func inBothFormats(t *testing.T, test func(*testing.T, *vfs.Disk, chunkstore.Options)) {
-	for name, upgrade := range map[string]bool{"format 1": false, "format 2": true} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				d := vfs.NewDisk(0)
-				o := storetest.Options(d, "/target")
-				o.FlushInterval, o.Upgrade = 0, upgrade
-				test(t, d, o)
-			})
+	eachFormat(t, func(t *testing.T, options formatOptions) {
+		synctest.Test(t, func(t *testing.T) {
+			d := vfs.NewDisk(0)
+			o := options(d)
+			o.FlushInterval = 0
+			test(t, d, o)
 		})
-	}
+	})
 }
 
 func TestDiscardWaitsForWriters(t *testing.T) {
