@@ -562,7 +562,7 @@ func BenchmarkRead4KiB(b *testing.B) { benchmarkRead(b, 4096) }
 func benchmarkStore(b *testing.B, n int) (*chunkstore.Store, chunkstore.Version, []byte, []uint32) {
 	dir := b.TempDir()
 	o := storetest.Options(vfs.OS, dir)
-	o.Capacity = 1 << 30
+	o.Capacity, o.Upgrade = 1<<30, true
 	p := make([]byte, n)
 	v := chunkstore.Version{Tag: storetest.Tag(1), Kind: chunkstore.Full, Length: uint32(n), State: chunkstore.Complete}
 	b.SetBytes(int64(n))
