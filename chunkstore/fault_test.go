@@ -35,7 +35,7 @@ type formatOptions func(*vfs.Disk) chunkstore.Options
 func format1(d *vfs.Disk) chunkstore.Options { return storetest.Options(d, "/target") }
 
 func format2(d *vfs.Disk) chunkstore.Options {
-	o := format1(d).WithoutCheckpointer()
+	o := format1(d)
 	o.Upgrade = true
 	return o
 }
@@ -43,6 +43,14 @@ func format2(d *vfs.Disk) chunkstore.Options {
 func eachFormat(t *testing.T, test func(*testing.T, formatOptions)) {
 	t.Run("format 1", func(t *testing.T) { test(t, format1) })
 	t.Run("format 2", func(t *testing.T) { test(t, format2) })
+}
+
+// openConverted formats and opens a store. In format 2, the next Open uses its checkpoint.
+func openConverted(t *testing.T, o chunkstore.Options) *chunkstore.Store {
+	t.Helper()
+	s := storetest.Open(t, o.WithoutCheckpointer())
+	must(t, s.Settle())
+	return s
 }
 
 // wantRemedy checks that an error is the right one and names the remedy.
@@ -148,7 +156,7 @@ func testRebuildIndex(t *testing.T, options formatOptions) {
 			continue // TestDamagedLog has the log of format 2
 		}
 		t.Run(name, func(t *testing.T) {
-			s := storetest.Open(t, o)
+			s := openConverted(t, o)
 			for i := range 200 {
 				if err := putFull(s, uint32(i), 100+i*50); err != nil {
 					t.Fatal(err)
@@ -259,7 +267,7 @@ func TestOldCopy(t *testing.T) { eachFormat(t, testOldCopy) }
 func testOldCopy(t *testing.T, options formatOptions) {
 	d := vfs.NewDisk(0)
 	o := options(d)
-	s := storetest.Open(t, o)
+	s := openConverted(t, o)
 	for range 3 {
 		o.Opens = s.Opens()
 		if err := s.Close(); err != nil {
@@ -419,7 +427,7 @@ func testADiskDiesWhileItIsIdle(t *testing.T, options formatOptions) {
 		d := vfs.NewDisk(0)
 		o := options(d)
 		o.FlushInterval = 5 * time.Second
-		s := storetest.Open(t, o)
+		s := openConverted(t, o)
 		if err := errors.Join(putFull(s, 1, 5000), s.Sync(t.Context())); err != nil {
 			t.Fatal(err)
 		}
@@ -443,7 +451,7 @@ func testDiskFull(t *testing.T, options formatOptions) {
 	d := vfs.NewDisk(24 << 20)
 	o := options(d)
 	o.MinAvail = 8 << 20
-	s := storetest.Open(t, o)
+	s := openConverted(t, o)
 	var err error
 	n := uint32(0)
 	for ; err == nil; n++ {
@@ -469,7 +477,7 @@ func testIndexWithoutSpace(t *testing.T, options formatOptions) {
 	o := options(d)
 	var log lines
 	o.Log = slog.New(slog.NewTextHandler(&log, nil))
-	s := storetest.Open(t, o)
+	s := openConverted(t, o)
 	if err := errors.Join(putFull(s, 1, 5000), s.Sync(t.Context())); err != nil {
 		t.Fatal(err)
 	}

@@ -25,7 +25,7 @@ func must(t *testing.T, errs ...error) {
 func twentyShards(t *testing.T, options formatOptions) (*vfs.Disk, chunkstore.Options, *chunkstore.Store) {
 	d := vfs.NewDisk(0)
 	o := options(d)
-	s := storetest.Open(t, o)
+	s := openConverted(t, o)
 	for i := range uint32(20) {
 		must(t, putFull(s, i, 4096))
 	}

@@ -71,7 +71,7 @@ func testScrub(t *testing.T, options formatOptions) {
 	} {
 		t.Run(x.name, func(t *testing.T) {
 			d := vfs.NewDisk(0)
-			s := storetest.Open(t, options(d))
+			s := openConverted(t, options(d))
 			for i := range 20 {
 				if err := putFull(s, uint32(i), 8192); err != nil {
 					t.Fatal(err)

@@ -79,7 +79,7 @@ func TestPowerFailureAfterRestart(t *testing.T) { eachFormat(t, testPowerFailure
 func testPowerFailureAfterRestart(t *testing.T, options formatOptions) {
 	d := vfs.NewDisk(0)
 	o := options(d)
-	s := storetest.Open(t, o)
+	s := openConverted(t, o)
 	for i := range 4 {
 		if err := putFull(s, uint32(i+1), 5000+30_000*i); err != nil {
 			t.Fatal(err)
