@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/placement"
 )
 
 func nothing(int, int64) {}
@@ -117,5 +118,21 @@ func TestJobsAsked(t *testing.T) {
 	}
 	if _, err := Mount(t.Context(), MountOptions{Jobs: []string{"write 1M"}, Progress: io.Discard}); !errors.Is(err, rfs.ErrInvalid) || !strings.Contains(err.Error(), "write 1 MiB x1") {
 		t.Errorf("a job that does not exist: %v", err)
+	}
+}
+
+func TestGoCallersGetTheChecksOfTheCommandLine(t *testing.T) {
+	ctx, scheme := t.Context(), placement.Scheme{K: 4, M: 2}
+	errorOf := func(_ any, err error) error { return err }
+	for want, err := range map[string]error{
+		"--targets 6": errorOf(HealOptions{Scheme: scheme, Targets: 6}.Measure(ctx)),
+		"--rate":      errorOf(HealOptions{Scheme: scheme, Targets: 8, Rate: -2}.Measure(ctx)),
+		"--sizes:":    errorOf(GrowthOptions{}.Measure(ctx)),
+		"negative":    errorOf(GrowthOptions{Sizes: []int{1, -1}}.Measure(ctx)),
+		"--rounds 0":  errorOf(Mount(ctx, MountOptions{Progress: io.Discard})),
+	} {
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want an error with %q", err, want)
+		}
 	}
 }

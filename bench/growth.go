@@ -19,6 +19,7 @@ import (
 	"rfs"
 	"rfs/bench/internal/harness"
 	"rfs/client"
+	"rfs/internal/cli"
 	"rfs/internal/config"
 	"rfs/node"
 	"rfs/raftmeta/attr"
@@ -77,6 +78,12 @@ type growthCluster struct {
 
 // Measure grows one cluster to each size in turn.
 func (o GrowthOptions) Measure(ctx context.Context) (out []Growth, err error) {
+	if len(o.Sizes) == 0 {
+		return nil, cli.Usage("--sizes: want at least one number of files")
+	}
+	if o.Clients < 0 || slices.ContainsFunc(o.Sizes, negative) {
+		return nil, cli.Usage("--clients and --sizes cannot be negative")
+	}
 	work, err := harness.NewWorkdir(o.Dir)
 	if err != nil {
 		return nil, err

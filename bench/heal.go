@@ -18,6 +18,7 @@ import (
 	"rfs"
 	"rfs/bench/internal/harness"
 	"rfs/internal/base/pause"
+	"rfs/internal/cli"
 	"rfs/internal/vfs"
 	"rfs/node"
 	"rfs/placement"
@@ -69,6 +70,12 @@ type healer interface {
 // Measure removes a target of each size from each file system and times the rebuild, first without clients and then
 // while clients read. GlusterFS takes part only with ec:4+2.
 func (o HealOptions) Measure(ctx context.Context) (out []Heal, err error) {
+	if o.Targets <= o.Scheme.Width() {
+		return nil, fmt.Errorf("--targets %d: %v needs %d, and one that can be lost", o.Targets, o.Scheme, o.Scheme.Width())
+	}
+	if o.Rate < 0 || slices.ContainsFunc(o.Sizes, negative) {
+		return nil, cli.Usage("--rate and --sizes cannot be negative")
+	}
 	work, err := harness.NewWorkdir(o.Dir)
 	if err != nil {
 		return nil, err
@@ -101,6 +108,8 @@ func (o HealOptions) Measure(ctx context.Context) (out []Heal, err error) {
 	}
 	return out, nil
 }
+
+func negative(n int) bool { return n < 0 }
 
 func (o HealOptions) measure(ctx context.Context, name string, s healer, dir string, mib int) (out []Heal, err error) {
 	dirs, err := s.Mount(ctx, 1)

@@ -15,6 +15,7 @@ import (
 
 	"rfs"
 	"rfs/bench/internal/harness"
+	"rfs/internal/cli"
 )
 
 // MountOptions say how much Mount measures.
@@ -153,6 +154,9 @@ func Mount(ctx context.Context, o MountOptions) (out []Measurement, err error) {
 		}
 		return nil, fmt.Errorf("no job has one of the words %q in its name; the jobs are %s: %w", o.Jobs, strings.Join(names, ", "), rfs.ErrInvalid)
 	}
+	if o.Rounds < 1 {
+		return nil, cli.Usage("--rounds %d: want at least 1", o.Rounds)
+	}
 	for round, s := range harness.Rounds(o.Rounds, systems) {
 		report := func(m Measurement) {
 			m.Round, m.System = round, s.Name
@@ -233,20 +237,23 @@ func MountTable(w io.Writer, list []Measurement) {
 	for _, j := range harness.GroupBy(list, func(m Measurement) string { return m.Job }) {
 		row := []any{j[0].Job}
 		for _, s := range systems {
-			row = append(row, medianRound(roundsOf(list, j[0].Job, s[0].System)).text())
+			rounds := roundsOf(list, j[0].Job, s[0].System)
+			row = append(row, harness.MedianRound(rounds, Measurement.speed, Measurement.plus).text())
 		}
 		t.Add(row...)
 	}
 	t.Print("Beside each rate: CPU time of the file system's processes, per GiB or per operation, with their background work afterwards.\n(tmpfs and a local disk have no processes: their callers spend the time.)")
 }
 
-// medianRound returns the round with the median rate, or the sum of the two rounds in the middle.
-func medianRound(rounds []Measurement) (sum Measurement) {
-	speed := func(m Measurement) float64 { return cmp.Or(float64(m.Bytes), float64(m.Ops)) / m.Time.Seconds() }
-	for _, m := range harness.Middle(rounds, speed) {
-		sum = Measurement{Work: Work{sum.Ops + m.Ops, sum.Bytes + m.Bytes, sum.Time + m.Time}, Usage: sum.Usage.Plus(m.Usage)}
-	}
-	return sum
+// speed returns the bytes a second, or the operations if the job counts no bytes.
+func (m Measurement) speed() float64 {
+	return cmp.Or(float64(m.Bytes), float64(m.Ops)) / m.Time.Seconds()
+}
+
+// plus adds the work and the usage of another round.
+func (m Measurement) plus(n Measurement) Measurement {
+	m.Work, m.Usage = Work{m.Ops + n.Ops, m.Bytes + n.Bytes, m.Time + n.Time}, m.Usage.Plus(n.Usage)
+	return m
 }
 
 // roundsOf returns the measurements of one job on one system.

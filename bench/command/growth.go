@@ -3,7 +3,6 @@ package command
 import (
 	"os"
 	"path/filepath"
-	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -27,9 +26,6 @@ have 4 KiB, the others are empty. The table shows for each size:
 		Example: "  rfs-bench growth\n  rfs-bench growth --sizes 10000,100000,1000000 --limit 1h --dir /var/tmp",
 		Args:    cli.Args(cobra.NoArgs),
 		RunE: func(c *cobra.Command, _ []string) error {
-			if o.Clients < 0 || slices.Min(o.Sizes) < 0 {
-				return cli.Usage("--clients and --sizes cannot be negative")
-			}
 			r, err := o.Measure(c.Context())
 			return report(c, r, err, bench.GrowthTable)
 		},

@@ -1,9 +1,7 @@
 package command
 
 import (
-	"fmt"
 	"os"
-	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -38,12 +36,6 @@ the rebuild random parts of the files are compared with what was written.`,
 			var err error
 			if o.Scheme, err = placement.ParseScheme(scheme); err != nil {
 				return err
-			}
-			if o.Targets <= o.Scheme.Width() {
-				return fmt.Errorf("--targets %d: %v needs %d, and one that can be lost", o.Targets, o.Scheme, o.Scheme.Width())
-			}
-			if o.Rate < 0 || slices.Min(o.Sizes) < 0 {
-				return cli.Usage("--rate and --sizes cannot be negative")
 			}
 			r, err := o.Measure(c.Context())
 			return report(c, r, err, bench.HealTable)

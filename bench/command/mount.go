@@ -34,9 +34,6 @@ The table shows the rate of each job and the CPU time of the file system's own p
 		Example: "  rfs-bench mount\n  rfs-bench mount --space\n  rfs-bench mount --only rfs --rounds 1 --cpuprofile rfs.prof\n  rfs-bench mount --dir /var/tmp --jobs locks,'small files synced'",
 		Args:    cli.Args(cobra.NoArgs),
 		RunE: func(c *cobra.Command, _ []string) error {
-			if o.Rounds < 1 {
-				return cli.Usage("--rounds %d: want at least 1", o.Rounds)
-			}
 			r, err := bench.Mount(c.Context(), o)
 			return report(c, r, err, bench.MountTable)
 		},

@@ -31,23 +31,23 @@ func GroupBy[T any, K comparable](results []T, key func(T) K) (groups [][]T) {
 	return groups
 }
 
-// Middle sorts by key and returns the middle result, or the middle two if the count is even. It is meant for results
-// that can be added up, so that a run with two rounds uses both.
-func Middle[T any, K cmp.Ordered](results []T, key func(T) K) []T {
-	if len(results) == 0 {
-		return nil
+// MedianRound returns the result with the median key. If the count is even, it combines the two in the middle with
+// plus, so that a run with two rounds uses both. Without results it returns the zero value.
+func MedianRound[T any, K cmp.Ordered](results []T, key func(T) K, plus func(low, high T) T) (median T) {
+	n := len(results)
+	if n == 0 {
+		return median
 	}
 	sorted := slices.SortedFunc(slices.Values(results), func(a, b T) int { return cmp.Compare(key(a), key(b)) })
-	return sorted[(len(sorted)-1)/2 : len(sorted)/2+1]
+	if n%2 == 1 {
+		return sorted[n/2]
+	}
+	return plus(sorted[n/2-1], sorted[n/2])
 }
 
-// Median returns the result with the median key, or the higher of the two in the middle. Without results it returns
-// the zero value.
-func Median[T any, K cmp.Ordered](results []T, key func(T) K) (median T) {
-	if middle := Middle(results, key); len(middle) > 0 {
-		return middle[len(middle)-1]
-	}
-	return median
+// Median is MedianRound for results that cannot be added up. It returns the higher of the two in the middle.
+func Median[T any, K cmp.Ordered](results []T, key func(T) K) T {
+	return MedianRound(results, key, func(_, high T) T { return high })
 }
 
 // MedianOf is Median for plain numbers.

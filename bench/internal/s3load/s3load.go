@@ -205,7 +205,7 @@ func Table(w io.Writer, list []Measurement) {
 	for _, job := range harness.GroupBy(list, func(m Measurement) string { return m.Job }) {
 		var row []Measurement
 		for _, rounds := range harness.GroupBy(job, func(m Measurement) string { return m.System }) {
-			row = append(row, medianRound(rounds))
+			row = append(row, harness.MedianRound(rounds, Measurement.rate, Measurement.plus))
 		}
 		rows = append(rows, row)
 	}
@@ -235,10 +235,8 @@ func Table(w io.Writer, list []Measurement) {
 	t.Print(legend...)
 }
 
-// medianRound returns the round with the median rate, or the sum of the two rounds in the middle.
-func medianRound(rounds []Measurement) (sum Measurement) {
-	for _, m := range harness.Middle(rounds, Measurement.rate) {
-		sum = Measurement{System: m.System, Job: m.Job, Ops: sum.Ops + m.Ops, Bytes: sum.Bytes + m.Bytes, Time: sum.Time + m.Time, CPU: sum.CPU + m.CPU}
-	}
-	return sum
+// plus adds the work and the CPU time of another round.
+func (m Measurement) plus(n Measurement) Measurement {
+	m.Ops, m.Bytes, m.Time, m.CPU = m.Ops+n.Ops, m.Bytes+n.Bytes, m.Time+n.Time, m.CPU+n.CPU
+	return m
 }
