@@ -16,6 +16,7 @@ type Counts struct {
 	Fetched  int64 `json:"fetched_bytes"` // by these reads
 	Written  int64 `json:"written_bytes"` // by the targets, with parity
 	Stored   int64 `json:"stored_bytes"`  // raw space that is used on the targets
+	Compared int64 `json:"-"`             // stripes that returning targets have compared with their peers
 }
 
 // CountsOf returns the sums so far, which are zero for other file systems than rfs. Most come from the metrics of this
@@ -57,6 +58,8 @@ func (n *Counts) add(metric string, label map[string]string, value int64) {
 		n.Written += value
 	case metric == "rfs_target_bytes" && label["kind"] == "used":
 		n.Stored += value
+	case metric == "rfs_resync_stripes_total":
+		n.Compared += value
 	}
 }
 
@@ -64,7 +67,7 @@ func (n *Counts) add(metric string, label map[string]string, value int64) {
 func (n Counts) Since(m Counts) Counts {
 	return Counts{
 		n.Requests - m.Requests, n.Calls - m.Calls, n.Commands - m.Commands, n.Reads - m.Reads, n.Writes - m.Writes,
-		n.Fetched - m.Fetched, n.Written - m.Written, n.Stored - m.Stored,
+		n.Fetched - m.Fetched, n.Written - m.Written, n.Stored - m.Stored, n.Compared - m.Compared,
 	}
 }
 
