@@ -37,7 +37,7 @@ func newRoot() *cobra.Command {
 			c.SetOut(cli.Markdown{Writer: c.OutOrStdout()})
 		}
 	}
-	root.AddCommand(newCluster(), newCompare(), newMount(), newPrograms(), newSweep(), newSweepWorker(), newRing(), newCache(), newBroadcast(), newTransport(), newGrowth(), newHeal(), newSubtrees(), newSync(), newStage(), newS3(), newClusterWorker(), newNamesWorker(), cli.ManCommand("1"))
+	root.AddCommand(newCluster(), newCompare(), newMount(), newPrograms(), newSweep(), newSweepWorker(), newRing(), newCache(), newBroadcast(), newTransport(), newGrowth(), newHeal(), newDisk(), newSubtrees(), newSync(), newStage(), newS3(), newClusterWorker(), newNamesWorker(), cli.ManCommand("1"))
 	return root
 }
 

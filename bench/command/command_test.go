@@ -31,6 +31,7 @@ func TestCommands(t *testing.T) {
 		{"broadcast --nodes 3 --mib 1 --files 8 --mbit 1000", "/dev/fuse netns nsenter ip tc", 8, `1 MiB;broadcast;.+s;[\d.]+;[1-9][\d.]+;3;.*`},
 		{"sync --files 20 --mib 2 --link-mib 1 --round-trip 10ms", "/dev/fuse /dev/net/tun netns nsenter ip rsync", 15, `2 MiB: first sync;.+ s;;.+ MiB;;`},
 		{"stage --mib 2 --files 8 --jobs 2", "/dev/fuse", 6, `one file of 2 MiB;the first;2.00 MiB;[\d.]+ MiB;.+s`},
+		{"disk --only descriptors --shards 100 --shard-size 4k --rounds 1", "", 1, `descriptors;open files;\d+;\d+`},
 		{"growth --sizes 100,200 --clients 1", "", 2, `180;20;(\d+;){6}(-?\d+;){4}.+s`},
 		{"mount --only rfs,null --jobs unlink --files 40 --rounds 1", "/dev/fuse", 2, `unlink x4;\d+ /s +\d+ us;\d+ /s +\d+ us`},
 	} {
@@ -42,7 +43,10 @@ func TestCommands(t *testing.T) {
 			mounttest.Check(t, err)
 			defer os.RemoveAll(dir)
 			var stderr strings.Builder
-			cmd := exec.Command(bin+"/rfs-bench", append(args, "--markdown", "--dir", dir)...)
+			if args[0] != "disk" {
+				args = append(args, "--dir")
+			}
+			cmd := exec.Command(bin+"/rfs-bench", append(args, dir, "--markdown")...)
 			cmd.Stderr = &stderr
 			out, err := cmd.Output()
 			if err != nil {
@@ -64,6 +68,13 @@ func TestCommandsRefuseBadNumbers(t *testing.T) {
 		"heal --sizes=":       "--sizes",
 		"growth --sizes 1,-1": "--sizes",
 		"mount --rounds 0":    "--rounds",
+
+		"disk . --only reed":               "reads",
+		"disk . --only scrub --no-payload": "needs payload",
+		"disk . --shards 0":                "--shards",
+		"disk . --shard-size 5000":         "--shard-size",
+		"disk . --formats 3":               "--formats",
+		"disk disk.go":                     "no directory",
 	} {
 		var errs strings.Builder
 		root := newRoot()
