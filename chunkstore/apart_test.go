@@ -17,7 +17,7 @@ import (
 // BenchmarkSmallBesideLarge is a 4 KiB Put while others store 1 MiB at a time on the same disk.
 func BenchmarkSmallBesideLarge(b *testing.B) {
 	o := storetest.Options(vfs.OS, b.TempDir())
-	o.Capacity, o.SegmentSize, o.FlushInterval = 4<<30, 256<<20, time.Second
+	o.Capacity, o.SegmentSize, o.FlushInterval, o.Upgrade = 4<<30, 256<<20, time.Second, true
 	s := storetest.Open(b, o)
 	var stop atomic.Bool
 	var large sync.WaitGroup

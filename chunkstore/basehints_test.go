@@ -95,6 +95,9 @@ func BenchmarkRewrite(b *testing.B) {
 	for _, before := range []int{0, 20_000} {
 		b.Run(fmt.Sprintf("after=%d", before), func(b *testing.B) {
 			r := newRewriter(b, vfs.OS)
+			if err := r.s.Upgrade(); err != nil {
+				b.Fatal(err)
+			}
 			for range before {
 				r.write(b)
 			}

@@ -68,7 +68,7 @@ func TestInodesIn(t *testing.T) {
 // BenchmarkDelete deletes files of one shard from an index of 100 000, as a list of ranges that has each second file.
 func BenchmarkDelete(b *testing.B) {
 	o := storetest.Options(vfs.OS, b.TempDir()+"/target")
-	o.Capacity = 4 << 30
+	o.Capacity, o.Upgrade = 4<<30, true
 	s := storetest.Open(b, o)
 	const files = 100_000
 	for ino := range rfs.InodeID(files) {
