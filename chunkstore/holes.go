@@ -43,6 +43,7 @@ func (s *Store) punch(g *segment, claims uint64, p *vfs.Puncher, off, n int64) (
 		return 0, nil
 	}
 	if punched, err = p.Punch(off, n); punched > 0 {
+		s.log.Debug("punched free space", "segment", g.id, "bytes", punched)
 		s.measureHoles(g)
 	}
 	return punched, err
