@@ -33,7 +33,7 @@ test)
 	# scripts/cluster.sh needs ip and nsenter. Tests run the other programs on a mount.
 	need+=("git:git:git" "tar:tar:tar" "rsync:rsync:rsync"
 		"fio:fio:fio" "sqlite3:sqlite3:sqlite" "setfattr:attr:attr" "setfacl:acl:acl" "lua5.1:lua5.1:compat-lua" "make:make:make"
-		"ip:iproute2:iproute" "nsenter:util-linux:util-linux" "mkfs.ext4:e2fsprogs:e2fsprogs" "pkill:procps:procps-ng"
+		"ip:iproute2:iproute" "nsenter:util-linux:util-linux" "mkfs.ext4:e2fsprogs:e2fsprogs" "mkfs.xfs:xfsprogs:xfsprogs" "pkill:procps:procps-ng"
 		"py.scipy:python3-scipy:python3-scipy" "py.pandas:python3-pandas:python3-pandas" "py.sympy:python3-sympy:python3-sympy")
 	# The status page is tested in a browser, the dashboard and the alerts in Prometheus.
 	need+=("chromium:chromium fonts-dejavu-core:chromium" "prometheus:prometheus:golang-github-prometheus")

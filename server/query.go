@@ -175,7 +175,7 @@ func (s *Server) targetStat(ctx context.Context, q *request) {
 	u, err := q.t.store.Stat()
 	m := s.cmap.Load()
 	st := wire.TargetStat{Capacity: uint64(u.Capacity), Used: uint64(u.Used), MapEpoch: m.Epoch}
-	st.ReadMethod = uint8(q.t.store.ReadMethod())
+	st.ReadMethod, st.Discards = uint8(q.t.store.ReadMethod()), q.t.store.Discards()
 	if x := m.Target(q.t.id); x != nil {
 		st.State = uint8(x.State)
 	}

@@ -93,7 +93,7 @@ import (
 //	PURGE       next inode 8 (0: all is done) | inodes found 4 | count 4 | 16 (inode 8 | extent 8) x count
 //	            (EXTENTS: the same)
 //	RELAY       inodes found 4 x targets                       (2^32-1: the target has not finished)
-//	TARGET-STAT capacity 8 | used 8 | shards 8 | state 1 | read method 1 | reserved 2 | map epoch 4 | 32   (SYNC: the same)
+//	TARGET-STAT capacity 8 | used 8 | shards 8 | state 1 | read method 1 | discards 1 | reserved 1 | map epoch 4 | 32   (SYNC: the same)
 //	SCRUB       pass 48 (under way) | pass 48 (the last one) | every ns 8 | stored 8 |
 //	            flags 1 (1: asked for, 2: late) | reserved 3 | count 4 | 120 finding x count
 //	            with flag 2: (inode 8 | stripe 4 | tag 16 | signature 32) x Full versions; with 4: one byte for yes

@@ -45,7 +45,7 @@ func (f *Facts) Checks() (all []Check) {
 	}{
 		{"fuse", f.fuse}, {"mounts", f.mounts}, {"configuration", f.configuration}, {"keys", f.keys}, {"rdma", f.rdma}, {"memlock", f.memlock},
 		{"metadata", f.metadata}, {"clocks", f.clocks}, {"versions", f.versions}, {"links", f.links}, {"mtu", f.mtu},
-		{"disks", f.disks}, {"cluster", f.cluster},
+		{"disks", f.disks}, {"discards", f.discards}, {"cluster", f.cluster},
 	} {
 		if c := x.check(); c != nil {
 			c.Name = x.name

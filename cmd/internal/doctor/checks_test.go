@@ -9,6 +9,7 @@ import (
 	"rfs"
 	"rfs/cmd/internal/admin"
 	"rfs/internal/config"
+	"rfs/internal/vfs"
 	"rfs/node/health"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
@@ -21,6 +22,7 @@ func healthy() *Facts {
 	return &Facts{
 		Root: true, Config: new(config.DefaultClient()), Keys: []Key{{Role: rfs.KeyClient}}, Lockable: 1 << 40, MTUs: map[string]int{"ib0": 2044},
 		Devices: []string{"mlx5_0"}, Ports: []discover.Port{{Device: "mlx5_0", State: verbs.PortActive, Link: verbs.LinkInfiniBand, MTU: 5}},
+		Discards: map[vfs.Discards][]string{vfs.DiscardsByTrim: {"a/t0"}, vfs.DiscardsNeedless: {"a/t1"}},
 		Status: &admin.Status{
 			Versions: attr.Versions{Cluster: placement.Newest}, Replicas: make([]attr.ReplicaStatus, 3),
 			Nodes: []admin.NodeStatus{{Name: "node1", Transport: "rdma"}, {Name: "node2", Transport: "rdma"}},
@@ -50,6 +52,9 @@ func TestEachFaultHasItsCheck(t *testing.T) {
 		"warning links: 1 of 2 nodes":            func(f *Facts) { f.Status.Nodes[1].Transport = "tcp" },
 		"warning mtu: eth0 1500, ib0 2044":       func(f *Facts) { f.MTUs["eth0"] = 1500 },
 		"info mtu: 1024":                         func(f *Facts) { f.Ports[0].Link, f.Ports[0].MTU = verbs.LinkEthernet, 3 },
+		"warning discards: b/t0: the device":     func(f *Facts) { f.Discards[vfs.DiscardsRefused] = []string{"b/t0"} },
+		"warning discards: CAP_SYS_ADMIN":        func(f *Facts) { f.Discards[vfs.DiscardsDenied] = []string{"b/t0"} },
+		"info discards: root file system":        func(f *Facts) { f.Discards[vfs.DiscardsBySystem] = []string{"b/t0"} },
 		"warning cluster: is down": func(f *Facts) {
 			f.Status.Problems = []health.Problem{{Severity: health.Warning, Text: "a target is down"}}
 		},

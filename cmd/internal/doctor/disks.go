@@ -11,19 +11,22 @@ import (
 	"rfs/internal/connect"
 	"rfs/internal/vfs"
 	"rfs/node"
+	"rfs/node/health"
 )
 
-// examineDisks asks the targets that are up how they read. Only a daemon can tell, because its unit or container may
-// forbid what this process can do.
+// examineDisks asks the targets that are up how they read and discard. Only a daemon can tell, because its unit or
+// container may forbid what this process can do.
 func (f *Facts) examineDisks(ctx context.Context, c *node.Cluster) {
 	m := c.Meta.CachedMap()
 	names := m.TargetNames()
 	ids := slices.DeleteFunc(slices.Collect(maps.Keys(names)), func(id rfs.TargetID) bool { return !m.IsUp(id) })
-	f.ReadMethods = map[string][]string{}
+	f.ReadMethods, f.Discards = map[string][]string{}, map[vfs.Discards][]string{}
 	for i, st := range connect.TargetStats(ctx, c, m, ids) {
 		if st != nil {
 			method := vfs.ReadMethod(st.ReadMethod).String()
 			f.ReadMethods[method] = append(f.ReadMethods[method], names[ids[i]])
+			way := vfs.Discards(st.Discards)
+			f.Discards[way] = append(f.Discards[way], names[ids[i]])
 		}
 	}
 }
@@ -43,4 +46,28 @@ func (f *Facts) disks() *Check {
 		return nil
 	}
 	return fine("targets read: %s", strings.Join(all, "; "))
+}
+
+// discards reports the targets whose drives may never learn of freed space.
+func (f *Facts) discards() *Check {
+	for _, x := range []struct {
+		way         vfs.Discards
+		severity    health.Severity
+		why, remedy string
+	}{
+		{vfs.DiscardsRefused, health.Warning, "the device takes no discards",
+			"`lsblk --discard` there shows the layer that drops them; LUKS needs the option discard in /etc/crypttab"},
+		{vfs.DiscardsDenied, health.Warning, "rfsd lacks CAP_SYS_ADMIN", "mount the disks with -o discard"},
+		{vfs.DiscardsBySystem, health.Info, "rfsd does not trim the root file system",
+			"check that fstrim.timer is enabled there, or give each target a disk of its own"},
+	} {
+		if targets := f.Discards[x.way]; len(targets) > 0 {
+			return found(x.severity, x.remedy, "%d of the targets cannot tell their drives about freed space, such as %s: %s",
+				len(targets), slices.Min(targets), x.why)
+		}
+	}
+	if n := len(f.Discards[vfs.DiscardsByTrim]) + len(f.Discards[vfs.DiscardsByMount]); n > 0 {
+		return fine("%d of the targets tell their drives about freed space", n)
+	}
+	return nil
 }

@@ -25,6 +25,7 @@ import (
 	"rfs/internal/config"
 	"rfs/internal/host"
 	"rfs/internal/version"
+	"rfs/internal/vfs"
 	"rfs/node"
 	"rfs/verbs/discover"
 )
@@ -53,7 +54,8 @@ type Facts struct {
 	StatusError string         `json:"status_error,omitempty"`
 	MTUs        map[string]int `json:"mtus"` // the MTU of each interface that leads to a node
 
-	ReadMethods map[string][]string `json:"read_methods,omitempty"` // the targets that use each method
+	ReadMethods map[string][]string       `json:"read_methods,omitempty"` // the targets that use each method
+	Discards    map[vfs.Discards][]string `json:"discards,omitempty"`     // the targets that discard in each way
 }
 
 // A Key is a key without its secret.
