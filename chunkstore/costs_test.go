@@ -7,6 +7,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"testing/synctest"
 
 	"rfs"
 	"rfs/chunkstore"
@@ -27,6 +28,7 @@ func quietStore(t *testing.T, fsys vfs.FS, dir string) (chunkstore.Options, *chu
 // diskOps returns the writes and flushes of f, during which every read fails.
 func diskOps(t *testing.T, d *vfs.Disk, f func() error) (ops []string) {
 	t.Helper()
+	synctest.Wait() // for Pebble's flush after the upgrade
 	defer d.Inject(vfs.Rule{Op: vfs.OpRead, Err: syscall.EPERM})()
 	d.OnOp(func(op vfs.Op, name string) { ops = append(ops, op.String()+" "+strings.Split(name, "/")[2]) })
 	defer d.OnOp(nil)
@@ -35,6 +37,10 @@ func diskOps(t *testing.T, d *vfs.Disk, f func() error) (ops []string) {
 }
 
 func TestASyncOfSmallWritesOrRemovalsFlushesOnlyTheLog(t *testing.T) {
+	synctest.Test(t, testOnlyTheLog)
+}
+
+func testOnlyTheLog(t *testing.T) {
 	d := vfs.NewDisk(0)
 	_, s := quietStore(t, d, "/target")
 	must(t, putFull(s, 1, 100), putFull(s, 2, 4096), putFull(s, 3, 100_000))
