@@ -13,14 +13,15 @@ import (
 
 	"rfs/chunkstore"
 	"rfs/chunkstore/storetest"
+	"rfs/internal/host"
 	"rfs/internal/host/hosttest"
 	"rfs/internal/vfs"
 )
 
 // A loopDisk is a real file system on a loop device, whose image is in memory.
 type loopDisk struct {
-	t          *testing.T
-	image, dir string
+	t                *testing.T
+	kind, image, dir string
 }
 
 // onLoopDisks runs a test on XFS and on ext4.
@@ -32,7 +33,7 @@ func onLoopDisks(t *testing.T, test func(*testing.T, loopDisk, chunkstore.Option
 			must(t, err)
 			defer unix.Close(fd)
 			must(t, unix.Ftruncate(fd, 1<<30))
-			d := loopDisk{t, fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), fd), t.TempDir()}
+			d := loopDisk{t, kind, fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), fd), t.TempDir()}
 			d.run("mkfs."+kind, "-q", flag, d.image)
 			d.mount("loop")
 			t.Cleanup(func() { _ = unix.Unmount(d.dir, unix.MNT_DETACH) })
@@ -57,9 +58,14 @@ func (d loopDisk) mount(options string) {
 func (d loopDisk) remount(s *chunkstore.Store, o chunkstore.Options, options string) *chunkstore.Store {
 	must(d.t, s.Close())
 	must(d.t, unix.Unmount(d.dir, 0))
+	must(d.t, os.Remove(d.dir)) // ends the copies of the mount in the namespaces that other tests have made meanwhile
+	must(d.t, os.Mkdir(d.dir, 0o700))
 	d.mount(options)
 	return storetest.Reopen(d.t, o)
 }
+
+// oldXFS reports whether a store leaves it to the file system to tell the device.
+func (d loopDisk) oldXFS() bool { return d.kind == "xfs" && !host.KernelFrom(6, 10) }
 
 // The columns of a block device's file stat.
 const readsColumn, flushesColumn = 0, 15
@@ -82,7 +88,11 @@ func TestDeviceLearnsOfFreedSpace(t *testing.T) {
 		const count, size, freed = 32, 1 << 20, 16 << 20
 		s := storetest.Open(t, o)
 		putAndDropHalf(t, s, count, size)
-		s = d.remount(s, o, "loop")
+		options := "loop"
+		if d.oldXFS() {
+			options += ",discard"
+		}
+		s = d.remount(s, o, options)
 		unused := vfs.Holes(vfs.OS, d.image)
 		before, err := s.Stat()
 		must(t, err)
@@ -148,7 +158,11 @@ func TestWaysToDiscard(t *testing.T) {
 			unprivileged <- vfs.DiscardsOf(o.FS, o.Dir)
 		}()
 		got := [...]vfs.Discards{vfs.Discards(s.Discards()), <-unprivileged, vfs.Discards(d.remount(s, o, "loop,discard").Discards())}
-		if want := [...]vfs.Discards{vfs.DiscardsByTrim, vfs.DiscardsDenied, vfs.DiscardsByMount}; got != want {
+		want := [...]vfs.Discards{vfs.DiscardsByTrim, vfs.DiscardsDenied, vfs.DiscardsByMount}
+		if d.oldXFS() {
+			want[0], want[1] = vfs.DiscardsUnbounded, vfs.DiscardsUnbounded
+		}
+		if got != want {
 			t.Errorf("got %v, want %v", got, want)
 		}
 	})

@@ -17,13 +17,14 @@ type Discards uint8
 
 // The ways, and the reasons why there is none.
 const (
-	DiscardsUnknown  Discards = iota // the file system is neither XFS nor ext4
-	DiscardsByTrim                   // the process has to call Puncher.Trim
-	DiscardsByMount                  // the file system is mounted with the option discard
-	DiscardsBySystem                 // trimming the root file system is left to the operating system
-	DiscardsNeedless                 // the device is a hard disk that takes no discards
-	DiscardsRefused                  // another device takes no discards, such as dm-crypt by default
-	DiscardsDenied                   // FITRIM needs CAP_SYS_ADMIN, which the process lacks
+	DiscardsUnknown   Discards = iota // the file system is neither XFS nor ext4
+	DiscardsByTrim                    // the process has to call Puncher.Trim
+	DiscardsByMount                   // the file system is mounted with the option discard
+	DiscardsBySystem                  // trimming the root file system is left to the operating system
+	DiscardsNeedless                  // the device is a hard disk that takes no discards
+	DiscardsRefused                   // another device takes no discards, such as dm-crypt by default
+	DiscardsDenied                    // FITRIM needs CAP_SYS_ADMIN, which the process lacks
+	DiscardsUnbounded                 // the file system cannot limit a trim to a region, so that is left to the operating system
 )
 
 // DiscardsOf examines the file system and the device of a file.
@@ -45,9 +46,16 @@ func DiscardsOf(fsys FS, name string) Discards {
 		return DiscardsByMount
 	case root != nil && root.Dev == st.Dev:
 		return DiscardsBySystem
+	case !trimsRegions(view.Type):
+		return DiscardsUnbounded
 	}
 	return probeTrim(fsys, name)
 }
+
+// trimsRegions reports whether FITRIM keeps to its range. Before Linux 6.10, XFS walks all free extents of an
+// allocation group, and discards the whole of each one that touches the range. After a purge, each Trim would discard
+// the same terabyte again, while writers wait for the group.
+func trimsRegions(fsType string) bool { return fsType != "xfs" || host.KernelFrom(6, 10) }
 
 // probeTrim asks the kernel to trim an empty range. It refuses that as invalid only if all else is in order. The
 // process's capabilities would not tell as much, because those in a user namespace do not count.

@@ -54,6 +54,7 @@ func TestEachFaultHasItsCheck(t *testing.T) {
 		"info mtu: 1024":                         func(f *Facts) { f.Ports[0].Link, f.Ports[0].MTU = verbs.LinkEthernet, 3 },
 		"warning discards: b/t0: the device":     func(f *Facts) { f.Discards[vfs.DiscardsRefused] = []string{"b/t0"} },
 		"warning discards: CAP_SYS_ADMIN":        func(f *Facts) { f.Discards[vfs.DiscardsDenied] = []string{"b/t0"} },
+		"info discards: XFS before":              func(f *Facts) { f.Discards[vfs.DiscardsUnbounded] = []string{"b/t0"} },
 		"info discards: root file system":        func(f *Facts) { f.Discards[vfs.DiscardsBySystem] = []string{"b/t0"} },
 		"warning cluster: is down": func(f *Facts) {
 			f.Status.Problems = []health.Problem{{Severity: health.Warning, Text: "a target is down"}}

@@ -58,6 +58,8 @@ func (f *Facts) discards() *Check {
 		{vfs.DiscardsRefused, health.Warning, "the device takes no discards",
 			"`lsblk --discard` there shows the layer that drops them; LUKS needs the option discard in /etc/crypttab"},
 		{vfs.DiscardsDenied, health.Warning, "rfsd lacks CAP_SYS_ADMIN", "mount the disks with -o discard"},
+		{vfs.DiscardsUnbounded, health.Info, "rfsd does not trim XFS before Linux 6.10",
+			"mount the disks with -o discard, or check that fstrim.timer is enabled there"},
 		{vfs.DiscardsBySystem, health.Info, "rfsd does not trim the root file system",
 			"check that fstrim.timer is enabled there, or give each target a disk of its own"},
 	} {
