@@ -197,6 +197,11 @@ func (r *queueRig) awaitRings(busy, waiting int) {
 func TestRingsOfAHungDisk(t *testing.T) {
 	const waiting = 200
 	r := newRingRig(t, nil)
+	for range MaxRings - 1 {
+		if err := r.rings.add(); err != nil {
+			t.Skipf("too few rings: %v", err)
+		}
+	}
 	r.must(unix.Mkfifo(r.path+".pipe", 0o600))
 	hung, err := r.guard.Open(r.path+".pipe", ReadWrite)
 	r.must(err)
@@ -225,6 +230,23 @@ func TestRingsOfAHungDisk(t *testing.T) {
 	}
 	if _, err := hung.Size(); !errors.Is(err, fs.ErrClosed) || r.rings.busy+len(r.rings.idle) > 0 {
 		t.Errorf("the file (%v) or a ring has stayed open", err)
+	}
+}
+
+func TestRingsGrowAgainAfterALackOfDescriptors(t *testing.T) {
+	r := newRingRig(t, nil)
+	b := r.batch(rand.New(rand.NewPCG(1, 2)), mappedBlocks(t, 4), r.open(r.guard.Open, Direct))
+	only := r.rings.acquire(new(Batch))
+	var files unix.Rlimit
+	r.must(unix.Getrlimit(unix.RLIMIT_NOFILE, &files))
+	r.must(unix.Setrlimit(unix.RLIMIT_NOFILE, &unix.Rlimit{Max: files.Max}))
+	var wg sync.WaitGroup
+	wg.Go(func() { r.readAndCheck(b) })
+	r.awaitRings(1, 1)
+	r.must(unix.Setrlimit(unix.RLIMIT_NOFILE, &files))
+	r.rings.release(only)
+	if wg.Wait(); r.rings.limit != MaxRings {
+		t.Errorf("the disk is left with %d rings", r.rings.limit)
 	}
 }
 

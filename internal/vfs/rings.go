@@ -28,7 +28,7 @@ type rings struct {
 	mu      sync.Mutex
 	idle    []*ring
 	busy    int
-	limit   int // MaxRings, or fewer if the kernel has refused one more; 0 after close
+	limit   int // MaxRings; fewer from when the kernel refuses one more until all are idle; 0 after close
 	waiting []*Batch
 }
 
@@ -124,8 +124,12 @@ func (s *rings) release(r *ring) {
 		return
 	}
 	s.busy--
-	if s.idle = append(s.idle, r); s.limit == 0 {
+	s.idle = append(s.idle, r)
+	switch {
+	case s.limit == 0:
 		s.closeIdle()
+	case s.busy == 0:
+		s.limit = MaxRings
 	}
 }
 
