@@ -77,7 +77,7 @@ func (b *rangeRead) run(whole *request, dst []byte) bool {
 	defer requests.Put(q)
 	defer scratches.Put(w)
 	q.ctx, q.s, q.t, q.op, q.others = whole.ctx, whole.s, t, whole.op, nil
-	n := 0
+	n, admittedBy := 0, q.s.cmap.Load()
 	for i := range b.reads {
 		r, p := &b.reads[i], &b.parts[i]
 		p.Request, p.dst, dst = whole.Request, dst[:r.N], dst[r.N:]
@@ -91,7 +91,10 @@ func (b *rangeRead) run(whole *request, dst []byte) bool {
 	t.store.ReadBatch(b.batch[:n])
 	for j, i := range b.places[:n] {
 		q.Request, q.c = &b.parts[i], b.reads[i].Common
-		q.answerRead(w, &b.batch[j].Result, b.batch[j].Err, nil)
+		// While a later range waited for a new map, this one's slot may have moved away, and its shards have gone.
+		if q.s.cmap.Load() == admittedBy || q.s.admitRead(q.ctx, q, nil) {
+			q.answerRead(w, &b.batch[j].Result, b.batch[j].Err, nil)
+		}
 	}
 	return true
 }

@@ -89,6 +89,23 @@ func TestEachRangeGetsTheAnswerOfARead(t *testing.T) {
 	})
 }
 
+// A target drops the shards of a slot that has left it, and a missing shard reads as zeros.
+func TestARangeIsRefusedIfItsSlotChangesDuringTheBatch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newClusterOn(t, func() *vfs.Disk { return vfs.NewDisk(0) }, "replica:3", 3)
+		c.full(one, [][]byte{make([]byte, unit)}).send().commit()
+		answer := c.member(0).disk.Hang()
+		go func() {
+			synctest.Wait()
+			c.down(c.member(2))
+			answer()
+		}()
+		if got, _ := c.readRanges([]wire.Read{{Common: c.common(one, 0), N: rfs.BlockSize}}); got[0] != wire.StatusStaleEpoch {
+			t.Errorf("the range got %v", got[0])
+		}
+	})
+}
+
 // A slowDisk takes a millisecond for each read of a shard. It notes how many wait at a time.
 type slowDisk struct {
 	vfs.FS
