@@ -6,10 +6,12 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2"
+	pebblevfs "github.com/cockroachdb/pebble/v2/vfs"
 
 	"rfs/internal/vfs"
 )
@@ -81,6 +83,56 @@ func TestPaddedWALAfterCrash(t *testing.T) {
 			}
 		}
 		db.Close()
+	}
+}
+
+// Pebble accepts zeros without an end mark only in its last log. So no step of a change of logs, of a stop, or of the
+// start after a crash may leave them in an earlier one.
+func TestPaddedWALAfterTwoCrashes(t *testing.T) {
+	rng, log := rand.New(rand.NewPCG(1, 2)), slog.New(slog.DiscardHandler)
+	type image struct {
+		disk    *vfs.Disk
+		records int
+	}
+	// run opens a store, checks it, and adds records. It returns what kills and power cuts at the syncs would leave.
+	run := func(from image, fs pebblevfs.FS, add int) (images []image) {
+		var mu sync.Mutex
+		records := from.records
+		from.disk.OnOp(func(op vfs.Op, _ string) {
+			mu.Lock()
+			defer mu.Unlock()
+			if op == vfs.OpSync && records > 0 {
+				images = append(images, image{from.disk.CrashClone(vfs.Crash{Keep: 50 * rng.IntN(3)}, rng), records})
+			}
+		})
+		db, err := openPebble("meta", storeOptions(fs), log, newStoreFailure())
+		if err != nil {
+			t.Fatalf("with %d records: %v", from.records, err)
+		}
+		for key := range from.records {
+			if v, err := get(db, fmt.Append(nil, key)); len(v) != 500 {
+				t.Errorf("record %d of %d has %d bytes: %v", key, from.records, len(v), err)
+			}
+		}
+		for i := range add {
+			if i > 0 {
+				err = errors.Join(err, db.Flush()) // begins the next log; from the third on it is a reused one
+			}
+			appendSynced(t, &Group{db: db}, from.records+i)
+			mu.Lock()
+			records++
+			mu.Unlock()
+		}
+		if err = errors.Join(err, db.Close()); err != nil {
+			t.Fatal(err)
+		}
+		return images
+	}
+	d := vfs.NewDisk(0)
+	for _, first := range append(run(image{d, 0}, paddedWALs{d.Pebble()}, 4), image{d, 4}) {
+		images := run(first, paddedWALs{first.disk.Pebble()}, 0)
+		second := images[rng.IntN(len(images))]
+		run(second, second.disk.Pebble(), 0) // as an earlier release
 	}
 }
 
