@@ -19,12 +19,12 @@ import (
 
 // A fetchPlan is the part of a scratch that holds these steps' state.
 type fetchPlan struct {
-	fetches   []fetch
-	transfers []transfer // one for each read that appendReads has made for payload
-	unsummed  record     // the record whose checksums the reads after those are for, or nil
-	edges     []byte     // memory for the pieces that are needed only in part
-	bypass    bool       // even short reads of a long payload should bypass the page cache
-	batch     vfs.Batch
+	fetches  []fetch
+	owners   []record // the record of each read that appendReads has made for payload
+	unsummed record   // the record whose checksums the reads after those are for, or nil
+	edges    []byte   // memory for the pieces that are needed only in part
+	bypass   bool     // even short reads of a long payload should bypass the page cache
+	batch    vfs.Batch
 }
 
 // A fetch reads the pieces first to last of src into buf. If dst is not nil, it then gets the bytes from buf[skip] on.
@@ -34,13 +34,6 @@ type fetch struct {
 	first, last uint32
 	buf, dst    []byte
 	skip        uint32
-}
-
-// A transfer says what a vfs.Read is for.
-type transfer struct {
-	r      record
-	file   *blockFile
-	direct bool
 }
 
 // maxFetches bounds a plan, and so its memory. A read of more fragments takes several rounds.
@@ -126,7 +119,7 @@ func (s *Store) fetchPlanned(w *scratch, key rfs.ShardKey) error {
 }
 
 func (s *Store) appendReads(reads []vfs.Read, w *scratch) []vfs.Read {
-	w.transfers, w.unsummed = w.transfers[:0], nil
+	w.owners, w.unsummed = w.owners[:0], nil
 	for i := range w.fetches {
 		x := &w.fetches[i]
 		e, least := x.r.extent(), directMin
@@ -138,11 +131,11 @@ func (s *Store) appendReads(reads []vfs.Read, w *scratch) []vfs.Read {
 			n := file.directLen(off, p, least)
 			if n > 0 {
 				reads = append(reads, vfs.Read{File: file.direct, Buf: p[:n], Off: off})
-				w.transfers = append(w.transfers, transfer{x.r, file, true})
+				w.owners = append(w.owners, x.r)
 			}
 			if n < len(p) {
-				reads = append(reads, vfs.Read{File: file.buffered, Buf: p[n:], Off: off + int64(n)})
-				w.transfers = append(w.transfers, transfer{x.r, file, false})
+				reads = append(reads, vfs.Read{File: file.buffered, Buffered: true, Buf: p[n:], Off: off + int64(n)})
+				w.owners = append(w.owners, x.r)
 			}
 		}
 		if x.r.sumsUnread() { // a read has at most one Full record
@@ -152,7 +145,7 @@ func (s *Store) appendReads(reads []vfs.Read, w *scratch) []vfs.Read {
 	if r := w.unsummed; r != nil {
 		e := r.extent()
 		for off, p := range e.Parts(sumSize, 0, r.sums()) {
-			reads = append(reads, vfs.Read{File: s.sums.buffered, Buf: p, Off: s.sumsOffset(e.Segment) + off})
+			reads = append(reads, vfs.Read{File: s.sums.buffered, Buffered: true, Buf: p, Off: s.sumsOffset(e.Segment) + off})
 		}
 	}
 	return reads
@@ -161,13 +154,13 @@ func (s *Store) appendReads(reads []vfs.Read, w *scratch) []vfs.Read {
 // finishFetches takes the reads that appendReads has made, with their results.
 func (s *Store) finishFetches(w *scratch, key rfs.ShardKey, reads []vfs.Read) error {
 	defer w.dropFetches()
-	for i, t := range w.transfers {
-		if err := s.finishTransfer(key, t, &reads[i]); err != nil {
+	for i, r := range w.owners {
+		if err := s.finishTransfer(key, r, &reads[i]); err != nil {
 			return err
 		}
 	}
 	if r := w.unsummed; r != nil {
-		if !slices.ContainsFunc(reads[len(w.transfers):], func(x vfs.Read) bool { return x.Err != nil }) {
+		if !slices.ContainsFunc(reads[len(w.owners):], func(x vfs.Read) bool { return x.Err != nil }) {
 			r.acceptSums()
 		} else if err := s.readSums(r, (*blockFile).read); err != nil {
 			return err
@@ -184,18 +177,19 @@ func (s *Store) finishFetches(w *scratch, key rfs.ShardKey, reads []vfs.Read) er
 }
 
 // finishTransfer treats the result of a read as blockFile.read does, and looks into a failure.
-func (s *Store) finishTransfer(key rfs.ShardKey, t transfer, read *vfs.Read) error {
+func (s *Store) finishTransfer(key rfs.ShardKey, r record, read *vfs.Read) error {
 	err := read.Err
 	switch {
 	case errors.Is(err, io.EOF):
 		clear(read.Buf[read.N:])
 		return nil
-	case t.direct && errors.Is(err, syscall.EINVAL):
-		t.file.noDirect.Store(true)
-		err = t.file.read(read.Off, read.Buf)
+	case !read.Buffered && errors.Is(err, syscall.EINVAL):
+		file := s.segment(r.extent().Segment).data
+		file.noDirect.Store(true)
+		err = file.read(read.Off, read.Buf)
 	}
 	if err != nil {
-		return s.readAgain(key, t.r, read.Buf, read.Off, err)
+		return s.readAgain(key, r, read.Buf, read.Off, err)
 	}
 	return nil
 }

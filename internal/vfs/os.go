@@ -39,7 +39,7 @@ func openOS(name string, flag int) (File, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &osFile{File: f, fd: int(f.Fd()), direct: flag&unix.O_DIRECT != 0}, nil
+	return &osFile{File: f, fd: int(f.Fd())}, nil
 }
 
 func (osFS) Mkdir(name string) error               { return os.MkdirAll(name, 0o700) }
@@ -118,9 +118,8 @@ func NodeOf(fsys FS, dir string) host.NUMANode {
 
 type osFile struct {
 	*os.File
-	fd     int
-	direct bool
-	pins   atomic.Int32 // the number of reads that use fd without os.File's knowledge, plus closing after Close
+	fd   int
+	pins atomic.Int32 // the number of reads that use fd without os.File's knowledge, plus closing after Close
 }
 
 const closing = 1 << 30

@@ -156,10 +156,12 @@ func (c queueCloser) Close() error {
 // A Read has the arguments and the results of File.ReadAt.
 type Read struct {
 	File File
-	Buf  []byte
-	Off  int64
-	N    int
-	Err  error
+	// Buffered says that File is not Direct, so that the page cache is worth a try.
+	Buffered bool
+	Buf      []byte
+	Off      int64
+	N        int
+	Err      error
 
 	done   bool
 	cached *cachedFile // the entry of a FileCache that the read has acquired, or nil
@@ -189,7 +191,7 @@ func (q *Queue) Read(b *Batch) {
 			b.Reads[i].block()
 		}
 		return
-	case len(b.Reads) == 1 && q.rings == nil:
+	case len(b.Reads) == 1 && (q.rings == nil || b.Reads[0].Buffered): // no call is cheaper for a cached block
 		b.Reads[0].block()
 		return
 	case q.guard == nil:
@@ -217,7 +219,7 @@ func (q *Queue) readDescriptors(b *Batch) (err error) {
 			continue
 		}
 		r.op = uring.Op{FD: r.system.fd, Buf: r.Buf, Off: r.Off}
-		if !r.system.direct && (q.rings == nil || len(b.Reads) <= fewReads) {
+		if r.Buffered && (q.rings == nil || len(b.Reads) <= fewReads) {
 			r.op.Result = r.system.readCached(r.Buf, r.Off)
 		}
 		if r.op.Result != len(r.Buf) {
