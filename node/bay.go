@@ -70,9 +70,9 @@ const (
 )
 
 // The Go runtime kills a process that exceeds its thread limit, which is baseThreads by default. A target's queues
-// (server/queue.go) and background work use fewer than threadsPerTarget threads, so the daemon raises the limit by
-// that number for each target.
-const baseThreads, threadsPerTarget = 10_000, 200
+// (server/queue.go, vfs.Threads) and background work use fewer than threadsPerTarget threads, so the daemon raises the
+// limit by that number for each target.
+const baseThreads, threadsPerTarget = 10_000, 250
 
 // diskTimeout is the default of config.Target.Timeout.
 const diskTimeout = 20 * time.Second

@@ -21,6 +21,7 @@ func newDoctor(o *options) *cobra.Command {
 		Use: "doctor", Short: "Check this node, and write a bundle for a bug report",
 		Long: `Check what a mount on this node needs, and whether those that are there answer: FUSE, the configuration, the keys, RDMA ports and locked memory, the metadata replicas,
 clocks, versions, the link to each node, and MTUs. Each finding comes with its remedy. The command exits with 1 if one is critical.
+It also says whether the cluster's targets read through io_uring, and if not, why.
 Run it as the user that mounts, and in the same limits: in a job, if jobs mount.
 
 The bundle is a .tar.gz with the checks, the cluster's status and the facts behind them. It has no key and no bytes of files.

@@ -93,7 +93,7 @@ func TestDoctor(t *testing.T) {
 	if err := json.Unmarshal([]byte(out), &checks); err != nil {
 		t.Fatal(err, out)
 	}
-	for _, name := range []string{"configuration", "keys", "metadata", "clocks", "versions", "links", "cluster"} {
+	for _, name := range []string{"configuration", "keys", "metadata", "clocks", "versions", "links", "disks", "cluster"} {
 		if !slices.ContainsFunc(checks, func(c doctor.Check) bool { return c.Name == name && c.Severity == doctor.OK }) {
 			t.Errorf("%s is not ok: %s", name, out)
 		}
