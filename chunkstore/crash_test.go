@@ -169,3 +169,19 @@ func TestCrashKeepsBase(t *testing.T) {
 		t.Error("lost again:", s.Recovery())
 	}
 }
+
+// A process is killed just after it has made a segment. Its successor fills the segment, so it must flush the name.
+func TestKilledBeforeASegmentIsDurable(t *testing.T) {
+	d, o, s := convertedStore(t, 0, 0)
+	var killed *vfs.Disk
+	d.OnOp(func(op vfs.Op, name string) {
+		if op == vfs.OpSync && name == "/target/segments" {
+			killed = d.Fork()
+		}
+	})
+	must(t, putFull(s, 1, 100))
+	o.FS = killed
+	s = storetest.Reopen(t, o)
+	must(t, putFull(s, 1, 100))
+	wantSound(t, s, o)
+}
