@@ -22,7 +22,6 @@ import (
 	"strings"
 	"time"
 
-	"rfs"
 	"rfs/bench/internal/harness"
 	"rfs/internal/cli"
 	"rfs/internal/vfs"
@@ -163,8 +162,8 @@ func (o Options) checkSpace() error {
 		need = max(need, o.rebuildSpace())
 	}
 	if need > u.Avail {
-		return fmt.Errorf("%s has %s free, and the run needs %s: %w: lower --shards, --shard-size or --mib, or use --no-payload",
-			o.Dir, cli.Bytes(u.Avail), cli.Bytes(need), rfs.ErrNoSpace)
+		return fmt.Errorf("%s has %s free, and the run needs %s: lower --shards, --shard-size or --mib, or use --no-payload",
+			o.Dir, cli.Bytes(u.Avail), cli.Bytes(need))
 	}
 	return nil
 }

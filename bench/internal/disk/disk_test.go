@@ -12,7 +12,6 @@ import (
 	"testing"
 	"time"
 
-	"rfs"
 	"rfs/internal/base/testseed"
 	"rfs/internal/host/hosttest"
 	"rfs/mount/mounttest"
@@ -135,7 +134,7 @@ func TestAnInterruptedRunCleansUp(t *testing.T) {
 func TestARunThatDoesNotFitIsRefused(t *testing.T) {
 	o := tiny(t)
 	o.Shards, o.ShardSize = []int{1e9}, mib
-	if _, err := o.Measure(t.Context()); !errors.Is(err, rfs.ErrNoSpace) {
+	if _, err := o.Measure(t.Context()); err == nil || !strings.Contains(err.Error(), "lower --shards") {
 		t.Error(err)
 	}
 }

@@ -86,6 +86,9 @@ func (o Options) capacity(shards int) int64 {
 // storeSpace estimates the space of the largest store, or of fio's file.
 func (o Options) storeSpace() int64 {
 	shards, index := slices.Max(o.Shards), int64(400)
+	if o.Rounds > 0 {
+		index *= 3 // an aged store has more shards
+	}
 	if slices.Contains(o.Formats, 1) {
 		index += o.ShardSize / 512
 	}
@@ -215,18 +218,14 @@ func (s *store) largeFile() file {
 	return s.newFile(s.fileShards(), int(s.ShardSize), int(s.ShardSize))
 }
 
-// mixedFile returns a file that ends in a shard of any size, more often a small one. Half of the files have only that
-// shard. A quarter have full shards before it, and a quarter have short ones, like a job's many files of one size.
+// mixedFile returns a file that ends in a shard of any size, more often a small one. Most files have only that shard.
+// The others have about half of the bytes.
 func (s *store) mixedFile() file {
-	last := block * (1 + s.rng.IntN(max(int(s.ShardSize)/block>>s.rng.IntN(3), 1)))
-	shards := 2 + s.rng.IntN(s.fileShards())
-	switch s.rng.IntN(4) {
-	case 0:
-		return s.newFile(shards, int(s.ShardSize), last)
-	case 1:
-		return s.newFile(shards, last, last)
+	shards, size := 1, int(s.ShardSize)
+	if s.rng.IntN(2*s.fileShards()) == 0 {
+		shards += 1 + s.rng.IntN(s.fileShards())
 	}
-	return s.newFile(1, last, last)
+	return s.newFile(shards, size, block*(1+s.rng.IntN(max(size/block>>s.rng.IntN(3), 1))))
 }
 
 // takeFiles takes n random files off the list.

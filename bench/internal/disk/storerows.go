@@ -83,7 +83,8 @@ func liveHeap() float64 {
 
 // index measures the memory of a store, and what a read costs once the index is in that memory.
 func (s *store) index(ctx context.Context) error {
-	if err := s.close(); err != nil {
+	// Opening moves the last changes from the log into the index's tables.
+	if err := errors.Join(s.close(), s.open(), s.close()); err != nil {
 		return err
 	}
 	closed, onDisk := liveHeap(), 0.0
