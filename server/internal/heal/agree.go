@@ -2,6 +2,7 @@ package heal
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 	"time"
@@ -180,7 +181,10 @@ func (a *agreer) lead(ctx context.Context, sl peer.Slot) error {
 	r := round{agreer: a, sl: sl}
 	err := a.changed.do(ctx, func() error { return r.compareChanged(ctx, a.changed.versions) })
 	if err == nil && !r.sets.AllValid() {
-		err = a.whole.do(ctx, func() error { return r.compareWhole(ctx) })
+		err = r.startSets(ctx)
+	}
+	if errors.Is(err, errNoRound) {
+		return nil // not a failure, after which the slot would rest for as long as it has waited
 	}
 	if err != nil {
 		return err
@@ -215,7 +219,7 @@ type round struct {
 
 // compareChanged fetches the change sets, and compares their stripes if all sets are valid.
 func (r *round) compareChanged(ctx context.Context, pace *rate.Limiter) (err error) {
-	if r.sets, err = peer.AskChanges(ctx, r.host, r.sl, peer.StepTrack); err != nil || !r.sets.AllValid() {
+	if r.sets, err = peer.AskChanges(ctx, r.host, r.sl, peer.StepList); err != nil || !r.sets.AllValid() {
 		return err
 	}
 	lists, err := r.sets.Inventory(ctx, peer.AskBy(r.host, r.sl.Map))
@@ -225,11 +229,28 @@ func (r *round) compareChanged(ctx context.Context, pace *rate.Limiter) (err err
 	return r.compare(ctx, lists, pace)
 }
 
-func (r *round) compareWhole(ctx context.Context) error {
+// startSets waits for the slot's turn, and calls compareWhole.
+func (r *round) startSets(ctx context.Context) error {
 	for i, id := range r.sl.Members {
 		if r.sets.Mark(i) == (chunkstore.Position{}) {
 			return fmt.Errorf("target %v has not converted its store yet: %w", id, rfs.ErrUnavailable)
 		}
+	}
+	r.sets = nil // frees their memory
+	return r.whole.do(ctx, func() error { return r.compareWhole(ctx) })
+}
+
+var errNoRound = errors.New("the slot has changed, and cannot have a round now")
+
+// compareWhole starts the missing change sets, and compares all stripes. The round may have waited for hours. In that
+// time the slot's epoch may have risen, and sets that were started before the wait could have overflowed.
+func (r *round) compareWhole(ctx context.Context) (err error) {
+	r.sl, _ = peer.Find(r.host.Map(), r.sl.Pool.ID, r.sl.ID)
+	if r.sl.LeaderID() != r.t.ID || !r.sl.Syncing.IsEmpty() || !canAgree(r.sl) {
+		return errNoRound
+	}
+	if r.sets, err = peer.AskChanges(ctx, r.host, r.sl, peer.StepTrack); err != nil {
+		return err
 	}
 	lists, err := peer.OpenInventory(ctx, peer.AskBy(r.host, r.sl.Map), r.sl, rfs.ShardKey{})
 	if err != nil {
