@@ -94,6 +94,10 @@ func TestScrubRestoresEmptiedShards(t *testing.T) {
 				w := write().sendEmptied(0, 1)
 				c.scrubNow(leader)
 				time.Sleep(3 * time.Minute) // the repair is tried again
+				c.stop(leader)
+				c.down(leader)
+				c.start(leader) // and again, while the target does not lead
+				c.synced()
 				if r := c.scrub(leader, 0).Last; r.Bad != 1 || r.Repaired != 0 {
 					t.Errorf("two shards are lost: %+v", r)
 				}

@@ -230,3 +230,21 @@ func testScrubChecksParity(t *testing.T) {
 		t.Fatalf("all stripes are whole: %+v", r)
 	}
 }
+
+// A slot whose turn comes while a member is down is compared when that member is back.
+func TestScrubComparesMembersLater(t *testing.T) {
+	runResting(t, "", 4, func(c *resting) {
+		key := c.common(nth(0), 1).Key
+		c.cut(0)
+		c.scrubNow(c.member(c.leader()))
+		c.back(0, 0)
+		if err := c.store(1).DropShard(key); err != nil { // only now, because the resync would see this change
+			c.t.Fatal(err)
+		}
+		c.rest()
+		c.rest()
+		if vs, err := c.store(1).Versions(key); err != nil || len(vs) != 1 {
+			c.t.Errorf("the lost shard has the versions %v: %v", vs, err)
+		}
+	})
+}

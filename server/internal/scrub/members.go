@@ -2,6 +2,7 @@ package scrub
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"rfs"
@@ -41,22 +42,36 @@ type unequalStripe struct {
 // compareSlots compares the members of each slot that this target leads and whose end lies in a span that it has read.
 func (s *Scrubber) compareSlots(read chunkstore.ScrubSpan) {
 	for _, x := range s.stations(s.host.Map()) {
-		sl, ref := x.Slot, x.Ref()
-		if end := spanOf(ref).To; !before(read.From, end) || before(read.To, end) {
+		ref := x.Ref()
+		if end := spanOf(ref).To; !x.leads || !before(read.From, end) || before(read.To, end) {
 			continue
 		}
-		if _, ok := s.lead(sl, stripe.Stripe{}); !ok {
-			continue
-		}
-		unequal, err := s.compareMembers(s.host.Ctx, sl)
-		if err != nil && s.host.Ctx.Err() == nil {
-			s.host.Log.Warn("members of a slot not compared: the next scrub does it", "pool", ref.Pool, "slot", ref.Slot, "err", err)
-		}
-		due := time.Now().Add(settledTicks * s.host.Tick)
-		for _, st := range unequal {
-			s.unequal = append(s.unequal, unequalStripe{ref, st, due})
+		if !slices.Contains(s.postponed, ref) {
+			s.postponed = append(s.postponed, ref)
 		}
 	}
+	s.comparePostponed()
+}
+
+// comparePostponed compares the waiting slots whose members are all in sync. A member's resync is no substitute,
+// because it looks only at the stripes that have changed.
+func (s *Scrubber) comparePostponed() { s.postponed = slices.DeleteFunc(s.postponed, s.compareSlot) }
+
+// compareSlot queues the differing stripes of a slot for settleDue. It returns false if the slot must wait.
+func (s *Scrubber) compareSlot(ref peer.SlotRef) (done bool) {
+	sl, _ := peer.Find(s.host.Map(), ref.Pool, ref.Slot)
+	if _, ok := s.lead(sl, stripe.Stripe{}); !ok {
+		return !s.leads(sl)
+	}
+	unequal, err := s.compareMembers(s.host.Ctx, sl)
+	if err != nil && s.host.Ctx.Err() == nil {
+		s.host.Log.Warn("members of a slot not compared: the next scrub does it", "pool", ref.Pool, "slot", ref.Slot, "err", err)
+	}
+	due := time.Now().Add(settledTicks * s.host.Tick)
+	for _, x := range unequal {
+		s.unequal = append(s.unequal, unequalStripe{ref, x, due})
+	}
+	return true
 }
 
 // settleDue settles the differing stripes that are due, and records the shards that were missing. With all it waits

@@ -125,7 +125,9 @@ func (s *Scrubber) checkParity(full []chunkstore.FullVersion) {
 		switch {
 		case errors.Is(err, parity.ErrUndecided):
 			s.host.Log.Error("stripe cannot be repaired: restore its file", "inode", f.Key.Inode, "stripe", f.Key.Stripe, "err", err)
-			bad.Key.Shard = odd[0]
+			if bad.Key.Shard = odd[0]; odd[0] == f.Key.Shard {
+				bad.Key.Shard = 0 // see isUndecided
+			}
 			s.record(false, bad)
 		case errors.Is(err, errNotLed):
 		case err != nil:
@@ -137,6 +139,13 @@ func (s *Scrubber) checkParity(full []chunkstore.FullVersion) {
 			}
 		}
 	}
+}
+
+// isUndecided reports whether checkParity has recorded a finding. Only a slot's first parity target checks parity, and
+// it then names the shard of another member. The target's own disk cannot show that such a stripe is whole again.
+func (s *Scrubber) isUndecided(bad *chunkstore.BadVersion) bool {
+	sl, ok := peer.Find(s.host.Map(), bad.Pool, bad.Slot)
+	return ok && bad.Kind == chunkstore.Full && sl.Index(s.t.ID) == int(sl.Pool.Scheme.K) && bad.Key.Shard != sl.Pool.Scheme.K
 }
 
 // replaceOdd calls heal.Job.CheckParity for a version's stripe.

@@ -34,6 +34,17 @@ func (p *plan) pause(now time.Time, every time.Duration, used int64) time.Durati
 	return left / time.Duration(steps+1)
 }
 
+// urgentPeriod returns how long a step waits for clients if its pass is behind, or an admin has asked for it. A busy
+// target does one step in that time, for all leaders together. Ten steps a second would take 33 days for 30 TB, so a
+// large target may go at four times its average pace.
+func urgentPeriod(every time.Duration, used int64) time.Duration {
+	const shortest, longest = 10 * time.Millisecond, 100 * time.Millisecond
+	if every == 0 {
+		return longest
+	}
+	return min(max(every/4/time.Duration(used/stepBytes+1), shortest), longest)
+}
+
 // late reports whether the pass should have ended.
 func (p *plan) late(now time.Time, every time.Duration) bool {
 	return every > 0 && now.Sub(p.Pass.Begun) > every

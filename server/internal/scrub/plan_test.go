@@ -75,3 +75,14 @@ func TestSpans(t *testing.T) {
 		}
 	}
 }
+
+// A target whose throttle admits only the steps that it must still has time for its pass.
+func TestBusyTargetEndsItsPass(t *testing.T) {
+	const every = 30 * 24 * time.Hour
+	for _, used := range []int64{0, 1e12, 24e12, 60e12} {
+		period := urgentPeriod(every, used)
+		if took := period * time.Duration(used/stepBytes); took > every/2 || used <= 1e12 && period != urgentPeriod(0, used) {
+			t.Errorf("%d bytes: a step in each %v, and the pass takes %v", used, period, took)
+		}
+	}
+}

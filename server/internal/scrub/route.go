@@ -34,6 +34,7 @@ type step struct {
 	leads   bool          // the other members read the span, too
 	mayWait bool          // the slot's leader may be about to ask for the span
 	pause   time.Duration // the time between the last step and this one
+	urgent  time.Duration // see urgentPeriod
 	hold    time.Duration // the time from now until the span has its turn
 }
 
@@ -67,7 +68,7 @@ func (s *Scrubber) nextStep(last time.Time) step {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	p := &s.plan
-	st := step{pass: p.Pass.Begun}
+	st := step{pass: p.Pass.Begun, urgent: urgentPeriod(every, u.Used)}
 	st.ScrubSpan, _ = p.unread(everything)
 	switch {
 	case err != nil:
@@ -122,7 +123,7 @@ func (st *step) stopAtSlot(route []station) {
 	}
 }
 
-// leaderComes asks a slot's leader for its Ahead.
+// leaderComes reports whether a slot's leader is about to scrub the slot (Ahead).
 func (s *Scrubber) leaderComes(sl peer.Slot) bool {
 	c := sl.Common(sl.LeaderID(), stripe.Stripe{}, 0)
 	c.Flags = parity.FlagAhead

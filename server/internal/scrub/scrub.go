@@ -37,8 +37,6 @@ const (
 	// repairTries is how many times a step tries to repair a version. Retries help because a member that was only late
 	// with a heartbeat is back within seconds.
 	repairTries = 5
-	// urgentPeriod is the longest time that a step waits for clients when an admin has asked for the pass.
-	urgentPeriod = time.Second / 10
 )
 
 // Options connect a Scrubber with its server.
@@ -66,12 +64,13 @@ type Scrubber struct {
 	rebuilt atomic.Bool
 
 	// Only Run uses these.
-	tried   time.Time       // when a repair was tried last
-	turn    int             // rotates through the failed repairs, so that each is retried
-	unequal []unequalStripe // stripes that wait to be settled
-	route   []station       // caches stations
-	routeOf *placement.Map
-	alone   step // a step in the last slot whose leader does not come
+	tried     time.Time       // when a repair was tried last
+	turn      int             // rotates through the failed repairs, so that each is retried
+	unequal   []unequalStripe // stripes that wait to be settled
+	postponed []peer.SlotRef  // slots whose members wait to be compared
+	route     []station       // caches stations
+	routeOf   *placement.Map
+	alone     step // the last step for which leaderComes was false
 
 	blocks, bad, repaired, settled atomic.Int64 // since New; for metrics
 
@@ -113,6 +112,7 @@ func (s *Scrubber) awaitStep() (st step, ok bool) {
 		}
 		s.repairDamaged()
 		s.retryRepairs(time.Now())
+		s.comparePostponed()
 		s.settleDue(false)
 		s.saveIfDue()
 		st = s.nextStep(last)
@@ -132,7 +132,7 @@ func (s *Scrubber) awaitStep() (st step, ok bool) {
 
 // step verifies the next stepBytes of the target, and repairs bad versions.
 func (s *Scrubber) step(st *step) {
-	period, pos := max(st.pause, urgentPeriod), -1
+	period, pos := max(st.pause, st.urgent), -1
 	if st.leads {
 		pos = st.slot.Index(s.t.ID)
 	}
@@ -259,8 +259,7 @@ func (s *Scrubber) retryRepairs(now time.Time) {
 // intact or no longer stored.
 func (s *Scrubber) repairFound(bad *chunkstore.BadVersion) bool {
 	s.tried = time.Now()
-	sl, ok := peer.Find(s.host.Map(), bad.Pool, bad.Slot)
-	if ok && bad.Kind == chunkstore.Full && s.leads(sl) && sl.Index(s.t.ID) != int(bad.Key.Shard) { // see checkParity
+	if s.isUndecided(bad) {
 		_, err := s.replaceOdd(bad)
 		return err == nil
 	}
