@@ -233,7 +233,7 @@ func newClusterOn(t testing.TB, disk func() *vfs.Disk, scheme string, targets in
 func (c *cluster) storeOptions(d *daemon) chunkstore.Options {
 	o := chunkstore.Options{Dir: d.dir, ClusterID: c.id, TargetID: d.id, MinAvail: -1, NoDirect: true, Hold: true, Log: c.opts.Log}
 	_, o.Upgrade = c.t.(*testing.B) // benchmarks measure the newest format
-	if d.disk != nil { // only what a test syncs is durable
+	if d.disk != nil {              // only what a test syncs is durable
 		o.FS, o.FlushInterval = cmp.Or[vfs.FS](d.over, d.disk), -1
 	}
 	return o
