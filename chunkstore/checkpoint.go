@@ -31,6 +31,7 @@ type checkpoints struct {
 	due        chan struct{} // wakes the checkpointer
 	scrub      atomic.Bool   // the checkpointer should read the catalog
 	converting atomic.Bool   // the stored free lists and the catalog may lack versions (upgrade.go)
+	lastOld    uint64        // but none with a higher seq; set before the conversion can run
 }
 
 func (s *Store) loadCheckpoint() error {

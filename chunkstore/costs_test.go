@@ -120,3 +120,14 @@ func TestOpenDoesNotScanTheIndex(t *testing.T) {
 		t.Error("the rotten entry:", err)
 	}
 }
+
+func TestTheConversionOvertakesWriters(t *testing.T) {
+	s := storetest.Open(t, storetest.Options(vfs.NewDisk(0), "/target").WithoutCheckpointer())
+	must(t, putFull(s, 0, 100), putFull(s, 1, 100), s.Upgrade())
+	for stripe := uint32(2); s.Converting(); stripe += 2 {
+		if stripe > 10 {
+			t.Fatal("the conversion of two shards goes on among the new ones")
+		}
+		must(t, putFull(s, stripe, 100), putFull(s, stripe+1, 100), s.Convert(1))
+	}
+}

@@ -35,6 +35,7 @@ func (s *Store) recover() (err error) {
 	s.opens = rc.last>>32 + 1
 	s.recovery.OldCopy = s.opens <= s.o.Opens
 	s.seq.Store(s.opens << 32)
+	s.checkpoints.lastOld = s.seq.Load()
 	if err := s.loadChanges(&rc.lost, rc.synced); err != nil {
 		return badIndex(s.o.Dir, err)
 	}

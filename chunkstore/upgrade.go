@@ -84,7 +84,7 @@ func (s *Store) switchFormat(j *journal) error {
 	if err := writeIdentity(s.o, id); err != nil {
 		return s.failWith("upgrade", err) // the directory may have either format
 	}
-	s.checkpoints.last = firstCheckpoint
+	s.checkpoints.last, s.checkpoints.lastOld = firstCheckpoint, s.seq.Load()
 	s.checkpoints.converting.Store(true)
 	s.journal.Store(j)
 	s.allocMu.Lock()
@@ -97,8 +97,12 @@ func (s *Store) switchFormat(j *journal) error {
 // The conversion stores each version again by a logged change, which carries it into the catalog and the stored free
 // lists. It also runs after a Rebuild. convertedKey has the key prefix of the next shard, and at last conversionDone.
 
-// convertStep is how many shards the checkpointer converts between two pauses.
-const convertStep = 256
+// convertStep is how many shards the checkpointer converts between two pauses. Versions that need no conversion count
+// as a shard for each skipsPerShard of them, so that the conversion overtakes any writers.
+const (
+	convertStep   = 256
+	skipsPerShard = 32
+)
 
 var conversionDone = []byte("done")
 
@@ -121,16 +125,24 @@ func (s *Store) convert(n int) (failed error) {
 	if err != nil {
 		return badIndex(s.o.Dir, err)
 	}
-	var last []byte
-	for k := range s.entries(versionsFrom(from), &failed) {
-		if len(k) != versionKeyLen || slices.Equal(k[:shardPrefixLen], last) {
+	var done, r []byte // the prefix of the last converted shard, and the current record
+	var key rfs.ShardKey
+	budget := n * skipsPerShard
+	for k, v := range s.entries(versionsFrom(from), &failed) {
+		if key, r, err = appendEntry(r[:0], k, v); err != nil {
+			return badIndex(s.o.Dir, err)
+		}
+		switch prefix := k[:shardPrefixLen]; {
+		case slices.Equal(prefix, done):
+			continue
+		case budget <= 0 && !slices.Equal(prefix, from):
+			return s.setConverted(prefix)
+		case record(r).seq() > s.checkpoints.lastOld:
+			budget--
 			continue
 		}
-		last = append(last[:0], k[:shardPrefixLen]...)
-		if n--; n < 0 {
-			return s.setConverted(last)
-		}
-		if err := s.convertShard(parseShardPrefix(last)); err != nil {
+		done, budget = append(done[:0], k[:shardPrefixLen]...), budget-skipsPerShard
+		if err := s.convertShard(key); err != nil {
 			return err
 		}
 	}
