@@ -37,7 +37,7 @@
 //	'f' inode 8 stripe 4                        -> tag 16       floor of a Trim
 //	'c' hash 2                                  -> tag 16       last complete write with this hash of (session, Seq)
 //	'a' segment 4                               -> free list    varints: used blocks, free blocks, used blocks ...
-//	'd' pool 2 slot 4                           -> positions    of the slot's members when they last agreed (changes.go)
+//	'd' pool 2 slot 4                           -> positions    of the slot's members when they last agreed (changeset.go)
 //	'd' pool 2 slot 4 inode 8 stripe 4 shard 1  -> nothing      a shard that has changed since
 //	"mruns"                                     -> positions    the ends of the last runs; each is run 8 | seq 8
 //	"mcheckpoint"                               -> JSON         where Open begins (checkpoint.go)

@@ -1,6 +1,10 @@
 package chunkstore
 
-import "rfs"
+import (
+	"math"
+
+	"rfs"
+)
 
 // FlushIndex makes the changes of the index durable before the data. The kernel may do that at any time.
 func (s *Store) FlushIndex() error { return s.syncChanges() }
@@ -59,3 +63,12 @@ func (s *Store) Settle() (err error) {
 
 // Fragmented reports whether the version's extent has several runs.
 func (v *Version) Fragmented() bool { return len(v.ext.More) > 0 }
+
+// DiscardNow makes as many passes as it takes to discard the free space, without pauses.
+func (s *Store) DiscardNow() (err error) {
+	d := discarder{s: s, owed: math.MinInt64}
+	for range quietPasses + 1 {
+		err = d.pass()
+	}
+	return err
+}

@@ -45,7 +45,7 @@ type journal struct {
 // openJournal opens the two files of the log.
 func (s *Store) openJournal() (_ *journal, err error) {
 	j := &journal{limit: min(max(s.capacity/128, 256<<10), 64<<20), due: s.checkpoints.due}
-	if s.sparse {
+	if !s.OnDisk() {
 		j.limit = min(j.limit, maxDeferred) // the files take memory, and have no payloads
 	}
 	for i := range j.files {
