@@ -20,9 +20,10 @@ const (
 	segmentsDir  = "segments"
 	indexDir     = "index"
 
-	// FormatVersion is the newest on-disk format of a target's directory. Format makes format 1, which all releases
-	// open, and Store.Upgrade raises it. Open refuses a newer format.
-	FormatVersion = 2
+	// FormatVersion is the on-disk format that Format makes, and that all releases open.
+	FormatVersion = 1
+	// newestFormat is that of a store after Upgrade. Open refuses a newer one.
+	newestFormat = 2
 )
 
 // Identity is the contents of the file rfs-target, as JSON.
@@ -59,8 +60,8 @@ func ReadIdentity(fsys vfs.FS, dir string) (Identity, error) {
 		return id, fmt.Errorf("target %s: file %s: %w: %w: restore it from a copy, or format the directory anew and let the cluster refill it",
 			dir, identityName, err, ErrNotTarget)
 	}
-	if id.Format > FormatVersion {
-		return id, fmt.Errorf("target %s: format %d, this rfs knows %d: %w: upgrade rfsd", dir, id.Format, FormatVersion, ErrNewer)
+	if id.Format > newestFormat {
+		return id, fmt.Errorf("target %s: format %d, this rfs knows %d: %w: upgrade rfsd", dir, id.Format, newestFormat, ErrNewer)
 	}
 	if id.Format < 1 || id.SegmentSize < minSegment || id.SegmentSize%minSegment != 0 || id.SegmentSize > maxSegment || id.Capacity < id.SegmentSize {
 		return id, fmt.Errorf("target %s: file %s has format %d, segments of %d bytes, capacity %d: %w: restore it from a copy",

@@ -107,7 +107,7 @@ func Format(o Options) error {
 	if err != nil {
 		return diskError("format "+o.Dir, err)
 	}
-	id := Identity{Format: 1, Cluster: o.ClusterID, Target: o.TargetID, Capacity: cmp.Or(o.Capacity, usage.Avail/20*19), SegmentSize: o.SegmentSize}
+	id := Identity{Format: FormatVersion, Cluster: o.ClusterID, Target: o.TargetID, Capacity: cmp.Or(o.Capacity, usage.Avail/20*19), SegmentSize: o.SegmentSize}
 	if id.SegmentSize == 0 {
 		for id.SegmentSize = maxSegment; id.SegmentSize > minSegment && id.SegmentSize*8 > id.Capacity; id.SegmentSize /= 2 {
 		}
@@ -480,7 +480,7 @@ func (s *Store) Recovery() Recovery { return s.recovery }
 func (s *Store) Identity() Identity {
 	id := s.id
 	if s.journal.Load() != nil {
-		id.Format = FormatVersion
+		id.Format = newestFormat
 	}
 	return id
 }

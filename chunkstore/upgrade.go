@@ -80,7 +80,7 @@ func (s *Store) switchFormat(j *journal) error {
 		return s.failWith("flush", err)
 	}
 	id := s.id
-	id.Format = FormatVersion
+	id.Format = newestFormat
 	if err := writeIdentity(s.o, id); err != nil {
 		return s.failWith("upgrade", err) // the directory may have either format
 	}

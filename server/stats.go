@@ -19,7 +19,7 @@ func (s *Server) measure(emit metrics.Emit) {
 	for _, t := range s.targets {
 		t.scrub.Measure(emit)
 		unconverted := 0.0
-		if t.store.Identity().Format < chunkstore.FormatVersion || t.store.Converting() {
+		if t.store.Identity().Format == chunkstore.FormatVersion || t.store.Converting() {
 			unconverted = 1
 		}
 		emit("rfs_store_unconverted", unconverted, t.label)

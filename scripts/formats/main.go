@@ -56,7 +56,7 @@ var formats = []format{
 	{"`meta.dir`", "raftmeta/internal/group", "storeVersion", "key `V`; absent: 1", "`rfsd` does not start"},
 	{"metadata backup", "raftmeta/codec", "BackupVersion", "end of the first line", "`rfsd cluster recover --from` refuses it"},
 	{"`meta.dir`: Pebble's files", "raftmeta/internal/group", "storeFormat", "Pebble's marker file", "`rfsd` does not start"},
-	{"target", "chunkstore", "FormatVersion", "file `rfs-target`", "target is not opened"},
+	{"target", "chunkstore", "newestFormat", "file `rfs-target`", "target is not opened"},
 	{"target: record of a shard", "chunkstore", "recPacked", "first byte", "shard is not read"},
 	{"cache of a mount", "internal/diskcache", "format", "each record", "piece is fetched again"},
 	{"state of a sync both ways", "internal/tree/reconcile", "formatVersion", "after `rfs-sync`", "`rfs sync` changes nothing"},
