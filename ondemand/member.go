@@ -29,6 +29,7 @@ type member struct {
 	dir     string
 	lock    *os.File // held while this process lives
 	address string   // the daemon's address
+	port    *os.File // reserves its port while this process lives
 	daemon  *node.Daemon
 	mount   *mount.Server
 	made    bool // the member has created the mount point
@@ -115,12 +116,11 @@ func (n *member) prepare(o *order) (address string, err error) {
 	if err := os.WriteFile(n.keyFile(), []byte(o.Key), 0o600); err != nil {
 		return "", err
 	}
-	l, err := net.Listen("tcp", ":0") // only to find a free port
-	if err != nil {
+	var port int
+	if port, n.port, err = reservePort(); err != nil {
 		return "", err
 	}
-	defer l.Close()
-	n.address = net.JoinHostPort(ownAddress(n.name), strconv.Itoa(l.Addr().(*net.TCPAddr).Port))
+	n.address = net.JoinHostPort(ownAddress(n.name), strconv.Itoa(port))
 	return n.address, nil
 }
 

@@ -391,7 +391,7 @@ func (s *story) interrupted(dir string) {
 // mount8 mounts as an administrator does, with mount(8) and fstab. It works in a mount namespace of its own, where /sbin has only the helper.
 func (s *story) mount8(dir string) {
 	hosttest.Needs(s.t, hosttest.RootMounts)
-	l, err := net.Listen("tcp", "127.0.0.1:0") // a free port
+	l, err := net.Listen("tcp", "127.2.0.8:0") // a free port; on 127.0.0.1 any connection could take it
 	if err != nil {
 		s.t.Fatal(err)
 	}
