@@ -40,7 +40,8 @@ func TestStatusShowsWhatMoves(t *testing.T) {
 		{Status{}, ""},
 		{Status{Balance: attr.Balance{Left: 90, Moving: 8}}, "balance: 90 shards of slots are to move to other targets, and 8 of them are on their way"},
 		{Status{Balance: attr.Balance{Left: 90, Moving: 8, TimeLeft: 95 * time.Second}}, "balance: 90 shards of slots are to move to other targets, and 8 of them are on their way; about 1m35s left"},
-		{Status{Rebuild: attr.Rebuild{Left: 40, Moving: 20, TimeLeft: time.Minute}}, "rebuild: 40 shards of slots are lost, and 20 of them are being rebuilt; about 1m0s left"},
+		{Status{Rebuild: attr.Rebuild{Left: 40, Moving: 20, TimeLeft: time.Minute}}, "rebuild: 40 shards of slots are lost, and 20 of them are being rebuilt; about 1m0s left\n\n" +
+			"rebuilds get at least a fifth of what the disks can do: `rfs cluster rebuild --within TIME` names a time instead"},
 	} {
 		var b strings.Builder
 		showRebuild(&b, x.s)

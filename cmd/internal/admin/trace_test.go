@@ -33,13 +33,14 @@ type tracedCluster struct {
 	admin  *node.Cluster
 	a, b   *client.FS
 	lastID uint64
-	slow   atomic.Pointer[vfs.Op] // the next operation of this kind on the segments of node2 takes long
+	slow   atomic.Pointer[vfs.Op] // the next write of a segment, or flush of the log, of node2 takes long
 }
 
 func startTraced(t *testing.T) *tracedCluster {
 	c, disk := &tracedCluster{t: t, net: simnet.Steady()}, vfs.NewDisk(0)
+	files := map[vfs.Op]string{vfs.OpWrite: "/node2/t0/segments/", vfs.OpSync: "/node2/t0/log/"}
 	disk.OnOp(func(op vfs.Op, name string) {
-		if want := c.slow.Load(); want != nil && op == *want && strings.Contains(name, "/node2/t0/seg") && c.slow.CompareAndSwap(want, nil) {
+		if want := c.slow.Load(); want != nil && op == *want && strings.Contains(name, files[op]) && c.slow.CompareAndSwap(want, nil) {
 			time.Sleep(delay)
 		}
 	})
