@@ -88,7 +88,9 @@ func killWhileDropping(t *testing.T, s *mounttest.Server, kill func()) {
 		check(t, s.Do(mounttest.Request{Op: "mount", Dir: dir}))
 	}
 	create(t, a+"/f", make([]byte, 1<<20)...)
-	open(t, b+"/f", unix.O_RDWR) // the file is shared, so that its pages are dropped all the time
+	// The file is shared, so that its pages are dropped all the time. An open alone does not make a client a writer.
+	_, err := unix.Pwrite(open(t, b+"/f", unix.O_RDWR), []byte{1}, 1)
+	check(t, err)
 	program := play(t, "store", a+"/f")
 	check(t, program.Start())
 	ended := make(chan struct{})
