@@ -62,7 +62,7 @@ type Config struct {
 	// under way (default 256, at most 1024), and their payload (default 64 MiB).
 	Messages int
 	Bytes    int64
-	// TotalBytes is the payload that a server grants all clients together. Each
+	// TotalBytes is the payload that a server grants all busy clients together. Each
 	// client gets at least 4 MiB, even if the sum is then higher. Default 512 MiB.
 	TotalBytes int64
 

@@ -74,7 +74,7 @@ func (c *Conn) CallInto(ctx context.Context, op wire.Op, hdr []byte, src, dst tr
 	if err := ctx.Err(); err != nil {
 		return transport.Reply{}, fmt.Errorf("%v to %v: %w", op, c.addr, err)
 	}
-	cost := uint64(len(from) + len(to))
+	cost := uint64(costOf(op, len(from)+len(to)))
 	watch := c.watch(ctx)
 	ch, waited, ok := c.window.acquire(ctx, cost, c.closed)
 	if waited {

@@ -114,6 +114,12 @@ func (r *request) run(h transport.Handler) {
 			_ = r.Reply(wire.StatusInternal, nil, nil, 0)
 		}
 	}()
+	if s, n := r.s, r.srcLen+r.dstLen; n > 0 {
+		defer s.demand.end(r.op, n)
+		if s.demand.begin(r.op, n) {
+			s.t.credits.announce(s.t.credits.raise(s))
+		}
+	}
 	h.ServeRPC(&r.ctx, r)
 }
 

@@ -21,6 +21,7 @@ type session struct {
 	role   rfs.KeyRole // of the client's key
 	name   string      // of the client's process
 	cookie uint64      // tells the client whether the server still has this session
+	demand demand
 
 	mu            sync.Mutex
 	links         map[*link]struct{}
@@ -40,15 +41,12 @@ type clientKey struct {
 
 // attach adds a link to its client's session, and makes the session if there is none.
 func (t *Transport) attach(hello wire.Hello, role rfs.KeyRole, l *link) (*session, wire.Grant) {
-	var changed []*session
-	defer func() { t.sendGrants(changed) }()
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	key := clientKey{hello.Nonce, role}
 	s := t.sessions[key]
 	if s == nil {
 		s = &session{t: t, nonce: hello.Nonce, role: role, name: hello.Name, cookie: random.Uint64(), links: map[*link]struct{}{}, hungUp: make(chan struct{})}
-		changed = t.regrant(len(t.sessions) + 1)
 		t.sessions[key] = s
 	}
 	s.mu.Lock()
@@ -61,45 +59,13 @@ func (t *Transport) attach(hello wire.Hello, role rfs.KeyRole, l *link) (*sessio
 		s.expiry.Stop()
 		s.expiry = nil
 	}
-	g := t.grant
-	g.Cookie = s.cookie
-	return s, g
+	return s, t.credits.grant(s)
 }
 
-// regrant divides TotalBytes among the clients. If their share has changed, it returns the sessions to notify. The
-// number of clients is rounded up to a power of two, so that the share seldom changes. t.mu is held.
-func (t *Transport) regrant(clients int) []*session {
-	share := t.cfg.TotalBytes
-	for n := 1; n < clients; n *= 2 {
-		share /= 2
-	}
-	bytes := uint64(min(max(share, transport.MaxPayload), t.cfg.Bytes))
-	if bytes == t.grant.Bytes {
-		return nil
-	}
-	t.grant.Bytes = bytes
-	t.grant.Serial++
-	return slices.Collect(maps.Values(t.sessions))
-}
-
-// sendGrants tells clients their new share. The caller must hold no lock, because sending may call back into the
-// owners of frames.
-func (t *Transport) sendGrants(changed []*session) {
-	for _, s := range changed {
-		t.mu.Lock()
-		g := t.grant
-		t.mu.Unlock()
-		g.Cookie = s.cookie
-		s.mu.Lock()
-		var l *link
-		for l = range s.links {
-			break
-		}
-		s.mu.Unlock()
-		if l != nil {
-			l.sendGrant(g)
-		}
-	}
+func (s *session) allLinks() []*link {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.SortedFunc(maps.Keys(s.links), func(a, b *link) int { return a.stream - b.stream })
 }
 
 // goaway closes the link. If the client closed its Conn, the session ends too.
@@ -141,8 +107,6 @@ func isDone(c <-chan struct{}) bool {
 // forget ends the session: it cancels the contexts of its requests and drops their replies. Unless force is set, it
 // does nothing if the client has reconnected.
 func (s *session) forget(force bool) {
-	var changed []*session
-	defer func() { s.t.sendGrants(changed) }()
 	s.t.mu.Lock()
 	defer s.t.mu.Unlock()
 	s.mu.Lock()
@@ -166,7 +130,6 @@ func (s *session) forget(force bool) {
 		}
 	}
 	s.requests = nil
-	changed = s.t.regrant(len(s.t.sessions))
 }
 
 // cancelRequests ends the contexts of the requests that srv runs.

@@ -125,51 +125,6 @@ func TestMutualTLS(t *testing.T) {
 	}
 }
 
-// With more clients, each gets fewer byte credits, but at least those for the largest payload.
-func TestShareOfTheWindow(t *testing.T) {
-	srv := newTransport(t, func(c *Config) { c.TotalBytes, c.Bytes = 64<<20, 32<<20 })
-	l, addr := listen(t, "unix")
-	serve(t, srv, l, carrierHandler)
-	tr := newTransport(t, func(c *Config) { c.Streams = 1 })
-	granted := func(c *Conn) uint64 {
-		c.window.mu.Lock()
-		defer c.window.mu.Unlock()
-		return c.window.grant.Bytes
-	}
-	settles := func(conns []*Conn, want uint64) {
-		t.Helper()
-		for end := time.Now().Add(time.Minute); ; time.Sleep(time.Millisecond) {
-			right := 0
-			for _, c := range conns {
-				if granted(c) == want {
-					right++
-				}
-			}
-			if right == len(conns) {
-				return
-			}
-			if time.Now().After(end) {
-				t.Fatalf("%d of %d clients have %d bytes", right, len(conns), want)
-			}
-		}
-	}
-	var conns []*Conn
-	for i := range 40 {
-		conns = append(conns, dial(t, tr, addr))
-		switch i + 1 {
-		case 1, 2:
-			settles(conns, 32<<20)
-		case 4:
-			settles(conns, 16<<20)
-		}
-	}
-	settles(conns, 4<<20)
-	for _, c := range conns[2:] {
-		c.Close()
-	}
-	settles(conns[:2], 32<<20)
-}
-
 // A server that forgot a client (it was away for longer than Linger) does not run its old requests again.
 func TestForgottenClient(t *testing.T) {
 	srv := newTransport(t)

@@ -18,6 +18,7 @@ type Transport struct {
 
 	security atomic.Pointer[security]
 	stats    counters
+	credits  credits
 
 	// Peers that are not yet authenticated. Those on this host have a gate of their
 	// own, so that peers on the network cannot keep them out.
@@ -28,7 +29,6 @@ type Transport struct {
 
 	mu       sync.Mutex
 	sessions map[clientKey]*session
-	grant    wire.Grant // the credits that each session has now
 }
 
 var _ transport.Transport = (*Transport)(nil)
@@ -50,7 +50,7 @@ func New(cfg Config) (*Transport, error) {
 	t.keys.Store(&ring)
 	t.security.Store(&security{cfg.TLS, cfg.TLSOptional && cfg.TLS != nil})
 	t.remote.limit, t.local.limit = cfg.MaxHandshakes, cfg.MaxHandshakes
-	t.grant = wire.Grant{Messages: uint32(cfg.Messages), Bytes: uint64(cfg.Bytes), Serial: 1}
+	t.credits.cfg = &t.cfg
 	return t, nil
 }
 
