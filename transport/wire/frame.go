@@ -14,10 +14,10 @@
 //	16 request id 8   channel << 48 | sequence; 0 in frames that belong to no request
 //	24 map epoch 4    the sender's cluster map
 //	28 credits 2      message credits that ACK and CREDIT grant
-//	30 status 2       of a RESP
+//	30 status 2       of a RESP; in a REQ, bytes 28 to 31 are a hash of the job's name, or 0
 //	32 timeout ms 4   of a REQ, from its receipt; 0 is none
 //	36 body CRC 4     CRC32C of the body; with FlagOwnCRC, of the body before its payload
-//	40 reserved 4
+//	40 user 4         of a REQ: the uid for which it is made, plus 1; 0 is unknown
 //	44 header CRC 4   CRC32C of the 44 bytes before
 //
 // A client numbers its channels from 0. A channel carries one request at a time, with
@@ -158,6 +158,7 @@ type FrameHeader struct {
 	Status   Status
 	Timeout  uint32 // milliseconds
 	BodyCRC  uint32
+	User     uint32 // of a REQ: the uid plus 1, or 0
 }
 
 // Put writes h and its CRC into the first HeaderSize bytes of b.
@@ -174,7 +175,7 @@ func (h *FrameHeader) Put(b []byte) {
 	le.PutUint16(b[30:], uint16(h.Status))
 	le.PutUint32(b[32:], h.Timeout)
 	le.PutUint32(b[36:], h.BodyCRC)
-	le.PutUint32(b[40:], 0)
+	le.PutUint32(b[40:], h.User)
 	le.PutUint32(b[44:], CRC(0, b[:44]))
 }
 
@@ -200,6 +201,7 @@ func (h *FrameHeader) Parse(b []byte) error {
 		Status:   Status(le.Uint16(b[30:])),
 		Timeout:  le.Uint32(b[32:]),
 		BodyCRC:  le.Uint32(b[36:]),
+		User:     le.Uint32(b[40:]),
 	}
 	switch {
 	case h.Version != Major:

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"rfs/internal/base/fair"
 	"rfs/internal/base/pause"
 	"rfs/transport"
 	"rfs/transport/wire"
@@ -35,6 +36,7 @@ type call struct {
 	mark     mark // proves to a peer on this host that src is still lent (copy.go)
 	deadline time.Time
 	ownCRC   bool
+	key      fair.Key
 
 	link    *link  // the link that carries the request; nil while the call waits for one
 	sent    bool   // the request has been sent to the session identified by cookie
@@ -61,7 +63,7 @@ func newCall(c *Conn, ch uint16) *call {
 }
 
 // begin resets k and encodes a new request. The caller has exclusive use of the channel.
-func (k *call) begin(ctx context.Context, op wire.Op, hdr, src, dst, into []byte) {
+func (k *call) begin(ctx context.Context, key fair.Key, op wire.Op, hdr, src, dst, into []byte) {
 	rh := wire.ReqHeader{Op: op, HeaderLen: uint32(len(hdr)), SrcLen: uint32(len(src)), DstLen: uint32(len(dst)), Trace: transport.TraceID(ctx)}
 	const fixed = wire.HeaderSize + wire.ReqHeaderSize
 	inline := len(src) <= transport.MaxInline && fixed+len(hdr)+len(src)+wire.LentSize <= transport.MaxMessage
@@ -77,6 +79,7 @@ func (k *call) begin(ctx context.Context, op wire.Op, hdr, src, dst, into []byte
 	k.id = wire.NewRequestID(k.ch, k.seq)
 	k.inline, k.mark = int(rh.InlineLen), newMark(k.c.nonce, k.id)
 	k.src, k.dst, k.ownCRC = src, dst, k.c.t.cfg.OwnCRC(op)
+	k.key = key
 	k.deadline, _ = ctx.Deadline()
 	k.link, k.sent, k.attempt = nil, false, 0
 	k.reading, k.replied, k.cancelling, k.acked, k.err = false, false, false, false, nil
@@ -157,6 +160,7 @@ func (k *call) bind(l *link) error {
 	k.pending++
 	binary.LittleEndian.PutUint16(k.reqFrame.msg[wire.HeaderSize+2:], k.attempt)
 	k.reqFrame.hdr = k.c.t.header(wire.TypeReq, k.id)
+	putKey(&k.reqFrame.hdr, k.key)
 	if !k.deadline.IsZero() {
 		k.reqFrame.hdr.Timeout = uint32(min(max(time.Until(k.deadline).Milliseconds(), 1), 1<<32-1))
 	}

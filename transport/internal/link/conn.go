@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 
 	"rfs"
+	"rfs/internal/base/fair"
 	"rfs/transport"
 	"rfs/transport/wire"
 )
@@ -75,8 +76,8 @@ func (c *Conn) CallInto(ctx context.Context, op wire.Op, hdr []byte, src, dst tr
 		return transport.Reply{}, fmt.Errorf("%v to %v: %w", op, c.addr, err)
 	}
 	cost := uint64(costOf(op, len(from)+len(to)))
-	watch := c.watch(ctx)
-	ch, waited, ok := c.window.acquire(ctx, cost, c.closed)
+	key, watch := fair.Of(ctx), c.watch(ctx)
+	ch, waited, ok := c.window.acquire(ctx, key, cost, c.closed)
 	if waited {
 		c.t.stats.creditWaits.Add(1)
 		watch.waited()
@@ -86,11 +87,11 @@ func (c *Conn) CallInto(ctx context.Context, op wire.Op, hdr []byte, src, dst tr
 	}
 	c.t.stats.calls.Add(1)
 	k := c.callOn(ch)
-	k.begin(ctx, op, hdr, from, to, into)
+	k.begin(ctx, key, op, hdr, from, to, into)
 	k.dispatch(tryWrite)
 	r, err := k.wait(ctx)
 	id := k.id
-	c.window.release(ch, cost)
+	c.window.release(ch)
 	watch.ended(id, op, hdr, err)
 	if err != nil {
 		err = fmt.Errorf("%v to %v: %w", op, c.addr, err)

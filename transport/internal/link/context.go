@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"rfs/internal/base/fair"
 	"rfs/internal/observe/trace"
 	"rfs/transport"
 )
@@ -15,6 +16,7 @@ type handlerCtx struct {
 	parts trace.Timer
 
 	mu       sync.Mutex
+	key      fair.Key
 	deadline time.Time
 	timer    *time.Timer
 	done     chan struct{}
@@ -24,12 +26,12 @@ type handlerCtx struct {
 	running  sync.WaitGroup // running AfterFunc callbacks; they read err, so reuse waits for them
 }
 
-func (c *handlerCtx) begin(timeoutMS uint32, name trace.Name, slow *trace.Requests) {
+func (c *handlerCtx) begin(timeoutMS uint32, key fair.Key, name trace.Name, slow *trace.Requests) {
 	c.running.Wait()
 	c.parts.Begin(name, slow)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.deadline, c.ended = time.Time{}, false
+	c.key, c.deadline, c.ended = key, time.Time{}, false
 	if c.err != nil {
 		c.err, c.done = nil, nil
 	}
@@ -117,7 +119,18 @@ func (c *handlerCtx) Value(key any) any {
 	if transport.IsTraceKey(key) {
 		return &c.parts
 	}
+	if key == (fair.ContextKey{}) {
+		return c
+	}
 	return nil
+}
+
+// FairKey implements fair.Source. It locks, because a context that is derived without cancellation may outlive the
+// request.
+func (c *handlerCtx) FairKey() fair.Key {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.key
 }
 
 // AfterFunc lets package context derive contexts from c without starting a goroutine for each. See context.AfterFunc.

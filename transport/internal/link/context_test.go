@@ -6,13 +6,14 @@ import (
 	"testing"
 	"time"
 
+	"rfs/internal/base/fair"
 	"rfs/internal/observe/trace"
 	"rfs/transport"
 )
 
 func TestHandlerContext(t *testing.T) {
 	var c handlerCtx
-	c.begin(0, trace.Name{ID: 5}, nil)
+	c.begin(0, fair.Key{}, trace.Name{ID: 5}, nil)
 	child, cancel := context.WithCancel(&c)
 	defer cancel()
 	if c.Err() != nil || transport.TraceID(child) != 5 {
@@ -22,7 +23,7 @@ func TestHandlerContext(t *testing.T) {
 	<-c.Done()
 	<-child.Done()
 	c.end()
-	c.begin(3_600_000, trace.Name{ID: 6}, nil) // the next request's
+	c.begin(3_600_000, fair.Key{}, trace.Name{ID: 6}, nil) // the next request's
 	if c.Err() != nil {
 		t.Error("ended before it began")
 	}
@@ -39,7 +40,7 @@ func TestHandlerContext(t *testing.T) {
 	defer cancel()
 	c.end()
 	<-forgotten.Done()
-	c.begin(0, trace.Name{ID: 0}, nil)
+	c.begin(0, fair.Key{}, trace.Name{ID: 0}, nil)
 	c.cancel(context.Canceled)
 	if c.Err() == nil {
 		t.Error("cancel did nothing")
@@ -52,7 +53,7 @@ func TestContextUsedAgain(t *testing.T) {
 	var c handlerCtx
 	var derived sync.WaitGroup
 	for i := range 5000 {
-		c.begin(0, trace.Name{ID: 0}, nil)
+		c.begin(0, fair.Key{}, trace.Name{ID: 0}, nil)
 		for range 4 {
 			ctx, cancel := context.WithCancel(&c)
 			derived.Go(func() {

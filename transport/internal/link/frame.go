@@ -1,6 +1,7 @@
 package link
 
 import (
+	"rfs/internal/base/fair"
 	"rfs/transport/wire"
 )
 
@@ -26,6 +27,15 @@ type frame struct {
 // may still have reached the peer.
 type frameOwner interface {
 	written(f *frame, err error)
+}
+
+// putKey writes into a REQ for whom it is made. The job takes two fields that mean nothing else in a REQ.
+func putKey(h *wire.FrameHeader, k fair.Key) {
+	h.User, h.Credits, h.Status = k.User, uint16(k.Job), wire.Status(k.Job>>16)
+}
+
+func keyOf(h *wire.FrameHeader) fair.Key {
+	return fair.Key{User: h.User, Job: uint32(h.Credits) | uint32(h.Status)<<16}
 }
 
 // stamp fills in the header of f. The body is msg, payload and tail.

@@ -85,7 +85,7 @@ func (r *request) begin(l *link, h *wire.FrameHeader, rh *wire.ReqHeader, rest [
 	r.peer = transport.Peer{Node: r.s.name, Role: r.s.role, Session: uint32(h.Session), Addr: l.peer, Carrier: l.carrier()}
 	r.link, r.attempt, r.lent = l, rh.Attempt, lent
 	r.isCancelled, r.replied, r.replying, r.pushed, r.replyLink, r.sending, r.copying, r.arrived = false, false, false, false, nil, false, false, false
-	r.ctx.begin(h.Timeout, trace.Name{ID: rh.Trace, Request: uint64(h.ID), Op: uint16(rh.Op)}, l.server.slow)
+	r.ctx.begin(h.Timeout, keyOf(h), trace.Name{ID: rh.Trace, Request: uint64(h.ID), Op: uint16(rh.Op)}, l.server.slow)
 }
 
 func (r *request) unref() {

@@ -2,9 +2,9 @@ package link
 
 import (
 	"context"
-	"slices"
 	"sync"
 
+	"rfs/internal/base/fair"
 	"rfs/transport/wire"
 )
 
@@ -15,32 +15,42 @@ type window struct {
 	grant    wire.Grant
 	messages uint32 // in use
 	bytes    uint64
-	channels []uint16  // stack of free channels
-	next     uint16    // first channel that was never used
-	waiting  []*waiter // served in this order
+	channels []uint16 // stack of free channels
+	holders  []holder // by channel
+	waiting  fair.Queue[turn]
 	spare    []*waiter // free list
 }
 
+// A holder is the call that uses a channel. Its cost is 0 while the channel is free.
+type holder struct {
+	user uint32
+	cost uint64
+}
+
 // waiter is a caller that waits for credits.
-type waiter struct {
-	bytes   uint64
+type waiter = fair.Item[turn]
+
+type turn struct {
 	channel uint16
 	ready   chan struct{}
 }
 
-// acquire reserves cost bytes and a channel, first come first served. waited reports
-// whether it had to wait; ok is false when ctx or closed ended the wait.
-func (w *window) acquire(ctx context.Context, cost uint64, closed <-chan struct{}) (channel uint16, waited, ok bool) {
+// acquire reserves cost bytes and a channel. Users share the credits fairly, and each one's calls wait in order. waited
+// reports whether the call had to wait; ok is false when ctx or closed ended the wait.
+func (w *window) acquire(
+	ctx context.Context, k fair.Key, cost uint64, closed <-chan struct{},
+) (channel uint16, waited, ok bool) {
 	w.mu.Lock()
-	if len(w.waiting) == 0 && w.fits(cost) {
+	if w.waiting.Len() == 0 && w.fits(cost) || w.mayOverdraw(k, cost) {
 		defer w.mu.Unlock()
-		return w.reserve(cost), false, true
+		return w.reserve(k, cost), false, true
 	}
-	x := w.enqueue(cost)
+	x := w.enqueue(k, cost)
+	w.wakeWaiters() // x may be first now, and need less
 	w.mu.Unlock()
 	removed := false
 	select {
-	case <-x.ready:
+	case <-x.Value.ready:
 	case <-ctx.Done():
 		removed = w.remove(x)
 	case <-closed:
@@ -52,7 +62,7 @@ func (w *window) acquire(ctx context.Context, cost uint64, closed <-chan struct{
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.spare = append(w.spare, x)
-	return x.channel, true, true
+	return x.Value.channel, true, true
 }
 
 // fits reports whether the credits allow one more request of cost bytes. A request that is larger than the whole grant
@@ -61,26 +71,44 @@ func (w *window) fits(cost uint64) bool {
 	return w.messages < w.grant.Messages && (w.bytes == 0 || w.bytes+cost <= w.grant.Bytes)
 }
 
+// overdraft is how far quiet users may exceed the byte credits together. Each may use half of it.
+const overdraft = 16 * leastCost
+
+// mayOverdraw reports whether a short call may begin because other users hold most of the credits. Their calls may wait
+// long at a crowded server, which would serve this one first. w.mu is held.
+func (w *window) mayOverdraw(k fair.Key, cost uint64) bool {
+	if cost > leastCost || w.messages >= w.grant.Messages || w.bytes+cost > w.grant.Bytes+overdraft {
+		return false
+	}
+	own := cost
+	for _, h := range w.holders {
+		if h.user == k.User {
+			own += h.cost
+		}
+	}
+	return cost == 0 || own <= min(overdraft, w.bytes)/2
+}
+
 // reserve takes the credits and returns a free channel. w.mu is held.
-func (w *window) reserve(cost uint64) uint16 {
+func (w *window) reserve(k fair.Key, cost uint64) uint16 {
 	w.messages++
 	w.bytes += cost
 	if n := len(w.channels); n > 0 {
 		ch := w.channels[n-1]
-		w.channels = w.channels[:n-1]
+		w.channels, w.holders[ch] = w.channels[:n-1], holder{k.User, cost}
 		return ch
 	}
-	w.next++
-	return w.next - 1
+	w.holders = append(w.holders, holder{k.User, cost})
+	return uint16(len(w.holders) - 1)
 }
 
 // release gives a channel and its credits back.
-func (w *window) release(channel uint16, cost uint64) {
+func (w *window) release(channel uint16) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.messages--
-	w.bytes -= cost
-	w.channels = append(w.channels, channel)
+	w.bytes -= w.holders[channel].cost
+	w.channels, w.holders[channel] = append(w.channels, channel), holder{}
 	w.wakeWaiters()
 }
 
@@ -98,24 +126,22 @@ func (w *window) update(g wire.Grant) {
 
 // wakeWaiters serves waiters in order, as far as the credits allow. w.mu is held.
 func (w *window) wakeWaiters() {
-	served := 0
-	for ; served < len(w.waiting) && w.fits(w.waiting[served].bytes); served++ {
-		x := w.waiting[served]
-		x.channel = w.reserve(x.bytes)
-		x.ready <- struct{}{}
+	for w.waiting.Len() > 0 && w.fits(uint64(w.waiting.Peek().Cost)) {
+		x := w.waiting.Pop()
+		x.Value.channel = w.reserve(x.Key, uint64(x.Cost))
+		x.Value.ready <- struct{}{}
 	}
-	w.waiting = slices.Delete(w.waiting, 0, served)
 }
 
 // enqueue adds a waiter. w.mu is held.
-func (w *window) enqueue(cost uint64) (x *waiter) {
+func (w *window) enqueue(k fair.Key, cost uint64) (x *waiter) {
 	if n := len(w.spare); n > 0 {
 		x, w.spare = w.spare[n-1], w.spare[:n-1]
 	} else {
-		x = &waiter{ready: make(chan struct{}, 1)}
+		x = &waiter{Value: turn{ready: make(chan struct{}, 1)}}
 	}
-	x.bytes = cost
-	w.waiting = append(w.waiting, x)
+	x.Key, x.Cost = k, int64(cost)
+	w.waiting.Push(x)
 	return x
 }
 
@@ -123,12 +149,10 @@ func (w *window) enqueue(cost uint64) (x *waiter) {
 func (w *window) remove(x *waiter) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	i := slices.Index(w.waiting, x)
-	if i < 0 {
-		<-x.ready
+	if !w.waiting.Remove(x) {
+		<-x.Value.ready
 		return false
 	}
-	w.waiting = slices.Delete(w.waiting, i, i+1)
 	w.wakeWaiters() // the waiter behind x may need less
 	return true
 }
