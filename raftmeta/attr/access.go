@@ -52,7 +52,7 @@ var rights = map[string]right{
 	"SubtreeCommand": clients, // the account's policy restricts it further (raftmeta/state/policy.go)
 	"AgeRule":        members, "Expire": members, "FreeTrash": members, "Tick": members, "NoteNames": members,
 	"EndPause": members, "SnapshotsSynced": members, "DropVersions": members, "Freed": members, "Record": members,
-	"CreateJob": schedulers, "EndJob": schedulers, "ExtendJob": schedulers,
+	"CreateJob": schedulers, "EndJob": schedulers, "ExtendJob": schedulers, "RateLimit": schedulers,
 	"SetQuota": members, "CreatePool": members, "DrainTarget": members, "RemoveTarget": members, "RemoveNode": members,
 	"Maintenance": members, "RebuildWithin": members, "Repair": members, "ResetClock": members,
 	"RegisterNode": members, "RegisterTarget": members, "SlotSynced": members,
@@ -64,7 +64,7 @@ var rights = map[string]right{
 	"TestLock": clients, "StatfsQuery": clients, "Openers": clients, "Untouched": clients, "ListSessions": clients, "ListQuotas": clients, "ReportTarget": clients,
 	"SubtreeQuery": clients, "GetExtents": clients, "GetLeaves": clients,
 	"EventDone": sessions, "UseRange": sessions, "LockWait": sessions, "EventsRequest": sessions,
-	"GetMap": clients | schedulers, "ListJobs": schedulers, "TopJobs": schedulers,
+	"GetMap": clients | schedulers, "ListJobs": schedulers, "TopJobs": schedulers, "ListLimits": schedulers,
 	"Heartbeat": members, "ListOwners": members, "ListRecords": members, "GetStock": members,
 
 	// Administration.

@@ -315,6 +315,112 @@ func (x *RemoveFiles) GetSpace() uint64 {
 	return 0
 }
 
+// RateLimit is what `rfs job limit` allows a job or a user. As a command it changes the rates that are present.
+type RateLimit struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Job           string                 `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"` // empty: the limit is the user's
+	Uid           uint32                 `protobuf:"varint,2,opt,name=uid,proto3" json:"uid,omitempty"`
+	Ops           *int64                 `protobuf:"varint,3,opt,name=ops,proto3,oneof" json:"ops,omitempty"`             // requests to the metadata service each second; 0: no limit
+	Bandwidth     *int64                 `protobuf:"varint,4,opt,name=bandwidth,proto3,oneof" json:"bandwidth,omitempty"` // bytes each second; 0: no limit
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RateLimit) Reset() {
+	*x = RateLimit{}
+	mi := &file_raftmeta_metapb_job_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RateLimit) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RateLimit) ProtoMessage() {}
+
+func (x *RateLimit) ProtoReflect() protoreflect.Message {
+	mi := &file_raftmeta_metapb_job_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RateLimit.ProtoReflect.Descriptor instead.
+func (*RateLimit) Descriptor() ([]byte, []int) {
+	return file_raftmeta_metapb_job_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *RateLimit) GetJob() string {
+	if x != nil {
+		return x.Job
+	}
+	return ""
+}
+
+func (x *RateLimit) GetUid() uint32 {
+	if x != nil {
+		return x.Uid
+	}
+	return 0
+}
+
+func (x *RateLimit) GetOps() int64 {
+	if x != nil && x.Ops != nil {
+		return *x.Ops
+	}
+	return 0
+}
+
+func (x *RateLimit) GetBandwidth() int64 {
+	if x != nil && x.Bandwidth != nil {
+		return *x.Bandwidth
+	}
+	return 0
+}
+
+// ListLimits asks for all RateLimits.
+type ListLimits struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListLimits) Reset() {
+	*x = ListLimits{}
+	mi := &file_raftmeta_metapb_job_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListLimits) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListLimits) ProtoMessage() {}
+
+func (x *ListLimits) ProtoReflect() protoreflect.Message {
+	mi := &file_raftmeta_metapb_job_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListLimits.ProtoReflect.Descriptor instead.
+func (*ListLimits) Descriptor() ([]byte, []int) {
+	return file_raftmeta_metapb_job_proto_rawDescGZIP(), []int{5}
+}
+
 // ListJobs asks for all spaces, or for those of one job.
 type ListJobs struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -325,7 +431,7 @@ type ListJobs struct {
 
 func (x *ListJobs) Reset() {
 	*x = ListJobs{}
-	mi := &file_raftmeta_metapb_job_proto_msgTypes[4]
+	mi := &file_raftmeta_metapb_job_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -337,7 +443,7 @@ func (x *ListJobs) String() string {
 func (*ListJobs) ProtoMessage() {}
 
 func (x *ListJobs) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_job_proto_msgTypes[4]
+	mi := &file_raftmeta_metapb_job_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -350,7 +456,7 @@ func (x *ListJobs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListJobs.ProtoReflect.Descriptor instead.
 func (*ListJobs) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_job_proto_rawDescGZIP(), []int{4}
+	return file_raftmeta_metapb_job_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ListJobs) GetName() string {
@@ -388,7 +494,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_raftmeta_metapb_job_proto_msgTypes[5]
+	mi := &file_raftmeta_metapb_job_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -400,7 +506,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_job_proto_msgTypes[5]
+	mi := &file_raftmeta_metapb_job_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -413,7 +519,7 @@ func (x *Job) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Job.ProtoReflect.Descriptor instead.
 func (*Job) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_job_proto_rawDescGZIP(), []int{5}
+	return file_raftmeta_metapb_job_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Job) GetName() string {
@@ -558,7 +664,7 @@ type Flow struct {
 
 func (x *Flow) Reset() {
 	*x = Flow{}
-	mi := &file_raftmeta_metapb_job_proto_msgTypes[6]
+	mi := &file_raftmeta_metapb_job_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -570,7 +676,7 @@ func (x *Flow) String() string {
 func (*Flow) ProtoMessage() {}
 
 func (x *Flow) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_job_proto_msgTypes[6]
+	mi := &file_raftmeta_metapb_job_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -583,7 +689,7 @@ func (x *Flow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Flow.ProtoReflect.Descriptor instead.
 func (*Flow) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_job_proto_rawDescGZIP(), []int{6}
+	return file_raftmeta_metapb_job_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Flow) GetAccount() uint64 {
@@ -651,7 +757,7 @@ type OpCount struct {
 
 func (x *OpCount) Reset() {
 	*x = OpCount{}
-	mi := &file_raftmeta_metapb_job_proto_msgTypes[7]
+	mi := &file_raftmeta_metapb_job_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -663,7 +769,7 @@ func (x *OpCount) String() string {
 func (*OpCount) ProtoMessage() {}
 
 func (x *OpCount) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_job_proto_msgTypes[7]
+	mi := &file_raftmeta_metapb_job_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -676,7 +782,7 @@ func (x *OpCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpCount.ProtoReflect.Descriptor instead.
 func (*OpCount) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_job_proto_rawDescGZIP(), []int{7}
+	return file_raftmeta_metapb_job_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *OpCount) GetUid() uint32 {
@@ -739,7 +845,7 @@ type TopJobs struct {
 
 func (x *TopJobs) Reset() {
 	*x = TopJobs{}
-	mi := &file_raftmeta_metapb_job_proto_msgTypes[8]
+	mi := &file_raftmeta_metapb_job_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -751,7 +857,7 @@ func (x *TopJobs) String() string {
 func (*TopJobs) ProtoMessage() {}
 
 func (x *TopJobs) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_job_proto_msgTypes[8]
+	mi := &file_raftmeta_metapb_job_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -764,7 +870,7 @@ func (x *TopJobs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopJobs.ProtoReflect.Descriptor instead.
 func (*TopJobs) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_job_proto_rawDescGZIP(), []int{8}
+	return file_raftmeta_metapb_job_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *TopJobs) GetMost() uint32 {
@@ -795,7 +901,7 @@ type Period struct {
 
 func (x *Period) Reset() {
 	*x = Period{}
-	mi := &file_raftmeta_metapb_job_proto_msgTypes[9]
+	mi := &file_raftmeta_metapb_job_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -807,7 +913,7 @@ func (x *Period) String() string {
 func (*Period) ProtoMessage() {}
 
 func (x *Period) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_job_proto_msgTypes[9]
+	mi := &file_raftmeta_metapb_job_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -820,7 +926,7 @@ func (x *Period) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Period.ProtoReflect.Descriptor instead.
 func (*Period) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_job_proto_rawDescGZIP(), []int{9}
+	return file_raftmeta_metapb_job_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Period) GetEnd() int64 {
@@ -873,7 +979,7 @@ type JobLoad struct {
 
 func (x *JobLoad) Reset() {
 	*x = JobLoad{}
-	mi := &file_raftmeta_metapb_job_proto_msgTypes[10]
+	mi := &file_raftmeta_metapb_job_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -885,7 +991,7 @@ func (x *JobLoad) String() string {
 func (*JobLoad) ProtoMessage() {}
 
 func (x *JobLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_job_proto_msgTypes[10]
+	mi := &file_raftmeta_metapb_job_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -898,7 +1004,7 @@ func (x *JobLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobLoad.ProtoReflect.Descriptor instead.
 func (*JobLoad) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_job_proto_rawDescGZIP(), []int{10}
+	return file_raftmeta_metapb_job_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *JobLoad) GetJob() string {
@@ -970,7 +1076,17 @@ const file_raftmeta_metapb_job_proto_rawDesc = "" +
 	"\x05until\x18\x03 \x01(\x03R\x05until\x12\x14\n" +
 	"\x05force\x18\x04 \x01(\bR\x05force\"#\n" +
 	"\vRemoveFiles\x12\x14\n" +
-	"\x05space\x18\x01 \x01(\x04R\x05space\"\x1e\n" +
+	"\x05space\x18\x01 \x01(\x04R\x05space\"\x7f\n" +
+	"\tRateLimit\x12\x10\n" +
+	"\x03job\x18\x01 \x01(\tR\x03job\x12\x10\n" +
+	"\x03uid\x18\x02 \x01(\rR\x03uid\x12\x15\n" +
+	"\x03ops\x18\x03 \x01(\x03H\x00R\x03ops\x88\x01\x01\x12!\n" +
+	"\tbandwidth\x18\x04 \x01(\x03H\x01R\tbandwidth\x88\x01\x01B\x06\n" +
+	"\x04_opsB\f\n" +
+	"\n" +
+	"_bandwidth\"\f\n" +
+	"\n" +
+	"ListLimits\"\x1e\n" +
 	"\bListJobs\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"\xbf\x03\n" +
 	"\x03Job\x12\x12\n" +
@@ -1042,23 +1158,25 @@ func file_raftmeta_metapb_job_proto_rawDescGZIP() []byte {
 	return file_raftmeta_metapb_job_proto_rawDescData
 }
 
-var file_raftmeta_metapb_job_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
+var file_raftmeta_metapb_job_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
 var file_raftmeta_metapb_job_proto_goTypes = []any{
 	(*CreateJob)(nil),   // 0: rfs.metapb.CreateJob
 	(*EndJob)(nil),      // 1: rfs.metapb.EndJob
 	(*ExtendJob)(nil),   // 2: rfs.metapb.ExtendJob
 	(*RemoveFiles)(nil), // 3: rfs.metapb.RemoveFiles
-	(*ListJobs)(nil),    // 4: rfs.metapb.ListJobs
-	(*Job)(nil),         // 5: rfs.metapb.Job
-	(*Flow)(nil),        // 6: rfs.metapb.Flow
-	(*OpCount)(nil),     // 7: rfs.metapb.OpCount
-	(*TopJobs)(nil),     // 8: rfs.metapb.TopJobs
-	(*Period)(nil),      // 9: rfs.metapb.Period
-	(*JobLoad)(nil),     // 10: rfs.metapb.JobLoad
+	(*RateLimit)(nil),   // 4: rfs.metapb.RateLimit
+	(*ListLimits)(nil),  // 5: rfs.metapb.ListLimits
+	(*ListJobs)(nil),    // 6: rfs.metapb.ListJobs
+	(*Job)(nil),         // 7: rfs.metapb.Job
+	(*Flow)(nil),        // 8: rfs.metapb.Flow
+	(*OpCount)(nil),     // 9: rfs.metapb.OpCount
+	(*TopJobs)(nil),     // 10: rfs.metapb.TopJobs
+	(*Period)(nil),      // 11: rfs.metapb.Period
+	(*JobLoad)(nil),     // 12: rfs.metapb.JobLoad
 }
 var file_raftmeta_metapb_job_proto_depIdxs = []int32{
-	6, // 0: rfs.metapb.Job.flow:type_name -> rfs.metapb.Flow
-	7, // 1: rfs.metapb.JobLoad.count:type_name -> rfs.metapb.OpCount
+	8, // 0: rfs.metapb.Job.flow:type_name -> rfs.metapb.Flow
+	9, // 1: rfs.metapb.JobLoad.count:type_name -> rfs.metapb.OpCount
 	2, // [2:2] is the sub-list for method output_type
 	2, // [2:2] is the sub-list for method input_type
 	2, // [2:2] is the sub-list for extension type_name
@@ -1071,13 +1189,14 @@ func file_raftmeta_metapb_job_proto_init() {
 	if File_raftmeta_metapb_job_proto != nil {
 		return
 	}
+	file_raftmeta_metapb_job_proto_msgTypes[4].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftmeta_metapb_job_proto_rawDesc), len(file_raftmeta_metapb_job_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   11,
+			NumMessages:   13,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -264,6 +264,7 @@ type Command struct {
 	//	*Command_EndJob
 	//	*Command_ExtendJob
 	//	*Command_RemoveFiles
+	//	*Command_SetLimit
 	//	*Command_Subtree
 	//	*Command_AgeRule
 	//	*Command_Expire
@@ -811,6 +812,15 @@ func (x *Command) GetRemoveFiles() *RemoveFiles {
 	return nil
 }
 
+func (x *Command) GetSetLimit() *RateLimit {
+	if x != nil {
+		if x, ok := x.Op.(*Command_SetLimit); ok {
+			return x.SetLimit
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetSubtree() *SubtreeCommand {
 	if x != nil {
 		if x, ok := x.Op.(*Command_Subtree); ok {
@@ -1160,6 +1170,10 @@ type Command_RemoveFiles struct {
 	RemoveFiles *RemoveFiles `protobuf:"bytes,75,opt,name=remove_files,json=removeFiles,proto3,oneof"`
 }
 
+type Command_SetLimit struct {
+	SetLimit *RateLimit `protobuf:"bytes,76,opt,name=set_limit,json=setLimit,proto3,oneof"`
+}
+
 type Command_Subtree struct {
 	Subtree *SubtreeCommand `protobuf:"bytes,80,opt,name=subtree,proto3,oneof"`
 }
@@ -1323,6 +1337,8 @@ func (*Command_EndJob) isCommand_Op() {}
 func (*Command_ExtendJob) isCommand_Op() {}
 
 func (*Command_RemoveFiles) isCommand_Op() {}
+
+func (*Command_SetLimit) isCommand_Op() {}
 
 func (*Command_Subtree) isCommand_Op() {}
 
@@ -5425,6 +5441,7 @@ type Query struct {
 	//	*Query_ListQuotas
 	//	*Query_ListJobs
 	//	*Query_TopJobs
+	//	*Query_ListLimits
 	//	*Query_UseRange
 	//	*Query_Untouched
 	//	*Query_ListOwners
@@ -5657,6 +5674,15 @@ func (x *Query) GetTopJobs() *TopJobs {
 	return nil
 }
 
+func (x *Query) GetListLimits() *ListLimits {
+	if x != nil {
+		if x, ok := x.Op.(*Query_ListLimits); ok {
+			return x.ListLimits
+		}
+	}
+	return nil
+}
+
 func (x *Query) GetUseRange() *UseRange {
 	if x != nil {
 		if x, ok := x.Op.(*Query_UseRange); ok {
@@ -5810,6 +5836,10 @@ type Query_TopJobs struct {
 	TopJobs *TopJobs `protobuf:"bytes,41,opt,name=top_jobs,json=topJobs,proto3,oneof"`
 }
 
+type Query_ListLimits struct {
+	ListLimits *ListLimits `protobuf:"bytes,42,opt,name=list_limits,json=listLimits,proto3,oneof"` // since version 8
+}
+
 type Query_UseRange struct {
 	UseRange *UseRange `protobuf:"bytes,48,opt,name=use_range,json=useRange,proto3,oneof"`
 }
@@ -5879,6 +5909,8 @@ func (*Query_ListQuotas) isQuery_Op() {}
 func (*Query_ListJobs) isQuery_Op() {}
 
 func (*Query_TopJobs) isQuery_Op() {}
+
+func (*Query_ListLimits) isQuery_Op() {}
 
 func (*Query_UseRange) isQuery_Op() {}
 
@@ -7179,36 +7211,40 @@ func (x *ReportTarget) GetDetail() string {
 }
 
 type Response struct {
-	state      protoimpl.MessageState `protogen:"open.v1"`
-	Status     uint32                 `protobuf:"varint,1,opt,name=status,proto3" json:"status,omitempty"` // as in the transport's reply
-	Detail     string                 `protobuf:"bytes,2,opt,name=detail,proto3" json:"detail,omitempty"`
-	Pending    bool                   `protobuf:"varint,3,opt,name=pending,proto3" json:"pending,omitempty"` // not decided yet: ask again
-	Attr       *Attr                  `protobuf:"bytes,4,opt,name=attr,proto3" json:"attr,omitempty"`
-	Open       *OpenResult            `protobuf:"bytes,5,opt,name=open,proto3" json:"open,omitempty"`
-	Offset     int64                  `protobuf:"varint,6,opt,name=offset,proto3" json:"offset,omitempty"`
-	Value      []byte                 `protobuf:"bytes,7,opt,name=value,proto3" json:"value,omitempty"`
-	Names      [][]byte               `protobuf:"bytes,8,rep,name=names,proto3" json:"names,omitempty"`
-	Entries    []*DirEntry            `protobuf:"bytes,9,rep,name=entries,proto3" json:"entries,omitempty"`
-	Eof        bool                   `protobuf:"varint,10,opt,name=eof,proto3" json:"eof,omitempty"`
-	Lock       *LockSpec              `protobuf:"bytes,11,opt,name=lock,proto3" json:"lock,omitempty"`
-	Statfs     *Statfs                `protobuf:"bytes,12,opt,name=statfs,proto3" json:"statfs,omitempty"`
-	Map        *MapChunk              `protobuf:"bytes,13,opt,name=map,proto3" json:"map,omitempty"`
-	Session    uint32                 `protobuf:"varint,14,opt,name=session,proto3" json:"session,omitempty"`
-	Lease      int64                  `protobuf:"varint,15,opt,name=lease,proto3" json:"lease,omitempty"` // ns
-	Heartbeat  *HeartbeatReply        `protobuf:"bytes,16,opt,name=heartbeat,proto3" json:"heartbeat,omitempty"`
-	Pool       uint32                 `protobuf:"varint,17,opt,name=pool,proto3" json:"pool,omitempty"`
-	Leader     uint64                 `protobuf:"varint,18,opt,name=leader,proto3" json:"leader,omitempty"` // with StatusNotLeader
-	LeaderAddr *Addr                  `protobuf:"bytes,19,opt,name=leader_addr,json=leaderAddr,proto3" json:"leader_addr,omitempty"`
-	Cluster    []byte                 `protobuf:"bytes,20,opt,name=cluster,proto3" json:"cluster,omitempty"`
-	Member     uint64                 `protobuf:"varint,21,opt,name=member,proto3" json:"member,omitempty"`
-	Waiting    bool                   `protobuf:"varint,22,opt,name=waiting,proto3" json:"waiting,omitempty"` // a lock is queued for
-	Openers    []*Opener              `protobuf:"bytes,23,rep,name=openers,proto3" json:"openers,omitempty"`
-	Need       uint64                 `protobuf:"varint,24,opt,name=need,proto3" json:"need,omitempty"` // the answer has so many bytes: lend more
-	MapEpoch   uint32                 `protobuf:"varint,25,opt,name=map_epoch,json=mapEpoch,proto3" json:"map_epoch,omitempty"`
-	Events     []*Event               `protobuf:"bytes,26,rep,name=events,proto3" json:"events,omitempty"`
-	Replica    *ReplicaStatus         `protobuf:"bytes,27,opt,name=replica,proto3" json:"replica,omitempty"`
-	Messages   [][]byte               `protobuf:"bytes,28,rep,name=messages,proto3" json:"messages,omitempty"`   // to a RaftBatch: raftpb.Message, the other way
-	Committed  []*Attr                `protobuf:"bytes,29,rep,name=committed,proto3" json:"committed,omitempty"` // Close: of each file with a commit, the size and the change
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Status      uint32                 `protobuf:"varint,1,opt,name=status,proto3" json:"status,omitempty"` // as in the transport's reply
+	Detail      string                 `protobuf:"bytes,2,opt,name=detail,proto3" json:"detail,omitempty"`
+	Pending     bool                   `protobuf:"varint,3,opt,name=pending,proto3" json:"pending,omitempty"`                               // not decided yet: ask again
+	Queued      bool                   `protobuf:"varint,120,opt,name=queued,proto3" json:"queued,omitempty"`                               // with pending: the request has waited for its turn; the next attempt should allow more time
+	Shed        bool                   `protobuf:"varint,121,opt,name=shed,proto3" json:"shed,omitempty"`                                   // with pending: the queue has no room for the request; the client pauses first
+	Limits      []*RateLimit           `protobuf:"bytes,122,rep,name=limits,proto3" json:"limits,omitempty"`                                // to an EventsRequest: those that concern the session, with its part of the bandwidth
+	LimitsStamp uint64                 `protobuf:"fixed64,123,opt,name=limits_stamp,json=limitsStamp,proto3" json:"limits_stamp,omitempty"` // to an EventsRequest: changes when such a limit is set
+	Attr        *Attr                  `protobuf:"bytes,4,opt,name=attr,proto3" json:"attr,omitempty"`
+	Open        *OpenResult            `protobuf:"bytes,5,opt,name=open,proto3" json:"open,omitempty"`
+	Offset      int64                  `protobuf:"varint,6,opt,name=offset,proto3" json:"offset,omitempty"`
+	Value       []byte                 `protobuf:"bytes,7,opt,name=value,proto3" json:"value,omitempty"`
+	Names       [][]byte               `protobuf:"bytes,8,rep,name=names,proto3" json:"names,omitempty"`
+	Entries     []*DirEntry            `protobuf:"bytes,9,rep,name=entries,proto3" json:"entries,omitempty"`
+	Eof         bool                   `protobuf:"varint,10,opt,name=eof,proto3" json:"eof,omitempty"`
+	Lock        *LockSpec              `protobuf:"bytes,11,opt,name=lock,proto3" json:"lock,omitempty"`
+	Statfs      *Statfs                `protobuf:"bytes,12,opt,name=statfs,proto3" json:"statfs,omitempty"`
+	Map         *MapChunk              `protobuf:"bytes,13,opt,name=map,proto3" json:"map,omitempty"`
+	Session     uint32                 `protobuf:"varint,14,opt,name=session,proto3" json:"session,omitempty"`
+	Lease       int64                  `protobuf:"varint,15,opt,name=lease,proto3" json:"lease,omitempty"` // ns
+	Heartbeat   *HeartbeatReply        `protobuf:"bytes,16,opt,name=heartbeat,proto3" json:"heartbeat,omitempty"`
+	Pool        uint32                 `protobuf:"varint,17,opt,name=pool,proto3" json:"pool,omitempty"`
+	Leader      uint64                 `protobuf:"varint,18,opt,name=leader,proto3" json:"leader,omitempty"` // with StatusNotLeader
+	LeaderAddr  *Addr                  `protobuf:"bytes,19,opt,name=leader_addr,json=leaderAddr,proto3" json:"leader_addr,omitempty"`
+	Cluster     []byte                 `protobuf:"bytes,20,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	Member      uint64                 `protobuf:"varint,21,opt,name=member,proto3" json:"member,omitempty"`
+	Waiting     bool                   `protobuf:"varint,22,opt,name=waiting,proto3" json:"waiting,omitempty"` // a lock is queued for
+	Openers     []*Opener              `protobuf:"bytes,23,rep,name=openers,proto3" json:"openers,omitempty"`
+	Need        uint64                 `protobuf:"varint,24,opt,name=need,proto3" json:"need,omitempty"` // the answer has so many bytes: lend more
+	MapEpoch    uint32                 `protobuf:"varint,25,opt,name=map_epoch,json=mapEpoch,proto3" json:"map_epoch,omitempty"`
+	Events      []*Event               `protobuf:"bytes,26,rep,name=events,proto3" json:"events,omitempty"`
+	Replica     *ReplicaStatus         `protobuf:"bytes,27,opt,name=replica,proto3" json:"replica,omitempty"`
+	Messages    [][]byte               `protobuf:"bytes,28,rep,name=messages,proto3" json:"messages,omitempty"`   // to a RaftBatch: raftpb.Message, the other way
+	Committed   []*Attr                `protobuf:"bytes,29,rep,name=committed,proto3" json:"committed,omitempty"` // Close: of each file with a commit, the size and the change
 	// Nothing was done: another session has the names of this directory, and must give them back first.
 	Delegated     uint64         `protobuf:"varint,30,opt,name=delegated,proto3" json:"delegated,omitempty"`
 	Batch         []*Response    `protobuf:"bytes,31,rep,name=batch,proto3" json:"batch,omitempty"`      // to each command of a Batch, or to Queries
@@ -7293,6 +7329,34 @@ func (x *Response) GetPending() bool {
 		return x.Pending
 	}
 	return false
+}
+
+func (x *Response) GetQueued() bool {
+	if x != nil {
+		return x.Queued
+	}
+	return false
+}
+
+func (x *Response) GetShed() bool {
+	if x != nil {
+		return x.Shed
+	}
+	return false
+}
+
+func (x *Response) GetLimits() []*RateLimit {
+	if x != nil {
+		return x.Limits
+	}
+	return nil
+}
+
+func (x *Response) GetLimitsStamp() uint64 {
+	if x != nil {
+		return x.LimitsStamp
+	}
+	return 0
 }
 
 func (x *Response) GetAttr() *Attr {
@@ -8870,16 +8934,17 @@ type EventsRequest struct {
 	Session       uint32                 `protobuf:"varint,2,opt,name=session,proto3" json:"session,omitempty"`
 	Seen          uint64                 `protobuf:"varint,3,opt,name=seen,proto3" json:"seen,omitempty"` // events up to this number were received
 	MapEpoch      uint32                 `protobuf:"varint,4,opt,name=map_epoch,json=mapEpoch,proto3" json:"map_epoch,omitempty"`
-	Wait          int64                  `protobuf:"varint,5,opt,name=wait,proto3" json:"wait,omitempty"`                      // ns
-	Version       uint32                 `protobuf:"varint,6,opt,name=version,proto3" json:"version,omitempty"`                // as in Request
-	Ranges        bool                   `protobuf:"varint,8,opt,name=ranges,proto3" json:"ranges,omitempty"`                  // the session asks before it uses a shared file, and gives range leases back
-	Trust         int64                  `protobuf:"varint,7,opt,name=trust,proto3" json:"trust,omitempty"`                    // ns; for so long the session uses what it caches after an answer; 0: for the lease
-	Counts        []*OpCount             `protobuf:"bytes,16,rep,name=counts,proto3" json:"counts,omitempty"`                  // since the last report that was answered; a leader of version 1 is not told
-	Report        uint64                 `protobuf:"varint,17,opt,name=report,proto3" json:"report,omitempty"`                 // number of the counts: a leader adds them up once
-	Nonce         uint64                 `protobuf:"varint,24,opt,name=nonce,proto3" json:"nonce,omitempty"`                   // as in Query
-	SlowOps       []*SlowOp              `protobuf:"bytes,25,rep,name=slow_ops,json=slowOps,proto3" json:"slow_ops,omitempty"` // since the last poll that was answered
-	Delayed       int64                  `protobuf:"varint,26,opt,name=delayed,proto3" json:"delayed,omitempty"`               // ns since their ages were taken: the client has tried other replicas
-	Flows         []*Flow                `protobuf:"bytes,30,rep,name=flows,proto3" json:"flows,omitempty"`                    // a part of the report, like counts
+	Wait          int64                  `protobuf:"varint,5,opt,name=wait,proto3" json:"wait,omitempty"`                                    // ns
+	Version       uint32                 `protobuf:"varint,6,opt,name=version,proto3" json:"version,omitempty"`                              // as in Request
+	Ranges        bool                   `protobuf:"varint,8,opt,name=ranges,proto3" json:"ranges,omitempty"`                                // the session asks before it uses a shared file, and gives range leases back
+	Trust         int64                  `protobuf:"varint,7,opt,name=trust,proto3" json:"trust,omitempty"`                                  // ns; for so long the session uses what it caches after an answer; 0: for the lease
+	Counts        []*OpCount             `protobuf:"bytes,16,rep,name=counts,proto3" json:"counts,omitempty"`                                // since the last report that was answered; a leader of version 1 is not told
+	Report        uint64                 `protobuf:"varint,17,opt,name=report,proto3" json:"report,omitempty"`                               // number of the counts: a leader adds them up once
+	Nonce         uint64                 `protobuf:"varint,24,opt,name=nonce,proto3" json:"nonce,omitempty"`                                 // as in Query
+	SlowOps       []*SlowOp              `protobuf:"bytes,25,rep,name=slow_ops,json=slowOps,proto3" json:"slow_ops,omitempty"`               // since the last poll that was answered
+	Delayed       int64                  `protobuf:"varint,26,opt,name=delayed,proto3" json:"delayed,omitempty"`                             // ns since their ages were taken: the client has tried other replicas
+	Flows         []*Flow                `protobuf:"bytes,30,rep,name=flows,proto3" json:"flows,omitempty"`                                  // a part of the report, like counts
+	LimitsStamp   uint64                 `protobuf:"fixed64,31,opt,name=limits_stamp,json=limitsStamp,proto3" json:"limits_stamp,omitempty"` // of the last answer
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -9010,6 +9075,13 @@ func (x *EventsRequest) GetFlows() []*Flow {
 		return x.Flows
 	}
 	return nil
+}
+
+func (x *EventsRequest) GetLimitsStamp() uint64 {
+	if x != nil {
+		return x.LimitsStamp
+	}
+	return 0
 }
 
 type Event struct {
@@ -10807,7 +10879,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\bLockWait\x12\x18\n" +
 	"\asession\x18\x01 \x01(\rR\asession\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\x04R\x05nonce\x12\x19\n" +
-	"\bwait_seq\x18\x03 \x01(\x04R\awaitSeq\"\x97\x1d\n" +
+	"\bwait_seq\x18\x03 \x01(\x04R\awaitSeq\"\xcd\x1d\n" +
 	"\aCommand\x12\x14\n" +
 	"\x05nonce\x18\x01 \x01(\x04R\x05nonce\x12\x10\n" +
 	"\x03seq\x18\x02 \x01(\x04R\x03seq\x12\x10\n" +
@@ -10876,7 +10948,8 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\aend_job\x18I \x01(\v2\x12.rfs.metapb.EndJobH\x00R\x06endJob\x126\n" +
 	"\n" +
 	"extend_job\x18J \x01(\v2\x15.rfs.metapb.ExtendJobH\x00R\textendJob\x12<\n" +
-	"\fremove_files\x18K \x01(\v2\x17.rfs.metapb.RemoveFilesH\x00R\vremoveFiles\x126\n" +
+	"\fremove_files\x18K \x01(\v2\x17.rfs.metapb.RemoveFilesH\x00R\vremoveFiles\x124\n" +
+	"\tset_limit\x18L \x01(\v2\x15.rfs.metapb.RateLimitH\x00R\bsetLimit\x126\n" +
 	"\asubtree\x18P \x01(\v2\x1a.rfs.metapb.SubtreeCommandH\x00R\asubtree\x120\n" +
 	"\bage_rule\x18Q \x01(\v2\x13.rfs.metapb.AgeRuleH\x00R\aageRule\x12,\n" +
 	"\x06expire\x18R \x01(\v2\x12.rfs.metapb.ExpireH\x00R\x06expire\x126\n" +
@@ -11208,7 +11281,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\tRecovered\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
 	"\x04size\x18\x02 \x01(\x03R\x04size\x12\x14\n" +
-	"\x05clock\x18\x03 \x01(\x04R\x05clock\"\xf3\v\n" +
+	"\x05clock\x18\x03 \x01(\x04R\x05clock\"\xae\f\n" +
 	"\x05Query\x12\x18\n" +
 	"\asession\x18\x01 \x01(\rR\asession\x12\x14\n" +
 	"\x05nonce\x18\b \x01(\x04R\x05nonce\x12\x1a\n" +
@@ -11233,7 +11306,9 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\vlist_quotas\x18\x1e \x01(\v2\x16.rfs.metapb.ListQuotasH\x00R\n" +
 	"listQuotas\x123\n" +
 	"\tlist_jobs\x18( \x01(\v2\x14.rfs.metapb.ListJobsH\x00R\blistJobs\x120\n" +
-	"\btop_jobs\x18) \x01(\v2\x13.rfs.metapb.TopJobsH\x00R\atopJobs\x123\n" +
+	"\btop_jobs\x18) \x01(\v2\x13.rfs.metapb.TopJobsH\x00R\atopJobs\x129\n" +
+	"\vlist_limits\x18* \x01(\v2\x16.rfs.metapb.ListLimitsH\x00R\n" +
+	"listLimits\x123\n" +
 	"\tuse_range\x180 \x01(\v2\x14.rfs.metapb.UseRangeH\x00R\buseRange\x125\n" +
 	"\tuntouched\x18F \x01(\v2\x15.rfs.metapb.UntouchedH\x00R\tuntouched\x129\n" +
 	"\vlist_owners\x18K \x01(\v2\x16.rfs.metapb.ListOwnersH\x00R\n" +
@@ -11332,11 +11407,15 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\astarved\x18\a \x01(\bR\astarved\">\n" +
 	"\fReportTarget\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\fR\x06target\x12\x16\n" +
-	"\x06detail\x18\x02 \x01(\tR\x06detail\"\x8a\x10\n" +
+	"\x06detail\x18\x02 \x01(\tR\x06detail\"\x88\x11\n" +
 	"\bResponse\x12\x16\n" +
 	"\x06status\x18\x01 \x01(\rR\x06status\x12\x16\n" +
 	"\x06detail\x18\x02 \x01(\tR\x06detail\x12\x18\n" +
-	"\apending\x18\x03 \x01(\bR\apending\x12$\n" +
+	"\apending\x18\x03 \x01(\bR\apending\x12\x16\n" +
+	"\x06queued\x18x \x01(\bR\x06queued\x12\x12\n" +
+	"\x04shed\x18y \x01(\bR\x04shed\x12-\n" +
+	"\x06limits\x18z \x03(\v2\x15.rfs.metapb.RateLimitR\x06limits\x12!\n" +
+	"\flimits_stamp\x18{ \x01(\x06R\vlimitsStamp\x12$\n" +
 	"\x04attr\x18\x04 \x01(\v2\x10.rfs.metapb.AttrR\x04attr\x12*\n" +
 	"\x04open\x18\x05 \x01(\v2\x16.rfs.metapb.OpenResultR\x04open\x12\x16\n" +
 	"\x06offset\x18\x06 \x01(\x03R\x06offset\x12\x14\n" +
@@ -11501,7 +11580,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"endedBelow\x12\x12\n" +
 	"\x04open\x18\t \x03(\rR\x04open\x12\x18\n" +
 	"\afreeing\x18\n" +
-	" \x01(\bR\afreeing\"\x9c\x03\n" +
+	" \x01(\bR\afreeing\"\xbf\x03\n" +
 	"\rEventsRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\fR\acluster\x12\x18\n" +
 	"\asession\x18\x02 \x01(\rR\asession\x12\x12\n" +
@@ -11516,7 +11595,8 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x05nonce\x18\x18 \x01(\x04R\x05nonce\x12-\n" +
 	"\bslow_ops\x18\x19 \x03(\v2\x12.rfs.metapb.SlowOpR\aslowOps\x12\x18\n" +
 	"\adelayed\x18\x1a \x01(\x03R\adelayed\x12&\n" +
-	"\x05flows\x18\x1e \x03(\v2\x10.rfs.metapb.FlowR\x05flows\"\x90\x01\n" +
+	"\x05flows\x18\x1e \x03(\v2\x10.rfs.metapb.FlowR\x05flows\x12!\n" +
+	"\flimits_stamp\x18\x1f \x01(\x06R\vlimitsStamp\"\x90\x01\n" +
 	"\x05Event\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12,\n" +
 	"\x06recall\x18\x02 \x01(\v2\x12.rfs.metapb.RecallH\x00R\x06recall\x129\n" +
@@ -11801,40 +11881,42 @@ var file_raftmeta_metapb_meta_proto_goTypes = []any{
 	(*EndJob)(nil),          // 125: rfs.metapb.EndJob
 	(*ExtendJob)(nil),       // 126: rfs.metapb.ExtendJob
 	(*RemoveFiles)(nil),     // 127: rfs.metapb.RemoveFiles
-	(*SubtreeCommand)(nil),  // 128: rfs.metapb.SubtreeCommand
-	(*AgeRule)(nil),         // 129: rfs.metapb.AgeRule
-	(*Expire)(nil),          // 130: rfs.metapb.Expire
-	(*FreeTrash)(nil),       // 131: rfs.metapb.FreeTrash
-	(*Tick)(nil),            // 132: rfs.metapb.Tick
-	(*Clone)(nil),           // 133: rfs.metapb.Clone
-	(*Unshare)(nil),         // 134: rfs.metapb.Unshare
-	(*EndPause)(nil),        // 135: rfs.metapb.EndPause
-	(*SnapshotsSynced)(nil), // 136: rfs.metapb.SnapshotsSynced
-	(*DropVersions)(nil),    // 137: rfs.metapb.DropVersions
-	(*Publish)(nil),         // 138: rfs.metapb.Publish
-	(*Record)(nil),          // 139: rfs.metapb.Record
-	(*StampHashes)(nil),     // 140: rfs.metapb.StampHashes
-	(*RecordHashes)(nil),    // 141: rfs.metapb.RecordHashes
-	(*SetStock)(nil),        // 142: rfs.metapb.SetStock
-	(*Freed)(nil),           // 143: rfs.metapb.Freed
-	(*ListJobs)(nil),        // 144: rfs.metapb.ListJobs
-	(*TopJobs)(nil),         // 145: rfs.metapb.TopJobs
-	(*GetExtents)(nil),      // 146: rfs.metapb.GetExtents
-	(*SubtreeQuery)(nil),    // 147: rfs.metapb.SubtreeQuery
-	(*ListRecords)(nil),     // 148: rfs.metapb.ListRecords
-	(*GetLeaves)(nil),       // 149: rfs.metapb.GetLeaves
-	(*GetStock)(nil),        // 150: rfs.metapb.GetStock
-	(*Job)(nil),             // 151: rfs.metapb.Job
-	(*JobLoad)(nil),         // 152: rfs.metapb.JobLoad
-	(*Period)(nil),          // 153: rfs.metapb.Period
-	(*SlowOp)(nil),          // 154: rfs.metapb.SlowOp
-	(*SubtreeReply)(nil),    // 155: rfs.metapb.SubtreeReply
-	(*Extents)(nil),         // 156: rfs.metapb.Extents
-	(*Stock)(nil),           // 157: rfs.metapb.Stock
-	(*Shared)(nil),          // 158: rfs.metapb.Shared
-	(*OpCount)(nil),         // 159: rfs.metapb.OpCount
-	(*Flow)(nil),            // 160: rfs.metapb.Flow
-	(*ListSlowOps)(nil),     // 161: rfs.metapb.ListSlowOps
+	(*RateLimit)(nil),       // 128: rfs.metapb.RateLimit
+	(*SubtreeCommand)(nil),  // 129: rfs.metapb.SubtreeCommand
+	(*AgeRule)(nil),         // 130: rfs.metapb.AgeRule
+	(*Expire)(nil),          // 131: rfs.metapb.Expire
+	(*FreeTrash)(nil),       // 132: rfs.metapb.FreeTrash
+	(*Tick)(nil),            // 133: rfs.metapb.Tick
+	(*Clone)(nil),           // 134: rfs.metapb.Clone
+	(*Unshare)(nil),         // 135: rfs.metapb.Unshare
+	(*EndPause)(nil),        // 136: rfs.metapb.EndPause
+	(*SnapshotsSynced)(nil), // 137: rfs.metapb.SnapshotsSynced
+	(*DropVersions)(nil),    // 138: rfs.metapb.DropVersions
+	(*Publish)(nil),         // 139: rfs.metapb.Publish
+	(*Record)(nil),          // 140: rfs.metapb.Record
+	(*StampHashes)(nil),     // 141: rfs.metapb.StampHashes
+	(*RecordHashes)(nil),    // 142: rfs.metapb.RecordHashes
+	(*SetStock)(nil),        // 143: rfs.metapb.SetStock
+	(*Freed)(nil),           // 144: rfs.metapb.Freed
+	(*ListJobs)(nil),        // 145: rfs.metapb.ListJobs
+	(*TopJobs)(nil),         // 146: rfs.metapb.TopJobs
+	(*ListLimits)(nil),      // 147: rfs.metapb.ListLimits
+	(*GetExtents)(nil),      // 148: rfs.metapb.GetExtents
+	(*SubtreeQuery)(nil),    // 149: rfs.metapb.SubtreeQuery
+	(*ListRecords)(nil),     // 150: rfs.metapb.ListRecords
+	(*GetLeaves)(nil),       // 151: rfs.metapb.GetLeaves
+	(*GetStock)(nil),        // 152: rfs.metapb.GetStock
+	(*Job)(nil),             // 153: rfs.metapb.Job
+	(*JobLoad)(nil),         // 154: rfs.metapb.JobLoad
+	(*Period)(nil),          // 155: rfs.metapb.Period
+	(*SlowOp)(nil),          // 156: rfs.metapb.SlowOp
+	(*SubtreeReply)(nil),    // 157: rfs.metapb.SubtreeReply
+	(*Extents)(nil),         // 158: rfs.metapb.Extents
+	(*Stock)(nil),           // 159: rfs.metapb.Stock
+	(*Shared)(nil),          // 160: rfs.metapb.Shared
+	(*OpCount)(nil),         // 161: rfs.metapb.OpCount
+	(*Flow)(nil),            // 162: rfs.metapb.Flow
+	(*ListSlowOps)(nil),     // 163: rfs.metapb.ListSlowOps
 }
 var file_raftmeta_metapb_meta_proto_depIdxs = []int32{
 	2,   // 0: rfs.metapb.Request.command:type_name -> rfs.metapb.Command
@@ -11889,154 +11971,157 @@ var file_raftmeta_metapb_meta_proto_depIdxs = []int32{
 	125, // 49: rfs.metapb.Command.end_job:type_name -> rfs.metapb.EndJob
 	126, // 50: rfs.metapb.Command.extend_job:type_name -> rfs.metapb.ExtendJob
 	127, // 51: rfs.metapb.Command.remove_files:type_name -> rfs.metapb.RemoveFiles
-	128, // 52: rfs.metapb.Command.subtree:type_name -> rfs.metapb.SubtreeCommand
-	129, // 53: rfs.metapb.Command.age_rule:type_name -> rfs.metapb.AgeRule
-	130, // 54: rfs.metapb.Command.expire:type_name -> rfs.metapb.Expire
-	131, // 55: rfs.metapb.Command.free_trash:type_name -> rfs.metapb.FreeTrash
-	132, // 56: rfs.metapb.Command.tick:type_name -> rfs.metapb.Tick
-	5,   // 57: rfs.metapb.Command.note_names:type_name -> rfs.metapb.NoteNames
-	133, // 58: rfs.metapb.Command.clone:type_name -> rfs.metapb.Clone
-	134, // 59: rfs.metapb.Command.unshare:type_name -> rfs.metapb.Unshare
-	135, // 60: rfs.metapb.Command.end_pause:type_name -> rfs.metapb.EndPause
-	136, // 61: rfs.metapb.Command.snapshots_synced:type_name -> rfs.metapb.SnapshotsSynced
-	137, // 62: rfs.metapb.Command.drop_versions:type_name -> rfs.metapb.DropVersions
-	138, // 63: rfs.metapb.Command.publish:type_name -> rfs.metapb.Publish
-	139, // 64: rfs.metapb.Command.record:type_name -> rfs.metapb.Record
-	140, // 65: rfs.metapb.Command.stamp_hashes:type_name -> rfs.metapb.StampHashes
-	141, // 66: rfs.metapb.Command.record_hashes:type_name -> rfs.metapb.RecordHashes
-	142, // 67: rfs.metapb.Command.set_stock:type_name -> rfs.metapb.SetStock
-	143, // 68: rfs.metapb.Command.freed:type_name -> rfs.metapb.Freed
-	9,   // 69: rfs.metapb.Create.made:type_name -> rfs.metapb.Made
-	18,  // 70: rfs.metapb.Create.commit:type_name -> rfs.metapb.Commit
-	2,   // 71: rfs.metapb.Create.then:type_name -> rfs.metapb.Command
-	9,   // 72: rfs.metapb.Mknod.made:type_name -> rfs.metapb.Made
-	10,  // 73: rfs.metapb.Rename.whiteout:type_name -> rfs.metapb.Mknod
-	40,  // 74: rfs.metapb.Setattr.tag:type_name -> rfs.metapb.Tag
-	18,  // 75: rfs.metapb.Setattr.commit:type_name -> rfs.metapb.Commit
-	17,  // 76: rfs.metapb.Close.files:type_name -> rfs.metapb.CloseOne
-	18,  // 77: rfs.metapb.CloseOne.commit:type_name -> rfs.metapb.Commit
-	23,  // 78: rfs.metapb.Commit.place:type_name -> rfs.metapb.Place
-	19,  // 79: rfs.metapb.Commit.run:type_name -> rfs.metapb.Run
-	22,  // 80: rfs.metapb.Repack.files:type_name -> rfs.metapb.Moved
-	40,  // 81: rfs.metapb.TrimDone.tag:type_name -> rfs.metapb.Tag
-	29,  // 82: rfs.metapb.RecallDone.home:type_name -> rfs.metapb.HeldLocks
-	39,  // 83: rfs.metapb.HeldLocks.held:type_name -> rfs.metapb.LockSpec
-	39,  // 84: rfs.metapb.Lock.spec:type_name -> rfs.metapb.LockSpec
-	2,   // 85: rfs.metapb.Batch.commands:type_name -> rfs.metapb.Command
-	36,  // 86: rfs.metapb.SetQuota.limit:type_name -> rfs.metapb.Amount
-	36,  // 87: rfs.metapb.Reserve.need:type_name -> rfs.metapb.Amount
-	41,  // 88: rfs.metapb.RegisterNode.addr:type_name -> rfs.metapb.Addr
-	46,  // 89: rfs.metapb.TargetSpace.spaces:type_name -> rfs.metapb.Space
-	49,  // 90: rfs.metapb.SlotSynced.slots:type_name -> rfs.metapb.SlotEpoch
-	47,  // 91: rfs.metapb.TargetsSynced.reports:type_name -> rfs.metapb.SlotSynced
-	55,  // 92: rfs.metapb.MoveSlots.moves:type_name -> rfs.metapb.Move
-	92,  // 93: rfs.metapb.Repair.layout:type_name -> rfs.metapb.Layout
-	61,  // 94: rfs.metapb.Purged.cursors:type_name -> rfs.metapb.Cursor
-	40,  // 95: rfs.metapb.TrimSwept.tag:type_name -> rfs.metapb.Tag
-	71,  // 96: rfs.metapb.Query.lookup:type_name -> rfs.metapb.Lookup
-	73,  // 97: rfs.metapb.Query.getattr:type_name -> rfs.metapb.Getattr
-	74,  // 98: rfs.metapb.Query.readdir:type_name -> rfs.metapb.Readdir
-	75,  // 99: rfs.metapb.Query.readlink:type_name -> rfs.metapb.Readlink
-	76,  // 100: rfs.metapb.Query.getxattr:type_name -> rfs.metapb.Getxattr
-	77,  // 101: rfs.metapb.Query.listxattr:type_name -> rfs.metapb.Listxattr
-	78,  // 102: rfs.metapb.Query.test_lock:type_name -> rfs.metapb.TestLock
-	79,  // 103: rfs.metapb.Query.statfs:type_name -> rfs.metapb.StatfsQuery
-	80,  // 104: rfs.metapb.Query.get_map:type_name -> rfs.metapb.GetMap
-	81,  // 105: rfs.metapb.Query.event_done:type_name -> rfs.metapb.EventDone
-	84,  // 106: rfs.metapb.Query.heartbeat:type_name -> rfs.metapb.Heartbeat
-	86,  // 107: rfs.metapb.Query.report_target:type_name -> rfs.metapb.ReportTarget
-	82,  // 108: rfs.metapb.Query.openers:type_name -> rfs.metapb.Openers
-	83,  // 109: rfs.metapb.Query.list_sessions:type_name -> rfs.metapb.ListSessions
-	70,  // 110: rfs.metapb.Query.list_quotas:type_name -> rfs.metapb.ListQuotas
-	144, // 111: rfs.metapb.Query.list_jobs:type_name -> rfs.metapb.ListJobs
-	145, // 112: rfs.metapb.Query.top_jobs:type_name -> rfs.metapb.TopJobs
-	68,  // 113: rfs.metapb.Query.use_range:type_name -> rfs.metapb.UseRange
-	67,  // 114: rfs.metapb.Query.untouched:type_name -> rfs.metapb.Untouched
-	66,  // 115: rfs.metapb.Query.list_owners:type_name -> rfs.metapb.ListOwners
-	65,  // 116: rfs.metapb.Query.queries:type_name -> rfs.metapb.Queries
-	146, // 117: rfs.metapb.Query.get_extents:type_name -> rfs.metapb.GetExtents
-	147, // 118: rfs.metapb.Query.subtree:type_name -> rfs.metapb.SubtreeQuery
-	148, // 119: rfs.metapb.Query.list_records:type_name -> rfs.metapb.ListRecords
-	149, // 120: rfs.metapb.Query.get_leaves:type_name -> rfs.metapb.GetLeaves
-	150, // 121: rfs.metapb.Query.get_stock:type_name -> rfs.metapb.GetStock
-	64,  // 122: rfs.metapb.Queries.all:type_name -> rfs.metapb.Query
-	69,  // 123: rfs.metapb.UseRange.range:type_name -> rfs.metapb.Range
-	69,  // 124: rfs.metapb.UseRange.more:type_name -> rfs.metapb.Range
-	72,  // 125: rfs.metapb.Lookup.returned:type_name -> rfs.metapb.Claim
-	39,  // 126: rfs.metapb.TestLock.spec:type_name -> rfs.metapb.LockSpec
-	85,  // 127: rfs.metapb.Heartbeat.targets:type_name -> rfs.metapb.TargetReport
-	91,  // 128: rfs.metapb.Response.attr:type_name -> rfs.metapb.Attr
-	94,  // 129: rfs.metapb.Response.open:type_name -> rfs.metapb.OpenResult
-	95,  // 130: rfs.metapb.Response.entries:type_name -> rfs.metapb.DirEntry
-	39,  // 131: rfs.metapb.Response.lock:type_name -> rfs.metapb.LockSpec
-	98,  // 132: rfs.metapb.Response.statfs:type_name -> rfs.metapb.Statfs
-	99,  // 133: rfs.metapb.Response.map:type_name -> rfs.metapb.MapChunk
-	100, // 134: rfs.metapb.Response.heartbeat:type_name -> rfs.metapb.HeartbeatReply
-	41,  // 135: rfs.metapb.Response.leader_addr:type_name -> rfs.metapb.Addr
-	97,  // 136: rfs.metapb.Response.openers:type_name -> rfs.metapb.Opener
-	102, // 137: rfs.metapb.Response.events:type_name -> rfs.metapb.Event
-	118, // 138: rfs.metapb.Response.replica:type_name -> rfs.metapb.ReplicaStatus
-	91,  // 139: rfs.metapb.Response.committed:type_name -> rfs.metapb.Attr
-	87,  // 140: rfs.metapb.Response.batch:type_name -> rfs.metapb.Response
-	115, // 141: rfs.metapb.Response.versions:type_name -> rfs.metapb.Versions
-	90,  // 142: rfs.metapb.Response.sessions:type_name -> rfs.metapb.SessionInfo
-	89,  // 143: rfs.metapb.Response.quotas:type_name -> rfs.metapb.Quota
-	36,  // 144: rfs.metapb.Response.reserved:type_name -> rfs.metapb.Amount
-	151, // 145: rfs.metapb.Response.jobs:type_name -> rfs.metapb.Job
-	152, // 146: rfs.metapb.Response.loads:type_name -> rfs.metapb.JobLoad
-	153, // 147: rfs.metapb.Response.history:type_name -> rfs.metapb.Period
-	154, // 148: rfs.metapb.Response.slow_ops:type_name -> rfs.metapb.SlowOp
-	29,  // 149: rfs.metapb.Response.home:type_name -> rfs.metapb.HeldLocks
-	88,  // 150: rfs.metapb.Response.ranges:type_name -> rfs.metapb.RangeLease
-	155, // 151: rfs.metapb.Response.subtree:type_name -> rfs.metapb.SubtreeReply
-	156, // 152: rfs.metapb.Response.extents:type_name -> rfs.metapb.Extents
-	139, // 153: rfs.metapb.Response.records:type_name -> rfs.metapb.Record
-	96,  // 154: rfs.metapb.Response.xattrs:type_name -> rfs.metapb.Xattrs
-	157, // 155: rfs.metapb.Response.stock:type_name -> rfs.metapb.Stock
-	69,  // 156: rfs.metapb.RangeLease.held:type_name -> rfs.metapb.Range
-	36,  // 157: rfs.metapb.Quota.limit:type_name -> rfs.metapb.Amount
-	36,  // 158: rfs.metapb.Quota.used:type_name -> rfs.metapb.Amount
-	92,  // 159: rfs.metapb.Attr.layout:type_name -> rfs.metapb.Layout
-	93,  // 160: rfs.metapb.Attr.trims:type_name -> rfs.metapb.Trim
-	23,  // 161: rfs.metapb.Attr.place:type_name -> rfs.metapb.Place
-	20,  // 162: rfs.metapb.Attr.filled:type_name -> rfs.metapb.Filled
-	158, // 163: rfs.metapb.Attr.shared:type_name -> rfs.metapb.Shared
-	40,  // 164: rfs.metapb.Trim.tag:type_name -> rfs.metapb.Tag
-	91,  // 165: rfs.metapb.DirEntry.attr:type_name -> rfs.metapb.Attr
-	96,  // 166: rfs.metapb.DirEntry.xattrs:type_name -> rfs.metapb.Xattrs
-	159, // 167: rfs.metapb.EventsRequest.counts:type_name -> rfs.metapb.OpCount
-	154, // 168: rfs.metapb.EventsRequest.slow_ops:type_name -> rfs.metapb.SlowOp
-	160, // 169: rfs.metapb.EventsRequest.flows:type_name -> rfs.metapb.Flow
-	103, // 170: rfs.metapb.Event.recall:type_name -> rfs.metapb.Recall
-	104, // 171: rfs.metapb.Event.size_wanted:type_name -> rfs.metapb.SizeWanted
-	41,  // 172: rfs.metapb.RaftBatch.from_addr:type_name -> rfs.metapb.Addr
-	41,  // 173: rfs.metapb.SnapshotChunk.from_addr:type_name -> rfs.metapb.Addr
-	108, // 174: rfs.metapb.AdminRequest.status:type_name -> rfs.metapb.Status
-	109, // 175: rfs.metapb.AdminRequest.init:type_name -> rfs.metapb.Init
-	110, // 176: rfs.metapb.AdminRequest.add_member:type_name -> rfs.metapb.AddMember
-	111, // 177: rfs.metapb.AdminRequest.remove_member:type_name -> rfs.metapb.RemoveMember
-	113, // 178: rfs.metapb.AdminRequest.transfer:type_name -> rfs.metapb.Transfer
-	112, // 179: rfs.metapb.AdminRequest.backup:type_name -> rfs.metapb.Backup
-	114, // 180: rfs.metapb.AdminRequest.upgrade:type_name -> rfs.metapb.Upgrade
-	161, // 181: rfs.metapb.AdminRequest.list_slow_ops:type_name -> rfs.metapb.ListSlowOps
-	117, // 182: rfs.metapb.Init.members:type_name -> rfs.metapb.Member
-	41,  // 183: rfs.metapb.AddMember.addr:type_name -> rfs.metapb.Addr
-	116, // 184: rfs.metapb.Versions.behind:type_name -> rfs.metapb.Participant
-	41,  // 185: rfs.metapb.Member.addr:type_name -> rfs.metapb.Addr
-	117, // 186: rfs.metapb.ReplicaStatus.members:type_name -> rfs.metapb.Member
-	123, // 187: rfs.metapb.ReplicaStatus.progress:type_name -> rfs.metapb.Progress
-	85,  // 188: rfs.metapb.ReplicaStatus.failed:type_name -> rfs.metapb.TargetReport
-	121, // 189: rfs.metapb.ReplicaStatus.rebuild:type_name -> rfs.metapb.Rebuild
-	122, // 190: rfs.metapb.ReplicaStatus.balance:type_name -> rfs.metapb.Balance
-	120, // 191: rfs.metapb.ReplicaStatus.hold_ups:type_name -> rfs.metapb.HoldUp
-	151, // 192: rfs.metapb.ReplicaStatus.ending_jobs:type_name -> rfs.metapb.Job
-	89,  // 193: rfs.metapb.ReplicaStatus.full_quotas:type_name -> rfs.metapb.Quota
-	119, // 194: rfs.metapb.ReplicaStatus.ways:type_name -> rfs.metapb.Way
-	195, // [195:195] is the sub-list for method output_type
-	195, // [195:195] is the sub-list for method input_type
-	195, // [195:195] is the sub-list for extension type_name
-	195, // [195:195] is the sub-list for extension extendee
-	0,   // [0:195] is the sub-list for field type_name
+	128, // 52: rfs.metapb.Command.set_limit:type_name -> rfs.metapb.RateLimit
+	129, // 53: rfs.metapb.Command.subtree:type_name -> rfs.metapb.SubtreeCommand
+	130, // 54: rfs.metapb.Command.age_rule:type_name -> rfs.metapb.AgeRule
+	131, // 55: rfs.metapb.Command.expire:type_name -> rfs.metapb.Expire
+	132, // 56: rfs.metapb.Command.free_trash:type_name -> rfs.metapb.FreeTrash
+	133, // 57: rfs.metapb.Command.tick:type_name -> rfs.metapb.Tick
+	5,   // 58: rfs.metapb.Command.note_names:type_name -> rfs.metapb.NoteNames
+	134, // 59: rfs.metapb.Command.clone:type_name -> rfs.metapb.Clone
+	135, // 60: rfs.metapb.Command.unshare:type_name -> rfs.metapb.Unshare
+	136, // 61: rfs.metapb.Command.end_pause:type_name -> rfs.metapb.EndPause
+	137, // 62: rfs.metapb.Command.snapshots_synced:type_name -> rfs.metapb.SnapshotsSynced
+	138, // 63: rfs.metapb.Command.drop_versions:type_name -> rfs.metapb.DropVersions
+	139, // 64: rfs.metapb.Command.publish:type_name -> rfs.metapb.Publish
+	140, // 65: rfs.metapb.Command.record:type_name -> rfs.metapb.Record
+	141, // 66: rfs.metapb.Command.stamp_hashes:type_name -> rfs.metapb.StampHashes
+	142, // 67: rfs.metapb.Command.record_hashes:type_name -> rfs.metapb.RecordHashes
+	143, // 68: rfs.metapb.Command.set_stock:type_name -> rfs.metapb.SetStock
+	144, // 69: rfs.metapb.Command.freed:type_name -> rfs.metapb.Freed
+	9,   // 70: rfs.metapb.Create.made:type_name -> rfs.metapb.Made
+	18,  // 71: rfs.metapb.Create.commit:type_name -> rfs.metapb.Commit
+	2,   // 72: rfs.metapb.Create.then:type_name -> rfs.metapb.Command
+	9,   // 73: rfs.metapb.Mknod.made:type_name -> rfs.metapb.Made
+	10,  // 74: rfs.metapb.Rename.whiteout:type_name -> rfs.metapb.Mknod
+	40,  // 75: rfs.metapb.Setattr.tag:type_name -> rfs.metapb.Tag
+	18,  // 76: rfs.metapb.Setattr.commit:type_name -> rfs.metapb.Commit
+	17,  // 77: rfs.metapb.Close.files:type_name -> rfs.metapb.CloseOne
+	18,  // 78: rfs.metapb.CloseOne.commit:type_name -> rfs.metapb.Commit
+	23,  // 79: rfs.metapb.Commit.place:type_name -> rfs.metapb.Place
+	19,  // 80: rfs.metapb.Commit.run:type_name -> rfs.metapb.Run
+	22,  // 81: rfs.metapb.Repack.files:type_name -> rfs.metapb.Moved
+	40,  // 82: rfs.metapb.TrimDone.tag:type_name -> rfs.metapb.Tag
+	29,  // 83: rfs.metapb.RecallDone.home:type_name -> rfs.metapb.HeldLocks
+	39,  // 84: rfs.metapb.HeldLocks.held:type_name -> rfs.metapb.LockSpec
+	39,  // 85: rfs.metapb.Lock.spec:type_name -> rfs.metapb.LockSpec
+	2,   // 86: rfs.metapb.Batch.commands:type_name -> rfs.metapb.Command
+	36,  // 87: rfs.metapb.SetQuota.limit:type_name -> rfs.metapb.Amount
+	36,  // 88: rfs.metapb.Reserve.need:type_name -> rfs.metapb.Amount
+	41,  // 89: rfs.metapb.RegisterNode.addr:type_name -> rfs.metapb.Addr
+	46,  // 90: rfs.metapb.TargetSpace.spaces:type_name -> rfs.metapb.Space
+	49,  // 91: rfs.metapb.SlotSynced.slots:type_name -> rfs.metapb.SlotEpoch
+	47,  // 92: rfs.metapb.TargetsSynced.reports:type_name -> rfs.metapb.SlotSynced
+	55,  // 93: rfs.metapb.MoveSlots.moves:type_name -> rfs.metapb.Move
+	92,  // 94: rfs.metapb.Repair.layout:type_name -> rfs.metapb.Layout
+	61,  // 95: rfs.metapb.Purged.cursors:type_name -> rfs.metapb.Cursor
+	40,  // 96: rfs.metapb.TrimSwept.tag:type_name -> rfs.metapb.Tag
+	71,  // 97: rfs.metapb.Query.lookup:type_name -> rfs.metapb.Lookup
+	73,  // 98: rfs.metapb.Query.getattr:type_name -> rfs.metapb.Getattr
+	74,  // 99: rfs.metapb.Query.readdir:type_name -> rfs.metapb.Readdir
+	75,  // 100: rfs.metapb.Query.readlink:type_name -> rfs.metapb.Readlink
+	76,  // 101: rfs.metapb.Query.getxattr:type_name -> rfs.metapb.Getxattr
+	77,  // 102: rfs.metapb.Query.listxattr:type_name -> rfs.metapb.Listxattr
+	78,  // 103: rfs.metapb.Query.test_lock:type_name -> rfs.metapb.TestLock
+	79,  // 104: rfs.metapb.Query.statfs:type_name -> rfs.metapb.StatfsQuery
+	80,  // 105: rfs.metapb.Query.get_map:type_name -> rfs.metapb.GetMap
+	81,  // 106: rfs.metapb.Query.event_done:type_name -> rfs.metapb.EventDone
+	84,  // 107: rfs.metapb.Query.heartbeat:type_name -> rfs.metapb.Heartbeat
+	86,  // 108: rfs.metapb.Query.report_target:type_name -> rfs.metapb.ReportTarget
+	82,  // 109: rfs.metapb.Query.openers:type_name -> rfs.metapb.Openers
+	83,  // 110: rfs.metapb.Query.list_sessions:type_name -> rfs.metapb.ListSessions
+	70,  // 111: rfs.metapb.Query.list_quotas:type_name -> rfs.metapb.ListQuotas
+	145, // 112: rfs.metapb.Query.list_jobs:type_name -> rfs.metapb.ListJobs
+	146, // 113: rfs.metapb.Query.top_jobs:type_name -> rfs.metapb.TopJobs
+	147, // 114: rfs.metapb.Query.list_limits:type_name -> rfs.metapb.ListLimits
+	68,  // 115: rfs.metapb.Query.use_range:type_name -> rfs.metapb.UseRange
+	67,  // 116: rfs.metapb.Query.untouched:type_name -> rfs.metapb.Untouched
+	66,  // 117: rfs.metapb.Query.list_owners:type_name -> rfs.metapb.ListOwners
+	65,  // 118: rfs.metapb.Query.queries:type_name -> rfs.metapb.Queries
+	148, // 119: rfs.metapb.Query.get_extents:type_name -> rfs.metapb.GetExtents
+	149, // 120: rfs.metapb.Query.subtree:type_name -> rfs.metapb.SubtreeQuery
+	150, // 121: rfs.metapb.Query.list_records:type_name -> rfs.metapb.ListRecords
+	151, // 122: rfs.metapb.Query.get_leaves:type_name -> rfs.metapb.GetLeaves
+	152, // 123: rfs.metapb.Query.get_stock:type_name -> rfs.metapb.GetStock
+	64,  // 124: rfs.metapb.Queries.all:type_name -> rfs.metapb.Query
+	69,  // 125: rfs.metapb.UseRange.range:type_name -> rfs.metapb.Range
+	69,  // 126: rfs.metapb.UseRange.more:type_name -> rfs.metapb.Range
+	72,  // 127: rfs.metapb.Lookup.returned:type_name -> rfs.metapb.Claim
+	39,  // 128: rfs.metapb.TestLock.spec:type_name -> rfs.metapb.LockSpec
+	85,  // 129: rfs.metapb.Heartbeat.targets:type_name -> rfs.metapb.TargetReport
+	128, // 130: rfs.metapb.Response.limits:type_name -> rfs.metapb.RateLimit
+	91,  // 131: rfs.metapb.Response.attr:type_name -> rfs.metapb.Attr
+	94,  // 132: rfs.metapb.Response.open:type_name -> rfs.metapb.OpenResult
+	95,  // 133: rfs.metapb.Response.entries:type_name -> rfs.metapb.DirEntry
+	39,  // 134: rfs.metapb.Response.lock:type_name -> rfs.metapb.LockSpec
+	98,  // 135: rfs.metapb.Response.statfs:type_name -> rfs.metapb.Statfs
+	99,  // 136: rfs.metapb.Response.map:type_name -> rfs.metapb.MapChunk
+	100, // 137: rfs.metapb.Response.heartbeat:type_name -> rfs.metapb.HeartbeatReply
+	41,  // 138: rfs.metapb.Response.leader_addr:type_name -> rfs.metapb.Addr
+	97,  // 139: rfs.metapb.Response.openers:type_name -> rfs.metapb.Opener
+	102, // 140: rfs.metapb.Response.events:type_name -> rfs.metapb.Event
+	118, // 141: rfs.metapb.Response.replica:type_name -> rfs.metapb.ReplicaStatus
+	91,  // 142: rfs.metapb.Response.committed:type_name -> rfs.metapb.Attr
+	87,  // 143: rfs.metapb.Response.batch:type_name -> rfs.metapb.Response
+	115, // 144: rfs.metapb.Response.versions:type_name -> rfs.metapb.Versions
+	90,  // 145: rfs.metapb.Response.sessions:type_name -> rfs.metapb.SessionInfo
+	89,  // 146: rfs.metapb.Response.quotas:type_name -> rfs.metapb.Quota
+	36,  // 147: rfs.metapb.Response.reserved:type_name -> rfs.metapb.Amount
+	153, // 148: rfs.metapb.Response.jobs:type_name -> rfs.metapb.Job
+	154, // 149: rfs.metapb.Response.loads:type_name -> rfs.metapb.JobLoad
+	155, // 150: rfs.metapb.Response.history:type_name -> rfs.metapb.Period
+	156, // 151: rfs.metapb.Response.slow_ops:type_name -> rfs.metapb.SlowOp
+	29,  // 152: rfs.metapb.Response.home:type_name -> rfs.metapb.HeldLocks
+	88,  // 153: rfs.metapb.Response.ranges:type_name -> rfs.metapb.RangeLease
+	157, // 154: rfs.metapb.Response.subtree:type_name -> rfs.metapb.SubtreeReply
+	158, // 155: rfs.metapb.Response.extents:type_name -> rfs.metapb.Extents
+	140, // 156: rfs.metapb.Response.records:type_name -> rfs.metapb.Record
+	96,  // 157: rfs.metapb.Response.xattrs:type_name -> rfs.metapb.Xattrs
+	159, // 158: rfs.metapb.Response.stock:type_name -> rfs.metapb.Stock
+	69,  // 159: rfs.metapb.RangeLease.held:type_name -> rfs.metapb.Range
+	36,  // 160: rfs.metapb.Quota.limit:type_name -> rfs.metapb.Amount
+	36,  // 161: rfs.metapb.Quota.used:type_name -> rfs.metapb.Amount
+	92,  // 162: rfs.metapb.Attr.layout:type_name -> rfs.metapb.Layout
+	93,  // 163: rfs.metapb.Attr.trims:type_name -> rfs.metapb.Trim
+	23,  // 164: rfs.metapb.Attr.place:type_name -> rfs.metapb.Place
+	20,  // 165: rfs.metapb.Attr.filled:type_name -> rfs.metapb.Filled
+	160, // 166: rfs.metapb.Attr.shared:type_name -> rfs.metapb.Shared
+	40,  // 167: rfs.metapb.Trim.tag:type_name -> rfs.metapb.Tag
+	91,  // 168: rfs.metapb.DirEntry.attr:type_name -> rfs.metapb.Attr
+	96,  // 169: rfs.metapb.DirEntry.xattrs:type_name -> rfs.metapb.Xattrs
+	161, // 170: rfs.metapb.EventsRequest.counts:type_name -> rfs.metapb.OpCount
+	156, // 171: rfs.metapb.EventsRequest.slow_ops:type_name -> rfs.metapb.SlowOp
+	162, // 172: rfs.metapb.EventsRequest.flows:type_name -> rfs.metapb.Flow
+	103, // 173: rfs.metapb.Event.recall:type_name -> rfs.metapb.Recall
+	104, // 174: rfs.metapb.Event.size_wanted:type_name -> rfs.metapb.SizeWanted
+	41,  // 175: rfs.metapb.RaftBatch.from_addr:type_name -> rfs.metapb.Addr
+	41,  // 176: rfs.metapb.SnapshotChunk.from_addr:type_name -> rfs.metapb.Addr
+	108, // 177: rfs.metapb.AdminRequest.status:type_name -> rfs.metapb.Status
+	109, // 178: rfs.metapb.AdminRequest.init:type_name -> rfs.metapb.Init
+	110, // 179: rfs.metapb.AdminRequest.add_member:type_name -> rfs.metapb.AddMember
+	111, // 180: rfs.metapb.AdminRequest.remove_member:type_name -> rfs.metapb.RemoveMember
+	113, // 181: rfs.metapb.AdminRequest.transfer:type_name -> rfs.metapb.Transfer
+	112, // 182: rfs.metapb.AdminRequest.backup:type_name -> rfs.metapb.Backup
+	114, // 183: rfs.metapb.AdminRequest.upgrade:type_name -> rfs.metapb.Upgrade
+	163, // 184: rfs.metapb.AdminRequest.list_slow_ops:type_name -> rfs.metapb.ListSlowOps
+	117, // 185: rfs.metapb.Init.members:type_name -> rfs.metapb.Member
+	41,  // 186: rfs.metapb.AddMember.addr:type_name -> rfs.metapb.Addr
+	116, // 187: rfs.metapb.Versions.behind:type_name -> rfs.metapb.Participant
+	41,  // 188: rfs.metapb.Member.addr:type_name -> rfs.metapb.Addr
+	117, // 189: rfs.metapb.ReplicaStatus.members:type_name -> rfs.metapb.Member
+	123, // 190: rfs.metapb.ReplicaStatus.progress:type_name -> rfs.metapb.Progress
+	85,  // 191: rfs.metapb.ReplicaStatus.failed:type_name -> rfs.metapb.TargetReport
+	121, // 192: rfs.metapb.ReplicaStatus.rebuild:type_name -> rfs.metapb.Rebuild
+	122, // 193: rfs.metapb.ReplicaStatus.balance:type_name -> rfs.metapb.Balance
+	120, // 194: rfs.metapb.ReplicaStatus.hold_ups:type_name -> rfs.metapb.HoldUp
+	153, // 195: rfs.metapb.ReplicaStatus.ending_jobs:type_name -> rfs.metapb.Job
+	89,  // 196: rfs.metapb.ReplicaStatus.full_quotas:type_name -> rfs.metapb.Quota
+	119, // 197: rfs.metapb.ReplicaStatus.ways:type_name -> rfs.metapb.Way
+	198, // [198:198] is the sub-list for method output_type
+	198, // [198:198] is the sub-list for method input_type
+	198, // [198:198] is the sub-list for extension type_name
+	198, // [198:198] is the sub-list for extension extendee
+	0,   // [0:198] is the sub-list for field type_name
 }
 
 func init() { file_raftmeta_metapb_meta_proto_init() }
@@ -12105,6 +12190,7 @@ func file_raftmeta_metapb_meta_proto_init() {
 		(*Command_EndJob)(nil),
 		(*Command_ExtendJob)(nil),
 		(*Command_RemoveFiles)(nil),
+		(*Command_SetLimit)(nil),
 		(*Command_Subtree)(nil),
 		(*Command_AgeRule)(nil),
 		(*Command_Expire)(nil),
@@ -12144,6 +12230,7 @@ func file_raftmeta_metapb_meta_proto_init() {
 		(*Query_ListQuotas)(nil),
 		(*Query_ListJobs)(nil),
 		(*Query_TopJobs)(nil),
+		(*Query_ListLimits)(nil),
 		(*Query_UseRange)(nil),
 		(*Query_Untouched)(nil),
 		(*Query_ListOwners)(nil),
