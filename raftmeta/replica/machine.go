@@ -55,6 +55,16 @@ func (m *machine) Decode(data []byte) (command any, changes int, err error) {
 	return cmd, max(1, len(cmd.GetBatch().GetCommands()), len(cmd.GetClose().GetFiles()), len(data)>>10), err
 }
 
+func (m *machine) Prefetch(entries []group.Entry) {
+	cmds := make([]*metapb.Command, len(entries))
+	for i, e := range entries {
+		cmds[i], _ = e.Command.(*metapb.Command)
+	}
+	m.st.Prefetch(cmds...)
+}
+
+func (m *machine) Write(commit func(*pebble.Batch) error) error { return m.st.Write(commit) }
+
 func (m *machine) Apply(entries []group.Entry) ([]group.Answer, error) {
 	if m.applying != nil {
 		defer m.applying()()
@@ -66,7 +76,7 @@ func (m *machine) Apply(entries []group.Entry) ([]group.Answer, error) {
 		}
 	}
 	answers := make([]group.Answer, 0, len(entries))
-	effects, err := m.st.Update(last.Index, last.Term, func(t *state.Tx) error {
+	effects, err := m.st.Stage(last.Index, last.Term, func(t *state.Tx) error {
 		for _, e := range entries {
 			if e.Change != nil {
 				m.changeMembers(t, e.Change)

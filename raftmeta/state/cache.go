@@ -3,20 +3,25 @@ package state
 import (
 	"encoding/binary"
 	"sync"
+	"sync/atomic"
 
 	"rfs"
 )
 
 // cache holds recently used inodes, entries, packs and hashes, including negative entries, so that commands and
-// queries need not search the store. Its values include the changes of the batch that is being applied. Callers hold
-// store.mu. A nil cache stores nothing.
+// queries need not search the store. It gets the changes of each batch after the batch is staged, and before store.mu
+// is released. A nil cache stores nothing.
 //
 // There are two generations, and a hit moves an entry to the young generation. When the young generation is full, it
 // replaces the old generation, which is dropped.
+//
+// Readers also fill the cache without store.mu, so a batch may change a key while they read it. That change is then in
+// the young generation, unless a new generation has begun. In both cases fill drops the reader's value.
 type cache struct {
-	mu         sync.Mutex // serializes readers, which hold store.mu only for reading
-	young, old map[string][]byte
-	size       int // the bytes in young
+	mu         sync.Mutex
+	young, old map[cacheKey][]byte
+	size       int           // the bytes in young
+	generation atomic.Uint64 // of young; it changes under mu
 
 	free freeCookies
 }
@@ -24,25 +29,50 @@ type cache struct {
 // cacheBytes bounds a generation.
 const cacheBytes = 8 << 20
 
-func (h *cache) get(k key) (v []byte, ok bool) {
+// A cacheKey is a key in a form that needs no allocation.
+type cacheKey struct {
+	kind   uint64
+	inode  rfs.InodeID
+	cookie uint64 // of an entry
+}
+
+// cacheKeyOf reports false if keys of this kind are not cached.
+func cacheKeyOf(k key) (cacheKey, bool) {
+	switch k[1] {
+	case kEntry:
+		return cacheKey{kEntry, inoAt(k[2:]), binary.BigEndian.Uint64(k[10:])}, true
+	case kInode, kPack, kHash:
+		return cacheKey{uint64(k[1]), inoAt(k[2:]), 0}, true
+	}
+	return cacheKey{}, false
+}
+
+func (h *cache) get(whole key) (v []byte, ok bool) {
 	if h == nil {
+		return nil, false
+	}
+	k, ok := cacheKeyOf(whole)
+	if !ok {
 		return nil, false
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if v, ok = h.young[string(k)]; ok {
+	if v, ok = h.young[k]; ok {
 		return v, true
 	}
-	if v, ok = h.old[string(k)]; ok {
+	if v, ok = h.old[k]; ok {
 		h.add(k, v)
 		return v, true
 	}
-	return nil, k[1] == kEntry && h.free.has(entryOf(k))
+	return nil, k.kind == kEntry && h.free.has(k.inode, k.cookie)
 }
 
-// entryOf returns the directory and the cookie in the key of an entry.
-func entryOf(k key) (rfs.InodeID, uint64) {
-	return inoAt(k[2:]), binary.BigEndian.Uint64(k[10:])
+// knowsFree reports whether new names in a directory need no search.
+func (h *cache) knowsFree(dir rfs.InodeID) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	_, known := h.free.dirs[dir]
+	return known
 }
 
 // noteMaking notes that a name is about to be made in a directory.
@@ -59,29 +89,65 @@ func (h *cache) noteMaking(d *Inode) {
 	}
 }
 
-// put caches the value of a key. A nil value records that the key does not exist.
-func (h *cache) put(k key, v []byte) {
-	if h == nil || k[1] != kInode && k[1] != kEntry && k[1] != kPack && k[1] != kHash {
-		return
-	}
+// put caches the changes of a batch.
+func (h *cache) put(list ...keyValue) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if k[1] == kEntry && v != nil {
-		h.free.markTaken(entryOf(k))
+	for _, x := range list {
+		if k, ok := cacheKeyOf(key(x.key)); ok {
+			if k.kind == kEntry && x.value != nil {
+				h.free.markTaken(k.inode, k.cookie)
+			}
+			h.add(k, x.value)
+		}
 	}
-	h.add(k, v)
 }
 
-func (h *cache) add(k key, v []byte) {
-	if h.size > cacheBytes || h.young == nil {
-		h.young, h.old, h.size = map[string][]byte{}, h.young, 0
+// now returns the young generation, for fill.
+func (h *cache) now() uint64 {
+	if h == nil {
+		return 0
 	}
-	h.young[string(k)] = v
-	h.size += len(k) + len(v) + 64
+	return h.generation.Load()
 }
 
-func (h *cache) merge(found *cache) {
+// fill caches a value that the key had at some time after now returned generation. A nil value records that the key
+// does not exist.
+func (h *cache) fill(generation uint64, whole key, v []byte) {
+	if h == nil {
+		return
+	}
+	if k, ok := cacheKeyOf(whole); ok {
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		h.addUnchanged(generation, k, v)
+	}
+}
+
+// merge is fill for the values of a reader's own cache.
+func (h *cache) merge(generation uint64, found *cache) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
 	for k, v := range found.young {
-		h.put(key(k), v)
+		h.addUnchanged(generation, k, v)
 	}
+}
+
+func (h *cache) addUnchanged(generation uint64, k cacheKey, v []byte) {
+	if _, has := h.young[k]; !has && h.generation.Load() == generation {
+		h.add(k, v)
+	}
+}
+
+func (h *cache) add(k cacheKey, v []byte) {
+	if h.size > cacheBytes {
+		clear(h.old) // a map that is used again need not grow again
+		h.young, h.old, h.size = h.old, h.young, 0
+		h.generation.Add(1)
+	}
+	if h.young == nil {
+		h.young = map[cacheKey][]byte{}
+	}
+	h.young[k] = v
+	h.size += cap(v) + 96
 }

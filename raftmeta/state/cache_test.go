@@ -24,14 +24,14 @@ func TestCacheKnowsFreePlaces(t *testing.T) {
 	if v, ok := h.get(entry(1, 5)); v != nil || !ok {
 		t.Errorf("in an empty directory: %x, %v", v, ok)
 	}
-	h.put(entry(1, 5), []byte("x"))
+	h.put(keyValue{string(entry(1, 5)), []byte("x")})
 	h.young, h.old = nil, nil
 	if known(1, 5) || !known(1, 6) {
 		t.Error("a place that was taken counts as free, or a free one does not")
 	}
 	for ino := range rfs.InodeID(2 * maxDirs) {
 		h.noteMaking(dir(2+ino, 0))
-		h.put(entry(2+ino, 1), []byte("x"))
+		h.put(keyValue{string(entry(2+ino, 1)), []byte("x")})
 	}
 	if n := len(h.free.dirs); n > maxDirs || h.free.taken.Capacity() > maxCookies {
 		t.Errorf("%d directories, and room for %d places", n, h.free.taken.Capacity())

@@ -1,52 +1,114 @@
 package state
 
 import (
-	"io"
-	"maps"
 	"slices"
+	"strings"
 
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// changes buffers the writes of a Tx in front of its batch. The batch gets only the last value of each key, which
-// matters when many new files each change the same directory and pack. It gets the keys sorted, because Pebble inserts
-// them fastest that way.
+// changes holds the writes of a Tx. The store and the cache get only the last value of each key, which matters when
+// many new files each change the same directory and pack. Once the Tx is staged, nobody modifies list or index.
 type changes struct {
-	*pebble.Batch
-	values map[string][]byte // nil: the key is deleted
+	list  []keyValue
+	index map[string]int32 // positions in list
+
+	batch   *pebble.Batch // stays empty unless the Tx scans, or writes to Tx.Batch; nil once staged, if empty
+	flushed int           // batch has list[:flushed], except for the positions in again
+	again   []int32
+
+	pinned *pebble.Iterator
 }
 
-// Get implements pebble.Reader.
-func (c *changes) Get(k []byte) ([]byte, io.Closer, error) {
-	switch v, changed := c.values[string(k)]; {
-	case !changed:
-		return c.Batch.Get(k)
-	case v == nil:
-		return nil, nil, pebble.ErrNotFound
-	default:
-		return v, io.NopCloser(nil), nil
+type keyValue struct {
+	key   string
+	value []byte // nil: the key is deleted
+}
+
+// newChanges returns changes with room for a number of keys.
+func newChanges(b *pebble.Batch, keys int) *changes {
+	return &changes{batch: b, list: make([]keyValue, 0, keys), index: make(map[string]int32, keys)}
+}
+
+// get returns the new value of a key. c may be nil.
+func (c *changes) get(k key) (v []byte, changed bool) {
+	if c == nil {
+		return nil, false
+	}
+	i, changed := c.index[string(k)]
+	if !changed {
+		return nil, false
+	}
+	return c.list[i].value, true
+}
+
+func (c *changes) put(k key, v []byte) {
+	i, changed := c.index[string(k)]
+	if !changed {
+		s := string(k)
+		c.index[s] = int32(len(c.list))
+		c.list = append(c.list, keyValue{s, v})
+		return
+	}
+	if c.list[i].value = v; int(i) < c.flushed {
+		c.again = append(c.again, i)
 	}
 }
 
-// NewIter implements pebble.Reader.
-func (c *changes) NewIter(o *pebble.IterOptions) (*pebble.Iterator, error) {
-	if err := c.flush(); err != nil {
-		return nil, err
+// pin holds a reference to Pebble's tables until the changes are written. After a compaction has replaced a table, the
+// table's last reader evicts it from Pebble's cache, block by block. If that reader were a look-up of the Tx, all
+// commands and queries would wait for the eviction.
+func (c *changes) pin(db *pebble.DB) (err error) {
+	if c.pinned == nil {
+		c.pinned, err = db.NewIter(&pebble.IterOptions{LowerBound: []byte{0}, UpperBound: []byte{1}})
 	}
-	return c.Batch.NewIter(o)
+	return err
 }
 
-func (c *changes) flush() (err error) {
-	for _, k := range slices.Sorted(maps.Keys(c.values)) {
-		if v := c.values[k]; v != nil {
-			err = c.Set([]byte(k), v, nil)
+func (c *changes) unpin() {
+	if c.pinned != nil {
+		_ = c.pinned.Close() // it has read nothing
+		c.pinned = nil
+	}
+}
+
+// flush brings the batch up to date.
+func (c *changes) flush() error {
+	some := slices.Clone(c.list[c.flushed:])
+	for _, i := range c.again {
+		some = append(some, c.list[i])
+	}
+	c.flushed, c.again = len(c.list), nil
+	return putSorted(c.batch, some)
+}
+
+// putSorted adds the last change of each key to a batch. It sorts the keys, because Pebble inserts them fastest that
+// way.
+func putSorted(b *pebble.Batch, list []keyValue) (err error) {
+	order := make([]int32, len(list))
+	for i := range order {
+		order[i] = int32(i)
+	}
+	slices.SortFunc(order, func(i, j int32) int {
+		if d := strings.Compare(list[i].key, list[j].key); d != 0 {
+			return d
+		}
+		return int(j - i)
+	})
+	var k []byte
+	for _, i := range order {
+		x := list[i]
+		if x.key == string(k) {
+			continue
+		}
+		if k = append(k[:0], x.key...); x.value != nil {
+			err = b.Set(k, x.value, nil)
 		} else {
-			err = c.Delete([]byte(k), nil)
+			err = b.Delete(k, nil)
 		}
 		if err != nil {
 			return err
 		}
 	}
-	clear(c.values)
 	return nil
 }

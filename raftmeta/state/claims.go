@@ -155,7 +155,7 @@ func (s *Machine) claim(id rfs.SessionID, q *metapb.Query) (*metapb.Response, er
 	if !s.grants.opens[name.inode][id].isJoint() || s.grants.holder(id, name.inode) != nil && !s.grants.goesByClaims(id, name.inode, c.since) {
 		return plain, nil
 	}
-	rep, err := lookup(reader{r: s.db, half: s.half, cache: s.cache}, op)
+	rep, err := lookup(reader{r: s.staged.overlay(), half: s.half, cache: s.cache}, op)
 	if err != nil {
 		return nil, err
 	}

@@ -3,6 +3,7 @@
 // goroutine. Replicas that apply the same commands hold the same bytes.
 //
 //	Machine.Update    Tx: Machine.Apply(command) ... -> one Pebble batch, with the applied index in it
+//	Machine.Prefetch, Stage, Write   the same in three steps, which a replica runs beside each other
 //	Machine.Read      query -> answer, as of one applied index
 //	Machine.Summary   what there is one of: the map, the members, counters
 //

@@ -91,14 +91,14 @@ func (st *store) WantsPlaces() (dir rfs.InodeID) {
 // meanwhile.
 func (st *store) FindPlaces(ctx context.Context, dir rfs.InodeID) error {
 	st.mu.RLock()
-	h, half, snap := st.cache, st.half, st.db.NewSnapshot()
+	h, v := st.cache, st.view()
 	h.mu.Lock()
 	taken := h.free.taken
 	h.mu.Unlock()
 	st.mu.RUnlock()
-	defer snap.Close()
+	defer v.Close()
 	goesOn := func() bool { return h.free.coming == dir && h.free.taken == taken } // else freeCookies has begun anew
-	err := reader{r: snap, half: half}.scan(keyOf(half, kEntry).ino(dir), nil, func(k, _ []byte) (bool, error) {
+	err := v.scan(keyOf(v.half, kEntry).ino(dir), nil, func(k, _ []byte) (bool, error) {
 		h.mu.Lock()
 		defer h.mu.Unlock()
 		h.free.markTaken(dir, binary.BigEndian.Uint64(k[8:]))

@@ -507,10 +507,10 @@ func (js *jobs) describeJob(x *metapb.Job, mounts uint32) *metapb.Job {
 // administrator has removed or moved.
 func (js *jobs) listJobs(op *metapb.ListJobs) *metapb.Response {
 	js.mu.RLock()
-	rep, snap := js.recordedJobs(op), js.db.NewSnapshot()
-	r := reader{r: snap, half: js.half, cache: new(cache)}
+	rep, v := js.recordedJobs(op), js.view()
+	r := reader{r: v.r, half: js.half, cache: new(cache)}
 	js.mu.RUnlock() // do not hold the lock while reading the disk
-	defer snap.Close()
+	defer v.Close()
 	parent, err := r.find(rfs.RootInode, []byte(JobsDir))
 	js.mu.RLock()
 	hidden := js.grants.conflicts(0, parent.ent.inode, grant.Read)

@@ -230,7 +230,7 @@ func TestRemoveFilesOfRandomTrees(t *testing.T) {
 			t.Errorf("%d inodes are left, want %d", got, want)
 		}
 		for _, kind := range []byte{kJob, kRemoved, kMount, kAccount, kUncounted} {
-			metatest.OK(t, reader{r: m.s.db, half: m.s.half}.scan(keyOf(m.s.half, kind), nil, func(k, _ []byte) (bool, error) {
+			metatest.OK(t, reader{r: m.s.staged.db, half: m.s.half}.scan(keyOf(m.s.half, kind), nil, func(k, _ []byte) (bool, error) {
 				return false, fmt.Errorf("key %c%x is left", kind, k)
 			}))
 		}

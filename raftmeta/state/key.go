@@ -88,6 +88,9 @@ func (k key) tag(t rfs.Tag) key {
 	return k.u64(t.HLC).u32(uint32(t.Session)).u32(t.Seq)
 }
 
+// clone returns a copy for a callee that makes its argument escape to the heap. The original can then stay on the stack.
+func (k key) clone() key { return append(make(key, 0, len(k)), k...) }
+
 // inoAt and sessionAt decode the first field of a key whose half and kind have been stripped.
 func inoAt(k []byte) rfs.InodeID       { return rfs.InodeID(binary.BigEndian.Uint64(k)) }
 func sessionAt(k []byte) rfs.SessionID { return rfs.SessionID(binary.BigEndian.Uint32(k)) }

@@ -21,7 +21,9 @@ type moment struct {
 
 // at returns a reader that finds the inodes of a snapshot, and their entries, extended attributes and extents. A nil
 // moment is the present.
-func (r reader) at(m *moment) reader { return reader{r: r.r, half: r.half, moment: m} }
+func (r reader) at(m *moment) reader {
+	return reader{r: r.r, half: r.half, moment: m, changes: r.changes}
+}
 
 // getAt is get for a reader with a moment.
 func (r reader) getAt(k key) ([]byte, error) {
@@ -125,7 +127,7 @@ func (m *moment) seen(kept *pebble.Iterator) []byte {
 // lacks.
 func (s *Machine) readSnapshot(q *metapb.Query) (*metapb.Response, error) {
 	s.mu.RLock()
-	m, view := s.catalog.momentOf(q.GetSnapshot()), ViewOf(s.db.NewSnapshot(), s.half)
+	m, view := s.catalog.momentOf(q.GetSnapshot()), s.view()
 	s.mu.RUnlock()
 	defer view.Close()
 	if m == nil {

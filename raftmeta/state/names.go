@@ -56,7 +56,7 @@ func (t *Tx) vacant(dir uint64, name []byte) (*Inode, entryPos, wire.Status) {
 	t.cache.noteMaking(d)
 	p := t.findEntry(d.Inode, name)
 	if invariants.Enabled && p.ent.typ == 0 && p.cookie != 0 {
-		stored := reader{r: t.r, half: t.half} // without the cache
+		stored := reader{r: t.r, half: t.half, changes: t.changes} // without the cache
 		if v, err := stored.get(t.entryKey(d.Inode, p.cookie)); v != nil || err != nil {
 			panic(fmt.Sprintf("name %q in %v has no free place at %x: %x, %v", name, d.Inode, p.cookie, v, err))
 		}

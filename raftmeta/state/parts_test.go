@@ -36,7 +36,7 @@ func TestPartsKnowOnlyThoseBelow(t *testing.T) {
 func TestGrantsAlone(t *testing.T) {
 	const file, reader, writer = rfs.InodeID(5), rfs.SessionID(1), rfs.SessionID(2)
 	g := &grants{store: new(store), sessions: new(sessions), lapses: new(lapses), opens: map[rfs.InodeID]map[rfs.SessionID]*open{}, tallies: map[rfs.InodeID]tally{}}
-	tx := newTx(nil, HalfA, nil)
+	tx := newTx(nil, HalfA, 0)
 	recalled := func(want ...Grant) {
 		t.Helper()
 		if got, _, _ := g.PendingRecalls(file); !slices.Equal(got, want) {

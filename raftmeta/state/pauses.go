@@ -190,7 +190,7 @@ func (ps *pauses) Drains(homes *Homes) (all []*Drain, index uint64, err error) {
 		d := &Drain{Pause: proto.CloneOf(ps.all[object]), Names: map[rfs.InodeID][]Grant{}, Writes: map[rfs.InodeID][]Grant{}}
 		all, byObject[object], newest = append(all, d), d, max(newest, d.GetIndex())
 	}
-	changers, view, index := ps.changers(), ViewOf(ps.db.NewSnapshot(), ps.half), ps.index
+	changers, view, index := ps.changers(), ps.view(), ps.index
 	ps.mu.RUnlock()
 	defer view.Close()
 	if newest > homes.since {

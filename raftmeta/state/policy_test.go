@@ -181,7 +181,8 @@ func (u user) takeAllSnapshots() {
 		}
 		u.s.snapshots.endPause(t, &metapb.EndPause{Object: u.dir, Index: u.index})
 	}
-	metatest.OK(u.t, u.s.commit(t, u.index, 1))
+	metatest.OK(u.t, u.s.stage(t, u.index, 1))
+	metatest.OK(u.t, u.s.Write(commitUnsynced))
 }
 
 func TestAPolicyLeavesAStreamToTheAdmin(t *testing.T) {

@@ -422,7 +422,7 @@ func (ac *accounts) Accounts(of rfs.InodeID) (out []attr.Account, err error) {
 			out = append(out, attr.Account{Dir: id, Limit: a.limit, Used: a.used, Counting: counting[id] || attr.IsOwner(id) && ac.owners.isCounting()})
 		}
 	}
-	v := ViewOf(ac.db.NewSnapshot(), ac.half)
+	v := ac.view()
 	ac.mu.RUnlock()
 	defer v.Close()
 	there := out[:0]

@@ -51,7 +51,7 @@ func (f *fs) usage(path string) attr.Account {
 func (f *fs) inodes() map[rfs.InodeID]*Inode {
 	f.t.Helper()
 	all := map[rfs.InodeID]*Inode{}
-	r := reader{r: f.s.db, half: f.s.half}
+	r := reader{r: f.s.staged.db, half: f.s.half}
 	metatest.OK(f.t, r.scan(keyOf(r.half, kInode), nil, func(k, v []byte) (bool, error) {
 		ino := rfs.InodeID(binary.BigEndian.Uint64(k))
 		n, err := decodeNode(ino, append([]byte(nil), v...))

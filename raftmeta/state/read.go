@@ -100,19 +100,7 @@ func (s *Machine) read(id rfs.SessionID, q *metapb.Query) (*metapb.Response, err
 		returned := s.grants.endedDelegations
 		rep, err := answerFrom(reader{r: memoryOnly{}, half: s.half, cache: s.cache}, q)
 		if errors.Is(err, errNotCached) {
-			index, found, snap := s.index, new(cache), s.db.NewSnapshot()
-			r := reader{r: snap, half: s.half, cache: found}
-			s.mu.RUnlock() // do not hold the lock while reading the disk
-			rep, err = answerFrom(r, q)
-			snap.Close()
-			s.mu.RLock()
-			switch {
-			case err != nil: // rep may be nil
-			case s.index == index:
-				s.cache.merge(found)
-			default:
-				s.renew(rep)
-			}
+			rep, err = s.readDisk(q)
 		}
 		if dir := s.grants.hiddenIn(id, rep, claims); dir != 0 {
 			return &metapb.Response{Delegated: uint64(dir)}, nil
@@ -130,6 +118,33 @@ func (s *Machine) read(id rfs.SessionID, q *metapb.Query) (*metapb.Response, err
 			return rep, err
 		}
 	}
+}
+
+// readDisk answers a query for which the cache is not enough. mu is held for reading, but not while the disk is read.
+func (st *store) readDisk(q *metapb.Query) (*metapb.Response, error) {
+	index, h, generation := st.index, st.cache, st.cache.now()
+	var v View
+	if q.GetLookup() != nil || q.GetGetattr() != nil {
+		v = st.keyView()
+	} else {
+		v = st.view()
+	}
+	v.cache = new(cache)
+	if op := q.GetLookup(); op != nil { // the directory is seldom what the cache lacks
+		k := keyOf(st.half, kInode).u64(op.GetParent())
+		if dir, ok := h.get(k); ok {
+			v.cache.fill(0, k, dir)
+		}
+	}
+	st.mu.RUnlock()
+	rep, err := answerFrom(v.reader, q)
+	v.Close()
+	h.merge(generation, v.cache)
+	st.mu.RLock()
+	if err == nil && st.index != index {
+		st.renew(rep)
+	}
+	return rep, err
 }
 
 // renew refreshes the attributes in an answer that was read from disk without the lock. A writer may have closed its

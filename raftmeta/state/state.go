@@ -81,7 +81,8 @@ type Machine struct {
 
 // New returns a state machine on a store. It is empty until OpenHalf.
 func New(db *pebble.DB) *Machine {
-	s := &Machine{store: store{db: db, half: HalfA}}
+	s := &Machine{store: store{staged: staged{db: db}, half: HalfA}}
+	s.staged.written.L = &s.staged.mu
 	st, c, q, ss, g := &s.store, &s.cluster, &s.queue, &s.sessions, &s.grants
 	s.cluster = cluster{store: st}
 	s.queue = queue{store: st, cluster: c}
@@ -118,12 +119,12 @@ func New(db *pebble.DB) *Machine {
 	return s
 }
 
-// OpenHalf loads the state from one half of the store.
+// OpenHalf loads the state from one half of the store. All staged batches must have been written.
 func (s *Machine) OpenHalf(half byte) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.half = half
-	r := reader{r: s.db, half: half}
+	r := reader{r: s.staged.db, half: half}
 	for _, load := range []func(reader) error{
 		s.store.load, s.cluster.load, s.queue.load, s.sessions.load, s.lapses.load, s.shrunk.load, s.grants.load, s.fileLocks.load,
 		s.answers.load, s.accounts.load, s.packs.load, s.lineage.load, s.streams.load, s.trash.load, s.jobs.load, s.aging.load,
@@ -143,7 +144,7 @@ func InitialState(b *pebble.Batch, half byte, cluster rfs.UUID, version placemen
 	for _, m := range members {
 		ms.Voters, c.NextMember = append(ms.Voters, m.ID), max(c.NextMember, m.ID+1)
 	}
-	t := newTx(b, half, nil)
+	t := newTx(b, half, 0)
 	root := &Inode{Attr: attr.Attr{
 		Inode: rfs.RootInode, Mode: attr.TypeDir | 0o755, Nlink: 2, Parent: rfs.RootInode,
 		Atime: made, Mtime: made, Ctime: made, Btime: made, Change: attr.InitIndex,
@@ -158,7 +159,7 @@ func InitialState(b *pebble.Batch, half byte, cluster rfs.UUID, version placemen
 
 // EmptyState writes the state of a replica that joins a cluster. A snapshot will replace it.
 func EmptyState(b *pebble.Batch, half byte, cluster rfs.UUID) error {
-	t := newTx(b, half, nil)
+	t := newTx(b, half, 0)
 	t.putMembers(&Membership{Cluster: cluster})
 	t.set(keyOf(half, kCounter), (&counters{}).encode())
 	t.set(keyOf(half, kMap), codec.EncodeMap(&placement.Map{}))
@@ -167,30 +168,42 @@ func EmptyState(b *pebble.Batch, half byte, cluster rfs.UUID) error {
 }
 
 // Update calls f to change the state, and commits the changes with the given applied index and term. The lock is held
-// throughout, so f may call only the methods that are meant for use within Update.
+// during f, so f may call only the methods that are meant for use within Update.
 func (s *Machine) Update(index, term uint64, f func(t *Tx) error) (Effects, error) {
+	effects, err := s.Stage(index, term, f)
+	if err != nil {
+		return effects, err
+	}
+	return effects, s.Write(commitUnsynced)
+}
+
+// commitUnsynced needs no sync because the Raft log is synced. After a crash it is applied again from the stored index.
+func commitUnsynced(b *pebble.Batch) error { return b.Commit(pebble.NoSync) }
+
+// Stage is Update without the commit. Readers see the changes at once. The caller must see to it that Write is called
+// soon, because views and later batches may wait for that.
+func (s *Machine) Stage(index, term uint64, f func(t *Tx) error) (Effects, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock() // also runs if the store terminates this goroutine
 	t := s.begin()
 	if err := f(t); err != nil {
-		_ = t.Batch.Close() // discard all changes
+		t.close() // discard all changes
 		return Effects{}, err
 	}
-	err := s.commit(t, index, term)
+	err := s.stage(t, index, term)
 	return t.effects, err
 }
 
-// begin opens a batch. The caller holds mu until commit has applied it.
+// begin opens a batch. The caller holds mu until it is staged.
 func (s *Machine) begin() *Tx {
-	t := newTx(s.db.NewIndexedBatch(), s.half, s.cache)
+	t := newTx(s.staged.db.NewIndexedBatch(), s.half, min(s.keys+s.keys/8, joinKeys))
+	t.r, t.cache = &txSource{staged: &s.staged, changes: t.changes}, s.cache
 	t.accounts, t.grants, t.hashes = &s.accounts, &s.grants, &s.hashes
 	return t
 }
 
-// commit writes the batch together with the applied index, without a sync. The Raft log is synced, and after a crash
-// it is applied again from the stored index.
-func (s *Machine) commit(t *Tx, index, term uint64) error {
-	defer t.Batch.Close()
+// stage adds the applied index to the batch, and makes it a part of the state.
+func (s *Machine) stage(t *Tx, index, term uint64) error {
 	s.answers.flush(t)
 	s.accounts.flush(t)
 	s.streams.flush(t)
@@ -198,9 +211,19 @@ func (s *Machine) commit(t *Tx, index, term uint64) error {
 	s.catalog.flush(t)
 	s.cluster.flush(t)
 	t.putApplied(index, term)
-	if t.end() == nil {
-		t.fail(t.Batch.Commit(pebble.NoSync))
+	if !t.Batch.Empty() {
+		t.fail(t.changes.flush())
 	}
-	s.index, s.term = index, term
-	return t.Err
+	if t.Err != nil {
+		t.close()
+		return t.Err
+	}
+	if t.Batch.Empty() {
+		_ = t.Batch.Close() // it fails only the second time
+		t.changes.batch = nil
+	}
+	s.staged.add(t.changes)
+	s.cache.put(t.changes.list...)
+	s.index, s.term, s.keys = index, term, len(t.changes.list)
+	return nil
 }

@@ -87,12 +87,14 @@ func (m *machine) apply(cmd *metapb.Command) *metapb.Response {
 	m.t.Helper()
 	m.index++
 	m.log = append(m.log, cmd)
+	m.s.Prefetch(cmd)
 	m.s.mu.Lock()
 	defer m.s.mu.Unlock()
 	t := m.s.begin()
 	rep := m.s.Apply(t, m.index, cmd)
 	m.last, m.touched = t.effects, int(t.Batch.Count())
-	metatest.OK(m.t, m.s.commit(t, m.index, 1))
+	metatest.OK(m.t, m.s.stage(t, m.index, 1))
+	metatest.OK(m.t, m.s.Write(commitUnsynced))
 	return rep
 }
 
@@ -130,7 +132,7 @@ func (m *machine) query(q *metapb.Query) *metapb.Response {
 // check compares the mirror with what the keys say.
 func (m *machine) check() {
 	m.t.Helper()
-	again := New(m.s.db)
+	again := New(m.s.staged.db)
 	metatest.OK(m.t, again.OpenHalf(m.s.half))
 	for _, x := range []struct {
 		what string
@@ -646,7 +648,7 @@ func TestTruncationsHaveAnEnd(t *testing.T) {
 		rep := f.do(f.id, &metapb.Command{Op: &metapb.Command_Setattr{Setattr: &metapb.Setattr{Inode: f.ino("a"), Size: &size, Tag: &metapb.Tag{Hlc: hlc}}}})
 		f.want(rep, wire.StatusOK)
 		f.check()
-		trims := metatest.Must[*Inode](t)(reader{r: f.s.db, half: f.s.half}.node(rfs.InodeID(rep.GetAttr().GetInode()))).Trims
+		trims := metatest.Must[*Inode](t)(reader{r: f.s.staged.db, half: f.s.half}.node(rfs.InodeID(rep.GetAttr().GetInode()))).Trims
 		return trims[len(trims)-1]
 	}
 	commit := func(f *fs, size int64) {
@@ -789,7 +791,7 @@ func TestNamesOfOneHash(t *testing.T) {
 	f.s.mu.Lock()
 	defer f.s.mu.Unlock()
 	tx := f.s.begin()
-	defer tx.Batch.Close()
+	defer tx.close()
 	tx.index = 1
 	base := uint64(500) << 8
 	// find by hand, as if all names had the hash 500

@@ -17,7 +17,7 @@ import (
 // and queues are read from Pebble. Small things that are needed all the time (sessions, opens, locks, answers, the
 // map) are also in memory, as a mirror of their keys.
 type store struct {
-	db *pebble.DB
+	staged staged
 
 	// mu guards all parts, since one batch changes them together. Update holds it while it changes the mirrors and
 	// commits. Readers of a mirror, or of a few keys, share it. Long reads take a View, and need mu only while the
@@ -27,6 +27,7 @@ type store struct {
 	cache *cache
 	index uint64 // the last applied Raft index
 	term  uint64 // the term of that entry
+	keys  int    // how many the last batch has changed
 }
 
 func (st *store) load(r reader) error {
@@ -44,23 +45,28 @@ func (st *store) load(r reader) error {
 
 // reader reads keys of one half: of the database, a snapshot or a batch.
 type reader struct {
-	r      pebble.Reader
-	half   byte
-	cache  *cache  // nil for a Pebble snapshot, which may be older than the cache
-	moment *moment // nil: the present
+	r       pebble.Reader
+	half    byte
+	cache   *cache   // nil for a Pebble snapshot, which may be older than the cache
+	moment  *moment  // nil: the present
+	changes *changes // nil outside a Tx
 }
 
 // get returns the value, which must not be changed, or nil if there is none.
 func (r reader) get(k key) ([]byte, error) {
 	if r.moment != nil {
-		return r.getAt(k)
+		return r.getAt(k.clone())
+	}
+	if v, ok := r.changes.get(k); ok {
+		return v, nil
 	}
 	if v, ok := r.cache.get(k); ok {
 		return v, nil
 	}
-	v, closer, err := r.r.Get(k)
+	generation := r.cache.now()
+	v, closer, err := r.r.Get(k.clone())
 	if errors.Is(err, pebble.ErrNotFound) {
-		r.cache.put(k, nil)
+		r.cache.fill(generation, k, nil)
 		return nil, nil
 	}
 	if err != nil {
@@ -68,7 +74,7 @@ func (r reader) get(k key) ([]byte, error) {
 	}
 	defer closer.Close()
 	v = append(make([]byte, 0, len(v)), v...)
-	r.cache.put(k, v)
+	r.cache.fill(generation, k, v)
 	return v, nil
 }
 
@@ -206,7 +212,6 @@ type Tx struct {
 	Batch *pebble.Batch
 	Err   error
 
-	changes  changes
 	accounts *accounts // putNode counts each inode there; nil outside an Update
 	grants   *grants   // changes of entries look at joint delegations; nil outside an Update
 	lineage  *lineage  // records each inode's name; nil outside an Update, and before version 4
@@ -239,11 +244,15 @@ func (t *Tx) fail(err error) {
 	}
 }
 
-// newTx returns a Tx that writes to a half of the store through b.
-func newTx(b *pebble.Batch, half byte, h *cache) *Tx {
-	t := &Tx{Batch: b, changes: changes{b, map[string][]byte{}}}
-	t.reader = reader{r: &t.changes, half: half, cache: h}
-	return t
+// newTx returns a Tx that writes to a half of the store through b. It has room for a number of keys.
+func newTx(b *pebble.Batch, half byte, keys int) *Tx {
+	return &Tx{Batch: b, reader: reader{r: b, half: half, changes: newChanges(b, keys)}}
+}
+
+// close releases a Tx that is not staged.
+func (t *Tx) close() {
+	t.changes.unpin()
+	_ = t.Batch.Close() // it fails only the second time
 }
 
 // end puts all changes into Batch, and returns Err.
@@ -264,11 +273,10 @@ func (t *Tx) del(k key) { t.change(k, nil) }
 
 func (t *Tx) change(k key, v []byte) {
 	if t.versions != nil && hasVersions(k[1]) {
-		t.versions.saveKey(t, k, v)
+		t.versions.saveKey(t, k.clone(), v)
 	}
 	if t.Err == nil {
-		t.changes.values[string(k)] = v
-		t.cache.put(k, v)
+		t.changes.put(k, v)
 	}
 }
 

@@ -158,7 +158,7 @@ func (ss *streams) end(t *Tx, account rfs.InodeID) {
 		t.del(keyOf(t.half, kStream).ino(account))
 		ring := keyOf(t.half, kChange).ino(account)
 		t.fail(t.changes.flush())
-		t.fail(t.Batch.DeleteRange(ring, ring.after(), nil))
+		t.fail(t.Batch.DeleteRange(ring, ring.after(), nil)) // only scans see this at once, and only they read the ring
 	}
 }
 

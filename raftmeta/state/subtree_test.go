@@ -690,7 +690,11 @@ func (m *machine) replayed() map[string]string {
 		return t.Err
 	})
 	metatest.OK(m.t, err)
-	return again.pairs()
+	all := again.pairs()
+	if !maps.Equal(all, m.pipelined()) {
+		m.t.Error("the same commands in other batches store other bytes")
+	}
+	return all
 }
 
 // The bytes of an inode that has an extension.
@@ -718,7 +722,7 @@ func BenchmarkScan(b *testing.B) {
 		}
 		f.do(f.id, &metapb.Command{Op: &metapb.Command_Batch{Batch: batch}})
 	}
-	metatest.OK(b, f.s.db.Compact(b.Context(), []byte{0}, []byte{255}, false))
+	metatest.OK(b, f.s.staged.db.Compact(b.Context(), []byte{0}, []byte{255}, false))
 	for b.Loop() {
 		f.admin().scan(&metapb.Scan{Filter: &metapb.Filter{LeastSize: 1}})
 	}

@@ -333,7 +333,7 @@ func TestMapOfALaterVersion(t *testing.T) {
 		t.Errorf("decoded: %v", err)
 	}
 	m := newMachine(t)
-	metatest.OK(t, m.s.db.Set(keyOf(HalfA, kMap), b, nil))
+	metatest.OK(t, m.s.staged.db.Set(keyOf(HalfA, kMap), b, nil))
 	if err := m.s.OpenHalf(HalfA); !errors.Is(err, attr.ErrTooOld) {
 		t.Errorf("loaded: %v", err)
 	}

@@ -21,7 +21,25 @@ type View struct {
 func (st *store) View() View {
 	st.mu.RLock()
 	defer st.mu.RUnlock()
-	return ViewOf(st.db.NewSnapshot(), st.half)
+	return st.view()
+}
+
+// view is View for a caller that holds mu.
+func (st *store) view() View {
+	err := st.staged.await()
+	v := ViewOf(st.staged.db.NewSnapshot(), st.half)
+	if err != nil {
+		v.r = failed{err: err}
+	}
+	return v
+}
+
+// keyView returns a view that cannot scan, and so need not wait for staged batches. mu is held.
+func (st *store) keyView() View {
+	o := st.staged.overlay()
+	v := ViewOf(st.staged.db.NewSnapshot(), st.half)
+	o.below, v.r = v.snap, o
+	return v
 }
 
 // ViewOf returns a view of one half of a Pebble snapshot. Closing the view closes the snapshot.
@@ -50,7 +68,9 @@ func (st *store) node(ino rfs.InodeID) (*Inode, error) {
 	if !errors.Is(err, errNotCached) {
 		return n, err
 	}
-	v := st.View()
+	st.mu.RLock()
+	v := st.keyView()
+	st.mu.RUnlock()
 	defer v.Close()
 	return v.anyNode(ino)
 }

@@ -75,9 +75,12 @@ func (files) Decode(data []byte) (any, int, error) {
 	return cmd, 1, proto.Unmarshal(data, cmd)
 }
 
+func (files) Prefetch([]Entry)                               {}
+func (f files) Write(commit func(*pebble.Batch) error) error { return f.st.Write(commit) }
+
 func (f files) Apply(entries []Entry) ([]Answer, error) {
 	last := entries[len(entries)-1]
-	_, err := f.st.Update(last.Index, last.Term, func(t *state.Tx) error {
+	_, err := f.st.Stage(last.Index, last.Term, func(t *state.Tx) error {
 		for _, e := range entries {
 			f.st.Apply(t, e.Index, e.Command.(*metapb.Command))
 		}
@@ -179,7 +182,11 @@ func apply(g *Group, index uint64) error {
 	if err != nil {
 		return err
 	}
-	return g.apply(ents)
+	r := &run{raw: ents}
+	g.prepare(r)
+	g.applyAndWrite(r)
+	g.applied = g.machine.Applied()
+	return r.err
 }
 
 // receive installs the state of another replica, which is ahead.

@@ -8,8 +8,8 @@
 //	                            v     1 send appends
 //	OpRaft, <------ peers <-- Ready   2 write and sync the log
 //	OpSnapshot                  |     3 send the messages that promise durability
-//	   |                        |     4 Machine.Apply, in batches
-//	   v                        v     5 answer
+//	   |                        |     4 committed entries --> prepare --> applier --> writer (apply.go)
+//	   v                        v
 //	the other replicas        Pebble: log | state A | state B
 //
 // The log and the state share one Pebble store and so one write-ahead log:

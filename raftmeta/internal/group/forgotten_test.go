@@ -20,13 +20,9 @@ func TestLogAfterFailedSync(t *testing.T) {
 	durable := l.last
 	l.disk.Inject(vfs.Rule{Op: vfs.OpSync, Path: "*.log", Err: syscall.EIO})
 	rd := &raft.Ready{Entries: l.entries(2), HardState: l.hard(attr.InitIndex), MustSync: true}
-	ended := make(chan struct{})
-	go func() { // the replica's loop ends there
-		defer close(ended)
-		_ = l.g.persist(rd)
-		t.Error("the replica goes on without its log")
-	}()
-	<-ended
+	if err := l.g.persist(rd); err == nil || l.g.failure.load() == nil {
+		t.Errorf("the replica goes on without its log: %v", err)
+	}
 	dead := l.g
 	l.disk = l.disk.Fork() // as its process leaves it
 	dead.stop()

@@ -41,7 +41,7 @@ type Config struct {
 	// Machine returns the machine whose state is in the store.
 	Machine func(*pebble.DB) Machine
 	// The loop calls Lead when this replica has been elected and has applied the first entry of its term, and Resign
-	// when that leadership ends. Neither may wait for the group.
+	// when that leadership ends. Neither may wait for the group. Resign may run beside Machine.Apply.
 	Lead   func(term uint64)
 	Resign func()
 }
@@ -74,6 +74,9 @@ type Group struct {
 	lease   readLease
 	counts  counts
 
+	latest   atomic.Pointer[Applied] // Machine.Applied, for callers that must not wait for a batch
+	pipe     *pipeline
+	waiting  waiting
 	progress progress
 	rounds   indexRounds
 
@@ -104,12 +107,14 @@ func Open(cfg Config) (*Group, error) {
 		cfg: cfg, log: cfg.Log, done: make(chan struct{}),
 		inbox: make(chan *delivery, 256), proposals: make(chan *proposal, 1024), reads: make(chan *read, 1024), calls: make(chan func(), 64),
 		peers: peers{to: map[uint64]*peer{}, hint: map[uint64]transport.Addr{}},
+		pipe:  newPipeline(), waiting: waiting{byID: map[RequestID][]*proposal{}},
 		loopState: loopState{
-			waiting: map[RequestID][]*proposal{}, changes: map[uint64]chan error{}, alive: map[uint64]bool{}, snapshots: map[uint64]View{},
+			changes: map[uint64]chan error{}, alive: map[uint64]bool{}, snapshots: map[uint64]View{},
 			unread: readQueue{asked: map[uint64]*confirmation{}},
 		},
 	}
 	g.soft.Store(&softState{})
+	g.latest.Store(&Applied{})
 	g.ctx, g.stop = context.WithCancel(context.Background())
 	if err := g.openStore(); err != nil {
 		g.stop()
@@ -127,9 +132,11 @@ func Open(cfg Config) (*Group, error) {
 	return g, nil
 }
 
-// Start starts the loop.
+// Start starts the loop and the pipeline.
 func (g *Group) Start() {
 	g.wg.Go(g.loop)
+	g.wg.Go(g.applier)
+	g.wg.Go(g.writer)
 	g.wg.Go(g.watchDisk)
 }
 
@@ -148,7 +155,7 @@ func (g *Group) startRaft(self identity, half byte) error {
 	} else if err != nil {
 		return fmt.Errorf("metadata state in %s: %w; %s", g.cfg.Dir, err, replaceStore)
 	}
-	g.applied = g.machine.Applied()
+	g.applied = *g.noteApplied()
 	rlog.conf, rlog.snapshot = g.machine.ConfState, g.takeSnapshot
 	if first, last := rlog.span(); g.applied.Index+1 < first || g.applied.Index > last {
 		return rlog.corrupt("it has entries %d to %d, the state is at %d", first, last, g.applied.Index)
@@ -157,8 +164,8 @@ func (g *Group) startRaft(self identity, half byte) error {
 	g.raft, err = raft.NewRawNode(&raft.Config{
 		ID: self.id, Storage: rlog, Applied: g.applied.Index, ElectionTick: electionTicks, HeartbeatTick: 1,
 		PreVote: true, CheckQuorum: true, ReadOnlyOption: raft.ReadOnlySafe, DisableProposalForwarding: true, StepDownOnRemoval: true,
-		MaxSizePerMsg: 512 << 10, MaxInflightMsgs: 256, MaxCommittedSizePerReady: 4 << 20, MaxUncommittedEntriesSize: 64 << 20,
-		Logger: filteredLog{g.log},
+		MaxSizePerMsg: 512 << 10, MaxInflightMsgs: 256, MaxUncommittedEntriesSize: 64 << 20,
+		AsyncStorageWrites: true, MaxCommittedSizePerReady: 2 * lagBytes, Logger: filteredLog{g.log},
 	})
 	if err != nil {
 		return err
@@ -237,8 +244,7 @@ func (g *Group) close() error {
 	return errors.Join(g.err, g.closeStore())
 }
 
-// closeStore waits for the background goroutines, which may still hold iterators (see pinTables), and closes the
-// store.
+// closeStore waits for the background goroutines, which may still hold iterators, and closes the store.
 func (g *Group) closeStore() error {
 	g.wg.Wait()
 	return g.db.Close()

@@ -219,7 +219,7 @@ func (g *Group) compact() error {
 	if g.needed() < to && g.rlog.grown < keptLogs*g.cfg.LogBytes && !g.disk.Short() {
 		return nil
 	}
-	return g.rlog.compact(to)
+	return g.failure.guard(func() error { return g.rlog.compact(to) })
 }
 
 // needed returns the highest index that every responsive replica already has, or will have once its snapshot arrives.

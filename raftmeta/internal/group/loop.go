@@ -18,13 +18,13 @@ type loopState struct {
 	raft     *raft.RawNode // nil while the replica belongs to no cluster
 	rlog     *raftLog
 	began    time.Time // when Raft was started
-	applied  Applied
+	applied  Applied   // as far as it is written to the store
 	leading  bool
-	resigned chan struct{}             // closed when the leadership for which Config.Lead was called ends
-	unled    int                       // ticks since this replica last led or heard from its leader
-	waiting  map[RequestID][]*proposal // proposed, not applied
-	changes  map[uint64]chan error     // proposed membership changes, by token
+	resigned chan struct{}         // closed when the leadership for which Config.Lead was called ends
+	unled    int                   // ticks since this replica last led or heard from its leader
+	changes  map[uint64]chan error // proposed membership changes, by token
 	unread   readQueue
+	offer    offer
 
 	// These fields last for one turn of the loop.
 	unanswered []*delivery
@@ -65,6 +65,10 @@ func (g *Group) loop() {
 					g.unled = 0
 				}
 			}
+			g.offer.tick()
+			g.watchPipeline()
+		case r := <-g.pipe.done:
+			g.finish(r)
 		case d := <-g.inbox:
 			g.stepDelivery(d)
 		case p := <-g.proposals:
@@ -83,23 +87,28 @@ func (g *Group) loop() {
 		}
 		g.answerDeliveries()
 		if g.err != nil {
-			g.log.Error("metadata replica stopped", "replica", g.ID(), "dir", g.cfg.Dir, "err", g.err)
 			return
 		}
 	}
 }
 
-// turn carries out everything that Raft has made ready.
+// turn carries out everything that Raft has made ready, and what follows from the runs that are done.
 func (g *Group) turn() {
-	for g.err == nil && g.raft.HasReady() {
-		if err := g.ready(); err != nil {
-			g.err = fmt.Errorf("metadata replica %d in %s stopped: %w", g.ID(), g.cfg.Dir, err)
+	g.feed() // before a sync holds the loop up
+	for again := true; again && g.err == nil; again = g.raft.HasReady() {
+		if g.raft.HasReady() {
+			g.fail(g.ready())
 		}
+		g.advance()
 	}
 	clear(g.alive)
+	g.unread.release(g.applied.Index)
+	if g.err == nil {
+		g.fail(g.compact())
+	}
 }
 
-// drainInbox takes in the messages and reads that have arrived meanwhile, so that one turn serves them all.
+// drainInbox takes in the messages, reads and runs that have arrived meanwhile, so that one turn serves them all.
 func (g *Group) drainInbox() {
 	for range 256 {
 		select {
@@ -107,6 +116,8 @@ func (g *Group) drainInbox() {
 			g.stepDelivery(d)
 		case q := <-g.reads:
 			g.unread.next = append(g.unread.next, q)
+		case r := <-g.pipe.done:
+			g.finish(r)
 		default:
 			return
 		}
@@ -164,7 +175,7 @@ func (g *Group) propose(p *proposal) {
 	m := &raftpb.Message{Type: raftpb.MsgProp.Enum(), From: new(g.ID())}
 	var batch []*proposal
 	for size := 0; p != nil; {
-		if g.waiting[p.id] = append(g.waiting[p.id], p); len(g.waiting[p.id]) == 1 {
+		if g.waiting.add(p) {
 			for _, data := range p.data {
 				m.Entries = append(m.Entries, &raftpb.Entry{Data: data})
 				size += len(data)
@@ -184,25 +195,8 @@ func (g *Group) propose(p *proposal) {
 		return
 	}
 	for _, p := range batch {
-		g.answer(p.id, g.NotLeader())
+		g.waiting.answer(Answer{p.id, g.NotLeader()})
 	}
-}
-
-// answer answers all requests that wait for a command.
-func (g *Group) answer(id RequestID, rep *metapb.Response) {
-	for _, p := range g.waiting[id] {
-		p.done <- rep
-	}
-	delete(g.waiting, id)
-}
-
-// beforeSync reports whether a message may be sent before the entries and the hard state are synced.
-func beforeSync(m *raftpb.Message) bool {
-	switch m.GetType() {
-	case raftpb.MsgAppResp, raftpb.MsgVoteResp, raftpb.MsgPreVoteResp:
-		return false
-	}
-	return true
 }
 
 // canWait reports whether a message can be skipped because it only tells a follower the commit index. The next append
@@ -218,21 +212,25 @@ func (g *Group) canWait(m *raftpb.Message) bool {
 //
 //  1. send appends and heartbeats (a leader may do so before its own disk has the entries: Raft thesis, 10.2.1)
 //  2. write entries and hard state, and sync them, all in one Pebble batch
-//  3. send the messages that promise durability: append and vote responses.
-//     The leader need not wait for step 4 of a follower
-//  4. apply committed entries, and answer their proposals.
-//     The state is not synced: after a crash the log is applied again
-//  5. answer the reads that the applied index covers
+//  3. send the messages that promise durability: append and vote responses
+//  4. queue the committed entries for the pipeline (apply.go)
 //
-// A leader takes step 4 before step 2 where it can, so that answers do not wait for the sync of later entries.
+// A leader takes step 4 before step 2, so that it applies entries while it syncs later ones.
+//
+// The loop itself waits for the sync. So the proposals that arrive meanwhile share the next sync, and a leader whose
+// disk hangs or is full sends no heartbeats, and is replaced.
 func (g *Group) ready() error {
 	rd := g.raft.Ready()
 	g.follow(rd.SoftState)
 	if rd.HardState != nil {
 		g.progress.told.Store(rd.HardState.GetCommit())
 	}
+	var promises []*raftpb.Message
 	for _, m := range rd.Messages {
-		if beforeSync(m) && !g.canWait(m) {
+		switch {
+		case m.GetTo() == raft.LocalAppendThread:
+			promises = m.GetResponses()
+		case m.GetTo() != raft.LocalApplyThread && !g.canWait(m):
 			g.send(m)
 		}
 	}
@@ -242,37 +240,37 @@ func (g *Group) ready() error {
 	if err := g.persist(&rd); err != nil {
 		return err
 	}
-	for _, m := range rd.Messages {
-		if !beforeSync(m) {
+	g.closeSnapshots() // the steps below may open views for the next Ready
+	for _, m := range promises {
+		if m.GetTo() == g.ID() {
+			_ = g.raft.Step(m) // it fails only if this replica is no longer a member
+		} else {
 			g.send(m)
 		}
 	}
 	g.answerDeliveries()
-	g.closeSnapshots()
-	if err := g.apply(rd.CommittedEntries); err != nil {
-		return err
-	}
-	g.progress.setApplied(g.applied.Index) // also after a snapshot
-	g.releaseReads(rd.ReadStates)
-	g.raft.Advance(rd)
+	g.enqueue(rd.CommittedEntries)
+	g.confirmReads(rd.ReadStates)
 	g.publish()
-	return g.compact()
+	return nil
 }
 
-// applyEarly lets a leader apply committed entries before it syncs new ones, provided that all the committed entries
-// are already in the log. It removes the applied entries from rd. As on the normal path, the commit index is written
-// before the state.
+// applyEarly moves a leader's committed entries from rd into the pipeline, if rd needs a sync. Raft hands out only
+// entries that this replica has synced. As on the normal path, the commit index is written before the state.
 func (g *Group) applyEarly(rd *raft.Ready) error {
-	if !g.serves.Load() || len(rd.Entries) == 0 || len(rd.CommittedEntries) == 0 || len(g.changes) > 0 ||
-		rd.HardState == nil || rd.HardState.GetTerm() != g.rlog.hard.GetTerm() || rd.HardState.GetCommit() >= rd.Entries[0].GetIndex() {
+	if !g.serves.Load() || !rd.MustSync || len(rd.CommittedEntries) == 0 {
 		return nil
 	}
-	if err := g.persist(&raft.Ready{HardState: rd.HardState}); err != nil {
-		return err
+	if last, old := rd.CommittedEntries[len(rd.CommittedEntries)-1].GetIndex(), g.rlog.hard; old.GetCommit() < last {
+		hard := &raftpb.HardState{Term: old.Term, Vote: old.Vote, Commit: &last}
+		if err := g.persist(&raft.Ready{HardState: hard}); err != nil {
+			return err
+		}
 	}
-	committed := rd.CommittedEntries
+	g.enqueue(rd.CommittedEntries)
 	rd.CommittedEntries = nil
-	return g.apply(committed)
+	g.feed()
+	return nil
 }
 
 func (g *Group) publish() {
@@ -281,7 +279,7 @@ func (g *Group) publish() {
 }
 
 // follow notes changes of leadership. A leader begins to serve when it has
-// applied the first entry of its term: see applyBatch.
+// applied the first entry of its term: see applyInLoop.
 func (g *Group) follow(s *raft.SoftState) {
 	if s == nil {
 		return
@@ -307,9 +305,7 @@ func (g *Group) resign() {
 	}
 	g.lease.end()
 	g.lease.over = false
-	for id := range g.waiting {
-		g.answer(id, g.NotLeader())
-	}
+	g.waiting.refuse(g.NotLeader)
 	g.unread.refuse()
 	for k, c := range g.changes {
 		c <- errNotLeader
@@ -321,14 +317,17 @@ var errNotLeader = errors.New("this replica does not lead any more")
 
 // ended cleans up when the loop exits.
 func (g *Group) ended() {
-	if err := g.failure.load(); err != nil && g.err == nil {
+	if err := g.failure.load(); err != nil {
 		g.err = fmt.Errorf("metadata replica %d stopped: its store in %s cannot be written: %w; see to the disk, then restart rfsd", g.ID(), g.cfg.Dir, err)
-		g.log.Error("metadata replica stopped", "replica", g.ID(), "err", g.err)
+	}
+	if g.err != nil {
+		g.log.Error("metadata replica stopped", "replica", g.ID(), "dir", g.cfg.Dir, "err", g.err)
 	}
 	g.leading = false
 	g.resign()
 	g.soft.Store(&softState{})
 	g.closeSnapshots()
+	g.offer.close()
 	g.stop()
 	close(g.done)
 }
@@ -355,10 +354,14 @@ func (g *Group) persist(rd *raft.Ready) error {
 		}
 	}
 	if !rd.MustSync && raft.IsEmptySnap(rd.Snapshot) {
-		return b.Commit(pebble.NoSync)
+		return g.commit(b)
 	}
 	began := time.Now()
-	if err := b.Commit(pebble.Sync); err != nil {
+	if err := g.failure.guard(func() error { return g.db.ApplyNoSyncWait(b, pebble.Sync) }); err != nil {
+		return err
+	}
+	if err := b.SyncWait(); err != nil { // the writer goes on meanwhile
+		g.failure.set(err)
 		return err
 	}
 	took := time.Since(began)

@@ -1,7 +1,6 @@
 package group
 
 import (
-	"errors"
 	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -14,8 +13,8 @@ import (
 )
 
 // A Machine is the state that a group replicates, including the list of the group's members. Its keys in the store are
-// prefixed with one byte that names their half of the key space. Any goroutine may call Applied and View; only the
-// loop calls the others.
+// prefixed with one byte that names their half of the key space. Any goroutine may call Applied and View. Decode,
+// Prefetch and Write run beside Apply and each other (apply.go). The loop calls the rest while none of these runs.
 type Machine interface {
 	// Init writes the first state of a new cluster, as of attr.InitIndex. All members write the same bytes.
 	Init(b *pebble.Batch, half byte, m *metapb.Init) error
@@ -26,9 +25,14 @@ type Machine interface {
 	// Decode returns the command in the data of an entry, and about how many changes it makes. The error
 	// attr.ErrTooOld means that a later release can go on from here; any other means that the log is damaged.
 	Decode(data []byte) (command any, changes int, err error)
-	// Apply applies entries in one unsynced batch, which also records the index and term of the last entry. It returns
-	// the answers to the commands. An error stops the replica.
+	// Prefetch reads into memory what Apply will probably need for some entries.
+	Prefetch(entries []Entry)
+	// Apply applies entries in one batch, which also records the index and term of the last entry. It returns the
+	// answers to the commands. An error stops the replica.
 	Apply(entries []Entry) ([]Answer, error)
+	// Write passes the batches that Apply has made so far to commit, in their order. It may join them. A call of Write
+	// follows each Apply, so the next Apply, or a View, may wait for it.
+	Write(commit func(*pebble.Batch) error) error
 	// Applied returns the index and the membership of the applied state.
 	Applied() Applied
 	// ConfState returns the Conf of the last Change, or the initial members.
@@ -88,87 +92,4 @@ type View interface {
 	// returns their number n, and the key of the next chunk, which is nil after the last one.
 	Chunk(at, body []byte) (_ []byte, n uint64, next []byte, err error)
 	Close()
-}
-
-// applyChanges bounds the changes of a batch, unless one command has more. Reads wait for the whole batch. Most
-// changes write about five keys.
-const applyChanges = 64
-
-// apply applies committed entries, batch by batch.
-func (g *Group) apply(ents []*raftpb.Entry) error {
-	var batch []Entry
-	sum := 0
-	for _, raw := range ents {
-		e, changes, err := decode(g.machine, g.rlog, raw)
-		if err != nil {
-			return err
-		}
-		if sum += changes; sum > applyChanges && len(batch) > 0 {
-			if err := g.applyBatch(batch); err != nil {
-				return err
-			}
-			batch, sum = batch[:0], changes
-		}
-		if raw.GetType() != raftpb.EntryNormal {
-			if e.Change, err = g.applyChange(raw); err != nil {
-				return err
-			}
-		}
-		batch = append(batch, e)
-	}
-	if len(batch) == 0 {
-		return nil
-	}
-	return g.applyBatch(batch)
-}
-
-// decode converts a raw log entry, and decodes its command if it has one. It also estimates how many changes the entry
-// makes.
-func decode(m Machine, l *raftLog, raw *raftpb.Entry) (e Entry, changes int, err error) {
-	e = Entry{Index: raw.GetIndex(), Term: raw.GetTerm()}
-	if raw.GetType() != raftpb.EntryNormal || len(raw.GetData()) == 0 {
-		return e, 1, nil
-	}
-	e.Command, changes, err = m.Decode(raw.GetData())
-	if err != nil && !errors.Is(err, attr.ErrTooOld) {
-		err = l.corrupt("entry %d is not a command: %v", e.Index, err)
-	}
-	return e, changes, err
-}
-
-// applyBatch applies entries in one batch, then answers.
-func (g *Group) applyBatch(batch []Entry) error {
-	unpin, err := g.pinTables()
-	if err != nil {
-		return err
-	}
-	defer unpin()
-	answers, err := g.machine.Apply(batch)
-	if err != nil {
-		return err
-	}
-	g.applied = g.machine.Applied()
-	g.progress.setApplied(g.applied.Index)
-	if term := g.applied.Term; g.leading && !g.serves.Load() && term == g.raft.BasicStatus().HardState.GetTerm() {
-		g.resigned = make(chan struct{})
-		g.serves.Store(true)
-		g.cfg.Lead(term)
-	}
-	for _, e := range batch {
-		if e.Change != nil {
-			g.changeApplied(e.Change)
-		}
-	}
-	for _, a := range answers {
-		g.answer(a.To, a.Response)
-	}
-	return nil
-}
-
-// pinTables holds a reference to the store's tables during a batch, and unpin releases it in another goroutine. After
-// a compaction has replaced a table, the table's last reader evicts it from Pebble's cache, block by block. If that
-// reader were a look-up in the batch, all commands and reads would wait for the eviction.
-func (g *Group) pinTables() (unpin func(), err error) {
-	it, err := g.db.NewIter(&pebble.IterOptions{LowerBound: []byte{0}, UpperBound: []byte{1}})
-	return func() { g.wg.Go(func() { _ = it.Close() }) }, err
 }

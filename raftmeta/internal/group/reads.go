@@ -78,8 +78,8 @@ func (g *Group) askReads() {
 	}
 }
 
-// releaseReads takes in the confirmations of a Ready, and answers the reads whose index is applied.
-func (g *Group) releaseReads(states []raft.ReadState) {
+// confirmReads takes in the confirmations of a Ready.
+func (g *Group) confirmReads(states []raft.ReadState) {
 	q := &g.unread
 	for _, rs := range states {
 		number := binary.BigEndian.Uint64(rs.RequestCtx)
@@ -94,8 +94,12 @@ func (g *Group) releaseReads(states []raft.ReadState) {
 		q.confirmed = append(q.confirmed, c.reads...)
 		g.lease.extend(c.asked, g.cfg.Tick)
 	}
+}
+
+// release answers the confirmed reads whose index is applied.
+func (q *readQueue) release(applied uint64) {
 	q.confirmed = slices.DeleteFunc(q.confirmed, func(r *read) bool {
-		if r.index > g.applied.Index {
+		if r.index > applied {
 			return false
 		}
 		r.done <- true

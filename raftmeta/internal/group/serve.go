@@ -30,6 +30,7 @@ func (g *Group) ServeRaft(ctx context.Context, _ transport.Request, b *metapb.Ra
 	if b.GetRead() {
 		return g.serveIndex(ctx)
 	}
+	g.awaitLag(ctx)
 	d := &delivery{from: b.GetFrom(), back: make(chan [][]byte, 1)}
 	switch err := g.arrived(ctx, d, b.GetTo(), b.GetMessages()); {
 	case ctx.Err() != nil:
@@ -62,7 +63,7 @@ func (g *Group) admit(ctx context.Context, cluster []byte, from, to uint64, addr
 	if rep := g.OtherCluster(cluster); rep != nil {
 		return rep
 	}
-	now := g.machine.Applied()
+	now := g.latest.Load()
 	known := now.member(from) != nil
 	if !known && from < now.NextMember {
 		return metapb.Refuse(wire.StatusGone, "replica %d was removed from the cluster", from)
@@ -91,7 +92,7 @@ func (g *Group) RefuseOld(said uint32, sender, program string) *metapb.Response 
 	if attr.VersionFrom(said) >= g.cfg.Version {
 		return nil // the cluster's version never exceeds this replica's
 	}
-	version := g.machine.Applied().Version
+	version := g.latest.Load().Version
 	if attr.VersionFrom(said) >= version {
 		return nil
 	}

@@ -34,13 +34,15 @@ import (
 // takeSnapshot implements raft.Storage.Snapshot: it opens a view of the applied state for the message that Raft is
 // about to send.
 func (g *Group) takeSnapshot() (*raftpb.Snapshot, error) {
-	now := &g.applied
-	if g.snapshots[now.Index] == nil {
-		g.snapshots[now.Index] = g.machine.View()
+	v, of, err := g.takeOffer()
+	if err != nil {
+		return nil, err
 	}
-	return &raftpb.Snapshot{Metadata: &raftpb.SnapshotMetadata{
-		ConfState: g.machine.ConfState(), Index: new(now.Index), Term: new(now.Term),
-	}}, nil
+	if same := g.snapshots[of.GetIndex()]; same != nil {
+		same.Close()
+	}
+	g.snapshots[of.GetIndex()] = v
+	return &raftpb.Snapshot{Metadata: of}, nil
 }
 
 // closeSnapshots closes the views that no message of this turn used.
@@ -57,7 +59,7 @@ func (g *Group) sendSnapshot(p *peer, m *raftpb.Message) {
 	v := g.snapshots[index]
 	delete(g.snapshots, index)
 	if v == nil { // another message of this turn has used it
-		if index != g.applied.Index {
+		if index != g.applied.Index || g.pipe.runs > 0 {
 			g.wg.Go(func() { g.post(func() { g.raft.ReportSnapshot(p.id, raft.SnapshotFailure) }) })
 			return
 		}
@@ -205,6 +207,10 @@ func writeChunk(db *pebble.DB, half byte, body []byte) (n uint64, err error) {
 // stepSnapshot hands Raft the message of a complete snapshot, in the loop. Afterwards another snapshot may begin.
 func (g *Group) stepSnapshot(m *raftpb.Message) error {
 	defer g.incoming.abandon()
+	if !g.drain() { // no earlier entry may be applied to the snapshot's state or members
+		return errors.Join(errors.New("the replica stops"), g.err)
+	}
+	g.offer.close()
 	g.step(m)
 	g.turn()
 	return g.err
@@ -238,7 +244,7 @@ func (g *Group) installed() error {
 	if err := g.machine.Open(otherHalf(g.applied.Half)); err != nil {
 		return err
 	}
-	g.applied = g.machine.Applied()
+	g.applied = *g.noteApplied()
 	g.log.Info("snapshot installed", "replica", g.ID(), "index", g.applied.Index)
 	g.updatePeers()
 	return nil

@@ -61,7 +61,7 @@ func (g *Group) Status(ctx context.Context) *metapb.ReplicaStatus {
 	if self == nil {
 		return out
 	}
-	soft, now := g.soft.Load(), g.machine.Applied()
+	soft, now := g.soft.Load(), g.latest.Load()
 	out.Cluster, out.Id, out.Leader, out.Term, out.Commit = self.cluster[:], self.id, soft.leader, soft.term, soft.commit
 	out.First, out.Last = g.rlog.span()
 	out.Applied, out.Members, out.ClusterVersion = now.Index, attr.MembersToPB(now.Members), uint32(now.Version)

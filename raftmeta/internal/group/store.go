@@ -213,13 +213,29 @@ func beginLog(b *pebble.Batch, self identity, index, term uint64) error {
 // leadership end with it. Nothing writes to the store afterwards, and the log contains everything that was
 // acknowledged.
 type storeFailure struct {
-	ctx context.Context // ends with the first error
-	set context.CancelCauseFunc
+	ctx     context.Context // ends with the first error
+	set     context.CancelCauseFunc
+	writing chan struct{} // capacity 1: see guard
 }
 
 func newStoreFailure() *storeFailure {
 	ctx, set := context.WithCancelCause(context.Background())
-	return &storeFailure{ctx, set}
+	return &storeFailure{ctx, set, make(chan struct{}, 1)}
+}
+
+// guard calls write while no other guarded write runs. Pebble keeps its commit lock when it panics with an error of the
+// disk. So a second goroutine must wait here, where the failure can wake it.
+func (f *storeFailure) guard(write func() error) error {
+	select {
+	case f.writing <- struct{}{}:
+	case <-f.ctx.Done():
+	}
+	if err := f.load(); err != nil {
+		return err
+	}
+	err := write()
+	<-f.writing // not after a panic
+	return err
 }
 
 // load returns the error, or nil while there is none.

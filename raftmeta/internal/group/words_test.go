@@ -90,6 +90,9 @@ func (w *words) Apply(entries []Entry) (answers []Answer, err error) {
 	return answers, s.put(w.db, s.Half)
 }
 
+func (*words) Prefetch([]Entry)                      {}
+func (*words) Write(func(*pebble.Batch) error) error { return nil }
+
 func (w *words) state() wordsState {
 	w.mu.Lock()
 	defer w.mu.Unlock()
