@@ -247,6 +247,7 @@ var (
 	ErrNoAttr       = errors.New("no such extended attribute")
 	ErrCrossDevice  = errors.New("invalid cross-device link")
 	ErrTooManyLinks = errors.New("too many links")
+	ErrTooManyOpen  = errors.New("too many open files in the cluster")
 	ErrFileTooBig   = errors.New("file too large")
 	ErrWouldBlock   = errors.New("resource temporarily unavailable") // another owner holds the lock
 	ErrDeadlock     = errors.New("resource deadlock avoided")

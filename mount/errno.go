@@ -39,6 +39,7 @@ var errnos = []struct {
 	{rfs.ErrReadOnly, syscall.EROFS, true},
 	{rfs.ErrQuota, syscall.EDQUOT, true},
 	{rfs.ErrNoSpace, syscall.ENOSPC, false},
+	{rfs.ErrTooManyOpen, syscall.ENFILE, false},
 	// A fault of the cluster is EIO, as on any file system whose disk fails: programs know how to handle that, but not
 	// the more specific network errors.
 	{rfs.ErrCorrupt, syscall.EIO, false},

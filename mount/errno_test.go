@@ -35,6 +35,7 @@ func TestErrno(t *testing.T) {
 		{rfs.ErrNoAttr, syscall.ENODATA, false},
 		{rfs.ErrCrossDevice, syscall.EXDEV, false},
 		{rfs.ErrTooManyLinks, syscall.EMLINK, false},
+		{rfs.ErrTooManyOpen, syscall.ENFILE, true},
 		{rfs.ErrFileTooBig, syscall.EFBIG, false},
 		{rfs.ErrWouldBlock, syscall.EAGAIN, false},
 		{rfs.ErrDeadlock, syscall.EDEADLK, false},

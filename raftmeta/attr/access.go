@@ -62,7 +62,7 @@ var rights = map[string]right{
 	// Queries.
 	"Lookup": clients, "Getattr": clients, "Readdir": clients, "Readlink": clients, "Getxattr": clients, "Listxattr": clients, "Queries": clients,
 	"TestLock": clients, "StatfsQuery": clients, "Openers": clients, "Untouched": clients, "ListSessions": clients, "ListQuotas": clients, "ReportTarget": clients,
-	"SubtreeQuery": clients, "GetExtents": clients, "GetLeaves": clients,
+	"SubtreeQuery": clients, "GetExtents": clients, "GetLeaves": clients, "ListTree": sessions,
 	"EventDone": sessions, "UseRange": sessions, "LockWait": sessions, "EventsRequest": sessions,
 	"GetMap": clients | schedulers, "ListJobs": schedulers, "TopJobs": schedulers, "ListLimits": schedulers,
 	"Heartbeat": members, "ListOwners": members, "ListRecords": members, "GetStock": members,

@@ -206,14 +206,15 @@ type Command struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// (nonce, seq) names the command: it is applied once, and asked again it is
 	// answered with the first result. Nonce 0 is the leader's own commands.
-	Nonce   uint64   `protobuf:"varint,1,opt,name=nonce,proto3" json:"nonce,omitempty"`
-	Seq     uint64   `protobuf:"varint,2,opt,name=seq,proto3" json:"seq,omitempty"`
-	Ack     uint64   `protobuf:"varint,3,opt,name=ack,proto3" json:"ack,omitempty"`         // results of sequences below are not wanted any more
-	Session uint32   `protobuf:"varint,4,opt,name=session,proto3" json:"session,omitempty"` // 0: not of a session
-	Time    int64    `protobuf:"varint,5,opt,name=time,proto3" json:"time,omitempty"`       // ns since 1970, the asker's clock
-	Pick    uint64   `protobuf:"varint,6,opt,name=pick,proto3" json:"pick,omitempty"`       // random, drawn by the leader, for the start slot of a file
-	Cleared *Cleared `protobuf:"bytes,7,opt,name=cleared,proto3" json:"cleared,omitempty"`  // the leader fills it in; since version 3
-	Served  int64    `protobuf:"varint,8,opt,name=served,proto3" json:"served,omitempty"`   // ns since 1970, the leader's clock; since version 4
+	Nonce    uint64   `protobuf:"varint,1,opt,name=nonce,proto3" json:"nonce,omitempty"`
+	Seq      uint64   `protobuf:"varint,2,opt,name=seq,proto3" json:"seq,omitempty"`
+	Ack      uint64   `protobuf:"varint,3,opt,name=ack,proto3" json:"ack,omitempty"`                            // results of sequences below are not wanted any more
+	Session  uint32   `protobuf:"varint,4,opt,name=session,proto3" json:"session,omitempty"`                    // 0: not of a session
+	Time     int64    `protobuf:"varint,5,opt,name=time,proto3" json:"time,omitempty"`                          // ns since 1970, the asker's clock
+	Pick     uint64   `protobuf:"varint,6,opt,name=pick,proto3" json:"pick,omitempty"`                          // random, drawn by the leader, for the start slot of a file
+	NoGrants bool     `protobuf:"varint,14,opt,name=no_grants,json=noGrants,proto3" json:"no_grants,omitempty"` // the leader sets it if the session may get no further open file or delegation; since version 8
+	Cleared  *Cleared `protobuf:"bytes,7,opt,name=cleared,proto3" json:"cleared,omitempty"`                     // the leader fills it in; since version 3
+	Served   int64    `protobuf:"varint,8,opt,name=served,proto3" json:"served,omitempty"`                      // ns since 1970, the leader's clock; since version 4
 	// Types that are valid to be assigned to Op:
 	//
 	//	*Command_OpenSession
@@ -357,6 +358,13 @@ func (x *Command) GetPick() uint64 {
 		return x.Pick
 	}
 	return 0
+}
+
+func (x *Command) GetNoGrants() bool {
+	if x != nil {
+		return x.NoGrants
+	}
+	return false
 }
 
 func (x *Command) GetCleared() *Cleared {
@@ -3167,7 +3175,8 @@ type RecallDone struct {
 	At    uint64                 `protobuf:"varint,3,opt,name=at,proto3" json:"at,omitempty"`     // of the recall: later grants stand
 	// The session answered for the locks of the file, and these are held. From now on the service answers for them.
 	Home          *HeldLocks `protobuf:"bytes,4,opt,name=home,proto3" json:"home,omitempty"`
-	Yielded       bool       `protobuf:"varint,5,opt,name=yielded,proto3" json:"yielded,omitempty"` // the session has given the file up, as by a close with Idle; since version 4
+	Yielded       bool       `protobuf:"varint,5,opt,name=yielded,proto3" json:"yielded,omitempty"`       // the session has given the file up, as by a close with Idle; since version 4
+	Unreported    int64      `protobuf:"varint,6,opt,name=unreported,proto3" json:"unreported,omitempty"` // to a recall of spare bytes: how many bytes must stay reserved; since version 8
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3235,6 +3244,13 @@ func (x *RecallDone) GetYielded() bool {
 		return x.Yielded
 	}
 	return false
+}
+
+func (x *RecallDone) GetUnreported() int64 {
+	if x != nil {
+		return x.Unreported
+	}
+	return 0
 }
 
 // HeldLocks are locks of one session on a file.
@@ -3727,6 +3743,7 @@ type Reserve struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Account       uint64                 `protobuf:"varint,1,opt,name=account,proto3" json:"account,omitempty"`
 	Need          *Amount                `protobuf:"bytes,2,opt,name=need,proto3" json:"need,omitempty"`
+	Spare         int64                  `protobuf:"varint,3,opt,name=spare,proto3" json:"spare,omitempty"` // bytes that the session would like beyond its need, and returns when they are recalled; since version 8
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3773,6 +3790,13 @@ func (x *Reserve) GetNeed() *Amount {
 		return x.Need
 	}
 	return nil
+}
+
+func (x *Reserve) GetSpare() int64 {
+	if x != nil {
+		return x.Spare
+	}
+	return 0
 }
 
 // CountStep moves entries of directories into the accounts of the directories. Without directories, it counts the next inodes for their
@@ -5446,6 +5470,7 @@ type Query struct {
 	//	*Query_Untouched
 	//	*Query_ListOwners
 	//	*Query_Queries
+	//	*Query_ListTree
 	//	*Query_GetExtents
 	//	*Query_Subtree
 	//	*Query_ListRecords
@@ -5719,6 +5744,15 @@ func (x *Query) GetQueries() *Queries {
 	return nil
 }
 
+func (x *Query) GetListTree() *ListTree {
+	if x != nil {
+		if x, ok := x.Op.(*Query_ListTree); ok {
+			return x.ListTree
+		}
+	}
+	return nil
+}
+
 func (x *Query) GetGetExtents() *GetExtents {
 	if x != nil {
 		if x, ok := x.Op.(*Query_GetExtents); ok {
@@ -5856,6 +5890,10 @@ type Query_Queries struct {
 	Queries *Queries `protobuf:"bytes,76,opt,name=queries,proto3,oneof"` // since version 3
 }
 
+type Query_ListTree struct {
+	ListTree *ListTree `protobuf:"bytes,77,opt,name=list_tree,json=listTree,proto3,oneof"` // since version 8
+}
+
 type Query_GetExtents struct {
 	GetExtents *GetExtents `protobuf:"bytes,81,opt,name=get_extents,json=getExtents,proto3,oneof"` // since version 4
 }
@@ -5920,6 +5958,8 @@ func (*Query_ListOwners) isQuery_Op() {}
 
 func (*Query_Queries) isQuery_Op() {}
 
+func (*Query_ListTree) isQuery_Op() {}
+
 func (*Query_GetExtents) isQuery_Op() {}
 
 func (*Query_Subtree) isQuery_Op() {}
@@ -5976,6 +6016,60 @@ func (x *Queries) GetAll() []*Query {
 	return nil
 }
 
+// ListTree lists directories in the trees that are delegated to the session, and recalls nothing. Response.batch has for each the answer
+// to a Getattr with cover and, if eof is set, all its entries with their attributes.
+type ListTree struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Dirs          []uint64               `protobuf:"varint,1,rep,packed,name=dirs,proto3" json:"dirs,omitempty"`
+	Bytes         uint32                 `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"` // bounds the entries of all directories together
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListTree) Reset() {
+	*x = ListTree{}
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[66]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListTree) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListTree) ProtoMessage() {}
+
+func (x *ListTree) ProtoReflect() protoreflect.Message {
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[66]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListTree.ProtoReflect.Descriptor instead.
+func (*ListTree) Descriptor() ([]byte, []int) {
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{66}
+}
+
+func (x *ListTree) GetDirs() []uint64 {
+	if x != nil {
+		return x.Dirs
+	}
+	return nil
+}
+
+func (x *ListTree) GetBytes() uint32 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
 // ListOwners asks for the nonces of the clients that opened a session and the next ones. Targets check the requests of clients with them.
 type ListOwners struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -5986,7 +6080,7 @@ type ListOwners struct {
 
 func (x *ListOwners) Reset() {
 	*x = ListOwners{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[66]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5998,7 +6092,7 @@ func (x *ListOwners) String() string {
 func (*ListOwners) ProtoMessage() {}
 
 func (x *ListOwners) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[66]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6011,7 +6105,7 @@ func (x *ListOwners) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListOwners.ProtoReflect.Descriptor instead.
 func (*ListOwners) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{66}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *ListOwners) GetFirst() uint32 {
@@ -6032,7 +6126,7 @@ type Untouched struct {
 
 func (x *Untouched) Reset() {
 	*x = Untouched{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[67]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6044,7 +6138,7 @@ func (x *Untouched) String() string {
 func (*Untouched) ProtoMessage() {}
 
 func (x *Untouched) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[67]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6057,7 +6151,7 @@ func (x *Untouched) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Untouched.ProtoReflect.Descriptor instead.
 func (*Untouched) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{67}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *Untouched) GetInode() uint64 {
@@ -6091,7 +6185,7 @@ type UseRange struct {
 
 func (x *UseRange) Reset() {
 	*x = UseRange{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[68]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6103,7 +6197,7 @@ func (x *UseRange) String() string {
 func (*UseRange) ProtoMessage() {}
 
 func (x *UseRange) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[68]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6116,7 +6210,7 @@ func (x *UseRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UseRange.ProtoReflect.Descriptor instead.
 func (*UseRange) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{68}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *UseRange) GetInode() uint64 {
@@ -6178,7 +6272,7 @@ type Range struct {
 
 func (x *Range) Reset() {
 	*x = Range{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[69]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6190,7 +6284,7 @@ func (x *Range) String() string {
 func (*Range) ProtoMessage() {}
 
 func (x *Range) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[69]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6203,7 +6297,7 @@ func (x *Range) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Range.ProtoReflect.Descriptor instead.
 func (*Range) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{69}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *Range) GetFrom() int64 {
@@ -6230,7 +6324,7 @@ type ListQuotas struct {
 
 func (x *ListQuotas) Reset() {
 	*x = ListQuotas{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[70]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6242,7 +6336,7 @@ func (x *ListQuotas) String() string {
 func (*ListQuotas) ProtoMessage() {}
 
 func (x *ListQuotas) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[70]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6255,7 +6349,7 @@ func (x *ListQuotas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListQuotas.ProtoReflect.Descriptor instead.
 func (*ListQuotas) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{70}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *ListQuotas) GetAccount() uint64 {
@@ -6279,7 +6373,7 @@ type Lookup struct {
 
 func (x *Lookup) Reset() {
 	*x = Lookup{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[71]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6291,7 +6385,7 @@ func (x *Lookup) String() string {
 func (*Lookup) ProtoMessage() {}
 
 func (x *Lookup) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[71]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6304,7 +6398,7 @@ func (x *Lookup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lookup.ProtoReflect.Descriptor instead.
 func (*Lookup) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{71}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *Lookup) GetParent() uint64 {
@@ -6352,7 +6446,7 @@ type Claim struct {
 
 func (x *Claim) Reset() {
 	*x = Claim{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[72]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6364,7 +6458,7 @@ func (x *Claim) String() string {
 func (*Claim) ProtoMessage() {}
 
 func (x *Claim) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[72]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6377,7 +6471,7 @@ func (x *Claim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Claim.ProtoReflect.Descriptor instead.
 func (*Claim) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{72}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *Claim) GetName() []byte {
@@ -6405,7 +6499,7 @@ type Getattr struct {
 
 func (x *Getattr) Reset() {
 	*x = Getattr{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[73]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6417,7 +6511,7 @@ func (x *Getattr) String() string {
 func (*Getattr) ProtoMessage() {}
 
 func (x *Getattr) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[73]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6430,7 +6524,7 @@ func (x *Getattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Getattr.ProtoReflect.Descriptor instead.
 func (*Getattr) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{73}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *Getattr) GetInode() uint64 {
@@ -6469,7 +6563,7 @@ type Readdir struct {
 
 func (x *Readdir) Reset() {
 	*x = Readdir{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[74]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6481,7 +6575,7 @@ func (x *Readdir) String() string {
 func (*Readdir) ProtoMessage() {}
 
 func (x *Readdir) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[74]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6494,7 +6588,7 @@ func (x *Readdir) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Readdir.ProtoReflect.Descriptor instead.
 func (*Readdir) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{74}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *Readdir) GetInode() uint64 {
@@ -6555,7 +6649,7 @@ type Readlink struct {
 
 func (x *Readlink) Reset() {
 	*x = Readlink{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[75]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6567,7 +6661,7 @@ func (x *Readlink) String() string {
 func (*Readlink) ProtoMessage() {}
 
 func (x *Readlink) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[75]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6580,7 +6674,7 @@ func (x *Readlink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Readlink.ProtoReflect.Descriptor instead.
 func (*Readlink) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{75}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *Readlink) GetInode() uint64 {
@@ -6600,7 +6694,7 @@ type Getxattr struct {
 
 func (x *Getxattr) Reset() {
 	*x = Getxattr{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[76]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6612,7 +6706,7 @@ func (x *Getxattr) String() string {
 func (*Getxattr) ProtoMessage() {}
 
 func (x *Getxattr) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[76]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6625,7 +6719,7 @@ func (x *Getxattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Getxattr.ProtoReflect.Descriptor instead.
 func (*Getxattr) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{76}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *Getxattr) GetInode() uint64 {
@@ -6652,7 +6746,7 @@ type Listxattr struct {
 
 func (x *Listxattr) Reset() {
 	*x = Listxattr{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[77]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6664,7 +6758,7 @@ func (x *Listxattr) String() string {
 func (*Listxattr) ProtoMessage() {}
 
 func (x *Listxattr) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[77]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6677,7 +6771,7 @@ func (x *Listxattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Listxattr.ProtoReflect.Descriptor instead.
 func (*Listxattr) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{77}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *Listxattr) GetInode() uint64 {
@@ -6704,7 +6798,7 @@ type TestLock struct {
 
 func (x *TestLock) Reset() {
 	*x = TestLock{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[78]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6716,7 +6810,7 @@ func (x *TestLock) String() string {
 func (*TestLock) ProtoMessage() {}
 
 func (x *TestLock) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[78]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6729,7 +6823,7 @@ func (x *TestLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestLock.ProtoReflect.Descriptor instead.
 func (*TestLock) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{78}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *TestLock) GetInode() uint64 {
@@ -6754,7 +6848,7 @@ type StatfsQuery struct {
 
 func (x *StatfsQuery) Reset() {
 	*x = StatfsQuery{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[79]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6766,7 +6860,7 @@ func (x *StatfsQuery) String() string {
 func (*StatfsQuery) ProtoMessage() {}
 
 func (x *StatfsQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[79]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6779,7 +6873,7 @@ func (x *StatfsQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatfsQuery.ProtoReflect.Descriptor instead.
 func (*StatfsQuery) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{79}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{80}
 }
 
 type GetMap struct {
@@ -6794,7 +6888,7 @@ type GetMap struct {
 
 func (x *GetMap) Reset() {
 	*x = GetMap{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[80]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6806,7 +6900,7 @@ func (x *GetMap) String() string {
 func (*GetMap) ProtoMessage() {}
 
 func (x *GetMap) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[80]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6819,7 +6913,7 @@ func (x *GetMap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMap.ProtoReflect.Descriptor instead.
 func (*GetMap) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{80}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *GetMap) GetMin() uint32 {
@@ -6860,7 +6954,7 @@ type EventDone struct {
 
 func (x *EventDone) Reset() {
 	*x = EventDone{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[81]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6872,7 +6966,7 @@ func (x *EventDone) String() string {
 func (*EventDone) ProtoMessage() {}
 
 func (x *EventDone) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[81]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6885,7 +6979,7 @@ func (x *EventDone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EventDone.ProtoReflect.Descriptor instead.
 func (*EventDone) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{81}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *EventDone) GetNumber() uint64 {
@@ -6911,7 +7005,7 @@ type Openers struct {
 
 func (x *Openers) Reset() {
 	*x = Openers{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[82]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6923,7 +7017,7 @@ func (x *Openers) String() string {
 func (*Openers) ProtoMessage() {}
 
 func (x *Openers) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[82]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6936,7 +7030,7 @@ func (x *Openers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Openers.ProtoReflect.Descriptor instead.
 func (*Openers) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{82}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *Openers) GetInode() uint64 {
@@ -6955,7 +7049,7 @@ type ListSessions struct {
 
 func (x *ListSessions) Reset() {
 	*x = ListSessions{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[83]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6967,7 +7061,7 @@ func (x *ListSessions) String() string {
 func (*ListSessions) ProtoMessage() {}
 
 func (x *ListSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[83]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6980,7 +7074,7 @@ func (x *ListSessions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSessions.ProtoReflect.Descriptor instead.
 func (*ListSessions) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{83}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *ListSessions) GetFenced() bool {
@@ -7003,7 +7097,7 @@ type Heartbeat struct {
 
 func (x *Heartbeat) Reset() {
 	*x = Heartbeat{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[84]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7015,7 +7109,7 @@ func (x *Heartbeat) String() string {
 func (*Heartbeat) ProtoMessage() {}
 
 func (x *Heartbeat) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[84]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7028,7 +7122,7 @@ func (x *Heartbeat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Heartbeat.ProtoReflect.Descriptor instead.
 func (*Heartbeat) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{84}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *Heartbeat) GetNode() []byte {
@@ -7081,7 +7175,7 @@ type TargetReport struct {
 
 func (x *TargetReport) Reset() {
 	*x = TargetReport{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[85]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7093,7 +7187,7 @@ func (x *TargetReport) String() string {
 func (*TargetReport) ProtoMessage() {}
 
 func (x *TargetReport) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[85]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7106,7 +7200,7 @@ func (x *TargetReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TargetReport.ProtoReflect.Descriptor instead.
 func (*TargetReport) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{85}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *TargetReport) GetTarget() []byte {
@@ -7168,7 +7262,7 @@ type ReportTarget struct {
 
 func (x *ReportTarget) Reset() {
 	*x = ReportTarget{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[86]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7180,7 +7274,7 @@ func (x *ReportTarget) String() string {
 func (*ReportTarget) ProtoMessage() {}
 
 func (x *ReportTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[86]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7193,7 +7287,7 @@ func (x *ReportTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportTarget.ProtoReflect.Descriptor instead.
 func (*ReportTarget) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{86}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *ReportTarget) GetTarget() []byte {
@@ -7282,7 +7376,7 @@ type Response struct {
 
 func (x *Response) Reset() {
 	*x = Response{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[87]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7294,7 +7388,7 @@ func (x *Response) String() string {
 func (*Response) ProtoMessage() {}
 
 func (x *Response) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[87]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7307,7 +7401,7 @@ func (x *Response) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Response.ProtoReflect.Descriptor instead.
 func (*Response) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{87}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *Response) GetStatus() uint32 {
@@ -7763,7 +7857,7 @@ type RangeLease struct {
 
 func (x *RangeLease) Reset() {
 	*x = RangeLease{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[88]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7775,7 +7869,7 @@ func (x *RangeLease) String() string {
 func (*RangeLease) ProtoMessage() {}
 
 func (x *RangeLease) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[88]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7788,7 +7882,7 @@ func (x *RangeLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RangeLease.ProtoReflect.Descriptor instead.
 func (*RangeLease) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{88}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *RangeLease) GetNumber() uint64 {
@@ -7827,7 +7921,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[89]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7839,7 +7933,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[89]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7852,7 +7946,7 @@ func (x *Quota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quota.ProtoReflect.Descriptor instead.
 func (*Quota) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{89}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *Quota) GetAccount() uint64 {
@@ -7914,7 +8008,7 @@ type SessionInfo struct {
 
 func (x *SessionInfo) Reset() {
 	*x = SessionInfo{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[90]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7926,7 +8020,7 @@ func (x *SessionInfo) String() string {
 func (*SessionInfo) ProtoMessage() {}
 
 func (x *SessionInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[90]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7939,7 +8033,7 @@ func (x *SessionInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionInfo.ProtoReflect.Descriptor instead.
 func (*SessionInfo) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{90}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *SessionInfo) GetId() uint32 {
@@ -8032,7 +8126,7 @@ type Attr struct {
 
 func (x *Attr) Reset() {
 	*x = Attr{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[91]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8044,7 +8138,7 @@ func (x *Attr) String() string {
 func (*Attr) ProtoMessage() {}
 
 func (x *Attr) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[91]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8057,7 +8151,7 @@ func (x *Attr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Attr.ProtoReflect.Descriptor instead.
 func (*Attr) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{91}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *Attr) GetInode() uint64 {
@@ -8256,7 +8350,7 @@ type Layout struct {
 
 func (x *Layout) Reset() {
 	*x = Layout{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[92]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8268,7 +8362,7 @@ func (x *Layout) String() string {
 func (*Layout) ProtoMessage() {}
 
 func (x *Layout) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[92]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8281,7 +8375,7 @@ func (x *Layout) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Layout.ProtoReflect.Descriptor instead.
 func (*Layout) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{92}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *Layout) GetPool() uint32 {
@@ -8337,7 +8431,7 @@ type Trim struct {
 
 func (x *Trim) Reset() {
 	*x = Trim{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[93]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8349,7 +8443,7 @@ func (x *Trim) String() string {
 func (*Trim) ProtoMessage() {}
 
 func (x *Trim) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[93]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8362,7 +8456,7 @@ func (x *Trim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Trim.ProtoReflect.Descriptor instead.
 func (*Trim) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{93}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *Trim) GetSize() int64 {
@@ -8397,7 +8491,7 @@ type OpenResult struct {
 
 func (x *OpenResult) Reset() {
 	*x = OpenResult{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[94]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8409,7 +8503,7 @@ func (x *OpenResult) String() string {
 func (*OpenResult) ProtoMessage() {}
 
 func (x *OpenResult) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[94]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8422,7 +8516,7 @@ func (x *OpenResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenResult.ProtoReflect.Descriptor instead.
 func (*OpenResult) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{94}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *OpenResult) GetCache() uint32 {
@@ -8460,7 +8554,7 @@ type DirEntry struct {
 
 func (x *DirEntry) Reset() {
 	*x = DirEntry{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[95]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8472,7 +8566,7 @@ func (x *DirEntry) String() string {
 func (*DirEntry) ProtoMessage() {}
 
 func (x *DirEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[95]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8485,7 +8579,7 @@ func (x *DirEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DirEntry.ProtoReflect.Descriptor instead.
 func (*DirEntry) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{95}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *DirEntry) GetName() []byte {
@@ -8541,7 +8635,7 @@ type Xattrs struct {
 
 func (x *Xattrs) Reset() {
 	*x = Xattrs{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[96]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8553,7 +8647,7 @@ func (x *Xattrs) String() string {
 func (*Xattrs) ProtoMessage() {}
 
 func (x *Xattrs) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[96]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8566,7 +8660,7 @@ func (x *Xattrs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Xattrs.ProtoReflect.Descriptor instead.
 func (*Xattrs) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{96}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *Xattrs) GetNames() [][]byte {
@@ -8596,7 +8690,7 @@ type Opener struct {
 
 func (x *Opener) Reset() {
 	*x = Opener{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[97]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8608,7 +8702,7 @@ func (x *Opener) String() string {
 func (*Opener) ProtoMessage() {}
 
 func (x *Opener) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[97]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8621,7 +8715,7 @@ func (x *Opener) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Opener.ProtoReflect.Descriptor instead.
 func (*Opener) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{97}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *Opener) GetSession() uint32 {
@@ -8673,7 +8767,7 @@ type Statfs struct {
 
 func (x *Statfs) Reset() {
 	*x = Statfs{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[98]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8685,7 +8779,7 @@ func (x *Statfs) String() string {
 func (*Statfs) ProtoMessage() {}
 
 func (x *Statfs) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[98]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8698,7 +8792,7 @@ func (x *Statfs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Statfs.ProtoReflect.Descriptor instead.
 func (*Statfs) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{98}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *Statfs) GetCapacity() int64 {
@@ -8757,7 +8851,7 @@ type MapChunk struct {
 
 func (x *MapChunk) Reset() {
 	*x = MapChunk{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[99]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8769,7 +8863,7 @@ func (x *MapChunk) String() string {
 func (*MapChunk) ProtoMessage() {}
 
 func (x *MapChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[99]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8782,7 +8876,7 @@ func (x *MapChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapChunk.ProtoReflect.Descriptor instead.
 func (*MapChunk) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{99}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *MapChunk) GetEpoch() uint32 {
@@ -8844,7 +8938,7 @@ type HeartbeatReply struct {
 
 func (x *HeartbeatReply) Reset() {
 	*x = HeartbeatReply{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[100]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8856,7 +8950,7 @@ func (x *HeartbeatReply) String() string {
 func (*HeartbeatReply) ProtoMessage() {}
 
 func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[100]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8869,7 +8963,7 @@ func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatReply.ProtoReflect.Descriptor instead.
 func (*HeartbeatReply) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{100}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *HeartbeatReply) GetMapEpoch() uint32 {
@@ -8951,7 +9045,7 @@ type EventsRequest struct {
 
 func (x *EventsRequest) Reset() {
 	*x = EventsRequest{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[101]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8963,7 +9057,7 @@ func (x *EventsRequest) String() string {
 func (*EventsRequest) ProtoMessage() {}
 
 func (x *EventsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[101]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8976,7 +9070,7 @@ func (x *EventsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EventsRequest.ProtoReflect.Descriptor instead.
 func (*EventsRequest) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{101}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *EventsRequest) GetCluster() []byte {
@@ -9098,7 +9192,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[102]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9110,7 +9204,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[102]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9123,7 +9217,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{102}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *Event) GetNumber() uint64 {
@@ -9188,7 +9282,7 @@ type Recall struct {
 
 func (x *Recall) Reset() {
 	*x = Recall{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[103]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9200,7 +9294,7 @@ func (x *Recall) String() string {
 func (*Recall) ProtoMessage() {}
 
 func (x *Recall) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[103]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9213,7 +9307,7 @@ func (x *Recall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Recall.ProtoReflect.Descriptor instead.
 func (*Recall) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{103}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *Recall) GetInode() uint64 {
@@ -9268,7 +9362,7 @@ type SizeWanted struct {
 
 func (x *SizeWanted) Reset() {
 	*x = SizeWanted{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[104]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9280,7 +9374,7 @@ func (x *SizeWanted) String() string {
 func (*SizeWanted) ProtoMessage() {}
 
 func (x *SizeWanted) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[104]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9293,7 +9387,7 @@ func (x *SizeWanted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SizeWanted.ProtoReflect.Descriptor instead.
 func (*SizeWanted) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{104}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *SizeWanted) GetInode() uint64 {
@@ -9325,7 +9419,7 @@ type RaftBatch struct {
 
 func (x *RaftBatch) Reset() {
 	*x = RaftBatch{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[105]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9337,7 +9431,7 @@ func (x *RaftBatch) String() string {
 func (*RaftBatch) ProtoMessage() {}
 
 func (x *RaftBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[105]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9350,7 +9444,7 @@ func (x *RaftBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RaftBatch.ProtoReflect.Descriptor instead.
 func (*RaftBatch) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{105}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *RaftBatch) GetCluster() []byte {
@@ -9419,7 +9513,7 @@ type SnapshotChunk struct {
 
 func (x *SnapshotChunk) Reset() {
 	*x = SnapshotChunk{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[106]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9431,7 +9525,7 @@ func (x *SnapshotChunk) String() string {
 func (*SnapshotChunk) ProtoMessage() {}
 
 func (x *SnapshotChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[106]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9444,7 +9538,7 @@ func (x *SnapshotChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotChunk.ProtoReflect.Descriptor instead.
 func (*SnapshotChunk) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{106}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *SnapshotChunk) GetCluster() []byte {
@@ -9530,7 +9624,7 @@ type AdminRequest struct {
 
 func (x *AdminRequest) Reset() {
 	*x = AdminRequest{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[107]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9542,7 +9636,7 @@ func (x *AdminRequest) String() string {
 func (*AdminRequest) ProtoMessage() {}
 
 func (x *AdminRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[107]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9555,7 +9649,7 @@ func (x *AdminRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdminRequest.ProtoReflect.Descriptor instead.
 func (*AdminRequest) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{107}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *AdminRequest) GetCluster() []byte {
@@ -9705,7 +9799,7 @@ type Status struct {
 
 func (x *Status) Reset() {
 	*x = Status{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[108]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9717,7 +9811,7 @@ func (x *Status) String() string {
 func (*Status) ProtoMessage() {}
 
 func (x *Status) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[108]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9730,7 +9824,7 @@ func (x *Status) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Status.ProtoReflect.Descriptor instead.
 func (*Status) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{108}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *Status) GetLeader() bool {
@@ -9753,7 +9847,7 @@ type Init struct {
 
 func (x *Init) Reset() {
 	*x = Init{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[109]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9765,7 +9859,7 @@ func (x *Init) String() string {
 func (*Init) ProtoMessage() {}
 
 func (x *Init) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[109]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9778,7 +9872,7 @@ func (x *Init) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Init.ProtoReflect.Descriptor instead.
 func (*Init) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{109}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *Init) GetCluster() []byte {
@@ -9825,7 +9919,7 @@ type AddMember struct {
 
 func (x *AddMember) Reset() {
 	*x = AddMember{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[110]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9837,7 +9931,7 @@ func (x *AddMember) String() string {
 func (*AddMember) ProtoMessage() {}
 
 func (x *AddMember) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[110]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9850,7 +9944,7 @@ func (x *AddMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMember.ProtoReflect.Descriptor instead.
 func (*AddMember) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{110}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *AddMember) GetAddr() *Addr {
@@ -9869,7 +9963,7 @@ type RemoveMember struct {
 
 func (x *RemoveMember) Reset() {
 	*x = RemoveMember{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[111]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9881,7 +9975,7 @@ func (x *RemoveMember) String() string {
 func (*RemoveMember) ProtoMessage() {}
 
 func (x *RemoveMember) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[111]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9894,7 +9988,7 @@ func (x *RemoveMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMember.ProtoReflect.Descriptor instead.
 func (*RemoveMember) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{111}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *RemoveMember) GetId() uint64 {
@@ -9915,7 +10009,7 @@ type Backup struct {
 
 func (x *Backup) Reset() {
 	*x = Backup{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[112]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9927,7 +10021,7 @@ func (x *Backup) String() string {
 func (*Backup) ProtoMessage() {}
 
 func (x *Backup) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[112]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9940,7 +10034,7 @@ func (x *Backup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backup.ProtoReflect.Descriptor instead.
 func (*Backup) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{112}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *Backup) GetId() uint64 {
@@ -9966,7 +10060,7 @@ type Transfer struct {
 
 func (x *Transfer) Reset() {
 	*x = Transfer{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[113]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9978,7 +10072,7 @@ func (x *Transfer) String() string {
 func (*Transfer) ProtoMessage() {}
 
 func (x *Transfer) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[113]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9991,7 +10085,7 @@ func (x *Transfer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Transfer.ProtoReflect.Descriptor instead.
 func (*Transfer) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{113}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *Transfer) GetId() uint64 {
@@ -10011,7 +10105,7 @@ type Upgrade struct {
 
 func (x *Upgrade) Reset() {
 	*x = Upgrade{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[114]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10023,7 +10117,7 @@ func (x *Upgrade) String() string {
 func (*Upgrade) ProtoMessage() {}
 
 func (x *Upgrade) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[114]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10036,7 +10130,7 @@ func (x *Upgrade) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Upgrade.ProtoReflect.Descriptor instead.
 func (*Upgrade) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{114}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *Upgrade) GetForce() bool {
@@ -10058,7 +10152,7 @@ type Versions struct {
 
 func (x *Versions) Reset() {
 	*x = Versions{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[115]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10070,7 +10164,7 @@ func (x *Versions) String() string {
 func (*Versions) ProtoMessage() {}
 
 func (x *Versions) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[115]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10083,7 +10177,7 @@ func (x *Versions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Versions.ProtoReflect.Descriptor instead.
 func (*Versions) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{115}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *Versions) GetCluster() uint32 {
@@ -10119,7 +10213,7 @@ type Participant struct {
 
 func (x *Participant) Reset() {
 	*x = Participant{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[116]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10131,7 +10225,7 @@ func (x *Participant) String() string {
 func (*Participant) ProtoMessage() {}
 
 func (x *Participant) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[116]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10144,7 +10238,7 @@ func (x *Participant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Participant.ProtoReflect.Descriptor instead.
 func (*Participant) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{116}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *Participant) GetKind() string {
@@ -10186,7 +10280,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[117]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10198,7 +10292,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[117]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10211,7 +10305,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{117}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *Member) GetId() uint64 {
@@ -10271,7 +10365,7 @@ type ReplicaStatus struct {
 
 func (x *ReplicaStatus) Reset() {
 	*x = ReplicaStatus{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[118]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10283,7 +10377,7 @@ func (x *ReplicaStatus) String() string {
 func (*ReplicaStatus) ProtoMessage() {}
 
 func (x *ReplicaStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[118]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10296,7 +10390,7 @@ func (x *ReplicaStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaStatus.ProtoReflect.Descriptor instead.
 func (*ReplicaStatus) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{118}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *ReplicaStatus) GetCluster() []byte {
@@ -10507,7 +10601,7 @@ type Way struct {
 
 func (x *Way) Reset() {
 	*x = Way{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[119]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10519,7 +10613,7 @@ func (x *Way) String() string {
 func (*Way) ProtoMessage() {}
 
 func (x *Way) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[119]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10532,7 +10626,7 @@ func (x *Way) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Way.ProtoReflect.Descriptor instead.
 func (*Way) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{119}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *Way) GetName() string {
@@ -10570,7 +10664,7 @@ type HoldUp struct {
 
 func (x *HoldUp) Reset() {
 	*x = HoldUp{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[120]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10582,7 +10676,7 @@ func (x *HoldUp) String() string {
 func (*HoldUp) ProtoMessage() {}
 
 func (x *HoldUp) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[120]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10595,7 +10689,7 @@ func (x *HoldUp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldUp.ProtoReflect.Descriptor instead.
 func (*HoldUp) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{120}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *HoldUp) GetSession() uint32 {
@@ -10648,7 +10742,7 @@ type Rebuild struct {
 
 func (x *Rebuild) Reset() {
 	*x = Rebuild{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[121]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10660,7 +10754,7 @@ func (x *Rebuild) String() string {
 func (*Rebuild) ProtoMessage() {}
 
 func (x *Rebuild) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[121]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10673,7 +10767,7 @@ func (x *Rebuild) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rebuild.ProtoReflect.Descriptor instead.
 func (*Rebuild) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{121}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *Rebuild) GetLeft() uint64 {
@@ -10731,7 +10825,7 @@ type Balance struct {
 
 func (x *Balance) Reset() {
 	*x = Balance{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[122]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10743,7 +10837,7 @@ func (x *Balance) String() string {
 func (*Balance) ProtoMessage() {}
 
 func (x *Balance) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[122]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10756,7 +10850,7 @@ func (x *Balance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Balance.ProtoReflect.Descriptor instead.
 func (*Balance) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{122}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *Balance) GetLeft() uint64 {
@@ -10800,7 +10894,7 @@ type Progress struct {
 
 func (x *Progress) Reset() {
 	*x = Progress{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[123]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10812,7 +10906,7 @@ func (x *Progress) String() string {
 func (*Progress) ProtoMessage() {}
 
 func (x *Progress) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[123]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10825,7 +10919,7 @@ func (x *Progress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Progress.ProtoReflect.Descriptor instead.
 func (*Progress) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{123}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *Progress) GetId() uint64 {
@@ -10879,14 +10973,15 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\bLockWait\x12\x18\n" +
 	"\asession\x18\x01 \x01(\rR\asession\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\x04R\x05nonce\x12\x19\n" +
-	"\bwait_seq\x18\x03 \x01(\x04R\awaitSeq\"\xcd\x1d\n" +
+	"\bwait_seq\x18\x03 \x01(\x04R\awaitSeq\"\xea\x1d\n" +
 	"\aCommand\x12\x14\n" +
 	"\x05nonce\x18\x01 \x01(\x04R\x05nonce\x12\x10\n" +
 	"\x03seq\x18\x02 \x01(\x04R\x03seq\x12\x10\n" +
 	"\x03ack\x18\x03 \x01(\x04R\x03ack\x12\x18\n" +
 	"\asession\x18\x04 \x01(\rR\asession\x12\x12\n" +
 	"\x04time\x18\x05 \x01(\x03R\x04time\x12\x12\n" +
-	"\x04pick\x18\x06 \x01(\x04R\x04pick\x12-\n" +
+	"\x04pick\x18\x06 \x01(\x04R\x04pick\x12\x1b\n" +
+	"\tno_grants\x18\x0e \x01(\bR\bnoGrants\x12-\n" +
 	"\acleared\x18\a \x01(\v2\x13.rfs.metapb.ClearedR\acleared\x12\x16\n" +
 	"\x06served\x18\b \x01(\x03R\x06served\x12<\n" +
 	"\fopen_session\x18\x10 \x01(\v2\x17.rfs.metapb.OpenSessionH\x00R\vopenSession\x129\n" +
@@ -11122,14 +11217,17 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x05flags\x18\x04 \x01(\rR\x05flags\"7\n" +
 	"\vRemovexattr\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
-	"\x04name\x18\x02 \x01(\fR\x04name\"\x8b\x01\n" +
+	"\x04name\x18\x02 \x01(\fR\x04name\"\xab\x01\n" +
 	"\n" +
 	"RecallDone\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
 	"\x04mode\x18\x02 \x01(\rR\x04mode\x12\x0e\n" +
 	"\x02at\x18\x03 \x01(\x04R\x02at\x12)\n" +
 	"\x04home\x18\x04 \x01(\v2\x15.rfs.metapb.HeldLocksR\x04home\x12\x18\n" +
-	"\ayielded\x18\x05 \x01(\bR\ayielded\"5\n" +
+	"\ayielded\x18\x05 \x01(\bR\ayielded\x12\x1e\n" +
+	"\n" +
+	"unreported\x18\x06 \x01(\x03R\n" +
+	"unreported\"5\n" +
 	"\tHeldLocks\x12(\n" +
 	"\x04held\x18\x01 \x03(\v2\x14.rfs.metapb.LockSpecR\x04held\"n\n" +
 	"\x04Lock\x12\x14\n" +
@@ -11160,10 +11258,11 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x06remove\x18\x03 \x01(\bR\x06remove\"4\n" +
 	"\x06Amount\x12\x14\n" +
 	"\x05bytes\x18\x01 \x01(\x03R\x05bytes\x12\x14\n" +
-	"\x05files\x18\x02 \x01(\x03R\x05files\"K\n" +
+	"\x05files\x18\x02 \x01(\x03R\x05files\"a\n" +
 	"\aReserve\x12\x18\n" +
 	"\aaccount\x18\x01 \x01(\x04R\aaccount\x12&\n" +
-	"\x04need\x18\x02 \x01(\v2\x12.rfs.metapb.AmountR\x04need\"#\n" +
+	"\x04need\x18\x02 \x01(\v2\x12.rfs.metapb.AmountR\x04need\x12\x14\n" +
+	"\x05spare\x18\x03 \x01(\x03R\x05spare\"#\n" +
 	"\tCountStep\x12\x16\n" +
 	"\x06inodes\x18\x01 \x03(\x04R\x06inodes\"\x9e\x01\n" +
 	"\bLockSpec\x12\x14\n" +
@@ -11281,7 +11380,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\tRecovered\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
 	"\x04size\x18\x02 \x01(\x03R\x04size\x12\x14\n" +
-	"\x05clock\x18\x03 \x01(\x04R\x05clock\"\xae\f\n" +
+	"\x05clock\x18\x03 \x01(\x04R\x05clock\"\xe3\f\n" +
 	"\x05Query\x12\x18\n" +
 	"\asession\x18\x01 \x01(\rR\asession\x12\x14\n" +
 	"\x05nonce\x18\b \x01(\x04R\x05nonce\x12\x1a\n" +
@@ -11313,7 +11412,8 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\tuntouched\x18F \x01(\v2\x15.rfs.metapb.UntouchedH\x00R\tuntouched\x129\n" +
 	"\vlist_owners\x18K \x01(\v2\x16.rfs.metapb.ListOwnersH\x00R\n" +
 	"listOwners\x12/\n" +
-	"\aqueries\x18L \x01(\v2\x13.rfs.metapb.QueriesH\x00R\aqueries\x129\n" +
+	"\aqueries\x18L \x01(\v2\x13.rfs.metapb.QueriesH\x00R\aqueries\x123\n" +
+	"\tlist_tree\x18M \x01(\v2\x14.rfs.metapb.ListTreeH\x00R\blistTree\x129\n" +
 	"\vget_extents\x18Q \x01(\v2\x16.rfs.metapb.GetExtentsH\x00R\n" +
 	"getExtents\x124\n" +
 	"\asubtree\x18P \x01(\v2\x18.rfs.metapb.SubtreeQueryH\x00R\asubtree\x12<\n" +
@@ -11323,7 +11423,10 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\tget_stock\x18T \x01(\v2\x14.rfs.metapb.GetStockH\x00R\bgetStockB\x04\n" +
 	"\x02op\".\n" +
 	"\aQueries\x12#\n" +
-	"\x03all\x18\x01 \x03(\v2\x11.rfs.metapb.QueryR\x03all\"\"\n" +
+	"\x03all\x18\x01 \x03(\v2\x11.rfs.metapb.QueryR\x03all\"4\n" +
+	"\bListTree\x12\x12\n" +
+	"\x04dirs\x18\x01 \x03(\x04R\x04dirs\x12\x14\n" +
+	"\x05bytes\x18\x02 \x01(\rR\x05bytes\"\"\n" +
 	"\n" +
 	"ListOwners\x12\x14\n" +
 	"\x05first\x18\x01 \x01(\rR\x05first\";\n" +
@@ -11751,7 +11854,7 @@ func file_raftmeta_metapb_meta_proto_rawDescGZIP() []byte {
 	return file_raftmeta_metapb_meta_proto_rawDescData
 }
 
-var file_raftmeta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 124)
+var file_raftmeta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 125)
 var file_raftmeta_metapb_meta_proto_goTypes = []any{
 	(*Request)(nil),         // 0: rfs.metapb.Request
 	(*LockWait)(nil),        // 1: rfs.metapb.LockWait
@@ -11819,104 +11922,105 @@ var file_raftmeta_metapb_meta_proto_goTypes = []any{
 	(*Recovered)(nil),       // 63: rfs.metapb.Recovered
 	(*Query)(nil),           // 64: rfs.metapb.Query
 	(*Queries)(nil),         // 65: rfs.metapb.Queries
-	(*ListOwners)(nil),      // 66: rfs.metapb.ListOwners
-	(*Untouched)(nil),       // 67: rfs.metapb.Untouched
-	(*UseRange)(nil),        // 68: rfs.metapb.UseRange
-	(*Range)(nil),           // 69: rfs.metapb.Range
-	(*ListQuotas)(nil),      // 70: rfs.metapb.ListQuotas
-	(*Lookup)(nil),          // 71: rfs.metapb.Lookup
-	(*Claim)(nil),           // 72: rfs.metapb.Claim
-	(*Getattr)(nil),         // 73: rfs.metapb.Getattr
-	(*Readdir)(nil),         // 74: rfs.metapb.Readdir
-	(*Readlink)(nil),        // 75: rfs.metapb.Readlink
-	(*Getxattr)(nil),        // 76: rfs.metapb.Getxattr
-	(*Listxattr)(nil),       // 77: rfs.metapb.Listxattr
-	(*TestLock)(nil),        // 78: rfs.metapb.TestLock
-	(*StatfsQuery)(nil),     // 79: rfs.metapb.StatfsQuery
-	(*GetMap)(nil),          // 80: rfs.metapb.GetMap
-	(*EventDone)(nil),       // 81: rfs.metapb.EventDone
-	(*Openers)(nil),         // 82: rfs.metapb.Openers
-	(*ListSessions)(nil),    // 83: rfs.metapb.ListSessions
-	(*Heartbeat)(nil),       // 84: rfs.metapb.Heartbeat
-	(*TargetReport)(nil),    // 85: rfs.metapb.TargetReport
-	(*ReportTarget)(nil),    // 86: rfs.metapb.ReportTarget
-	(*Response)(nil),        // 87: rfs.metapb.Response
-	(*RangeLease)(nil),      // 88: rfs.metapb.RangeLease
-	(*Quota)(nil),           // 89: rfs.metapb.Quota
-	(*SessionInfo)(nil),     // 90: rfs.metapb.SessionInfo
-	(*Attr)(nil),            // 91: rfs.metapb.Attr
-	(*Layout)(nil),          // 92: rfs.metapb.Layout
-	(*Trim)(nil),            // 93: rfs.metapb.Trim
-	(*OpenResult)(nil),      // 94: rfs.metapb.OpenResult
-	(*DirEntry)(nil),        // 95: rfs.metapb.DirEntry
-	(*Xattrs)(nil),          // 96: rfs.metapb.Xattrs
-	(*Opener)(nil),          // 97: rfs.metapb.Opener
-	(*Statfs)(nil),          // 98: rfs.metapb.Statfs
-	(*MapChunk)(nil),        // 99: rfs.metapb.MapChunk
-	(*HeartbeatReply)(nil),  // 100: rfs.metapb.HeartbeatReply
-	(*EventsRequest)(nil),   // 101: rfs.metapb.EventsRequest
-	(*Event)(nil),           // 102: rfs.metapb.Event
-	(*Recall)(nil),          // 103: rfs.metapb.Recall
-	(*SizeWanted)(nil),      // 104: rfs.metapb.SizeWanted
-	(*RaftBatch)(nil),       // 105: rfs.metapb.RaftBatch
-	(*SnapshotChunk)(nil),   // 106: rfs.metapb.SnapshotChunk
-	(*AdminRequest)(nil),    // 107: rfs.metapb.AdminRequest
-	(*Status)(nil),          // 108: rfs.metapb.Status
-	(*Init)(nil),            // 109: rfs.metapb.Init
-	(*AddMember)(nil),       // 110: rfs.metapb.AddMember
-	(*RemoveMember)(nil),    // 111: rfs.metapb.RemoveMember
-	(*Backup)(nil),          // 112: rfs.metapb.Backup
-	(*Transfer)(nil),        // 113: rfs.metapb.Transfer
-	(*Upgrade)(nil),         // 114: rfs.metapb.Upgrade
-	(*Versions)(nil),        // 115: rfs.metapb.Versions
-	(*Participant)(nil),     // 116: rfs.metapb.Participant
-	(*Member)(nil),          // 117: rfs.metapb.Member
-	(*ReplicaStatus)(nil),   // 118: rfs.metapb.ReplicaStatus
-	(*Way)(nil),             // 119: rfs.metapb.Way
-	(*HoldUp)(nil),          // 120: rfs.metapb.HoldUp
-	(*Rebuild)(nil),         // 121: rfs.metapb.Rebuild
-	(*Balance)(nil),         // 122: rfs.metapb.Balance
-	(*Progress)(nil),        // 123: rfs.metapb.Progress
-	(*CreateJob)(nil),       // 124: rfs.metapb.CreateJob
-	(*EndJob)(nil),          // 125: rfs.metapb.EndJob
-	(*ExtendJob)(nil),       // 126: rfs.metapb.ExtendJob
-	(*RemoveFiles)(nil),     // 127: rfs.metapb.RemoveFiles
-	(*RateLimit)(nil),       // 128: rfs.metapb.RateLimit
-	(*SubtreeCommand)(nil),  // 129: rfs.metapb.SubtreeCommand
-	(*AgeRule)(nil),         // 130: rfs.metapb.AgeRule
-	(*Expire)(nil),          // 131: rfs.metapb.Expire
-	(*FreeTrash)(nil),       // 132: rfs.metapb.FreeTrash
-	(*Tick)(nil),            // 133: rfs.metapb.Tick
-	(*Clone)(nil),           // 134: rfs.metapb.Clone
-	(*Unshare)(nil),         // 135: rfs.metapb.Unshare
-	(*EndPause)(nil),        // 136: rfs.metapb.EndPause
-	(*SnapshotsSynced)(nil), // 137: rfs.metapb.SnapshotsSynced
-	(*DropVersions)(nil),    // 138: rfs.metapb.DropVersions
-	(*Publish)(nil),         // 139: rfs.metapb.Publish
-	(*Record)(nil),          // 140: rfs.metapb.Record
-	(*StampHashes)(nil),     // 141: rfs.metapb.StampHashes
-	(*RecordHashes)(nil),    // 142: rfs.metapb.RecordHashes
-	(*SetStock)(nil),        // 143: rfs.metapb.SetStock
-	(*Freed)(nil),           // 144: rfs.metapb.Freed
-	(*ListJobs)(nil),        // 145: rfs.metapb.ListJobs
-	(*TopJobs)(nil),         // 146: rfs.metapb.TopJobs
-	(*ListLimits)(nil),      // 147: rfs.metapb.ListLimits
-	(*GetExtents)(nil),      // 148: rfs.metapb.GetExtents
-	(*SubtreeQuery)(nil),    // 149: rfs.metapb.SubtreeQuery
-	(*ListRecords)(nil),     // 150: rfs.metapb.ListRecords
-	(*GetLeaves)(nil),       // 151: rfs.metapb.GetLeaves
-	(*GetStock)(nil),        // 152: rfs.metapb.GetStock
-	(*Job)(nil),             // 153: rfs.metapb.Job
-	(*JobLoad)(nil),         // 154: rfs.metapb.JobLoad
-	(*Period)(nil),          // 155: rfs.metapb.Period
-	(*SlowOp)(nil),          // 156: rfs.metapb.SlowOp
-	(*SubtreeReply)(nil),    // 157: rfs.metapb.SubtreeReply
-	(*Extents)(nil),         // 158: rfs.metapb.Extents
-	(*Stock)(nil),           // 159: rfs.metapb.Stock
-	(*Shared)(nil),          // 160: rfs.metapb.Shared
-	(*OpCount)(nil),         // 161: rfs.metapb.OpCount
-	(*Flow)(nil),            // 162: rfs.metapb.Flow
-	(*ListSlowOps)(nil),     // 163: rfs.metapb.ListSlowOps
+	(*ListTree)(nil),        // 66: rfs.metapb.ListTree
+	(*ListOwners)(nil),      // 67: rfs.metapb.ListOwners
+	(*Untouched)(nil),       // 68: rfs.metapb.Untouched
+	(*UseRange)(nil),        // 69: rfs.metapb.UseRange
+	(*Range)(nil),           // 70: rfs.metapb.Range
+	(*ListQuotas)(nil),      // 71: rfs.metapb.ListQuotas
+	(*Lookup)(nil),          // 72: rfs.metapb.Lookup
+	(*Claim)(nil),           // 73: rfs.metapb.Claim
+	(*Getattr)(nil),         // 74: rfs.metapb.Getattr
+	(*Readdir)(nil),         // 75: rfs.metapb.Readdir
+	(*Readlink)(nil),        // 76: rfs.metapb.Readlink
+	(*Getxattr)(nil),        // 77: rfs.metapb.Getxattr
+	(*Listxattr)(nil),       // 78: rfs.metapb.Listxattr
+	(*TestLock)(nil),        // 79: rfs.metapb.TestLock
+	(*StatfsQuery)(nil),     // 80: rfs.metapb.StatfsQuery
+	(*GetMap)(nil),          // 81: rfs.metapb.GetMap
+	(*EventDone)(nil),       // 82: rfs.metapb.EventDone
+	(*Openers)(nil),         // 83: rfs.metapb.Openers
+	(*ListSessions)(nil),    // 84: rfs.metapb.ListSessions
+	(*Heartbeat)(nil),       // 85: rfs.metapb.Heartbeat
+	(*TargetReport)(nil),    // 86: rfs.metapb.TargetReport
+	(*ReportTarget)(nil),    // 87: rfs.metapb.ReportTarget
+	(*Response)(nil),        // 88: rfs.metapb.Response
+	(*RangeLease)(nil),      // 89: rfs.metapb.RangeLease
+	(*Quota)(nil),           // 90: rfs.metapb.Quota
+	(*SessionInfo)(nil),     // 91: rfs.metapb.SessionInfo
+	(*Attr)(nil),            // 92: rfs.metapb.Attr
+	(*Layout)(nil),          // 93: rfs.metapb.Layout
+	(*Trim)(nil),            // 94: rfs.metapb.Trim
+	(*OpenResult)(nil),      // 95: rfs.metapb.OpenResult
+	(*DirEntry)(nil),        // 96: rfs.metapb.DirEntry
+	(*Xattrs)(nil),          // 97: rfs.metapb.Xattrs
+	(*Opener)(nil),          // 98: rfs.metapb.Opener
+	(*Statfs)(nil),          // 99: rfs.metapb.Statfs
+	(*MapChunk)(nil),        // 100: rfs.metapb.MapChunk
+	(*HeartbeatReply)(nil),  // 101: rfs.metapb.HeartbeatReply
+	(*EventsRequest)(nil),   // 102: rfs.metapb.EventsRequest
+	(*Event)(nil),           // 103: rfs.metapb.Event
+	(*Recall)(nil),          // 104: rfs.metapb.Recall
+	(*SizeWanted)(nil),      // 105: rfs.metapb.SizeWanted
+	(*RaftBatch)(nil),       // 106: rfs.metapb.RaftBatch
+	(*SnapshotChunk)(nil),   // 107: rfs.metapb.SnapshotChunk
+	(*AdminRequest)(nil),    // 108: rfs.metapb.AdminRequest
+	(*Status)(nil),          // 109: rfs.metapb.Status
+	(*Init)(nil),            // 110: rfs.metapb.Init
+	(*AddMember)(nil),       // 111: rfs.metapb.AddMember
+	(*RemoveMember)(nil),    // 112: rfs.metapb.RemoveMember
+	(*Backup)(nil),          // 113: rfs.metapb.Backup
+	(*Transfer)(nil),        // 114: rfs.metapb.Transfer
+	(*Upgrade)(nil),         // 115: rfs.metapb.Upgrade
+	(*Versions)(nil),        // 116: rfs.metapb.Versions
+	(*Participant)(nil),     // 117: rfs.metapb.Participant
+	(*Member)(nil),          // 118: rfs.metapb.Member
+	(*ReplicaStatus)(nil),   // 119: rfs.metapb.ReplicaStatus
+	(*Way)(nil),             // 120: rfs.metapb.Way
+	(*HoldUp)(nil),          // 121: rfs.metapb.HoldUp
+	(*Rebuild)(nil),         // 122: rfs.metapb.Rebuild
+	(*Balance)(nil),         // 123: rfs.metapb.Balance
+	(*Progress)(nil),        // 124: rfs.metapb.Progress
+	(*CreateJob)(nil),       // 125: rfs.metapb.CreateJob
+	(*EndJob)(nil),          // 126: rfs.metapb.EndJob
+	(*ExtendJob)(nil),       // 127: rfs.metapb.ExtendJob
+	(*RemoveFiles)(nil),     // 128: rfs.metapb.RemoveFiles
+	(*RateLimit)(nil),       // 129: rfs.metapb.RateLimit
+	(*SubtreeCommand)(nil),  // 130: rfs.metapb.SubtreeCommand
+	(*AgeRule)(nil),         // 131: rfs.metapb.AgeRule
+	(*Expire)(nil),          // 132: rfs.metapb.Expire
+	(*FreeTrash)(nil),       // 133: rfs.metapb.FreeTrash
+	(*Tick)(nil),            // 134: rfs.metapb.Tick
+	(*Clone)(nil),           // 135: rfs.metapb.Clone
+	(*Unshare)(nil),         // 136: rfs.metapb.Unshare
+	(*EndPause)(nil),        // 137: rfs.metapb.EndPause
+	(*SnapshotsSynced)(nil), // 138: rfs.metapb.SnapshotsSynced
+	(*DropVersions)(nil),    // 139: rfs.metapb.DropVersions
+	(*Publish)(nil),         // 140: rfs.metapb.Publish
+	(*Record)(nil),          // 141: rfs.metapb.Record
+	(*StampHashes)(nil),     // 142: rfs.metapb.StampHashes
+	(*RecordHashes)(nil),    // 143: rfs.metapb.RecordHashes
+	(*SetStock)(nil),        // 144: rfs.metapb.SetStock
+	(*Freed)(nil),           // 145: rfs.metapb.Freed
+	(*ListJobs)(nil),        // 146: rfs.metapb.ListJobs
+	(*TopJobs)(nil),         // 147: rfs.metapb.TopJobs
+	(*ListLimits)(nil),      // 148: rfs.metapb.ListLimits
+	(*GetExtents)(nil),      // 149: rfs.metapb.GetExtents
+	(*SubtreeQuery)(nil),    // 150: rfs.metapb.SubtreeQuery
+	(*ListRecords)(nil),     // 151: rfs.metapb.ListRecords
+	(*GetLeaves)(nil),       // 152: rfs.metapb.GetLeaves
+	(*GetStock)(nil),        // 153: rfs.metapb.GetStock
+	(*Job)(nil),             // 154: rfs.metapb.Job
+	(*JobLoad)(nil),         // 155: rfs.metapb.JobLoad
+	(*Period)(nil),          // 156: rfs.metapb.Period
+	(*SlowOp)(nil),          // 157: rfs.metapb.SlowOp
+	(*SubtreeReply)(nil),    // 158: rfs.metapb.SubtreeReply
+	(*Extents)(nil),         // 159: rfs.metapb.Extents
+	(*Stock)(nil),           // 160: rfs.metapb.Stock
+	(*Shared)(nil),          // 161: rfs.metapb.Shared
+	(*OpCount)(nil),         // 162: rfs.metapb.OpCount
+	(*Flow)(nil),            // 163: rfs.metapb.Flow
+	(*ListSlowOps)(nil),     // 164: rfs.metapb.ListSlowOps
 }
 var file_raftmeta_metapb_meta_proto_depIdxs = []int32{
 	2,   // 0: rfs.metapb.Request.command:type_name -> rfs.metapb.Command
@@ -11967,28 +12071,28 @@ var file_raftmeta_metapb_meta_proto_depIdxs = []int32{
 	4,   // 45: rfs.metapb.Command.reset_clock:type_name -> rfs.metapb.ResetClock
 	38,  // 46: rfs.metapb.Command.count_step:type_name -> rfs.metapb.CountStep
 	21,  // 47: rfs.metapb.Command.repack:type_name -> rfs.metapb.Repack
-	124, // 48: rfs.metapb.Command.create_job:type_name -> rfs.metapb.CreateJob
-	125, // 49: rfs.metapb.Command.end_job:type_name -> rfs.metapb.EndJob
-	126, // 50: rfs.metapb.Command.extend_job:type_name -> rfs.metapb.ExtendJob
-	127, // 51: rfs.metapb.Command.remove_files:type_name -> rfs.metapb.RemoveFiles
-	128, // 52: rfs.metapb.Command.set_limit:type_name -> rfs.metapb.RateLimit
-	129, // 53: rfs.metapb.Command.subtree:type_name -> rfs.metapb.SubtreeCommand
-	130, // 54: rfs.metapb.Command.age_rule:type_name -> rfs.metapb.AgeRule
-	131, // 55: rfs.metapb.Command.expire:type_name -> rfs.metapb.Expire
-	132, // 56: rfs.metapb.Command.free_trash:type_name -> rfs.metapb.FreeTrash
-	133, // 57: rfs.metapb.Command.tick:type_name -> rfs.metapb.Tick
+	125, // 48: rfs.metapb.Command.create_job:type_name -> rfs.metapb.CreateJob
+	126, // 49: rfs.metapb.Command.end_job:type_name -> rfs.metapb.EndJob
+	127, // 50: rfs.metapb.Command.extend_job:type_name -> rfs.metapb.ExtendJob
+	128, // 51: rfs.metapb.Command.remove_files:type_name -> rfs.metapb.RemoveFiles
+	129, // 52: rfs.metapb.Command.set_limit:type_name -> rfs.metapb.RateLimit
+	130, // 53: rfs.metapb.Command.subtree:type_name -> rfs.metapb.SubtreeCommand
+	131, // 54: rfs.metapb.Command.age_rule:type_name -> rfs.metapb.AgeRule
+	132, // 55: rfs.metapb.Command.expire:type_name -> rfs.metapb.Expire
+	133, // 56: rfs.metapb.Command.free_trash:type_name -> rfs.metapb.FreeTrash
+	134, // 57: rfs.metapb.Command.tick:type_name -> rfs.metapb.Tick
 	5,   // 58: rfs.metapb.Command.note_names:type_name -> rfs.metapb.NoteNames
-	134, // 59: rfs.metapb.Command.clone:type_name -> rfs.metapb.Clone
-	135, // 60: rfs.metapb.Command.unshare:type_name -> rfs.metapb.Unshare
-	136, // 61: rfs.metapb.Command.end_pause:type_name -> rfs.metapb.EndPause
-	137, // 62: rfs.metapb.Command.snapshots_synced:type_name -> rfs.metapb.SnapshotsSynced
-	138, // 63: rfs.metapb.Command.drop_versions:type_name -> rfs.metapb.DropVersions
-	139, // 64: rfs.metapb.Command.publish:type_name -> rfs.metapb.Publish
-	140, // 65: rfs.metapb.Command.record:type_name -> rfs.metapb.Record
-	141, // 66: rfs.metapb.Command.stamp_hashes:type_name -> rfs.metapb.StampHashes
-	142, // 67: rfs.metapb.Command.record_hashes:type_name -> rfs.metapb.RecordHashes
-	143, // 68: rfs.metapb.Command.set_stock:type_name -> rfs.metapb.SetStock
-	144, // 69: rfs.metapb.Command.freed:type_name -> rfs.metapb.Freed
+	135, // 59: rfs.metapb.Command.clone:type_name -> rfs.metapb.Clone
+	136, // 60: rfs.metapb.Command.unshare:type_name -> rfs.metapb.Unshare
+	137, // 61: rfs.metapb.Command.end_pause:type_name -> rfs.metapb.EndPause
+	138, // 62: rfs.metapb.Command.snapshots_synced:type_name -> rfs.metapb.SnapshotsSynced
+	139, // 63: rfs.metapb.Command.drop_versions:type_name -> rfs.metapb.DropVersions
+	140, // 64: rfs.metapb.Command.publish:type_name -> rfs.metapb.Publish
+	141, // 65: rfs.metapb.Command.record:type_name -> rfs.metapb.Record
+	142, // 66: rfs.metapb.Command.stamp_hashes:type_name -> rfs.metapb.StampHashes
+	143, // 67: rfs.metapb.Command.record_hashes:type_name -> rfs.metapb.RecordHashes
+	144, // 68: rfs.metapb.Command.set_stock:type_name -> rfs.metapb.SetStock
+	145, // 69: rfs.metapb.Command.freed:type_name -> rfs.metapb.Freed
 	9,   // 70: rfs.metapb.Create.made:type_name -> rfs.metapb.Made
 	18,  // 71: rfs.metapb.Create.commit:type_name -> rfs.metapb.Commit
 	2,   // 72: rfs.metapb.Create.then:type_name -> rfs.metapb.Command
@@ -12013,115 +12117,116 @@ var file_raftmeta_metapb_meta_proto_depIdxs = []int32{
 	49,  // 91: rfs.metapb.SlotSynced.slots:type_name -> rfs.metapb.SlotEpoch
 	47,  // 92: rfs.metapb.TargetsSynced.reports:type_name -> rfs.metapb.SlotSynced
 	55,  // 93: rfs.metapb.MoveSlots.moves:type_name -> rfs.metapb.Move
-	92,  // 94: rfs.metapb.Repair.layout:type_name -> rfs.metapb.Layout
+	93,  // 94: rfs.metapb.Repair.layout:type_name -> rfs.metapb.Layout
 	61,  // 95: rfs.metapb.Purged.cursors:type_name -> rfs.metapb.Cursor
 	40,  // 96: rfs.metapb.TrimSwept.tag:type_name -> rfs.metapb.Tag
-	71,  // 97: rfs.metapb.Query.lookup:type_name -> rfs.metapb.Lookup
-	73,  // 98: rfs.metapb.Query.getattr:type_name -> rfs.metapb.Getattr
-	74,  // 99: rfs.metapb.Query.readdir:type_name -> rfs.metapb.Readdir
-	75,  // 100: rfs.metapb.Query.readlink:type_name -> rfs.metapb.Readlink
-	76,  // 101: rfs.metapb.Query.getxattr:type_name -> rfs.metapb.Getxattr
-	77,  // 102: rfs.metapb.Query.listxattr:type_name -> rfs.metapb.Listxattr
-	78,  // 103: rfs.metapb.Query.test_lock:type_name -> rfs.metapb.TestLock
-	79,  // 104: rfs.metapb.Query.statfs:type_name -> rfs.metapb.StatfsQuery
-	80,  // 105: rfs.metapb.Query.get_map:type_name -> rfs.metapb.GetMap
-	81,  // 106: rfs.metapb.Query.event_done:type_name -> rfs.metapb.EventDone
-	84,  // 107: rfs.metapb.Query.heartbeat:type_name -> rfs.metapb.Heartbeat
-	86,  // 108: rfs.metapb.Query.report_target:type_name -> rfs.metapb.ReportTarget
-	82,  // 109: rfs.metapb.Query.openers:type_name -> rfs.metapb.Openers
-	83,  // 110: rfs.metapb.Query.list_sessions:type_name -> rfs.metapb.ListSessions
-	70,  // 111: rfs.metapb.Query.list_quotas:type_name -> rfs.metapb.ListQuotas
-	145, // 112: rfs.metapb.Query.list_jobs:type_name -> rfs.metapb.ListJobs
-	146, // 113: rfs.metapb.Query.top_jobs:type_name -> rfs.metapb.TopJobs
-	147, // 114: rfs.metapb.Query.list_limits:type_name -> rfs.metapb.ListLimits
-	68,  // 115: rfs.metapb.Query.use_range:type_name -> rfs.metapb.UseRange
-	67,  // 116: rfs.metapb.Query.untouched:type_name -> rfs.metapb.Untouched
-	66,  // 117: rfs.metapb.Query.list_owners:type_name -> rfs.metapb.ListOwners
+	72,  // 97: rfs.metapb.Query.lookup:type_name -> rfs.metapb.Lookup
+	74,  // 98: rfs.metapb.Query.getattr:type_name -> rfs.metapb.Getattr
+	75,  // 99: rfs.metapb.Query.readdir:type_name -> rfs.metapb.Readdir
+	76,  // 100: rfs.metapb.Query.readlink:type_name -> rfs.metapb.Readlink
+	77,  // 101: rfs.metapb.Query.getxattr:type_name -> rfs.metapb.Getxattr
+	78,  // 102: rfs.metapb.Query.listxattr:type_name -> rfs.metapb.Listxattr
+	79,  // 103: rfs.metapb.Query.test_lock:type_name -> rfs.metapb.TestLock
+	80,  // 104: rfs.metapb.Query.statfs:type_name -> rfs.metapb.StatfsQuery
+	81,  // 105: rfs.metapb.Query.get_map:type_name -> rfs.metapb.GetMap
+	82,  // 106: rfs.metapb.Query.event_done:type_name -> rfs.metapb.EventDone
+	85,  // 107: rfs.metapb.Query.heartbeat:type_name -> rfs.metapb.Heartbeat
+	87,  // 108: rfs.metapb.Query.report_target:type_name -> rfs.metapb.ReportTarget
+	83,  // 109: rfs.metapb.Query.openers:type_name -> rfs.metapb.Openers
+	84,  // 110: rfs.metapb.Query.list_sessions:type_name -> rfs.metapb.ListSessions
+	71,  // 111: rfs.metapb.Query.list_quotas:type_name -> rfs.metapb.ListQuotas
+	146, // 112: rfs.metapb.Query.list_jobs:type_name -> rfs.metapb.ListJobs
+	147, // 113: rfs.metapb.Query.top_jobs:type_name -> rfs.metapb.TopJobs
+	148, // 114: rfs.metapb.Query.list_limits:type_name -> rfs.metapb.ListLimits
+	69,  // 115: rfs.metapb.Query.use_range:type_name -> rfs.metapb.UseRange
+	68,  // 116: rfs.metapb.Query.untouched:type_name -> rfs.metapb.Untouched
+	67,  // 117: rfs.metapb.Query.list_owners:type_name -> rfs.metapb.ListOwners
 	65,  // 118: rfs.metapb.Query.queries:type_name -> rfs.metapb.Queries
-	148, // 119: rfs.metapb.Query.get_extents:type_name -> rfs.metapb.GetExtents
-	149, // 120: rfs.metapb.Query.subtree:type_name -> rfs.metapb.SubtreeQuery
-	150, // 121: rfs.metapb.Query.list_records:type_name -> rfs.metapb.ListRecords
-	151, // 122: rfs.metapb.Query.get_leaves:type_name -> rfs.metapb.GetLeaves
-	152, // 123: rfs.metapb.Query.get_stock:type_name -> rfs.metapb.GetStock
-	64,  // 124: rfs.metapb.Queries.all:type_name -> rfs.metapb.Query
-	69,  // 125: rfs.metapb.UseRange.range:type_name -> rfs.metapb.Range
-	69,  // 126: rfs.metapb.UseRange.more:type_name -> rfs.metapb.Range
-	72,  // 127: rfs.metapb.Lookup.returned:type_name -> rfs.metapb.Claim
-	39,  // 128: rfs.metapb.TestLock.spec:type_name -> rfs.metapb.LockSpec
-	85,  // 129: rfs.metapb.Heartbeat.targets:type_name -> rfs.metapb.TargetReport
-	128, // 130: rfs.metapb.Response.limits:type_name -> rfs.metapb.RateLimit
-	91,  // 131: rfs.metapb.Response.attr:type_name -> rfs.metapb.Attr
-	94,  // 132: rfs.metapb.Response.open:type_name -> rfs.metapb.OpenResult
-	95,  // 133: rfs.metapb.Response.entries:type_name -> rfs.metapb.DirEntry
-	39,  // 134: rfs.metapb.Response.lock:type_name -> rfs.metapb.LockSpec
-	98,  // 135: rfs.metapb.Response.statfs:type_name -> rfs.metapb.Statfs
-	99,  // 136: rfs.metapb.Response.map:type_name -> rfs.metapb.MapChunk
-	100, // 137: rfs.metapb.Response.heartbeat:type_name -> rfs.metapb.HeartbeatReply
-	41,  // 138: rfs.metapb.Response.leader_addr:type_name -> rfs.metapb.Addr
-	97,  // 139: rfs.metapb.Response.openers:type_name -> rfs.metapb.Opener
-	102, // 140: rfs.metapb.Response.events:type_name -> rfs.metapb.Event
-	118, // 141: rfs.metapb.Response.replica:type_name -> rfs.metapb.ReplicaStatus
-	91,  // 142: rfs.metapb.Response.committed:type_name -> rfs.metapb.Attr
-	87,  // 143: rfs.metapb.Response.batch:type_name -> rfs.metapb.Response
-	115, // 144: rfs.metapb.Response.versions:type_name -> rfs.metapb.Versions
-	90,  // 145: rfs.metapb.Response.sessions:type_name -> rfs.metapb.SessionInfo
-	89,  // 146: rfs.metapb.Response.quotas:type_name -> rfs.metapb.Quota
-	36,  // 147: rfs.metapb.Response.reserved:type_name -> rfs.metapb.Amount
-	153, // 148: rfs.metapb.Response.jobs:type_name -> rfs.metapb.Job
-	154, // 149: rfs.metapb.Response.loads:type_name -> rfs.metapb.JobLoad
-	155, // 150: rfs.metapb.Response.history:type_name -> rfs.metapb.Period
-	156, // 151: rfs.metapb.Response.slow_ops:type_name -> rfs.metapb.SlowOp
-	29,  // 152: rfs.metapb.Response.home:type_name -> rfs.metapb.HeldLocks
-	88,  // 153: rfs.metapb.Response.ranges:type_name -> rfs.metapb.RangeLease
-	157, // 154: rfs.metapb.Response.subtree:type_name -> rfs.metapb.SubtreeReply
-	158, // 155: rfs.metapb.Response.extents:type_name -> rfs.metapb.Extents
-	140, // 156: rfs.metapb.Response.records:type_name -> rfs.metapb.Record
-	96,  // 157: rfs.metapb.Response.xattrs:type_name -> rfs.metapb.Xattrs
-	159, // 158: rfs.metapb.Response.stock:type_name -> rfs.metapb.Stock
-	69,  // 159: rfs.metapb.RangeLease.held:type_name -> rfs.metapb.Range
-	36,  // 160: rfs.metapb.Quota.limit:type_name -> rfs.metapb.Amount
-	36,  // 161: rfs.metapb.Quota.used:type_name -> rfs.metapb.Amount
-	92,  // 162: rfs.metapb.Attr.layout:type_name -> rfs.metapb.Layout
-	93,  // 163: rfs.metapb.Attr.trims:type_name -> rfs.metapb.Trim
-	23,  // 164: rfs.metapb.Attr.place:type_name -> rfs.metapb.Place
-	20,  // 165: rfs.metapb.Attr.filled:type_name -> rfs.metapb.Filled
-	160, // 166: rfs.metapb.Attr.shared:type_name -> rfs.metapb.Shared
-	40,  // 167: rfs.metapb.Trim.tag:type_name -> rfs.metapb.Tag
-	91,  // 168: rfs.metapb.DirEntry.attr:type_name -> rfs.metapb.Attr
-	96,  // 169: rfs.metapb.DirEntry.xattrs:type_name -> rfs.metapb.Xattrs
-	161, // 170: rfs.metapb.EventsRequest.counts:type_name -> rfs.metapb.OpCount
-	156, // 171: rfs.metapb.EventsRequest.slow_ops:type_name -> rfs.metapb.SlowOp
-	162, // 172: rfs.metapb.EventsRequest.flows:type_name -> rfs.metapb.Flow
-	103, // 173: rfs.metapb.Event.recall:type_name -> rfs.metapb.Recall
-	104, // 174: rfs.metapb.Event.size_wanted:type_name -> rfs.metapb.SizeWanted
-	41,  // 175: rfs.metapb.RaftBatch.from_addr:type_name -> rfs.metapb.Addr
-	41,  // 176: rfs.metapb.SnapshotChunk.from_addr:type_name -> rfs.metapb.Addr
-	108, // 177: rfs.metapb.AdminRequest.status:type_name -> rfs.metapb.Status
-	109, // 178: rfs.metapb.AdminRequest.init:type_name -> rfs.metapb.Init
-	110, // 179: rfs.metapb.AdminRequest.add_member:type_name -> rfs.metapb.AddMember
-	111, // 180: rfs.metapb.AdminRequest.remove_member:type_name -> rfs.metapb.RemoveMember
-	113, // 181: rfs.metapb.AdminRequest.transfer:type_name -> rfs.metapb.Transfer
-	112, // 182: rfs.metapb.AdminRequest.backup:type_name -> rfs.metapb.Backup
-	114, // 183: rfs.metapb.AdminRequest.upgrade:type_name -> rfs.metapb.Upgrade
-	163, // 184: rfs.metapb.AdminRequest.list_slow_ops:type_name -> rfs.metapb.ListSlowOps
-	117, // 185: rfs.metapb.Init.members:type_name -> rfs.metapb.Member
-	41,  // 186: rfs.metapb.AddMember.addr:type_name -> rfs.metapb.Addr
-	116, // 187: rfs.metapb.Versions.behind:type_name -> rfs.metapb.Participant
-	41,  // 188: rfs.metapb.Member.addr:type_name -> rfs.metapb.Addr
-	117, // 189: rfs.metapb.ReplicaStatus.members:type_name -> rfs.metapb.Member
-	123, // 190: rfs.metapb.ReplicaStatus.progress:type_name -> rfs.metapb.Progress
-	85,  // 191: rfs.metapb.ReplicaStatus.failed:type_name -> rfs.metapb.TargetReport
-	121, // 192: rfs.metapb.ReplicaStatus.rebuild:type_name -> rfs.metapb.Rebuild
-	122, // 193: rfs.metapb.ReplicaStatus.balance:type_name -> rfs.metapb.Balance
-	120, // 194: rfs.metapb.ReplicaStatus.hold_ups:type_name -> rfs.metapb.HoldUp
-	153, // 195: rfs.metapb.ReplicaStatus.ending_jobs:type_name -> rfs.metapb.Job
-	89,  // 196: rfs.metapb.ReplicaStatus.full_quotas:type_name -> rfs.metapb.Quota
-	119, // 197: rfs.metapb.ReplicaStatus.ways:type_name -> rfs.metapb.Way
-	198, // [198:198] is the sub-list for method output_type
-	198, // [198:198] is the sub-list for method input_type
-	198, // [198:198] is the sub-list for extension type_name
-	198, // [198:198] is the sub-list for extension extendee
-	0,   // [0:198] is the sub-list for field type_name
+	66,  // 119: rfs.metapb.Query.list_tree:type_name -> rfs.metapb.ListTree
+	149, // 120: rfs.metapb.Query.get_extents:type_name -> rfs.metapb.GetExtents
+	150, // 121: rfs.metapb.Query.subtree:type_name -> rfs.metapb.SubtreeQuery
+	151, // 122: rfs.metapb.Query.list_records:type_name -> rfs.metapb.ListRecords
+	152, // 123: rfs.metapb.Query.get_leaves:type_name -> rfs.metapb.GetLeaves
+	153, // 124: rfs.metapb.Query.get_stock:type_name -> rfs.metapb.GetStock
+	64,  // 125: rfs.metapb.Queries.all:type_name -> rfs.metapb.Query
+	70,  // 126: rfs.metapb.UseRange.range:type_name -> rfs.metapb.Range
+	70,  // 127: rfs.metapb.UseRange.more:type_name -> rfs.metapb.Range
+	73,  // 128: rfs.metapb.Lookup.returned:type_name -> rfs.metapb.Claim
+	39,  // 129: rfs.metapb.TestLock.spec:type_name -> rfs.metapb.LockSpec
+	86,  // 130: rfs.metapb.Heartbeat.targets:type_name -> rfs.metapb.TargetReport
+	129, // 131: rfs.metapb.Response.limits:type_name -> rfs.metapb.RateLimit
+	92,  // 132: rfs.metapb.Response.attr:type_name -> rfs.metapb.Attr
+	95,  // 133: rfs.metapb.Response.open:type_name -> rfs.metapb.OpenResult
+	96,  // 134: rfs.metapb.Response.entries:type_name -> rfs.metapb.DirEntry
+	39,  // 135: rfs.metapb.Response.lock:type_name -> rfs.metapb.LockSpec
+	99,  // 136: rfs.metapb.Response.statfs:type_name -> rfs.metapb.Statfs
+	100, // 137: rfs.metapb.Response.map:type_name -> rfs.metapb.MapChunk
+	101, // 138: rfs.metapb.Response.heartbeat:type_name -> rfs.metapb.HeartbeatReply
+	41,  // 139: rfs.metapb.Response.leader_addr:type_name -> rfs.metapb.Addr
+	98,  // 140: rfs.metapb.Response.openers:type_name -> rfs.metapb.Opener
+	103, // 141: rfs.metapb.Response.events:type_name -> rfs.metapb.Event
+	119, // 142: rfs.metapb.Response.replica:type_name -> rfs.metapb.ReplicaStatus
+	92,  // 143: rfs.metapb.Response.committed:type_name -> rfs.metapb.Attr
+	88,  // 144: rfs.metapb.Response.batch:type_name -> rfs.metapb.Response
+	116, // 145: rfs.metapb.Response.versions:type_name -> rfs.metapb.Versions
+	91,  // 146: rfs.metapb.Response.sessions:type_name -> rfs.metapb.SessionInfo
+	90,  // 147: rfs.metapb.Response.quotas:type_name -> rfs.metapb.Quota
+	36,  // 148: rfs.metapb.Response.reserved:type_name -> rfs.metapb.Amount
+	154, // 149: rfs.metapb.Response.jobs:type_name -> rfs.metapb.Job
+	155, // 150: rfs.metapb.Response.loads:type_name -> rfs.metapb.JobLoad
+	156, // 151: rfs.metapb.Response.history:type_name -> rfs.metapb.Period
+	157, // 152: rfs.metapb.Response.slow_ops:type_name -> rfs.metapb.SlowOp
+	29,  // 153: rfs.metapb.Response.home:type_name -> rfs.metapb.HeldLocks
+	89,  // 154: rfs.metapb.Response.ranges:type_name -> rfs.metapb.RangeLease
+	158, // 155: rfs.metapb.Response.subtree:type_name -> rfs.metapb.SubtreeReply
+	159, // 156: rfs.metapb.Response.extents:type_name -> rfs.metapb.Extents
+	141, // 157: rfs.metapb.Response.records:type_name -> rfs.metapb.Record
+	97,  // 158: rfs.metapb.Response.xattrs:type_name -> rfs.metapb.Xattrs
+	160, // 159: rfs.metapb.Response.stock:type_name -> rfs.metapb.Stock
+	70,  // 160: rfs.metapb.RangeLease.held:type_name -> rfs.metapb.Range
+	36,  // 161: rfs.metapb.Quota.limit:type_name -> rfs.metapb.Amount
+	36,  // 162: rfs.metapb.Quota.used:type_name -> rfs.metapb.Amount
+	93,  // 163: rfs.metapb.Attr.layout:type_name -> rfs.metapb.Layout
+	94,  // 164: rfs.metapb.Attr.trims:type_name -> rfs.metapb.Trim
+	23,  // 165: rfs.metapb.Attr.place:type_name -> rfs.metapb.Place
+	20,  // 166: rfs.metapb.Attr.filled:type_name -> rfs.metapb.Filled
+	161, // 167: rfs.metapb.Attr.shared:type_name -> rfs.metapb.Shared
+	40,  // 168: rfs.metapb.Trim.tag:type_name -> rfs.metapb.Tag
+	92,  // 169: rfs.metapb.DirEntry.attr:type_name -> rfs.metapb.Attr
+	97,  // 170: rfs.metapb.DirEntry.xattrs:type_name -> rfs.metapb.Xattrs
+	162, // 171: rfs.metapb.EventsRequest.counts:type_name -> rfs.metapb.OpCount
+	157, // 172: rfs.metapb.EventsRequest.slow_ops:type_name -> rfs.metapb.SlowOp
+	163, // 173: rfs.metapb.EventsRequest.flows:type_name -> rfs.metapb.Flow
+	104, // 174: rfs.metapb.Event.recall:type_name -> rfs.metapb.Recall
+	105, // 175: rfs.metapb.Event.size_wanted:type_name -> rfs.metapb.SizeWanted
+	41,  // 176: rfs.metapb.RaftBatch.from_addr:type_name -> rfs.metapb.Addr
+	41,  // 177: rfs.metapb.SnapshotChunk.from_addr:type_name -> rfs.metapb.Addr
+	109, // 178: rfs.metapb.AdminRequest.status:type_name -> rfs.metapb.Status
+	110, // 179: rfs.metapb.AdminRequest.init:type_name -> rfs.metapb.Init
+	111, // 180: rfs.metapb.AdminRequest.add_member:type_name -> rfs.metapb.AddMember
+	112, // 181: rfs.metapb.AdminRequest.remove_member:type_name -> rfs.metapb.RemoveMember
+	114, // 182: rfs.metapb.AdminRequest.transfer:type_name -> rfs.metapb.Transfer
+	113, // 183: rfs.metapb.AdminRequest.backup:type_name -> rfs.metapb.Backup
+	115, // 184: rfs.metapb.AdminRequest.upgrade:type_name -> rfs.metapb.Upgrade
+	164, // 185: rfs.metapb.AdminRequest.list_slow_ops:type_name -> rfs.metapb.ListSlowOps
+	118, // 186: rfs.metapb.Init.members:type_name -> rfs.metapb.Member
+	41,  // 187: rfs.metapb.AddMember.addr:type_name -> rfs.metapb.Addr
+	117, // 188: rfs.metapb.Versions.behind:type_name -> rfs.metapb.Participant
+	41,  // 189: rfs.metapb.Member.addr:type_name -> rfs.metapb.Addr
+	118, // 190: rfs.metapb.ReplicaStatus.members:type_name -> rfs.metapb.Member
+	124, // 191: rfs.metapb.ReplicaStatus.progress:type_name -> rfs.metapb.Progress
+	86,  // 192: rfs.metapb.ReplicaStatus.failed:type_name -> rfs.metapb.TargetReport
+	122, // 193: rfs.metapb.ReplicaStatus.rebuild:type_name -> rfs.metapb.Rebuild
+	123, // 194: rfs.metapb.ReplicaStatus.balance:type_name -> rfs.metapb.Balance
+	121, // 195: rfs.metapb.ReplicaStatus.hold_ups:type_name -> rfs.metapb.HoldUp
+	154, // 196: rfs.metapb.ReplicaStatus.ending_jobs:type_name -> rfs.metapb.Job
+	90,  // 197: rfs.metapb.ReplicaStatus.full_quotas:type_name -> rfs.metapb.Quota
+	120, // 198: rfs.metapb.ReplicaStatus.ways:type_name -> rfs.metapb.Way
+	199, // [199:199] is the sub-list for method output_type
+	199, // [199:199] is the sub-list for method input_type
+	199, // [199:199] is the sub-list for extension type_name
+	199, // [199:199] is the sub-list for extension extendee
+	0,   // [0:199] is the sub-list for field type_name
 }
 
 func init() { file_raftmeta_metapb_meta_proto_init() }
@@ -12235,18 +12340,19 @@ func file_raftmeta_metapb_meta_proto_init() {
 		(*Query_Untouched)(nil),
 		(*Query_ListOwners)(nil),
 		(*Query_Queries)(nil),
+		(*Query_ListTree)(nil),
 		(*Query_GetExtents)(nil),
 		(*Query_Subtree)(nil),
 		(*Query_ListRecords)(nil),
 		(*Query_GetLeaves)(nil),
 		(*Query_GetStock)(nil),
 	}
-	file_raftmeta_metapb_meta_proto_msgTypes[98].OneofWrappers = []any{}
-	file_raftmeta_metapb_meta_proto_msgTypes[102].OneofWrappers = []any{
+	file_raftmeta_metapb_meta_proto_msgTypes[99].OneofWrappers = []any{}
+	file_raftmeta_metapb_meta_proto_msgTypes[103].OneofWrappers = []any{
 		(*Event_Recall)(nil),
 		(*Event_SizeWanted)(nil),
 	}
-	file_raftmeta_metapb_meta_proto_msgTypes[107].OneofWrappers = []any{
+	file_raftmeta_metapb_meta_proto_msgTypes[108].OneofWrappers = []any{
 		(*AdminRequest_Status)(nil),
 		(*AdminRequest_Init)(nil),
 		(*AdminRequest_AddMember)(nil),
@@ -12262,7 +12368,7 @@ func file_raftmeta_metapb_meta_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftmeta_metapb_meta_proto_rawDesc), len(file_raftmeta_metapb_meta_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   124,
+			NumMessages:   125,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

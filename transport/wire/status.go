@@ -47,6 +47,7 @@ const (
 	StatusCancelled
 	StatusIO // the disk failed
 	StatusQuota
+	StatusTooManyOpen
 )
 
 var statuses = [...]struct {
@@ -88,6 +89,7 @@ var statuses = [...]struct {
 	StatusCancelled:    {"cancelled", rfs.ErrUnavailable},
 	StatusIO:           {"disk error", rfs.ErrUnavailable},
 	StatusQuota:        {"quota exceeded", rfs.ErrQuota},
+	StatusTooManyOpen:  {"too many open files", rfs.ErrTooManyOpen},
 }
 
 func (s Status) String() string {
