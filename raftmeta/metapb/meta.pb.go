@@ -9413,6 +9413,7 @@ type RaftBatch struct {
 	FromAddr      *Addr                  `protobuf:"bytes,5,opt,name=from_addr,json=fromAddr,proto3" json:"from_addr,omitempty"`
 	Version       uint32                 `protobuf:"varint,6,opt,name=version,proto3" json:"version,omitempty"` // as in Request
 	Read          bool                   `protobuf:"varint,7,opt,name=read,proto3" json:"read,omitempty"`       // a follower asks up to which index it must apply the log before it answers a query: Response.offset; since version 3
+	First         uint64                 `protobuf:"varint,12,opt,name=first,proto3" json:"first,omitempty"`    // with messages: the first index of the sender's log; since version 8
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -9494,6 +9495,13 @@ func (x *RaftBatch) GetRead() bool {
 		return x.Read
 	}
 	return false
+}
+
+func (x *RaftBatch) GetFirst() uint64 {
+	if x != nil {
+		return x.First
+	}
+	return 0
 }
 
 type SnapshotChunk struct {
@@ -10001,8 +10009,9 @@ func (x *RemoveMember) GetId() uint64 {
 // Backup asks for a chunk of the state: Response.value, and eof with the last.
 type Backup struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`   // the asker's choice, not 0
-	Seq           uint64                 `protobuf:"varint,2,opt,name=seq,proto3" json:"seq,omitempty"` // from 0
+	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`           // the asker's choice, not 0
+	Seq           uint64                 `protobuf:"varint,2,opt,name=seq,proto3" json:"seq,omitempty"`         // from 0
+	Replica       uint64                 `protobuf:"varint,3,opt,name=replica,proto3" json:"replica,omitempty"` // Response.member of the first chunk: only that replica has the others; since version 8
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -10047,6 +10056,13 @@ func (x *Backup) GetId() uint64 {
 func (x *Backup) GetSeq() uint64 {
 	if x != nil {
 		return x.Seq
+	}
+	return 0
+}
+
+func (x *Backup) GetReplica() uint64 {
+	if x != nil {
+		return x.Replica
 	}
 	return 0
 }
@@ -11716,7 +11732,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\n" +
 	"SizeWanted\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x16\n" +
-	"\x06ranges\x18\x02 \x01(\bR\x06ranges\"\xc2\x01\n" +
+	"\x06ranges\x18\x02 \x01(\bR\x06ranges\"\xd8\x01\n" +
 	"\tRaftBatch\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\fR\acluster\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\x04R\x04from\x12\x0e\n" +
@@ -11724,7 +11740,8 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\bmessages\x18\x04 \x03(\fR\bmessages\x12-\n" +
 	"\tfrom_addr\x18\x05 \x01(\v2\x10.rfs.metapb.AddrR\bfromAddr\x12\x18\n" +
 	"\aversion\x18\x06 \x01(\rR\aversion\x12\x12\n" +
-	"\x04read\x18\a \x01(\bR\x04read\"\xde\x01\n" +
+	"\x04read\x18\a \x01(\bR\x04read\x12\x14\n" +
+	"\x05first\x18\f \x01(\x04R\x05first\"\xde\x01\n" +
 	"\rSnapshotChunk\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\fR\acluster\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\x04R\x04from\x12\x0e\n" +
@@ -11759,10 +11776,11 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\tAddMember\x12$\n" +
 	"\x04addr\x18\x01 \x01(\v2\x10.rfs.metapb.AddrR\x04addr\"\x1e\n" +
 	"\fRemoveMember\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\x04R\x02id\"*\n" +
+	"\x02id\x18\x01 \x01(\x04R\x02id\"D\n" +
 	"\x06Backup\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x10\n" +
-	"\x03seq\x18\x02 \x01(\x04R\x03seq\"\x1a\n" +
+	"\x03seq\x18\x02 \x01(\x04R\x03seq\x12\x18\n" +
+	"\areplica\x18\x03 \x01(\x04R\areplica\"\x1a\n" +
 	"\bTransfer\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\"\x1f\n" +
 	"\aUpgrade\x12\x14\n" +

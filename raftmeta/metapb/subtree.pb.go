@@ -2060,6 +2060,7 @@ type Expire struct {
 	Account       uint64                 `protobuf:"varint,1,opt,name=account,proto3" json:"account,omitempty"`
 	From          int64                  `protobuf:"varint,2,opt,name=from,proto3" json:"from,omitempty"` // of the rule that the leader went by
 	Files         *Routes                `protobuf:"bytes,3,opt,name=files,proto3" json:"files,omitempty"`
+	Reached       *ScanCursor            `protobuf:"bytes,4,opt,name=reached,proto3" json:"reached,omitempty"` // where the next leader goes on with the scan; without a path: it has ended; since version 8
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2111,6 +2112,13 @@ func (x *Expire) GetFrom() int64 {
 func (x *Expire) GetFiles() *Routes {
 	if x != nil {
 		return x.Files
+	}
+	return nil
+}
+
+func (x *Expire) GetReached() *ScanCursor {
+	if x != nil {
+		return x.Reached
 	}
 	return nil
 }
@@ -2570,11 +2578,12 @@ const file_raftmeta_metapb_subtree_proto_rawDesc = "" +
 	"\vexempt_gids\x18\x06 \x03(\rR\n" +
 	"exemptGids\x12\x19\n" +
 	"\bno_trash\x18\a \x01(\bR\anoTrash\x12\x12\n" +
-	"\x04from\x18\b \x01(\x03R\x04from\"`\n" +
+	"\x04from\x18\b \x01(\x03R\x04from\"\x92\x01\n" +
 	"\x06Expire\x12\x18\n" +
 	"\aaccount\x18\x01 \x01(\x04R\aaccount\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\x03R\x04from\x12(\n" +
-	"\x05files\x18\x03 \x01(\v2\x12.rfs.metapb.RoutesR\x05files\" \n" +
+	"\x05files\x18\x03 \x01(\v2\x12.rfs.metapb.RoutesR\x05files\x120\n" +
+	"\areached\x18\x04 \x01(\v2\x16.rfs.metapb.ScanCursorR\areached\" \n" +
 	"\x04Tick\x12\x18\n" +
 	"\aelapsed\x18\x01 \x01(\x03R\aelapsed\">\n" +
 	"\n" +
@@ -2698,13 +2707,14 @@ var file_raftmeta_metapb_subtree_proto_depIdxs = []int32{
 	21, // 41: rfs.metapb.DirSettings.purge:type_name -> rfs.metapb.AgeRule
 	39, // 42: rfs.metapb.DirSettings.snapshots:type_name -> rfs.metapb.SnapshotSet
 	15, // 43: rfs.metapb.Expire.files:type_name -> rfs.metapb.Routes
-	25, // 44: rfs.metapb.OpenStream.cursor:type_name -> rfs.metapb.StreamCursor
-	25, // 45: rfs.metapb.ReadStream.cursor:type_name -> rfs.metapb.StreamCursor
-	46, // [46:46] is the sub-list for method output_type
-	46, // [46:46] is the sub-list for method input_type
-	46, // [46:46] is the sub-list for extension type_name
-	46, // [46:46] is the sub-list for extension extendee
-	0,  // [0:46] is the sub-list for field type_name
+	10, // 44: rfs.metapb.Expire.reached:type_name -> rfs.metapb.ScanCursor
+	25, // 45: rfs.metapb.OpenStream.cursor:type_name -> rfs.metapb.StreamCursor
+	25, // 46: rfs.metapb.ReadStream.cursor:type_name -> rfs.metapb.StreamCursor
+	47, // [47:47] is the sub-list for method output_type
+	47, // [47:47] is the sub-list for method input_type
+	47, // [47:47] is the sub-list for extension type_name
+	47, // [47:47] is the sub-list for extension extendee
+	0,  // [0:47] is the sub-list for field type_name
 }
 
 func init() { file_raftmeta_metapb_subtree_proto_init() }
