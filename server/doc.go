@@ -65,6 +65,7 @@
 //	commit.go, read.go, query.go   the other requests
 //	changes.go           lists and clears the stripes that have changed since a slot's members agreed
 //	queue.go             bounds the requests that are at a disk
+//	shares.go, depth.go  share a target's memory and disk among users and jobs
 //	ranges.go            a READ of many short ranges
 //	leader.go            the requests to a slot's leader
 //	agent.go             registration, heartbeats, fencing

@@ -94,7 +94,7 @@ func (s *Server) gather(ctx context.Context, q *request) {
 
 // takePart pulls the next bytes of a part into the stripe's memory.
 func (s *Server) takePart(ctx context.Context, q *request, part leader.Part) error {
-	buf, err := s.opts.Arena.Get(ctx, q.PayloadLen())
+	buf, err := q.buffer(q.PayloadLen())
 	if err != nil {
 		return err
 	}

@@ -61,7 +61,7 @@ func (s *Server) receive(ctx context.Context, q *request, w *scratch, p *wire.Pr
 	w.crcs = crcs.Append(w.crcs[:0])
 	var payload []byte
 	if p.Length > 0 {
-		buf, err := s.opts.Arena.Get(ctx, int(p.Length))
+		buf, err := q.buffer(int(p.Length))
 		if err != nil {
 			q.fail(wire.StatusUnavailable, err)
 			return
@@ -142,11 +142,13 @@ func (q *request) refuse(v stripe.Verdict, highest rfs.Tag) {
 // store checks p again and writes it to the store. It holds the gate and the stripe's lock, so that neither the epoch
 // nor the floor can rise between the check and the write.
 func (s *Server) store(q *request, w *scratch, p *wire.Prepare, segs wire.Segments, payload []byte, crcs []uint32) {
-	if !q.enterQueue(q.t.queues.writes) || !s.beginChange(q, inSlot|liveSession|takesWrites) {
+	if !q.enterDisk(len(payload), 1) || !q.enterQueue(q.t.queues.writes) ||
+		!s.beginChange(q, inSlot|liveSession|takesWrites) {
 		return
 	}
 	verdict, highest, err := q.t.putLocked(w, p, segs, payload, crcs)
 	q.endChange()
+	q.leaveDisk() // a full target may delay its answer
 	switch {
 	case errors.Is(err, rfs.ErrStaleTag): // superseded or trimmed meanwhile
 		if p.Flags&(wire.FlagRepair|wire.FlagFold) != 0 {

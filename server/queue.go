@@ -1,8 +1,7 @@
 package server
 
 import (
-	"golang.org/x/sync/semaphore"
-
+	"rfs/internal/base/fair"
 	"rfs/internal/vfs"
 	"rfs/transport/wire"
 )
@@ -16,9 +15,9 @@ import (
 // its tokens before it waits for memory or the network. Each kind of work has its own queue, so that a flood of one
 // kind does not stop the others.
 type diskQueues struct {
-	reads  *semaphore.Weighted // clients' READs; see tokensFor
-	writes *semaphore.Weighted // the payload of PREPAREs, and the READs of folds and repairs, for which writers wait
-	index  *semaphore.Weighted // requests that need only the index and the headers
+	reads  *fair.Gate // clients' READs; see tokensFor
+	writes *fair.Gate // the payload of PREPAREs, and the READs of folds and repairs, for which writers wait
+	index  *fair.Gate // requests that need only the index and the headers
 }
 
 // The depth of a queue is its number of tokens. These depths keep an NVMe drive busy, and a hard disk still drains
@@ -29,8 +28,16 @@ const (
 	indexDepth = 16
 )
 
+// quietTokens is the number of further tokens in each queue for users who have no other request there.
+const quietTokens = 4
+
 func newDiskQueues() diskQueues {
-	return diskQueues{semaphore.NewWeighted(readDepth), semaphore.NewWeighted(writeDepth), semaphore.NewWeighted(indexDepth)}
+	queue := func(depth int64) *fair.Gate {
+		g := new(fair.Gate)
+		g.SetCapacity(depth, quietTokens)
+		return g
+	}
+	return diskQueues{queue(readDepth), queue(writeDepth), queue(indexDepth)}
 }
 
 // ringRanges is the number of ranges for one token if they need no thread each. A drive then has work from several
@@ -45,31 +52,24 @@ func (t *target) tokensFor(ranges int) int {
 	return ranges
 }
 
-// acquireTokens waits for n tokens, which the caller must release. If the request is cancelled first, acquireTokens
-// answers it and returns false.
-func (q *request) acquireTokens(queue *semaphore.Weighted, n int) bool {
-	if queue.TryAcquire(int64(n)) {
-		return true
-	}
-	err := queue.Acquire(q.ctx, int64(n))
-	if err != nil {
+// acquireTokens waits for n tokens, which the request holds until it replies or calls leaveQueue. If the request is
+// cancelled first, acquireTokens answers it and returns false.
+func (q *request) acquireTokens(queue *fair.Gate, n int) bool {
+	if err := queue.Enter(q.ctx, q.key, int64(n)); err != nil {
 		q.fail(wire.StatusCancelled, err)
-	}
-	return err == nil
-}
-
-// enterQueue acquires one token, which the request holds until it replies or calls leaveQueue.
-func (q *request) enterQueue(queue *semaphore.Weighted) bool {
-	if !q.acquireTokens(queue, 1) {
 		return false
 	}
-	q.queue = queue
+	q.queue, q.tokens = queue, int64(n)
 	return true
 }
 
+func (q *request) enterQueue(queue *fair.Gate) bool { return q.acquireTokens(queue, 1) }
+
+// leaveQueue ends the request's use of the store.
 func (q *request) leaveQueue() {
 	if q.queue != nil {
-		q.queue.Release(1)
+		q.queue.Leave(q.key, q.tokens)
 		q.queue = nil
 	}
+	q.leaveDisk()
 }

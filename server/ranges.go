@@ -23,7 +23,7 @@ func (s *Server) readRanges(ctx context.Context, q *request) {
 	if _, ok := s.admit(ctx, q, err, 0); !ok {
 		return
 	}
-	buf, err := s.opts.Arena.Get(ctx, n)
+	buf, err := q.buffer(n)
 	if err != nil {
 		q.fail(wire.StatusUnavailable, err)
 		return
@@ -69,10 +69,10 @@ func (p *rangePart) Reply(st wire.Status, hdr []byte, _ transport.Buf, n int) er
 // cancelled while it waited for the disk's queue, and has been answered.
 func (b *rangeRead) run(whole *request, dst []byte) bool {
 	t, tokens := whole.t, whole.t.tokensFor(len(b.reads))
-	if !whole.acquireTokens(t.queues.reads, tokens) {
+	if !whole.enterDisk(len(dst), len(b.reads)) || !whole.acquireTokens(t.queues.reads, tokens) {
 		return false
 	}
-	defer t.queues.reads.Release(int64(tokens))
+	defer whole.leaveQueue()
 	q, w := requests.Get().(*request), scratches.Get().(*scratch)
 	defer requests.Put(q)
 	defer scratches.Put(w)

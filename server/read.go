@@ -34,7 +34,7 @@ func (s *Server) read(ctx context.Context, q *request) {
 	var buf transport.Buf
 	var dst []byte
 	if n > 0 {
-		if buf, err = s.opts.Arena.Get(ctx, n); err != nil {
+		if buf, err = q.buffer(n); err != nil {
 			q.fail(wire.StatusUnavailable, err)
 			return
 		}
@@ -45,7 +45,7 @@ func (s *Server) read(ctx context.Context, q *request) {
 	if r.Session == 0 {
 		queue = q.t.queues.writes
 	}
-	if !q.enterQueue(queue) || !s.admitRead(ctx, q, nil) { // the slot may have moved away during the wait
+	if !q.enterDisk(n, 1) || !q.enterQueue(queue) || !s.admitRead(ctx, q, nil) { // the slot may have moved meanwhile
 		return
 	}
 	w := scratches.Get().(*scratch)

@@ -11,10 +11,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/sync/semaphore"
-
 	"rfs"
 	"rfs/chunkstore"
+	"rfs/internal/base/fair"
 	"rfs/internal/base/hlc"
 	"rfs/internal/observe/metrics"
 	"rfs/internal/observe/trace"
@@ -191,6 +190,7 @@ func New(o Options) (*Server, error) {
 			s.stop()
 			return nil, fmt.Errorf("storage server: target %v is given twice, as %q and %q", t.id, s.targets[t.id].name, t.name)
 		}
+		limitMemory(&t.memory, o.Arena, len(o.Targets))
 		s.targets[t.id] = t
 	}
 	s.newChores()
@@ -254,7 +254,7 @@ func (s *Server) ServeRPC(ctx context.Context, r transport.Request) {
 	start := time.Now()
 	q := requests.Get().(*request)
 	defer requests.Put(q)
-	q.ctx = ctx
+	q.ctx, q.key = ctx, keyOf(ctx)
 	q.Request, q.s, q.t, q.op, q.c, q.others, q.bytes = r, s, nil, r.Op(), wire.Common{}, nil, 0
 	c, err := wire.DecodeCommon(r.Header())
 	if err != nil {
@@ -295,7 +295,7 @@ func (s *Server) ServeRPC(ctx context.Context, r transport.Request) {
 	if c.Session != 0 && q.op != wire.OpAwait { // AWAIT waits for clients
 		t.traffic.begun.Add(1)
 	}
-	defer q.leaveQueue()
+	defer q.leaveGates()
 	defer q.endChange() // in case of a panic: a gate that stayed locked would block the heartbeats
 	if int(q.op) >= len(handlers) || handlers[q.op] == nil {
 		q.reply(wire.StatusUnknownOp, nil)
@@ -350,8 +350,12 @@ type request struct {
 	bytes  int
 	head   [512]byte // a buffer for the reply's header
 
-	changing bool                // the request holds s.gate shared: see beginChange
-	queue    *semaphore.Weighted // the queue whose token the request holds, or nil: see enterQueue
+	changing bool       // the request holds s.gate shared: see beginChange
+	queue    *fair.Gate // the queue whose tokens the request holds, or nil: see acquireTokens
+
+	key                    fair.Key
+	memory, atDisk, tokens int64 // what the request holds of each gate (shares.go)
+	queued                 bool  // it has waited for the disk's gate
 }
 
 func (q *request) reply(st wire.Status, hdr []byte) { q.push(st, hdr, nil, 0) }

@@ -8,6 +8,7 @@ import (
 
 	"rfs"
 	"rfs/chunkstore"
+	"rfs/internal/base/fair"
 	"rfs/internal/base/hlc"
 	"rfs/internal/observe/metrics"
 	"rfs/server/internal/chore"
@@ -51,6 +52,8 @@ type target struct {
 
 	probing sync.Mutex // allows only one disk probe at a time
 
+	memory  fair.Gate
+	disk    sharedDisk
 	queues  diskQueues
 	traffic traffic
 	stripes [1024]sync.Mutex // see "Locks" in the package doc
@@ -68,6 +71,7 @@ func newTarget(o TargetOptions, clock *hlc.Clock) *target {
 		id: o.Store.Identity().Target, name: o.Name, weight: o.Weight, store: o.Store, queues: newDiskQueues(),
 		floors: stripe.NewFloors(maxFloors), turns: make(map[stripe.Stripe]stripe.Turn),
 	}
+	t.disk.init()
 	t.label = t.id.String()[:8]
 	metrics.CRCFailures.WithLabelValues("disk", t.label).Add(0) // start at 0, or alerts would miss the first increase
 	t.floors.Raise(rfs.Tag{HLC: clock.Now()})
