@@ -9,6 +9,7 @@ import (
 
 	"rfs"
 	"rfs/internal/config"
+	"rfs/internal/host"
 	"rfs/internal/observe/metrics"
 	"rfs/rdma"
 	"rfs/transport/arena"
@@ -65,6 +66,7 @@ func openNetwork(cfg config.Transport, id config.Identity, name string, log *slo
 	if err != nil {
 		return nil, fmt.Errorf("transport.arena of %v: %w", cfg.Arena, err)
 	}
+	more -= a.SpreadOver(host.NodesWithCPUs(), more/4)
 	n := &Network{Arena: a, streamMemory: more, cluster: id.ID}
 	// A refused connection may mean that the keys have changed, and the session could expire before the next periodic
 	// check. That check logs any error.

@@ -9,6 +9,10 @@
 //
 // Users that must not starve each other (a client's write-back, a server's pulls)
 // get buffers from budgets of their own, whose sum stays within the arena. A Part has chunks of its own.
+//
+// Each chunk belongs to a pool. An arena has one pool, or one for each NUMA node (see SpreadOver). Get and Release
+// take only the pool's lock, and count their budget with atomics. They take the arena's lock to map a chunk, and while
+// somebody waits for the same memory.
 package arena
 
 import (
@@ -17,7 +21,6 @@ import (
 	"errors"
 	"fmt"
 	"math/bits"
-	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -51,19 +54,21 @@ type Config struct {
 
 // Arena is a process's payload memory. Its methods may be called from any goroutine.
 type Arena struct {
-	huge bool
-	root *Budget
+	huge         bool
+	root         *Budget
+	pools        []*pool // their locks come after mu
+	nodeOfCaller func() host.NUMANode
 
-	mu           sync.Mutex // guards all below, and the fields of blocks and budgets
+	// These change only under mu.
+	waiters atomic.Int32 // of all budgets
+	full    atomic.Bool  // allocate has found that the arena cannot grow
+
+	mu           sync.Mutex // guards all below, and the queues of budgets
 	limit        int64
 	mapped       int64
-	node         host.NUMANode
 	parts        []*Arena // their locks come after mu
 	chunks       []*chunk
-	empty        []*block             // blocks without a buffer in use
-	partial      [classes][]*block    // partly used blocks; the last, still cache-warm, is used next
-	waiting      map[*Budget]struct{} // budgets with waiters
-	order        []*Budget            // all budgets, served in turn
+	order        []*Budget // all budgets, served in turn
 	turn         int
 	spareWaiters *waiter
 	stats        Stats
@@ -72,18 +77,19 @@ type Arena struct {
 type chunk struct {
 	mem  []byte
 	huge bool
-	used bool // it had a buffer in use since the last Trim
+	pool *pool
+	used bool // it had a buffer in use since the last Trim; guarded by pool.mu
 	// pinned says that Chunks has handed the memory out for registration. It must stay mapped, because the device
 	// would not notice an unmap.
 	pinned bool
 }
 
-// block is 4 MiB of a chunk.
+// block is 4 MiB of a chunk. Its pool's lock guards it.
 type block struct {
 	chunk *chunk
 	mem   []byte
 	class int
-	at    int   // index in Arena.partial, while the block is listed there
+	at    int   // index in pool.partial, while the block is listed there
 	bufs  []buf // one for each buffer of the class; kept while the block is empty
 	free  []uint16
 	cuts  [classes][]buf // cached bufs for each class that the block has been cut into
@@ -91,7 +97,6 @@ type block struct {
 
 // buf is a transport.Buf.
 type buf struct {
-	a      *Arena
 	blk    *block
 	budget *Budget
 	mem    []byte // its full memory, as long as its size class
@@ -120,14 +125,14 @@ func New(cfg Config) (*Arena, error) {
 	a := newUnmapped((cfg.Bytes+blockSize-1)/blockSize*blockSize, !cfg.NoHugePages)
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if err := a.grow(false); err != nil {
+	if err := a.grow(a.pools[0], false); err != nil {
 		return nil, err
 	}
 	return a, nil
 }
 
 func newUnmapped(limit int64, huge bool) *Arena {
-	a := &Arena{huge: huge, limit: limit, node: host.AnyNode, waiting: map[*Budget]struct{}{}}
+	a := &Arena{huge: huge, limit: limit, pools: []*pool{{node: host.AnyNode}}}
 	a.root = a.Budget(limit)
 	return a
 }
@@ -145,7 +150,8 @@ func (a *Arena) TryGet(n int) (transport.Buf, bool) { return a.root.TryGet(n) }
 func (a *Arena) Budget(bytes int64) *Budget {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	b := &Budget{a: a, limit: bytes}
+	b := &Budget{a: a, rivals: new(atomic.Int32)}
+	b.limit.Store(bytes)
 	a.order = append(a.order, b)
 	return b
 }
@@ -154,8 +160,11 @@ func (a *Arena) Budget(bytes int64) *Budget {
 func (a *Arena) Stats() Stats {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	a.lockPools()
+	defer a.unlockPools()
 	s := a.stats
 	s.Limit, s.Mapped = a.limit, a.mapped
+	s.Used, s.Buffers = a.inUse()
 	for _, p := range a.parts {
 		s.add(p.Stats())
 	}
@@ -173,8 +182,10 @@ func (a *Arena) Chunks(f func(mem []byte)) {
 func (a *Arena) Close() error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.stats.Buffers != 0 {
-		return fmt.Errorf("arena: close with %d buffers in use", a.stats.Buffers)
+	a.lockPools()
+	defer a.unlockPools()
+	if _, buffers := a.inUse(); buffers != 0 {
+		return fmt.Errorf("arena: close with %d buffers in use", buffers)
 	}
 	for _, p := range a.parts {
 		if err := p.Close(); err != nil {
@@ -185,8 +196,10 @@ func (a *Arena) Close() error {
 	for _, c := range a.chunks {
 		errs = append(errs, unmap(c.mem))
 	}
-	a.chunks, a.empty, a.mapped, a.limit = nil, nil, 0, 0
-	clear(a.partial[:])
+	a.chunks, a.mapped, a.limit = nil, 0, 0
+	for _, p := range a.pools {
+		p.empty = nil
+	}
 	return errors.Join(errs...)
 }
 
@@ -199,110 +212,48 @@ func classOf(n int) (class, size int) {
 	return class, MinClass << class
 }
 
-// allocate returns a buffer of the class, or nil if no memory is free. a.mu is held.
-func (a *Arena) allocate(b *Budget, class, n int) (*buf, error) {
-	size := MinClass << class
-	if !b.fits(int64(size)) {
+// allocate returns a buffer of n bytes within b, or nil if no memory is free. It maps more memory for the pool near
+// before it takes that of another pool. a.mu is held.
+func (a *Arena) allocate(b *Budget, near *pool, n int) (x *buf, err error) {
+	_, size := classOf(n)
+	if !b.charge(int64(size)) {
 		return nil, nil
 	}
-	if len(a.partial[class]) == 0 {
-		if len(a.empty) == 0 {
-			if a.mapped >= a.limit {
-				return nil, nil
-			}
-			if err := a.grow(true); err != nil {
-				return nil, err
-			}
-		}
-		blk := a.takeEmpty(class)
-		blk.cut(a, class)
-		a.push(blk)
+	for x = near.take(b, n); x == nil && err == nil && a.mapped < a.limit; x = near.take(b, n) {
+		err = a.grow(near, true)
 	}
-	blk := a.partial[class][len(a.partial[class])-1]
-	last := len(blk.free) - 1
-	x := &blk.bufs[blk.free[last]]
-	blk.free = blk.free[:last]
-	if last == 0 {
-		a.drop(blk)
+	a.full.Store(a.mapped >= a.limit) // before the last look, so that a later Release serves the waiters
+	for i := 0; x == nil && i < len(a.pools); i++ {
+		x = a.pools[i].take(b, n)
 	}
-	x.budget, x.n = b, n
-	x.refs.Store(1)
-	b.charge(int64(size))
-	a.stats.Used += int64(size)
-	a.stats.Buffers++
+	if x == nil {
+		b.refund(int64(size))
+		return nil, err
+	}
 	return x, nil
 }
 
-// takeEmpty removes and returns the most recently emptied block, so that the others stay idle and can be trimmed. It
-// prefers a block that is already cut for this class, which saves time. a.mu is held.
-func (a *Arena) takeEmpty(class int) *block {
-	at := len(a.empty) - 1
-	for i, b := range slices.Backward(a.empty) {
-		if b.class == class {
-			at = i
-			break
-		}
-	}
-	blk := a.empty[at]
-	a.empty = slices.Delete(a.empty, at, at+1)
-	blk.chunk.used = true
-	return blk
-}
-
-// reclaim frees the memory of x and serves waiters. a.mu is held.
-func (a *Arena) reclaim(x *buf) {
-	blk, size := x.blk, int64(len(x.mem))
-	x.budget.charge(-size)
-	a.stats.Used -= size
-	a.stats.Buffers--
-	if len(blk.free) > 0 {
-		a.drop(blk)
-	}
-	if blk.free = append(blk.free, x.idx); len(blk.free) < len(blk.bufs) {
-		a.push(blk)
-	} else {
-		a.empty = append(a.empty, blk)
-	}
-	a.serveWaiters()
-}
-
-// push puts a block at the end of partial. a.mu is held.
-func (a *Arena) push(blk *block) {
-	blk.at = len(a.partial[blk.class])
-	a.partial[blk.class] = append(a.partial[blk.class], blk)
-}
-
-// drop removes a block from a.partial, and moves the last block of the list into its place. a.mu is held.
-func (a *Arena) drop(blk *block) {
-	all := a.partial[blk.class]
-	last := all[len(all)-1]
-	all[blk.at], last.at = last, blk.at
-	a.partial[blk.class] = all[:len(all)-1]
-}
-
-// grow maps the next chunk. a.mu is held meanwhile, because other callers would have to
+// grow maps a chunk for p. a.mu is held meanwhile, because other callers would have to
 // wait for the chunk too.
-func (a *Arena) grow(hurry bool) error {
+func (a *Arena) grow(p *pool, hurry bool) error {
 	n := min(chunkSize, a.limit-a.mapped)
 	mem, huge, err := mapMemory(int(n), a.huge, hurry)
 	if err != nil {
 		return fmt.Errorf("arena: map %d bytes beyond %d: %w: lower the arena's limit (%d) or give the process more memory", n, a.mapped, err, a.limit)
 	}
-	a.node.Place(mem)
-	c := &chunk{mem: mem, huge: huge}
+	p.node.Place(mem)
+	c := &chunk{mem: mem, huge: huge, pool: p}
 	a.chunks = append(a.chunks, c)
 	a.mapped += n
 	if huge {
 		a.stats.HugeBytes += n
 	}
-	for off := n - blockSize; off >= 0; off -= blockSize {
-		a.empty = append(a.empty, &block{chunk: c, mem: mem[off : off+blockSize : off+blockSize], class: -1})
-	}
+	p.add(c)
 	return nil
 }
 
 // cut divides a free block into buffers of the class.
-func (blk *block) cut(a *Arena, class int) {
+func (blk *block) cut(class int) {
 	if blk.class == class {
 		return // it is still cut, and all its buffers are free
 	}
@@ -316,7 +267,7 @@ func (blk *block) cut(a *Arena, class int) {
 	for i := n - 1; i >= 0; i-- {
 		x := &blk.bufs[i] // existing bufs are not touched, to avoid cache misses
 		if fresh {
-			x.a, x.blk, x.idx = a, blk, uint16(i)
+			x.blk, x.idx = blk, uint16(i)
 			x.mem = blk.mem[i*size : (i+1)*size : (i+1)*size]
 		}
 		blk.free = append(blk.free, uint16(i))
@@ -347,9 +298,14 @@ func (x *buf) Release() {
 	if invariants.Enabled {
 		fill(x.mem, poison)
 	}
-	x.a.mu.Lock()
-	x.a.reclaim(x)
-	x.a.mu.Unlock()
+	b := x.budget // x may have a new owner as soon as it is in the pool
+	x.blk.chunk.pool.put(x)
+	b.refund(int64(len(x.mem)))
+	if b.contended() {
+		b.a.mu.Lock()
+		b.a.serveWaiters()
+		b.a.mu.Unlock()
+	}
 }
 
 func fill(b []byte, v byte) {

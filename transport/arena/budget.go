@@ -3,6 +3,7 @@ package arena
 import (
 	"context"
 	"fmt"
+	"sync/atomic"
 
 	"rfs/internal/base/invariants"
 	"rfs/internal/observe/trace"
@@ -13,21 +14,26 @@ import (
 type Budget struct {
 	a      *Arena
 	parent *Budget // the budget that this one is a Share of, or nil
+	// rivals counts the waiters that a Release in this budget may help. A budget has one counter with its shares and
+	// its spare.
+	rivals *atomic.Int32
+
+	limit, used atomic.Int64
 
 	// guarded by a.mu
-	limit, used int64
-	head, tail  *waiter
-	spare       *Budget // for waiters that are allowed to use it, or nil
+	head, tail *waiter
+	spare      *Budget // for waiters that are allowed to use it, or nil
 }
 
 // A waiter is a blocked Get. Waiters are recycled.
 type waiter struct {
-	next     *waiter
-	class, n int
-	allowed  func() bool // reports whether it may use the spare budget; may be nil
-	buf      *buf
-	err      error
-	ready    chan struct{} // gets a token when buf or err is set
+	next    *waiter
+	near    *pool
+	n       int
+	allowed func() bool // reports whether it may use the spare budget; may be nil
+	buf     *buf
+	err     error
+	ready   chan struct{} // gets a token when buf or err is set
 }
 
 // Get is like Arena.Get, within the budget.
@@ -36,24 +42,21 @@ func (b *Budget) Get(ctx context.Context, n int) (transport.Buf, error) { return
 // GetOr is like Get, but if it has to wait it may also take memory from the spare budget, whenever allowed returns
 // true. allowed is called with the arena's lock held. To have it called again, call SetLimit on the spare budget.
 func (b *Budget) GetOr(ctx context.Context, n int, allowed func() bool) (transport.Buf, error) {
-	class, _ := classOf(n)
-	b.a.mu.Lock()
 	if err := b.check(n); err != nil {
-		b.a.mu.Unlock()
 		return nil, err
 	}
-	if b.head == nil {
-		x, err := b.a.allocate(b, class, n)
-		if x != nil || err != nil {
-			b.a.mu.Unlock()
-			return toBuf(x, err)
-		}
+	near := b.a.nearPool()
+	if x := b.takeUncontended(near, n); x != nil {
+		return toBuf(x, nil)
 	}
-	w := b.enqueue(class, n)
+	b.a.mu.Lock()
+	if x, err := b.takeInTurn(near, n); x != nil || err != nil {
+		b.a.mu.Unlock()
+		return toBuf(x, err)
+	}
+	w := b.enqueue(near, n)
 	w.allowed = allowed
-	if allowed != nil {
-		b.a.serveWaiters()
-	}
+	b.a.serveWaiters() // a Release may have come before it could see w
 	b.a.mu.Unlock()
 
 	defer trace.TimerOf(ctx).Enter(trace.Queue).Leave()
@@ -75,13 +78,16 @@ func (b *Budget) GetOr(ctx context.Context, n int, allowed func() bool) (transpo
 
 // TryGet is like Arena.TryGet, within the budget.
 func (b *Budget) TryGet(n int) (transport.Buf, bool) {
-	class, _ := classOf(n)
-	b.a.mu.Lock()
-	var x *buf
-	if b.head == nil && b.check(n) == nil {
-		x, _ = b.a.allocate(b, class, n)
+	if b.check(n) != nil {
+		return nil, false
 	}
-	b.a.mu.Unlock()
+	near := b.a.nearPool()
+	x := b.takeUncontended(near, n)
+	if x == nil {
+		b.a.mu.Lock()
+		x, _ = b.takeInTurn(near, n)
+		b.a.mu.Unlock()
+	}
 	if x == nil {
 		return nil, false
 	}
@@ -89,40 +95,76 @@ func (b *Budget) TryGet(n int) (transport.Buf, bool) {
 	return h, true
 }
 
-// Used returns the bytes in use, rounded up to size classes. Limit returns their bound.
-func (b *Budget) Used() int64 {
-	b.a.mu.Lock()
-	defer b.a.mu.Unlock()
-	return b.used
+// contended reports whether somebody waits for memory that b's buffers take. A waiter is counted before its last look
+// for memory, and Release asks after it has freed the memory. So at least one of them sees the other.
+func (b *Budget) contended() bool {
+	return b.rivals.Load() > 0 || b.a.full.Load() && b.a.waiters.Load() > 0
 }
 
-func (b *Budget) Limit() int64 {
-	b.a.mu.Lock()
-	defer b.a.mu.Unlock()
-	return b.limit
+// takeUncontended returns a buffer without the arena's lock. If it returns nil, the caller must call takeInTurn: the
+// failed attempt may have charged the budget for a moment, and made another caller wait.
+func (b *Budget) takeUncontended(near *pool, n int) *buf {
+	_, size := classOf(n)
+	if b.contended() || !b.charge(int64(size)) {
+		return nil
+	}
+	x := near.take(b, n)
+	if x == nil {
+		b.refund(int64(size))
+	}
+	return x
 }
+
+// takeInTurn serves the waiters, and then returns a buffer if b has no waiter left. a.mu is held.
+func (b *Budget) takeInTurn(near *pool, n int) (*buf, error) {
+	if b.a.serveWaiters(); b.head != nil {
+		return nil, nil
+	}
+	return b.a.allocate(b, near, n)
+}
+
+// Used returns the bytes in use, rounded up to size classes. Limit returns their bound.
+func (b *Budget) Used() int64 { return b.used.Load() }
+
+func (b *Budget) Limit() int64 { return b.limit.Load() }
 
 // Spare returns a second budget, for those of b's waiters that are allowed to use it. It is called once, before b is
 // used.
 func (b *Budget) Spare(bytes int64) *Budget {
 	b.spare = b.a.Budget(bytes)
+	b.spare.rivals = b.rivals
 	return b.spare
 }
 
 // Share returns a budget of at most bytes whose buffers also count against b. The shares may add up to more than b.
 func (b *Budget) Share(bytes int64) *Budget {
 	share := b.a.Budget(bytes)
-	share.parent = b
+	share.parent, share.rivals = b, b.rivals
 	return share
 }
 
-// fits reports whether n more bytes stay within the limits. a.mu is held.
-func (b *Budget) fits(n int64) bool { return b == nil || b.used+n <= b.limit && b.parent.fits(n) }
+// charge adds n to the bytes in use if they stay within the limits, and reports whether it has.
+func (b *Budget) charge(n int64) bool {
+	for {
+		used := b.used.Load()
+		if used+n > b.limit.Load() {
+			return false
+		}
+		if b.used.CompareAndSwap(used, used+n) {
+			break
+		}
+	}
+	if b.parent != nil && !b.parent.charge(n) {
+		b.used.Add(-n)
+		return false
+	}
+	return true
+}
 
-// charge adds n to the bytes in use. a.mu is held.
-func (b *Budget) charge(n int64) {
+// refund undoes a charge.
+func (b *Budget) refund(n int64) {
 	for ; b != nil; b = b.parent {
-		b.used += n
+		b.used.Add(-n)
 	}
 }
 
@@ -130,7 +172,7 @@ func (b *Budget) charge(n int64) {
 func (b *Budget) SetLimit(bytes int64) {
 	b.a.mu.Lock()
 	defer b.a.mu.Unlock()
-	b.limit = bytes
+	b.limit.Store(bytes)
 	b.a.serveWaiters()
 }
 
@@ -145,30 +187,31 @@ func toBuf(x *buf, err error) (transport.Buf, error) {
 	return x, nil
 }
 
-// check rejects a size that the budget could never satisfy. a.mu is held.
+// check rejects a size that the budget could never satisfy.
 func (b *Budget) check(n int) error {
-	if _, size := classOf(n); n < 0 || n > MaxClass || int64(size) > b.limit {
-		return fmt.Errorf("%w: %d bytes of at most %d", ErrTooBig, n, min(MaxClass, b.limit))
+	if _, size := classOf(n); n < 0 || n > MaxClass || int64(size) > b.Limit() {
+		return fmt.Errorf("%w: %d bytes of at most %d", ErrTooBig, n, min(MaxClass, b.Limit()))
 	}
 	return nil
 }
 
 // enqueue adds a waiter. a.mu is held.
-func (b *Budget) enqueue(class, n int) *waiter {
+func (b *Budget) enqueue(near *pool, n int) *waiter {
 	w := b.a.spareWaiters
 	if w != nil {
 		b.a.spareWaiters = w.next
 	} else {
 		w = &waiter{ready: make(chan struct{}, 1)}
 	}
-	w.next, w.class, w.n = nil, class, n
+	w.next, w.near, w.n = nil, near, n
 	if b.tail == nil {
 		b.head = w
-		b.a.waiting[b] = struct{}{}
 	} else {
 		b.tail.next = w
 	}
 	b.tail = w
+	b.rivals.Add(1)
+	b.a.waiters.Add(1)
 	b.a.stats.Waits++
 	return w
 }
@@ -197,15 +240,14 @@ func (b *Budget) unlink(prev, w *waiter) {
 	if b.tail == w {
 		b.tail = prev
 	}
-	if b.head == nil {
-		delete(b.a.waiting, b)
-	}
+	b.rivals.Add(-1)
+	b.a.waiters.Add(-1)
 }
 
 // serveWaiters gives free memory to waiters. Budgets take turns, and each serves its
 // waiters in order, so that small requests do not starve a large one. a.mu is held.
 func (a *Arena) serveWaiters() {
-	for len(a.waiting) > 0 {
+	for a.waiters.Load() > 0 {
 		served := false
 		for range a.order {
 			a.turn = (a.turn + 1) % len(a.order)
@@ -215,12 +257,12 @@ func (a *Arena) serveWaiters() {
 			}
 			var prev *waiter
 			w := b.head
-			x, err := a.allocate(b, w.class, w.n)
+			x, err := a.allocate(b, w.near, w.n)
 			if x == nil && err == nil {
 				if prev, w = b.allowedOne(); w == nil {
 					continue
 				}
-				if x, err = a.allocate(b.spare, w.class, w.n); x == nil && err == nil {
+				if x, err = a.allocate(b.spare, w.near, w.n); x == nil && err == nil {
 					continue
 				}
 			}
@@ -238,7 +280,7 @@ func (a *Arena) serveWaiters() {
 // allowedOne returns the first waiter that may use the spare budget now, and its predecessor in the queue. It returns
 // nil if the spare budget is exhausted. a.mu is held.
 func (b *Budget) allowedOne() (prev, w *waiter) {
-	if b.spare == nil || b.spare.used >= b.spare.limit {
+	if b.spare == nil || b.spare.Used() >= b.spare.Limit() {
 		return nil, nil
 	}
 	for w = b.head; w != nil; prev, w = w, w.next {

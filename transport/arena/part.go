@@ -21,7 +21,7 @@ func (a *Arena) Part(bytes int64) *Arena {
 func (a *Arena) PreferNode(node int) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.node = host.NUMANode(node)
+	a.pools[0].node = host.NUMANode(node)
 }
 
 // pinChunks returns the chunks of a and its parts, and keeps Trim from unmapping them.

@@ -19,15 +19,19 @@ func (a *Arena) Trim(keep int64) error {
 func (a *Arena) removeIdle(keep int64) (idle []*chunk) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	a.lockPools()
+	defer a.unlockPools()
 	empty := map[*chunk]int{}
-	for _, b := range a.empty {
-		empty[b.chunk] += blockSize
+	for _, p := range a.pools {
+		for _, b := range p.empty {
+			empty[b.chunk] += blockSize
+		}
 	}
 	for i, c := range slices.Backward(a.chunks) {
 		n, busy := int64(len(c.mem)), empty[c] < len(c.mem)
 		if !busy && !c.used && !c.pinned && a.mapped-n >= keep {
 			a.chunks = slices.Delete(a.chunks, i, i+1)
-			a.empty = slices.DeleteFunc(a.empty, func(b *block) bool { return b.chunk == c })
+			c.pool.empty = slices.DeleteFunc(c.pool.empty, func(b *block) bool { return b.chunk == c })
 			a.mapped -= n
 			if c.huge {
 				a.stats.HugeBytes -= n
