@@ -11,6 +11,7 @@ require (
 	github.com/cockroachdb/pebble/v2 v2.1.7
 	github.com/gdamore/tcell/v2 v2.13.10
 	github.com/go-ini/ini v1.67.0
+	github.com/google/pprof v0.0.0-20261207092506-5fc685c84086
 	github.com/hanwen/go-fuse/v2 v2.12.1
 	github.com/jedib0t/go-pretty/v6 v6.8.3
 	github.com/johannesboyne/gofakes3 v1.2.0

@@ -1,13 +1,10 @@
 package bench
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -16,6 +13,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"rfs/bench/internal/harness"
 	"rfs/internal/host"
 )
 
@@ -29,13 +27,9 @@ type workers struct {
 
 // NamesWorker is the subcommand of rfs-bench that runs one such process. Its arguments are the
 // step, the directory, the worker's number, the number of files and the limit. It prints a workDone.
-const NamesWorker = "names-worker"
+const NamesWorker = harness.Worker
 
-type workDone struct {
-	Done       int
-	Start, End time.Time
-	CPU        time.Duration // CPU time of the process between Start and End
-}
+type workDone = harness.WorkDone
 
 // A task is one process's work in a step. do is called for each part, and the optional end after the last part.
 type task struct {
@@ -93,6 +87,7 @@ var steps = map[string]func(rank) (task, error){
 	"ring read":      streamStep(os.O_RDONLY, true, (*stream).read),
 	"ring random":    streamStep(os.O_RDONLY, true, (*stream).lone),
 	"ring deep":      streamStep(os.O_RDONLY, true, (*stream).deep),
+	"ring wide":      streamStep(os.O_RDONLY, true, (*stream).wide),
 	"lock":           lockFile,
 	"write 4 KiB":    writeBlocks,
 	"strided":        writeRecords(func(p rank, i int) (string, int) { return "shared", 2*i + p.worker }),
@@ -140,21 +135,7 @@ func (n *workers) step(step string) func(context.Context, ...string) (Work, erro
 }
 
 func (n *workers) worker(ctx context.Context, step, dir string, i int) (w workDone, err error) {
-	self, err := os.Executable()
-	if err != nil {
-		return w, err
-	}
-	c := exec.CommandContext(ctx, self, NamesWorker, step, dir, strconv.Itoa(i), strconv.Itoa(n.made[i]), n.limit.String())
-	var stderr bytes.Buffer
-	c.Stderr = &stderr
-	out, err := c.Output()
-	if ctx.Err() != nil {
-		return w, context.Cause(ctx)
-	}
-	if err != nil {
-		return w, fmt.Errorf("%w: %s", err, stderr.Bytes())
-	}
-	return w, json.Unmarshal(out, &w)
+	return harness.Work(ctx, step, dir, i, n.made[i], n.limit)
 }
 
 // WorkNames does the work of a NamesWorker.

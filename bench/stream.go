@@ -45,11 +45,11 @@ func (s *stream) connect() error {
 	if err != nil {
 		return err
 	}
-	region, err := session.NewRegion(len(s.buffer))
+	region, err := session.NewRegion(wideDepth * len(s.buffer))
 	if err != nil {
 		return err
 	}
-	s.buffer, s.to.Region = withoutZeros(region.Bytes), region.ID
+	s.buffer, s.to.Region = withoutZeros(region.Bytes)[:len(s.buffer)], region.ID
 	if s.ring, err = session.NewRing(ringDepth); err == nil {
 		s.to.File, err = session.Bind(int(s.Fd()))
 	}
@@ -92,6 +92,20 @@ func (s *stream) write(i int) error { return s.move(ring.Write, 1<<20, int64(i)<
 func (s *stream) read(i int) error  { return s.move(ring.Read, 1<<20, int64(i)<<20) }
 func (s *stream) lone(int) error    { return s.move(ring.Read, rfs.BlockSize, s.anyBlock()) }
 
+// wideDepth is the number of long reads that wide submits together.
+const wideDepth = 8
+
+// wide queues the read of MiB i. After each wideDepth of them, and at the end of the file, it waits for all.
+func (s *stream) wide(i int) error {
+	q := s.request(ring.Read, 1<<20, int64(i)<<20)
+	q.At = uint64(i%wideDepth) << 20
+	s.ring.Add(q)
+	if n := i%wideDepth + 1; n == wideDepth || int64(i+1)<<20 >= s.blocks*rfs.BlockSize {
+		return s.await(n, 1<<20)
+	}
+	return nil
+}
+
 // deep fills the ring with reads, and waits for half of them.
 func (s *stream) deep(i int) error {
 	for n := i * ringDepth / 2; s.ring.Pending() < ringDepth; n++ {
@@ -99,11 +113,16 @@ func (s *stream) deep(i int) error {
 		q.At = uint64(n * rfs.BlockSize % len(s.buffer))
 		s.ring.Add(q)
 	}
+	return s.await(ringDepth/2, rfs.BlockSize)
+}
+
+// await submits the queued requests, and takes n completions of size bytes each.
+func (s *stream) await(n, size int) error {
 	s.ring.Submit()
-	err := s.ring.Wait(ringDepth / 2)
-	for n := 0; n < ringDepth/2 && err == nil; n++ {
+	err := s.ring.Wait(n)
+	for ; n > 0 && err == nil; n-- {
 		c, _ := s.ring.Next()
-		err = moved(c, rfs.BlockSize)
+		err = moved(c, size)
 	}
 	return err
 }

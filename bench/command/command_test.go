@@ -30,6 +30,7 @@ func TestCommands(t *testing.T) {
 		{"heal --sizes 64 --simulate --rate 0 --scheme replica:2 --targets 3", "/dev/fuse", 1, `rfs replica:2;[\d.]+;none;.+s;\d+;simulated;;;`},
 		{"broadcast --nodes 3 --mib 1 --files 8 --mbit 1000", "/dev/fuse netns nsenter ip tc", 8, `1 MiB;broadcast;.+s;[\d.]+;[1-9][\d.]+;3;.*`},
 		{"sync --files 20 --mib 2 --link-mib 1 --round-trip 10ms", "/dev/fuse /dev/net/tun netns nsenter ip rsync", 15, `2 MiB: first sync;.+ s;;.+ MiB;;`},
+		{"cost --transport device --mib 9 --rounds 1", "/dev/fuse", 4, `device;write 1 MiB;[\d.]+;[\d.]+;.+`},
 		{"stage --mib 2 --files 8 --jobs 2", "/dev/fuse", 6, `one file of 2 MiB;the first;2.00 MiB;[\d.]+ MiB;.+s`},
 		{"disk --only descriptors --shards 100 --shard-size 4k --rounds 1", "", 1, `descriptors;open files;\d+;\d+`},
 		{"growth --sizes 100,200 --clients 1", "", 2, `180;20;(\d+;){6}(-?\d+;){4}.+s`},
@@ -64,6 +65,7 @@ func TestCommands(t *testing.T) {
 func TestCommandsRefuseBadNumbers(t *testing.T) {
 	for args, want := range map[string]string{
 		"transport --size=":   "no size",
+		"cost --transport ib": "tcp, roce",
 		"heal --rate -2":      "--rate",
 		"heal --sizes=":       "--sizes",
 		"growth --sizes 1,-1": "--sizes",

@@ -141,6 +141,8 @@ type Transport struct {
 	DPDK *DPDK `toml:"-"`
 	// Sockets replace those of the operating system in tests. No file sets them.
 	Sockets Sockets `toml:"-"`
+	// Verbs is a verbs.Provider that replaces libibverbs in benchmarks. No file sets it.
+	Verbs any `toml:"-"`
 }
 
 // DPDK holds the network ports that the process drives itself, without the kernel. Address, Gateway and Cores go with Devices.

@@ -95,6 +95,7 @@ func (n *Network) openFabric(cfg config.Transport, name string, log *slog.Logger
 	}
 	fc := rdma.Config{Memory: n.Arena, Devices: cfg.Devices, Log: log, Busy: cfg.Poll == config.PollBusy, Timers: verbs.DefaultTimers, Settings: func(device string) rdma.Settings { return settings(&cfg, device) }}
 	fc.Timers.Timeout = verbs.TimeoutCode(cfg.AckTimeout.Duration)
+	fc.Provider, _ = cfg.Verbs.(verbs.Provider)
 	if cfg.Mode == config.ModeRoCE {
 		addrs, err := roceAddrs(cfg.Devices)
 		if err != nil {

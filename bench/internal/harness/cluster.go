@@ -92,7 +92,11 @@ func (c *Cluster) Connect() (*node.Cluster, error) {
 	if c.Dev != nil {
 		return c.Dev.Connect()
 	}
-	return node.Connect(c.Config, slog.New(slog.DiscardHandler))
+	cfg := c.Config
+	if n := c.daemons.Data; n != nil {
+		n.join(&cfg.Transport)
+	}
+	return node.Connect(cfg, slog.New(slog.DiscardHandler))
 }
 
 // Limit is a quota on bytes and files that no measurement comes near.

@@ -29,6 +29,8 @@ type Daemons struct {
 	Host      string // their IP address in Netns; if it is empty, they use free ports on loopback
 	TCPOnly   bool   // daemons and clients have the transport mode "tcp"
 	Transport string // more lines for the section [transport] of rfsd.toml
+
+	Data *DataNetwork // optional
 }
 
 // daemons are the processes of a cluster.
@@ -114,8 +116,12 @@ func (d *daemons) configure(i int, address string, client config.Client) error {
 	if d.Targets[i] > 0 {
 		roles = append(roles, `"storage"`)
 	}
+	mode, lines := client.Transport.Mode, d.Transport
+	if n := d.dataNetwork(i); n != nil {
+		mode, lines = n.Mode, n.daemonLines(address)
+	}
 	text := fmt.Appendf(nil, daemonConfig, client.KeyFile, client.Meta[0], strings.Join(roles, ", "), i, address, address,
-		d.path(i, "sock"), d.path(i, "state"), d.path(i, "meta"), client.Transport.Mode, d.Transport)
+		d.path(i, "sock"), d.path(i, "state"), d.path(i, "meta"), mode, lines)
 	err := os.Mkdir(d.path(i, ""), 0o700)
 	for t := range d.Targets[i] {
 		dir := d.path(i, fmt.Sprint("target", t))
@@ -130,8 +136,10 @@ func (d *daemons) initialize(ctx context.Context, client config.Client) (err err
 	ctx, cancel := context.WithTimeout(ctx, startLimit)
 	defer cancel()
 	targets := 0
+	for _, n := range d.Targets {
+		targets += n
+	}
 	for i, s := range d.running {
-		targets += d.Targets[i]
 		if err := s.Await(ctx, func() error { _, err := os.Stat(d.path(i, "sock")); return err }); err != nil {
 			return err
 		}
@@ -160,6 +168,9 @@ func (d *daemons) initialize(ctx context.Context, client config.Client) (err err
 
 func (d *daemons) start() error {
 	for i := range d.Targets {
+		if n := d.dataNetwork(i); n != nil && n.Mode == config.ModeAuto {
+			return n.embed(d.path(i, "rfsd.toml"))
+		}
 		cmd := d.Netns.command(context.Background(), d.Program, "run", "--config", d.path(i, "rfsd.toml"))
 		s, err := startServer(d.path(i, ""), "rfsd", cmd)
 		if err != nil {
@@ -171,14 +182,14 @@ func (d *daemons) start() error {
 }
 
 func (d *daemons) stop() error {
-	errs := make([]error, len(d.running))
+	embedded, errs := d.Data.stop(), make([]error, len(d.running))
 	var stops sync.WaitGroup
 	for i, s := range d.running {
 		stops.Go(func() { errs[i] = s.Stop() })
 	}
 	stops.Wait()
 	d.running = nil
-	return errors.Join(errs...)
+	return errors.Join(embedded, errors.Join(errs...))
 }
 
 // Pids returns the process IDs of a cluster of Daemons, in their order.
@@ -199,7 +210,7 @@ func (c *Cluster) Restart() (time.Time, error) {
 
 // RemoveSockets removes the Unix sockets of the Daemons, so that new clients must use the network.
 func (c *Cluster) RemoveSockets() (err error) {
-	for i := range c.daemons.running {
+	for i := range c.daemons.Targets {
 		err = errors.Join(err, os.Remove(c.daemons.path(i, "sock")))
 	}
 	return err
