@@ -184,8 +184,8 @@ type PD struct {
 	pd PDProvider
 
 	// guarded by c.mu
-	closed   bool
-	mrs, qps int
+	closed         bool
+	mrs, qps, srqs int
 }
 
 // AllocPD allocates a protection domain.
@@ -210,7 +210,9 @@ func (p *PD) Close() error {
 	if p.closed {
 		return nil
 	}
-	if err := busy("protection domain of "+p.c.name, p.qps, "queue pairs", p.mrs, "memory regions"); err != nil {
+	err := busy("protection domain of "+p.c.name,
+		p.qps, "queue pairs", p.srqs, "shared receive queues", p.mrs, "memory regions")
+	if err != nil {
 		return err
 	}
 	if err := p.pd.Dealloc(); err != nil {
@@ -289,7 +291,8 @@ func (m *MR) end(underQPs bool) error {
 	if m.closed {
 		return nil
 	}
-	if err := busy("protection domain of a memory region", m.pd.qps, "queue pairs"); err != nil && !underQPs {
+	err := busy("protection domain of a memory region", m.pd.qps, "queue pairs", m.pd.srqs, "shared receive queues")
+	if err != nil && !underQPs {
 		return err
 	}
 	if err := m.mr.Dereg(); err != nil {

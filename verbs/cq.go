@@ -11,9 +11,9 @@ import (
 // CQ is a completion queue with a channel of its own. One goroutine, its poller,
 // calls Poll and Next; Close may come from another.
 type CQ struct {
-	c        *Context
-	reserved int // entries that queue pairs may fill; guarded by c.mu
-	qps      int // guarded by c.mu
+	c         *Context
+	reserved  int // entries that queue pairs may fill; guarded by c.mu
+	qps, srqs int // guarded by c.mu
 
 	mu     sync.Mutex // guards the provider's queue against Close
 	cq     CQProvider
@@ -63,6 +63,15 @@ func (c *Context) CreateCQ(depth int) (*CQ, error) {
 
 // Depth returns how many entries the queue has.
 func (q *CQ) Depth() int { return q.cq.Depth() }
+
+// holds returns an error unless the queue has room for the completions of n more requests. c.mu is held.
+func (q *CQ) holds(n int) error {
+	if q.reserved+n > q.Depth() {
+		return fmt.Errorf("verbs: a completion queue of %d entries, %d of them taken, cannot hold %d more: "+
+			"it must be as deep as all work requests of its queue pairs, signalled or not", q.Depth(), q.reserved, n)
+	}
+	return nil
+}
 
 // Stats returns the counters; only the poller may call it.
 func (q *CQ) Stats() CQStats { return q.stats }
@@ -165,7 +174,7 @@ func (q *CQ) Close() error {
 	if q.closed {
 		return nil
 	}
-	if err := busy("completion queue of "+q.c.name, q.qps, "queue pairs"); err != nil {
+	if err := busy("completion queue of "+q.c.name, q.qps, "queue pairs", q.srqs, "shared receive queues"); err != nil {
 		return err
 	}
 	q.mu.Lock()

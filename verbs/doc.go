@@ -3,6 +3,7 @@
 // completions, and explains their statuses.
 //
 //	Provider.Open -> Context -+- PD -+- MR     memory that a device may touch
+//	                          |      +- SRQ    receives that queue pairs share
 //	                          |      +- QP     RESET -> INIT -> RTR -> RTS -> ERR
 //	                          +- CQ            poll, arm, poll, wait in Go's netpoller
 //	                          +- NextEvent     ports, queue pairs, the device itself

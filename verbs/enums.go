@@ -72,6 +72,7 @@ const (
 	EventPortError   EventType = ibverbs.EventPortErr
 	EventLIDChange   EventType = ibverbs.EventLIDChange
 	EventPKeyChange  EventType = ibverbs.EventPKeyChange
+	EventSRQError    EventType = ibverbs.EventSRQErr
 	EventLastWQE     EventType = ibverbs.EventLastWQE
 	EventReregister  EventType = ibverbs.EventClientReregist
 	EventGIDChange   EventType = ibverbs.EventGIDChange
@@ -82,6 +83,7 @@ var eventNames = map[EventType]string{
 	EventQPAccess: "queue pair access error", EventEstablished: "communication established", EventDeviceFatal: "device fatal",
 	EventPortActive: "port active", EventPortError: "port error", EventLIDChange: "LID change", EventPKeyChange: "P_Key change",
 	EventLastWQE: "last WQE reached", EventReregister: "client reregister", EventGIDChange: "GID change",
+	EventSRQError: "shared receive queue error",
 }
 
 func (e EventType) String() string { return nameOf(eventNames, e, "event") }

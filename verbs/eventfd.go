@@ -78,6 +78,7 @@ func (e *eventFD) wait(ctx context.Context, ready func() bool, take func() error
 	err := e.raw.Read(e.try)
 	switch {
 	case errors.Is(err, os.ErrDeadlineExceeded):
+		e.unread = true // the queue stays armed
 		return cmp.Or(ctx.Err(), err)
 	case err != nil && e.closed.Load(): // the error of a RawConn is not os.ErrClosed
 		return ErrClosed

@@ -238,7 +238,11 @@ func (q *cqueue) Destroy() error {
 }
 
 func (p *domain) CreateQP(send, recv CQProvider, c *QPCap) (QPProvider, error) {
-	qp, err := p.l.CreateQP(p.pd, send.(*cqueue).cq, recv.(*cqueue).cq, c)
+	return p.createQP(send, recv, nil, c)
+}
+
+func (p *domain) createQP(send, recv CQProvider, srq *ibverbs.SRQ, c *QPCap) (QPProvider, error) {
+	qp, err := p.l.CreateQPWithSRQ(p.pd, send.(*cqueue).cq, recv.(*cqueue).cq, srq, c)
 	if err != nil {
 		return nil, err
 	}
@@ -266,3 +270,27 @@ func (q *qpair) State() (QPState, error) {
 
 func (q *qpair) PostSend(wr []SendWR, sge []SGE) (int, error) { return ibverbs.PostSend(q.qp, wr, sge) }
 func (q *qpair) PostRecv(wr []RecvWR, sge []SGE) (int, error) { return ibverbs.PostRecv(q.qp, wr, sge) }
+
+// CreateSRQ implements Sharer.
+func (p *domain) CreateSRQ(depth int) (SRQProvider, error) {
+	srq, err := p.l.CreateSRQ(p.pd, depth, 1)
+	if err != nil {
+		return nil, err
+	}
+	return &sharedQueue{p, srq}, nil
+}
+
+type sharedQueue struct {
+	p   *domain
+	srq *ibverbs.SRQ
+}
+
+func (s *sharedQueue) CreateQP(send, recv CQProvider, c *QPCap) (QPProvider, error) {
+	return s.p.createQP(send, recv, s.srq, c)
+}
+
+func (s *sharedQueue) PostRecv(wr []RecvWR, sge []SGE) (int, error) {
+	return ibverbs.PostSRQRecv(s.srq, wr, sge)
+}
+
+func (s *sharedQueue) Destroy() error { return s.p.l.DestroySRQ(s.srq) }

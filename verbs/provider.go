@@ -28,8 +28,23 @@ type DeviceProvider interface {
 	Close() error
 }
 
-// Two extensions are optional. A DeviceProvider may have QueryPKey(port, index int) (uint16, error), which fails
-// beyond the end of the port's P_Key table; without it the default key is used. A QPProvider may implement Enhancer.
+// Three extensions are optional. A DeviceProvider may have QueryPKey(port, index int) (uint16, error), which fails
+// beyond the end of the port's P_Key table; without it the default key is used. A QPProvider may implement Enhancer,
+// and a PDProvider Sharer.
+
+// A Sharer is a protection domain that has shared receive queues, within DeviceAttr's MaxSRQ and MaxSRQWR.
+type Sharer interface {
+	// CreateSRQ makes a queue for at least depth receives of one element each.
+	CreateSRQ(depth int) (SRQProvider, error)
+}
+
+// SRQProvider is a shared receive queue. PostRecv may be called from any goroutine.
+type SRQProvider interface {
+	// CreateQP is like that of the protection domain, for a queue pair that takes its receives from this queue.
+	CreateQP(send, recv CQProvider, c *QPCap) (QPProvider, error)
+	PostRecv(wr []RecvWR, sge []SGE) (int, error)
+	Destroy() error
+}
 
 // An Enhancer is a queue pair that supports Enhanced Connection Establishment (ECE), by which both ends agree on
 // vendor options such as selective repeat.

@@ -20,12 +20,15 @@ type QPConfig struct {
 	// many elements each may have (default 1). Inline is how many bytes a request itself
 	// may carry.
 	SendWR, RecvWR, SendSGE, RecvSGE, Inline int
+	// SRQ, if set, has the receives. Recv must then be its completion queue, and RecvWR 0.
+	SRQ *SRQ
 }
 
 // QP is an RC queue pair. PostSend and PostRecv may be called from any goroutine.
 type QP struct {
 	pd         *PD
 	send, recv *CQ
+	srq        *SRQ // or nil
 	cap        QPCap
 	num        uint32
 	maxMsg     atomic.Uint64 // the port's maximum message size, once connected
@@ -47,14 +50,18 @@ func (p *PD) CreateQP(cfg QPConfig) (*QP, error) {
 	}
 	got := QPCap{MaxSendWR: uint32(cfg.SendWR), MaxRecvWR: uint32(cfg.RecvWR), MaxSendSGE: uint32(max(cfg.SendSGE, 1)),
 		MaxRecvSGE: uint32(max(cfg.RecvSGE, 1)), MaxInline: uint32(cfg.Inline)}
+	create := p.pd.CreateQP
+	if cfg.SRQ != nil {
+		create, got.MaxRecvSGE = cfg.SRQ.srq.CreateQP, 0
+	}
 	asked := got
-	qp, err := p.pd.CreateQP(cfg.Send.cq, cfg.Recv.cq, &got)
+	qp, err := create(cfg.Send.cq, cfg.Recv.cq, &got)
 	if err != nil {
 		return nil, fmt.Errorf("verbs: create a queue pair on %s (%+v): %w", c.name, asked, err)
 	}
 	// The device may allow more requests than were asked for, but the completion queues are not sized for them.
 	got.MaxSendWR, got.MaxRecvWR = asked.MaxSendWR, asked.MaxRecvWR
-	q := &QP{pd: p, send: cfg.Send, recv: cfg.Recv, cap: got, num: qp.Num(), qp: qp}
+	q := &QP{pd: p, send: cfg.Send, recv: cfg.Recv, srq: cfg.SRQ, cap: got, num: qp.Num(), qp: qp}
 	q.reserve(1)
 	c.qps[q.num] = q
 	return q, nil
@@ -69,7 +76,12 @@ func (p *PD) checkQP(cfg *QPConfig) error {
 		return errors.New("verbs: a queue pair needs completion queues of its own device")
 	case cfg.Send.closed || cfg.Recv.closed:
 		return fmt.Errorf("%w: completion queue", ErrClosed)
-	case cfg.SendWR < 1 || cfg.SendWR > a.MaxQPWR || cfg.RecvWR < 1 || cfg.RecvWR > a.MaxQPWR:
+	case cfg.SRQ != nil && cfg.SRQ.closed:
+		return fmt.Errorf("%w: shared receive queue", ErrClosed)
+	case cfg.SRQ != nil && (cfg.SRQ.pd != p || cfg.SRQ.cq != cfg.Recv || cfg.RecvWR != 0):
+		return errors.New("verbs: a queue pair needs the domain and the completion queue of its shared receive queue, " +
+			"and no receives of its own")
+	case cfg.SendWR < 1 || cfg.SendWR > a.MaxQPWR || cfg.RecvWR < 1 && cfg.SRQ == nil || cfg.RecvWR > a.MaxQPWR:
 		return fmt.Errorf("verbs: a queue pair of %d send and %d receive requests: %s has 1 to %d", cfg.SendWR, cfg.RecvWR, p.c.name, a.MaxQPWR)
 	case cfg.SendSGE > a.MaxSGE || cfg.RecvSGE > a.MaxSGE:
 		return fmt.Errorf("verbs: %d and %d elements a request: %s has %d", cfg.SendSGE, cfg.RecvSGE, p.c.name, a.MaxSGE)
@@ -78,9 +90,8 @@ func (p *PD) checkQP(cfg *QPConfig) error {
 	need[cfg.Send] += cfg.SendWR
 	need[cfg.Recv] += cfg.RecvWR
 	for cq, n := range need {
-		if cq.reserved+n > cq.Depth() {
-			return fmt.Errorf("verbs: a completion queue of %d entries, %d of them taken, cannot hold %d more: "+
-				"it must be as deep as all work requests of its queue pairs, signalled or not", cq.Depth(), cq.reserved, n)
+		if err := cq.holds(n); err != nil {
+			return err
 		}
 	}
 	return nil
@@ -89,6 +100,9 @@ func (p *PD) checkQP(cfg *QPConfig) error {
 // reserve adds the queue pair to the counts of its domain and its completion queues (sign 1),
 // or removes it (-1). c.mu is held.
 func (q *QP) reserve(sign int) {
+	if q.srq != nil {
+		q.srq.qps += sign
+	}
 	q.pd.qps += sign
 	q.send.qps += sign
 	q.recv.qps += sign
@@ -132,6 +146,9 @@ type Connection struct {
 	// MaxReads limits the READs that this side has in flight, and MaxReadsServed those that it serves concurrently.
 	// Neither may exceed what the device allows or what was agreed with the peer.
 	MaxReads, MaxReadsServed int
+	// AwaitReceives overrides RNRRetry: a message is repeated until the peer has a receive for it. That suits a peer
+	// with a shared receive queue, which others may empty. The caller must itself notice a peer that has stopped.
+	AwaitReceives bool
 }
 
 // Timers are the retry settings of a connection.
@@ -261,6 +278,9 @@ func (q *QP) ReadyToSend(x *Connection) error {
 	}
 	a := QPAttr{State: uint32(QPRTS), SQPSN: x.LocalPSN, Timeout: x.Timeout, RetryCount: x.RetryCount, RNRRetry: x.RNRRetry,
 		MaxRdAtomic: uint8(x.MaxReads)}
+	if x.AwaitReceives {
+		a.RNRRetry = 7
+	}
 	return q.modify(QPRTR, &a, ibverbs.QPState|ibverbs.QPTimeout|ibverbs.QPRetryCnt|ibverbs.QPRNRRetry|ibverbs.QPSQPSN|
 		ibverbs.QPMaxRdAtomic)
 }
@@ -343,6 +363,8 @@ func (q *QP) PostRecv(wr []RecvWR, sge []SGE) (int, error) {
 	switch {
 	case q.closed:
 		return 0, ErrClosed
+	case q.srq != nil:
+		return 0, fmt.Errorf("verbs: queue pair %d has a shared receive queue: post receives there", q.num)
 	case q.state == QPReset:
 		return 0, fmt.Errorf("%w: queue pair %d is in RESET: it takes receives from INIT on", ErrState, q.num)
 	}

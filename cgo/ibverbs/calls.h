@@ -63,6 +63,15 @@ static inline int rfs_get_cq_event(rfs_lib l, struct ibv_comp_channel *ch)
 	return l->get_cq_event(ch, &cq, &cq_context) ? (errno ? errno : EIO) : 0;
 }
 static inline void rfs_ack_cq_events(rfs_lib l, struct ibv_cq *cq, unsigned n) { l->ack_cq_events(cq, n); }
+static inline struct ibv_srq *rfs_create_srq(rfs_lib l, struct ibv_pd *pd, struct ibv_srq_init_attr *a)
+{
+	if (!l->create_srq) {
+		errno = ENOSYS;
+		return NULL;
+	}
+	return l->create_srq(pd, a);
+}
+static inline int rfs_destroy_srq(rfs_lib l, struct ibv_srq *srq) { return rfs_errno(l->destroy_srq(srq)); }
 static inline struct ibv_qp *rfs_create_qp(rfs_lib l, struct ibv_pd *pd, struct ibv_qp_init_attr *a)
 {
 	return l->create_qp(pd, a);

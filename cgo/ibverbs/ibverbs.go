@@ -43,6 +43,7 @@ type (
 	CompChannel C.struct_ibv_comp_channel
 	CQ          C.struct_ibv_cq
 	QP          C.struct_ibv_qp
+	SRQ         C.struct_ibv_srq
 )
 
 // Lib is a loaded libibverbs, or a fake of it.
@@ -178,6 +179,7 @@ func (l *Lib) QueryDevice(c *Context) (DeviceAttr, error) {
 		MaxCQ: int(a.max_cq), MaxCQE: int(a.max_cqe), MaxMR: int(a.max_mr), MaxPD: int(a.max_pd),
 		MaxRdAtom: int(a.max_qp_rd_atom), MaxRdInit: int(a.max_qp_init_rd_atom), Ports: int(a.phys_port_cnt),
 		AckDelay: int(a.local_ca_ack_delay), PageSizes: uint64(a.page_size_cap), Capability: uint32(a.device_cap_flags),
+		MaxSRQ: int(a.max_srq), MaxSRQWR: int(a.max_srq_wr),
 	}
 	*(*uint64)(unsafe.Pointer(&d.NodeGUID[0])) = uint64(a.node_guid)
 	return d, nil
@@ -391,7 +393,17 @@ func ReqNotifyCQ(cq *CQ, solicitedOnly bool) error {
 //
 //	struct ibv_qp *ibv_create_qp(struct ibv_pd *pd, struct ibv_qp_init_attr *qp_init_attr);
 func (l *Lib) CreateQP(pd *PD, send, recv *CQ, cap *QPCap) (*QP, error) {
+	return l.CreateQPWithSRQ(pd, send, recv, nil, cap)
+}
+
+// CreateQPWithSRQ is like CreateQP. Unless srq is nil, the queue pair takes its receives from there.
+//
+// Implements:
+//
+//	struct ibv_qp *ibv_create_qp(struct ibv_pd *pd, struct ibv_qp_init_attr *qp_init_attr);
+func (l *Lib) CreateQPWithSRQ(pd *PD, send, recv *CQ, srq *SRQ, cap *QPCap) (*QP, error) {
 	var a C.struct_ibv_qp_init_attr
+	a.srq = (*C.struct_ibv_srq)(srq)
 	a.send_cq, a.recv_cq = (*C.struct_ibv_cq)(send), (*C.struct_ibv_cq)(recv)
 	a.qp_type = C.IBV_QPT_RC
 	a.cap.max_send_wr, a.cap.max_recv_wr = C.uint32_t(cap.MaxSendWR), C.uint32_t(cap.MaxRecvWR)
@@ -499,7 +511,40 @@ func PostSend(qp *QP, wr []SendWR, sge []SGE) (int, error) {
 //
 //	int ibv_post_recv(struct ibv_qp *qp, struct ibv_recv_wr *wr, struct ibv_recv_wr **bad_wr);
 func PostRecv(qp *QP, wr []RecvWR, sge []SGE) (int, error) {
-	p := C.rfs_post_recv((*C.struct_ibv_qp)(qp),
+	p := C.rfs_post_recv((*C.struct_ibv_qp)(qp), nil,
+		(*C.struct_rfs_recv_wr)(unsafe.Pointer(unsafe.SliceData(wr))), C.int(len(wr)),
+		(*C.struct_ibv_sge)(unsafe.Pointer(unsafe.SliceData(sge))), C.int(len(sge)))
+	return int(p.posted), errnoOf(p.err)
+}
+
+// CreateSRQ creates a shared receive queue for at least maxWR receives of maxSGE elements.
+//
+// Implements:
+//
+//	struct ibv_srq *ibv_create_srq(struct ibv_pd *pd, struct ibv_srq_init_attr *srq_init_attr);
+func (l *Lib) CreateSRQ(pd *PD, maxWR, maxSGE int) (*SRQ, error) {
+	var a C.struct_ibv_srq_init_attr
+	a.attr.max_wr, a.attr.max_sge = C.uint32_t(maxWR), C.uint32_t(maxSGE)
+	srq, err := C.rfs_create_srq(l.c, (*C.struct_ibv_pd)(pd), &a)
+	return made((*SRQ)(srq), err)
+}
+
+// DestroySRQ destroys a shared receive queue; EBUSY while a queue pair uses it.
+//
+// Implements:
+//
+//	int ibv_destroy_srq(struct ibv_srq *srq);
+func (l *Lib) DestroySRQ(srq *SRQ) error {
+	return errnoOf(C.rfs_destroy_srq(l.c, (*C.struct_ibv_srq)(srq)))
+}
+
+// PostSRQRecv posts wr in order, as PostSend.
+//
+// Implements:
+//
+//	int ibv_post_srq_recv(struct ibv_srq *srq, struct ibv_recv_wr *wr, struct ibv_recv_wr **bad_wr);
+func PostSRQRecv(srq *SRQ, wr []RecvWR, sge []SGE) (int, error) {
+	p := C.rfs_post_recv(nil, (*C.struct_ibv_srq)(srq),
 		(*C.struct_rfs_recv_wr)(unsafe.Pointer(unsafe.SliceData(wr))), C.int(len(wr)),
 		(*C.struct_ibv_sge)(unsafe.Pointer(unsafe.SliceData(sge))), C.int(len(sge)))
 	return int(p.posted), errnoOf(p.err)

@@ -43,6 +43,8 @@ struct rfs_ibv {
 	void (*ack_async_event)(struct ibv_async_event *event);
 	const char *(*wc_status_str)(enum ibv_wc_status status);
 	const char *(*event_type_str)(enum ibv_event_type event);
+	struct ibv_srq *(*create_srq)(struct ibv_pd *pd, struct ibv_srq_init_attr *attr); // these may be NULL in a fake
+	int (*destroy_srq)(struct ibv_srq *srq);
 };
 
 enum { RFS_BATCH = 64 };
@@ -177,8 +179,9 @@ static inline struct rfs_posted rfs_post_send(struct ibv_qp *qp, const struct rf
 	return p;
 }
 
-static inline struct rfs_posted rfs_post_recv(struct ibv_qp *qp, const struct rfs_recv_wr *w, int n,
-					      const struct ibv_sge *sg, int nsg)
+// Posts to srq if qp is NULL.
+static inline struct rfs_posted rfs_post_recv(struct ibv_qp *qp, struct ibv_srq *srq, const struct rfs_recv_wr *w,
+					      int n, const struct ibv_sge *sg, int nsg)
 {
 	struct ibv_recv_wr list[RFS_BATCH];
 	struct rfs_posted p = { 0, 0 };
@@ -204,7 +207,7 @@ static inline struct rfs_posted rfs_post_recv(struct ibv_qp *qp, const struct rf
 		if (m == 0)
 			break;
 		list[m - 1].next = NULL;
-		rc = qp->context->ops.post_recv(qp, list, &bad);
+		rc = qp ? qp->context->ops.post_recv(qp, list, &bad) : srq->context->ops.post_srq_recv(srq, list, &bad);
 		if (rc) {
 			p.err = rfs_errno(rc);
 			p.posted += bad ? (int)(bad - list) : 0;

@@ -55,6 +55,8 @@ const char *rfs_ibv_load(const char *name, struct rfs_ibv *lib)
 	FIND(destroy_cq, "ibv_destroy_cq", "IBVERBS_1.1");
 	FIND(get_cq_event, "ibv_get_cq_event", "IBVERBS_1.1");
 	FIND(ack_cq_events, "ibv_ack_cq_events", "IBVERBS_1.1");
+	FIND(create_srq, "ibv_create_srq", "IBVERBS_1.1");
+	FIND(destroy_srq, "ibv_destroy_srq", "IBVERBS_1.1");
 	FIND(create_qp, "ibv_create_qp", "IBVERBS_1.1");
 	FIND(modify_qp, "ibv_modify_qp", "IBVERBS_1.1");
 	FIND(query_qp, "ibv_query_qp", "IBVERBS_1.1");

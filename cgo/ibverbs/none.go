@@ -20,6 +20,7 @@ type (
 	CompChannel struct{}
 	CQ          struct{}
 	QP          struct{}
+	SRQ         struct{}
 	Lib         struct{}
 	DeviceList  struct{}
 )
@@ -72,3 +73,8 @@ func PostSend(*QP, []SendWR, []SGE) (int, error)                      { return 0
 func PostRecv(*QP, []RecvWR, []SGE) (int, error)                      { return 0, errNone }
 func (*AsyncEvent) QPNum() uint32                                     { return 0 }
 func (*AsyncEvent) Is(*CQ) bool                                       { return false }
+
+func (*Lib) CreateSRQ(*PD, int, int) (*SRQ, error)                    { return nil, errNone }
+func (*Lib) CreateQPWithSRQ(*PD, *CQ, *CQ, *SRQ, *QPCap) (*QP, error) { return nil, errNone }
+func (*Lib) DestroySRQ(*SRQ) error                                    { return errNone }
+func PostSRQRecv(*SRQ, []RecvWR, []SGE) (int, error)                  { return 0, errNone }

@@ -107,6 +107,8 @@ type DeviceAttr struct {
 	AckDelay   int
 	PageSizes  uint64
 	Capability uint32
+	MaxSRQ     int // 0: the device has no shared receive queues
+	MaxSRQWR   int
 }
 
 // PortAttr is what rfs needs of struct ibv_port_attr.
@@ -283,6 +285,7 @@ const (
 	EventPortErr        = 10
 	EventLIDChange      = 11
 	EventPKeyChange     = 12
+	EventSRQErr         = 14
 	EventLastWQE        = 16
 	EventClientReregist = 17
 	EventGIDChange      = 18

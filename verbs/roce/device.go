@@ -216,7 +216,8 @@ func (h *handle) event(e verbs.EventProvided) {
 
 func (h *handle) QueryDevice() (verbs.DeviceAttr, error) {
 	return verbs.DeviceAttr{Firmware: "rfs", MaxMRSize: 1 << 40, MaxQP: 1 << 20, MaxQPWR: 1 << 14, MaxSGE: 32, MaxCQ: 1 << 20, MaxCQE: 1 << 20,
-		MaxMR: 1 << 20, MaxPD: 1 << 20, MaxRdAtom: maxReads, MaxRdInit: maxReads, Ports: 1}, nil
+		MaxMR: 1 << 20, MaxPD: 1 << 20, MaxRdAtom: maxReads, MaxRdInit: maxReads, Ports: 1,
+		MaxSRQ: 1 << 20, MaxSRQWR: 1 << 14}, nil
 }
 
 // maxMessage is the maximum message size, the same as in soft-RoCE. It also bounds the data that one READ can make
@@ -317,11 +318,16 @@ func (s *sink) Dereg() error {
 }
 
 func (p *domain) CreateQP(send, recv verbs.CQProvider, c *verbs.QPCap) (verbs.QPProvider, error) {
+	return p.createQP(send, recv, nil, c)
+}
+
+func (p *domain) createQP(send, recv verbs.CQProvider, srq *soft.SRQ, c *verbs.QPCap) (verbs.QPProvider, error) {
 	if c.MaxInline > maxInline {
 		return nil, fmt.Errorf("%w: %d bytes inline, the most are %d", syscall.EINVAL, c.MaxInline, maxInline)
 	}
 	c.MaxInline = maxInline
 	q := newQPair(p, send.(*soft.CQ), recv.(*soft.CQ), *c)
+	q.srq = srq
 	d := p.h.device
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -30,6 +30,7 @@ type qpair struct {
 	num        uint32
 	cap        verbs.QPCap
 	send, recv *soft.CQ
+	srq        *soft.SRQ // or nil
 
 	mu     sync.Mutex
 	now    time.Time // when mu was taken
@@ -51,7 +52,7 @@ type qpair struct {
 func newQPair(p *domain, send, recv *soft.CQ, c verbs.QPCap) *qpair {
 	q := &qpair{pd: p, cap: c, send: send, recv: recv}
 	q.out.ring = make([]request, c.MaxSendWR)
-	q.in.ring = make([]receive, c.MaxRecvWR)
+	q.in.ring = make([]receive, max(c.MaxRecvWR, 1)) // one is for a shared receive
 	q.timer = time.AfterFunc(time.Hour, q.tick)
 	q.timer.Stop()
 	return q

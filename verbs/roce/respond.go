@@ -113,7 +113,7 @@ func (q *qpair) execute(h *header, payload []byte) {
 		in.got, in.writes, in.addr, in.key, in.promise = 0, writes, h.addr, h.key, int(h.length)
 	}
 	uses := isLast && (!writes || h.traits&hasImm != 0) // the packet consumes a receive
-	if (uses || !writes) && in.head == in.tail {
+	if (uses || !writes) && !q.hasReceive() {
 		q.reply(syndromeRNR|q.in.rnrTimer, in.expected)
 		in.told = true
 		return

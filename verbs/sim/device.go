@@ -17,6 +17,8 @@ type device struct {
 	mem    *soft.Memory
 	qps    map[uint32]*qpair
 	events chan verbs.EventProvided
+
+	takenTo uint32 // no lower number of a queue pair is free
 }
 
 func (d *device) event(e verbs.EventProvided) {
@@ -27,8 +29,12 @@ func (d *device) event(e verbs.EventProvided) {
 }
 
 func (d *device) QueryDevice() (verbs.DeviceAttr, error) {
-	return verbs.DeviceAttr{Firmware: "sim", MaxMRSize: 1 << 40, MaxQP: 1 << 16, MaxQPWR: 16384, MaxSGE: d.cfg.MaxSGE, MaxCQ: 1 << 16,
-		MaxCQE: d.cfg.MaxCQE, MaxMR: 1 << 16, MaxPD: 1 << 16, MaxRdAtom: 128, MaxRdInit: 128, Ports: 1}, nil
+	a := verbs.DeviceAttr{Firmware: "sim", MaxMRSize: 1 << 40, MaxQP: d.cfg.MaxQP, MaxQPWR: 16384, MaxSGE: d.cfg.MaxSGE, MaxCQ: 1 << 16,
+		MaxCQE: d.cfg.MaxCQE, MaxMR: 1 << 16, MaxPD: 1 << 16, MaxRdAtom: 128, MaxRdInit: 128, Ports: 1}
+	if !d.cfg.NoSRQ {
+		a.MaxSRQ, a.MaxSRQWR = 1<<16, 16384
+	}
+	return a, nil
 }
 
 func (d *device) QueryPort(port int) (verbs.PortAttr, error) {

@@ -23,18 +23,25 @@ type recvReq struct {
 }
 
 func (p *domain) CreateQP(send, recv verbs.CQProvider, c *verbs.QPCap) (verbs.QPProvider, error) {
+	return p.createQP(send, recv, nil, c)
+}
+
+func (p *domain) createQP(send, recv verbs.CQProvider, srq *soft.SRQ, c *verbs.QPCap) (verbs.QPProvider, error) {
 	d := p.d
 	d.f.mu.Lock()
 	defer d.f.mu.Unlock()
 	if c.MaxInline > d.cfg.MaxInline {
 		return nil, syscall.EINVAL
 	}
-	c.MaxInline = d.cfg.MaxInline
-	q := &qpair{p: p, cap: *c, send: send.(*soft.CQ), recv: recv.(*soft.CQ)}
-	// Take the lowest free number, so that numbers are reused immediately, as on a busy device.
-	for q.num = 17; d.qps[q.num] != nil; q.num++ {
+	if len(d.qps) >= d.cfg.MaxQP {
+		return nil, syscall.ENOMEM
 	}
-	d.qps[q.num] = q
+	c.MaxInline = d.cfg.MaxInline
+	q := &qpair{p: p, cap: *c, send: send.(*soft.CQ), recv: recv.(*soft.CQ), srq: srq}
+	// Take the lowest free number, so that numbers are reused immediately, as on a busy device.
+	for q.num = max(17, d.takenTo); d.qps[q.num] != nil; q.num++ {
+	}
+	d.qps[q.num], d.takenTo = q, q.num
 	p.qps++
 	return q, nil
 }
@@ -45,6 +52,7 @@ func (q *qpair) Destroy() error {
 	defer d.f.mu.Unlock()
 	q.reset()
 	delete(d.qps, q.num)
+	d.takenTo = min(d.takenTo, q.num)
 	q.p.qps--
 	return nil
 }

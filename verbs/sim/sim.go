@@ -26,6 +26,10 @@ type Config struct {
 	MaxCQE    int
 	// Memlock bounds the bytes registered, as RLIMIT_MEMLOCK does. 0: no bound.
 	Memlock uint64
+	// MaxQP bounds the queue pairs.
+	MaxQP int
+	// NoSRQ makes a device without shared receive queues.
+	NoSRQ bool
 }
 
 // Verdict is the fate of one attempt to send a message.
@@ -71,6 +75,7 @@ func New(devices ...Config) *Fabric {
 		c.MaxInline = cmp.Or(c.MaxInline, 512)
 		c.MaxSGE = cmp.Or(c.MaxSGE, 32)
 		c.MaxCQE = cmp.Or(c.MaxCQE, 32767)
+		c.MaxQP = cmp.Or(c.MaxQP, 1<<20)
 		d := &device{
 			f: f, cfg: c, up: true, mem: soft.NewMemory(uint32(i+1) << 20), qps: map[uint32]*qpair{},
 			events: make(chan verbs.EventProvided, 64),

@@ -18,6 +18,7 @@ type qpair struct {
 	num        uint32
 	cap        verbs.QPCap
 	send, recv *soft.CQ
+	srq        *soft.SRQ // or nil
 	state      verbs.QPState
 	access     verbs.Access
 
@@ -275,7 +276,7 @@ func (p *qpair) arrive(q *qpair, r *sendReq, local [][]byte, flip int) answer {
 	case verbs.OpWrite:
 		ans = p.write(r, local, n, flip)
 	case verbs.OpWriteImm:
-		if len(p.rq) == 0 {
+		if !p.hasReceive() {
 			return notReady
 		}
 		if ans = p.write(r, local, n, flip); ans == ack {
@@ -315,7 +316,7 @@ func (p *qpair) write(r *sendReq, local [][]byte, n, flip int) answer {
 }
 
 func (p *qpair) receive(r *sendReq, local [][]byte, n, flip int) answer {
-	if len(p.rq) == 0 {
+	if !p.hasReceive() {
 		return notReady
 	}
 	dst, ok := p.p.scatter(p.rq[0].sge, verbs.LocalWrite)

@@ -19,6 +19,7 @@ type CQ struct {
 
 	mu      sync.Mutex // guards the fields below
 	entries []verbs.WC
+	polled  int // entries before this index have left the queue
 	armed   bool
 	over    bool
 }
@@ -39,8 +40,10 @@ func (q *CQ) Poll(wc []verbs.WC) (int, error) {
 	if q.over {
 		return 0, syscall.EOVERFLOW
 	}
-	n := copy(wc, q.entries)
-	q.entries = q.entries[:copy(q.entries, q.entries[n:])]
+	n := copy(wc, q.entries[q.polled:])
+	if q.polled += n; 2*q.polled >= len(q.entries) {
+		q.entries, q.polled = q.entries[:copy(q.entries, q.entries[q.polled:])], 0
+	}
 	return n, nil
 }
 
@@ -87,7 +90,7 @@ func (q *CQ) Add(wc verbs.WC) {
 func (q *CQ) add(wc verbs.WC) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if len(q.entries) == q.depth {
+	if len(q.entries)-q.polled == q.depth {
 		first := !q.over
 		q.over = true
 		return !first

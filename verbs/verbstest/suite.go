@@ -54,6 +54,10 @@ func Run(t *testing.T, e Env) {
 		{"ReceiverNotReady", testReceiverNotReady},
 		{"ReceiverStopsPosting", testReceiverStops},
 		{"ReceiveTooShort", testReceiveTooShort},
+		{"SharedReceives", testShared},
+		{"SharedQueueRunsEmpty", testSharedEmpty},
+		{"SharedQueueOutlivesAQueuePair", testSharedOutlives},
+		{"SharedQueueLimits", testSharedLimits},
 		{"PeerGone", testPeerGone},
 		{"FlushOfAFullSendQueue", testFlush},
 		{"CompletionQueueTooShallow", testShallowCQ},
@@ -105,6 +109,7 @@ type options struct {
 	qpAcc  verbs.Access // of the queue pairs
 	timers verbs.Timers
 	sge    int
+	await  bool // see Connection.AwaitReceives
 }
 
 // pair returns two connected ends that are closed with the test.
@@ -180,7 +185,8 @@ func connection(t *testing.T, x, y *end, o options) *verbs.Connection {
 		Port: int(x.gid.Port), PathMTU: verbs.MTU(min(p.ActiveMTU, py.ActiveMTU)), LocalPSN: x.psn(), RemoteQPN: y.qp.Num(), RemotePSN: y.psn(),
 		Global: true, GIDIndex: int(x.gid.Index), RemoteGID: y.gid.GID, HopLimit: 64, RemoteLID: py.LID,
 		MaxReads: min(16, a.MaxRdInit, b.MaxRdAtom), MaxReadsServed: min(16, a.MaxRdAtom, b.MaxRdInit),
-		Timers: cmp.Or(o.timers, verbs.Timers{Timeout: 19, RetryCount: 7, MinRNRTimer: 12, RNRRetry: 6}),
+		Timers:        cmp.Or(o.timers, verbs.Timers{Timeout: 19, RetryCount: 7, MinRNRTimer: 12, RNRRetry: 6}),
+		AwaitReceives: o.await,
 	}
 }
 

@@ -52,6 +52,12 @@ struct frecv {
 	struct ibv_sge sge[MAX_SGE];
 };
 
+struct fsrq {
+	struct ibv_srq srq;
+	struct frecv *ring;
+	int depth, max_sge, head, count, users;
+};
+
 struct fqp {
 	struct ibv_qp qp;
 	struct fqp *next;
@@ -162,6 +168,19 @@ static void rq_pop(struct fqp *q)
 {
 	q->rq_head = (q->rq_head + 1) % (int)q->cap.max_recv_wr;
 	q->rq_count--;
+}
+
+// Reports whether q has a receive. It takes one from its shared queue if necessary.
+static int has_receive(struct fqp *q)
+{
+	struct fsrq *s = (struct fsrq *)q->qp.srq;
+
+	if (!q->rq_count && s && s->count) {
+		*rq_at(q, q->rq_count++) = s->ring[s->head];
+		s->head = (s->head + 1) % s->depth;
+		s->count--;
+	}
+	return q->rq_count;
 }
 
 static void flush(struct fqp *q)
@@ -283,7 +302,7 @@ static int arrive(struct fqp *q, struct fqp *p, struct freq *r)
 	int takes = op == IBV_WR_SEND || op == IBV_WR_SEND_WITH_IMM || op == IBV_WR_RDMA_WRITE_WITH_IMM;
 	int has_imm = op == IBV_WR_SEND_WITH_IMM || op == IBV_WR_RDMA_WRITE_WITH_IMM;
 
-	if (takes && !p->rq_count)
+	if (takes && !has_receive(p))
 		return -1;
 	if (is_read && !p->path.max_dest_rd_atomic) {
 		fail(p);
@@ -474,6 +493,29 @@ static int post_recv(struct ibv_qp *qp, struct ibv_recv_wr *wr, struct ibv_recv_
 	return rc;
 }
 
+static int post_srq_recv(struct ibv_srq *srq, struct ibv_recv_wr *wr, struct ibv_recv_wr **bad)
+{
+	struct fsrq *s = (struct fsrq *)srq;
+	int rc = 0;
+
+	pthread_mutex_lock(&lock);
+	for (; wr; wr = wr->next) {
+		struct frecv *r;
+
+		if (wr->num_sge > s->max_sge || s->count == s->depth) {
+			*bad = wr;
+			rc = wr->num_sge > s->max_sge ? EINVAL : ENOMEM;
+			break;
+		}
+		r = &s->ring[(s->head + s->count++) % s->depth];
+		r->id = wr->wr_id;
+		r->n = wr->num_sge;
+		memcpy(r->sge, wr->sg_list, sizeof(*wr->sg_list) * (size_t)wr->num_sge);
+	}
+	pthread_mutex_unlock(&lock);
+	return rc;
+}
+
 /* the library */
 
 static void init(void)
@@ -544,6 +586,7 @@ static struct ibv_context *open_device(struct ibv_device *d)
 	c->v.context.ops.req_notify_cq = req_notify_cq;
 	c->v.context.ops.post_send = post_send;
 	c->v.context.ops.post_recv = post_recv;
+	c->v.context.ops.post_srq_recv = post_srq_recv;
 	pthread_create(&c->thread, NULL, device_thread, c);
 	return &c->v.context;
 }
@@ -569,8 +612,8 @@ static int query_device(struct ibv_context *c, struct ibv_device_attr *a)
 	memset(a, 0, sizeof(*a));
 	strcpy(a->fw_ver, "fake");
 	a->max_mr_size = UINT64_MAX;
-	a->max_qp = a->max_cq = a->max_mr = a->max_pd = 1 << 16;
-	a->max_qp_wr = 4096;
+	a->max_qp = a->max_cq = a->max_mr = a->max_pd = a->max_srq = 1 << 16;
+	a->max_qp_wr = a->max_srq_wr = 4096;
 	a->max_sge = MAX_SGE;
 	a->max_cqe = 1 << 16;
 	a->max_qp_rd_atom = a->max_qp_init_rd_atom = 16;
@@ -749,6 +792,34 @@ static int set_ece(struct ibv_qp *qp, struct ibv_ece *e)
 	return 0;
 }
 
+static struct ibv_srq *create_srq(struct ibv_pd *pd, struct ibv_srq_init_attr *a)
+{
+	struct fsrq *s;
+
+	if (!a->attr.max_wr || a->attr.max_sge > MAX_SGE) {
+		errno = EINVAL;
+		return NULL;
+	}
+	s = calloc(1, sizeof(*s));
+	s->srq.context = pd->context;
+	s->srq.pd = pd;
+	s->depth = (int)a->attr.max_wr;
+	s->max_sge = (int)a->attr.max_sge;
+	s->ring = calloc(a->attr.max_wr, sizeof(*s->ring));
+	return &s->srq;
+}
+
+static int destroy_srq(struct ibv_srq *srq)
+{
+	struct fsrq *s = (struct fsrq *)srq;
+
+	if (s->users)
+		return EBUSY;
+	free(s->ring);
+	free(s);
+	return 0;
+}
+
 static struct ibv_qp *create_qp(struct ibv_pd *pd, struct ibv_qp_init_attr *a)
 {
 	struct fqp *q, *p;
@@ -762,7 +833,10 @@ static struct ibv_qp *create_qp(struct ibv_pd *pd, struct ibv_qp_init_attr *a)
 	q = calloc(1, sizeof(*q));
 	q->cap = a->cap;
 	q->sq = calloc(a->cap.max_send_wr, sizeof(*q->sq));
-	q->rq = calloc(a->cap.max_recv_wr, sizeof(*q->rq));
+	if (a->srq)
+		q->cap.max_recv_wr = 1; // the receive that has_receive took
+	q->rq = calloc(q->cap.max_recv_wr, sizeof(*q->rq));
+	q->qp.srq = a->srq;
 	q->qp.context = pd->context;
 	q->qp.pd = pd;
 	q->qp.send_cq = a->send_cq;
@@ -780,6 +854,8 @@ again: // the lowest free number: it comes back at once
 	qps = q;
 	((struct fcq *)a->send_cq)->users++;
 	((struct fcq *)a->recv_cq)->users++;
+	if (a->srq)
+		((struct fsrq *)a->srq)->users++;
 	pthread_mutex_unlock(&lock);
 	return &q->qp;
 }
@@ -831,6 +907,20 @@ static int query_qp(struct ibv_qp *qp, struct ibv_qp_attr *a, int mask, struct i
 	return 0;
 }
 
+// Drops the completions of a queue pair, as mlx5, irdma and bnxt_re do when it is destroyed.
+static void cq_clean(struct fcq *q, uint32_t qpn)
+{
+	int kept = 0;
+
+	for (int i = 0; i < q->count; i++) {
+		struct ibv_wc wc = q->ring[(q->head + i) % q->cq.cqe];
+
+		if (wc.qp_num != qpn)
+			q->ring[(q->head + kept++) % q->cq.cqe] = wc;
+	}
+	q->count = kept;
+}
+
 static int destroy_qp(struct ibv_qp *qp)
 {
 	struct fqp *q = (struct fqp *)qp;
@@ -843,6 +933,10 @@ static int destroy_qp(struct ibv_qp *qp)
 		}
 	((struct fcq *)qp->send_cq)->users--;
 	((struct fcq *)qp->recv_cq)->users--;
+	if (qp->srq) {
+		((struct fsrq *)qp->srq)->users--;
+		cq_clean((struct fcq *)qp->recv_cq, qp->qp_num);
+	}
 	pthread_mutex_unlock(&lock);
 	free(q->sq);
 	free(q->rq);
@@ -869,7 +963,7 @@ const struct rfs_ibv *rfs_fake_lib(void)
 		.create_comp_channel = create_comp_channel, .destroy_comp_channel = destroy_comp_channel,
 		.create_cq = create_cq, .destroy_cq = destroy_cq, .get_cq_event = get_cq_event,
 		.ack_cq_events = ack_cq_events, .create_qp = create_qp, .modify_qp = modify_qp, .query_qp = query_qp,
-		.query_ece = query_ece, .set_ece = set_ece,
+		.query_ece = query_ece, .set_ece = set_ece, .create_srq = create_srq, .destroy_srq = destroy_srq,
 		.destroy_qp = destroy_qp, .get_async_event = get_async_event, .ack_async_event = ack_async_event,
 		.wc_status_str = wc_status_str, .event_type_str = event_type_str,
 	};

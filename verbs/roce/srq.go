@@ -1,0 +1,35 @@
+package roce
+
+import (
+	"rfs/verbs"
+	"rfs/verbs/soft"
+)
+
+// sharedQueue implements verbs.SRQProvider.
+type sharedQueue struct {
+	*soft.SRQ
+	p *domain
+}
+
+// CreateSRQ implements verbs.Sharer.
+func (p *domain) CreateSRQ(depth int) (verbs.SRQProvider, error) {
+	return sharedQueue{soft.NewSRQ(depth), p}, nil
+}
+
+func (s sharedQueue) CreateQP(send, recv verbs.CQProvider, c *verbs.QPCap) (verbs.QPProvider, error) {
+	return s.p.createQP(send, recv, s.SRQ, c)
+}
+
+// hasReceive reports whether the queue pair has a receive. It takes one from its shared queue if necessary, and keeps
+// it for all packets of the message.
+func (q *qpair) hasReceive() bool {
+	in := &q.in
+	if in.head == in.tail && q.srq != nil {
+		if id, sge, ok := q.srq.Take(); ok {
+			r := in.oldest()
+			r.id, r.sge = id, append(r.sge[:0], sge)
+			in.tail++
+		}
+	}
+	return in.head != in.tail
+}
