@@ -145,6 +145,32 @@ func (f *Fabric) FailQP(name string, qpn uint32) {
 	}
 }
 
+// Usage counts what a device holds.
+type Usage struct {
+	QPs, CQs int
+	// SendWRs and CQEs are the entries of all send queues and completion queues. A real driver pins memory for them.
+	SendWRs, CQEs int
+	Registered    uint64 // bytes
+}
+
+// Usage returns what a device holds now.
+func (f *Fabric) Usage(name string) Usage {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	d := f.find(name)
+	u := Usage{QPs: len(d.qps), Registered: d.mem.Registered()}
+	cqs := map[*soft.CQ]bool{}
+	for _, q := range d.qps {
+		u.SendWRs += int(q.cap.MaxSendWR)
+		cqs[q.send], cqs[q.recv] = true, true
+	}
+	for cq := range cqs {
+		u.CQs++
+		u.CQEs += cq.Depth()
+	}
+	return u
+}
+
 // Wait returns when nothing is being sent and no timer runs.
 func (f *Fabric) Wait() { f.work.Wait() }
 

@@ -45,6 +45,13 @@ func (m *Memory) SetLimit(bytes uint64) {
 	m.limit = bytes
 }
 
+// Registered returns the bytes of all regions.
+func (m *Memory) Registered() uint64 {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.locked
+}
+
 // Register adds a region.
 func (m *Memory) Register(domain any, mem []byte, access verbs.Access) (*Region, error) {
 	m.mu.Lock()
