@@ -5,16 +5,16 @@ import (
 	"slices"
 )
 
-// busyPoller continuously polls all completion queues of a device when Config.Busy is set. It never sleeps while the
-// device has queue pairs, so a completion costs neither an interrupt nor a wakeup.
+// busyPoller continuously polls the groups of a device, usually one, when Config.Busy is set. It never sleeps while
+// the device has queue pairs, so a completion costs neither an interrupt nor a wakeup.
 type busyPoller struct {
 	d      *device
-	added  chan *qpair
+	added  chan *group
 	thread thread
 }
 
 func newBusyPoller(d *device) *busyPoller {
-	p := &busyPoller{d: d, added: make(chan *qpair)}
+	p := &busyPoller{d: d, added: make(chan *group)}
 	var err error
 	if p.thread.near, err = nearCPUs("/sys", d.c.Name()); err != nil {
 		d.f.cfg.Log.Warn("rdma: the poller runs on any processor, because those near the device are not known", "device", d.c.Name(), "err", err)
@@ -25,71 +25,52 @@ func newBusyPoller(d *device) *busyPoller {
 // maxIdle is the number of empty polling rounds, some 50 us in all, after which the poller yields the processor.
 const maxIdle = 500
 
-// serve hands q to the poller, and waits until q has failed.
-func (p *busyPoller) serve(q *qpair) {
-	q.left = make(chan struct{})
-	select {
-	case p.added <- q:
-		<-q.left
-	case <-q.ctx.Done():
-	}
-}
-
 // run polls until the device must be closed.
 func (p *busyPoller) run() {
 	defer p.thread.release()
-	var all, busy []*qpair
+	var all []*group
 	idle := 0 // rounds without a completion
-	for {
+	for p.d.ctx.Err() == nil {
 		if len(all) == 0 {
 			p.thread.release()
 			select {
-			case q := <-p.added:
-				all = append(all, q)
+			case g := <-p.added:
+				all = append(all, g)
 			case <-p.d.ctx.Done():
 				return
 			}
 		}
 		select {
-		case q := <-p.added:
-			all = append(all, q)
+		case g := <-p.added:
+			all = append(all, g)
 		default:
 		}
-		busy = p.poll(all, busy[:0])
-		if idle++; len(busy) == 0 && idle < maxIdle {
+		busy, more := p.poll(all)
+		if idle++; !busy && idle < maxIdle {
 			continue
 		}
 		idle = 0
-		// As in qpair.Run, let the woken goroutines run first, so that their new work is posted in one batch.
-		runtime.Gosched()
-		for _, q := range busy {
-			if q.ctx.Err() == nil {
-				q.postLeftover()
-				q.countCalls()
-				continue
-			}
-			all = slices.DeleteFunc(all, func(x *qpair) bool { return x == q })
-			close(q.left)
+		if !more {
+			runtime.Gosched() // as in group.run
 		}
+		all = slices.DeleteFunc(all, func(g *group) bool {
+			g.finish()
+			return g.closed
+		})
 	}
 }
 
-// poll polls each completion queue once. It appends to busy the queue pairs that had completions or have failed.
-func (p *busyPoller) poll(all, busy []*qpair) []*qpair {
+// poll polls each completion queue once. It reports whether there were completions or tasks, and whether more
+// completions wait.
+func (p *busyPoller) poll(all []*group) (busy, more bool) {
 	// Lock the thread while polling, or threads that the Go runtime starts from it would inherit its CPU
 	// affinity.
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	p.thread.pin()
-	for _, q := range all {
-		n, err := q.cq.Poll(q.wc[:])
-		if err == nil {
-			err = q.ctx.Err()
-		}
-		if n > 0 || err != nil {
-			q.handle(n, err)
-			busy = append(busy, q)
-		}
+	for _, g := range all {
+		n := g.poll(false)
+		busy, more = busy || n > 0 || g.due != nil, more || n == len(g.wc)
 	}
-	return busy
+	return busy, more
 }

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"unsafe"
 
+	"rfs/transport/arena"
 	"rfs/verbs"
 )
 
@@ -21,7 +22,10 @@ type device struct {
 	pd     *verbs.PD
 	ctx    context.Context // ends when the device must be closed
 	cancel context.CancelFunc
-	poller *busyPoller // shared by all queue pairs; nil if each polls for itself
+	poller *busyPoller // nil if each group polls for itself
+
+	groups   groups
+	messages *arena.Arena
 
 	// guarded by f.mu
 	users   int // queue pairs, including those that are being made
@@ -88,7 +92,7 @@ func (d *device) register() error {
 	}
 	d.f.cfg.Memory.Chunks(add)
 	access = verbs.LocalWrite // peers need no access to the message buffers
-	d.f.messages.Chunks(add)
+	d.messages.Chunks(add)
 	d.setRegions(regions)
 	return err
 }
@@ -110,7 +114,7 @@ func (d *device) serve() {
 
 func (d *device) handleEvent(e verbs.Event) {
 	switch e.Type {
-	case verbs.EventDeviceFatal, verbs.EventCQError:
+	case verbs.EventDeviceFatal, verbs.EventCQError, verbs.EventSRQError:
 		d.fail(0, fmt.Errorf("rdma: %s: %v", d.c.Name(), e))
 	case verbs.EventPortError, verbs.EventLIDChange:
 		d.fail(e.Port, fmt.Errorf("rdma: %s: %v", d.c.Name(), e))

@@ -4,9 +4,12 @@
 //
 //	Fabric -- device -- regions: each chunk of the arena, registered once; the buffers of programs that read
 //	             |
-//	             +----- qpair: one for each link, two for each rail
-//	                      send:    Post -> queue -> work requests, as many as fit in one call
-//	                      receive: 64 buffers of 8 KiB, posted again 16 at a time
+//	             +----- group: a completion queue and its poller (group.go, seat.go)
+//	                      |
+//	                      +-- pool: 512 receives of 8 KiB, which a server's queue pairs share (receive.go)
+//	                      +-- qpair: one for each link
+//	                            send:    Post -> queue -> outbox -> work requests, as many as fit in one call
+//	                            receive: from a pool, or 64 receives of its own
 //
 // Flow control works by credits. Each message uses up one of the peer's posted receives. The peer returns credits in
 // the immediate data of its own messages, and sends an empty message if it has nothing else to send. The last 4

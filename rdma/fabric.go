@@ -57,7 +57,6 @@ type Settings struct {
 // Fabric implements tcp.Fabric with verbs.
 type Fabric struct {
 	cfg      Config
-	messages *arena.Arena // the buffers for messages of all queue pairs
 	epoch    atomic.Uint32
 	lockable atomic.Int64 // how many more bytes of applications' buffers may be locked in memory
 	stats    counters
@@ -69,6 +68,8 @@ type Fabric struct {
 	closed       bool
 	added        chan struct{}            // closed when a device, an address or a route is added
 	devices      map[string]*device       // devices that accept new queue pairs, by name
+	messages     map[string]*arena.Arena  // see messagesOf
+	warned       time.Time                // see warn
 	ports        []discover.Port          // cached result of the last scan; nil forces a new scan
 	portsChanged bool                     // ports has changed since links were last notified
 	narrow       map[netip.Addr]narrowing // peers to which long packets get lost
@@ -85,9 +86,6 @@ type narrowing struct {
 const narrowFor = time.Minute
 
 var _ tcp.Fabric = (*Fabric)(nil)
-
-// maxMessages bounds the memory for messages in bytes. It is mapped as queue pairs need it.
-const maxMessages = 8 << 30
 
 // Open returns a Fabric. It succeeds without a device too: links get queue pairs once there
 // is one. The error wraps errors.ErrUnsupported if this binary was built without RDMA or
@@ -113,11 +111,8 @@ func Open(cfg Config) (*Fabric, error) {
 		cfg.Log.Warn("rdma: busy polling takes a processor for itself, and there is only one: pollers wait for events instead")
 		cfg.Busy = false
 	}
-	mem, err := arena.New(arena.Config{Bytes: maxMessages})
-	if err != nil {
-		return nil, fmt.Errorf("rdma: memory for messages: %w", err)
-	}
-	f := &Fabric{cfg: cfg, messages: mem, devices: map[string]*device{}, narrow: map[netip.Addr]narrowing{}, added: make(chan struct{})}
+	f := &Fabric{cfg: cfg, devices: map[string]*device{}, narrow: map[netip.Addr]narrowing{}, added: make(chan struct{})}
+	f.messages = map[string]*arena.Arena{}
 	f.lockable.Store(lockable)
 	f.ctx, f.cancel = context.WithCancel(context.Background())
 	f.wg.Go(f.watch)
@@ -213,6 +208,20 @@ func (f *Fabric) Rails() int { return max(1, len(f.cfg.Devices)) }
 
 // Open implements tcp.Fabric.
 func (f *Fabric) Open(local, remote net.Addr, stream int, client bool) (tcp.QPair, error) {
+	return f.open(local, remote, stream, role{client: client})
+}
+
+// Accept is like Open for a server that has the client's offer. The queue pair shares its receives with others if the
+// client and the device allow it.
+func (f *Fabric) Accept(local, remote net.Addr, stream int, peer []byte) (tcp.QPair, error) {
+	var o offer
+	if err := o.parse(peer); err != nil {
+		return nil, err
+	}
+	return f.open(local, remote, stream, role{first: o.waits && stream == 0, share: o.waits})
+}
+
+func (f *Fabric) open(local, remote net.Addr, stream int, r role) (tcp.QPair, error) {
 	route, err := routeOf(local, remote)
 	if err != nil {
 		return nil, err
@@ -227,13 +236,25 @@ func (f *Fabric) Open(local, remote net.Addr, stream int, client bool) (tcp.QPai
 	if err != nil {
 		return nil, err
 	}
-	q, err := newQPair(d, path, client)
+	q, err := newQPair(d, path, r)
 	if err != nil {
 		d.release(nil)
+		f.warn(path.Device, route.Peer, err)
 		return nil, err
 	}
 	q.peer = route.Peer
 	return q, nil
+}
+
+// warn logs that a device has refused a queue pair, at most once a minute.
+func (f *Fabric) warn(device string, peer netip.Addr, err error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if time.Since(f.warned) >= time.Minute {
+		f.warned = time.Now()
+		f.cfg.Log.Warn(`rdma: no room for another queue pair: new links use TCP, unless transport.mode is "rdma"`,
+			"device", device, "peer", peer, "queue_pairs", f.stats.qpairs.Load(), "err", err)
+	}
 }
 
 // narrowed returns mtu, or the smaller MTU that Narrow has recently set for the peer.
@@ -380,7 +401,11 @@ func (f *Fabric) Close() error {
 	}
 	f.mu.Unlock()
 	f.wg.Wait()
-	return f.messages.Close()
+	var errs []error
+	for _, a := range f.messages {
+		errs = append(errs, a.Close())
+	}
+	return errors.Join(errs...)
 }
 
 // Stats counts the work of a Fabric since it was made.
@@ -399,17 +424,27 @@ type Stats struct {
 	Stale     int64 // completions for requests of an earlier queue pair
 	QPErrors  int64 // queue pairs that ended with an error, not by being closed
 	DeviceErr int64 // failures of devices
+
+	CQs, SRQs    int64 // completion queues and shared receive queues that are open
+	MessageBytes int64 // registered memory that is in use for messages
 }
 
 type counters struct {
-	qpairs, regions, messages, placed, read, calls, noCredit, stale, qpErrors, deviceErr atomic.Int64
+	qpairs, regions, messages, placed, read, calls, noCredit, stale, qpErrors, deviceErr, cqs, srqs atomic.Int64
 }
 
 // Stats returns the counts so far.
 func (f *Fabric) Stats() Stats {
+	var used int64
+	f.mu.Lock()
+	for _, a := range f.messages {
+		used += a.Stats().Used
+	}
+	f.mu.Unlock()
 	c := &f.stats
 	return Stats{QPairs: c.qpairs.Load(), Regions: c.regions.Load(), Messages: c.messages.Load(), Placed: c.placed.Load(), Read: c.read.Load(),
 		Calls: c.calls.Load(), NoCredit: c.noCredit.Load(), Stale: c.stale.Load(),
+		CQs: c.cqs.Load(), SRQs: c.srqs.Load(), MessageBytes: used,
 		QPErrors: c.qpErrors.Load(), DeviceErr: c.deviceErr.Load()}
 }
 
@@ -422,6 +457,10 @@ func (f *Fabric) device(name string) (*device, error) {
 	}
 	d := f.devices[name]
 	if d == nil {
+		messages, err := f.messagesOf(name)
+		if err != nil {
+			return nil, err
+		}
 		c, err := verbs.Open(f.cfg.Provider, name)
 		if err != nil {
 			f.ports = nil
@@ -431,7 +470,7 @@ func (f *Fabric) device(name string) (*device, error) {
 		if err != nil {
 			return nil, errors.Join(err, c.Close())
 		}
-		d = &device{f: f, c: c, pd: pd, qps: map[*qpair]struct{}{}}
+		d = &device{f: f, c: c, pd: pd, messages: messages, qps: map[*qpair]struct{}{}}
 		d.regions.Store(&[]region{})
 		d.ctx, d.cancel = context.WithCancel(context.Background())
 		f.devices[name] = d

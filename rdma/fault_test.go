@@ -171,7 +171,7 @@ func TestOneRailIsLate(t *testing.T) {
 		return v
 	})
 	c, server := w.pair(t, w.echo)
-	until(t, "2 links a rail are up", func() bool { return server.Stats().LinksRDMA == 4 })
+	w.spread(t, c, server, 4)
 	// The client publishes a link a moment after the server.
 	until(t, "both rails carry payload", func() bool {
 		var wg sync.WaitGroup

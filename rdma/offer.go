@@ -11,25 +11,27 @@ import (
 //
 //	 0 version 1     1
 //	 1 flags 1       1: the GID is its address, else the LID
+//	                 2: it waits for a receive of a shared queue, if the peer has one
+//	                 4: its receives come from a shared queue
 //	 2 path MTU 1    code (enum ibv_mtu) of its port's active MTU
 //	 3 reads 1       how many READs it serves at once
 //	 4 number 4      of the queue pair
 //	 8 PSN 4         of its first packet
 //	12 LID 2
-//	14 receives 2    how many it has posted, of transport.MaxMessage each
+//	14 receives 2    the peer's credits, for messages of transport.MaxMessage each
 //	16 GID 16
 //	32 delay 1      code of the longest time in which its device acknowledges; release 0.1 ends before this field
 //	33 ECE 12       its enhancements, or those accepted: vendor, options, mask
 type offer struct {
-	global   bool
-	mtu      verbs.MTU
-	reads    uint8
-	qpn, psn uint32
-	lid      uint16
-	receives uint16
-	gid      verbs.GID
-	ackDelay uint8
-	ece      verbs.ECE
+	global, waits, shared bool
+	mtu                   verbs.MTU
+	reads                 uint8
+	qpn, psn              uint32
+	lid                   uint16
+	receives              uint16
+	gid                   verbs.GID
+	ackDelay              uint8
+	ece                   verbs.ECE
 }
 
 const (
@@ -41,8 +43,10 @@ const (
 func (o *offer) encode() []byte {
 	b := make([]byte, newOfferSize)
 	b[0], b[2], b[3] = offerVersion, byte(o.mtu), o.reads
-	if o.global {
-		b[1] = 1
+	for i, set := range []bool{o.global, o.waits, o.shared} {
+		if set {
+			b[1] |= 1 << i
+		}
 	}
 	binary.LittleEndian.PutUint32(b[4:], o.qpn)
 	binary.LittleEndian.PutUint32(b[8:], o.psn)
@@ -61,7 +65,7 @@ func (o *offer) parse(b []byte) error {
 		return fmt.Errorf("rdma: cannot read the peer's offer of a queue pair (%d bytes, another version): run the same release of rfs on both", len(b))
 	}
 	*o = offer{
-		global: b[1]&1 != 0, mtu: verbs.MTU(b[2]), reads: b[3],
+		global: b[1]&1 != 0, waits: b[1]&2 != 0, shared: b[1]&4 != 0, mtu: verbs.MTU(b[2]), reads: b[3],
 		qpn: binary.LittleEndian.Uint32(b[4:]), psn: binary.LittleEndian.Uint32(b[8:]),
 		lid: binary.LittleEndian.Uint16(b[12:]), receives: binary.LittleEndian.Uint16(b[14:]), gid: verbs.GID(b[16:]),
 	}

@@ -1,103 +1,129 @@
 package rdma
 
 import (
+	"bytes"
+	"errors"
 	"fmt"
 	"math/bits"
-	"runtime"
 
-	"rfs/transport"
 	"rfs/transport/tcp"
 	"rfs/verbs"
 )
 
-// Run implements tcp.QPair. It polls the queue pair's completion queue, unless the device has a shared busyPoller.
+var errNoCredit = errors.New("rdma: the peer sends more messages than it has credits")
+
+// progress is what a batch of completions has brought a queue pair.
+type progress struct {
+	begun   bool
+	sent    bool // send requests have completed, up to last
+	last    uint32
+	credits int // returned by the peer
+}
+
+// Run implements tcp.QPair. The poller of the queue pair's group calls received, so other queue pairs wait meanwhile.
 func (q *qpair) Run(received func(msg []byte) error) error {
-	q.received = received
-	if q.d.poller != nil {
-		q.d.poller.serve(q)
-	} else {
-		for q.handle(q.cq.Next(q.ctx, q.wc[:])) {
-			// Let the goroutines that the completions woke run first, so that their new work is posted in one call.
-			runtime.Gosched()
-			q.postLeftover()
-			q.countCalls()
+	q.group.do(func() {
+		q.received = received
+		for _, msg := range q.early {
+			q.deliver(msg)
 		}
-	}
-	// Messages that arrived before the failure are in the queue by now.
-	for {
-		n, err := q.cq.Poll(q.wc[:])
-		if n == 0 || err != nil {
-			break
-		}
-		_ = q.complete(n)
-	}
+		q.early = nil
+		q.settle()
+		q.postLeftover()
+	})
+	<-q.failed
+	q.stop()
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return q.err
 }
 
-// handle handles the result of a poll. It reports false if the queue pair has failed.
-func (q *qpair) handle(n int, err error) bool {
-	if err == nil {
-		err = q.complete(n)
-	}
-	if err != nil {
-		q.fail(err)
-	}
-	return err == nil
+// stop fails the queue pair, and returns when the messages that arrived before are delivered.
+func (q *qpair) stop() {
+	q.Fail()
+	q.removed.Do(func() { q.group.remove(q) })
 }
 
-// complete handles n completions. After an error it goes on, because messages may have
-// arrived before the error.
-func (q *qpair) complete(n int) (err error) {
-	q.mu.Lock()
-	q.polling = n > 1
-	q.mu.Unlock()
-	last, sends, credits := uint32(0), false, 0
-	for i := range q.wc[:n] {
-		w := &q.wc[i]
-		switch {
-		case uint32(w.ID>>32) != q.epoch:
-			q.d.f.stats.stale.Add(1)
-		case w.Status != 0:
-			if err == nil {
-				err = fmt.Errorf("rdma: %s: %w", q.d.c.Name(), verbs.Err(w))
-			}
-		case w.ID&isReceive == 0:
-			last, sends = uint32(w.ID), true
-		default:
-			slot := uint32(w.ID) &^ isReceive
-			credits += int(bits.ReverseBytes32(w.ImmBE))
-			if w.ByteLen > 0 && !q.malformed {
-				if e := q.received(q.recvBuf.Bytes()[slot*transport.MaxMessage:][:w.ByteLen]); e != nil {
-					q.malformed, err = true, e
-				}
-			}
-			q.freeReceive(slot)
+// begin reports whether this is the first completion of q in a batch. If the batch has several, posting is left to the
+// poller from now on.
+func (q *qpair) begin(several bool) bool {
+	if q.got.begun {
+		return false
+	}
+	q.got.begun = true
+	if several {
+		q.mu.Lock()
+		q.polling = true
+		q.mu.Unlock()
+	}
+	return true
+}
+
+// complete handles a completion. It goes on after an error, because messages may have arrived before the error.
+func (q *qpair) complete(w *verbs.WC) {
+	switch {
+	case w.Status != 0:
+		q.abort(fmt.Errorf("rdma: %s: %w", q.d.c.Name(), verbs.Err(w)))
+	case w.ID&isReceive == 0:
+		q.got.last, q.got.sent = uint32(w.ID), true
+	case q.pool != nil:
+		q.receive(&q.pool.inbox, w)
+		q.freed++
+	default:
+		q.receive(&q.in, w)
+		n, err := q.in.free(slotOf(w))
+		if q.freed += n; err != nil {
+			q.abort(err)
 		}
 	}
-	free := 0
-	if len(q.recvWR) >= receiveBatch && err == nil {
-		free = len(q.recvWR)
-		err = q.postReceives()
+}
+
+func (q *qpair) receive(from *inbox, w *verbs.WC) {
+	q.got.credits += int(bits.ReverseBytes32(w.ImmBE))
+	q.deliver(from.slot(slotOf(w))[:w.ByteLen])
+}
+
+// deliver passes a message on, or keeps a copy until Run is called.
+func (q *qpair) deliver(msg []byte) {
+	var err error
+	switch {
+	case len(msg) == 0 || q.malformed:
+	case q.received != nil:
+		err = q.received(msg)
+	case len(q.early) < receives:
+		q.early = append(q.early, bytes.Clone(msg))
+	default:
+		err = errNoCredit
 	}
+	if err != nil {
+		q.malformed = true
+		q.abort(err)
+	}
+}
+
+// settle ends a batch of completions. The peer gets no credits back before Run is called.
+func (q *qpair) settle() {
 	q.mu.Lock()
-	q.credits += credits
-	q.unannounced += free
+	q.credits += q.got.credits
+	if q.received != nil {
+		q.unannounced += q.freed
+		q.freed = 0
+	}
 	var done *tcp.Work
-	if sends {
-		done = q.completeSends(last)
+	if q.got.sent {
+		done = q.completeSends(q.got.last)
 	}
 	q.mu.Unlock()
+	q.got = progress{}
 	notifyOwners(done, nil)
-	return err
 }
 
 // postLeftover posts the work that callers have left to the poller. The poller must call it before it sleeps.
 func (q *qpair) postLeftover() {
 	q.mu.Lock()
 	q.polling = false
-	q.unlockAndPost(q.head != nil || q.unannounced >= announceAt || q.draining)
+	empty, _ := q.wantsEmptyMessage()
+	q.unlockAndPost(q.head != nil || empty)
 }
 
 // completeSends ends all requests up to id, since they complete in order. It returns the work
@@ -105,41 +131,23 @@ func (q *qpair) postLeftover() {
 func (q *qpair) completeSends(id uint32) (list *tcp.Work) {
 	end := &list
 	for {
-		s := &q.inFlight[q.done%sendWRs]
+		s := q.slot(q.done)
 		at := q.done &^ isReceive
 		if s.work != nil {
 			*end, end = s.work, &s.work.Next
 		}
-		q.freedTo = s.end
+		if s.ring != nil {
+			s.ring.free(s.end)
+		}
 		*s = sendSlot{}
 		q.done++
 		if at == id {
 			break
 		}
 	}
+	q.out.repay()
 	if q.done == q.next {
 		q.idle.Broadcast()
 	}
 	return list
-}
-
-// freeReceive queues a receive buffer for the next postReceives.
-func (q *qpair) freeReceive(slot uint32) {
-	q.recvWR = append(q.recvWR, verbs.RecvWR{ID: uint64(q.epoch)<<32 | isReceive | uint64(slot), NumSGE: 1})
-	q.recvSGE = append(q.recvSGE, verbs.SGE{Addr: addrOf(q.recvBuf.Bytes()) + uint64(slot)*transport.MaxMessage, Length: transport.MaxMessage, LKey: q.recvKey})
-}
-
-func (q *qpair) postReceives() error {
-	_, err := q.qp.PostRecv(q.recvWR, q.recvSGE)
-	q.d.f.stats.calls.Add(1)
-	q.recvWR, q.recvSGE = q.recvWR[:0], q.recvSGE[:0]
-	return err
-}
-
-// countCalls adds the poller's calls of libibverbs to the statistics.
-func (q *qpair) countCalls() {
-	s := q.cq.Stats()
-	calls := s.Polls + s.Spins + s.Arms + s.Waits
-	q.d.f.stats.calls.Add(int64(calls - q.calls))
-	q.calls = calls
 }

@@ -1,7 +1,6 @@
 package rdma
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -10,7 +9,6 @@ import (
 	"syscall"
 	"time"
 
-	"rfs/transport"
 	"rfs/transport/tcp"
 	"rfs/transport/wire"
 	"rfs/verbs"
@@ -27,9 +25,12 @@ const (
 	announceAt      = 32 // with this many credits to return, an empty message is sent
 	receiveBatch    = 16 // receives are reposted in batches of this size
 
-	sendWRs     = 256 // maximum number of send work requests in flight
-	postWRs     = 64  // maximum number of work requests in one PostSend
-	sendBufSize = 128 << 10
+	// The send work requests in flight, in powers of two. mlx5 pins 512 bytes for each. So a server has few for a
+	// client's first link, which stays while the client is idle.
+	sendWRs      = 128
+	firstSendWRs = 32
+
+	postWRs     = 64      // maximum number of work requests in one PostSend
 	signalAfter = 16      // a SEND asks for a completion at least this often
 	maxSegment  = 1 << 20 // the longest READ or WRITE
 	minSegment  = 128 << 10
@@ -45,24 +46,22 @@ const (
 //	epoch 32 | 0 | sequence number of the send request 31
 //	epoch 32 | 1 | slot of the receive 31
 //
-// The epoch is unique to the queue pair. A device may use a queue pair's number again, and
+// The epoch is unique to the queue pair, or to the pool of its receives. A device may use a queue pair's number again, and
 // the epoch shows which completions belong to the earlier one.
 type qpair struct {
-	d                *device
-	path             discover.Path
-	peer             netip.Addr
-	mtu              verbs.MTU // of the path, once connected
-	client           bool
-	epoch            uint32
-	psn              uint32
-	segment          int // the longest READ or WRITE on this port
-	qp               *verbs.QP
-	cq               *verbs.CQ
-	recvBuf, sendBuf transport.Buf // message buffers
-	recvKey, sendKey uint32        // local keys of these buffers
+	role
+	d       *device
+	path    discover.Path
+	peer    netip.Addr
+	mtu     verbs.MTU // of the path, once connected
+	epoch   uint32
+	psn     uint32
+	segment int // the longest READ or WRITE on this port
+	qp      *verbs.QP
+	seat
 
-	ctx    context.Context // ends when the queue pair has failed
-	cancel context.CancelFunc
+	failed           chan struct{} // closed when err is set
+	flushed, removed sync.Once     // for going to state ERR, and for leaving the poller
 
 	mu          sync.Mutex
 	idle        sync.Cond // signalled when nobody posts any more, or when all posted requests are done
@@ -77,42 +76,47 @@ type qpair struct {
 
 	// Requests are numbered. Those from done up to next are under way.
 	next, done uint32
-	inFlight   [sendWRs]sendSlot
+	inFlight   []sendSlot
 	unsignaled int // requests since the last signalled one
 
-	// The send buffer is a ring, and these positions only grow. They say how far it is filled, how far it is free
-	// again, and how far it was filled at the last signalled SEND.
-	filledTo, freedTo, signaledTo uint64
-
+	out outbox
 	wr  []verbs.SendWR
 	sge []verbs.SGE
 
 	// These fields belong to the poller.
 	received  func(msg []byte) error
-	left      chan struct{} // closed when the busy poller has stopped polling this queue pair
-	wc        [64]verbs.WC
-	recvWR    []verbs.RecvWR // receives to be posted again
-	recvSGE   []verbs.SGE
-	calls     uint64
+	early     [][]byte // messages that arrived before Run
+	in        inbox    // unused if there is a pool
+	got       progress
+	freed     int  // credits that are not yet in unannounced
 	malformed bool // a message was malformed: no more are received
 }
 
 // sendSlot is a work request under way.
 type sendSlot struct {
 	work *tcp.Work // the Work that completes with this request, if any
-	end  uint64    // the send buffer is free up to here when this request is done
+	ring *ring     // has its message, if any
+	end  uint64    // ring is free up to here when this request is done
 }
+
+func (q *qpair) slot(request uint32) *sendSlot { return &q.inFlight[request&uint32(len(q.inFlight)-1)] }
 
 const isReceive = 1 << 31
 
-func newQPair(d *device, path discover.Path, client bool) (q *qpair, err error) {
-	q = &qpair{d: d, path: path, client: client, epoch: d.f.epoch.Add(1), psn: rand.Uint32N(1 << 24)}
-	q.idle.L = &q.mu
-	q.ctx, q.cancel = context.WithCancel(context.Background())
-	q.wr, q.sge = make([]verbs.SendWR, 0, postWRs), make([]verbs.SGE, 0, postWRs)
+// A role says what a queue pair is for.
+type role struct {
+	client bool
+	first  bool // the only link of an idle client
+	share  bool // the peer can send to a pool
+}
+
+func newQPair(d *device, path discover.Path, r role) (q *qpair, err error) {
+	q = &qpair{d: d, path: path, role: r, epoch: d.f.epoch.Add(1), psn: rand.Uint32N(1 << 24)}
+	q.idle.L, q.failed = &q.mu, make(chan struct{})
 	if err := q.create(); err != nil {
 		return nil, errors.Join(err, q.destroy())
 	}
+	q.group.add(q)
 	d.f.mu.Lock()
 	d.qps[q] = struct{}{}
 	retired := d.retired
@@ -136,32 +140,11 @@ func (q *qpair) create() error {
 	if err := q.d.register(); err != nil {
 		return err
 	}
-	for _, b := range []struct {
-		buf *transport.Buf
-		key *uint32
-		n   int
-	}{{&q.recvBuf, &q.recvKey, receives * transport.MaxMessage}, {&q.sendBuf, &q.sendKey, sendBufSize}} {
-		if *b.buf, err = q.d.f.messages.Get(q.ctx, b.n); err != nil {
-			return err
-		}
-		r, err := q.d.region((*b.buf).Bytes())
-		if err != nil {
-			return err
-		}
-		*b.key = r.lkey
-	}
-	// The completion queue must hold every request, because a flush completes them all, signalled or not.
-	if q.cq, err = q.d.c.CreateCQ(sendWRs + receives); err != nil {
+	if q.out.own.buffer, err = q.d.messageBuffer(ownRing); err != nil {
 		return err
 	}
-	for inline := maxInline; ; inline /= 2 { // some adapters refuse more than 101 inline bytes
-		q.qp, err = q.d.pd.CreateQP(verbs.QPConfig{Send: q.cq, Recv: q.cq, SendWR: sendWRs, RecvWR: receives, Inline: inline})
-		if err == nil {
-			break
-		}
-		if !errors.Is(err, syscall.EINVAL) || inline < 16 {
-			return err
-		}
+	if err := q.createQP(); err != nil {
+		return err
 	}
 	access := verbs.Access(0)
 	if q.client {
@@ -170,16 +153,38 @@ func (q *qpair) create() error {
 	if err := q.qp.InitIn(q.path.Port, q.d.f.cfg.settings(q.path.Device).PKey, access); err != nil {
 		return err
 	}
-	for i := range uint32(receives) {
-		q.freeReceive(i)
+	if q.pool != nil {
+		return nil
 	}
-	return q.postReceives()
+	return q.in.open(q.d, q.epoch, q.qp, receives)
+}
+
+// createQP takes a seat, and makes the device's queue pair.
+func (q *qpair) createQP() (err error) {
+	sends := sendWRs
+	if q.first && q.segment == maxSegment { // the longest payload must fit behind signalAfter requests
+		sends = firstSendWRs
+	}
+	q.inFlight = make([]sendSlot, sends)
+	if q.seat, err = q.d.takeSeat(sends, q.share); err != nil {
+		return err
+	}
+	cfg := verbs.QPConfig{Send: q.group.cq, Recv: q.group.cq, SendWR: sends, RecvWR: receives}
+	if q.pool != nil {
+		cfg.SRQ, cfg.RecvWR = q.pool.srq, 0
+	}
+	for cfg.Inline = maxInline; ; cfg.Inline /= 2 { // some adapters refuse more than 101 inline bytes
+		if q.qp, err = q.d.pd.CreateQP(cfg); !errors.Is(err, syscall.EINVAL) || cfg.Inline < 16 {
+			return err
+		}
+	}
 }
 
 func (q *qpair) Offer() []byte {
 	a := q.d.c.Attr()
 	o := offer{global: q.path.Global, mtu: q.path.MTU, qpn: q.qp.Num(), psn: q.psn, lid: q.path.LID, receives: receives,
 		gid: verbs.GIDOf(q.path.GID), reads: uint8(min(maxReads, a.MaxRdAtom)), ackDelay: uint8(a.AckDelay), ece: q.qp.ECE()}
+	o.waits, o.shared = true, q.pool != nil
 	return o.encode()
 }
 
@@ -194,7 +199,7 @@ func (q *qpair) Connect(peer []byte) error {
 	x := &verbs.Connection{
 		Port: q.path.Port, PathMTU: min(o.mtu, q.path.MTU), LocalPSN: q.psn, RemoteQPN: o.qpn, RemotePSN: o.psn,
 		Global: q.path.Global || o.global || otherSubnet(verbs.GIDOf(q.path.GID), o.gid), GIDIndex: q.path.GIDIndex, RemoteGID: o.gid, HopLimit: hopLimit, RemoteLID: o.lid, Timers: q.d.f.cfg.Timers,
-		TrafficClass: s.TrafficClass, ServiceLevel: s.ServiceLevel,
+		TrafficClass: s.TrafficClass, ServiceLevel: s.ServiceLevel, AwaitReceives: o.shared,
 		MaxReads: min(maxReads, a.MaxRdInit, int(o.reads)), MaxReadsServed: min(maxReads, a.MaxRdAtom),
 	}
 	// The timeout must cover the peer's ACK delay, and as much again for the packets in transit.
@@ -235,23 +240,27 @@ func (q *qpair) Fail() { q.fail(fmt.Errorf("rdma: %w", verbs.ErrClosed)) }
 // fail takes the queue pair to state ERR, once. The device then ends all requests under way,
 // and the peer can no longer reach this side's memory.
 func (q *qpair) fail(why error) {
+	q.abort(why)
+	q.flushed.Do(func() {
+		if err := q.qp.Fail(); err != nil {
+			q.d.f.cfg.Log.Debug("rdma: could not take a queue pair to state ERR", "device", q.d.c.Name(), "err", err)
+		}
+	})
+}
+
+// abort is fail for the poller. It leaves the change of state, which waits for the device, to Run or Close.
+func (q *qpair) abort(why error) {
 	q.mu.Lock()
-	first := q.err == nil
-	if first {
-		q.err = why
-		q.idle.Broadcast()
-	}
-	q.mu.Unlock()
-	if !first {
+	defer q.mu.Unlock()
+	if q.err != nil {
 		return
 	}
+	q.err = why
+	q.idle.Broadcast()
+	close(q.failed)
 	if !errors.Is(why, verbs.ErrClosed) {
 		q.d.f.stats.qpErrors.Add(1)
 	}
-	if err := q.qp.Fail(); err != nil {
-		q.d.f.cfg.Log.Debug("rdma: could not take a queue pair to state ERR", "device", q.d.c.Name(), "err", err)
-	}
-	q.cancel()
 }
 
 func (q *qpair) Drain(limit time.Duration) {
@@ -273,7 +282,7 @@ func (q *qpair) Drain(limit time.Duration) {
 }
 
 func (q *qpair) Close() error {
-	q.Fail()
+	q.stop()
 	q.mu.Lock()
 	for q.posting {
 		q.idle.Wait()
@@ -283,7 +292,7 @@ func (q *qpair) Close() error {
 	q.d.f.stats.qpairs.Add(-1)
 	q.d.release(q)
 	for ; q.done != q.next; q.done++ {
-		if w := q.inFlight[q.done%sendWRs].work; w != nil {
+		if w := q.slot(q.done).work; w != nil {
 			notifyOwners(w, q.err)
 		}
 	}
@@ -293,20 +302,17 @@ func (q *qpair) Close() error {
 
 // destroy closes all that create made.
 func (q *qpair) destroy() error {
-	q.cancel()
 	if q.qp != nil {
 		if err := q.qp.Close(); err != nil {
 			return err // the device may still use the buffers, so they are never released
 		}
 	}
-	var err error
-	if q.cq != nil {
-		err = q.cq.Close()
+	q.in.release()
+	q.mu.Lock()
+	q.out.release()
+	q.mu.Unlock()
+	if q.group == nil {
+		return nil
 	}
-	for _, b := range []transport.Buf{q.recvBuf, q.sendBuf} {
-		if b != nil {
-			b.Release()
-		}
-	}
-	return err
+	return q.leave()
 }

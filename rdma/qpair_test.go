@@ -136,11 +136,13 @@ func TestStaleCompletion(t *testing.T) {
 	a.mu.Lock()
 	a.inFlight[0], a.next = sendSlot{work: work}, 1
 	a.mu.Unlock()
-	a.wc[0] = verbs.WC{ID: uint64(a.epoch-1) << 32, QPNum: a.qp.Num()}
-	a.wc[1] = verbs.WC{ID: uint64(a.epoch-1)<<32 | isReceive, QPNum: a.qp.Num(), ByteLen: 9}
-	a.received = func([]byte) error { return errors.New("a stale message") }
-	if err := a.complete(2); err != nil || told.done.Load() != 0 || f.Stats().Stale != 2 {
-		t.Errorf("told %d, stale %d, %v", told.done.Load(), f.Stats().Stale, err)
+	a.group.do(func() {
+		a.received = func([]byte) error { return errors.New("a stale message") }
+		id, num := uint64(a.epoch-1)<<32, a.qp.Num()
+		a.group.complete([]verbs.WC{{ID: id, QPNum: num}, {ID: id | isReceive, QPNum: num, ByteLen: 9}})
+	})
+	if s := f.Stats(); s.QPErrors != 0 || told.done.Load() != 0 || s.Stale != 2 {
+		t.Errorf("told %d, %+v", told.done.Load(), s)
 	}
 	if err := errors.Join(a.Close(), b.Close()); err != nil || told.done.Load() != 1 {
 		t.Errorf("told %d, %v", told.done.Load(), err)
@@ -199,7 +201,7 @@ func TestConnectCycles(t *testing.T) {
 		}
 	}
 	count := func() [4]int {
-		return [4]int{runtime.NumGoroutine(), entries(t, "/proc/self/fd"), int(f.Stats().Regions), int(f.messages.Stats().Buffers)}
+		return [4]int{runtime.NumGoroutine(), entries(t, "/proc/self/fd"), int(f.Stats().Regions), int(f.Stats().MessageBytes)}
 	}
 	added := f.Added()
 	cycle()

@@ -76,7 +76,11 @@ func (q *qpair) batch() (copied *tcp.Work) {
 		return nil
 	}
 	last := &copied
-	for w := q.head; w != nil && q.fits(w); w = q.head {
+	for w := q.head; w != nil; w = q.head {
+		r, ok := q.fits(w)
+		if !ok {
+			break
+		}
 		if q.head = w.Next; q.head == nil {
 			q.tail = nil
 		}
@@ -87,42 +91,44 @@ func (q *qpair) batch() (copied *tcp.Work) {
 			continue
 		}
 		if len(w.Payload) > 0 {
-			q.addMessage(w.Message, w)
+			q.addMessage(r, w.Message, w)
 			continue
 		}
-		q.addMessage(w.Message, nil)
+		q.addMessage(r, w.Message, nil)
 		*last, last = w, &w.Next
 	}
-	if len(q.wr) < postWRs && int(q.next-q.done) < sendWRs && q.credits > 0 &&
-		(q.unannounced >= announceAt || q.draining && q.unsignaled > 0) {
-		q.addMessage([3][]byte{}, nil)
+	if wanted, signaled := q.wantsEmptyMessage(); wanted && q.hasRoom(1) {
+		q.addSend(verbs.SGE{Addr: addrOf(q.out.own.mem), LKey: q.out.own.key}, sendSlot{}, signaled)
 	}
 	return copied
 }
 
-// fits reports whether w can be posted now. q.mu is held.
-func (q *qpair) fits(w *tcp.Work) bool {
-	need := (len(w.Payload) + q.segment - 1) / q.segment
-	if n := len(w.Message[0]) + len(w.Message[1]) + len(w.Message[2]); n > 0 {
-		need++
-		if q.credits <= reservedCredits {
-			q.d.f.stats.noCredit.Add(1)
-			return false
-		}
-		if _, end := q.nextSendRange(n); end-q.freedTo > sendBufSize {
-			return false
-		}
-	}
-	return len(q.wr)+need <= postWRs && int(q.next-q.done)+need <= sendWRs
+// wantsEmptyMessage reports whether a message is needed only to return credits, or only for its completion. q.mu is
+// held.
+func (q *qpair) wantsEmptyMessage() (wanted, signaled bool) {
+	signaled = q.draining && q.unsignaled > 0 || q.credits > reservedCredits && q.out.wantsSignal(q.head != nil)
+	return q.credits > 0 && (signaled || q.unannounced >= announceAt), signaled
 }
 
-// nextSendRange returns the positions of the next n contiguous bytes in the send buffer. q.mu is held.
-func (q *qpair) nextSendRange(n int) (from, to uint64) {
-	from = q.filledTo
-	if left := sendBufSize - from%sendBufSize; left < uint64(n) {
-		from += left
+// hasRoom reports whether the batch and the send queue take n more requests. q.mu is held.
+func (q *qpair) hasRoom(n int) bool {
+	return len(q.wr)+n <= postWRs && int(q.next-q.done)+n <= len(q.inFlight)
+}
+
+// fits reports whether w can be posted now, and returns the ring for its message, if it has one. q.mu is held.
+func (q *qpair) fits(w *tcp.Work) (*ring, bool) {
+	segments := (len(w.Payload) + q.segment - 1) / q.segment
+	switch {
+	case len(w.Message[0]) == 0:
+		return nil, q.hasRoom(segments)
+	case q.credits <= reservedCredits:
+		q.d.f.stats.noCredit.Add(1)
+		return nil, false
+	case !q.hasRoom(segments + 1):
+		return nil, false
 	}
-	return from, from + uint64(n+63)&^63
+	r := q.ringFor(lengthOf(w.Message))
+	return r, r != nil
 }
 
 // addPayload adds the READs or WRITEs of w's payload. q.mu is held.
@@ -136,7 +142,7 @@ func (q *qpair) addPayload(w *tcp.Work) {
 	r, _ := q.d.find(w.Payload)
 	for rest := w.Payload; len(rest) > 0; {
 		n := min(len(rest), q.segment)
-		s := sendSlot{end: q.filledTo}
+		var s sendSlot
 		if wr.Opcode == verbs.OpRead && n == len(rest) {
 			wr.Flags, s.work = verbs.Signaled, w
 		}
@@ -146,40 +152,39 @@ func (q *qpair) addPayload(w *tcp.Work) {
 	}
 }
 
-// addMessage adds a SEND, which also returns credits to the peer. If done is not nil, it completes with the SEND. q.mu
-// is held.
-func (q *qpair) addMessage(pieces [3][]byte, done *tcp.Work) {
-	n := 0
-	from, to := q.nextSendRange(len(pieces[0]) + len(pieces[1]) + len(pieces[2]))
-	b := q.sendBuf.Bytes()[from%sendBufSize:]
-	for _, p := range pieces {
-		n += copy(b[n:], p)
-	}
-	q.filledTo = to
+// addMessage copies a message to r, and adds its SEND. If done is not nil, it completes with the SEND. q.mu is held.
+func (q *qpair) addMessage(r *ring, pieces [3][]byte, done *tcp.Work) {
+	b := r.put(pieces)
+	// Completions cost the poller time. So ask for one only if somebody is waiting for it, or if it is time to reclaim
+	// buffer space.
+	signaled := done != nil || r.unsignaled() > len(r.mem)/4
+	q.addSend(verbs.SGE{Addr: addrOf(b), Length: uint32(len(b)), LKey: r.key}, sendSlot{done, r, r.filledTo}, signaled)
+}
+
+// addSend adds a SEND, which also returns credits to the peer. q.mu is held.
+func (q *qpair) addSend(sge verbs.SGE, s sendSlot, signaled bool) {
 	wr := verbs.SendWR{Opcode: verbs.OpSendImm, Imm: uint32(q.unannounced), NumSGE: 1}
-	if n <= int(q.qp.Cap().MaxInline) {
+	if sge.Length <= q.qp.Cap().MaxInline {
 		wr.Flags = verbs.Inline
 	}
-	// Completions cost the poller time. So ask for one only if somebody is waiting for it, or if it is time to reclaim
-	// queue slots and buffer space.
-	if done != nil || q.draining || q.unsignaled+1 >= signalAfter || q.filledTo-q.signaledTo > sendBufSize/4 {
+	if signaled || q.draining || q.unsignaled+1 >= signalAfter {
 		wr.Flags |= verbs.Signaled
-		q.signaledTo = q.filledTo
 	}
 	q.unannounced = 0
 	q.credits--
-	q.addRequest(wr, verbs.SGE{Addr: addrOf(b), Length: uint32(n), LKey: q.sendKey}, sendSlot{done, to})
+	q.addRequest(wr, sge, s)
 	q.d.f.stats.messages.Add(1)
 }
 
 // addRequest appends a work request. q.mu is held.
 func (q *qpair) addRequest(wr verbs.SendWR, sge verbs.SGE, s sendSlot) {
 	wr.ID = uint64(q.epoch)<<32 | uint64(q.next&^isReceive)
-	q.inFlight[q.next%sendWRs] = s
+	*q.slot(q.next) = s
 	q.next++
 	q.unsignaled++
 	if wr.Flags&verbs.Signaled != 0 {
 		q.unsignaled = 0
+		q.out.signaled()
 	}
 	q.wr, q.sge = append(q.wr, wr), append(q.sge, sge)
 }

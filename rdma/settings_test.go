@@ -182,7 +182,7 @@ func TestEveryRailCarriesPayload(t *testing.T) {
 		return v
 	})
 	c, server := w.pair(t, w.echo)
-	until(t, "2 links a rail are up", func() bool { return server.Stats().LinksRDMA == 16 })
+	w.spread(t, c, server, 16)
 	stop := w.echoing(t, c, 32, 20_000)
 	defer stop()
 	until(t, "all rails carry payload", func() bool {

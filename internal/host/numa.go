@@ -25,6 +25,9 @@ func NodeOfDevice(dev uint64) NUMANode {
 	return nodeOf(fmt.Sprintf("/sys/dev/block/%d:%d", unix.Major(dev), unix.Minor(dev)))
 }
 
+// NodeOfAdapter returns the node that an RDMA device is attached to.
+func NodeOfAdapter(name string) NUMANode { return nodeOf("/sys/class/infiniband/" + name) }
+
 // nodeOf walks from a device's directory in sysfs up to its bus. A device that is made of others (LVM, RAID, or a
 // namespace with NVMe's multipath) has a node if all of those have the same.
 func nodeOf(device string) NUMANode {

@@ -126,6 +126,11 @@ func (k *call) chooseLink() (l *link) {
 		if k.err = k.bind(l); k.err == nil {
 			return l
 		}
+		// The link may be younger than the caller's Expose, and its device may not know the memory.
+		if first := k.c.links[0].Load(); first.takesCalls() && first.cookie == l.cookie && k.bind(first) == nil {
+			k.err = nil
+			return first
+		}
 	}
 	pause.Signal(k.wake)
 	return nil

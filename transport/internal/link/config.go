@@ -56,7 +56,8 @@ type Config struct {
 	// payload again. Default: no operation.
 	OwnCRC func(wire.Op) bool
 
-	// Streams is the number of links that a Dial opens, at most 16. Default 2, or 2 for each rail of Fabric.
+	// Streams is the number of links that a Dial opens, at most 16. Default 2, or 2 for each rail of Fabric. Over RDMA
+	// an idle Conn keeps only one.
 	Streams int
 	// Messages and Bytes are the credits that a server grants one client: requests
 	// under way (default 256, at most 1024), and their payload (default 64 MiB).

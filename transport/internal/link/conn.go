@@ -24,6 +24,7 @@ type Conn struct {
 	wg     sync.WaitGroup // its goroutines
 
 	window window
+	spread spread
 	links  [maxStreams]atomic.Pointer[link]
 	calls  [maxMessages]atomic.Pointer[call] // by channel
 
@@ -86,6 +87,7 @@ func (c *Conn) CallInto(ctx context.Context, op wire.Op, hdr []byte, src, dst tr
 		return transport.Reply{}, fmt.Errorf("%v to %v: wait for credits: %w", op, c.addr, c.closeReason(ctx))
 	}
 	c.t.stats.calls.Add(1)
+	c.spread.count(cost)
 	k := c.callOn(ch)
 	k.begin(ctx, key, op, hdr, from, to, into)
 	k.dispatch(tryWrite)
@@ -141,12 +143,14 @@ func (c *Conn) pickLink(ch uint16, payload int) *link {
 	}
 	for i := range n {
 		l := c.links[base+(first+i)%n].Load()
-		if l != nil && !l.dead.Load() && !l.draining.Load() {
+		if l.takesCalls() {
 			return l
 		}
 	}
 	return nil
 }
+
+func (l *link) takesCalls() bool { return l != nil && !l.dead.Load() && !l.draining.Load() }
 
 // UseRail restricts all later calls to the two links of a rail, to measure it. It reports false if the connection has
 // no links for that rail.
@@ -155,6 +159,7 @@ func (c *Conn) UseRail(rail int) bool {
 		return false
 	}
 	c.onlyRail.Store(&rail)
+	c.spread.wake()
 	return true
 }
 
@@ -173,6 +178,7 @@ func (c *Conn) publish(l *link) {
 // linkGone sends the calls of a link that broke over the other links.
 func (c *Conn) linkGone(l *link) {
 	c.links[l.stream].CompareAndSwap(l, nil)
+	c.spread.wake()
 	for _, k := range c.allCalls() {
 		if k.detach(l) {
 			c.t.stats.resent.Add(1)

@@ -14,7 +14,7 @@ import (
 	"rfs/transport/wire"
 )
 
-// maintain keeps a stream's link up: whenever it breaks, maintain dials again.
+// maintain keeps a stream's link up while it is needed: whenever it breaks, maintain dials again.
 func (c *Conn) maintain(stream int, l *link) {
 	backoff := pause.Growing{First: c.t.cfg.BackoffMin, Last: c.t.cfg.BackoffMax}
 	for {
@@ -26,6 +26,9 @@ func (c *Conn) maintain(stream int, l *link) {
 			if !pause.For(c.ctx, pause.Jitter(backoff.Next())) {
 				return
 			}
+		}
+		if !c.awaitNeed(stream) {
+			return
 		}
 		ctx, cancel := context.WithTimeout(c.ctx, 2*c.t.cfg.Handshake)
 		next, err := c.connect(ctx, stream)

@@ -28,13 +28,18 @@ import (
 
 // A Fabric makes queue pairs. Package rdma implements it.
 type Fabric interface {
-	// Rails returns the number of networks that are used in parallel. By default a Conn opens two links on each.
+	// Rails returns the number of networks that are used in parallel. By default a busy Conn has two links on each.
 	Rails() int
 	// Open creates one end of a link's queue pair. Only the client's end allows remote access to its memory.
 	Open(local, remote net.Addr, stream int, client bool) (QPair, error)
 	// Added returns a channel that is closed when a new device, address or route appears. An Open that failed before
 	// may then succeed.
 	Added() <-chan struct{}
+}
+
+// An accepter is a Fabric that wants to see the client's offer first. A server calls its Accept instead of Open.
+type accepter interface {
+	Accept(local, remote net.Addr, stream int, offer []byte) (QPair, error)
 }
 
 // A QPair is one end of a queue pair. Its methods may be called from any goroutine.

@@ -44,7 +44,7 @@ type link struct {
 	copier copier
 
 	dead       atomic.Bool
-	draining   atomic.Bool   // the server is stopping: no new calls
+	draining   atomic.Bool   // the link will end soon: no new calls
 	gone       chan struct{} // closed when the link has shut down completely
 	wakeWriter chan struct{} // a send hands the batch over to the writer goroutine
 
@@ -52,6 +52,7 @@ type link struct {
 	timer       *time.Timer
 	lastReads   uint64 // reader.reads at the last tick
 	silentTicks int    // ticks without a read
+	retiring    bool   // see Conn.retire
 
 	mu           sync.Mutex
 	idle         sync.Cond // signalled when writing becomes false
@@ -272,6 +273,9 @@ func (l *link) tick() {
 	}
 	if l.outdated() {
 		l.fail(errOutdated)
+		return
+	}
+	if c, ok := l.ep.(*Conn); ok && c.retire(l) {
 		return
 	}
 	if n := l.rd.reads.Load(); n != l.lastReads {

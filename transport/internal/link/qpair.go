@@ -72,7 +72,7 @@ func (t *Transport) acceptQPair(nc net.Conn, stream int) (QPair, error) {
 	if err := t.expect(nc, wire.TypeQPair, q.Parse); err != nil {
 		return nil, err
 	}
-	qp, why := t.cfg.Fabric.Open(nc.LocalAddr(), nc.RemoteAddr(), stream, false)
+	qp, why := t.serverQPair(nc.LocalAddr(), nc.RemoteAddr(), stream, q.Offer)
 	if why == nil {
 		if why = qp.Connect(q.Offer); why != nil {
 			why = errors.Join(why, qp.Close())
@@ -90,6 +90,14 @@ func (t *Transport) acceptQPair(nc net.Conn, stream int) (QPair, error) {
 		return qp, nil
 	}
 	return nil, errors.Join(err, qp.Close())
+}
+
+// serverQPair makes the server's end of a queue pair.
+func (t *Transport) serverQPair(local, remote net.Addr, stream int, offer []byte) (QPair, error) {
+	if f, ok := t.cfg.Fabric.(accepter); ok {
+		return f.Accept(local, remote, stream, offer)
+	}
+	return t.cfg.Fabric.Open(local, remote, stream, false)
 }
 
 // watchStream reads the stream beside a queue pair until it ends, and then fails the link.
@@ -137,6 +145,7 @@ func (l *link) post(f *frame) bool {
 	f.stamp(w.Message[1], f.tail)
 	n := int64(wire.HeaderSize + int(f.hdr.Length) + len(w.Payload))
 	if !l.qp.Post(w) {
+		l.draining.Store(true) // or calls would pick l again and again until its reader has noticed
 		return false
 	}
 	l.t.stats.framesOut.Add(1)

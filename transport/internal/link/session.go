@@ -86,6 +86,7 @@ func (s *session) linkGone(l *link) {
 			r.detach(l)
 		}
 	}
+	s.shrink()
 	if len(s.links) == 0 && !isDone(s.hungUp) && l.closedByPeer() {
 		close(s.hungUp)
 	}
