@@ -6,6 +6,7 @@
 //	internal/cluster     rfs-bench cluster and compare: a site's cluster, measured from its nodes
 //	internal/disk        rfs-bench disk: the storage engine on one drive, by the device's counters
 //	internal/filecost    rfs-bench cost: the CPU time of files at client and server, for each transport
+//	internal/site        rfs-bench site: thousands of clients, a storm from one job, and a quiet user
 //	internal/programs    rfs-bench programs: real programs in a job's space
 //	internal/sweep       rfs-bench sweep: small changes of a workload that cost much
 //	internal/subtrees    rfs-bench past: scans, the trash, watches, clones and snapshots

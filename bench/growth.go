@@ -8,9 +8,7 @@ import (
 	"io"
 	"log/slog"
 	"math/rand/v2"
-	"os"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -151,19 +149,14 @@ func (g *growthCluster) disconnect() error {
 // memory returns the resident bytes of the metadata daemon, and of all storage daemons.
 func (g *growthCluster) memory() (meta, storage int64, err error) {
 	for i, pid := range g.cluster.Pids() {
-		b, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
+		f, err := harness.FootprintOf(pid)
 		if err != nil {
 			return 0, 0, err
 		}
-		_, rest, _ := strings.Cut(string(b), "VmRSS:")
-		var kib int64
-		if _, err := fmt.Sscan(rest, &kib); err != nil {
-			return 0, 0, err
-		}
 		if i == 0 {
-			meta = kib << 10
+			meta = f.Memory
 		} else {
-			storage += kib << 10
+			storage += f.Memory
 		}
 	}
 	return meta, storage, nil

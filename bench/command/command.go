@@ -38,7 +38,7 @@ func newRoot() *cobra.Command {
 		}
 	}
 	root.AddCommand(newCluster(), newCompare(), newMount(), newPrograms(), newSweep(), newSweepWorker(), newRing(), newCache(), newBroadcast(), newTransport(), newGrowth(), newHeal(), newDisk(), newSubtrees(), newSync(), newStage(), newS3(), newClusterWorker(), newNamesWorker(), cli.ManCommand("1"))
-	root.AddCommand(newCost())
+	root.AddCommand(newCost(), newSite(), newSiteWorker())
 	return root
 }
 

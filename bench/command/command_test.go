@@ -33,6 +33,7 @@ func TestCommands(t *testing.T) {
 		{"cost --transport device --mib 9 --rounds 1", "/dev/fuse", 4, `device;write 1 MiB;[\d.]+;[\d.]+;.+`},
 		{"stage --mib 2 --files 8 --jobs 2", "/dev/fuse", 6, `one file of 2 MiB;the first;2.00 MiB;[\d.]+ MiB;.+s`},
 		{"disk --only descriptors --shards 100 --shard-size 4k --rounds 1", "", 1, `descriptors;open files;\d+;\d+`},
+		{"site --clients 2 --time 100ms --overload 100ms --only idle,commands,changes,start,quota,overload", "", 30, `;sessions that were ended;0`},
 		{"growth --sizes 100,200 --clients 1", "", 2, `180;20;(\d+;){6}(-?\d+;){4}.+s`},
 		{"mount --only rfs,null --jobs unlink --files 40 --rounds 1", "/dev/fuse", 2, `unlink x4;\d+ /s +\d+ us;\d+ /s +\d+ us`},
 	} {
@@ -77,6 +78,12 @@ func TestCommandsRefuseBadNumbers(t *testing.T) {
 		"disk . --shard-size 5000":         "--shard-size",
 		"disk . --formats 3":               "--formats",
 		"disk disk.go":                     "no directory",
+
+		"site --only idol":   "idle",
+		"site --clients 0":   "--clients",
+		"site --links 17":    "--links",
+		"site --time 1ms":    "--time",
+		"site --beside none": "rfsd",
 	} {
 		var errs strings.Builder
 		root := newRoot()

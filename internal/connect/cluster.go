@@ -20,6 +20,7 @@ import (
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/session"
 	"rfs/transport"
+	"rfs/transport/arena"
 )
 
 // A Cluster is a client's connection to a cluster.
@@ -73,8 +74,14 @@ func Open(cfg config.Client, log *slog.Logger) (*Cluster, error) {
 
 // OpenAs is Open with keys that the caller supplies. It neither watches key files nor trims the arena.
 func OpenAs(cfg config.Client, id config.Identity, log *slog.Logger) (*Cluster, error) {
+	return OpenIn(nil, cfg, id, log)
+}
+
+// OpenIn is OpenAs for one of many clients in a process, which share an arena. Close leaves that open. With nil the
+// client has an arena of its own.
+func OpenIn(shared *arena.Arena, cfg config.Client, id config.Identity, log *slog.Logger) (*Cluster, error) {
 	c := &Cluster{Config: cfg, Identity: id, log: log}
-	n, err := openNetwork(cfg.Transport, id, "client "+hostname(), log, &c.frames)
+	n, err := openNetwork(cfg.Transport, id, "client "+hostname(), log, &c.frames, shared)
 	if err != nil {
 		return nil, err
 	}

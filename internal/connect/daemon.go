@@ -19,7 +19,7 @@ type DaemonNetwork struct {
 // OpenDaemonNetwork returns the network of the daemon with this name.
 func OpenDaemonNetwork(cfg config.Transport, id config.Identity, name string, log *slog.Logger) (_ *DaemonNetwork, err error) {
 	n := new(DaemonNetwork)
-	if n.Network, err = openNetwork(cfg, id, name, log, &n.frames); err != nil {
+	if n.Network, err = openNetwork(cfg, id, name, log, &n.frames, nil); err != nil {
 		return nil, err
 	}
 	return n, nil

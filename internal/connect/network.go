@@ -25,6 +25,7 @@ import (
 type Network struct {
 	Arena        *arena.Arena
 	Transport    *tcp.Transport
+	sharesArena  bool  // Arena belongs to the caller
 	streamMemory int64 // bytes by which the arena may grow beyond transport.arena
 	cluster      rfs.UUID
 	reloading    sync.Mutex // held while the key files are read again
@@ -45,10 +46,12 @@ type roceMetrics struct {
 
 // OpenNetwork returns the network of a process that calls itself name.
 func OpenNetwork(cfg config.Transport, id config.Identity, name string, log *slog.Logger) (*Network, error) {
-	return openNetwork(cfg, id, name, log, &frameInfo{})
+	return openNetwork(cfg, id, name, log, &frameInfo{}, nil)
 }
 
-func openNetwork(cfg config.Transport, id config.Identity, name string, log *slog.Logger, frames *frameInfo) (*Network, error) {
+func openNetwork(
+	cfg config.Transport, id config.Identity, name string, log *slog.Logger, frames *frameInfo, shared *arena.Arena,
+) (*Network, error) {
 	tc := tcp.Config{
 		Keys: transportKeys(id), Cluster: id.ID, Name: name, Streams: linksPerPeer(&cfg), Bytes: cfg.Window.Bytes,
 		TotalBytes: max(cfg.Arena.Bytes/2, cfg.Window.Bytes), Log: log, OwnCRC: ownCRC, TLSOptional: cfg.TLSOptional,
@@ -61,13 +64,14 @@ func openNetwork(cfg config.Transport, id config.Identity, name string, log *slo
 	if tc.TLS, err = cfg.LoadTLS(); err != nil {
 		return nil, err
 	}
-	more := streamMemory(&cfg)
-	a, err := arena.New(arena.Config{Bytes: cfg.Arena.Bytes + more})
-	if err != nil {
-		return nil, fmt.Errorf("transport.arena of %v: %w", cfg.Arena, err)
+	n := &Network{Arena: shared, sharesArena: shared != nil, cluster: id.ID}
+	if !n.sharesArena {
+		more := streamMemory(&cfg)
+		if n.Arena, err = arena.New(arena.Config{Bytes: cfg.Arena.Bytes + more}); err != nil {
+			return nil, fmt.Errorf("transport.arena of %v: %w", cfg.Arena, err)
+		}
+		n.streamMemory = more - n.Arena.SpreadOver(host.NodesWithCPUs(), more/4)
 	}
-	more -= a.SpreadOver(host.NodesWithCPUs(), more/4)
-	n := &Network{Arena: a, streamMemory: more, cluster: id.ID}
 	// A refused connection may mean that the keys have changed, and the session could expire before the next periodic
 	// check. That check logs any error.
 	tc.OnFailedSetUp = func() { _ = n.refresh(log) }
@@ -175,6 +179,9 @@ func (n *Network) Close() error {
 	}
 	if n.ports != nil {
 		err = errors.Join(err, n.ports.Close())
+	}
+	if n.sharesArena {
+		return err
 	}
 	return errors.Join(err, n.Arena.Close())
 }

@@ -96,7 +96,7 @@ func (r *run) watchOthers(ctx context.Context) error {
 	const own = 8 // the requests that costOf itself may cause
 	if c.reads+c.writes > own {
 		r.note("Other programs use %s: %s requests and %s MB a second before the run. The figures include their I/O.",
-			r.report.Device, number(c.rate(c.reads+c.writes)), number(c.rate(c.read+c.written)/1e6))
+			r.report.Device, harness.Number(c.rate(c.reads+c.writes)), harness.Number(c.rate(c.read+c.written)/1e6))
 	}
 	return err
 }

@@ -187,7 +187,7 @@ func (r *run) add(name string, value float64) {
 	f := r.at
 	f.Name, f.Value = name, value
 	r.report.Figures = append(r.report.Figures, f)
-	fmt.Fprintf(r.Progress, "%v: %s: %s: %s\n", f.Column, f.Row, name, number(value))
+	fmt.Fprintf(r.Progress, "%v: %s: %s: %s\n", f.Column, f.Row, name, harness.Number(value))
 }
 
 // note records something that the reader of the figures must know.

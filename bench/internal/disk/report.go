@@ -3,9 +3,6 @@ package disk
 import (
 	"fmt"
 	"io"
-	"math"
-	"slices"
-	"strconv"
 
 	"rfs/bench/internal/harness"
 )
@@ -45,35 +42,9 @@ func (c Column) String() string {
 
 // Table prints a line for each figure, and the notes below them.
 func Table(w io.Writer, r Report) {
-	columns := harness.GroupBy(r.Figures, func(f Figure) Column { return f.Column })
-	header := []any{"row", "figure"}
-	for _, c := range columns {
-		header = append(header, c[0].Column.String())
+	var cells []harness.Cell
+	for _, f := range r.Figures {
+		cells = append(cells, harness.Cell{Row: f.Row, Figure: f.Name, Column: f.Column.String(), Value: f.Value})
 	}
-	t := harness.NewTable(w, header...)
-	for _, row := range harness.GroupBy(r.Figures, func(f Figure) string { return f.Row }) {
-		name := row[0].Row
-		for _, line := range harness.GroupBy(row, func(f Figure) string { return f.Name }) {
-			cells := []any{name, line[0].Name}
-			for _, c := range columns {
-				cell := ""
-				if i := slices.IndexFunc(line, func(f Figure) bool { return f.Column == c[0].Column }); i >= 0 {
-					cell = number(line[i].Value)
-				}
-				cells = append(cells, cell)
-			}
-			t.Add(cells...)
-			name = ""
-		}
-	}
-	t.Print(r.Notes...)
-}
-
-// number shows about three digits, without an exponent.
-func number(v float64) string {
-	decimals := 0
-	if v != math.Trunc(v) {
-		decimals = min(max(2-int(math.Floor(math.Log10(math.Abs(v)))), 0), 3)
-	}
-	return strconv.FormatFloat(v, 'f', decimals, 64)
+	harness.Grid(w, cells).Print(r.Notes...)
 }

@@ -25,9 +25,15 @@ func CountsOf(s System) (n Counts) {
 	if _, ours := s.(*Cluster); !ours {
 		return n
 	}
+	n = OwnCounts()
 	for _, calls := range RequestsOf(s) {
 		n.Requests += calls
 	}
+	return n
+}
+
+// OwnCounts returns the sums that the metrics of this process have.
+func OwnCounts() (n Counts) {
 	families, _ := metrics.Registry.Gather() // returns partial results after an error
 	for _, f := range families {
 		for _, m := range f.GetMetric() {

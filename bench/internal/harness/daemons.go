@@ -19,10 +19,11 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-// Daemons describe a cluster of rfsd processes with a pool of ec:4+2. The first daemon has the only metadata replica.
+// Daemons describe a cluster of rfsd processes with a pool of ec:4+2.
 type Daemons struct {
 	Program   string // path of rfsd
 	Targets   []int  // for each daemon, its number of targets
+	Replicas  int    // so many of the first daemons have a metadata replica; 0 is 1
 	Capacity  int64  // of each target in bytes; 0 is the default of rfsd
 	Slots     int    // of the pool; 0 is the default of rfsd
 	Netns     Netns  // in which the daemons run
@@ -52,7 +53,7 @@ func (d *daemons) create(ctx context.Context) (client config.Client, err error) 
 		return client, err
 	}
 	client = config.DefaultClient()
-	client.Meta, client.KeyFile = addresses[:1], filepath.Join(d.dir, "key")
+	client.Meta, client.KeyFile = addresses[:max(d.Replicas, 1)], filepath.Join(d.dir, "key")
 	if d.TCPOnly {
 		client.Transport.Mode = config.ModeTCP
 	}
@@ -88,7 +89,7 @@ func (d *daemons) addresses() (list []string, err error) {
 
 const daemonConfig = `[cluster]
 key_file = %q
-meta = [%q]
+meta = ["%s"]
 [node]
 roles = [%s]
 failure_domain = "host%d"
@@ -110,7 +111,7 @@ mode = %q
 // configure makes the directories and the rfsd.toml of daemon i.
 func (d *daemons) configure(i int, address string, client config.Client) error {
 	var roles []string
-	if i == 0 {
+	if i < len(client.Meta) {
 		roles = append(roles, `"meta"`)
 	}
 	if d.Targets[i] > 0 {
@@ -120,7 +121,8 @@ func (d *daemons) configure(i int, address string, client config.Client) error {
 	if n := d.dataNetwork(i); n != nil {
 		mode, lines = n.Mode, n.daemonLines(address)
 	}
-	text := fmt.Appendf(nil, daemonConfig, client.KeyFile, client.Meta[0], strings.Join(roles, ", "), i, address, address,
+	meta := strings.Join(client.Meta, `", "`)
+	text := fmt.Appendf(nil, daemonConfig, client.KeyFile, meta, strings.Join(roles, ", "), i, address, address,
 		d.path(i, "sock"), d.path(i, "state"), d.path(i, "meta"), mode, lines)
 	err := os.Mkdir(d.path(i, ""), 0o700)
 	for t := range d.Targets[i] {

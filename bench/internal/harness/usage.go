@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/prometheus/procfs"
+	"golang.org/x/sys/unix"
 
 	"rfs/internal/host"
 )
@@ -43,7 +44,7 @@ func OwnUsage() (Usage, error) {
 	return out, errors.Join(err1, err2)
 }
 
-// UsageOf returns the usage of other processes together. Their CPU time is in ticks of 10 ms.
+// UsageOf returns the usage of other processes together.
 func UsageOf(pids []int) (sum Usage, err error) {
 	for _, pid := range pids {
 		p, err := procfs.NewProc(pid)
@@ -51,14 +52,35 @@ func UsageOf(pids []int) (sum Usage, err error) {
 			return sum, err
 		}
 		u, err1 := ioUsage(p)
-		s, err2 := p.Stat()
+		var cpu unix.Timespec
+		err2 := unix.ClockGettime(cpuClock(pid), &cpu)
 		if err := errors.Join(err1, err2); err != nil {
 			return sum, err
 		}
-		u.CPU = time.Duration(s.CPUTime() * float64(time.Second))
+		u.CPU = time.Duration(cpu.Nano())
 		sum = sum.Plus(u)
 	}
 	return sum, nil
+}
+
+// cpuClock is clock_getcpuclockid(3). This clock counts nanoseconds, whereas /proc has only ticks of 10 ms.
+func cpuClock(pid int) int32 { return ^int32(pid)<<3 | 2 }
+
+// A Footprint is what a process holds.
+type Footprint struct {
+	Memory, Peak int64 // resident bytes: now, and the most so far
+	Descriptors  int
+}
+
+// FootprintOf returns the footprint of another process.
+func FootprintOf(pid int) (Footprint, error) {
+	p, err := procfs.NewProc(pid)
+	if err != nil {
+		return Footprint{}, err
+	}
+	s, err1 := p.NewStatus()
+	n, err2 := p.FileDescriptorsLen()
+	return Footprint{int64(s.VmRSS), int64(s.VmHWM), n}, errors.Join(err1, err2)
 }
 
 func ioUsage(p procfs.Proc) (Usage, error) {

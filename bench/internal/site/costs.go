@@ -1,0 +1,79 @@
+package site
+
+import "context"
+
+// fewClients is the number of clients that make files in the row "changes", and that write in the row "quota".
+const fewClients = 8
+
+// idle measures clients that only keep their sessions and connections alive.
+func (b *bed) idle(ctx context.Context) error {
+	if _, err := b.load(ctx, order{Time: b.Time / 2}); err != nil { // the last clients are still dialling the server
+		return err
+	}
+	out, err := b.load(ctx, order{Time: b.Time})
+	if err != nil {
+		return err
+	}
+	n := float64(b.clients())
+	report := func(name string, daemon int) {
+		now, empty := out.after.held[daemon], b.empty.held[daemon]
+		b.add(name+": CPU time for a client, us a second", micros(out.cpu(daemon))/out.seconds()/n)
+		b.add(name+": memory for a client, KiB", float64(now.Memory-empty.Memory)/kib/n)
+		b.add(name+": descriptors for a client", float64(now.Descriptors-empty.Descriptors)/n)
+	}
+	report("leader", out.after.leader)
+	report("server", server)
+	return nil
+}
+
+func (b *bed) commands(ctx context.Context) error {
+	return b.cost(ctx, "command", order{Load: loadChmod, Clients: b.clients(), Callers: 256, Time: b.Time})
+}
+
+func (b *bed) changes(ctx context.Context) error {
+	return b.cost(ctx, "file", order{Load: loadCreateMany, Clients: min(b.busy(), fewClients), Time: b.Time})
+}
+
+// cost reports the rate of a load and its CPU time, which includes the heartbeats of all clients.
+func (b *bed) cost(ctx context.Context, unit string, o order) error {
+	out, err := b.load(ctx, o)
+	if err != nil {
+		return err
+	}
+	n := float64(out.Done)
+	b.add(unit+"s a second", out.rate())
+	b.add("leader: CPU time for a "+unit+", us", micros(out.leaderCPU())/n)
+	b.add("follower: CPU time for a "+unit+", us", micros(out.followerCPU())/n)
+	b.add("requests for a "+unit, float64(out.Requests)/n)
+	return nil
+}
+
+func (b *bed) jobStart(ctx context.Context) error {
+	out, err := b.load(ctx, order{Load: loadWalk, Clients: b.busy()})
+	if err != nil {
+		return err
+	}
+	b.add("time, s", out.seconds())
+	b.add("requests for a directory and client", float64(out.Requests)/float64(out.Done))
+	b.add("log entries for a client", out.entries()/float64(b.busy()))
+	b.add("all replicas: CPU time for a client, ms", millis(out.replicasCPU())/float64(b.busy()))
+	return nil
+}
+
+// quota reports a follower's CPU time, which is that of applying the commands without that of the heartbeats.
+func (b *bed) quota(ctx context.Context) error {
+	first, err := b.load(ctx, order{Load: loadReserve, Clients: b.clients()})
+	if err != nil {
+		return err
+	}
+	b.add("time until all clients may write, s", first.seconds())
+	b.add("follower: CPU time for a client's first MiB, us", micros(first.followerCPU())/float64(first.Done))
+	more, err := b.load(ctx, order{Load: loadGrow, Clients: min(b.clients(), fewClients)})
+	if err != nil {
+		return err
+	}
+	written := float64(more.Done) * mib / gib
+	b.add("commands for a further GiB", float64(more.Requests)/written)
+	b.add("follower: CPU time for a further GiB, us", micros(more.followerCPU())/written)
+	return nil
+}
