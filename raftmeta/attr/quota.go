@@ -68,13 +68,20 @@ const reservedBit = 1 << 45
 // object like a directory.
 func ReservedFiles(account rfs.InodeID) rfs.InodeID { return account | reservedBit }
 
-// ReservedIn is the inverse of ReservedFiles. It returns 0 for other numbers.
+// ReservedIn is the inverse of ReservedFiles and SpareBytes. It returns 0 for other numbers.
 func ReservedIn(recalled rfs.InodeID) rfs.InodeID {
 	if recalled&reservedBit == 0 {
 		return 0
 	}
-	return recalled &^ reservedBit
+	return recalled &^ spareBits
 }
+
+// spareBits distinguish the result of SpareBytes from all other numbers.
+const spareBits = reservedBit | packBit
+
+// SpareBytes returns the object number that stands for the bytes that sessions have reserved in an account beyond
+// their need. The leader recalls this object like a directory.
+func SpareBytes(account rfs.InodeID) rfs.InodeID { return account | spareBits }
 
 // IsOwner reports whether an account belongs to a user or group.
 func IsOwner(account rfs.InodeID) bool { return account.Shard() >= users }

@@ -58,3 +58,10 @@ func (b *bars) refuses(op *metapb.Delegate) bool {
 	recalled, ok := b.trees[object]
 	return ok && time.Since(recalled) < treePause || op.GetMayJoin() && b.waiting[object] > 0
 }
+
+// isRecalling reports whether a request waits for the recall of an object.
+func (b *bars) isRecalling(object rfs.InodeID) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.waiting[object] > 0
+}

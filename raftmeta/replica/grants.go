@@ -25,6 +25,7 @@ type grants struct {
 	answers watch[uint64] // by the number of the recall
 
 	overdue map[rfs.SessionID]uint64 // for each holder, the number of the recall on which recallChanges timed out
+	rounds  sync.Map                 // for each collection that is about to begin, a channel that is closed at its end
 }
 
 // step hands one event to the core.

@@ -4,10 +4,12 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
 	"rfs"
+	"rfs/internal/base/pause"
 	"rfs/internal/grant"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
@@ -37,7 +39,7 @@ func (l *lead) collectFreed(ctx context.Context, id rfs.SessionID, rep *metapb.R
 			rep, asked = proto.CloneOf(rep), append(asked, full.Dir)
 			l.recallChanges(ctx, id, full.Dir)
 		}
-		if _, used := l.r.st.Reservers(full.Dir); used.Bytes < full.Used.Bytes || used.Files < full.Used.Files {
+		if used, _ := l.r.st.UsageOf(full.Dir); used.Bytes < full.Used.Bytes || used.Files < full.Used.Files {
 			rep.Batch[i] = metapb.Refused(wire.StatusStale)
 		}
 	}
@@ -52,11 +54,37 @@ func fullAccount(rep *metapb.Response) *attr.Account {
 	return new(attr.AccountFromPB(rep.GetQuotas()[0]))
 }
 
-// recallChanges asks all sessions with a reservation in the account, except id, to report their changes. A session
-// that takes longer than pendingAfter may be dead, and is not asked again until it has answered.
+// A collection names a round of recalls in an account, from all sessions but one.
+type collection struct {
+	account rfs.InodeID
+	except  rfs.SessionID
+}
+
+// recallChanges has all sessions with a reservation in the account, except id, report their changes.
+//
+// The clients of a large job reach the limit together, and each refusal would go through all of them. So a round among
+// many sessions begins after a short pause, and serves all refusals up to then.
 func (l *lead) recallChanges(ctx context.Context, id rfs.SessionID, account rfs.InodeID) {
-	g := &l.grants
-	holders, _ := l.r.st.Reservers(account)
+	_, holders := l.r.st.UsageOf(account)
+	if holders <= manyHolders {
+		l.askReservers(ctx, id, account)
+		return
+	}
+	key, done := collection{account, id}, make(chan struct{})
+	if round, joined := l.grants.rounds.LoadOrStore(key, done); joined {
+		l.sleep(ctx, round.(chan struct{}))
+		return
+	}
+	defer close(done)
+	pause.For(l.ctx, time.Duration(holders)*answerTime) // others rely on this round, even if ctx ends
+	l.grants.rounds.Delete(key)
+	l.askReservers(l.ctx, id, account)
+}
+
+// askReservers is one round of recallChanges. A session that takes longer than pendingAfter may be dead, and is not
+// asked again until it has answered.
+func (l *lead) askReservers(ctx context.Context, id rfs.SessionID, account rfs.InodeID) {
+	g, holders := &l.grants, l.r.st.Reservers(account)
 	var recalls []grant.Recall
 	g.step(func(core *grant.Leader) {
 		maps.DeleteFunc(g.overdue, func(holder rfs.SessionID, number uint64) bool { return !core.Awaits(holder, number) })

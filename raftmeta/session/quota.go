@@ -95,7 +95,8 @@ func (c *Client) LearnLimits(ctx context.Context, of attr.Accounts) {
 }
 
 // Grow charges bytes that the session is about to write to an account. It fails with rfs.ErrQuota if they exceed the
-// limit. unreported returns how many bytes of the account the session has not reported yet, including these.
+// limit. unreported returns how many bytes of the account the session has not reported yet, including these. It is
+// also called later, from another goroutine, if the service recalls spare bytes.
 func (c *Client) Grow(ctx context.Context, account rfs.InodeID, bytes int64, unreported func() int64) error {
 	return c.names.Quota.Grow(ctx, account, bytes, unreported)
 }

@@ -362,6 +362,7 @@ func (s *Machine) endSessions(t *Tx, op *metapb.EndSession) *metapb.Response {
 			s.publisher.release(t, id)
 			s.answers.sessionEnded(l.nonce, id)
 			s.sessions.end(t, id, l)
+			s.accounts.endReservations(t, id, l.died)
 		}
 	}
 	return &metapb.Response{}
@@ -388,11 +389,13 @@ func (s *Machine) setQuota(t *Tx, op *metapb.SetQuota) *metapb.Response {
 	return rep
 }
 
-// recallDone applies a session's answer to a recall. The session may return reserved files or local locks, lower its
+// recallDone applies a session's answer to a recall. The session may return reserved quota or local locks, lower its
 // cache mode, or yield.
 func (s *Machine) recallDone(t *Tx, id rfs.SessionID, op *metapb.RecallDone) *metapb.Response {
 	ino := rfs.InodeID(op.GetInode())
-	if account := attr.ReservedIn(ino); account != 0 && s.cluster.has(placement.Version3) {
+	if account := attr.ReservedIn(ino); ino == attr.SpareBytes(account) {
+		s.accounts.returnSpare(t, reservation{account, id}, op.GetUnreported())
+	} else if account != 0 && s.cluster.has(placement.Version3) {
 		s.accounts.unreserveFiles(t, id, account)
 	}
 	if op.GetHome() != nil {

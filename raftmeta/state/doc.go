@@ -78,7 +78,8 @@
 //	                          are counted for theirs 8
 //	w inode 8                 directory whose entries are still to be counted: account 8 | cookie
 //	                          up to which they are 8
-//	g inode 8 | session 4     what a session has reserved in an account: bytes 8 | files 8
+//	g inode 8 | session 4     what a session has reserved in an account: bytes 8 | files 8 | since cluster version 8:
+//	                          flags 1 (1: it has spare bytes), if not 0
 //	h inode 8                 file whose writers may not have heard of truncations: its size before them 8
 //	v inode 8                 file whose writer died: its size is to be recovered; layout
 //	e number 4                session that ended (session 4)

@@ -18,13 +18,9 @@ import (
 // A reservation counts in full until it is replaced or recalled, even if the session has reported files meanwhile.
 
 // reservedFiles returns how many files the sessions other than except may still make in an account without asking.
-func (ac *accounts) reservedFiles(a *account, except rfs.SessionID) (sum int64) {
-	for id, q := range a.reserved {
-		if id != except && ac.sessions.live[id] != nil {
-			sum += min(q.Files, a.limit.Files) // the reservation may predate the limit
-		}
-	}
-	return sum
+// except is a live session, or 0.
+func (ac *accounts) reservedFiles(a *account, except rfs.SessionID) int64 {
+	return a.reserved.live.cappedFiles - min(a.reserved.of[except].Files, a.limit.Files)
 }
 
 // shareOfFiles returns how many files a session may have reserved in an account with a limit of files. A result below
@@ -44,22 +40,19 @@ func (ac *accounts) allReserved(a *account) bool {
 }
 
 // fileReservers returns the sessions that must give back reserved files before an account can get one more.
-func (ac *accounts) fileReservers(account rfs.InodeID) (gs []Grant) {
+func (ac *accounts) fileReservers(account rfs.InodeID) []Grant {
 	if a := ac.byID[account]; ac.allReserved(a) {
-		for id, q := range a.reserved {
-			if q.Files > 0 && ac.sessions.live[id] != nil {
-				gs = append(gs, Grant{Session: id})
-			}
-		}
+		return a.reserved.holders(func(x allotment) bool { return x.Files > 0 })
 	}
-	return gs
+	return nil
 }
 
 // unreserveFiles cancels a session's reservation of files, but not its reservation of bytes.
 func (ac *accounts) unreserveFiles(t *Tx, id rfs.SessionID, account rfs.InodeID) {
-	if a := ac.byID[account]; a != nil && a.reserved[id].Files > 0 {
-		a.reserve(id, attr.Quota{Bytes: a.reserved[id].Bytes})
-		ac.changedReserved[reservation{account, id}] = struct{}{}
+	if a := ac.byID[account]; a != nil && a.reserved.of[id].Files > 0 {
+		x := a.reserved.of[id]
+		x.Files = 0
+		ac.allot(t, reservation{account, id}, x)
 		t.effects.Opens = append(t.effects.Opens, attr.ReservedFiles(account))
 	}
 }

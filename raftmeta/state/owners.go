@@ -51,7 +51,7 @@ func (ac *accounts) setOwnerQuota(t *Tx, id rfs.InodeID, op *metapb.SetQuota) *m
 		limit = attr.Quota{}
 	}
 	ac.addUsed(id, attr.Quota{})
-	ac.byID[id].limit = limit
+	ac.byID[id].setLimit(limit)
 	ac.putOwners(t, owners{t.index, ac.owners.counted})
 	t.effects.Queued = true
 	return &metapb.Response{}

@@ -39,6 +39,8 @@ type accounts struct {
 	toCount   []rfs.InodeID // uncounted directories, plus stale entries
 	owners    owners
 
+	reservedBy map[rfs.SessionID]map[rfs.InodeID]struct{} // the accounts in which each session has a reservation
+
 	// The accounts and reservations that the batch has changed, which flush stores.
 	changed         map[rfs.InodeID]struct{}
 	changedReserved map[reservation]struct{}
@@ -46,6 +48,7 @@ type accounts struct {
 
 func (ac *accounts) load(r reader) error {
 	ac.byID, ac.cut, ac.owners = map[rfs.InodeID]*account{}, map[rfs.InodeID]int64{}, owners{}
+	ac.reservedBy = map[rfs.SessionID]map[rfs.InodeID]struct{}{}
 	ac.uncounted, ac.toCount = map[rfs.InodeID]uncounted{}, nil
 	ac.changed, ac.changedReserved = map[rfs.InodeID]struct{}{}, map[reservation]struct{}{}
 	return r.loadAll(loader{kAccount, ac.loadAccount}, loader{kUncounted, ac.loadUncounted}, loader{kOwners, ac.loadOwners},
@@ -55,7 +58,12 @@ func (ac *accounts) load(r reader) error {
 // account holds the limit and usage of a directory tree, a user or a group.
 type account struct {
 	limit, used attr.Quota
-	reserved    map[rfs.SessionID]attr.Quota // stored under separate keys
+	reserved    ledger // stored under separate keys
+}
+
+func (a *account) setLimit(limit attr.Quota) {
+	a.limit = limit
+	a.reserved.setFileLimit(limit.Files)
 }
 
 func (a *account) encode() []byte {
@@ -65,6 +73,7 @@ func (a *account) encode() []byte {
 func (ac *accounts) loadAccount(k, v []byte) error {
 	d := codec.NewDecoder(v)
 	a := &account{limit: attr.Quota{Bytes: d.I64(), Files: d.I64()}, used: attr.Quota{Bytes: d.I64(), Files: d.I64()}}
+	a.reserved.setFileLimit(a.limit.Files)
 	ac.byID[inoAt(k)] = a
 	return d.End("account")
 }
@@ -157,7 +166,7 @@ func (ac *accounts) flush(t *Tx) {
 			t.set(keyOf(t.half, kAccount).ino(id), a.encode())
 			continue
 		}
-		for session := range a.reserved {
+		for session := range a.reserved.of {
 			ac.unreserve(id, session)
 		}
 		delete(ac.byID, id)
@@ -181,6 +190,9 @@ func (ac *accounts) allows(t *Tx, id rfs.InodeID, more attr.Quota) *metapb.Respo
 	case more.Files > 0 && a.limit.Files > 0 && sum.Files > a.limit.Files:
 		return ac.refuse(id, "the quota of %s is %d files: remove some, or ask for more (rfs quota)", attr.NameAccount(id), a.limit.Files)
 	case more.Bytes > 0 && a.limit.Bytes > 0 && sum.Bytes > a.limit.Bytes:
+		if a.reserved.all.spares > 0 && sum.Bytes-ac.beyondSlack(a) <= a.limit.Bytes {
+			return recallSpare(id)
+		}
 		return ac.refuse(id, "the quota of %s is %d bytes: remove files, or ask for more (rfs quota)", attr.NameAccount(id), a.limit.Bytes)
 	case more.Files > 0 && ac.allReserved(a):
 		return &metapb.Response{Delegated: uint64(attr.ReservedFiles(id))}
@@ -318,7 +330,7 @@ func (ac *accounts) setQuota(t *Tx, op *metapb.SetQuota) *metapb.Response {
 				around = p.Account
 			}
 		}
-		ac.byID[d.Inode].limit = attr.Quota{}
+		ac.byID[d.Inode].setLimit(attr.Quota{})
 		ac.assign(t, d, around)
 	default:
 		ac.open(t, d, limit)
@@ -331,7 +343,7 @@ func (ac *accounts) setQuota(t *Tx, op *metapb.SetQuota) *metapb.Response {
 // open sets the limits of a directory's account, and creates the account if necessary. The caller stores d.
 func (ac *accounts) open(t *Tx, d *Inode, limit attr.Quota) {
 	ac.byID[d.Inode] = cmp.Or(ac.byID[d.Inode], new(account))
-	ac.byID[d.Inode].limit = limit
+	ac.byID[d.Inode].setLimit(limit)
 	if d.Account != d.Inode {
 		ac.assign(t, d, d.Inode)
 	}

@@ -324,8 +324,8 @@ func TestReservationsKeepTheLimit(t *testing.T) {
 	f.quota("q", attr.Quota{Bytes: 2 * limit})
 	rep := f.do(f.id, &metapb.Command{Op: &metapb.Command_Reserve{Reserve: &metapb.Reserve{Account: f.ino("q"), Need: &metapb.Amount{Bytes: 1}}}})
 	f.want(rep, wire.StatusOK)
-	if a := f.s.accounts.byID[rfs.InodeID(f.ino("q"))]; len(a.reserved) != 1 {
-		t.Errorf("%d sessions have room reserved", len(a.reserved))
+	if a := f.s.accounts.byID[rfs.InodeID(f.ino("q"))]; len(a.reserved.of) != 1 {
+		t.Errorf("%d sessions have room reserved", len(a.reserved.of))
 	}
 	f.checkCounters()
 }

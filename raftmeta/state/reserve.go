@@ -36,21 +36,43 @@ func (r reservation) key(half byte) key {
 
 func (ac *accounts) loadReserved(k, v []byte) error {
 	d := codec.NewDecoder(v)
-	q := attr.Quota{Bytes: d.I64(), Files: d.I64()}
-	a := ac.byID[inoAt(k)]
-	if a == nil {
+	x := allotment{Quota: attr.Quota{Bytes: d.I64(), Files: d.I64()}}
+	x.spare = d.More() && d.U8()&1 != 0
+	if ac.byID[inoAt(k)] == nil {
 		return codec.ErrValue
 	}
-	a.reserve(sessionAt(k[8:]), q)
+	ac.enter(reservation{inoAt(k), sessionAt(k[8:])}, x)
 	return d.End("reservation")
 }
 
-// reserve sets what a session has reserved.
-func (a *account) reserve(id rfs.SessionID, q attr.Quota) {
-	if a.reserved == nil {
-		a.reserved = map[rfs.SessionID]attr.Quota{}
+func (x allotment) encode() []byte {
+	b := encodeNumbers(x.Bytes, x.Files)
+	if x.spare {
+		b = append(b, 1)
 	}
-	a.reserved[id] = q
+	return b
+}
+
+// allot sets what a session has reserved in an account, which exists.
+func (ac *accounts) allot(t *Tx, r reservation, x allotment) {
+	if had := ac.enter(r, x); had.spare && !x.spare {
+		t.effects.Opens = append(t.effects.Opens, attr.SpareBytes(r.account))
+	}
+	ac.changedReserved[r] = struct{}{}
+}
+
+// enter puts a reservation into the ledger of its account, and returns the one that it replaces.
+func (ac *accounts) enter(r reservation, x allotment) allotment {
+	l := &ac.byID[r.account].reserved
+	had, known := l.of[r.session]
+	if !known {
+		if ac.reservedBy[r.session] == nil {
+			ac.reservedBy[r.session] = map[rfs.InodeID]struct{}{}
+		}
+		ac.reservedBy[r.session][r.account] = struct{}{}
+	}
+	l.put(r.session, x, ac.sessions.live[r.session] != nil)
+	return had
 }
 
 // spend uses up what the session of the command has reserved in an account.
@@ -59,22 +81,30 @@ func (ac *accounts) spend(t *Tx, id rfs.InodeID, q attr.Quota) {
 	if a == nil {
 		return
 	}
-	if had, ok := a.reserved[t.session]; ok {
-		left := had.Sub(q)
-		a.reserved[t.session] = attr.Quota{Bytes: max(left.Bytes, 0), Files: max(left.Files, 0)}
-		ac.changedReserved[reservation{id, t.session}] = struct{}{}
+	if x, ok := a.reserved.of[t.session]; ok {
+		x.Bytes, x.Files = max(x.Bytes-q.Bytes, 0), max(x.Files-q.Files, 0)
+		x.spare = x.spare && x.Bytes > attr.Slack.Bytes
+		ac.allot(t, reservation{id, t.session}, x)
+	}
+}
+
+// endReservations is called after a session has ended. One that has died may have written all its spare bytes.
+func (ac *accounts) endReservations(t *Tx, id rfs.SessionID, died bool) {
+	for account := range ac.reservedBy[id] {
+		r, x := reservation{account, id}, ac.byID[account].reserved.of[id]
+		if ac.enter(r, x); died {
+			ac.returnSpare(t, r, x.Bytes)
+		} else {
+			ac.returnSpare(t, r, attr.Slack.Bytes)
+		}
 	}
 }
 
 // putReserved stores the reservations that the batch changed.
 func (ac *accounts) putReserved(t *Tx) {
 	for r := range ac.changedReserved {
-		var reserved map[rfs.SessionID]attr.Quota
-		if a := ac.byID[r.account]; a != nil {
-			reserved = a.reserved
-		}
-		if q, ok := reserved[r.session]; ok {
-			t.set(r.key(t.half), encodeNumbers(q.Bytes, q.Files))
+		if _, ok := ac.reservedBy[r.session][r.account]; ok {
+			t.set(r.key(t.half), ac.byID[r.account].reserved.of[r.session].encode())
 		} else {
 			t.del(r.key(t.half))
 		}
@@ -83,9 +113,9 @@ func (ac *accounts) putReserved(t *Tx) {
 }
 
 func (ac *accounts) unreserve(id rfs.InodeID, session rfs.SessionID) {
-	a := ac.byID[id]
-	if delete(a.reserved, session); len(a.reserved) == 0 {
-		a.reserved = nil
+	ac.byID[id].reserved.remove(session)
+	if delete(ac.reservedBy[session], id); len(ac.reservedBy[session]) == 0 {
+		delete(ac.reservedBy, session)
 	}
 	ac.changedReserved[reservation{id, session}] = struct{}{}
 }
@@ -97,24 +127,29 @@ func (ac *accounts) reserve(t *Tx, id rfs.SessionID, op *metapb.Reserve) *metapb
 	if id == 0 || need.Bytes < 0 || need.Files < 0 {
 		return metapb.Refused(wire.StatusInvalid)
 	}
+	if need.Bytes > 0 {
+		ac.returnSpare(t, reservation{dir, id}, need.Bytes)
+	}
 	a := ac.byID[dir]
 	if a == nil || a.limit == (attr.Quota{}) {
 		return &metapb.Response{Reserved: attr.QuotaToPB(attr.Unlimited)}
 	}
 	ac.dropOldCuts(t)
 	used := a.used.Add(attr.Quota{Bytes: ac.cutOff(t, dir)})
-	available := a.limit.Sub(used).Add(attr.Slack)
-	for other, q := range a.reserved {
-		switch {
-		case ac.isSettled(other):
+	if ac.areSettled() {
+		for other := range a.reserved.ended {
 			ac.unreserve(dir, other)
-		case other != id:
-			available = available.Add(attr.Slack).Sub(ac.held(q))
 		}
 	}
-	q := a.reserved[id]
+	others, q := a.reserved.others(id), a.reserved.of[id]
+	free := a.limit.Sub(used).Sub(ac.held(others))
+	available := free.Add(slackOf(others.sessions + 1))
 	if need.Bytes > 0 {
 		q.Bytes = share(a.limit.Bytes, used.Bytes, available.Bytes, need.Bytes, attr.Slack.Bytes)
+		spare := min(op.GetSpare(), spareFor(free.Bytes-need.Bytes, others.spares))
+		if a.limit.Bytes > 0 && need.Bytes < free.Bytes && spare > attr.Slack.Bytes {
+			q.Bytes, q.spare = need.Bytes+spare, true
+		}
 	}
 	if need.Files > 0 && a.limit.Files > 0 && ac.cluster.has(placement.Version3) {
 		q.Files = ac.shareOfFiles(a, id, need.Files)
@@ -122,56 +157,69 @@ func (ac *accounts) reserve(t *Tx, id rfs.SessionID, op *metapb.Reserve) *metapb
 		q.Files = share(a.limit.Files, used.Files, available.Files, need.Files, attr.Slack.Files)
 	}
 	switch {
+	case q.Bytes < need.Bytes && others.spares > 0 && need.Bytes <= a.limit.Bytes-used.Bytes:
+		return recallSpare(dir)
 	case q.Bytes < need.Bytes:
 		return ac.refuse(dir, "the quota of %s is %d bytes, and %d are used: remove files, or ask for more (rfs quota)", attr.NameAccount(dir), a.limit.Bytes, a.used.Bytes)
 	case q.Files < need.Files:
 		return metapb.Refuse(wire.StatusQuota, "the quota of %s is %d files, and %d are there: remove some, or ask for more (rfs quota)", attr.NameAccount(dir), a.limit.Files, a.used.Files)
 	}
-	a.reserve(id, q)
-	ac.changedReserved[reservation{dir, id}] = struct{}{}
-	return &metapb.Response{Reserved: attr.QuotaToPB(q)}
+	ac.allot(t, reservation{dir, id}, q)
+	return &metapb.Response{Reserved: attr.QuotaToPB(q.Quota)}
 }
 
-// Reservers returns the sessions that hold a reservation in an account, and the account's usage.
-func (ac *accounts) Reservers(id rfs.InodeID) (sessions []rfs.SessionID, used attr.Quota) {
+// Reservers returns the sessions that hold a reservation in an account.
+func (ac *accounts) Reservers(id rfs.InodeID) (sessions []rfs.SessionID) {
+	ac.mu.RLock()
+	if a := ac.byID[id]; a != nil {
+		sessions = slices.Collect(maps.Keys(a.reserved.of))
+	}
+	ac.mu.RUnlock()
+	slices.Sort(sessions)
+	return sessions
+}
+
+// UsageOf returns the usage of an account, and how many sessions hold a reservation in it.
+func (ac *accounts) UsageOf(id rfs.InodeID) (used attr.Quota, reservers int) {
 	ac.mu.RLock()
 	defer ac.mu.RUnlock()
 	if a := ac.byID[id]; a != nil {
-		return slices.Sorted(maps.Keys(a.reserved)), a.used
+		return a.used, len(a.reserved.of)
 	}
-	return nil, used
+	return used, 0
 }
 
-// isSettled reports whether a session has ended, and the sizes of its files are known.
-func (ac *accounts) isSettled(id rfs.SessionID) bool {
-	return ac.sessions.live[id] == nil && len(ac.grants.recover)+len(ac.sessions.leftovers) == 0
-}
+// areSettled reports whether the sizes of the files of all ended sessions are known.
+func (ac *accounts) areSettled() bool { return len(ac.grants.recover)+len(ac.sessions.leftovers) == 0 }
 
-// held returns how much a reservation withholds from other sessions. One that was granted before the account had a
+// held returns how much reservations withhold from other sessions. One that was granted before the account had a
 // limit of bytes is unlimited, and withholds no bytes.
-func (ac *accounts) held(q attr.Quota) attr.Quota {
-	if q.Bytes > attr.Unlimited.Bytes/2 && ac.cluster.has(placement.Version6) {
-		q.Bytes = 0
+func (ac *accounts) held(s sums) attr.Quota {
+	if ac.cluster.has(placement.Version6) {
+		s.Bytes -= s.unlimited
 	}
-	return q
+	return s.Quota
+}
+
+func slackOf(sessions int64) attr.Quota {
+	return attr.Quota{Bytes: sessions * attr.Slack.Bytes, Files: sessions * attr.Slack.Files}
 }
 
 // beyondSlack returns by how many bytes an account's reservations exceed the slack of their sessions. The excess bytes
-// have been written, or are about to be.
-func (ac *accounts) beyondSlack(a *account) (sum int64) {
+// may have been written.
+func (ac *accounts) beyondSlack(a *account) int64 {
 	if !ac.cluster.has(placement.Version6) {
 		return 0
 	}
-	for id, q := range a.reserved {
-		if !ac.isSettled(id) {
-			sum += ac.held(q).Bytes - attr.Slack.Bytes
-		}
+	s := a.reserved.all
+	if ac.areSettled() {
+		s = a.reserved.live
 	}
-	return max(sum, 0)
+	return max(ac.held(s).Bytes-slackOf(s.sessions).Bytes, 0)
 }
 
 // share returns how much a session may reserve: what it needs, and up to slack more. A result below need is a refusal.
-// It gets no more than that, because a session that stops writing keeps its reservation.
+// A session that stops writing keeps this much. Anything more must be open to a recall (spare.go).
 func share(limit, used, available, need, slack int64) int64 {
 	if limit == 0 {
 		return attr.Unlimited.Bytes

@@ -45,7 +45,9 @@ func (s *Machine) Summary() Summary {
 func (s *Machine) Delegations(id rfs.SessionID, ino rfs.InodeID) (gs []Grant, index uint64) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	if account := attr.ReservedIn(ino); account != 0 {
+	if account := attr.ReservedIn(ino); ino == attr.SpareBytes(account) {
+		return s.accounts.spareHolders(account), s.index
+	} else if account != 0 {
 		return s.accounts.fileReservers(account), s.index
 	}
 	for other, o := range s.grants.opens[ino] {

@@ -34,6 +34,10 @@ type allowance struct {
 	until  time.Time
 	owners uint64 // the value of allowances.owners when the session asked
 	free   bool   // the account has no limit
+	spent  int64  // since the session asked
+
+	// unreported is the argument of the last Quota.Grow that asked the service. asking guards it.
+	unreported func() int64
 }
 
 // allowedFor is how long an allowance lasts. So a client may follow an old limit for this long after a change.
@@ -92,7 +96,7 @@ func (as *allowances) spend(a *allowance, n int64) bool {
 	if !as.has(a, n) {
 		return false
 	}
-	a.left -= n
+	a.left, a.spent = a.left-n, a.spent+n
 	return true
 }
 
@@ -108,10 +112,13 @@ func (as *allowances) has(a *allowance, n int64) bool {
 	return a.left >= n && a.owners == as.owners.Load() && time.Now().Before(a.until)
 }
 
-func (as *allowances) set(a *allowance, to allowance) {
+// set replaces an allowance, and returns how much of the old one was spent.
+func (as *allowances) set(a *allowance, to allowance) (spent int64) {
 	as.mu.Lock()
 	defer as.mu.Unlock()
 	a.left, a.until, a.owners, a.free = to.left, to.until, to.owners, to.free
+	spent, a.spent = a.spent, 0
+	return spent
 }
 
 // spendFile charges a new file to all of its accounts. It returns false, and charges none, if one has no file left.

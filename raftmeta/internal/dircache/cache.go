@@ -138,11 +138,11 @@ func (c *Cache) reset(id rfs.SessionID) {
 	c.Quota.reset()
 }
 
-// Recalled gives back what the service has recalled: a directory, a tree, a link group, or the files that the session
+// Recalled gives back what the service has recalled: a directory, a tree, a link group, or what the session
 // has reserved in an account. It reports whether it has also sent the answer. If not, the caller sends it.
 func (c *Cache) Recalled(ctx context.Context, answer *metapb.RecallDone) (answered bool) {
 	if account := attr.ReservedIn(rfs.InodeID(answer.GetInode())); account != 0 {
-		c.Quota.returnFiles(ctx, account, answer)
+		c.Quota.giveBack(ctx, account, answer)
 		return true
 	}
 	return c.releaser.recalled(ctx, answer)

@@ -65,7 +65,8 @@ func (qt *Quota) prepareFree(ctx context.Context, file *attr.Attr) bool {
 }
 
 // Grow charges bytes that the session is about to write to an account. It fails with rfs.ErrQuota if they exceed the
-// limit. unreported returns how many bytes of the account the session has not reported yet, including these.
+// limit. unreported returns how many bytes of the account the session has not reported yet, including these. It is
+// also called later, if the service recalls spare bytes.
 func (qt *Quota) Grow(ctx context.Context, account rfs.InodeID, bytes int64, unreported func() int64) error {
 	return qt.allow(ctx, allowanceKey{account, false}, bytes, unreported)
 }
@@ -103,8 +104,8 @@ func (qt *Quota) allow(ctx context.Context, k allowanceKey, n int64, need func()
 	if as.spend(a, n) { // another caller has asked
 		return nil
 	}
-	qt.revoke(a)  // from now on all callers wait for the answer
-	all := need() // before the flush: a file that is closed meanwhile counts twice rather than not at all
+	spent := qt.revoke(a) // from now on all callers wait for the answer
+	all := need()         // before the flush: a file that is closed meanwhile counts twice rather than not at all
 	if err := qt.backlog.Flush(ctx); err != nil {
 		return err
 	}
@@ -112,6 +113,9 @@ func (qt *Quota) allow(ctx context.Context, k allowanceKey, n int64, need func()
 	may := as.fresh()
 	if k.files {
 		op.Need = &metapb.Amount{Files: all}
+	} else if qt.service.Has(placement.Version8) {
+		// The steps double until an allowance expires before it is used up. So a slow writer gets no spare bytes.
+		op.Spare, a.unreported = 2*spent, need
 	}
 	rep, err := qt.sender.Command(ctx, &metapb.Command{Op: &metapb.Command_Reserve{Reserve: op}})
 	if err != nil {
@@ -132,25 +136,29 @@ func (qt *Quota) allow(ctx context.Context, k allowanceKey, n int64, need func()
 	return nil
 }
 
-// revoke ends an allowance. It locks mu, so that all files that were charged to the allowance are in the backlog when
-// it returns.
-func (qt *Quota) revoke(a *allowance) {
+// revoke ends an allowance, and returns how much of it was spent. It locks mu, so that all files that were charged to
+// the allowance are in the backlog when it returns.
+func (qt *Quota) revoke(a *allowance) (spent int64) {
 	qt.mu.Lock()
 	defer qt.mu.Unlock()
-	qt.allowances.set(a, allowance{})
+	return qt.allowances.set(a, allowance{})
 }
 
-// returnFiles answers the recall of the files that the session has reserved in an account. It first reports the files
-// that it has made.
-func (qt *Quota) returnFiles(ctx context.Context, account rfs.InodeID, answer *metapb.RecallDone) {
-	id, a := qt.service.Session(), qt.allowances.get(allowanceKey{account, true})
+// giveBack answers the recall of the files or spare bytes that the session has reserved in an account. It first
+// reports the files that it has made.
+func (qt *Quota) giveBack(ctx context.Context, account rfs.InodeID, answer *metapb.RecallDone) {
+	files := rfs.InodeID(answer.GetInode()) == attr.ReservedFiles(account)
+	id, a := qt.service.Session(), qt.allowances.get(allowanceKey{account, files})
 	select {
 	case a.asking <- struct{}{}: // the answer must not end a later reservation
 		defer func() { <-a.asking }()
 	case <-ctx.Done():
 		return
 	}
-	if qt.revoke(a); qt.backlog.Flush(ctx) == nil && id != 0 {
+	if qt.revoke(a); a.unreported != nil {
+		answer.Unreported = a.unreported() // before the flush, as in allow
+	}
+	if qt.backlog.Flush(ctx) == nil && id != 0 {
 		// Retry fails only if the session ends.
 		_, _ = qt.service.Retry(ctx, &metapb.Command{Session: uint32(id), Op: &metapb.Command_RecallDone{RecallDone: answer}})
 	}

@@ -1,0 +1,50 @@
+package state
+
+import (
+	"rfs"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metapb"
+)
+
+// Since version 8 a session that writes fast asks for spare bytes with its Reserve, and so needs fewer commands. It
+// may then stop writing, and the account must not seem full because of that:
+//
+//	Reserve                       grants a part of what nobody has reserved, so that the steps get smaller towards the
+//	                              limit
+//	a command that lacks space    waits while sessions have spare bytes: the leader recalls these, like a directory
+//	                              (attr.SpareBytes)
+//	RecallDone                    cuts the reservation down to what the session has written and not reported
+//
+// A session cannot answer that recall while its own Reserve is unanswered. So a Reserve first returns the sender's
+// spare bytes, even if it then has to wait. Otherwise two sessions could wait for each other.
+
+// maxSpare bounds the spare bytes of a session, in units of attr.Slack.
+const maxSpare = 256
+
+// spareFor returns how many spare bytes a session may have. free is what nobody has used or reserved, and holders is
+// the number of other sessions with spare bytes. The first sessions of a large job leave enough for the last.
+func spareFor(free, holders int64) int64 {
+	return min(free/(8+2*holders), maxSpare*attr.Slack.Bytes)
+}
+
+// returnSpare cuts a reservation with spare bytes down to the given number of bytes.
+func (ac *accounts) returnSpare(t *Tx, r reservation, keep int64) {
+	if a := ac.byID[r.account]; a != nil && a.reserved.of[r.session].spare {
+		x := a.reserved.of[r.session]
+		x.Bytes, x.spare = min(x.Bytes, max(keep, 0)), false
+		ac.allot(t, r, x)
+	}
+}
+
+// spareHolders returns the sessions that have spare bytes in an account.
+func (ac *accounts) spareHolders(account rfs.InodeID) []Grant {
+	if a := ac.byID[account]; a != nil {
+		return a.reserved.holders(func(x allotment) bool { return x.spare })
+	}
+	return nil
+}
+
+// recallSpare is the answer to a command that waits for the spare bytes of an account.
+func recallSpare(account rfs.InodeID) *metapb.Response {
+	return &metapb.Response{Delegated: uint64(attr.SpareBytes(account))}
+}
