@@ -186,6 +186,9 @@ func (s *Machine) delegatedSubject(t *Tx, cmd *metapb.Command, at attr.Subject, 
 // step carries a command out.
 func (s *Machine) step(t *Tx, cmd *metapb.Command) *metapb.Response {
 	id := rfs.SessionID(cmd.GetSession())
+	if no := s.grants.overBound(id, cmd); no != nil {
+		return no
+	}
 	switch op := cmd.GetOp().(type) {
 	case *metapb.Command_OpenSession:
 		return s.openSession(t, cmd.GetNonce(), op.OpenSession)

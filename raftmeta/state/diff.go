@@ -79,13 +79,13 @@ func (s *Machine) UnreportedIn(q *metapb.SubtreeQuery) (files []rfs.InodeID) {
 	if op := q.GetDiff(); op == nil || len(op.GetTo()) > 0 || len(op.GetCursor()) > 0 {
 		return nil
 	}
-	s.mu.RLock()
-	for ino, tally := range s.grants.tallies {
-		if tally.writers > 0 {
-			files = append(files, ino)
+	s.grants.walkChanging(func(some []changer) {
+		for _, c := range some {
+			files = append(files, c.inode)
 		}
-	}
-	s.mu.RUnlock()
+	}, func() {})
+	slices.Sort(files)
+	files = slices.Compact(files)
 	v := s.View()
 	defer v.Close()
 	top, _ := v.node(rfs.InodeID(q.GetDir())) // on an error, the diff itself will report it

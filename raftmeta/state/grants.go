@@ -39,6 +39,8 @@ type grants struct {
 
 	opens            map[rfs.InodeID]map[rfs.SessionID]*open
 	tallies          map[rfs.InodeID]tally      // summary counts over opens
+	holdings         holdings                   // counts the opens of all sessions
+	changing         changing                   // the inodes that sessions may change without the service
 	recover          map[rfs.InodeID]rfs.Layout // files whose sizes are still to be recovered
 	endedDelegations uint64                     // how many delegations have ended since the start
 	trees            int                        // how many trees are delegated
@@ -48,6 +50,7 @@ type grants struct {
 func (g *grants) load(r reader) error {
 	g.opens, g.recover = map[rfs.InodeID]map[rfs.SessionID]*open{}, map[rfs.InodeID]rfs.Layout{}
 	g.tallies, g.trees = map[rfs.InodeID]tally{}, 0
+	g.holdings, g.changing.inodes = holdings{}, nil
 	return r.loadAll(loader{kOpen, g.loadOpen}, loader{kRecover, g.loadRecover})
 }
 

@@ -285,6 +285,28 @@ func (fl *fileLocks) note(t *Tx, id rfs.SessionID, ino rfs.InodeID, lt *lockTabl
 	fl.sessions.dropLeftover(t, id, l)
 }
 
+// onlyWaiting returns for each session the number of files on which it waits for a lock, and holds none.
+func (fl *fileLocks) onlyWaiting() map[rfs.SessionID]int {
+	files, seen := map[rfs.SessionID]int{}, map[rfs.InodeID]bool{}
+	for _, ino := range fl.waits {
+		if seen[ino] {
+			continue
+		}
+		seen[ino] = true
+		lt, done := fl.tables[ino], map[rfs.SessionID]bool{}
+		for l := range lt.granted {
+			done[l.Who.Session] = true
+		}
+		for _, w := range lt.waits {
+			if id := w.want.Who.Session; !done[id] {
+				done[id] = true
+				files[id]++
+			}
+		}
+	}
+	return files
+}
+
 func (l *session) addLocked(ino rfs.InodeID) {
 	if l.locks == nil {
 		l.locks = map[rfs.InodeID]struct{}{}

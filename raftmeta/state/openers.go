@@ -19,6 +19,7 @@ type tally struct {
 // A stance is one opener's contribution to a tally.
 type stance struct {
 	open, uses, writes bool
+	forWriting         bool // unlike writes, this includes idle openers and joint delegations
 	cache              attr.CacheMode
 }
 
@@ -56,12 +57,17 @@ func (g *grants) count(id rfs.SessionID, ino rfs.InodeID, o *open) (left bool) {
 	was, t := o.counted, g.tallies[ino]
 	o.counted = stance{}
 	if g.opens[ino][id] == o {
-		o.counted = stance{true, !o.idle, !o.idle && o.writers > 0 && !o.isJoint(), o.cache}
+		o.counted = stance{true, !o.idle, !o.idle && o.writers > 0 && !o.isJoint(), o.writers > 0, o.cache}
 	}
 	t.add(id, was, -1)
 	t.add(id, o.counted, 1)
 	if g.tallies[ino] = t; t == (tally{}) {
 		delete(g.tallies, ino)
+	}
+	g.changing.note(ino, was, o.counted)
+	g.holdings.note(was, o.counted)
+	if l := g.sessions.live[id]; l != nil {
+		l.holdings.note(was, o.counted)
 	}
 	return was.uses && !o.counted.uses
 }

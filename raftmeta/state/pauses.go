@@ -177,21 +177,24 @@ type Homes struct {
 	of    map[rfs.InodeID]rfs.InodeID
 }
 
-// Drains returns all pauses as of one applied index.
+// Drains returns all pauses as of one applied index. A pause may also list grants that have just ended.
 func (ps *pauses) Drains(homes *Homes) (all []*Drain, index uint64, err error) {
-	ps.mu.RLock()
-	if len(ps.all) == 0 {
-		ps.mu.RUnlock()
+	var view View
+	byObject, newest := map[rfs.InodeID]*Drain{}, uint64(0)
+	changers := ps.changers(func() {
+		for _, object := range slices.Sorted(maps.Keys(ps.all)) {
+			d := &Drain{Pause: proto.CloneOf(ps.all[object])}
+			d.Names, d.Writes = map[rfs.InodeID][]Grant{}, map[rfs.InodeID][]Grant{}
+			all, byObject[object], newest = append(all, d), d, max(newest, d.GetIndex())
+		}
+		if len(all) > 0 {
+			view, index = ps.view(), ps.index
+		}
+	})
+	if len(all) == 0 {
 		*homes = Homes{}
 		return nil, 0, nil
 	}
-	byObject, newest := map[rfs.InodeID]*Drain{}, uint64(0)
-	for _, object := range slices.Sorted(maps.Keys(ps.all)) {
-		d := &Drain{Pause: proto.CloneOf(ps.all[object]), Names: map[rfs.InodeID][]Grant{}, Writes: map[rfs.InodeID][]Grant{}}
-		all, byObject[object], newest = append(all, d), d, max(newest, d.GetIndex())
-	}
-	changers, view, index := ps.changers(), ps.view(), ps.index
-	ps.mu.RUnlock()
 	defer view.Close()
 	if newest > homes.since {
 		*homes = Homes{newest, map[rfs.InodeID]rfs.InodeID{}}
@@ -221,34 +224,31 @@ func (ps *pauses) Drains(homes *Homes) (all []*Drain, index uint64, err error) {
 	return all, index, nil
 }
 
-// A changer is a session that may change an inode without the service. Session 0 stands for a writer that has died.
-type changer struct {
-	Grant
-	inode rfs.InodeID
-	names bool
-}
-
-// changers returns the changers of the paused files or, if an account is paused, of all inodes. mu is held.
-func (ps *pauses) changers() (all []changer) {
+// changers returns the changers of the paused files or, if an account is paused, of all inodes. It calls then with mu
+// held, at a moment when there are no others.
+func (ps *pauses) changers(then func()) (all []changer) {
 	g := ps.grants
-	inodes := maps.Keys(ps.all)
-	if ps.accounts > 0 {
-		inodes = maps.Keys(g.tallies)
-	}
-	for ino := range inodes {
-		if t := g.tallies[ino]; t.writers == 0 && !g.isJoint(ino) {
-			continue
-		}
-		for id, o := range g.opens[ino] {
-			if o.writers > 0 && !o.idle {
-				all = append(all, changer{Grant{Session: id, Index: o.grant}, ino, o.cache == attr.CacheNames})
+	ps.mu.RLock()
+	if ps.accounts == 0 {
+		defer ps.mu.RUnlock()
+		for ino := range ps.all {
+			all = g.appendChangers(all, ino)
+			if _, dead := g.recover[ino]; dead {
+				all = append(all, changer{inode: ino})
 			}
 		}
+		then()
+		return all
 	}
-	for ino := range g.recover {
-		all = append(all, changer{inode: ino})
-	}
-	return all
+	ps.mu.RUnlock()
+	var dead []changer
+	g.walkChanging(func(some []changer) { all = append(all, some...) }, func() {
+		for ino := range g.recover {
+			dead = append(dead, changer{inode: ino})
+		}
+		then()
+	})
+	return append(all, dead...)
 }
 
 // add notes a changer. d may be nil.

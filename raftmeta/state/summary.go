@@ -2,7 +2,6 @@ package state
 
 import (
 	"cmp"
-	"maps"
 	"slices"
 
 	"rfs"
@@ -64,32 +63,15 @@ func (s *Machine) Delegations(id rfs.SessionID, ino rfs.InodeID) (gs []Grant, in
 // SessionInfos returns all sessions, with the numbers of their open files, directories and locks.
 func (s *Machine) SessionInfos() (out []*metapb.SessionInfo) {
 	s.mu.RLock()
-	defer s.mu.RUnlock()
-	locks := map[rfs.SessionID]uint32{}
-	for _, t := range s.fileLocks.tables {
-		owners := map[rfs.SessionID]struct{}{t.home: {}} // 0 is no session, and is not listed
-		for l := range t.granted {
-			owners[l.Who.Session] = struct{}{}
-		}
-		for id := range owners {
-			locks[id]++
-		}
+	waiting := s.fileLocks.onlyWaiting()
+	for id, l := range s.sessions.live {
+		out = append(out, &metapb.SessionInfo{
+			Id: uint32(id), Name: l.name, Locks: uint32(len(l.locks) - waiting[id]),
+			Dirs: uint32(l.holdings.dirs), Files: uint32(l.holdings.files), Writing: uint32(l.holdings.writing),
+		})
 	}
-	for _, id := range slices.Sorted(maps.Keys(s.sessions.live)) {
-		x := &metapb.SessionInfo{Id: uint32(id), Name: s.sessions.live[id].name, Locks: locks[id]}
-		for ino := range s.sessions.live[id].opens {
-			switch o := s.grants.opens[ino][id]; {
-			case o.cache == attr.CacheNames:
-				x.Dirs++
-			case o.writers > 0:
-				x.Writing++
-				x.Files++
-			default:
-				x.Files++
-			}
-		}
-		out = append(out, x)
-	}
+	s.mu.RUnlock()
+	slices.SortFunc(out, func(a, b *metapb.SessionInfo) int { return cmp.Compare(a.GetId(), b.GetId()) })
 	return out
 }
 

@@ -268,12 +268,13 @@ func decodeOpen(b []byte) (*open, error) {
 
 // session is a session as it is stored.
 type session struct {
-	nonce   uint64
-	name    string
-	opens   map[rfs.InodeID]struct{} // rebuilt from the opens
-	locks   map[rfs.InodeID]struct{} // files that it has locked or waits to lock, or nil; rebuilt from the locks
-	numbers []attr.InodeRange        // reserved for new inodes, under keys of their own
-	died    bool                     // the session expired or was evicted, rather than closed
+	nonce    uint64
+	name     string
+	opens    map[rfs.InodeID]struct{} // rebuilt from the opens
+	locks    map[rfs.InodeID]struct{} // files that it has locked or waits to lock, or nil; rebuilt from the locks
+	holdings holdings                 // counts the opens of a live session
+	numbers  []attr.InodeRange        // reserved for new inodes, under keys of their own
+	died     bool                     // the session expired or was evicted, rather than closed
 }
 
 func (s *session) encode() []byte {
