@@ -67,7 +67,11 @@ func IsPlainRead(q *metapb.Query) bool {
 	case *metapb.Query_Lookup:
 		return !op.Lookup.GetClaim()
 	case *metapb.Query_Queries:
-		return !slices.ContainsFunc(op.Queries.GetAll(), func(q *metapb.Query) bool { return q.GetQueries() != nil || !IsPlainRead(q) })
+		return !slices.ContainsFunc(op.Queries.GetAll(), func(q *metapb.Query) bool {
+			return q.GetQueries() != nil || q.GetListTree() != nil || !IsPlainRead(q)
+		})
+	case *metapb.Query_ListTree:
+		return true
 	case *metapb.Query_Subtree:
 		return op.Subtree.GetScan() != nil || op.Subtree.GetDiff() != nil
 	case *metapb.Query_Getattr, *metapb.Query_Readdir, *metapb.Query_Readlink, *metapb.Query_Getxattr, *metapb.Query_Listxattr, *metapb.Query_GetExtents:

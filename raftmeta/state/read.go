@@ -52,6 +52,8 @@ func (s *Machine) Read(id rfs.SessionID, q *metapb.Query) (*metapb.Response, err
 		if op.Getattr.GetCover() {
 			return s.cover(id, q)
 		}
+	case *metapb.Query_ListTree:
+		return s.listTree(id, op.ListTree)
 	case *metapb.Query_Queries:
 		return s.readAll(id, q)
 	}

@@ -1,6 +1,8 @@
 package state
 
 import (
+	"google.golang.org/protobuf/proto"
+
 	"rfs"
 	"rfs/internal/grant"
 	"rfs/raftmeta/attr"
@@ -12,7 +14,8 @@ import (
 // No new write delegations are granted inside the tree.
 //
 // Existing write delegations stay in force. A session therefore sends a query for each directory before it relies on
-// the tree (cover). Like any other query, it recalls a write delegation of that directory.
+// the tree (cover). Like any other query, it recalls a write delegation of that directory. One ListTree covers and
+// lists many directories, and leaves out those that would need a recall.
 
 // treeAbove returns the highest tree over a directory for which held is true, or 0. node reads an inode.
 func treeAbove(dir rfs.InodeID, node func(rfs.InodeID) *Inode, held func(tree rfs.InodeID) bool) (tree rfs.InodeID) {
@@ -75,4 +78,37 @@ func (s *Machine) cover(id rfs.SessionID, q *metapb.Query) (*metapb.Response, er
 		rep.Tree, rep.Open = uint64(tree), &metapb.OpenResult{Grant: index}
 	}
 	return rep, err
+}
+
+// maxTreeDirs and maxTreeBytes bound the work of one ListTree.
+const (
+	maxTreeDirs  = 128
+	maxTreeBytes = 256 << 10
+)
+
+// listTree answers a ListTree. Each listing follows its cover, so it is valid for as long as the cover is.
+func (s *Machine) listTree(id rfs.SessionID, op *metapb.ListTree) (*metapb.Response, error) {
+	rep, left := &metapb.Response{}, int(min(op.GetBytes(), maxTreeBytes))
+	get, list := &metapb.Getattr{}, &metapb.Readdir{Plus: true, Xattrs: true}
+	getQuery := &metapb.Query{Op: &metapb.Query_Getattr{Getattr: get}}
+	listQuery := &metapb.Query{Op: &metapb.Query_Readdir{Readdir: list}}
+	for _, dir := range op.GetDirs()[:min(len(op.GetDirs()), maxTreeDirs)] {
+		get.Inode = dir
+		one, err := s.cover(id, getQuery)
+		if err != nil {
+			return nil, err
+		}
+		if rep.Batch = append(rep.Batch, one); one.GetTree() == 0 || left <= 0 {
+			continue
+		}
+		list.Inode, list.Bytes = dir, uint32(left)
+		page, err := s.read(id, listQuery)
+		if err != nil {
+			return nil, err
+		}
+		if left -= proto.Size(page); page.GetEof() {
+			one.Entries, one.Eof = page.GetEntries(), true
+		}
+	}
+	return rep, nil
 }

@@ -108,7 +108,7 @@ func New(service Service, cfg Config) (*Cache, *Backlog) {
 	c.walker = &walker{
 		service: service, syncNames: cfg.SyncNames,
 		acquirer: c.acquirer, lister: c.lister, sender: c.Sender, releaser: c.releaser,
-		mu: mu, table: table, histories: c.histories, credit: credit,
+		mu: mu, table: table, inflight: inflight, histories: c.histories, credit: credit,
 	}
 	c.reader = &reader{service: service, lister: c.lister, mu: mu, table: table}
 	c.Editor = &Editor{

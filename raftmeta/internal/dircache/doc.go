@@ -43,7 +43,7 @@
 //	Cache       the client's calls: it tries locally, fetches what was missing and tries again, or asks the service
 //	Editor      makes changes locally
 //	reader      answers questions locally
-//	walker      asks for sibling directories ahead of a program that walks a tree
+//	walker      asks for sibling directories ahead of a program that walks a tree, and lists delegated trees
 //	acquirer    asks for delegations
 //	jointDirs   claims names ahead in joint directories, and returns claims
 //	lister      fetches all names of a directory

@@ -22,6 +22,7 @@ var (
 	delegatedAhead      = events.WithLabelValues("delegation_ahead")
 	claimedAhead        = events.WithLabelValues("claimed_ahead")
 	coveredByTree       = events.WithLabelValues("covered_by_tree")
+	listedInTree        = events.WithLabelValues("listed_in_tree")
 	delegationsRecalled = events.WithLabelValues("delegation_recalled")
 	toldLater           = events.WithLabelValues("told_later")
 	packedFiles         = events.WithLabelValues("packed")

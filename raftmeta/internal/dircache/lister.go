@@ -36,11 +36,12 @@ type lister struct {
 	atimes   *Atimes
 	backlog  *Backlog
 
-	mu        *sync.Mutex
-	table     *table
-	inflight  *inflight
-	histories *histories
-	credit    *walkCredit
+	mu         *sync.Mutex
+	table      *table
+	inflight   *inflight
+	histories  *histories
+	credit     *walkCredit
+	treeCredit treeCredit
 }
 
 // listFetch is the lister's state for one directory.
@@ -48,6 +49,7 @@ type listFetch struct {
 	done      chan struct{} // is closed when the list or filter has arrived; nil if none is being fetched
 	misses    int64         // look-ups of unknown names since the last fetch began
 	exclusive bool          // the last listing began under a delegation for changes
+	used      bool          // a program has looked into the directory (treeCredit)
 }
 
 func (lf *listFetch) began(shared bool) { lf.exclusive = !shared }
@@ -108,6 +110,7 @@ func (ls *lister) readdirHere(ctx context.Context, dir rfs.InodeID, cookie uint6
 		}
 	}
 	d := ls.table.dir(dir)
+	ls.treeCredit.use(d)
 	if d != nil && d.joint == nil && d.list == nil && (cookie == 0 || d.fetch.done != nil) && d.attr.Size <= maxListKept {
 		ls.beginList(d)
 		await(ctx, ls.mu, d.fetch.done)

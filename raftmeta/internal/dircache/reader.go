@@ -27,6 +27,7 @@ func (rd *reader) lookupHere(dir rfs.InodeID, name string) (a *attr.Attr, known 
 	rd.mu.Lock()
 	defer rd.mu.Unlock()
 	d, f, known := rd.table.find(dir, name)
+	rd.lister.treeCredit.use(d)
 	switch {
 	case !known && d != nil: // the session has not changed that name
 		rd.lister.missed(d)

@@ -28,6 +28,7 @@ type walker struct {
 
 	mu        *sync.Mutex
 	table     *table
+	inflight  *inflight
 	histories *histories
 	credit    *walkCredit
 }
@@ -78,7 +79,7 @@ func (w *walker) enter(ctx context.Context, dir rfs.InodeID, name string) bool {
 	}
 	sub := f.attr.Inode
 	w.mu.Unlock()
-	if w.getAhead(ctx, dir, sub, grant.Read) {
+	if w.listTree(ctx, f) || w.getAhead(ctx, dir, sub, grant.Read) {
 		return true
 	}
 	w.mu.Lock()
@@ -121,10 +122,8 @@ func (w *walker) getAhead(ctx context.Context, parent, dir rfs.InodeID, mode gra
 	}
 	var unlisted []*localDir
 	for i, r := range all {
-		before := r.h.saveBackoffs()
-		d := w.acquirer.recordDelegation(r.h, r.cmd, answers[i], cmp.Or(err, errorOf(answers[i])))
-		if d == nil { // an ordinary request, which may recall, can still succeed
-			r.h.restoreBackoffs(before)
+		d := w.record(r, answers[i], err)
+		if d == nil {
 			continue
 		}
 		d.kept.setWalked(!d.shared)
@@ -142,6 +141,16 @@ func (w *walker) getAhead(ctx context.Context, parent, dir rfs.InodeID, mode gra
 	w.lister.listAll(ctx, unlisted)
 	w.releaser.shrink()
 	return got
+}
+
+// record ends a request. It returns the directory, or nil if the session did not get it. mu is held.
+func (w *walker) record(r request, rep *metapb.Response, err error) *localDir {
+	before := r.h.saveBackoffs()
+	d := w.acquirer.recordDelegation(r.h, r.cmd, rep, cmp.Or(err, errorOf(rep)))
+	if d == nil { // an ordinary request, which may recall, can still succeed
+		r.h.restoreBackoffs(before)
+	}
+	return d
 }
 
 // askAhead begins the requests of getAhead, the first of which is for dir. It returns nil if there are no siblings to

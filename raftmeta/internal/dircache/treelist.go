@@ -1,0 +1,162 @@
+package dircache
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"rfs"
+	"rfs/internal/grant"
+	"rfs/placement"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metapb"
+)
+
+// A job starts by reading many directories of a tree that nobody changes. When a program enters a directory that the
+// cache lacks, the walker lists it together with the nearest other such directories of the tree, by one query. The
+// tree's delegation covers them already, so they cost the service no record, and a writer no further recall.
+//
+// The client names the directories, and the service does not choose them. So none comes twice, and each has a request
+// under way like any other delegation, which orders it with the session's own changes and with recalls.
+
+const (
+	// A listing costs dirCost and one for each name.
+	dirCost = 12
+	// treeGain is how many times its own cost a directory earns when a program first looks into it.
+	treeGain = 4
+	// maxTreeCredit is about what one answer holds.
+	maxTreeCredit = 128 * dirCost
+	// maxAheadNames is the size of the largest directory that is listed before a program looks into it.
+	maxAheadNames = 256
+	// maxSearched bounds the subdirectories that one search for unlisted ones visits.
+	maxSearched = 2048
+)
+
+// treeCredit pays for listings ahead. A client that has looked into no directory of a tree fetches nothing ahead, and
+// no client fetches more than treeGain times what it uses.
+type treeCredit struct{ left int64 }
+
+// use is called when a program lists d or looks a name up there. d may be nil.
+func (tc *treeCredit) use(d *localDir) {
+	if d != nil && d.tree != 0 && !d.fetch.used {
+		d.fetch.used = true
+		tc.left = min(tc.left+treeGain*(dirCost+min(d.attr.Size, maxAheadNames)), maxTreeCredit)
+	}
+}
+
+// spend pays for the listing of a subdirectory, and reports whether it could.
+func (tc *treeCredit) spend(f *localFile) bool {
+	cost := dirCost + f.attr.Size
+	if f.attr.Size > maxAheadNames || cost > tc.left {
+		return false
+	}
+	tc.left, f.listed = tc.left-cost, true
+	return true
+}
+
+// listTree gets and lists the subdirectory f and others near it, if a tree covers them. It reports whether the session
+// has got f.
+func (w *walker) listTree(ctx context.Context, f *localFile) (got bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	var all []request
+	for _, dir := range w.nearest(f) {
+		h := w.histories.of(dir)
+		if !h.UnderWay() { // a directory that the session is moving may have two names in the table
+			all = append(all, request{h, w.acquirer.askFor(h, dir, grant.Read)})
+		}
+	}
+	if all == nil {
+		return false
+	}
+	w.inflight.beginQuery() // for the listings, which are stored after their requests have ended
+	defer w.inflight.endQuery()
+	w.mu.Unlock()
+	answers, pages := w.askTree(ctx, all)
+	w.mu.Lock()
+	for _, rep := range answers {
+		w.acquirer.awaitTree(ctx, rep)
+	}
+	for i, r := range all {
+		isNew := w.table.dir(r.dir()) == nil
+		d := w.record(r, answers[i], nil)
+		if d == nil {
+			continue
+		}
+		got = got || i == 0
+		d.fetch.listAtNextMiss()
+		if isNew && d.known && d.exact && answers[i].GetEof() { // else a command may have outdated the entries
+			l := d.beginListing()
+			w.table.addPage(l, pages[i], true)
+			l.end()
+			listedInTree.Inc()
+		}
+	}
+	w.releaser.shrink()
+	return got
+}
+
+// nearest chooses the directories for listTree, and pays for them. f comes first, then what the cache lacks below its
+// parent, then below the parent's parent, and so on. mu is held.
+func (w *walker) nearest(f *localFile) []rfs.InodeID {
+	above, from, credit := f.dir, f.attr.Inode, &w.lister.treeCredit
+	if !w.service.Has(placement.Version8) || len(above.names) > maxSearched || !w.acquirer.isInTree(above.attr.Inode) ||
+		!w.mayPrefetch(from, grant.Read) || !credit.spend(f) {
+		return nil
+	}
+	dirs, searched := []rfs.InodeID{from}, 0
+	for up := 0; up < attr.TreeDepth && above != nil && w.acquirer.isInTree(above.attr.Inode); up++ {
+		for queue := []*localDir{above}; len(queue) > 0; queue = queue[1:] {
+			for _, sub := range subdirsAfter(queue[0], from) {
+				if searched++; searched > maxSearched || credit.left < dirCost {
+					return dirs
+				}
+				if d := w.table.dir(sub.attr.Inode); d != nil {
+					queue = append(queue, d)
+				} else if !sub.listed && w.mayPrefetch(sub.attr.Inode, grant.Read) && credit.spend(sub) {
+					dirs = append(dirs, sub.attr.Inode)
+				}
+			}
+		}
+		above, from = w.table.dir(above.attr.Parent), above.attr.Inode
+	}
+	return dirs
+}
+
+// subdirsAfter returns the subdirectories of d other than from, in the order in which a walk through a mount reaches
+// them after from. It returns none for a directory that is large or not listed.
+func subdirsAfter(d *localDir, from rfs.InodeID) (subs []*localFile) {
+	if len(d.list) > maxSearched {
+		return nil
+	}
+	for i := range d.list {
+		if e := &d.list[i]; e.Type == attr.TypeDir && e.Inode != from {
+			if f := d.names[e.Name]; f != nil && f.attr.Inode == e.Inode {
+				subs = append(subs, f)
+			}
+		}
+	}
+	slices.SortFunc(subs, func(a, b *localFile) int { return cmp.Compare(a.attr.Inode-from, b.attr.Inode-from) })
+	return subs
+}
+
+// askTree sends the query of listTree. It returns an answer, which may be nil, and the entries for each request. After
+// a failure each directory is asked for in the usual way when a program reaches it.
+func (w *walker) askTree(ctx context.Context, all []request) ([]*metapb.Response, [][]attr.DirEntry) {
+	answers, pages := make([]*metapb.Response, len(all)), make([][]attr.DirEntry, len(all))
+	op := &metapb.ListTree{Bytes: readdirBytes}
+	for _, r := range all {
+		if w.sender.Bind(ctx, r.cmd) != nil {
+			return answers, pages
+		}
+		op.Dirs = append(op.Dirs, uint64(r.dir()))
+	}
+	q := &metapb.Query{Session: all[0].cmd.GetSession(), Op: &metapb.Query_ListTree{ListTree: op}}
+	if rep, err := w.service.Query(ctx, q, readdirBuffer); err == nil {
+		copy(answers, rep.GetBatch())
+	}
+	for i, rep := range answers {
+		pages[i] = w.lister.entriesOf(rep)
+	}
+	return answers, pages
+}
