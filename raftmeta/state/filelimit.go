@@ -42,7 +42,7 @@ func (ac *accounts) allReserved(a *account) bool {
 // fileReservers returns the sessions that must give back reserved files before an account can get one more.
 func (ac *accounts) fileReservers(account rfs.InodeID) []Grant {
 	if a := ac.byID[account]; ac.allReserved(a) {
-		return a.reserved.holders(func(x allotment) bool { return x.Files > 0 })
+		return a.reserved.holders(false, func(x allotment) bool { return x.Files > 0 })
 	}
 	return nil
 }

@@ -95,10 +95,10 @@ func (l *ledger) setFileLimit(limit int64) {
 	}
 }
 
-// holders returns the live sessions whose reservations match.
-func (l *ledger) holders(match func(allotment) bool) (gs []Grant) {
+// holders returns the sessions whose reservations match.
+func (l *ledger) holders(endedToo bool, match func(allotment) bool) (gs []Grant) {
 	for id, x := range l.of {
-		if _, ended := l.ended[id]; !ended && match(x) {
+		if _, ended := l.ended[id]; (endedToo || !ended) && match(x) {
 			gs = append(gs, Grant{Session: id})
 		}
 	}

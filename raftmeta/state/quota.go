@@ -190,7 +190,7 @@ func (ac *accounts) allows(t *Tx, id rfs.InodeID, more attr.Quota) *metapb.Respo
 	case more.Files > 0 && a.limit.Files > 0 && sum.Files > a.limit.Files:
 		return ac.refuse(id, "the quota of %s is %d files: remove some, or ask for more (rfs quota)", attr.NameAccount(id), a.limit.Files)
 	case more.Bytes > 0 && a.limit.Bytes > 0 && sum.Bytes > a.limit.Bytes:
-		if a.reserved.all.spares > 0 && sum.Bytes-ac.beyondSlack(a) <= a.limit.Bytes {
+		if ac.inForce(a).spares > 0 && sum.Bytes-ac.beyondSlack(a) <= a.limit.Bytes {
 			return recallSpare(id)
 		}
 		return ac.refuse(id, "the quota of %s is %d bytes: remove files, or ask for more (rfs quota)", attr.NameAccount(id), a.limit.Bytes)

@@ -91,10 +91,8 @@ func (ac *accounts) spend(t *Tx, id rfs.InodeID, q attr.Quota) {
 // endReservations is called after a session has ended. One that has died may have written all its spare bytes.
 func (ac *accounts) endReservations(t *Tx, id rfs.SessionID, died bool) {
 	for account := range ac.reservedBy[id] {
-		r, x := reservation{account, id}, ac.byID[account].reserved.of[id]
-		if ac.enter(r, x); died {
-			ac.returnSpare(t, r, x.Bytes)
-		} else {
+		r := reservation{account, id}
+		if ac.enter(r, ac.byID[account].reserved.of[id]); !died {
 			ac.returnSpare(t, r, attr.Slack.Bytes)
 		}
 	}
@@ -192,6 +190,14 @@ func (ac *accounts) UsageOf(id rfs.InodeID) (used attr.Quota, reservers int) {
 // areSettled reports whether the sizes of the files of all ended sessions are known.
 func (ac *accounts) areSettled() bool { return len(ac.grants.recover)+len(ac.sessions.leftovers) == 0 }
 
+// inForce returns the sums of the reservations that count in an account.
+func (ac *accounts) inForce(a *account) sums {
+	if ac.areSettled() {
+		return a.reserved.live
+	}
+	return a.reserved.all
+}
+
 // held returns how much reservations withhold from other sessions. One that was granted before the account had a
 // limit of bytes is unlimited, and withholds no bytes.
 func (ac *accounts) held(s sums) attr.Quota {
@@ -211,10 +217,7 @@ func (ac *accounts) beyondSlack(a *account) int64 {
 	if !ac.cluster.has(placement.Version6) {
 		return 0
 	}
-	s := a.reserved.all
-	if ac.areSettled() {
-		s = a.reserved.live
-	}
+	s := ac.inForce(a)
 	return max(ac.held(s).Bytes-slackOf(s.sessions).Bytes, 0)
 }
 

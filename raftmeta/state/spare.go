@@ -17,6 +17,8 @@ import (
 //
 // A session cannot answer that recall while its own Reserve is unanswered. So a Reserve first returns the sender's
 // spare bytes, even if it then has to wait. Otherwise two sessions could wait for each other.
+//
+// A session that has died may have written its spare bytes. Commands then wait until the sizes of its files are known.
 
 // maxSpare bounds the spare bytes of a session, in units of attr.Slack.
 const maxSpare = 256
@@ -39,7 +41,7 @@ func (ac *accounts) returnSpare(t *Tx, r reservation, keep int64) {
 // spareHolders returns the sessions that have spare bytes in an account.
 func (ac *accounts) spareHolders(account rfs.InodeID) []Grant {
 	if a := ac.byID[account]; a != nil {
-		return a.reserved.holders(func(x allotment) bool { return x.spare })
+		return a.reserved.holders(!ac.areSettled(), func(x allotment) bool { return x.spare })
 	}
 	return nil
 }

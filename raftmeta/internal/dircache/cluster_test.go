@@ -60,6 +60,14 @@ func began(t testing.TB, n int, options func(*replica.Options)) *cluster {
 	return c
 }
 
+// beganAt is began for one replica and a cluster version.
+func beganAt(t testing.TB, version placement.Version) *cluster {
+	t.Helper()
+	c := newCluster(t, 1, nil)
+	c.Found(founder{c.client(), version})
+	return c
+}
+
 // A founder makes clusters of a version.
 type founder struct {
 	*Client

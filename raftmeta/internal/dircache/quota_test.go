@@ -3,10 +3,14 @@ package dircache_test
 import (
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 
+	"golang.org/x/sync/errgroup"
+
 	"rfs"
+	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metatest"
 )
@@ -45,5 +49,93 @@ func testQuotaOfADirectoryInUse(t *testing.T) {
 	metatest.OK(t, admin.RemoveQuota(c.Ctx(), dir))
 	if all := metatest.Must[[]attr.Account](t)(admin.Accounts(c.Ctx())); len(all) > 0 {
 		t.Errorf("after its removal: %+v", all)
+	}
+}
+
+// A grower writes to the root's account, and never reports its bytes.
+type grower struct {
+	*Client
+	bytes atomic.Int64
+}
+
+// grow adds pieces of 32 MiB until it has n bytes, or one is refused.
+func (g *grower) grow(t *testing.T, n int64) error {
+	const piece = 32 << 20
+	for g.bytes.Load() < n {
+		g.bytes.Add(piece)
+		if err := g.Grow(t.Context(), rfs.RootInode, piece, g.bytes.Load); err != nil {
+			g.bytes.Add(-piece)
+			return err
+		}
+	}
+	return nil
+}
+
+func TestAFastWriterTakesFewReservations(t *testing.T) {
+	for version, most := range map[placement.Version]uint64{placement.Version7: 400, placement.Version8: 12} {
+		synctest.Test(t, func(t *testing.T) {
+			c := beganAt(t, version)
+			metatest.OK(t, c.client().SetQuota(c.Ctx(), rfs.RootInode, attr.Quota{Bytes: 1 << 40}))
+			cl, _ := c.reader(attr.Events{})
+			before := c.proposals()
+			metatest.OK(t, (&grower{Client: cl}).grow(t, 32<<30))
+			n := c.proposals() - before
+			if t.Logf("version %d: %d commands for 32 GiB", version, n); n > most {
+				t.Errorf("want at most %d", most)
+			}
+		})
+	}
+}
+
+// Writers get the whole limit and no more, although a client has stopped with spare bytes under an earlier leader.
+func TestAnIdleWriterKeepsNoSpace(t *testing.T) { synctest.Test(t, testAnIdleWriterKeepsNoSpace) }
+
+func testAnIdleWriterKeepsNoSpace(t *testing.T) {
+	const limit = 32 << 30
+	c := began(t, 3, nil)
+	metatest.OK(t, c.client().SetQuota(c.Ctx(), rfs.RootInode, attr.Quota{Bytes: limit}))
+	var all [4]grower
+	for i := range all {
+		all[i].Client, _ = c.reader(attr.Events{})
+	}
+	metatest.OK(t, all[0].grow(t, 4<<30))
+	c.Stop(c.Leader())
+	var g errgroup.Group
+	for i := 1; i < len(all); i++ {
+		g.Go(func() error { return all[i].grow(t, limit) })
+	}
+	if err := g.Wait(); !errors.Is(err, rfs.ErrQuota) {
+		t.Fatal(err)
+	}
+	over := func() int64 {
+		return all[0].bytes.Load() + all[1].bytes.Load() + all[2].bytes.Load() + all[3].bytes.Load() - limit
+	}
+	if over() < 0 {
+		t.Errorf("writers are refused %d MiB below the limit", -over()>>20)
+	}
+	if all[0].grow(t, limit); over() > 4*attr.Slack.Bytes {
+		t.Errorf("writers pass the limit by %d MiB", over()>>20)
+	}
+}
+
+// Many clients are refused at once. Each is asked for its changes once for all of them.
+func TestRefusalsShareTheirRecalls(t *testing.T) { synctest.Test(t, testRefusalsShareTheirRecalls) }
+
+func testRefusalsShareTheirRecalls(t *testing.T) {
+	c := began(t, 1, nil)
+	metatest.OK(t, c.client().SetQuota(c.Ctx(), rfs.RootInode, attr.Quota{Bytes: 1 << 30}))
+	var asked atomic.Int64
+	var all [101]*Client
+	for i := range all {
+		all[i] = c.session(attr.Events{SizeWanted: func(rfs.InodeID) { asked.Add(1) }})
+		metatest.OK(t, all[i].Grow(t.Context(), rfs.RootInode, 1, func() int64 { return 1 }))
+	}
+	var g errgroup.Group
+	for _, cl := range all {
+		g.Go(func() error { return cl.Grow(t.Context(), rfs.RootInode, 1<<40, func() int64 { return 1 << 40 }) })
+	}
+	err := g.Wait()
+	if n := int(asked.Load()); !errors.Is(err, rfs.ErrQuota) || n < len(all) || n > 3*len(all) {
+		t.Errorf("%d recalls, and then %v", n, err)
 	}
 }

@@ -1,0 +1,69 @@
+package dircache_test
+
+import (
+	"errors"
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"rfs"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metatest"
+	"rfs/raftmeta/replica"
+)
+
+const maxGrants = 200
+
+func bounded(o *replica.Options) { o.MaxGrants = maxGrants }
+
+// A client that opens file after file is refused, also in a directory of its own. Other clients are not.
+func TestOpenFilesHaveABound(t *testing.T) { synctest.Test(t, testOpenFilesHaveABound) }
+
+func testOpenFilesHaveABound(t *testing.T) {
+	c := began(t, 1, bounded)
+	ctx, greedy, other := t.Context(), c.session(attr.Events{}), c.session(attr.Events{})
+	var open []rfs.InodeID
+	create := func(cl *Client, name string) error {
+		res, err := cl.Create(ctx, rfs.RootInode, name, attr.CreateSpec{Mode: 0o644, Open: attr.OpenWrite})
+		if err == nil && cl == greedy {
+			open = append(open, res.Attr.Inode)
+		}
+		return err
+	}
+	var err error
+	for err == nil && len(open) < maxGrants+2*attr.MaxNumbers {
+		if err = create(greedy, fmt.Sprint(len(open))); len(open)%50 == 0 {
+			metatest.OK(t, greedy.backlog.Flush(ctx))
+		}
+	}
+	if !errors.Is(err, rfs.ErrTooManyOpen) || len(open) < maxGrants/2 {
+		t.Fatalf("after %d files: %v", len(open), err)
+	}
+	metatest.OK(t, create(other, "other"))
+	metatest.Must[attr.OpenResult](t)(greedy.Open(ctx, open[0], attr.OpenRead))
+	for _, ino := range open {
+		_, err := greedy.CloseFile(ctx, ino, attr.OpenWrite, attr.CommitSpec{})
+		metatest.OK(t, err)
+	}
+	metatest.OK(t, create(greedy, "again"))
+}
+
+// A walk does not outrun the recalls, and still gets new directories at its end.
+func TestDelegationsHaveABound(t *testing.T) { synctest.Test(t, testDelegationsHaveABound) }
+
+func testDelegationsHaveABound(t *testing.T) {
+	c := began(t, 1, bounded)
+	ctx, w := t.Context(), c.session(attr.Events{})
+	for i := range 2 * maxGrants { // no tree covers the root
+		metatest.Must[attr.Attr](t)(w.Mkdir(ctx, rfs.RootInode, fmt.Sprint(i), 0o755, 0, 0))
+	}
+	metatest.OK(t, w.CloseSession(ctx))
+	cl, _ := c.reader(attr.Events{})
+	metatest.OK(t, walk(ctx, cl, rfs.RootInode))
+	time.Sleep(time.Second)
+	if n := metatest.Must[[]attr.SessionInfo](t)(cl.Sessions(ctx))[0].Dirs; n == 0 || n >= maxGrants {
+		t.Errorf("the client has %d directories", n)
+	}
+	metatest.OK(t, cl.names.GetSharedNow(ctx, c.tree()))
+}
