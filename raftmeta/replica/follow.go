@@ -49,7 +49,9 @@ func (r *Replica) serveAsFollower(ctx context.Context, p transport.Peer, q *meta
 
 // isBusy counts a query, and reports whether this replica's query rate has reached Options.BusyReads/share.
 func (r *Replica) isBusy(q *metapb.Query, share int) bool {
-	rate, most := r.reads.count(time.Now(), max(1, len(q.GetQueries().GetAll()))), r.opts.BusyReads
+	n := max(1, len(q.GetQueries().GetAll()))
+	r.reads.queries.Add(uint64(n))
+	rate, most := r.reads.count(time.Now(), n+len(q.GetListTree().GetDirs())), r.opts.BusyReads
 	if most == 0 {
 		most = busyPerProcessor * runtime.GOMAXPROCS(0)
 	}
@@ -62,7 +64,8 @@ func (r *Replica) isBusy(q *metapb.Query, share int) bool {
 
 // readRate counts the queries that followers can answer.
 type readRate struct {
-	all          atomic.Uint64
+	queries      atomic.Uint64
+	all          atomic.Uint64 // like queries, with one more for each directory of a ListTree
 	period       atomic.Int64  // number of the current period; each lasts rateTime
 	before, last atomic.Uint64 // the value of all when the period began; queries in the previous period
 }

@@ -65,6 +65,8 @@ type Options struct {
 	// followers, where each takes one more round trip. Default: 2 500 for each processor, if there are 64 sessions or
 	// more.
 	BusyReads int
+	// MaxGrants bounds the open files of all clients together, and also their delegations. Default 8 388 608.
+	MaxGrants int
 	// OnFsync, if set, is told how long each sync of the log took.
 	OnFsync func(time.Duration)
 
@@ -103,6 +105,7 @@ func (o *Options) setDefaults() error {
 	}
 	o.LogEntries, o.LogBytes = cmp.Or(o.LogEntries, 50_000), cmp.Or(o.LogBytes, 256<<20)
 	o.FS, o.newest = cmp.Or(o.FS, vfs.Default), cmp.Or(o.newest, placement.Newest)
+	o.MaxGrants = cmp.Or(o.MaxGrants, defaultMaxGrants)
 	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
 	if len(errs) > 0 {
 		return fmt.Errorf("metadata replica: %w", errors.Join(errs...))

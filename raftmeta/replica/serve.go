@@ -124,6 +124,7 @@ func (r *Replica) serveCommand(ctx context.Context, l *lead, cmd *metapb.Command
 	if op := cmd.GetDelegate(); op != nil && l.bars.refuses(op) {
 		return metapb.Refused(wire.StatusWouldBlock)
 	}
+	l.limitGrants(cmd)
 	if p := cmd.GetCreatePool(); p != nil {
 		r.st.AssignSlots(p)
 	}

@@ -67,7 +67,7 @@ func (r *Replica) Stats() Stats {
 	s := Stats{
 		Leads: g.Leads, Term: g.Term, Commit: g.Commit, Proposals: g.Proposals, Elections: g.Elections,
 		Fsyncs: g.Fsyncs, FsyncTime: g.FsyncTime, FsyncMax: g.FsyncMax, LogFirst: g.LogFirst, LogLast: g.LogLast, DiskBytes: g.DiskBytes,
-		Reads: r.reads.all.Load(), Entries: c.entries.Load(), Batches: c.batches.Load(), ApplyMax: time.Duration(c.longest.Load()), ApplyLong: c.long.Load(),
+		Reads: r.reads.queries.Load(), Entries: c.entries.Load(), Batches: c.batches.Load(), ApplyMax: time.Duration(c.longest.Load()), ApplyLong: c.long.Load(),
 	}
 	if g.LogFirst != 0 {
 		now := r.st.Summary()
