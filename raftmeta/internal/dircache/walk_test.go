@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metatest"
 )
@@ -129,7 +130,7 @@ func testAWalkBesideAWriter(t *testing.T) {
 func TestPickingDirectoriesWastesFew(t *testing.T) { synctest.Test(t, testPickingDirectoriesWastesFew) }
 
 func testPickingDirectoriesWastesFew(t *testing.T) {
-	c := began(t, 3, nil)
+	c := beganAt(t, placement.Version7) // TestListingsAheadFollowTheUse has the bound for listings of trees
 	top, leaves := c.forest(1, 100)
 	cl := c.session(attr.Events{})
 	for n := 99; n >= 60; n-- {
