@@ -51,7 +51,7 @@ func (r *Replica) serveAsFollower(ctx context.Context, p transport.Peer, q *meta
 func (r *Replica) isBusy(q *metapb.Query, share int) bool {
 	n := max(1, len(q.GetQueries().GetAll()))
 	r.reads.queries.Add(uint64(n))
-	rate, most := r.reads.count(time.Now(), n+len(q.GetListTree().GetDirs())), r.opts.BusyReads
+	rate, most := r.reads.count(time.Now(), n+2*len(q.GetListTree().GetDirs())), r.opts.BusyReads
 	if most == 0 {
 		most = busyPerProcessor * runtime.GOMAXPROCS(0)
 	}
@@ -65,7 +65,7 @@ func (r *Replica) isBusy(q *metapb.Query, share int) bool {
 // readRate counts the queries that followers can answer.
 type readRate struct {
 	queries      atomic.Uint64
-	all          atomic.Uint64 // like queries, with one more for each directory of a ListTree
+	all          atomic.Uint64 // like queries, with two more for each directory of a ListTree
 	period       atomic.Int64  // number of the current period; each lasts rateTime
 	before, last atomic.Uint64 // the value of all when the period began; queries in the previous period
 }

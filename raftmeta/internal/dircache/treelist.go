@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"time"
 
 	"rfs"
 	"rfs/internal/grant"
@@ -26,21 +27,33 @@ const (
 	treeGain = 4
 	// maxTreeCredit is about what one answer holds.
 	maxTreeCredit = 128 * dirCost
+	// creditTime is how long unused credit lasts, so that a program does not inherit that of the last job.
+	creditTime = 10 * time.Second
 	// maxAheadNames is the size of the largest directory that is listed before a program looks into it.
 	maxAheadNames = 256
 	// maxSearched bounds the subdirectories that one search for unlisted ones visits.
 	maxSearched = 2048
 )
 
-// treeCredit pays for listings ahead. A client that has looked into no directory of a tree fetches nothing ahead, and
-// no client fetches more than treeGain times what it uses.
-type treeCredit struct{ left int64 }
+// treeCredit pays for listings ahead, so that a client fetches at most treeGain times what it has just used.
+type treeCredit struct {
+	left   int64
+	earned time.Time
+}
 
 // use is called when a program lists d or looks a name up there. d may be nil.
 func (tc *treeCredit) use(d *localDir) {
-	if d != nil && d.tree != 0 && !d.fetch.used {
-		d.fetch.used = true
-		tc.left = min(tc.left+treeGain*(dirCost+min(d.attr.Size, maxAheadNames)), maxTreeCredit)
+	if d == nil || d.fetch.used {
+		return
+	}
+	tc.expire()
+	d.fetch.used, tc.earned = true, time.Now()
+	tc.left = min(tc.left+treeGain*(dirCost+min(d.attr.Size, maxAheadNames)), maxTreeCredit)
+}
+
+func (tc *treeCredit) expire() {
+	if time.Since(tc.earned) > creditTime {
+		tc.left = 0
 	}
 }
 
@@ -100,6 +113,7 @@ func (w *walker) listTree(ctx context.Context, f *localFile) (got bool) {
 // parent, then below the parent's parent, and so on. mu is held.
 func (w *walker) nearest(f *localFile) []rfs.InodeID {
 	above, from, credit := f.dir, f.attr.Inode, &w.lister.treeCredit
+	credit.expire()
 	if !w.service.Has(placement.Version8) || len(above.names) > maxSearched || !w.acquirer.isInTree(above.attr.Inode) ||
 		!w.mayPrefetch(from, grant.Read) || !credit.spend(f) {
 		return nil
@@ -124,16 +138,14 @@ func (w *walker) nearest(f *localFile) []rfs.InodeID {
 }
 
 // subdirsAfter returns the subdirectories of d other than from, in the order in which a walk through a mount reaches
-// them after from. It returns none for a directory that is large or not listed.
+// them after from. It returns none for a directory that is large.
 func subdirsAfter(d *localDir, from rfs.InodeID) (subs []*localFile) {
-	if len(d.list) > maxSearched {
+	if len(d.names) > maxSearched || d.exact && d.attr.Nlink == 2 {
 		return nil
 	}
-	for i := range d.list {
-		if e := &d.list[i]; e.Type == attr.TypeDir && e.Inode != from {
-			if f := d.names[e.Name]; f != nil && f.attr.Inode == e.Inode {
-				subs = append(subs, f)
-			}
+	for _, f := range d.names {
+		if f != nil && f.attr.IsDir() && f.attr.Inode != from {
+			subs = append(subs, f)
 		}
 	}
 	slices.SortFunc(subs, func(a, b *localFile) int { return cmp.Compare(a.attr.Inode-from, b.attr.Inode-from) })

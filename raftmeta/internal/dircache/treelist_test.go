@@ -59,11 +59,11 @@ func TestListingsAheadFollowTheUse(t *testing.T) { synctest.Test(t, testListings
 
 func testListingsAheadFollowTheUse(t *testing.T) {
 	c := began(t, 1, nil)
-	top, leaves := c.forest(1, 60)
-	for used, most := range map[int]int{1: 1, 8: 8 + 4*4} { // the first four directories earn the tree
+	top, leaves := c.forest(1, 100)
+	for used, most := range map[int]int{1: 1, 8: 8 + 4*(8+9)} { // top counts like nine of the others
 		cl, _ := c.reader(attr.Events{})
 		for n := range used {
-			reach(t, cl, top, 59-n)
+			reach(t, cl, top, 99-n)
 		}
 		for n := range leaves { // ls -l looks into none of them
 			metatest.Must[attr.Attr](t)(cl.Lookup(t.Context(), top, fmt.Sprint("d", n)))

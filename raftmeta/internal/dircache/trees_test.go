@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -12,6 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"rfs"
+	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metatest"
 	"rfs/raftmeta/replica"
@@ -198,9 +200,30 @@ func testADirectoryLeavesTheTree(t *testing.T) {
 }
 
 // BenchmarkJobStart has many clients read a tree of 1 111 directories at once.
+// They walk it, or look up a path in each directory of the last level, in any order.
 func BenchmarkJobStart(b *testing.B) {
+	for _, version := range []placement.Version{placement.Version7, placement.Version8} {
+		b.Run(fmt.Sprint("walk/version=", version), func(b *testing.B) { jobStart(b, version, walk) })
+		b.Run(fmt.Sprint("paths/version=", version), func(b *testing.B) { jobStart(b, version, lookUpPaths) })
+	}
+}
+
+func lookUpPaths(ctx context.Context, cl *Client, top rfs.InodeID) (err error) {
+	for _, n := range rand.New(rand.NewPCG(1, 1)).Perm(1000) {
+		a := attr.Attr{Inode: top}
+		for _, name := range []string{fmt.Sprint("d", n/100), fmt.Sprint("d", n/10%10), fmt.Sprint("d", n%10), "f"} {
+			if a, err = cl.Lookup(ctx, a.Inode, name); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func jobStart(b *testing.B, version placement.Version, read func(context.Context, *Client, rfs.InodeID) error) {
 	const clients = 100
-	c := began(b, 3, func(o *replica.Options) { o.Tick, o.SessionLease = 200*time.Millisecond, 5*time.Minute })
+	c := newCluster(b, 3, func(o *replica.Options) { o.Tick, o.SessionLease = 200*time.Millisecond, 5*time.Minute })
+	c.Found(founder{c.client(), version})
 	top, _ := c.forest(3, 10)
 	cpu := func() time.Duration {
 		var u syscall.Rusage
@@ -215,12 +238,12 @@ func BenchmarkJobStart(b *testing.B) {
 		})
 		leader := c.Replicas[c.Leader()].R
 		commands, reads, ofLeader, took := c.proposals(), c.reads(), leader.Stats().Reads, cpu()
-		each(b, all, func(_ int, cl *Client) error { return walk(b.Context(), cl, top) })
+		each(b, all, func(_ int, cl *Client) error { return read(b.Context(), cl, top) })
 		reads = c.reads() - reads
 		b.ReportMetric(float64(c.proposals()-commands)/clients, "commands/client")
 		b.ReportMetric(float64(reads)/clients, "queries/client")
 		b.ReportMetric(100*float64(leader.Stats().Reads-ofLeader)/float64(reads), "%-on-leader")
-		b.ReportMetric(float64((cpu()-took).Microseconds())/float64(reads), "cpu-us/query")
+		b.ReportMetric(float64((cpu()-took).Milliseconds())/clients, "cpu-ms/client")
 		each(b, all, func(_ int, cl *Client) error { return cl.CloseSession(b.Context()) })
 	}
 }
