@@ -3743,7 +3743,8 @@ type Reserve struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Account       uint64                 `protobuf:"varint,1,opt,name=account,proto3" json:"account,omitempty"`
 	Need          *Amount                `protobuf:"bytes,2,opt,name=need,proto3" json:"need,omitempty"`
-	Spare         int64                  `protobuf:"varint,3,opt,name=spare,proto3" json:"spare,omitempty"` // bytes that the session would like beyond its need, and returns when they are recalled; since version 8
+	Spare         int64                  `protobuf:"varint,3,opt,name=spare,proto3" json:"spare,omitempty"`   // bytes that the session would like beyond its need, and returns when they are recalled; since version 8
+	Unused        int64                  `protobuf:"varint,4,opt,name=unused,proto3" json:"unused,omitempty"` // bytes of its last reservation that the session has not used, and gives up; since version 8
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3795,6 +3796,13 @@ func (x *Reserve) GetNeed() *Amount {
 func (x *Reserve) GetSpare() int64 {
 	if x != nil {
 		return x.Spare
+	}
+	return 0
+}
+
+func (x *Reserve) GetUnused() int64 {
+	if x != nil {
+		return x.Unused
 	}
 	return 0
 }
@@ -11274,11 +11282,12 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x06remove\x18\x03 \x01(\bR\x06remove\"4\n" +
 	"\x06Amount\x12\x14\n" +
 	"\x05bytes\x18\x01 \x01(\x03R\x05bytes\x12\x14\n" +
-	"\x05files\x18\x02 \x01(\x03R\x05files\"a\n" +
+	"\x05files\x18\x02 \x01(\x03R\x05files\"y\n" +
 	"\aReserve\x12\x18\n" +
 	"\aaccount\x18\x01 \x01(\x04R\aaccount\x12&\n" +
 	"\x04need\x18\x02 \x01(\v2\x12.rfs.metapb.AmountR\x04need\x12\x14\n" +
-	"\x05spare\x18\x03 \x01(\x03R\x05spare\"#\n" +
+	"\x05spare\x18\x03 \x01(\x03R\x05spare\x12\x16\n" +
+	"\x06unused\x18\x04 \x01(\x03R\x06unused\"#\n" +
 	"\tCountStep\x12\x16\n" +
 	"\x06inodes\x18\x01 \x03(\x04R\x06inodes\"\x9e\x01\n" +
 	"\bLockSpec\x12\x14\n" +

@@ -125,10 +125,10 @@ func (ac *accounts) reserve(t *Tx, id rfs.SessionID, op *metapb.Reserve) *metapb
 	if id == 0 || need.Bytes < 0 || need.Files < 0 {
 		return metapb.Refused(wire.StatusInvalid)
 	}
-	if need.Bytes > 0 {
-		ac.returnSpare(t, reservation{dir, id}, need.Bytes)
-	}
 	a := ac.byID[dir]
+	if a != nil && need.Bytes > 0 {
+		ac.returnSpare(t, reservation{dir, id}, min(need.Bytes, a.reserved.of[id].Bytes-op.GetUnused()))
+	}
 	if a == nil || a.limit == (attr.Quota{}) {
 		return &metapb.Response{Reserved: attr.QuotaToPB(attr.Unlimited)}
 	}

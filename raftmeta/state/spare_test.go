@@ -17,9 +17,10 @@ func limitedFS(t testing.TB, limit attr.Quota) *fs {
 	return f
 }
 
-// reserveSpare asks for bytes in q, and for all spare bytes that there are.
+// reserveSpare asks for bytes in q, and for all spare bytes that there are. It gives up all earlier ones.
 func (f *fs) reserveSpare(id rfs.SessionID, bytes int64) *metapb.Response {
 	op := &metapb.Reserve{Account: f.ino("q"), Need: &metapb.Amount{Bytes: bytes}, Spare: attr.Unlimited.Bytes}
+	op.Unused = op.Spare
 	return f.do(id, &metapb.Command{Op: &metapb.Command_Reserve{Reserve: op}})
 }
 

@@ -112,13 +112,13 @@ func (as *allowances) has(a *allowance, n int64) bool {
 	return a.left >= n && a.owners == as.owners.Load() && time.Now().Before(a.until)
 }
 
-// set replaces an allowance, and returns how much of the old one was spent.
-func (as *allowances) set(a *allowance, to allowance) (spent int64) {
+// set replaces an allowance, and returns how much of the old one was spent, and how much was left.
+func (as *allowances) set(a *allowance, to allowance) (spent, left int64) {
 	as.mu.Lock()
 	defer as.mu.Unlock()
+	spent, left, a.spent = a.spent, a.left, 0
 	a.left, a.until, a.owners, a.free = to.left, to.until, to.owners, to.free
-	spent, a.spent = a.spent, 0
-	return spent
+	return spent, left
 }
 
 // spendFile charges a new file to all of its accounts. It returns false, and charges none, if one has no file left.

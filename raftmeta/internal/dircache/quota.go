@@ -104,8 +104,8 @@ func (qt *Quota) allow(ctx context.Context, k allowanceKey, n int64, need func()
 	if as.spend(a, n) { // another caller has asked
 		return nil
 	}
-	spent := qt.revoke(a) // from now on all callers wait for the answer
-	all := need()         // before the flush: a file that is closed meanwhile counts twice rather than not at all
+	spent, left := qt.revoke(a) // from now on all callers wait for the answer
+	all := need()               // before the flush, so that a file that is closed meanwhile is not missed
 	if err := qt.backlog.Flush(ctx); err != nil {
 		return err
 	}
@@ -115,7 +115,7 @@ func (qt *Quota) allow(ctx context.Context, k allowanceKey, n int64, need func()
 		op.Need = &metapb.Amount{Files: all}
 	} else if qt.service.Has(placement.Version8) {
 		// The steps double until an allowance expires before it is used up. So a slow writer gets no spare bytes.
-		op.Spare, a.unreported = 2*spent, need
+		op.Spare, op.Unused, a.unreported = 2*spent, left, need
 	}
 	rep, err := qt.sender.Command(ctx, &metapb.Command{Op: &metapb.Command_Reserve{Reserve: op}})
 	if err != nil {
@@ -136,9 +136,9 @@ func (qt *Quota) allow(ctx context.Context, k allowanceKey, n int64, need func()
 	return nil
 }
 
-// revoke ends an allowance, and returns how much of it was spent. It locks mu, so that all files that were charged to
+// revoke ends an allowance, and returns what was spent and left. It locks mu, so that all files that were charged to
 // the allowance are in the backlog when it returns.
-func (qt *Quota) revoke(a *allowance) (spent int64) {
+func (qt *Quota) revoke(a *allowance) (spent, left int64) {
 	qt.mu.Lock()
 	defer qt.mu.Unlock()
 	return qt.allowances.set(a, allowance{})

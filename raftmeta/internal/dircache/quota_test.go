@@ -99,6 +99,12 @@ func testAnIdleWriterKeepsNoSpace(t *testing.T) {
 		all[i].Client, _ = c.reader(attr.Events{})
 	}
 	metatest.OK(t, all[0].grow(t, 4<<30))
+	refused := &grower{Client: c.session(attr.Events{})} // its last call is a fallocate that is too large
+	metatest.Must[any](t)(refused.Map(c.Ctx(), 0))
+	metatest.OK(t, refused.grow(t, 2<<30))
+	if err := refused.Grow(c.Ctx(), rfs.RootInode, limit, func() int64 { return limit + 2<<30 }); err == nil {
+		t.Fatal("a reservation beyond the limit")
+	}
 	c.Stop(c.Leader())
 	var g errgroup.Group
 	for i := 1; i < len(all); i++ {
@@ -108,12 +114,12 @@ func testAnIdleWriterKeepsNoSpace(t *testing.T) {
 		t.Fatal(err)
 	}
 	over := func() int64 {
-		return all[0].bytes.Load() + all[1].bytes.Load() + all[2].bytes.Load() + all[3].bytes.Load() - limit
+		return 2<<30 + all[0].bytes.Load() + all[1].bytes.Load() + all[2].bytes.Load() + all[3].bytes.Load() - limit
 	}
 	if over() < 0 {
 		t.Errorf("writers are refused %d MiB below the limit", -over()>>20)
 	}
-	if all[0].grow(t, limit); over() > 4*attr.Slack.Bytes {
+	if all[0].grow(t, limit); over() > 5*attr.Slack.Bytes {
 		t.Errorf("writers pass the limit by %d MiB", over()>>20)
 	}
 }
