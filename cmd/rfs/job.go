@@ -34,7 +34,7 @@ and "rfs job broadcast" needs none.`,
 	for _, sub := range []*cobra.Command{newJobCreate(o), newJobLs(o), newJobShow(o), newJobExtend(o), newJobEnd(o), newJobSweep(o)} {
 		c.AddCommand(o.withRecalls(sub))
 	}
-	c.AddCommand(newStageIn(o), newStageOut(o), newJobTop(o),
+	c.AddCommand(newStageIn(o), newStageOut(o), newJobTop(o), newJobLimit(o),
 		newJobBroadcast(o), newJobBroadcastNode())
 	return c
 }

@@ -21,6 +21,30 @@ func (s *story) jobsOf(args ...string) (all []attr.JobSpace) {
 	return all
 }
 
+// limitedJob sets, changes, lists and lifts limits.
+func (s *story) limitedJob() {
+	for _, step := range [][2]string{
+		{"4711 --ops 2k --bandwidth 1GiB/s", "job 4711 2000 1.0 GiB"},
+		{"4711 --ops 0", "job 4711 unlimited 1.0 GiB"},
+		{"--user 0 --ops 5", "user root 5 unlimited"},
+		{"", "user root 5 unlimited job 4711 unlimited 1.0 GiB"},
+		{"--user root --json", `[ { "uid": 0, "ops_per_second": 5, "bytes_per_second": 0 } ]`},
+		{"--user root --ops 0", "user root unlimited unlimited"},
+		{"--user root", "no limits"},
+	} {
+		out := s.must(strings.Fields("job limit " + step[0])...)
+		if !strings.HasSuffix(strings.Join(strings.Fields(out), " "), step[1]) {
+			s.t.Errorf("rfs job limit %s printed %q", step[0], out)
+		}
+	}
+	s.fails(cli.ExitNotFound, "no space", "job", "limit", "4712", "--ops", "1")
+	for _, bad := range []string{"--ops 1", "1 --user 0", "1 --ops -1", "1 --ops 0.0001k", "1 --bandwidth 9", "a/b"} {
+		if code, _, _ := s.rfs(strings.Fields("job limit " + bad)...); code != cli.ExitUsage {
+			s.t.Errorf("rfs job limit %s: exit %d", bad, code)
+		}
+	}
+}
+
 // jobs is the life of a job's space, with a mount that shows nothing else.
 func (s *story) jobs(dir string) {
 	t := s.t
@@ -43,6 +67,7 @@ func (s *story) jobs(dir string) {
 	s.mountedJob(dir)
 	s.mountOfADeadProlog(filepath.Join(dir, "scratch"))
 	s.countedJob()
+	s.limitedJob()
 	if kept := s.jobsOf("job", "end", "4711", "--keep", "1d"); len(kept) != 1 || kept[0].Path != "/jobs/4711~1" {
 		t.Errorf("kept: %+v", kept)
 	}

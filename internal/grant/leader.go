@@ -185,6 +185,12 @@ func (l *Leader) Awaits(id rfs.SessionID, number uint64) (open bool) {
 	return open
 }
 
+// Owes reports whether a session has yet to answer any recall, and whether the session exists.
+func (l *Leader) Owes(id rfs.SessionID) (owes, exists bool) {
+	s := l.sessions[id]
+	return s != nil && len(s.recalled)+len(s.asked) > 0, s != nil
+}
+
 // Unanswered yields the unanswered recalls of replicated grants, each with the time for which the leader has waited.
 func (l *Leader) Unanswered(yield func(Recall, time.Duration) bool) {
 	for _, s := range l.sessions {

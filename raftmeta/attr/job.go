@@ -71,6 +71,14 @@ func JobFromPB(x *metapb.Job) JobSpace {
 	return j
 }
 
+// A RateLimit bounds what all clients together do for a job or for a user. A rate of 0 is no limit.
+type RateLimit struct {
+	Job       string  `json:"job,omitempty"`
+	UID       *uint32 `json:"uid,omitempty"`    // nil in the limit of a job
+	Ops       int64   `json:"ops_per_second"`   // requests to the metadata service
+	Bandwidth int64   `json:"bytes_per_second"` // read and written together
+}
+
 // maxJobName leaves room for the suffix that is appended to the name of a kept space.
 const maxJobName = rfs.MaxName - 5
 

@@ -31,14 +31,19 @@ const (
 
 // serveAsFollower answers a query from this replica's state. The answer is "pending" if the leader has to recall a
 // delegation, or ask the writers of a file.
-func (r *Replica) serveAsFollower(ctx context.Context, p transport.Peer, q *metapb.Query) *metapb.Response {
+func (r *Replica) serveAsFollower(ctx context.Context, p transport.Peer, m *metapb.Request) *metapb.Response {
+	q := m.GetQuery()
 	if !attr.IsPlainRead(q) || r.ID() == 0 || r.st.Version() < placement.Version3 || !r.group.FollowRead(ctx) {
 		return r.group.NotLeader()
 	}
 	if no := r.checkAsker(ctx, p, q.GetSession(), q.GetNonce()); no != nil {
 		return no
 	}
-	rep := r.read(rfs.SessionID(q.GetSession()), q)
+	t := r.ticketOf(ctx, nil, m)
+	if t.isLimited() { // only the leader can count the requests of all clients
+		return &metapb.Response{Pending: true}
+	}
+	rep := t.read(ctx, t.session, q)
 	if rep.GetDelegated() != 0 || q.GetGetattr().GetFresh() && rep.GetAttr().GetWriters() || r.needsFence(q) ||
 		len(r.st.UnreportedIn(q.GetSubtree())) > 0 {
 		rep = &metapb.Response{Pending: true}
@@ -77,6 +82,11 @@ func (r *readRate) count(now time.Time, n int) int {
 		r.last.Store((all - min(all, r.before.Swap(all))) / uint64(max(period-old, 1)))
 	}
 	return int(r.last.Load()) * int(time.Second/rateTime)
+}
+
+// isHigh reports whether the queries of the last period took a noticeable part of a processor.
+func (r *readRate) isHigh() bool {
+	return r.last.Load()*uint64(time.Second/rateTime) >= busyPerProcessor
 }
 
 // needsFence reports whether a query asks for the extents of a file whose writer has died. The answer must wait until

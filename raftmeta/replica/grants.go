@@ -26,6 +26,13 @@ type grants struct {
 
 	overdue map[rfs.SessionID]uint64 // for each holder, the number of the recall on which recallChanges timed out
 	rounds  sync.Map                 // for each collection that is about to begin, a channel that is closed at its end
+	calm    map[rfs.SessionID]calm   // see untilRecall
+}
+
+// A calm lasts until a session gets its next recall, or ends.
+type calm struct {
+	ctx context.Context
+	end context.CancelFunc
 }
 
 // step hands one event to the core.
@@ -37,10 +44,34 @@ func (g *grants) step(event func(*grant.Leader)) {
 	ready := g.core.Ready()
 	for _, id := range ready.Polls {
 		g.polls.wake(id)
+		if c, ok := g.calm[id]; ok {
+			c.end()
+			delete(g.calm, id)
+		}
 	}
 	for _, number := range ready.Answered {
 		g.answers.wake(number)
 	}
+}
+
+// untilRecall returns a context that ends with the session's next recall, or nil if a recall is unanswered now.
+func (g *grants) untilRecall(id rfs.SessionID) context.Context {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	switch owes, exists := g.core.Owes(id); {
+	case owes:
+		return nil
+	case !exists:
+		return context.Background()
+	case g.calm == nil:
+		g.calm = map[rfs.SessionID]calm{}
+	}
+	c, ok := g.calm[id]
+	if !ok {
+		c.ctx, c.end = context.WithCancel(context.Background())
+		g.calm[id] = c
+	}
+	return c.ctx
 }
 
 // asks reports whether a session sends UseRange before it uses a shared file.
@@ -81,9 +112,9 @@ func eventOf(r grant.Recall) *metapb.Event {
 // maxEvents bounds the events of one answer, which must fit a header.
 const maxEvents = 128
 
-// poll waits for recalls that the session has not seen, or for a newer map. It returns early if ctx ends or the leader
-// asks the clients for reports.
-func (l *lead) poll(ctx context.Context, m *metapb.EventsRequest) (events []*metapb.Event, epoch rfs.Epoch, alive bool) {
+// poll waits for recalls that the session has not seen, or for a newer map. It returns early if ctx ends, the leader
+// asks the clients for reports, or limits is closed.
+func (l *lead) poll(ctx context.Context, m *metapb.EventsRequest, limits <-chan struct{}) (events []*metapb.Event, epoch rfs.Epoch, alive bool) {
 	id, report := rfs.SessionID(m.GetSession()), l.reports.on(struct{}{})
 	for {
 		var news <-chan struct{}
@@ -103,6 +134,7 @@ func (l *lead) poll(ctx context.Context, m *metapb.EventsRequest) (events []*met
 		case <-news:
 			continue
 		case <-report:
+		case <-limits:
 		case <-ctx.Done():
 		case <-l.done:
 		}

@@ -46,6 +46,7 @@ type lead struct {
 	bars    bars
 	leases  leases
 	turns   turns
+	limiter limiter
 }
 
 // newLead begins the leadership. It runs in the group's loop, once the leader's own first entry has been applied.
@@ -57,6 +58,7 @@ func (r *Replica) newLead(term uint64) *lead {
 	sessions := maps.Keys(r.st.SessionNames())
 	l.leases = leases{length: r.opts.SessionLease, exists: r.st.HasSession, grants: &l.grants}
 	l.leases.init(sessions)
+	l.limiter.init(r.st)
 	l.turns.lives = r.st.HasSession
 	l.grants.core = grant.NewLeader(r.st, term, sessions)
 	o := &r.opts
@@ -114,6 +116,7 @@ func (l *lead) changed(e *state.Effects) {
 		l.fence.wake(struct{}{})
 		l.mapChanged()
 	}
+	l.limiter.follow(e.Ended)
 	if e.Queued {
 		l.keeper.Wake()
 	}

@@ -18,7 +18,7 @@ func TestAnEndedSessionGetsNoLease(t *testing.T) {
 		l := r.lead.Load()
 		open := func() uint32 {
 			cmd := &metapb.Command{Nonce: testNonce, Seq: 1, Op: &metapb.Command_OpenSession{OpenSession: &metapb.OpenSession{Name: "late"}}}
-			return r.serveCommand(c.Ctx(), l, cmd).GetSession()
+			return r.serveCommand(c.Ctx(), l, &ticket{r: r, l: l}, cmd).GetSession()
 		}
 		id := open()
 		c.Eventually("the end of the session", func() bool { return !r.st.HasSession(rfs.SessionID(id)) })

@@ -123,6 +123,7 @@ type Replica struct {
 	applies applyCounts
 	reads   readRate
 	slowOps trace.Ops
+	gates   gates
 
 	lead      atomic.Pointer[lead] // nil while the replica does not lead
 	evictions evictions
@@ -139,9 +140,10 @@ func Open(opts Options) (_ *Replica, err error) {
 	}
 	r := &Replica{opts: opts, log: opts.Logger, nonce: random.Uint64() | 1, adminOnce: make(chan struct{}, 1)}
 	r.seqs.Init()
+	r.gates.init(opts.OnFsync)
 	r.group, err = group.Open(group.Config{
 		Dir: opts.Dir, FS: opts.FS, Addr: opts.Addr, Transport: opts.Transport, Arena: opts.Arena, Log: opts.Logger, Join: opts.Join,
-		Tick: opts.Tick, LogEntries: opts.LogEntries, LogBytes: opts.LogBytes, CacheBytes: opts.CacheBytes, OnFsync: opts.OnFsync, Version: opts.newest,
+		Tick: opts.Tick, LogEntries: opts.LogEntries, LogBytes: opts.LogBytes, CacheBytes: opts.CacheBytes, OnFsync: r.gates.synced, Version: opts.newest,
 		Machine: func(db *pebble.DB) group.Machine {
 			r.st = state.New(db)
 			return &machine{st: r.st, newest: opts.newest, counts: &r.applies, applying: opts.applying, changed: r.changed}

@@ -57,10 +57,10 @@ func TestWhatASchedulersKeyAllows(t *testing.T) {
 		}
 		return granted
 	}
-	if n := each(&metapb.Command{}, func(m proto.Message) proto.Message { return command(m.(*metapb.Command)) }); n != 3 {
+	if n := each(&metapb.Command{}, func(m proto.Message) proto.Message { return command(m.(*metapb.Command)) }); n != 4 {
 		t.Errorf("%d commands are allowed", n)
 	}
-	if n := each(&metapb.Query{}, func(m proto.Message) proto.Message { return query(m.(*metapb.Query)) }); n != 3 {
+	if n := each(&metapb.Query{}, func(m proto.Message) proto.Message { return query(m.(*metapb.Query)) }); n != 4 {
 		t.Errorf("%d queries are allowed", n)
 	}
 	if n := each(&metapb.AdminRequest{}, func(m proto.Message) proto.Message { return m }); n != 1 {

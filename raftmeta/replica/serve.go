@@ -74,7 +74,7 @@ func (r *Replica) serveMeta(ctx context.Context, req transport.Request, m *metap
 	}
 	l := r.lead.Load()
 	if l == nil && m.GetQuery().GetAnywhere() {
-		return r.serveAsFollower(ctx, req.Peer(), m.GetQuery())
+		return r.serveAsFollower(ctx, req.Peer(), m)
 	}
 	if l == nil || r.group.Disk().Full() {
 		return r.group.NotLeader()
@@ -85,14 +85,18 @@ func (r *Replica) serveMeta(ctx context.Context, req transport.Request, m *metap
 	if rep := l.checkVersion(m); rep != nil {
 		return rep
 	}
+	t := r.ticketOf(ctx, l, m)
+	if no := l.limiter.pace(ctx, t); no != nil {
+		return no
+	}
 	switch k := m.GetKind().(type) {
 	case *metapb.Request_Command:
 		if op := k.Command.GetSubtree(); op != nil { // the state decides by the policy of the account
 			op.Client = !req.Peer().Role.IsMember() && r.st.Version() >= placement.Version7
 		}
-		return r.serveCommand(ctx, l, k.Command)
+		return r.serveCommand(ctx, l, t, k.Command)
 	case *metapb.Request_Query:
-		return r.serveQuery(ctx, l, k.Query)
+		return r.serveQuery(ctx, l, t, k.Query)
 	case *metapb.Request_Wait:
 		return r.serveWait(ctx, l, k.Wait)
 	}
@@ -101,7 +105,7 @@ func (r *Replica) serveMeta(ctx context.Context, req transport.Request, m *metap
 
 // serveCommand executes a command. If the command opened a file, it waits until all conflicting caches have been
 // recalled.
-func (r *Replica) serveCommand(ctx context.Context, l *lead, cmd *metapb.Command) *metapb.Response {
+func (r *Replica) serveCommand(ctx context.Context, l *lead, t *ticket, cmd *metapb.Command) *metapb.Response {
 	if cmd.GetNonce() == 0 || cmd.GetOp() == nil {
 		return metapb.Refuse(wire.StatusBadRequest, "a command without nonce or operation")
 	}
@@ -132,7 +136,7 @@ func (r *Replica) serveCommand(ctx context.Context, l *lead, cmd *metapb.Command
 		if no := r.group.Disk().Crowded(); no != nil && r.grows(cmd) {
 			return proto.CloneOf(no)
 		}
-		return l.afterPauses(ctx, cmd)
+		return l.afterPauses(ctx, t, cmd)
 	}
 	rep := l.withNames(ctx, rfs.SessionID(cmd.GetSession()), func() *metapb.Response {
 		if ino := resized(cmd); ino != 0 && r.st.Map().Has(placement.Version2) {
@@ -177,9 +181,9 @@ func (r *Replica) serveCommand(ctx context.Context, l *lead, cmd *metapb.Command
 
 // afterPauses retries a command until no pause blocks it (raftmeta/state/pauses.go). On a timeout the answer is
 // "pending".
-func (l *lead) afterPauses(ctx context.Context, cmd *metapb.Command) *metapb.Response {
+func (l *lead) afterPauses(ctx context.Context, t *ticket, cmd *metapb.Command) *metapb.Response {
 	for {
-		rep := l.clearAndExecute(ctx, cmd)
+		rep := t.execute(ctx, cmd)
 		object := rfs.InodeID(rep.GetPaused())
 		if object == 0 {
 			return rep
@@ -254,7 +258,7 @@ func (r *Replica) opened(ctx context.Context, l *lead, id rfs.SessionID, rep *me
 	return rep
 }
 
-func (r *Replica) serveQuery(ctx context.Context, l *lead, q *metapb.Query) *metapb.Response {
+func (r *Replica) serveQuery(ctx context.Context, l *lead, t *ticket, q *metapb.Query) *metapb.Response {
 	id := rfs.SessionID(q.GetSession())
 	if op, ok := q.GetOp().(*metapb.Query_EventDone); ok {
 		l.grants.step(func(core *grant.Leader) { core.Answer(id, op.EventDone.GetNumber(), op.EventDone.GetPages()) })
@@ -283,6 +287,8 @@ func (r *Replica) serveQuery(ctx context.Context, l *lead, q *metapb.Query) *met
 		return &metapb.Response{MapEpoch: uint32(r.st.Map().Epoch)}
 	case *metapb.Query_ListSessions:
 		return r.listSessions(ctx, l, op.ListSessions)
+	case *metapb.Query_ListLimits:
+		return &metapb.Response{Limits: r.st.RateLimits().All()}
 	case *metapb.Query_TopJobs:
 		return l.topJobs(ctx, op.TopJobs)
 	case *metapb.Query_GetExtents:
@@ -307,8 +313,8 @@ func (r *Replica) serveQuery(ctx context.Context, l *lead, q *metapb.Query) *met
 			id = 0
 		}
 	}
-	rep := l.withNames(ctx, id, func() *metapb.Response { return r.read(id, q) })
-	rep.Busy = attr.IsPlainRead(q) && r.isBusy(q, 1)
+	rep := l.withNames(ctx, id, func() *metapb.Response { return t.read(ctx, id, q) })
+	rep.Busy = attr.IsPlainRead(q) && r.isBusy(q, 1) && !t.isLimited()
 	l.flows.describe(rep.GetJobs())
 	return rep
 }
@@ -394,23 +400,28 @@ func (r *Replica) serveEvents(ctx context.Context, req transport.Request, m *met
 	if x == nil {
 		return r.evictions.refuse(m.GetSession())
 	}
-	if since, newCounts := l.leases.polled(x, req, m); newCounts {
+	since, newCounts := l.leases.polled(x, req, m)
+	if newCounts {
 		l.loads.add(r.st.JobOf(id), m.GetCounts(), since, time.Now())
 		l.history.add(m.GetCounts(), since, time.Now())
 		l.ways.add(m.GetCounts())
 		l.flows.add(m.GetFlows(), time.Now())
 	}
 	r.keepSlowOps(m)
-	wait, cancel := context.WithTimeout(ctx, min(max(time.Duration(m.GetWait()), 0), r.opts.SessionLease/3))
+	within, limits := l.limiter.polled(m, since, newCounts)
+	wait, cancel := context.WithTimeout(ctx, min(max(within, 0), r.opts.SessionLease/3))
 	defer cancel()
-	events, epoch, alive := l.poll(wait, m)
+	events, epoch, alive := l.poll(wait, m, limits)
 	switch {
 	case l.ended():
 		return r.group.NotLeader()
 	case !alive:
 		return r.evictions.refuse(m.GetSession())
 	}
-	return &metapb.Response{Events: events, MapEpoch: uint32(epoch), Lease: int64(r.opts.SessionLease), OwnersLimited: r.st.OwnersLimited(), PurgeAge: r.st.PurgeAge()}
+	rep := &metapb.Response{Events: events, MapEpoch: uint32(epoch), Lease: int64(r.opts.SessionLease)}
+	rep.OwnersLimited, rep.PurgeAge = r.st.OwnersLimited(), r.st.PurgeAge()
+	rep.Limits, rep.LimitsStamp = l.limiter.partsOf(m)
+	return rep
 }
 
 // recallSizes is recallSize for all writers of some files at once.

@@ -74,6 +74,7 @@ type Client struct {
 	backlog       *dircache.Backlog
 	home          homeLocks
 	counted       counted
+	limits        limits
 	snapshotCache snapshotCache
 	trace         *trace.Client
 

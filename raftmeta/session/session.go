@@ -66,6 +66,7 @@ func (c *Client) openSession(ctx context.Context, op *metapb.OpenSession, ev att
 	s := &session{id: rfs.SessionID(rep.GetSession()), events: ev, pollsDone: make(chan struct{}), backlogDone: make(chan struct{})}
 	ctx, s.stop = context.WithCancel(c.service.Context())
 	c.sess.Store(s)
+	c.service.SetKey(ownKey(rep))
 	c.service.BeginLease(s.id, s.renewed(sent, rep))
 	c.names.Quota.SetOwnersLimited(rep.GetOwnersLimited())
 	c.names.Atimes.SetPurgeAge(time.Duration(rep.GetPurgeAge()))
@@ -126,12 +127,13 @@ func pollTime(lease time.Duration) time.Duration { return attr.TrustTime(lease) 
 func (c *Client) poll(ctx context.Context, s *session) {
 	var running sync.WaitGroup
 	defer running.Wait()
-	seen, told := uint64(0), uint32(0)
+	seen, told, stamp := uint64(0), uint32(0), uint64(0)
 	for ctx.Err() == nil {
 		sent := time.Now()
 		req := &metapb.EventsRequest{Cluster: c.clusterBytes(), Session: uint32(s.id), Seen: seen, MapEpoch: told, Wait: int64(pollTime(s.lease)), Trust: int64(attr.TrustTime(s.lease)), Ranges: s.events.RangesWanted != nil, Version: uint32(placement.Newest)}
 		c.addCounts(req)
 		c.addSlowOps(req)
+		req.LimitsStamp = stamp
 		rep := new(metapb.Response)
 		err := c.service.Do(ctx, wire.OpEvents, req, rep, 0)
 		switch {
@@ -155,6 +157,8 @@ func (c *Client) poll(ctx context.Context, s *session) {
 		c.names.Quota.SetOwnersLimited(rep.GetOwnersLimited())
 		c.names.Atimes.SetPurgeAge(time.Duration(rep.GetPurgeAge()))
 		c.service.RenewLease(s.id, s.renewed(sent, rep))
+		stamp = rep.GetLimitsStamp()
+		c.setLimits(rep.GetLimits())
 		if rep.GetMapEpoch() > told {
 			told = rep.GetMapEpoch()
 			running.Go(func() { c.mapChanged(ctx, s, rfs.Epoch(rep.GetMapEpoch())) })

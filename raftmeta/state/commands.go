@@ -258,6 +258,8 @@ func (s *Machine) step(t *Tx, cmd *metapb.Command) *metapb.Response {
 		return s.jobs.createJob(t, op.CreateJob)
 	case *metapb.Command_ExtendJob:
 		return s.jobs.extendJob(t, op.ExtendJob)
+	case *metapb.Command_SetLimit:
+		return s.jobs.setLimit(t, op.SetLimit)
 	case *metapb.Command_EndJob:
 		return s.jobs.endJob(t, op.EndJob)
 	case *metapb.Command_RemoveFiles:

@@ -71,6 +71,7 @@
 //	b since 8 | pack 8        pack that is under half full
 //	c target 16               number up to which the target deleted them 8 | how often it was registered again 4, if
 //	                          it was
+//	8 uid 4 | job             limit of the rates of a job or, without one, of a user (metapb.RateLimit)
 //	t inode 8 | tag 16        truncation under way
 //	u inode 8                 account: the tree below a directory, which is counted. That of a user has
 //	                          0xfffe 2 | uid 6 instead, that of a group 0xffff 2 | gid 6

@@ -39,6 +39,7 @@ type jobs struct {
 	grants   *grants
 	accounts *accounts
 	names    *names
+	rates    rates
 
 	spaces map[rfs.InodeID]*metapb.Job // by directory
 	byName map[string]rfs.InodeID      // of the spaces that have not ended
@@ -68,6 +69,9 @@ const (
 func (js *jobs) load(r reader) error {
 	js.spaces, js.byName, js.mounts = map[rfs.InodeID]*metapb.Job{}, map[string]rfs.InodeID{}, map[rfs.SessionID]jobMount{}
 	js.from = map[rfs.InodeID]rfs.InodeID{}
+	if err := js.rates.load(r); err != nil {
+		return err
+	}
 	return r.loadAll(loader{kJob, js.loadJob}, loader{kMount, js.loadMount})
 }
 
@@ -85,6 +89,7 @@ func (js *jobs) dropJob(t *Tx, x *metapb.Job) {
 	delete(js.from, rfs.InodeID(x.GetInode()))
 	if js.byName[x.GetName()] == rfs.InodeID(x.GetInode()) {
 		delete(js.byName, x.GetName())
+		js.rates.lift(t, x.GetName())
 	}
 }
 
@@ -267,6 +272,7 @@ func (js *jobs) endJob(t *Tx, op *metapb.EndJob) *metapb.Response {
 		t.touchDir(parent, 0)
 		js.names.streams.note(t, unix.IN_MOVED_FROM, parent, p.ent.name, n)
 		js.names.streams.note(t, unix.IN_MOVED_TO, parent, []byte(name), n)
+		js.rates.lift(t, old.GetName())
 		delete(js.byName, old.GetName())
 		js.byName[name] = n.Inode
 		x.Name, x.Kept, x.Until, x.Force = name, true, op.GetUntil(), false
@@ -279,6 +285,7 @@ func (js *jobs) endJob(t *Tx, op *metapb.EndJob) *metapb.Response {
 	t.touchDir(parent, -1)
 	js.names.streams.note(t, unix.IN_DELETE, parent, p.ent.name, n)
 	delete(js.byName, old.GetName())
+	js.rates.lift(t, old.GetName())
 	x.Ended = true
 	js.putJob(t, x)
 	js.detach(t, n.Inode, n)

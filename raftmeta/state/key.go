@@ -29,6 +29,7 @@ const (
 	kJob         = 'j'
 	kMount       = 'k'
 	kRemoved     = 'z'
+	kLimit       = '8'
 	kAccount     = 'u'
 	kUncounted   = 'w'
 	kReserved    = 'g'

@@ -23,6 +23,7 @@ import (
 //	snapshots             makes and removes snapshots
 //	clones                shares bytes between files
 //	jobs       j k z      spaces of jobs
+//	rates      8          what `rfs job limit` allows jobs and users
 //	names      i d x t    inodes, entries, extended attributes, truncations
 //	trash      B T E D    removed names
 //	streams    S y        changes for programs that watch

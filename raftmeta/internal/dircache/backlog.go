@@ -49,6 +49,8 @@ type Backlog struct {
 
 	overwrites map[rfs.InodeID]uint64 // the number of each file's last overwrite, until the service has accepted it
 
+	authors authors
+
 	waiting time.Time   // when DelayNames began to delay the next report
 	packed  uint64      // the number of the last Create of a file in a pack
 	changed uint64      // the number of the last change that other clients can see (isVisible)
@@ -184,6 +186,7 @@ func (q *Backlog) Flush(ctx context.Context, inodes ...rfs.InodeID) error {
 		if !q.open {
 			return rfs.ErrSessionLost
 		}
+		q.authors.waits(ctx, upTo-q.told)
 		pause.Signal(q.hurry)
 		if err := q.awaitNews(ctx); err != nil {
 			return err
@@ -399,7 +402,7 @@ func (q *Backlog) Report(ctx context.Context, id rfs.SessionID, log *slog.Logger
 		for i, op := range ops {
 			batch.Commands[i] = op.cmd
 		}
-		rep, err := send(ctx, &metapb.Command{Session: uint32(id), Op: &metapb.Command_Batch{Batch: batch}})
+		rep, err := send(q.forAuthor(ctx), &metapb.Command{Session: uint32(id), Op: &metapb.Command_Batch{Batch: batch}})
 		if err != nil && ctx.Err() != nil {
 			err = rfs.ErrSessionLost // it is the session's context that has ended, not that of the waiting callers
 		}

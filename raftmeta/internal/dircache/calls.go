@@ -116,6 +116,9 @@ func (c *Cache) Readlink(ctx context.Context, ino rfs.InodeID) (string, error) {
 
 // Make carries out a Create or a Mknod. op is the operation of cmd.
 func (c *Cache) Make(ctx context.Context, cmd *metapb.Command, op attr.Creation) (attr.OpenResult, error) {
+	if !c.backlog.admit(ctx) {
+		return c.makeThere(ctx, cmd)
+	}
 	at := attr.Subjects(cmd)[0]
 	dir := rfs.InodeID(at.Inode)
 	c.fetcher.awaitCount(ctx, dir)
@@ -129,6 +132,10 @@ func (c *Cache) Make(ctx context.Context, cmd *metapb.Command, op attr.Creation)
 	if ok {
 		return res, nil
 	}
+	return c.makeThere(ctx, cmd)
+}
+
+func (c *Cache) makeThere(ctx context.Context, cmd *metapb.Command) (attr.OpenResult, error) {
 	rep, err := c.Sender.Command(ctx, cmd)
 	if err == nil && cmd.GetCreate().GetOpen() != 0 {
 		c.Sender.beginOpen(rfs.InodeID(rep.GetAttr().GetInode()), attr.OpenMode(cmd.GetCreate().GetOpen()))
@@ -145,6 +152,9 @@ func openResult(rep *metapb.Response) attr.OpenResult {
 // Link gives a file another name, and returns its attributes.
 func (c *Cache) Link(ctx context.Context, op *metapb.Link) (attr.Attr, error) {
 	cmd := &metapb.Command{Op: &metapb.Command_Link{Link: op}}
+	if !c.backlog.admit(ctx) {
+		return c.changeThere(ctx, cmd)
+	}
 	a, ok := c.Editor.linkHere(cmd)
 	if !ok && c.prepareName(ctx, rfs.InodeID(op.GetParent()), string(op.GetName())) {
 		a, ok = c.Editor.linkHere(cmd)
@@ -155,13 +165,15 @@ func (c *Cache) Link(ctx context.Context, op *metapb.Link) (attr.Attr, error) {
 	if ok {
 		return a, nil
 	}
-	rep, err := c.Sender.Command(ctx, cmd)
-	return attr.FromPB(rep.GetAttr()), err
+	return c.changeThere(ctx, cmd)
 }
 
 // Unlink removes a name, and returns the inode as it is afterwards.
 func (c *Cache) Unlink(ctx context.Context, op *metapb.Unlink) (attr.Attr, error) {
 	cmd, dir := &metapb.Command{Op: &metapb.Command_Unlink{Unlink: op}}, rfs.InodeID(op.GetParent())
+	if !c.backlog.admit(ctx) {
+		return c.changeThere(ctx, cmd)
+	}
 	c.fetcher.awaitCount(ctx, dir)
 	a, ok := c.Editor.removeHere(cmd)
 	if !ok && c.prepareName(ctx, dir, string(op.GetName())) {
@@ -173,8 +185,13 @@ func (c *Cache) Unlink(ctx context.Context, op *metapb.Unlink) (attr.Attr, error
 	if ok {
 		return a, nil
 	}
+	return c.changeThere(ctx, cmd)
+}
+
+// changeThere has the service carry out a Link, an Unlink or a Setattr.
+func (c *Cache) changeThere(ctx context.Context, cmd *metapb.Command) (attr.Attr, error) {
 	rep, err := c.Sender.Command(ctx, cmd)
-	if err == nil && op.GetDir() {
+	if err == nil && cmd.GetUnlink().GetDir() {
 		c.releaser.moved(rfs.InodeID(rep.GetAttr().GetInode()))
 	}
 	return attr.FromPB(rep.GetAttr()), err
@@ -192,6 +209,9 @@ func (c *Cache) Rename(ctx context.Context, op *metapb.Rename) (*metapb.Response
 			return nil, err
 		}
 	}
+	if !c.backlog.admit(ctx) {
+		return c.moveThere(ctx, cmd)
+	}
 	c.fetcher.awaitCount(ctx, dir)
 	rep, ok := c.Editor.moveHere(cmd)
 	if !ok {
@@ -203,6 +223,10 @@ func (c *Cache) Rename(ctx context.Context, op *metapb.Rename) (*metapb.Response
 	if ok {
 		return rep, nil
 	}
+	return c.moveThere(ctx, cmd)
+}
+
+func (c *Cache) moveThere(ctx context.Context, cmd *metapb.Command) (*metapb.Response, error) {
 	rep, err := c.Sender.Command(ctx, cmd)
 	for _, e := range rep.GetEntries() {
 		c.releaser.moved(rfs.InodeID(e.GetInode()))
@@ -212,6 +236,9 @@ func (c *Cache) Rename(ctx context.Context, op *metapb.Rename) (*metapb.Response
 
 // Setattr changes attributes, and returns them all.
 func (c *Cache) Setattr(ctx context.Context, cmd *metapb.Command) (attr.Attr, error) {
+	if !c.backlog.admit(ctx) {
+		return c.changeThere(ctx, cmd)
+	}
 	a, ok := c.Editor.setattrHere(cmd)
 	if op := cmd.GetSetattr(); !ok && op.Size == nil && op.GetCommit() == nil {
 		// This is for chmod -R, which lists a directory and then changes each file.
@@ -223,8 +250,7 @@ func (c *Cache) Setattr(ctx context.Context, cmd *metapb.Command) (attr.Attr, er
 	if ok {
 		return a, nil
 	}
-	rep, err := c.Sender.Command(ctx, cmd)
-	return attr.FromPB(rep.GetAttr()), err
+	return c.changeThere(ctx, cmd)
 }
 
 // Open opens a file, and says what the session may cache of it.

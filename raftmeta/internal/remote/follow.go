@@ -53,6 +53,8 @@ func (s *Service) askFollower(ctx context.Context, req *metapb.Request, replyByt
 	if p == nil {
 		return nil
 	}
+	ctx = s.withKey(ctx, req)
+	defer s.takeTurn(ctx, req)()
 	attempt, done := context.WithTimeout(ctx, FirstAttempt/2)
 	defer done()
 	req.GetQuery().Anywhere = true

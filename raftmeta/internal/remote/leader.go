@@ -52,7 +52,7 @@ func (p *Peer) Close() { p.line.Close() }
 // Each attempt asks one replica. If that replica names another as the leader, the leader is asked next. If it does not
 // answer or knows no leader, Do moves on to the next replica. Do backs off after each full round of failures.
 func (s *Service) Do(ctx context.Context, op wire.Op, req proto.Message, rep *metapb.Response, replyBytes int) error {
-	ctx, cancel := context.WithCancelCause(ctx)
+	ctx, cancel := context.WithCancelCause(s.withKey(ctx, req))
 	defer cancel(nil)
 	defer context.AfterFunc(s.ctx, func() { cancel(transport.ErrClosed) })()
 	answered := func() {}
@@ -93,6 +93,12 @@ func (s *Service) Do(ctx context.Context, op wire.Op, req proto.Message, rep *me
 		case err == nil && rep.GetPending():
 			answered()
 			said[p], fails = errPending, 0
+			if rep.GetQueued() {
+				said[p], wait = errQueued, max(wait, min(2*wait, most, s.patience()))
+			}
+			if rep.GetShed() {
+				s.standBack(ctx)
+			}
 			continue
 		case err == nil && st == wire.StatusNotLeader:
 			said[p] = errors.New(cmp.Or(rep.GetDetail(), "does not lead"))
@@ -131,19 +137,6 @@ func (s *Service) Do(ctx context.Context, op wire.Op, req proto.Message, rep *me
 	return s.unavailable(ctx, op, said)
 }
 
-// takeTurn enforces MaxLockWaits. It blocks a request that waits for a lock or a stream until there is room or ctx
-// ends. Other requests are not delayed.
-func (s *Service) takeTurn(ctx context.Context, req proto.Message) (end func()) {
-	if r, _ := req.(*metapb.Request); r.GetWait() != nil || r.GetQuery().GetSubtree().GetReadStream() != nil {
-		select {
-		case s.lockWaits <- struct{}{}:
-			return func() { <-s.lockWaits }
-		case <-ctx.Done():
-		}
-	}
-	return func() {}
-}
-
 // refused returns an error if every replica has rejected this client's connection. That means the key or the version
 // is wrong, so retrying would not help.
 func (s *Service) refused(op wire.Op, said map[*Peer]error) error {
@@ -160,6 +153,10 @@ func (s *Service) refused(op wire.Op, said map[*Peer]error) error {
 
 var errPending = errors.New("leads, and still waits, as for a client that has died until its lease ends")
 
+var errQueued = errors.New("leads, and has the request in its queue: see `rfs top` and `rfs job limit`")
+
+func isPending(err error) bool { return errors.Is(err, errPending) || errors.Is(err, errQueued) }
+
 // unavailable is the error of a call that ended without an answer.
 func (s *Service) unavailable(ctx context.Context, op wire.Op, said map[*Peer]error) error {
 	var b strings.Builder
@@ -170,14 +167,14 @@ func (s *Service) unavailable(ctx context.Context, op wire.Op, said map[*Peer]er
 		if err := said[p]; err != nil {
 			what = err.Error()
 		}
-		if errors.Is(said[p], errPending) {
+		if isPending(said[p]) {
 			headline = "the leader has not finished it"
 		}
 		fmt.Fprintf(&b, "; replica %v: %s", p.Addr, what)
 	}
 	s.mu.Unlock()
 	cause := context.Cause(ctx)
-	maps.DeleteFunc(said, func(_ *Peer, err error) bool { return errors.Is(err, errPending) })
+	maps.DeleteFunc(said, func(_ *Peer, err error) bool { return isPending(err) })
 	if errors.Is(cause, context.Canceled) && len(said) == 0 {
 		return fmt.Errorf("metadata %v: %w", op, cause) // the caller gave up: nothing is known to be wrong
 	}

@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/internal/base/fair"
 	"rfs/internal/base/pause"
 	"rfs/internal/base/random"
 	"rfs/placement"
@@ -49,6 +50,7 @@ type Service struct {
 	seqs      metapb.Sequence
 	maps      mapCache
 	followers followers
+	shares    shares
 	lease     atomic.Pointer[lease] // nil: no session is open
 	lockWaits chan struct{}         // semaphore for MaxLockWaits
 
@@ -74,6 +76,7 @@ func New(cfg Config) *Service {
 		s.peers = append(s.peers, &Peer{Addr: a})
 	}
 	s.seqs.Init()
+	s.shares.gate.SetCapacity(maxRequests, quietRequests)
 	s.maps.one, s.maps.near = make(chan struct{}, 1), random.Uint64()
 	return s
 }
@@ -196,8 +199,9 @@ func (s *Service) CommandOrCancel(ctx context.Context, cmd *metapb.Command, sett
 	if attr.RenameFlags(cmd.GetRename().GetFlags())&attr.RenameHold != 0 {
 		undo.Open = uint32(attr.OpenRead)
 	}
+	later := fair.With(s.ctx, fair.Of(ctx))
 	s.wg.Go(func() {
-		_, _ = s.Retry(s.ctx, &metapb.Command{Session: cmd.GetSession(), Op: &metapb.Command_Settle{Settle: undo}})
+		_, _ = s.Retry(later, &metapb.Command{Session: cmd.GetSession(), Op: &metapb.Command_Settle{Settle: undo}})
 		s.seqs.End(seq)
 		settled(false)
 	})

@@ -1,0 +1,114 @@
+package remote
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"rfs/internal/base/fair"
+	"rfs/internal/base/pause"
+	"rfs/internal/observe/trace"
+	"rfs/raftmeta/metapb"
+)
+
+// shares divides the 256 requests that a replica accepts from one client among the client's users. A replica may hold
+// a request for seconds, so it is not enough that urgent requests go first: some channels must stay free for them.
+type shares struct {
+	gate    fair.Gate
+	own     atomic.Pointer[fair.Key] // the job of the session, and its owner; may be nil
+	pausing atomic.Int64             // requests in standBack
+}
+
+const (
+	maxRequests   = 224
+	quietRequests = 16 // further requests, of users who have no other
+	// queuedAttempt bounds the timeout of a request that the leader has queued. It takes that long to notice the
+	// leader's death.
+	queuedAttempt = 8 * time.Second
+	// shedPause is added to the pause of a shed request for each other one that pauses.
+	shedPause = 250 * time.Millisecond
+)
+
+// reports is the key at the gate of the commands that the answer to a recall may have to wait for.
+var reports = fair.Key{User: ^uint32(0)}
+
+// SetKey sets the user and the job of requests whose context names none.
+func (s *Service) SetKey(k fair.Key) { s.shares.own.Store(&k) }
+
+// KeyOf returns for whom the requests of a context are made.
+func (s *Service) KeyOf(ctx context.Context) fair.Key {
+	if own := s.shares.own.Load(); own != nil {
+		return fair.Of(ctx).Or(*own)
+	}
+	return fair.Of(ctx)
+}
+
+// withKey returns a context with the key that the transport is to send with req.
+func (s *Service) withKey(ctx context.Context, req proto.Message) context.Context {
+	k := fair.Urgent
+	if !isUrgent(req) {
+		k = s.KeyOf(ctx)
+	}
+	if k == fair.Of(ctx) {
+		return ctx
+	}
+	return fair.With(ctx, k)
+}
+
+func isUrgent(req proto.Message) bool {
+	r, ok := req.(*metapb.Request)
+	switch r.GetQuery().GetOp().(type) {
+	case *metapb.Query_Heartbeat, *metapb.Query_ReportTarget, *metapb.Query_EventDone, *metapb.Query_GetMap:
+		return true
+	}
+	return !ok || r.GetCommand().GetRecallDone() != nil // polls and administration are no Requests
+}
+
+// takeTurn blocks until there is room for one attempt, or ctx ends. It also enforces MaxLockWaits.
+func (s *Service) takeTurn(ctx context.Context, req proto.Message) (end func()) {
+	r, _ := req.(*metapb.Request)
+	if r.GetWait() == nil && r.GetQuery().GetSubtree().GetReadStream() == nil {
+		return s.shares.enter(ctx, r.GetCommand())
+	}
+	select {
+	case s.lockWaits <- struct{}{}:
+		leave := s.shares.enter(ctx, nil)
+		return func() { leave(); <-s.lockWaits }
+	case <-ctx.Done():
+		return func() {}
+	}
+}
+
+func (sh *shares) enter(ctx context.Context, cmd *metapb.Command) (leave func()) {
+	k := fair.Of(ctx)
+	if k == fair.Urgent {
+		return func() {}
+	}
+	if cmd.GetBatch() != nil || cmd.GetCommit() != nil || cmd.GetClose() != nil {
+		k = reports
+	}
+	defer trace.WaitIn(ctx, trace.Queue, "").End()
+	if sh.gate.Enter(ctx, k, 1) != nil {
+		return func() {}
+	}
+	return func() { sh.gate.Leave(k, 1) }
+}
+
+// patience returns for how long a queued request may go without an answer. A soft mount must hear from the leader
+// before its timeout.
+func (s *Service) patience() time.Duration {
+	if s.cfg.Timeout > 0 {
+		return min(queuedAttempt, s.cfg.Timeout/2)
+	}
+	return queuedAttempt
+}
+
+// standBack pauses a request that the leader has shed. The more requests pause, the longer each does, so that a client
+// with many threads resends hardly more often than one with few.
+func (s *Service) standBack(ctx context.Context) {
+	defer trace.WaitIn(ctx, trace.Queue, "").End()
+	defer s.shares.pausing.Add(-1)
+	pause.For(ctx, pause.Jitter(min(FirstAttempt+time.Duration(s.shares.pausing.Add(1))*shedPause, s.patience())))
+}

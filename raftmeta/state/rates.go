@@ -1,0 +1,117 @@
+package state
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"sync/atomic"
+
+	"rfs"
+	"rfs/internal/base/fair"
+	"rfs/raftmeta/metapb"
+	"rfs/transport/wire"
+)
+
+// rates stores what `rfs job limit` allows. Each request is checked against the limits, so readers take no lock, and a
+// change replaces the whole set.
+type rates struct{ now atomic.Pointer[RateLimits] }
+
+// RateLimits is an immutable set of limits.
+type RateLimits struct {
+	// Of has the limits of jobs under keys without a user, and those of users under keys without a job.
+	Of map[fair.Key]*metapb.RateLimit
+}
+
+// All returns the limits of users by uid, and then those of jobs by name.
+func (ls *RateLimits) All() []*metapb.RateLimit {
+	return slices.SortedFunc(maps.Values(ls.Of), func(a, b *metapb.RateLimit) int {
+		return cmp.Or(cmp.Compare(a.GetJob(), b.GetJob()), cmp.Compare(a.GetUid(), b.GetUid()))
+	})
+}
+
+// Every session hears of all limits of users, in an answer that must fit a header.
+const maxUserLimits, maxJobLimits = 64, 4096
+
+func limitKey(x *metapb.RateLimit) fair.Key {
+	if x.GetJob() == "" {
+		return fair.Key{User: fair.User(x.GetUid())}
+	}
+	return fair.Key{Job: fair.Job(x.GetJob())}
+}
+
+func (rs *rates) load(r reader) error {
+	all := map[fair.Key]*metapb.RateLimit{}
+	err := r.loadAll(loader{kLimit, func(_, v []byte) error {
+		x := new(metapb.RateLimit)
+		err := decodeMessage(v, x)
+		all[limitKey(x)] = x
+		return err
+	}})
+	rs.now.Store(&RateLimits{all})
+	return err
+}
+
+func (js *jobs) setLimit(t *Tx, op *metapb.RateLimit) *metapb.Response {
+	k, job := limitKey(op), op.GetJob()
+	old := js.RateLimits().Of[k]
+	x := &metapb.RateLimit{Job: job, Uid: op.GetUid()}
+	x.Ops, x.Bandwidth = cmp.Or(op.Ops, new(old.GetOps())), cmp.Or(op.Bandwidth, new(old.GetBandwidth()))
+	switch space := js.find(job); {
+	case x.GetOps() < 0 || x.GetBandwidth() < 0 || k == fair.Key{} || job != "" && x.GetUid() != 0:
+		return metapb.Refuse(wire.StatusInvalid, "a limit needs either a job or a user, and rates of 0 or more")
+	case job != "" && (space == nil || space.GetKept()):
+		return unknownJob(job)
+	case old != nil && old.GetJob() != job:
+		return metapb.Refuse(wire.StatusExist, "job %s has a limit and the same hash: lift that first", old.GetJob())
+	case old == nil && !isLifted(x) && js.rates.isFull(k):
+		return metapb.Refuse(wire.StatusNoSpace, "at most %d users and %d jobs can have limits: lift one first",
+			maxUserLimits, maxJobLimits)
+	}
+	js.rates.put(t, x)
+	return &metapb.Response{Limits: []*metapb.RateLimit{x}}
+}
+
+func isLifted(x *metapb.RateLimit) bool { return x.GetOps() == 0 && x.GetBandwidth() == 0 }
+
+// isFull reports whether there is no room for another limit of the kind of k.
+func (rs *rates) isFull(k fair.Key) bool {
+	all, users := rs.now.Load().Of, 0
+	for other := range all {
+		if other.Job == 0 {
+			users++
+		}
+	}
+	return k.Job == 0 && users >= maxUserLimits || k.Job != 0 && len(all)-users >= maxJobLimits
+}
+
+func (rs *rates) put(t *Tx, x *metapb.RateLimit) {
+	all, at := maps.Clone(rs.now.Load().Of), keyOf(t.half, kLimit).u32(x.GetUid()).bytes([]byte(x.GetJob()))
+	if isLifted(x) {
+		t.del(at)
+		delete(all, limitKey(x))
+	} else {
+		t.setMessage(at, x)
+		all[limitKey(x)] = x
+	}
+	rs.now.Store(&RateLimits{all})
+}
+
+// lift removes the limit of a job, if it has one.
+func (rs *rates) lift(t *Tx, job string) {
+	if x := (&metapb.RateLimit{Job: job}); rs.now.Load().Of[limitKey(x)].GetJob() == job {
+		rs.put(t, x)
+	}
+}
+
+// RateLimits returns the present limits, without taking the lock. The pointer changes whenever they do.
+func (js *jobs) RateLimits() *RateLimits { return js.rates.now.Load() }
+
+// KeyOf returns the job for which a session works, and its owner.
+func (js *jobs) KeyOf(id rfs.SessionID) (k fair.Key) {
+	js.mu.RLock()
+	defer js.mu.RUnlock()
+	if x := js.spaces[js.mounts[id].space]; x != nil {
+		k = fair.Key{User: fair.User(x.GetUid()), Job: fair.Job(x.GetLabel())}
+	}
+	return k
+}
