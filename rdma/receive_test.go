@@ -3,6 +3,7 @@ package rdma
 import (
 	"bytes"
 	"errors"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -120,6 +121,7 @@ func TestPoolLosesReceives(t *testing.T) {
 			for left, wc := 50, make([]verbs.WC, 50); left > 0; {
 				n, _ := g.cq.Poll(wc)
 				left -= n
+				runtime.Gosched()
 			}
 		})
 	}

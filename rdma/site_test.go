@@ -44,10 +44,13 @@ func newSite(t testing.TB, server sim.Config) *site {
 	return s
 }
 
-func (s *site) transport(t testing.TB, f tcp.Fabric) *tcp.Transport {
+func (s *site) transport(t testing.TB, f tcp.Fabric, change ...func(*tcp.Config)) *tcp.Transport {
 	c := s.config(nil)
 	c.Dial = s.pipes.dial
 	c.Fabric, c.FabricOnly, c.Streams, c.Keepalive, c.Log = f, false, 4, time.Hour, slog.New(slog.DiscardHandler)
+	for _, f := range change {
+		f(&c)
+	}
 	return mustNew(t, c)
 }
 
@@ -80,21 +83,45 @@ func (p *pipes) dial(context.Context, string, string) (net.Conn, error) {
 	return pipe{near}, nil
 }
 
-// light makes clients that share their receives too, so that thousands fit into one process.
-type light struct{ *Fabric }
-
-func (f light) Open(local, remote net.Addr, stream int, _ bool) (tcp.QPair, error) {
-	return f.open(local, remote, stream, role{client: true, first: true, share: true})
+// A lingering stream does not tell its peer that this end has gone.
+type lingering struct {
+	net.Conn
+	mute atomic.Bool
 }
 
-// mount connects n clients, each of which makes one call.
+func (c *lingering) Close() error { return c.SetDeadline(time.Unix(1, 0)) }
+
+func (c *lingering) Write(b []byte) (int, error) {
+	if c.mute.Load() {
+		return len(b), nil
+	}
+	return c.Conn.Write(b)
+}
+
+// mount connects n clients. Each makes one call and ends unnoticed, so that only the server's memory for it is left.
 func (s *site) mount(t testing.TB, n int) {
-	tr := s.transport(t, light{s.near})
-	for range n {
-		c := dial(t, tr, s.addr)
-		if _, err := c.Call(t.Context(), wire.OpTest, []byte("x"), nil, nil); err != nil || c.Carrier() != "rdma" {
-			t.Fatalf("carried by %q (%s): %v", c.Carrier(), c.Why(), err)
+	var stream *lingering
+	tr := s.transport(t, s.near, func(c *tcp.Config) {
+		c.Dial = func(ctx context.Context, _, _ string) (net.Conn, error) {
+			if ctx.Err() != nil {
+				return nil, ctx.Err()
+			}
+			nc, err := s.pipes.dial(ctx, "", "")
+			t.Cleanup(func() { _ = nc.Close() })
+			stream = &lingering{Conn: nc}
+			return stream, err
 		}
+	})
+	for range n {
+		c, err := tr.Dial(t.Context(), s.addr)
+		if err == nil {
+			_, err = c.Call(t.Context(), wire.OpTest, []byte("x"), nil, nil)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		stream.mute.Store(true)
+		_ = c.Close()
 	}
 }
 
@@ -116,7 +143,7 @@ func TestIdleMountsAreCheap(t *testing.T) {
 	}
 }
 
-// BenchmarkIdleMounts reports the memory for a mount. The heap and the stacks are those of both ends.
+// BenchmarkIdleMounts reports a server's memory for a mount. Run it with -benchtime 1x.
 func BenchmarkIdleMounts(b *testing.B) {
 	for _, mounts := range []int{1000, 20_000} {
 		b.Run(fmt.Sprint(mounts), func(b *testing.B) {
@@ -125,6 +152,9 @@ func BenchmarkIdleMounts(b *testing.B) {
 			runtime.GC()
 			runtime.ReadMemStats(&before)
 			s.mount(b, mounts)
+			if st := s.served.Stats(); st.LinksRDMA != int64(mounts) {
+				b.Fatalf("%+v", st)
+			}
 			runtime.GC()
 			runtime.ReadMemStats(&after)
 			for unit, bytes := range map[string]int{

@@ -123,6 +123,7 @@ type Transport struct {
 	// Device has the settings that are different for one device.
 	Device []Device `toml:"device"`
 	// Streams is the number of links to each peer. Default 0: 4, or 2 for each of Devices if that is more.
+	// Over RDMA an idle client keeps only one.
 	Streams int `toml:"streams"`
 	// Arena is the most memory for payload. Default "256MiB"; a client then takes more while many ranks stream, up to 1/16 of its memory and 4 GiB.
 	// A daemon takes as much for each of its targets, within 1/16 of its memory.

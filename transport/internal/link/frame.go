@@ -58,6 +58,9 @@ func (l *link) notifyOwner(f *frame, err error) *frame {
 		f.owner.written(f, err)
 		return next
 	}
+	if len(f.msg) > len(f.small) {
+		return next // an idle link would keep its long body
+	}
 	l.mu.Lock()
 	f.next, l.spareControl = l.spareControl, f
 	l.mu.Unlock()
