@@ -272,6 +272,27 @@ func TestLinksComeAndGo(t *testing.T) {
 	w.spread(t, c, server, 4)
 }
 
+// A server does not take a client for dead whose only queue pair has failed.
+func TestFailedQueuePairIsNoHangup(t *testing.T) {
+	w, _ := simWorld(t)
+	heard := make(chan (<-chan struct{}), 1)
+	var client *Fabric
+	c, server := w.pair(t, func(_ context.Context, r transport.Request) {
+		heard <- r.(transport.Hangup).HungUp()
+		_ = r.Reply(wire.StatusOK, nil, nil, 0)
+	}, func(c *tcp.Config) { c.Streams, c.BackoffMin, client = 1, time.Hour, c.Fabric.(*Fabric) })
+	if _, err := c.Call(t.Context(), wire.OpTest, nil, nil, nil); err != nil {
+		t.Fatal(err)
+	}
+	client.devices["sim0"].fail(0, net.ErrClosed)
+	until(t, "the link is gone", func() bool { return server.Stats().LinksRDMA == 0 })
+	select {
+	case <-<-heard:
+		t.Error("the client counts as gone")
+	default:
+	}
+}
+
 func twoRails(t *testing.T) (*world, *sim.Fabric) {
 	on := func(addr string) sim.Config { return sim.Config{Addrs: []netip.Addr{netip.MustParseAddr(addr)}} }
 	w, net := simWorld(t, on("10.0.0.1"), on("10.0.1.1"))

@@ -217,6 +217,11 @@ func (l *link) fail(err error) {
 	if !hangUp {
 		return
 	}
+	if l.qp != nil && l.server == nil && !errors.Is(err, errHangup) {
+		// This may be the client's only link, and its server must not conclude that the process has ended. The write
+		// does not block, because the stream carries nothing else.
+		l.sendGoaway(wire.ReasonClosing, "the queue pair has failed")
+	}
 	_ = l.nc.Close()
 	if l.qp != nil {
 		l.qp.Fail()
