@@ -65,7 +65,7 @@ func (m *machine) Prefetch(entries []group.Entry) {
 
 func (m *machine) Write(commit func(*pebble.Batch) error) error { return m.st.Write(commit) }
 
-func (m *machine) Apply(entries []group.Entry) ([]group.Answer, error) {
+func (m *machine) Apply(entries []group.Entry, staged func()) ([]group.Answer, error) {
 	if m.applying != nil {
 		defer m.applying()()
 	}
@@ -97,6 +97,7 @@ func (m *machine) Apply(entries []group.Entry) ([]group.Answer, error) {
 	if err != nil {
 		return nil, err
 	}
+	staged()
 	m.counts.note(len(entries), time.Since(began))
 	m.changed(effects)
 	return answers, nil

@@ -8,6 +8,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2"
+
+	"rfs/internal/base/pause"
 	"rfs/raftmeta/metapb"
 )
 
@@ -18,13 +21,13 @@ type stalled struct {
 	wait func()
 }
 
-func (s stalled) Apply(entries []Entry) ([]Answer, error) {
+func (s stalled) Apply(entries []Entry, staged func()) ([]Answer, error) {
 	s.lock <- struct{}{}
 	defer func() { <-s.lock }()
 	if entries[0].Command != nil {
 		s.wait()
 	}
-	return s.Machine.Apply(entries)
+	return s.Machine.Apply(entries, staged)
 }
 
 func (s stalled) Applied() Applied {
@@ -53,6 +56,33 @@ func TestALongApplyCausesNoElection(t *testing.T) {
 				t.Errorf("replica %d has term %d, want %d", i, s.R.Stats().Term, term)
 			}
 		}
+	})
+}
+
+// A viewed Machine has a reader that holds its lock until each batch is written.
+type viewed struct {
+	Machine
+	written chan struct{}
+}
+
+func (v viewed) Apply(entries []Entry, staged func()) ([]Answer, error) {
+	staged()
+	<-v.written
+	return v.Machine.Apply(entries, nil)
+}
+
+func (v viewed) Write(func(*pebble.Batch) error) error {
+	pause.Signal(v.written)
+	return nil
+}
+
+func TestABatchIsWrittenWhileTheApplierWaitsForALock(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := found(t, 1)
+		l := c.leader()
+		synctest.Wait()
+		l.call(c.Ctx(), func() { l.machine = viewed{l.machine, make(chan struct{}, 1)} })
+		c.say("short", strings.Repeat("long", shortRun))
 	})
 }
 

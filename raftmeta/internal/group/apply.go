@@ -44,7 +44,7 @@ const (
 // pipeline connects the loop with the applier and the writer.
 type pipeline struct {
 	toApply chan *run // toApply and done have room for all runs
-	toWrite chan *run // one for each batch; nil unless the batch is the last of its run
+	toWrite chan *run // nil for each batch, and then their run
 	done    chan *run
 	lag     atomic.Int64 // bytes in the backlog and the runs
 
@@ -208,37 +208,39 @@ func (g *Group) applyRun(r *run) bool {
 		return false
 	}
 	for i := 0; r.err == nil && i < len(r.batches); i++ {
-		if i > 0 && !g.passOn(nil) {
-			return false
-		}
-		r.applied, r.err = g.applyBatch(r.batches[i])
+		r.applied, r.err = g.applyBatch(r.batches[i], func() { g.passOn(nil) })
 	}
-	return g.passOn(r) && r.err == nil
+	g.passOn(r)
+	return r.err == nil
 }
 
-// passOn tells the writer of a batch. It reports false if the replica stops first.
-func (g *Group) passOn(r *run) bool {
+// passOn tells the writer of a batch or a run. If the queue is full and the store has failed, the writer may have ended.
+// If it has not, it calls Write again anyway.
+func (g *Group) passOn(r *run) {
 	select {
 	case g.pipe.toWrite <- r:
-		return true
-	case <-g.ctx.Done():
-		return false
+		return
+	default:
+	}
+	select {
+	case g.pipe.toWrite <- r:
+	case <-g.failure.ctx.Done():
 	}
 }
 
 // applyAndWrite applies a run while the writer has nothing to do.
 func (g *Group) applyAndWrite(r *run) {
 	for i := 0; r.err == nil && i < len(r.batches); i++ {
-		if r.applied, r.err = g.applyBatch(r.batches[i]); r.err == nil {
-			r.err = g.machine.Write(g.commit)
-		}
+		var err error
+		r.applied, r.err = g.applyBatch(r.batches[i], func() { err = g.machine.Write(g.commit) })
+		r.err = errors.Join(r.err, err)
 	}
 }
 
 // applyBatch applies entries in one batch, then answers. The answers need not wait for the writer, because the log has
 // the commands, and reads see their changes.
-func (g *Group) applyBatch(batch []Entry) (*Applied, error) {
-	answers, err := g.machine.Apply(batch)
+func (g *Group) applyBatch(batch []Entry, staged func()) (*Applied, error) {
+	answers, err := g.machine.Apply(batch, staged)
 	if err != nil {
 		return nil, err
 	}
@@ -258,9 +260,7 @@ func (g *Group) noteApplied() *Applied {
 // writer writes batches to the store. It ends only after the applier's last one, because readers may wait for that.
 func (g *Group) writer() {
 	defer g.failure.recoverPanic()
-	for more := true; more; {
-		var first *run
-		first, more = <-g.pipe.toWrite
+	for first := range g.pipe.toWrite {
 		runs := []*run{first}
 		for range len(g.pipe.toWrite) {
 			runs = append(runs, <-g.pipe.toWrite)

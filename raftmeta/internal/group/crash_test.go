@@ -78,7 +78,8 @@ func (files) Decode(data []byte) (any, int, error) {
 func (files) Prefetch([]Entry)                               {}
 func (f files) Write(commit func(*pebble.Batch) error) error { return f.st.Write(commit) }
 
-func (f files) Apply(entries []Entry) ([]Answer, error) {
+func (f files) Apply(entries []Entry, staged func()) ([]Answer, error) {
+	defer staged()
 	last := entries[len(entries)-1]
 	_, err := f.st.Stage(last.Index, last.Term, func(t *state.Tx) error {
 		for _, e := range entries {

@@ -29,9 +29,12 @@ type Machine interface {
 	Prefetch(entries []Entry)
 	// Apply applies entries in one batch, which also records the index and term of the last entry. It returns the
 	// answers to the commands. An error stops the replica.
-	Apply(entries []Entry) ([]Answer, error)
+	//
+	// Apply calls staged as soon as the batch is ready for Write, before it takes any further lock: the holder of that
+	// lock may be waiting for the batch to be written.
+	Apply(entries []Entry, staged func()) ([]Answer, error)
 	// Write passes the batches that Apply has made so far to commit, in their order. It may join them. A call of Write
-	// follows each Apply, so the next Apply, or a View, may wait for it.
+	// follows each batch, so the next Apply, or a View, may wait for it.
 	Write(commit func(*pebble.Batch) error) error
 	// Applied returns the index and the membership of the applied state.
 	Applied() Applied

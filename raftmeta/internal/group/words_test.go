@@ -69,7 +69,7 @@ func (*words) Decode(data []byte) (any, int, error) {
 	return string(data), 1, nil
 }
 
-func (w *words) Apply(entries []Entry) (answers []Answer, err error) {
+func (w *words) Apply(entries []Entry, _ func()) (answers []Answer, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	s := &w.now
