@@ -143,7 +143,11 @@ func warnedUntil(t *Tx, rule *metapb.AgeRule) int64 {
 }
 
 func (ag *aging) putRule(t *Tx, rule *metapb.AgeRule) {
-	ag.rules[rfs.InodeID(rule.GetAccount())] = rule
+	account := rfs.InodeID(rule.GetAccount())
+	if ag.rules[account].GetFrom() != rule.GetFrom() {
+		ag.putScan(t, account, nil)
+	}
+	ag.rules[account] = rule
 	t.setMessage(keyOf(t.half, kAgeRule).u64(rule.GetAccount()), rule)
 	t.effects.Queued = true
 }
@@ -151,6 +155,28 @@ func (ag *aging) putRule(t *Tx, rule *metapb.AgeRule) {
 func (ag *aging) dropRule(t *Tx, account rfs.InodeID) {
 	delete(ag.rules, account)
 	t.del(keyOf(t.half, kAgeRule).ino(account))
+	ag.putScan(t, account, nil)
+}
+
+// putScan records how far the scan for a rule has come. A cursor without a path means that no scan is under way.
+func (*aging) putScan(t *Tx, account rfs.InodeID, reached *metapb.ScanCursor) {
+	if k := keyOf(t.half, kAgeScan).ino(account); len(reached.GetPath()) > 0 {
+		t.setMessage(k, reached)
+	} else {
+		t.del(k)
+	}
+}
+
+// AgeCursor returns how far the scan for the rule of an account has come, or nil if none is under way.
+func (ag *aging) AgeCursor(account rfs.InodeID) (*metapb.ScanCursor, error) {
+	view := ag.View()
+	defer view.Close()
+	v, err := view.get(keyOf(view.half, kAgeScan).ino(account))
+	if v == nil || err != nil {
+		return nil, err
+	}
+	c := new(metapb.ScanCursor)
+	return c, decodeMessage(v, c)
 }
 
 // needsTrash reports whether some rule depends on the trash of an account, because no other trash covers it.
@@ -179,6 +205,9 @@ func (ag *aging) expire(t *Tx, op *metapb.Expire) *metapb.Response {
 	rule := ag.rules[rfs.InodeID(op.GetAccount())]
 	if rule == nil || rule.GetFrom() != op.GetFrom() || ag.clock.owed > 0 {
 		return metapb.Refused(wire.StatusStale)
+	}
+	if op.GetReached() != nil {
+		ag.putScan(t, rfs.InodeID(op.GetAccount()), op.GetReached())
 	}
 	compiled := pycaches{}
 	return eachRoute(op.GetFiles(), func(r *metapb.Route) *metapb.Response {

@@ -97,6 +97,7 @@
 //	E inode 8 | number 8      the ghosts of an account's trash by their age: origin 8 | hash 8
 //	D                         number of the next ghost 8
 //	A inode 8                 rule that purges the old files of an account
+//	9 inode 8                 how far the scan for that rule has come: version 1 | metapb.ScanCursor
 //	K                         clock by which files get old: its last reading 8 | time for which it holds the purge and
 //	                          the trash up 8
 //	S inode 8                 stream of an account: number of its first change 8 | of its next 8 | when it ends 8

@@ -41,6 +41,7 @@ const (
 	kGhostAge    = 'E'
 	kNextGhost   = 'D'
 	kAgeRule     = 'A'
+	kAgeScan     = '9'
 	kClock       = 'K'
 	kStream      = 'S'
 	kChange      = 'y'

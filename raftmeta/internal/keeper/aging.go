@@ -1,14 +1,18 @@
 package keeper
 
 import (
+	"cmp"
 	"time"
 
+	"rfs"
+	"rfs/placement"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"
 )
 
 // An ager carries out the rules of `rfs purge`. For each rule it scans the tree periodically, page by page, and
-// proposes the removal of the old files on each page.
+// proposes the removal of the old files on each page. A scan can take hours, so the state records how far it has come,
+// and the next leader goes on from there.
 type ager struct {
 	*term
 	scans map[ruleID]*ageScan
@@ -24,6 +28,7 @@ type ruleID struct {
 type ageScan struct {
 	next    time.Time          // when it begins
 	cursor  *metapb.ScanCursor // nil: it has not begun
+	saved   time.Time          // when the state last got the cursor; zero if it has none
 	removed int
 }
 
@@ -34,6 +39,8 @@ const (
 	leastPause, mostPause = 10 * time.Second, 6 * time.Hour
 	// expireStep is how many files a command removes.
 	expireStep = 128
+	// saveEvery is how much of a scan the next leader may have to repeat.
+	saveEvery = time.Second
 )
 
 func (a *ager) pass() rest {
@@ -43,7 +50,7 @@ func (a *ager) pass() rest {
 		id := ruleID{rule.GetAccount(), rule.GetFrom()}
 		s := a.scans[id]
 		if s == nil {
-			s = new(ageScan)
+			s = a.resume(rule)
 		}
 		if scans[id] = s; u.Paused > 0 || u.Now < rule.GetFrom() || began.Before(s.next) {
 			continue
@@ -52,7 +59,7 @@ func (a *ager) pass() rest {
 			a.Log.Warn("the purge of old files has stopped until its next scan", "account", rule.GetAccount(), "err", err)
 			s.cursor = nil
 		}
-		if s.cursor != nil {
+		if a.save(rule, s); s.cursor != nil {
 			more = true
 			continue
 		}
@@ -63,6 +70,30 @@ func (a *ager) pass() rest {
 	}
 	a.scans = scans
 	return goOnIf(more).after(began)
+}
+
+// resume returns the scan that an earlier leader has left unfinished, or else a new one.
+func (a *ager) resume(rule *metapb.AgeRule) *ageScan {
+	cursor, err := a.State.AgeCursor(rfs.InodeID(rule.GetAccount()))
+	if err != nil {
+		a.Log.Warn("the purge of old files begins its scan again", "account", rule.GetAccount(), "err", err)
+	}
+	if cursor == nil || err != nil {
+		return new(ageScan)
+	}
+	return &ageScan{cursor: cursor, saved: time.Now().Add(-saveEvery)}
+}
+
+// save records the cursor of a scan from time to time, and its end. A scan of one page needs no command. If the command
+// fails, the next leader only repeats some pages.
+func (a *ager) save(rule *metapb.AgeRule, s *ageScan) {
+	due := s.cursor != nil && time.Since(s.saved) >= saveEvery || s.cursor == nil && !s.saved.IsZero()
+	if !due || a.ctx.Err() != nil || !a.State.Map().Has(placement.Version8) {
+		return
+	}
+	op := &metapb.Expire{Account: rule.GetAccount(), From: rule.GetFrom(), Reached: cmp.Or(s.cursor, &metapb.ScanCursor{})}
+	a.Leader.Execute(a.ctx, &metapb.Command{Op: &metapb.Command_Expire{Expire: op}})
+	s.saved = time.Now()
 }
 
 // page scans the next page, and removes the files on it that are due.

@@ -44,6 +44,15 @@ type rig struct {
 var node = rfs.NodeID{1}
 
 func newRig(t *testing.T) *rig {
+	r := newIdleRig(t)
+	var run sync.WaitGroup
+	run.Go(r.Run)
+	t.Cleanup(run.Wait)
+	return r
+}
+
+// newIdleRig returns a rig whose chores do not run.
+func newIdleRig(t *testing.T) *rig {
 	db := metatest.Must[*pebble.DB](t)(pebble.Open("", &pebble.Options{FS: vfs.NewMem()}))
 	b := db.NewBatch()
 	metatest.OK(t, errors.Join(state.InitialState(b, state.HalfA, metatest.ClusterID, placement.Newest, []attr.Member{{ID: 1}}, 1000), b.Commit(pebble.NoSync)))
@@ -61,12 +70,7 @@ func newRig(t *testing.T) *rig {
 		State: r.st, Leader: r, Transport: r, Log: slog.New(slog.DiscardHandler), TargetLease: lease, RebuildAfter: 10 * time.Minute, PackRest: time.Minute,
 		Crowded: func() bool { return false },
 	})
-	var run sync.WaitGroup
-	run.Go(r.Run)
-	t.Cleanup(func() {
-		run.Wait()
-		metatest.OK(t, db.Close())
-	})
+	t.Cleanup(func() { metatest.OK(t, db.Close()) })
 	return r
 }
 
