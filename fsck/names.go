@@ -162,9 +162,9 @@ func (n *names) mayHaveShards(id rfs.InodeID) bool {
 }
 
 // readNames reads the metadata from a backup. The service allows only one backup at a time, so readNames may have to
-// wait until an abandoned one expires.
+// wait until an abandoned one expires. It begins again, up to three times, if the replica that sends it stops.
 func (c *checker) readNames(ctx context.Context) error {
-	for end := time.Now().Add(codec.BackupIdle + 5*time.Second); ; {
+	for end, breaks := time.Now().Add(codec.BackupIdle+5*time.Second), 0; ; {
 		n, err := newNames(c.cfg.TempDir)
 		if err != nil {
 			return err
@@ -174,6 +174,10 @@ func (c *checker) readNames(ctx context.Context) error {
 			return nil
 		}
 		n.close()
+		if errors.Is(err, rfs.ErrStale) && breaks < 3 {
+			breaks++
+			continue
+		}
 		if !errors.Is(err, rfs.ErrInvalid) || time.Now().After(end) || ctx.Err() != nil {
 			return err
 		}

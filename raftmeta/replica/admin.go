@@ -29,14 +29,14 @@ func (r *Replica) serveAdmin(ctx context.Context, _ transport.Request, m *metapb
 	if rep := r.group.OtherCluster(m.GetCluster()); rep != nil {
 		return rep
 	}
+	if op := m.GetBackup(); op != nil {
+		return r.group.Backup(op)
+	}
 	if op := m.GetListSlowOps(); op != nil {
 		return r.listSlowOps(ctx, op)
 	}
 	if l == nil {
 		return r.group.NotLeader()
-	}
-	if op := m.GetBackup(); op != nil {
-		return r.group.Backup(op)
 	}
 	ctx, cancel := context.WithTimeout(ctx, pendingAfter)
 	defer cancel()

@@ -2,8 +2,11 @@ package replica
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
+	"io"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 
@@ -16,6 +19,7 @@ import (
 	"rfs/raftmeta/metapb"
 	"rfs/raftmeta/metatest"
 	"rfs/raftmeta/state"
+	"rfs/transport"
 	"rfs/transport/wire"
 )
 
@@ -127,4 +131,46 @@ func testBackup(t *testing.T) {
 	if _, err := cl.Lookup(c.Ctx(), rfs.RootInode, "later1"); !errors.Is(err, rfs.ErrNotFound) {
 		t.Errorf("what came after the backup: %v", err)
 	}
+}
+
+// A backup stays with the replica that began it when another one is elected. It fails if that replica stops.
+func TestABackupGoesOnAfterAnElection(t *testing.T) {
+	synctest.Test(t, testABackupGoesOnAfterAnElection)
+}
+
+func testABackupGoesOnAfterAnElection(t *testing.T) {
+	var mute atomic.Value // the address of the replica whose Raft messages are lost
+	c := began(t, 3, func(o *Options) {
+		o.Transport = metatest.Tap(o.Transport, func(_ transport.Addr, call metatest.Call) metatest.Call {
+			return func(ctx context.Context, op wire.Op, hdr []byte, src, dst transport.Buf) (transport.Reply, error) {
+				if mute.Load() == o.Addr.Address {
+					return transport.Reply{}, rfs.ErrUnavailable
+				}
+				return call(ctx, op, hdr, src, dst)
+			}
+		})
+	})
+	c.sync = true
+	cl := c.session(attr.Events{})
+	for i := range 2*codec.ChunkSize/attr.MaxXattr + 1 {
+		metatest.OK(t, cl.Setxattr(c.Ctx(), rfs.RootInode, fmt.Sprint("user.", i), make([]byte, attr.MaxXattr), 0))
+	}
+	var calm, troubled bytes.Buffer
+	_, _, err := cl.Backup(c.Ctx(), &calm, nil)
+	metatest.OK(t, err)
+	_, _, err = cl.Backup(c.Ctx(), &troubled, func(done int64) {
+		old := c.Leader()
+		mute.Store(c.Replicas[old].Addr.Address)
+		c.Eventually("election", func() bool { return c.Replicas[old].R.lead.Load() == nil })
+		metatest.OK(t, cl.Setxattr(c.Ctx(), rfs.RootInode, fmt.Sprint("user.z", done), nil, 0)) // finds the new leader
+	})
+	if err != nil || !bytes.Equal(calm.Bytes(), troubled.Bytes()) {
+		t.Fatalf("the backup has %d bytes, and %d without elections: %v", troubled.Len(), calm.Len(), err)
+	}
+	mute.Store("")
+	if _, _, err := cl.Backup(c.Ctx(), io.Discard, func(int64) { c.Stop(c.Leader()) }); !errors.Is(err, rfs.ErrStale) {
+		t.Errorf("without its replica: %v", err)
+	}
+	_, _, err = cl.Backup(c.Ctx(), io.Discard, nil)
+	metatest.OK(t, err)
 }

@@ -3,30 +3,32 @@ package session
 import (
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"io"
 
+	"rfs"
 	"rfs/internal/base/random"
 	"rfs/raftmeta/codec"
+	"rfs/raftmeta/internal/remote"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"
 )
 
 // Backup writes the state of the metadata service to w, as of one moment, while the service goes on. It returns the
 // number of keys and bytes. progress, if it is not nil, is called with the bytes so far.
+//
+// A backup goes on after an election. If the replica that began it has stopped, the error wraps rfs.ErrStale, and the
+// caller can begin again at once.
 func (c *Client) Backup(ctx context.Context, w io.Writer, progress func(bytes int64)) (keys uint64, bytes int64, err error) {
 	n, err := fmt.Fprintf(w, "%s%d\n", codec.BackupMagic, codec.BackupVersion)
 	if err != nil {
 		return 0, 0, err
 	}
 	bytes = int64(n)
-	op := &metapb.Backup{Id: random.Uint64() | 1}
-	for eof := false; !eof; op.Seq++ {
-		rep := new(metapb.Response)
-		req := &metapb.AdminRequest{Cluster: c.clusterBytes(), Kind: &metapb.AdminRequest_Backup{Backup: op}}
-		patient, cancel := context.WithTimeout(ctx, codec.BackupIdle)
-		err := c.service.Do(patient, wire.OpAdmin, req, rep, codec.ChunkSize+4096)
-		cancel()
+	source := backupSource{c: c, op: &metapb.Backup{Id: random.Uint64() | 1}}
+	for eof := false; !eof; {
+		rep, err := source.next(ctx)
 		if err != nil {
 			return keys, bytes, fmt.Errorf("backup of the metadata: %w", err)
 		}
@@ -47,4 +49,58 @@ func (c *Client) Backup(ctx context.Context, w io.Writer, progress func(bytes in
 	end := binary.LittleEndian.AppendUint64(make([]byte, 8), keys)
 	_, err = w.Write(end)
 	return keys, bytes + int64(len(end)), err
+}
+
+// A backupSource fetches the chunks of a backup, all from the replica that led when it began.
+type backupSource struct {
+	c      *Client
+	op     *metapb.Backup
+	former *remote.Peer // that replica, once another one leads
+}
+
+// next returns the answer with the next chunk.
+func (s *backupSource) next(ctx context.Context) (*metapb.Response, error) {
+	ctx, cancel := context.WithTimeout(ctx, codec.BackupIdle)
+	defer cancel()
+	rep, err := s.fetch(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if s.op.Seq > 0 && rep.GetMember() != s.op.Replica { // a replica of an earlier release does not check that
+		return nil, fmt.Errorf("another replica leads now: start again: %w", rfs.ErrStale)
+	}
+	s.op.Seq, s.op.Replica = s.op.Seq+1, rep.GetMember()
+	return rep, nil
+}
+
+func (s *backupSource) fetch(ctx context.Context) (*metapb.Response, error) {
+	req := &metapb.AdminRequest{Cluster: s.c.clusterBytes(), Kind: &metapb.AdminRequest_Backup{Backup: s.op}}
+	if s.former != nil {
+		if rep := s.askEach(ctx, req, s.former); rep != nil {
+			return rep, nil
+		}
+	}
+	rep := new(metapb.Response)
+	err := s.c.service.Do(ctx, wire.OpAdmin, req, rep, codec.ChunkSize+4096)
+	if errors.Is(err, rfs.ErrStale) {
+		if rep := s.askEach(ctx, req, s.c.service.Peers()...); rep != nil {
+			return rep, nil
+		}
+	}
+	return rep, err
+}
+
+// askEach returns the chunk from the first of the replicas that has it, or nil.
+func (s *backupSource) askEach(ctx context.Context, req *metapb.AdminRequest, peers ...*remote.Peer) *metapb.Response {
+	s.former = nil
+	for _, p := range peers {
+		attempt, cancel := context.WithTimeout(ctx, 2*remote.FirstAttempt)
+		rep, err := s.c.service.AdminAt(attempt, p, req)
+		cancel()
+		if err == nil {
+			s.former = p
+			return rep
+		}
+	}
+	return nil
 }

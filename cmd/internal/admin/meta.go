@@ -1,13 +1,14 @@
 package admin
 
 import (
-	"bufio"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os"
 	"path/filepath"
 
+	"rfs"
 	"rfs/internal/cli"
 	"rfs/internal/vfs"
 	"rfs/node"
@@ -80,11 +81,7 @@ func Backup(ctx context.Context, cl *node.Cluster, path string, inodes uint64, p
 	}
 	defer os.Remove(f.Name()) // unless it has been renamed
 	defer f.Close()
-	w, last := bufio.NewWriterSize(f, 1<<20), int64(0)
-	res.Keys, res.Bytes, err = cl.Meta.Backup(ctx, w, func(bytes int64) { p.Moved(0, bytes-last); last = bytes })
-	if err == nil {
-		err = w.Flush()
-	}
+	res.Keys, res.Bytes, err = fillBackup(ctx, cl.Meta.Backup, f, p)
 	if err == nil {
 		err = f.Sync()
 	}
@@ -95,6 +92,27 @@ func Backup(ctx context.Context, cl *node.Cluster, path string, inodes uint64, p
 		err = vfs.OS.SyncDir(filepath.Dir(path))
 	}
 	return res, err
+}
+
+// backupTries bounds how often a backup begins.
+const backupTries = 4
+
+// A backupFunc is session.Client.Backup.
+type backupFunc func(ctx context.Context, w io.Writer, progress func(bytes int64)) (keys uint64, bytes int64, err error)
+
+// fillBackup writes a backup to f. It begins again if the replica that sends it stops.
+func fillBackup(ctx context.Context, backup backupFunc, f *os.File, p *Progress) (keys uint64, bytes int64, err error) {
+	var shown int64
+	for try := 1; ; try++ {
+		keys, bytes, err = backup(ctx, io.NewOffsetWriter(f, 0), func(n int64) { p.Moved(0, n-shown); shown = n })
+		if err == nil {
+			return keys, bytes, f.Truncate(bytes) // an earlier try may have been longer
+		}
+		if !errors.Is(err, rfs.ErrStale) || try == backupTries {
+			return keys, bytes, err
+		}
+		p.Printf("the replica that sent the backup has stopped: beginning again")
+	}
 }
 
 // inodeBytes is the approximate size of a file's metadata in a backup, for the progress bar.

@@ -20,10 +20,20 @@ type backupReader struct {
 	idle *time.Timer
 }
 
-// Backup returns a chunk of the state.
+// Backup returns a chunk of the state. Only a leader begins a backup, but it goes on with it after an election.
+//
+// Two replicas can have different views under one id, if the answer with the first chunk was lost. So each answer names
+// the replica, and the client repeats that name. Clients before cluster version 8 do not, and only the leader serves
+// them.
 func (g *Group) Backup(op *metapb.Backup) *metapb.Response {
 	if op.GetId() == 0 {
 		return metapb.Refuse(wire.StatusBadRequest, "a backup without an id")
+	}
+	switch mine := op.GetSeq() > 0 && op.GetReplica() != 0 && op.GetReplica() == g.ID(); {
+	case !mine && !g.serves.Load():
+		return g.NotLeader()
+	case !mine && op.GetReplica() != 0:
+		return metapb.Refuse(wire.StatusStale, "replica %d began the backup, and leads no more: start again", op.GetReplica())
 	}
 	o := &g.outgoing
 	o.mu.Lock()
@@ -51,7 +61,7 @@ func (g *Group) Backup(op *metapb.Backup) *metapb.Response {
 		o.seq++
 	}
 	o.idle.Reset(codec.BackupIdle)
-	return &metapb.Response{Value: o.last, Eof: o.at == nil}
+	return &metapb.Response{Value: o.last, Eof: o.at == nil, Member: g.ID()}
 }
 
 // end closes the backup with the given id, or any backup if id is 0.
