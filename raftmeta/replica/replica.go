@@ -52,7 +52,8 @@ type Options struct {
 	// ticks elect another. Default 100 ms.
 	Tick time.Duration
 	// LogEntries is how many applied entries the log keeps for replicas that were away. A replica that was away for
-	// longer gets a snapshot. Default 50 000.
+	// longer gets a snapshot. Default 50 000. If neither it nor LogBytes is set, the log grows while a replica is away:
+	// to 2 GiB or the size of the state, as far as half of the free space goes.
 	LogEntries uint64
 	// LogBytes is the size at which half of the log is dropped, if LogEntries does not do so earlier. Default 256 MiB.
 	LogBytes int64
@@ -69,6 +70,8 @@ type Options struct {
 	MaxGrants int
 	// OnFsync, if set, is told how long each sync of the log took.
 	OnFsync func(time.Duration)
+
+	awayBytes int64 // see group.Config
 
 	newest placement.Version // the newest cluster version that the replica understands. Tests set older ones
 	// applying, if set, is called before a batch is applied, and the function that it returns is called afterwards.
@@ -102,6 +105,9 @@ func (o *Options) setDefaults() error {
 		if *d.v = cmp.Or(*d.v, d.def); *d.v < d.min {
 			errs = append(errs, fmt.Errorf("%s of %v: want at least %v", d.name, *d.v, d.min))
 		}
+	}
+	if o.LogEntries == 0 && o.LogBytes == 0 {
+		o.awayBytes = 2 << 30
 	}
 	o.LogEntries, o.LogBytes = cmp.Or(o.LogEntries, 50_000), cmp.Or(o.LogBytes, 256<<20)
 	o.FS, o.newest = cmp.Or(o.FS, vfs.Default), cmp.Or(o.newest, placement.Newest)
@@ -144,6 +150,7 @@ func Open(opts Options) (_ *Replica, err error) {
 	r.group, err = group.Open(group.Config{
 		Dir: opts.Dir, FS: opts.FS, Addr: opts.Addr, Transport: opts.Transport, Arena: opts.Arena, Log: opts.Logger, Join: opts.Join,
 		Tick: opts.Tick, LogEntries: opts.LogEntries, LogBytes: opts.LogBytes, CacheBytes: opts.CacheBytes, OnFsync: r.gates.synced, Version: opts.newest,
+		AwayBytes: opts.awayBytes,
 		Machine: func(db *pebble.DB) group.Machine {
 			r.st = state.New(db)
 			return &machine{st: r.st, newest: opts.newest, counts: &r.applies, applying: opts.applying, changed: r.changed}

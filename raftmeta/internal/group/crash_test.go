@@ -22,6 +22,7 @@ import (
 	"rfs/raftmeta/metapb"
 	"rfs/raftmeta/metatest"
 	"rfs/raftmeta/state"
+	"rfs/transport/wire"
 )
 
 // A life is that of a replica's store, by a script: what Raft would have the loop do, step by step.
@@ -36,9 +37,19 @@ type life struct {
 	synced int        // the last step after which something was promised
 	points []crashPoint
 
+	snapshot  *raftpb.Snapshot // the one that the life receives
+	chunks    []chunk
+	receiving int    // the last step before the first chunk
+	receipted uint64 // guarded by mu
+
 	states    map[uint64]string // by applied index
 	last, seq uint64
 	term      uint64
+}
+
+type chunk struct {
+	head *metapb.SnapshotChunk
+	body []byte
 }
 
 // A crashPoint is the disk as a power cut before one of its operations leaves it.
@@ -46,6 +57,7 @@ type crashPoint struct {
 	disk        *vfs.Disk
 	synced, now int // images: the store is as one of them says
 	before      string
+	receipted   uint64 // the chunks of the snapshot that were in tables
 }
 
 // birth makes a cluster of one replica.
@@ -96,7 +108,7 @@ func newLife(t *testing.T) *life {
 		Machine: func(db *pebble.DB) Machine { return files{st: state.New(db)} },
 	}
 	l := &life{t: t, cfg: o, disk: vfs.NewDisk(0), images: []string{""}, states: map[uint64]string{}, last: attr.InitIndex, term: attr.InitTerm}
-	l.cfg.FS = l.disk.Pebble()
+	l.cfg.FS, l.cfg.tableBytes = l.disk.Pebble(), 12<<10
 	l.open()
 	return l
 }
@@ -209,19 +221,58 @@ func (l *life) receive(from *life) {
 	snap := metatest.Must[*raftpb.Snapshot](l.t)(from.g.takeSnapshot())
 	from.g.closeSnapshots()
 	message := metatest.Must[[]byte](l.t)(proto.Marshal(&raftpb.Message{Type: raftpb.MsgSnap.Enum(), Snapshot: snap}))
+	l.receiving = len(l.images) - 1
+	// Another leader's snapshot was broken off, and must leave no key behind.
+	stray := append(binary.LittleEndian.AppendUint32([]byte{1, 0}, 12<<10), make([]byte, 1+12<<10)...)
+	l.step(false, func() error { return take(l.g, chunk{&metapb.SnapshotChunk{Id: 7, Crc: codec.Checksum(stray)}, stray}) })
+	l.snapshot = snap
 	for i, body := range chunks {
 		c := &metapb.SnapshotChunk{Id: 9, Seq: uint64(i), Crc: codec.Checksum(body), Keys: uint64(i + 1)}
 		if i == len(chunks)-1 {
 			c.Message = message
 		}
-		l.step(false, func() error { _, err := l.g.receive(c, body); return err })
+		l.chunks = append(l.chunks, chunk{c, body})
+		metatest.OK(l.t, take(l.g, l.chunks[i]))
+		if len(l.g.incoming.pairs) == 0 && c.Message == nil {
+			l.mu.Lock()
+			l.receipted = uint64(i + 1)
+			l.mu.Unlock()
+		}
 	}
 	l.last, l.term, l.seq = from.last, from.term, from.seq
 	l.step(true, func() error {
 		return l.g.persist(&raft.Ready{Snapshot: snap, HardState: l.hard(l.last), MustSync: true})
 	})
 	l.g.incoming.abandon()
-	l.states[l.last] = l.image(l.g)
+	if l.states[l.last] = l.image(l.g); stateOf(l.states[l.last]) != stateOf(from.image(from.g)) {
+		l.t.Fatal("the state is not the sender's")
+	}
+}
+
+func take(g *Group, c chunk) error {
+	_, no := g.receive(c.head, c.body)
+	return metapb.Error(wire.OpSnapshot, wire.Status(no.GetStatus()), no)
+}
+
+// resume finishes the transfer that a crash has interrupted, from the chunk for which the store asks.
+func (l *life) resume(g *Group, p crashPoint) error {
+	last, index := l.chunks[len(l.chunks)-1], l.snapshot.GetMetadata().GetIndex()
+	_, no := g.receive(last.head, last.body)
+	if no == nil || uint64(no.GetOffset()) < p.receipted {
+		return fmt.Errorf("it had stored %d chunks, and answers %v", p.receipted, no)
+	}
+	for _, c := range l.chunks[no.GetOffset():] {
+		if err := take(g, c); err != nil {
+			return err
+		}
+	}
+	if err := g.persist(&raft.Ready{Snapshot: l.snapshot, HardState: l.hard(index), MustSync: true}); err != nil {
+		return err
+	}
+	if stateOf(l.image(g)) != stateOf(l.states[index]) {
+		return fmt.Errorf("the transfer from chunk %d on gives another state", no.GetOffset())
+	}
+	return nil
 }
 
 // verify opens the store that a crash left: it is as it was after one of the steps that may be the
@@ -248,6 +299,9 @@ func (l *life) verify(p crashPoint) error {
 	if want != "" && want != now {
 		return fmt.Errorf("what is applied again up to %d gives another state", commit)
 	}
+	if p.now >= l.receiving && g.applied.Half == firstHalf {
+		return l.resume(g, p)
+	}
 	return nil
 }
 
@@ -272,7 +326,7 @@ func TestCrashEverywhere(t *testing.T) {
 		defer l.mu.Unlock()
 		n := len(l.points)
 		c := vfs.Crash{Keep: []int{0, 50, 100}[n%3], Tear: n % 2 * 30}
-		l.points = append(l.points, crashPoint{l.disk.CrashClone(c, rng), l.synced, len(l.images) - 1, fmt.Sprintf("operation %d, %v %s", n, op, name)})
+		l.points = append(l.points, crashPoint{l.disk.CrashClone(c, rng), l.synced, len(l.images) - 1, fmt.Sprintf("operation %d, %v %s", n, op, name), l.receipted})
 	})
 	l.step(true, func() error { return l.g.init(birth) })
 	for i := range 40 {

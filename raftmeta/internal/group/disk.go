@@ -60,6 +60,14 @@ func (d *Disk) Space() (free, reserve uint64) { return d.free.Load(), d.reserve.
 // Short reports whether less than the reserve is free.
 func (d *Disk) Short() bool { return d.Full() || d.free.Load() < d.reserve.Load() }
 
+// spare returns the free bytes above the reserve.
+func (d *Disk) spare() int64 {
+	if d.Short() {
+		return 0
+	}
+	return int64(d.free.Load() - d.reserve.Load())
+}
+
 // Full reports whether a write waits for space.
 func (d *Disk) Full() bool { return d.full.Load() }
 

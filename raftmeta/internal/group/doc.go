@@ -21,10 +21,11 @@
 //	H             which half is the state: 1
 //	I             who this replica is: cluster 16 | id 8
 //	V             version of all this, in decimal digits; absent: 1
+//	A or B        in the half that is not the state, how much of a snapshot it has: transfer 8 | chunks 8 | keys 8
 //	A.. B..       the two halves: package state
 //
 // Writes of a store survive a crash as a prefix of their order. The replica syncs the log before it promises anything.
 // It does not sync the state: each batch has the applied index in it, and follows the entries that it came from. So a
 // crash leaves some earlier state with its index, and a log that goes on from there. The replica receives a snapshot
-// into the half that is not the state; one synced batch then makes that half the state.
+// into the half that is not the state, as sorted tables; one synced batch then makes that half the state.
 package group

@@ -36,6 +36,9 @@ type Config struct {
 	LogBytes   int64
 	CacheBytes int64
 	OnFsync    func(time.Duration) // may be nil
+	// AwayBytes is the least size to which the log may grow for a silent member: see retention. With 0 it does not grow.
+	AwayBytes  int64
+	tableBytes int // replaces the constant in tests
 	// Version is the newest cluster version that this replica understands.
 	Version placement.Version
 	// Machine returns the machine whose state is in the store.
@@ -84,6 +87,8 @@ type Group struct {
 	incoming snapshotWriter
 	outgoing backupReader
 
+	retention retention
+
 	inbox     chan *delivery
 	proposals chan *proposal
 	reads     chan *read
@@ -115,6 +120,7 @@ func Open(cfg Config) (*Group, error) {
 	}
 	g.soft.Store(&softState{})
 	g.latest.Store(&Applied{})
+	g.incoming.heard = time.Now() // the spare half may have a part of a snapshot
 	g.ctx, g.stop = context.WithCancel(context.Background())
 	if err := g.openStore(); err != nil {
 		g.stop()
@@ -138,14 +144,12 @@ func (g *Group) Start() {
 	g.wg.Go(g.applier)
 	g.wg.Go(g.writer)
 	g.wg.Go(g.watchDisk)
+	g.wg.Go(g.tendStore)
 }
 
 // startRaft starts Raft from the log and the state in the store. half says which half of the key space holds the
 // state.
 func (g *Group) startRaft(self identity, half byte) error {
-	if err := g.dropHalf(otherHalf(half)); err != nil {
-		return err
-	}
 	rlog, err := openLog(g.db, g.cfg.Dir)
 	if err != nil {
 		return err
@@ -164,7 +168,7 @@ func (g *Group) startRaft(self identity, half byte) error {
 	g.raft, err = raft.NewRawNode(&raft.Config{
 		ID: self.id, Storage: rlog, Applied: g.applied.Index, ElectionTick: electionTicks, HeartbeatTick: 1,
 		PreVote: true, CheckQuorum: true, ReadOnlyOption: raft.ReadOnlySafe, DisableProposalForwarding: true, StepDownOnRemoval: true,
-		MaxSizePerMsg: 512 << 10, MaxInflightMsgs: 256, MaxUncommittedEntriesSize: 64 << 20,
+		MaxSizePerMsg: 512 << 10, MaxInflightMsgs: 256, MaxInflightBytes: peerWindow, MaxUncommittedEntriesSize: 64 << 20,
 		AsyncStorageWrites: true, MaxCommittedSizePerReady: 2 * lagBytes, Logger: filteredLog{g.log},
 	})
 	if err != nil {

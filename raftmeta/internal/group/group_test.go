@@ -58,17 +58,20 @@ func (m *member) ServeRPC(ctx context.Context, req transport.Request) {
 type cluster struct{ *metatest.Cluster[*member] }
 
 // found makes a group of n replicas whose logs keep 10 entries.
-func found(t *testing.T, n int) *cluster {
+func found(t *testing.T, n int, options ...func(*Config)) *cluster {
 	c := &cluster{}
 	c.Cluster = metatest.NewCluster(t, func(s *metatest.Server[*member], tr transport.Transport, join bool) (_ *member, err error) {
 		m := &member{}
-		m.Group, err = Open(Config{
+		cfg := Config{
 			Dir: "store", FS: s.FS, Addr: s.Addr, Transport: tr, Arena: c.Arena, Log: slog.New(slog.DiscardHandler), Join: join,
 			Tick: 100 * time.Millisecond, LogEntries: 10, LogBytes: 1 << 20, Version: placement.Newest,
 			Machine: func(db *pebble.DB) Machine { m.words = &words{db: db}; return m.words },
 			Lead:    m.term.Store, Resign: func() { m.term.Store(0) },
-		})
-		if err == nil {
+		}
+		for _, change := range options {
+			change(&cfg)
+		}
+		if m.Group, err = Open(cfg); err == nil {
 			m.Start()
 		}
 		return m, err

@@ -4,13 +4,13 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"sync"
 
 	"github.com/cockroachdb/pebble/v2"
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
-	"go.etcd.io/raft/v3/tracker"
 	"google.golang.org/protobuf/proto"
 
 	"rfs"
@@ -66,7 +66,7 @@ type raftLog struct {
 
 	cache []*raftpb.Entry // the newest entries, up to last
 	size  int             // size of cache in bytes
-	grown int64           // bytes appended since the start or the last compaction
+	bytes int64           // about the size of all entries; those that are dropped count with their mean size
 }
 
 // corrupt returns a corruption error that names the store and the remedy.
@@ -74,7 +74,11 @@ func (l *raftLog) corrupt(format string, args ...any) error {
 	return fmt.Errorf("raft log in %s: %s: %w; %s", l.dir, fmt.Sprintf(format, args...), rfs.ErrCorrupt, replaceStore)
 }
 
-// openLog reads what is stored and checks every entry.
+// checkedEntries bounds the committed entries that a replica reads when it starts, since a log that is kept for another
+// member can have gigabytes. Older entries are checked when they are used.
+const checkedEntries = 20_000
+
+// openLog reads what is stored and checks the entries.
 func openLog(db *pebble.DB, dir string) (*raftLog, error) {
 	l := &raftLog{db: db, dir: dir, hard: &raftpb.HardState{}}
 	base, err := get(db, []byte{lBase})
@@ -92,33 +96,53 @@ func openLog(db *pebble.DB, dir string) (*raftLog, error) {
 	if hard != nil && unseal(hard, l.hard) != nil {
 		return nil, l.corrupt("the hard state does not check")
 	}
-	l.last = l.base
-	it, err := db.NewIter(&pebble.IterOptions{LowerBound: []byte{lEntry}, UpperBound: []byte{lEntry + 1}})
+	skipped := max(l.base+checkedEntries, l.hard.GetCommit()) - checkedEntries
+	l.last = skipped
+	err = l.scan(skipped+1, math.MaxUint64, func(e *raftpb.Entry, size int) bool {
+		l.remember(e)
+		l.bytes += int64(size)
+		return true
+	})
 	if err != nil {
 		return nil, err
+	}
+	if l.hard.GetCommit() > l.last {
+		return nil, l.corrupt("committed up to %d, but it ends at %d", l.hard.GetCommit(), l.last)
+	}
+	if skipped > l.base {
+		l.bytes = l.bytes / int64(l.last-skipped) * int64(l.last-l.base)
+	}
+	return l, nil
+}
+
+// scan reads and checks the stored entries in [lo, hi), and passes them with their sizes to more until it returns
+// false.
+func (l *raftLog) scan(lo, hi uint64, more func(e *raftpb.Entry, size int) bool) error {
+	it, err := l.db.NewIter(&pebble.IterOptions{LowerBound: entryKey(lo), UpperBound: entryKey(hi)})
+	if err != nil {
+		return err
 	}
 	defer it.Close()
 	for ok := it.First(); ok; ok = it.Next() {
 		e := new(raftpb.Entry)
 		v, err := it.ValueAndErr()
 		if err != nil {
-			return nil, l.corrupt("%v", err)
+			return l.corrupt("%v", err)
 		}
 		if err := unseal(v, e); err != nil || len(it.Key()) != 9 || e.GetIndex() != binary.BigEndian.Uint64(it.Key()[1:]) {
-			return nil, l.corrupt("entry %x does not check", it.Key()[1:])
+			return l.corrupt("entry %x does not check", it.Key()[1:])
 		}
-		if e.GetIndex() != l.last+1 {
-			return nil, l.corrupt("entry %d follows %d", e.GetIndex(), l.last)
+		if e.GetIndex() != lo {
+			return l.corrupt("entry %d follows %d", e.GetIndex(), lo-1)
 		}
-		l.remember(e)
+		if lo++; !more(e, len(v)-4) {
+			break
+		}
 	}
 	if err := it.Error(); err != nil {
-		return nil, l.corrupt("%v", err)
+		return l.corrupt("%v", err)
 	}
-	if l.hard.GetCommit() > l.last {
-		return nil, l.corrupt("committed up to %d, but it ends at %d", l.hard.GetCommit(), l.last)
-	}
-	return l, nil
+	return nil
 }
 
 // remember adds e to the cache.
@@ -143,7 +167,8 @@ func (l *raftLog) forget(drop func(*raftpb.Entry) bool) {
 	})
 }
 
-func cachedSize(e *raftpb.Entry) int { return len(e.GetData()) + 64 }
+// cachedSize includes the message itself, its numbers and its place in the cache.
+func cachedSize(e *raftpb.Entry) int { return len(e.GetData()) + 128 }
 
 // append puts entries into the batch. They replace entries with the same or higher indexes.
 func (l *raftLog) append(b *pebble.Batch, ents []*raftpb.Entry) error {
@@ -165,7 +190,7 @@ func (l *raftLog) append(b *pebble.Batch, ents []*raftpb.Entry) error {
 			return err
 		}
 		l.remember(e)
-		l.grown += int64(size)
+		l.bytes += int64(size)
 	}
 	return nil
 }
@@ -194,50 +219,10 @@ func (l *raftLog) compact(index uint64) error {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.base, l.baseTerm, l.grown = index, term, 0
+	l.bytes = l.bytes / int64(l.last-l.base) * int64(l.last-index)
+	l.base, l.baseTerm = index, term
 	l.forget(func(e *raftpb.Entry) bool { return e.GetIndex() <= index })
 	return nil
-}
-
-// For slow replicas the log may grow to keptLogs times LogBytes.
-const keptLogs = 8
-
-// compact drops the older half of the log once the log is long enough. If a responsive replica still needs some of
-// those entries, compaction is postponed, up to a limit. A snapshot can take a long time to transfer, and is useless
-// without the entries that follow it.
-func (g *Group) compact() error {
-	var to uint64
-	n := g.applied.Index - g.rlog.base
-	switch {
-	case n >= 2*g.cfg.LogEntries:
-		to = g.applied.Index - g.cfg.LogEntries
-	case g.rlog.grown >= g.cfg.LogBytes:
-		to = g.applied.Index - n/2
-	default:
-		return nil
-	}
-	if g.needed() < to && g.rlog.grown < keptLogs*g.cfg.LogBytes && !g.disk.Short() {
-		return nil
-	}
-	return g.failure.guard(func() error { return g.rlog.compact(to) })
-}
-
-// needed returns the highest index that every responsive replica already has, or will have once its snapshot arrives.
-func (g *Group) needed() uint64 {
-	least := g.applied.Index
-	if !g.leading {
-		return least
-	}
-	g.raft.WithProgress(func(id uint64, _ raft.ProgressType, p tracker.Progress) {
-		has := p.Match
-		if p.State != tracker.StateReplicate { // a snapshot is under way or installed, and Next follows it
-			has = p.Next - 1
-		}
-		if has >= g.rlog.base && g.Peer(id).Answers {
-			least = min(least, has)
-		}
-	})
-	return least
 }
 
 // lacksEntries reports whether the leader relies on entries that this replica once acknowledged but no longer has.
@@ -258,7 +243,7 @@ func (l *raftLog) restart(b *pebble.Batch, index, term uint64) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.base, l.baseTerm, l.last = index, term, index
-	l.cache, l.size = nil, 0
+	l.cache, l.size, l.bytes = nil, 0, 0
 	return errors.Join(b.DeleteRange([]byte{lEntry}, []byte{lEntry + 1}, nil), putBase(b, index, term))
 }
 
@@ -320,16 +305,24 @@ func (l *raftLog) Entries(lo, hi, maxSize uint64) (ents []*raftpb.Entry, err err
 	case hi > l.last+1:
 		return nil, raft.ErrUnavailable
 	}
-	size := uint64(0)
-	for i := lo; i < hi; i++ {
+	total := uint64(0)
+	add := func(e *raftpb.Entry, size int) bool {
+		if total += uint64(size); total <= maxSize || len(ents) == 0 {
+			ents = append(ents, e)
+		}
+		return total <= maxSize
+	}
+	if cached := min(hi, l.last+1-uint64(len(l.cache))); lo < cached {
+		if err := l.scan(lo, cached, add); err != nil {
+			return nil, err
+		}
+	}
+	for i := lo + uint64(len(ents)); i < hi && total <= maxSize; i++ {
 		e, err := l.entry(i)
 		if err != nil {
 			return nil, err
 		}
-		if size += uint64(proto.Size(e)); size > maxSize && len(ents) > 0 {
-			break
-		}
-		ents = append(ents, e)
+		add(e, proto.Size(e))
 	}
 	return ents, nil
 }

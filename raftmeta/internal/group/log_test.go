@@ -1,6 +1,7 @@
 package group
 
 import (
+	"errors"
 	"log/slog"
 	"math"
 	"testing"
@@ -9,6 +10,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"rfs"
 	"rfs/raftmeta/metatest"
 )
 
@@ -45,4 +47,29 @@ func TestTheCacheOfTheLog(t *testing.T) {
 	write(3, 6, 3) // before it
 	metatest.OK(t, l.compact(4))
 	check(5, 6)
+}
+
+// A start reads only the end of a long log. Damage before that is found when the entry is used.
+func TestALongLog(t *testing.T) {
+	l := newLife(t)
+	defer l.close()
+	const last = checkedEntries + 10
+	metatest.OK(t, writeDurably(l.g.db, func(b *pebble.Batch) error {
+		for i := uint64(1); i <= last; i++ {
+			if _, err := putSealed(b, entryKey(i), &raftpb.Entry{Index: &i}); err != nil {
+				return err
+			}
+		}
+		return errors.Join(putBase(b, 0, 0), putHard(b, l.hard(last)), b.Set(entryKey(5), nil, nil), b.Delete(entryKey(8), nil))
+	}))
+	log := metatest.Must[*raftLog](t)(openLog(l.g.db, "store"))
+	for _, tt := range []struct {
+		lo, hi, bytes uint64
+		want          int // 0: it is damaged
+	}{{1, 5, 99, 4}, {1, 9, 4, 2}, {1, 9, 0, 1}, {4, 6, 99, 0}, {6, 9, 99, 0}, {6, 10, 99, 0}, {9, 14, 99, 5}} {
+		ents, err := log.Entries(tt.lo, tt.hi, tt.bytes)
+		if len(ents) != tt.want || errors.Is(err, rfs.ErrCorrupt) != (tt.want == 0) {
+			t.Errorf("%+v: %d entries, %v", tt, len(ents), err)
+		}
+	}
 }

@@ -36,6 +36,9 @@ const (
 	peerQueue = 4096
 	// peerBatch bounds the bytes of one request.
 	peerBatch = 2 << 20
+	// peerWindow bounds the bytes of entries that a replica has not acknowledged. For a replica that is far behind, the
+	// loop reads that much from the disk at once, and heartbeats queue behind it.
+	peerWindow = 2 * peerBatch
 	// answerBytes bounds the messages in an answer, which must fit a header.
 	answerBytes = transport.MaxHeader / 2
 	peerPause   = 100 * time.Millisecond
@@ -47,6 +50,8 @@ type peer struct {
 	stop context.CancelFunc
 	kick chan struct{} // capacity 1
 	line transport.Line
+
+	endTransfer context.CancelFunc // of the last snapshot, or nil; it belongs to the loop
 
 	mu        sync.Mutex
 	msgs      []*raftpb.Message
@@ -248,7 +253,8 @@ func (g *Group) runPeer(ctx context.Context, p *peer) {
 
 // deliver sends messages in one request.
 func (g *Group) deliver(ctx context.Context, p *peer, msgs [][]byte) error {
-	st, rep, err := g.exchange(ctx, p, &metapb.RaftBatch{Messages: msgs})
+	first, _ := g.rlog.span()
+	st, rep, err := g.exchange(ctx, p, &metapb.RaftBatch{Messages: msgs, First: first})
 	if err != nil {
 		return err
 	}

@@ -31,6 +31,7 @@ func (g *Group) ServeRaft(ctx context.Context, _ transport.Request, b *metapb.Ra
 		return g.serveIndex(ctx)
 	}
 	g.awaitLag(ctx)
+	g.heardLog(b)
 	d := &delivery{from: b.GetFrom(), back: make(chan [][]byte, 1)}
 	switch err := g.arrived(ctx, d, b.GetTo(), b.GetMessages()); {
 	case ctx.Err() != nil:
@@ -123,14 +124,12 @@ func (g *Group) ServeSnapshot(ctx context.Context, req transport.Request) *metap
 	}
 	defer buf.Release()
 	if err := req.Pull(ctx, buf, 0, req.PayloadLen()); err != nil {
-		return metapb.Refuse(wire.StatusBadRequest, "%v", err)
-	}
-	m, err := g.receive(c, buf.Bytes()[:req.PayloadLen()])
-	switch {
-	case errors.Is(err, errBusy):
 		return metapb.Refuse(wire.StatusUnavailable, "%v", err)
-	case err != nil:
-		return metapb.Refuse(wire.StatusBadRequest, "%v", err)
+	}
+	m, no := g.receive(c, buf.Bytes()[:req.PayloadLen()])
+	switch {
+	case no != nil:
+		return no
 	case m == nil:
 		return &metapb.Response{}
 	}

@@ -1,24 +1,12 @@
 package group
 
 import (
-	"context"
 	"errors"
 	"fmt"
-	"sync"
-	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
-	"google.golang.org/protobuf/proto"
-
-	"rfs/internal/base/pause"
-	"rfs/internal/base/random"
-	"rfs/raftmeta/attr"
-	"rfs/raftmeta/codec"
-	"rfs/raftmeta/metapb"
-	"rfs/transport"
-	"rfs/transport/wire"
 )
 
 // A replica gets a snapshot of the state as all its keys and values, in chunks. Each chunk is the payload of an
@@ -26,10 +14,20 @@ import (
 //
 //	key length 2 | value length 4 | key (without its half) | value ...
 //
-// The receiver writes them into the spare half of its key space. The last chunk carries Raft's message. When Raft
-// accepts it, one synced batch makes that half the active one, empties the other half, and begins the log anew after
-// the snapshot's index. A crash before that batch leaves the old state as it was; the replica then drops the received
-// half when it starts.
+// The keys are sorted. The receiver makes tables of them, which Pebble adds to the spare half of the key space as they
+// are, bypassing its write-ahead log and its memory (receive.go). The leader does not build the tables, because it has
+// the least time to spare, and so that all releases send the same chunks.
+//
+//	1 empty the spare half, and store a receipt for no chunks     synced
+//	2 write a table, and add it to the store                      synced
+//	3 store a receipt for its chunks, and go on with step 2       synced
+//	4 when Raft accepts the message in the last chunk: make the   one synced batch
+//	  half the state, empty the other, and begin the log anew
+//
+// A crash before step 4 leaves the old state as it was. The sender keeps its view and tries again (transfer.go). The
+// receiver answers a chunk that is out of turn with StatusStale, and the number that it wants in Response.Offset. If
+// the crash came between steps 2 and 3, the same keys get the same values again. Receivers before cluster version 8
+// answer StatusBadRequest instead, and the transfer begins again, as it does under a new leader.
 
 // takeSnapshot implements raft.Storage.Snapshot: it opens a view of the applied state for the message that Raft is
 // about to send.
@@ -65,143 +63,7 @@ func (g *Group) sendSnapshot(p *peer, m *raftpb.Message) {
 		}
 		v = g.machine.View()
 	}
-	g.wg.Go(func() {
-		defer v.Close()
-		began := time.Now()
-		err := g.stream(p, v, m)
-		st := raft.SnapshotFinish
-		if err != nil {
-			st = raft.SnapshotFailure
-			g.log.Warn("snapshot not sent", "to", p.id, "err", err)
-			pause.For(g.ctx, peerPause)
-		} else {
-			g.log.Info("snapshot sent", "to", p.id, "index", index, "took", time.Since(began))
-		}
-		g.post(func() { g.raft.ReportSnapshot(p.id, st) })
-	})
-}
-
-// stream sends all keys of the state, then m.
-func (g *Group) stream(p *peer, v View, m *raftpb.Message) error {
-	conn, err := p.line.Conn(g.ctx, g.cfg.Transport, p.addr)
-	if err != nil {
-		return err
-	}
-	msg, err := proto.Marshal(m)
-	if err != nil {
-		return err
-	}
-	self := g.self.Load()
-	c := &metapb.SnapshotChunk{Cluster: self.cluster[:], From: self.id, To: p.id, Id: random.Uint64() | 1, FromAddr: attr.AddrToPB(g.cfg.Addr)}
-	body := make([]byte, 0, codec.ChunkSize)
-	for at := v.First(); at != nil; c.Seq++ {
-		var n uint64
-		if body, n, at, err = v.Chunk(at, body[:0]); err != nil {
-			return err
-		}
-		if c.Keys += n; at == nil {
-			c.Message = msg
-		}
-		if err := g.sendChunk(conn, c, body); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// chunkTime is how long a receiver may take for a chunk.
-const chunkTime = 30 * time.Second
-
-func (g *Group) sendChunk(conn transport.Conn, c *metapb.SnapshotChunk, body []byte) error {
-	ctx, cancel := context.WithTimeout(g.ctx, chunkTime)
-	defer cancel()
-	c.Crc = codec.Checksum(body)
-	hdr, err := proto.Marshal(c)
-	if err != nil {
-		return err
-	}
-	buf, err := g.cfg.Arena.Get(ctx, max(len(body), 1))
-	if err != nil {
-		return err
-	}
-	defer buf.Release()
-	copy(buf.Bytes(), body)
-	rep, err := conn.Call(ctx, wire.OpSnapshot, hdr, buf, nil)
-	if err != nil {
-		return err
-	}
-	said := new(metapb.Response)
-	if err := proto.Unmarshal(rep.Header, said); err != nil {
-		return err
-	}
-	return metapb.Error(wire.OpSnapshot, rep.Status, said)
-}
-
-// snapshotWriter tracks the snapshot that is being received. A complete snapshot is kept until Raft has accepted or
-// refused it, and no other may begin until then.
-type snapshotWriter struct {
-	mu       sync.Mutex
-	id       uint64
-	next     uint64 // number of the next chunk
-	keys     uint64
-	complete bool
-	index    uint64 // the snapshot's Raft index, once it is complete
-}
-
-var errBusy = errors.New("another snapshot is being installed")
-
-// receive writes one chunk, whose payload is body. With the last chunk it returns Raft's message: see stepSnapshot.
-func (g *Group) receive(c *metapb.SnapshotChunk, body []byte) (*raftpb.Message, error) {
-	in := &g.incoming
-	in.mu.Lock()
-	defer in.mu.Unlock()
-	spare := otherHalf(g.machine.Applied().Half)
-	switch {
-	case in.complete:
-		return nil, errBusy
-	case c.GetSeq() == 0:
-		if err := g.dropHalf(spare); err != nil {
-			return nil, err
-		}
-		in.id, in.next, in.keys = c.GetId(), 0, 0
-	case c.GetId() != in.id || c.GetSeq() != in.next:
-		return nil, fmt.Errorf("chunk %d of snapshot %x: want %d of %x", c.GetSeq(), c.GetId(), in.next, in.id)
-	}
-	if codec.Checksum(body) != c.GetCrc() {
-		return nil, fmt.Errorf("chunk %d of snapshot %x does not check", c.GetSeq(), c.GetId())
-	}
-	n, err := writeChunk(g.db, spare, body)
-	if err != nil {
-		return nil, err
-	}
-	in.next++
-	in.keys += n
-	if len(c.GetMessage()) == 0 {
-		return nil, nil
-	}
-	m := new(raftpb.Message)
-	if err := proto.Unmarshal(c.GetMessage(), m); err != nil {
-		return nil, err
-	}
-	if in.keys != c.GetKeys() || m.GetType() != raftpb.MsgSnap {
-		return nil, fmt.Errorf("snapshot %x has %d keys: want %d", in.id, in.keys, c.GetKeys())
-	}
-	in.complete, in.index = true, m.GetSnapshot().GetMetadata().GetIndex()
-	return m, nil
-}
-
-// writeChunk writes the pairs of a chunk into a half, and returns their number.
-func writeChunk(db *pebble.DB, half byte, body []byte) (n uint64, err error) {
-	b := db.NewBatch()
-	defer b.Close()
-	err = codec.Pairs(body, func(k, v []byte) error {
-		n++
-		return b.Set(append([]byte{half}, k...), v, nil)
-	})
-	if err != nil {
-		return n, err
-	}
-	return n, b.Commit(pebble.NoSync)
+	g.startTransfer(p, v, m)
 }
 
 // stepSnapshot hands Raft the message of a complete snapshot, in the loop. Afterwards another snapshot may begin.
@@ -216,12 +78,6 @@ func (g *Group) stepSnapshot(m *raftpb.Message) error {
 	return g.err
 }
 
-func (in *snapshotWriter) abandon() {
-	in.mu.Lock()
-	defer in.mu.Unlock()
-	in.complete, in.id = false, 0
-}
-
 // install switches the state to the half that holds the received snapshot, as part of the batch b.
 func (g *Group) install(b *pebble.Batch, s *raftpb.Snapshot) error {
 	in := &g.incoming
@@ -234,6 +90,7 @@ func (g *Group) install(b *pebble.Batch, s *raftpb.Snapshot) error {
 	old := g.applied.Half
 	return errors.Join(
 		b.Set([]byte{lHalf}, []byte{otherHalf(old)}, nil),
+		b.Delete(receiptKey(otherHalf(old)), nil),
 		b.DeleteRange([]byte{old}, []byte{old + 1}, nil),
 		g.rlog.restart(b, index, s.GetMetadata().GetTerm()),
 	)

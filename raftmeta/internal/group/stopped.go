@@ -118,3 +118,17 @@ func (s *Stopped) Sync() error { return s.db.LogData(nil, pebble.Sync) }
 
 // Close closes the store.
 func (s *Stopped) Close() error { return s.db.Close() }
+
+// writeChunk writes the pairs of a chunk into a half, and returns their number.
+func writeChunk(db *pebble.DB, half byte, body []byte) (n uint64, err error) {
+	b := db.NewBatch()
+	defer b.Close()
+	err = codec.Pairs(body, func(k, v []byte) error {
+		n++
+		return b.Set(append([]byte{half}, k...), v, nil)
+	})
+	if err != nil {
+		return n, err
+	}
+	return n, b.Commit(pebble.NoSync)
+}

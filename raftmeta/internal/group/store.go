@@ -104,11 +104,6 @@ func writeDurably(db *pebble.DB, fill func(*pebble.Batch) error) error {
 	return b.Commit(pebble.Sync)
 }
 
-// dropHalf empties the spare half, which may contain a partial snapshot.
-func (g *Group) dropHalf(half byte) error {
-	return g.db.DeleteRange([]byte{half}, []byte{half + 1}, pebble.NoSync)
-}
-
 // storeLog is Pebble's logger. It notes fatal errors in failure.
 type storeLog struct {
 	filteredLog
