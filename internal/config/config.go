@@ -198,6 +198,8 @@ type Meta struct {
 	// SessionLease is the time without a message after which a client's session ends, with its
 	// locks and open files. Default "30s".
 	SessionLease Duration `toml:"session_lease"`
+	// MaxGrants bounds the open files of all clients together, and also their delegations. Default 0: 8 388 608.
+	MaxGrants int `toml:"max_grants"`
 }
 
 // Rebuild says how the metadata service deals with lost targets. The replica that leads uses its own settings.

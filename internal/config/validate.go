@@ -74,6 +74,7 @@ func (p *problems) meta(c *Daemon) {
 	p.file("meta.dir", c.Meta.Dir)
 	p.atLeast("meta.target_lease", c.Meta.TargetLease, time.Second)
 	p.atLeast("meta.session_lease", c.Meta.SessionLease, 2*time.Second)
+	p.between("meta.max_grants", c.Meta.MaxGrants, 0, 1<<30, "0 for the default, or up to 1073741824")
 	p.atLeast("rebuild.after", c.Rebuild.After, time.Second)
 }
 
