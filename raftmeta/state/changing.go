@@ -18,7 +18,7 @@ type changingWalk struct {
 	late map[rfs.InodeID]struct{} // the inodes that have got a writer since the last step
 }
 
-// walkStep is how many open records one step of a walk visits, which takes about a millisecond.
+// walkStep is how many open records one step of a walk visits.
 const walkStep = 4096
 
 func (s stance) changes() bool { return s.uses && s.forWriting }

@@ -84,7 +84,8 @@ func (g *grants) overBound(id rfs.SessionID, cmd *metapb.Command) *metapb.Respon
 	case !cmd.GetNoGrants():
 	case cmd.GetDelegate() != nil:
 		return metapb.Refused(wire.StatusTooManyOpen)
-	case cmd.GetCreate().GetOpen() != 0, cmd.GetOpen() != nil && g.opens[rfs.InodeID(cmd.GetOpen().GetInode())][id] == nil:
+	case cmd.GetCreate().GetOpen() != 0,
+		cmd.GetOpen() != nil && g.opens[rfs.InodeID(cmd.GetOpen().GetInode())][id] == nil:
 		return metapb.Refuse(wire.StatusTooManyOpen, "this client has its share of the cluster's %d open files: "+
 			"close some (rfs client ls), or raise meta.max_grants on the replicas", g.holdings.files)
 	}

@@ -51,7 +51,8 @@ func TestARepeatedOpenAtTheBound(t *testing.T) {
 func TestSessionsCountTheirGrants(t *testing.T) {
 	f := newFS(t)
 	f.play("touch f")
-	lock := &metapb.Lock{Inode: f.ino("f"), Wait: true, Spec: &metapb.LockSpec{Flock: true, Type: uint32(attr.WriteLock)}}
+	spec := &metapb.LockSpec{Flock: true, Type: uint32(attr.WriteLock)}
+	lock := &metapb.Lock{Inode: f.ino("f"), Wait: true, Spec: spec}
 	for _, id := range []rfs.SessionID{f.id, f.session()} { // the second one waits
 		f.want(f.do(id, &metapb.Command{Op: &metapb.Command_Lock{Lock: lock}}), wire.StatusOK)
 	}

@@ -34,7 +34,8 @@ func (f *fs) waitsFor(rep *metapb.Response, id rfs.SessionID) {
 }
 
 func (f *fs) openToWrite(id rfs.SessionID, ino uint64) *metapb.Response {
-	return f.do(id, &metapb.Command{Op: &metapb.Command_Open{Open: &metapb.Open{Inode: ino, Mode: uint32(attr.OpenWrite)}}})
+	op := &metapb.Open{Inode: ino, Mode: uint32(attr.OpenWrite)}
+	return f.do(id, &metapb.Command{Op: &metapb.Command_Open{Open: op}})
 }
 
 func TestStepsFollowTheDistanceToTheLimit(t *testing.T) {
@@ -56,7 +57,7 @@ func TestSpareBytesAreRecalled(t *testing.T) {
 	f.reserveSpare(f.id, 1)
 	f.waitsFor(f.reserveSpare(f.id, limit), idle) // and not for itself
 	f.want(f.reserveSpare(f.id, limit+1), wire.StatusQuota)
-	move := &metapb.Rename{Parent: uint64(rfs.RootInode), Name: []byte("large"), NewParent: f.ino("q"), NewName: []byte("f")}
+	move := &metapb.Rename{Parent: 1, Name: []byte("large"), NewParent: f.ino("q"), NewName: []byte("f")}
 	rep := f.do(f.id, &metapb.Command{Op: &metapb.Command_Rename{Rename: move}})
 	f.waitsFor(rep, idle)
 	done := &metapb.RecallDone{Inode: rep.GetDelegated(), Unreported: 1 << 30}
