@@ -30,7 +30,7 @@ type bed struct {
 	cluster *harness.Cluster
 	admin   *node.Cluster // has no session
 	crowd   crowd
-	empty   sample      // from before the crowd connected
+	empty   outcome     // of a pause before the crowd connected
 	quiet   *quietUsers // nil until the first storm
 }
 
@@ -56,8 +56,10 @@ func (b *bed) start(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	if b.empty, err = b.sample(ctx); err != nil {
-		return err
+	if b.wants("idle") {
+		if b.empty, err = b.rest(ctx, b.Time/2); err != nil {
+			return err
+		}
 	}
 	p := plan{Config: b.cluster.ConfigFile, Clients: b.clients(), Links: b.Links, Space: s}
 	b.crowd, err = startCrowd(ctx, b.work, p)

@@ -1,29 +1,41 @@
 package site
 
-import "context"
+import (
+	"context"
+	"time"
+
+	"rfs/internal/base/pause"
+)
 
 // fewClients is the number of clients that make files in the row "changes", and that write in the row "quota".
 const fewClients = 8
 
-// idle measures clients that only keep their sessions and connections alive.
+// idle measures clients that only keep their sessions and connections alive, less the costs of the empty cluster.
 func (b *bed) idle(ctx context.Context) error {
-	if _, err := b.load(ctx, order{Time: b.Time / 2}); err != nil { // the last clients are still dialling the server
-		return err
-	}
-	out, err := b.load(ctx, order{Time: b.Time})
+	out, err := b.rest(ctx, b.Time)
 	if err != nil {
 		return err
 	}
 	n := float64(b.clients())
 	report := func(name string, daemon int) {
-		now, empty := out.after.held[daemon], b.empty.held[daemon]
-		b.add(name+": CPU time for a client, us a second", micros(out.cpu(daemon))/out.seconds()/n)
+		now, empty := out.after.held[daemon], b.empty.after.held[daemon]
+		cpu := micros(out.cpu(daemon))/out.seconds() - micros(b.empty.cpu(daemon))/b.empty.seconds()
+		b.add(name+": CPU time for a client, us a second", cpu/n)
 		b.add(name+": memory for a client, KiB", float64(now.Memory-empty.Memory)/kib/n)
 		b.add(name+": descriptors for a client", float64(now.Descriptors-empty.Descriptors)/n)
 	}
 	report("leader", out.after.leader)
 	report("server", server)
 	return nil
+}
+
+// rest waits for the end of the set-up's background work, and then measures the daemons without a load.
+func (b *bed) rest(ctx context.Context, d time.Duration) (outcome, error) {
+	pause.For(ctx, d/2)
+	return b.loadBeside(ctx, order{}, func(time.Time) error {
+		pause.For(ctx, d)
+		return context.Cause(ctx)
+	})
 }
 
 func (b *bed) commands(ctx context.Context) error {
