@@ -18,14 +18,14 @@ func (b *bed) limits(ctx context.Context) error {
 	if b.at.Other {
 		return nil
 	}
-	if err := b.limit(ctx, loadStat, "--ops"); err != nil {
+	if err := b.limit(ctx, loadStat, "--ops", ""); err != nil {
 		return err
 	}
-	return b.limit(ctx, loadRead, "--bandwidth")
+	return b.limit(ctx, loadRead, "--bandwidth", "B")
 }
 
 // limit sets a limit of a quarter of a load's rate while the load runs, and lifts it at the end.
-func (b *bed) limit(ctx context.Context, l load, flag string) error {
+func (b *bed) limit(ctx context.Context, l load, flag, unit string) error {
 	o := order{Load: l, Clients: b.busy(), Time: b.Time / 2}
 	free, err := b.load(ctx, o)
 	if err != nil {
@@ -36,12 +36,12 @@ func (b *bed) limit(ctx context.Context, l load, flag string) error {
 	var set time.Duration
 	out, err := b.loadBeside(ctx, o, func(began time.Time) error {
 		pause.For(ctx, b.Time/2)
-		if err := b.setLimit(ctx, flag, limit); err != nil {
+		if err := b.setLimit(ctx, flag, fmt.Sprint(limit, unit)); err != nil {
 			return err
 		}
 		set = time.Since(began)
 		pause.For(ctx, o.Time-set)
-		return b.setLimit(ctx, flag, 0)
+		return b.setLimit(ctx, flag, "0")
 	})
 	if err != nil {
 		return err
@@ -55,12 +55,12 @@ func (b *bed) limit(ctx context.Context, l load, flag string) error {
 	return nil
 }
 
-func (b *bed) setLimit(ctx context.Context, flag string, value int64) error {
+func (b *bed) setLimit(ctx context.Context, flag, value string) error {
 	program, err := child.Find("rfs")
 	if err != nil {
 		return err
 	}
-	args := []string{"job", "limit", stormJob.Name, flag, fmt.Sprint(value), "--config", b.cluster.ConfigFile}
+	args := []string{"job", "limit", stormJob.Name, flag, value, "--config", b.cluster.ConfigFile}
 	if out, err := harness.Command(ctx, program, args...).CombinedOutput(); err != nil {
 		return fmt.Errorf("rfs job limit: %w: %s", err, out)
 	}
