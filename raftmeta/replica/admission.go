@@ -31,17 +31,13 @@ type gates struct {
 	commands, queries fair.Gate
 	room              waitingRoom
 
-	onFsync  func(time.Duration) // see Options
-	mu       sync.Mutex
-	syncTime time.Duration // moving average
+	window  window
+	onFsync func(time.Duration) // see Options
 }
 
 const (
 	// Costs at the gate of commands are in changes of a Batch, of which a command takes about commandCost.
 	commandCost = 8
-	// Raft gets one change for each syncShare that a sync of the log takes, so that a slow disk gets large batches.
-	syncShare            = time.Microsecond
-	minWindow, maxWindow = 512, 16384
 	// Each processor gets queryWindow look-ups at a time, since some wait for the disk. A listing counts as several.
 	queryWindow, listingCost = 8, 4
 )
@@ -53,12 +49,9 @@ func (g *gates) init(onFsync func(time.Duration)) {
 	g.commands.SetCapacity(minWindow, minWindow)
 }
 
-// synced adapts the window of commands to the duration of a sync. One stall of the disk widens it only a little.
+// synced adapts the window of commands after each sync of the log.
 func (g *gates) synced(took time.Duration) {
-	g.mu.Lock()
-	g.syncTime += (min(took, maxWindow*syncShare) - g.syncTime) / 32
-	g.commands.SetCapacity(max(int64(g.syncTime/syncShare), minWindow), minWindow)
-	g.mu.Unlock()
+	g.commands.SetCapacity(g.window.after(took, time.Now()), minWindow)
 	if g.onFsync != nil {
 		g.onFsync(took)
 	}
@@ -88,6 +81,7 @@ func (r *Replica) ticketOf(ctx context.Context, l *lead, m *metapb.Request) *tic
 	if t.key.User == 0 && t.session != 0 { // clients of earlier releases send no key
 		t.key = t.key.Or(r.st.KeyOf(t.session))
 	}
+	r.gates.window.saw(t.key.User)
 	return t
 }
 

@@ -171,6 +171,28 @@ func testShedRequestsComeBack(t *testing.T) {
 	wg.Wait()
 }
 
+func TestTheWindowFollowsDiskAndUsers(t *testing.T) {
+	var w window
+	now := time.Now()
+	want := func(changes int64, syncs ...time.Duration) {
+		t.Helper()
+		var got int64
+		for i := range 200 {
+			got = w.after(syncs[i%len(syncs)], now)
+		}
+		if got < changes*8/10 || got > changes*12/10 {
+			t.Errorf("a window of %d after syncs of %v, want %d", got, syncs, changes)
+		}
+	}
+	w.saw(1)
+	want(loneFactor*minWindow, 0)
+	w.saw(2)
+	want(minWindow, 0, time.Second)
+	want(10*minWindow, 10*time.Millisecond)
+	now = now.Add(2 * companyTime)
+	want(loneFactor*minWindow, 0)
+}
+
 // BenchmarkStorm measures a quiet user's calls alone, and beside a job with 2 048 threads on 32 clients.
 func BenchmarkStorm(b *testing.B) {
 	stating := func(cl *session.Client, dir rfs.InodeID) func(context.Context) error {
