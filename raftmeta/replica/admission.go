@@ -37,7 +37,7 @@ type gates struct {
 
 const (
 	// Costs at the gate of commands are in changes of a Batch, of which a command takes about commandCost.
-	commandCost = 8
+	commandCost = 4
 	// Each processor gets queryWindow look-ups at a time, since some wait for the disk. A listing counts as several.
 	queryWindow, listingCost = 8, 4
 )

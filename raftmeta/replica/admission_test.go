@@ -72,7 +72,9 @@ func (c *cluster) newDir(cl *session.Client) rfs.InodeID {
 	return metatest.Must[attr.Attr](c.T)(cl.Mkdir(c.Ctx(), rfs.RootInode, name, 0o777, 0, 0)).Inode
 }
 
-// slowCluster has one replica, which takes 10 ms for each entry of its log.
+const entryTime = 5 * time.Millisecond
+
+// slowCluster has one replica, which takes entryTime for each entry of its log.
 func slowCluster(t *testing.T) *cluster {
 	var r atomic.Pointer[Replica]
 	var last uint64 // entries of the last batch
@@ -82,7 +84,7 @@ func slowCluster(t *testing.T) *cluster {
 			if r == nil {
 				return func() {}
 			}
-			time.Sleep(time.Duration(last) * 10 * time.Millisecond) // afterwards, readers would wait with a mutex
+			time.Sleep(time.Duration(last) * entryTime) // afterwards, readers would wait with a mutex
 			from := r.st.Summary().Index
 			return func() { last = r.st.Summary().Index - from }
 		}
@@ -91,7 +93,7 @@ func slowCluster(t *testing.T) *cluster {
 	return c
 }
 
-// A job keeps 9 s of work waiting, and has more threads on each client than a connection has channels.
+// A job keeps 4.5 s of work waiting, and has more threads on each client than a connection has channels.
 func TestAStormHoldsNobodyElseUp(t *testing.T) { synctest.Test(t, testAStormHoldsNobodyElseUp) }
 
 func testAStormHoldsNobodyElseUp(t *testing.T) {
@@ -106,8 +108,8 @@ func testAStormHoldsNobodyElseUp(t *testing.T) {
 		s.run(300, creating(cl, rfs.RootInode))
 	}
 	time.Sleep(3 * time.Second)
-	if n := s.during(func() { time.Sleep(10 * time.Second) }); n < 900 {
-		t.Errorf("%d commands in the time for 1000", n)
+	if n := s.during(func() { time.Sleep(10 * time.Second) }); n < 1800 {
+		t.Errorf("%d commands in the time for 2000", n)
 	}
 	if slices.ContainsFunc(clients, func(cl *session.Client) bool { return time.Now().After(cl.LeaseUntil()) }) {
 		t.Error("a lease was not renewed in time")
@@ -140,7 +142,7 @@ func testABusyUserKeepsAShortBacklog(t *testing.T) {
 		began := time.Now()
 		metatest.Must[attr.OpenResult](t)(cl.Create(fair.With(c.Ctx(), quietKey), rfs.RootInode, "",
 			attr.CreateSpec{Open: attr.OpenWrite}))
-		if entries := time.Since(began) / (10 * time.Millisecond); i > 0 && entries > 5 {
+		if entries := time.Since(began) / entryTime; i > 0 && entries > 5 {
 			t.Errorf("call %d waited for %d entries of the log", i, entries)
 		}
 	}
@@ -158,7 +160,8 @@ func testShedRequestsComeBack(t *testing.T) {
 	}
 	var wg sync.WaitGroup
 	ctx := fair.With(c.Ctx(), stormKey)
-	for range 150 {
+	g.commands.TryEnter(stormKey, 1<<20)
+	for range 20 {
 		wg.Go(func() {
 			if err := creating(cl, rfs.RootInode)(ctx); err != nil {
 				t.Error(err)
@@ -168,6 +171,7 @@ func testShedRequestsComeBack(t *testing.T) {
 	if time.Sleep(5 * time.Millisecond); g.commands.Waiting() > 0 {
 		t.Errorf("%d requests wait", g.commands.Waiting())
 	}
+	g.commands.Leave(stormKey, 1<<20)
 	wg.Wait()
 }
 

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"rfs"
+	"rfs/internal/base/fair"
 	"rfs/internal/base/pause"
 	"rfs/internal/base/random"
 	"rfs/internal/observe/trace"
@@ -69,6 +70,9 @@ func (s *Service) Do(ctx context.Context, op wire.Op, req proto.Message, rep *me
 		wait += time.Duration(poll.GetWait())
 		poll.Nonce = s.nonce
 	}
+	if s.shares.expectsQueue(fair.Of(ctx)) {
+		wait = max(wait, s.patience())
+	}
 	if end, ok := ctx.Deadline(); ok {
 		// Heartbeats have a deadline. Divide the time, so that every replica is tried even if some are dead.
 		most = min(most, max(time.Until(end)/time.Duration(s.peerCount()), leastAttempt))
@@ -94,7 +98,8 @@ func (s *Service) Do(ctx context.Context, op wire.Op, req proto.Message, rep *me
 			answered()
 			said[p], fails = errPending, 0
 			if rep.GetQueued() {
-				said[p], wait = errQueued, max(wait, min(2*wait, most, s.patience()))
+				said[p], wait = errQueued, max(wait, min(most, s.patience()))
+				s.shares.queued.Store(&queuedKey{fair.Of(ctx), time.Now()})
 			}
 			if rep.GetShed() {
 				s.standBack(ctx)

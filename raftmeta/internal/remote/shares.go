@@ -17,8 +17,15 @@ import (
 // a request for seconds, so it is not enough that urgent requests go first: some channels must stay free for them.
 type shares struct {
 	gate    fair.Gate
-	own     atomic.Pointer[fair.Key] // the job of the session, and its owner; may be nil
-	pausing atomic.Int64             // requests in standBack
+	own     atomic.Pointer[fair.Key]  // the job of the session, and its owner; may be nil
+	pausing atomic.Int64              // requests in standBack
+	queued  atomic.Pointer[queuedKey] // may be nil
+}
+
+// A queuedKey says whose request the leader last answered with "queued", and when.
+type queuedKey struct {
+	key fair.Key
+	at  time.Time
 }
 
 const (
@@ -27,6 +34,8 @@ const (
 	// queuedAttempt bounds the timeout of a request that the leader has queued. It takes that long to notice the
 	// leader's death.
 	queuedAttempt = 8 * time.Second
+	// queuedTime is how long after such an answer new requests begin with that timeout.
+	queuedTime = 10 * time.Second
 	// shedPause is added to the pause of a shed request for each other one that pauses.
 	shedPause = 250 * time.Millisecond
 )
@@ -94,6 +103,12 @@ func (sh *shares) enter(ctx context.Context, cmd *metapb.Command) (leave func())
 		return func() {}
 	}
 	return func() { sh.gate.Leave(k, 1) }
+}
+
+// expectsQueue reports whether a request of k is likely to wait long. With a short timeout it would be sent twice.
+func (sh *shares) expectsQueue(k fair.Key) bool {
+	q := sh.queued.Load()
+	return q != nil && q.key == k && k != fair.Urgent && time.Since(q.at) < queuedTime
 }
 
 // patience returns for how long a queued request may go without an answer. A soft mount must hear from the leader
