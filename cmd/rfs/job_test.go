@@ -24,10 +24,10 @@ func (s *story) jobsOf(args ...string) (all []attr.JobSpace) {
 // limitedJob sets, changes, lists and lifts limits.
 func (s *story) limitedJob() {
 	for _, step := range [][2]string{
-		{"4711 --ops 2k --bandwidth 1GiB/s", "job 4711 2000 1.0 GiB"},
-		{"4711 --ops 0", "job 4711 unlimited 1.0 GiB"},
+		{"4711 --ops 2k --bandwidth 1GiB/s", "job 4711 2000 1.00 GiB"},
+		{"4711 --ops 0", "job 4711 unlimited 1.00 GiB"},
 		{"--user 0 --ops 5", "user root 5 unlimited"},
-		{"", "user root 5 unlimited job 4711 unlimited 1.0 GiB"},
+		{"", "user root 5 unlimited job 4711 unlimited 1.00 GiB"},
 		{"--user root --json", `[ { "uid": 0, "ops_per_second": 5, "bytes_per_second": 0 } ]`},
 		{"--user root --ops 0", "user root unlimited unlimited"},
 		{"--user root", "no limits"},
