@@ -168,7 +168,9 @@ const plantStep = 250_000
 func (c *cluster) plantTable(dbs []*pebble.DB, from uint64, pair func(uint64) (k, v []byte)) (size int64) {
 	path := filepath.Join(c.Dir, "table")
 	f := metatest.Must[vfs.File](c.T)(vfs.Default.Create(path, vfs.WriteCategoryUnspecified))
-	o := sstable.WriterOptions{TableFormat: dbs[0].TableFormat(), BlockSize: 16 << 10, FilterPolicy: bloom.FilterPolicy(10)}
+	o := sstable.WriterOptions{
+		TableFormat: dbs[0].TableFormat(), BlockSize: 16 << 10, FilterPolicy: bloom.FilterPolicy(10),
+	}
 	w := sstable.NewWriter(objstorageprovider.NewFileWritable(f), o)
 	for n := range uint64(plantStep) {
 		k, v := pair(from + n)

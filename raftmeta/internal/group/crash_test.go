@@ -224,7 +224,9 @@ func (l *life) receive(from *life) {
 	l.receiving = len(l.images) - 1
 	// Another leader's snapshot was broken off, and must leave no key behind.
 	stray := append(binary.LittleEndian.AppendUint32([]byte{1, 0}, 12<<10), make([]byte, 1+12<<10)...)
-	l.step(false, func() error { return take(l.g, chunk{&metapb.SnapshotChunk{Id: 7, Crc: codec.Checksum(stray)}, stray}) })
+	l.step(false, func() error {
+		return take(l.g, chunk{&metapb.SnapshotChunk{Id: 7, Crc: codec.Checksum(stray)}, stray})
+	})
 	l.snapshot = snap
 	for i, body := range chunks {
 		c := &metapb.SnapshotChunk{Id: 9, Seq: uint64(i), Crc: codec.Checksum(body), Keys: uint64(i + 1)}

@@ -60,7 +60,8 @@ func TestALongLog(t *testing.T) {
 				return err
 			}
 		}
-		return errors.Join(putBase(b, 0, 0), putHard(b, l.hard(last)), b.Set(entryKey(5), nil, nil), b.Delete(entryKey(8), nil))
+		return errors.Join(putBase(b, 0, 0), putHard(b, l.hard(last)),
+			b.Set(entryKey(5), nil, nil), b.Delete(entryKey(8), nil))
 	}))
 	log := metatest.Must[*raftLog](t)(openLog(l.g.db, "store"))
 	for _, tt := range []struct {

@@ -114,7 +114,9 @@ func newComeback(t *testing.T, stopAt uint64) *comeback {
 // stopFollower stops a follower that is level, and waits until the leader misses it.
 func (c *cluster) stopFollower() int {
 	i := (c.Leader() + 1) % len(c.Replicas)
-	c.Eventually("level follower", func() bool { return c.Replicas[i].R.words.state().Index == c.leader().words.state().Index })
+	c.Eventually("level follower", func() bool {
+		return c.Replicas[i].R.words.state().Index == c.leader().words.state().Index
+	})
 	c.Stop(i)
 	time.Sleep(5 * electionTicks * c.leader().cfg.Tick) // by then the leader queues no more entries for it
 	return i
