@@ -6,6 +6,8 @@ import (
 	"syscall"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	rfsvfs "rfs/internal/vfs"
 )
 
 // paddedWALs is a file system that writes zeros ahead of the records in Pebble's write-ahead logs.
@@ -22,7 +24,7 @@ func (p paddedWALs) Unwrap() vfs.FS { return p.FS }
 
 func (p paddedWALs) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
 	f, err := p.FS.Create(name, c)
-	if err != nil || !strings.HasSuffix(name, ".log") {
+	if err != nil || !strings.HasSuffix(name, ".log") || inMemory(f, name) {
 		return f, err
 	}
 	return &paddedWAL{File: f}, nil
@@ -31,14 +33,23 @@ func (p paddedWALs) Create(name string, c vfs.DiskWriteCategory) (vfs.File, erro
 // ReuseForWrite is only called for logs.
 func (p paddedWALs) ReuseForWrite(oldname, newname string, c vfs.DiskWriteCategory) (vfs.File, error) {
 	f, err := p.FS.ReuseForWrite(oldname, newname, c)
-	if err != nil {
-		return nil, err
+	if err != nil || inMemory(f, newname) {
+		return f, err
 	}
 	st, err := f.Stat()
 	if err != nil {
 		return nil, errors.Join(err, f.Close())
 	}
 	return &paddedWAL{File: f, size: st.Size()}, nil
+}
+
+// inMemory reports whether the file is on tmpfs, where the zeros would cost a copy and save no flush.
+func inMemory(f vfs.File, name string) bool {
+	if f.Fd() == vfs.InvalidFd { // a simulated disk
+		return false
+	}
+	u, err := rfsvfs.OS.Usage(name)
+	return err == nil && u.InMemory
 }
 
 // A paddedWAL is one log. Pebble writes and syncs it from one goroutine at a time.
