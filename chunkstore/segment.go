@@ -10,6 +10,7 @@ import (
 
 	"rfs"
 	"rfs/chunkstore/internal/space"
+	"rfs/internal/base/spare"
 	"rfs/internal/vfs"
 )
 
@@ -83,7 +84,7 @@ func (s *Store) openSegments(refill bool) error {
 	if s.o.Capacity > 0 {
 		s.capacity = s.o.Capacity - s.o.Capacity%s.id.SegmentSize
 	}
-	s.reserve = cmp.Or(s.o.Reserve, min(max(s.capacity/50, 64<<20), s.capacity/8))
+	s.reserve = cmp.Or(s.o.Reserve, spare.Bytes(s.capacity))
 	s.o.MinAvail = cmp.Or(s.o.MinAvail, MinAvail(u))
 	if s.largeLanes = 1; u.SerialWrites {
 		s.largeLanes = serialLanes

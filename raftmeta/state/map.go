@@ -6,6 +6,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"rfs"
+	"rfs/internal/base/spare"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/codec"
@@ -107,7 +108,8 @@ func statfs(m *placement.Map, inodes uint64) *metapb.Response {
 		if t.State == placement.Up && !t.Draining {
 			free += max(t.Capacity-t.Used, 0)
 			up += t.Capacity
-			least = min(least, t.Free())
+			writable := max(t.Capacity-t.Used-spare.Bytes(t.Capacity), 0)
+			least = min(least, float64(writable)/float64(max(t.Capacity, 1)))
 		}
 	}
 	if len(m.Pools) > 0 {

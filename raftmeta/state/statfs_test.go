@@ -8,6 +8,7 @@ import (
 )
 
 // Files walk all slots, so that the fullest target says what can still be written; one that is down does not.
+// The reserve, here 750 bytes of each target, is free but not available.
 func TestStatfsAvail(t *testing.T) {
 	m := &placement.Map{Pools: []placement.Pool{{Scheme: placement.Scheme{K: 4, M: 2}}}}
 	for i := range byte(6) {
@@ -18,10 +19,11 @@ func TestStatfsAvail(t *testing.T) {
 		state       placement.TargetState
 		free, avail int64
 	}{
-		{600, placement.Up, 21600, 21600},
-		{4500, placement.Up, 19000, 6000},
+		{600, placement.Up, 21600, 18600},
+		{4500, placement.Up, 19000, 3000},
+		{5250, placement.Up, 18500, 0},
 		{6000, placement.Up, 18000, 0},
-		{6000, placement.Down, 18000, 18000},
+		{6000, placement.Down, 18000, 15500},
 	} {
 		m.Targets[5].Used, m.Targets[5].State = x.used, x.state
 		if f := statfs(m, 0).GetStatfs(); f.GetFree() != x.free || f.GetAvail() != x.avail || f.GetUsable() != 24000 {
