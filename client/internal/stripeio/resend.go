@@ -221,7 +221,11 @@ func (ts *Targets) resendAll(with Resender, list []*Copy, written map[rfs.InodeI
 		if err == nil {
 			top, err = o.newestTag(ts.work.Ctx, c.stripe)
 		}
-		if err == nil && (top.Less(c.tag) || top.Session == tag.Session && again[top.Seq]) {
+		// That waits until the slot has recovered. A file that was removed meanwhile would get shards that nobody deletes.
+		if needed = err == nil && (top.Less(c.tag) || top.Session == tag.Session && again[top.Seq]); needed {
+			needed, err = with.Needed(ts.work.Ctx, c, written[c.ID])
+		}
+		if err == nil && needed {
 			again[tag.Seq] = true
 			err = c.resend(ts.work.Ctx, with, o, tag)
 		}

@@ -4,8 +4,10 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"rfs"
 	"rfs/transport"
@@ -53,6 +55,40 @@ func TestResendAfterRefusal(t *testing.T) {
 			}}
 			if err := o.ts.copies.list[0].resend(t.Context(), with, o, tag); !errors.Is(err, x.want) {
 				t.Errorf("refused with %s tag: %v, want %v", x.whose, err, x.want)
+			}
+		})
+	}
+}
+
+// A file may be removed while its lost write waits for the slot's targets. The write must then stay lost.
+func TestResendSkipsAFileRemovedMeanwhile(t *testing.T) {
+	for _, remove := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			c, o := start(t)
+			write(t, o, wire.Full, 0, 0, randomBytes(1, 1000))
+			var asked, resent atomic.Bool
+			for shard := range int(o.Layout.K + o.Layout.M) {
+				_, target := c.Member(o.Layout, 0, shard)
+				target.Mu.Lock()
+				clear(target.Shards)
+				target.Mu.Unlock()
+				target.Answer(func(op wire.Op, _ wire.Common, _ []byte) (wire.Status, []byte, bool) {
+					if op == wire.OpPrepare {
+						resent.Store(true)
+					} else if op != wire.OpCommit {
+						asked.Store(true)
+					}
+					return 0, nil, false
+				})
+			}
+			o.ts.resendAll(Resender{
+				Needed: func(context.Context, *Copy, time.Time) (bool, error) { return !remove || !asked.Load(), nil },
+				Memory: func(ctx context.Context, _ *Object, _ uint32, n int) (transport.Buf, error) {
+					return o.ts.cfg.Memory.Read.Get(ctx, n)
+				},
+			}, o.ts.copies.list, nil)
+			if resent.Load() == remove {
+				t.Errorf("removed: %v, resent: %v", remove, resent.Load())
 			}
 		})
 	}
