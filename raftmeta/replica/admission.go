@@ -129,9 +129,9 @@ func (t *ticket) read(ctx context.Context, id rfs.SessionID, q *metapb.Query) *m
 	if t.l != nil && t.l.ended() {
 		return t.r.group.NotLeader()
 	}
-	if t.r.reads.isHigh() {
+	if t.r.reads.isHigh() && t.r.gates.window.isShared(time.Now()) {
 		// A look-up seldom blocks, so a storm would queue in Go's scheduler instead, which knows no users. Yielding
-		// lets the requests that wait there reach the gate.
+		// lets the requests that wait there reach the gate. That costs CPU time, which a lone user is spared.
 		runtime.Gosched()
 	}
 	return t.r.read(id, q)

@@ -9,12 +9,11 @@ import (
 // A window decides how many changes may be in Raft at a time. A wide one makes large batches, and so the highest
 // throughput. A narrow one keeps other users' waits short. The zero value is ready.
 type window struct {
-	user    atomic.Uint32 // of the last request
-	changed atomic.Bool   // user has changed since the last sync
+	user    atomic.Uint32             // of the last request
+	changed atomic.Pointer[time.Time] // when user last changed; may be nil
 
 	mu       sync.Mutex
 	syncTime time.Duration // the lower quartile
-	company  time.Time     // until when more than one user counts as active
 }
 
 const (
@@ -28,8 +27,14 @@ const (
 // saw notes the fair.Key.User of a request.
 func (w *window) saw(user uint32) {
 	if user != 0 && w.user.Load() != user && w.user.Swap(user) != 0 {
-		w.changed.Store(true)
+		w.changed.Store(new(time.Now()))
 	}
+}
+
+// isShared reports whether several users have lately sent requests.
+func (w *window) isShared(now time.Time) bool {
+	at := w.changed.Load()
+	return at != nil && now.Sub(*at) < companyTime
 }
 
 // after returns the window after a sync. Load makes many syncs slow, so their mean would let a storm widen its own
@@ -42,11 +47,8 @@ func (w *window) after(took time.Duration, now time.Time) int64 {
 		step *= -3
 	}
 	w.syncTime = min(max(w.syncTime+step, fastSync), slowSync)
-	if w.changed.Swap(false) {
-		w.company = now.Add(companyTime)
-	}
 	changes := int64(minWindow * w.syncTime / fastSync)
-	if now.Before(w.company) {
+	if w.isShared(now) {
 		return changes
 	}
 	return loneFactor * changes
