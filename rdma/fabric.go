@@ -29,7 +29,7 @@ type Config struct {
 	// Devices are the names of the RDMA devices to use, whatever route the connection
 	// between two nodes takes. Each is a rail. List them in the same order on all
 	// nodes, because rail i reaches only rail i. Default: the device of the route to
-	// the peer.
+	// the peer, and those of FindRails.
 	Devices []string
 	// Settings returns how the packets of a device are sent. Default: Settings{GIDIndex: -1}.
 	Settings func(device string) Settings

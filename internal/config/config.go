@@ -105,7 +105,7 @@ type Transport struct {
 	// does so over the ports of DPDK, and fails if there are none; ModeAuto also uses them if they are given. Default ModeAuto.
 	Mode string `toml:"mode"`
 	// Devices are the RDMA devices to use. Several devices are separate networks, listed in the
-	// same order on all nodes. Default: the device on the route to the peer.
+	// same order on all nodes. Default: the device on the route to the peer, and others in subnets that both nodes have.
 	Devices []string `toml:"devices"`
 	// TrafficClass (DSCP and ECN) of RoCE packets and ServiceLevel of InfiniBand select the lossless class of a fabric.
 	// Default 0.

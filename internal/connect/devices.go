@@ -63,6 +63,14 @@ func Paths(cfg *config.Transport, r discover.Route, ports []discover.Port) (path
 	return paths, err
 }
 
+// FoundRails returns the addresses of the ports that links use beside the route's, if the peer has a port in the same
+// subnet.
+func FoundRails(cfg *config.Transport, r discover.Route, ports []discover.Port) []netip.Prefix {
+	fc := rdma.Config{Devices: cfg.Devices, Settings: func(device string) rdma.Settings { return settings(cfg, device) }}
+	found := fc.FindRails(r, ports)
+	return found[min(1, len(found)):]
+}
+
 // settings returns the traffic class, service level, GID and partition that are configured for an RDMA device.
 func settings(cfg *config.Transport, device string) rdma.Settings {
 	var entry config.Device

@@ -10,6 +10,7 @@ import (
 
 	"rfs/internal/cli"
 	"rfs/internal/config"
+	"rfs/internal/connect"
 	"rfs/node"
 	"rfs/verbs/discover"
 )
@@ -55,6 +56,8 @@ type Route struct {
 	RDMA  *discover.Path  `json:"rdma"`              // the path of the first rail
 	Rails []discover.Path `json:"rails,omitempty"`   // the paths of all rails, if there are several
 	Why   string          `json:"why_not,omitempty"` // the reason why RDMA is nil, or why a rail is missing
+
+	Found []netip.Prefix `json:"found_rails,omitempty"` // further ports, if no devices are named
 }
 
 // NetworkRoute returns the kernel's route to a host.
@@ -94,6 +97,7 @@ func FindRoute(ctx context.Context, peer string, transport func() (config.Transp
 	if len(paths) > 1 {
 		r.Rails = paths
 	}
+	r.Found = connect.FoundRails(&cfg, r.Route, ports)
 	return r, nil
 }
 
@@ -117,6 +121,9 @@ func (r Route) Show(w io.Writer) {
 		for _, n := range p.NotTaken {
 			fmt.Fprintf(w, "  not   %s\n", n)
 		}
+	}
+	for _, a := range r.Found {
+		fmt.Fprintf(w, "  rail  %v, if the peer has a port in %v\n", a.Addr(), a.Masked())
 	}
 	if r.Why != "" {
 		fmt.Fprintf(w, "  not   %s\n", r.Why)

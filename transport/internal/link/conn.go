@@ -33,6 +33,9 @@ type Conn struct {
 	hungUp    atomic.Uint32         // bit i: the peer hung up during the last MTU probe of stream i
 	onlyRail  atomic.Pointer[int]   // see UseRail
 
+	rails    atomic.Pointer[[]rail] // by stream; see learnRails
+	railOnce sync.Once              // to log once that a rail did not work
+
 	mu     sync.Mutex
 	err    error // why the Conn is closed
 	closed chan struct{}

@@ -52,9 +52,9 @@ func (c *Conn) maintain(stream int, l *link) {
 
 // upgrade tries to replace a plain TCP link by one with a queue pair, periodically and whenever Fabric.Added fires. On
 // success it moves the calls over, closes l and returns the new link. It returns nil when l breaks. If l cannot be
-// upgraded, it only waits for that.
+// upgraded, it only waits for that. In the same way it moves a queue pair from the route to the stream's rail.
 func (c *Conn) upgrade(l *link) *link {
-	if l.qp != nil || l.unix || c.t.qpMode(c.addr.Network) == qpNever {
+	if l.qp != nil && l.rail == c.railOf(l.stream) || l.unix || c.t.qpMode(c.addr.Network) == qpNever {
 		<-l.gone
 		return nil
 	}
@@ -68,7 +68,10 @@ func (c *Conn) upgrade(l *link) *link {
 		case <-time.After(wait):
 		}
 		added = c.t.cfg.Fabric.Added()
-		better, err := c.dial(c.ctx, c.addr.Network, c.addr.Address, l.stream, qpMust)
+		better, err := c.dial(c.ctx, c.addr.Network, c.addr.Address, l.stream, qpRail)
+		if err != nil && l.qp == nil && c.railOf(l.stream) != (rail{}) {
+			better, err = c.dial(c.ctx, c.addr.Network, c.addr.Address, l.stream, qpMust)
+		}
 		if err != nil {
 			c.t.cfg.Log.Debug("transport: still without a queue pair", "peer", c.addr, "stream", l.stream, "err", err)
 			continue
@@ -100,6 +103,9 @@ func (c *Conn) connectTo(ctx context.Context, network, address string, stream in
 	case "tcp", "tcp4", "tcp6", "unix":
 	default:
 		return nil, fmt.Errorf("network %q: want tcp or unix", network)
+	}
+	if l := c.dialRail(ctx, network, address, stream); l != nil {
+		return l, nil
 	}
 	mode := c.t.qpMode(network)
 	l, err := c.dial(ctx, network, address, stream, mode)
@@ -208,17 +214,22 @@ func (c *Conn) setUp(ctx context.Context, plain net.Conn, stream int, mode qpMod
 	var (
 		qp    QPair
 		added <-chan struct{}
+		on    rail
 	)
+	if mode == qpRail {
+		on, mode = c.railOf(stream), qpMust
+	}
 	if c.t.cfg.Fabric != nil {
 		added = c.t.cfg.Fabric.Added()
 	}
 	if mode != qpNever {
-		qp, err = c.t.cfg.Fabric.Open(nc.LocalAddr(), nc.RemoteAddr(), stream, true)
+		local, remote := on.ends(nc)
+		qp, err = c.t.cfg.Fabric.Open(local, remote, stream, true)
 		if err = c.setNoQPair(err); err != nil && mode == qpMust {
 			return nil, err
 		}
 	}
-	connected, key, err := c.authenticate(nc, stream, qp)
+	connected, key, err := c.authenticate(nc, stream, qp, on)
 	if remote := (*net.OpError)(nil); errors.As(err, &remote) && remote.Op == "remote error" {
 		err = tlsError(err) // with TLS 1.3 the server checks the client's certificate last
 	}
@@ -235,7 +246,7 @@ func (c *Conn) setUp(ctx context.Context, plain net.Conn, stream int, mode qpMod
 	l = c.t.newLink(nc, qp, c)
 	l.unix, l.stream, l.added, l.key = isUnix(plain), stream, added, key
 	if connected {
-		l.confirmed = make(chan struct{})
+		l.confirmed, l.rail = make(chan struct{}), on
 		return l, nil
 	}
 	var grant wire.Grant // the server's CREDIT completes the set-up
@@ -248,7 +259,7 @@ func (c *Conn) setUp(ctx context.Context, plain net.Conn, stream int, mode qpMod
 
 // authenticate authenticates both ends and connects their queue pairs. It returns the
 // cluster key that both have, and reports whether the queue pairs are connected.
-func (c *Conn) authenticate(nc net.Conn, stream int, qp QPair) (bool, wire.KeyID, error) {
+func (c *Conn) authenticate(nc net.Conn, stream int, qp QPair, on rail) (bool, wire.KeyID, error) {
 	features, key, err := c.t.handshakeClient(nc, c.nonce, stream, qpFeature(qp != nil))
 	switch {
 	case err != nil || qp == nil:
@@ -257,6 +268,6 @@ func (c *Conn) authenticate(nc net.Conn, stream int, qp QPair) (bool, wire.KeyID
 		_ = c.setNoQPair(errors.New("the peer has no RDMA device, or is configured without RDMA"))
 		return false, key, nil
 	}
-	why, err := c.t.offerQPair(nc, qp)
+	why, err := c.offerQPair(nc, qp, c.railRequest(stream, on))
 	return c.setNoQPair(why) == nil && err == nil, key, err
 }

@@ -42,6 +42,7 @@ type link struct {
 	rd     reader
 	hdr    wire.FrameHeader // of the frame being received
 	copier copier
+	rail   rail // of a client's queue pair
 
 	dead       atomic.Bool
 	draining   atomic.Bool   // the link will end soon: no new calls

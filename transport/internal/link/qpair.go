@@ -26,6 +26,7 @@ const (
 	qpNever qpMode = iota
 	qpMay          // try a queue pair, and fall back to the stream
 	qpMust         // fail the set-up if no queue pair can be had
+	qpRail         // like qpMust, on the stream's rail (rails.go)
 )
 
 func (t *Transport) qpMode(network string) qpMode {
@@ -48,8 +49,9 @@ func qpFeature(have bool) uint64 {
 
 // offerQPair performs the client's side of connecting the queue pairs (see Fabric). If they cannot be connected, it
 // returns the reason in why, and the link falls back to the stream.
-func (t *Transport) offerQPair(nc net.Conn, qp QPair) (why, err error) {
-	if err := t.writeFrame(nc, wire.TypeQPair, (&wire.QPair{Offer: qp.Offer()}).Append(nil)); err != nil {
+func (c *Conn) offerQPair(nc net.Conn, qp QPair, request string) (why, err error) {
+	t := c.t
+	if err := t.writeFrame(nc, wire.TypeQPair, (&wire.QPair{Offer: qp.Offer(), Text: request}).Append(nil)); err != nil {
 		return nil, err
 	}
 	var q, ready wire.QPair
@@ -58,6 +60,9 @@ func (t *Transport) offerQPair(nc net.Conn, qp QPair) (why, err error) {
 	}
 	if len(q.Offer) == 0 {
 		return fmt.Errorf("the peer could not make a queue pair: %s", q.Text), nil
+	}
+	if request == askPorts {
+		c.learnRails(nc, q.Text)
 	}
 	if why = qp.Connect(q.Offer); why != nil {
 		ready.Text = why.Error()
@@ -72,7 +77,7 @@ func (t *Transport) acceptQPair(nc net.Conn, stream int) (QPair, error) {
 	if err := t.expect(nc, wire.TypeQPair, q.Parse); err != nil {
 		return nil, err
 	}
-	qp, why := t.serverQPair(nc.LocalAddr(), nc.RemoteAddr(), stream, q.Offer)
+	qp, why := t.serverQPair(nc, stream, &q)
 	if why == nil {
 		if why = qp.Connect(q.Offer); why != nil {
 			why = errors.Join(why, qp.Close())
@@ -82,7 +87,7 @@ func (t *Transport) acceptQPair(nc net.Conn, stream int) (QPair, error) {
 		t.cfg.Log.Debug("transport: could not make a queue pair for a client", "from", nc.RemoteAddr(), "err", why)
 		return nil, t.writeFrame(nc, wire.TypeQPair, (&wire.QPair{Text: why.Error()}).Append(nil))
 	}
-	err := t.writeFrame(nc, wire.TypeQPair, (&wire.QPair{Offer: qp.Offer()}).Append(nil))
+	err := t.writeFrame(nc, wire.TypeQPair, (&wire.QPair{Offer: qp.Offer(), Text: t.railAnswer(nc, q.Text)}).Append(nil))
 	if err == nil {
 		err = t.expect(nc, wire.TypeQPair, ready.Parse)
 	}
@@ -93,11 +98,15 @@ func (t *Transport) acceptQPair(nc net.Conn, stream int) (QPair, error) {
 }
 
 // serverQPair makes the server's end of a queue pair.
-func (t *Transport) serverQPair(local, remote net.Addr, stream int, offer []byte) (QPair, error) {
-	if f, ok := t.cfg.Fabric.(accepter); ok {
-		return f.Accept(local, remote, stream, offer)
+func (t *Transport) serverQPair(nc net.Conn, stream int, q *wire.QPair) (QPair, error) {
+	local, err := t.serverPort(nc, q.Text)
+	if err != nil {
+		return nil, err
 	}
-	return t.cfg.Fabric.Open(local, remote, stream, false)
+	if f, ok := t.cfg.Fabric.(accepter); ok {
+		return f.Accept(local, nc.RemoteAddr(), stream, q.Offer)
+	}
+	return t.cfg.Fabric.Open(local, nc.RemoteAddr(), stream, false)
 }
 
 // watchStream reads the stream beside a queue pair until it ends, and then fails the link.
