@@ -79,17 +79,23 @@ func (w *version) encodePieces(code *erasure.Code, longest int) error {
 		for _, s := range w.shards {
 			w.pieces = append(w.pieces, s[min(at, len(s)):min(at+erasure.Piece, len(s))])
 		}
+		w.sumPieces(at, 0, k) // first, because it fetches the data from memory faster than Encode does
 		if err := code.Encode(w.pieces[:k], w.pieces[k:]); err != nil {
 			return err
 		}
-		first := uint32(at / rfs.BlockSize)
-		for i, p := range w.pieces {
-			if len(p) > 0 {
-				crc.Of(w.obj.ID, w.stripe, uint8(i)).Blocks(w.parts[i].crcs[first:], first, p)
-			}
-		}
+		w.sumPieces(at, k, len(w.pieces))
 	}
 	return nil
+}
+
+// sumPieces computes the checksums of w.pieces[from:to], which begin at that offset of their shards.
+func (w *version) sumPieces(at, from, to int) {
+	first := uint32(at / rfs.BlockSize)
+	for i := from; i < to; i++ {
+		if p := w.pieces[i]; len(p) > 0 {
+			crc.Of(w.obj.ID, w.stripe, uint8(i)).Blocks(w.parts[i].crcs[first:], first, p)
+		}
+	}
 }
 
 // partialMax and segmentsMax bound a Partial version, in bytes and segments: its header

@@ -37,14 +37,34 @@ func Of(inode rfs.InodeID, stripe uint32, shard uint8) Shard {
 
 // Block returns the checksum of b, which are bytes of the given block of the shard.
 func (s Shard) Block(block uint32, b []byte) uint32 {
+	return crc32.Update(^s.begin(block), castagnoli, b)
+}
+
+// begin returns the inverted CRC of a block's name.
+func (s Shard) begin(block uint32) uint32 {
 	c := ^uint32(s) ^ block
-	c = tab[3][byte(c)] ^ tab[2][byte(c>>8)] ^ tab[1][byte(c>>16)] ^ tab[0][byte(c>>24)]
-	return crc32.Update(^c, castagnoli, b)
+	return tab[3][byte(c)] ^ tab[2][byte(c>>8)] ^ tab[1][byte(c>>16)] ^ tab[0][byte(c>>24)]
+}
+
+const threeBlocks = 3 * rfs.BlockSize
+
+// nextThree returns the checksums of the first three blocks of b, and fetches the following ones into the cache.
+//
+// Payload that a device has written is usually in no cache. hash/crc32 reads a block at three places at once, which a
+// processor's prefetcher follows badly, and so spends most of its time waiting for memory.
+func (s Shard) nextThree(first uint32, b []byte) [3]uint32 {
+	c := [3]uint32{s.begin(first), s.begin(first + 1), s.begin(first + 2)}
+	three(&c, (*[threeBlocks]byte)(b), (*[threeBlocks]byte)(b[min(threeBlocks, len(b)-threeBlocks):]))
+	return [3]uint32{^c[0], ^c[1], ^c[2]}
 }
 
 // Blocks sets sums[i] to the checksum of block first+i of the shard. b begins with the
 // bytes of block first; the last block may be short.
 func (s Shard) Blocks(sums []uint32, first uint32, b []byte) {
+	prefetch(b[:min(len(b), threeBlocks)])
+	for ; hasThree && len(b) >= threeBlocks; sums, first, b = sums[3:], first+3, b[threeBlocks:] {
+		*(*[3]uint32)(sums) = s.nextThree(first, b)
+	}
 	for i := 0; len(b) > 0; i++ {
 		n := min(len(b), rfs.BlockSize)
 		sums[i] = s.Block(first+uint32(i), b[:n])
@@ -67,7 +87,13 @@ func (s Shard) Append(sums []uint32, off uint32, b []byte) []uint32 {
 // false if all match. b has the bytes of the shard from off on; sum(i) is the checksum of the
 // i-th block that b touches, and there are n of them. A block without a checksum does not match.
 func (s Shard) Mismatch(off uint32, b []byte, n int, sum func(i int) uint32) (block uint32, found bool) {
-	for i := 0; len(b) > 0; i++ {
+	prefetch(b[:min(len(b), threeBlocks)])
+	i := 0
+	for hasThree && off%rfs.BlockSize == 0 && len(b) >= threeBlocks && i+3 <= n &&
+		s.nextThree(off/rfs.BlockSize, b) == [3]uint32{sum(i), sum(i + 1), sum(i + 2)} {
+		i, off, b = i+3, off+threeBlocks, b[threeBlocks:]
+	}
+	for ; len(b) > 0; i++ {
 		m := inBlock(off, b)
 		block = off / rfs.BlockSize
 		if i >= n || s.Block(block, b[:m]) != sum(i) {
