@@ -48,6 +48,7 @@ type readBatch struct {
 	done    func(i, got int, ok bool)
 	streams []*File // handles that read in sequence
 	guessed bool
+	last    *batchRead // the last read that was added
 }
 
 var readBatches = sync.Pool{New: func() any { return new(readBatch) }}
@@ -64,14 +65,23 @@ type batchRead struct {
 func (b *readBatch) begin(i int) bool {
 	r := &b.reads[i]
 	f, ino := r.file, r.file.ino
-	r.since = ino.beginRead()
+	// All reads of a batch begin at the same time, so the reads of one handle can share the checks of the file.
+	checked := b.last != nil && b.last.file == f
+	if checked {
+		r.since = b.last.since
+	} else {
+		r.since = ino.beginRead()
+	}
 	size := r.since.size
 	if r.off < 0 || r.off >= size || len(r.p) == 0 || size > ino.truncations.From() || slices.Contains(b.streams, f) {
 		return false
 	}
 	r.p = r.p[:min(int64(len(r.p)), size-r.off)]
 	stripe, in := ino.layout.Stripe(r.off)
-	if r.stripe = stripe; int64(len(r.p)) > ino.layout.StripeSize()-in || !r.isPlain() || f.usesDisk() {
+	if r.stripe = stripe; int64(len(r.p)) > ino.layout.StripeSize()-in {
+		return false
+	}
+	if checked && !r.isOnTargets() || !checked && (!r.isPlain() || f.usesDisk()) {
 		return false
 	}
 	ahead := f.flags&OpenDirect == 0 && !b.guessed
@@ -86,6 +96,7 @@ func (b *readBatch) begin(i int) bool {
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
 	ino.grants.BeginUse()
+	b.last = r
 	if !b.guessed {
 		f.ahead.Advance(r.off, len(r.p), size, false)
 	}
@@ -101,6 +112,12 @@ func (r *batchRead) isPlain() bool {
 		ino.shrankSince(r.since) || !ino.fs.leaseHolds() {
 		return false
 	}
+	return r.isOnTargets()
+}
+
+// isOnTargets is the part of isPlain that can differ between the reads of a handle.
+func (r *batchRead) isOnTargets() bool {
+	ino := r.file.ino
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
 	return ino.cachedSince(r.since) && !ino.grants.GivenUp && !ino.isTorn() && ino.size.Place().Pack == 0 &&

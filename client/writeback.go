@@ -20,7 +20,7 @@ type writeBack struct {
 // Send starts an attempt to write b in the background. mu is held.
 func (wb *writeBack) Send(b *cache.Buffer) {
 	p := wb.plan(b)
-	wb.fs.work.Go(func() { wb.buffers.Land(b, wb.writeStripe(b, p)) })
+	wb.fs.work.Background(func() { wb.buffers.Land(b, wb.writeStripe(b, p)) })
 }
 
 // Alone reports whether this client has the file's write lease. mu is held.

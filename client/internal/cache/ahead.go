@@ -349,7 +349,7 @@ func (s *Stream) begin(x Span, u urgency) bool {
 	s.parts = append(s.parts, a)
 	s.payer.credit.Add(-x.Len())
 	idle := max(leastIdle, s.took)
-	c.cfg.Work.Go(func() { s.fetch(a, in, int(x.Len()), idle) })
+	c.cfg.Work.Background(func() { s.fetch(a, in, int(x.Len()), idle) })
 	return true
 }
 

@@ -2,7 +2,6 @@ package stripeio
 
 import (
 	"context"
-	"runtime"
 	"sync"
 	"sync/atomic"
 
@@ -170,22 +169,12 @@ func (b *Batch) Run(ctx context.Context, to Reader) {
 	defer b.sending.Wait()
 	for _, m := range b.messages[1:] {
 		b.sending.Add(1)
-		go func() {
+		b.ts.work.Start(func() {
 			defer b.sending.Done()
-			growStack()
 			b.exchange(ctx, m, to)
-		}()
+		})
 	}
 	b.exchange(ctx, b.messages[0], to)
-}
-
-// growStack grows a new goroutine's stack in one step, while there are few frames to move. Growing it gradually took a
-// tenth of a batch's time.
-//
-//go:noinline
-func growStack() {
-	var frame [4 << 10]byte
-	runtime.KeepAlive(&frame)
 }
 
 // exchange sends a message, and completes each read that was waiting only for this answer.

@@ -49,7 +49,7 @@ func (c *commits) add(t rfs.TargetID, e wire.CommitEntry) {
 	full := len(h.entries) == hintsMax
 	c.mu.Unlock()
 	if full {
-		c.ts.work.Go(func() { c.send(c.ts.work.Ctx, t, h) })
+		c.ts.work.Background(func() { c.send(c.ts.work.Ctx, t, h) })
 		return
 	}
 	select {
@@ -70,7 +70,7 @@ func (c *commits) run() {
 			return
 		}
 		c.each(func(t rfs.TargetID, h *hints) {
-			c.ts.work.Go(func() { c.send(c.ts.work.Ctx, t, h) })
+			c.ts.work.Background(func() { c.send(c.ts.work.Ctx, t, h) })
 		})
 	}
 }

@@ -243,7 +243,7 @@ func (r *Fetch) round(ctx context.Context, news <-chan struct{}) {
 	inline := open <= r.spare() // the watch alone can end these READs, so the last one needs no goroutine
 	for i := range r.pieces {
 		if r.pieces[i].state == pieceSent && (i != last || !inline) {
-			go r.readBeside(ctx, i)
+			r.readBeside(ctx, i)
 		}
 	}
 	if inline {
@@ -257,11 +257,12 @@ func (r *Fetch) round(ctx context.Context, news <-chan struct{}) {
 	}
 }
 
-// readBeside is the body of a goroutine that runs readPiece and then signals done.
+// readBeside runs readPiece on another goroutine, which then signals done.
 func (r *Fetch) readBeside(ctx context.Context, i int) {
-	growStack()
-	r.readPiece(ctx, i)
-	r.done <- i
+	r.ts.work.Start(func() {
+		r.readPiece(ctx, i)
+		r.done <- i
+	})
 }
 
 // targetsOf returns the targets of the pieces in a state. The result is valid until the next call.

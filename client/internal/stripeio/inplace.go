@@ -79,7 +79,11 @@ func (o *Object) readInPlace(ctx context.Context, stripe uint32, in int64, p []b
 	r.countFetched()
 	r.failed.Store(false)
 	for i := range r.cells[1:] {
-		r.open.Go(func() { r.readCell(ctx, &r.cells[i+1], to) })
+		r.open.Add(1)
+		r.ts.work.Start(func() {
+			defer r.open.Done()
+			r.readCell(ctx, &r.cells[i+1], to)
+		})
 	}
 	r.readCell(ctx, &r.cells[0], to)
 	r.open.Wait()

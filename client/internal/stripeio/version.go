@@ -208,7 +208,8 @@ func (w *version) send(ctx context.Context) error {
 	}
 	for i := range w.legs { // data before parity: legs are in the order of positions
 		if act := w.core.next(i); act != actNone {
-			go w.call(ctx, i, act, w.legs[i])
+			leg := w.legs[i]
+			w.ts.work.Start(func() { w.call(ctx, i, act, leg) })
 		}
 	}
 	w.legs = w.core.legs
@@ -269,7 +270,6 @@ func (w *version) receive(a answer) {
 
 // call carries out one action of a leg.
 func (w *version) call(ctx context.Context, i int, act legAction, l leg) {
-	growStack()
 	p := &w.parts[l.shard]
 	c := w.common(l)
 	op, hdr, src := wire.OpPrepare, w.hdrs[i][:0], p.src()

@@ -2,6 +2,7 @@
 //
 //	Group.Ctx          ends with Close, or with the session
 //	  Group.Go         background work
+//	  Group.Start      a part of a call, on a reused goroutine
 //	  Group.Call       one call of a program; it also ends with the caller's context, and after the soft timeout
 package work
 
@@ -26,6 +27,7 @@ type Group struct {
 	Stop  context.CancelCauseFunc // ends Ctx
 	bound context.Context         // Ctx with boundKey
 	soft  time.Duration
+	crew  crew
 }
 
 // New returns a group whose calls time out after soft, or never if soft is 0.
@@ -33,6 +35,7 @@ func New(soft time.Duration) *Group {
 	g := &Group{soft: soft}
 	g.Ctx, g.Stop = context.WithCancelCause(context.Background())
 	g.bound = context.WithValue(g.Ctx, boundKey{}, g)
+	context.AfterFunc(g.Ctx, g.crew.stop)
 	return g
 }
 
