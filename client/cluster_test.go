@@ -560,7 +560,7 @@ func testRotIsMended(t *testing.T) {
 		t.Fatal("the bytes are on no disk")
 	}
 	end := time.Now().Add(time.Minute)
-	for met := false; ; {
+	for met := false; ; time.Sleep(time.Second) {
 		before := fs.Stats().CRCFailures
 		compare(t, f, want, 4*unit)
 		failed := fs.Stats().CRCFailures > before
@@ -576,11 +576,11 @@ func testRotIsMended(t *testing.T) {
 	}
 }
 
-// rot flips a bit of the first place below dir where the bytes stand.
+// rot flips a bit of the first segment below dir where the bytes stand.
 func rot(t *testing.T, dir string, bytesThere []byte) (found bool) {
 	t.Helper()
 	err := filepath.WalkDir(dir, func(path string, e os.DirEntry, err error) error {
-		if err != nil || found || !e.Type().IsRegular() {
+		if err != nil || found || filepath.Base(filepath.Dir(path)) != "segments" { // no read uses the log's copy
 			return err
 		}
 		f, err := os.OpenFile(path, os.O_RDWR, 0)
