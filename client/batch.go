@@ -16,6 +16,12 @@ import (
 // ReadAt: TryReads never waits for a lease, a rebuild or a slow target, and reports no error. done must not wait for
 // that ReadAt.
 func (fs *FS) TryReads(ctx context.Context, n int, read func(i int) (f *File, p []byte, off int64), done func(i, got int, ok bool)) {
+	if fs.isLimited(ctx) {
+		for i := range n {
+			done(i, 0, false)
+		}
+		return
+	}
 	fs.tryReads(ctx, n, false, read, done)
 }
 

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"rfs"
+	"rfs/client/internal/bandwidth"
 	"rfs/client/internal/cache"
 	"rfs/client/internal/counts"
 	"rfs/client/internal/extent"
@@ -109,6 +110,7 @@ type FS struct {
 	recent    recentOpens
 	disk      diskCache
 	streak    streak
+	limits    bandwidth.Limits
 
 	mu           sync.Mutex // guards the next five fields; acquired before an inode's mu
 	inodes       map[rfs.InodeID]*inode
@@ -142,7 +144,7 @@ func New(ctx context.Context, cfg Config) (*FS, error) {
 	fs.targets = stripeio.New(stripeio.Config{
 		Maps: cfg.Meta, Transport: cfg.Transport, Work: fs.work, Counts: fs.counts, Logger: cfg.Logger,
 		CallTimeout: cfg.CallTimeout, SlowRead: cfg.SlowRead, Clock: cfg.Clock, Awaited: fs.noteAwaited,
-		Memory: mem.Memory, Trace: fs.Trace(),
+		Memory: mem.Memory, Trace: fs.Trace(), KeyOf: fs.meta.KeyOf,
 	})
 	fs.cache = cache.New(cache.Config{
 		Memory: mem, Targets: fs.targets, Work: fs.work, Counts: fs.counts, Logger: cfg.Logger, WriteBehind: cfg.WriteBehind, ReadAhead: cfg.ReadAhead,
@@ -166,6 +168,7 @@ func New(ctx context.Context, cfg Config) (*FS, error) {
 	} else {
 		fs.log.Warn("Config.Meta does not embed a *raftmeta.Client: the client works without packs, quotas and range leases")
 	}
+	fs.meta.OnLimits(fs.limits.Set)
 	session, err := fs.meta.OpenSession(ctx, cfg.Name, events)
 	if err != nil {
 		fs.work.Stop(ErrClosed)

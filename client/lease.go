@@ -86,6 +86,7 @@ func (fs *FS) recall(r attr.Recall) {
 		return
 	}
 	buffered := ino.aloneNow()
+	defer fs.limits.Exempt(r.Inode)()
 	dropPages := fs.onRecall.Load()
 	// Let the kernel write its dirty pages while the client still has the lease. It writes them one by one, and
 	// without the lease each would wait for the targets.

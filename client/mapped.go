@@ -39,6 +39,9 @@ func (f *File) WriteMapped(ctx context.Context, p []byte, off int64) (n int, err
 	if off < 0 {
 		return 0, rfs.ErrInvalid
 	}
+	if err := f.ino.fs.awaitLimit(ctx, f.ino.id, len(p), noTime); err != nil {
+		return 0, err
+	}
 	if err := f.beginChange(ctx, change{off: off, n: len(p), mapped: true}); err != nil {
 		return 0, err
 	}
@@ -52,6 +55,9 @@ func (f *File) WriteMapped(ctx context.Context, p []byte, off int64) (n int, err
 func (f *File) WriteChanged(ctx context.Context, p, was []byte, off int64) error {
 	if off < 0 || len(was) != len(p) {
 		return rfs.ErrInvalid
+	}
+	if err := f.ino.fs.awaitLimit(ctx, f.ino.id, len(p), noTime); err != nil {
+		return err
 	}
 	if err := f.beginChange(ctx, change{mapped: true}); err != nil {
 		return err

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/internal/base/fair"
 	"rfs/internal/observe/trace"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
@@ -104,6 +105,10 @@ type service interface {
 	Untouched(ctx context.Context, ino rfs.InodeID, since rfs.SessionID) (attr.Uses, error)
 	Unreported() []rfs.InodeID
 
+	// fair shares and bandwidth limits (limit.go)
+	KeyOf(ctx context.Context) fair.Key
+	OnLimits(func([]fair.Limit))
+
 	// slow operations
 	Trace() *trace.Client
 }
@@ -125,6 +130,9 @@ type onlyMeta struct {
 }
 
 func (m onlyMeta) Trace() *trace.Client { return m.unreported }
+
+func (onlyMeta) KeyOf(ctx context.Context) fair.Key { return fair.Of(ctx) }
+func (onlyMeta) OnLimits(func([]fair.Limit))        {}
 
 func (onlyMeta) HoldName(rfs.InodeID) bool                                    { return false }
 func (onlyMeta) ReleaseName(rfs.InodeID)                                      {}

@@ -34,6 +34,9 @@ func (f *File) ReadLockedPages(ctx context.Context, p []byte, off int64, aside f
 	if off < 0 {
 		return 0, nil, fmt.Errorf("read at offset %d: %w", off, rfs.ErrInvalid)
 	}
+	if err := f.awaitReadLimit(ctx, off, len(p), true); err != nil {
+		return 0, nil, err
+	}
 	if err = f.usable(OpenRead); err == nil {
 		err = f.ExpectStores(ctx)
 	}

@@ -31,9 +31,12 @@ func (fs *FS) Publish(ctx context.Context, dir *attr.Attr, f *metapb.Published) 
 }
 
 // PublishBytes makes a file with the bytes p below a directory. It fails with rfs.ErrUnsupported if p is longer than a
-// cell or the client lacks memory, and the caller then has to use Publish. It ignores the context, because concurrent
-// calls share one pack and one command.
-func (fs *FS) PublishBytes(_ context.Context, dir *attr.Attr, p []byte, f *metapb.Published) (attr.Attr, error) {
+// cell or the client lacks memory, and the caller then has to use Publish. The context ends only a wait for a bandwidth
+// limit, because concurrent calls share one pack and one command.
+func (fs *FS) PublishBytes(ctx context.Context, dir *attr.Attr, p []byte, f *metapb.Published) (attr.Attr, error) {
+	if err := fs.awaitLimit(ctx, 0, len(p), anyTime); err != nil {
+		return attr.Attr{}, err
+	}
 	rep, err := fs.publisher.Publish(dir, p, f)
 	if err != nil {
 		return attr.Attr{}, err

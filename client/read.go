@@ -34,6 +34,9 @@ func (f *File) ReadZeroCopy(ctx context.Context, p []byte, off int64, to zerocop
 	if off < 0 {
 		return 0, fmt.Errorf("read at offset %d: %w", off, rfs.ErrInvalid)
 	}
+	if err := f.awaitReadLimit(ctx, off, len(p), false); err != nil {
+		return 0, err
+	}
 	if err := f.begin(ctx, OpenRead); err != nil {
 		return 0, err
 	}
@@ -49,6 +52,7 @@ func (f *File) read(ctx context.Context, p []byte, off int64, to zerocopy.Dest) 
 	ino := f.ino
 	ctx, done := ino.fs.work.Call(ctx)
 	defer done()
+	f.ahead.Reader.Set(ino.fs.meta.KeyOf(ctx))
 	filled := 0
 	// Clear bytes that an earlier attempt put into p, and that a truncation has since removed.
 	defer func() { clear(p[n:max(n, filled)]) }()

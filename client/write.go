@@ -95,6 +95,7 @@ func (w *writer) writeFrom(ctx context.Context, p []byte, off, from int64) (n in
 // fillAll copies p to the buffers of its stripes, and returns the number of bytes copied.
 func (w *writer) fillAll(ctx context.Context, p []byte, off int64) (n int, err error) {
 	l := w.ino.layout
+	w.ino.stripes().WrittenBy(w.ino.fs.meta.KeyOf(ctx))
 	for n < len(p) && err == nil {
 		stripe, in := l.Stripe(off + int64(n))
 		m := int(min(int64(len(p)-n), l.StripeSize()-in))

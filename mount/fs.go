@@ -64,6 +64,7 @@ type fileSystem struct {
 
 	usage   Usage
 	users   threadUsers
+	job     uint32 // the session's, as in fair.Key
 	writers writers
 	callers callers
 	retries retries

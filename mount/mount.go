@@ -82,7 +82,7 @@ func Mount(cfg Config) (*Server, error) {
 	}
 	s := &Server{cfg: cfg, point: point, ended: make(chan struct{})}
 	s.fs = newFileSystem(context.Background(), cfg)
-	s.fs.slow = cfg.FS.Trace()
+	s.fs.slow, s.fs.job = cfg.FS.Trace(), jobOf(cfg.FS.Meta())
 	s.fs.c = resume.New(cfg.FS, cfg.Alone, s.recalled, cfg.Log)
 	meta, _ := cfg.FS.Meta().(controlserver.Meta)
 	s.fs.control = controlserver.New(s.fs.c, meta, cfg.Network)

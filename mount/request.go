@@ -14,6 +14,8 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"rfs"
+	"rfs/client"
+	"rfs/internal/base/fair"
 	"rfs/internal/observe/trace"
 	"rfs/transport"
 )
@@ -113,7 +115,24 @@ func (c *call) Value(key any) any {
 	if transport.IsTraceKey(key) {
 		return &c.work
 	}
+	if key == (fair.ContextKey{}) {
+		return c
+	}
 	return c.context().Value(key)
+}
+
+// FairKey implements fair.Source.
+func (c *call) FairKey() fair.Key { return fair.Key{User: fair.User(c.user()), Job: c.fs.job} }
+
+// jobOf returns the job of a client's session, as in fair.Key.
+func jobOf(meta client.Meta) uint32 {
+	type keyed interface {
+		KeyOf(context.Context) fair.Key
+	}
+	if m, ok := meta.(keyed); ok {
+		return m.KeyOf(context.Background()).Job
+	}
+	return 0
 }
 
 func (c *call) count(now time.Time) { c.countOne(now, c.node, c.bytes) }

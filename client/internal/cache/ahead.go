@@ -13,6 +13,7 @@ import (
 	"rfs"
 	"rfs/client/internal/stripebuf"
 	"rfs/client/internal/stripeio"
+	"rfs/internal/base/fair"
 	"rfs/internal/base/pause"
 	"rfs/internal/base/zerocopy"
 	"rfs/internal/observe/trace"
@@ -37,6 +38,8 @@ type Stream struct {
 
 	open   atomic.Int64 // total size of the reads that are between Enter and Leave
 	others atomic.Int64 // the highest value of open that a starting read has seen
+
+	Reader fair.Latest // for whom the stream fetches
 
 	credit atomic.Int64 // bytes that may be fetched ahead
 	payer  *Stream      // owner of the credit: this stream, or the handle's if this one reads an extent
@@ -63,7 +66,8 @@ type ahead struct {
 	users   int             // refcount, held by the stream, the fetch, and readers that copy from r
 	apart   bool            // r's memory counts against Memory.Streams
 	urgency urgency
-	task    trace.Task // traces the fetch
+	task    trace.Task   // traces the fetch
+	reader  fair.Context // its parent
 }
 
 // An urgency says how much a stream gains by fetching a stripe.
@@ -345,7 +349,9 @@ func (s *Stream) begin(x Span, u urgency) bool {
 	}
 	stripe, in := s.file.layout.Stripe(x.Off)
 	a := &ahead{Span: x, of: s, stripe: stripe, ready: make(chan struct{}), users: 2, urgency: u}
-	a.task.Begin(c.cfg.Work.Ctx, c.cfg.Targets.WriteBack().ID)
+	a.reader.Context = c.cfg.Work.Ctx
+	a.reader.Set(s.payer.Reader.FairKey())
+	a.task.Begin(&a.reader, c.cfg.Targets.WriteBack().ID)
 	s.parts = append(s.parts, a)
 	s.payer.credit.Add(-x.Len())
 	idle := max(leastIdle, s.took)

@@ -23,10 +23,11 @@ import (
 //	1/8   ReadShare    reads       } both take their buffers
 //	1/4   AheadShare   read-ahead  } from Read
 //
-// Streams comes on top of these (streams.go).
+// Streams comes on top of these (streams.go), and so do a few MiB for the short writes of quiet users.
 type Memory struct {
 	stripeio.Memory
 	Dirty      *arena.Budget
+	Quiet      *arena.Budget // stripe buffers of quiet users, while others have used up Dirty
 	AheadShare *semaphore.Weighted
 	Streams    *semaphore.Weighted
 }
@@ -36,10 +37,15 @@ type Memory struct {
 func Divide(a *arena.Arena, total, streams int64) Memory {
 	eighth := total / 8
 	dirty := a.Budget(3 * eighth)
-	return Memory{Dirty: dirty, AheadShare: semaphore.NewWeighted(total / 4), Streams: semaphore.NewWeighted(streams), Memory: stripeio.Memory{
-		Spare: dirty.Spare(0), SpareMax: eighth, Send: a.Budget(eighth),
-		Read: a.Budget(3*eighth + streams), ReadShare: semaphore.NewWeighted(eighth), Copies: total / 2,
-	}}
+	return Memory{
+		Dirty: dirty, Quiet: a.Budget(total / 64),
+		AheadShare: semaphore.NewWeighted(total / 4), Streams: semaphore.NewWeighted(streams),
+		Memory: stripeio.Memory{
+			Spare: dirty.Spare(0), SpareMax: eighth, Send: a.Budget(eighth), Passing: a.Budget(total),
+			Read: a.Budget(3*eighth + streams), ReadShare: semaphore.NewWeighted(eighth), ReadMax: eighth,
+			Copies: total / 2,
+		},
+	}
 }
 
 // Least returns the smallest total with which a client can rebuild or encode one stripe of a layout.
@@ -57,6 +63,11 @@ func (c *Cache) Memory(ctx context.Context, o *stripeio.Object, stripe uint32, n
 	spare := o.Beside(stripe)
 	if spare() {
 		if buf, ok := c.cfg.Memory.Spare.TryGet(n); ok {
+			return buf, nil
+		}
+	}
+	if c.cfg.Targets.IsQuiet(ctx, n) {
+		if buf, ok := c.cfg.Memory.Quiet.TryGet(n); ok {
 			return buf, nil
 		}
 	}

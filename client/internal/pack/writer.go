@@ -15,6 +15,7 @@ import (
 	"rfs/client/internal/stripebuf"
 	"rfs/client/internal/stripeio"
 	"rfs/client/internal/work"
+	"rfs/internal/base/fair"
 	"rfs/internal/base/parallel"
 	"rfs/internal/observe/flow"
 	"rfs/raftmeta/attr"
@@ -257,6 +258,7 @@ func (w *Writer) send(ctx context.Context, p *Pack) bool {
 		m.File.Stripes().Count(flow.Stored, int(m.Content.Size)) // a pack may have files of several accounts
 		m.Place.Pack, m.Place.Start, files[i] = p.Stripes.ID, b.Layout.Start, m.File.Stripes().File
 	}
+	ctx = fair.With(ctx, last.Stripes().Writer())
 	return w.Names.BeginPack(last.Stripes().File) && p.Stripes.Write(ctx, b, stripeio.Plan{Kind: wire.Full, Files: files}) == nil
 }
 

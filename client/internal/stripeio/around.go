@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/internal/base/fair"
 	"rfs/internal/mountapi/ring"
 	"rfs/transport"
 	"rfs/transport/wire"
@@ -216,11 +217,11 @@ func (ts *Targets) expect(r *Fetch) {
 }
 
 // goAround reports whether piece i is to be rebuilt from the others because its target is slow.
-func (r *Fetch) goAround(i int) bool {
+func (r *Fetch) goAround(ctx context.Context, i int) bool {
 	if !r.slow.Has(uint8(i)) || r.direct {
 		return false
 	}
-	r.probe(i)
+	r.probe(r.ts.keyOf(ctx), i)
 	if r.ts.readers[r.class].credit.Load() <= 0 {
 		return false
 	}
@@ -245,7 +246,7 @@ func (r *Fetch) spend(pc *piece) {
 }
 
 // probe reads the piece's range from its slow target, if a probe is due. The bytes are dropped.
-func (r *Fetch) probe(i int) {
+func (r *Fetch) probe(user fair.Key, i int) {
 	p, pc := r.paces[i], &r.pieces[i]
 	now, due := time.Now().UnixNano(), p.probeAt.Load()
 	if now < due || r.ts.work.Ctx.Err() != nil || !p.probeAt.CompareAndSwap(due, now+int64(r.ts.cfg.CallTimeout)) {
@@ -261,7 +262,7 @@ func (r *Fetch) probe(i int) {
 	ts := r.ts // r may be freed before the probe ends
 	ts.work.Go(func() {
 		defer buf.Release()
-		ctx, cancel := context.WithTimeout(ts.work.Ctx, ts.cfg.CallTimeout)
+		ctx, cancel := context.WithTimeout(fair.With(ts.work.Ctx, user), ts.cfg.CallTimeout)
 		defer cancel()
 		begin := time.Now()
 		_, err := ts.ask(ctx, t, wire.OpRead, hdr, buf)

@@ -41,7 +41,7 @@ func (w *version) encode(ctx context.Context, b *stripebuf.Buffer, all bool) err
 		}
 	}
 	for i := k; i < l.Width(); i++ {
-		buf, err := w.ts.cfg.Memory.Send.Get(ctx, int(longest))
+		buf, err := w.memory(ctx, int(longest))
 		if err != nil {
 			return fmt.Errorf("memory for parity: %w", err)
 		}
@@ -163,7 +163,7 @@ func (w *version) attachPayload(ctx context.Context, b *stripebuf.Buffer, total 
 			return nil
 		}
 	}
-	buf, err := w.ts.cfg.Memory.Send.Get(ctx, int(total))
+	buf, err := w.memory(ctx, int(total))
 	if err != nil {
 		return fmt.Errorf("memory for %d segments: %w", len(w.segs), err)
 	}

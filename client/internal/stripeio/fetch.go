@@ -228,7 +228,7 @@ func (r *Fetch) round(ctx context.Context, news <-chan struct{}) {
 			pc.state, pc.why = pieceLost, unreadable(r.slot.Members[i])
 			continue
 		}
-		if r.goAround(i) {
+		if r.goAround(ctx, i) {
 			pc.state, pc.why = pieceLost, errAround
 			continue
 		}

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 
 	"rfs"
+	"rfs/internal/base/fair"
 	"rfs/internal/observe/trace"
 	"rfs/placement"
 	"rfs/transport"
@@ -27,6 +28,7 @@ type Object struct {
 
 	// WriteBack is the context in which buffered bytes are written. It ends with the client.
 	WriteBack trace.Task
+	writer    fair.Context // its parent
 
 	account rfs.InodeID   // see For
 	stripes atomic.Uint32 // see Stripes; stored with mu held
@@ -42,7 +44,8 @@ type Object struct {
 // Object returns a new object, to which nothing was sent.
 func (ts *Targets) Object(id rfs.InodeID, l rfs.Layout) *Object {
 	o := &Object{ts: ts, ID: id, File: id, Layout: l, touched: Changes{}}
-	o.WriteBack.BeginIn(ts.work.Ctx, ts.WriteBack())
+	o.writer.Context = ts.work.Ctx
+	o.WriteBack.BeginIn(&o.writer, ts.WriteBack())
 	return o
 }
 
@@ -50,6 +53,7 @@ func (ts *Targets) Object(id rfs.InodeID, l rfs.Layout) *Object {
 func (o *Object) Successor(id rfs.InodeID) *Object {
 	next := o.ts.Object(id, o.Layout).For(o.account)
 	next.File, next.touched = o.File, o.TakeTouched()
+	next.WrittenBy(o.Writer())
 	return next
 }
 

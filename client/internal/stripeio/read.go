@@ -45,6 +45,11 @@ func (o *Object) ReadZeroCopy(ctx context.Context, stripe uint32, in int64, p []
 }
 
 func (o *Object) readByArena(ctx context.Context, stripe uint32, in int64, p []byte, must Expected, pages *Pages, loan *zerocopy.Loan) error {
+	key, cost := o.ts.keyOf(ctx), int64(max(len(p), rfs.BlockSize))
+	if err := o.ts.beginRead(ctx, key, cost); err != nil {
+		return err
+	}
+	defer o.ts.reads.Leave(key, cost)
 	r, err := o.waitFetch(ctx, stripe, in, len(p))
 	if err != nil {
 		return err

@@ -69,7 +69,7 @@ func (r *Fetch) rebuildOnce(ctx context.Context, pc *piece) error {
 	soon, cancel := context.WithTimeout(ctx, r.ts.cfg.CallTimeout)
 	defer cancel()
 	need := int64(r.obj.Layout.K+1) * stripebuf.ClassSize(pc.end-pc.off)
-	if _, err := r.ts.window.begin(soon, nil, need, nil); err != nil {
+	if _, err := r.ts.window.begin(soon, r.ts.keyOf(soon), nil, need, nil); err != nil {
 		return err
 	}
 	defer r.ts.window.end(need)

@@ -56,7 +56,7 @@ func (o *Object) repairNow(stripe uint32, shard uint8) error {
 func (r *Fetch) rewrite(ctx context.Context, pc *piece) error {
 	l := r.obj.Layout
 	need := int64(l.K+1) * stripebuf.ClassSize(pc.end)
-	if _, err := r.ts.window.begin(ctx, nil, need, nil); err != nil {
+	if _, err := r.ts.window.begin(ctx, r.ts.keyOf(ctx), nil, need, nil); err != nil {
 		return err
 	}
 	defer r.ts.window.end(need)

@@ -15,6 +15,7 @@ import (
 	"rfs"
 	"rfs/client/internal/counts"
 	"rfs/client/internal/work"
+	"rfs/internal/base/fair"
 	"rfs/internal/base/hlc"
 	"rfs/internal/observe/metrics"
 	"rfs/internal/observe/trace"
@@ -36,6 +37,8 @@ type Memory struct {
 	Send      *arena.Budget       // parity, copied segments and the sources of rebuilds; its limit is the send window
 	Read      *arena.Budget       // fetched bytes
 	ReadShare *semaphore.Weighted // bytes of Read that are promised to reads; the rest is for read-ahead
+	ReadMax   int64               // the size of ReadShare
+	Passing   *arena.Budget       // like Send, for stripes that pass the window; their number bounds it
 	// Spare is for the buffers of stripes that need no slow target. Its limit is SpareMax while a target is behind,
 	// and otherwise 0.
 	Spare    *arena.Budget
@@ -43,7 +46,7 @@ type Memory struct {
 	Copies   int64 // bytes on the heap for copies of recent writes
 }
 
-// Config configures Targets. All fields but Clock and Trace must be set.
+// Config configures Targets. All fields but Clock, Trace and KeyOf must be set.
 type Config struct {
 	Maps      Maps
 	Transport transport.Transport
@@ -52,6 +55,7 @@ type Config struct {
 	Counts    *counts.Counts
 	Logger    *slog.Logger
 	Trace     *trace.Client
+	KeyOf     func(context.Context) fair.Key // says for whom a call is made; default: fair.Of
 
 	CallTimeout, SlowRead time.Duration     // as in client.Config
 	Clock                 func() time.Time  // as in client.Config
@@ -85,6 +89,7 @@ type Targets struct {
 
 	news     mapNews
 	window   window
+	reads    fair.Gate // shares Memory.ReadShare among users
 	commits  commits
 	drops    drops
 	copies   sentCopies
@@ -98,6 +103,9 @@ func New(cfg Config) *Targets {
 	if cfg.Trace == nil {
 		cfg.Trace = trace.NewClient()
 	}
+	if cfg.KeyOf == nil {
+		cfg.KeyOf = fair.Of
+	}
 	ts := &Targets{
 		cfg: cfg, work: cfg.Work, counts: cfg.Counts, log: cfg.Logger, Clock: hlc.New(cfg.Clock),
 		awaits: semaphore.NewWeighted(maxAwaits), repairs: semaphore.NewWeighted(maxRepairs),
@@ -105,6 +113,7 @@ func New(cfg Config) *Targets {
 	ts.lines.T = cfg.Transport
 	ts.news.changed.Store(new(make(chan struct{})))
 	ts.window.init(cfg.Memory.Send.Limit(), cfg.Memory.Spare, cfg.Memory.SpareMax)
+	ts.reads.SetCapacity(cfg.Memory.ReadMax/4*3, cfg.Memory.ReadMax/4)
 	ts.commits = commits{ts: ts, kick: make(chan struct{}, 1), by: map[rfs.TargetID]*hints{}}
 	ts.drops.by = map[rfs.TargetID]*[]wire.CommitEntry{}
 	ts.refusals.by = map[rfs.PoolID]refusal{}
@@ -174,6 +183,9 @@ func targetError(id rfs.TargetID, err error) error { return fmt.Errorf("target %
 // callOver is like call, but uses the given connection. The reply's header is stored in the buffer into, if it fits.
 func (ts *Targets) callOver(ctx context.Context, conn transport.Conn, seen *target, id rfs.TargetID, op wire.Op, hdr []byte, src, dst transport.Buf, into []byte) (transport.Reply, error) {
 	wire.SetNonce(hdr, ts.Nonce)
+	if src != nil || dst != nil { // a COMMIT or SYNC may serve several users
+		ctx = ts.withKey(ctx)
+	}
 	begin := time.Now()
 	rep, err := transport.CallInto(ctx, conn, op, hdr, src, dst, into)
 	if err != nil {

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 
 	"rfs"
+	"rfs/internal/base/fair"
 	"rfs/internal/observe/trace"
 	"rfs/transport/arena"
 )
@@ -21,8 +22,27 @@ import (
 //	               and only by stripes that need no such target.
 
 // inTurn waits until the slot can be written, none of its targets is behind, and the send window has space. It then
-// calls send, which sends a version of the shards in set.
-func (w *version) inTurn(ctx context.Context, set rfs.ShardSet, send func() error) error {
+// calls send, which sends a version of the shards in set. A short version of a quiet user does not wait (users.go).
+func (w *version) inTurn(ctx context.Context, set rfs.ShardSet, short bool, send func() error) error {
+	key := w.ts.keyOf(ctx)
+	w.passes = w.ts.window.arrive(key.User, short)
+	defer func() {
+		w.ts.window.depart(key.User, w.passes)
+		w.passes = false
+	}()
+	if !w.passes {
+		if err := w.awaitWindow(ctx, key, set); err != nil {
+			return err
+		}
+		defer w.ts.window.end(w.cost)
+		defer w.updatePending(nil)
+	}
+	w.w = rfs.ShardSet{}
+	defer w.reset()
+	return send()
+}
+
+func (w *version) awaitWindow(ctx context.Context, key fair.Key, set rfs.ShardSet) error {
 	l := w.obj.Layout
 	w.cost = max(int64(l.M)*int64(l.Unit), partialMax)
 	for begun := false; !begun; {
@@ -35,7 +55,7 @@ func (w *version) inTurn(ctx context.Context, set rfs.ShardSet, send func() erro
 				w.pending = append(w.pending, l.target)
 			}
 			turn := trace.WaitFor(ctx, w.ts.WriteBack())
-			begun, err = w.ts.window.begin(ctx, w.pending, w.cost, news)
+			begun, err = w.ts.window.begin(ctx, key, w.pending, w.cost, news)
 			turn.End()
 		}
 		if err != nil {
@@ -43,11 +63,7 @@ func (w *version) inTurn(ctx context.Context, set rfs.ShardSet, send func() erro
 			return err
 		}
 	}
-	defer w.ts.window.end(w.cost)
-	defer w.updatePending(nil)
-	w.w = rfs.ShardSet{}
-	defer w.reset()
-	return send()
+	return nil
 }
 
 // updatePending releases the version's pending bytes in the send window for all targets, except for those legs that
@@ -62,7 +78,7 @@ func (w *version) updatePending(legs []leg) {
 	})
 }
 
-// window is the send window. It admits stripes in order, and counts the pending bytes of each target.
+// window is the send window. It admits stripes by fair shares, and counts the pending bytes of each target.
 type window struct {
 	share int64 // the window's total size: the limit of Memory.Send
 	most  int64 // the most bytes that may be pending at one target
@@ -71,8 +87,12 @@ type window struct {
 	used    int64 // bytes of the window in use
 	crowded bool  // a sender is waiting for space in the window
 	bytes   map[rfs.TargetID]int64
-	caught  uint64    // how often a target caught up
-	senders []*sender // in order of arrival
+	caught  uint64 // how often a target caught up
+	senders fair.Queue[turn]
+
+	// The stripes that wait or are being sent (users.go).
+	stripes, passing int
+	byUser           map[uint32]int
 
 	behind   atomic.Pointer[[]rfs.TargetID] // targets that get no more stripes now; changed with mu held
 	spare    *arena.Budget                  // usable only while some target is behind
@@ -80,9 +100,10 @@ type window struct {
 }
 
 // A sender waits for space in the window, and for its targets to catch up.
-type sender struct {
+type sender = fair.Item[turn]
+
+type turn struct {
 	members []rfs.TargetID
-	n       int64
 	ready   chan struct{}
 }
 
@@ -92,7 +113,7 @@ const maxPending = 16 << 20
 
 func (s *window) init(share int64, spare *arena.Budget, spareMax int64) {
 	s.share, s.most, s.spare, s.spareMax = share, min(share/4*3, maxPending), spare, spareMax
-	s.bytes = map[rfs.TargetID]int64{}
+	s.bytes, s.byUser = map[rfs.TargetID]int64{}, map[uint32]int{}
 	s.behind.Store(&[]rfs.TargetID{})
 }
 
@@ -114,15 +135,17 @@ func (s *window) setBehind(targets []rfs.TargetID) {
 
 // begin waits until n bytes of the window are free and none of the members is behind. It then counts the bytes as
 // pending at each member. It returns false if a newer map arrives first.
-func (s *window) begin(ctx context.Context, members []rfs.TargetID, n int64, news <-chan struct{}) (bool, error) {
-	x := &sender{members, n, make(chan struct{})}
+func (s *window) begin(
+	ctx context.Context, k fair.Key, members []rfs.TargetID, n int64, news <-chan struct{},
+) (bool, error) {
+	x := &sender{Key: k, Cost: n, Value: turn{members, make(chan struct{})}}
 	s.mu.Lock()
-	s.senders = append(s.senders, x)
+	s.senders.Push(x)
 	s.serve()
 	s.mu.Unlock()
 	var err error
 	select {
-	case <-x.ready:
+	case <-x.Value.ready:
 		return true, nil
 	case <-news:
 	case <-ctx.Done():
@@ -130,11 +153,9 @@ func (s *window) begin(ctx context.Context, members []rfs.TargetID, n int64, new
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	i := slices.Index(s.senders, x)
-	if i < 0 { // its turn came meanwhile
+	if !s.senders.Remove(x) { // its turn came meanwhile
 		return true, nil
 	}
-	s.senders = slices.Delete(s.senders, i, i+1)
 	s.serve() // the next one may need less
 	return false, err
 }
@@ -147,22 +168,18 @@ func (s *window) end(n int64) {
 	s.serve()
 }
 
-// serve admits the waiting senders in order, and skips those whose targets are behind. mu is held.
+// serve admits the waiting senders in turn, and skips those whose targets are behind. mu is held.
 func (s *window) serve() {
-	s.crowded = false
-	s.senders = slices.DeleteFunc(s.senders, func(x *sender) bool {
-		if s.crowded || s.isBehind(x.members) {
-			return false
+	for {
+		x := s.senders.First(func(x *sender) bool { return !s.isBehind(x.Value.members) })
+		if s.crowded = x != nil && s.used > 0 && s.used+x.Cost > s.share; x == nil || s.crowded {
+			return
 		}
-		if s.used > 0 && s.used+x.n > s.share {
-			s.crowded = true
-			return false
-		}
-		s.used += x.n
-		s.charge(x.members, x.n)
-		close(x.ready)
-		return true
-	})
+		s.senders.Take(x)
+		s.used += x.Cost
+		s.charge(x.Value.members, x.Cost)
+		close(x.Value.ready)
+	}
 }
 
 // charge adds n pending bytes to each target. mu is held.

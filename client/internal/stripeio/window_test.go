@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 
 	"rfs"
+	"rfs/internal/base/fair"
 )
 
 // A target with 75% of the window gets no more stripes until it answers. Later stripes for other targets pass, and may
@@ -21,7 +22,7 @@ func TestWindowPassesATargetThatIsBehind(t *testing.T) {
 		send := func(to []rfs.TargetID, want int32) {
 			t.Helper()
 			go func() {
-				if ok, _ := s.begin(t.Context(), to, 1, nil); ok {
+				if ok, _ := s.begin(t.Context(), fair.Key{}, to, 1, nil); ok {
 					begun.Add(1)
 				}
 			}()

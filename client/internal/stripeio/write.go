@@ -78,7 +78,7 @@ func (o *Object) Durably(ctx context.Context, stripe uint32, write func(*Object)
 
 // sendFull waits for the send window, makes w the Full version of b, and calls send.
 func (w *version) sendFull(ctx context.Context, b *stripebuf.Buffer, all bool, send func() error) error {
-	return w.inTurn(ctx, writeSet(b, all), func() error {
+	return w.inTurn(ctx, writeSet(b, all), b.Memory() <= shortWrite, func() error {
 		if err := w.encode(ctx, b, all); err != nil {
 			return err
 		}
@@ -89,7 +89,7 @@ func (w *version) sendFull(ctx context.Context, b *stripebuf.Buffer, all bool, s
 // sendParts is sendFull for each Partial version that the bytes of b need.
 func (w *version) sendParts(ctx context.Context, b *stripebuf.Buffer, set rfs.ShardSet, masks bool, send func() error) (err error) {
 	for at := (cursor{}); err == nil && at.hasMore(b); {
-		err = w.inTurn(ctx, set, func() error {
+		err = w.inTurn(ctx, set, b.Memory() <= shortWrite, func() error {
 			if more, err := w.nextPartial(ctx, b, &at, masks); err != nil || !more {
 				return err
 			}

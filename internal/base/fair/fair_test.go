@@ -49,6 +49,16 @@ func TestAnIdleUserGoesFirstAndHasSavedNothing(t *testing.T) {
 	wantOrder(t, &q, "!!QbaQbaQ")
 }
 
+func TestAUserWhoWasPassedOverHasSavedNothing(t *testing.T) {
+	var q Queue[string]
+	push(&q, "a", Key{User: 1}, 1, 9)
+	push(&q, "b", Key{User: 2}, 1, 9)
+	for range 5 {
+		q.Take(q.First(func(x *Item[string]) bool { return x.Value == "b" }))
+	}
+	wantOrder(t, &q, "ababababaaaaa")
+}
+
 func TestAQueueForgetsIdleKeysAndAllocatesNothing(t *testing.T) {
 	var q Queue[string]
 	x := new(Item[string])

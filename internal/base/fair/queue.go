@@ -76,17 +76,51 @@ func (q *Queue[T]) Peek() *Item[T] {
 // Pop removes the next item, and charges its cost to its user and job. It returns nil if the queue is empty.
 func (q *Queue[T]) Pop() *Item[T] {
 	x := q.Peek()
-	if x == nil {
-		return nil
+	if x != nil {
+		q.Take(x)
 	}
+	return x
+}
+
+// First is Peek among the items that accept returns true for. Unless the next item is one of them, it may visit all.
+func (q *Queue[T]) First(accept func(*Item[T]) bool) *Item[T] {
+	if x := q.Peek(); x == nil || accept(x) {
+		return x
+	}
+	if x := q.urgent.find(accept); x != nil {
+		return x
+	}
+	return q.root.find(accept)
+}
+
+func (c *class[T]) find(accept func(*Item[T]) bool) (found *Item[T]) {
+	for x := c.first; x != nil; x = x.next {
+		if accept(x) {
+			return x
+		}
+	}
+	best := 0
+	for i, child := range c.busy {
+		if found != nil && !c.busy.Less(i, best) {
+			continue
+		}
+		if x := child.find(accept); x != nil {
+			found, best = x, i
+		}
+	}
+	return found
+}
+
+// Take is Pop for the result of First. A user who was passed over has saved nothing up meanwhile.
+func (q *Queue[T]) Take(x *Item[T]) {
 	for c := x.job; c.parent != nil; c = c.parent {
 		p := c.parent
 		p.events++
-		p.now, c.tag, c.rank = c.tag, c.tag+max(x.Cost, 1), p.events
+		p.now += max(c.tag-p.now, 0)
+		c.tag, c.rank = p.now+max(x.Cost, 1), p.events
 		heap.Fix(&p.busy, c.index)
 	}
 	q.Remove(x)
-	return x
 }
 
 // Remove takes an item out without charging it. It reports false if the item was not in the queue.

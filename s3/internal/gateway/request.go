@@ -18,6 +18,7 @@ import (
 
 	"rfs"
 	"rfs/client"
+	"rfs/internal/base/fair"
 	"rfs/internal/observe/metrics"
 	"rfs/internal/tree/permit"
 	"rfs/s3/internal/objects"
@@ -26,7 +27,7 @@ import (
 // A request holds the gateway's state for one HTTP request, until the response is sent.
 type request struct {
 	// Context is never cancelled. Calls to the cluster are bounded by the rfs client's timeout instead.
-	context.Context
+	fair.Context
 	g     *Gateway
 	http  *fasthttp.RequestCtx
 	start time.Time
@@ -47,7 +48,8 @@ type request struct {
 type requestKey struct{}
 
 func (g *Gateway) begin(rc *fasthttp.RequestCtx) *request {
-	r := &request{Context: context.Background(), g: g, http: rc, start: time.Now(), action: "Other", status: metrics.OK}
+	r := &request{g: g, http: rc, start: time.Now(), action: "Other", status: metrics.OK}
+	r.Context.Context = context.Background()
 	rc.SetUserValue(requestKey{}, r)
 	return r
 }
@@ -112,6 +114,7 @@ func (r *request) identify() error {
 		return s3err.GetInvalidAccessKeyIdErr(account.Access)
 	}
 	r.user = &objects.User{Caller: permit.Caller{UID: k.UID, GID: k.GID, Groups: k.Groups}, Umask: k.Umask, Space: k.Space}
+	r.Set(fair.Key{User: fair.User(k.UID)})
 	if k.UID == 0 {
 		r.user.Caps = ^uint64(0)
 	}
@@ -122,6 +125,9 @@ func (r *request) identify() error {
 func (r *request) open(bucket string) (err error) {
 	if err = r.identify(); err == nil && r.bucket == nil {
 		r.bucket, err = r.g.store.Bucket(r, r.user, strings.Clone(bucket))
+		if err == nil {
+			r.Set(fair.Key{User: fair.User(r.user.UID), Job: fair.Job(r.bucket.Job)})
+		}
 	}
 	return err
 }

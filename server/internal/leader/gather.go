@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/internal/base/fair"
 	"rfs/placement"
 	"rfs/server/internal/heal"
 	"rfs/server/internal/peer"
@@ -120,8 +121,8 @@ func (ld *Leader) Announce(ctx context.Context, jan *Janitor, j heal.Job, tag rf
 			x.whole[p.tag] = g
 		}
 		g.missing = len(g.parts)
-		f := ld.newFolding(jan.t, j)
-		ld.host.Go(func() { f.writeGathered(g) })
+		f, user := ld.newFolding(jan.t, j), fair.Of(ctx)
+		ld.host.Go(func() { f.writeGathered(g, user) })
 	}
 	x.mu.Unlock()
 	ctx, cancel := context.WithTimeout(ctx, announceTime)
@@ -218,8 +219,8 @@ func (pt Part) Take(p []byte) error {
 }
 
 // writeGathered waits for the bytes of a stripe whose parts are announced, and writes it.
-func (f *folding) writeGathered(g *gathering) {
-	ctx, cancel := context.WithTimeout(f.host.Ctx, gatherTime)
+func (f *folding) writeGathered(g *gathering, user fair.Key) {
+	ctx, cancel := context.WithTimeout(fair.With(f.host.Ctx, user), gatherTime)
 	defer cancel()
 	f.length = slices.Repeat([]uint32{f.Slot.Pool.Unit}, f.View.K+f.View.M)
 	shards, err := f.host.Buffers(ctx, len(f.length), int(f.Slot.Pool.Unit))

@@ -1,0 +1,148 @@
+// Package bandwidth makes the programs of one client keep to the limits of `rfs job limit --bandwidth`.
+//
+// A read or write waits before it takes any lock or lease. Write-back is never delayed, so a recall takes no longer
+// under a limit. A delay at the targets would leave versions prepared, and make clients report the targets as silent.
+//
+// Each limit is a token bucket that may be in debt: a call waits until the calls before it are paid for, and then
+// begins whatever its size. Unlike the reservations of x/time/rate, a wait follows a change of the limit at once. That
+// matters because the client's part of a job's limit changes all the time.
+package bandwidth
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"rfs"
+	"rfs/client/internal/work"
+	"rfs/internal/base/fair"
+)
+
+// burst is the idle time for which a bucket saves up.
+const burst = 100 * time.Millisecond
+
+// Limits are the limits of one client. The zero value has none. Its methods may be called from any goroutine.
+type Limits struct {
+	any atomic.Bool // there are buckets
+
+	mu      sync.Mutex
+	buckets []*bucket
+	exempt  []rfs.InodeID // with one entry for each Exempt that has not ended
+	changed chan struct{} // closed when waits may have become shorter; nil if nobody listens
+}
+
+type bucket struct {
+	fair.Limit              // its Bandwidth is 0 once the limit is lifted
+	charged, earned float64 // bytes so far
+	at              time.Time
+}
+
+func (b *bucket) earn(now time.Time) {
+	rate := float64(b.Bandwidth)
+	b.earned, b.at = min(b.earned+rate*now.Sub(b.at).Seconds(), b.charged+rate*burst.Seconds()), now
+}
+
+// A ticket is a call's place in a bucket. The call may begin when the bucket has earned so much.
+type ticket struct {
+	*bucket
+	due float64
+}
+
+// Set replaces the limits. Those that stay keep their debts.
+func (l *Limits) Set(all []fair.Limit) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	old, now := l.buckets, time.Now()
+	for _, b := range old {
+		b.earn(now)
+		b.Bandwidth = 0
+	}
+	l.buckets = nil
+	for _, x := range all {
+		b := &bucket{at: now}
+		if i := slices.IndexFunc(old, func(b *bucket) bool { return b.User == x.User && b.Job == x.Job }); i >= 0 {
+			b = old[i]
+		}
+		b.Limit, l.buckets = x, append(l.buckets, b)
+	}
+	l.any.Store(len(all) > 0)
+	l.wake()
+}
+
+// Any reports whether there is a limit. It takes no lock.
+func (l *Limits) Any() bool { return l.any.Load() }
+
+// Covers reports whether a limit applies to k.
+func (l *Limits) Covers(k fair.Key) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.ContainsFunc(l.buckets, func(b *bucket) bool { return b.Covers(k) })
+}
+
+// Exempt lets the calls on a file begin at once, until end is called. Their bytes still count. A recall needs this,
+// because it waits for the pages that the kernel has locked for such calls.
+func (l *Limits) Exempt(file rfs.InodeID) (end func()) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.exempt = append(l.exempt, file)
+	l.wake()
+	return func() {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		i := slices.Index(l.exempt, file)
+		l.exempt = slices.Delete(l.exempt, i, i+1)
+	}
+}
+
+func (l *Limits) wake() {
+	if l.changed != nil {
+		close(l.changed)
+		l.changed = nil
+	}
+}
+
+// Await counts n bytes of a file, and waits until the limits of k allow them, but no longer than patience. If ctx ends
+// first, Await returns its cause, and the bytes do not count.
+func (l *Limits) Await(ctx context.Context, k fair.Key, file rfs.InodeID, n int, patience time.Duration) (err error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	tickets, began := make([]ticket, 0, 2), time.Now()
+	for _, b := range l.buckets {
+		if b.Covers(k) {
+			b.earn(began)
+			tickets = append(tickets, ticket{b, b.charged})
+			b.charged += float64(n)
+		}
+	}
+	for now := began; err == nil; now = time.Now() {
+		wait := min(timeLeft(tickets, now), patience-now.Sub(began))
+		if wait <= 0 || slices.Contains(l.exempt, file) {
+			return nil
+		}
+		if l.changed == nil {
+			l.changed = make(chan struct{})
+		}
+		changed := l.changed
+		l.mu.Unlock()
+		err = work.Pause(ctx, wait, changed)
+		l.mu.Lock()
+	}
+	for _, t := range tickets {
+		t.earned += float64(n)
+	}
+	l.wake()
+	return err
+}
+
+// timeLeft returns how long it takes until all tickets are due, or an hour if it takes longer.
+func timeLeft(tickets []ticket, now time.Time) time.Duration {
+	seconds := 0.0
+	for _, t := range tickets {
+		if t.earn(now); t.Bandwidth > 0 && t.due-t.earned >= 1 {
+			seconds = max(seconds, (t.due-t.earned)/float64(t.Bandwidth))
+		}
+	}
+	return time.Duration(min(seconds, 3600) * float64(time.Second))
+}

@@ -1,0 +1,63 @@
+package bandwidth
+
+import (
+	"context"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"rfs/internal/base/fair"
+)
+
+func TestRanksShareTheLowerLimitAndFollowItsChanges(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var l Limits
+		var calls atomic.Int64
+		l.Set([]fair.Limit{{Job: 2, Bandwidth: 1}})
+		for range 16 {
+			go func() {
+				for l.Await(t.Context(), fair.Key{User: 1, Job: 2}, 1, 1000, time.Hour) == nil {
+					calls.Add(1)
+				}
+			}()
+		}
+		time.Sleep(time.Second)
+		for _, c := range []struct{ user, job, want int64 }{{1e6, 1e5, 100}, {1e6, 1e4, 10}, {1e6, 5e5, 500}} {
+			l.Set([]fair.Limit{{User: 1, Bandwidth: c.user}, {Job: 2, Bandwidth: c.job}, {User: 9, Bandwidth: 1}})
+			calls.Store(0)
+			time.Sleep(time.Second)
+			if got := calls.Load(); got < c.want-2 || got > c.want+2 {
+				t.Errorf("%+v: %d calls in a second", c, got)
+			}
+		}
+	})
+}
+
+func TestWhatEndsAWait(t *testing.T) {
+	for name, end := range map[string]func(*Limits, context.CancelFunc){
+		"lifted":    func(l *Limits, _ context.CancelFunc) { l.Set(nil) },
+		"recall":    func(l *Limits, _ context.CancelFunc) { l.Exempt(7) },
+		"cancelled": func(_ *Limits, cancel context.CancelFunc) { cancel() },
+		"patience":  func(*Limits, context.CancelFunc) { time.Sleep(time.Minute) },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var l Limits
+			l.Set([]fair.Limit{{User: 1, Bandwidth: 1}})
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			ended := make(chan error, 2)
+			for range 2 {
+				go func() { ended <- l.Await(ctx, fair.Key{User: 1}, 7, 1<<20, time.Minute) }()
+			}
+			defer l.Exempt(8)()
+			if synctest.Wait(); len(ended) != 1 || <-ended != nil {
+				t.Fatalf("%s: exactly one call should have begun", name)
+			}
+			end(&l, cancel)
+			if synctest.Wait(); len(ended) != 1 || (<-ended != nil) != (name == "cancelled") {
+				t.Errorf("%s: the wait has not ended, or with the wrong result", name)
+			}
+		})
+	}
+}
