@@ -161,7 +161,7 @@ func (s *Server) heartbeat(ctx context.Context) error {
 // reportOf returns the state of a target for the heartbeat. If the store returns an error, it marks the target as
 // failed.
 func (s *Server) reportOf(t *target) attr.TargetReport {
-	r := attr.TargetReport{Target: t.id, Clock: t.newest.Get(), Starved: t.space.starved.Swap(false)}
+	r := attr.TargetReport{Target: t.id, Clock: t.newest.Get(), Starved: t.space.starved.Swap(false), Waits: t.waits()}
 	if t.failed.Load() == nil {
 		var err error
 		if r.Capacity, r.Used, err = t.measureSpace(); err != nil {

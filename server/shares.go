@@ -57,6 +57,15 @@ func (q *request) leaveGates() {
 	}
 }
 
+// waits reports who has lately waited at the target's gates.
+func (t *target) waits() string {
+	var all []fair.Wait
+	for _, g := range []*fair.Gate{&t.memory, &t.disk.gate, t.queues.reads, t.queues.writes, t.queues.index} {
+		all = append(all, g.Waits()...)
+	}
+	return string(fair.Report(all))
+}
+
 // A sharedDisk keeps the queue inside a disk short while several users or jobs use it. A lone job bypasses it.
 type sharedDisk struct {
 	gate  fair.Gate

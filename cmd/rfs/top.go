@@ -31,6 +31,8 @@ target by state and fill. A character of the history stands for 10 s.
 The first screen has averages over the last five seconds or so, and each further one the rates since the screen before. The load
 is the number of requests that are under way. The clients of a job are all its mounts. Mounts without --job, put and get count as the job "-".
 
+While requests queue at metadata replicas or targets, a second table says which USER/JOB waits because of which.
+
 In a terminal the screen stays, also while the cluster does not answer: s sorts, the arrows scroll, and q, Esc or Ctrl-C quits.
 Otherwise, and with --once or --json, the command prints once. The status page on the HTTP port of rfsd shows the same.`,
 		Example: "  rfs top\n  rfs top --once --sort written\n  rfs top --json | jq '.jobs[0]'",

@@ -27,6 +27,8 @@ type TargetReport struct {
 	Clock uint64
 	// Starved says that a write has waited for HeartbeatReply.Freeing since the last report.
 	Starved bool
+	// Waits says who has lately waited at the target. Its encoding is meant for rfs's own packages.
+	Waits string
 }
 
 // HeartbeatReply is the answer to a daemon's heartbeat.
@@ -122,6 +124,8 @@ type ReplicaStatus struct {
 	FullQuotas []Account `json:"-"`
 	// Ways are the byte counts for each access path. Only the leader reports them, and older releases send none.
 	Ways []Way `json:"-"`
+	// Waits and TargetWaits are like TargetReport.Waits: for this replica, and on the leader for all targets.
+	Waits, TargetWaits []byte `json:"-"`
 }
 
 // HoldUp is a client that has not given back files or directories that other clients wait for.

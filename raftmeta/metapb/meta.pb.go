@@ -7177,6 +7177,7 @@ type TargetReport struct {
 	Detail        string                 `protobuf:"bytes,5,opt,name=detail,proto3" json:"detail,omitempty"`
 	Clock         uint64                 `protobuf:"varint,6,opt,name=clock,proto3" json:"clock,omitempty"`     // the highest in a tag that the target has found on its disk or stored since
 	Starved       bool                   `protobuf:"varint,7,opt,name=starved,proto3" json:"starved,omitempty"` // since the last heartbeat a write has waited for HeartbeatReply.freeing
+	Waits         []byte                 `protobuf:"bytes,8,opt,name=waits,proto3" json:"waits,omitempty"`      // who waits at the target: fair.Report
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7258,6 +7259,13 @@ func (x *TargetReport) GetStarved() bool {
 		return x.Starved
 	}
 	return false
+}
+
+func (x *TargetReport) GetWaits() []byte {
+	if x != nil {
+		return x.Waits
+	}
+	return nil
 }
 
 type ReportTarget struct {
@@ -10373,16 +10381,18 @@ type ReplicaStatus struct {
 	Made           int64                  `protobuf:"varint,16,opt,name=made,proto3" json:"made,omitempty"`       // when the cluster was, ns since 1970
 	Version        uint32                 `protobuf:"varint,17,opt,name=version,proto3" json:"version,omitempty"` // as in Request
 	ClusterVersion uint32                 `protobuf:"varint,18,opt,name=cluster_version,json=clusterVersion,proto3" json:"cluster_version,omitempty"`
-	Failed         []*TargetReport        `protobuf:"bytes,20,rep,name=failed,proto3" json:"failed,omitempty"`                           // on the leader: targets that are down, and why
-	Wrong          []string               `protobuf:"bytes,19,rep,name=wrong,proto3" json:"wrong,omitempty"`                             // problems of the replica, each with its remedy; for people
-	Rebuild        *Rebuild               `protobuf:"bytes,21,opt,name=rebuild,proto3" json:"rebuild,omitempty"`                         // on the leader
-	Balance        *Balance               `protobuf:"bytes,22,opt,name=balance,proto3" json:"balance,omitempty"`                         // on the leader
-	Faults         []string               `protobuf:"bytes,23,rep,name=faults,proto3" json:"faults,omitempty"`                           // for programs: the name of each of wrong
-	Clock          int64                  `protobuf:"varint,24,opt,name=clock,proto3" json:"clock,omitempty"`                            // time on its host, ns since 1970
-	HoldUps        []*HoldUp              `protobuf:"bytes,25,rep,name=hold_ups,json=holdUps,proto3" json:"hold_ups,omitempty"`          // on the leader
-	EndingJobs     []*Job                 `protobuf:"bytes,26,rep,name=ending_jobs,json=endingJobs,proto3" json:"ending_jobs,omitempty"` // on the leader: spaces that end within a day
-	FullQuotas     []*Quota               `protobuf:"bytes,27,rep,name=full_quotas,json=fullQuotas,proto3" json:"full_quotas,omitempty"` // on the leader: those that are nearly used up
-	Ways           []*Way                 `protobuf:"bytes,28,rep,name=ways,proto3" json:"ways,omitempty"`                               // on the leader
+	Failed         []*TargetReport        `protobuf:"bytes,20,rep,name=failed,proto3" json:"failed,omitempty"`                              // on the leader: targets that are down, and why
+	Wrong          []string               `protobuf:"bytes,19,rep,name=wrong,proto3" json:"wrong,omitempty"`                                // problems of the replica, each with its remedy; for people
+	Rebuild        *Rebuild               `protobuf:"bytes,21,opt,name=rebuild,proto3" json:"rebuild,omitempty"`                            // on the leader
+	Balance        *Balance               `protobuf:"bytes,22,opt,name=balance,proto3" json:"balance,omitempty"`                            // on the leader
+	Faults         []string               `protobuf:"bytes,23,rep,name=faults,proto3" json:"faults,omitempty"`                              // for programs: the name of each of wrong
+	Clock          int64                  `protobuf:"varint,24,opt,name=clock,proto3" json:"clock,omitempty"`                               // time on its host, ns since 1970
+	HoldUps        []*HoldUp              `protobuf:"bytes,25,rep,name=hold_ups,json=holdUps,proto3" json:"hold_ups,omitempty"`             // on the leader
+	EndingJobs     []*Job                 `protobuf:"bytes,26,rep,name=ending_jobs,json=endingJobs,proto3" json:"ending_jobs,omitempty"`    // on the leader: spaces that end within a day
+	FullQuotas     []*Quota               `protobuf:"bytes,27,rep,name=full_quotas,json=fullQuotas,proto3" json:"full_quotas,omitempty"`    // on the leader: those that are nearly used up
+	Ways           []*Way                 `protobuf:"bytes,28,rep,name=ways,proto3" json:"ways,omitempty"`                                  // on the leader
+	Waits          []byte                 `protobuf:"bytes,40,opt,name=waits,proto3" json:"waits,omitempty"`                                // who waits at this replica: fair.Report
+	TargetWaits    []byte                 `protobuf:"bytes,41,opt,name=target_waits,json=targetWaits,proto3" json:"target_waits,omitempty"` // on the leader: the same for all targets
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -10609,6 +10619,20 @@ func (x *ReplicaStatus) GetFullQuotas() []*Quota {
 func (x *ReplicaStatus) GetWays() []*Way {
 	if x != nil {
 		return x.Ways
+	}
+	return nil
+}
+
+func (x *ReplicaStatus) GetWaits() []byte {
+	if x != nil {
+		return x.Waits
+	}
+	return nil
+}
+
+func (x *ReplicaStatus) GetTargetWaits() []byte {
+	if x != nil {
+		return x.TargetWaits
 	}
 	return nil
 }
@@ -11524,7 +11548,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\vended_since\x18\x04 \x01(\rR\n" +
 	"endedSince\x12\x1d\n" +
 	"\n" +
-	"takes_open\x18\b \x01(\bR\ttakesOpen\"\xb6\x01\n" +
+	"takes_open\x18\b \x01(\bR\ttakesOpen\"\xcc\x01\n" +
 	"\fTargetReport\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\fR\x06target\x12\x1a\n" +
 	"\bcapacity\x18\x02 \x01(\x03R\bcapacity\x12\x12\n" +
@@ -11532,7 +11556,8 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x06failed\x18\x04 \x01(\bR\x06failed\x12\x16\n" +
 	"\x06detail\x18\x05 \x01(\tR\x06detail\x12\x14\n" +
 	"\x05clock\x18\x06 \x01(\x04R\x05clock\x12\x18\n" +
-	"\astarved\x18\a \x01(\bR\astarved\">\n" +
+	"\astarved\x18\a \x01(\bR\astarved\x12\x14\n" +
+	"\x05waits\x18\b \x01(\fR\x05waits\">\n" +
 	"\fReportTarget\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\fR\x06target\x12\x16\n" +
 	"\x06detail\x18\x02 \x01(\tR\x06detail\"\x88\x11\n" +
@@ -11806,7 +11831,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12$\n" +
 	"\x04addr\x18\x02 \x01(\v2\x10.rfs.metapb.AddrR\x04addr\x12\x18\n" +
-	"\alearner\x18\x03 \x01(\bR\alearner\"\x8c\a\n" +
+	"\alearner\x18\x03 \x01(\bR\alearner\"\xc5\a\n" +
 	"\rReplicaStatus\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\fR\acluster\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x04R\x02id\x12\x12\n" +
@@ -11839,7 +11864,9 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"endingJobs\x122\n" +
 	"\vfull_quotas\x18\x1b \x03(\v2\x11.rfs.metapb.QuotaR\n" +
 	"fullQuotas\x12#\n" +
-	"\x04ways\x18\x1c \x03(\v2\x0f.rfs.metapb.WayR\x04ways\"G\n" +
+	"\x04ways\x18\x1c \x03(\v2\x0f.rfs.metapb.WayR\x04ways\x12\x14\n" +
+	"\x05waits\x18( \x01(\fR\x05waits\x12!\n" +
+	"\ftarget_waits\x18) \x01(\fR\vtargetWaits\"G\n" +
 	"\x03Way\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04read\x18\x02 \x01(\x04R\x04read\x12\x18\n" +

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"rfs/internal/base/fair"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/internal/group"
 	"rfs/raftmeta/metapb"
@@ -62,6 +63,7 @@ const maxFullQuotas = 10
 
 func (r *Replica) status(ctx context.Context) *metapb.ReplicaStatus {
 	out := r.group.Status(ctx)
+	out.Waits = fair.Report(r.waits())
 	if out.Id != 0 {
 		now := r.st.Summary()
 		out.MapEpoch, out.Sessions = uint32(now.Map.Epoch), uint64(now.Sessions)
@@ -69,6 +71,7 @@ func (r *Replica) status(ctx context.Context) *metapb.ReplicaStatus {
 	}
 	if l := r.lead.Load(); l != nil {
 		out.HoldUps, out.Ways = l.holdUps(r.st.SessionNames()), l.ways.sums()
+		out.TargetWaits = fair.Report(l.keeper.Queues.Waits(time.Now()))
 		out.EndingJobs = r.st.EndingJobs(time.Now().UnixNano())
 		for _, a := range r.st.FullQuotas(0.9, maxFullQuotas) {
 			out.FullQuotas = append(out.FullQuotas, attr.AccountToPB(&a))

@@ -63,6 +63,7 @@ func ShowOverview(w io.Writer, o *overview.Overview, by TopOrder, width int) {
 	fmt.Fprintln(w)
 	showUsers(w, overview.ByUser(o.Jobs, by.of), width)
 	fmt.Fprintln(w)
+	showWaits(w, o.Waits)
 	showTargetMap(w, o.Nodes, width)
 }
 
@@ -88,6 +89,19 @@ func showUsers(w io.Writer, lines []overview.Line, width int) {
 		t.AppendRow([]any{user, job, clients, fmt.Sprintf("%.1f", l.Load), fmt.Sprintf("%.0f", l.Calls), cli.Bytes(int64(l.Read)), cli.Bytes(int64(l.Written)), cli.Name(l.Busiest())})
 	}
 	t.Render()
+}
+
+// showWaits prints who waits because of whom, if anybody does.
+func showWaits(w io.Writer, waits []overview.Wait) {
+	if len(waits) == 0 {
+		return
+	}
+	t := cli.Table(w, "who waits", "because of", "at", "waits/s", "mean wait")
+	for _, x := range waits {
+		t.AppendRow([]any{cli.Name(x.Who.String()), cli.Name(x.Cause()), x.At, fmt.Sprintf("%.1f", x.Rate), x.MeanText()})
+	}
+	t.Render()
+	fmt.Fprintln(w)
 }
 
 // shortName keeps both ends of a long name, since the end tells similar jobs apart.

@@ -34,8 +34,9 @@ type Overview struct {
 	Balance  attr.Balance         `json:"balance"`
 	Clients  uint64               `json:"clients"`
 	Inodes   uint64               `json:"inodes"`
-	Now      Rates                `json:"now"`     // the sum of the jobs
-	Jobs     []Job                `json:"jobs"`    // a line for each user of a job, the heaviest first
+	Now      Rates                `json:"now"`  // the sum of the jobs
+	Jobs     []Job                `json:"jobs"` // a line for each user of a job, the heaviest first
+	Waits    []Wait               `json:"waits"`
 	History  []attr.Period        `json:"history"` // the last hour, or the time since the metadata leader's election
 }
 
@@ -55,6 +56,7 @@ func (w *Watch) Ask(ctx context.Context, meta *session.Client, p *health.Picture
 	}
 	o.History = append(o.History, history...)
 	o.addJobs(w.recent(loads, o.Clients, time.Now()))
+	o.addWaits(loads)
 	o.nameUsers(ctx)
 	return o, nil
 }
@@ -63,6 +65,7 @@ func overviewOf(p *health.Picture, leader *attr.ReplicaStatus) Overview {
 	o := Overview{
 		Time: p.Now, Problems: health.Find(p), Replicas: p.Replicas, Nodes: []Node{}, Jobs: []Job{}, History: []attr.Period{},
 		Cluster: leader.Cluster, Rebuild: leader.Rebuild, Balance: leader.Balance, Clients: leader.Sessions, Inodes: leader.Inodes,
+		Waits: []Wait{},
 	}
 	if p.Leads && p.Map != nil { // without a leader a daemon's map may be old
 		o.Nodes = nodesOf(p.Map, p.Down)
@@ -87,11 +90,17 @@ func (o *Overview) nameUsers(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, nameWait)
 	defer cancel()
 	var uids []uint32
-	for _, j := range o.Jobs {
-		uids = append(uids, j.UID)
+	var names []*string
+	for i, j := range o.Jobs {
+		uids, names = append(uids, j.UID), append(names, &o.Jobs[i].User)
+	}
+	for _, p := range o.parties() {
+		if p.UID != nil {
+			uids, names = append(uids, *p.UID), append(names, &p.User)
+		}
 	}
 	for i, name := range host.UserNames(ctx, uids) {
-		o.Jobs[i].User = name
+		*names[i] = name
 	}
 }
 
@@ -131,7 +140,7 @@ func Moves(r attr.Rebuild, b attr.Balance) (lines []string) {
 
 // hideNames removes the names of jobs, users and files.
 func (o *Overview) hideNames() {
-	o.Jobs, o.Problems = slices.Clone(o.Jobs), slices.Clone(o.Problems)
+	o.Waits, o.Jobs, o.Problems = slices.Clone(o.Waits), slices.Clone(o.Jobs), slices.Clone(o.Problems)
 	jobs, users := map[string]string{"": ""}, map[string]string{}
 	number := func(known map[string]string, kind, name string, first int) string {
 		if _, ok := known[name]; !ok {
@@ -142,6 +151,11 @@ func (o *Overview) hideNames() {
 	for i := range o.Jobs {
 		j := &o.Jobs[i]
 		j.Name, j.User = number(jobs, "job", j.Name, 0), number(users, "user", j.User, 1)
+	}
+	for _, p := range o.parties() {
+		if p.Job = number(jobs, "job", p.Job, 0); p.UID != nil {
+			p.User = number(users, "user", p.User, 1)
+		}
 	}
 	for i := range o.Problems {
 		p := &o.Problems[i]

@@ -47,6 +47,7 @@ type Config struct {
 type Keeper struct {
 	Targets *Targets
 	Reach   *Reach
+	Queues  *Queues
 	Moves   *Moves
 	Sizes   *Sizes
 	Trash   *Trash
@@ -68,6 +69,7 @@ func New(ctx context.Context, cfg Config) *Keeper {
 	t := &term{Config: cfg, ctx: ctx, lines: transport.Lines{T: cfg.Transport}}
 	k := &Keeper{term: t, Targets: newTargets(t), Moves: &Moves{term: t}}
 	k.Reach = newReach(t, k.Targets)
+	k.Queues = &k.Reach.queues
 	k.Sizes = &Sizes{term: t, targets: k.Targets, awaited: map[rfs.InodeID]time.Time{}}
 	k.Trash = &Trash{term: t, targets: k.Targets}
 	age, drain := &ager{term: t}, &drainer{term: t}
@@ -101,6 +103,7 @@ func (k *Keeper) Wake() {
 // Heartbeat processes the heartbeat of a storage daemon. It reports whether Targets.Fenced may have changed.
 func (k *Keeper) Heartbeat(ctx context.Context, h *metapb.Heartbeat) (fenced bool) {
 	k.Reach.noteFailures(h)
+	k.Queues.heartbeat(h, time.Now())
 	k.Sizes.noteClocks(h) // must precede noteFences, which can unblock size recovery
 	starved := k.Trash.heartbeat(h)
 	if fenced = k.Targets.noteFences(h); fenced || starved {

@@ -24,13 +24,15 @@ import (
 //	the leader cannot reach it either, at the address that clients use, before a
 //	heartbeat and after it (a daemon that was restarted sends none between),
 //	or enough clients report it for some time: all, or three. A client that misses
-//	most nodes has trouble of its own, and does not count.
+//	most nodes has trouble of its own, and does not count. Nor do reports about a
+//	target with long queues: the others would have to take its load.
 //
 // The target may register again once the leader can reach it. If the leader could reach it all along, it must wait for
 // barLasts. A new leader starts with no reports.
 type Reach struct {
 	*term
 	targets *Targets
+	queues  Queues
 
 	mu      sync.Mutex
 	reports map[rfs.TargetID]map[rfs.SessionID]unheard
@@ -79,6 +81,9 @@ func (r *Reach) Reported(ctx context.Context, op *metapb.ReportTarget, by rfs.Se
 
 // report notes that a session got no answer from a target, and reports whether enough sessions did. The lock is held.
 func (r *Reach) report(m *placement.Map, id rfs.TargetID, by rfs.SessionID, sessions int, now time.Time) (enough bool) {
+	if r.queues.wasOverloaded(id, now) {
+		return false
+	}
 	if r.reports[id] == nil {
 		r.reports[id] = map[rfs.SessionID]unheard{}
 	}

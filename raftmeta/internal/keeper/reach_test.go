@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/internal/base/fair"
 	"rfs/placement"
 	"rfs/raftmeta/metapb"
 )
@@ -61,6 +62,28 @@ func TestReportsOfUnreachableTargets(t *testing.T) {
 				t.Error("old reports count")
 			}
 		})
+	}
+}
+
+// Clients also report a target at which they have waited for a minute.
+func TestAnOverloadedTargetIsNotUnreachable(t *testing.T) {
+	m := &placement.Map{}
+	for i := range byte(3) {
+		m.Nodes = append(m.Nodes, placement.Node{ID: rfs.NodeID{i + 1}})
+		m.Targets = append(m.Targets, placement.Target{ID: rfs.TargetID{i + 1}, Node: rfs.NodeID{i + 1}})
+	}
+	m.Index()
+	r, id, now := newReach(nil, nil), m.Targets[0].ID, time.Now()
+	for _, wait := range []float64{20, 0.01} {
+		enough, waits := false, fair.Report([]fair.Wait{{Rate: 100, Load: 100 * wait}})
+		for range 60 {
+			now = now.Add(time.Second)
+			r.queues.heartbeat(&metapb.Heartbeat{Targets: []*metapb.TargetReport{{Target: id[:], Waits: waits}}}, now)
+			enough = r.report(m, id, 1, 1, now) || enough
+		}
+		if enough != (wait < 1) {
+			t.Errorf("with waits of %v s, the reports are enough: %v", wait, enough)
+		}
 	}
 }
 
