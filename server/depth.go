@@ -6,7 +6,7 @@ import "time"
 // the disk, where a quiet user cannot pass them. It has no clock and no goroutine.
 //
 // The right number differs a hundredfold between a hard disk and an array behind a network, and changes with the
-// requests. So a depth measures the rate in rounds, and in every third round tries a wider or a narrower limit. It
+// requests. So a depth measures the rate in rounds, and in every fifth round tries a wider or a narrower limit. It
 // keeps a wider one that gains 10%, and a narrower one that loses less than 5%. Noise thus moves it towards the
 // narrower limits. If something else competes for the disk, a wider limit always gains, and the limit stops mattering.
 type depth struct {
@@ -24,7 +24,7 @@ const (
 	// A round lasts for roundTime, and until the disk has served its limit roundFills times.
 	roundTime, roundFills = 20 * time.Millisecond, 32
 
-	widerRound, narrowerRound, rounds = 2, 5, 6
+	widerRound, narrowerRound, rounds = 4, 9, 10
 )
 
 func newDepth() depth { return depth{base: firstDepth, limit: firstDepth} }
