@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"rfs/internal/base/fair"
 	"rfs/internal/base/invariants"
 	"rfs/internal/base/testseed"
 	"rfs/transport"
@@ -371,4 +372,28 @@ func BenchmarkGet1MiB(b *testing.B) {
 	for b.Loop() {
 		get(b, a, 1<<20).Release()
 	}
+}
+
+func TestUsersTakeTurnsAtABudget(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, err := New(Config{Bytes: 8 << 20})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer a.Close()
+		b, order := a.Budget(1<<20), ""
+		held, _ := b.TryGet(1 << 20)
+		for _, user := range "aaaabb" {
+			go func() {
+				x, _ := b.Get(fair.With(t.Context(), fair.Key{User: uint32(user)}), 1<<20)
+				order += string(user)
+				x.Release()
+			}()
+			synctest.Wait()
+		}
+		held.Release()
+		if synctest.Wait(); order != "ababaa" {
+			t.Errorf("served %s", order)
+		}
+	})
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"sync/atomic"
 
+	"rfs/internal/base/fair"
 	"rfs/internal/base/invariants"
 	"rfs/internal/observe/trace"
 	"rfs/transport"
@@ -21,13 +22,14 @@ type Budget struct {
 	limit, used atomic.Int64
 
 	// guarded by a.mu
-	head, tail *waiter
-	spare      *Budget // for waiters that are allowed to use it, or nil
+	queue fair.Queue[*waiter]
+	spare *Budget // for waiters that are allowed to use it, or nil
 }
 
 // A waiter is a blocked Get. Waiters are recycled.
 type waiter struct {
-	next    *waiter
+	place   fair.Item[*waiter]
+	next    *waiter // in Arena.spareWaiters
 	near    *pool
 	n       int
 	allowed func() bool // reports whether it may use the spare budget; may be nil
@@ -49,12 +51,13 @@ func (b *Budget) GetOr(ctx context.Context, n int, allowed func() bool) (transpo
 	if x := b.takeUncontended(near, n); x != nil {
 		return toBuf(x, nil)
 	}
+	key := fair.Of(ctx)
 	b.a.mu.Lock()
 	if x, err := b.takeInTurn(near, n); x != nil || err != nil {
 		b.a.mu.Unlock()
 		return toBuf(x, err)
 	}
-	w := b.enqueue(near, n)
+	w := b.enqueue(key, near, n)
 	w.allowed = allowed
 	b.a.serveWaiters() // a Release may have come before it could see w
 	b.a.mu.Unlock()
@@ -117,7 +120,7 @@ func (b *Budget) takeUncontended(near *pool, n int) *buf {
 
 // takeInTurn serves the waiters, and then returns a buffer if b has no waiter left. a.mu is held.
 func (b *Budget) takeInTurn(near *pool, n int) (*buf, error) {
-	if b.a.serveWaiters(); b.head != nil {
+	if b.a.serveWaiters(); b.queue.Len() > 0 {
 		return nil, nil
 	}
 	return b.a.allocate(b, near, n)
@@ -196,7 +199,7 @@ func (b *Budget) check(n int) error {
 }
 
 // enqueue adds a waiter. a.mu is held.
-func (b *Budget) enqueue(near *pool, n int) *waiter {
+func (b *Budget) enqueue(key fair.Key, near *pool, n int) *waiter {
 	w := b.a.spareWaiters
 	if w != nil {
 		b.a.spareWaiters = w.next
@@ -204,12 +207,8 @@ func (b *Budget) enqueue(near *pool, n int) *waiter {
 		w = &waiter{ready: make(chan struct{}, 1)}
 	}
 	w.next, w.near, w.n = nil, near, n
-	if b.tail == nil {
-		b.head = w
-	} else {
-		b.tail.next = w
-	}
-	b.tail = w
+	w.place = fair.Item[*waiter]{Key: key, Cost: int64(n), Value: w}
+	b.queue.Push(&w.place)
 	b.rivals.Add(1)
 	b.a.waiters.Add(1)
 	b.a.stats.Waits++
@@ -220,53 +219,43 @@ func (b *Budget) enqueue(near *pool, n int) *waiter {
 func (b *Budget) remove(w *waiter) bool {
 	b.a.mu.Lock()
 	defer b.a.mu.Unlock()
-	var prev *waiter
-	for at := b.head; at != nil; prev, at = at, at.next {
-		if at == w {
-			b.unlink(prev, w)
-			b.a.serveWaiters() // the waiter behind w may need less
-			return true
-		}
+	if !b.queue.Remove(&w.place) {
+		return false
 	}
-	return false
+	b.uncount()
+	b.a.serveWaiters() // the waiter behind w may need less
+	return true
 }
 
-func (b *Budget) unlink(prev, w *waiter) {
-	if prev == nil {
-		b.head = w.next
-	} else {
-		prev.next = w.next
-	}
-	if b.tail == w {
-		b.tail = prev
-	}
+// uncount notes that a waiter has left the queue.
+func (b *Budget) uncount() {
 	b.rivals.Add(-1)
 	b.a.waiters.Add(-1)
 }
 
-// serveWaiters gives free memory to waiters. Budgets take turns, and each serves its
-// waiters in order, so that small requests do not starve a large one. a.mu is held.
+// serveWaiters gives free memory to waiters. Budgets take turns, and each serves its users by fair shares. A
+// user's waiters keep their order, so that small requests do not starve a large one. a.mu is held.
 func (a *Arena) serveWaiters() {
 	for a.waiters.Load() > 0 {
 		served := false
 		for range a.order {
 			a.turn = (a.turn + 1) % len(a.order)
 			b := a.order[a.turn]
-			if b.head == nil {
+			if b.queue.Len() == 0 {
 				continue
 			}
-			var prev *waiter
-			w := b.head
+			w := b.queue.Peek().Value
 			x, err := a.allocate(b, w.near, w.n)
 			if x == nil && err == nil {
-				if prev, w = b.allowedOne(); w == nil {
+				if w = b.allowedOne(); w == nil {
 					continue
 				}
 				if x, err = a.allocate(b.spare, w.near, w.n); x == nil && err == nil {
 					continue
 				}
 			}
-			b.unlink(prev, w)
+			b.queue.Take(&w.place)
+			b.uncount()
 			w.buf, w.err = x, err
 			w.ready <- struct{}{}
 			served = true
@@ -277,16 +266,15 @@ func (a *Arena) serveWaiters() {
 	}
 }
 
-// allowedOne returns the first waiter that may use the spare budget now, and its predecessor in the queue. It returns
-// nil if the spare budget is exhausted. a.mu is held.
-func (b *Budget) allowedOne() (prev, w *waiter) {
+// allowedOne returns the first waiter that may use the spare budget now. It returns nil if the spare budget is
+// exhausted. a.mu is held.
+func (b *Budget) allowedOne() *waiter {
 	if b.spare == nil || b.spare.Used() >= b.spare.Limit() {
-		return nil, nil
+		return nil
 	}
-	for w = b.head; w != nil; prev, w = w, w.next {
-		if w.allowed != nil && w.allowed() {
-			return prev, w
-		}
+	allowed := func(x *fair.Item[*waiter]) bool { return x.Value.allowed != nil && x.Value.allowed() }
+	if x := b.queue.First(allowed); x != nil {
+		return x.Value
 	}
-	return nil, nil
+	return nil
 }
