@@ -13,6 +13,7 @@ import (
 	"rfs/internal/base/fair"
 	"rfs/node"
 	"rfs/raftmeta/metatest"
+	"rfs/raftmeta/session"
 	"rfs/transport"
 	"rfs/transport/wire"
 )
@@ -60,5 +61,32 @@ func testTwoUsersOfOneClient(t *testing.T) {
 		do(note.WriteAt(quiet, pattern(1, 4096), off))
 		do(0, note.Sync(quiet))
 		do(note.ReadAt(quiet, make([]byte, 4096), 0))
+	}
+}
+
+// A limit slows reads and writes of its user within 2 s, and no others.
+func TestABandwidthLimit(t *testing.T) { synctest.Test(t, testABandwidthLimit) }
+
+func testABandwidthLimit(t *testing.T) {
+	fs := newClient(t, newCluster(t))
+	f, p := createFile(t, fs, "/a"), make([]byte, 1000)
+	callsInASecond := func(uid uint32, call func(context.Context, []byte, int64) (int, error)) (n int) {
+		ctx := fair.With(t.Context(), fair.Key{User: fair.User(uid)})
+		for began := time.Now(); n < 500 && time.Since(began) < time.Second; n++ {
+			if _, err := call(ctx, p, 0); err != nil {
+				t.Fatal(err)
+			}
+		}
+		return n
+	}
+	for _, c := range []struct{ rate, want int }{{100_000, 100}, {0, 500}} {
+		if _, err := fs.Meta().(*session.Client).LimitUser(t.Context(), 7, nil, new(int64(c.rate))); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(2 * time.Second)
+		writes, reads, others := callsInASecond(7, f.WriteAt), callsInASecond(7, f.ReadAt), callsInASecond(8, f.WriteAt)
+		if min(writes, reads) < c.want-2 || max(writes, reads) > c.want+15 || others != 500 {
+			t.Errorf("%+v: %d writes, %d reads, and %d writes of another user", c, writes, reads, others)
+		}
 	}
 }
