@@ -1,15 +1,16 @@
 package state
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/binary"
 	"fmt"
-	"maps"
 	"slices"
 
 	"google.golang.org/protobuf/proto"
 
 	"rfs"
+	"rfs/raftmeta/attr"
 	"rfs/raftmeta/codec"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"
@@ -110,16 +111,21 @@ func (as *answers) remember(t *Tx, cmd *metapb.Command, rep *metapb.Response) {
 		a.session = rfs.SessionID(cmd.GetSession())
 	}
 	if ack := min(cmd.GetAck(), cmd.GetSeq()); ack > a.low {
-		for _, seq := range slices.Sorted(maps.Keys(a.results)) {
+		seqs := make([]uint64, 0, 16)
+		for seq := range a.results {
 			if seq < ack {
-				delete(a.results, seq)
-				t.del(keyOf(t.half, kResult).u64(nonce).u64(seq))
-				as.fileLocks.confirmClaim(t, RequestID{nonce, seq})
+				seqs = append(seqs, seq)
 			}
+		}
+		slices.Sort(seqs)
+		for _, seq := range seqs {
+			delete(a.results, seq)
+			t.del(keyOf(t.half, kResult).u64(nonce).u64(seq))
+			as.fileLocks.confirmClaim(t, RequestID{nonce, seq})
 		}
 		a.low = ack
 	}
-	b, err := proto.MarshalOptions{Deterministic: true}.Marshal(rep)
+	b, err := encodeAnswer(rep)
 	t.fail(err)
 	if cmd.GetBatch().GetAt() > 0 {
 		b = slices.Concat(a.results[cmd.GetSeq()], b) // as if all had been encoded together
@@ -128,6 +134,38 @@ func (as *answers) remember(t *Tx, cmd *metapb.Command, rep *metapb.Response) {
 	a.last = t.index
 	t.set(keyOf(t.half, kResult).u64(nonce).u64(cmd.GetSeq()), b)
 	as.dirty[nonce] = struct{}{}
+}
+
+// accepted is the answer to most changes of a Batch. It is shared, so nobody may modify it.
+var accepted = &metapb.Response{}
+
+// toReported returns the answer to a change of a Batch that succeeded. The session knows all other fields already.
+func toReported(committed []*metapb.Attr, batch []*metapb.Response) *metapb.Response {
+	if len(committed)+len(batch) == 0 {
+		return accepted
+	}
+	return &metapb.Response{Committed: committed, Batch: batch}
+}
+
+// oneAccepted is the encoding of an empty element of Response.batch.
+var oneAccepted = []byte{0xfa, 0x01, 0}
+
+// encodeAnswer returns the bytes of an answer. It has a short cut for a Batch, whose answer has no other field: the
+// library would look at each of the many fields of each empty element, twice.
+func encodeAnswer(rep *metapb.Response) ([]byte, error) {
+	other := func(r *metapb.Response) bool { return r != accepted }
+	if all := rep.GetBatch(); len(all) > 0 && !slices.ContainsFunc(all, other) {
+		return bytes.Repeat(oneAccepted, len(all)), nil
+	}
+	return proto.MarshalOptions{Deterministic: true}.Marshal(rep)
+}
+
+// answerWith returns the answer to a command that has made or changed n.
+func (t *Tx) answerWith(n *Inode) *metapb.Response {
+	if t.told {
+		return accepted
+	}
+	return &metapb.Response{Attr: attr.ToPB(&n.Attr)}
 }
 
 // whole returns rep if it has a result for each change of its Batch. Otherwise it stores rep for the next step, and

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"rfs"
@@ -20,6 +21,7 @@ type cluster struct {
 	members    Membership
 	counters   counters
 	cmap       *placement.Map
+	version    atomic.Uint32 // of cmap, for callers that must not wait for a batch
 	mapBytes   []byte
 	mapSum     uint32 // CRC32C of mapBytes
 	mapHistory *codec.MapHistory
@@ -44,6 +46,7 @@ func (c *cluster) load(r reader) error {
 		// The map is decoded first, since a later version may have changed the format of the rest.
 		return err
 	}
+	c.version.Store(uint32(c.cmap.Version))
 	c.mapHistory = codec.NewMapHistory(c.cmap)
 	c.counters, err = decodeCounters(count)
 	return err
@@ -56,6 +59,7 @@ func (c *cluster) flush(t *Tx) {
 			c.mapBytes = codec.EncodeMap(c.cmap)
 		}
 		c.mapSum = codec.Checksum(c.mapBytes)
+		c.version.Store(uint32(c.cmap.Version))
 		t.set(keyOf(t.half, kMap), c.mapBytes)
 	}
 	t.set(keyOf(t.half, kCounter), c.counters.encode())

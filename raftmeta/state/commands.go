@@ -308,7 +308,7 @@ func (s *Machine) batch(t *Tx, id rfs.SessionID, op *metapb.Batch) *metapb.Respo
 	t.told = true
 	defer func() { t.told = false }()
 	for i, cmd := range op.GetCommands() {
-		r := metapb.Refused(wire.StatusBadRequest)
+		var r *metapb.Response
 		switch cmd.GetOp().(type) {
 		case *metapb.Command_Create, *metapb.Command_Mknod, *metapb.Command_Unlink, *metapb.Command_Rename,
 			*metapb.Command_Setattr, *metapb.Command_Open, *metapb.Command_Close, *metapb.Command_RecallDone:
@@ -326,8 +326,11 @@ func (s *Machine) batch(t *Tx, id rfs.SessionID, op *metapb.Batch) *metapb.Respo
 				continue
 			}
 		}
-		if r.GetStatus() == 0 { // the session knows the rest of the answer already
-			r = &metapb.Response{Committed: r.GetCommitted(), Batch: r.GetBatch()}
+		if r == nil {
+			r = metapb.Refused(wire.StatusBadRequest)
+		}
+		if r.GetStatus() == 0 {
+			r = toReported(r.GetCommitted(), r.GetBatch())
 		} else if ino := cmd.GetCreate().GetMade().GetInode(); s.sessions.lastNumber(id) == ino && t.readNode(rfs.InodeID(ino)) == nil {
 			s.queue.addUnknown(t, attr.InodeRange{Next: ino, End: ino + 1})
 		}

@@ -22,7 +22,7 @@ func (c *cluster) Map() *placement.Map {
 
 // Version returns the cluster version.
 func (c *cluster) Version() placement.Version {
-	return attr.VersionFrom(uint32(c.Map().Version))
+	return attr.VersionFrom(c.version.Load())
 }
 
 // MapChunkOf answers a GetMap. It returns the difference between the client's map and the newest map. If the

@@ -260,6 +260,9 @@ func (ns *names) fillNew(t *Tx, id rfs.SessionID, n *Inode, op *metapb.Create) *
 	}
 	reps := ns.finishNew(t, n, op.GetThen())
 	t.putNode(n)
+	if t.told && op.GetOpen() == 0 {
+		return toReported(nil, reps)
+	}
 	rep := &metapb.Response{Attr: attr.ToPB(&n.Attr), Open: &metapb.OpenResult{Created: true}, Batch: reps}
 	if op.GetOpen() != 0 {
 		ns.grants.addOpener(t, id, n.Inode, attr.OpenMode(op.GetOpen()), rep.Open)
@@ -396,7 +399,7 @@ func (ns *names) mknod(t *Tx, id rfs.SessionID, op *metapb.Mknod, pick uint64) *
 	if op.GetMade().GetDelegated() && n.IsDir() && id != 0 {
 		ns.grants.grantNames(t, id, n.Inode, attr.OpenWrite)
 	}
-	return &metapb.Response{Attr: attr.ToPB(&n.Attr)}
+	return t.answerWith(n)
 }
 
 func (ns *names) link(t *Tx, op *metapb.Link) *metapb.Response {
@@ -428,7 +431,7 @@ func (ns *names) link(t *Tx, op *metapb.Link) *metapb.Response {
 	t.putNode(n)
 	t.touchDir(d, 1)
 	ns.streams.note(t, unix.IN_CREATE, d, op.GetName(), n)
-	return &metapb.Response{Attr: attr.ToPB(&n.Attr)}
+	return t.answerWith(n)
 }
 
 func (ns *names) unlink(t *Tx, op *metapb.Unlink) *metapb.Response {
@@ -459,7 +462,7 @@ func (ns *names) unlink(t *Tx, op *metapb.Unlink) *metapb.Response {
 	}
 	ns.trash.keepName(t, d, op.GetName(), n, removal{own: op.GetOwn(), process: op.GetProcess()})
 	ns.remove(t, d, p, n)
-	return &metapb.Response{Attr: attr.ToPB(&n.Attr)}
+	return t.answerWith(n)
 }
 
 // isEmpty reports whether a directory can be removed. Snapshots count like entries.

@@ -158,7 +158,10 @@ func (ps *packs) count(t *Tx, n *Inode) {
 		x.first, x.last = min(x.first, n.Inode), max(x.last, n.Inode)
 		ps.putPack(t, is.Pack, x, cmp.Or(x.since, t.now))
 	}
-	if x := t.readPack(was.Pack); was.Pack != 0 && x != nil {
+	if was.Pack == 0 {
+		return
+	}
+	if x := t.readPack(was.Pack); x != nil {
 		x.files--
 		x.live -= was.size
 		ps.putPack(t, was.Pack, x, cmp.Or(x.since, t.now))
