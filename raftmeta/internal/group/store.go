@@ -30,6 +30,11 @@ const storeFormat = pebble.FormatValueSeparation
 func storeOptions(fs vfs.FS) *pebble.Options {
 	p := &pebble.Options{FS: fs, FormatMajorVersion: storeFormat, MemTableSize: 16 << 20, CacheSize: 64 << 20}
 	p.LoadBlockSema = fifo.NewSemaphore(diskReads)
+	// When level 0 gets too deep, Pebble stops all writes, the log's too. So it starts a further compaction for each two
+	// sublevels, and for each 256 MiB of debt.
+	p.CompactionConcurrencyRange = func() (int, int) { return 1, min(max(runtime.GOMAXPROCS(0)/2, 1), maxCompactions) }
+	p.Experimental.L0CompactionConcurrency, p.Experimental.CompactionDebtConcurrency = 2, 256<<20
+	p.L0StopWritesThreshold = 24
 	for i := range p.Levels {
 		p.Levels[i].BlockSize = blockSize
 		// Most keys are hashes, so at every level some table's range covers any given key.
@@ -37,6 +42,9 @@ func storeOptions(fs vfs.FS) *pebble.Options {
 	}
 	return p
 }
+
+// maxCompactions bounds the compactions that run at once. They also take at most half of the processors.
+const maxCompactions = 8
 
 // diskReads limits a store's concurrent disk reads. Each one occupies a thread, and every request may need one.
 const diskReads = 256
