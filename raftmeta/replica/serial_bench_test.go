@@ -145,7 +145,7 @@ func BenchmarkApply(b *testing.B) {
 //	go test ./raftmeta/replica -run - -bench ColdLookups -benchtime 1x
 func BenchmarkColdLookups(b *testing.B) {
 	const lookups = 20_000
-	for _, files := range []int{1e5, 2e6, 1e7} {
+	for _, files := range []int{1e5, 1e6, 1e7} {
 		b.Run(fmt.Sprint("files=", files), func(b *testing.B) {
 			c, all := makers(b, 4, func(*Options) {})
 			together(all, func(m *maker) { m.report(files/len(all), m.made) })

@@ -57,22 +57,16 @@ func (h *cache) get(whole key) (v []byte, ok bool) {
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	if k.kind == kEntry && h.free.has(k.inode, k.cookie) { // the filter is much smaller than the maps
+		return nil, true
+	}
 	if v, ok = h.young[k]; ok {
 		return v, true
 	}
 	if v, ok = h.old[k]; ok {
 		h.add(k, v)
-		return v, true
 	}
-	return nil, k.kind == kEntry && h.free.has(k.inode, k.cookie)
-}
-
-// knowsFree reports whether new names in a directory need no search.
-func (h *cache) knowsFree(dir rfs.InodeID) bool {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	_, known := h.free.dirs[dir]
-	return known
+	return v, ok
 }
 
 // noteMaking notes that a name is about to be made in a directory.

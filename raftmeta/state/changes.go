@@ -10,8 +10,9 @@ import (
 // changes holds the writes of a Tx. The store and the cache get only the last value of each key, which matters when
 // many new files each change the same directory and pack. Once the Tx is staged, nobody modifies list or index.
 type changes struct {
-	list  []keyValue
-	index map[string]int32 // positions in list
+	list   []keyValue
+	index  map[string]int32 // positions in list
+	drafts drafts           // only during a report
 
 	batch   *pebble.Batch // stays empty unless the Tx scans, or writes to Tx.Batch; nil once staged, if empty
 	flushed int           // batch has list[:flushed], except for the positions in again
@@ -35,6 +36,9 @@ func (c *changes) get(k key) (v []byte, changed bool) {
 	if c == nil {
 		return nil, false
 	}
+	if d := c.drafts.of(k); d != nil {
+		c.encodeDraft(d)
+	}
 	i, changed := c.index[string(k)]
 	if !changed {
 		return nil, false
@@ -43,6 +47,13 @@ func (c *changes) get(k key) (v []byte, changed bool) {
 }
 
 func (c *changes) put(k key, v []byte) {
+	if d := c.drafts.of(k); d != nil {
+		d.value, d.dirty = nil, false
+	}
+	c.record(k, v)
+}
+
+func (c *changes) record(k key, v []byte) {
 	i, changed := c.index[string(k)]
 	if !changed {
 		s := string(k)
@@ -74,6 +85,7 @@ func (c *changes) unpin() {
 
 // flush brings the batch up to date.
 func (c *changes) flush() error {
+	c.endDrafts()
 	some := slices.Clone(c.list[c.flushed:])
 	for _, i := range c.again {
 		some = append(some, c.list[i])

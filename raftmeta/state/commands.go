@@ -307,6 +307,7 @@ func (s *Machine) batch(t *Tx, id rfs.SessionID, op *metapb.Batch) *metapb.Respo
 	rep := &metapb.Response{Batch: make([]*metapb.Response, len(op.GetCommands()))}
 	t.told = true
 	defer func() { t.told = false }()
+	defer t.changes.endDrafts()
 	for i, cmd := range op.GetCommands() {
 		var r *metapb.Response
 		switch cmd.GetOp().(type) {

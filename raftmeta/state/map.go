@@ -61,6 +61,9 @@ func (c *cluster) Prepare(cmd *metapb.Command) {
 		// A second command depends on the result of the first, and RaiseVersion also depends on the counters.
 		return
 	}
+	if attr.Subjects(cmd)[0].Inode != 0 { // a command on files
+		return
+	}
 	next, rep, err := c.nextMap(cmd)
 	if err == nil && next != nil && next != c.cmap {
 		c.prepared = prepared{cmd, c.cmap, next, rep, codec.EncodeMap(next)}

@@ -44,12 +44,12 @@ func (t *Tx) readDir(ino rfs.InodeID) (*Inode, wire.Status) {
 	return n, wire.StatusOK
 }
 
-// vacant returns a directory, and the position at which a new name goes into it.
+// vacant returns a directory, and the position at which a new name goes into it. The directory may be a draft.
 func (t *Tx) vacant(dir uint64, name []byte) (*Inode, entryPos, wire.Status) {
 	if st := attr.CheckName(name); st != wire.StatusOK {
 		return nil, entryPos{}, st
 	}
-	d, st := t.readDir(rfs.InodeID(dir))
+	d, st := t.draftDir(rfs.InodeID(dir))
 	if st != wire.StatusOK {
 		return nil, entryPos{}, st
 	}
@@ -435,7 +435,7 @@ func (ns *names) link(t *Tx, op *metapb.Link) *metapb.Response {
 }
 
 func (ns *names) unlink(t *Tx, op *metapb.Unlink) *metapb.Response {
-	d, st := t.readDir(rfs.InodeID(op.GetParent()))
+	d, st := t.draftDir(rfs.InodeID(op.GetParent()))
 	if st != wire.StatusOK {
 		return metapb.Refused(st)
 	}

@@ -133,7 +133,9 @@ func (ps *packs) putPack(t *Tx, id rfs.InodeID, x *pack, since int64) {
 		t.effects.Queued = t.effects.Queued || !was
 	}
 	if x.files > 0 || pinned {
-		t.set(keyOf(t.half, kPack).ino(id), x.encode())
+		if !t.changes.drafts.pack.stores(x) {
+			t.set(keyOf(t.half, kPack).ino(id), x.encode())
+		}
 		return
 	}
 	t.del(keyOf(t.half, kPack).ino(id))
@@ -151,7 +153,10 @@ func (ps *packs) count(t *Tx, n *Inode) {
 	ps.objects.addLive(t, is.Pack, n.Inode, is.size)
 	ps.objects.addLive(t, was.Pack, n.Inode, -was.size)
 	if is.Pack != 0 {
-		x := cmp.Or(t.readPack(is.Pack), &pack{first: n.Inode, layout: is.Layout(n.Layout)})
+		x := t.draftPack(is.Pack)
+		if x == nil {
+			x = &pack{first: n.Inode, layout: is.Layout(n.Layout)}
+		}
 		x.files++
 		x.live += is.size
 		x.size = max(x.size, is.Off+is.size)
@@ -161,7 +166,7 @@ func (ps *packs) count(t *Tx, n *Inode) {
 	if was.Pack == 0 {
 		return
 	}
-	if x := t.readPack(was.Pack); x != nil {
+	if x := t.draftPack(was.Pack); x != nil {
 		x.files--
 		x.live -= was.size
 		ps.putPack(t, was.Pack, x, cmp.Or(x.since, t.now))

@@ -24,14 +24,12 @@ type prefetch struct {
 	r         reader
 	dir, pack rfs.InodeID
 	hasNames  bool // dir exists and is not empty
-	knowsFree bool // the cache knows which of its cookies are unused
 }
 
 func (p *prefetch) command(cmd *metapb.Command) {
-	isNew := cmd.GetMknod() != nil || cmd.GetCreate().GetExcl() || cmd.GetCreate().GetMade() != nil
 	for _, at := range attr.Subjects(cmd) {
 		if len(at.Name) > 0 {
-			p.name(rfs.InodeID(at.Inode), at.Name, isNew)
+			p.name(rfs.InodeID(at.Inode), at.Name)
 		} else {
 			p.inode(rfs.InodeID(at.Inode))
 		}
@@ -43,12 +41,12 @@ func (p *prefetch) command(cmd *metapb.Command) {
 	p.readPack(rfs.InodeID(cmd.GetCreate().GetCommit().GetPlace().GetPack()))
 }
 
-func (p *prefetch) name(dir rfs.InodeID, name []byte, isNew bool) {
+func (p *prefetch) name(dir rfs.InodeID, name []byte) {
 	if dir != p.dir {
 		d, _ := p.r.node(dir)
-		p.dir, p.hasNames, p.knowsFree = dir, d != nil && d.Size > 0, p.r.cache.knowsFree(dir)
+		p.dir, p.hasNames = dir, d != nil && d.Size > 0
 	}
-	if p.hasNames && (!isNew || !p.knowsFree) {
+	if p.hasNames {
 		at, _ := p.r.find(dir, name)
 		p.inode(at.ent.inode)
 	}

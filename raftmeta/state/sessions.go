@@ -167,8 +167,21 @@ func (ss *sessions) reserveNumbers(t *Tx, id rfs.SessionID, n uint64) uint64 {
 	return first
 }
 
+// A nextNumber is the first free number of a reserved range.
+type nextNumber uint64
+
+func (n *nextNumber) encode() []byte { return binary.BigEndian.AppendUint64(nil, uint64(*n)) }
+
 func (t *Tx) putNumbers(id rfs.SessionID, x attr.InodeRange) {
-	t.set(keyOf(t.half, kNumbers).u32(uint32(id)).u64(x.End), binary.BigEndian.AppendUint64(nil, x.Next))
+	k := keyOf(t.half, kNumbers).u32(uint32(id)).u64(x.End)
+	if d := t.changes.drafts.of(k); d != nil {
+		*d.value.(*nextNumber), d.dirty = nextNumber(x.Next), true
+		return
+	}
+	next := new(nextNumber(x.Next))
+	if t.set(k, next.encode()); t.told {
+		t.changes.beginDraft(&t.changes.drafts.numbers, k, next)
+	}
 }
 
 // useNumber notes that the session created an inode under a reserved number, and reports whether the number is valid.

@@ -321,7 +321,11 @@ func (t *Tx) putNode(n *Inode) {
 }
 
 // putQuietly stores n and leaves Attr.Change as it is, so that clients keep their cached attributes.
-func (t *Tx) putQuietly(n *Inode) { t.set(keyOf(t.half, kInode).ino(n.Inode), n.encode()) }
+func (t *Tx) putQuietly(n *Inode) {
+	if !t.changes.drafts.dir.stores(n) {
+		t.set(keyOf(t.half, kInode).ino(n.Inode), n.encode())
+	}
+}
 
 func (t *Tx) putMembers(m *Membership) {
 	b, err := json.Marshal(m)
