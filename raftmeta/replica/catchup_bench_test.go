@@ -117,7 +117,8 @@ func checksumOf(t testing.TB, v state.View) uint32 {
 	defer v.Close()
 	h := crc32.NewIEEE()
 	var body []byte
-	for at, err := v.First(), error(nil); at != nil; h.Write(body) {
+	for at := v.First(); at != nil; h.Write(body) {
+		var err error
 		body, _, at, err = v.Chunk(at, body[:0])
 		metatest.OK(t, err)
 	}

@@ -212,11 +212,11 @@ func (b *bed) awaitDeletion(ctx context.Context) error {
 
 // byProcess adds to row the CPU time that the mount's process and the daemons spend during load.
 func (b *bed) byProcess(row *Row, load func() error) error {
-	add := func(sign time.Duration) error {
+	add := func(sign int) error {
 		client, err1 := harness.OwnUsage()
 		server, err2 := harness.UsageOf(b.cluster.Pids())
-		row.Client.CPU += sign * client.CPU
-		row.Server.CPU += sign * server.CPU
+		row.Client.CPU += time.Duration(sign) * client.CPU
+		row.Server.CPU += time.Duration(sign) * server.CPU
 		return errors.Join(err1, err2)
 	}
 	return errors.Join(add(-1), load(), add(1))
