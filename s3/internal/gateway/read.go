@@ -145,7 +145,7 @@ func (d *download) fill() error {
 	d.ready = d.buffer[:min(bufferSize, d.left)]
 	off := d.off
 	d.off, d.left = d.off+int64(len(d.ready)), d.left-int64(len(d.ready))
-	return d.source.ReadAt(d.Context, d.ready, off, d.left == 0)
+	return d.source.ReadAt(&d.Context, d.ready, off, d.left == 0)
 }
 
 // next refills d.ready if it is empty, and renews the write deadline.
