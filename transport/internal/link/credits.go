@@ -17,6 +17,7 @@ import (
 
 const (
 	baseCredits = transport.MaxPayload
+	busyCost    = baseCredits / 2 // a client with this much under way is busy
 	// busyTime is how long a client stays busy after its last demand, at least. It is twice that at most.
 	busyTime = time.Second
 	// leastCost is the price of a short read or write in byte credits. Each request that waits for a disk has a
@@ -43,7 +44,7 @@ type demand struct {
 // begin counts a new request, and reports whether the client has to become busy. A fast server sees few requests at a
 // time even if the client's window is full, because the others are on the wire. So the bytes count as well.
 func (d *demand) begin(op wire.Op, payload int) bool {
-	wants := d.open.Add(int64(costOf(op, payload))) >= baseCredits/2
+	wants := d.open.Add(int64(costOf(op, payload))) >= busyCost
 	if !wants && (op >= wire.OpMeta || d.moved.Add(int64(payload)) < baseCredits) {
 		return false
 	}
@@ -58,9 +59,8 @@ func (d *demand) end(op wire.Op, payload int) { d.open.Add(-int64(costOf(op, pay
 type credits struct {
 	cfg *Config
 
-	mu     sync.Mutex
-	busy   []*session // a sweep is scheduled unless it is empty
-	serial uint32     // of the newest grant
+	mu   sync.Mutex
+	busy []*session // a sweep is scheduled unless it is empty
 }
 
 // share returns the bytes of each busy client. Their number is rounded up to a power of two, so that the share seldom
@@ -80,8 +80,8 @@ func (c *credits) grant(s *session) wire.Grant {
 	if s.demand.busy.Load() {
 		bytes = c.share()
 	}
-	c.serial++
-	return wire.Grant{Messages: uint32(c.cfg.Messages), Bytes: uint64(bytes), Serial: c.serial, Cookie: s.cookie}
+	s.serial++
+	return wire.Grant{Messages: uint32(c.cfg.Messages), Bytes: uint64(bytes), Serial: s.serial, Cookie: s.cookie}
 }
 
 // raise makes a session busy, and returns the sessions whose credits have changed.
@@ -113,7 +113,7 @@ func (c *credits) sweep() (changed []*session) {
 	defer c.mu.Unlock()
 	before := c.share()
 	c.busy = slices.DeleteFunc(c.busy, func(s *session) bool {
-		if s.demand.recent.Swap(false) || s.demand.open.Load() >= baseCredits/2 {
+		if s.demand.recent.Swap(false) || s.demand.open.Load() >= busyCost {
 			return false
 		}
 		if s.demand.busy.Store(false); before > c.base() {

@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"rfs/internal/base/fair"
 	"rfs/internal/base/testseed"
 	"rfs/internal/simnet"
 	"rfs/transport"
@@ -73,5 +74,29 @@ func TestBytesAreDemand(t *testing.T) {
 			t.Errorf("MiB %d: busy is %v", i, got)
 		}
 		d.end(wire.OpRead, 1<<20)
+	}
+}
+
+// The short call may be a long poll, or wait for a hanging disk.
+func TestALongCallDoesNotWaitForAShortOne(t *testing.T) {
+	var w window
+	w.update(wire.Grant{Messages: 256, Bytes: baseCredits, Serial: 1})
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	for i, cost := range []uint64{leastCost, transport.MaxPayload, transport.MaxPayload} {
+		if _, _, ok := w.acquire(ended, fair.Key{}, cost, nil); ok != (i < 2) {
+			t.Errorf("call %d: begun is %v", i, ok)
+		}
+	}
+}
+
+// An idle client would take a grant for an old one if those of others had moved the serial by half of its range.
+func TestEachSessionNumbersItsGrants(t *testing.T) {
+	c := credits{cfg: &Config{}}
+	var idle, other session
+	first := c.grant(&idle).Serial
+	c.grant(&other)
+	if next := c.grant(&idle).Serial; next != first+1 {
+		t.Errorf("grant %d follows grant %d", next, first)
 	}
 }

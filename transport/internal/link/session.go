@@ -21,6 +21,7 @@ type session struct {
 	role   rfs.KeyRole // of the client's key
 	name   string      // of the client's process
 	cookie uint64      // tells the client whether the server still has this session
+	serial uint32      // of its newest grant; guarded by credits.mu
 	demand demand
 
 	mu            sync.Mutex

@@ -66,9 +66,11 @@ func (w *window) acquire(
 }
 
 // fits reports whether the credits allow one more request of cost bytes. A request that is larger than the whole grant
-// fits when no other payload is in flight.
+// fits when no other payload is in flight. Nor does a long request wait behind less than busyCost, because the
+// server would see no demand, and never grant more.
 func (w *window) fits(cost uint64) bool {
-	return w.messages < w.grant.Messages && (w.bytes == 0 || w.bytes+cost <= w.grant.Bytes)
+	unnoticed := w.bytes < busyCost && w.grant.Bytes >= baseCredits
+	return w.messages < w.grant.Messages && (w.bytes == 0 || unnoticed || w.bytes+cost <= w.grant.Bytes)
 }
 
 // overdraft is how far quiet users may exceed the byte credits together. Each may use half of it.
