@@ -23,30 +23,39 @@ func TestOpenFilesHaveABound(t *testing.T) { synctest.Test(t, testOpenFilesHaveA
 func testOpenFilesHaveABound(t *testing.T) {
 	c := began(t, 1, bounded)
 	ctx, greedy, other := t.Context(), c.session(attr.Events{}), c.session(attr.Events{})
+	dir := metatest.Must[attr.Attr](t)(other.Mkdir(ctx, rfs.RootInode, "other", 0o755, 0, 0)).Inode
 	var open []rfs.InodeID
-	create := func(cl *Client, name string) error {
-		res, err := cl.Create(ctx, rfs.RootInode, name, attr.CreateSpec{Mode: 0o644, Open: attr.OpenWrite})
-		if err == nil && cl == greedy {
+	create := func(name string) error {
+		res, err := greedy.Create(ctx, rfs.RootInode, name, attr.CreateSpec{Mode: 0o644, Open: attr.OpenWrite})
+		if err == nil {
 			open = append(open, res.Attr.Inode)
 		}
 		return err
 	}
 	var err error
 	for err == nil && len(open) < maxGrants+2*attr.MaxNumbers {
-		if err = create(greedy, fmt.Sprint(len(open))); len(open)%50 == 0 {
+		if err = create(fmt.Sprint(len(open))); len(open)%50 == 0 {
 			metatest.OK(t, greedy.backlog.Flush(ctx))
 		}
 	}
 	if !errors.Is(err, rfs.ErrTooManyOpen) || len(open) < maxGrants/2 {
 		t.Fatalf("after %d files: %v", len(open), err)
 	}
-	metatest.OK(t, create(other, "other"))
+	metatest.Must[attr.OpenResult](t)(other.Create(ctx, dir, "f", attr.CreateSpec{Mode: 0o644, Open: attr.OpenWrite}))
 	metatest.Must[attr.OpenResult](t)(greedy.Open(ctx, open[0], attr.OpenRead))
 	for _, ino := range open {
 		_, err := greedy.CloseFile(ctx, ino, attr.OpenWrite, attr.CommitSpec{})
 		metatest.OK(t, err)
 	}
-	metatest.OK(t, create(greedy, "again"))
+	metatest.OK(t, create("again"))
+	before := c.proposals()
+	for i := range 50 {
+		metatest.OK(t, create(fmt.Sprint("again", i)))
+		synctest.Wait()
+	}
+	if n := c.proposals() - before; n > 25 {
+		t.Errorf("%d commands for 50 files, after the client has closed the others", n)
+	}
 }
 
 // A walk does not outrun the recalls, and still gets new directories at its end.

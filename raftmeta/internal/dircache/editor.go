@@ -47,7 +47,7 @@ func (ed *Editor) makeHere(cmd *metapb.Command, op attr.Creation) (res attr.Open
 	ed.mu.Lock()
 	defer ed.mu.Unlock()
 	d, f, known := ed.table.find(dir, name)
-	if !ed.mayWorkAlone() || !known || f != nil || !ed.table.isEditable(d) || d.attr.ACL || ed.numbers.next() == 0 ||
+	if !ed.mayWorkAlone() || !known || f != nil || !ed.table.isEditable(d) || d.attr.ACL || !ed.hasNumber() ||
 		attr.CheckName(at.Name) != wire.StatusOK || attr.MayMake(&d.attr, typ, target) != wire.StatusOK {
 		return res, false
 	}
@@ -333,10 +333,24 @@ func (ed *Editor) postponeChange(change deferred, d, nd *localDir) {
 func (ed *Editor) useNumber() uint64 {
 	number := ed.numbers.next()
 	ed.numbers.use()
+	ed.wantNumbers()
+	return number
+}
+
+// hasNumber reports whether a reserved inode number is left. If not, it asks again, because the service refuses
+// numbers only while the session has too many files open. mu is held.
+func (ed *Editor) hasNumber() bool {
+	if ed.numbers.next() != 0 {
+		return true
+	}
+	ed.wantNumbers()
+	return false
+}
+
+func (ed *Editor) wantNumbers() {
 	if more := ed.numbers.want(); more > 0 {
 		ed.service.Go(func() { ed.getNumbers(more) })
 	}
-	return number
 }
 
 func (ed *Editor) getNumbers(more uint32) {
