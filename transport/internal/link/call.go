@@ -37,6 +37,7 @@ type call struct {
 	deadline time.Time
 	ownCRC   bool
 	key      fair.Key
+	op       wire.Op
 
 	link    *link  // the link that carries the request; nil while the call waits for one
 	sent    bool   // the request has been sent to the session identified by cookie
@@ -47,7 +48,7 @@ type call struct {
 	reading    bool // a link's reader is writing a reply into dst
 	replied    bool
 	cancelling bool
-	acked      bool // the server acknowledged the CANCEL
+	acked      bool // the server acknowledged the CANCEL, or need not: see abandon
 	err        error
 	reply      transport.Reply
 
@@ -79,7 +80,7 @@ func (k *call) begin(ctx context.Context, key fair.Key, op wire.Op, hdr, src, ds
 	k.id = wire.NewRequestID(k.ch, k.seq)
 	k.inline, k.mark = int(rh.InlineLen), newMark(k.c.nonce, k.id)
 	k.src, k.dst, k.ownCRC = src, dst, k.c.t.cfg.OwnCRC(op)
-	k.key = key
+	k.key, k.op = key, op
 	k.deadline, _ = ctx.Deadline()
 	k.link, k.sent, k.attempt = nil, false, 0
 	k.reading, k.replied, k.cancelling, k.acked, k.err = false, false, false, false, nil
@@ -299,7 +300,9 @@ func (k *call) wait(ctx context.Context) (transport.Reply, error) {
 			k.cancel()
 		case <-overdue:
 			overdue = nil
-			k.tearDown()
+			if !k.abandon() {
+				k.tearDown()
+			}
 		}
 	}
 }
@@ -348,6 +351,22 @@ func (k *call) cancel() {
 	if !l.send(&k.cancelFrame, tryWrite) {
 		k.written(&k.cancelFrame, errHangup)
 	}
+}
+
+// abandon ends a cancelled call to a slow replica without its acknowledgement, and reports whether it could. Over TCP
+// only this process touches the caller's memory, and it discards a late reply.
+//
+// If all clients of an overloaded leader closed their links instead, their handshakes would add to its load and keep
+// the other replicas out. It would also take a client that has closed its last link for dead.
+func (k *call) abandon() bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	toReplica := k.op == wire.OpMeta || k.op == wire.OpEvents || k.op == wire.OpRaft
+	if !toReplica || k.link == nil || k.pending > 0 || k.reading || !k.link.isWorkingTCP() {
+		return false
+	}
+	k.acked = true
+	return true
 }
 
 // tearDown is called when the peer has not acknowledged a CANCEL in time. It closes the link, which ends the peer's

@@ -71,7 +71,8 @@ type Config struct {
 	// Dead how long before it is torn down (default 10 s).
 	Keepalive, Dead time.Duration
 	// CancelWait is how long a cancelled call waits for the server to acknowledge
-	// that it no longer touches the memory. Then the call tears the link down. Default 1 s.
+	// that it no longer touches the memory. Then the call tears the link down, unless it goes to a metadata
+	// replica over a TCP connection that works. Default 1 s.
 	CancelWait time.Duration
 	// Linger is how long a server remembers a client that has lost all its links. During that time it keeps the
 	// client's replies, and running handlers continue. Default 30 s.

@@ -2,8 +2,11 @@ package link
 
 import (
 	"context"
+	"errors"
 	"net"
+	"sync"
 	"testing"
+	"time"
 
 	"rfs/transport"
 	"rfs/transport/wire"
@@ -42,5 +45,42 @@ func TestHangup(t *testing.T) {
 	<-hungUp
 	if isDone(call()) {
 		t.Error("the client is back, and counts as gone")
+	}
+}
+
+// A slowListener's connections write nothing while stall is locked.
+type slowListener struct {
+	net.Listener
+	stall sync.Mutex
+}
+
+func (l *slowListener) Accept() (net.Conn, error) {
+	nc, err := l.Listener.Accept()
+	return beforeWrite{nc, func() { l.stall.Lock(); defer l.stall.Unlock() }}, err
+}
+
+// A client does not hang up on a replica that is only slow, and does not mistake its late reply for the next one.
+func TestASlowReplicaKeepsItsLinks(t *testing.T) {
+	plain, addr := listen(t, "tcp")
+	l := &slowListener{Listener: plain}
+	ctx, giveUp := context.WithCancel(t.Context())
+	defer giveUp()
+	serve(t, newTransport(t), l, func(_ context.Context, r transport.Request) {
+		giveUp()
+		_ = r.Reply(wire.StatusOK, r.Header(), nil, 0)
+	})
+	c := dial(t, newTransport(t, func(c *Config) { c.Streams, c.CancelWait = 1, time.Millisecond }), addr)
+	first := c.links[0].Load()
+	l.stall.Lock()
+	_, err := c.Call(ctx, wire.OpMeta, []byte("late"), nil, nil)
+	l.stall.Unlock()
+	if !errors.Is(err, context.Canceled) {
+		t.Errorf("the cancelled call: %v", err)
+	}
+	if r, err := c.Call(t.Context(), wire.OpMeta, []byte("next"), nil, nil); err != nil || string(r.Header) != "next" {
+		t.Errorf("the next call: %q, %v", r.Header, err)
+	}
+	if first.dead.Load() {
+		t.Error("the client has closed its link")
 	}
 }

@@ -1,6 +1,7 @@
 package link
 
 import (
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -270,6 +271,25 @@ func (l *link) closedByPeer() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return errors.Is(l.err, io.EOF) || errors.Is(l.err, io.ErrUnexpectedEOF) || errors.Is(l.err, syscall.ECONNRESET) || errors.Is(l.err, syscall.EPIPE)
+}
+
+// isWorkingTCP reports whether the link uses only TCP, and the peer's kernel acknowledges what it is sent.
+func (l *link) isWorkingTCP() (works bool) {
+	nc := l.nc
+	if encrypted, ok := nc.(*tls.Conn); ok {
+		nc = encrypted.NetConn()
+	}
+	tc, ok := nc.(*net.TCPConn)
+	if !ok || l.qp != nil {
+		return false
+	}
+	if raw, err := tc.SyscallConn(); err == nil {
+		_ = raw.Control(func(fd uintptr) { // it fails only for a closed socket
+			info, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO)
+			works = err == nil && info.Retransmits == 0 && info.Probes == 0 && info.Backoff == 0
+		})
+	}
+	return works
 }
 
 // tick runs once per Keepalive interval. It pings a silent peer, and fails the link if the peer stays silent.
