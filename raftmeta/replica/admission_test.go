@@ -14,7 +14,9 @@ import (
 
 	"rfs"
 	"rfs/internal/base/fair"
+	"rfs/placement"
 	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metapb"
 	"rfs/raftmeta/metatest"
 	"rfs/raftmeta/session"
 )
@@ -243,4 +245,34 @@ func BenchmarkStorm(b *testing.B) {
 			b.ReportMetric(float64(n)/time.Since(began).Seconds(), "calls/s")
 		})
 	}
+}
+
+// A file's writer dies while a query for its extents waits at the gate.
+func TestQueuedExtentsAwaitTheFence(t *testing.T) { synctest.Test(t, testQueuedExtentsAwaitTheFence) }
+
+func testQueuedExtentsAwaitTheFence(t *testing.T) {
+	c := began(t, 1, nil)
+	c.sync = true
+	dead, cl, r, ctx := c.session(attr.Events{}), c.session(attr.Events{}), c.Replicas[0].R, c.Ctx()
+	c.storages(cl)
+	f := metatest.Must[attr.OpenResult](t)(dead.Create(ctx, rfs.RootInode, "f", attr.CreateSpec{Open: attr.OpenWrite}))
+	const all = 1 << 20
+	metatest.OK(t, r.gates.queries.Enter(ctx, stormKey, all))
+	answered := make(chan struct{})
+	go func() {
+		defer close(answered)
+		if _, _, _, err := cl.Extents(ctx, f.Attr.Inode, 0); err != nil {
+			t.Error(err)
+		}
+	}()
+	c.Eventually("a waiting query", func() bool { return r.gates.queries.Waiting() > 0 })
+	end := &metapb.EndSession{Sessions: []uint32{uint32(dead.Session())}, Expired: true}
+	r.executeOwn(ctx, &metapb.Command{Op: &metapb.Command_EndSession{EndSession: end}})
+	r.gates.queries.Leave(stormKey, all)
+	time.Sleep(100 * time.Millisecond)
+	if isClosed(answered) {
+		t.Error("the extents came while the targets still took the dead session's writes")
+	}
+	c.fence(cl, metatest.Must[*placement.Map](t)(cl.Map(ctx, 1)))
+	<-answered
 }

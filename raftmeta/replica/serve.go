@@ -314,6 +314,9 @@ func (r *Replica) serveQuery(ctx context.Context, l *lead, t *ticket, q *metapb.
 		}
 	}
 	rep := l.withNames(ctx, id, func() *metapb.Response { return t.read(ctx, id, q) })
+	if r.needsFence(q) && !l.keeper.Targets.Fenced() { // a writer has died while the query waited for its turn
+		return l.pending()
+	}
 	rep.Busy = attr.IsPlainRead(q) && r.isBusy(q, 1) && !t.isLimited()
 	l.flows.describe(rep.GetJobs())
 	return rep
