@@ -24,6 +24,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"rfs/internal/base/fair"
 	"rfs/internal/base/invariants"
 	"rfs/internal/host"
 	"rfs/transport"
@@ -150,7 +151,7 @@ func (a *Arena) TryGet(n int) (transport.Buf, bool) { return a.root.TryGet(n) }
 func (a *Arena) Budget(bytes int64) *Budget {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	b := &Budget{a: a, rivals: new(atomic.Int32)}
+	b := &Budget{a: a, rivals: new(atomic.Int32), queue: new(fair.Queue[*waiter])}
 	b.limit.Store(bytes)
 	a.order = append(a.order, b)
 	return b

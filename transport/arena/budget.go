@@ -22,8 +22,8 @@ type Budget struct {
 	limit, used atomic.Int64
 
 	// guarded by a.mu
-	queue fair.Queue[*waiter]
-	spare *Budget // for waiters that are allowed to use it, or nil
+	queue *fair.Queue[*waiter] // a pointer keeps Budget comparable
+	spare *Budget              // for waiters that are allowed to use it, or nil
 }
 
 // A waiter is a blocked Get. Waiters are recycled.
