@@ -18,7 +18,7 @@ import (
 //
 //	the member                          the log keeps the entries that it lacks
 //	answers, or is getting a snapshot   as long as the disk allows
-//	is silent                           also no longer than until the log is larger than Config.AwayBytes and than the
+//	is silent, or refuses               also no longer than until the log is larger than Config.AwayBytes and than the
 //	                                    state. From then on a snapshot is the faster way back
 //
 // Followers keep what their leader keeps, so that an election does not cost the member its way back.
@@ -67,8 +67,8 @@ func (g *Group) needed() uint64 {
 	}
 	patient := g.cfg.AwayBytes > 0 && g.rlog.bytes < max(g.cfg.AwayBytes, r.stateBytes.Load())
 	g.raft.WithProgress(func(id uint64, _ raft.ProgressType, p tracker.Progress) {
-		has := cmp.Or(p.Match, r.base)
-		active := p.State == tracker.StateSnapshot || g.Peer(id).Answers
+		has, heard := cmp.Or(p.Match, r.base), g.Peer(id)
+		active := p.State == tracker.StateSnapshot || heard.Answers && heard.Refusal == ""
 		if p.State == tracker.StateSnapshot || has < g.rlog.base && active && p.State == tracker.StateProbe {
 			has = p.Next - 1 // a snapshot is under way or installed, and Next follows it
 		}

@@ -221,6 +221,19 @@ func TestTheLogIsNotKeptAtAnyPrice(t *testing.T) {
 	}
 }
 
+// A replica that has lost its store answers, but will never take the entries.
+func TestTheLogIsNotKeptForAReplicaThatRefuses(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := found(t, 3, func(cfg *Config) { cfg.AwayBytes = 300 })
+		away := c.stopFollower()
+		c.Replicas[away].FS = pebblevfs.NewMem()
+		c.Start(away, false)
+		c.Eventually("refusal", func() bool { return c.leader().Peer(uint64(away+1)).Refusal != "" })
+		c.say(slices.Concat(alphabet, capitals)...)
+		c.logsAreShort()
+	})
+}
+
 // tightFS has 300 bytes above the reserve.
 type tightFS struct{ pebblevfs.FS }
 
