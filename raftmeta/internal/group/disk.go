@@ -135,7 +135,7 @@ func (d *Disk) report() uint32 {
 // not form a majority, or if none is known to have enough. If only the leader is short, it refuses nothing: it is
 // about to hand over, and its reserve lasts until then.
 func (g *Group) crowded() *metapb.Response {
-	voters := g.machine.Applied().Voters
+	voters := g.latest.Load().Voters
 	short, enough := 0, 0
 	for _, id := range voters {
 		space := g.Peer(id).space
