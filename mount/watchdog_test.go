@@ -99,17 +99,12 @@ func killWhileDropping(t *testing.T, s *mounttest.Server, kill func()) {
 		_ = program.Process.Kill()
 	}()
 	eventually(t, "a thread waits for a page", func() bool {
-		check(t, unix.Kill(s.Pid(), unix.SIGSTOP))
-		var stuck bool
-		eventually(t, "the mount stops", func() bool {
-			n, all := threads(s.Pid())
-			stuck = n['D'] > 0
-			return n['T']+n['D'] == all
-		})
-		if !stuck {
-			check(t, unix.Kill(s.Pid(), unix.SIGCONT))
+		for range 500 { // pages are dropped only four times a second, so few looks find such a thread
+			if n, _ := threads(s.Pid()); n['D'] > 0 && stopIfStuck(t, s.Pid()) {
+				return true
+			}
 		}
-		return stuck
+		return false
 	})
 	kill()
 	go func() {
@@ -125,4 +120,18 @@ func killWhileDropping(t *testing.T, s *mounttest.Server, kill func()) {
 		_ = unix.Unmount(a, unix.MNT_FORCE)
 		<-ended
 	}
+}
+
+// stopIfStuck stops a process, and lets it continue unless one of its threads stays blocked in the kernel.
+func stopIfStuck(t *testing.T, pid int) (stuck bool) {
+	check(t, unix.Kill(pid, unix.SIGSTOP))
+	eventually(t, "the mount stops", func() bool {
+		n, all := threads(pid)
+		stuck = n['D'] > 0
+		return n['T']+n['D'] == all
+	})
+	if !stuck {
+		check(t, unix.Kill(pid, unix.SIGCONT))
+	}
+	return stuck
 }
