@@ -100,8 +100,9 @@ func TestAQuietUserBesideAThousandStreams(t *testing.T) {
 				part = float64(done.Load()) * each.Seconds() / time.Since(began).Seconds()
 			}
 			slices.Sort(took)
-			t.Logf("%s: idle %v; in the job %v; another user p50 %v, p99 %v, and the job keeps %.2f",
-				d.name, idle, inJob, took[100], took[197], part)
+			ms := func(d time.Duration) float64 { return d.Seconds() * 1000 }
+			t.Logf("| %g GB/s, %g ms | %.2f ms | %.0f ms | %.2f ms | %.2f ms | %.0f%% |",
+				d.rate/1e9, ms(d.latency), ms(idle), ms(inJob), ms(took[100]), ms(took[197]), 100*part)
 			if took[197] > 2*idle+3*each || part < 0.9 {
 				t.Errorf("%s: the quiet user waits too long, or the job gets too little", d.name)
 			}
