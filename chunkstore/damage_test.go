@@ -48,7 +48,8 @@ func convertedStore(t *testing.T, n, size int) (*vfs.Disk, chunkstore.Options, *
 	for i := range n {
 		must(t, putFull(s, uint32(i), size))
 	}
-	must(t, s.Upgrade(), s.Settle(), s.Checkpoint())
+	// A compaction flushes the log, which would shift the pages that the tests damage.
+	must(t, s.Upgrade(), s.Settle(), s.Checkpoint(), s.CompactTables(t.Context()))
 	return d, o, s
 }
 

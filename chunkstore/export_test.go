@@ -1,6 +1,7 @@
 package chunkstore
 
 import (
+	"context"
 	"math"
 
 	"rfs"
@@ -41,6 +42,11 @@ func (s *Store) Convert(n int) error {
 
 // FlushTables makes Pebble write its memtable to a file, as it does when that is full.
 func (s *Store) FlushTables() error { return s.db.Flush() }
+
+// CompactTables compacts the whole index, so that no compaction is running or due.
+func (s *Store) CompactTables(ctx context.Context) error {
+	return s.db.Compact(ctx, []byte{0}, []byte{0xff}, false)
+}
 
 // SpoilEntry makes the index entry of a Full version malformed.
 func (s *Store) SpoilEntry(key rfs.ShardKey, tag rfs.Tag) error {
