@@ -10,6 +10,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"google.golang.org/protobuf/proto"
 
+	"rfs/internal/base/invariants"
 	"rfs/raftmeta/metapb"
 	"rfs/raftmeta/metatest"
 	"rfs/transport/wire"
@@ -66,6 +67,9 @@ func TestReadersSeeStagedBatches(t *testing.T) {
 }
 
 func TestPrefetchedCommandsReadNoDiskUnderTheLock(t *testing.T) {
+	if invariants.Enabled {
+		t.Skip("the invariants compare the cache with the store")
+	}
 	f := newFS(t)
 	for _, prefetch := range []bool{false, true} {
 		old := fmt.Sprint("old", prefetch)
