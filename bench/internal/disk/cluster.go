@@ -167,8 +167,8 @@ func (c *cluster) scrub(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	c.add("bytes read for a stored byte", pass.read/stored)
-	c.add("CPU time, s/GiB", pass.CPU.Seconds()/stored*(1<<30))
+	c.Add("bytes read for a stored byte", pass.read/stored)
+	c.Add("CPU time, s/GiB", pass.CPU.Seconds()/stored*(1<<30))
 	return nil
 }
 
@@ -191,7 +191,7 @@ func (c *cluster) middleFiles(ctx context.Context) error {
 	}
 	after, _, err := c.askTargets(ctx, false)
 	if err == nil {
-		c.add("bytes used for a byte", (after-before)/float64(bytes))
+		c.Add("bytes used for a byte", (after-before)/float64(bytes))
 	}
 	return err
 }
@@ -222,14 +222,14 @@ func (c *cluster) randomWrites(ctx context.Context) error {
 		return err
 	}
 	c.addWear(total, float64(blocks))
-	c.add("writes of 4 KiB a second", total.rate(float64(blocks)))
-	c.add("CPU time for each, us", microsEach(total.CPU, float64(blocks)))
+	c.Add("writes of 4 KiB a second", total.rate(float64(blocks)))
+	c.Add("CPU time for each, us", microsEach(total.CPU, float64(blocks)))
 	return nil
 }
 
 func (c *cluster) addWear(total cost, blocks float64) {
-	c.add("bytes written for a byte", total.written/block/blocks)
-	c.add("bytes read for a byte", total.read/block/blocks)
+	c.Add("bytes written for a byte", total.written/block/blocks)
+	c.Add("bytes read for a byte", total.read/block/blocks)
 }
 
 // returns stops a server, rewrites an eighth of the stripes, and starts the server again. The second time, its target
@@ -252,7 +252,7 @@ func (c *cluster) returns(ctx context.Context) error {
 			return err
 		}
 		compared := harness.CountsOf(c.Cluster).Since(before).Compared
-		c.add("after a "+end+": stripes compared for a changed one", float64(compared)/float64(changed))
+		c.Add("after a "+end+": stripes compared for a changed one", float64(compared)/float64(changed))
 	}
 	return nil
 }
@@ -275,10 +275,10 @@ func (c *cluster) syncedFiles(ctx context.Context) error {
 			return err
 		}
 		who := cli.Count(writers, "writer")
-		c.add(who+": files a second", total.rate(n))
-		c.add(who+": flushes for each", total.flushes/n)
-		c.add(who+": writes for each", total.writes/n)
-		c.add(who+": KiB written for each", total.written/1024/n)
+		c.Add(who+": files a second", total.rate(n))
+		c.Add(who+": flushes for each", total.flushes/n)
+		c.Add(who+": writes for each", total.writes/n)
+		c.Add(who+": KiB written for each", total.written/1024/n)
 	}
 	return nil
 }
@@ -295,17 +295,17 @@ func (r *run) measureRebuild(ctx context.Context) error {
 		Sizes: []int{r.MiB / 2}, Rate: 200, Scheme: placement.Scheme{K: 4, M: 2}, Targets: targets + 2, Quiet: r.Time,
 		Only: []string{"rfs"}, Dir: r.work.Dir, Progress: r.Progress,
 	}.Measure(ctx)
-	r.at = Figure{Row: rebuildRow, Column: Column{Subject: "cluster"}}
+	r.Row, r.Column = rebuildRow, Column{Subject: "cluster"}
 	for _, h := range heals {
 		rate := float64(h.Lost) / h.Time.Seconds()
 		if !h.Busy {
-			r.add("fio with the same reads and writes, MB/s", float64(h.Disks)/1e6)
-			r.add("without clients, MB/s", rate/1e6)
+			r.Add("fio with the same reads and writes, MB/s", float64(h.Disks)/1e6)
+			r.Add("without clients, MB/s", rate/1e6)
 			continue
 		}
-		r.add("beside 200 reads a second, MB/s", rate/1e6)
-		r.add("the same, % of fio", 100*rate/float64(h.Disks))
-		r.add("rise of the reads' p99, times", float64(h.During.P99)/float64(h.Before.P99))
+		r.Add("beside 200 reads a second, MB/s", rate/1e6)
+		r.Add("the same, % of fio", 100*rate/float64(h.Disks))
+		r.Add("rise of the reads' p99, times", float64(h.During.P99)/float64(h.Before.P99))
 	}
 	return err
 }

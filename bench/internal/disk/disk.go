@@ -15,7 +15,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"math"
 	"os"
 	"os/exec"
 	"slices"
@@ -81,11 +80,11 @@ func chosen[T any](o Options, group string, rows []row[T]) []row[T] {
 // A run is one call of Measure.
 type run struct {
 	Options
+	harness.Sheet[Column]
 	work   *harness.Workdir
 	device device
 	hasFio bool
 	report Report
-	at     Figure // has the row and the column that are being measured
 }
 
 // Measure runs the chosen rows, and removes all that it has made.
@@ -93,7 +92,7 @@ func (o Options) Measure(ctx context.Context) (_ Report, err error) {
 	if err := o.check(); err != nil {
 		return Report{}, err
 	}
-	r := &run{Options: o}
+	r := &run{Options: o, Sheet: harness.Sheet[Column]{Log: o.Progress}}
 	if r.work, err = harness.NewWorkdir(o.Dir); err != nil {
 		return Report{}, err
 	}
@@ -111,6 +110,7 @@ func (o Options) Measure(ctx context.Context) (_ Report, err error) {
 			return Report{}, err
 		}
 	}
+	r.report.Figures = r.Figures
 	return r.report, nil
 }
 
@@ -171,23 +171,12 @@ func (o Options) checkSpace() error {
 // measureRows runs rows on the subject of one column.
 func measureRows[T any](ctx context.Context, r *run, column Column, subject T, rows []row[T]) error {
 	for _, x := range rows {
-		r.at = Figure{Row: x.name, Column: column}
+		r.Row, r.Column = x.name, column
 		if err := x.measure(subject, ctx); err != nil {
 			return fmt.Errorf("%v: %s: %w", column, x.name, err)
 		}
 	}
 	return context.Cause(ctx)
-}
-
-// add records a figure of the current row and column. It leaves out one that comes from an unknown counter.
-func (r *run) add(name string, value float64) {
-	if math.IsNaN(value) || math.IsInf(value, 0) {
-		return
-	}
-	f := r.at
-	f.Name, f.Value = name, value
-	r.report.Figures = append(r.report.Figures, f)
-	fmt.Fprintf(r.Progress, "%v: %s: %s: %s\n", f.Column, f.Row, name, harness.Number(value))
 }
 
 // note records something that the reader of the figures must know.

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"rfs/bench/internal/harness"
 	"rfs/internal/base/testseed"
 	"rfs/internal/host/hosttest"
 	"rfs/mount/mounttest"
@@ -148,10 +149,10 @@ func TestCounters(t *testing.T) {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 	mounttest.Check(t, os.WriteFile(d.stat, []byte(linux418), 0o600))
-	r := run{Options: Options{Progress: io.Discard}}
-	r.add("flushes", d.counters().flushes)
-	r.add("writes", d.counters().writes)
-	if f := r.report.Figures; len(f) != 1 || f[0].Value != 5 {
+	r := harness.Sheet[Column]{Log: io.Discard}
+	r.Add("flushes", d.counters().flushes)
+	r.Add("writes", d.counters().writes)
+	if f := r.Figures; len(f) != 1 || f[0].Value != 5 {
 		t.Errorf("without a counter of flushes the figures are %v", f)
 	}
 }

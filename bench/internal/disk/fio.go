@@ -65,7 +65,7 @@ func (d drive) streams(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		d.add(way[1], c.rate(n*mib)/1e6)
+		d.Add(way[1], c.rate(n*mib)/1e6)
 	}
 	return nil
 }
@@ -80,8 +80,8 @@ func (d drive) reads(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	d.add(readsRate, c.rate(n))
-	d.add(atDevice, c.rate(c.queued))
+	d.Add(readsRate, c.rate(n))
+	d.Add(atDevice, c.rate(c.queued))
 	return nil
 }
 
@@ -94,7 +94,7 @@ func (d drive) syncs(ctx context.Context) error {
 func (d drive) latency(ctx context.Context, figure string, args ...string) error {
 	n, c, err := d.random(ctx, args...)
 	if err == nil {
-		d.add(figure, microsEach(c.time, n))
+		d.Add(figure, microsEach(c.time, n))
 	}
 	return err
 }

@@ -9,17 +9,9 @@ import (
 
 // A Report is the result of a run.
 type Report struct {
-	Device  string   `json:"device"` // whose counters were used; empty if there is none
-	Notes   []string `json:"notes,omitempty"`
-	Figures []Figure `json:"figures"`
-}
-
-// A Figure is one cell of the table.
-type Figure struct {
-	Row  string `json:"row"`
-	Name string `json:"figure"` // with its unit
-	Column
-	Value float64 `json:"value"`
+	Device  string                   `json:"device"` // whose counters were used; empty if there is none
+	Notes   []string                 `json:"notes,omitempty"`
+	Figures []harness.Figure[Column] `json:"figures"`
 }
 
 // A Column is what a load ran on. Only a store has the fields after Subject.
@@ -44,7 +36,7 @@ func (c Column) String() string {
 func Table(w io.Writer, r Report) {
 	var cells []harness.Cell
 	for _, f := range r.Figures {
-		cells = append(cells, harness.Cell{Row: f.Row, Figure: f.Name, Column: f.Column.String(), Value: f.Value})
+		cells = append(cells, f.Cell())
 	}
 	harness.Grid(w, cells).Print(r.Notes...)
 }

@@ -48,7 +48,7 @@ func (s *store) descriptors(context.Context) error {
 		path, _ := os.Readlink(link) // the descriptor may be closed by now
 		return !strings.HasPrefix(path, dir)
 	})
-	s.add("open files", float64(len(links)))
+	s.Add("open files", float64(len(links)))
 	return err
 }
 
@@ -68,8 +68,8 @@ func (s *store) reopen(when string, end func() error) error {
 	if err != nil {
 		return err
 	}
-	s.add(when+": time, s", c.time.Seconds())
-	s.add(when+": CPU time, s", c.CPU.Seconds())
+	s.Add(when+": time, s", c.time.Seconds())
+	s.Add(when+": CPU time, s", c.CPU.Seconds())
 	return nil
 }
 
@@ -97,14 +97,14 @@ func (s *store) index(ctx context.Context) error {
 		return err
 	}
 	_, bytes := sizeOf(s.files)
-	s.add("heap of the store when opened, MB", (liveHeap()-closed)/1e6)
-	s.add("on the disk, MB a TB", onDisk/bytes*1e6)
+	s.Add("heap of the store when opened, MB", (liveHeap()-closed)/1e6)
+	s.Add("on the disk, MB a TB", onDisk/bytes*1e6)
 	sample := s.sample()
 	if err := s.warmIndex(ctx, sample); err != nil {
 		return err
 	}
 	_, bytes = sizeOf(sample)
-	s.add("in the cache, MB a TB", float64(s.options.IndexCache.Size())/bytes*1e6)
+	s.Add("in the cache, MB a TB", float64(s.options.IndexCache.Size())/bytes*1e6)
 	if s.NoPayload {
 		return nil
 	}
@@ -158,9 +158,9 @@ func (s *store) coldReads(ctx context.Context, p picker) error {
 	if err != nil {
 		return err
 	}
-	s.add(coldTime, microsEach(c.time, n))
-	s.add("a cold 4 KiB: reads of the device", c.reads/n)
-	s.add("a cold 4 KiB: KiB read", c.read/1024/n)
+	s.Add(coldTime, microsEach(c.time, n))
+	s.Add("a cold 4 KiB: reads of the device", c.reads/n)
+	s.Add("a cold 4 KiB: KiB read", c.read/1024/n)
 	return nil
 }
 
@@ -197,11 +197,11 @@ func (s *store) reads(ctx context.Context) error {
 		return err
 	}
 	s.note("The store reads with %v.", s.ReadMethod())
-	s.add(readsRate, c.rate(n))
-	s.add(atDevice, c.rate(c.queued))
-	s.add("reads of the device for each", c.reads/n)
-	s.add("system calls for each", (float64(c.Syscalls)+float64(uring.Enters()-enters))/n)
-	s.add("CPU time for each, us", microsEach(c.CPU, n))
+	s.Add(readsRate, c.rate(n))
+	s.Add(atDevice, c.rate(c.queued))
+	s.Add("reads of the device for each", c.reads/n)
+	s.Add("system calls for each", (float64(c.Syscalls)+float64(uring.Enters()-enters))/n)
+	s.Add("CPU time for each, us", microsEach(c.CPU, n))
 	return nil
 }
 
@@ -230,12 +230,12 @@ func (s *store) streams(ctx context.Context) error {
 }
 
 func (r *run) addStreams(written, read cost, bytes float64) {
-	r.add(writeRate, written.rate(bytes)/1e6)
-	r.add(readRate, read.rate(bytes)/1e6)
-	r.add("bytes written for a byte", written.written/bytes)
-	r.add("bytes read for a byte", read.read/bytes)
-	r.add("CPU time to write, s/GiB", written.CPU.Seconds()/bytes*(1<<30))
-	r.add("CPU time to read, s/GiB", read.CPU.Seconds()/bytes*(1<<30))
+	r.Add(writeRate, written.rate(bytes)/1e6)
+	r.Add(readRate, read.rate(bytes)/1e6)
+	r.Add("bytes written for a byte", written.written/bytes)
+	r.Add("bytes read for a byte", read.read/bytes)
+	r.Add("CPU time to write, s/GiB", written.CPU.Seconds()/bytes*(1<<30))
+	r.Add("CPU time to read, s/GiB", read.CPU.Seconds()/bytes*(1<<30))
 }
 
 // removal removes files whose index entries are in the cache. A synced write follows each file, and so shares a flush
@@ -266,10 +266,10 @@ func (s *store) removal(ctx context.Context) error {
 		return err
 	}
 	shards, _ := sizeOf(files)
-	s.add(syncTime, microsEach(harness.MedianOf(alone), 1))
-	s.add("the same after a file's removal, us", microsEach(harness.MedianOf(beside), 1))
-	s.add("reads of the device for a shard", c.reads/shards)
-	s.add("time for a shard, us", microsEach(busy, shards))
+	s.Add(syncTime, microsEach(harness.MedianOf(alone), 1))
+	s.Add("the same after a file's removal, us", microsEach(harness.MedianOf(beside), 1))
+	s.Add("reads of the device for a shard", c.reads/shards)
+	s.Add("time for a shard, us", microsEach(busy, shards))
 	return s.remove(ctx, []file{small})
 }
 
@@ -292,13 +292,13 @@ func (s *store) discard(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(s.Progress, "%v: waiting %v for discards\n", s.at.Column, 3*s.Settle)
+	fmt.Fprintf(s.Progress, "%v: waiting %v for discards\n", s.Column, 3*s.Settle)
 	c, err := s.costOf(func() error { return cmp.Or(s.remove(ctx, files), wait(ctx, 3*s.Settle)) })
 	if err != nil {
 		return err
 	}
 	_, bytes := sizeOf(files)
-	s.add("bytes discarded for a freed byte", c.discarded/bytes)
+	s.Add("bytes discarded for a freed byte", c.discarded/bytes)
 	return nil
 }
 
@@ -313,7 +313,7 @@ func (s *store) space(ctx context.Context) error {
 	}
 	_, payload := sizeOf(s.files)
 	_, written := sizeOf(files)
-	s.add("bytes used for a byte", float64(u.Used)/payload)
-	s.add("free space that can be written, %", 100*written/float64(u.Free))
+	s.Add("bytes used for a byte", float64(u.Used)/payload)
+	s.Add("free space that can be written, %", 100*written/float64(u.Free))
 	return s.remove(ctx, files)
 }

@@ -34,7 +34,7 @@ type bed struct {
 	quiet   *quietUsers // nil until the first storm
 }
 
-func (b *bed) clients() int { return b.at.Clients }
+func (b *bed) clients() int { return b.Column.Clients }
 func (b *bed) busy() int    { return min(b.clients(), b.Busy) }
 
 func (b *bed) start(ctx context.Context) (err error) {

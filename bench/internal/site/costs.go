@@ -20,9 +20,9 @@ func (b *bed) idle(ctx context.Context) error {
 	report := func(name string, daemon int) {
 		now, empty := out.after.held[daemon], b.empty.after.held[daemon]
 		cpu := micros(out.cpu(daemon))/out.seconds() - micros(b.empty.cpu(daemon))/b.empty.seconds()
-		b.add(name+": CPU time for a client, us a second", cpu/n)
-		b.add(name+": memory for a client, KiB", float64(now.Memory-empty.Memory)/kib/n)
-		b.add(name+": descriptors for a client", float64(now.Descriptors-empty.Descriptors)/n)
+		b.Add(name+": CPU time for a client, us a second", cpu/n)
+		b.Add(name+": memory for a client, KiB", float64(now.Memory-empty.Memory)/kib/n)
+		b.Add(name+": descriptors for a client", float64(now.Descriptors-empty.Descriptors)/n)
 	}
 	report("leader", out.after.leader)
 	report("server", server)
@@ -53,10 +53,10 @@ func (b *bed) cost(ctx context.Context, unit string, o order) error {
 		return err
 	}
 	n := float64(out.Done)
-	b.add(unit+"s a second", out.rate())
-	b.add("leader: CPU time for a "+unit+", us", micros(out.leaderCPU())/n)
-	b.add("follower: CPU time for a "+unit+", us", micros(out.followerCPU())/n)
-	b.add("requests for a "+unit, float64(out.Requests)/n)
+	b.Add(unit+"s a second", out.rate())
+	b.Add("leader: CPU time for a "+unit+", us", micros(out.leaderCPU())/n)
+	b.Add("follower: CPU time for a "+unit+", us", micros(out.followerCPU())/n)
+	b.Add("requests for a "+unit, float64(out.Requests)/n)
 	return nil
 }
 
@@ -65,10 +65,10 @@ func (b *bed) jobStart(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	b.add("time, s", out.seconds())
-	b.add("requests for a directory and client", float64(out.Requests)/float64(out.Done))
-	b.add("log entries for a client", out.entries()/float64(b.busy()))
-	b.add("all replicas: CPU time for a client, ms", millis(out.replicasCPU())/float64(b.busy()))
+	b.Add("time, s", out.seconds())
+	b.Add("requests for a directory and client", float64(out.Requests)/float64(out.Done))
+	b.Add("log entries for a client", out.entries()/float64(b.busy()))
+	b.Add("all replicas: CPU time for a client, ms", millis(out.replicasCPU())/float64(b.busy()))
 	return nil
 }
 
@@ -78,14 +78,14 @@ func (b *bed) quota(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	b.add("time until all clients may write, s", first.seconds())
-	b.add("follower: CPU time for a client's first MiB, us", micros(first.followerCPU())/float64(first.Done))
+	b.Add("time until all clients may write, s", first.seconds())
+	b.Add("follower: CPU time for a client's first MiB, us", micros(first.followerCPU())/float64(first.Done))
 	more, err := b.load(ctx, order{Load: loadGrow, Clients: min(b.clients(), fewClients)})
 	if err != nil {
 		return err
 	}
 	written := float64(more.Done) * mib / gib
-	b.add("commands for a further GiB", float64(more.Requests)/written)
-	b.add("follower: CPU time for a further GiB, us", micros(more.followerCPU())/written)
+	b.Add("commands for a further GiB", float64(more.Requests)/written)
+	b.Add("follower: CPU time for a further GiB, us", micros(more.followerCPU())/written)
 	return nil
 }

@@ -80,23 +80,23 @@ func (r *run) measureFabric(ctx context.Context) (err error) {
 		return err
 	}
 	before := f.devices.Usage(serverHost)
-	if _, _, err := f.connect(ctx, crowdHost, r.at.Clients); err != nil {
+	if _, _, err := f.connect(ctx, crowdHost, r.Column.Clients); err != nil {
 		return err
 	}
 	pause.For(ctx, r.Time)
-	after, n := f.devices.Usage(serverHost), float64(r.at.Clients)
-	r.add("queue pairs for an idle client", float64(after.QPs-before.QPs)/n)
-	r.add("pinned memory for an idle client, KiB", (pinned(after)-pinned(before))/kib/n)
-	r.add("completion queues", float64(after.CQs))
-	r.add("links that fell back to TCP", float64(f.server.Stats().LinksTCP))
+	after, n := f.devices.Usage(serverHost), float64(r.Column.Clients)
+	r.Add("queue pairs for an idle client", float64(after.QPs-before.QPs)/n)
+	r.Add("pinned memory for an idle client, KiB", (pinned(after)-pinned(before))/kib/n)
+	r.Add("completion queues", float64(after.CQs))
+	r.Add("links that fell back to TCP", float64(f.server.Stats().LinksTCP))
 	call, err := callTime(ctx, active[0], r.Time/5)
 	if err != nil {
 		return err
 	}
-	r.add("a call with busy polling, without idle clients, us", micros(callAlone))
-	r.add("a call with busy polling, among them, us", micros(call))
+	r.Add("a call with busy polling, without idle clients, us", micros(callAlone))
+	r.Add("a call with busy polling, among them, us", micros(call))
 	window, err := f.window(ctx, active[0], memory, r.Time/5)
-	r.add("window of the one active client, MiB", float64(window)/mib)
+	r.Add("window of the one active client, MiB", float64(window)/mib)
 	return err
 }
 

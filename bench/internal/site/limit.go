@@ -15,7 +15,7 @@ const tolerance = 1.25
 
 // limits runs only on this release's daemons, since earlier ones have no limits.
 func (b *bed) limits(ctx context.Context) error {
-	if b.at.Other {
+	if b.Column.Other {
 		return nil
 	}
 	if err := b.limit(ctx, loadStat, "--ops", ""); err != nil {
@@ -47,11 +47,11 @@ func (b *bed) limit(ctx context.Context, l load, flag, unit string) error {
 		return err
 	}
 	if from, holds := out.staysBelow(tolerance*float64(limit), set); holds {
-		b.add(flag+": takes hold after, s", (from - set).Seconds())
+		b.Add(flag+": takes hold after, s", (from - set).Seconds())
 	} else {
 		b.note("%s was not seen to hold within %v.", flag, max(o.Time-set, 0).Round(tick))
 	}
-	b.add(flag+": rate at the end, % of the limit", 100*out.rateIn(b.Time, o.Time)/float64(limit))
+	b.Add(flag+": rate at the end, % of the limit", 100*out.rateIn(b.Time, o.Time)/float64(limit))
 	return nil
 }
 

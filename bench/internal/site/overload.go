@@ -36,13 +36,13 @@ func (b *bed) overload(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	b.add("best rate, commands a second", best)
-	b.add("callers that offer ten times as many", float64(o.Callers))
-	b.add("their rate, % of the best", 100*out.rateIn(0, o.Time)/best)
-	b.add("leader: CPU time for a command, us", micros(out.leaderCPU())/float64(max(out.Done, 1)))
-	b.add("elections", out.elections())
-	b.add("sessions that were ended", float64(out.before.status.Sessions)-float64(out.after.status.Sessions))
-	b.add("clients with a late heartbeat", float64(out.Lapsed))
-	b.add("leader: peak memory, MiB", float64(out.after.held[out.before.leader].Peak)/mib)
+	b.Add("best rate, commands a second", best)
+	b.Add("callers that offer ten times as many", float64(o.Callers))
+	b.Add("their rate, % of the best", 100*out.rateIn(0, o.Time)/best)
+	b.Add("leader: CPU time for a command, us", micros(out.leaderCPU())/float64(max(out.Done, 1)))
+	b.Add("elections", out.elections())
+	b.Add("sessions that were ended", float64(out.before.status.Sessions)-float64(out.after.status.Sessions))
+	b.Add("clients with a late heartbeat", float64(out.Lapsed))
+	b.Add("leader: peak memory, MiB", float64(out.after.held[out.before.leader].Peak)/mib)
 	return nil
 }

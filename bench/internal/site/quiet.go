@@ -41,13 +41,13 @@ func (s storm) measure(b *bed, ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	b.add("the storm, "+s.unit, out.rate()/s.scale)
+	b.Add("the storm, "+s.unit, out.rate()/s.scale)
 	for i, p := range probes {
-		b.add(p.name+": p99, ms", millis(beside[i]))
-		b.add(p.name+": p99 on the control, ms", millis(control[i]))
+		b.Add(p.name+": p99, ms", millis(beside[i]))
+		b.Add(p.name+": p99 on the control, ms", millis(control[i]))
 	}
-	b.add("the worst p99, times that without a storm", beside.worstRatio(b.quiet.idle))
-	b.add("the worst p99, times that on the control", beside.worstRatio(control))
+	b.Add("the worst p99, times that without a storm", beside.worstRatio(b.quiet.idle))
+	b.Add("the worst p99, times that on the control", beside.worstRatio(control))
 	return nil
 }
 
@@ -119,12 +119,12 @@ func (b *bed) startQuiet(ctx context.Context) error {
 			return err
 		}
 	}
-	row := b.at.Row
-	b.at.Row = "no storm"
+	row := b.Row
+	b.Row = "no storm"
 	for i, p := range probes {
-		b.add(p.name+": p99, ms", millis(q.idle[i]))
+		b.Add(p.name+": p99, ms", millis(q.idle[i]))
 	}
-	b.at.Row = row
+	b.Row = row
 	return nil
 }
 

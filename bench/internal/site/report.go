@@ -10,16 +10,8 @@ import (
 
 // A Report is the result of a run.
 type Report struct {
-	Notes   []string `json:"notes,omitempty"`
-	Figures []Figure `json:"figures"`
-}
-
-// A Figure is one cell of the table.
-type Figure struct {
-	Row  string `json:"row"`
-	Name string `json:"figure"` // with its unit
-	Column
-	Value float64 `json:"value"`
+	Notes   []string                 `json:"notes,omitempty"`
+	Figures []harness.Figure[Column] `json:"figures"`
 }
 
 // A Column is the site that a load ran on.
@@ -39,12 +31,12 @@ func (c Column) String() string {
 func Table(w io.Writer, r Report) {
 	var cells []harness.Cell
 	for _, f := range r.Figures {
-		cell := harness.Cell{Row: f.Row, Figure: f.Name, Column: f.Column.String(), Value: f.Value}
+		cell := f.Cell()
 		cells = append(cells, cell)
-		i := slices.IndexFunc(r.Figures, func(o Figure) bool {
-			return o.Other && o.Clients == f.Clients && o.Row == f.Row && o.Name == f.Name
+		i := slices.IndexFunc(r.Figures, func(o harness.Figure[Column]) bool {
+			return o.Column == Column{f.Column.Clients, true} && o.Row == f.Row && o.Name == f.Name
 		})
-		if !f.Other && i >= 0 && r.Figures[i].Value > 0 {
+		if !f.Column.Other && i >= 0 && r.Figures[i].Value > 0 {
 			cell.Column, cell.Value = cell.Column+", ratio", f.Value/r.Figures[i].Value
 			cells = append(cells, cell)
 		}

@@ -21,7 +21,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"math"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -88,8 +87,8 @@ func (o Options) wants(name string) bool { return len(o.Only) == 0 || slices.Con
 // A run is one call of Measure.
 type run struct {
 	Options
+	harness.Sheet[Column]
 	report Report
-	at     Figure // has the row and the column that are being measured
 }
 
 // Measure runs the chosen rows, and removes all that it has made.
@@ -97,12 +96,13 @@ func (o Options) Measure(ctx context.Context) (Report, error) {
 	if err := o.check(); err != nil {
 		return Report{}, err
 	}
-	r := &run{Options: o}
+	r := &run{Options: o, Sheet: harness.Sheet[Column]{Log: o.Progress}}
 	for _, n := range o.Clients {
 		if err := r.measureSize(ctx, n); err != nil {
-			return Report{}, fmt.Errorf("%v: %s: %w", r.at.Column, r.at.Row, err)
+			return Report{}, fmt.Errorf("%v: %s: %w", r.Column, r.Row, err)
 		}
 	}
+	r.report.Figures = r.Figures
 	return r.report, nil
 }
 
@@ -140,12 +140,12 @@ func (r *run) measureSize(ctx context.Context, clients int) error {
 	if err := r.measureBed(ctx, Column{Clients: clients}); err != nil || !r.wants(fabricRow) {
 		return err
 	}
-	r.at.Row = fabricRow
+	r.Row = fabricRow
 	return r.measureFabric(ctx)
 }
 
 func (r *run) measureBed(ctx context.Context, c Column) (err error) {
-	r.at = Figure{Column: c, Row: "set-up"}
+	r.Row, r.Column = "set-up", c
 	chosen := slices.DeleteFunc(slices.Clone(rows), func(w row) bool { return !r.wants(w.name) })
 	if len(chosen) == 0 {
 		return nil
@@ -159,7 +159,7 @@ func (r *run) measureBed(ctx context.Context, c Column) (err error) {
 		return err
 	}
 	for _, w := range chosen {
-		r.at.Row = w.name
+		r.Row = w.name
 		if err := w.measure(b, ctx); err != nil {
 			return err
 		}
@@ -169,26 +169,15 @@ func (r *run) measureBed(ctx context.Context, c Column) (err error) {
 
 // daemon returns the path of the present column's rfsd.
 func (r *run) daemon() (string, error) {
-	if r.at.Other {
+	if r.Column.Other {
 		return filepath.Abs(filepath.Join(r.Beside, "rfsd"))
 	}
 	return child.Find("rfsd")
 }
 
-// add records a figure of the present row and column. A quotient without a divisor leaves its cell empty.
-func (r *run) add(name string, value float64) {
-	if math.IsNaN(value) || math.IsInf(value, 0) {
-		return
-	}
-	f := r.at
-	f.Name, f.Value = name, value
-	r.report.Figures = append(r.report.Figures, f)
-	fmt.Fprintf(r.Progress, "%v: %s: %s: %s\n", f.Column, f.Row, name, harness.Number(value))
-}
-
 // note adds a line about the present row and column below the table.
 func (r *run) note(format string, args ...any) {
-	line := fmt.Sprintf("%v: %s: %s", r.at.Column, r.at.Row, fmt.Sprintf(format, args...))
+	line := fmt.Sprintf("%v: %s: %s", r.Column, r.Row, fmt.Sprintf(format, args...))
 	r.report.Notes = append(r.report.Notes, line)
 	fmt.Fprintln(r.Progress, line)
 }

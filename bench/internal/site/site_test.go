@@ -1,11 +1,13 @@
 package site
 
 import (
+	"io"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"rfs/bench/internal/harness"
 	"rfs/internal/cli"
 )
 
@@ -31,11 +33,15 @@ func TestALimitHoldsAfterItsLastExcess(t *testing.T) {
 
 func TestRatiosCompareSitesOfOneSize(t *testing.T) {
 	var out strings.Builder
-	Table(cli.Markdown{Writer: &out}, Report{Figures: []Figure{
-		{"a", "x", Column{1, true}, 8}, {"a", "y", Column{1, true}, 0},
-		{"a", "x", Column{1, false}, 2}, {"a", "y", Column{1, false}, 1},
-		{"a", "x", Column{2, true}, 3}, {"a", "x", Column{2, false}, 6},
-	}})
+	s := harness.Sheet[Column]{Row: "a", Log: io.Discard}
+	add := func(c Column, name string, value float64) { s.Column = c; s.Add(name, value) }
+	add(Column{1, true}, "x", 8)
+	add(Column{1, true}, "y", 0)
+	add(Column{1, false}, "x", 2)
+	add(Column{1, false}, "y", 1)
+	add(Column{2, true}, "x", 3)
+	add(Column{2, false}, "x", 6)
+	Table(cli.Markdown{Writer: &out}, Report{Figures: s.Figures})
 	want := "|a|x|8|2|0.250|3|6|2|\n||y|0|1|||||\n"
 	if got := strings.ReplaceAll(out.String(), " ", ""); !strings.Contains(got, want) {
 		t.Errorf("got\n%swant\n%s", got, want)
