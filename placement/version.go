@@ -17,7 +17,7 @@ const (
 	Version1 Version = 1
 	// Version2 adds the state and the messages that are new in release 0.2.
 	Version2 Version = 2
-	// Version3 is the first of the four versions that release 0.3 added. docs/admin/upgrading.md lists its changes.
+	// Version3 is the first of the four versions that release 0.3 added. docs/admin/upgrading-older.md lists its changes.
 	Version3 Version = 3
 	// Version4 adds the names of inodes, the trash, the purge of old files and the streams of changes.
 	Version4 Version = 4

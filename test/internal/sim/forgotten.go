@@ -5,7 +5,7 @@ import "rfs/placement"
 // A truncation removes the writes whose tags are lower than its own. From cluster version 2 on, a write inside a
 // shared file returns before the metadata service has learnt the writer's clock. If the writer then dies, the targets
 // report its clock, but only from version 3 on. So in version 2, the bytes of a dead writer whose clock was ahead can
-// survive a truncation, and reappear when the file grows (docs/admin/upgrading.md).
+// survive a truncation, and reappear when the file grows (docs/admin/upgrading-older.md).
 
 // forgetsClocks reports whether a write that returns now could survive a truncation in this way.
 func (c *cluster) forgetsClocks() bool {
