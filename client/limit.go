@@ -14,7 +14,8 @@ const (
 	anyTime = time.Duration(math.MaxInt64)
 	// pagesTime applies to the pages of a shared file. Other clients' writes wait while the kernel has them locked.
 	pagesTime = time.Second
-	// noTime applies to the write-back of mappings, for which recalls wait. The program's next page fault pays instead.
+	// noTime applies to the write-back of mappings, which must not wait because recalls wait for it. Its bytes still
+	// count, and delay the program's next page fault.
 	noTime = time.Duration(0)
 )
 

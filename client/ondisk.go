@@ -239,7 +239,7 @@ func (f *File) readPieces(ctx context.Context, ps *pieces, p []byte, off int64, 
 	}
 	if rest == len(p) {
 		return nil
-	} else if rest > 0 { // a loan must cover the whole read
+	} else if rest > 0 { // the start was copied to p, and the caller cannot take only the rest by reference
 		to.Loan = nil
 	}
 	return f.fetch(ctx, p[rest:], off+int64(rest), ps.size, to)

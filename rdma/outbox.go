@@ -63,8 +63,8 @@ func (o *outbox) repay() {
 	}
 }
 
-// wantsSignal reports whether memory is needed back, and no completion is on its way that would free it. waiting says
-// that there is work in the queue.
+// wantsSignal reports whether the next request must ask for a completion. That is so if the outbox needs memory back,
+// and no pending request will report that it is free. waiting says that there is work in the queue.
 func (o *outbox) wantsSignal(waiting bool) bool {
 	return o.timer == nil && o.loan.unsignaled() > 0 || waiting && o.loan.mem == nil && o.own.unsignaled() > 0
 }

@@ -22,8 +22,8 @@ type groups struct {
 	turn int
 }
 
-// A seat is the place of a queue pair in a group. The completion queue has an entry for each of its requests, because
-// a flush completes them all, signalled or not.
+// A seat is a queue pair's reservation in the completion queue of a group. It has an entry for each of the queue pair's
+// requests, because a flush completes them all, signalled or not.
 type seat struct {
 	group   *group
 	pool    *pool // nil if the queue pair has receives of its own

@@ -29,8 +29,8 @@ func streamMemory(cfg *config.Transport) int64 {
 	return lockableGrowth(cfg, min(host.Memory()/16, maxStreamMemory))
 }
 
-// SizeArena settles the size of a daemon's arena. Unless the configuration names one, each target gets the default
-// size, within 1/16 of memory, which is what the process may use.
+// SizeArena sets the size of a daemon's arena, unless the configuration names one. The arena gets the default size for
+// each target, but grows to at most 1/16 of memory, the bytes that the process may use.
 func SizeArena(cfg *config.Daemon, memory int64) {
 	t := &cfg.Transport
 	if !t.ArenaGrows {

@@ -15,9 +15,12 @@ var ErrUndecided = errors.New("the parity does not fit, and too many shards are 
 // Odd returns the positions whose shards do not fit the others. shards has the same range of each, and spare is scratch
 // space: m buffers as long as that range. The first of these rules that applies decides:
 //
-//  1. The rest fits without one shard: that shard. Suspects do not outvote a parity shard or the only one with bytes.
-//  2. No shard is empty, or the parity that differs is: that parity, because readers get the data shards.
-//  3. The rest fits without the empty shards: those. With m of them nothing is compared, so all must be suspects.
+//  1. If the others fit without one shard, that shard is odd, unless no other has bytes. But if it is a parity shard
+//     with bytes, and there are Suspects, the case is undecided: that parity may be the last trace of their data.
+//  2. If no shard is empty, or only empty parity shards differ from the data's parity, the parity shards that differ
+//     are odd. The data shards win because readers get them.
+//  3. If the others fit without the empty shards, the empty ones are odd. If m are empty, no shard is left to check
+//     that, so all of them must be Suspects.
 //
 // Otherwise Odd returns the empty shards with ErrUndecided.
 func (p *Parts) Odd(shards, spare [][]byte) ([]uint8, error) {

@@ -35,7 +35,7 @@ func (p *Parts) Add(pos uint8, length uint32) {
 // Longest returns the length of the longest shard.
 func (p *Parts) Longest() uint32 { return slices.Max(p.length) }
 
-// End returns the offset in the stripe up to which the version has bytes at least.
+// End returns the least length that the stripe's data can have, given the lengths of its shards.
 func (p *Parts) End() (end int64) {
 	for pos, n := range p.length {
 		if pos >= int(p.layout.K) {

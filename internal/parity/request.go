@@ -8,12 +8,12 @@ import (
 	"rfs/transport/wire"
 )
 
-// These flags make a SCRUB another request. They need cluster version 8, and a member's key.
+// Each of these flags turns a SCRUB into another kind of request. They need cluster version 8, and a member's key.
 const (
 	// FlagRange has a member scrub a Range of its slot. The reply is a list of Signed.
 	FlagRange = 2 << iota
-	// FlagAhead asks a slot's leader whether a pass that an admin has asked for has the slot still ahead. The reply is
-	// one byte if so, and otherwise empty.
+	// FlagAhead asks a slot's leader whether it is running a scrub that an admin has started, and has yet to reach the
+	// slot. The reply is one byte if so, and otherwise empty.
 	FlagAhead
 	// FlagStripe has a slot's leader check the parity of the version in a wire.TagRequest. The reply is empty if the
 	// shards fit. Otherwise it has 1 for ErrUndecided or else 0, and then the result of Odd.
@@ -22,7 +22,8 @@ const (
 	FlagReplace
 )
 
-// A Range follows the common part of a SCRUB with FlagRange. It has the stripes after that of the common part.
+// A Range follows the common part of a SCRUB with FlagRange. The range begins after the stripe that the common part
+// names, and ends with the stripe that is named here.
 type Range struct {
 	Inode  rfs.InodeID // with Stripe: the last stripe; 0 for the rest of the slot
 	Stripe uint32

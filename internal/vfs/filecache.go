@@ -59,8 +59,9 @@ const (
 	maxOpenPauses = 1000
 )
 
-// makeRoom reports whether a failed open should be repeated. A process that is out of descriptors, perhaps after a
-// flood of connections, has no bad disk. The cache then closes half of its own. If that has not helped, it also waits.
+// makeRoom reports whether a failed open should be repeated. That is so if the process is out of descriptors, perhaps
+// after a flood of connections, which must not count as a failure of the disk. The cache then closes half of its files.
+// From the second attempt on it also pauses.
 func (c *FileCache) makeRoom(err error, attempt int) bool {
 	if !errors.Is(err, syscall.EMFILE) && !errors.Is(err, syscall.ENFILE) || attempt > maxOpenPauses {
 		return false

@@ -119,7 +119,7 @@ func NodeOf(fsys FS, dir string) host.NUMANode {
 type osFile struct {
 	*os.File
 	fd   int
-	pins atomic.Int32 // the number of reads that use fd without os.File's knowledge, plus closing after Close
+	pins atomic.Int32 // counts the reads that use fd directly; Close adds the constant closing
 }
 
 const closing = 1 << 30

@@ -191,7 +191,7 @@ func (q *Queue) Read(b *Batch) {
 			b.Reads[i].block()
 		}
 		return
-	case len(b.Reads) == 1 && (q.rings == nil || b.Reads[0].Buffered): // no call is cheaper for a cached block
+	case len(b.Reads) == 1 && (q.rings == nil || b.Reads[0].Buffered): // one pread is the cheapest way
 		b.Reads[0].block()
 		return
 	case q.guard == nil:

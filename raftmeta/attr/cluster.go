@@ -27,7 +27,7 @@ type TargetReport struct {
 	Clock uint64
 	// Starved says that a write has waited for HeartbeatReply.Freeing since the last report.
 	Starved bool
-	// Waits says who has lately waited at the target. Its encoding is meant for rfs's own packages.
+	// Waits says which users' requests have lately waited at the target. Only rfs's own packages can decode it.
 	Waits string
 }
 

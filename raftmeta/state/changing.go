@@ -23,7 +23,7 @@ const walkStep = 4096
 
 func (s stance) changes() bool { return s.uses && s.forWriting }
 
-// note is called when an opener's stance has changed.
+// note updates the list after a session has opened, closed or changed its use of an inode.
 func (c *changing) note(ino rfs.InodeID, was, is stance) {
 	switch {
 	case was.changes() == is.changes():

@@ -38,7 +38,7 @@ func (ds *drafts) of(k key) *draft {
 	return d
 }
 
-// stores notes that v has changed, if it is the draft's value. If it returns false, the caller has to store v.
+// stores marks the draft as changed if v is its value, and reports whether it is. If not, the caller has to store v.
 func (d *draft) stores(v encodable) bool {
 	if d.value != v {
 		return false

@@ -145,7 +145,8 @@ func (s *scanner) notSparing(rules []scope, isDir bool) []scope {
 	return rules
 }
 
-// rulesIn returns the rules inside the directory at the end of the path, and whether the scan can find anything there.
+// rulesIn returns the purge rules that apply inside dir, the directory that the scan is entering: those around it, and
+// its own. None apply in the space of a live job. goOn is false if the scan can skip the directory.
 func (s *scanner) rulesIn(dir rfs.InodeID, around []scope) (rules []scope, goOn bool, err error) {
 	due := s.op.GetDue()
 	if due == nil {

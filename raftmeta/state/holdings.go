@@ -16,7 +16,7 @@ type holdings struct {
 	dirs           int // delegations
 }
 
-// note is called when an opener's stance has changed.
+// note updates the counts after a session has opened, closed or changed its use of an inode.
 func (h *holdings) note(was, is stance) {
 	h.add(was, -1)
 	h.add(is, 1)

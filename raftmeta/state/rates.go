@@ -29,7 +29,8 @@ func (ls *RateLimits) All() []*metapb.RateLimit {
 	})
 }
 
-// Every session hears of all limits of users, in an answer that must fit a header.
+// The number of limits is bounded because each session gets all limits of users in one answer, which must fit into a
+// message's header.
 const maxUserLimits, maxJobLimits = 64, 4096
 
 func limitKey(x *metapb.RateLimit) fair.Key {

@@ -48,8 +48,8 @@ func (s *staged) await() error {
 	return s.err
 }
 
-// joinKeys is the number of keys from which Write joins no further batch to the ones before. Appends to the Raft log
-// wait while Pebble inserts a batch.
+// joinKeys bounds the merging of batches: Write adds no further batch to a commit that has this many keys. Commits must
+// stay small because appends to the Raft log wait while Pebble inserts one.
 const joinKeys = 1024
 
 var errNotWritten = errors.New("the store has failed")
@@ -158,7 +158,7 @@ func (s *txSource) NewIter(o *pebble.IterOptions) (*pebble.Iterator, error) {
 	return s.changes.batch.NewIter(o)
 }
 
-// failed is a reader of a store that lacks some batches for good.
+// failed is the reader that a store gives out after a Write has failed, since Pebble then lacks some batches.
 type failed struct {
 	pebble.Reader
 	err error

@@ -52,7 +52,7 @@ type qpair struct {
 func newQPair(p *domain, send, recv *soft.CQ, c verbs.QPCap) *qpair {
 	q := &qpair{pd: p, cap: c, send: send, recv: recv}
 	q.out.ring = make([]request, c.MaxSendWR)
-	q.in.ring = make([]receive, max(c.MaxRecvWR, 1)) // one is for a shared receive
+	q.in.ring = make([]receive, max(c.MaxRecvWR, 1)) // with a shared queue, one entry holds the receive in use
 	q.timer = time.AfterFunc(time.Hour, q.tick)
 	q.timer.Stop()
 	return q

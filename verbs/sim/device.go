@@ -18,7 +18,7 @@ type device struct {
 	qps    map[uint32]*qpair
 	events chan verbs.EventProvided
 
-	takenTo uint32 // no lower number of a queue pair is free
+	takenTo uint32 // all queue pair numbers below this one are in use
 }
 
 func (d *device) event(e verbs.EventProvided) {

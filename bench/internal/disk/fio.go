@@ -10,7 +10,7 @@ import (
 	"rfs/bench/internal/harness"
 )
 
-// The figures that fio has, too.
+// These figures are measured with both fio and the stores.
 const (
 	writeRate = "written, MB/s"
 	readRate  = "read, MB/s"

@@ -29,8 +29,9 @@ func record(load func() error) (data []byte, cpu time.Duration, _ error) {
 	return out.Bytes(), after - before, errors.Join(err, err1, err2)
 }
 
-// addProfile divides cpu as the samples of a profile are divided. Go's scheduler and garbage collector work for neither
-// end, so each end gets half of their time, although the simulated adapter causes some of it.
+// addProfile splits the CPU time among the ends, in proportion to their samples in a profile. Go's scheduler and
+// garbage collector work for neither end, so each end gets half of their time, although the simulated adapter causes
+// some of it.
 func (r *Row) addProfile(data []byte, cpu time.Duration) error {
 	p, err := profile.ParseData(data)
 	if err != nil {

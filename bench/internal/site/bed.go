@@ -23,7 +23,7 @@ const (
 // patience is how long an operation may go on after the end of its load, and how long a cluster may lack a leader.
 const patience = 2 * time.Minute
 
-// A bed is a cluster with its crowd of clients.
+// A bed is the test bed of one column: a cluster with its crowd of clients.
 type bed struct {
 	*run
 	work    *harness.Workdir

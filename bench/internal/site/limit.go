@@ -13,7 +13,7 @@ import (
 // A limit holds once no further second exceeds it by more than this factor.
 const tolerance = 1.25
 
-// limits runs only on this release's daemons, since earlier ones have no limits.
+// limits measures `rfs job limit`. It skips the daemons of another release, since earlier ones have no limits.
 func (b *bed) limits(ctx context.Context) error {
 	if b.Column.Other {
 		return nil

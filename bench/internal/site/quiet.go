@@ -170,7 +170,7 @@ func (q *quietUsers) work(ctx context.Context, d time.Duration) (bed, control la
 	return latencies(all), latencies(all[len(probes):]), err
 }
 
-// probePause keeps the quiet user quiet.
+// probePause is the pause between the quiet user's operations, which keeps that user's load small.
 const probePause = 20 * time.Millisecond
 
 // repeat returns the 99th percentile of the probe's times. Of up to 100 times, that is the longest.

@@ -20,7 +20,7 @@ import (
 	"rfs/internal/base/fair"
 )
 
-// burst is the idle time for which a bucket saves up.
+// burst bounds what an unused bucket accumulates: the bytes that its limit allows in this time.
 const burst = 100 * time.Millisecond
 
 // Limits are the limits of one client. The zero value has none. Its methods may be called from any goroutine.

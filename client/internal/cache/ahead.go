@@ -67,7 +67,7 @@ type ahead struct {
 	apart   bool            // r's memory counts against Memory.Streams
 	urgency urgency
 	task    trace.Task   // traces the fetch
-	reader  fair.Context // its parent
+	reader  fair.Context // the parent of task; it names the user whose share the fetch uses
 }
 
 // An urgency says how much a stream gains by fetching a stripe.

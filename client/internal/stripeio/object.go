@@ -28,7 +28,7 @@ type Object struct {
 
 	// WriteBack is the context in which buffered bytes are written. It ends with the client.
 	WriteBack trace.Task
-	writer    fair.Context // its parent
+	writer    fair.Context // the parent of WriteBack; it names the user whose share the writes use
 
 	account rfs.InodeID   // see For
 	stripes atomic.Uint32 // see Stripes; stored with mu held

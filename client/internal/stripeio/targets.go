@@ -38,7 +38,7 @@ type Memory struct {
 	Read      *arena.Budget       // fetched bytes
 	ReadShare *semaphore.Weighted // bytes of Read that are promised to reads; the rest is for read-ahead
 	ReadMax   int64               // the size of ReadShare
-	Passing   *arena.Budget       // like Send, for stripes that pass the window; their number bounds it
+	Passing   *arena.Budget       // like Send, for stripes that bypass the window; maxPassing bounds its use
 	// Spare is for the buffers of stripes that need no slow target. Its limit is SpareMax while a target is behind,
 	// and otherwise 0.
 	Spare    *arena.Budget

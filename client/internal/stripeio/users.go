@@ -8,14 +8,14 @@ import (
 	"rfs/transport"
 )
 
-// The users of one client share its send window and its memory for reads by fair queues. That is not enough for a
-// quiet user: at crowded targets another user's stripe takes seconds to leave the window. So short writes of a quiet
-// user pass the window, with memory of their own.
+// The users of one client share its send window and its memory for reads by fair queues. That is not enough for a quiet
+// user: if the targets are busy, the stripes of other users occupy the window for seconds. So the short writes of a
+// quiet user bypass the window, and use memory that is reserved for them.
 
 const (
-	// shortWrite is the most memory of a stripe that may pass the window.
+	// shortWrite is the size in bytes of the largest stripe that may bypass the window.
 	shortWrite = 128 << 10
-	// maxPassing bounds the stripes that pass the window at a time, and quietStripes those of one user.
+	// maxPassing bounds the stripes that bypass the window at a time, and quietStripes those of one user.
 	maxPassing, quietStripes = 8, 4
 )
 
@@ -42,7 +42,8 @@ func (s *window) isQuiet(user uint32) bool {
 	return s.byUser[user] < quietStripes && 2*s.byUser[user] < s.stripes
 }
 
-// arrive counts a stripe that is about to be sent, and reports whether it passes the window. The caller calls depart.
+// arrive counts a stripe that is about to be sent, and reports whether it bypasses the window. The caller must call
+// depart when the stripe is done.
 func (s *window) arrive(user uint32, short bool) (passes bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -81,7 +82,8 @@ func (w *version) memory(ctx context.Context, n int) (transport.Buf, error) {
 	return w.ts.cfg.Memory.Send.Get(ctx, n)
 }
 
-// beginRead waits until it is a user's turn to take memory for a read. The caller then leaves ts.reads.
+// beginRead waits until it is a user's turn to take memory for a read. If it succeeds, the caller must call
+// ts.reads.Leave.
 func (ts *Targets) beginRead(ctx context.Context, k fair.Key, bytes int64) error {
 	if ts.reads.TryEnter(k, bytes) {
 		return nil

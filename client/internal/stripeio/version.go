@@ -28,7 +28,7 @@ type version struct {
 
 	pending []rfs.TargetID // the targets that have not accepted the version yet (window.go)
 	cost    int64          // bytes charged to the send window
-	passes  bool           // the version passes the window instead (users.go)
+	passes  bool           // the version bypasses the send window (users.go)
 
 	bufs []transport.Buf // parity, or the copied segments; ours to release
 	segs []wire.Segment  // of all shards, in the order of the payload

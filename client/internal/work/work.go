@@ -23,11 +23,11 @@ import (
 type Group struct {
 	sync.WaitGroup // all background work
 
-	Ctx   context.Context
-	Stop  context.CancelCauseFunc // ends Ctx
-	bound context.Context         // Ctx with boundKey
-	soft  time.Duration
-	crew  crew
+	Ctx        context.Context
+	Stop       context.CancelCauseFunc // ends Ctx
+	bound      context.Context         // Ctx with boundKey
+	soft       time.Duration
+	goroutines goroutineCache
 }
 
 // New returns a group whose calls time out after soft, or never if soft is 0.
@@ -35,7 +35,7 @@ func New(soft time.Duration) *Group {
 	g := &Group{soft: soft}
 	g.Ctx, g.Stop = context.WithCancelCause(context.Background())
 	g.bound = context.WithValue(g.Ctx, boundKey{}, g)
-	context.AfterFunc(g.Ctx, g.crew.stop)
+	context.AfterFunc(g.Ctx, g.goroutines.stop)
 	return g
 }
 

@@ -105,8 +105,8 @@ func (g *Gate) depart(k Key) {
 	}
 }
 
-// admit lets requests in while there is room. It blames their waits on the key that has made the room. Over many
-// waits, each key is thus blamed in proportion to its use of the gate.
+// admit lets waiting requests in while the capacity allows. It records their waits as caused by the key whose request
+// has just left. Over many waits, each key is thus blamed in proportion to its use of the gate.
 func (g *Gate) admit(behind Key) {
 	for g.queue.Len() > 0 && g.hasRoom() {
 		x := g.queue.Pop()

@@ -52,7 +52,8 @@ func (k Key) Or(other Key) Key {
 	return k
 }
 
-// ContextKey asks a context for its Source. A context type of its own answers with a pointer, which allocates nothing.
+// ContextKey is the key under which a context has its Source. A custom context type should return a pointer for it,
+// which allocates nothing.
 type ContextKey struct{}
 
 // A Source knows the key of a context. *Key is one.

@@ -111,7 +111,8 @@ func (c *class[T]) find(accept func(*Item[T]) bool) (found *Item[T]) {
 	return found
 }
 
-// Take is Pop for the result of First. A user who was passed over has saved nothing up meanwhile.
+// Take removes an item that First has returned, and charges its cost as Pop does. A user whom First has skipped gets no
+// extra turns for that later.
 func (q *Queue[T]) Take(x *Item[T]) {
 	for c := x.job; c.parent != nil; c = c.parent {
 		p := c.parent
@@ -165,7 +166,8 @@ func (c *class[T]) wake(id uint32) *class[T] {
 	return child
 }
 
-// keptIdle is how many idle children a class may always keep. One that is dropped is forgiven its last item's cost.
+// keptIdle is how many idle children a class may always keep. Dropping one forgets its tag, so the cost of its last
+// item no longer delays it.
 const keptIdle = 64
 
 func (c *class[T]) add(id uint32) *class[T] {

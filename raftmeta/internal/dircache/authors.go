@@ -75,7 +75,8 @@ func (a *authors) count(k fair.Key) {
 	}
 }
 
-// waits notes that a call waits for the report of n changes. A user who has made that many may wait just for their own.
+// waits notes that a call waits for the report of n changes. If the caller is a quiet user, the backlog is kept short
+// for a while. That begins only if n is far more than the user's own recent changes.
 func (a *authors) waits(ctx context.Context, n uint64) {
 	user := fair.Of(ctx).User
 	if user != 0 && a.isQuiet(user) && (a.isCrowded() || n > uint64(2*a.changes[user]+crowdedBacklog)) {

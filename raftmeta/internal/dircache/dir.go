@@ -42,7 +42,7 @@ type localFile struct {
 	known   bool         // attr is valid; never set for a subdirectory, whose attributes are in its own localDir
 	private bool         // this session made or overwrote the file, and no other session has opened it since
 	changed bool         // this session has changed the file
-	listed  bool         // the walker has asked for the listing of this subdirectory, and does not do so ahead again
+	listed  bool         // the walker has listed this subdirectory in advance, which it does only once
 	writers int          // number of opens for writing, if the file is private
 	lookups int          // how often the kernel has looked the name up
 	target  string       // the target of a symbolic link; empty if unknown

@@ -124,7 +124,8 @@ func testAnIdleWriterKeepsNoSpace(t *testing.T) {
 	}
 }
 
-// Many clients are refused at once. Each is asked for its changes once for all of them.
+// A quota refuses many clients at once. Before it does, the service asks each client for its file sizes. One round of
+// such questions must serve all refusals.
 func TestRefusalsShareTheirRecalls(t *testing.T) { synctest.Test(t, testRefusalsShareTheirRecalls) }
 
 func testRefusalsShareTheirRecalls(t *testing.T) {

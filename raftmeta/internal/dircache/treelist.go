@@ -17,11 +17,12 @@ import (
 // cache lacks, the walker lists it together with the nearest other such directories of the tree, by one query. The
 // tree's delegation covers them already, so they cost the service no record, and a writer no further recall.
 //
-// The client names the directories, and the service does not choose them. So none comes twice, and each has a request
-// under way like any other delegation, which orders it with the session's own changes and with recalls.
+// The client chooses the directories, and not the service. So no directory is fetched twice. The client also records a
+// pending request for each, as for any other delegation, which orders the answer with the session's own changes and
+// with recalls.
 
 const (
-	// A listing costs dirCost and one for each name.
+	// dirCost is the credit that the listing of an empty directory costs. Each name costs 1 more.
 	dirCost = 12
 	// treeGain is how many times its own cost a directory earns when a program first looks into it.
 	treeGain = 4
@@ -35,7 +36,9 @@ const (
 	maxSearched = 2048
 )
 
-// treeCredit pays for listings ahead, so that a client fetches at most treeGain times what it has just used.
+// treeCredit limits the listing of directories that no program has asked for yet. A program earns credit when it first
+// uses a directory, and each listing in advance spends some. So a client fetches at most treeGain times what it has
+// just used.
 type treeCredit struct {
 	left   int64
 	earned time.Time

@@ -39,7 +39,7 @@ const (
 	leastPause, mostPause = 10 * time.Second, 6 * time.Hour
 	// expireStep is how many files a command removes.
 	expireStep = 128
-	// saveEvery is how much of a scan the next leader may have to repeat.
+	// saveEvery is how often a scan records its cursor, from which the next leader goes on after an election.
 	saveEvery = time.Second
 )
 

@@ -7,7 +7,7 @@ import (
 )
 
 // No task waits for another one. The bubble fails if a goroutine outlives the group.
-func TestCrew(t *testing.T) {
+func TestGoroutinesAreReused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := New(0)
 		meet := func(tasks, wantIdle int) {
@@ -17,8 +17,8 @@ func TestCrew(t *testing.T) {
 				g.Start(func() { all.Done(); all.Wait() })
 			}
 			all.Wait()
-			if synctest.Wait(); len(g.crew.idle) != wantIdle {
-				t.Errorf("%d goroutines are idle after %d tasks, want %d", len(g.crew.idle), tasks, wantIdle)
+			if synctest.Wait(); len(g.goroutines.idle) != wantIdle {
+				t.Errorf("%d goroutines are idle after %d tasks, want %d", len(g.goroutines.idle), tasks, wantIdle)
 			}
 		}
 		meet(3, 3)

@@ -2,9 +2,9 @@ package work
 
 import "sync"
 
-// A crew keeps goroutines for reuse. A new goroutine has to grow its stack several times on its way through the
-// transport, which costs as much as the call itself.
-type crew struct {
+// A goroutineCache keeps goroutines for reuse. A new goroutine has to grow its stack several times on its way through
+// the transport, which costs as much as the call itself.
+type goroutineCache struct {
 	mu      sync.Mutex
 	idle    []chan func() // the last one has the warmest stack
 	stopped bool
@@ -14,7 +14,7 @@ const maxIdle = 256
 
 // Start is like a go statement, for a short task that makes a call. Wait does not wait for it.
 func (g *Group) Start(task func()) {
-	c := &g.crew
+	c := &g.goroutines
 	c.mu.Lock()
 	last := len(c.idle) - 1
 	if last < 0 {
@@ -37,7 +37,7 @@ func (g *Group) Background(task func()) {
 	})
 }
 
-func (c *crew) serve(task func()) {
+func (c *goroutineCache) serve(task func()) {
 	for next := make(chan func(), 1); task != nil; task = <-next {
 		if task(); !c.park(next) {
 			return
@@ -46,7 +46,7 @@ func (c *crew) serve(task func()) {
 }
 
 // park offers a goroutine for another task, and reports whether it is wanted.
-func (c *crew) park(next chan func()) bool {
+func (c *goroutineCache) park(next chan func()) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.stopped || len(c.idle) == maxIdle {
@@ -57,7 +57,7 @@ func (c *crew) park(next chan func()) bool {
 }
 
 // stop ends the idle goroutines. Later tasks still run, each on a new one.
-func (c *crew) stop() {
+func (c *goroutineCache) stop() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, next := range c.idle {
