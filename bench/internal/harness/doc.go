@@ -21,7 +21,7 @@
 //	}
 //	t.Print()
 //
-// A benchmark of the commands of rfs makes a Workdir, calls StartCluster, and then uses Workdir.Mount and Workdir.Run.
+// A benchmark of the commands of rfs makes a Workdir, and then calls its methods StartCluster, Mount and Run.
 //
 // The mounts of Cluster.Mount are served by this process. A load that maps files or executes programs from such a
 // mount would deadlock it, and must run in another process.

@@ -65,6 +65,16 @@ func (w *Workdir) Serve(name string, cmd *exec.Cmd) (*Server, error) {
 	return s, err
 }
 
+// StartCluster starts a cluster in the directory. Later commands use it, and Close stops it.
+func (w *Workdir) StartCluster(ctx context.Context, o ClusterOptions) (*Cluster, error) {
+	c, err := StartCluster(ctx, w.Dir, o)
+	if err == nil {
+		w.OnClose(c.Close)
+		w.Setenv("RFS_CONFIG", c.ConfigFile)
+	}
+	return c, err
+}
+
 // Mount runs `rfs mount` on a subdirectory, and waits until it is mounted. The shell expands the flags.
 func (w *Workdir) Mount(ctx context.Context, n Netns, name string, flags ...string) (*Server, error) {
 	point := w.Path(name)

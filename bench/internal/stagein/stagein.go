@@ -59,12 +59,10 @@ func (o Options) Measure(ctx context.Context) (_ []Row, err error) {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, work.Close()) }()
-	c, err := harness.StartCluster(ctx, work.Dir, harness.ClusterOptions{})
+	c, err := work.StartCluster(ctx, harness.ClusterOptions{})
 	if err != nil {
 		return nil, err
 	}
-	work.OnClose(c.Close)
-	work.Setenv("RFS_CONFIG", c.ConfigFile)
 	if err := work.Run(ctx, harness.Here, "rfs stock set --keep 1d"); err != nil {
 		return nil, err
 	}
