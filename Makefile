@@ -15,6 +15,8 @@ TAGS    ?=
 # The oldest glibc with which the packages run: RHEL 8's.
 GLIBC := 2.28
 
+# With CDPATH, cd prints the directory, or goes to another one of that name.
+unexport CDPATH
 SHELL := /bin/bash
 .SHELLFLAGS := -o pipefail -c
 
@@ -88,7 +90,7 @@ bench-programs: ## real programs in a job's space, beside GlusterFS and MooseFS 
 performance: ## measure the tables of docs/*/performance*.md again; takes root, an idle machine and about 90 minutes; ONLY=WORD for the commands with that word
 	@scripts/deps.sh figures && scripts/deps.sh programs && scripts/deps.sh test && scripts/rig/deps.sh
 	@$(MAKE) --no-print-directory build
-	PATH=$(CURDIR)/bin:$$PATH go run ./scripts/figures $(ONLY)
+	PATH="$(CURDIR)/bin:$$PATH" go run ./scripts/figures $(ONLY)
 
 bench-growth: ## rates, memory and restart of a cluster of 10^4 and 10^5 files; SIZES=10000,100000,1000000 for more
 	@$(MAKE) --no-print-directory build
@@ -189,6 +191,7 @@ man: build ## the man pages and shell completions, into bin/
 	for s in bash zsh fish; do for p in $(PROGRAMS); do bin/$$p completion $$s > bin/completion/$$p.$$s || exit 1; done; done
 
 install: man ## install programs, libraries (LIBDIR) and the Python module below DESTDIR and PREFIX (/usr/local), and /sbin/mount.rfs; make /etc/rfs
+	$(if $(word 2,$(DESTDIR)$(PREFIX)),$(error install: DESTDIR and PREFIX must not contain spaces))
 	install -D -m 755 bin/rfs $(DESTDIR)$(PREFIX)/bin/rfs
 	install -D -m 755 bin/rfs-bench $(DESTDIR)$(PREFIX)/bin/rfs-bench
 	install -D -m 755 bin/rfsd $(DESTDIR)$(PREFIX)/sbin/rfsd
@@ -207,7 +210,7 @@ install: man ## install programs, libraries (LIBDIR) and the Python module below
 ifneq ($(CLIBS),)
 	$(LIBRFS) install DESTDIR='$(abspath $(DESTDIR))' PREFIX='$(PREFIX)' LIBDIR='$(LIBDIR)'
 	[ -n '$(DESTDIR)' ] || [ "$$(id -u)" != 0 ] || /sbin/ldconfig
-	cd librfs && for f in python/{README.md,pyproject.toml,rfs/*.py,rfs/py.typed}; do install -D -m 644 $$f $(abspath $(DESTDIR)$(PREFIX))/share/rfs/$$f || exit 1; done
+	cd librfs && for f in python/{README.md,pyproject.toml,rfs/*.py,rfs/py.typed}; do install -D -m 644 $$f '$(abspath $(DESTDIR)$(PREFIX))'/share/rfs/$$f || exit 1; done
 	$(if $(PYTHONDIR),install -d $(DESTDIR)$(PYTHONDIR) && ln -sfT $(PREFIX)/share/rfs/python/rfs $(DESTDIR)$(PYTHONDIR)/rfs)
 	@[ -n '$(PYTHONDIR)$(DESTDIR)' ] || echo 'install: Python finds the module rfs after: pip install $(PREFIX)/share/rfs/python'
 endif

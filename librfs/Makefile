@@ -28,11 +28,11 @@ lint:
 	for f in *.c; do gcc $(flags) -Werror -fanalyzer -Wno-analyzer-malloc-leak -c -o /dev/null $$f || exit; done
 
 install: all
-	install -D -m 644 -t $(DESTDIR)$(PREFIX)/include rfs.h
-	install -D -m 644 -t $(DESTDIR)$(LIBDIR) $(OUT)/librfs.so.1 $(OUT)/librfs-preload.so
-	ln -sf librfs.so.1 $(DESTDIR)$(LIBDIR)/librfs.so
-	install -d $(DESTDIR)$(LIBDIR)/pkgconfig
-	sed 's|@PREFIX@|$(PREFIX)|; s|@LIBDIR@|$(LIBDIR)|' rfs.pc.in >$(DESTDIR)$(LIBDIR)/pkgconfig/rfs.pc
-	install -D -m 644 -t $(DESTDIR)$(PREFIX)/share/man/man3 man/rfs_pread.3
-	install -D -m 644 -t $(DESTDIR)$(PREFIX)/share/man/man7 man/librfs.7
-	for name in pwrite batch alloc free why; do echo .so man3/rfs_pread.3 >$(DESTDIR)$(PREFIX)/share/man/man3/rfs_$$name.3; done
+	install -D -m 644 -t '$(DESTDIR)$(PREFIX)/include' rfs.h
+	install -D -m 644 -t '$(DESTDIR)$(LIBDIR)' $(OUT)/librfs.so.1 $(OUT)/librfs-preload.so
+	ln -sf librfs.so.1 '$(DESTDIR)$(LIBDIR)/librfs.so'
+	install -d '$(DESTDIR)$(LIBDIR)/pkgconfig'
+	sed 's|@PREFIX@|$(PREFIX)|; s|@LIBDIR@|$(LIBDIR)|' rfs.pc.in | install -m 644 /dev/stdin '$(DESTDIR)$(LIBDIR)/pkgconfig/rfs.pc'
+	install -D -m 644 -t '$(DESTDIR)$(PREFIX)/share/man/man3' man/rfs_pread.3
+	install -D -m 644 -t '$(DESTDIR)$(PREFIX)/share/man/man7' man/librfs.7
+	for name in pwrite batch alloc free why; do echo .so man3/rfs_pread.3 | install -m 644 /dev/stdin '$(DESTDIR)$(PREFIX)/share/man/man3/'rfs_$$name.3 || exit; done

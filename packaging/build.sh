@@ -2,6 +2,7 @@
 # usage: packaging/build.sh NFPM VERSION GLIBC
 # Makes the packages of what `make install` installed below bin/packages/tree.
 set -euo pipefail
+umask 022 # the packages keep the modes of the files that are made here
 cd "$(dirname "$0")/.."
 nfpm=$1 version=$2 glibc=$3 out=bin/packages root=bin/packages/tree
 

@@ -4,7 +4,7 @@
 #
 # The number comes from internal/version/VERSION, so a build needs neither git nor tags.
 set -euo pipefail
-cd "$(dirname "${BASH_SOURCE[0]}")/.."
+CDPATH='' cd "$(dirname "${BASH_SOURCE[0]}")/.."
 file=internal/version/VERSION
 
 if [ "${1:-}" != package ]; then
