@@ -425,8 +425,9 @@ type Stats struct {
 	QPErrors  int64 // queue pairs that ended with an error, not by being closed
 	DeviceErr int64 // failures of devices
 
-	CQs, SRQs    int64 // completion queues and shared receive queues that are open
-	MessageBytes int64 // registered memory that is in use for messages
+	// Tests check that these stay small with many idle peers.
+	cqs, srqs    int64 // completion queues and shared receive queues that are open
+	messageBytes int64 // registered memory that is in use for messages
 }
 
 type counters struct {
@@ -444,7 +445,7 @@ func (f *Fabric) Stats() Stats {
 	c := &f.stats
 	return Stats{QPairs: c.qpairs.Load(), Regions: c.regions.Load(), Messages: c.messages.Load(), Placed: c.placed.Load(), Read: c.read.Load(),
 		Calls: c.calls.Load(), NoCredit: c.noCredit.Load(), Stale: c.stale.Load(),
-		CQs: c.cqs.Load(), SRQs: c.srqs.Load(), MessageBytes: used,
+		cqs: c.cqs.Load(), srqs: c.srqs.Load(), messageBytes: used,
 		QPErrors: c.qpErrors.Load(), DeviceErr: c.deviceErr.Load()}
 }
 

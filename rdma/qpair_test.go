@@ -201,7 +201,7 @@ func TestConnectCycles(t *testing.T) {
 		}
 	}
 	count := func() [4]int {
-		return [4]int{runtime.NumGoroutine(), entries(t, "/proc/self/fd"), int(f.Stats().Regions), int(f.Stats().MessageBytes)}
+		return [4]int{runtime.NumGoroutine(), entries(t, "/proc/self/fd"), int(f.Stats().Regions), int(f.Stats().messageBytes)}
 	}
 	added := f.Added()
 	cycle()

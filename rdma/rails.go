@@ -28,15 +28,16 @@ func (f *Fabric) FindRails(local, remote net.Addr) []netip.Prefix {
 	return f.cfg.FindRails(route, ports)
 }
 
-// FindRails is discover.Rails for the devices that have the same Settings as the route's. It finds nothing if Devices
-// are named. With a limit on locked memory it keeps to one device, because each device locks the arena anew.
+// FindRails returns an IP address of each port that can share the load of a route's port, the route's source first. It
+// takes only devices that have the same Settings as the route's, and finds nothing if Devices are named. With a limit
+// on locked memory it keeps to one device, because each device locks the arena anew.
 func (c *Config) FindRails(r discover.Route, ports []discover.Port) []netip.Prefix {
 	first, err := discover.Choose(r, ports)
 	if err != nil || len(c.Devices) > 0 {
 		return nil
 	}
 	limited := host.LockableMemory() != math.MaxInt64
-	return discover.Rails(r, slices.DeleteFunc(slices.Clone(ports), func(p discover.Port) bool {
+	return rails(r, slices.DeleteFunc(slices.Clone(ports), func(p discover.Port) bool {
 		return p.Device != first.Device && (limited || c.settings(p.Device) != c.settings(first.Device))
-	}))
+	}), rateOf, addressesOf)
 }

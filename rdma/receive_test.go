@@ -175,10 +175,10 @@ func TestOutbox(t *testing.T) {
 		near := w.fabric(t)
 		near.messages["sim0"], _ = arena.New(arena.Config{Bytes: limit})
 		f := newFlow(t, near, w.fabric(t))
-		idle := near.Stats().MessageBytes
+		idle := near.Stats().messageBytes
 		f.send(200)
 		f.wait(t)
 		f.from.endLoan()
-		until(t, "the ring is back", func() bool { return near.Stats().MessageBytes == idle })
+		until(t, "the ring is back", func() bool { return near.Stats().messageBytes == idle })
 	}
 }

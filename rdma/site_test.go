@@ -128,17 +128,17 @@ func (s *site) mount(t testing.TB, n int) {
 // pinned returns the server's bytes for messages, and those that mlx5 would pin for its queues.
 func (s *site) pinned() int {
 	u := s.net.Usage("sim0")
-	return int(s.far.Stats().MessageBytes) + 512*u.SendWRs + 64*u.CQEs
+	return int(s.far.Stats().messageBytes) + 512*u.SendWRs + 64*u.CQEs
 }
 
 func TestIdleMountsAreCheap(t *testing.T) {
 	s := newSite(t, sim.Config{})
 	s.mount(t, maxPollers)
-	before, queues := s.pinned(), s.far.Stats().CQs
+	before, queues := s.pinned(), s.far.Stats().cqs
 	const mounts = 40
 	s.mount(t, mounts)
 	st := s.far.Stats()
-	if each := (s.pinned() - before) / mounts; each > 24<<10 || st.QPairs != maxPollers+mounts || st.CQs != queues {
+	if each := (s.pinned() - before) / mounts; each > 24<<10 || st.QPairs != maxPollers+mounts || st.cqs != queues {
 		t.Errorf("a mount pins %d bytes: %+v", each, st)
 	}
 }
@@ -164,7 +164,7 @@ func BenchmarkIdleMounts(b *testing.B) {
 			} {
 				b.ReportMetric(float64(bytes/mounts)/1024, unit+"-KiB/mount")
 			}
-			b.ReportMetric(float64(s.far.Stats().CQs), "CQs")
+			b.ReportMetric(float64(s.far.Stats().cqs), "CQs")
 		})
 	}
 }
@@ -182,7 +182,7 @@ func idlePeers(t testing.TB, n int) *device {
 }
 
 func TestBusyPollerHasOneQueue(t *testing.T) {
-	if s := idlePeers(t, 10).f.Stats(); s.CQs != 1 {
+	if s := idlePeers(t, 10).f.Stats(); s.cqs != 1 {
 		t.Errorf("%+v", s)
 	}
 }
@@ -330,7 +330,7 @@ func TestReleasedClientSharesNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer q.Close()
-	if f.Stats().SRQs != 0 {
+	if f.Stats().srqs != 0 {
 		t.Errorf("%+v", f.Stats())
 	}
 }

@@ -12,6 +12,7 @@ import (
 
 	"rfs/cgo/ibverbs"
 	"rfs/verbs"
+	"rfs/verbs/internal/srq"
 	"rfs/verbs/soft"
 )
 
@@ -321,13 +322,13 @@ func (p *domain) CreateQP(send, recv verbs.CQProvider, c *verbs.QPCap) (verbs.QP
 	return p.createQP(send, recv, nil, c)
 }
 
-func (p *domain) createQP(send, recv verbs.CQProvider, srq *soft.SRQ, c *verbs.QPCap) (verbs.QPProvider, error) {
+func (p *domain) createQP(send, recv verbs.CQProvider, shared *srq.Queue, c *verbs.QPCap) (verbs.QPProvider, error) {
 	if c.MaxInline > maxInline {
 		return nil, fmt.Errorf("%w: %d bytes inline, the most are %d", syscall.EINVAL, c.MaxInline, maxInline)
 	}
 	c.MaxInline = maxInline
 	q := newQPair(p, send.(*soft.CQ), recv.(*soft.CQ), *c)
-	q.srq = srq
+	q.srq = shared
 	d := p.h.device
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -8,6 +8,7 @@ import (
 
 	"rfs/cgo/ibverbs"
 	"rfs/verbs"
+	"rfs/verbs/internal/srq"
 	"rfs/verbs/soft"
 )
 
@@ -30,7 +31,7 @@ type qpair struct {
 	num        uint32
 	cap        verbs.QPCap
 	send, recv *soft.CQ
-	srq        *soft.SRQ // or nil
+	srq        *srq.Queue // or nil
 
 	mu     sync.Mutex
 	now    time.Time // when mu was taken

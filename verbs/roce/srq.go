@@ -2,22 +2,22 @@ package roce
 
 import (
 	"rfs/verbs"
-	"rfs/verbs/soft"
+	"rfs/verbs/internal/srq"
 )
 
 // sharedQueue implements verbs.SRQProvider.
 type sharedQueue struct {
-	*soft.SRQ
+	*srq.Queue
 	p *domain
 }
 
 // CreateSRQ implements verbs.Sharer.
 func (p *domain) CreateSRQ(depth int) (verbs.SRQProvider, error) {
-	return sharedQueue{soft.NewSRQ(depth), p}, nil
+	return sharedQueue{srq.New(depth), p}, nil
 }
 
 func (s sharedQueue) CreateQP(send, recv verbs.CQProvider, c *verbs.QPCap) (verbs.QPProvider, error) {
-	return s.p.createQP(send, recv, s.SRQ, c)
+	return s.p.createQP(send, recv, s.Queue, c)
 }
 
 // hasReceive reports whether the queue pair has a receive. It takes one from its shared queue if necessary, and keeps

@@ -6,6 +6,7 @@ import (
 
 	"rfs/cgo/ibverbs"
 	"rfs/verbs"
+	"rfs/verbs/internal/srq"
 	"rfs/verbs/soft"
 )
 
@@ -26,7 +27,7 @@ func (p *domain) CreateQP(send, recv verbs.CQProvider, c *verbs.QPCap) (verbs.QP
 	return p.createQP(send, recv, nil, c)
 }
 
-func (p *domain) createQP(send, recv verbs.CQProvider, srq *soft.SRQ, c *verbs.QPCap) (verbs.QPProvider, error) {
+func (p *domain) createQP(send, recv verbs.CQProvider, shared *srq.Queue, c *verbs.QPCap) (verbs.QPProvider, error) {
 	d := p.d
 	d.f.mu.Lock()
 	defer d.f.mu.Unlock()
@@ -37,7 +38,7 @@ func (p *domain) createQP(send, recv verbs.CQProvider, srq *soft.SRQ, c *verbs.Q
 		return nil, syscall.ENOMEM
 	}
 	c.MaxInline = d.cfg.MaxInline
-	q := &qpair{p: p, cap: *c, send: send.(*soft.CQ), recv: recv.(*soft.CQ), srq: srq}
+	q := &qpair{p: p, cap: *c, send: send.(*soft.CQ), recv: recv.(*soft.CQ), srq: shared}
 	// Take the lowest free number, so that numbers are reused immediately, as on a busy device.
 	for q.num = max(17, d.takenTo); d.qps[q.num] != nil; q.num++ {
 	}

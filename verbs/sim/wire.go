@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"rfs/verbs"
+	"rfs/verbs/internal/srq"
 	"rfs/verbs/soft"
 )
 
@@ -18,7 +19,7 @@ type qpair struct {
 	num        uint32
 	cap        verbs.QPCap
 	send, recv *soft.CQ
-	srq        *soft.SRQ // or nil
+	srq        *srq.Queue // or nil
 	state      verbs.QPState
 	access     verbs.Access
 

@@ -1,4 +1,5 @@
-package soft
+// Package srq is the shared receive queue of the software providers of verbs.
+package srq
 
 import (
 	"sync"
@@ -7,8 +8,8 @@ import (
 	"rfs/verbs"
 )
 
-// SRQ is a shared receive queue. With a provider's CreateQP it implements verbs.SRQProvider.
-type SRQ struct {
+// A Queue is a shared receive queue. With a provider's CreateQP it implements verbs.SRQProvider.
+type Queue struct {
 	mu          sync.Mutex
 	ring        []receive
 	head, count int
@@ -19,11 +20,11 @@ type receive struct {
 	sge verbs.SGE
 }
 
-// NewSRQ returns a queue for exactly depth receives.
-func NewSRQ(depth int) *SRQ { return &SRQ{ring: make([]receive, depth)} }
+// New returns a queue for exactly depth receives.
+func New(depth int) *Queue { return &Queue{ring: make([]receive, depth)} }
 
 // PostRecv implements verbs.SRQProvider.
-func (s *SRQ) PostRecv(wr []verbs.RecvWR, sge []verbs.SGE) (int, error) {
+func (s *Queue) PostRecv(wr []verbs.RecvWR, sge []verbs.SGE) (int, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for i := range wr {
@@ -40,7 +41,7 @@ func (s *SRQ) PostRecv(wr []verbs.RecvWR, sge []verbs.SGE) (int, error) {
 }
 
 // Take removes the oldest receive, for a message that begins to arrive. It reports false if there is none.
-func (s *SRQ) Take() (id uint64, sge verbs.SGE, ok bool) {
+func (s *Queue) Take() (id uint64, sge verbs.SGE, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.count == 0 {
@@ -53,4 +54,4 @@ func (s *SRQ) Take() (id uint64, sge verbs.SGE, ok bool) {
 }
 
 // Destroy implements verbs.SRQProvider.
-func (s *SRQ) Destroy() error { return nil }
+func (s *Queue) Destroy() error { return nil }

@@ -1,4 +1,4 @@
-package discover
+package rdma
 
 import (
 	"fmt"
@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"rfs/verbs"
+	"rfs/verbs/discover"
 )
 
 func TestRails(t *testing.T) {
@@ -30,18 +31,18 @@ func TestRails(t *testing.T) {
 		"a link-local address":       {roce, nic{eth, up, 200, "169.254.0.1/16"}, 1},
 		"RoCE in software":           {nic{eth, up, 0, "10.0.0.1/24"}, nic{eth, up, 0, "10.0.1.1/24"}, 0},
 	} {
-		var ports []Port
+		var ports []discover.Port
 		rates, addresses := map[string]float64{}, map[string][]netip.Prefix{}
 		for i, n := range []nic{c.second, c.first} {
 			dev, a := fmt.Sprint("dev", i), netip.MustParsePrefix(n.address)
-			p := Port{Device: dev, Port: 1, State: n.state, Link: n.link, LID: 1, Netdevs: []string{dev}}
+			p := discover.Port{Device: dev, Port: 1, State: n.state, Link: n.link, LID: 1, Netdevs: []string{dev}}
 			if n.link == eth {
-				p.GIDs = []GID{{Type: verbs.GIDRoCEv2, Addr: a.Addr(), Netdev: dev}}
+				p.GIDs = []discover.GID{{Type: verbs.GIDRoCEv2, Addr: a.Addr(), Netdev: dev}}
 			}
 			ports, rates[dev], addresses[dev] = append(ports, p), n.gbit, []netip.Prefix{a}
 		}
-		got := rails(Route{Source: netip.MustParseAddr("10.0.0.1"), Netdev: "dev1"}, ports,
-			func(p Port) float64 { return rates[p.Device] }, func(dev string) []netip.Prefix { return addresses[dev] })
+		got := rails(discover.Route{Source: netip.MustParseAddr("10.0.0.1"), Netdev: "dev1"}, ports,
+			func(p discover.Port) float64 { return rates[p.Device] }, func(dev string) []netip.Prefix { return addresses[dev] })
 		if want := []string{c.first.address, c.second.address}[:c.want]; fmt.Sprint(got) != fmt.Sprint(want) {
 			t.Errorf("%s: %v, want %v", name, got, want)
 		}

@@ -1,4 +1,4 @@
-package discover
+package rdma
 
 import (
 	"fmt"
@@ -8,20 +8,19 @@ import (
 	"slices"
 
 	"rfs/verbs"
+	"rfs/verbs/discover"
 )
 
-// Rails returns an IP address of each port that can share the load of a route's port. The route's source comes first.
+// rails returns an IP address of each port that can share the load of a route's port. The route's source comes first.
 // The result is empty if the route has no port, or the kernel does not know the port's rate.
 //
 // A further port must be active, of the same kind, and at least as fast, because all links get equal load. On Ethernet
 // it must also be in a subnet of its own: otherwise Linux may answer ARP requests for one port with the other's MAC
 // address.
-func Rails(r Route, ports []Port) []netip.Prefix { return rails(r, ports, rateOf, addressesOf) }
-
-func rails(r Route, ports []Port, rate func(Port) float64, addresses func(string) []netip.Prefix) []netip.Prefix {
-	portOf := func(r Route) int {
-		path, _ := Choose(r, ports) // an empty path matches no port
-		return slices.IndexFunc(ports, func(p Port) bool { return p.Device == path.Device && p.Port == path.Port })
+func rails(r discover.Route, ports []discover.Port, rate func(discover.Port) float64, addresses func(string) []netip.Prefix) []netip.Prefix {
+	portOf := func(r discover.Route) int {
+		path, _ := discover.Choose(r, ports) // an empty path matches no port
+		return slices.IndexFunc(ports, func(p discover.Port) bool { return p.Device == path.Device && p.Port == path.Port })
 	}
 	first, own := portOf(r), addresses(r.Netdev)
 	source := slices.IndexFunc(own, func(a netip.Prefix) bool { return a.Addr() == r.Source })
@@ -42,7 +41,7 @@ func rails(r Route, ports []Port, rate func(Port) float64, addresses func(string
 			at := slices.IndexFunc(list, func(a netip.Prefix) bool {
 				return a.Addr().IsGlobalUnicast() && a.Addr().Is4() == r.Source.Is4() &&
 					(p.Link == verbs.LinkInfiniBand || !slices.ContainsFunc(found, a.Overlaps)) &&
-					portOf(Route{Source: a.Addr(), Netdev: netdev}) == i
+					portOf(discover.Route{Source: a.Addr(), Netdev: netdev}) == i
 			})
 			if at >= 0 {
 				found = append(found, list[at])
@@ -54,7 +53,7 @@ func rails(r Route, ports []Port, rate func(Port) float64, addresses func(string
 }
 
 // rateOf returns a port's rate in Gbit/s, or 0. The kernel writes it as "200 Gb/sec (4X HDR)".
-func rateOf(p Port) (gbit float64) {
+func rateOf(p discover.Port) (gbit float64) {
 	text, _ := os.ReadFile(fmt.Sprintf("/sys/class/infiniband/%s/ports/%d/rate", p.Device, p.Port))
 	_, _ = fmt.Sscan(string(text), &gbit)
 	return gbit
