@@ -2,12 +2,14 @@ package server
 
 import (
 	"bytes"
+	"errors"
 	"math/rand/v2"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"rfs"
+	"rfs/internal/parity"
 	"rfs/internal/simnet"
 	"rfs/placement"
 	"rfs/server/stripe"
@@ -120,4 +122,104 @@ func testRebuildAvoidsEmptiedShards(t *testing.T) {
 			w.expectAt(lost)
 		}
 	}
+}
+
+// A fold has an emptied shard restored first. It would otherwise replace the parity, which has the last trace of the bytes.
+func TestFoldRestoresEmptiedShards(t *testing.T) {
+	for _, scheme := range []string{"ec:2+1", "ec:2+2", "replica:2"} {
+		simnet.Run(t, scheme, func(t *testing.T) {
+			c := newTestCluster(t, scheme, 4)
+			c.letMembersAskForFolds()
+			for pos := range c.n() {
+				x, model := c.overlaidEmptied(pos)
+				_ = c.foldOn(c.member(c.leader()), x) // it only restores the shard
+				if err := c.foldOn(c.member(c.leader()), x); err != nil {
+					t.Errorf("position %d: %v", pos, err)
+				}
+				c.check(x, model)
+			}
+		})
+	}
+}
+
+// overlaidEmptied writes a new stripe with emptied shards, and an overlay.
+func (c *cluster) overlaidEmptied(positions ...int) (stripe.Stripe, [][]byte) {
+	rng, x, model := rand.New(rand.NewPCG(39, 40)), stripe.Stripe{Inode: rfs.InodeID(1 + c.tags)}, c.model()
+	c.full(x, [][]byte{random(rng, cell+9), random(rng, cell)}[:c.scheme.K]).sendEmptied(positions...).apply(model)
+	c.partial(x, seg(0, 5, 1), []byte{1}).send().commit().apply(model)
+	return x, model
+}
+
+// While a member is down, a stripe with an emptied shard is not folded. It is whole after the member's return.
+func TestFoldOfEmptiedShardsWaitsForAllMembers(t *testing.T) {
+	for _, scheme := range []string{"ec:2+1", "ec:2+2"} {
+		simnet.Run(t, scheme, func(t *testing.T) {
+			c := newTestCluster(t, scheme, 4)
+			c.letMembersAskForFolds()
+			for i := range c.n() * c.n() {
+				emptied, away := i/c.n(), c.member(i%c.n())
+				x, model := c.overlaidEmptied(emptied)
+				c.stop(away)
+				c.down(away)
+				if away != c.member(emptied) {
+					_ = c.foldOn(c.member(c.leader()), x)
+				}
+				c.start(away)
+				c.synced()
+				_ = c.foldOn(c.member(c.leader()), x)
+				c.check(x, model)
+			}
+		})
+	}
+}
+
+// A shard that is rightly empty keeps no stripe from being folded while a member is down. If no parity is left to check
+// it, the fold waits for many more overlays than usual.
+func TestFoldOfEmptyShardsWithoutAMember(t *testing.T) {
+	for scheme, overlays := range map[string]int{"ec:2+2": 1, "ec:2+1": 80} {
+		simnet.Run(t, scheme, func(t *testing.T) {
+			c := newTestCluster(t, scheme, 4, func(o *Options) { o.Fold.Overlays = 1 << 20 })
+			w, model, away := c.full(one, [][]byte{{1, 2, 3}, nil}), c.model(), c.member(c.n()-1)
+			w.w.Add(1)
+			w.send().commit().apply(model)
+			c.stop(away)
+			c.down(away)
+			zeros := make([]wire.Segment, 400)
+			for i := range zeros {
+				zeros[i] = wire.Segment{Zero: true, Off: uint32(2 * i), Len: 1}
+			}
+			for range overlays {
+				c.partial(one, zeros).send().commit().apply(model)
+			}
+			if err := c.foldOn(c.member(c.leader()), one); err != nil {
+				t.Error(err)
+			}
+			c.check(one, model)
+		})
+	}
+}
+
+// A stripe that has lost more shards than it has parity keeps what is left.
+func TestFoldKeepsTheParityOfALostStripe(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newTestCluster(t, "ec:2+1", 3)
+		x, _ := c.overlaidEmptied(0, 1)
+		if err := c.foldOn(c.member(c.leader()), x); !errors.Is(err, parity.ErrUndecided) {
+			t.Error(err)
+		}
+	})
+}
+
+func TestRepackRestoresEmptiedShards(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newTestCluster(t, "ec:2+2", 4)
+		c.letMembersAskForFolds()
+		next, model := stripe.Stripe{Inode: one.Inode + 1, Stripe: one.Stripe}, c.model()
+		c.full(one, [][]byte{bytes.Repeat([]byte{7}, cell), {1, 2, 3}}).sendEmptied(0).apply(model)
+		r := wire.Repack{Common: c.common(one, c.leader()), Next: next.Inode, Parts: []wire.PackPart{{Len: cell + 3}}}
+		c.until("the pack is copied", func() bool {
+			return c.call(r.Target, wire.OpRepack, wire.AppendRepack(nil, &r), nil, nil).Status == wire.StatusOK
+		})
+		c.check(next, model)
+	})
 }

@@ -25,6 +25,7 @@ var ErrCannotFold = errors.New("stripe cannot be folded now")
 // Fold makes a new Full version out of the base and the complete overlays, on all live members:
 //
 //	settle all versions          so that no new one can come up to the fold's tag
+//	check empty base shards      they may have lost their bytes
 //	read the k base shards       exactly those of the base's tag
 //	apply the overlays in order  from this parity target's own store
 //	encode
@@ -94,7 +95,7 @@ func lastOverlay(vs []stripe.Version) rfs.Tag {
 	return peer.HighestOf(vs, func(v *stripe.Version) bool { return v.Kind == wire.Partial && v.State == wire.Complete })
 }
 
-// plan settles the stripe, and checks that all members are readable and have the same base.
+// plan settles the stripe, and checks that all members are readable and have the same, intact base.
 func (f *folding) plan(ctx context.Context, upTo rfs.Tag) error {
 	if !canFold(f.Slot) {
 		return ErrCannotFold
@@ -117,7 +118,14 @@ func (f *folding) plan(ctx context.Context, upTo rfs.Tag) error {
 		return ErrCannotFold
 	}
 	f.id = stripe.ID{Tag: f.overlays[len(f.overlays)-1].Tag, Kind: wire.Full}
-	return f.setLengths()
+	if err := f.setLengths(); err != nil {
+		return err
+	}
+	err = f.CheckEmpty(ctx, &f.base, f.stored)
+	if err == nil || errors.Is(err, heal.ErrUnchecked) && mostUnchecked.Want(f.overlays, 0) {
+		return nil
+	}
+	return fmt.Errorf("%w: %w", ErrCannotFold, err)
 }
 
 // settleUpTo settles the stripe up to floor, and returns the versions of all its data shards in order. A parity target

@@ -26,6 +26,10 @@ const (
 	mostOverlays = 400
 )
 
+// mostUnchecked bounds the overlays of a stripe whose empty shards cannot be checked (heal.ErrUnchecked). Such shards are
+// nearly always right, and a stripe that is never folded would in the end be too slow to read or to sync.
+var mostUnchecked = stripe.FoldPolicy{Overlays: 4 * mostOverlays, Bytes: 64 << 20, Idle: math.MaxInt64}
+
 // An urgency says whether and when a stripe is folded.
 type urgency uint8
 

@@ -39,15 +39,15 @@ func (f *folding) repack(ctx context.Context, r *wire.Repack) error {
 		return err
 	}
 	defer unlock()
+	if err := f.openPack(ctx, r.Parts); err != nil {
+		return err
+	}
 	done, err := f.StartHeavy(ctx)
 	if err != nil {
 		return err
 	}
 	defer done()
 	defer f.free()
-	if err := f.openPack(ctx, r.Parts); err != nil {
-		return err
-	}
 	if err := f.read(ctx); err != nil {
 		return err
 	}
@@ -65,7 +65,7 @@ func (f *folding) repack(ctx context.Context, r *wire.Repack) error {
 	})
 }
 
-// openPack settles the pack, and checks that all members have it.
+// openPack settles the pack, and checks that all members have their shards of it.
 func (f *folding) openPack(ctx context.Context, parts []wire.PackPart) error {
 	if !f.Slot.CanWrite() || !f.AllReadable() {
 		return fmt.Errorf("pack %v: a target is away or behind: %w", f.Inode, rfs.ErrUnavailable)
@@ -92,7 +92,7 @@ func (f *folding) openPack(ctx context.Context, parts []wire.PackPart) error {
 	for i := range f.length { // a rebuilt shard lacks the zeros at its end
 		f.length[i] = max(f.length[i], l.ShardLen(uint8(i), end))
 	}
-	return nil
+	return f.CheckEmpty(ctx, &f.base, f.stored)
 }
 
 // compact moves the parts to the start of the stripe, one after the other, and cuts off the rest.
