@@ -96,3 +96,21 @@ func TestRepairWithoutSources(t *testing.T) {
 		})
 	}
 }
+
+// The repair of a bad shard reads the others. If these are bad too, the repairs must not start each other for ever.
+func TestRepairsOfALostStripeEnd(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newMeteredCluster(t, "replica:2", 2, 10*time.Millisecond)
+		w := c.full(one, [][]byte{random(rand.New(rand.NewPCG(1, 2)), unit)}).send().commit()
+		for pos := range c.n() {
+			spoil(t, c.member(pos), w.shards[pos])
+		}
+		c.readAt(one, 0, 0, 0, rfs.Tag{})
+		time.Sleep(3 * time.Second)
+		c.member(0).bytesRead()
+		time.Sleep(3 * time.Second)
+		if n := c.member(0).bytesRead(); n > 0 {
+			t.Errorf("the target still reads: %d bytes", n)
+		}
+	})
+}

@@ -24,6 +24,7 @@ import (
 	"rfs"
 	"rfs/chunkstore"
 	"rfs/internal/base/parallel"
+	"rfs/internal/base/pause"
 	"rfs/placement"
 	"rfs/server/internal/chore"
 	"rfs/server/internal/peer"
@@ -92,29 +93,34 @@ func (h *Healer) RepairSoon(t *chore.Target, c wire.Common, err error) {
 	}
 	h.found[v] = true
 	h.host.Go(func() {
-		h.RepairCorrupt(t, c, id)
+		if !h.RepairCorrupt(t, c, id) {
+			// The repair may have read another bad shard of the stripe, whose repair reads this one. Without the pause
+			// they would start each other for ever.
+			pause.For(h.host.Ctx, h.host.Tick)
+		}
 		h.mu.Lock()
 		defer h.mu.Unlock()
 		delete(h.found, v)
 	})
 }
 
-// RepairCorrupt rebuilds a version on t whose bytes are wrong or cannot be read. c names the shard and its slot.
-func (h *Healer) RepairCorrupt(t *chore.Target, c wire.Common, id stripe.ID) {
+// RepairCorrupt rebuilds a version on t whose bytes are wrong or cannot be read. c names the shard and its slot. It
+// reports whether it has succeeded.
+func (h *Healer) RepairCorrupt(t *chore.Target, c wire.Common, id stripe.ID) bool {
 	if h.host.Ctx.Err() != nil {
-		return
+		return false
 	}
 	ctx, cancel := context.WithTimeout(h.host.Ctx, 4*chore.CallTimeout)
 	defer cancel()
 	unlock, err := h.corrupt.Lock(ctx, corruptShard{t.ID, c.Key})
 	if err != nil {
-		return
+		return false
 	}
 	defer unlock()
 	for range 3 { // the peers may have a newer map
 		sl, ok := peer.Find(h.host.Map(), c.Pool, c.Slot)
 		if !ok || sl.Position(t.ID) != int(c.Key.Shard) || !sl.Map.IsUp(t.ID) {
-			return
+			return false
 		}
 		j := h.Job(sl, peer.StripeOf(c.Key))
 		if err = j.repairStored(ctx, slices.Index(j.Targets, t.ID), id, nil); !errors.Is(err, rfs.ErrStaleEpoch) {
@@ -124,9 +130,10 @@ func (h *Healer) RepairCorrupt(t *chore.Target, c wire.Common, id stripe.ID) {
 	}
 	if err != nil {
 		h.host.Log.Warn("corrupt shard not repaired", "target", t.Name, "key", c.Key, "version", id.Tag, "err", err)
-		return
+		return false
 	}
 	h.host.Log.Info("corrupt shard repaired", "target", t.Name, "key", c.Key, "version", id.Tag)
+	return true
 }
 
 // A Job is the context for work on one stripe, with a fixed cluster map. Its methods identify a member by its index
