@@ -259,3 +259,40 @@ func TestMalformedChanges(t *testing.T) {
 		}
 	})
 }
+
+// A stripe that cannot be rebuilt does not keep the others from a returning target, and only it is tried again.
+func TestReturnGoesPastALostStripe(t *testing.T) {
+	runResting(t, "", 4, func(c *resting) {
+		back := c.member(0)
+		c.cut(0)
+		const lost = 2 * 8 // more than are resolved at a time
+		for i := range lost + restingStripes {
+			if i >= lost {
+				c.overwrite(i)
+				continue
+			}
+			w := c.fresh(i).send().commit()
+			for _, pos := range []int{1, 2} {
+				disk := c.member(pos).disk
+				if err := disk.FlipBit(diskData, find(c.t.(*testing.T), disk, w.shards[pos]), 3); err != nil {
+					c.t.Fatal(err)
+				}
+			}
+		}
+		c.start(back)
+		time.Sleep(15 * time.Second)
+		for i := lost; i < lost+restingStripes; i++ {
+			if vs, err := c.store(0).Versions(c.common(nth(i), 0).Key); err != nil || len(vs) != 1 {
+				c.t.Fatalf("the returning target has %+v of stripe %d: %v", vs, i, err)
+			}
+		}
+		if c.meta.get().Readable(c.slot(), 0) {
+			c.t.Error("the target serves reads, although it has old versions")
+		}
+		for i := range lost {
+			c.remove(wire.OpDelete, i, 0, 1, 2, 3)
+		}
+		c.synced()
+		c.comparedAtMost(lost + restingStripes)
+	})
+}

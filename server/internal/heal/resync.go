@@ -66,9 +66,10 @@ type Resync struct {
 	looked    *placement.Map // the map of the last call of dropStrays, successful or not
 	swept     *placement.Map // the map of the last successful call of dropStrays
 
-	mu        sync.Mutex               // guards all below
-	takeovers map[peer.SlotRef]int     // running takeovers; the target refuses PREPAREs in these slots
-	absences  map[peer.SlotRef]absence // the absent members that each syncing slot waits for
+	mu         sync.Mutex               // guards all below
+	takeovers  map[peer.SlotRef]int     // running takeovers; the target refuses PREPAREs in these slots
+	absences   map[peer.SlotRef]absence // the absent members that each syncing slot waits for
+	remainders map[peer.SlotRef]remainder
 }
 
 // A comparison records that a slot has been compared. since is the epoch in which the target had last come up; it
@@ -84,7 +85,8 @@ func NewResync(h *chore.Host, t *chore.Target, o ResyncOptions) *Resync {
 		opts: o, host: h, t: t, changed: make(chan struct{}, 1), events: make(chan func()), swept: &placement.Map{},
 		running: make(map[peer.SlotRef]int), rest: make(map[peer.SlotRef]time.Time),
 		takeovers: make(map[peer.SlotRef]int), absences: make(map[peer.SlotRef]absence),
-		agreer: agreer{host: h, t: t, slots: make(map[peer.SlotRef]*roundState)},
+		remainders: make(map[peer.SlotRef]remainder),
+		agreer:     agreer{host: h, t: t, slots: make(map[peer.SlotRef]*roundState)},
 	}
 }
 
@@ -114,6 +116,9 @@ func (r *Resync) step(now time.Time) (wait time.Duration) {
 	r.Syncing.Store(int64(len(todo)))
 	if len(todo) == 0 && m.IsUp(r.t.ID) {
 		r.opts.Scrub.InSync()
+		r.mu.Lock()
+		clear(r.remainders)
+		r.mu.Unlock()
 	}
 	if !r.t.Serves() || !m.IsUp(r.t.ID) {
 		return r.host.Tick
@@ -234,7 +239,7 @@ func ToSync(m *placement.Map, t rfs.TargetID) (list []Endangered) {
 //	ask all live members at the slot's epoch      from then on they refuse requests of older epochs
 //	list the stripes that have changed            or all stripes, if the change sets do not suffice (agree.go)
 //	compare the lists, stripe by stripe           stripe.Decide finds the stripes that differ
-//	RESOLVE these with FlagSync                   the leader repairs, drops and completes versions
+//	RESOLVE these with FlagSync                   the leader repairs, drops and completes versions (differ.go)
 //	SYNC                                          the versions that the target got are durable
 func (r *Resync) syncSlot(ctx context.Context, ref peer.SlotRef) (c comparison, err error) {
 	m := r.host.Map()
@@ -325,10 +330,7 @@ func (r *Resync) compareSlot(ctx context.Context, sl peer.Slot) error {
 	if v.Cold() && !v.Quorate() || waits && m.Lost(sl.Pool, sl.Slot).End > 0 {
 		return fmt.Errorf("slot %d of pool %d: too few targets are up again: %w", sl.ID, sl.Pool.ID, rfs.ErrUnavailable)
 	}
-	lists, short, err := r.inventory(ctx, sl, me)
-	if err == nil {
-		err = r.resolveDiffering(ctx, sl, v, me, lists)
-	}
+	short, err := r.settleSlot(ctx, sl, v, me)
 	if err == nil && short {
 		r.agreer.afterResync(ctx, sl.Ref())
 	}
@@ -356,47 +358,6 @@ func (r *Resync) inventory(ctx context.Context, sl peer.Slot, me int) (lists *pe
 	}
 	lists, err = peer.OpenInventory(ctx, ask, sl, rfs.ShardKey{})
 	return lists, false, err
-}
-
-// resolveDiffering compares the listed stripes, and sends RESOLVE to the leader for those that differ.
-func (r *Resync) resolveDiffering(ctx context.Context, sl peer.Slot, v stripe.View, me int, lists *peer.Inventory) error {
-	var wg sync.WaitGroup
-	failure, fail := context.WithCancelCause(context.Background()) // cancelled by the first failed RESOLVE
-	defer fail(nil)
-	free := make(chan struct{}, r.opts.Stripes)
-	defer wg.Wait()
-	for {
-		x, stored, err := lists.Next(ctx)
-		if err != nil {
-			return err
-		}
-		if stored == nil {
-			wg.Wait()
-			return context.Cause(failure)
-		}
-		r.Compared.Add(1)
-		floor := peer.HighestTag(stored, inDoubt(&v, stored, me))
-		p := stripe.Decide(&v, floor, r.t.Store.Floor(x.Inode, x.Stripe), stored)
-		if p.Empty() {
-			continue
-		}
-		select {
-		case free <- struct{}{}:
-		case <-ctx.Done():
-			return ctx.Err()
-		}
-		wg.Go(func() {
-			defer func() { <-free }()
-			if err := sl.AskLeader(ctx, r.host, x, rfs.Tag{}, wire.FlagSync); err != nil {
-				fail(err)
-				return
-			}
-			r.opts.Scrub.Restored(Lacked(&p, sl.Ref(), x, &v, me))
-		})
-		if err := context.Cause(failure); err != nil {
-			return err
-		}
-	}
 }
 
 // inDoubt reports whether the stripe has a version of unknown fate whose write set includes member me. That is a
