@@ -131,7 +131,10 @@ func (s *Server) trim(ctx context.Context, q *request) {
 	if _, ok := s.admit(ctx, q, err, liveSession|atIndex); !ok {
 		return
 	}
-	if err := q.t.store.Trim(r.Key.Inode, r.Key.Stripe, r.Tag); err != nil {
+	if err = q.t.store.Trim(r.Key.Inode, r.Key.Stripe, r.Tag); err == nil && q.t.wasDeleted(r.Key.Inode) {
+		err = q.t.store.Delete(r.Key.Inode) // or the floor would stay for ever
+	}
+	if err != nil {
 		q.failStore(err)
 		return
 	}

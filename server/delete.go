@@ -23,7 +23,7 @@ const (
 	inodesStep = 5 * time.Millisecond
 )
 
-// delete drops all shards of an inode, and records the deletion so that a late repair cannot bring a shard back.
+// delete drops all shards of an inode, and records the deletion so that a late PREPARE cannot bring a shard back.
 func (s *Server) delete(ctx context.Context, q *request) {
 	if _, ok := s.admit(ctx, q, nil, liveSession|atIndex); !ok {
 		return
@@ -34,7 +34,7 @@ func (s *Server) delete(ctx context.Context, q *request) {
 }
 
 // purge drops all shards of many inodes. It records the deletion even for inodes of which it has no shard, because a
-// repair may be about to deliver one.
+// PREPARE may be about to deliver one.
 func (s *Server) purge(ctx context.Context, q *request) {
 	r, ok := s.admitInodes(ctx, q)
 	if !ok {
@@ -170,8 +170,8 @@ func (q *request) answerInodes(rep *wire.InodeReply) {
 	}
 }
 
-// deletions is the set of recently deleted inodes. Without it, a repair that races with a deletion would leave a
-// shard that is never deleted. Each map entry is a bitmap of 64 consecutive inodes. The files of a tree have
+// deletions is the set of recently deleted inodes. Without it, a write or repair that races with a deletion would
+// leave a shard that is never deleted. Each map entry is a bitmap of 64 consecutive inodes. The files of a tree have
 // neighbouring numbers, so the set usually holds millions of inodes; at worst it holds the last maxDeletions.
 type deletions struct{ recent, older map[rfs.InodeID]uint64 }
 
@@ -196,13 +196,20 @@ func (d *deletions) has(ino rfs.InodeID) bool {
 	return (d.recent[ino/64]|d.older[ino/64])>>(ino%64)&1 != 0
 }
 
-// remember records inodes that are about to be deleted, so that late repairs cannot recreate their shards.
+// remember records inodes that are about to be deleted, so that late PREPAREs cannot recreate their shards.
 func (t *target) remember(rs iter.Seq[rfs.InodeRange]) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for r := range rs {
 		t.deleted.add(r)
 	}
+}
+
+// forgetDeletions is for metadata that was recovered from an older state, in which deleted files exist again.
+func (t *target) forgetDeletions() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.deleted = deletions{}
 }
 
 func (t *target) wasDeleted(inode rfs.InodeID) bool {

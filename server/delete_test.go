@@ -6,8 +6,10 @@ import (
 	"slices"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"rfs"
+	"rfs/placement"
 	"rfs/server/stripe"
 	"rfs/transport"
 	"rfs/transport/wire"
@@ -116,4 +118,42 @@ func TestDeletionsAreRemembered(t *testing.T) {
 	if len(d.recent)+len(d.older) > 2*maxDeletions {
 		t.Errorf("%d and %d keys", len(d.recent), len(d.older))
 	}
+}
+
+// A client's write or truncation that arrives after its file's deletion leaves nothing behind.
+func TestWriteAfterDelete(t *testing.T) { synctest.Test(t, testWriteAfterDelete) }
+
+func testWriteAfterDelete(t *testing.T) {
+	c := newTestCluster(t, "ec:2+2", 4)
+	file := rfs.InodeRange{First: one.Inode, End: one.Inode + 1}
+	w := c.full(one, [][]byte{{1}, {2}})
+	for pos := range c.n() {
+		id := c.member(pos).id
+		c.inodes(id, wire.OpPurge, file)
+		if rep := w.prepare(pos); rep.Status != wire.StatusStale {
+			t.Errorf("PREPARE at position %d: %v", pos, rep.Status)
+		}
+		c.trim(stripe.Stripe{Inode: one.Inode, Stripe: one.Stripe + 1}, pos, c.nextTag())
+		if c.inodes(id, wire.OpExtents, file).Count != 0 {
+			t.Errorf("position %d has something of the deleted file", pos)
+		}
+	}
+}
+
+// Metadata that is recovered from a backup has files that were deleted since. They can be written and folded again.
+func TestWriteAfterRecoveredMetadata(t *testing.T) { synctest.Test(t, testWriteAfterRecoveredMetadata) }
+
+func testWriteAfterRecoveredMetadata(t *testing.T) {
+	c := newTestCluster(t, "ec:2+2", 4, func(o *Options) { o.Meta.(*meta).lease = time.Minute })
+	for _, d := range c.daemons {
+		c.inodes(d.id, wire.OpPurge, rfs.InodeRange{First: one.Inode, End: one.Inode + 1})
+	}
+	c.meta.change(t, func(m *placement.Map) (*placement.Map, error) { return placement.Recovered(m), nil })
+	c.synced()
+	model := c.model()
+	c.partial(one, seg(0, 0, 1), []byte{1}).sendEventually().commit().apply(model)
+	if err := c.foldOn(c.member(c.leader()), one); err != nil {
+		t.Error(err)
+	}
+	c.check(one, model)
 }

@@ -42,7 +42,13 @@ func (s *Server) fetchMap(ctx context.Context, min rfs.Epoch) error {
 // old map.
 func (s *Server) setMap(m *placement.Map) {
 	s.gate.Lock()
-	newer := m.Epoch > s.cmap.Load().Epoch
+	was := s.cmap.Load().Epoch
+	if m.Epoch >= was+placement.EpochLeap {
+		for _, t := range s.targets {
+			t.forgetDeletions()
+		}
+	}
+	newer := m.Epoch > was
 	if newer {
 		s.cmap.Store(m)
 	}

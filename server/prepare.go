@@ -192,7 +192,7 @@ func (t *target) putLocked(w *scratch, p *wire.Prepare, segs wire.Segments, payl
 		v.Segments = w.segs
 		err = t.store.Put(p.Key, v, payload, crcs)
 	}
-	if err == nil && (v.Repair || v.Fold) && t.wasDeleted(p.Key.Inode) {
+	if err == nil && t.wasDeleted(p.Key.Inode) { // checked afterwards, so that a concurrent deletion cannot miss the version
 		err = cmp.Or(t.store.Delete(p.Key.Inode), fmt.Errorf("inode %v was deleted: %w", p.Key.Inode, rfs.ErrStale))
 	}
 	return stripe.Accept, highest, err

@@ -224,7 +224,7 @@ func testFullTarget(t *testing.T) {
 	if rep := c.call(c.slot().Members[2], wire.OpDelete, wire.AppendCommon(nil, &wire.Common{Target: c.slot().Members[2], Key: rfs.ShardKey{Inode: 9}}), nil, nil); rep.Status != wire.StatusOK {
 		t.Fatalf("a delete on a full target: %v", rep.Status)
 	}
-	if st := c.full(last, [][]byte{make([]byte, unit), make([]byte, unit)}).prepare(2).Status; st != wire.StatusOK {
+	if st := c.full(one, [][]byte{make([]byte, unit), make([]byte, unit)}).prepare(2).Status; st != wire.StatusOK {
 		t.Fatalf("after the delete: %v", st)
 	}
 }

@@ -1,6 +1,7 @@
 package stripeio
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -221,15 +222,15 @@ func (ts *Targets) resendAll(with Resender, list []*Copy, written map[rfs.InodeI
 		if err == nil {
 			top, err = o.newestTag(ts.work.Ctx, c.stripe)
 		}
-		// That waits until the slot has recovered. A file that was removed meanwhile would get shards that nobody deletes.
+		// That waits until the slot has recovered. The file may have been removed meanwhile.
 		if needed = err == nil && (top.Less(c.tag) || top.Session == tag.Session && again[top.Seq]); needed {
 			needed, err = with.Needed(ts.work.Ctx, c, written[c.ID])
 		}
 		if err == nil && needed {
 			again[tag.Seq] = true
-			err = c.resend(ts.work.Ctx, with, o, tag)
+			err = c.resend(ts.work.Ctx, with, o, tag, written[c.ID])
 		}
-		if err != nil && !errors.Is(err, errSuperseded) && ts.work.Ctx.Err() == nil {
+		if err != nil && !errors.Is(err, errSuperseded) && !errors.Is(err, rfs.ErrStale) && ts.work.Ctx.Err() == nil {
 			ts.log.Error("could not send a write again that the targets have lost", "inode", c.ID, "stripe", c.stripe, "err", err)
 		}
 	}
@@ -268,7 +269,7 @@ func (o *Object) newestTag(ctx context.Context, stripe uint32) (rfs.Tag, error) 
 }
 
 // resend writes the copy as a new version.
-func (c *Copy) resend(ctx context.Context, with Resender, o *Object, tag rfs.Tag) error {
+func (c *Copy) resend(ctx context.Context, with Resender, o *Object, tag rfs.Tag, written time.Time) error {
 	w := o.newVersion(c.stripe, c.kind)
 	defer w.free()
 	w.above = func() error {
@@ -276,6 +277,10 @@ func (c *Copy) resend(ctx context.Context, with Resender, o *Object, tag rfs.Tag
 		// after a resync has rolled it back. Neither is a later write.
 		if newer := w.core.newer; newer.Session != 0 && (newer.Session != tag.Session || newer.Seq != tag.Seq) {
 			return errSuperseded
+		}
+		// A restarted target has forgotten which files it has deleted.
+		if needed, err := with.Needed(ctx, c, written); err != nil || !needed {
+			return cmp.Or(err, errSuperseded)
 		}
 		return nil
 	}

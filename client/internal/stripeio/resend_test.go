@@ -34,14 +34,18 @@ func TestCopiesUseTheirMemoryAgain(t *testing.T) {
 }
 
 // A resync may roll back a resent write, and the targets then refuse its tag. Only the tag of another write means that
-// the copy is outdated.
+// the copy is outdated, unless its file has been removed.
 func TestResendAfterRefusal(t *testing.T) {
 	for _, x := range []struct {
 		whose   string
 		session rfs.SessionID
 		seq     uint32
+		removed bool
 		want    error
-	}{{"its own", 0, 0, nil}, {"a later write's", 0, 1, errSuperseded}, {"another client's", 1, 0, errSuperseded}} {
+	}{
+		{"its own", 0, 0, false, nil}, {"a later write's", 0, 1, false, errSuperseded},
+		{"another client's", 1, 0, false, errSuperseded}, {"a removed file's own", 0, 0, true, errSuperseded},
+	} {
 		synctest.Test(t, func(t *testing.T) {
 			c, o := start(t)
 			write(t, o, wire.Full, 0, 0, randomBytes(1, 1000))
@@ -53,7 +57,8 @@ func TestResendAfterRefusal(t *testing.T) {
 			with := Resender{Memory: func(ctx context.Context, _ *Object, _ uint32, n int) (transport.Buf, error) {
 				return o.ts.cfg.Memory.Read.Get(ctx, n)
 			}}
-			if err := o.ts.copies.list[0].resend(t.Context(), with, o, tag); !errors.Is(err, x.want) {
+			with.Needed = func(context.Context, *Copy, time.Time) (bool, error) { return !x.removed, nil }
+			if err := o.ts.copies.list[0].resend(t.Context(), with, o, tag, time.Now()); !errors.Is(err, x.want) {
 				t.Errorf("refused with %s tag: %v, want %v", x.whose, err, x.want)
 			}
 		})

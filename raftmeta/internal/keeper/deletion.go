@@ -36,7 +36,7 @@ import (
 // If one list of all files takes fewer bytes in total, as after the removal of a whole tree, all targets get that list
 // instead.
 //
-// Once a target has been told to delete a file, it also refuses repairs of that file.
+// Once a target has been told to delete a file, it also refuses writes and repairs of that file.
 //
 // An entry leaves the queue when all targets of the map have passed it. A target that is down keeps the entries there
 // until it is back, or removed. A slow target delays the others in its relay by a second, but only once: after that
