@@ -37,13 +37,11 @@ import (
 
 // The cluster's shape: small, so that every fault concerns every file.
 const (
-	k, m         = 2, 2
-	width        = k + m
 	targets      = 6 // plus one more that joins after a fault
 	replicas     = 3
 	slots        = 4
-	unit         = 16 << 10
-	cell         = 8 << 10
+	stripeSize   = 32 << 10 // with each scheme
+	cell         = 8 << 10  // or less, so that a stripe has at least two rows
 	segment      = 4 << 20
 	targetLease  = 2 * time.Second
 	sessionLease = 4 * time.Second
@@ -51,17 +49,32 @@ const (
 	rebuildAfter = 5 * time.Second // shorter than some outages: targets return during their rebuild
 )
 
+// Four of five seeds use usualScheme, and so do the stories and the runs with an earlier release or a planted bug. The
+// other seeds use otherSchemes in turn.
+var (
+	usualScheme  = placement.Scheme{K: 2, M: 2}
+	otherSchemes = []placement.Scheme{{K: 1, M: 1}, {K: 4, M: 2}, {K: 2, M: 1}, {K: 1, M: 2}, {K: 4, M: 1}}
+)
+
+func schemeOf(seed uint64, b bug, born placement.Version) placement.Scheme {
+	if seed%5 != 0 || b != "" || born != 0 {
+		return usualScheme
+	}
+	return otherSchemes[seed/5%uint64(len(otherSchemes))]
+}
+
 // A cluster has metadata replicas, storage daemons and clients. Each has its own host, disk and connections, as a process has.
 type cluster struct {
-	t     testing.TB
-	seed  uint64
-	bug   bug
-	log   *slog.Logger
-	net   *simnet.Network
-	id    rfs.UUID
-	arena *arena.Arena
-	cache *pebble.Cache
-	turns atomic.Int64 // calls of takeTurns so far; odd while a writer has no partner
+	t      testing.TB
+	seed   uint64
+	bug    bug
+	scheme placement.Scheme
+	log    *slog.Logger
+	net    *simnet.Network
+	id     rfs.UUID
+	arena  *arena.Arena
+	cache  *pebble.Cache
+	turns  atomic.Int64 // calls of takeTurns so far; odd while a writer has no partner
 
 	crowdBegan atomic.Pointer[time.Time] // nil: not yet
 
@@ -164,8 +177,8 @@ func newDaemon(c *cluster, kind string, i int) *daemon {
 }
 
 // newCluster returns a cluster whose pool can be written.
-func newCluster(ctx context.Context, t testing.TB, seed uint64, b bug, born placement.Version, log *slog.Logger) *cluster {
-	c := &cluster{t: t, seed: seed, bug: b, log: log, id: rfs.NewUUID(), cache: pebble.NewCache(1 << 20), mounts: map[*mount]bool{}}
+func newCluster(ctx context.Context, t testing.TB, seed uint64, scheme placement.Scheme, b bug, born placement.Version, log *slog.Logger) *cluster {
+	c := &cluster{t: t, seed: seed, scheme: scheme, bug: b, log: log, id: rfs.NewUUID(), cache: pebble.NewCache(1 << 20), mounts: map[*mount]bool{}}
 	c.net = simnet.New(seed)
 	var err error
 	c.arena, err = arena.New(arena.Config{Bytes: 256 << 20, NoHugePages: true})
@@ -196,7 +209,8 @@ func newCluster(ctx context.Context, t testing.TB, seed uint64, b bug, born plac
 		}
 	}
 	started.Wait()
-	spec := attr.PoolSpec{Name: "default", Scheme: placement.Scheme{K: k, M: m}, Slots: slots, Unit: unit, Cell: cell}
+	unit := stripeSize / uint32(scheme.K)
+	spec := attr.PoolSpec{Name: "default", Scheme: scheme, Slots: slots, Unit: unit, Cell: min(cell, unit/2)}
 	_, err = c.admin.CreatePool(ctx, spec)
 	c.must("pool", err)
 	return c

@@ -19,6 +19,8 @@
 // mutex while it waits for time or for other goroutines. A run in which that happens is aborted with a dump of all
 // stacks.
 //
+// The pool is ec:2+2, but every fifth seed has ec:4+2, ec:2+1, ec:4+1, or two or three replicas. -scheme sets it.
+//
 // Now and then all disks are full for some seconds. Clients then write the same bytes again until there is space. A try that failed
 // may have changed the file all the same, as on any file system.
 //

@@ -124,7 +124,7 @@ func (c *cluster) breakStores(ctx context.Context, rng *rand.Rand) error {
 		return c.spoilForAWhile(rng)
 	}
 	var unnoticed time.Duration // how long a cut-off target may still be up in the map
-	for _, i := range rng.Perm(targets + 1)[:1+rng.IntN(m)] {
+	for _, i := range rng.Perm(targets + 1)[:1+rng.IntN(int(c.scheme.M))] {
 		d, how, long := c.victim(c.stores, i), rng.IntN(4), millis(rng, 6000)
 		if d.run == nil { // has not joined yet
 			continue
@@ -256,6 +256,7 @@ func (c *cluster) blackout(ctx context.Context, rng *rand.Rand, keep int) error 
 // times for long enough to release old versions and to begin rebuilds.
 func (c *cluster) rackOutage(ctx context.Context, rng *rand.Rand) error {
 	var dark []*daemon
+	m := int(c.scheme.M)
 	for _, i := range rng.Perm(len(c.stores))[:m+1+rng.IntN(len(c.stores)-m-1)] {
 		c.log.Info("sim: power cut", "at", c.stores[i].name)
 		dark = append(dark, c.stores[i])

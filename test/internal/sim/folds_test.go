@@ -23,7 +23,7 @@ func TestOverlaysThatStayAreRebuilt(t *testing.T) {
 			s.must(errors.Join(err, f.Sync(s.ctx)))
 		}
 		time.Sleep(10 * time.Second)
-		for i := range m + 1 {
+		for i := range int(s.c.scheme.M) + 1 {
 			s.must(s.c.lose(s.ctx, s.c.stores[i], s.c.rand(i)))
 			s.must(s.c.heal(s.ctx))
 		}

@@ -26,7 +26,7 @@ func (h *history) markForgotten(ops []*op) {
 // truncation. No write survives in the stripe that contains the new end of the file, because that stripe is
 // overwritten with zeros whose tag is higher than any on its targets.
 func (h *history) spared(o *op, at int) (ids []uint32) {
-	const stripe = k * unit / grain
+	const stripe = stripeSize / grain
 	if o.read || o.id != 0 || at/stripe*stripe < o.off {
 		return nil
 	}

@@ -19,7 +19,7 @@ import (
 const (
 	grain      = 1 << 10
 	perBlock   = rfs.BlockSize / grain
-	fileGrains = 3 * k * unit / grain // three stripes
+	fileGrains = 3 * stripeSize / grain // three stripes
 )
 
 // An op is a call that read or changed a file. A write stores its id in its grains, and a truncation stores 0 in all

@@ -77,7 +77,7 @@ func TestADeadWriteThatNoneRead(t *testing.T) {
 
 // A truncation may miss a write whose clock nobody has reported, in the stripes behind the new end. No other write comes back with it.
 func TestAWriteThatATruncationMisses(t *testing.T) {
-	const stripe = k * unit / grain
+	const stripe = stripeSize / grain
 	for _, c := range []struct {
 		name      string
 		forgotten bool

@@ -16,8 +16,6 @@ import (
 	"rfs/raftmeta/attr"
 )
 
-const stripeSize = k * unit
-
 func letters(n int) []byte { return bytes.Repeat([]byte{'x'}, n) }
 
 // putAt writes p at an offset of a file, and closes it.

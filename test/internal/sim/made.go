@@ -203,7 +203,7 @@ func (w *worker) madeStep(ctx context.Context, o *madeOp) error {
 	switch o.verb {
 	case doMake:
 		if o.written = w.rng.IntN(2) == 0; o.written {
-			later := w.rng.Int64N(slots) * k * unit
+			later := w.rng.Int64N(slots) * stripeSize
 			if user == crowdUser { // its files go into packs
 				later = 0
 			}

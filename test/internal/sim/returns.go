@@ -21,7 +21,7 @@ import (
 // A target that returns compares only the stripes that have changed. The workers' files are too busy to test that,
 // because the next write or read mends a stripe that was wrongly skipped. So one more file has stripes that rest.
 
-const restingSize = 12 * k * unit
+const restingSize = 12 * stripeSize
 
 // A restingFile is that file, and the bytes that it should have.
 type restingFile struct {
@@ -32,7 +32,7 @@ type restingFile struct {
 
 // change overwrites a stripe or a block, or cuts off the file's end and leaves a hole there.
 func (f *restingFile) change(ctx context.Context, mayCut bool) error {
-	n := []int{rfs.BlockSize, k * unit}[f.rng.IntN(2)]
+	n := []int{rfs.BlockSize, stripeSize}[f.rng.IntN(2)]
 	off := f.rng.IntN(restingSize/n) * n
 	if mayCut && off > restingSize*3/4 {
 		clear(f.want[off:])

@@ -17,8 +17,8 @@ import (
 )
 
 // run runs one seed in a bubble. It returns a digest of all messages on the network.
-func run(ctx context.Context, t testing.TB, seed uint64, b bug, born placement.Version, log *slog.Logger) uint64 {
-	c := newCluster(ctx, t, seed, b, born, log)
+func run(ctx context.Context, t testing.TB, seed uint64, scheme placement.Scheme, b bug, born placement.Version, log *slog.Logger) uint64 {
+	c := newCluster(ctx, t, seed, scheme, b, born, log)
 	defer c.close()
 	h := &history{began: time.Now(), deaths: map[string]int64{}, removedSmall: map[rfs.InodeID]bool{}}
 	if err := c.run(ctx, h); err != nil {
@@ -125,7 +125,7 @@ func (c *cluster) run(ctx context.Context, h *history) error {
 			return err
 		}
 	}
-	order := rng.Perm(targets + 1)
+	order, width, m := rng.Perm(targets+1), c.scheme.Width(), int(c.scheme.M)
 	for _, i := range order[:targets+1-width] {
 		if err := c.lose(ctx, c.stores[i], rng); err != nil {
 			return err
@@ -178,12 +178,12 @@ func (c *cluster) workInStorm(ctx context.Context, newWorker func(string, int, b
 	for i := range clients {
 		w := newWorker(fmt.Sprint("client", i), i, i > 0 && c.seed%2 == 0)
 		w.released = c.released != nil && (c.seed/4+uint64(i))%2 == 0
-		// The last client dies after 0 to width of its PREPAREs are answered. The seed chooses the number.
+		// The last client dies after 0 to k+m of its PREPAREs are answered. The seed chooses the number.
 		dies := 0
 		if i == clients-1 {
 			dies = steps / 2
 		}
-		workers.Go(func() error { return w.run(ctx, dies, int(c.seed%(width+1))) })
+		workers.Go(func() error { return w.run(ctx, dies, int(c.seed%uint64(c.scheme.Width()+1))) })
 	}
 	err := workers.Wait()
 	calm()

@@ -19,12 +19,13 @@ import (
 )
 
 var (
-	seedFlag  = flag.Int("seed", 0, "run this seed")
-	seedsFlag = flag.Int("seeds", 0, "run this many seeds")
-	firstFlag = flag.Int("first", 1, "the first of these seeds")
-	logFlag   = flag.Bool("log", false, "print what all processes log")
-	bornFlag  = flag.Int("release", 0, "begin with this earlier release: 1, 2 or 3")
-	bugFlag   = flag.String("bug", "", "plant this bug: no-fencing, rash-reader, early-commit, rude-guest, hasty-answer, slow-kernel, two-owners, forgetful-writer, near-writer, early-purge, false-claim, early-free, unsynced-copy, early-clear or hasty-snapshot")
+	seedFlag   = flag.Int("seed", 0, "run this seed")
+	seedsFlag  = flag.Int("seeds", 0, "run this many seeds")
+	firstFlag  = flag.Int("first", 1, "the first of these seeds")
+	logFlag    = flag.Bool("log", false, "print what all processes log")
+	bornFlag   = flag.Int("release", 0, "begin with this earlier release: 1, 2 or 3")
+	schemeFlag = flag.String("scheme", "", "use this scheme, such as ec:4+1, instead of the seed's")
+	bugFlag    = flag.String("bug", "", "plant this bug: no-fencing, rash-reader, early-commit, rude-guest, hasty-answer, slow-kernel, two-owners, forgetful-writer, near-writer, early-purge, false-claim, early-free, unsynced-copy, early-clear or hasty-snapshot")
 )
 
 func logger() *slog.Logger {
@@ -53,11 +54,15 @@ func TestSeeds(t *testing.T) {
 	}
 	bin, hasReleased := build(t)
 	if *seedFlag != 0 {
-		cmd := command(t, bin, *seedFlag, "-bug="+*bugFlag, fmt.Sprintf("-log=%v", *logFlag), fmt.Sprintf("-release=%d", *bornFlag))
+		cmd := command(t, bin, *seedFlag, "-bug="+*bugFlag, "-scheme="+*schemeFlag, fmt.Sprintf("-log=%v", *logFlag), fmt.Sprintf("-release=%d", *bornFlag))
 		cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
 		if err := finish(cmd); err != nil {
 			t.Error(err)
 		}
+		return
+	}
+	if *schemeFlag != "" {
+		testAll(t, bin, *seedsFlag, "-scheme="+*schemeFlag)
 		return
 	}
 	testAll(t, bin, *seedsFlag)
@@ -130,8 +135,15 @@ func life(t *testing.T, seed uint64) {
 	if *bornFlag > 0 {
 		born = releasedVersions[*bornFlag-1]
 	}
+	scheme := schemeOf(seed, bug(*bugFlag), born)
+	if *schemeFlag != "" {
+		var err error
+		if scheme, err = placement.ParseScheme(*schemeFlag); err != nil || scheme.Width() > targets || 4%scheme.K != 0 {
+			t.Fatalf("-scheme %s: want 1, 2 or 4 data shards, and at most %d in all", *schemeFlag, targets)
+		}
+	}
 	cryptotest.SetGlobalRandom(t, seed)
 	synctest.Test(t, func(t *testing.T) {
-		t.Logf("network: %016x", run(t.Context(), t, seed, bug(*bugFlag), born, logger()))
+		t.Logf("network: %016x", run(t.Context(), t, seed, scheme, bug(*bugFlag), born, logger()))
 	})
 }

@@ -39,7 +39,7 @@ func tellSeed(t *testing.T, seed uint64, born placement.Version, script func(s *
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
-		s := &story{T: t, ctx: ctx, c: newCluster(ctx, t, seed, "", born, logger())}
+		s := &story{T: t, ctx: ctx, c: newCluster(ctx, t, seed, usualScheme, "", born, logger())}
 		defer s.c.close()
 		s.c.stores = s.c.stores[:targets] // without the spare one
 		a := s.actor("mkdir")
@@ -115,7 +115,7 @@ func (a actor) get(name string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := make([]byte, 4*k*unit)
+	p := make([]byte, 4*stripeSize)
 	n, err := f.ReadAt(a.s.ctx, p, 0)
 	if errors.Is(err, io.EOF) {
 		err = nil
@@ -133,7 +133,7 @@ func (a actor) expect(name string, want []byte) {
 // putAll writes files of all kinds: in packs, of a part of a stripe, of several stripes.
 func (a actor) putAll() map[string][]byte {
 	all := map[string][]byte{}
-	for i, n := range []int{1, 2, 3, 8, 100, cell, cell + 1, 3*cell + 5, k * unit, 2*k*unit + 7} {
+	for i, n := range []int{1, 2, 3, 8, 100, cell, cell + 1, 3*cell + 5, stripeSize, 2*stripeSize + 7} {
 		name := fmt.Sprint("f", i)
 		all[name] = bytes.Repeat([]byte{byte('a' + i)}, n)
 		a.put(name, all[name])
@@ -216,13 +216,13 @@ func TestLostBytesAreNeverZeros(t *testing.T) {
 func TestCutBytesStayAwayAfterAPowerCut(t *testing.T) {
 	tell(t, func(s *story) {
 		a := s.actor("a")
-		a.put("f", bytes.Repeat([]byte{1}, 2*k*unit))
+		a.put("f", bytes.Repeat([]byte{1}, 2*stripeSize))
 		a.sync("f")
 		s.must(a.open("f", client.OpenWrite).Truncate(s.ctx, 1))
 		s.powerCut(a)
 		b := s.actor("b")
-		s.must(b.open("f", client.OpenWrite).Truncate(s.ctx, 2*k*unit))
-		b.expect("f", append([]byte{1}, make([]byte, 2*k*unit-1)...))
+		s.must(b.open("f", client.OpenWrite).Truncate(s.ctx, 2*stripeSize))
+		b.expect("f", append([]byte{1}, make([]byte, 2*stripeSize-1)...))
 	})
 }
 

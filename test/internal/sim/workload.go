@@ -214,7 +214,7 @@ func (w *worker) randomStep(ctx context.Context) error {
 	n := 1 + w.rng.IntN(fileGrains-off)
 	switch w.rng.IntN(4) {
 	case 0: // whole stripes
-		const stripe = k * unit / grain
+		const stripe = stripeSize / grain
 		off, n = off/stripe*stripe, stripe
 	case 1, 2:
 		n = min(n, 1+w.rng.IntN(2*perBlock))
