@@ -191,6 +191,7 @@ func (w *worker) readFrozenDir(ctx context.Context, x *frozen, dir rfs.InodeID) 
 		switch {
 		// ErrCorrupt is expected if a stat published the file's size, and its writer then died with unsent bytes.
 		case errors.Is(err, rfs.ErrCorrupt) && !slices.Contains(w.ids[:], ino):
+		case w.sharesDropped(err, slices.Index(w.ids[:], ino)):
 		case err != nil:
 			return nil, fmt.Errorf("%s: %w", e.Name, err)
 		case dir == attr.InSnapshot(uint32(dir.Shard()), w.c.dirs[2]) && !bytes.Equal(p, numbers(ino, len(p)/8)):
@@ -232,6 +233,9 @@ func (w *worker) clone(ctx context.Context, i int) error {
 		return err
 	}
 	p, err := w.readWhole(ctx, f.Inode())
+	if w.sharesDropped(err, i) {
+		return f.Close(ctx)
+	}
 	if err = errors.Join(err, read.find(p)); err != nil {
 		return fmt.Errorf("clone %s: %w", read.client, err)
 	}
