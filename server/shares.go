@@ -42,6 +42,7 @@ func limitMemory(g *fair.Gate, a Arena, targets int) {
 // buffer waits for the request's turn, and returns n bytes for its payload. A request calls it at most once.
 func (q *request) buffer(n int) (transport.Buf, error) {
 	cost := int64(1) << bits.Len(uint(max(n, rfs.BlockSize)-1)) // arenas round sizes up
+	q.t.memory.Record(q.key, fair.DelayOf(q.ctx))
 	if err := q.t.memory.Enter(q.ctx, q.key, cost); err != nil {
 		return nil, err
 	}

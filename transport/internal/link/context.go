@@ -17,6 +17,7 @@ type handlerCtx struct {
 
 	mu       sync.Mutex
 	key      fair.Key
+	delay    fair.Delay
 	deadline time.Time
 	timer    *time.Timer
 	done     chan struct{}
@@ -31,7 +32,7 @@ func (c *handlerCtx) begin(timeoutMS uint32, key fair.Key, name trace.Name, slow
 	c.parts.Begin(name, slow)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.key, c.deadline, c.ended = key, time.Time{}, false
+	c.key, c.delay, c.deadline, c.ended = key, fair.Delay{}, time.Time{}, false
 	if c.err != nil {
 		c.err, c.done = nil, nil
 	}
@@ -131,6 +132,19 @@ func (c *handlerCtx) FairKey() fair.Key {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.key
+}
+
+func (c *handlerCtx) setDelay(d fair.Delay) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.delay = d
+}
+
+// FairDelay serves fair.DelayOf.
+func (c *handlerCtx) FairDelay() fair.Delay {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.delay
 }
 
 // AfterFunc lets package context derive contexts from c without starting a goroutine for each. See context.AfterFunc.

@@ -21,6 +21,7 @@
 //
 //	client          conn.go call.go window.go dial.go: calls, credits, dialling
 //	server          server.go session.go request.go pull.go reply.go: handlers, payload in and out; credits.go
+//	many clients    rounds.go lull.go: handlers start in rounds, by fair shares
 //	idle clients    spread.go: over RDMA they keep one link
 //	slow calls      trace.go: the client's part of `rfs trace`; a handler's context has the server's
 //	one link        link.go frame.go reader.go writer.go: frames in and out, keepalive

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"rfs/internal/base/fair"
 	"rfs/internal/base/pause"
 	"rfs/internal/observe/trace"
 	"rfs/transport"
@@ -27,7 +28,8 @@ type request struct {
 	refs atomic.Int32
 
 	ctx  handlerCtx
-	wake chan struct{} // wakes Reply
+	wake chan struct{}             // wakes Reply
+	turn fair.Item[waitingRequest] // its place in the queue of the server's rounds
 
 	// These do not change between begin and the last unref.
 	server *server
@@ -85,7 +87,8 @@ func (r *request) begin(l *link, h *wire.FrameHeader, rh *wire.ReqHeader, rest [
 	r.peer = transport.Peer{Node: r.s.name, Role: r.s.role, Session: uint32(h.Session), Addr: l.peer, Carrier: l.carrier()}
 	r.link, r.attempt, r.lent = l, rh.Attempt, lent
 	r.isCancelled, r.replied, r.replying, r.pushed, r.replyLink, r.sending, r.copying, r.arrived = false, false, false, false, nil, false, false, false
-	r.ctx.begin(h.Timeout, keyOf(h), trace.Name{ID: rh.Trace, Request: uint64(h.ID), Op: uint16(rh.Op)}, l.server.slow)
+	r.turn.Key = keyOf(h)
+	r.ctx.begin(h.Timeout, r.turn.Key, trace.Name{ID: rh.Trace, Request: uint64(h.ID), Op: uint16(rh.Op)}, l.server.slow)
 }
 
 func (r *request) unref() {

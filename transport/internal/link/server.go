@@ -8,6 +8,7 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"syscall"
 	"time"
 
 	"rfs/internal/base/pause"
@@ -30,9 +31,10 @@ type server struct {
 	closing bool
 	links   map[*link]int // value: order of arrival, which close follows to keep simulations repeatable
 	came    int           // links so far
-	running int           // number of running handlers
+	running int           // number of handlers that run or wait for a round
 	drained chan struct{} // closed when closing is set and no handler runs
 	idle    []worker      // workers waiting for a request
+	rounds  rounds
 }
 
 // maxIdle is how many workers may wait for a request.
@@ -49,6 +51,15 @@ func (t *Transport) Serve(ctx context.Context, l net.Listener, h transport.Handl
 	s := &server{t: t, h: h, links: map[*link]int{}, drained: make(chan struct{})}
 	if k, ok := h.(trace.Keeper); ok {
 		s.slow = k.SlowRequests()
+	}
+	if _, isSocket := l.(syscall.Conn); isSocket {
+		lull, err := newLull()
+		if err != nil {
+			_ = l.Close()
+			return fmt.Errorf("serve %v: %w", l.Addr(), err)
+		}
+		defer lull.file.Close()
+		s.rounds.lull = lull
 	}
 	s.ctx, s.stop = context.WithCancel(ctx)
 	defer s.stop()
@@ -171,7 +182,7 @@ func (s *server) admitLink(l *link) bool {
 	return !s.closing
 }
 
-// start runs the handler for r on a worker. It reports false when the server is closing.
+// start runs the handler for r on a worker, now or in a later round. It reports false when the server is closing.
 func (s *server) start(r *request) bool {
 	s.mu.Lock()
 	if s.closing {
@@ -179,19 +190,38 @@ func (s *server) start(r *request) bool {
 		return false
 	}
 	s.running++
-	var w worker
-	if n := len(s.idle); n > 0 {
-		w = s.idle[n-1]
-		s.idle = s.idle[:n-1]
+	if s.postpone(r) {
+		s.mu.Unlock()
+		return true
 	}
+	w := s.takeIdle()
 	s.mu.Unlock()
-	s.t.stats.served.Add(1)
-	if w == nil {
-		w = make(worker, 1)
-		s.conns.Go(func() { s.runWorker(w) })
-	}
-	w <- r
+	s.hand(start{r, w})
 	return true
+}
+
+// A start is a request with the worker that is to run it. That is nil if none was idle.
+type start struct {
+	r *request
+	w worker
+}
+
+// takeIdle returns an idle worker, or nil. s.mu is held.
+func (s *server) takeIdle() (w worker) {
+	if n := len(s.idle); n > 0 {
+		w, s.idle = s.idle[n-1], s.idle[:n-1]
+	}
+	return w
+}
+
+func (s *server) hand(x start) {
+	s.t.stats.served.Add(1)
+	if x.w == nil {
+		w := make(worker, 1)
+		s.conns.Go(func() { s.runWorker(w) })
+		x.w = w
+	}
+	x.w <- x.r
 }
 
 func (s *server) runWorker(w worker) {
