@@ -7325,7 +7325,7 @@ type Response struct {
 	Status      uint32                 `protobuf:"varint,1,opt,name=status,proto3" json:"status,omitempty"` // as in the transport's reply
 	Detail      string                 `protobuf:"bytes,2,opt,name=detail,proto3" json:"detail,omitempty"`
 	Pending     bool                   `protobuf:"varint,3,opt,name=pending,proto3" json:"pending,omitempty"`                               // not decided yet: ask again
-	Queued      bool                   `protobuf:"varint,120,opt,name=queued,proto3" json:"queued,omitempty"`                               // with pending: the request has waited for its turn; the next attempt should allow more time
+	Queued      bool                   `protobuf:"varint,120,opt,name=queued,proto3" json:"queued,omitempty"`                               // the request has waited long for its turn: send fewer at a time. With pending: allow the next attempt more time
 	Shed        bool                   `protobuf:"varint,121,opt,name=shed,proto3" json:"shed,omitempty"`                                   // with pending: the queue has no room for the request; the client pauses first
 	Limits      []*RateLimit           `protobuf:"bytes,122,rep,name=limits,proto3" json:"limits,omitempty"`                                // to an EventsRequest: those that concern the session, with its part of the bandwidth
 	LimitsStamp uint64                 `protobuf:"fixed64,123,opt,name=limits_stamp,json=limitsStamp,proto3" json:"limits_stamp,omitempty"` // to an EventsRequest: changes when such a limit is set

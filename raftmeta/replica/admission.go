@@ -14,6 +14,7 @@ import (
 	"rfs/internal/observe/trace"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
+	"rfs/raftmeta/internal/kinds"
 	"rfs/raftmeta/metapb"
 	"rfs/raftmeta/state"
 )
@@ -69,7 +70,8 @@ type ticket struct {
 	m       *metapb.Request
 	session rfs.SessionID
 	key     fair.Key
-	answers bool // the answer to a recall may depend on the request
+	answers bool          // the answer to a recall may depend on the request
+	waited  time.Duration // for its turn: in the transport, for a limit and at gates
 }
 
 func (r *Replica) ticketOf(ctx context.Context, l *lead, m *metapb.Request) *ticket {
@@ -82,7 +84,26 @@ func (r *Replica) ticketOf(ctx context.Context, l *lead, m *metapb.Request) *tic
 		t.key = t.key.Or(r.st.KeyOf(t.session))
 	}
 	r.gates.window.saw(t.key.User)
+	delay := fair.DelayOf(ctx)
+	r.gates.queries.Record(t.key, delay)
+	t.waited = delay.Time
 	return t
+}
+
+// crowdedAfter is the wait from which an answer tells its client to send fewer requests at a time.
+const crowdedAfter = 100 * time.Millisecond
+
+// mark returns the request's answer, with Queued if the request has waited long. The client then keeps more of its
+// requests back (raftmeta/internal/remote/lanes.go), where they cost the replica nothing.
+func (t *ticket) mark(rep *metapb.Response) *metapb.Response {
+	if t.waited < crowdedAfter || rep.GetPending() {
+		return rep
+	}
+	if !attr.IsPlainRead(t.m.GetQuery()) { // other answers may be shared
+		rep = proto.CloneOf(rep)
+	}
+	rep.Queued = true
+	return rep
 }
 
 // execute is lead.clearAndExecute in the request's turn.
@@ -119,7 +140,7 @@ func (t *ticket) read(ctx context.Context, id rfs.SessionID, q *metapb.Query) *m
 		return t.r.read(id, q)
 	}
 	gate, cost := &t.r.gates.queries, int64(1)
-	if isListing(q) {
+	if kinds.IsListing(q) {
 		cost = listingCost
 	}
 	if no := t.enter(ctx, gate, cost); no != nil {
@@ -135,10 +156,6 @@ func (t *ticket) read(ctx context.Context, id rfs.SessionID, q *metapb.Query) *m
 		runtime.Gosched()
 	}
 	return t.r.read(id, q)
-}
-
-func isListing(q *metapb.Query) bool {
-	return q.GetReaddir() != nil || q.GetSubtree() != nil || q.GetQueries() != nil || q.GetListTree() != nil
 }
 
 // share returns the request's key at a gate. Answers to recalls share the part of the unknown user, so they do not wait
@@ -172,7 +189,9 @@ func (t *ticket) wait(ctx context.Context, turn func(context.Context) error) *me
 		return &metapb.Response{Pending: true, Queued: true, Shed: true}
 	}
 	defer t.r.gates.room.free(k, size)
-	until := time.Now().Add(pendingAfter)
+	began := time.Now()
+	defer func() { t.waited += time.Since(began) }()
+	until := began.Add(pendingAfter)
 	if end, ok := ctx.Deadline(); ok {
 		until = end.Add(-time.Until(end) / 2)
 	}
@@ -196,9 +215,9 @@ func (t *ticket) wait(ctx context.Context, turn func(context.Context) error) *me
 // t.answers. A client answers a recall only after its reports, and after its calls on the file have ended. Calls on
 // names hold no answer up, unless the service has already executed them.
 func (t *ticket) untilRecall() context.Context {
-	cmd, q := t.m.GetCommand(), t.m.GetQuery()
-	onName := q.GetLookup() != nil || isListing(q) || cmd != nil && len(attr.Subjects(cmd)[0].Name) > 0 &&
-		!t.r.st.Answered(state.RequestID{Nonce: cmd.GetNonce(), Seq: cmd.GetSeq()})
+	cmd := t.m.GetCommand()
+	onName := kinds.IsOnName(t.m) &&
+		(cmd == nil || !t.r.st.Answered(state.RequestID{Nonce: cmd.GetNonce(), Seq: cmd.GetSeq()}))
 	if t.l != nil && !t.answers && !onName {
 		if calm := t.l.grants.untilRecall(t.session); calm != nil {
 			return calm

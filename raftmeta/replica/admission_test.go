@@ -131,6 +131,35 @@ func testAStormHoldsNobodyElseUp(t *testing.T) {
 	}
 }
 
+// The excess of an overload waits in the clients, and these use the service fully again when it has ended.
+func TestAnOverloadWaitsInTheClients(t *testing.T) { synctest.Test(t, testAnOverloadWaitsInTheClients) }
+
+func testAnOverloadWaitsInTheClients(t *testing.T) {
+	c, s := slowCluster(t), newStorm(t)
+	defer s.stop()
+	c.sync = true
+	const window, threads = minWindow / commandCost, 200
+	clients, gate := make([]*session.Client, 4), &c.Replicas[0].R.gates.commands
+	c.Replicas[0].R.gates.window.saw(quietKey.User)
+	for i := range clients {
+		clients[i] = c.session(attr.Events{})
+	}
+	for _, cl := range clients {
+		s.run(threads, creating(cl, rfs.RootInode))
+	}
+	time.Sleep(6 * time.Second)
+	most := 0
+	calls := s.during(func() {
+		for range 30 {
+			time.Sleep(100 * time.Millisecond)
+			most = max(most, gate.Waiting())
+		}
+	})
+	if most > 2*window || calls < 450 {
+		t.Errorf("up to %d of %d requests waited at the gate, and %d ended in the time for 600", most, 4*threads, calls)
+	}
+}
+
 // A user fills the backlog of a mount. Another user's changes are reported behind it.
 func TestABusyUserKeepsAShortBacklog(t *testing.T) { synctest.Test(t, testABusyUserKeepsAShortBacklog) }
 

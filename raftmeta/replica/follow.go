@@ -49,7 +49,7 @@ func (r *Replica) serveAsFollower(ctx context.Context, p transport.Peer, m *meta
 		rep = &metapb.Response{Pending: true}
 	}
 	rep.Busy = r.isBusy(q, followerShare)
-	return rep
+	return t.mark(rep)
 }
 
 // isBusy counts a query, and reports whether this replica's query rate has reached Options.BusyReads/share.

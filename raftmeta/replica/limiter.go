@@ -17,6 +17,7 @@ import (
 	"rfs/internal/base/pause"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
+	"rfs/raftmeta/internal/kinds"
 	"rfs/raftmeta/metapb"
 	"rfs/raftmeta/state"
 )
@@ -112,7 +113,7 @@ func (t *ticket) isLimited() bool {
 
 // pace delays a request by the limits of its job and its user. It returns nil, or else the request's answer.
 func (lm *limiter) pace(ctx context.Context, t *ticket) *metapb.Response {
-	if !t.isLimited() || !countsAsOp(t.m) {
+	if !t.isLimited() || !kinds.CountsAsOp(t.m) {
 		return nil
 	}
 	return t.wait(ctx, func(ctx context.Context) error {
@@ -145,23 +146,6 @@ func (l *limit) await(ctx context.Context, k fair.Key) bool {
 		return false
 	}
 	return true
-}
-
-// countsAsOp reports whether a limit applies to a request. Those that finish a call or manage grants are free, because
-// other users may wait for them.
-func countsAsOp(m *metapb.Request) bool {
-	switch op := m.GetCommand().GetOp().(type) {
-	case nil:
-		q := m.GetQuery()
-		return q.GetLookup() != nil || attr.IsPlainRead(q) && q.GetGetExtents() == nil
-	case *metapb.Command_Lock:
-		return attr.LockType(op.Lock.GetSpec().GetType()) != attr.Unlock
-	case *metapb.Command_Batch, *metapb.Command_Close, *metapb.Command_Commit, *metapb.Command_Settle,
-		*metapb.Command_RecallDone, *metapb.Command_TrimDone, *metapb.Command_Reserve, *metapb.Command_Unshare,
-		*metapb.Command_Delegate:
-		return false
-	}
-	return m.GetCommand().GetSession() != 0
 }
 
 // polled takes in the report of a poll, which covers the time since the last one. It returns how long the answer may

@@ -94,9 +94,9 @@ func (r *Replica) serveMeta(ctx context.Context, req transport.Request, m *metap
 		if op := k.Command.GetSubtree(); op != nil { // the state decides by the policy of the account
 			op.Client = !req.Peer().Role.IsMember() && r.st.Version() >= placement.Version7
 		}
-		return r.serveCommand(ctx, l, t, k.Command)
+		return t.mark(r.serveCommand(ctx, l, t, k.Command))
 	case *metapb.Request_Query:
-		return r.serveQuery(ctx, l, t, k.Query)
+		return t.mark(r.serveQuery(ctx, l, t, k.Query))
 	case *metapb.Request_Wait:
 		return r.serveWait(ctx, l, k.Wait)
 	}

@@ -54,13 +54,14 @@ func (s *Service) askFollower(ctx context.Context, req *metapb.Request, replyByt
 		return nil
 	}
 	ctx = s.withKey(ctx, req)
-	defer s.takeTurn(ctx, req)()
+	turn := s.takeTurn(ctx, req, false)
 	attempt, done := context.WithTimeout(ctx, FirstAttempt/2)
 	defer done()
 	req.GetQuery().Anywhere = true
 	defer func() { req.GetQuery().Anywhere = false }()
 	rep := new(metapb.Response)
 	st, err := s.ask(attempt, p, wire.OpMeta, req, rep, replyBytes)
+	turn.end(outcomeOf(rep, err))
 	s.followers.note(rep)
 	switch rep.Status = uint32(st); {
 	case ctx.Err() != nil || err == nil && rep.GetPending(): // not the follower's fault

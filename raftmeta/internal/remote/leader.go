@@ -78,12 +78,12 @@ func (s *Service) Do(ctx context.Context, op wire.Op, req proto.Message, rep *me
 		most = min(most, max(time.Until(end)/time.Duration(s.peerCount()), leastAttempt))
 		wait = min(wait, most)
 	}
-	gap, fails, began := firstPause, 0, trace.Now()
+	gap, fails, began, blocked := firstPause, 0, trace.Now(), false
 	for ctx.Err() == nil {
 		if len(poll.GetSlowOps()) > 0 {
 			poll.Delayed = int64(trace.Now() - began)
 		}
-		endTurn := s.takeTurn(ctx, req)
+		turn := s.takeTurn(ctx, req, blocked)
 		p := s.leader()
 		attempt, done := context.WithTimeout(ctx, wait)
 		st, err := wire.Status(0), errHungUp
@@ -92,7 +92,8 @@ func (s *Service) Do(ctx context.Context, op wire.Op, req proto.Message, rep *me
 		}
 		late := attempt.Err() != nil
 		done()
-		endTurn()
+		turn.end(outcomeOf(rep, err))
+		blocked = err == nil && rep.GetPending() && !rep.GetQueued()
 		switch {
 		case err == nil && rep.GetPending():
 			answered()

@@ -17,6 +17,7 @@ import (
 // a request for seconds, so it is not enough that urgent requests go first: some channels must stay free for them.
 type shares struct {
 	gate    fair.Gate
+	lanes   lanes
 	own     atomic.Pointer[fair.Key]  // the job of the session, and its owner; may be nil
 	pausing atomic.Int64              // requests in standBack
 	queued  atomic.Pointer[queuedKey] // may be nil
@@ -75,34 +76,54 @@ func isUrgent(req proto.Message) bool {
 	return !ok || r.GetCommand().GetRecallDone() != nil // polls and administration are no Requests
 }
 
-// takeTurn blocks until there is room for one attempt, or ctx ends. It also enforces MaxLockWaits.
-func (s *Service) takeTurn(ctx context.Context, req proto.Message) (end func()) {
-	r, _ := req.(*metapb.Request)
-	if r.GetWait() == nil && r.GetQuery().GetSubtree().GetReadStream() == nil {
-		return s.shares.enter(ctx, r.GetCommand())
-	}
-	select {
-	case s.lockWaits <- struct{}{}:
-		leave := s.shares.enter(ctx, nil)
-		return func() { leave(); <-s.lockWaits }
-	case <-ctx.Done():
-		return func() {}
-	}
+// A turn is the room for one attempt.
+type turn struct {
+	s        *Service
+	key      fair.Key
+	lane     *lane // nil: the attempt is in none
+	entered  bool  // shares.gate
+	lockWait bool  // it counts for MaxLockWaits
 }
 
-func (sh *shares) enter(ctx context.Context, cmd *metapb.Command) (leave func()) {
-	k := fair.Of(ctx)
-	if k == fair.Urgent {
-		return func() {}
-	}
-	if cmd.GetBatch() != nil || cmd.GetCommit() != nil || cmd.GetClose() != nil {
-		k = reports
+// takeTurn blocks until there is room for one attempt, or ctx ends. blocked says that the leader has held the last
+// attempt for another client's sake. Such a request stays out of its lane, where it would hold others up.
+func (s *Service) takeTurn(ctx context.Context, req proto.Message, blocked bool) turn {
+	t := turn{s: s, key: fair.Of(ctx)}
+	if t.key == fair.Urgent {
+		return t
 	}
 	defer trace.WaitIn(ctx, trace.Queue, "").End()
-	if sh.gate.Enter(ctx, k, 1) != nil {
-		return func() {}
+	r, _ := req.(*metapb.Request)
+	if cmd := r.GetCommand(); cmd.GetBatch() != nil || cmd.GetCommit() != nil || cmd.GetClose() != nil {
+		t.key = reports
 	}
-	return func() { sh.gate.Leave(k, 1) }
+	if r.GetWait() != nil || r.GetQuery().GetSubtree().GetReadStream() != nil {
+		select {
+		case s.lockWaits <- struct{}{}:
+			t.lockWait = true
+		case <-ctx.Done():
+			return t
+		}
+	} else if !blocked {
+		if t.lane = s.shares.lanes.enter(ctx, laneOf(t.key, r)); t.lane == nil {
+			return t
+		}
+	}
+	t.entered = s.shares.gate.Enter(ctx, t.key, 1) == nil
+	return t
+}
+
+// end gives the room back.
+func (t turn) end(o outcome) {
+	if t.entered {
+		t.s.shares.gate.Leave(t.key, 1)
+	}
+	if t.lane != nil {
+		t.s.shares.lanes.leave(t.lane, o)
+	}
+	if t.lockWait {
+		<-t.s.lockWaits
+	}
 }
 
 // expectsQueue reports whether a request of k is likely to wait long. With a short timeout it would be sent twice.
