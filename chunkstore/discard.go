@@ -54,7 +54,10 @@ func (s *Store) Discards() uint8 { return uint8(s.discards.Load()) }
 
 // examineDiscards brings Discards up to date, which a remount can change.
 func (s *Store) examineDiscards() vfs.Discards {
-	way := vfs.DiscardsOf(s.o.FS, s.path(identityName))
+	way := vfs.DiscardsSwitchedOff
+	if !s.o.NoDiscard {
+		way = vfs.DiscardsOf(s.o.FS, s.path(identityName))
+	}
 	s.discards.Store(uint32(way))
 	return way
 }
@@ -74,7 +77,7 @@ func (s *Store) discardFreed() {
 // pass discards the segments that are due. An error in one does not keep it from the others.
 func (d *discarder) pass() (failed error) {
 	way := d.s.examineDiscards()
-	if way == vfs.DiscardsNeedless || way == vfs.DiscardsRefused {
+	if way == vfs.DiscardsNeedless || way == vfs.DiscardsRefused || way == vfs.DiscardsSwitchedOff {
 		return nil
 	}
 	d.since = time.Now()

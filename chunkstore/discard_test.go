@@ -108,6 +108,19 @@ func TestDiscardAfterPowerCutAndErrors(t *testing.T) {
 	})
 }
 
+func TestDiscardCanBeSwitchedOff(t *testing.T) {
+	inBothFormats(t, func(t *testing.T, d *vfs.Disk, o chunkstore.Options) {
+		o.NoDiscard = true
+		s := storetest.Open(t, o)
+		putAndDropHalf(t, s, 10, discardShard)
+		time.Sleep(time.Minute)
+		wantOnDisk(t, d, "switched off", 10*discardShard)
+		if way := vfs.Discards(s.Discards()); way != vfs.DiscardsSwitchedOff {
+			t.Errorf("the store reports way %d", way)
+		}
+	})
+}
+
 func TestDiscardMakesNoTinyHoles(t *testing.T) {
 	d := vfs.NewDisk(0)
 	s := storetest.Open(t, storetest.Options(d, "/target"))

@@ -55,6 +55,8 @@ type Options struct {
 	MinAvail int64
 	// NoDirect keeps the store from using O_DIRECT, except to verify what is on the disk.
 	NoDirect bool
+	// NoDiscard keeps the store from punching holes into freed space, and from trimming the device.
+	NoDiscard bool
 	// FlushInterval is the time between background Syncs, which reclaim freed space and limit how much must be
 	// verified after a crash. The default is 5 s; a negative value disables them, and the discarding of freed space.
 	FlushInterval time.Duration

@@ -161,7 +161,8 @@ func (b *bay) open(disk *vfs.Guard) (*served, error) {
 		return nil, err
 	}
 	b.mem.placeNear(disk, b.cfg.Dir)
-	store, err := openTarget(b.cfg, disk, d.cfg.Node.StateDir, d.identity.ID, d.caches, d.log)
+	o := chunkstore.Options{FS: disk, ClusterID: d.identity.ID, NoDiscard: !d.cfg.Storage.Discard, Log: d.log}
+	store, err := openTarget(b.cfg, o, d.cfg.Node.StateDir, d.caches)
 	if err != nil {
 		return nil, err
 	}

@@ -198,7 +198,7 @@ func TestATargetThatCannotBeRemembered(t *testing.T) {
 		t.Fatal(err)
 	}
 	open := func() (*chunkstore.Store, error) {
-		return openTarget(target, vfs.OS, dir, cluster, storeCaches{}, testLog(t))
+		return openTarget(target, chunkstore.Options{FS: vfs.OS, ClusterID: cluster, Log: testLog(t)}, dir, storeCaches{})
 	}
 	if s, err := open(); err == nil {
 		t.Fatal("opened ", s.Identity())

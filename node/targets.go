@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"log/slog"
 	"net/url"
 	"os"
 	"path/filepath"
@@ -73,18 +72,19 @@ func checkFormat(stateDir string) error {
 	return nil
 }
 
-// openTarget opens the store of a target. It formats a directory that is empty and new.
-func openTarget(t config.Target, disk vfs.FS, stateDir string, cluster rfs.UUID, caches storeCaches, log *slog.Logger) (*chunkstore.Store, error) {
-	id, err := chunkstore.ReadIdentity(disk, t.Dir)
+// openTarget opens the store of a target. It formats a directory that is empty and new. o has the options that come
+// from the daemon: FS, ClusterID, NoDiscard and Log.
+func openTarget(t config.Target, o chunkstore.Options, stateDir string, caches storeCaches) (*chunkstore.Store, error) {
+	id, err := chunkstore.ReadIdentity(o.FS, t.Dir)
 	if errors.Is(err, chunkstore.ErrNotTarget) {
-		if err = formatTarget(t, disk, stateDir, cluster); err == nil {
-			id, err = chunkstore.ReadIdentity(disk, t.Dir)
+		if err = formatTarget(t, o.FS, stateDir, o.ClusterID); err == nil {
+			id, err = chunkstore.ReadIdentity(o.FS, t.Dir)
 		}
 	}
 	if err != nil {
 		return nil, err
 	}
-	o := chunkstore.Options{Dir: t.Dir, FS: disk, ClusterID: cluster, TargetID: id.Target, Capacity: t.Capacity.Bytes, Hold: true, Log: log}
+	o.Dir, o.TargetID, o.Capacity, o.Hold = t.Dir, id.Target, t.Capacity.Bytes, true
 	defer caches.set(&o, cmp.Or(o.Capacity, id.Capacity))()
 	if was, err := recallTarget(stateDir, t.Dir); err == nil && was.Target == id.Target {
 		o.Opens = was.Opens
@@ -94,7 +94,7 @@ func openTarget(t config.Target, disk vfs.FS, stateDir string, cluster rfs.UUID,
 		return nil, err
 	}
 	if s.Recovery().OldCopy {
-		log.Warn("the directory of a target is an old copy: it is compared with the other targets before it serves", "dir", t.Dir)
+		o.Log.Warn("the directory of a target is an old copy: it is compared with the other targets before it serves", "dir", t.Dir)
 	}
 	if err := rememberTarget(stateDir, t.Dir, remembered{id.Target, s.Opens()}); err != nil {
 		return nil, errors.Join(err, s.Close())

@@ -222,6 +222,8 @@ type Storage struct {
 	ScrubEvery Duration `toml:"scrub_every"`
 	// IOUring lets targets read through io_uring where the host allows it. Otherwise they use threads. Default true.
 	IOUring bool `toml:"io_uring"`
+	// Discard lets targets return freed space to their file systems, and trim it. Default true.
+	Discard bool `toml:"discard"`
 	// Targets has one target for each disk.
 	Targets []Target `toml:"target"`
 }
@@ -290,7 +292,7 @@ func DefaultDaemon() Daemon {
 		Meta:      Meta{Dir: "/var/lib/rfs/meta", TargetLease: Seconds(6), SessionLease: Seconds(30)},
 		Rebuild:   Rebuild{After: Seconds(600)},
 		Balance:   Balance{Enabled: true},
-		Storage:   Storage{ScrubEvery: Seconds(30 * 24 * 3600), IOUring: true},
+		Storage:   Storage{ScrubEvery: Seconds(30 * 24 * 3600), IOUring: true, Discard: true},
 		HTTP:      HTTP{Listen: "127.0.0.1:7441"},
 		Log:       Log{Level: "info", Format: "text"},
 	}

@@ -17,14 +17,15 @@ type Discards uint8
 
 // The ways, and the reasons why there is none.
 const (
-	DiscardsUnknown   Discards = iota // the file system is neither XFS nor ext4
-	DiscardsByTrim                    // the process has to call Puncher.Trim
-	DiscardsByMount                   // the file system is mounted with the option discard
-	DiscardsBySystem                  // trimming the root file system is left to the operating system
-	DiscardsNeedless                  // the device is a hard disk that takes no discards
-	DiscardsRefused                   // another device takes no discards, such as dm-crypt by default
-	DiscardsDenied                    // FITRIM needs CAP_SYS_ADMIN, which the process lacks
-	DiscardsUnbounded                 // the file system cannot limit a trim to a region, so that is left to the operating system
+	DiscardsUnknown     Discards = iota // the file system is neither XFS nor ext4
+	DiscardsByTrim                      // the process has to call Puncher.Trim
+	DiscardsByMount                     // the file system is mounted with the option discard
+	DiscardsBySystem                    // trimming the root file system is left to the operating system
+	DiscardsNeedless                    // the device is a hard disk that takes no discards
+	DiscardsRefused                     // another device takes no discards, such as dm-crypt by default
+	DiscardsDenied                      // FITRIM needs CAP_SYS_ADMIN, which the process lacks
+	DiscardsUnbounded                   // the file system cannot limit a trim to a region, so that is left to the operating system
+	DiscardsSwitchedOff                 // the configuration forbids holes
 )
 
 // DiscardsOf examines the file system and the device of a file.

@@ -56,6 +56,7 @@ func TestEachFaultHasItsCheck(t *testing.T) {
 		"warning discards: CAP_SYS_ADMIN":        func(f *Facts) { f.Discards[vfs.DiscardsDenied] = []string{"b/t0"} },
 		"info discards: XFS before":              func(f *Facts) { f.Discards[vfs.DiscardsUnbounded] = []string{"b/t0"} },
 		"info discards: root file system":        func(f *Facts) { f.Discards[vfs.DiscardsBySystem] = []string{"b/t0"} },
+		"info discards: storage.discard":         func(f *Facts) { f.Discards[vfs.DiscardsSwitchedOff] = []string{"b/t0"} },
 		"warning cluster: is down": func(f *Facts) {
 			f.Status.Problems = []health.Problem{{Severity: health.Warning, Text: "a target is down"}}
 		},

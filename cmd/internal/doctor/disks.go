@@ -62,6 +62,7 @@ func (f *Facts) discards() *Check {
 			"mount the disks with -o discard, or check that fstrim.timer is enabled there"},
 		{vfs.DiscardsBySystem, health.Info, "rfsd does not trim the root file system",
 			"check that fstrim.timer is enabled there, or give each target a disk of its own"},
+		{vfs.DiscardsSwitchedOff, health.Info, "storage.discard is false", "remove that key, unless the drives suffer from discards"},
 	} {
 		if targets := f.Discards[x.way]; len(targets) > 0 {
 			return found(x.severity, x.remedy, "%d of the targets cannot tell their drives about freed space, such as %s: %s",
