@@ -146,6 +146,25 @@ func TestHolesOnCrowdedDisk(t *testing.T) {
 	})
 }
 
+func TestHolesAreFilledWithLessThanASegmentAvailable(t *testing.T) {
+	onLoopDisks(t, func(t *testing.T, d loopDisk, o chunkstore.Options) {
+		const size = 1 << 20
+		s, segment := storetest.Open(t, o), o.Dir+"/segments/00000000.data"
+		putAndDropHalf(t, s, 4, size)
+		must(t, s.DiscardNow())
+		disk, err := vfs.OS.Usage(d.dir)
+		must(t, err)
+		d.run("fallocate", "-l", fmt.Sprint(disk.Avail-o.SegmentSize/4), d.dir+"/other")
+		if vfs.Holes(vfs.OS, segment) == 0 {
+			t.Fatal("the segment has no holes")
+		}
+		must(t, putMarked(s, 0, size))
+		if n := vfs.Holes(vfs.OS, segment); n > 0 {
+			t.Errorf("a segment with a writer has %d bytes of holes", n)
+		}
+	})
+}
+
 func TestWaysToDiscard(t *testing.T) {
 	onLoopDisks(t, func(t *testing.T, d loopDisk, o chunkstore.Options) {
 		s, unprivileged := storetest.Open(t, o), make(chan vfs.Discards)

@@ -28,11 +28,21 @@ func (s *Store) claim(g *segment) {
 		return
 	}
 	u, err := s.o.FS.Usage(s.o.Dir)
-	if err == nil && u.Avail-g.holes.bytes >= 2*s.o.MinAvail && g.data.buffered.Allocate(0, s.id.SegmentSize) == nil {
+	if err == nil && u.Avail-g.holes.bytes >= 2*s.o.MinAvail && s.fillHoles(g) == nil {
 		s.setHoles(g, 0)
 	} else {
 		s.measureHoles(g)
 	}
+}
+
+// fillHoles preallocates a segment again, in pieces that the disk has room for. XFS refuses a range that is longer than
+// its free space, even if nearly all of the range has blocks already.
+func (s *Store) fillHoles(g *segment) (err error) {
+	piece := max(s.o.MinAvail/minSegment, 1) * minSegment
+	for off := int64(0); off < s.id.SegmentSize && err == nil; off += piece {
+		err = g.data.buffered.Allocate(off, min(piece, s.id.SegmentSize-off))
+	}
+	return err
 }
 
 // punch is like Puncher.Punch, but does nothing if g has had more than so many claims.
