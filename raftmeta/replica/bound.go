@@ -66,7 +66,8 @@ func (l *lead) limitDelegations(id rfs.SessionID, asks ...*metapb.Command) {
 	for _, cmd := range asks {
 		refuse := hasShare(files, bound)
 		if cmd.GetDelegate().GetInode() != 0 {
-			refuse, wanted = refuse || isAtBound(dirs, bound), wanted+1
+			refuse = refuse || isAtBound(state.GrantCount{Own: dirs.Own + wanted, All: dirs.All + wanted}, bound)
+			wanted++
 		}
 		cmd.NoGrants = refuse && l.r.st.Version() >= placement.Version8
 	}

@@ -9,6 +9,7 @@ import (
 
 	"rfs"
 	"rfs/raftmeta/attr"
+	"rfs/raftmeta/internal/dircache"
 	"rfs/raftmeta/metatest"
 	"rfs/raftmeta/replica"
 )
@@ -55,6 +56,38 @@ func testOpenFilesHaveABound(t *testing.T) {
 	}
 	if n := c.proposals() - before; n > 25 {
 		t.Errorf("%d commands for 50 files, after the client has closed the others", n)
+	}
+}
+
+// A client opens the existing files of a directory that is delegated to it.
+func TestLocalOpensHaveABound(t *testing.T) { synctest.Test(t, testLocalOpensHaveABound) }
+
+func testLocalOpensHaveABound(t *testing.T) {
+	c := began(t, 1, bounded)
+	ctx, greedy := t.Context(), c.session(attr.Events{})
+	metatest.Must[any](t)(greedy.Map(ctx, 0))
+	files, open := make([]rfs.InodeID, dircache.MaxUnchecked+maxGrants), 0
+	for i := range files {
+		spec := attr.MknodSpec{Mode: attr.TypeFile | 0o644}
+		files[i] = metatest.Must[attr.Attr](t)(greedy.Mknod(ctx, rfs.RootInode, fmt.Sprint(i), spec)).Inode
+	}
+	for _, ino := range files {
+		if _, err := greedy.Open(ctx, ino, attr.OpenRead); err == nil {
+			open++
+		} else if !errors.Is(err, rfs.ErrTooManyOpen) {
+			t.Fatal(err)
+		}
+	}
+	if open < maxGrants/2 || open == len(files) {
+		t.Fatalf("%d of %d files are open", open, len(files))
+	}
+	metatest.Must[attr.OpenResult](t)(greedy.Open(ctx, files[open-1], attr.OpenRead)) // it is open already
+	for _, ino := range files[:open] {
+		greedy.Release(ino, attr.OpenRead)
+	}
+	last := files[len(files)-1]
+	if metatest.Must[attr.OpenResult](t)(greedy.Open(ctx, last, attr.OpenRead)); !greedy.names.IsUnknown(last) {
+		t.Error("opens go to the service, after the client has closed its files")
 	}
 }
 

@@ -256,12 +256,19 @@ func (c *Cache) Setattr(ctx context.Context, cmd *metapb.Command) (attr.Attr, er
 // Open opens a file, and says what the session may cache of it.
 func (c *Cache) Open(ctx context.Context, ino rfs.InodeID, mode attr.OpenMode) (attr.OpenResult, error) {
 	cmd := &metapb.Command{Op: &metapb.Command_Open{Open: &metapb.Open{Inode: uint64(ino), Mode: uint32(mode)}}}
-	if res, ok := c.Editor.openHere(cmd); ok {
+	check := mode == attr.OpenRead && c.Sender.beginCheck(ino)
+	if check {
+		if err := c.backlog.Flush(ctx); err != nil {
+			return attr.OpenResult{}, err
+		}
+	} else if res, ok := c.Editor.openHere(cmd); ok {
 		return res, nil
 	}
 	c.Sender.beginOpen(ino, mode)
 	rep, err := c.Sender.Command(ctx, cmd)
-	c.Sender.endOpen(ino, mode, rep, err)
+	if c.Sender.endOpen(ino, mode, rep, err); check && err == nil {
+		c.Sender.passCheck()
+	}
 	res := openResult(rep)
 	if mode == attr.OpenRead {
 		c.acquirer.sawLinked(ctx, &res.Attr)

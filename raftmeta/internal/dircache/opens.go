@@ -23,7 +23,12 @@ type localOpens struct {
 	told    map[rfs.InodeID]int       // the opens that the service knows, or is about to hear of
 	writing map[rfs.InodeID]int       // how many of those in told are for writing
 	newest  uint64                    // the highest number of a grant that the session has got
+	checked int                       // the most files for reading that the service has agreed to, and that are still open
 }
+
+// maxUnchecked is by how many files the session's opens for reading may grow before the service has to agree. Only the
+// service knows whether the session has its share of the cluster's open files (replica/bound.go).
+const maxUnchecked = 1024
 
 type localOpen struct {
 	dir   rfs.InodeID
@@ -32,7 +37,16 @@ type localOpen struct {
 
 func (o *localOpens) reset() {
 	o.unknown, o.told, o.writing = map[rfs.InodeID]localOpen{}, map[rfs.InodeID]int{}, map[rfs.InodeID]int{}
-	o.newest = 0
+	o.newest, o.checked = 0, 0
+}
+
+// reading returns the number of files that are open only for reading.
+func (o *localOpens) reading() int { return len(o.unknown) + len(o.told) - len(o.writing) }
+
+// needsCheck reports whether the service has to agree before the session opens a file for reading.
+func (o *localOpens) needsCheck(ino rfs.InodeID) bool {
+	o.checked = min(o.checked, o.reading())
+	return o.reading() >= o.checked+maxUnchecked && !o.has(ino)
 }
 
 // noteGrant notes the number of a grant that the session has got.

@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"rfs"
+	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/internal/remote"
 	"rfs/raftmeta/metapb"
@@ -199,6 +200,25 @@ func publishedSpots(op *metapb.Publish) (ps []spot) {
 		}
 	}
 	return ps
+}
+
+// beginCheck reports whether an open for reading must go to the service, which may refuse it because the session has
+// too many. If so, it adds the unreported opens to the backlog.
+func (sn *Sender) beginCheck(ino rfs.InodeID) bool {
+	sn.mu.Lock()
+	defer sn.mu.Unlock()
+	if !sn.opens.needsCheck(ino) || !sn.service.Has(placement.Version8) {
+		return false
+	}
+	sn.opens.report(func(_, _ rfs.InodeID) bool { return true })
+	return true
+}
+
+// passCheck notes that the service has allowed such an open.
+func (sn *Sender) passCheck() {
+	sn.mu.Lock()
+	defer sn.mu.Unlock()
+	sn.opens.checked = sn.opens.reading()
 }
 
 // beginOpen notes that the service is about to hear of an open. The caller calls endOpen with the answer.
