@@ -18,8 +18,8 @@ import (
 
 // Sessions empty, replace and remove files in their delegated directories, and report that later. Another session must
 // not be refused the quota that they have freed. So a refusal names the full account (Response.quotas), and the leader
-// delays it until the sessions with a reservation there have reported their changes. Clients try once more after a
-// refusal.
+// delays it until the sessions with a reservation there have reported their changes, and have returned the bytes that
+// they will never report. Clients try once more after a refusal.
 //
 // The leader asks for these reports with a recall of the kind Size, whose object is attr.ReservedFiles.
 

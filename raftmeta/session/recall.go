@@ -53,6 +53,7 @@ func (c *Client) answerRecall(ctx context.Context, ev *attr.Events, r grant.Reca
 				ev.SizeWanted(r.Object)
 			}
 			_ = c.backlog.Flush(ctx)
+			c.names.Quota.Correct(ctx, attr.ReservedIn(r.Object))
 		case r.Kind == grant.Size && ev.SizeWanted != nil:
 			ev.SizeWanted(r.Object)
 		case r.Kind == grant.Range && ev.RangesWanted != nil:

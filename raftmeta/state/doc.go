@@ -82,7 +82,8 @@
 //	g inode 8 | session 4     what a session has reserved in an account: bytes 8 | files 8 | since cluster version 8:
 //	                          flags 1 (1: it has spare bytes), if not 0
 //	h inode 8                 file whose writers may not have heard of truncations: its size before them 8
-//	v inode 8                 file whose writer died: its size is to be recovered; layout
+//	v inode 8                 file whose writer died: its size is to be recovered; layout | since cluster version 8:
+//	                          its accounts of directory, user and group, 8 each
 //	e number 4                session that ended (session 4)
 //	f session 4               session that ended and has files still to be released: leftover
 //	j directory 8             space of a job

@@ -9,7 +9,6 @@ import (
 	"rfs/internal/grant"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
-	"rfs/raftmeta/codec"
 	"rfs/raftmeta/metapb"
 )
 
@@ -38,18 +37,19 @@ type grants struct {
 	lapses   *lapses
 
 	opens            map[rfs.InodeID]map[rfs.SessionID]*open
-	tallies          map[rfs.InodeID]tally      // summary counts over opens
-	holdings         holdings                   // counts the opens of all sessions
-	changing         changing                   // the inodes that sessions may change without the service
-	recover          map[rfs.InodeID]rfs.Layout // files whose sizes are still to be recovered
-	endedDelegations uint64                     // how many delegations have ended since the start
-	trees            int                        // how many trees are delegated
-	claims           atomic.Pointer[claims]     // nil while the replica does not lead
+	tallies          map[rfs.InodeID]tally    // summary counts over opens
+	holdings         holdings                 // counts the opens of all sessions
+	changing         changing                 // the inodes that sessions may change without the service
+	recover          map[rfs.InodeID]recovery // files whose sizes are still to be recovered
+	recoveries       map[rfs.InodeID]int      // counts those files by account; see recovery.count
+	endedDelegations uint64                   // how many delegations have ended since the start
+	trees            int                      // how many trees are delegated
+	claims           atomic.Pointer[claims]   // nil while the replica does not lead
 }
 
 func (g *grants) load(r reader) error {
-	g.opens, g.recover = map[rfs.InodeID]map[rfs.SessionID]*open{}, map[rfs.InodeID]rfs.Layout{}
-	g.tallies, g.trees = map[rfs.InodeID]tally{}, 0
+	g.opens, g.recover = map[rfs.InodeID]map[rfs.SessionID]*open{}, map[rfs.InodeID]recovery{}
+	g.tallies, g.trees, g.recoveries = map[rfs.InodeID]tally{}, 0, map[rfs.InodeID]int{}
 	g.holdings, g.changing.inodes = holdings{}, nil
 	return r.loadAll(loader{kOpen, g.loadOpen}, loader{kRecover, g.loadRecover})
 }
@@ -60,12 +60,6 @@ func (g *grants) loadOpen(k, v []byte) error {
 		g.addOpen(inoAt(k), sessionAt(k[8:]), o)
 	}
 	return err
-}
-
-func (g *grants) loadRecover(k, v []byte) error {
-	d := codec.BareDecoder(v)
-	g.recover[inoAt(k)] = d.Layout()
-	return d.End("file to recover")
 }
 
 func (g *grants) addOpen(ino rfs.InodeID, id rfs.SessionID, o *open) {
@@ -346,53 +340,6 @@ func (g *grants) openers(ino rfs.InodeID) *metapb.Response {
 		})
 	}
 	return rep
-}
-
-func (g *grants) addRecover(t *Tx, n *Inode) {
-	if n.Holes > 0 { // the dead session may have written into them
-		n.Holes = 0
-		t.putNode(n)
-	}
-	e := codec.Encoder{}
-	e.Layout(n.Layout)
-	g.recover[n.Inode] = n.Layout
-	t.set(keyOf(t.half, kRecover).ino(n.Inode), e)
-	t.effects.Queued = true
-}
-
-func (g *grants) dropRecover(t *Tx, ino rfs.InodeID) {
-	if _, ok := g.recover[ino]; ok {
-		delete(g.recover, ino)
-		t.del(keyOf(t.half, kRecover).ino(ino))
-		t.effects.Opens = append(t.effects.Opens, ino)
-	}
-}
-
-// Recovers reports whether the size of a file is still to be recovered.
-func (g *grants) Recovers(ino rfs.InodeID) bool {
-	g.mu.RLock()
-	defer g.mu.RUnlock()
-	return g.recovers(ino)
-}
-
-// recovers reports whether the size of a file is still to be recovered because a writer died.
-func (g *grants) recovers(ino rfs.InodeID) bool {
-	if _, ok := g.recover[ino]; ok || len(g.sessions.leftovers) == 0 {
-		return ok
-	}
-	for o, l := range usersAmong(g.opens[ino], g.sessions.leftovers) {
-		if l.died && o.writers > 0 {
-			return true
-		}
-	}
-	return false
-}
-
-// Unrecovered returns the layouts of the files whose writers died, and whose sizes are still to be recovered.
-func (g *grants) Unrecovered() map[rfs.InodeID]rfs.Layout {
-	g.mu.RLock()
-	defer g.mu.RUnlock()
-	return maps.Clone(g.recover)
 }
 
 // noteLapses records a lapse for each file that an expiring session was writing or locking.

@@ -184,13 +184,13 @@ func (ac *accounts) allows(t *Tx, id rfs.InodeID, more attr.Quota) *metapb.Respo
 		return nil
 	}
 	if more.Bytes > 0 && a.limit.Bytes > 0 {
-		more.Bytes += ac.cutOff(t, id) + ac.beyondSlack(a)
+		more.Bytes += ac.cutOff(t, id) + ac.beyondSlack(id)
 	}
 	switch sum := a.used.Add(more); {
 	case more.Files > 0 && a.limit.Files > 0 && sum.Files > a.limit.Files:
 		return ac.refuse(id, "the quota of %s is %d files: remove some, or ask for more (rfs quota)", attr.NameAccount(id), a.limit.Files)
 	case more.Bytes > 0 && a.limit.Bytes > 0 && sum.Bytes > a.limit.Bytes:
-		if ac.inForce(a).spares > 0 && sum.Bytes-ac.beyondSlack(a) <= a.limit.Bytes {
+		if ac.inForce(id).spares > 0 && sum.Bytes-ac.beyondSlack(id) <= a.limit.Bytes {
 			return recallSpare(id)
 		}
 		return ac.refuse(id, "the quota of %s is %d bytes: remove files, or ask for more (rfs quota)", attr.NameAccount(id), a.limit.Bytes)
@@ -204,7 +204,7 @@ func (ac *accounts) allows(t *Tx, id rfs.InodeID, more attr.Quota) *metapb.Respo
 func (ac *accounts) refuse(id rfs.InodeID, format string, args ...any) *metapb.Response {
 	no := metapb.Refuse(wire.StatusQuota, format, args...)
 	if ac.cluster.has(placement.Version7) {
-		no.Quotas = []*metapb.Quota{{Account: uint64(id), Used: attr.QuotaToPB(ac.usedBy(id))}}
+		no.Quotas = []*metapb.Quota{{Account: uint64(id), Used: attr.QuotaToPB(ac.taken(id))}}
 	}
 	return no
 }

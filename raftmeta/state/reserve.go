@@ -134,7 +134,7 @@ func (ac *accounts) reserve(t *Tx, id rfs.SessionID, op *metapb.Reserve) *metapb
 	}
 	ac.dropOldCuts(t)
 	used := a.used.Add(attr.Quota{Bytes: ac.cutOff(t, dir)})
-	if ac.areSettled() {
+	if len(a.reserved.ended) > 0 && ac.isSettled(dir) {
 		for other := range a.reserved.ended {
 			ac.unreserve(dir, other)
 		}
@@ -177,25 +177,56 @@ func (ac *accounts) Reservers(id rfs.InodeID) (sessions []rfs.SessionID) {
 	return sessions
 }
 
-// UsageOf returns the usage of an account, and how many sessions hold a reservation in it.
+// UsageOf returns what is taken of an account, and how many sessions hold a reservation in it.
 func (ac *accounts) UsageOf(id rfs.InodeID) (used attr.Quota, reservers int) {
 	ac.mu.RLock()
 	defer ac.mu.RUnlock()
 	if a := ac.byID[id]; a != nil {
-		return a.used, len(a.reserved.of)
+		return ac.taken(id), len(a.reserved.of)
 	}
 	return used, 0
 }
 
-// areSettled reports whether the sizes of the files of all ended sessions are known.
-func (ac *accounts) areSettled() bool { return len(ac.grants.recover)+len(ac.sessions.leftovers) == 0 }
+// taken returns the usage of an account. Since version 8 it adds the bytes that sessions may have written beyond their
+// slack.
+func (ac *accounts) taken(id rfs.InodeID) attr.Quota {
+	used := ac.usedBy(id)
+	if ac.byID[id] != nil && ac.cluster.has(placement.Version8) {
+		used.Bytes += ac.beyondSlack(id)
+	}
+	return used
+}
+
+// isSettled reports whether the sizes of the files that ended sessions have written in an account are known. Before
+// version 8 that must hold for all accounts.
+func (ac *accounts) isSettled(id rfs.InodeID) bool {
+	left := ac.sessions.leftovers
+	if len(left) > 0 && (!ac.cluster.has(placement.Version8) || overlap(left, ac.byID[id].reserved.ended)) {
+		return false
+	}
+	return !ac.grants.recoversIn(id)
+}
+
+// overlap reports whether two maps have a common key. It iterates over the smaller one.
+func overlap[K comparable, A, B any](a map[K]A, b map[K]B) bool {
+	if len(b) < len(a) {
+		return overlap(b, a)
+	}
+	for k := range a {
+		if _, ok := b[k]; ok {
+			return true
+		}
+	}
+	return false
+}
 
 // inForce returns the sums of the reservations that count in an account.
-func (ac *accounts) inForce(a *account) sums {
-	if ac.areSettled() {
-		return a.reserved.live
+func (ac *accounts) inForce(id rfs.InodeID) sums {
+	l := &ac.byID[id].reserved
+	if len(l.ended) == 0 || ac.isSettled(id) {
+		return l.live
 	}
-	return a.reserved.all
+	return l.all
 }
 
 // held returns how much reservations withhold from other sessions. One that was granted before the account had a
@@ -213,11 +244,11 @@ func slackOf(sessions int64) attr.Quota {
 
 // beyondSlack returns by how many bytes an account's reservations exceed the slack of their sessions. The excess bytes
 // may have been written.
-func (ac *accounts) beyondSlack(a *account) int64 {
+func (ac *accounts) beyondSlack(id rfs.InodeID) int64 {
 	if !ac.cluster.has(placement.Version6) {
 		return 0
 	}
-	s := ac.inForce(a)
+	s := ac.inForce(id)
 	return max(ac.held(s).Bytes-slackOf(s.sessions).Bytes, 0)
 }
 

@@ -2,6 +2,7 @@ package state
 
 import (
 	"rfs"
+	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 )
@@ -18,7 +19,11 @@ import (
 // A session cannot answer that recall while its own Reserve is unanswered. So a Reserve first returns the sender's
 // spare bytes, even if it then has to wait. Otherwise two sessions could wait for each other.
 //
-// A session that has died may have written its spare bytes. Commands then wait until the sizes of its files are known.
+// What a session keeps may never be reported, because it removes the file first. So it sends another RecallDone when
+// the leader collects unreported changes before a refusal (replica/quota.go).
+//
+// A session that has died may have written its spare bytes. Commands then wait until the sizes of the account's files
+// are known.
 
 // maxSpare bounds the spare bytes of a session, in units of attr.Slack.
 const maxSpare = 256
@@ -29,10 +34,13 @@ func spareFor(free, holders int64) int64 {
 	return min(free/(8+2*holders), maxSpare*attr.Slack.Bytes)
 }
 
-// returnSpare cuts a reservation with spare bytes down to the given number of bytes.
+// returnSpare cuts a reservation down to the given number of bytes, if it has spare bytes or more than the slack.
 func (ac *accounts) returnSpare(t *Tx, r reservation, keep int64) {
-	if a := ac.byID[r.account]; a != nil && a.reserved.of[r.session].spare {
-		x := a.reserved.of[r.session]
+	a := ac.byID[r.account]
+	if a == nil || !ac.cluster.has(placement.Version8) {
+		return
+	}
+	if x := a.reserved.of[r.session]; x.spare || x.Bytes > attr.Slack.Bytes {
 		x.Bytes, x.spare = min(x.Bytes, max(keep, 0)), false
 		ac.allot(t, r, x)
 	}
@@ -41,7 +49,7 @@ func (ac *accounts) returnSpare(t *Tx, r reservation, keep int64) {
 // spareHolders returns the sessions that have spare bytes in an account.
 func (ac *accounts) spareHolders(account rfs.InodeID) []Grant {
 	if a := ac.byID[account]; a != nil {
-		return a.reserved.holders(!ac.areSettled(), func(x allotment) bool { return x.spare })
+		return a.reserved.holders(!ac.isSettled(account), func(x allotment) bool { return x.spare })
 	}
 	return nil
 }

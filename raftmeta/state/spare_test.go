@@ -87,3 +87,37 @@ func TestSpareBytesOfEndedSessions(t *testing.T) {
 	}
 	f.checkCounters()
 }
+
+// What a session keeps after a recall ends with its next Reserve, even with one that is refused.
+func TestARefusedReserveReturnsOldBytes(t *testing.T) {
+	const limit = 80 << 30
+	f := limitedFS(t, attr.Quota{Bytes: limit})
+	other := f.session()
+	for _, id := range []rfs.SessionID{f.id, other} {
+		f.reserveSpare(id, 1)
+		done := &metapb.RecallDone{Inode: uint64(attr.SpareBytes(rfs.InodeID(f.ino("q")))), Unreported: 4 << 30}
+		f.do(id, &metapb.Command{Op: &metapb.Command_RecallDone{RecallDone: done}})
+	}
+	f.want(f.reserveSpare(other, limit), wire.StatusQuota)
+	f.want(f.reserveSpare(f.id, limit), wire.StatusOK)
+}
+
+// The files of dead clients in other accounts may wait for targets that are down.
+func TestSpareBytesWaitOnlyForTheirAccount(t *testing.T) {
+	const limit = 80 << 30
+	f := limitedFS(t, attr.Quota{Bytes: limit})
+	f.play("touch q/f")
+	f.play("touch elsewhere")
+	dead := f.session()
+	f.want(f.openToWrite(dead, f.ino("q/f")), wire.StatusOK)
+	f.want(f.openToWrite(dead, f.ino("elsewhere")), wire.StatusOK)
+	f.reserveSpare(dead, 1)
+	end := &metapb.EndSession{Sessions: []uint32{uint32(dead)}, Expired: true}
+	f.do(0, &metapb.Command{Op: &metapb.Command_EndSession{EndSession: end}})
+	f.waitsFor(f.reserveSpare(f.id, limit-100), dead)
+	f.do(0, &metapb.Command{Op: &metapb.Command_Recovered{Recovered: &metapb.Recovered{Inode: f.ino("q/f"), Size: 100}}})
+	if rep := f.reserveSpare(f.id, limit-100); rep.GetReserved().GetBytes() != limit-100 {
+		t.Errorf("when the sizes in the account are known: %v", rep)
+	}
+	f.checkCounters()
+}

@@ -147,6 +147,7 @@ func (m *machine) check() {
 		{"members", m.s.cluster.members, again.cluster.members}, {"naming", m.s.lineage.naming, again.lineage.naming},
 		{"snapshots", fmt.Sprint(m.s.catalog.sets, m.s.catalog.tags, m.s.objects.count, m.s.pauses.all, m.s.pauses.accounts), fmt.Sprint(again.catalog.sets, again.catalog.tags, again.objects.count, again.pauses.all, again.pauses.accounts)},
 		{"reservations", m.s.accounts.reservedBy, again.accounts.reservedBy},
+		{"recoveries", m.s.grants.recoveries, again.grants.recoveries},
 		{"holdings", m.s.grants.holdings, again.grants.holdings},
 		{"changing", fmt.Sprint(m.s.grants.changing.inodes), fmt.Sprint(again.grants.changing.inodes)},
 		{"policies", fmt.Sprint(m.s.Policies()), fmt.Sprint(again.Policies())},

@@ -36,8 +36,9 @@ type allowance struct {
 	free   bool   // the account has no limit
 	spent  int64  // since the session asked
 
-	// unreported is the argument of the last Quota.Grow that asked the service. asking guards it.
-	unreported func() int64
+	// asking guards these.
+	unreported func() int64 // the argument of the last Quota.Grow that asked the service
+	claimed    int64        // the bytes that the service keeps reserved because the session has called them unreported
 }
 
 // allowedFor is how long an allowance lasts. So a client may follow an old limit for this long after a change.

@@ -116,6 +116,7 @@ func (qt *Quota) allow(ctx context.Context, k allowanceKey, n int64, need func()
 	} else if qt.service.Has(placement.Version8) {
 		// The steps double until an allowance expires before it is used up. So a slow writer gets no spare bytes.
 		op.Spare, op.Unused, a.unreported = 2*spent, left, need
+		a.claimed = max(a.claimed, all)
 	}
 	rep, err := qt.sender.Command(ctx, &metapb.Command{Op: &metapb.Command_Reserve{Reserve: op}})
 	if err != nil {
@@ -124,6 +125,7 @@ func (qt *Quota) allow(ctx context.Context, k allowanceKey, n int64, need func()
 		}
 		return fmt.Errorf("quota of %v: %w", k.account, err)
 	}
+	a.claimed = min(a.claimed, all)
 	got := attr.QuotaFromPB(rep.GetReserved())
 	if may.left = got.Bytes - all; k.files {
 		may.left = got.Files - all
@@ -148,15 +150,36 @@ func (qt *Quota) revoke(a *allowance) (spent, left int64) {
 // reports the files that it has made.
 func (qt *Quota) giveBack(ctx context.Context, account rfs.InodeID, answer *metapb.RecallDone) {
 	files := rfs.InodeID(answer.GetInode()) == attr.ReservedFiles(account)
-	id, a := qt.service.Session(), qt.allowances.get(allowanceKey{account, files})
+	a := qt.allowances.get(allowanceKey{account, files})
 	select {
 	case a.asking <- struct{}{}: // the answer must not end a later reservation
 		defer func() { <-a.asking }()
+		qt.release(ctx, a, answer)
 	case <-ctx.Done():
+	}
+}
+
+// Correct is called when an account is full. If the service keeps many bytes reserved as unreported, Correct tells it
+// how many still are. The others were counted twice, or their files are gone.
+func (qt *Quota) Correct(ctx context.Context, account rfs.InodeID) {
+	a := qt.allowances.get(allowanceKey{account, false})
+	select {
+	case a.asking <- struct{}{}:
+		defer func() { <-a.asking }()
+	default: // a request is under way, and has the same effect. The leader may be delaying its answer for this call.
 		return
 	}
+	if a.claimed > attr.Slack.Bytes {
+		qt.release(ctx, a, &metapb.RecallDone{Inode: uint64(attr.SpareBytes(account))})
+	}
+}
+
+// release revokes an allowance, and tells the service. a.asking is held.
+func (qt *Quota) release(ctx context.Context, a *allowance, answer *metapb.RecallDone) {
+	id := qt.service.Session()
 	if qt.revoke(a); a.unreported != nil {
-		answer.Unreported = a.unreported() // before the flush, as in allow
+		a.claimed = a.unreported() // before the flush, as in allow
+		answer.Unreported = a.claimed
 	}
 	if qt.backlog.Flush(ctx) == nil && id != 0 {
 		// Retry fails only if the session ends.

@@ -146,3 +146,31 @@ func testRefusalsShareTheirRecalls(t *testing.T) {
 		t.Errorf("%d recalls, and then %v", n, err)
 	}
 }
+
+// A client answers a recall while it has bytes unreported, and then removes their file. Their reservation must not
+// make the account seem full.
+func TestBytesThatAreNeverReportedKeepNoSpace(t *testing.T) {
+	const limit = 32 << 30
+	synctest.Test(t, func(t *testing.T) {
+		c := began(t, 1, nil)
+		metatest.OK(t, c.client().SetQuota(c.Ctx(), rfs.RootInode, attr.Quota{Bytes: limit}))
+		first, second := &grower{Client: c.session(attr.Events{})}, c.session(attr.Events{})
+		metatest.Must[any](t)(first.Map(c.Ctx(), 0))
+		fallocate := func(cl *Client, n int64) (err error) {
+			for range 2 { // as client.FS does
+				if err = cl.Grow(c.Ctx(), rfs.RootInode, n, func() int64 { return n }); err == nil {
+					break
+				}
+			}
+			return err
+		}
+		metatest.OK(t, first.grow(t, 4<<30))
+		if err := fallocate(second, limit); !errors.Is(err, rfs.ErrQuota) {
+			t.Fatalf("while 4 GiB are unreported: %v", err)
+		}
+		first.bytes.Store(0)
+		if err := fallocate(second, limit); err != nil {
+			t.Errorf("in an empty account: %v", err)
+		}
+	})
+}
