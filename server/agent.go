@@ -162,6 +162,7 @@ func (s *Server) heartbeat(ctx context.Context) error {
 // failed.
 func (s *Server) reportOf(t *target) attr.TargetReport {
 	r := attr.TargetReport{Target: t.id, Clock: t.newest.Get(), Starved: t.space.starved.Swap(false), Waits: t.waits()}
+	r.Pace = t.disk.pace.measure(time.Since(t.started))
 	if t.failed.Load() == nil {
 		var err error
 		if r.Capacity, r.Used, err = t.measureSpace(); err != nil {

@@ -67,9 +67,8 @@ func (q *request) enterQueue(queue *fair.Gate) bool { return q.acquireTokens(que
 
 // leaveQueue ends the request's use of the store.
 func (q *request) leaveQueue() {
-	if q.queue != nil {
+	if q.leaveDisk(); q.queue != nil {
 		q.queue.Leave(q.key, q.tokens)
 		q.queue = nil
 	}
-	q.leaveDisk()
 }

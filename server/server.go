@@ -355,6 +355,7 @@ type request struct {
 
 	key                    fair.Key
 	memory, atDisk, tokens int64 // what the request holds of each gate (shares.go)
+	work                   int64 // what it adds to the disk's pace
 	queued                 bool  // it has waited for the disk's gate
 }
 

@@ -73,6 +73,7 @@ type sharedDisk struct {
 	last  fair.Latest
 	used  atomic.Bool  // last is set
 	until atomic.Int64 // the disk counts as shared until then, in nanoseconds since target.started
+	pace  pace
 
 	mu    sync.Mutex // taken before the gate's lock
 	depth depth
@@ -108,7 +109,9 @@ func (d *sharedDisk) isShared(k fair.Key, now time.Duration) bool {
 // enterDisk answers it and returns false. The servers' own requests have a throttle instead.
 func (q *request) enterDisk(bytes, ranges int) bool {
 	d, cost := &q.t.disk, int64(bytes+max(ranges, 1)*accessCost)
+	work := int64(bytes + max(ranges, 1)<<20)
 	if q.c.Session == 0 || !d.isShared(q.key, time.Since(q.t.started)) {
+		q.work = work
 		return true
 	}
 	if q.queued = !d.gate.TryEnter(q.key, cost); q.queued {
@@ -117,15 +120,21 @@ func (q *request) enterDisk(bytes, ranges int) bool {
 			return false
 		}
 	}
-	q.atDisk = cost
+	q.atDisk, q.work = cost, work
 	return true
 }
 
 func (q *request) leaveDisk() {
-	if q.atDisk == 0 {
+	if q.work == 0 {
 		return
 	}
 	d := &q.t.disk
+	if q.queue != nil { // else it was cancelled while it waited for tokens
+		d.pace.work.Add(q.work)
+	}
+	if q.work = 0; q.atDisk == 0 {
+		return
+	}
 	d.gate.Leave(q.key, q.atDisk)
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -133,4 +142,17 @@ func (q *request) leaveDisk() {
 		d.gate.SetCapacity(d.depth.limit, diskReserve)
 	}
 	q.atDisk = 0
+}
+
+// A pace measures the work that a disk does for requests, by which the leader tells an overloaded disk from a dying
+// one. An access counts as much as a MiB, since a hard disk needs about as long for both.
+type pace struct {
+	work  atomic.Int64 // in bytes, since the last measurement
+	began atomic.Int64
+}
+
+// measure returns the accesses plus MiB a second since its last call.
+func (p *pace) measure(now time.Duration) uint32 {
+	took := max(now-time.Duration(p.began.Swap(int64(now))), time.Millisecond)
+	return uint32(float64(p.work.Swap(0)) / (1 << 20) / took.Seconds())
 }

@@ -130,6 +130,28 @@ func TestATargetIsSharedAmongUsersThenJobs(t *testing.T) {
 	})
 }
 
+// Requests that give up while they wait are no work of the disk.
+func TestThePaceCountsWhatTheDiskHasDone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newModelTarget(modelDisk{rate: 5 << 20})
+		m.stream(t, fair.Key{User: 1}, readDepth+1)
+		synctest.Wait()
+		ended, cancel := context.WithCancel(t.Context())
+		cancel()
+		for range 1000 {
+			q := &request{ctx: ended, s: &m.s, t: &m.t, key: fair.Key{User: 1}}
+			if q.enterDisk(1<<20, 1); m.t.queues.reads.Enter(ended, q.key, 1) == nil {
+				t.Fatal("the queue has room")
+			}
+			q.leaveGates()
+		}
+		time.Sleep(10*time.Second + time.Millisecond)
+		if got := m.t.disk.pace.measure(10 * time.Second); got != 10 {
+			t.Errorf("a pace of %d, for 5 reads of a MiB a second", got)
+		}
+	})
+}
+
 // While one user's READs fill the queue, another user's READ reaches the disk. The heartbeat says who has waited.
 func TestAQuietUserPassesAFullQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -29,6 +29,8 @@ type TargetReport struct {
 	Starved bool
 	// Waits says which users' requests have lately waited at the target. Only rfs's own packages can decode it.
 	Waits string
+	// Pace is the work that the target's disk has lately done for requests: accesses plus MiB, a second.
+	Pace uint32
 }
 
 // HeartbeatReply is the answer to a daemon's heartbeat.

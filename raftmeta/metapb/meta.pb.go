@@ -7178,6 +7178,7 @@ type TargetReport struct {
 	Clock         uint64                 `protobuf:"varint,6,opt,name=clock,proto3" json:"clock,omitempty"`     // the highest in a tag that the target has found on its disk or stored since
 	Starved       bool                   `protobuf:"varint,7,opt,name=starved,proto3" json:"starved,omitempty"` // since the last heartbeat a write has waited for HeartbeatReply.freeing
 	Waits         []byte                 `protobuf:"bytes,8,opt,name=waits,proto3" json:"waits,omitempty"`      // who waits at the target: fair.Report
+	Pace          uint32                 `protobuf:"varint,9,opt,name=pace,proto3" json:"pace,omitempty"`       // its recent work for requests: accesses plus MiB, a second
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7266,6 +7267,13 @@ func (x *TargetReport) GetWaits() []byte {
 		return x.Waits
 	}
 	return nil
+}
+
+func (x *TargetReport) GetPace() uint32 {
+	if x != nil {
+		return x.Pace
+	}
+	return 0
 }
 
 type ReportTarget struct {
@@ -11548,7 +11556,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\vended_since\x18\x04 \x01(\rR\n" +
 	"endedSince\x12\x1d\n" +
 	"\n" +
-	"takes_open\x18\b \x01(\bR\ttakesOpen\"\xcc\x01\n" +
+	"takes_open\x18\b \x01(\bR\ttakesOpen\"\xe0\x01\n" +
 	"\fTargetReport\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\fR\x06target\x12\x1a\n" +
 	"\bcapacity\x18\x02 \x01(\x03R\bcapacity\x12\x12\n" +
@@ -11557,7 +11565,8 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x06detail\x18\x05 \x01(\tR\x06detail\x12\x14\n" +
 	"\x05clock\x18\x06 \x01(\x04R\x05clock\x12\x18\n" +
 	"\astarved\x18\a \x01(\bR\astarved\x12\x14\n" +
-	"\x05waits\x18\b \x01(\fR\x05waits\">\n" +
+	"\x05waits\x18\b \x01(\fR\x05waits\x12\x12\n" +
+	"\x04pace\x18\t \x01(\rR\x04pace\">\n" +
 	"\fReportTarget\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\fR\x06target\x12\x16\n" +
 	"\x06detail\x18\x02 \x01(\tR\x06detail\"\x88\x11\n" +

@@ -53,7 +53,7 @@ func (c *Client) Heartbeat(ctx context.Context, node rfs.NodeID, targets []attr.
 	for _, t := range targets {
 		h.Targets = append(h.Targets, &metapb.TargetReport{
 			Target: t.Target[:], Capacity: t.Capacity, Used: t.Used, Failed: t.Failed, Detail: t.Detail, Clock: t.Clock, Starved: t.Starved,
-			Waits: []byte(t.Waits),
+			Waits: []byte(t.Waits), Pace: t.Pace,
 		})
 	}
 	rep, err := c.service.Query(ctx, &metapb.Query{Op: &metapb.Query_Heartbeat{Heartbeat: h}}, 0)

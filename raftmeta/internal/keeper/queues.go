@@ -18,14 +18,18 @@ type Queues struct {
 }
 
 type queue struct {
-	waits             []fair.Wait
-	heard, overloaded time.Time
+	waits []fair.Wait
+	heard time.Time
+	long  time.Time // when its waits were last long
+	busy  time.Time // when they were last long although its disk kept leastPace
 }
 
 const (
 	// longWait is the mean wait from which a target counts as overloaded. A client waits much longer than that, because
 	// its requests queue for credits first.
 	longWait = 250 * time.Millisecond
+	// leastPace is a fifth of what a healthy hard disk does, in accesses plus MiB a second.
+	leastPace = 20
 	// waitsLast is how long the waits of a silent target are still shown.
 	waitsLast = 10 * time.Second
 )
@@ -38,19 +42,35 @@ func (qs *Queues) heartbeat(h *metapb.Heartbeat, now time.Time) {
 	}
 	for _, t := range h.GetTargets() {
 		id := attr.UUIDFrom(t.GetTarget())
-		q := queue{fair.ParseReport(t.GetWaits()), now, qs.of[id].overloaded}
+		q := qs.of[id]
+		q.waits, q.heard = fair.ParseReport(t.GetWaits()), now
 		if slices.ContainsFunc(q.waits, func(w fair.Wait) bool { return w.Mean() >= longWait }) {
-			q.overloaded = now
+			if q.long = now; t.GetPace() >= leastPace {
+				q.busy = now
+			}
 		}
 		qs.of[id] = q
 	}
 }
 
-// wasOverloaded reports whether a target's queues can explain the clients' reports that it does not answer.
+// wasOverloaded reports whether a high load explains the clients' reports that a target does not answer. A dying disk
+// has long queues too, but it does little work, and most other targets have none.
 func (qs *Queues) wasOverloaded(id rfs.TargetID, now time.Time) bool {
 	qs.mu.Lock()
 	defer qs.mu.Unlock()
-	return now.Sub(qs.of[id].overloaded) <= reportLasts
+	recent := func(t time.Time) bool { return now.Sub(t) <= reportLasts }
+	if q := qs.of[id]; recent(q.busy) || !recent(q.long) {
+		return recent(q.busy)
+	}
+	lead := 0 // of the targets with long waits over the others
+	for _, q := range qs.of {
+		if recent(q.long) {
+			lead++
+		} else if recent(q.heard) {
+			lead--
+		}
+	}
+	return lead > 0
 }
 
 // Waits returns the waits of all targets.

@@ -24,8 +24,8 @@ import (
 //	the leader cannot reach it either, at the address that clients use, before a
 //	heartbeat and after it (a daemon that was restarted sends none between),
 //	or enough clients report it for some time: all, or three. A client that misses
-//	most nodes has trouble of its own, and does not count. Nor do reports about a
-//	target with long queues: the others would have to take its load.
+//	most nodes has trouble of its own, and does not count. Nor do reports about an
+//	overloaded target: the others would have to take its load.
 //
 // The target may register again once the leader can reach it. If the leader could reach it all along, it must wait for
 // barLasts. A new leader starts with no reports.

@@ -65,7 +65,7 @@ func TestReportsOfUnreachableTargets(t *testing.T) {
 	}
 }
 
-// Clients also report a target at which they have waited for a minute.
+// Clients also report a target at which they have waited for a minute. Such reports count if its disk is to blame.
 func TestAnOverloadedTargetIsNotUnreachable(t *testing.T) {
 	m := &placement.Map{}
 	for i := range byte(3) {
@@ -73,16 +73,30 @@ func TestAnOverloadedTargetIsNotUnreachable(t *testing.T) {
 		m.Targets = append(m.Targets, placement.Target{ID: rfs.TargetID{i + 1}, Node: rfs.NodeID{i + 1}})
 	}
 	m.Index()
-	r, id, now := newReach(nil, nil), m.Targets[0].ID, time.Now()
-	for _, wait := range []float64{20, 0.01} {
-		enough, waits := false, fair.Report([]fair.Wait{{Rate: 100, Load: 100 * wait}})
+	for _, x := range []struct {
+		name         string
+		wait, others float64 // in seconds
+		pace         uint32
+		want         bool
+	}{
+		{"a storm at one target", 20, 0.01, 100, false},
+		{"a storm on slow disks", 20, 20, 5, false},
+		{"a dying disk", 20, 0.01, 5, true},
+		{"a firewall", 0.01, 0.01, 100, true},
+	} {
+		r, now, enough := newReach(nil, nil), time.Now(), false
+		beat := new(metapb.Heartbeat)
+		for i, wait := range []float64{x.wait, x.others, x.others} {
+			waits := fair.Report([]fair.Wait{{Rate: 100, Load: 100 * wait}})
+			beat.Targets = append(beat.Targets, &metapb.TargetReport{Target: m.Targets[i].ID[:], Waits: waits, Pace: x.pace})
+		}
 		for range 60 {
 			now = now.Add(time.Second)
-			r.queues.heartbeat(&metapb.Heartbeat{Targets: []*metapb.TargetReport{{Target: id[:], Waits: waits}}}, now)
-			enough = r.report(m, id, 1, 1, now) || enough
+			r.queues.heartbeat(beat, now)
+			enough = r.report(m, m.Targets[0].ID, 1, 1, now) || enough
 		}
-		if enough != (wait < 1) {
-			t.Errorf("with waits of %v s, the reports are enough: %v", wait, enough)
+		if enough != x.want {
+			t.Errorf("%s: the reports are enough: %v", x.name, enough)
 		}
 	}
 }
