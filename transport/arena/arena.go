@@ -261,6 +261,9 @@ func (blk *block) cut(class int) {
 	size := MinClass << class
 	n := blockSize / size
 	fresh, unused := blk.cuts[class] == nil, blk.class < 0
+	if invariants.Enabled && !unused {
+		blk.poisonUnused()
+	}
 	if fresh {
 		blk.cuts[class] = make([]buf, n)
 	}
@@ -273,9 +276,17 @@ func (blk *block) cut(class int) {
 		}
 		blk.free = append(blk.free, uint16(i))
 		if invariants.Enabled {
-			if x.unused = unused; !unused {
-				fill(x.mem, poison)
-			}
+			x.unused = unused
+		}
+	}
+}
+
+// poisonUnused completes the poison of a free block. The buffers that were released have theirs, and keep the traces of
+// late writes for the next cut.
+func (blk *block) poisonUnused() {
+	for i := range blk.bufs {
+		if x := &blk.bufs[i]; x.unused {
+			x.checkPoison()
 		}
 	}
 }
