@@ -17,6 +17,7 @@ import (
 	results "rfs/bench/internal/cluster/report"
 	"rfs/internal/cli"
 	"rfs/internal/config"
+	"rfs/internal/connect"
 	"rfs/mount"
 	"rfs/mount/mounttest"
 	"rfs/node"
@@ -56,6 +57,7 @@ func mountTwice(t *testing.T) (dir, clientFile string) {
 	dev, err := node.Dev(t.Context(), node.DevOptions{Dir: dir + "/cluster", Replicas: 1, Targets: 3, Scheme: "ec:2+1", Slots: 4, Capacity: 512 << 20})
 	mounttest.Check(t, err)
 	t.Cleanup(func() { dev.Close() })
+	mounttest.Check(t, connect.OwnRoot(t.Context(), dev.Admin().Meta))
 	for _, name := range []string{"a", "b"} {
 		c, err := dev.Connect()
 		mounttest.Check(t, err)

@@ -11,6 +11,7 @@ import (
 	"rfs/cmd/internal/admin"
 	"rfs/internal/base/child"
 	"rfs/internal/config"
+	"rfs/internal/connect"
 	"rfs/mount"
 	"rfs/node"
 )
@@ -81,6 +82,9 @@ type DevMount struct {
 
 // MountDev mounts an embedded cluster.
 func MountDev(ctx context.Context, d *node.DevCluster, point string, log *slog.Logger) (*DevMount, error) {
+	if err := connect.OwnRoot(ctx, d.Admin().Meta); err != nil {
+		return nil, err
+	}
 	f, err := admin.Open(ctx, d.ClientConfig(), log)
 	if err != nil {
 		return nil, err

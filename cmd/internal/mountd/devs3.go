@@ -14,10 +14,9 @@ import (
 	"strconv"
 	"strings"
 
-	"rfs"
 	"rfs/internal/base/child"
+	"rfs/internal/connect"
 	"rfs/node"
-	"rfs/raftmeta/attr"
 )
 
 // A devGateway is the rfs-s3 of an embedded cluster.
@@ -27,7 +26,7 @@ type devGateway struct {
 
 // start runs the gateway with a new key for this user, and prints how to reach it.
 func (g devGateway) start(ctx context.Context, out io.Writer, d *node.DevCluster) (*child.Process, error) {
-	if err := ownRoot(ctx, d); err != nil {
+	if err := connect.OwnRoot(ctx, d.Admin().Meta); err != nil {
 		return nil, err
 	}
 	key, err := g.replaceKey(ctx, filepath.Join(d.Dir(), "s3-access-key"))
@@ -46,17 +45,6 @@ func (g devGateway) start(ctx context.Context, out io.Writer, d *node.DevCluster
 
 `, url, key.Access, key.Secret)
 	return p, nil
-}
-
-// ownRoot makes this user the owner of the root directory, so that the user can create buckets. It does nothing
-// unless root owns the directory.
-func ownRoot(ctx context.Context, d *node.DevCluster) error {
-	meta, uid, gid := d.Admin().Meta, uint32(os.Getuid()), uint32(os.Getgid())
-	root, err := meta.Getattr(ctx, rfs.RootInode)
-	if err == nil && root.UID == 0 && uid != 0 {
-		_, err = meta.Setattr(ctx, rfs.RootInode, attr.SetAttr{UID: &uid, GID: &gid})
-	}
-	return err
 }
 
 type s3Key struct {
