@@ -42,6 +42,7 @@ func TestABadSectorIsNoFailedDisk(t *testing.T) { eachFormat(t, testABadSectorIs
 func testABadSectorIsNoFailedDisk(t *testing.T, options formatOptions) {
 	for _, errno := range []syscall.Errno{syscall.EIO, syscall.ENODATA, syscall.EILSEQ} {
 		d, _, s := twentyShards(t, options)
+		must(t, s.FlushTables(), s.CompactTables(t.Context())) // or Pebble's background work may meet the full disk
 		d.Inject(vfs.Rule{Op: vfs.OpRead, Path: "*.data", Times: 1, Err: errno})
 		must(t, readStripe(s, 5), d.Spoil(dataFile, 5*4096+600, errno), readStripe(s, 4), readStripe(s, 6))
 		for _, free := range []int64{0, 1 << 30} {
