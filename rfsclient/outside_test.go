@@ -6,6 +6,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"strconv"
 	"strings"
 	"testing"
 )
@@ -51,7 +52,7 @@ func TestAnotherModule(t *testing.T) {
 		return string(m[1])
 	}
 	dir := t.TempDir()
-	mod := strings.Replace(block("module"), "=> ../rfs", "=> "+checkout, 1)
+	mod := strings.Replace(block("module"), "=> ../rfs", "=> "+strconv.Quote(checkout), 1)
 	for name, text := range map[string]string{"go.mod": mod, "go.sum": string(sums), "main.go": block("package"), "check.go": linkCheck} {
 		check(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o644))
 	}

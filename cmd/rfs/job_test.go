@@ -1,7 +1,9 @@
 package main
 
 import (
+	"cmp"
 	"encoding/json"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -49,11 +51,11 @@ func (s *story) limitedJob() {
 func (s *story) jobs(dir string) {
 	t := s.t
 	for range 2 {
-		if out := s.must("job", "create", "4711", "--owner", "1234:1234", "--size", "2GiB", "--files", "5k", "--ttl", "3d"); out != "/jobs/4711\n" {
+		if out := s.must("job", "create", "4711", "--owner", jobOwner, "--size", "2GiB", "--files", "5k", "--ttl", "3d"); out != "/jobs/4711\n" {
 			t.Errorf("create printed %q", out)
 		}
 	}
-	s.fails(cli.ExitError, "1234:1234", "job", "create", "4711", "--owner", "1235:1235")
+	s.fails(cli.ExitError, jobOwner, "job", "create", "4711", "--owner", "1235:1235")
 	s.fails(cli.ExitNotFound, "no space", "job", "show", "4712")
 	s.fails(cli.ExitNotFound, "no pool", "job", "create", "4712", "--owner", "0:0", "--pool", "none")
 	for _, bad := range [][]string{
@@ -119,6 +121,9 @@ func (s *story) mountOfADeadProlog(point string) {
 	}
 }
 
+// jobOwner owns the space of job 4711. Only root can work in another user's space.
+var jobOwner = fmt.Sprintf("%d:%d", cmp.Or(os.Getuid(), 1234), cmp.Or(os.Getgid(), 1234))
+
 // mountedJob works in a mount of the space of job 4711, which other files cannot be reached from.
 func (s *story) mountedJob(dir string) {
 	point := filepath.Join(dir, "scratch")
@@ -128,7 +133,7 @@ trap '"$EXE" umount "$POINT"' EXIT
 cd "$POINT"
 mkdir dir; echo 1 > dir/result; mv dir/result .; mkdir sub; mv sub dir/; mv dir/sub .; rmdir sub
 ln result again; rm again
-test "$(stat -c %u:%a .)" = 1234:700
+test "$(stat -c %u:%g:%a .)" = "$OWNER:700"
 test "$(stat -c %i .)" = "$(stat -c %i dir/..)"
 test "$(stat -c %i ..)" = "$(stat -c %i "$(dirname "$POINT")")"
 test ! -e jobs
@@ -141,7 +146,7 @@ cat result; cd /`
 		s.t.Fatal(err)
 	}
 	c := exec.CommandContext(s.t.Context(), "bash", "-c", script)
-	c.Env = append(os.Environ(), "EXE="+testBinary, "CONFIG="+s.config, "POINT="+point)
+	c.Env = append(os.Environ(), "EXE="+testBinary, "CONFIG="+s.config, "POINT="+point, "OWNER="+jobOwner)
 	var notices strings.Builder // umount has one when it has waited for 2 s
 	c.Stderr = &notices
 	if out, err := c.Output(); err != nil || string(out) != "1\n" {
