@@ -34,16 +34,16 @@ func (c cost) within(limit cost) bool { return c.min(limit) == c }
 // other programs use the processors: a step then takes longer, so that it includes more heartbeats and smaller batches.
 // A change that needs more says why in docs/internals/performance-data.md, in a commit of its own.
 var budgets = map[string]struct{ idle, busy cost }{
-	"MiB written and synced":          {cost{22, 1_650_000, 69}, cost{40, 1_650_000, 200}},
+	"MiB written and synced":          {cost{18, 1_650_000, 67}, cost{40, 1_650_000, 200}},
 	"MiB read":                        {cost{13, 1_150_000, 42}, cost{25, 3 << 19, 150}},
 	"4 KiB read at random":            {cost{9, 14 << 10, 22}, cost{12, 14 << 10, 50}},
 	"batch of 128 such reads":         {cost{220, 840_000, 39}, cost{250, 128 * 13 << 10, 120}},
-	"file created and closed":         {cost{0.27, 800, 160}, cost{5, 3 << 10, 400}},
-	"small file written":              {cost{0.72, 3800, 163}, cost{5, 8 << 10, 400}},
-	"small file overwritten":          {cost{0.63, 4000, 172}, cost{5, 8 << 10, 400}},
+	"file created and closed":         {cost{0.22, 440, 82}, cost{5, 3 << 10, 400}},
+	"small file written":              {cost{0.70, 3800, 163}, cost{5, 8 << 10, 400}},
+	"small file overwritten":          {cost{0.61, 4000, 171}, cost{5, 8 << 10, 400}},
 	"name looked up":                  {cost{0.02, 1, 6}, cost{1, 1 << 8, 60}}, // reading the counters is I/O, too
-	"file unlinked":                   {cost{0.24, 560, 130}, cost{5, 3 << 10, 300}},
-	"name looked up elsewhere":        {cost{0.48, 190, 45}, cost{2, 1 << 10, 150}},
+	"file unlinked":                   {cost{0.24, 499, 58}, cost{5, 3 << 10, 300}},
+	"name looked up elsewhere":        {cost{0.43, 172, 27}, cost{2, 1 << 10, 150}},
 	"MiB written by 64 ranks in step": {cost{22, 155 << 20 / 100, 148}, cost{40, 155 << 20 / 100, 200}},
 	"MiB read by 64 ranks in step":    {cost{40, 110 << 20 / 100, 200}, cost{40, 110 << 20 / 100, 200}},
 }
