@@ -103,7 +103,7 @@ var innerOrders = [][]string{
 		"raftmeta", "raftmeta/session", "raftmeta/internal/dircache", "raftmeta/internal/remote",
 		"raftmeta/replica", "raftmeta/internal/keeper", "raftmeta/state", "raftmeta/internal/group",
 		"raftmeta/metatest", "raftmeta/locks", "raftmeta/codec", "internal/tree/paging", "internal/tree/permit",
-		"raftmeta/attr", "raftmeta/metapb", "raftmeta/internal/bloom",
+		"raftmeta/internal/kinds", "raftmeta/attr", "raftmeta/metapb", "raftmeta/internal/bloom",
 	},
 	{
 		"rdma", "transport/tcp", "transport/internal/link", "transport/transporttest", "transport/arena",
