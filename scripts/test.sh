@@ -21,8 +21,9 @@ counting='^TestBudget$|AllocateNothing|NothingAllocates'
 isolate=env
 ! unshare --mount true 2>/dev/null || isolate='unshare --mount'
 
-# The path of a Unix socket has at most 107 bytes, of which the directory of a test and a cluster in it take up to 90.
-if [ "$(printf %s "${TMPDIR:-}" | wc -c)" -gt 16 ]; then
+# The path of a Unix socket has at most 107 bytes, of which the directory of a test and a cluster in it take up to 89.
+# The TMPDIR of .ci/run has to pass, since that script cleans up only there.
+if [ "$(printf %s "${TMPDIR:-}" | wc -c)" -gt 18 ]; then
 	echo 'test: TMPDIR is too long for the Unix sockets of the tests, so they use /tmp'
 	export TMPDIR=/tmp
 fi
