@@ -104,7 +104,10 @@ func (l *work) conclude(ctx context.Context, res stripe.Result) error {
 	l.Counts.Back.Add(int64(res.Back))
 	l.Counts.Lost.Add(int64(res.Lost))
 	if res.Lost > 0 {
-		l.host.Log.Error("complete versions are lost, because too few targets still have them: the versions below them are visible again", "inode", l.Inode, "stripe", l.Stripe.Stripe, "versions", res.Lost)
+		// Targets record neither which writes were synced nor which files were removed, so the leader cannot tell the cause.
+		l.host.Log.Error("versions are dropped, because too few targets have them. After a power cut these are unsynced writes, or leftovers of removed files. "+
+			"Synced data is lost only if more disks have failed than the pool tolerates: rfs fsck names damaged files",
+			"inode", l.Inode, "stripe", l.Stripe.Stripe, "versions", res.Lost)
 	}
 	switch {
 	case res.Settled:
