@@ -38,8 +38,8 @@ const (
 type discarder struct {
 	s        *Store
 	segments []discardState
-	since    time.Time     // pace has accounted for the work until then
-	owed     time.Duration // pauses that were too short to take
+	since    time.Time     // the start of the work for which pace has not computed a pause yet
+	owed     time.Duration // the sum of the pauses that pace has put off, because they were too short to sleep
 }
 
 // A discardState is what the discarder knows about a segment.

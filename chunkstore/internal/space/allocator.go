@@ -19,10 +19,12 @@ type Allocator struct {
 	used    int64
 }
 
-// A room sums up the free list of a segment.
+// A room summarizes the free list of a segment, so that the allocator can choose a segment without reading its list.
 type room struct {
-	free    uint32
-	longest uint32 // no longer request fits into one run; a failed search lowers it
+	free uint32 // the number of free blocks
+	// longest is an upper bound for the blocks that takeRun can return. Allocations leave it as it is, so it may be too
+	// high. takeRun lowers it when a search of the list fails.
+	longest uint32
 }
 
 // NewAllocator returns an allocator without segments.
