@@ -45,6 +45,15 @@ func urgentPeriod(every time.Duration, used int64) time.Duration {
 	return min(max(every/4/time.Duration(used/stepBytes+1), shortest), longest)
 }
 
+// saveInterval returns the time between two saves of the pass's progress. A save replaces a file, which wears the drive
+// more than a small synced write does. So a regular pass risks a thousandth of its work in a crash.
+func (p *plan) saveInterval(every time.Duration) time.Duration {
+	if p.Asked {
+		return time.Minute
+	}
+	return max(every/1000, time.Minute)
+}
+
 // late reports whether the pass should have ended.
 func (p *plan) late(now time.Time, every time.Duration) bool {
 	return every > 0 && now.Sub(p.Pass.Begun) > every

@@ -30,8 +30,6 @@ import (
 )
 
 const (
-	// saveEvery is how often a target saves the progress of its scrub.
-	saveEvery = time.Minute
 	// retryEvery is the pause after a failed repair.
 	retryEvery = time.Minute
 	// repairTries is how many times a step tries to repair a version. Retries help because a member that was only late
@@ -289,7 +287,7 @@ func (s *Scrubber) Restored(back []chunkstore.BadVersion) {
 
 func (s *Scrubber) saveIfDue() {
 	s.mu.Lock()
-	due := s.unsaved && time.Since(s.saved) >= saveEvery
+	due := s.unsaved && time.Since(s.saved) >= s.plan.saveInterval(s.opts.Every)
 	s.mu.Unlock()
 	if due {
 		s.Save()
