@@ -8,15 +8,21 @@ import (
 	"rfs"
 )
 
-// A division divides a limited bandwidth among sessions by their demand. A session that uses most of its part is hungry.
-// The hungry ones share equally what the others leave. Each other session may use an equal part of the whole, or twice
-// what it has used, so that it can show its hunger. The sum can therefore exceed the limit until the next reports.
+// A division divides the bandwidth limit of one job or user among its sessions, by max-min fairness. Each session
+// reports the bytes that it has moved, and gets its part, in bytes per second, with the answer.
+//
+// A session that uses most of its part counts as hungry: it would use more if it could. The hungry sessions share
+// equally what the others leave. A session that is not hungry gets some headroom, so that a rising demand shows in its
+// next report: an equal part of the whole, or twice what it has used. The sum of all parts can therefore exceed the
+// limit until the next reports.
+//
+// For example, of 100 MB/s a session that uses 10 MB/s leaves 45 MB/s to each of two hungry ones, and may itself use 33.
 type division struct {
 	total float64 // bytes per second
 
 	mu       sync.Mutex
 	users    map[rfs.SessionID]*demand
-	expected int       // the least number of equal parts; 0: not estimated yet
+	expected int       // how many sessions the job or user is expected to have; 0: not estimated yet
 	level    float64   // the part of a hungry session
 	at       time.Time // when level was computed
 }

@@ -13,8 +13,11 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// shares divides the 256 requests that a replica accepts from one client among the client's users. A replica may hold
-// a request for seconds, so it is not enough that urgent requests go first: some channels must stay free for them.
+// shares limits the requests that one client has under way, and divides them among the client's users.
+//
+// A connection to a replica carries at most 256 requests at a time, and the replica may hold one for seconds. If the
+// requests of programs took all 256, a heartbeat could not even be sent. So they pass a gate that admits maxRequests,
+// and the rest stays free for urgent requests. Before that gate, lanes narrow the flow while the service is overloaded.
 type shares struct {
 	gate    fair.Gate
 	lanes   lanes
@@ -41,7 +44,8 @@ const (
 	shedPause = 250 * time.Millisecond
 )
 
-// reports is the key at the gate of the commands that the answer to a recall may have to wait for.
+// reports is the key under which batches, commits and closes wait at the gate. The answer to a recall may depend on
+// them, so they get a share of their own, and do not queue behind the requests of a busy user.
 var reports = fair.Key{User: ^uint32(0)}
 
 // SetKey sets the user and the job of requests whose context names none.
@@ -76,12 +80,12 @@ func isUrgent(req proto.Message) bool {
 	return !ok || r.GetCommand().GetRecallDone() != nil // polls and administration are no Requests
 }
 
-// A turn is the room for one attempt.
+// A turn is the permission to send a request once. It records the limits that the attempt counts against.
 type turn struct {
 	s        *Service
 	key      fair.Key
 	lane     *lane // nil: the attempt is in none
-	entered  bool  // shares.gate
+	entered  bool  // it has passed shares.gate
 	lockWait bool  // it counts for MaxLockWaits
 }
 
@@ -113,7 +117,7 @@ func (s *Service) takeTurn(ctx context.Context, req proto.Message, blocked bool)
 	return t
 }
 
-// end gives the room back.
+// end releases the turn, and tells its lane how the attempt went.
 func (t turn) end(o outcome) {
 	if t.entered {
 		t.s.shares.gate.Leave(t.key, 1)
