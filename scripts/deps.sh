@@ -72,7 +72,7 @@ for n in "${need[@]}"; do
 done
 
 if [ -n "$optional" ]; then
-	echo "deps: without root, the tests that mount or make network namespaces are skipped"
+	echo "deps: without root, the tests that need namespaces, loop devices or other users are skipped"
 	[ ${#debs[@]} = 0 ] || echo "deps: so are those that need these packages, which \`make deps\` installs: ${debs[*]}"
 	exit 0
 fi

@@ -15,6 +15,11 @@ serial=(rfs/raftmeta/state rfs/librfs/test rfs/placement rfs/raftmeta/codec rfs/
 	rfs/erasure rfs/test/internal/archtest)
 # These tests count allocations, to which the race detector and the coverage counters would add their own.
 counting='^TestBudget$|AllocateNothing|NothingAllocates'
+# These long tests count space or requests, or compare what commands leave, on paths that other tests take under the
+# race detector. They run with the invariants instead, and under the detector only in `make test-all`.
+long_packages=(rfs/cmd/rfs rfs/node rfs/bench/command)
+long='^Test(CopiersAgainstRsync|BothSpellingsWorkInEachCommand|ADotIsNotTheRoot|RestoreGivesBackWhatAMistakeTook'
+long+='|SharedBytesAreFreedInPart|ShrinkingNeedsNoRoom|RandomWritesLeaveFewExtents|OldGenerationsAreFreed|SweepByCounts)$'
 
 # A test's new mount namespace inherits all mounts, and keeps them alive after their unmount. So each of the slow
 # packages runs in a namespace of its own, where it cannot see the mounts of the others.
@@ -62,9 +67,10 @@ race() {
 	flags=(-race)
 	[ $# = 0 ] || { gotest . "$@"; return; }
 	test_all_but "${slow[@]}" "${serial[@]}"
-	gotest . -exec "$isolate" "${slow[@]}"
+	gotest . -exec "$isolate" -skip "$long" "${slow[@]}"
 	gotest s3 ./...
 	flags=()
+	CGO_ENABLED=0 gotest . -exec "$isolate" -tags invariants -run "$long" "${long_packages[@]}"
 	CGO_ENABLED=0 gotest . -tags invariants "${serial[@]}"
 	CGO_ENABLED=0 gotest . -run "$counting" ./erasure ./transport/internal/link # .ci/checks runs TestBudget last
 }
