@@ -19,7 +19,8 @@ import (
 )
 
 // One user's requests are stuck in the queues of the targets, and have used up the client's send window and memory.
-// Another user of that client still writes and reads. All payload names its user, also that of background work.
+// Another user of that client still writes and reads. All payload names its user, also that of background work,
+// and so does a SYNC, which would else wait behind those of all other clients.
 func TestTwoUsersOfOneClient(t *testing.T) { synctest.Test(t, testTwoUsersOfOneClient) }
 
 func testTwoUsersOfOneClient(t *testing.T) {
@@ -27,7 +28,7 @@ func testTwoUsersOfOneClient(t *testing.T) {
 	var stuck atomic.Bool
 	served := make(chan struct{})
 	queue := func(ctx context.Context, op wire.Op, hdr []byte, src, dst transport.Buf, send metatest.Call) (transport.Reply, error) {
-		if user := fair.Of(ctx).User; user == 0 && (op == wire.OpRead || op == wire.OpPrepare) {
+		if user := fair.Of(ctx).User; user == 0 && (op == wire.OpRead || op == wire.OpPrepare || op == wire.OpSync) {
 			t.Errorf("a %v names no user", op)
 		} else if user == 1 && stuck.Load() {
 			<-served
@@ -43,7 +44,7 @@ func testTwoUsersOfOneClient(t *testing.T) {
 	}
 	input, stripe := createFile(t, fs, "/input"), make([]byte, 4<<20)
 	do(input.WriteAt(storm, stripe, 0))
-	mustSync(t, input)
+	do(0, input.Sync(storm))
 	stuck.Store(true)
 	var ranks sync.WaitGroup
 	defer ranks.Wait()

@@ -9,6 +9,7 @@ import (
 
 	"rfs"
 	"rfs/client/internal/work"
+	"rfs/internal/base/fair"
 	"rfs/internal/observe/trace"
 	"rfs/placement"
 	"rfs/transport"
@@ -218,6 +219,7 @@ func (ts *Targets) syncTargets(ctx context.Context, pool rfs.PoolID, want, synce
 // A flush is one SYNC to one target. All file syncs that begin before it is sent share it. A hung disk therefore has
 // one pending request per client, and not one per file.
 type flush struct {
+	key  fair.Key      // for whom it is sent; the zero Key if several users or jobs share it
 	done chan struct{} // closed when rep and err are set
 	rep  transport.Reply
 	err  error
@@ -226,7 +228,7 @@ type flush struct {
 // syncTarget asks a target to make all writes durable that it has accepted so far.
 func (ts *Targets) syncTarget(ctx context.Context, t rfs.TargetID) (transport.Reply, error) {
 	defer trace.WaitFor(ctx, &ts.target(t).flushes.Work).End()
-	f := ts.nextFlush(t)
+	f := ts.nextFlush(t, ts.keyOf(ctx))
 	for {
 		news := ts.nextMap()
 		if !ts.Map().IsUp(t) {
@@ -242,17 +244,19 @@ func (ts *Targets) syncTarget(ctx context.Context, t rfs.TargetID) (transport.Re
 	}
 }
 
-// nextFlush returns the next flush of the target that is not sent yet.
-func (ts *Targets) nextFlush(id rfs.TargetID) *flush {
+// nextFlush returns the next flush of the target that is not sent yet, for a sync by k.
+func (ts *Targets) nextFlush(id rfs.TargetID, k fair.Key) *flush {
 	s := ts.target(id)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.next == nil {
-		s.next = &flush{done: make(chan struct{})}
+		s.next = &flush{key: k, done: make(chan struct{})}
 		if !s.flushing {
 			s.flushing = true
 			go ts.flush(id, s)
 		}
+	} else if s.next.key != k {
+		s.next.key = fair.Key{}
 	}
 	return s.next
 }
@@ -267,7 +271,7 @@ func (ts *Targets) flush(id rfs.TargetID, s *target) {
 		if f == nil {
 			return
 		}
-		f.rep, f.err = ts.sendSync(&s.flushes, id)
+		f.rep, f.err = ts.sendSync(fair.With(&s.flushes, f.key), id)
 		close(f.done)
 	}
 }

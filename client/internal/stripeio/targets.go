@@ -183,7 +183,7 @@ func targetError(id rfs.TargetID, err error) error { return fmt.Errorf("target %
 // callOver is like call, but uses the given connection. The reply's header is stored in the buffer into, if it fits.
 func (ts *Targets) callOver(ctx context.Context, conn transport.Conn, seen *target, id rfs.TargetID, op wire.Op, hdr []byte, src, dst transport.Buf, into []byte) (transport.Reply, error) {
 	wire.SetNonce(hdr, ts.Nonce)
-	if src != nil || dst != nil { // a COMMIT or SYNC may serve several users
+	if src != nil || dst != nil { // a COMMIT may serve several users, and a SYNC has its key already
 		ctx = ts.withKey(ctx)
 	}
 	begin := time.Now()
