@@ -24,6 +24,7 @@ clients to them by TCP. Each client has a session and connections of its own, li
     start       --busy clients look through the same tree of 73 directories
     stats       a storm: --busy clients ask for attributes at full speed, while another user lists, writes and reads
     creates     the same beside a storm of new files
+    syncs       the same beside writes of 4 KiB, each with an fsync
     streams     the same beside reads of 1 MiB, and writes of 4 MiB by every eighth client
     limit       how soon "rfs job limit" slows --busy clients to a quarter of their rate
     quota       all clients reserve space under one quota, and 8 of them go on to 16 GiB

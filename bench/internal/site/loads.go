@@ -21,6 +21,7 @@ const (
 	loadStat
 	loadCreate
 	loadCreateMany
+	loadSync
 	loadWalk
 	loadStream
 	loadRead
@@ -35,6 +36,7 @@ var loads = [...]func(*lightClient, context.Context) (int, error){
 	loadStat:       (*lightClient).stat,
 	loadCreate:     func(c *lightClient, ctx context.Context) (int, error) { return c.create(ctx, 32) },
 	loadCreateMany: func(c *lightClient, ctx context.Context) (int, error) { return c.create(ctx, 1000) },
+	loadSync:       (*lightClient).writeSynced,
 	loadWalk:       func(c *lightClient, ctx context.Context) (int, error) { return c.walk(ctx, c.space.Tree, treeDepth) },
 	loadStream:     (*lightClient).stream,
 	loadRead:       func(c *lightClient, ctx context.Context) (int, error) { return c.read(ctx, 64*kib) },
@@ -48,10 +50,10 @@ type lightClient struct {
 	number int
 	space  *space
 
-	made          int          // files in its home
-	input, output *client.File // stay open after their first use
-	buffer        []byte
-	grown         int64 // bytes that it has charged to the quota
+	made               int          // files in its home
+	input, output, log *client.File // stay open after their first use
+	buffer             []byte
+	grown              int64 // bytes that it has charged to the quota
 }
 
 func (c *lightClient) home() rfs.InodeID    { return c.space.Homes[c.number] }
@@ -86,6 +88,19 @@ func (c *lightClient) create(ctx context.Context, n int) (int, error) {
 		}
 	}
 	return n, c.FS.SyncDir(ctx, c.home())
+}
+
+// writeSynced overwrites 4 KiB of the client's log, and waits until the disks have them.
+func (c *lightClient) writeSynced(ctx context.Context) (_ int, err error) {
+	if c.log == nil {
+		if c.log, _, err = c.FS.Create(ctx, c.home(), c.newName(), newFile(stormJob), client.OpenWrite); err != nil {
+			return 0, err
+		}
+	}
+	if _, err = c.log.WriteAt(ctx, stripe()[:4*kib], 0); err != nil {
+		return 0, err
+	}
+	return 1, c.log.Sync(ctx)
 }
 
 // walk visits a tree as an interpreter imports its packages: it lists a directory, looks up half of its files, and

@@ -65,6 +65,7 @@ var rows = []row{
 	{"start", (*bed).jobStart},
 	{"stats", storm{loadStat, 4, "stats a second", 1}.measure},
 	{"creates", storm{loadCreate, 1, "files a second", 1}.measure},
+	{"syncs", storm{loadSync, 1, "syncs a second", 1}.measure},
 	{"streams", storm{loadStream, 1, "MB/s", 1e6}.measure},
 	{"limit", (*bed).limits},
 	{"quota", (*bed).quota},
