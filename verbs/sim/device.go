@@ -28,6 +28,24 @@ func (d *device) event(e verbs.EventProvided) {
 	}
 }
 
+// dropEvents removes the unread events of a queue pair, as the kernel does when one is destroyed. The network's lock is
+// held, so no event is added meanwhile.
+func (d *device) dropEvents(qpn uint32) {
+	var unread []verbs.EventProvided
+	for range len(d.events) {
+		select {
+		case e := <-d.events:
+			unread = append(unread, e)
+		default: // a reader has taken it
+		}
+	}
+	for _, e := range unread {
+		if e.QPN != qpn {
+			d.event(e)
+		}
+	}
+}
+
 func (d *device) QueryDevice() (verbs.DeviceAttr, error) {
 	a := verbs.DeviceAttr{Firmware: "sim", MaxMRSize: 1 << 40, MaxQP: d.cfg.MaxQP, MaxQPWR: 16384, MaxSGE: d.cfg.MaxSGE, MaxCQ: 1 << 16,
 		MaxCQE: d.cfg.MaxCQE, MaxMR: 1 << 16, MaxPD: 1 << 16, MaxRdAtom: 128, MaxRdInit: 128, Ports: 1}

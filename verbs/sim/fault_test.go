@@ -200,6 +200,17 @@ func TestEvents(t *testing.T) {
 	}
 }
 
+// The kernel drops the events of a destroyed queue pair. Else they would fail the next one with its number.
+func TestEventsEndWithTheirQueuePair(t *testing.T) {
+	f := sim.Pair()
+	t.Run("the first", func(t *testing.T) { f.FailQP("sim0", newRig(t, f).qp[0].Num()) })
+	r := newRig(t, f)
+	f.Kill("sim0")
+	if e, err := r.dev[0].NextEvent(t.Context()); err != nil || e.Type != verbs.EventDeviceFatal {
+		t.Errorf("event %v, %v", e, err)
+	}
+}
+
 // TestOverrun checks that a completion queue fails if it is too short for its queue pairs. This is
 // why verbs.PD.CreateQP refuses such a queue.
 func TestOverrun(t *testing.T) {

@@ -52,6 +52,7 @@ func (q *qpair) Destroy() error {
 	d.f.mu.Lock()
 	defer d.f.mu.Unlock()
 	q.reset()
+	d.dropEvents(q.num)
 	delete(d.qps, q.num)
 	d.takenTo = min(d.takenTo, q.num)
 	q.p.qps--
