@@ -93,6 +93,9 @@ func (n *Network) openFabric(cfg config.Transport, name string, log *slog.Logger
 	case cfg.Mode == config.ModeTCP:
 		n.why = errors.New(`transport.mode is "tcp"`)
 		return nil
+	case cfg.Mode == config.ModeAuto && cfg.Sockets != nil && cfg.Verbs == nil:
+		n.why = errors.New("the network is simulated")
+		return nil
 	case cfg.Mode == config.ModeAuto && cfg.TLSCert != "":
 		n.why = errors.New("TLS is on, and an RDMA device does not encrypt")
 		return nil
