@@ -30,6 +30,8 @@ const (
 	rebuildShare = 0.25
 	// minCredit makes tasks run in bursts, which are long enough to fill the disk's queue.
 	minCredit = 5 * time.Millisecond
+	// minWait keeps waiters from asking so often that the credit between two updates is rounded away.
+	minWait = 10 * time.Microsecond
 	// maxCredit bounds a burst, and maxDebt the pause after a task that hung.
 	maxCredit = 100 * time.Millisecond
 	maxDebt   = time.Second
@@ -39,7 +41,7 @@ const (
 func (a *allowance) begin(now time.Duration) (wait time.Duration) {
 	switch a.update(now); {
 	case a.spent:
-		return time.Duration(float64(minCredit-a.credit) / a.income())
+		return max(time.Duration(float64(minCredit-a.credit)/a.income()), minWait)
 	case a.active >= maxWindow:
 		return taskPeriod
 	}

@@ -131,3 +131,17 @@ func (c *cluster) feignClients() {
 		})
 	}
 }
+
+// Credit is rounded down at each update. Two tasks that ask in turns, nanoseconds apart, must still earn the last of it.
+func TestWaitersEarnTheLastCredit(t *testing.T) {
+	a := allowance{credit: minCredit - 1, spent: true}
+	next := [2]time.Duration{0, 2}
+	for i := range 10 {
+		wait := a.begin(next[i%2])
+		if wait == 0 {
+			return
+		}
+		next[i%2] += wait
+	}
+	t.Errorf("no task has begun after 10 tries, at %v", next)
+}
