@@ -61,11 +61,20 @@ func fill(b []byte, seed uint64) {
 // checkEcho sends n bytes to an echo, and checks that they come back.
 func (w *world) checkEcho(t testing.TB, c transport.Conn, n int, seed uint64) {
 	t.Helper()
-	src, dst := get(t, w, n), get(t, w, n)
-	fill(src.Bytes(), seed)
-	clear(dst.Bytes())
 	ctx, cancel := context.WithTimeout(t.Context(), waitLimit)
 	defer cancel()
+	var both [2]transport.Buf
+	for i := range both { // not by get, whose buffers stay until the test ends: callers repeat this without a bound
+		var err error
+		if both[i], err = w.mem.Get(ctx, n); err != nil {
+			t.Error(err)
+			return
+		}
+		defer both[i].Release()
+	}
+	src, dst := both[0], both[1]
+	fill(src.Bytes(), seed)
+	clear(dst.Bytes())
 	if r, err := c.Call(ctx, wire.OpTest, nil, src, dst); err != nil || r.Pushed != n || !bytes.Equal(src.Bytes(), dst.Bytes()) {
 		t.Errorf("echo of %d bytes: %+v, %v", n, r, err)
 	}
