@@ -57,7 +57,7 @@ func mountTwice(t *testing.T) (dir, clientFile string) {
 	dev, err := node.Dev(t.Context(), node.DevOptions{Dir: dir + "/cluster", Replicas: 1, Targets: 3, Scheme: "ec:2+1", Slots: 4, Capacity: 512 << 20})
 	mounttest.Check(t, err)
 	t.Cleanup(func() { dev.Close() })
-	mounttest.Check(t, connect.OwnRoot(t.Context(), dev.Admin().Meta))
+	mounttest.Check(t, connect.OwnRoot(t.Context(), dev.Connect))
 	for _, name := range []string{"a", "b"} {
 		c, err := dev.Connect()
 		mounttest.Check(t, err)

@@ -82,21 +82,13 @@ func StartCluster(ctx context.Context, dir string, o ClusterOptions) (_ *Cluster
 	if err == nil {
 		c.ConfigFile, err = config.WriteClient(dir, c.Config)
 	}
-	if err == nil && os.Getuid() != 0 {
-		err = c.ownRoot(ctx)
+	if err == nil {
+		err = connect.OwnRoot(ctx, c.Connect)
 	}
 	if err != nil {
 		return nil, errors.Join(err, c.Close())
 	}
 	return c, nil
-}
-
-func (c *Cluster) ownRoot(ctx context.Context) error {
-	conn, err := c.Connect()
-	if err != nil {
-		return err
-	}
-	return errors.Join(connect.OwnRoot(ctx, conn.Meta), conn.Close())
 }
 
 // Connect returns a new connection to the cluster.

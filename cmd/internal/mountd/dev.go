@@ -82,7 +82,7 @@ type DevMount struct {
 
 // MountDev mounts an embedded cluster.
 func MountDev(ctx context.Context, d *node.DevCluster, point string, log *slog.Logger) (*DevMount, error) {
-	if err := connect.OwnRoot(ctx, d.Admin().Meta); err != nil {
+	if err := connect.OwnRoot(ctx, d.Connect); err != nil {
 		return nil, err
 	}
 	f, err := admin.Open(ctx, d.ClientConfig(), log)

@@ -26,7 +26,7 @@ type devGateway struct {
 
 // start runs the gateway with a new key for this user, and prints how to reach it.
 func (g devGateway) start(ctx context.Context, out io.Writer, d *node.DevCluster) (*child.Process, error) {
-	if err := connect.OwnRoot(ctx, d.Admin().Meta); err != nil {
+	if err := connect.OwnRoot(ctx, d.Connect); err != nil {
 		return nil, err
 	}
 	key, err := g.replaceKey(ctx, filepath.Join(d.Dir(), "s3-access-key"))

@@ -1,0 +1,3 @@
+package connect
+
+var GiveRoot = giveRoot
