@@ -5,6 +5,7 @@ import (
 	"errors"
 	"math/rand/v2"
 	"strings"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -195,9 +196,16 @@ func TestABatchSharesItsSystemCall(t *testing.T) {
 		t.Skipf("the temporary directory is read by %v", m)
 	}
 	reads, before := r.blocks(64), uring.Enters()
-	allocs := testing.AllocsPerRun(99, func() { r.ReadBatch(reads) })
+	// AllocsPerRun counts for the whole process, in which Pebble and the store also work in the background. One burst of
+	// theirs would spoil a mean. Each call runs two batches, of which the first is its warm-up.
+	counts := make([]float64, 50)
+	for i := range counts {
+		counts[i] = testing.AllocsPerRun(1, func() { r.ReadBatch(reads) })
+	}
+	slices.Sort(counts)
+	allocs := counts[len(counts)*9/10]
 	r.check(reads)
 	if n := uring.Enters() - before; n < 100 || n >= 6400/10 || allocs > 0 && !invariants.Enabled {
-		t.Errorf("%d system calls for 6400 reads, and %v allocations for each batch", n, allocs)
+		t.Errorf("%d system calls for 6400 reads, and %v allocations for a batch", n, allocs)
 	}
 }
