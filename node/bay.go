@@ -57,7 +57,7 @@ type served struct {
 	disk   *vfs.Guard
 	store  *chunkstore.Store
 	server *server.Server
-	use    sync.RWMutex  // requests hold it shared; close locks it and never unlocks it
+	use    inFlight      // close drains it
 	broken chan struct{} // signalled when a request panics
 }
 
@@ -168,6 +168,7 @@ func (b *bay) open(disk *vfs.Guard) (*served, error) {
 	}
 	makePrivate(b.cfg.Dir, d.log) // mkfs leaves the root of a new file system readable for all
 	x := &served{id: store.Identity().Target, disk: disk, store: store, broken: make(chan struct{}, 1)}
+	x.use.empty = make(chan struct{}, 1)
 	b.id.Store(&x.id)
 	x.server, err = server.New(server.Options{Node: d.node, Targets: []server.TargetOptions{{Name: b.name, Store: store}}, Meta: d.meta,
 		Transport: d.peers.T, Peers: &d.peers, Arena: b.mem.Budget, Background: d.repairMem, Heavy: d.heavy, ProcessorsBusy: d.processorsBusy, Log: d.log, ScrubEvery: d.cfg.Storage.ScrubEvery.Duration})
@@ -227,7 +228,7 @@ func (b *bay) serve(ctx context.Context, x *served) error {
 func (x *served) close() error {
 	closed := make(chan error, 1)
 	go func() {
-		x.use.Lock()
+		x.use.drain()
 		closed <- x.server.Close()
 	}()
 	select {
@@ -239,9 +240,9 @@ func (x *served) close() error {
 	return x.disk.End()
 }
 
-// serve answers a request. The caller holds a read lock on x.use, which serve releases.
+// serve answers a request. The caller has entered x.use, and serve leaves it.
 func (x *served) serve(ctx context.Context, r transport.Request, log *slog.Logger) {
-	defer x.use.RUnlock()
+	defer x.use.leave()
 	defer func() {
 		p := recover()
 		if p == nil {
@@ -344,7 +345,7 @@ func (d *Daemon) serveData(ctx context.Context, r transport.Request) {
 		if id := b.id.Load(); id == nil || *id != c.Target {
 			continue
 		}
-		if x := b.current.Load(); x != nil && x.id == c.Target && x.use.TryRLock() {
+		if x := b.current.Load(); x != nil && x.id == c.Target && x.use.enter() {
 			x.serve(ctx, r, d.log)
 			return
 		}

@@ -171,7 +171,7 @@ func TestPanicInAStore(t *testing.T) {
 	var struck atomic.Bool
 	disk.OnOp(func(op vfs.Op, name string) {
 		if op == vfs.OpWrite && strings.HasSuffix(name, ".data") && !struck.Swap(true) {
-			d.Target(0).bays[0].current.Load().use.RLock() // as another request does that waits for a lock of this one
+			d.Target(0).bays[0].current.Load().use.enter() // as another request does that waits for a lock of this one
 			panic("a bug")
 		}
 	})
