@@ -157,3 +157,25 @@ func TestGuardTellsOverloadFromAHang(t *testing.T) {
 		}
 	}
 }
+
+// End closes files while operations run. These must not use a descriptor whose number may have passed to another file.
+func TestAFileMayBeClosedDuringAnyCall(t *testing.T) {
+	for name, call := range map[string]func(File) error{
+		"Sync":        File.Sync,
+		"Allocate":    func(f File) error { return f.Allocate(0, 1) },
+		"NoReadAhead": func(f File) error { NoReadAhead(f); return f.Truncate(0) },
+	} {
+		f, err := OS.Create(filepath.Join(t.TempDir(), "f"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		closed := make(chan error)
+		go func() { closed <- f.Close() }()
+		for err == nil {
+			err = call(f)
+		}
+		if closeErr := <-closed; closeErr != nil || !errors.Is(err, fs.ErrClosed) {
+			t.Errorf("%s: %v; Close: %v", name, err, closeErr)
+		}
+	}
+}

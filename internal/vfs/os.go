@@ -119,7 +119,7 @@ func NodeOf(fsys FS, dir string) host.NUMANode {
 type osFile struct {
 	*os.File
 	fd   int
-	pins atomic.Int32 // counts the reads that use fd directly; Close adds the constant closing
+	pins atomic.Int32 // counts the calls that use fd directly; Close adds the constant closing
 }
 
 const closing = 1 << 30
@@ -147,6 +147,15 @@ func (f *osFile) Close() error {
 	return f.File.Close()
 }
 
+// control runs system calls on the descriptor, whose number cannot pass to another file meanwhile.
+func (f *osFile) control(op string, call func(fd int) error) error {
+	if !f.pin() {
+		return &os.PathError{Op: op, Path: f.Name(), Err: os.ErrClosed}
+	}
+	defer f.unpin()
+	return sys(op, f.Name(), func() error { return call(f.fd) })
+}
+
 // readCached reads as much as it can without waiting for the disk, and returns the number of bytes. f is pinned.
 func (f *osFile) readCached(p []byte, off int64) int {
 	n, _ := unix.Preadv2(f.fd, [][]byte{p}, off, unix.RWF_NOWAIT)
@@ -164,16 +173,14 @@ func NoReadAhead(f File) {
 	case *guardedFile:
 		NoReadAhead(f.File)
 	case *osFile:
-		_ = unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_RANDOM) // it is only advice
+		_ = f.control("fadvise", func(fd int) error { return unix.Fadvise(fd, 0, 0, unix.FADV_RANDOM) }) // only advice
 	}
 }
 
-func (f *osFile) Sync() error {
-	return sys("fdatasync", f.Name(), func() error { return unix.Fdatasync(int(f.Fd())) })
-}
+func (f *osFile) Sync() error { return f.control("fdatasync", unix.Fdatasync) }
 
 func (f *osFile) Allocate(off, n int64) error {
-	err := sys("fallocate", f.Name(), func() error { return unix.Fallocate(int(f.Fd()), 0, off, n) })
+	err := f.control("fallocate", func(fd int) error { return unix.Fallocate(fd, 0, off, n) })
 	if errors.Is(err, syscall.EOPNOTSUPP) || errors.Is(err, syscall.ENOSYS) {
 		size, serr := f.Size()
 		if serr != nil || size >= off+n {

@@ -3,7 +3,6 @@ package vfs
 import (
 	"errors"
 	"maps"
-	"os"
 	"slices"
 	"syscall"
 	"unsafe"
@@ -130,15 +129,6 @@ func unguard(f File, op string, do func(File) error) error {
 		return g.g.do(op, g.name, func() error { return unguard(g.File, op, do) })
 	}
 	return do(f)
-}
-
-// control runs system calls on the descriptor, whose number cannot pass to another file meanwhile.
-func (f *osFile) control(op string, call func(fd int) error) error {
-	if !f.pin() {
-		return &os.PathError{Op: op, Path: f.Name(), Err: os.ErrClosed}
-	}
-	defer f.unpin()
-	return sys(op, f.Name(), func() error { return call(f.fd) })
 }
 
 // punch frees whole sectors. Like a write, that is durable only after a Sync.
