@@ -91,16 +91,22 @@ func (c *lightClient) create(ctx context.Context, n int) (int, error) {
 }
 
 // writeSynced overwrites 4 KiB of the client's log, and waits until the disks have them.
-func (c *lightClient) writeSynced(ctx context.Context) (_ int, err error) {
-	if c.log == nil {
-		if c.log, _, err = c.FS.Create(ctx, c.home(), c.newName(), newFile(stormJob), client.OpenWrite); err != nil {
-			return 0, err
-		}
-	}
-	if _, err = c.log.WriteAt(ctx, stripe()[:4*kib], 0); err != nil {
+func (c *lightClient) writeSynced(ctx context.Context) (int, error) {
+	if err := c.overwrite(ctx, &c.log, 4*kib); err != nil {
 		return 0, err
 	}
 	return 1, c.log.Sync(ctx)
+}
+
+// overwrite writes the first n bytes of one of the client's files, which it creates at the first use.
+func (c *lightClient) overwrite(ctx context.Context, f **client.File, n int) (err error) {
+	if *f == nil {
+		if *f, _, err = c.FS.Create(ctx, c.home(), c.newName(), newFile(stormJob), client.OpenWrite); err != nil {
+			return err
+		}
+	}
+	_, err = (*f).WriteAt(ctx, stripe()[:n], 0)
+	return err
 }
 
 // walk visits a tree as an interpreter imports its packages: it lists a directory, looks up half of its files, and
@@ -140,19 +146,14 @@ func list(ctx context.Context, fs *client.FS, dir rfs.InodeID, attributes bool, 
 var stripe = sync.OnceValue(func() []byte { return payload(4 * mib) })
 
 // stream reads 1 MiB. Every eighth client writes a stripe instead, over its last one, so that the disk does not fill.
-func (c *lightClient) stream(ctx context.Context) (n int, err error) {
+func (c *lightClient) stream(ctx context.Context) (int, error) {
 	if c.number%8 != 0 {
 		return c.read(ctx, mib)
 	}
-	if c.output == nil {
-		if c.output, _, err = c.FS.Create(ctx, c.home(), c.newName(), newFile(stormJob), client.OpenWrite); err != nil {
-			return 0, err
-		}
-	}
-	if n, err = c.output.WriteAt(ctx, stripe(), 0); err != nil {
+	if err := c.overwrite(ctx, &c.output, len(stripe())); err != nil {
 		return 0, err
 	}
-	return n, c.output.Flush(ctx)
+	return len(stripe()), c.output.Flush(ctx)
 }
 
 // read fetches n bytes from the targets.
