@@ -57,7 +57,7 @@ type served struct {
 	disk   *vfs.Guard
 	store  *chunkstore.Store
 	server *server.Server
-	use    inFlight      // close drains it
+	use    *inFlight     // close drains it
 	broken chan struct{} // signalled when a request panics
 }
 
@@ -168,7 +168,7 @@ func (b *bay) open(disk *vfs.Guard) (*served, error) {
 	}
 	makePrivate(b.cfg.Dir, d.log) // mkfs leaves the root of a new file system readable for all
 	x := &served{id: store.Identity().Target, disk: disk, store: store, broken: make(chan struct{}, 1)}
-	x.use.empty = make(chan struct{}, 1)
+	x.use = newInFlight()
 	b.id.Store(&x.id)
 	x.server, err = server.New(server.Options{Node: d.node, Targets: []server.TargetOptions{{Name: b.name, Store: store}}, Meta: d.meta,
 		Transport: d.peers.T, Peers: &d.peers, Arena: b.mem.Budget, Background: d.repairMem, Heavy: d.heavy, ProcessorsBusy: d.processorsBusy, Log: d.log, ScrubEvery: d.cfg.Storage.ScrubEvery.Duration})

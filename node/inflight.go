@@ -10,10 +10,12 @@ import (
 // same. But a wait for a mutex stops the time of a synctest bubble, and these requests may wait for the network.
 type inFlight struct {
 	n     atomic.Int64  // the requests, plus draining once drain is called
-	empty chan struct{} // has a capacity of 1; signalled when the last request leaves after that
+	empty chan struct{} // signalled when the last request leaves after that
 }
 
 const draining = 1 << 40
+
+func newInFlight() *inFlight { return &inFlight{empty: make(chan struct{}, 1)} }
 
 // enter counts a request, which must then call leave. It reports false if drain has been called.
 func (f *inFlight) enter() bool {
