@@ -219,7 +219,7 @@ func (ts *Targets) syncTargets(ctx context.Context, pool rfs.PoolID, want, synce
 // A flush is one SYNC to one target. All file syncs that begin before it is sent share it. A hung disk therefore has
 // one pending request per client, and not one per file.
 type flush struct {
-	key  fair.Key      // for whom it is sent; the zero Key if several users or jobs share it
+	ctx  fair.Context  // says for whom it is sent: the zero Key if several users or jobs share it
 	done chan struct{} // closed when rep and err are set
 	rep  transport.Reply
 	err  error
@@ -250,13 +250,14 @@ func (ts *Targets) nextFlush(id rfs.TargetID, k fair.Key) *flush {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.next == nil {
-		s.next = &flush{key: k, done: make(chan struct{})}
+		s.next = &flush{ctx: fair.Context{Context: &s.flushes}, done: make(chan struct{})}
+		s.next.ctx.Set(k)
 		if !s.flushing {
 			s.flushing = true
 			go ts.flush(id, s)
 		}
-	} else if s.next.key != k {
-		s.next.key = fair.Key{}
+	} else if s.next.ctx.FairKey() != k {
+		s.next.ctx.Set(fair.Key{})
 	}
 	return s.next
 }
@@ -271,7 +272,7 @@ func (ts *Targets) flush(id rfs.TargetID, s *target) {
 		if f == nil {
 			return
 		}
-		f.rep, f.err = ts.sendSync(fair.With(&s.flushes, f.key), id)
+		f.rep, f.err = ts.sendSync(&f.ctx, id)
 		close(f.done)
 	}
 }
