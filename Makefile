@@ -110,7 +110,7 @@ cover: ## the coverage of each package by the tests and by the daemons that they
 	@$(BUILD_ENV) $(TEST) cover $(PKG)
 
 test-all: ## the checks of CI, and what is long or searches: new seeds, 1 000 of the simulator, 500 of the twin, Slurm, a site, S3's clients, soft-RoCE, DPDK, packages, fuzzing; takes root and 2 hours
-	@scripts/parts.sh .ci/checks 'make test' "make test RACE=1 PKG='./cmd/rfs ./node ./bench/command'" \
+	@scripts/parts.sh .ci/checks 'make test' 'scripts/test.sh race-long' \
 		"make test-seeds SEED=$(SEED)" 'make sim SEEDS=1000' 'make twin SEEDS=500' 'make test-slurm' 'make test-site' 'make test-s3' \
 		'make test-rdma' 'make test-dpdk' 'make test-packages' 'make fuzz FUZZ=10s'
 

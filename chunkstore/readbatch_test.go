@@ -196,8 +196,8 @@ func TestABatchSharesItsSystemCall(t *testing.T) {
 		t.Skipf("the temporary directory is read by %v", m)
 	}
 	reads, before := r.blocks(64), uring.Enters()
-	// AllocsPerRun counts for the whole process, in which Pebble and the store also work in the background. One burst of
-	// theirs would spoil a mean. Each call runs two batches, of which the first is its warm-up.
+	// AllocsPerRun counts for the whole process, so any other goroutine could spoil a mean. Each call runs two
+	// batches, of which the first is its warm-up.
 	counts := make([]float64, 50)
 	for i := range counts {
 		counts[i] = testing.AllocsPerRun(1, func() { r.ReadBatch(reads) })

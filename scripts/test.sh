@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# usage: scripts/test.sh plain|race|cover [PACKAGE...]
+# usage: scripts/test.sh plain|race|race-long|cover [PACKAGE...]
 # Runs the Go tests of both modules, the quick ones first, or those of some packages. `make test` and `make cover` call
 # it, and pass the settings of `make` in CGO_ENABLED and GOFLAGS, so that no package is compiled twice.
 set -uo pipefail
@@ -75,6 +75,8 @@ race() {
 	CGO_ENABLED=0 gotest . -run "$counting" ./erasure ./transport/internal/link # .ci/checks runs TestBudget last
 }
 
+race-long() { race -exec "$isolate" -run "$long" "${long_packages[@]}"; }
+
 # cover has the tests, and the daemons, mounts and commands that they start, write their counters into one directory.
 cover() {
 	local module
@@ -110,14 +112,14 @@ report_coverage() {
 }
 
 case ${1:-} in
-plain | race) ;;
+plain | race | race-long) ;;
 cover)
 	work=$(mktemp -d) || exit 1
 	trap 'rm -rf "$work"' EXIT
 	chmod 755 "$work" && mkdir -m 1777 "$work/counters" || exit 1 # some tests run programs as other users
 	;;
 *)
-	echo 'usage: scripts/test.sh plain|race|cover [PACKAGE...]' >&2
+	echo 'usage: scripts/test.sh plain|race|race-long|cover [PACKAGE...]' >&2
 	exit 2
 	;;
 esac
