@@ -21,6 +21,7 @@ import (
 	"rfs/client/internal/pack"
 	"rfs/client/internal/stripeio"
 	"rfs/client/internal/work"
+	"rfs/internal/base/random"
 	"rfs/internal/observe/trace"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
@@ -168,6 +169,7 @@ func New(ctx context.Context, cfg Config) (*FS, error) {
 	} else {
 		fs.log.Warn("Config.Meta does not embed a *raftmeta.Client: the client works without packs, quotas and range leases")
 	}
+	fs.limits.Advance = random.Fraction()
 	fs.meta.OnLimits(fs.limits.Set)
 	session, err := fs.meta.OpenSession(ctx, cfg.Name, events)
 	if err != nil {

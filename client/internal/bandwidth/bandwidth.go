@@ -3,9 +3,9 @@
 // A read or write waits before it takes any lock or lease. Write-back is never delayed, so a recall takes no longer
 // under a limit. A delay at the targets would leave versions prepared, and make clients report the targets as silent.
 //
-// Each limit is a token bucket that may be in debt: a call waits until the calls before it are paid for, and then
-// begins whatever its size. Unlike the reservations of x/time/rate, a wait follows a change of the limit at once. That
-// matters because the client's part of a job's limit changes all the time.
+// Each limit is a token bucket that may be in debt: a call waits until the calls before it and a part of its own bytes
+// are paid for. Unlike the reservations of x/time/rate, a wait follows a change of the limit at once. That matters
+// because the client's part of a job's limit changes all the time.
 package bandwidth
 
 import (
@@ -25,6 +25,10 @@ const burst = 100 * time.Millisecond
 
 // Limits are the limits of one client. The zero value has none. Its methods may be called from any goroutine.
 type Limits struct {
+	// Advance is the fraction of its bytes that a call pays before it begins. Each client should draw its own. Otherwise
+	// the clients of a job would all begin a call when the limit is set, and go on in waves that exceed it.
+	Advance float64
+
 	any atomic.Bool // there are buckets
 
 	mu      sync.Mutex
@@ -112,7 +116,7 @@ func (l *Limits) Await(ctx context.Context, k fair.Key, file rfs.InodeID, n int,
 	for _, b := range l.buckets {
 		if b.Covers(k) {
 			b.earn(began)
-			tickets = append(tickets, ticket{b, b.charged})
+			tickets = append(tickets, ticket{b, b.charged + l.Advance*float64(n)})
 			b.charged += float64(n)
 		}
 	}

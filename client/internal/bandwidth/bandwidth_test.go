@@ -34,6 +34,29 @@ func TestRanksShareTheLowerLimitAndFollowItsChanges(t *testing.T) {
 	})
 }
 
+// Each client may begin a call every 0.8 s. In step, they would begin twice their number within some seconds.
+func TestTheClientsOfAJobDoNotMoveInWaves(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const clients, size = 80, 800
+		var calls atomic.Int64
+		for i := range clients {
+			l := &Limits{Advance: (float64(i) + 0.5) / clients}
+			l.Set([]fair.Limit{{Job: 2, Bandwidth: 1000}})
+			go func() {
+				for l.Await(t.Context(), fair.Key{Job: 2}, 1, size, time.Hour) == nil {
+					calls.Add(1)
+				}
+			}()
+		}
+		for second := range 5 {
+			time.Sleep(time.Second)
+			if got := calls.Swap(0); got != clients*1000/size {
+				t.Errorf("%d calls in second %d, want %d", got, second, clients*1000/size)
+			}
+		}
+	})
+}
+
 func TestWhatEndsAWait(t *testing.T) {
 	for name, end := range map[string]func(*Limits, context.CancelFunc){
 		"lifted":    func(l *Limits, _ context.CancelFunc) { l.Set(nil) },

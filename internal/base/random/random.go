@@ -24,5 +24,8 @@ var shared = rand.New(source{})
 // Uint64 returns a random number.
 func Uint64() uint64 { return shared.Uint64() }
 
+// Fraction returns a random number in [0, 1).
+func Fraction() float64 { return shared.Float64() }
+
 // Duration returns a random duration in [0, d).
 func Duration(d time.Duration) time.Duration { return time.Duration(shared.Int64N(int64(d))) }
