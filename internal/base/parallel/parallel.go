@@ -15,6 +15,7 @@ func For(n, most int, f func(i int) error) error {
 	for i := range n {
 		free <- struct{}{}
 		wg.Go(func() {
+			GrowStack()
 			errs[i] = f(i)
 			<-free
 		})

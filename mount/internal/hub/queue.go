@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"rfs/internal/base/parallel"
 	"rfs/internal/mountapi/ring"
 )
 
@@ -174,6 +175,7 @@ func (q *queue) spawn(ctx context.Context, ops []Op) {
 	select {
 	case tasks <- struct{}{}:
 		q.tasks.Go(func() {
+			parallel.GrowStack()
 			q.carryOut(ctx, ops)
 			<-tasks
 		})
