@@ -233,7 +233,15 @@ const OK = "ok"
 
 // Begin counts a request in flight; the caller calls Dec on the result when it ends.
 func Begin(side, target string) prometheus.Gauge {
-	g := inFlight.WithLabelValues(side, target)
+	seriesMu.RLock()
+	g := allInFlight[[2]string{side, target}]
+	seriesMu.RUnlock()
+	if g == nil {
+		g = inFlight.WithLabelValues(side, target)
+		seriesMu.Lock()
+		allInFlight[[2]string{side, target}] = g
+		seriesMu.Unlock()
+	}
 	g.Inc()
 	return g
 }
@@ -256,8 +264,9 @@ type series struct {
 }
 
 var (
-	seriesMu  sync.RWMutex
-	allSeries = map[[4]string]*series{}
+	seriesMu    sync.RWMutex
+	allSeries   = map[[4]string]*series{}
+	allInFlight = map[[2]string]prometheus.Gauge{}
 )
 
 func seriesOf(l [4]string) *series {
