@@ -130,7 +130,14 @@ func (r *batchRead) isOnTargets() bool {
 		ino.extents.Bytes == 0 && !ino.buffers.Has(r.stripe)
 }
 
-func (b *readBatch) Wants(i int) bool { return b.reads[i].isPlain() }
+// Wants checks the file once for the reads of a handle that end together.
+func (b *readBatch) Wants(i, like int) bool {
+	r := &b.reads[i]
+	if like >= 0 && b.reads[like].file == r.file && b.reads[like].since == r.since {
+		return r.isOnTargets()
+	}
+	return r.isPlain()
+}
 
 func (b *readBatch) Done(i int, ok bool) {
 	r, got := &b.reads[i], 0

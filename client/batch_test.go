@@ -200,6 +200,37 @@ func TestBatchLeavesWhatTheTargetsAloneDoNotKnow(t *testing.T) {
 	})
 }
 
+// The reads of one message share a check only if they are of one handle, and each still has its own stripe checked.
+func TestBatchChecksEachFileAndStripe(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newBatchScene(t, client.Config{ReadAhead: -1})
+		g := createFile(t, s.fs, "/g")
+		writeAt(t, g, s.want, 0)
+		mustSync(t, g)
+		time.Sleep(time.Second)
+		reads := slices.Concat(s.blocks(), s.blocks()[:4])
+		for i := 8; i < len(reads); i++ {
+			reads[i].f = g
+		}
+		var once sync.Once
+		done := make(chan struct{})
+		s.instead = func(_ context.Context, _ wire.Common, _ transport.Buf, call func() (transport.Reply, error)) (transport.Reply, error) {
+			once.Do(func() {
+				go func() {
+					defer close(done)
+					_, err := s.f.WriteAt(t.Context(), []byte{1}, 4*unit)
+					if err := errors.Join(err, g.Truncate(t.Context(), 4*unit)); err != nil {
+						t.Error(err)
+					}
+				}()
+			})
+			<-done
+			return call()
+		}
+		s.leaves("dirty bytes in one file, and a truncation of the other", reads, 4, 5, 6, 7, 8, 9, 10, 11)
+	})
+}
+
 func TestBatchLeavesStreamsToReadAhead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newBatchScene(t, client.Config{})

@@ -2,6 +2,7 @@ package stripeio
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -54,6 +55,7 @@ type batchPart struct {
 type message struct {
 	to       rfs.TargetID
 	parts    []int
+	ready    []*batchRead // the reads whose last answer this message has brought
 	bytes    uint32
 	hdr, rep []byte
 	buf      transport.Buf // kept until the batch ends, since a read may still wait for another target
@@ -151,8 +153,9 @@ func (b *Batch) messageFor(req *wire.Read) *message {
 // A Reader receives the results of a batch's reads, identified by the ids passed to Add. Its methods are called from
 // several goroutines.
 type Reader interface {
-	// Wants reports whether the bytes that have just come for a read may be used.
-	Wants(id int) bool
+	// Wants reports whether the bytes that have just come for a read may be used. like is -1, or a read that Wants has
+	// accepted since these bytes came.
+	Wants(id, like int) bool
 	// Done is called as soon as the read's own targets have answered. If ok is true, the read's buffer holds the
 	// bytes. Otherwise the buffer is unchanged.
 	Done(id int, ok bool)
@@ -180,14 +183,24 @@ func (b *Batch) Run(ctx context.Context, to Reader) {
 // exchange sends a message, and completes each read that was waiting only for this answer.
 func (b *Batch) exchange(ctx context.Context, m *message, to Reader) {
 	answers, payload := b.send(ctx, m)
+	m.ready = m.ready[:0]
 	for _, i := range m.parts {
 		read := &b.reads[b.parts[i].read]
 		if len(answers) > 0 {
 			answers, payload = m.acceptAnswer(b, i, answers, payload)
 		}
 		if read.left.Add(-1) == 0 {
-			to.Done(read.id, b.deliver(read, to))
+			m.ready = append(m.ready, read)
 		}
+	}
+	like := -1
+	for _, read := range m.ready {
+		ok := b.hasCome(read) && to.Wants(read.id, like)
+		if ok {
+			b.deliver(read)
+			like = read.id
+		}
+		to.Done(read.id, ok)
 	}
 }
 
@@ -236,22 +249,18 @@ func (m *message) acceptAnswer(b *Batch, i int, answers, payload []byte) (_, _ [
 	return answers, payload[len(m.rangeBuf):]
 }
 
-// deliver copies the bytes of a read to its buffer, if all have come and may be used.
-func (b *Batch) deliver(read *batchRead, to Reader) bool {
+// hasCome reports whether all bytes of a read have come.
+func (b *Batch) hasCome(read *batchRead) bool {
+	return !slices.ContainsFunc(b.parts[read.from:read.to], func(x batchPart) bool { return x.got == nil })
+}
+
+// deliver copies the bytes of a read to its buffer.
+func (b *Batch) deliver(read *batchRead) {
 	parts := b.parts[read.from:read.to]
-	for i := range parts {
-		if parts[i].got == nil {
-			return false
-		}
-	}
-	if !to.Wants(read.id) {
-		return false
-	}
 	for i, p := 0, read.p; i < len(parts); i++ {
 		p = p[copy(p, parts[i].got):]
 	}
 	b.ts.counts.Copied.Add(int64(len(read.p)))
-	return true
 }
 
 func (b *Batch) free() {
