@@ -48,6 +48,9 @@ func (q *qpair) Expose(r *zerocopy.Region) error {
 	return nil
 }
 
+// Strides implements zerocopy.Strider.
+func (q *qpair) Strides() bool { return q.strides }
+
 // revoke deregisters mr, unless closing the device has already done so.
 func (d *device) revoke(mr *verbs.MR) {
 	d.mu.Lock()

@@ -3,7 +3,9 @@ package rdma
 import (
 	"bytes"
 	"context"
+	"encoding/binary"
 	"errors"
+	"math/rand/v2"
 	"net"
 	"net/netip"
 	"testing"
@@ -12,6 +14,7 @@ import (
 
 	"rfs/internal/base/zerocopy"
 	"rfs/transport"
+	"rfs/transport/tcp"
 	"rfs/transport/wire"
 	"rfs/verbs/roce"
 	"rfs/verbs/roce/rocetest"
@@ -114,5 +117,87 @@ func TestServersCannotReadBuffersOfPrograms(t *testing.T) {
 	}
 	if rep, err := c.Call(ctx, wire.OpTest, nil, foreign(r.Bytes), nil); err == nil && rep.Status == wire.StatusOK {
 		t.Error("the call succeeds")
+	}
+}
+
+// strided is n bytes in runs of a program's buffer.
+type strided struct {
+	foreign
+	zerocopy.Stride
+	n int
+}
+
+func (s strided) Bytes() []byte                        { return s.foreign[:s.First] }
+func (s strided) Runs() ([]byte, zerocopy.Stride, int) { return s.foreign, s.Stride, s.n }
+
+// A reply's payload goes to the runs of a strided dst, also if it is short or fills the first link's send queue.
+func TestStridedReplies(t *testing.T) {
+	w, _ := simWorld(t)
+	r := newProgramRegion(t, 5<<20)
+	payload := get(t, w, transport.MaxPayload)
+	_, _ = rand.NewChaCha8([32]byte{}).Read(payload.Bytes())
+	c, _ := w.pair(t, func(_ context.Context, q transport.Request) {
+		_ = q.Reply(wire.StatusOK, nil, payload, int(binary.LittleEndian.Uint32(q.Header())))
+	}, func(c *tcp.Config) { c.Streams = 1 })
+	if _, err := c.Expose(r); err != nil || !c.Strides() {
+		t.Fatalf("strides %v: %v", c.Strides(), err)
+	}
+	for _, x := range []struct {
+		zerocopy.Stride
+		room, pushed int
+	}{
+		{zerocopy.Stride{First: 4096, Run: 8192, Gap: 100}, 40000, 40000},
+		{zerocopy.Stride{First: 4096, Run: 8192, Gap: 100}, 40000, 12289},
+		{zerocopy.Stride{First: 4096, Run: 8192, Gap: 100}, 40000, 4096},
+		{zerocopy.Stride{First: 4096, Run: 8192, Gap: 100}, 40000, 0},
+		{zerocopy.Stride{First: 10, Run: 10, Gap: 1}, 100, 11},
+		{zerocopy.Stride{First: 1, Run: 1, Gap: 1}, transport.MaxPayload, transport.MaxPayload},
+	} {
+		want, rest := make([]byte, x.room+1000), payload.Bytes()
+		for at, n := range x.Runs(x.pushed) {
+			rest = rest[copy(want[at:at+n], rest):]
+		}
+		got := r.Bytes[:len(want)]
+		clear(got)
+		rep, err := c.Call(t.Context(), wire.OpTest, binary.LittleEndian.AppendUint32(nil, uint32(x.pushed)), nil, strided{got, x.Stride, x.room})
+		if err != nil || rep.Pushed != x.pushed || !bytes.Equal(got, want) {
+			t.Errorf("%+v: %d bytes, or wrong ones: %v", x, rep.Pushed, err)
+		}
+	}
+}
+
+// withoutStrides is a Fabric whose offers lack the flag for strides, like those of releases up to 0.3.
+type withoutStrides struct{ tcp.Fabric }
+
+func (f withoutStrides) Open(local, remote net.Addr, stream int, client bool) (tcp.QPair, error) {
+	q, err := f.Fabric.Open(local, remote, stream, client)
+	return releasedOffer{q}, err
+}
+
+type releasedOffer struct{ tcp.QPair }
+
+func (q releasedOffer) Offer() []byte {
+	b := q.QPair.Offer()
+	b[1] &^= 8
+	return b
+}
+
+// A server that would write over the gaps never gets a strided call.
+func TestNoStridesWithoutTheirOffer(t *testing.T) {
+	w, _ := simWorld(t)
+	r := newProgramRegion(t, 64<<10)
+	for name, f := range map[string]tcp.Fabric{"released": withoutStrides{w.fabric(t)}, "tcp": nil} {
+		l, addr := w.listen(t)
+		server, client := w.config(nil), w.config(w.fabric(t))
+		server.Fabric, server.FabricOnly, client.FabricOnly = f, f != nil, f != nil
+		serve(t, mustNew(t, server), l, func(context.Context, transport.Request) { t.Errorf("%s: the call has arrived", name) })
+		c := dial(t, mustNew(t, client), addr)
+		if _, err := c.Expose(r); err != nil || c.Strides() {
+			t.Fatalf("%s: strides %v: %v", name, c.Strides(), err)
+		}
+		dst := strided{r.Bytes, zerocopy.Stride{First: 8192, Run: 8192, Gap: 8192}, 16384}
+		if _, err := c.Call(t.Context(), wire.OpTest, nil, nil, dst); err == nil {
+			t.Errorf("%s: the call succeeds", name)
+		}
 	}
 }

@@ -13,6 +13,7 @@ import (
 //	 1 flags 1       1: the GID is its address, else the LID
 //	                 2: it waits for a receive of a shared queue, if the peer has one
 //	                 4: its receives come from a shared queue
+//	                 8: it writes a reply's payload in strides, if a request asks for that
 //	 2 path MTU 1    code (enum ibv_mtu) of its port's active MTU
 //	 3 reads 1       how many READs it serves at once
 //	 4 number 4      of the queue pair
@@ -24,6 +25,7 @@ import (
 //	33 ECE 12       its enhancements, or those accepted: vendor, options, mask
 type offer struct {
 	global, waits, shared bool
+	strides               bool
 	mtu                   verbs.MTU
 	reads                 uint8
 	qpn, psn              uint32
@@ -43,7 +45,7 @@ const (
 func (o *offer) encode() []byte {
 	b := make([]byte, newOfferSize)
 	b[0], b[2], b[3] = offerVersion, byte(o.mtu), o.reads
-	for i, set := range []bool{o.global, o.waits, o.shared} {
+	for i, set := range []bool{o.global, o.waits, o.shared, o.strides} {
 		if set {
 			b[1] |= 1 << i
 		}
@@ -65,7 +67,8 @@ func (o *offer) parse(b []byte) error {
 		return fmt.Errorf("rdma: cannot read the peer's offer of a queue pair (%d bytes, another version): run the same release of rfs on both", len(b))
 	}
 	*o = offer{
-		global: b[1]&1 != 0, waits: b[1]&2 != 0, shared: b[1]&4 != 0, mtu: verbs.MTU(b[2]), reads: b[3],
+		global: b[1]&1 != 0, waits: b[1]&2 != 0, shared: b[1]&4 != 0, strides: b[1]&8 != 0,
+		mtu: verbs.MTU(b[2]), reads: b[3],
 		qpn: binary.LittleEndian.Uint32(b[4:]), psn: binary.LittleEndian.Uint32(b[8:]),
 		lid: binary.LittleEndian.Uint16(b[12:]), receives: binary.LittleEndian.Uint16(b[14:]), gid: verbs.GID(b[16:]),
 	}

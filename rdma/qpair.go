@@ -54,6 +54,7 @@ type qpair struct {
 	path    discover.Path
 	peer    netip.Addr
 	mtu     verbs.MTU // of the path, once connected
+	strides bool      // the peer has offered them
 	epoch   uint32
 	psn     uint32
 	segment int // the longest READ or WRITE on this port
@@ -184,7 +185,7 @@ func (q *qpair) Offer() []byte {
 	a := q.d.c.Attr()
 	o := offer{global: q.path.Global, mtu: q.path.MTU, qpn: q.qp.Num(), psn: q.psn, lid: q.path.LID, receives: receives,
 		gid: verbs.GIDOf(q.path.GID), reads: uint8(min(maxReads, a.MaxRdAtom)), ackDelay: uint8(a.AckDelay), ece: q.qp.ECE()}
-	o.waits, o.shared = true, q.pool != nil
+	o.waits, o.shared, o.strides = true, q.pool != nil, true
 	return o.encode()
 }
 
@@ -204,7 +205,7 @@ func (q *qpair) Connect(peer []byte) error {
 	}
 	// The timeout must cover the peer's ACK delay, and as much again for the packets in transit.
 	x.Timeout = max(x.Timeout, min(o.ackDelay+2, maxAckDelay))
-	q.mtu = x.PathMTU
+	q.mtu, q.strides = x.PathMTU, o.strides
 	q.qp.SetECE(o.ece)
 	if err := q.qp.ReadyToReceive(x); err != nil {
 		return err

@@ -117,7 +117,10 @@ func (q *qpair) hasRoom(n int) bool {
 
 // fits reports whether w can be posted now, and returns the ring for its message, if it has one. q.mu is held.
 func (q *qpair) fits(w *tcp.Work) (*ring, bool) {
-	segments := (len(w.Payload) + q.segment - 1) / q.segment
+	segments := 0
+	for _, n := range w.Stride.Runs(len(w.Payload)) {
+		segments += (n + q.segment - 1) / q.segment
+	}
 	switch {
 	case len(w.Message[0]) == 0:
 		return nil, q.hasRoom(segments)
@@ -133,22 +136,25 @@ func (q *qpair) fits(w *tcp.Work) (*ring, bool) {
 
 // addPayload adds the READs or WRITEs of w's payload. q.mu is held.
 func (q *qpair) addPayload(w *tcp.Work) {
-	wr := verbs.SendWR{Opcode: verbs.OpWrite, RemoteAddr: w.Remote.Addr, RKey: w.Remote.Key, NumSGE: 1}
+	wr := verbs.SendWR{Opcode: verbs.OpWrite, RKey: w.Remote.Key, NumSGE: 1}
 	moved := &q.d.f.stats.placed
 	if len(w.Message[0]) == 0 {
 		wr.Opcode, moved = verbs.OpRead, &q.d.f.stats.read
 	}
 	moved.Add(int64(len(w.Payload)))
 	r, _ := q.d.find(w.Payload)
-	for rest := w.Payload; len(rest) > 0; {
-		n := min(len(rest), q.segment)
-		var s sendSlot
-		if wr.Opcode == verbs.OpRead && n == len(rest) {
-			wr.Flags, s.work = verbs.Signaled, w
+	rest := w.Payload
+	for at, run := range w.Stride.Runs(len(rest)) {
+		for wr.RemoteAddr = w.Remote.Addr + uint64(at); run > 0; {
+			n := min(run, q.segment)
+			var s sendSlot
+			if wr.Opcode == verbs.OpRead && n == len(rest) {
+				wr.Flags, s.work = verbs.Signaled, w
+			}
+			q.addRequest(wr, verbs.SGE{Addr: addrOf(rest), Length: uint32(n), LKey: r.lkey}, s)
+			rest, run = rest[n:], run-n
+			wr.RemoteAddr += uint64(n)
 		}
-		q.addRequest(wr, verbs.SGE{Addr: addrOf(rest), Length: uint32(n), LKey: r.lkey}, s)
-		rest = rest[n:]
-		wr.RemoteAddr += uint64(n)
 	}
 }
 

@@ -86,6 +86,8 @@ func (o *observedConn) Expose(region *zerocopy.Region) (rdma bool, err error) {
 	return false, nil
 }
 
+func (o *observedConn) Strides() bool { return zerocopy.Strides(o.Conn) }
+
 // ObservedHandler wraps the handler of a daemon. It refuses the operations that the peer's key does not permit, and
 // counts and times the metadata requests.
 func ObservedHandler(h transport.Handler) transport.Handler { return observedHandler{h} }

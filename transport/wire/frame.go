@@ -51,6 +51,10 @@
 // instead of WRITE. During set-up each end describes its queue pair in a QPAIR frame, or gives the reason why it has
 // none.
 //
+// If the server's offer has flag 8, a REQ without src may ask for its reply's payload in runs: src address and src key
+// are then first 4 | run 4 | gap 4. The server writes "first" bytes at the dst address, and then by turns skips "gap"
+// bytes and writes "run" bytes. The eighth run takes all that is left. The dst length does not count the gaps.
+//
 // On a Unix socket each end may copy a long payload straight from the other's memory. "lent" in a REQ then holds the
 // address of src, and in the dst field the address of a mark. The mark is 24 bytes (client nonce 16 | request id 8)
 // that stay in memory as long as src is lent. The server reads src and then the mark; if the mark is right, it needs

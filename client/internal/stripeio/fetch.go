@@ -56,6 +56,7 @@ type piece struct {
 	state    pieceState
 	reply    wire.ReadReply
 	hdr, rep []byte
+	cellRead int   // the index of the shard's latest READ in Fetch.cells
 	why      error // the reason for pieceLost or pieceBusy
 	empty    bool  // the shard has no version
 	corrupt  bool  // the target's bytes do not match their checksums: repair them
@@ -134,7 +135,7 @@ func (r *Fetch) Free() {
 		}
 	}
 	for i := range r.cells {
-		r.cells[i].dst = nil
+		r.cells[i].span = nil
 	}
 	r.budget.Release(r.reserved)
 	r.obj, r.pages, r.m, r.slot = nil, nil, nil, nil

@@ -16,7 +16,7 @@ import (
 
 // The way of a read:
 //
-//	readInPlace   one READ for each cell, into a program's buffer (inplace.go); else
+//	readInPlace   one READ for each shard, into a program's buffer (inplace.go); else
 //	Fetch.run     one READ to each data target, in parallel, into arena memory; checksums (fetch.go)
 //	  goAround    leaves out targets that have become slow (around.go)
 //	  watch       decides whether a late READ is given up (patience.go)

@@ -9,6 +9,7 @@ import (
 
 	"rfs/internal/base/fair"
 	"rfs/internal/base/pause"
+	"rfs/internal/base/zerocopy"
 	"rfs/transport"
 	"rfs/transport/wire"
 )
@@ -31,7 +32,8 @@ type call struct {
 	active   bool
 	id       wire.RequestID
 	seq      uint64
-	src, dst []byte
+	src      []byte
+	dst      room
 	inline   int  // bytes of src that travel in the request: all or none
 	mark     mark // proves to a peer on this host that src is still lent (copy.go)
 	deadline time.Time
@@ -64,8 +66,8 @@ func newCall(c *Conn, ch uint16) *call {
 }
 
 // begin resets k and encodes a new request. The caller has exclusive use of the channel.
-func (k *call) begin(ctx context.Context, key fair.Key, op wire.Op, hdr, src, dst, into []byte) {
-	rh := wire.ReqHeader{Op: op, HeaderLen: uint32(len(hdr)), SrcLen: uint32(len(src)), DstLen: uint32(len(dst)), Trace: transport.TraceID(ctx)}
+func (k *call) begin(ctx context.Context, key fair.Key, op wire.Op, hdr, src []byte, dst room, into []byte) {
+	rh := wire.ReqHeader{Op: op, HeaderLen: uint32(len(hdr)), SrcLen: uint32(len(src)), DstLen: uint32(dst.n), Trace: transport.TraceID(ctx)}
 	const fixed = wire.HeaderSize + wire.ReqHeaderSize
 	inline := len(src) <= transport.MaxInline && fixed+len(hdr)+len(src)+wire.LentSize <= transport.MaxMessage
 	if inline {
@@ -115,7 +117,7 @@ func (k *call) chooseLink() (l *link) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.waitsForLink() {
-		l = k.c.pickLink(k.ch, len(k.src)+len(k.dst))
+		l = k.c.pickLink(k.ch, len(k.src)+k.dst.n)
 	}
 	switch {
 	case l == nil:
@@ -143,6 +145,8 @@ func (k *call) bind(l *link) error {
 	k.reqFrame.payload, k.reqFrame.tail = k.src[:k.inline], nil
 	lentLen := 0
 	switch {
+	case k.dst.hasGaps() && (len(k.src) > 0 || !zerocopy.Strides(l.qp)):
+		return errNoStrides
 	case l.qp != nil:
 		lent, err := k.describe(l)
 		if err != nil {
@@ -151,7 +155,7 @@ func (k *call) bind(l *link) error {
 		lentLen = wire.LentSize
 		k.reqFrame.tail = k.reqFrame.small[:lentLen]
 		lent.Put(k.reqFrame.tail)
-	case l.unix && k.inline == 0 && (len(k.src) > 0 || len(k.dst) >= longPayload):
+	case l.unix && k.inline == 0 && (len(k.src) > 0 || k.dst.n >= longPayload):
 		lent := wire.Lent{Takes: l.process.Load() != nil}
 		if len(k.src) > 0 {
 			lent.Src, lent.Dst = address(k.src), address(k.mark[:])
@@ -216,11 +220,11 @@ func (k *call) carries(id wire.RequestID, l *link) bool {
 
 // beginReply copies the header of a reply and returns the memory for its payload. It
 // reports false if the call no longer waits for this reply.
-func (k *call) beginReply(id wire.RequestID, l *link, hdr []byte) (dst []byte, ok bool) {
+func (k *call) beginReply(id wire.RequestID, l *link, hdr []byte) (dst room, ok bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if !k.carries(id, l) || k.replied || k.acked {
-		return nil, false
+		return room{}, false
 	}
 	k.reading = true
 	k.reply.Header = append(k.reply.Header[:0], hdr...)
@@ -327,7 +331,7 @@ func (k *call) result(ctx context.Context) (r transport.Reply, done bool, err er
 		err = fmt.Errorf("%w: no link: %w", transport.ErrBroken, ctx.Err())
 	}
 	k.active, k.link, k.mark = false, nil, mark{}
-	k.src, k.dst, k.reply = nil, nil, transport.Reply{}
+	k.src, k.dst, k.reply = nil, room{}, transport.Reply{}
 	return r, true, err
 }
 

@@ -71,15 +71,15 @@ func (c *Conn) Call(ctx context.Context, op wire.Op, hdr []byte, src, dst transp
 
 // CallInto is Call with memory for the reply's header. See transport.IntoCaller.
 func (c *Conn) CallInto(ctx context.Context, op wire.Op, hdr []byte, src, dst transport.Buf, into []byte) (transport.Reply, error) {
-	from, to := bytesOf(src), bytesOf(dst)
-	if len(hdr) > transport.MaxHeader || len(from) > transport.MaxPayload || len(to) > transport.MaxPayload {
+	from, to := bytesOf(src), roomOf(dst)
+	if len(hdr) > transport.MaxHeader || len(from) > transport.MaxPayload || to.n > transport.MaxPayload {
 		return transport.Reply{}, fmt.Errorf("%v to %v: header of %d bytes (at most %d), src %d, dst %d (at most %d): %w",
-			op, c.addr, len(hdr), transport.MaxHeader, len(from), len(to), transport.MaxPayload, rfs.ErrInvalid)
+			op, c.addr, len(hdr), transport.MaxHeader, len(from), to.n, transport.MaxPayload, rfs.ErrInvalid)
 	}
 	if err := ctx.Err(); err != nil {
 		return transport.Reply{}, fmt.Errorf("%v to %v: %w", op, c.addr, err)
 	}
-	cost := uint64(costOf(op, len(from)+len(to)))
+	cost := uint64(costOf(op, len(from)+to.n))
 	key, watch := fair.Of(ctx), c.watch(ctx)
 	ch, waited, ok := c.window.acquire(ctx, key, cost, c.closed)
 	if waited {
@@ -318,15 +318,15 @@ func (c *Conn) onResp(l *link, h *wire.FrameHeader) error {
 		return l.discard(h, crc, int(rh.PushedLen))
 	}
 	if h.Flags&wire.FlagTake != 0 {
-		return k.copyPayload(l, h, crc, dst)
+		return k.copyPayload(l, h, crc, dst.firstRun())
 	}
 	n := int(rh.PushedLen + rh.PlacedLen)
-	if n > len(dst) || rh.PlacedLen > 0 && l.qp == nil {
-		err = fmt.Errorf("%w: %d bytes pushed into %d", wire.ErrFrame, n, len(dst))
+	if first := dst.firstRun(); n > dst.n || int(rh.PushedLen) > len(first) || rh.PlacedLen > 0 && l.qp == nil {
+		err = fmt.Errorf("%w: %d bytes pushed into %d", wire.ErrFrame, n, dst.n)
 	} else {
-		err = l.payload(h, crc, dst[:rh.PushedLen])
+		err = l.payload(h, crc, first[:rh.PushedLen])
 	}
-	if err == nil && rh.PlacedLen > 0 && h.Flags&wire.FlagOwnCRC == 0 && wire.CRC(0, dst[:n]) != rh.PlacedCRC {
+	if err == nil && rh.PlacedLen > 0 && h.Flags&wire.FlagOwnCRC == 0 && dst.crc(n) != rh.PlacedCRC {
 		err = fmt.Errorf("payload that %s wrote: %w", l.peer, wire.ErrCRC)
 	}
 	k.endReply(h.Status, n, err)

@@ -4,6 +4,7 @@ import (
 	"net"
 	"time"
 
+	"rfs/internal/base/zerocopy"
 	"rfs/transport/wire"
 )
 
@@ -77,6 +78,7 @@ type Work struct {
 	Message [3][]byte // at most transport.MaxMessage bytes in all; empty for a READ
 	Payload []byte    // owned by the device until Done
 	Remote  wire.Remote
+	Stride  zerocopy.Stride // where a written Payload lies from Remote on; zero unless the queue pair has offered strides
 	Owner   WorkOwner
 }
 

@@ -176,8 +176,11 @@ func (k *call) describe(l *link) (lent wire.Lent, err error) {
 			lent.SrcCRC = wire.CRC(0, k.src)
 		}
 	}
-	if len(k.dst) > 0 {
-		lent.Dst, err = l.qp.Lend(k.dst)
+	if k.dst.n > 0 {
+		lent.Dst, err = l.qp.Lend(k.dst.span)
+	}
+	if k.dst.hasGaps() {
+		lent.Src = encodeStride(k.dst.stride)
 	}
 	return lent, err
 }

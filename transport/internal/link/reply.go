@@ -100,9 +100,10 @@ func (r *request) layReply(l *link) {
 		f.hdr.Flags = wire.FlagOwnCRC
 	}
 	rh := wire.RespHeader{HeaderLen: uint32(len(f.msg) - wire.HeaderSize - wire.RespHeaderSize), PushedLen: uint32(n)}
-	f.placed = l.qp != nil && (n > transport.MaxInline || len(f.msg)+n > transport.MaxMessage)
+	stride := r.stride()
+	f.placed = l.qp != nil && (n > transport.MaxInline || len(f.msg)+n > transport.MaxMessage || stride.Gap > 0 && n > int(stride.First))
 	if f.placed {
-		rh.PushedLen, rh.PlacedLen, f.remote = 0, uint32(n), r.lent.Dst
+		rh.PushedLen, rh.PlacedLen, f.remote, f.work.Stride = 0, uint32(n), r.lent.Dst, stride
 		if f.hdr.Flags&wire.FlagOwnCRC == 0 {
 			rh.PlacedCRC = wire.CRC(0, f.payload)
 		}
