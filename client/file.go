@@ -156,6 +156,9 @@ func (f *File) Sync(ctx context.Context) error {
 	if err := f.usable(0); err != nil {
 		return err
 	}
+	if err := f.ino.fs.awaitOwed(ctx, f.ino.id); err != nil {
+		return err
+	}
 	err := f.reportErrors(f.ino.syncer.sync(ctx, true))
 	if err == nil {
 		err = f.ino.stripes().AwaitPages(ctx)

@@ -15,7 +15,7 @@ const (
 	// pagesTime applies to the pages of a shared file. Other clients' writes wait while the kernel has them locked.
 	pagesTime = time.Second
 	// noTime applies to the write-back of mappings, which must not wait because recalls wait for it. Its bytes still
-	// count, and delay the program's next page fault.
+	// count, and delay the program's next page fault or sync.
 	noTime = time.Duration(0)
 )
 
@@ -28,6 +28,16 @@ func (fs *FS) awaitLimit(ctx context.Context, file rfs.InodeID, n int, patience 
 	either := &pause.Either{First: ctx, Second: fs.ctx}
 	defer either.End()
 	return fs.limits.Await(either, fs.meta.KeyOf(ctx), file, n, patience)
+}
+
+// awaitOwed waits until the write-back of mappings is paid for.
+func (fs *FS) awaitOwed(ctx context.Context, file rfs.InodeID) error {
+	if !fs.limits.Any() {
+		return nil
+	}
+	either := &pause.Either{First: ctx, Second: fs.ctx}
+	defer either.End()
+	return fs.limits.AwaitOwed(either, fs.meta.KeyOf(ctx), file)
 }
 
 // awaitReadLimit is awaitLimit for a read. A large buffer for a small file counts only up to the file's end.

@@ -38,7 +38,7 @@ const (
 	divideEvery = 500 * time.Millisecond
 	// A session that uses the fraction hungryAt of its part may want more.
 	hungryAt = 0.7
-	// largestCall is how many bytes a client may move at once, and pay for afterwards.
+	// largestCall is how many bytes a program may move at once, and pay for afterwards. Write-back may owe more.
 	largestCall = 4 << 20
 )
 
@@ -61,7 +61,11 @@ func (s *division) report(id rfs.SessionID, bytes int64, within time.Duration, n
 	d.used, d.active = float64(bytes)/max(within, time.Millisecond).Seconds(), now
 	if begins || d.used >= hungryAt*d.part {
 		// With a small part, a hungry session reports nothing until it has paid for its last call.
-		pays := float64(min(bytes, largestCall)) / max(d.part, s.equalPart())
+		if d.part == 0 { // it has moved most of these before it knew the limit
+			bytes = min(bytes, largestCall)
+		}
+		owes := max(float64(min(bytes, largestCall)), float64(bytes)-d.part*within.Seconds())
+		pays := owes / max(d.part, s.equalPart())
 		d.hungry = now.Add(2*divideEvery + time.Duration(min(pays, time.Minute.Seconds())*float64(time.Second)))
 	}
 	return true

@@ -10,6 +10,7 @@ package bandwidth
 
 import (
 	"context"
+	"math"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -40,7 +41,9 @@ type Limits struct {
 type bucket struct {
 	fair.Limit              // its Bandwidth is 0 once the limit is lifted
 	charged, earned float64 // bytes so far
+	owed            float64 // charged after the last call that could not wait
 	at              time.Time
+	waiting         map[*ticket]struct{}
 }
 
 func (b *bucket) earn(now time.Time) {
@@ -65,7 +68,7 @@ func (l *Limits) Set(all []fair.Limit) {
 	}
 	l.buckets = nil
 	for _, x := range all {
-		b := &bucket{at: now}
+		b := &bucket{at: now, waiting: map[*ticket]struct{}{}}
 		if i := slices.IndexFunc(old, func(b *bucket) bool { return b.User == x.User && b.Job == x.Job }); i >= 0 {
 			b = old[i]
 		}
@@ -109,19 +112,61 @@ func (l *Limits) wake() {
 
 // Await counts n bytes of a file, and waits until the limits of k allow them, but no longer than patience. If ctx ends
 // first, Await returns its cause, and the bytes do not count.
-func (l *Limits) Await(ctx context.Context, k fair.Key, file rfs.InodeID, n int, patience time.Duration) (err error) {
+func (l *Limits) Await(ctx context.Context, k fair.Key, file rfs.InodeID, n int, patience time.Duration) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	tickets, began := make([]ticket, 0, 2), time.Now()
+	tickets, now := make([]ticket, 0, 2), time.Now()
 	for _, b := range l.buckets {
 		if b.Covers(k) {
-			b.earn(began)
+			b.earn(now)
 			tickets = append(tickets, ticket{b, b.charged + l.Advance*float64(n)})
-			b.charged += float64(n)
+			if b.charged += float64(n); patience == 0 {
+				b.owed = b.charged
+			}
 		}
 	}
+	err := l.await(ctx, tickets, file, patience)
+	if err != nil {
+		for i := range tickets {
+			tickets[i].refund(float64(n))
+		}
+		l.wake()
+	}
+	return err
+}
+
+// AwaitOwed waits until the bytes that could not wait are paid for. A program that writes only through a mapping meets
+// its limit here, in msync(2).
+func (l *Limits) AwaitOwed(ctx context.Context, k fair.Key, file rfs.InodeID) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	tickets := make([]ticket, 0, 2)
+	for _, b := range l.buckets {
+		if b.Covers(k) {
+			tickets = append(tickets, ticket{b, b.owed})
+		}
+	}
+	return l.await(ctx, tickets, file, math.MaxInt64)
+}
+
+// await waits until the tickets are due. mu is held, and is released during the wait.
+func (l *Limits) await(ctx context.Context, tickets []ticket, file rfs.InodeID, patience time.Duration) (err error) {
+	began := time.Now()
+	if patience <= 0 || timeLeft(tickets, began) <= 0 {
+		return nil
+	}
+	queued := slices.Clone(tickets) // so that a call that need not wait allocates nothing
+	for i := range queued {
+		queued[i].waiting[&queued[i]] = struct{}{}
+	}
+	defer func() {
+		for i := range queued {
+			delete(queued[i].waiting, &queued[i])
+		}
+		copy(tickets, queued)
+	}()
 	for now := began; err == nil; now = time.Now() {
-		wait := min(timeLeft(tickets, now), patience-now.Sub(began))
+		wait := min(timeLeft(queued, now), patience-now.Sub(began))
 		if wait <= 0 || slices.Contains(l.exempt, file) {
 			return nil
 		}
@@ -133,11 +178,19 @@ func (l *Limits) Await(ctx context.Context, k fair.Key, file rfs.InodeID, n int,
 		err = work.Pause(ctx, wait, changed)
 		l.mu.Lock()
 	}
-	for _, t := range tickets {
-		t.earned += float64(n)
-	}
-	l.wake()
 	return err
+}
+
+// refund takes the n bytes of a ticket out of its bucket. Only the calls behind it move up.
+func (t *ticket) refund(n float64) {
+	if t.charged -= n; t.owed > t.due {
+		t.owed -= n
+	}
+	for other := range t.waiting {
+		if other.due > t.due {
+			other.due -= n
+		}
+	}
 }
 
 // timeLeft returns how long it takes until all tickets are due, or an hour if it takes longer.

@@ -2,6 +2,8 @@ package bandwidth
 
 import (
 	"context"
+	"errors"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -83,4 +85,43 @@ func TestWhatEndsAWait(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestAKilledJobLeavesNoDebt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l, k := Limits{Advance: 1}, fair.Key{Job: 2}
+		l.Set([]fair.Limit{{Job: 2, Bandwidth: 1000}})
+		var kills []context.CancelFunc
+		for range 100 {
+			ctx, kill := context.WithCancel(t.Context())
+			kills = append(kills, kill)
+			go func() {
+				if l.Await(ctx, k, 1, 1000, time.Hour) == nil {
+					t.Error("a call has begun")
+				}
+			}()
+			synctest.Wait()
+		}
+		for _, kill := range slices.Backward(kills) {
+			kill()
+			synctest.Wait()
+		}
+		began := time.Now()
+		if err := l.Await(t.Context(), k, 1, 1000, time.Hour); err != nil || time.Since(began) != time.Second {
+			t.Errorf("the next call has waited for %v: %v", time.Since(began), err)
+		}
+	})
+}
+
+func TestASyncPaysForWriteBack(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l, k, began := Limits{}, fair.Key{Job: 2}, time.Now()
+		l.Set([]fair.Limit{{Job: 2, Bandwidth: 1000}})
+		for _, c := range []struct{ patience, want time.Duration }{{time.Hour, 0}, {0, 6 * time.Second}} {
+			err := errors.Join(l.Await(t.Context(), k, 1, 3000, c.patience), l.AwaitOwed(t.Context(), k, 1))
+			if err != nil || time.Since(began) != c.want {
+				t.Errorf("%+v: the sync has returned after %v: %v", c, time.Since(began), err)
+			}
+		}
+	})
 }
