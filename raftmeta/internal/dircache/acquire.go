@@ -90,7 +90,7 @@ func (aq *acquirer) lookedUp(ctx context.Context, dir rfs.InodeID) bool {
 	looks := h.countLook()
 	switch {
 	case h.UnderWay():
-		await(ctx, aq.mu, h.Arrived())
+		aq.lister.service.await(ctx, aq.mu, h.Arrived())
 	case looks >= firstLooks && h.mayAsk():
 		cmd := aq.askFor(h, dir, grant.Read)
 		aq.mu.Unlock()

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/internal/base/fair"
 	"rfs/internal/base/pause"
 	"rfs/internal/observe/trace"
 	"rfs/placement"
@@ -73,6 +74,8 @@ func New(service Service, cfg Config) (*Cache, *Backlog) {
 	}
 	mu, backlog, inflight, credit := new(sync.Mutex), newBacklog(cfg.Trace), newInflight(), new(walkCredit)
 	table, opens := &table{inflight: inflight}, &localOpens{backlog: backlog}
+	limited := &limitedQueries{Service: service, backlog: backlog, under: map[fair.Limit]int{}}
+	service = limited
 	c := &Cache{
 		service: service, syncNames: cfg.SyncNames, backlog: backlog,
 		mu: mu, table: table, opens: opens, histories: new(histories), trees: new(treeSet), numbers: new(numbers),
@@ -89,11 +92,11 @@ func New(service Service, cfg Config) (*Cache, *Backlog) {
 	}
 	c.Quota = &Quota{service: service, sender: c.Sender, backlog: backlog, mu: mu}
 	c.fetcher = &fetcher{
-		sender: c.Sender, releaser: c.releaser, atimes: c.Atimes,
+		sender: c.Sender, releaser: c.releaser, atimes: c.Atimes, limited: limited,
 		mu: mu, table: table, inflight: inflight, opens: opens,
 	}
 	c.lister = &lister{
-		service: service, releaser: c.releaser, atimes: c.Atimes, backlog: backlog,
+		service: limited, releaser: c.releaser, atimes: c.Atimes, backlog: backlog,
 		mu: mu, table: table, inflight: inflight, histories: c.histories, credit: credit,
 	}
 	c.joints = &jointDirs{

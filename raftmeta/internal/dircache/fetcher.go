@@ -18,6 +18,7 @@ type fetcher struct {
 	sender   *Sender
 	releaser *releaser
 	atimes   *Atimes
+	limited  *limitedQueries
 
 	mu       *sync.Mutex
 	table    *table
@@ -94,7 +95,7 @@ func (ft *fetcher) awaitCount(ctx context.Context, dir rfs.InodeID) {
 	ft.mu.Lock()
 	defer ft.mu.Unlock()
 	if d := ft.table.dir(dir); d != nil && d.counting != nil {
-		await(ctx, ft.mu, d.counting)
+		ft.limited.await(ctx, ft.mu, d.counting)
 	}
 }
 

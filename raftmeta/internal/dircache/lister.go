@@ -31,7 +31,7 @@ const (
 // Invariants: a directory has at most one listing that other callers wait for. A joint directory is never listed into
 // the table, since other sessions change its names.
 type lister struct {
-	service  Service
+	service  *limitedQueries
 	releaser *releaser
 	atimes   *Atimes
 	backlog  *Backlog
@@ -95,7 +95,7 @@ func (ls *lister) awaitList(ctx context.Context, dir rfs.InodeID) bool {
 	if d == nil || !d.shared || d.fetch.done == nil || d.attr.Size > maxListKept {
 		return false
 	}
-	await(ctx, ls.mu, d.fetch.done)
+	ls.service.await(ctx, ls.mu, d.fetch.done)
 	return true
 }
 
@@ -113,7 +113,7 @@ func (ls *lister) readdirHere(ctx context.Context, dir rfs.InodeID, cookie uint6
 	ls.treeCredit.use(d)
 	if d != nil && d.joint == nil && d.list == nil && (cookie == 0 || d.fetch.done != nil) && d.attr.Size <= maxListKept {
 		ls.beginList(d)
-		await(ctx, ls.mu, d.fetch.done)
+		ls.service.await(ctx, ls.mu, d.fetch.done)
 	}
 	if d == nil || ls.table.dir(dir) != d || d.list == nil || ls.inflight.isChangingIn(dir) || !ls.service.LeaseHolds() {
 		return nil, false, false
