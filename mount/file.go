@@ -172,7 +172,7 @@ func (fs *fileSystem) Read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) 
 // read carries out a READ. If loan is not nil, the client may lend its own buffers through it instead of filling buf.
 func (fs *fileSystem) read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte, loan *zerocopy.Loan) (fuse.ReadResult, fuse.Status) {
 	c := fs.begin("read", cancel, &in.InHeader)
-	c.owner = in.LockOwner
+	c.owner, c.isData = in.LockOwner, true
 	defer c.end()
 	f, err := fs.file(in.Fh)
 	if err != nil {
@@ -220,7 +220,7 @@ func (fs *fileSystem) read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte, 
 func (fs *fileSystem) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (n uint32, st fuse.Status) {
 	defer fs.recent.noteChange(in.NodeId)
 	st = fs.withFile("write", cancel, &in.InHeader, in.Fh, func(c *call, f *file) (err error) {
-		c.owner = in.LockOwner
+		c.owner, c.isData = in.LockOwner, in.WriteFlags&fuse.WRITE_CACHE == 0
 		if err := fs.beforeWrite(c, f, in.WriteFlags&fuse.WRITE_KILL_SUIDGID != 0); err != nil {
 			return err
 		}

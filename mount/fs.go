@@ -67,6 +67,7 @@ type fileSystem struct {
 	job     uint32 // the session's, as in fair.Key
 	writers writers
 	callers callers
+	limited limitedCalls
 	retries retries
 	nodes   dirNodes
 	// removed maps node ids to the last attr.Attr of inodes that this mount has removed, until the kernel forgets
@@ -106,6 +107,7 @@ const closeTime = 10 * time.Second
 func (fs *fileSystem) close() {
 	fs.cutOff()
 	fs.rings.close()
+	fs.limited.close()
 	fs.pins.Close()
 	if fs.swarms != nil {
 		fs.swarms.Close()

@@ -8,7 +8,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	mounttest.Main(m, map[string]func() error{"mmap": mmapRole, "lock": lockRole, "append": appendRole, "store": storeRole, "count": countRole, "merge": mergeRole})
+	mounttest.Main(m, map[string]func() error{"mmap": mmapRole, "lock": lockRole, "append": appendRole, "store": storeRole, "count": countRole, "merge": mergeRole, "aio": aioRole})
 }
 
 func sharedMount(t *testing.T) string {

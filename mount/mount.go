@@ -83,6 +83,7 @@ func Mount(cfg Config) (*Server, error) {
 	s := &Server{cfg: cfg, point: point, ended: make(chan struct{})}
 	s.fs = newFileSystem(context.Background(), cfg)
 	s.fs.slow, s.fs.job = cfg.FS.Trace(), jobOf(cfg.FS.Meta())
+	s.fs.limited.meta, _ = cfg.FS.Meta().(limitedMeta)
 	s.fs.c = resume.New(cfg.FS, cfg.Alone, s.recalled, cfg.Log)
 	meta, _ := cfg.FS.Meta().(controlserver.Meta)
 	s.fs.control = controlserver.New(s.fs.c, meta, cfg.Network)
@@ -115,6 +116,7 @@ func Mount(cfg Config) (*Server, error) {
 	}
 	cfg.FS.DialAhead()
 	s.tune()
+	s.fs.limited.open(s.conn, cfg.Options.MaxBackground)
 	watchdog <- s.guard()
 	neverPoll(point)
 	if cfg.Options.Cache != CachePage && s.dev.caps&fuse.CAP_DIRECT_IO_ALLOW_MMAP == 0 {
@@ -251,7 +253,7 @@ func (s *Server) abort() error {
 // abortConnection aborts a FUSE connection even if the mount is still in use, for example by a container that
 // inherited it.
 func abortConnection(number string) error {
-	f, err := openAbort(number)
+	f, err := openControl(number, "abort")
 	if err != nil {
 		return err
 	}
@@ -259,11 +261,11 @@ func abortConnection(number string) error {
 	return errors.Join(err, f.Close())
 }
 
-// openAbort opens a connection's abort file in fusectl. The descriptor stays tied to this connection even if the
+// openControl opens one of a connection's files in fusectl. The descriptor stays tied to this connection even if the
 // kernel reuses the number.
-func openAbort(number string) (*os.File, error) {
+func openControl(number, name string) (*os.File, error) {
 	open := func(dir string) (*os.File, error) {
-		return os.OpenFile(filepath.Join(dir, number, "abort"), os.O_WRONLY, 0)
+		return os.OpenFile(filepath.Join(dir, number, name), os.O_WRONLY, 0)
 	}
 	f, err := open("/sys/fs/fuse/connections")
 	if !errors.Is(err, fs.ErrNotExist) {

@@ -45,6 +45,7 @@ type call struct {
 	anySignal bool // any signal ends it
 	idle      bool // it waits for an event of a watch, which does not count as load
 	isFlush   bool
+	isData    bool                    // a READ or WRITE that a bandwidth limit may delay
 	byRing    bool                    // it came through a ring, not through FUSE
 	retry     *retry                  // the thread's retry, whose clock this call has paused; or nil
 	owner     uint64                  // the process's lock owner number; 0 if unknown
@@ -179,6 +180,7 @@ func (c *call) Done() <-chan struct{} {
 }
 
 func (c *call) watchCaller() {
+	c.fs.limited.watch(c)
 	interrupt := c.interrupt
 	var since time.Time
 	if c.isFlush {

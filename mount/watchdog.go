@@ -33,7 +33,7 @@ const watchdogScript = `trap '' HUP INT QUIT TERM USR1 USR2 ALRM TSTP; trap 'ech
 
 // startWatchdog starts the watchdog of a connection. It returns the function that ends it.
 func startWatchdog(conn string) (stop func(), err error) {
-	abort, err := openAbort(conn)
+	abort, err := openControl(conn, "abort")
 	if err != nil {
 		return nil, err
 	}

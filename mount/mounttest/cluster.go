@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"strconv"
 	"time"
 
 	"rfs/client"
@@ -53,4 +54,18 @@ func (c *cluster) client(ctx context.Context, o mount.Options) (*client.FS, func
 		defer cancel()
 		return errors.Join(fs.Close(ctx), conn.Close())
 	}, nil
+}
+
+// limit is `rfs job limit --user uid --bandwidth rate`.
+func (c *cluster) limit(ctx context.Context, uid uint32, rate string) error {
+	bytes, err := strconv.ParseInt(rate, 10, 64)
+	if err != nil {
+		return err
+	}
+	conn, err := node.Connect(c.dev.ClientConfig(), c.log)
+	if err != nil {
+		return err
+	}
+	_, err = conn.Meta.LimitUser(ctx, uid, nil, &bytes)
+	return errors.Join(err, conn.Close())
 }

@@ -69,6 +69,7 @@ func Play(role string, args ...string) *exec.Cmd {
 //	stop, start Target    a storage daemon, numbered from 0
 //	stop-meta, start-meta Target
 //	expire                all sessions of an Expiring server
+//	limit Target Options  the bandwidth of the user Target to Options bytes a second
 //	metrics Dir           writes the metrics of all its mounts to the file Dir
 type Request struct {
 	Op, Dir, Options string
@@ -164,6 +165,8 @@ func (c *cluster) handle(r Request, mounts map[string]func(time.Duration) error)
 		return c.dev.StartTarget(ctx, r.Target)
 	case "expire":
 		return c.expire(ctx)
+	case "limit":
+		return c.limit(ctx, uint32(r.Target), r.Options)
 	case "metrics":
 		return prometheus.WriteToTextfile(r.Dir, metrics.Registry)
 	case "stop-meta":

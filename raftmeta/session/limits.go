@@ -87,6 +87,7 @@ func ownKey(rep *metapb.Response) fair.Key {
 type limits struct {
 	mu      sync.Mutex
 	parts   []fair.Limit
+	ops     []fair.Limit       // whose requests are limited
 	changed func([]fair.Limit) // may be nil
 }
 
@@ -97,6 +98,16 @@ func (c *Client) OnLimits(f func([]fair.Limit)) {
 	defer c.limits.mu.Unlock()
 	c.limits.changed = f
 	f(c.limits.parts)
+}
+
+// IsLimited reports whether limits of requests and of bandwidth apply to the calls of a context. It is meant for rfs's
+// own mount and gateway.
+func (c *Client) IsLimited(ctx context.Context) (ops, bandwidth bool) {
+	k := c.KeyOf(ctx)
+	covers := func(l fair.Limit) bool { return l.Covers(k) }
+	c.limits.mu.Lock()
+	defer c.limits.mu.Unlock()
+	return slices.ContainsFunc(c.limits.ops, covers), slices.ContainsFunc(c.limits.parts, covers)
 }
 
 func (c *Client) setLimits(all []*metapb.RateLimit) {
@@ -119,5 +130,5 @@ func (c *Client) setLimits(all []*metapb.RateLimit) {
 	if !slices.Equal(parts, c.limits.parts) && c.limits.changed != nil {
 		c.limits.changed(parts)
 	}
-	c.limits.parts = parts
+	c.limits.parts, c.limits.ops = parts, ops
 }
