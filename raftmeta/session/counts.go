@@ -66,7 +66,7 @@ func (n *counted) next() ([]*metapb.OpCount, []*metapb.Flow, uint64) {
 	for _, x := range sums {
 		k := keyOf(x)
 		old := n.told[k]
-		if x.Calls == old.Calls {
+		if x.Calls == old.Calls && x.Bytes == old.Bytes { // a gateway counts bytes before their call has ended
 			continue
 		}
 		n.told[k] = x

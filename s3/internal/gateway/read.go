@@ -145,7 +145,11 @@ func (d *download) fill() error {
 	d.ready = d.buffer[:min(bufferSize, d.left)]
 	off := d.off
 	d.off, d.left = d.off+int64(len(d.ready)), d.left-int64(len(d.ready))
-	return d.source.ReadAt(&d.Context, d.ready, off, d.left == 0)
+	err := d.source.ReadAt(&d.Context, d.ready, off, d.left == 0)
+	if err == nil {
+		d.g.usage.moved(d.request, "read", len(d.ready))
+	}
+	return err
 }
 
 // next refills d.ready if it is empty, and renews the write deadline.

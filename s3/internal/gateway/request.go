@@ -66,7 +66,7 @@ func (r *request) Close() error {
 	}
 	metrics.Observe("s3", r.action, "", r.status, r.start, int(r.bytes))
 	if r.user != nil {
-		r.g.usage.add(r)
+		r.g.usage.ended(r)
 	}
 	return nil
 }

@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"cmp"
 	"sync"
 	"time"
 
@@ -30,11 +31,17 @@ const usageTime = time.Hour
 // mountOps maps S3 actions to the names that mounts use, so that their bytes count in the cluster's totals.
 var mountOps = map[string]string{"GetObject": "read", "PutObject": "write", "UploadPart": "write", "PostObject": "write"}
 
-func (u *usage) add(r *request) {
-	k, now := usageKey{op: r.action, uid: r.user.UID}, time.Now()
-	if op, ok := mountOps[r.action]; ok {
-		k.op = op
-	}
+// ended counts a request without its bytes.
+func (u *usage) ended(r *request) {
+	u.add(r, cmp.Or(mountOps[r.action], r.action), usageSum{calls: 1, time: time.Since(r.start)})
+}
+
+// moved counts bytes as soon as they are read or written. The leader divides a limited bandwidth by these counts, and
+// tells a gateway only the limits of jobs that occur in them.
+func (u *usage) moved(r *request, op string, bytes int) { u.add(r, op, usageSum{bytes: uint64(bytes)}) }
+
+func (u *usage) add(r *request, op string, more usageSum) {
+	k, now := usageKey{op: op, uid: r.user.UID}, time.Now()
 	if r.bucket != nil {
 		k.job = r.bucket.Job
 	}
@@ -48,7 +55,7 @@ func (u *usage) add(r *request) {
 		s = new(usageSum)
 		u.sums[k] = s
 	}
-	s.calls, s.bytes, s.time, s.last = s.calls+1, s.bytes+uint64(r.bytes), s.time+now.Sub(r.start), now
+	s.calls, s.bytes, s.time, s.last = s.calls+more.calls, s.bytes+more.bytes, s.time+more.time, now
 }
 
 func (u *usage) counts() (all []attr.OpCount) {

@@ -29,6 +29,7 @@ func (r *request) body(from io.Reader, size int64, sum objects.Checksum) (object
 	b := objects.Body{Reader: from, Size: size, Checksum: sum, Buffer: buffer, Blame: blame}
 	// An error can be ignored here, because the read then fails, too.
 	b.Await = func() { _ = r.http.Conn().SetReadDeadline(time.Now().Add(r.g.Stall)) }
+	b.Got = func(n int) { r.g.usage.moved(r, "write", n) }
 	if header := r.http.Request.Header.Peek("Content-Md5"); r.http.IsPut() && header != nil { // versitygw checks it
 		md5, _ := base64.StdEncoding.DecodeString(string(header))
 		b.MD5 = hex.EncodeToString(md5)

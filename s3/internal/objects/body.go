@@ -24,6 +24,8 @@ type Body struct {
 	Buffer []byte
 	// Await, if not nil, is called each time before Buffer is filled.
 	Await func()
+	// Got, if not nil, is called with the number of bytes each time after Buffer was filled.
+	Got func(n int)
 	// Blame, if not nil, translates Reader's errors before they are returned.
 	Blame func(error) error
 }
@@ -67,6 +69,9 @@ func (in *intake) next() (p []byte, last bool, err error) {
 		var more int
 		more, err = in.Reader.Read(in.Buffer[n:])
 		n += more
+	}
+	if in.Got != nil {
+		in.Got(n)
 	}
 	last = errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
 	switch in.left -= int64(n); {

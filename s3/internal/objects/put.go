@@ -45,7 +45,7 @@ func (b *Bucket) Put(ctx context.Context, t Target, body Body) (*Object, error) 
 		return nil, err
 	case strings.HasSuffix(t.Key, "/"):
 		return b.putDirectory(ctx, t, in.digest())
-	case last:
+	case last && !b.s.limitsRequests(ctx):
 		o, err := b.publish(ctx, t, in.digest(), func(dir *attr.Attr, f *metapb.Published) (attr.Attr, error) {
 			return b.s.FS.PublishBytes(ctx, dir, p, f)
 		})
@@ -62,6 +62,13 @@ func (b *Bucket) Put(ctx context.Context, t Target, body Body) (*Object, error) 
 		}
 		return Digest{}, err
 	})
+}
+
+// limitsRequests reports whether `rfs job limit --ops` applies to a request. It must then send commands of its own,
+// since PublishBytes shares one among all users.
+func (s *Store) limitsRequests(ctx context.Context) bool {
+	ops, _ := s.Meta.IsLimited(ctx)
+	return ops
 }
 
 func checkNewKey(key string, size int64) error {
