@@ -60,7 +60,7 @@ func newInode(fs *FS, a *attr.Attr) *inode {
 	n := new(inode)
 	st, attrs := &n.fileState, &n.attrs
 	st.init(fs, a, &n.writeBack)
-	n.quota = quota{fs: fs, accounts: &st.accounts, mu: &st.mu, size: &st.size, changes: new(sync.WaitGroup)}
+	n.quota = quota{fs: fs, id: st.id, accounts: &st.accounts, mu: &st.mu, size: &st.size, changes: new(sync.WaitGroup)}
 	n.deferred = deferredClose{fileState: st}
 	n.lease = fileLease{fileState: st, disk: &n.disk, file: n}
 	n.attrs = reporter{fileState: st, lease: &n.lease, turn: *semaphore.NewWeighted(1)}

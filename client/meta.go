@@ -82,9 +82,8 @@ type service interface {
 	AwaitOverwrite(ctx context.Context, ino rfs.InodeID) error
 
 	// quotas (quota.go)
-	Limited(of attr.Accounts) attr.Accounts
-	LearnLimits(ctx context.Context, of attr.Accounts)
-	Grow(ctx context.Context, account rfs.InodeID, bytes int64, unreported func() int64) error
+	reserver
+	For(ino rfs.InodeID) *session.Client
 	AccountOf(ctx context.Context, ino rfs.InodeID) (*attr.Account, error)
 
 	// range leases (ranges.go)
@@ -111,6 +110,13 @@ type service interface {
 
 	// slow operations
 	Trace() *trace.Client
+}
+
+// A reserver reserves room for the files of one Raft group.
+type reserver interface {
+	Limited(of attr.Accounts) attr.Accounts
+	LearnLimits(ctx context.Context, of attr.Accounts)
+	Grow(ctx context.Context, account rfs.InodeID, bytes int64, unreported func() int64) error
 }
 
 var _ service = (*session.Client)(nil)
@@ -147,6 +153,7 @@ func (onlyMeta) AwaitOverwrite(context.Context, rfs.InodeID) error            { 
 func (onlyMeta) Limited(attr.Accounts) attr.Accounts                          { return attr.Accounts{} }
 func (onlyMeta) LearnLimits(context.Context, attr.Accounts)                   {}
 func (onlyMeta) Grow(context.Context, rfs.InodeID, int64, func() int64) error { return nil }
+func (onlyMeta) For(rfs.InodeID) *session.Client                              { return nil }
 func (onlyMeta) Unreported() []rfs.InodeID                                    { return nil }
 
 func (onlyMeta) Overwrite(rfs.InodeID, attr.OpenMode) (attr.OpenResult, rfs.InodeID) {

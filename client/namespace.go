@@ -54,7 +54,7 @@ func (fs *FS) Setattr(ctx context.Context, id rfs.InodeID, set attr.SetAttr) (at
 	if set.Mtime != nil {
 		defer fs.stopKeeping(ctx, id)
 	}
-	fs.learnLimits(ctx, &set)
+	fs.learnLimits(ctx, id, &set)
 	a, err := fs.setattr(ctx, id, set)
 	if err != nil || set.Mtime == nil || !a.Writers {
 		return a, err

@@ -17,6 +17,7 @@ import (
 // for space counts all bytes that the service does not know yet.
 type quota struct {
 	fs       *FS
+	id       rfs.InodeID
 	accounts *filestate.Accounts
 
 	mu      *sync.Mutex     // the file's mutex, which guards the fields below
@@ -38,7 +39,7 @@ func added(size int64, changes ...growth) (n int64) {
 }
 
 // limited returns those of the file's accounts that may have limits.
-func (q *quota) limited() attr.Accounts { return q.fs.meta.Limited(q.accounts.All()) }
+func (q *quota) limited() attr.Accounts { return q.fs.groupOf(q.id).Limited(q.accounts.All()) }
 
 // countsIn reports whether the file counts against the limit of an account.
 func (q *quota) countsIn(account rfs.InodeID) bool {
@@ -87,7 +88,7 @@ func (q *quota) reserve(ctx context.Context, g growth) (done func(), err error) 
 		if account == 0 {
 			continue
 		}
-		if err := q.fs.grow(ctx, account, more); err != nil {
+		if err := q.grow(ctx, account, more); err != nil {
 			done()
 			return func() {}, err
 		}
@@ -96,18 +97,19 @@ func (q *quota) reserve(ctx context.Context, g growth) (done func(), err error) 
 }
 
 // grow reserves more bytes in an account.
-func (fs *FS) grow(ctx context.Context, account rfs.InodeID, more int64) error {
-	unreported := func() int64 { return fs.unreportedIn(account, nil) }
-	err := fs.meta.Grow(ctx, account, more, unreported)
+func (q *quota) grow(ctx context.Context, account rfs.InodeID, more int64) error {
+	fs, id, group := q.fs, q.id, q.fs.groupOf(q.id) // the session keeps unreported, which must not keep the file
+	unreported := func() int64 { return fs.unreportedIn(id, account, nil) }
+	err := group.Grow(ctx, account, more, unreported)
 	if errors.Is(err, rfs.ErrQuota) { // bytes that were reported meanwhile may have been counted twice
-		fs.unreportedIn(account, func(ino *inode) { _ = ino.attrs.commit(ctx) })
-		err = fs.meta.Grow(ctx, account, more, unreported)
+		fs.unreportedIn(id, account, func(ino *inode) { _ = ino.attrs.commit(ctx) })
+		err = group.Grow(ctx, account, more, unreported)
 	}
 	return err
 }
 
 // learnLimits loads the quota limits of a file's new user or group, before set changes them.
-func (fs *FS) learnLimits(ctx context.Context, set *attr.SetAttr) {
+func (fs *FS) learnLimits(ctx context.Context, id rfs.InodeID, set *attr.SetAttr) {
 	if set.UID == nil && set.GID == nil {
 		return
 	}
@@ -118,7 +120,7 @@ func (fs *FS) learnLimits(ctx context.Context, set *attr.SetAttr) {
 	if set.GID != nil {
 		to[2] = attr.GroupAccount(*set.GID)
 	}
-	fs.meta.LearnLimits(ctx, to)
+	fs.groupOf(id).LearnLimits(ctx, to)
 }
 
 // awaitChanges waits for the changes under way. They may have reserved too little, because they began before this
@@ -135,11 +137,19 @@ func (q *quota) awaitChanges() {
 	old.Wait()
 }
 
+// groupOf returns where a file's room is reserved. The first group's goes through any wrapper of the service.
+func (fs *FS) groupOf(id rfs.InodeID) reserver {
+	if g := fs.meta.For(id); g != fs.meta.For(rfs.RootInode) {
+		return g
+	}
+	return fs.meta
+}
+
 // unreportedIn returns how many bytes this client has added to an account, or is about to add, without a report to the
-// service. If each is not nil, it is called for every file that has grown.
-func (fs *FS) unreportedIn(account rfs.InodeID, each func(*inode)) (sum int64) {
+// Raft group of the file beside. If each is not nil, it is called for every file that has grown.
+func (fs *FS) unreportedIn(beside, account rfs.InodeID, each func(*inode)) (sum int64) {
 	for _, ino := range fs.openInodes() {
-		if !ino.quota.countsIn(account) {
+		if !ino.quota.countsIn(account) || fs.meta.For(ino.id) != fs.meta.For(beside) {
 			continue
 		}
 		grown, growing := ino.quota.pending()

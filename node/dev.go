@@ -32,6 +32,9 @@ type DevOptions struct {
 	// Replicas is the number of metadata replicas (default 3). Targets is the number of storage nodes, each with one
 	// target (default 7).
 	Replicas, Targets int
+	// Groups is the number of Raft groups of the metadata service. Default 1. All have their replicas in the same
+	// daemons.
+	Groups int
 	// Scheme of the pool "default". Default "ec:4+2".
 	Scheme string
 	// Slots of the pool. Default 64.
@@ -122,7 +125,23 @@ func Dev(ctx context.Context, o DevOptions) (d *DevCluster, err error) {
 	if _, err := d.WaitMap(ctx, func(m *placement.Map) bool { return m.UpTargets() >= o.Targets }); err != nil {
 		return d, err
 	}
-	return d, d.createPool(ctx, scheme)
+	if err := d.createPool(ctx, scheme); err != nil {
+		return d, err
+	}
+	return d, d.addGroups(ctx)
+}
+
+// addGroups adds the Raft groups that the cluster lacks.
+func (d *DevCluster) addGroups(ctx context.Context) error {
+	if d.opts.Groups <= 1 {
+		return nil
+	}
+	have, err := d.admin.Meta.Groups(ctx)
+	have = slices.DeleteFunc(have, func(g attr.Group) bool { return g.State == attr.GroupNew })
+	for n := len(have); err == nil && n < d.opts.Groups; n++ {
+		_, err = d.admin.Meta.AddGroup(ctx)
+	}
+	return err
 }
 
 // prepare makes the directory and reads or makes the cluster's identity.

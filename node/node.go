@@ -289,7 +289,7 @@ func (d *Daemon) openMeta() error {
 	replica, err := replica.Open(replica.Options{
 		Dir: d.cfg.Meta.Dir, FS: d.metaDisk, Join: d.cfg.Meta.Join, Addr: d.node.Addr, Transport: d.network.Observed(), Arena: d.metaMem,
 		TargetLease: d.cfg.Meta.TargetLease.Duration, SessionLease: d.cfg.Meta.SessionLease.Duration,
-		MaxGrants:    d.cfg.Meta.MaxGrants,
+		MaxGrants: d.cfg.Meta.MaxGrants, First: connect.ParseAddrs(d.cfg.Cluster.Meta), Domain: d.cfg.Node.FailureDomain,
 		RebuildAfter: d.cfg.Rebuild.After.Duration, NoBalance: !d.cfg.Balance.Enabled, CacheBytes: cacheOfRole(&d.cfg), Logger: d.log,
 	})
 	if err == nil {

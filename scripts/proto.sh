@@ -7,4 +7,4 @@ command -v protoc >/dev/null || { echo "protoc is missing: apt install protobuf-
 bin=$(mktemp -d)
 trap 'rm -rf "$bin"' EXIT
 (cd scripts/tools && GOFLAGS=-mod=mod go build -o "$bin/protoc-gen-go" google.golang.org/protobuf/cmd/protoc-gen-go)
-protoc --plugin="$bin/protoc-gen-go" --go_out=. --go_opt=module=rfs raftmeta/metapb/*.proto
+protoc --plugin="$bin/protoc-gen-go" --go_out=. --go_opt=module=rfs raftmeta/metapb/*.proto raftmeta/internal/grouppb/*.proto

@@ -51,7 +51,7 @@ var rights = map[string]right{
 	"StampHashes": clients, "RecordHashes": clients, "SetStock": members,
 	"SubtreeCommand": clients, // the account's policy restricts it further (raftmeta/state/policy.go)
 	"AgeRule":        members, "Expire": members, "FreeTrash": members, "Tick": members, "NoteNames": members,
-	"EndPause": members, "SnapshotsSynced": members, "DropVersions": members, "Freed": members, "Record": members,
+	"EndPause": members, "SnapshotsSynced": members, "DropVersions": members, "Freed": members, "Record": members, "GroupCommand": members,
 	"CreateJob": schedulers, "EndJob": schedulers, "ExtendJob": schedulers, "RateLimit": schedulers,
 	"SetQuota": members, "CreatePool": members, "DrainTarget": members, "RemoveTarget": members, "RemoveNode": members,
 	"Maintenance": members, "RebuildWithin": members, "Repair": members, "ResetClock": members,
@@ -64,8 +64,8 @@ var rights = map[string]right{
 	"TestLock": clients, "StatfsQuery": clients, "Openers": clients, "Untouched": clients, "ListSessions": clients, "ListQuotas": clients, "ReportTarget": clients,
 	"SubtreeQuery": clients, "GetExtents": clients, "GetLeaves": clients, "ListTree": sessions,
 	"EventDone": sessions, "UseRange": sessions, "LockWait": sessions, "EventsRequest": sessions,
-	"GetMap": clients | schedulers, "ListJobs": schedulers, "TopJobs": schedulers, "ListLimits": schedulers,
-	"Heartbeat": members, "ListOwners": members, "ListRecords": members, "GetStock": members,
+	"GetMap": clients | schedulers, "GetGroups": clients | schedulers, "ListJobs": schedulers, "TopJobs": schedulers, "ListLimits": schedulers,
+	"Heartbeat": members, "ListOwners": members, "ListRecords": members, "GetStock": members, "GroupQuery": members,
 
 	// Administration.
 	"Status": clients | schedulers, "ListSlowOps": clients,

@@ -47,6 +47,8 @@ type Attr struct {
 	Btime    int64
 	// Parent is the directory that contains the inode. It is 0 if the file has no name or has ever had a second name.
 	Parent rfs.InodeID
+	// Outer is set for a directory that was born in another Raft group than its parent, and is that parent.
+	Outer rfs.InodeID
 	// Layout says where the bytes of a regular file are. A directory has only Layout.Pool: its new files go there (0:
 	// the first pool).
 	Layout rfs.Layout
@@ -189,6 +191,16 @@ type MknodSpec struct {
 	UID, GID uint32
 	Rdev     uint32
 	Target   string // of a symbolic link
+	Birth    Birth  // of a directory
+}
+
+// Birth says in which Raft group of the metadata service a new directory is born. All below it stays there. The zero
+// value means the group of its parent, unless that is spread, or the directory is the space of a job.
+type Birth struct {
+	InGroup bool // Group is set
+	Group   uint32
+	// Spread says that the directories that are made directly in this one are born in different groups.
+	Spread bool
 }
 
 // RenameFlags are those of renameat2.

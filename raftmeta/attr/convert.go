@@ -42,6 +42,7 @@ func ToPB(a *Attr) *metapb.Attr {
 		Inode: uint64(a.Inode), Mode: a.Mode, Nlink: a.Nlink, Uid: a.UID, Gid: a.GID, Rdev: a.Rdev,
 		Size: a.Size, Atime: a.Atime, Mtime: a.Mtime, Ctime: a.Ctime, Btime: a.Btime,
 		Parent: uint64(a.Parent), Layout: layoutToPB(a.Layout), Change: a.Change, Writers: a.Writers, Acl: a.ACL, Holes: a.Holes, Account: uint64(a.Account),
+		Outer: uint64(a.Outer),
 	}
 	if a.Place != (Place{}) {
 		p.Place = placeToPB(&a.Place)
@@ -65,11 +66,24 @@ func FromPB(p *metapb.Attr) Attr {
 		Size: p.GetSize(), Atime: p.GetAtime(), Mtime: p.GetMtime(), Ctime: p.GetCtime(), Btime: p.GetBtime(),
 		Parent: rfs.InodeID(p.GetParent()), Layout: layoutFromPB(p.GetLayout()), Change: p.GetChange(), Writers: p.GetWriters(), ACL: p.GetAcl(), Plain: p.GetPlain(), Holes: p.GetHoles(), Account: rfs.InodeID(p.GetAccount()),
 		Place: placeFromPB(p.GetPlace()), Filled: filledFromPB(p.GetFilled()), Overwritable: p.GetOverwritable(), Shrunk: p.GetShrunk(), Shared: SharedFromPB(p.GetShared()), Content: p.GetContent(),
+		Outer: rfs.InodeID(p.GetOuter()),
 	}
 	for _, t := range p.GetTrims() {
 		a.Trims = append(a.Trims, Trim{Size: t.GetSize(), Tag: TagFromPB(t.GetTag()), Swept: t.GetSwept()})
 	}
 	return a
+}
+
+// BirthToPB returns nil for the zero value, which clusters of all versions understand.
+func BirthToPB(b Birth) *metapb.Birth {
+	if b == (Birth{}) {
+		return nil
+	}
+	p := &metapb.Birth{Spread: b.Spread}
+	if b.InGroup {
+		p.Group = &b.Group
+	}
+	return p
 }
 
 func CommitToPB(ino rfs.InodeID, c *CommitSpec) *metapb.Commit {

@@ -17,6 +17,7 @@ type JobSpec struct {
 	TTL      time.Duration // 0: for ever
 	Force    bool          // end the space after TTL even if it is mounted
 	Limit    Quota         // 0: none
+	Birth    Birth
 }
 
 // JobState is the stage of a space's life cycle.
@@ -46,6 +47,11 @@ type JobSpace struct {
 	Limit   Quota       `json:"limit"`             // 0: none
 	Used    Quota       `json:"used"`
 	Flow    Flow        `json:"flow,omitzero"` // I/O on its files since the leader was elected
+
+	Group  uint32 `json:"group,omitempty"`  // the Raft group that has its directory
+	Spread bool   `json:"spread,omitempty"` // as in Birth
+	// Unanswered says that this group has not answered, so that Used and Flow are not known.
+	Unanswered bool `json:"unanswered,omitempty"`
 }
 
 // JobFromPB converts a message to a JobSpace.
@@ -53,7 +59,7 @@ func JobFromPB(x *metapb.Job) JobSpace {
 	j := JobSpace{
 		Name: x.GetName(), Job: x.GetLabel(), State: JobActive, Path: "/jobs/" + x.GetName(), Inode: rfs.InodeID(x.GetInode()),
 		UID: x.GetUid(), GID: x.GetGid(), Pool: rfs.PoolID(x.GetPool()), Created: time.Unix(0, x.GetMade()),
-		Force: x.GetForce(), Mounts: int(x.GetMounts()), Removed: x.GetRemoved(),
+		Force: x.GetForce(), Mounts: int(x.GetMounts()), Removed: x.GetRemoved(), Spread: x.GetSpread(),
 		Limit: Quota{x.GetLimitBytes(), x.GetLimitFiles()}, Used: Quota{x.GetUsedBytes(), x.GetUsedFiles()},
 	}
 	if f := x.GetFlow(); f != nil {

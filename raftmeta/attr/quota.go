@@ -68,12 +68,12 @@ const reservedBit = 1 << 45
 // object like a directory.
 func ReservedFiles(account rfs.InodeID) rfs.InodeID { return account | reservedBit }
 
-// ReservedIn is the inverse of ReservedFiles and SpareBytes. It returns 0 for other numbers.
+// ReservedIn is the inverse of ReservedFiles, SpareBytes and RoomElsewhere. It returns 0 for other numbers.
 func ReservedIn(recalled rfs.InodeID) rfs.InodeID {
 	if recalled&reservedBit == 0 {
 		return 0
 	}
-	return recalled &^ spareBits
+	return recalled &^ (spareBits | groupBit)
 }
 
 // spareBits distinguish the result of SpareBytes from all other numbers.
@@ -82,6 +82,10 @@ const spareBits = reservedBit | packBit
 // SpareBytes returns the object number that stands for the bytes that sessions have reserved in an account beyond
 // their need. The leader recalls this object like a directory.
 func SpareBytes(account rfs.InodeID) rfs.InodeID { return account | spareBits }
+
+// RoomElsewhere returns the object number that stands for the room of an account that other Raft groups hold. The
+// leader fetches that room where it would recall a directory.
+func RoomElsewhere(account rfs.InodeID) rfs.InodeID { return account | reservedBit | groupBit }
 
 // IsOwner reports whether an account belongs to a user or group.
 func IsOwner(account rfs.InodeID) bool { return account.Shard() >= users }

@@ -35,6 +35,7 @@ type CreateJob struct {
 	Force         bool                   `protobuf:"varint,7,opt,name=force,proto3" json:"force,omitempty"` // the space then ends even if it is mounted
 	Bytes         int64                  `protobuf:"varint,8,opt,name=bytes,proto3" json:"bytes,omitempty"` // the quota; 0: none
 	Files         int64                  `protobuf:"varint,9,opt,name=files,proto3" json:"files,omitempty"`
+	Birth         *Birth                 `protobuf:"bytes,10,opt,name=birth,proto3" json:"birth,omitempty"` // since version 8
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -132,6 +133,126 @@ func (x *CreateJob) GetFiles() int64 {
 	return 0
 }
 
+func (x *CreateJob) GetBirth() *Birth {
+	if x != nil {
+		return x.Birth
+	}
+	return nil
+}
+
+// Birth says in which Raft group a new directory is born.
+type Birth struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Group         *uint32                `protobuf:"varint,1,opt,name=group,proto3,oneof" json:"group,omitempty"` // none: that of its parent, unless the leader chooses one
+	Spread        bool                   `protobuf:"varint,2,opt,name=spread,proto3" json:"spread,omitempty"`     // the directories that are made directly in it are born in different groups
+	Loads         []*GroupLoad           `protobuf:"bytes,3,rep,name=loads,proto3" json:"loads,omitempty"`        // to CreateJob the leader adds the groups that take spaces
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Birth) Reset() {
+	*x = Birth{}
+	mi := &file_raftmeta_metapb_job_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Birth) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Birth) ProtoMessage() {}
+
+func (x *Birth) ProtoReflect() protoreflect.Message {
+	mi := &file_raftmeta_metapb_job_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Birth.ProtoReflect.Descriptor instead.
+func (*Birth) Descriptor() ([]byte, []int) {
+	return file_raftmeta_metapb_job_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *Birth) GetGroup() uint32 {
+	if x != nil && x.Group != nil {
+		return *x.Group
+	}
+	return 0
+}
+
+func (x *Birth) GetSpread() bool {
+	if x != nil {
+		return x.Spread
+	}
+	return false
+}
+
+func (x *Birth) GetLoads() []*GroupLoad {
+	if x != nil {
+		return x.Loads
+	}
+	return nil
+}
+
+type GroupLoad struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Group         uint32                 `protobuf:"varint,1,opt,name=group,proto3" json:"group,omitempty"`
+	Entries       uint32                 `protobuf:"varint,2,opt,name=entries,proto3" json:"entries,omitempty"` // of its log, a second
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GroupLoad) Reset() {
+	*x = GroupLoad{}
+	mi := &file_raftmeta_metapb_job_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GroupLoad) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GroupLoad) ProtoMessage() {}
+
+func (x *GroupLoad) ProtoReflect() protoreflect.Message {
+	mi := &file_raftmeta_metapb_job_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GroupLoad.ProtoReflect.Descriptor instead.
+func (*GroupLoad) Descriptor() ([]byte, []int) {
+	return file_raftmeta_metapb_job_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *GroupLoad) GetGroup() uint32 {
+	if x != nil {
+		return x.Group
+	}
+	return 0
+}
+
+func (x *GroupLoad) GetEntries() uint32 {
+	if x != nil {
+		return x.Entries
+	}
+	return 0
+}
+
 // EndJob ends a space. Its name is free at once.
 type EndJob struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -145,7 +266,7 @@ type EndJob struct {
 
 func (x *EndJob) Reset() {
 	*x = EndJob{}
-	mi := &file_raftmeta_metapb_job_proto_msgTypes[1]
+	mi := &file_raftmeta_metapb_job_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -157,7 +278,7 @@ func (x *EndJob) String() string {
 func (*EndJob) ProtoMessage() {}
 
 func (x *EndJob) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_job_proto_msgTypes[1]
+	mi := &file_raftmeta_metapb_job_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -170,7 +291,7 @@ func (x *EndJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndJob.ProtoReflect.Descriptor instead.
 func (*EndJob) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_job_proto_rawDescGZIP(), []int{1}
+	return file_raftmeta_metapb_job_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *EndJob) GetName() string {
@@ -214,7 +335,7 @@ type ExtendJob struct {
 
 func (x *ExtendJob) Reset() {
 	*x = ExtendJob{}
-	mi := &file_raftmeta_metapb_job_proto_msgTypes[2]
+	mi := &file_raftmeta_metapb_job_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -226,7 +347,7 @@ func (x *ExtendJob) String() string {
 func (*ExtendJob) ProtoMessage() {}
 
 func (x *ExtendJob) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_job_proto_msgTypes[2]
+	mi := &file_raftmeta_metapb_job_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -239,7 +360,7 @@ func (x *ExtendJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExtendJob.ProtoReflect.Descriptor instead.
 func (*ExtendJob) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_job_proto_rawDescGZIP(), []int{2}
+	return file_raftmeta_metapb_job_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *ExtendJob) GetName() string {
@@ -280,7 +401,7 @@ type RemoveFiles struct {
 
 func (x *RemoveFiles) Reset() {
 	*x = RemoveFiles{}
-	mi := &file_raftmeta_metapb_job_proto_msgTypes[3]
+	mi := &file_raftmeta_metapb_job_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -292,7 +413,7 @@ func (x *RemoveFiles) String() string {
 func (*RemoveFiles) ProtoMessage() {}
 
 func (x *RemoveFiles) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_job_proto_msgTypes[3]
+	mi := &file_raftmeta_metapb_job_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -305,7 +426,7 @@ func (x *RemoveFiles) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveFiles.ProtoReflect.Descriptor instead.
 func (*RemoveFiles) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_job_proto_rawDescGZIP(), []int{3}
+	return file_raftmeta_metapb_job_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *RemoveFiles) GetSpace() uint64 {
@@ -328,7 +449,7 @@ type RateLimit struct {
 
 func (x *RateLimit) Reset() {
 	*x = RateLimit{}
-	mi := &file_raftmeta_metapb_job_proto_msgTypes[4]
+	mi := &file_raftmeta_metapb_job_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -340,7 +461,7 @@ func (x *RateLimit) String() string {
 func (*RateLimit) ProtoMessage() {}
 
 func (x *RateLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_job_proto_msgTypes[4]
+	mi := &file_raftmeta_metapb_job_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -353,7 +474,7 @@ func (x *RateLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RateLimit.ProtoReflect.Descriptor instead.
 func (*RateLimit) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_job_proto_rawDescGZIP(), []int{4}
+	return file_raftmeta_metapb_job_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *RateLimit) GetJob() string {
@@ -393,7 +514,7 @@ type ListLimits struct {
 
 func (x *ListLimits) Reset() {
 	*x = ListLimits{}
-	mi := &file_raftmeta_metapb_job_proto_msgTypes[5]
+	mi := &file_raftmeta_metapb_job_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -405,7 +526,7 @@ func (x *ListLimits) String() string {
 func (*ListLimits) ProtoMessage() {}
 
 func (x *ListLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_job_proto_msgTypes[5]
+	mi := &file_raftmeta_metapb_job_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -418,20 +539,21 @@ func (x *ListLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLimits.ProtoReflect.Descriptor instead.
 func (*ListLimits) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_job_proto_rawDescGZIP(), []int{5}
+	return file_raftmeta_metapb_job_proto_rawDescGZIP(), []int{7}
 }
 
 // ListJobs asks for all spaces, or for those of one job.
 type ListJobs struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Spaces        []uint64               `protobuf:"varint,2,rep,packed,name=spaces,proto3" json:"spaces,omitempty"` // to a further group: only the accounts of these directories; since version 8
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ListJobs) Reset() {
 	*x = ListJobs{}
-	mi := &file_raftmeta_metapb_job_proto_msgTypes[6]
+	mi := &file_raftmeta_metapb_job_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -443,7 +565,7 @@ func (x *ListJobs) String() string {
 func (*ListJobs) ProtoMessage() {}
 
 func (x *ListJobs) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_job_proto_msgTypes[6]
+	mi := &file_raftmeta_metapb_job_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -456,7 +578,7 @@ func (x *ListJobs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListJobs.ProtoReflect.Descriptor instead.
 func (*ListJobs) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_job_proto_rawDescGZIP(), []int{6}
+	return file_raftmeta_metapb_job_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ListJobs) GetName() string {
@@ -464,6 +586,13 @@ func (x *ListJobs) GetName() string {
 		return x.Name
 	}
 	return ""
+}
+
+func (x *ListJobs) GetSpaces() []uint64 {
+	if x != nil {
+		return x.Spaces
+	}
+	return nil
 }
 
 // Job is the space of a job.
@@ -480,6 +609,7 @@ type Job struct {
 	Force   bool                   `protobuf:"varint,9,opt,name=force,proto3" json:"force,omitempty"`      // it ends then, even if it is mounted
 	Kept    bool                   `protobuf:"varint,10,opt,name=kept,proto3" json:"kept,omitempty"`       // the job has ended
 	Ended   bool                   `protobuf:"varint,11,opt,name=ended,proto3" json:"ended,omitempty"`     // its files are being removed
+	Spread  bool                   `protobuf:"varint,19,opt,name=spread,proto3" json:"spread,omitempty"`   // as in Birth
 	Removed uint64                 `protobuf:"varint,12,opt,name=removed,proto3" json:"removed,omitempty"` // files and directories, so far
 	// The rest is in answers only.
 	Mounts        uint32 `protobuf:"varint,13,opt,name=mounts,proto3" json:"mounts,omitempty"` // sessions that have it mounted
@@ -494,7 +624,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_raftmeta_metapb_job_proto_msgTypes[7]
+	mi := &file_raftmeta_metapb_job_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -506,7 +636,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_job_proto_msgTypes[7]
+	mi := &file_raftmeta_metapb_job_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -519,7 +649,7 @@ func (x *Job) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Job.ProtoReflect.Descriptor instead.
 func (*Job) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_job_proto_rawDescGZIP(), []int{7}
+	return file_raftmeta_metapb_job_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Job) GetName() string {
@@ -599,6 +729,13 @@ func (x *Job) GetEnded() bool {
 	return false
 }
 
+func (x *Job) GetSpread() bool {
+	if x != nil {
+		return x.Spread
+	}
+	return false
+}
+
 func (x *Job) GetRemoved() uint64 {
 	if x != nil {
 		return x.Removed
@@ -664,7 +801,7 @@ type Flow struct {
 
 func (x *Flow) Reset() {
 	*x = Flow{}
-	mi := &file_raftmeta_metapb_job_proto_msgTypes[8]
+	mi := &file_raftmeta_metapb_job_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -676,7 +813,7 @@ func (x *Flow) String() string {
 func (*Flow) ProtoMessage() {}
 
 func (x *Flow) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_job_proto_msgTypes[8]
+	mi := &file_raftmeta_metapb_job_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -689,7 +826,7 @@ func (x *Flow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Flow.ProtoReflect.Descriptor instead.
 func (*Flow) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_job_proto_rawDescGZIP(), []int{8}
+	return file_raftmeta_metapb_job_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Flow) GetAccount() uint64 {
@@ -757,7 +894,7 @@ type OpCount struct {
 
 func (x *OpCount) Reset() {
 	*x = OpCount{}
-	mi := &file_raftmeta_metapb_job_proto_msgTypes[9]
+	mi := &file_raftmeta_metapb_job_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -769,7 +906,7 @@ func (x *OpCount) String() string {
 func (*OpCount) ProtoMessage() {}
 
 func (x *OpCount) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_job_proto_msgTypes[9]
+	mi := &file_raftmeta_metapb_job_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -782,7 +919,7 @@ func (x *OpCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpCount.ProtoReflect.Descriptor instead.
 func (*OpCount) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_job_proto_rawDescGZIP(), []int{9}
+	return file_raftmeta_metapb_job_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *OpCount) GetUid() uint32 {
@@ -845,7 +982,7 @@ type TopJobs struct {
 
 func (x *TopJobs) Reset() {
 	*x = TopJobs{}
-	mi := &file_raftmeta_metapb_job_proto_msgTypes[10]
+	mi := &file_raftmeta_metapb_job_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -857,7 +994,7 @@ func (x *TopJobs) String() string {
 func (*TopJobs) ProtoMessage() {}
 
 func (x *TopJobs) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_job_proto_msgTypes[10]
+	mi := &file_raftmeta_metapb_job_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -870,7 +1007,7 @@ func (x *TopJobs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopJobs.ProtoReflect.Descriptor instead.
 func (*TopJobs) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_job_proto_rawDescGZIP(), []int{10}
+	return file_raftmeta_metapb_job_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *TopJobs) GetMost() uint32 {
@@ -901,7 +1038,7 @@ type Period struct {
 
 func (x *Period) Reset() {
 	*x = Period{}
-	mi := &file_raftmeta_metapb_job_proto_msgTypes[11]
+	mi := &file_raftmeta_metapb_job_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -913,7 +1050,7 @@ func (x *Period) String() string {
 func (*Period) ProtoMessage() {}
 
 func (x *Period) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_job_proto_msgTypes[11]
+	mi := &file_raftmeta_metapb_job_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -926,7 +1063,7 @@ func (x *Period) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Period.ProtoReflect.Descriptor instead.
 func (*Period) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_job_proto_rawDescGZIP(), []int{11}
+	return file_raftmeta_metapb_job_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Period) GetEnd() int64 {
@@ -979,7 +1116,7 @@ type JobLoad struct {
 
 func (x *JobLoad) Reset() {
 	*x = JobLoad{}
-	mi := &file_raftmeta_metapb_job_proto_msgTypes[12]
+	mi := &file_raftmeta_metapb_job_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -991,7 +1128,7 @@ func (x *JobLoad) String() string {
 func (*JobLoad) ProtoMessage() {}
 
 func (x *JobLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_job_proto_msgTypes[12]
+	mi := &file_raftmeta_metapb_job_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1004,7 +1141,7 @@ func (x *JobLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobLoad.ProtoReflect.Descriptor instead.
 func (*JobLoad) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_job_proto_rawDescGZIP(), []int{12}
+	return file_raftmeta_metapb_job_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *JobLoad) GetJob() string {
@@ -1054,7 +1191,7 @@ var File_raftmeta_metapb_job_proto protoreflect.FileDescriptor
 const file_raftmeta_metapb_job_proto_rawDesc = "" +
 	"\n" +
 	"\x19raftmeta/metapb/job.proto\x12\n" +
-	"rfs.metapb\"\xc1\x01\n" +
+	"rfs.metapb\"\xea\x01\n" +
 	"\tCreateJob\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x10\n" +
 	"\x03uid\x18\x02 \x01(\rR\x03uid\x12\x10\n" +
@@ -1064,7 +1201,17 @@ const file_raftmeta_metapb_job_proto_rawDesc = "" +
 	"\x05until\x18\x06 \x01(\x03R\x05until\x12\x14\n" +
 	"\x05force\x18\a \x01(\bR\x05force\x12\x14\n" +
 	"\x05bytes\x18\b \x01(\x03R\x05bytes\x12\x14\n" +
-	"\x05files\x18\t \x01(\x03R\x05files\"`\n" +
+	"\x05files\x18\t \x01(\x03R\x05files\x12'\n" +
+	"\x05birth\x18\n" +
+	" \x01(\v2\x11.rfs.metapb.BirthR\x05birth\"q\n" +
+	"\x05Birth\x12\x19\n" +
+	"\x05group\x18\x01 \x01(\rH\x00R\x05group\x88\x01\x01\x12\x16\n" +
+	"\x06spread\x18\x02 \x01(\bR\x06spread\x12+\n" +
+	"\x05loads\x18\x03 \x03(\v2\x15.rfs.metapb.GroupLoadR\x05loadsB\b\n" +
+	"\x06_group\";\n" +
+	"\tGroupLoad\x12\x14\n" +
+	"\x05group\x18\x01 \x01(\rR\x05group\x12\x18\n" +
+	"\aentries\x18\x02 \x01(\rR\aentries\"`\n" +
 	"\x06EndJob\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04keep\x18\x02 \x01(\x03R\x04keep\x12\x14\n" +
@@ -1086,9 +1233,10 @@ const file_raftmeta_metapb_job_proto_rawDesc = "" +
 	"\n" +
 	"_bandwidth\"\f\n" +
 	"\n" +
-	"ListLimits\"\x1e\n" +
+	"ListLimits\"6\n" +
 	"\bListJobs\x12\x12\n" +
-	"\x04name\x18\x01 \x01(\tR\x04name\"\xbf\x03\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
+	"\x06spaces\x18\x02 \x03(\x04R\x06spaces\"\xd7\x03\n" +
 	"\x03Job\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05label\x18\x02 \x01(\tR\x05label\x12\x14\n" +
@@ -1101,7 +1249,8 @@ const file_raftmeta_metapb_job_proto_rawDesc = "" +
 	"\x05force\x18\t \x01(\bR\x05force\x12\x12\n" +
 	"\x04kept\x18\n" +
 	" \x01(\bR\x04kept\x12\x14\n" +
-	"\x05ended\x18\v \x01(\bR\x05ended\x12\x18\n" +
+	"\x05ended\x18\v \x01(\bR\x05ended\x12\x16\n" +
+	"\x06spread\x18\x13 \x01(\bR\x06spread\x12\x18\n" +
 	"\aremoved\x18\f \x01(\x04R\aremoved\x12\x16\n" +
 	"\x06mounts\x18\r \x01(\rR\x06mounts\x12\x1f\n" +
 	"\vlimit_bytes\x18\x0e \x01(\x03R\n" +
@@ -1158,30 +1307,34 @@ func file_raftmeta_metapb_job_proto_rawDescGZIP() []byte {
 	return file_raftmeta_metapb_job_proto_rawDescData
 }
 
-var file_raftmeta_metapb_job_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
+var file_raftmeta_metapb_job_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
 var file_raftmeta_metapb_job_proto_goTypes = []any{
 	(*CreateJob)(nil),   // 0: rfs.metapb.CreateJob
-	(*EndJob)(nil),      // 1: rfs.metapb.EndJob
-	(*ExtendJob)(nil),   // 2: rfs.metapb.ExtendJob
-	(*RemoveFiles)(nil), // 3: rfs.metapb.RemoveFiles
-	(*RateLimit)(nil),   // 4: rfs.metapb.RateLimit
-	(*ListLimits)(nil),  // 5: rfs.metapb.ListLimits
-	(*ListJobs)(nil),    // 6: rfs.metapb.ListJobs
-	(*Job)(nil),         // 7: rfs.metapb.Job
-	(*Flow)(nil),        // 8: rfs.metapb.Flow
-	(*OpCount)(nil),     // 9: rfs.metapb.OpCount
-	(*TopJobs)(nil),     // 10: rfs.metapb.TopJobs
-	(*Period)(nil),      // 11: rfs.metapb.Period
-	(*JobLoad)(nil),     // 12: rfs.metapb.JobLoad
+	(*Birth)(nil),       // 1: rfs.metapb.Birth
+	(*GroupLoad)(nil),   // 2: rfs.metapb.GroupLoad
+	(*EndJob)(nil),      // 3: rfs.metapb.EndJob
+	(*ExtendJob)(nil),   // 4: rfs.metapb.ExtendJob
+	(*RemoveFiles)(nil), // 5: rfs.metapb.RemoveFiles
+	(*RateLimit)(nil),   // 6: rfs.metapb.RateLimit
+	(*ListLimits)(nil),  // 7: rfs.metapb.ListLimits
+	(*ListJobs)(nil),    // 8: rfs.metapb.ListJobs
+	(*Job)(nil),         // 9: rfs.metapb.Job
+	(*Flow)(nil),        // 10: rfs.metapb.Flow
+	(*OpCount)(nil),     // 11: rfs.metapb.OpCount
+	(*TopJobs)(nil),     // 12: rfs.metapb.TopJobs
+	(*Period)(nil),      // 13: rfs.metapb.Period
+	(*JobLoad)(nil),     // 14: rfs.metapb.JobLoad
 }
 var file_raftmeta_metapb_job_proto_depIdxs = []int32{
-	8, // 0: rfs.metapb.Job.flow:type_name -> rfs.metapb.Flow
-	9, // 1: rfs.metapb.JobLoad.count:type_name -> rfs.metapb.OpCount
-	2, // [2:2] is the sub-list for method output_type
-	2, // [2:2] is the sub-list for method input_type
-	2, // [2:2] is the sub-list for extension type_name
-	2, // [2:2] is the sub-list for extension extendee
-	0, // [0:2] is the sub-list for field type_name
+	1,  // 0: rfs.metapb.CreateJob.birth:type_name -> rfs.metapb.Birth
+	2,  // 1: rfs.metapb.Birth.loads:type_name -> rfs.metapb.GroupLoad
+	10, // 2: rfs.metapb.Job.flow:type_name -> rfs.metapb.Flow
+	11, // 3: rfs.metapb.JobLoad.count:type_name -> rfs.metapb.OpCount
+	4,  // [4:4] is the sub-list for method output_type
+	4,  // [4:4] is the sub-list for method input_type
+	4,  // [4:4] is the sub-list for extension type_name
+	4,  // [4:4] is the sub-list for extension extendee
+	0,  // [0:4] is the sub-list for field type_name
 }
 
 func init() { file_raftmeta_metapb_job_proto_init() }
@@ -1189,14 +1342,15 @@ func file_raftmeta_metapb_job_proto_init() {
 	if File_raftmeta_metapb_job_proto != nil {
 		return
 	}
-	file_raftmeta_metapb_job_proto_msgTypes[4].OneofWrappers = []any{}
+	file_raftmeta_metapb_job_proto_msgTypes[1].OneofWrappers = []any{}
+	file_raftmeta_metapb_job_proto_msgTypes[6].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftmeta_metapb_job_proto_rawDesc), len(file_raftmeta_metapb_job_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   13,
+			NumMessages:   15,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -21,6 +21,9 @@ type Arena interface {
 // and a longer reply is pushed into memory that the client offers. In both cases the header is empty. If the client
 // offers too little memory, the reply is StatusBadRequest with the size in Response.Need.
 
+// groupBytes of a request's header stay free for the number of a Raft group (raftmeta/internal/route).
+const groupBytes = 6
+
 // Exchange sends req and decodes the answer into rep. It offers the peer replyBytes for the answer.
 func Exchange(ctx context.Context, conn transport.Conn, arena Arena, op wire.Op, req proto.Message, rep *Response, replyBytes int) (wire.Status, error) {
 	body, err := proto.Marshal(req)
@@ -28,7 +31,7 @@ func Exchange(ctx context.Context, conn transport.Conn, arena Arena, op wire.Op,
 		return 0, err
 	}
 	hdr, src := body, transport.Buf(nil)
-	if len(body) > transport.MaxHeader {
+	if len(body) > transport.MaxHeader-groupBytes {
 		if len(body) > transport.MaxPayload {
 			return 0, fmt.Errorf("%v: a request of %d bytes: at most %d", op, len(body), transport.MaxPayload)
 		}

@@ -214,6 +214,7 @@ type Command struct {
 	Pick     uint64   `protobuf:"varint,6,opt,name=pick,proto3" json:"pick,omitempty"`                          // random, drawn by the leader, for the start slot of a file
 	NoGrants bool     `protobuf:"varint,14,opt,name=no_grants,json=noGrants,proto3" json:"no_grants,omitempty"` // the leader sets it if the session may get no further open file or delegation; since version 8
 	Cleared  *Cleared `protobuf:"bytes,7,opt,name=cleared,proto3" json:"cleared,omitempty"`                     // the leader fills it in; since version 3
+	Arrived  uint64   `protobuf:"varint,15,opt,name=arrived,proto3" json:"arrived,omitempty"`                   // the leader's applied index when it got the command, if groups share a quota; since version 8
 	Served   int64    `protobuf:"varint,8,opt,name=served,proto3" json:"served,omitempty"`                      // ns since 1970, the leader's clock; since version 4
 	// Types that are valid to be assigned to Op:
 	//
@@ -283,6 +284,7 @@ type Command struct {
 	//	*Command_RecordHashes
 	//	*Command_SetStock
 	//	*Command_Freed
+	//	*Command_Group
 	Op            isCommand_Op `protobuf_oneof:"op"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -372,6 +374,13 @@ func (x *Command) GetCleared() *Cleared {
 		return x.Cleared
 	}
 	return nil
+}
+
+func (x *Command) GetArrived() uint64 {
+	if x != nil {
+		return x.Arrived
+	}
+	return 0
 }
 
 func (x *Command) GetServed() int64 {
@@ -982,6 +991,15 @@ func (x *Command) GetFreed() *Freed {
 	return nil
 }
 
+func (x *Command) GetGroup() *GroupCommand {
+	if x != nil {
+		if x, ok := x.Op.(*Command_Group); ok {
+			return x.Group
+		}
+	}
+	return nil
+}
+
 type isCommand_Op interface {
 	isCommand_Op()
 }
@@ -1250,6 +1268,10 @@ type Command_Freed struct {
 	Freed *Freed `protobuf:"bytes,110,opt,name=freed,proto3,oneof"`
 }
 
+type Command_Group struct {
+	Group *GroupCommand `protobuf:"bytes,120,opt,name=group,proto3,oneof"`
+}
+
 func (*Command_OpenSession) isCommand_Op() {}
 
 func (*Command_EndSession) isCommand_Op() {}
@@ -1382,6 +1404,135 @@ func (*Command_SetStock) isCommand_Op() {}
 
 func (*Command_Freed) isCommand_Op() {}
 
+func (*Command_Group) isCommand_Op() {}
+
+// GroupCommand and GroupQuery carry what the Raft groups of a cluster say to each other, and what an administrator says about them.
+// Package raftmeta/internal/grouppb has the messages inside. The answers are in Response.group.
+type GroupCommand struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Op            []byte                 `protobuf:"bytes,1,opt,name=op,proto3" json:"op,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GroupCommand) Reset() {
+	*x = GroupCommand{}
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GroupCommand) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GroupCommand) ProtoMessage() {}
+
+func (x *GroupCommand) ProtoReflect() protoreflect.Message {
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GroupCommand.ProtoReflect.Descriptor instead.
+func (*GroupCommand) Descriptor() ([]byte, []int) {
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *GroupCommand) GetOp() []byte {
+	if x != nil {
+		return x.Op
+	}
+	return nil
+}
+
+type GroupQuery struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Op            []byte                 `protobuf:"bytes,1,opt,name=op,proto3" json:"op,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GroupQuery) Reset() {
+	*x = GroupQuery{}
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GroupQuery) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GroupQuery) ProtoMessage() {}
+
+func (x *GroupQuery) ProtoReflect() protoreflect.Message {
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GroupQuery.ProtoReflect.Descriptor instead.
+func (*GroupQuery) Descriptor() ([]byte, []int) {
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *GroupQuery) GetOp() []byte {
+	if x != nil {
+		return x.Op
+	}
+	return nil
+}
+
+// GetGroups asks the first group for the table of all groups.
+type GetGroups struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetGroups) Reset() {
+	*x = GetGroups{}
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetGroups) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetGroups) ProtoMessage() {}
+
+func (x *GetGroups) ProtoReflect() protoreflect.Message {
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetGroups.ProtoReflect.Descriptor instead.
+func (*GetGroups) Descriptor() ([]byte, []int) {
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{5}
+}
+
 // Cleared says that no other session has claimed a name or file of the command, nor will before the command is applied.
 type Cleared struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1393,7 +1544,7 @@ type Cleared struct {
 
 func (x *Cleared) Reset() {
 	*x = Cleared{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[3]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1405,7 +1556,7 @@ func (x *Cleared) String() string {
 func (*Cleared) ProtoMessage() {}
 
 func (x *Cleared) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[3]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1418,7 +1569,7 @@ func (x *Cleared) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cleared.ProtoReflect.Descriptor instead.
 func (*Cleared) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{3}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Cleared) GetTerm() uint64 {
@@ -1445,7 +1596,7 @@ type ResetClock struct {
 
 func (x *ResetClock) Reset() {
 	*x = ResetClock{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[4]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1457,7 +1608,7 @@ func (x *ResetClock) String() string {
 func (*ResetClock) ProtoMessage() {}
 
 func (x *ResetClock) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[4]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1470,7 +1621,7 @@ func (x *ResetClock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResetClock.ProtoReflect.Descriptor instead.
 func (*ResetClock) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{4}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ResetClock) GetClock() uint64 {
@@ -1489,7 +1640,7 @@ type NoteNames struct {
 
 func (x *NoteNames) Reset() {
 	*x = NoteNames{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[5]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1501,7 +1652,7 @@ func (x *NoteNames) String() string {
 func (*NoteNames) ProtoMessage() {}
 
 func (x *NoteNames) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[5]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1514,20 +1665,21 @@ func (x *NoteNames) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteNames.ProtoReflect.Descriptor instead.
 func (*NoteNames) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{5}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{8}
 }
 
 type OpenSession struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	Job           string                 `protobuf:"bytes,2,opt,name=job,proto3" json:"job,omitempty"` // the session uses only the space of this job: Response.jobs
+	Job           string                 `protobuf:"bytes,2,opt,name=job,proto3" json:"job,omitempty"`      // the session uses only the space of this job: Response.jobs
+	Joins         uint32                 `protobuf:"varint,3,opt,name=joins,proto3" json:"joins,omitempty"` // to a further group: the session, which the first group has opened; since version 8
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *OpenSession) Reset() {
 	*x = OpenSession{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[6]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1539,7 +1691,7 @@ func (x *OpenSession) String() string {
 func (*OpenSession) ProtoMessage() {}
 
 func (x *OpenSession) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[6]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1552,7 +1704,7 @@ func (x *OpenSession) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenSession.ProtoReflect.Descriptor instead.
 func (*OpenSession) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{6}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *OpenSession) GetName() string {
@@ -1569,6 +1721,13 @@ func (x *OpenSession) GetJob() string {
 	return ""
 }
 
+func (x *OpenSession) GetJoins() uint32 {
+	if x != nil {
+		return x.Joins
+	}
+	return 0
+}
+
 type EndSession struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Sessions      []uint32               `protobuf:"varint,1,rep,packed,name=sessions,proto3" json:"sessions,omitempty"`
@@ -1580,7 +1739,7 @@ type EndSession struct {
 
 func (x *EndSession) Reset() {
 	*x = EndSession{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[7]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1592,7 +1751,7 @@ func (x *EndSession) String() string {
 func (*EndSession) ProtoMessage() {}
 
 func (x *EndSession) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[7]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1605,7 +1764,7 @@ func (x *EndSession) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndSession.ProtoReflect.Descriptor instead.
 func (*EndSession) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{7}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *EndSession) GetSessions() []uint32 {
@@ -1656,7 +1815,7 @@ type Create struct {
 
 func (x *Create) Reset() {
 	*x = Create{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[8]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1668,7 +1827,7 @@ func (x *Create) String() string {
 func (*Create) ProtoMessage() {}
 
 func (x *Create) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[8]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1681,7 +1840,7 @@ func (x *Create) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Create.ProtoReflect.Descriptor instead.
 func (*Create) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{8}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Create) GetParent() uint64 {
@@ -1794,7 +1953,7 @@ type Made struct {
 
 func (x *Made) Reset() {
 	*x = Made{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[9]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1806,7 +1965,7 @@ func (x *Made) String() string {
 func (*Made) ProtoMessage() {}
 
 func (x *Made) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[9]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1819,7 +1978,7 @@ func (x *Made) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Made.ProtoReflect.Descriptor instead.
 func (*Made) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{9}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Made) GetInode() uint64 {
@@ -1854,13 +2013,14 @@ type Mknod struct {
 	Target        []byte                 `protobuf:"bytes,7,opt,name=target,proto3" json:"target,omitempty"` // of a symbolic link
 	Made          *Made                  `protobuf:"bytes,8,opt,name=made,proto3" json:"made,omitempty"`
 	Umask         uint32                 `protobuf:"varint,9,opt,name=umask,proto3" json:"umask,omitempty"` // as in Create
+	Birth         *Birth                 `protobuf:"bytes,10,opt,name=birth,proto3" json:"birth,omitempty"` // of a directory; since version 8
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Mknod) Reset() {
 	*x = Mknod{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[10]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1872,7 +2032,7 @@ func (x *Mknod) String() string {
 func (*Mknod) ProtoMessage() {}
 
 func (x *Mknod) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[10]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1885,7 +2045,7 @@ func (x *Mknod) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mknod.ProtoReflect.Descriptor instead.
 func (*Mknod) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{10}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Mknod) GetParent() uint64 {
@@ -1951,6 +2111,13 @@ func (x *Mknod) GetUmask() uint32 {
 	return 0
 }
 
+func (x *Mknod) GetBirth() *Birth {
+	if x != nil {
+		return x.Birth
+	}
+	return nil
+}
+
 type Link struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Inode         uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
@@ -1962,7 +2129,7 @@ type Link struct {
 
 func (x *Link) Reset() {
 	*x = Link{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[11]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1974,7 +2141,7 @@ func (x *Link) String() string {
 func (*Link) ProtoMessage() {}
 
 func (x *Link) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[11]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1987,7 +2154,7 @@ func (x *Link) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Link.ProtoReflect.Descriptor instead.
 func (*Link) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{11}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Link) GetInode() uint64 {
@@ -2026,7 +2193,7 @@ type Unlink struct {
 
 func (x *Unlink) Reset() {
 	*x = Unlink{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[12]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2038,7 +2205,7 @@ func (x *Unlink) String() string {
 func (*Unlink) ProtoMessage() {}
 
 func (x *Unlink) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[12]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2051,7 +2218,7 @@ func (x *Unlink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Unlink.ProtoReflect.Descriptor instead.
 func (*Unlink) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{12}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Unlink) GetParent() uint64 {
@@ -2112,7 +2279,7 @@ type Rename struct {
 
 func (x *Rename) Reset() {
 	*x = Rename{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[13]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2124,7 +2291,7 @@ func (x *Rename) String() string {
 func (*Rename) ProtoMessage() {}
 
 func (x *Rename) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[13]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2137,7 +2304,7 @@ func (x *Rename) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rename.ProtoReflect.Descriptor instead.
 func (*Rename) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{13}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Rename) GetParent() uint64 {
@@ -2215,7 +2382,7 @@ type Setattr struct {
 
 func (x *Setattr) Reset() {
 	*x = Setattr{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[14]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2227,7 +2394,7 @@ func (x *Setattr) String() string {
 func (*Setattr) ProtoMessage() {}
 
 func (x *Setattr) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[14]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2240,7 +2407,7 @@ func (x *Setattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Setattr.ProtoReflect.Descriptor instead.
 func (*Setattr) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{14}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Setattr) GetInode() uint64 {
@@ -2330,7 +2497,7 @@ type Open struct {
 
 func (x *Open) Reset() {
 	*x = Open{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[15]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2342,7 +2509,7 @@ func (x *Open) String() string {
 func (*Open) ProtoMessage() {}
 
 func (x *Open) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[15]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2355,7 +2522,7 @@ func (x *Open) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Open.ProtoReflect.Descriptor instead.
 func (*Open) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{15}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Open) GetInode() uint64 {
@@ -2381,7 +2548,7 @@ type Close struct {
 
 func (x *Close) Reset() {
 	*x = Close{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[16]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2393,7 +2560,7 @@ func (x *Close) String() string {
 func (*Close) ProtoMessage() {}
 
 func (x *Close) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[16]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2406,7 +2573,7 @@ func (x *Close) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Close.ProtoReflect.Descriptor instead.
 func (*Close) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{16}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Close) GetFiles() []*CloseOne {
@@ -2428,7 +2595,7 @@ type CloseOne struct {
 
 func (x *CloseOne) Reset() {
 	*x = CloseOne{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[17]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2440,7 +2607,7 @@ func (x *CloseOne) String() string {
 func (*CloseOne) ProtoMessage() {}
 
 func (x *CloseOne) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[17]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2453,7 +2620,7 @@ func (x *CloseOne) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseOne.ProtoReflect.Descriptor instead.
 func (*CloseOne) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{17}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *CloseOne) GetInode() uint64 {
@@ -2505,7 +2672,7 @@ type Commit struct {
 
 func (x *Commit) Reset() {
 	*x = Commit{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[18]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2517,7 +2684,7 @@ func (x *Commit) String() string {
 func (*Commit) ProtoMessage() {}
 
 func (x *Commit) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[18]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2530,7 +2697,7 @@ func (x *Commit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Commit.ProtoReflect.Descriptor instead.
 func (*Commit) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{18}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Commit) GetInode() uint64 {
@@ -2636,7 +2803,7 @@ type Run struct {
 
 func (x *Run) Reset() {
 	*x = Run{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[19]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2648,7 +2815,7 @@ func (x *Run) String() string {
 func (*Run) ProtoMessage() {}
 
 func (x *Run) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[19]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2661,7 +2828,7 @@ func (x *Run) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Run.ProtoReflect.Descriptor instead.
 func (*Run) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{19}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Run) GetFrom() int64 {
@@ -2699,7 +2866,7 @@ type Filled struct {
 
 func (x *Filled) Reset() {
 	*x = Filled{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[20]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2711,7 +2878,7 @@ func (x *Filled) String() string {
 func (*Filled) ProtoMessage() {}
 
 func (x *Filled) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[20]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2724,7 +2891,7 @@ func (x *Filled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Filled.ProtoReflect.Descriptor instead.
 func (*Filled) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{20}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Filled) GetEnd() int64 {
@@ -2774,7 +2941,7 @@ type Repack struct {
 
 func (x *Repack) Reset() {
 	*x = Repack{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[21]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2786,7 +2953,7 @@ func (x *Repack) String() string {
 func (*Repack) ProtoMessage() {}
 
 func (x *Repack) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[21]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2799,7 +2966,7 @@ func (x *Repack) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Repack.ProtoReflect.Descriptor instead.
 func (*Repack) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{21}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Repack) GetPack() uint64 {
@@ -2834,7 +3001,7 @@ type Moved struct {
 
 func (x *Moved) Reset() {
 	*x = Moved{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[22]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2846,7 +3013,7 @@ func (x *Moved) String() string {
 func (*Moved) ProtoMessage() {}
 
 func (x *Moved) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[22]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2859,7 +3026,7 @@ func (x *Moved) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Moved.ProtoReflect.Descriptor instead.
 func (*Moved) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{22}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Moved) GetInode() uint64 {
@@ -2895,7 +3062,7 @@ type Place struct {
 
 func (x *Place) Reset() {
 	*x = Place{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[23]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2907,7 +3074,7 @@ func (x *Place) String() string {
 func (*Place) ProtoMessage() {}
 
 func (x *Place) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[23]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2920,7 +3087,7 @@ func (x *Place) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Place.ProtoReflect.Descriptor instead.
 func (*Place) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{23}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Place) GetPack() uint64 {
@@ -2954,7 +3121,7 @@ type ReserveAppend struct {
 
 func (x *ReserveAppend) Reset() {
 	*x = ReserveAppend{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[24]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2966,7 +3133,7 @@ func (x *ReserveAppend) String() string {
 func (*ReserveAppend) ProtoMessage() {}
 
 func (x *ReserveAppend) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[24]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2979,7 +3146,7 @@ func (x *ReserveAppend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReserveAppend.ProtoReflect.Descriptor instead.
 func (*ReserveAppend) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{24}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ReserveAppend) GetInode() uint64 {
@@ -3006,7 +3173,7 @@ type TrimDone struct {
 
 func (x *TrimDone) Reset() {
 	*x = TrimDone{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[25]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3018,7 +3185,7 @@ func (x *TrimDone) String() string {
 func (*TrimDone) ProtoMessage() {}
 
 func (x *TrimDone) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[25]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3031,7 +3198,7 @@ func (x *TrimDone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrimDone.ProtoReflect.Descriptor instead.
 func (*TrimDone) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{25}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *TrimDone) GetInode() uint64 {
@@ -3060,7 +3227,7 @@ type Setxattr struct {
 
 func (x *Setxattr) Reset() {
 	*x = Setxattr{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[26]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3072,7 +3239,7 @@ func (x *Setxattr) String() string {
 func (*Setxattr) ProtoMessage() {}
 
 func (x *Setxattr) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[26]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3085,7 +3252,7 @@ func (x *Setxattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Setxattr.ProtoReflect.Descriptor instead.
 func (*Setxattr) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{26}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Setxattr) GetInode() uint64 {
@@ -3126,7 +3293,7 @@ type Removexattr struct {
 
 func (x *Removexattr) Reset() {
 	*x = Removexattr{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[27]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3138,7 +3305,7 @@ func (x *Removexattr) String() string {
 func (*Removexattr) ProtoMessage() {}
 
 func (x *Removexattr) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[27]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3151,7 +3318,7 @@ func (x *Removexattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Removexattr.ProtoReflect.Descriptor instead.
 func (*Removexattr) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{27}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Removexattr) GetInode() uint64 {
@@ -3183,7 +3350,7 @@ type RecallDone struct {
 
 func (x *RecallDone) Reset() {
 	*x = RecallDone{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[28]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3195,7 +3362,7 @@ func (x *RecallDone) String() string {
 func (*RecallDone) ProtoMessage() {}
 
 func (x *RecallDone) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[28]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3208,7 +3375,7 @@ func (x *RecallDone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecallDone.ProtoReflect.Descriptor instead.
 func (*RecallDone) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{28}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *RecallDone) GetInode() uint64 {
@@ -3263,7 +3430,7 @@ type HeldLocks struct {
 
 func (x *HeldLocks) Reset() {
 	*x = HeldLocks{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[29]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3275,7 +3442,7 @@ func (x *HeldLocks) String() string {
 func (*HeldLocks) ProtoMessage() {}
 
 func (x *HeldLocks) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[29]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3288,7 +3455,7 @@ func (x *HeldLocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldLocks.ProtoReflect.Descriptor instead.
 func (*HeldLocks) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{29}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *HeldLocks) GetHeld() []*LockSpec {
@@ -3311,7 +3478,7 @@ type Lock struct {
 
 func (x *Lock) Reset() {
 	*x = Lock{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[30]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3323,7 +3490,7 @@ func (x *Lock) String() string {
 func (*Lock) ProtoMessage() {}
 
 func (x *Lock) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[30]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3336,7 +3503,7 @@ func (x *Lock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lock.ProtoReflect.Descriptor instead.
 func (*Lock) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{30}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Lock) GetInode() uint64 {
@@ -3381,7 +3548,7 @@ type Settle struct {
 
 func (x *Settle) Reset() {
 	*x = Settle{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[31]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3393,7 +3560,7 @@ func (x *Settle) String() string {
 func (*Settle) ProtoMessage() {}
 
 func (x *Settle) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[31]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3406,7 +3573,7 @@ func (x *Settle) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Settle.ProtoReflect.Descriptor instead.
 func (*Settle) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{31}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Settle) GetWaitSeq() uint64 {
@@ -3440,7 +3607,7 @@ type SetLayout struct {
 
 func (x *SetLayout) Reset() {
 	*x = SetLayout{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[32]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3452,7 +3619,7 @@ func (x *SetLayout) String() string {
 func (*SetLayout) ProtoMessage() {}
 
 func (x *SetLayout) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[32]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3465,7 +3632,7 @@ func (x *SetLayout) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLayout.ProtoReflect.Descriptor instead.
 func (*SetLayout) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{32}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *SetLayout) GetInode() uint64 {
@@ -3497,7 +3664,7 @@ type Delegate struct {
 
 func (x *Delegate) Reset() {
 	*x = Delegate{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[33]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3509,7 +3676,7 @@ func (x *Delegate) String() string {
 func (*Delegate) ProtoMessage() {}
 
 func (x *Delegate) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[33]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3522,7 +3689,7 @@ func (x *Delegate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Delegate.ProtoReflect.Descriptor instead.
 func (*Delegate) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{33}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Delegate) GetInode() uint64 {
@@ -3573,7 +3740,7 @@ type Batch struct {
 
 func (x *Batch) Reset() {
 	*x = Batch{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[34]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3585,7 +3752,7 @@ func (x *Batch) String() string {
 func (*Batch) ProtoMessage() {}
 
 func (x *Batch) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[34]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3598,7 +3765,7 @@ func (x *Batch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Batch.ProtoReflect.Descriptor instead.
 func (*Batch) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{34}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Batch) GetCommands() []*Command {
@@ -3635,7 +3802,7 @@ type SetQuota struct {
 
 func (x *SetQuota) Reset() {
 	*x = SetQuota{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[35]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3647,7 +3814,7 @@ func (x *SetQuota) String() string {
 func (*SetQuota) ProtoMessage() {}
 
 func (x *SetQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[35]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3660,7 +3827,7 @@ func (x *SetQuota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetQuota.ProtoReflect.Descriptor instead.
 func (*SetQuota) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{35}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *SetQuota) GetInode() uint64 {
@@ -3695,7 +3862,7 @@ type Amount struct {
 
 func (x *Amount) Reset() {
 	*x = Amount{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[36]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3707,7 +3874,7 @@ func (x *Amount) String() string {
 func (*Amount) ProtoMessage() {}
 
 func (x *Amount) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[36]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3720,7 +3887,7 @@ func (x *Amount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Amount.ProtoReflect.Descriptor instead.
 func (*Amount) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{36}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Amount) GetBytes() int64 {
@@ -3751,7 +3918,7 @@ type Reserve struct {
 
 func (x *Reserve) Reset() {
 	*x = Reserve{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[37]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3763,7 +3930,7 @@ func (x *Reserve) String() string {
 func (*Reserve) ProtoMessage() {}
 
 func (x *Reserve) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[37]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3776,7 +3943,7 @@ func (x *Reserve) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reserve.ProtoReflect.Descriptor instead.
 func (*Reserve) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{37}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Reserve) GetAccount() uint64 {
@@ -3818,7 +3985,7 @@ type CountStep struct {
 
 func (x *CountStep) Reset() {
 	*x = CountStep{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[38]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3830,7 +3997,7 @@ func (x *CountStep) String() string {
 func (*CountStep) ProtoMessage() {}
 
 func (x *CountStep) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[38]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3843,7 +4010,7 @@ func (x *CountStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountStep.ProtoReflect.Descriptor instead.
 func (*CountStep) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{38}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *CountStep) GetInodes() []uint64 {
@@ -3868,7 +4035,7 @@ type LockSpec struct {
 
 func (x *LockSpec) Reset() {
 	*x = LockSpec{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[39]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3880,7 +4047,7 @@ func (x *LockSpec) String() string {
 func (*LockSpec) ProtoMessage() {}
 
 func (x *LockSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[39]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3893,7 +4060,7 @@ func (x *LockSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockSpec.ProtoReflect.Descriptor instead.
 func (*LockSpec) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{39}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *LockSpec) GetOwner() uint64 {
@@ -3956,7 +4123,7 @@ type Tag struct {
 
 func (x *Tag) Reset() {
 	*x = Tag{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[40]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3968,7 +4135,7 @@ func (x *Tag) String() string {
 func (*Tag) ProtoMessage() {}
 
 func (x *Tag) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[40]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3981,7 +4148,7 @@ func (x *Tag) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tag.ProtoReflect.Descriptor instead.
 func (*Tag) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{40}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Tag) GetHlc() uint64 {
@@ -4017,7 +4184,7 @@ type Addr struct {
 
 func (x *Addr) Reset() {
 	*x = Addr{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[41]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4029,7 +4196,7 @@ func (x *Addr) String() string {
 func (*Addr) ProtoMessage() {}
 
 func (x *Addr) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[41]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4042,7 +4209,7 @@ func (x *Addr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Addr.ProtoReflect.Descriptor instead.
 func (*Addr) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{41}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Addr) GetNetwork() string {
@@ -4085,7 +4252,7 @@ type RegisterNode struct {
 
 func (x *RegisterNode) Reset() {
 	*x = RegisterNode{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[42]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4097,7 +4264,7 @@ func (x *RegisterNode) String() string {
 func (*RegisterNode) ProtoMessage() {}
 
 func (x *RegisterNode) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[42]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4110,7 +4277,7 @@ func (x *RegisterNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterNode.ProtoReflect.Descriptor instead.
 func (*RegisterNode) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{42}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *RegisterNode) GetId() []byte {
@@ -4156,7 +4323,7 @@ type RegisterTarget struct {
 
 func (x *RegisterTarget) Reset() {
 	*x = RegisterTarget{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[43]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4168,7 +4335,7 @@ func (x *RegisterTarget) String() string {
 func (*RegisterTarget) ProtoMessage() {}
 
 func (x *RegisterTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[43]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4181,7 +4348,7 @@ func (x *RegisterTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterTarget.ProtoReflect.Descriptor instead.
 func (*RegisterTarget) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{43}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *RegisterTarget) GetId() []byte {
@@ -4244,7 +4411,7 @@ type TargetState struct {
 
 func (x *TargetState) Reset() {
 	*x = TargetState{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[44]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4256,7 +4423,7 @@ func (x *TargetState) String() string {
 func (*TargetState) ProtoMessage() {}
 
 func (x *TargetState) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[44]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4269,7 +4436,7 @@ func (x *TargetState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TargetState.ProtoReflect.Descriptor instead.
 func (*TargetState) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{44}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *TargetState) GetTargets() [][]byte {
@@ -4302,7 +4469,7 @@ type TargetSpace struct {
 
 func (x *TargetSpace) Reset() {
 	*x = TargetSpace{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[45]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4314,7 +4481,7 @@ func (x *TargetSpace) String() string {
 func (*TargetSpace) ProtoMessage() {}
 
 func (x *TargetSpace) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[45]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4327,7 +4494,7 @@ func (x *TargetSpace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TargetSpace.ProtoReflect.Descriptor instead.
 func (*TargetSpace) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{45}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *TargetSpace) GetSpaces() []*Space {
@@ -4348,7 +4515,7 @@ type Space struct {
 
 func (x *Space) Reset() {
 	*x = Space{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[46]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4360,7 +4527,7 @@ func (x *Space) String() string {
 func (*Space) ProtoMessage() {}
 
 func (x *Space) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[46]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4373,7 +4540,7 @@ func (x *Space) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Space.ProtoReflect.Descriptor instead.
 func (*Space) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{46}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Space) GetTarget() []byte {
@@ -4408,7 +4575,7 @@ type SlotSynced struct {
 
 func (x *SlotSynced) Reset() {
 	*x = SlotSynced{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[47]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4420,7 +4587,7 @@ func (x *SlotSynced) String() string {
 func (*SlotSynced) ProtoMessage() {}
 
 func (x *SlotSynced) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[47]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4433,7 +4600,7 @@ func (x *SlotSynced) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlotSynced.ProtoReflect.Descriptor instead.
 func (*SlotSynced) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{47}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *SlotSynced) GetTarget() []byte {
@@ -4460,7 +4627,7 @@ type TargetsSynced struct {
 
 func (x *TargetsSynced) Reset() {
 	*x = TargetsSynced{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[48]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4472,7 +4639,7 @@ func (x *TargetsSynced) String() string {
 func (*TargetsSynced) ProtoMessage() {}
 
 func (x *TargetsSynced) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[48]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4485,7 +4652,7 @@ func (x *TargetsSynced) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TargetsSynced.ProtoReflect.Descriptor instead.
 func (*TargetsSynced) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{48}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *TargetsSynced) GetReports() []*SlotSynced {
@@ -4508,7 +4675,7 @@ type SlotEpoch struct {
 
 func (x *SlotEpoch) Reset() {
 	*x = SlotEpoch{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[49]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4520,7 +4687,7 @@ func (x *SlotEpoch) String() string {
 func (*SlotEpoch) ProtoMessage() {}
 
 func (x *SlotEpoch) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[49]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4533,7 +4700,7 @@ func (x *SlotEpoch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlotEpoch.ProtoReflect.Descriptor instead.
 func (*SlotEpoch) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{49}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *SlotEpoch) GetSlot() uint32 {
@@ -4586,7 +4753,7 @@ type CreatePool struct {
 
 func (x *CreatePool) Reset() {
 	*x = CreatePool{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[50]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4598,7 +4765,7 @@ func (x *CreatePool) String() string {
 func (*CreatePool) ProtoMessage() {}
 
 func (x *CreatePool) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[50]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4611,7 +4778,7 @@ func (x *CreatePool) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreatePool.ProtoReflect.Descriptor instead.
 func (*CreatePool) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{50}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *CreatePool) GetName() string {
@@ -4673,7 +4840,7 @@ type DrainTarget struct {
 
 func (x *DrainTarget) Reset() {
 	*x = DrainTarget{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[51]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4685,7 +4852,7 @@ func (x *DrainTarget) String() string {
 func (*DrainTarget) ProtoMessage() {}
 
 func (x *DrainTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[51]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4698,7 +4865,7 @@ func (x *DrainTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainTarget.ProtoReflect.Descriptor instead.
 func (*DrainTarget) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{51}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *DrainTarget) GetTarget() []byte {
@@ -4725,7 +4892,7 @@ type RemoveTarget struct {
 
 func (x *RemoveTarget) Reset() {
 	*x = RemoveTarget{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[52]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4737,7 +4904,7 @@ func (x *RemoveTarget) String() string {
 func (*RemoveTarget) ProtoMessage() {}
 
 func (x *RemoveTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[52]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4750,7 +4917,7 @@ func (x *RemoveTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveTarget.ProtoReflect.Descriptor instead.
 func (*RemoveTarget) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{52}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *RemoveTarget) GetTarget() []byte {
@@ -4776,7 +4943,7 @@ type RemoveNode struct {
 
 func (x *RemoveNode) Reset() {
 	*x = RemoveNode{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[53]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4788,7 +4955,7 @@ func (x *RemoveNode) String() string {
 func (*RemoveNode) ProtoMessage() {}
 
 func (x *RemoveNode) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[53]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4801,7 +4968,7 @@ func (x *RemoveNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNode.ProtoReflect.Descriptor instead.
 func (*RemoveNode) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{53}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *RemoveNode) GetNode() []byte {
@@ -4821,7 +4988,7 @@ type MoveSlots struct {
 
 func (x *MoveSlots) Reset() {
 	*x = MoveSlots{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[54]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4833,7 +5000,7 @@ func (x *MoveSlots) String() string {
 func (*MoveSlots) ProtoMessage() {}
 
 func (x *MoveSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[54]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4846,7 +5013,7 @@ func (x *MoveSlots) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveSlots.ProtoReflect.Descriptor instead.
 func (*MoveSlots) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{54}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *MoveSlots) GetMoves() []*Move {
@@ -4869,7 +5036,7 @@ type Move struct {
 
 func (x *Move) Reset() {
 	*x = Move{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[55]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4881,7 +5048,7 @@ func (x *Move) String() string {
 func (*Move) ProtoMessage() {}
 
 func (x *Move) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[55]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4894,7 +5061,7 @@ func (x *Move) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Move.ProtoReflect.Descriptor instead.
 func (*Move) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{55}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Move) GetPool() uint32 {
@@ -4944,7 +5111,7 @@ type Maintenance struct {
 
 func (x *Maintenance) Reset() {
 	*x = Maintenance{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[56]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4956,7 +5123,7 @@ func (x *Maintenance) String() string {
 func (*Maintenance) ProtoMessage() {}
 
 func (x *Maintenance) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[56]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4969,7 +5136,7 @@ func (x *Maintenance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Maintenance.ProtoReflect.Descriptor instead.
 func (*Maintenance) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{56}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *Maintenance) GetNode() []byte {
@@ -5003,7 +5170,7 @@ type RebuildWithin struct {
 
 func (x *RebuildWithin) Reset() {
 	*x = RebuildWithin{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[57]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5015,7 +5182,7 @@ func (x *RebuildWithin) String() string {
 func (*RebuildWithin) ProtoMessage() {}
 
 func (x *RebuildWithin) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[57]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5028,7 +5195,7 @@ func (x *RebuildWithin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RebuildWithin.ProtoReflect.Descriptor instead.
 func (*RebuildWithin) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{57}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *RebuildWithin) GetLength() int64 {
@@ -5051,7 +5218,7 @@ type RaiseVersion struct {
 
 func (x *RaiseVersion) Reset() {
 	*x = RaiseVersion{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[58]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5063,7 +5230,7 @@ func (x *RaiseVersion) String() string {
 func (*RaiseVersion) ProtoMessage() {}
 
 func (x *RaiseVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[58]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5076,7 +5243,7 @@ func (x *RaiseVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RaiseVersion.ProtoReflect.Descriptor instead.
 func (*RaiseVersion) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{58}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *RaiseVersion) GetVersion() uint32 {
@@ -5132,7 +5299,7 @@ type Repair struct {
 
 func (x *Repair) Reset() {
 	*x = Repair{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[59]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5144,7 +5311,7 @@ func (x *Repair) String() string {
 func (*Repair) ProtoMessage() {}
 
 func (x *Repair) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[59]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5157,7 +5324,7 @@ func (x *Repair) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Repair.ProtoReflect.Descriptor instead.
 func (*Repair) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{59}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *Repair) GetInode() uint64 {
@@ -5240,7 +5407,7 @@ type Purged struct {
 
 func (x *Purged) Reset() {
 	*x = Purged{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[60]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5252,7 +5419,7 @@ func (x *Purged) String() string {
 func (*Purged) ProtoMessage() {}
 
 func (x *Purged) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[60]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5265,7 +5432,7 @@ func (x *Purged) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Purged.ProtoReflect.Descriptor instead.
 func (*Purged) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{60}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *Purged) GetCursors() []*Cursor {
@@ -5286,7 +5453,7 @@ type Cursor struct {
 
 func (x *Cursor) Reset() {
 	*x = Cursor{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[61]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5298,7 +5465,7 @@ func (x *Cursor) String() string {
 func (*Cursor) ProtoMessage() {}
 
 func (x *Cursor) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[61]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5311,7 +5478,7 @@ func (x *Cursor) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cursor.ProtoReflect.Descriptor instead.
 func (*Cursor) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{61}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *Cursor) GetTarget() []byte {
@@ -5345,7 +5512,7 @@ type TrimSwept struct {
 
 func (x *TrimSwept) Reset() {
 	*x = TrimSwept{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[62]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5357,7 +5524,7 @@ func (x *TrimSwept) String() string {
 func (*TrimSwept) ProtoMessage() {}
 
 func (x *TrimSwept) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[62]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5370,7 +5537,7 @@ func (x *TrimSwept) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrimSwept.ProtoReflect.Descriptor instead.
 func (*TrimSwept) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{62}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *TrimSwept) GetInode() uint64 {
@@ -5399,7 +5566,7 @@ type Recovered struct {
 
 func (x *Recovered) Reset() {
 	*x = Recovered{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[63]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5411,7 +5578,7 @@ func (x *Recovered) String() string {
 func (*Recovered) ProtoMessage() {}
 
 func (x *Recovered) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[63]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5424,7 +5591,7 @@ func (x *Recovered) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Recovered.ProtoReflect.Descriptor instead.
 func (*Recovered) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{63}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *Recovered) GetInode() uint64 {
@@ -5484,6 +5651,8 @@ type Query struct {
 	//	*Query_ListRecords
 	//	*Query_GetLeaves
 	//	*Query_GetStock
+	//	*Query_Group
+	//	*Query_GetGroups
 	Op            isQuery_Op `protobuf_oneof:"op"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5491,7 +5660,7 @@ type Query struct {
 
 func (x *Query) Reset() {
 	*x = Query{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[64]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5503,7 +5672,7 @@ func (x *Query) String() string {
 func (*Query) ProtoMessage() {}
 
 func (x *Query) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[64]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5516,7 +5685,7 @@ func (x *Query) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Query.ProtoReflect.Descriptor instead.
 func (*Query) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{64}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *Query) GetSession() uint32 {
@@ -5806,6 +5975,24 @@ func (x *Query) GetGetStock() *GetStock {
 	return nil
 }
 
+func (x *Query) GetGroup() *GroupQuery {
+	if x != nil {
+		if x, ok := x.Op.(*Query_Group); ok {
+			return x.Group
+		}
+	}
+	return nil
+}
+
+func (x *Query) GetGetGroups() *GetGroups {
+	if x != nil {
+		if x, ok := x.Op.(*Query_GetGroups); ok {
+			return x.GetGroups
+		}
+	}
+	return nil
+}
+
 type isQuery_Op interface {
 	isQuery_Op()
 }
@@ -5922,6 +6109,14 @@ type Query_GetStock struct {
 	GetStock *GetStock `protobuf:"bytes,84,opt,name=get_stock,json=getStock,proto3,oneof"` // since version 6
 }
 
+type Query_Group struct {
+	Group *GroupQuery `protobuf:"bytes,85,opt,name=group,proto3,oneof"` // since version 8
+}
+
+type Query_GetGroups struct {
+	GetGroups *GetGroups `protobuf:"bytes,86,opt,name=get_groups,json=getGroups,proto3,oneof"` // since version 8
+}
+
 func (*Query_Lookup) isQuery_Op() {}
 
 func (*Query_Getattr) isQuery_Op() {}
@@ -5978,6 +6173,10 @@ func (*Query_GetLeaves) isQuery_Op() {}
 
 func (*Query_GetStock) isQuery_Op() {}
 
+func (*Query_Group) isQuery_Op() {}
+
+func (*Query_GetGroups) isQuery_Op() {}
+
 // Queries has queries that a follower could answer, and recalls nothing for them. Response.batch has their answers, each of its own moment.
 // The last ones are missing if the listings before them have used up the bytes of one.
 type Queries struct {
@@ -5989,7 +6188,7 @@ type Queries struct {
 
 func (x *Queries) Reset() {
 	*x = Queries{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[65]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6001,7 +6200,7 @@ func (x *Queries) String() string {
 func (*Queries) ProtoMessage() {}
 
 func (x *Queries) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[65]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6014,7 +6213,7 @@ func (x *Queries) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Queries.ProtoReflect.Descriptor instead.
 func (*Queries) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{65}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *Queries) GetAll() []*Query {
@@ -6036,7 +6235,7 @@ type ListTree struct {
 
 func (x *ListTree) Reset() {
 	*x = ListTree{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[66]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6048,7 +6247,7 @@ func (x *ListTree) String() string {
 func (*ListTree) ProtoMessage() {}
 
 func (x *ListTree) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[66]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6061,7 +6260,7 @@ func (x *ListTree) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTree.ProtoReflect.Descriptor instead.
 func (*ListTree) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{66}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *ListTree) GetDirs() []uint64 {
@@ -6088,7 +6287,7 @@ type ListOwners struct {
 
 func (x *ListOwners) Reset() {
 	*x = ListOwners{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[67]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6100,7 +6299,7 @@ func (x *ListOwners) String() string {
 func (*ListOwners) ProtoMessage() {}
 
 func (x *ListOwners) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[67]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6113,7 +6312,7 @@ func (x *ListOwners) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListOwners.ProtoReflect.Descriptor instead.
 func (*ListOwners) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{67}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *ListOwners) GetFirst() uint32 {
@@ -6134,7 +6333,7 @@ type Untouched struct {
 
 func (x *Untouched) Reset() {
 	*x = Untouched{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[68]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6146,7 +6345,7 @@ func (x *Untouched) String() string {
 func (*Untouched) ProtoMessage() {}
 
 func (x *Untouched) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[68]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6159,7 +6358,7 @@ func (x *Untouched) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Untouched.ProtoReflect.Descriptor instead.
 func (*Untouched) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{68}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *Untouched) GetInode() uint64 {
@@ -6193,7 +6392,7 @@ type UseRange struct {
 
 func (x *UseRange) Reset() {
 	*x = UseRange{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[69]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6205,7 +6404,7 @@ func (x *UseRange) String() string {
 func (*UseRange) ProtoMessage() {}
 
 func (x *UseRange) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[69]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6218,7 +6417,7 @@ func (x *UseRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UseRange.ProtoReflect.Descriptor instead.
 func (*UseRange) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{69}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *UseRange) GetInode() uint64 {
@@ -6280,7 +6479,7 @@ type Range struct {
 
 func (x *Range) Reset() {
 	*x = Range{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[70]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6292,7 +6491,7 @@ func (x *Range) String() string {
 func (*Range) ProtoMessage() {}
 
 func (x *Range) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[70]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6305,7 +6504,7 @@ func (x *Range) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Range.ProtoReflect.Descriptor instead.
 func (*Range) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{70}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *Range) GetFrom() int64 {
@@ -6332,7 +6531,7 @@ type ListQuotas struct {
 
 func (x *ListQuotas) Reset() {
 	*x = ListQuotas{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[71]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6344,7 +6543,7 @@ func (x *ListQuotas) String() string {
 func (*ListQuotas) ProtoMessage() {}
 
 func (x *ListQuotas) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[71]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6357,7 +6556,7 @@ func (x *ListQuotas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListQuotas.ProtoReflect.Descriptor instead.
 func (*ListQuotas) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{71}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *ListQuotas) GetAccount() uint64 {
@@ -6381,7 +6580,7 @@ type Lookup struct {
 
 func (x *Lookup) Reset() {
 	*x = Lookup{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[72]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6393,7 +6592,7 @@ func (x *Lookup) String() string {
 func (*Lookup) ProtoMessage() {}
 
 func (x *Lookup) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[72]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6406,7 +6605,7 @@ func (x *Lookup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lookup.ProtoReflect.Descriptor instead.
 func (*Lookup) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{72}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *Lookup) GetParent() uint64 {
@@ -6454,7 +6653,7 @@ type Claim struct {
 
 func (x *Claim) Reset() {
 	*x = Claim{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[73]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6466,7 +6665,7 @@ func (x *Claim) String() string {
 func (*Claim) ProtoMessage() {}
 
 func (x *Claim) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[73]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6479,7 +6678,7 @@ func (x *Claim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Claim.ProtoReflect.Descriptor instead.
 func (*Claim) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{73}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *Claim) GetName() []byte {
@@ -6507,7 +6706,7 @@ type Getattr struct {
 
 func (x *Getattr) Reset() {
 	*x = Getattr{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[74]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6519,7 +6718,7 @@ func (x *Getattr) String() string {
 func (*Getattr) ProtoMessage() {}
 
 func (x *Getattr) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[74]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6532,7 +6731,7 @@ func (x *Getattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Getattr.ProtoReflect.Descriptor instead.
 func (*Getattr) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{74}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *Getattr) GetInode() uint64 {
@@ -6571,7 +6770,7 @@ type Readdir struct {
 
 func (x *Readdir) Reset() {
 	*x = Readdir{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[75]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6583,7 +6782,7 @@ func (x *Readdir) String() string {
 func (*Readdir) ProtoMessage() {}
 
 func (x *Readdir) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[75]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6596,7 +6795,7 @@ func (x *Readdir) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Readdir.ProtoReflect.Descriptor instead.
 func (*Readdir) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{75}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *Readdir) GetInode() uint64 {
@@ -6657,7 +6856,7 @@ type Readlink struct {
 
 func (x *Readlink) Reset() {
 	*x = Readlink{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[76]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6669,7 +6868,7 @@ func (x *Readlink) String() string {
 func (*Readlink) ProtoMessage() {}
 
 func (x *Readlink) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[76]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6682,7 +6881,7 @@ func (x *Readlink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Readlink.ProtoReflect.Descriptor instead.
 func (*Readlink) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{76}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *Readlink) GetInode() uint64 {
@@ -6702,7 +6901,7 @@ type Getxattr struct {
 
 func (x *Getxattr) Reset() {
 	*x = Getxattr{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[77]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6714,7 +6913,7 @@ func (x *Getxattr) String() string {
 func (*Getxattr) ProtoMessage() {}
 
 func (x *Getxattr) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[77]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6727,7 +6926,7 @@ func (x *Getxattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Getxattr.ProtoReflect.Descriptor instead.
 func (*Getxattr) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{77}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *Getxattr) GetInode() uint64 {
@@ -6754,7 +6953,7 @@ type Listxattr struct {
 
 func (x *Listxattr) Reset() {
 	*x = Listxattr{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[78]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6766,7 +6965,7 @@ func (x *Listxattr) String() string {
 func (*Listxattr) ProtoMessage() {}
 
 func (x *Listxattr) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[78]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6779,7 +6978,7 @@ func (x *Listxattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Listxattr.ProtoReflect.Descriptor instead.
 func (*Listxattr) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{78}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *Listxattr) GetInode() uint64 {
@@ -6806,7 +7005,7 @@ type TestLock struct {
 
 func (x *TestLock) Reset() {
 	*x = TestLock{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[79]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6818,7 +7017,7 @@ func (x *TestLock) String() string {
 func (*TestLock) ProtoMessage() {}
 
 func (x *TestLock) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[79]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6831,7 +7030,7 @@ func (x *TestLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestLock.ProtoReflect.Descriptor instead.
 func (*TestLock) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{79}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *TestLock) GetInode() uint64 {
@@ -6856,7 +7055,7 @@ type StatfsQuery struct {
 
 func (x *StatfsQuery) Reset() {
 	*x = StatfsQuery{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[80]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6868,7 +7067,7 @@ func (x *StatfsQuery) String() string {
 func (*StatfsQuery) ProtoMessage() {}
 
 func (x *StatfsQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[80]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6881,7 +7080,7 @@ func (x *StatfsQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatfsQuery.ProtoReflect.Descriptor instead.
 func (*StatfsQuery) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{80}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{83}
 }
 
 type GetMap struct {
@@ -6896,7 +7095,7 @@ type GetMap struct {
 
 func (x *GetMap) Reset() {
 	*x = GetMap{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[81]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6908,7 +7107,7 @@ func (x *GetMap) String() string {
 func (*GetMap) ProtoMessage() {}
 
 func (x *GetMap) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[81]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6921,7 +7120,7 @@ func (x *GetMap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMap.ProtoReflect.Descriptor instead.
 func (*GetMap) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{81}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *GetMap) GetMin() uint32 {
@@ -6962,7 +7161,7 @@ type EventDone struct {
 
 func (x *EventDone) Reset() {
 	*x = EventDone{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[82]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6974,7 +7173,7 @@ func (x *EventDone) String() string {
 func (*EventDone) ProtoMessage() {}
 
 func (x *EventDone) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[82]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6987,7 +7186,7 @@ func (x *EventDone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EventDone.ProtoReflect.Descriptor instead.
 func (*EventDone) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{82}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *EventDone) GetNumber() uint64 {
@@ -7013,7 +7212,7 @@ type Openers struct {
 
 func (x *Openers) Reset() {
 	*x = Openers{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[83]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7025,7 +7224,7 @@ func (x *Openers) String() string {
 func (*Openers) ProtoMessage() {}
 
 func (x *Openers) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[83]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7038,7 +7237,7 @@ func (x *Openers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Openers.ProtoReflect.Descriptor instead.
 func (*Openers) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{83}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *Openers) GetInode() uint64 {
@@ -7057,7 +7256,7 @@ type ListSessions struct {
 
 func (x *ListSessions) Reset() {
 	*x = ListSessions{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[84]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7069,7 +7268,7 @@ func (x *ListSessions) String() string {
 func (*ListSessions) ProtoMessage() {}
 
 func (x *ListSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[84]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7082,7 +7281,7 @@ func (x *ListSessions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSessions.ProtoReflect.Descriptor instead.
 func (*ListSessions) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{84}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *ListSessions) GetFenced() bool {
@@ -7105,7 +7304,7 @@ type Heartbeat struct {
 
 func (x *Heartbeat) Reset() {
 	*x = Heartbeat{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[85]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7117,7 +7316,7 @@ func (x *Heartbeat) String() string {
 func (*Heartbeat) ProtoMessage() {}
 
 func (x *Heartbeat) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[85]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7130,7 +7329,7 @@ func (x *Heartbeat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Heartbeat.ProtoReflect.Descriptor instead.
 func (*Heartbeat) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{85}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *Heartbeat) GetNode() []byte {
@@ -7185,7 +7384,7 @@ type TargetReport struct {
 
 func (x *TargetReport) Reset() {
 	*x = TargetReport{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[86]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7197,7 +7396,7 @@ func (x *TargetReport) String() string {
 func (*TargetReport) ProtoMessage() {}
 
 func (x *TargetReport) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[86]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7210,7 +7409,7 @@ func (x *TargetReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TargetReport.ProtoReflect.Descriptor instead.
 func (*TargetReport) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{86}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *TargetReport) GetTarget() []byte {
@@ -7286,7 +7485,7 @@ type ReportTarget struct {
 
 func (x *ReportTarget) Reset() {
 	*x = ReportTarget{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[87]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7298,7 +7497,7 @@ func (x *ReportTarget) String() string {
 func (*ReportTarget) ProtoMessage() {}
 
 func (x *ReportTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[87]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7311,7 +7510,7 @@ func (x *ReportTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportTarget.ProtoReflect.Descriptor instead.
 func (*ReportTarget) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{87}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *ReportTarget) GetTarget() []byte {
@@ -7394,13 +7593,15 @@ type Response struct {
 	Records       []*Record      `protobuf:"bytes,95,rep,name=records,proto3" json:"records,omitempty"`
 	Xattrs        *Xattrs        `protobuf:"bytes,96,opt,name=xattrs,proto3" json:"xattrs,omitempty"`
 	Stock         *Stock         `protobuf:"bytes,97,opt,name=stock,proto3" json:"stock,omitempty"`
+	Group         []byte         `protobuf:"bytes,124,opt,name=group,proto3" json:"group,omitempty"`    // to GroupCommand, GroupQuery and GetGroups
+	Awaits        uint64         `protobuf:"varint,125,opt,name=awaits,proto3" json:"awaits,omitempty"` // nothing was done yet: the command waits for this intent, which another group has to carry out
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Response) Reset() {
 	*x = Response{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[88]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7412,7 +7613,7 @@ func (x *Response) String() string {
 func (*Response) ProtoMessage() {}
 
 func (x *Response) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[88]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7425,7 +7626,7 @@ func (x *Response) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Response.ProtoReflect.Descriptor instead.
 func (*Response) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{88}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *Response) GetStatus() uint32 {
@@ -7869,6 +8070,20 @@ func (x *Response) GetStock() *Stock {
 	return nil
 }
 
+func (x *Response) GetGroup() []byte {
+	if x != nil {
+		return x.Group
+	}
+	return nil
+}
+
+func (x *Response) GetAwaits() uint64 {
+	if x != nil {
+		return x.Awaits
+	}
+	return 0
+}
+
 // RangeLease is the ranges of a file that a session alone may use, and whose bytes it may keep.
 type RangeLease struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -7881,7 +8096,7 @@ type RangeLease struct {
 
 func (x *RangeLease) Reset() {
 	*x = RangeLease{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[89]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7893,7 +8108,7 @@ func (x *RangeLease) String() string {
 func (*RangeLease) ProtoMessage() {}
 
 func (x *RangeLease) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[89]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7906,7 +8121,7 @@ func (x *RangeLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RangeLease.ProtoReflect.Descriptor instead.
 func (*RangeLease) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{89}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *RangeLease) GetNumber() uint64 {
@@ -7945,7 +8160,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[90]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7957,7 +8172,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[90]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7970,7 +8185,7 @@ func (x *Quota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quota.ProtoReflect.Descriptor instead.
 func (*Quota) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{90}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *Quota) GetAccount() uint64 {
@@ -8032,7 +8247,7 @@ type SessionInfo struct {
 
 func (x *SessionInfo) Reset() {
 	*x = SessionInfo{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[91]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8044,7 +8259,7 @@ func (x *SessionInfo) String() string {
 func (*SessionInfo) ProtoMessage() {}
 
 func (x *SessionInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[91]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8057,7 +8272,7 @@ func (x *SessionInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionInfo.ProtoReflect.Descriptor instead.
 func (*SessionInfo) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{91}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *SessionInfo) GetId() uint32 {
@@ -8144,13 +8359,14 @@ type Attr struct {
 	Shrunk        uint64                 `protobuf:"varint,24,opt,name=shrunk,proto3" json:"shrunk,omitempty"`             // see attr.Attr (in answers to queries)
 	Shared        *Shared                `protobuf:"bytes,25,opt,name=shared,proto3" json:"shared,omitempty"`
 	Content       uint64                 `protobuf:"varint,26,opt,name=content,proto3" json:"content,omitempty"` // see attr.Attr (in answers to queries)
+	Outer         uint64                 `protobuf:"varint,27,opt,name=outer,proto3" json:"outer,omitempty"`     // see attr.Attr
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Attr) Reset() {
 	*x = Attr{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[92]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8162,7 +8378,7 @@ func (x *Attr) String() string {
 func (*Attr) ProtoMessage() {}
 
 func (x *Attr) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[92]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8175,7 +8391,7 @@ func (x *Attr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Attr.ProtoReflect.Descriptor instead.
 func (*Attr) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{92}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *Attr) GetInode() uint64 {
@@ -8360,6 +8576,13 @@ func (x *Attr) GetContent() uint64 {
 	return 0
 }
 
+func (x *Attr) GetOuter() uint64 {
+	if x != nil {
+		return x.Outer
+	}
+	return 0
+}
+
 type Layout struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Pool          uint32                 `protobuf:"varint,1,opt,name=pool,proto3" json:"pool,omitempty"`
@@ -8374,7 +8597,7 @@ type Layout struct {
 
 func (x *Layout) Reset() {
 	*x = Layout{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[93]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8386,7 +8609,7 @@ func (x *Layout) String() string {
 func (*Layout) ProtoMessage() {}
 
 func (x *Layout) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[93]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8399,7 +8622,7 @@ func (x *Layout) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Layout.ProtoReflect.Descriptor instead.
 func (*Layout) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{93}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *Layout) GetPool() uint32 {
@@ -8455,7 +8678,7 @@ type Trim struct {
 
 func (x *Trim) Reset() {
 	*x = Trim{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[94]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8467,7 +8690,7 @@ func (x *Trim) String() string {
 func (*Trim) ProtoMessage() {}
 
 func (x *Trim) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[94]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8480,7 +8703,7 @@ func (x *Trim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Trim.ProtoReflect.Descriptor instead.
 func (*Trim) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{94}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *Trim) GetSize() int64 {
@@ -8515,7 +8738,7 @@ type OpenResult struct {
 
 func (x *OpenResult) Reset() {
 	*x = OpenResult{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[95]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8527,7 +8750,7 @@ func (x *OpenResult) String() string {
 func (*OpenResult) ProtoMessage() {}
 
 func (x *OpenResult) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[95]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8540,7 +8763,7 @@ func (x *OpenResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenResult.ProtoReflect.Descriptor instead.
 func (*OpenResult) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{95}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *OpenResult) GetCache() uint32 {
@@ -8578,7 +8801,7 @@ type DirEntry struct {
 
 func (x *DirEntry) Reset() {
 	*x = DirEntry{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[96]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8590,7 +8813,7 @@ func (x *DirEntry) String() string {
 func (*DirEntry) ProtoMessage() {}
 
 func (x *DirEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[96]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8603,7 +8826,7 @@ func (x *DirEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DirEntry.ProtoReflect.Descriptor instead.
 func (*DirEntry) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{96}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *DirEntry) GetName() []byte {
@@ -8659,7 +8882,7 @@ type Xattrs struct {
 
 func (x *Xattrs) Reset() {
 	*x = Xattrs{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[97]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8671,7 +8894,7 @@ func (x *Xattrs) String() string {
 func (*Xattrs) ProtoMessage() {}
 
 func (x *Xattrs) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[97]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8684,7 +8907,7 @@ func (x *Xattrs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Xattrs.ProtoReflect.Descriptor instead.
 func (*Xattrs) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{97}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *Xattrs) GetNames() [][]byte {
@@ -8714,7 +8937,7 @@ type Opener struct {
 
 func (x *Opener) Reset() {
 	*x = Opener{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[98]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8726,7 +8949,7 @@ func (x *Opener) String() string {
 func (*Opener) ProtoMessage() {}
 
 func (x *Opener) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[98]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8739,7 +8962,7 @@ func (x *Opener) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Opener.ProtoReflect.Descriptor instead.
 func (*Opener) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{98}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *Opener) GetSession() uint32 {
@@ -8791,7 +9014,7 @@ type Statfs struct {
 
 func (x *Statfs) Reset() {
 	*x = Statfs{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[99]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8803,7 +9026,7 @@ func (x *Statfs) String() string {
 func (*Statfs) ProtoMessage() {}
 
 func (x *Statfs) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[99]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8816,7 +9039,7 @@ func (x *Statfs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Statfs.ProtoReflect.Descriptor instead.
 func (*Statfs) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{99}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *Statfs) GetCapacity() int64 {
@@ -8875,7 +9098,7 @@ type MapChunk struct {
 
 func (x *MapChunk) Reset() {
 	*x = MapChunk{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[100]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8887,7 +9110,7 @@ func (x *MapChunk) String() string {
 func (*MapChunk) ProtoMessage() {}
 
 func (x *MapChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[100]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8900,7 +9123,7 @@ func (x *MapChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapChunk.ProtoReflect.Descriptor instead.
 func (*MapChunk) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{100}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *MapChunk) GetEpoch() uint32 {
@@ -8962,7 +9185,7 @@ type HeartbeatReply struct {
 
 func (x *HeartbeatReply) Reset() {
 	*x = HeartbeatReply{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[101]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8974,7 +9197,7 @@ func (x *HeartbeatReply) String() string {
 func (*HeartbeatReply) ProtoMessage() {}
 
 func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[101]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8987,7 +9210,7 @@ func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatReply.ProtoReflect.Descriptor instead.
 func (*HeartbeatReply) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{101}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *HeartbeatReply) GetMapEpoch() uint32 {
@@ -9069,7 +9292,7 @@ type EventsRequest struct {
 
 func (x *EventsRequest) Reset() {
 	*x = EventsRequest{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[102]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9081,7 +9304,7 @@ func (x *EventsRequest) String() string {
 func (*EventsRequest) ProtoMessage() {}
 
 func (x *EventsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[102]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9094,7 +9317,7 @@ func (x *EventsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EventsRequest.ProtoReflect.Descriptor instead.
 func (*EventsRequest) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{102}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *EventsRequest) GetCluster() []byte {
@@ -9216,7 +9439,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[103]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9228,7 +9451,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[103]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9241,7 +9464,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{103}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *Event) GetNumber() uint64 {
@@ -9306,7 +9529,7 @@ type Recall struct {
 
 func (x *Recall) Reset() {
 	*x = Recall{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[104]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9318,7 +9541,7 @@ func (x *Recall) String() string {
 func (*Recall) ProtoMessage() {}
 
 func (x *Recall) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[104]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9331,7 +9554,7 @@ func (x *Recall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Recall.ProtoReflect.Descriptor instead.
 func (*Recall) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{104}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *Recall) GetInode() uint64 {
@@ -9386,7 +9609,7 @@ type SizeWanted struct {
 
 func (x *SizeWanted) Reset() {
 	*x = SizeWanted{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[105]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9398,7 +9621,7 @@ func (x *SizeWanted) String() string {
 func (*SizeWanted) ProtoMessage() {}
 
 func (x *SizeWanted) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[105]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9411,7 +9634,7 @@ func (x *SizeWanted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SizeWanted.ProtoReflect.Descriptor instead.
 func (*SizeWanted) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{105}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *SizeWanted) GetInode() uint64 {
@@ -9444,7 +9667,7 @@ type RaftBatch struct {
 
 func (x *RaftBatch) Reset() {
 	*x = RaftBatch{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[106]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9456,7 +9679,7 @@ func (x *RaftBatch) String() string {
 func (*RaftBatch) ProtoMessage() {}
 
 func (x *RaftBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[106]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9469,7 +9692,7 @@ func (x *RaftBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RaftBatch.ProtoReflect.Descriptor instead.
 func (*RaftBatch) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{106}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *RaftBatch) GetCluster() []byte {
@@ -9545,7 +9768,7 @@ type SnapshotChunk struct {
 
 func (x *SnapshotChunk) Reset() {
 	*x = SnapshotChunk{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[107]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9557,7 +9780,7 @@ func (x *SnapshotChunk) String() string {
 func (*SnapshotChunk) ProtoMessage() {}
 
 func (x *SnapshotChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[107]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9570,7 +9793,7 @@ func (x *SnapshotChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotChunk.ProtoReflect.Descriptor instead.
 func (*SnapshotChunk) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{107}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *SnapshotChunk) GetCluster() []byte {
@@ -9656,7 +9879,7 @@ type AdminRequest struct {
 
 func (x *AdminRequest) Reset() {
 	*x = AdminRequest{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[108]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9668,7 +9891,7 @@ func (x *AdminRequest) String() string {
 func (*AdminRequest) ProtoMessage() {}
 
 func (x *AdminRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[108]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9681,7 +9904,7 @@ func (x *AdminRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdminRequest.ProtoReflect.Descriptor instead.
 func (*AdminRequest) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{108}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *AdminRequest) GetCluster() []byte {
@@ -9831,7 +10054,7 @@ type Status struct {
 
 func (x *Status) Reset() {
 	*x = Status{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[109]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9843,7 +10066,7 @@ func (x *Status) String() string {
 func (*Status) ProtoMessage() {}
 
 func (x *Status) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[109]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9856,7 +10079,7 @@ func (x *Status) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Status.ProtoReflect.Descriptor instead.
 func (*Status) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{109}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *Status) GetLeader() bool {
@@ -9873,13 +10096,14 @@ type Init struct {
 	Members       []*Member              `protobuf:"bytes,3,rep,name=members,proto3" json:"members,omitempty"`
 	Time          int64                  `protobuf:"varint,4,opt,name=time,proto3" json:"time,omitempty"`
 	Version       uint32                 `protobuf:"varint,5,opt,name=version,proto3" json:"version,omitempty"` // of the cluster, which all members understand; 0: 1
+	Group         []byte                 `protobuf:"bytes,6,opt,name=group,proto3" json:"group,omitempty"`      // of a further group: grouppb.Self. Without members, the receiver only prepares an empty replica
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Init) Reset() {
 	*x = Init{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[110]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9891,7 +10115,7 @@ func (x *Init) String() string {
 func (*Init) ProtoMessage() {}
 
 func (x *Init) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[110]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9904,7 +10128,7 @@ func (x *Init) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Init.ProtoReflect.Descriptor instead.
 func (*Init) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{110}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *Init) GetCluster() []byte {
@@ -9942,6 +10166,13 @@ func (x *Init) GetVersion() uint32 {
 	return 0
 }
 
+func (x *Init) GetGroup() []byte {
+	if x != nil {
+		return x.Group
+	}
+	return nil
+}
+
 type AddMember struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Addr          *Addr                  `protobuf:"bytes,1,opt,name=addr,proto3" json:"addr,omitempty"`
@@ -9951,7 +10182,7 @@ type AddMember struct {
 
 func (x *AddMember) Reset() {
 	*x = AddMember{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[111]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9963,7 +10194,7 @@ func (x *AddMember) String() string {
 func (*AddMember) ProtoMessage() {}
 
 func (x *AddMember) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[111]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9976,7 +10207,7 @@ func (x *AddMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMember.ProtoReflect.Descriptor instead.
 func (*AddMember) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{111}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *AddMember) GetAddr() *Addr {
@@ -9995,7 +10226,7 @@ type RemoveMember struct {
 
 func (x *RemoveMember) Reset() {
 	*x = RemoveMember{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[112]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10007,7 +10238,7 @@ func (x *RemoveMember) String() string {
 func (*RemoveMember) ProtoMessage() {}
 
 func (x *RemoveMember) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[112]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10020,7 +10251,7 @@ func (x *RemoveMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMember.ProtoReflect.Descriptor instead.
 func (*RemoveMember) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{112}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *RemoveMember) GetId() uint64 {
@@ -10042,7 +10273,7 @@ type Backup struct {
 
 func (x *Backup) Reset() {
 	*x = Backup{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[113]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10054,7 +10285,7 @@ func (x *Backup) String() string {
 func (*Backup) ProtoMessage() {}
 
 func (x *Backup) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[113]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10067,7 +10298,7 @@ func (x *Backup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backup.ProtoReflect.Descriptor instead.
 func (*Backup) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{113}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *Backup) GetId() uint64 {
@@ -10100,7 +10331,7 @@ type Transfer struct {
 
 func (x *Transfer) Reset() {
 	*x = Transfer{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[114]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10112,7 +10343,7 @@ func (x *Transfer) String() string {
 func (*Transfer) ProtoMessage() {}
 
 func (x *Transfer) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[114]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10125,7 +10356,7 @@ func (x *Transfer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Transfer.ProtoReflect.Descriptor instead.
 func (*Transfer) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{114}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *Transfer) GetId() uint64 {
@@ -10145,7 +10376,7 @@ type Upgrade struct {
 
 func (x *Upgrade) Reset() {
 	*x = Upgrade{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[115]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10157,7 +10388,7 @@ func (x *Upgrade) String() string {
 func (*Upgrade) ProtoMessage() {}
 
 func (x *Upgrade) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[115]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10170,7 +10401,7 @@ func (x *Upgrade) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Upgrade.ProtoReflect.Descriptor instead.
 func (*Upgrade) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{115}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *Upgrade) GetForce() bool {
@@ -10192,7 +10423,7 @@ type Versions struct {
 
 func (x *Versions) Reset() {
 	*x = Versions{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[116]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10204,7 +10435,7 @@ func (x *Versions) String() string {
 func (*Versions) ProtoMessage() {}
 
 func (x *Versions) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[116]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10217,7 +10448,7 @@ func (x *Versions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Versions.ProtoReflect.Descriptor instead.
 func (*Versions) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{116}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *Versions) GetCluster() uint32 {
@@ -10253,7 +10484,7 @@ type Participant struct {
 
 func (x *Participant) Reset() {
 	*x = Participant{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[117]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10265,7 +10496,7 @@ func (x *Participant) String() string {
 func (*Participant) ProtoMessage() {}
 
 func (x *Participant) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[117]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10278,7 +10509,7 @@ func (x *Participant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Participant.ProtoReflect.Descriptor instead.
 func (*Participant) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{117}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *Participant) GetKind() string {
@@ -10320,7 +10551,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[118]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10332,7 +10563,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[118]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10345,7 +10576,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{118}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *Member) GetId() uint64 {
@@ -10401,13 +10632,15 @@ type ReplicaStatus struct {
 	Ways           []*Way                 `protobuf:"bytes,28,rep,name=ways,proto3" json:"ways,omitempty"`                                  // on the leader
 	Waits          []byte                 `protobuf:"bytes,40,opt,name=waits,proto3" json:"waits,omitempty"`                                // who waits at this replica: fair.Report
 	TargetWaits    []byte                 `protobuf:"bytes,41,opt,name=target_waits,json=targetWaits,proto3" json:"target_waits,omitempty"` // on the leader: the same for all targets
+	Addr           *Addr                  `protobuf:"bytes,42,opt,name=addr,proto3" json:"addr,omitempty"`                                  // as the replica advertises it; since version 8
+	Domain         string                 `protobuf:"bytes,43,opt,name=domain,proto3" json:"domain,omitempty"`                              // the failure domain of its host; since version 8
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ReplicaStatus) Reset() {
 	*x = ReplicaStatus{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[119]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10419,7 +10652,7 @@ func (x *ReplicaStatus) String() string {
 func (*ReplicaStatus) ProtoMessage() {}
 
 func (x *ReplicaStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[119]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10432,7 +10665,7 @@ func (x *ReplicaStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaStatus.ProtoReflect.Descriptor instead.
 func (*ReplicaStatus) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{119}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *ReplicaStatus) GetCluster() []byte {
@@ -10645,6 +10878,20 @@ func (x *ReplicaStatus) GetTargetWaits() []byte {
 	return nil
 }
 
+func (x *ReplicaStatus) GetAddr() *Addr {
+	if x != nil {
+		return x.Addr
+	}
+	return nil
+}
+
+func (x *ReplicaStatus) GetDomain() string {
+	if x != nil {
+		return x.Domain
+	}
+	return ""
+}
+
 // Way has the bytes that clients have reported for one way of OpCount, since the leader leads.
 type Way struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -10657,7 +10904,7 @@ type Way struct {
 
 func (x *Way) Reset() {
 	*x = Way{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[120]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10669,7 +10916,7 @@ func (x *Way) String() string {
 func (*Way) ProtoMessage() {}
 
 func (x *Way) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[120]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10682,7 +10929,7 @@ func (x *Way) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Way.ProtoReflect.Descriptor instead.
 func (*Way) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{120}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *Way) GetName() string {
@@ -10720,7 +10967,7 @@ type HoldUp struct {
 
 func (x *HoldUp) Reset() {
 	*x = HoldUp{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[121]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10732,7 +10979,7 @@ func (x *HoldUp) String() string {
 func (*HoldUp) ProtoMessage() {}
 
 func (x *HoldUp) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[121]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10745,7 +10992,7 @@ func (x *HoldUp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldUp.ProtoReflect.Descriptor instead.
 func (*HoldUp) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{121}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *HoldUp) GetSession() uint32 {
@@ -10798,7 +11045,7 @@ type Rebuild struct {
 
 func (x *Rebuild) Reset() {
 	*x = Rebuild{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[122]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10810,7 +11057,7 @@ func (x *Rebuild) String() string {
 func (*Rebuild) ProtoMessage() {}
 
 func (x *Rebuild) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[122]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10823,7 +11070,7 @@ func (x *Rebuild) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rebuild.ProtoReflect.Descriptor instead.
 func (*Rebuild) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{122}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *Rebuild) GetLeft() uint64 {
@@ -10881,7 +11128,7 @@ type Balance struct {
 
 func (x *Balance) Reset() {
 	*x = Balance{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[123]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10893,7 +11140,7 @@ func (x *Balance) String() string {
 func (*Balance) ProtoMessage() {}
 
 func (x *Balance) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[123]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10906,7 +11153,7 @@ func (x *Balance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Balance.ProtoReflect.Descriptor instead.
 func (*Balance) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{123}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *Balance) GetLeft() uint64 {
@@ -10950,7 +11197,7 @@ type Progress struct {
 
 func (x *Progress) Reset() {
 	*x = Progress{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[124]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10962,7 +11209,7 @@ func (x *Progress) String() string {
 func (*Progress) ProtoMessage() {}
 
 func (x *Progress) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[124]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10975,7 +11222,7 @@ func (x *Progress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Progress.ProtoReflect.Descriptor instead.
 func (*Progress) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{124}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *Progress) GetId() uint64 {
@@ -11029,7 +11276,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\bLockWait\x12\x18\n" +
 	"\asession\x18\x01 \x01(\rR\asession\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\x04R\x05nonce\x12\x19\n" +
-	"\bwait_seq\x18\x03 \x01(\x04R\awaitSeq\"\xea\x1d\n" +
+	"\bwait_seq\x18\x03 \x01(\x04R\awaitSeq\"\xb6\x1e\n" +
 	"\aCommand\x12\x14\n" +
 	"\x05nonce\x18\x01 \x01(\x04R\x05nonce\x12\x10\n" +
 	"\x03seq\x18\x02 \x01(\x04R\x03seq\x12\x10\n" +
@@ -11038,7 +11285,8 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x04time\x18\x05 \x01(\x03R\x04time\x12\x12\n" +
 	"\x04pick\x18\x06 \x01(\x04R\x04pick\x12\x1b\n" +
 	"\tno_grants\x18\x0e \x01(\bR\bnoGrants\x12-\n" +
-	"\acleared\x18\a \x01(\v2\x13.rfs.metapb.ClearedR\acleared\x12\x16\n" +
+	"\acleared\x18\a \x01(\v2\x13.rfs.metapb.ClearedR\acleared\x12\x18\n" +
+	"\aarrived\x18\x0f \x01(\x04R\aarrived\x12\x16\n" +
 	"\x06served\x18\b \x01(\x03R\x06served\x12<\n" +
 	"\fopen_session\x18\x10 \x01(\v2\x17.rfs.metapb.OpenSessionH\x00R\vopenSession\x129\n" +
 	"\vend_session\x18\x11 \x01(\v2\x16.rfs.metapb.EndSessionH\x00R\n" +
@@ -11119,18 +11367,26 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\fstamp_hashes\x18b \x01(\v2\x17.rfs.metapb.StampHashesH\x00R\vstampHashes\x12?\n" +
 	"\rrecord_hashes\x18c \x01(\v2\x18.rfs.metapb.RecordHashesH\x00R\frecordHashes\x123\n" +
 	"\tset_stock\x18d \x01(\v2\x14.rfs.metapb.SetStockH\x00R\bsetStock\x12)\n" +
-	"\x05freed\x18n \x01(\v2\x11.rfs.metapb.FreedH\x00R\x05freedB\x04\n" +
-	"\x02op\"3\n" +
+	"\x05freed\x18n \x01(\v2\x11.rfs.metapb.FreedH\x00R\x05freed\x120\n" +
+	"\x05group\x18x \x01(\v2\x18.rfs.metapb.GroupCommandH\x00R\x05groupB\x04\n" +
+	"\x02op\"\x1e\n" +
+	"\fGroupCommand\x12\x0e\n" +
+	"\x02op\x18\x01 \x01(\fR\x02op\"\x1c\n" +
+	"\n" +
+	"GroupQuery\x12\x0e\n" +
+	"\x02op\x18\x01 \x01(\fR\x02op\"\v\n" +
+	"\tGetGroups\"3\n" +
 	"\aCleared\x12\x12\n" +
 	"\x04term\x18\x01 \x01(\x04R\x04term\x12\x14\n" +
 	"\x05since\x18\x02 \x01(\x04R\x05since\"\"\n" +
 	"\n" +
 	"ResetClock\x12\x14\n" +
 	"\x05clock\x18\x01 \x01(\x04R\x05clock\"\v\n" +
-	"\tNoteNames\"3\n" +
+	"\tNoteNames\"I\n" +
 	"\vOpenSession\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x10\n" +
-	"\x03job\x18\x02 \x01(\tR\x03job\"Z\n" +
+	"\x03job\x18\x02 \x01(\tR\x03job\x12\x14\n" +
+	"\x05joins\x18\x03 \x01(\rR\x05joins\"Z\n" +
 	"\n" +
 	"EndSession\x12\x1a\n" +
 	"\bsessions\x18\x01 \x03(\rR\bsessions\x12\x18\n" +
@@ -11157,7 +11413,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x04Made\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x14\n" +
 	"\x05start\x18\x02 \x01(\rR\x05start\x12\x1c\n" +
-	"\tdelegated\x18\x03 \x01(\bR\tdelegated\"\xd3\x01\n" +
+	"\tdelegated\x18\x03 \x01(\bR\tdelegated\"\xfc\x01\n" +
 	"\x05Mknod\x12\x16\n" +
 	"\x06parent\x18\x01 \x01(\x04R\x06parent\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\fR\x04name\x12\x12\n" +
@@ -11167,7 +11423,9 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x04rdev\x18\x06 \x01(\rR\x04rdev\x12\x16\n" +
 	"\x06target\x18\a \x01(\fR\x06target\x12$\n" +
 	"\x04made\x18\b \x01(\v2\x10.rfs.metapb.MadeR\x04made\x12\x14\n" +
-	"\x05umask\x18\t \x01(\rR\x05umask\"H\n" +
+	"\x05umask\x18\t \x01(\rR\x05umask\x12'\n" +
+	"\x05birth\x18\n" +
+	" \x01(\v2\x11.rfs.metapb.BirthR\x05birth\"H\n" +
 	"\x04Link\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x16\n" +
 	"\x06parent\x18\x02 \x01(\x04R\x06parent\x12\x12\n" +
@@ -11437,7 +11695,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\tRecovered\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
 	"\x04size\x18\x02 \x01(\x03R\x04size\x12\x14\n" +
-	"\x05clock\x18\x03 \x01(\x04R\x05clock\"\xe3\f\n" +
+	"\x05clock\x18\x03 \x01(\x04R\x05clock\"\xcb\r\n" +
 	"\x05Query\x12\x18\n" +
 	"\asession\x18\x01 \x01(\rR\asession\x12\x14\n" +
 	"\x05nonce\x18\b \x01(\x04R\x05nonce\x12\x1a\n" +
@@ -11477,7 +11735,10 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\flist_records\x18R \x01(\v2\x17.rfs.metapb.ListRecordsH\x00R\vlistRecords\x126\n" +
 	"\n" +
 	"get_leaves\x18S \x01(\v2\x15.rfs.metapb.GetLeavesH\x00R\tgetLeaves\x123\n" +
-	"\tget_stock\x18T \x01(\v2\x14.rfs.metapb.GetStockH\x00R\bgetStockB\x04\n" +
+	"\tget_stock\x18T \x01(\v2\x14.rfs.metapb.GetStockH\x00R\bgetStock\x12.\n" +
+	"\x05group\x18U \x01(\v2\x16.rfs.metapb.GroupQueryH\x00R\x05group\x126\n" +
+	"\n" +
+	"get_groups\x18V \x01(\v2\x15.rfs.metapb.GetGroupsH\x00R\tgetGroupsB\x04\n" +
 	"\x02op\".\n" +
 	"\aQueries\x12#\n" +
 	"\x03all\x18\x01 \x03(\v2\x11.rfs.metapb.QueryR\x03all\"4\n" +
@@ -11569,7 +11830,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x04pace\x18\t \x01(\rR\x04pace\">\n" +
 	"\fReportTarget\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\fR\x06target\x12\x16\n" +
-	"\x06detail\x18\x02 \x01(\tR\x06detail\"\x88\x11\n" +
+	"\x06detail\x18\x02 \x01(\tR\x06detail\"\xb6\x11\n" +
 	"\bResponse\x12\x16\n" +
 	"\x06status\x18\x01 \x01(\rR\x06status\x12\x16\n" +
 	"\x06detail\x18\x02 \x01(\tR\x06detail\x12\x18\n" +
@@ -11635,7 +11896,9 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x06paused\x18^ \x01(\x04R\x06paused\x12,\n" +
 	"\arecords\x18_ \x03(\v2\x12.rfs.metapb.RecordR\arecords\x12*\n" +
 	"\x06xattrs\x18` \x01(\v2\x12.rfs.metapb.XattrsR\x06xattrs\x12'\n" +
-	"\x05stock\x18a \x01(\v2\x11.rfs.metapb.StockR\x05stock\"e\n" +
+	"\x05stock\x18a \x01(\v2\x11.rfs.metapb.StockR\x05stock\x12\x14\n" +
+	"\x05group\x18| \x01(\fR\x05group\x12\x16\n" +
+	"\x06awaits\x18} \x01(\x04R\x06awaits\"e\n" +
 	"\n" +
 	"RangeLease\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12%\n" +
@@ -11656,7 +11919,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x05files\x18\x05 \x01(\rR\x05files\x12\x18\n" +
 	"\awriting\x18\x06 \x01(\rR\awriting\x12\x12\n" +
 	"\x04dirs\x18\a \x01(\rR\x04dirs\x12\x14\n" +
-	"\x05locks\x18\b \x01(\rR\x05locks\"\xb7\x05\n" +
+	"\x05locks\x18\b \x01(\rR\x05locks\"\xcd\x05\n" +
 	"\x04Attr\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
 	"\x04mode\x18\x02 \x01(\rR\x04mode\x12\x14\n" +
@@ -11684,7 +11947,8 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\foverwritable\x18\x17 \x01(\bR\foverwritable\x12\x16\n" +
 	"\x06shrunk\x18\x18 \x01(\x04R\x06shrunk\x12*\n" +
 	"\x06shared\x18\x19 \x01(\v2\x12.rfs.metapb.SharedR\x06shared\x12\x18\n" +
-	"\acontent\x18\x1a \x01(\x04R\acontent\"v\n" +
+	"\acontent\x18\x1a \x01(\x04R\acontent\x12\x14\n" +
+	"\x05outer\x18\x1b \x01(\x04R\x05outer\"v\n" +
 	"\x06Layout\x12\x12\n" +
 	"\x04pool\x18\x01 \x01(\rR\x04pool\x12\x14\n" +
 	"\x05start\x18\x02 \x01(\rR\x05start\x12\f\n" +
@@ -11809,13 +12073,14 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	" \x01(\v2\x17.rfs.metapb.ListSlowOpsH\x00R\vlistSlowOpsB\x06\n" +
 	"\x04kind\" \n" +
 	"\x06Status\x12\x16\n" +
-	"\x06leader\x18\x01 \x01(\bR\x06leader\"\x8c\x01\n" +
+	"\x06leader\x18\x01 \x01(\bR\x06leader\"\xa2\x01\n" +
 	"\x04Init\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\fR\acluster\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x04R\x02id\x12,\n" +
 	"\amembers\x18\x03 \x03(\v2\x12.rfs.metapb.MemberR\amembers\x12\x12\n" +
 	"\x04time\x18\x04 \x01(\x03R\x04time\x12\x18\n" +
-	"\aversion\x18\x05 \x01(\rR\aversion\"1\n" +
+	"\aversion\x18\x05 \x01(\rR\aversion\x12\x14\n" +
+	"\x05group\x18\x06 \x01(\fR\x05group\"1\n" +
 	"\tAddMember\x12$\n" +
 	"\x04addr\x18\x01 \x01(\v2\x10.rfs.metapb.AddrR\x04addr\"\x1e\n" +
 	"\fRemoveMember\x12\x0e\n" +
@@ -11840,7 +12105,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12$\n" +
 	"\x04addr\x18\x02 \x01(\v2\x10.rfs.metapb.AddrR\x04addr\x12\x18\n" +
-	"\alearner\x18\x03 \x01(\bR\alearner\"\xc5\a\n" +
+	"\alearner\x18\x03 \x01(\bR\alearner\"\x83\b\n" +
 	"\rReplicaStatus\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\fR\acluster\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x04R\x02id\x12\x12\n" +
@@ -11875,7 +12140,9 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"fullQuotas\x12#\n" +
 	"\x04ways\x18\x1c \x03(\v2\x0f.rfs.metapb.WayR\x04ways\x12\x14\n" +
 	"\x05waits\x18( \x01(\fR\x05waits\x12!\n" +
-	"\ftarget_waits\x18) \x01(\fR\vtargetWaits\"G\n" +
+	"\ftarget_waits\x18) \x01(\fR\vtargetWaits\x12$\n" +
+	"\x04addr\x18* \x01(\v2\x10.rfs.metapb.AddrR\x04addr\x12\x16\n" +
+	"\x06domain\x18+ \x01(\tR\x06domain\"G\n" +
 	"\x03Way\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04read\x18\x02 \x01(\x04R\x04read\x12\x18\n" +
@@ -11917,379 +12184,388 @@ func file_raftmeta_metapb_meta_proto_rawDescGZIP() []byte {
 	return file_raftmeta_metapb_meta_proto_rawDescData
 }
 
-var file_raftmeta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 125)
+var file_raftmeta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 128)
 var file_raftmeta_metapb_meta_proto_goTypes = []any{
 	(*Request)(nil),         // 0: rfs.metapb.Request
 	(*LockWait)(nil),        // 1: rfs.metapb.LockWait
 	(*Command)(nil),         // 2: rfs.metapb.Command
-	(*Cleared)(nil),         // 3: rfs.metapb.Cleared
-	(*ResetClock)(nil),      // 4: rfs.metapb.ResetClock
-	(*NoteNames)(nil),       // 5: rfs.metapb.NoteNames
-	(*OpenSession)(nil),     // 6: rfs.metapb.OpenSession
-	(*EndSession)(nil),      // 7: rfs.metapb.EndSession
-	(*Create)(nil),          // 8: rfs.metapb.Create
-	(*Made)(nil),            // 9: rfs.metapb.Made
-	(*Mknod)(nil),           // 10: rfs.metapb.Mknod
-	(*Link)(nil),            // 11: rfs.metapb.Link
-	(*Unlink)(nil),          // 12: rfs.metapb.Unlink
-	(*Rename)(nil),          // 13: rfs.metapb.Rename
-	(*Setattr)(nil),         // 14: rfs.metapb.Setattr
-	(*Open)(nil),            // 15: rfs.metapb.Open
-	(*Close)(nil),           // 16: rfs.metapb.Close
-	(*CloseOne)(nil),        // 17: rfs.metapb.CloseOne
-	(*Commit)(nil),          // 18: rfs.metapb.Commit
-	(*Run)(nil),             // 19: rfs.metapb.Run
-	(*Filled)(nil),          // 20: rfs.metapb.Filled
-	(*Repack)(nil),          // 21: rfs.metapb.Repack
-	(*Moved)(nil),           // 22: rfs.metapb.Moved
-	(*Place)(nil),           // 23: rfs.metapb.Place
-	(*ReserveAppend)(nil),   // 24: rfs.metapb.ReserveAppend
-	(*TrimDone)(nil),        // 25: rfs.metapb.TrimDone
-	(*Setxattr)(nil),        // 26: rfs.metapb.Setxattr
-	(*Removexattr)(nil),     // 27: rfs.metapb.Removexattr
-	(*RecallDone)(nil),      // 28: rfs.metapb.RecallDone
-	(*HeldLocks)(nil),       // 29: rfs.metapb.HeldLocks
-	(*Lock)(nil),            // 30: rfs.metapb.Lock
-	(*Settle)(nil),          // 31: rfs.metapb.Settle
-	(*SetLayout)(nil),       // 32: rfs.metapb.SetLayout
-	(*Delegate)(nil),        // 33: rfs.metapb.Delegate
-	(*Batch)(nil),           // 34: rfs.metapb.Batch
-	(*SetQuota)(nil),        // 35: rfs.metapb.SetQuota
-	(*Amount)(nil),          // 36: rfs.metapb.Amount
-	(*Reserve)(nil),         // 37: rfs.metapb.Reserve
-	(*CountStep)(nil),       // 38: rfs.metapb.CountStep
-	(*LockSpec)(nil),        // 39: rfs.metapb.LockSpec
-	(*Tag)(nil),             // 40: rfs.metapb.Tag
-	(*Addr)(nil),            // 41: rfs.metapb.Addr
-	(*RegisterNode)(nil),    // 42: rfs.metapb.RegisterNode
-	(*RegisterTarget)(nil),  // 43: rfs.metapb.RegisterTarget
-	(*TargetState)(nil),     // 44: rfs.metapb.TargetState
-	(*TargetSpace)(nil),     // 45: rfs.metapb.TargetSpace
-	(*Space)(nil),           // 46: rfs.metapb.Space
-	(*SlotSynced)(nil),      // 47: rfs.metapb.SlotSynced
-	(*TargetsSynced)(nil),   // 48: rfs.metapb.TargetsSynced
-	(*SlotEpoch)(nil),       // 49: rfs.metapb.SlotEpoch
-	(*CreatePool)(nil),      // 50: rfs.metapb.CreatePool
-	(*DrainTarget)(nil),     // 51: rfs.metapb.DrainTarget
-	(*RemoveTarget)(nil),    // 52: rfs.metapb.RemoveTarget
-	(*RemoveNode)(nil),      // 53: rfs.metapb.RemoveNode
-	(*MoveSlots)(nil),       // 54: rfs.metapb.MoveSlots
-	(*Move)(nil),            // 55: rfs.metapb.Move
-	(*Maintenance)(nil),     // 56: rfs.metapb.Maintenance
-	(*RebuildWithin)(nil),   // 57: rfs.metapb.RebuildWithin
-	(*RaiseVersion)(nil),    // 58: rfs.metapb.RaiseVersion
-	(*Repair)(nil),          // 59: rfs.metapb.Repair
-	(*Purged)(nil),          // 60: rfs.metapb.Purged
-	(*Cursor)(nil),          // 61: rfs.metapb.Cursor
-	(*TrimSwept)(nil),       // 62: rfs.metapb.TrimSwept
-	(*Recovered)(nil),       // 63: rfs.metapb.Recovered
-	(*Query)(nil),           // 64: rfs.metapb.Query
-	(*Queries)(nil),         // 65: rfs.metapb.Queries
-	(*ListTree)(nil),        // 66: rfs.metapb.ListTree
-	(*ListOwners)(nil),      // 67: rfs.metapb.ListOwners
-	(*Untouched)(nil),       // 68: rfs.metapb.Untouched
-	(*UseRange)(nil),        // 69: rfs.metapb.UseRange
-	(*Range)(nil),           // 70: rfs.metapb.Range
-	(*ListQuotas)(nil),      // 71: rfs.metapb.ListQuotas
-	(*Lookup)(nil),          // 72: rfs.metapb.Lookup
-	(*Claim)(nil),           // 73: rfs.metapb.Claim
-	(*Getattr)(nil),         // 74: rfs.metapb.Getattr
-	(*Readdir)(nil),         // 75: rfs.metapb.Readdir
-	(*Readlink)(nil),        // 76: rfs.metapb.Readlink
-	(*Getxattr)(nil),        // 77: rfs.metapb.Getxattr
-	(*Listxattr)(nil),       // 78: rfs.metapb.Listxattr
-	(*TestLock)(nil),        // 79: rfs.metapb.TestLock
-	(*StatfsQuery)(nil),     // 80: rfs.metapb.StatfsQuery
-	(*GetMap)(nil),          // 81: rfs.metapb.GetMap
-	(*EventDone)(nil),       // 82: rfs.metapb.EventDone
-	(*Openers)(nil),         // 83: rfs.metapb.Openers
-	(*ListSessions)(nil),    // 84: rfs.metapb.ListSessions
-	(*Heartbeat)(nil),       // 85: rfs.metapb.Heartbeat
-	(*TargetReport)(nil),    // 86: rfs.metapb.TargetReport
-	(*ReportTarget)(nil),    // 87: rfs.metapb.ReportTarget
-	(*Response)(nil),        // 88: rfs.metapb.Response
-	(*RangeLease)(nil),      // 89: rfs.metapb.RangeLease
-	(*Quota)(nil),           // 90: rfs.metapb.Quota
-	(*SessionInfo)(nil),     // 91: rfs.metapb.SessionInfo
-	(*Attr)(nil),            // 92: rfs.metapb.Attr
-	(*Layout)(nil),          // 93: rfs.metapb.Layout
-	(*Trim)(nil),            // 94: rfs.metapb.Trim
-	(*OpenResult)(nil),      // 95: rfs.metapb.OpenResult
-	(*DirEntry)(nil),        // 96: rfs.metapb.DirEntry
-	(*Xattrs)(nil),          // 97: rfs.metapb.Xattrs
-	(*Opener)(nil),          // 98: rfs.metapb.Opener
-	(*Statfs)(nil),          // 99: rfs.metapb.Statfs
-	(*MapChunk)(nil),        // 100: rfs.metapb.MapChunk
-	(*HeartbeatReply)(nil),  // 101: rfs.metapb.HeartbeatReply
-	(*EventsRequest)(nil),   // 102: rfs.metapb.EventsRequest
-	(*Event)(nil),           // 103: rfs.metapb.Event
-	(*Recall)(nil),          // 104: rfs.metapb.Recall
-	(*SizeWanted)(nil),      // 105: rfs.metapb.SizeWanted
-	(*RaftBatch)(nil),       // 106: rfs.metapb.RaftBatch
-	(*SnapshotChunk)(nil),   // 107: rfs.metapb.SnapshotChunk
-	(*AdminRequest)(nil),    // 108: rfs.metapb.AdminRequest
-	(*Status)(nil),          // 109: rfs.metapb.Status
-	(*Init)(nil),            // 110: rfs.metapb.Init
-	(*AddMember)(nil),       // 111: rfs.metapb.AddMember
-	(*RemoveMember)(nil),    // 112: rfs.metapb.RemoveMember
-	(*Backup)(nil),          // 113: rfs.metapb.Backup
-	(*Transfer)(nil),        // 114: rfs.metapb.Transfer
-	(*Upgrade)(nil),         // 115: rfs.metapb.Upgrade
-	(*Versions)(nil),        // 116: rfs.metapb.Versions
-	(*Participant)(nil),     // 117: rfs.metapb.Participant
-	(*Member)(nil),          // 118: rfs.metapb.Member
-	(*ReplicaStatus)(nil),   // 119: rfs.metapb.ReplicaStatus
-	(*Way)(nil),             // 120: rfs.metapb.Way
-	(*HoldUp)(nil),          // 121: rfs.metapb.HoldUp
-	(*Rebuild)(nil),         // 122: rfs.metapb.Rebuild
-	(*Balance)(nil),         // 123: rfs.metapb.Balance
-	(*Progress)(nil),        // 124: rfs.metapb.Progress
-	(*CreateJob)(nil),       // 125: rfs.metapb.CreateJob
-	(*EndJob)(nil),          // 126: rfs.metapb.EndJob
-	(*ExtendJob)(nil),       // 127: rfs.metapb.ExtendJob
-	(*RemoveFiles)(nil),     // 128: rfs.metapb.RemoveFiles
-	(*RateLimit)(nil),       // 129: rfs.metapb.RateLimit
-	(*SubtreeCommand)(nil),  // 130: rfs.metapb.SubtreeCommand
-	(*AgeRule)(nil),         // 131: rfs.metapb.AgeRule
-	(*Expire)(nil),          // 132: rfs.metapb.Expire
-	(*FreeTrash)(nil),       // 133: rfs.metapb.FreeTrash
-	(*Tick)(nil),            // 134: rfs.metapb.Tick
-	(*Clone)(nil),           // 135: rfs.metapb.Clone
-	(*Unshare)(nil),         // 136: rfs.metapb.Unshare
-	(*EndPause)(nil),        // 137: rfs.metapb.EndPause
-	(*SnapshotsSynced)(nil), // 138: rfs.metapb.SnapshotsSynced
-	(*DropVersions)(nil),    // 139: rfs.metapb.DropVersions
-	(*Publish)(nil),         // 140: rfs.metapb.Publish
-	(*Record)(nil),          // 141: rfs.metapb.Record
-	(*StampHashes)(nil),     // 142: rfs.metapb.StampHashes
-	(*RecordHashes)(nil),    // 143: rfs.metapb.RecordHashes
-	(*SetStock)(nil),        // 144: rfs.metapb.SetStock
-	(*Freed)(nil),           // 145: rfs.metapb.Freed
-	(*ListJobs)(nil),        // 146: rfs.metapb.ListJobs
-	(*TopJobs)(nil),         // 147: rfs.metapb.TopJobs
-	(*ListLimits)(nil),      // 148: rfs.metapb.ListLimits
-	(*GetExtents)(nil),      // 149: rfs.metapb.GetExtents
-	(*SubtreeQuery)(nil),    // 150: rfs.metapb.SubtreeQuery
-	(*ListRecords)(nil),     // 151: rfs.metapb.ListRecords
-	(*GetLeaves)(nil),       // 152: rfs.metapb.GetLeaves
-	(*GetStock)(nil),        // 153: rfs.metapb.GetStock
-	(*Job)(nil),             // 154: rfs.metapb.Job
-	(*JobLoad)(nil),         // 155: rfs.metapb.JobLoad
-	(*Period)(nil),          // 156: rfs.metapb.Period
-	(*SlowOp)(nil),          // 157: rfs.metapb.SlowOp
-	(*SubtreeReply)(nil),    // 158: rfs.metapb.SubtreeReply
-	(*Extents)(nil),         // 159: rfs.metapb.Extents
-	(*Stock)(nil),           // 160: rfs.metapb.Stock
-	(*Shared)(nil),          // 161: rfs.metapb.Shared
-	(*OpCount)(nil),         // 162: rfs.metapb.OpCount
-	(*Flow)(nil),            // 163: rfs.metapb.Flow
-	(*ListSlowOps)(nil),     // 164: rfs.metapb.ListSlowOps
+	(*GroupCommand)(nil),    // 3: rfs.metapb.GroupCommand
+	(*GroupQuery)(nil),      // 4: rfs.metapb.GroupQuery
+	(*GetGroups)(nil),       // 5: rfs.metapb.GetGroups
+	(*Cleared)(nil),         // 6: rfs.metapb.Cleared
+	(*ResetClock)(nil),      // 7: rfs.metapb.ResetClock
+	(*NoteNames)(nil),       // 8: rfs.metapb.NoteNames
+	(*OpenSession)(nil),     // 9: rfs.metapb.OpenSession
+	(*EndSession)(nil),      // 10: rfs.metapb.EndSession
+	(*Create)(nil),          // 11: rfs.metapb.Create
+	(*Made)(nil),            // 12: rfs.metapb.Made
+	(*Mknod)(nil),           // 13: rfs.metapb.Mknod
+	(*Link)(nil),            // 14: rfs.metapb.Link
+	(*Unlink)(nil),          // 15: rfs.metapb.Unlink
+	(*Rename)(nil),          // 16: rfs.metapb.Rename
+	(*Setattr)(nil),         // 17: rfs.metapb.Setattr
+	(*Open)(nil),            // 18: rfs.metapb.Open
+	(*Close)(nil),           // 19: rfs.metapb.Close
+	(*CloseOne)(nil),        // 20: rfs.metapb.CloseOne
+	(*Commit)(nil),          // 21: rfs.metapb.Commit
+	(*Run)(nil),             // 22: rfs.metapb.Run
+	(*Filled)(nil),          // 23: rfs.metapb.Filled
+	(*Repack)(nil),          // 24: rfs.metapb.Repack
+	(*Moved)(nil),           // 25: rfs.metapb.Moved
+	(*Place)(nil),           // 26: rfs.metapb.Place
+	(*ReserveAppend)(nil),   // 27: rfs.metapb.ReserveAppend
+	(*TrimDone)(nil),        // 28: rfs.metapb.TrimDone
+	(*Setxattr)(nil),        // 29: rfs.metapb.Setxattr
+	(*Removexattr)(nil),     // 30: rfs.metapb.Removexattr
+	(*RecallDone)(nil),      // 31: rfs.metapb.RecallDone
+	(*HeldLocks)(nil),       // 32: rfs.metapb.HeldLocks
+	(*Lock)(nil),            // 33: rfs.metapb.Lock
+	(*Settle)(nil),          // 34: rfs.metapb.Settle
+	(*SetLayout)(nil),       // 35: rfs.metapb.SetLayout
+	(*Delegate)(nil),        // 36: rfs.metapb.Delegate
+	(*Batch)(nil),           // 37: rfs.metapb.Batch
+	(*SetQuota)(nil),        // 38: rfs.metapb.SetQuota
+	(*Amount)(nil),          // 39: rfs.metapb.Amount
+	(*Reserve)(nil),         // 40: rfs.metapb.Reserve
+	(*CountStep)(nil),       // 41: rfs.metapb.CountStep
+	(*LockSpec)(nil),        // 42: rfs.metapb.LockSpec
+	(*Tag)(nil),             // 43: rfs.metapb.Tag
+	(*Addr)(nil),            // 44: rfs.metapb.Addr
+	(*RegisterNode)(nil),    // 45: rfs.metapb.RegisterNode
+	(*RegisterTarget)(nil),  // 46: rfs.metapb.RegisterTarget
+	(*TargetState)(nil),     // 47: rfs.metapb.TargetState
+	(*TargetSpace)(nil),     // 48: rfs.metapb.TargetSpace
+	(*Space)(nil),           // 49: rfs.metapb.Space
+	(*SlotSynced)(nil),      // 50: rfs.metapb.SlotSynced
+	(*TargetsSynced)(nil),   // 51: rfs.metapb.TargetsSynced
+	(*SlotEpoch)(nil),       // 52: rfs.metapb.SlotEpoch
+	(*CreatePool)(nil),      // 53: rfs.metapb.CreatePool
+	(*DrainTarget)(nil),     // 54: rfs.metapb.DrainTarget
+	(*RemoveTarget)(nil),    // 55: rfs.metapb.RemoveTarget
+	(*RemoveNode)(nil),      // 56: rfs.metapb.RemoveNode
+	(*MoveSlots)(nil),       // 57: rfs.metapb.MoveSlots
+	(*Move)(nil),            // 58: rfs.metapb.Move
+	(*Maintenance)(nil),     // 59: rfs.metapb.Maintenance
+	(*RebuildWithin)(nil),   // 60: rfs.metapb.RebuildWithin
+	(*RaiseVersion)(nil),    // 61: rfs.metapb.RaiseVersion
+	(*Repair)(nil),          // 62: rfs.metapb.Repair
+	(*Purged)(nil),          // 63: rfs.metapb.Purged
+	(*Cursor)(nil),          // 64: rfs.metapb.Cursor
+	(*TrimSwept)(nil),       // 65: rfs.metapb.TrimSwept
+	(*Recovered)(nil),       // 66: rfs.metapb.Recovered
+	(*Query)(nil),           // 67: rfs.metapb.Query
+	(*Queries)(nil),         // 68: rfs.metapb.Queries
+	(*ListTree)(nil),        // 69: rfs.metapb.ListTree
+	(*ListOwners)(nil),      // 70: rfs.metapb.ListOwners
+	(*Untouched)(nil),       // 71: rfs.metapb.Untouched
+	(*UseRange)(nil),        // 72: rfs.metapb.UseRange
+	(*Range)(nil),           // 73: rfs.metapb.Range
+	(*ListQuotas)(nil),      // 74: rfs.metapb.ListQuotas
+	(*Lookup)(nil),          // 75: rfs.metapb.Lookup
+	(*Claim)(nil),           // 76: rfs.metapb.Claim
+	(*Getattr)(nil),         // 77: rfs.metapb.Getattr
+	(*Readdir)(nil),         // 78: rfs.metapb.Readdir
+	(*Readlink)(nil),        // 79: rfs.metapb.Readlink
+	(*Getxattr)(nil),        // 80: rfs.metapb.Getxattr
+	(*Listxattr)(nil),       // 81: rfs.metapb.Listxattr
+	(*TestLock)(nil),        // 82: rfs.metapb.TestLock
+	(*StatfsQuery)(nil),     // 83: rfs.metapb.StatfsQuery
+	(*GetMap)(nil),          // 84: rfs.metapb.GetMap
+	(*EventDone)(nil),       // 85: rfs.metapb.EventDone
+	(*Openers)(nil),         // 86: rfs.metapb.Openers
+	(*ListSessions)(nil),    // 87: rfs.metapb.ListSessions
+	(*Heartbeat)(nil),       // 88: rfs.metapb.Heartbeat
+	(*TargetReport)(nil),    // 89: rfs.metapb.TargetReport
+	(*ReportTarget)(nil),    // 90: rfs.metapb.ReportTarget
+	(*Response)(nil),        // 91: rfs.metapb.Response
+	(*RangeLease)(nil),      // 92: rfs.metapb.RangeLease
+	(*Quota)(nil),           // 93: rfs.metapb.Quota
+	(*SessionInfo)(nil),     // 94: rfs.metapb.SessionInfo
+	(*Attr)(nil),            // 95: rfs.metapb.Attr
+	(*Layout)(nil),          // 96: rfs.metapb.Layout
+	(*Trim)(nil),            // 97: rfs.metapb.Trim
+	(*OpenResult)(nil),      // 98: rfs.metapb.OpenResult
+	(*DirEntry)(nil),        // 99: rfs.metapb.DirEntry
+	(*Xattrs)(nil),          // 100: rfs.metapb.Xattrs
+	(*Opener)(nil),          // 101: rfs.metapb.Opener
+	(*Statfs)(nil),          // 102: rfs.metapb.Statfs
+	(*MapChunk)(nil),        // 103: rfs.metapb.MapChunk
+	(*HeartbeatReply)(nil),  // 104: rfs.metapb.HeartbeatReply
+	(*EventsRequest)(nil),   // 105: rfs.metapb.EventsRequest
+	(*Event)(nil),           // 106: rfs.metapb.Event
+	(*Recall)(nil),          // 107: rfs.metapb.Recall
+	(*SizeWanted)(nil),      // 108: rfs.metapb.SizeWanted
+	(*RaftBatch)(nil),       // 109: rfs.metapb.RaftBatch
+	(*SnapshotChunk)(nil),   // 110: rfs.metapb.SnapshotChunk
+	(*AdminRequest)(nil),    // 111: rfs.metapb.AdminRequest
+	(*Status)(nil),          // 112: rfs.metapb.Status
+	(*Init)(nil),            // 113: rfs.metapb.Init
+	(*AddMember)(nil),       // 114: rfs.metapb.AddMember
+	(*RemoveMember)(nil),    // 115: rfs.metapb.RemoveMember
+	(*Backup)(nil),          // 116: rfs.metapb.Backup
+	(*Transfer)(nil),        // 117: rfs.metapb.Transfer
+	(*Upgrade)(nil),         // 118: rfs.metapb.Upgrade
+	(*Versions)(nil),        // 119: rfs.metapb.Versions
+	(*Participant)(nil),     // 120: rfs.metapb.Participant
+	(*Member)(nil),          // 121: rfs.metapb.Member
+	(*ReplicaStatus)(nil),   // 122: rfs.metapb.ReplicaStatus
+	(*Way)(nil),             // 123: rfs.metapb.Way
+	(*HoldUp)(nil),          // 124: rfs.metapb.HoldUp
+	(*Rebuild)(nil),         // 125: rfs.metapb.Rebuild
+	(*Balance)(nil),         // 126: rfs.metapb.Balance
+	(*Progress)(nil),        // 127: rfs.metapb.Progress
+	(*CreateJob)(nil),       // 128: rfs.metapb.CreateJob
+	(*EndJob)(nil),          // 129: rfs.metapb.EndJob
+	(*ExtendJob)(nil),       // 130: rfs.metapb.ExtendJob
+	(*RemoveFiles)(nil),     // 131: rfs.metapb.RemoveFiles
+	(*RateLimit)(nil),       // 132: rfs.metapb.RateLimit
+	(*SubtreeCommand)(nil),  // 133: rfs.metapb.SubtreeCommand
+	(*AgeRule)(nil),         // 134: rfs.metapb.AgeRule
+	(*Expire)(nil),          // 135: rfs.metapb.Expire
+	(*FreeTrash)(nil),       // 136: rfs.metapb.FreeTrash
+	(*Tick)(nil),            // 137: rfs.metapb.Tick
+	(*Clone)(nil),           // 138: rfs.metapb.Clone
+	(*Unshare)(nil),         // 139: rfs.metapb.Unshare
+	(*EndPause)(nil),        // 140: rfs.metapb.EndPause
+	(*SnapshotsSynced)(nil), // 141: rfs.metapb.SnapshotsSynced
+	(*DropVersions)(nil),    // 142: rfs.metapb.DropVersions
+	(*Publish)(nil),         // 143: rfs.metapb.Publish
+	(*Record)(nil),          // 144: rfs.metapb.Record
+	(*StampHashes)(nil),     // 145: rfs.metapb.StampHashes
+	(*RecordHashes)(nil),    // 146: rfs.metapb.RecordHashes
+	(*SetStock)(nil),        // 147: rfs.metapb.SetStock
+	(*Freed)(nil),           // 148: rfs.metapb.Freed
+	(*Birth)(nil),           // 149: rfs.metapb.Birth
+	(*ListJobs)(nil),        // 150: rfs.metapb.ListJobs
+	(*TopJobs)(nil),         // 151: rfs.metapb.TopJobs
+	(*ListLimits)(nil),      // 152: rfs.metapb.ListLimits
+	(*GetExtents)(nil),      // 153: rfs.metapb.GetExtents
+	(*SubtreeQuery)(nil),    // 154: rfs.metapb.SubtreeQuery
+	(*ListRecords)(nil),     // 155: rfs.metapb.ListRecords
+	(*GetLeaves)(nil),       // 156: rfs.metapb.GetLeaves
+	(*GetStock)(nil),        // 157: rfs.metapb.GetStock
+	(*Job)(nil),             // 158: rfs.metapb.Job
+	(*JobLoad)(nil),         // 159: rfs.metapb.JobLoad
+	(*Period)(nil),          // 160: rfs.metapb.Period
+	(*SlowOp)(nil),          // 161: rfs.metapb.SlowOp
+	(*SubtreeReply)(nil),    // 162: rfs.metapb.SubtreeReply
+	(*Extents)(nil),         // 163: rfs.metapb.Extents
+	(*Stock)(nil),           // 164: rfs.metapb.Stock
+	(*Shared)(nil),          // 165: rfs.metapb.Shared
+	(*OpCount)(nil),         // 166: rfs.metapb.OpCount
+	(*Flow)(nil),            // 167: rfs.metapb.Flow
+	(*ListSlowOps)(nil),     // 168: rfs.metapb.ListSlowOps
 }
 var file_raftmeta_metapb_meta_proto_depIdxs = []int32{
 	2,   // 0: rfs.metapb.Request.command:type_name -> rfs.metapb.Command
-	64,  // 1: rfs.metapb.Request.query:type_name -> rfs.metapb.Query
+	67,  // 1: rfs.metapb.Request.query:type_name -> rfs.metapb.Query
 	1,   // 2: rfs.metapb.Request.wait:type_name -> rfs.metapb.LockWait
-	3,   // 3: rfs.metapb.Command.cleared:type_name -> rfs.metapb.Cleared
-	6,   // 4: rfs.metapb.Command.open_session:type_name -> rfs.metapb.OpenSession
-	7,   // 5: rfs.metapb.Command.end_session:type_name -> rfs.metapb.EndSession
-	8,   // 6: rfs.metapb.Command.create:type_name -> rfs.metapb.Create
-	10,  // 7: rfs.metapb.Command.mknod:type_name -> rfs.metapb.Mknod
-	11,  // 8: rfs.metapb.Command.link:type_name -> rfs.metapb.Link
-	12,  // 9: rfs.metapb.Command.unlink:type_name -> rfs.metapb.Unlink
-	13,  // 10: rfs.metapb.Command.rename:type_name -> rfs.metapb.Rename
-	14,  // 11: rfs.metapb.Command.setattr:type_name -> rfs.metapb.Setattr
-	15,  // 12: rfs.metapb.Command.open:type_name -> rfs.metapb.Open
-	16,  // 13: rfs.metapb.Command.close:type_name -> rfs.metapb.Close
-	18,  // 14: rfs.metapb.Command.commit:type_name -> rfs.metapb.Commit
-	24,  // 15: rfs.metapb.Command.reserve_append:type_name -> rfs.metapb.ReserveAppend
-	25,  // 16: rfs.metapb.Command.trim_done:type_name -> rfs.metapb.TrimDone
-	26,  // 17: rfs.metapb.Command.setxattr:type_name -> rfs.metapb.Setxattr
-	27,  // 18: rfs.metapb.Command.removexattr:type_name -> rfs.metapb.Removexattr
-	28,  // 19: rfs.metapb.Command.recall_done:type_name -> rfs.metapb.RecallDone
-	30,  // 20: rfs.metapb.Command.lock:type_name -> rfs.metapb.Lock
-	31,  // 21: rfs.metapb.Command.settle:type_name -> rfs.metapb.Settle
-	32,  // 22: rfs.metapb.Command.set_layout:type_name -> rfs.metapb.SetLayout
-	33,  // 23: rfs.metapb.Command.delegate:type_name -> rfs.metapb.Delegate
-	34,  // 24: rfs.metapb.Command.batch:type_name -> rfs.metapb.Batch
-	35,  // 25: rfs.metapb.Command.set_quota:type_name -> rfs.metapb.SetQuota
-	37,  // 26: rfs.metapb.Command.reserve:type_name -> rfs.metapb.Reserve
-	42,  // 27: rfs.metapb.Command.register_node:type_name -> rfs.metapb.RegisterNode
-	43,  // 28: rfs.metapb.Command.register_target:type_name -> rfs.metapb.RegisterTarget
-	44,  // 29: rfs.metapb.Command.target_state:type_name -> rfs.metapb.TargetState
-	45,  // 30: rfs.metapb.Command.target_space:type_name -> rfs.metapb.TargetSpace
-	47,  // 31: rfs.metapb.Command.slot_synced:type_name -> rfs.metapb.SlotSynced
-	50,  // 32: rfs.metapb.Command.create_pool:type_name -> rfs.metapb.CreatePool
-	51,  // 33: rfs.metapb.Command.drain_target:type_name -> rfs.metapb.DrainTarget
-	52,  // 34: rfs.metapb.Command.remove_target:type_name -> rfs.metapb.RemoveTarget
-	53,  // 35: rfs.metapb.Command.remove_node:type_name -> rfs.metapb.RemoveNode
-	58,  // 36: rfs.metapb.Command.raise_version:type_name -> rfs.metapb.RaiseVersion
-	54,  // 37: rfs.metapb.Command.move_slots:type_name -> rfs.metapb.MoveSlots
-	56,  // 38: rfs.metapb.Command.maintenance:type_name -> rfs.metapb.Maintenance
-	48,  // 39: rfs.metapb.Command.targets_synced:type_name -> rfs.metapb.TargetsSynced
-	59,  // 40: rfs.metapb.Command.repair:type_name -> rfs.metapb.Repair
-	57,  // 41: rfs.metapb.Command.rebuild_within:type_name -> rfs.metapb.RebuildWithin
-	60,  // 42: rfs.metapb.Command.purged:type_name -> rfs.metapb.Purged
-	62,  // 43: rfs.metapb.Command.trim_swept:type_name -> rfs.metapb.TrimSwept
-	63,  // 44: rfs.metapb.Command.recovered:type_name -> rfs.metapb.Recovered
-	4,   // 45: rfs.metapb.Command.reset_clock:type_name -> rfs.metapb.ResetClock
-	38,  // 46: rfs.metapb.Command.count_step:type_name -> rfs.metapb.CountStep
-	21,  // 47: rfs.metapb.Command.repack:type_name -> rfs.metapb.Repack
-	125, // 48: rfs.metapb.Command.create_job:type_name -> rfs.metapb.CreateJob
-	126, // 49: rfs.metapb.Command.end_job:type_name -> rfs.metapb.EndJob
-	127, // 50: rfs.metapb.Command.extend_job:type_name -> rfs.metapb.ExtendJob
-	128, // 51: rfs.metapb.Command.remove_files:type_name -> rfs.metapb.RemoveFiles
-	129, // 52: rfs.metapb.Command.set_limit:type_name -> rfs.metapb.RateLimit
-	130, // 53: rfs.metapb.Command.subtree:type_name -> rfs.metapb.SubtreeCommand
-	131, // 54: rfs.metapb.Command.age_rule:type_name -> rfs.metapb.AgeRule
-	132, // 55: rfs.metapb.Command.expire:type_name -> rfs.metapb.Expire
-	133, // 56: rfs.metapb.Command.free_trash:type_name -> rfs.metapb.FreeTrash
-	134, // 57: rfs.metapb.Command.tick:type_name -> rfs.metapb.Tick
-	5,   // 58: rfs.metapb.Command.note_names:type_name -> rfs.metapb.NoteNames
-	135, // 59: rfs.metapb.Command.clone:type_name -> rfs.metapb.Clone
-	136, // 60: rfs.metapb.Command.unshare:type_name -> rfs.metapb.Unshare
-	137, // 61: rfs.metapb.Command.end_pause:type_name -> rfs.metapb.EndPause
-	138, // 62: rfs.metapb.Command.snapshots_synced:type_name -> rfs.metapb.SnapshotsSynced
-	139, // 63: rfs.metapb.Command.drop_versions:type_name -> rfs.metapb.DropVersions
-	140, // 64: rfs.metapb.Command.publish:type_name -> rfs.metapb.Publish
-	141, // 65: rfs.metapb.Command.record:type_name -> rfs.metapb.Record
-	142, // 66: rfs.metapb.Command.stamp_hashes:type_name -> rfs.metapb.StampHashes
-	143, // 67: rfs.metapb.Command.record_hashes:type_name -> rfs.metapb.RecordHashes
-	144, // 68: rfs.metapb.Command.set_stock:type_name -> rfs.metapb.SetStock
-	145, // 69: rfs.metapb.Command.freed:type_name -> rfs.metapb.Freed
-	9,   // 70: rfs.metapb.Create.made:type_name -> rfs.metapb.Made
-	18,  // 71: rfs.metapb.Create.commit:type_name -> rfs.metapb.Commit
-	2,   // 72: rfs.metapb.Create.then:type_name -> rfs.metapb.Command
-	9,   // 73: rfs.metapb.Mknod.made:type_name -> rfs.metapb.Made
-	10,  // 74: rfs.metapb.Rename.whiteout:type_name -> rfs.metapb.Mknod
-	40,  // 75: rfs.metapb.Setattr.tag:type_name -> rfs.metapb.Tag
-	18,  // 76: rfs.metapb.Setattr.commit:type_name -> rfs.metapb.Commit
-	17,  // 77: rfs.metapb.Close.files:type_name -> rfs.metapb.CloseOne
-	18,  // 78: rfs.metapb.CloseOne.commit:type_name -> rfs.metapb.Commit
-	23,  // 79: rfs.metapb.Commit.place:type_name -> rfs.metapb.Place
-	19,  // 80: rfs.metapb.Commit.run:type_name -> rfs.metapb.Run
-	22,  // 81: rfs.metapb.Repack.files:type_name -> rfs.metapb.Moved
-	40,  // 82: rfs.metapb.TrimDone.tag:type_name -> rfs.metapb.Tag
-	29,  // 83: rfs.metapb.RecallDone.home:type_name -> rfs.metapb.HeldLocks
-	39,  // 84: rfs.metapb.HeldLocks.held:type_name -> rfs.metapb.LockSpec
-	39,  // 85: rfs.metapb.Lock.spec:type_name -> rfs.metapb.LockSpec
-	2,   // 86: rfs.metapb.Batch.commands:type_name -> rfs.metapb.Command
-	36,  // 87: rfs.metapb.SetQuota.limit:type_name -> rfs.metapb.Amount
-	36,  // 88: rfs.metapb.Reserve.need:type_name -> rfs.metapb.Amount
-	41,  // 89: rfs.metapb.RegisterNode.addr:type_name -> rfs.metapb.Addr
-	46,  // 90: rfs.metapb.TargetSpace.spaces:type_name -> rfs.metapb.Space
-	49,  // 91: rfs.metapb.SlotSynced.slots:type_name -> rfs.metapb.SlotEpoch
-	47,  // 92: rfs.metapb.TargetsSynced.reports:type_name -> rfs.metapb.SlotSynced
-	55,  // 93: rfs.metapb.MoveSlots.moves:type_name -> rfs.metapb.Move
-	93,  // 94: rfs.metapb.Repair.layout:type_name -> rfs.metapb.Layout
-	61,  // 95: rfs.metapb.Purged.cursors:type_name -> rfs.metapb.Cursor
-	40,  // 96: rfs.metapb.TrimSwept.tag:type_name -> rfs.metapb.Tag
-	72,  // 97: rfs.metapb.Query.lookup:type_name -> rfs.metapb.Lookup
-	74,  // 98: rfs.metapb.Query.getattr:type_name -> rfs.metapb.Getattr
-	75,  // 99: rfs.metapb.Query.readdir:type_name -> rfs.metapb.Readdir
-	76,  // 100: rfs.metapb.Query.readlink:type_name -> rfs.metapb.Readlink
-	77,  // 101: rfs.metapb.Query.getxattr:type_name -> rfs.metapb.Getxattr
-	78,  // 102: rfs.metapb.Query.listxattr:type_name -> rfs.metapb.Listxattr
-	79,  // 103: rfs.metapb.Query.test_lock:type_name -> rfs.metapb.TestLock
-	80,  // 104: rfs.metapb.Query.statfs:type_name -> rfs.metapb.StatfsQuery
-	81,  // 105: rfs.metapb.Query.get_map:type_name -> rfs.metapb.GetMap
-	82,  // 106: rfs.metapb.Query.event_done:type_name -> rfs.metapb.EventDone
-	85,  // 107: rfs.metapb.Query.heartbeat:type_name -> rfs.metapb.Heartbeat
-	87,  // 108: rfs.metapb.Query.report_target:type_name -> rfs.metapb.ReportTarget
-	83,  // 109: rfs.metapb.Query.openers:type_name -> rfs.metapb.Openers
-	84,  // 110: rfs.metapb.Query.list_sessions:type_name -> rfs.metapb.ListSessions
-	71,  // 111: rfs.metapb.Query.list_quotas:type_name -> rfs.metapb.ListQuotas
-	146, // 112: rfs.metapb.Query.list_jobs:type_name -> rfs.metapb.ListJobs
-	147, // 113: rfs.metapb.Query.top_jobs:type_name -> rfs.metapb.TopJobs
-	148, // 114: rfs.metapb.Query.list_limits:type_name -> rfs.metapb.ListLimits
-	69,  // 115: rfs.metapb.Query.use_range:type_name -> rfs.metapb.UseRange
-	68,  // 116: rfs.metapb.Query.untouched:type_name -> rfs.metapb.Untouched
-	67,  // 117: rfs.metapb.Query.list_owners:type_name -> rfs.metapb.ListOwners
-	65,  // 118: rfs.metapb.Query.queries:type_name -> rfs.metapb.Queries
-	66,  // 119: rfs.metapb.Query.list_tree:type_name -> rfs.metapb.ListTree
-	149, // 120: rfs.metapb.Query.get_extents:type_name -> rfs.metapb.GetExtents
-	150, // 121: rfs.metapb.Query.subtree:type_name -> rfs.metapb.SubtreeQuery
-	151, // 122: rfs.metapb.Query.list_records:type_name -> rfs.metapb.ListRecords
-	152, // 123: rfs.metapb.Query.get_leaves:type_name -> rfs.metapb.GetLeaves
-	153, // 124: rfs.metapb.Query.get_stock:type_name -> rfs.metapb.GetStock
-	64,  // 125: rfs.metapb.Queries.all:type_name -> rfs.metapb.Query
-	70,  // 126: rfs.metapb.UseRange.range:type_name -> rfs.metapb.Range
-	70,  // 127: rfs.metapb.UseRange.more:type_name -> rfs.metapb.Range
-	73,  // 128: rfs.metapb.Lookup.returned:type_name -> rfs.metapb.Claim
-	39,  // 129: rfs.metapb.TestLock.spec:type_name -> rfs.metapb.LockSpec
-	86,  // 130: rfs.metapb.Heartbeat.targets:type_name -> rfs.metapb.TargetReport
-	129, // 131: rfs.metapb.Response.limits:type_name -> rfs.metapb.RateLimit
-	92,  // 132: rfs.metapb.Response.attr:type_name -> rfs.metapb.Attr
-	95,  // 133: rfs.metapb.Response.open:type_name -> rfs.metapb.OpenResult
-	96,  // 134: rfs.metapb.Response.entries:type_name -> rfs.metapb.DirEntry
-	39,  // 135: rfs.metapb.Response.lock:type_name -> rfs.metapb.LockSpec
-	99,  // 136: rfs.metapb.Response.statfs:type_name -> rfs.metapb.Statfs
-	100, // 137: rfs.metapb.Response.map:type_name -> rfs.metapb.MapChunk
-	101, // 138: rfs.metapb.Response.heartbeat:type_name -> rfs.metapb.HeartbeatReply
-	41,  // 139: rfs.metapb.Response.leader_addr:type_name -> rfs.metapb.Addr
-	98,  // 140: rfs.metapb.Response.openers:type_name -> rfs.metapb.Opener
-	103, // 141: rfs.metapb.Response.events:type_name -> rfs.metapb.Event
-	119, // 142: rfs.metapb.Response.replica:type_name -> rfs.metapb.ReplicaStatus
-	92,  // 143: rfs.metapb.Response.committed:type_name -> rfs.metapb.Attr
-	88,  // 144: rfs.metapb.Response.batch:type_name -> rfs.metapb.Response
-	116, // 145: rfs.metapb.Response.versions:type_name -> rfs.metapb.Versions
-	91,  // 146: rfs.metapb.Response.sessions:type_name -> rfs.metapb.SessionInfo
-	90,  // 147: rfs.metapb.Response.quotas:type_name -> rfs.metapb.Quota
-	36,  // 148: rfs.metapb.Response.reserved:type_name -> rfs.metapb.Amount
-	154, // 149: rfs.metapb.Response.jobs:type_name -> rfs.metapb.Job
-	155, // 150: rfs.metapb.Response.loads:type_name -> rfs.metapb.JobLoad
-	156, // 151: rfs.metapb.Response.history:type_name -> rfs.metapb.Period
-	157, // 152: rfs.metapb.Response.slow_ops:type_name -> rfs.metapb.SlowOp
-	29,  // 153: rfs.metapb.Response.home:type_name -> rfs.metapb.HeldLocks
-	89,  // 154: rfs.metapb.Response.ranges:type_name -> rfs.metapb.RangeLease
-	158, // 155: rfs.metapb.Response.subtree:type_name -> rfs.metapb.SubtreeReply
-	159, // 156: rfs.metapb.Response.extents:type_name -> rfs.metapb.Extents
-	141, // 157: rfs.metapb.Response.records:type_name -> rfs.metapb.Record
-	97,  // 158: rfs.metapb.Response.xattrs:type_name -> rfs.metapb.Xattrs
-	160, // 159: rfs.metapb.Response.stock:type_name -> rfs.metapb.Stock
-	70,  // 160: rfs.metapb.RangeLease.held:type_name -> rfs.metapb.Range
-	36,  // 161: rfs.metapb.Quota.limit:type_name -> rfs.metapb.Amount
-	36,  // 162: rfs.metapb.Quota.used:type_name -> rfs.metapb.Amount
-	93,  // 163: rfs.metapb.Attr.layout:type_name -> rfs.metapb.Layout
-	94,  // 164: rfs.metapb.Attr.trims:type_name -> rfs.metapb.Trim
-	23,  // 165: rfs.metapb.Attr.place:type_name -> rfs.metapb.Place
-	20,  // 166: rfs.metapb.Attr.filled:type_name -> rfs.metapb.Filled
-	161, // 167: rfs.metapb.Attr.shared:type_name -> rfs.metapb.Shared
-	40,  // 168: rfs.metapb.Trim.tag:type_name -> rfs.metapb.Tag
-	92,  // 169: rfs.metapb.DirEntry.attr:type_name -> rfs.metapb.Attr
-	97,  // 170: rfs.metapb.DirEntry.xattrs:type_name -> rfs.metapb.Xattrs
-	162, // 171: rfs.metapb.EventsRequest.counts:type_name -> rfs.metapb.OpCount
-	157, // 172: rfs.metapb.EventsRequest.slow_ops:type_name -> rfs.metapb.SlowOp
-	163, // 173: rfs.metapb.EventsRequest.flows:type_name -> rfs.metapb.Flow
-	104, // 174: rfs.metapb.Event.recall:type_name -> rfs.metapb.Recall
-	105, // 175: rfs.metapb.Event.size_wanted:type_name -> rfs.metapb.SizeWanted
-	41,  // 176: rfs.metapb.RaftBatch.from_addr:type_name -> rfs.metapb.Addr
-	41,  // 177: rfs.metapb.SnapshotChunk.from_addr:type_name -> rfs.metapb.Addr
-	109, // 178: rfs.metapb.AdminRequest.status:type_name -> rfs.metapb.Status
-	110, // 179: rfs.metapb.AdminRequest.init:type_name -> rfs.metapb.Init
-	111, // 180: rfs.metapb.AdminRequest.add_member:type_name -> rfs.metapb.AddMember
-	112, // 181: rfs.metapb.AdminRequest.remove_member:type_name -> rfs.metapb.RemoveMember
-	114, // 182: rfs.metapb.AdminRequest.transfer:type_name -> rfs.metapb.Transfer
-	113, // 183: rfs.metapb.AdminRequest.backup:type_name -> rfs.metapb.Backup
-	115, // 184: rfs.metapb.AdminRequest.upgrade:type_name -> rfs.metapb.Upgrade
-	164, // 185: rfs.metapb.AdminRequest.list_slow_ops:type_name -> rfs.metapb.ListSlowOps
-	118, // 186: rfs.metapb.Init.members:type_name -> rfs.metapb.Member
-	41,  // 187: rfs.metapb.AddMember.addr:type_name -> rfs.metapb.Addr
-	117, // 188: rfs.metapb.Versions.behind:type_name -> rfs.metapb.Participant
-	41,  // 189: rfs.metapb.Member.addr:type_name -> rfs.metapb.Addr
-	118, // 190: rfs.metapb.ReplicaStatus.members:type_name -> rfs.metapb.Member
-	124, // 191: rfs.metapb.ReplicaStatus.progress:type_name -> rfs.metapb.Progress
-	86,  // 192: rfs.metapb.ReplicaStatus.failed:type_name -> rfs.metapb.TargetReport
-	122, // 193: rfs.metapb.ReplicaStatus.rebuild:type_name -> rfs.metapb.Rebuild
-	123, // 194: rfs.metapb.ReplicaStatus.balance:type_name -> rfs.metapb.Balance
-	121, // 195: rfs.metapb.ReplicaStatus.hold_ups:type_name -> rfs.metapb.HoldUp
-	154, // 196: rfs.metapb.ReplicaStatus.ending_jobs:type_name -> rfs.metapb.Job
-	90,  // 197: rfs.metapb.ReplicaStatus.full_quotas:type_name -> rfs.metapb.Quota
-	120, // 198: rfs.metapb.ReplicaStatus.ways:type_name -> rfs.metapb.Way
-	199, // [199:199] is the sub-list for method output_type
-	199, // [199:199] is the sub-list for method input_type
-	199, // [199:199] is the sub-list for extension type_name
-	199, // [199:199] is the sub-list for extension extendee
-	0,   // [0:199] is the sub-list for field type_name
+	6,   // 3: rfs.metapb.Command.cleared:type_name -> rfs.metapb.Cleared
+	9,   // 4: rfs.metapb.Command.open_session:type_name -> rfs.metapb.OpenSession
+	10,  // 5: rfs.metapb.Command.end_session:type_name -> rfs.metapb.EndSession
+	11,  // 6: rfs.metapb.Command.create:type_name -> rfs.metapb.Create
+	13,  // 7: rfs.metapb.Command.mknod:type_name -> rfs.metapb.Mknod
+	14,  // 8: rfs.metapb.Command.link:type_name -> rfs.metapb.Link
+	15,  // 9: rfs.metapb.Command.unlink:type_name -> rfs.metapb.Unlink
+	16,  // 10: rfs.metapb.Command.rename:type_name -> rfs.metapb.Rename
+	17,  // 11: rfs.metapb.Command.setattr:type_name -> rfs.metapb.Setattr
+	18,  // 12: rfs.metapb.Command.open:type_name -> rfs.metapb.Open
+	19,  // 13: rfs.metapb.Command.close:type_name -> rfs.metapb.Close
+	21,  // 14: rfs.metapb.Command.commit:type_name -> rfs.metapb.Commit
+	27,  // 15: rfs.metapb.Command.reserve_append:type_name -> rfs.metapb.ReserveAppend
+	28,  // 16: rfs.metapb.Command.trim_done:type_name -> rfs.metapb.TrimDone
+	29,  // 17: rfs.metapb.Command.setxattr:type_name -> rfs.metapb.Setxattr
+	30,  // 18: rfs.metapb.Command.removexattr:type_name -> rfs.metapb.Removexattr
+	31,  // 19: rfs.metapb.Command.recall_done:type_name -> rfs.metapb.RecallDone
+	33,  // 20: rfs.metapb.Command.lock:type_name -> rfs.metapb.Lock
+	34,  // 21: rfs.metapb.Command.settle:type_name -> rfs.metapb.Settle
+	35,  // 22: rfs.metapb.Command.set_layout:type_name -> rfs.metapb.SetLayout
+	36,  // 23: rfs.metapb.Command.delegate:type_name -> rfs.metapb.Delegate
+	37,  // 24: rfs.metapb.Command.batch:type_name -> rfs.metapb.Batch
+	38,  // 25: rfs.metapb.Command.set_quota:type_name -> rfs.metapb.SetQuota
+	40,  // 26: rfs.metapb.Command.reserve:type_name -> rfs.metapb.Reserve
+	45,  // 27: rfs.metapb.Command.register_node:type_name -> rfs.metapb.RegisterNode
+	46,  // 28: rfs.metapb.Command.register_target:type_name -> rfs.metapb.RegisterTarget
+	47,  // 29: rfs.metapb.Command.target_state:type_name -> rfs.metapb.TargetState
+	48,  // 30: rfs.metapb.Command.target_space:type_name -> rfs.metapb.TargetSpace
+	50,  // 31: rfs.metapb.Command.slot_synced:type_name -> rfs.metapb.SlotSynced
+	53,  // 32: rfs.metapb.Command.create_pool:type_name -> rfs.metapb.CreatePool
+	54,  // 33: rfs.metapb.Command.drain_target:type_name -> rfs.metapb.DrainTarget
+	55,  // 34: rfs.metapb.Command.remove_target:type_name -> rfs.metapb.RemoveTarget
+	56,  // 35: rfs.metapb.Command.remove_node:type_name -> rfs.metapb.RemoveNode
+	61,  // 36: rfs.metapb.Command.raise_version:type_name -> rfs.metapb.RaiseVersion
+	57,  // 37: rfs.metapb.Command.move_slots:type_name -> rfs.metapb.MoveSlots
+	59,  // 38: rfs.metapb.Command.maintenance:type_name -> rfs.metapb.Maintenance
+	51,  // 39: rfs.metapb.Command.targets_synced:type_name -> rfs.metapb.TargetsSynced
+	62,  // 40: rfs.metapb.Command.repair:type_name -> rfs.metapb.Repair
+	60,  // 41: rfs.metapb.Command.rebuild_within:type_name -> rfs.metapb.RebuildWithin
+	63,  // 42: rfs.metapb.Command.purged:type_name -> rfs.metapb.Purged
+	65,  // 43: rfs.metapb.Command.trim_swept:type_name -> rfs.metapb.TrimSwept
+	66,  // 44: rfs.metapb.Command.recovered:type_name -> rfs.metapb.Recovered
+	7,   // 45: rfs.metapb.Command.reset_clock:type_name -> rfs.metapb.ResetClock
+	41,  // 46: rfs.metapb.Command.count_step:type_name -> rfs.metapb.CountStep
+	24,  // 47: rfs.metapb.Command.repack:type_name -> rfs.metapb.Repack
+	128, // 48: rfs.metapb.Command.create_job:type_name -> rfs.metapb.CreateJob
+	129, // 49: rfs.metapb.Command.end_job:type_name -> rfs.metapb.EndJob
+	130, // 50: rfs.metapb.Command.extend_job:type_name -> rfs.metapb.ExtendJob
+	131, // 51: rfs.metapb.Command.remove_files:type_name -> rfs.metapb.RemoveFiles
+	132, // 52: rfs.metapb.Command.set_limit:type_name -> rfs.metapb.RateLimit
+	133, // 53: rfs.metapb.Command.subtree:type_name -> rfs.metapb.SubtreeCommand
+	134, // 54: rfs.metapb.Command.age_rule:type_name -> rfs.metapb.AgeRule
+	135, // 55: rfs.metapb.Command.expire:type_name -> rfs.metapb.Expire
+	136, // 56: rfs.metapb.Command.free_trash:type_name -> rfs.metapb.FreeTrash
+	137, // 57: rfs.metapb.Command.tick:type_name -> rfs.metapb.Tick
+	8,   // 58: rfs.metapb.Command.note_names:type_name -> rfs.metapb.NoteNames
+	138, // 59: rfs.metapb.Command.clone:type_name -> rfs.metapb.Clone
+	139, // 60: rfs.metapb.Command.unshare:type_name -> rfs.metapb.Unshare
+	140, // 61: rfs.metapb.Command.end_pause:type_name -> rfs.metapb.EndPause
+	141, // 62: rfs.metapb.Command.snapshots_synced:type_name -> rfs.metapb.SnapshotsSynced
+	142, // 63: rfs.metapb.Command.drop_versions:type_name -> rfs.metapb.DropVersions
+	143, // 64: rfs.metapb.Command.publish:type_name -> rfs.metapb.Publish
+	144, // 65: rfs.metapb.Command.record:type_name -> rfs.metapb.Record
+	145, // 66: rfs.metapb.Command.stamp_hashes:type_name -> rfs.metapb.StampHashes
+	146, // 67: rfs.metapb.Command.record_hashes:type_name -> rfs.metapb.RecordHashes
+	147, // 68: rfs.metapb.Command.set_stock:type_name -> rfs.metapb.SetStock
+	148, // 69: rfs.metapb.Command.freed:type_name -> rfs.metapb.Freed
+	3,   // 70: rfs.metapb.Command.group:type_name -> rfs.metapb.GroupCommand
+	12,  // 71: rfs.metapb.Create.made:type_name -> rfs.metapb.Made
+	21,  // 72: rfs.metapb.Create.commit:type_name -> rfs.metapb.Commit
+	2,   // 73: rfs.metapb.Create.then:type_name -> rfs.metapb.Command
+	12,  // 74: rfs.metapb.Mknod.made:type_name -> rfs.metapb.Made
+	149, // 75: rfs.metapb.Mknod.birth:type_name -> rfs.metapb.Birth
+	13,  // 76: rfs.metapb.Rename.whiteout:type_name -> rfs.metapb.Mknod
+	43,  // 77: rfs.metapb.Setattr.tag:type_name -> rfs.metapb.Tag
+	21,  // 78: rfs.metapb.Setattr.commit:type_name -> rfs.metapb.Commit
+	20,  // 79: rfs.metapb.Close.files:type_name -> rfs.metapb.CloseOne
+	21,  // 80: rfs.metapb.CloseOne.commit:type_name -> rfs.metapb.Commit
+	26,  // 81: rfs.metapb.Commit.place:type_name -> rfs.metapb.Place
+	22,  // 82: rfs.metapb.Commit.run:type_name -> rfs.metapb.Run
+	25,  // 83: rfs.metapb.Repack.files:type_name -> rfs.metapb.Moved
+	43,  // 84: rfs.metapb.TrimDone.tag:type_name -> rfs.metapb.Tag
+	32,  // 85: rfs.metapb.RecallDone.home:type_name -> rfs.metapb.HeldLocks
+	42,  // 86: rfs.metapb.HeldLocks.held:type_name -> rfs.metapb.LockSpec
+	42,  // 87: rfs.metapb.Lock.spec:type_name -> rfs.metapb.LockSpec
+	2,   // 88: rfs.metapb.Batch.commands:type_name -> rfs.metapb.Command
+	39,  // 89: rfs.metapb.SetQuota.limit:type_name -> rfs.metapb.Amount
+	39,  // 90: rfs.metapb.Reserve.need:type_name -> rfs.metapb.Amount
+	44,  // 91: rfs.metapb.RegisterNode.addr:type_name -> rfs.metapb.Addr
+	49,  // 92: rfs.metapb.TargetSpace.spaces:type_name -> rfs.metapb.Space
+	52,  // 93: rfs.metapb.SlotSynced.slots:type_name -> rfs.metapb.SlotEpoch
+	50,  // 94: rfs.metapb.TargetsSynced.reports:type_name -> rfs.metapb.SlotSynced
+	58,  // 95: rfs.metapb.MoveSlots.moves:type_name -> rfs.metapb.Move
+	96,  // 96: rfs.metapb.Repair.layout:type_name -> rfs.metapb.Layout
+	64,  // 97: rfs.metapb.Purged.cursors:type_name -> rfs.metapb.Cursor
+	43,  // 98: rfs.metapb.TrimSwept.tag:type_name -> rfs.metapb.Tag
+	75,  // 99: rfs.metapb.Query.lookup:type_name -> rfs.metapb.Lookup
+	77,  // 100: rfs.metapb.Query.getattr:type_name -> rfs.metapb.Getattr
+	78,  // 101: rfs.metapb.Query.readdir:type_name -> rfs.metapb.Readdir
+	79,  // 102: rfs.metapb.Query.readlink:type_name -> rfs.metapb.Readlink
+	80,  // 103: rfs.metapb.Query.getxattr:type_name -> rfs.metapb.Getxattr
+	81,  // 104: rfs.metapb.Query.listxattr:type_name -> rfs.metapb.Listxattr
+	82,  // 105: rfs.metapb.Query.test_lock:type_name -> rfs.metapb.TestLock
+	83,  // 106: rfs.metapb.Query.statfs:type_name -> rfs.metapb.StatfsQuery
+	84,  // 107: rfs.metapb.Query.get_map:type_name -> rfs.metapb.GetMap
+	85,  // 108: rfs.metapb.Query.event_done:type_name -> rfs.metapb.EventDone
+	88,  // 109: rfs.metapb.Query.heartbeat:type_name -> rfs.metapb.Heartbeat
+	90,  // 110: rfs.metapb.Query.report_target:type_name -> rfs.metapb.ReportTarget
+	86,  // 111: rfs.metapb.Query.openers:type_name -> rfs.metapb.Openers
+	87,  // 112: rfs.metapb.Query.list_sessions:type_name -> rfs.metapb.ListSessions
+	74,  // 113: rfs.metapb.Query.list_quotas:type_name -> rfs.metapb.ListQuotas
+	150, // 114: rfs.metapb.Query.list_jobs:type_name -> rfs.metapb.ListJobs
+	151, // 115: rfs.metapb.Query.top_jobs:type_name -> rfs.metapb.TopJobs
+	152, // 116: rfs.metapb.Query.list_limits:type_name -> rfs.metapb.ListLimits
+	72,  // 117: rfs.metapb.Query.use_range:type_name -> rfs.metapb.UseRange
+	71,  // 118: rfs.metapb.Query.untouched:type_name -> rfs.metapb.Untouched
+	70,  // 119: rfs.metapb.Query.list_owners:type_name -> rfs.metapb.ListOwners
+	68,  // 120: rfs.metapb.Query.queries:type_name -> rfs.metapb.Queries
+	69,  // 121: rfs.metapb.Query.list_tree:type_name -> rfs.metapb.ListTree
+	153, // 122: rfs.metapb.Query.get_extents:type_name -> rfs.metapb.GetExtents
+	154, // 123: rfs.metapb.Query.subtree:type_name -> rfs.metapb.SubtreeQuery
+	155, // 124: rfs.metapb.Query.list_records:type_name -> rfs.metapb.ListRecords
+	156, // 125: rfs.metapb.Query.get_leaves:type_name -> rfs.metapb.GetLeaves
+	157, // 126: rfs.metapb.Query.get_stock:type_name -> rfs.metapb.GetStock
+	4,   // 127: rfs.metapb.Query.group:type_name -> rfs.metapb.GroupQuery
+	5,   // 128: rfs.metapb.Query.get_groups:type_name -> rfs.metapb.GetGroups
+	67,  // 129: rfs.metapb.Queries.all:type_name -> rfs.metapb.Query
+	73,  // 130: rfs.metapb.UseRange.range:type_name -> rfs.metapb.Range
+	73,  // 131: rfs.metapb.UseRange.more:type_name -> rfs.metapb.Range
+	76,  // 132: rfs.metapb.Lookup.returned:type_name -> rfs.metapb.Claim
+	42,  // 133: rfs.metapb.TestLock.spec:type_name -> rfs.metapb.LockSpec
+	89,  // 134: rfs.metapb.Heartbeat.targets:type_name -> rfs.metapb.TargetReport
+	132, // 135: rfs.metapb.Response.limits:type_name -> rfs.metapb.RateLimit
+	95,  // 136: rfs.metapb.Response.attr:type_name -> rfs.metapb.Attr
+	98,  // 137: rfs.metapb.Response.open:type_name -> rfs.metapb.OpenResult
+	99,  // 138: rfs.metapb.Response.entries:type_name -> rfs.metapb.DirEntry
+	42,  // 139: rfs.metapb.Response.lock:type_name -> rfs.metapb.LockSpec
+	102, // 140: rfs.metapb.Response.statfs:type_name -> rfs.metapb.Statfs
+	103, // 141: rfs.metapb.Response.map:type_name -> rfs.metapb.MapChunk
+	104, // 142: rfs.metapb.Response.heartbeat:type_name -> rfs.metapb.HeartbeatReply
+	44,  // 143: rfs.metapb.Response.leader_addr:type_name -> rfs.metapb.Addr
+	101, // 144: rfs.metapb.Response.openers:type_name -> rfs.metapb.Opener
+	106, // 145: rfs.metapb.Response.events:type_name -> rfs.metapb.Event
+	122, // 146: rfs.metapb.Response.replica:type_name -> rfs.metapb.ReplicaStatus
+	95,  // 147: rfs.metapb.Response.committed:type_name -> rfs.metapb.Attr
+	91,  // 148: rfs.metapb.Response.batch:type_name -> rfs.metapb.Response
+	119, // 149: rfs.metapb.Response.versions:type_name -> rfs.metapb.Versions
+	94,  // 150: rfs.metapb.Response.sessions:type_name -> rfs.metapb.SessionInfo
+	93,  // 151: rfs.metapb.Response.quotas:type_name -> rfs.metapb.Quota
+	39,  // 152: rfs.metapb.Response.reserved:type_name -> rfs.metapb.Amount
+	158, // 153: rfs.metapb.Response.jobs:type_name -> rfs.metapb.Job
+	159, // 154: rfs.metapb.Response.loads:type_name -> rfs.metapb.JobLoad
+	160, // 155: rfs.metapb.Response.history:type_name -> rfs.metapb.Period
+	161, // 156: rfs.metapb.Response.slow_ops:type_name -> rfs.metapb.SlowOp
+	32,  // 157: rfs.metapb.Response.home:type_name -> rfs.metapb.HeldLocks
+	92,  // 158: rfs.metapb.Response.ranges:type_name -> rfs.metapb.RangeLease
+	162, // 159: rfs.metapb.Response.subtree:type_name -> rfs.metapb.SubtreeReply
+	163, // 160: rfs.metapb.Response.extents:type_name -> rfs.metapb.Extents
+	144, // 161: rfs.metapb.Response.records:type_name -> rfs.metapb.Record
+	100, // 162: rfs.metapb.Response.xattrs:type_name -> rfs.metapb.Xattrs
+	164, // 163: rfs.metapb.Response.stock:type_name -> rfs.metapb.Stock
+	73,  // 164: rfs.metapb.RangeLease.held:type_name -> rfs.metapb.Range
+	39,  // 165: rfs.metapb.Quota.limit:type_name -> rfs.metapb.Amount
+	39,  // 166: rfs.metapb.Quota.used:type_name -> rfs.metapb.Amount
+	96,  // 167: rfs.metapb.Attr.layout:type_name -> rfs.metapb.Layout
+	97,  // 168: rfs.metapb.Attr.trims:type_name -> rfs.metapb.Trim
+	26,  // 169: rfs.metapb.Attr.place:type_name -> rfs.metapb.Place
+	23,  // 170: rfs.metapb.Attr.filled:type_name -> rfs.metapb.Filled
+	165, // 171: rfs.metapb.Attr.shared:type_name -> rfs.metapb.Shared
+	43,  // 172: rfs.metapb.Trim.tag:type_name -> rfs.metapb.Tag
+	95,  // 173: rfs.metapb.DirEntry.attr:type_name -> rfs.metapb.Attr
+	100, // 174: rfs.metapb.DirEntry.xattrs:type_name -> rfs.metapb.Xattrs
+	166, // 175: rfs.metapb.EventsRequest.counts:type_name -> rfs.metapb.OpCount
+	161, // 176: rfs.metapb.EventsRequest.slow_ops:type_name -> rfs.metapb.SlowOp
+	167, // 177: rfs.metapb.EventsRequest.flows:type_name -> rfs.metapb.Flow
+	107, // 178: rfs.metapb.Event.recall:type_name -> rfs.metapb.Recall
+	108, // 179: rfs.metapb.Event.size_wanted:type_name -> rfs.metapb.SizeWanted
+	44,  // 180: rfs.metapb.RaftBatch.from_addr:type_name -> rfs.metapb.Addr
+	44,  // 181: rfs.metapb.SnapshotChunk.from_addr:type_name -> rfs.metapb.Addr
+	112, // 182: rfs.metapb.AdminRequest.status:type_name -> rfs.metapb.Status
+	113, // 183: rfs.metapb.AdminRequest.init:type_name -> rfs.metapb.Init
+	114, // 184: rfs.metapb.AdminRequest.add_member:type_name -> rfs.metapb.AddMember
+	115, // 185: rfs.metapb.AdminRequest.remove_member:type_name -> rfs.metapb.RemoveMember
+	117, // 186: rfs.metapb.AdminRequest.transfer:type_name -> rfs.metapb.Transfer
+	116, // 187: rfs.metapb.AdminRequest.backup:type_name -> rfs.metapb.Backup
+	118, // 188: rfs.metapb.AdminRequest.upgrade:type_name -> rfs.metapb.Upgrade
+	168, // 189: rfs.metapb.AdminRequest.list_slow_ops:type_name -> rfs.metapb.ListSlowOps
+	121, // 190: rfs.metapb.Init.members:type_name -> rfs.metapb.Member
+	44,  // 191: rfs.metapb.AddMember.addr:type_name -> rfs.metapb.Addr
+	120, // 192: rfs.metapb.Versions.behind:type_name -> rfs.metapb.Participant
+	44,  // 193: rfs.metapb.Member.addr:type_name -> rfs.metapb.Addr
+	121, // 194: rfs.metapb.ReplicaStatus.members:type_name -> rfs.metapb.Member
+	127, // 195: rfs.metapb.ReplicaStatus.progress:type_name -> rfs.metapb.Progress
+	89,  // 196: rfs.metapb.ReplicaStatus.failed:type_name -> rfs.metapb.TargetReport
+	125, // 197: rfs.metapb.ReplicaStatus.rebuild:type_name -> rfs.metapb.Rebuild
+	126, // 198: rfs.metapb.ReplicaStatus.balance:type_name -> rfs.metapb.Balance
+	124, // 199: rfs.metapb.ReplicaStatus.hold_ups:type_name -> rfs.metapb.HoldUp
+	158, // 200: rfs.metapb.ReplicaStatus.ending_jobs:type_name -> rfs.metapb.Job
+	93,  // 201: rfs.metapb.ReplicaStatus.full_quotas:type_name -> rfs.metapb.Quota
+	123, // 202: rfs.metapb.ReplicaStatus.ways:type_name -> rfs.metapb.Way
+	44,  // 203: rfs.metapb.ReplicaStatus.addr:type_name -> rfs.metapb.Addr
+	204, // [204:204] is the sub-list for method output_type
+	204, // [204:204] is the sub-list for method input_type
+	204, // [204:204] is the sub-list for extension type_name
+	204, // [204:204] is the sub-list for extension extendee
+	0,   // [0:204] is the sub-list for field type_name
 }
 
 func init() { file_raftmeta_metapb_meta_proto_init() }
@@ -12376,11 +12652,12 @@ func file_raftmeta_metapb_meta_proto_init() {
 		(*Command_RecordHashes)(nil),
 		(*Command_SetStock)(nil),
 		(*Command_Freed)(nil),
+		(*Command_Group)(nil),
 	}
-	file_raftmeta_metapb_meta_proto_msgTypes[8].OneofWrappers = []any{}
-	file_raftmeta_metapb_meta_proto_msgTypes[14].OneofWrappers = []any{}
-	file_raftmeta_metapb_meta_proto_msgTypes[18].OneofWrappers = []any{}
-	file_raftmeta_metapb_meta_proto_msgTypes[64].OneofWrappers = []any{
+	file_raftmeta_metapb_meta_proto_msgTypes[11].OneofWrappers = []any{}
+	file_raftmeta_metapb_meta_proto_msgTypes[17].OneofWrappers = []any{}
+	file_raftmeta_metapb_meta_proto_msgTypes[21].OneofWrappers = []any{}
+	file_raftmeta_metapb_meta_proto_msgTypes[67].OneofWrappers = []any{
 		(*Query_Lookup)(nil),
 		(*Query_Getattr)(nil),
 		(*Query_Readdir)(nil),
@@ -12409,13 +12686,15 @@ func file_raftmeta_metapb_meta_proto_init() {
 		(*Query_ListRecords)(nil),
 		(*Query_GetLeaves)(nil),
 		(*Query_GetStock)(nil),
+		(*Query_Group)(nil),
+		(*Query_GetGroups)(nil),
 	}
-	file_raftmeta_metapb_meta_proto_msgTypes[99].OneofWrappers = []any{}
-	file_raftmeta_metapb_meta_proto_msgTypes[103].OneofWrappers = []any{
+	file_raftmeta_metapb_meta_proto_msgTypes[102].OneofWrappers = []any{}
+	file_raftmeta_metapb_meta_proto_msgTypes[106].OneofWrappers = []any{
 		(*Event_Recall)(nil),
 		(*Event_SizeWanted)(nil),
 	}
-	file_raftmeta_metapb_meta_proto_msgTypes[108].OneofWrappers = []any{
+	file_raftmeta_metapb_meta_proto_msgTypes[111].OneofWrappers = []any{
 		(*AdminRequest_Status)(nil),
 		(*AdminRequest_Init)(nil),
 		(*AdminRequest_AddMember)(nil),
@@ -12431,7 +12710,7 @@ func file_raftmeta_metapb_meta_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftmeta_metapb_meta_proto_rawDesc), len(file_raftmeta_metapb_meta_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   125,
+			NumMessages:   128,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -63,7 +63,7 @@ const maxFullQuotas = 10
 
 func (r *Replica) status(ctx context.Context) *metapb.ReplicaStatus {
 	out := r.group.Status(ctx)
-	out.Waits = fair.Report(r.waits())
+	out.Waits, out.Addr, out.Domain = fair.Report(r.waits()), attr.AddrToPB(r.opts.Addr), r.opts.Domain
 	if out.Id != 0 {
 		now := r.st.Summary()
 		out.MapEpoch, out.Sessions = uint32(now.Map.Epoch), uint64(now.Sessions)

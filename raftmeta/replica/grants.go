@@ -151,10 +151,17 @@ func (l *lead) withNames(ctx context.Context, id rfs.SessionID, f func() *metapb
 			return rep
 		}
 		object, holder := rfs.InodeID(rep.GetDelegated()), rfs.SessionID(rep.GetHolder())
+		if account := attr.ReservedIn(object); object == attr.RoomElsewhere(account) {
+			if !l.peers.FindRoom(ctx, account, attr.QuotaFromPB(rep.GetReserved())) {
+				return l.pending()
+			}
+			continue
+		}
 		if holder == 0 {
 			defer l.bars.recall(object)()
 		}
-		if !l.recallNames(ctx, id, object, holder) {
+		// The end of an intent names the session whose command it carries out.
+		if !l.recallNames(ctx, cmp.Or(id, rfs.SessionID(rep.GetSession())), object, holder) {
 			return l.pending()
 		}
 	}

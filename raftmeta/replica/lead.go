@@ -9,6 +9,7 @@ import (
 	"rfs/internal/grant"
 	"rfs/placement"
 	"rfs/raftmeta/internal/keeper"
+	"rfs/raftmeta/internal/peering"
 	"rfs/raftmeta/metapb"
 	"rfs/raftmeta/state"
 )
@@ -24,6 +25,7 @@ type lead struct {
 	stop context.CancelFunc
 
 	keeper *keeper.Keeper
+	peers  *peering.Peers
 
 	opens watch[rfs.InodeID]     // openers of an inode, or their caches, have changed
 	waits watch[state.RequestID] // a lock was granted, or its wait ended
@@ -62,12 +64,20 @@ func (r *Replica) newLead(term uint64) *lead {
 	l.turns.lives = r.st.HasSession
 	l.grants.core = grant.NewLeader(r.st, term, sessions)
 	o := &r.opts
+	var catchUp func(context.Context)
+	if o.number != 0 {
+		catchUp = func(ctx context.Context) { l.peers.CatchUp(ctx) }
+	}
 	l.keeper = keeper.New(l.ctx, keeper.Config{
-		State: r.st, Leader: l, Transport: o.Transport, Log: r.log, Crowded: func() bool { return r.group.Disk().Crowded() != nil },
+		State: r.st, Leader: l, CatchUp: catchUp, Transport: o.Transport, Log: r.log, Crowded: func() bool { return r.group.Disk().Crowded() != nil },
 		SessionLease: o.SessionLease, TargetLease: o.TargetLease, RebuildAfter: o.RebuildAfter, PackRest: o.PackRest, NoBalance: o.NoBalance, CleanRate: o.CleanRate,
 	})
+	l.peers = peering.New(l.ctx, peering.Config{
+		Number: o.number, Term: term, State: r.st, Leader: l, Keeper: l.keeper,
+		First: o.First, Transport: o.Transport, Arena: o.Arena, Log: r.log, Round: o.TargetLease / 24,
+	})
 	r.group.Go(l.watchLeases)
-	r.group.Go(l.keeper.Run)
+	r.group.Go(func() { l.peers.Run(l.keeper.Run) })
 	return l
 }
 
@@ -111,7 +121,8 @@ func (l *lead) changed(e *state.Effects) {
 	for _, account := range e.Streams {
 		l.streams.wake(account)
 	}
-	if e.Mapped {
+	l.peers.Changed(e)
+	if e.Mapped && l.r.opts.number == 0 { // clients hear of maps from the first group
 		l.maps.wake(struct{}{})
 		l.fence.wake(struct{}{})
 		l.mapChanged()
@@ -143,8 +154,10 @@ func (l *lead) watchLeases() {
 			l.keeper.Forgive(gap)
 			l.leases.forgive(gap)
 		}
-		l.endExpired(now)
-		l.keeper.Targets.Watch(now)
+		if l.r.opts.number == 0 {
+			l.endExpired(now)
+			l.keeper.Targets.Watch(now)
+		}
 		last = time.Now() // time spent on the commands must not count as a pause of the process
 	}
 }

@@ -135,6 +135,29 @@ func (ls *leases) expired(now time.Time) (ids []uint32) {
 	return ids
 }
 
+// lapsed returns the sessions that have not polled for a lease. A further group leaves their end to the first one.
+func (ls *leases) lapsed(now time.Time) (ids []uint32) {
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
+	for id, x := range ls.of {
+		if now.After(x.until) {
+			ids = append(ids, uint32(id))
+		}
+	}
+	return ids
+}
+
+// stopRenewing lets leases run out. The sessions cannot end at once, since their clients still trust their caches.
+func (ls *leases) stopRenewing(ids []uint32) {
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
+	for _, id := range ids {
+		if x := ls.of[rfs.SessionID(id)]; x != nil {
+			x.expired = true
+		}
+	}
+}
+
 // isGone reports whether the session's process has hung up, and has not come back.
 func (c *contact) isGone(now time.Time) bool {
 	if !isClosed(c.hangup) {

@@ -8,7 +8,6 @@ import (
 
 	"rfs"
 	"rfs/placement"
-	"rfs/raftmeta/attr"
 	"rfs/raftmeta/internal/group"
 	"rfs/raftmeta/metapb"
 	"rfs/raftmeta/state"
@@ -26,7 +25,7 @@ type machine struct {
 }
 
 func (*machine) Init(b *pebble.Batch, half byte, m *metapb.Init) error {
-	return state.InitialState(b, half, attr.UUIDFrom(m.GetCluster()), attr.VersionFrom(m.GetVersion()), attr.MembersFromPB(m.GetMembers()), m.GetTime())
+	return state.InitialStateOf(b, half, m)
 }
 
 func (*machine) InitEmpty(b *pebble.Batch, half byte, cluster rfs.UUID) error {

@@ -68,10 +68,16 @@ type Options struct {
 	BusyReads int
 	// MaxGrants bounds the open files of all clients together, and also their delegations. Default 8 388 608.
 	MaxGrants int
+	// First has the addresses of the cluster's first Raft group, which the replicas of further groups follow. Default:
+	// Addr.
+	First []transport.Addr
+	// Domain is the failure domain of the host. The replicas of a new group are placed in different ones.
+	Domain string
 	// OnFsync, if set, is told how long each sync of the log took.
 	OnFsync func(time.Duration)
 
-	awayBytes int64 // see group.Config
+	number    uint32 // of the group; 0: the first
+	awayBytes int64  // see group.Config
 
 	newest placement.Version // the newest cluster version that the replica understands. Tests set older ones
 	// applying, if set, is called before a batch is applied, and the function that it returns is called afterwards.
@@ -111,6 +117,9 @@ func (o *Options) setDefaults() error {
 	}
 	o.LogEntries, o.LogBytes = cmp.Or(o.LogEntries, 50_000), cmp.Or(o.LogBytes, 256<<20)
 	o.FS, o.newest = cmp.Or(o.FS, vfs.Default), cmp.Or(o.newest, placement.Newest)
+	if len(o.First) == 0 {
+		o.First = []transport.Addr{o.Addr}
+	}
 	o.MaxGrants = cmp.Or(o.MaxGrants, defaultMaxGrants)
 	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
 	if len(errs) > 0 {
@@ -130,6 +139,7 @@ type Replica struct {
 	reads   readRate
 	slowOps trace.Ops
 	gates   gates
+	guests  *guests // nil in a replica of a further group
 
 	lead      atomic.Pointer[lead] // nil while the replica does not lead
 	evictions evictions
@@ -140,17 +150,27 @@ type Replica struct {
 
 // Open opens the replica in opts.Dir and starts it. It answers requests at once, also while it belongs to no cluster
 // yet.
-func Open(opts Options) (_ *Replica, err error) {
+//
+// The replica is one of the cluster's first Raft group. It also runs this host's replicas of further groups.
+func Open(opts Options) (*Replica, error) {
 	if err := opts.setDefaults(); err != nil {
 		return nil, err
 	}
+	r, err := open(opts)
+	if err == nil {
+		r.guests = openGuests(opts)
+	}
+	return r, err
+}
+
+func open(opts Options) (_ *Replica, err error) {
 	r := &Replica{opts: opts, log: opts.Logger, nonce: random.Uint64() | 1, adminOnce: make(chan struct{}, 1)}
 	r.seqs.Init()
 	r.gates.init(opts.OnFsync)
 	r.group, err = group.Open(group.Config{
 		Dir: opts.Dir, FS: opts.FS, Addr: opts.Addr, Transport: opts.Transport, Arena: opts.Arena, Log: opts.Logger, Join: opts.Join,
 		Tick: opts.Tick, LogEntries: opts.LogEntries, LogBytes: opts.LogBytes, CacheBytes: opts.CacheBytes, OnFsync: r.gates.synced, Version: opts.newest,
-		AwayBytes: opts.awayBytes,
+		AwayBytes: opts.awayBytes, Number: opts.number,
 		Machine: func(db *pebble.DB) group.Machine {
 			r.st = state.New(db)
 			return &machine{st: r.st, newest: opts.newest, counts: &r.applies, applying: opts.applying, changed: r.changed}
@@ -185,10 +205,13 @@ func (r *Replica) Done() <-chan struct{} { return r.group.Done() }
 func (r *Replica) Err() error { return r.group.Err() }
 
 // Close hands leadership over, if the replica has it, stops it and closes its store.
-func (r *Replica) Close() error { return r.group.Close() }
+func (r *Replica) Close() error { return errors.Join(r.guests.close(), r.group.Close()) }
 
 // execute proposes a command, waits until it is applied, and returns its answer.
 func (r *Replica) execute(ctx context.Context, cmd *metapb.Command) *metapb.Response {
+	if cmd.GetArrived() == 0 && r.st.SharesQuotas() {
+		cmd.Arrived = r.st.Summary().Index
+	}
 	var entries [][]byte
 	for _, step := range r.stepsOf(cmd) {
 		if r.st.Version() >= placement.Version4 {

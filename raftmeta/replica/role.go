@@ -57,14 +57,14 @@ func (r *Replica) checkOwner(ctx context.Context, p transport.Peer, id uint32, n
 		return nil
 	}
 	owner, begun := r.st.SessionOwner(rfs.SessionID(id))
-	if !begun { // a newer leader may have opened it
+	if !begun || owner == 0 && r.opts.number != 0 { // a newer leader may have opened it
 		if no := r.group.ConfirmRead(ctx); no != nil {
 			return no
 		}
 		owner, begun = r.st.SessionOwner(rfs.SessionID(id))
 	}
 	switch {
-	case !begun: // another client could get this ID before the command is applied
+	case !begun || owner == 0 && r.opts.number != 0: // another client could get this ID, or join, before the command is applied
 		return metapb.Refuse(wire.StatusSessionLost, "there is no session %d", id)
 	case owner != 0 && owner != nonce:
 		return metapb.Refuse(wire.StatusPermission, "session %d belongs to another client than %s: only a member's cluster key acts on the sessions of others", id, p.Node)

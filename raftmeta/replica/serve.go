@@ -14,6 +14,7 @@ import (
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/internal/group"
+	"rfs/raftmeta/internal/route"
 	"rfs/raftmeta/metapb"
 	"rfs/raftmeta/state"
 	"rfs/transport"
@@ -22,6 +23,10 @@ import (
 
 // ServeRPC implements transport.Handler.
 func (r *Replica) ServeRPC(ctx context.Context, req transport.Request) {
+	if number, inner := route.Split(req); number != 0 && r.guests != nil {
+		r.guests.serve(ctx, number, inner)
+		return
+	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(r.group.Context(), cancel)()
@@ -79,6 +84,9 @@ func (r *Replica) serveMeta(ctx context.Context, req transport.Request, m *metap
 	if l == nil || r.group.Disk().Full() {
 		return r.group.NotLeader()
 	}
+	if !l.serves(ctx) {
+		return l.pending()
+	}
 	if rep := r.checkSessions(ctx, req.Peer(), m); rep != nil {
 		return rep
 	}
@@ -117,6 +125,9 @@ func (r *Replica) serveCommand(ctx context.Context, l *lead, t *ticket, cmd *met
 			return metapb.Refuse(wire.StatusUnsupported, "%s", why)
 		}
 	}
+	if no := l.prepareForGroups(ctx, cmd); no != nil {
+		return no
+	}
 	cmd.Pick = random.Uint64()
 	r.evictions.note(cmd.GetEndSession())
 	if op := cmd.GetSlotSynced(); op != nil && r.st.Map().Has(placement.Version2) {
@@ -136,7 +147,7 @@ func (r *Replica) serveCommand(ctx context.Context, l *lead, t *ticket, cmd *met
 		if no := r.group.Disk().Crowded(); no != nil && r.grows(cmd) {
 			return proto.CloneOf(no)
 		}
-		return l.afterPauses(ctx, t, cmd)
+		return l.afterIntents(ctx, func() *metapb.Response { return l.afterPauses(ctx, t, cmd) })
 	}
 	rep := l.withNames(ctx, rfs.SessionID(cmd.GetSession()), func() *metapb.Response {
 		if ino := resized(cmd); ino != 0 && r.st.Map().Has(placement.Version2) {
@@ -278,10 +289,14 @@ func (r *Replica) serveQuery(ctx context.Context, l *lead, t *ticket, q *metapb.
 			l.fence.wake(struct{}{})
 		}
 		rep := r.st.HeartbeatReply(op.Heartbeat, r.opts.TargetLease)
-		rep.Freeing = l.keeper.Trash.Freeing()
+		rep.Freeing = l.keeper.Trash.Freeing() || l.peers.Freeing()
 		return &metapb.Response{Heartbeat: rep}
 	case *metapb.Query_Statfs:
-		return r.st.StatfsWith(l.keeper.Targets.Spaces())
+		rep := r.st.StatfsWith(l.keeper.Targets.Spaces())
+		rep.Statfs.Inodes += l.peers.Inodes()
+		return rep
+	case *metapb.Query_Group:
+		return l.peers.Serve(ctx, op.Group)
 	case *metapb.Query_ReportTarget:
 		l.keeper.Reach.Reported(ctx, op.ReportTarget, id)
 		return &metapb.Response{MapEpoch: uint32(r.st.Map().Epoch)}

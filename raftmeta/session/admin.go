@@ -164,6 +164,11 @@ func (c *Client) LeaderStatus(ctx context.Context) (attr.ReplicaStatus, error) {
 // AddMember adds a replica that was started with Join, at first as a learner. It returns the replica's id once the
 // replica has caught up and become a voter. It is safe to retry.
 func (c *Client) AddMember(ctx context.Context, addr transport.Addr) (uint64, error) {
+	if c.number != 0 { // the host makes an empty replica first
+		if err := c.initAt(ctx, addr, &metapb.Init{}); err != nil {
+			return 0, failed(err, "add metadata replica %v", addr)
+		}
+	}
 	rep, err := c.admin(ctx, &metapb.AdminRequest{Kind: &metapb.AdminRequest_AddMember{AddMember: &metapb.AddMember{Addr: attr.AddrToPB(addr)}}})
 	return rep.GetMember(), failed(err, "add metadata replica %v", addr)
 }
@@ -323,7 +328,13 @@ func (c *Client) Evict(ctx context.Context, ids ...rfs.SessionID) error {
 // ResetClock resets the clock of truncations to the leader's time after it has run ahead. Bytes written by the client
 // with the wrong clock remain newer than all truncations until real time catches up with their tags.
 func (c *Client) ResetClock(ctx context.Context) error {
-	_, err := c.service.Command(ctx, &metapb.Command{Op: &metapb.Command_ResetClock{ResetClock: &metapb.ResetClock{}}})
+	groups, err := c.everyGroup(ctx)
+	if err == nil {
+		err = parallel.Each(groups, len(groups), func(g *Client) error {
+			_, err := g.service.Command(ctx, &metapb.Command{Op: &metapb.Command_ResetClock{ResetClock: &metapb.ResetClock{}}})
+			return err
+		})
+	}
 	return failed(err, "reset the clock of truncations")
 }
 

@@ -14,17 +14,29 @@ import (
 
 // Settle returns when the metadata service has durably stored all changes that this client made to an inode and, for a
 // directory, to its names. Other clients see the changes earlier, as soon as they look.
-func (c *Client) Settle(ctx context.Context, ino rfs.InodeID) error { return c.backlog.Flush(ctx, ino) }
+func (c *Client) Settle(ctx context.Context, ino rfs.InodeID) error {
+	return c.For(ino).backlog.Flush(ctx, ino)
+}
 
 // Precede waits until the service has the client's earlier changes, so that a file's next bytes cannot survive a crash
 // without them. It need not wait for a file whose creation is unreported, because that is queued behind those changes.
 func (c *Client) Precede(ctx context.Context, ino rfs.InodeID) error {
+	if c = c.For(ino); !c.isNext() && !c.backlog.IsQueued(ino) {
+		if err := c.afterOthers(ctx); err != nil {
+			return err
+		}
+	}
 	return c.backlog.Precede(ctx, ino)
 }
 
 // Unreported returns the directories and files whose changes in the last session may not have reached the service. The
 // list is complete only between CloseSession and the next OpenSession.
-func (c *Client) Unreported() []rfs.InodeID { return c.backlog.Lost() }
+func (c *Client) Unreported() (all []rfs.InodeID) {
+	for _, g := range c.groups.all() {
+		all = append(all, g.backlog.Lost()...)
+	}
+	return all
+}
 
 // DelayNames delays the reporting of changes until the caller calls end. A report is still sent when somebody needs
 // it, after 1 s, or at 2 048 changes.
@@ -33,50 +45,62 @@ func (c *Client) DelayNames() (end func()) { return c.backlog.DelayNames() }
 // HoldName delays reporting a new file to the service until PackFiles or ReleaseName. The session must have created
 // the file, and have it open for writing exactly once. HoldName returns false if the file may already have been
 // reported.
-func (c *Client) HoldName(ino rfs.InodeID) bool { return c.backlog.HoldName(ino) }
+func (c *Client) HoldName(ino rfs.InodeID) bool { return c.For(ino).backlog.HoldName(ino) }
 
 // ReleaseName undoes HoldName.
-func (c *Client) ReleaseName(ino rfs.InodeID) { c.backlog.ReleaseName(ino) }
+func (c *Client) ReleaseName(ino rfs.InodeID) { c.For(ino).backlog.ReleaseName(ino) }
 
 // BeginPack notes that the client is about to write a pack, so that the service deletes the pack if no file ends up in
 // it. The argument is the last file in the pack. BeginPack returns false if HoldName no longer applies to that file.
-func (c *Client) BeginPack(last rfs.InodeID) bool { return c.backlog.BeginPack(last) }
+func (c *Client) BeginPack(last rfs.InodeID) bool { return c.For(last).backlog.BeginPack(last) }
 
 // A PackedFile is one file in a pack, for PackFiles: its Inode, a Spec that has the Place, and Settled, which says
 // that the file was not written since its attributes were last changed.
 type PackedFile = dircache.PackedFile
 
 // PackFiles closes files after HoldName, once their bytes are in packs or, from cluster version 7 on, in their own
-// objects. It returns the files that it has closed. The others have changed meanwhile.
+// objects. It returns the files that it has closed. The others have changed meanwhile. All must be in one Raft
+// group.
 func (c *Client) PackFiles(files []PackedFile) map[rfs.InodeID]bool {
+	if len(files) > 0 {
+		c = c.For(files[0].Inode)
+	}
 	return c.names.Editor.PackFiles(files, c.commitOf)
 }
 
 // Reopened notes that a program has opened a new file for writing again, without asking the service. From then on
 // Precede waits for this file too, because other changes may be queued behind its creation.
-func (c *Client) Reopened(ino rfs.InodeID) { c.backlog.Reopened(ino) }
+func (c *Client) Reopened(ino rfs.InodeID) { c.For(ino).backlog.Reopened(ino) }
 
 // Overwrite empties and opens a file without asking the service. The change is reported later, like the creation of a
 // file. Overwrite returns the file's new object, whose number also identifies its pack, or 0 if the file must be
 // opened through the service.
 func (c *Client) Overwrite(ino rfs.InodeID, mode attr.OpenMode) (attr.OpenResult, rfs.InodeID) {
+	if c = c.For(ino); !c.isNext() {
+		return attr.OpenResult{}, 0
+	}
 	return c.names.Editor.Overwrite(ino, mode)
 }
 
 // Empty is Overwrite for a file that the session has open for writing. No write or commit may be under way. stripes is
 // attr.CommitSpec.Stripes for the old object. Empty returns false if the file has to be truncated through the service.
 func (c *Client) Empty(ino rfs.InodeID, stripes uint32) (attr.Attr, bool) {
+	if c = c.For(ino); !c.isNext() {
+		return attr.Attr{}, false
+	}
 	return c.names.Editor.Empty(ino, stripes)
 }
 
 // PrepareOverwrite asks the service for what Overwrite lacks, and reports whether another try is worthwhile.
 func (c *Client) PrepareOverwrite(ctx context.Context, ino rfs.InodeID) bool {
-	return c.names.PrepareOverwrite(ctx, ino)
+	c = c.For(ino)
+	waits := !c.isNext()
+	return c.afterOthers(ctx) == nil && (c.names.PrepareOverwrite(ctx, ino) || waits)
 }
 
 // AwaitOverwrite returns when the service knows of a file's last Overwrite or Empty.
 func (c *Client) AwaitOverwrite(ctx context.Context, ino rfs.InodeID) error {
-	return c.backlog.AwaitOverwrite(ctx, ino)
+	return c.For(ino).backlog.AwaitOverwrite(ctx, ino)
 }
 
 // KeepName returns how long the kernel may cache the answer to a Lookup: the name and its attributes or, if a is nil,
@@ -88,8 +112,10 @@ func (c *Client) KeepName(dir rfs.InodeID, name string, a *attr.Attr) time.Durat
 		return 0
 	case attr.IsSnapshot(dir):
 		return snapshotTime
+	case a != nil && a.Outer != 0:
+		return c.For(dir).keepBorder(dir, name, a)
 	}
-	return c.names.Kernel.KeepName(dir, name, a)
+	return c.For(dir).names.Kernel.KeepName(dir, name, a)
 }
 
 // KeepAttr is KeepName for the answer to a Getattr. A directory's attributes are cached only if the directory itself
@@ -98,16 +124,16 @@ func (c *Client) KeepAttr(a *attr.Attr) time.Duration {
 	if attr.IsSnapshot(a.Inode) && !isList(a.Inode) {
 		return snapshotTime
 	}
-	return c.names.Kernel.KeepAttr(a)
+	return c.For(a.Inode).names.Kernel.KeepAttr(a)
 }
 
 // LookupKept combines Lookup and KeepName for an entry of a listing. It never asks the service: the time is 0 if the
 // client does not know the name.
 func (c *Client) LookupKept(dir rfs.InodeID, name string) (attr.Attr, time.Duration) {
-	return c.names.Kernel.LookupKept(dir, name)
+	return c.For(dir).names.Kernel.LookupKept(dir, name)
 }
 
 // KeepNew lets the kernel cache the attributes, but not the name, of a file that it has just created and opened. The
 // timeout is attr.KernelTime. The caller must call closed when the kernel has closed the file, after which the kernel
 // needs a Lookup to reach it. If closed is nil, the kernel may cache nothing.
-func (c *Client) KeepNew(a *attr.Attr) (closed func()) { return c.names.Kernel.KeepNew(a) }
+func (c *Client) KeepNew(a *attr.Attr) (closed func()) { return c.For(a.Inode).names.Kernel.KeepNew(a) }

@@ -77,6 +77,8 @@ type Client struct {
 	limits        limits
 	snapshotCache snapshotCache
 	trace         *trace.Client
+	groups        *groups
+	number        uint32 // of the Raft group
 
 	sess atomic.Pointer[session] // the most recently opened session; nil after CloseSession
 }
@@ -87,17 +89,25 @@ func NewClient(cfg Config) (*Client, error) {
 		return nil, err
 	}
 	c := &Client{cfg: cfg, log: cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler)), trace: trace.NewClient()}
-	c.service = remote.New(remote.Config{Replicas: cfg.Replicas, Transport: cfg.Transport, Arena: cfg.Arena, Log: c.log, Timeout: cfg.Timeout})
-	c.names, c.backlog = dircache.New(c.service, dircache.Config{Log: c.log, SyncNames: cfg.SyncNames, Names: cfg.Names, Trace: c.trace})
+	c.groups = newGroups(c)
+	c.connect(remote.Config{Replicas: cfg.Replicas})
+	return c, nil
+}
+
+// connect makes the parts that each Raft group needs. to says which group.
+func (c *Client) connect(to remote.Config) {
+	cfg := &c.cfg
+	to.Transport, to.Arena, to.Log, to.Timeout = cfg.Transport, cfg.Arena, c.log, cfg.Timeout
+	c.service = remote.New(to)
+	c.names, c.backlog = dircache.New(c.service, dircache.Config{Log: c.log, SyncNames: cfg.SyncNames, Names: cfg.Names, Trace: c.trace, Delays: &c.groups.delays})
 	c.home.service, c.home.backlog = c.service, c.backlog
 	c.home.begin()
-	return c, nil
 }
 
 // Close ends the session, if there is one, and the connections. Calls under way fail.
 func (c *Client) Close(ctx context.Context) error {
 	err := c.CloseSession(ctx)
-	c.service.Close()
+	c.groups.close()
 	return err
 }
 

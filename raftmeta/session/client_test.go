@@ -45,17 +45,17 @@ func TestTheLeaseHasNoGaps(t *testing.T) {
 		}
 		s := &session{id: 1}
 		c.service.BeginLease(s.id, s.renewed(time.Now(), &metapb.Response{Lease: int64(30 * time.Second)}))
-		ctx, stop := context.WithCancel(t.Context())
+		s.ctx, s.stop = context.WithCancelCause(t.Context())
 		var polls sync.WaitGroup
-		polls.Go(func() { c.poll(ctx, s) })
+		polls.Go(func() { c.poll(s) })
 		for range 1000 {
-			pause.For(ctx, 50*time.Millisecond)
+			pause.For(s.ctx, 50*time.Millisecond)
 			if time.Now().After(c.LeaseUntil()) {
 				t.Error("the lease is over, and the leader answers")
 				break
 			}
 		}
-		stop()
+		s.stop(nil)
 		polls.Wait()
 		if err := c.Close(t.Context()); err != nil {
 			t.Error(err)

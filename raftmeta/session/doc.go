@@ -10,6 +10,8 @@
 //	    v                               v                               v           v
 //	remote: the leader, the numbers of commands, the lease, the cluster map     the owner's Events
 //
+// A cluster may have several Raft groups. The client then has all of this once for each that it uses (groups.go).
+//
 // A command is sent again under its first (nonce, sequence) until it is answered, and so takes effect once. The
 // package imports neither Pebble nor Raft.
 package session

@@ -15,6 +15,13 @@ import (
 // Open records that the session has the file open, and returns its cache mode. It waits until the sessions with
 // conflicting caches have flushed them.
 func (c *Client) Open(ctx context.Context, ino rfs.InodeID, mode attr.OpenMode) (attr.OpenResult, error) {
+	c, err := c.in(ctx, ino)
+	if err == nil && mode&attr.OpenWrite != 0 {
+		err = c.afterOthers(ctx)
+	}
+	if err != nil {
+		return attr.OpenResult{}, inode("open", ino, err)
+	}
 	res, err := c.readerOf(ino).Open(ctx, ino, mode)
 	return res, inode("open", ino, err)
 }
@@ -24,8 +31,9 @@ func (c *Client) Open(ctx context.Context, ino rfs.InodeID, mode attr.OpenMode) 
 // with others, and waits for that batch. The returned attributes are incomplete, but include Size and Change. If mode
 // has neither OpenRead nor OpenWrite, CloseFile only commits, and sends the batch at once.
 func (c *Client) CloseFile(ctx context.Context, ino rfs.InodeID, mode attr.OpenMode, spec attr.CommitSpec) (attr.Attr, error) {
+	c = c.For(ino)
 	s := c.sess.Load()
-	if c.Session() == 0 {
+	if c.Session() == 0 || s == nil {
 		return attr.Attr{}, inode("close", ino, rfs.ErrSessionLost)
 	}
 	done := make(chan dircache.Closed, 1)
@@ -51,14 +59,14 @@ func (c *Client) CloseFile(ctx context.Context, ino rfs.InodeID, mode attr.OpenM
 // Release is CloseFile without a commit. It does not wait for the service.
 func (c *Client) Release(ino rfs.InodeID, mode attr.OpenMode) {
 	if c.Session() != 0 && !attr.IsSnapshot(ino) {
-		c.names.Editor.Close(&metapb.CloseOne{Inode: uint64(ino), Mode: uint32(mode)}, nil)
+		c.For(ino).names.Editor.Close(&metapb.CloseOne{Inode: uint64(ino), Mode: uint32(mode)}, nil)
 	}
 }
 
 // Commit reports a writer's size and times, and returns the attributes. If no other session can know the file yet, the
 // service hears of the size together with the name; Settle waits for that.
 func (c *Client) Commit(ctx context.Context, ino rfs.InodeID, spec attr.CommitSpec) (attr.Attr, error) {
-	a, err := c.names.Commit(ctx, c.commitOf(ino, &spec))
+	a, err := c.For(ino).names.Commit(ctx, c.commitOf(ino, &spec))
 	return a, inode("commit", ino, err)
 }
 
@@ -71,7 +79,7 @@ func (c *Client) UseRange(ctx context.Context, ino rfs.InodeID, use attr.RangeUs
 	for _, x := range use.More {
 		op.More = append(op.More, rangeToPB(x))
 	}
-	a, rep, err := c.names.UseRange(ctx, op)
+	a, rep, err := c.For(ino).names.UseRange(ctx, op)
 	lease := attr.RangeLease{Number: rep.GetRanges().GetNumber(), Through: time.Duration(rep.GetRanges().GetThrough())}
 	for _, x := range rep.GetRanges().GetHeld() {
 		lease.Held = append(lease.Held, attr.Range{From: x.GetFrom(), To: x.GetTo()})
@@ -83,18 +91,30 @@ func rangeToPB(x attr.Range) *metapb.Range { return &metapb.Range{From: x.From, 
 
 // ReserveAppend makes the file n bytes longer and returns where they begin.
 func (c *Client) ReserveAppend(ctx context.Context, ino rfs.InodeID, n int64) (int64, error) {
+	c, err := c.toChange(ctx, ino)
+	if err != nil {
+		return 0, inode("append to", ino, err)
+	}
 	rep, err := c.names.Sender.Command(ctx, &metapb.Command{Op: &metapb.Command_ReserveAppend{ReserveAppend: &metapb.ReserveAppend{Inode: uint64(ino), N: n}}})
 	return rep.GetOffset(), inode("append to", ino, err)
 }
 
 // TrimDone says that the truncation recorded with the tag was carried out on the targets.
 func (c *Client) TrimDone(ctx context.Context, ino rfs.InodeID, tag rfs.Tag) error {
-	_, err := c.names.Sender.Command(ctx, &metapb.Command{Op: &metapb.Command_TrimDone{TrimDone: &metapb.TrimDone{Inode: uint64(ino), Tag: attr.TagToPB(tag)}}})
+	c, err := c.in(ctx, ino)
+	if err != nil {
+		return inode("trim of", ino, err)
+	}
+	_, err = c.names.Sender.Command(ctx, &metapb.Command{Op: &metapb.Command_TrimDone{TrimDone: &metapb.TrimDone{Inode: uint64(ino), Tag: attr.TagToPB(tag)}}})
 	return inode("trim of", ino, err)
 }
 
 // Openers returns the sessions that have a file open.
 func (c *Client) Openers(ctx context.Context, ino rfs.InodeID) ([]attr.Opener, error) {
+	c, err := c.in(ctx, ino)
+	if err != nil {
+		return nil, inode("openers of", ino, err)
+	}
 	rep, err := c.names.Query(ctx, ino, &metapb.Query{Op: &metapb.Query_Openers{Openers: &metapb.Openers{Inode: uint64(ino)}}})
 	var out []attr.Opener
 	for _, o := range rep.GetOpeners() {
@@ -129,6 +149,7 @@ func (c *Client) Untouched(ctx context.Context, ino rfs.InodeID, since rfs.Sessi
 	if err != nil || !m.Has(placement.Version3) {
 		return 0, err
 	}
+	c = c.For(ino) // the earlier session had it open
 	rep, err := c.names.Query(ctx, ino, &metapb.Query{Op: &metapb.Query_Untouched{Untouched: &metapb.Untouched{Inode: uint64(ino), Session: uint32(since)}}})
 	return attr.Uses(rep.GetUntouched()), inode("ask for the uses of", ino, err)
 }

@@ -31,6 +31,9 @@ func (c *Client) afterBacklog(ctx context.Context, cmd *metapb.Command) (*metapb
 
 // Leaves returns the leaves that were last recorded for a span of a file, if any, and their stamp.
 func (c *Client) Leaves(ctx context.Context, ino rfs.InodeID, span int) (leaves []byte, stamp uint64, err error) {
+	if c, err = c.in(ctx, ino); err != nil {
+		return nil, 0, inode("get the leaves of", ino, err)
+	}
 	rep, err := c.service.Query(ctx, &metapb.Query{Op: &metapb.Query_GetLeaves{GetLeaves: &metapb.GetLeaves{Inode: uint64(ino), Span: uint32(span)}}}, 32<<10)
 	return rep.GetValue(), uint64(rep.GetOffset()), inode("get the leaves of", ino, err)
 }

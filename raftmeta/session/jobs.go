@@ -3,9 +3,14 @@ package session
 import (
 	"context"
 	"fmt"
+	"maps"
+	"slices"
 	"time"
 
+	"rfs/internal/base/parallel"
 	"rfs/raftmeta/attr"
+	"rfs/raftmeta/internal/remote"
+	"rfs/raftmeta/internal/route"
 	"rfs/raftmeta/metapb"
 )
 
@@ -13,8 +18,13 @@ import (
 
 // CreateJob makes the space of a job. If the job has one that belongs to the same user, CreateJob returns it as it is.
 func (c *Client) CreateJob(ctx context.Context, s attr.JobSpec) (attr.JobSpace, error) {
+	birth, err := c.birthOf(ctx, s.Birth)
+	if err != nil {
+		return attr.JobSpace{}, fmt.Errorf("create the space of job %s: %w", s.Name, err)
+	}
 	return c.jobCommand(ctx, "create the space of", s.Name, &metapb.Command{Op: &metapb.Command_CreateJob{CreateJob: &metapb.CreateJob{
 		Name: s.Name, Uid: s.UID, Gid: s.GID, Pool: s.Pool, Ttl: int64(s.TTL), Force: s.Force, Bytes: s.Limit.Bytes, Files: s.Limit.Files,
+		Birth: birth,
 	}}})
 }
 
@@ -37,7 +47,9 @@ func (c *Client) jobCommand(ctx context.Context, what, name string, cmd *metapb.
 	if err != nil {
 		return attr.JobSpace{}, fmt.Errorf("%s job %s: %w", what, name, err)
 	}
-	return attr.JobFromPB(rep.GetJobs()[0]), nil
+	space := attr.JobFromPB(rep.GetJobs()[0])
+	space.Group, err = c.GroupOf(ctx, space.Inode)
+	return space, err
 }
 
 // Jobs returns the spaces of a job, also those that are kept or being removed. Without a name it returns those of all
@@ -51,7 +63,44 @@ func (c *Client) Jobs(ctx context.Context, name string) ([]attr.JobSpace, error)
 	for _, x := range rep.GetJobs() {
 		out = append(out, attr.JobFromPB(x))
 	}
-	return out, nil
+	return out, failed(c.askSpaces(ctx, out), "list the spaces of jobs")
+}
+
+// askSpaces adds what the further groups know of their spaces.
+func (c *Client) askSpaces(ctx context.Context, spaces []attr.JobSpace) (err error) {
+	of := map[uint32][]*attr.JobSpace{}
+	for i := range spaces {
+		x := &spaces[i]
+		if x.Group, err = c.GroupOf(ctx, x.Inode); err != nil {
+			return err
+		} else if x.Group != 0 {
+			of[x.Group] = append(of[x.Group], x)
+		}
+	}
+	return parallel.Each(slices.Collect(maps.Keys(of)), route.MaxGroups, func(number uint32) error {
+		g, err := c.Group(ctx, number)
+		if err == nil {
+			g.askOwnSpaces(ctx, of[number])
+		}
+		return err
+	})
+}
+
+// askOwnSpaces sets the limits and the usage of spaces in c's group, or Unanswered.
+func (c *Client) askOwnSpaces(ctx context.Context, spaces []*attr.JobSpace) {
+	ctx, cancel := context.WithTimeout(ctx, remote.FirstAttempt)
+	defer cancel()
+	op := new(metapb.ListJobs)
+	for _, x := range spaces {
+		op.Spaces = append(op.Spaces, uint64(x.Inode))
+	}
+	rep, err := c.service.Query(ctx, &metapb.Query{Op: &metapb.Query_ListJobs{ListJobs: op}}, 64<<10)
+	for i, x := range spaces {
+		if x.Unanswered = err != nil || len(rep.GetJobs()) != len(spaces); !x.Unanswered {
+			own := attr.JobFromPB(rep.GetJobs()[i])
+			x.Limit, x.Used = own.Limit, own.Used
+		}
+	}
 }
 
 // TopJobs returns what the clients of the heaviest jobs do, by user and operation. The heaviest job comes first. most

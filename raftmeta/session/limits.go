@@ -124,7 +124,7 @@ func (c *Client) setLimits(all []*metapb.RateLimit) {
 			parts = append(parts, l)
 		}
 	}
-	c.backlog.SetLimited(c.KeyOf(context.Background()), ops)
+	c.groups.setLimited(ops)
 	c.limits.mu.Lock()
 	defer c.limits.mu.Unlock()
 	if !slices.Equal(parts, c.limits.parts) && c.limits.changed != nil {

@@ -27,6 +27,13 @@ const undoTime = time.Second
 // A session that is a file's only user manages its locks locally (homeLocks). Locks on a file in a snapshot are always
 // granted, because the file has no writers.
 func (c *Client) Lock(ctx context.Context, ino rfs.InodeID, spec attr.LockSpec, wait bool) error {
+	c, err := c.in(ctx, ino)
+	if err == nil && spec.Type == attr.Unlock {
+		err = c.afterOthers(ctx)
+	}
+	if err != nil {
+		return inode("lock", ino, err)
+	}
 	for !attr.IsSnapshot(ino) {
 		l, ok := locks.FromPB(c.Session(), attr.LockToPB(spec))
 		if !ok {
@@ -107,6 +114,10 @@ func (c *Client) awaitLock(ctx context.Context, id rfs.SessionID, seq uint64) er
 
 // TestLock returns a lock of another owner that keeps spec from being granted, or nil.
 func (c *Client) TestLock(ctx context.Context, ino rfs.InodeID, spec attr.LockSpec) (*attr.LockSpec, error) {
+	c, err := c.in(ctx, ino)
+	if err != nil {
+		return nil, inode("test a lock of", ino, err)
+	}
 	l, ok := locks.FromPB(c.Session(), attr.LockToPB(spec))
 	if !ok {
 		return nil, inode("test a lock of", ino, rfs.ErrInvalid)

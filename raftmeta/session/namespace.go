@@ -66,7 +66,11 @@ func (c *Client) Lookup(ctx context.Context, dir rfs.InodeID, n string) (attr.At
 		}
 		return a, entry("lookup", dir, n, err)
 	}
-	a, err := c.readerOf(dir).Lookup(ctx, dir, n)
+	c, err := c.in(ctx, dir)
+	if err != nil {
+		return attr.Attr{}, entry("lookup", dir, n, err)
+	}
+	a, err := c.lookup(ctx, dir, n)
 	if isSnapshotsDir(n) && errors.Is(err, rfs.ErrNotFound) {
 		a, err = (*snapshots)(c).enter(ctx, dir)
 	}
@@ -76,25 +80,37 @@ func (c *Client) Lookup(ctx context.Context, dir rfs.InodeID, n string) (attr.At
 // Getattr returns the attributes of an inode. If other sessions have the file
 // open for writing they are asked for its size first.
 func (c *Client) Getattr(ctx context.Context, ino rfs.InodeID) (attr.Attr, error) {
+	c, err := c.in(ctx, ino)
+	if err != nil {
+		return attr.Attr{}, inode("getattr", ino, err)
+	}
 	a, err := c.readerOf(ino).Getattr(ctx, ino, true)
-	return a, inode("getattr", ino, err)
+	return shown(a), inode("getattr", ino, err)
 }
 
 // GetattrLazy is like Getattr but does not ask the writers, so Size and Mtime may lag if Attr.Writers is set.
 func (c *Client) GetattrLazy(ctx context.Context, ino rfs.InodeID) (attr.Attr, error) {
+	c, err := c.in(ctx, ino)
+	if err != nil {
+		return attr.Attr{}, inode("getattr", ino, err)
+	}
 	a, err := c.readerOf(ino).Getattr(ctx, ino, false)
-	return a, inode("getattr", ino, err)
+	return shown(a), inode("getattr", ino, err)
 }
 
 // Setattr changes attributes and returns them all.
 func (c *Client) Setattr(ctx context.Context, ino rfs.InodeID, set attr.SetAttr) (attr.Attr, error) {
+	c, err := c.toChange(ctx, ino)
+	if err != nil {
+		return attr.Attr{}, inode("setattr", ino, err)
+	}
 	cmd := &metapb.Command{Op: &metapb.Command_Setattr{Setattr: &metapb.Setattr{
 		Inode: uint64(ino), Mode: copyOf(set.Mode), Uid: copyOf(set.UID), Gid: copyOf(set.GID), Size: copyOf(set.Size),
 		Atime: copyOf(set.Atime), Mtime: copyOf(set.Mtime), Ctime: copyOf(set.Ctime), Tag: attr.TagToPB(set.Tag),
 		Commit: c.commitOf(ino, set.Commit), Sparse: set.Size != nil && c.service.Has(placement.Version2),
 	}}}
 	a, err := c.names.Setattr(ctx, cmd)
-	return a, inode("setattr", ino, err)
+	return shown(a), inode("setattr", ino, err)
 }
 
 // copyOf returns a copy of an optional value.
@@ -111,9 +127,14 @@ func (c *Client) Create(ctx context.Context, dir rfs.InodeID, n string, spec att
 	if err := name("create", n); err != nil {
 		return attr.OpenResult{}, err
 	}
+	c, err := c.toChange(ctx, dir)
+	if err != nil {
+		return attr.OpenResult{}, entry("create", dir, n, err)
+	}
 	op := &metapb.Create{Parent: uint64(dir), Name: []byte(n), Uid: spec.UID, Gid: spec.GID, Excl: spec.Excl, Open: uint32(spec.Open)}
 	op.Mode, op.Umask = c.masked(spec.Mode, spec.Umask)
 	res, err := c.names.Make(ctx, &metapb.Command{Op: &metapb.Command_Create{Create: op}}, op)
+	c.made(&res.Attr)
 	return res, entry("create", dir, n, err)
 }
 
@@ -131,10 +152,18 @@ func (c *Client) Mknod(ctx context.Context, dir rfs.InodeID, n string, spec attr
 	if err := name("mknod", n); err != nil {
 		return attr.Attr{}, err
 	}
+	c, err := c.toChange(ctx, dir)
+	if err != nil {
+		return attr.Attr{}, entry("mknod", dir, n, err)
+	}
 	op := &metapb.Mknod{Parent: uint64(dir), Name: []byte(n), Uid: spec.UID, Gid: spec.GID, Rdev: spec.Rdev, Target: []byte(spec.Target)}
+	if op.Birth, err = c.birthOf(ctx, spec.Birth); err != nil {
+		return attr.Attr{}, entry("mknod", dir, n, err)
+	}
 	op.Mode, op.Umask = c.masked(spec.Mode, spec.Umask)
 	res, err := c.names.Make(ctx, &metapb.Command{Op: &metapb.Command_Mknod{Mknod: op}}, op)
-	return res.Attr, entry("mknod", dir, n, err)
+	c.made(&res.Attr)
+	return shown(res.Attr), entry("mknod", dir, n, err)
 }
 
 // Mkdir makes a directory.
@@ -149,6 +178,10 @@ func (c *Client) Symlink(ctx context.Context, dir rfs.InodeID, n, target string,
 
 // Readlink returns the target of a symbolic link.
 func (c *Client) Readlink(ctx context.Context, ino rfs.InodeID) (string, error) {
+	c, err := c.in(ctx, ino)
+	if err != nil {
+		return "", inode("readlink", ino, err)
+	}
 	target, err := c.readerOf(ino).Readlink(ctx, ino)
 	return target, inode("readlink", ino, err)
 }
@@ -158,6 +191,10 @@ func (c *Client) Link(ctx context.Context, ino, dir rfs.InodeID, n string) (attr
 	if err := name("link", n); err != nil {
 		return attr.Attr{}, err
 	}
+	c, err := c.together(ctx, ino, dir)
+	if err != nil {
+		return attr.Attr{}, entry("link", dir, n, err)
+	}
 	a, err := c.names.Link(ctx, &metapb.Link{Inode: uint64(ino), Parent: uint64(dir), Name: []byte(n)})
 	return a, entry("link", dir, n, err)
 }
@@ -165,12 +202,20 @@ func (c *Client) Link(ctx context.Context, ino, dir rfs.InodeID, n string) (attr
 // Unlink removes the name of a non-directory, and returns the inode's new attributes. An open file lives on without a
 // name until its last close.
 func (c *Client) Unlink(ctx context.Context, dir rfs.InodeID, n string) (attr.Attr, error) {
+	c, err := c.toChange(ctx, dir)
+	if err != nil {
+		return attr.Attr{}, entry("unlink", dir, n, err)
+	}
 	a, err := c.names.Unlink(ctx, c.removal(ctx, dir, n, false))
 	return a, entry("unlink", dir, n, err)
 }
 
 // Rmdir removes an empty directory, and returns its last attributes.
 func (c *Client) Rmdir(ctx context.Context, dir rfs.InodeID, n string) (attr.Attr, error) {
+	c, err := c.toChange(ctx, dir)
+	if err != nil {
+		return attr.Attr{}, entry("rmdir", dir, n, err)
+	}
 	a, err := c.names.Unlink(ctx, c.removal(ctx, dir, n, true))
 	return a, entry("rmdir", dir, n, err)
 }
@@ -206,6 +251,10 @@ func (c *Client) rename(ctx context.Context, dir rfs.InodeID, n string, newDir r
 	if err := name("rename to", newName); err != nil {
 		return nil, err
 	}
+	c, err := c.together(ctx, dir, newDir)
+	if err != nil {
+		return nil, entry("rename", dir, n, err)
+	}
 	is := c.checked(ctx)
 	op := &metapb.Rename{
 		Parent: uint64(dir), Name: []byte(n), NewParent: uint64(newDir), NewName: []byte(newName), Flags: uint32(flags &^ attr.RenameWhiteout),
@@ -227,18 +276,33 @@ func (c *Client) rename(ctx context.Context, dir rfs.InodeID, n string, newDir r
 //
 // An entry that exists throughout the listing is returned exactly once, whatever else changes.
 func (c *Client) Readdir(ctx context.Context, dir rfs.InodeID, cookie uint64, limit int, plus bool) ([]attr.DirEntry, bool, error) {
+	c, err := c.in(ctx, dir)
+	if err != nil {
+		return nil, false, inode("readdir", dir, err)
+	}
 	list, last, err := c.readerOf(dir).Readdir(ctx, dir, cookie, limit, plus)
+	if err == nil && plus {
+		err = c.crossBorders(ctx, list)
+	}
 	return list, last, inode("readdir", dir, err)
 }
 
 // SetPool sets the pool for new files in a directory. New subdirectories inherit it.
 func (c *Client) SetPool(ctx context.Context, dir rfs.InodeID, pool rfs.PoolID) error {
-	_, err := c.names.Sender.Command(ctx, &metapb.Command{Op: &metapb.Command_SetLayout{SetLayout: &metapb.SetLayout{Inode: uint64(dir), Pool: uint32(pool)}}})
+	c, err := c.in(ctx, dir)
+	if err != nil {
+		return inode("set the pool of", dir, err)
+	}
+	_, err = c.names.Sender.Command(ctx, &metapb.Command{Op: &metapb.Command_SetLayout{SetLayout: &metapb.SetLayout{Inode: uint64(dir), Pool: uint32(pool)}}})
 	return inode("set the pool of", dir, err)
 }
 
 // Getxattr returns an extended attribute.
 func (c *Client) Getxattr(ctx context.Context, ino rfs.InodeID, n string) ([]byte, error) {
+	c, err := c.in(ctx, ino)
+	if err != nil {
+		return nil, inode("getxattr "+n+" of", ino, err)
+	}
 	v, err := c.readerOf(ino).Getxattr(ctx, ino, n)
 	return v, inode("getxattr "+n+" of", ino, err)
 }
@@ -251,18 +315,30 @@ func (c *Client) Setxattr(ctx context.Context, ino rfs.InodeID, n string, value 
 	if len(value) > attr.MaxXattr {
 		return fmt.Errorf("setxattr %s of %v: %d bytes: at most %d: %w", n, ino, len(value), attr.MaxXattr, rfs.ErrNoSpace)
 	}
-	err := c.names.Setxattr(ctx, &metapb.Setxattr{Inode: uint64(ino), Name: []byte(n), Value: slices.Clone(value), Flags: uint32(flags)})
+	c, err := c.toChange(ctx, ino)
+	if err != nil {
+		return inode("setxattr "+n+" of", ino, err)
+	}
+	err = c.names.Setxattr(ctx, &metapb.Setxattr{Inode: uint64(ino), Name: []byte(n), Value: slices.Clone(value), Flags: uint32(flags)})
 	return inode("setxattr "+n+" of", ino, err)
 }
 
 // Listxattr returns the names of the extended attributes, in order.
 func (c *Client) Listxattr(ctx context.Context, ino rfs.InodeID) ([]string, error) {
+	c, err := c.in(ctx, ino)
+	if err != nil {
+		return nil, inode("listxattr", ino, err)
+	}
 	names, err := c.readerOf(ino).Listxattr(ctx, ino)
 	return names, inode("listxattr", ino, err)
 }
 
 // Removexattr removes an extended attribute.
 func (c *Client) Removexattr(ctx context.Context, ino rfs.InodeID, n string) error {
+	c, err := c.toChange(ctx, ino)
+	if err != nil {
+		return inode("removexattr "+n+" of", ino, err)
+	}
 	return inode("removexattr "+n+" of", ino, c.names.Removexattr(ctx, ino, n))
 }
 

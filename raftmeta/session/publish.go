@@ -16,12 +16,20 @@ import (
 
 // Publish gives files their names, and returns the answer that metapb.Publish describes.
 func (c *Client) Publish(ctx context.Context, op *metapb.Publish) (*metapb.Response, error) {
+	c, err := c.toChange(ctx, rfs.InodeID(op.GetDir()))
+	if err != nil {
+		return nil, inode("publish in", rfs.InodeID(op.GetDir()), err)
+	}
 	rep, err := c.names.Sender.Command(ctx, &metapb.Command{Op: &metapb.Command_Publish{Publish: op}})
 	return rep, inode("publish in", rfs.InodeID(op.GetDir()), err)
 }
 
 // Xattrs returns all extended attributes of an inode. The caller must not change them.
 func (c *Client) Xattrs(ctx context.Context, ino rfs.InodeID) (attr.Xattrs, error) {
+	c, err := c.in(ctx, ino)
+	if err != nil {
+		return nil, inode("extended attributes of", ino, err)
+	}
 	all, err := c.readerOf(ino).Xattrs(ctx, ino)
 	return all, inode("extended attributes of", ino, err)
 }
@@ -29,6 +37,9 @@ func (c *Client) Xattrs(ctx context.Context, ino rfs.InodeID) (attr.Xattrs, erro
 // Entries looks up several names in a directory, and returns the existing entries in the same order, with attributes.
 // It causes the same recalls as Readdir.
 func (c *Client) Entries(ctx context.Context, dir rfs.InodeID, names []string) (all []attr.DirEntry, err error) {
+	if c, err = c.in(ctx, dir); err != nil {
+		return nil, inode("readdir", dir, err)
+	}
 	for last := false; !last && len(names) > 0; {
 		var page []attr.DirEntry
 		if page, last, err = c.readerOf(dir).Entries(ctx, dir, names); err != nil {
@@ -38,7 +49,7 @@ func (c *Client) Entries(ctx context.Context, dir rfs.InodeID, names []string) (
 			names = names[slices.Index(names, all[len(all)-1].Name)+1:]
 		}
 	}
-	return all, nil
+	return all, inode("readdir", dir, c.crossBorders(ctx, all))
 }
 
 func (s *snapshots) Xattrs(ctx context.Context, id rfs.InodeID) (attr.Xattrs, error) {

@@ -1,9 +1,12 @@
 package session
 
 import (
+	"cmp"
 	"context"
+	"slices"
 
 	"rfs"
+	"rfs/internal/base/parallel"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"
@@ -24,7 +27,11 @@ func (c *Client) RemoveQuota(ctx context.Context, dir rfs.InodeID) error {
 
 // setQuota sends the command outside the session, so that the leader also recalls the directory from this session.
 func (c *Client) setQuota(ctx context.Context, op *metapb.SetQuota) error {
-	_, err := c.service.Command(ctx, &metapb.Command{Op: &metapb.Command_SetQuota{SetQuota: op}})
+	c, err := c.in(ctx, rfs.InodeID(op.GetInode()))
+	if err != nil {
+		return account("set the quota of", rfs.InodeID(op.GetInode()), err)
+	}
+	_, err = c.service.Command(ctx, &metapb.Command{Op: &metapb.Command_SetQuota{SetQuota: op}})
 	return account("set the quota of", rfs.InodeID(op.GetInode()), err)
 }
 
@@ -53,12 +60,28 @@ func account(what string, id rfs.InodeID, err error) error {
 // Accounts returns all directories with quotas, sorted by inode. If any user or group has ever had a quota, the
 // accounts of all users and groups follow.
 func (c *Client) Accounts(ctx context.Context) ([]attr.Account, error) {
-	as, err := c.accounts(ctx, 0)
-	return as, failed(err, "list the quotas")
+	groups, err := c.everyGroup(ctx)
+	if err != nil {
+		return nil, failed(err, "list the quotas")
+	}
+	of := make([][]attr.Account, len(groups))
+	if err := parallel.For(len(groups), len(groups), func(i int) (err error) {
+		of[i], err = groups[i].accounts(ctx, 0)
+		return err
+	}); err != nil {
+		return nil, failed(err, "list the quotas")
+	}
+	all := slices.Concat(of...)
+	slices.SortFunc(all, func(a, b attr.Account) int { return cmp.Compare(a.Dir, b.Dir) })
+	return all, nil
 }
 
 func (c *Client) accounts(ctx context.Context, dir rfs.InodeID) ([]attr.Account, error) {
-	if err := c.backlog.Flush(ctx); err != nil { // include the files that this session has just created
+	c, err := c.in(ctx, dir)
+	if err == nil {
+		err = c.backlog.Flush(ctx) // include the files that this session has just created
+	}
+	if err != nil {
 		return nil, err
 	}
 	rep, err := c.service.Query(ctx, &metapb.Query{Op: &metapb.Query_ListQuotas{ListQuotas: &metapb.ListQuotas{Account: uint64(dir)}}}, 64<<10)
@@ -84,6 +107,8 @@ func (c *Client) AccountOf(ctx context.Context, ino rfs.InodeID) (*attr.Account,
 	}
 	return &as[0], nil
 }
+
+// The calls below are about the files of one Raft group, so their receiver is the result of For.
 
 // Limited returns the given accounts, with 0 for each one that is known to have no limit.
 func (c *Client) Limited(of attr.Accounts) attr.Accounts { return c.names.Quota.Limited(of) }

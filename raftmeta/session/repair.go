@@ -12,7 +12,11 @@ import (
 // GrowFile raises a file's size to match its bytes on the targets. No client may be writing the file. GrowFile never
 // makes a file shorter.
 func (c *Client) GrowFile(ctx context.Context, ino rfs.InodeID, size int64) error {
-	_, err := c.service.Command(ctx, &metapb.Command{Op: &metapb.Command_Recovered{Recovered: &metapb.Recovered{Inode: uint64(ino), Size: size}}})
+	c, err := c.in(ctx, ino)
+	if err != nil {
+		return inode("correct the size of", ino, err)
+	}
+	_, err = c.service.Command(ctx, &metapb.Command{Op: &metapb.Command_Recovered{Recovered: &metapb.Recovered{Inode: uint64(ino), Size: size}}})
 	return inode("correct the size of", ino, err)
 }
 

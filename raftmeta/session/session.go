@@ -21,11 +21,16 @@ import (
 // the lease; each event runs on a goroutine of its own.
 type session struct {
 	id          rfs.SessionID
+	name        string
 	events      attr.Events
-	stop        context.CancelFunc
+	ctx         context.Context // ends with the session, in all groups. If that was lost, the cause says why
+	stop        context.CancelCauseFunc
 	pollsDone   chan struct{} // closed when poll has ended
 	backlogDone chan struct{} // closed when Backlog.Report has ended
 	lease       time.Duration // the length last announced by the leader; owned by poll
+
+	// In a further group, the holder of joining (capacity 1) asks to join, and closes joined when it has.
+	joining, joined chan struct{}
 }
 
 // OpenSession begins a session with a human-readable name, and starts delivering its events to ev. A client has one
@@ -52,9 +57,7 @@ func (c *Client) openSession(ctx context.Context, op *metapb.OpenSession, ev att
 	if c.Session() != 0 {
 		return 0, nil, fmt.Errorf("metadata: session %d is open: %w", c.Session(), rfs.ErrExist)
 	}
-	if lost := c.sess.Load(); lost != nil {
-		<-lost.backlogDone
-	}
+	c.groups.awaitBacklogs()
 	if ev.Opening != nil {
 		ev.Opening(c.service.Nonce())
 	}
@@ -63,18 +66,50 @@ func (c *Client) openSession(ctx context.Context, op *metapb.OpenSession, ev att
 	if err != nil {
 		return 0, nil, fmt.Errorf("open a session: %w", err)
 	}
-	s := &session{id: rfs.SessionID(rep.GetSession()), events: ev, pollsDone: make(chan struct{}), backlogDone: make(chan struct{})}
-	ctx, s.stop = context.WithCancel(c.service.Context())
-	c.sess.Store(s)
+	s := &session{id: rfs.SessionID(rep.GetSession()), name: op.GetName(), events: ev}
+	s.ctx, s.stop = context.WithCancelCause(c.service.Context())
+	c.groups.begin(s)
 	c.service.SetKey(ownKey(rep))
+	c.noteSettings(rep)
 	c.service.BeginLease(s.id, s.renewed(sent, rep))
-	c.names.Quota.SetOwnersLimited(rep.GetOwnersLimited())
-	c.names.Atimes.SetPurgeAge(time.Duration(rep.GetPurgeAge()))
+	c.run(s)
+	return s.id, rep, nil
+}
+
+// run makes s the session of c's group, and starts its goroutines.
+func (c *Client) run(s *session) {
+	s.pollsDone, s.backlogDone = make(chan struct{}), make(chan struct{})
+	c.sess.Store(s)
 	c.names.Begin(s.id)
 	c.home.begin()
-	c.service.Go(func() { defer close(s.pollsDone); c.poll(ctx, s) })
-	c.service.Go(func() { defer close(s.backlogDone); c.backlog.Report(ctx, s.id, c.log, c.service.Retry, ev.Reporting) })
-	return s.id, rep, nil
+	c.service.Go(func() {
+		defer close(s.pollsDone)
+		if c.number == 0 || pause.Await(s.ctx, s.joined) == nil {
+			c.poll(s)
+		}
+	})
+	c.service.Go(func() {
+		defer close(s.backlogDone)
+		c.backlog.Report(s.ctx, s.id, c.log, c.service.Retry, s.events.Reporting)
+	})
+}
+
+// noteSettings takes what each answer to a poll repeats.
+func (c *Client) noteSettings(rep *metapb.Response) {
+	c.names.Quota.SetOwnersLimited(rep.GetOwnersLimited())
+	c.names.Atimes.SetPurgeAge(time.Duration(rep.GetPurgeAge()))
+}
+
+// awaitBacklogs waits until the last session reports to no group any more. It has ended or been stopped.
+func (gs *groups) awaitBacklogs() {
+	if s := gs.first.sess.Load(); s != nil {
+		<-s.ctx.Done() // from now on, no further group begins to follow it
+	}
+	for _, c := range gs.all() {
+		if s := c.sess.Load(); s != nil {
+			<-s.backlogDone
+		}
+	}
 }
 
 // Session returns the id of the open session, or 0.
@@ -91,23 +126,39 @@ func (c *Client) CloseSession(ctx context.Context) error {
 	if s == nil {
 		return nil
 	}
-	err := c.names.Atimes.TellReads(ctx) // also flushes all other changes
-	s.stop()
-	<-s.backlogDone
-	if pause.Await(ctx, s.pollsDone) == nil && id != 0 {
+	var errs []error
+	for _, g := range c.groups.all() {
+		errs = append(errs, g.names.Atimes.TellReads(ctx)) // also flushes all other changes
+	}
+	s.stop(nil)
+	c.groups.awaitBacklogs()
+	if c.groups.awaitPolls(ctx) == nil && id != 0 {
 		// If ctx ends first, an event is still being handled; Close ends it.
 		c.lastCounts(ctx, id)
 	}
 	c.service.EndLease(s.id)
+	c.groups.begin(nil)
 	c.sess.Store(nil)
 	if id == 0 {
 		return nil
 	}
-	cmd := &metapb.EndSession{Sessions: []uint32{uint32(id)}}
-	if _, end := c.service.Command(ctx, &metapb.Command{Op: &metapb.Command_EndSession{EndSession: cmd}}); end != nil || err != nil {
-		return fmt.Errorf("close session %d: %w", id, errors.Join(err, end))
+	c.groups.leave(ctx, id)
+	return failed(errors.Join(append(errs, c.endSession(ctx, id))...), "close session %d", id)
+}
+
+func (gs *groups) awaitPolls(ctx context.Context) (err error) {
+	for _, c := range gs.all() {
+		if s := c.sess.Load(); s != nil && err == nil {
+			err = pause.Await(ctx, s.pollsDone)
+		}
 	}
-	return nil
+	return err
+}
+
+func (c *Client) endSession(ctx context.Context, id rfs.SessionID) error {
+	op := &metapb.EndSession{Sessions: []uint32{uint32(id)}}
+	_, err := c.service.Command(ctx, &metapb.Command{Op: &metapb.Command_EndSession{EndSession: op}})
+	return err
 }
 
 // renewed records the lease in an answer, and returns until when the client may trust its caches, counted from when
@@ -124,15 +175,21 @@ func pollTime(lease time.Duration) time.Duration { return attr.TrustTime(lease) 
 
 // poll asks for events until the session ends. The leader answers within pollTime,
 // with or without any, and counts each poll as a heartbeat.
-func (c *Client) poll(ctx context.Context, s *session) {
+func (c *Client) poll(s *session) {
 	var running sync.WaitGroup
 	defer running.Wait()
+	ctx, isFirst := s.ctx, c.number == 0
+	if isFirst {
+		defer c.reportLoss(s)
+	}
 	seen, told, stamp := uint64(0), uint32(0), uint64(0)
 	for ctx.Err() == nil {
 		sent := time.Now()
 		req := &metapb.EventsRequest{Cluster: c.clusterBytes(), Session: uint32(s.id), Seen: seen, MapEpoch: told, Wait: int64(pollTime(s.lease)), Trust: int64(attr.TrustTime(s.lease)), Ranges: s.events.RangesWanted != nil, Version: uint32(placement.Newest)}
-		c.addCounts(req)
-		c.addSlowOps(req)
+		if isFirst {
+			c.addCounts(req)
+			c.addSlowOps(req)
+		}
 		req.LimitsStamp = stamp
 		rep := new(metapb.Response)
 		err := c.service.Do(ctx, wire.OpEvents, req, rep, 0)
@@ -142,31 +199,43 @@ func (c *Client) poll(ctx context.Context, s *session) {
 				err = fmt.Errorf("%w: %w", err, attr.ErrEvicted)
 			}
 			c.service.EndLease(s.id)
-			s.stop()
-			c.home.begin()
-			if s.events.Lost != nil {
-				s.events.Lost(err)
-			}
+			s.stop(err)
+			return
+		case errors.Is(err, remote.ErrGroupRemoved):
 			return
 		case err != nil:
 			pause.For(ctx, remote.LastPause)
 			continue
 		}
-		c.counted.answered(req.GetReport())
-		c.trace.Answered()
-		c.names.Quota.SetOwnersLimited(rep.GetOwnersLimited())
-		c.names.Atimes.SetPurgeAge(time.Duration(rep.GetPurgeAge()))
-		c.service.RenewLease(s.id, s.renewed(sent, rep))
-		stamp = rep.GetLimitsStamp()
-		c.setLimits(rep.GetLimits())
-		if rep.GetMapEpoch() > told {
-			told = rep.GetMapEpoch()
-			running.Go(func() { c.mapChanged(ctx, s, rfs.Epoch(rep.GetMapEpoch())) })
+		c.noteSettings(rep)
+		if until := s.renewed(sent, rep); isFirst {
+			c.counted.answered(req.GetReport())
+			c.trace.Answered()
+			c.service.RenewLease(s.id, until)
+			c.setLimits(rep.GetLimits())
+			if rep.GetMapEpoch() > told {
+				running.Go(func() { c.mapChanged(ctx, s, rfs.Epoch(rep.GetMapEpoch())) })
+			}
 		}
+		stamp, told = rep.GetLimitsStamp(), max(told, rep.GetMapEpoch())
 		for _, e := range rep.GetEvents() {
 			seen = max(seen, e.GetNumber())
 			running.Go(func() { c.event(ctx, s, e) })
 		}
+	}
+}
+
+// reportLoss calls Events.Lost if a group has said that the session has ended.
+func (c *Client) reportLoss(s *session) {
+	err := context.Cause(s.ctx)
+	if !errors.Is(err, rfs.ErrSessionLost) {
+		return
+	}
+	for _, g := range c.groups.all() {
+		g.home.begin()
+	}
+	if s.events.Lost != nil {
+		s.events.Lost(err)
 	}
 }
 

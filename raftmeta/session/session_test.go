@@ -30,7 +30,7 @@ func testASilentSessionEnds(t *testing.T) {
 	}
 	// It lives as long as it polls, and not when it does not.
 	s := a.sess.Load()
-	s.stop()
+	s.stop(nil)
 	<-s.pollsDone
 	b := c.session(attr.Events{})
 	metatest.OK(t, b.Lock(c.Ctx(), o.Attr.Inode, attr.LockSpec{Owner: 1, Type: attr.WriteLock, End: 9}, true))
@@ -40,9 +40,9 @@ func testASilentSessionEnds(t *testing.T) {
 	if _, err := a.Getattr(c.Ctx(), o.Attr.Inode); !errors.Is(err, rfs.ErrSessionLost) {
 		t.Errorf("a query of a session that ended: %v", err)
 	}
-	ctx, stop := context.WithCancel(c.Ctx())
-	defer stop()
-	a.poll(ctx, s)
+	again := &session{id: s.id, events: s.events}
+	again.ctx, again.stop = context.WithCancelCause(c.Ctx())
+	a.poll(again)
 	if err := <-lost; !errors.Is(err, rfs.ErrSessionLost) {
 		t.Errorf("lost: %v", err)
 	}
@@ -88,7 +88,7 @@ func testSessionLostWhileAFileIsClosed(t *testing.T) {
 	c.Eventually("the close is on its way", sent.Load)
 	s := a.sess.Load()
 	a.service.EndLease(s.id)
-	s.stop()
+	s.stop(nil)
 	if r := <-done; !errors.Is(r.Err, rfs.ErrSessionLost) {
 		t.Error(r.Err)
 	}

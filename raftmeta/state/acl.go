@@ -69,10 +69,17 @@ func (t *Tx) inherit(dir, n *Inode, umask uint32) {
 	if n.Type() == attr.TypeLink {
 		return
 	}
-	var def attr.ACL
-	if dir.ACL {
-		def = t.acl(dir.Inode, attr.ACLDefault)
+	t.inheritFrom(t.defaultACL(dir), n, umask)
+}
+
+func (t *Tx) defaultACL(dir *Inode) attr.ACL {
+	if !dir.ACL {
+		return nil
 	}
+	return t.acl(dir.Inode, attr.ACLDefault)
+}
+
+func (t *Tx) inheritFrom(def attr.ACL, n *Inode, umask uint32) {
 	if def == nil {
 		n.Mode &^= umask & attr.Permissions
 		return

@@ -25,6 +25,7 @@ type cluster struct {
 	mapBytes   []byte
 	mapSum     uint32 // CRC32C of mapBytes
 	mapHistory *codec.MapHistory
+	groups     groups
 	mapChanged bool     // the batch has changed cmap, and mapBytes are still those of the old map
 	prepared   prepared // belongs to the goroutine that calls Update
 }
@@ -48,8 +49,10 @@ func (c *cluster) load(r reader) error {
 	}
 	c.version.Store(uint32(c.cmap.Version))
 	c.mapHistory = codec.NewMapHistory(c.cmap)
-	c.counters, err = decodeCounters(count)
-	return err
+	if c.counters, err = decodeCounters(count); err != nil {
+		return err
+	}
+	return c.groups.load(r)
 }
 
 // flush stores the counters, and the map if it has changed. The map is encoded once a batch, not for each command.
@@ -79,7 +82,7 @@ func (c *cluster) setMap(t *Tx, m *placement.Map) (old *placement.Map) {
 
 // newInodes allocates n consecutive inode numbers, and returns the first.
 func (c *cluster) newInodes(n uint64) uint64 {
-	c.counters.NextInode += n
+	c.counters.NextInode = c.groups.ownFrom(c.counters.NextInode, n) + n
 	return c.counters.NextInode - n
 }
 

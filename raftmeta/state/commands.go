@@ -22,7 +22,7 @@ import (
 // parts that were applied. So a later leader can propose all parts again, and only the rest is applied. Apply returns
 // nil until the answer is complete.
 func (s *Machine) Apply(t *Tx, index uint64, cmd *metapb.Command) *metapb.Response {
-	t.index, t.now, t.session = index, cmd.GetTime(), rfs.SessionID(cmd.GetSession())
+	t.cmd, t.index, t.now, t.session = cmd, index, cmd.GetTime(), rfs.SessionID(cmd.GetSession())
 	if s.cluster.has(placement.Version4) {
 		t.lineage, t.served = &s.lineage, cmp.Or(cmd.GetServed(), t.now)
 	}
@@ -43,6 +43,9 @@ func (s *Machine) Apply(t *Tx, index uint64, cmd *metapb.Command) *metapb.Respon
 	if id := rfs.SessionID(cmd.GetSession()); id != 0 && s.sessions.live[id] == nil {
 		return sessionLost(id)
 	}
+	if id := s.intents.awaited[RequestID{cmd.GetNonce(), cmd.GetSeq()}]; id != 0 {
+		return &metapb.Response{Awaits: id}
+	}
 	if at := attr.Subjects(cmd); t.lineage != nil && (attr.IsSnapshot(rfs.InodeID(at[0].Inode)) || attr.IsSnapshot(rfs.InodeID(at[1].Inode))) {
 		return metapb.Refused(wire.StatusReadOnly)
 	}
@@ -53,8 +56,7 @@ func (s *Machine) Apply(t *Tx, index uint64, cmd *metapb.Command) *metapb.Respon
 		return &metapb.Response{Delegated: uint64(dir)}
 	}
 	rep := s.step(t, cmd)
-	if held := rfs.InodeID(rep.GetDelegated()); attr.ReservedIn(held) != 0 || held != 0 && (cmd.GetSubtree() != nil || cmd.GetPublish() != nil) || rep.GetPaused() != 0 {
-		// The answer is not stored, because the command will be tried again.
+	if isTriedAgain(cmd, rep) { // so the answer is not stored
 		return rep
 	}
 	s.answers.remember(t, cmd, rep)
@@ -62,6 +64,13 @@ func (s *Machine) Apply(t *Tx, index uint64, cmd *metapb.Command) *metapb.Respon
 		rep.Batch = append(before.Batch, rep.Batch...)
 	}
 	return s.answers.whole(RequestID{cmd.GetNonce(), cmd.GetSeq()}, rep, of)
+}
+
+// isTriedAgain reports whether the answer of step tells the leader to wait for something, and then repeat the command.
+func isTriedAgain(cmd *metapb.Command, rep *metapb.Response) bool {
+	held := rfs.InodeID(rep.GetDelegated())
+	return attr.ReservedIn(held) != 0 || rep.GetPaused() != 0 || rep.GetAwaits() != 0 ||
+		held != 0 && (cmd.GetSubtree() != nil || cmd.GetPublish() != nil || cmd.GetGroup() != nil)
 }
 
 // delegatedCommand returns the object that must be recalled before cmd can run, or 0. That is a delegated directory,
@@ -298,6 +307,8 @@ func (s *Machine) step(t *Tx, cmd *metapb.Command) *metapb.Response {
 		return recordHashes(t, op.RecordHashes, s.stock.list)
 	case *metapb.Command_SetStock:
 		return s.stock.set(t, op.SetStock)
+	case *metapb.Command_Group:
+		return s.stepGroup(t, op.Group)
 	}
 	return s.stepMap(t, cmd)
 }
@@ -341,6 +352,12 @@ func (s *Machine) batch(t *Tx, id rfs.SessionID, op *metapb.Batch) *metapb.Respo
 }
 
 func (s *Machine) openSession(t *Tx, nonce uint64, op *metapb.OpenSession) *metapb.Response {
+	if isFurther := s.cluster.groups.self != nil; isFurther != (op.GetJoins() != 0) {
+		return metapb.Refuse(wire.StatusInvalid, "only the first group opens sessions, and only the others are joined")
+	} else if isFurther {
+		s.sessions.join(t, rfs.SessionID(op.GetJoins()), nonce, op.GetName())
+		return &metapb.Response{Session: op.GetJoins()}
+	}
 	x := s.jobs.find(op.GetJob())
 	switch {
 	case s.cluster.counters.NextSession == 0:
@@ -433,6 +450,8 @@ func (s *Machine) stepMap(t *Tx, cmd *metapb.Command) *metapb.Response {
 	old := s.cluster.cmap
 	next, rep, err := s.cluster.mapAfter(cmd)
 	switch {
+	case s.cluster.groups.self != nil:
+		return metapb.Refuse(wire.StatusInvalid, "only the first metadata group changes the cluster map")
 	case err != nil:
 		return metapb.Refuse(metapb.StatusOf(err), "%v", err)
 	case next == nil:

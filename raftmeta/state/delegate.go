@@ -150,6 +150,11 @@ func (g *grants) delegate(t *Tx, id rfs.SessionID, cmd *metapb.Command) *metapb.
 	}
 	if object := rfs.InodeID(op.GetInode()); object != 0 {
 		d, st := g.delegable(t, object, op.GetShared())
+		// Only the service makes and removes borders.
+		hasTops := g.cluster.groups.self != nil && st == wire.StatusOK && d.Inode == rfs.RootInode
+		if hasTops || st == wire.StatusCrossDevice || st == wire.StatusOK && d.role == spread && !op.GetShared() {
+			st = wire.StatusWouldBlock
+		}
 		if st != wire.StatusOK {
 			return metapb.Refused(st)
 		}

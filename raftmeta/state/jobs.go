@@ -16,6 +16,7 @@ import (
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/codec"
+	"rfs/raftmeta/internal/grouppb"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"
 )
@@ -172,7 +173,13 @@ func (js *jobs) createJob(t *Tx, op *metapb.CreateJob) *metapb.Response {
 		}
 		parent = t.readNode(rfs.InodeID(rep.GetAttr().GetInode()))
 	}
-	rep := js.names.mknod(t, 0, &metapb.Mknod{Parent: uint64(parent.Inode), Name: []byte(op.GetName()), Mode: attr.TypeDir | 0o700, Uid: op.GetUid(), Gid: op.GetGid()}, 0)
+	rep := js.names.mknod(t, 0, &metapb.Mknod{
+		Parent: uint64(parent.Inode), Name: []byte(op.GetName()), Mode: attr.TypeDir | 0o700, Uid: op.GetUid(), Gid: op.GetGid(), Birth: js.place(op),
+	}, 0)
+	if rep.GetAwaits() != 0 {
+		js.names.intents.amend(t, rep.GetAwaits(), func(mk *grouppb.Make) { describeSpace(mk, op, pool) })
+		return rep
+	}
 	switch wire.Status(rep.GetStatus()) {
 	case wire.StatusOK:
 		if rep.GetDelegated() != 0 {
@@ -193,11 +200,16 @@ func (js *jobs) createJob(t *Tx, op *metapb.CreateJob) *metapb.Response {
 	}
 	x := &metapb.Job{
 		Name: op.GetName(), Label: op.GetName(), Inode: uint64(n.Inode), Uid: n.UID, Gid: n.GID, Pool: uint32(n.Layout.Pool),
-		Made: t.now, Until: op.GetUntil(), Force: op.GetForce(),
+		Made: t.now, Until: op.GetUntil(), Force: op.GetForce(), Spread: op.GetBirth().GetSpread(),
+	}
+	if n.isStub() { // the other group has the account
+		x.LimitBytes, x.LimitFiles = op.GetBytes(), op.GetFiles()
 	}
 	js.byName[x.GetName()] = n.Inode
 	js.putJob(t, x)
-	t.putExpiry(n, x)
+	if t.putExpiry(n, x); n.isStub() {
+		return js.answer(x)
+	}
 	quota := &metapb.SetQuota{Inode: uint64(n.Inode), Limit: &metapb.Amount{Bytes: op.GetBytes(), Files: op.GetFiles()}}
 	if rep := js.accounts.setQuota(t, quota); rep.GetStatus() != 0 {
 		return rep
@@ -453,6 +465,9 @@ func (js *jobs) removeGhosts(t *Tx, space, dir rfs.InodeID, hash uint64, most in
 func (js *jobs) dropRemoved(t *Tx, space, dir rfs.InodeID) {
 	t.del(keyOf(t.half, kRemoved).ino(space).ino(dir))
 	if d := t.readAnyNode(dir); d != nil {
+		if d.isStub() {
+			js.names.intents.removeAll(t, d.Inode, d.group())
+		}
 		js.names.dropNode(t, d)
 	}
 }
@@ -505,7 +520,8 @@ func (js *jobs) describeJob(x *metapb.Job, mounts uint32) *metapb.Job {
 	x = proto.CloneOf(x)
 	x.Mounts = mounts
 	if a := js.accounts.byID[rfs.InodeID(x.GetInode())]; a != nil {
-		x.LimitBytes, x.LimitFiles, x.UsedBytes, x.UsedFiles = a.limit.Bytes, a.limit.Files, a.used.Bytes, a.used.Files
+		used := js.accounts.usedEverywhere(rfs.InodeID(x.GetInode()))
+		x.LimitBytes, x.LimitFiles, x.UsedBytes, x.UsedFiles = a.limit.Bytes, a.limit.Files, used.Bytes, used.Files
 	}
 	return x
 }
@@ -513,6 +529,9 @@ func (js *jobs) describeJob(x *metapb.Job, mounts uint32) *metapb.Job {
 // listJobs returns the spaces of one job or of all jobs, sorted by name. It omits spaces whose directory an
 // administrator has removed or moved.
 func (js *jobs) listJobs(op *metapb.ListJobs) *metapb.Response {
+	if len(op.GetSpaces()) > 0 {
+		return js.accountsOfSpaces(op)
+	}
 	js.mu.RLock()
 	rep, v := js.recordedJobs(op), js.view()
 	r := reader{r: v.r, half: js.half, cache: new(cache)}

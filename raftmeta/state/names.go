@@ -30,6 +30,7 @@ type names struct {
 	trash     *trash
 	catalog   *catalog
 	extents   *extents
+	intents   *intents
 }
 
 // readDir returns a directory, or why the inode is not one.
@@ -40,6 +41,8 @@ func (t *Tx) readDir(ino rfs.InodeID) (*Inode, wire.Status) {
 		return nil, wire.StatusNotFound
 	case !n.IsDir():
 		return nil, wire.StatusNotDir
+	case n.isStub():
+		return nil, wire.StatusCrossDevice
 	}
 	return n, wire.StatusOK
 }
@@ -374,6 +377,9 @@ func (ns *names) mknod(t *Tx, id rfs.SessionID, op *metapb.Mknod, pick uint64) *
 	if st := attr.MayMake(&d.Attr, typ, op.GetTarget()); st != wire.StatusOK {
 		return metapb.Refused(st)
 	}
+	if typ == attr.TypeDir && ns.intents.isElsewhere(op.GetBirth()) {
+		return ns.makeBorder(t, d, p, op)
+	}
 	var n *Inode
 	var no *metapb.Response
 	if typ == attr.TypeFile {
@@ -391,6 +397,7 @@ func (ns *names) mknod(t *Tx, id rfs.SessionID, op *metapb.Mknod, pick uint64) *
 		n.Size = int64(len(n.target))
 	case attr.TypeDir:
 		d.Nlink++
+		n.role = roleOf(op.GetBirth())
 	}
 	t.putEntry(d.Inode, p, op.GetName(), n)
 	t.putNode(n)
@@ -454,13 +461,17 @@ func (ns *names) unlink(t *Tx, op *metapb.Unlink) *metapb.Response {
 		return metapb.Refused(wire.StatusIsDir)
 	case !n.IsDir() && op.GetDir():
 		return metapb.Refused(wire.StatusNotDir)
+	case n.isStub() && n.Size > 0:
+		return ns.intents.removeTop(t, n)
 	case n.IsDir() && !ns.isEmpty(t, n):
 		return notEmpty(n)
 	}
 	if no := ns.catalog.policies.mayEnd(n.Inode); no != nil {
 		return no
 	}
-	ns.trash.keepName(t, d, op.GetName(), n, removal{own: op.GetOwn(), process: op.GetProcess()})
+	if !n.isStub() {
+		ns.trash.keepName(t, d, op.GetName(), n, removal{own: op.GetOwn(), process: op.GetProcess()})
+	}
 	ns.remove(t, d, p, n)
 	return t.answerWith(n)
 }
@@ -522,6 +533,7 @@ func (ns *names) dropNode(t *Tx, n *Inode) {
 		return
 	}
 	t.saveVersion(n)
+	t.dropBorder(n)
 	if !n.plain {
 		t.fail(t.scan(keyOf(t.half, kXattr).ino(ino), nil, func(k, _ []byte) (bool, error) {
 			t.del(keyOf(t.half, kXattr).bytes(k))
@@ -590,6 +602,9 @@ func (ns *names) rename(t *Tx, id rfs.SessionID, op *metapb.Rename) *metapb.Resp
 		if old = t.readNode(to.ent.inode); old == nil {
 			return dangling(nd, to)
 		}
+	}
+	if no := ns.mayRenameAtBorder(t, d, nd, n, old, flags); no != nil {
+		return no
 	}
 	if n.IsDir() && d != nd && t.within(nd, n.Inode) {
 		return metapb.Refused(wire.StatusInvalid)
@@ -681,6 +696,11 @@ func (ns *names) move(t *Tx, id rfs.SessionID, d, nd, n, old *Inode, from, to en
 		return metapb.Refused(wire.StatusNotDir)
 	case !n.IsDir() && old.IsDir():
 		return metapb.Refused(wire.StatusIsDir)
+	case old.isStub() && old.Size > 0:
+		if no := ns.mayMove(t, n, d, nd); no != nil {
+			return no
+		}
+		return ns.intents.removeTop(t, old)
 	case old.IsDir() && !ns.isEmpty(t, old):
 		return notEmpty(old)
 	}
@@ -696,7 +716,7 @@ func (ns *names) move(t *Tx, id rfs.SessionID, d, nd, n, old *Inode, from, to en
 	if no != nil {
 		return no
 	}
-	if old != nil {
+	if old != nil && !old.isStub() {
 		ns.trash.keepName(t, nd, op.GetNewName(), old, removal{})
 	}
 	ns.reparent(t, n, d, nd)

@@ -203,7 +203,7 @@ func (pb *publisher) find(t *Tx, v visitor, top rfs.InodeID, to *destination) *m
 			return metapb.Refused(wire.StatusNotDir)
 		case len(to.names[1]) == 0:
 			return metapb.Refused(wire.StatusExist)
-		case pb.grants.inTheWay(t, 0, n.Inode) != 0:
+		case n.isStub() || pb.grants.inTheWay(t, 0, n.Inode) != 0:
 			return metapb.Refused(wire.StatusStale)
 		}
 		to.dir, to.names = n, to.names[1:]

@@ -8,6 +8,7 @@ import (
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/codec"
+	"rfs/raftmeta/internal/grouppb"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"
 )
@@ -38,6 +39,7 @@ type accounts struct {
 	uncounted map[rfs.InodeID]uncounted
 	toCount   []rfs.InodeID // uncounted directories, plus stale entries
 	owners    owners
+	loans     loans
 
 	reservedBy map[rfs.SessionID]map[rfs.InodeID]struct{} // the accounts in which each session has a reservation
 
@@ -48,11 +50,12 @@ type accounts struct {
 
 func (ac *accounts) load(r reader) error {
 	ac.byID, ac.cut, ac.owners = map[rfs.InodeID]*account{}, map[rfs.InodeID]int64{}, owners{}
+	ac.loans.reset()
 	ac.reservedBy = map[rfs.SessionID]map[rfs.InodeID]struct{}{}
 	ac.uncounted, ac.toCount = map[rfs.InodeID]uncounted{}, nil
 	ac.changed, ac.changedReserved = map[rfs.InodeID]struct{}{}, map[reservation]struct{}{}
 	return r.loadAll(loader{kAccount, ac.loadAccount}, loader{kUncounted, ac.loadUncounted}, loader{kOwners, ac.loadOwners},
-		loader{kReserved, ac.loadReserved}, loader{kCut, ac.loadCut})
+		loader{kReserved, ac.loadReserved}, loader{kCut, ac.loadCut}, loader{kLoan, ac.loans.load})
 }
 
 // account holds the limit and usage of a directory tree, a user or a group.
@@ -120,7 +123,7 @@ func (ac *accounts) recount(t *Tx, n *Inode, is counted) {
 
 // Counts returns what the inode adds to its accounts.
 func (n *Inode) Counts() attr.Quota {
-	if n.replaced || n.ext.trashed {
+	if n.replaced || n.ext.trashed || n.isStub() {
 		return attr.Quota{}
 	}
 	return n.Attr.Counts()
@@ -162,7 +165,7 @@ func (ac *accounts) addUsed(id rfs.InodeID, q attr.Quota) {
 func (ac *accounts) flush(t *Tx) {
 	for id := range ac.changed {
 		a := ac.byID[id]
-		if a.used.Files > 0 || attr.IsOwner(id) && a.limit != (attr.Quota{}) {
+		if a.used.Files > 0 || attr.IsOwner(id) && a.limit != (attr.Quota{}) || ac.loans.of[id] != nil {
 			t.set(keyOf(t.half, kAccount).ino(id), a.encode())
 			continue
 		}
@@ -188,20 +191,23 @@ func (ac *accounts) allows(t *Tx, id rfs.InodeID, more attr.Quota) *metapb.Respo
 	}
 	switch sum := a.used.Add(more); {
 	case more.Files > 0 && a.limit.Files > 0 && sum.Files > a.limit.Files:
-		return ac.refuse(id, "the quota of %s is %d files: remove some, or ask for more (rfs quota)", attr.NameAccount(id), a.limit.Files)
+		return ac.refuse(t, id, attr.Quota{Files: sum.Files - a.limit.Files}, "the quota of %s is %d files: remove some, or ask for more (rfs quota)", attr.NameAccount(id), a.limit.Files)
 	case more.Bytes > 0 && a.limit.Bytes > 0 && sum.Bytes > a.limit.Bytes:
 		if ac.inForce(id).spares > 0 && sum.Bytes-ac.beyondSlack(id) <= a.limit.Bytes {
 			return recallSpare(id)
 		}
-		return ac.refuse(id, "the quota of %s is %d bytes: remove files, or ask for more (rfs quota)", attr.NameAccount(id), a.limit.Bytes)
+		return ac.refuse(t, id, attr.Quota{Bytes: sum.Bytes - a.limit.Bytes}, "the quota of %s is %d bytes: remove files, or ask for more (rfs quota)", attr.NameAccount(id), a.limit.Bytes)
 	case more.Files > 0 && ac.allReserved(a):
 		return &metapb.Response{Delegated: uint64(attr.ReservedFiles(id))}
 	}
 	return nil
 }
 
-// refuse returns the answer of a full account. It names the account for the leader (replica/quota.go).
-func (ac *accounts) refuse(id rfs.InodeID, format string, args ...any) *metapb.Response {
+// refuse returns the answer of an account that lacks some room. It names the account for the leader (replica/quota.go).
+func (ac *accounts) refuse(t *Tx, id rfs.InodeID, lacks attr.Quota, format string, args ...any) *metapb.Response {
+	if ac.mayBorrow(t, id) {
+		return &metapb.Response{Delegated: uint64(attr.RoomElsewhere(id)), Reserved: attr.QuotaToPB(lacks)}
+	}
 	no := metapb.Refuse(wire.StatusQuota, format, args...)
 	if ac.cluster.has(placement.Version7) {
 		no.Quotas = []*metapb.Quota{{Account: uint64(id), Used: attr.QuotaToPB(ac.taken(id))}}
@@ -325,7 +331,9 @@ func (ac *accounts) setQuota(t *Tx, op *metapb.SetQuota) *metapb.Response {
 		return metapb.Refuse(wire.StatusNotFound, "it has no quota")
 	case op.GetRemove():
 		around := rfs.InodeID(0)
-		if d.Inode != rfs.RootInode {
+		if d.isTop() {
+			around = ac.openBranch(t, t.inherited(d.Inode))
+		} else if d.Inode != rfs.RootInode {
 			if p := t.readNode(d.Parent); p != nil {
 				around = p.Account
 			}
@@ -430,8 +438,8 @@ func (ac *accounts) Accounts(of rfs.InodeID) (out []attr.Account, err error) {
 		counting[u.account] = true
 	}
 	for id, a := range ac.byID {
-		if of == 0 || of == id {
-			out = append(out, attr.Account{Dir: id, Limit: a.limit, Used: a.used, Counting: counting[id] || attr.IsOwner(id) && ac.owners.isCounting()})
+		if (of == 0 || of == id) && !ac.isBranch(id) {
+			out = append(out, attr.Account{Dir: id, Limit: a.limit, Used: ac.usedEverywhere(id), Counting: counting[id] || attr.IsOwner(id) && ac.owners.isCounting()})
 		}
 	}
 	v := ac.view()
@@ -451,7 +459,13 @@ func (ac *accounts) Accounts(of rfs.InodeID) (out []attr.Account, err error) {
 			// The directory or its quota was removed, and only open or uncounted files are left.
 			continue
 		}
-		if d.Inode != rfs.RootInode {
+		if d.isTop() {
+			from := new(grouppb.Inherited)
+			if _, err := v.message(topKey(v.half, d.Inode), from); err != nil {
+				return nil, err
+			}
+			a.Around = rfs.InodeID(from.GetAccount())
+		} else if d.Inode != rfs.RootInode {
 			around, err := v.node(d.Parent)
 			if err != nil {
 				return nil, err

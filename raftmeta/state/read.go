@@ -11,6 +11,7 @@ import (
 
 	"rfs"
 	"rfs/raftmeta/attr"
+	"rfs/raftmeta/internal/grouppb"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"
 )
@@ -40,6 +41,8 @@ func (s *Machine) Read(id rfs.SessionID, q *metapb.Query) (*metapb.Response, err
 		return s.jobs.listJobs(op.ListJobs), nil
 	case *metapb.Query_GetStock:
 		return s.getStock()
+	case *metapb.Query_GetGroups:
+		return grouppb.Answer(s.Table()), nil
 	case *metapb.Query_ListRecords:
 		return s.listRecords(op.ListRecords)
 	case *metapb.Query_Subtree:
@@ -216,6 +219,8 @@ func (r reader) dir(ino rfs.InodeID) (*Inode, *metapb.Response, error) {
 		return nil, metapb.Refused(wire.StatusStale), err
 	case !d.IsDir():
 		return nil, metapb.Refused(wire.StatusNotDir), nil
+	case d.isStub():
+		return nil, metapb.Refuse(wire.StatusCrossDevice, "directory %v is in another metadata group", ino), nil
 	}
 	return d, nil, nil
 }

@@ -158,7 +158,7 @@ func (ac *accounts) reserve(t *Tx, id rfs.SessionID, op *metapb.Reserve) *metapb
 	case q.Bytes < need.Bytes && others.spares > 0 && need.Bytes <= a.limit.Bytes-used.Bytes:
 		return recallSpare(dir)
 	case q.Bytes < need.Bytes:
-		return ac.refuse(dir, "the quota of %s is %d bytes, and %d are used: remove files, or ask for more (rfs quota)", attr.NameAccount(dir), a.limit.Bytes, a.used.Bytes)
+		return ac.refuse(t, dir, attr.Quota{Bytes: need.Bytes - q.Bytes}, "the quota of %s is %d bytes, and %d are used: remove files, or ask for more (rfs quota)", attr.NameAccount(dir), a.limit.Bytes, a.used.Bytes)
 	case q.Files < need.Files:
 		return metapb.Refuse(wire.StatusQuota, "the quota of %s is %d files, and %d are there: remove some, or ask for more (rfs quota)", attr.NameAccount(dir), a.limit.Files, a.used.Files)
 	}

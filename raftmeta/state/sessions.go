@@ -64,12 +64,24 @@ func sessionLost(id rfs.SessionID) *metapb.Response {
 
 // begin begins a session under the next number.
 func (ss *sessions) begin(t *Tx, nonce uint64, name string) rfs.SessionID {
-	id := ss.cluster.counters.NextSession
+	id := rfs.SessionID(ss.cluster.counters.NextSession)
 	ss.cluster.counters.NextSession++
+	ss.put(t, id, nonce, name)
+	return id
+}
+
+// join lets a session of the first group use this one.
+func (ss *sessions) join(t *Tx, id rfs.SessionID, nonce uint64, name string) {
+	if ss.live[id] == nil && ss.leftovers[id] == nil {
+		ss.cluster.counters.NextSession = max(ss.cluster.counters.NextSession, uint32(id)+1)
+		ss.put(t, id, nonce, name)
+	}
+}
+
+func (ss *sessions) put(t *Tx, id rfs.SessionID, nonce uint64, name string) {
 	l := &session{nonce: nonce, name: name, opens: map[rfs.InodeID]struct{}{}}
-	ss.live[rfs.SessionID(id)] = l
-	t.set(keyOf(t.half, kSession).u32(id), l.encode())
-	return rfs.SessionID(id)
+	ss.live[id] = l
+	t.set(keyOf(t.half, kSession).u32(uint32(id)), l.encode())
 }
 
 // end ends a session whose files are released, or left to a leftover.

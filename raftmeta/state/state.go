@@ -7,6 +7,8 @@ import (
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/codec"
+	"rfs/raftmeta/internal/grouppb"
+	"rfs/raftmeta/internal/route"
 )
 
 // Machine is the state machine. Apply is a pure step: its changes and its answer follow from the state and the command
@@ -16,6 +18,7 @@ import (
 // Machine dispatches to parts. Each owns some kinds of keys (see the package doc) and their mirror in memory, and
 // calls only parts on lines below its own. They share the store and its lock, since one batch changes them together.
 //
+//	borders    6 *        carries out the intents of other groups, and finishes its own
 //	undelete              takes names out of the trash, and brings the settings of directories back
 //	stock      I Y        files that a stage-in may clone, by their hashes
 //	publisher  L          makes files appear whole
@@ -25,6 +28,7 @@ import (
 //	jobs       j k z      spaces of jobs
 //	rates      8          what `rfs job limit` allows jobs and users
 //	names      i d x t    inodes, entries, extended attributes, truncations
+//	intents    4 5 +      what other groups have to do for this one; the names of their directories
 //	trash      B T E D    removed names
 //	streams    S y        changes for programs that watch
 //	lineage    N          the name of each inode, and the directories above it
@@ -36,7 +40,7 @@ import (
 //	objects    O Q 0 1 2  references to sealed objects
 //	catalog    H          the snapshots of each account
 //	policies   Z          the admin's bounds and protection of each account
-//	accounts   u U w g h  quotas and reservations
+//	accounts   u U w g h  quotas and reservations; 7: their parts in other groups
 //	answers    a r        each command takes effect once
 //	fileLocks  l          flock and POSIX locks
 //	grants     o v        open files, cache modes, delegations; on the leader, claims
@@ -44,7 +48,7 @@ import (
 //	shrunk                when files were last truncated; in memory only
 //	sessions   s n e f    sessions, their inode numbers, their ends
 //	queue      q c        removed inodes whose shards are still to be deleted
-//	cluster    M C G      map, counters, replicas
+//	cluster    M C G 3 !  map, counters, replicas, groups
 //
 // The exported methods of the parts take the lock, and answer as of one applied index, unless they are a part of an
 // Update.
@@ -78,6 +82,8 @@ type Machine struct {
 	publisher publisher
 	stock     stock
 	undelete  undelete
+	intents   intents
+	borders   borders
 }
 
 // New returns a state machine on a store. It is empty until OpenHalf.
@@ -103,9 +109,10 @@ func New(db *pebble.DB) *Machine {
 	s.lineage = lineage{store: st}
 	s.streams = streams{store: st, policies: &s.policies, lineage: &s.lineage}
 	s.trash = trash{store: st, cluster: &s.cluster, lineage: &s.lineage, catalog: &s.catalog}
+	s.intents = intents{store: st, cluster: c}
 	s.names = names{
 		cluster: c, queue: q, sessions: ss, grants: g, fileLocks: &s.fileLocks, accounts: &s.accounts, packs: &s.packs, shrunk: &s.shrunk,
-		streams: &s.streams, trash: &s.trash, catalog: &s.catalog, extents: &s.extents,
+		streams: &s.streams, trash: &s.trash, catalog: &s.catalog, extents: &s.extents, intents: &s.intents,
 	}
 	s.jobs = jobs{store: st, cluster: c, sessions: ss, grants: g, accounts: &s.accounts, names: &s.names}
 	s.undelete = undelete{
@@ -117,6 +124,7 @@ func New(db *pebble.DB) *Machine {
 	s.aging = aging{store: st, grants: g, trash: &s.trash, names: &s.names, jobs: &s.jobs}
 	s.publisher = publisher{cluster: c, grants: g, accounts: &s.accounts, packs: &s.packs, streams: &s.streams, trash: &s.trash, names: &s.names}
 	s.stock = stock{store: st, cluster: c, grants: g, accounts: &s.accounts, packs: &s.packs, streams: &s.streams, trash: &s.trash, names: &s.names, clones: &s.clones, aging: &s.aging}
+	s.borders = borders{cluster: c, grants: g, accounts: &s.accounts, intents: &s.intents, names: &s.names, jobs: &s.jobs}
 	return s
 }
 
@@ -130,6 +138,7 @@ func (s *Machine) OpenHalf(half byte) error {
 		s.store.load, s.cluster.load, s.queue.load, s.sessions.load, s.lapses.load, s.shrunk.load, s.grants.load, s.fileLocks.load,
 		s.answers.load, s.accounts.load, s.packs.load, s.lineage.load, s.streams.load, s.trash.load, s.jobs.load, s.aging.load,
 		s.policies.load, s.catalog.load, s.objects.load, s.pauses.load, s.publisher.load, s.hashes.load, s.stock.load,
+		s.intents.load,
 	} {
 		if err := load(r); err != nil {
 			return err
@@ -140,12 +149,21 @@ func (s *Machine) OpenHalf(half byte) error {
 
 // InitialState writes the state of a new cluster. Replicas of all releases write the same bytes.
 func InitialState(b *pebble.Batch, half byte, cluster rfs.UUID, version placement.Version, members []attr.Member, made int64) error {
+	return initialState(b, half, cluster, version, members, made, nil)
+}
+
+// initialState is InitialState for any group. self is nil for the first.
+func initialState(b *pebble.Batch, half byte, cluster rfs.UUID, version placement.Version, members []attr.Member, made int64, self *grouppb.Self) error {
 	ms := Membership{Cluster: cluster, Members: members}
 	c := counters{NextInode: uint64(rfs.RootInode) + 1, NextSession: 1, NextPurge: 1, nextEnded: 1, Inodes: 1, NextMember: 1, Made: made}
 	for _, m := range members {
 		ms.Voters, c.NextMember = append(ms.Voters, m.ID), max(c.NextMember, m.ID+1)
 	}
 	t := newTx(b, half, 0)
+	if self != nil {
+		c.NextInode = uint64(self.GetBlocks()[0]) * route.BlockSize
+		t.setMessage(keyOf(half, kSelf), self)
+	}
 	root := &Inode{Attr: attr.Attr{
 		Inode: rfs.RootInode, Mode: attr.TypeDir | 0o755, Nlink: 2, Parent: rfs.RootInode,
 		Atime: made, Mtime: made, Ctime: made, Btime: made, Change: attr.InitIndex,

@@ -11,6 +11,7 @@ import (
 
 	"rfs"
 	"rfs/raftmeta/codec"
+	"rfs/raftmeta/metapb"
 )
 
 // store is what the parts of the Machine share: the keys, and the lock of their mirrors. Inodes, entries, attributes
@@ -220,6 +221,7 @@ type Tx struct {
 	effects  Effects
 
 	// The command that is being applied:
+	cmd     *metapb.Command
 	index   uint64
 	now     int64 // its time by the sender's clock
 	served  int64 // its time by the leader's clock, since version 4
@@ -234,6 +236,9 @@ type Effects struct {
 	Waits   []RequestID   // lock waits granted or gone
 	Ended   []rfs.SessionID
 	Streams []rfs.InodeID // accounts whose streams have new changes
+	Intents []uint64      // that were added or finished
+	Stubs   []rfs.InodeID // whose tops may have to inherit something new
+	Groups  bool          // the table of groups, or what the group follows, changed
 	Mapped  bool          // the cluster map changed
 	Queued  bool          // there is new work for the cleaner
 }
@@ -322,6 +327,9 @@ func (t *Tx) putNode(n *Inode) {
 
 // putQuietly stores n and leaves Attr.Change as it is, so that clients keep their cached attributes.
 func (t *Tx) putQuietly(n *Inode) {
+	if n.isStub() {
+		t.effects.Stubs = append(t.effects.Stubs, n.Inode)
+	}
 	if !t.changes.drafts.dir.stores(n) {
 		t.set(keyOf(t.half, kInode).ino(n.Inode), n.encode())
 	}

@@ -81,8 +81,8 @@ func (s *Machine) FullQuotas(part float64, most int) (out []attr.Account) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	for id, a := range s.accounts.byID {
-		x := attr.Account{Dir: id, Limit: a.limit, Used: a.used}
-		if full := x.Full(); full > 0 && full >= part {
+		x := attr.Account{Dir: id, Limit: a.limit, Used: s.accounts.usedEverywhere(id)}
+		if full := x.Full(); full > 0 && full >= part && !s.accounts.isBranch(id) {
 			out = append(out, x)
 		}
 	}

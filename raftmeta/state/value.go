@@ -68,6 +68,7 @@ type Inode struct {
 	// counts for no quota.
 	replaced bool
 	ext      extension
+	role     role // of a directory in a cluster with several groups
 }
 
 // The deletion of a file with at most nearStripes stripes is sent only to the targets of those stripes. For a longer
@@ -134,7 +135,7 @@ func (n *Inode) encode() []byte {
 			e.I64(n.Filled.Unsure)
 		}
 	}
-	return append(e, n.target...)
+	return append(n.appendRole(e), n.target...)
 }
 
 func decodeNode(ino rfs.InodeID, b []byte) (*Inode, error) {
@@ -195,6 +196,8 @@ func (n *Inode) decode(ino rfs.InodeID, b []byte) error {
 			n.Filled.Unsure = int64(le.Uint64(more))
 		}
 		d.Check(n.Filled != attr.Filled{} && flags <= 3 && (len(more) == 0 || n.Filled.Unsure > 0))
+	} else if n.IsDir() && len(rest) > 0 {
+		d.Check(n.decodeRole(rest))
 	} else {
 		n.target = string(rest)
 	}

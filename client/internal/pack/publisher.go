@@ -28,7 +28,7 @@ type Publisher struct {
 
 	mu      sync.Mutex
 	lanes   map[rfs.InodeID]*lane
-	numbers []rfs.InodeID // unused object numbers for packs, allocated by the service
+	numbers map[uint32][]rfs.InodeID // unused object numbers for packs, by the block of the directories that may use them
 }
 
 // A lane queues the batches of one directory, so that waiting for the recall of one directory delays no other.
@@ -82,7 +82,7 @@ func (pb *Publisher) Publish(dir *attr.Attr, p []byte, f *metapb.Published) (*me
 // lane returns the lane of a directory. mu is held.
 func (pb *Publisher) lane(dir rfs.InodeID) *lane {
 	if pb.lanes == nil {
-		pb.lanes = map[rfs.InodeID]*lane{}
+		pb.lanes, pb.numbers = map[rfs.InodeID]*lane{}, map[uint32][]rfs.InodeID{}
 	}
 	if pb.lanes[dir] == nil {
 		pb.lanes[dir] = new(lane)
@@ -127,22 +127,26 @@ func (pb *Publisher) send(ctx context.Context, op *metapb.Publish) (*metapb.Resp
 	if number := rfs.InodeID(rep.GetOffset()); number != 0 {
 		pb.mu.Lock()
 		defer pb.mu.Unlock()
-		pb.numbers = append(pb.numbers, number)
+		block := blockOf(rfs.InodeID(op.GetDir()))
+		pb.numbers[block] = append(pb.numbers[block], number)
 	}
 	return rep, err
 }
 
-// number returns an unused object number for a pack.
-func (pb *Publisher) number(ctx context.Context) (rfs.InodeID, error) {
+// number returns an unused object number for a pack, from the Raft group of a directory.
+func (pb *Publisher) number(ctx context.Context, dir rfs.InodeID) (rfs.InodeID, error) {
 	pb.mu.Lock()
-	if last := len(pb.numbers) - 1; last >= 0 {
+	if have := pb.numbers[blockOf(dir)]; len(have) > 0 {
 		defer pb.mu.Unlock()
-		number := pb.numbers[last]
-		pb.numbers = pb.numbers[:last]
-		return number, nil
+		pb.numbers[blockOf(dir)] = have[:len(have)-1]
+		return have[len(have)-1], nil
 	}
 	pb.mu.Unlock()
-	rep, err := pb.Send(ctx, &metapb.Publish{})
+	op := new(metapb.Publish)
+	if blockOf(dir) != 0 { // a command without a directory goes to the first group, and recalls nothing
+		op.Dir = uint64(dir)
+	}
+	rep, err := pb.Send(ctx, op)
 	return rfs.InodeID(rep.GetOffset()), err
 }
 
@@ -158,7 +162,7 @@ func (pb *Publisher) write(ctx context.Context, b *batch) error {
 			copy(buf.Shards[shard].Bytes(off, off+uint32(n)), p[at:])
 		})
 	}
-	number, err := pb.number(ctx)
+	number, err := pb.number(ctx, rfs.InodeID(b.op.GetDir()))
 	if err != nil {
 		return err
 	}

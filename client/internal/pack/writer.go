@@ -235,8 +235,13 @@ func (w *Writer) divide(files []waiter) (packs []*Pack) {
 // fits reports whether a file of the given size fits the pack.
 func (p *Pack) fits(o *stripeio.Object, size int64) bool {
 	first := p.Members[0].File.Stripes()
-	return p.size+size <= capacity(o.Layout) && o.Layout.Unit == first.Layout.Unit && max(o.File, first.File)-min(o.File, first.File) < maxSpan
+	return p.size+size <= capacity(o.Layout) && o.Layout.Unit == first.Layout.Unit &&
+		max(o.File, first.File)-min(o.File, first.File) < maxSpan && blockOf(o.File) == blockOf(first.File)
 }
+
+// blockOf returns the block of 2^32 numbers that an inode is in. All inodes of a block are in one Raft group, and only
+// that group may count the files of a pack.
+func blockOf(ino rfs.InodeID) uint32 { return uint32(ino >> 32) }
 
 // send writes a pack to its targets, and reports whether they have it. The pack takes its id and its slot from its
 // last file.

@@ -32,7 +32,7 @@ type Backlog struct {
 	kick   chan struct{} // capacity 1: there are changes to report
 	hurry  chan struct{} // capacity 1: a caller waits for the report
 	trace  *trace.Client
-	delays atomic.Int64 // how many callers of DelayNames want fewer reports
+	delays *atomic.Int64 // how many callers of DelayNames want fewer reports
 
 	mu    sync.Mutex // guards all below; is locked after the cache's shared mutex
 	open  bool       // there is a session
@@ -95,8 +95,8 @@ const (
 
 func newBacklog(t *trace.Client) *Backlog {
 	return &Backlog{
-		trace: t,
-		kick:  make(chan struct{}, 1), hurry: make(chan struct{}, 1), news: make(chan struct{}),
+		trace: t, delays: new(atomic.Int64),
+		kick: make(chan struct{}, 1), hurry: make(chan struct{}, 1), news: make(chan struct{}),
 		last: map[rfs.InodeID]uint64{}, lost: map[rfs.InodeID]struct{}{}, made: map[rfs.InodeID]*madeFile{},
 		vacated: map[spot]uint64{}, touched: map[rfs.InodeID]*metapb.Command{}, overwrites: map[rfs.InodeID]uint64{},
 	}
@@ -214,13 +214,45 @@ func (q *Backlog) awaitNews(ctx context.Context) error {
 // It need not wait for a file whose Create is unsent, because that is queued behind those changes anyway.
 func (q *Backlog) Precede(ctx context.Context, ino rfs.InodeID) error {
 	q.mu.Lock()
-	m := q.made[ino]
-	wait := (m == nil || m.reopened) && q.told < q.changed && q.newest != ino
+	wait := !q.isQueued(ino) && q.told < q.changed && q.newest != ino
 	q.mu.Unlock()
 	if !wait {
 		return nil
 	}
 	return q.Flush(ctx)
+}
+
+// IsQueued reports whether a file's next bytes cannot survive a crash without its unsent Create.
+func (q *Backlog) IsQueued(ino rfs.InodeID) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.isQueued(ino)
+}
+
+func (q *Backlog) isQueued(ino rfs.InodeID) bool { return q.made[ino] != nil && !q.made[ino].reopened }
+
+// IsSettled reports whether the session lasts, and the service has all its changes that other clients can see.
+func (q *Backlog) IsSettled() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.open && q.told >= q.changed
+}
+
+// FlushVisible waits until the service has the earlier changes that other clients can see. It fails if the session has
+// ended, since some may be lost then.
+func (q *Backlog) FlushVisible(ctx context.Context) error {
+	if q.IsSettled() {
+		return nil
+	}
+	if err := q.Flush(ctx); err != nil {
+		return err
+	}
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if !q.open {
+		return rfs.ErrSessionLost
+	}
+	return nil
 }
 
 // hasVisible reports whether the service lacks a change that other clients can see.

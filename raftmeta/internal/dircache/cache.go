@@ -5,6 +5,7 @@ import (
 	"context"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"rfs"
@@ -37,6 +38,8 @@ type Config struct {
 	SyncNames bool
 	Names     int
 	Trace     *trace.Client // optional
+	// Delays counts the callers of DelayNames, so that several backlogs can share them. It is optional.
+	Delays *atomic.Int64
 }
 
 // A Cache carries out a client's calls on names and attributes (calls.go). Its methods, and those of its exported
@@ -73,6 +76,7 @@ func New(service Service, cfg Config) (*Cache, *Backlog) {
 		cfg.Trace = trace.NewClient()
 	}
 	mu, backlog, inflight, credit := new(sync.Mutex), newBacklog(cfg.Trace), newInflight(), new(walkCredit)
+	backlog.delays = cmp.Or(cfg.Delays, backlog.delays)
 	table, opens := &table{inflight: inflight}, &localOpens{backlog: backlog}
 	limited := &limitedQueries{Service: service, backlog: backlog, under: map[fair.Limit]int{}}
 	service = limited

@@ -55,6 +55,16 @@ func (c *Cache) Lookup(ctx context.Context, dir rfs.InodeID, name string) (attr.
 	return a, err
 }
 
+// Subdirectory returns the directory that a name refers to, if the cache knows that, or else 0.
+func (c *Cache) Subdirectory(dir rfs.InodeID, name string) rfs.InodeID {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if _, f, _ := c.table.find(dir, name); f != nil && f.attr.IsDir() && c.service.LeaseHolds() {
+		return f.attr.Inode
+	}
+	return 0
+}
+
 // Getattr returns the attributes of an inode. With fresh, the service asks the writers of a file for its size.
 func (c *Cache) Getattr(ctx context.Context, ino rfs.InodeID, fresh bool) (attr.Attr, error) {
 	if a, known := c.reader.getattrHere(ino); known {
@@ -116,7 +126,7 @@ func (c *Cache) Readlink(ctx context.Context, ino rfs.InodeID) (string, error) {
 
 // Make carries out a Create or a Mknod. op is the operation of cmd.
 func (c *Cache) Make(ctx context.Context, cmd *metapb.Command, op attr.Creation) (attr.OpenResult, error) {
-	if !c.backlog.admit(ctx) {
+	if !c.backlog.admit(ctx) || cmd.GetMknod().GetBirth() != nil {
 		return c.makeThere(ctx, cmd)
 	}
 	at := attr.Subjects(cmd)[0]

@@ -125,6 +125,16 @@ func (kc *Kernel) KeepName(dir rfs.InodeID, name string, a *attr.Attr) time.Dura
 	return 0
 }
 
+// KeepStub is KeepName for the name alone of a directory in another Raft group.
+func (kc *Kernel) KeepStub(dir rfs.InodeID, name string, sub rfs.InodeID) time.Duration {
+	kc.mu.Lock()
+	defer kc.mu.Unlock()
+	if d, f, _ := kc.table.find(dir, name); f != nil && f.attr.Inode == sub {
+		return kc.timeout(d, true)
+	}
+	return 0
+}
+
 // KeepAttr is KeepName for the answer to a Getattr. A directory's attributes are cached only if the directory itself
 // is delegated, and always with the shortest timeout.
 func (kc *Kernel) KeepAttr(a *attr.Attr) time.Duration {

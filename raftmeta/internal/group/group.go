@@ -36,6 +36,9 @@ type Config struct {
 	LogBytes   int64
 	CacheBytes int64
 	OnFsync    func(time.Duration) // may be nil
+	// Number is that of the group among those of its cluster. Requests to the other replicas carry it.
+	Number uint32
+
 	// AwayBytes is the least size to which the log may grow for a silent member: see retention. With 0 it does not grow.
 	AwayBytes  int64
 	tableBytes int // replaces the constant in tests
@@ -253,6 +256,18 @@ func (g *Group) closeStore() error {
 	g.wg.Wait()
 	return g.db.Close()
 }
+
+// HandOver transfers the leadership to the member at an address, unless that has fallen behind.
+func (g *Group) HandOver(to transport.Addr) {
+	const lag = 1000 // entries
+	g.handOver(func(id uint64) bool {
+		m, st := g.applied.member(id), g.raft.Status()
+		return m != nil && attr.SameAddr(m.Addr, to) && st.Progress[id].Match+lag >= st.HardState.GetCommit()
+	})
+}
+
+// IsRemoved reports whether the group has removed this replica.
+func (g *Group) IsRemoved() bool { return g.gone.Load() }
 
 // handOver transfers the leadership to the most advanced follower for which may returns true. It waits until that has
 // happened, but at most for an election timeout.

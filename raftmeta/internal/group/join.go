@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"rfs/raftmeta/attr"
+	"rfs/raftmeta/internal/route"
 	"rfs/raftmeta/metapb"
 	"rfs/transport"
 	"rfs/transport/wire"
@@ -41,9 +42,9 @@ func (g *Group) join(ctx context.Context, self identity, from uint64, addr trans
 	answered := slices.ContainsFunc(s.GetProgress(), func(p *metapb.Progress) bool { return p.GetId() == self.id && p.GetMatch() > 0 })
 	if !learner || answered {
 		if g.lost.Swap(&self) == nil {
-			g.log.Error("metadata replica has lost its store", "dir", g.cfg.Dir, "remedy", lostStore(self.id, g.cfg.Addr))
+			g.log.Error("metadata replica has lost its store", "dir", g.cfg.Dir, "remedy", g.lostStore(self.id, g.cfg.Addr))
 		}
-		return metapb.Refuse(wire.StatusUnavailable, "%s", lostStore(self.id, g.cfg.Addr))
+		return metapb.Refuse(wire.StatusUnavailable, "%s", g.lostStore(self.id, g.cfg.Addr))
 	}
 	if !g.call(ctx, func() { err = g.adopt(self) }) {
 		return metapb.Refused(wire.StatusUnavailable)
@@ -55,9 +56,13 @@ func (g *Group) join(ctx context.Context, self identity, from uint64, addr trans
 }
 
 // lostStore returns the message for a replica that has lost its store, including the commands to recover it.
-func lostStore(id uint64, a transport.Addr) string {
-	return fmt.Sprintf("metadata replica %d has lost its store: it holds nothing and does not vote; type `rfs meta remove %d`, then `rfs meta add %s`",
-		id, id, a.Address)
+func (g *Group) lostStore(id uint64, a transport.Addr) string {
+	flag := ""
+	if g.cfg.Number != 0 {
+		flag = fmt.Sprintf("--group %d ", g.cfg.Number)
+	}
+	return fmt.Sprintf("metadata replica %d has lost its store: it holds nothing and does not vote; type `rfs meta remove %s%d`, then `rfs meta add %s%s`",
+		id, flag, id, flag, a.Address)
 }
 
 func (g *Group) askStatus(ctx context.Context, addr transport.Addr) (*metapb.ReplicaStatus, error) {
@@ -69,7 +74,7 @@ func (g *Group) askStatus(ctx context.Context, addr transport.Addr) (*metapb.Rep
 	}
 	defer conn.Close()
 	rep := new(metapb.Response)
-	st, err := metapb.Exchange(ctx, conn, g.cfg.Arena, wire.OpAdmin, &metapb.AdminRequest{Kind: &metapb.AdminRequest_Status{Status: &metapb.Status{}}}, rep, 0)
+	st, err := metapb.Exchange(ctx, route.To(conn, g.cfg.Number), g.cfg.Arena, wire.OpAdmin, &metapb.AdminRequest{Kind: &metapb.AdminRequest_Status{Status: &metapb.Status{}}}, rep, 0)
 	if err == nil {
 		err = metapb.Error(wire.OpAdmin, st, rep)
 	}
@@ -94,7 +99,7 @@ func (g *Group) unfit(ctx context.Context, addr transport.Addr) *metapb.Response
 // member does not answer.
 func (g *Group) emptied(ctx context.Context, m attr.Member) *metapb.Response {
 	if s, err := g.askStatus(ctx, m.Addr); err == nil && s.GetId() == 0 && m.ID != g.ID() {
-		return metapb.Refuse(wire.StatusInvalid, "%s", lostStore(m.ID, m.Addr))
+		return metapb.Refuse(wire.StatusInvalid, "%s", g.lostStore(m.ID, m.Addr))
 	}
 	return nil
 }

@@ -14,6 +14,7 @@ import (
 	"rfs/internal/base/pause"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
+	"rfs/raftmeta/internal/route"
 	"rfs/raftmeta/metapb"
 	"rfs/transport"
 	"rfs/transport/wire"
@@ -281,7 +282,7 @@ func (g *Group) exchange(ctx context.Context, p *peer, b *metapb.RaftBatch) (wir
 	}
 	self, rep := g.self.Load(), new(metapb.Response)
 	b.Cluster, b.From, b.To, b.FromAddr, b.Version = self.cluster[:], self.id, p.id, attr.AddrToPB(g.cfg.Addr), uint32(g.cfg.Version)
-	st, err := metapb.Exchange(ctx, conn, g.cfg.Arena, wire.OpRaft, b, rep, 0)
+	st, err := metapb.Exchange(ctx, route.To(conn, g.cfg.Number), g.cfg.Arena, wire.OpRaft, b, rep, 0)
 	return st, rep, err
 }
 

@@ -49,7 +49,7 @@ const roleLeader = "leader"
 func (g *Group) Status(ctx context.Context) *metapb.ReplicaStatus {
 	out := &metapb.ReplicaStatus{Role: "uninitialized", Version: uint32(g.cfg.Version), Clock: time.Now().UnixNano()}
 	if self := g.lost.Load(); self != nil {
-		AddFault(out, attr.FaultLost, lostStore(self.id, g.cfg.Addr))
+		AddFault(out, attr.FaultLost, g.lostStore(self.id, g.cfg.Addr))
 	}
 	if g.gone.Load() {
 		AddFault(out, attr.FaultRemoved, fmt.Sprintf("metadata replica %d was removed from the cluster: stop rfsd, and empty %s; it can then be added again", g.ID(), g.cfg.Dir))

@@ -14,6 +14,7 @@ import (
 	"rfs/internal/base/random"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/codec"
+	"rfs/raftmeta/internal/route"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"
 )
@@ -167,7 +168,7 @@ func (t *transfer) send(ctx context.Context, c *metapb.SnapshotChunk) (wire.Stat
 	}
 	defer buf.Release()
 	copy(buf.Bytes(), t.body)
-	reply, err := conn.Call(ctx, wire.OpSnapshot, hdr, buf, nil)
+	reply, err := route.To(conn, t.g.cfg.Number).Call(ctx, wire.OpSnapshot, hdr, buf, nil)
 	if err != nil || reply.Status == wire.StatusCancelled {
 		return wire.StatusUnavailable, nil, errors.Join(err, metapb.Error(wire.OpSnapshot, reply.Status, nil))
 	}

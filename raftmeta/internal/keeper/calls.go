@@ -85,7 +85,7 @@ func allSlots(p *placement.Pool) []placement.Slot { return p.Slots }
 func (t *term) each(pool rfs.PoolID, slots func(*placement.Pool) []placement.Slot, f func(*placement.Map, rfs.TargetID) error) error {
 	done := map[rfs.TargetID]bool{}
 	for {
-		m := t.State.Map()
+		m := t.newestMap()
 		p := m.Pool(pool)
 		some := slots(p)
 		var todo []rfs.TargetID

@@ -165,6 +165,9 @@ func (d *deleter) recordProgress() {
 	if m := d.State.Map(); !m.Has(placement.Version2) {
 		op.Cursors = d.first.toStore(m, d.State.PurgeCursors())
 	}
+	if len(op.Cursors) > 0 {
+		d.newestMap() // the state queues files again whose slots have changed
+	}
 	for len(op.Cursors) > 0 || d.State.HasPurged() {
 		if d.execute(&metapb.Command{Op: &metapb.Command_Purged{Purged: op}}) != nil {
 			break // the leadership is about to end

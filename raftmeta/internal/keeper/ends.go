@@ -34,7 +34,7 @@ const settleMost = 1 << 10
 func (s *Sizes) longer(layout rfs.Layout, files map[rfs.InodeID]*attr.Attr) (longer map[rfs.InodeID]int64, unsettled map[rfs.InodeID]error, err error) {
 	longer, unsettled = map[rfs.InodeID]int64{}, map[rfs.InodeID]error{}
 	settled := map[rfs.InodeID]uint32{} // for each file, the last stripe that was settled
-	ask, since := slices.Sorted(maps.Keys(files)), s.State.Map()
+	ask, since := slices.Sorted(maps.Keys(files)), s.newestMap()
 	for n := int64(1); len(ask) > 0; n = min(2*n, settleMost) {
 		ends, err := s.askEnds(layout, ask, 0)
 		if err != nil {
@@ -44,7 +44,7 @@ func (s *Sizes) longer(layout rfs.Layout, files map[rfs.InodeID]*attr.Attr) (lon
 			more, err := s.missingEnd(since, files[ino], ends[ino])
 			return max(ends[ino], more), err
 		}))
-		m := s.State.Map()
+		m := s.newestMap()
 		ask = slices.DeleteFunc(ask, func(ino rfs.InodeID) bool {
 			a, end := files[ino], ends[ino]
 			if end == 0 || unsettled[ino] != nil {

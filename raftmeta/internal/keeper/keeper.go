@@ -36,7 +36,9 @@ type Config struct {
 	Leader    Leader
 	Transport transport.Transport
 	Log       *slog.Logger
-	Crowded   func() bool // reports whether the disks of the replicas are nearly full
+	// CatchUp returns when the state has the first group's newest map, or its context ends. It is nil in that group.
+	CatchUp func(context.Context)
+	Crowded func() bool // reports whether the disks of the replicas are nearly full
 
 	SessionLease, TargetLease, RebuildAfter, PackRest time.Duration
 	NoBalance                                         bool
@@ -74,11 +76,15 @@ func New(ctx context.Context, cfg Config) *Keeper {
 	k.Trash = &Trash{term: t, targets: k.Targets}
 	age, drain := &ager{term: t}, &drainer{term: t}
 	deletion := &deleter{term: t, targets: k.Targets, first: firstCursors{}, busy: map[rfs.TargetID]bool{}}
-	for _, pass := range []func() rest{
+	passes := []func() rest{
 		t.releaseLeftovers, t.countDirs, t.sweepTrims, t.cleanJobs, t.repackSparse, t.noteNames,
-		deletion.pass, age.pass, k.Trash.pass, k.Sizes.pass, k.Moves.pass, k.Targets.downDead,
+		deletion.pass, age.pass, k.Trash.pass, k.Sizes.pass,
 		drain.pass, t.syncSnapshots, tender{t, k.Trash}.pass, (&freer{term: t}).pass,
-	} {
+	}
+	if t.isFirst() {
+		passes = append(passes, k.Moves.pass, k.Targets.downDead)
+	}
+	for _, pass := range passes {
 		k.chores = append(k.chores, chore{pass, make(chan struct{}, 1)})
 	}
 	return k

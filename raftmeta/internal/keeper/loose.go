@@ -83,7 +83,7 @@ func (f *freer) free(l *state.Loose) error {
 		}
 		return slots
 	}, f.sync)
-	now := f.State.Map().Pool(pool.ID)
+	now := f.newestMap().Pool(pool.ID)
 	for id := range touched {
 		if now.Slots[id].Epoch != pool.Slots[id].Epoch {
 			return fmt.Errorf("a target of slot %d may have restarted before it flushed: %w", id, rfs.ErrUnavailable)

@@ -162,6 +162,9 @@ func (ts *Targets) Fenced() bool {
 
 // fencedBelow reports whether all targets that are up refuse the sessions whose ends have numbers below ended.
 func (ts *Targets) fencedBelow(m *placement.Map, ended uint32) bool {
+	if !ts.isFirst() { // the group ends a dead client's session only once they do
+		return true
+	}
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
 	return !slices.ContainsFunc(m.Targets, func(t placement.Target) bool { return t.State == placement.Up && ts.fences[t.ID] < ended })

@@ -30,6 +30,8 @@ type Trash struct {
 
 	freeing atomic.Bool // is set from the start of freeSpace until settled
 	starved atomic.Bool // a write waits for space
+	// starvings counts the heartbeats that have said so.
+	starvings atomic.Uint64
 }
 
 const (
@@ -43,7 +45,11 @@ const (
 func (tr *Trash) Freeing() bool { return tr.State.InTrash().Files > 0 || tr.freeing.Load() }
 
 func (tr *Trash) heartbeat(h *metapb.Heartbeat) (news bool) {
-	return slices.ContainsFunc(h.GetTargets(), (*metapb.TargetReport).GetStarved) && !tr.starved.Swap(true)
+	if !slices.ContainsFunc(h.GetTargets(), (*metapb.TargetReport).GetStarved) {
+		return false
+	}
+	tr.starvings.Add(1)
+	return !tr.starved.Swap(true)
 }
 
 func (tr *Trash) pass() rest {

@@ -18,6 +18,7 @@ import (
 	"rfs/internal/base/random"
 	"rfs/internal/observe/trace"
 	"rfs/raftmeta/attr"
+	"rfs/raftmeta/internal/route"
 	"rfs/raftmeta/metapb"
 	"rfs/transport"
 	"rfs/transport/wire"
@@ -53,6 +54,9 @@ func (p *Peer) Close() { p.line.Close() }
 // Each attempt asks one replica. If that replica names another as the leader, the leader is asked next. If it does not
 // answer or knows no leader, Do moves on to the next replica. Do backs off after each full round of failures.
 func (s *Service) Do(ctx context.Context, op wire.Op, req proto.Message, rep *metapb.Response, replyBytes int) error {
+	if err := s.join(ctx, 0); err != nil {
+		return err
+	}
 	ctx, cancel := context.WithCancelCause(s.withKey(ctx, req))
 	defer cancel(nil)
 	defer context.AfterFunc(s.ctx, func() { cancel(transport.ErrClosed) })()
@@ -131,7 +135,7 @@ func (s *Service) Do(ctx context.Context, op wire.Op, req proto.Message, rep *me
 			s.tryNext(p)
 		}
 		if fails++; fails%s.peerCount() == 0 {
-			if err := s.refused(op, said); err != nil {
+			if err := cmp.Or(s.refused(op, said), s.lookUp(ctx)); err != nil {
 				return err
 			}
 			election := trace.WaitIn(ctx, trace.Raft, "")
@@ -179,6 +183,9 @@ func (s *Service) unavailable(ctx context.Context, op wire.Op, said map[*Peer]er
 		fmt.Fprintf(&b, "; replica %v: %s", p.Addr, what)
 	}
 	s.mu.Unlock()
+	if s.cfg.Group != 0 {
+		headline = fmt.Sprintf("group %d: %s", s.cfg.Group, headline)
+	}
 	cause := context.Cause(ctx)
 	maps.DeleteFunc(said, func(_ *Peer, err error) bool { return isPending(err) })
 	if errors.Is(cause, context.Canceled) && len(said) == 0 {
@@ -193,7 +200,7 @@ func (s *Service) ask(ctx context.Context, p *Peer, op wire.Op, req proto.Messag
 	if err != nil {
 		return 0, err
 	}
-	return metapb.Exchange(ctx, conn, s.cfg.Arena, op, req, rep, replyBytes)
+	return metapb.Exchange(ctx, route.To(conn, s.cfg.Group), s.cfg.Arena, op, req, rep, replyBytes)
 }
 
 func (s *Service) peerCount() int {

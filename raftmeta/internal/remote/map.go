@@ -32,6 +32,7 @@ func (m *mapCache) put(n *placement.Map) *placement.Map {
 // Map returns a cluster map of epoch min or newer. If the cached one is older, it asks the service, and waits until
 // there is one.
 func (s *Service) Map(ctx context.Context, min rfs.Epoch) (*placement.Map, error) {
+	s = s.first
 	if m := s.maps.Load(); m != nil && m.Epoch >= min {
 		return m, nil
 	}
@@ -49,11 +50,11 @@ func (s *Service) Map(ctx context.Context, min rfs.Epoch) (*placement.Map, error
 
 // RefreshMap asks for the newest map, whatever is cached.
 func (s *Service) RefreshMap(ctx context.Context) (*placement.Map, error) {
-	return s.fetchMap(ctx, 0)
+	return s.first.fetchMap(ctx, 0)
 }
 
 // CachedMap returns the newest map that the client has, or nil.
-func (s *Service) CachedMap() *placement.Map { return s.maps.Load() }
+func (s *Service) CachedMap() *placement.Map { return s.first.maps.Load() }
 
 // fetchMap updates the cached map by fetching only the difference. If no difference is available, or it cannot be
 // applied, fetchMap reads the whole map.
@@ -185,6 +186,6 @@ func (s *Service) tryMap(ctx context.Context, p *Peer, q *metapb.GetMap) (*metap
 
 // Has reports whether the cluster version in the cached map is at least v.
 func (s *Service) Has(v placement.Version) bool {
-	m := s.maps.Load()
+	m := s.CachedMap()
 	return m != nil && m.Has(v)
 }

@@ -10,6 +10,7 @@
 package remote
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -24,6 +25,7 @@ import (
 	"rfs/internal/base/random"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
+	"rfs/raftmeta/internal/grouppb"
 	"rfs/raftmeta/metapb"
 	"rfs/transport"
 	"rfs/transport/wire"
@@ -36,12 +38,22 @@ type Config struct {
 	Arena     metapb.Arena
 	Log       *slog.Logger
 	Timeout   time.Duration
+
+	// The rest is for a further Raft group.
+	Group uint32
+	// First is the service of the first group, whose nonce, lease, key and map this one shares. It may be nil.
+	First *Service
+	// Join is called before each request of a session, and may fail it. It may be nil.
+	Join func(context.Context, rfs.SessionID) error
+	// Table returns the table of groups. It is called now and then while no replica answers.
+	Table func(context.Context) (*grouppb.Table, error)
 }
 
 // A Service is the metadata service as one client sees it. Its methods may be called from any goroutine.
 type Service struct {
 	cfg   Config
 	nonce uint64
+	first *Service // Config.First, or this one
 
 	ctx  context.Context // ends with Close
 	stop context.CancelFunc
@@ -57,6 +69,9 @@ type Service struct {
 	mu    sync.Mutex
 	peers []*Peer
 	lead  int // the peer to ask first
+	// lookedUp is when Config.Table was last called, and removed what it said.
+	lookedUp time.Time
+	removed  bool
 }
 
 // lease says until when a session is known to be alive, by the monotonic clock. A lease value is immutable.
@@ -72,9 +87,12 @@ var ErrNoSession = fmt.Errorf("metadata: no session is open: %w", rfs.ErrSession
 func New(cfg Config) *Service {
 	s := &Service{cfg: cfg, nonce: random.Uint64() | 1, lockWaits: make(chan struct{}, MaxLockWaits)}
 	s.ctx, s.stop = context.WithCancel(context.Background())
+	s.first = cmp.Or(cfg.First, s)
+	s.nonce = s.first.nonce
 	for _, a := range cfg.Replicas {
 		s.peers = append(s.peers, &Peer{Addr: a})
 	}
+	s.removed = len(s.peers) == 0
 	s.seqs.Init()
 	s.shares.gate.SetCapacity(maxRequests, quietRequests)
 	s.maps.one, s.maps.near = make(chan struct{}, 1), random.Uint64()
@@ -111,6 +129,7 @@ func (s *Service) RenewLease(id rfs.SessionID, until time.Time) {
 
 // EndLease notes that a session has ended. A later session stays open.
 func (s *Service) EndLease(id rfs.SessionID) {
+	s = s.first
 	for l := s.lease.Load(); l != nil && l.session == id; l = s.lease.Load() {
 		s.lease.CompareAndSwap(l, nil)
 	}
@@ -118,7 +137,7 @@ func (s *Service) EndLease(id rfs.SessionID) {
 
 // Session returns the open session, or 0.
 func (s *Service) Session() rfs.SessionID {
-	if l := s.lease.Load(); l != nil {
+	if l := s.first.lease.Load(); l != nil {
 		return l.session
 	}
 	return 0
@@ -126,7 +145,7 @@ func (s *Service) Session() rfs.SessionID {
 
 // LeaseUntil returns until when the session is known to be alive; zero without a session.
 func (s *Service) LeaseUntil() time.Time {
-	if l := s.lease.Load(); l != nil {
+	if l := s.first.lease.Load(); l != nil {
 		return l.until
 	}
 	return time.Time{}
@@ -156,6 +175,9 @@ func (s *Service) CommandAs(ctx context.Context, seq uint64, cmd *metapb.Command
 		cmd.Time = time.Now().UnixNano()
 	}
 	rep := new(metapb.Response)
+	if err := s.join(ctx, cmd.GetSession()); err != nil {
+		return rep, err
+	}
 	req := &metapb.Request{Kind: &metapb.Request_Command{Command: cmd}, Version: uint32(placement.Newest)}
 	return rep, s.Do(ctx, wire.OpMeta, req, rep, 0)
 }
@@ -216,6 +238,9 @@ func (s *Service) Query(ctx context.Context, q *metapb.Query, replyBytes int) (*
 	if q.Session == 0 && (q.GetUseRange() != nil || q.GetEventDone() != nil) {
 		// Without a session, the service would refuse this query from a client key.
 		return nil, ErrNoSession
+	}
+	if err := s.join(ctx, q.GetSession()); err != nil {
+		return nil, err
 	}
 	q.Nonce = s.nonce
 	req := &metapb.Request{Kind: &metapb.Request_Query{Query: q}, Version: uint32(placement.Newest)}

@@ -53,7 +53,7 @@ func (s *Service) SetKey(k fair.Key) { s.shares.own.Store(&k) }
 
 // KeyOf returns for whom the requests of a context are made.
 func (s *Service) KeyOf(ctx context.Context) fair.Key {
-	if own := s.shares.own.Load(); own != nil {
+	if own := s.first.shares.own.Load(); own != nil {
 		return fair.Of(ctx).Or(*own)
 	}
 	return fair.Of(ctx)
@@ -74,7 +74,7 @@ func (s *Service) withKey(ctx context.Context, req proto.Message) context.Contex
 func isUrgent(req proto.Message) bool {
 	r, ok := req.(*metapb.Request)
 	switch r.GetQuery().GetOp().(type) {
-	case *metapb.Query_Heartbeat, *metapb.Query_ReportTarget, *metapb.Query_EventDone, *metapb.Query_GetMap:
+	case *metapb.Query_Heartbeat, *metapb.Query_ReportTarget, *metapb.Query_EventDone, *metapb.Query_GetMap, *metapb.Query_Group:
 		return true
 	}
 	return !ok || r.GetCommand().GetRecallDone() != nil // polls and administration are no Requests

@@ -100,8 +100,9 @@ var innerOrders = [][]string{
 		"server/internal/peer", "server/internal/chore", "server/stripe",
 	},
 	{
-		"raftmeta", "raftmeta/session", "raftmeta/internal/dircache", "raftmeta/internal/remote",
-		"raftmeta/replica", "raftmeta/internal/keeper", "raftmeta/state", "raftmeta/internal/group",
+		"raftmeta", "raftmeta/session", "raftmeta/internal/dircache",
+		"raftmeta/replica", "raftmeta/internal/peering", "raftmeta/internal/remote", "raftmeta/internal/keeper", "raftmeta/state",
+		"raftmeta/internal/group", "raftmeta/internal/route", "raftmeta/internal/grouppb",
 		"raftmeta/metatest", "raftmeta/locks", "raftmeta/codec", "internal/tree/paging", "internal/tree/permit",
 		"raftmeta/internal/kinds", "raftmeta/attr", "raftmeta/metapb", "raftmeta/internal/bloom",
 	},

@@ -1,0 +1,63 @@
+package keeper
+
+import (
+	"math"
+
+	"rfs/placement"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metapb"
+)
+
+// Each Raft group has a keeper for its own files. Only the first group's watches the targets, and changes the map. The
+// others hear from that group what the heartbeats have told it.
+
+func (t *term) isFirst() bool { return t.CatchUp == nil }
+
+// newestMap returns the cluster map as it is now. A chore needs that where it concludes from the map that no target was
+// left out. If the leadership ends meanwhile the map may be old, but the chore's calls and commands then fail.
+func (t *term) newestMap() *placement.Map {
+	if !t.isFirst() {
+		t.CatchUp(t.ctx)
+	}
+	return t.State.Map()
+}
+
+// Hearsay is what the first group passes on from the heartbeats.
+type Hearsay struct {
+	// FencedBelow says that all targets that are up refuse the sessions whose ends have lower numbers.
+	FencedBelow uint32
+	Clock       uint64 // the highest in a tag that they have stored
+	Starved     uint64 // rises when a write waits for space
+	Spaces      []*metapb.TargetReport
+}
+
+// Hearsay returns what the first group's keeper knows, if asked for with the space of each target.
+func (k *Keeper) Hearsay(spaces bool) Hearsay {
+	h := Hearsay{FencedBelow: math.MaxUint32, Starved: k.Trash.starvings.Load()}
+	m, ts := k.term.State.Map(), k.Targets
+	ts.mu.Lock()
+	defer ts.mu.Unlock()
+	for i := range m.Targets {
+		t := &m.Targets[i]
+		if t.State == placement.Up {
+			h.FencedBelow = min(h.FencedBelow, ts.fences[t.ID])
+		}
+		if p := ts.pulses[t.ID]; spaces && p.Capacity > 0 {
+			h.Spaces = append(h.Spaces, &metapb.TargetReport{Target: t.ID[:], Capacity: p.Capacity, Used: p.Used})
+		}
+	}
+	h.Clock = k.Sizes.stored.Get() // after the fences, so that it covers the tags of their sessions
+	return h
+}
+
+// Hear gives a further group's keeper what the first one knows.
+func (k *Keeper) Hear(h Hearsay) {
+	k.Sizes.stored.Raise(h.Clock)
+	for _, t := range h.Spaces {
+		k.Targets.Heard(attr.UUIDFrom(t.GetTarget()), t.GetCapacity(), t.GetUsed())
+	}
+	if k.Trash.starvings.Swap(h.Starved) != h.Starved && h.Starved != 0 {
+		k.Trash.starved.Store(true)
+		k.Wake()
+	}
+}

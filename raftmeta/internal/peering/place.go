@@ -1,0 +1,111 @@
+package peering
+
+import (
+	"context"
+	"slices"
+	"sync"
+
+	"rfs"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/internal/grouppb"
+	"rfs/raftmeta/metapb"
+	"rfs/raftmeta/state"
+	"rfs/transport/wire"
+)
+
+// Place adds to a command that makes a directory in which group it is born, or which groups could take it. It returns a
+// refusal if the command names a group that takes none.
+func (p *Peers) Place(ctx context.Context, cmd *metapb.Command) *metapb.Response {
+	job, dir := cmd.GetCreateJob(), cmd.GetMknod()
+	var birth **metapb.Birth
+	switch {
+	case job != nil:
+		birth = &job.Birth
+	case dir.GetMode()&attr.TypeMask == attr.TypeDir:
+		birth = &dir.Birth
+	default:
+		return nil
+	}
+	b := *birth
+	if b == nil {
+		b = new(metapb.Birth)
+	}
+	switch b.Loads = nil; {
+	case b.GetGroup() != 0:
+		return p.checkGroup(ctx, cmd, b.GetGroup())
+	case !p.State.Standing().Several:
+		*birth = nil // there is nothing to spread over
+	case b.Group != nil:
+	case job != nil:
+		b.Loads, *birth = append(p.liveGroups(), &metapb.GroupLoad{Entries: p.load.now(p.Leader)}), b
+	case p.State.IsSpread(rfs.InodeID(dir.GetParent())):
+		b.Group, *birth = new(p.spreader.groupOf(rfs.InodeID(dir.GetParent()), cmd.GetSession(), p.spreadOver())), b
+	}
+	return nil
+}
+
+func (p *Peers) checkGroup(ctx context.Context, cmd *metapb.Command, number uint32) *metapb.Response {
+	if k := (state.RequestID{Nonce: cmd.GetNonce(), Seq: cmd.GetSeq()}); p.State.IsAwaiting(k) || p.State.Answered(k) {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, callTime/2)
+	defer cancel()
+	table, _ := p.groups.Refresh(ctx) // while the first group has no leader, the last table will do
+	switch g := table.Find(number); {
+	case g == nil || g.GetState() == grouppb.Group_REMOVED:
+		return metapb.Refuse(wire.StatusInvalid, "there is no metadata group %d: `rfs meta group ls` lists them", number)
+	case g.GetState() != grouppb.Group_ACTIVE:
+		return metapb.Refuse(wire.StatusInvalid, "metadata group %d takes no directories: see `rfs meta group ls`", number)
+	}
+	return nil
+}
+
+// spreadOver returns the groups for the directories in a spread one. Only its own directories lead to the first group.
+func (p *Peers) spreadOver() []uint32 {
+	if p.follower != nil {
+		if live := p.follower.live.Load(); live != nil && len(*live) > 0 {
+			return *live
+		}
+		return []uint32{p.Number}
+	}
+	groups := []uint32{0}
+	for _, x := range p.liveGroups() {
+		groups = append(groups, x.GetGroup())
+	}
+	return groups
+}
+
+// A spreader deals the clients of each spread directory out to the groups in turn. A client keeps its group, because
+// changes in two groups take a round trip each (session/order.go). A new leader deals anew. The zero value is ready.
+type spreader struct {
+	mu    sync.Mutex
+	dealt map[dealt]uint32
+	next  map[rfs.InodeID]int
+}
+
+type dealt struct {
+	dir     rfs.InodeID
+	session uint32
+}
+
+// maxDealt bounds what a spreader remembers.
+const maxDealt = 1 << 17
+
+func (s *spreader) groupOf(dir rfs.InodeID, session uint32, groups []uint32) uint32 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.dealt == nil || len(s.dealt) >= maxDealt {
+		s.dealt, s.next = map[dealt]uint32{}, map[rfs.InodeID]int{}
+	}
+	group, ok := s.dealt[dealt{dir, session}]
+	if ok && slices.Contains(groups, group) {
+		return group
+	}
+	turn, known := s.next[dir]
+	if !known { // each directory begins with another group, so that small jobs spread, too
+		turn = len(s.next)
+	}
+	group, s.next[dir] = groups[turn%len(groups)], turn+1
+	s.dealt[dealt{dir, session}] = group
+	return group
+}

@@ -1,0 +1,94 @@
+package replica
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"rfs"
+	"rfs/internal/grant"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metapb"
+	"rfs/transport"
+)
+
+// This file connects a leader to package peering, which deals with the cluster's other Raft groups.
+
+// serves reports whether the group may answer clients. It waits for that up to pendingAfter.
+func (l *lead) serves(ctx context.Context) bool {
+	if l.peers.Serves() {
+		return true
+	}
+	ctx, cancel := context.WithTimeout(ctx, pendingAfter)
+	defer cancel()
+	return l.peers.AwaitServing(ctx)
+}
+
+// prepareForGroups does what a command needs from other groups before it is proposed. It returns nil, or its answer.
+func (l *lead) prepareForGroups(ctx context.Context, cmd *metapb.Command) *metapb.Response {
+	cmd.Arrived = 0
+	if l.r.opts.number == 0 {
+		return l.peers.Place(ctx, cmd)
+	}
+	if op := cmd.GetOpenSession(); op != nil {
+		return l.peers.CheckJoin(ctx, op.GetJoins(), cmd.GetNonce())
+	}
+	if cmd.GetSetLayout() != nil || len(l.r.st.Map().Pools) == 0 { // the client may know of a new pool
+		wait, cancel := context.WithTimeout(ctx, pendingAfter)
+		defer cancel()
+		l.peers.CatchUp(wait)
+	}
+	return l.peers.Place(ctx, cmd)
+}
+
+// afterIntents repeats a command until it waits for no other group. On a timeout the answer is "pending".
+func (l *lead) afterIntents(ctx context.Context, execute func() *metapb.Response) *metapb.Response {
+	for {
+		rep := execute()
+		if rep.GetAwaits() == 0 {
+			return rep
+		}
+		done := l.peers.Finished(rep.GetAwaits())
+		if !l.await(ctx, func() (<-chan struct{}, bool) { return done, isClosed(done) }) {
+			return l.pending()
+		}
+	}
+}
+
+// Silent implements peering.Leader.
+func (l *lead) Silent() []uint32 {
+	return slices.DeleteFunc(l.leases.lapsed(time.Now()), func(id uint32) bool {
+		var owes bool
+		l.grants.step(func(core *grant.Leader) { owes, _ = core.Owes(rfs.SessionID(id)) })
+		return !owes
+	})
+}
+
+// Expire implements peering.Leader.
+func (l *lead) Expire(ids []uint32) { l.leases.stopRenewing(ids) }
+
+// RecallRoom implements peering.Leader.
+func (l *lead) RecallRoom(ctx context.Context, account rfs.InodeID) {
+	defer l.bars.recall(attr.SpareBytes(account))()
+	recall := func(object rfs.InodeID) (<-chan struct{}, bool) {
+		change := l.opens.on(object)
+		held, at := l.r.st.Reservations(object)
+		l.grants.recall(grant.Names, object, held, at)
+		letAnswer(ctx, held)
+		return change, len(held) == 0
+	}
+	objects := [...]rfs.InodeID{attr.SpareBytes(account), attr.ReservedFiles(account)}
+	for _, object := range objects {
+		recall(object)
+	}
+	l.askReservers(ctx, 0, account)
+	for _, object := range objects {
+		l.await(ctx, func() (<-chan struct{}, bool) { return recall(object) })
+	}
+}
+
+// HandOver implements peering.Leader.
+func (l *lead) HandOver(to transport.Addr) { l.r.group.HandOver(to) }
+
+// Entries implements peering.Leader.
+func (l *lead) Entries() uint64 { return l.r.applies.entries.Load() }

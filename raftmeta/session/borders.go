@@ -1,0 +1,134 @@
+package session
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"rfs"
+	"rfs/internal/base/parallel"
+	"rfs/placement"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metapb"
+	"rfs/transport/wire"
+)
+
+// A border is a directory that lies in another Raft group than its name. The group of the name has only a stub, so the
+// client asks the directory's own group for the attributes (raftmeta/state/intents.go).
+
+const (
+	// statsAtOnce is how many borders of a listing are asked for in parallel.
+	statsAtOnce = 16
+	// borderTime is how long a listing waits for other groups. An election is shorter.
+	borderTime = 5 * time.Second
+)
+
+// shown returns attributes as callers see them. A group keeps its tops in its own root.
+func shown(a attr.Attr) attr.Attr {
+	if a.Outer != 0 && !attr.IsSnapshot(a.Inode) {
+		a.Parent = a.Outer
+	}
+	return a
+}
+
+// beyond returns the Client of a directory that c's group has named, or nil if the directory is c's own.
+func (c *Client) beyond(ctx context.Context, dir rfs.InodeID) (*Client, error) {
+	if attr.IsSnapshot(dir) {
+		return nil, nil
+	}
+	g, err := c.in(ctx, dir)
+	if g == c || err != nil {
+		return nil, err
+	}
+	return g, nil
+}
+
+// lookup is Lookup in c's own group.
+func (c *Client) lookup(ctx context.Context, dir rfs.InodeID, name string) (a attr.Attr, err error) {
+	var sub rfs.InodeID
+	if len(c.groups.Members()) > 1 && !attr.IsSnapshot(dir) {
+		sub = c.names.Subdirectory(dir, name)
+	}
+	if c.For(sub) == c {
+		if a, err = c.readerOf(dir).Lookup(ctx, dir, name); err != nil || !a.IsDir() {
+			return a, err
+		}
+		sub = a.Inode
+	}
+	g, err := c.beyond(ctx, sub)
+	if g == nil {
+		return shown(a), err
+	}
+	if a, err = g.names.Getattr(ctx, sub, false); errors.Is(err, rfs.ErrStale) { // an rmdir is half done
+		err = refused(wire.StatusNotFound)
+	}
+	return shown(a), err
+}
+
+// crossBorders gives the borders in a listing their own attributes. One whose group does not answer within borderTime
+// keeps those of its stub, so that it stops no listing of its parent.
+func (c *Client) crossBorders(ctx context.Context, list []attr.DirEntry) error {
+	var borders []*attr.DirEntry
+	for i := range list {
+		if e := &list[i]; e.Attr != nil && e.Attr.IsDir() {
+			if g, err := c.beyond(ctx, e.Inode); err != nil {
+				return err
+			} else if g != nil {
+				borders = append(borders, e)
+			}
+		}
+	}
+	if len(borders) == 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, borderTime)
+	defer cancel()
+	return parallel.Each(borders, statsAtOnce, func(e *attr.DirEntry) error {
+		if a, err := c.GetattrLazy(ctx, e.Inode); err == nil {
+			e.Attr = &a
+		}
+		return nil
+	})
+}
+
+// keepBorder is KeepName for a name in c's group and the top of another.
+func (c *Client) keepBorder(dir rfs.InodeID, name string, top *attr.Attr) time.Duration {
+	if life := c.For(top.Inode).names.Kernel.KeepAttr(top); life > 0 {
+		return min(life, c.names.Kernel.KeepStub(dir, name, top.Inode))
+	}
+	return 0
+}
+
+// together returns the Client for a change that names several inodes, or rfs.ErrCrossDevice if they lie in different
+// groups.
+func (c *Client) together(ctx context.Context, a, b rfs.InodeID) (*Client, error) {
+	other, err := c.in(ctx, b)
+	if err != nil {
+		return nil, err
+	}
+	if g, err := c.in(ctx, a); err != nil {
+		return nil, err
+	} else if g != other {
+		why := fmt.Sprintf("the two places are in metadata groups %d and %d: copy instead", g.number, other.number)
+		return nil, metapb.Error(wire.OpMeta, wire.StatusCrossDevice, &metapb.Response{Detail: why})
+	}
+	return other, other.afterOthers(ctx)
+}
+
+// birthOf returns the message for a birth. A cluster before version 8 has only group 0, and would not know the message.
+func (c *Client) birthOf(ctx context.Context, b attr.Birth) (*metapb.Birth, error) {
+	if b == (attr.Birth{}) {
+		return nil, nil
+	}
+	m, err := c.Map(ctx, 0)
+	switch {
+	case err != nil:
+		return nil, err
+	case m.Has(placement.Version8):
+		return attr.BirthToPB(b), nil
+	case b.InGroup && b.Group != 0:
+		return nil, fmt.Errorf("metadata groups need cluster version 8: %w: see `rfs cluster upgrade`", rfs.ErrUnsupported)
+	}
+	return nil, nil
+}

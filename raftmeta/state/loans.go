@@ -1,0 +1,336 @@
+package state
+
+import (
+	"encoding/binary"
+	"maps"
+	"slices"
+	"sync/atomic"
+
+	"rfs"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/internal/grouppb"
+	"rfs/raftmeta/metapb"
+	"rfs/transport/wire"
+)
+
+// An account may count inodes in several groups: that of a user, or of a directory with borders below it. One group is
+// its home. Each other group has a branch of it, and borrows room from the home as a session reserves it.
+//
+// Both sides count the room that is elsewhere as used, so that all checks of limits stay as they are:
+//
+//	home     used = own inodes + the room that the branches hold
+//	branch   used = own inodes + limit - the room that it holds
+//
+// A command that lacks room waits while the leader borrows more, or recalls it from the branches. Only a command that
+// arrived before such a recall found nothing is refused.
+//
+// Invariant: the home's record of what a branch holds is at least the branch's own. The home raises its record first,
+// and the branch lowers its own first.
+
+// loans has the records of both sides.
+type loans struct {
+	// of has the records by account and by the group that holds the room. A home's record under its own number only
+	// says when the room was exhausted.
+	of  map[rfs.InodeID]map[uint32]*grouppb.Loan
+	any atomic.Bool // of is not empty; read without the lock
+}
+
+func (ls *loans) reset() {
+	ls.of = map[rfs.InodeID]map[uint32]*grouppb.Loan{}
+	ls.any.Store(false)
+}
+
+func (ls *loans) load(k, v []byte) error {
+	x := new(grouppb.Loan)
+	ls.set(inoAt(k), binary.BigEndian.Uint32(k[8:]), x)
+	return decodeMessage(v, x)
+}
+
+// set drops the record if x is nil.
+func (ls *loans) set(id rfs.InodeID, group uint32, x *grouppb.Loan) {
+	if x != nil && ls.of[id] == nil {
+		ls.of[id] = map[uint32]*grouppb.Loan{}
+	}
+	if x != nil {
+		ls.of[id][group] = x
+	} else if delete(ls.of[id], group); len(ls.of[id]) == 0 {
+		delete(ls.of, id)
+	}
+	ls.any.Store(len(ls.of) > 0)
+}
+
+// SharesQuotas reports whether an account of this group has room in another one. It takes no lock.
+func (ac *accounts) SharesQuotas() bool { return ac.loans.any.Load() }
+
+func (ac *accounts) isBranch(id rfs.InodeID) bool {
+	return ac.cluster.groups.self != nil && id != attr.StockAccount && !ac.cluster.groups.owns(id)
+}
+
+// ownLoan returns this group's record of an account, or nil.
+func (ac *accounts) ownLoan(id rfs.InodeID) *grouppb.Loan {
+	return ac.loans.of[id][ac.cluster.groups.number()]
+}
+
+// elsewhere returns the part of an account's usage that stands for room in other groups.
+func (ac *accounts) elsewhere(id rfs.InodeID) (q attr.Quota) {
+	if ac.isBranch(id) {
+		own := ac.ownLoan(id)
+		return attr.QuotaFromPB(own.GetLimit()).Sub(attr.QuotaFromPB(own.GetHolds()))
+	}
+	for _, x := range ac.loans.of[id] {
+		q = q.Add(attr.QuotaFromPB(x.GetHolds()))
+	}
+	return q
+}
+
+// usedHere returns what the inodes of this group add to an account.
+func (ac *accounts) usedHere(id rfs.InodeID) attr.Quota { return ac.usedBy(id).Sub(ac.elsewhere(id)) }
+
+// usedEverywhere adds what the branches have last reported.
+func (ac *accounts) usedEverywhere(id rfs.InodeID) attr.Quota {
+	q := ac.usedHere(id)
+	for _, x := range ac.loans.of[id] {
+		q = q.Add(attr.QuotaFromPB(x.GetUsed()))
+	}
+	return q
+}
+
+// putLoan replaces a record, or drops it if x is nil. The account exists, or is that of a user or group.
+func (ac *accounts) putLoan(t *Tx, id rfs.InodeID, group uint32, x *grouppb.Loan) {
+	before, k := ac.elsewhere(id), keyOf(t.half, kLoan).ino(id).u32(group)
+	if ac.loans.set(id, group, x); x == nil {
+		t.del(k)
+	} else {
+		t.setMessage(k, x)
+	}
+	ac.addUsed(id, ac.elsewhere(id).Sub(before))
+}
+
+// mayBorrow reports whether a command that lacks room in an account should wait for other groups.
+func (ac *accounts) mayBorrow(t *Tx, id rfs.InodeID) bool {
+	arrived := t.cmd.GetArrived()
+	return ac.loans.of[id] != nil && (arrived == 0 || ac.ownLoan(id).GetExhausted() < arrived)
+}
+
+// promised returns the room that sessions hold in an account, beyond the slack by which they may exceed any limit.
+func (ac *accounts) promised(t *Tx, id rfs.InodeID) attr.Quota {
+	return attr.Quota{Bytes: ac.cutOff(t, id) + ac.beyondSlack(id), Files: ac.reservedFiles(ac.byID[id], 0)}
+}
+
+// eachLimit combines two amounts for the limits that are set. The result is 0 for the others.
+func eachLimit(limit, a, b attr.Quota, f func(a, b int64) int64) (q attr.Quota) {
+	if limit.Bytes > 0 {
+		q.Bytes = f(a.Bytes, b.Bytes)
+	}
+	if limit.Files > 0 {
+		q.Files = f(a.Files, b.Files)
+	}
+	return q
+}
+
+// ---- the home ----
+
+// lend records what a branch holds, and adds what it wants, as far as there is room. It grants more than that while
+// much is free.
+func (s *Machine) lend(t *Tx, op *grouppb.Loans) *metapb.Response {
+	ac, group := &s.accounts, op.GetStamp().GetFrom()
+	sender := s.intents.sender(group)
+	if op.GetStamp().IsBefore(sender.GetLent()) || group == s.cluster.groups.number() {
+		return metapb.Refused(wire.StatusStale)
+	}
+	sender.Lent = op.GetStamp()
+	s.intents.putSender(t, group, sender)
+	if op.GetComplete() {
+		ac.dropLoansOf(t, group, op.GetAll())
+	}
+	rep := new(grouppb.Loans)
+	for _, x := range op.GetAll() {
+		id, holds := rfs.InodeID(x.GetAccount()), attr.QuotaFromPB(x.GetHolds())
+		if ac.takesLoans(id) {
+			ac.record(t, id, group, holds, x.GetUsed())
+			limit, shares := ac.limitOf(id), 2*int64(len(ac.loans.of[id])+1)
+			free := limit.Sub(ac.usedBy(id)).Sub(ac.promised(t, id))
+			holds = holds.Add(eachLimit(limit, attr.QuotaFromPB(x.GetWant()), free, func(want, free int64) int64 {
+				if want <= 0 || free <= 0 {
+					return 0
+				}
+				return min(max(want, free/shares), free)
+			}))
+			ac.record(t, id, group, holds, x.GetUsed())
+		}
+		rep.All = append(rep.All, &grouppb.Loan{Account: uint64(id), Holds: attr.QuotaToPB(holds), Limit: attr.QuotaToPB(ac.limitOf(id))})
+	}
+	return grouppb.Answer(rep)
+}
+
+// takesLoans reports whether this group is the home of an account that has not ended.
+func (ac *accounts) takesLoans(id rfs.InodeID) bool {
+	return !ac.isBranch(id) && (ac.byID[id] != nil || attr.IsOwner(id))
+}
+
+// record stores what a branch holds. The last record of a branch takes the home's own with it.
+func (ac *accounts) record(t *Tx, id rfs.InodeID, group uint32, holds attr.Quota, used *metapb.Amount) {
+	if holds != (attr.Quota{}) {
+		ac.putLoan(t, id, group, &grouppb.Loan{Holds: attr.QuotaToPB(holds), Used: used})
+		return
+	}
+	if ac.putLoan(t, id, group, nil); len(ac.loans.of[id]) == 1 {
+		ac.putLoan(t, id, ac.cluster.groups.number(), nil)
+	}
+}
+
+// dropLoansOf drops the records of a group's branches, except the listed ones.
+func (ac *accounts) dropLoansOf(t *Tx, group uint32, except []*grouppb.Loan) {
+	listed := map[rfs.InodeID]bool{}
+	for _, x := range except {
+		listed[rfs.InodeID(x.GetAccount())] = true
+	}
+	for _, id := range slices.Sorted(maps.Keys(ac.loans.of)) {
+		if ac.loans.of[id][group] != nil && !listed[id] {
+			ac.record(t, id, group, attr.Quota{}, nil)
+		}
+	}
+}
+
+// exhaust notes that the branches of an account have returned what they could.
+func (ac *accounts) exhaust(t *Tx, op *grouppb.Loan) {
+	if id := rfs.InodeID(op.GetAccount()); ac.loans.of[id] != nil && !ac.isBranch(id) {
+		ac.putLoan(t, id, ac.cluster.groups.number(), &grouppb.Loan{Exhausted: op.GetExhausted()})
+	}
+}
+
+// Lent returns the answer to a request of a branch that wants nothing and says nothing new, or else nil.
+func (s *Machine) Lent(op *grouppb.Loans) *grouppb.Loans {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	rep := new(grouppb.Loans)
+	for _, x := range op.GetAll() {
+		id := rfs.InodeID(x.GetAccount())
+		has := s.accounts.loans.of[id][op.GetStamp().GetFrom()]
+		same := attr.QuotaFromPB(has.GetHolds()) == attr.QuotaFromPB(x.GetHolds()) && attr.QuotaFromPB(has.GetUsed()) == attr.QuotaFromPB(x.GetUsed())
+		if x.GetWant() != nil || !same && s.accounts.takesLoans(id) {
+			return nil
+		}
+		rep.All = append(rep.All, &grouppb.Loan{Account: uint64(id), Holds: x.GetHolds(), Limit: attr.QuotaToPB(s.accounts.limitOf(id))})
+	}
+	if op.GetComplete() {
+		return nil
+	}
+	return rep
+}
+
+// Borrowers returns the groups that have a branch of an account. isHome is false if this group has only a branch.
+func (s *Machine) Borrowers(id rfs.InodeID) (groups []uint32, isHome bool) {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	own := s.cluster.groups.number()
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(s.accounts.loans.of[id])), func(g uint32) bool { return g == own }), !s.accounts.isBranch(id)
+}
+
+// ---- a branch ----
+
+// openBranch returns the account that a top inherits, or 0. It makes a branch of it if the group has none.
+func (ac *accounts) openBranch(t *Tx, from *grouppb.Inherited) rfs.InodeID {
+	id := rfs.InodeID(from.GetAccount())
+	switch {
+	case id == 0 || ac.byID[id] != nil:
+	case !ac.isBranch(id): // it has ended
+		return 0
+	default:
+		ac.byID[id] = new(account)
+		ac.putBranch(t, id, attr.QuotaFromPB(from.GetLimit()), attr.Quota{}, 0)
+	}
+	return id
+}
+
+func (ac *accounts) putBranch(t *Tx, id rfs.InodeID, limit, holds attr.Quota, exhausted uint64) {
+	holds = eachLimit(limit, holds, holds, func(a, _ int64) int64 { return a })
+	x := &grouppb.Loan{Limit: attr.QuotaToPB(limit), Holds: attr.QuotaToPB(holds), Exhausted: exhausted}
+	if attr.IsOwner(id) && limit == (attr.Quota{}) {
+		x = nil
+	}
+	if ac.putLoan(t, id, ac.cluster.groups.number(), x); ac.byID[id].limit != limit {
+		ac.byID[id].setLimit(limit)
+	}
+}
+
+// adoptLoans stores the answer of a home. The limits of users and groups come only by followOwners, so that two
+// answers cannot overtake each other.
+func (ac *accounts) adoptLoans(t *Tx, op *grouppb.Loans) {
+	for _, x := range op.GetAll() {
+		id, limit := rfs.InodeID(x.GetAccount()), attr.QuotaFromPB(x.GetLimit())
+		if attr.IsOwner(id) {
+			limit = ac.limitOf(id)
+		}
+		if own := ac.ownLoan(id); own != nil && ac.isBranch(id) {
+			ac.putBranch(t, id, limit, attr.QuotaFromPB(x.GetHolds()), max(own.GetExhausted(), x.GetExhausted()))
+		}
+	}
+}
+
+// followOwners makes the given limits those of all users and groups.
+func (ac *accounts) followOwners(t *Tx, limited []*metapb.Quota) {
+	limits := map[rfs.InodeID]attr.Quota{}
+	for id := range ac.loans.of {
+		limits[id] = attr.Quota{}
+	}
+	for _, q := range limited {
+		limits[rfs.InodeID(q.GetAccount())] = attr.QuotaFromPB(q.GetLimit())
+	}
+	for _, id := range slices.Sorted(maps.Keys(limits)) {
+		if attr.IsOwner(id) && limits[id] != ac.limitOf(id) {
+			ac.putBranch(t, id, limits[id], attr.QuotaFromPB(ac.ownLoan(id).GetHolds()), 0)
+		}
+	}
+	ac.putOwners(t, owners{t.index, ac.owners.counted})
+	t.effects.Queued = true
+}
+
+// shrink gives up the room of a branch that nobody has used or reserved.
+func (ac *accounts) shrink(t *Tx, id rfs.InodeID) {
+	if own := ac.ownLoan(id); own != nil && ac.isBranch(id) {
+		limit, taken := ac.limitOf(id), ac.usedHere(id).Add(ac.promised(t, id))
+		holds := eachLimit(limit, attr.QuotaFromPB(own.GetHolds()), taken, func(a, b int64) int64 { return min(a, b) })
+		ac.putBranch(t, id, limit, holds, own.GetExhausted())
+	}
+}
+
+// dropBranch forgets a branch that has no inode and holds no room.
+func (ac *accounts) dropBranch(t *Tx, id rfs.InodeID) {
+	if own := ac.ownLoan(id); own != nil && ac.isBranch(id) && !attr.IsOwner(id) && ac.usedHere(id).Files == 0 &&
+		attr.QuotaFromPB(own.GetHolds()) == (attr.Quota{}) {
+		ac.putLoan(t, id, ac.cluster.groups.number(), nil)
+	}
+}
+
+// Branches returns what the group has to report of a branch or, for 0, of all branches, with their limits.
+func (s *Machine) Branches(of rfs.InodeID) (all []*grouppb.Loan) {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	ac, ids := &s.accounts, []rfs.InodeID{of}
+	if of == 0 {
+		ids = slices.Sorted(maps.Keys(ac.byID))
+	}
+	for _, id := range ids {
+		if ac.byID[id] == nil || !ac.isBranch(id) {
+			continue
+		}
+		used, holds := ac.usedHere(id), attr.QuotaFromPB(ac.ownLoan(id).GetHolds())
+		holds = attr.Quota{Bytes: max(holds.Bytes, used.Bytes), Files: max(holds.Files, used.Files)}
+		all = append(all, &grouppb.Loan{Account: uint64(id), Holds: attr.QuotaToPB(holds), Used: attr.QuotaToPB(used), Limit: attr.QuotaToPB(ac.limitOf(id))})
+	}
+	return all
+}
+
+// Reservations returns the sessions that hold attr.ReservedFiles or attr.SpareBytes of an account, and the applied
+// index. Unlike Delegations, it does not ask whether the account is full.
+func (s *Machine) Reservations(object rfs.InodeID) ([]Grant, uint64) {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	account := attr.ReservedIn(object)
+	a := s.accounts.byID[account]
+	if a == nil || object == attr.SpareBytes(account) {
+		return s.accounts.spareHolders(account), s.index
+	}
+	return a.reserved.holders(false, func(x allotment) bool { return x.Files > 0 }), s.index
+}
