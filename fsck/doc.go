@@ -17,6 +17,8 @@
 // progress. A suspect becomes a finding if the same shard is still wrong when the targets and the metadata leader are
 // asked again.
 //
+// A cluster with several Raft groups is checked group by group (groups.go).
+//
 // The inodes and entries are kept in memory-mapped temporary files, which the kernel can page out. They take about 90
 // bytes for each file, extent or version of an extent. The data is checked in batches of 32 million inodes, so that 2
 // GB of memory are enough. With a state file, the check saves its progress after every 4 million. Each target serves

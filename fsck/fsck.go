@@ -3,6 +3,7 @@ package fsck
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -11,6 +12,7 @@ import (
 
 	"rfs"
 	"rfs/placement"
+	"rfs/raftmeta/attr"
 	"rfs/raftmeta/session"
 	"rfs/transport"
 )
@@ -66,6 +68,14 @@ type Result struct {
 	More int `json:"more"`
 	// Unchecked lists the targets that could not be checked completely.
 	Unchecked []Unchecked `json:"unchecked"`
+	// UncheckedGroups lists the Raft groups that did not answer. Their files, or the borders to them, were left out.
+	UncheckedGroups []UncheckedGroup `json:"unchecked_groups,omitempty"`
+}
+
+// UncheckedGroup is a Raft group of the metadata service that was not checked, or not all of it.
+type UncheckedGroup struct {
+	Group  uint32 `json:"group"`
+	Reason string `json:"reason"`
 }
 
 // Unchecked is a target whose data was not checked, or not all of it.
@@ -85,8 +95,14 @@ func (r *Result) Left() int {
 	return n
 }
 
+// A checker checks one Raft group.
 type checker struct {
-	cfg    Config
+	cfg     Config
+	number  uint32
+	group   *session.Client
+	own     []rfs.InodeRange // the numbers of the group's objects
+	earlier *Result          // of the groups before this one
+
 	names  *names
 	before saved // the state of the interrupted check that this one resumes
 	report report
@@ -99,6 +115,7 @@ type checker struct {
 	paces     map[rfs.TargetID]chan time.Time
 	unchecked map[rfs.TargetID]string
 	givenUp   map[slotRef]bool // slots whose members do not answer
+	silent    []UncheckedGroup
 }
 
 // Run checks a cluster. An error means that the check could not finish; damage is reported in the Result.
@@ -107,49 +124,98 @@ func Run(ctx context.Context, cfg Config) (*Result, error) {
 	if cfg.Progress == nil {
 		cfg.Progress = func(Stage, int64, int64) {}
 	}
-	c := &checker{cfg: cfg, paces: map[rfs.TargetID]chan time.Time{}, unchecked: map[rfs.TargetID]string{}, givenUp: map[slotRef]bool{}}
-	c.lines.T = cfg.Transport
-	defer c.lines.Close()
-	if err := c.refresh(ctx); err != nil {
+	m, err := cfg.Meta.RefreshMap(ctx)
+	if err != nil {
 		return nil, err
 	}
-	if !c.newest().Has(placement.Version2) {
-		return nil, fmt.Errorf("a check needs version %d of the cluster, which has version %d: `rfs status` lists what is to be upgraded, then `rfs cluster upgrade`: %w", placement.Version2, max(c.newest().Version, 1), rfs.ErrUnsupported)
+	if !m.Has(placement.Version2) {
+		return nil, fmt.Errorf("a check needs version %d of the cluster, which has version %d: `rfs status` lists what is to be upgraded, then `rfs cluster upgrade`: %w", placement.Version2, max(m.Version, 1), rfs.ErrUnsupported)
 	}
-	if err := c.load(); err != nil {
+	groups, err := cfg.Meta.Groups(ctx)
+	if err != nil {
 		return nil, err
 	}
-	if err := c.readNames(ctx); err != nil {
+	before, err := load(&cfg, m.ClusterID)
+	if err != nil {
 		return nil, err
 	}
-	defer c.names.close()
-	if err := c.checkNames(ctx); err != nil {
-		return nil, err
+	all := cmp.Or(before.Earlier, &Result{Findings: []Finding{}, Unchecked: []Unchecked{}})
+	for _, g := range groups {
+		if g.Number < before.Group || g.State == attr.GroupNew || g.State == attr.GroupClosed {
+			continue
+		}
+		c := &checker{cfg: cfg, number: g.Number, earlier: all, paces: map[rfs.TargetID]chan time.Time{}, unchecked: map[rfs.TargetID]string{}, givenUp: map[slotRef]bool{}}
+		if g.Number == before.Group {
+			c.before = before
+		}
+		if err := c.run(ctx); g.Number != 0 && ctx.Err() == nil && errors.Is(err, rfs.ErrUnavailable) {
+			c.skipGroup(g.Number, err)
+		} else if err != nil {
+			return nil, err
+		}
+		c.addTo(all)
 	}
-	c.resume()
-	if err := c.checkData(ctx); err != nil {
-		return nil, err
-	}
-	c.findPaths(ctx)
-	if cfg.Repair {
-		c.repairInodes(ctx)
-	}
-	if ctx.Err() != nil {
-		return nil, context.Cause(ctx)
-	}
-	return c.result(), c.finish()
+	return all, finish(&cfg)
 }
 
-func (c *checker) result() *Result {
-	r := &Result{Inodes: len(c.names.inodes.all), Stripes: c.stripes.Load(), More: c.report.more, Findings: []Finding{}, Unchecked: []Unchecked{}}
+func (c *checker) run(ctx context.Context) (err error) {
+	c.lines.T = c.cfg.Transport
+	defer c.lines.Close()
+	if c.group, err = c.cfg.Meta.Group(ctx, c.number); err != nil {
+		return err
+	}
+	if err := c.refresh(ctx); err != nil {
+		return err
+	}
+	if c.before.Next == 0 { // this also shows that the file can be written
+		if err := c.save(0); err != nil {
+			return err
+		}
+	}
+	if err := c.readNames(ctx); err != nil {
+		return err
+	}
+	defer c.names.close()
+	if err := c.findOwn(ctx); err != nil {
+		return err
+	}
+	if err := c.checkNames(ctx); err != nil {
+		return err
+	}
+	c.checkBorders(ctx)
+	c.resume()
+	if err := c.checkData(ctx); err != nil {
+		return err
+	}
+	c.findPaths(ctx)
+	if c.cfg.Repair {
+		c.repairInodes(ctx)
+	}
+	if c.earlier.Inodes += len(c.names.inodes.all) - c.names.stubs; c.number != 0 {
+		c.earlier.Inodes-- // no program sees that root
+	}
+	return context.Cause(ctx)
+}
+
+// addTo adds what the checker has found to a result.
+func (c *checker) addTo(r *Result) {
+	r.Stripes, r.More = r.Stripes+c.stripes.Load(), r.More+c.report.more
 	for _, f := range c.report.all {
-		r.Findings = append(r.Findings, *f)
+		if f.Group = c.number; len(r.Findings) < maxFindings {
+			r.Findings = append(r.Findings, *f)
+		} else if !f.Repaired {
+			r.More++
+		}
 	}
 	for id, why := range c.unchecked {
-		r.Unchecked = append(r.Unchecked, Unchecked{id, why})
+		if !slices.ContainsFunc(r.Unchecked, func(u Unchecked) bool { return u.Target == id }) {
+			r.Unchecked = append(r.Unchecked, Unchecked{id, why})
+		}
 	}
 	slices.SortFunc(r.Unchecked, func(a, b Unchecked) int { return a.Target.Compare(b.Target) })
-	return r
+	for _, u := range c.silent {
+		r.UncheckedGroups = withGroup(r.UncheckedGroups, u)
+	}
 }
 
 func (c *checker) newest() *placement.Map { return c.cmap.Load() }

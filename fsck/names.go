@@ -44,6 +44,8 @@ const (
 	isSeen                // a target has a shard of it
 	isMoved               // its object's number differs from its inode number
 	isTrashed             // the inode claims that all its names are in the trash
+	isStub                // it only holds the name of a directory in another Raft group
+	isTop                 // another Raft group has its name
 )
 
 func (n *inode) typ() uint32       { return atomic.LoadUint32(&n.flags) & attr.TypeMask }
@@ -70,6 +72,9 @@ type names struct {
 	origins map[rfs.InodeID]rfs.InodeID
 	// packs indexes the packs, each of which stores several small files (attr.Place).
 	packs map[rfs.InodeID]*pack
+	// outers holds the parents of the tops, and stubs counts the stubs.
+	outers map[rfs.InodeID]rfs.InodeID
+	stubs  int
 	shared
 }
 
@@ -93,7 +98,7 @@ func (r *remains) add(pool *placement.Pool, slot rfs.SlotID, x stripe.Stripe, h 
 const indexStep = 64
 
 func newNames(dir string) (*names, error) {
-	n := &names{missing: map[rfs.InodeID]*remains{}, packs: map[rfs.InodeID]*pack{}, origins: map[rfs.InodeID]rfs.InodeID{}}
+	n := &names{missing: map[rfs.InodeID]*remains{}, packs: map[rfs.InodeID]*pack{}, origins: map[rfs.InodeID]rfs.InodeID{}, outers: map[rfs.InodeID]rfs.InodeID{}}
 	var errs [6]error
 	n.inodes, errs[0] = newSpill[inode](dir)
 	n.entries, errs[1] = newSpill[state.Entry](dir)
@@ -191,7 +196,7 @@ func (c *checker) fill(ctx context.Context, n *names) error {
 	r, w := io.Pipe()
 	sent := make(chan error, 1)
 	go func() {
-		_, _, err := c.cfg.Meta.Backup(ctx, w, func(done int64) { c.cfg.Progress(ReadingNames, done, 0) })
+		_, _, err := c.group.BackupGroup(ctx, w, func(done int64) { c.cfg.Progress(ReadingNames, done, 0) })
 		sent <- err
 		_ = w.CloseWithError(err)
 	}()
@@ -228,6 +233,12 @@ func (n *names) pairs() *state.Pairs {
 			}
 			if x.Trashed() {
 				i.flags |= isTrashed
+			}
+			if x.IsStub() {
+				i.flags, i.files = i.flags|isStub, uint32(x.Size) // it counts as an entry long
+				n.stubs++
+			} else if x.Outer != 0 && x.Parent == rfs.RootInode {
+				i.flags, n.outers[x.Inode] = i.flags|isTop, x.Outer
 			}
 			if x.Origin() != x.Inode {
 				n.origins[x.Inode] = x.Origin()

@@ -2,6 +2,7 @@ package fsck
 
 import (
 	"context"
+	"errors"
 	"path"
 
 	"rfs"
@@ -43,10 +44,10 @@ func (c *checker) pathOf(ctx context.Context, known map[rfs.InodeID]string, id r
 	if depth > maxDepth {
 		return ""
 	}
-	if attr.IsSnapshot(id) {
-		return c.pathInSnapshot(ctx, known, id, depth+1)
-	}
 	x := c.names.find(id)
+	if attr.IsSnapshot(id) || x == nil && !c.owns(id) || x != nil && x.has(isTop) {
+		return c.askPath(ctx, known, id, depth+1)
+	}
 	if x == nil || x.entry == 0 {
 		return ""
 	}
@@ -55,12 +56,18 @@ func (c *checker) pathOf(ctx context.Context, known map[rfs.InodeID]string, id r
 	return known[id]
 }
 
-// pathInSnapshot is pathOf for an inode in a snapshot. It lists the inode's directory, and notes all paths there that
-// may be needed.
-func (c *checker) pathInSnapshot(ctx context.Context, known map[rfs.InodeID]string, id rfs.InodeID, depth int) string {
+// askPath is pathOf for an inode whose name is in a snapshot or in another Raft group. It lists the inode's directory,
+// and notes all paths there that may be needed.
+func (c *checker) askPath(ctx context.Context, known map[rfs.InodeID]string, id rfs.InodeID, depth int) string {
 	known[id] = ""
-	a, err := c.cfg.Meta.GetattrLazy(ctx, id)
-	if err != nil {
+	var a attr.Attr
+	c.askGroupOf(ctx, id, func(ctx context.Context) (err error) {
+		if a, err = c.cfg.Meta.GetattrLazy(ctx, id); errors.Is(err, rfs.ErrUnavailable) {
+			return err
+		}
+		return nil // it has been removed
+	})
+	if a.Parent == 0 {
 		return ""
 	}
 	above := c.pathOf(ctx, known, a.Parent, depth)
@@ -86,9 +93,17 @@ func (c *checker) pathAt(ctx context.Context, known map[rfs.InodeID]string, dir 
 	if above == "" {
 		return ""
 	}
-	list, _, err := c.cfg.Meta.Readdir(ctx, dir, cookie-1, 1, false)
+	if name := c.nameAt(ctx, dir, cookie, id); name != "" {
+		return path.Join(above, name)
+	}
+	return ""
+}
+
+// nameAt returns the name of the entry at cookie in dir, or "" if that entry no longer names id.
+func (c *checker) nameAt(ctx context.Context, dir rfs.InodeID, cookie uint64, id rfs.InodeID) string {
+	list, _, err := c.group.Readdir(ctx, dir, cookie-1, 1, false)
 	if err != nil || len(list) == 0 || list[0].Cookie != cookie || list[0].Inode != id {
 		return ""
 	}
-	return path.Join(above, list[0].Name)
+	return list[0].Name
 }

@@ -41,6 +41,9 @@ func (c *checker) repairInodes(ctx context.Context) {
 func (c *checker) repairInode(ctx context.Context, f *Finding) error {
 	r := &metapb.Repair{Inode: uint64(f.Inode), Change: f.change}
 	if x := c.names.find(f.Inode); x != nil {
+		if f.Kind == NoInode || f.Kind == NoName && x.has(isTop) && x.names > 0 {
+			return c.repairBorder(ctx, f)
+		}
 		r.Links, r.Entries = x.links(), int64(x.files)
 	}
 	switch f.Kind {
@@ -54,12 +57,14 @@ func (c *checker) repairInode(ctx context.Context, f *Finding) error {
 		if r.Ghosts = f.Kind == Unreachable; r.Ghosts && !c.newest().Has(placement.Version7) {
 			return fmt.Errorf("the repair needs cluster version %d (rfs cluster upgrade): %w", placement.Version7, rfs.ErrUnsupported)
 		}
-		dir, err := c.cfg.Meta.LostAndFound(ctx)
+		dir, err := c.group.LostAndFound(ctx)
 		if err != nil {
 			return err
 		}
 		r.Dir, r.Name = uint64(dir), []byte("#"+f.Inode.String())
-		f.Path = path.Join("/lost+found", string(r.Name))
+		if f.Path = path.Join("/lost+found", string(r.Name)); c.number != 0 {
+			f.Path = path.Join("/lost+found", fmt.Sprint("group-", c.number), string(r.Name))
+		}
 	case NoInode:
 		if f.Path == "" {
 			return fmt.Errorf("the name is gone: %w", rfs.ErrNotFound)
@@ -77,7 +82,7 @@ func (c *checker) repairInode(ctx context.Context, f *Finding) error {
 			r.Layout, r.Size = attr.ToPB(&attr.Attr{Layout: left.layout}).GetLayout(), left.size
 		}
 	}
-	return c.cfg.Meta.Repair(ctx, r)
+	return c.group.Repair(ctx, r)
 }
 
 // deleteShards deletes an unreferenced object. This is safe because object numbers are never reused.

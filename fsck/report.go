@@ -51,6 +51,7 @@ type Finding struct {
 	Kind  Kind        `json:"kind"`
 	Path  string      `json:"path,omitempty"`  // empty if the inode has no path, or was removed since
 	Inode rfs.InodeID `json:"inode,omitempty"` // for a file in a snapshot, the number includes the snapshot's tag
+	Group uint32      `json:"group,omitempty"` // the Raft group in which it was found
 	// Object is the number under which targets keep the data, if the finding is about one of several objects of a file.
 	Object rfs.InodeID `json:"object,omitempty"`
 	// For damaged data, Stripes counts the damaged stripes, and Offset is where in the file the damage begins.
@@ -87,6 +88,9 @@ func (f *Finding) String() string {
 	case WrongEntries:
 		return fmt.Sprintf("the directory counts %d names, and has %d", f.Have, f.Want)
 	case WrongCount:
+		if f.Group != 0 {
+			return fmt.Sprintf("metadata group %d counts %d files and directories, and has %d", f.Group, f.Have, f.Want)
+		}
 		return fmt.Sprintf("the file system counts %d files and directories, and has %d", f.Have, f.Want)
 	case WrongSize:
 		return fmt.Sprintf("its size is %d bytes, and the targets have data up to %d", f.Have, f.Want)

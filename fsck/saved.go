@@ -21,8 +21,9 @@ import (
 // savedPart is the number of inodes in a batch if there is a state file. A batch takes a few minutes.
 const savedPart = 1 << 22
 
-// savedVersion is the format version of the state file. A check refuses to resume from any other version.
-const savedVersion = 1
+// savedVersion is the format version of the state file, and savedInGroup that of one with Group and Earlier. A check
+// refuses to resume from any other version.
+const savedVersion, savedInGroup = 1, 2
 
 // maxSaved limits the size of the state file. It is enough for maxFindings with long paths.
 const maxSaved = 256 << 20
@@ -39,6 +40,9 @@ type saved struct {
 	More      int            `json:"more"`
 	Unchecked []Unchecked    `json:"unchecked"`
 	Remains   []savedRemains `json:"remains"`
+	// Group is the Raft group that all of the above is about, and Earlier the result for those before it.
+	Group   uint32  `json:"group,omitempty"`
+	Earlier *Result `json:"earlier,omitempty"`
 }
 
 // savedRemains is the saved form of a remains.
@@ -53,33 +57,32 @@ func (k Kind) ofData() bool {
 	return slices.Contains([]Kind{WrongSize, Orphan, Degraded, Lost, NoData}, k)
 }
 
-// load reads the state file, if there is one. It also makes sure that the file can be written.
-func (c *checker) load() error {
-	if c.cfg.State == "" {
-		return nil
+// load reads the state file, if there is one.
+func load(cfg *Config, cluster rfs.UUID) (s saved, _ error) {
+	if cfg.State == "" {
+		return s, nil
 	}
-	b, err := textfile.Read(c.cfg.State, maxSaved)
+	b, err := textfile.Read(cfg.State, maxSaved)
 	if errors.Is(err, fs.ErrNotExist) {
-		return c.save(0)
+		return s, nil
 	}
-	s := &c.before
 	if err == nil {
-		err = json.Unmarshal(b, s)
+		err = json.Unmarshal(b, &s)
 	}
 	const anew = "remove the file to begin anew"
 	switch {
 	case err != nil:
-		return fmt.Errorf("state of an earlier check in %s: %w: %s", c.cfg.State, err, anew)
-	case s.Version != savedVersion:
-		return fmt.Errorf("state of an earlier check in %s: another release of rfs wrote it: %s: %w", c.cfg.State, anew, rfs.ErrUnsupported)
-	case s.Cluster != c.newest().ClusterID:
-		return fmt.Errorf("state of an earlier check in %s: it is of cluster %v, not of %v: %s: %w", c.cfg.State, s.Cluster, c.newest().ClusterID, anew, rfs.ErrInvalid)
-	case s.Repair && !c.cfg.Repair:
-		return fmt.Errorf("state of an earlier check in %s: it was begun with --repair: use that again, or %s: %w", c.cfg.State, anew, rfs.ErrInvalid)
-	case !s.Repair && c.cfg.Repair:
-		return fmt.Errorf("state of an earlier check in %s: it was begun without --repair: leave that out, or %s: %w", c.cfg.State, anew, rfs.ErrInvalid)
+		return s, fmt.Errorf("state of an earlier check in %s: %w: %s", cfg.State, err, anew)
+	case s.Version != savedVersion && s.Version != savedInGroup:
+		return s, fmt.Errorf("state of an earlier check in %s: another release of rfs wrote it: %s: %w", cfg.State, anew, rfs.ErrUnsupported)
+	case s.Cluster != cluster:
+		return s, fmt.Errorf("state of an earlier check in %s: it is of cluster %v, not of %v: %s: %w", cfg.State, s.Cluster, cluster, anew, rfs.ErrInvalid)
+	case s.Repair && !cfg.Repair:
+		return s, fmt.Errorf("state of an earlier check in %s: it was begun with --repair: use that again, or %s: %w", cfg.State, anew, rfs.ErrInvalid)
+	case !s.Repair && cfg.Repair:
+		return s, fmt.Errorf("state of an earlier check in %s: it was begun without --repair: leave that out, or %s: %w", cfg.State, anew, rfs.ErrInvalid)
 	}
-	return nil
+	return s, nil
 }
 
 // resume restores the interrupted check's findings about data, except those for files that have since been removed.
@@ -108,6 +111,9 @@ func (c *checker) save(next rfs.InodeID) error {
 		return nil
 	}
 	s := saved{Version: savedVersion, Cluster: c.newest().ClusterID, Repair: c.cfg.Repair, Next: next, Stripes: c.stripes.Load(), More: c.report.more}
+	if c.number != 0 {
+		s.Version, s.Group, s.Earlier = savedInGroup, c.number, c.earlier
+	}
 	for _, f := range c.report.all {
 		if f.Kind.ofData() {
 			s.Findings = append(s.Findings, f)
@@ -133,11 +139,11 @@ func (c *checker) save(next rfs.InodeID) error {
 	return nil
 }
 
-func (c *checker) finish() error {
-	if c.cfg.State == "" {
+func finish(cfg *Config) error {
+	if cfg.State == "" {
 		return nil
 	}
-	if err := os.Remove(c.cfg.State); !errors.Is(err, fs.ErrNotExist) {
+	if err := os.Remove(cfg.State); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	return nil

@@ -91,7 +91,9 @@ func (c *checker) checkPart(ctx context.Context, refs []slotRef, part rfs.InodeR
 	var done atomic.Int64
 	_ = parallel.Each(refs, workers, func(ref slotRef) error { // checkSlot notes what it could not check
 		if ctx.Err() == nil {
-			c.checkSlot(ctx, ref, part, suspects)
+			for _, own := range c.ownIn(part) {
+				c.checkSlot(ctx, ref, own, suspects)
+			}
 			progress(done.Add(1))
 		}
 		return nil

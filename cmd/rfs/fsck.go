@@ -31,6 +31,8 @@ Files in the trash that no path reaches get a directory in /lost+found, where "r
 After a recovery of the metadata from an old backup, run the check without --repair first: a newer
 backup may still know the files whose data --repair would delete.
 
+Metadata groups are checked one after the other. A group that does not answer is left out with its data.
+
 The check needs some 90 bytes for each file of the cluster in --tmp-dir.
 
 With 100 million files it takes hours. With --state FILE it saves after every 4 million files how far it

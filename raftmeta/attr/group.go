@@ -1,12 +1,17 @@
 package attr
 
-import "rfs/transport"
+import (
+	"rfs"
+	"rfs/transport"
+)
 
 // Group is one Raft group of the metadata service. Group 0 has the cluster map, the sessions and the root directory.
 type Group struct {
 	Number   uint32           `json:"group"`
 	State    GroupState       `json:"state"`
 	Replicas []transport.Addr `json:"replicas"` // in a further group, the one that should lead comes first
+	// Inodes are the numbers that a further group may use. The first group has all others.
+	Inodes []rfs.InodeRange `json:"-"`
 }
 
 // GroupState is the stage of a group's life.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"path/filepath"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -48,11 +49,16 @@ type guest struct {
 // tendTicks is how many ticks lie between two looks at the table of groups.
 const tendTicks = 50
 
-// GroupDir returns the name of a further group's store in the directory of a replica.
-func GroupDir(number uint32) string { return fmt.Sprint("group-", number) }
+// StoreDir returns the directory of a Raft group's store on a host whose Options.Dir is dir.
+func StoreDir(dir string, number uint32) string {
+	if number == 0 {
+		return dir
+	}
+	return filepath.Join(dir, fmt.Sprint(group.GuestPrefix, number))
+}
 
 // discardedDir is where a store goes to be deleted, so that a crash leaves no half of one.
-const discardedDir = "group-discarded"
+const discardedDir = group.GuestPrefix + "discarded"
 
 func openGuests(opts Options) *guests {
 	gs := &guests{opts: opts, turn: make(chan struct{}, 1)}
@@ -62,7 +68,7 @@ func openGuests(opts Options) *guests {
 	slices.Sort(names)
 	for _, name := range names {
 		var number uint32
-		if _, err := fmt.Sscanf(name, "group-%d", &number); err == nil && number != 0 && name == GroupDir(number) {
+		if _, err := fmt.Sscanf(name, group.GuestPrefix+"%d", &number); err == nil && name == StoreDir("", number) {
 			gs.open(gs.ctx, number)
 		}
 	}
@@ -92,7 +98,7 @@ func (gs *guests) open(ctx context.Context, number uint32) {
 			return
 		}
 		o := gs.opts
-		o.number, o.Join, o.Dir, o.Logger = number, false, o.FS.PathJoin(o.Dir, GroupDir(number)), o.Logger.With("group", number)
+		o.number, o.Join, o.Dir, o.Logger = number, false, StoreDir(o.Dir, number), o.Logger.With("group", number)
 		o.CacheBytes = 0 // a host may have dozens
 		r, err := open(o)
 		if all[number] = (guest{r, err}); err != nil && was.err == nil {
@@ -178,7 +184,7 @@ func (gs *guests) discard(number uint32) {
 		delete(all, number)
 		fs, dir := gs.opts.FS, gs.opts.Dir
 		discarded := fs.PathJoin(dir, discardedDir)
-		err := errors.Join(fs.RemoveAll(discarded), fs.Rename(fs.PathJoin(dir, GroupDir(number)), discarded), fs.RemoveAll(discarded))
+		err := errors.Join(fs.RemoveAll(discarded), fs.Rename(StoreDir(dir, number), discarded), fs.RemoveAll(discarded))
 		gs.opts.Logger.Info("the replica of a metadata group is deleted", "group", number, "err", err)
 	})
 }

@@ -2,6 +2,7 @@ package replica
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -14,6 +15,7 @@ import (
 	"rfs/internal/base/hlc"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
+	"rfs/raftmeta/codec"
 	"rfs/raftmeta/internal/group"
 	"rfs/raftmeta/metapb"
 	"rfs/raftmeta/state"
@@ -27,6 +29,7 @@ import (
 // that it has. Machine.Leap skips the numbers and epochs that the cluster may have handed out since.
 type Survivor struct {
 	dir   string
+	fs    vfs.FS
 	store *group.Stopped
 	st    *state.Machine
 	lost  uint64 // how many later inode numbers to delete from the targets
@@ -43,6 +46,7 @@ type Recovery struct {
 	Time     *time.Time `json:"time,omitempty"` // of that command; nil: the store does not say
 	Inodes   uint64     `json:"inodes"`
 	Sessions int        `json:"sessions"`
+	Group    uint32     `json:"group,omitempty"` // the Raft group
 }
 
 // OpenSurvivor opens the store in dir, which no daemon may be using. A nil fs is the operating system's.
@@ -56,9 +60,25 @@ func Restore(dir string, fs vfs.FS, backup io.Reader, log *slog.Logger) (*Surviv
 	return newSurvivor(dir, fs, log, lostSince, func(cfg group.Config) (*group.Stopped, error) { return group.Restore(cfg, backup, state.MemberLeap) })
 }
 
+// RestoreGroups is Restore for the Raft groups of a backup for which want returns true. dir is the host's directory,
+// and each store goes to its StoreDir. After an error it returns the stores that it has made.
+func RestoreGroups(dir string, fs vfs.FS, backup io.Reader, want func(group uint32) bool, log *slog.Logger) (all []*Survivor, err error) {
+	err = codec.ReadGroups(backup, func(number uint32, one io.Reader) error {
+		if !want(number) {
+			return codec.SkipBackup(one)
+		}
+		s, err := Restore(StoreDir(dir, number), fs, one, log)
+		if err == nil {
+			all = append(all, s)
+		}
+		return err
+	})
+	return all, err
+}
+
 func newSurvivor(dir string, fs vfs.FS, log *slog.Logger, lost uint64, open func(group.Config) (*group.Stopped, error)) (_ *Survivor, err error) {
-	s := &Survivor{dir: dir, lost: lost}
-	s.store, err = open(group.Config{Dir: dir, FS: cmp.Or(fs, vfs.Default), Log: cmp.Or(log, slog.New(slog.DiscardHandler)), Machine: func(db *pebble.DB) group.Machine {
+	s := &Survivor{dir: dir, fs: cmp.Or(fs, vfs.Default), lost: lost}
+	s.store, err = open(group.Config{Dir: dir, FS: s.fs, Log: cmp.Or(log, slog.New(slog.DiscardHandler)), Machine: func(db *pebble.DB) group.Machine {
 		s.st = state.New(db)
 		return &machine{st: s.st, newest: placement.Newest}
 	}})
@@ -66,6 +86,16 @@ func newSurvivor(dir string, fs vfs.FS, log *slog.Logger, lost uint64, open func
 		return nil, err
 	}
 	return s, nil
+}
+
+// Discard closes and deletes a store that Restore has made. The stores of other groups in its directory stay.
+func (s *Survivor) Discard() error {
+	isGuest := s.st.Standing().Self != nil
+	err := errors.Join(s.Close(), group.RemoveStore(s.fs, s.dir))
+	if err == nil && isGuest {
+		err = s.fs.Remove(s.dir) // the daemon would start an empty replica there
+	}
+	return err
 }
 
 // Close closes the store.
@@ -77,6 +107,7 @@ func (s *Survivor) Report() (Recovery, error) {
 	first, last, term := s.store.Log()
 	rec := Recovery{Members: now.Members.Members, Index: max(last, now.Index), Term: term, Inodes: now.Counters.Inodes, Sessions: now.Sessions}
 	rec.Cluster, rec.Replica = s.store.Identity()
+	rec.Group = s.st.Standing().Self.GetNumber()
 	for i := last; i >= first && rec.Time == nil; i-- {
 		cmd, err := s.command(i)
 		if err != nil {

@@ -6,9 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 
 	"rfs"
 	"rfs/internal/base/random"
+	"rfs/placement"
 	"rfs/raftmeta/codec"
 	"rfs/raftmeta/internal/remote"
 	"rfs/raftmeta/metapb"
@@ -20,7 +22,57 @@ import (
 //
 // A backup goes on after an election. If the replica that began it has stopped, the error wraps rfs.ErrStale, and the
 // caller can begin again at once.
+//
+// Several Raft groups are copied one after the other, each as of its own moment. The backup fails if one of them does
+// not answer.
 func (c *Client) Backup(ctx context.Context, w io.Writer, progress func(bytes int64)) (keys uint64, bytes int64, err error) {
+	before, err := c.everyGroup(ctx)
+	if err != nil {
+		return 0, 0, fmt.Errorf("backup of the metadata: %w", err)
+	}
+	if len(before) == 1 {
+		keys, bytes, err = before[0].BackupGroup(ctx, w, progress)
+	} else {
+		keys, bytes, err = backupGroups(ctx, before, w, progress)
+	}
+	if err != nil || !c.service.Has(placement.Version8) {
+		return keys, bytes, err
+	}
+	after, err := c.everyGroup(ctx)
+	if err == nil && slices.ContainsFunc(after, func(g *Client) bool { return !slices.Contains(before, g) }) {
+		err = fmt.Errorf("a group has been added: start again: %w", rfs.ErrStale)
+	}
+	return keys, bytes, failed(err, "backup of the metadata")
+}
+
+func backupGroups(ctx context.Context, groups []*Client, w io.Writer, progress func(bytes int64)) (keys uint64, bytes int64, err error) {
+	write := func(line string) error {
+		n, err := io.WriteString(w, line)
+		bytes += int64(n)
+		return err
+	}
+	if err := write(codec.GroupsBackup); err != nil {
+		return 0, bytes, err
+	}
+	for _, g := range groups {
+		if err := write(fmt.Sprintf(codec.NextGroup, g.number)); err != nil {
+			return keys, bytes, err
+		}
+		k, n, err := g.BackupGroup(ctx, w, func(n int64) {
+			if progress != nil {
+				progress(bytes + n)
+			}
+		})
+		if keys, bytes = keys+k, bytes+n; err != nil {
+			return keys, bytes, err
+		}
+	}
+	err = write(codec.EndOfGroups)
+	return keys, bytes, err
+}
+
+// BackupGroup is Backup for c's own Raft group alone (see Group).
+func (c *Client) BackupGroup(ctx context.Context, w io.Writer, progress func(bytes int64)) (keys uint64, bytes int64, err error) {
 	n, err := fmt.Fprintf(w, "%s%d\n", codec.BackupMagic, codec.BackupVersion)
 	if err != nil {
 		return 0, 0, err

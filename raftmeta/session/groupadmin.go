@@ -17,6 +17,7 @@ import (
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/internal/grouppb"
 	"rfs/raftmeta/internal/remote"
+	"rfs/raftmeta/internal/route"
 	"rfs/raftmeta/metapb"
 	"rfs/transport"
 )
@@ -41,7 +42,11 @@ func (c *Client) Groups(ctx context.Context) ([]attr.Group, error) {
 }
 
 func groupFromPB(g *grouppb.Group) attr.Group {
-	return attr.Group{Number: g.GetNumber(), State: attr.GroupState(strings.ToLower(g.GetState().String())), Replicas: remote.AddrsOf(g)}
+	out := attr.Group{Number: g.GetNumber(), State: attr.GroupState(strings.ToLower(g.GetState().String())), Replicas: remote.AddrsOf(g)}
+	for _, block := range g.GetBlocks() {
+		out.Inodes = append(out.Inodes, rfs.InodeRange{First: rfs.InodeID(block) * route.BlockSize, End: rfs.InodeID(block+1) * route.BlockSize})
+	}
+	return out
 }
 
 // AddGroup makes one more Raft group, and returns when that takes directories. Its replicas run on the given hosts, of

@@ -212,6 +212,26 @@ func (s *Machine) Inheritance(ino rfs.InodeID) (_ *grouppb.Inherited, group uint
 	return from, n.group(), nil
 }
 
+// Keeps answers a grouppb.Query_Keeps. One command replaces an intent by a stub or by another intent, so a top that exists
+// before and after "not found" has lost its name.
+func (s *Machine) Keeps(top *metapb.Attr) *metapb.Response {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	for _, in := range s.intents.all {
+		if in.GetRemoveAll() == top.GetInode() || in.GetMake() != nil && in.GetMake().GetTime() == top.GetBtime() {
+			return &metapb.Response{}
+		}
+	}
+	v := s.view()
+	defer v.Close()
+	if stub, err := v.anyNode(rfs.InodeID(top.GetInode())); err != nil {
+		return metapb.Refuse(wire.StatusUnavailable, "%v", err)
+	} else if stub == nil {
+		return metapb.Refused(wire.StatusNotFound)
+	}
+	return &metapb.Response{}
+}
+
 // adopt names a top in the first group.
 func (bs *borders) adopt(t *Tx, op *grouppb.Adoption) *metapb.Response {
 	top := rfs.InodeID(op.GetTop().GetInode())

@@ -62,6 +62,8 @@ type FsckReport struct {
 	Findings  []fsckFinding   `json:"findings"`
 	More      int             `json:"more"` // findings that are not listed
 	Unchecked []fsckUnchecked `json:"unchecked"`
+	// UncheckedGroups lists the metadata groups that did not answer.
+	UncheckedGroups []fsck.UncheckedGroup `json:"unchecked_groups,omitempty"`
 
 	result *fsck.Result
 }
@@ -77,6 +79,7 @@ func newFsckReport(ctx context.Context, cl *node.Cluster, res *fsck.Result) (*Fs
 		return nil, cli.WithCode(err, FsckIncomplete)
 	}
 	r := &FsckReport{result: res, Inodes: res.Inodes, Stripes: res.Stripes, More: res.More, Findings: []fsckFinding{}, Unchecked: []fsckUnchecked{}}
+	r.UncheckedGroups = res.UncheckedGroups
 	label := targetLabels(m)
 	for i := range res.Findings {
 		f := fsckFinding{Finding: res.Findings[i], Text: res.Findings[i].String()}
@@ -119,6 +122,9 @@ func (r *FsckReport) Show(w io.Writer, repair bool) {
 	for _, u := range r.Unchecked {
 		fmt.Fprintf(w, "target %s was not checked completely: %s\n", u.Target, u.Reason)
 	}
+	for _, u := range r.UncheckedGroups {
+		fmt.Fprintf(w, "metadata group %d was not checked completely: %s\n", u.Group, u.Reason)
+	}
 	fmt.Fprintf(w, "checked %d files and directories, %d stripes\n", r.Inodes, r.Stripes)
 }
 
@@ -127,7 +133,7 @@ func (r *FsckReport) Err() error {
 	res := r.result
 	left := res.Left()
 	code, parts := 0, []string(nil)
-	add := func(c int, s string) { code, parts = code+c, append(parts, s) }
+	add := func(c int, s string) { code, parts = code|c, append(parts, s) }
 	if n := len(res.Findings) + res.More - left; n > 0 {
 		add(fsckRepaired, fmt.Sprintf("errors repaired: %d", n))
 	}
@@ -136,6 +142,9 @@ func (r *FsckReport) Err() error {
 	}
 	if len(res.Unchecked) > 0 {
 		add(FsckIncomplete, fmt.Sprintf("targets not checked completely: %d", len(res.Unchecked)))
+	}
+	if n := len(res.UncheckedGroups); n > 0 {
+		add(FsckIncomplete, fmt.Sprintf("metadata groups not checked completely: %d", n))
 	}
 	if code == 0 {
 		return nil

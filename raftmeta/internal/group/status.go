@@ -52,7 +52,7 @@ func (g *Group) Status(ctx context.Context) *metapb.ReplicaStatus {
 		AddFault(out, attr.FaultLost, g.lostStore(self.id, g.cfg.Addr))
 	}
 	if g.gone.Load() {
-		AddFault(out, attr.FaultRemoved, fmt.Sprintf("metadata replica %d was removed from the cluster: stop rfsd, and empty %s; it can then be added again", g.ID(), g.cfg.Dir))
+		AddFault(out, attr.FaultRemoved, fmt.Sprintf("metadata replica %d was removed from the cluster: stop rfsd, and empty %s except for its folders group-N; it can then be added again", g.ID(), g.cfg.Dir))
 	}
 	if err := g.Err(); err != nil {
 		AddFault(out, attr.FaultStopped, err.Error())

@@ -4,8 +4,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
+	"strings"
 
 	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/vfs"
 	"go.etcd.io/raft/v3/raftpb"
 
 	"rfs"
@@ -58,7 +61,7 @@ func (s *Stopped) load(dir string) error {
 // Restore creates a new store from a backup, and opens it like OpenStopped. cfg.Dir must be empty. leap is how many
 // replica ids to skip, because the cluster may have assigned more after the backup.
 func Restore(cfg Config, backup io.Reader, leap uint64) (*Stopped, error) {
-	if names, err := cfg.FS.List(cfg.Dir); err == nil && len(names) > 0 {
+	if names, _ := storeFiles(cfg.FS, cfg.Dir); len(names) > 0 { // a missing directory is made
 		return nil, fmt.Errorf("%s is not empty: move its files away: %w", cfg.Dir, rfs.ErrNotEmpty)
 	}
 	db, err := openPebble(cfg.Dir, storeOptions(cfg.FS), cfg.Log, newStoreFailure())
@@ -70,6 +73,23 @@ func Restore(cfg Config, backup io.Reader, leap uint64) (*Stopped, error) {
 		return nil, errors.Join(fmt.Errorf("restore metadata to %s: %w (empty the directory before another try)", cfg.Dir, err), db.Close())
 	}
 	return s, nil
+}
+
+// GuestPrefix begins the names of the other groups' stores in the directory of the first group's.
+const GuestPrefix = "group-"
+
+func storeFiles(fs vfs.FS, dir string) ([]string, error) {
+	names, err := fs.List(dir)
+	return slices.DeleteFunc(names, func(name string) bool { return strings.HasPrefix(name, GuestPrefix) }), err
+}
+
+// RemoveStore deletes the files of a store that is closed.
+func RemoveStore(fs vfs.FS, dir string) error {
+	names, err := storeFiles(fs, dir)
+	for _, name := range names {
+		err = errors.Join(err, fs.RemoveAll(fs.PathJoin(dir, name)))
+	}
+	return err
 }
 
 func (s *Stopped) fill(dir string, backup io.Reader, leap uint64) (err error) {

@@ -386,6 +386,7 @@ type Query struct {
 	//	*Query_Borrow
 	//	*Query_Reclaim
 	//	*Query_GiveBack
+	//	*Query_Keeps
 	Op            isQuery_Op `protobuf_oneof:"op"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -473,6 +474,15 @@ func (x *Query) GetGiveBack() uint64 {
 	return 0
 }
 
+func (x *Query) GetKeeps() *metapb.Attr {
+	if x != nil {
+		if x, ok := x.Op.(*Query_Keeps); ok {
+			return x.Keeps
+		}
+	}
+	return nil
+}
+
 type isQuery_Op interface {
 	isQuery_Op()
 }
@@ -497,6 +507,10 @@ type Query_GiveBack struct {
 	GiveBack uint64 `protobuf:"varint,5,opt,name=give_back,json=giveBack,proto3,oneof"` // an account: the group returns the room that it does not use
 }
 
+type Query_Keeps struct {
+	Keeps *metapb.Attr `protobuf:"bytes,6,opt,name=keeps,proto3,oneof"` // a top; the answer is "not found" if the group has neither its stub nor an intent for it
+}
+
 func (*Query_Follow) isQuery_Op() {}
 
 func (*Query_Owner) isQuery_Op() {}
@@ -506,6 +520,8 @@ func (*Query_Borrow) isQuery_Op() {}
 func (*Query_Reclaim) isQuery_Op() {}
 
 func (*Query_GiveBack) isQuery_Op() {}
+
+func (*Query_Keeps) isQuery_Op() {}
 
 // Table is the first group's list of the further ones.
 type Table struct {
@@ -2125,13 +2141,14 @@ const file_raftmeta_internal_grouppb_group_proto_rawDesc = "" +
 	"\x04lend\x18\r \x01(\v2\x11.rfs.groups.LoansH\x00R\x04lend\x120\n" +
 	"\texhausted\x18\x0e \x01(\v2\x10.rfs.groups.LoanH\x00R\texhausted\x123\n" +
 	"\tadopt_top\x18\x0f \x01(\v2\x14.rfs.groups.AdoptionH\x00R\badoptTopB\x04\n" +
-	"\x02op\"\xd0\x01\n" +
+	"\x02op\"\xfa\x01\n" +
 	"\x05Query\x12,\n" +
 	"\x06follow\x18\x01 \x01(\v2\x12.rfs.groups.ReportH\x00R\x06follow\x12\x16\n" +
 	"\x05owner\x18\x02 \x01(\rH\x00R\x05owner\x12+\n" +
 	"\x06borrow\x18\x03 \x01(\v2\x11.rfs.groups.LoansH\x00R\x06borrow\x12/\n" +
 	"\areclaim\x18\x04 \x01(\v2\x13.rfs.groups.ReclaimH\x00R\areclaim\x12\x1d\n" +
-	"\tgive_back\x18\x05 \x01(\x04H\x00R\bgiveBackB\x04\n" +
+	"\tgive_back\x18\x05 \x01(\x04H\x00R\bgiveBack\x12(\n" +
+	"\x05keeps\x18\x06 \x01(\v2\x10.rfs.metapb.AttrH\x00R\x05keepsB\x04\n" +
 	"\x02op\"\xad\x01\n" +
 	"\x05Table\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12)\n" +
@@ -2315,13 +2332,13 @@ var file_raftmeta_internal_grouppb_group_proto_goTypes = []any{
 	(*Loan)(nil),                // 21: rfs.groups.Loan
 	(*Loans)(nil),               // 22: rfs.groups.Loans
 	(*Reclaim)(nil),             // 23: rfs.groups.Reclaim
-	(*metapb.Addr)(nil),         // 24: rfs.metapb.Addr
-	(*metapb.TargetReport)(nil), // 25: rfs.metapb.TargetReport
-	(*metapb.Cursor)(nil),       // 26: rfs.metapb.Cursor
-	(*metapb.Quota)(nil),        // 27: rfs.metapb.Quota
-	(*metapb.RateLimit)(nil),    // 28: rfs.metapb.RateLimit
-	(*metapb.Command)(nil),      // 29: rfs.metapb.Command
-	(*metapb.Attr)(nil),         // 30: rfs.metapb.Attr
+	(*metapb.Attr)(nil),         // 24: rfs.metapb.Attr
+	(*metapb.Addr)(nil),         // 25: rfs.metapb.Addr
+	(*metapb.TargetReport)(nil), // 26: rfs.metapb.TargetReport
+	(*metapb.Cursor)(nil),       // 27: rfs.metapb.Cursor
+	(*metapb.Quota)(nil),        // 28: rfs.metapb.Quota
+	(*metapb.RateLimit)(nil),    // 29: rfs.metapb.RateLimit
+	(*metapb.Command)(nil),      // 30: rfs.metapb.Command
 	(*metapb.Mknod)(nil),        // 31: rfs.metapb.Mknod
 	(*metapb.Amount)(nil),       // 32: rfs.metapb.Amount
 	(*metapb.Response)(nil),     // 33: rfs.metapb.Response
@@ -2341,45 +2358,46 @@ var file_raftmeta_internal_grouppb_group_proto_depIdxs = []int32{
 	7,  // 11: rfs.groups.Query.follow:type_name -> rfs.groups.Report
 	22, // 12: rfs.groups.Query.borrow:type_name -> rfs.groups.Loans
 	23, // 13: rfs.groups.Query.reclaim:type_name -> rfs.groups.Reclaim
-	4,  // 14: rfs.groups.Table.groups:type_name -> rfs.groups.Group
-	0,  // 15: rfs.groups.Group.state:type_name -> rfs.groups.Group.State
-	24, // 16: rfs.groups.Group.replicas:type_name -> rfs.metapb.Addr
-	24, // 17: rfs.groups.Group.preferred:type_name -> rfs.metapb.Addr
-	6,  // 18: rfs.groups.Report.self:type_name -> rfs.groups.Self
-	24, // 19: rfs.groups.Report.replicas:type_name -> rfs.metapb.Addr
-	3,  // 20: rfs.groups.News.table:type_name -> rfs.groups.Table
-	9,  // 21: rfs.groups.News.followed:type_name -> rfs.groups.Followed
-	25, // 22: rfs.groups.News.spaces:type_name -> rfs.metapb.TargetReport
-	26, // 23: rfs.groups.Followed.returns:type_name -> rfs.metapb.Cursor
-	10, // 24: rfs.groups.Followed.owners:type_name -> rfs.groups.OwnerLimits
-	11, // 25: rfs.groups.Followed.limits:type_name -> rfs.groups.RateLimits
-	27, // 26: rfs.groups.OwnerLimits.all:type_name -> rfs.metapb.Quota
-	28, // 27: rfs.groups.RateLimits.all:type_name -> rfs.metapb.RateLimit
-	29, // 28: rfs.groups.Intent.request:type_name -> rfs.metapb.Command
-	13, // 29: rfs.groups.Intent.make:type_name -> rfs.groups.Make
-	30, // 30: rfs.groups.Make.parent:type_name -> rfs.metapb.Attr
-	31, // 31: rfs.groups.Make.op:type_name -> rfs.metapb.Mknod
-	32, // 32: rfs.groups.Make.limit:type_name -> rfs.metapb.Amount
-	16, // 33: rfs.groups.Make.inherited:type_name -> rfs.groups.Inherited
-	12, // 34: rfs.groups.Delivery.intent:type_name -> rfs.groups.Intent
-	33, // 35: rfs.groups.Finish.answer:type_name -> rfs.metapb.Response
-	32, // 36: rfs.groups.Inherited.limit:type_name -> rfs.metapb.Amount
-	18, // 37: rfs.groups.Inheritance.stamp:type_name -> rfs.groups.Stamp
-	16, // 38: rfs.groups.Inheritance.all:type_name -> rfs.groups.Inherited
-	18, // 39: rfs.groups.Sender.inherited:type_name -> rfs.groups.Stamp
-	18, // 40: rfs.groups.Sender.lent:type_name -> rfs.groups.Stamp
-	30, // 41: rfs.groups.Adoption.top:type_name -> rfs.metapb.Attr
-	32, // 42: rfs.groups.Loan.holds:type_name -> rfs.metapb.Amount
-	32, // 43: rfs.groups.Loan.used:type_name -> rfs.metapb.Amount
-	32, // 44: rfs.groups.Loan.want:type_name -> rfs.metapb.Amount
-	32, // 45: rfs.groups.Loan.limit:type_name -> rfs.metapb.Amount
-	18, // 46: rfs.groups.Loans.stamp:type_name -> rfs.groups.Stamp
-	21, // 47: rfs.groups.Loans.all:type_name -> rfs.groups.Loan
-	48, // [48:48] is the sub-list for method output_type
-	48, // [48:48] is the sub-list for method input_type
-	48, // [48:48] is the sub-list for extension type_name
-	48, // [48:48] is the sub-list for extension extendee
-	0,  // [0:48] is the sub-list for field type_name
+	24, // 14: rfs.groups.Query.keeps:type_name -> rfs.metapb.Attr
+	4,  // 15: rfs.groups.Table.groups:type_name -> rfs.groups.Group
+	0,  // 16: rfs.groups.Group.state:type_name -> rfs.groups.Group.State
+	25, // 17: rfs.groups.Group.replicas:type_name -> rfs.metapb.Addr
+	25, // 18: rfs.groups.Group.preferred:type_name -> rfs.metapb.Addr
+	6,  // 19: rfs.groups.Report.self:type_name -> rfs.groups.Self
+	25, // 20: rfs.groups.Report.replicas:type_name -> rfs.metapb.Addr
+	3,  // 21: rfs.groups.News.table:type_name -> rfs.groups.Table
+	9,  // 22: rfs.groups.News.followed:type_name -> rfs.groups.Followed
+	26, // 23: rfs.groups.News.spaces:type_name -> rfs.metapb.TargetReport
+	27, // 24: rfs.groups.Followed.returns:type_name -> rfs.metapb.Cursor
+	10, // 25: rfs.groups.Followed.owners:type_name -> rfs.groups.OwnerLimits
+	11, // 26: rfs.groups.Followed.limits:type_name -> rfs.groups.RateLimits
+	28, // 27: rfs.groups.OwnerLimits.all:type_name -> rfs.metapb.Quota
+	29, // 28: rfs.groups.RateLimits.all:type_name -> rfs.metapb.RateLimit
+	30, // 29: rfs.groups.Intent.request:type_name -> rfs.metapb.Command
+	13, // 30: rfs.groups.Intent.make:type_name -> rfs.groups.Make
+	24, // 31: rfs.groups.Make.parent:type_name -> rfs.metapb.Attr
+	31, // 32: rfs.groups.Make.op:type_name -> rfs.metapb.Mknod
+	32, // 33: rfs.groups.Make.limit:type_name -> rfs.metapb.Amount
+	16, // 34: rfs.groups.Make.inherited:type_name -> rfs.groups.Inherited
+	12, // 35: rfs.groups.Delivery.intent:type_name -> rfs.groups.Intent
+	33, // 36: rfs.groups.Finish.answer:type_name -> rfs.metapb.Response
+	32, // 37: rfs.groups.Inherited.limit:type_name -> rfs.metapb.Amount
+	18, // 38: rfs.groups.Inheritance.stamp:type_name -> rfs.groups.Stamp
+	16, // 39: rfs.groups.Inheritance.all:type_name -> rfs.groups.Inherited
+	18, // 40: rfs.groups.Sender.inherited:type_name -> rfs.groups.Stamp
+	18, // 41: rfs.groups.Sender.lent:type_name -> rfs.groups.Stamp
+	24, // 42: rfs.groups.Adoption.top:type_name -> rfs.metapb.Attr
+	32, // 43: rfs.groups.Loan.holds:type_name -> rfs.metapb.Amount
+	32, // 44: rfs.groups.Loan.used:type_name -> rfs.metapb.Amount
+	32, // 45: rfs.groups.Loan.want:type_name -> rfs.metapb.Amount
+	32, // 46: rfs.groups.Loan.limit:type_name -> rfs.metapb.Amount
+	18, // 47: rfs.groups.Loans.stamp:type_name -> rfs.groups.Stamp
+	21, // 48: rfs.groups.Loans.all:type_name -> rfs.groups.Loan
+	49, // [49:49] is the sub-list for method output_type
+	49, // [49:49] is the sub-list for method input_type
+	49, // [49:49] is the sub-list for extension type_name
+	49, // [49:49] is the sub-list for extension extendee
+	0,  // [0:49] is the sub-list for field type_name
 }
 
 func init() { file_raftmeta_internal_grouppb_group_proto_init() }
@@ -2410,6 +2428,7 @@ func file_raftmeta_internal_grouppb_group_proto_init() {
 		(*Query_Borrow)(nil),
 		(*Query_Reclaim)(nil),
 		(*Query_GiveBack)(nil),
+		(*Query_Keeps)(nil),
 	}
 	file_raftmeta_internal_grouppb_group_proto_msgTypes[11].OneofWrappers = []any{
 		(*Intent_Make)(nil),

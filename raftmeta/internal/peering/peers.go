@@ -172,6 +172,8 @@ func (p *Peers) Serve(ctx context.Context, wrapped *metapb.GroupQuery) *metapb.R
 	case *grouppb.Query_Owner:
 		nonce, _ := p.State.SessionOwner(rfs.SessionID(op.Owner))
 		return &metapb.Response{Owners: []uint64{nonce}}
+	case *grouppb.Query_Keeps:
+		return p.State.Keeps(op.Keeps)
 	case *grouppb.Query_Borrow:
 		if same := p.State.Lent(op.Borrow); same != nil {
 			return grouppb.Answer(same)

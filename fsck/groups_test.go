@@ -1,0 +1,175 @@
+package fsck
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"rfs"
+	"rfs/client"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/replica"
+)
+
+const bigFile = 300 << 10
+
+// withGroups runs a test on a cluster with the directories /1 and /1/2 in the groups of these numbers. Each has a large
+// file and a packed one.
+func withGroups(t *testing.T, test func(t *testing.T, c *cluster)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, t.TempDir())
+		for range 2 {
+			_, err := c.Admin().Meta.AddGroup(t.Context())
+			c.ok(err)
+		}
+		fs, end := c.connect()
+		c.fillBorder(fs, "/1", 1)
+		c.fillBorder(fs, "/1/2", 2)
+		c.write(fs, "/big", bigFile)
+		end()
+		test(t, c)
+	})
+}
+
+func (c *cluster) fillBorder(fs *client.FS, path string, group uint32) {
+	c.t.Helper()
+	dir, err := fs.Walk(c.t.Context(), filepath.Dir(path))
+	c.ok(err)
+	_, err = fs.Mknod(c.t.Context(), dir.Inode, filepath.Base(path), attr.MknodSpec{Mode: attr.TypeDir | 0o755, Birth: attr.Birth{InGroup: true, Group: group}})
+	c.ok(err)
+	c.write(fs, path+"/big", bigFile)
+	for i := range 3 {
+		f, err := fs.CreatePath(c.t.Context(), fmt.Sprint(path, "/small", i), attr.CreateSpec{Mode: 0o644}, client.OpenWrite)
+		c.ok(err)
+		_, err = f.WriteAt(c.t.Context(), []byte("s"), 0)
+		c.ok(errors.Join(err, f.Close(c.t.Context())))
+	}
+}
+
+func (c *cluster) wantClean(inodes int) {
+	c.t.Helper()
+	if _, res := c.check(false); len(res.Findings)+len(res.UncheckedGroups) > 0 || res.Inodes != inodes {
+		c.t.Errorf("want %d inodes and no finding: %+v", inodes, res)
+	}
+}
+
+func (c *cluster) backup() *bytes.Buffer {
+	c.t.Helper()
+	b := new(bytes.Buffer)
+	_, n, err := c.Admin().Meta.Backup(c.t.Context(), b, nil)
+	if c.ok(err); n != int64(b.Len()) {
+		c.t.Errorf("a backup of %d bytes is said to have %d", b.Len(), n)
+	}
+	return b
+}
+
+// restore replaces some groups by their states in a backup.
+func (c *cluster) restore(backup *bytes.Buffer, groups ...uint32) {
+	c.t.Helper()
+	members, err := c.Admin().Meta.Members(c.t.Context())
+	c.ok(errors.Join(err, c.StopMeta(0)))
+	dir := filepath.Join(c.Dir(), "meta1", "raft")
+	for _, g := range groups {
+		s, err := replica.OpenSurvivor(replica.StoreDir(dir, g), nil, nil)
+		c.ok(err)
+		c.ok(s.Discard())
+	}
+	all, err := replica.RestoreGroups(dir, nil, backup, func(g uint32) bool { return slices.Contains(groups, g) }, nil)
+	if c.ok(err); len(all) != len(groups) {
+		c.t.Fatalf("%d groups are restored", len(all))
+	}
+	for _, s := range all {
+		c.ok(errors.Join(s.Recover(members[0].Addr), s.Close()))
+	}
+	c.ok(c.StartMeta(c.t.Context(), 0))
+	time.Sleep(time.Minute) // the targets have registered again
+	c.ok(c.WaitSynced(c.t.Context()))
+}
+
+func TestDamageInAFurtherGroupHasItsPath(t *testing.T) {
+	withGroups(t, func(t *testing.T, c *cluster) {
+		c.wantClean(12)
+		fs, end := c.connect()
+		defer end()
+		a, err := fs.Walk(t.Context(), "/1/2/big")
+		c.ok(err)
+		c.loseShards(a.Inode, a.Layout, 0, 1)
+		if left, res := c.check(false); !slices.Equal(left, []string{"degraded /1/2/big"}) || res.Findings[0].Group != 2 {
+			t.Errorf("found %+v", res)
+		}
+		c.check(true)
+		c.wantClean(12)
+	})
+}
+
+func TestAGroupThatDoesNotAnswerKeepsItsDataAndItsBorders(t *testing.T) {
+	withGroups(t, func(t *testing.T, c *cluster) {
+		store := replica.StoreDir(filepath.Join(c.Dir(), "meta1", "raft"), 1)
+		restart := func(from, to string) {
+			c.ok(errors.Join(c.StopMeta(0), os.Rename(from, to), c.StartMeta(t.Context(), 0)))
+			time.Sleep(time.Minute)
+		}
+		restart(store, filepath.Join(c.Dir(), "away"))
+		if _, res := c.check(true); len(res.Findings) > 0 || len(res.UncheckedGroups) != 1 || res.UncheckedGroups[0].Group != 1 {
+			t.Errorf("found %+v", res)
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+		defer cancel()
+		if _, _, err := c.Admin().Meta.Backup(ctx, new(bytes.Buffer), nil); !errors.Is(err, rfs.ErrUnavailable) {
+			t.Errorf("a backup without group 1: %v", err)
+		}
+		restart(filepath.Join(c.Dir(), "away"), store)
+		c.wantClean(12)
+		fs, end := c.connect()
+		defer end()
+		c.read(fs, "/1/big", "/1/big", bigFile)
+	})
+}
+
+func TestGroupsGoOnFromABackup(t *testing.T) {
+	for _, x := range []struct {
+		name   string
+		groups []uint32
+		found  []string
+	}{
+		{"all", []uint32{0, 1, 2}, nil},
+		{"the parent's", []uint32{0}, []string{"no-name"}},
+		{"the directory's", []uint32{2}, []string{"no-inode /late"}},
+	} {
+		t.Run(x.name, func(t *testing.T) {
+			withGroups(t, func(t *testing.T, c *cluster) {
+				backup := c.backup()
+				fs, end := c.connect()
+				c.fillBorder(fs, "/late", 2)
+				end()
+				c.restore(backup, x.groups...)
+				if left, _ := c.check(false); !slices.Equal(left, x.found) {
+					t.Errorf("found %q, want %q", left, x.found)
+				}
+				left, res := c.check(true)
+				if len(left) > 0 {
+					t.Errorf("not repaired: %+v", res)
+				}
+				fs, end = c.connect()
+				defer end()
+				c.read(fs, "/1/2/big", "/1/2/big", bigFile)
+				inodes := 12
+				if len(res.Findings) == 1 && res.Findings[0].Kind == NoName {
+					c.read(fs, res.Findings[0].Path+"/big", "/late/big", bigFile)
+					inodes += 6
+				}
+				c.wantClean(inodes)
+				c.fillBorder(fs, "/late", 2)
+				c.read(fs, "/late/big", "/late/big", bigFile)
+			})
+		})
+	}
+}
