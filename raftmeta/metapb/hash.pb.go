@@ -103,6 +103,7 @@ type Hashed struct {
 	Gid           uint32                 `protobuf:"varint,13,opt,name=gid,proto3" json:"gid,omitempty"`
 	Mtime         int64                  `protobuf:"varint,14,opt,name=mtime,proto3" json:"mtime,omitempty"`
 	Ctime         int64                  `protobuf:"varint,15,opt,name=ctime,proto3" json:"ctime,omitempty"`
+	Border        bool                   `protobuf:"varint,16,opt,name=border,proto3" json:"border,omitempty"` // a directory of another Raft group, whose changes void no hash in this one. The session asks there for the other fields
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -240,6 +241,13 @@ func (x *Hashed) GetCtime() int64 {
 		return x.Ctime
 	}
 	return 0
+}
+
+func (x *Hashed) GetBorder() bool {
+	if x != nil {
+		return x.Border
+	}
+	return false
 }
 
 // Readers names some who may read a file or a whole tree. None: everybody may. 2^32 - 1 stands for no user or group.
@@ -541,7 +549,7 @@ const file_raftmeta_metapb_hash_proto_rawDesc = "" +
 	"ListHashes\x12\x14\n" +
 	"\x05below\x18\x01 \x03(\fR\x05below\x12\x16\n" +
 	"\x06cookie\x18\x02 \x01(\x04R\x06cookie\x12\x16\n" +
-	"\x06itself\x18\x03 \x01(\bR\x06itself\"\xe3\x02\n" +
+	"\x06itself\x18\x03 \x01(\bR\x06itself\"\xfb\x02\n" +
 	"\x06Hashed\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\fR\x04name\x12\x16\n" +
 	"\x06cookie\x18\x02 \x01(\x04R\x06cookie\x12\x14\n" +
@@ -558,7 +566,8 @@ const file_raftmeta_metapb_hash_proto_rawDesc = "" +
 	"\x03uid\x18\f \x01(\rR\x03uid\x12\x10\n" +
 	"\x03gid\x18\r \x01(\rR\x03gid\x12\x14\n" +
 	"\x05mtime\x18\x0e \x01(\x03R\x05mtime\x12\x14\n" +
-	"\x05ctime\x18\x0f \x01(\x03R\x05ctime\"-\n" +
+	"\x05ctime\x18\x0f \x01(\x03R\x05ctime\x12\x16\n" +
+	"\x06border\x18\x10 \x01(\bR\x06border\"-\n" +
 	"\aReaders\x12\x10\n" +
 	"\x03uid\x18\x01 \x01(\rR\x03uid\x12\x10\n" +
 	"\x03gid\x18\x02 \x01(\rR\x03gid\"%\n" +

@@ -613,6 +613,7 @@ type SubtreeReply struct {
 	Next          []byte                 `protobuf:"bytes,17,opt,name=next,proto3" json:"next,omitempty"` // to Diff; none: this is the last page
 	Hashed        []*Hashed              `protobuf:"bytes,18,rep,name=hashed,proto3" json:"hashed,omitempty"`
 	Stagings      []uint64               `protobuf:"fixed64,19,rep,packed,name=stagings,proto3" json:"stagings,omitempty"` // to FindStock: for each file, the other staging that has its turn, or 0
+	Crossing      *Crossing              `protobuf:"bytes,30,opt,name=crossing,proto3" json:"crossing,omitempty"`          // the session follows it, and removes it from the answer
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -780,6 +781,66 @@ func (x *SubtreeReply) GetStagings() []uint64 {
 	return nil
 }
 
+func (x *SubtreeReply) GetCrossing() *Crossing {
+	if x != nil {
+		return x.Crossing
+	}
+	return nil
+}
+
+// Crossing says that a query has reached a directory of another Raft group. The caller may enter all directories above it.
+type Crossing struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Rest          *SubtreeQuery          `protobuf:"bytes,1,opt,name=rest,proto3" json:"rest,omitempty"`        // for that group, without caller and bytes
+	Resumed       bool                   `protobuf:"varint,2,opt,name=resumed,proto3" json:"resumed,omitempty"` // the cursor of a scan has led into that directory, so ScanCursor.inner belongs to it
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Crossing) Reset() {
+	*x = Crossing{}
+	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Crossing) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Crossing) ProtoMessage() {}
+
+func (x *Crossing) ProtoReflect() protoreflect.Message {
+	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Crossing.ProtoReflect.Descriptor instead.
+func (*Crossing) Descriptor() ([]byte, []int) {
+	return file_raftmeta_metapb_subtree_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *Crossing) GetRest() *SubtreeQuery {
+	if x != nil {
+		return x.Rest
+	}
+	return nil
+}
+
+func (x *Crossing) GetResumed() bool {
+	if x != nil {
+		return x.Resumed
+	}
+	return false
+}
+
 // Scan walks a tree, depth first. Each page is of one moment.
 type Scan struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
@@ -793,14 +854,17 @@ type Scan struct {
 	//	*Scan_Trash
 	//	*Scan_Due
 	//	*Scan_Sums
-	Kind          isScan_Kind `protobuf_oneof:"kind"`
+	Kind isScan_Kind `protobuf_oneof:"kind"`
+	// For a directory that has its name in another Raft group:
+	Name          []byte `protobuf:"bytes,16,opt,name=name,proto3" json:"name,omitempty"`
+	Way           []byte `protobuf:"bytes,17,opt,name=way,proto3" json:"way,omitempty"` // its path from the directory at which the scan began. All found paths begin with it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Scan) Reset() {
 	*x = Scan{}
-	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[5]
+	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -812,7 +876,7 @@ func (x *Scan) String() string {
 func (*Scan) ProtoMessage() {}
 
 func (x *Scan) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[5]
+	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -825,7 +889,7 @@ func (x *Scan) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Scan.ProtoReflect.Descriptor instead.
 func (*Scan) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_subtree_proto_rawDescGZIP(), []int{5}
+	return file_raftmeta_metapb_subtree_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Scan) GetBelow() [][]byte {
@@ -897,6 +961,20 @@ func (x *Scan) GetSums() *Sums {
 	return nil
 }
 
+func (x *Scan) GetName() []byte {
+	if x != nil {
+		return x.Name
+	}
+	return nil
+}
+
+func (x *Scan) GetWay() []byte {
+	if x != nil {
+		return x.Way
+	}
+	return nil
+}
+
 type isScan_Kind interface {
 	isScan_Kind()
 }
@@ -936,7 +1014,7 @@ type Filter struct {
 
 func (x *Filter) Reset() {
 	*x = Filter{}
-	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[6]
+	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -948,7 +1026,7 @@ func (x *Filter) String() string {
 func (*Filter) ProtoMessage() {}
 
 func (x *Filter) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[6]
+	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -961,7 +1039,7 @@ func (x *Filter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Filter.ProtoReflect.Descriptor instead.
 func (*Filter) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_subtree_proto_rawDescGZIP(), []int{6}
+	return file_raftmeta_metapb_subtree_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Filter) GetNames() [][]byte {
@@ -1031,7 +1109,7 @@ type Due struct {
 
 func (x *Due) Reset() {
 	*x = Due{}
-	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[7]
+	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1043,7 +1121,7 @@ func (x *Due) String() string {
 func (*Due) ProtoMessage() {}
 
 func (x *Due) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[7]
+	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1056,7 +1134,7 @@ func (x *Due) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Due.ProtoReflect.Descriptor instead.
 func (*Due) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_subtree_proto_rawDescGZIP(), []int{7}
+	return file_raftmeta_metapb_subtree_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Due) GetNow() int64 {
@@ -1090,7 +1168,7 @@ type Sums struct {
 
 func (x *Sums) Reset() {
 	*x = Sums{}
-	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[8]
+	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1102,7 +1180,7 @@ func (x *Sums) String() string {
 func (*Sums) ProtoMessage() {}
 
 func (x *Sums) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[8]
+	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1115,7 +1193,7 @@ func (x *Sums) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Sums.ProtoReflect.Descriptor instead.
 func (*Sums) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_subtree_proto_rawDescGZIP(), []int{8}
+	return file_raftmeta_metapb_subtree_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Sums) GetTimes() []int64 {
@@ -1136,7 +1214,7 @@ type Sum struct {
 
 func (x *Sum) Reset() {
 	*x = Sum{}
-	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[9]
+	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1148,7 +1226,7 @@ func (x *Sum) String() string {
 func (*Sum) ProtoMessage() {}
 
 func (x *Sum) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[9]
+	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1161,7 +1239,7 @@ func (x *Sum) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Sum.ProtoReflect.Descriptor instead.
 func (*Sum) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_subtree_proto_rawDescGZIP(), []int{9}
+	return file_raftmeta_metapb_subtree_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Sum) GetKey() uint32 {
@@ -1187,15 +1265,17 @@ func (x *Sum) GetFiles() int64 {
 
 type ScanCursor struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Group         uint32                 `protobuf:"varint,1,opt,name=group,proto3" json:"group,omitempty"` // of Raft
-	Path          []*Position            `protobuf:"bytes,2,rep,name=path,proto3" json:"path,omitempty"`    // in each directory from the first down, the last name that was looked at
+	Group         uint32                 `protobuf:"varint,1,opt,name=group,proto3" json:"group,omitempty"`                       // always 0
+	Path          []*Position            `protobuf:"bytes,2,rep,name=path,proto3" json:"path,omitempty"`                          // in each directory from the first down, the last name that was looked at
+	AtBorder      bool                   `protobuf:"varint,3,opt,name=at_border,json=atBorder,proto3" json:"at_border,omitempty"` // the last name leads into another Raft group
+	Inner         *ScanCursor            `protobuf:"bytes,4,opt,name=inner,proto3" json:"inner,omitempty"`                        // for that group, if path ends inside its directory
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ScanCursor) Reset() {
 	*x = ScanCursor{}
-	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[10]
+	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1207,7 +1287,7 @@ func (x *ScanCursor) String() string {
 func (*ScanCursor) ProtoMessage() {}
 
 func (x *ScanCursor) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[10]
+	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1220,7 +1300,7 @@ func (x *ScanCursor) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScanCursor.ProtoReflect.Descriptor instead.
 func (*ScanCursor) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_subtree_proto_rawDescGZIP(), []int{10}
+	return file_raftmeta_metapb_subtree_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ScanCursor) GetGroup() uint32 {
@@ -1237,6 +1317,20 @@ func (x *ScanCursor) GetPath() []*Position {
 	return nil
 }
 
+func (x *ScanCursor) GetAtBorder() bool {
+	if x != nil {
+		return x.AtBorder
+	}
+	return false
+}
+
+func (x *ScanCursor) GetInner() *ScanCursor {
+	if x != nil {
+		return x.Inner
+	}
+	return nil
+}
+
 type Position struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Cookie        uint64                 `protobuf:"varint,1,opt,name=cookie,proto3" json:"cookie,omitempty"`
@@ -1248,7 +1342,7 @@ type Position struct {
 
 func (x *Position) Reset() {
 	*x = Position{}
-	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[11]
+	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1260,7 +1354,7 @@ func (x *Position) String() string {
 func (*Position) ProtoMessage() {}
 
 func (x *Position) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[11]
+	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1273,7 +1367,7 @@ func (x *Position) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Position.ProtoReflect.Descriptor instead.
 func (*Position) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_subtree_proto_rawDescGZIP(), []int{11}
+	return file_raftmeta_metapb_subtree_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Position) GetCookie() uint64 {
@@ -1315,7 +1409,7 @@ type Found struct {
 
 func (x *Found) Reset() {
 	*x = Found{}
-	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[12]
+	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1327,7 +1421,7 @@ func (x *Found) String() string {
 func (*Found) ProtoMessage() {}
 
 func (x *Found) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[12]
+	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1340,7 +1434,7 @@ func (x *Found) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Found.ProtoReflect.Descriptor instead.
 func (*Found) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_subtree_proto_rawDescGZIP(), []int{12}
+	return file_raftmeta_metapb_subtree_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Found) GetShared() uint32 {
@@ -1429,7 +1523,7 @@ type Facts struct {
 
 func (x *Facts) Reset() {
 	*x = Facts{}
-	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[13]
+	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1441,7 +1535,7 @@ func (x *Facts) String() string {
 func (*Facts) ProtoMessage() {}
 
 func (x *Facts) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[13]
+	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1454,7 +1548,7 @@ func (x *Facts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Facts.ProtoReflect.Descriptor instead.
 func (*Facts) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_subtree_proto_rawDescGZIP(), []int{13}
+	return file_raftmeta_metapb_subtree_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Facts) GetInode() uint64 {
@@ -1525,7 +1619,7 @@ type Route struct {
 
 func (x *Route) Reset() {
 	*x = Route{}
-	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[14]
+	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1537,7 +1631,7 @@ func (x *Route) String() string {
 func (*Route) ProtoMessage() {}
 
 func (x *Route) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[14]
+	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1550,7 +1644,7 @@ func (x *Route) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Route.ProtoReflect.Descriptor instead.
 func (*Route) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_subtree_proto_rawDescGZIP(), []int{14}
+	return file_raftmeta_metapb_subtree_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Route) GetPath() []byte {
@@ -1583,7 +1677,7 @@ type Routes struct {
 
 func (x *Routes) Reset() {
 	*x = Routes{}
-	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[15]
+	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1595,7 +1689,7 @@ func (x *Routes) String() string {
 func (*Routes) ProtoMessage() {}
 
 func (x *Routes) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[15]
+	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1608,7 +1702,7 @@ func (x *Routes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Routes.ProtoReflect.Descriptor instead.
 func (*Routes) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_subtree_proto_rawDescGZIP(), []int{15}
+	return file_raftmeta_metapb_subtree_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Routes) GetAll() []*Route {
@@ -1628,7 +1722,7 @@ type GetRules struct {
 
 func (x *GetRules) Reset() {
 	*x = GetRules{}
-	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[16]
+	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1640,7 +1734,7 @@ func (x *GetRules) String() string {
 func (*GetRules) ProtoMessage() {}
 
 func (x *GetRules) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[16]
+	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1653,7 +1747,7 @@ func (x *GetRules) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRules.ProtoReflect.Descriptor instead.
 func (*GetRules) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_subtree_proto_rawDescGZIP(), []int{16}
+	return file_raftmeta_metapb_subtree_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *GetRules) GetBelow() [][]byte {
@@ -1672,7 +1766,7 @@ type SetTrash struct {
 
 func (x *SetTrash) Reset() {
 	*x = SetTrash{}
-	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[17]
+	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1684,7 +1778,7 @@ func (x *SetTrash) String() string {
 func (*SetTrash) ProtoMessage() {}
 
 func (x *SetTrash) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[17]
+	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1697,7 +1791,7 @@ func (x *SetTrash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTrash.ProtoReflect.Descriptor instead.
 func (*SetTrash) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_subtree_proto_rawDescGZIP(), []int{17}
+	return file_raftmeta_metapb_subtree_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *SetTrash) GetKeep() int64 {
@@ -1723,7 +1817,7 @@ type Trash struct {
 
 func (x *Trash) Reset() {
 	*x = Trash{}
-	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[18]
+	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1735,7 +1829,7 @@ func (x *Trash) String() string {
 func (*Trash) ProtoMessage() {}
 
 func (x *Trash) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[18]
+	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1748,7 +1842,7 @@ func (x *Trash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Trash.ProtoReflect.Descriptor instead.
 func (*Trash) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_subtree_proto_rawDescGZIP(), []int{18}
+	return file_raftmeta_metapb_subtree_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Trash) GetAccount() uint64 {
@@ -1822,7 +1916,7 @@ type DirSettings struct {
 
 func (x *DirSettings) Reset() {
 	*x = DirSettings{}
-	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[19]
+	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1834,7 +1928,7 @@ func (x *DirSettings) String() string {
 func (*DirSettings) ProtoMessage() {}
 
 func (x *DirSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[19]
+	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1847,7 +1941,7 @@ func (x *DirSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DirSettings.ProtoReflect.Descriptor instead.
 func (*DirSettings) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_subtree_proto_rawDescGZIP(), []int{19}
+	return file_raftmeta_metapb_subtree_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *DirSettings) GetAccount() bool {
@@ -1904,7 +1998,7 @@ type FreeTrash struct {
 
 func (x *FreeTrash) Reset() {
 	*x = FreeTrash{}
-	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[20]
+	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1916,7 +2010,7 @@ func (x *FreeTrash) String() string {
 func (*FreeTrash) ProtoMessage() {}
 
 func (x *FreeTrash) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[20]
+	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1929,7 +2023,7 @@ func (x *FreeTrash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FreeTrash.ProtoReflect.Descriptor instead.
 func (*FreeTrash) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_subtree_proto_rawDescGZIP(), []int{20}
+	return file_raftmeta_metapb_subtree_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *FreeTrash) GetAccount() uint64 {
@@ -1970,7 +2064,7 @@ type AgeRule struct {
 
 func (x *AgeRule) Reset() {
 	*x = AgeRule{}
-	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[21]
+	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1982,7 +2076,7 @@ func (x *AgeRule) String() string {
 func (*AgeRule) ProtoMessage() {}
 
 func (x *AgeRule) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[21]
+	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1995,7 +2089,7 @@ func (x *AgeRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AgeRule.ProtoReflect.Descriptor instead.
 func (*AgeRule) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_subtree_proto_rawDescGZIP(), []int{21}
+	return file_raftmeta_metapb_subtree_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *AgeRule) GetAccount() uint64 {
@@ -2067,7 +2161,7 @@ type Expire struct {
 
 func (x *Expire) Reset() {
 	*x = Expire{}
-	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[22]
+	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2079,7 +2173,7 @@ func (x *Expire) String() string {
 func (*Expire) ProtoMessage() {}
 
 func (x *Expire) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[22]
+	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2092,7 +2186,7 @@ func (x *Expire) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Expire.ProtoReflect.Descriptor instead.
 func (*Expire) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_subtree_proto_rawDescGZIP(), []int{22}
+	return file_raftmeta_metapb_subtree_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Expire) GetAccount() uint64 {
@@ -2133,7 +2227,7 @@ type Tick struct {
 
 func (x *Tick) Reset() {
 	*x = Tick{}
-	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[23]
+	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2145,7 +2239,7 @@ func (x *Tick) String() string {
 func (*Tick) ProtoMessage() {}
 
 func (x *Tick) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[23]
+	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2158,7 +2252,7 @@ func (x *Tick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tick.ProtoReflect.Descriptor instead.
 func (*Tick) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_subtree_proto_rawDescGZIP(), []int{23}
+	return file_raftmeta_metapb_subtree_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Tick) GetElapsed() int64 {
@@ -2178,7 +2272,7 @@ type OpenStream struct {
 
 func (x *OpenStream) Reset() {
 	*x = OpenStream{}
-	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[24]
+	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2190,7 +2284,7 @@ func (x *OpenStream) String() string {
 func (*OpenStream) ProtoMessage() {}
 
 func (x *OpenStream) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[24]
+	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2203,7 +2297,7 @@ func (x *OpenStream) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenStream.ProtoReflect.Descriptor instead.
 func (*OpenStream) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_subtree_proto_rawDescGZIP(), []int{24}
+	return file_raftmeta_metapb_subtree_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *OpenStream) GetCursor() *StreamCursor {
@@ -2224,7 +2318,7 @@ type StreamCursor struct {
 
 func (x *StreamCursor) Reset() {
 	*x = StreamCursor{}
-	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[25]
+	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2236,7 +2330,7 @@ func (x *StreamCursor) String() string {
 func (*StreamCursor) ProtoMessage() {}
 
 func (x *StreamCursor) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[25]
+	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2249,7 +2343,7 @@ func (x *StreamCursor) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamCursor.ProtoReflect.Descriptor instead.
 func (*StreamCursor) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_subtree_proto_rawDescGZIP(), []int{25}
+	return file_raftmeta_metapb_subtree_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *StreamCursor) GetGroup() uint32 {
@@ -2284,7 +2378,7 @@ type ReadStream struct {
 
 func (x *ReadStream) Reset() {
 	*x = ReadStream{}
-	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[26]
+	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2296,7 +2390,7 @@ func (x *ReadStream) String() string {
 func (*ReadStream) ProtoMessage() {}
 
 func (x *ReadStream) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[26]
+	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2309,7 +2403,7 @@ func (x *ReadStream) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadStream.ProtoReflect.Descriptor instead.
 func (*ReadStream) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_subtree_proto_rawDescGZIP(), []int{26}
+	return file_raftmeta_metapb_subtree_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ReadStream) GetCursor() *StreamCursor {
@@ -2339,7 +2433,7 @@ type Change struct {
 
 func (x *Change) Reset() {
 	*x = Change{}
-	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[27]
+	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2351,7 +2445,7 @@ func (x *Change) String() string {
 func (*Change) ProtoMessage() {}
 
 func (x *Change) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[27]
+	mi := &file_raftmeta_metapb_subtree_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2364,7 +2458,7 @@ func (x *Change) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Change.ProtoReflect.Descriptor instead.
 func (*Change) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_subtree_proto_rawDescGZIP(), []int{27}
+	return file_raftmeta_metapb_subtree_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Change) GetNumber() uint64 {
@@ -2452,7 +2546,7 @@ const file_raftmeta_metapb_subtree_proto_rawDesc = "" +
 	"\n" +
 	"set_policy\x18\x18 \x01(\v2\x15.rfs.metapb.SetPolicyH\x00R\tsetPolicy\x12B\n" +
 	"\x0espare_snapshot\x18\x19 \x01(\v2\x19.rfs.metapb.SpareSnapshotH\x00R\rspareSnapshotB\x04\n" +
-	"\x02op\"\xcb\x05\n" +
+	"\x02op\"\xfd\x05\n" +
 	"\fSubtreeReply\x12'\n" +
 	"\x05found\x18\x01 \x03(\v2\x11.rfs.metapb.FoundR\x05found\x12.\n" +
 	"\x06cursor\x18\x02 \x01(\v2\x16.rfs.metapb.ScanCursorR\x06cursor\x12\x18\n" +
@@ -2473,7 +2567,11 @@ const file_raftmeta_metapb_subtree_proto_rawDesc = "" +
 	"\vdifferences\x18\x10 \x03(\v2\x16.rfs.metapb.DifferenceR\vdifferences\x12\x12\n" +
 	"\x04next\x18\x11 \x01(\fR\x04next\x12*\n" +
 	"\x06hashed\x18\x12 \x03(\v2\x12.rfs.metapb.HashedR\x06hashed\x12\x1a\n" +
-	"\bstagings\x18\x13 \x03(\x06R\bstagings\"\xa0\x02\n" +
+	"\bstagings\x18\x13 \x03(\x06R\bstagings\x120\n" +
+	"\bcrossing\x18\x1e \x01(\v2\x14.rfs.metapb.CrossingR\bcrossing\"R\n" +
+	"\bCrossing\x12,\n" +
+	"\x04rest\x18\x01 \x01(\v2\x18.rfs.metapb.SubtreeQueryR\x04rest\x12\x18\n" +
+	"\aresumed\x18\x02 \x01(\bR\aresumed\"\xc6\x02\n" +
 	"\x04Scan\x12\x14\n" +
 	"\x05below\x18\x01 \x03(\fR\x05below\x12*\n" +
 	"\x06filter\x18\x02 \x01(\v2\x12.rfs.metapb.FilterR\x06filter\x12\x19\n" +
@@ -2483,7 +2581,9 @@ const file_raftmeta_metapb_subtree_proto_rawDesc = "" +
 	"\x05trash\x18\b \x01(\bH\x00R\x05trash\x12#\n" +
 	"\x03due\x18\t \x01(\v2\x0f.rfs.metapb.DueH\x00R\x03due\x12&\n" +
 	"\x04sums\x18\n" +
-	" \x01(\v2\x10.rfs.metapb.SumsH\x00R\x04sumsB\x06\n" +
+	" \x01(\v2\x10.rfs.metapb.SumsH\x00R\x04sums\x12\x12\n" +
+	"\x04name\x18\x10 \x01(\fR\x04name\x12\x10\n" +
+	"\x03way\x18\x11 \x01(\fR\x03wayB\x06\n" +
 	"\x04kindB\b\n" +
 	"\x06_depth\"\xd9\x01\n" +
 	"\x06Filter\x12\x14\n" +
@@ -2508,11 +2608,13 @@ const file_raftmeta_metapb_subtree_proto_rawDesc = "" +
 	"\x03Sum\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x03R\x05bytes\x12\x14\n" +
-	"\x05files\x18\x03 \x01(\x03R\x05files\"L\n" +
+	"\x05files\x18\x03 \x01(\x03R\x05files\"\x97\x01\n" +
 	"\n" +
 	"ScanCursor\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\rR\x05group\x12(\n" +
-	"\x04path\x18\x02 \x03(\v2\x14.rfs.metapb.PositionR\x04path\"P\n" +
+	"\x04path\x18\x02 \x03(\v2\x14.rfs.metapb.PositionR\x04path\x12\x1b\n" +
+	"\tat_border\x18\x03 \x01(\bR\batBorder\x12,\n" +
+	"\x05inner\x18\x04 \x01(\v2\x16.rfs.metapb.ScanCursorR\x05inner\"P\n" +
 	"\bPosition\x12\x16\n" +
 	"\x06cookie\x18\x01 \x01(\x04R\x06cookie\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\x04R\x06number\x12\x14\n" +
@@ -2616,105 +2718,109 @@ func file_raftmeta_metapb_subtree_proto_rawDescGZIP() []byte {
 	return file_raftmeta_metapb_subtree_proto_rawDescData
 }
 
-var file_raftmeta_metapb_subtree_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
+var file_raftmeta_metapb_subtree_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
 var file_raftmeta_metapb_subtree_proto_goTypes = []any{
 	(*Caller)(nil),         // 0: rfs.metapb.Caller
 	(*IDMap)(nil),          // 1: rfs.metapb.IDMap
 	(*SubtreeQuery)(nil),   // 2: rfs.metapb.SubtreeQuery
 	(*SubtreeCommand)(nil), // 3: rfs.metapb.SubtreeCommand
 	(*SubtreeReply)(nil),   // 4: rfs.metapb.SubtreeReply
-	(*Scan)(nil),           // 5: rfs.metapb.Scan
-	(*Filter)(nil),         // 6: rfs.metapb.Filter
-	(*Due)(nil),            // 7: rfs.metapb.Due
-	(*Sums)(nil),           // 8: rfs.metapb.Sums
-	(*Sum)(nil),            // 9: rfs.metapb.Sum
-	(*ScanCursor)(nil),     // 10: rfs.metapb.ScanCursor
-	(*Position)(nil),       // 11: rfs.metapb.Position
-	(*Found)(nil),          // 12: rfs.metapb.Found
-	(*Facts)(nil),          // 13: rfs.metapb.Facts
-	(*Route)(nil),          // 14: rfs.metapb.Route
-	(*Routes)(nil),         // 15: rfs.metapb.Routes
-	(*GetRules)(nil),       // 16: rfs.metapb.GetRules
-	(*SetTrash)(nil),       // 17: rfs.metapb.SetTrash
-	(*Trash)(nil),          // 18: rfs.metapb.Trash
-	(*DirSettings)(nil),    // 19: rfs.metapb.DirSettings
-	(*FreeTrash)(nil),      // 20: rfs.metapb.FreeTrash
-	(*AgeRule)(nil),        // 21: rfs.metapb.AgeRule
-	(*Expire)(nil),         // 22: rfs.metapb.Expire
-	(*Tick)(nil),           // 23: rfs.metapb.Tick
-	(*OpenStream)(nil),     // 24: rfs.metapb.OpenStream
-	(*StreamCursor)(nil),   // 25: rfs.metapb.StreamCursor
-	(*ReadStream)(nil),     // 26: rfs.metapb.ReadStream
-	(*Change)(nil),         // 27: rfs.metapb.Change
-	(*ListSnapshots)(nil),  // 28: rfs.metapb.ListSnapshots
-	(*Diff)(nil),           // 29: rfs.metapb.Diff
-	(*ListHashes)(nil),     // 30: rfs.metapb.ListHashes
-	(*FindStock)(nil),      // 31: rfs.metapb.FindStock
-	(*CreateSnapshot)(nil), // 32: rfs.metapb.CreateSnapshot
-	(*RemoveSnapshot)(nil), // 33: rfs.metapb.RemoveSnapshot
-	(*SnapshotRule)(nil),   // 34: rfs.metapb.SnapshotRule
-	(*TakeStock)(nil),      // 35: rfs.metapb.TakeStock
-	(*AddStock)(nil),       // 36: rfs.metapb.AddStock
-	(*SetPolicy)(nil),      // 37: rfs.metapb.SetPolicy
-	(*SpareSnapshot)(nil),  // 38: rfs.metapb.SpareSnapshot
-	(*SnapshotSet)(nil),    // 39: rfs.metapb.SnapshotSet
-	(*Snapshot)(nil),       // 40: rfs.metapb.Snapshot
-	(*Difference)(nil),     // 41: rfs.metapb.Difference
-	(*Hashed)(nil),         // 42: rfs.metapb.Hashed
+	(*Crossing)(nil),       // 5: rfs.metapb.Crossing
+	(*Scan)(nil),           // 6: rfs.metapb.Scan
+	(*Filter)(nil),         // 7: rfs.metapb.Filter
+	(*Due)(nil),            // 8: rfs.metapb.Due
+	(*Sums)(nil),           // 9: rfs.metapb.Sums
+	(*Sum)(nil),            // 10: rfs.metapb.Sum
+	(*ScanCursor)(nil),     // 11: rfs.metapb.ScanCursor
+	(*Position)(nil),       // 12: rfs.metapb.Position
+	(*Found)(nil),          // 13: rfs.metapb.Found
+	(*Facts)(nil),          // 14: rfs.metapb.Facts
+	(*Route)(nil),          // 15: rfs.metapb.Route
+	(*Routes)(nil),         // 16: rfs.metapb.Routes
+	(*GetRules)(nil),       // 17: rfs.metapb.GetRules
+	(*SetTrash)(nil),       // 18: rfs.metapb.SetTrash
+	(*Trash)(nil),          // 19: rfs.metapb.Trash
+	(*DirSettings)(nil),    // 20: rfs.metapb.DirSettings
+	(*FreeTrash)(nil),      // 21: rfs.metapb.FreeTrash
+	(*AgeRule)(nil),        // 22: rfs.metapb.AgeRule
+	(*Expire)(nil),         // 23: rfs.metapb.Expire
+	(*Tick)(nil),           // 24: rfs.metapb.Tick
+	(*OpenStream)(nil),     // 25: rfs.metapb.OpenStream
+	(*StreamCursor)(nil),   // 26: rfs.metapb.StreamCursor
+	(*ReadStream)(nil),     // 27: rfs.metapb.ReadStream
+	(*Change)(nil),         // 28: rfs.metapb.Change
+	(*ListSnapshots)(nil),  // 29: rfs.metapb.ListSnapshots
+	(*Diff)(nil),           // 30: rfs.metapb.Diff
+	(*ListHashes)(nil),     // 31: rfs.metapb.ListHashes
+	(*FindStock)(nil),      // 32: rfs.metapb.FindStock
+	(*CreateSnapshot)(nil), // 33: rfs.metapb.CreateSnapshot
+	(*RemoveSnapshot)(nil), // 34: rfs.metapb.RemoveSnapshot
+	(*SnapshotRule)(nil),   // 35: rfs.metapb.SnapshotRule
+	(*TakeStock)(nil),      // 36: rfs.metapb.TakeStock
+	(*AddStock)(nil),       // 37: rfs.metapb.AddStock
+	(*SetPolicy)(nil),      // 38: rfs.metapb.SetPolicy
+	(*SpareSnapshot)(nil),  // 39: rfs.metapb.SpareSnapshot
+	(*SnapshotSet)(nil),    // 40: rfs.metapb.SnapshotSet
+	(*Snapshot)(nil),       // 41: rfs.metapb.Snapshot
+	(*Difference)(nil),     // 42: rfs.metapb.Difference
+	(*Hashed)(nil),         // 43: rfs.metapb.Hashed
 }
 var file_raftmeta_metapb_subtree_proto_depIdxs = []int32{
 	1,  // 0: rfs.metapb.Caller.uids:type_name -> rfs.metapb.IDMap
 	1,  // 1: rfs.metapb.Caller.gids:type_name -> rfs.metapb.IDMap
 	0,  // 2: rfs.metapb.SubtreeQuery.caller:type_name -> rfs.metapb.Caller
-	5,  // 3: rfs.metapb.SubtreeQuery.scan:type_name -> rfs.metapb.Scan
-	26, // 4: rfs.metapb.SubtreeQuery.read_stream:type_name -> rfs.metapb.ReadStream
-	16, // 5: rfs.metapb.SubtreeQuery.get_rules:type_name -> rfs.metapb.GetRules
-	28, // 6: rfs.metapb.SubtreeQuery.list_snapshots:type_name -> rfs.metapb.ListSnapshots
-	29, // 7: rfs.metapb.SubtreeQuery.diff:type_name -> rfs.metapb.Diff
-	30, // 8: rfs.metapb.SubtreeQuery.list_hashes:type_name -> rfs.metapb.ListHashes
-	31, // 9: rfs.metapb.SubtreeQuery.find_stock:type_name -> rfs.metapb.FindStock
+	6,  // 3: rfs.metapb.SubtreeQuery.scan:type_name -> rfs.metapb.Scan
+	27, // 4: rfs.metapb.SubtreeQuery.read_stream:type_name -> rfs.metapb.ReadStream
+	17, // 5: rfs.metapb.SubtreeQuery.get_rules:type_name -> rfs.metapb.GetRules
+	29, // 6: rfs.metapb.SubtreeQuery.list_snapshots:type_name -> rfs.metapb.ListSnapshots
+	30, // 7: rfs.metapb.SubtreeQuery.diff:type_name -> rfs.metapb.Diff
+	31, // 8: rfs.metapb.SubtreeQuery.list_hashes:type_name -> rfs.metapb.ListHashes
+	32, // 9: rfs.metapb.SubtreeQuery.find_stock:type_name -> rfs.metapb.FindStock
 	0,  // 10: rfs.metapb.SubtreeCommand.caller:type_name -> rfs.metapb.Caller
-	17, // 11: rfs.metapb.SubtreeCommand.set_trash:type_name -> rfs.metapb.SetTrash
-	15, // 12: rfs.metapb.SubtreeCommand.restore:type_name -> rfs.metapb.Routes
-	15, // 13: rfs.metapb.SubtreeCommand.forget:type_name -> rfs.metapb.Routes
-	24, // 14: rfs.metapb.SubtreeCommand.open_stream:type_name -> rfs.metapb.OpenStream
-	32, // 15: rfs.metapb.SubtreeCommand.create_snapshot:type_name -> rfs.metapb.CreateSnapshot
-	33, // 16: rfs.metapb.SubtreeCommand.remove_snapshot:type_name -> rfs.metapb.RemoveSnapshot
-	34, // 17: rfs.metapb.SubtreeCommand.snapshot_rule:type_name -> rfs.metapb.SnapshotRule
-	35, // 18: rfs.metapb.SubtreeCommand.take_stock:type_name -> rfs.metapb.TakeStock
-	36, // 19: rfs.metapb.SubtreeCommand.add_stock:type_name -> rfs.metapb.AddStock
-	37, // 20: rfs.metapb.SubtreeCommand.set_policy:type_name -> rfs.metapb.SetPolicy
-	38, // 21: rfs.metapb.SubtreeCommand.spare_snapshot:type_name -> rfs.metapb.SpareSnapshot
-	12, // 22: rfs.metapb.SubtreeReply.found:type_name -> rfs.metapb.Found
-	10, // 23: rfs.metapb.SubtreeReply.cursor:type_name -> rfs.metapb.ScanCursor
-	9,  // 24: rfs.metapb.SubtreeReply.sums:type_name -> rfs.metapb.Sum
-	27, // 25: rfs.metapb.SubtreeReply.changes:type_name -> rfs.metapb.Change
-	25, // 26: rfs.metapb.SubtreeReply.stream:type_name -> rfs.metapb.StreamCursor
-	18, // 27: rfs.metapb.SubtreeReply.trash:type_name -> rfs.metapb.Trash
-	21, // 28: rfs.metapb.SubtreeReply.rules:type_name -> rfs.metapb.AgeRule
-	39, // 29: rfs.metapb.SubtreeReply.snapshots:type_name -> rfs.metapb.SnapshotSet
-	40, // 30: rfs.metapb.SubtreeReply.snapshot:type_name -> rfs.metapb.Snapshot
-	41, // 31: rfs.metapb.SubtreeReply.differences:type_name -> rfs.metapb.Difference
-	42, // 32: rfs.metapb.SubtreeReply.hashed:type_name -> rfs.metapb.Hashed
-	6,  // 33: rfs.metapb.Scan.filter:type_name -> rfs.metapb.Filter
-	10, // 34: rfs.metapb.Scan.cursor:type_name -> rfs.metapb.ScanCursor
-	7,  // 35: rfs.metapb.Scan.due:type_name -> rfs.metapb.Due
-	8,  // 36: rfs.metapb.Scan.sums:type_name -> rfs.metapb.Sums
-	21, // 37: rfs.metapb.Due.only:type_name -> rfs.metapb.AgeRule
-	11, // 38: rfs.metapb.ScanCursor.path:type_name -> rfs.metapb.Position
-	13, // 39: rfs.metapb.Found.facts:type_name -> rfs.metapb.Facts
-	14, // 40: rfs.metapb.Routes.all:type_name -> rfs.metapb.Route
-	21, // 41: rfs.metapb.DirSettings.purge:type_name -> rfs.metapb.AgeRule
-	39, // 42: rfs.metapb.DirSettings.snapshots:type_name -> rfs.metapb.SnapshotSet
-	15, // 43: rfs.metapb.Expire.files:type_name -> rfs.metapb.Routes
-	10, // 44: rfs.metapb.Expire.reached:type_name -> rfs.metapb.ScanCursor
-	25, // 45: rfs.metapb.OpenStream.cursor:type_name -> rfs.metapb.StreamCursor
-	25, // 46: rfs.metapb.ReadStream.cursor:type_name -> rfs.metapb.StreamCursor
-	47, // [47:47] is the sub-list for method output_type
-	47, // [47:47] is the sub-list for method input_type
-	47, // [47:47] is the sub-list for extension type_name
-	47, // [47:47] is the sub-list for extension extendee
-	0,  // [0:47] is the sub-list for field type_name
+	18, // 11: rfs.metapb.SubtreeCommand.set_trash:type_name -> rfs.metapb.SetTrash
+	16, // 12: rfs.metapb.SubtreeCommand.restore:type_name -> rfs.metapb.Routes
+	16, // 13: rfs.metapb.SubtreeCommand.forget:type_name -> rfs.metapb.Routes
+	25, // 14: rfs.metapb.SubtreeCommand.open_stream:type_name -> rfs.metapb.OpenStream
+	33, // 15: rfs.metapb.SubtreeCommand.create_snapshot:type_name -> rfs.metapb.CreateSnapshot
+	34, // 16: rfs.metapb.SubtreeCommand.remove_snapshot:type_name -> rfs.metapb.RemoveSnapshot
+	35, // 17: rfs.metapb.SubtreeCommand.snapshot_rule:type_name -> rfs.metapb.SnapshotRule
+	36, // 18: rfs.metapb.SubtreeCommand.take_stock:type_name -> rfs.metapb.TakeStock
+	37, // 19: rfs.metapb.SubtreeCommand.add_stock:type_name -> rfs.metapb.AddStock
+	38, // 20: rfs.metapb.SubtreeCommand.set_policy:type_name -> rfs.metapb.SetPolicy
+	39, // 21: rfs.metapb.SubtreeCommand.spare_snapshot:type_name -> rfs.metapb.SpareSnapshot
+	13, // 22: rfs.metapb.SubtreeReply.found:type_name -> rfs.metapb.Found
+	11, // 23: rfs.metapb.SubtreeReply.cursor:type_name -> rfs.metapb.ScanCursor
+	10, // 24: rfs.metapb.SubtreeReply.sums:type_name -> rfs.metapb.Sum
+	28, // 25: rfs.metapb.SubtreeReply.changes:type_name -> rfs.metapb.Change
+	26, // 26: rfs.metapb.SubtreeReply.stream:type_name -> rfs.metapb.StreamCursor
+	19, // 27: rfs.metapb.SubtreeReply.trash:type_name -> rfs.metapb.Trash
+	22, // 28: rfs.metapb.SubtreeReply.rules:type_name -> rfs.metapb.AgeRule
+	40, // 29: rfs.metapb.SubtreeReply.snapshots:type_name -> rfs.metapb.SnapshotSet
+	41, // 30: rfs.metapb.SubtreeReply.snapshot:type_name -> rfs.metapb.Snapshot
+	42, // 31: rfs.metapb.SubtreeReply.differences:type_name -> rfs.metapb.Difference
+	43, // 32: rfs.metapb.SubtreeReply.hashed:type_name -> rfs.metapb.Hashed
+	5,  // 33: rfs.metapb.SubtreeReply.crossing:type_name -> rfs.metapb.Crossing
+	2,  // 34: rfs.metapb.Crossing.rest:type_name -> rfs.metapb.SubtreeQuery
+	7,  // 35: rfs.metapb.Scan.filter:type_name -> rfs.metapb.Filter
+	11, // 36: rfs.metapb.Scan.cursor:type_name -> rfs.metapb.ScanCursor
+	8,  // 37: rfs.metapb.Scan.due:type_name -> rfs.metapb.Due
+	9,  // 38: rfs.metapb.Scan.sums:type_name -> rfs.metapb.Sums
+	22, // 39: rfs.metapb.Due.only:type_name -> rfs.metapb.AgeRule
+	12, // 40: rfs.metapb.ScanCursor.path:type_name -> rfs.metapb.Position
+	11, // 41: rfs.metapb.ScanCursor.inner:type_name -> rfs.metapb.ScanCursor
+	14, // 42: rfs.metapb.Found.facts:type_name -> rfs.metapb.Facts
+	15, // 43: rfs.metapb.Routes.all:type_name -> rfs.metapb.Route
+	22, // 44: rfs.metapb.DirSettings.purge:type_name -> rfs.metapb.AgeRule
+	40, // 45: rfs.metapb.DirSettings.snapshots:type_name -> rfs.metapb.SnapshotSet
+	16, // 46: rfs.metapb.Expire.files:type_name -> rfs.metapb.Routes
+	11, // 47: rfs.metapb.Expire.reached:type_name -> rfs.metapb.ScanCursor
+	26, // 48: rfs.metapb.OpenStream.cursor:type_name -> rfs.metapb.StreamCursor
+	26, // 49: rfs.metapb.ReadStream.cursor:type_name -> rfs.metapb.StreamCursor
+	50, // [50:50] is the sub-list for method output_type
+	50, // [50:50] is the sub-list for method input_type
+	50, // [50:50] is the sub-list for extension type_name
+	50, // [50:50] is the sub-list for extension extendee
+	0,  // [0:50] is the sub-list for field type_name
 }
 
 func init() { file_raftmeta_metapb_subtree_proto_init() }
@@ -2748,20 +2854,20 @@ func file_raftmeta_metapb_subtree_proto_init() {
 		(*SubtreeCommand_SetPolicy)(nil),
 		(*SubtreeCommand_SpareSnapshot)(nil),
 	}
-	file_raftmeta_metapb_subtree_proto_msgTypes[5].OneofWrappers = []any{
+	file_raftmeta_metapb_subtree_proto_msgTypes[6].OneofWrappers = []any{
 		(*Scan_Trash)(nil),
 		(*Scan_Due)(nil),
 		(*Scan_Sums)(nil),
 	}
-	file_raftmeta_metapb_subtree_proto_msgTypes[6].OneofWrappers = []any{}
 	file_raftmeta_metapb_subtree_proto_msgTypes[7].OneofWrappers = []any{}
+	file_raftmeta_metapb_subtree_proto_msgTypes[8].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftmeta_metapb_subtree_proto_rawDesc), len(file_raftmeta_metapb_subtree_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   28,
+			NumMessages:   29,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

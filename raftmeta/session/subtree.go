@@ -10,6 +10,17 @@ import (
 // AskSubtree sends a query about a directory tree. Only ListHashes recalls delegations. Other queries see the changes
 // of other clients once they are reported, usually within 50 ms. Scans are answered by a follower.
 func (c *Client) AskSubtree(ctx context.Context, q *metapb.SubtreeQuery) (*metapb.SubtreeReply, error) {
+	switch {
+	case q.GetScan() != nil:
+		return c.scan(ctx, q)
+	case q.GetListHashes() != nil:
+		return c.listHashes(ctx, q)
+	}
+	return c.askGroup(ctx, q)
+}
+
+// askGroup sends a query to the Raft group of its directory.
+func (c *Client) askGroup(ctx context.Context, q *metapb.SubtreeQuery) (*metapb.SubtreeReply, error) {
 	c, err := c.in(ctx, rfs.InodeID(q.GetDir()))
 	if err != nil {
 		return nil, err

@@ -1,6 +1,7 @@
 package state
 
 import (
+	"bytes"
 	"cmp"
 	"slices"
 
@@ -60,6 +61,10 @@ func (s *scanner) visit(dir *Inode, x *item, rules []scope) (err error) {
 		}
 		s.budget -= 72
 	}
+	if way := s.op.GetWay(); x.number != 0 && len(way) > 0 { // no removed directory has a border below it
+		f.Numbers = make([]uint64, 1+bytes.Count(way, []byte("/")))
+		s.budget -= len(f.Numbers)
+	}
 	for _, l := range s.levels {
 		if x.number == 0 {
 			break
@@ -74,7 +79,7 @@ func (s *scanner) visit(dir *Inode, x *item, rules []scope) (err error) {
 
 // find adds the path to the page.
 func (s *scanner) find() *metapb.Found {
-	path, shared := s.path[s.top:], 0
+	path, shared := s.foundPath(), 0
 	for shared < min(len(path), len(s.last)) && path[shared] == s.last[shared] {
 		shared++
 	}
@@ -82,6 +87,18 @@ func (s *scanner) find() *metapb.Found {
 	s.rep.Found, s.last = append(s.rep.Found, f), append(s.last[:shared], f.Path...)
 	s.budget -= len(f.Path) + 10
 	return f
+}
+
+// foundPath returns the path of the current name as the asker sees it. It is valid until the next call.
+func (s *scanner) foundPath() []byte {
+	path, way := s.path[s.top:], s.op.GetWay()
+	if len(way) == 0 {
+		return path
+	}
+	if s.whole = append(s.whole[:0], way...); len(path) > 0 {
+		s.whole = append(append(s.whole, '/'), path...)
+	}
+	return s.whole
 }
 
 func keyOfSum(by *metapb.Sums, n *Inode) (key uint32) {
@@ -175,6 +192,10 @@ func (s *scanner) rulesAbove(top *Inode) (rules []scope, no *metapb.Response, er
 	}
 	if only := due.GetOnly(); only != nil {
 		rules, _, err = s.rulesIn(top.Inode, []scope{newScope(only, 0)})
+		if way := s.op.GetWay(); len(way) > 0 { // the rule stands where the scan began
+			s.path, s.top = append(slices.Clone(way), '/'), len(way)+1
+			return rules, badTime(only.GetOlder()), err
+		}
 		return rules, cmp.Or(badTime(only.GetOlder()), noAccount(top)), err
 	}
 	c, err := s.clock()

@@ -25,9 +25,12 @@ func (s *Machine) listHashes(v visitor, at *Inode, q *metapb.SubtreeQuery, budge
 	if !s.Map().Has(placement.Version6) {
 		return metapb.Refuse(wire.StatusUnsupported, "hashes are recorded from cluster version 6 on"), nil
 	}
-	at, no, err := v.walk(at, op.GetBelow())
+	at, left, no, err := v.walk(at, op.GetBelow())
 	if at == nil {
 		return no, err
+	} else if at.isStub() {
+		rest := &metapb.ListHashes{Below: left, Cookie: op.GetCookie(), Itself: op.GetItself()}
+		return &metapb.Response{Subtree: &metapb.SubtreeReply{Crossing: crossingTo(at, &metapb.SubtreeQuery{Op: &metapb.SubtreeQuery_ListHashes{ListHashes: rest}})}}, nil
 	}
 	l, page := hashLister{v, q.GetCaller() == nil, map[rfs.InodeID]bool{}}, &metapb.SubtreeReply{}
 	add := func(n *Inode, name []byte, cookie uint64) (_ bool, err error) {
@@ -36,6 +39,9 @@ func (s *Machine) listHashes(v visitor, at *Inode, q *metapb.SubtreeQuery, budge
 		}
 		x, err := l.hashed(n)
 		x.Name, x.Cookie = slices.Clone(name), cookie
+		if x.Border {
+			budget -= maxHashedDir
+		}
 		if budget -= proto.Size(x) + 3; budget < 0 && len(page.Hashed) > 0 {
 			page.More = true
 			return false, err
@@ -73,24 +79,24 @@ func (s *Machine) listHashes(v visitor, at *Inode, q *metapb.SubtreeQuery, budge
 	return &metapb.Response{Subtree: page}, nil
 }
 
-// walk resolves a path of names, starting from at. It returns the inode or a refusal. After a disk error, the refusal
-// means nothing.
-func (v visitor) walk(at *Inode, names [][]byte) (*Inode, *metapb.Response, error) {
-	for _, name := range names {
+// walk resolves a path of names, starting from at. It returns the inode or a refusal. It stops at a stub, and returns
+// the names that are left. After a disk error, the refusal means nothing.
+func (v visitor) walk(at *Inode, names [][]byte) (_ *Inode, left [][]byte, _ *metapb.Response, _ error) {
+	for ; len(names) > 0 && !at.isStub(); names = names[1:] {
 		if !at.IsDir() {
-			return nil, metapb.Refused(wire.StatusNotDir), nil
+			return nil, nil, metapb.Refused(wire.StatusNotDir), nil
 		} else if !v.may(at, permit.Search) {
-			return nil, metapb.Refused(wire.StatusAccess), nil
+			return nil, nil, metapb.Refused(wire.StatusAccess), nil
 		}
-		p, err := v.find(at.Inode, name)
+		p, err := v.find(at.Inode, names[0])
 		if err == nil {
 			at, err = v.node(p.ent.inode)
 		}
 		if at == nil || err != nil {
-			return nil, metapb.Refused(wire.StatusNotFound), err
+			return nil, nil, metapb.Refused(wire.StatusNotFound), err
 		}
 	}
-	return at, nil, nil
+	return at, names, nil, nil
 }
 
 // delegated returns the answer that causes a recall if a session may have unreported changes of the file n, and
@@ -119,7 +125,13 @@ func (l hashLister) heldForChanges(object rfs.InodeID) (no *metapb.Response, err
 	return no, err
 }
 
+// maxHashedDir bounds the size of a directory's Hashed without its name.
+const maxHashedDir = 144
+
 func (l hashLister) hashed(n *Inode) (*metapb.Hashed, error) {
+	if n.isStub() {
+		return &metapb.Hashed{Inode: uint64(n.Inode), Mode: attr.TypeDir, Border: true}, nil
+	}
 	x := &metapb.Hashed{Inode: uint64(n.Inode), Mode: n.Mode, Size: n.Size, Target: []byte(n.target), Linked: n.IsLinked(),
 		Uid: n.UID, Gid: n.GID, Mtime: n.Mtime, Ctime: n.Ctime}
 	h, err := l.hash(n.Inode)

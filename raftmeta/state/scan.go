@@ -20,6 +20,7 @@ import (
 // A scanner makes one page of a Scan. It walks depth first. In each directory it reads the ghosts, if the scan wants
 // them, and then the entries, both in the order of their hashes. The cursor has the position in each directory on the
 // way down, and the next page checks each step again. So a scan keeps no state on a replica, and can continue on any.
+// A page ends at a directory of another Raft group, and the client goes on there (crossing.go).
 type scanner struct {
 	visitor
 	op     *metapb.Scan
@@ -32,6 +33,7 @@ type scanner struct {
 	levels       []*level
 	path         []byte // path of the current name
 	top          int    // path[:top] is the path of the query's directory
+	whole        []byte // buffer for foundPath
 	last         []byte // the path that was found last
 	sums         map[uint32]*metapb.Sum
 	resumes      int64 // when a pause of the purge ends
@@ -105,6 +107,9 @@ func scanTree(v visitor, top *Inode, op *metapb.Scan, budget int) (_ *metapb.Res
 	}
 	defer s.inodes.Close()
 	_, name, err := v.nameOf(top)
+	if top.isTop() {
+		name = op.GetName()
+	}
 	if err == nil && op.GetCursor() == nil && len(op.GetBelow()) == 0 && !op.GetTrash() && s.wantsName(name, top.Type()) {
 		err = s.visit(nil, &item{node: top}, nil)
 	}
@@ -130,7 +135,7 @@ func (s *scanner) walk(dir *Inode, depth int, resume []*metapb.Position, rules [
 		resume = resume[1:]
 	}
 	most := scanBatch
-	if len(resume) > 0 { // start small: the page may fill up within the first subdirectories
+	if len(resume) > 0 || from.cookie != 0 && s.op.GetCursor().GetAtBorder() { // start small: the page may fill up within the first subdirectories
 		most = 4
 	}
 	for more := true; more; resume, most = nil, min(2*most, scanBatch) {
@@ -163,6 +168,9 @@ func (s *scanner) walk(dir *Inode, depth int, resume []*metapb.Position, rules [
 // step visits a name, unless an earlier page already did, and descends into it if it is a directory.
 func (s *scanner) step(dir *Inode, x *item, depth int, resume []*metapb.Position, rules []scope) error {
 	rules = s.notSparing(rules, x.node != nil && x.node.IsDir())
+	if x.node != nil && x.node.isStub() && (x.wanted && s.attrs || s.reaches(depth+1)) {
+		return s.cross(x, depth, len(resume) > 0, rules)
+	}
 	if x.wanted && len(resume) == 0 && (x.number == 0 || s.seesGhost(dir, x.node)) {
 		if err := s.visit(dir, x, rules); err != nil {
 			return err
@@ -185,11 +193,10 @@ func (s *scanner) step(dir *Inode, x *item, depth int, resume []*metapb.Position
 // enters reports whether the scan descends into a directory. On the first visit of one that the caller may not read,
 // it adds the directory to the page as closed.
 func (s *scanner) enters(dir *Inode, depth int, first bool) bool {
-	depth -= len(s.op.GetBelow())
 	switch {
-	case s.op.Depth != nil && depth >= int(s.op.GetDepth()):
+	case !s.reaches(depth):
 		return false
-	case depth < 0 && s.may(dir, permit.Search) || s.mayList(dir):
+	case depth < len(s.op.GetBelow()) && s.may(dir, permit.Search) || s.mayList(dir):
 		return true
 	case first:
 		s.find().Closed = true
@@ -197,9 +204,14 @@ func (s *scanner) enters(dir *Inode, depth int, first bool) bool {
 	return false
 }
 
+// reaches reports whether the scan's depth includes the entries of a directory at the given depth.
+func (s *scanner) reaches(depth int) bool {
+	return s.op.Depth == nil || depth-len(s.op.GetBelow()) < int(s.op.GetDepth())
+}
+
 // isFull reports whether the page should end. The next path is at most one component longer than the current path.
 func (s *scanner) isFull() bool {
-	return s.budget <= 0 || s.budget < len(s.path) && len(s.rep.Found) > 0 || s.rep.Scanned >= scanStep
+	return s.budget <= 0 || s.budget < len(s.op.GetWay())+len(s.path) && len(s.rep.Found) > 0 || s.rep.Scanned >= scanStep
 }
 
 // stop ends the page and sets its cursor to just after the current name at depth. If inside is true, the cursor points

@@ -47,7 +47,7 @@ func (r *Recorder) ofSpans(ctx context.Context, a *attr.Attr, rec *metapb.Record
 }
 
 // ofEntries returns the hash of a directory, and sets rec.Readers and rec.Attrs. It returns zero if the directory is
-// too large, or if an entry has no hash or can change unnoticed through another hard link.
+// too large, or if an entry has no hash or can change unnoticed: through another hard link, or in another Raft group.
 func (r *Recorder) ofEntries(ctx context.Context, a *attr.Attr, rec *metapb.Recorded) (none merkle.Sum, _ error) {
 	if a.Size > mostEntries {
 		return none, nil
@@ -66,7 +66,7 @@ func (r *Recorder) ofEntries(ctx context.Context, a *attr.Attr, rec *metapb.Reco
 			return none, err
 		}
 		e := EntryOf(x)
-		if !e.Sum.Known() || x.GetLinked() || len(d.entries) > mostEntries {
+		if !e.Sum.Known() || x.GetLinked() || x.GetBorder() || len(d.entries) > mostEntries {
 			return none, nil
 		}
 		d.Add(&e)
