@@ -10,8 +10,7 @@
 // A command has the nonce of its asker and a sequence number, and is applied once: the answers that were not
 // acknowledged are part of the state, so that every leader gives the same ones again.
 //
-// One Raft group serves all inodes. The upper 16 bits of an inode's number are reserved for the number of a shard,
-// which is always 0.
+// A cluster may have several Raft groups, each with such a state and its own blocks of inode numbers (groups.go).
 //
 // # Grants
 //
@@ -123,6 +122,15 @@
 //	I owner 8 | pool 4 | size 8 | hash 8 | rank 1 | ^inode 8  file in the stock; the owner 2^32 stands for the public,
 //	                          and a kept copy has rank 0
 //	Y directory 8             public directory
+//	3                         table of the further Raft groups, in the first (grouppb.Table); since cluster version 8,
+//	                          as are the next seven kinds
+//	!                         what a further group knows of itself (grouppb.Self)
+//	4 id 8                    intent: work for another group (grouppb.Intent)
+//	5 inode 8                 stub: the name of a directory in another group; no value
+//	6 inode 8                 what such a directory inherits, in its own group (grouppb.Inherited)
+//	7 account 8 | group 4     room of an account that a group holds (grouppb.Loan)
+//	+ group 4                 how far the requests of another group have come (grouppb.Sender)
+//	* group 4 | id 8          the answer to its intent to make a directory (metapb.Response)
 //	M                         cluster map, as it is also fetched (package codec)
 //	C                         counters
 //	F                         applied index 8 | its term 8
@@ -140,7 +148,9 @@
 //	          holes 8, with flag 16 | account 8, with flag 32 |
 //	          1 + stripes of which targets may have had bytes 1 (128: a rename has replaced the file), with flag 64 |
 //	          place: pack 8, start 4, offset 8, with flag 128 |
-//	          target of a symbolic link, or filled of a regular file unless all of that is 0
+//	          target of a symbolic link, or filled of a regular file unless all of that is 0, or role of a
+//	          directory unless all of that is 0
+//	role      flags 4 (1: spread, 2: a stub; the bits above: its group) | parent in another group 8, if it has one
 //	filled    end of the file's beginning without holes 8 | end of a byte there that is not zero 8 |
 //	          flags 1 (1: the writer of the unsure bytes has died, 2: holes may be unreported) |
 //	          unsure bytes at that end 8, if not 0

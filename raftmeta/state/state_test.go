@@ -15,6 +15,7 @@ import (
 	"rfs"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
+	"rfs/raftmeta/internal/grouppb"
 	"rfs/raftmeta/metapb"
 	"rfs/raftmeta/metatest"
 	"rfs/transport/wire"
@@ -47,13 +48,16 @@ const testNonce = 77
 func newMachine(t testing.TB) *machine { return newMachineAt(t, placement.Newest) }
 
 // newMachineAt returns one in a cluster of that version.
-func newMachineAt(t testing.TB, version placement.Version) *machine {
+func newMachineAt(t testing.TB, version placement.Version) *machine { return newGroup(t, version, nil) }
+
+// newGroup returns one of a further group, unless self is nil.
+func newGroup(t testing.TB, version placement.Version, self *grouppb.Self) *machine {
 	t.Helper()
 	db, err := pebble.Open("", &pebble.Options{FS: vfs.NewMem(), Logger: silent{}})
 	metatest.OK(t, err)
 	t.Cleanup(func() { metatest.OK(t, db.Close()) })
 	b := db.NewBatch()
-	metatest.OK(t, InitialState(b, HalfA, metatest.ClusterID, version, []attr.Member{{ID: 1}}, 1000))
+	metatest.OK(t, initialState(b, HalfA, metatest.ClusterID, version, []attr.Member{{ID: 1}}, 1000, self))
 	metatest.OK(t, b.Commit(pebble.NoSync))
 	m := &machine{t: t, s: New(db), index: attr.InitIndex}
 	metatest.OK(t, m.s.OpenHalf(HalfA))
@@ -147,6 +151,7 @@ func (m *machine) check() {
 		{"members", m.s.cluster.members, again.cluster.members}, {"naming", m.s.lineage.naming, again.lineage.naming},
 		{"snapshots", fmt.Sprint(m.s.catalog.sets, m.s.catalog.tags, m.s.objects.count, m.s.pauses.all, m.s.pauses.accounts), fmt.Sprint(again.catalog.sets, again.catalog.tags, again.objects.count, again.pauses.all, again.pauses.accounts)},
 		{"reservations", m.s.accounts.reservedBy, again.accounts.reservedBy},
+		{"groups", m.s.groupMirror(), again.groupMirror()},
 		{"recoveries", m.s.grants.recoveries, again.grants.recoveries},
 		{"holdings", m.s.grants.holdings, again.grants.holdings},
 		{"changing", fmt.Sprint(m.s.grants.changing.inodes), fmt.Sprint(again.grants.changing.inodes)},

@@ -1,0 +1,116 @@
+package state
+
+import (
+	"encoding/hex"
+	"fmt"
+	"testing"
+
+	"google.golang.org/protobuf/proto"
+
+	"rfs"
+	"rfs/placement"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/internal/grouppb"
+	"rfs/raftmeta/internal/route"
+	"rfs/raftmeta/metapb"
+	"rfs/raftmeta/metatest"
+	"rfs/transport/wire"
+)
+
+// groupMirror prints what the state has in memory about groups.
+func (s *Machine) groupMirror() string {
+	gs, is := &s.cluster.groups, &s.intents
+	return fmt.Sprint(gs.self, gs.table, is.all, is.senders, s.accounts.loans.of, is.removing, len(is.awaited))
+}
+
+func TestTheBytesOfRoles(t *testing.T) {
+	plain := &Inode{Attr: attr.Attr{Inode: 7, Mode: attr.TypeDir | 0o755}}
+	for want, n := range map[string]*Inode{
+		"01000000":                 {Attr: plain.Attr, role: spread},
+		"0e000000":                 {Attr: plain.Attr, role: stub | 3<<2},
+		"000000000900000080000000": {Attr: attr.Attr{Inode: 7, Mode: plain.Mode, Outer: route.FirstLent*route.BlockSize + 9}},
+	} {
+		b := n.encode()
+		if got := hex.EncodeToString(b); got != hex.EncodeToString(plain.encode())+want {
+			t.Errorf("%+v is stored as %s", n, got)
+		}
+		if back := metatest.Must[*Inode](t)(decodeNode(7, b)); back.role != n.role || back.Outer != n.Outer {
+			t.Errorf("%+v comes back as %+v", n, back)
+		}
+	}
+}
+
+// twoGroups returns a first group with the directory d, which has a quota, and a further one with the top of d/b. It
+// also returns all commands about groups that this has taken.
+func twoGroups(t testing.TB) (first *fs, further *machine, top uint64, took []*metapb.Command) {
+	first = hostileFS(t)
+	do := func(m *machine, cmd *grouppb.Command) *metapb.Response {
+		took = append(took, cmd.Wrap())
+		return m.want(m.do(0, cmd.Wrap()), wire.StatusOK)
+	}
+	dir, limit := first.ino("d"), &metapb.Amount{Files: 50, Bytes: 1 << 30}
+	first.want(first.do(0, &metapb.Command{Op: &metapb.Command_SetQuota{SetQuota: &metapb.SetQuota{Inode: dir, Limit: limit}}}), wire.StatusOK)
+	do(first.machine, &grouppb.Command{Op: &grouppb.Command_Add{Add: &grouppb.Group{Replicas: []*metapb.Addr{{Address: "a"}}}}})
+	further = newGroup(t, placement.Newest, &grouppb.Self{Number: 1, Blocks: []uint32{route.FirstLent}})
+	do(further, &grouppb.Command{Op: &grouppb.Command_Followed{Followed: &grouppb.Followed{Map: first.s.cluster.mapBytes, Serves: true}}})
+	do(first.machine, &grouppb.Command{Op: &grouppb.Command_Reported{Reported: further.s.Report()}})
+	further.want(further.do(0, &metapb.Command{Op: &metapb.Command_OpenSession{OpenSession: &metapb.OpenSession{Joins: uint32(first.id)}}}), wire.StatusOK)
+
+	mkdir := &metapb.Mknod{Parent: dir, Name: []byte("b"), Mode: attr.TypeDir, Birth: &metapb.Birth{Group: new(uint32(1))}}
+	took = append(took, &metapb.Command{Op: &metapb.Command_Mknod{Mknod: mkdir}})
+	id := first.apply(&metapb.Command{Nonce: testNonce + 1, Seq: 1, Op: &metapb.Command_Mknod{Mknod: mkdir}}).GetAwaits()
+	deliver := &grouppb.Command{Op: &grouppb.Command_Deliver{Deliver: &grouppb.Delivery{Intent: first.s.Intent(id)}}}
+	do(further, deliver) // it lacks room
+	loans := &grouppb.Loans{Stamp: &grouppb.Stamp{From: 1}, All: []*grouppb.Loan{{Account: dir, Want: &metapb.Amount{Files: 9}}}}
+	got := new(grouppb.Loans)
+	metatest.OK(t, proto.Unmarshal(do(first.machine, &grouppb.Command{Op: &grouppb.Command_Lend{Lend: loans}}).GetGroup(), got))
+	do(further, &grouppb.Command{Op: &grouppb.Command_Adopt{Adopt: got}})
+	do(first.machine, &grouppb.Command{Op: &grouppb.Command_Finish{Finish: &grouppb.Finish{Id: id, Answer: do(further, deliver)}}})
+	return first, further, first.ino("d/b"), took
+}
+
+// A panic would stop all replicas for good, and a mirror that differs from its keys would part them at the next restart.
+func TestHostileCommandsAtABorder(t *testing.T) {
+	rnd := metatest.Seeded(t)
+	for range 12 {
+		first, further, top, seeds := twoGroups(t)
+		dir, name := first.ino("d"), []byte("x")
+		deliver := func(in *grouppb.Intent) *grouppb.Command {
+			return &grouppb.Command{Op: &grouppb.Command_Deliver{Deliver: &grouppb.Delivery{SettledBelow: 3, Intent: in}}}
+		}
+		for _, cmd := range []*grouppb.Command{
+			deliver(&grouppb.Intent{Id: 99, Kind: &grouppb.Intent_Rmdir{Rmdir: top}}),
+			deliver(&grouppb.Intent{Id: 99, Kind: &grouppb.Intent_RemoveAll{RemoveAll: top}}),
+			{Op: &grouppb.Command_Inherit{Inherit: &grouppb.Inheritance{All: []*grouppb.Inherited{{Top: top, Outer: 1, Account: 1, Until: 5}}}}},
+			{Op: &grouppb.Command_AdoptTop{AdoptTop: &grouppb.Adoption{Dir: 1, Name: name, Top: &metapb.Attr{Inode: top + 1, Mode: attr.TypeDir}}}},
+			{Op: &grouppb.Command_Finish{Finish: &grouppb.Finish{Id: first.s.cluster.counters.NextInode}}},
+			{Op: &grouppb.Command_Exhausted{Exhausted: &grouppb.Loan{Account: dir, Exhausted: 9}}},
+			{Op: &grouppb.Command_Followed{Followed: &grouppb.Followed{Owners: &grouppb.OwnerLimits{All: []*metapb.Quota{{Account: uint64(attr.UserAccount(0)), Limit: &metapb.Amount{Files: 2}}}}}}},
+			{Op: &grouppb.Command_Shrink{Shrink: dir}}, {Op: &grouppb.Command_Drop{Drop: dir}}, {Op: &grouppb.Command_Close{Close: true}},
+			{Op: &grouppb.Command_Drain{Drain: &grouppb.Drain{Group: 1}}}, {Op: &grouppb.Command_Remove{Remove: 1}},
+		} {
+			seeds = append(seeds, cmd.Wrap())
+		}
+		seeds = append(seeds, []*metapb.Command{
+			{Op: &metapb.Command_Unlink{Unlink: &metapb.Unlink{Parent: dir, Name: []byte("b"), Dir: true}}},
+			{Op: &metapb.Command_Rename{Rename: &metapb.Rename{Parent: dir, Name: []byte("b"), NewParent: 1, NewName: name}}},
+			{Op: &metapb.Command_Create{Create: &metapb.Create{Parent: top, Name: name}}},
+			{Op: &metapb.Command_Setattr{Setattr: &metapb.Setattr{Inode: top, Uid: new(uint32(5))}}},
+			{Op: &metapb.Command_SetQuota{SetQuota: &metapb.SetQuota{Inode: top, Limit: &metapb.Amount{Files: 3}}}},
+			{Op: &metapb.Command_SetQuota{SetQuota: &metapb.SetQuota{Inode: top, Remove: true}}},
+			{Op: &metapb.Command_SetQuota{SetQuota: &metapb.SetQuota{Inode: dir, Remove: true}}},
+			{Op: &metapb.Command_Delegate{Delegate: &metapb.Delegate{Inode: top}}},
+		}...)
+		for range 250 {
+			b := grouppb.Encode(seeds[rnd.IntN(len(seeds))])
+			for range rnd.IntN(3) {
+				b[rnd.IntN(len(b))] = byte(rnd.IntN(256))
+			}
+			if cmd := new(metapb.Command); proto.Unmarshal(b, cmd) == nil {
+				[]*machine{first.machine, further}[rnd.IntN(2)].do(rfs.SessionID(rnd.IntN(2)), cmd)
+			}
+		}
+		first.check()
+		further.check()
+	}
+}
