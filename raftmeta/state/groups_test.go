@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"rfs"
+	"rfs/internal/base/testseed"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/internal/grouppb"
@@ -72,7 +73,7 @@ func twoGroups(t testing.TB) (first *fs, further *machine, top uint64, took []*m
 // A panic would stop all replicas for good, and a mirror that differs from its keys would part them at the next restart.
 func TestHostileCommandsAtABorder(t *testing.T) {
 	rnd := metatest.Seeded(t)
-	for range 12 {
+	for range testseed.Steps(12, 300) {
 		first, further, top, seeds := twoGroups(t)
 		dir, name := first.ino("d"), []byte("x")
 		deliver := func(in *grouppb.Intent) *grouppb.Command {
@@ -110,7 +111,36 @@ func TestHostileCommandsAtABorder(t *testing.T) {
 				[]*machine{first.machine, further}[rnd.IntN(2)].do(rfs.SessionID(rnd.IntN(2)), cmd)
 			}
 		}
-		first.check()
-		further.check()
+		for _, m := range []*machine{first.machine, further} {
+			m.check()
+			m.checkUsage()
+		}
+	}
+}
+
+// checkUsage compares what the accounts of directories count in this group with its inodes.
+func (m *machine) checkUsage() {
+	m.t.Helper()
+	want := map[rfs.InodeID]attr.Quota{}
+	v := m.s.View()
+	defer v.Close()
+	metatest.OK(m.t, v.nodes(1, attr.StockAccount, func(n *Inode) (bool, error) {
+		want[n.Account] = want[n.Account].Add(n.Counts())
+		return true, nil
+	}))
+	for id, q := range want {
+		if got := m.s.accounts.usedHere(id); id != 0 && got != q {
+			m.t.Errorf("account %v counts %v, and has %v", id, got, q)
+		}
+	}
+}
+
+func TestAStubCountsForNothing(t *testing.T) {
+	first, _, _, _ := twoGroups(t)
+	for _, line := range []string{"rename d/b d/c", "rename d/c d/b"} {
+		if st := first.run(line); st != wire.StatusOK {
+			t.Fatalf("%s: %v", line, st)
+		}
+		first.checkUsage()
 	}
 }

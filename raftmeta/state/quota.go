@@ -327,6 +327,8 @@ func (ac *accounts) setQuota(t *Tx, op *metapb.SetQuota) *metapb.Response {
 		return metapb.Refused(st)
 	case limit.Bytes < 0 || limit.Files < 0:
 		return badQuota(limit.Bytes, limit.Files)
+	case ac.isBranch(d.Inode):
+		return metapb.Refuse(wire.StatusInvalid, "only the first metadata group has the root directory")
 	case op.GetRemove() && d.Account != d.Inode:
 		return metapb.Refuse(wire.StatusNotFound, "it has no quota")
 	case op.GetRemove():

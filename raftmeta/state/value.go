@@ -188,7 +188,6 @@ func (n *Inode) decode(ino rfs.InodeID, b []byte) error {
 		d.Check(n.Place.Pack > 0)
 	}
 	n.packed = n.inPack()
-	n.counted = counted{n.Accounts(), n.Counts()}
 	if rest := d.Rest(); n.IsRegular() && (len(rest) == filledSize || len(rest) == filledSize+8) {
 		le, flags, more := binary.LittleEndian, rest[16], rest[filledSize:]
 		n.Filled = attr.Filled{End: int64(le.Uint64(rest)), Last: int64(le.Uint64(rest[8:])), Doubt: flags&1 != 0, Gaps: flags&2 != 0}
@@ -201,6 +200,7 @@ func (n *Inode) decode(ino rfs.InodeID, b []byte) error {
 	} else {
 		n.target = string(rest)
 	}
+	n.counted = counted{n.Accounts(), n.Counts()}
 	if d.End("") != nil { // the name for the error is only built when it is needed
 		return d.End("inode " + ino.String())
 	}
