@@ -17,7 +17,8 @@ import (
 )
 
 func (fs *fileSystem) Mkdir(cancel <-chan struct{}, in *fuse.MkdirIn, name string, out *fuse.EntryOut) fuse.Status {
-	return fs.mknod("mkdir", cancel, &in.InHeader, name, attr.MknodSpec{Mode: attr.TypeDir | in.Mode&0o7777, Umask: in.Umask}, out)
+	spec := attr.MknodSpec{Mode: attr.TypeDir | in.Mode&0o7777, Umask: in.Umask, Birth: fs.control.BirthOf(in.Pid, node(in.NodeId), name)}
+	return fs.mknod("mkdir", cancel, &in.InHeader, name, spec, out)
 }
 
 func (fs *fileSystem) Symlink(cancel <-chan struct{}, h *fuse.InHeader, target, name string, out *fuse.EntryOut) fuse.Status {

@@ -3,6 +3,7 @@
 --	#RFS capacity=500G pool=default            space, which Slurm takes from the pool while the job has it
 --	#RFS stage_in source=/proj/in destination=data
 --	#RFS stage_out source=results destination=/proj/run7
+--	#RFS spread                                the directories in the space go to different metadata groups
 --	#RFS broadcast source=data                 into the cache of each node, by broadcast_prolog.sh
 --
 -- The job finds its space in $RFS_JOB_DIR. docs/admin/slurm.md says how to set this up.
@@ -160,6 +161,7 @@ local keys = {
 	stage_in = {source = true, destination = true},
 	stage_out = {source = true, destination = true, manifest = true},
 	broadcast = {source = true},
+	spread = {},
 }
 
 -- settings returns the key=value pairs of a directive, up to a comment.
@@ -167,6 +169,7 @@ local function settings(rest, known)
 	local set = {}
 	while rest:match("^%s*[^%s#]") do
 		local key, more = rest:match("^%s*([%w_]+)=(.*)$")
+		if rest:match("%S+") == "spread" then refuse("spread needs a line of its own") end
 		if not key then refuse("want key=value, not %s", rest:match("%S+")) end
 		if not known[key] then refuse("unknown key %s", key) end
 		if set[key] then refuse("%s is given twice", key) end
@@ -215,6 +218,7 @@ local function add_directive(wants, text, work_dir)
 	if text:match("^%S") then refuse("want a blank after #RFS") end
 	local action, rest = text:match("^%s*(stage_%a+)(.*)$")
 	if not action then action, rest = text:match("^%s*(broadcast)(.*)$") end
+	if not action then action, rest = text:match("^%s*(spread)%f[%W](.*)$") end
 	if not action then action, rest = "space", text end
 	if not keys[action] then refuse("want stage_in or stage_out, not %s", action) end
 	local set = settings(rest, keys[action])
@@ -223,6 +227,10 @@ local function add_directive(wants, text, work_dir)
 		refuse("Slurm reads capacity= and pool= too: write them without quotes and tabs, and not in paths or comments")
 	end
 	if (set.capacity == nil) ~= (set.pool == nil) then refuse("capacity= and pool= belong together, on one line; size= needs no pool") end
+	if action == "spread" then
+		wants.spread = true
+		return
+	end
 	if action == "broadcast" then return table.insert(wants.broadcast, broadcast(set)) end
 	if action ~= "space" then return table.insert(wants[action], staging(action, set, work_dir)) end
 	for key, value in pairs(set) do
@@ -321,8 +329,10 @@ function slurm_bb_setup(job_id, uid, gid, pool, bb_size, job_script, job_info)
 	link_script(job_script, job_info)
 	local wants, err = parse(job_script, uid, job_info)
 	if not wants then return failed("setup of job " .. job_id, err) end
-	local ok, out = ask("job", "create", "--owner=" .. uid .. ":" .. gid, "--pool=" .. (wants.pool or ""),
-		string.format("--size=%.0fB", wants.size or 0), string.format("--files=%.0f", wants.files or 0), "--", job_id)
+	local words = {"job", "create", "--owner=" .. uid .. ":" .. gid, "--pool=" .. (wants.pool or ""),
+		string.format("--size=%.0fB", wants.size or 0), string.format("--files=%.0f", wants.files or 0), "--", job_id}
+	if wants.spread then table.insert(words, 3, "--spread") end
+	local ok, out = ask((table.unpack or unpack)(words))
 	if not ok then return failed("setup of job " .. job_id, out) end
 	return slurm.SUCCESS
 end

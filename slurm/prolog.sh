@@ -10,11 +10,12 @@ export PATH # Slurm sets none: the commands that timeout starts need it
 job=${SLURM_HET_JOB_ID:-$SLURM_JOB_ID}
 dir=${RFS_MOUNT:-/scratch}/$job
 end=$(($(date +%s) + ${RFS_WAIT:-300}))
+case " $SLURM_JOB_COMMENT " in *" rfs:spread "*) spread=--spread ;; *) spread= ;; esac # sbatch --comment=rfs:spread
 
 # A repeated prolog may find the space mounted. Commands like "mkdir -p" and "mountpoint" then wait for the cluster, so they come
 # after a command that has reached it.
 create() {
-	rfs ${RFS_KEY:+--key-file "$RFS_KEY"} --timeout 20s job create "$job" --owner "$SLURM_JOB_UID:$SLURM_JOB_GID" --ttl "${RFS_TTL:-7d}" ${RFS_SIZE:+--size "$RFS_SIZE"} >/dev/null
+	rfs ${RFS_KEY:+--key-file "$RFS_KEY"} --timeout 20s job create "$job" --owner "$SLURM_JOB_UID:$SLURM_JOB_GID" --ttl "${RFS_TTL:-7d}" ${RFS_SIZE:+--size "$RFS_SIZE"} $spread >/dev/null
 }
 mount_space() {
 	timeout 20 mountpoint -q "$dir" && return

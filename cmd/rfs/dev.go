@@ -10,6 +10,7 @@ import (
 	"rfs/internal/cli"
 	"rfs/internal/config"
 	"rfs/node"
+	"rfs/raftmeta/attr"
 )
 
 func newDev() *cobra.Command {
@@ -29,6 +30,7 @@ With --s3 it also runs the S3 gateway on loopback: the rfs-s3 that is beside thi
 create buckets, makes a key for you, and prints the lines for "aws". The next start with the same --dir replaces that key.`,
 		Example: `  rfs dev --mount /mnt/rfs
   rfs dev --s3 --mount /mnt/rfs
+  rfs dev --groups 3 --mount /mnt/rfs
   rfs dev --dir /var/tmp/mycluster --targets 12 --scheme ec:8+2`,
 		Args: cli.Args(cobra.NoArgs),
 		RunE: func(c *cobra.Command, _ []string) error {
@@ -38,6 +40,9 @@ create buckets, makes a key for you, and prints the lines for "aws". The next st
 			}
 			if o.Replicas < 1 || o.Targets < 1 {
 				return cli.Usage("--replicas %d --targets %d: want 1 or more", o.Replicas, o.Targets)
+			}
+			if o.Groups < 1 || o.Groups > attr.MaxGroups {
+				return cli.Usage("--groups %d: want 1 to %d", o.Groups, attr.MaxGroups)
 			}
 			o.Capacity = size.Bytes
 			if !c.Flags().Changed("http") && !canListen(o.HTTP) { // the cluster itself needs no network, not even loopback
@@ -53,6 +58,7 @@ create buckets, makes a key for you, and prints the lines for "aws". The next st
 	c.Flags().BoolVar(&s3, "s3", false, "run an S3 gateway, and print a key for it")
 	c.Flags().StringVar(&o.HTTP, "http", "127.0.0.1:0", "serve the status page and /metrics at `HOST:PORT` (port 0: a free one; \"\": nowhere)")
 	c.Flags().IntVar(&o.Replicas, "replicas", 3, "number of metadata replicas")
+	c.Flags().IntVar(&o.Groups, "groups", 1, "number of metadata groups, each with replicas in the same daemons")
 	c.Flags().IntVar(&o.Targets, "targets", 7, "number of storage nodes, each with one target")
 	c.Flags().StringVar(&o.Scheme, "scheme", "ec:4+2", "scheme of the pool")
 	c.Flags().StringVar(&capacity, "capacity", "0", "`SIZE` of each target (default: a share of the free space)")

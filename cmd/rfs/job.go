@@ -45,6 +45,7 @@ func newJobCreate(o *options) *cobra.Command {
 	var owner, size, count string
 	var ttl time.Duration
 	var s attr.JobSpec
+	var birth func() attr.Birth
 	c := &cobra.Command{
 		Use:   "create JOB",
 		Short: "Create the space of a job, and print its path",
@@ -53,11 +54,14 @@ name of up to 250 letters, digits and "._-" that does not begin with "." or "-".
 
 The command can be repeated: if the job has a space of the same owner, that stays as it is. After the time of --ttl
 the space ends by itself, but not while a client has it mounted. "rfs status" warns a day earlier, and the extended
-attribute user.rfs.expires of the directory has the time.`,
-		Example: "  rfs job create 4711 --owner 1000:1000 --size 2TiB --files 5M --ttl 3d\n  rfs job create 4711_12 --owner alice --pool fast",
+attribute user.rfs.expires of the directory has the time.
+
+In a cluster with several metadata groups, the space goes to one with little load. With --spread, the directories that are made directly
+in it go to different groups, those of one node to the same. Renames and hard links between them can then fail with EXDEV.`,
+		Example: "  rfs job create 4711 --owner 1000:1000 --size 2TiB --files 5M --ttl 3d\n  rfs job create 4711_12 --owner alice --pool fast\n  rfs job create 4712 --owner alice --spread",
 		Args:    cli.Args(cobra.ExactArgs(1)),
 		RunE: func(c *cobra.Command, args []string) (err error) {
-			s.Name, s.TTL = args[0], ttl
+			s.Name, s.TTL, s.Birth = args[0], ttl, birth()
 			if s.UID, s.GID, err = admin.ParseOwner(owner); err != nil {
 				return err
 			}
@@ -80,6 +84,7 @@ attribute user.rfs.expires of the directory has the time.`,
 	f.Var(when.Until(&ttl), "ttl", "end the space by itself after this time, like 12h or 3d (default: never)")
 	f.BoolVar(&s.Force, "force", false, forceHelp)
 	f.StringVar(&s.Pool, "pool", "", "store the files in the pool `NAME`")
+	birth = o.birthFlags(c, "space", "one with little load")
 	_ = c.RegisterFlagCompletionFunc("pool", o.complete(inMap(poolNames)))
 	return c
 }

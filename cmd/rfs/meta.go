@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"net"
 	"strconv"
 
 	"github.com/spf13/cobra"
@@ -12,62 +11,73 @@ import (
 	"rfs/cmd/internal/admin"
 	"rfs/internal/cli"
 	"rfs/node"
+	"rfs/raftmeta/session"
 )
 
 func newMeta(o *options) *cobra.Command {
-	c := &cobra.Command{Use: "meta", Short: "List, add, remove and back up metadata replicas", Example: "  rfs meta members\n  rfs meta add node4:7440\n  rfs meta backup /backup/rfs-meta"}
-	c.AddCommand(newMetaMembers(o), newMetaAdd(o), newMetaRemove(o), newMetaBackup(o), newMetaResetClock(o))
+	c := &cobra.Command{Use: "meta", Short: "List, add, remove and back up metadata replicas and groups", Example: "  rfs meta members\n  rfs meta add node4:7440\n  rfs meta backup /backup/rfs-meta"}
+	c.AddCommand(newMetaMembers(o), newMetaAdd(o), newMetaRemove(o), newMetaGroup(o), newMetaBackup(o), newMetaResetClock(o))
 	return c
 }
 
 func newMetaMembers(o *options) *cobra.Command {
-	return &cobra.Command{
+	return o.inGroup(&cobra.Command{
 		Use: "members", Aliases: []string{"ls"}, Short: "List the metadata replicas",
 		Long: `List the metadata replicas and their problems. A replica that does not answer, or has lost its
 store, stays a member until "rfs meta remove". Until then it counts for the majority that the others need.`,
-		Example: "  rfs meta members --json", Args: cli.Args(cobra.NoArgs),
-		RunE: listing(o, admin.ShowMembers, admin.Members),
-	}
+		Example: "  rfs meta members --json\n  rfs meta members --group 2", Args: cli.Args(cobra.NoArgs),
+	}, func(ctx context.Context, c *cobra.Command, meta *session.Client, group uint32, _ []string) error {
+		members, err := admin.Members(ctx, meta, group)
+		return answer(o, c, members, err, admin.ShowMembers)
+	})
 }
 
 func newMetaAdd(o *options) *cobra.Command {
-	return &cobra.Command{
+	return o.inGroup(&cobra.Command{
 		Use:   "add HOST:PORT",
 		Short: "Add a metadata replica",
 		Long: `Add the metadata replica at HOST:PORT. An rfsd with the role "meta" and an empty meta.dir must be
 running there, and belong to no cluster yet. The replica copies the metadata first, and then votes.
-The command returns when the replica votes. If it was interrupted, run it again.`,
-		Example: "  rfs meta add node4:7440 --timeout 10m",
+The command returns when the replica votes. If it was interrupted, run it again.
+
+With --group, any rfsd with the role "meta" will do, whatever replicas of other groups it has.`,
+		Example: "  rfs meta add node4:7440 --timeout 10m\n  rfs meta add --group 2 node4:7440",
 		Args:    cli.Args(cobra.ExactArgs(1)),
-		RunE: o.withCluster(func(ctx context.Context, c *cobra.Command, cl *node.Cluster, args []string) error {
-			addr := node.ParseAddr(args[0])
-			if _, _, err := net.SplitHostPort(addr.Address); addr.Network == "tcp" && err != nil {
-				return cli.Usage("meta add: %w: want HOST:PORT", err)
-			}
-			id, err := cl.Meta.AddMember(ctx, addr)
-			return confirm(c, err, "metadata replica %d at %s votes; add its address to cluster.meta in every rfsd.toml and to meta in every client.toml", id, args[0])
-		}),
-	}
+	}, func(ctx context.Context, c *cobra.Command, meta *session.Client, group uint32, args []string) error {
+		addr, err := hostArg(c, args[0])
+		if err != nil {
+			return err
+		}
+		id, err := meta.AddMember(ctx, addr)
+		if group != 0 {
+			return confirm(c, err, "replica %d of metadata group %d at %s votes", id, group, args[0])
+		}
+		return confirm(c, err, "metadata replica %d at %s votes; add its address to cluster.meta in every rfsd.toml and to meta in every client.toml", id, args[0])
+	})
 }
 
 func newMetaRemove(o *options) *cobra.Command {
-	return &cobra.Command{
+	return o.inGroup(&cobra.Command{
 		Use:   "remove ID",
 		Short: "Remove a metadata replica",
 		Long: `Remove the replica with the number ID, as "rfs meta members" shows it. Delete the content of its
-meta.dir afterwards: no cluster can use it again.
+meta.dir afterwards, but for the directories group-N of other groups: no cluster can use it again.
+
+Each metadata group numbers its own replicas. The host deletes a replica that is removed with --group.
 
 The command fails if fewer than a majority of the other replicas answer, because the file system would stop for good.`,
-		Example: "  rfs meta remove 2",
+		Example: "  rfs meta remove 2\n  rfs meta remove --group 3 1",
 		Args:    cli.Args(cobra.ExactArgs(1)),
-		RunE: o.withCluster(func(ctx context.Context, c *cobra.Command, cl *node.Cluster, args []string) error {
-			id, err := strconv.ParseUint(args[0], 10, 64)
-			if err != nil || id == 0 {
-				return cli.Usage("meta remove %s: want a replica's number: `rfs meta members` lists them", args[0])
-			}
-			return confirm(c, cl.Meta.RemoveMember(ctx, id), "metadata replica %d is removed", id)
-		}),
-	}
+	}, func(ctx context.Context, c *cobra.Command, meta *session.Client, group uint32, args []string) error {
+		id, err := strconv.ParseUint(args[0], 10, 64)
+		if err != nil || id == 0 {
+			return cli.Usage("meta remove %s: want a replica's number: `rfs meta members` lists them", args[0])
+		}
+		if group != 0 {
+			return confirm(c, meta.RemoveMember(ctx, id), "replica %d of metadata group %d is removed", id, group)
+		}
+		return confirm(c, meta.RemoveMember(ctx, id), "metadata replica %d is removed", id)
+	})
 }
 
 func newMetaResetClock(o *options) *cobra.Command {

@@ -9,27 +9,38 @@ import (
 	"rfs/cmd/internal/admin"
 	"rfs/internal/cli"
 	"rfs/internal/tree/access"
+	"rfs/raftmeta/attr"
 )
 
 func newMkdir(o *options) *cobra.Command {
 	var parents bool
 	var pool string
+	var birth func() attr.Birth
 	c := &cobra.Command{
-		Use:     "mkdir PATH...",
-		Short:   "Create directories",
-		Example: "  rfs mkdir -p /jobs/4711/out\n  rfs mkdir --pool wide /data",
+		Use:   "mkdir PATH...",
+		Short: "Create directories",
+		Long: `Create directories. --pool and --group need the cluster's key. Without a key, --spread takes local paths on a mount.
+
+In a cluster with several metadata groups, a directory and all below it stay in the group where it was born. With --spread, the directories that
+are made directly in the new one go to different groups, those of one node to the same. Renames and hard links between groups fail with EXDEV.
+--group and --spread apply to the last name of PATH, and not to a directory that exists.`,
+		Example: "  rfs mkdir -p /jobs/4711/out\n  rfs mkdir --pool wide /data\n  rfs mkdir --group 2 /proj/climate\n  rfs mkdir --spread --local ranks",
 		Args:    cli.Args(cobra.MinimumNArgs(1)),
 		RunE: func(c *cobra.Command, args []string) error {
 			if pool == "" {
-				return o.withLocations(c, args, func(ctx context.Context, at access.Location) error { return admin.MakeDir(ctx, at, parents) })
+				o.local = o.local || birth().Spread && !birth().InGroup && o.asksMount()
+				return o.withLocations(c, args, func(ctx context.Context, at access.Location) error {
+					return admin.MakeDirBorn(ctx, at, parents, birth())
+				})
 			}
 			return o.withFiles(c, args, func(ctx context.Context, fs *admin.Files, p string) error {
-				return admin.MakeDirInPool(ctx, fs, p, parents, pool)
+				return admin.MakeDirInPool(ctx, fs, p, parents, birth(), pool)
 			})
 		},
 	}
 	c.Flags().BoolVarP(&parents, "parents", "p", false, "create missing parents, too, and accept a directory that exists")
 	c.Flags().StringVar(&pool, "pool", "", "store new files in and below the directory in the pool `NAME`")
+	birth = o.birthFlags(c, "directory", "that of its parent")
 	_ = c.RegisterFlagCompletionFunc("pool", o.complete(inMap(poolNames)))
 	return c
 }

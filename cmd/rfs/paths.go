@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"path"
 	"path/filepath"
 	"slices"
@@ -59,7 +60,8 @@ type pathRule struct {
 	last  pathForm // the form of the last argument, if it differs from rest
 	// replaces says that the command removes or replaces files or settings.
 	replaces bool
-	// with maps a flag to the rule that replaces this one when the flag is given.
+	// with maps a flag to the rule that replaces this one when the flag is given. Of several flags, the first in
+	// the alphabet counts.
 	with map[string]pathRule
 }
 
@@ -74,7 +76,7 @@ var (
 // pathRules lists every command that takes a path. TestEachCommandHasARuleForPaths checks that none is missing.
 var pathRules = map[string]pathRule{
 	"ls":    {rest: keyOrFlag},
-	"mkdir": {rest: keyOrFlag, with: map[string]pathRule{"pool": setsWithKey}},
+	"mkdir": {rest: keyOrFlag, with: map[string]pathRule{"group": setsWithKey, "pool": setsWithKey, "spread": readsPaths}},
 	"rm":    {rest: keyOrFlag, replaces: true},
 	"put":   {rest: onNode, last: keyOrFlag, replaces: true},
 	"get":   {rest: keyOrFlag, last: onNode, replaces: true},
@@ -159,9 +161,10 @@ func (o *options) applyPathRules(c *cobra.Command) {
 // readPaths converts the arguments into the forms that the command expects. Afterwards o.local tells whether they are
 // local paths.
 func (o *options) readPaths(c *cobra.Command, rule pathRule, args []string) ([]string, error) {
-	for flag, other := range rule.with {
+	for _, flag := range slices.Sorted(maps.Keys(rule.with)) {
 		if c.Flags().Changed(flag) {
-			rule = other
+			rule = rule.with[flag]
+			break
 		}
 	}
 	r := pathReader{o: o, c: c, args: args, replaces: rule.replaces, disconnect: func() {}}

@@ -124,6 +124,8 @@ type ReplicaStatus struct {
 	EndingJobs []JobSpace `json:"ending_jobs,omitempty"`
 	// FullQuotas are the fullest quotas that are at least 90% used. Only the leader reports them.
 	FullQuotas []Account `json:"-"`
+	// Load is the log entries a second, averaged over about 30 s. Only the leader reports it.
+	Load uint32 `json:"load,omitempty"`
 	// Ways are the byte counts for each access path. Only the leader reports them, and older releases send none.
 	Ways []Way `json:"-"`
 	// Waits and TargetWaits are like TargetReport.Waits: for this replica, and on the leader for all targets.
@@ -149,6 +151,11 @@ const (
 	FaultClock   Fault = "clock"      // the clock of truncations runs ahead
 	FaultSpace   Fault = "disk_space" // the disk of meta.dir is nearly full
 )
+
+// TakesPart reports whether the replica has answered, and is a working member of its group.
+func (s *ReplicaStatus) TakesPart() bool {
+	return s.Err == nil && s.ID != 0 && s.Role != "stopped" && s.Role != "removed"
+}
 
 // Lag is how many committed entries the replica has not applied.
 func (s *ReplicaStatus) Lag() uint64 { return s.Commit - min(s.Commit, s.Applied) }

@@ -1,9 +1,14 @@
 package attr
 
 import (
+	"fmt"
+
 	"rfs"
 	"rfs/transport"
 )
+
+// MaxGroups is the most Raft groups that a cluster can have, with the first one.
+const MaxGroups = 64
 
 // Group is one Raft group of the metadata service. Group 0 has the cluster map, the sessions and the root directory.
 type Group struct {
@@ -24,3 +29,23 @@ const (
 	GroupDraining GroupState = "draining" // it takes no new directories
 	GroupClosed   GroupState = "closed"   // it is empty, and can be removed
 )
+
+// Borders are the directories of one group that have their names in another.
+type Borders struct {
+	Count int
+	Named []Border // the first few
+}
+
+// Border is the name of a directory that lies in another group than its parent.
+type Border struct {
+	Dir  rfs.InodeID
+	Name string
+}
+
+// GroupFlag returns what follows a command like `rfs meta add` to name a group: nothing for the first one.
+func GroupFlag(number uint32) string {
+	if number == 0 {
+		return ""
+	}
+	return fmt.Sprint(" --group ", number)
+}

@@ -10047,7 +10047,8 @@ func (*AdminRequest_ListSlowOps) isAdminRequest_Kind() {}
 
 type Status struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Leader        bool                   `protobuf:"varint,1,opt,name=leader,proto3" json:"leader,omitempty"`
+	Leader        bool                   `protobuf:"varint,1,opt,name=leader,proto3" json:"leader,omitempty"`                                     // only the leader is to answer
+	BordersInto   []uint32               `protobuf:"varint,2,rep,packed,name=borders_into,json=bordersInto,proto3" json:"borders_into,omitempty"` // with leader: the groups for ReplicaStatus.borders; since version 8
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -10087,6 +10088,13 @@ func (x *Status) GetLeader() bool {
 		return x.Leader
 	}
 	return false
+}
+
+func (x *Status) GetBordersInto() []uint32 {
+	if x != nil {
+		return x.BordersInto
+	}
+	return nil
 }
 
 type Init struct {
@@ -10634,6 +10642,8 @@ type ReplicaStatus struct {
 	TargetWaits    []byte                 `protobuf:"bytes,41,opt,name=target_waits,json=targetWaits,proto3" json:"target_waits,omitempty"` // on the leader: the same for all targets
 	Addr           *Addr                  `protobuf:"bytes,42,opt,name=addr,proto3" json:"addr,omitempty"`                                  // as the replica advertises it; since version 8
 	Domain         string                 `protobuf:"bytes,43,opt,name=domain,proto3" json:"domain,omitempty"`                              // the failure domain of its host; since version 8
+	Load           uint32                 `protobuf:"varint,44,opt,name=load,proto3" json:"load,omitempty"`                                 // on the leader: log entries a second; since version 8
+	Borders        []*Borders             `protobuf:"bytes,45,rep,name=borders,proto3" json:"borders,omitempty"`                            // one for each of Status.borders_into
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -10892,6 +10902,133 @@ func (x *ReplicaStatus) GetDomain() string {
 	return ""
 }
 
+func (x *ReplicaStatus) GetLoad() uint32 {
+	if x != nil {
+		return x.Load
+	}
+	return 0
+}
+
+func (x *ReplicaStatus) GetBorders() []*Borders {
+	if x != nil {
+		return x.Borders
+	}
+	return nil
+}
+
+// Borders are the directories of one group that have their names in another.
+type Borders struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Group         uint32                 `protobuf:"varint,1,opt,name=group,proto3" json:"group,omitempty"`
+	Count         uint64                 `protobuf:"varint,2,opt,name=count,proto3" json:"count,omitempty"`
+	Named         []*Border              `protobuf:"bytes,3,rep,name=named,proto3" json:"named,omitempty"` // the first few
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Borders) Reset() {
+	*x = Borders{}
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[123]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Borders) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Borders) ProtoMessage() {}
+
+func (x *Borders) ProtoReflect() protoreflect.Message {
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[123]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Borders.ProtoReflect.Descriptor instead.
+func (*Borders) Descriptor() ([]byte, []int) {
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{123}
+}
+
+func (x *Borders) GetGroup() uint32 {
+	if x != nil {
+		return x.Group
+	}
+	return 0
+}
+
+func (x *Borders) GetCount() uint64 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *Borders) GetNamed() []*Border {
+	if x != nil {
+		return x.Named
+	}
+	return nil
+}
+
+type Border struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Dir           uint64                 `protobuf:"varint,1,opt,name=dir,proto3" json:"dir,omitempty"`
+	Name          []byte                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Border) Reset() {
+	*x = Border{}
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[124]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Border) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Border) ProtoMessage() {}
+
+func (x *Border) ProtoReflect() protoreflect.Message {
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[124]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Border.ProtoReflect.Descriptor instead.
+func (*Border) Descriptor() ([]byte, []int) {
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{124}
+}
+
+func (x *Border) GetDir() uint64 {
+	if x != nil {
+		return x.Dir
+	}
+	return 0
+}
+
+func (x *Border) GetName() []byte {
+	if x != nil {
+		return x.Name
+	}
+	return nil
+}
+
 // Way has the bytes that clients have reported for one way of OpCount, since the leader leads.
 type Way struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -10904,7 +11041,7 @@ type Way struct {
 
 func (x *Way) Reset() {
 	*x = Way{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[123]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10916,7 +11053,7 @@ func (x *Way) String() string {
 func (*Way) ProtoMessage() {}
 
 func (x *Way) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[123]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10929,7 +11066,7 @@ func (x *Way) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Way.ProtoReflect.Descriptor instead.
 func (*Way) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{123}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *Way) GetName() string {
@@ -10967,7 +11104,7 @@ type HoldUp struct {
 
 func (x *HoldUp) Reset() {
 	*x = HoldUp{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[124]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10979,7 +11116,7 @@ func (x *HoldUp) String() string {
 func (*HoldUp) ProtoMessage() {}
 
 func (x *HoldUp) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[124]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10992,7 +11129,7 @@ func (x *HoldUp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldUp.ProtoReflect.Descriptor instead.
 func (*HoldUp) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{124}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *HoldUp) GetSession() uint32 {
@@ -11045,7 +11182,7 @@ type Rebuild struct {
 
 func (x *Rebuild) Reset() {
 	*x = Rebuild{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[125]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11057,7 +11194,7 @@ func (x *Rebuild) String() string {
 func (*Rebuild) ProtoMessage() {}
 
 func (x *Rebuild) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[125]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11070,7 +11207,7 @@ func (x *Rebuild) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rebuild.ProtoReflect.Descriptor instead.
 func (*Rebuild) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{125}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *Rebuild) GetLeft() uint64 {
@@ -11128,7 +11265,7 @@ type Balance struct {
 
 func (x *Balance) Reset() {
 	*x = Balance{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[126]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11140,7 +11277,7 @@ func (x *Balance) String() string {
 func (*Balance) ProtoMessage() {}
 
 func (x *Balance) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[126]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11153,7 +11290,7 @@ func (x *Balance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Balance.ProtoReflect.Descriptor instead.
 func (*Balance) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{126}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *Balance) GetLeft() uint64 {
@@ -11197,7 +11334,7 @@ type Progress struct {
 
 func (x *Progress) Reset() {
 	*x = Progress{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[127]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11209,7 +11346,7 @@ func (x *Progress) String() string {
 func (*Progress) ProtoMessage() {}
 
 func (x *Progress) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[127]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11222,7 +11359,7 @@ func (x *Progress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Progress.ProtoReflect.Descriptor instead.
 func (*Progress) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{127}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *Progress) GetId() uint64 {
@@ -12071,9 +12208,10 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\aupgrade\x18\a \x01(\v2\x13.rfs.metapb.UpgradeH\x00R\aupgrade\x12=\n" +
 	"\rlist_slow_ops\x18\n" +
 	" \x01(\v2\x17.rfs.metapb.ListSlowOpsH\x00R\vlistSlowOpsB\x06\n" +
-	"\x04kind\" \n" +
+	"\x04kind\"C\n" +
 	"\x06Status\x12\x16\n" +
-	"\x06leader\x18\x01 \x01(\bR\x06leader\"\xa2\x01\n" +
+	"\x06leader\x18\x01 \x01(\bR\x06leader\x12!\n" +
+	"\fborders_into\x18\x02 \x03(\rR\vbordersInto\"\xa2\x01\n" +
 	"\x04Init\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\fR\acluster\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x04R\x02id\x12,\n" +
@@ -12105,7 +12243,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12$\n" +
 	"\x04addr\x18\x02 \x01(\v2\x10.rfs.metapb.AddrR\x04addr\x12\x18\n" +
-	"\alearner\x18\x03 \x01(\bR\alearner\"\x83\b\n" +
+	"\alearner\x18\x03 \x01(\bR\alearner\"\xc6\b\n" +
 	"\rReplicaStatus\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\fR\acluster\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x04R\x02id\x12\x12\n" +
@@ -12142,7 +12280,16 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x05waits\x18( \x01(\fR\x05waits\x12!\n" +
 	"\ftarget_waits\x18) \x01(\fR\vtargetWaits\x12$\n" +
 	"\x04addr\x18* \x01(\v2\x10.rfs.metapb.AddrR\x04addr\x12\x16\n" +
-	"\x06domain\x18+ \x01(\tR\x06domain\"G\n" +
+	"\x06domain\x18+ \x01(\tR\x06domain\x12\x12\n" +
+	"\x04load\x18, \x01(\rR\x04load\x12-\n" +
+	"\aborders\x18- \x03(\v2\x13.rfs.metapb.BordersR\aborders\"_\n" +
+	"\aBorders\x12\x14\n" +
+	"\x05group\x18\x01 \x01(\rR\x05group\x12\x14\n" +
+	"\x05count\x18\x02 \x01(\x04R\x05count\x12(\n" +
+	"\x05named\x18\x03 \x03(\v2\x12.rfs.metapb.BorderR\x05named\".\n" +
+	"\x06Border\x12\x10\n" +
+	"\x03dir\x18\x01 \x01(\x04R\x03dir\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\fR\x04name\"G\n" +
 	"\x03Way\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04read\x18\x02 \x01(\x04R\x04read\x12\x18\n" +
@@ -12184,7 +12331,7 @@ func file_raftmeta_metapb_meta_proto_rawDescGZIP() []byte {
 	return file_raftmeta_metapb_meta_proto_rawDescData
 }
 
-var file_raftmeta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 128)
+var file_raftmeta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 130)
 var file_raftmeta_metapb_meta_proto_goTypes = []any{
 	(*Request)(nil),         // 0: rfs.metapb.Request
 	(*LockWait)(nil),        // 1: rfs.metapb.LockWait
@@ -12309,52 +12456,54 @@ var file_raftmeta_metapb_meta_proto_goTypes = []any{
 	(*Participant)(nil),     // 120: rfs.metapb.Participant
 	(*Member)(nil),          // 121: rfs.metapb.Member
 	(*ReplicaStatus)(nil),   // 122: rfs.metapb.ReplicaStatus
-	(*Way)(nil),             // 123: rfs.metapb.Way
-	(*HoldUp)(nil),          // 124: rfs.metapb.HoldUp
-	(*Rebuild)(nil),         // 125: rfs.metapb.Rebuild
-	(*Balance)(nil),         // 126: rfs.metapb.Balance
-	(*Progress)(nil),        // 127: rfs.metapb.Progress
-	(*CreateJob)(nil),       // 128: rfs.metapb.CreateJob
-	(*EndJob)(nil),          // 129: rfs.metapb.EndJob
-	(*ExtendJob)(nil),       // 130: rfs.metapb.ExtendJob
-	(*RemoveFiles)(nil),     // 131: rfs.metapb.RemoveFiles
-	(*RateLimit)(nil),       // 132: rfs.metapb.RateLimit
-	(*SubtreeCommand)(nil),  // 133: rfs.metapb.SubtreeCommand
-	(*AgeRule)(nil),         // 134: rfs.metapb.AgeRule
-	(*Expire)(nil),          // 135: rfs.metapb.Expire
-	(*FreeTrash)(nil),       // 136: rfs.metapb.FreeTrash
-	(*Tick)(nil),            // 137: rfs.metapb.Tick
-	(*Clone)(nil),           // 138: rfs.metapb.Clone
-	(*Unshare)(nil),         // 139: rfs.metapb.Unshare
-	(*EndPause)(nil),        // 140: rfs.metapb.EndPause
-	(*SnapshotsSynced)(nil), // 141: rfs.metapb.SnapshotsSynced
-	(*DropVersions)(nil),    // 142: rfs.metapb.DropVersions
-	(*Publish)(nil),         // 143: rfs.metapb.Publish
-	(*Record)(nil),          // 144: rfs.metapb.Record
-	(*StampHashes)(nil),     // 145: rfs.metapb.StampHashes
-	(*RecordHashes)(nil),    // 146: rfs.metapb.RecordHashes
-	(*SetStock)(nil),        // 147: rfs.metapb.SetStock
-	(*Freed)(nil),           // 148: rfs.metapb.Freed
-	(*Birth)(nil),           // 149: rfs.metapb.Birth
-	(*ListJobs)(nil),        // 150: rfs.metapb.ListJobs
-	(*TopJobs)(nil),         // 151: rfs.metapb.TopJobs
-	(*ListLimits)(nil),      // 152: rfs.metapb.ListLimits
-	(*GetExtents)(nil),      // 153: rfs.metapb.GetExtents
-	(*SubtreeQuery)(nil),    // 154: rfs.metapb.SubtreeQuery
-	(*ListRecords)(nil),     // 155: rfs.metapb.ListRecords
-	(*GetLeaves)(nil),       // 156: rfs.metapb.GetLeaves
-	(*GetStock)(nil),        // 157: rfs.metapb.GetStock
-	(*Job)(nil),             // 158: rfs.metapb.Job
-	(*JobLoad)(nil),         // 159: rfs.metapb.JobLoad
-	(*Period)(nil),          // 160: rfs.metapb.Period
-	(*SlowOp)(nil),          // 161: rfs.metapb.SlowOp
-	(*SubtreeReply)(nil),    // 162: rfs.metapb.SubtreeReply
-	(*Extents)(nil),         // 163: rfs.metapb.Extents
-	(*Stock)(nil),           // 164: rfs.metapb.Stock
-	(*Shared)(nil),          // 165: rfs.metapb.Shared
-	(*OpCount)(nil),         // 166: rfs.metapb.OpCount
-	(*Flow)(nil),            // 167: rfs.metapb.Flow
-	(*ListSlowOps)(nil),     // 168: rfs.metapb.ListSlowOps
+	(*Borders)(nil),         // 123: rfs.metapb.Borders
+	(*Border)(nil),          // 124: rfs.metapb.Border
+	(*Way)(nil),             // 125: rfs.metapb.Way
+	(*HoldUp)(nil),          // 126: rfs.metapb.HoldUp
+	(*Rebuild)(nil),         // 127: rfs.metapb.Rebuild
+	(*Balance)(nil),         // 128: rfs.metapb.Balance
+	(*Progress)(nil),        // 129: rfs.metapb.Progress
+	(*CreateJob)(nil),       // 130: rfs.metapb.CreateJob
+	(*EndJob)(nil),          // 131: rfs.metapb.EndJob
+	(*ExtendJob)(nil),       // 132: rfs.metapb.ExtendJob
+	(*RemoveFiles)(nil),     // 133: rfs.metapb.RemoveFiles
+	(*RateLimit)(nil),       // 134: rfs.metapb.RateLimit
+	(*SubtreeCommand)(nil),  // 135: rfs.metapb.SubtreeCommand
+	(*AgeRule)(nil),         // 136: rfs.metapb.AgeRule
+	(*Expire)(nil),          // 137: rfs.metapb.Expire
+	(*FreeTrash)(nil),       // 138: rfs.metapb.FreeTrash
+	(*Tick)(nil),            // 139: rfs.metapb.Tick
+	(*Clone)(nil),           // 140: rfs.metapb.Clone
+	(*Unshare)(nil),         // 141: rfs.metapb.Unshare
+	(*EndPause)(nil),        // 142: rfs.metapb.EndPause
+	(*SnapshotsSynced)(nil), // 143: rfs.metapb.SnapshotsSynced
+	(*DropVersions)(nil),    // 144: rfs.metapb.DropVersions
+	(*Publish)(nil),         // 145: rfs.metapb.Publish
+	(*Record)(nil),          // 146: rfs.metapb.Record
+	(*StampHashes)(nil),     // 147: rfs.metapb.StampHashes
+	(*RecordHashes)(nil),    // 148: rfs.metapb.RecordHashes
+	(*SetStock)(nil),        // 149: rfs.metapb.SetStock
+	(*Freed)(nil),           // 150: rfs.metapb.Freed
+	(*Birth)(nil),           // 151: rfs.metapb.Birth
+	(*ListJobs)(nil),        // 152: rfs.metapb.ListJobs
+	(*TopJobs)(nil),         // 153: rfs.metapb.TopJobs
+	(*ListLimits)(nil),      // 154: rfs.metapb.ListLimits
+	(*GetExtents)(nil),      // 155: rfs.metapb.GetExtents
+	(*SubtreeQuery)(nil),    // 156: rfs.metapb.SubtreeQuery
+	(*ListRecords)(nil),     // 157: rfs.metapb.ListRecords
+	(*GetLeaves)(nil),       // 158: rfs.metapb.GetLeaves
+	(*GetStock)(nil),        // 159: rfs.metapb.GetStock
+	(*Job)(nil),             // 160: rfs.metapb.Job
+	(*JobLoad)(nil),         // 161: rfs.metapb.JobLoad
+	(*Period)(nil),          // 162: rfs.metapb.Period
+	(*SlowOp)(nil),          // 163: rfs.metapb.SlowOp
+	(*SubtreeReply)(nil),    // 164: rfs.metapb.SubtreeReply
+	(*Extents)(nil),         // 165: rfs.metapb.Extents
+	(*Stock)(nil),           // 166: rfs.metapb.Stock
+	(*Shared)(nil),          // 167: rfs.metapb.Shared
+	(*OpCount)(nil),         // 168: rfs.metapb.OpCount
+	(*Flow)(nil),            // 169: rfs.metapb.Flow
+	(*ListSlowOps)(nil),     // 170: rfs.metapb.ListSlowOps
 }
 var file_raftmeta_metapb_meta_proto_depIdxs = []int32{
 	2,   // 0: rfs.metapb.Request.command:type_name -> rfs.metapb.Command
@@ -12405,34 +12554,34 @@ var file_raftmeta_metapb_meta_proto_depIdxs = []int32{
 	7,   // 45: rfs.metapb.Command.reset_clock:type_name -> rfs.metapb.ResetClock
 	41,  // 46: rfs.metapb.Command.count_step:type_name -> rfs.metapb.CountStep
 	24,  // 47: rfs.metapb.Command.repack:type_name -> rfs.metapb.Repack
-	128, // 48: rfs.metapb.Command.create_job:type_name -> rfs.metapb.CreateJob
-	129, // 49: rfs.metapb.Command.end_job:type_name -> rfs.metapb.EndJob
-	130, // 50: rfs.metapb.Command.extend_job:type_name -> rfs.metapb.ExtendJob
-	131, // 51: rfs.metapb.Command.remove_files:type_name -> rfs.metapb.RemoveFiles
-	132, // 52: rfs.metapb.Command.set_limit:type_name -> rfs.metapb.RateLimit
-	133, // 53: rfs.metapb.Command.subtree:type_name -> rfs.metapb.SubtreeCommand
-	134, // 54: rfs.metapb.Command.age_rule:type_name -> rfs.metapb.AgeRule
-	135, // 55: rfs.metapb.Command.expire:type_name -> rfs.metapb.Expire
-	136, // 56: rfs.metapb.Command.free_trash:type_name -> rfs.metapb.FreeTrash
-	137, // 57: rfs.metapb.Command.tick:type_name -> rfs.metapb.Tick
+	130, // 48: rfs.metapb.Command.create_job:type_name -> rfs.metapb.CreateJob
+	131, // 49: rfs.metapb.Command.end_job:type_name -> rfs.metapb.EndJob
+	132, // 50: rfs.metapb.Command.extend_job:type_name -> rfs.metapb.ExtendJob
+	133, // 51: rfs.metapb.Command.remove_files:type_name -> rfs.metapb.RemoveFiles
+	134, // 52: rfs.metapb.Command.set_limit:type_name -> rfs.metapb.RateLimit
+	135, // 53: rfs.metapb.Command.subtree:type_name -> rfs.metapb.SubtreeCommand
+	136, // 54: rfs.metapb.Command.age_rule:type_name -> rfs.metapb.AgeRule
+	137, // 55: rfs.metapb.Command.expire:type_name -> rfs.metapb.Expire
+	138, // 56: rfs.metapb.Command.free_trash:type_name -> rfs.metapb.FreeTrash
+	139, // 57: rfs.metapb.Command.tick:type_name -> rfs.metapb.Tick
 	8,   // 58: rfs.metapb.Command.note_names:type_name -> rfs.metapb.NoteNames
-	138, // 59: rfs.metapb.Command.clone:type_name -> rfs.metapb.Clone
-	139, // 60: rfs.metapb.Command.unshare:type_name -> rfs.metapb.Unshare
-	140, // 61: rfs.metapb.Command.end_pause:type_name -> rfs.metapb.EndPause
-	141, // 62: rfs.metapb.Command.snapshots_synced:type_name -> rfs.metapb.SnapshotsSynced
-	142, // 63: rfs.metapb.Command.drop_versions:type_name -> rfs.metapb.DropVersions
-	143, // 64: rfs.metapb.Command.publish:type_name -> rfs.metapb.Publish
-	144, // 65: rfs.metapb.Command.record:type_name -> rfs.metapb.Record
-	145, // 66: rfs.metapb.Command.stamp_hashes:type_name -> rfs.metapb.StampHashes
-	146, // 67: rfs.metapb.Command.record_hashes:type_name -> rfs.metapb.RecordHashes
-	147, // 68: rfs.metapb.Command.set_stock:type_name -> rfs.metapb.SetStock
-	148, // 69: rfs.metapb.Command.freed:type_name -> rfs.metapb.Freed
+	140, // 59: rfs.metapb.Command.clone:type_name -> rfs.metapb.Clone
+	141, // 60: rfs.metapb.Command.unshare:type_name -> rfs.metapb.Unshare
+	142, // 61: rfs.metapb.Command.end_pause:type_name -> rfs.metapb.EndPause
+	143, // 62: rfs.metapb.Command.snapshots_synced:type_name -> rfs.metapb.SnapshotsSynced
+	144, // 63: rfs.metapb.Command.drop_versions:type_name -> rfs.metapb.DropVersions
+	145, // 64: rfs.metapb.Command.publish:type_name -> rfs.metapb.Publish
+	146, // 65: rfs.metapb.Command.record:type_name -> rfs.metapb.Record
+	147, // 66: rfs.metapb.Command.stamp_hashes:type_name -> rfs.metapb.StampHashes
+	148, // 67: rfs.metapb.Command.record_hashes:type_name -> rfs.metapb.RecordHashes
+	149, // 68: rfs.metapb.Command.set_stock:type_name -> rfs.metapb.SetStock
+	150, // 69: rfs.metapb.Command.freed:type_name -> rfs.metapb.Freed
 	3,   // 70: rfs.metapb.Command.group:type_name -> rfs.metapb.GroupCommand
 	12,  // 71: rfs.metapb.Create.made:type_name -> rfs.metapb.Made
 	21,  // 72: rfs.metapb.Create.commit:type_name -> rfs.metapb.Commit
 	2,   // 73: rfs.metapb.Create.then:type_name -> rfs.metapb.Command
 	12,  // 74: rfs.metapb.Mknod.made:type_name -> rfs.metapb.Made
-	149, // 75: rfs.metapb.Mknod.birth:type_name -> rfs.metapb.Birth
+	151, // 75: rfs.metapb.Mknod.birth:type_name -> rfs.metapb.Birth
 	13,  // 76: rfs.metapb.Rename.whiteout:type_name -> rfs.metapb.Mknod
 	43,  // 77: rfs.metapb.Setattr.tag:type_name -> rfs.metapb.Tag
 	21,  // 78: rfs.metapb.Setattr.commit:type_name -> rfs.metapb.Commit
@@ -12471,19 +12620,19 @@ var file_raftmeta_metapb_meta_proto_depIdxs = []int32{
 	86,  // 111: rfs.metapb.Query.openers:type_name -> rfs.metapb.Openers
 	87,  // 112: rfs.metapb.Query.list_sessions:type_name -> rfs.metapb.ListSessions
 	74,  // 113: rfs.metapb.Query.list_quotas:type_name -> rfs.metapb.ListQuotas
-	150, // 114: rfs.metapb.Query.list_jobs:type_name -> rfs.metapb.ListJobs
-	151, // 115: rfs.metapb.Query.top_jobs:type_name -> rfs.metapb.TopJobs
-	152, // 116: rfs.metapb.Query.list_limits:type_name -> rfs.metapb.ListLimits
+	152, // 114: rfs.metapb.Query.list_jobs:type_name -> rfs.metapb.ListJobs
+	153, // 115: rfs.metapb.Query.top_jobs:type_name -> rfs.metapb.TopJobs
+	154, // 116: rfs.metapb.Query.list_limits:type_name -> rfs.metapb.ListLimits
 	72,  // 117: rfs.metapb.Query.use_range:type_name -> rfs.metapb.UseRange
 	71,  // 118: rfs.metapb.Query.untouched:type_name -> rfs.metapb.Untouched
 	70,  // 119: rfs.metapb.Query.list_owners:type_name -> rfs.metapb.ListOwners
 	68,  // 120: rfs.metapb.Query.queries:type_name -> rfs.metapb.Queries
 	69,  // 121: rfs.metapb.Query.list_tree:type_name -> rfs.metapb.ListTree
-	153, // 122: rfs.metapb.Query.get_extents:type_name -> rfs.metapb.GetExtents
-	154, // 123: rfs.metapb.Query.subtree:type_name -> rfs.metapb.SubtreeQuery
-	155, // 124: rfs.metapb.Query.list_records:type_name -> rfs.metapb.ListRecords
-	156, // 125: rfs.metapb.Query.get_leaves:type_name -> rfs.metapb.GetLeaves
-	157, // 126: rfs.metapb.Query.get_stock:type_name -> rfs.metapb.GetStock
+	155, // 122: rfs.metapb.Query.get_extents:type_name -> rfs.metapb.GetExtents
+	156, // 123: rfs.metapb.Query.subtree:type_name -> rfs.metapb.SubtreeQuery
+	157, // 124: rfs.metapb.Query.list_records:type_name -> rfs.metapb.ListRecords
+	158, // 125: rfs.metapb.Query.get_leaves:type_name -> rfs.metapb.GetLeaves
+	159, // 126: rfs.metapb.Query.get_stock:type_name -> rfs.metapb.GetStock
 	4,   // 127: rfs.metapb.Query.group:type_name -> rfs.metapb.GroupQuery
 	5,   // 128: rfs.metapb.Query.get_groups:type_name -> rfs.metapb.GetGroups
 	67,  // 129: rfs.metapb.Queries.all:type_name -> rfs.metapb.Query
@@ -12492,7 +12641,7 @@ var file_raftmeta_metapb_meta_proto_depIdxs = []int32{
 	76,  // 132: rfs.metapb.Lookup.returned:type_name -> rfs.metapb.Claim
 	42,  // 133: rfs.metapb.TestLock.spec:type_name -> rfs.metapb.LockSpec
 	89,  // 134: rfs.metapb.Heartbeat.targets:type_name -> rfs.metapb.TargetReport
-	132, // 135: rfs.metapb.Response.limits:type_name -> rfs.metapb.RateLimit
+	134, // 135: rfs.metapb.Response.limits:type_name -> rfs.metapb.RateLimit
 	95,  // 136: rfs.metapb.Response.attr:type_name -> rfs.metapb.Attr
 	98,  // 137: rfs.metapb.Response.open:type_name -> rfs.metapb.OpenResult
 	99,  // 138: rfs.metapb.Response.entries:type_name -> rfs.metapb.DirEntry
@@ -12510,17 +12659,17 @@ var file_raftmeta_metapb_meta_proto_depIdxs = []int32{
 	94,  // 150: rfs.metapb.Response.sessions:type_name -> rfs.metapb.SessionInfo
 	93,  // 151: rfs.metapb.Response.quotas:type_name -> rfs.metapb.Quota
 	39,  // 152: rfs.metapb.Response.reserved:type_name -> rfs.metapb.Amount
-	158, // 153: rfs.metapb.Response.jobs:type_name -> rfs.metapb.Job
-	159, // 154: rfs.metapb.Response.loads:type_name -> rfs.metapb.JobLoad
-	160, // 155: rfs.metapb.Response.history:type_name -> rfs.metapb.Period
-	161, // 156: rfs.metapb.Response.slow_ops:type_name -> rfs.metapb.SlowOp
+	160, // 153: rfs.metapb.Response.jobs:type_name -> rfs.metapb.Job
+	161, // 154: rfs.metapb.Response.loads:type_name -> rfs.metapb.JobLoad
+	162, // 155: rfs.metapb.Response.history:type_name -> rfs.metapb.Period
+	163, // 156: rfs.metapb.Response.slow_ops:type_name -> rfs.metapb.SlowOp
 	32,  // 157: rfs.metapb.Response.home:type_name -> rfs.metapb.HeldLocks
 	92,  // 158: rfs.metapb.Response.ranges:type_name -> rfs.metapb.RangeLease
-	162, // 159: rfs.metapb.Response.subtree:type_name -> rfs.metapb.SubtreeReply
-	163, // 160: rfs.metapb.Response.extents:type_name -> rfs.metapb.Extents
-	144, // 161: rfs.metapb.Response.records:type_name -> rfs.metapb.Record
+	164, // 159: rfs.metapb.Response.subtree:type_name -> rfs.metapb.SubtreeReply
+	165, // 160: rfs.metapb.Response.extents:type_name -> rfs.metapb.Extents
+	146, // 161: rfs.metapb.Response.records:type_name -> rfs.metapb.Record
 	100, // 162: rfs.metapb.Response.xattrs:type_name -> rfs.metapb.Xattrs
-	164, // 163: rfs.metapb.Response.stock:type_name -> rfs.metapb.Stock
+	166, // 163: rfs.metapb.Response.stock:type_name -> rfs.metapb.Stock
 	73,  // 164: rfs.metapb.RangeLease.held:type_name -> rfs.metapb.Range
 	39,  // 165: rfs.metapb.Quota.limit:type_name -> rfs.metapb.Amount
 	39,  // 166: rfs.metapb.Quota.used:type_name -> rfs.metapb.Amount
@@ -12528,13 +12677,13 @@ var file_raftmeta_metapb_meta_proto_depIdxs = []int32{
 	97,  // 168: rfs.metapb.Attr.trims:type_name -> rfs.metapb.Trim
 	26,  // 169: rfs.metapb.Attr.place:type_name -> rfs.metapb.Place
 	23,  // 170: rfs.metapb.Attr.filled:type_name -> rfs.metapb.Filled
-	165, // 171: rfs.metapb.Attr.shared:type_name -> rfs.metapb.Shared
+	167, // 171: rfs.metapb.Attr.shared:type_name -> rfs.metapb.Shared
 	43,  // 172: rfs.metapb.Trim.tag:type_name -> rfs.metapb.Tag
 	95,  // 173: rfs.metapb.DirEntry.attr:type_name -> rfs.metapb.Attr
 	100, // 174: rfs.metapb.DirEntry.xattrs:type_name -> rfs.metapb.Xattrs
-	166, // 175: rfs.metapb.EventsRequest.counts:type_name -> rfs.metapb.OpCount
-	161, // 176: rfs.metapb.EventsRequest.slow_ops:type_name -> rfs.metapb.SlowOp
-	167, // 177: rfs.metapb.EventsRequest.flows:type_name -> rfs.metapb.Flow
+	168, // 175: rfs.metapb.EventsRequest.counts:type_name -> rfs.metapb.OpCount
+	163, // 176: rfs.metapb.EventsRequest.slow_ops:type_name -> rfs.metapb.SlowOp
+	169, // 177: rfs.metapb.EventsRequest.flows:type_name -> rfs.metapb.Flow
 	107, // 178: rfs.metapb.Event.recall:type_name -> rfs.metapb.Recall
 	108, // 179: rfs.metapb.Event.size_wanted:type_name -> rfs.metapb.SizeWanted
 	44,  // 180: rfs.metapb.RaftBatch.from_addr:type_name -> rfs.metapb.Addr
@@ -12546,26 +12695,28 @@ var file_raftmeta_metapb_meta_proto_depIdxs = []int32{
 	117, // 186: rfs.metapb.AdminRequest.transfer:type_name -> rfs.metapb.Transfer
 	116, // 187: rfs.metapb.AdminRequest.backup:type_name -> rfs.metapb.Backup
 	118, // 188: rfs.metapb.AdminRequest.upgrade:type_name -> rfs.metapb.Upgrade
-	168, // 189: rfs.metapb.AdminRequest.list_slow_ops:type_name -> rfs.metapb.ListSlowOps
+	170, // 189: rfs.metapb.AdminRequest.list_slow_ops:type_name -> rfs.metapb.ListSlowOps
 	121, // 190: rfs.metapb.Init.members:type_name -> rfs.metapb.Member
 	44,  // 191: rfs.metapb.AddMember.addr:type_name -> rfs.metapb.Addr
 	120, // 192: rfs.metapb.Versions.behind:type_name -> rfs.metapb.Participant
 	44,  // 193: rfs.metapb.Member.addr:type_name -> rfs.metapb.Addr
 	121, // 194: rfs.metapb.ReplicaStatus.members:type_name -> rfs.metapb.Member
-	127, // 195: rfs.metapb.ReplicaStatus.progress:type_name -> rfs.metapb.Progress
+	129, // 195: rfs.metapb.ReplicaStatus.progress:type_name -> rfs.metapb.Progress
 	89,  // 196: rfs.metapb.ReplicaStatus.failed:type_name -> rfs.metapb.TargetReport
-	125, // 197: rfs.metapb.ReplicaStatus.rebuild:type_name -> rfs.metapb.Rebuild
-	126, // 198: rfs.metapb.ReplicaStatus.balance:type_name -> rfs.metapb.Balance
-	124, // 199: rfs.metapb.ReplicaStatus.hold_ups:type_name -> rfs.metapb.HoldUp
-	158, // 200: rfs.metapb.ReplicaStatus.ending_jobs:type_name -> rfs.metapb.Job
+	127, // 197: rfs.metapb.ReplicaStatus.rebuild:type_name -> rfs.metapb.Rebuild
+	128, // 198: rfs.metapb.ReplicaStatus.balance:type_name -> rfs.metapb.Balance
+	126, // 199: rfs.metapb.ReplicaStatus.hold_ups:type_name -> rfs.metapb.HoldUp
+	160, // 200: rfs.metapb.ReplicaStatus.ending_jobs:type_name -> rfs.metapb.Job
 	93,  // 201: rfs.metapb.ReplicaStatus.full_quotas:type_name -> rfs.metapb.Quota
-	123, // 202: rfs.metapb.ReplicaStatus.ways:type_name -> rfs.metapb.Way
+	125, // 202: rfs.metapb.ReplicaStatus.ways:type_name -> rfs.metapb.Way
 	44,  // 203: rfs.metapb.ReplicaStatus.addr:type_name -> rfs.metapb.Addr
-	204, // [204:204] is the sub-list for method output_type
-	204, // [204:204] is the sub-list for method input_type
-	204, // [204:204] is the sub-list for extension type_name
-	204, // [204:204] is the sub-list for extension extendee
-	0,   // [0:204] is the sub-list for field type_name
+	123, // 204: rfs.metapb.ReplicaStatus.borders:type_name -> rfs.metapb.Borders
+	124, // 205: rfs.metapb.Borders.named:type_name -> rfs.metapb.Border
+	206, // [206:206] is the sub-list for method output_type
+	206, // [206:206] is the sub-list for method input_type
+	206, // [206:206] is the sub-list for extension type_name
+	206, // [206:206] is the sub-list for extension extendee
+	0,   // [0:206] is the sub-list for field type_name
 }
 
 func init() { file_raftmeta_metapb_meta_proto_init() }
@@ -12710,7 +12861,7 @@ func file_raftmeta_metapb_meta_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftmeta_metapb_meta_proto_rawDesc), len(file_raftmeta_metapb_meta_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   128,
+			NumMessages:   130,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -23,7 +23,12 @@ func (r *Replica) serveAdmin(ctx context.Context, _ transport.Request, m *metapb
 			return r.group.NotLeader()
 		}
 		v, _ := l.census()
-		return &metapb.Response{Replica: r.status(ctx), Versions: attr.VersionsToPB(&v)}
+		rep := &metapb.Response{Replica: r.status(ctx), Versions: attr.VersionsToPB(&v)}
+		var err error
+		if rep.Replica.Borders, err = r.st.BordersInto(k.Status.GetBordersInto()); err != nil {
+			return metapb.Refuse(metapb.StatusOf(err), "%v", err)
+		}
+		return rep
 	case *metapb.AdminRequest_Init:
 		return r.group.Init(ctx, k.Init)
 	}
@@ -70,7 +75,7 @@ func (r *Replica) status(ctx context.Context) *metapb.ReplicaStatus {
 		out.Inodes, out.PurgeQueue, out.Made = now.Counters.Inodes, now.Purges, now.Counters.Made
 	}
 	if l := r.lead.Load(); l != nil {
-		out.HoldUps, out.Ways = l.holdUps(r.st.SessionNames()), l.ways.sums()
+		out.HoldUps, out.Ways, out.Load = l.holdUps(r.st.SessionNames()), l.ways.sums(), l.peers.Load()
 		out.TargetWaits = fair.Report(l.keeper.Queues.Waits(time.Now()))
 		out.EndingJobs = r.st.EndingJobs(time.Now().UnixNano())
 		for _, a := range r.st.FullQuotas(0.9, maxFullQuotas) {

@@ -17,12 +17,37 @@ import (
 // ShowJobs prints a table of spaces.
 func ShowJobs(w io.Writer, all []attr.JobSpace) {
 	now := time.Now()
-	t := cli.Table(w, "job", "state", "owner", "used", "files", "ends", "mounts", "path")
+	header := []any{"job", "state", "owner", "used", "files", "ends", "mounts", "path"}
+	groups := slices.ContainsFunc(all, func(j attr.JobSpace) bool { return j.Group != 0 || j.Spread })
+	if groups {
+		header = append(header, "group")
+	}
+	t := cli.Table(w, header...)
 	for i := range all {
 		j := &all[i]
-		t.AppendRow([]any{j.Name, j.State, host.UserName(j.UID) + ":" + host.GroupName(j.GID), usedOf(cli.Bytes, j.Used.Bytes, j.Limit.Bytes), usedOf(formatCount, j.Used.Files, j.Limit.Files), jobEnds(j, now), j.Mounts, j.Path})
+		bytes, files := usedOf(cli.Bytes, j.Used.Bytes, j.Limit.Bytes), usedOf(formatCount, j.Used.Files, j.Limit.Files)
+		if j.Unanswered {
+			bytes, files = unknown, unknown
+		}
+		row := []any{j.Name, j.State, host.UserName(j.UID) + ":" + host.GroupName(j.GID), bytes, files, jobEnds(j, now), j.Mounts, j.Path}
+		if groups {
+			row = append(row, groupOfJob(j))
+		}
+		t.AppendRow(row)
 	}
 	t.Render()
+}
+
+// groupOfJob names the metadata group of a space.
+func groupOfJob(j *attr.JobSpace) string {
+	text := fmt.Sprint(j.Group)
+	if j.Spread {
+		text += ", spread"
+	}
+	if j.Unanswered {
+		text += " (does not answer)"
+	}
+	return text
 }
 
 // usedOf formats an amount and its limit.
@@ -47,7 +72,12 @@ func ShowJob(w io.Writer, j *attr.JobSpace, pool string) {
 	default:
 		fmt.Fprintf(w, "  it ends %s, in %s\n", j.Expires.Local().Format(time.DateTime), jobEnds(j, time.Now()))
 	}
-	fmt.Fprintf(w, "  %s in %s files and directories\n", usedOf(cli.Bytes, j.Used.Bytes, j.Limit.Bytes), usedOf(formatCount, j.Used.Files, j.Limit.Files))
+	if !j.Unanswered {
+		fmt.Fprintf(w, "  %s in %s files and directories\n", usedOf(cli.Bytes, j.Used.Bytes, j.Limit.Bytes), usedOf(formatCount, j.Used.Files, j.Limit.Files))
+	}
+	if j.Group != 0 || j.Spread {
+		fmt.Fprintf(w, "  in metadata group %s\n", groupOfJob(j))
+	}
 	fmt.Fprintf(w, "  path %s, mounted by %d clients\n", cli.Name(j.Path), j.Mounts)
 	for _, line := range flowLines(j) {
 		fmt.Fprintln(w, " ", line)

@@ -13,6 +13,7 @@ import (
 	"rfs/internal/vfs"
 	"rfs/node"
 	"rfs/raftmeta/attr"
+	"rfs/raftmeta/session"
 )
 
 // MemberStatus is what `rfs meta members` shows of a replica.
@@ -22,14 +23,14 @@ type MemberStatus struct {
 	Wrong []string `json:"wrong,omitempty"` // problems with their remedies
 }
 
-// Members lists the metadata replicas with their problems.
-func Members(ctx context.Context, cl *node.Cluster) ([]MemberStatus, error) {
-	leader, err := cl.Meta.LeaderStatus(ctx)
+// Members lists the replicas of a metadata group with their problems. meta is the client of that group.
+func Members(ctx context.Context, meta *session.Client, group uint32) ([]MemberStatus, error) {
+	leader, err := meta.LeaderStatus(ctx)
 	if err != nil {
 		return nil, err
 	}
 	members := make([]MemberStatus, len(leader.Members))
-	for i, s := range cl.Meta.StatusOf(ctx, leader.Members) {
+	for i, s := range meta.StatusOf(ctx, leader.Members) {
 		m := MemberStatus{Member: leader.Members[i], Role: "voter", Wrong: s.Wrong}
 		switch {
 		case s.Err == nil && s.ID != m.ID: // another replica, or one without a store, answers at this address
@@ -38,7 +39,7 @@ func Members(ctx context.Context, cl *node.Cluster) ([]MemberStatus, error) {
 			m.Role = "leader"
 		case m.Learner:
 			m.Role = "learner"
-			m.Wrong = append(m.Wrong, fmt.Sprintf("it does not vote yet: run `rfs meta add %s` again", m.Addr.Address))
+			m.Wrong = append(m.Wrong, fmt.Sprintf("it does not vote yet: run `rfs meta add%s %s` again", attr.GroupFlag(group), m.Addr.Address))
 		}
 		if s.Err != nil {
 			m.Wrong = []string{fmt.Sprintf("does not answer: %v", s.Err)}

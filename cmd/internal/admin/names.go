@@ -10,11 +10,17 @@ import (
 	"rfs/internal/cli"
 	"rfs/internal/mountapi/control"
 	"rfs/internal/tree/access"
+	"rfs/internal/tree/paging"
 	"rfs/raftmeta/attr"
 )
 
 // MakeDir makes a directory. If parents is true, it also makes missing parents, like mkdir -p.
 func MakeDir(ctx context.Context, at access.Location, parents bool) error {
+	return MakeDirBorn(ctx, at, parents, attr.Birth{})
+}
+
+// MakeDirBorn is MakeDir with a birth, which applies to the last name only. A mount takes only Birth.Spread.
+func MakeDirBorn(ctx context.Context, at access.Location, parents bool, birth attr.Birth) error {
 	if parents && isDir(ctx, at) {
 		return nil
 	}
@@ -31,16 +37,28 @@ func MakeDir(ctx context.Context, at access.Location, parents bool) error {
 			return err
 		}
 	}
+	err := makeIn(ctx, dir, name, attr.MknodSpec{Mode: attr.TypeDir | mode, Birth: birth})
+	if parents && isDir(ctx, at) { // another process may have made it first
+		return nil
+	}
+	return err
+}
+
+func makeIn(ctx context.Context, dir access.Location, name string, spec attr.MknodSpec) error {
+	if dir.Cluster == nil && spec.Birth.Spread {
+		h, err := (&control.Client{Answered: func() {}}).Open(dir.Path, true)
+		if err != nil {
+			return err
+		}
+		defer h.Close()
+		return h.MakeSpread(name)
+	}
 	v, err := access.OpenVolume(ctx, dir, false)
 	if err != nil {
 		return err
 	}
 	defer v.Close()
-	err = v.Mknod(ctx, name, attr.MknodSpec{Mode: attr.TypeDir | mode})
-	if parents && isDir(ctx, at) { // another process may have made it first
-		return nil
-	}
-	return err
+	return v.Mknod(ctx, name, spec)
 }
 
 func isDir(ctx context.Context, at access.Location) bool {
@@ -48,14 +66,14 @@ func isDir(ctx context.Context, at access.Location) bool {
 	return err == nil && f.IsDir()
 }
 
-// MakeDirInPool is MakeDir for a directory whose new files go to a pool.
-func MakeDirInPool(ctx context.Context, fs *Files, p string, parents bool, pool string) error {
+// MakeDirInPool is MakeDirBorn for a directory whose new files go to a pool.
+func MakeDirInPool(ctx context.Context, fs *Files, p string, parents bool, birth attr.Birth, pool string) error {
 	mp := fs.Map().PoolByName(pool)
 	if mp == nil {
 		return fmt.Errorf("pool %s: %w: `rfs pool ls` lists them", pool, rfs.ErrNotFound)
 	}
 	p = path.Clean("/" + p)
-	if err := MakeDir(ctx, fs.At(p), parents); err != nil || p == "/" {
+	if err := MakeDirBorn(ctx, fs.At(p), parents, birth); err != nil || p == "/" {
 		return err
 	}
 	a, err := fs.Walk(ctx, p)
@@ -126,6 +144,6 @@ func removeTree(ctx context.Context, top access.Location, v access.Volume, dir s
 }
 
 // pathsOf returns the paths of inodes in the cluster.
-func pathsOf(ctx context.Context, meta control.Names, inodes map[rfs.InodeID]bool) map[rfs.InodeID]string {
-	return control.Paths(ctx, meta, rfs.RootInode, inodes)
+func pathsOf(ctx context.Context, meta paging.Names, inodes map[rfs.InodeID]bool) map[rfs.InodeID]string {
+	return paging.Paths(ctx, meta, rfs.RootInode, inodes)
 }

@@ -37,6 +37,9 @@ func StatFile(ctx context.Context, fs *Files, p string, stripes int) (s FileStat
 	if err == nil {
 		s.Layout, err = control.LayoutOf(fs.Map(), &a, stripes)
 	}
+	if err == nil {
+		s.Group, err = fs.Cluster.Meta.GroupOf(ctx, a.Inode)
+	}
 	return s, err
 }
 
@@ -53,6 +56,9 @@ func (s FileStatus) show(w io.Writer) {
 		fmt.Fprintf(w, "  points to %s\n", cli.Name(s.Link))
 	}
 	fmt.Fprintf(w, "  %d bytes (%s), changed %s\n", s.Size, cli.Bytes(s.Size), s.Mtime.Format("2006-01-02 15:04:05.000000000 -0700"))
+	if s.Group != 0 {
+		fmt.Fprintf(w, "  in metadata group %d\n", s.Group)
+	}
 	if s.Scheme == "" {
 		return
 	}

@@ -46,6 +46,9 @@ func RunDev(ctx context.Context, out io.Writer, o node.DevOptions, point string,
 	if err != nil {
 		return err
 	}
+	if o.Groups > 1 {
+		fmt.Fprintf(out, "%d metadata groups, each of ", o.Groups)
+	}
 	fmt.Fprintf(out, "%d metadata replicas, %d targets, pool default (%s), data in %s\n\n  export RFS_CONFIG=%s\n\n",
 		o.Replicas, o.Targets, o.Scheme, d.Dir(), path)
 	ctx, end := context.WithCancel(ctx)

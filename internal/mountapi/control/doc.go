@@ -18,10 +18,10 @@
 // request reaches only what is at or below the open directory. An answer about the surrounding account contains no
 // name that the caller could not find by itself.
 //
-// The mount keeps no state between two requests, except for a running broadcast. A long answer comes in pages, and the
-// caller holds the cursor. So a caller that is killed or stops reading costs nothing.
+// The mount keeps no state between two requests, except for a running broadcast and an announced mkdir. A long answer
+// comes in pages, and the caller holds the cursor. So a caller that is killed or stops reading costs nothing.
 //
-// A command that has a key computes the same answers by itself, with LayoutOf, SumOf and Paths. The mount uses the same
+// A command that has a key computes the same answers by itself, with LayoutOf and SumOf. The mount uses the same
 // code, which is why it is in this package.
 //
 // # Adding a request

@@ -18,6 +18,8 @@ type Layout struct {
 	Object string     `json:"object,omitempty"`       // the object with the file's own stripes, if not its inode
 	Shared int64      `json:"shared_bytes,omitempty"` // bytes in other objects, which Stripes does not list
 	Count  int64      `json:"stripe_count"`
+	// Group is the metadata group of a file of any type. LayoutOf leaves it to its caller.
+	Group uint32 `json:"metadata_group,omitempty"`
 
 	Stripes []Stripe `json:"stripes,omitempty"`
 }

@@ -38,6 +38,8 @@ const (
 	LimitsRequest Request[struct{}, []Quota]      = "limits"
 	JobRequest    Request[JobArgs, []Job]         = "job"
 
+	SpreadRequest Request[SpreadArgs, struct{}] = "spread"
+
 	SubtreeQueryRequest   Request[[]byte, SubtreeAnswer] = "subtree-query"
 	SubtreeCommandRequest Request[[]byte, SubtreeAnswer] = "subtree-command"
 

@@ -6,7 +6,11 @@ import (
 )
 
 func (c *call) layout(args control.LayoutArgs) (control.Layout, error) {
-	return control.LayoutPage(c.files.Map(), &c.subject, args, new(page).fits)
+	l, err := control.LayoutPage(c.files.Map(), &c.subject, args, new(page).fits)
+	if err == nil {
+		l.Group, err = c.meta.GroupOf(c.ctx, c.subject.Inode)
+	}
+	return l, err
 }
 
 // A Network reports how many of a mount's links to the servers use RDMA, and how many TCP.

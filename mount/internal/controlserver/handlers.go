@@ -20,6 +20,7 @@ func init() {
 	handle(control.QuotasRequest, (*call).quotas)
 	handle(control.LimitsRequest, (*call).limits)
 	handle(control.JobRequest, (*call).jobs)
+	handle(control.SpreadRequest, (*call).spreadNext)
 
 	handle(control.SubtreeQueryRequest, (*call).askSubtree)
 	handle(control.SubtreeCommandRequest, (*call).changeSubtree)

@@ -9,6 +9,7 @@ import (
 
 	"rfs"
 	"rfs/internal/mountapi/control"
+	"rfs/internal/tree/paging"
 	"rfs/internal/tree/permit"
 	"rfs/raftmeta/attr"
 )
@@ -95,7 +96,7 @@ func (c *call) quotas(from rfs.InodeID) (list control.QuotaPage, err error) {
 			return list, err
 		}
 	}
-	paths := control.Paths(c.ctx, c.meta, c.subject.Inode, found)
+	paths := paging.Paths(c.ctx, c.meta, c.subject.Inode, found)
 	var answer page
 	for _, a := range all {
 		if q := c.show(a, paths[a.Dir]); attr.IsOwner(a.Dir) || len(q.Local) > 0 && len(q.Local) < unix.PathMax {

@@ -14,6 +14,7 @@ import (
 	"rfs/client/resume"
 	"rfs/internal/host"
 	"rfs/internal/mountapi/control"
+	"rfs/internal/tree/paging"
 	"rfs/internal/tree/permit"
 	"rfs/internal/tree/recorder"
 	"rfs/mount/internal/broadcast"
@@ -35,11 +36,12 @@ func (p *page) fits(item any) bool {
 
 // Meta is the mount's interface to the metadata service. session.Client implements it.
 type Meta interface {
-	control.Names
+	paging.Names
 	recorder.Meta
 	Usage(ctx context.Context, account rfs.InodeID) (attr.Account, error)
 	Accounts(ctx context.Context) ([]attr.Account, error)
 	Limited(of attr.Accounts) attr.Accounts
+	GroupOf(ctx context.Context, ino rfs.InodeID) (uint32, error)
 	Jobs(ctx context.Context, name string) ([]attr.JobSpace, error)
 	ChangeSubtree(ctx context.Context, cmd *metapb.SubtreeCommand) (*metapb.SubtreeReply, error)
 }
@@ -59,6 +61,7 @@ type Server struct {
 	swarms   *broadcast.Swarms // nil without a cache
 	dev      atomic.Uint64
 	limiters limiters
+	wishes   wishes
 }
 
 // New returns the server of a mount.
@@ -121,6 +124,7 @@ func (c *call) serve(in, out []byte) (_ int, err error) {
 type call struct {
 	*Server
 	ctx context.Context
+	tid uint32
 	// caller is nil if the mount cannot tell the ids: the thread is outside the mount's pid namespace, or may have
 	// come through an idmapped mount. The kernel does not say through which mount a request came.
 	caller       *permit.Caller
@@ -138,7 +142,7 @@ func (s *Server) identify(ctx context.Context, tid uint32) (*call, error) {
 		return nil, err
 	}
 	defer release()
-	c := &call{Server: s, ctx: ctx}
+	c := &call{Server: s, ctx: ctx, tid: tid}
 	if caller, ok := Identify(tid); ok {
 		sees, _ := host.ViewOf(procFile(tid, "mountinfo"), s.dev.Load())
 		if sees.Type == "" && !s.Detached { // chroot(2) can hide a mount that maps ids

@@ -114,6 +114,9 @@ func (p *Peers) Freeing() bool {
 	})
 }
 
+// Load returns the group's log entries a second.
+func (p *Peers) Load() uint32 { return p.load.now(p.Leader) }
+
 // A load measures the log entries of a group each second, on average over about loadTime. The zero value is ready.
 type load struct {
 	mu      sync.Mutex

@@ -20,7 +20,7 @@ const (
 	// FirstLent and LastLent bound the blocks that further groups get. The block after that has attr.StockAccount.
 	FirstLent, LastLent = 128, blocks - 2
 	// MaxGroups bounds the groups of a cluster, with the first.
-	MaxGroups = 64
+	MaxGroups = attr.MaxGroups
 
 	blocks = 1 << 12 // the bits above mark trees, packs, link groups and snapshots
 )

@@ -316,3 +316,20 @@ func TestTheTaskOfAnArrayGetsItsScript(t *testing.T) {
 		t.Errorf("a job without a script, in no array, gets a space: %s", text)
 	}
 }
+
+func TestAJobAsksToBeSpread(t *testing.T) {
+	s := newSite(t)
+	s.write("job", "#RFS spread # a directory for each rank\n#RFS size=1K")
+	s.must(`job_process("job")`, `setup("7", "5", "6", "", "0", "job")`)
+	s.wantCalls("rfs job create --spread --owner=5:6 --pool= --size=1024B --files=0 -- 7")
+	for directive, why := range map[string]string{"size=1G spread": "a line of its own", "spread size=1G": "unknown key", "spread=no": "want key=value"} {
+		s.write("job", "#RFS "+directive)
+		if text, ok := s.hook(`job_process("job")`); ok || !strings.Contains(text, why) {
+			t.Errorf("#RFS %s: taken: %v, %q: want %q", directive, ok, text, why)
+		}
+	}
+	s.run("env", "SLURM_JOB_ID=7", "SLURM_JOB_COMMENT=run 3 rfs:spread", "./prolog.sh")
+	if calls := s.calls(); !strings.Contains(calls, "--ttl 7d --spread") {
+		t.Errorf("the prolog has called:\n%s", calls)
+	}
+}

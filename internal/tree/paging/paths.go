@@ -1,11 +1,10 @@
-package control
+package paging
 
 import (
 	"context"
 	"path"
 
 	"rfs"
-	"rfs/internal/tree/paging"
 	"rfs/raftmeta/attr"
 )
 
@@ -48,7 +47,7 @@ func Paths(ctx context.Context, meta Names, top rfs.InodeID, inodes map[rfs.Inod
 // namesIn returns the names of some inodes in a directory.
 func namesIn(ctx context.Context, meta Names, dir rfs.InodeID, inodes map[rfs.InodeID]bool) map[rfs.InodeID]string {
 	found := map[rfs.InodeID]string{}
-	for e, err := range paging.Dir(ctx, meta.Readdir, dir, false).All() {
+	for e, err := range Dir(ctx, meta.Readdir, dir, false).All() {
 		if err == nil && inodes[e.Inode] {
 			found[e.Inode] = e.Name
 		}

@@ -1,0 +1,94 @@
+package admin
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"rfs/internal/cli"
+	"rfs/internal/observe/overview"
+	"rfs/node"
+	"rfs/node/health"
+	"rfs/raftmeta/attr"
+)
+
+// GroupLine is a line of `rfs meta group ls`.
+type GroupLine struct {
+	Number uint32          `json:"group"`
+	State  attr.GroupState `json:"state"`
+	// Answers says that the group has a leader. Without one, Inodes and Load are not known.
+	Answers  bool     `json:"answers"`
+	Leader   string   `json:"leader,omitempty"`
+	Replicas []string `json:"replicas"`
+	Down     []string `json:"down,omitempty"` // the replicas that do not answer, or take no part
+	Inodes   *uint64  `json:"inodes,omitempty"`
+	Load     *uint32  `json:"load,omitempty"` // log entries a second
+
+	Directories     []string `json:"directories,omitempty"` // as in health.Group
+	MoreDirectories int      `json:"more_directories,omitempty"`
+}
+
+// Groups lists the metadata groups.
+func Groups(ctx context.Context, cl *node.Cluster) ([]GroupLine, error) {
+	members, err := cl.Meta.Members(ctx)
+	if err != nil {
+		return nil, err
+	}
+	further, err := overview.FurtherGroups(ctx, cl.Meta)
+	if err != nil {
+		return nil, err
+	}
+	return groupLines(cl.Meta.StatusOf(ctx, members), further), nil
+}
+
+// groupLines describes the first group, which has the given replicas, and the further ones.
+func groupLines(first []attr.ReplicaStatus, further []health.Group) (lines []GroupLine) {
+	for _, g := range slices.Concat([]health.Group{{State: attr.GroupActive, Replicas: first}}, further) {
+		l := GroupLine{Number: g.Number, State: g.State, Directories: g.Directories, MoreDirectories: g.MoreDirectories}
+		if leader := g.Leader(); leader != nil {
+			l.Answers, l.Leader, l.Inodes, l.Load = true, leader.Addr.Address, &leader.Inodes, &leader.Load
+		}
+		for i := range g.Replicas {
+			r := &g.Replicas[i]
+			if l.Replicas = append(l.Replicas, r.Addr.Address); !r.TakesPart() {
+				l.Down = append(l.Down, r.Addr.Address)
+			}
+		}
+		lines = append(lines, l)
+	}
+	return lines
+}
+
+// ShowGroups prints a table of groups, and what keeps those that drain from closing.
+func ShowGroups(w io.Writer, all []GroupLine) {
+	t := cli.Table(w, "group", "state", "leader", "replicas", "inodes", "changes/s")
+	for _, g := range all {
+		replicas := slices.Clone(g.Replicas)
+		for i, r := range replicas {
+			if slices.Contains(g.Down, r) {
+				replicas[i] += " (down)"
+			}
+		}
+		if g.Answers {
+			t.AppendRow([]any{g.Number, g.State, g.Leader, strings.Join(replicas, ", "), *g.Inodes, *g.Load})
+		} else {
+			t.AppendRow([]any{g.Number, g.State, "does not answer", strings.Join(replicas, ", "), unknown, unknown})
+		}
+	}
+	t.Render()
+	for _, g := range all {
+		switch {
+		case len(g.Directories)+g.MoreDirectories > 0:
+			fmt.Fprintf(w, "group %d has %s\n", g.Number, cli.Name(health.NameDirectories(g.Directories, g.MoreDirectories)))
+		case g.State == attr.GroupDraining && g.Answers:
+			fmt.Fprintf(w, "group %d closes when its removed files are deleted, also those in its trash and stock\n", g.Number)
+		case g.State == attr.GroupClosed:
+			fmt.Fprintf(w, "group %d is empty: `rfs meta group rm %[1]d` removes it\n", g.Number)
+		}
+	}
+}
+
+// unknown stands in a table for a figure of a group that does not answer.
+const unknown = "?"

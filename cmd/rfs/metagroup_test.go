@@ -1,0 +1,72 @@
+package main
+
+import (
+	"encoding/json"
+	"strings"
+	"testing"
+
+	"rfs/cmd/internal/admin"
+	"rfs/internal/cli"
+	"rfs/raftmeta/attr"
+)
+
+func (s *story) groups() (all []admin.GroupLine) {
+	s.t.Helper()
+	if err := json.Unmarshal([]byte(s.must("meta", "group", "ls", "--json")), &all); err != nil {
+		s.t.Fatal(err)
+	}
+	return all
+}
+
+// prints runs the command, and wants a text in its output.
+func (s *story) prints(text string, args ...string) {
+	s.t.Helper()
+	if _, out, errs := s.rfs(args...); !strings.Contains(out, text) {
+		s.t.Errorf("rfs %s: want %q in:\n%s%s", strings.Join(args, " "), text, out, errs)
+	}
+}
+
+func TestTheLifeOfAGroup(t *testing.T) {
+	t.Parallel()
+	s, _ := newStory(t, smallCluster)
+	s.prints("metadata group 2 runs on", "meta", "group", "add", "--count", "2")
+	s.prints("leader", "meta", "members", "--group", "2")
+	s.must("mkdir", "-p", "--group", "2", "/proj/climate")
+	s.prints("in metadata group 2", "stat", "/proj/climate")
+	s.must("job", "create", "7", "--owner", "5:6", "--group", "1", "--spread")
+	s.prints("1, spread", "job", "ls")
+
+	s.fails(cli.ExitUsage, "want 1 to 63", "meta", "group", "add", "--count", "0")
+	s.fails(cli.ExitUsage, "want a group's number", "meta", "group", "rm", "two")
+	s.fails(cli.ExitNotFound, "rfs meta group ls", "meta", "members", "--group", "9")
+	s.fails(cli.ExitError, "rfs meta group drain 2", "meta", "group", "rm", "2")
+	s.must("meta", "group", "drain", "2")
+	s.prints("group 2 has /proj/climate", "meta", "group", "ls")
+	s.fails(cli.ExitError, "takes no directories", "mkdir", "--group", "2", "/late")
+	s.must("rm", "-r", "/proj")
+	s.until("the group closes", func() bool { return s.groups()[2].State == attr.GroupClosed })
+	s.must("meta", "group", "rm", "2")
+	if all := s.groups(); len(all) != 2 || !all[1].Answers {
+		t.Errorf("groups: %+v", all)
+	}
+}
+
+// Two mounts make directories in a spread one, which a user without a key has made.
+const spreadScript = `trap 'cd /; umount -l /mnt/job /mnt/all 2> /dev/null || true' EXIT
+for m in all job; do admin --key-file "$CLIENT_KEY" mount -o log=/mnt/$m.log --background $m; done
+mkdir all/mine; chown 1234 all/mine
+says 1 '*permission denied' user mkdir --spread all/theirs
+says 1 '*not on a mount of rfs' user mkdir --spread /tmp/elsewhere
+says 2 '*none does not exist*' user mkdir --group 1 all/mine/placed
+umask 027; user mkdir -p --spread all/mine/run/ranks
+says 0 '750 1234' stat -c '%a %u' job/mine/run/ranks
+as mkdir all/mine/run/{a,ranks/a} job/mine/run/{b,ranks/b}
+says 0 0 eval 'user stat all/mine/run/{a,b} | grep -c "in metadata group 1" || true'
+says 0 1 eval 'user stat all/mine/run/ranks/{a,b} | grep -c "in metadata group 1"'
+`
+
+func TestAUserSpreadsADirectory(t *testing.T) {
+	o := smallCluster
+	o.Groups = 2
+	runAsUsersOn(t, o, spreadScript)
+}

@@ -1,0 +1,103 @@
+package overview
+
+import (
+	"context"
+	"path"
+	"slices"
+	"time"
+
+	"rfs"
+	"rfs/internal/base/parallel"
+	"rfs/internal/tree/paging"
+	"rfs/node/health"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/session"
+)
+
+// FurtherGroups asks the replicas of all metadata groups but the first for their status.
+func FurtherGroups(ctx context.Context, meta *session.Client) ([]health.Group, error) {
+	listed, err := meta.Groups(ctx)
+	if err != nil {
+		return nil, err
+	}
+	listed = listed[1:]
+	all := make([]health.Group, len(listed))
+	err = parallel.For(len(all), len(all), func(i int) error {
+		g := &listed[i]
+		own, err := meta.Group(ctx, g.Number)
+		if err != nil {
+			return err
+		}
+		members := make([]attr.Member, len(g.Replicas))
+		for j, a := range g.Replicas {
+			members[j].Addr = a
+		}
+		all[i] = health.Group{Number: g.Number, State: g.State, Replicas: own.StatusOf(ctx, members)}
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	addDirectories(ctx, meta, all)
+	return all, nil
+}
+
+const (
+	// namedDirectories bounds Group.Directories.
+	namedDirectories = 10
+	// directoryWait bounds each step of the search for them. A path may lead through a group that does not answer.
+	directoryWait = time.Second
+)
+
+// addDirectories names the directories of the groups that drain or have no leader. Other groups have these names.
+func addDirectories(ctx context.Context, meta *session.Client, all []health.Group) {
+	var wanted []*health.Group
+	var numbers []uint32
+	askable := []uint32{0}
+	for i := range all {
+		g := &all[i]
+		if g.State == attr.GroupDraining || g.State == attr.GroupActive && g.Leader() == nil {
+			wanted, numbers = append(wanted, g), append(numbers, g.Number)
+		}
+		if g.Leader() != nil {
+			askable = append(askable, g.Number)
+		}
+	}
+	if len(wanted) == 0 {
+		return
+	}
+	answers, paths := make([][]attr.Borders, len(askable)), make([]map[rfs.InodeID]string, len(askable))
+	_ = parallel.For(len(askable), len(askable), func(i int) error {
+		answers[i], paths[i] = bordersIn(ctx, meta, askable[i], numbers)
+		return nil
+	})
+	for i, borders := range answers {
+		for j, b := range borders {
+			g := wanted[j]
+			g.MoreDirectories += b.Count
+			for _, x := range b.Named {
+				if dir := paths[i][x.Dir]; dir != "" && len(g.Directories) < namedDirectories {
+					g.Directories, g.MoreDirectories = append(g.Directories, path.Join(dir, x.Name)), g.MoreDirectories-1
+				}
+			}
+			slices.Sort(g.Directories)
+		}
+	}
+}
+
+// bordersIn returns the borders from one group into others, and the paths of their parents. It returns nothing for a
+// group that has just stopped answering.
+func bordersIn(ctx context.Context, meta *session.Client, from uint32, into []uint32) (borders []attr.Borders, paths map[rfs.InodeID]string) {
+	ctx, cancel := context.WithTimeout(ctx, directoryWait)
+	defer cancel()
+	if own, err := meta.Group(ctx, from); err == nil {
+		borders, _ = own.BordersInto(ctx, into)
+	}
+	parents := map[rfs.InodeID]bool{}
+	for _, b := range borders {
+		for _, x := range b.Named {
+			parents[x.Dir] = true
+		}
+	}
+	return borders, paging.Paths(ctx, meta, rfs.RootInode, parents)
+}
