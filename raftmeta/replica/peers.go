@@ -55,6 +55,16 @@ func (l *lead) afterIntents(ctx context.Context, execute func() *metapb.Response
 	}
 }
 
+// afterRemoval waits while a Getattr names a stub that is half removed. It reports false on a timeout.
+func (l *lead) afterRemoval(ctx context.Context, op *metapb.Getattr) bool {
+	id := l.r.st.Removing(rfs.InodeID(op.GetInode()))
+	if id == 0 {
+		return true
+	}
+	done := l.peers.Finished(id)
+	return l.await(ctx, func() (<-chan struct{}, bool) { return done, isClosed(done) })
+}
+
 // Silent implements peering.Leader.
 func (l *lead) Silent() []uint32 {
 	return slices.DeleteFunc(l.leases.lapsed(time.Now()), func(id uint32) bool {

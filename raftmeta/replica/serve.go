@@ -278,7 +278,7 @@ func (r *Replica) serveQuery(ctx context.Context, l *lead, t *ticket, q *metapb.
 	if no := r.group.ConfirmRead(ctx); no != nil {
 		return no
 	}
-	if op := q.GetGetattr(); op.GetFresh() && !l.recallSize(ctx, id, rfs.InodeID(op.GetInode())) {
+	if op := q.GetGetattr(); op.GetFresh() && (!l.recallSize(ctx, id, rfs.InodeID(op.GetInode())) || !l.afterRemoval(ctx, op)) {
 		return &metapb.Response{Pending: true}
 	}
 	switch op := q.GetOp().(type) {

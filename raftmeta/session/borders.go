@@ -10,6 +10,7 @@ import (
 	"rfs/internal/base/parallel"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
+	"rfs/raftmeta/internal/remote"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"
 )
@@ -44,26 +45,44 @@ func (c *Client) beyond(ctx context.Context, dir rfs.InodeID) (*Client, error) {
 	return g, nil
 }
 
-// lookup is Lookup in c's own group.
-func (c *Client) lookup(ctx context.Context, dir rfs.InodeID, name string) (a attr.Attr, err error) {
+// lookup is Lookup in c's own group. A name whose top is gone is half removed or half replaced, so lookup waits until
+// the group has finished that, and looks again.
+func (c *Client) lookup(ctx context.Context, dir rfs.InodeID, name string) (attr.Attr, error) {
+	for awaited := rfs.InodeID(0); ; {
+		a, stub, err := c.lookupOnce(ctx, dir, name)
+		if stub == 0 {
+			return a, err
+		} else if stub == awaited {
+			return attr.Attr{}, refused(wire.StatusNotFound)
+		}
+		q := &metapb.Query{Op: &metapb.Query_Getattr{Getattr: &metapb.Getattr{Inode: uint64(stub), Fresh: true}}}
+		if _, err := c.service.Query(ctx, q, 0); err != nil && !remote.IsAnswer(err) {
+			return attr.Attr{}, err
+		}
+		awaited = stub
+	}
+}
+
+// lookupOnce also returns the number of a stub that has no top, or 0.
+func (c *Client) lookupOnce(ctx context.Context, dir rfs.InodeID, name string) (a attr.Attr, topless rfs.InodeID, err error) {
 	var sub rfs.InodeID
 	if len(c.groups.Members()) > 1 && !attr.IsSnapshot(dir) {
 		sub = c.names.Subdirectory(dir, name)
 	}
 	if c.For(sub) == c {
 		if a, err = c.readerOf(dir).Lookup(ctx, dir, name); err != nil || !a.IsDir() {
-			return a, err
+			return a, 0, err
 		}
 		sub = a.Inode
 	}
 	g, err := c.beyond(ctx, sub)
 	if g == nil {
-		return shown(a), err
+		return shown(a), 0, err
 	}
-	if a, err = g.names.Getattr(ctx, sub, false); errors.Is(err, rfs.ErrStale) { // an rmdir is half done
-		err = refused(wire.StatusNotFound)
+	if a, err = g.names.Getattr(ctx, sub, false); errors.Is(err, rfs.ErrStale) {
+		topless = sub
 	}
-	return shown(a), err
+	return shown(a), topless, err
 }
 
 // crossBorders gives the borders in a listing their own attributes. One whose group does not answer within borderTime

@@ -1,6 +1,7 @@
 package state
 
 import (
+	"cmp"
 	"encoding/binary"
 
 	"google.golang.org/protobuf/proto"
@@ -268,13 +269,25 @@ func (s *Machine) finish(t *Tx, op *grouppb.Finish) *metapb.Response {
 	case in.GetMake() != nil:
 		wait = s.finishMake(t, cmd, &birth{answer.GetAttr(), in.GetGroup()})
 	case in.GetRmdir() != 0:
-		wait = s.finishRmdir(t, cmd, rfs.InodeID(in.GetRmdir()))
+		s.intents.finishing = in.GetId()
+		wait = s.finishRmdir(t, cmp.Or(cmd, abandoned(t, in)), rfs.InodeID(in.GetRmdir()))
+		s.intents.finishing = 0
 	}
 	if wait != nil {
 		return wait
 	}
 	s.intents.drop(t, in)
 	return &metapb.Response{}
+}
+
+// abandoned returns the rename of an intent as a command of the service's own, or nil for another command. Its client
+// has gone, but the directory that it replaces is gone too, and a rename happens as a whole or not at all.
+func abandoned(t *Tx, in *grouppb.Intent) *metapb.Command {
+	op := in.GetRequest().GetRename()
+	if op == nil {
+		return nil
+	}
+	return &metapb.Command{Time: t.now, Op: &metapb.Command_Rename{Rename: op}}
 }
 
 // finishMake has the top removed again if the command no longer needs it, or fails. cmd may be nil.

@@ -84,10 +84,11 @@ type intents struct {
 
 	all      map[uint64]*grouppb.Intent // replaced and never changed, so readers may keep them
 	awaited  map[RequestID]uint64
-	removing map[rfs.InodeID]uint64 // the stubs with an rmdir under way
+	removing map[rfs.InodeID]uint64 // the stubs with an rmdir under way, and the directories that will replace them
 	senders  map[uint32]*grouppb.Sender
 
-	born *birth // set during the second run of a command, until it has used the top
+	born      *birth // set during the second run of a command, until it has used the top
+	finishing uint64 // the intent whose command has its second run
 }
 
 // A birth is a top that another group has made.
@@ -122,6 +123,9 @@ func (is *intents) note(in *grouppb.Intent) {
 	if top := in.GetRmdir(); top != 0 {
 		is.removing[rfs.InodeID(top)] = in.GetId()
 	}
+	if moved := in.GetRequest().GetRename().GetInode(); moved != 0 {
+		is.removing[rfs.InodeID(moved)] = in.GetId()
+	}
 }
 
 func (is *intents) put(t *Tx, in *grouppb.Intent) {
@@ -135,7 +139,11 @@ func (is *intents) drop(t *Tx, in *grouppb.Intent) {
 	if is.awaited[requestOf(in)] == in.GetId() { // else the command waits for a later intent
 		delete(is.awaited, requestOf(in))
 	}
-	delete(is.removing, rfs.InodeID(in.GetRmdir()))
+	for _, ino := range [...]uint64{in.GetRmdir(), in.GetRequest().GetRename().GetInode()} {
+		if is.removing[rfs.InodeID(ino)] == in.GetId() {
+			delete(is.removing, rfs.InodeID(ino))
+		}
+	}
 	t.del(keyOf(t.half, kIntent).u64(in.GetId()))
 	t.effects.Intents = append(t.effects.Intents, in.GetId())
 }
@@ -163,6 +171,26 @@ func (is *intents) removeTop(t *Tx, n *Inode) *metapb.Response {
 		return &metapb.Response{Awaits: id}
 	}
 	return is.await(t, &grouppb.Intent{Group: n.group(), Kind: &grouppb.Intent_Rmdir{Rmdir: uint64(n.Inode)}})
+}
+
+// replaceTop is removeTop for a rename of moved over the stub. moved keeps its name until the intent is finished.
+func (is *intents) replaceTop(t *Tx, moved, n *Inode) *metapb.Response {
+	isNew := is.removing[n.Inode] == 0
+	rep := is.removeTop(t, n)
+	if in := is.all[rep.GetAwaits()]; isNew && in != nil {
+		in.GetRequest().GetRename().Inode = uint64(moved.Inode)
+		is.put(t, in)
+	}
+	return rep
+}
+
+// inTheWay returns the answer to a command that has to wait before it moves or removes the directory n, or nil. A
+// change that a client has made under a delegation cannot wait.
+func (is *intents) inTheWay(t *Tx, n *Inode) *metapb.Response {
+	if id := is.removing[n.Inode]; id != 0 && id != is.finishing && !t.told {
+		return &metapb.Response{Awaits: id}
+	}
+	return nil
 }
 
 // removeAll has a top removed with all below it.
@@ -199,6 +227,16 @@ func (s *Machine) Intent(id uint64) *grouppb.Intent {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	return s.intents.all[id]
+}
+
+// Removing returns the intent that is about to remove a stub, or 0.
+func (s *Machine) Removing(dir rfs.InodeID) uint64 {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	if id := s.intents.removing[dir]; id != 0 && s.intents.all[id].GetRmdir() == uint64(dir) {
+		return id
+	}
+	return 0
 }
 
 // IsAwaiting reports whether a command waits for an intent of its own.
@@ -268,10 +306,12 @@ func (ns *names) mayRenameAtBorder(t *Tx, d, nd, n, old *Inode, flags attr.Renam
 	moved := []*Inode{n}
 	if flags == attr.RenameExchange && old != nil {
 		moved = append(moved, old)
+	} else if old != nil && ns.intents.inTheWay(t, old) != nil {
+		return ns.intents.inTheWay(t, old)
 	}
 	for _, x := range moved {
-		if id := ns.intents.removing[x.Inode]; id != 0 && x.Size > 0 {
-			return &metapb.Response{Awaits: id}
+		if wait := ns.intents.inTheWay(t, x); wait != nil {
+			return wait
 		}
 		// One top may lie below the other, by way of a third group. No group would notice the cycle.
 		if x.IsDir() && d != nd && ns.cluster.groups.self != nil && t.topOf(d) != t.topOf(nd) {

@@ -461,6 +461,8 @@ func (ns *names) unlink(t *Tx, op *metapb.Unlink) *metapb.Response {
 		return metapb.Refused(wire.StatusIsDir)
 	case !n.IsDir() && op.GetDir():
 		return metapb.Refused(wire.StatusNotDir)
+	case n.IsDir() && ns.intents.inTheWay(t, n) != nil:
+		return ns.intents.inTheWay(t, n)
 	case n.isStub() && n.Size > 0:
 		return ns.intents.removeTop(t, n)
 	case n.IsDir() && !ns.isEmpty(t, n):
@@ -700,7 +702,7 @@ func (ns *names) move(t *Tx, id rfs.SessionID, d, nd, n, old *Inode, from, to en
 		if no := ns.mayMove(t, n, d, nd); no != nil {
 			return no
 		}
-		return ns.intents.removeTop(t, old)
+		return ns.intents.replaceTop(t, n, old)
 	case old.IsDir() && !ns.isEmpty(t, old):
 		return notEmpty(old)
 	}
