@@ -307,6 +307,30 @@ func TestNobodySeesHalfARenameOverABorder(t *testing.T) {
 	})
 }
 
+// A replica that starts reads the stubs from its store.
+func TestABorderCountsOnceAfterARestart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newStepped(t)
+		c.mkdir(rfs.RootInode, "stays", 1)
+		c.mkdir(rfs.RootInode, "goes", 1)
+		for host := range 3 {
+			c.Stop(host)
+			c.Start(host, false)
+		}
+		accounts := []rfs.InodeID{rfs.RootInode, attr.UserAccount(0)}
+		for _, account := range accounts {
+			metatest.OK(t, c.admin.SetQuota(c.Ctx(), account, attr.Quota{Files: 100}))
+		}
+		metatest.Must[attr.Attr](t)(c.admin.Rmdir(c.Ctx(), rfs.RootInode, "goes"))
+		time.Sleep(2 * time.Second) // the branches have reported
+		for _, account := range accounts {
+			if is := metatest.Must[attr.Account](t)(c.admin.Usage(c.Ctx(), account)); is.Used.Files != 2 {
+				t.Errorf("the root and a border count as %+v", is)
+			}
+		}
+	})
+}
+
 func TestAnIntentSurvivesAnAccidentAtEachStep(t *testing.T) {
 	const longest = 16 // hops of a call with its intent
 	var all []*accident

@@ -69,7 +69,9 @@ func (ac *accounts) countOwners(t *Tx) {
 			o.counted = n.Inode - 1
 			return false, nil
 		}
-		budget--
+		if budget--; n.Inode == rfs.RootInode && ac.cluster.groups.self != nil { // it only holds the group's tops
+			return true, nil
+		}
 		for _, id := range n.counted.by[1:] {
 			ac.addUsed(id, n.counted.amount)
 		}
