@@ -35,7 +35,7 @@ type stepped struct {
 func newStepped(t *testing.T) *stepped {
 	c := &stepped{}
 	c.cluster = began(t, 3, func(o *Options) {
-		o.Transport, o.SessionLease, o.TargetLease = c.slow(o.Addr.Address, o.Transport), 5*time.Second, time.Second
+		o.Transport, o.SessionLease, o.TargetLease = c.slow(o.Addr.Address, o.Transport), 5*time.Second, productionLease
 		if c.cluster != nil {
 			o.First = c.Addrs()[:3]
 		}
