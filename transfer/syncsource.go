@@ -115,7 +115,9 @@ func (r *syncRun) openDestination(ctx context.Context, s *source) (err error) {
 // compare compares the source with its copy, and stores the difference in s.top.
 func (s *source) compare(ctx context.Context) (err error) {
 	a, b := s.dst.Top, new(s.dst.Top) // in a two-way sync, the top directories keep their own attributes
-	if !s.BothWays {
+	if s.BothWays {
+		a.Inode = 0 // or the plan would take the destination for a part of the source
+	} else {
 		if a, err = s.src.Stat(ctx, hashtree.Path{}.With(s.file)); err != nil {
 			return err
 		}
