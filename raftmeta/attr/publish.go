@@ -13,6 +13,10 @@ const MaxPublished = 64
 // takes effect from cluster version 5 on.
 const NoTrash = "trusted.rfs.no-trash"
 
+// UploadPrefix begins the name of the directory with the parts of an unfinished upload. Even in a spread directory it
+// stays in its parent's Raft group, so that the parts can be cloned.
+const UploadPrefix = ".rfs-upload-"
+
 // Stamp returns the text that ties the value of an extended attribute to one version of one file's bytes
 // (Attr.Content). A modified file or a copy has a different stamp.
 func Stamp(ino rfs.InodeID, content uint64) string {

@@ -17,6 +17,11 @@ import (
 // Publish gives files their names, and returns the answer that metapb.Publish describes.
 func (c *Client) Publish(ctx context.Context, op *metapb.Publish) (*metapb.Response, error) {
 	c, err := c.toChange(ctx, rfs.InodeID(op.GetDir()))
+	for _, f := range op.GetFiles() {
+		if f.GetInode() != 0 && err == nil { // a border may have appeared on the path since the file was made
+			_, err = c.groups.first.together(ctx, rfs.InodeID(f.GetInode()), rfs.InodeID(op.GetDir()))
+		}
+	}
 	if err != nil {
 		return nil, inode("publish in", rfs.InodeID(op.GetDir()), err)
 	}

@@ -1,6 +1,7 @@
 package peering
 
 import (
+	"bytes"
 	"context"
 	"slices"
 	"sync"
@@ -38,7 +39,7 @@ func (p *Peers) Place(ctx context.Context, cmd *metapb.Command) *metapb.Response
 	case b.Group != nil:
 	case job != nil:
 		b.Loads, *birth = append(p.liveGroups(), &metapb.GroupLoad{Entries: p.load.now(p.Leader)}), b
-	case p.State.IsSpread(rfs.InodeID(dir.GetParent())):
+	case p.State.IsSpread(rfs.InodeID(dir.GetParent())) && !bytes.HasPrefix(dir.GetName(), []byte(attr.UploadPrefix)):
 		b.Group, *birth = new(p.spreader.groupOf(rfs.InodeID(dir.GetParent()), cmd.GetSession(), p.spreadOver())), b
 	}
 	return nil

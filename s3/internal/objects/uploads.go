@@ -21,7 +21,7 @@ import (
 
 const (
 	// uploadPrefix is the name prefix of the directory that holds an upload's parts.
-	uploadPrefix = ".rfs-upload-"
+	uploadPrefix = attr.UploadPrefix
 	// uploadRecords is the key prefix of upload records.
 	uploadRecords = "upload/"
 	recordVersion = 1
