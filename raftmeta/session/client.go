@@ -99,7 +99,9 @@ func (c *Client) connect(to remote.Config) {
 	cfg := &c.cfg
 	to.Transport, to.Arena, to.Log, to.Timeout = cfg.Transport, cfg.Arena, c.log, cfg.Timeout
 	c.service = remote.New(to)
-	c.names, c.backlog = dircache.New(c.service, dircache.Config{Log: c.log, SyncNames: cfg.SyncNames, Names: cfg.Names, Trace: c.trace, Delays: &c.groups.delays})
+	c.names, c.backlog = dircache.New(c.service, dircache.Config{
+		Log: c.log, SyncNames: cfg.SyncNames, Names: cfg.Names, Trace: c.trace, Delays: &c.groups.delays, IsBorder: c.isBorder,
+	})
 	c.home.service, c.home.backlog = c.service, c.backlog
 	c.home.begin()
 }

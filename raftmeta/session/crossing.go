@@ -4,13 +4,17 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"path"
 	"slices"
+	"strconv"
+	"strings"
 
 	"google.golang.org/protobuf/proto"
 
 	"rfs"
 	"rfs/internal/base/parallel"
 	"rfs/internal/tree/paging"
+	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"
 )
@@ -24,6 +28,12 @@ import (
 
 // defaultPage is the size of a page whose query gives none.
 const defaultPage = 64 << 10
+
+// isBorder reports whether a directory that c's group has named may be in another group.
+func (c *Client) isBorder(dir rfs.InodeID) bool {
+	group, known := c.groups.Known(dir)
+	return group != c.number || !known
+}
 
 // scan returns a page of a scan.
 func (c *Client) scan(ctx context.Context, q *metapb.SubtreeQuery) (*metapb.SubtreeReply, error) {
@@ -88,6 +98,25 @@ func (c *Client) nameIn(ctx context.Context, dir, ino rfs.InodeID) (string, erro
 		}
 	}
 	return "", nil
+}
+
+// wholePath turns a path from the root of a further group into one from the real root. It fails with rfs.ErrStale if a
+// directory on the way is removed or moved meanwhile.
+func (c *Client) wholePath(ctx context.Context, inGroup string) (string, error) {
+	top, whole, _ := strings.Cut(strings.TrimPrefix(inGroup, "/"), "/")
+	number, err := strconv.ParseUint(top, 16, 64)
+	for dir := rfs.InodeID(number); err == nil && dir != rfs.RootInode; {
+		var a attr.Attr
+		var name string
+		if a, err = c.groups.first.GetattrLazy(ctx, dir); err == nil {
+			name, err = c.nameIn(ctx, a.Parent, dir)
+		}
+		if err == nil && name == "" {
+			err = rfs.ErrStale
+		}
+		dir, whole = a.Parent, path.Join(name, whole)
+	}
+	return "/" + whole, err
 }
 
 // listHashes returns a page of a ListHashes.

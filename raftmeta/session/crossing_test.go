@@ -154,3 +154,49 @@ func TestAGroupThatIsDownIsNoEmptyTree(t *testing.T) {
 		metatest.Must[[]string](t)(scanned(c.Ctx(), c.admin, scanOf(tree["shut"], &metapb.Scan{})))
 	})
 }
+
+func TestAWalkAsksForNoStub(t *testing.T) {
+	withGroups(t, func(t *testing.T, c *grouped) {
+		maker := c.session(attr.Events{})
+		outer := c.mkdir(maker, rfs.RootInode, "outer", attr.Birth{}).Inode
+		var stub rfs.InodeID
+		for i := range 8 {
+			dir := c.mkdir(maker, outer, fmt.Sprint(i), attr.Birth{}).Inode
+			stub = c.born(maker, dir, 1)
+			c.mkdir(maker, dir, "sub", attr.Birth{})
+			metatest.Must[attr.Attr](t)(c.touch(maker, stub, "f"))
+		}
+		metatest.OK(t, maker.CloseSession(c.Ctx()))
+		cl := c.session(attr.Events{})
+		var walk func(dir rfs.InodeID) int
+		walk = func(dir rfs.InodeID) (names int) {
+			list, _, err := cl.Readdir(c.Ctx(), dir, 0, 0, true)
+			metatest.OK(t, err)
+			for _, e := range list {
+				if a := metatest.Must[attr.Attr](t)(cl.Lookup(c.Ctx(), dir, e.Name)); a.IsDir() {
+					names += walk(a.Inode)
+				}
+			}
+			return names + len(list)
+		}
+		if names := walk(outer); names != 8*4 {
+			t.Errorf("the walk finds %d names", names)
+		}
+		parent := metatest.Must[attr.Attr](t)(cl.Getattr(c.Ctx(), stub)).Parent
+		list := &metapb.Query_ListTree{ListTree: &metapb.ListTree{Dirs: []uint64{uint64(parent), uint64(stub)}, Bytes: 4096}}
+		all := metatest.Must[*metapb.Response](t)(cl.service.Query(c.Ctx(), &metapb.Query{Op: list}, 8192)).GetBatch()
+		if all[0].GetTree() == 0 || all[1].GetTree() != 0 || all[1].GetAttr() != nil {
+			t.Errorf("ListTree answers %v for a directory, and %v for its stub", all[0], all[1])
+		}
+	})
+}
+
+func TestPublishNamesNoFileOfAnotherGroup(t *testing.T) {
+	withGroups(t, func(t *testing.T, c *grouped) {
+		cl := c.session(attr.Events{})
+		f := metatest.Must[attr.OpenResult](t)(cl.Create(c.Ctx(), rfs.RootInode, "", attr.CreateSpec{Mode: 0o644, Open: attr.OpenWrite}))
+		files := []*metapb.Published{{Path: []byte("f"), Inode: uint64(f.Attr.Inode)}}
+		_, err := cl.Publish(c.Ctx(), &metapb.Publish{Dir: uint64(c.born(cl, rfs.RootInode, 1)), Files: files})
+		wantError(t, "publish", err, rfs.ErrCrossDevice)
+	})
+}

@@ -56,7 +56,9 @@ func (s *Machine) cover(id rfs.SessionID, q *metapb.Query) (*metapb.Response, er
 	dir, index := rfs.InodeID(q.GetGetattr().GetInode()), s.Summary().Index
 	var failed error
 	tree := treeAbove(dir, func(ino rfs.InodeID) (n *Inode) {
-		n, failed = s.node(ino)
+		if n, failed = s.node(ino); n != nil && n.isStub() { // a tree ends at a border
+			return nil
+		}
 		return n
 	}, func(tree rfs.InodeID) bool {
 		s.mu.RLock()

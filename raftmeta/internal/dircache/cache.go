@@ -40,6 +40,8 @@ type Config struct {
 	Trace     *trace.Client // optional
 	// Delays counts the callers of DelayNames, so that several backlogs can share them. It is optional.
 	Delays *atomic.Int64
+	// IsBorder reports whether a directory may be in another Raft group. It must not wait, and is optional.
+	IsBorder func(rfs.InodeID) bool
 }
 
 // A Cache carries out a client's calls on names and attributes (calls.go). Its methods, and those of its exported
@@ -113,7 +115,8 @@ func New(service Service, cfg Config) (*Cache, *Backlog) {
 		mu: mu, table: table, inflight: inflight, opens: opens, histories: c.histories, trees: c.trees, numbers: c.numbers,
 	}
 	c.walker = &walker{
-		service: service, syncNames: cfg.SyncNames,
+		isBorder: cfg.IsBorder,
+		service:  service, syncNames: cfg.SyncNames,
 		acquirer: c.acquirer, lister: c.lister, sender: c.Sender, releaser: c.releaser,
 		mu: mu, table: table, inflight: inflight, histories: c.histories, credit: credit,
 	}

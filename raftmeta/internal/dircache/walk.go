@@ -21,6 +21,7 @@ import (
 type walker struct {
 	service   Service
 	syncNames bool // never ask for a delegation for changes
+	isBorder  func(rfs.InodeID) bool
 	acquirer  *acquirer
 	lister    *lister
 	sender    *Sender
@@ -184,7 +185,7 @@ func (w *walker) askAhead(parent, dir rfs.InodeID, mode grant.Mode) (all []reque
 func (w *walker) mayPrefetch(dir rfs.InodeID, mode grant.Mode) bool {
 	d, h := w.table.dir(dir), w.histories.peek(dir)
 	if mode == grant.Read {
-		return d == nil && (h == nil || h.mayAsk())
+		return d == nil && (h == nil || h.mayAsk()) && (w.isBorder == nil || !w.isBorder(dir))
 	}
 	return d != nil && d.shared && !d.kept.isLeaving() && (h == nil || h.isUncontended())
 }
