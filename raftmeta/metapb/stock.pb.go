@@ -385,7 +385,8 @@ type Stock struct {
 	Keep          int64                  `protobuf:"varint,1,opt,name=keep,proto3" json:"keep,omitempty"`
 	Files         int64                  `protobuf:"varint,2,opt,name=files,proto3" json:"files,omitempty"` // kept copies
 	Bytes         int64                  `protobuf:"varint,3,opt,name=bytes,proto3" json:"bytes,omitempty"`
-	Public        [][]byte               `protobuf:"bytes,4,rep,name=public,proto3" json:"public,omitempty"` // paths
+	Public        [][]byte               `protobuf:"bytes,4,rep,name=public,proto3" json:"public,omitempty"`    // paths. In a further Raft group the first name is the number of a top
+	Several       bool                   `protobuf:"varint,5,opt,name=several,proto3" json:"several,omitempty"` // other Raft groups have stocks, too
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -448,6 +449,13 @@ func (x *Stock) GetPublic() [][]byte {
 	return nil
 }
 
+func (x *Stock) GetSeveral() bool {
+	if x != nil {
+		return x.Several
+	}
+	return false
+}
+
 var File_raftmeta_metapb_stock_proto protoreflect.FileDescriptor
 
 const file_raftmeta_metapb_stock_proto_rawDesc = "" +
@@ -477,12 +485,13 @@ const file_raftmeta_metapb_stock_proto_rawDesc = "" +
 	"\aprivate\x18\x03 \x03(\x04R\aprivateB\a\n" +
 	"\x05_keep\"\n" +
 	"\n" +
-	"\bGetStock\"_\n" +
+	"\bGetStock\"y\n" +
 	"\x05Stock\x12\x12\n" +
 	"\x04keep\x18\x01 \x01(\x03R\x04keep\x12\x14\n" +
 	"\x05files\x18\x02 \x01(\x03R\x05files\x12\x14\n" +
 	"\x05bytes\x18\x03 \x01(\x03R\x05bytes\x12\x16\n" +
-	"\x06public\x18\x04 \x03(\fR\x06publicB\x15Z\x13rfs/raftmeta/metapbb\x06proto3"
+	"\x06public\x18\x04 \x03(\fR\x06public\x12\x18\n" +
+	"\aseveral\x18\x05 \x01(\bR\aseveralB\x15Z\x13rfs/raftmeta/metapbb\x06proto3"
 
 var (
 	file_raftmeta_metapb_stock_proto_rawDescOnce sync.Once

@@ -70,6 +70,9 @@ func (s *Machine) follow(t *Tx, op *grouppb.Followed) *metapb.Response {
 		s.accounts.followOwners(t, owners.GetAll())
 		self.OwnersLimited = owners.GetIndex()
 	}
+	if op.StockKeep != nil {
+		s.stock.setKeep(t, op.GetStockKeep())
+	}
 	if limits := op.GetLimits(); limits != nil {
 		s.jobs.rates.replace(t, limits.GetAll())
 	}
@@ -116,7 +119,7 @@ func (s *Machine) IsEmpty() bool {
 func (s *Machine) Report() *grouppb.Report {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	r := &grouppb.Report{Self: s.cluster.groups.self, Inodes: s.cluster.counters.Inodes, Returns: s.queue.returns()}
+	r := &grouppb.Report{Self: s.cluster.groups.self, Inodes: s.cluster.counters.Inodes, Returns: s.queue.returns(), StockKeep: s.stock.keep()}
 	for _, m := range s.cluster.members.Members {
 		r.Replicas = append(r.Replicas, attr.AddrToPB(m.Addr))
 	}

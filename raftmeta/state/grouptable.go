@@ -182,6 +182,9 @@ func (s *Machine) NewsFor(r *grouppb.Report, fenced uint32) *grouppb.News {
 			news.Followed.Returns = append(news.Followed.Returns, &metapb.Cursor{Target: x.ID[:], Returns: s.queue.cursors[x.ID].Returns})
 		}
 	}
+	if keep := s.stock.keepIn(r.GetSelf().GetNumber()); keep != r.GetStockKeep() {
+		news.Followed.StockKeep = &keep
+	}
 	if limited := s.accounts.owners.limited; limited != r.GetSelf().GetOwnersLimited() {
 		news.Followed.Owners = &grouppb.OwnerLimits{Index: limited}
 		for id, a := range s.accounts.byID {

@@ -9,6 +9,7 @@ import (
 	"rfs"
 	"rfs/internal/tree/permit"
 	"rfs/raftmeta/attr"
+	"rfs/raftmeta/internal/grouppb"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"
 )
@@ -22,6 +23,8 @@ import (
 //
 // A kept copy is a clone that has never had a name: a trashed inode with one ghost in the trash of attr.StockAccount.
 // So it outlasts all changes of the staged file, counts for no quota, and is freed by the leader like any ghost.
+//
+// No clone crosses a border, so each Raft group has a stock of its own. Further groups follow the first one's Keep.
 type stock struct {
 	*store
 	cluster  *cluster
@@ -77,12 +80,27 @@ func (st *stock) set(t *Tx, op *metapb.SetStock) *metapb.Response {
 		t.set(keyOf(t.half, kPublic).ino(dir), nil)
 	}
 	if st.public = next; op.Keep != nil {
-		st.aging.startClock(t)
-		st.trash.set(t, attr.StockAccount, op.GetKeep())
-		// With a Keep of 0 the copies are freed at once, unlike the names in a trash.
-		st.trash.bins[attr.StockAccount].Keep = op.GetKeep()
+		st.setKeep(t, op.GetKeep())
 	}
 	return &metapb.Response{}
+}
+
+func (st *stock) setKeep(t *Tx, keep int64) {
+	st.aging.startClock(t)
+	st.trash.set(t, attr.StockAccount, keep)
+	// With a Keep of 0 the copies are freed at once, unlike the names in a trash.
+	st.trash.bins[attr.StockAccount].Keep = keep
+}
+
+func (st *stock) keep() int64 { return st.trash.bins[attr.StockAccount].GetKeep() }
+
+// keepIn returns for how long a further Raft group is to keep copies. One that drains keeps none, so that it can get
+// empty.
+func (st *stock) keepIn(group uint32) int64 {
+	if st.cluster.groups.table.Find(group).GetState() > grouppb.Group_ACTIVE {
+		return 0
+	}
+	return st.keep()
 }
 
 // list returns how an inode with a recorded hash is indexed in the stock.

@@ -80,6 +80,9 @@ func ShowPublic(w io.Writer, all []PublicDir) {
 		if r.Left > 0 {
 			fmt.Fprintf(w, "; left out: %s that not everybody may read, or that are being changed or cannot be read", cli.Count(int(r.Left), "name"))
 		}
+		if r.Borders > 0 {
+			fmt.Fprintf(w, "; not included: %s in other metadata groups (declare each public by itself)", cli.Count(int(r.Borders), "tree"))
+		}
 		fmt.Fprintln(w)
 	}
 }

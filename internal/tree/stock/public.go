@@ -20,6 +20,8 @@ type Announced struct {
 	// Left counts the files and directories that were left out, because they are not world-readable or were being
 	// changed.
 	Left int64 `json:"left_out"`
+	// Borders counts the directories that were left out because they lie in another Raft group, with another stock.
+	Borders int64 `json:"in_other_groups,omitempty"`
 }
 
 // Announce adds the files below a public directory to the stock, and first hashes those that have no hash. It calls
@@ -42,6 +44,8 @@ func Announce(ctx context.Context, c *access.Cluster, top rfs.InodeID, progress 
 		}
 		err := access.HashesIn(ctx, d.anchor, nil).Each(func(x *metapb.Hashed) error {
 			switch kind := x.GetMode() & attr.TypeMask; {
+			case x.GetBorder():
+				sum.Borders++
 			case kind == attr.TypeDir && x.GetMode()&0o555 == 0o555:
 				dirs = append(dirs, rfs.InodeID(x.GetInode()))
 			case kind == attr.TypeDir, kind == attr.TypeFile && (x.GetReaders() != nil || x.GetWriters()):

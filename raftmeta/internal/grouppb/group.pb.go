@@ -838,6 +838,7 @@ type Report struct {
 	Returns       uint64 `protobuf:"varint,11,opt,name=returns,proto3" json:"returns,omitempty"` // the sum of Cursor.returns
 	LimitsStamp   uint64 `protobuf:"varint,12,opt,name=limits_stamp,json=limitsStamp,proto3" json:"limits_stamp,omitempty"`
 	WantsSpaces   bool   `protobuf:"varint,13,opt,name=wants_spaces,json=wantsSpaces,proto3" json:"wants_spaces,omitempty"`
+	StockKeep     int64  `protobuf:"varint,20,opt,name=stock_keep,json=stockKeep,proto3" json:"stock_keep,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -961,6 +962,13 @@ func (x *Report) GetWantsSpaces() bool {
 		return x.WantsSpaces
 	}
 	return false
+}
+
+func (x *Report) GetStockKeep() int64 {
+	if x != nil {
+		return x.StockKeep
+	}
+	return 0
 }
 
 type News struct {
@@ -1090,6 +1098,7 @@ type Followed struct {
 	Owners        *OwnerLimits           `protobuf:"bytes,5,opt,name=owners,proto3" json:"owners,omitempty"`
 	Limits        *RateLimits            `protobuf:"bytes,6,opt,name=limits,proto3" json:"limits,omitempty"`
 	Serves        bool                   `protobuf:"varint,7,opt,name=serves,proto3" json:"serves,omitempty"`
+	StockKeep     *int64                 `protobuf:"varint,20,opt,name=stock_keep,json=stockKeep,proto3,oneof" json:"stock_keep,omitempty"` // as in metapb.SetStock
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1171,6 +1180,13 @@ func (x *Followed) GetServes() bool {
 		return x.Serves
 	}
 	return false
+}
+
+func (x *Followed) GetStockKeep() int64 {
+	if x != nil && x.StockKeep != nil {
+		return *x.StockKeep
+	}
+	return 0
 }
 
 type OwnerLimits struct {
@@ -2187,7 +2203,7 @@ const file_raftmeta_internal_grouppb_group_proto_rawDesc = "" +
 	"recoveries\x12\x16\n" +
 	"\x06serves\x18\x04 \x01(\bR\x06serves\x12\x16\n" +
 	"\x06closed\x18\x05 \x01(\bR\x06closed\x12%\n" +
-	"\x0eowners_limited\x18\x06 \x01(\x04R\rownersLimited\"\x99\x03\n" +
+	"\x0eowners_limited\x18\x06 \x01(\x04R\rownersLimited\"\xb8\x03\n" +
 	"\x06Report\x12$\n" +
 	"\x04self\x18\x01 \x01(\v2\x10.rfs.groups.SelfR\x04self\x12,\n" +
 	"\breplicas\x18\x02 \x03(\v2\x10.rfs.metapb.AddrR\breplicas\x12\x1f\n" +
@@ -2204,7 +2220,9 @@ const file_raftmeta_internal_grouppb_group_proto_rawDesc = "" +
 	" \x01(\x04R\ftableVersion\x12\x18\n" +
 	"\areturns\x18\v \x01(\x04R\areturns\x12!\n" +
 	"\flimits_stamp\x18\f \x01(\x04R\vlimitsStamp\x12!\n" +
-	"\fwants_spaces\x18\r \x01(\bR\vwantsSpaces\"\xd0\x02\n" +
+	"\fwants_spaces\x18\r \x01(\bR\vwantsSpaces\x12\x1d\n" +
+	"\n" +
+	"stock_keep\x18\x14 \x01(\x03R\tstockKeep\"\xd0\x02\n" +
 	"\x04News\x12\x1b\n" +
 	"\tmap_epoch\x18\x01 \x01(\rR\bmapEpoch\x12'\n" +
 	"\x05table\x18\x02 \x01(\v2\x11.rfs.groups.TableR\x05table\x12\x12\n" +
@@ -2216,7 +2234,7 @@ const file_raftmeta_internal_grouppb_group_proto_rawDesc = "" +
 	"\flimits_stamp\x18\b \x01(\x04R\vlimitsStamp\x120\n" +
 	"\x06spaces\x18\t \x03(\v2\x18.rfs.metapb.TargetReportR\x06spaces\x12\x18\n" +
 	"\astarved\x18\n" +
-	" \x01(\x04R\astarved\"\x82\x02\n" +
+	" \x01(\x04R\astarved\"\xb5\x02\n" +
 	"\bFollowed\x12\x10\n" +
 	"\x03map\x18\x01 \x01(\fR\x03map\x12%\n" +
 	"\x0emap_difference\x18\x02 \x01(\fR\rmapDifference\x12\x16\n" +
@@ -2224,7 +2242,10 @@ const file_raftmeta_internal_grouppb_group_proto_rawDesc = "" +
 	"\areturns\x18\x04 \x03(\v2\x12.rfs.metapb.CursorR\areturns\x12/\n" +
 	"\x06owners\x18\x05 \x01(\v2\x17.rfs.groups.OwnerLimitsR\x06owners\x12.\n" +
 	"\x06limits\x18\x06 \x01(\v2\x16.rfs.groups.RateLimitsR\x06limits\x12\x16\n" +
-	"\x06serves\x18\a \x01(\bR\x06serves\"H\n" +
+	"\x06serves\x18\a \x01(\bR\x06serves\x12\"\n" +
+	"\n" +
+	"stock_keep\x18\x14 \x01(\x03H\x00R\tstockKeep\x88\x01\x01B\r\n" +
+	"\v_stock_keep\"H\n" +
 	"\vOwnerLimits\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12#\n" +
 	"\x03all\x18\x02 \x03(\v2\x11.rfs.metapb.QuotaR\x03all\"5\n" +
@@ -2430,6 +2451,7 @@ func file_raftmeta_internal_grouppb_group_proto_init() {
 		(*Query_GiveBack)(nil),
 		(*Query_Keeps)(nil),
 	}
+	file_raftmeta_internal_grouppb_group_proto_msgTypes[8].OneofWrappers = []any{}
 	file_raftmeta_internal_grouppb_group_proto_msgTypes[11].OneofWrappers = []any{
 		(*Intent_Make)(nil),
 		(*Intent_Rmdir)(nil),
