@@ -192,7 +192,7 @@ func TestBordersChangeNeitherHashesNorSizesNorPaths(t *testing.T) {
 			s.Errorf("the sizes, by walks and by counters, are %v", sizes)
 		}
 		const deep = "/b/mid/one/sub/two/f"
-		if got := control.Paths(s.Context(), s.meta, rfs.RootInode, map[rfs.InodeID]bool{s.inode(deep): true}); got[s.inode(deep)] != deep {
+		if got := paging.Paths(s.Context(), s.meta, rfs.RootInode, map[rfs.InodeID]bool{s.inode(deep): true}); got[s.inode(deep)] != deep {
 			s.Errorf("%s has the path %q", deep, got)
 		}
 	})
