@@ -10272,9 +10272,10 @@ func (x *RemoveMember) GetId() uint64 {
 // Backup asks for a chunk of the state: Response.value, and eof with the last.
 type Backup struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`           // the asker's choice, not 0
-	Seq           uint64                 `protobuf:"varint,2,opt,name=seq,proto3" json:"seq,omitempty"`         // from 0
-	Replica       uint64                 `protobuf:"varint,3,opt,name=replica,proto3" json:"replica,omitempty"` // Response.member of the first chunk: only that replica has the others; since version 8
+	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`                             // the asker's choice, not 0
+	Seq           uint64                 `protobuf:"varint,2,opt,name=seq,proto3" json:"seq,omitempty"`                           // from 0
+	Replica       uint64                 `protobuf:"varint,3,opt,name=replica,proto3" json:"replica,omitempty"`                   // Response.member of the first chunk: only that replica has the others; since version 8
+	OneGroup      bool                   `protobuf:"varint,8,opt,name=one_group,json=oneGroup,proto3" json:"one_group,omitempty"` // the asker knows that the cluster may have other Raft groups; since version 8
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -10328,6 +10329,13 @@ func (x *Backup) GetReplica() uint64 {
 		return x.Replica
 	}
 	return 0
+}
+
+func (x *Backup) GetOneGroup() bool {
+	if x != nil {
+		return x.OneGroup
+	}
+	return false
 }
 
 type Transfer struct {
@@ -12222,11 +12230,12 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\tAddMember\x12$\n" +
 	"\x04addr\x18\x01 \x01(\v2\x10.rfs.metapb.AddrR\x04addr\"\x1e\n" +
 	"\fRemoveMember\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\x04R\x02id\"D\n" +
+	"\x02id\x18\x01 \x01(\x04R\x02id\"a\n" +
 	"\x06Backup\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x10\n" +
 	"\x03seq\x18\x02 \x01(\x04R\x03seq\x12\x18\n" +
-	"\areplica\x18\x03 \x01(\x04R\areplica\"\x1a\n" +
+	"\areplica\x18\x03 \x01(\x04R\areplica\x12\x1b\n" +
+	"\tone_group\x18\b \x01(\bR\boneGroup\"\x1a\n" +
 	"\bTransfer\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\"\x1f\n" +
 	"\aUpgrade\x12\x14\n" +

@@ -36,6 +36,9 @@ func (r *Replica) serveAdmin(ctx context.Context, _ transport.Request, m *metapb
 		return rep
 	}
 	if op := m.GetBackup(); op != nil {
+		if !op.GetOneGroup() && r.st.Standing().Several { // it would take a part for the whole
+			return metapb.Refuse(wire.StatusUnsupported, "the cluster has several metadata groups, which this rfs does not know: upgrade it")
+		}
 		return r.group.Backup(op)
 	}
 	if op := m.GetListSlowOps(); op != nil {

@@ -78,7 +78,7 @@ func (c *Client) BackupGroup(ctx context.Context, w io.Writer, progress func(byt
 		return 0, 0, err
 	}
 	bytes = int64(n)
-	source := backupSource{c: c, op: &metapb.Backup{Id: random.Uint64() | 1}}
+	source := backupSource{c: c, op: &metapb.Backup{Id: random.Uint64() | 1, OneGroup: true}}
 	for eof := false; !eof; {
 		rep, err := source.next(ctx)
 		if err != nil {

@@ -11,6 +11,7 @@ import (
 
 	"rfs"
 	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metapb"
 	"rfs/raftmeta/metatest"
 	"rfs/raftmeta/replica"
 	"rfs/transport"
@@ -350,5 +351,12 @@ func TestGroupsAreSpreadOverDomainsAndLeaders(t *testing.T) {
 		if len(leaders) != 5 {
 			t.Errorf("5 groups have their leaders on %v", leaders)
 		}
+	})
+}
+
+func TestAnEarlierReleaseGetsNoBackupOfOneGroup(t *testing.T) {
+	withGroups(t, func(t *testing.T, c *grouped) {
+		_, err := c.admin.admin(c.Ctx(), &metapb.AdminRequest{Kind: &metapb.AdminRequest_Backup{Backup: &metapb.Backup{Id: 1}}})
+		wantError(t, "backup", err, rfs.ErrUnsupported)
 	})
 }
