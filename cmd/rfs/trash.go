@@ -73,7 +73,7 @@ func (o *options) showSettings(c *cobra.Command, dirs []string, show func(io.Wri
 		if err := step(ctx, p); err != nil {
 			return err
 		}
-		rules, err := p.Rules(ctx)
+		rules, err := p.Settings(ctx)
 		if err == nil && !o.json {
 			show(c.OutOrStdout(), rules)
 		} else if err == nil {

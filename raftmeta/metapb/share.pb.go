@@ -1290,7 +1290,8 @@ func (*SpareSnapshot) Descriptor() ([]byte, []int) {
 // ListSnapshots asks for the set of the account that has the directory. With SubtreeReply.more, later snapshots did not fit.
 type ListSnapshots struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	After         uint64                 `protobuf:"varint,1,opt,name=after,proto3" json:"after,omitempty"`
+	After         uint64                 `protobuf:"varint,1,opt,name=after,proto3" json:"after,omitempty"`   // leaves out those with an index from 1 up to this one
+	Border        uint64                 `protobuf:"varint,2,opt,name=border,proto3" json:"border,omitempty"` // the question is about this directory of another Raft group, which has its name in the one of the query
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1328,6 +1329,13 @@ func (*ListSnapshots) Descriptor() ([]byte, []int) {
 func (x *ListSnapshots) GetAfter() uint64 {
 	if x != nil {
 		return x.After
+	}
+	return 0
+}
+
+func (x *ListSnapshots) GetBorder() uint64 {
+	if x != nil {
+		return x.Border
 	}
 	return 0
 }
@@ -1663,9 +1671,10 @@ const file_raftmeta_metapb_share_proto_rawDesc = "" +
 	"\x0eRemoveSnapshot\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\fR\x04name\x123\n" +
 	"\x06reason\x18\x02 \x01(\x0e2\x1b.rfs.metapb.Eviction.ReasonR\x06reason\"\x0f\n" +
-	"\rSpareSnapshot\"%\n" +
+	"\rSpareSnapshot\"=\n" +
 	"\rListSnapshots\x12\x14\n" +
-	"\x05after\x18\x01 \x01(\x04R\x05after\"%\n" +
+	"\x05after\x18\x01 \x01(\x04R\x05after\x12\x16\n" +
+	"\x06border\x18\x02 \x01(\x04R\x06border\"%\n" +
 	"\x0fSnapshotsSynced\x12\x12\n" +
 	"\x04tags\x18\x01 \x03(\rR\x04tags\"(\n" +
 	"\fDropVersions\x12\x18\n" +

@@ -602,7 +602,7 @@ type SubtreeReply struct {
 	Changes       []*Change              `protobuf:"bytes,6,rep,name=changes,proto3" json:"changes,omitempty"`
 	Stream        *StreamCursor          `protobuf:"bytes,7,opt,name=stream,proto3" json:"stream,omitempty"`
 	Behind        bool                   `protobuf:"varint,8,opt,name=behind,proto3" json:"behind,omitempty"` // the stream no longer has the changes at the cursor
-	More          bool                   `protobuf:"varint,9,opt,name=more,proto3" json:"more,omitempty"`     // it has more changes than this page, or a directory more entries
+	More          bool                   `protobuf:"varint,9,opt,name=more,proto3" json:"more,omitempty"`     // it has more changes than this page, or a directory more entries, or a trash parts in other Raft groups
 	Trash         *Trash                 `protobuf:"bytes,10,opt,name=trash,proto3" json:"trash,omitempty"`
 	Rules         []*AgeRule             `protobuf:"bytes,11,rep,name=rules,proto3" json:"rules,omitempty"`
 	Paused        int64                  `protobuf:"varint,12,opt,name=paused,proto3" json:"paused,omitempty"` // ns for which a jump of the clock holds the purge and the trash up
@@ -790,9 +790,12 @@ func (x *SubtreeReply) GetCrossing() *Crossing {
 
 // Crossing says that a query has reached a directory of another Raft group. The caller may enter all directories above it.
 type Crossing struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Rest          *SubtreeQuery          `protobuf:"bytes,1,opt,name=rest,proto3" json:"rest,omitempty"`        // for that group, without caller and bytes
-	Resumed       bool                   `protobuf:"varint,2,opt,name=resumed,proto3" json:"resumed,omitempty"` // the cursor of a scan has led into that directory, so ScanCursor.inner belongs to it
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Rest    *SubtreeQuery          `protobuf:"bytes,1,opt,name=rest,proto3" json:"rest,omitempty"`        // for that group, without caller and bytes
+	Resumed bool                   `protobuf:"varint,2,opt,name=resumed,proto3" json:"resumed,omitempty"` // the cursor of a scan has led into that directory, so ScanCursor.inner belongs to it
+	// To a command, without rest: its first route leads to this directory, by so many names.
+	Top           uint64 `protobuf:"varint,3,opt,name=top,proto3" json:"top,omitempty"`
+	Names         uint32 `protobuf:"varint,4,opt,name=names,proto3" json:"names,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -841,6 +844,20 @@ func (x *Crossing) GetResumed() bool {
 	return false
 }
 
+func (x *Crossing) GetTop() uint64 {
+	if x != nil {
+		return x.Top
+	}
+	return 0
+}
+
+func (x *Crossing) GetNames() uint32 {
+	if x != nil {
+		return x.Names
+	}
+	return 0
+}
+
 // Scan walks a tree, depth first. Each page is of one moment.
 type Scan struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
@@ -856,8 +873,9 @@ type Scan struct {
 	//	*Scan_Sums
 	Kind isScan_Kind `protobuf_oneof:"kind"`
 	// For a directory that has its name in another Raft group:
-	Name          []byte `protobuf:"bytes,16,opt,name=name,proto3" json:"name,omitempty"`
-	Way           []byte `protobuf:"bytes,17,opt,name=way,proto3" json:"way,omitempty"` // its path from the directory at which the scan began. All found paths begin with it
+	Name          []byte   `protobuf:"bytes,16,opt,name=name,proto3" json:"name,omitempty"`
+	Way           []byte   `protobuf:"bytes,17,opt,name=way,proto3" json:"way,omitempty"`                 // its path from the directory at which the scan began. All found paths begin with it
+	Numbers       []uint64 `protobuf:"varint,18,rep,packed,name=numbers,proto3" json:"numbers,omitempty"` // in the trash: those of way, as in Route
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -971,6 +989,13 @@ func (x *Scan) GetName() []byte {
 func (x *Scan) GetWay() []byte {
 	if x != nil {
 		return x.Way
+	}
+	return nil
+}
+
+func (x *Scan) GetNumbers() []uint64 {
+	if x != nil {
+		return x.Numbers
 	}
 	return nil
 }
@@ -1716,6 +1741,8 @@ func (x *Routes) GetAll() []*Route {
 type GetRules struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Below         [][]byte               `protobuf:"bytes,1,rep,name=below,proto3" json:"below,omitempty"`
+	Total         bool                   `protobuf:"varint,2,opt,name=total,proto3" json:"total,omitempty"` // count what the trash has in all Raft groups
+	Part          *Trash                 `protobuf:"bytes,3,opt,name=part,proto3" json:"part,omitempty"`    // from the session: asks a Raft group only for its part of this trash
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1753,6 +1780,20 @@ func (*GetRules) Descriptor() ([]byte, []int) {
 func (x *GetRules) GetBelow() [][]byte {
 	if x != nil {
 		return x.Below
+	}
+	return nil
+}
+
+func (x *GetRules) GetTotal() bool {
+	if x != nil {
+		return x.Total
+	}
+	return false
+}
+
+func (x *GetRules) GetPart() *Trash {
+	if x != nil {
+		return x.Part
 	}
 	return nil
 }
@@ -1802,15 +1843,18 @@ func (x *SetTrash) GetKeep() int64 {
 }
 
 type Trash struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Account       uint64                 `protobuf:"varint,1,opt,name=account,proto3" json:"account,omitempty"`
-	Off           bool                   `protobuf:"varint,2,opt,name=off,proto3" json:"off,omitempty"` // it only keeps what it has
-	Keep          int64                  `protobuf:"varint,3,opt,name=keep,proto3" json:"keep,omitempty"`
-	Files         int64                  `protobuf:"varint,4,opt,name=files,proto3" json:"files,omitempty"` // names
-	Bytes         int64                  `protobuf:"varint,5,opt,name=bytes,proto3" json:"bytes,omitempty"`
-	Oldest        int64                  `protobuf:"varint,6,opt,name=oldest,proto3" json:"oldest,omitempty"` // no name was removed earlier
-	First         uint64                 `protobuf:"varint,7,opt,name=first,proto3" json:"first,omitempty"`   // no name has a lower number
-	Origin        uint64                 `protobuf:"varint,8,opt,name=origin,proto3" json:"origin,omitempty"` // the account that its ghosts name, if its directory has been restored under a new number
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Account uint64                 `protobuf:"varint,1,opt,name=account,proto3" json:"account,omitempty"`
+	Off     bool                   `protobuf:"varint,2,opt,name=off,proto3" json:"off,omitempty"` // it only keeps what it has
+	Keep    int64                  `protobuf:"varint,3,opt,name=keep,proto3" json:"keep,omitempty"`
+	Files   int64                  `protobuf:"varint,4,opt,name=files,proto3" json:"files,omitempty"` // names
+	Bytes   int64                  `protobuf:"varint,5,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	Oldest  int64                  `protobuf:"varint,6,opt,name=oldest,proto3" json:"oldest,omitempty"` // no name was removed earlier
+	First   uint64                 `protobuf:"varint,7,opt,name=first,proto3" json:"first,omitempty"`   // no name has a lower number
+	Origin  uint64                 `protobuf:"varint,8,opt,name=origin,proto3" json:"origin,omitempty"` // the account that its ghosts name, if its directory has been restored under a new number
+	// With several Raft groups:
+	Protected     bool `protobuf:"varint,9,opt,name=protected,proto3" json:"protected,omitempty"` // by a policy in another group
+	Border        bool `protobuf:"varint,10,opt,name=border,proto3" json:"border,omitempty"`      // it has the name of a directory in another group, for as long as the trash there has the directory
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1899,6 +1943,20 @@ func (x *Trash) GetOrigin() uint64 {
 		return x.Origin
 	}
 	return 0
+}
+
+func (x *Trash) GetProtected() bool {
+	if x != nil {
+		return x.Protected
+	}
+	return false
+}
+
+func (x *Trash) GetBorder() bool {
+	if x != nil {
+		return x.Border
+	}
+	return false
 }
 
 // DirSettings is what the ghost of a directory keeps for its return, since version 7.
@@ -2058,6 +2116,7 @@ type AgeRule struct {
 	ExemptGids    []uint32               `protobuf:"varint,6,rep,packed,name=exempt_gids,json=exemptGids,proto3" json:"exempt_gids,omitempty"`
 	NoTrash       bool                   `protobuf:"varint,7,opt,name=no_trash,json=noTrash,proto3" json:"no_trash,omitempty"`
 	From          int64                  `protobuf:"varint,8,opt,name=from,proto3" json:"from,omitempty"` // nothing is removed before this time; the service fills it in
+	Set           int64                  `protobuf:"varint,9,opt,name=set,proto3" json:"set,omitempty"`   // with several Raft groups: when an admin last set it; the service fills it in
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2144,6 +2203,13 @@ func (x *AgeRule) GetNoTrash() bool {
 func (x *AgeRule) GetFrom() int64 {
 	if x != nil {
 		return x.From
+	}
+	return 0
+}
+
+func (x *AgeRule) GetSet() int64 {
+	if x != nil {
+		return x.Set
 	}
 	return 0
 }
@@ -2265,7 +2331,9 @@ func (x *Tick) GetElapsed() int64 {
 // OpenStream begins or prolongs the stream of an account. The answer has the cursor of its next change.
 type OpenStream struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Cursor        *StreamCursor          `protobuf:"bytes,1,opt,name=cursor,proto3" json:"cursor,omitempty"`
+	Cursor        *StreamCursor          `protobuf:"bytes,1,opt,name=cursor,proto3" json:"cursor,omitempty"`          // none: the account that has the directory
+	Everywhere    bool                   `protobuf:"varint,2,opt,name=everywhere,proto3" json:"everywhere,omitempty"` // the session opens the stream's parts in the other Raft groups, too
+	Part          bool                   `protobuf:"varint,3,opt,name=part,proto3" json:"part,omitempty"`             // from the session, to the root of such a group
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2307,11 +2375,28 @@ func (x *OpenStream) GetCursor() *StreamCursor {
 	return nil
 }
 
+func (x *OpenStream) GetEverywhere() bool {
+	if x != nil {
+		return x.Everywhere
+	}
+	return false
+}
+
+func (x *OpenStream) GetPart() bool {
+	if x != nil {
+		return x.Part
+	}
+	return false
+}
+
 type StreamCursor struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Group         uint32                 `protobuf:"varint,1,opt,name=group,proto3" json:"group,omitempty"` // of Raft
-	Account       uint64                 `protobuf:"varint,2,opt,name=account,proto3" json:"account,omitempty"`
-	Number        uint64                 `protobuf:"varint,3,opt,name=number,proto3" json:"number,omitempty"` // of the next change
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Group   uint32                 `protobuf:"varint,1,opt,name=group,proto3" json:"group,omitempty"` // of Raft
+	Account uint64                 `protobuf:"varint,2,opt,name=account,proto3" json:"account,omitempty"`
+	Number  uint64                 `protobuf:"varint,3,opt,name=number,proto3" json:"number,omitempty"` // of the next change
+	// Once the account has had directories of other Raft groups below it:
+	Epoch         uint64          `protobuf:"varint,4,opt,name=epoch,proto3" json:"epoch,omitempty"` // tells the stream from earlier ones of the account
+	Parts         []*StreamCursor `protobuf:"bytes,5,rep,name=parts,proto3" json:"parts,omitempty"`  // only group and number. A group without one is read from its first change
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2367,11 +2452,28 @@ func (x *StreamCursor) GetNumber() uint64 {
 	return 0
 }
 
+func (x *StreamCursor) GetEpoch() uint64 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *StreamCursor) GetParts() []*StreamCursor {
+	if x != nil {
+		return x.Parts
+	}
+	return nil
+}
+
 // ReadStream asks for the changes from a cursor on. The leader waits up to a second for the first.
 type ReadStream struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Cursor        *StreamCursor          `protobuf:"bytes,1,opt,name=cursor,proto3" json:"cursor,omitempty"`
-	Recursive     bool                   `protobuf:"varint,2,opt,name=recursive,proto3" json:"recursive,omitempty"`
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Cursor    *StreamCursor          `protobuf:"bytes,1,opt,name=cursor,proto3" json:"cursor,omitempty"`
+	Recursive bool                   `protobuf:"varint,2,opt,name=recursive,proto3" json:"recursive,omitempty"`
+	// From the session:
+	AtOnce        bool   `protobuf:"varint,3,opt,name=at_once,json=atOnce,proto3" json:"at_once,omitempty"` // without the wait
+	PartIn        uint64 `protobuf:"varint,4,opt,name=part_in,json=partIn,proto3" json:"part_in,omitempty"` // to the root of another Raft group: its changes below this directory
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2420,13 +2522,31 @@ func (x *ReadStream) GetRecursive() bool {
 	return false
 }
 
+func (x *ReadStream) GetAtOnce() bool {
+	if x != nil {
+		return x.AtOnce
+	}
+	return false
+}
+
+func (x *ReadStream) GetPartIn() uint64 {
+	if x != nil {
+		return x.PartIn
+	}
+	return 0
+}
+
 type Change struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Number        uint64                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
-	Kind          uint32                 `protobuf:"varint,2,opt,name=kind,proto3" json:"kind,omitempty"` // a bit of inotify(7), and IN_ISDIR
-	Path          []byte                 `protobuf:"bytes,3,opt,name=path,proto3" json:"path,omitempty"`  // from the directory, as it was then
-	Inode         uint64                 `protobuf:"varint,4,opt,name=inode,proto3" json:"inode,omitempty"`
-	Time          int64                  `protobuf:"varint,5,opt,name=time,proto3" json:"time,omitempty"`
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Number uint64                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
+	Kind   uint32                 `protobuf:"varint,2,opt,name=kind,proto3" json:"kind,omitempty"` // a bit of inotify(7), and IN_ISDIR
+	Path   []byte                 `protobuf:"bytes,3,opt,name=path,proto3" json:"path,omitempty"`  // from the directory, as it was then
+	Inode  uint64                 `protobuf:"varint,4,opt,name=inode,proto3" json:"inode,omitempty"`
+	Time   int64                  `protobuf:"varint,5,opt,name=time,proto3" json:"time,omitempty"`
+	Part   uint32                 `protobuf:"varint,6,opt,name=part,proto3" json:"part,omitempty"` // the Raft group, if number is of one of StreamCursor.parts
+	// For the session, which removes them:
+	Unchecked     []uint64 `protobuf:"varint,7,rep,packed,name=unchecked,proto3" json:"unchecked,omitempty"` // the directories on the path that lie in other groups. The caller must be able to list them
+	Owns          bool     `protobuf:"varint,8,opt,name=owns,proto3" json:"owns,omitempty"`                  // the caller counts as able to list those that are gone
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2494,6 +2614,27 @@ func (x *Change) GetTime() int64 {
 		return x.Time
 	}
 	return 0
+}
+
+func (x *Change) GetPart() uint32 {
+	if x != nil {
+		return x.Part
+	}
+	return 0
+}
+
+func (x *Change) GetUnchecked() []uint64 {
+	if x != nil {
+		return x.Unchecked
+	}
+	return nil
+}
+
+func (x *Change) GetOwns() bool {
+	if x != nil {
+		return x.Owns
+	}
+	return false
 }
 
 var File_raftmeta_metapb_subtree_proto protoreflect.FileDescriptor
@@ -2568,10 +2709,12 @@ const file_raftmeta_metapb_subtree_proto_rawDesc = "" +
 	"\x04next\x18\x11 \x01(\fR\x04next\x12*\n" +
 	"\x06hashed\x18\x12 \x03(\v2\x12.rfs.metapb.HashedR\x06hashed\x12\x1a\n" +
 	"\bstagings\x18\x13 \x03(\x06R\bstagings\x120\n" +
-	"\bcrossing\x18\x1e \x01(\v2\x14.rfs.metapb.CrossingR\bcrossing\"R\n" +
+	"\bcrossing\x18\x1e \x01(\v2\x14.rfs.metapb.CrossingR\bcrossing\"z\n" +
 	"\bCrossing\x12,\n" +
 	"\x04rest\x18\x01 \x01(\v2\x18.rfs.metapb.SubtreeQueryR\x04rest\x12\x18\n" +
-	"\aresumed\x18\x02 \x01(\bR\aresumed\"\xc6\x02\n" +
+	"\aresumed\x18\x02 \x01(\bR\aresumed\x12\x10\n" +
+	"\x03top\x18\x03 \x01(\x04R\x03top\x12\x14\n" +
+	"\x05names\x18\x04 \x01(\rR\x05names\"\xe0\x02\n" +
 	"\x04Scan\x12\x14\n" +
 	"\x05below\x18\x01 \x03(\fR\x05below\x12*\n" +
 	"\x06filter\x18\x02 \x01(\v2\x12.rfs.metapb.FilterR\x06filter\x12\x19\n" +
@@ -2583,7 +2726,8 @@ const file_raftmeta_metapb_subtree_proto_rawDesc = "" +
 	"\x04sums\x18\n" +
 	" \x01(\v2\x10.rfs.metapb.SumsH\x00R\x04sums\x12\x12\n" +
 	"\x04name\x18\x10 \x01(\fR\x04name\x12\x10\n" +
-	"\x03way\x18\x11 \x01(\fR\x03wayB\x06\n" +
+	"\x03way\x18\x11 \x01(\fR\x03way\x12\x18\n" +
+	"\anumbers\x18\x12 \x03(\x04R\anumbersB\x06\n" +
 	"\x04kindB\b\n" +
 	"\x06_depth\"\xd9\x01\n" +
 	"\x06Filter\x12\x14\n" +
@@ -2645,11 +2789,13 @@ const file_raftmeta_metapb_subtree_proto_rawDesc = "" +
 	"\anumbers\x18\x02 \x03(\x04R\anumbers\x12\x14\n" +
 	"\x05inode\x18\x03 \x01(\x04R\x05inode\"-\n" +
 	"\x06Routes\x12#\n" +
-	"\x03all\x18\x01 \x03(\v2\x11.rfs.metapb.RouteR\x03all\" \n" +
+	"\x03all\x18\x01 \x03(\v2\x11.rfs.metapb.RouteR\x03all\"]\n" +
 	"\bGetRules\x12\x14\n" +
-	"\x05below\x18\x01 \x03(\fR\x05below\"\x1e\n" +
+	"\x05below\x18\x01 \x03(\fR\x05below\x12\x14\n" +
+	"\x05total\x18\x02 \x01(\bR\x05total\x12%\n" +
+	"\x04part\x18\x03 \x01(\v2\x11.rfs.metapb.TrashR\x04part\"\x1e\n" +
 	"\bSetTrash\x12\x12\n" +
-	"\x04keep\x18\x01 \x01(\x03R\x04keep\"\xb9\x01\n" +
+	"\x04keep\x18\x01 \x01(\x03R\x04keep\"\xef\x01\n" +
 	"\x05Trash\x12\x18\n" +
 	"\aaccount\x18\x01 \x01(\x04R\aaccount\x12\x10\n" +
 	"\x03off\x18\x02 \x01(\bR\x03off\x12\x12\n" +
@@ -2658,7 +2804,10 @@ const file_raftmeta_metapb_subtree_proto_rawDesc = "" +
 	"\x05bytes\x18\x05 \x01(\x03R\x05bytes\x12\x16\n" +
 	"\x06oldest\x18\x06 \x01(\x03R\x06oldest\x12\x14\n" +
 	"\x05first\x18\a \x01(\x04R\x05first\x12\x16\n" +
-	"\x06origin\x18\b \x01(\x04R\x06origin\"\xcd\x01\n" +
+	"\x06origin\x18\b \x01(\x04R\x06origin\x12\x1c\n" +
+	"\tprotected\x18\t \x01(\bR\tprotected\x12\x16\n" +
+	"\x06border\x18\n" +
+	" \x01(\bR\x06border\"\xcd\x01\n" +
 	"\vDirSettings\x12\x18\n" +
 	"\aaccount\x18\x01 \x01(\bR\aaccount\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x03R\x05bytes\x12\x14\n" +
@@ -2669,7 +2818,7 @@ const file_raftmeta_metapb_subtree_proto_rawDesc = "" +
 	"\tFreeTrash\x12\x18\n" +
 	"\aaccount\x18\x01 \x01(\x04R\aaccount\x12\x14\n" +
 	"\x05until\x18\x02 \x01(\x03R\x05until\x12\x14\n" +
-	"\x05bytes\x18\x03 \x01(\x03R\x05bytes\"\xd6\x01\n" +
+	"\x05bytes\x18\x03 \x01(\x03R\x05bytes\"\xe8\x01\n" +
 	"\aAgeRule\x12\x18\n" +
 	"\aaccount\x18\x01 \x01(\x04R\aaccount\x12\x14\n" +
 	"\x05older\x18\x02 \x01(\x03R\x05older\x12\x12\n" +
@@ -2680,31 +2829,43 @@ const file_raftmeta_metapb_subtree_proto_rawDesc = "" +
 	"\vexempt_gids\x18\x06 \x03(\rR\n" +
 	"exemptGids\x12\x19\n" +
 	"\bno_trash\x18\a \x01(\bR\anoTrash\x12\x12\n" +
-	"\x04from\x18\b \x01(\x03R\x04from\"\x92\x01\n" +
+	"\x04from\x18\b \x01(\x03R\x04from\x12\x10\n" +
+	"\x03set\x18\t \x01(\x03R\x03set\"\x92\x01\n" +
 	"\x06Expire\x12\x18\n" +
 	"\aaccount\x18\x01 \x01(\x04R\aaccount\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\x03R\x04from\x12(\n" +
 	"\x05files\x18\x03 \x01(\v2\x12.rfs.metapb.RoutesR\x05files\x120\n" +
 	"\areached\x18\x04 \x01(\v2\x16.rfs.metapb.ScanCursorR\areached\" \n" +
 	"\x04Tick\x12\x18\n" +
-	"\aelapsed\x18\x01 \x01(\x03R\aelapsed\">\n" +
+	"\aelapsed\x18\x01 \x01(\x03R\aelapsed\"r\n" +
 	"\n" +
 	"OpenStream\x120\n" +
-	"\x06cursor\x18\x01 \x01(\v2\x18.rfs.metapb.StreamCursorR\x06cursor\"V\n" +
+	"\x06cursor\x18\x01 \x01(\v2\x18.rfs.metapb.StreamCursorR\x06cursor\x12\x1e\n" +
+	"\n" +
+	"everywhere\x18\x02 \x01(\bR\n" +
+	"everywhere\x12\x12\n" +
+	"\x04part\x18\x03 \x01(\bR\x04part\"\x9c\x01\n" +
 	"\fStreamCursor\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\rR\x05group\x12\x18\n" +
 	"\aaccount\x18\x02 \x01(\x04R\aaccount\x12\x16\n" +
-	"\x06number\x18\x03 \x01(\x04R\x06number\"\\\n" +
+	"\x06number\x18\x03 \x01(\x04R\x06number\x12\x14\n" +
+	"\x05epoch\x18\x04 \x01(\x04R\x05epoch\x12.\n" +
+	"\x05parts\x18\x05 \x03(\v2\x18.rfs.metapb.StreamCursorR\x05parts\"\x8e\x01\n" +
 	"\n" +
 	"ReadStream\x120\n" +
 	"\x06cursor\x18\x01 \x01(\v2\x18.rfs.metapb.StreamCursorR\x06cursor\x12\x1c\n" +
-	"\trecursive\x18\x02 \x01(\bR\trecursive\"r\n" +
+	"\trecursive\x18\x02 \x01(\bR\trecursive\x12\x17\n" +
+	"\aat_once\x18\x03 \x01(\bR\x06atOnce\x12\x17\n" +
+	"\apart_in\x18\x04 \x01(\x04R\x06partIn\"\xb8\x01\n" +
 	"\x06Change\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\rR\x04kind\x12\x12\n" +
 	"\x04path\x18\x03 \x01(\fR\x04path\x12\x14\n" +
 	"\x05inode\x18\x04 \x01(\x04R\x05inode\x12\x12\n" +
-	"\x04time\x18\x05 \x01(\x03R\x04timeB\x15Z\x13rfs/raftmeta/metapbb\x06proto3"
+	"\x04time\x18\x05 \x01(\x03R\x04time\x12\x12\n" +
+	"\x04part\x18\x06 \x01(\rR\x04part\x12\x1c\n" +
+	"\tunchecked\x18\a \x03(\x04R\tunchecked\x12\x12\n" +
+	"\x04owns\x18\b \x01(\bR\x04ownsB\x15Z\x13rfs/raftmeta/metapbb\x06proto3"
 
 var (
 	file_raftmeta_metapb_subtree_proto_rawDescOnce sync.Once
@@ -2810,17 +2971,19 @@ var file_raftmeta_metapb_subtree_proto_depIdxs = []int32{
 	11, // 41: rfs.metapb.ScanCursor.inner:type_name -> rfs.metapb.ScanCursor
 	14, // 42: rfs.metapb.Found.facts:type_name -> rfs.metapb.Facts
 	15, // 43: rfs.metapb.Routes.all:type_name -> rfs.metapb.Route
-	22, // 44: rfs.metapb.DirSettings.purge:type_name -> rfs.metapb.AgeRule
-	40, // 45: rfs.metapb.DirSettings.snapshots:type_name -> rfs.metapb.SnapshotSet
-	16, // 46: rfs.metapb.Expire.files:type_name -> rfs.metapb.Routes
-	11, // 47: rfs.metapb.Expire.reached:type_name -> rfs.metapb.ScanCursor
-	26, // 48: rfs.metapb.OpenStream.cursor:type_name -> rfs.metapb.StreamCursor
-	26, // 49: rfs.metapb.ReadStream.cursor:type_name -> rfs.metapb.StreamCursor
-	50, // [50:50] is the sub-list for method output_type
-	50, // [50:50] is the sub-list for method input_type
-	50, // [50:50] is the sub-list for extension type_name
-	50, // [50:50] is the sub-list for extension extendee
-	0,  // [0:50] is the sub-list for field type_name
+	19, // 44: rfs.metapb.GetRules.part:type_name -> rfs.metapb.Trash
+	22, // 45: rfs.metapb.DirSettings.purge:type_name -> rfs.metapb.AgeRule
+	40, // 46: rfs.metapb.DirSettings.snapshots:type_name -> rfs.metapb.SnapshotSet
+	16, // 47: rfs.metapb.Expire.files:type_name -> rfs.metapb.Routes
+	11, // 48: rfs.metapb.Expire.reached:type_name -> rfs.metapb.ScanCursor
+	26, // 49: rfs.metapb.OpenStream.cursor:type_name -> rfs.metapb.StreamCursor
+	26, // 50: rfs.metapb.StreamCursor.parts:type_name -> rfs.metapb.StreamCursor
+	26, // 51: rfs.metapb.ReadStream.cursor:type_name -> rfs.metapb.StreamCursor
+	52, // [52:52] is the sub-list for method output_type
+	52, // [52:52] is the sub-list for method input_type
+	52, // [52:52] is the sub-list for extension type_name
+	52, // [52:52] is the sub-list for extension extendee
+	0,  // [0:52] is the sub-list for field type_name
 }
 
 func init() { file_raftmeta_metapb_subtree_proto_init() }

@@ -5,9 +5,12 @@ import (
 	"slices"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"rfs"
 	"rfs/internal/grant"
 	"rfs/raftmeta/attr"
+	"rfs/raftmeta/internal/grouppb"
 	"rfs/raftmeta/metapb"
 	"rfs/transport"
 )
@@ -63,6 +66,25 @@ func (l *lead) afterRemoval(ctx context.Context, op *metapb.Getattr) bool {
 	}
 	done := l.peers.Finished(id)
 	return l.await(ctx, func() (<-chan struct{}, bool) { return done, isClosed(done) })
+}
+
+// awaitHeirs holds the answer to a command back until the directories in other groups have the settings that it has
+// changed. A group that takes longer than pendingAfter gets them later.
+func (l *lead) awaitHeirs(ctx context.Context, cmd *metapb.Command, rep *metapb.Response) {
+	sub := cmd.GetSubtree()
+	if (sub.GetSetTrash() != nil || sub.GetSetPolicy() != nil || sub.GetOpenStream() != nil || cmd.GetAgeRule() != nil || cmd.GetEndJob() != nil ||
+		cmd.GetRename() != nil && len(rep.GetEntries()) > 0 || inherits(cmd.GetGroup())) && l.r.st.Standing().Several {
+		l.await(ctx, l.peers.Bequeathed)
+	}
+}
+
+// inherits reports whether a command changes tops, which may have borders below them.
+func inherits(wrapped *metapb.GroupCommand) bool {
+	if wrapped == nil {
+		return false
+	}
+	cmd := new(grouppb.Command)
+	return proto.Unmarshal(wrapped.GetOp(), cmd) == nil && cmd.GetInherit() != nil
 }
 
 // Silent implements peering.Leader.

@@ -159,6 +159,7 @@ func (r *Replica) serveCommand(ctx context.Context, l *lead, t *ticket, cmd *met
 	if rep.GetStatus() != 0 || rep.GetPending() {
 		return rep
 	}
+	l.awaitHeirs(ctx, cmd, rep)
 	switch op := cmd.GetOp().(type) {
 	case *metapb.Command_OpenSession:
 		l.leases.renew(rfs.SessionID(rep.GetSession()))
@@ -314,7 +315,7 @@ func (r *Replica) serveQuery(ctx context.Context, l *lead, t *ticket, q *metapb.
 	case *metapb.Query_UseRange:
 		return l.useRange(ctx, id, op.UseRange)
 	case *metapb.Query_Subtree:
-		if c := op.Subtree.GetReadStream().GetCursor(); c != nil && r.st.IsAtEnd(c) {
+		if c := op.Subtree.GetReadStream().GetCursor(); c != nil && !op.Subtree.GetReadStream().GetAtOnce() && r.st.IsAtEnd(c) {
 			// After the wait, the answer may be empty.
 			l.await(ctx, func() (<-chan struct{}, bool) { return l.streams.on(rfs.InodeID(c.GetAccount())), !r.st.IsAtEnd(c) })
 		}

@@ -15,6 +15,12 @@ func (c *Client) AskSubtree(ctx context.Context, q *metapb.SubtreeQuery) (*metap
 		return c.scan(ctx, q)
 	case q.GetListHashes() != nil:
 		return c.listHashes(ctx, q)
+	case q.GetGetRules() != nil:
+		return c.rules(ctx, q)
+	case q.GetListSnapshots() != nil:
+		return c.listSnapshots(ctx, q)
+	case q.GetReadStream() != nil:
+		return c.readStream(ctx, q)
 	}
 	return c.askGroup(ctx, q)
 }
@@ -41,6 +47,13 @@ func (c *Client) ChangeSubtree(ctx context.Context, cmd *metapb.SubtreeCommand) 
 		return nil, err
 	}
 	rep, err := c.afterBacklog(ctx, &metapb.Command{Op: &metapb.Command_Subtree{Subtree: cmd}})
+	switch page := rep.GetSubtree(); {
+	case err != nil:
+	case page.GetCrossing() != nil:
+		return c.crossRoutes(ctx, cmd, page.GetCrossing())
+	case cmd.GetOpenStream().GetEverywhere() && page.GetStream().GetEpoch() != 0:
+		err = c.openParts(ctx, rfs.InodeID(cmd.GetDir()), page)
+	}
 	return rep.GetSubtree(), err
 }
 

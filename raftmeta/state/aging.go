@@ -11,7 +11,6 @@ import (
 	"rfs"
 	"rfs/internal/tree/exclude"
 	"rfs/placement"
-	"rfs/raftmeta/codec"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"
 )
@@ -31,13 +30,7 @@ type aging struct {
 	jobs   *jobs
 
 	rules map[rfs.InodeID]*metapb.AgeRule // by account
-	clock clock
 }
-
-// clock measures the age of files and ghosts. The leader copies its own time into last once a minute. A forward jump
-// means an outage, during which nobody could use a file, or a wrong clock. In both cases the purge and the expiry of
-// the trash pause for the length of the jump, or until the clock jumps back. owed is the rest of that pause.
-type clock struct{ last, owed int64 }
 
 const (
 	// clockSlack is the largest difference between two clocks, or jump of one clock, that is tolerated.
@@ -46,52 +39,21 @@ const (
 	leastWarning = int64(2 * time.Minute)
 )
 
-func (ag *aging) load(r reader) (err error) {
+func (ag *aging) load(r reader) error {
 	ag.rules = map[rfs.InodeID]*metapb.AgeRule{}
-	if ag.clock, err = r.clock(); err != nil {
-		return err
-	}
 	return r.loadAll(loader{kAgeRule, func(k, v []byte) error {
 		ag.rules[inoAt(k)] = new(metapb.AgeRule)
 		return decodeMessage(v, ag.rules[inoAt(k)])
 	}})
 }
 
-func (r reader) clock() (clock, error) {
-	v, err := r.get(keyOf(r.half, kClock))
-	if v == nil || err != nil {
-		return clock{}, err
-	}
-	d := codec.NewDecoder(v)
-	c := clock{d.I64(), d.I64()}
-	return c, d.End("clock")
-}
-
-func (ag *aging) putClock(t *Tx, c clock) {
-	ag.clock = c
-	t.set(keyOf(t.half, kClock), encodeNumbers(c.last, c.owed))
-}
-
-// startClock is called before a trash or rule is added. If none existed before, the clock has not been ticking, so
-// startClock resets it.
-func (ag *aging) startClock(t *Tx) {
-	for _, bin := range ag.trash.bins {
-		if !hasEnded(bin) {
-			return
-		}
-	}
-	if len(ag.rules) == 0 {
-		ag.putClock(t, clock{last: t.served})
-	}
-}
-
 // tick reads the leader's clock, and ends the rules whose directories are gone.
 func (ag *aging) tick(t *Tx, elapsed int64) {
-	owed := ag.clock.owed - elapsed
-	if jump := t.served - ag.clock.last - elapsed; max(jump, -jump) > clockSlack {
+	owed := ag.trash.clock.owed - elapsed
+	if jump := t.served - ag.trash.clock.last - elapsed; max(jump, -jump) > clockSlack {
 		owed = max(owed, 0) + jump
 	}
-	ag.putClock(t, clock{t.served, max(owed, 0)})
+	ag.trash.putClock(t, clock{t.served, max(owed, 0)})
 	for account := range ag.rules {
 		if t.readNode(account) == nil {
 			ag.dropRule(t, account)
@@ -129,10 +91,13 @@ func (ag *aging) setRule(t *Tx, rule *metapb.AgeRule) *metapb.Response {
 		return metapb.Refuse(wire.StatusInvalid, "purged files go to the trash, and there is none: set one (rfs trash set DIR --keep 7d), or say --no-trash")
 	}
 	rule = proto.CloneOf(rule)
-	if rule.From = old.GetFrom(); !proto.Equal(rule, old) { // a changed rule restarts the warning period
+	if rule.From, rule.Set = old.GetFrom(), old.GetSet(); !proto.Equal(rule, old) { // a changed rule restarts the warning period
 		rule.From = warnedUntil(t, rule)
 	}
-	ag.putClock(t, clock{last: t.served})
+	if ag.trash.cluster.groups.several() {
+		rule.Set = t.served
+	}
+	ag.trash.putClock(t, clock{last: t.served})
 	ag.putRule(t, rule)
 	return &metapb.Response{Subtree: &metapb.SubtreeReply{Rules: []*metapb.AgeRule{rule}}}
 }
@@ -150,9 +115,11 @@ func (ag *aging) putRule(t *Tx, rule *metapb.AgeRule) {
 	ag.rules[account] = rule
 	t.setMessage(keyOf(t.half, kAgeRule).u64(rule.GetAccount()), rule)
 	t.effects.Queued = true
+	t.noteWay(account)
 }
 
 func (ag *aging) dropRule(t *Tx, account rfs.InodeID) {
+	t.noteWay(account)
 	delete(ag.rules, account)
 	t.del(keyOf(t.half, kAgeRule).ino(account))
 	ag.putScan(t, account, nil)
@@ -193,6 +160,7 @@ func (ag *aging) needsTrash(t *Tx, account rfs.InodeID) bool {
 func (ag *aging) PurgeAge() (least int64) {
 	ag.mu.RLock()
 	defer ag.mu.RUnlock()
+	least = ag.trash.lineage.leastAge()
 	for _, rule := range ag.rules {
 		least = min(cmp.Or(least, rule.GetOlder()), rule.GetOlder())
 	}
@@ -202,19 +170,23 @@ func (ag *aging) PurgeAge() (least int64) {
 // expire removes those files of a list that are still due. It does not check the exemptions again: the scan has
 // matched the paths, and a chown since then would have made the file young.
 func (ag *aging) expire(t *Tx, op *metapb.Expire) *metapb.Response {
-	rule := ag.rules[rfs.InodeID(op.GetAccount())]
-	if rule == nil || rule.GetFrom() != op.GetFrom() || ag.clock.owed > 0 {
+	account := rfs.InodeID(op.GetAccount())
+	rule, inherited := ag.rules[account], account == rfs.RootInode && ag.trash.cluster.groups.self != nil
+	if rule == nil && !inherited || rule.GetFrom() != op.GetFrom() || ag.trash.clock.owed > 0 {
 		return metapb.Refused(wire.StatusStale)
 	}
 	if op.GetReached() != nil {
-		ag.putScan(t, rfs.InodeID(op.GetAccount()), op.GetReached())
+		ag.putScan(t, account, op.GetReached())
 	}
 	compiled := pycaches{}
-	return eachRoute(op.GetFiles(), func(r *metapb.Route) *metapb.Response {
-		dir, p := ag.follow(t, rule, r)
+	return eachRoute(op.GetFiles(), func(r *metapb.Route, _ bool) *metapb.Response {
+		dir, p := ag.endOf(t, account, r)
 		n := t.readNode(p.ent.inode)
+		if inherited && n != nil {
+			rule = ag.inheritedRule(t, dir, r, n)
+		}
 		switch {
-		case n == nil || n.IsDir() || uint64(n.Inode) != r.GetInode() || dueTime(rule, n) > ag.clock.last:
+		case rule == nil || n == nil || n.IsDir() || uint64(n.Inode) != r.GetInode() || dueTime(rule, n) > ag.trash.clock.last:
 			return metapb.Refused(wire.StatusStale)
 		case len(ag.grants.opens[n.Inode]) > 0 || ag.grants.recovers(n.Inode):
 			return metapb.Refused(wire.StatusWouldBlock)
@@ -244,11 +216,11 @@ func (ag *aging) mayExpire(t *Tx, ps pycaches, rule *metapb.AgeRule, dir *Inode,
 	return ag.mayExpireLink(t, dir, way, n)
 }
 
-// follow returns the entry at the end of a route, and its directory. It returns none in the space of a live job.
-func (ag *aging) follow(t *Tx, rule *metapb.AgeRule, r *metapb.Route) (dir *Inode, p entryPos) {
-	p.ent.inode = rfs.InodeID(rule.GetAccount())
+// endOf returns the entry at the end of a route, and its directory. It returns none in the space of a live job.
+func (ag *aging) endOf(t *Tx, from rfs.InodeID, r *metapb.Route) (dir *Inode, p entryPos) {
+	p.ent.inode = from
 	for _, name := range namesOf(r) {
-		if dir, _ = t.readDir(p.ent.inode); dir == nil || isLive(ag.jobs.spaces[dir.Inode]) {
+		if dir, _ = t.readDir(p.ent.inode); dir == nil || isLive(ag.jobs.spaces[dir.Inode]) || dir.isTop() && t.inherited(dir.Inode).GetLive() {
 			return nil, entryPos{}
 		}
 		p = t.findEntry(dir.Inode, name)
@@ -268,12 +240,21 @@ func dueTime(rule *metapb.AgeRule, n *Inode) int64 {
 // A scope is a rule of the purge, prepared for use in a scan.
 type scope struct {
 	*metapb.AgeRule
-	from   int // the offset in scanner.path at which the path below the rule's directory begins
+	from   int    // the offset in scanner.path at which the path below the rule's directory begins
+	way    []byte // of an inherited rule: the path from its directory to the top, which comes before that
 	exempt *exclude.Exemptions
 }
 
 func newScope(rule *metapb.AgeRule, from int) scope {
-	return scope{rule, from, exclude.Exempt(rule.GetExempt())}
+	return scope{rule, from, nil, exclude.Exempt(rule.GetExempt())}
+}
+
+// below returns the path from the rule's directory to the end of a scanner's path.
+func (s scope) below(path []byte) []byte {
+	if s.way == nil {
+		return path[s.from:]
+	}
+	return joinPath(s.way, path[s.from:])
 }
 
 func (s scope) sparesOwner(n *Inode) bool {

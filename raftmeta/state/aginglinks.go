@@ -17,6 +17,8 @@ import (
 //	libx.so -> libx.so.1         goes with the first scan after the purge has taken libx.so.1
 //	lib64 -> lib                 stays, as the directory does
 //	python -> /usr/bin/python3   stays: only a client knows where an absolute path, or one out of the tree, leads
+//
+// A link that leads into another Raft group stays, too.
 
 // maxLinkSteps bounds the look-ups for resolving one link. A link that needs more, or that loops, is not purged.
 const maxLinkSteps = 256
@@ -37,7 +39,7 @@ func (v visitor) endOfLink(dir *Inode, path []byte, link *Inode) (linkEnd, error
 		switch {
 		case n.Type() == attr.TypeLink && !strings.HasPrefix(n.target, "/"):
 			names, rest = names[:len(names)-1], slices.Concat(strings.Split(n.target, "/"), rest)
-		case n.IsDir() && len(rest) > 0:
+		case n.IsDir() && len(rest) > 0 && !n.isStub():
 			dir = n
 		case n.IsRegular() && len(rest) == 0:
 			return linkEnd{file: n, dir: dir, path: names}, nil
@@ -46,7 +48,7 @@ func (v visitor) endOfLink(dir *Inode, path []byte, link *Inode) (linkEnd, error
 		}
 		name, next := rest[0], dir.Inode
 		switch rest = rest[1:]; {
-		case !v.may(dir, permit.Search) || name == attr.SnapshotsDir || name == ".." && len(names) == 0:
+		case !v.may(dir, permit.Search) || name == attr.SnapshotsDir || name == ".." && (len(names) == 0 || dir.isTop()):
 			return linkEnd{}, nil
 		case name == "..":
 			names, next = names[:len(names)-1], dir.Parent
@@ -70,7 +72,7 @@ func (v visitor) endOfLink(dir *Inode, path []byte, link *Inode) (linkEnd, error
 // linkDue returns when a rule will remove the link at the end of the scan's path, or 0 for never. A link whose target
 // exists is not due yet, but still gets a future time, so that users are warned of link and target together.
 func (s *scanner) linkDue(rule scope, dir, link *Inode, now int64) (int64, error) {
-	end, err := s.endOfLink(dir, s.path[rule.from:], link)
+	end, err := s.endOfLink(dir, rule.below(s.path), link)
 	switch {
 	case end.missingIn != nil:
 		return dueTime(rule.AgeRule, link), nil

@@ -1,6 +1,8 @@
 package state
 
 import (
+	"errors"
+	"math"
 	"strings"
 
 	"rfs"
@@ -43,7 +45,9 @@ func (ps pycaches) dueTime(r reader, rule *metapb.AgeRule, dir *Inode, name stri
 	if name == "os.py" && err == nil {
 		by, err = ps.appendBytecode(by, r, pycacheKey{dir.Inode, "encodings/__pycache__"}, "__init__")
 	}
-	due = dueTime(rule, n)
+	if due = dueTime(rule, n); errors.Is(err, errElsewhere) {
+		return math.MaxInt64, nil, nil
+	}
 	for _, b := range by {
 		due = max(due, dueTime(rule, b.file))
 	}
@@ -52,9 +56,11 @@ func (ps pycaches) dueTime(r reader, rule *metapb.AgeRule, dir *Inode, name stri
 
 func (ps pycaches) appendBytecode(all []bytecode, r reader, at pycacheKey, module string) (_ []bytecode, err error) {
 	if _, known := ps[at]; !known {
-		if ps[at], err = r.pycache(at); err != nil {
+		c, err := r.pycache(at)
+		if err != nil {
 			return nil, err
 		}
+		ps[at] = c
 	}
 	for _, ino := range ps[at].modules[module] {
 		if n, err := r.node(ino); err != nil {
@@ -66,17 +72,22 @@ func (ps pycaches) appendBytecode(all []bytecode, r reader, at pycacheKey, modul
 	return all, nil
 }
 
+// errElsewhere means that the bytecode is in another Raft group. Its age is not known here, so the source stays.
+var errElsewhere = errors.New("the bytecode is in another metadata group")
+
 // pycache lists a directory of bytecode. One that does not exist has no modules.
 func (r reader) pycache(at pycacheKey) (c pycache, err error) {
 	ino := at.dir
 	for name := range strings.SplitSeq(at.path, "/") {
 		p, err := r.find(ino, []byte(name))
 		if ino = p.ent.inode; p.ent.typ == 0 || err != nil {
-			return c, err
+			return pycache{}, err
 		}
-	}
-	if c.dir, err = r.node(ino); c.dir == nil || err != nil {
-		return c, err
+		if c.dir, err = r.node(ino); c.dir == nil || err != nil {
+			return c, err
+		} else if c.dir.isStub() {
+			return c, errElsewhere
+		}
 	}
 	c.modules = map[string][]rfs.InodeID{}
 	left := maxBytecode
@@ -92,7 +103,7 @@ func (r reader) pycache(at pycacheKey) (c pycache, err error) {
 // mayExpireSource refuses the removal of a source file whose bytecode is in use, or may have unreported reads.
 func (ag *aging) mayExpireSource(t *Tx, ps pycaches, rule *metapb.AgeRule, dir *Inode, name string, n *Inode) *metapb.Response {
 	due, by, err := ps.dueTime(t.reader, rule, dir, name, n)
-	if t.fail(err); due > ag.clock.last {
+	if t.fail(err); due > ag.trash.clock.last {
 		return metapb.Refused(wire.StatusStale)
 	}
 	for _, b := range by {

@@ -25,6 +25,7 @@ type borders struct {
 	intents  *intents
 	names    *names
 	jobs     *jobs
+	undelete *undelete
 }
 
 func topKey(half byte, top rfs.InodeID) key { return keyOf(half, kTop).ino(top) }
@@ -56,6 +57,11 @@ func (bs *borders) deliver(t *Tx, op *grouppb.Delivery) *metapb.Response {
 		return bs.rmdir(t, rfs.InodeID(kind.Rmdir))
 	case *grouppb.Intent_RemoveAll:
 		bs.removeAll(t, rfs.InodeID(kind.RemoveAll))
+		return &metapb.Response{}
+	case *grouppb.Intent_Undelete:
+		return bs.undeleteTop(t, kind.Undelete)
+	case *grouppb.Intent_Notice:
+		bs.notice(t, in.GetId(), kind.Notice)
 		return &metapb.Response{}
 	}
 	return metapb.Refuse(wire.StatusUnknownOp, "an intent that this version does not know: upgrade this replica")
@@ -101,15 +107,25 @@ func (bs *borders) makeTop(t *Tx, mk *grouppb.Make) *metapb.Response {
 	if mk.GetLimit() != nil {
 		bs.accounts.open(t, n, attr.QuotaFromPB(mk.GetLimit()))
 	}
-	root := t.readNode(rfs.RootInode)
 	bs.cluster.counters.Inodes++
+	bs.putTop(t, n, from)
+	return t.answerWith(n)
+}
+
+// putTop names a top in the root of its group, and stores it.
+func (bs *borders) putTop(t *Tx, n *Inode, from *grouppb.Inherited) {
+	root := t.readNode(rfs.RootInode)
 	root.Nlink++
-	t.putEntry(root.Inode, t.findEntry(root.Inode, nameOfTop(ino)), nameOfTop(ino), n)
+	t.putEntry(root.Inode, t.findEntry(root.Inode, nameOfTop(n.Inode)), nameOfTop(n.Inode), n)
 	t.touchDir(root, 1)
 	from = proto.CloneOf(from)
-	from.Top = uint64(ino)
+	from.Top = uint64(n.Inode)
+	for _, x := range from.GetStreams() { // the sender may not have known the number
+		if len(x.GetDirs()) > 0 {
+			x.Dirs[len(x.Dirs)-1] = from.GetTop()
+		}
+	}
 	bs.inherit(t, n, from)
-	return t.answerWith(n)
 }
 
 // top returns a top that has not been removed, or nil.
@@ -120,21 +136,25 @@ func (t *Tx) top(ino rfs.InodeID) *Inode {
 	return nil
 }
 
-// rmdir succeeds if the top is gone already.
+// rmdir succeeds if the top is gone already. The answer has its attributes if it is in the trash (keptborders.go).
 func (bs *borders) rmdir(t *Tx, ino rfs.InodeID) *metapb.Response {
 	if t.top(ino) == nil {
-		return &metapb.Response{}
+		return bs.describeRemoved(t, ino)
 	}
 	if held := bs.grants.inTheWay(t, 0, ino); held != 0 {
 		return &metapb.Response{Delegated: uint64(held)}
 	}
-	return bs.names.unlink(t, &metapb.Unlink{Parent: uint64(rfs.RootInode), Name: nameOfTop(ino), Dir: true})
+	if rep := bs.names.unlink(t, &metapb.Unlink{Parent: uint64(rfs.RootInode), Name: nameOfTop(ino), Dir: true}); rep.GetStatus() != 0 {
+		return rep
+	}
+	return bs.describeRemoved(t, ino)
 }
 
 // removeAll treats a top like the directory of a space that has ended.
 func (bs *borders) removeAll(t *Tx, ino rfs.InodeID) {
 	n := t.top(ino)
 	if n == nil {
+		bs.removeGhosts(t, ino)
 		return
 	}
 	root := t.readNode(rfs.RootInode)
@@ -163,7 +183,10 @@ func (bs *borders) inheritAll(t *Tx, op *grouppb.Inheritance) *metapb.Response {
 	bs.intents.putSender(t, group, sender)
 	for _, from := range op.GetAll() {
 		n := t.top(rfs.InodeID(from.GetTop()))
-		if n == nil || from.GetOuter() == 0 || proto.Equal(from, t.inherited(n.Inode)) {
+		if n == nil {
+			bs.names.trash.follow(t, from) // it may be in the trash
+		}
+		if n == nil || from.GetOuter() == 0 {
 			continue
 		}
 		moves := n.Account != n.Inode && uint64(n.Account) != from.GetAccount()
@@ -173,7 +196,11 @@ func (bs *borders) inheritAll(t *Tx, op *grouppb.Inheritance) *metapb.Response {
 		if moves {
 			bs.accounts.assign(t, n, bs.accounts.openBranch(t, from))
 		}
-		bs.inherit(t, n, from)
+		if moves || uint64(n.Outer) != from.GetOuter() || from.GetUntil() != t.inherited(n.Inode).GetUntil() {
+			bs.inherit(t, n, proto.CloneOf(from))
+		} else {
+			bs.inheritSettings(t, proto.CloneOf(from))
+		}
 	}
 	return &metapb.Response{}
 }
@@ -186,7 +213,19 @@ func (bs *borders) inherit(t *Tx, n *Inode, from *grouppb.Inherited) {
 	} else {
 		t.putNode(n)
 	}
-	t.setMessage(topKey(t.half, n.Inode), from)
+	bs.inheritSettings(t, from)
+}
+
+// inheritSettings stores the record of a top, and keeps from.
+func (bs *borders) inheritSettings(t *Tx, from *grouppb.Inherited) {
+	top := rfs.InodeID(from.GetTop())
+	old := t.inherited(top)
+	bs.undelete.aging.follow(t, old, from)
+	bs.names.trash.follow(t, from)
+	bs.names.streams.follow(t, from)
+	if !proto.Equal(from, old) {
+		t.lineage.putTop(t, top, from)
+	}
 }
 
 // Stubs returns the numbers of all stubs.
@@ -198,19 +237,6 @@ func (s *Machine) Stubs() (all []rfs.InodeID, err error) {
 		return true, nil
 	})
 	return all, err
-}
-
-// Inheritance returns what the top of a stub should have, and the top's group. It returns nil if the stub is gone.
-func (s *Machine) Inheritance(ino rfs.InodeID) (_ *grouppb.Inherited, group uint32, _ error) {
-	n, err := s.node(ino)
-	if n == nil || !n.isStub() || n.Parent == 0 {
-		return nil, 0, err
-	}
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	from := s.names.inheritedIn(&Inode{Attr: attr.Attr{Inode: n.Parent, Account: n.Account}})
-	from.Top, from.Job, from.Until = uint64(ino), s.jobs.spaces[ino].GetLabel(), s.jobs.spaces[ino].GetUntil()
-	return from, n.group(), nil
 }
 
 // Keeps answers a grouppb.Query_Keeps. One command replaces an intent by a stub or by another intent, so a top that exists
@@ -262,18 +288,18 @@ func (s *Machine) finish(t *Tx, op *grouppb.Finish) *metapb.Response {
 		cmd = nil
 	}
 	var wait *metapb.Response
-	switch {
+	switch s.intents.finishing = in.GetId(); {
+	case in.GetUndelete() != nil:
+		wait = s.finishUndelete(t, cmd, in, answer)
 	case answer.GetStatus() != 0 && cmd != nil:
 		s.answers.remember(t, cmd, &metapb.Response{Status: answer.GetStatus(), Detail: answer.GetDetail()})
 	case answer.GetStatus() != 0:
 	case in.GetMake() != nil:
 		wait = s.finishMake(t, cmd, &birth{answer.GetAttr(), in.GetGroup()})
 	case in.GetRmdir() != 0:
-		s.intents.finishing = in.GetId()
-		wait = s.finishRmdir(t, cmp.Or(cmd, abandoned(t, in)), rfs.InodeID(in.GetRmdir()))
-		s.intents.finishing = 0
+		wait = s.finishRmdir(t, cmp.Or(cmd, abandoned(t, in)), rfs.InodeID(in.GetRmdir()), answer.GetAttr())
 	}
-	if wait != nil {
+	if s.intents.finishing = 0; wait != nil {
 		return wait
 	}
 	s.intents.drop(t, in)
@@ -300,10 +326,12 @@ func (s *Machine) finishMake(t *Tx, cmd *metapb.Command, born *birth) (wait *met
 	return wait
 }
 
-// finishRmdir removes the stub of a top that is gone, even if the command no longer does. cmd may be nil.
-func (s *Machine) finishRmdir(t *Tx, cmd *metapb.Command, ino rfs.InodeID) (wait *metapb.Response) {
+// finishRmdir removes the stub of a top that is gone, even if the command no longer does. cmd may be nil. kept is nil
+// unless the top is in the trash.
+func (s *Machine) finishRmdir(t *Tx, cmd *metapb.Command, ino rfs.InodeID, kept *metapb.Attr) (wait *metapb.Response) {
 	if n := t.readNode(ino); n != nil {
 		n.Size = 0
+		t.noteKept(n, kept)
 		t.putQuietly(n)
 	}
 	if wait = s.runAgain(t, cmd); wait != nil {

@@ -7,6 +7,7 @@ import (
 	"rfs/internal/grant"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
+	"rfs/raftmeta/internal/grouppb"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"
 )
@@ -411,6 +412,9 @@ func (s *Machine) setQuota(t *Tx, op *metapb.SetQuota) *metapb.Response {
 	rep := s.accounts.setQuota(t, op)
 	if moves && op.GetRemove() && rep.GetStatus() == 0 {
 		s.catalog.end(t, d.Inode)
+	}
+	if moves && rep.GetStatus() == 0 && d.isTop() {
+		s.intents.notify(t, &grouppb.Notice{Top: op.GetInode(), OwnAccount: !op.GetRemove()})
 	}
 	return rep
 }

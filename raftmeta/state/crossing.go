@@ -26,6 +26,9 @@ func (s *scanner) cross(x *item, depth int, resumed bool, rules []scope) error {
 	op, names := s.op, depth+1
 	rest := &metapb.Scan{Filter: op.GetFilter(), Attrs: op.GetAttrs(), Kind: op.GetKind(), Name: slices.Clone(x.name), Way: slices.Clone(s.foundPath())}
 	rest.Below = op.GetBelow()[min(names, len(op.GetBelow())):]
+	if op.GetTrash() {
+		rest.Numbers = s.numbersTo(x)
+	}
 	if op.Depth != nil {
 		rest.Depth = new(op.GetDepth() - uint32(max(names-len(op.GetBelow()), 0)))
 	}

@@ -51,6 +51,9 @@ func diff(v visitor, top *Inode, op *metapb.Diff, budget int) (*metapb.Response,
 	case !isReadable(from):
 		return noSnapshot(op.GetFrom()), nil
 	case len(op.GetTo()) == 0:
+		if no, err := v.refuseDivided(account); no != nil || err != nil {
+			return no, err
+		}
 	case !isReadable(to):
 		return noSnapshot(op.GetTo()), nil
 	case to.GetIndex() < from.GetIndex():
@@ -151,7 +154,7 @@ func (s *side) entry(dir rfs.InodeID, cookie uint64) (dirent, error) {
 // name adds a directory entry of one side to the page, if it exists and the caller may see it.
 func (d *differ) name(s *side, kind metapb.Difference_Kind, dir rfs.InodeID, x dirent) error {
 	n, err := s.node(x.inode)
-	if n == nil || home(n.Account) != d.was.moment.account || err != nil {
+	if n == nil || n.isStub() || home(n.Account) != d.was.moment.account || err != nil {
 		return err
 	}
 	in, err := s.path(d.top, dir)

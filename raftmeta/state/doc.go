@@ -100,7 +100,9 @@
 //	9 inode 8                 how far the scan for that rule has come: version 1 | metapb.ScanCursor
 //	K                         clock by which files get old: its last reading 8 | time for which it holds the purge and
 //	                          the trash up 8
-//	S inode 8                 stream of an account: number of its first change 8 | of its next 8 | when it ends 8
+//	S inode 8                 stream of an account: number of its first change 8 | of its next 8 | when it ends 8 |
+//	                          unless both are 0: of a part, the first number in the account's group 8 | 1 if it has
+//	                          had a border below it 8
 //	y inode 8 | index 4       change; its index is its number modulo 262 144
 //	X inode 8 | end 8         extent of a file
 //	O object 8                sealed object, or pack to which extents or versions refer
@@ -123,10 +125,11 @@
 //	                          and a kept copy has rank 0
 //	Y directory 8             public directory
 //	3                         table of the further Raft groups, in the first (grouppb.Table); since cluster version 8,
-//	                          as are the next seven kinds
+//	                          as are the next eight kinds
 //	!                         what a further group knows of itself (grouppb.Self)
 //	4 id 8                    intent: work for another group (grouppb.Intent)
-//	5 inode 8                 stub: the name of a directory in another group; no value
+//	5 inode 8                 stub: the name of a directory in another group (grouppb.Stub)
+//	/ account 8 | inode 8     stub beyond which an account has files; no value
 //	6 inode 8                 what such a directory inherits, in its own group (grouppb.Inherited)
 //	7 account 8 | group 4     room of an account that a group holds (grouppb.Loan)
 //	+ group 4                 how far the requests of another group have come (grouppb.Sender)

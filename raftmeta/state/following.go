@@ -15,8 +15,9 @@ import (
 	"rfs/transport/wire"
 )
 
-// A further group has copies of what the first one decides: the map, the limits of users and jobs, and which sessions
-// have ended. Its leader asks for the changes, and proposes them as commands. So Apply reads only its own state.
+// A further group has copies of what the first one decides: the map, the limits of users and jobs, the bounds of the
+// root's policy, and which sessions have ended. Its leader asks for the changes, and proposes them as commands. So Apply
+// reads only its own state.
 
 func (s *Machine) stepFurther(t *Tx, cmd *grouppb.Command) *metapb.Response {
 	switch op := cmd.GetOp().(type) {
@@ -73,6 +74,9 @@ func (s *Machine) follow(t *Tx, op *grouppb.Followed) *metapb.Response {
 	if op.StockKeep != nil {
 		s.stock.setKeep(t, op.GetStockKeep())
 	}
+	if op.GetBounds() != nil {
+		s.policies.put(t, rfs.RootInode, op.GetBounds())
+	}
 	if limits := op.GetLimits(); limits != nil {
 		s.jobs.rates.replace(t, limits.GetAll())
 	}
@@ -120,6 +124,7 @@ func (s *Machine) Report() *grouppb.Report {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	r := &grouppb.Report{Self: s.cluster.groups.self, Inodes: s.cluster.counters.Inodes, Returns: s.queue.returns(), StockKeep: s.stock.keep()}
+	r.Bounds = s.policies.bounds()
 	for _, m := range s.cluster.members.Members {
 		r.Replicas = append(r.Replicas, attr.AddrToPB(m.Addr))
 	}

@@ -1,9 +1,10 @@
 package state
 
 import (
-	"bytes"
 	"cmp"
 	"slices"
+
+	"google.golang.org/protobuf/encoding/protowire"
 
 	"rfs"
 	"rfs/internal/tree/exclude"
@@ -61,20 +62,24 @@ func (s *scanner) visit(dir *Inode, x *item, rules []scope) (err error) {
 		}
 		s.budget -= 72
 	}
-	if way := s.op.GetWay(); x.number != 0 && len(way) > 0 { // no removed directory has a border below it
-		f.Numbers = make([]uint64, 1+bytes.Count(way, []byte("/")))
-		s.budget -= len(f.Numbers)
-	}
-	for _, l := range s.levels {
-		if x.number == 0 {
-			break
-		}
-		f.Numbers = append(f.Numbers, l.at.number)
-		if s.budget -= 5; l.at == x {
-			break
+	if x.number != 0 {
+		f.Numbers = s.numbersTo(x)
+		for _, number := range f.Numbers {
+			s.budget -= max(5, protowire.SizeVarint(number))
 		}
 	}
 	return nil
+}
+
+// numbersTo returns Found.numbers for the current name.
+func (s *scanner) numbersTo(x *item) []uint64 {
+	numbers := slices.Clone(s.op.GetNumbers())
+	for _, l := range s.levels {
+		if numbers = append(numbers, l.at.number); l.at == x {
+			break
+		}
+	}
+	return numbers
 }
 
 // find adds the path to the page.
@@ -155,7 +160,7 @@ func (s *scanner) due(op *metapb.Due, dir *Inode, x *item, rules []scope) (first
 
 // notSparing returns the rules that do not exempt the name at the end of the path.
 func (s *scanner) notSparing(rules []scope, isDir bool) []scope {
-	spares := func(rule scope) bool { return rule.exempt.Match(s.path[rule.from:], isDir) }
+	spares := func(rule scope) bool { return rule.exempt.Match(rule.below(s.path), isDir) }
 	if slices.ContainsFunc(rules, spares) {
 		return slices.DeleteFunc(slices.Clone(rules), spares)
 	}
@@ -171,13 +176,17 @@ func (s *scanner) rulesIn(dir rfs.InodeID, around []scope) (rules []scope, goOn 
 	}
 	space, rule := new(metapb.Job), new(metapb.AgeRule)
 	has, err := s.message(keyOf(s.half, kJob).ino(dir), space)
-	if has && isLive(space) || err != nil {
+	if err != nil {
+		return nil, false, err
+	}
+	around, live, err := s.inheritedRules(dir, around)
+	if live = live || has && isLive(space); live || err != nil {
 		around = nil
 	}
 	if due.GetOnly() != nil || err != nil {
 		return around, len(around) > 0, err
 	}
-	if own, err := s.message(keyOf(s.half, kAgeRule).ino(dir), rule); !own || has && isLive(space) {
+	if own, err := s.message(keyOf(s.half, kAgeRule).ino(dir), rule); !own || live {
 		return around, true, err
 	}
 	return append(slices.Clip(around), newScope(rule, len(s.path))), true, nil
@@ -189,6 +198,9 @@ func (s *scanner) rulesAbove(top *Inode) (rules []scope, no *metapb.Response, er
 	due := s.op.GetDue()
 	if due == nil {
 		return nil, nil, nil
+	}
+	if s.allTops, err = s.isHiddenRoot(top.Inode); s.allTops || err != nil {
+		return nil, nil, err
 	}
 	if only := due.GetOnly(); only != nil {
 		rules, _, err = s.rulesIn(top.Inode, []scope{newScope(only, 0)})

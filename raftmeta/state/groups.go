@@ -47,6 +47,9 @@ func InitialStateOf(b *pebble.Batch, half byte, m *metapb.Init) error {
 
 func (gs *groups) number() uint32 { return gs.self.GetNumber() }
 
+// several reports whether the cluster has, or had, further groups.
+func (gs *groups) several() bool { return gs.self != nil || gs.table != nil }
+
 // owns reports whether an inode or an account is this group's.
 func (gs *groups) owns(ino rfs.InodeID) bool {
 	if gs.self != nil {
@@ -143,7 +146,7 @@ func (s *Machine) Standing() Standing {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	gs := &s.cluster.groups
-	st := Standing{Self: gs.self, Several: gs.self != nil || gs.table != nil}
+	st := Standing{Self: gs.self, Several: gs.several()}
 	next := gs.ownFrom(s.cluster.counters.NextInode, 0)
 	for _, block := range gs.self.GetBlocks() {
 		if end := (uint64(block) + 1) * route.BlockSize; end > next {

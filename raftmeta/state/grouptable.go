@@ -37,6 +37,11 @@ func (s *Machine) stepFirst(t *Tx, cmd *grouppb.Command) *metapb.Response {
 		if no = s.cluster.noteReport(table, op.Reported); no == nil && recovered {
 			s.recoverMap(t) // the targets forget their deletions, since the group may have these files again
 		}
+	case *grouppb.Command_Deliver:
+		if op.Deliver.GetIntent().GetNotice() == nil {
+			return metapb.Refuse(wire.StatusInvalid, "the first group has no tops")
+		}
+		return s.borders.deliver(t, op.Deliver)
 	case *grouppb.Command_AdoptTop:
 		return s.borders.adopt(t, op.AdoptTop)
 	default:
@@ -184,6 +189,9 @@ func (s *Machine) NewsFor(r *grouppb.Report, fenced uint32) *grouppb.News {
 	}
 	if keep := s.stock.keepIn(r.GetSelf().GetNumber()); keep != r.GetStockKeep() {
 		news.Followed.StockKeep = &keep
+	}
+	if bounds := s.policies.bounds(); !proto.Equal(bounds, r.GetBounds()) {
+		news.Followed.Bounds = bounds
 	}
 	if limited := s.accounts.owners.limited; limited != r.GetSelf().GetOwnersLimited() {
 		news.Followed.Owners = &grouppb.OwnerLimits{Index: limited}

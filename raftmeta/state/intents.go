@@ -84,7 +84,7 @@ type intents struct {
 
 	all      map[uint64]*grouppb.Intent // replaced and never changed, so readers may keep them
 	awaited  map[RequestID]uint64
-	removing map[rfs.InodeID]uint64 // the stubs with an rmdir under way, and the directories that will replace them
+	removing map[rfs.InodeID]uint64 // the stubs with an rmdir or a restore under way, and the directories that will replace them
 	senders  map[uint32]*grouppb.Sender
 
 	born      *birth // set during the second run of a command, until it has used the top
@@ -120,12 +120,17 @@ func (is *intents) note(in *grouppb.Intent) {
 	if is.all[in.GetId()] = in; in.GetRequest() != nil {
 		is.awaited[requestOf(in)] = in.GetId()
 	}
-	if top := in.GetRmdir(); top != 0 {
-		is.removing[rfs.InodeID(top)] = in.GetId()
+	if top := busyStub(in); top != 0 {
+		is.removing[top] = in.GetId()
 	}
 	if moved := in.GetRequest().GetRename().GetInode(); moved != 0 {
 		is.removing[rfs.InodeID(moved)] = in.GetId()
 	}
+}
+
+// busyStub returns the stub whose top an intent removes or restores, or 0.
+func busyStub(in *grouppb.Intent) rfs.InodeID {
+	return rfs.InodeID(cmp.Or(in.GetRmdir(), in.GetUndelete().GetInherited().GetTop()))
 }
 
 func (is *intents) put(t *Tx, in *grouppb.Intent) {
@@ -139,7 +144,7 @@ func (is *intents) drop(t *Tx, in *grouppb.Intent) {
 	if is.awaited[requestOf(in)] == in.GetId() { // else the command waits for a later intent
 		delete(is.awaited, requestOf(in))
 	}
-	for _, ino := range [...]uint64{in.GetRmdir(), in.GetRequest().GetRename().GetInode()} {
+	for _, ino := range [...]uint64{uint64(busyStub(in)), in.GetRequest().GetRename().GetInode()} {
 		if is.removing[rfs.InodeID(ino)] == in.GetId() {
 			delete(is.removing, rfs.InodeID(ino))
 		}
@@ -264,18 +269,13 @@ func (ns *names) makeBorder(t *Tx, d *Inode, p entryPos, op *metapb.Mknod) *meta
 		return metapb.Refuse(wire.StatusCrossDevice, "its parent is in metadata group %d, and no directory below another group's can be in group 0", ns.cluster.groups.number())
 	}
 	mk := &grouppb.Make{
-		Parent: attr.ToPB(&d.Attr), Time: t.now, Inherited: ns.inheritedIn(d),
+		Parent: attr.ToPB(&d.Attr), Time: t.now, Inherited: ns.inheritedIn(t, d, op.GetName(), 0),
 		Op: &metapb.Mknod{Mode: op.GetMode(), Uid: op.GetUid(), Gid: op.GetGid(), Umask: op.GetUmask(), Birth: &metapb.Birth{Spread: op.GetBirth().GetSpread()}},
 	}
 	if def := t.defaultACL(d); def != nil {
 		mk.DefaultAcl = def.Encode()
 	}
 	return ns.intents.await(t, &grouppb.Intent{Group: group, Kind: &grouppb.Intent_Make{Make: mk}})
-}
-
-// inheritedIn returns what a top gets from the directory d, which has its name.
-func (ns *names) inheritedIn(d *Inode) *grouppb.Inherited {
-	return &grouppb.Inherited{Outer: uint64(d.Inode), Account: uint64(d.Account), Limit: attr.QuotaToPB(ns.accounts.limitOf(d.Account))}
 }
 
 // putStub gives a top a name, at the position p in d.
@@ -285,7 +285,7 @@ func (ns *names) putStub(t *Tx, d *Inode, p entryPos, name []byte, born *birth) 
 	n.Size, n.Layout = 1, top.Layout
 	ns.cluster.counters.Inodes++
 	d.Nlink++
-	t.set(keyOf(t.half, kStub).ino(n.Inode), nil)
+	t.setStub(n.Inode, &grouppb.Stub{OwnAccount: top.Account == top.Inode})
 	t.putEntry(d.Inode, p, name, n)
 	t.putNode(n)
 	t.touchDir(d, 1)
@@ -293,11 +293,18 @@ func (ns *names) putStub(t *Tx, d *Inode, p entryPos, name []byte, born *birth) 
 }
 
 // dropBorder drops what is stored for a stub or a top besides its inode.
-func (t *Tx) dropBorder(n *Inode) {
+func (ns *names) dropBorder(t *Tx, n *Inode) {
 	if n.isStub() {
+		x := t.stub(n.Inode)
+		ns.trash.release(t, rfs.InodeID(x.GetBin()))
+		t.del(keyOf(t.half, kDivided).u64(x.GetDivides()).ino(n.Inode))
 		t.del(keyOf(t.half, kStub).ino(n.Inode))
+		t.effects.Stubs = append(t.effects.Stubs, n.Inode)
 	} else if n.isTop() {
-		t.del(topKey(t.half, n.Inode))
+		if n.ext.trashed {
+			ns.intents.notify(t, &grouppb.Notice{Top: uint64(n.Inode), Freed: true})
+		}
+		t.lineage.putTop(t, n.Inode, nil)
 	}
 }
 

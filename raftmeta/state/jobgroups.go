@@ -60,7 +60,10 @@ func describeSpace(mk *grouppb.Make, op *metapb.CreateJob, pool *placement.Pool)
 		mk.Parent.Layout = &metapb.Layout{Pool: uint32(pool.ID)}
 	}
 	mk.Limit = &metapb.Amount{Bytes: op.GetBytes(), Files: op.GetFiles()}
-	mk.Inherited.Job, mk.Inherited.Until = op.GetName(), op.GetUntil()
+	mk.Inherited.Job, mk.Inherited.Until, mk.Inherited.Live = op.GetName(), op.GetUntil(), true
+	for _, x := range mk.Inherited.GetRules() {
+		x.Spares, x.Way = true, nil
+	}
 }
 
 // accountsOfSpaces answers a ListJobs in a further group, which knows only the limits and the usage.

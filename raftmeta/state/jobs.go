@@ -88,6 +88,7 @@ func (js *jobs) dropJob(t *Tx, x *metapb.Job) {
 	t.del(keyOf(t.half, kJob).u64(x.GetInode()))
 	delete(js.spaces, rfs.InodeID(x.GetInode()))
 	delete(js.from, rfs.InodeID(x.GetInode()))
+	t.noteWay(rfs.InodeID(x.GetInode()))
 	if js.byName[x.GetName()] == rfs.InodeID(x.GetInode()) {
 		delete(js.byName, x.GetName())
 		js.rates.lift(t, x.GetName())
@@ -287,6 +288,7 @@ func (js *jobs) endJob(t *Tx, op *metapb.EndJob) *metapb.Response {
 		js.rates.lift(t, old.GetName())
 		delete(js.byName, old.GetName())
 		js.byName[name] = n.Inode
+		t.noteWay(n.Inode)
 		x.Name, x.Kept, x.Until, x.Force = name, true, op.GetUntil(), false
 		js.putJob(t, x)
 		t.putExpiry(n, x)

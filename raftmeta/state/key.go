@@ -70,6 +70,7 @@ const (
 	kLoan        = '7'
 	kSender      = '+'
 	kMade        = '*'
+	kDivided     = '/'
 	kMap         = 'M'
 	kCounter     = 'C'
 	kApplied     = 'F'

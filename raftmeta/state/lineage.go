@@ -7,6 +7,7 @@ import (
 
 	"rfs"
 	"rfs/raftmeta/codec"
+	"rfs/raftmeta/internal/grouppb"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"
 )
@@ -21,6 +22,7 @@ type lineage struct {
 	// paths caches the directories that commands have looked up, with their ancestors. It is derived from the keys,
 	// and only the goroutine that calls Update uses it.
 	paths map[rfs.InodeID]*pathNode
+	ages  map[int64]int // how many rules that tops inherit have each AgeRule.older (heritage.go)
 }
 
 // naming is the entry with which the next NoteNames begins.
@@ -33,7 +35,8 @@ type naming struct {
 type pathNode struct {
 	up   *pathNode // nil: it is the root
 	dir  rfs.InodeID
-	name []byte // nil: not known yet
+	name []byte             // nil: not known yet
+	from *grouppb.Inherited // of a top
 }
 
 const (
@@ -44,8 +47,8 @@ const (
 )
 
 func (l *lineage) load(r reader) error {
-	l.naming, l.paths = nil, map[rfs.InodeID]*pathNode{}
-	return r.loadAll(loader{kNaming, func(_, v []byte) error {
+	l.naming, l.paths, l.ages = nil, map[rfs.InodeID]*pathNode{}, map[int64]int{}
+	return r.loadAll(loader{kTop, l.loadTop}, loader{kNaming, func(_, v []byte) error {
 		d := codec.NewDecoder(v)
 		l.naming = &naming{rfs.InodeID(d.U64()), d.U64()}
 		return d.End("naming of inodes")
@@ -93,6 +96,9 @@ func (r reader) pathNode(dir rfs.InodeID, known map[rfs.InodeID]*pathNode) (*pat
 			return nil, err
 		}
 		if _, s.name, err = r.nameOf(d); err != nil {
+			return nil, err
+		}
+		if s.from, err = r.inheritedBy(d); err != nil {
 			return nil, err
 		}
 	}

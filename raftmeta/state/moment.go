@@ -42,13 +42,13 @@ func (r reader) getAt(k key) ([]byte, error) {
 }
 
 // filter returns v, or nil if v is an inode that is not part of the snapshot because it is newer, has no name, or
-// belongs to another account.
+// belongs to another account or Raft group.
 func (m *moment) filter(k key, v []byte) ([]byte, error) {
 	if k[1] != kInode || v == nil {
 		return v, nil
 	}
 	n, err := decodeNode(inoAt(k[2:]), v)
-	if err != nil || n.Change >= m.index || home(n.Account) != m.account || n.Nlink == 0 {
+	if err != nil || n.Change >= m.index || home(n.Account) != m.account || n.Nlink == 0 || n.isStub() {
 		return nil, err
 	}
 	return v, nil

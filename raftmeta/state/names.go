@@ -377,8 +377,12 @@ func (ns *names) mknod(t *Tx, id rfs.SessionID, op *metapb.Mknod, pick uint64) *
 	if st := attr.MayMake(&d.Attr, typ, op.GetTarget()); st != wire.StatusOK {
 		return metapb.Refused(st)
 	}
-	if typ == attr.TypeDir && ns.intents.isElsewhere(op.GetBirth()) {
-		return ns.makeBorder(t, d, p, op)
+	if typ == attr.TypeDir {
+		if is, no := ns.isBorder(t, d, op.GetBirth()); no != nil {
+			return no
+		} else if is {
+			return ns.makeBorder(t, d, p, op)
+		}
 	}
 	var n *Inode
 	var no *metapb.Response
@@ -471,9 +475,7 @@ func (ns *names) unlink(t *Tx, op *metapb.Unlink) *metapb.Response {
 	if no := ns.catalog.policies.mayEnd(n.Inode); no != nil {
 		return no
 	}
-	if !n.isStub() {
-		ns.trash.keepName(t, d, op.GetName(), n, removal{own: op.GetOwn(), process: op.GetProcess()})
-	}
+	ns.trash.keepName(t, d, op.GetName(), n, removal{own: op.GetOwn(), process: op.GetProcess()})
 	ns.remove(t, d, p, n)
 	return t.answerWith(n)
 }
@@ -535,7 +537,7 @@ func (ns *names) dropNode(t *Tx, n *Inode) {
 		return
 	}
 	t.saveVersion(n)
-	t.dropBorder(n)
+	ns.dropBorder(t, n)
 	if !n.plain {
 		t.fail(t.scan(keyOf(t.half, kXattr).ino(ino), nil, func(k, _ []byte) (bool, error) {
 			t.del(keyOf(t.half, kXattr).bytes(k))
@@ -647,7 +649,7 @@ func (ns *names) exchange(t *Tx, d, nd, n, old *Inode, from, to entryPos) *metap
 
 // mayMove checks whether the policies and the quotas let an inode move between two directories.
 func (ns *names) mayMove(t *Tx, n, from, to *Inode) *metapb.Response {
-	return cmp.Or(ns.catalog.policies.mayMove(t, n, from, to), ns.accounts.mayMove(t, n, from, to))
+	return cmp.Or(ns.catalog.policies.mayMove(t, n, from, to, ns.cluster.groups.several()), ns.accounts.mayMove(t, n, from, to))
 }
 
 // movedDir returns n as an entry for an answer, if it is a directory. The sender may have it delegated, and must learn
@@ -665,6 +667,9 @@ func (ns *names) reparent(t *Tx, n, from, to *Inode) {
 	if n.IsDir() {
 		from.Nlink--
 		to.Nlink++
+	}
+	if n.IsDir() && n.Nlink > 2 {
+		t.noteWay(n.Inode)
 	}
 	if n.Parent != 0 {
 		n.Parent = to.Inode
@@ -718,7 +723,7 @@ func (ns *names) move(t *Tx, id rfs.SessionID, d, nd, n, old *Inode, from, to en
 	if no != nil {
 		return no
 	}
-	if old != nil && !old.isStub() {
+	if old != nil {
 		ns.trash.keepName(t, nd, op.GetNewName(), old, removal{})
 	}
 	ns.reparent(t, n, d, nd)

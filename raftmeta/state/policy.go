@@ -107,6 +107,7 @@ func (ps *policies) put(t *Tx, account rfs.InodeID, p *metapb.Policy) {
 		return
 	}
 	ps.stored, t.effects.Queued = maps.Clone(ps.stored), true
+	t.noteWay(account)
 	if k := keyOf(t.half, kPolicy).ino(account); proto.Size(p) == 0 {
 		delete(ps.stored, account)
 		t.del(k)
@@ -117,6 +118,11 @@ func (ps *policies) put(t *Tx, account rfs.InodeID, p *metapb.Policy) {
 }
 
 func (ps *policies) protects(account rfs.InodeID) bool { return ps.stored[account].GetProtect() }
+
+// Protects reports whether a trash is protected. bin may be nil.
+func (ps Policies) Protects(bin *metapb.Trash) bool {
+	return bin.GetProtected() || ps[rfs.InodeID(bin.GetAccount())].GetProtect()
+}
 
 // adminsOnly returns a refusal if only an admin may run the command in this directory. Forget is checked separately
 // for each ghost.
@@ -130,7 +136,7 @@ func (s *Machine) adminsOnly(t *Tx, dir *Inode, cmd *metapb.SubtreeCommand) *met
 			return isProtected("removes its snapshots or changes their settings")
 		}
 	case *metapb.SubtreeCommand_SetTrash:
-		if protected || s.policies.protects(rfs.InodeID(s.trash.around(t, dir.Inode, 0).GetAccount())) {
+		if protected || s.policies.stored.Protects(s.trash.around(t, dir.Inode, 0)) {
 			return isProtected("sets its trash")
 		}
 	}
@@ -155,14 +161,18 @@ func (ps *policies) mayEnd(dir rfs.InodeID) *metapb.Response {
 	if !ps.protects(dir) {
 		return nil
 	}
+	return stillProtected()
+}
+
+func stillProtected() *metapb.Response {
 	return metapb.Refuse(wire.StatusPermission, "it is protected: an admin ends that first (rfs policy set DIR --protect=false)")
 }
 
 // mayMove refuses to move a directory into another account if it is protected, or lies above a protected one. It also
 // refuses a directory below a protected one, which would take its ghosts along. mv(1) then copies that directory,
-// unless it has a quota.
-func (ps *policies) mayMove(t *Tx, n, from, to *Inode) *metapb.Response {
-	if len(ps.stored) == 0 || !n.IsDir() || from.Account == to.Account {
+// unless it has a quota. A directory in another Raft group may be protected, too, and so stays in its account.
+func (ps *policies) mayMove(t *Tx, n, from, to *Inode, several bool) *metapb.Response {
+	if len(ps.stored) == 0 && !several || !n.IsDir() || from.Account == to.Account {
 		return nil
 	}
 	for account, p := range ps.stored {
@@ -172,12 +182,15 @@ func (ps *policies) mayMove(t *Tx, n, from, to *Inode) *metapb.Response {
 	}
 	for at := t.lineage.pathOf(t, from.Inode); at != nil; at = at.up {
 		switch {
-		case !ps.protects(at.dir):
+		case !ps.protects(at.dir) && !at.from.GetProtected():
 		case n.Account == n.Inode:
-			return ps.mayEnd(at.dir)
+			return stillProtected()
 		default:
 			return metapb.Refuse(wire.StatusCrossDevice, "directory %v is in a protected account, and the new place has another quota: copy it", n.Inode)
 		}
+	}
+	if several && n.Account == n.Inode && t.hasBorders(n) {
+		return metapb.Refuse(wire.StatusCrossDevice, "directory %v reaches into another metadata group, and the new place has another quota: copy it", n.Inode)
 	}
 	return nil
 }

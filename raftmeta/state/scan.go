@@ -38,6 +38,7 @@ type scanner struct {
 	sums         map[uint32]*metapb.Sum
 	resumes      int64 // when a pause of the purge ends
 	pycaches     pycaches
+	allTops      bool // it looks for the files that are due in a further Raft group, by the rules that its tops inherit
 }
 
 // A level is a directory on the way down.
@@ -168,13 +169,16 @@ func (s *scanner) walk(dir *Inode, depth int, resume []*metapb.Position, rules [
 // step visits a name, unless an earlier page already did, and descends into it if it is a directory.
 func (s *scanner) step(dir *Inode, x *item, depth int, resume []*metapb.Position, rules []scope) error {
 	rules = s.notSparing(rules, x.node != nil && x.node.IsDir())
-	if x.node != nil && x.node.isStub() && (x.wanted && s.attrs || s.reaches(depth+1)) {
+	if x.node != nil && x.node.isStub() && x.number == 0 && (x.wanted && s.attrs || s.reaches(depth+1)) {
 		return s.cross(x, depth, len(resume) > 0, rules)
 	}
 	if x.wanted && len(resume) == 0 && (x.number == 0 || s.seesGhost(dir, x.node)) {
 		if err := s.visit(dir, x, rules); err != nil {
 			return err
 		}
+	}
+	if x.node != nil && x.node.isStub() && s.reaches(depth+1) { // a ghost
+		return s.cross(x, depth, len(resume) > 0, rules)
 	}
 	if x.node == nil || !x.node.IsDir() || !s.enters(x.node, depth+1, len(resume) == 0) {
 		return nil

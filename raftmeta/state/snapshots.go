@@ -62,8 +62,9 @@ func (ss *snapshots) create(t *Tx, v visitor, dir *Inode, op *metapb.CreateSnaps
 			s.User = new(dir.UID)
 		}
 	}
-	var no *metapb.Response
+	no := t.whole(dir.Inode)
 	switch {
+	case no != nil:
 	case attr.CheckName(s.Name) != wire.StatusOK:
 		no = metapb.Refuse(wire.StatusInvalid, "a snapshot cannot have the name %.40q: want a name that a directory could have", s.Name)
 	case named(set, s.Name) != nil:
@@ -199,7 +200,7 @@ func (ss *snapshots) takeSnapshot(t *Tx, account rfs.InodeID, failure string) {
 		return
 	}
 	set, s := ss.catalog.setOf(t, account), all[len(all)-1]
-	if failure != "" {
+	if failure = cmp.Or(failure, t.whole(account).GetDetail()); failure != "" {
 		set.Failed, set.Failure = s.GetName(), failure
 		ss.catalog.forget(account, len(all)-1)
 		return
@@ -258,6 +259,9 @@ func (ss *snapshots) setRule(t *Tx, v visitor, dir *Inode, cmd *metapb.SubtreeCo
 	if no := ss.mayHaveRule(dir.Inode, cmd); no != nil {
 		return no
 	}
+	if no := t.maySchedule(dir); no != nil && op.GetEvery() > 0 && !sameSchedule(op, old) {
+		return no
+	}
 	set, rule := ss.catalog.setOf(t, dir.Inode), proto.CloneOf(op)
 	if ss.cluster.has(placement.Version7) {
 		if !sameSchedule(op, old) || isAdmins(cmd) && proto.Equal(op, old) { // admins adopt a schedule by repeating it
@@ -305,8 +309,23 @@ func (ss *snapshots) mayHaveRule(account rfs.InodeID, cmd *metapb.SubtreeCommand
 // listSnapshots answers ListSnapshots. The answer has names from above the directory, so it is only for a caller who
 // can go up to the top of the account.
 func (s *Machine) listSnapshots(v visitor, dir *Inode, q *metapb.SubtreeQuery, budget int) (*metapb.Response, error) {
-	account, op := home(dir.Account), q.GetListSnapshots()
+	op := q.GetListSnapshots()
+	if op.GetBorder() != 0 {
+		stub, err := v.node(rfs.InodeID(op.GetBorder()))
+		if stub == nil || !stub.isStub() || stub.Parent != dir.Inode {
+			return metapb.Refused(wire.StatusStale), err
+		}
+		dir = stub
+	}
+	account := home(dir.Account)
 	at, err := v.pathNode(dir.Inode, map[rfs.InodeID]*pathNode{})
+	top := at
+	for top != nil && top.dir != account && top.from == nil {
+		top = top.up
+	}
+	if top != nil && top.from != nil {
+		account = top.dir
+	}
 	if q.GetCaller() != nil && !v.mayClimb(at, account) {
 		return metapb.Refuse(wire.StatusAccess, "its snapshots are those of a directory above, which you may not enter"), err
 	}
@@ -314,7 +333,11 @@ func (s *Machine) listSnapshots(v visitor, dir *Inode, q *metapb.SubtreeQuery, b
 	for ; at != nil && at.dir != account; at = at.up {
 		rep.Way = append(rep.Way, at.name)
 	}
-	slices.Reverse(rep.Way)
+	if slices.Reverse(rep.Way); account != home(dir.Account) { // it begins in another Raft group
+		rest := &metapb.SubtreeQuery_ListSnapshots{ListSnapshots: &metapb.ListSnapshots{After: op.GetAfter(), Border: uint64(account)}}
+		rep.Crossing = &metapb.Crossing{Rest: &metapb.SubtreeQuery{Dir: top.from.GetOuter(), Op: rest}}
+		return &metapb.Response{Subtree: rep}, err
+	}
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	if rep.Snapshots = s.described(account); q.GetCaller() != nil && rep.Snapshots.GetOwnersMost() > 0 {

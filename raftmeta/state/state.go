@@ -18,20 +18,20 @@ import (
 // Machine dispatches to parts. Each owns some kinds of keys (see the package doc) and their mirror in memory, and
 // calls only parts on lines below its own. They share the store and its lock, since one batch changes them together.
 //
-//	borders    6 *        carries out the intents of other groups, and finishes its own
+//	borders    *          carries out the intents of other groups, and finishes its own
 //	undelete              takes names out of the trash, and brings the settings of directories back
 //	stock      I Y        files that a stage-in may clone, by their hashes
 //	publisher  L          makes files appear whole
-//	aging      A K        rules that purge old files, and the clock by which these get old
+//	aging      A          rules that purge old files
 //	snapshots             makes and removes snapshots
 //	clones                shares bytes between files
 //	jobs       j k z      spaces of jobs
 //	rates      8          what `rfs job limit` allows jobs and users
 //	names      i d x t    inodes, entries, extended attributes, truncations
-//	intents    4 5 +      what other groups have to do for this one; the names of their directories
-//	trash      B T E D    removed names
+//	intents    4 5 + /    what other groups have to do for this one; the names of their directories
+//	trash      B T E D K  removed names, and the clock by which they and all files get old
 //	streams    S y        changes for programs that watch
-//	lineage    N          the name of each inode, and the directories above it
+//	lineage    N 6        the name of each inode, the directories above it, and what tops inherit
 //	pauses     P          keeps writers from what is to be snapshotted or cloned
 //	hashes     m J        recorded hashes; each change of an inode passes here
 //	versions   V W        old values of keys, for snapshots; each change of a key passes here
@@ -74,6 +74,7 @@ type Machine struct {
 	lineage
 	streams
 	trash
+	intents intents
 	names
 	jobs
 	clones    clones
@@ -82,7 +83,6 @@ type Machine struct {
 	publisher publisher
 	stock     stock
 	undelete  undelete
-	intents   intents
 	borders   borders
 }
 
@@ -107,7 +107,7 @@ func New(db *pebble.DB) *Machine {
 	s.versions = versions{catalog: &s.catalog, extents: &s.extents}
 	s.pauses = pauses{store: st, grants: g}
 	s.lineage = lineage{store: st}
-	s.streams = streams{store: st, policies: &s.policies, lineage: &s.lineage}
+	s.streams = streams{store: st, cluster: c, policies: &s.policies, lineage: &s.lineage}
 	s.trash = trash{store: st, cluster: &s.cluster, lineage: &s.lineage, catalog: &s.catalog}
 	s.intents = intents{store: st, cluster: c}
 	s.names = names{
@@ -124,7 +124,7 @@ func New(db *pebble.DB) *Machine {
 	s.aging = aging{store: st, grants: g, trash: &s.trash, names: &s.names, jobs: &s.jobs}
 	s.publisher = publisher{cluster: c, grants: g, accounts: &s.accounts, packs: &s.packs, streams: &s.streams, trash: &s.trash, names: &s.names}
 	s.stock = stock{store: st, cluster: c, grants: g, accounts: &s.accounts, packs: &s.packs, streams: &s.streams, trash: &s.trash, names: &s.names, clones: &s.clones, aging: &s.aging}
-	s.borders = borders{cluster: c, grants: g, accounts: &s.accounts, intents: &s.intents, names: &s.names, jobs: &s.jobs}
+	s.borders = borders{cluster: c, grants: g, accounts: &s.accounts, intents: &s.intents, names: &s.names, jobs: &s.jobs, undelete: &s.undelete}
 	return s
 }
 

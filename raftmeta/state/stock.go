@@ -86,7 +86,7 @@ func (st *stock) set(t *Tx, op *metapb.SetStock) *metapb.Response {
 }
 
 func (st *stock) setKeep(t *Tx, keep int64) {
-	st.aging.startClock(t)
+	st.trash.startClock(t)
 	st.trash.set(t, attr.StockAccount, keep)
 	// With a Keep of 0 the copies are freed at once, unlike the names in a trash.
 	st.trash.bins[attr.StockAccount].Keep = keep

@@ -238,6 +238,7 @@ type Effects struct {
 	Streams []rfs.InodeID // accounts whose streams have new changes
 	Intents []uint64      // that were added or finished
 	Stubs   []rfs.InodeID // whose tops may have to inherit something new
+	Ways    []rfs.InodeID // directories that have moved, or have other settings
 	Groups  bool          // the table of groups, or what the group follows, changed
 	Mapped  bool          // the cluster map changed
 	Queued  bool          // there is new work for the cleaner
@@ -329,6 +330,7 @@ func (t *Tx) putNode(n *Inode) {
 func (t *Tx) putQuietly(n *Inode) {
 	if n.isStub() {
 		t.effects.Stubs = append(t.effects.Stubs, n.Inode)
+		t.listStub(n)
 	}
 	if !t.changes.drafts.dir.stores(n) {
 		t.set(keyOf(t.half, kInode).ino(n.Inode), n.encode())

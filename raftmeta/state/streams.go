@@ -19,8 +19,10 @@ import (
 // path at that moment.
 //
 // A stream is a ring of the last ringSize changes. Readers keep their own cursors, so the state knows nothing of them.
+// The changes in other Raft groups are in rings there (streamparts.go).
 type streams struct {
 	*store
+	cluster  *cluster
 	lineage  *lineage
 	policies *policies
 
@@ -31,6 +33,8 @@ type streams struct {
 type stream struct {
 	first, next uint64 // change numbers, higher than those of any earlier stream of the account
 	until       int64
+	partOf      uint64 // of a part: the number first of the stream in the account's own group
+	spans       bool   // it has had a border below it
 }
 
 // has reports whether a reader can continue at a number. It is false for a nil stream.
@@ -83,9 +87,19 @@ func changeKey(half byte, account rfs.InodeID, number uint64) key {
 	return keyOf(half, kChange).ino(account).u32(uint32(number % ringSize))
 }
 
+func (s *stream) encode() []byte {
+	if s.partOf == 0 && !s.spans {
+		return encodeNumbers(s.first, s.next, uint64(s.until))
+	}
+	return encodeNumbers(s.first, s.next, uint64(s.until), s.partOf, uint64(codec.Bit(s.spans)))
+}
+
 func decodeStream(v []byte) (*stream, error) {
 	d := codec.NewDecoder(v)
-	s := &stream{d.U64(), d.U64(), d.I64()}
+	s := &stream{first: d.U64(), next: d.U64(), until: d.I64()}
+	if len(v) > len(s.encode()) {
+		s.partOf, s.spans = d.U64(), d.U64() != 0
+	}
 	return s, d.End("stream")
 }
 
@@ -100,7 +114,7 @@ func (ss *streams) load(r reader) error {
 func (ss *streams) flush(t *Tx) {
 	for account := range ss.changed {
 		if s := ss.byAccount[account]; s != nil {
-			t.set(keyOf(t.half, kStream).ino(account), encodeNumbers(s.first, s.next, uint64(s.until)))
+			t.set(keyOf(t.half, kStream).ino(account), s.encode())
 		}
 		t.effects.Streams = append(t.effects.Streams, account)
 	}
@@ -118,34 +132,59 @@ func (ss *streams) open(t *Tx, v visitor, dir *Inode, op *metapb.OpenStream, adm
 		return stillNaming()
 	case at == nil:
 		return metapb.Refused(wire.StatusNotFound)
+	case op.GetPart():
+		return ss.openPart(t, dir, op.GetCursor())
 	case account == 0:
-		for noAccount(dir) != nil {
+		for noAccount(dir) != nil && !dir.isTop() { // a top stands in for an account of another group
 			dir = t.readNode(dir.Parent)
 		}
 		account = dir.Inode
 	case op.GetCursor().GetGroup() != 0:
 		return otherGroup(op.GetCursor().GetGroup())
-	case !ss.byAccount[account].has(op.GetCursor().GetNumber()) || !at.isWithin(account):
+	case !ss.byAccount[account].has(op.GetCursor().GetNumber()) || !at.isWithin(account) || ss.byAccount[account].partOf != 0:
 		return &metapb.Response{Subtree: &metapb.SubtreeReply{Behind: true}}
 	}
-	s, allowed := ss.byAccount[account], admin || !ss.policies.stored[account].GetNoWatch()
+	s, allowed := ss.byAccount[account], admin || !ss.forbids(t, account)
 	if s == nil && !allowed {
 		return metapb.Refuse(wire.StatusPermission, "the admin has turned watching off here: use the space of a job, or ask for a directory with a quota of its own")
 	} else if s == nil {
-		first := t.index << 16 // unique, because no log entry causes 65 536 changes
-		s = &stream{first: first, next: first}
-		ss.byAccount[account] = s
+		s = ss.begin(t, account)
+		s.spans = ss.cluster.groups.several() && t.hasBorders(dir)
+		t.noteWay(account)
 	}
 	if allowed {
 		s.until, ss.changed[account] = t.served+streamLife, struct{}{}
 	}
-	return &metapb.Response{Subtree: &metapb.SubtreeReply{Stream: &metapb.StreamCursor{Account: uint64(account), Number: s.next}}}
+	return &metapb.Response{Subtree: &metapb.SubtreeReply{Stream: s.cursor(account, s.next)}}
+}
+
+// begin adds an empty stream.
+func (ss *streams) begin(t *Tx, account rfs.InodeID) *stream {
+	first := t.index << 16 // unique, because no log entry causes 65 536 changes
+	ss.byAccount[account] = &stream{first: first, next: first}
+	return ss.byAccount[account]
+}
+
+// forbids reports whether only the admin begins and prolongs the stream of an account.
+func (ss *streams) forbids(t *Tx, account rfs.InodeID) bool {
+	if dir := t.readNode(account); dir != nil && noAccount(dir) != nil && dir.isTop() {
+		return t.inherited(account).GetNoWatch()
+	}
+	return ss.policies.stored[account].GetNoWatch()
+}
+
+func (s *stream) cursor(account rfs.InodeID, number uint64) *metapb.StreamCursor {
+	c := &metapb.StreamCursor{Account: uint64(account), Number: number, Epoch: s.partOf}
+	if s.spans {
+		c.Epoch = s.first
+	}
+	return c
 }
 
 // dropEnded ends the streams whose time is over, or whose directories are gone.
 func (ss *streams) dropEnded(t *Tx) {
 	for account, s := range ss.byAccount {
-		if s.until <= t.served || t.readNode(account) == nil {
+		if s.until <= t.served || s.partOf == 0 && t.readNode(account) == nil {
 			ss.end(t, account)
 		}
 	}
@@ -155,6 +194,7 @@ func (ss *streams) dropEnded(t *Tx) {
 func (ss *streams) end(t *Tx, account rfs.InodeID) {
 	if ss.byAccount[account] != nil {
 		delete(ss.byAccount, account)
+		t.noteWay(account)
 		t.del(keyOf(t.half, kStream).ino(account))
 		ring := keyOf(t.half, kChange).ino(account)
 		t.fail(t.changes.flush())
@@ -170,26 +210,45 @@ func (ss *streams) note(t *Tx, kinds uint32, dir *Inode, name []byte, n *Inode) 
 	if len(ss.byAccount) == 0 {
 		return
 	}
+	if n.isTop() {
+		ss.noteTop(t, kinds, n)
+		return
+	}
 	at := ss.lineage.pathOf(t, dir.Inode)
+	add := func(account rfs.InodeID, c change, top *pathNode) {
+		c.descend(top, at)
+		c.path, c.owner = append(c.path, name...), dir.UID
+		ss.add(t, account, kinds, c, n)
+	}
 	for top := at; top != nil; top = top.up {
-		s := ss.byAccount[top.dir]
-		if s == nil {
+		if s := ss.byAccount[top.dir]; s != nil && s.partOf == 0 {
+			add(top.dir, change{}, top)
+		}
+		for _, x := range top.from.GetStreams() {
+			if ss.has(x) {
+				add(rfs.InodeID(x.GetAccount()), changeBelow(x), top)
+			}
+		}
+	}
+}
+
+// add appends a change of n to a stream for each bit in kinds. c has the path and the owner.
+func (ss *streams) add(t *Tx, account rfs.InodeID, kinds uint32, c change, n *Inode) {
+	s := ss.byAccount[account]
+	c.time, c.inode = t.served, n.Inode
+	if n.isStub() && s.partOf == 0 {
+		s.spans = true
+	}
+	for _, c.kind = range inOrder {
+		if kinds&c.kind == 0 {
 			continue
 		}
-		c := change{time: t.served, inode: n.Inode, owner: dir.UID}
-		c.descend(top, at)
-		c.path = append(c.path, name...)
-		for _, c.kind = range inOrder {
-			if kinds&c.kind == 0 {
-				continue
-			}
-			if n.IsDir() {
-				c.kind |= unix.IN_ISDIR
-			}
-			t.set(changeKey(t.half, top.dir, s.next), c.encode())
-			s.next++
-			ss.changed[top.dir] = struct{}{}
+		if n.IsDir() {
+			c.kind |= unix.IN_ISDIR
 		}
+		t.set(changeKey(t.half, account, s.next), c.encode())
+		s.next++
+		ss.changed[account] = struct{}{}
 	}
 }
 
@@ -271,11 +330,11 @@ func (ss *streams) IsAtEnd(c *metapb.StreamCursor) bool {
 	ss.mu.RLock()
 	defer ss.mu.RUnlock()
 	s := ss.byAccount[rfs.InodeID(c.GetAccount())]
-	return s != nil && s.next == c.GetNumber()
+	return s != nil && s.next == c.GetNumber() || s.hasNotBegun(c)
 }
 
 // readStream returns the changes in or below a directory that the caller may see.
-func readStream(v visitor, top *Inode, op *metapb.ReadStream, budget int) (*metapb.Response, error) {
+func readStream(v visitor, gs groups, top *Inode, op *metapb.ReadStream, budget int) (*metapb.Response, error) {
 	account, number := rfs.InodeID(op.GetCursor().GetAccount()), op.GetCursor().GetNumber()
 	switch group := op.GetCursor().GetGroup(); {
 	case group != 0:
@@ -286,24 +345,39 @@ func readStream(v visitor, top *Inode, op *metapb.ReadStream, budget int) (*meta
 		return metapb.Refused(wire.StatusAccess), nil
 	}
 	s, err := v.streamAround(top, account)
+	dir := top.Inode
+	if op.GetPartIn() != 0 && gs.self != nil && dir == rfs.RootInode {
+		dir = rfs.InodeID(op.GetPartIn())
+		if s, err = v.stream(account); s.hasNotBegun(op.GetCursor()) {
+			return &metapb.Response{Subtree: &metapb.SubtreeReply{Stream: op.GetCursor()}}, err
+		} else if s == nil || s.partOf != op.GetCursor().GetEpoch() {
+			s = nil
+		} else if number == 0 {
+			number = s.first
+		}
+	} else if s != nil && s.partOf != 0 {
+		s = nil
+	}
 	if !s.has(number) {
 		return &metapb.Response{Subtree: &metapb.SubtreeReply{Behind: true}}, err
 	}
-	rep, seen := &metapb.SubtreeReply{}, sieve{v, map[rfs.InodeID]*Inode{}}
+	rep, seen := &metapb.SubtreeReply{}, sieve{v, &gs, map[rfs.InodeID]*Inode{}}
 	end := min(s.next, number+readStep, number/ringSize*ringSize+ringSize)
 	err = v.scan(keyOf(v.half, kChange).ino(account), changeKey(v.half, account, number), func(_, value []byte) (bool, error) {
 		if number == end || budget <= 0 {
 			return false, nil
 		}
 		c, err := decodeChange(value)
-		if err == nil && (top.Inode == account || c.cutAt(top.Inode)) && (op.GetRecursive() || len(c.dirs) == 0) && seen.shows(&c) {
-			rep.Changes = append(rep.Changes, &metapb.Change{Number: number, Kind: c.kind, Path: slices.Clone(c.path), Inode: uint64(c.inode), Time: c.time})
-			budget -= len(c.path) + 40
+		if err == nil && (dir == account || c.cutAt(dir)) && (op.GetRecursive() || len(c.dirs) == 0) && seen.shows(&c) {
+			x := &metapb.Change{Number: number, Kind: c.kind, Path: slices.Clone(c.path), Inode: uint64(c.inode), Time: c.time}
+			seen.leaveUnchecked(x, &c)
+			rep.Changes = append(rep.Changes, x)
+			budget -= len(c.path) + 40 + 8*len(x.Unchecked)
 		}
 		number++
 		return true, err
 	})
-	rep.Stream, rep.More = &metapb.StreamCursor{Account: uint64(account), Number: number}, number < s.next
+	rep.Stream, rep.More = s.cursor(account, number), number < s.next
 	return &metapb.Response{Subtree: rep}, err
 }
 
@@ -313,6 +387,11 @@ func (r reader) streamAround(dir *Inode, account rfs.InodeID) (*stream, error) {
 	if err != nil || !at.isWithin(account) {
 		return nil, err
 	}
+	return r.stream(account)
+}
+
+// stream returns the stream of an account, or nil.
+func (r reader) stream(account rfs.InodeID) (*stream, error) {
 	v, err := r.get(keyOf(r.half, kStream).ino(account))
 	if v == nil || err != nil {
 		return nil, err
@@ -333,21 +412,31 @@ func (c *change) cutAt(dir rfs.InodeID) bool {
 // A sieve says which changes a caller may see.
 type sieve struct {
 	visitor
-	dirs map[rfs.InodeID]*Inode // cache; a nil value means that the directory is gone
+	groups *groups
+	dirs   map[rfs.InodeID]*Inode // cache; a nil value means that the directory is gone
 }
 
-// shows reports whether the caller may list all directories on the path of a change. A directory that no longer exists
-// counts as listable only for the owner of the directory in which the change happened.
+// goneDir returns what stands for a directory on the path of a change that no longer exists.
+func (c *change) goneDir() *Inode {
+	d := new(Inode)
+	d.Mode, d.UID = unix.S_IFDIR|(permit.Read|permit.Search)<<6, c.owner
+	return d
+}
+
+// shows reports whether the caller may list all directories of this group on the path of a change. A directory that no
+// longer exists counts as listable only for the owner of the directory in which the change happened.
 func (s sieve) shows(c *change) bool {
 	for _, ino := range c.dirs {
+		if !s.groups.owns(ino) {
+			continue
+		}
 		d, known := s.dirs[ino]
 		if !known {
 			d, _ = s.anyNode(ino) // one that cannot be read counts as gone
 			s.dirs[ino] = d
 		}
 		if d == nil {
-			d = new(Inode)
-			d.Mode, d.UID = unix.S_IFDIR|(permit.Read|permit.Search)<<6, c.owner
+			d = c.goneDir()
 		}
 		if !s.mayList(d) {
 			return false

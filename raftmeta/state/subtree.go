@@ -9,6 +9,7 @@ import (
 	"rfs"
 	"rfs/internal/tree/permit"
 	"rfs/raftmeta/attr"
+	"rfs/raftmeta/internal/grouppb"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"
 )
@@ -73,6 +74,9 @@ func (s *Machine) askSubtree(q *metapb.SubtreeQuery) (*metapb.Response, error) {
 		// A mount asks for the hash of a file that it knows only by its inode.
 		top, err = v.node(rfs.InodeID(q.GetDir()))
 	}
+	if top == nil && err == nil && q.GetScan().GetTrash() {
+		top, err = v.removedTop(rfs.InodeID(q.GetDir()))
+	}
 	if top == nil {
 		return no, err
 	}
@@ -83,9 +87,19 @@ func (s *Machine) askSubtree(q *metapb.SubtreeQuery) (*metapb.Response, error) {
 		s.markWriters(rep.GetSubtree().GetFound())
 		return rep, err
 	case *metapb.SubtreeQuery_ReadStream:
-		return readStream(v, top, op.ReadStream, budget)
+		s.mu.RLock()
+		gs := s.cluster.groups
+		s.mu.RUnlock()
+		return readStream(v, gs, top, op.ReadStream, budget)
 	case *metapb.SubtreeQuery_GetRules:
-		return rulesAt(v, top, op.GetRules)
+		if op.GetRules.GetPart() != nil && q.GetCaller() == nil {
+			return v.partOfTrash(op.GetRules.GetPart())
+		}
+		rep, err := rulesAt(v, top, op.GetRules)
+		if rep.GetSubtree().GetTrash() != nil && op.GetRules.GetTotal() {
+			rep.Subtree.More = s.Standing().Several
+		}
+		return rep, err
 	case *metapb.SubtreeQuery_ListSnapshots:
 		return s.listSnapshots(v, top, q, budget)
 	case *metapb.SubtreeQuery_Diff:
@@ -123,16 +137,19 @@ func (s *Machine) markWriters(found []*metapb.Found) {
 
 // rulesAt returns the trash and the rules of the purge that apply in a directory.
 func rulesAt(r visitor, dir *Inode, op *metapb.GetRules) (*metapb.Response, error) {
-	for _, name := range op.GetBelow() {
+	for i, name := range op.GetBelow() {
 		p, err := r.find(dir.Inode, name)
 		if err != nil {
 			return nil, err
 		}
-		next, _, err := r.dir(p.ent.inode)
+		next, err := r.node(p.ent.inode)
 		if err != nil {
 			return nil, err
-		} else if next == nil || !r.may(dir, permit.Search) {
+		} else if next == nil || !next.IsDir() || !r.may(dir, permit.Search) {
 			break
+		} else if next.isStub() {
+			rest := &metapb.SubtreeQuery{Op: &metapb.SubtreeQuery_GetRules{GetRules: &metapb.GetRules{Below: op.GetBelow()[i+1:]}}}
+			return &metapb.Response{Subtree: &metapb.SubtreeReply{Crossing: crossingTo(next, rest)}}, nil
 		}
 		dir = next
 	}
@@ -154,8 +171,24 @@ func rulesAt(r visitor, dir *Inode, op *metapb.GetRules) (*metapb.Response, erro
 		if has, err = r.message(keyOf(r.half, kAgeRule).ino(at.dir), rule); has {
 			rep.Rules = append(rep.Rules, rule)
 		}
+		if at.from != nil {
+			addInherited(rep, at.from)
+			break
+		}
 	}
 	return &metapb.Response{Subtree: rep}, err
+}
+
+// addInherited adds the settings above a top to the answer of rulesAt.
+func addInherited(rep *metapb.SubtreeReply, from *grouppb.Inherited) {
+	for _, bin := range from.GetTrashes() {
+		if rep.Trash == nil || rep.Trash.GetOff() && !bin.GetOff() {
+			rep.Trash = bin
+		}
+	}
+	for _, x := range from.GetRules() {
+		rep.Rules = append(rep.Rules, x.GetRule())
+	}
 }
 
 // changeSubtree carries a SubtreeCommand out.
@@ -163,6 +196,10 @@ func (s *Machine) changeSubtree(t *Tx, cmd *metapb.SubtreeCommand) *metapb.Respo
 	top, st := t.readDir(rfs.InodeID(cmd.GetDir()))
 	if attr.IsSnapshot(rfs.InodeID(cmd.GetDir())) {
 		st = wire.StatusReadOnly
+	} else if top == nil && cmd.GetForget() != nil {
+		if _, top = t.trashedTop(rfs.InodeID(cmd.GetDir())); top != nil {
+			st = wire.StatusOK
+		}
 	}
 	if st != wire.StatusOK {
 		return metapb.Refused(st)
@@ -175,9 +212,13 @@ func (s *Machine) changeSubtree(t *Tx, cmd *metapb.SubtreeCommand) *metapb.Respo
 	case *metapb.SubtreeCommand_SetTrash:
 		return s.setTrash(t, v, top, op.SetTrash)
 	case *metapb.SubtreeCommand_Restore:
-		return eachRoute(op.Restore, func(r *metapb.Route) *metapb.Response { return s.undelete.restore(t, v, top.Inode, r) })
+		return eachRoute(op.Restore, func(r *metapb.Route, first bool) *metapb.Response {
+			return s.undelete.restore(t, v, top.Inode, r, first)
+		})
 	case *metapb.SubtreeCommand_Forget:
-		return eachRoute(op.Forget, func(r *metapb.Route) *metapb.Response { return s.undelete.forget(t, v, top, r, admin) })
+		return eachRoute(op.Forget, func(r *metapb.Route, first bool) *metapb.Response {
+			return s.undelete.forget(t, v, top, r, first, admin)
+		})
 	case *metapb.SubtreeCommand_OpenStream:
 		return s.streams.open(t, v, top, op.OpenStream, admin)
 	case *metapb.SubtreeCommand_CreateSnapshot:
@@ -200,14 +241,15 @@ func (s *Machine) changeSubtree(t *Tx, cmd *metapb.SubtreeCommand) *metapb.Respo
 }
 
 // eachRoute calls do for each route, and collects the outcomes. do returns nil on success. If a delegation is in the
-// way, the command ends early. If that happens at the first route, the answer asks for a recall.
-func eachRoute(routes *metapb.Routes, do func(*metapb.Route) *metapb.Response) *metapb.Response {
+// way, or the route needs another Raft group, the command ends early. If that happens at the first route, the answer
+// says what is needed.
+func eachRoute(routes *metapb.Routes, do func(r *metapb.Route, first bool) *metapb.Response) *metapb.Response {
 	rep := &metapb.SubtreeReply{}
 	for i, r := range routes.GetAll()[:min(len(routes.GetAll()), maxRoutes)] {
-		no := do(r)
-		if no.GetDelegated() != 0 && i == 0 {
+		no := do(r, i == 0)
+		if ends := no.GetDelegated() != 0 || no.GetAwaits() != 0 || no.GetSubtree() != nil; ends && i == 0 {
 			return no
-		} else if no.GetDelegated() != 0 {
+		} else if ends {
 			break
 		}
 		rep.Outcomes = append(rep.Outcomes, no.GetStatus())
@@ -260,7 +302,7 @@ func (s *Machine) setTrash(t *Tx, v visitor, dir *Inode, op *metapb.SetTrash) *m
 		if no := noAccount(dir); no != nil {
 			return no
 		}
-		s.aging.startClock(t)
+		s.trash.startClock(t)
 		s.trash.set(t, dir.Inode, op.GetKeep())
 		return &metapb.Response{}
 	}
@@ -288,7 +330,7 @@ type Upkeep struct {
 	Now     int64         // the last reading of the clock by which files get old
 	Paused  time.Duration // how much longer the purge is paused after a jump of that clock
 	Trash   []*metapb.Trash
-	Rules   []*metapb.AgeRule
+	Rules   []*metapb.AgeRule // in a further Raft group, one for its root stands for all that its tops inherit
 	Streams int
 }
 
@@ -296,5 +338,9 @@ type Upkeep struct {
 func (s *Machine) Upkeep() Upkeep {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	return Upkeep{s.aging.clock.last, time.Duration(s.aging.clock.owed), clonesOf(s.trash.bins), clonesOf(s.aging.rules), len(s.streams.byAccount)}
+	rules := clonesOf(s.aging.rules)
+	if older := s.lineage.leastAge(); older > 0 {
+		rules = append(rules, &metapb.AgeRule{Account: uint64(rfs.RootInode), Older: older})
+	}
+	return Upkeep{s.trash.clock.last, time.Duration(s.trash.clock.owed), clonesOf(s.trash.bins), rules, len(s.streams.byAccount)}
 }

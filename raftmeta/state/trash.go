@@ -25,7 +25,7 @@ import (
 //
 // Since version 7, each ghost can be reached by a path. A removed directory that has ghosts leaves a ghost itself,
 // even if no trash covers it. That ghost outlasts the ones inside it, and joins their trash if necessary. The ghosts
-// in the space of a job are deleted with the space (jobs.go).
+// in the space of a job are deleted with the space (jobs.go). keptborders.go has the trash across Raft groups.
 type trash struct {
 	*store
 	cluster *cluster
@@ -36,6 +36,7 @@ type trash struct {
 	moved   map[rfs.InodeID]rfs.InodeID   // maps the origin of each moved bin to its present account
 	next    uint64                        // number of the next ghost
 	changed map[rfs.InodeID]struct{}      // bins that the batch has changed
+	clock   clock
 }
 
 // A ghost is a removed name.
@@ -112,9 +113,12 @@ func decodeGhost(k ghostKey, v []byte) (ghost, error) {
 	return g, d.End("removed name")
 }
 
-func (tr *trash) load(r reader) error {
+func (tr *trash) load(r reader) (err error) {
 	tr.bins, tr.next, tr.changed = map[rfs.InodeID]*metapb.Trash{}, 1, map[rfs.InodeID]struct{}{}
 	tr.moved = map[rfs.InodeID]rfs.InodeID{}
+	if tr.clock, err = r.clock(); err != nil {
+		return err
+	}
 	return r.loadAll(loader{kBin, func(k, v []byte) error {
 		bin := new(metapb.Trash)
 		err := decodeMessage(v, bin)
@@ -166,6 +170,7 @@ func (tr *trash) move(t *Tx, from, to rfs.InodeID) {
 	delete(tr.bins, from)
 	tr.bins[to], tr.moved[originOf(bin)] = bin, to
 	tr.changed[from], tr.changed[to], t.effects.Queued = struct{}{}, struct{}{}, true
+	t.noteWay(to)
 }
 
 // set sets how long the trash of an account keeps names. With 0 it accepts no new names, and keeps the existing ones
@@ -179,6 +184,7 @@ func (tr *trash) set(t *Tx, account rfs.InodeID, keep int64) {
 	if bin.Off = keep == 0; keep > 0 {
 		bin.Keep = keep
 	}
+	t.noteWay(account)
 	tr.changed[account], t.effects.Queued = struct{}{}, true
 }
 
@@ -192,14 +198,19 @@ func (tr *trash) dropIdle(t *Tx) {
 }
 
 // around returns the trash that gets the names removed from a directory, or nil. It ignores the trash of the account
-// except.
+// except. For a trash above a top it returns only the settings.
 func (tr *trash) around(t *Tx, dir, except rfs.InodeID) *metapb.Trash {
-	if len(tr.bins) == 0 {
+	if len(tr.bins) == 0 && tr.cluster.groups.self == nil {
 		return nil
 	}
 	for at := tr.lineage.pathOf(t, dir); at != nil; at = at.up {
 		if bin := tr.bins[at.dir]; bin != nil && !bin.GetOff() && at.dir != except {
 			return bin
+		}
+		for _, bin := range at.from.GetTrashes() {
+			if !bin.GetOff() && bin.GetAccount() != uint64(except) {
+				return bin
+			}
 		}
 	}
 	return nil
@@ -207,20 +218,32 @@ func (tr *trash) around(t *Tx, dir, except rfs.InodeID) *metapb.Trash {
 
 // keepName makes a ghost of a name that n is about to lose, if a trash covers it. The caller stores n.
 func (tr *trash) keepName(t *Tx, dir *Inode, name []byte, n *Inode, how removal) {
-	bin := tr.bins[n.Inode] // a directory goes into the same trash as its files
-	if bin == nil || bin.GetOff() {
-		bin = tr.around(t, dir.Inode, 0)
-	}
-	if bin == nil || tr.passesOver(t, dir) || n.IsDir() && tr.passesOver(t, n) {
-		if bin = tr.within(t, n); bin == nil {
-			return
-		}
+	bin := tr.binFor(t, dir, n)
+	if bin == nil {
+		return
 	}
 	g := ghost{ghostKey: ghostKey{dir: dir.origin(), hash: cookieOf(name)}, removal: how, name: name}
 	if n.IsDir() && tr.cluster.has(placement.Version7) {
 		g.settings = tr.settingsOf(t, n)
 	}
 	tr.add(t, bin, g, n)
+}
+
+// binFor returns the trash that gets a name of n in dir, or nil.
+func (tr *trash) binFor(t *Tx, dir, n *Inode) *metapb.Trash {
+	bin := tr.bins[n.Inode] // a directory goes into the same trash as its files
+	switch {
+	case n.isStub():
+		return tr.binForStub(t, n)
+	case n.isTop():
+		bin = tr.around(t, n.Inode, 0)
+	case bin == nil || bin.GetOff():
+		bin = tr.around(t, dir.Inode, 0)
+	}
+	if bin == nil || tr.passesOver(t, dir) || n.IsDir() && tr.passesOver(t, n) {
+		return tr.within(t, n)
+	}
+	return tr.partOf(t, bin)
 }
 
 // within returns the trash of the first ghost inside the directory n, or nil if n has no ghosts.
@@ -236,6 +259,9 @@ func (tr *trash) within(t *Tx, n *Inode) *metapb.Trash {
 
 // add adds g to a trash as its newest ghost, and counts it in n. The caller stores n.
 func (tr *trash) add(t *Tx, bin *metapb.Trash, g ghost, n *Inode) {
+	if tr.cluster.groups.several() {
+		tr.next = numberAt(t.served, tr.next, tr.cluster.groups.number())
+	}
 	g.number, g.inode, g.time, g.bytes = tr.next, n.Inode, t.served, n.Attr.Counts().Bytes
 	tr.next++
 	n.ext.ghosts++

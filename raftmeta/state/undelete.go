@@ -9,6 +9,7 @@ import (
 	"rfs"
 	"rfs/internal/tree/permit"
 	"rfs/raftmeta/attr"
+	"rfs/raftmeta/internal/grouppb"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"
 )
@@ -31,7 +32,7 @@ type undelete struct {
 // into the new directory, and a route that ends at that directory gets StatusIsDir.
 //
 // A route that has failed halfway can be sent again: where a ghost has already come back, restore follows its name.
-func (u *undelete) restore(t *Tx, v visitor, top rfs.InodeID, r *metapb.Route) *metapb.Response {
+func (u *undelete) restore(t *Tx, v visitor, top rfs.InodeID, r *metapb.Route, first bool) *metapb.Response {
 	dir := t.readNode(top) // where the name goes
 	from := dir            // where its ghost is
 	names := namesOf(r)
@@ -45,8 +46,12 @@ func (u *undelete) restore(t *Tx, v visitor, top rfs.InodeID, r *metapb.Route) *
 		switch {
 		case g == nil && (last || there == nil), g != nil && last && !v.seesGhost(from, n):
 			return metapb.Refused(wire.StatusNotFound)
+		case g == nil && there.isStub():
+			return u.crossAt(there, i+1)
 		case g == nil:
 			from, dir = there, there
+		case there == nil && n.isStub():
+			return u.reviveStub(t, v, from, dir, g, n, first, last)
 		case there == nil:
 			if no := u.revive(t, v, from, dir, g, n); no != nil {
 				return no
@@ -54,6 +59,8 @@ func (u *undelete) restore(t *Tx, v visitor, top rfs.InodeID, r *metapb.Route) *
 			from, dir = n, n
 		case !there.IsDir() || !n.IsDir() || there.UID != n.UID:
 			return metapb.Refused(wire.StatusExist)
+		case there.isStub() || n.isStub(): // ghosts cannot move to another top
+			return metapb.Refused(wire.StatusCrossDevice)
 		default:
 			if no := u.handOver(t, v, g, there); no != nil || last {
 				return cmp.Or(no, metapb.Refused(wire.StatusIsDir))
@@ -83,8 +90,14 @@ func (u *undelete) revive(t *Tx, v visitor, from, dir *Inode, g *ghost, n *Inode
 	}
 	u.trash.removeGhost(t, g, n)
 	switch {
+	case n.isStub():
+		x := t.stub(n.Inode)
+		u.renumber(t, n, rfs.InodeID(x.GetReturnsAs()))
+		t.setStub(n.Inode, &grouppb.Stub{OwnAccount: x.GetOwnAccount()})
+		n.Nlink, n.Parent, n.Size = 2, dir.Inode, 1
+		dir.Nlink++
 	case n.IsDir():
-		u.renumber(t, n)
+		u.renumber(t, n, rfs.InodeID(u.cluster.newInodes(1)))
 		n.Nlink, n.Parent = 2, dir.Inode
 		dir.Nlink++
 	case n.Nlink == 0:
@@ -96,7 +109,7 @@ func (u *undelete) revive(t *Tx, v visitor, from, dir *Inode, g *ghost, n *Inode
 		n.Mode &^= unix.S_ISUID | unix.S_ISGID
 	}
 	n.Account, n.Ctime, n.replaced, n.ext.trashed = dir.Account, t.now, false, false
-	if n.IsDir() {
+	if n.IsDir() && !n.isStub() {
 		u.restoreSettings(t, g, n)
 	}
 	t.noteUse(n)
@@ -131,9 +144,9 @@ func (u *undelete) mayCount(t *Tx, dir *Inode, g *ghost, n *Inode) *metapb.Respo
 }
 
 // renumber gives a trashed directory a new inode number (see extension.origin). The caller stores it.
-func (u *undelete) renumber(t *Tx, n *Inode) {
+func (u *undelete) renumber(t *Tx, n *Inode, ino rfs.InodeID) {
 	old := *n
-	n.Inode, n.ext = rfs.InodeID(u.cluster.newInodes(1)), extension{origin: n.origin()}
+	n.Inode, n.ext = ino, extension{origin: n.origin()}
 	u.cluster.counters.Inodes++
 	if !n.plain {
 		t.fail(t.scan(keyOf(t.half, kXattr).ino(old.Inode), nil, func(k, v []byte) (bool, error) {
@@ -146,7 +159,7 @@ func (u *undelete) renumber(t *Tx, n *Inode) {
 
 // forget frees the ghost at the end of a route. It refuses a directory that still has ghosts, because they may belong
 // to other users.
-func (u *undelete) forget(t *Tx, v visitor, dir *Inode, r *metapb.Route, admin bool) *metapb.Response {
+func (u *undelete) forget(t *Tx, v visitor, dir *Inode, r *metapb.Route, first, admin bool) *metapb.Response {
 	names := namesOf(r)
 	for i, name := range names {
 		if !dir.IsDir() || !v.may(dir, permit.Search) {
@@ -156,21 +169,32 @@ func (u *undelete) forget(t *Tx, v visitor, dir *Inode, r *metapb.Route, admin b
 		if i < len(names)-1 {
 			if dir = cmp.Or(n, t.readNode(t.findEntry(dir.Inode, name).ent.inode)); dir == nil {
 				break
+			} else if dir.isStub() {
+				return u.crossAt(dir, i+1)
 			}
 			continue
 		}
 		switch {
 		case g == nil || !v.seesGhost(dir, n):
-		case !admin && u.catalog.policies.protects(rfs.InodeID(u.trash.binOf(g).GetAccount())):
-			return metapb.Refused(wire.StatusPermission)
-		case n.IsDir() && t.hasGhosts(n.origin()):
-			return metapb.Refused(wire.StatusNotEmpty)
+		case n.isStub():
+			return u.forgetStub(t, n, first, admin)
 		default:
-			u.names.dropGhost(t, g, n)
-			return nil
+			return u.forgetGhost(t, g, n, admin)
 		}
 	}
 	return metapb.Refused(wire.StatusNotFound)
+}
+
+// forgetGhost frees a ghost of n, unless it returns a refusal.
+func (u *undelete) forgetGhost(t *Tx, g *ghost, n *Inode, admin bool) *metapb.Response {
+	switch {
+	case !admin && u.catalog.policies.stored.Protects(u.trash.binOf(g)):
+		return metapb.Refused(wire.StatusPermission)
+	case n.IsDir() && t.hasGhosts(n.origin()):
+		return metapb.Refused(wire.StatusNotEmpty)
+	}
+	u.names.dropGhost(t, g, n)
+	return nil
 }
 
 // dropGhost frees a ghost, and returns how many bytes that frees.
@@ -194,7 +218,7 @@ const freeStep = 256
 // if a directory still has ghosts when its turn comes, they are in another trash, and its own ghost moves there.
 func (u *undelete) free(t *Tx, op *metapb.FreeTrash) *metapb.Response {
 	rep, bin := &metapb.Response{}, u.trash.bins[rfs.InodeID(op.GetAccount())]
-	if bin.GetFiles() == 0 {
+	if bin.GetFiles() == 0 || bin.GetBorder() {
 		return rep
 	}
 	u.trash.changed[rfs.InodeID(op.GetAccount())] = struct{}{}

@@ -149,7 +149,9 @@ func (s *Search) Undelete(ctx context.Context, p *subtree.Scope, all []subtree.H
 		case st == wire.StatusQuota:
 			left.Why = "a quota has no room for it (rfs quota ls)"
 		case st == wire.StatusCrossDevice:
-			left.Why = "its other names count for another quota"
+			left.Why = "its other names count for another quota, or a new directory on its path is in another metadata group: move that away"
+		case st == wire.StatusUnsupported:
+			left.Why = "it is in another metadata group, and scheduled snapshots cover only one: end their schedule"
 		}
 		u.Left = append(u.Left, left)
 	})

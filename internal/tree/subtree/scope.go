@@ -151,6 +151,11 @@ func (p *Scope) Rules(ctx context.Context) (*metapb.SubtreeReply, error) {
 	return p.ask(ctx, &metapb.SubtreeQuery{Op: &metapb.SubtreeQuery_GetRules{GetRules: &metapb.GetRules{Below: p.Below}}})
 }
 
+// Settings is Rules with the size of the trash in all Raft groups. It fails if one of them does not answer.
+func (p *Scope) Settings(ctx context.Context) (*metapb.SubtreeReply, error) {
+	return p.ask(ctx, &metapb.SubtreeQuery{Op: &metapb.SubtreeQuery_GetRules{GetRules: &metapb.GetRules{Below: p.Below, Total: true}}})
+}
+
 // Itself returns an error unless the scope is its directory itself, rather than a name below it.
 func (p *Scope) Itself() error {
 	switch {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -55,8 +56,7 @@ const (
 func (p *Scope) Watch(ctx context.Context, recursive bool, since string) (w *Watcher, err error) {
 	w = &Watcher{scope: p, recursive: recursive}
 	if since != "" {
-		w.at = new(metapb.StreamCursor)
-		if _, err := fmt.Sscanf(strings.TrimSpace(since), "%x.%x.%x\n", &w.at.Group, &w.at.Account, &w.at.Number); err != nil || w.at.Account == 0 {
+		if w.at = parseCursor(since); w.at == nil {
 			return nil, fmt.Errorf("%q: %w", since, ErrCursor)
 		}
 	}
@@ -66,10 +66,58 @@ func (p *Scope) Watch(ctx context.Context, recursive bool, since string) (w *Wat
 	return w, w.open(ctx)
 }
 
+// A cursor is GROUP.ACCOUNT.NUMBER, and then +GROUP.NUMBER for each part of the stream in another Raft group. The first
+// GROUP is always 0.
+func formatCursor(c *metapb.StreamCursor) string {
+	s := fmt.Appendf(nil, "%x.%x.%x", c.GetGroup(), c.GetAccount(), c.GetNumber())
+	for _, p := range c.GetParts() {
+		s = fmt.Appendf(s, "+%x.%x", p.GetGroup(), p.GetNumber())
+	}
+	return string(s)
+}
+
+// parseCursor returns nil if s is no cursor.
+func parseCursor(s string) *metapb.StreamCursor {
+	c, fields := new(metapb.StreamCursor), strings.Split(strings.TrimSpace(s), "+")
+	if _, err := fmt.Sscanf(fields[0], "%x.%x.%x\n", &c.Group, &c.Account, &c.Number); err != nil || c.Account == 0 {
+		return nil
+	}
+	for _, field := range fields[1:] {
+		p := new(metapb.StreamCursor)
+		if _, err := fmt.Sscanf(field, "%x.%x\n", &p.Group, &p.Number); err != nil {
+			return nil
+		}
+		c.Parts = append(c.Parts, p)
+	}
+	return c
+}
+
+// pass moves a cursor behind a change.
+func pass(c *metapb.StreamCursor, x *metapb.Change) {
+	if x.GetPart() != 0 {
+		i := slices.IndexFunc(c.Parts, func(p *metapb.StreamCursor) bool { return p.GetGroup() == x.GetPart() })
+		if i < 0 {
+			i, c.Parts = len(c.Parts), append(c.Parts, &metapb.StreamCursor{Group: x.GetPart()})
+		}
+		c = c.Parts[i]
+	}
+	c.Number = x.GetNumber() + 1
+}
+
+// isDeep reports whether the watcher needs the changes below the entries of the scope's directory.
+func (w *Watcher) isDeep() bool { return w.recursive || len(w.scope.Below) > 1 }
+
 func (w *Watcher) open(ctx context.Context) error {
-	rep, err := w.scope.change(ctx, &metapb.SubtreeCommand{Op: &metapb.SubtreeCommand_OpenStream{OpenStream: &metapb.OpenStream{Cursor: w.at}}})
+	op := &metapb.OpenStream{Cursor: w.at}
+	cmd := &metapb.SubtreeCommand{Op: &metapb.SubtreeCommand_OpenStream{OpenStream: op}}
+	rep, err := w.scope.change(ctx, cmd)
+	if op.Everywhere = err == nil && rep.GetStream().GetEpoch() != 0 && w.isDeep(); op.Everywhere {
+		rep, err = w.scope.change(ctx, cmd)
+	}
 	if w.opened = time.Now(); w.at == nil {
 		w.at = rep.GetStream()
+	} else if err == nil {
+		w.at.Epoch = rep.GetStream().GetEpoch()
 	}
 	return streamError(rep, err)
 }
@@ -85,11 +133,7 @@ func streamError(rep *metapb.SubtreeReply, err error) error {
 }
 
 // Cursor returns the cursor after all changes that Next has returned.
-func (w *Watcher) Cursor() string { return w.cursorAt(w.at.GetNumber()) }
-
-func (w *Watcher) cursorAt(number uint64) string {
-	return fmt.Sprintf("%x.%x.%x", w.at.GetGroup(), w.at.GetAccount(), number)
-}
+func (w *Watcher) Cursor() string { return formatCursor(w.at) }
 
 // Next waits for changes and returns them in order. After an error, the next call resumes at the same cursor.
 func (w *Watcher) Next(ctx context.Context) (changes []Change, err error) {
@@ -111,17 +155,19 @@ func (w *Watcher) read(ctx context.Context) (changes []Change, _ error) {
 		}
 	}
 	w.next = time.Now().Add(gather)
-	op := &metapb.ReadStream{Cursor: w.at, Recursive: w.recursive || len(w.scope.Below) > 1}
+	op := &metapb.ReadStream{Cursor: w.at, Recursive: w.isDeep()}
 	rep, err := w.scope.ask(ctx, &metapb.SubtreeQuery{Op: &metapb.SubtreeQuery_ReadStream{ReadStream: op}})
 	if err = streamError(rep, err); err != nil {
 		return nil, err
 	}
+	at := w.at
 	if w.at = rep.GetStream(); rep.GetMore() {
 		w.next = time.Time{}
 	}
 	for _, c := range rep.GetChanges() {
+		pass(at, c)
 		if path := string(c.GetPath()); file == "" || strings.HasPrefix(file+"/", path+"/") {
-			changes = append(changes, Change{c.GetKind(), path, rfs.InodeID(c.GetInode()), time.Unix(0, c.GetTime()), w.cursorAt(c.GetNumber() + 1)})
+			changes = append(changes, Change{c.GetKind(), path, rfs.InodeID(c.GetInode()), time.Unix(0, c.GetTime()), formatCursor(at)})
 		}
 	}
 	return changes, nil

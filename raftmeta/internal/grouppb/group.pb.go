@@ -834,11 +834,12 @@ type Report struct {
 	EndedSince uint32                 `protobuf:"varint,8,opt,name=ended_since,json=endedSince,proto3" json:"ended_since,omitempty"` // News.ended_cursor of the last answer; 0: joined has all its sessions
 	Silent     []uint32               `protobuf:"varint,9,rep,packed,name=silent,proto3" json:"silent,omitempty"`                    // sessions that owe an answer, and have not polled for a lease
 	// The answer leaves out what has not changed since these.
-	TableVersion  uint64 `protobuf:"varint,10,opt,name=table_version,json=tableVersion,proto3" json:"table_version,omitempty"`
-	Returns       uint64 `protobuf:"varint,11,opt,name=returns,proto3" json:"returns,omitempty"` // the sum of Cursor.returns
-	LimitsStamp   uint64 `protobuf:"varint,12,opt,name=limits_stamp,json=limitsStamp,proto3" json:"limits_stamp,omitempty"`
-	WantsSpaces   bool   `protobuf:"varint,13,opt,name=wants_spaces,json=wantsSpaces,proto3" json:"wants_spaces,omitempty"`
-	StockKeep     int64  `protobuf:"varint,20,opt,name=stock_keep,json=stockKeep,proto3" json:"stock_keep,omitempty"`
+	TableVersion  uint64         `protobuf:"varint,10,opt,name=table_version,json=tableVersion,proto3" json:"table_version,omitempty"`
+	Returns       uint64         `protobuf:"varint,11,opt,name=returns,proto3" json:"returns,omitempty"` // the sum of Cursor.returns
+	LimitsStamp   uint64         `protobuf:"varint,12,opt,name=limits_stamp,json=limitsStamp,proto3" json:"limits_stamp,omitempty"`
+	WantsSpaces   bool           `protobuf:"varint,13,opt,name=wants_spaces,json=wantsSpaces,proto3" json:"wants_spaces,omitempty"`
+	StockKeep     int64          `protobuf:"varint,20,opt,name=stock_keep,json=stockKeep,proto3" json:"stock_keep,omitempty"`
+	Bounds        *metapb.Policy `protobuf:"bytes,24,opt,name=bounds,proto3" json:"bounds,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -971,6 +972,13 @@ func (x *Report) GetStockKeep() int64 {
 	return 0
 }
 
+func (x *Report) GetBounds() *metapb.Policy {
+	if x != nil {
+		return x.Bounds
+	}
+	return nil
+}
+
 type News struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	MapEpoch uint32                 `protobuf:"varint,1,opt,name=map_epoch,json=mapEpoch,proto3" json:"map_epoch,omitempty"`
@@ -1099,6 +1107,7 @@ type Followed struct {
 	Limits        *RateLimits            `protobuf:"bytes,6,opt,name=limits,proto3" json:"limits,omitempty"`
 	Serves        bool                   `protobuf:"varint,7,opt,name=serves,proto3" json:"serves,omitempty"`
 	StockKeep     *int64                 `protobuf:"varint,20,opt,name=stock_keep,json=stockKeep,proto3,oneof" json:"stock_keep,omitempty"` // as in metapb.SetStock
+	Bounds        *metapb.Policy         `protobuf:"bytes,24,opt,name=bounds,proto3" json:"bounds,omitempty"`                               // the root's policy, without what applies to the root alone
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1187,6 +1196,13 @@ func (x *Followed) GetStockKeep() int64 {
 		return *x.StockKeep
 	}
 	return 0
+}
+
+func (x *Followed) GetBounds() *metapb.Policy {
+	if x != nil {
+		return x.Bounds
+	}
+	return nil
 }
 
 type OwnerLimits struct {
@@ -1296,6 +1312,8 @@ type Intent struct {
 	//	*Intent_Make
 	//	*Intent_Rmdir
 	//	*Intent_RemoveAll
+	//	*Intent_Undelete
+	//	*Intent_Notice
 	Kind          isIntent_Kind `protobuf_oneof:"kind"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1386,6 +1404,24 @@ func (x *Intent) GetRemoveAll() uint64 {
 	return 0
 }
 
+func (x *Intent) GetUndelete() *Undelete {
+	if x != nil {
+		if x, ok := x.Kind.(*Intent_Undelete); ok {
+			return x.Undelete
+		}
+	}
+	return nil
+}
+
+func (x *Intent) GetNotice() *Notice {
+	if x != nil {
+		if x, ok := x.Kind.(*Intent_Notice); ok {
+			return x.Notice
+		}
+	}
+	return nil
+}
+
 type isIntent_Kind interface {
 	isIntent_Kind()
 }
@@ -1402,11 +1438,239 @@ type Intent_RemoveAll struct {
 	RemoveAll uint64 `protobuf:"varint,6,opt,name=remove_all,json=removeAll,proto3,oneof"` // a top with all below it
 }
 
+type Intent_Undelete struct {
+	Undelete *Undelete `protobuf:"bytes,20,opt,name=undelete,proto3,oneof"`
+}
+
+type Intent_Notice struct {
+	Notice *Notice `protobuf:"bytes,21,opt,name=notice,proto3,oneof"` // to the group of the stub
+}
+
 func (*Intent_Make) isIntent_Kind() {}
 
 func (*Intent_Rmdir) isIntent_Kind() {}
 
 func (*Intent_RemoveAll) isIntent_Kind() {}
+
+func (*Intent_Undelete) isIntent_Kind() {}
+
+func (*Intent_Notice) isIntent_Kind() {}
+
+// Undelete takes a top out of the trash. The answer to its rmdir has had its attributes, under Inherited.returns_as.
+type Undelete struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Top           uint64                 `protobuf:"varint,1,opt,name=top,proto3" json:"top,omitempty"`
+	Inherited     *Inherited             `protobuf:"bytes,2,opt,name=inherited,proto3" json:"inherited,omitempty"` // of the restored top, with its new number; none: the top is freed
+	Admin         bool                   `protobuf:"varint,3,opt,name=admin,proto3" json:"admin,omitempty"`        // it may empty a protected trash
+	Last          bool                   `protobuf:"varint,4,opt,name=last,proto3" json:"last,omitempty"`          // the route that waits for the intent ends at the top
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Undelete) Reset() {
+	*x = Undelete{}
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Undelete) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Undelete) ProtoMessage() {}
+
+func (x *Undelete) ProtoReflect() protoreflect.Message {
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Undelete.ProtoReflect.Descriptor instead.
+func (*Undelete) Descriptor() ([]byte, []int) {
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *Undelete) GetTop() uint64 {
+	if x != nil {
+		return x.Top
+	}
+	return 0
+}
+
+func (x *Undelete) GetInherited() *Inherited {
+	if x != nil {
+		return x.Inherited
+	}
+	return nil
+}
+
+func (x *Undelete) GetAdmin() bool {
+	if x != nil {
+		return x.Admin
+	}
+	return false
+}
+
+func (x *Undelete) GetLast() bool {
+	if x != nil {
+		return x.Last
+	}
+	return false
+}
+
+// Notice tells a stub of a change of its top.
+type Notice struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Top           uint64                 `protobuf:"varint,1,opt,name=top,proto3" json:"top,omitempty"`
+	OwnAccount    bool                   `protobuf:"varint,2,opt,name=own_account,json=ownAccount,proto3" json:"own_account,omitempty"`
+	Freed         bool                   `protobuf:"varint,3,opt,name=freed,proto3" json:"freed,omitempty"` // it has left the trash
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Notice) Reset() {
+	*x = Notice{}
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Notice) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Notice) ProtoMessage() {}
+
+func (x *Notice) ProtoReflect() protoreflect.Message {
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Notice.ProtoReflect.Descriptor instead.
+func (*Notice) Descriptor() ([]byte, []int) {
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *Notice) GetTop() uint64 {
+	if x != nil {
+		return x.Top
+	}
+	return 0
+}
+
+func (x *Notice) GetOwnAccount() bool {
+	if x != nil {
+		return x.OwnAccount
+	}
+	return false
+}
+
+func (x *Notice) GetFreed() bool {
+	if x != nil {
+		return x.Freed
+	}
+	return false
+}
+
+// Stub is what a group stores about a stub besides its inode.
+type Stub struct {
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	OwnAccount bool                   `protobuf:"varint,1,opt,name=own_account,json=ownAccount,proto3" json:"own_account,omitempty"` // of the top
+	Noticed    uint64                 `protobuf:"varint,2,opt,name=noticed,proto3" json:"noticed,omitempty"`                         // the id of the last Notice
+	Divides    uint64                 `protobuf:"varint,3,opt,name=divides,proto3" json:"divides,omitempty"`                         // the account that has a branch beyond the stub, or the root; 0: none
+	// Once the top has been removed:
+	ReturnsAs     uint64 `protobuf:"varint,4,opt,name=returns_as,json=returnsAs,proto3" json:"returns_as,omitempty"` // as in Inherited; 0: it is not in the trash
+	Bin           uint64 `protobuf:"varint,5,opt,name=bin,proto3" json:"bin,omitempty"`                              // of the stub's ghost
+	Freed         bool   `protobuf:"varint,6,opt,name=freed,proto3" json:"freed,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Stub) Reset() {
+	*x = Stub{}
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Stub) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Stub) ProtoMessage() {}
+
+func (x *Stub) ProtoReflect() protoreflect.Message {
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Stub.ProtoReflect.Descriptor instead.
+func (*Stub) Descriptor() ([]byte, []int) {
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *Stub) GetOwnAccount() bool {
+	if x != nil {
+		return x.OwnAccount
+	}
+	return false
+}
+
+func (x *Stub) GetNoticed() uint64 {
+	if x != nil {
+		return x.Noticed
+	}
+	return 0
+}
+
+func (x *Stub) GetDivides() uint64 {
+	if x != nil {
+		return x.Divides
+	}
+	return 0
+}
+
+func (x *Stub) GetReturnsAs() uint64 {
+	if x != nil {
+		return x.ReturnsAs
+	}
+	return 0
+}
+
+func (x *Stub) GetBin() uint64 {
+	if x != nil {
+		return x.Bin
+	}
+	return 0
+}
+
+func (x *Stub) GetFreed() bool {
+	if x != nil {
+		return x.Freed
+	}
+	return false
+}
 
 // Make describes a new top.
 type Make struct {
@@ -1423,7 +1687,7 @@ type Make struct {
 
 func (x *Make) Reset() {
 	*x = Make{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[12]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1435,7 +1699,7 @@ func (x *Make) String() string {
 func (*Make) ProtoMessage() {}
 
 func (x *Make) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[12]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1448,7 +1712,7 @@ func (x *Make) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Make.ProtoReflect.Descriptor instead.
 func (*Make) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{12}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Make) GetParent() *metapb.Attr {
@@ -1505,7 +1769,7 @@ type Delivery struct {
 
 func (x *Delivery) Reset() {
 	*x = Delivery{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[13]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1517,7 +1781,7 @@ func (x *Delivery) String() string {
 func (*Delivery) ProtoMessage() {}
 
 func (x *Delivery) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[13]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1530,7 +1794,7 @@ func (x *Delivery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Delivery.ProtoReflect.Descriptor instead.
 func (*Delivery) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{13}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Delivery) GetFrom() uint32 {
@@ -1565,7 +1829,7 @@ type Finish struct {
 
 func (x *Finish) Reset() {
 	*x = Finish{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[14]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1577,7 +1841,7 @@ func (x *Finish) String() string {
 func (*Finish) ProtoMessage() {}
 
 func (x *Finish) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[14]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1590,7 +1854,7 @@ func (x *Finish) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finish.ProtoReflect.Descriptor instead.
 func (*Finish) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{14}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Finish) GetId() uint64 {
@@ -1616,13 +1880,21 @@ type Inherited struct {
 	Limit         *metapb.Amount         `protobuf:"bytes,4,opt,name=limit,proto3" json:"limit,omitempty"`      // of that account, until the group has asked the account's own
 	Job           string                 `protobuf:"bytes,5,opt,name=job,proto3" json:"job,omitempty"`          // the top is the space of this job
 	Until         int64                  `protobuf:"varint,6,opt,name=until,proto3" json:"until,omitempty"`     // which ends then
+	Group         uint32                 `protobuf:"varint,7,opt,name=group,proto3" json:"group,omitempty"`     // of outer
+	Live          bool                   `protobuf:"varint,8,opt,name=live,proto3" json:"live,omitempty"`       // the job is still running
+	Trashes       []*metapb.Trash        `protobuf:"bytes,9,rep,name=trashes,proto3" json:"trashes,omitempty"`  // the innermost first, with their settings only
+	Rules         []*InheritedRule       `protobuf:"bytes,10,rep,name=rules,proto3" json:"rules,omitempty"`     // the innermost first
+	Streams       []*InheritedStream     `protobuf:"bytes,11,rep,name=streams,proto3" json:"streams,omitempty"`
+	Protected     bool                   `protobuf:"varint,12,opt,name=protected,proto3" json:"protected,omitempty"`                  // a directory above is
+	NoWatch       bool                   `protobuf:"varint,13,opt,name=no_watch,json=noWatch,proto3" json:"no_watch,omitempty"`       // of the policy of account
+	ReturnsAs     uint64                 `protobuf:"varint,14,opt,name=returns_as,json=returnsAs,proto3" json:"returns_as,omitempty"` // only in the record of a top in the trash: its number after a restore
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Inherited) Reset() {
 	*x = Inherited{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[15]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1634,7 +1906,7 @@ func (x *Inherited) String() string {
 func (*Inherited) ProtoMessage() {}
 
 func (x *Inherited) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[15]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1647,7 +1919,7 @@ func (x *Inherited) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Inherited.ProtoReflect.Descriptor instead.
 func (*Inherited) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{15}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Inherited) GetTop() uint64 {
@@ -1692,6 +1964,200 @@ func (x *Inherited) GetUntil() int64 {
 	return 0
 }
 
+func (x *Inherited) GetGroup() uint32 {
+	if x != nil {
+		return x.Group
+	}
+	return 0
+}
+
+func (x *Inherited) GetLive() bool {
+	if x != nil {
+		return x.Live
+	}
+	return false
+}
+
+func (x *Inherited) GetTrashes() []*metapb.Trash {
+	if x != nil {
+		return x.Trashes
+	}
+	return nil
+}
+
+func (x *Inherited) GetRules() []*InheritedRule {
+	if x != nil {
+		return x.Rules
+	}
+	return nil
+}
+
+func (x *Inherited) GetStreams() []*InheritedStream {
+	if x != nil {
+		return x.Streams
+	}
+	return nil
+}
+
+func (x *Inherited) GetProtected() bool {
+	if x != nil {
+		return x.Protected
+	}
+	return false
+}
+
+func (x *Inherited) GetNoWatch() bool {
+	if x != nil {
+		return x.NoWatch
+	}
+	return false
+}
+
+func (x *Inherited) GetReturnsAs() uint64 {
+	if x != nil {
+		return x.ReturnsAs
+	}
+	return 0
+}
+
+// InheritedRule is a rule of the purge above a top.
+type InheritedRule struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Rule          *metapb.AgeRule        `protobuf:"bytes,1,opt,name=rule,proto3" json:"rule,omitempty"`
+	Spares        bool                   `protobuf:"varint,2,opt,name=spares,proto3" json:"spares,omitempty"` // the top is exempt, or in the space of a running job
+	Way           []byte                 `protobuf:"bytes,3,opt,name=way,proto3" json:"way,omitempty"`        // else its path from the rule's directory
+	From          int64                  `protobuf:"varint,4,opt,name=from,proto3" json:"from,omitempty"`     // only in the top's record: the clients of its group know of the rule by then
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *InheritedRule) Reset() {
+	*x = InheritedRule{}
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *InheritedRule) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*InheritedRule) ProtoMessage() {}
+
+func (x *InheritedRule) ProtoReflect() protoreflect.Message {
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use InheritedRule.ProtoReflect.Descriptor instead.
+func (*InheritedRule) Descriptor() ([]byte, []int) {
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *InheritedRule) GetRule() *metapb.AgeRule {
+	if x != nil {
+		return x.Rule
+	}
+	return nil
+}
+
+func (x *InheritedRule) GetSpares() bool {
+	if x != nil {
+		return x.Spares
+	}
+	return false
+}
+
+func (x *InheritedRule) GetWay() []byte {
+	if x != nil {
+		return x.Way
+	}
+	return nil
+}
+
+func (x *InheritedRule) GetFrom() int64 {
+	if x != nil {
+		return x.From
+	}
+	return 0
+}
+
+// InheritedStream is a stream of changes above a top.
+type InheritedStream struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Account       uint64                 `protobuf:"varint,1,opt,name=account,proto3" json:"account,omitempty"`
+	Epoch         uint64                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`      // as in metapb.StreamCursor
+	Way           []byte                 `protobuf:"bytes,3,opt,name=way,proto3" json:"way,omitempty"`           // the top's path from the account's directory
+	Dirs          []uint64               `protobuf:"varint,4,rep,packed,name=dirs,proto3" json:"dirs,omitempty"` // along way
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *InheritedStream) Reset() {
+	*x = InheritedStream{}
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *InheritedStream) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*InheritedStream) ProtoMessage() {}
+
+func (x *InheritedStream) ProtoReflect() protoreflect.Message {
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use InheritedStream.ProtoReflect.Descriptor instead.
+func (*InheritedStream) Descriptor() ([]byte, []int) {
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *InheritedStream) GetAccount() uint64 {
+	if x != nil {
+		return x.Account
+	}
+	return 0
+}
+
+func (x *InheritedStream) GetEpoch() uint64 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *InheritedStream) GetWay() []byte {
+	if x != nil {
+		return x.Way
+	}
+	return nil
+}
+
+func (x *InheritedStream) GetDirs() []uint64 {
+	if x != nil {
+		return x.Dirs
+	}
+	return nil
+}
+
 type Inheritance struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Stamp         *Stamp                 `protobuf:"bytes,1,opt,name=stamp,proto3" json:"stamp,omitempty"`
@@ -1702,7 +2168,7 @@ type Inheritance struct {
 
 func (x *Inheritance) Reset() {
 	*x = Inheritance{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[16]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1714,7 +2180,7 @@ func (x *Inheritance) String() string {
 func (*Inheritance) ProtoMessage() {}
 
 func (x *Inheritance) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[16]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1727,7 +2193,7 @@ func (x *Inheritance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Inheritance.ProtoReflect.Descriptor instead.
 func (*Inheritance) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{16}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Inheritance) GetStamp() *Stamp {
@@ -1757,7 +2223,7 @@ type Stamp struct {
 
 func (x *Stamp) Reset() {
 	*x = Stamp{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[17]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1769,7 +2235,7 @@ func (x *Stamp) String() string {
 func (*Stamp) ProtoMessage() {}
 
 func (x *Stamp) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[17]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1782,7 +2248,7 @@ func (x *Stamp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Stamp.ProtoReflect.Descriptor instead.
 func (*Stamp) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{17}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Stamp) GetFrom() uint32 {
@@ -1825,7 +2291,7 @@ type Sender struct {
 
 func (x *Sender) Reset() {
 	*x = Sender{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[18]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1837,7 +2303,7 @@ func (x *Sender) String() string {
 func (*Sender) ProtoMessage() {}
 
 func (x *Sender) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[18]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1850,7 +2316,7 @@ func (x *Sender) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Sender.ProtoReflect.Descriptor instead.
 func (*Sender) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{18}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Sender) GetSettledBelow() uint64 {
@@ -1886,7 +2352,7 @@ type Adoption struct {
 
 func (x *Adoption) Reset() {
 	*x = Adoption{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[19]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1898,7 +2364,7 @@ func (x *Adoption) String() string {
 func (*Adoption) ProtoMessage() {}
 
 func (x *Adoption) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[19]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1911,7 +2377,7 @@ func (x *Adoption) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Adoption.ProtoReflect.Descriptor instead.
 func (*Adoption) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{19}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Adoption) GetDir() uint64 {
@@ -1951,7 +2417,7 @@ type Loan struct {
 
 func (x *Loan) Reset() {
 	*x = Loan{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[20]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1963,7 +2429,7 @@ func (x *Loan) String() string {
 func (*Loan) ProtoMessage() {}
 
 func (x *Loan) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[20]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1976,7 +2442,7 @@ func (x *Loan) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Loan.ProtoReflect.Descriptor instead.
 func (*Loan) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{20}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Loan) GetAccount() uint64 {
@@ -2032,7 +2498,7 @@ type Loans struct {
 
 func (x *Loans) Reset() {
 	*x = Loans{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[21]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2044,7 +2510,7 @@ func (x *Loans) String() string {
 func (*Loans) ProtoMessage() {}
 
 func (x *Loans) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[21]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2057,7 +2523,7 @@ func (x *Loans) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Loans.ProtoReflect.Descriptor instead.
 func (*Loans) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{21}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Loans) GetStamp() *Stamp {
@@ -2092,7 +2558,7 @@ type Reclaim struct {
 
 func (x *Reclaim) Reset() {
 	*x = Reclaim{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[22]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2104,7 +2570,7 @@ func (x *Reclaim) String() string {
 func (*Reclaim) ProtoMessage() {}
 
 func (x *Reclaim) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[22]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2117,7 +2583,7 @@ func (x *Reclaim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reclaim.ProtoReflect.Descriptor instead.
 func (*Reclaim) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{22}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Reclaim) GetAccount() uint64 {
@@ -2139,7 +2605,7 @@ var File_raftmeta_internal_grouppb_group_proto protoreflect.FileDescriptor
 const file_raftmeta_internal_grouppb_group_proto_rawDesc = "" +
 	"\n" +
 	"%raftmeta/internal/grouppb/group.proto\x12\n" +
-	"rfs.groups\x1a\x19raftmeta/metapb/job.proto\x1a\x1araftmeta/metapb/meta.proto\"\xf9\x04\n" +
+	"rfs.groups\x1a\x19raftmeta/metapb/job.proto\x1a\x1araftmeta/metapb/meta.proto\x1a\x1craftmeta/metapb/policy.proto\x1a\x1draftmeta/metapb/subtree.proto\"\xf9\x04\n" +
 	"\aCommand\x12%\n" +
 	"\x03add\x18\x01 \x01(\v2\x11.rfs.groups.GroupH\x00R\x03add\x12)\n" +
 	"\x05drain\x18\x02 \x01(\v2\x11.rfs.groups.DrainH\x00R\x05drain\x12\x18\n" +
@@ -2203,7 +2669,7 @@ const file_raftmeta_internal_grouppb_group_proto_rawDesc = "" +
 	"recoveries\x12\x16\n" +
 	"\x06serves\x18\x04 \x01(\bR\x06serves\x12\x16\n" +
 	"\x06closed\x18\x05 \x01(\bR\x06closed\x12%\n" +
-	"\x0eowners_limited\x18\x06 \x01(\x04R\rownersLimited\"\xb8\x03\n" +
+	"\x0eowners_limited\x18\x06 \x01(\x04R\rownersLimited\"\xe4\x03\n" +
 	"\x06Report\x12$\n" +
 	"\x04self\x18\x01 \x01(\v2\x10.rfs.groups.SelfR\x04self\x12,\n" +
 	"\breplicas\x18\x02 \x03(\v2\x10.rfs.metapb.AddrR\breplicas\x12\x1f\n" +
@@ -2222,7 +2688,8 @@ const file_raftmeta_internal_grouppb_group_proto_rawDesc = "" +
 	"\flimits_stamp\x18\f \x01(\x04R\vlimitsStamp\x12!\n" +
 	"\fwants_spaces\x18\r \x01(\bR\vwantsSpaces\x12\x1d\n" +
 	"\n" +
-	"stock_keep\x18\x14 \x01(\x03R\tstockKeep\"\xd0\x02\n" +
+	"stock_keep\x18\x14 \x01(\x03R\tstockKeep\x12*\n" +
+	"\x06bounds\x18\x18 \x01(\v2\x12.rfs.metapb.PolicyR\x06bounds\"\xd0\x02\n" +
 	"\x04News\x12\x1b\n" +
 	"\tmap_epoch\x18\x01 \x01(\rR\bmapEpoch\x12'\n" +
 	"\x05table\x18\x02 \x01(\v2\x11.rfs.groups.TableR\x05table\x12\x12\n" +
@@ -2234,7 +2701,7 @@ const file_raftmeta_internal_grouppb_group_proto_rawDesc = "" +
 	"\flimits_stamp\x18\b \x01(\x04R\vlimitsStamp\x120\n" +
 	"\x06spaces\x18\t \x03(\v2\x18.rfs.metapb.TargetReportR\x06spaces\x12\x18\n" +
 	"\astarved\x18\n" +
-	" \x01(\x04R\astarved\"\xb5\x02\n" +
+	" \x01(\x04R\astarved\"\xe1\x02\n" +
 	"\bFollowed\x12\x10\n" +
 	"\x03map\x18\x01 \x01(\fR\x03map\x12%\n" +
 	"\x0emap_difference\x18\x02 \x01(\fR\rmapDifference\x12\x16\n" +
@@ -2244,14 +2711,15 @@ const file_raftmeta_internal_grouppb_group_proto_rawDesc = "" +
 	"\x06limits\x18\x06 \x01(\v2\x16.rfs.groups.RateLimitsR\x06limits\x12\x16\n" +
 	"\x06serves\x18\a \x01(\bR\x06serves\x12\"\n" +
 	"\n" +
-	"stock_keep\x18\x14 \x01(\x03H\x00R\tstockKeep\x88\x01\x01B\r\n" +
+	"stock_keep\x18\x14 \x01(\x03H\x00R\tstockKeep\x88\x01\x01\x12*\n" +
+	"\x06bounds\x18\x18 \x01(\v2\x12.rfs.metapb.PolicyR\x06boundsB\r\n" +
 	"\v_stock_keep\"H\n" +
 	"\vOwnerLimits\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12#\n" +
 	"\x03all\x18\x02 \x03(\v2\x11.rfs.metapb.QuotaR\x03all\"5\n" +
 	"\n" +
 	"RateLimits\x12'\n" +
-	"\x03all\x18\x01 \x03(\v2\x15.rfs.metapb.RateLimitR\x03all\"\xc6\x01\n" +
+	"\x03all\x18\x01 \x03(\v2\x15.rfs.metapb.RateLimitR\x03all\"\xa8\x02\n" +
 	"\x06Intent\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x14\n" +
 	"\x05group\x18\x02 \x01(\rR\x05group\x12-\n" +
@@ -2259,8 +2727,29 @@ const file_raftmeta_internal_grouppb_group_proto_rawDesc = "" +
 	"\x04make\x18\x04 \x01(\v2\x10.rfs.groups.MakeH\x00R\x04make\x12\x16\n" +
 	"\x05rmdir\x18\x05 \x01(\x04H\x00R\x05rmdir\x12\x1f\n" +
 	"\n" +
-	"remove_all\x18\x06 \x01(\x04H\x00R\tremoveAllB\x06\n" +
-	"\x04kind\"\xe7\x01\n" +
+	"remove_all\x18\x06 \x01(\x04H\x00R\tremoveAll\x122\n" +
+	"\bundelete\x18\x14 \x01(\v2\x14.rfs.groups.UndeleteH\x00R\bundelete\x12,\n" +
+	"\x06notice\x18\x15 \x01(\v2\x12.rfs.groups.NoticeH\x00R\x06noticeB\x06\n" +
+	"\x04kind\"{\n" +
+	"\bUndelete\x12\x10\n" +
+	"\x03top\x18\x01 \x01(\x04R\x03top\x123\n" +
+	"\tinherited\x18\x02 \x01(\v2\x15.rfs.groups.InheritedR\tinherited\x12\x14\n" +
+	"\x05admin\x18\x03 \x01(\bR\x05admin\x12\x12\n" +
+	"\x04last\x18\x04 \x01(\bR\x04last\"Q\n" +
+	"\x06Notice\x12\x10\n" +
+	"\x03top\x18\x01 \x01(\x04R\x03top\x12\x1f\n" +
+	"\vown_account\x18\x02 \x01(\bR\n" +
+	"ownAccount\x12\x14\n" +
+	"\x05freed\x18\x03 \x01(\bR\x05freed\"\xa2\x01\n" +
+	"\x04Stub\x12\x1f\n" +
+	"\vown_account\x18\x01 \x01(\bR\n" +
+	"ownAccount\x12\x18\n" +
+	"\anoticed\x18\x02 \x01(\x04R\anoticed\x12\x18\n" +
+	"\adivides\x18\x03 \x01(\x04R\adivides\x12\x1d\n" +
+	"\n" +
+	"returns_as\x18\x04 \x01(\x04R\treturnsAs\x12\x10\n" +
+	"\x03bin\x18\x05 \x01(\x04R\x03bin\x12\x14\n" +
+	"\x05freed\x18\x06 \x01(\bR\x05freed\"\xe7\x01\n" +
 	"\x04Make\x12(\n" +
 	"\x06parent\x18\x01 \x01(\v2\x10.rfs.metapb.AttrR\x06parent\x12\x1f\n" +
 	"\vdefault_acl\x18\x02 \x01(\fR\n" +
@@ -2275,14 +2764,34 @@ const file_raftmeta_internal_grouppb_group_proto_rawDesc = "" +
 	"\x06intent\x18\x03 \x01(\v2\x12.rfs.groups.IntentR\x06intent\"F\n" +
 	"\x06Finish\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12,\n" +
-	"\x06answer\x18\x02 \x01(\v2\x14.rfs.metapb.ResponseR\x06answer\"\x9f\x01\n" +
+	"\x06answer\x18\x02 \x01(\v2\x14.rfs.metapb.ResponseR\x06answer\"\xb6\x03\n" +
 	"\tInherited\x12\x10\n" +
 	"\x03top\x18\x01 \x01(\x04R\x03top\x12\x14\n" +
 	"\x05outer\x18\x02 \x01(\x04R\x05outer\x12\x18\n" +
 	"\aaccount\x18\x03 \x01(\x04R\aaccount\x12(\n" +
 	"\x05limit\x18\x04 \x01(\v2\x12.rfs.metapb.AmountR\x05limit\x12\x10\n" +
 	"\x03job\x18\x05 \x01(\tR\x03job\x12\x14\n" +
-	"\x05until\x18\x06 \x01(\x03R\x05until\"_\n" +
+	"\x05until\x18\x06 \x01(\x03R\x05until\x12\x14\n" +
+	"\x05group\x18\a \x01(\rR\x05group\x12\x12\n" +
+	"\x04live\x18\b \x01(\bR\x04live\x12+\n" +
+	"\atrashes\x18\t \x03(\v2\x11.rfs.metapb.TrashR\atrashes\x12/\n" +
+	"\x05rules\x18\n" +
+	" \x03(\v2\x19.rfs.groups.InheritedRuleR\x05rules\x125\n" +
+	"\astreams\x18\v \x03(\v2\x1b.rfs.groups.InheritedStreamR\astreams\x12\x1c\n" +
+	"\tprotected\x18\f \x01(\bR\tprotected\x12\x19\n" +
+	"\bno_watch\x18\r \x01(\bR\anoWatch\x12\x1d\n" +
+	"\n" +
+	"returns_as\x18\x0e \x01(\x04R\treturnsAs\"v\n" +
+	"\rInheritedRule\x12'\n" +
+	"\x04rule\x18\x01 \x01(\v2\x13.rfs.metapb.AgeRuleR\x04rule\x12\x16\n" +
+	"\x06spares\x18\x02 \x01(\bR\x06spares\x12\x10\n" +
+	"\x03way\x18\x03 \x01(\fR\x03way\x12\x12\n" +
+	"\x04from\x18\x04 \x01(\x03R\x04from\"g\n" +
+	"\x0fInheritedStream\x12\x18\n" +
+	"\aaccount\x18\x01 \x01(\x04R\aaccount\x12\x14\n" +
+	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x10\n" +
+	"\x03way\x18\x03 \x01(\fR\x03way\x12\x12\n" +
+	"\x04dirs\x18\x04 \x03(\x04R\x04dirs\"_\n" +
 	"\vInheritance\x12'\n" +
 	"\x05stamp\x18\x01 \x01(\v2\x11.rfs.groups.StampR\x05stamp\x12'\n" +
 	"\x03all\x18\x02 \x03(\v2\x15.rfs.groups.InheritedR\x03all\"W\n" +
@@ -2327,7 +2836,7 @@ func file_raftmeta_internal_grouppb_group_proto_rawDescGZIP() []byte {
 }
 
 var file_raftmeta_internal_grouppb_group_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_raftmeta_internal_grouppb_group_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
+var file_raftmeta_internal_grouppb_group_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
 var file_raftmeta_internal_grouppb_group_proto_goTypes = []any{
 	(Group_State)(0),            // 0: rfs.groups.Group.State
 	(*Command)(nil),             // 1: rfs.groups.Command
@@ -2342,83 +2851,100 @@ var file_raftmeta_internal_grouppb_group_proto_goTypes = []any{
 	(*OwnerLimits)(nil),         // 10: rfs.groups.OwnerLimits
 	(*RateLimits)(nil),          // 11: rfs.groups.RateLimits
 	(*Intent)(nil),              // 12: rfs.groups.Intent
-	(*Make)(nil),                // 13: rfs.groups.Make
-	(*Delivery)(nil),            // 14: rfs.groups.Delivery
-	(*Finish)(nil),              // 15: rfs.groups.Finish
-	(*Inherited)(nil),           // 16: rfs.groups.Inherited
-	(*Inheritance)(nil),         // 17: rfs.groups.Inheritance
-	(*Stamp)(nil),               // 18: rfs.groups.Stamp
-	(*Sender)(nil),              // 19: rfs.groups.Sender
-	(*Adoption)(nil),            // 20: rfs.groups.Adoption
-	(*Loan)(nil),                // 21: rfs.groups.Loan
-	(*Loans)(nil),               // 22: rfs.groups.Loans
-	(*Reclaim)(nil),             // 23: rfs.groups.Reclaim
-	(*metapb.Attr)(nil),         // 24: rfs.metapb.Attr
-	(*metapb.Addr)(nil),         // 25: rfs.metapb.Addr
-	(*metapb.TargetReport)(nil), // 26: rfs.metapb.TargetReport
-	(*metapb.Cursor)(nil),       // 27: rfs.metapb.Cursor
-	(*metapb.Quota)(nil),        // 28: rfs.metapb.Quota
-	(*metapb.RateLimit)(nil),    // 29: rfs.metapb.RateLimit
-	(*metapb.Command)(nil),      // 30: rfs.metapb.Command
-	(*metapb.Mknod)(nil),        // 31: rfs.metapb.Mknod
-	(*metapb.Amount)(nil),       // 32: rfs.metapb.Amount
-	(*metapb.Response)(nil),     // 33: rfs.metapb.Response
+	(*Undelete)(nil),            // 13: rfs.groups.Undelete
+	(*Notice)(nil),              // 14: rfs.groups.Notice
+	(*Stub)(nil),                // 15: rfs.groups.Stub
+	(*Make)(nil),                // 16: rfs.groups.Make
+	(*Delivery)(nil),            // 17: rfs.groups.Delivery
+	(*Finish)(nil),              // 18: rfs.groups.Finish
+	(*Inherited)(nil),           // 19: rfs.groups.Inherited
+	(*InheritedRule)(nil),       // 20: rfs.groups.InheritedRule
+	(*InheritedStream)(nil),     // 21: rfs.groups.InheritedStream
+	(*Inheritance)(nil),         // 22: rfs.groups.Inheritance
+	(*Stamp)(nil),               // 23: rfs.groups.Stamp
+	(*Sender)(nil),              // 24: rfs.groups.Sender
+	(*Adoption)(nil),            // 25: rfs.groups.Adoption
+	(*Loan)(nil),                // 26: rfs.groups.Loan
+	(*Loans)(nil),               // 27: rfs.groups.Loans
+	(*Reclaim)(nil),             // 28: rfs.groups.Reclaim
+	(*metapb.Attr)(nil),         // 29: rfs.metapb.Attr
+	(*metapb.Addr)(nil),         // 30: rfs.metapb.Addr
+	(*metapb.Policy)(nil),       // 31: rfs.metapb.Policy
+	(*metapb.TargetReport)(nil), // 32: rfs.metapb.TargetReport
+	(*metapb.Cursor)(nil),       // 33: rfs.metapb.Cursor
+	(*metapb.Quota)(nil),        // 34: rfs.metapb.Quota
+	(*metapb.RateLimit)(nil),    // 35: rfs.metapb.RateLimit
+	(*metapb.Command)(nil),      // 36: rfs.metapb.Command
+	(*metapb.Mknod)(nil),        // 37: rfs.metapb.Mknod
+	(*metapb.Amount)(nil),       // 38: rfs.metapb.Amount
+	(*metapb.Response)(nil),     // 39: rfs.metapb.Response
+	(*metapb.Trash)(nil),        // 40: rfs.metapb.Trash
+	(*metapb.AgeRule)(nil),      // 41: rfs.metapb.AgeRule
 }
 var file_raftmeta_internal_grouppb_group_proto_depIdxs = []int32{
 	4,  // 0: rfs.groups.Command.add:type_name -> rfs.groups.Group
 	5,  // 1: rfs.groups.Command.drain:type_name -> rfs.groups.Drain
 	7,  // 2: rfs.groups.Command.reported:type_name -> rfs.groups.Report
 	9,  // 3: rfs.groups.Command.followed:type_name -> rfs.groups.Followed
-	22, // 4: rfs.groups.Command.adopt:type_name -> rfs.groups.Loans
-	14, // 5: rfs.groups.Command.deliver:type_name -> rfs.groups.Delivery
-	17, // 6: rfs.groups.Command.inherit:type_name -> rfs.groups.Inheritance
-	15, // 7: rfs.groups.Command.finish:type_name -> rfs.groups.Finish
-	22, // 8: rfs.groups.Command.lend:type_name -> rfs.groups.Loans
-	21, // 9: rfs.groups.Command.exhausted:type_name -> rfs.groups.Loan
-	20, // 10: rfs.groups.Command.adopt_top:type_name -> rfs.groups.Adoption
+	27, // 4: rfs.groups.Command.adopt:type_name -> rfs.groups.Loans
+	17, // 5: rfs.groups.Command.deliver:type_name -> rfs.groups.Delivery
+	22, // 6: rfs.groups.Command.inherit:type_name -> rfs.groups.Inheritance
+	18, // 7: rfs.groups.Command.finish:type_name -> rfs.groups.Finish
+	27, // 8: rfs.groups.Command.lend:type_name -> rfs.groups.Loans
+	26, // 9: rfs.groups.Command.exhausted:type_name -> rfs.groups.Loan
+	25, // 10: rfs.groups.Command.adopt_top:type_name -> rfs.groups.Adoption
 	7,  // 11: rfs.groups.Query.follow:type_name -> rfs.groups.Report
-	22, // 12: rfs.groups.Query.borrow:type_name -> rfs.groups.Loans
-	23, // 13: rfs.groups.Query.reclaim:type_name -> rfs.groups.Reclaim
-	24, // 14: rfs.groups.Query.keeps:type_name -> rfs.metapb.Attr
+	27, // 12: rfs.groups.Query.borrow:type_name -> rfs.groups.Loans
+	28, // 13: rfs.groups.Query.reclaim:type_name -> rfs.groups.Reclaim
+	29, // 14: rfs.groups.Query.keeps:type_name -> rfs.metapb.Attr
 	4,  // 15: rfs.groups.Table.groups:type_name -> rfs.groups.Group
 	0,  // 16: rfs.groups.Group.state:type_name -> rfs.groups.Group.State
-	25, // 17: rfs.groups.Group.replicas:type_name -> rfs.metapb.Addr
-	25, // 18: rfs.groups.Group.preferred:type_name -> rfs.metapb.Addr
+	30, // 17: rfs.groups.Group.replicas:type_name -> rfs.metapb.Addr
+	30, // 18: rfs.groups.Group.preferred:type_name -> rfs.metapb.Addr
 	6,  // 19: rfs.groups.Report.self:type_name -> rfs.groups.Self
-	25, // 20: rfs.groups.Report.replicas:type_name -> rfs.metapb.Addr
-	3,  // 21: rfs.groups.News.table:type_name -> rfs.groups.Table
-	9,  // 22: rfs.groups.News.followed:type_name -> rfs.groups.Followed
-	26, // 23: rfs.groups.News.spaces:type_name -> rfs.metapb.TargetReport
-	27, // 24: rfs.groups.Followed.returns:type_name -> rfs.metapb.Cursor
-	10, // 25: rfs.groups.Followed.owners:type_name -> rfs.groups.OwnerLimits
-	11, // 26: rfs.groups.Followed.limits:type_name -> rfs.groups.RateLimits
-	28, // 27: rfs.groups.OwnerLimits.all:type_name -> rfs.metapb.Quota
-	29, // 28: rfs.groups.RateLimits.all:type_name -> rfs.metapb.RateLimit
-	30, // 29: rfs.groups.Intent.request:type_name -> rfs.metapb.Command
-	13, // 30: rfs.groups.Intent.make:type_name -> rfs.groups.Make
-	24, // 31: rfs.groups.Make.parent:type_name -> rfs.metapb.Attr
-	31, // 32: rfs.groups.Make.op:type_name -> rfs.metapb.Mknod
-	32, // 33: rfs.groups.Make.limit:type_name -> rfs.metapb.Amount
-	16, // 34: rfs.groups.Make.inherited:type_name -> rfs.groups.Inherited
-	12, // 35: rfs.groups.Delivery.intent:type_name -> rfs.groups.Intent
-	33, // 36: rfs.groups.Finish.answer:type_name -> rfs.metapb.Response
-	32, // 37: rfs.groups.Inherited.limit:type_name -> rfs.metapb.Amount
-	18, // 38: rfs.groups.Inheritance.stamp:type_name -> rfs.groups.Stamp
-	16, // 39: rfs.groups.Inheritance.all:type_name -> rfs.groups.Inherited
-	18, // 40: rfs.groups.Sender.inherited:type_name -> rfs.groups.Stamp
-	18, // 41: rfs.groups.Sender.lent:type_name -> rfs.groups.Stamp
-	24, // 42: rfs.groups.Adoption.top:type_name -> rfs.metapb.Attr
-	32, // 43: rfs.groups.Loan.holds:type_name -> rfs.metapb.Amount
-	32, // 44: rfs.groups.Loan.used:type_name -> rfs.metapb.Amount
-	32, // 45: rfs.groups.Loan.want:type_name -> rfs.metapb.Amount
-	32, // 46: rfs.groups.Loan.limit:type_name -> rfs.metapb.Amount
-	18, // 47: rfs.groups.Loans.stamp:type_name -> rfs.groups.Stamp
-	21, // 48: rfs.groups.Loans.all:type_name -> rfs.groups.Loan
-	49, // [49:49] is the sub-list for method output_type
-	49, // [49:49] is the sub-list for method input_type
-	49, // [49:49] is the sub-list for extension type_name
-	49, // [49:49] is the sub-list for extension extendee
-	0,  // [0:49] is the sub-list for field type_name
+	30, // 20: rfs.groups.Report.replicas:type_name -> rfs.metapb.Addr
+	31, // 21: rfs.groups.Report.bounds:type_name -> rfs.metapb.Policy
+	3,  // 22: rfs.groups.News.table:type_name -> rfs.groups.Table
+	9,  // 23: rfs.groups.News.followed:type_name -> rfs.groups.Followed
+	32, // 24: rfs.groups.News.spaces:type_name -> rfs.metapb.TargetReport
+	33, // 25: rfs.groups.Followed.returns:type_name -> rfs.metapb.Cursor
+	10, // 26: rfs.groups.Followed.owners:type_name -> rfs.groups.OwnerLimits
+	11, // 27: rfs.groups.Followed.limits:type_name -> rfs.groups.RateLimits
+	31, // 28: rfs.groups.Followed.bounds:type_name -> rfs.metapb.Policy
+	34, // 29: rfs.groups.OwnerLimits.all:type_name -> rfs.metapb.Quota
+	35, // 30: rfs.groups.RateLimits.all:type_name -> rfs.metapb.RateLimit
+	36, // 31: rfs.groups.Intent.request:type_name -> rfs.metapb.Command
+	16, // 32: rfs.groups.Intent.make:type_name -> rfs.groups.Make
+	13, // 33: rfs.groups.Intent.undelete:type_name -> rfs.groups.Undelete
+	14, // 34: rfs.groups.Intent.notice:type_name -> rfs.groups.Notice
+	19, // 35: rfs.groups.Undelete.inherited:type_name -> rfs.groups.Inherited
+	29, // 36: rfs.groups.Make.parent:type_name -> rfs.metapb.Attr
+	37, // 37: rfs.groups.Make.op:type_name -> rfs.metapb.Mknod
+	38, // 38: rfs.groups.Make.limit:type_name -> rfs.metapb.Amount
+	19, // 39: rfs.groups.Make.inherited:type_name -> rfs.groups.Inherited
+	12, // 40: rfs.groups.Delivery.intent:type_name -> rfs.groups.Intent
+	39, // 41: rfs.groups.Finish.answer:type_name -> rfs.metapb.Response
+	38, // 42: rfs.groups.Inherited.limit:type_name -> rfs.metapb.Amount
+	40, // 43: rfs.groups.Inherited.trashes:type_name -> rfs.metapb.Trash
+	20, // 44: rfs.groups.Inherited.rules:type_name -> rfs.groups.InheritedRule
+	21, // 45: rfs.groups.Inherited.streams:type_name -> rfs.groups.InheritedStream
+	41, // 46: rfs.groups.InheritedRule.rule:type_name -> rfs.metapb.AgeRule
+	23, // 47: rfs.groups.Inheritance.stamp:type_name -> rfs.groups.Stamp
+	19, // 48: rfs.groups.Inheritance.all:type_name -> rfs.groups.Inherited
+	23, // 49: rfs.groups.Sender.inherited:type_name -> rfs.groups.Stamp
+	23, // 50: rfs.groups.Sender.lent:type_name -> rfs.groups.Stamp
+	29, // 51: rfs.groups.Adoption.top:type_name -> rfs.metapb.Attr
+	38, // 52: rfs.groups.Loan.holds:type_name -> rfs.metapb.Amount
+	38, // 53: rfs.groups.Loan.used:type_name -> rfs.metapb.Amount
+	38, // 54: rfs.groups.Loan.want:type_name -> rfs.metapb.Amount
+	38, // 55: rfs.groups.Loan.limit:type_name -> rfs.metapb.Amount
+	23, // 56: rfs.groups.Loans.stamp:type_name -> rfs.groups.Stamp
+	26, // 57: rfs.groups.Loans.all:type_name -> rfs.groups.Loan
+	58, // [58:58] is the sub-list for method output_type
+	58, // [58:58] is the sub-list for method input_type
+	58, // [58:58] is the sub-list for extension type_name
+	58, // [58:58] is the sub-list for extension extendee
+	0,  // [0:58] is the sub-list for field type_name
 }
 
 func init() { file_raftmeta_internal_grouppb_group_proto_init() }
@@ -2456,6 +2982,8 @@ func file_raftmeta_internal_grouppb_group_proto_init() {
 		(*Intent_Make)(nil),
 		(*Intent_Rmdir)(nil),
 		(*Intent_RemoveAll)(nil),
+		(*Intent_Undelete)(nil),
+		(*Intent_Notice)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -2463,7 +2991,7 @@ func file_raftmeta_internal_grouppb_group_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftmeta_internal_grouppb_group_proto_rawDesc), len(file_raftmeta_internal_grouppb_group_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   23,
+			NumMessages:   28,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -22,6 +22,7 @@ type ager struct {
 type ruleID struct {
 	account uint64
 	from    int64
+	older   int64
 }
 
 // An ageScan is the scan of one rule.
@@ -47,10 +48,12 @@ func (a *ager) pass() rest {
 	u, began, more := a.State.Upkeep(), time.Now(), false
 	scans := make(map[ruleID]*ageScan, len(u.Rules))
 	for _, rule := range u.Rules {
-		id := ruleID{rule.GetAccount(), rule.GetFrom()}
+		id := ruleID{rule.GetAccount(), rule.GetFrom(), rule.GetOlder()}
 		s := a.scans[id]
 		if s == nil {
-			s = a.resume(rule)
+			if s = a.resume(rule); a.isInherited(rule) {
+				s.next = began.Add(leastPause) // the group may have been down, and have missed the end of a rule
+			}
 		}
 		if scans[id] = s; u.Paused > 0 || u.Now < rule.GetFrom() || began.Before(s.next) {
 			continue
@@ -70,6 +73,11 @@ func (a *ager) pass() rest {
 	}
 	a.scans = scans
 	return goOnIf(more).after(began)
+}
+
+// isInherited reports whether a rule stands for those that the tops of a further Raft group inherit.
+func (a *ager) isInherited(rule *metapb.AgeRule) bool {
+	return !a.isFirst() && rule.GetAccount() == uint64(rfs.RootInode)
 }
 
 // resume returns the scan that an earlier leader has left unfinished, or else a new one.
@@ -110,6 +118,9 @@ func (a *ager) page(rule *metapb.AgeRule, s *ageScan, now int64) error {
 	var files []*metapb.Route
 	for path, f := range rep.GetSubtree().Paths() {
 		files = append(files, &metapb.Route{Path: []byte(path), Inode: f.GetFacts().GetInode()})
+	}
+	if len(files) > 0 && a.isInherited(rule) { // a group that is cut off from the others does not hear of changed rules
+		a.CatchUp(a.ctx)
 	}
 	for len(files) > 0 {
 		op := &metapb.Expire{Account: rule.GetAccount(), From: rule.GetFrom(), Files: &metapb.Routes{All: files[:min(len(files), expireStep)]}}

@@ -125,6 +125,7 @@ func (t *term) syncSnapshots() rest {
 	}
 	err := parallel.Each(t.State.Map().Pools, 1, func(p placement.Pool) error { return t.each(p.ID, allSlots, t.sync) })
 	if err == nil {
+		t.newestMap() // it says whether targets have lost writes
 		err = t.execute(&metapb.Command{Op: &metapb.Command_SnapshotsSynced{SnapshotsSynced: op}})
 	}
 	if err != nil {

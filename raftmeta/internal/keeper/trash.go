@@ -7,7 +7,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"rfs"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 	"rfs/raftmeta/state"
@@ -137,13 +136,11 @@ func (tr *Trash) freeSpace(need int64) {
 	tr.freeing.Store(true)
 	tr.Log.Warn("space is short: kept copies of staged files, and then the oldest files in the trash, go before their time", "bytes", need)
 	for need > 0 {
-		bins := slices.DeleteFunc(tr.State.Upkeep().Trash, func(bin *metapb.Trash) bool { return bin.GetFiles() == 0 })
+		bins := slices.DeleteFunc(tr.State.Upkeep().Trash, func(bin *metapb.Trash) bool { return bin.GetFiles() == 0 || bin.GetBorder() })
 		if len(bins) == 0 {
 			break
 		}
-		policies := tr.State.Policies()
-		isProtected := func(bin *metapb.Trash) bool { return policies[rfs.InodeID(bin.GetAccount())].GetProtect() }
-		if others := slices.DeleteFunc(slices.Clone(bins), isProtected); len(others) > 0 {
+		if others := slices.DeleteFunc(slices.Clone(bins), tr.State.Policies().Protects); len(others) > 0 {
 			bins = others
 		}
 		slices.SortFunc(bins, func(a, b *metapb.Trash) int { return cmp.Compare(a.GetOldest(), b.GetOldest()) })

@@ -153,8 +153,8 @@ func (p *Peers) Changed(e *state.Effects) {
 	for _, id := range e.Intents {
 		p.courier.changed(id)
 	}
-	if len(e.Stubs) > 0 {
-		p.heirs.mark(e.Stubs...)
+	if len(e.Stubs)+len(e.Ways) > 0 {
+		p.heirs.mark(e.Stubs, e.Ways)
 	}
 }
 

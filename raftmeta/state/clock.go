@@ -1,0 +1,41 @@
+package state
+
+import "rfs/raftmeta/codec"
+
+// clock measures the age of files and ghosts. The leader copies its own time into last once a minute. A forward jump
+// means an outage, during which nobody could use a file, or a wrong clock. In both cases the purge and the expiry of
+// the trash pause for the length of the jump, or until the clock jumps back. owed is the rest of that pause.
+type clock struct{ last, owed int64 }
+
+func (r reader) clock() (clock, error) {
+	v, err := r.get(keyOf(r.half, kClock))
+	if v == nil || err != nil {
+		return clock{}, err
+	}
+	d := codec.NewDecoder(v)
+	c := clock{d.I64(), d.I64()}
+	return c, d.End("clock")
+}
+
+func (tr *trash) putClock(t *Tx, c clock) {
+	tr.clock = c
+	t.set(keyOf(t.half, kClock), encodeNumbers(c.last, c.owed))
+}
+
+// startClock is called before a trash or rule is added. If none existed before, the clock has not been ticking, so
+// startClock resets it.
+func (tr *trash) startClock(t *Tx) {
+	for _, bin := range tr.bins {
+		if !hasEnded(bin) {
+			return
+		}
+	}
+	hasRules := len(tr.lineage.ages) > 0
+	t.fail(t.scan(keyOf(t.half, kAgeRule), nil, func(_, _ []byte) (bool, error) {
+		hasRules = true
+		return false, nil
+	}))
+	if !hasRules {
+		tr.putClock(t, clock{last: t.served})
+	}
+}

@@ -1,0 +1,57 @@
+package state
+
+import (
+	"rfs"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metapb"
+	"rfs/transport/wire"
+)
+
+// A snapshot is an index of one Raft group's log. So an account can have one only while all its files are in its own
+// group. A top with an account of its own is left out, like any inner account. No snapshot has a stub.
+
+// refuseDivided refuses a snapshot of an account that has files in another group.
+func (r reader) refuseDivided(account rfs.InodeID) (*metapb.Response, error) {
+	stub, err := r.divider(account)
+	if stub == 0 || err != nil {
+		return nil, err
+	}
+	return metapb.Refuse(wire.StatusUnsupported, "its directory %v is in another metadata group, and a snapshot covers only one: give that directory a quota of its own (rfs quota set)", stub), nil
+}
+
+func (t *Tx) whole(account rfs.InodeID) *metapb.Response {
+	no, err := t.refuseDivided(account)
+	t.fail(err)
+	return no
+}
+
+// maySchedule refuses a schedule for an account that has, or is meant to get, files in other groups.
+func (t *Tx) maySchedule(dir *Inode) *metapb.Response {
+	if dir.role == spread {
+		return metapb.Refuse(wire.StatusUnsupported, "it is spread over the metadata groups, and a snapshot covers only one")
+	}
+	return t.whole(dir.Inode)
+}
+
+// mayDivide refuses a border in an account whose schedule it would stop.
+func (c *catalog) mayDivide(account rfs.InodeID) *metapb.Response {
+	if c.sets[home(account)].GetRule().GetEvery() == 0 {
+		return nil
+	}
+	return metapb.Refuse(wire.StatusUnsupported, "%s has scheduled snapshots, which cover only one metadata group: end the schedule first (rfs snapshot create DIR --every 0)", attr.NameAccount(home(account)))
+}
+
+// isBorder reports whether a new directory in d is born in another group, or refuses that. In an account with a schedule,
+// those of a spread directory stay in its group.
+func (ns *names) isBorder(t *Tx, d *Inode, b *metapb.Birth) (bool, *metapb.Response) {
+	if !ns.intents.isElsewhere(b) {
+		return false, nil
+	}
+	no := ns.catalog.mayDivide(d.Account)
+	if no == nil || t.cmd.GetCreateJob() != nil {
+		return true, nil
+	} else if d.role == spread {
+		return false, nil
+	}
+	return false, no
+}

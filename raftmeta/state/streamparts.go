@@ -1,0 +1,90 @@
+package state
+
+import (
+	"golang.org/x/sys/unix"
+
+	"rfs"
+	"rfs/raftmeta/internal/grouppb"
+	"rfs/raftmeta/metapb"
+	"rfs/transport/wire"
+)
+
+// A top inherits the streams above it, each with the path down to the top. Its group records the changes below it in a
+// part of that stream: a ring of its own, with whole paths. So no change costs another group a command. The client reads
+// all parts and merges them (raftmeta/session/streams.go).
+
+// follow begins the parts of the streams that a top inherits.
+func (ss *streams) follow(t *Tx, from *grouppb.Inherited) {
+	for _, x := range from.GetStreams() {
+		if account := rfs.InodeID(x.GetAccount()); !ss.cluster.groups.owns(account) {
+			ss.renewPart(t, account, x.GetEpoch())
+		}
+	}
+}
+
+// renewPart begins or prolongs the part of a stream. It returns nil if the account has a later stream.
+func (ss *streams) renewPart(t *Tx, account rfs.InodeID, epoch uint64) *stream {
+	s := ss.byAccount[account]
+	if s == nil || s.partOf < epoch {
+		s = ss.begin(t, account)
+		s.partOf, t.effects.Queued = epoch, true
+	} else if s.partOf > epoch {
+		return nil
+	}
+	s.until, ss.changed[account] = t.served+streamLife, struct{}{}
+	return s
+}
+
+// openPart is open for a part.
+func (ss *streams) openPart(t *Tx, dir *Inode, c *metapb.StreamCursor) *metapb.Response {
+	account := rfs.InodeID(c.GetAccount())
+	if dir.Inode != rfs.RootInode || ss.cluster.groups.self == nil || ss.cluster.groups.owns(account) || c.GetEpoch() == 0 {
+		return metapb.Refused(wire.StatusInvalid)
+	}
+	s := ss.renewPart(t, account, c.GetEpoch())
+	if s == nil {
+		return &metapb.Response{Subtree: &metapb.SubtreeReply{Behind: true}}
+	}
+	return &metapb.Response{Subtree: &metapb.SubtreeReply{Stream: s.cursor(account, s.next)}}
+}
+
+// has reports whether the group has the ring for an inherited stream. That is the stream itself if a border further up
+// leads out of this group.
+func (ss *streams) has(x *grouppb.InheritedStream) bool {
+	s := ss.byAccount[rfs.InodeID(x.GetAccount())]
+	return s != nil && (s.partOf == x.GetEpoch() || s.partOf == 0 && s.first == x.GetEpoch())
+}
+
+// hasNotBegun reports whether a cursor waits for the first change of a part that the group does not have yet. s may be
+// nil.
+func (s *stream) hasNotBegun(c *metapb.StreamCursor) bool {
+	return c.GetNumber() == 0 && c.GetEpoch() != 0 && (s == nil || s.partOf < c.GetEpoch())
+}
+
+// changeBelow returns a change with the path that leads into a top.
+func changeBelow(x *grouppb.InheritedStream) change {
+	c := change{path: append(joinPath(nil, x.GetWay()), '/')}
+	for _, dir := range x.GetDirs() {
+		c.dirs = append(c.dirs, rfs.InodeID(dir))
+	}
+	return c
+}
+
+// noteTop is note for a top itself. The changes of its name are recorded at its stub.
+func (ss *streams) noteTop(t *Tx, kinds uint32, n *Inode) {
+	for _, x := range t.inherited(n.Inode).GetStreams() {
+		if c := changeBelow(x); ss.has(x) && len(c.dirs) > 0 {
+			c.dirs, c.path, c.owner = c.dirs[:len(c.dirs)-1], x.GetWay(), n.UID
+			ss.add(t, rfs.InodeID(x.GetAccount()), kinds&unix.IN_ATTRIB, c, n)
+		}
+	}
+}
+
+// leaveUnchecked tells the client which directories on the path of a change it has to check itself.
+func (s sieve) leaveUnchecked(x *metapb.Change, c *change) {
+	for _, dir := range c.dirs {
+		if !s.groups.owns(dir) {
+			x.Unchecked, x.Owns = append(x.Unchecked, uint64(dir)), s.mayList(c.goneDir())
+		}
+	}
+}
