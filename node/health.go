@@ -35,13 +35,14 @@ func (d *Daemon) Problems(ctx context.Context) []health.Problem { return health.
 // ownCall is the timeout for calls to the daemon's own replica, which hangs if its disk does.
 const ownCall = time.Second
 
-// picture returns ownPicture plus the status of the daemon's own replica.
+// picture returns ownPicture plus the status of the daemon's own replicas.
 func (d *Daemon) picture(ctx context.Context) *health.Picture {
 	ctx, cancel := context.WithTimeout(ctx, ownCall)
 	defer cancel()
 	p := d.ownPicture()
 	if d.ownReplica != nil {
 		d.lookAtReplica(ctx, p)
+		p.Groups = d.ownGroups(ctx)
 	}
 	return p
 }
@@ -101,6 +102,7 @@ func (d *Daemon) measure(emit metrics.Emit) {
 	for i := range p.Replicas { // at most one
 		leads = d.measureReplica(emit, &p.Replicas[i])
 	}
+	d.measureGroups(emit, p.Groups)
 	if leads && p.Map != nil {
 		measureCluster(emit, p.Map)
 	}

@@ -106,7 +106,8 @@ func newNodeMaintenance(o *options) *cobra.Command {
 begin to rebuild the data of a target that is down for ten minutes (rebuild.after), or for one minute
 where one more loss would lose data. Files stay in use during the maintenance, with less protection.
 
-The command can be repeated, and counts the time anew. "rfs status" shows how long the maintenance lasts.`,
+The command can be repeated, and counts the time anew. "rfs status" shows how long the maintenance lasts.
+With several metadata groups, the command warns of each that would have no majority without the node.`,
 		Example: "  rfs node maintenance node3 --for 1h\n  rfs node maintenance node3 --end",
 		Args:    cli.Args(cobra.ExactArgs(1)), ValidArgsFunction: o.complete(inMap(nodeNames)),
 		PreRunE: func(*cobra.Command, []string) error {
@@ -126,6 +127,9 @@ The command can be repeated, and counts the time anew. "rfs status" shows how lo
 			err = cl.Meta.Maintain(ctx, n.ID, length)
 			if end {
 				return confirm(c, err, "the maintenance of node %s has ended", n.Name)
+			}
+			if err == nil && m.Has(placement.Version8) {
+				admin.WarnOfGroups(ctx, c.ErrOrStderr(), cl, n.Addr)
 			}
 			return confirm(c, err, "the data of node %s is not rebuilt before %s", n.Name, time.Now().Add(length).Format(time.DateTime))
 		}),

@@ -70,3 +70,20 @@ func TestAUserSpreadsADirectory(t *testing.T) {
 	o.Groups = 2
 	runAsUsersOn(t, o, spreadScript)
 }
+
+func TestAGroupThatDoesNotAnswer(t *testing.T) {
+	t.Parallel()
+	o := smallCluster
+	o.Replicas = 3
+	s, d := newStory(t, o)
+	s.must("meta", "group", "add", d.ClientConfig().Meta[2])
+	s.must("job", "create", "7", "--owner", "5:6", "--group", "1")
+	s.prints("health: ok", "status")
+	if err := d.StopMeta(2); err != nil {
+		t.Fatal(err)
+	}
+	s.must("mkdir", "/works") // after an election
+	s.prints("no replica of metadata group 1 leads, and its directories wait: /jobs/7", "status")
+	s.prints("does not answer", "meta", "group", "ls")
+	s.prints("1 (does not answer)", "job", "ls")
+}

@@ -35,6 +35,7 @@ var rows = [][2]string{
 	{"Protection", "problem|pool|degraded|rebuild|balance|resync|repair|scrub|crc|stripe|store"},
 	{"Targets", "target"},
 	{"Metadata", "raft|meta"},
+	{"Further metadata groups", "group"},
 	{"Requests and transport", "request|retries|transport|arena"},
 	{"RDMA", "rdma|roce"},
 	{"Mounts with the option metrics", "client|session|mount|ring|cache"},

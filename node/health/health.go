@@ -75,6 +75,7 @@ type Picture struct {
 	// Replicas are the metadata replicas that were asked. The leader's entry includes the state of the rebuild and the
 	// progress of its followers.
 	Replicas []attr.ReplicaStatus
+	Groups   []Group                          // the further metadata groups
 	Leads    bool                             // the metadata service has a leader
 	Down     map[rfs.TargetID]string          // why targets are down, according to the leader
 	Cut      map[rfs.NodeID]string            // why nodes cannot be reached from here
@@ -83,6 +84,7 @@ type Picture struct {
 	Paths    map[rfs.InodeID]string           // paths of the inodes that problems mention
 	Own      *Daemon                          // the daemon that built the picture; nil if a client did
 
+	group     uint32 // the metadata group of Replicas
 	names     map[rfs.TargetID]string
 	positions map[rfs.TargetID]int // how many slot positions each target holds
 	syncing   map[rfs.TargetID]int // how many of those positions are syncing
@@ -108,7 +110,7 @@ type Failure struct {
 
 // checks are all conditions that count as problems.
 var checks = []func(*Picture) []Problem{
-	leaderless, replicas, clocks, ownDaemon,
+	leaderless, replicas, groups, clocks, ownDaemon,
 	failedTargets, ofMap(downTargets), ofMap(syncingTargets), ofMap(fullTargets), ofMap(cutNodes),
 	ofMap(pools), rebuild, ofMap(endingMaintenance), clients, endingJobs, fullQuotas,
 	ofMap(scrubs), upgrade,

@@ -39,6 +39,8 @@ func leaderless(p *Picture) []Problem {
 	for i := range p.Replicas {
 		r := &p.Replicas[i]
 		switch {
+		case r.Role == "removed" && p.Own != nil && p.hostsGroups(r):
+			return nil // it hears of no leader any more
 		case r.Role == "uninitialized":
 			return nil // the function replicas reports this case
 		case r.Err != nil && x.Command == "" && p.Own == nil:
@@ -62,12 +64,20 @@ func replicas(p *Picture) (out []Problem) {
 			x.Name, x.Text = "replica_down", fmt.Sprintf("metadata replica %s does not answer: %v", r.Addr.Address, r.Err)
 			x.Remedy, x.Command = "see whether rfsd runs there", on(hostOf(r), "systemctl status rfsd")
 			out = append(out, x)
-		case r.Role == "uninitialized" && len(r.Wrong) == 0:
+		case r.Role != "uninitialized" || len(r.Wrong) > 0:
+		case p.group != 0 && p.numberOf(r) != 0:
+			x.Name, x.Text = "replica_fault", fmt.Sprintf("metadata replica %s has no store", r.Addr.Address)
+			p.mend(&x, r, attr.FaultLost)
+			out = append(out, x)
+		case p.group == 0 && (!p.hostsGroups(r) || p.numberOf(r) != 0):
 			x.Name, x.Text = "replica_unused", fmt.Sprintf("metadata replica %s belongs to no cluster yet", r.Addr.Address)
 			x.Remedy, x.Command = "make a cluster with `rfsd cluster init`, or add the replica to one", "rfs meta add "+Quote(r.Addr.Address)
 			out = append(out, x)
 		}
 		for j, wrong := range r.Wrong {
+			if j < len(r.Faults) && r.Faults[j] == attr.FaultRemoved && (p.group != 0 || p.hostsGroups(r)) {
+				continue // the daemon is still needed, or deletes this store by itself
+			}
 			x.Text = fmt.Sprintf("metadata replica %s: %s", r.Addr.Address, wrong)
 			x.Name, x.Remedy, x.Command = "replica_fault", "see the log of its node", on(hostOf(r), "journalctl -u rfsd -n 50")
 			if j < len(r.Faults) {
@@ -87,7 +97,7 @@ func (p *Picture) mend(x *Problem, r *attr.ReplicaStatus, f attr.Fault) {
 		x.Remedy = "remove it, and add it again under a new number"
 		x.Command = "rfs status" // gets the replica's ID from the leader; the replica itself has lost it
 		if id := p.numberOf(r); id != 0 {
-			x.Command = fmt.Sprintf("rfs meta remove %d && rfs meta add %s", id, Quote(r.Addr.Address))
+			x.Command = fmt.Sprintf("rfs meta remove%s %d && rfs meta add%[1]s %[3]s", attr.GroupFlag(p.group), id, Quote(r.Addr.Address))
 		}
 	case attr.FaultRemoved:
 		x.Remedy, x.Command = "stop its rfsd, or take the role meta from it", on(hostOf(r), "systemctl stop rfsd")

@@ -74,6 +74,8 @@ type SessionInfo struct {
 	Writing int           `json:"writing"` // files open for writing
 	Dirs    int           `json:"dirs"`    // delegated directories
 	Locks   int           `json:"locks"`   // locked files
+	// Partial says that a further group has not answered, so that these four numbers may be too low.
+	Partial bool `json:"partial,omitempty"`
 }
 
 // Member is a replica of the metadata service.

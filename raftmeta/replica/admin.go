@@ -23,7 +23,7 @@ func (r *Replica) serveAdmin(ctx context.Context, _ transport.Request, m *metapb
 			return r.group.NotLeader()
 		}
 		v, _ := l.census()
-		rep := &metapb.Response{Replica: r.status(ctx), Versions: attr.VersionsToPB(&v)}
+		rep := &metapb.Response{Replica: r.status(ctx), Versions: attr.VersionsToPB(&v), Group: r.groupsMark()}
 		var err error
 		if rep.Replica.Borders, err = r.st.BordersInto(k.Status.GetBordersInto()); err != nil {
 			return metapb.Refuse(metapb.StatusOf(err), "%v", err)

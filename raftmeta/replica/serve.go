@@ -374,7 +374,7 @@ func (r *Replica) listSessions(ctx context.Context, l *lead, op *metapb.ListSess
 	}) {
 		return l.pending()
 	}
-	return &metapb.Response{Sessions: l.leases.contacts(r.st.SessionInfos())}
+	return &metapb.Response{Sessions: l.leases.contacts(r.st.SessionInfos()), Group: r.groupsMark()}
 }
 
 // serveWait answers when a queued lock is granted, or will never be.

@@ -146,7 +146,9 @@ func (c *Client) admin(ctx context.Context, req *metapb.AdminRequest) (*metapb.R
 }
 
 func (c *Client) leaderStatus(ctx context.Context) (*metapb.Response, error) {
-	return c.admin(ctx, &metapb.AdminRequest{Kind: &metapb.AdminRequest_Status{Status: &metapb.Status{Leader: true}}})
+	rep, err := c.admin(ctx, &metapb.AdminRequest{Kind: &metapb.AdminRequest_Status{Status: &metapb.Status{Leader: true}}})
+	c.noteGroups(rep)
+	return rep, err
 }
 
 // Members returns the replicas of the metadata service as the leader has them.
@@ -290,9 +292,13 @@ func (c *Client) initialMembers(ctx context.Context, version placement.Version) 
 	return &metapb.Init{Cluster: id[:], Members: attr.MembersToPB(members), Time: now, Version: uint32(version)}, members, errors.Join(errs...)
 }
 
-// Sessions returns the live sessions, sorted by ID.
+// Sessions returns the live sessions, sorted by ID, with what they hold in all groups.
 func (c *Client) Sessions(ctx context.Context) ([]attr.SessionInfo, error) {
-	return c.listSessions(ctx, false)
+	all, err := c.listSessions(ctx, false)
+	if err == nil && c.number == 0 && c.HasGroups() {
+		err = c.addHoldings(ctx, all)
+	}
+	return all, err
 }
 
 func (c *Client) listSessions(ctx context.Context, fenced bool) (out []attr.SessionInfo, err error) {
@@ -300,6 +306,7 @@ func (c *Client) listSessions(ctx context.Context, fenced bool) (out []attr.Sess
 	if err != nil {
 		return nil, fmt.Errorf("list the sessions: %w", err)
 	}
+	c.noteGroups(rep)
 	out = make([]attr.SessionInfo, 0, len(rep.GetSessions()))
 	for _, s := range rep.GetSessions() {
 		out = append(out, attr.SessionInfo{

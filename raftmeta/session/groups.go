@@ -30,8 +30,9 @@ import (
 // Invariant: all Clients are in the same session, and lose it together.
 type groups struct {
 	*route.Router[*Client]
-	first  *Client
-	delays atomic.Int64 // callers of DelayNames
+	first   *Client
+	delays  atomic.Int64 // callers of DelayNames
+	several atomic.Bool  // for HasGroups
 
 	mu      sync.Mutex
 	further []*Client // only grows

@@ -66,6 +66,9 @@ func ShowClients(w io.Writer, all []attr.SessionInfo) {
 		t.AppendRow([]any{s.ID, s.Name, s.Addr, silent, s.Files, s.Writing, s.Dirs, s.Locks})
 	}
 	t.Render()
+	if len(all) > 0 && all[0].Partial {
+		fmt.Fprintln(w, "the numbers lack a metadata group that does not answer: see `rfs meta group ls`")
+	}
 }
 
 // ShowEvicted prints what the ended sessions have lost.
@@ -74,6 +77,9 @@ func ShowEvicted(w io.Writer, found []attr.SessionInfo) {
 		lost := "it had no files open for writing"
 		if s.Writing+s.Dirs > 0 {
 			lost = fmt.Sprintf("unwritten data of %d open files and %d directories is lost", s.Writing, s.Dirs)
+		}
+		if s.Partial {
+			lost += ", not counting a metadata group that does not answer"
 		}
 		fmt.Fprintf(w, "session %d of %s has ended: %s\n", s.ID, s.Name, lost)
 	}

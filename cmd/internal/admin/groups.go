@@ -12,6 +12,7 @@ import (
 	"rfs/node"
 	"rfs/node/health"
 	"rfs/raftmeta/attr"
+	"rfs/transport"
 )
 
 // GroupLine is a line of `rfs meta group ls`.
@@ -32,15 +33,37 @@ type GroupLine struct {
 
 // Groups lists the metadata groups.
 func Groups(ctx context.Context, cl *node.Cluster) ([]GroupLine, error) {
+	first, further, err := askGroups(ctx, cl)
+	if err != nil {
+		return nil, err
+	}
+	return groupLines(first, further), nil
+}
+
+// askGroups returns the replicas of the first group, and the further groups.
+func askGroups(ctx context.Context, cl *node.Cluster) (first []attr.ReplicaStatus, further []health.Group, _ error) {
 	members, err := cl.Meta.Members(ctx)
-	if err != nil {
-		return nil, err
+	if err == nil && cl.Meta.HasGroups() {
+		further, err = overview.FurtherGroups(ctx, cl.Meta)
 	}
-	further, err := overview.FurtherGroups(ctx, cl.Meta)
-	if err != nil {
-		return nil, err
+	return cl.Meta.StatusOf(ctx, members), further, err
+}
+
+// WarnOfGroups says which groups lose their majority when a daemon stops, if the cluster has several.
+func WarnOfGroups(ctx context.Context, w io.Writer, cl *node.Cluster, host transport.Addr) {
+	if _, err := cl.Meta.LeaderStatus(ctx); err != nil || !cl.Meta.HasGroups() {
+		return
 	}
-	return groupLines(cl.Meta.StatusOf(ctx, members), further), nil
+	first, further, err := askGroups(ctx, cl)
+	if err != nil {
+		fmt.Fprintf(w, "rfs: warning: it is not known whether the metadata groups can do without this node: %v\n", err)
+		return
+	}
+	for _, g := range append([]health.Group{{Replicas: first}}, further...) {
+		if g.On(host) && !g.Outlives(host) {
+			fmt.Fprintf(w, "rfs: warning: metadata group %d has no majority without this node: see `rfs meta group ls` before you stop it\n", g.Number)
+		}
+	}
 }
 
 // groupLines describes the first group, which has the given replicas, and the further ones.

@@ -26,6 +26,7 @@ type Status struct {
 	Health   []string             `json:"health"`   // Problems as text
 	Problems []health.Problem     `json:"problems"` // the worst first; empty if all is well
 	Replicas []attr.ReplicaStatus `json:"replicas"`
+	Groups   []GroupLine          `json:"groups,omitempty"` // all metadata groups, if there are several
 	Nodes    []NodeStatus         `json:"nodes"`
 	Targets  []TargetStatus       `json:"targets"`
 	Pools    []poolStatus         `json:"pools"`
@@ -86,6 +87,9 @@ func AskStatus(ctx context.Context, c *node.Cluster) (s Status, err error) {
 	if s.Replicas, s.Rebuild, s.Balance = p.Replicas, leader.Rebuild, leader.Balance; err != nil {
 		return s, fmt.Errorf("status: %w", err)
 	}
+	if len(p.Groups) > 0 {
+		s.Groups = groupLines(p.Replicas, p.Groups)
+	}
 	m := p.Map
 	s.MapEpoch, s.Versions, s.Ways = m.Epoch, p.Versions, append(s.Ways, leader.Ways...)
 	s.Nodes, s.RebuildWithin = nodesOf(ctx, c, m), m.RebuildWithin
@@ -105,7 +109,11 @@ func AskStatus(ctx context.Context, c *node.Cluster) (s Status, err error) {
 // does not answer. It cannot resolve a path below a directory with such a stuck recall.
 func addPaths(ctx context.Context, c *node.Cluster, p *health.Picture) {
 	inodes := map[rfs.InodeID]bool{}
-	for _, r := range p.Replicas {
+	replicas := slices.Clone(p.Replicas)
+	for _, g := range p.Groups {
+		replicas = append(replicas, g.Replicas...)
+	}
+	for _, r := range replicas {
 		for _, h := range r.HoldUps {
 			inodes[h.Inode] = true
 		}
@@ -192,6 +200,10 @@ func (s Status) Show(w io.Writer) {
 		t.AppendRow([]any{r.ID, r.Role, r.Addr.Address, r.Term, r.Commit, r.Lag(), r.Sessions, r.Inodes})
 	}
 	t.Render()
+	if len(s.Groups) > 0 {
+		fmt.Fprintln(w)
+		ShowGroups(w, s.Groups)
+	}
 	if len(s.Nodes) > 0 {
 		fmt.Fprintln(w)
 		t = cli.Table(w, "node", "domain", "address", "transport", "why")

@@ -157,6 +157,14 @@ func (f *Facts) metadata() *Check {
 			return found(health.Warning, remedy, "%s does not answer: %v", r.Addr.Address, r.Err)
 		}
 	}
+	for _, g := range f.Status.Groups {
+		switch {
+		case !g.Answers:
+			return found(health.Critical, "see `rfs status`", "metadata group %d does not answer", g.Number)
+		case len(g.Down) > 0:
+			return found(health.Warning, remedy, "%s takes no part in metadata group %d", g.Down[0], g.Number)
+		}
+	}
 	return fine("all %d replicas answer", len(f.Status.Replicas))
 }
 

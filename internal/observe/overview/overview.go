@@ -29,7 +29,8 @@ type Overview struct {
 	Cluster  rfs.UUID             `json:"cluster"`
 	Problems []health.Problem     `json:"problems"` // the worst first
 	Replicas []attr.ReplicaStatus `json:"replicas"`
-	Nodes    []Node               `json:"nodes"` // the nodes that have targets
+	Groups   []health.Group       `json:"groups,omitempty"` // the further metadata groups
+	Nodes    []Node               `json:"nodes"`            // the nodes that have targets
 	Rebuild  attr.Rebuild         `json:"rebuild"`
 	Balance  attr.Balance         `json:"balance"`
 	Clients  uint64               `json:"clients"`
@@ -65,7 +66,12 @@ func overviewOf(p *health.Picture, leader *attr.ReplicaStatus) Overview {
 	o := Overview{
 		Time: p.Now, Problems: health.Find(p), Replicas: p.Replicas, Nodes: []Node{}, Jobs: []Job{}, History: []attr.Period{},
 		Cluster: leader.Cluster, Rebuild: leader.Rebuild, Balance: leader.Balance, Clients: leader.Sessions, Inodes: leader.Inodes,
-		Waits: []Wait{},
+		Waits: []Wait{}, Groups: p.Groups,
+	}
+	for i := range p.Groups {
+		if l := p.Groups[i].Leader(); l != nil {
+			o.Inodes += max(l.Inodes, 1) - 1 // without its hidden root
+		}
 	}
 	if p.Leads && p.Map != nil { // without a leader a daemon's map may be old
 		o.Nodes = nodesOf(p.Map, p.Down)
@@ -141,6 +147,10 @@ func Moves(r attr.Rebuild, b attr.Balance) (lines []string) {
 // hideNames removes the names of jobs, users and files.
 func (o *Overview) hideNames() {
 	o.Waits, o.Jobs, o.Problems = slices.Clone(o.Waits), slices.Clone(o.Jobs), slices.Clone(o.Problems)
+	o.Groups = slices.Clone(o.Groups)
+	for i := range o.Groups {
+		o.Groups[i].Directories = nil
+	}
 	jobs, users := map[string]string{"": ""}, map[string]string{}
 	number := func(known map[string]string, kind, name string, first int) string {
 		if _, ok := known[name]; !ok {
@@ -167,6 +177,7 @@ func (o *Overview) hideNames() {
 
 // namelessProblems holds anonymous replacement texts for the problems that name a job, a user or a file.
 var namelessProblems = map[string]string{
+	"group_no_leader":   "no replica of a metadata group leads, and its directories wait",
 	"job_ends":          "the space of a job ends within a day, and its files are removed",
 	"quota_nearly_full": "a quota is nearly used up",
 }

@@ -19,7 +19,11 @@ func Survey(ctx context.Context, meta *session.Client, p *health.Picture) (attr.
 	if p.Leads = at >= 0; !p.Leads {
 		return attr.ReplicaStatus{}, leaderless(p.Replicas)
 	}
-	return p.Replicas[at], AskLeader(ctx, meta, p)
+	err := AskLeader(ctx, meta, p)
+	if err == nil && meta.HasGroups() {
+		p.Groups, err = FurtherGroups(ctx, meta)
+	}
+	return p.Replicas[at], err
 }
 
 // AskLeader adds to p what only the leader knows for certain: the map, the versions, and why targets are down.

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"rfs"
+	"rfs/raftmeta/attr"
 	"rfs/raftmeta/codec"
 )
 
@@ -232,8 +233,9 @@ func (g *Group) lacksEntries(m *raftpb.Message) bool {
 	if m.GetType() != raftpb.MsgHeartbeat || m.GetCommit() <= g.rlog.last {
 		return false
 	}
-	g.err = fmt.Errorf("metadata replica %d has an old store in %s: it acknowledged entry %d, and has %d; type `rfs meta remove %d`, stop rfsd, empty the directory, start it, and type `rfs meta add %s`",
-		g.ID(), g.cfg.Dir, m.GetCommit(), g.rlog.last, g.ID(), g.cfg.Addr.Address)
+	flag := attr.GroupFlag(g.cfg.Number)
+	g.err = fmt.Errorf("metadata replica %d has an old store in %s: it acknowledged entry %d, and has %d; type `rfs meta remove%s %d`, stop rfsd, empty the directory except for its folders group-N, start it, and type `rfs meta add%s %s`",
+		g.ID(), g.cfg.Dir, m.GetCommit(), g.rlog.last, flag, g.ID(), flag, g.cfg.Addr.Address)
 	return true
 }
 

@@ -122,7 +122,7 @@ func (g *Group) changeApplied(c *Change) {
 // removed notes that the cluster has removed this replica.
 func (g *Group) removed() {
 	if g.gone.CompareAndSwap(false, true) {
-		g.log.Warn("this metadata replica was removed from the cluster: stop it and empty its directory", "replica", g.ID(), "dir", g.cfg.Dir)
+		g.log.Warn("this metadata replica was removed from the cluster: stop it and empty its directory, except for folders group-N", "replica", g.ID(), "dir", g.cfg.Dir)
 	}
 }
 

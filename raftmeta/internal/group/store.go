@@ -55,7 +55,8 @@ const diskReads = 256
 const blockSize = 16 << 10
 
 // replaceStore is the remedy for a damaged store.
-const replaceStore = "remove this replica from the cluster (rfs meta remove), empty the directory, and add it again (rfs meta add)"
+const replaceStore = "remove this replica from the cluster (rfs meta remove), empty the directory, and add it again (rfs meta add); " +
+	"a folder group-N is a replica of its own, for which these commands take --group N"
 
 func openError(dir string, err error) error {
 	switch {
