@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
 	"rfs"
@@ -60,6 +61,10 @@ const (
 	hastySnapshot bug = "hasty-snapshot"
 	// earlyClear makes a round of agreement clear the change sets before the members have flushed.
 	earlyClear bug = "early-clear"
+	// lostBorder removes the name of a border, although the directory's own group never hears of the rmdir.
+	lostBorder bug = "lost-border"
+	// wrongGroup has a further group free the shards of the other one's files, too.
+	wrongGroup bug = "wrong-group"
 )
 
 // A tap is a transport that wraps each of its connections.
@@ -370,4 +375,70 @@ func (m freeingMeta) UnshareBytes(ctx context.Context, op *metapb.Unshare) (attr
 		}
 	}
 	return a, err
+}
+
+// A peerConn is a connection of a metadata replica that injects lostBorder or wrongGroup.
+type peerConn struct {
+	transport.Conn
+	bug bug
+}
+
+func (c peerConn) Call(ctx context.Context, op wire.Op, hdr []byte, src, dst transport.Buf) (transport.Reply, error) {
+	switch {
+	case c.bug == lostBorder && op == wire.OpMeta && removesTop(hdr):
+		return transport.Reply{}, nil
+	case c.bug == wrongGroup && op == wire.OpPurge:
+		if r, err := wire.DecodeInodeRequest(hdr); err == nil {
+			r.Inodes = inAllBlocks(r.Inodes)
+			hdr = wire.AppendInodeRequest(nil, &r)
+		}
+	case c.bug == wrongGroup && op == wire.OpRelay:
+		if r, err := wire.DecodeRelay(hdr); err == nil {
+			r.Inodes = inAllBlocks(r.Inodes)
+			hdr = wire.AppendRelay(nil, &r)
+		}
+	}
+	return c.Conn.Call(ctx, op, hdr, src, dst)
+}
+
+// removesTop reports whether a request to a further group delivers the intent of an rmdir.
+func removesTop(hdr []byte) bool {
+	const prefix, deliver, intent, rmdir = 2, 10, 3, 5 // raftmeta/internal/route and grouppb
+	var req metapb.Request
+	if len(hdr) < prefix || hdr[0] != 0 || proto.Unmarshal(hdr[prefix:], &req) != nil {
+		return false
+	}
+	return fieldOf(fieldOf(fieldOf(req.GetCommand().GetGroup().GetOp(), deliver), intent), rmdir) != nil
+}
+
+// fieldOf returns the bytes of a field of an encoded message, or nil.
+func fieldOf(m []byte, want protowire.Number) []byte {
+	for len(m) > 0 {
+		number, typ, tag := protowire.ConsumeTag(m)
+		value := m[tag : tag+protowire.ConsumeFieldValue(number, typ, m[tag:])]
+		if m = m[tag+len(value):]; number != want {
+			continue
+		}
+		if typ == protowire.BytesType {
+			value, _ = protowire.ConsumeBytes(value)
+		}
+		return value
+	}
+	return nil
+}
+
+// inAllBlocks adds to a list of removed files those that have the same numbers within the other further group's block.
+func inAllBlocks(l wire.Inodes) wire.Inodes {
+	const block, firstLent = 1 << 32, 128
+	var all []rfs.InodeRange
+	for r := range l.From(0) {
+		if all = append(all, r); r.First/block&^1 == firstLent {
+			all = append(all, rfs.InodeRange{First: r.First ^ block, End: r.End ^ block})
+		}
+	}
+	if len(all) == 0 {
+		return l
+	}
+
+	return wire.PackInodes(rfs.JoinInodes(all), 1<<16)[0]
 }

@@ -51,7 +51,7 @@ func (w *worker) checkpointDir(ctx context.Context, client int) (rfs.InodeID, er
 	for {
 		a, err := w.m.Lookup(ctx, rfs.RootInode, name)
 		if errors.Is(err, rfs.ErrNotFound) {
-			a, err = w.m.Mkdir(ctx, rfs.RootInode, name, 0o755, crowdUser, 0)
+			a, err = w.c.mkdir(ctx, w.m, rfs.RootInode, name, crowdUser, client)
 		}
 		if !errors.Is(err, rfs.ErrExist) {
 			return a.Inode, err

@@ -86,8 +86,9 @@ type cluster struct {
 	logEntries uint64 // limit of a replica's Raft log; 0: the default
 	logBytes   int64
 
-	dirs          []rfs.InodeID // the root, the directories of made.go, small.go and crowd.go, and their parent
+	dirs          []rfs.InodeID // the directories of names.go, made.go, small.go and crowd.go, and the parent of the last three
 	empty         []rfs.InodeID // empty siblings of those three directories
+	space         rfs.InodeID   // of the spread job, in a run with groups
 	metas, stores []*daemon
 	admin         *session.Client
 	sharing       *sharing     // nil in a run without snapshots
@@ -164,7 +165,7 @@ func (c *cluster) transport(h *simnet.Host) *tcp.Transport {
 }
 
 func (c *cluster) metaAddrs() (out []transport.Addr) {
-	for _, d := range c.metas {
+	for _, d := range c.metas[:replicas] {
 		out = append(out, d.node.Addr)
 	}
 	return out
@@ -250,7 +251,12 @@ func (c *cluster) startMeta(d *daemon) {
 		return
 	}
 	tr := c.transport(h)
-	r, err := replica.Open(replica.Options{Dir: "meta", FS: d.disk.Pebble(), Addr: d.node.Addr, Transport: tr, Arena: c.arena,
+	var out transport.Transport = tr
+	if c.bug == lostBorder || c.bug == wrongGroup {
+		out = tap{tr, func(to transport.Conn) transport.Conn { return peerConn{to, c.bug} }}
+	}
+	r, err := replica.Open(replica.Options{Dir: "meta", FS: d.disk.Pebble(), Addr: d.node.Addr, Transport: out, Arena: c.arena,
+		First: c.metaAddrs(), Join: slices.Index(c.metas, d) >= replicas,
 		Logger: c.log.With("at", d.name), TargetLease: targetLease, SessionLease: sessionLease, RebuildAfter: rebuildAfter, PackRest: packRest,
 		LogEntries: c.logEntries, LogBytes: c.logBytes,
 		BusyReads: min(1, int(c.seed%3)), // followers answer in two thirds of the runs

@@ -19,7 +19,7 @@ import (
 )
 
 // storm causes faults and mends them until ctx ends. At most m storage targets are dead, cut off or behind at a time.
-// One replica is down at a time, or all are. Connections break all the time.
+// One replica is down at a time, or all are; with groups also two hosts. Connections break all the time.
 func (c *cluster) storm(ctx context.Context) error {
 	var faults errgroup.Group
 	for i, fault := range []func(context.Context, *rand.Rand) error{c.breakLink, c.breakMeta, c.breakStores} {
@@ -59,9 +59,13 @@ func (c *cluster) breakLink(_ context.Context, rng *rand.Rand) error {
 	return nil
 }
 
-// breakMeta crashes one replica or all of them, and starts them again.
+// breakMeta crashes one host of replicas, or two, or all of them, and starts them again.
 func (c *cluster) breakMeta(_ context.Context, rng *rand.Rand) error {
-	broken := []*daemon{c.victim(c.metas, rng.IntN(replicas))}
+	broken := []*daemon{c.victim(c.metas, rng.IntN(len(c.metas)))}
+	if c.isGrouped() && rng.IntN(2) == 0 { // some groups may lose their majority, and others not
+		order := rng.Perm(len(c.metas))
+		broken = []*daemon{c.metas[order[0]], c.metas[order[1]]}
+	}
 	if rng.IntN(4) == 0 { // sometimes for so long that all targets are declared down
 		broken = c.metas
 	}

@@ -77,6 +77,7 @@ type history struct {
 	made         []*madeOp
 	published    []*publishedOp
 	holds        []*holdOp
+	sequences    []*sequence
 	checkpoints  [clients]checkpoints
 	small        []rfs.InodeID        // small files that must be there (small.go)
 	removedSmall map[rfs.InodeID]bool // files that were in small and have been removed

@@ -200,8 +200,13 @@ func (w *worker) madeStep(ctx context.Context, o *madeOp) error {
 	if o.verb != doLook {
 		w.m.kept[o.name] = keptName{} // a kernel knows of its own changes
 	}
-	switch o.verb {
-	case doMake:
+	isDir := w.c.isGrouped() && o.name == borderName
+	switch {
+	case o.verb == doMake && isDir:
+		a, err = w.c.mkdir(ctx, w.m, dir, madeName(o.name), user, w.rng.Int())
+	case o.verb == doRemove && isDir:
+		a, err = w.m.fileSystem.(todays).Rmdir(ctx, dir, madeName(o.name))
+	case o.verb == doMake:
 		if o.written = w.rng.IntN(2) == 0; o.written {
 			later := w.rng.Int64N(slots) * stripeSize
 			if user == crowdUser { // its files go into packs
@@ -211,10 +216,10 @@ func (w *worker) madeStep(ctx context.Context, o *madeOp) error {
 		} else {
 			a, err = w.m.Mknod(ctx, dir, madeName(o.name), attr.MknodSpec{Mode: attr.TypeFile | 0o644, UID: user})
 		}
-	case doRemove:
+	case o.verb == doRemove:
 		a, err = w.m.Unlink(ctx, dir, madeName(o.name))
 	default:
-		if a, err = w.lookThrough(ctx, o.name); err == nil && !o.unread {
+		if a, err = w.lookThrough(ctx, o.name); err == nil && !o.unread && !isDir {
 			err = w.readMade(ctx, o.call, a.Inode)
 		}
 	}
@@ -282,7 +287,7 @@ func (w *worker) readMade(ctx context.Context, before int64, ino rfs.InodeID) er
 // small file out of its pack.
 func (w *worker) rewriteMade(ctx context.Context, name string) error {
 	a, err := w.m.Lookup(ctx, w.c.dirs[1], name)
-	if errors.Is(err, rfs.ErrNotFound) {
+	if errors.Is(err, rfs.ErrNotFound) || a.IsDir() {
 		return nil
 	}
 	if err != nil {

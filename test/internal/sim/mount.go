@@ -22,6 +22,7 @@ type mount struct {
 	countdown *countdown
 	kept      [allNames]keptName // the simulated kernel's cache of names
 	cache     *diskcache.Store   // may be nil
+	sequence  *sequence          // nil until the mount begins one
 	meta      interface{ Close(context.Context) error }
 }
 

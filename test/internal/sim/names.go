@@ -120,21 +120,21 @@ func (w *worker) rename(ctx context.Context) error {
 		flags = attr.RenameExchange
 	}
 	return w.h.name(o, func() error {
-		err := w.m.Rename(ctx, rfs.RootInode, nameOf(o.from), rfs.RootInode, nameOf(o.to), flags)
+		err := w.m.Rename(ctx, w.c.dirs[0], nameOf(o.from), w.c.dirs[0], nameOf(o.to), flags)
 		if o.refused = errors.Is(err, rfs.ErrExist) || errors.Is(err, rfs.ErrNotFound); o.refused {
 			return nil
 		}
 		if err != nil {
 			return err
 		}
-		return w.m.SyncDir(ctx, rfs.RootInode) // else it may be undone when the client dies
+		return w.m.SyncDir(ctx, w.c.dirs[0]) // else it may be undone when the client dies
 	})
 }
 
 func (w *worker) list(ctx context.Context) error {
 	o := &nameOp{client: w.name, list: new(dir)}
 	return w.h.name(o, func() error {
-		all, _, err := w.m.ReadDir(ctx, rfs.RootInode, 0, 0, false)
+		all, _, err := w.m.ReadDir(ctx, w.c.dirs[0], 0, 0, false)
 		for _, e := range all {
 			for i := range o.list {
 				if e.Name == nameOf(i) {

@@ -75,7 +75,7 @@ func (c *cluster) limited(ctx context.Context) error {
 func (c *cluster) counted(ctx context.Context) error {
 	var there attr.Quota
 	var counted attr.Account
-	for end := time.Now().Add(longestCount); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
+	for end := time.Now().Add(longestCount); time.Now().Before(end); time.Sleep(500 * time.Millisecond) {
 		there = attr.Quota{Files: 1} // the root
 		var crowd attr.Quota
 		all, err := c.below(ctx, rfs.RootInode)

@@ -33,7 +33,7 @@ type retention struct {
 
 // beginRetention returns nil for a run without a trash.
 func (c *cluster) beginRetention(ctx context.Context) (p *retention, err error) {
-	if c.seed%4 != 1 || c.version() < placement.Version4 {
+	if c.seed%4 != 1 || c.version() < placement.Version4 || c.isGrouped() {
 		return nil, nil
 	}
 	p = &retention{root: &subtree.Scope{Service: c.admin, Dir: rfs.RootInode, IsDir: true}}

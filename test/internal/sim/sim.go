@@ -18,8 +18,15 @@ import (
 
 // run runs one seed in a bubble. It returns a digest of all messages on the network.
 func run(ctx context.Context, t testing.TB, seed uint64, scheme placement.Scheme, b bug, born placement.Version, log *slog.Logger) uint64 {
+	grouped := hasGroups(seed, b, born)
+	if grouped {
+		born = placement.Newest
+	}
 	c := newCluster(ctx, t, seed, scheme, b, born, log)
 	defer c.close()
+	if grouped {
+		c.must("groups", c.addGroups(ctx))
+	}
 	h := &history{began: time.Now(), deaths: map[string]int64{}, removedSmall: map[rfs.InodeID]bool{}}
 	if err := c.run(ctx, h); err != nil {
 		t.Error(err)
@@ -38,7 +45,7 @@ func (c *cluster) run(ctx context.Context, h *history) error {
 	}
 	// A cluster of version 1 gets its quotas only after the upgrade. Some other runs get them late too, because
 	// clients take different code paths without quotas.
-	late := c.version() < placement.Version2 || c.born == 0 && c.seed%8 == 4
+	late := c.version() < placement.Version2 || c.released == nil && c.seed%8 == 4
 	if !late {
 		if err := c.setQuotas(ctx); err != nil {
 			return err
@@ -85,6 +92,9 @@ func (c *cluster) run(ctx context.Context, h *history) error {
 	}
 	before, err := newWorker("reader", clients, false).readAll(ctx)
 	if err != nil {
+		return err
+	}
+	if err := c.checkGroups(ctx, h); err != nil {
 		return err
 	}
 	if c.sharing == nil || c.seed%2 == 1 { // otherwise snapshots and clones must survive the faults below

@@ -25,7 +25,7 @@ var (
 	logFlag    = flag.Bool("log", false, "print what all processes log")
 	bornFlag   = flag.Int("release", 0, "begin with this earlier release: 1, 2 or 3")
 	schemeFlag = flag.String("scheme", "", "use this scheme, such as ec:4+1, instead of the seed's")
-	bugFlag    = flag.String("bug", "", "plant this bug: no-fencing, rash-reader, early-commit, rude-guest, hasty-answer, slow-kernel, two-owners, forgetful-writer, near-writer, early-purge, false-claim, early-free, unsynced-copy, early-clear or hasty-snapshot")
+	bugFlag    = flag.String("bug", "", "plant this bug: no-fencing, rash-reader, early-commit, rude-guest, hasty-answer, slow-kernel, two-owners, forgetful-writer, near-writer, early-purge, false-claim, early-free, unsynced-copy, early-clear, hasty-snapshot, lost-border or wrong-group")
 )
 
 func logger() *slog.Logger {
@@ -73,7 +73,7 @@ func TestSeeds(t *testing.T) {
 	if testing.Short() { // the search for a planted bug takes up to 200 seeds
 		return
 	}
-	for _, b := range []bug{rashReader, earlyCommit, noFencing, rudeGuest, hastyAnswer, slowKernel, forgetfulWriter, nearWriter, twoOwners, earlyPurge, falseClaim, earlyFree, unsyncedCopy, hastySnapshot, earlyClear} {
+	for _, b := range []bug{rashReader, earlyCommit, noFencing, rudeGuest, hastyAnswer, slowKernel, forgetfulWriter, nearWriter, twoOwners, earlyPurge, falseClaim, earlyFree, unsyncedCopy, hastySnapshot, earlyClear, lostBorder, wrongGroup} {
 		t.Run(string(b), func(t *testing.T) { testPlanted(t, bin, b) })
 	}
 }

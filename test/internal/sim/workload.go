@@ -195,6 +195,11 @@ func (w *worker) randomStep(ctx context.Context) error {
 			return err
 		}
 	}
+	if w.c.isGrouped() && w.rng.IntN(3) == 0 {
+		if err := w.goOnInOrder(ctx); err != nil {
+			return err
+		}
+	}
 	if _, can := w.m.fileSystem.(todays); can && w.c.sharing != nil && w.rng.IntN(4) == 0 {
 		if err := w.share(ctx); err != nil {
 			return err
@@ -418,12 +423,19 @@ func makeFiles(ctx context.Context, c *cluster) (ids [files]rfs.InodeID, err err
 		return ids, err
 	}
 	c.dirs = []rfs.InodeID{rfs.RootInode}
-	top, err := m.Mkdir(ctx, rfs.RootInode, "top", 0o755, 0, 0)
+	rng := c.rand(3)
+	if c.isGrouped() {
+		home, err := c.mkdir(ctx, m, rfs.RootInode, "home", crowdUser, rng.Int())
+		if c.dirs[0] = home.Inode; err != nil {
+			return ids, err
+		}
+	}
+	top, err := c.mkdir(ctx, m, rfs.RootInode, "top", 0, rng.Int())
 	if err != nil {
 		return ids, err
 	}
 	for i := range 3 + emptyDirs {
-		a, err := m.Mkdir(ctx, top.Inode, fmt.Sprint("d", i), 0o755, 0, 0)
+		a, err := c.mkdir(ctx, m, top.Inode, fmt.Sprint("d", i), 0, rng.Int())
 		if err != nil {
 			return ids, err
 		}
@@ -431,7 +443,7 @@ func makeFiles(ctx context.Context, c *cluster) (ids [files]rfs.InodeID, err err
 	}
 	c.dirs, c.empty = append(c.dirs[:4:4], top.Inode), c.dirs[4:]
 	for i := range ids {
-		f, _, err := m.Create(ctx, rfs.RootInode, nameOf(i), attr.CreateSpec{Mode: 0o644}, client.OpenRead|client.OpenWrite)
+		f, _, err := m.Create(ctx, c.dirs[0], nameOf(i), attr.CreateSpec{Mode: 0o644}, client.OpenRead|client.OpenWrite)
 		if err != nil {
 			return ids, err
 		}
