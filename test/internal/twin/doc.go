@@ -10,6 +10,7 @@
 //	turns     one step after the other: each result, each change of a time, and the last tree equal the twin's (turns.go)
 //	away      the same, and a mount is silent for longer than its lease
 //	cache     the same, with files that are read again and again, and caches on a disk that is damaged (cache.go)
+//	borders   the same on three metadata groups, where rename and link may give EXDEV at a border (borders.go)
 //	together  all programs at once: nobody reads what nobody wrote, or gets an error that one machine could not give, also if one dies (together.go)
 //	quota     a step fails with EDQUOT exactly if the twin's tree has passed the limit of a directory, user or group (quota.go)
 //	crash     a program or its mount dies, between calls or within one: the tree is the twin's after one of the steps (crash.go)

@@ -20,6 +20,7 @@ type generator struct {
 	open        map[string][]string // handles, by program
 	serial      int
 	snapshots   []int
+	grouped     bool // the script has borders, which a snapshot of the root leaves out
 }
 
 func (g *generator) add(call string, args ...any) { g.addFor(g.who, call, args...) }

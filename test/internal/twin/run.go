@@ -55,6 +55,7 @@ type run struct {
 	left     [mounts]time.Time // when the turn passed from each mount to another, or to a gateway
 	watchdog *time.Timer       // kills the mounts if a step does not end
 	stuck    atomic.Bool
+	grouped  bool // the script has made borders
 
 	transport http.Transport         // to the gateways
 	meant     map[string]string      // the bytes that each ETag stood for

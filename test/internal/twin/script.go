@@ -41,6 +41,7 @@ var kinds = map[string]kind{
 	"turns":    {generateTurns, (*run).byTurns, withSnapshots(map[string]string{"kill": "w"})},
 	"away":     {generateAway, (*run).byTurns, withSnapshots(map[string]string{"kill": "w", "silence": "w"})},
 	"cache":    {generateCache, (*run).byTurns, withSnapshots(cacheSteps)},
+	"borders":  {generateBorders, (*run).byTurns, borderSteps},
 	"together": {generateTogether, (*run).together, map[string]string{"kill": "wn", "crash": "wn"}},
 	"quota":    {generateQuota, (*run).underQuota, map[string]string{"limit": "snn"}},
 	"crash":    {generateCrash, (*run).untilCrash, withSnapshots(map[string]string{"settle": "", "kill": "wn", "crash": "wn"})},
@@ -48,7 +49,7 @@ var kinds = map[string]kind{
 }
 
 // mix assigns a kind of script to each seed. Kinds that wait for a lease to expire are rare.
-var mix = strings.Fields("turns together quota crash turns power turns crash together turns turns quota crash turns power turns together crash cache away")
+var mix = strings.Fields("turns together quota crash turns power turns crash together borders turns quota crash borders power turns together crash cache away")
 
 // Generate returns the script of a seed. Without a kind the seed chooses that, too.
 func Generate(seed uint64, kind string) (Script, error) {

@@ -37,6 +37,7 @@ type Site struct {
 	daemon   *process
 	guard    *exec.Cmd
 	alive    io.Closer // the guard removes the site when this is closed
+	grouped  bool      // the cluster has several metadata groups
 	serial   int       // last number given to a run or a mount
 
 	hasSnapshots, hasS3, hasCache, hasHashes bool // features of the release under test

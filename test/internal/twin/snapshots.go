@@ -24,6 +24,9 @@ func withSnapshots(steps map[string]string) map[string]string {
 func isOfSnapshots(s Step) bool { return s.Who == judge && snapshotSteps[s.Call] != "" }
 
 func (g *generator) snapshot() {
+	if g.grouped {
+		return
+	}
 	if len(g.snapshots) == 0 || g.oneIn(2) {
 		g.snapshots = append(g.snapshots, g.next())
 		g.addFor(judge, "snapshot", g.serial)

@@ -42,7 +42,12 @@ func (t *turns) step(i int, s Step) error {
 	if isOfSnapshots(s) {
 		return t.snapshotStep(s, nil)
 	}
+	if t.mayCross(s) {
+		return t.takeAtBorder(i, s)
+	}
 	switch s.Call {
+	case "born":
+		return t.born(s)
 	case "kill":
 		t.killProgram(programKey{s.Args[0], false})
 		t.killProgram(programKey{s.Args[0], true})

@@ -34,7 +34,7 @@ func TestMain(m *testing.M) {
 }
 
 // fixedSeeds have each kind of script. The longest come first.
-var fixedSeeds = []int{19, 0, 4, 18, 1, 3, 5, 2}
+var fixedSeeds = []int{19, 0, 9, 18, 1, 3, 5, 2}
 
 // TestTwin runs scripts on several sites at once, because a script mostly waits: for leases, and for what kernels keep.
 func TestTwin(t *testing.T) {
