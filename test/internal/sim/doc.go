@@ -21,6 +21,8 @@
 //
 // The pool is ec:2+2, but every fifth seed has ec:4+2, ec:2+1, ec:4+1, or two or three replicas. -scheme sets it.
 //
+// A quarter of the seeds have three metadata groups (groups.go). They take no snapshots, have no trash, and lose no target for good.
+//
 // Now and then all disks are full for some seconds. Clients then write the same bytes again until there is space. A try that failed
 // may have changed the file all the same, as on any file system.
 //
@@ -46,6 +48,8 @@
 //   - A full comparison finds no difference between members that have compared only the changed stripes. Synced bytes
 //     survive a power cut of more than m targets while the others keep running (returns.go).
 //   - No target keeps shards of files that were removed.
+//   - A client's death leaves a prefix of its changes across groups. Each border has its name and its directory, and the end
+//     of a spread job removes its directories from all groups (groups.go).
 //   - All slots get in sync. Targets are then lost for good, one after the other, until as many are left as a slot needs. Each
 //     time the cluster rebuilds the slots by itself. When m more are lost at once, all bytes are still there.
 //

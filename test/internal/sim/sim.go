@@ -125,6 +125,9 @@ func (c *cluster) run(ctx context.Context, h *history) error {
 			return err
 		}
 	}
+	if c.isGrouped() { // the faults below concern only the targets
+		return nil
+	}
 	if c.seed%2 == 1 {
 		if err := c.returns(ctx, c.rand(2)); err != nil {
 			return err
