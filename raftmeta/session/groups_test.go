@@ -360,3 +360,37 @@ func TestAnEarlierReleaseGetsNoBackupOfOneGroup(t *testing.T) {
 		wantError(t, "backup", err, rfs.ErrUnsupported)
 	})
 }
+
+func TestALoweredQuotaTakesRoomBackFromAllGroups(t *testing.T) {
+	for _, ofUser := range []bool{false, true} {
+		withGroups(t, func(t *testing.T, c *grouped) {
+			cl := c.client(func(cfg *Config) { cfg.SyncNames = true })
+			metatest.Must[rfs.SessionID](t)(cl.OpenSession(c.Ctx(), "test", attr.Events{}))
+			outer := c.mkdir(cl, rfs.RootInode, "outer", attr.Birth{}).Inode
+			account := outer
+			if ofUser {
+				account = attr.UserAccount(7)
+			}
+			limit := func(files int64) {
+				metatest.OK(t, c.admin.SetQuota(c.Ctx(), account, attr.Quota{Files: files}))
+				time.Sleep(2 * time.Second)
+			}
+			limit(1 << 20)
+			top := c.born(cl, outer, 1)
+			create := func(name string) error {
+				_, err := cl.Mknod(c.Ctx(), top, name, attr.MknodSpec{Mode: attr.TypeFIFO, UID: 7})
+				return err
+			}
+			for i := range 10 {
+				metatest.OK(t, create(fmt.Sprint(i)))
+			}
+			limit(5)
+			wantError(t, "a file beyond the new limit", create("more"), rfs.ErrQuota)
+			metatest.Must[attr.Attr](t)(cl.Unlink(c.Ctx(), top, "0"))
+			time.Sleep(2 * time.Second)
+			wantError(t, "a file in the place of another", create("again"), rfs.ErrQuota)
+			limit(20)
+			metatest.OK(t, create("fits"))
+		})
+	}
+}

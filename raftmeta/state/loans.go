@@ -24,6 +24,9 @@ import (
 // A command that lacks room waits while the leader borrows more, or recalls it from the branches. Only a command that
 // arrived before such a recall found nothing is refused.
 //
+// A branch returns its unused room when the limit falls below what has been lent. While the account is over its limit,
+// the branch also returns the room of each removed file.
+//
 // Invariant: the home's record of what a branch holds is at least the branch's own. The home raises its record first,
 // and the branch lowers its own first.
 
@@ -158,9 +161,15 @@ func (s *Machine) lend(t *Tx, op *grouppb.Loans) *metapb.Response {
 			}))
 			ac.record(t, id, group, holds, x.GetUsed())
 		}
-		rep.All = append(rep.All, &grouppb.Loan{Account: uint64(id), Holds: attr.QuotaToPB(holds), Limit: attr.QuotaToPB(ac.limitOf(id))})
+		rep.All = append(rep.All, ac.answerLoan(id, attr.QuotaToPB(holds)))
 	}
 	return grouppb.Answer(rep)
+}
+
+func (ac *accounts) answerLoan(id rfs.InodeID, holds *metapb.Amount) *grouppb.Loan {
+	limit := ac.limitOf(id)
+	over := eachLimit(limit, ac.usedBy(id), limit, func(used, limit int64) int64 { return max(used-limit, 0) })
+	return &grouppb.Loan{Account: uint64(id), Holds: holds, Limit: attr.QuotaToPB(limit), Overdrawn: over != attr.Quota{}}
 }
 
 // takesLoans reports whether this group is the home of an account that has not ended.
@@ -211,7 +220,7 @@ func (s *Machine) Lent(op *grouppb.Loans) *grouppb.Loans {
 		if x.GetWant() != nil || !same && s.accounts.takesLoans(id) {
 			return nil
 		}
-		rep.All = append(rep.All, &grouppb.Loan{Account: uint64(id), Holds: x.GetHolds(), Limit: attr.QuotaToPB(s.accounts.limitOf(id))})
+		rep.All = append(rep.All, s.accounts.answerLoan(id, x.GetHolds()))
 	}
 	if op.GetComplete() {
 		return nil
@@ -262,8 +271,13 @@ func (ac *accounts) adoptLoans(t *Tx, op *grouppb.Loans) {
 		if attr.IsOwner(id) {
 			limit = ac.limitOf(id)
 		}
-		if own := ac.ownLoan(id); own != nil && ac.isBranch(id) {
-			ac.putBranch(t, id, limit, attr.QuotaFromPB(x.GetHolds()), max(own.GetExhausted(), x.GetExhausted()))
+		own := ac.ownLoan(id)
+		if own == nil || !ac.isBranch(id) {
+			continue
+		}
+		changed := attr.QuotaFromPB(x.GetLimit()) != ac.limitOf(id)
+		if ac.putBranch(t, id, limit, attr.QuotaFromPB(x.GetHolds()), max(own.GetExhausted(), x.GetExhausted())); changed && x.GetOverdrawn() {
+			ac.shrink(t, id)
 		}
 	}
 }
@@ -280,6 +294,7 @@ func (ac *accounts) followOwners(t *Tx, limited []*metapb.Quota) {
 	for _, id := range slices.Sorted(maps.Keys(limits)) {
 		if attr.IsOwner(id) && limits[id] != ac.limitOf(id) {
 			ac.putBranch(t, id, limits[id], attr.QuotaFromPB(ac.ownLoan(id).GetHolds()), 0)
+			ac.shrink(t, id)
 		}
 	}
 	ac.putOwners(t, owners{t.index, ac.owners.counted})

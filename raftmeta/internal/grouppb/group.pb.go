@@ -2411,6 +2411,7 @@ type Loan struct {
 	Limit   *metapb.Amount         `protobuf:"bytes,5,opt,name=limit,proto3" json:"limit,omitempty"` // of the whole account
 	// No room was left at this Raft index, so commands that arrived before it are refused.
 	Exhausted     uint64 `protobuf:"varint,6,opt,name=exhausted,proto3" json:"exhausted,omitempty"`
+	Overdrawn     bool   `protobuf:"varint,7,opt,name=overdrawn,proto3" json:"overdrawn,omitempty"` // in an answer: the usage and the lent room exceed the limit
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2485,6 +2486,13 @@ func (x *Loan) GetExhausted() uint64 {
 		return x.Exhausted
 	}
 	return 0
+}
+
+func (x *Loan) GetOverdrawn() bool {
+	if x != nil {
+		return x.Overdrawn
+	}
+	return false
 }
 
 type Loans struct {
@@ -2807,14 +2815,15 @@ const file_raftmeta_internal_grouppb_group_proto_rawDesc = "" +
 	"\bAdoption\x12\x10\n" +
 	"\x03dir\x18\x01 \x01(\x04R\x03dir\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\fR\x04name\x12\"\n" +
-	"\x03top\x18\x03 \x01(\v2\x10.rfs.metapb.AttrR\x03top\"\xe2\x01\n" +
+	"\x03top\x18\x03 \x01(\v2\x10.rfs.metapb.AttrR\x03top\"\x80\x02\n" +
 	"\x04Loan\x12\x18\n" +
 	"\aaccount\x18\x01 \x01(\x04R\aaccount\x12(\n" +
 	"\x05holds\x18\x02 \x01(\v2\x12.rfs.metapb.AmountR\x05holds\x12&\n" +
 	"\x04used\x18\x03 \x01(\v2\x12.rfs.metapb.AmountR\x04used\x12&\n" +
 	"\x04want\x18\x04 \x01(\v2\x12.rfs.metapb.AmountR\x04want\x12(\n" +
 	"\x05limit\x18\x05 \x01(\v2\x12.rfs.metapb.AmountR\x05limit\x12\x1c\n" +
-	"\texhausted\x18\x06 \x01(\x04R\texhausted\"p\n" +
+	"\texhausted\x18\x06 \x01(\x04R\texhausted\x12\x1c\n" +
+	"\toverdrawn\x18\a \x01(\bR\toverdrawn\"p\n" +
 	"\x05Loans\x12'\n" +
 	"\x05stamp\x18\x01 \x01(\v2\x11.rfs.groups.StampR\x05stamp\x12\"\n" +
 	"\x03all\x18\x02 \x03(\v2\x10.rfs.groups.LoanR\x03all\x12\x1a\n" +

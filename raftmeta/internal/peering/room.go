@@ -255,19 +255,24 @@ func (b *borrower) report(ctx context.Context, group uint32, h *home) error {
 	if len(news) == 0 && !complete {
 		return nil
 	}
+	before := maps.Clone(h.told)
 	got, err := b.tell(ctx, group, h, news, complete)
 	if err != nil {
 		return err
 	}
 	h.told = now
-	return b.afterReport(news, got)
+	return b.afterReport(before, news, got)
 }
 
-// afterReport stores the limits that have changed, and winds up the branches of directories that have no inode left.
-func (b *borrower) afterReport(sent, got []*grouppb.Loan) error {
+// afterReport stores the limits that have changed, returns the unused room of overdrawn accounts, and winds up the
+// branches of directories that have no inode left. before is the previous report.
+func (b *borrower) afterReport(before map[uint64]*grouppb.Loan, sent, got []*grouppb.Loan) error {
 	var changed []*grouppb.Loan
 	var errs []error
 	for i, x := range sent {
+		if got[i].GetOverdrawn() && !proto.Equal(x.GetHolds(), x.GetUsed()) && !proto.Equal(x, before[x.GetAccount()]) {
+			errs = append(errs, b.apply(&grouppb.Command{Op: &grouppb.Command_Shrink{Shrink: x.GetAccount()}}))
+		}
 		switch {
 		case attr.IsOwner(rfs.InodeID(x.GetAccount())) || x.GetUsed() == nil:
 		case x.GetUsed().GetFiles() == 0 && attr.QuotaFromPB(x.GetHolds()) == attr.Quota{}:
