@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -15,6 +16,7 @@ import (
 	"rfs/raftmeta/metatest"
 	"rfs/raftmeta/replica"
 	"rfs/transport"
+	"rfs/transport/wire"
 )
 
 // grouped is a cluster of three hosts with one replica each: host i has group i.
@@ -393,4 +395,28 @@ func TestALoweredQuotaTakesRoomBackFromAllGroups(t *testing.T) {
 			metatest.OK(t, create("fits"))
 		})
 	}
+}
+
+// Only the first group knows why a session has ended.
+func TestAnEvictionIsKnownAsOneWhicheverGroupTellsFirst(t *testing.T) {
+	withGroups(t, func(t *testing.T, c *grouped) {
+		var late atomic.Bool
+		cl := c.client(func(cfg *Config) {
+			cfg.Transport = metatest.Tap(cfg.Transport, func(to transport.Addr, call metatest.Call) metatest.Call {
+				return func(ctx context.Context, op wire.Op, hdr []byte, src, dst transport.Buf) (transport.Reply, error) {
+					rep, err := call(ctx, op, hdr, src, dst)
+					if to == c.Addrs()[0] && rep.Status == wire.StatusSessionLost && !late.Swap(true) {
+						<-ctx.Done()
+						return transport.Reply{}, ctx.Err()
+					}
+					return rep, err
+				}
+			})
+		})
+		lost := make(chan error, 1)
+		id := metatest.Must[rfs.SessionID](t)(cl.OpenSession(c.Ctx(), "test", attr.Events{Lost: func(err error) { lost <- err }}))
+		metatest.Must[attr.Attr](t)(c.touch(cl, c.born(cl, rfs.RootInode, 1), "f"))
+		metatest.OK(t, c.admin.Evict(c.Ctx(), id))
+		wantError(t, "the loss", <-lost, attr.ErrEvicted)
+	})
 }

@@ -195,7 +195,7 @@ func (c *Client) poll(s *session) {
 		err := c.service.Do(ctx, wire.OpEvents, req, rep, 0)
 		switch {
 		case errors.Is(err, rfs.ErrSessionLost):
-			if rep.GetEvicted() {
+			if rep.GetEvicted() || !isFirst && c.groups.first.wasEvicted(s) {
 				err = fmt.Errorf("%w: %w", err, attr.ErrEvicted)
 			}
 			c.service.EndLease(s.id)
@@ -223,6 +223,15 @@ func (c *Client) poll(s *session) {
 			running.Go(func() { c.event(ctx, s, e) })
 		}
 	}
+}
+
+// wasEvicted asks the first group, since only that knows why a session has ended.
+func (c *Client) wasEvicted(s *session) bool {
+	ctx, cancel := context.WithTimeout(s.ctx, remote.FirstAttempt)
+	defer cancel()
+	rep := new(metapb.Response)
+	req := &metapb.EventsRequest{Cluster: c.clusterBytes(), Session: uint32(s.id), Version: uint32(placement.Newest)}
+	return c.service.Do(ctx, wire.OpEvents, req, rep, 0) != nil && rep.GetEvicted()
 }
 
 // reportLoss calls Events.Lost if a group has said that the session has ended.
