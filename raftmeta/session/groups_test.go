@@ -12,6 +12,7 @@ import (
 
 	"rfs"
 	"rfs/raftmeta/attr"
+	"rfs/raftmeta/internal/grouppb"
 	"rfs/raftmeta/metapb"
 	"rfs/raftmeta/metatest"
 	"rfs/raftmeta/replica"
@@ -418,5 +419,19 @@ func TestAnEvictionIsKnownAsOneWhicheverGroupTellsFirst(t *testing.T) {
 		metatest.Must[attr.Attr](t)(c.touch(cl, c.born(cl, rfs.RootInode, 1), "f"))
 		metatest.OK(t, c.admin.Evict(c.Ctx(), id))
 		wantError(t, "the loss", <-lost, attr.ErrEvicted)
+	})
+}
+
+func TestAnotherReplicaIsPreferredWhenThePreferredOneIsRemoved(t *testing.T) {
+	withGroups(t, func(t *testing.T, c *grouped) {
+		g, host := metatest.Must[*Client](t)(c.admin.Group(c.Ctx(), 1)), c.Replicas[c.Add(true)].Addr
+		for _, a := range []transport.Addr{c.Addrs()[2], host} {
+			metatest.Must[uint64](t)(g.AddMember(c.Ctx(), a))
+		}
+		metatest.OK(t, g.RemoveMember(c.Ctx(), 1))
+		c.Eventually("preferred host without other groups to lead", func() bool {
+			table := metatest.Must[*grouppb.Table](t)(c.admin.groups.Refresh(c.Ctx()))
+			return attr.AddrFromPB(table.Find(1).GetPreferred()) == host
+		})
 	})
 }

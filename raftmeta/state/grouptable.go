@@ -144,6 +144,7 @@ func (c *cluster) noteReport(table *grouppb.Table, r *grouppb.Report) *metapb.Re
 		}
 	}
 	g.Replicas, g.Recoveries = r.GetReplicas(), max(g.GetRecoveries(), self.GetRecoveries())
+	g.Preferred = preferredOf(table, g)
 	switch state := g.GetState(); {
 	case state == grouppb.Group_NEW && self.GetServes():
 		g.State = grouppb.Group_ACTIVE
@@ -154,6 +155,20 @@ func (c *cluster) noteReport(table *grouppb.Table, r *grouppb.Report) *metapb.Re
 		return c.lendBlock(table, g)
 	}
 	return nil
+}
+
+// preferredOf returns the replica that should lead a group. If the present one has left, it is that whose host should lead
+// the fewest groups.
+func preferredOf(table *grouppb.Table, g *grouppb.Group) *metapb.Addr {
+	same := func(a, b *metapb.Addr) bool { return attr.SameAddr(attr.AddrFromPB(a), attr.AddrFromPB(b)) }
+	if len(g.GetReplicas()) == 0 || slices.ContainsFunc(g.GetReplicas(), func(a *metapb.Addr) bool { return same(a, g.GetPreferred()) }) {
+		return g.GetPreferred()
+	}
+	leads := map[string]int{}
+	for _, other := range table.GetGroups() {
+		leads[other.GetPreferred().GetAddress()]++
+	}
+	return slices.MinFunc(g.GetReplicas(), func(a, b *metapb.Addr) int { return cmp.Compare(leads[a.GetAddress()], leads[b.GetAddress()]) })
 }
 
 // IsNews reports whether the table has to store something of a report.
