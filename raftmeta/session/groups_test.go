@@ -435,3 +435,27 @@ func TestAnotherReplicaIsPreferredWhenThePreferredOneIsRemoved(t *testing.T) {
 		})
 	})
 }
+
+func TestNobodyRemovesTheSourceOfARenameUnderADelegation(t *testing.T) {
+	withGroups(t, func(t *testing.T, c *grouped) {
+		a, b := c.session(attr.Events{}), c.session(attr.Events{})
+		dir := c.mkdir(a, rfs.RootInode, "dir", attr.Birth{}).Inode
+		c.born(a, dir, 1)
+		source := c.mkdir(a, dir, "new", attr.Birth{}).Inode
+		c.Stop(1)
+		renamed := make(chan error)
+		go func() { renamed <- a.Rename(c.CtxFor(time.Hour), dir, "new", dir, "1", 0) }()
+		time.Sleep(time.Second)
+		for _, in := range []rfs.InodeID{dir, source} { // b asks for delegations
+			for range 8 {
+				metatest.Must[attr.Attr](t)(c.touch(b, in, "f"))
+				metatest.Must[attr.Attr](t)(b.Unlink(c.Ctx(), in, "f"))
+			}
+		}
+		metatest.Must[attr.Attr](t)(b.Lookup(c.Ctx(), dir, "new"))
+		_, err := b.Rmdir(c.CtxFor(5*time.Second), dir, "new")
+		wantError(t, "rmdir of the source", err, rfs.ErrUnavailable)
+		c.Start(1, true)
+		metatest.OK(t, <-renamed)
+	})
+}

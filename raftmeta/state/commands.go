@@ -247,7 +247,7 @@ func (s *Machine) step(t *Tx, cmd *metapb.Command) *metapb.Response {
 	case *metapb.Command_Settle:
 		return s.endRequest(t, RequestID{cmd.GetNonce(), op.Settle.GetWaitSeq()}, id, op.Settle)
 	case *metapb.Command_Delegate:
-		if s.pauses.refuses(t, op.Delegate) {
+		if s.pauses.refuses(t, op.Delegate) || s.intents.refuses(op.Delegate) {
 			return metapb.Refused(wire.StatusWouldBlock)
 		}
 		return s.grants.delegate(t, id, cmd)

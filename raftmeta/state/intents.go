@@ -198,6 +198,11 @@ func (is *intents) inTheWay(t *Tx, n *Inode) *metapb.Response {
 	return nil
 }
 
+// refuses reports whether a delegation would let its holder remove a directory that is about to replace a border.
+func (is *intents) refuses(op *metapb.Delegate) bool {
+	return !op.GetShared() && is.removing[rfs.InodeID(op.GetInode())] != 0
+}
+
 // removeAll has a top removed with all below it.
 func (is *intents) removeAll(t *Tx, top rfs.InodeID, group uint32) {
 	is.put(t, &grouppb.Intent{Id: is.cluster.newInodes(1), Group: group, Kind: &grouppb.Intent_RemoveAll{RemoveAll: uint64(top)}})
