@@ -69,7 +69,7 @@ func (r *Replica) newLead(term uint64) *lead {
 		catchUp = func(ctx context.Context) { l.peers.CatchUp(ctx) }
 	}
 	l.keeper = keeper.New(l.ctx, keeper.Config{
-		State: r.st, Leader: l, CatchUp: catchUp, Transport: o.Transport, Log: r.log, Crowded: func() bool { return r.group.Disk().Crowded() != nil },
+		State: r.st, Leader: l, CatchUp: catchUp, Transport: o.Transport, Log: r.log, Crowded: l.Crowded,
 		SessionLease: o.SessionLease, TargetLease: o.TargetLease, RebuildAfter: o.RebuildAfter, PackRest: o.PackRest, NoBalance: o.NoBalance, CleanRate: o.CleanRate,
 	})
 	l.peers = peering.New(l.ctx, peering.Config{

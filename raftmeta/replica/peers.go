@@ -124,3 +124,6 @@ func (l *lead) HandOver(to transport.Addr) { l.r.group.HandOver(to) }
 
 // Entries implements peering.Leader.
 func (l *lead) Entries() uint64 { return l.r.applies.entries.Load() }
+
+// Crowded implements peering.Leader.
+func (l *lead) Crowded() bool { return l.r.group.Disk().Crowded() != nil }

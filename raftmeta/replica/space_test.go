@@ -15,6 +15,7 @@ import (
 	"rfs/internal/vfs"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metatest"
+	"rfs/transport"
 )
 
 // disks gives each replica a disk of that size.
@@ -158,4 +159,31 @@ func testABrokenDiskEndsTheRole(t *testing.T) {
 		t.Errorf("closed with %v", err)
 	}
 	s.Stop = func() error { return nil }
+}
+
+// A group that refuses names has little load, and must not attract jobs by that.
+func TestAGroupWithoutSpaceGetsNoJobs(t *testing.T) {
+	for full := range 2 {
+		synctest.Test(t, func(t *testing.T) {
+			ds, options := disks(1 << 30)
+			var first []transport.Addr
+			c := began(t, 1, func(o *Options) {
+				options(o)
+				o.TargetLease, o.First = productionLease, first
+			})
+			cl := c.client()
+			first = c.Addrs()
+			c.Add(true)
+			metatest.Must[attr.Group](t)(cl.AddGroup(c.Ctx(), c.Addrs()[1]))
+			d := ds[c.Replicas[full].Addr.Address]
+			metatest.Must[int](t)(metatest.Must[vfs.File](t)(d.Create("junk")).WriteAt(bytes.Repeat([]byte{1}, 16<<20), 0))
+			d.SetCapacity(used(t, d) + 12<<20)
+			time.Sleep(3 * time.Second)
+			for i := range uint32(4) {
+				if x := metatest.Must[attr.JobSpace](t)(cl.CreateJob(c.Ctx(), attr.JobSpec{Name: fmt.Sprint(i), UID: i})); int(x.Group) == full {
+					t.Errorf("job %d is in group %d", i, full)
+				}
+			}
+		})
+	}
 }

@@ -838,6 +838,7 @@ type Report struct {
 	Returns       uint64         `protobuf:"varint,11,opt,name=returns,proto3" json:"returns,omitempty"` // the sum of Cursor.returns
 	LimitsStamp   uint64         `protobuf:"varint,12,opt,name=limits_stamp,json=limitsStamp,proto3" json:"limits_stamp,omitempty"`
 	WantsSpaces   bool           `protobuf:"varint,13,opt,name=wants_spaces,json=wantsSpaces,proto3" json:"wants_spaces,omitempty"`
+	Crowded       bool           `protobuf:"varint,14,opt,name=crowded,proto3" json:"crowded,omitempty"` // its disks are nearly full, so it refuses new names
 	StockKeep     int64          `protobuf:"varint,20,opt,name=stock_keep,json=stockKeep,proto3" json:"stock_keep,omitempty"`
 	Bounds        *metapb.Policy `protobuf:"bytes,24,opt,name=bounds,proto3" json:"bounds,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -961,6 +962,13 @@ func (x *Report) GetLimitsStamp() uint64 {
 func (x *Report) GetWantsSpaces() bool {
 	if x != nil {
 		return x.WantsSpaces
+	}
+	return false
+}
+
+func (x *Report) GetCrowded() bool {
+	if x != nil {
+		return x.Crowded
 	}
 	return false
 }
@@ -2677,7 +2685,7 @@ const file_raftmeta_internal_grouppb_group_proto_rawDesc = "" +
 	"recoveries\x12\x16\n" +
 	"\x06serves\x18\x04 \x01(\bR\x06serves\x12\x16\n" +
 	"\x06closed\x18\x05 \x01(\bR\x06closed\x12%\n" +
-	"\x0eowners_limited\x18\x06 \x01(\x04R\rownersLimited\"\xe4\x03\n" +
+	"\x0eowners_limited\x18\x06 \x01(\x04R\rownersLimited\"\xfe\x03\n" +
 	"\x06Report\x12$\n" +
 	"\x04self\x18\x01 \x01(\v2\x10.rfs.groups.SelfR\x04self\x12,\n" +
 	"\breplicas\x18\x02 \x03(\v2\x10.rfs.metapb.AddrR\breplicas\x12\x1f\n" +
@@ -2694,7 +2702,8 @@ const file_raftmeta_internal_grouppb_group_proto_rawDesc = "" +
 	" \x01(\x04R\ftableVersion\x12\x18\n" +
 	"\areturns\x18\v \x01(\x04R\areturns\x12!\n" +
 	"\flimits_stamp\x18\f \x01(\x04R\vlimitsStamp\x12!\n" +
-	"\fwants_spaces\x18\r \x01(\bR\vwantsSpaces\x12\x1d\n" +
+	"\fwants_spaces\x18\r \x01(\bR\vwantsSpaces\x12\x18\n" +
+	"\acrowded\x18\x0e \x01(\bR\acrowded\x12\x1d\n" +
 	"\n" +
 	"stock_keep\x18\x14 \x01(\x03R\tstockKeep\x12*\n" +
 	"\x06bounds\x18\x18 \x01(\v2\x12.rfs.metapb.PolicyR\x06bounds\"\xd0\x02\n" +

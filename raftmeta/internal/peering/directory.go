@@ -41,7 +41,7 @@ func (p *Peers) serveReport(ctx context.Context, r *grouppb.Report) *metapb.Resp
 			return rep
 		}
 	}
-	p.directory.note(self.GetNumber(), heard{time.Now(), self.GetServes() && !self.GetClosed(), r.GetLoad(), r.GetInodes(), r.GetFreeing()})
+	p.directory.note(self.GetNumber(), heard{time.Now(), self.GetServes() && !self.GetClosed() && !r.GetCrowded(), r.GetLoad(), r.GetInodes(), r.GetFreeing()})
 	p.load.now(p.Leader)
 	p.Leader.Expire(r.GetSilent())
 

@@ -46,6 +46,8 @@ type Leader interface {
 	HandOver(to transport.Addr)
 	// Entries counts the log entries that the replica has applied.
 	Entries() uint64
+	// Crowded reports whether the group refuses new names, because its disks are nearly full.
+	Crowded() bool
 }
 
 // Config is what a Peers needs. It has no defaults: replica.Options documents the fields of the same names.

@@ -38,7 +38,7 @@ func (p *Peers) Place(ctx context.Context, cmd *metapb.Command) *metapb.Response
 		*birth = nil // there is nothing to spread over
 	case b.Group != nil:
 	case job != nil:
-		b.Loads, *birth = append(p.liveGroups(), &metapb.GroupLoad{Entries: p.load.now(p.Leader)}), b
+		b.Loads, *birth = p.openGroups(), b
 	case p.State.IsSpread(rfs.InodeID(dir.GetParent())) && !bytes.HasPrefix(dir.GetName(), []byte(attr.UploadPrefix)):
 		b.Group, *birth = new(p.spreader.groupOf(rfs.InodeID(dir.GetParent()), cmd.GetSession(), p.spreadOver())), b
 	}
@@ -69,11 +69,20 @@ func (p *Peers) spreadOver() []uint32 {
 		}
 		return []uint32{p.Number}
 	}
-	groups := []uint32{0}
-	for _, x := range p.liveGroups() {
+	var groups []uint32
+	for _, x := range p.openGroups() {
 		groups = append(groups, x.GetGroup())
 	}
 	return groups
+}
+
+// openGroups is liveGroups with the first group, unless that has no space for names and another has.
+func (p *Peers) openGroups() []*metapb.GroupLoad {
+	live := p.liveGroups()
+	if len(live) > 0 && p.Leader.Crowded() {
+		return live
+	}
+	return slices.Insert(live, 0, &metapb.GroupLoad{Entries: p.load.now(p.Leader)})
 }
 
 // A spreader deals the clients of each spread directory out to the groups in turn. A client keeps its group, because
