@@ -459,3 +459,15 @@ func TestNobodyRemovesTheSourceOfARenameUnderADelegation(t *testing.T) {
 		metatest.OK(t, <-renamed)
 	})
 }
+
+// A host may still have a store from an earlier cluster with the same key.
+func TestTheGroupOfAnotherClusterDoesNotJoin(t *testing.T) {
+	withGroups(t, func(t *testing.T, c *grouped) {
+		other := rfs.UUID{9}
+		r := &grouppb.Report{Cluster: other[:], Self: &grouppb.Self{Number: 5, Blocks: []uint32{140}, Serves: true}}
+		_, err := c.admin.service.Query(c.Ctx(), (&grouppb.Query{Op: &grouppb.Query_Follow{Follow: r}}).Wrap(), 0)
+		if all := metatest.Must[[]attr.Group](t)(c.admin.Groups(c.Ctx())); err == nil || len(all) != 3 {
+			t.Errorf("the report gets %v, and the groups are %v", err, all)
+		}
+	})
+}

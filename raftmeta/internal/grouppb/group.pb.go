@@ -839,6 +839,7 @@ type Report struct {
 	LimitsStamp   uint64         `protobuf:"varint,12,opt,name=limits_stamp,json=limitsStamp,proto3" json:"limits_stamp,omitempty"`
 	WantsSpaces   bool           `protobuf:"varint,13,opt,name=wants_spaces,json=wantsSpaces,proto3" json:"wants_spaces,omitempty"`
 	Crowded       bool           `protobuf:"varint,14,opt,name=crowded,proto3" json:"crowded,omitempty"` // its disks are nearly full, so it refuses new names
+	Cluster       []byte         `protobuf:"bytes,15,opt,name=cluster,proto3" json:"cluster,omitempty"`
 	StockKeep     int64          `protobuf:"varint,20,opt,name=stock_keep,json=stockKeep,proto3" json:"stock_keep,omitempty"`
 	Bounds        *metapb.Policy `protobuf:"bytes,24,opt,name=bounds,proto3" json:"bounds,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -971,6 +972,13 @@ func (x *Report) GetCrowded() bool {
 		return x.Crowded
 	}
 	return false
+}
+
+func (x *Report) GetCluster() []byte {
+	if x != nil {
+		return x.Cluster
+	}
+	return nil
 }
 
 func (x *Report) GetStockKeep() int64 {
@@ -2685,7 +2693,7 @@ const file_raftmeta_internal_grouppb_group_proto_rawDesc = "" +
 	"recoveries\x12\x16\n" +
 	"\x06serves\x18\x04 \x01(\bR\x06serves\x12\x16\n" +
 	"\x06closed\x18\x05 \x01(\bR\x06closed\x12%\n" +
-	"\x0eowners_limited\x18\x06 \x01(\x04R\rownersLimited\"\xfe\x03\n" +
+	"\x0eowners_limited\x18\x06 \x01(\x04R\rownersLimited\"\x98\x04\n" +
 	"\x06Report\x12$\n" +
 	"\x04self\x18\x01 \x01(\v2\x10.rfs.groups.SelfR\x04self\x12,\n" +
 	"\breplicas\x18\x02 \x03(\v2\x10.rfs.metapb.AddrR\breplicas\x12\x1f\n" +
@@ -2703,7 +2711,8 @@ const file_raftmeta_internal_grouppb_group_proto_rawDesc = "" +
 	"\areturns\x18\v \x01(\x04R\areturns\x12!\n" +
 	"\flimits_stamp\x18\f \x01(\x04R\vlimitsStamp\x12!\n" +
 	"\fwants_spaces\x18\r \x01(\bR\vwantsSpaces\x12\x18\n" +
-	"\acrowded\x18\x0e \x01(\bR\acrowded\x12\x1d\n" +
+	"\acrowded\x18\x0e \x01(\bR\acrowded\x12\x18\n" +
+	"\acluster\x18\x0f \x01(\fR\acluster\x12\x1d\n" +
 	"\n" +
 	"stock_keep\x18\x14 \x01(\x03R\tstockKeep\x12*\n" +
 	"\x06bounds\x18\x18 \x01(\v2\x12.rfs.metapb.PolicyR\x06bounds\"\xd0\x02\n" +

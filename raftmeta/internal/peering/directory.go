@@ -8,9 +8,11 @@ import (
 	"sync"
 	"time"
 
+	"rfs/raftmeta/attr"
 	"rfs/raftmeta/internal/grouppb"
 	"rfs/raftmeta/metapb"
 	"rfs/raftmeta/state"
+	"rfs/transport/wire"
 )
 
 // A directory is what the leader of the first group has heard from the others. The zero value is ready.
@@ -35,6 +37,10 @@ const liveRounds = 4
 
 func (p *Peers) serveReport(ctx context.Context, r *grouppb.Report) *metapb.Response {
 	self := r.GetSelf()
+	if own, other := p.State.Map().ClusterID, attr.UUIDFrom(r.GetCluster()); other != own {
+		return metapb.Refuse(wire.StatusPermission, "group %d is of cluster %v, and cluster.meta leads to cluster %v: correct that, or remove the folder group-%[1]d",
+			self.GetNumber(), other, own)
+	}
 	if p.State.IsNews(r) {
 		stored := &grouppb.Report{Self: self, Replicas: r.GetReplicas(), WantsBlock: r.GetWantsBlock(), TableVersion: r.GetTableVersion()}
 		if rep := p.execute(ctx, &grouppb.Command{Op: &grouppb.Command_Reported{Reported: stored}}); rep.GetStatus() != 0 {
