@@ -39,8 +39,8 @@ func (s *pathNode) inheritedAt() *grouppb.Inherited {
 
 // putTop replaces the record of a top, or deletes it if from is nil.
 func (l *lineage) putTop(t *Tx, top rfs.InodeID, from *grouppb.Inherited) {
-	l.countAges(t.inherited(top), -1)
-	if l.countAges(from, 1); from == nil {
+	l.countTop(t.inherited(top), -1)
+	if l.countTop(from, 1); from == nil {
 		t.del(topKey(t.half, top))
 	} else {
 		t.setMessage(topKey(t.half, top), from)
@@ -54,11 +54,14 @@ func (l *lineage) putTop(t *Tx, top rfs.InodeID, from *grouppb.Inherited) {
 func (l *lineage) loadTop(_, v []byte) error {
 	from := new(grouppb.Inherited)
 	err := decodeMessage(v, from)
-	l.countAges(from, 1)
+	l.countTop(from, 1)
 	return err
 }
 
-func (l *lineage) countAges(from *grouppb.Inherited, sign int) {
+func (l *lineage) countTop(from *grouppb.Inherited, sign int) {
+	for _, group := range from.GetVia() {
+		l.via[group] += sign
+	}
 	for _, x := range from.GetRules() {
 		if older := x.GetRule().GetOlder(); !x.GetSpares() {
 			if l.ages[older] += sign; l.ages[older] == 0 {
@@ -66,6 +69,13 @@ func (l *lineage) countAges(from *grouppb.Inherited, sign int) {
 			}
 		}
 	}
+}
+
+// LiesBelow reports whether this Raft group has a directory below one of a further group.
+func (l *lineage) LiesBelow(group uint32) bool {
+	l.mu.RLock()
+	defer l.mu.RUnlock()
+	return l.via[group] > 0
 }
 
 // leastAge returns the least age at which an inherited rule removes files; 0: there is none.
@@ -94,7 +104,7 @@ func (h heritage) below(at *pathNode, name []byte, ino rfs.InodeID) (*grouppb.In
 	space := new(metapb.Job)
 	isSpace, err := h.message(keyOf(h.half, kJob).ino(ino), space)
 	from := &grouppb.Inherited{Trashes: up.GetTrashes(), Protected: up.GetProtected(), NoWatch: up.GetNoWatch(), Live: isSpace && isLive(space)}
-	from.Job, from.Until = space.GetLabel(), space.GetUntil()
+	from.Job, from.Until, from.Via = space.GetLabel(), space.GetUntil(), up.GetVia()
 	for _, x := range up.GetRules() {
 		x = &grouppb.InheritedRule{Rule: x.GetRule(), Spares: x.GetSpares(), Way: joinPath(x.GetWay(), name)}
 		if x.GetSpares() || from.GetLive() || name == nil || exclude.Exempt(x.GetRule().GetExempt()).Match(x.GetWay(), true) {
@@ -174,6 +184,9 @@ func (ns *names) inheritedIn(t *Tx, d *Inode, name []byte, top rfs.InodeID) *gro
 func (ns *names) sign(from *grouppb.Inherited) {
 	limit := ns.accounts.limitOf(rfs.InodeID(from.GetAccount()))
 	from.Group, from.Limit = ns.cluster.groups.number(), &metapb.Amount{Bytes: limit.Bytes, Files: limit.Files}
+	if i, has := slices.BinarySearch(from.GetVia(), from.GetGroup()); !has && from.GetGroup() != 0 {
+		from.Via = slices.Insert(slices.Clone(from.GetVia()), i, from.GetGroup())
+	}
 }
 
 // A Bequest is what the top of a stub should inherit.

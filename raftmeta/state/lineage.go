@@ -23,6 +23,8 @@ type lineage struct {
 	// and only the goroutine that calls Update uses it.
 	paths map[rfs.InodeID]*pathNode
 	ages  map[int64]int // how many rules that tops inherit have each AgeRule.older (heritage.go)
+	// via counts the tops that lie below directories of each further group.
+	via map[uint32]int
 }
 
 // naming is the entry with which the next NoteNames begins.
@@ -47,7 +49,7 @@ const (
 )
 
 func (l *lineage) load(r reader) error {
-	l.naming, l.paths, l.ages = nil, map[rfs.InodeID]*pathNode{}, map[int64]int{}
+	l.naming, l.paths, l.ages, l.via = nil, map[rfs.InodeID]*pathNode{}, map[int64]int{}, map[uint32]int{}
 	return r.loadAll(loader{kTop, l.loadTop}, loader{kNaming, func(_, v []byte) error {
 		d := codec.NewDecoder(v)
 		l.naming = &naming{rfs.InodeID(d.U64()), d.U64()}

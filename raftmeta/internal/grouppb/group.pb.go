@@ -1007,7 +1007,8 @@ type News struct {
 	Followed      *Followed              `protobuf:"bytes,7,opt,name=followed,proto3" json:"followed,omitempty"` // without the map and the blocks
 	LimitsStamp   uint64                 `protobuf:"varint,8,opt,name=limits_stamp,json=limitsStamp,proto3" json:"limits_stamp,omitempty"`
 	Spaces        []*metapb.TargetReport `protobuf:"bytes,9,rep,name=spaces,proto3" json:"spaces,omitempty"`
-	Starved       uint64                 `protobuf:"varint,10,opt,name=starved,proto3" json:"starved,omitempty"` // rises when a write waits for space
+	Starved       uint64                 `protobuf:"varint,10,opt,name=starved,proto3" json:"starved,omitempty"`      // rises when a write waits for space
+	Absent        []uint32               `protobuf:"varint,24,rep,packed,name=absent,proto3" json:"absent,omitempty"` // the further groups that have not reported lately
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1110,6 +1111,13 @@ func (x *News) GetStarved() uint64 {
 		return x.Starved
 	}
 	return 0
+}
+
+func (x *News) GetAbsent() []uint32 {
+	if x != nil {
+		return x.Absent
+	}
+	return nil
 }
 
 // Followed brings a further group's copies up to date. What is missing stays as it is.
@@ -1904,6 +1912,7 @@ type Inherited struct {
 	Protected     bool                   `protobuf:"varint,12,opt,name=protected,proto3" json:"protected,omitempty"`                  // a directory above is
 	NoWatch       bool                   `protobuf:"varint,13,opt,name=no_watch,json=noWatch,proto3" json:"no_watch,omitempty"`       // of the policy of account
 	ReturnsAs     uint64                 `protobuf:"varint,14,opt,name=returns_as,json=returnsAs,proto3" json:"returns_as,omitempty"` // only in the record of a top in the trash: its number after a restore
+	Via           []uint32               `protobuf:"varint,15,rep,packed,name=via,proto3" json:"via,omitempty"`                       // the further groups that have directories above the top, ascending
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2034,6 +2043,13 @@ func (x *Inherited) GetReturnsAs() uint64 {
 		return x.ReturnsAs
 	}
 	return 0
+}
+
+func (x *Inherited) GetVia() []uint32 {
+	if x != nil {
+		return x.Via
+	}
+	return nil
 }
 
 // InheritedRule is a rule of the purge above a top.
@@ -2715,7 +2731,7 @@ const file_raftmeta_internal_grouppb_group_proto_rawDesc = "" +
 	"\acluster\x18\x0f \x01(\fR\acluster\x12\x1d\n" +
 	"\n" +
 	"stock_keep\x18\x14 \x01(\x03R\tstockKeep\x12*\n" +
-	"\x06bounds\x18\x18 \x01(\v2\x12.rfs.metapb.PolicyR\x06bounds\"\xd0\x02\n" +
+	"\x06bounds\x18\x18 \x01(\v2\x12.rfs.metapb.PolicyR\x06bounds\"\xe8\x02\n" +
 	"\x04News\x12\x1b\n" +
 	"\tmap_epoch\x18\x01 \x01(\rR\bmapEpoch\x12'\n" +
 	"\x05table\x18\x02 \x01(\v2\x11.rfs.groups.TableR\x05table\x12\x12\n" +
@@ -2727,7 +2743,8 @@ const file_raftmeta_internal_grouppb_group_proto_rawDesc = "" +
 	"\flimits_stamp\x18\b \x01(\x04R\vlimitsStamp\x120\n" +
 	"\x06spaces\x18\t \x03(\v2\x18.rfs.metapb.TargetReportR\x06spaces\x12\x18\n" +
 	"\astarved\x18\n" +
-	" \x01(\x04R\astarved\"\xe1\x02\n" +
+	" \x01(\x04R\astarved\x12\x16\n" +
+	"\x06absent\x18\x18 \x03(\rR\x06absent\"\xe1\x02\n" +
 	"\bFollowed\x12\x10\n" +
 	"\x03map\x18\x01 \x01(\fR\x03map\x12%\n" +
 	"\x0emap_difference\x18\x02 \x01(\fR\rmapDifference\x12\x16\n" +
@@ -2790,7 +2807,7 @@ const file_raftmeta_internal_grouppb_group_proto_rawDesc = "" +
 	"\x06intent\x18\x03 \x01(\v2\x12.rfs.groups.IntentR\x06intent\"F\n" +
 	"\x06Finish\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12,\n" +
-	"\x06answer\x18\x02 \x01(\v2\x14.rfs.metapb.ResponseR\x06answer\"\xb6\x03\n" +
+	"\x06answer\x18\x02 \x01(\v2\x14.rfs.metapb.ResponseR\x06answer\"\xc8\x03\n" +
 	"\tInherited\x12\x10\n" +
 	"\x03top\x18\x01 \x01(\x04R\x03top\x12\x14\n" +
 	"\x05outer\x18\x02 \x01(\x04R\x05outer\x12\x18\n" +
@@ -2807,7 +2824,8 @@ const file_raftmeta_internal_grouppb_group_proto_rawDesc = "" +
 	"\tprotected\x18\f \x01(\bR\tprotected\x12\x19\n" +
 	"\bno_watch\x18\r \x01(\bR\anoWatch\x12\x1d\n" +
 	"\n" +
-	"returns_as\x18\x0e \x01(\x04R\treturnsAs\"v\n" +
+	"returns_as\x18\x0e \x01(\x04R\treturnsAs\x12\x10\n" +
+	"\x03via\x18\x0f \x03(\rR\x03via\"v\n" +
 	"\rInheritedRule\x12'\n" +
 	"\x04rule\x18\x01 \x01(\v2\x13.rfs.metapb.AgeRuleR\x04rule\x12\x16\n" +
 	"\x06spares\x18\x02 \x01(\bR\x06spares\x12\x10\n" +

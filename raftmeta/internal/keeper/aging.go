@@ -51,11 +51,9 @@ func (a *ager) pass() rest {
 		id := ruleID{rule.GetAccount(), rule.GetFrom(), rule.GetOlder()}
 		s := a.scans[id]
 		if s == nil {
-			if s = a.resume(rule); a.isInherited(rule) {
-				s.next = began.Add(leastPause) // the group may have been down, and have missed the end of a rule
-			}
+			s = a.resume(rule)
 		}
-		if scans[id] = s; u.Paused > 0 || u.Now < rule.GetFrom() || began.Before(s.next) {
+		if scans[id] = s; u.Paused > 0 || u.Now < rule.GetFrom() || began.Before(s.next) || !a.isCurrent(rule) {
 			continue
 		}
 		if err := a.page(rule, s, u.Now); err != nil {
@@ -78,6 +76,12 @@ func (a *ager) pass() rest {
 // isInherited reports whether a rule stands for those that the tops of a further Raft group inherit.
 func (a *ager) isInherited(rule *metapb.AgeRule) bool {
 	return !a.isFirst() && rule.GetAccount() == uint64(rfs.RootInode)
+}
+
+// isCurrent reports whether a rule can be trusted. A group that was down or cut off may have missed a change of the
+// rules that it inherits, and gets some time to hear of it.
+func (a *ager) isCurrent(rule *metapb.AgeRule) bool {
+	return !a.isInherited(rule) || a.isInTouch(leastPause)
 }
 
 // resume returns the scan that an earlier leader has left unfinished, or else a new one.
@@ -119,10 +123,10 @@ func (a *ager) page(rule *metapb.AgeRule, s *ageScan, now int64) error {
 	for path, f := range rep.GetSubtree().Paths() {
 		files = append(files, &metapb.Route{Path: []byte(path), Inode: f.GetFacts().GetInode()})
 	}
-	if len(files) > 0 && a.isInherited(rule) { // a group that is cut off from the others does not hear of changed rules
+	if len(files) > 0 && a.isInherited(rule) {
 		a.CatchUp(a.ctx)
 	}
-	for len(files) > 0 {
+	for len(files) > 0 && a.isCurrent(rule) {
 		op := &metapb.Expire{Account: rule.GetAccount(), From: rule.GetFrom(), Files: &metapb.Routes{All: files[:min(len(files), expireStep)]}}
 		rep := a.Leader.RecallAndExecute(a.ctx, &metapb.Command{Op: &metapb.Command_Expire{Expire: op}})
 		if err := errorOf(rep); err != nil || rep.GetPending() {

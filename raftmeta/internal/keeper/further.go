@@ -2,6 +2,8 @@ package keeper
 
 import (
 	"math"
+	"slices"
+	"time"
 
 	"rfs/placement"
 	"rfs/raftmeta/attr"
@@ -22,6 +24,29 @@ func (t *term) newestMap() *placement.Map {
 	return t.State.Map()
 }
 
+// A touch is a period in which a further group has heard from the first one, and all groups above its directories were
+// up. At other times no path leads to its files, and it does not hear of changed rules.
+type touch struct{ began, last time.Time }
+
+// touchGap is the longest silence of the first group within a touch. An election is shorter.
+const touchGap = 5 * time.Second
+
+// isInTouch reports whether the present touch has lasted for some time. The first group is always in touch.
+func (t *term) isInTouch(least time.Duration) bool {
+	x := t.touch.Load()
+	return t.isFirst() || x != nil && time.Since(x.last) <= touchGap && time.Since(x.began) >= least
+}
+
+func (t *term) noteTouch(absent []uint32) {
+	next := &touch{time.Now(), time.Now()}
+	if slices.ContainsFunc(absent, t.State.LiesBelow) {
+		next = nil
+	} else if t.isInTouch(0) {
+		next.began = t.touch.Load().began
+	}
+	t.touch.Store(next)
+}
+
 // Hearsay is what the first group passes on from the heartbeats.
 type Hearsay struct {
 	// FencedBelow says that all targets that are up refuse the sessions whose ends have lower numbers.
@@ -29,6 +54,7 @@ type Hearsay struct {
 	Clock       uint64 // the highest in a tag that they have stored
 	Starved     uint64 // rises when a write waits for space
 	Spaces      []*metapb.TargetReport
+	Absent      []uint32 // the further groups that have not reported lately
 }
 
 // Hearsay returns what the first group's keeper knows, if asked for with the space of each target.
@@ -52,6 +78,7 @@ func (k *Keeper) Hearsay(spaces bool) Hearsay {
 
 // Hear gives a further group's keeper what the first one knows.
 func (k *Keeper) Hear(h Hearsay) {
+	k.term.noteTouch(h.Absent)
 	k.Sizes.stored.Raise(h.Clock)
 	for _, t := range h.Spaces {
 		k.Targets.Heard(attr.UUIDFrom(t.GetTarget()), t.GetCapacity(), t.GetUsed())

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"rfs"
@@ -64,6 +65,7 @@ type term struct {
 	ctx   context.Context // ends with the leadership
 	lines transport.Lines // connections to the targets
 	runs  sync.WaitGroup
+	touch atomic.Pointer[touch] // of a further Raft group; nil while it is cut off
 }
 
 // New returns the keeper of a leadership that lasts until ctx ends. Each target begins with a full lease.

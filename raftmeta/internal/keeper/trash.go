@@ -87,6 +87,10 @@ func (tr *Trash) tick(u *state.Upkeep) error {
 	for _, rule := range u.Rules {
 		every = min(every, time.Duration(rule.GetOlder()/8))
 	}
+	if !tr.isInTouch(0) { // nobody can use or restore a file, so the next Tick reports an outage
+		tr.ticked = time.Time{}
+		return nil
+	}
 	now, op := time.Now(), &metapb.Tick{}
 	if !tr.ticked.IsZero() {
 		if op.Elapsed = int64(now.Sub(tr.ticked)); time.Duration(op.Elapsed) < max(every, time.Second) {

@@ -53,7 +53,7 @@ func (p *Peers) serveReport(ctx context.Context, r *grouppb.Report) *metapb.Resp
 
 	said := p.Keeper.Hearsay(r.GetWantsSpaces())
 	news := p.State.NewsFor(r, said.FencedBelow)
-	news.Clock, news.Starved, news.Spaces = said.Clock, said.Starved, said.Spaces
+	news.Clock, news.Starved, news.Spaces, news.Absent = said.Clock, said.Starved, said.Spaces, p.absentGroups()
 	if table := p.State.Table(); table.GetVersion() != r.GetTableVersion() {
 		news.Table = table
 	}
@@ -103,6 +103,17 @@ func (p *Peers) liveGroups() (live []*metapb.GroupLoad) {
 		}
 	}
 	return live
+}
+
+// absentGroups returns the further groups that may have directories, and have not reported lately.
+func (p *Peers) absentGroups() (absent []uint32) {
+	all := p.directory.all()
+	for _, g := range p.State.Table().GetGroups() {
+		if g.GetState() < grouppb.Group_CLOSED && time.Since(all[g.GetNumber()].at) > 2*liveRounds*p.Round {
+			absent = append(absent, g.GetNumber())
+		}
+	}
+	return absent
 }
 
 // Inodes returns how many inodes the further groups have last reported, without their roots.

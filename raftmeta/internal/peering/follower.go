@@ -144,7 +144,7 @@ func (f *follower) round() error {
 		f.groups.Set(table)
 	}
 	f.live.Store(new(news.GetLive()))
-	f.Keeper.Hear(keeper.Hearsay{Clock: news.GetClock(), Starved: news.GetStarved(), Spaces: news.GetSpaces()})
+	f.Keeper.Hear(keeper.Hearsay{Clock: news.GetClock(), Starved: news.GetStarved(), Spaces: news.GetSpaces(), Absent: news.GetAbsent()})
 	entry := table.Find(f.Number)
 	if err := f.copyNews(ctx, r.GetSelf(), news, entry, len(sessions)); err != nil {
 		return err

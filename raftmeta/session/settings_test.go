@@ -1,0 +1,71 @@
+package session
+
+import (
+	"testing"
+	"time"
+
+	"rfs"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metapb"
+	"rfs/raftmeta/metatest"
+)
+
+func (c *grouped) change(dir rfs.InodeID, cmd *metapb.SubtreeCommand) *metapb.SubtreeReply {
+	c.T.Helper()
+	cmd.Dir = uint64(dir)
+	return metatest.Must[*metapb.SubtreeReply](c.T)(c.admin.ChangeSubtree(c.Ctx(), cmd))
+}
+
+func (c *grouped) setTrash(dir rfs.InodeID, keep time.Duration) {
+	c.change(dir, &metapb.SubtreeCommand{Op: &metapb.SubtreeCommand_SetTrash{SetTrash: &metapb.SetTrash{Keep: int64(keep)}}})
+}
+
+// found counts what a scan finds below a directory.
+func (c *grouped) found(dir rfs.InodeID, op *metapb.Scan) int {
+	c.T.Helper()
+	return len(metatest.Must[[]string](c.T)(scanned(c.Ctx(), c.admin, scanOf(dir, op)))) - 1
+}
+
+// withOldLink makes a directory in group 2 below one in group 1, with a link that a rule of the root will purge in two
+// minutes.
+func (c *grouped) withOldLink() (dir rfs.InodeID) {
+	dir = c.born(c.admin, c.born(c.admin, rfs.RootInode, 1), 2)
+	metatest.Must[attr.Attr](c.T)(c.admin.Mknod(c.Ctx(), dir, "old", attr.MknodSpec{Mode: attr.TypeLink | 0o777, Target: "none"}))
+	c.setRule(time.Minute)
+	return dir
+}
+
+func (c *grouped) setRule(older time.Duration) {
+	metatest.Must[*metapb.AgeRule](c.T)(c.admin.SetAgeRule(c.Ctx(), &metapb.AgeRule{Account: uint64(rfs.RootInode), Older: int64(older), NoTrash: true}))
+}
+
+func TestAnEndedRulePurgesNothingBelowAGroupThatIsDown(t *testing.T) {
+	withGroups(t, func(t *testing.T, c *grouped) {
+		dir := c.withOldLink()
+		c.Stop(1)
+		c.setRule(0)
+		time.Sleep(150 * time.Second)
+		c.Start(1, false)
+		time.Sleep(30 * time.Second)
+		if len(c.names(c.admin, dir)) != 1 {
+			t.Error("the link was purged")
+		}
+	})
+}
+
+func TestGhostsDoNotAgeWhileTheFirstGroupIsDown(t *testing.T) {
+	withGroups(t, func(t *testing.T, c *grouped) {
+		dir, ghosts := c.born(c.admin, rfs.RootInode, 1), &metapb.Scan{Kind: &metapb.Scan_Trash{Trash: true}}
+		c.setTrash(rfs.RootInode, 16*time.Second)
+		metatest.Must[attr.Attr](t)(c.touch(c.admin, dir, "f"))
+		_, err := c.admin.Unlink(c.Ctx(), dir, "f")
+		metatest.OK(t, err)
+		c.Stop(0)
+		time.Sleep(30 * time.Second)
+		if c.found(dir, ghosts) != 1 {
+			t.Error("the ghost has expired while nobody could restore it")
+		}
+		c.Start(0, false)
+		c.Eventually("the ghost expires after so short an outage", func() bool { return c.found(dir, ghosts) == 0 })
+	})
+}
