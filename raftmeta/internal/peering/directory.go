@@ -46,6 +46,7 @@ func (p *Peers) serveReport(ctx context.Context, r *grouppb.Report) *metapb.Resp
 		if rep := p.execute(ctx, &grouppb.Command{Op: &grouppb.Command_Reported{Reported: stored}}); rep.GetStatus() != 0 {
 			return rep
 		}
+		p.heirs.noteTable(p.State.Table())
 	}
 	p.directory.note(self.GetNumber(), heard{time.Now(), self.GetServes() && !self.GetClosed() && !r.GetCrowded(), r.GetLoad(), r.GetInodes(), r.GetFreeing()})
 	p.load.now(p.Leader)

@@ -142,6 +142,7 @@ func (f *follower) round() error {
 	if news.GetTable() != nil {
 		table = news.GetTable()
 		f.groups.Set(table)
+		f.heirs.noteTable(table)
 	}
 	f.live.Store(new(news.GetLive()))
 	f.Keeper.Hear(keeper.Hearsay{Clock: news.GetClock(), Starved: news.GetStarved(), Spaces: news.GetSpaces(), Absent: news.GetAbsent()})

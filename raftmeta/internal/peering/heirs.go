@@ -21,12 +21,14 @@ type heirs struct {
 	*Peers
 	work chan struct{} // capacity 1: dirty or changed has something new
 
-	mu       sync.Mutex
-	dirty    map[rfs.InodeID]struct{} // stubs
-	changed  map[rfs.InodeID]struct{} // directories
-	reading  bool                     // a pass is under way, or the first is still to come
-	queues   map[uint32]*heirQueue    // only those with work
-	progress chan struct{}            // is closed, and replaced, when a pass or a request ends
+	mu         sync.Mutex
+	dirty      map[rfs.InodeID]struct{} // stubs
+	changed    map[rfs.InodeID]struct{} // directories
+	lost       bool                     // a group may have lost what it was told
+	recoveries uint32                   // of all further groups
+	reading    bool                     // a pass is under way, or the first is still to come
+	queues     map[uint32]*heirQueue    // only those with work
+	progress   chan struct{}            // is closed, and replaced, when a pass or a request ends
 
 	// These belong to run.
 	ways map[rfs.InodeID]struct{}          // the directories above the stubs
@@ -58,6 +60,20 @@ func (h *heirs) mark(stubs, dirs []rfs.InodeID) {
 		h.changed[ino] = struct{}{}
 	}
 	pause.Signal(h.work)
+}
+
+// noteTable has all tops told again if a group has gone on from an older state.
+func (h *heirs) noteTable(table *grouppb.Table) {
+	var sum uint32
+	for _, g := range table.GetGroups() {
+		sum += g.GetRecoveries()
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if sum != h.recoveries {
+		h.recoveries, h.lost = sum, true
+		pause.Signal(h.work)
+	}
 }
 
 // Bequeathed reports whether all groups that answer have what their tops inherit. If not, the channel is closed when
@@ -106,7 +122,10 @@ func (h *heirs) pass(all bool) (err error) {
 	}
 	clear(h.dirty)
 	clear(h.changed)
-	h.reading = true
+	if h.lost {
+		clear(h.told)
+	}
+	all, h.lost, h.reading = all || h.lost, false, true
 	h.mu.Unlock()
 	for _, ino := range stubs {
 		delete(h.told, ino)
