@@ -2393,10 +2393,11 @@ type StreamCursor struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Group   uint32                 `protobuf:"varint,1,opt,name=group,proto3" json:"group,omitempty"` // of Raft
 	Account uint64                 `protobuf:"varint,2,opt,name=account,proto3" json:"account,omitempty"`
-	Number  uint64                 `protobuf:"varint,3,opt,name=number,proto3" json:"number,omitempty"` // of the next change
+	Number  uint64                 `protobuf:"varint,3,opt,name=number,proto3" json:"number,omitempty"` // of the next change. In a part, 2^63 + T stands for the first change from the time T on
 	// Once the account has had directories of other Raft groups below it:
-	Epoch         uint64          `protobuf:"varint,4,opt,name=epoch,proto3" json:"epoch,omitempty"` // tells the stream from earlier ones of the account
-	Parts         []*StreamCursor `protobuf:"bytes,5,rep,name=parts,proto3" json:"parts,omitempty"`  // only group and number. A group without one is read from its first change
+	Epoch         uint64          `protobuf:"varint,4,opt,name=epoch,proto3" json:"epoch,omitempty"`   // tells the stream from earlier ones of the account
+	Parts         []*StreamCursor `protobuf:"bytes,5,rep,name=parts,proto3" json:"parts,omitempty"`    // only group and number. A group without one is read from its first change
+	Opened        int64           `protobuf:"varint,6,opt,name=opened,proto3" json:"opened,omitempty"` // in the answer to OpenStream.everywhere: the leader's time
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2464,6 +2465,13 @@ func (x *StreamCursor) GetParts() []*StreamCursor {
 		return x.Parts
 	}
 	return nil
+}
+
+func (x *StreamCursor) GetOpened() int64 {
+	if x != nil {
+		return x.Opened
+	}
+	return 0
 }
 
 // ReadStream asks for the changes from a cursor on. The leader waits up to a second for the first.
@@ -2844,13 +2852,14 @@ const file_raftmeta_metapb_subtree_proto_rawDesc = "" +
 	"\n" +
 	"everywhere\x18\x02 \x01(\bR\n" +
 	"everywhere\x12\x12\n" +
-	"\x04part\x18\x03 \x01(\bR\x04part\"\x9c\x01\n" +
+	"\x04part\x18\x03 \x01(\bR\x04part\"\xb4\x01\n" +
 	"\fStreamCursor\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\rR\x05group\x12\x18\n" +
 	"\aaccount\x18\x02 \x01(\x04R\aaccount\x12\x16\n" +
 	"\x06number\x18\x03 \x01(\x04R\x06number\x12\x14\n" +
 	"\x05epoch\x18\x04 \x01(\x04R\x05epoch\x12.\n" +
-	"\x05parts\x18\x05 \x03(\v2\x18.rfs.metapb.StreamCursorR\x05parts\"\x8e\x01\n" +
+	"\x05parts\x18\x05 \x03(\v2\x18.rfs.metapb.StreamCursorR\x05parts\x12\x16\n" +
+	"\x06opened\x18\x06 \x01(\x03R\x06opened\"\x8e\x01\n" +
 	"\n" +
 	"ReadStream\x120\n" +
 	"\x06cursor\x18\x01 \x01(\v2\x18.rfs.metapb.StreamCursorR\x06cursor\x12\x1c\n" +

@@ -78,7 +78,8 @@ type Client struct {
 	snapshotCache snapshotCache
 	trace         *trace.Client
 	groups        *groups
-	number        uint32 // of the Raft group
+	number        uint32      // of the Raft group
+	silent        atomic.Bool // watches pass the group over (askPart)
 
 	sess atomic.Pointer[session] // the most recently opened session; nil after CloseSession
 }

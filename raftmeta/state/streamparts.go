@@ -1,10 +1,14 @@
 package state
 
 import (
+	"cmp"
+	"sort"
+
 	"golang.org/x/sys/unix"
 
 	"rfs"
 	"rfs/raftmeta/internal/grouppb"
+	"rfs/raftmeta/internal/route"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"
 )
@@ -58,7 +62,24 @@ func (ss *streams) has(x *grouppb.InheritedStream) bool {
 // hasNotBegun reports whether a cursor waits for the first change of a part that the group does not have yet. s may be
 // nil.
 func (s *stream) hasNotBegun(c *metapb.StreamCursor) bool {
-	return c.GetNumber() == 0 && c.GetEpoch() != 0 && (s == nil || s.partOf < c.GetEpoch())
+	return (c.GetNumber() == 0 || c.GetNumber() >= route.PartSince) && c.GetEpoch() != 0 && (s == nil || s.partOf < c.GetEpoch())
+}
+
+// firstSince returns the number of a part's first change from a time on, or 0 if the ring may have lost it.
+func (r reader) firstSince(account rfs.InodeID, s *stream, since int64) (number uint64, failed error) {
+	oldest := s.next - min(s.next-s.first, ringSize)
+	older := sort.Search(int(s.next-oldest), func(i int) (isLater bool) {
+		failed = cmp.Or(failed, r.scan(changeKey(r.half, account, oldest+uint64(i)), nil, func(_, v []byte) (bool, error) {
+			c, err := decodeChange(v)
+			isLater = c.time >= since
+			return false, err
+		}))
+		return isLater
+	})
+	if older == 0 && oldest > s.first || failed != nil {
+		return 0, failed
+	}
+	return oldest + uint64(older), nil
 }
 
 // changeBelow returns a change with the path that leads into a top.

@@ -10,6 +10,7 @@ import (
 	"rfs"
 	"rfs/internal/tree/permit"
 	"rfs/raftmeta/codec"
+	"rfs/raftmeta/internal/route"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"
 )
@@ -155,7 +156,11 @@ func (ss *streams) open(t *Tx, v visitor, dir *Inode, op *metapb.OpenStream, adm
 	if allowed {
 		s.until, ss.changed[account] = t.served+streamLife, struct{}{}
 	}
-	return &metapb.Response{Subtree: &metapb.SubtreeReply{Stream: s.cursor(account, s.next)}}
+	next := s.cursor(account, s.next)
+	if op.GetEverywhere() {
+		next.Opened = t.served
+	}
+	return &metapb.Response{Subtree: &metapb.SubtreeReply{Stream: next}}
 }
 
 // begin adds an empty stream.
@@ -354,6 +359,8 @@ func readStream(v visitor, gs groups, top *Inode, op *metapb.ReadStream, budget 
 			s = nil
 		} else if number == 0 {
 			number = s.first
+		} else if number >= route.PartSince {
+			number, err = v.firstSince(account, s, int64(number-route.PartSince))
 		}
 	} else if s != nil && s.partOf != 0 {
 		s = nil

@@ -33,3 +33,6 @@ func BlockOf(ino rfs.InodeID) uint32 {
 	}
 	return uint32(ino / BlockSize % blocks)
 }
+
+// PartSince, plus a time, is the cursor of a stream's part in a group that did not answer when the watch began.
+const PartSince = 1 << 63
