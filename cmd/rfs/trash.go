@@ -43,7 +43,7 @@ With --keep 0 the trash takes no more files, and keeps those that it has as befo
 			if !c.Flags().Changed("keep") {
 				return cli.Usage("trash set: say how long files are kept, like --keep 3d")
 			}
-			return o.showSettings(c, args, admin.ShowTrash, func(ctx context.Context, p *subtree.Scope) error { return p.SetTrash(ctx, keep) })
+			return o.showSettings(c, args, o.json, admin.ShowTrash, func(ctx context.Context, p *subtree.Scope) error { return p.SetTrash(ctx, keep) })
 		},
 	}
 	c.Flags().Var(when.Span(&keep, 0), "keep", "keep removed files for `TIME`, like 3d; 0: take no more")
@@ -54,7 +54,7 @@ func newTrashShow(o *options) *cobra.Command {
 	return &cobra.Command{
 		Use: "show [DIR...]", Short: "Say which trash and which purge apply in a directory", Example: "  rfs trash show /scratch/physics\n  rfs trash show --json /scratch | jq '.[0].trash.bytes'",
 		RunE: func(c *cobra.Command, args []string) error {
-			return o.showSettings(c, args, func(w io.Writer, rules *metapb.SubtreeReply) {
+			return o.showSettings(c, args, true, func(w io.Writer, rules *metapb.SubtreeReply) {
 				admin.ShowTrash(w, rules)
 				if t := rules.GetTrash(); t != nil {
 					fmt.Fprintf(w, "It has %v in all.\n", admin.Tally{Names: int(t.GetFiles()), Bytes: t.GetBytes()})
@@ -65,15 +65,20 @@ func newTrashShow(o *options) *cobra.Command {
 	}
 }
 
-// showSettings calls step for each directory, and then prints the directory's settings.
-func (o *options) showSettings(c *cobra.Command, dirs []string, show func(io.Writer, *metapb.SubtreeReply), step func(context.Context, *subtree.Scope) error) error {
+// showSettings calls step for each directory, and then prints the directory's settings. The size of its trash is
+// whole only if sized is true.
+func (o *options) showSettings(c *cobra.Command, dirs []string, sized bool, show func(io.Writer, *metapb.SubtreeReply), step func(context.Context, *subtree.Scope) error) error {
 	all := []admin.Settings{}
 	err := o.search(c, dirs, true, followed, func(ctx context.Context, s *admin.Search, p *subtree.Scope) error {
 		s.Counter.End()
 		if err := step(ctx, p); err != nil {
 			return err
 		}
-		rules, err := p.Settings(ctx)
+		get := p.Rules
+		if sized {
+			get = p.Settings
+		}
+		rules, err := get(ctx)
 		if err == nil && !o.json {
 			show(c.OutOrStdout(), rules)
 		} else if err == nil {

@@ -69,3 +69,18 @@ func TestGhostsDoNotAgeWhileTheFirstGroupIsDown(t *testing.T) {
 		c.Eventually("the ghost expires after so short an outage", func() bool { return c.found(dir, ghosts) == 0 })
 	})
 }
+
+func TestATrashInOneGroupNeedsNoOther(t *testing.T) {
+	withGroups(t, func(t *testing.T, c *grouped) {
+		dir := c.born(c.admin, rfs.RootInode, 1)
+		metatest.OK(t, c.admin.SetQuota(c.Ctx(), dir, attr.Quota{}))
+		c.setTrash(rfs.RootInode, time.Hour)
+		c.setTrash(dir, time.Hour)
+		c.Stop(2)
+		for dir, want := range map[rfs.InodeID]error{dir: nil, rfs.RootInode: rfs.ErrUnavailable} {
+			op := &metapb.SubtreeQuery_GetRules{GetRules: &metapb.GetRules{Total: true}}
+			_, err := c.admin.AskSubtree(c.CtxFor(time.Second), &metapb.SubtreeQuery{Dir: uint64(dir), Op: op})
+			wantError(t, "the size of the trash", err, want)
+		}
+	})
+}

@@ -83,6 +83,24 @@ func (r reader) removedTop(ino rfs.InodeID) (*Inode, error) {
 	return n, err
 }
 
+// hasParts reports whether other groups may have ghosts of the trash of an account.
+func (r reader) hasParts(gs groups, account rfs.InodeID) (has bool, _ error) {
+	if !gs.several() || !gs.owns(account) {
+		return gs.several(), nil
+	}
+	known := map[rfs.InodeID]*pathNode{}
+	err := r.scan(keyOf(r.half, kStub), nil, func(k, _ []byte) (bool, error) {
+		n, err := r.anyNode(inoAt(k))
+		if n == nil || err != nil {
+			return true, err
+		}
+		at, err := r.pathOrNearest(n.Parent, known)
+		has = at.isWithin(account)
+		return !has, err
+	})
+	return has, err
+}
+
 // partOfTrash answers with the bin in which this group has the ghosts of a trash, if it has one.
 func (r reader) partOfTrash(of *metapb.Trash) (*metapb.Response, error) {
 	for _, account := range [...]rfs.InodeID{rfs.InodeID(of.GetAccount()), originOf(of)} {

@@ -87,17 +87,14 @@ func (s *Machine) askSubtree(q *metapb.SubtreeQuery) (*metapb.Response, error) {
 		s.markWriters(rep.GetSubtree().GetFound())
 		return rep, err
 	case *metapb.SubtreeQuery_ReadStream:
-		s.mu.RLock()
-		gs := s.cluster.groups
-		s.mu.RUnlock()
-		return readStream(v, gs, top, op.ReadStream, budget)
+		return readStream(v, s.groupsNow(), top, op.ReadStream, budget)
 	case *metapb.SubtreeQuery_GetRules:
 		if op.GetRules.GetPart() != nil && q.GetCaller() == nil {
 			return v.partOfTrash(op.GetRules.GetPart())
 		}
 		rep, err := rulesAt(v, top, op.GetRules)
-		if rep.GetSubtree().GetTrash() != nil && op.GetRules.GetTotal() {
-			rep.Subtree.More = s.Standing().Several
+		if bin := rep.GetSubtree().GetTrash(); bin != nil && op.GetRules.GetTotal() && err == nil {
+			rep.Subtree.More, err = v.hasParts(s.groupsNow(), rfs.InodeID(bin.GetAccount()))
 		}
 		return rep, err
 	case *metapb.SubtreeQuery_ListSnapshots:
@@ -110,6 +107,12 @@ func (s *Machine) askSubtree(q *metapb.SubtreeQuery) (*metapb.Response, error) {
 		return s.findStock(v, top, op.FindStock)
 	}
 	return unknownSubtreeOp(), nil
+}
+
+func (s *Machine) groupsNow() groups {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	return s.cluster.groups
 }
 
 // maxPage bounds SubtreeQuery.bytes.
