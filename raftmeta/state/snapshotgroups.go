@@ -41,17 +41,19 @@ func (c *catalog) mayDivide(account rfs.InodeID) *metapb.Response {
 	return metapb.Refuse(wire.StatusUnsupported, "%s has scheduled snapshots, which cover only one metadata group: end the schedule first (rfs snapshot create DIR --every 0)", attr.NameAccount(home(account)))
 }
 
-// isBorder reports whether a new directory in d is born in another group, or refuses that. In an account with a schedule,
-// those of a spread directory stay in its group.
+// isBorder reports whether a new directory in d is born in another group, or refuses that. Any user can make a spread
+// directory, and must not stop the snapshots of the account around it. So its directories stay in its group if that
+// account has snapshots, or a schedule.
 func (ns *names) isBorder(t *Tx, d *Inode, b *metapb.Birth) (bool, *metapb.Response) {
 	if !ns.intents.isElsewhere(b) {
 		return false, nil
 	}
-	no := ns.catalog.mayDivide(d.Account)
-	if no == nil || t.cmd.GetCreateJob() != nil {
+	no, account := ns.catalog.mayDivide(d.Account), home(d.Account)
+	switch {
+	case t.cmd.GetCreateJob() != nil:
 		return true, nil
-	} else if d.role == spread {
+	case d.role == spread && (no != nil || account != d.Inode && len(ns.catalog.sets[account].GetAll()) > 0):
 		return false, nil
 	}
-	return false, no
+	return no == nil, no
 }

@@ -402,6 +402,9 @@ func TestAnAccountInSeveralGroupsHasNoSnapshots(t *testing.T) {
 		}
 		root, schedule := s.scope(""), &metapb.SnapshotRule{Every: int64(time.Second), Keep: 2}
 		must(root.CreateSnapshot(s.ctx, "before"))
+		must(s.Mknod(s.ctx, rfs.RootInode, "spread", attr.MknodSpec{Mode: attr.TypeDir, Birth: attr.Birth{Spread: true}}))
+		s.make("spread/d/2")
+		must(root.CreateSnapshot(s.ctx, "beside a spread directory"))
 		s.make("a/1")
 		_, err := root.CreateSnapshot(s.ctx, "")
 		refused("snapshot", err)
