@@ -1,14 +1,25 @@
 package session
 
 import (
+	"bytes"
 	"testing"
 	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"rfs"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 	"rfs/raftmeta/metatest"
+	"rfs/raftmeta/replica"
 )
+
+// promptSession returns a client whose changes reach the service before its calls return.
+func (c *grouped) promptSession() *Client {
+	cl := c.client(func(cfg *Config) { cfg.SyncNames = true })
+	metatest.Must[rfs.SessionID](c.T)(cl.OpenSession(c.Ctx(), "test", attr.Events{}))
+	return cl
+}
 
 func (c *grouped) change(dir rfs.InodeID, cmd *metapb.SubtreeCommand) *metapb.SubtreeReply {
 	c.T.Helper()
@@ -29,8 +40,10 @@ func (c *grouped) found(dir rfs.InodeID, op *metapb.Scan) int {
 // withOldLink makes a directory in group 2 below one in group 1, with a link that a rule of the root will purge in two
 // minutes.
 func (c *grouped) withOldLink() (dir rfs.InodeID) {
-	dir = c.born(c.admin, c.born(c.admin, rfs.RootInode, 1), 2)
-	metatest.Must[attr.Attr](c.T)(c.admin.Mknod(c.Ctx(), dir, "old", attr.MknodSpec{Mode: attr.TypeLink | 0o777, Target: "none"}))
+	cl := c.promptSession()
+	dir = c.born(cl, c.born(cl, rfs.RootInode, 1), 2)
+	metatest.Must[attr.Attr](c.T)(cl.Mknod(c.Ctx(), dir, "old", attr.MknodSpec{Mode: attr.TypeLink | 0o777, Target: "none"}))
+	metatest.OK(c.T, cl.CloseSession(c.Ctx()))
 	c.setRule(time.Minute)
 	return dir
 }
@@ -53,12 +66,32 @@ func TestAnEndedRulePurgesNothingBelowAGroupThatIsDown(t *testing.T) {
 	})
 }
 
+func TestARecoveredGroupHearsOfAnEndedRule(t *testing.T) {
+	withGroups(t, func(t *testing.T, c *grouped) {
+		dir, backup, host := c.withOldLink(), new(bytes.Buffer), c.Replicas[2]
+		_, _, err := c.groupClient(2).BackupGroup(c.Ctx(), backup, func(int64) {})
+		metatest.OK(t, err)
+		c.setRule(0)
+		c.Stop(2)
+		host.FS = vfs.NewMem()
+		s := metatest.Must[*replica.Survivor](t)(replica.Restore(replica.StoreDir("store", 2), host.FS, backup, nil))
+		metatest.OK(t, s.Recover(host.Addr))
+		metatest.OK(t, s.Close())
+		c.Start(2, true)
+		c.Eventually("the rule ends", func() bool {
+			q := &metapb.SubtreeQuery{Dir: uint64(dir), Op: &metapb.SubtreeQuery_GetRules{GetRules: &metapb.GetRules{}}}
+			return len(metatest.Must[*metapb.SubtreeReply](t)(c.admin.AskSubtree(c.Ctx(), q)).GetRules()) == 0
+		})
+	})
+}
+
 func TestGhostsDoNotAgeWhileTheFirstGroupIsDown(t *testing.T) {
 	withGroups(t, func(t *testing.T, c *grouped) {
-		dir, ghosts := c.born(c.admin, rfs.RootInode, 1), &metapb.Scan{Kind: &metapb.Scan_Trash{Trash: true}}
+		cl := c.promptSession()
+		dir, ghosts := c.born(cl, rfs.RootInode, 1), &metapb.Scan{Kind: &metapb.Scan_Trash{Trash: true}}
 		c.setTrash(rfs.RootInode, 16*time.Second)
-		metatest.Must[attr.Attr](t)(c.touch(c.admin, dir, "f"))
-		_, err := c.admin.Unlink(c.Ctx(), dir, "f")
+		metatest.Must[attr.Attr](t)(c.touch(cl, dir, "f"))
+		_, err := cl.Unlink(c.Ctx(), dir, "f")
 		metatest.OK(t, err)
 		c.Stop(0)
 		time.Sleep(30 * time.Second)
@@ -72,7 +105,8 @@ func TestGhostsDoNotAgeWhileTheFirstGroupIsDown(t *testing.T) {
 
 func TestATrashInOneGroupNeedsNoOther(t *testing.T) {
 	withGroups(t, func(t *testing.T, c *grouped) {
-		dir := c.born(c.admin, rfs.RootInode, 1)
+		cl := c.promptSession()
+		dir := c.born(cl, rfs.RootInode, 1)
 		metatest.OK(t, c.admin.SetQuota(c.Ctx(), dir, attr.Quota{}))
 		c.setTrash(rfs.RootInode, time.Hour)
 		c.setTrash(dir, time.Hour)

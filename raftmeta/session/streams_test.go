@@ -42,19 +42,20 @@ func (c *grouped) wantChanges(at *metapb.StreamCursor, want ...string) *metapb.S
 
 func TestAWatchBeginsWhileAGroupIsDown(t *testing.T) {
 	withGroups(t, func(t *testing.T, c *grouped) {
-		one, two := c.born(c.admin, rfs.RootInode, 1), c.born(c.admin, rfs.RootInode, 2)
+		cl := c.promptSession()
+		one, two := c.born(cl, rfs.RootInode, 1), c.born(cl, rfs.RootInode, 2)
 		c.watchAll()
-		metatest.Must[attr.Attr](t)(c.touch(c.admin, two, "before"))
+		metatest.Must[attr.Attr](t)(c.touch(cl, two, "before"))
 		c.Stop(2)
 		time.Sleep(time.Millisecond)
 		at := c.watchAll()
 		if !c.groupClient(2).silent.Load() {
 			t.Error("each page will wait for group 2")
 		}
-		metatest.Must[attr.Attr](t)(c.touch(c.admin, one, "meanwhile"))
+		metatest.Must[attr.Attr](t)(c.touch(cl, one, "meanwhile"))
 		at = c.wantChanges(at, "1/meanwhile")
 		c.Start(2, false)
-		metatest.Must[attr.Attr](t)(c.touch(c.admin, two, "after"))
+		metatest.Must[attr.Attr](t)(c.touch(cl, two, "after"))
 		c.wantChanges(at, "2/after")
 	})
 }
@@ -65,12 +66,13 @@ func (c *grouped) groupClient(number uint32) *Client {
 
 func TestAWatchMissesNothingOfAGroupThatEnds(t *testing.T) {
 	withGroups(t, func(t *testing.T, c *grouped) {
-		two := c.born(c.admin, rfs.RootInode, 2)
-		metatest.Must[attr.Attr](t)(c.touch(c.admin, two, "f"))
+		cl := c.promptSession()
+		two := c.born(cl, rfs.RootInode, 2)
+		metatest.Must[attr.Attr](t)(c.touch(cl, two, "f"))
 		early := c.watchAll()
-		_, err := c.admin.Unlink(c.Ctx(), two, "f")
+		_, err := cl.Unlink(c.Ctx(), two, "f")
 		metatest.OK(t, err)
-		_, err = c.admin.Rmdir(c.Ctx(), rfs.RootInode, "2")
+		_, err = cl.Rmdir(c.Ctx(), rfs.RootInode, "2")
 		metatest.OK(t, err)
 		metatest.OK(t, c.admin.DrainGroup(c.Ctx(), 2, false))
 		c.Eventually("the group closes", func() bool {
