@@ -63,6 +63,9 @@ func (d *dir) after(ctx context.Context, c *resume.FS, off uint64, plus bool) (*
 // fetch loads the batch of entries that follow off. At the start of a listing it also chooses between inode order and
 // cookie order.
 func (d *dir) fetch(ctx context.Context, c *resume.FS, off uint64, plus bool) (err error) {
+	if plus { // the kernel looks up what lacks attributes, if a program needs them
+		ctx = paging.SkipBorders(ctx)
+	}
 	start := off == dotdot
 	if start || byte(off) == byInode {
 		off = 0

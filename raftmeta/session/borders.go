@@ -8,6 +8,7 @@ import (
 
 	"rfs"
 	"rfs/internal/base/parallel"
+	"rfs/internal/tree/paging"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/internal/remote"
@@ -18,12 +19,8 @@ import (
 // A border is a directory that lies in another Raft group than its name. The group of the name has only a stub, so the
 // client asks the directory's own group for the attributes (raftmeta/state/intents.go).
 
-const (
-	// statsAtOnce is how many borders of a listing are asked for in parallel.
-	statsAtOnce = 16
-	// borderTime is how long a listing waits for other groups. An election is shorter.
-	borderTime = 5 * time.Second
-)
+// statsAtOnce is how many borders of a listing are asked for in parallel.
+const statsAtOnce = 16
 
 // shown returns attributes as callers see them. A group keeps its tops in its own root.
 func shown(a attr.Attr) attr.Attr {
@@ -85,14 +82,16 @@ func (c *Client) lookupOnce(ctx context.Context, dir rfs.InodeID, name string) (
 	return shown(a), topless, err
 }
 
-// crossBorders gives the borders in a listing their own attributes. One whose group does not answer within borderTime
-// keeps those of its stub, so that it stops no listing of its parent.
+// crossBorders gives the borders in a listing their own attributes, and waits for their groups. A stub's would not do:
+// they have the owner and the mode that the directory was born with.
 func (c *Client) crossBorders(ctx context.Context, list []attr.DirEntry) error {
 	var borders []*attr.DirEntry
 	for i := range list {
 		if e := &list[i]; e.Attr != nil && e.Attr.IsDir() {
 			if g, err := c.beyond(ctx, e.Inode); err != nil {
 				return err
+			} else if g != nil && paging.SkipsBorders(ctx) {
+				e.Attr = nil
 			} else if g != nil {
 				borders = append(borders, e)
 			}
@@ -101,13 +100,14 @@ func (c *Client) crossBorders(ctx context.Context, list []attr.DirEntry) error {
 	if len(borders) == 0 {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, borderTime)
-	defer cancel()
 	return parallel.Each(borders, statsAtOnce, func(e *attr.DirEntry) error {
-		if a, err := c.GetattrLazy(ctx, e.Inode); err == nil {
+		a, err := c.GetattrLazy(ctx, e.Inode)
+		if err == nil {
 			e.Attr = &a
+		} else if errors.Is(err, rfs.ErrStale) { // it is half removed
+			return nil
 		}
-		return nil
+		return err
 	})
 }
 

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/internal/tree/paging"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/internal/grouppb"
 	"rfs/raftmeta/metapb"
@@ -175,7 +176,9 @@ func TestAGroupThatIsDownStopsOnlyItsOwnDirectories(t *testing.T) {
 		_, err = other.Rmdir(c.CtxFor(time.Minute), rfs.RootInode, "1")
 		wantError(t, "rmdir of its border", err, rfs.ErrUnavailable)
 		metatest.Must[attr.Attr](t)(c.touch(cl, two, "g"))
-		if list, _, err := other.Readdir(c.Ctx(), rfs.RootInode, 0, 0, true); err != nil || len(list) != 2 {
+		_, _, err = other.Readdir(c.CtxFor(time.Minute), rfs.RootInode, 0, 0, true)
+		wantError(t, "listing with the attributes of its border", err, rfs.ErrUnavailable)
+		if list, _, err := other.Readdir(paging.SkipBorders(c.Ctx()), rfs.RootInode, 0, 0, true); err != nil || len(list) != 2 || list[0].Attr != nil {
 			t.Errorf("the root has %v, %v", list, err)
 		}
 		c.Start(1, true)

@@ -282,7 +282,9 @@ func (c *Client) Readdir(ctx context.Context, dir rfs.InodeID, cookie uint64, li
 	}
 	list, last, err := c.readerOf(dir).Readdir(ctx, dir, cookie, limit, plus)
 	if err == nil && plus {
-		err = c.crossBorders(ctx, list)
+		if err = c.crossBorders(ctx, list); err != nil {
+			list, last = nil, false
+		}
 	}
 	return list, last, inode("readdir", dir, err)
 }

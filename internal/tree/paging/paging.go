@@ -35,6 +35,15 @@ func Dir(ctx context.Context, read ReadDir, dir rfs.InodeID, plus bool) *Cursor[
 	}
 }
 
+type skipKey struct{}
+
+// SkipBorders returns a context whose listings have no attributes for the directories in other metadata groups, and so
+// do not wait for these groups.
+func SkipBorders(ctx context.Context) context.Context { return context.WithValue(ctx, skipKey{}, true) }
+
+// SkipsBorders reports whether ctx comes from SkipBorders.
+func SkipsBorders(ctx context.Context) bool { return ctx.Value(skipKey{}) != nil }
+
 // Hashes returns a cursor over the entries of a directory with their recorded hashes. ask sends the request for a page.
 func Hashes(ask func(*metapb.ListHashes) (*metapb.SubtreeReply, error)) *Cursor[*metapb.Hashed] {
 	return &Cursor[*metapb.Hashed]{
