@@ -27,6 +27,11 @@ type grants struct {
 	overdue map[rfs.SessionID]uint64 // for each holder, the number of the recall on which recallChanges timed out
 	rounds  sync.Map                 // for each collection that is about to begin, a channel that is closed at its end
 	calm    map[rfs.SessionID]calm   // see untilRecall
+
+	// These are explained in rests.go.
+	rests map[rfs.SessionID]rest     // of a further group
+	hurry func()                     // has a further group report soon; nil in the first
+	calls map[rfs.SessionID][]uint32 // of the first group: the groups that a session should poll
 }
 
 // A calm lasts until a session gets its next recall, or ends.
@@ -44,6 +49,11 @@ func (g *grants) step(event func(*grant.Leader)) {
 	ready := g.core.Ready()
 	for _, id := range ready.Polls {
 		g.polls.wake(id)
+		if g.hurry != nil && time.Now().After(g.rests[id].from) {
+			if owes, _ := g.core.Owes(id); owes {
+				g.hurry()
+			}
+		}
 		if c, ok := g.calm[id]; ok {
 			c.end()
 			delete(g.calm, id)
@@ -112,22 +122,23 @@ func eventOf(r grant.Recall) *metapb.Event {
 // maxEvents bounds the events of one answer, which must fit a header.
 const maxEvents = 128
 
-// poll waits for recalls that the session has not seen, or for a newer map. It returns early if ctx ends, the leader
-// asks the clients for reports, or limits is closed.
+// poll waits for recalls that the session has not seen, a newer map, or a call. It returns early if ctx ends, the
+// leader asks the clients for reports, or limits is closed.
 func (l *lead) poll(ctx context.Context, m *metapb.EventsRequest, limits <-chan struct{}) (events []*metapb.Event, epoch rfs.Epoch, alive bool) {
 	id, report := rfs.SessionID(m.GetSession()), l.reports.on(struct{}{})
 	for {
 		var news <-chan struct{}
+		var called bool
 		l.grants.step(func(core *grant.Leader) {
 			var recalls []grant.Recall
 			if recalls, alive = core.Poll(id, m.GetSeen(), m.GetRanges(), maxEvents); alive {
-				news = l.grants.polls.on(id)
+				news, called = l.grants.polls.on(id), l.grants.calls[id] != nil
 			}
 			for _, r := range recalls {
 				events = append(events, eventOf(r))
 			}
 		})
-		if epoch = l.news.told(); len(events) > 0 || !alive || epoch > rfs.Epoch(m.GetMapEpoch()) {
+		if epoch = l.news.told(); len(events) > 0 || !alive || called || epoch > rfs.Epoch(m.GetMapEpoch()) {
 			return events, epoch, alive
 		}
 		select {

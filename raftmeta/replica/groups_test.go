@@ -187,8 +187,8 @@ func TestFurtherGroupsCostTheFirstNothingForAFile(t *testing.T) {
 	})
 }
 
-func TestUnusedGroupsCostAnIdleMountNothing(t *testing.T) {
-	idle := func(groups int, used bool) (n int64) {
+func TestGroupsCostAnIdleMountNothing(t *testing.T) {
+	idle := func(groups int) (n int64) {
 		synctest.Test(t, func(t *testing.T) {
 			c := newPaced(t, groups)
 			var calls atomic.Int64
@@ -199,23 +199,19 @@ func TestUnusedGroupsCostAnIdleMountNothing(t *testing.T) {
 				}
 			}))
 			metatest.Must[rfs.SessionID](t)(cl.OpenSession(c.Ctx(), "idle", attr.Events{}))
-			for g := 0; used && g < groups; g++ {
+			for g := range groups {
 				metatest.OK(t, fillOwn(c.Ctx(), cl, c.space(fmt.Sprint(g), 0, attr.Birth{InGroup: true, Group: uint32(g)}), 0, 1, 10))
 			}
-			time.Sleep(testseed.Steps(time.Second, 5*time.Minute))
+			time.Sleep(40 * time.Second) // more than a lease
 			n = calls.Load()
 			time.Sleep(time.Minute)
 			n = calls.Load() - n
-			t.Logf("groups %d, used %v: %d requests a minute", groups, used, n)
+			t.Logf("groups %d: %d requests a minute", groups, n)
 		})
 		return n
 	}
-	if one, many := idle(1, false), idle(testseed.Steps(2, 8), false); many > one {
+	if one, many := idle(1), idle(testseed.Steps(2, 8)); many > one {
 		t.Errorf("%d requests with several groups, and %d with one", many, one)
-	}
-	if testseed.Steps(false, true) {
-		idle(1, true)
-		idle(8, true)
 	}
 }
 

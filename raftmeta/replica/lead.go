@@ -63,10 +63,12 @@ func (r *Replica) newLead(term uint64) *lead {
 	l.limiter.init(r.st)
 	l.turns.lives = r.st.HasSession
 	l.grants.core = grant.NewLeader(r.st, term, sessions)
+	l.grants.rests, l.grants.calls = map[rfs.SessionID]rest{}, map[rfs.SessionID][]uint32{}
 	o := &r.opts
 	var catchUp func(context.Context)
 	if o.number != 0 {
 		catchUp = func(ctx context.Context) { l.peers.CatchUp(ctx) }
+		l.grants.hurry = func() { l.peers.Hurry() }
 	}
 	l.keeper = keeper.New(l.ctx, keeper.Config{
 		State: r.st, Leader: l, CatchUp: catchUp, Transport: o.Transport, Log: r.log, Crowded: l.Crowded,
@@ -74,7 +76,7 @@ func (r *Replica) newLead(term uint64) *lead {
 	})
 	l.peers = peering.New(l.ctx, peering.Config{
 		Number: o.number, Term: term, State: r.st, Leader: l, Keeper: l.keeper,
-		First: o.First, Transport: o.Transport, Arena: o.Arena, Log: r.log, Round: o.TargetLease / 24,
+		First: o.First, Transport: o.Transport, Arena: o.Arena, Log: r.log, Round: o.TargetLease / 24, SessionLease: o.SessionLease,
 	})
 	r.group.Go(l.watchLeases)
 	r.group.Go(func() { l.peers.Run(l.keeper.Run) })

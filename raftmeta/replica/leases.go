@@ -79,7 +79,11 @@ func (ls *leases) end(id rfs.SessionID) {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
 	delete(ls.of, id)
-	ls.grants.step(func(core *grant.Leader) { core.Ended(id) })
+	ls.grants.step(func(core *grant.Leader) {
+		core.Ended(id)
+		delete(ls.grants.rests, id)
+		delete(ls.grants.calls, id)
+	})
 }
 
 func (ls *leases) count() int {

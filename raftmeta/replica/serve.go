@@ -428,7 +428,10 @@ func (r *Replica) serveEvents(ctx context.Context, req transport.Request, m *met
 	}
 	r.keepSlowOps(m)
 	within, limits := l.limiter.polled(m, since, newCounts)
-	wait, cancel := context.WithTimeout(ctx, min(max(within, 0), r.opts.SessionLease/3))
+	if within = min(max(within, 0), r.opts.SessionLease/3); r.opts.number != 0 {
+		l.grants.notePoll(id, within, l.settings())
+	}
+	wait, cancel := context.WithTimeout(ctx, within)
 	defer cancel()
 	events, epoch, alive := l.poll(wait, m, limits)
 	switch {
@@ -440,6 +443,7 @@ func (r *Replica) serveEvents(ctx context.Context, req transport.Request, m *met
 	rep := &metapb.Response{Events: events, MapEpoch: uint32(epoch), Lease: int64(r.opts.SessionLease)}
 	rep.OwnersLimited, rep.PurgeAge = r.st.OwnersLimited(), r.st.PurgeAge()
 	rep.Limits, rep.LimitsStamp = l.limiter.partsOf(m)
+	l.addCalls(id, rep)
 	return rep
 }
 

@@ -12,6 +12,7 @@ import (
 	"rfs"
 	"rfs/internal/base/fair"
 	"rfs/internal/base/parallel"
+	"rfs/internal/base/pause"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/internal/grouppb"
 	"rfs/raftmeta/internal/remote"
@@ -25,7 +26,7 @@ import (
 //
 //	call --> Client of the first group --route--> Client of group 3 --> group 3
 //	            | opens the session,                 | joins that session with its first request,
-//	            | renews its lease                   | and then polls for the group's recalls
+//	            | renews its lease                   | and polls for the group's recalls until it rests (rest.go)
 //
 // Invariant: all Clients are in the same session, and lose it together.
 type groups struct {
@@ -33,6 +34,8 @@ type groups struct {
 	first   *Client
 	delays  atomic.Int64 // callers of DelayNames
 	several atomic.Bool  // for HasGroups
+
+	tableVersion atomic.Uint64 // of the last answer to a poll
 
 	mu      sync.Mutex
 	further []*Client // only grows
@@ -109,20 +112,20 @@ func (gs *groups) close() {
 // follow begins a further group's part of a session. The group hears of it with the first request.
 func (c *Client) follow(first *session) {
 	s := &session{id: first.id, name: first.name, events: first.events, ctx: first.ctx, stop: first.stop}
-	s.joining, s.joined = make(chan struct{}, 1), make(chan struct{})
+	s.joining, s.joined, s.rest = make(chan struct{}, 1), make(chan struct{}), newRest()
 	c.run(s)
 }
 
 // errEnded is the answer to a request of a session that the client has left.
 var errEnded = metapb.Error(wire.OpMeta, wire.StatusSessionLost, nil)
 
-// join returns once the further group knows the session.
+// join returns once the further group knows the session. It precedes each request.
 func (c *Client) join(ctx context.Context, id rfs.SessionID) error {
 	s := c.sess.Load()
-	switch {
-	case s == nil || s.id != id:
+	if s == nil || s.id != id {
 		return errEnded
-	case s.hasJoined():
+	}
+	if pause.Signal(s.rest.used); s.hasJoined() {
 		return nil
 	}
 	select {

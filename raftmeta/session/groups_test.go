@@ -474,3 +474,69 @@ func TestTheGroupOfAnotherClusterDoesNotJoin(t *testing.T) {
 		}
 	})
 }
+
+func TestAClientThatRestsIsCalledWhenItsGroupNeedsIt(t *testing.T) {
+	withGroups(t, func(t *testing.T, c *grouped) {
+		a, b := c.session(attr.Events{Lost: func(err error) { t.Error(err) }}), c.session(attr.Events{})
+		top := c.born(a, rfs.RootInode, 1)
+		for round, meanwhile := range []func(){
+			func() {},
+			func() { c.Stop(1); c.Start(1, true) },
+			func() { c.Stop(0); time.AfterFunc(time.Minute, func() { c.Start(0, false) }) },
+		} {
+			dir := c.mkdir(a, top, fmt.Sprint(round), attr.Birth{}).Inode
+			for i := range 4 { // the directory is delegated afterwards
+				metatest.Must[attr.Attr](t)(c.touch(a, dir, fmt.Sprint(i)))
+			}
+			c.names(b, top)
+			time.Sleep(40 * time.Second)
+			meanwhile()
+			if got := c.names(b, dir); len(got) != 4 {
+				t.Errorf("round %d: %v", round, got)
+			}
+			time.Sleep(time.Second)
+		}
+		time.Sleep(40 * time.Second) // a session that the group had given up on would have ended
+	})
+}
+
+func TestAClientThatRestsHearsOfANewLimit(t *testing.T) {
+	withGroups(t, func(t *testing.T, c *grouped) {
+		cl, spec := c.session(attr.Events{}), attr.MknodSpec{Mode: attr.TypeFIFO, UID: 7}
+		top := c.born(cl, rfs.RootInode, 1)
+		for i := range 4 {
+			metatest.Must[attr.Attr](t)(cl.Mknod(c.Ctx(), top, fmt.Sprint(i), spec))
+		}
+		time.Sleep(40 * time.Second)
+		metatest.OK(t, c.admin.SetQuota(c.Ctx(), attr.UserAccount(7), attr.Quota{Files: 4}))
+		time.Sleep(2 * time.Second)
+		_, err := cl.Mknod(c.Ctx(), top, "more", spec)
+		wantError(t, "a file beyond the limit", err, rfs.ErrQuota)
+	})
+}
+
+func TestAClientThatCannotReachAGroupDoesNotBlockItForEver(t *testing.T) {
+	withGroups(t, func(t *testing.T, c *grouped) {
+		var cut atomic.Bool
+		a := c.client(func(cfg *Config) {
+			cfg.Transport = metatest.Tap(cfg.Transport, func(to transport.Addr, call metatest.Call) metatest.Call {
+				return func(ctx context.Context, op wire.Op, hdr []byte, src, dst transport.Buf) (transport.Reply, error) {
+					if to == c.Addrs()[1] && cut.Load() {
+						return transport.Reply{}, transport.ErrBroken
+					}
+					return call(ctx, op, hdr, src, dst)
+				}
+			})
+		})
+		lost := make(chan error, 1)
+		metatest.Must[rfs.SessionID](t)(a.OpenSession(c.Ctx(), "test", attr.Events{Lost: func(err error) { lost <- err }}))
+		top := c.born(a, rfs.RootInode, 1)
+		for i := range 4 {
+			metatest.Must[attr.Attr](t)(c.touch(a, top, fmt.Sprint(i)))
+		}
+		metatest.OK(t, a.Settle(c.Ctx(), top))
+		cut.Store(true)
+		c.names(c.session(attr.Events{}), top)
+		wantError(t, "the loss", <-lost, rfs.ErrSessionLost)
+	})
+}

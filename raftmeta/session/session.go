@@ -31,6 +31,7 @@ type session struct {
 
 	// In a further group, the holder of joining (capacity 1) asks to join, and closes joined when it has.
 	joining, joined chan struct{}
+	rest            rest
 }
 
 // OpenSession begins a session with a human-readable name, and starts delivering its events to ev. A client has one
@@ -190,7 +191,9 @@ func (c *Client) poll(s *session) {
 			c.addCounts(req)
 			c.addSlowOps(req)
 		}
-		req.LimitsStamp = stamp
+		if req.LimitsStamp = stamp; s.rest.once {
+			req.Wait = 0
+		}
 		rep := new(metapb.Response)
 		err := c.service.Do(ctx, wire.OpEvents, req, rep, 0)
 		switch {
@@ -213,6 +216,7 @@ func (c *Client) poll(s *session) {
 			c.trace.Answered()
 			c.service.RenewLease(s.id, until)
 			c.setLimits(rep.GetLimits())
+			c.groups.passCalls(rep)
 			if rep.GetMapEpoch() > told {
 				running.Go(func() { c.mapChanged(ctx, s, rfs.Epoch(rep.GetMapEpoch())) })
 			}
@@ -221,6 +225,9 @@ func (c *Client) poll(s *session) {
 		for _, e := range rep.GetEvents() {
 			seen = max(seen, e.GetNumber())
 			running.Go(func() { c.event(ctx, s, e) })
+		}
+		if !isFirst {
+			s.rest.afterPoll(ctx, len(rep.GetEvents()) > 0, s.lease)
 		}
 	}
 }

@@ -190,6 +190,13 @@ func (s *Machine) Table() *grouppb.Table {
 	}
 }
 
+// TableVersion returns the version of the table, or 0 if this group has none.
+func (s *Machine) TableVersion() uint64 {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	return s.cluster.groups.table.GetVersion()
+}
+
 // NewsFor returns the part of the answer to a report that the state knows. All targets refuse the sessions whose ends
 // have numbers below fenced, and only these count as ended.
 func (s *Machine) NewsFor(r *grouppb.Report, fenced uint32) *grouppb.News {

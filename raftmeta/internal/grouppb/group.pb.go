@@ -840,6 +840,7 @@ type Report struct {
 	WantsSpaces   bool           `protobuf:"varint,13,opt,name=wants_spaces,json=wantsSpaces,proto3" json:"wants_spaces,omitempty"`
 	Crowded       bool           `protobuf:"varint,14,opt,name=crowded,proto3" json:"crowded,omitempty"` // its disks are nearly full, so it refuses new names
 	Cluster       []byte         `protobuf:"bytes,15,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	Called        []uint32       `protobuf:"varint,16,rep,packed,name=called,proto3" json:"called,omitempty"` // sessions that have stopped polling the group, and should poll it
 	StockKeep     int64          `protobuf:"varint,20,opt,name=stock_keep,json=stockKeep,proto3" json:"stock_keep,omitempty"`
 	Bounds        *metapb.Policy `protobuf:"bytes,24,opt,name=bounds,proto3" json:"bounds,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -977,6 +978,13 @@ func (x *Report) GetCrowded() bool {
 func (x *Report) GetCluster() []byte {
 	if x != nil {
 		return x.Cluster
+	}
+	return nil
+}
+
+func (x *Report) GetCalled() []uint32 {
+	if x != nil {
+		return x.Called
 	}
 	return nil
 }
@@ -1120,6 +1128,59 @@ func (x *News) GetAbsent() []uint32 {
 	return nil
 }
 
+// Calls is a part of the first group's answer to a poll, if there are further groups.
+type Calls struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Groups        []uint32               `protobuf:"varint,1,rep,packed,name=groups,proto3" json:"groups,omitempty"` // that have something for the session
+	TableVersion  uint64                 `protobuf:"varint,2,opt,name=table_version,json=tableVersion,proto3" json:"table_version,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Calls) Reset() {
+	*x = Calls{}
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Calls) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Calls) ProtoMessage() {}
+
+func (x *Calls) ProtoReflect() protoreflect.Message {
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Calls.ProtoReflect.Descriptor instead.
+func (*Calls) Descriptor() ([]byte, []int) {
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *Calls) GetGroups() []uint32 {
+	if x != nil {
+		return x.Groups
+	}
+	return nil
+}
+
+func (x *Calls) GetTableVersion() uint64 {
+	if x != nil {
+		return x.TableVersion
+	}
+	return 0
+}
+
 // Followed brings a further group's copies up to date. What is missing stays as it is.
 type Followed struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1138,7 +1199,7 @@ type Followed struct {
 
 func (x *Followed) Reset() {
 	*x = Followed{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[8]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1150,7 +1211,7 @@ func (x *Followed) String() string {
 func (*Followed) ProtoMessage() {}
 
 func (x *Followed) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[8]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1163,7 +1224,7 @@ func (x *Followed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Followed.ProtoReflect.Descriptor instead.
 func (*Followed) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{8}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Followed) GetMap() []byte {
@@ -1239,7 +1300,7 @@ type OwnerLimits struct {
 
 func (x *OwnerLimits) Reset() {
 	*x = OwnerLimits{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[9]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1251,7 +1312,7 @@ func (x *OwnerLimits) String() string {
 func (*OwnerLimits) ProtoMessage() {}
 
 func (x *OwnerLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[9]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1264,7 +1325,7 @@ func (x *OwnerLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OwnerLimits.ProtoReflect.Descriptor instead.
 func (*OwnerLimits) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{9}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *OwnerLimits) GetIndex() uint64 {
@@ -1290,7 +1351,7 @@ type RateLimits struct {
 
 func (x *RateLimits) Reset() {
 	*x = RateLimits{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[10]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1302,7 +1363,7 @@ func (x *RateLimits) String() string {
 func (*RateLimits) ProtoMessage() {}
 
 func (x *RateLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[10]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1315,7 +1376,7 @@ func (x *RateLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RateLimits.ProtoReflect.Descriptor instead.
 func (*RateLimits) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{10}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *RateLimits) GetAll() []*metapb.RateLimit {
@@ -1345,7 +1406,7 @@ type Intent struct {
 
 func (x *Intent) Reset() {
 	*x = Intent{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[11]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1357,7 +1418,7 @@ func (x *Intent) String() string {
 func (*Intent) ProtoMessage() {}
 
 func (x *Intent) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[11]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1370,7 +1431,7 @@ func (x *Intent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Intent.ProtoReflect.Descriptor instead.
 func (*Intent) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{11}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Intent) GetId() uint64 {
@@ -1493,7 +1554,7 @@ type Undelete struct {
 
 func (x *Undelete) Reset() {
 	*x = Undelete{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[12]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1505,7 +1566,7 @@ func (x *Undelete) String() string {
 func (*Undelete) ProtoMessage() {}
 
 func (x *Undelete) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[12]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1518,7 +1579,7 @@ func (x *Undelete) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Undelete.ProtoReflect.Descriptor instead.
 func (*Undelete) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{12}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Undelete) GetTop() uint64 {
@@ -1561,7 +1622,7 @@ type Notice struct {
 
 func (x *Notice) Reset() {
 	*x = Notice{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[13]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1573,7 +1634,7 @@ func (x *Notice) String() string {
 func (*Notice) ProtoMessage() {}
 
 func (x *Notice) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[13]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1586,7 +1647,7 @@ func (x *Notice) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Notice.ProtoReflect.Descriptor instead.
 func (*Notice) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{13}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Notice) GetTop() uint64 {
@@ -1626,7 +1687,7 @@ type Stub struct {
 
 func (x *Stub) Reset() {
 	*x = Stub{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[14]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1638,7 +1699,7 @@ func (x *Stub) String() string {
 func (*Stub) ProtoMessage() {}
 
 func (x *Stub) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[14]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1651,7 +1712,7 @@ func (x *Stub) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Stub.ProtoReflect.Descriptor instead.
 func (*Stub) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{14}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Stub) GetOwnAccount() bool {
@@ -1711,7 +1772,7 @@ type Make struct {
 
 func (x *Make) Reset() {
 	*x = Make{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[15]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1723,7 +1784,7 @@ func (x *Make) String() string {
 func (*Make) ProtoMessage() {}
 
 func (x *Make) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[15]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1736,7 +1797,7 @@ func (x *Make) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Make.ProtoReflect.Descriptor instead.
 func (*Make) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{15}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Make) GetParent() *metapb.Attr {
@@ -1793,7 +1854,7 @@ type Delivery struct {
 
 func (x *Delivery) Reset() {
 	*x = Delivery{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[16]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1805,7 +1866,7 @@ func (x *Delivery) String() string {
 func (*Delivery) ProtoMessage() {}
 
 func (x *Delivery) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[16]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1818,7 +1879,7 @@ func (x *Delivery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Delivery.ProtoReflect.Descriptor instead.
 func (*Delivery) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{16}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Delivery) GetFrom() uint32 {
@@ -1853,7 +1914,7 @@ type Finish struct {
 
 func (x *Finish) Reset() {
 	*x = Finish{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[17]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1865,7 +1926,7 @@ func (x *Finish) String() string {
 func (*Finish) ProtoMessage() {}
 
 func (x *Finish) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[17]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1878,7 +1939,7 @@ func (x *Finish) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finish.ProtoReflect.Descriptor instead.
 func (*Finish) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{17}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Finish) GetId() uint64 {
@@ -1919,7 +1980,7 @@ type Inherited struct {
 
 func (x *Inherited) Reset() {
 	*x = Inherited{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[18]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1931,7 +1992,7 @@ func (x *Inherited) String() string {
 func (*Inherited) ProtoMessage() {}
 
 func (x *Inherited) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[18]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1944,7 +2005,7 @@ func (x *Inherited) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Inherited.ProtoReflect.Descriptor instead.
 func (*Inherited) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{18}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Inherited) GetTop() uint64 {
@@ -2065,7 +2126,7 @@ type InheritedRule struct {
 
 func (x *InheritedRule) Reset() {
 	*x = InheritedRule{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[19]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2077,7 +2138,7 @@ func (x *InheritedRule) String() string {
 func (*InheritedRule) ProtoMessage() {}
 
 func (x *InheritedRule) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[19]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2090,7 +2151,7 @@ func (x *InheritedRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InheritedRule.ProtoReflect.Descriptor instead.
 func (*InheritedRule) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{19}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *InheritedRule) GetRule() *metapb.AgeRule {
@@ -2134,7 +2195,7 @@ type InheritedStream struct {
 
 func (x *InheritedStream) Reset() {
 	*x = InheritedStream{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[20]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2146,7 +2207,7 @@ func (x *InheritedStream) String() string {
 func (*InheritedStream) ProtoMessage() {}
 
 func (x *InheritedStream) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[20]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2159,7 +2220,7 @@ func (x *InheritedStream) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InheritedStream.ProtoReflect.Descriptor instead.
 func (*InheritedStream) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{20}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *InheritedStream) GetAccount() uint64 {
@@ -2200,7 +2261,7 @@ type Inheritance struct {
 
 func (x *Inheritance) Reset() {
 	*x = Inheritance{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[21]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2212,7 +2273,7 @@ func (x *Inheritance) String() string {
 func (*Inheritance) ProtoMessage() {}
 
 func (x *Inheritance) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[21]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2225,7 +2286,7 @@ func (x *Inheritance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Inheritance.ProtoReflect.Descriptor instead.
 func (*Inheritance) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{21}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Inheritance) GetStamp() *Stamp {
@@ -2255,7 +2316,7 @@ type Stamp struct {
 
 func (x *Stamp) Reset() {
 	*x = Stamp{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[22]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2267,7 +2328,7 @@ func (x *Stamp) String() string {
 func (*Stamp) ProtoMessage() {}
 
 func (x *Stamp) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[22]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2280,7 +2341,7 @@ func (x *Stamp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Stamp.ProtoReflect.Descriptor instead.
 func (*Stamp) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{22}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Stamp) GetFrom() uint32 {
@@ -2323,7 +2384,7 @@ type Sender struct {
 
 func (x *Sender) Reset() {
 	*x = Sender{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[23]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2335,7 +2396,7 @@ func (x *Sender) String() string {
 func (*Sender) ProtoMessage() {}
 
 func (x *Sender) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[23]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2348,7 +2409,7 @@ func (x *Sender) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Sender.ProtoReflect.Descriptor instead.
 func (*Sender) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{23}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Sender) GetSettledBelow() uint64 {
@@ -2384,7 +2445,7 @@ type Adoption struct {
 
 func (x *Adoption) Reset() {
 	*x = Adoption{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[24]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2396,7 +2457,7 @@ func (x *Adoption) String() string {
 func (*Adoption) ProtoMessage() {}
 
 func (x *Adoption) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[24]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2409,7 +2470,7 @@ func (x *Adoption) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Adoption.ProtoReflect.Descriptor instead.
 func (*Adoption) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{24}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Adoption) GetDir() uint64 {
@@ -2450,7 +2511,7 @@ type Loan struct {
 
 func (x *Loan) Reset() {
 	*x = Loan{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[25]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2462,7 +2523,7 @@ func (x *Loan) String() string {
 func (*Loan) ProtoMessage() {}
 
 func (x *Loan) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[25]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2475,7 +2536,7 @@ func (x *Loan) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Loan.ProtoReflect.Descriptor instead.
 func (*Loan) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{25}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Loan) GetAccount() uint64 {
@@ -2538,7 +2599,7 @@ type Loans struct {
 
 func (x *Loans) Reset() {
 	*x = Loans{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[26]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2550,7 +2611,7 @@ func (x *Loans) String() string {
 func (*Loans) ProtoMessage() {}
 
 func (x *Loans) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[26]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2563,7 +2624,7 @@ func (x *Loans) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Loans.ProtoReflect.Descriptor instead.
 func (*Loans) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{26}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Loans) GetStamp() *Stamp {
@@ -2598,7 +2659,7 @@ type Reclaim struct {
 
 func (x *Reclaim) Reset() {
 	*x = Reclaim{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[27]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2610,7 +2671,7 @@ func (x *Reclaim) String() string {
 func (*Reclaim) ProtoMessage() {}
 
 func (x *Reclaim) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[27]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2623,7 +2684,7 @@ func (x *Reclaim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reclaim.ProtoReflect.Descriptor instead.
 func (*Reclaim) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{27}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Reclaim) GetAccount() uint64 {
@@ -2709,7 +2770,7 @@ const file_raftmeta_internal_grouppb_group_proto_rawDesc = "" +
 	"recoveries\x12\x16\n" +
 	"\x06serves\x18\x04 \x01(\bR\x06serves\x12\x16\n" +
 	"\x06closed\x18\x05 \x01(\bR\x06closed\x12%\n" +
-	"\x0eowners_limited\x18\x06 \x01(\x04R\rownersLimited\"\x98\x04\n" +
+	"\x0eowners_limited\x18\x06 \x01(\x04R\rownersLimited\"\xb0\x04\n" +
 	"\x06Report\x12$\n" +
 	"\x04self\x18\x01 \x01(\v2\x10.rfs.groups.SelfR\x04self\x12,\n" +
 	"\breplicas\x18\x02 \x03(\v2\x10.rfs.metapb.AddrR\breplicas\x12\x1f\n" +
@@ -2728,7 +2789,8 @@ const file_raftmeta_internal_grouppb_group_proto_rawDesc = "" +
 	"\flimits_stamp\x18\f \x01(\x04R\vlimitsStamp\x12!\n" +
 	"\fwants_spaces\x18\r \x01(\bR\vwantsSpaces\x12\x18\n" +
 	"\acrowded\x18\x0e \x01(\bR\acrowded\x12\x18\n" +
-	"\acluster\x18\x0f \x01(\fR\acluster\x12\x1d\n" +
+	"\acluster\x18\x0f \x01(\fR\acluster\x12\x16\n" +
+	"\x06called\x18\x10 \x03(\rR\x06called\x12\x1d\n" +
 	"\n" +
 	"stock_keep\x18\x14 \x01(\x03R\tstockKeep\x12*\n" +
 	"\x06bounds\x18\x18 \x01(\v2\x12.rfs.metapb.PolicyR\x06bounds\"\xe8\x02\n" +
@@ -2744,7 +2806,10 @@ const file_raftmeta_internal_grouppb_group_proto_rawDesc = "" +
 	"\x06spaces\x18\t \x03(\v2\x18.rfs.metapb.TargetReportR\x06spaces\x12\x18\n" +
 	"\astarved\x18\n" +
 	" \x01(\x04R\astarved\x12\x16\n" +
-	"\x06absent\x18\x18 \x03(\rR\x06absent\"\xe1\x02\n" +
+	"\x06absent\x18\x18 \x03(\rR\x06absent\"D\n" +
+	"\x05Calls\x12\x16\n" +
+	"\x06groups\x18\x01 \x03(\rR\x06groups\x12#\n" +
+	"\rtable_version\x18\x02 \x01(\x04R\ftableVersion\"\xe1\x02\n" +
 	"\bFollowed\x12\x10\n" +
 	"\x03map\x18\x01 \x01(\fR\x03map\x12%\n" +
 	"\x0emap_difference\x18\x02 \x01(\fR\rmapDifference\x12\x16\n" +
@@ -2881,7 +2946,7 @@ func file_raftmeta_internal_grouppb_group_proto_rawDescGZIP() []byte {
 }
 
 var file_raftmeta_internal_grouppb_group_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_raftmeta_internal_grouppb_group_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
+var file_raftmeta_internal_grouppb_group_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
 var file_raftmeta_internal_grouppb_group_proto_goTypes = []any{
 	(Group_State)(0),            // 0: rfs.groups.Group.State
 	(*Command)(nil),             // 1: rfs.groups.Command
@@ -2892,99 +2957,100 @@ var file_raftmeta_internal_grouppb_group_proto_goTypes = []any{
 	(*Self)(nil),                // 6: rfs.groups.Self
 	(*Report)(nil),              // 7: rfs.groups.Report
 	(*News)(nil),                // 8: rfs.groups.News
-	(*Followed)(nil),            // 9: rfs.groups.Followed
-	(*OwnerLimits)(nil),         // 10: rfs.groups.OwnerLimits
-	(*RateLimits)(nil),          // 11: rfs.groups.RateLimits
-	(*Intent)(nil),              // 12: rfs.groups.Intent
-	(*Undelete)(nil),            // 13: rfs.groups.Undelete
-	(*Notice)(nil),              // 14: rfs.groups.Notice
-	(*Stub)(nil),                // 15: rfs.groups.Stub
-	(*Make)(nil),                // 16: rfs.groups.Make
-	(*Delivery)(nil),            // 17: rfs.groups.Delivery
-	(*Finish)(nil),              // 18: rfs.groups.Finish
-	(*Inherited)(nil),           // 19: rfs.groups.Inherited
-	(*InheritedRule)(nil),       // 20: rfs.groups.InheritedRule
-	(*InheritedStream)(nil),     // 21: rfs.groups.InheritedStream
-	(*Inheritance)(nil),         // 22: rfs.groups.Inheritance
-	(*Stamp)(nil),               // 23: rfs.groups.Stamp
-	(*Sender)(nil),              // 24: rfs.groups.Sender
-	(*Adoption)(nil),            // 25: rfs.groups.Adoption
-	(*Loan)(nil),                // 26: rfs.groups.Loan
-	(*Loans)(nil),               // 27: rfs.groups.Loans
-	(*Reclaim)(nil),             // 28: rfs.groups.Reclaim
-	(*metapb.Attr)(nil),         // 29: rfs.metapb.Attr
-	(*metapb.Addr)(nil),         // 30: rfs.metapb.Addr
-	(*metapb.Policy)(nil),       // 31: rfs.metapb.Policy
-	(*metapb.TargetReport)(nil), // 32: rfs.metapb.TargetReport
-	(*metapb.Cursor)(nil),       // 33: rfs.metapb.Cursor
-	(*metapb.Quota)(nil),        // 34: rfs.metapb.Quota
-	(*metapb.RateLimit)(nil),    // 35: rfs.metapb.RateLimit
-	(*metapb.Command)(nil),      // 36: rfs.metapb.Command
-	(*metapb.Mknod)(nil),        // 37: rfs.metapb.Mknod
-	(*metapb.Amount)(nil),       // 38: rfs.metapb.Amount
-	(*metapb.Response)(nil),     // 39: rfs.metapb.Response
-	(*metapb.Trash)(nil),        // 40: rfs.metapb.Trash
-	(*metapb.AgeRule)(nil),      // 41: rfs.metapb.AgeRule
+	(*Calls)(nil),               // 9: rfs.groups.Calls
+	(*Followed)(nil),            // 10: rfs.groups.Followed
+	(*OwnerLimits)(nil),         // 11: rfs.groups.OwnerLimits
+	(*RateLimits)(nil),          // 12: rfs.groups.RateLimits
+	(*Intent)(nil),              // 13: rfs.groups.Intent
+	(*Undelete)(nil),            // 14: rfs.groups.Undelete
+	(*Notice)(nil),              // 15: rfs.groups.Notice
+	(*Stub)(nil),                // 16: rfs.groups.Stub
+	(*Make)(nil),                // 17: rfs.groups.Make
+	(*Delivery)(nil),            // 18: rfs.groups.Delivery
+	(*Finish)(nil),              // 19: rfs.groups.Finish
+	(*Inherited)(nil),           // 20: rfs.groups.Inherited
+	(*InheritedRule)(nil),       // 21: rfs.groups.InheritedRule
+	(*InheritedStream)(nil),     // 22: rfs.groups.InheritedStream
+	(*Inheritance)(nil),         // 23: rfs.groups.Inheritance
+	(*Stamp)(nil),               // 24: rfs.groups.Stamp
+	(*Sender)(nil),              // 25: rfs.groups.Sender
+	(*Adoption)(nil),            // 26: rfs.groups.Adoption
+	(*Loan)(nil),                // 27: rfs.groups.Loan
+	(*Loans)(nil),               // 28: rfs.groups.Loans
+	(*Reclaim)(nil),             // 29: rfs.groups.Reclaim
+	(*metapb.Attr)(nil),         // 30: rfs.metapb.Attr
+	(*metapb.Addr)(nil),         // 31: rfs.metapb.Addr
+	(*metapb.Policy)(nil),       // 32: rfs.metapb.Policy
+	(*metapb.TargetReport)(nil), // 33: rfs.metapb.TargetReport
+	(*metapb.Cursor)(nil),       // 34: rfs.metapb.Cursor
+	(*metapb.Quota)(nil),        // 35: rfs.metapb.Quota
+	(*metapb.RateLimit)(nil),    // 36: rfs.metapb.RateLimit
+	(*metapb.Command)(nil),      // 37: rfs.metapb.Command
+	(*metapb.Mknod)(nil),        // 38: rfs.metapb.Mknod
+	(*metapb.Amount)(nil),       // 39: rfs.metapb.Amount
+	(*metapb.Response)(nil),     // 40: rfs.metapb.Response
+	(*metapb.Trash)(nil),        // 41: rfs.metapb.Trash
+	(*metapb.AgeRule)(nil),      // 42: rfs.metapb.AgeRule
 }
 var file_raftmeta_internal_grouppb_group_proto_depIdxs = []int32{
 	4,  // 0: rfs.groups.Command.add:type_name -> rfs.groups.Group
 	5,  // 1: rfs.groups.Command.drain:type_name -> rfs.groups.Drain
 	7,  // 2: rfs.groups.Command.reported:type_name -> rfs.groups.Report
-	9,  // 3: rfs.groups.Command.followed:type_name -> rfs.groups.Followed
-	27, // 4: rfs.groups.Command.adopt:type_name -> rfs.groups.Loans
-	17, // 5: rfs.groups.Command.deliver:type_name -> rfs.groups.Delivery
-	22, // 6: rfs.groups.Command.inherit:type_name -> rfs.groups.Inheritance
-	18, // 7: rfs.groups.Command.finish:type_name -> rfs.groups.Finish
-	27, // 8: rfs.groups.Command.lend:type_name -> rfs.groups.Loans
-	26, // 9: rfs.groups.Command.exhausted:type_name -> rfs.groups.Loan
-	25, // 10: rfs.groups.Command.adopt_top:type_name -> rfs.groups.Adoption
+	10, // 3: rfs.groups.Command.followed:type_name -> rfs.groups.Followed
+	28, // 4: rfs.groups.Command.adopt:type_name -> rfs.groups.Loans
+	18, // 5: rfs.groups.Command.deliver:type_name -> rfs.groups.Delivery
+	23, // 6: rfs.groups.Command.inherit:type_name -> rfs.groups.Inheritance
+	19, // 7: rfs.groups.Command.finish:type_name -> rfs.groups.Finish
+	28, // 8: rfs.groups.Command.lend:type_name -> rfs.groups.Loans
+	27, // 9: rfs.groups.Command.exhausted:type_name -> rfs.groups.Loan
+	26, // 10: rfs.groups.Command.adopt_top:type_name -> rfs.groups.Adoption
 	7,  // 11: rfs.groups.Query.follow:type_name -> rfs.groups.Report
-	27, // 12: rfs.groups.Query.borrow:type_name -> rfs.groups.Loans
-	28, // 13: rfs.groups.Query.reclaim:type_name -> rfs.groups.Reclaim
-	29, // 14: rfs.groups.Query.keeps:type_name -> rfs.metapb.Attr
+	28, // 12: rfs.groups.Query.borrow:type_name -> rfs.groups.Loans
+	29, // 13: rfs.groups.Query.reclaim:type_name -> rfs.groups.Reclaim
+	30, // 14: rfs.groups.Query.keeps:type_name -> rfs.metapb.Attr
 	4,  // 15: rfs.groups.Table.groups:type_name -> rfs.groups.Group
 	0,  // 16: rfs.groups.Group.state:type_name -> rfs.groups.Group.State
-	30, // 17: rfs.groups.Group.replicas:type_name -> rfs.metapb.Addr
-	30, // 18: rfs.groups.Group.preferred:type_name -> rfs.metapb.Addr
+	31, // 17: rfs.groups.Group.replicas:type_name -> rfs.metapb.Addr
+	31, // 18: rfs.groups.Group.preferred:type_name -> rfs.metapb.Addr
 	6,  // 19: rfs.groups.Report.self:type_name -> rfs.groups.Self
-	30, // 20: rfs.groups.Report.replicas:type_name -> rfs.metapb.Addr
-	31, // 21: rfs.groups.Report.bounds:type_name -> rfs.metapb.Policy
+	31, // 20: rfs.groups.Report.replicas:type_name -> rfs.metapb.Addr
+	32, // 21: rfs.groups.Report.bounds:type_name -> rfs.metapb.Policy
 	3,  // 22: rfs.groups.News.table:type_name -> rfs.groups.Table
-	9,  // 23: rfs.groups.News.followed:type_name -> rfs.groups.Followed
-	32, // 24: rfs.groups.News.spaces:type_name -> rfs.metapb.TargetReport
-	33, // 25: rfs.groups.Followed.returns:type_name -> rfs.metapb.Cursor
-	10, // 26: rfs.groups.Followed.owners:type_name -> rfs.groups.OwnerLimits
-	11, // 27: rfs.groups.Followed.limits:type_name -> rfs.groups.RateLimits
-	31, // 28: rfs.groups.Followed.bounds:type_name -> rfs.metapb.Policy
-	34, // 29: rfs.groups.OwnerLimits.all:type_name -> rfs.metapb.Quota
-	35, // 30: rfs.groups.RateLimits.all:type_name -> rfs.metapb.RateLimit
-	36, // 31: rfs.groups.Intent.request:type_name -> rfs.metapb.Command
-	16, // 32: rfs.groups.Intent.make:type_name -> rfs.groups.Make
-	13, // 33: rfs.groups.Intent.undelete:type_name -> rfs.groups.Undelete
-	14, // 34: rfs.groups.Intent.notice:type_name -> rfs.groups.Notice
-	19, // 35: rfs.groups.Undelete.inherited:type_name -> rfs.groups.Inherited
-	29, // 36: rfs.groups.Make.parent:type_name -> rfs.metapb.Attr
-	37, // 37: rfs.groups.Make.op:type_name -> rfs.metapb.Mknod
-	38, // 38: rfs.groups.Make.limit:type_name -> rfs.metapb.Amount
-	19, // 39: rfs.groups.Make.inherited:type_name -> rfs.groups.Inherited
-	12, // 40: rfs.groups.Delivery.intent:type_name -> rfs.groups.Intent
-	39, // 41: rfs.groups.Finish.answer:type_name -> rfs.metapb.Response
-	38, // 42: rfs.groups.Inherited.limit:type_name -> rfs.metapb.Amount
-	40, // 43: rfs.groups.Inherited.trashes:type_name -> rfs.metapb.Trash
-	20, // 44: rfs.groups.Inherited.rules:type_name -> rfs.groups.InheritedRule
-	21, // 45: rfs.groups.Inherited.streams:type_name -> rfs.groups.InheritedStream
-	41, // 46: rfs.groups.InheritedRule.rule:type_name -> rfs.metapb.AgeRule
-	23, // 47: rfs.groups.Inheritance.stamp:type_name -> rfs.groups.Stamp
-	19, // 48: rfs.groups.Inheritance.all:type_name -> rfs.groups.Inherited
-	23, // 49: rfs.groups.Sender.inherited:type_name -> rfs.groups.Stamp
-	23, // 50: rfs.groups.Sender.lent:type_name -> rfs.groups.Stamp
-	29, // 51: rfs.groups.Adoption.top:type_name -> rfs.metapb.Attr
-	38, // 52: rfs.groups.Loan.holds:type_name -> rfs.metapb.Amount
-	38, // 53: rfs.groups.Loan.used:type_name -> rfs.metapb.Amount
-	38, // 54: rfs.groups.Loan.want:type_name -> rfs.metapb.Amount
-	38, // 55: rfs.groups.Loan.limit:type_name -> rfs.metapb.Amount
-	23, // 56: rfs.groups.Loans.stamp:type_name -> rfs.groups.Stamp
-	26, // 57: rfs.groups.Loans.all:type_name -> rfs.groups.Loan
+	10, // 23: rfs.groups.News.followed:type_name -> rfs.groups.Followed
+	33, // 24: rfs.groups.News.spaces:type_name -> rfs.metapb.TargetReport
+	34, // 25: rfs.groups.Followed.returns:type_name -> rfs.metapb.Cursor
+	11, // 26: rfs.groups.Followed.owners:type_name -> rfs.groups.OwnerLimits
+	12, // 27: rfs.groups.Followed.limits:type_name -> rfs.groups.RateLimits
+	32, // 28: rfs.groups.Followed.bounds:type_name -> rfs.metapb.Policy
+	35, // 29: rfs.groups.OwnerLimits.all:type_name -> rfs.metapb.Quota
+	36, // 30: rfs.groups.RateLimits.all:type_name -> rfs.metapb.RateLimit
+	37, // 31: rfs.groups.Intent.request:type_name -> rfs.metapb.Command
+	17, // 32: rfs.groups.Intent.make:type_name -> rfs.groups.Make
+	14, // 33: rfs.groups.Intent.undelete:type_name -> rfs.groups.Undelete
+	15, // 34: rfs.groups.Intent.notice:type_name -> rfs.groups.Notice
+	20, // 35: rfs.groups.Undelete.inherited:type_name -> rfs.groups.Inherited
+	30, // 36: rfs.groups.Make.parent:type_name -> rfs.metapb.Attr
+	38, // 37: rfs.groups.Make.op:type_name -> rfs.metapb.Mknod
+	39, // 38: rfs.groups.Make.limit:type_name -> rfs.metapb.Amount
+	20, // 39: rfs.groups.Make.inherited:type_name -> rfs.groups.Inherited
+	13, // 40: rfs.groups.Delivery.intent:type_name -> rfs.groups.Intent
+	40, // 41: rfs.groups.Finish.answer:type_name -> rfs.metapb.Response
+	39, // 42: rfs.groups.Inherited.limit:type_name -> rfs.metapb.Amount
+	41, // 43: rfs.groups.Inherited.trashes:type_name -> rfs.metapb.Trash
+	21, // 44: rfs.groups.Inherited.rules:type_name -> rfs.groups.InheritedRule
+	22, // 45: rfs.groups.Inherited.streams:type_name -> rfs.groups.InheritedStream
+	42, // 46: rfs.groups.InheritedRule.rule:type_name -> rfs.metapb.AgeRule
+	24, // 47: rfs.groups.Inheritance.stamp:type_name -> rfs.groups.Stamp
+	20, // 48: rfs.groups.Inheritance.all:type_name -> rfs.groups.Inherited
+	24, // 49: rfs.groups.Sender.inherited:type_name -> rfs.groups.Stamp
+	24, // 50: rfs.groups.Sender.lent:type_name -> rfs.groups.Stamp
+	30, // 51: rfs.groups.Adoption.top:type_name -> rfs.metapb.Attr
+	39, // 52: rfs.groups.Loan.holds:type_name -> rfs.metapb.Amount
+	39, // 53: rfs.groups.Loan.used:type_name -> rfs.metapb.Amount
+	39, // 54: rfs.groups.Loan.want:type_name -> rfs.metapb.Amount
+	39, // 55: rfs.groups.Loan.limit:type_name -> rfs.metapb.Amount
+	24, // 56: rfs.groups.Loans.stamp:type_name -> rfs.groups.Stamp
+	27, // 57: rfs.groups.Loans.all:type_name -> rfs.groups.Loan
 	58, // [58:58] is the sub-list for method output_type
 	58, // [58:58] is the sub-list for method input_type
 	58, // [58:58] is the sub-list for extension type_name
@@ -3022,8 +3088,8 @@ func file_raftmeta_internal_grouppb_group_proto_init() {
 		(*Query_GiveBack)(nil),
 		(*Query_Keeps)(nil),
 	}
-	file_raftmeta_internal_grouppb_group_proto_msgTypes[8].OneofWrappers = []any{}
-	file_raftmeta_internal_grouppb_group_proto_msgTypes[11].OneofWrappers = []any{
+	file_raftmeta_internal_grouppb_group_proto_msgTypes[9].OneofWrappers = []any{}
+	file_raftmeta_internal_grouppb_group_proto_msgTypes[12].OneofWrappers = []any{
 		(*Intent_Make)(nil),
 		(*Intent_Rmdir)(nil),
 		(*Intent_RemoveAll)(nil),
@@ -3036,7 +3102,7 @@ func file_raftmeta_internal_grouppb_group_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftmeta_internal_grouppb_group_proto_rawDesc), len(file_raftmeta_internal_grouppb_group_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   28,
+			NumMessages:   29,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -51,6 +51,7 @@ func (p *Peers) serveReport(ctx context.Context, r *grouppb.Report) *metapb.Resp
 	p.directory.note(self.GetNumber(), heard{time.Now(), self.GetServes() && !self.GetClosed() && !r.GetCrowded(), r.GetLoad(), r.GetInodes(), r.GetFreeing()})
 	p.load.now(p.Leader)
 	p.Leader.Expire(r.GetSilent())
+	p.Leader.Call(self.GetNumber(), r.GetCalled())
 
 	said := p.Keeper.Hearsay(r.GetWantsSpaces())
 	news := p.State.NewsFor(r, said.FencedBelow)

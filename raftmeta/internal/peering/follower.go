@@ -41,7 +41,11 @@ type follower struct {
 	cursor    uint32 // the first group has said of the confirmed sessions that they lived at this cursor
 	limits    uint64
 	spaced    time.Time // when the targets' space was last asked for
+	calls     map[uint32]call
 }
+
+// A call has the times at which the first group was asked to call a session that has not polled since.
+type call struct{ first, last time.Time }
 
 const (
 	// A group asks for the next block when half of one is left, and stops serving at fewNumbers. The commands under way
@@ -49,6 +53,8 @@ const (
 	wantNumbers, fewNumbers = route.BlockSize / 2, 1 << 24
 	// spaceRounds is how many rounds lie between two lists of the targets' space.
 	spaceRounds = 4
+	// callRounds is how many rounds lie between two calls of a session.
+	callRounds = 4
 	// endsAtOnce is how many sessions one command ends, which takes some milliseconds.
 	endsAtOnce = 1000
 	// yieldRounds is how many rounds lie between two attempts to hand over to the preferred leader.
@@ -87,6 +93,9 @@ func (p *Peers) CatchUp(ctx context.Context) {
 		_ = pause.Await(ctx, done) // the caller goes on with what it has
 	}
 }
+
+// Hurry has a further group report now. It does not wait.
+func (p *Peers) Hurry() { pause.Signal(p.follower.kick) }
 
 // CheckJoin refuses to let a session join a further group unless the first one knows it under the same nonce.
 func (p *Peers) CheckJoin(ctx context.Context, id uint32, nonce uint64) *metapb.Response {
@@ -136,6 +145,7 @@ func (f *follower) round() error {
 	r, sessions := f.report()
 	news := new(grouppb.News)
 	if err := f.ask(ctx, 0, &grouppb.Query{Op: &grouppb.Query_Follow{Follow: r}}, news); err != nil {
+		f.calls = nil // no client is to blame for the time without the first group
 		return err
 	}
 	table := f.table
@@ -168,7 +178,7 @@ func (f *follower) report() (_ *grouppb.Report, sessions []uint32) {
 	r := f.State.Report()
 	sessions = r.GetJoined()
 	r.Joined = slices.DeleteFunc(slices.Clone(sessions), func(id uint32) bool { return f.confirmed[id] })
-	if r.Silent = f.Leader.Silent(); !r.GetSelf().GetServes() {
+	if r.Called, r.Silent = f.callSessions(sessions); !r.GetSelf().GetServes() {
 		r.Silent = sessions // after a recovery their clients have grants and changes that the state lacks
 	}
 	r.EndedSince, r.TableVersion, r.LimitsStamp = f.cursor, f.table.GetVersion(), f.limits
@@ -178,6 +188,28 @@ func (f *follower) report() (_ *grouppb.Report, sessions []uint32) {
 		f.spaced = time.Now()
 	}
 	return r, sessions
+}
+
+// callSessions returns the sessions that the first group should call now, and those that owe an answer and have ignored
+// the calls for a lease.
+func (f *follower) callSessions(sessions []uint32) (called, silent []uint32) {
+	now, calls, late := time.Now(), map[uint32]call{}, map[uint32]bool{}
+	for _, id := range f.Leader.Wanted(sessions) {
+		x, known := f.calls[id]
+		if !known {
+			x.first = now
+		}
+		if now.Sub(x.last) >= callRounds*f.Round {
+			x.last, called = now, append(called, id)
+		}
+		if calls[id] = x; now.Sub(x.first) >= f.SessionLease {
+			late[id] = true
+		}
+	}
+	if f.calls = calls; len(late) > 0 {
+		silent = slices.DeleteFunc(f.Leader.Silent(), func(id uint32) bool { return !late[id] })
+	}
+	return called, silent
 }
 
 // copyNews proposes what the state lacks. entry is the group's own in the table.

@@ -38,6 +38,10 @@ type Leader interface {
 	keeper.Leader
 	// Silent returns the sessions that owe the answer to a recall, and have not polled for a lease.
 	Silent() []uint32
+	// Wanted returns those of the sessions that do not poll, though the group has a recall or new settings for them.
+	Wanted(sessions []uint32) []uint32
+	// Call has sessions of the first group poll a further one.
+	Call(group uint32, sessions []uint32)
 	// Expire lets the leases of sessions run out.
 	Expire(ids []uint32)
 	// RecallRoom has the sessions return what they have reserved in an account, and report what they have freed.
@@ -62,6 +66,8 @@ type Config struct {
 	Arena     metapb.Arena
 	Log       *slog.Logger
 	Round     time.Duration // between two reports of a further group
+
+	SessionLease time.Duration
 }
 
 // callTime is the timeout of a request to another group that is repeated anyway.
