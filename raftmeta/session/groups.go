@@ -99,6 +99,22 @@ func (gs *groups) setLimited(limited []fair.Limit) {
 	}
 }
 
+// maxFill is how many full caches of names a client may have in all. The groups in use then still have room after a trim.
+const maxFill = 3
+
+// trim bounds the memory of a client that has walked through many groups.
+func (gs *groups) trim() {
+	all, fill := gs.all(), 0.0
+	for _, c := range all {
+		fill += c.names.Fill()
+	}
+	if fill > maxFill {
+		for _, c := range all {
+			c.names.Trim(len(all))
+		}
+	}
+}
+
 // close ends the connections of all groups.
 func (gs *groups) close() {
 	gs.mu.Lock()

@@ -540,3 +540,27 @@ func TestAClientThatCannotReachAGroupDoesNotBlockItForEver(t *testing.T) {
 		wantError(t, "the loss", <-lost, rfs.ErrSessionLost)
 	})
 }
+
+func TestTheCachesOfAllGroupsHaveOneBound(t *testing.T) {
+	withGroups(t, func(t *testing.T, c *grouped) {
+		const names = 32
+		for range 2 {
+			metatest.Must[attr.Group](t)(c.admin.AddGroup(c.Ctx(), c.Addrs()[1]))
+		}
+		cl := c.client(func(cfg *Config) { cfg.Names = names })
+		metatest.Must[rfs.SessionID](t)(cl.OpenSession(c.Ctx(), "test", attr.Events{}))
+		for group := range uint32(5) {
+			top := c.born(cl, rfs.RootInode, group)
+			for i := range names {
+				metatest.Must[attr.Attr](t)(c.touch(cl, top, fmt.Sprint(i)))
+			}
+		}
+		c.Eventually("smaller caches", func() bool {
+			fill := 0.0
+			for _, g := range cl.groups.all() {
+				fill += g.names.Fill()
+			}
+			return fill <= maxFill
+		})
+	})
+}

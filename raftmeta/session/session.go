@@ -217,6 +217,9 @@ func (c *Client) poll(s *session) {
 			c.service.RenewLease(s.id, until)
 			c.setLimits(rep.GetLimits())
 			c.groups.passCalls(rep)
+			if len(c.groups.Members()) > maxFill {
+				running.Go(c.groups.trim)
+			}
 			if rep.GetMapEpoch() > told {
 				running.Go(func() { c.mapChanged(ctx, s, rfs.Epoch(rep.GetMapEpoch())) })
 			}

@@ -158,6 +158,20 @@ func (c *Cache) Recalled(ctx context.Context, answer *metapb.RecallDone) (answer
 	return c.releaser.recalled(ctx, answer)
 }
 
+// Fill returns the size of the cache as a share of its limits.
+func (c *Cache) Fill() float64 {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return max(float64(c.table.nameCount())/float64(c.releaser.maxNames), float64(c.table.dirCount())/maxLocalDirs)
+}
+
+// Trim shrinks the cache once, to one of n parts of its limits.
+func (c *Cache) Trim(n int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.releaser.shrinkTo(c.releaser.maxNames/n, maxLocalDirs/n)
+}
+
 // await releases mu until another caller's request is answered, or ctx ends.
 func await(ctx context.Context, mu *sync.Mutex, answered <-chan struct{}) {
 	defer trace.WaitIn(ctx, trace.Queue, "").End()

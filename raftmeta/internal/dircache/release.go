@@ -155,11 +155,13 @@ func (rl *releaser) maybeMoved(cmd *metapb.Command) {
 
 // shrink brings the table back within its limits. It first evicts names of large directories, and then gives up whole
 // directories of which the kernel caches nothing. mu is held.
-func (rl *releaser) shrink() {
-	for rl.table.nameCount() > rl.maxNames && rl.evictIdle() {
+func (rl *releaser) shrink() { rl.shrinkTo(rl.maxNames, maxLocalDirs) }
+
+func (rl *releaser) shrinkTo(names, dirs int) {
+	for rl.table.nameCount() > names && rl.evictIdle() {
 	}
 	for dir, d := range rl.table.allDirs {
-		if rl.table.nameCount() <= rl.maxNames && rl.table.dirCount() <= maxLocalDirs {
+		if rl.table.nameCount() <= names && rl.table.dirCount() <= dirs {
 			return
 		}
 		switch {
