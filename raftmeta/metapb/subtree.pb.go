@@ -1741,8 +1741,9 @@ func (x *Routes) GetAll() []*Route {
 type GetRules struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Below         [][]byte               `protobuf:"bytes,1,rep,name=below,proto3" json:"below,omitempty"`
-	Total         bool                   `protobuf:"varint,2,opt,name=total,proto3" json:"total,omitempty"` // count what the trash has in all Raft groups
-	Part          *Trash                 `protobuf:"bytes,3,opt,name=part,proto3" json:"part,omitempty"`    // from the session: asks a Raft group only for its part of this trash
+	Total         bool                   `protobuf:"varint,2,opt,name=total,proto3" json:"total,omitempty"`     // count what the trash has in all Raft groups
+	Part          *Trash                 `protobuf:"bytes,3,opt,name=part,proto3" json:"part,omitempty"`        // from the session: asks a Raft group only for its part of this trash
+	Borders       bool                   `protobuf:"varint,4,opt,name=borders,proto3" json:"borders,omitempty"` // from the session: asks only whether a directory below lies in another group; the answer is in more
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1796,6 +1797,13 @@ func (x *GetRules) GetPart() *Trash {
 		return x.Part
 	}
 	return nil
+}
+
+func (x *GetRules) GetBorders() bool {
+	if x != nil {
+		return x.Borders
+	}
+	return false
 }
 
 type SetTrash struct {
@@ -2797,11 +2805,12 @@ const file_raftmeta_metapb_subtree_proto_rawDesc = "" +
 	"\anumbers\x18\x02 \x03(\x04R\anumbers\x12\x14\n" +
 	"\x05inode\x18\x03 \x01(\x04R\x05inode\"-\n" +
 	"\x06Routes\x12#\n" +
-	"\x03all\x18\x01 \x03(\v2\x11.rfs.metapb.RouteR\x03all\"]\n" +
+	"\x03all\x18\x01 \x03(\v2\x11.rfs.metapb.RouteR\x03all\"w\n" +
 	"\bGetRules\x12\x14\n" +
 	"\x05below\x18\x01 \x03(\fR\x05below\x12\x14\n" +
 	"\x05total\x18\x02 \x01(\bR\x05total\x12%\n" +
-	"\x04part\x18\x03 \x01(\v2\x11.rfs.metapb.TrashR\x04part\"\x1e\n" +
+	"\x04part\x18\x03 \x01(\v2\x11.rfs.metapb.TrashR\x04part\x12\x18\n" +
+	"\aborders\x18\x04 \x01(\bR\aborders\"\x1e\n" +
 	"\bSetTrash\x12\x12\n" +
 	"\x04keep\x18\x01 \x01(\x03R\x04keep\"\xef\x01\n" +
 	"\x05Trash\x12\x18\n" +

@@ -15,6 +15,7 @@ import (
 	"rfs/internal/base/parallel"
 	"rfs/internal/tree/paging"
 	"rfs/raftmeta/attr"
+	"rfs/raftmeta/internal/remote"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"
 )
@@ -117,6 +118,24 @@ func (c *Client) wholePath(ctx context.Context, inGroup string) (string, error) 
 		dir, whole = a.Parent, path.Join(name, whole)
 	}
 	return "/" + whole, err
+}
+
+// AccountsBelow returns a part of Accounts with all quotas at and below a directory. It asks other Raft groups only if
+// the directory has a border below it.
+func (c *Client) AccountsBelow(ctx context.Context, dir rfs.InodeID) ([]attr.Account, error) {
+	op := &metapb.SubtreeQuery_GetRules{GetRules: &metapb.GetRules{Borders: true}}
+	rep, err := c.askGroup(ctx, &metapb.SubtreeQuery{Dir: uint64(dir), Op: op})
+	if rep.GetMore() || remote.IsAnswer(err) { // an early release knows no such query
+		return c.Accounts(ctx)
+	}
+	var all []attr.Account
+	if err == nil {
+		c, err = c.in(ctx, dir)
+	}
+	if err == nil {
+		all, err = c.accounts(ctx, 0)
+	}
+	return all, failed(err, "list the quotas")
 }
 
 // listHashes returns a page of a ListHashes.

@@ -155,6 +155,22 @@ func TestAGroupThatIsDownIsNoEmptyTree(t *testing.T) {
 	})
 }
 
+func TestTheQuotasOfATreeInOneGroupNeedNoOther(t *testing.T) {
+	withGroups(t, func(t *testing.T, c *grouped) {
+		cl := c.promptSession()
+		dir := c.born(cl, rfs.RootInode, 1)
+		metatest.OK(t, c.admin.SetQuota(c.Ctx(), dir, attr.Quota{}))
+		metatest.OK(t, c.admin.SetQuota(c.Ctx(), c.born(cl, rfs.RootInode, 2), attr.Quota{}))
+		if all := metatest.Must[[]attr.Account](t)(c.admin.AccountsBelow(c.Ctx(), rfs.RootInode)); len(all) != 2 {
+			t.Errorf("the root has the quotas %v", all)
+		}
+		c.Stop(2)
+		if all := metatest.Must[[]attr.Account](t)(c.admin.AccountsBelow(c.Ctx(), dir)); len(all) != 1 || all[0].Dir != dir {
+			t.Errorf("the directory has the quotas %v", all)
+		}
+	})
+}
+
 func TestAWalkAsksForNoStub(t *testing.T) {
 	withGroups(t, func(t *testing.T, c *grouped) {
 		maker := c.session(attr.Events{})

@@ -83,9 +83,9 @@ func (r reader) removedTop(ino rfs.InodeID) (*Inode, error) {
 	return n, err
 }
 
-// hasParts reports whether other groups may have ghosts of the trash of an account.
-func (r reader) hasParts(gs groups, account rfs.InodeID) (has bool, _ error) {
-	if !gs.several() || !gs.owns(account) {
+// reachesOut reports whether other groups may have files or ghosts at or below a directory.
+func (r reader) reachesOut(gs groups, dir rfs.InodeID) (has bool, _ error) {
+	if !gs.several() || !gs.owns(dir) {
 		return gs.several(), nil
 	}
 	known := map[rfs.InodeID]*pathNode{}
@@ -95,7 +95,7 @@ func (r reader) hasParts(gs groups, account rfs.InodeID) (has bool, _ error) {
 			return true, err
 		}
 		at, err := r.pathOrNearest(n.Parent, known)
-		has = at.isWithin(account)
+		has = at.isWithin(dir)
 		return !has, err
 	})
 	return has, err

@@ -92,9 +92,13 @@ func (s *Machine) askSubtree(q *metapb.SubtreeQuery) (*metapb.Response, error) {
 		if op.GetRules.GetPart() != nil && q.GetCaller() == nil {
 			return v.partOfTrash(op.GetRules.GetPart())
 		}
+		if op.GetRules.GetBorders() && q.GetCaller() == nil {
+			has, err := v.reachesOut(s.groupsNow(), top.Inode)
+			return &metapb.Response{Subtree: &metapb.SubtreeReply{More: has}}, err
+		}
 		rep, err := rulesAt(v, top, op.GetRules)
 		if bin := rep.GetSubtree().GetTrash(); bin != nil && op.GetRules.GetTotal() && err == nil {
-			rep.Subtree.More, err = v.hasParts(s.groupsNow(), rfs.InodeID(bin.GetAccount()))
+			rep.Subtree.More, err = v.reachesOut(s.groupsNow(), rfs.InodeID(bin.GetAccount()))
 		}
 		return rep, err
 	case *metapb.SubtreeQuery_ListSnapshots:

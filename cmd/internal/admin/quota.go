@@ -157,9 +157,11 @@ func SizeOfTree(ctx context.Context, fs *Files, p string) ([]TreeSize, error) {
 	if err != nil {
 		return nil, err
 	}
-	as, err := fs.Cluster.Meta.Accounts(ctx)
-	if err != nil {
-		return nil, err
+	var as []attr.Account
+	if a.IsDir() && !attr.IsSnapshot(a.Inode) {
+		if as, err = fs.Cluster.Meta.AccountsBelow(ctx, a.Inode); err != nil {
+			return nil, err
+		}
 	}
 	sum, err := control.SumOf(ctx, fs.FS, as, &a)
 	return []TreeSize{{Path: p, Quota: sum}}, err

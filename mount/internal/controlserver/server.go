@@ -40,6 +40,7 @@ type Meta interface {
 	recorder.Meta
 	Usage(ctx context.Context, account rfs.InodeID) (attr.Account, error)
 	Accounts(ctx context.Context) ([]attr.Account, error)
+	AccountsBelow(ctx context.Context, dir rfs.InodeID) ([]attr.Account, error)
 	Limited(of attr.Accounts) attr.Accounts
 	GroupOf(ctx context.Context, ino rfs.InodeID) (uint32, error)
 	Jobs(ctx context.Context, name string) ([]attr.JobSpace, error)
