@@ -141,7 +141,7 @@ type stageCopy struct {
 }
 
 func (c *stageCopy) options() plan.Options {
-	o := plan.Options{Durable: true, Jobs: cmp.Or(c.Jobs, 4), MaxPath: maxPath}
+	o := plan.Options{Durable: true, SplitsLinks: true, Jobs: cmp.Or(c.Jobs, 4), MaxPath: maxPath}
 	o.Keep = plan.Keep{Owners: access.KeepsOwners(), HardLinks: !InS3(c.To), Specials: !InS3(c.To), StripsACLs: true, StripsXattrs: true}
 	o.Report = func(s *plan.Step) {
 		if s.Err != nil {

@@ -34,7 +34,11 @@ func (c *stageCopy) seal(ctx context.Context, mine []*plan.Step) error {
 		return err
 	}
 	if c.up == nil {
+		links := plan.Select(c.plan.Steps, func(s *plan.Step) bool { return s.First != nil })
 		c.plan.MakeOthers(ctx, c.plan.Steps)
+		if err := c.copyInto(ctx, done, plan.Select(links, (*plan.Step).Carries)); err != nil {
+			return err
+		}
 		c.plan.SealDirs(ctx, plan.Select(c.plan.Steps, func(s *plan.Step) bool { return s.Dst() != "." }))
 		err = c.syncAll()
 	}
@@ -175,8 +179,13 @@ func (c *stageCopy) copyMissing(ctx context.Context, done map[string]Entry, shar
 			missing = append(missing, n)
 		}
 	}
-	err := c.files(ctx, missing)
-	for _, n := range missing {
+	return c.copyInto(ctx, done, missing)
+}
+
+// copyInto copies files, and adds their entries to done.
+func (c *stageCopy) copyInto(ctx context.Context, done map[string]Entry, files []*plan.Step) error {
+	err := c.files(ctx, files)
+	for _, n := range files {
 		done[n.Dst()] = c.journal.done[n.Dst()]
 	}
 	return err

@@ -63,6 +63,9 @@ says 0 '750 1234' stat -c '%a %u' job/mine/run/ranks
 as mkdir all/mine/run/{a,ranks/a} job/mine/run/{b,ranks/b}
 says 0 0 eval 'user stat all/mine/run/{a,b} | grep -c "in metadata group 1" || true'
 says 0 1 eval 'user stat all/mine/run/ranks/{a,b} | grep -c "in metadata group 1"'
+as mkdir -p all/mine/in/{a,b}; as cp /etc/passwd all/mine/in/a/f; as ln all/mine/in/{a,b}/f
+RFS_JOB_DIR=/mnt/all/mine/run/ranks user job stage-in -q ranks /mnt/all/mine/in .
+cmp /etc/passwd job/mine/run/ranks/a/f; cmp /etc/passwd job/mine/run/ranks/b/f
 `
 
 func TestAUserSpreadsADirectory(t *testing.T) {

@@ -54,6 +54,9 @@ type Options struct {
 	// TrustsSnapshots allows removing directories that a snapshot lacks, even if the snapshot's live directory is
 	// unknown: see protect.go.
 	TrustsSnapshots bool
+	// SplitsLinks makes a file of its own of a hard link that fails with EXDEV. MakeOthers leaves a regular one pending,
+	// for a Carrier.
+	SplitsLinks bool
 	// LeavesDirs keeps the attributes of the directories that the destination has already.
 	LeavesDirs bool
 	// OpensDirs gives a new directory its attributes at once. Otherwise only its owner can use it until it is sealed.

@@ -113,7 +113,14 @@ func (p *Plan) MakeOthers(ctx context.Context, all []*Step) {
 			return s.Action != "" && s.Want.Exists() && !s.Want.IsDir() && !s.Carries() && (s.First != nil) == links
 		}
 		p.each(ctx, Select(all, isDue), func(s *Step) {
-			if err := p.MakeName(ctx, s); s.Passed {
+			err := p.MakeName(ctx, s)
+			if links && p.SplitsLinks && errors.Is(err, syscall.EXDEV) {
+				if s.First = nil; s.Carries() {
+					return
+				}
+				err = p.MakeName(ctx, s)
+			}
+			if s.Passed {
 				p.skip(s.From.Show(s.Src()), Special(s.Want.Mode))
 			} else {
 				p.Done(ctx, s, err)
