@@ -51,7 +51,7 @@ func diff(v visitor, top *Inode, op *metapb.Diff, budget int) (*metapb.Response,
 	case !isReadable(from):
 		return noSnapshot(op.GetFrom()), nil
 	case len(op.GetTo()) == 0:
-		if no, err := v.refuseDivided(account); no != nil || err != nil {
+		if no, err := v.refuseDivided(account, &v); no != nil || err != nil {
 			return no, err
 		}
 	case !isReadable(to):

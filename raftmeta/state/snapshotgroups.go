@@ -1,6 +1,10 @@
 package state
 
 import (
+	"bytes"
+	"fmt"
+	"slices"
+
 	"rfs"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
@@ -10,27 +14,46 @@ import (
 // A snapshot is an index of one Raft group's log. So an account can have one only while all its files are in its own
 // group. A top with an account of its own is left out, like any inner account. No snapshot has a stub.
 
-// refuseDivided refuses a snapshot of an account that has files in another group.
-func (r reader) refuseDivided(account rfs.InodeID) (*metapb.Response, error) {
+// refuseDivided refuses a snapshot of an account that has files in another group. asker is nil if the answer is
+// stored for all to read.
+func (r reader) refuseDivided(account rfs.InodeID, asker *visitor) (*metapb.Response, error) {
 	stub, err := r.divider(account)
 	if stub == 0 || err != nil {
 		return nil, err
 	}
-	return metapb.Refuse(wire.StatusUnsupported, "its directory %v is in another metadata group, and a snapshot covers only one: give that directory a quota of its own (rfs quota set)", stub), nil
+	name := stub.String()
+	if asker != nil {
+		if path := asker.pathBelow(account, stub); path != nil {
+			name = fmt.Sprintf("%.255q", path)
+		}
+	}
+	return metapb.Refuse(wire.StatusUnsupported, "its directory %s is in another metadata group, and a snapshot covers only one: give that directory a quota of its own (rfs quota set)", name), nil
 }
 
-func (t *Tx) whole(account rfs.InodeID) *metapb.Response {
-	no, err := t.refuseDivided(account)
+// pathBelow returns the path from top to a directory, or nil unless the caller can find that by listings.
+func (v visitor) pathBelow(top, dir rfs.InodeID) (path []byte) {
+	at, _ := v.pathNode(dir, map[rfs.InodeID]*pathNode{}) // an error of the store counts as a denial
+	for ; at != nil && at.dir != top && at.up != nil; at = at.up {
+		if up, _ := v.node(at.up.dir); up == nil || !v.mayList(up) {
+			return nil
+		}
+		path = slices.Concat([]byte("/"), at.name, path)
+	}
+	return bytes.TrimPrefix(path, []byte("/"))
+}
+
+func (t *Tx) whole(account rfs.InodeID, asker *visitor) *metapb.Response {
+	no, err := t.refuseDivided(account, asker)
 	t.fail(err)
 	return no
 }
 
 // maySchedule refuses a schedule for an account that has, or is meant to get, files in other groups.
-func (t *Tx) maySchedule(dir *Inode) *metapb.Response {
+func (t *Tx) maySchedule(v visitor, dir *Inode) *metapb.Response {
 	if dir.role == spread {
 		return metapb.Refuse(wire.StatusUnsupported, "it is spread over the metadata groups, and a snapshot covers only one")
 	}
-	return t.whole(dir.Inode)
+	return t.whole(dir.Inode, &v)
 }
 
 // mayDivide refuses a border in an account whose schedule it would stop.

@@ -62,7 +62,11 @@ func (ss *snapshots) create(t *Tx, v visitor, dir *Inode, op *metapb.CreateSnaps
 			s.User = new(dir.UID)
 		}
 	}
-	no := t.whole(dir.Inode)
+	asker := &v
+	if s.Scheduled {
+		asker = nil
+	}
+	no := t.whole(dir.Inode, asker)
 	switch {
 	case no != nil:
 	case attr.CheckName(s.Name) != wire.StatusOK:
@@ -200,7 +204,7 @@ func (ss *snapshots) takeSnapshot(t *Tx, account rfs.InodeID, failure string) {
 		return
 	}
 	set, s := ss.catalog.setOf(t, account), all[len(all)-1]
-	if failure = cmp.Or(failure, t.whole(account).GetDetail()); failure != "" {
+	if failure = cmp.Or(failure, t.whole(account, nil).GetDetail()); failure != "" {
 		set.Failed, set.Failure = s.GetName(), failure
 		ss.catalog.forget(account, len(all)-1)
 		return
@@ -259,7 +263,7 @@ func (ss *snapshots) setRule(t *Tx, v visitor, dir *Inode, cmd *metapb.SubtreeCo
 	if no := ss.mayHaveRule(dir.Inode, cmd); no != nil {
 		return no
 	}
-	if no := t.maySchedule(dir); no != nil && op.GetEvery() > 0 && !sameSchedule(op, old) {
+	if no := t.maySchedule(v, dir); no != nil && op.GetEvery() > 0 && !sameSchedule(op, old) {
 		return no
 	}
 	set, rule := ss.catalog.setOf(t, dir.Inode), proto.CloneOf(op)

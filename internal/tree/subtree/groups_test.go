@@ -407,7 +407,9 @@ func TestAnAccountInSeveralGroupsHasNoSnapshots(t *testing.T) {
 		must(root.CreateSnapshot(s.ctx, "beside a spread directory"))
 		s.make("a/1")
 		_, err := root.CreateSnapshot(s.ctx, "")
-		refused("snapshot", err)
+		if refused("snapshot", err); !strings.Contains(fmt.Sprint(err), `directory "a"`) {
+			s.Errorf("the refusal lacks the path: %v", err)
+		}
 		refused("schedule", root.SetSnapshotRule(s.ctx, schedule))
 		refused("diff", root.Diff(s.ctx, "before", "", func(*metapb.SubtreeReply) error { return nil }))
 		must(s.meta.CreateJob(s.ctx, attr.JobSpec{Name: "wide", Birth: attr.Birth{Spread: true}}))
