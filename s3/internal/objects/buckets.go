@@ -14,6 +14,8 @@ import (
 	"github.com/versity/versitygw/s3err"
 
 	"rfs"
+	"rfs/internal/base/parallel"
+	"rfs/internal/tree/paging"
 	"rfs/internal/tree/permit"
 	"rfs/raftmeta/attr"
 )
@@ -39,15 +41,7 @@ func (s *Store) Buckets(ctx context.Context, u *User) (all []BucketInfo, err err
 	if u.Space == 0 {
 		root, err := s.root(ctx, u, permit.Read, permit.Search)
 		if err == nil {
-			err = s.each(ctx, root.top.Inode, true, func(e *attr.DirEntry) bool {
-				if !e.Attr.IsDir() || !isBucketName(e.Name) || strings.HasPrefix(e.Name, JobPrefix) {
-					return true
-				}
-				if _, err := root.listable(ctx, e); err == nil {
-					all = append(all, BucketInfo{e.Name, time.Unix(0, e.Attr.Btime)})
-				}
-				return true
-			})
+			all, err = root.appendBuckets(ctx, all)
 		}
 		if err != nil && !errors.Is(err, rfs.ErrAccess) {
 			return nil, err
@@ -55,6 +49,46 @@ func (s *Store) Buckets(ctx context.Context, u *User) (all []BucketInfo, err err
 	}
 	slices.SortFunc(all, func(a, b BucketInfo) int { return cmp.Compare(a.Name, b.Name) })
 	return all, nil
+}
+
+const (
+	// borderTime is how long the list of buckets waits for those in other metadata groups. An election is shorter.
+	borderTime = 5 * time.Second
+	// bordersAtOnce is how many of them it asks for in parallel.
+	bordersAtOnce = 64
+)
+
+// appendBuckets appends the directories in b that the user may list. One whose metadata group does not answer counts as
+// such, so that it neither stops the list nor seems to be gone. The user can read its name in b anyway.
+func (b *Bucket) appendBuckets(ctx context.Context, all []BucketInfo) ([]BucketInfo, error) {
+	var borders []attr.DirEntry
+	if err := b.s.each(paging.SkipBorders(ctx), b.top.Inode, true, func(e *attr.DirEntry) bool {
+		if e.Type != attr.TypeDir || !isBucketName(e.Name) || strings.HasPrefix(e.Name, JobPrefix) {
+			return true
+		}
+		if e.Attr == nil {
+			borders = append(borders, *e)
+		} else if dir, err := b.listable(ctx, e); err == nil {
+			all = append(all, BucketInfo{e.Name, time.Unix(0, dir.Btime)})
+		}
+		return true
+	}); err != nil {
+		return all, err
+	}
+	limited, cancel := context.WithTimeout(ctx, borderTime)
+	defer cancel()
+	more := make([]BucketInfo, len(borders))
+	_ = parallel.For(len(borders), bordersAtOnce, func(i int) error { // each bucket has an outcome of its own
+		dir, err := b.s.FS.Getattr(limited, borders[i].Inode)
+		if err == nil {
+			err = b.may(limited, &dir, permit.Read, permit.Search)
+		}
+		if !errors.Is(err, rfs.ErrAccess) && !isMissing(err) {
+			more[i] = BucketInfo{borders[i].Name, time.Unix(0, dir.Btime)}
+		}
+		return nil
+	})
+	return append(all, slices.DeleteFunc(more, func(x BucketInfo) bool { return x.Name == "" })...), ctx.Err()
 }
 
 // root returns the directory that holds the buckets, and checks that the user has the given permissions on it.

@@ -108,3 +108,41 @@ func testObjectsCrossBorders(t *testing.T) {
 	check(errors.Join(b.Delete(ctx, listed...)...))
 	check(b.Remove(ctx))
 }
+
+func TestAGroupThatIsDownStopsNoListOfBuckets(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx := context.Background()
+		check := func(err error) {
+			if t.Helper(); err != nil {
+				t.Fatal(err)
+			}
+		}
+		dev, err := node.Dev(config.WithSockets(ctx, simnet.Steady()), node.DevOptions{Targets: 2, Scheme: "replica:2", Slots: 1})
+		check(err)
+		defer dev.Close()
+		c, err := dev.Connect()
+		check(err)
+		defer c.Close()
+		first, err := c.Meta.Groups(ctx)
+		check(err)
+		for i, name := range []string{"down", "works"} {
+			g, err := c.Meta.AddGroup(ctx, first[0].Replicas[i])
+			check(err)
+			maker, err := dev.Connect()
+			check(err)
+			fs, err := maker.Files(ctx)
+			check(err)
+			_, err = fs.Mknod(ctx, rfs.RootInode, name, attr.MknodSpec{Mode: attr.TypeDir | 0o700, Birth: attr.Birth{InGroup: true, Group: g.Number}})
+			check(errors.Join(err, fs.Close(ctx), maker.Close()))
+		}
+		check(dev.StopMeta(0))
+		fs, err := c.Files(ctx)
+		check(err)
+		defer fs.Close(ctx)
+		s := &Store{FS: resume.New(fs, false, nil, slog.New(slog.DiscardHandler)), Meta: c.Meta, Root: "/"}
+		defer s.FS.Stop()
+		if all, err := s.Buckets(ctx, superuser); len(all) != 2 || err != nil {
+			t.Errorf("the buckets are %v, %v", all, err)
+		}
+	})
+}
