@@ -8,6 +8,7 @@ import (
 	"io"
 	"maps"
 	"path"
+	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -33,7 +34,7 @@ type retention struct {
 
 // beginRetention returns nil for a run without a trash.
 func (c *cluster) beginRetention(ctx context.Context) (p *retention, err error) {
-	if c.seed%4 != 1 || c.version() < placement.Version4 || c.isGrouped() {
+	if c.seed%4 != 1 || c.version() < placement.Version4 {
 		return nil, nil
 	}
 	p = &retention{root: &subtree.Scope{Service: c.admin, Dir: rfs.RootInode, IsDir: true}}
@@ -81,7 +82,7 @@ func (c *cluster) endRetention(ctx context.Context, p *retention, w *worker) err
 	if p == nil {
 		return nil
 	}
-	if err := p.checkStream(ctx); err != nil {
+	if err := p.checkStream(ctx, c.space); err != nil {
 		return err
 	}
 	if err := c.checkTrash(ctx, p, w); err != nil {
@@ -93,7 +94,7 @@ func (c *cluster) endRetention(ctx context.Context, p *retention, w *worker) err
 
 // checkStream checks that applying the stream's changes to the initial scan yields the current tree. It need not
 // handle renamed directories, because no run renames one.
-func (p *retention) checkStream(ctx context.Context) error {
+func (p *retention) checkStream(ctx context.Context, space rfs.InodeID) error {
 	for {
 		quiet, cancel := context.WithTimeout(ctx, 10*time.Second)
 		changes, err := p.watcher.Next(quiet)
@@ -110,7 +111,9 @@ func (p *retention) checkStream(ctx context.Context) error {
 			case x.Inode != had:
 				return fmt.Errorf("the stream has %+v, and that name stands for %v", x, had)
 			case x.Kind&(unix.IN_DELETE|unix.IN_MOVED_FROM) != 0:
-				delete(p.tree, x.Path)
+				maps.DeleteFunc(p.tree, func(name string, _ rfs.InodeID) bool { // the end of a space is one change
+					return name == x.Path || x.Inode == space && strings.HasPrefix(name, x.Path+"/")
+				})
 			}
 		}
 	}
