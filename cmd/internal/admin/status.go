@@ -197,7 +197,7 @@ func (s Status) Show(w io.Writer) {
 			t.AppendRow([]any{"-", "no answer", r.Addr.Address})
 			continue
 		}
-		t.AppendRow([]any{r.ID, r.Role, r.Addr.Address, r.Term, r.Commit, r.Lag(), r.Sessions, r.Inodes})
+		t.AppendRow([]any{r.ID, r.Role, r.Addr.Address, r.Term, r.Commit, overview.Lag(r, s.Replicas), r.Sessions, r.Inodes})
 	}
 	t.Render()
 	if len(s.Groups) > 0 {

@@ -45,7 +45,7 @@ var page = sync.OnceValue(func() *template.Template {
 	return template.Must(template.New("page").Funcs(template.FuncMap{
 		"style": func() template.CSS { return template.CSS(style) }, //nolint:gosec // it is a part of the program
 		"bytes": cli.Bytes, "rate": ByteRate, "text": cli.Name, "percent": percent, "line": line,
-		"calls": CallRate, "count": count, "roughly": roughly,
+		"calls": CallRate, "count": count, "roughly": roughly, "lag": Lag,
 	}).Parse(pageText))
 })
 

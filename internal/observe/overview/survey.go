@@ -61,3 +61,14 @@ func leaderless(all []attr.ReplicaStatus) error {
 	}
 	return fmt.Errorf("no metadata replica answers (the first: %s): %w", all[0].Error, rfs.ErrUnavailable)
 }
+
+// Lag counts the entries that a replica has not applied, of those that any replica of its group knows to be committed.
+// A replica that is cut off, or catches up, does not know of them itself.
+func Lag(r attr.ReplicaStatus, group []attr.ReplicaStatus) uint64 {
+	for i := range group {
+		if group[i].Cluster == r.Cluster {
+			r.Commit = max(r.Commit, group[i].Commit)
+		}
+	}
+	return r.Lag()
+}
