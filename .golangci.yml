@@ -1,6 +1,6 @@
 version: "2"
 run:
-  timeout: 15m
+  timeout: 60m # with empty caches, loading compiles every package and its tests
 linters:
   default: standard # errcheck, govet, ineffassign, staticcheck, unused
   enable:
