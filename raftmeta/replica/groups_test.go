@@ -51,8 +51,8 @@ func newPaced(t *testing.T, groups int) *paced {
 			from := r.st.Summary()
 			return func() {
 				to := r.st.Summary()
-				entries, made := time.Duration(to.Index-from.Index), time.Duration(to.Counters.Inodes-from.Counters.Inodes)
-				owed = entries*commandTime + max(made-entries, 0)*changeTime
+				entries, made := int64(to.Index-from.Index), int64(to.Counters.Inodes-from.Counters.Inodes)
+				owed = time.Duration(entries)*commandTime + time.Duration(max(made-entries, 0))*changeTime
 			}
 		}
 	})

@@ -44,13 +44,3 @@ func (c *Client) isNext() bool {
 	}
 	return true
 }
-
-// flush waits until all groups have all changes of the session.
-func (c *Client) flush(ctx context.Context) error {
-	for _, g := range c.groups.Members() {
-		if err := g.backlog.Flush(ctx); err != nil {
-			return err
-		}
-	}
-	return nil
-}
