@@ -1,6 +1,7 @@
 package session
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -117,6 +118,19 @@ func (c *Client) keepBorder(dir rfs.InodeID, name string, top *attr.Attr) time.D
 		return min(life, c.names.Kernel.KeepStub(dir, name, top.Inode))
 	}
 	return 0
+}
+
+// leaveBorder prepares an rmdir. If the name is known to be a border, its group then need not recall it from this client.
+func (c *Client) leaveBorder(ctx context.Context, dir rfs.InodeID, name string) error {
+	if len(c.groups.Members()) == 1 {
+		return nil
+	}
+	parent := c.For(dir)
+	sub := cmp.Or(c.checked(ctx).Inode, parent.names.Subdirectory(dir, name))
+	if g := c.For(sub); sub != 0 && g != parent {
+		return g.names.LeaveEmpty(ctx, sub)
+	}
+	return nil
 }
 
 // together returns the Client for a change that names several inodes, or rfs.ErrCrossDevice if they lie in different

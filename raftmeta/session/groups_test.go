@@ -10,6 +10,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"rfs"
 	"rfs/internal/tree/paging"
 	"rfs/raftmeta/attr"
@@ -562,5 +564,36 @@ func TestTheCachesOfAllGroupsHaveOneBound(t *testing.T) {
 			}
 			return fill <= maxFill
 		})
+	})
+}
+
+// A recall would wait until the kernel has forgotten the directory's attributes.
+func TestTheRemovalOfABorderRecallsNothingFromItsClient(t *testing.T) {
+	withGroups(t, func(t *testing.T, c *grouped) {
+		var recalls atomic.Int64
+		cl := c.client(func(cfg *Config) {
+			cfg.Transport = metatest.Tap(cfg.Transport, func(_ transport.Addr, call metatest.Call) metatest.Call {
+				return func(ctx context.Context, op wire.Op, hdr []byte, src, dst transport.Buf) (transport.Reply, error) {
+					reply, err := call(ctx, op, hdr, src, dst)
+					if rep := new(metapb.Response); op == wire.OpEvents && proto.Unmarshal(reply.Header, rep) == nil {
+						recalls.Add(int64(len(rep.GetEvents())))
+					}
+					return reply, err
+				}
+			})
+		})
+		metatest.Must[rfs.SessionID](t)(cl.OpenSession(c.Ctx(), "test", attr.Events{}))
+		top := c.born(cl, rfs.RootInode, 1)
+		for range 4 {
+			metatest.Must[attr.Attr](t)(c.touch(cl, top, "f"))
+			metatest.Must[attr.Attr](t)(cl.Unlink(c.Ctx(), top, "f"))
+		}
+		if cl.KeepAttr(new(metatest.Must[attr.Attr](t)(cl.Getattr(c.Ctx(), top)))) == 0 {
+			t.Fatal("the directory is not delegated")
+		}
+		metatest.Must[attr.Attr](t)(cl.Rmdir(WithChecked(c.Ctx(), Checked{Inode: top}), rfs.RootInode, "1"))
+		if n := recalls.Load(); n > 0 {
+			t.Errorf("%d recalls", n)
+		}
 	})
 }

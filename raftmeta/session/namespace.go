@@ -212,7 +212,10 @@ func (c *Client) Unlink(ctx context.Context, dir rfs.InodeID, n string) (attr.At
 
 // Rmdir removes an empty directory, and returns its last attributes.
 func (c *Client) Rmdir(ctx context.Context, dir rfs.InodeID, n string) (attr.Attr, error) {
-	c, err := c.toChange(ctx, dir)
+	err := c.leaveBorder(ctx, dir, n)
+	if err == nil {
+		c, err = c.toChange(ctx, dir)
+	}
 	if err != nil {
 		return attr.Attr{}, entry("rmdir", dir, n, err)
 	}

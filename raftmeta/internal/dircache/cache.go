@@ -158,6 +158,22 @@ func (c *Cache) Recalled(ctx context.Context, answer *metapb.RecallDone) (answer
 	return c.releaser.recalled(ctx, answer)
 }
 
+// LeaveEmpty gives an empty directory back before its rmdir in another Raft group. A recall would wait for the kernel's
+// entries to expire, although the kernel has removed them all.
+func (c *Cache) LeaveEmpty(ctx context.Context, dir rfs.InodeID) error {
+	c.mu.Lock()
+	d := c.table.dir(dir)
+	leaves := d != nil && d.known && d.attr.Size == 0 && d.tree == 0 && d.joint == nil && time.Now().After(d.kept.absent)
+	if leaves {
+		c.releaser.giveBack(dir)
+	}
+	c.mu.Unlock()
+	if !leaves {
+		return nil
+	}
+	return c.backlog.Flush(ctx, dir)
+}
+
 // Fill returns the size of the cache as a share of its limits.
 func (c *Cache) Fill() float64 {
 	c.mu.Lock()

@@ -54,6 +54,7 @@ const (
 // A keptDir records how long the kernel may still have entries of one directory.
 type keptDir struct {
 	until    time.Time // all names and their attributes have expired by then
+	absent   time.Time // the negative entries have expired by then
 	answers  int       // how many answers the kernel has got since the last pause or change
 	answered time.Time // the time of the last answer
 	newFiles int       // how many files of KeepNew are still open
@@ -120,7 +121,11 @@ func (kc *Kernel) KeepName(dir rfs.InodeID, name string, a *attr.Attr) time.Dura
 		if f != nil {
 			f.lookups++
 		}
-		return kc.entryTimeout(d, a, f != nil && kc.isOnce(f))
+		life := kc.entryTimeout(d, a, f != nil && kc.isOnce(f))
+		if a == nil {
+			d.kept.absent = d.kept.until
+		}
+		return life
 	}
 	return 0
 }
