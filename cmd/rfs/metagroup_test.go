@@ -87,6 +87,7 @@ func TestAGroupThatDoesNotAnswer(t *testing.T) {
 	}
 	s.must("mkdir", "/works") // after an election
 	s.prints("no replica of metadata group 1 leads, and its directories wait: /jobs/7", "status")
+	s.prints("7", "ls", "/jobs")
 	s.prints("does not answer", "meta", "group", "ls")
 	s.prints("1 (does not answer)", "job", "ls")
 }

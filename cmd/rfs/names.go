@@ -9,6 +9,7 @@ import (
 	"rfs/cmd/internal/admin"
 	"rfs/internal/cli"
 	"rfs/internal/tree/access"
+	"rfs/internal/tree/paging"
 	"rfs/raftmeta/attr"
 )
 
@@ -81,6 +82,9 @@ func newLs(o *options) *cobra.Command {
 			}
 			all := []admin.Entry{}
 			err := o.withLocations(c, args, func(ctx context.Context, at access.Location) error {
+				if !long && !o.json {
+					ctx = paging.SkipBorders(ctx)
+				}
 				found, err := admin.List(ctx, at)
 				all = append(all, found...)
 				return err

@@ -79,6 +79,9 @@ func (d direct) List(ctx context.Context, dir string) (map[string]Facts, error) 
 			d.dirs.Store(dir, a.Inode)
 		}
 		return paging.Dir(ctx, d.fs.ReadDir, a.Inode, true).Each(func(e attr.DirEntry) (err error) {
+			if e.Attr == nil { // paging.SkipBorders
+				e.Attr = &attr.Attr{Inode: e.Inode, Mode: e.Type}
+			}
 			if all[e.Name] = FactsOfAttr(e.Attr); e.Attr.Writers {
 				all[e.Name], err = d.Lstat(ctx, path.Join(dir, e.Name))
 			}
