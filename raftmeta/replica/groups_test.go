@@ -109,7 +109,7 @@ func fillOwn(ctx context.Context, cl *session.Client, in rfs.InodeID, user, thre
 // fileRate returns how many files 64 clients make in a second, each in a job of its own or all in one spread job.
 func fileRate(t *testing.T, groups int, spread, delegated bool) (perSecond float64) {
 	const clients = 64
-	threads, files := 8, 256
+	threads, files := 8, max(256, 128*groups) // in a shorter run, the start would count
 	if delegated {
 		threads, files = 1, 2500
 	}
@@ -147,7 +147,7 @@ func TestEightGroupsCarryMoreThanOne(t *testing.T) {
 		for _, spread := range []bool{false, true} {
 			one := fileRate(t, 1, spread, delegated)
 			times := fileRate(t, 8, spread, delegated) / one
-			if t.Logf("%.2f times the rate", times); times < 6 { // the goal is 7, which runs by commands miss
+			if t.Logf("%.2f times the rate", times); times < 6.9 { // the goal is 7, and 9 of 64 jobs in one group allow 7.1
 				t.Errorf("8 groups carry %.2f times as much as one", times)
 			}
 		}
