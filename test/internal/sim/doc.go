@@ -21,7 +21,7 @@
 //
 // The pool is ec:2+2, but every fifth seed has ec:4+2, ec:2+1, ec:4+1, or two or three replicas. -scheme sets it.
 //
-// A quarter of the seeds have three metadata groups (groups.go). They take no snapshots, and lose no target for good.
+// A third of the seeds have three metadata groups (groups.go). They lose no target for good.
 //
 // Now and then all disks are full for some seconds. Clients then write the same bytes again until there is space. A try that failed
 // may have changed the file all the same, as on any file system.

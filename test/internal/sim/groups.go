@@ -31,12 +31,12 @@ const (
 	longestIntent = time.Minute
 )
 
-// hasGroups reports whether a run has several groups. A quarter of them do, none of which takes snapshots.
+// hasGroups reports whether a run has several groups. A third of them do. A quarter of those take snapshots.
 func hasGroups(seed uint64, b bug, born placement.Version) bool {
 	if b == lostBorder || b == wrongGroup {
 		return seed%3 != 0
 	}
-	return born == 0 && b == "" && seed%3 == 1 && seed%4 != 3
+	return born == 0 && b == "" && (seed%3 == 1 && seed%4 != 3 || seed%24 == 9 || seed%24 == 12)
 }
 
 // addGroups starts the further groups, and makes the space of the spread job.
@@ -64,11 +64,24 @@ func (c *cluster) isGrouped() bool { return len(c.metas) > replicas }
 
 // mkdir makes a directory. In a run with groups, the number dice chooses its group.
 func (c *cluster) mkdir(ctx context.Context, m *mount, dir rfs.InodeID, name string, user uint32, dice int) (attr.Attr, error) {
-	if !c.isGrouped() {
+	if !c.isGrouped() || c.shares() && dir != rfs.RootInode && dir != c.space {
 		return m.Mkdir(ctx, dir, name, 0o755, user, 0)
 	}
 	group := uint32(dice % len(groupHosts))
 	return m.Mknod(ctx, dir, name, attr.MknodSpec{Mode: attr.TypeDir | 0o755, UID: user, Birth: attr.Birth{InGroup: group != 0, Group: group}})
+}
+
+// makeHome makes the directory that stands in for the root in a run with groups, and returns it and the parent of the
+// other directories. In a run with snapshots it is an account in a further group, with all these directories in it.
+func (c *cluster) makeHome(ctx context.Context, m *mount, dice int) (home, parent rfs.InodeID, _ error) {
+	if c.shares() {
+		dice = 1 + dice%2
+	}
+	a, err := c.mkdir(ctx, m, rfs.RootInode, "home", crowdUser, dice)
+	if !c.shares() || err != nil {
+		return a.Inode, rfs.RootInode, err
+	}
+	return a.Inode, a.Inode, c.admin.SetQuota(ctx, a.Inode, attr.Quota{})
 }
 
 // A sequence is what one mount has made in the space of the spread job, in the order of its calls.

@@ -18,7 +18,7 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// In a third of the runs the workers also take snapshots of the root and clone files. The contents of a snapshot or
+// In a third of the runs the workers also take snapshots of the root (or see makeHome) and clone files. The contents of a snapshot or
 // clone enter the history as reads at a single moment between the call and its return. That moment cannot precede the
 // start of any write that the contents show. Afterwards the contents must never change.
 
@@ -55,9 +55,9 @@ func (c *cluster) beginSharing(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	s := &sharing{root: &subtree.Scope{Service: c.admin, Dir: rfs.RootInode, IsDir: true}}
+	s := &sharing{root: &subtree.Scope{Service: c.admin, Dir: c.dirs[0], IsDir: true}}
 	for i := range s.dirs {
-		dir, err := m.Mkdir(ctx, rfs.RootInode, sharingDir(i), 0o755, sharingUser, 0)
+		dir, err := m.Mkdir(ctx, c.dirs[0], sharingDir(i), 0o755, sharingUser, 0)
 		if s.dirs[i] = dir.Inode; err != nil {
 			return err
 		}
@@ -120,7 +120,7 @@ func (w *worker) snapshot(ctx context.Context) error {
 	}
 	w.c.log.Info("sim: snapshot", "at", w.name, "name", x.name, "began", at)
 	// After this look-up the client caches the snapshot's names.
-	if _, err := w.m.Lookup(ctx, attr.InSnapshot(attr.SnapshotsTag, rfs.RootInode), x.name); err != nil {
+	if _, err := w.m.Lookup(ctx, attr.InSnapshot(attr.SnapshotsTag, w.c.dirs[0]), x.name); err != nil {
 		return fmt.Errorf("snapshot %s: %w", x.name, err)
 	}
 	if _, err := w.m.Lookup(ctx, attr.InSnapshot(s.GetTag(), mine), fmt.Sprint(x.name, ".", marks-1)); err != nil {
@@ -144,7 +144,7 @@ func (w *worker) snapshot(ctx context.Context) error {
 	call = h.addAtOnce(reads)
 	list := new(dir)
 	for i := range list {
-		list[i] = 1 + slices.Index(w.ids[:], entries[rfs.RootInode][nameOf(i)])
+		list[i] = 1 + slices.Index(w.ids[:], entries[w.c.dirs[0]][nameOf(i)])
 	}
 	h.names = append(h.names, &nameOp{client: x.name, list: list, call: call, ret: ret, at: at})
 	for name := range allNames {
@@ -322,13 +322,15 @@ func (w *worker) endSharing(ctx context.Context) error {
 	for _, x := range set.GetAll() {
 		err = errors.Join(err, s.root.RemoveSnapshot(ctx, string(x.GetName())))
 	}
-	s.all = nil
+	if s.all = nil; w.c.isGrouped() { // the files count for the root from now on
+		err = errors.Join(err, w.c.admin.RemoveQuota(ctx, w.c.dirs[0]))
+	}
 	return errors.Join(err, w.step(ctx, func(ctx context.Context) error {
 		for i, dir := range s.dirs {
 			if err := w.removeIn(ctx, dir, func(rfs.InodeID) bool { return true }); err != nil {
 				return err
 			}
-			if _, err := w.m.fileSystem.(todays).Rmdir(ctx, rfs.RootInode, sharingDir(i)); err != nil {
+			if _, err := w.m.fileSystem.(todays).Rmdir(ctx, w.c.dirs[0], sharingDir(i)); err != nil {
 				return err
 			}
 		}

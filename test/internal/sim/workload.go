@@ -423,14 +423,13 @@ func makeFiles(ctx context.Context, c *cluster) (ids [files]rfs.InodeID, err err
 		return ids, err
 	}
 	c.dirs = []rfs.InodeID{rfs.RootInode}
-	rng := c.rand(3)
+	rng, parent := c.rand(3), rfs.RootInode
 	if c.isGrouped() {
-		home, err := c.mkdir(ctx, m, rfs.RootInode, "home", crowdUser, rng.Int())
-		if c.dirs[0] = home.Inode; err != nil {
+		if c.dirs[0], parent, err = c.makeHome(ctx, m, rng.Int()); err != nil {
 			return ids, err
 		}
 	}
-	top, err := c.mkdir(ctx, m, rfs.RootInode, "top", 0, rng.Int())
+	top, err := c.mkdir(ctx, m, parent, "top", 0, rng.Int())
 	if err != nil {
 		return ids, err
 	}
