@@ -18,7 +18,7 @@ import (
 
 var (
 	// ErrBehind means that the stream has already discarded changes after the cursor.
-	ErrBehind = errors.New("changes are missing: the stream keeps the last 262 144 of its account, for 7 days after the last watch; watch anew, and then scan")
+	ErrBehind = errors.New("changes are missing: the stream keeps the last 262 144 of its account, for 7 days after the last watch, and none of a removed metadata group; watch anew, and then scan")
 	// ErrGone means that the watched directory was removed.
 	ErrGone = errors.New("the directory was removed")
 	// ErrCursor means that a cursor is malformed.
