@@ -20,9 +20,7 @@ import (
 	"rfs/transport/wire"
 )
 
-// These tests count what several groups gain and cost. docs/internals/performance-metadata.md has their figures:
-//
-//	go test ./raftmeta/replica -run 'Groups(Carry|Cost)' -v -seed 1
+// These tests count what several groups gain and cost. They log the rows of tables in docs/internals/performance-metadata.md.
 
 // The serial CPU time of a command, and of a change in a report, as BenchmarkApply has measured them.
 const commandTime, changeTime = 15300 * time.Nanosecond, 6440 * time.Nanosecond
@@ -107,7 +105,8 @@ func fillOwn(ctx context.Context, cl *session.Client, in rfs.InodeID, user, thre
 }
 
 // fileRate returns how many files 64 clients make in a second, each in a job of its own or all in one spread job.
-func fileRate(t *testing.T, groups int, spread, delegated bool) (perSecond float64) {
+// shares has the busiest group's part of the log entries and of the files, as two cells of a table.
+func fileRate(t *testing.T, groups int, spread, delegated bool) (perSecond float64, shares string) {
 	const clients = 64
 	threads, files := 8, max(256, 128*groups) // in a shorter run, the start would count
 	if delegated {
@@ -130,26 +129,30 @@ func fileRate(t *testing.T, groups int, spread, delegated bool) (perSecond float
 		}))
 		perSecond = float64(clients*files) / time.Since(began).Seconds()
 		entriesNow, inodesNow := c.counts()
-		t.Logf("groups %d, spread %v, delegated %v: %.0f files a second; the busiest has %.2f/N of the entries and %.2f/N of the files",
-			groups, spread, delegated, perSecond, busiest(entries, entriesNow), busiest(inodes, inodesNow))
+		shares = fmt.Sprintf("%.2f/N | %.2f/N", busiest(entries, entriesNow), busiest(inodes, inodesNow))
 		if busiest(inodes, inodesNow) > 1.3 {
 			t.Errorf("the groups have %v inodes", inodesNow)
 		}
 	})
-	return perSecond
+	return perSecond, shares
 }
 
 func TestEightGroupsCarryMoreThanOne(t *testing.T) {
 	if !testseed.Steps(false, true) {
 		t.Skip("make test-seeds runs it")
 	}
-	for _, delegated := range []bool{true, false} {
-		for _, spread := range []bool{false, true} {
-			one := fileRate(t, 1, spread, delegated)
-			times := fileRate(t, 8, spread, delegated) / one
-			if t.Logf("%.2f times the rate", times); times < 6.9 { // the goal is 7, and 9 of 64 jobs in one group allow 7.1
-				t.Errorf("8 groups carry %.2f times as much as one", times)
-			}
+	for _, load := range []struct {
+		name              string
+		spread, delegated bool
+	}{
+		{"64 jobs, delegated", false, true}, {"a spread job, delegated", true, true},
+		{"64 jobs, commands", false, false}, {"a spread job, commands", true, false},
+	} {
+		one, _ := fileRate(t, 1, load.spread, load.delegated)
+		eight, shares := fileRate(t, 8, load.spread, load.delegated)
+		t.Logf("| %s | %.0f | %.0f | %.2f | %s |", load.name, one, eight, eight/one, shares)
+		if eight/one < 6.9 { // 9 of 64 jobs in one group allow 7.1
+			t.Errorf("%s: 8 groups carry %.2f times as much as one", load.name, eight/one)
 		}
 	}
 }
@@ -180,7 +183,8 @@ func TestFurtherGroupsCostTheFirstNothingForAFile(t *testing.T) {
 				time.Sleep(seconds * time.Second)
 			}
 			n := int(c.groups[0].Stats().Entries - before)
-			if t.Logf("%d files in %d s have cost the first group %d commands", seconds*each*len(spaces), seconds, n); n > (seconds+2)*len(spaces)*min(each, 1) {
+			t.Logf("| commands of the first group in %d s | %d files in %d further groups | %d |", seconds, seconds*each*len(spaces), len(spaces), n)
+			if n > (seconds+2)*len(spaces)*min(each, 1) {
 				t.Error("that is more than a loan, and a report each second, for each group that works")
 			}
 		}
@@ -206,7 +210,7 @@ func TestGroupsCostAnIdleMountNothing(t *testing.T) {
 			n = calls.Load()
 			time.Sleep(time.Minute)
 			n = calls.Load() - n
-			t.Logf("groups %d: %d requests a minute", groups, n)
+			t.Logf("| requests of an idle mount in a minute | groups that it has used: %d | %d |", groups, n)
 		})
 		return n
 	}

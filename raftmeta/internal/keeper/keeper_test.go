@@ -170,7 +170,7 @@ func TestASilentTargetGoesDown(t *testing.T) {
 func TestEachTargetIsFenced(t *testing.T) {
 	one, two, bad := rfs.UUID{2}, rfs.UUID{3}, rfs.UUID{4}
 	m := &placement.Map{Targets: []placement.Target{{ID: one, Node: node, State: placement.Up}, {ID: two, Node: node, State: placement.Up}, {ID: bad, Node: node}}}
-	ts := &Targets{fences: map[rfs.TargetID]uint32{}}
+	ts := &Targets{term: &term{}, fences: map[rfs.TargetID]uint32{}}
 	hear := func(id rfs.TargetID, failed bool, cursor uint32, want bool) {
 		t.Helper()
 		ts.noteFences(&metapb.Heartbeat{Node: node[:], EndedSince: cursor, Targets: []*metapb.TargetReport{{Target: id[:], Failed: failed}}})
