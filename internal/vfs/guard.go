@@ -31,8 +31,20 @@ type Guard struct {
 	stalled  int          // consecutive ticks in which g.now could not advance; only Tick uses it
 
 	mu   sync.Mutex
-	open map[io.Closer]bool // the open files (false) and locks (true)
+	open map[io.Closer]closeOrder
 }
+
+// A closeOrder says when End closes a file or a lock.
+type closeOrder int
+
+const (
+	// atOnce is for the files of this package, which pin their descriptors during a call.
+	atOnce closeOrder = iota
+	// whenIdle is for Pebble's files. A running call could use a descriptor's number after it has passed to another file.
+	whenIdle
+	// afterFiles is for locks, because a running call may still change the disk.
+	afterFiles
+)
 
 // GuardTicks is the number of calls of Tick after which an operation is overdue.
 const GuardTicks = 8
@@ -40,7 +52,7 @@ const GuardTicks = 8
 const busyTicks = 5 * GuardTicks
 
 // NewGuard returns a guard of fsys.
-func NewGuard(fsys FS) *Guard { return &Guard{FS: fsys, open: map[io.Closer]bool{}} }
+func NewGuard(fsys FS) *Guard { return &Guard{FS: fsys, open: map[io.Closer]closeOrder{}} }
 
 // Tick reports whether an operation is overdue, that is, has been running for 7 to 8 ticks. An overloaded disk gets
 // more time. A single goroutine must call Tick at regular intervals.
@@ -66,25 +78,22 @@ func (g *Guard) Idle() bool {
 }
 
 // End makes all later operations fail with fs.ErrClosed, and closes all files and locks. It waits for the running
-// operations, and releases the locks only afterwards, because those operations may still change the disk.
+// operations.
 func (g *Guard) End() error {
 	g.ended.Store(true)
 	g.mu.Lock()
 	open := g.open
-	g.open = map[io.Closer]bool{}
+	g.open = map[io.Closer]closeOrder{}
 	g.mu.Unlock()
 	var errs []error
-	for c, lock := range open {
-		if !lock {
-			errs = append(errs, c.Close())
+	for _, now := range []closeOrder{atOnce, whenIdle, afterFiles} {
+		for now == whenIdle && !g.Idle() {
+			time.Sleep(10 * time.Millisecond)
 		}
-	}
-	for !g.Idle() {
-		time.Sleep(10 * time.Millisecond)
-	}
-	for c, lock := range open {
-		if lock {
-			errs = append(errs, c.Close())
+		for c, order := range open {
+			if order == now {
+				errs = append(errs, c.Close())
+			}
 		}
 	}
 	return errors.Join(errs...)
@@ -113,7 +122,7 @@ func (g *Guard) do(op, name string, f func() error) error {
 
 // tracked is like guarded, for an operation that opens a file or takes a lock. It registers the result so that End
 // closes it, or closes it at once if the guard has ended meanwhile.
-func tracked[T io.Closer](g *Guard, op, name string, open func() (T, error)) (T, error) {
+func tracked[T io.Closer](g *Guard, order closeOrder, op, name string, open func() (T, error)) (T, error) {
 	return guarded(g, op, name, func() (T, error) {
 		c, err := open()
 		if err != nil {
@@ -124,7 +133,7 @@ func tracked[T io.Closer](g *Guard, op, name string, open func() (T, error)) (T,
 		if g.ended.Load() {
 			return c, errors.Join(os.ErrClosed, c.Close())
 		}
-		g.open[c] = op == "lock"
+		g.open[c] = order
 		return c, nil
 	})
 }
@@ -141,7 +150,7 @@ func (g *Guard) close(c io.Closer) error {
 }
 
 func (g *Guard) file(op, name string, open func() (File, error)) (File, error) {
-	f, err := tracked(g, op, name, open)
+	f, err := tracked(g, atOnce, op, name, open)
 	if err != nil {
 		return nil, err
 	}
@@ -187,7 +196,7 @@ func (g *Guard) Usage(dir string) (Usage, error) {
 func (g *Guard) Lock(name string) (io.Closer, error) { return g.lock(name, g.FS.Lock) }
 
 func (g *Guard) lock(name string, lock func(string) (io.Closer, error)) (io.Closer, error) {
-	l, err := tracked(g, "lock", name, func() (io.Closer, error) { return lock(name) })
+	l, err := tracked(g, afterFiles, "lock", name, func() (io.Closer, error) { return lock(name) })
 	if err != nil {
 		return nil, err
 	}

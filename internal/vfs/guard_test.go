@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 
 	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
 // The guard reports a disk that hangs after eight ticks, and until the disk answers again.
@@ -176,6 +177,35 @@ func TestAFileMayBeClosedDuringAnyCall(t *testing.T) {
 		}
 		if closeErr := <-closed; closeErr != nil || !errors.Is(err, fs.ErrClosed) {
 			t.Errorf("%s: %v; Close: %v", name, err, closeErr)
+		}
+	}
+}
+
+// Pebble's files keep the bare number of their descriptor, so End may close them only between two calls.
+func TestGuardClosesPebblesFilesBetweenCalls(t *testing.T) {
+	for name, call := range map[string]func(vfs.File) error{
+		"SyncData":    vfs.File.SyncData,
+		"SyncTo":      func(f vfs.File) error { _, err := f.SyncTo(1); return err },
+		"Preallocate": func(f vfs.File) error { return f.Preallocate(0, 1) },
+		"Fd": func(f vfs.File) error {
+			if f.Fd() == vfs.InvalidFd {
+				return fs.ErrClosed
+			}
+			return nil
+		},
+	} {
+		g := NewGuard(OS)
+		f, err := g.Pebble().Create(filepath.Join(t.TempDir(), "f"), vfs.WriteCategoryUnspecified)
+		if err != nil {
+			t.Fatal(err)
+		}
+		ended := make(chan error)
+		go func() { ended <- g.End() }()
+		for err == nil {
+			err = call(f)
+		}
+		if endErr := <-ended; endErr != nil || !errors.Is(err, fs.ErrClosed) {
+			t.Errorf("%s: %v; End: %v", name, err, endErr)
 		}
 	}
 }

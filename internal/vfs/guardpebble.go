@@ -17,7 +17,7 @@ type guardedPebble struct {
 func (p guardedPebble) Unwrap() vfs.FS { return p.FS }
 
 func (p guardedPebble) file(op, name string, open func() (vfs.File, error), opts ...vfs.OpenOption) (vfs.File, error) {
-	f, err := tracked(p.g, op, name, open)
+	f, err := tracked(p.g, whenIdle, op, name, open)
 	if err != nil {
 		return nil, err
 	}
@@ -98,6 +98,18 @@ func (f *guardedPebbleFile) SyncTo(n int64) (full bool, err error) {
 
 func (f *guardedPebbleFile) Preallocate(off, n int64) error {
 	return f.g.do("allocate", f.name, func() error { return f.File.Preallocate(off, n) })
+}
+
+func (f *guardedPebbleFile) Prefetch(off, n int64) error {
+	return f.g.do("readahead", f.name, func() error { return f.File.Prefetch(off, n) })
+}
+
+func (f *guardedPebbleFile) Fd() uintptr {
+	fd, err := guarded(f.g, "fd", f.name, func() (uintptr, error) { return f.File.Fd(), nil })
+	if err != nil {
+		return vfs.InvalidFd
+	}
+	return fd
 }
 
 func (f *guardedPebbleFile) Close() error { return f.g.close(f.File) }

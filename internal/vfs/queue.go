@@ -100,7 +100,7 @@ func OpenQueue(fsys FS, dir string) (*Queue, error) {
 }
 
 func (g *Guard) openQueue(dir string) (q *Queue, err error) {
-	_, err = tracked(g, "open", dir, func() (io.Closer, error) {
+	_, err = tracked(g, atOnce, "open", dir, func() (io.Closer, error) {
 		if q, err = OpenQueue(g.FS, dir); err != nil {
 			return nil, err
 		}
