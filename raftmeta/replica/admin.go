@@ -7,6 +7,7 @@ import (
 	"rfs/internal/base/fair"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/internal/group"
+	"rfs/raftmeta/internal/groupstate"
 	"rfs/raftmeta/metapb"
 	"rfs/transport"
 	"rfs/transport/wire"
@@ -25,7 +26,7 @@ func (r *Replica) serveAdmin(ctx context.Context, _ transport.Request, m *metapb
 		v, _ := l.census()
 		rep := &metapb.Response{Replica: r.status(ctx), Versions: attr.VersionsToPB(&v), Group: r.groupsMark()}
 		var err error
-		if rep.Replica.Borders, err = r.st.BordersInto(k.Status.GetBordersInto()); err != nil {
+		if rep.Replica.Borders, err = groupstate.Of(r.st).BordersInto(k.Status.GetBordersInto()); err != nil {
 			return metapb.Refuse(metapb.StatusOf(err), "%v", err)
 		}
 		return rep
@@ -36,7 +37,7 @@ func (r *Replica) serveAdmin(ctx context.Context, _ transport.Request, m *metapb
 		return rep
 	}
 	if op := m.GetBackup(); op != nil {
-		if !op.GetOneGroup() && r.st.Standing().Several { // it would take a part for the whole
+		if !op.GetOneGroup() && groupstate.Of(r.st).Standing().Several { // it would take a part for the whole
 			return metapb.Refuse(wire.StatusUnsupported, "the cluster has several metadata groups, which this rfs does not know: upgrade it")
 		}
 		return r.group.Backup(op)

@@ -5,6 +5,7 @@ import (
 
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/internal/grouppb"
+	"rfs/raftmeta/internal/groupstate"
 )
 
 // GuestStatus returns the status of this host's replicas of further groups, by the numbers of these. Err is set for one
@@ -31,7 +32,7 @@ func (r *Replica) GuestStatus(ctx context.Context) map[uint32]attr.ReplicaStatus
 // groupsMark is Response.group in the answers that commands complete from the further groups. It is nil in a cluster
 // with one group, so that they ask for no table there.
 func (r *Replica) groupsMark() []byte {
-	if version := r.st.Table().GetVersion(); version != 0 {
+	if version := groupstate.Of(r.st).Table().GetVersion(); version != 0 {
 		return grouppb.Encode(&grouppb.Table{Version: version})
 	}
 	return nil

@@ -14,6 +14,7 @@ import (
 	"rfs"
 	"rfs/internal/base/testseed"
 	"rfs/raftmeta/attr"
+	"rfs/raftmeta/internal/groupstate"
 	"rfs/raftmeta/metatest"
 	"rfs/raftmeta/session"
 	"rfs/transport"
@@ -128,8 +129,8 @@ func (c *stepped) settle(what string) {
 				tops = append(tops, list[i].Inode)
 			}
 			r, _ := c.leaderOf(group)
-			intents += len(r.st.Intents())
-			stubs = append(stubs, metatest.Must[[]rfs.InodeID](c.T)(r.st.Stubs())...)
+			intents += len(groupstate.Of(r.st).Intents())
+			stubs = append(stubs, metatest.Must[[]rfs.InodeID](c.T)(groupstate.Of(r.st).Stubs())...)
 		}
 		slices.Sort(stubs)
 		if slices.Sort(tops); intents == 0 && slices.Equal(stubs, tops) {

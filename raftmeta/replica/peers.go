@@ -11,6 +11,7 @@ import (
 	"rfs/internal/grant"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/internal/grouppb"
+	"rfs/raftmeta/internal/groupstate"
 	"rfs/raftmeta/metapb"
 	"rfs/transport"
 )
@@ -60,7 +61,7 @@ func (l *lead) afterIntents(ctx context.Context, execute func() *metapb.Response
 
 // afterRemoval waits while a Getattr names a stub that is half removed. It reports false on a timeout.
 func (l *lead) afterRemoval(ctx context.Context, op *metapb.Getattr) bool {
-	id := l.r.st.Removing(rfs.InodeID(op.GetInode()))
+	id := groupstate.Of(l.r.st).Removing(rfs.InodeID(op.GetInode()))
 	if id == 0 {
 		return true
 	}
@@ -73,7 +74,7 @@ func (l *lead) afterRemoval(ctx context.Context, op *metapb.Getattr) bool {
 func (l *lead) awaitHeirs(ctx context.Context, cmd *metapb.Command, rep *metapb.Response) {
 	sub := cmd.GetSubtree()
 	if (sub.GetSetTrash() != nil || sub.GetSetPolicy() != nil || sub.GetOpenStream() != nil || cmd.GetAgeRule() != nil || cmd.GetEndJob() != nil ||
-		cmd.GetRename() != nil && len(rep.GetEntries()) > 0 || inherits(cmd.GetGroup())) && l.r.st.Standing().Several {
+		cmd.GetRename() != nil && len(rep.GetEntries()) > 0 || inherits(cmd.GetGroup())) && groupstate.Of(l.r.st).Standing().Several {
 		l.await(ctx, l.peers.Bequeathed)
 	}
 }

@@ -17,6 +17,7 @@ import (
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/codec"
 	"rfs/raftmeta/internal/group"
+	"rfs/raftmeta/internal/groupstate"
 	"rfs/raftmeta/metapb"
 	"rfs/raftmeta/state"
 	"rfs/transport"
@@ -90,7 +91,7 @@ func newSurvivor(dir string, fs vfs.FS, log *slog.Logger, lost uint64, open func
 
 // Discard closes and deletes a store that Restore has made. The stores of other groups in its directory stay.
 func (s *Survivor) Discard() error {
-	isGuest := s.st.Standing().Self != nil
+	isGuest := groupstate.Of(s.st).Standing().Self != nil
 	err := errors.Join(s.Close(), group.RemoveStore(s.fs, s.dir))
 	if err == nil && isGuest {
 		err = s.fs.Remove(s.dir) // the daemon would start an empty replica there
@@ -107,7 +108,7 @@ func (s *Survivor) Report() (Recovery, error) {
 	first, last, term := s.store.Log()
 	rec := Recovery{Members: now.Members.Members, Index: max(last, now.Index), Term: term, Inodes: now.Counters.Inodes, Sessions: now.Sessions}
 	rec.Cluster, rec.Replica = s.store.Identity()
-	rec.Group = s.st.Standing().Self.GetNumber()
+	rec.Group = groupstate.Of(s.st).Standing().Self.GetNumber()
 	for i := last; i >= first && rec.Time == nil; i-- {
 		cmd, err := s.command(i)
 		if err != nil {

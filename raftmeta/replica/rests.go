@@ -7,6 +7,7 @@ import (
 	"rfs"
 	"rfs/internal/grant"
 	"rfs/raftmeta/internal/grouppb"
+	"rfs/raftmeta/internal/groupstate"
 	"rfs/raftmeta/metapb"
 )
 
@@ -73,7 +74,7 @@ func (l *lead) Call(group uint32, sessions []uint32) {
 
 // addCalls completes the first group's answer to a poll. A call that gets lost is repeated by its group.
 func (l *lead) addCalls(id rfs.SessionID, rep *metapb.Response) {
-	version := l.r.st.TableVersion()
+	version := groupstate.Of(l.r.st).TableVersion()
 	if version == 0 {
 		return
 	}

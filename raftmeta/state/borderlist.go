@@ -11,7 +11,7 @@ import (
 const namedBorders = 10
 
 // BordersInto counts this group's stubs whose tops are in the given groups, and names the first ones.
-func (s *Machine) BordersInto(groups []uint32) ([]*metapb.Borders, error) {
+func (s groupView) BordersInto(groups []uint32) ([]*metapb.Borders, error) {
 	if len(groups) == 0 {
 		return nil, nil
 	}

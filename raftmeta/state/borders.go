@@ -229,7 +229,7 @@ func (bs *borders) inheritSettings(t *Tx, from *grouppb.Inherited) {
 }
 
 // Stubs returns the numbers of all stubs.
-func (s *Machine) Stubs() (all []rfs.InodeID, err error) {
+func (s groupView) Stubs() (all []rfs.InodeID, err error) {
 	v := s.View()
 	defer v.Close()
 	err = v.scan(keyOf(v.half, kStub), nil, func(k, _ []byte) (bool, error) {
@@ -241,7 +241,7 @@ func (s *Machine) Stubs() (all []rfs.InodeID, err error) {
 
 // Keeps answers a grouppb.Query_Keeps. One command replaces an intent by a stub or by another intent, so a top that exists
 // before and after "not found" has lost its name.
-func (s *Machine) Keeps(top *metapb.Attr) *metapb.Response {
+func (s groupView) Keeps(top *metapb.Attr) *metapb.Response {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	for _, in := range s.intents.all {

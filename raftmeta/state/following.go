@@ -113,14 +113,14 @@ func (s *Machine) isEmpty() bool {
 }
 
 // IsEmpty reports whether a further group could close.
-func (s *Machine) IsEmpty() bool {
+func (s groupView) IsEmpty() bool {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	return s.isEmpty()
 }
 
 // Report returns the part of a further group's report that the state knows. Joined has all its sessions.
-func (s *Machine) Report() *grouppb.Report {
+func (s groupView) Report() *grouppb.Report {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	r := &grouppb.Report{Self: s.cluster.groups.self, Inodes: s.cluster.counters.Inodes, Returns: s.queue.returns(), StockKeep: s.stock.keep()}

@@ -10,6 +10,7 @@ import (
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/codec"
 	"rfs/raftmeta/internal/grouppb"
+	"rfs/raftmeta/internal/groupstate"
 	"rfs/raftmeta/internal/route"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"
@@ -132,21 +133,18 @@ func (s *Machine) stepGroup(t *Tx, wrapped *metapb.GroupCommand) *metapb.Respons
 	return s.stepFirst(t, cmd)
 }
 
-// Standing is what the leader of a group needs to know of its place among the others.
-type Standing struct {
-	Self *grouppb.Self // nil in the first group
-	// Several says that the cluster has, or had, further groups.
-	Several bool
-	// NumbersLeft is how many inode numbers a further group can still hand out.
-	NumbersLeft uint64
-}
+// Groups returns a value that only rfs itself can use: see package groupstate.
+func (s *Machine) Groups() any { return groupstate.View(groupView{s}) }
+
+// groupView has the methods with which a leader deals with other groups.
+type groupView struct{ *Machine }
 
 // Standing returns the present Standing.
-func (s *Machine) Standing() Standing {
+func (s groupView) Standing() groupstate.Standing {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	gs := &s.cluster.groups
-	st := Standing{Self: gs.self, Several: gs.several()}
+	st := groupstate.Standing{Self: gs.self, Several: gs.several()}
 	next := gs.ownFrom(s.cluster.counters.NextInode, 0)
 	for _, block := range gs.self.GetBlocks() {
 		if end := (uint64(block) + 1) * route.BlockSize; end > next {

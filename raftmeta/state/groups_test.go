@@ -54,13 +54,13 @@ func twoGroups(t testing.TB) (first *fs, further *machine, top uint64, took []*m
 	do(first.machine, &grouppb.Command{Op: &grouppb.Command_Add{Add: &grouppb.Group{Replicas: []*metapb.Addr{{Address: "a"}}}}})
 	further = newGroup(t, placement.Newest, &grouppb.Self{Number: 1, Blocks: []uint32{route.FirstLent}})
 	do(further, &grouppb.Command{Op: &grouppb.Command_Followed{Followed: &grouppb.Followed{Map: first.s.cluster.mapBytes, Serves: true}}})
-	do(first.machine, &grouppb.Command{Op: &grouppb.Command_Reported{Reported: further.s.Report()}})
+	do(first.machine, &grouppb.Command{Op: &grouppb.Command_Reported{Reported: groupView{further.s}.Report()}})
 	further.want(further.do(0, &metapb.Command{Op: &metapb.Command_OpenSession{OpenSession: &metapb.OpenSession{Joins: uint32(first.id)}}}), wire.StatusOK)
 
 	mkdir := &metapb.Mknod{Parent: dir, Name: []byte("b"), Mode: attr.TypeDir, Birth: &metapb.Birth{Group: new(uint32(1))}}
 	took = append(took, &metapb.Command{Op: &metapb.Command_Mknod{Mknod: mkdir}})
 	id := first.apply(&metapb.Command{Nonce: testNonce + 1, Seq: 1, Op: &metapb.Command_Mknod{Mknod: mkdir}}).GetAwaits()
-	deliver := &grouppb.Command{Op: &grouppb.Command_Deliver{Deliver: &grouppb.Delivery{Intent: first.s.Intent(id)}}}
+	deliver := &grouppb.Command{Op: &grouppb.Command_Deliver{Deliver: &grouppb.Delivery{Intent: groupView{first.s}.Intent(id)}}}
 	do(further, deliver) // it lacks room
 	loans := &grouppb.Loans{Stamp: &grouppb.Stamp{From: 1}, All: []*grouppb.Loan{{Account: dir, Want: &metapb.Amount{Files: 9}}}}
 	got := new(grouppb.Loans)

@@ -172,7 +172,7 @@ func preferredOf(table *grouppb.Table, g *grouppb.Group) *metapb.Addr {
 }
 
 // IsNews reports whether the table has to store something of a report.
-func (s *Machine) IsNews(r *grouppb.Report) bool {
+func (s groupView) IsNews(r *grouppb.Report) bool {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	table := cmp.Or(proto.CloneOf(s.cluster.groups.table), new(grouppb.Table))
@@ -180,7 +180,7 @@ func (s *Machine) IsNews(r *grouppb.Report) bool {
 }
 
 // Table returns the first group's table. The caller must not change its groups.
-func (s *Machine) Table() *grouppb.Table {
+func (s groupView) Table() *grouppb.Table {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	t := s.cluster.groups.table
@@ -191,7 +191,7 @@ func (s *Machine) Table() *grouppb.Table {
 }
 
 // TableVersion returns the version of the table, or 0 if this group has none.
-func (s *Machine) TableVersion() uint64 {
+func (s groupView) TableVersion() uint64 {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	return s.cluster.groups.table.GetVersion()
@@ -199,7 +199,7 @@ func (s *Machine) TableVersion() uint64 {
 
 // NewsFor returns the part of the answer to a report that the state knows. All targets refuse the sessions whose ends
 // have numbers below fenced, and only these count as ended.
-func (s *Machine) NewsFor(r *grouppb.Report, fenced uint32) *grouppb.News {
+func (s groupView) NewsFor(r *grouppb.Report, fenced uint32) *grouppb.News {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	news := &grouppb.News{MapEpoch: uint32(s.cluster.cmap.Epoch), Followed: &grouppb.Followed{}}

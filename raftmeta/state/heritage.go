@@ -11,6 +11,7 @@ import (
 	"rfs"
 	"rfs/internal/tree/exclude"
 	"rfs/raftmeta/internal/grouppb"
+	"rfs/raftmeta/internal/groupstate"
 	"rfs/raftmeta/metapb"
 )
 
@@ -189,15 +190,9 @@ func (ns *names) sign(from *grouppb.Inherited) {
 	}
 }
 
-// A Bequest is what the top of a stub should inherit.
-type Bequest struct {
-	*grouppb.Inherited
-	To uint32 // the top's group
-}
-
 // Bequests returns the Bequests of those stubs that exist, and the directories on whose places and settings they
 // depend.
-func (s *Machine) Bequests(stubs []rfs.InodeID) (all []Bequest, ways []rfs.InodeID, _ error) {
+func (s groupView) Bequests(stubs []rfs.InodeID) (all []groupstate.Bequest, ways []rfs.InodeID, _ error) {
 	v := s.View()
 	defer v.Close()
 	h, paths := newHeritage(v.reader), map[rfs.InodeID]*pathNode{}
@@ -215,7 +210,7 @@ func (s *Machine) Bequests(stubs []rfs.InodeID) (all []Bequest, ways []rfs.Inode
 			return nil, nil, err
 		} else if at != nil {
 			from.Top, from.Outer, from.Account = uint64(ino), uint64(n.Parent), uint64(n.Account)
-			all = append(all, Bequest{from, n.group()})
+			all = append(all, groupstate.Bequest{Inherited: from, To: n.group()})
 		}
 	}
 	s.mu.RLock()

@@ -224,7 +224,7 @@ func (is *intents) putSender(t *Tx, group uint32, from *grouppb.Sender) {
 }
 
 // Intents returns the intents in the order of their ids.
-func (s *Machine) Intents() []*grouppb.Intent {
+func (s groupView) Intents() []*grouppb.Intent {
 	s.mu.RLock()
 	all := slices.Collect(maps.Values(s.intents.all))
 	s.mu.RUnlock()
@@ -233,14 +233,14 @@ func (s *Machine) Intents() []*grouppb.Intent {
 }
 
 // Intent returns an intent, or nil if it is finished.
-func (s *Machine) Intent(id uint64) *grouppb.Intent {
+func (s groupView) Intent(id uint64) *grouppb.Intent {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	return s.intents.all[id]
 }
 
 // Removing returns the intent that is about to remove a stub, or 0.
-func (s *Machine) Removing(dir rfs.InodeID) uint64 {
+func (s groupView) Removing(dir rfs.InodeID) uint64 {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	if id := s.intents.removing[dir]; id != 0 && s.intents.all[id].GetRmdir() == uint64(dir) {
@@ -257,7 +257,7 @@ func (s *Machine) IsAwaiting(k RequestID) bool {
 }
 
 // IsSpread reports whether the directories that are made in dir are born in different groups.
-func (s *Machine) IsSpread(dir rfs.InodeID) bool {
+func (s groupView) IsSpread(dir rfs.InodeID) bool {
 	n, _ := s.node(dir) // the command meets the error again
 	return n != nil && n.role == spread
 }

@@ -209,7 +209,7 @@ func (ac *accounts) exhaust(t *Tx, op *grouppb.Loan) {
 }
 
 // Lent returns the answer to a request of a branch that wants nothing and says nothing new, or else nil.
-func (s *Machine) Lent(op *grouppb.Loans) *grouppb.Loans {
+func (s groupView) Lent(op *grouppb.Loans) *grouppb.Loans {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	rep := new(grouppb.Loans)
@@ -229,7 +229,7 @@ func (s *Machine) Lent(op *grouppb.Loans) *grouppb.Loans {
 }
 
 // Borrowers returns the groups that have a branch of an account. isHome is false if this group has only a branch.
-func (s *Machine) Borrowers(id rfs.InodeID) (groups []uint32, isHome bool) {
+func (s groupView) Borrowers(id rfs.InodeID) (groups []uint32, isHome bool) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	own := s.cluster.groups.number()
@@ -319,7 +319,7 @@ func (ac *accounts) dropBranch(t *Tx, id rfs.InodeID) {
 }
 
 // Branches returns what the group has to report of a branch or, for 0, of all branches, with their limits.
-func (s *Machine) Branches(of rfs.InodeID) (all []*grouppb.Loan) {
+func (s groupView) Branches(of rfs.InodeID) (all []*grouppb.Loan) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	ac, ids := &s.accounts, []rfs.InodeID{of}

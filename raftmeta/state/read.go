@@ -42,7 +42,7 @@ func (s *Machine) Read(id rfs.SessionID, q *metapb.Query) (*metapb.Response, err
 	case *metapb.Query_GetStock:
 		return s.getStock()
 	case *metapb.Query_GetGroups:
-		return grouppb.Answer(s.Table()), nil
+		return grouppb.Answer(groupView{s}.Table()), nil
 	case *metapb.Query_ListRecords:
 		return s.listRecords(op.ListRecords)
 	case *metapb.Query_Subtree:

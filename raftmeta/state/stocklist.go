@@ -187,7 +187,7 @@ func (s *Machine) getStock() (*metapb.Response, error) {
 	if _, err := v.message(keyOf(v.half, kBin).ino(attr.StockAccount), bin); err != nil {
 		return nil, err
 	}
-	x := &metapb.Stock{Keep: bin.GetKeep(), Files: bin.GetFiles(), Bytes: bin.GetBytes(), Several: s.Standing().Several}
+	x := &metapb.Stock{Keep: bin.GetKeep(), Files: bin.GetFiles(), Bytes: bin.GetBytes(), Several: groupView{s}.Standing().Several}
 	err := v.scan(keyOf(v.half, kPublic), nil, func(k, _ []byte) (bool, error) {
 		at, err := v.pathNode(inoAt(k), map[rfs.InodeID]*pathNode{})
 		if at != nil {

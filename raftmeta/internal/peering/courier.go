@@ -36,7 +36,7 @@ const maxRunning = 64
 
 func (c *courier) init(p *Peers) {
 	c.Peers, c.queues, c.done = p, map[uint32]*queue{}, map[uint64]chan struct{}{}
-	for _, in := range p.State.Intents() {
+	for _, in := range p.view.Intents() {
 		c.add(in)
 	}
 }
@@ -52,7 +52,7 @@ func (c *courier) start() {
 
 // changed is called for each intent that a batch has added or finished, in that order.
 func (c *courier) changed(id uint64) {
-	in := c.State.Intent(id)
+	in := c.view.Intent(id)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if done := c.done[id]; in == nil && done != nil {
@@ -89,7 +89,7 @@ func (p *Peers) Finished(id uint64) <-chan struct{} {
 	defer c.mu.Unlock()
 	done := c.done[id]
 	if done == nil {
-		if done = make(chan struct{}); p.State.Intent(id) == nil {
+		if done = make(chan struct{}); p.view.Intent(id) == nil {
 			close(done)
 		} else {
 			c.done[id] = done
@@ -101,7 +101,7 @@ func (p *Peers) Finished(id uint64) <-chan struct{} {
 // carry works on an intent until it is finished, or the leadership ends.
 func (c *courier) carry(q *queue, in *grouppb.Intent) {
 	var answer *metapb.Response
-	for c.State.Intent(in.GetId()) != nil {
+	for c.view.Intent(in.GetId()) != nil {
 		if answer == nil {
 			c.mu.Lock()
 			settled := q.running[0]
@@ -112,7 +112,7 @@ func (c *courier) carry(q *queue, in *grouppb.Intent) {
 			finish := &grouppb.Command{Op: &grouppb.Command_Finish{Finish: &grouppb.Finish{Id: in.GetId(), Answer: answer}}}
 			c.Leader.RecallAndExecute(c.ctx, finish.Wrap())
 		}
-		if c.State.Intent(in.GetId()) != nil && !pause.For(c.ctx, c.Round/4) {
+		if c.view.Intent(in.GetId()) != nil && !pause.For(c.ctx, c.Round/4) {
 			return
 		}
 	}

@@ -41,12 +41,12 @@ func (p *Peers) serveReport(ctx context.Context, r *grouppb.Report) *metapb.Resp
 		return metapb.Refuse(wire.StatusPermission, "group %d is of cluster %v, and cluster.meta leads to cluster %v: correct that, or remove the folder group-%[1]d",
 			self.GetNumber(), other, own)
 	}
-	if p.State.IsNews(r) {
+	if p.view.IsNews(r) {
 		stored := &grouppb.Report{Self: self, Replicas: r.GetReplicas(), WantsBlock: r.GetWantsBlock(), TableVersion: r.GetTableVersion()}
 		if rep := p.execute(ctx, &grouppb.Command{Op: &grouppb.Command_Reported{Reported: stored}}); rep.GetStatus() != 0 {
 			return rep
 		}
-		p.heirs.noteTable(p.State.Table())
+		p.heirs.noteTable(p.view.Table())
 	}
 	p.directory.note(self.GetNumber(), heard{time.Now(), self.GetServes() && !self.GetClosed() && !r.GetCrowded(), r.GetLoad(), r.GetInodes(), r.GetFreeing()})
 	p.load.now(p.Leader)
@@ -54,9 +54,9 @@ func (p *Peers) serveReport(ctx context.Context, r *grouppb.Report) *metapb.Resp
 	p.Leader.Call(self.GetNumber(), r.GetCalled())
 
 	said := p.Keeper.Hearsay(r.GetWantsSpaces())
-	news := p.State.NewsFor(r, said.FencedBelow)
+	news := p.view.NewsFor(r, said.FencedBelow)
 	news.Clock, news.Starved, news.Spaces, news.Absent = said.Clock, said.Starved, said.Spaces, p.absentGroups()
-	if table := p.State.Table(); table.GetVersion() != r.GetTableVersion() {
+	if table := p.view.Table(); table.GetVersion() != r.GetTableVersion() {
 		news.Table = table
 	}
 	for _, x := range p.liveGroups() {
@@ -99,7 +99,7 @@ func (d *directory) stampOf(limits *state.RateLimits) uint64 {
 // liveGroups returns the further groups that take new directories, by number.
 func (p *Peers) liveGroups() (live []*metapb.GroupLoad) {
 	all := p.directory.all()
-	for _, g := range p.State.Table().GetGroups() {
+	for _, g := range p.view.Table().GetGroups() {
 		if h := all[g.GetNumber()]; g.GetState() == grouppb.Group_ACTIVE && h.open && time.Since(h.at) <= liveRounds*p.Round {
 			live = append(live, &metapb.GroupLoad{Group: g.GetNumber(), Entries: h.load})
 		}
@@ -110,7 +110,7 @@ func (p *Peers) liveGroups() (live []*metapb.GroupLoad) {
 // absentGroups returns the further groups that may have directories, and have not reported lately.
 func (p *Peers) absentGroups() (absent []uint32) {
 	all := p.directory.all()
-	for _, g := range p.State.Table().GetGroups() {
+	for _, g := range p.view.Table().GetGroups() {
 		if g.GetState() < grouppb.Group_CLOSED && time.Since(all[g.GetNumber()].at) > 2*liveRounds*p.Round {
 			absent = append(absent, g.GetNumber())
 		}

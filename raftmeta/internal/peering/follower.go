@@ -68,7 +68,7 @@ func newFollower(p *Peers) *follower {
 }
 
 func (f *follower) noteStanding() {
-	st := f.State.Standing()
+	st := f.view.Standing()
 	f.serves.Store(st.Self.GetServes() && st.NumbersLeft >= fewNumbers)
 }
 
@@ -175,14 +175,14 @@ func (f *follower) round() error {
 
 // report returns the next report, and all sessions of the group.
 func (f *follower) report() (_ *grouppb.Report, sessions []uint32) {
-	r := f.State.Report()
+	r := f.view.Report()
 	sessions = r.GetJoined()
 	r.Joined = slices.DeleteFunc(slices.Clone(sessions), func(id uint32) bool { return f.confirmed[id] })
 	if r.Called, r.Silent = f.callSessions(sessions); !r.GetSelf().GetServes() {
 		r.Silent = sessions // after a recovery their clients have grants and changes that the state lacks
 	}
 	r.EndedSince, r.TableVersion, r.LimitsStamp = f.cursor, f.table.GetVersion(), f.limits
-	r.WantsBlock, r.Load, r.Freeing = f.State.Standing().NumbersLeft < wantNumbers, f.load.now(f.Leader), f.Keeper.Trash.Freeing()
+	r.WantsBlock, r.Load, r.Freeing = f.view.Standing().NumbersLeft < wantNumbers, f.load.now(f.Leader), f.Keeper.Trash.Freeing()
 	r.Crowded, r.Cluster = f.Leader.Crowded(), f.State.Map().ClusterID[:]
 	if r.WantsSpaces = time.Since(f.spaced) >= spaceRounds*f.Round; r.GetWantsSpaces() {
 		f.spaced = time.Now()
@@ -256,7 +256,7 @@ func (f *follower) closeIfDrained(self *grouppb.Self, state grouppb.Group_State)
 	switch {
 	case self.GetClosed() && state == grouppb.Group_ACTIVE:
 		return f.apply(&grouppb.Command{Op: &grouppb.Command_Close{Close: false}})
-	case !self.GetClosed() && state == grouppb.Group_DRAINING && f.State.IsEmpty():
+	case !self.GetClosed() && state == grouppb.Group_DRAINING && f.view.IsEmpty():
 		return f.apply(&grouppb.Command{Op: &grouppb.Command_Close{Close: true}})
 	}
 	return nil

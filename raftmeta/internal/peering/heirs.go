@@ -96,7 +96,7 @@ func (h *heirs) advance() {
 }
 
 func (h *heirs) run() {
-	for all := h.State.Standing().Several; h.ctx.Err() == nil; {
+	for all := h.view.Standing().Several; h.ctx.Err() == nil; {
 		err := h.pass(all)
 		if all = err != nil; all {
 			h.Log.Error("borders not read", "err", err)
@@ -132,7 +132,7 @@ func (h *heirs) pass(all bool) (err error) {
 	}
 	if all {
 		clear(h.ways)
-		stubs, err = h.State.Stubs()
+		stubs, err = h.view.Stubs()
 	}
 	if err == nil && len(stubs) > 0 {
 		err = h.queue(stubs)
@@ -146,7 +146,7 @@ func (h *heirs) pass(all bool) (err error) {
 
 // queue adds what is new for the tops of some stubs to the queues of their groups.
 func (h *heirs) queue(stubs []rfs.InodeID) error {
-	all, ways, err := h.State.Bequests(stubs)
+	all, ways, err := h.view.Bequests(stubs)
 	for _, dir := range ways {
 		h.ways[dir] = struct{}{}
 	}

@@ -24,6 +24,7 @@ import (
 
 	"rfs"
 	"rfs/raftmeta/internal/grouppb"
+	"rfs/raftmeta/internal/groupstate"
 	"rfs/raftmeta/internal/keeper"
 	"rfs/raftmeta/internal/remote"
 	"rfs/raftmeta/internal/route"
@@ -77,6 +78,7 @@ const callTime = 2 * time.Second
 type Peers struct {
 	Config
 	ctx    context.Context // ends with the leadership
+	view   groupstate.View // of State
 	groups *route.Router[*remote.Service]
 	stamps atomic.Uint64
 	load   load
@@ -95,7 +97,7 @@ type Peers struct {
 
 // New returns the Peers of a leadership that lasts until ctx ends. No command may be applied before it has returned.
 func New(ctx context.Context, cfg Config) *Peers {
-	p := &Peers{Config: cfg, ctx: ctx}
+	p := &Peers{Config: cfg, ctx: ctx, view: groupstate.Of(cfg.State)}
 	p.groups = route.New(p.dial(cfg.First, 0), p.fetchTable, func(g *grouppb.Group) *remote.Service {
 		return p.dial(remote.AddrsOf(g), g.GetNumber())
 	})
@@ -120,7 +122,7 @@ func (p *Peers) first() *remote.Service { return p.groups.Members()[0] }
 
 func (p *Peers) fetchTable(ctx context.Context) (*grouppb.Table, error) {
 	if p.Number == 0 {
-		return p.State.Table(), nil
+		return p.view.Table(), nil
 	}
 	return p.first().Table(ctx)
 }
@@ -181,9 +183,9 @@ func (p *Peers) Serve(ctx context.Context, wrapped *metapb.GroupQuery) *metapb.R
 		nonce, _ := p.State.SessionOwner(rfs.SessionID(op.Owner))
 		return &metapb.Response{Owners: []uint64{nonce}}
 	case *grouppb.Query_Keeps:
-		return p.State.Keeps(op.Keeps)
+		return p.view.Keeps(op.Keeps)
 	case *grouppb.Query_Borrow:
-		if same := p.State.Lent(op.Borrow); same != nil {
+		if same := p.view.Lent(op.Borrow); same != nil {
 			return grouppb.Answer(same)
 		}
 		return p.execute(ctx, &grouppb.Command{Op: &grouppb.Command_Lend{Lend: op.Borrow}})

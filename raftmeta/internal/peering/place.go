@@ -34,12 +34,12 @@ func (p *Peers) Place(ctx context.Context, cmd *metapb.Command) *metapb.Response
 	switch b.Loads = nil; {
 	case b.GetGroup() != 0:
 		return p.checkGroup(ctx, cmd, b.GetGroup())
-	case !p.State.Standing().Several:
+	case !p.view.Standing().Several:
 		*birth = nil // there is nothing to spread over
 	case b.Group != nil:
 	case job != nil:
 		b.Loads, *birth = p.openGroups(), b
-	case p.State.IsSpread(rfs.InodeID(dir.GetParent())) && !bytes.HasPrefix(dir.GetName(), []byte(attr.UploadPrefix)):
+	case p.view.IsSpread(rfs.InodeID(dir.GetParent())) && !bytes.HasPrefix(dir.GetName(), []byte(attr.UploadPrefix)):
 		b.Group, *birth = new(p.spreader.groupOf(rfs.InodeID(dir.GetParent()), cmd.GetSession(), p.spreadOver())), b
 	}
 	return nil

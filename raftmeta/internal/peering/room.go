@@ -94,7 +94,7 @@ func (b *borrower) search(account rfs.InodeID, lacks attr.Quota) error {
 	ctx, cancel := context.WithTimeout(b.ctx, reclaimTime+callTime)
 	defer cancel()
 	began := b.State.Summary().Index
-	if _, isHome := b.State.Borrowers(account); isHome {
+	if _, isHome := b.view.Borrowers(account); isHome {
 		b.reclaim(ctx, account, b.Number)
 		return b.apply(&grouppb.Command{Op: &grouppb.Command_Exhausted{Exhausted: &grouppb.Loan{Account: uint64(account), Exhausted: began}}})
 	}
@@ -118,7 +118,7 @@ func (b *borrower) search(account rfs.InodeID, lacks attr.Quota) error {
 func (p *Peers) reclaim(ctx context.Context, account rfs.InodeID, asker uint32) {
 	ctx, cancel := context.WithTimeout(ctx, reclaimTime)
 	defer cancel()
-	groups, _ := p.State.Borrowers(account)
+	groups, _ := p.view.Borrowers(account)
 	groups = slices.DeleteFunc(append(groups, p.Number), func(g uint32) bool { return g == asker })
 	_ = parallel.Each(groups, route.MaxGroups, func(group uint32) error { // the asker makes do with what has come back
 		if group == p.Number {
@@ -151,7 +151,7 @@ func (b *borrower) giveBack(ctx context.Context, account rfs.InodeID) {
 // that arrived up to the Raft index exhausted are refused.
 func (b *borrower) borrow(ctx context.Context, group uint32, account rfs.InodeID, want attr.Quota, exhausted uint64) (enough bool, _ error) {
 	err := b.inTurn(ctx, group, func(h *home) error {
-		all := b.State.Branches(account)
+		all := b.view.Branches(account)
 		if enough = len(all) == 0; enough {
 			return nil
 		}
@@ -218,7 +218,7 @@ func (b *borrower) run() {
 	for b.Number != 0 && pause.For(b.ctx, reportRounds*b.Round) {
 		ctx, cancel := context.WithTimeout(b.ctx, callTime)
 		homes := map[uint32]bool{0: true}
-		for _, x := range b.State.Branches(0) {
+		for _, x := range b.view.Branches(0) {
 			if group, err := b.groups.GroupOf(ctx, rfs.InodeID(x.GetAccount())); err == nil {
 				homes[group] = true
 			}
@@ -236,7 +236,7 @@ func (b *borrower) run() {
 func (b *borrower) report(ctx context.Context, group uint32, h *home) error {
 	var news []*grouppb.Loan
 	now, complete := map[uint64]*grouppb.Loan{}, h.told == nil
-	for _, x := range b.State.Branches(0) {
+	for _, x := range b.view.Branches(0) {
 		id := rfs.InodeID(x.GetAccount())
 		if of, err := b.groups.GroupOf(ctx, id); err != nil {
 			return err

@@ -102,7 +102,7 @@ var innerOrders = [][]string{
 	{
 		"raftmeta", "raftmeta/session", "raftmeta/internal/dircache",
 		"raftmeta/replica", "raftmeta/internal/peering", "raftmeta/internal/remote", "raftmeta/internal/keeper", "raftmeta/state",
-		"raftmeta/internal/group", "raftmeta/internal/route", "raftmeta/internal/grouppb",
+		"raftmeta/internal/group", "raftmeta/internal/groupstate", "raftmeta/internal/route", "raftmeta/internal/grouppb",
 		"raftmeta/metatest", "raftmeta/locks", "raftmeta/codec", "internal/tree/paging", "internal/tree/permit",
 		"raftmeta/internal/kinds", "raftmeta/attr", "raftmeta/metapb", "raftmeta/internal/bloom",
 	},
