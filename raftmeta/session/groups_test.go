@@ -597,3 +597,17 @@ func TestTheRemovalOfABorderRecallsNothingFromItsClient(t *testing.T) {
 		}
 	})
 }
+
+func TestARenameChangesTheCtimeOfABorder(t *testing.T) {
+	withGroups(t, func(t *testing.T, c *grouped) {
+		cl := c.session(attr.Events{})
+		born := c.mkdir(cl, rfs.RootInode, "old", attr.Birth{InGroup: true, Group: 1})
+		ctime := func() int64 { return metatest.Must[attr.Attr](t)(cl.Getattr(c.Ctx(), born.Inode)).Ctime }
+		time.Sleep(time.Second)
+		before := ctime()
+		metatest.OK(t, cl.Rename(c.Ctx(), rfs.RootInode, "old", rfs.RootInode, "new", 0))
+		if after := ctime(); before != born.Ctime || after < before+int64(time.Second) {
+			t.Errorf("the ctime is %d at birth, %d before the rename, and %d after it", born.Ctime, before, after)
+		}
+	})
+}

@@ -190,13 +190,18 @@ func (bs *borders) inheritAll(t *Tx, op *grouppb.Inheritance) *metapb.Response {
 			continue
 		}
 		moves := n.Account != n.Inode && uint64(n.Account) != from.GetAccount()
-		if held := bs.grants.inTheWay(t, 0, n.Inode); held != 0 && (moves || uint64(n.Outer) != from.GetOuter()) {
+		renamed := from.GetRenamed() != 0 && from.GetRenamed() != t.inherited(n.Inode).GetRenamed()
+		changes := moves || renamed || uint64(n.Outer) != from.GetOuter()
+		if held := bs.grants.inTheWay(t, 0, n.Inode); held != 0 && changes {
 			return &metapb.Response{Delegated: uint64(held)}
 		}
 		if moves {
 			bs.accounts.assign(t, n, bs.accounts.openBranch(t, from))
 		}
-		if moves || uint64(n.Outer) != from.GetOuter() || from.GetUntil() != t.inherited(n.Inode).GetUntil() {
+		if renamed {
+			n.Ctime = max(n.Ctime+1, from.GetRenamed())
+		}
+		if changes || from.GetUntil() != t.inherited(n.Inode).GetUntil() {
 			bs.inherit(t, n, proto.CloneOf(from))
 		} else {
 			bs.inheritSettings(t, proto.CloneOf(from))

@@ -210,6 +210,9 @@ func (s groupView) Bequests(stubs []rfs.InodeID) (all []groupstate.Bequest, ways
 			return nil, nil, err
 		} else if at != nil {
 			from.Top, from.Outer, from.Account = uint64(ino), uint64(n.Parent), uint64(n.Account)
+			if n.Ctime != n.Btime {
+				from.Renamed = n.Ctime
+			}
 			all = append(all, groupstate.Bequest{Inherited: from, To: n.group()})
 		}
 	}

@@ -1974,6 +1974,7 @@ type Inherited struct {
 	NoWatch       bool                   `protobuf:"varint,13,opt,name=no_watch,json=noWatch,proto3" json:"no_watch,omitempty"`       // of the policy of account
 	ReturnsAs     uint64                 `protobuf:"varint,14,opt,name=returns_as,json=returnsAs,proto3" json:"returns_as,omitempty"` // only in the record of a top in the trash: its number after a restore
 	Via           []uint32               `protobuf:"varint,15,rep,packed,name=via,proto3" json:"via,omitempty"`                       // the further groups that have directories above the top, ascending
+	Renamed       int64                  `protobuf:"varint,16,opt,name=renamed,proto3" json:"renamed,omitempty"`                      // the ctime of its stub, if that has changed since its birth
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2111,6 +2112,13 @@ func (x *Inherited) GetVia() []uint32 {
 		return x.Via
 	}
 	return nil
+}
+
+func (x *Inherited) GetRenamed() int64 {
+	if x != nil {
+		return x.Renamed
+	}
+	return 0
 }
 
 // InheritedRule is a rule of the purge above a top.
@@ -2872,7 +2880,7 @@ const file_raftmeta_internal_grouppb_group_proto_rawDesc = "" +
 	"\x06intent\x18\x03 \x01(\v2\x12.rfs.groups.IntentR\x06intent\"F\n" +
 	"\x06Finish\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12,\n" +
-	"\x06answer\x18\x02 \x01(\v2\x14.rfs.metapb.ResponseR\x06answer\"\xc8\x03\n" +
+	"\x06answer\x18\x02 \x01(\v2\x14.rfs.metapb.ResponseR\x06answer\"\xe2\x03\n" +
 	"\tInherited\x12\x10\n" +
 	"\x03top\x18\x01 \x01(\x04R\x03top\x12\x14\n" +
 	"\x05outer\x18\x02 \x01(\x04R\x05outer\x12\x18\n" +
@@ -2890,7 +2898,8 @@ const file_raftmeta_internal_grouppb_group_proto_rawDesc = "" +
 	"\bno_watch\x18\r \x01(\bR\anoWatch\x12\x1d\n" +
 	"\n" +
 	"returns_as\x18\x0e \x01(\x04R\treturnsAs\x12\x10\n" +
-	"\x03via\x18\x0f \x03(\rR\x03via\"v\n" +
+	"\x03via\x18\x0f \x03(\rR\x03via\x12\x18\n" +
+	"\arenamed\x18\x10 \x01(\x03R\arenamed\"v\n" +
 	"\rInheritedRule\x12'\n" +
 	"\x04rule\x18\x01 \x01(\v2\x13.rfs.metapb.AgeRuleR\x04rule\x12\x16\n" +
 	"\x06spares\x18\x02 \x01(\bR\x06spares\x12\x10\n" +
