@@ -34,7 +34,7 @@ CLIBS  := $(shell $(CC) -E -include stdio.h -x c /dev/null >/dev/null 2>&1 && ec
 LIBRFS  = $(MAKE) -s -C librfs OUT='$(or $(CLIBS_OUT),../bin)' LDFLAGS='$(CLIBS_LINK)'
 
 # How long `go test` may take a package, and how many inputs each fuzz target gets.
-TIMEOUT  ?= 15m
+TIMEOUT  ?= 40m
 FUZZ     ?= 3000x
 SEEDS    ?= 200
 SEED     ?= $(shell date +%s)

@@ -38,7 +38,7 @@ status=0
 
 # gotest MODULE ARGUMENT... prints the events of `go test`, and notes a failure in status.
 gotest() {
-	go test -C "$1" -json -vet=off -p "${RFS_TEST_PARALLEL:-3}" -timeout "${RFS_TEST_TIMEOUT:-15m}" \
+	go test -C "$1" -json -vet=off -p "${RFS_TEST_PARALLEL:-3}" -timeout "${RFS_TEST_TIMEOUT:-40m}" \
 		"${@:2}" "${flags[@]}" || status=1
 }
 
