@@ -131,7 +131,7 @@ func TestDashboard(t *testing.T) {
 		t.Skip("prometheus is missing: scripts/deps.sh test installs it")
 	}
 	o := smallCluster
-	o.HTTP = "127.0.0.1:0"
+	o.HTTP, o.Groups = "127.0.0.1:0", 2
 	s, d := newStory(t, o)
 	server := startPrometheus(t, d.HTTPAddr())
 	defer func() {

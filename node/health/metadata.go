@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"slices"
+	"strings"
 	"time"
 
 	"rfs"
@@ -97,7 +98,8 @@ func (p *Picture) mend(x *Problem, r *attr.ReplicaStatus, f attr.Fault) {
 		x.Remedy = "remove it, and add it again under a new number"
 		x.Command = "rfs status" // gets the replica's ID from the leader; the replica itself has lost it
 		if id := p.numberOf(r); id != 0 {
-			x.Command = fmt.Sprintf("rfs meta remove%s %d && rfs meta add%[1]s %[3]s", attr.GroupFlag(p.group), id, Quote(r.Addr.Address))
+			flag := strings.TrimPrefix(attr.GroupFlag(p.group)+" ", " ")
+			x.Command = fmt.Sprintf("rfs meta remove %s%d && rfs meta add %[1]s%[3]s", flag, id, Quote(r.Addr.Address))
 		}
 	case attr.FaultRemoved:
 		x.Remedy, x.Command = "stop its rfsd, or take the role meta from it", on(hostOf(r), "systemctl stop rfsd")
