@@ -88,9 +88,7 @@ func killWhileDropping(t *testing.T, s *mounttest.Server, kill func()) {
 		check(t, s.Do(mounttest.Request{Op: "mount", Dir: dir}))
 	}
 	create(t, a+"/f", make([]byte, 1<<20)...)
-	// The file is shared, so that its pages are dropped all the time. An open alone does not make a client a writer.
-	_, err := unix.Pwrite(open(t, b+"/f", unix.O_RDWR), []byte{1}, 1)
-	check(t, err)
+	other := open(t, b+"/f", unix.O_RDWR)
 	program := play(t, "store", a+"/f")
 	check(t, program.Start())
 	ended := make(chan struct{})
@@ -99,6 +97,9 @@ func killWhileDropping(t *testing.T, s *mounttest.Server, kill func()) {
 		_ = program.Process.Kill()
 	}()
 	eventually(t, "a thread waits for a page", func() bool {
+		// Pages are dropped only while another client writes the file. The busy one soon has it to itself again.
+		_, err := unix.Pwrite(other, []byte{1}, 1)
+		check(t, err)
 		for range 500 { // pages are dropped only four times a second, so few looks find such a thread
 			if n, _ := threads(s.Pid()); n['D'] > 0 && stopIfStuck(t, s.Pid()) {
 				return true
