@@ -66,7 +66,7 @@ says 0 '1: active, * path /mnt/all/jobs/1, *' user job show 1
 says 4 '*no space that you may enter*' user job show 2
 
 mkdir -p ../many/{1..70}; admin quota set /many/{1..70} # more than a page
-says 0 70 eval 'user quota ls | grep -c /many/'
+says 0 70 eval 'user quota ls --timeout 3m | grep -c /many/' # a page takes 130 queries
 
 # df: the user's bytes, and the files of the job or of the group that new files get.
 df=(stat -f -c '%b %c')
