@@ -32,6 +32,7 @@ var (
 func TestWhatASchedulersKeyAllows(t *testing.T) {
 	allowed := []proto.Message{
 		createJob, endJob, extendJob, listJobs, topJobs, query(&metapb.Query{Op: &metapb.Query_GetMap{GetMap: &metapb.GetMap{}}}),
+		query(&metapb.Query{Op: &metapb.Query_GetGroups{GetGroups: &metapb.GetGroups{}}}),
 		&metapb.AdminRequest{Kind: &metapb.AdminRequest_Status{Status: &metapb.Status{}}},
 	}
 	may := func(m proto.Message) bool {
@@ -60,7 +61,7 @@ func TestWhatASchedulersKeyAllows(t *testing.T) {
 	if n := each(&metapb.Command{}, func(m proto.Message) proto.Message { return command(m.(*metapb.Command)) }); n != 4 {
 		t.Errorf("%d commands are allowed", n)
 	}
-	if n := each(&metapb.Query{}, func(m proto.Message) proto.Message { return query(m.(*metapb.Query)) }); n != 4 {
+	if n := each(&metapb.Query{}, func(m proto.Message) proto.Message { return query(m.(*metapb.Query)) }); n != 5 {
 		t.Errorf("%d queries are allowed", n)
 	}
 	if n := each(&metapb.AdminRequest{}, func(m proto.Message) proto.Message { return m }); n != 1 {
