@@ -1,6 +1,7 @@
 package chunkstore_test
 
 import (
+	"bytes"
 	"errors"
 	"slices"
 	"strings"
@@ -106,12 +107,26 @@ func TestDamagedLog(t *testing.T) {
 // from their next owner.
 func TestALostDeletion(t *testing.T) {
 	d, o, s := convertedStore(t, 1, 100)
-	must(t, putFull(s, 2, 100), s.Sync(t.Context()), s.DropShard(stripeKey(2)), s.Sync(t.Context()))
-	must(t, putFull(s, 1, 5000), s.Sync(t.Context()), d.FlipBit(s.LogFile(), 2*4096, 0))
-	o.FS = d.Fork()
-	if rep := rebuildDamaged(t, o, "log/"); rep.Stale != 1 || rep.Bytes != 5100 {
-		t.Errorf("%+v", rep)
+	must(t, putFull(s, 2, 100), s.Sync(t.Context()))
+	before, err := vfs.ReadFile(d, s.LogFile())
+	must(t, err, s.DropShard(stripeKey(2)), s.Sync(t.Context()))
+	after, err := vfs.ReadFile(d, s.LogFile())
+	must(t, err, putFull(s, 1, 5000), s.Sync(t.Context()))
+	// Background work may add pages to the log, so the deletion is in any of those that have changed.
+	for at := 0; at+4096 <= len(after); at += 4096 {
+		if bytes.HasPrefix(before[min(at, len(before)):], after[at:at+4096]) {
+			continue
+		}
+		fork := d.Fork()
+		must(t, fork.FlipBit(s.LogFile(), int64(at), 0))
+		o.FS = fork
+		if rep := rebuildDamaged(t, o, "log/"); rep.Bytes != 5100 {
+			t.Fatalf("%+v", rep)
+		} else if rep.Stale == 1 {
+			return
+		}
 	}
+	t.Error("no damaged page has left a stale version")
 }
 
 const catalogFile = "/target/catalog/0000000001"
