@@ -167,3 +167,29 @@ func testScrubTogetherRepairs(t *testing.T) {
 		}
 	}
 }
+
+// An admin's requests reach the targets at different times. A bad shard counts once, in the pass that the admin sees.
+func TestScrubCountsAShardOnce(t *testing.T) {
+	for late := -time.Second; late <= time.Second; late += 25 * time.Millisecond {
+		synctest.Test(t, func(t *testing.T) {
+			c := newMeteredCluster(t, "ec:2+2", 4, 30*time.Millisecond)
+			rng := rand.New(rand.NewPCG(37, 38))
+			w := c.full(stripe.Stripe{Inode: 70}, [][]byte{random(rng, cell), random(rng, cell)}).send().commit()
+			member, leader := c.member(0), c.member(c.leader())
+			if err := member.disk.FlipBit(diskData, find(t, member.disk, w.shards[0])+100, 3); err != nil {
+				t.Fatal(err)
+			}
+			first, second := leader, member
+			if late < 0 {
+				first, second = member, leader
+			}
+			c.scrub(first, wire.FlagScrub)
+			time.Sleep(late.Abs())
+			c.scrub(second, wire.FlagScrub)
+			c.until("the scrubs have ended", func() bool { return !c.scrub(member, 0).Asked && !c.scrub(leader, 0).Asked })
+			if r := c.scrub(member, 0); r.Last.Bad != 1 || r.Last.Repaired != 1 || r.Pass.Bad != 0 {
+				t.Errorf("the member is asked %v after its leader: %+v", late, r)
+			}
+		})
+	}
+}

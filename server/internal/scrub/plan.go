@@ -16,6 +16,8 @@ const (
 	// they are not repaired yet.
 	maxFindings   = 64
 	maxUnrepaired = 4096
+	// askingTime is how far apart the targets may get an admin's request for a pass.
+	askingTime = 10 * time.Second
 )
 
 // A plan is the state of a target's scrub.
@@ -84,10 +86,41 @@ func (p *plan) end(now time.Time) {
 	p.Begin(now, false)
 }
 
+// ask replaces the current pass by one that an admin has asked for. The new pass takes over the latest findings, because
+// a leader that was asked earlier may have had them read and repaired already.
+func (p *plan) ask(now time.Time) {
+	old := p.Pass.Begun
+	p.Begin(now, true)
+	for i := range p.Found {
+		if f := &p.Found[i]; f.Pass.Equal(old) && now.Sub(f.At) < askingTime {
+			f.Pass, f.At = now, now
+			p.count(f, 1)
+		}
+	}
+}
+
+// count adds a finding n times to the sums of the current pass.
+func (p *plan) count(f *chunkstore.ScrubFinding, n int64) {
+	if p.Pass.Bad += n; f.Repaired {
+		p.Pass.Repaired += n
+	}
+}
+
+// index returns the position of a version in Found, or -1.
+func (p *plan) index(b *chunkstore.BadVersion) int {
+	return slices.IndexFunc(p.Found, func(f chunkstore.ScrubFinding) bool { return sameVersion(&f.BadVersion, b) })
+}
+
+// found records bad versions. Each counts once in a pass, although the target may read it both alone and for its leader.
 func (p *plan) found(bad []chunkstore.BadVersion, now time.Time) {
 	p.Pass.Bad += int64(len(bad))
 	for _, b := range bad {
-		p.Found = slices.DeleteFunc(p.Found, func(f chunkstore.ScrubFinding) bool { return sameVersion(&f.BadVersion, &b) })
+		if i := p.index(&b); i >= 0 {
+			if p.Found[i].Pass.Equal(p.Pass.Begun) {
+				p.count(&p.Found[i], -1)
+			}
+			p.Found = slices.Delete(p.Found, i, i+1)
+		}
 		p.Found = append(p.Found, chunkstore.ScrubFinding{BadVersion: b, At: now, Pass: p.Pass.Begun})
 	}
 	excess := len(p.Found) - maxFindings

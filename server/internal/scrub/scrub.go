@@ -199,10 +199,27 @@ func (s *Scrubber) repairDamaged() {
 	s.damaged = nil
 	s.mu.Unlock()
 	for _, bad := range damaged {
+		if s.isOutdated(&bad) {
+			continue
+		}
 		s.bad.Add(1)
 		metrics.CRCFailures.WithLabelValues("disk", s.opts.Label).Inc()
 		s.record(s.host.Ctx.Err() == nil && s.repairSoon(&bad), bad)
 	}
+}
+
+// isOutdated reports whether a version was read a second time before its repair, and is whole by now.
+func (s *Scrubber) isOutdated(bad *chunkstore.BadVersion) bool {
+	s.mu.Lock()
+	known := s.plan.index(bad) >= 0
+	s.mu.Unlock()
+	return known && s.isWhole(bad)
+}
+
+// isWhole reports whether a version is intact or no longer stored.
+func (s *Scrubber) isWhole(v *chunkstore.BadVersion) bool {
+	err := s.t.Store.Verify(v.Key, v.Tag, v.Kind)
+	return err == nil || errors.Is(err, chunkstore.ErrGone)
 }
 
 // record adds findings to the current pass.
@@ -263,7 +280,7 @@ func (s *Scrubber) repairFound(bad *chunkstore.BadVersion) bool {
 	}
 	c := wire.Common{Key: bad.Key, Pool: bad.Pool, Slot: bad.Slot}
 	s.opts.Healer.RepairCorrupt(s.t, c, stripe.ID{Tag: bad.Tag, Kind: peer.WireKind(bad.Kind)})
-	if err := s.t.Store.Verify(bad.Key, bad.Tag, bad.Kind); err != nil && !errors.Is(err, chunkstore.ErrGone) {
+	if !s.isWhole(bad) {
 		return false
 	}
 	s.repaired.Add(1)
@@ -314,7 +331,7 @@ func (s *Scrubber) Progress(begin bool) wire.ScrubReply {
 	p := &s.plan
 	if begin {
 		if !p.Asked {
-			p.Begin(time.Now(), true)
+			p.ask(time.Now())
 			s.saved = time.Time{}
 		}
 		pause.Signal(s.wake)
