@@ -86,16 +86,19 @@ func (g *Guard) End() error {
 	g.open = map[io.Closer]closeOrder{}
 	g.mu.Unlock()
 	var errs []error
-	for _, now := range []closeOrder{atOnce, whenIdle, afterFiles} {
-		for now == whenIdle && !g.Idle() {
-			time.Sleep(10 * time.Millisecond)
-		}
+	closeAll := func(these closeOrder) {
 		for c, order := range open {
-			if order == now {
+			if order == these {
 				errs = append(errs, c.Close())
 			}
 		}
 	}
+	closeAll(atOnce)
+	for !g.Idle() {
+		time.Sleep(10 * time.Millisecond)
+	}
+	closeAll(whenIdle)
+	closeAll(afterFiles)
 	return errors.Join(errs...)
 }
 
