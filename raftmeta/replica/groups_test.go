@@ -191,17 +191,22 @@ func TestFurtherGroupsCostTheFirstNothingForAFile(t *testing.T) {
 	})
 }
 
+// countedClient returns a client whose requests are counted in calls.
+func (c *paced) countedClient(calls *atomic.Int64) *session.Client {
+	return c.clientBy(metatest.Tap(c.Transport("counted"), func(_ transport.Addr, call metatest.Call) metatest.Call {
+		return func(ctx context.Context, op wire.Op, hdr []byte, src, dst transport.Buf) (transport.Reply, error) {
+			calls.Add(1)
+			return call(ctx, op, hdr, src, dst)
+		}
+	}))
+}
+
 func TestGroupsCostAnIdleMountNothing(t *testing.T) {
 	idle := func(groups int) (n int64) {
 		synctest.Test(t, func(t *testing.T) {
 			c := newPaced(t, groups)
 			var calls atomic.Int64
-			cl := c.clientBy(metatest.Tap(c.Transport("idle"), func(_ transport.Addr, call metatest.Call) metatest.Call {
-				return func(ctx context.Context, op wire.Op, hdr []byte, src, dst transport.Buf) (transport.Reply, error) {
-					calls.Add(1)
-					return call(ctx, op, hdr, src, dst)
-				}
-			}))
+			cl := c.countedClient(&calls)
 			metatest.Must[rfs.SessionID](t)(cl.OpenSession(c.Ctx(), "idle", attr.Events{}))
 			for g := range groups {
 				metatest.OK(t, fillOwn(c.Ctx(), cl, c.space(fmt.Sprint(g), 0, attr.Birth{InGroup: true, Group: uint32(g)}), 0, 1, 10))
@@ -249,4 +254,18 @@ func TestTheElectionsOfOtherGroupsCostNoTime(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestOneGroupListsItsQuotasWithOneRequest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newPaced(t, 1)
+		var calls atomic.Int64
+		cl := c.countedClient(&calls)
+		metatest.Must[[]attr.Account](t)(cl.Accounts(c.Ctx())) // finds the leader
+		before := calls.Load()
+		metatest.Must[[]attr.Account](t)(cl.Accounts(c.Ctx()))
+		if n := calls.Load() - before; n != 1 {
+			t.Errorf("%d requests", n)
+		}
+	})
 }

@@ -335,6 +335,9 @@ func (r *Replica) serveQuery(ctx context.Context, l *lead, t *ticket, q *metapb.
 	}
 	rep.Busy = attr.IsPlainRead(q) && r.isBusy(q, 1) && !t.isLimited()
 	l.flows.describe(rep.GetJobs())
+	if op := q.GetListQuotas(); op != nil && op.GetAccount() == 0 {
+		rep.Group = r.groupsMark()
+	}
 	return rep
 }
 

@@ -33,7 +33,7 @@ func (c *Client) BordersInto(ctx context.Context, groups []uint32) ([]attr.Borde
 }
 
 // HasGroups reports whether the cluster has ever had a further group, as the leader said in its last answer to
-// LeaderStatus, Versions or Sessions. It sends no request.
+// LeaderStatus, Versions, Sessions or Accounts. It sends no request.
 func (c *Client) HasGroups() bool { return c.groups.several.Load() }
 
 // noteGroups takes what HasGroups reports from an answer.

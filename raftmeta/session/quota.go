@@ -60,18 +60,28 @@ func account(what string, id rfs.InodeID, err error) error {
 // Accounts returns all directories with quotas, sorted by inode. If any user or group has ever had a quota, the
 // accounts of all users and groups follow.
 func (c *Client) Accounts(ctx context.Context) ([]attr.Account, error) {
+	all, err := c.groups.first.accounts(ctx, 0)
+	if err == nil && c.HasGroups() {
+		all, err = c.addFurtherAccounts(ctx, all)
+	}
+	return all, failed(err, "list the quotas")
+}
+
+// addFurtherAccounts returns the accounts of all groups, given those of the first.
+func (c *Client) addFurtherAccounts(ctx context.Context, first []attr.Account) ([]attr.Account, error) {
 	groups, err := c.everyGroup(ctx)
 	if err != nil {
-		return nil, failed(err, "list the quotas")
+		return nil, err
 	}
-	of := make([][]attr.Account, len(groups))
-	if err := parallel.For(len(groups), len(groups), func(i int) (err error) {
-		of[i], err = groups[i].accounts(ctx, 0)
+	further := groups[1:]
+	of := make([][]attr.Account, len(further))
+	if err := parallel.For(len(further), len(further), func(i int) (err error) {
+		of[i], err = further[i].accounts(ctx, 0)
 		return err
 	}); err != nil {
-		return nil, failed(err, "list the quotas")
+		return nil, err
 	}
-	all := slices.Concat(of...)
+	all := append(slices.Concat(of...), first...)
 	slices.SortFunc(all, func(a, b attr.Account) int { return cmp.Compare(a.Dir, b.Dir) })
 	return all, nil
 }
@@ -88,6 +98,7 @@ func (c *Client) accounts(ctx context.Context, dir rfs.InodeID) ([]attr.Account,
 	if err != nil {
 		return nil, err
 	}
+	c.noteGroups(rep)
 	as := make([]attr.Account, len(rep.GetQuotas()))
 	for i, q := range rep.GetQuotas() {
 		as[i] = attr.AccountFromPB(q)
