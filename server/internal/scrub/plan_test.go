@@ -86,3 +86,19 @@ func TestBusyTargetEndsItsPass(t *testing.T) {
 		}
 	}
 }
+
+func TestAVersionCountsOnceInAPass(t *testing.T) {
+	now, bad := time.Unix(1_800_000_000, 0), []chunkstore.BadVersion{{Key: rfs.ShardKey{Inode: 7}}}
+	var p plan
+	p.Begin(now, true)
+	for pass := range 2 {
+		for range 2 {
+			p.found(bad, now)
+			p.repaired(bad)
+		}
+		now = now.Add(time.Second)
+		if p.end(now); p.Last.Bad != 1 || p.Last.Repaired != 1 || len(p.Found) != 1 {
+			t.Errorf("pass %d: %+v, with %d findings", pass, p.Last, len(p.Found))
+		}
+	}
+}
