@@ -32,7 +32,7 @@ func (r *Replica) GuestStatus(ctx context.Context) map[uint32]attr.ReplicaStatus
 // groupsMark is Response.group in the answers that commands complete from the further groups. It is nil in a cluster
 // with one group, so that they ask for no table there.
 func (r *Replica) groupsMark() []byte {
-	if version := groupstate.Of(r.st).Table().GetVersion(); version != 0 {
+	if version := groupstate.Of(r.st).TableVersion(); version != 0 {
 		return grouppb.Encode(&grouppb.Table{Version: version})
 	}
 	return nil

@@ -439,6 +439,5 @@ func inAllBlocks(l wire.Inodes) wire.Inodes {
 	if len(all) == 0 {
 		return l
 	}
-
 	return wire.PackInodes(rfs.JoinInodes(all), 1<<16)[0]
 }
