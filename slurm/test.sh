@@ -143,14 +143,14 @@ for n in n1 n2 n3; do
 	mkdir "$dir/scratch/cached-$n" "$dir/private/$n"
 	rfs mount --background -o "log=$dir/log/mount-$n,cache_dir=$dir/private/$n,cache_size=64M" "$dir/scratch/cached-$n"
 done
-spread=$(submit daemon "#RFS stage_in source=$dir/in destination=data
+cached=$(submit daemon "#RFS stage_in source=$dir/in destination=data
 #RFS broadcast source='$dir/scratch/cached-{node}/model'
 rfs cache status --json $dir/scratch/cached-n3
 rfs job broadcast \$SLURM_JOB_ID $dir/scratch/cached-{node}/jobs/\$SLURM_JOB_ID/data" -N3)
-wait_job "$spread"
-expect "$spread" "1 file, 9.00 MiB on 3 of 3 nodes"
-expect "$spread" '"pieces": 9,'
-expect "$spread" "3 files, 24 B on 3 of 3 nodes"
+wait_job "$cached"
+expect "$cached" "1 file, 9.00 MiB on 3 of 3 nodes"
+expect "$cached" '"pieces": 9,'
+expect "$cached" "3 files, 24 B on 3 of 3 nodes"
 for n in n1 n2 n3; do rfs umount "$dir/scratch/cached-$n"; done
 
 bad=$(submit daemon '#RFS capacity=1G pool=default sise=3' 2>&1) && fail "a wrong directive is taken"
@@ -216,7 +216,18 @@ eventually "the results of job $late are staged out" no_space "$late~1"
 rfs job create 999999 --owner daemon >/dev/null
 rfs job sweep --yes --force >/dev/null
 eventually "a space is swept whose job Slurm does not know" no_space 999999
-say "burst buffers: staging, broadcast, quota, array, requeue, scancel, restart of slurmctld and kept results work"
+rfs meta group add --count 2 >/dev/null # all later jobs run on three groups
+spread=$(submit daemon "#RFS capacity=32M pool=default
+#RFS spread
+#RFS stage_in source=$dir/in destination=data
+#RFS stage_out source=. destination=$dir/proj/spread
+rfs job ls; mkdir \$RFS_JOB_DIR/results; cp \$RFS_JOB_DIR/data/* \$RFS_JOB_DIR/results
+dd if=/dev/zero of=\$RFS_JOB_DIR/results/checkpoint bs=1M count=100; rm \$RFS_JOB_DIR/results/checkpoint")
+wait_job "$spread"
+expect "$spread" "0, spread"
+expect "$spread" "Disk quota exceeded"
+diff -r "$dir/in" "$dir/proj/spread/results" || fail "the results of a spread job differ from the input"
+say "burst buffers: staging, broadcast, quota, array, requeue, scancel, restart of slurmctld, kept results and a spread space work"
 
 # 2. With prolog and epilog
 for f in prolog task_prolog epilog epilogslurmctld; do
@@ -234,6 +245,10 @@ both=$(submit daemon 'srun bash -c "echo here >\$RFS_JOB_DIR/\$SLURM_PROCID"; sr
 dead=$(submit games 'echo x >$RFS_JOB_DIR/f; sleep 1000' --no-requeue -w n3)
 wait_job "$both"
 [ "$(grep -c here "$dir/out/$both")" = 9 ] || fail "not all nodes see the files of all: $(cat "$dir/out/$both")"
+# Each group has its own blocks of 2^32 inode numbers.
+spread=$(submit daemon 'srun bash -c "mkdir \$RFS_JOB_DIR/\$SLURM_PROCID"; for d in $RFS_JOB_DIR/*; do echo $(($(stat -c %i $d) >> 32)); done' -N3 --comment=rfs:spread)
+wait_job "$spread"
+[ "$(sort -u "$dir/out/$spread" | grep -cx '[0-9]*')" = 3 ] || fail "the nodes of a spread job do not use three groups: $(cat "$dir/out/$spread")"
 # The parts of a heterogeneous job share a space. Slurm starts such a job only when it backfills.
 parts=$(submit daemon '#SBATCH -w n1
 #SBATCH hetjob
@@ -256,7 +271,7 @@ kill -KILL "$(cat "$dir/run/n3.pid")"
 rm "$dir/run/n3.pid"
 scontrol update node=n3 state=down reason=test
 wait_job "$dead"
-say "prolog and epilog: three nodes and the parts of a job share a space, no job runs without one, and a dead node's job leaves none"
+say "prolog and epilog: three nodes and the parts of a job share a space, a spread one uses all groups, no job runs without one, and a dead node's job leaves none"
 
 # 3. A cluster on the nodes of the job. They share this machine, so each mounts in a place of its own.
 mkdir -m 1777 "$dir/disk" "$dir/scratch/own"
