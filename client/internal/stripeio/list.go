@@ -3,6 +3,7 @@ package stripeio
 import (
 	"context"
 	"slices"
+	"time"
 
 	"rfs"
 	"rfs/client/internal/stripebuf"
@@ -48,10 +49,42 @@ func (o *Object) listMember(ctx context.Context, slot *placement.Slot, pos int, 
 	})
 }
 
+// versionTries limits how often Versions asks. A target may fail for good while the other members can still be read.
+const versionTries = 3
+
 // Versions returns the versions of a stripe as a parity target lists them. A parity target takes part in every write,
 // and tags are unique, so an equal list means equal bytes. ok is false if no parity target answers, or a version is
 // not known to be complete.
+//
+// The caller must then read the stripe, which costs a busy target far more than another LIST. So Versions asks again
+// after a timeout, a broken link or a refusal.
 func (o *Object) Versions(ctx context.Context, stripe uint32) (all []byte, ok bool) {
+	back := retryPause
+	for try := 1; ; try++ {
+		news, began := o.ts.nextMap(), time.Now()
+		if all, ok = o.completeVersions(ctx, stripe); ok {
+			return all, true
+		}
+		if try == versionTries || !o.hasLiveParity(stripe, began) || o.ts.awaitMap(ctx, back.Next(), news) != nil {
+			return nil, false
+		}
+	}
+}
+
+// hasLiveParity reports whether a stripe has a readable parity target that has not fallen silent since began.
+func (o *Object) hasLiveParity(stripe uint32, began time.Time) bool {
+	m := o.ts.Map()
+	_, slot, err := m.Slot(o.Layout, stripe)
+	for pos := int(o.Layout.K); err == nil && pos < len(slot.Members); pos++ {
+		if m.Readable(slot, pos) && o.ts.silence(slot.Members[pos], began) < o.ts.cfg.CallTimeout {
+			return true
+		}
+	}
+	return false
+}
+
+// completeVersions is one attempt of Versions.
+func (o *Object) completeVersions(ctx context.Context, stripe uint32) (all []byte, ok bool) {
 	all, doubt, ok := o.versions(ctx, stripe)
 	if ok && doubt != (rfs.Tag{}) { // COMMITs can get lost on a busy link
 		if _, err := o.askLeader(ctx, wire.OpResolve, stripe, doubt); err == nil {
@@ -61,7 +94,8 @@ func (o *Object) Versions(ctx context.Context, stripe uint32) (all []byte, ok bo
 	return all, ok && doubt == rfs.Tag{}
 }
 
-// versions is one attempt of Versions. doubt is the highest tag that is not known to be complete, or zero.
+// versions asks the parity targets until one answers. doubt is the highest tag that is not known to be complete, or
+// zero.
 func (o *Object) versions(ctx context.Context, stripe uint32) (all []byte, doubt rfs.Tag, ok bool) {
 	m := o.ts.Map()
 	_, slot, err := m.Slot(o.Layout, stripe)
