@@ -108,6 +108,17 @@ func testMappingAsBuffer(t *testing.T, a, b string) {
 		s.m[from] = s.want[from]
 		ends["msync"](t, s)
 	})
+	// The fault reads the buffer's last page ahead in a READ of its own, which the mount cannot refuse.
+	run("read-ahead of one page", func(t *testing.T, s *scene) {
+		apart := to + 2*os.Getpagesize()
+		if apart >= size {
+			t.Skip("the pages are too large for this file")
+		}
+		for _, at := range []int{to, apart} { // each write drops its page
+			check(t, write(s.fd, s.want[at:][:1], int64(at)))
+		}
+		s.m[apart], s.want[apart] = 7, 7
+	}, func(t *testing.T, s *scene) { ends["msync"](t, s); ends["load"](t, s) })
 	run("no further call", drops["another client"], func(t *testing.T, s *scene) {
 		eventually(t, "the other client has the bytes", func() bool { return same(s.there, s.want, "") == nil })
 	})

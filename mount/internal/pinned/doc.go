@@ -27,12 +27,22 @@
 //
 // A pipe that holds page references is called a shelf. A watched page is loose if the kernel may have dropped it.
 //
+// # Second copies
+//
+// If the kernel reads a dropped page again before its late bytes arrive, the mapping shows the old bytes after the
+// program's call has returned. The next rescue has the kernel drop this second copy, and corrects its WRITE.
+//
+// The Watch prevents most second copies by refusing read-ahead, but it must answer every READ of a single page. That
+// READ comes when a program touches the page. It also comes when a fault nearby reads ahead, and the page is a gap of
+// its own in the page cache or the last one of the kernel's window. Nothing in a READ tells the two apart, and
+// refusing the first kind raises SIGBUS. Dropping the copy at once would not be enough either: the mount does not learn
+// when the call returns, and the program's next load sends no request.
+//
 // # Invariants
 //
 //   - Each request that reads or changes a watched range, and each fsync, close and unlock, rescues first.
-//   - The kernel reads no watched page ahead. A second copy of the page would show old bytes after the program's call
-//     has returned. If a program touches the page during that call, the rescue has the kernel drop the second copy,
-//     and corrects its WRITE.
+//   - No read-ahead of several pages fills a watched page.
+//   - A mapping shows the late bytes when fsync or msync returns, also if it had a second copy.
 //   - A page is watched for 10 s, not counting the time in which a READ of this mount is stuck (clock.go). The watch
 //     ends earlier when the file's last O_RDWR handle is released, or after 0.1 s if newer pages need its memory.
 package pinned

@@ -44,6 +44,8 @@ func (w *Watch) BeforeFill(ctx context.Context, ino rfs.InodeID, off int64, n in
 
 // refuses reports whether a READ that covers the given watched pages must be refused as read-ahead. mu is held.
 //
+// A READ of one page may be read-ahead, too, but a program may also depend on it (see "Second copies" in doc.go).
+//
 // The READ of a large folio looks like a read-ahead, but refusing it would fail the program. It always follows a
 // refused read-ahead, so a second READ of the right size and alignment is let through.
 func (w *Watch) refuses(pages []*page, off int64, n int) bool {
