@@ -52,6 +52,7 @@ func (g *generator) addMerge() {
 }
 
 // merge reads an input straight into a part of a mapped file, and checks that the mapping and the file have its bytes.
+// It calls msync only if the mapping lacks them, because the file must get them without.
 func (c *caller) merge() error {
 	off, want := c.num(2), data(c.num(3), c.num(4))
 	dir := "."
@@ -77,6 +78,10 @@ func (c *caller) merge() error {
 		part, stored := m[off:][:len(want)], make([]byte, len(want))
 		_, err = c.readAt(int(in.Fd()), part, 0)
 		inMapping := bytes.Equal(part, want)
+		if err == nil && !inMapping { // the kernel may have read a page again during the call (docs/user/coherence.md)
+			err = unix.Msync(m, unix.MS_SYNC)
+			inMapping = bytes.Equal(part, want)
+		}
 		if err = errors.Join(err, unix.Munmap(m)); err == nil {
 			_, err = unix.Pread(fd, stored, int64(off))
 		}
