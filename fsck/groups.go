@@ -30,7 +30,7 @@ func (c *checker) findOwn(ctx context.Context) error {
 		}
 	}
 	if c.own = rfs.JoinInodes(lent); c.number == 0 {
-		c.own = allBut(c.own)
+		c.own, c.names.removed = allBut(c.own), c.cfg.Meta.RemovedInodes()
 	}
 	return err
 }

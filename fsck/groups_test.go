@@ -90,7 +90,7 @@ func (c *cluster) restore(backup *bytes.Buffer, groups ...uint32) {
 		c.ok(errors.Join(s.Recover(members[0].Addr), s.Close()))
 	}
 	c.ok(c.StartMeta(c.t.Context(), 0))
-	time.Sleep(time.Minute) // the targets have registered again
+	time.Sleep(10 * time.Second) // the targets have registered again
 	c.ok(c.WaitSynced(c.t.Context()))
 }
 
@@ -110,14 +110,21 @@ func TestDamageInAFurtherGroupHasItsPath(t *testing.T) {
 	})
 }
 
+// takeAway restarts the daemon without the store of a group.
+func (c *cluster) takeAway(group uint32) (bringBack func()) {
+	store, away := replica.StoreDir(filepath.Join(c.Dir(), "meta1", "raft"), group), filepath.Join(c.Dir(), "away")
+	restart := func(from, to string) {
+		c.ok(errors.Join(c.StopMeta(0), os.Rename(from, to), c.StartMeta(c.t.Context(), 0)))
+		time.Sleep(10 * time.Second)
+		c.ok(c.WaitSynced(c.t.Context()))
+	}
+	restart(store, away)
+	return func() { restart(away, store) }
+}
+
 func TestAGroupThatDoesNotAnswerKeepsItsDataAndItsBorders(t *testing.T) {
 	withGroups(t, func(t *testing.T, c *cluster) {
-		store := replica.StoreDir(filepath.Join(c.Dir(), "meta1", "raft"), 1)
-		restart := func(from, to string) {
-			c.ok(errors.Join(c.StopMeta(0), os.Rename(from, to), c.StartMeta(t.Context(), 0)))
-			time.Sleep(time.Minute)
-		}
-		restart(store, filepath.Join(c.Dir(), "away"))
+		bringBack := c.takeAway(1)
 		if _, res := c.check(true); len(res.Findings) > 0 || len(res.UncheckedGroups) != 1 || res.UncheckedGroups[0].Group != 1 {
 			t.Errorf("found %+v", res)
 		}
@@ -126,11 +133,46 @@ func TestAGroupThatDoesNotAnswerKeepsItsDataAndItsBorders(t *testing.T) {
 		if _, _, err := c.Admin().Meta.Backup(ctx, new(bytes.Buffer), nil); !errors.Is(err, rfs.ErrUnavailable) {
 			t.Errorf("a backup without group 1: %v", err)
 		}
-		restart(filepath.Join(c.Dir(), "away"), store)
+		bringBack()
 		c.wantClean(12)
 		fs, end := c.connect()
 		defer end()
 		c.read(fs, "/1/big", "/1/big", bigFile)
+	})
+}
+
+// The lost group has /1, with /1/2 in another group below it, and a client has its names in its cache.
+func TestALostGroupIsGivenUp(t *testing.T) {
+	withGroups(t, func(t *testing.T, c *cluster) {
+		fs, end := c.connect()
+		defer end()
+		c.fillBorder(fs, "/1/mine", 1)
+		mine, err := fs.Walk(t.Context(), "/1/mine")
+		c.ok(errors.Join(err, fs.SyncDir(t.Context(), mine.Inode)))
+		if err := c.Admin().Meta.RemoveLostGroup(t.Context(), 1); !errors.Is(err, rfs.ErrInvalid) {
+			t.Fatalf("the removal of a group that answers: %v", err)
+		}
+		bringBack := c.takeAway(1)
+		c.ok(c.Admin().Meta.RemoveLostGroup(t.Context(), 1))
+		time.Sleep(10 * time.Second)
+		if _, err := fs.Mkdir(t.Context(), mine.Inode, "late", 0o755, 0, 0); !errors.Is(err, rfs.ErrStale) {
+			t.Errorf("mkdir in a lost directory: %v", err)
+		}
+		c.backup()
+
+		left, res := c.check(true)
+		kinds := map[Kind]int{}
+		for _, f := range res.Findings {
+			if kinds[f.Kind]++; f.Kind == NoName {
+				c.read(fs, f.Path+"/big", "/1/2/big", bigFile)
+			}
+		}
+		if len(left) > 0 || kinds[NoInode] != 1 || kinds[NoName] != 1 || kinds[Orphan] < 2 {
+			t.Errorf("found %+v", res)
+		}
+		bringBack()
+		c.wantClean(8)
+		c.read(fs, "/big", "/big", bigFile)
 	})
 }
 

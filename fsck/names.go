@@ -75,6 +75,8 @@ type names struct {
 	// outers holds the parents of the tops, and stubs counts the stubs.
 	outers map[rfs.InodeID]rfs.InodeID
 	stubs  int
+	// removed has the numbers of the Raft groups that no longer exist.
+	removed []rfs.InodeRange
 	shared
 }
 
@@ -158,6 +160,9 @@ func (n *names) below(id rfs.InodeID) int {
 // mayHaveShards reports whether a number that has no inode may legitimately have shards. That is the case if a client
 // may just have created a file with this number, or if the file was removed recently.
 func (n *names) mayHaveShards(id rfs.InodeID) bool {
+	if slices.ContainsFunc(n.removed, func(r rfs.InodeRange) bool { return r.First <= id && id < r.End }) {
+		return false
+	}
 	if last, ok := attr.LastOf(id); ok && n.mayHaveShards(last) { // a pack whose files are not reported yet
 		return true
 	}

@@ -126,16 +126,29 @@ The group closes when it is empty. "rfs meta group rm" then removes it.`,
 }
 
 func newGroupRm(o *options) *cobra.Command {
-	return &cobra.Command{
-		Use: "rm GROUP", Aliases: []string{"remove"}, Short: "Remove a metadata group that is empty",
+	var lost, yes bool
+	c := &cobra.Command{
+		Use: "rm GROUP", Aliases: []string{"remove"}, Short: "Remove a metadata group that is empty, or lost",
 		Long: `Remove a group that is "closed" after "rfs meta group drain", or one that is still "new". Its hosts delete its replicas within
-some seconds, or when they next run. No later group gets its number.`,
-		Example: "  rfs meta group rm 2", Args: cli.Args(cobra.ExactArgs(1)),
+some seconds, or when they next run. No later group gets its number.
+
+--lost gives up all files of a group that has neither a replica nor a backup left. It is refused while a host answers with a replica.
+Without --yes it only names the directories. Run "rfs fsck --repair" afterwards, which removes their names and frees their data.`,
+		Example: "  rfs meta group rm 2\n  rfs meta group rm 3 --lost --yes", Args: cli.Args(cobra.ExactArgs(1)),
 		ValidArgsFunction: o.complete(furtherGroupNumbers),
 		RunE: o.withGroupArg(func(ctx context.Context, c *cobra.Command, cl *node.Cluster, number uint32) error {
-			return confirm(c, cl.Meta.RemoveGroup(ctx, number), "metadata group %d is removed", number)
+			switch {
+			case !lost:
+				return confirm(c, cl.Meta.RemoveGroup(ctx, number), "metadata group %d is removed", number)
+			case !yes:
+				return admin.WarnOfLoss(ctx, cl, number)
+			}
+			return confirm(c, cl.Meta.RemoveLostGroup(ctx, number), "metadata group %d is removed with its files; run `rfs fsck --repair` now", number)
 		}),
 	}
+	c.Flags().BoolVar(&lost, "lost", false, "remove a group whose replicas are all lost, with its files")
+	c.Flags().BoolVarP(&yes, "yes", "y", false, "with --lost: give the files up")
+	return c
 }
 
 // withGroupArg runs do with the number of the group that the first argument names.

@@ -40,6 +40,9 @@ func TestTheLifeOfAGroup(t *testing.T) {
 	s.fails(cli.ExitUsage, "want a group's number", "meta", "group", "rm", "two")
 	s.fails(cli.ExitNotFound, "rfs meta group ls", "meta", "members", "--group", "9")
 	s.fails(cli.ExitError, "rfs meta group drain 2", "meta", "group", "rm", "2")
+	s.fails(cli.ExitError, "not lost", "meta", "group", "rm", "2", "--lost")
+	s.fails(cli.ExitError, "not lost", "meta", "group", "rm", "2", "--lost", "--yes")
+	s.fails(cli.ExitError, "group 0 has the cluster map", "meta", "group", "rm", "0", "--lost", "--yes")
 	s.must("meta", "group", "drain", "2")
 	s.prints("group 2 has /proj/climate", "meta", "group", "ls")
 	s.fails(cli.ExitError, "takes no directories", "mkdir", "--group", "2", "/late")
@@ -90,4 +93,9 @@ func TestAGroupThatDoesNotAnswer(t *testing.T) {
 	s.prints("7", "ls", "/jobs")
 	s.prints("does not answer", "meta", "group", "ls")
 	s.prints("1 (does not answer)", "job", "ls")
+
+	s.fails(cli.ExitUsage, "would be lost for good (/jobs/7): add --yes", "meta", "group", "rm", "1", "--lost")
+	s.prints("rfs fsck --repair", "meta", "group", "rm", "1", "--lost", "--yes")
+	s.must("quota", "ls")
+	s.must("job", "end", "7")
 }

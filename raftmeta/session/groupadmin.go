@@ -258,6 +258,49 @@ func (c *Client) RemoveGroup(ctx context.Context, number uint32) error {
 	return failed(err, "remove metadata group %d", number)
 }
 
+// RemoveLostGroup removes a group with all its files, which no longer have any names. It refuses while a replica of the
+// group answers. A check of the cluster (package fsck) then repairs the borders, and deletes the files' data.
+func (c *Client) RemoveLostGroup(ctx context.Context, number uint32) error {
+	err := c.isLost(ctx, number)
+	if err == nil {
+		_, err = c.changeTable(ctx, &grouppb.Command{Op: &grouppb.Command_RemoveLost{RemoveLost: number}})
+	}
+	return failed(err, "remove metadata group %d", number)
+}
+
+// isLost returns an error if a host answers with a store of a further group.
+func (c *Client) isLost(ctx context.Context, number uint32) error {
+	table, err := c.groups.Refresh(ctx)
+	if err != nil {
+		return err
+	}
+	own, err := c.Group(ctx, number)
+	if err != nil {
+		return err
+	}
+	var members []attr.Member
+	for _, a := range remote.AddrsOf(table.Find(number)) {
+		members = append(members, attr.Member{Addr: a})
+	}
+	for i, s := range own.StatusOf(ctx, members) {
+		if s.Err == nil && s.ID != 0 {
+			return fmt.Errorf("it is not lost, since %s has a replica: drain the group, or see `rfsd cluster recover --group %d`: %w", members[i].Addr.Address, number, rfs.ErrInvalid)
+		}
+	}
+	return context.Cause(ctx)
+}
+
+// RemovedInodes returns the inode numbers of the groups that were removed, as of the last call of Groups. No file has
+// them any more.
+func (c *Client) RemovedInodes() (all []rfs.InodeRange) {
+	for _, g := range c.groups.Table().GetGroups() {
+		if g.GetState() == grouppb.Group_REMOVED {
+			all = append(all, groupFromPB(g).Inodes...)
+		}
+	}
+	return all
+}
+
 func (c *Client) changeTable(ctx context.Context, cmd *grouppb.Command) (*grouppb.Table, error) {
 	table := new(grouppb.Table)
 	rep, err := c.groups.first.service.Command(ctx, cmd.Wrap())

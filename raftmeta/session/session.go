@@ -204,7 +204,8 @@ func (c *Client) poll(s *session) {
 			c.service.EndLease(s.id)
 			s.stop(err)
 			return
-		case errors.Is(err, remote.ErrGroupRemoved):
+		case errors.Is(err, remote.ErrGroupRemoved): // a group that was lost has recalled nothing
+			c.names.Reset(s.id)
 			return
 		case err != nil:
 			pause.For(ctx, remote.LastPause)

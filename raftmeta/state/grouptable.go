@@ -17,6 +17,9 @@ import (
 // This file has the first group's side of the further ones. Its table lists each in one of these states:
 //
 //	add -> NEW -- it follows --> ACTIVE -- drain --> DRAINING -- it is empty --> CLOSED -- rm --> REMOVED
+//
+// A group whose replicas are all lost can be removed in any state. Its borders are then stubs without tops, and tops
+// without stubs, which a check of the whole state repairs.
 
 func (s *Machine) stepFirst(t *Tx, cmd *grouppb.Command) *metapb.Response {
 	gs := &s.cluster.groups
@@ -28,9 +31,9 @@ func (s *Machine) stepFirst(t *Tx, cmd *grouppb.Command) *metapb.Response {
 	case *grouppb.Command_Drain:
 		no = drainGroup(table, op.Drain)
 	case *grouppb.Command_Remove:
-		if no = removeGroup(table, op.Remove); no == nil {
-			s.accounts.dropLoansOf(t, op.Remove, nil)
-		}
+		no = s.removeGroup(t, table, op.Remove, false)
+	case *grouppb.Command_RemoveLost:
+		no = s.removeGroup(t, table, op.RemoveLost, true)
 	case *grouppb.Command_Reported:
 		self := op.Reported.GetSelf()
 		recovered := self.GetRecoveries() > table.Find(self.GetNumber()).GetRecoveries()
@@ -104,17 +107,19 @@ func drainGroup(table *grouppb.Table, op *grouppb.Drain) *metapb.Response {
 	return nil
 }
 
-func removeGroup(table *grouppb.Table, number uint32) *metapb.Response {
+func (s *Machine) removeGroup(t *Tx, table *grouppb.Table, number uint32, lost bool) *metapb.Response {
 	g, no := further(table, number)
 	switch {
 	case no != nil:
 		return no
+	case lost:
 	case g.GetState() == grouppb.Group_ACTIVE:
 		return metapb.Refuse(wire.StatusInvalid, "group %d takes directories: run `rfs meta group drain %[1]d` first", number)
 	case g.GetState() == grouppb.Group_DRAINING:
 		return metapb.Refuse(wire.StatusNotEmpty, "group %d has directories or removed files, or does not answer: see `rfs meta group ls`", number)
 	}
 	g.State, g.Replicas, g.Preferred = grouppb.Group_REMOVED, nil, nil
+	s.accounts.dropLoansOf(t, number, nil)
 	return nil
 }
 

@@ -138,7 +138,8 @@ func eachLimit(limit, a, b attr.Quota, f func(a, b int64) int64) (q attr.Quota) 
 func (s *Machine) lend(t *Tx, op *grouppb.Loans) *metapb.Response {
 	ac, group := &s.accounts, op.GetStamp().GetFrom()
 	sender := s.intents.sender(group)
-	if op.GetStamp().IsBefore(sender.GetLent()) || group == s.cluster.groups.number() {
+	isRemoved := s.cluster.groups.table.Find(group).GetState() == grouppb.Group_REMOVED
+	if op.GetStamp().IsBefore(sender.GetLent()) || group == s.cluster.groups.number() || isRemoved {
 		return metapb.Refused(wire.StatusStale)
 	}
 	sender.Lent = op.GetStamp()

@@ -1,12 +1,14 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
 	"slices"
 	"strings"
 
+	"rfs"
 	"rfs/internal/cli"
 	"rfs/internal/observe/overview"
 	"rfs/node"
@@ -64,6 +66,22 @@ func WarnOfGroups(ctx context.Context, w io.Writer, cl *node.Cluster, host trans
 			fmt.Fprintf(w, "rfs: warning: metadata group %d has no majority without this node: see `rfs meta group ls` before you stop it\n", g.Number)
 		}
 	}
+}
+
+// WarnOfLoss returns an error that names what the removal of a lost group would cost.
+func WarnOfLoss(ctx context.Context, cl *node.Cluster, number uint32) error {
+	all, err := Groups(ctx, cl)
+	if err != nil {
+		return err
+	}
+	at := slices.IndexFunc(all, func(g GroupLine) bool { return g.Number == number })
+	if at < 0 {
+		return fmt.Errorf("metadata group %d: %w: `rfs meta group ls` lists them", number, rfs.ErrNotFound)
+	} else if all[at].Answers {
+		return fmt.Errorf("metadata group %d answers, so it is not lost: see `rfs meta group drain`: %w", number, rfs.ErrInvalid)
+	}
+	dirs := health.NameDirectories(all[at].Directories, all[at].MoreDirectories)
+	return cli.Usage("all files of metadata group %d would be lost for good (%s): add --yes", number, cli.Name(cmp.Or(dirs, "no directory is known")))
 }
 
 // groupLines describes the first group, which has the given replicas, and the further ones.

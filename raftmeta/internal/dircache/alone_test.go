@@ -20,7 +20,7 @@ import (
 func TestRecallWhileAsking(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, _ := New(nil, Config{Log: slog.New(slog.DiscardHandler)})
-		c.reset(1)
+		c.Reset(1)
 		const dir = 5
 		c.histories.of(dir).Begin()
 		go c.Recalled(t.Context(), &metapb.RecallDone{Inode: dir})

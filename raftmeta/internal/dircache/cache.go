@@ -126,17 +126,18 @@ func New(service Service, cfg Config) (*Cache, *Backlog) {
 		atimes: c.Atimes, backlog: backlog,
 		mu: mu, table: table, opens: opens, histories: c.histories, credit: credit, numbers: c.numbers,
 	}
-	c.reset(0)
+	c.Reset(0)
 	return c, backlog
 }
 
 // Begin forgets all that the last session knew. The caller then runs Backlog.Report for the new one.
 func (c *Cache) Begin(id rfs.SessionID) {
-	c.reset(id)
+	c.Reset(id)
 	c.backlog.begin()
 }
 
-func (c *Cache) reset(id rfs.SessionID) {
+// Reset forgets all names and grants, and keeps the backlog.
+func (c *Cache) Reset(id rfs.SessionID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.table.reset(id)

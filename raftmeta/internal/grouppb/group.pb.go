@@ -88,6 +88,7 @@ type Command struct {
 	//	*Command_Add
 	//	*Command_Drain
 	//	*Command_Remove
+	//	*Command_RemoveLost
 	//	*Command_Reported
 	//	*Command_Followed
 	//	*Command_Close
@@ -164,6 +165,15 @@ func (x *Command) GetRemove() uint32 {
 	if x != nil {
 		if x, ok := x.Op.(*Command_Remove); ok {
 			return x.Remove
+		}
+	}
+	return 0
+}
+
+func (x *Command) GetRemoveLost() uint32 {
+	if x != nil {
+		if x, ok := x.Op.(*Command_RemoveLost); ok {
+			return x.RemoveLost
 		}
 	}
 	return 0
@@ -294,6 +304,10 @@ type Command_Remove struct {
 	Remove uint32 `protobuf:"varint,3,opt,name=remove,proto3,oneof"`
 }
 
+type Command_RemoveLost struct {
+	RemoveLost uint32 `protobuf:"varint,16,opt,name=remove_lost,json=removeLost,proto3,oneof"` // whatever it has
+}
+
 type Command_Reported struct {
 	Reported *Report `protobuf:"bytes,4,opt,name=reported,proto3,oneof"` // the leader's own: stores what a group says of itself
 }
@@ -351,6 +365,8 @@ func (*Command_Add) isCommand_Op() {}
 func (*Command_Drain) isCommand_Op() {}
 
 func (*Command_Remove) isCommand_Op() {}
+
+func (*Command_RemoveLost) isCommand_Op() {}
 
 func (*Command_Reported) isCommand_Op() {}
 
@@ -2714,11 +2730,13 @@ var File_raftmeta_internal_grouppb_group_proto protoreflect.FileDescriptor
 const file_raftmeta_internal_grouppb_group_proto_rawDesc = "" +
 	"\n" +
 	"%raftmeta/internal/grouppb/group.proto\x12\n" +
-	"rfs.groups\x1a\x19raftmeta/metapb/job.proto\x1a\x1araftmeta/metapb/meta.proto\x1a\x1craftmeta/metapb/policy.proto\x1a\x1draftmeta/metapb/subtree.proto\"\xf9\x04\n" +
+	"rfs.groups\x1a\x19raftmeta/metapb/job.proto\x1a\x1araftmeta/metapb/meta.proto\x1a\x1craftmeta/metapb/policy.proto\x1a\x1draftmeta/metapb/subtree.proto\"\x9c\x05\n" +
 	"\aCommand\x12%\n" +
 	"\x03add\x18\x01 \x01(\v2\x11.rfs.groups.GroupH\x00R\x03add\x12)\n" +
 	"\x05drain\x18\x02 \x01(\v2\x11.rfs.groups.DrainH\x00R\x05drain\x12\x18\n" +
-	"\x06remove\x18\x03 \x01(\rH\x00R\x06remove\x120\n" +
+	"\x06remove\x18\x03 \x01(\rH\x00R\x06remove\x12!\n" +
+	"\vremove_lost\x18\x10 \x01(\rH\x00R\n" +
+	"removeLost\x120\n" +
 	"\breported\x18\x04 \x01(\v2\x12.rfs.groups.ReportH\x00R\breported\x122\n" +
 	"\bfollowed\x18\x05 \x01(\v2\x14.rfs.groups.FollowedH\x00R\bfollowed\x12\x16\n" +
 	"\x05close\x18\x06 \x01(\bH\x00R\x05close\x12)\n" +
@@ -3076,6 +3094,7 @@ func file_raftmeta_internal_grouppb_group_proto_init() {
 		(*Command_Add)(nil),
 		(*Command_Drain)(nil),
 		(*Command_Remove)(nil),
+		(*Command_RemoveLost)(nil),
 		(*Command_Reported)(nil),
 		(*Command_Followed)(nil),
 		(*Command_Close)(nil),

@@ -129,7 +129,7 @@ func (c *courier) deliver(ctx context.Context, in *grouppb.Intent, settled uint6
 	switch st := wire.Status(rep.GetStatus()); {
 	case errors.Is(err, remote.ErrGroupRemoved) && in.GetMake() != nil:
 		return metapb.Refuse(wire.StatusInvalid, "metadata group %d has been removed", in.GetGroup())
-	case errors.Is(err, remote.ErrGroupRemoved): // it had no directory left
+	case errors.Is(err, remote.ErrGroupRemoved): // so has the top
 		return &metapb.Response{}
 	case err != nil && (!remote.IsAnswer(err) || st == wire.StatusWouldBlock):
 		return nil

@@ -15,6 +15,7 @@ package peering
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"sync"
 	"sync/atomic"
@@ -210,9 +211,19 @@ func errorOf(rep *metapb.Response) error {
 	return metapb.Error(wire.OpMeta, wire.Status(rep.GetStatus()), rep)
 }
 
+// member returns the service of a group. A group that was removed as lost may run again until its hosts have deleted it,
+// and must not change the further groups meanwhile.
+func (p *Peers) member(ctx context.Context, group uint32) (*remote.Service, error) {
+	s, err := p.groups.Member(ctx, group)
+	if err == nil && group != 0 && p.groups.Table().Find(p.Number).GetState() == grouppb.Group_REMOVED {
+		return nil, errors.New("this metadata group has been removed")
+	}
+	return s, err
+}
+
 // ask sends a query to a group, and decodes its answer into answer, unless that is nil.
 func (p *Peers) ask(ctx context.Context, group uint32, q *grouppb.Query, answer proto.Message) error {
-	s, err := p.groups.Member(ctx, group)
+	s, err := p.member(ctx, group)
 	if err != nil {
 		return err
 	}
@@ -225,7 +236,7 @@ func (p *Peers) ask(ctx context.Context, group uint32, q *grouppb.Query, answer 
 
 // command sends a command to a group.
 func (p *Peers) command(ctx context.Context, group uint32, cmd *grouppb.Command) (*metapb.Response, error) {
-	s, err := p.groups.Member(ctx, group)
+	s, err := p.member(ctx, group)
 	if err != nil {
 		return nil, err
 	}

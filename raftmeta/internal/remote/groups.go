@@ -17,7 +17,7 @@ import (
 	"rfs/transport/wire"
 )
 
-// ErrGroupRemoved is the answer in place of a group that an administrator has removed. It had no inodes left.
+// ErrGroupRemoved is the answer in place of a group that an administrator has removed. Its inodes are gone.
 var ErrGroupRemoved = metapb.Error(wire.OpMeta, wire.StatusStale, &metapb.Response{Detail: "its metadata group has been removed"})
 
 // lookUpEvery is how often a client looks for other replicas of a group that does not answer.
