@@ -221,10 +221,12 @@ spread=$(submit daemon "#RFS capacity=32M pool=default
 #RFS spread
 #RFS stage_in source=$dir/in destination=data
 #RFS stage_out source=. destination=$dir/proj/spread
-rfs job ls; mkdir \$RFS_JOB_DIR/results; cp \$RFS_JOB_DIR/data/* \$RFS_JOB_DIR/results
+until [ -e $dir/seen ]; do sleep 0.1; done
+mkdir \$RFS_JOB_DIR/results; cp \$RFS_JOB_DIR/data/* \$RFS_JOB_DIR/results
 dd if=/dev/zero of=\$RFS_JOB_DIR/results/checkpoint bs=1M count=100; rm \$RFS_JOB_DIR/results/checkpoint")
+eventually "the space is spread" bash -c "rfs job ls | grep -q '^$spread .*, spread'"
+touch "$dir/seen"
 wait_job "$spread"
-expect "$spread" "0, spread"
 expect "$spread" "Disk quota exceeded"
 diff -r "$dir/in" "$dir/proj/spread/results" || fail "the results of a spread job differ from the input"
 say "burst buffers: staging, broadcast, quota, array, requeue, scancel, restart of slurmctld, kept results and a spread space work"
