@@ -16,7 +16,7 @@ need=("fusermount3:fuse3:fuse3")
 lint=("gcc:gcc libc6-dev:gcc glibc-devel" "py.numpy:python3-numpy:python3-numpy" "py.mypy:python3-mypy:python3-mypy")
 case $for_what in
 demo) ;;
-figures) need+=("gnuplot:gnuplot-nox:gnuplot" "mkfs.xfs:xfsprogs:xfsprogs") ;&
+figures) need+=("curl:curl:curl" "gnuplot:gnuplot-nox:gnuplot" "mkfs.xfs:xfsprogs:xfsprogs") ;&
 bench) need+=("fio:fio:fio") ;;
 programs) # Debian has no pyarrow
 	need+=("py.numpy:python3-numpy:python3-numpy" "py.h5py:python3-h5py:python3-h5py" "py.netCDF4:python3-netcdf4:python3-netcdf4"
