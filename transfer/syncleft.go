@@ -21,6 +21,12 @@ import (
 
 const abandoned = 24 * time.Hour
 
+// isPart reports whether a name in a destination is a part file. Only a sync both ways makes directories under such
+// names, so the others treat those as the user's.
+func (r *syncRun) isPart(name string, isDir bool) bool {
+	return reconcile.IsPart(name) && (!isDir || r.BothWays)
+}
+
 // leftovers holds the part files that a mirror has found, keyed by their paths without the random suffix.
 type leftovers struct {
 	listed sync.Once
@@ -67,7 +73,7 @@ func (m *mirror) findLeftovers(ctx context.Context) {
 	m.left.listed.Do(func() {
 		all, _ := m.dst.List(ctx, nil) // after an error the copy starts from the beginning
 		for _, e := range all {
-			if reconcile.IsPart(e.Name) {
+			if m.isPart(e.Name, e.IsDir()) {
 				m.left.add(nil, nil, &e)
 			}
 		}

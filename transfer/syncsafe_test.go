@@ -207,6 +207,10 @@ func TestNamesLikeThoseOfASyncAreTheUsers(t *testing.T) {
 	sh(t, "test $(ls -A b | grep -e '-.*-.*-') = "+foreign)
 	expectSync(t, Syncing{Delete: true}, "a/", "b", "")
 	sh(t, "test ! -e b/"+foreign)
+
+	sh(t, "mkdir b/"+foreign+"; touch b/"+foreign+"/f")
+	expectSync(t, Syncing{Delete: true, Exclude: excluding(t, foreign)}, "a/", "b", "")
+	expectSync(t, Syncing{Delete: true}, "a/", "b", "remove b/"+foreign+", remove b/"+foreign+"/f")
 }
 
 // The second sync names the directory above, so that it does not wait for the first, as on another node.

@@ -128,7 +128,7 @@ func (r *syncRun) makeTop(ctx context.Context, at access.Location, mode uint32) 
 // destination.
 func (r *syncRun) leavesOut(x *side, at hashtree.Path, isDir bool) bool {
 	inTo := slices.Concat(x.within, at)
-	if !r.skip(inTo, isDir) || !x.isSource && reconcile.IsPart(at[len(at)-1]) {
+	if !r.skip(inTo, isDir) || !x.isSource && r.isPart(at[len(at)-1], isDir) {
 		return false
 	}
 	if !r.excludes(inTo, isDir) && (x.isSource || r.BothWays && len(at) > 1) {

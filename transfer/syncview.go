@@ -11,7 +11,6 @@ import (
 	"rfs/internal/tree/access"
 	"rfs/internal/tree/hashtree"
 	"rfs/internal/tree/merkle"
-	"rfs/internal/tree/reconcile"
 	"rfs/transfer/internal/plan"
 )
 
@@ -87,7 +86,7 @@ func (s *source) view(ctx context.Context, dir *plan.Step) ([]*plan.Step, error)
 		switch f := foundOf(step); {
 		case f.Kind == actMove, f.A == nil && dir.Passive, s.yields(ctx, step, at.With(step.Name)):
 			return true
-		case f.A == nil && reconcile.IsPart(step.Name):
+		case f.A == nil && s.isPart(step.Name, step.Have.IsDir()):
 			s.left.add(dir, at, f.B)
 			return true
 		}
