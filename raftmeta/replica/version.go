@@ -20,6 +20,7 @@ import (
 // The leader raises the cluster's version by a command, once all members understand it:
 //
 //	replicas   tell their version with each batch of Raft's messages
+//	groups     tell the oldest of their replicas' with each report
 //	targets    have daemons, which tell it with each heartbeat
 //	clients    tell it with each poll for events
 //
@@ -114,6 +115,17 @@ func (l *lead) checkClientVersion(m *metapb.EventsRequest) *metapb.Response {
 	return l.r.group.RefuseOld(m.GetVersion(), fmt.Sprint("the client of session ", m.GetSession()), "rfs")
 }
 
+// Understands implements peering.Leader.
+func (l *lead) Understands() placement.Version {
+	oldest := l.r.opts.newest
+	for _, m := range l.r.st.Summary().Members.Members {
+		if m.ID != l.r.ID() {
+			oldest = min(oldest, l.r.group.Peer(m.ID).Version)
+		}
+	}
+	return oldest
+}
+
 // census returns the versions that the leader knows of, and the command that raises the cluster's version if nothing
 // has changed since.
 func (l *lead) census() (attr.Versions, *metapb.RaiseVersion) {
@@ -139,6 +151,9 @@ func (l *lead) census() (attr.Versions, *metapb.RaiseVersion) {
 		}
 		said := r.group.Peer(m.ID).Version
 		add(attr.Participant{Kind: "replica", Name: fmt.Sprintf("%d (%s)", m.ID, m.Addr.Address), Version: said, Down: said == 0})
+	}
+	for _, p := range l.peers.Versions() {
+		add(p)
 	}
 	for i := range s.Map.Targets {
 		t := &s.Map.Targets[i]

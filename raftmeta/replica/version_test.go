@@ -234,3 +234,40 @@ func testCommandsOfLaterVersionsAreRefused(t *testing.T) {
 		t.Errorf("the log grew from %d to %d", last, now)
 	}
 }
+
+// A host whose only replica belongs to a further group keeps the version back, as any other.
+func TestAnUpgradeWaitsForTheReplicasOfFurtherGroups(t *testing.T) {
+	synctest.Test(t, testAnUpgradeWaitsForTheReplicasOfFurtherGroups)
+}
+
+func testAnUpgradeWaitsForTheReplicasOfFurtherGroups(t *testing.T) {
+	var c *cluster
+	newest := placement.Newest
+	c = began(t, 1, func(o *Options) {
+		if o.newest = newest; c != nil {
+			o.First = c.Addrs()[:1]
+		}
+	})
+	cl := c.client()
+	metatest.Must[attr.Group](t)(cl.AddGroup(c.Ctx(), c.Replicas[0].Addr, c.Replicas[c.Add(true)].Addr, c.Replicas[c.Add(true)].Addr))
+	newest++
+	awaitGroup := func(what string, want ...attr.Participant) {
+		t.Helper()
+		c.Eventually(what, func() bool {
+			behind := metatest.Must[attr.Versions](t)(cl.Versions(c.Ctx())).Behind
+			return slices.Equal(slices.DeleteFunc(behind, func(p attr.Participant) bool { return p.Kind != "replica" }), want)
+		})
+	}
+	for i := range 2 {
+		c.Stop(i)
+		c.Start(i, false)
+	}
+	awaitGroup("an old replica", attr.Participant{Kind: "replica", Name: "of group 1", Version: placement.Newest})
+	if _, err := cl.UpgradeCluster(c.Ctx(), true); !errors.Is(err, rfs.ErrUnsupported) || !strings.Contains(err.Error(), "replica of group 1") {
+		t.Errorf("the upgrade: %v", err)
+	}
+	c.Stop(2)
+	awaitGroup("a replica that is down", attr.Participant{Kind: "replica", Name: "of group 1", Down: true})
+	c.Start(2, false)
+	awaitGroup("no old replica")
+}

@@ -859,6 +859,7 @@ type Report struct {
 	Called        []uint32       `protobuf:"varint,16,rep,packed,name=called,proto3" json:"called,omitempty"` // sessions that have stopped polling the group, and should poll it
 	StockKeep     int64          `protobuf:"varint,20,opt,name=stock_keep,json=stockKeep,proto3" json:"stock_keep,omitempty"`
 	Bounds        *metapb.Policy `protobuf:"bytes,24,opt,name=bounds,proto3" json:"bounds,omitempty"`
+	Understands   uint32         `protobuf:"varint,25,opt,name=understands,proto3" json:"understands,omitempty"` // the newest cluster version that all its replicas understand; 0: one has not said so lately
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1017,6 +1018,13 @@ func (x *Report) GetBounds() *metapb.Policy {
 		return x.Bounds
 	}
 	return nil
+}
+
+func (x *Report) GetUnderstands() uint32 {
+	if x != nil {
+		return x.Understands
+	}
+	return 0
 }
 
 type News struct {
@@ -2796,7 +2804,7 @@ const file_raftmeta_internal_grouppb_group_proto_rawDesc = "" +
 	"recoveries\x12\x16\n" +
 	"\x06serves\x18\x04 \x01(\bR\x06serves\x12\x16\n" +
 	"\x06closed\x18\x05 \x01(\bR\x06closed\x12%\n" +
-	"\x0eowners_limited\x18\x06 \x01(\x04R\rownersLimited\"\xb0\x04\n" +
+	"\x0eowners_limited\x18\x06 \x01(\x04R\rownersLimited\"\xd2\x04\n" +
 	"\x06Report\x12$\n" +
 	"\x04self\x18\x01 \x01(\v2\x10.rfs.groups.SelfR\x04self\x12,\n" +
 	"\breplicas\x18\x02 \x03(\v2\x10.rfs.metapb.AddrR\breplicas\x12\x1f\n" +
@@ -2819,7 +2827,8 @@ const file_raftmeta_internal_grouppb_group_proto_rawDesc = "" +
 	"\x06called\x18\x10 \x03(\rR\x06called\x12\x1d\n" +
 	"\n" +
 	"stock_keep\x18\x14 \x01(\x03R\tstockKeep\x12*\n" +
-	"\x06bounds\x18\x18 \x01(\v2\x12.rfs.metapb.PolicyR\x06bounds\"\xe8\x02\n" +
+	"\x06bounds\x18\x18 \x01(\v2\x12.rfs.metapb.PolicyR\x06bounds\x12 \n" +
+	"\vunderstands\x18\x19 \x01(\rR\vunderstands\"\xe8\x02\n" +
 	"\x04News\x12\x1b\n" +
 	"\tmap_epoch\x18\x01 \x01(\rR\bmapEpoch\x12'\n" +
 	"\x05table\x18\x02 \x01(\v2\x11.rfs.groups.TableR\x05table\x12\x12\n" +

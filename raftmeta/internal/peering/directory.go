@@ -2,12 +2,14 @@ package peering
 
 import (
 	"context"
+	"fmt"
 	"hash/fnv"
 	"maps"
 	"slices"
 	"sync"
 	"time"
 
+	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/internal/grouppb"
 	"rfs/raftmeta/metapb"
@@ -30,6 +32,7 @@ type heard struct {
 	load    uint32
 	inodes  uint64
 	freeing bool
+	version placement.Version // that all its replicas understand
 }
 
 // liveRounds is for how many rounds after its last report a group gets new directories.
@@ -48,7 +51,10 @@ func (p *Peers) serveReport(ctx context.Context, r *grouppb.Report) *metapb.Resp
 		}
 		p.heirs.noteTable(p.view.Table())
 	}
-	p.directory.note(self.GetNumber(), heard{time.Now(), self.GetServes() && !self.GetClosed() && !r.GetCrowded(), r.GetLoad(), r.GetInodes(), r.GetFreeing()})
+	p.directory.note(self.GetNumber(), heard{
+		at: time.Now(), open: self.GetServes() && !self.GetClosed() && !r.GetCrowded(),
+		load: r.GetLoad(), inodes: r.GetInodes(), freeing: r.GetFreeing(), version: placement.Version(r.GetUnderstands()),
+	})
 	p.load.now(p.Leader)
 	p.Leader.Expire(r.GetSilent())
 	p.Leader.Call(self.GetNumber(), r.GetCalled())
@@ -116,6 +122,23 @@ func (p *Peers) absentGroups() (absent []uint32) {
 		}
 	}
 	return absent
+}
+
+// Versions returns, for each further group, the newest cluster version that all its replicas understand. A group counts
+// as down if one of them is.
+func (p *Peers) Versions() (all []attr.Participant) {
+	heard := p.directory.all()
+	for _, g := range p.view.Table().GetGroups() {
+		if g.GetState() == grouppb.Group_REMOVED {
+			continue
+		}
+		h := heard[g.GetNumber()]
+		if time.Since(h.at) > 2*liveRounds*p.Round {
+			h.version = 0
+		}
+		all = append(all, attr.Participant{Kind: "replica", Name: fmt.Sprint("of group ", g.GetNumber()), Version: h.version, Down: h.version == 0})
+	}
+	return all
 }
 
 // Inodes returns how many inodes the further groups have last reported, without their roots.

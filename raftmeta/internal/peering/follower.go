@@ -184,6 +184,7 @@ func (f *follower) report() (_ *grouppb.Report, sessions []uint32) {
 	r.EndedSince, r.TableVersion, r.LimitsStamp = f.cursor, f.table.GetVersion(), f.limits
 	r.WantsBlock, r.Load, r.Freeing = f.view.Standing().NumbersLeft < wantNumbers, f.load.now(f.Leader), f.Keeper.Trash.Freeing()
 	r.Crowded, r.Cluster = f.Leader.Crowded(), f.State.Map().ClusterID[:]
+	r.Understands = uint32(f.Leader.Understands())
 	if r.WantsSpaces = time.Since(f.spaced) >= spaceRounds*f.Round; r.GetWantsSpaces() {
 		f.spaced = time.Now()
 	}

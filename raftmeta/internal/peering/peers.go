@@ -24,6 +24,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"rfs"
+	"rfs/placement"
 	"rfs/raftmeta/internal/grouppb"
 	"rfs/raftmeta/internal/groupstate"
 	"rfs/raftmeta/internal/keeper"
@@ -54,6 +55,8 @@ type Leader interface {
 	Entries() uint64
 	// Crowded reports whether the group refuses new names, because its disks are nearly full.
 	Crowded() bool
+	// Understands returns the newest cluster version that all replicas understand, or 0 if one has not said so lately.
+	Understands() placement.Version
 }
 
 // Config is what a Peers needs. It has no defaults: replica.Options documents the fields of the same names.
