@@ -176,6 +176,16 @@ func TestALostGroupIsGivenUp(t *testing.T) {
 	})
 }
 
+func TestAGroupWhoseStoreDoesNotOpenIsNotLost(t *testing.T) {
+	withGroups(t, func(t *testing.T, c *cluster) {
+		lock := filepath.Join(replica.StoreDir(filepath.Join(c.Dir(), "meta1", "raft"), 1), "LOCK")
+		c.ok(errors.Join(c.StopMeta(0), os.Remove(lock), os.Mkdir(lock, 0o700), c.StartMeta(t.Context(), 0)))
+		if err := c.Admin().Meta.RemoveLostGroup(t.Context(), 1); !errors.Is(err, rfs.ErrInvalid) {
+			t.Fatal(err)
+		}
+	})
+}
+
 func TestGroupsGoOnFromABackup(t *testing.T) {
 	for _, x := range []struct {
 		name   string

@@ -258,8 +258,9 @@ func (c *Client) RemoveGroup(ctx context.Context, number uint32) error {
 	return failed(err, "remove metadata group %d", number)
 }
 
-// RemoveLostGroup removes a group with all its files, which no longer have any names. It refuses while a replica of the
-// group answers. A check of the cluster (package fsck) then repairs the borders, and deletes the files' data.
+// RemoveLostGroup removes a group with all its files, which no longer have any names. It refuses while a host answers
+// with a store of the group, or the group reports to the first one. A check of the cluster (package fsck) then repairs
+// the borders, and deletes the files' data.
 func (c *Client) RemoveLostGroup(ctx context.Context, number uint32) error {
 	err := c.isLost(ctx, number)
 	if err == nil {
@@ -285,6 +286,8 @@ func (c *Client) isLost(ctx context.Context, number uint32) error {
 	for i, s := range own.StatusOf(ctx, members) {
 		if s.Err == nil && s.ID != 0 {
 			return fmt.Errorf("it is not lost, since %s has a replica: drain the group, or see `rfsd cluster recover --group %d`: %w", members[i].Addr.Address, number, rfs.ErrInvalid)
+		} else if remote.IsAnswer(s.Err) && errors.Is(s.Err, rfs.ErrUnavailable) { // its disk may only be full or read-only
+			return fmt.Errorf("it may not be lost, since %s has a store that does not open (%s): mend that, or move the store away: %w", members[i].Addr.Address, s.Error, rfs.ErrInvalid)
 		}
 	}
 	return context.Cause(ctx)

@@ -86,6 +86,7 @@ type Peers struct {
 	groups *route.Router[*remote.Service]
 	stamps atomic.Uint64
 	load   load
+	began  time.Time
 
 	mu    sync.Mutex // orders runs.Go before runs.Wait
 	runs  sync.WaitGroup
@@ -101,7 +102,7 @@ type Peers struct {
 
 // New returns the Peers of a leadership that lasts until ctx ends. No command may be applied before it has returned.
 func New(ctx context.Context, cfg Config) *Peers {
-	p := &Peers{Config: cfg, ctx: ctx, view: groupstate.Of(cfg.State)}
+	p := &Peers{Config: cfg, ctx: ctx, view: groupstate.Of(cfg.State), began: time.Now()}
 	p.groups = route.New(p.dial(cfg.First, 0), p.fetchTable, func(g *grouppb.Group) *remote.Service {
 		return p.dial(remote.AddrsOf(g), g.GetNumber())
 	})

@@ -1,0 +1,50 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"rfs"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metatest"
+	"rfs/transport"
+	"rfs/transport/wire"
+)
+
+// lose stops the hosts of group 1, and gives it up.
+func (c *stepped) lose() {
+	c.T.Helper()
+	for host := 3; host < 6; host++ {
+		c.Stop(host)
+	}
+	metatest.OK(c.T, c.admin.RemoveLostGroup(c.Ctx(), 1))
+	time.Sleep(2 * time.Second) // group 2 has heard of it
+}
+
+func TestAGroupThatOnlyTheAdministratorCannotReachIsNotLost(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newStepped(t)
+		away := c.clientBy(metatest.Tap(c.Transport("away"), func(to transport.Addr, call metatest.Call) metatest.Call {
+			if !slices.ContainsFunc(c.Addrs()[3:], func(a transport.Addr) bool { return attr.SameAddr(a, to) }) {
+				return call
+			}
+			return func(context.Context, wire.Op, []byte, transport.Buf, transport.Buf) (transport.Reply, error) {
+				return transport.Reply{}, transport.ErrBroken
+			}
+		}))
+		for range 2 { // the second time, the leader has heard no report yet
+			if err := away.RemoveLostGroup(c.Ctx(), 1); !errors.Is(err, rfs.ErrInvalid) || !strings.Contains(err.Error(), "reports to group 0") {
+				t.Fatal(err)
+			}
+			_, host := c.leaderOf(0)
+			c.Stop(host)
+			c.Start(host, false)
+		}
+		c.lose()
+	})
+}
