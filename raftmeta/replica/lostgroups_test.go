@@ -11,6 +11,8 @@ import (
 
 	"rfs"
 	"rfs/raftmeta/attr"
+	"rfs/raftmeta/internal/grouppb"
+	"rfs/raftmeta/internal/groupstate"
 	"rfs/raftmeta/metatest"
 	"rfs/transport"
 	"rfs/transport/wire"
@@ -46,5 +48,27 @@ func TestAGroupThatOnlyTheAdministratorCannotReachIsNotLost(t *testing.T) {
 			c.Start(host, false)
 		}
 		c.lose()
+	})
+}
+
+// A group that goes on from a backup has the sessions of that time ended.
+func TestARemovedGroupEndsNoSessionAndHasNoInodes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newStepped(t)
+		c.mkdir(c.mkdir(rfs.RootInode, "lost", 1), "in", 1)
+		time.Sleep(time.Second)
+		old, _ := c.leaderOf(1)
+		report := groupstate.Of(old.st).Report()
+		report.Cluster, report.Silent = metatest.ClusterID[:], report.GetJoined()
+		c.lose()
+		first, _ := c.leaderOf(0)
+		rep := first.lead.Load().peers.Serve(c.Ctx(), (&grouppb.Query{Op: &grouppb.Query_Follow{Follow: report}}).Wrap().GetGroup())
+		time.Sleep(10 * time.Second)
+		if rep.GetStatus() != 0 || len(report.GetSilent()) == 0 || c.admin.Session() == 0 {
+			t.Fatalf("after the report %v, the session is %d: %v", report, c.admin.Session(), rep)
+		}
+		if fs := metatest.Must[attr.Statfs](t)(c.admin.Statfs(c.Ctx())); fs.Inodes != 2 {
+			t.Errorf("the root and a stub count as %d inodes", fs.Inodes)
+		}
 	})
 }

@@ -51,6 +51,9 @@ func (p *Peers) serveReport(ctx context.Context, r *grouppb.Report) *metapb.Resp
 		}
 		p.heirs.noteTable(p.view.Table())
 	}
+	if table := p.view.Table(); isRemoved(table.Find(self.GetNumber())) {
+		return grouppb.Answer(&grouppb.News{Table: table}) // it runs until its hosts have deleted it, and must end no session
+	}
 	p.directory.note(self.GetNumber(), heard{
 		at: time.Now(), open: self.GetServes() && !self.GetClosed() && !r.GetCrowded(),
 		load: r.GetLoad(), inodes: r.GetInodes(), freeing: r.GetFreeing(), version: placement.Version(r.GetUnderstands()),
@@ -143,8 +146,11 @@ func (p *Peers) Versions() (all []attr.Participant) {
 
 // Inodes returns how many inodes the further groups have last reported, without their roots.
 func (p *Peers) Inodes() (sum uint64) {
-	for _, h := range p.directory.all() {
-		sum += max(h.inodes, 1) - 1
+	all := p.directory.all()
+	for _, g := range p.view.Table().GetGroups() {
+		if !isRemoved(g) {
+			sum += max(all[g.GetNumber()].inodes, 1) - 1
+		}
 	}
 	return sum
 }

@@ -154,6 +154,9 @@ func (f *follower) round() error {
 		f.groups.Set(table)
 		f.heirs.noteTable(table)
 	}
+	if isRemoved(table.Find(f.Number)) {
+		return errRemoved
+	}
 	f.live.Store(new(news.GetLive()))
 	f.Keeper.Hear(keeper.Hearsay{Clock: news.GetClock(), Starved: news.GetStarved(), Spaces: news.GetSpaces(), Absent: news.GetAbsent()})
 	entry := table.Find(f.Number)
@@ -234,7 +237,7 @@ func (f *follower) copyNews(ctx context.Context, self *grouppb.Self, news *group
 	if len(entry.GetBlocks()) > len(self.GetBlocks()) {
 		op.Blocks = entry.GetBlocks()
 	}
-	op.Serves = !self.GetServes() && sessions == 0 && entry.GetState() != grouppb.Group_REMOVED
+	op.Serves = !self.GetServes() && sessions == 0
 	if proto.Size(op) == 0 {
 		return nil
 	}

@@ -2,6 +2,7 @@ package peering
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -32,3 +33,7 @@ func (p *Peers) CheckLost(ctx context.Context, wrapped *metapb.GroupCommand) *me
 	}
 	return &metapb.Response{Pending: true}
 }
+
+var errRemoved = errors.New("this metadata group has been removed")
+
+func isRemoved(g *grouppb.Group) bool { return g.GetState() == grouppb.Group_REMOVED }

@@ -15,7 +15,6 @@ package peering
 
 import (
 	"context"
-	"errors"
 	"log/slog"
 	"sync"
 	"sync/atomic"
@@ -219,8 +218,8 @@ func errorOf(rep *metapb.Response) error {
 // and must not change the further groups meanwhile.
 func (p *Peers) member(ctx context.Context, group uint32) (*remote.Service, error) {
 	s, err := p.groups.Member(ctx, group)
-	if err == nil && group != 0 && p.groups.Table().Find(p.Number).GetState() == grouppb.Group_REMOVED {
-		return nil, errors.New("this metadata group has been removed")
+	if err == nil && group != 0 && isRemoved(p.groups.Table().Find(p.Number)) {
+		return nil, errRemoved
 	}
 	return s, err
 }
