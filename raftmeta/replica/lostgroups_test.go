@@ -13,6 +13,7 @@ import (
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/internal/grouppb"
 	"rfs/raftmeta/internal/groupstate"
+	"rfs/raftmeta/metapb"
 	"rfs/raftmeta/metatest"
 	"rfs/transport"
 	"rfs/transport/wire"
@@ -70,5 +71,34 @@ func TestARemovedGroupEndsNoSessionAndHasNoInodes(t *testing.T) {
 		if fs := metatest.Must[attr.Statfs](t)(c.admin.Statfs(c.Ctx())); fs.Inodes != 2 {
 			t.Errorf("the root and a stub count as %d inodes", fs.Inodes)
 		}
+	})
+}
+
+func TestNoQuotaOrTrashWaitsForALostGroup(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newStepped(t)
+		op := &metapb.SubtreeCommand_SetTrash{SetTrash: &metapb.SetTrash{Keep: int64(time.Hour)}}
+		metatest.Must[*metapb.SubtreeReply](t)(c.admin.ChangeSubtree(c.Ctx(), &metapb.SubtreeCommand{Dir: uint64(rfs.RootInode), Op: op}))
+		homes := map[uint32]rfs.InodeID{0: c.mkdir(rfs.RootInode, "0", 0), 2: c.mkdir(rfs.RootInode, "2", 2)}
+		for _, dir := range homes {
+			metatest.OK(t, c.admin.SetQuota(c.Ctx(), dir, attr.Quota{Files: 100}))
+			c.mkdir(dir, "stays", 1)
+			c.mkdir(dir, "trashed", 1)
+			metatest.Must[attr.Attr](t)(c.admin.Rmdir(c.Ctx(), dir, "trashed"))
+		}
+		want := func(files int64, borders int) {
+			t.Helper()
+			for group, dir := range homes {
+				r, _ := c.leaderOf(group)
+				stubs := slices.DeleteFunc(metatest.Must[[]rfs.InodeID](t)(groupstate.Of(r.st).Stubs()), func(ino rfs.InodeID) bool { return ino == homes[2] })
+				if is := metatest.Must[attr.Account](t)(c.admin.Usage(c.Ctx(), dir)); is.Used.Files != files || len(stubs) != borders {
+					t.Errorf("group %d counts %d files, and has the stubs %v", group, is.Used.Files, stubs)
+				}
+			}
+		}
+		time.Sleep(2 * time.Second) // the branches have reported
+		want(2, 2)
+		c.lose()
+		want(1, 1)
 	})
 }

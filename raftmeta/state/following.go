@@ -34,6 +34,11 @@ func (s *Machine) stepFurther(t *Tx, cmd *grouppb.Command) *metapb.Response {
 		self := proto.CloneOf(s.cluster.groups.self)
 		self.Closed = op.Close
 		s.cluster.groups.putSelf(t, self)
+	case *grouppb.Command_RemoveLost:
+		if op.RemoveLost == 0 || op.RemoveLost == s.cluster.groups.number() {
+			return metapb.Refused(wire.StatusInvalid)
+		}
+		s.forgetGroup(t, op.RemoveLost)
 	case *grouppb.Command_Adopt:
 		s.accounts.adoptLoans(t, op.Adopt)
 	case *grouppb.Command_Shrink:

@@ -89,6 +89,7 @@ func TestHostileCommandsAtABorder(t *testing.T) {
 			{Op: &grouppb.Command_Followed{Followed: &grouppb.Followed{Owners: &grouppb.OwnerLimits{All: []*metapb.Quota{{Account: uint64(attr.UserAccount(0)), Limit: &metapb.Amount{Files: 2}}}}}}},
 			{Op: &grouppb.Command_Shrink{Shrink: dir}}, {Op: &grouppb.Command_Drop{Drop: dir}}, {Op: &grouppb.Command_Close{Close: true}},
 			{Op: &grouppb.Command_Drain{Drain: &grouppb.Drain{Group: 1}}}, {Op: &grouppb.Command_Remove{Remove: 1}},
+			{Op: &grouppb.Command_RemoveLost{RemoveLost: 1}},
 		} {
 			seeds = append(seeds, cmd.Wrap())
 		}

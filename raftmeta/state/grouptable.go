@@ -119,7 +119,7 @@ func (s *Machine) removeGroup(t *Tx, table *grouppb.Table, number uint32, lost b
 		return metapb.Refuse(wire.StatusNotEmpty, "group %d has directories or removed files, or does not answer: see `rfs meta group ls`", number)
 	}
 	g.State, g.Replicas, g.Preferred = grouppb.Group_REMOVED, nil, nil
-	s.accounts.dropLoansOf(t, number, nil)
+	s.forgetGroup(t, number)
 	return nil
 }
 

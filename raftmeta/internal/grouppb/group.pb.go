@@ -305,7 +305,7 @@ type Command_Remove struct {
 }
 
 type Command_RemoveLost struct {
-	RemoveLost uint32 `protobuf:"varint,16,opt,name=remove_lost,json=removeLost,proto3,oneof"` // whatever it has
+	RemoveLost uint32 `protobuf:"varint,16,opt,name=remove_lost,json=removeLost,proto3,oneof"` // whatever it has. A further group drops what it keeps for that one
 }
 
 type Command_Reported struct {

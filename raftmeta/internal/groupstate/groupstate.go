@@ -20,6 +20,7 @@ type View interface {
 	IsNews(r *grouppb.Report) bool
 	NewsFor(r *grouppb.Report, fenced uint32) *grouppb.News
 	IsEmpty() bool
+	Awaited() (groups []uint32, _ error)
 
 	// Borders.
 	Intents() []*grouppb.Intent

@@ -169,6 +169,9 @@ func (f *follower) round() error {
 	if err := f.closeIfDrained(r.GetSelf(), entry.GetState()); err != nil {
 		return err
 	}
+	if err := f.forgetRemoved(table); err != nil {
+		return err
+	}
 	f.table, f.limits, f.cursor, f.confirmed = table, news.GetLimitsStamp(), news.GetEndedCursor(), map[uint32]bool{}
 	for _, id := range sessions {
 		f.confirmed[id] = f.cursor != 0

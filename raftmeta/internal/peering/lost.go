@@ -3,6 +3,7 @@ package peering
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -37,3 +38,17 @@ func (p *Peers) CheckLost(ctx context.Context, wrapped *metapb.GroupCommand) *me
 var errRemoved = errors.New("this metadata group has been removed")
 
 func isRemoved(g *grouppb.Group) bool { return g.GetState() == grouppb.Group_REMOVED }
+
+// forgetRemoved has a further group drop what it keeps for the removed groups of a table, if that table is new to it.
+func (f *follower) forgetRemoved(table *grouppb.Table) error {
+	if table == f.table || !slices.ContainsFunc(table.GetGroups(), isRemoved) {
+		return nil
+	}
+	groups, err := f.view.Awaited()
+	for _, number := range groups {
+		if err == nil && isRemoved(table.Find(number)) {
+			err = f.apply(&grouppb.Command{Op: &grouppb.Command_RemoveLost{RemoveLost: number}})
+		}
+	}
+	return err
+}

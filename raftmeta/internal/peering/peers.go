@@ -189,6 +189,9 @@ func (p *Peers) Serve(ctx context.Context, wrapped *metapb.GroupQuery) *metapb.R
 	case *grouppb.Query_Keeps:
 		return p.view.Keeps(op.Keeps)
 	case *grouppb.Query_Borrow:
+		if p.Number != 0 && isRemoved(p.groups.Table().Find(op.Borrow.GetStamp().GetFrom())) { // it may not have heard of that
+			return metapb.Refused(wire.StatusStale)
+		}
 		if same := p.view.Lent(op.Borrow); same != nil {
 			return grouppb.Answer(same)
 		}
