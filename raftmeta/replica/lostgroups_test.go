@@ -102,3 +102,22 @@ func TestNoQuotaOrTrashWaitsForALostGroup(t *testing.T) {
 		want(1, 1)
 	})
 }
+
+func TestAJobOfALostGroupGetsANewSpace(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newStepped(t)
+		groups := map[string]uint32{"a": 0, "b": 2}
+		for name := range groups {
+			metatest.Must[attr.JobSpace](t)(c.admin.CreateJob(c.Ctx(), attr.JobSpec{Name: name, Birth: bornIn(1).Birth}))
+		}
+		c.lose()
+		for name, group := range groups {
+			x := metatest.Must[attr.JobSpace](t)(c.admin.CreateJob(c.Ctx(), attr.JobSpec{Name: name, Birth: bornIn(group).Birth}))
+			c.mkdir(x.Inode, "out", group)
+		}
+		c.Eventually("the old spaces are gone", func() bool { return len(metatest.Must[[]attr.JobSpace](t)(c.admin.Jobs(c.Ctx(), ""))) == 2 })
+		if jobs := metatest.Must[attr.Attr](t)(c.admin.Lookup(c.Ctx(), rfs.RootInode, "jobs")); !c.hasJob("a") || !c.hasJob("b") || jobs.Nlink != 4 || jobs.Size != 2 {
+			t.Errorf("/jobs is %+v", jobs)
+		}
+	})
+}

@@ -53,6 +53,12 @@ func (js *jobs) place(op *metapb.CreateJob) *metapb.Birth {
 // spaceLoad is what a space counts for, in log entries a second. A new job has no load yet.
 const spaceLoad = 200
 
+// isLost reports whether the group of a space has been removed.
+func (js *jobs) isLost(x *metapb.Job) bool {
+	table := js.cluster.groups.table
+	return table.Find(route.GroupIn(table, rfs.InodeID(x.GetInode()))).GetState() == grouppb.Group_REMOVED
+}
+
 // describeSpace makes the top that CreateJob asks for the directory of a space. pool may be nil.
 func describeSpace(mk *grouppb.Make, op *metapb.CreateJob, pool *placement.Pool) {
 	mk.Parent.Mode = attr.TypeDir // without the setgid bit of /jobs

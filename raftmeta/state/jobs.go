@@ -154,6 +154,9 @@ func (js *jobs) createJob(t *Tx, op *metapb.CreateJob) *metapb.Response {
 		switch {
 		case !t.hasDir(parent, x):
 			js.dropJob(t, x)
+		case js.isLost(x): // the batch system starts the job again
+			js.endJob(t, &metapb.EndJob{Name: x.GetName()})
+			parent = t.jobsDir()
 		case x.GetUid() != op.GetUid() || x.GetGid() != op.GetGid():
 			return metapb.Refuse(wire.StatusExist, "job %s has a space, which belongs to %d:%d: end that first (rfs job end %s)", x.GetName(), x.GetUid(), x.GetGid(), x.GetName())
 		default:
