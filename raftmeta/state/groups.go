@@ -91,11 +91,11 @@ func (gs *groups) leap(t *Tx, next uint64) uint64 {
 		self.Recoveries, self.Serves = self.GetRecoveries()+1, false
 		gs.putSelf(t, self)
 	} else if gs.table != nil {
-		// Groups that were added or got a block since then say so in their next reports.
+		// Groups that were added or got a block since then say so in their next reports, unless they are lost.
 		table := proto.CloneOf(gs.table)
 		table.Version += 1 << 32
 		table.LastNumber += route.MaxGroups
-		table.NextBlock += uint32(len(table.GetGroups()))
+		table.NextBlock += uint32(len(table.GetGroups())) + route.MaxGroups
 		gs.putTable(t, table)
 	}
 	return gs.skipLent(next + numberLeap)

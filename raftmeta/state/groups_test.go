@@ -145,3 +145,31 @@ func TestAStubCountsForNothing(t *testing.T) {
 		first.checkUsage()
 	}
 }
+
+// The targets still have the shards of the groups that were added after a backup.
+func TestNoBlockIsLentAgainAfterARecovery(t *testing.T) {
+	add := func(m *machine, n int) (first, last uint32) {
+		for range n {
+			cmd := &grouppb.Command{Op: &grouppb.Command_Add{Add: &grouppb.Group{Replicas: []*metapb.Addr{{Address: "a"}}}}}
+			m.want(m.do(0, cmd.Wrap()), wire.StatusOK)
+		}
+		all := groupView{m.s}.Table().GetGroups()
+		return all[len(all)-n].GetBlocks()[0], all[len(all)-1].GetBlocks()[0]
+	}
+	for before := range 2 {
+		lost, restored := hostileFS(t).machine, hostileFS(t).machine
+		for range before {
+			add(lost, 1)
+			add(restored, 1)
+		}
+		_, used := add(lost, route.MaxGroups-1-before)
+		index := restored.s.Summary().Index
+		metatest.Must[Effects](t)(restored.s.Update(index, 1, func(tx *Tx) error {
+			restored.s.Leap(tx, index, 0, 0)
+			return nil
+		}))
+		if next, _ := add(restored, 1); next <= used {
+			t.Errorf("a backup with %d further groups lends block %d, and the lost state had got to %d", before, next, used)
+		}
+	}
+}

@@ -65,6 +65,11 @@ func (c *cluster) addGroup(table *grouppb.Table, op *grouppb.Group) *metapb.Resp
 	case len(others)+1 >= route.MaxGroups:
 		return metapb.Refuse(wire.StatusNoSpace, "the cluster has %d metadata groups, which is the most", route.MaxGroups)
 	}
+	if table.GetNextBlock() == 0 {
+		// Each recovery from a state without a table may have forgotten groups, whose shards the targets still have.
+		const mostSkipped = 32
+		table.NextBlock = route.FirstLent + uint32(min(c.counters.NextMember/MemberLeap, mostSkipped))*route.MaxGroups
+	}
 	table.LastNumber++
 	g := &grouppb.Group{Number: table.GetLastNumber(), Replicas: op.GetReplicas(), Preferred: op.GetReplicas()[0]}
 	table.Groups = append(table.Groups, g)
