@@ -30,6 +30,7 @@ type stepped struct {
 	*cluster
 	admin *session.Client
 	dead  sync.Map // the addresses of hosts and the names of clients that neither send nor receive
+	apart sync.Map // those that reach only each other
 	names int
 }
 
@@ -58,7 +59,9 @@ func (c *stepped) slow(from string, tr transport.Transport) transport.Transport 
 			time.Sleep(hop)
 			_, a := c.dead.Load(from)
 			_, b := c.dead.Load(to.Address)
-			return !a && !b
+			_, x := c.apart.Load(from)
+			_, y := c.apart.Load(to.Address)
+			return !a && !b && x == y
 		}
 		return func(ctx context.Context, op wire.Op, hdr []byte, src, dst transport.Buf) (transport.Reply, error) {
 			if !arrives() {

@@ -121,3 +121,21 @@ func TestAJobOfALostGroupGetsANewSpace(t *testing.T) {
 		}
 	})
 }
+
+// The client reaches a group that runs, and that is cut off from the first one and from the administrator.
+func TestAClientLeavesARemovedGroupThatStillAnswers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newStepped(t)
+		dir := c.mkdir(rfs.RootInode, "cut", 1)
+		cl := c.session(attr.Events{})
+		metatest.Must[attr.Attr](t)(cl.Mkdir(c.Ctx(), dir, "early", 0o755, 0, 0))
+		for _, a := range c.Addrs()[3:] {
+			c.apart.Store(a.Address, true)
+		}
+		metatest.OK(t, c.admin.RemoveLostGroup(c.Ctx(), 1))
+		time.Sleep(5 * time.Second)
+		if _, err := cl.Mkdir(c.Ctx(), dir, "late", 0o755, 0, 0); !errors.Is(err, rfs.ErrStale) {
+			t.Errorf("mkdir in the removed group: %v", err)
+		}
+	})
+}

@@ -217,7 +217,9 @@ func (c *Client) poll(s *session) {
 			c.trace.Answered()
 			c.service.RenewLease(s.id, until)
 			c.setLimits(rep.GetLimits())
-			c.groups.passCalls(rep)
+			if c.groups.passCalls(rep) {
+				running.Go(func() { c.groups.leaveRemoved(ctx) })
+			}
 			if len(c.groups.Members()) > maxFill {
 				running.Go(c.groups.trim)
 			}

@@ -67,6 +67,13 @@ func (s *Service) join(ctx context.Context, session uint32) error {
 	return s.cfg.Join(ctx, rfs.SessionID(session))
 }
 
+// SetRemoved makes all later requests fail with ErrGroupRemoved.
+func (s *Service) SetRemoved() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.removed = true
+}
+
 // lookUp is called when no replica has answered. It adds the replicas that the table names by now, and fails if the
 // group has been removed.
 func (s *Service) lookUp(ctx context.Context) error {
