@@ -70,6 +70,25 @@ func twoGroups(t testing.TB) (first *fs, further *machine, top uint64, took []*m
 	return first, further, first.ino("d/b"), took
 }
 
+// A search for bytes that has found none must not refuse the commands that wait for a file meanwhile.
+func TestBytesAndFilesOfABranchRunOutSeparately(t *testing.T) {
+	first, further, top, _ := twoGroups(t)
+	const arrived = 5
+	dir := first.ino("d")
+	mknodAfter := func(x *grouppb.Loan) *metapb.Response {
+		x.Account, x.Holds, x.Limit = dir, &metapb.Amount{Files: 1}, &metapb.Amount{Files: 50, Bytes: 1 << 30}
+		further.want(further.do(0, (&grouppb.Command{Op: &grouppb.Command_Adopt{Adopt: &grouppb.Loans{All: []*grouppb.Loan{x}}}}).Wrap()), wire.StatusOK)
+		op := &metapb.Mknod{Parent: top, Name: []byte("f"), Mode: attr.TypeFIFO}
+		return further.do(0, &metapb.Command{Arrived: arrived, Op: &metapb.Command_Mknod{Mknod: op}})
+	}
+	for _, x := range []*grouppb.Loan{{OutOfBytes: arrived}, {OutOfFiles: arrived - 1}} {
+		if rep := mknodAfter(x); rep.GetDelegated() != uint64(attr.RoomElsewhere(rfs.InodeID(dir))) {
+			t.Errorf("after %v the command does not wait for room: %v", x, rep)
+		}
+	}
+	further.want(mknodAfter(&grouppb.Loan{OutOfFiles: arrived}), wire.StatusQuota)
+}
+
 // A panic would stop all replicas for good, and a mirror that differs from its keys would part them at the next restart.
 func TestHostileCommandsAtABorder(t *testing.T) {
 	rnd := metatest.Seeded(t)
@@ -85,7 +104,7 @@ func TestHostileCommandsAtABorder(t *testing.T) {
 			{Op: &grouppb.Command_Inherit{Inherit: &grouppb.Inheritance{All: []*grouppb.Inherited{{Top: top, Outer: 1, Account: 1, Until: 5}}}}},
 			{Op: &grouppb.Command_AdoptTop{AdoptTop: &grouppb.Adoption{Dir: 1, Name: name, Top: &metapb.Attr{Inode: top + 1, Mode: attr.TypeDir}}}},
 			{Op: &grouppb.Command_Finish{Finish: &grouppb.Finish{Id: first.s.cluster.counters.NextInode}}},
-			{Op: &grouppb.Command_Exhausted{Exhausted: &grouppb.Loan{Account: dir, Exhausted: 9}}},
+			{Op: &grouppb.Command_Exhausted{Exhausted: &grouppb.Loan{Account: dir, OutOfBytes: 9, OutOfFiles: 9}}},
 			{Op: &grouppb.Command_Followed{Followed: &grouppb.Followed{Owners: &grouppb.OwnerLimits{All: []*metapb.Quota{{Account: uint64(attr.UserAccount(0)), Limit: &metapb.Amount{Files: 2}}}}}}},
 			{Op: &grouppb.Command_Shrink{Shrink: dir}}, {Op: &grouppb.Command_Drop{Drop: dir}}, {Op: &grouppb.Command_Close{Close: true}},
 			{Op: &grouppb.Command_Drain{Drain: &grouppb.Drain{Group: 1}}}, {Op: &grouppb.Command_Remove{Remove: 1}},

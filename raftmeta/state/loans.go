@@ -22,7 +22,7 @@ import (
 //	branch   used = own inodes + limit - the room that it holds
 //
 // A command that lacks room waits while the leader borrows more, or recalls it from the branches. Only a command that
-// arrived before such a recall found nothing is refused.
+// arrived before such a recall found nothing is refused. Bytes and files run out separately.
 //
 // A branch returns its unused room when the limit falls below what has been lent. While the account is over its limit,
 // the branch also returns the room of each removed file.
@@ -110,9 +110,13 @@ func (ac *accounts) putLoan(t *Tx, id rfs.InodeID, group uint32, x *grouppb.Loan
 }
 
 // mayBorrow reports whether a command that lacks room in an account should wait for other groups.
-func (ac *accounts) mayBorrow(t *Tx, id rfs.InodeID) bool {
-	arrived := t.cmd.GetArrived()
-	return ac.loans.of[id] != nil && (arrived == 0 || ac.ownLoan(id).GetExhausted() < arrived)
+// It lacks either bytes or files.
+func (ac *accounts) mayBorrow(t *Tx, id rfs.InodeID, lacks attr.Quota) bool {
+	arrived, exhausted := t.cmd.GetArrived(), ac.ownLoan(id).GetOutOfBytes()
+	if lacks.Files > 0 {
+		exhausted = ac.ownLoan(id).GetOutOfFiles()
+	}
+	return ac.loans.of[id] != nil && (arrived == 0 || exhausted < arrived)
 }
 
 // promised returns the room that sessions hold in an account, beyond the slack by which they may exceed any limit.
@@ -205,7 +209,7 @@ func (ac *accounts) dropLoansOf(t *Tx, group uint32, except []*grouppb.Loan) {
 // exhaust notes that the branches of an account have returned what they could.
 func (ac *accounts) exhaust(t *Tx, op *grouppb.Loan) {
 	if id := rfs.InodeID(op.GetAccount()); ac.loans.of[id] != nil && !ac.isBranch(id) {
-		ac.putLoan(t, id, ac.cluster.groups.number(), &grouppb.Loan{Exhausted: op.GetExhausted()})
+		ac.putLoan(t, id, ac.cluster.groups.number(), &grouppb.Loan{OutOfBytes: op.GetOutOfBytes(), OutOfFiles: op.GetOutOfFiles()})
 	}
 }
 
@@ -248,14 +252,15 @@ func (ac *accounts) openBranch(t *Tx, from *grouppb.Inherited) rfs.InodeID {
 		return 0
 	default:
 		ac.byID[id] = new(account)
-		ac.putBranch(t, id, attr.QuotaFromPB(from.GetLimit()), attr.Quota{}, 0)
+		ac.putBranch(t, id, attr.QuotaFromPB(from.GetLimit()), attr.Quota{}, nil)
 	}
 	return id
 }
 
-func (ac *accounts) putBranch(t *Tx, id rfs.InodeID, limit, holds attr.Quota, exhausted uint64) {
+// putBranch stores this group's record of a branch. It copies from exhausted, which may be nil, when room has run out.
+func (ac *accounts) putBranch(t *Tx, id rfs.InodeID, limit, holds attr.Quota, exhausted *grouppb.Loan) {
 	holds = eachLimit(limit, holds, holds, func(a, _ int64) int64 { return a })
-	x := &grouppb.Loan{Limit: attr.QuotaToPB(limit), Holds: attr.QuotaToPB(holds), Exhausted: exhausted}
+	x := &grouppb.Loan{Limit: attr.QuotaToPB(limit), Holds: attr.QuotaToPB(holds), OutOfBytes: exhausted.GetOutOfBytes(), OutOfFiles: exhausted.GetOutOfFiles()}
 	if attr.IsOwner(id) && limit == (attr.Quota{}) {
 		x = nil
 	}
@@ -277,7 +282,8 @@ func (ac *accounts) adoptLoans(t *Tx, op *grouppb.Loans) {
 			continue
 		}
 		changed := attr.QuotaFromPB(x.GetLimit()) != ac.limitOf(id)
-		if ac.putBranch(t, id, limit, attr.QuotaFromPB(x.GetHolds()), max(own.GetExhausted(), x.GetExhausted())); changed && x.GetOverdrawn() {
+		latest := &grouppb.Loan{OutOfBytes: max(own.GetOutOfBytes(), x.GetOutOfBytes()), OutOfFiles: max(own.GetOutOfFiles(), x.GetOutOfFiles())}
+		if ac.putBranch(t, id, limit, attr.QuotaFromPB(x.GetHolds()), latest); changed && x.GetOverdrawn() {
 			ac.shrink(t, id)
 		}
 	}
@@ -294,7 +300,7 @@ func (ac *accounts) followOwners(t *Tx, limited []*metapb.Quota) {
 	}
 	for _, id := range slices.Sorted(maps.Keys(limits)) {
 		if attr.IsOwner(id) && limits[id] != ac.limitOf(id) {
-			ac.putBranch(t, id, limits[id], attr.QuotaFromPB(ac.ownLoan(id).GetHolds()), 0)
+			ac.putBranch(t, id, limits[id], attr.QuotaFromPB(ac.ownLoan(id).GetHolds()), nil)
 			ac.shrink(t, id)
 		}
 	}
@@ -307,7 +313,7 @@ func (ac *accounts) shrink(t *Tx, id rfs.InodeID) {
 	if own := ac.ownLoan(id); own != nil && ac.isBranch(id) {
 		limit, taken := ac.limitOf(id), ac.usedHere(id).Add(ac.promised(t, id))
 		holds := eachLimit(limit, attr.QuotaFromPB(own.GetHolds()), taken, func(a, b int64) int64 { return min(a, b) })
-		ac.putBranch(t, id, limit, holds, own.GetExhausted())
+		ac.putBranch(t, id, limit, holds, own)
 	}
 }
 

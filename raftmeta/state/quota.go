@@ -205,7 +205,7 @@ func (ac *accounts) allows(t *Tx, id rfs.InodeID, more attr.Quota) *metapb.Respo
 
 // refuse returns the answer of an account that lacks some room. It names the account for the leader (replica/quota.go).
 func (ac *accounts) refuse(t *Tx, id rfs.InodeID, lacks attr.Quota, format string, args ...any) *metapb.Response {
-	if ac.mayBorrow(t, id) {
+	if ac.mayBorrow(t, id, lacks) {
 		return &metapb.Response{Delegated: uint64(attr.RoomElsewhere(id)), Reserved: attr.QuotaToPB(lacks)}
 	}
 	no := metapb.Refuse(wire.StatusQuota, format, args...)

@@ -2534,8 +2534,9 @@ type Loan struct {
 	Used    *metapb.Amount         `protobuf:"bytes,3,opt,name=used,proto3" json:"used,omitempty"`
 	Want    *metapb.Amount         `protobuf:"bytes,4,opt,name=want,proto3" json:"want,omitempty"`   // in a request: the room that it needs beyond holds
 	Limit   *metapb.Amount         `protobuf:"bytes,5,opt,name=limit,proto3" json:"limit,omitempty"` // of the whole account
-	// No room was left at this Raft index, so commands that arrived before it are refused.
-	Exhausted     uint64 `protobuf:"varint,6,opt,name=exhausted,proto3" json:"exhausted,omitempty"`
+	// The Raft indexes at which no bytes and no files were left. Commands that arrived up to then, and lack them, are refused.
+	OutOfBytes    uint64 `protobuf:"varint,6,opt,name=out_of_bytes,json=outOfBytes,proto3" json:"out_of_bytes,omitempty"`
+	OutOfFiles    uint64 `protobuf:"varint,8,opt,name=out_of_files,json=outOfFiles,proto3" json:"out_of_files,omitempty"`
 	Overdrawn     bool   `protobuf:"varint,7,opt,name=overdrawn,proto3" json:"overdrawn,omitempty"` // in an answer: the usage and the lent room exceed the limit
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2606,9 +2607,16 @@ func (x *Loan) GetLimit() *metapb.Amount {
 	return nil
 }
 
-func (x *Loan) GetExhausted() uint64 {
+func (x *Loan) GetOutOfBytes() uint64 {
 	if x != nil {
-		return x.Exhausted
+		return x.OutOfBytes
+	}
+	return 0
+}
+
+func (x *Loan) GetOutOfFiles() uint64 {
+	if x != nil {
+		return x.OutOfFiles
 	}
 	return 0
 }
@@ -2952,14 +2960,17 @@ const file_raftmeta_internal_grouppb_group_proto_rawDesc = "" +
 	"\bAdoption\x12\x10\n" +
 	"\x03dir\x18\x01 \x01(\x04R\x03dir\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\fR\x04name\x12\"\n" +
-	"\x03top\x18\x03 \x01(\v2\x10.rfs.metapb.AttrR\x03top\"\x80\x02\n" +
+	"\x03top\x18\x03 \x01(\v2\x10.rfs.metapb.AttrR\x03top\"\xa6\x02\n" +
 	"\x04Loan\x12\x18\n" +
 	"\aaccount\x18\x01 \x01(\x04R\aaccount\x12(\n" +
 	"\x05holds\x18\x02 \x01(\v2\x12.rfs.metapb.AmountR\x05holds\x12&\n" +
 	"\x04used\x18\x03 \x01(\v2\x12.rfs.metapb.AmountR\x04used\x12&\n" +
 	"\x04want\x18\x04 \x01(\v2\x12.rfs.metapb.AmountR\x04want\x12(\n" +
-	"\x05limit\x18\x05 \x01(\v2\x12.rfs.metapb.AmountR\x05limit\x12\x1c\n" +
-	"\texhausted\x18\x06 \x01(\x04R\texhausted\x12\x1c\n" +
+	"\x05limit\x18\x05 \x01(\v2\x12.rfs.metapb.AmountR\x05limit\x12 \n" +
+	"\fout_of_bytes\x18\x06 \x01(\x04R\n" +
+	"outOfBytes\x12 \n" +
+	"\fout_of_files\x18\b \x01(\x04R\n" +
+	"outOfFiles\x12\x1c\n" +
 	"\toverdrawn\x18\a \x01(\bR\toverdrawn\"p\n" +
 	"\x05Loans\x12'\n" +
 	"\x05stamp\x18\x01 \x01(\v2\x11.rfs.groups.StampR\x05stamp\x12\"\n" +

@@ -96,7 +96,8 @@ func (b *borrower) search(account rfs.InodeID, lacks attr.Quota) error {
 	began := b.State.Summary().Index
 	if _, isHome := b.view.Borrowers(account); isHome {
 		b.reclaim(ctx, account, b.Number)
-		return b.apply(&grouppb.Command{Op: &grouppb.Command_Exhausted{Exhausted: &grouppb.Loan{Account: uint64(account), Exhausted: began}}})
+		both := &grouppb.Loan{Account: uint64(account), OutOfBytes: began, OutOfFiles: began} // the branches have returned both
+		return b.apply(&grouppb.Command{Op: &grouppb.Command_Exhausted{Exhausted: both}})
 	}
 	group, err := b.groups.GroupOf(ctx, account)
 	if err != nil {
@@ -148,7 +149,7 @@ func (b *borrower) giveBack(ctx context.Context, account rfs.InodeID) {
 }
 
 // borrow tells the home about one branch, and reports whether it has granted what the branch wants. If not, the commands
-// that arrived up to the Raft index exhausted are refused.
+// that lack the same, bytes or files, and arrived up to the Raft index exhausted are refused.
 func (b *borrower) borrow(ctx context.Context, group uint32, account rfs.InodeID, want attr.Quota, exhausted uint64) (enough bool, _ error) {
 	err := b.inTurn(ctx, group, func(h *home) error {
 		all := b.view.Branches(account)
@@ -161,9 +162,13 @@ func (b *borrower) borrow(ctx context.Context, group uint32, account rfs.InodeID
 			return err
 		}
 		more := attr.QuotaFromPB(got[0].GetHolds()).Sub(attr.QuotaFromPB(all[0].GetHolds()))
-		if enough = more.Bytes >= want.Bytes && more.Files >= want.Files; !enough {
-			got[0].Exhausted = exhausted
+		if more.Bytes < want.Bytes {
+			got[0].OutOfBytes = exhausted
 		}
+		if more.Files < want.Files {
+			got[0].OutOfFiles = exhausted
+		}
+		enough = more.Bytes >= want.Bytes && more.Files >= want.Files
 		return b.adopt(got)
 	})
 	return enough, err
