@@ -190,6 +190,26 @@ func TestAGroupThatIsDownStopsOnlyItsOwnDirectories(t *testing.T) {
 	})
 }
 
+// A new leader knows the other groups only from the first one.
+func TestAGroupWithoutTheTableWaitsToPlaceADirectory(t *testing.T) {
+	withGroups(t, func(t *testing.T, c *grouped) {
+		cl := c.session(attr.Events{})
+		top := c.born(cl, rfs.RootInode, 1)
+		c.born(cl, top, 2)
+		c.Stop(0)
+		c.Stop(1)
+		c.Start(1, false)
+		made := make(chan error)
+		go func() {
+			_, err := cl.Mknod(c.Ctx(), top, "d", attr.MknodSpec{Mode: attr.TypeDir, Birth: attr.Birth{InGroup: true, Group: 2}})
+			made <- err
+		}()
+		time.Sleep(5 * time.Second)
+		c.Start(0, false)
+		metatest.OK(t, <-made)
+	})
+}
+
 func TestAChangeWaitsForEarlierOnesInOtherGroups(t *testing.T) {
 	withGroups(t, func(t *testing.T, c *grouped) {
 		cl := c.session(attr.Events{})

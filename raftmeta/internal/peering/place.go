@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"rfs"
+	"rfs/internal/base/pause"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/internal/grouppb"
 	"rfs/raftmeta/metapb"
@@ -51,14 +52,17 @@ func (p *Peers) checkGroup(ctx context.Context, cmd *metapb.Command, number uint
 	}
 	ctx, cancel := context.WithTimeout(ctx, callTime/2)
 	defer cancel()
-	table, _ := p.groups.Refresh(ctx) // while the first group has no leader, the last table will do
+	table, err := p.groups.Refresh(ctx)
 	switch g := table.Find(number); {
+	case g.GetState() == grouppb.Group_ACTIVE: // while the first group has no leader, the last table will do
+		return nil
+	case err != nil:
+		_ = pause.Await(ctx, nil) // so that the client does not ask again at once
+		return &metapb.Response{Pending: true}
 	case g == nil || g.GetState() == grouppb.Group_REMOVED:
 		return metapb.Refuse(wire.StatusInvalid, "there is no metadata group %d: `rfs meta group ls` lists them", number)
-	case g.GetState() != grouppb.Group_ACTIVE:
-		return metapb.Refuse(wire.StatusInvalid, "metadata group %d takes no directories: see `rfs meta group ls`", number)
 	}
-	return nil
+	return metapb.Refuse(wire.StatusInvalid, "metadata group %d takes no directories: see `rfs meta group ls`", number)
 }
 
 // spreadOver returns the groups for the directories in a spread one. Only its own directories lead to the first group.
