@@ -93,6 +93,9 @@ type Events struct {
 	Opening func(nonce uint64)
 	// MapChanged: the cluster map has a higher epoch than at the last call.
 	MapChanged func(*placement.Map)
+	// Truncated receives a clock that the tags of all later writes must exceed. It is called for most answers of the
+	// service, before their calls return, and must not wait.
+	Truncated func(clock uint64)
 	// Recall writes and commits what is dirty, uses r.Mode from then on, and returns.
 	// The client then acknowledges the recall.
 	Recall func(r Recall)

@@ -87,10 +87,18 @@ var errNoRoom = errors.New("the answer is longer than a payload may be")
 
 // Reply sends rep as the answer to a request.
 func Reply(ctx context.Context, r transport.Request, arena Arena, st wire.Status, rep *Response) error {
+	return ReplyWith(ctx, r, arena, st, rep, nil)
+}
+
+// ReplyWith is Reply with the fields of more, which may be nil. It spares the copy of an answer that must not change.
+func ReplyWith(ctx context.Context, r transport.Request, arena Arena, st wire.Status, rep, more *Response) error {
 	rep.Status = uint32(st)
-	body, err := proto.Marshal(rep)
-	if err != nil {
-		return err
+	body := make([]byte, 0, proto.Size(rep)+proto.Size(more))
+	for _, part := range [...]*Response{rep, more} { // a decoder merges them
+		var err error
+		if body, err = (proto.MarshalOptions{UseCachedSize: true}).MarshalAppend(body, part); err != nil {
+			return err
+		}
 	}
 	if len(body) <= transport.MaxHeader {
 		return r.Reply(st, body, nil, 0)

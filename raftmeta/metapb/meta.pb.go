@@ -7593,8 +7593,9 @@ type Response struct {
 	Records       []*Record      `protobuf:"bytes,95,rep,name=records,proto3" json:"records,omitempty"`
 	Xattrs        *Xattrs        `protobuf:"bytes,96,opt,name=xattrs,proto3" json:"xattrs,omitempty"`
 	Stock         *Stock         `protobuf:"bytes,97,opt,name=stock,proto3" json:"stock,omitempty"`
-	Group         []byte         `protobuf:"bytes,124,opt,name=group,proto3" json:"group,omitempty"`    // to GroupCommand, GroupQuery and GetGroups
-	Awaits        uint64         `protobuf:"varint,125,opt,name=awaits,proto3" json:"awaits,omitempty"` // nothing was done yet: the command waits for this intent, which another group has to carry out
+	Group         []byte         `protobuf:"bytes,124,opt,name=group,proto3" json:"group,omitempty"`           // to GroupCommand, GroupQuery and GetGroups
+	Awaits        uint64         `protobuf:"varint,125,opt,name=awaits,proto3" json:"awaits,omitempty"`        // nothing was done yet: the command waits for this intent, which another group has to carry out
+	Truncated     uint64         `protobuf:"fixed64,126,opt,name=truncated,proto3" json:"truncated,omitempty"` // to a Request: a clock at or above the tags of all truncations, which later writes must exceed; 0: no news
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8080,6 +8081,13 @@ func (x *Response) GetGroup() []byte {
 func (x *Response) GetAwaits() uint64 {
 	if x != nil {
 		return x.Awaits
+	}
+	return 0
+}
+
+func (x *Response) GetTruncated() uint64 {
+	if x != nil {
+		return x.Truncated
 	}
 	return 0
 }
@@ -11975,7 +11983,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x04pace\x18\t \x01(\rR\x04pace\">\n" +
 	"\fReportTarget\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\fR\x06target\x12\x16\n" +
-	"\x06detail\x18\x02 \x01(\tR\x06detail\"\xb6\x11\n" +
+	"\x06detail\x18\x02 \x01(\tR\x06detail\"\xd4\x11\n" +
 	"\bResponse\x12\x16\n" +
 	"\x06status\x18\x01 \x01(\rR\x06status\x12\x16\n" +
 	"\x06detail\x18\x02 \x01(\tR\x06detail\x12\x18\n" +
@@ -12043,7 +12051,8 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x06xattrs\x18` \x01(\v2\x12.rfs.metapb.XattrsR\x06xattrs\x12'\n" +
 	"\x05stock\x18a \x01(\v2\x11.rfs.metapb.StockR\x05stock\x12\x14\n" +
 	"\x05group\x18| \x01(\fR\x05group\x12\x16\n" +
-	"\x06awaits\x18} \x01(\x04R\x06awaits\"e\n" +
+	"\x06awaits\x18} \x01(\x04R\x06awaits\x12\x1c\n" +
+	"\ttruncated\x18~ \x01(\x06R\ttruncated\"e\n" +
 	"\n" +
 	"RangeLease\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12%\n" +

@@ -15,6 +15,24 @@ import (
 // own clocks, so no file could be truncated until real time caught up. The leader therefore rejects such clock
 // readings instead of proposing them.
 
+// lastTruncation returns the part of an answer that makes the client's later tags higher than those of all truncations,
+// or nil. The targets cannot be relied on for that. A TRIM goes only to the slots that have bytes of the file, but each of
+// their members applies it to all later stripes. So a write further on could succeed with a lower tag, and be dropped when
+// such a member next compares the stripe.
+//
+// Any answer may be the one that lets a client write a file, so all have this part. It is left out if no client with a
+// tolerable clock needs it, or could follow it.
+func (r *Replica) lastTruncation(op wire.Op) *metapb.Response {
+	if op != wire.OpMeta {
+		return nil
+	}
+	clock := r.st.Truncated()
+	if ahead := time.Until(hlc.Time(clock)); ahead < -hlc.MaxAhead || ahead > keeper.ClockSlack+time.Second {
+		return nil
+	}
+	return &metapb.Response{Truncated: clock}
+}
+
 // readings calls f with each reading of the client's clock in a command.
 func readings(cmd *metapb.Command, f func(at *uint64)) {
 	commit := func(c *metapb.Commit) {

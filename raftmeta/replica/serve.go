@@ -36,7 +36,7 @@ func (r *Replica) ServeRPC(ctx context.Context, req transport.Request) {
 	}
 	defer r.group.Leave()
 	rep := r.serve(ctx, req)
-	if err := metapb.Reply(ctx, req, r.opts.Arena, wire.Status(rep.GetStatus()), rep); err != nil {
+	if err := metapb.ReplyWith(ctx, req, r.opts.Arena, wire.Status(rep.GetStatus()), rep, r.lastTruncation(req.Op())); err != nil {
 		r.log.Debug("answer not sent", "op", req.Op(), "peer", req.Peer().Addr, "err", err)
 	}
 }

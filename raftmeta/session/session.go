@@ -59,6 +59,7 @@ func (c *Client) openSession(ctx context.Context, op *metapb.OpenSession, ev att
 		return 0, nil, fmt.Errorf("metadata: session %d is open: %w", c.Session(), rfs.ErrExist)
 	}
 	c.groups.awaitBacklogs()
+	c.service.OnTruncated(ev.Truncated)
 	if ev.Opening != nil {
 		ev.Opening(c.service.Nonce())
 	}

@@ -36,8 +36,8 @@ func (ns *names) setattr(t *Tx, id rfs.SessionID, op *metapb.Setattr) *metapb.Re
 	if op.Size != nil {
 		tag := attr.TagFromPB(op.GetTag())
 		if !tag.IsZero() { // the tag must be higher than those of all earlier writes
-			ns.cluster.counters.Clock = max(ns.cluster.counters.Clock+1, tag.HLC)
-			tag.HLC = ns.cluster.counters.Clock
+			tag.HLC = max(ns.cluster.counters.Clock+1, tag.HLC)
+			ns.cluster.setClock(tag.HLC)
 		}
 		ns.resize(t, id, n, op, tag)
 	}

@@ -22,6 +22,7 @@ type cluster struct {
 	counters   counters
 	cmap       *placement.Map
 	version    atomic.Uint32 // of cmap, for callers that must not wait for a batch
+	truncated  atomic.Uint64 // see Truncated
 	mapBytes   []byte
 	mapSum     uint32 // CRC32C of mapBytes
 	mapHistory *codec.MapHistory
@@ -52,6 +53,7 @@ func (c *cluster) load(r reader) error {
 	if c.counters, err = decodeCounters(count); err != nil {
 		return err
 	}
+	c.truncated.Store(c.counters.Clock)
 	return c.groups.load(r)
 }
 
@@ -88,6 +90,15 @@ func (c *cluster) newInodes(n uint64) uint64 {
 
 // seeClock notes a reading of a writer's hybrid clock.
 func (c *cluster) seeClock(clock uint64) { c.counters.Clock = max(c.counters.Clock, clock) }
+
+// setClock moves the clock to the tag of a truncation, or resets it.
+func (c *cluster) setClock(clock uint64) {
+	c.counters.Clock = clock
+	c.truncated.Store(clock)
+}
+
+// Truncated returns a clock at or above the tags of all truncations. It takes no lock.
+func (c *cluster) Truncated() uint64 { return c.truncated.Load() }
 
 // nextMap returns the map that results from a command, or nil if the command does not concern the map.
 func (c *cluster) nextMap(cmd *metapb.Command) (next *placement.Map, rep *metapb.Response, err error) {

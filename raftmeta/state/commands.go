@@ -254,7 +254,7 @@ func (s *Machine) step(t *Tx, cmd *metapb.Command) *metapb.Response {
 	case *metapb.Command_Batch:
 		return s.batch(t, id, op.Batch)
 	case *metapb.Command_ResetClock:
-		s.cluster.counters.Clock = op.ResetClock.GetClock()
+		s.cluster.setClock(op.ResetClock.GetClock())
 		return &metapb.Response{}
 	case *metapb.Command_Purged:
 		return s.queue.purged(t, op.Purged)

@@ -65,6 +65,7 @@ type Service struct {
 	shares    shares
 	lease     atomic.Pointer[lease] // nil: no session is open
 	lockWaits chan struct{}         // semaphore for MaxLockWaits
+	truncated atomic.Pointer[func(clock uint64)]
 
 	mu    sync.Mutex
 	peers []*Peer
@@ -179,7 +180,18 @@ func (s *Service) CommandAs(ctx context.Context, seq uint64, cmd *metapb.Command
 		return rep, err
 	}
 	req := &metapb.Request{Kind: &metapb.Request_Command{Command: cmd}, Version: uint32(placement.Newest)}
-	return rep, s.Do(ctx, wire.OpMeta, req, rep, 0)
+	err := s.Do(ctx, wire.OpMeta, req, rep, 0)
+	s.noteTruncated(rep)
+	return rep, err
+}
+
+// OnTruncated sets attr.Events.Truncated for all groups. f may be nil.
+func (s *Service) OnTruncated(f func(clock uint64)) { s.first.truncated.Store(&f) }
+
+func (s *Service) noteTruncated(rep *metapb.Response) {
+	if f := s.first.truncated.Load(); f != nil && *f != nil && rep.GetTruncated() != 0 {
+		(*f)(rep.GetTruncated())
+	}
 }
 
 // Retry is like Command, but keeps trying until it gets an answer or ctx ends.
@@ -246,11 +258,13 @@ func (s *Service) Query(ctx context.Context, q *metapb.Query, replyBytes int) (*
 	req := &metapb.Request{Kind: &metapb.Request_Query{Query: q}, Version: uint32(placement.Newest)}
 	if attr.IsPlainRead(q) {
 		if rep := s.askFollower(ctx, req, replyBytes); rep != nil {
+			s.noteTruncated(rep)
 			return rep, metapb.Error(wire.OpMeta, wire.Status(rep.GetStatus()), rep)
 		}
 	}
 	rep := new(metapb.Response)
 	err := s.Do(ctx, wire.OpMeta, req, rep, replyBytes)
 	s.followers.note(rep)
+	s.noteTruncated(rep)
 	return rep, err
 }
