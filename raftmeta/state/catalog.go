@@ -53,17 +53,25 @@ func (c *catalog) touch(t *Tx, account rfs.InodeID) {
 	c.changed[account], t.effects.Queued = struct{}{}, true
 }
 
-// flush stores the sets that the batch has changed, and deletes those that have become empty.
+// flush stores the sets that the batch has changed, and deletes those that have ended.
 func (c *catalog) flush(t *Tx) {
+	c.dropEnded()
 	for account := range c.changed {
-		if set := c.sets[account]; len(set.GetAll()) > 0 || set.GetRule() != nil || set.GetFailure() != "" || set.GetBegan() != 0 || len(set.GetEvictions()) > 0 {
+		if set := c.sets[account]; set != nil {
 			t.setMessage(keyOf(t.half, kSnapshots).ino(account), set)
 		} else {
-			delete(c.sets, account)
 			t.del(keyOf(t.half, kSnapshots).ino(account))
 		}
 	}
 	clear(c.changed)
+}
+
+func (c *catalog) dropEnded() {
+	for account := range c.changed {
+		if set := c.sets[account]; len(set.GetAll()) == 0 && set.GetRule() == nil && set.GetFailure() == "" && set.GetBegan() == 0 && len(set.GetEvictions()) == 0 {
+			delete(c.sets, account)
+		}
+	}
 }
 
 // hold adjusts the count of bytes that only an account's snapshots keep alive.

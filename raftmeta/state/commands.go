@@ -24,6 +24,7 @@ import (
 // nil until the answer is complete.
 func (s *Machine) Apply(t *Tx, index uint64, cmd *metapb.Command) *metapb.Response {
 	t.cmd, t.index, t.now, t.session = cmd, index, cmd.GetTime(), rfs.SessionID(cmd.GetSession())
+	defer s.dropEnded(t)
 	if s.cluster.has(placement.Version4) {
 		t.lineage, t.served = &s.lineage, cmp.Or(cmd.GetServed(), t.now)
 	}

@@ -70,6 +70,24 @@ func twoGroups(t testing.TB) (first *fs, further *machine, top uint64, took []*m
 	return first, further, first.ino("d/b"), took
 }
 
+// A replica that catches up applies in one batch what the others have applied one by one.
+func TestABranchThatEndsInABatchBeginsAnew(t *testing.T) {
+	const account = 77
+	_, further, _, _ := twoGroups(t)
+	mk := &grouppb.Make{
+		Parent: &metapb.Attr{Mode: attr.TypeDir}, Op: &metapb.Mknod{Mode: attr.TypeDir},
+		Inherited: &grouppb.Inherited{Outer: account, Account: account, Limit: &metapb.Amount{Files: 9}},
+	}
+	in := &grouppb.Intent{Id: 1 << 20, Kind: &grouppb.Intent_Make{Make: mk}}
+	deliver := &grouppb.Command{Op: &grouppb.Command_Deliver{Deliver: &grouppb.Delivery{Intent: in}}}
+	before := further.s.cluster.counters.Inodes
+	further.stage(deliver.Wrap(), (&grouppb.Command{Op: &grouppb.Command_Drop{Drop: account}}).Wrap(), deliver.Wrap())
+	metatest.OK(t, further.s.Write(commitUnsynced))
+	if made := further.s.cluster.counters.Inodes - before; made != 0 || further.s.accounts.ownLoan(account) == nil {
+		t.Errorf("%d directories were made without room, and the branch has the record %v", made, further.s.accounts.ownLoan(account))
+	}
+}
+
 // A search for bytes that has found none must not refuse the commands that wait for a file meanwhile.
 func TestBytesAndFilesOfABranchRunOutSeparately(t *testing.T) {
 	first, further, top, _ := twoGroups(t)

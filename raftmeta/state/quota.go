@@ -46,13 +46,14 @@ type accounts struct {
 	// The accounts and reservations that the batch has changed, which flush stores.
 	changed         map[rfs.InodeID]struct{}
 	changedReserved map[reservation]struct{}
+	emptied         []rfs.InodeID // the accounts that the command may have ended
 }
 
 func (ac *accounts) load(r reader) error {
 	ac.byID, ac.cut, ac.owners = map[rfs.InodeID]*account{}, map[rfs.InodeID]int64{}, owners{}
 	ac.loans.reset()
 	ac.reservedBy = map[rfs.SessionID]map[rfs.InodeID]struct{}{}
-	ac.uncounted, ac.toCount = map[rfs.InodeID]uncounted{}, nil
+	ac.uncounted, ac.toCount, ac.emptied = map[rfs.InodeID]uncounted{}, nil, nil
 	ac.changed, ac.changedReserved = map[rfs.InodeID]struct{}{}, map[reservation]struct{}{}
 	return r.loadAll(loader{kAccount, ac.loadAccount}, loader{kUncounted, ac.loadUncounted}, loader{kOwners, ac.loadOwners},
 		loader{kReserved, ac.loadReserved}, loader{kCut, ac.loadCut}, loader{kLoan, ac.loans.load})
@@ -156,26 +157,42 @@ func (ac *accounts) addUsed(id rfs.InodeID, q attr.Quota) {
 	}
 	if a != nil {
 		a.used = a.used.Add(q)
-		ac.changed[id] = struct{}{}
+		if ac.changed[id] = struct{}{}; a.used.Files <= 0 {
+			ac.emptied = append(ac.emptied, id)
+		}
 	}
 }
 
-// flush stores the accounts and reservations that the batch has changed. A directory's account is deleted once it
-// counts no inodes, not even the directory. A user or group account is deleted once it has neither inodes nor a limit.
+func (ac *accounts) dropEnded(t *Tx) {
+	for _, id := range ac.emptied {
+		ac.dropIfEnded(t, id)
+	}
+	ac.emptied = ac.emptied[:0]
+}
+
+// dropIfEnded deletes a directory's account once it counts no inodes, not even the directory. It deletes that of a user or
+// group once it has neither inodes nor a limit.
+func (ac *accounts) dropIfEnded(t *Tx, id rfs.InodeID) {
+	a := ac.byID[id]
+	if a == nil || a.used.Files > 0 || attr.IsOwner(id) && a.limit != (attr.Quota{}) || ac.loans.of[id] != nil {
+		return
+	}
+	for session := range a.reserved.of {
+		ac.unreserve(id, session)
+	}
+	delete(ac.byID, id)
+	t.del(keyOf(t.half, kAccount).ino(id))
+}
+
+// flush stores the accounts and reservations that the batch has changed.
 func (ac *accounts) flush(t *Tx) {
 	for id := range ac.changed {
-		a := ac.byID[id]
-		if a.used.Files > 0 || attr.IsOwner(id) && a.limit != (attr.Quota{}) || ac.loans.of[id] != nil {
-			t.set(keyOf(t.half, kAccount).ino(id), a.encode())
-			continue
+		if ac.dropIfEnded(t, id); ac.byID[id] != nil {
+			t.set(keyOf(t.half, kAccount).ino(id), ac.byID[id].encode())
 		}
-		for session := range a.reserved.of {
-			ac.unreserve(id, session)
-		}
-		delete(ac.byID, id)
-		t.del(keyOf(t.half, kAccount).ino(id))
 	}
 	clear(ac.changed)
+	ac.emptied = ac.emptied[:0]
 	ac.putReserved(t)
 }
 

@@ -221,6 +221,14 @@ func (s *Machine) begin() *Tx {
 	return t
 }
 
+// dropEnded forgets what a command has left empty. That cannot wait for stage: replicas cut the log into different
+// batches, and the next command must find the same on all.
+func (s *Machine) dropEnded(t *Tx) {
+	s.accounts.dropEnded(t)
+	s.trash.dropEnded()
+	s.catalog.dropEnded()
+}
+
 // stage adds the applied index to the batch, and makes it a part of the state.
 func (s *Machine) stage(t *Tx, index, term uint64) error {
 	s.answers.flush(t)

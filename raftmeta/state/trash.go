@@ -135,10 +135,9 @@ func (tr *trash) load(r reader) (err error) {
 
 // flush stores the bins that the batch has changed.
 func (tr *trash) flush(t *Tx) {
+	tr.dropEnded()
 	for account := range tr.changed {
-		if bin := tr.bins[account]; hasEnded(bin) {
-			delete(tr.bins, account)
-			delete(tr.moved, originOf(bin))
+		if bin := tr.bins[account]; bin == nil {
 			t.del(keyOf(t.half, kBin).ino(account))
 		} else {
 			t.setMessage(keyOf(t.half, kBin).ino(account), bin)
@@ -146,6 +145,15 @@ func (tr *trash) flush(t *Tx) {
 		t.set(keyOf(t.half, kNextGhost), encodeNumbers(tr.next))
 	}
 	clear(tr.changed)
+}
+
+func (tr *trash) dropEnded() {
+	for account := range tr.changed {
+		if bin := tr.bins[account]; bin != nil && hasEnded(bin) {
+			delete(tr.bins, account)
+			delete(tr.moved, originOf(bin))
+		}
+	}
 }
 
 // hasEnded reports whether a bin does not exist, or will be deleted by the next flush.
