@@ -4,6 +4,7 @@ import (
 	"encoding/hex"
 	"fmt"
 	"testing"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -85,6 +86,26 @@ func TestABranchThatEndsInABatchBeginsAnew(t *testing.T) {
 	metatest.OK(t, further.s.Write(commitUnsynced))
 	if made := further.s.cluster.counters.Inodes - before; made != 0 || further.s.accounts.ownLoan(account) == nil {
 		t.Errorf("%d directories were made without room, and the branch has the record %v", made, further.s.accounts.ownLoan(account))
+	}
+}
+
+func TestABorderInheritsWhatItsOwnBatchHasSet(t *testing.T) {
+	first, _, _, _ := twoGroups(t)
+	dir := first.ino("d")
+	set := func(cmd *metapb.SubtreeCommand) *metapb.Command {
+		cmd.Dir = dir
+		return &metapb.Command{Op: &metapb.Command_Subtree{Subtree: cmd}}
+	}
+	mkdir := &metapb.Mknod{Parent: dir, Name: []byte("c"), Mode: attr.TypeDir, Birth: &metapb.Birth{Group: new(uint32(1))}}
+	first.stage(
+		set(&metapb.SubtreeCommand{Op: &metapb.SubtreeCommand_SetTrash{SetTrash: &metapb.SetTrash{Keep: int64(time.Hour)}}}),
+		set(&metapb.SubtreeCommand{Op: &metapb.SubtreeCommand_OpenStream{OpenStream: &metapb.OpenStream{}}}),
+		&metapb.Command{Nonce: testNonce + 2, Seq: 1, Op: &metapb.Command_Mknod{Mknod: mkdir}},
+	)
+	metatest.OK(t, first.s.Write(commitUnsynced))
+	from := first.s.intents.all[first.s.intents.awaited[RequestID{testNonce + 2, 1}]].GetMake().GetInherited()
+	if len(from.GetTrashes()) != 1 || len(from.GetStreams()) != 1 {
+		t.Errorf("the top inherits %v, want a trash and a stream", from)
 	}
 }
 

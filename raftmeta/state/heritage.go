@@ -91,10 +91,28 @@ func (l *lineage) leastAge() int64 {
 // may change these.
 type heritage struct {
 	reader
-	known map[rfs.InodeID]*grouppb.Inherited // results of inside
+	known   map[rfs.InodeID]*grouppb.Inherited // results of inside
+	mirrors *names                             // nil outside a command
 }
 
-func newHeritage(r reader) heritage { return heritage{r, map[rfs.InodeID]*grouppb.Inherited{}} }
+func newHeritage(r reader, mirrors *names) heritage {
+	return heritage{r, map[rfs.InodeID]*grouppb.Inherited{}, mirrors}
+}
+
+// binAndStream returns those of a directory, or nil. The store gets them only at the end of a batch, so a command must
+// read the mirrors.
+func (h heritage) binAndStream(dir rfs.InodeID) (*metapb.Trash, *stream, error) {
+	if h.mirrors != nil {
+		return h.mirrors.trash.bins[dir], h.mirrors.streams.byAccount[dir], nil
+	}
+	bin := new(metapb.Trash)
+	has, errBin := h.message(keyOf(h.half, kBin).ino(dir), bin)
+	if !has {
+		bin = nil
+	}
+	s, err := h.stream(dir)
+	return bin, s, cmp.Or(errBin, err)
+}
 
 // below returns the settings that the directory ino gets from at, in which it has a name.
 func (h heritage) below(at *pathNode, name []byte, ino rfs.InodeID) (*grouppb.Inherited, error) {
@@ -148,16 +166,15 @@ func (h heritage) inside(at *pathNode) (all *grouppb.Inherited, err error) {
 
 // addOwn adds the settings of a directory to those above it.
 func (h heritage) addOwn(all *grouppb.Inherited, dir rfs.InodeID) error {
-	bin, rule, policy := new(metapb.Trash), new(metapb.AgeRule), new(metapb.Policy)
-	hasBin, errBin := h.message(keyOf(h.half, kBin).ino(dir), bin)
+	rule, policy := new(metapb.AgeRule), new(metapb.Policy)
+	bin, s, errBin := h.binAndStream(dir)
 	hasRule, errRule := h.message(keyOf(h.half, kAgeRule).ino(dir), rule)
 	_, errPolicy := h.message(keyOf(h.half, kPolicy).ino(dir), policy)
-	s, errStream := h.stream(dir)
 	n, errNode := h.anyNode(dir)
 	if all.Protected = all.GetProtected() || policy.GetProtect(); n != nil && noAccount(n) == nil {
 		all.NoWatch = policy.GetNoWatch()
 	}
-	if hasBin {
+	if bin != nil {
 		bin = &metapb.Trash{Account: bin.GetAccount(), Origin: bin.GetOrigin(), Keep: bin.GetKeep(), Off: bin.GetOff(), Protected: policy.GetProtect()}
 		all.Trashes = append([]*metapb.Trash{bin}, all.Trashes...)
 	}
@@ -167,12 +184,12 @@ func (h heritage) addOwn(all *grouppb.Inherited, dir rfs.InodeID) error {
 	if s != nil {
 		all.Streams = append(slices.Clip(all.Streams), &grouppb.InheritedStream{Account: uint64(dir), Epoch: s.first})
 	}
-	return cmp.Or(errBin, errRule, errPolicy, errStream, errNode)
+	return cmp.Or(errBin, errRule, errPolicy, errNode)
 }
 
 // inheritedIn returns what a top gets from the directory d, in which it has a name. top is 0 if it has no number yet.
 func (ns *names) inheritedIn(t *Tx, d *Inode, name []byte, top rfs.InodeID) *grouppb.Inherited {
-	from, err := newHeritage(t.reader).below(t.lineage.pathOf(t, d.Inode), name, top)
+	from, err := newHeritage(t.reader, ns).below(t.lineage.pathOf(t, d.Inode), name, top)
 	if t.fail(err); from == nil {
 		from = new(grouppb.Inherited)
 	}
@@ -195,7 +212,7 @@ func (ns *names) sign(from *grouppb.Inherited) {
 func (s groupView) Bequests(stubs []rfs.InodeID) (all []groupstate.Bequest, ways []rfs.InodeID, _ error) {
 	v := s.View()
 	defer v.Close()
-	h, paths := newHeritage(v.reader), map[rfs.InodeID]*pathNode{}
+	h, paths := newHeritage(v.reader, nil), map[rfs.InodeID]*pathNode{}
 	for _, ino := range stubs {
 		n, err := v.anyNode(ino)
 		if err != nil {
