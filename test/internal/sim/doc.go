@@ -50,6 +50,7 @@
 //   - No target keeps shards of files that were removed.
 //   - A client's death leaves a prefix of its changes across groups. Each border has its name and its directory, and the end
 //     of a spread job removes its directories from all groups (groups.go).
+//   - A group's log leads to the same stored bytes on all replicas, in batches of any size, and across restarts (reapply.go).
 //   - All slots get in sync. Targets are then lost for good, one after the other, until as many are left as a slot needs. Each
 //     time the cluster rebuilds the slots by itself. When m more are lost at once, all bytes are still there.
 //

@@ -28,9 +28,13 @@ func run(ctx context.Context, t testing.TB, seed uint64, scheme placement.Scheme
 		c.must("groups", c.addGroups(ctx))
 	}
 	h := &history{began: time.Now(), deaths: map[string]int64{}, removedSmall: map[rfs.InodeID]bool{}}
+	early := c.forkMetas()
 	if err := c.run(ctx, h); err != nil {
 		t.Error(err)
 	} else if err := h.check(); err != nil {
+		t.Error(err)
+	}
+	if err := c.reapply(early); err != nil {
 		t.Error(err)
 	}
 	return c.net.Digest()
