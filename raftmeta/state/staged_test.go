@@ -3,6 +3,8 @@ package state
 import (
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -119,4 +121,32 @@ func (m *machine) pipelined() map[string]string {
 	}
 	wg.Wait()
 	return again.pairs()
+}
+
+// appliesAlike applies the beginning of a log to two new machines: in batches, and one by one with restarts. Both must
+// store the same bytes after each batch.
+func appliesAlike(log []*metapb.Command, steady, restarting *machine) {
+	const most, batch, restartEvery = 200, 41, 13
+	t := steady.t
+	for some := range slices.Chunk(log[:min(len(log), most)], batch) {
+		steady.stage(some...)
+		metatest.OK(t, steady.s.Write(commitUnsynced))
+		for _, cmd := range some {
+			if restarting.index%restartEvery == 0 {
+				restarting.s = New(restarting.s.staged.db)
+				metatest.OK(t, restarting.s.OpenHalf(HalfA))
+			}
+			restarting.apply(proto.CloneOf(cmd))
+		}
+		if a, b := steady.pairs(), restarting.pairs(); !maps.Equal(a, b) {
+			for k, v := range maps.Clone(a) {
+				if w, has := b[k]; has && w == v {
+					delete(a, k)
+					delete(b, k)
+				}
+			}
+			t.Errorf("up to command %d, batches store %q, and single commands %q", steady.index, a, b)
+			return
+		}
+	}
 }

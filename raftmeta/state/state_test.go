@@ -50,8 +50,18 @@ func newMachine(t testing.TB) *machine { return newMachineAt(t, placement.Newest
 // newMachineAt returns one in a cluster of that version.
 func newMachineAt(t testing.TB, version placement.Version) *machine { return newGroup(t, version, nil) }
 
-// newGroup returns one of a further group, unless self is nil.
+// newGroup returns one of a further group, unless self is nil. The end of the test checks its log with appliesAlike.
 func newGroup(t testing.TB, version placement.Version, self *grouppb.Self) *machine {
+	t.Helper()
+	m := uncheckedGroup(t, version, self)
+	if _, isTest := t.(*testing.T); isTest {
+		steady, restarting := uncheckedGroup(t, version, self), uncheckedGroup(t, version, self)
+		t.Cleanup(func() { appliesAlike(m.log, steady, restarting) })
+	}
+	return m
+}
+
+func uncheckedGroup(t testing.TB, version placement.Version, self *grouppb.Self) *machine {
 	t.Helper()
 	db, err := pebble.Open("", &pebble.Options{FS: vfs.NewMem(), Logger: silent{}})
 	metatest.OK(t, err)
