@@ -147,6 +147,20 @@ func TestAbsentBytes(t *testing.T) {
 	}
 }
 
+func TestARebuiltShardIsEmptyOnlyIfNoByteWasWritten(t *testing.T) {
+	c, o := start(t)
+	write(t, o, wire.Partial, 0, o.Layout.StripeOffset(1, 9000), []byte("x"))
+	for shard := range 2 {
+		id, _ := c.Member(o.Layout, 0, shard)
+		c.Kill(id)
+	}
+	for shard, want := range []bool{true, false} {
+		if length, known, err := o.ShardLength(t.Context(), 0, uint8(shard)); length != 0 || known != want || err != nil {
+			t.Errorf("shard %d has %d bytes, known %v, want %v: %v", shard, length, known, want, err)
+		}
+	}
+}
+
 // An object remembers what the metadata service and the next SYNC must hear of its writes.
 func TestWritesLeaveNotes(t *testing.T) {
 	c, o := start(t)

@@ -175,8 +175,14 @@ func (o *Object) ShardLength(ctx context.Context, stripe uint32, shard uint8) (l
 	if err := r.run(ctx); err != nil {
 		return 0, false, err
 	}
-	if pc := &r.pieces[shard]; !pc.empty {
+	switch pc := &r.pieces[shard]; {
+	case !pc.empty:
 		return pc.reply.Length, !pc.reply.Tag.IsZero(), nil
+	case pc.why == nil: // the shard's own target has answered
+		return 0, true, nil
 	}
-	return 0, true, nil
+	// The rebuild has seen only the shard's first block, and an overlay may lie after it.
+	x := seeker{obj: o, slots: map[rfs.SlotID]*listing{}, max: 1}
+	written, err := x.stripe(ctx, stripe)
+	return 0, err == nil && (written == nil || len(written[shard]) == 0), err
 }
