@@ -1,6 +1,7 @@
 package overview
 
 import (
+	"cmp"
 	"context"
 	"path"
 	"slices"
@@ -45,8 +46,8 @@ func FurtherGroups(ctx context.Context, meta *session.Client) ([]health.Group, e
 const (
 	// namedDirectories bounds Group.Directories.
 	namedDirectories = 10
-	// directoryWait bounds each step of the search for them. A path may lead through a group that does not answer.
-	directoryWait = time.Second
+	// directoryWait bounds the search for them. A group may stop answering meanwhile, or wait for a client that hangs.
+	directoryWait = 5 * time.Second
 )
 
 // addDirectories names the directories of the groups that drain or have no leader. Other groups have these names.
@@ -68,7 +69,7 @@ func addDirectories(ctx context.Context, meta *session.Client, all []health.Grou
 	}
 	answers, paths := make([][]attr.Borders, len(askable)), make([]map[rfs.InodeID]string, len(askable))
 	_ = parallel.For(len(askable), len(askable), func(i int) error {
-		answers[i], paths[i] = bordersIn(ctx, meta, askable[i], numbers)
+		answers[i], paths[i] = bordersIn(ctx, answering{meta, askable}, askable[i], numbers)
 		return nil
 	})
 	for i, borders := range answers {
@@ -87,7 +88,7 @@ func addDirectories(ctx context.Context, meta *session.Client, all []health.Grou
 
 // bordersIn returns the borders from one group into others, and the paths of their parents. It returns nothing for a
 // group that has just stopped answering.
-func bordersIn(ctx context.Context, meta *session.Client, from uint32, into []uint32) (borders []attr.Borders, paths map[rfs.InodeID]string) {
+func bordersIn(ctx context.Context, meta answering, from uint32, into []uint32) (borders []attr.Borders, paths map[rfs.InodeID]string) {
 	ctx, cancel := context.WithTimeout(ctx, directoryWait)
 	defer cancel()
 	if own, err := meta.Group(ctx, from); err == nil {
@@ -100,4 +101,17 @@ func bordersIn(ctx context.Context, meta *session.Client, from uint32, into []ui
 		}
 	}
 	return borders, paging.Paths(ctx, meta, rfs.RootInode, parents)
+}
+
+// answering ends the search for a path at once if it leads through a group without a leader.
+type answering struct {
+	*session.Client
+	groups []uint32 // those with a leader
+}
+
+func (a answering) GetattrLazy(ctx context.Context, ino rfs.InodeID) (attr.Attr, error) {
+	if group, err := a.GroupOf(ctx, ino); err != nil || !slices.Contains(a.groups, group) {
+		return attr.Attr{}, cmp.Or(err, rfs.ErrUnavailable)
+	}
+	return a.Client.GetattrLazy(ctx, ino)
 }
