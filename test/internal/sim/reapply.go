@@ -48,11 +48,12 @@ func (c *cluster) reapply(early []*vfs.Disk) error {
 	for number, hosts := range groups {
 		dir := replica.StoreDir("meta", uint32(number))
 		steady, restarting := c.openCopy(early[hosts[0]], dir), c.openCopy(early[hosts[0]], dir)
-		ends, longest := map[uint64]*storeCopy{}, steady
+		ends, longest := map[uint64][]*storeCopy{}, steady
 		all := []*storeCopy{steady, restarting}
 		for _, i := range hosts {
 			s := c.openCopy(late[i], dir)
-			if all, ends[s.index()] = append(all, s), s; s.index() > longest.index() {
+			all, ends[s.index()] = append(all, s), append(ends[s.index()], s)
+			if s.index() > longest.index() {
 				longest = s
 			}
 		}
@@ -68,7 +69,7 @@ func (c *cluster) reapply(early []*vfs.Disk) error {
 }
 
 // applyBoth applies what the log of from has applied. ends has the replicas' stores by their applied index.
-func applyBoth(steady, restarting, from *storeCopy, ends map[uint64]*storeCopy, rng *rand.Rand) error {
+func applyBoth(steady, restarting, from *storeCopy, ends map[uint64][]*storeCopy, rng *rand.Rand) error {
 	for steady.index() < from.index() {
 		var batch []*raftpb.Entry
 		for n := 1 + rng.IntN(longestBatch); n > 0; n-- {
@@ -92,7 +93,7 @@ func applyBoth(steady, restarting, from *storeCopy, ends map[uint64]*storeCopy, 
 		if err := steady.compare(restarting); err != nil {
 			return fmt.Errorf("entries %d to %d in one batch, and one by one: %w", batch[0].GetIndex(), steady.index(), err)
 		}
-		if end := ends[steady.index()]; end != nil {
+		for _, end := range ends[steady.index()] {
 			if err := steady.compare(end); err != nil {
 				return fmt.Errorf("applied again up to %d, and in a replica: %w", steady.index(), err)
 			}
