@@ -192,7 +192,7 @@ func (c *Client) ClusterStatus(ctx context.Context) (out []attr.ReplicaStatus) {
 
 func (c *Client) replicaStatus(ctx context.Context, p *remote.Peer) attr.ReplicaStatus {
 	asked := time.Now()
-	s, err := c.askStatus(ctx, p)
+	s, err := c.askStatus(ctx, p, remote.FirstAttempt)
 	out := attr.ReplicaFromPB(s)
 	out.Skew = skew(s.GetClock(), asked, time.Now())
 	if out.Addr, out.Err = p.Addr, err; err != nil {
@@ -215,8 +215,12 @@ func skew(clock int64, from, to time.Time) time.Duration {
 	return 0
 }
 
-func (c *Client) askStatus(ctx context.Context, p *remote.Peer) (*metapb.ReplicaStatus, error) {
-	ctx, cancel := context.WithTimeout(ctx, remote.FirstAttempt)
+// initTimeout is the timeout for a replica's status during ClusterInit. It is long, because the replicas have just
+// started, and one that is late fails the init.
+const initTimeout = 10 * time.Second
+
+func (c *Client) askStatus(ctx context.Context, p *remote.Peer, timeout time.Duration) (*metapb.ReplicaStatus, error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	rep, err := c.service.AdminAt(ctx, p, &metapb.AdminRequest{Kind: &metapb.AdminRequest_Status{Status: &metapb.Status{}}})
 	return rep.GetReplica(), err
@@ -258,7 +262,7 @@ func (c *Client) initialMembers(ctx context.Context, version placement.Version) 
 	var errs []error
 	for i, p := range c.service.Peers() {
 		members = append(members, attr.Member{ID: uint64(i + 1), Addr: p.Addr})
-		s, err := c.askStatus(ctx, p)
+		s, err := c.askStatus(ctx, p, initTimeout)
 		of := attr.UUIDFrom(s.GetCluster())
 		switch {
 		case err != nil:

@@ -4,11 +4,13 @@ import (
 	"context"
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.uber.org/goleak"
 
 	"rfs"
+	"rfs/internal/base/pause"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metatest"
 	"rfs/raftmeta/replica"
@@ -92,4 +94,21 @@ func (c *cluster) delegated() (*Client, rfs.InodeID) {
 	}
 	closed()
 	return cl, dir
+}
+
+// lateDials is a transport whose peers take 3 s to answer a dial, like processes on a busy machine.
+type lateDials struct{ transport.Transport }
+
+func (l lateDials) Dial(ctx context.Context, addr transport.Addr) (transport.Conn, error) {
+	pause.For(ctx, 3*time.Second)
+	return l.Transport.Dial(ctx, addr)
+}
+
+func TestInitWaitsForLateReplicas(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, nil)
+		cl := c.client(func(cfg *Config) { cfg.Transport = lateDials{cfg.Transport} })
+		metatest.Must[rfs.UUID](t)(cl.ClusterInit(c.Ctx()))
+		c.Leader()
+	})
 }

@@ -142,7 +142,7 @@ func (c *Client) askHosts(ctx context.Context, addrs []transport.Addr) ([]*metap
 	_ = parallel.For(len(addrs), atOnce, func(i int) error {
 		p := &remote.Peer{Addr: addrs[i]}
 		defer p.Close()
-		switch s, err := c.askStatus(ctx, p); {
+		switch s, err := c.askStatus(ctx, p, remote.FirstAttempt); {
 		case err != nil:
 			errs[i] = fmt.Errorf("%v has no role meta, or does not answer: %w", p.Addr, err)
 		case s.GetAddr() == nil:
