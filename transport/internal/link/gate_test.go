@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"rfs/internal/simnet"
 	"rfs/transport"
 )
 
@@ -61,10 +62,9 @@ func TestNoSourceFillsTheGate(t *testing.T) {
 	}
 }
 
-// Silent peers on TCP do not keep local peers out. The server refuses peers beyond the bound, and
-// closes silent connections after the time for a handshake.
+// Silent peers on TCP do not keep local peers out. The server refuses peers beyond the bound, until others have left.
 func TestHandshakesAreBounded(t *testing.T) {
-	srv := newTransport(t, func(c *Config) { c.MaxHandshakes, c.Handshake = 2, time.Second })
+	srv := newTransport(t, func(c *Config) { c.MaxHandshakes, c.Handshake = 2, time.Hour })
 	l, addr := listen(t, "tcp")
 	local, localAddr := listen(t, "unix")
 	serve(t, srv, l, carrierHandler)
@@ -78,12 +78,7 @@ func TestHandshakesAreBounded(t *testing.T) {
 		defer nc.Close()
 		silent = append(silent, nc)
 	}
-	entered := func() int {
-		srv.remote.mu.Lock()
-		defer srv.remote.mu.Unlock()
-		return len(srv.remote.in)
-	}
-	for entered() < 2 {
+	for entered(srv) < 2 {
 		time.Sleep(time.Millisecond)
 	}
 	_, err := newTransport(t).Dial(t.Context(), addr)
@@ -92,11 +87,40 @@ func TestHandshakesAreBounded(t *testing.T) {
 	}
 	dial(t, newTransport(t), localAddr)
 	for _, nc := range silent {
-		if _, err := nc.Read(make([]byte, 1)); err == nil {
-			t.Error("a silent peer was sent something")
-		}
+		nc.Close()
+	}
+	for entered(srv) > 0 {
+		time.Sleep(time.Millisecond)
 	}
 	dial(t, newTransport(t), addr)
+}
+
+// entered returns the number of remote peers that are not authenticated yet.
+func entered(srv *Transport) int {
+	srv.remote.mu.Lock()
+	defer srv.remote.mu.Unlock()
+	return len(srv.remote.in)
+}
+
+// The server closes a silent connection after the time for a handshake, and gives its place to the next peer.
+func TestASilentPeerLosesItsPlace(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n, addr := simnet.Steady(), transport.Addr{Network: "tcp", Address: "server:1"}
+		l, err := n.Listen(addr.Network, addr.Address)
+		if err != nil {
+			t.Fatal(err)
+		}
+		serve(t, newTransport(t, func(c *Config) { c.MaxHandshakes = 1 }), l, carrierHandler)
+		silent, err := n.Dial(t.Context(), addr.Network, addr.Address)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer silent.Close()
+		if _, err := silent.Read(make([]byte, 1)); err == nil {
+			t.Error("a silent peer was sent something")
+		}
+		dial(t, newTransport(t, func(c *Config) { c.Dial, c.Streams = n.Dial, 1 }), addr)
+	})
 }
 
 // Unauthenticated peers cannot fill the log.
