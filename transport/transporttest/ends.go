@@ -54,7 +54,8 @@ func testCloseConn(e *env) {
 // A server that stops cancels its handlers, and still sends their replies.
 func testServerStops(e *env) {
 	running := make(chan struct{}, 8)
-	s := e.serve(e.transport(), func(ctx context.Context, r transport.Request) {
+	patient := func(o *Options) { o.CancelWait = waitLimit } // it bounds the time for sending the last replies
+	s := e.serve(e.transport(patient), func(ctx context.Context, r transport.Request) {
 		running <- struct{}{}
 		<-ctx.Done()
 		_ = r.Reply(wire.StatusUnavailable, []byte("stopping"), nil, 0)
