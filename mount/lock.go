@@ -148,7 +148,7 @@ func (fs *fileSystem) GetLk(cancel <-chan struct{}, in *fuse.LkIn, out *fuse.LkO
 	}
 	closing := fs.closing.beside(f)
 	l, err := fs.c.TestLock(c, node(in.NodeId), spec)
-	if l != nil && awaitClosed(c, closing) {
+	if l != nil && fs.closing.await(c, closing) {
 		l, err = fs.c.TestLock(c, node(in.NodeId), spec)
 	}
 	if err != nil {
@@ -203,13 +203,13 @@ func (fs *fileSystem) setLock(op string, cancel <-chan struct{}, in *fuse.LkIn, 
 		o := lockOwner{node(in.NodeId), in.Owner}
 		// A new open file may reuse the owner number of a closed file whose RELEASE has not arrived yet. It must not
 		// inherit that file's locks.
-		awaitClosed(c, slices.DeleteFunc(slices.Clone(closing), func(x *closingFile) bool { return !fs.locks.tookThrough(o, x.f) }))
+		fs.closing.await(c, slices.DeleteFunc(slices.Clone(closing), func(x *closingFile) bool { return !fs.locks.tookThrough(o, x.f) }))
 		if err := fs.locks.add(c, o, f); err != nil { // before the lock is taken: a close may overtake the answer
 			return c.status(err)
 		}
 	}
 	err = f.Lock(c, spec, wait)
-	if errors.Is(err, rfs.ErrWouldBlock) && awaitClosed(c, closing) {
+	if errors.Is(err, rfs.ErrWouldBlock) && fs.closing.await(c, closing) {
 		err = f.Lock(c, spec, wait)
 	}
 	if err != nil {
