@@ -9,8 +9,9 @@ import (
 )
 
 const (
-	// readTime is how long a caller waits for a read of the disk.
-	readTime = 2 * time.Second
+	// readTime is how long a caller waits for a read of the disk. It passes in readSteps steps, so that a pause of
+	// the whole process counts as only one, and is not blamed on the disk.
+	readTime, readSteps = 2 * time.Second, 8
 	// maxReads limits the number of concurrent disk reads, because each occupies a thread.
 	maxReads = 256
 	// A read that takes longer than nearTime is assumed to have missed the kernel's page cache.
@@ -167,17 +168,20 @@ func (d *diskRead) await(ctx context.Context, far bool) error {
 	if far {
 		ended = ctx.Done()
 	}
-	late := time.NewTimer(readTime)
+	late := time.NewTimer(readTime / readSteps)
 	defer late.Stop()
 	go d.run()
-	select {
-	case <-d.done:
-		return nil
-	case <-late.C:
-		return errHangs
-	case <-ended:
-		return context.Cause(ctx)
+	for range readSteps {
+		select {
+		case <-d.done:
+			return nil
+		case <-late.C:
+			late.Reset(readTime / readSteps)
+		case <-ended:
+			return context.Cause(ctx)
+		}
 	}
+	return errHangs
 }
 
 // run reads and checks the blocks that the request touches.
