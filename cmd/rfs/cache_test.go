@@ -43,7 +43,7 @@ says 1 '*big/f: it does not fit*"bytes": 20971520, "cached_bytes": 14680064 *6.0
 says 1 '*only root and the user of the mount*' user cache drop all
 says 0 'all: dropped * pieces, *' admin cache drop all
 says 0 '' ls nvme/rfs-cache-0
-exec 3>> job/set/large
+exec 3>> all/set/large # a writer on another mount counts only until it is idle
 says 1 '*set/large: it is being written*2.86 MiB are left out: their files are being written*' user cache warm all/set/large
 exec 3>&-
 `

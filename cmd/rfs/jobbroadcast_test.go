@@ -66,9 +66,9 @@ says 1 '*node n1: the files take more than nine tenths of the cache*' send n1,n2
 
 admin snapshot create --local all/jobs/7 then; echo new > all/jobs/7/f
 says 0 '1 file, 5 B on 2 of 2 nodes *' send n1,n2 /mnt/{node}/jobs/7/.snapshots/then
-exec 3>> all/set/d/7
+exec 3>> n1/set/d/7 4>> n2/set/d/7 # a writer on another mount counts only until it is idle
 says 1 '*left out /mnt/n1/set/d/7: it is being written*2 B left out, such as inode *: it is being written' send n1,n2 /mnt/{node}/set/d
-exec 3>&-
+exec 3>&- 4>&-
 says 0 0 ports
 
 # The port closes, too, if the command or the agent is killed.
