@@ -421,8 +421,10 @@ pkill -TERM -f -- "-- $PWD/m\$"; ended
 ! grep " $PWD/m " /proc/mounts`
 	c := exec.CommandContext(s.t.Context(), "unshare", "--mount", "bash", "-c", script)
 	c.Dir, c.Env = dir, append(os.Environ(), "EXE="+testBinary, "CONFIG="+s.config, "HTTP="+l.Addr().String())
-	if out, err := c.CombinedOutput(); err != nil || !bytes.HasSuffix(out, []byte("\nmounted\n")) {
-		s.t.Errorf("%v: %s", err, out)
+	var notices strings.Builder // on a slow machine any command may say that it is waiting
+	c.Stderr = &notices
+	if out, err := c.Output(); err != nil || !bytes.HasSuffix(out, []byte("\nmounted\n")) {
+		s.t.Errorf("%v: %s%s", err, out, &notices)
 	}
 	s.must("rm", "/by-mount8")
 }
@@ -494,7 +496,7 @@ func (s *story) mistakes(dir string) {
 	if err := wrong.Write(key); err != nil {
 		s.t.Fatal(err)
 	}
-	code, _, errs := s.rfs("ls", "/", "--key-file", key, "--timeout", "3s")
+	code, _, errs := s.rfs("ls", "/", "--key-file", key)
 	if code == 0 || !strings.Contains(errs, "key") {
 		s.t.Errorf("with a wrong key: exit %d: %s", code, errs)
 	}

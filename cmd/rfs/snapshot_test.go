@@ -22,7 +22,7 @@ says 1 '*has a snapshot "s1" already' user snapshot create . s1
 says 0 'snapshot of . time files size made s1 20* by hand *' user snapshot ls run/big
 says 1 '*it is in a snapshot*' user snapshot restore s1 .snapshots/s1/run
 says 1 '*Read-only*' as rm .snapshots/s1/run/same
-says 0 's1 *' user __complete snapshot diff run ''
+says 0 's1 *' user __complete --timeout=1m snapshot diff run ''
 
 says 1 '*give -r*' user clone run copy
 says 1 '*same file*' user clone run/link run

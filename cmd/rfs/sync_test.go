@@ -51,7 +51,9 @@ change 'echo here > a/new; rm a/big'; echo there > back/new; says 0 '1 replaced*
 says 0 'conflict near/t/a/new -> near/t/a/new.conflict-* 2 created, 1 removed, 1 in conflict; *' admin sync --both-ways far:/t near/t
 says 0 '' admin diff near/t far:/t
 exec 3< near/t/.rfs-sync.lock; flock 3
-admin sync --both-ways :/t far:/t 2>&1 3<&- | { read -r line; flock -u 3; [[ $line == *'another sync is at work in :/t;'* ]]; grep -q '^no change'; }
+admin sync --both-ways :/t far:/t 2>&1 3<&- | {
+	line=; until [[ $line == *'another sync is at work in :/t;'* ]]; do read -r line; done; flock -u 3; grep -q '^no change'
+}
 exec 3<&-
 
 says 2 '*no cluster has the name nowhere: *' admin sync local nowhere:/t
