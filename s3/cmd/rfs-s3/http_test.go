@@ -272,7 +272,7 @@ func TestLimits(t *testing.T) {
 
 func TestClusterThatDoesNotAnswer(t *testing.T) {
 	s := newStory(t)
-	hasty, p := s.own("--timeout", "3s")
+	hasty, p := s.own("--timeout", "8s") // the gateway also has to start within this time
 	health := func() int {
 		status, _ := s.send("GET", p.url+"/.health", nil)
 		return status
