@@ -147,9 +147,9 @@ func TestDiskHangs(t *testing.T) {
 	defer answer()
 	two := writeRandom(t, fs, "/two", 3<<20+4711)
 	mustRead(t, fs, "/one", one)
-	if wrong := strings.Join(d.Target(0).Health(t.Context()), "\n"); !strings.Contains(wrong, "has not answered") {
-		t.Errorf("health: %q", wrong)
-	}
+	waitFor(t, "the daemon reports its disk", func() bool {
+		return strings.Contains(strings.Join(d.Target(0).Health(t.Context()), "\n"), "has not answered")
+	})
 	answer()
 	waitSynced(t, d)
 	mustRead(t, connectFS(t, d), "/two", two)

@@ -51,20 +51,22 @@ func TestDaemonsSayWhatIsWrong(t *testing.T) {
 	o, disk := simulated(small, 500*time.Millisecond)
 	d := startDev(t, o)
 	waitSynced(t, d)
-	leader, broken := leading(t, d), d.Target(0)
+	broken := d.Target(0)
 	waitFor(t, "the daemon has the newest map, and no problem", func() bool {
 		code, text, rep := healthz(t, broken)
 		return code == 200 && text == "ok\n" && rep.OK && len(rep.Problems) == 0
 	})
 	label := broken.bays[0].id.Load().String()[:8]
-	if m := measured(leader); m["rfs_target_info "+label+" node1/t0 node1"] != 1 || m["rfs_pool_slots default all"] == 0 || m["rfs_problems critical"] != 0 {
-		t.Errorf("metrics of a healthy cluster: %v", m)
-	}
+	waitFor(t, "the leader measures a healthy cluster", func() bool {
+		m := measured(leading(t, d))
+		return m["rfs_target_info "+label+" node1/t0 node1"] == 1 && m["rfs_pool_slots default all"] > 0 && m["rfs_problems critical"] == 0
+	})
 
 	answer := disk.Hang()
 	defer answer()
 	writeRandom(t, connectFS(t, d), "/one", 3<<20)
-	waitFor(t, "the leader reports the target", func() bool { return measured(leader)["rfs_problem target_down warning node1/t0"] == 1 })
+	waitFor(t, "the leader reports the target", func() bool { return measured(leading(t, d))["rfs_problem target_down warning node1/t0"] == 1 })
+	waitFor(t, "the daemon notices its disk", func() bool { _, why := broken.bays[0].outage(); return why != nil })
 	code, text, rep := healthz(t, broken)
 	if code != 503 || !strings.HasPrefix(text, "target node1/t0 ") || !strings.Contains(text, "has not answered") || rep.OK || rep.Node != "node1" {
 		t.Errorf("a daemon whose disk hangs: %d %q %+v", code, text, rep)
@@ -72,9 +74,7 @@ func TestDaemonsSayWhatIsWrong(t *testing.T) {
 	if m := measured(broken); m["rfs_problem target_down warning node1/t0"] != 1 || m["rfs_target_up "+label] != 0 {
 		t.Errorf("metrics of a daemon whose disk hangs: %v", m)
 	}
-	if code, text, _ := healthz(t, d.Target(1)); code != 200 {
-		t.Errorf("the daemon of a healthy disk: %d %q", code, text)
-	}
+	waitFor(t, "the daemon of a healthy disk has no problem", func() bool { code, _, _ := healthz(t, d.Target(1)); return code == 200 })
 	answer()
 	waitSynced(t, d)
 
@@ -101,7 +101,5 @@ func TestDaemonsSayWhatIsWrong(t *testing.T) {
 	}
 	waitFor(t, "the last replica misses the leader", func() bool { return has(d.replicas[2], "no_leader") })
 	waitFor(t, "a storage daemon misses the metadata service", func() bool { return has(d.Target(1), "metadata_silent") })
-	if m := measured(d.replicas[2]); m["rfs_problem no_leader critical metadata"] != 1 {
-		t.Errorf("metrics without a leader: %v", m)
-	}
+	waitFor(t, "the last replica measures that nobody leads", func() bool { return measured(d.replicas[2])["rfs_problem no_leader critical metadata"] == 1 })
 }
