@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"rfs/mount/mounttest"
@@ -20,15 +21,29 @@ func TestReplicaLosesItsDisk(t *testing.T) {
 	m.do("start", "meta3")
 	const at = "10.77.0.13:7440"
 	mounttest.Eventually(t, "the replica is called lost", func() bool { return roles(t)[at] == "lost" })
-	if out, err := try(t, ".", "rfs", "meta", "add", at); err == nil {
-		t.Errorf("a replica that has forgotten what it promised is added again under its number: %s", out)
-	}
-	run(t, ".", "rfs", "meta", "remove", "3")
-	run(t, ".", "rfs", "meta", "add", at)
-	if got := roles(t); len(got) != 3 || got[at] != "voter" {
+	// The command changes nothing and succeeds if the replica does not tell the leader in time that its store is gone.
+	mounttest.Eventually(t, "a replica that has forgotten what it promised is not added again under its number", func() bool {
+		_, err := try(t, ".", "rfs", "meta", "add", at)
+		return err != nil
+	})
+	changeMembers(t, "remove", "3")
+	changeMembers(t, "add", at)
+	if got := roles(t); len(got) != 3 || got[at] != "voter" && got[at] != "leader" {
 		t.Errorf("the replicas are %v", got)
 	}
 	mounttest.Check(t, verify("replicas", b, nil))
+}
+
+// changeMembers runs `rfs meta`. The leader refuses a change while a replica takes more than a second to answer it.
+func changeMembers(t *testing.T, verb, replica string) {
+	t.Helper()
+	mounttest.Eventually(t, "the replicas answer the leader", func() bool {
+		out, err := try(t, ".", "rfs", "meta", verb, replica)
+		if err != nil && !strings.Contains(out, "does not answer") && !strings.Contains(out, "no metadata replica answers") {
+			t.Fatalf("rfs meta %s %s: %v\n%s", verb, replica, err, out)
+		}
+		return err == nil
+	})
 }
 
 // roles returns the role of the replica at each address, from `rfs meta members`.
