@@ -148,14 +148,13 @@ func (m *machines) restart(nodes ...string) {
 	m.healthy()
 }
 
-// newest returns the newest map, or nil while the metadata service does not answer.
+// newest returns the newest map. It waits while the metadata service elects a leader.
 func (m *machines) newest() *placement.Map {
-	ctx, cancel := context.WithTimeout(m.t.Context(), 5*time.Second)
+	m.t.Helper()
+	ctx, cancel := context.WithTimeout(m.t.Context(), 3*time.Minute)
 	defer cancel()
 	cmap, err := m.Meta.RefreshMap(ctx)
-	if err != nil {
-		return nil
-	}
+	mounttest.Check(m.t, err)
 	return cmap
 }
 
@@ -164,7 +163,7 @@ func (m *machines) healthy() {
 	m.t.Helper()
 	mounttest.Eventually(m.t, "all targets are up and in sync", func() bool {
 		cmap := m.newest()
-		return cmap != nil && len(cmap.Targets) == 7 && cmap.InSync(&cmap.Pools[0]) &&
+		return len(cmap.Targets) == 7 && cmap.InSync(&cmap.Pools[0]) &&
 			!slices.ContainsFunc(cmap.Pools[0].Slots, func(s placement.Slot) bool { return s.Incoming != nil })
 	})
 }

@@ -11,6 +11,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"testing"
 	"time"
@@ -140,20 +141,27 @@ func (m *machines) leader() (l attr.ReplicaStatus) {
 	return l
 }
 
-// unled returns the time without a leader before l was elected, from l's log. The log
-// counts ticks of the Raft clock, which stops while the machine has no time for the
-// process.
+// unled returns the time without a leader before l was elected, from the replicas' logs. Each counts the ticks of its
+// Raft clock, which stops while the machine has no time for the process. An election needs both replicas that are
+// left, so the shorter time counts.
 func (m *machines) unled(l attr.ReplicaStatus) time.Duration {
 	m.t.Helper()
-	log, err := os.ReadFile(filepath.Join(dir, "log", fmt.Sprint("meta", l.ID)))
-	mounttest.Check(m.t, err)
-	found := regexp.MustCompile(fmt.Sprintf(`msg="metadata leader" replica=%d leader=%[1]d term=%d unled=(\S+)`, l.ID, l.Term)).FindSubmatch(log)
-	if found == nil {
-		m.t.Fatalf("replica %d does not say that it leads in term %d", l.ID, l.Term)
+	line := regexp.MustCompile(fmt.Sprintf(`msg="metadata leader" replica=\d+ leader=%d term=%d unled=(\S+)`, l.ID, l.Term))
+	var times []time.Duration
+	for i := range 3 {
+		log, err := os.ReadFile(filepath.Join(dir, "log", fmt.Sprint("meta", 1+i)))
+		mounttest.Check(m.t, err)
+		if found := line.FindSubmatch(log); found != nil {
+			d, err := time.ParseDuration(string(found[1]))
+			mounttest.Check(m.t, err)
+			times = append(times, d)
+		}
 	}
-	d, err := time.ParseDuration(string(found[1]))
-	mounttest.Check(m.t, err)
-	return d
+	if len(times) == 0 {
+		m.t.Fatalf("no replica says that replica %d leads in term %d", l.ID, l.Term)
+	}
+	m.t.Logf("the replicas had no leader for %v", times)
+	return slices.Min(times)
 }
 
 // Two targets are killed while a file is written, and two others while it is read.
@@ -175,15 +183,9 @@ func TestTargetPaused(t *testing.T) {
 	m := start(t)
 	old, fresh := content(2, 4<<20), content(3, 4<<20)
 	mounttest.Check(t, store("paused", old, nil))
-	victim := m.shardZero("paused")
-	if st, got := victim.read(); st != wire.StatusOK || !bytes.Equal(got, old[:len(got)]) {
-		t.Fatalf("before: %v", st)
-	}
-	if st := victim.prepare(1); st != wire.StatusOK {
-		t.Fatalf("before: %v", st)
-	}
+	victim := m.serving("paused", old, true)
 	m.do("kill", victim.node, "STOP")
-	mounttest.Eventually(t, "the target is down", func() bool { cmap := m.newest(); return cmap != nil && !cmap.IsUp(victim.Target) })
+	mounttest.Eventually(t, "the target is down", func() bool { return !m.newest().IsUp(victim.Target) })
 	mounttest.Check(t, store("paused", fresh, nil))
 	answers := make(chan string, 20)
 	for i := range cap(answers) / 2 {
@@ -197,11 +199,29 @@ func TestTargetPaused(t *testing.T) {
 		}
 	}
 	mounttest.Check(t, verify("paused", fresh, nil))
-	m.healthy()
-	now := m.shardZero("paused")
-	if st, got := now.read(); st != wire.StatusOK || !bytes.Equal(got, fresh[:len(got)]) {
-		t.Errorf("in sync again, %s answers %v", now.node, st)
-	}
+	m.serving("paused", fresh, false)
+}
+
+// serving returns the first shard of a file once its target takes a read, and a write if that is asked for. The read
+// must return the file's bytes. A target refuses both while a heartbeat is late, or if it was declared down meanwhile.
+func (m *machines) serving(name string, want []byte, write bool) (s *shard) {
+	m.t.Helper()
+	mounttest.Eventually(m.t, "the target serves", func() bool {
+		m.healthy()
+		s = m.shardZero(name)
+		st, got := s.read()
+		if st == wire.StatusOK && !bytes.Equal(got, want[:len(got)]) {
+			m.t.Fatalf("%s returns other bytes than those of the file", s.node)
+		}
+		if st == wire.StatusOK && write {
+			st = s.prepare(1)
+		}
+		if st != wire.StatusOK && st != wire.StatusUnavailable && st != wire.StatusStaleEpoch {
+			m.t.Fatalf("%s answers %v", s.node, st)
+		}
+		return st == wire.StatusOK
+	})
+	return s
 }
 
 // A shard sends requests for the first data shard of a file, with the map of the time when it was made.

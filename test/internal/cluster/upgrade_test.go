@@ -166,10 +166,7 @@ func (m *machines) exchangeDaemons(a *aged, release string) {
 			if release == "third" { // it knows the question, so only store7 is silent
 				silent, replicas = 1, 0
 			}
-			out, _ := exec.Command("rfs", "trace", "1").CombinedOutput()
-			if s := string(out); !strings.Contains(s, "no daemon knows") || strings.Count(s, "did not answer") != silent || strings.Count(s, "; replica") != replicas {
-				m.t.Errorf("rfs trace beside daemons of the %s release: %s", release, out)
-			}
+			m.traceMisses(silent, replicas)
 		}
 		a.write(release+"-"+n, content(9, 300<<10))
 		a.check()
@@ -179,6 +176,16 @@ func (m *machines) exchangeDaemons(a *aged, release string) {
 	if out, err := exec.Command("rfs", "cluster", "upgrade").CombinedOutput(); err == nil {
 		m.t.Errorf("the cluster is upgraded while a client of the %s release is mounted: %s", release, out)
 	}
+}
+
+// traceMisses waits until `rfs trace` gets an answer from all but so many daemons, of which some are replicas. The
+// command also counts a daemon as silent that is 3 s late.
+func (m *machines) traceMisses(daemons, replicas int) {
+	mounttest.Eventually(m.t, fmt.Sprintf("rfs trace misses %d daemons, %d of them replicas", daemons, replicas), func() bool {
+		out, _ := try(m.t, ".", "rfs", "trace", "1")
+		m.t.Log(out)
+		return strings.Contains(out, "no daemon knows") && strings.Count(out, "did not answer") == daemons && strings.Count(out, "; replica") == replicas
+	})
 }
 
 // awaitConversion waits until all stores have format 2. One of them then gets its index from the new catalog.
@@ -203,14 +210,10 @@ func (m *machines) raise(v placement.Version) {
 }
 
 // up returns the number of targets that are up.
-func (m *machines) up() int {
-	if cmap := m.newest(); cmap != nil {
-		return cmap.UpTargets()
-	}
-	return 0
-}
+func (m *machines) up() int { return m.newest().UpTargets() }
 
 // caughtUp reports whether all replicas have caught up with the leader, and all live members of slots are in sync.
+// A slot may still be on its way to a target that is down: such a move waits for the target.
 func (m *machines) caughtUp() bool {
 	var most, least uint64 = 0, 1 << 63
 	leads := false
@@ -218,8 +221,9 @@ func (m *machines) caughtUp() bool {
 		most, least, leads = max(most, r.Applied), min(least, r.Applied), leads || r.Role == "leader"
 	}
 	cmap := m.newest()
-	return leads && most-least < 100 && cmap != nil && m.up() >= 6 && !slices.ContainsFunc(cmap.Pools[0].Slots, func(s placement.Slot) bool {
-		return s.Incoming != nil || slices.ContainsFunc(s.Members, func(id rfs.TargetID) bool { return cmap.IsUp(id) && !cmap.Readable(&s, s.Index(id)) })
+	return leads && most-least < 100 && m.up() >= 6 && !slices.ContainsFunc(cmap.Pools[0].Slots, func(s placement.Slot) bool {
+		return slices.ContainsFunc(s.Incoming, cmap.IsUp) ||
+			slices.ContainsFunc(s.Members, func(id rfs.TargetID) bool { return cmap.IsUp(id) && !cmap.Readable(&s, s.Index(id)) })
 	})
 }
 
