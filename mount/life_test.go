@@ -151,8 +151,10 @@ func TestDeadMountIsCleared(t *testing.T) {
 // Without an answer from the cluster a soft mount fails with EIO; on a hard one a program waits, and can be killed.
 func TestClusterOutOfReach(t *testing.T) {
 	s := mounttest.Own(t)
-	soft := s.Mount(t, "soft", "soft,timeo=1s")
-	hard := s.Point(t, "mnt")
+	soft, hard := s.Point(t, "soft"), s.Point(t, "mnt")
+	eventually(t, "soft mount", func() bool { // on a busy machine, a healthy cluster can miss this timeout, too
+		return s.Do(mounttest.Request{Op: "mount", Dir: soft, Options: "soft,timeo=1s"}) == nil
+	})
 	create(t, hard+"/f", 'x')
 	for i := range 2 { // of three
 		check(t, s.Do(mounttest.Request{Op: "stop-meta", Target: i}))
@@ -173,7 +175,16 @@ func TestClusterOutOfReach(t *testing.T) {
 		check(t, s.Do(mounttest.Request{Op: "start-meta", Target: i}))
 	}
 	content(t, hard+"/f", "x")
-	check(t, unix.Mkdir(soft+"/e", 0o755))
+	eventually(t, "mkdir on the soft mount", func() bool {
+		err := unix.Mkdir(soft+"/e", 0o755)
+		if errors.Is(err, unix.EIO) {
+			return false
+		}
+		if !errors.Is(err, unix.EEXIST) { // a call that has timed out may still take effect
+			check(t, err)
+		}
+		return true
+	})
 }
 
 // A process that has written and holds locks can be killed while nobody answers; the mount writes the rest when
