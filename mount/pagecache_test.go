@@ -116,6 +116,7 @@ func TestPagesEndWithTheLease(t *testing.T) {
 		m, err := unix.Mmap(cachedFile(t, path, path, []byte(head)), 0, 4096, unix.PROT_READ, unix.MAP_SHARED)
 		check(t, err)
 		defer func() { check(t, unix.Munmap(m)) }()
+		check(t, unix.Mlock(m)) // the kernel may evict other pages by itself; the mount drops locked ones, too
 		maps = append(maps, m)
 	}
 	check(t, unix.Fsync(open(t, root, unix.O_RDONLY)))
