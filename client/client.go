@@ -175,7 +175,7 @@ func New(ctx context.Context, cfg Config) (*FS, error) {
 	session, err := fs.meta.OpenSession(ctx, cfg.Name, events)
 	if err != nil {
 		fs.work.Stop(ErrClosed)
-		return nil, fmt.Errorf("client: open a session: %w", err)
+		return nil, fmt.Errorf("client: %w", err)
 	}
 	fs.targets.SetSession(session)
 	if _, err := fs.meta.Map(ctx, 0); err != nil {
