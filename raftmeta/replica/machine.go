@@ -79,10 +79,7 @@ func (m *machine) Apply(entries []group.Entry, staged func()) ([]group.Answer, e
 		for _, e := range entries {
 			if e.Change != nil {
 				m.changeMembers(t, e.Change)
-			} else if cmd, ok := e.Command.(*metapb.Command); ok {
-				if cmd.GetCleared().GetTerm() != e.Term {
-					cmd.Cleared = nil
-				}
+			} else if cmd := commandOf(&e); cmd != nil {
 				if rep := m.st.Apply(t, e.Index, cmd); rep != nil {
 					answers = append(answers, group.Answer{To: requestID(cmd), Response: rep})
 				}
@@ -100,6 +97,16 @@ func (m *machine) Apply(entries []group.Entry, staged func()) ([]group.Answer, e
 	m.counts.note(len(entries), time.Since(began))
 	m.changed(effects)
 	return answers, nil
+}
+
+// commandOf returns the command that an entry applies; nil if it has none. A leader's check against its claims holds
+// only in its own term, since the next leader does not know them.
+func commandOf(e *group.Entry) *metapb.Command {
+	cmd, _ := e.Command.(*metapb.Command)
+	if cmd != nil && cmd.GetCleared().GetTerm() != e.Term {
+		cmd.Cleared = nil
+	}
+	return cmd
 }
 
 func (m *machine) changeMembers(t *state.Tx, c *group.Change) {

@@ -123,9 +123,8 @@ func (s *Survivor) Report() (Recovery, error) {
 
 // command returns the command of a log entry; nil if the entry has none.
 func (s *Survivor) command(index uint64) (*metapb.Command, error) {
-	c, err := s.store.Command(index)
-	cmd, _ := c.(*metapb.Command)
-	return cmd, err
+	e, err := s.store.Entry(index)
+	return commandOf(&e), err
 }
 
 const (

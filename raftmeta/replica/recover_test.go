@@ -16,6 +16,7 @@ import (
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/codec"
+	"rfs/raftmeta/internal/group"
 	"rfs/raftmeta/metapb"
 	"rfs/raftmeta/metatest"
 	"rfs/raftmeta/state"
@@ -76,6 +77,16 @@ func testRecoverFromOneReplica(t *testing.T) {
 	}
 	c.level(other)
 	c.same(other, left)
+}
+
+// A leader can lose and regain its office between the check of a command and its proposal.
+func TestAClearanceHoldsOnlyInItsTerm(t *testing.T) {
+	for term, holds := range map[uint64]bool{3: true, 5: false} {
+		e := group.Entry{Term: term, Command: &metapb.Command{Cleared: &metapb.Cleared{Term: 3, Since: 17}}}
+		if got := commandOf(&e).GetCleared(); (got != nil) != holds {
+			t.Errorf("in term %d the command has the clearance %v", term, got)
+		}
+	}
 }
 
 // A backup is taken while names are made, and becomes a cluster of its own.

@@ -117,14 +117,14 @@ func (s *Stopped) Log() (first, last, term uint64) {
 	return first, last, s.rlog.hard.GetTerm()
 }
 
-// Command returns the command of a log entry; nil if the entry has none.
-func (s *Stopped) Command(index uint64) (any, error) {
+// Entry returns a log entry with its command, if it has one.
+func (s *Stopped) Entry(index uint64) (Entry, error) {
 	raw, err := s.rlog.entry(index)
 	if err != nil {
-		return nil, err
+		return Entry{}, err
 	}
 	e, _, err := decode(s.machine, s.rlog, raw)
-	return e.Command, err
+	return e, err
 }
 
 // RestartLog empties the log so that it begins after the given entry, and sets the replica's term to term+1. b is the
