@@ -83,18 +83,26 @@ func TestAGroupThatDoesNotAnswer(t *testing.T) {
 	o.Replicas = 3
 	s, d := newStory(t, o)
 	s.must("meta", "group", "add", d.ClientConfig().Meta[2])
+	s.must("meta", "group", "add", d.ClientConfig().Meta[0])
 	s.must("job", "create", "7", "--owner", "5:6", "--group", "1")
+	s.must("job", "create", "8", "--owner", "5:6", "--group", "2")
+	s.must("mkdir", "--group", "2", "/jobs/7/two")
+	s.must("mkdir", "--group", "1", "/jobs/7/two/one") // only the group that stops knows its path
 	s.prints("health: ok", "status")
 	if err := d.StopMeta(2); err != nil {
 		t.Fatal(err)
 	}
 	s.must("mkdir", "/works") // after an election
-	s.prints("no replica of metadata group 1 leads, and its directories wait: /jobs/7", "status")
+	s.prints("no replica of metadata group 1 leads, and its directories wait: /jobs/7 and 1 more", "status")
 	s.prints("7", "ls", "/jobs")
 	s.prints("does not answer", "meta", "group", "ls")
 	s.prints("1 (does not answer)", "job", "ls")
+	s.until("the quotas of the other groups are listed", func() bool { // on a busy machine, they can miss the timeout, too
+		code, out, errs := s.rfs("quota", "ls", "--timeout", "2s")
+		return code != 0 && strings.Contains(out, "/jobs/8") && strings.Contains(errs, "the list is not complete: list the quotas: metadata group 1")
+	})
 
-	s.fails(cli.ExitUsage, "would be lost for good (/jobs/7): add --yes", "meta", "group", "rm", "1", "--lost")
+	s.fails(cli.ExitUsage, "would be lost for good (/jobs/7 and 1 more): add --yes", "meta", "group", "rm", "1", "--lost")
 	s.prints("rfs fsck --repair", "meta", "group", "rm", "1", "--lost", "--yes")
 	s.must("quota", "ls")
 	s.must("job", "end", "7")

@@ -1,7 +1,9 @@
 package main
 
 import (
+	"cmp"
 	"context"
+	"fmt"
 	"slices"
 
 	"github.com/spf13/cobra"
@@ -151,7 +153,7 @@ The list has your own user and groups then, and the directories that you can ent
 				return askMounts(o, c, admin.ShowQuotas, func(m *admin.Mounts) ([]admin.QuotaLine, error) { return m.Quotas(c.Context(), names, accounts) })
 			}
 			lines := []admin.QuotaLine{}
-			var err error
+			var err, missing error
 			if len(args) > 0 || !owners.none() {
 				err = owners.each(o, c, args, func(ctx context.Context, cl *node.Cluster, account rfs.InodeID, name string) error {
 					a, err := cl.Meta.Usage(ctx, account)
@@ -160,12 +162,14 @@ The list has your own user and groups then, and the directories that you can ent
 				})
 			} else {
 				err = o.withCluster(func(ctx context.Context, _ *cobra.Command, cl *node.Cluster, _ []string) (err error) {
-					lines, err = admin.Quotas(ctx, cl)
+					if lines, err = admin.Quotas(ctx, cl); len(lines) > 0 && err != nil {
+						missing, err = fmt.Errorf("the list is not complete: %w", err), nil
+					}
 					return err
 				})(c, nil)
 			}
 			slices.SortFunc(lines, admin.QuotaLine.Compare)
-			return answer(o, c, lines, err, admin.ShowQuotas)
+			return cmp.Or(answer(o, c, lines, err, admin.ShowQuotas), missing)
 		},
 	}
 	owners.addFlags(c)

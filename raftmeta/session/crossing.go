@@ -120,20 +120,23 @@ func (c *Client) wholePath(ctx context.Context, inGroup string) (string, error) 
 	return "/" + whole, err
 }
 
-// AccountsBelow returns a part of Accounts with all quotas at and below a directory. It asks other Raft groups only if
-// the directory has a border below it.
+// AccountsBelow returns a part of Accounts with all quotas at and below a directory, and those of users and groups. It
+// asks only the directory's Raft group and the first, unless the directory has a border below it.
 func (c *Client) AccountsBelow(ctx context.Context, dir rfs.InodeID) ([]attr.Account, error) {
 	op := &metapb.SubtreeQuery_GetRules{GetRules: &metapb.GetRules{Borders: true}}
 	rep, err := c.askGroup(ctx, &metapb.SubtreeQuery{Dir: uint64(dir), Op: op})
 	if rep.GetMore() || remote.IsAnswer(err) { // an early release knows no such query
 		return c.Accounts(ctx)
 	}
-	var all []attr.Account
 	if err == nil {
 		c, err = c.in(ctx, dir)
 	}
+	var all []attr.Account
 	if err == nil {
-		all, err = c.accounts(ctx, 0)
+		all, err = c.groups.first.accounts(ctx, 0)
+	}
+	if err == nil && c.number != 0 {
+		all, err = addAccountsOf(ctx, all, c)
 	}
 	return all, failed(err, "list the quotas")
 }

@@ -164,9 +164,17 @@ func TestTheQuotasOfATreeInOneGroupNeedNoOther(t *testing.T) {
 		if all := metatest.Must[[]attr.Account](t)(c.admin.AccountsBelow(c.Ctx(), rfs.RootInode)); len(all) != 2 {
 			t.Errorf("the root has the quotas %v", all)
 		}
+		user := attr.UserAccount(5)
+		metatest.OK(t, c.admin.SetQuota(c.Ctx(), user, attr.Quota{Files: 10}))
 		c.Stop(2)
-		if all := metatest.Must[[]attr.Account](t)(c.admin.AccountsBelow(c.Ctx(), dir)); len(all) != 1 || all[0].Dir != dir {
-			t.Errorf("the directory has the quotas %v", all)
+		below := metatest.Must[[]attr.Account](t)(c.admin.AccountsBelow(c.Ctx(), dir))
+		if len(below) < 2 || below[0].Dir != dir || !slices.ContainsFunc(below, func(a attr.Account) bool { return a.Dir == user }) {
+			t.Errorf("the directory has the quotas %v", below)
+		}
+		rest, err := c.admin.Accounts(c.CtxFor(time.Minute))
+		wantError(t, "the list of all", err, rfs.ErrUnavailable)
+		if len(rest) != len(below) || !strings.Contains(fmt.Sprint(err), "metadata group 2") {
+			t.Errorf("the list of all has %v, %v", rest, err)
 		}
 	})
 }

@@ -58,32 +58,29 @@ func account(what string, id rfs.InodeID, err error) error {
 }
 
 // Accounts returns all directories with quotas, sorted by inode. If any user or group has ever had a quota, the
-// accounts of all users and groups follow.
+// accounts of all users and groups follow. If a further Raft group fails, Accounts returns the quotas of the others
+// with the error.
 func (c *Client) Accounts(ctx context.Context) ([]attr.Account, error) {
 	all, err := c.groups.first.accounts(ctx, 0)
 	if err == nil && c.HasGroups() {
-		all, err = c.addFurtherAccounts(ctx, all)
+		var groups []*Client
+		if groups, err = c.everyGroup(ctx); err == nil {
+			all, err = addAccountsOf(ctx, all, groups[1:]...)
+		}
 	}
 	return all, failed(err, "list the quotas")
 }
 
-// addFurtherAccounts returns the accounts of all groups, given those of the first.
-func (c *Client) addFurtherAccounts(ctx context.Context, first []attr.Account) ([]attr.Account, error) {
-	groups, err := c.everyGroup(ctx)
-	if err != nil {
-		return nil, err
-	}
-	further := groups[1:]
+// addAccountsOf adds the accounts of further groups to those of the first. Its error names each group that has failed.
+func addAccountsOf(ctx context.Context, first []attr.Account, further ...*Client) ([]attr.Account, error) {
 	of := make([][]attr.Account, len(further))
-	if err := parallel.For(len(further), len(further), func(i int) (err error) {
+	err := parallel.For(len(further), len(further), func(i int) (err error) {
 		of[i], err = further[i].accounts(ctx, 0)
-		return err
-	}); err != nil {
-		return nil, err
-	}
+		return failed(err, "metadata group %d", further[i].number)
+	})
 	all := append(slices.Concat(of...), first...)
 	slices.SortFunc(all, func(a, b attr.Account) int { return cmp.Compare(a.Dir, b.Dir) })
-	return all, nil
+	return all, err
 }
 
 func (c *Client) accounts(ctx context.Context, dir rfs.InodeID) ([]attr.Account, error) {

@@ -86,9 +86,15 @@ func NewQuotaLine(a attr.Account, path string) QuotaLine {
 	return l
 }
 
-// Quotas returns all quotas of the cluster.
+// Quotas returns all quotas of the cluster. If a further metadata group does not answer, it returns the others with
+// the error.
 func Quotas(ctx context.Context, cl *node.Cluster) ([]QuotaLine, error) {
 	as, err := cl.Meta.Accounts(ctx)
+	if len(as) > 0 && errors.Is(ctx.Err(), context.DeadlineExceeded) { // that group has used up the time for the paths
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), AskTimeout)
+		defer cancel()
+	}
 	dirs := map[rfs.InodeID]bool{}
 	for _, a := range as {
 		if !attr.IsOwner(a.Dir) {

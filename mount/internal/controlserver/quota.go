@@ -146,12 +146,13 @@ func (c *call) mayListDownTo(ino rfs.InodeID, listable map[rfs.InodeID]bool) err
 // accounts is a list sorted by account number.
 type accounts []attr.Account
 
-// accounts returns all accounts of the cluster. The caller must call done when it has finished with them.
+// accounts returns at least the accounts at and below the subject, and those of all users and groups. The caller must
+// call done when it has finished with them.
 func (c *call) accounts() (all accounts, done func(), err error) {
 	if done, err = c.limiters.lists.acquire(c.ctx); err != nil {
 		return nil, nil, err
 	}
-	if all, err = c.meta.Accounts(c.ctx); err != nil {
+	if all, err = c.meta.AccountsBelow(c.ctx, c.subject.Inode); err != nil {
 		done()
 	}
 	return all, done, err

@@ -39,7 +39,6 @@ type Meta interface {
 	paging.Names
 	recorder.Meta
 	Usage(ctx context.Context, account rfs.InodeID) (attr.Account, error)
-	Accounts(ctx context.Context) ([]attr.Account, error)
 	AccountsBelow(ctx context.Context, dir rfs.InodeID) ([]attr.Account, error)
 	Limited(of attr.Accounts) attr.Accounts
 	GroupOf(ctx context.Context, ino rfs.InodeID) (uint32, error)

@@ -38,15 +38,11 @@ func (c *call) counted() (sum attr.Quota, ok bool, err error) {
 	if c.subject.Account != c.subject.Inode || !c.owns(&c.subject) {
 		return sum, false, nil
 	}
-	done, err := c.limiters.lists.acquire(c.ctx)
+	all, done, err := c.accounts()
 	if err != nil {
 		return sum, false, err
 	}
 	defer done()
-	all, err := c.meta.AccountsBelow(c.ctx, c.subject.Inode)
-	if err != nil {
-		return sum, false, err
-	}
 	work := 0
 	sum, ok = control.NewCounters(all).Below(c.subject.Inode, func(account rfs.InodeID) bool {
 		var dir attr.Attr
