@@ -14,13 +14,23 @@ store() {
 	eventually rfs cache warm "$cached"
 }
 
+# all_hits reads a file, and fails unless the cache has served all of it. Reads bypass the cache while the answer to a
+# heartbeat is late, and then count neither as hits nor as misses.
+all_hits() {
+	local before=$hits
+	dd if="$cached/same" iflag=nocache count=0 status=none && cmp same "$cached/same" &&
+		json status cache status "$cached" || exit 1
+	is "$(field status missed_bytes)" 0
+	hits=$(field status hit_bytes)
+	[ $((hits - before)) = $((2 << 20)) ]
+}
+
 use() {
 	$CONNECTS || return 0
 	overwrite changed 7
 	mount_with_cache
-	cmp same "$cached/same"
-	json status cache status "$cached"
-	is "$(field status hit_bytes) $(field status missed_bytes)" "$((2 << 20)) 0"
+	hits=0
+	eventually all_hits
 	cmp changed "$cached/changed"
-	json warm cache warm "$cached/same"
+	eventually json warm cache warm "$cached/same"
 }
