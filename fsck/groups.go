@@ -30,7 +30,10 @@ func (c *checker) findOwn(ctx context.Context) error {
 		}
 	}
 	if c.own = rfs.JoinInodes(lent); c.number == 0 {
-		c.own, c.names.removed = allBut(c.own), c.cfg.Meta.RemovedInodes()
+		c.own = allBut(c.own)
+		for _, g := range c.cfg.Meta.RemovedGroups() {
+			c.names.removed = append(c.names.removed, g.Inodes...)
+		}
 	}
 	return err
 }

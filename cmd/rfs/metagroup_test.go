@@ -105,5 +105,10 @@ func TestAGroupThatDoesNotAnswer(t *testing.T) {
 	s.fails(cli.ExitUsage, "would be lost for good (/jobs/7 and 1 more): add --yes", "meta", "group", "rm", "1", "--lost")
 	s.prints("rfs fsck --repair", "meta", "group", "rm", "1", "--lost", "--yes")
 	s.must("quota", "ls")
+	s.prints("metadata group 1 was given up, and its directories still have names: /jobs/7", "status")
 	s.must("job", "end", "7")
+	s.rfs("fsck", "--repair")
+	if _, out, _ := s.rfs("status"); strings.Contains(out, "given up") || !strings.Contains(out, "health:") {
+		t.Errorf("after the check, the status is:\n%s", out)
+	}
 }

@@ -15,7 +15,7 @@ type Group struct {
 	State    attr.GroupState      `json:"state"`
 	Replicas []attr.ReplicaStatus `json:"replicas"`
 	// Directories are the paths of the first directories that were born in the group, and MoreDirectories counts the
-	// others. They are looked up only while it drains or has no leader, and only in the groups that answer.
+	// others. They are looked up only if it drains, has no leader or was removed, and only in the groups that answer.
 	Directories     []string `json:"directories,omitempty"`
 	MoreDirectories int      `json:"more_directories,omitempty"`
 }
@@ -99,6 +99,17 @@ func groups(p *Picture) (out []Problem) {
 	}
 	for i := 0; p.Own != nil && i < len(out); i++ { // the first group's leader does not know of them
 		out[i].Node = p.Own.Node.ID
+	}
+	return out
+}
+
+// lostGroups reports the groups that were given up, until a check has removed what they have left behind.
+func lostGroups(p *Picture) (out []Problem) {
+	for _, g := range p.Lost {
+		out = append(out, Problem{Severity: Warning, Name: "group_lost", Subject: g.name(),
+			Text: fmt.Sprintf("metadata group %d was given up, and its directories still have names: %s",
+				g.Number, NameDirectories(g.Directories, g.MoreDirectories)),
+			Remedy: "remove the names, and free the data of its files", Command: "rfs fsck --repair"})
 	}
 	return out
 }

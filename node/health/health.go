@@ -76,6 +76,7 @@ type Picture struct {
 	// progress of its followers.
 	Replicas []attr.ReplicaStatus
 	Groups   []Group                          // the further metadata groups
+	Lost     []Group                          // removed groups whose directories still have names
 	Leads    bool                             // the metadata service has a leader
 	Down     map[rfs.TargetID]string          // why targets are down, according to the leader
 	Cut      map[rfs.NodeID]string            // why nodes cannot be reached from here
@@ -110,7 +111,7 @@ type Failure struct {
 
 // checks are all conditions that count as problems.
 var checks = []func(*Picture) []Problem{
-	leaderless, replicas, groups, clocks, ownDaemon,
+	leaderless, replicas, groups, lostGroups, clocks, ownDaemon,
 	failedTargets, ofMap(downTargets), ofMap(syncingTargets), ofMap(fullTargets), ofMap(cutNodes),
 	ofMap(pools), rebuild, ofMap(endingMaintenance), clients, endingJobs, fullQuotas,
 	ofMap(scrubs), upgrade,

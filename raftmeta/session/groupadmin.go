@@ -293,12 +293,12 @@ func (c *Client) isLost(ctx context.Context, number uint32) error {
 	return context.Cause(ctx)
 }
 
-// RemovedInodes returns the inode numbers of the groups that were removed, as of the last call of Groups. No file has
-// them any more.
-func (c *Client) RemovedInodes() (all []rfs.InodeRange) {
+// RemovedGroups returns the groups that were removed, as of the last call of Groups. No file has their inode numbers
+// any more.
+func (c *Client) RemovedGroups() (all []attr.Group) {
 	for _, g := range c.groups.Table().GetGroups() {
 		if g.GetState() == grouppb.Group_REMOVED {
-			all = append(all, groupFromPB(g).Inodes...)
+			all = append(all, groupFromPB(g))
 		}
 	}
 	return all

@@ -39,8 +39,29 @@ func FurtherGroups(ctx context.Context, meta *session.Client) ([]health.Group, e
 	if err != nil {
 		return nil, err
 	}
-	addDirectories(ctx, meta, all)
+	var wanted []*health.Group
+	for i := range all {
+		if g := &all[i]; g.State == attr.GroupDraining || g.State == attr.GroupActive && g.Leader() == nil {
+			wanted = append(wanted, g)
+		}
+	}
+	addDirectories(ctx, meta, all, wanted)
 	return all, nil
+}
+
+// lostGroups returns the removed groups whose directories still have names. further is the result of FurtherGroups.
+func lostGroups(ctx context.Context, meta *session.Client, further []health.Group) (lost []health.Group) {
+	var removed []*health.Group
+	for _, g := range meta.RemovedGroups() {
+		removed = append(removed, &health.Group{Number: g.Number, State: g.State})
+	}
+	addDirectories(ctx, meta, further, removed)
+	for _, g := range removed {
+		if len(g.Directories)+g.MoreDirectories > 0 {
+			lost = append(lost, *g)
+		}
+	}
+	return lost
 }
 
 const (
@@ -50,22 +71,20 @@ const (
 	directoryWait = 5 * time.Second
 )
 
-// addDirectories names the directories of the groups that drain or have no leader. Other groups have these names.
-func addDirectories(ctx context.Context, meta *session.Client, all []health.Group) {
-	var wanted []*health.Group
-	var numbers []uint32
-	askable := []uint32{0}
-	for i := range all {
-		g := &all[i]
-		if g.State == attr.GroupDraining || g.State == attr.GroupActive && g.Leader() == nil {
-			wanted, numbers = append(wanted, g), append(numbers, g.Number)
-		}
-		if g.Leader() != nil {
-			askable = append(askable, g.Number)
-		}
-	}
+// addDirectories names the directories of the wanted groups. The first group and the further ones have these names.
+func addDirectories(ctx context.Context, meta *session.Client, further []health.Group, wanted []*health.Group) {
 	if len(wanted) == 0 {
 		return
+	}
+	var numbers []uint32
+	for _, g := range wanted {
+		numbers = append(numbers, g.Number)
+	}
+	askable := []uint32{0}
+	for i := range further {
+		if g := &further[i]; g.Leader() != nil {
+			askable = append(askable, g.Number)
+		}
 	}
 	answers, paths := make([][]attr.Borders, len(askable)), make([]map[rfs.InodeID]string, len(askable))
 	_ = parallel.For(len(askable), len(askable), func(i int) error {

@@ -177,6 +177,7 @@ func (o *Overview) hideNames() {
 
 // namelessProblems holds anonymous replacement texts for the problems that name a job, a user or a file.
 var namelessProblems = map[string]string{
+	"group_lost":        "a metadata group was given up, and its directories still have names",
 	"group_no_leader":   "no replica of a metadata group leads, and its directories wait",
 	"job_ends":          "the space of a job ends within a day, and its files are removed",
 	"quota_nearly_full": "a quota is nearly used up",

@@ -21,7 +21,9 @@ func Survey(ctx context.Context, meta *session.Client, p *health.Picture) (attr.
 	}
 	err := AskLeader(ctx, meta, p)
 	if err == nil && meta.HasGroups() {
-		p.Groups, err = FurtherGroups(ctx, meta)
+		if p.Groups, err = FurtherGroups(ctx, meta); err == nil {
+			p.Lost = lostGroups(ctx, meta, p.Groups)
+		}
 	}
 	return p.Replicas[at], err
 }
