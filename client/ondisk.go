@@ -178,6 +178,21 @@ func (f *File) pieces() (ps pieces, ok bool) {
 	return ps, ps.version != nil && ps.losses.count == f.losses && ino.fs.leaseHolds()
 }
 
+// renewalCheck is the interval at which leasedPieces looks for the renewal of the session's lease.
+const renewalCheck = 100 * time.Millisecond
+
+// leasedPieces is like pieces, but waits while only a late renewal of the session's lease stands in the way.
+func (f *File) leasedPieces(ctx context.Context) (pieces, bool, error) {
+	for {
+		if ps, ok := f.pieces(); ok || ps.version == nil || ps.losses.count != f.losses {
+			return ps, ok, nil
+		}
+		if err := cmp.Or(f.Confirm(ctx), work.Pause(ctx, renewalCheck, nil)); err != nil {
+			return pieces{}, false, err
+		}
+	}
+}
+
 // at returns the piece that contains off, and the piece's start offset.
 func (ps *pieces) at(off int64) (diskcache.Piece, int64) {
 	start := off - off%pieceSize
@@ -259,7 +274,11 @@ func (f *File) readPiece(ctx context.Context, ps *pieces, off int64, n int, insi
 		if err := f.fetch(ctx, p, start, ps.size, zerocopy.Dest{}); err != nil {
 			return err
 		}
-		if now, ok := f.pieces(); !ok || *now.version != *ps.version {
+		now, ok := f.pieces()
+		if !ok && insist {
+			now, ok, _ = f.leasedPieces(ctx) // warmPiece finds the error again
+		}
+		if !ok || *now.version != *ps.version {
 			return errChanged
 		}
 		return nil
@@ -307,9 +326,13 @@ func (f *File) WarmPiece(ctx context.Context, off int64, use func(p diskcache.Pi
 	return err
 }
 
-// settledPieces is like pieces, but after a loss it first waits until the cache accepts new pieces again.
-func (f *File) settledPieces(ctx context.Context) (ps pieces, ok bool, _ error) {
-	if ps, ok = f.pieces(); ok && ps.losses.unsettled() > 0 {
+// settledPieces is like leasedPieces, but after a loss it first waits until the cache accepts new pieces again.
+func (f *File) settledPieces(ctx context.Context) (pieces, bool, error) {
+	ps, ok, err := f.leasedPieces(ctx)
+	if err != nil {
+		return ps, false, err
+	}
+	if ok && ps.losses.unsettled() > 0 {
 		if err := work.Pause(ctx, ps.losses.unsettled(), nil); err != nil {
 			return ps, false, err
 		}
@@ -317,8 +340,7 @@ func (f *File) settledPieces(ctx context.Context) (ps pieces, ok bool, _ error) 
 	if err := cmp.Or(f.usable(OpenRead), f.checkEnd(ctx), f.Confirm(ctx)); err != nil {
 		return ps, false, err
 	}
-	ps, ok = f.pieces()
-	return ps, ok, nil
+	return f.leasedPieces(ctx)
 }
 
 // warmPiece reads the piece at an offset into the cache. If the cache accepts it or has it already, warmPiece calls

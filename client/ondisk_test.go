@@ -22,6 +22,7 @@ import (
 	"rfs/node"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metatest"
+	"rfs/raftmeta/session"
 	"rfs/transport"
 	"rfs/transport/wire"
 )
@@ -268,6 +269,52 @@ func TestAPieceIsNotKeptIfAWriterCameDuringItsFetch(t *testing.T) {
 		if err := errors.Join(<-read, c.store.Flush(t.Context())); err != nil || c.store.Status().Pieces > 0 {
 			t.Errorf("%v: %+v", err, c.store.Status())
 		}
+	})
+}
+
+// A latePolls has a session whose lease is renewed late, as on a busy machine.
+type latePolls struct {
+	*session.Client
+	late atomic.Bool
+}
+
+func (l *latePolls) LeaseUntil() time.Time {
+	if l.late.Load() {
+		return time.Now()
+	}
+	return l.Client.LeaseUntil()
+}
+
+func (l *latePolls) lapse() {
+	l.late.Store(true)
+	time.AfterFunc(time.Second, func() { l.late.Store(false) })
+}
+
+// The lease lapses before Warm, and again during its READ.
+func TestWarmOutlastsALateRenewal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := newCluster(t)
+		putAt(t, newClient(t, d), "/f", pattern(1, cell), 0)
+		conn, store := metatest.Must[*node.Cluster](t)(d.Connect()), cachetest.Open(vfs.NewDisk(0), 64<<20)
+		defer conn.Close()
+		defer store.Close()
+		meta := &latePolls{Client: conn.Meta}
+		line := &tap{call: func(ctx context.Context, op wire.Op, hdr []byte, src, dst transport.Buf, send metatest.Call) (transport.Reply, error) {
+			if op == wire.OpRead {
+				meta.lapse()
+			}
+			return send(ctx, op, hdr, src, dst)
+		}}
+		line.carriedBy(conn.Transport)
+		fs := metatest.Must[*client.FS](t)(client.New(t.Context(), client.Config{Meta: meta, Transport: line, Arena: conn.Arena, Memory: 64 << 20}))
+		defer fs.Close(t.Context())
+		fs.UseDiskCache(store)
+		f := openPath(t, fs, "/f", client.OpenRead)
+		meta.lapse()
+		if kept, err := f.Warm(t.Context(), 0, cell); kept != cell || err != nil {
+			t.Errorf("%d of %d bytes are warm: %v", kept, cell, err)
+		}
+		mustClose(t, f)
 	})
 }
 
