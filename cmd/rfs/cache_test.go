@@ -1,6 +1,11 @@
 package main
 
-import "testing"
+import (
+	"testing"
+	"time"
+
+	"rfs/node"
+)
 
 const cacheScript = `says 4 '*no mount with a cache*' user cache status
 trap 'cd /; umount -l /mnt/job /mnt/all /mnt/bound 2> /dev/null || true' EXIT
@@ -48,4 +53,12 @@ says 1 '*set/large: it is being written*2.86 MiB are left out: their files are b
 exec 3>&-
 `
 
-func TestCache(t *testing.T) { runAsUsers(t, cacheScript) }
+func TestCache(t *testing.T) { runAsUsersOn(t, cachingCluster(), cacheScript) }
+
+// cachingCluster is for tests that count hits. Reads bypass the cache while the renewal of a session's lease is late,
+// which with the default lease takes only 2 s without CPU.
+func cachingCluster() node.DevOptions {
+	o := smallCluster
+	o.SessionLease = 3 * time.Minute
+	return o
+}

@@ -87,5 +87,5 @@ until [ $(ports) = 0 ]; do :; done
 
 // The nodes have a network of their own, in which their ports can be counted.
 func TestBroadcast(t *testing.T) {
-	runAsUsers(t, "export -f admin as user says; exec unshare --net bash -euO extglob -c '"+strings.ReplaceAll(broadcastScript, "'", `'\''`)+"'")
+	runAsUsersOn(t, cachingCluster(), "export -f admin as user says; exec unshare --net bash -euO extglob -c '"+strings.ReplaceAll(broadcastScript, "'", `'\''`)+"'")
 }
