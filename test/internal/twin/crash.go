@@ -158,7 +158,7 @@ func (r *run) rehearse(steps []Step) (moments []moment, err error) {
 				return nil, err
 			}
 		}
-		if m.tree, err = readTree(r.twinDir()); err != nil {
+		if m.tree, err = r.readTree(r.twinDir()); err != nil {
 			return nil, err
 		}
 		moments = append(moments, m)

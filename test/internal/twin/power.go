@@ -117,7 +117,7 @@ func (r *run) powerCut(all bool, synced map[string]int, underWay []Step) error {
 		return err
 	}
 	r.watchdog.Reset(patience)
-	written, err := readTree(r.twinDir())
+	written, err := r.readTree(r.twinDir())
 	if err != nil {
 		return err
 	}

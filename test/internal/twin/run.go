@@ -110,7 +110,7 @@ func (r *run) end() {
 	r.watchdog.Reset(patience)
 	r.killPrograms()
 	if dir, err := r.dir(newMount); err == nil {
-		os.RemoveAll(dir)
+		r.removeTree(dir)
 	}
 	os.RemoveAll(r.twinDir())
 	r.unmountAll()
@@ -271,7 +271,7 @@ func (r *run) lastTree() (tree, error) {
 	if err != nil {
 		return nil, err
 	}
-	t, err := readTree(dir)
+	t, err := r.readTree(dir)
 	if err != nil {
 		return nil, differs("unreadable", "a new mount cannot read the tree: %v", err)
 	}
@@ -281,7 +281,7 @@ func (r *run) lastTree() (tree, error) {
 // compareTrees ends the programs, and compares what they have left.
 func (r *run) compareTrees() error {
 	r.killPrograms()
-	want, err := readTree(r.twinDir())
+	want, err := r.readTree(r.twinDir())
 	if err != nil {
 		return err
 	}

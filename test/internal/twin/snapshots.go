@@ -71,7 +71,7 @@ func (r *run) snapshotStep(s Step, now tree) (err error) {
 	switch n := s.num(0); {
 	case s.Call == "snapshot" && r.kept[n] == nil && r.site.hasSnapshots:
 		if now == nil {
-			now, err = readTree(r.twinDir())
+			now, err = r.readTree(r.twinDir())
 		}
 		if err == nil {
 			err = r.snapshotCommand("create", n)
@@ -105,7 +105,7 @@ func (r *run) revisit(n, mount int) error {
 	if err != nil {
 		return err
 	}
-	got, err := readTree(dir)
+	got, err := r.readTree(dir)
 	if err == nil {
 		err = got.compare(r.kept[n])
 	}

@@ -21,12 +21,14 @@ type entry struct {
 	bytes []byte
 }
 
-func readTree(root string) (tree, error) {
+// readTree gives each entry the time of a step, because a tree can have thousands.
+func (r *run) readTree(root string) (tree, error) {
 	t, firstName := tree{}, map[uint64]string{}
 	return t, filepath.WalkDir(root, func(path string, _ fs.DirEntry, err error) error {
 		if err != nil {
 			return err
 		}
+		r.watchdog.Reset(patience)
 		name, _ := filepath.Rel(root, path) // it is below root
 		e, err := readEntry(path)
 		if err != nil {
@@ -40,6 +42,19 @@ func readTree(root string) (tree, error) {
 		t[name] = e
 		return nil
 	})
+}
+
+// removeTree removes what it can of a tree, and gives each entry the time of a step.
+func (r *run) removeTree(path string) {
+	r.watchdog.Reset(patience)
+	if os.Remove(path) == nil {
+		return
+	}
+	below, _ := os.ReadDir(path)
+	for _, e := range below {
+		r.removeTree(filepath.Join(path, e.Name()))
+	}
+	os.Remove(path)
 }
 
 func readEntry(path string) (e entry, err error) {
