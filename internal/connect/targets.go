@@ -7,6 +7,7 @@ import (
 
 	"rfs"
 	"rfs/internal/base/parallel"
+	"rfs/internal/base/pause"
 	"rfs/placement"
 	"rfs/transport"
 	"rfs/transport/wire"
@@ -14,6 +15,10 @@ import (
 
 // targetTimeout is how long askTargets waits for each target.
 const targetTimeout = 5 * time.Second
+
+// A target that is up refuses requests while the answer to its heartbeat is late, as after a pause of a busy machine.
+// It is asked up to fencedTries times, with fencedPause in between.
+const fencedTries, fencedPause = 8, 250 * time.Millisecond
 
 // askTargets sends a request that has only the common part to each of the targets. It passes their replies to
 // answered, concurrently, with the target's index in ids.
@@ -27,6 +32,12 @@ func (c *Cluster) askTargets(
 		q := q
 		q.Target = ids[i]
 		rep, err := askTarget(ctx, &lines, m, op, &q)
+		for range fencedTries - 1 {
+			if err != nil || rep.Status != wire.StatusUnavailable || !m.IsUp(q.Target) || !pause.For(ctx, fencedPause) {
+				break
+			}
+			rep, err = askTarget(ctx, &lines, m, op, &q)
+		}
 		answered(i, rep, err)
 		return nil
 	})

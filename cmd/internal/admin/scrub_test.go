@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"rfs"
 	"rfs/client"
@@ -12,7 +13,9 @@ import (
 	"rfs/internal/simnet"
 	"rfs/internal/tree/subtree"
 	"rfs/node"
+	"rfs/placement"
 	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metatest"
 )
 
 // A bad shard is blamed on a file only while that has bytes in the shard's object. After a truncation only the snapshot has.
@@ -50,5 +53,20 @@ func TestScrubNamesTheFileOfASealedObject(t *testing.T) {
 			}
 		}
 		ok(f.Close(ctx))
+	})
+}
+
+// A target refuses all requests while the answer to its heartbeat is late.
+func TestScrubOutlastsALateHeartbeat(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const lease = 6 * time.Second
+		net := simnet.Steady()
+		o := node.DevOptions{Replicas: 1, Targets: 3, Scheme: "ec:2+1", Slots: 4, TargetLease: lease}
+		d := metatest.Must[*node.DevCluster](t)(node.Dev(config.WithSockets(t.Context(), net), o))
+		defer func() { metatest.OK(t, d.Close()) }()
+		m := metatest.Must[*placement.Map](t)(d.Admin().Meta.RefreshMap(t.Context()))
+		net.Cut("anybody", node.ParseAddr(d.ClientConfig().Meta[0]).Address, lease*6/10)
+		time.Sleep(lease * 11 / 20)
+		metatest.OK(t, d.Admin().Scrubs(t.Context(), m, true, m.Targets[0].ID)[0].Err)
 	})
 }
