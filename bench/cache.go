@@ -12,6 +12,7 @@ import (
 	"rfs"
 	"rfs/bench/internal/harness"
 	"rfs/internal/diskcache"
+	"rfs/node"
 )
 
 // CacheOptions say how much Measure measures of a mount's cache on the node's disk.
@@ -56,7 +57,8 @@ func (o CacheOptions) Measure(ctx context.Context) (out []Measurement, err error
 		return newNullOn(ctx, dir, work.Path("null"))
 	}}
 	cached := harness.Starter{Start: func(ctx context.Context, dir string) (harness.System, error) {
-		c, err := harness.StartCluster(ctx, dir, harness.ClusterOptions{})
+		// Reads bypass the cache while a heartbeat is late. With the usual lease a pause of 2 s can cause that.
+		c, err := harness.StartCluster(ctx, dir, harness.ClusterOptions{Embedded: node.DevOptions{SessionLease: 5 * time.Minute}})
 		if err == nil {
 			c.CacheDir, c.CacheSize = work.Dir, max(usualCache, 2*(int64(o.MiB+8)<<20+int64(o.Files)*diskcache.LeastCost))
 		}
@@ -114,11 +116,11 @@ func (o CacheOptions) epoch(ctx context.Context, s harness.System, step string) 
 	if err != nil {
 		return m, err
 	}
-	traffic := harness.CountsOf(s)
+	reads := harness.ClientReads()
 	before, err1 := s.Usage()
 	m.Work, err = n.step(step)(ctx, dirs...)
 	after, err2 := s.Usage()
-	if m.Usage, m.Reads = after.Minus(before), trafficSince(s, traffic).Reads; large {
+	if m.Usage, m.Reads = after.Minus(before), harness.ClientReads()-reads; large {
 		m.Bytes = m.Ops << 20
 	}
 	if err = errors.Join(err, err1, err2, s.Unmount()); err != nil {

@@ -47,6 +47,25 @@ func OwnCounts() (n Counts) {
 	return n
 }
 
+// ClientReads returns how many READs of this process's clients the targets have answered. Counts.Reads also has those
+// by which the targets of an embedded cluster catch up with each other.
+func ClientReads() (n int64) {
+	families, _ := metrics.Registry.Gather() // returns partial results after an error
+	for _, f := range families {
+		if f.GetName() != "rfs_client_target_seconds" {
+			continue
+		}
+		for _, m := range f.GetMetric() {
+			for _, l := range m.GetLabel() {
+				if l.GetName() == "op" && l.GetValue() == wire.OpRead.String() {
+					n += int64(m.GetHistogram().GetSampleCount())
+				}
+			}
+		}
+	}
+	return n
+}
+
 func (n *Counts) add(metric string, label map[string]string, value int64) {
 	sent := func(op wire.Op) bool { return label["side"] == metrics.Client && label["op"] == op.String() }
 	switch {
