@@ -41,6 +41,8 @@ const (
 	chunk = 4 << 20
 	// saveEvery is the number of bytes between a put's checkpoints, and so the most that a resumed put copies again.
 	saveEvery = 256 << 20
+	// saveTime bounds the checkpoint after an interrupt. Unlike other cleanups, it may have that many bytes to sync.
+	saveTime = 15 * time.Second
 )
 
 // ErrMismatch means that the content of a copy differs from its source.
