@@ -109,16 +109,27 @@ func (c *Client) addCounts(req *metapb.EventsRequest) {
 	}
 }
 
-// lastCounts reports the session's activity since its last poll. It is best effort, and gives up after a second.
+const (
+	// lastCountsTime bounds the last reports of a session. It is long enough for a busy machine, or for an election.
+	lastCountsTime = 5 * time.Second
+	// maxLastReports bounds their number, since the counts may go on growing.
+	maxLastReports = 8
+)
+
+// lastCounts reports the session's activity since its last poll. That may take several reports, because the one of the
+// interrupted poll has no answer, and is sent again first. It is best effort.
 func (c *Client) lastCounts(ctx context.Context, id rfs.SessionID) {
-	req := &metapb.EventsRequest{Cluster: c.clusterBytes(), Session: uint32(id), Version: uint32(placement.Newest)}
-	c.addCounts(req)
-	if c.addSlowOps(req); len(req.GetCounts())+len(req.GetFlows())+len(req.GetSlowOps()) == 0 {
-		return
-	}
-	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	ctx, cancel := context.WithTimeout(ctx, lastCountsTime)
 	defer cancel()
-	if c.service.Do(ctx, wire.OpEvents, req, new(metapb.Response), 0) == nil {
+	for range maxLastReports {
+		req := &metapb.EventsRequest{Cluster: c.clusterBytes(), Session: uint32(id), Version: uint32(placement.Newest)}
+		c.addCounts(req)
+		if c.addSlowOps(req); len(req.GetCounts())+len(req.GetFlows())+len(req.GetSlowOps()) == 0 {
+			return
+		}
+		if c.service.Do(ctx, wire.OpEvents, req, new(metapb.Response), 0) != nil {
+			return
+		}
 		c.counted.answered(req.GetReport())
 		c.trace.Answered()
 	}
