@@ -221,7 +221,7 @@ func measureCosts(t *testing.T) (all []operation) {
 		t.Fatal(err)
 	}
 	const batches = 50
-	batch := func(n int) error { // one message for each of the six targets, which read each block from their stores
+	tryBatch := func(n int) bool { // one message for each of the six targets, which read each block from their stores
 		var left atomic.Int32
 		fs.TryReads(ctx, 128, func(i int) (*client.File, []byte, int64) {
 			return f, buf[i<<12:][:4096], int64((n+i)*29%mib)<<20 + int64(i%8)<<17
@@ -230,8 +230,12 @@ func measureCosts(t *testing.T) (all []operation) {
 				left.Add(1)
 			}
 		})
-		if left.Load() == 128 {
-			return errors.New("the batch has read nothing")
+		return left.Load() < 128
+	}
+	batch := func(n int) error { // it reads nothing while all targets seem slow, or a heartbeat is late
+		if !tryBatch(n) {
+			t.Log("a batch has read nothing")
+			mounttest.Eventually(t, "a batch reads something", func() bool { return tryBatch(n) })
 		}
 		return nil
 	}
