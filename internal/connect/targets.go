@@ -31,16 +31,21 @@ func (c *Cluster) askTargets(
 	_ = parallel.For(len(ids), 32, func(i int) error { // each answer has its own error
 		q := q
 		q.Target = ids[i]
-		rep, err := askTarget(ctx, &lines, m, op, &q)
-		for range fencedTries - 1 {
-			if err != nil || rep.Status != wire.StatusUnavailable || !m.IsUp(q.Target) || !pause.For(ctx, fencedPause) {
-				break
-			}
-			rep, err = askTarget(ctx, &lines, m, op, &q)
-		}
+		rep, err := askUntilServing(ctx, &lines, m, op, &q)
 		answered(i, rep, err)
 		return nil
 	})
+}
+
+// askUntilServing repeats askTarget while a target that is up refuses requests.
+func askUntilServing(ctx context.Context, lines *transport.Lines, m *placement.Map, op wire.Op, q *wire.Common) (transport.Reply, error) {
+	for try := 1; ; try++ {
+		rep, err := askTarget(ctx, lines, m, op, q)
+		fenced := err == nil && rep.Status == wire.StatusUnavailable && m.IsUp(q.Target)
+		if !fenced || try == fencedTries || !pause.For(ctx, fencedPause) {
+			return rep, err
+		}
+	}
 }
 
 func askTarget(ctx context.Context, lines *transport.Lines, m *placement.Map, op wire.Op, q *wire.Common) (transport.Reply, error) {
