@@ -88,6 +88,7 @@ func TestAGroupThatDoesNotAnswer(t *testing.T) {
 	s.must("job", "create", "8", "--owner", "5:6", "--group", "2")
 	s.must("mkdir", "--group", "2", "/jobs/7/two")
 	s.must("mkdir", "--group", "1", "/jobs/7/two/one") // only the group that stops knows its path
+	s.must("quota", "set", "/jobs/7/two", "--files", "100")
 	s.prints("health: ok", "status")
 	if err := d.StopMeta(2); err != nil {
 		t.Fatal(err)

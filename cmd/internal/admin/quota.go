@@ -15,6 +15,8 @@ import (
 	"rfs/internal/config"
 	"rfs/internal/host"
 	"rfs/internal/mountapi/control"
+	"rfs/internal/observe/overview"
+	"rfs/internal/tree/paging"
 	"rfs/node"
 	"rfs/raftmeta/attr"
 )
@@ -90,10 +92,12 @@ func NewQuotaLine(a attr.Account, path string) QuotaLine {
 // the error.
 func Quotas(ctx context.Context, cl *node.Cluster) ([]QuotaLine, error) {
 	as, err := cl.Meta.Accounts(ctx)
+	var names paging.Names = cl.Meta
 	if len(as) > 0 && errors.Is(ctx.Err(), context.DeadlineExceeded) { // that group has used up the time for the paths
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), AskTimeout)
 		defer cancel()
+		names = overview.Answering(ctx, cl.Meta)
 	}
 	dirs := map[rfs.InodeID]bool{}
 	for _, a := range as {
@@ -101,7 +105,7 @@ func Quotas(ctx context.Context, cl *node.Cluster) ([]QuotaLine, error) {
 			dirs[a.Dir] = true
 		}
 	}
-	paths, lines := pathsOf(ctx, cl.Meta, dirs), []QuotaLine{}
+	paths, lines := pathsOf(ctx, names, dirs), []QuotaLine{}
 	for _, a := range as {
 		lines = append(lines, NewQuotaLine(a, paths[a.Dir]))
 	}

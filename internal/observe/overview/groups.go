@@ -80,12 +80,7 @@ func addDirectories(ctx context.Context, meta *session.Client, further []health.
 	for _, g := range wanted {
 		numbers = append(numbers, g.Number)
 	}
-	askable := []uint32{0}
-	for i := range further {
-		if g := &further[i]; g.Leader() != nil {
-			askable = append(askable, g.Number)
-		}
-	}
+	askable := withLeader(further)
 	answers, paths := make([][]attr.Borders, len(askable)), make([]map[rfs.InodeID]string, len(askable))
 	_ = parallel.For(len(askable), len(askable), func(i int) error {
 		answers[i], paths[i] = bordersIn(ctx, answering{meta, askable}, askable[i], numbers)
@@ -120,6 +115,26 @@ func bordersIn(ctx context.Context, meta answering, from uint32, into []uint32) 
 		}
 	}
 	return borders, paging.Paths(ctx, meta, rfs.RootInode, parents)
+}
+
+// withLeader returns the numbers of the first group, and of the further ones that have a leader.
+func withLeader(further []health.Group) []uint32 {
+	numbers := []uint32{0}
+	for i := range further {
+		if g := &further[i]; g.Leader() != nil {
+			numbers = append(numbers, g.Number)
+		}
+	}
+	return numbers
+}
+
+// Answering returns a source of paths that leaves out the groups without a leader, instead of waiting for them.
+func Answering(ctx context.Context, meta *session.Client) paging.Names {
+	further, err := FurtherGroups(ctx, meta)
+	if err != nil {
+		return meta
+	}
+	return answering{meta, withLeader(further)}
 }
 
 // answering ends the search for a path at once if it leads through a group without a leader.
