@@ -86,7 +86,7 @@ more. Print the time of each step. The demo removes everything that it made, als
 			return o.Run(c.Context(), c.OutOrStdout(), verbose)
 		},
 	}
-	c.Flags().StringVar(&o.Source, "source", "", "copy the tree in `DIR` (default: the source of the Go toolchain)")
+	c.Flags().StringVar(&o.Source, "source", "", "copy the tree in `DIR` (default: Go's source, else /usr/share/doc or /usr/bin)")
 	c.Flags().Int64Var(&o.MiB, "mib", 1024, "size of the big file in MiB")
 	c.Flags().IntVarP(&o.Workers, "jobs", "j", 8, "number of files to copy at once")
 	c.Flags().StringVar(&o.Dir, "dir", "", "keep the cluster's data in `DIR` during the demo (default: memory if there is enough, else the disk)")

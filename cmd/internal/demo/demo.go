@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"runtime"
 	"strings"
@@ -23,7 +22,7 @@ import (
 
 // Options are the flags of the demo.
 type Options struct {
-	Source  string // the tree to copy; default: the source of the Go toolchain
+	Source  string // the tree to copy; default: one of defaultSources
 	Dir     string // for the cluster's data; default: memory if there is enough, else the disk
 	MiB     int64  // size of the big file
 	Workers int    // files that are copied at once
@@ -79,6 +78,7 @@ func (o *Options) Run(ctx context.Context, out io.Writer, verbose bool) (err err
 		}
 	}()
 	fmt.Fprintf(run.Out, "mounted on %s; the cluster's data is in %s\n", point, filepath.Join(tmp, "c"))
+	fmt.Fprintf(run.Out, "the source tree is %s\n", tree.Root)
 
 	warm(ctx, tree)
 	if err := o.phases(ctx, run, d, tree, point, big); err != nil {
@@ -149,22 +149,6 @@ func startAgain(ctx context.Context, d *node.DevCluster) error {
 		}
 	}
 	return d.WaitSynced(ctx)
-}
-
-// scan lists the tree to copy.
-func (o *Options) scan() (*bench.Tree, error) {
-	if o.Source == "" {
-		b, err := exec.Command("go", "env", "GOROOT").Output()
-		if err != nil {
-			return nil, cli.Usage("demo: `go env GOROOT` failed (%w): name a tree with --source", err)
-		}
-		o.Source = filepath.Join(strings.TrimSpace(string(b)), "src")
-	}
-	t, err := bench.Scan(o.Source)
-	if err == nil && len(t.Files) == 0 {
-		err = cli.Usage("demo: %s has no files", o.Source)
-	}
-	return t, err
 }
 
 // warm reads a tree into the page cache, so that its copy does not measure the local disk. The copy reports any error.
