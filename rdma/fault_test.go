@@ -418,6 +418,9 @@ func TestArenaGrowsPastMemlock(t *testing.T) {
 	w, net := simWorld(t)
 	c, _ := w.pair(t, w.echo, func(c *tcp.Config) { c.FabricOnly = false })
 	w.checkEcho(t, c, 1<<20, 1)
+	// The server releases its buffer after its reply. Until then the buffer's block, which is registered, serves only
+	// that size, so the loop below would leave it to the second echo.
+	until(t, "the server releases its buffer", func() bool { return w.mem.Stats().Buffers == 0 })
 	net.SetMemlock("sim0", 1)
 	chunks := func() (n int) {
 		w.mem.Chunks(func([]byte) { n++ })
