@@ -42,7 +42,7 @@ func TestAnotherModule(t *testing.T) {
 	check(t, err)
 	page, err := os.ReadFile("../docs/user/go.md")
 	check(t, err)
-	sums, err := os.ReadFile("../go.sum") // in the place of `go mod tidy`, which may need the network
+	sums, err := os.ReadFile("../go.sum") // `go mod tidy` would also fetch what the libraries' own tests need
 	check(t, err)
 	block := func(start string) string {
 		m := regexp.MustCompile("(?s)\n```\\w*\n(" + start + " .*?)```").FindSubmatch(page)
@@ -57,10 +57,15 @@ func TestAnotherModule(t *testing.T) {
 		check(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o644))
 	}
 
-	run := exec.CommandContext(t.Context(), "go", "run", "-mod=mod", ".", os.Getenv("RFS_CONFIG"))
+	// On a new machine this build fetches go.mod files that no build inside the checkout needs.
+	build := exec.CommandContext(t.Context(), "go", "build", "-mod=mod", "-ldflags=-s -w", "-o", "hello")
 	// The program is static unless `make test` has set CGO_ENABLED, so that it shares the packages that are compiled.
 	cgo := "CGO_ENABLED=" + cmp.Or(os.Getenv("CGO_ENABLED"), "0")
-	run.Dir, run.Env = dir, append(os.Environ(), "GOPROXY=off", "GOWORK=off", cgo)
+	build.Dir, build.Env = dir, append(os.Environ(), "GOWORK=off", cgo)
+	if out, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	run := exec.CommandContext(t.Context(), filepath.Join(dir, "hello"), os.Getenv("RFS_CONFIG"))
 	if out, err := run.CombinedOutput(); err != nil || len(out) > 0 {
 		t.Fatalf("%v\n%s", err, out)
 	}
