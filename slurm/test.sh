@@ -27,17 +27,16 @@ cleanup() {
 	local rc=$?
 	trap - EXIT
 	set +e
-	[ $rc = 0 ] || tail -n 40 "$dir"/log/* "$dir"/out/* >&2
+	[ $rc = 0 ] || { echo "slurm: FAILED: $why"; "$keep_logs" slurm "$dir"/log/* "$dir"/out; } >&2
 	stop_slurm
 	[ ! -s "$dir/run/munged.pid" ] || kill "$(cat "$dir/run/munged.pid")"
 	awk -v d="$dir/scratch/" 'index($5, d) == 1 { print $5 }' /proc/self/mountinfo | while read -r m; do umount -l "$m"; done
 	[ -z "${dev:-}" ] || { kill -INT "$dev"; wait "$dev"; }
 	for p in $(grep -lsz "$dir" /proc/[0-9]*/environ); do kill -KILL "$(basename "${p%/environ}")" 2>/dev/null; done # what a killed slurmd left
 	rm -rf --one-file-system "$dir"
-	[ $rc = 0 ] || echo "slurm: FAILED: $why" >&2 # last, where a reader of the log looks
 	exit $rc
 }
-why=interrupted
+why=interrupted keep_logs=$PWD/internal/base/testlogs/keep.sh
 set -E
 trap 'why="line $LINENO: $BASH_COMMAND"' ERR
 trap cleanup EXIT

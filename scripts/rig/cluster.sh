@@ -108,7 +108,7 @@ end() {
 	local rc=$? verdict=PASS
 	[ $rc = 0 ] || {
 		verdict=FAIL
-		tail -n 15 "$dir"/log/*
+		"$(dirname "$0")/../../internal/base/testlogs/keep.sh" rdma-cluster "$dir"/log/* || true
 	}
 	# shellcheck disable=SC2046 # a word each
 	kill $(jobs -p) 2>/dev/null

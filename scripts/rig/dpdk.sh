@@ -9,7 +9,7 @@ end() {
 	local rc=$? verdict=PASS
 	[ $rc = 0 ] || {
 		verdict=FAIL
-		tail -n 20 "$dir/log"
+		"$(dirname "$0")/../../internal/base/testlogs/keep.sh" dpdk "$dir/log" || true
 	}
 	[ -z "${daemon:-}" ] || kill "$daemon"
 	wait

@@ -20,7 +20,7 @@ end() {
 	local rc=$? verdict=PASS
 	[ $rc = 0 ] || {
 		verdict=FAIL
-		tail -n 20 "$dir"/*.log
+		"$(dirname "$0")/../../internal/base/testlogs/keep.sh" rdma-interop "$dir"/*.log || true
 	}
 	umount -l "$dir/mnt" 2>/dev/null || true
 	# shellcheck disable=SC2046 # a word each

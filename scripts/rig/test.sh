@@ -50,4 +50,6 @@ go build -o "$dir/test2json" cmd/test2json
 go list -tags rdma -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}} {{.Dir}}{{end}}' "$@" >"$dir/packages"
 while read -r pkg folder; do go test -tags rdma -c -o "$dir/${pkg//\//_}.test" "$folder"; done <"$dir/packages"
 go build -o "$dir/testsum" ./scripts/testsum
-RFS_RDMA_REQUIRE=1 "$rig" bash "$PWD/scripts/rig/test.sh" --in-rig "$dir" | "$dir/testsum"
+logs=${XDG_CACHE_HOME:-$HOME/.cache}/rfs/logs # those of failed tests outlive the guest
+mkdir -p "$logs"
+RFS_RDMA_REQUIRE=1 "$rig" -w "$logs" bash "$PWD/scripts/rig/test.sh" --in-rig "$dir" | "$dir/testsum"

@@ -16,7 +16,7 @@ cd "$tmp"
 umask 022
 fail() { echo "s3: FAILED: $*" >&2; exit 1; }
 cleanup() {
-	[ "$1" = 0 ] || tail -n 20 "$tmp/dev.log" >&2
+	[ "$1" = 0 ] || "$here/../../internal/base/testlogs/keep.sh" s3 "$tmp/dev.log" >&2 || true
 	[ -z "$dev" ] || { kill "$dev"; wait "$dev"; } || true
 	rm -rf --one-file-system "$tmp"
 }

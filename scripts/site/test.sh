@@ -6,9 +6,9 @@ set -euo pipefail
 [ -n "${SITE:-}" ] || MODE=roce exec "$(dirname "$0")/site.sh" "$0"
 
 fail() {
-	grep -E 'WARN|ERROR' "$SITE"/log/[sc]? | sort -t= -k2 | tail -n 20 >&2 || true
-	tail -n 20 "$SITE/err" >&2
 	echo "site: FAILED: $*" >&2
+	tail -n 20 "$SITE/err" >&2
+	"$(dirname "$0")/../../internal/base/testlogs/keep.sh" site "$SITE"/log/* "$SITE"/{out,err} >&2
 	exit 1
 }
 bench=(rfs-bench cluster --nodes 'c[1-8]' --dir /mnt -N2 -b16m -s50 -n50 -D2)

@@ -4,8 +4,10 @@
 //
 //	1234 passed, 0 failed, 2 skipped
 //
-// A failed test may print a line that ends with "run again: COMMAND". These commands are repeated at the very end,
-// because people often see only the tail of a log.
+// Lines that daemons have logged go from a failed test's output to a file, so that the test's own messages come first.
+//
+// People often see only the tail of a log. So the end names the failed tests again, and repeats each line of theirs
+// that ends with "run again: COMMAND".
 //
 // It exits 1 when a test or a package failed, or when none ran.
 package main
@@ -21,6 +23,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"rfs/internal/base/testlogs"
 )
 
 // event is one line of test2json; see `go doc test2json`.
@@ -37,6 +41,7 @@ type summary struct {
 	output                  map[name][]string // the output of tests and packages that are still running
 	skips                   map[string][]name // by their reason
 	slow                    []event
+	failures                []string // the tests and packages that failed
 	again                   []string // commands that run failed tests again
 }
 
@@ -100,7 +105,7 @@ func (s *summary) endTest(e event, w io.Writer) {
 		s.skips[why] = append(s.skips[why], n)
 	case "fail":
 		s.failed++
-		fmt.Fprintf(w, "FAIL %s %s (%.1fs)\n%s", e.Package, e.Test, e.Elapsed, s.failure(s.output[name{e.Package, e.Test}]))
+		fmt.Fprintf(w, "FAIL %s %s (%.1fs)\n%s", e.Package, e.Test, e.Elapsed, s.failure(name{e.Package, e.Test}))
 	}
 }
 
@@ -113,9 +118,9 @@ func (s *summary) endPackage(e event, w io.Writer) {
 	case "fail":
 		s.badPackages++
 		// If the package's process died, the output of the tests that never ended shows why.
-		for n, out := range s.output {
+		for n := range s.output {
 			if n.pkg == e.Package {
-				fmt.Fprintf(w, "---- %s %s\n%s", n.pkg, n.test, s.failure(out))
+				fmt.Fprintf(w, "---- %s %s\n%s", n.pkg, n.test, s.failure(n))
 				delete(s.output, n)
 			}
 		}
@@ -123,14 +128,29 @@ func (s *summary) endPackage(e event, w io.Writer) {
 	}
 }
 
+var (
+	daemonLine  = regexp.MustCompile(`^\s*(time=\S+ level=|\d{4}/\d\d/\d\d [\d:]+ )(DEBUG|INFO|WARN|ERROR) `)
+	framingLine = regexp.MustCompile(`^\s*(=== (RUN|PAUSE|CONT|NAME) |--- FAIL: )`)
+)
+
 // failure returns the output of a failed test, and collects the commands that rerun it.
-func (s *summary) failure(output []string) string {
-	for _, l := range output {
+func (s *summary) failure(n name) string {
+	s.failures = append(s.failures, strings.TrimSpace(n.pkg+" "+n.test))
+	var own, logged strings.Builder
+	for l := range strings.Lines(strings.Join(s.output[n], "")) { // a long line comes in several events
 		if _, command, ok := strings.Cut(l, "run again: "); ok {
 			s.again = append(s.again, strings.TrimSpace(command))
 		}
+		if daemonLine.MatchString(l) {
+			logged.WriteString(l)
+		} else if !framingLine.MatchString(l) {
+			own.WriteString(l)
+		}
 	}
-	return strings.Join(output, "")
+	if logged.Len() > 0 {
+		own.WriteString(testlogs.KeepText(n.pkg+" "+n.test, logged.String()))
+	}
+	return own.String()
 }
 
 var logLine = regexp.MustCompile(`\.go:\d+: (.+)`)
@@ -169,6 +189,9 @@ func (s *summary) close(w io.Writer) bool {
 	fmt.Fprintln(w, "slowest:")
 	for _, e := range s.slow[:min(8, len(s.slow))] {
 		fmt.Fprintf(w, "  %8v  %s %s\n", time.Duration(e.Elapsed*float64(time.Second)).Round(10*time.Millisecond), e.Package, e.Test)
+	}
+	for _, failed := range s.failures[:min(20, len(s.failures))] {
+		fmt.Fprintln(w, "FAIL", failed)
 	}
 	if s.badPackages > 0 {
 		fmt.Fprintf(w, "%d packages did not pass\n", s.badPackages)

@@ -1,6 +1,8 @@
 package main
 
 import (
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 )
@@ -44,5 +46,25 @@ go: a word of the go command
 	}
 	if strings.Contains(out.String(), "all is well") {
 		t.Error("output of a test that passed is shown")
+	}
+}
+
+func TestTheCauseComesFirst(t *testing.T) {
+	cache := t.TempDir()
+	t.Setenv("XDG_CACHE_HOME", cache)
+	const logged = "time=2026-01-01T00:00:00Z level=INFO msg=serving\n"
+	var out strings.Builder
+	s := newSummary()
+	for _, text := range []string{"=== RUN   TestA\n", logged[:40], logged[40:], "    a_test.go:3: want 1\n"} {
+		s.add(event{Action: "output", Package: "p", Test: "TestA", Output: text}, &out)
+	}
+	s.add(event{Action: "fail", Package: "p", Test: "TestA"}, &out)
+	files, _ := filepath.Glob(cache + "/rfs/logs/*/log")
+	if len(files) != 1 {
+		t.Fatalf("log files: %q\n%s", files, &out)
+	}
+	want := "FAIL p TestA (0.0s)\n    a_test.go:3: want 1\nThe logs are in " + filepath.Dir(files[0]) + ": log\n"
+	if kept, _ := os.ReadFile(files[0]); out.String() != want || string(kept) != logged {
+		t.Errorf("got:\n%swant:\n%sThe file has %q", &out, want, kept)
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"rfs/internal/base/testlogs"
 	"rfs/internal/config"
 	"rfs/internal/host/hosttest"
 	"rfs/mount/mounttest"
@@ -61,6 +62,9 @@ func onClient() (int, error) {
 		return 1, err
 	}
 	defer func() { _ = alive.Close(); _ = guard.Wait() }()
+	if err := command("go", "mod", "download", zstdModule).Run(); err != nil { // the cluster has no route to outside
+		return 1, fmt.Errorf("download %s: %w", zstdModule, err)
+	}
 	// `make test` and `make cover` have built the programs. They are copied to where other users can run them.
 	programs := `mkdir "$RFS_BIN"; cd "$RFS_TEST_BIN"; cp rfs rfsd rfs-bench rfs-s3 "$RFS_BIN"`
 	if os.Getenv("RFS_TEST_BIN") == "" {
@@ -83,7 +87,7 @@ func onClient() (int, error) {
 		up.Env = append(env, "RFS_BIN="+old[0])
 	}
 	if err := up.Run(); err != nil {
-		return 1, fmt.Errorf("start the cluster: %w", err)
+		return 1, fmt.Errorf("start the cluster: %w\n%s", err, keepLogs("cluster", tmp+"/c"))
 	}
 	tests := command(script, append([]string{"exec", "client"}, os.Args...)...)
 	err = tests.Run()
@@ -112,7 +116,7 @@ func start(t *testing.T) *machines {
 	m := &machines{c, t}
 	t.Cleanup(func() {
 		if t.Failed() {
-			m.showLogs()
+			t.Log(keepLogs(t.Name(), dir))
 		}
 		if err := c.Close(); err != nil {
 			t.Error(err)
@@ -123,12 +127,10 @@ func start(t *testing.T) *machines {
 	return m
 }
 
-func (m *machines) showLogs() {
-	logs, _ := filepath.Glob(filepath.Join(dir, "log", "*"))
-	for _, path := range logs {
-		b, _ := os.ReadFile(path)
-		m.t.Logf("%s:\n%s", filepath.Base(path), b[max(0, len(b)-4000):])
-	}
+// keepLogs keeps the logs of the cluster in a directory, and says where they are.
+func keepLogs(test, cluster string) string {
+	logs, _ := filepath.Glob(filepath.Join(cluster, "log", "*"))
+	return testlogs.Keep(test, logs...)
 }
 
 // do runs a command of scripts/cluster.sh.

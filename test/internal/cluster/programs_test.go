@@ -107,9 +107,12 @@ func git(t *testing.T, dir string) {
 	quiet(t, clone, "git", "status", "--porcelain")
 }
 
-// build unpacks and compiles a C project: zstd, from the Go module of that name.
+// zstdModule has the C source of zstd. Only a build with cgo downloads it.
+const zstdModule = "github.com/DataDog/zstd"
+
+// build unpacks and compiles a C project: zstd.
 func build(t *testing.T, dir string) {
-	module := strings.TrimSpace(run(t, ".", "go", "list", "-m", "-f", "{{.Dir}}", "github.com/DataDog/zstd"))
+	module := strings.TrimSpace(run(t, ".", "go", "list", "-m", "-f", "{{.Dir}}", zstdModule))
 	run(t, dir, "tar", "-C", module, "-cf", "zstd.tar", "--mode=u+w", "--exclude=*.go", "--exclude=zstd_v0*", ".")
 	src := mkdir(t, dir, "zstd")
 	run(t, src, "tar", "-xpf", "../zstd.tar")

@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"rfs/internal/base/testlogs"
 )
 
 const (
@@ -67,7 +69,7 @@ func NewSite(bin, tmp string) (_ *Site, err error) {
 		return nil, err
 	}
 	if err := s.create(); err != nil {
-		return nil, errors.Join(fmt.Errorf("%w\n%s", err, s.Logs()), s.Close())
+		return nil, errors.Join(fmt.Errorf("%w\n%s", err, s.KeepLogs("twin")), s.Close())
 	}
 	return s, nil
 }
@@ -181,11 +183,8 @@ func (s *Site) stopDisk() error {
 	return withFile(s.path("disk"), unix.O_RDONLY, func(fd int) error { return unix.IoctlSetPointerInt(fd, shutdown, withoutFlush) })
 }
 
-// Logs returns the last lines that the daemon and the mounts have logged in the last run.
-func (s *Site) Logs() string {
-	b, _ := os.ReadFile(s.path("log")) // there may be none yet
-	return string(b[max(0, len(b)-4000):])
-}
+// KeepLogs keeps the log of the daemon and the mounts for a failed test, and says where it is.
+func (s *Site) KeepLogs(test string) string { return testlogs.Keep(test, s.path("log")) }
 
 // Close ends the cluster and removes all files.
 func (s *Site) Close() error {

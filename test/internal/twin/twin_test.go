@@ -64,7 +64,7 @@ func try(t *testing.T, site *Site, script Script) Mechanisms {
 	used, err := site.Run(script)
 	t.Logf("%d steps; came into play: %v", len(script.Steps), used)
 	if err != nil {
-		t.Errorf("%v\nlogs:\n%s", err, site.Logs())
+		t.Errorf("%v\n%s", err, site.KeepLogs(t.Name()))
 	}
 	if d, ok := errors.AsType[*Difference](err); ok && *shrinkFlag > 0 {
 		script, err = shrink(site, script, d)
