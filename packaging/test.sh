@@ -133,6 +133,7 @@ say "the .rpm files have the same content"
 
 upgrade 2 # release 0.1 had no packages
 upgrade 3
+upgrade 4
 
 quiet git clone "file://$source" /tmp/clone
 quiet make -C /tmp/clone install

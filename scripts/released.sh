@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # usage: scripts/released.sh build [N]    build the programs and libraries of release 0.N (0.1), once, and print their folder;
-#                                         "metrics" there has the names of its metrics
+#                                         "metrics" there has a line for each of its metrics
 #        scripts/released.sh source [N]   print a folder with its source code
 #        scripts/released.sh commit [N]   print its commit
 #        scripts/released.sh api          check the exported Go API: print what api/next.txt lacks, and what breaks
@@ -14,6 +14,7 @@ commits=(
 	[1]=3a83b2a5324b837e90286bf97de3c264d04b0b2c # cluster version 1
 	[2]=0d5818a4f73aa1d34efbf4669955ac2d32d8eb54 # cluster version 2
 	[3]=cbc9a0421071b0d1c360b9bd4c90ea73c4c5aa78 # cluster version 6
+	[4]=18fbc9f58ff27fca9488f1cde59e8b50e79b3e1a # cluster version 8
 )
 
 # choose N sets commit and dir.
@@ -53,8 +54,17 @@ build() {
 			-ldflags "-s -w -X rfs/internal/version.version=${commit::12}" -o "$dir/new/" ./cmd/... >&2
 	done
 	[ ! -d "$dir/src/librfs" ] || build_libraries >&2
-	grep -oh 'rfs_[a-z_]*' "$dir"/src/internal/metrics/*.go | sort -u >"$dir/new/metrics"
+	list_metrics | sort -u >"$dir/new/metrics"
 	mv "$dir/new" "$dir/bin"
+}
+
+# list_metrics prints the names. From 0.4 on it prints the reference's rows, with name, type and labels.
+list_metrics() {
+	if [ -d "$dir/src/internal/metrics" ]; then
+		grep -oh 'rfs_[a-z_]*' "$dir"/src/internal/metrics/*.go
+	else
+		grep '^| .rfs_' "$dir/src/docs/reference/metrics.md" | cut -d '|' -f 2-4 | sed 's/ *$//'
+	fi
 }
 
 # build_libraries adds the C libraries and the Python module, and the release's own tests as programs that use them.
