@@ -26,8 +26,8 @@ import (
 //
 // A replica that does not know the version stops there. So does release 0.1, to which the entry is malformed.
 
-// commandFields lists, for each version but the newest, the field numbers of a Command and of the messages in it. A
-// field belongs to the first version that lists it, or else to the newest.
+// commandFields lists the field numbers of a Command and of the messages in it, for each version. The newest version
+// is listed once it is released. A field belongs to the first version that lists it, or else to the newest.
 var commandFields = []map[protoreflect.Name]string{{
 	"Command":     "1-6 16-36 48-56 64-66",
 	"OpenSession": "1", "EndSession": "1-2",
@@ -89,6 +89,11 @@ var commandFields = []map[protoreflect.Name]string{{
 	"Command": "110", "SubtreeCommand": "7 24-25",
 	"Create": "14", "Unlink": "5-6", "Rename": "8", "Repair": "10", "RemoveSnapshot": "2", "Unshare": "4-5",
 	"Extent": "1-6", "Freed": "1", "SetPolicy": "1-2", "Policy": "1-8",
+}, {
+	"Command": "14-15 62 76 120", "OpenSession": "3", "Mknod": "10", "RecallDone": "6", "Reserve": "3-4",
+	"CreateJob": "10", "StreamCursor": "4-6", "OpenStream": "2-3", "AgeRule": "9", "Expire": "4",
+	"Birth": "1-3", "GroupLoad": "1-2", "RebuildWithin": "1", "RateLimit": "1-4", "ScanCursor": "1-4",
+	"Position": "1-3", "GroupCommand": "1",
 }}
 
 // fieldSet maps each field number of a message to the version that introduced the field.

@@ -14,9 +14,10 @@ import (
 	"rfs/raftmeta/metatest"
 )
 
-// Each field that a Command may have belongs to a version, and those of the older versions are still there.
+// Each field that a Command may have belongs to a version, and those of the older versions are still there. A
+// released version gets no new ones.
 func TestEachFieldOfCommandsHasAVersion(t *testing.T) {
-	if len(commandFields) != int(placement.Newest)-1 {
+	if len(commandFields) < int(placement.Newest)-1 {
 		t.Fatalf("commandFields lists %d versions: the fields of each below %d are to be listed", len(commandFields), placement.Newest)
 	}
 	seen := map[protoreflect.Name]protoreflect.MessageDescriptor{}
@@ -31,6 +32,11 @@ func TestEachFieldOfCommandsHasAVersion(t *testing.T) {
 			if x := s.fields[f.Number()]; x.since < placement.Version1 || x.since > placement.Newest {
 				t.Errorf("%v has version %d", f.FullName(), x.since)
 			}
+			if v := s.fields[f.Number()].since; int(v) <= len(commandFields) &&
+				!listed(commandFields[v-1][d.Name()], f.Number()) {
+				t.Errorf("field %d of %s is new, and version %d is released: add a version, as "+
+					"docs/internals/versions.md says", f.Number(), d.Name(), v)
+			}
 			if f.Message() != nil {
 				walk(f.Message(), s.fields[f.Number()].of)
 			}
@@ -44,7 +50,7 @@ func TestEachFieldOfCommandsHasAVersion(t *testing.T) {
 				t.Errorf("%s is listed, and no part of a Command", name)
 				continue
 			}
-			for n := protoreflect.FieldNumber(1); n < 100; n++ {
+			for n := protoreflect.FieldNumber(1); n < 1000; n++ {
 				if listed(ranges, n) && d.Fields().ByNumber(n) == nil {
 					t.Errorf("field %d of %s is gone: entries of older logs have it", n, name)
 				}
