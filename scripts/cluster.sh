@@ -18,6 +18,7 @@ usage() {
 		  start NODE          start a node's process again
 		  cut NODE            unplug a node's network cable
 		  heal NODE           plug the cable in again
+		  renew [FLAG...]     replace the cluster by an empty one; the flags are those of \`rfsd cluster init\`
 		  down                end all processes and remove the cluster
 
 		The nodes are meta1-3, store1-7 and client. All files are in \$RFS_CLUSTER (/tmp/rfs-cluster); log/NODE is the
@@ -134,16 +135,34 @@ up() {
 	printf 'meta = ["10.77.0.11:7440", "10.77.0.12:7440", "10.77.0.13:7440"]\nkey_file = "%s/key"\n' "$dir" >"$RFS_CONFIG"
 	for node in "${nodes[@]}"; do
 		plug "$node"
+	done
+	create
+}
+
+# create [FLAG...] starts the daemons on empty disks, makes a cluster of them, and mounts it.
+create() {
+	for node in "${nodes[@]}"; do
 		[ "$node" != client ] || continue
 		mkdir -p "$dir/$node/target"
 		configure "$node" >"$dir/$node/rfsd.toml"
 		start "$node"
 	done
-	until_ok 60 on meta1 rfsd cluster init --config "$dir/meta1/rfsd.toml"
+	until_ok 60 on meta1 rfsd cluster init --config "$dir/meta1/rfsd.toml" "$@"
 	until_ok 60 seven_up
 	(on client rfs pool create default ec:4+2)
 	start client
 	echo "mounted on $dir/mnt; to end the cluster: RFS_CLUSTER=$dir scripts/cluster.sh down"
+}
+
+renew() {
+	[ -e "$dir/pid" ] || die "no cluster exists in $dir: start one with scripts/cluster.sh up"
+	[ -z "${GOCOVERDIR:-}" ] || stop_gently
+	umount -l "$dir/mnt" 2>/dev/null || true
+	for node in "${nodes[@]}"; do
+		! running "$node" || signal "$node"
+	done
+	rm -rf --one-file-system "${dir:?}"/{meta,store}?
+	create "$@"
 }
 
 status() {
@@ -187,6 +206,7 @@ command=${1:---help}
 shift || true
 case $command in
 up | status | down) $command ;;
+renew) renew "$@" ;;
 start) start "${1:?which node?}" ;;
 exec) on "$@" ;;
 kill) signal "${1:?which node?}" "${2:-KILL}" ;;

@@ -84,7 +84,9 @@ func onClient() (int, error) {
 	}
 	if len(old) > 0 {
 		env = append(env, "RFS_RELEASED="+strings.Join(old, ":"))
-		up.Env = append(env, "RFS_BIN="+old[0])
+		if old[0] != "" {
+			up.Env = append(env, "RFS_BIN="+old[0])
+		}
 	}
 	if err := up.Run(); err != nil {
 		return 1, fmt.Errorf("start the cluster: %w\n%s", err, keepLogs("cluster", tmp+"/c"))

@@ -6,4 +6,7 @@
 //	  |          and are then upgraded one by one, by way of the second and the third.
 //	  +--------> the same test binary on the client's network: runs programs on the mount, and kills
 //	             (SIGKILL), pauses (SIGSTOP) and cuts off the other processes
+//
+// The last test replaces that cluster by one of the fourth release, and upgrades it. RFS_TEST_RELEASES selects the
+// releases (package earlier).
 package cluster

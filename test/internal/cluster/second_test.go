@@ -23,7 +23,7 @@ type secondAged struct {
 	shown string // by look, in that release
 }
 
-// storeSecond needs the daemons and the mount of release 0.2, whose programs are in folder.
+// storeSecond needs the daemons and the mount of release 0.2 or a later one, whose programs are in folder.
 func storeSecond(m *machines, folder string) *secondAged {
 	t, rfs := m.t, folder+"/rfs"
 	s := &secondAged{t: t, files: map[string][]byte{}}
@@ -80,7 +80,7 @@ func (s *secondAged) look(rfs string) string {
 		}
 		mounttest.Check(s.t, json.Unmarshal([]byte(run(s.t, ".", rfs, listing, "ls", "--json")), &all))
 		for _, account := range all {
-			if !strings.Contains(account.Path, "/third") {
+			if !strings.Contains(account.Path, "/stories") {
 				out += fmt.Sprintln(account)
 			}
 		}

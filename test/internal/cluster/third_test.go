@@ -1,7 +1,8 @@
 package cluster
 
-// Release 0.3 stores the same things once for each trial, and the trial then uses them up. Each feature is a story
-// in testdata/third: a shell script with the functions store and use. S3 is in thirds3_test.go.
+// From 0.3 on, a release stores the same things once for each trial, and the trial then uses them up. Each feature is
+// a story: a shell script with the functions store and use. It is in testdata/third or testdata/fourth, by the first
+// release that has the feature. S3 is in thirds3_test.go.
 
 import (
 	"bytes"
@@ -16,7 +17,7 @@ import (
 	"rfs/mount/mounttest"
 )
 
-// A trial is one combination of programs that a site has on its way from release 0.3 to today's.
+// A trial is one combination of programs that a site has on its way from a release to today's.
 type trial struct {
 	name     string
 	old      bool // the commands, the gateway and the libraries are those of the release
@@ -36,80 +37,88 @@ var (
 // connects reports whether the cluster takes the trial's programs as clients. Otherwise they can only ask the mount.
 func (tr trial) connects() bool { return !tr.old || !tr.upgraded }
 
-// thirdAged is what the programs of release 0.3 stored.
-type thirdAged struct {
+// agedStories is what the programs of a release stored.
+type agedStories struct {
 	t               *testing.T
 	released, today string // folders with programs
 	local           string // a directory on the local disk
 	stories         []string
 	buckets         map[trial]*agedBucket
+	restored        bool // the metadata comes from a backup
 }
 
-// storeThird needs the daemons and the mount of release 0.3.
-func storeThird(m *machines, released, today string) *thirdAged {
-	t := m.t
-	stories, err := filepath.Glob("testdata/third/*.sh")
-	if len(stories) == 0 {
-		t.Fatalf("there are no stories: %v", err)
+// storeStories needs the daemons and the mount of a release. From 0.4 on, the trials lie in different metadata groups.
+func storeStories(m *machines, release int, today string) *agedStories {
+	t, released := m.t, releases[release-1]
+	st := &agedStories{t: t, released: released, today: today, local: t.TempDir(), buckets: map[trial]*agedBucket{}}
+	for _, folder := range []string{"third", "fourth"}[:release-2] {
+		stories, err := filepath.Glob("testdata/" + folder + "/*.sh")
+		if len(stories) == 0 {
+			t.Fatalf("testdata/%s has no stories: %v", folder, err)
+		}
+		st.stories = append(st.stories, stories...)
 	}
-	th := &thirdAged{t, released, today, t.TempDir(), stories, map[trial]*agedBucket{}}
-	mounttest.Check(t, os.WriteFile(th.local+"/data", content(40, 9<<20), 0o644))
+	mounttest.Check(t, os.WriteFile(st.local+"/data", content(40, 9<<20), 0o644))
 	run(t, ".", released+"/rfs", "stock", "set", "--keep", "1d")
-	run(t, ".", released+"/rfs", "mkdir", "/third")
+	run(t, ".", released+"/rfs", "mkdir", "/stories")
 	g := startGateway(t, released)
 	defer g.stop()
-	for _, tr := range trials {
-		th.tell("store", tr, released)
+	for i, tr := range trials {
+		if release >= 4 {
+			group := fmt.Sprint(i % groups) // JSON omits group 0, so the trials that compare it are in others
+			run(t, ".", released+"/rfs", "mkdir", "--group", group, "/stories/"+tr.name, "/stories/s3-"+tr.name)
+		}
+		st.tell("store", tr, released)
 		if tr.connects() {
-			th.buckets[tr] = storeBucket(g, "s3-"+tr.name)
+			st.buckets[tr] = storeBucket(g, "s3-"+tr.name)
 		}
 	}
-	return th
+	return st
 }
 
-func (th *thirdAged) use(tr trial) {
-	folder := th.today
+func (st *agedStories) use(tr trial) {
+	folder := st.today
 	if tr.old {
-		folder = th.released
+		folder = st.released
 	}
-	th.tell("use", tr, folder)
+	st.tell("use", tr, folder)
 	if tr.connects() {
-		g := startGateway(th.t, folder)
+		g := startGateway(st.t, folder)
 		defer g.stop()
-		th.buckets[tr].use(g)
+		st.buckets[tr].use(g)
 	}
 }
 
 // tell runs one function of all stories at once, with the programs in folder.
-func (th *thirdAged) tell(function string, tr trial, folder string) {
+func (st *agedStories) tell(function string, tr trial, folder string) {
 	var all sync.WaitGroup
 	defer all.Wait()
-	for _, story := range th.stories {
-		here := filepath.Join("/third", tr.name, strings.TrimSuffix(filepath.Base(story), ".sh"))
-		args := []string{"BIN=" + folder, "RELEASED=" + th.released, "TRIAL=" + tr.name, "HERE=" + here,
-			"LOCAL=" + mkdir(th.t, th.local, here), "DATA=" + th.local + "/data", fmt.Sprint("CONNECTS=", tr.connects()),
-			"testdata/third/tell", story, function, mkdir(th.t, mounted(here))}
+	for _, story := range st.stories {
+		here := filepath.Join("/stories", tr.name, strings.TrimSuffix(filepath.Base(story), ".sh"))
+		args := []string{"BIN=" + folder, "RELEASED=" + st.released, "TRIAL=" + tr.name, "HERE=" + here,
+			"LOCAL=" + mkdir(st.t, st.local, here), "DATA=" + st.local + "/data", fmt.Sprint("CONNECTS=", tr.connects()),
+			fmt.Sprint("RESTORED=", st.restored), "testdata/third/tell", story, function, mkdir(st.t, mounted(here))}
 		all.Go(func() {
-			if out, err := try(th.t, ".", "env", args...); err != nil {
-				th.t.Errorf("%s, %s in the trial %s: %v\n%s", story, function, tr.name, err, out)
+			if out, err := try(st.t, ".", "env", args...); err != nil {
+				st.t.Errorf("%s, %s in the trial %s: %v\n%s", story, function, tr.name, err, out)
 			}
 		})
 	}
 }
 
 // jsonKeys returns the paths of all fields in the JSON that the stories have kept in a trial.
-func (th *thirdAged) jsonKeys(tr trial) map[string]bool {
-	top, keys := filepath.Join(th.local, "third", tr.name), map[string]bool{}
+func (st *agedStories) jsonKeys(tr trial) map[string]bool {
+	top, keys := filepath.Join(st.local, "stories", tr.name), map[string]bool{}
 	kept, err := filepath.Glob(top + "/*/*.json")
 	if len(kept) == 0 {
-		th.t.Errorf("the trial %s has kept no JSON: %v", tr.name, err)
+		st.t.Errorf("the trial %s has kept no JSON: %v", tr.name, err)
 	}
 	for _, name := range kept {
 		b, err := os.ReadFile(name)
-		mounttest.Check(th.t, err)
+		mounttest.Check(st.t, err)
 		for values := json.NewDecoder(bytes.NewReader(b)); values.More(); {
 			var v any
-			mounttest.Check(th.t, values.Decode(&v))
+			mounttest.Check(st.t, values.Decode(&v))
 			addKeys(keys, strings.TrimPrefix(name, top+"/"), v)
 		}
 	}
@@ -117,8 +126,8 @@ func (th *thirdAged) jsonKeys(tr trial) map[string]bool {
 }
 
 // remove checks the cluster, and removes what the trials have left.
-func (th *thirdAged) remove() {
-	run(th.t, ".", "rfs", "fsck")
-	run(th.t, ".", "rfs", "stock", "set", "--keep", "0")
-	mounttest.Check(th.t, os.RemoveAll(mounted("third")))
+func (st *agedStories) remove() {
+	run(st.t, ".", "rfs", "fsck")
+	run(st.t, ".", "rfs", "stock", "set", "--keep", "0")
+	mounttest.Check(st.t, os.RemoveAll(mounted("stories")))
 }

@@ -23,7 +23,7 @@ import (
 // gatewayAddress is free, since the client has a network of its own.
 const gatewayAddress = "127.0.0.1:7070"
 
-// A gateway is a running rfs-s3, whose buckets are in /third.
+// A gateway is a running rfs-s3, whose buckets are in /stories.
 type gateway struct {
 	t         *testing.T
 	cmd       *exec.Cmd
@@ -34,7 +34,7 @@ func startGateway(t *testing.T, folder string) *gateway {
 	log, err := os.OpenFile(dir+"/log/gateway", os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
 	mounttest.Check(t, err)
 	defer log.Close()
-	cmd := exec.CommandContext(t.Context(), folder+"/rfs-s3", "serve", "--listen", gatewayAddress, "--root", "/third")
+	cmd := exec.CommandContext(t.Context(), folder+"/rfs-s3", "serve", "--listen", gatewayAddress, "--root", "/stories")
 	cmd.Stderr, cmd.SysProcAttr = log, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	mounttest.Check(t, cmd.Start())
 	mounttest.Eventually(t, "the gateway serves", func() bool {
@@ -70,7 +70,7 @@ func (g *gateway) client(k s3Key) *minio.Core {
 	return c
 }
 
-// An agedBucket has objects and unfinished uploads of release 0.3's gateway, and what its client remembers of them.
+// An agedBucket has objects and unfinished uploads of a release's gateway, and what its client remembers of them.
 type agedBucket struct {
 	t            *testing.T
 	name         string
@@ -86,7 +86,7 @@ func storeBucket(g *gateway, name string) *agedBucket {
 	t, ctx := g.t, g.t.Context()
 	b := &agedBucket{t: t, name: name, key: g.newKey(), revoked: g.newKey(), etags: map[string]string{}, uploads: map[string]string{}}
 	run(t, ".", g.cmd.Path, "key", "revoke", b.revoked.Access)
-	top := mkdir(t, mounted("third"), name)
+	top := mkdir(t, mounted("stories"), name)
 	mounttest.Check(t, errors.Join(os.Chown(top, 12, 34), os.WriteFile(top+"/written", agedObject, 0o644)))
 	c := g.client(b.key)
 	mounttest.Check(t, b.put(c, "made/put", minio.PutObjectOptions{UserMetadata: map[string]string{"Run": "7"}}))
@@ -128,7 +128,7 @@ func (b *agedBucket) use(g *gateway) {
 	b.endUploads(c)
 	// The directory that a PUT made has gone with its key, and the uploads have left nothing.
 	const want = "deep 750 12:34\ndeep/completed 640 12:34\n"
-	if left := run(t, mounted("third/"+b.name), "find", "-mindepth", "1", "-printf", `%P %m %U:%G\n`); left != want {
+	if left := run(t, mounted("stories/"+b.name), "find", "-mindepth", "1", "-printf", `%P %m %U:%G\n`); left != want {
 		t.Errorf("%s has\n%swant\n%s", b.name, left, want)
 	}
 }

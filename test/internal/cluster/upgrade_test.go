@@ -21,18 +21,27 @@ import (
 	"rfs"
 	"rfs/mount/mounttest"
 	"rfs/placement"
+	"rfs/test/internal/earlier"
 )
 
-// releases has the folders with the programs of the earlier releases, the first one first. The cluster starts with that, and is
-// upgraded before the first test. It is empty if the checkout lacks the history, or if RFS_TEST_RELEASES is 0.
+// releases has the folders with the programs of the earlier releases, the first one first, and "" for those that no
+// test needs. It is empty if the checkout lacks the history, or if RFS_TEST_RELEASES is 0.
 var releases = filepath.SplitList(os.Getenv("RFS_RELEASED"))
 
-// buildReleases returns what becomes releases.
+// chained is the number of releases that one cluster goes through before the first test.
+const chained = 3
+
+// buildReleases returns what becomes releases. A release of the chain needs those before it, for their files.
 func buildReleases() (folders []string, err error) {
-	if os.Getenv("RFS_TEST_RELEASES") == "0" {
-		return nil, nil
+	selected, err := earlier.Selected()
+	if len(selected) == 0 {
+		return nil, err
 	}
-	for n := 1; n <= 3; n++ {
+	for n := 1; n <= len(earlier.Versions); n++ {
+		if !slices.ContainsFunc(selected, func(s int) bool { return s == n || n < s && s <= chained }) {
+			folders = append(folders, "")
+			continue
+		}
 		cmd := exec.Command("../../../scripts/released.sh", "build", fmt.Sprint(n))
 		cmd.Stderr = os.Stderr
 		out, err := cmd.Output()
@@ -48,26 +57,35 @@ func buildReleases() (folders []string, err error) {
 
 var upgraded sync.Once
 
-func needReleased(t *testing.T) {
-	if len(releases) == 0 {
-		t.Skip("earlier releases need `make test RELEASES=1`, root and the history (git fetch --unshallow)")
+// tries reports whether the tests of a release run.
+func tries(release int) bool {
+	selected, _ := earlier.Selected() // buildReleases has reported the error
+	return len(releases) > 0 && slices.Contains(selected, release)
+}
+
+// needReleased skips a test unless one of the releases is tried.
+func needReleased(t *testing.T, oneOf ...int) {
+	t.Helper()
+	if !slices.ContainsFunc(oneOf, tries) {
+		t.Skip("an earlier release needs its number in RFS_TEST_RELEASES, root and the history (git fetch --unshallow)")
 	}
 }
 
 // TestUpgrade checks the result of the upgrade that start makes. The upgrade itself checks, after each daemon, that the
 // files of the earlier releases are intact and can be used.
 func TestUpgrade(t *testing.T) {
-	needReleased(t)
+	needReleased(t, 1, 2, 3)
 	m := start(t)
 	if v := m.newest().Version; v != placement.Newest {
 		t.Errorf("the cluster's version is %d after the upgrade, want %d", v, placement.Newest)
 	}
 }
 
-// aged holds the content of files that release 0.1 stored: plain, overwritten and sparse ones, with many kinds of names.
+// aged holds the content of files that a release stored: plain, overwritten and sparse ones, with many kinds of names.
 type aged struct {
 	t     *testing.T
 	files map[string][]byte
+	dirs  []string // of the calls of store
 	lock  *os.File
 }
 
@@ -80,8 +98,11 @@ type aged struct {
 //	6                 back to the third release            third release
 //	6                 one by one today's                   third release, then today's
 //	newest            today's                              today's
+//
+// The chain ends with the last release that is tried. It always begins with the first, so that each release meets the
+// files of all before it.
 func (m *machines) upgrade() {
-	if len(releases) == 0 {
+	if len(releases) == 0 || releases[0] == "" {
 		return
 	}
 	first, second, third, today := releases[0], releases[1], releases[2], os.Getenv("RFS_BIN")
@@ -92,49 +113,69 @@ func (m *machines) upgrade() {
 	a.store("degraded")
 	a.check()
 	keys := jsonKeys(m.t, first+"/rfs", firstListings)
-	m.exchangeDaemons(a, "first")
+	m.exchangeDaemons(a, 1)
 	a.unlock()
+	if second == "" {
+		m.exchange(today, "client")
+		m.finishUpgrade(a, keys, firstListings)
+		return
+	}
 
-	m.exchange(second, "client")
-	m.raise(placement.Version2)
-	m.exchange(second, daemons...)
-	m.healthy()
+	m.goBack(2)
 	a.check()
 	s := storeSecond(m, second)
 	maps.Copy(keys, jsonKeys(m.t, second+"/rfs", secondListings))
 	m.loseLast()
-	m.exchangeDaemons(a, "second")
+	m.exchangeDaemons(a, 2)
 	s.check()
-
 	m.exchange(today, "client")
 	a.check()
 	s.check()
+	if third == "" {
+		m.finishUpgrade(a, keys, secondListings)
+		s.check()
+	} else {
+		m.upgradeThird(a, s, keys)
+	}
+	m.shareAged(a, s)
+	s.useUp()
+}
 
-	m.exchange(third, "client")
-	m.raise(placement.Version6)
-	m.exchange(third, daemons...)
-	m.healthy()
-	th := storeThird(m, third, today)
-	maps.Copy(keys, jsonKeys(m.t, third+"/rfs", thirdListings))
-	th.use(commandsFirst)
+func (m *machines) upgradeThird(a *aged, s *secondAged, keys map[string]bool) {
+	today := os.Getenv("RFS_BIN")
+	m.goBack(3)
+	st := storeStories(m, 3, today)
+	maps.Copy(keys, jsonKeys(m.t, st.released+"/rfs", thirdListings))
+	st.use(commandsFirst)
 	m.loseLast()
-	m.exchangeDaemons(a, "third")
+	m.exchangeDaemons(a, 3)
 	m.exchange(today, "client")
-	th.use(oldCommands)
-	th.use(notUpgraded)
+	st.use(oldCommands)
+	st.use(notUpgraded)
 
+	m.finishUpgrade(a, keys, thirdListings)
+	s.check()
+	st.use(oldCommandsUpgraded)
+	st.use(allUpgraded)
+	keysStay(m.t, st.jsonKeys(oldCommands), st.jsonKeys(allUpgraded))
+	st.remove()
+}
+
+// goBack raises the cluster's version to that of a release, and replaces today's programs by the release's.
+func (m *machines) goBack(release int) {
+	m.exchange(releases[release-1], "client")
+	m.raise(earlier.Versions[release-1])
+	m.exchange(releases[release-1], daemons...)
+	m.healthy()
+}
+
+// finishUpgrade raises the cluster to the newest version. keys has the JSON fields of the releases' listings.
+func (m *machines) finishUpgrade(a *aged, keys map[string]bool, listings []string) {
 	m.raise(placement.Newest)
 	m.awaitConversion()
 	a.check()
-	s.check()
 	a.write("upgraded", content(10, 3<<20))
-	keysStay(m.t, keys, jsonKeys(m.t, "rfs", thirdListings))
-	th.use(oldCommandsUpgraded)
-	th.use(allUpgraded)
-	keysStay(m.t, th.jsonKeys(oldCommands), th.jsonKeys(allUpgraded))
-	th.remove()
-	m.shareAged(a, s)
-	s.useUp()
+	keysStay(m.t, keys, jsonKeys(m.t, "rfs", listings))
 }
 
 var daemons = []string{"meta1", "meta2", "meta3", "store1", "store2", "store3", "store4", "store5", "store6", "store7"}
@@ -156,25 +197,28 @@ func (m *machines) loseLast() {
 }
 
 // exchangeDaemons starts today's daemons one by one, under the mount of a release. store7 is down, and comes last.
-func (m *machines) exchangeDaemons(a *aged, release string) {
+func (m *machines) exchangeDaemons(a *aged, release int) {
 	for _, n := range daemons[:len(daemons)-1] {
 		m.do("kill", n, "TERM")
 		m.do("start", n)
 		mounttest.Eventually(m.t, n+" has caught up", m.caughtUp)
 		if n == "meta2" { // all daemons are asked for an id that no replica knows, and eight are of the release
 			silent, replicas := 8, 1
-			if release == "third" { // it knows the question, so only store7 is silent
+			if release >= 3 { // it knows the question, so only store7 is silent
 				silent, replicas = 1, 0
 			}
 			m.traceMisses(silent, replicas)
 		}
-		a.write(release+"-"+n, content(9, 300<<10))
+		a.write(fmt.Sprint(release, "-", n), content(9, 300<<10))
 		a.check()
 	}
 	m.restart("store7")
 	a.check()
+	if earlier.Versions[release-1] == placement.Newest {
+		return
+	}
 	if out, err := exec.Command("rfs", "cluster", "upgrade").CombinedOutput(); err == nil {
-		m.t.Errorf("the cluster is upgraded while a client of the %s release is mounted: %s", release, out)
+		m.t.Errorf("the cluster is upgraded while a client of release 0.%d is mounted: %s", release, out)
 	}
 }
 
@@ -235,6 +279,7 @@ func (a *aged) write(name string, b []byte) {
 
 func (a *aged) store(dir string) {
 	t, in := a.t, func(name string) string { return mounted("aged/" + dir + "/" + name) }
+	a.dirs = append(a.dirs, dir)
 	for i, size := range []int{0, 1, 4096, 130_000, 9<<20 + 77} {
 		a.write(fmt.Sprint(dir, "/", size), content(uint64(20+i), size))
 	}
@@ -270,7 +315,7 @@ func (a *aged) check() {
 			a.t.Errorf("%s: %d bytes, %v; not the %d that were stored", name, len(b), err, len(a.files[name]))
 		}
 	}
-	for _, dir := range []string{"whole", "degraded"} {
+	for _, dir := range a.dirs {
 		path := mounted("aged/" + dir + "/renamed")
 		var st unix.Stat_t
 		value := make([]byte, 10)
@@ -299,6 +344,8 @@ var (
 	firstListings  = []string{"status", "pool ls", "target ls", "meta members", "ls /aged/whole", "stat /aged/whole/4096", "version", "config show"}
 	secondListings = append(slices.Clip(firstListings), "quota ls", "job ls", "job show aged", "du /second", "stat /second/small/7")
 	thirdListings  = append(slices.Clip(secondListings), "client ls", "stock show", "stat --stripes 1 /aged/whole/130000")
+	fourthListings = append(slices.Clip(thirdListings), "meta group ls", "meta members --group 1", "job limit",
+		"policy show /", "cluster rebuild", "stat /aged/degraded")
 )
 
 // jsonKeys returns the paths of all fields in a program's JSON listings.
@@ -342,9 +389,11 @@ func addKeys(keys map[string]bool, at string, v any) {
 func TestCommandsStay(t *testing.T) { eachRelease(t, commandsStay) }
 
 func eachRelease(t *testing.T, test func(t *testing.T, released string)) {
-	needReleased(t)
-	for i, folder := range releases {
-		t.Run(fmt.Sprint("release ", i+1), func(t *testing.T) { test(t, folder) })
+	for i := range earlier.Versions {
+		t.Run(fmt.Sprint("release ", i+1), func(t *testing.T) {
+			needReleased(t, i+1)
+			test(t, releases[i])
+		})
 	}
 }
 
@@ -393,14 +442,22 @@ func keysAndMetricsStay(t *testing.T, released string) {
 	today, err := filepath.Glob("../../../internal/observe/metrics/*.go")
 	mounttest.Check(t, err)
 	var source []byte
-	for _, f := range today {
+	for _, f := range append(today, "../../../docs/reference/metrics.md") {
 		b, err := os.ReadFile(f)
 		mounttest.Check(t, err)
 		source = append(source, b...)
 	}
-	for _, n := range strings.Fields(string(names)) {
+	for n := range strings.SplitSeq(strings.TrimSpace(string(names)), "\n") {
 		if !bytes.Contains(source, []byte(n)) {
-			t.Errorf("the metric %s is gone", n)
+			t.Errorf("the metric %s is gone or has changed", n)
 		}
 	}
+}
+
+// TestUpgradeFromFourth replaces the cluster, and leaves it with one replica. So it must be the last test.
+func TestUpgradeFromFourth(t *testing.T) {
+	needReleased(t, 4)
+	upgraded.Do(func() {}) // the new cluster does not go through the chain
+	run(t, ".", "env", "RFS_BIN="+releases[3], script, "renew", "--cluster-version", "7")
+	start(t).upgradeFourth()
 }

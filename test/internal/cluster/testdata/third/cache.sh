@@ -29,6 +29,10 @@ use() {
 	$CONNECTS || return 0
 	overwrite changed 7
 	mount_with_cache
+	if $RESTORED; then # that makes all pieces invalid
+		diff -r . "$cached"
+		return
+	fi
 	hits=0
 	eventually all_hits
 	cmp changed "$cached/changed"

@@ -1,6 +1,6 @@
 # Put, get and staging know the release's finished copies, and complete its others. A stage-in clones from its stock.
 
-job=third-$TRIAL
+job=stories-copies-$TRIAL
 
 store() {
 	$CONNECTS || return 0
