@@ -177,14 +177,17 @@ func newDaemon(c *cluster, kind string, i int) *daemon {
 		node: placement.Node{ID: rfs.NewUUID(), Name: name, Domain: name, Addr: placement.Addr{Network: "tcp", Address: name + ":7440"}}}
 }
 
-// newCluster returns a cluster whose pool can be written.
-func newCluster(ctx context.Context, t testing.TB, seed uint64, scheme placement.Scheme, b bug, born placement.Version, log *slog.Logger) *cluster {
+// newCluster returns a cluster whose pool can be written. If released is set, its daemons run the earlier release of
+// the version born.
+func newCluster(ctx context.Context, t testing.TB, seed uint64, scheme placement.Scheme, b bug,
+	born placement.Version, released bool, log *slog.Logger,
+) *cluster {
 	c := &cluster{t: t, seed: seed, scheme: scheme, bug: b, log: log, id: rfs.NewUUID(), cache: pebble.NewCache(1 << 20), mounts: map[*mount]bool{}}
 	c.net = simnet.New(seed)
 	var err error
 	c.arena, err = arena.New(arena.Config{Bytes: 256 << 20, NoHugePages: true})
 	c.must("arena", err)
-	if c.born = born; slices.Contains(releasedVersions, born) { // the other versions run today's code
+	if c.born = born; released {
 		if releases[born] == nil {
 			t.Fatalf("this binary lacks the release of version %d: git fetch --unshallow, and build it again", born)
 		}

@@ -78,8 +78,9 @@
 //
 // The replicas' logs are kept so short that the two releases send each other Raft snapshots. Both storms are checked
 // as one history. Disks fill up only after all daemons run today's code, because release 0.1 loses acknowledged writes
-// when they are full. With release 0.3, the trash, the stream, snapshots and clones are used in both storms. Today's
+// when they are full. From 0.3 on, the trash, the stream, snapshots and clones are used in both storms. Today's
 // clients create the snapshots and clones, and clients of both releases write to the files that share bytes with them.
+// From 0.4 on, a third of the runs have several groups. RFS_TEST_RELEASES selects the releases (package earlier).
 //
 // # Planted bugs
 //

@@ -36,7 +36,8 @@ func hasGroups(seed uint64, b bug, born placement.Version) bool {
 	if b == lostBorder || b == wrongGroup {
 		return seed%3 != 0
 	}
-	return born == 0 && b == "" && (seed%3 == 1 && seed%4 != 3 || seed%24 == 9 || seed%24 == 12)
+	canHave := born == 0 || born >= placement.Version8
+	return canHave && b == "" && (seed%3 == 1 && seed%4 != 3 || seed%24 == 9 || seed%24 == 12)
 }
 
 // addGroups starts the further groups, and makes the space of the spread job.

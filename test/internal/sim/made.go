@@ -205,7 +205,7 @@ func (w *worker) madeStep(ctx context.Context, o *madeOp) error {
 	case o.verb == doMake && isDir:
 		a, err = w.c.mkdir(ctx, w.m, dir, madeName(o.name), user, w.rng.Int())
 	case o.verb == doRemove && isDir:
-		a, err = w.m.fileSystem.(todays).Rmdir(ctx, dir, madeName(o.name))
+		a, err = w.m.Rmdir(ctx, dir, madeName(o.name))
 	case o.verb == doMake:
 		if o.written = w.rng.IntN(2) == 0; o.written {
 			later := w.rng.Int64N(slots) * stripeSize

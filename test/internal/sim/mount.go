@@ -10,7 +10,6 @@ import (
 	"rfs/client"
 	"rfs/internal/diskcache"
 	"rfs/internal/simnet"
-	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/transport"
 )
@@ -34,6 +33,7 @@ type fileSystem interface {
 	Mknod(ctx context.Context, dir rfs.InodeID, name string, spec attr.MknodSpec) (attr.Attr, error)
 	Lookup(ctx context.Context, dir rfs.InodeID, name string) (attr.Attr, error)
 	Unlink(ctx context.Context, dir rfs.InodeID, name string) (attr.Attr, error)
+	Rmdir(ctx context.Context, dir rfs.InodeID, name string) (attr.Attr, error)
 	Rename(ctx context.Context, dir rfs.InodeID, name string, newDir rfs.InodeID, newName string, flags attr.RenameFlags) error
 	ReadDir(ctx context.Context, dir rfs.InodeID, cookie uint64, limit int, plus bool) ([]attr.DirEntry, bool, error)
 	SyncDir(ctx context.Context, dir rfs.InodeID) error
@@ -92,7 +92,7 @@ func (c *cluster) mount(ctx context.Context, name string, released, noCache bool
 		if !h.Alive() {
 			return nil, errDied
 		}
-		if now, merr := c.admin.RefreshMap(ctx); released && merr == nil && now.Version == placement.Newest {
+		if now, merr := c.admin.RefreshMap(ctx); released && merr == nil && now.Version > c.born {
 			return c.mount(ctx, name, false, noCache) // the cluster was upgraded while this client was away
 		}
 		return nil, err

@@ -19,9 +19,6 @@ type release interface {
 	close() error
 }
 
-// releasedVersions has the cluster version that each earlier release brought, in their order.
-var releasedVersions = []placement.Version{placement.Version1, placement.Version2, placement.Version6}
-
 // releases has the earlier releases, by the cluster version that each brought. It is empty in a binary without their code.
 var releases = map[placement.Version]func(*cluster) release{}
 
@@ -61,7 +58,7 @@ func (c *cluster) exchange(ctx context.Context) error {
 func (c *cluster) upgrade(ctx context.Context) error {
 	for {
 		_, err := c.admin.UpgradeCluster(ctx, false)
-		if err == nil && c.anyReleased() {
+		if err == nil && c.anyReleased() && c.born < placement.Newest {
 			c.t.Error("the cluster was upgraded while daemons ran the earlier release")
 		}
 		if err == nil {

@@ -7,25 +7,39 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
 	"rfs/placement"
+	"rfs/test/internal/earlier"
 )
 
-// addReleases adds the code of the earlier releases to the binary of the seeds. It reports false if git does not have them.
+// selectedReleases returns the number of -release, or else those of RFS_TEST_RELEASES.
+func selectedReleases(t *testing.T) []int {
+	if *bornFlag != 0 {
+		return []int{*bornFlag}
+	}
+	numbers, err := earlier.Selected()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return numbers
+}
+
+// addReleases adds the code of the selected releases to the binary of the seeds. It reports false if git lacks them.
 func addReleases(t *testing.T, dir string, overlay map[string]string) bool {
-	for i, v := range releasedVersions {
-		out, err := exec.CommandContext(t.Context(), "../../../scripts/released.sh", "source", fmt.Sprint(i+1)).Output()
+	for _, n := range selectedReleases(t) {
+		out, err := exec.CommandContext(t.Context(), "../../../scripts/released.sh", "source", fmt.Sprint(n)).Output()
 		if exit := new(exec.ExitError); errors.As(err, &exit) && exit.ExitCode() == 3 {
 			t.Logf("clusters cannot begin with an earlier release: %s", exit.Stderr)
 			return false
 		}
 		if err == nil {
-			err = addRelease(v, strings.TrimSpace(string(out)), dir, overlay)
+			err = addRelease(earlier.Versions[n-1], strings.TrimSpace(string(out)), dir, overlay)
 		}
 		if err != nil {
-			t.Fatalf("release %d: %v", i+1, err)
+			t.Fatalf("release %d: %v", n, err)
 		}
 	}
 	return true
@@ -66,6 +80,9 @@ func addRelease(v placement.Version, root, dir string, overlay map[string]string
 		if err != nil || d.IsDir() || !strings.HasSuffix(rel, ".go") || strings.HasSuffix(rel, "_test.go") {
 			return err
 		}
+		if rel == "internal/base/crc/three_amd64.go" { // see withoutAssembly
+			return nil
+		}
 		return add(path, rel, filepath.Join(name, rel), moved)
 	})
 }
@@ -98,7 +115,19 @@ var releasedEdits = map[placement.Version][]releasedEdit{placement.Version1: {
 }, placement.Version2: append([]releasedEdit{
 	keepPromised,
 	{"server/target.go", "var started = time.Now()", "var started = time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)"},
-}, laterSettings...), placement.Version6: laterSettings}
+}, laterSettings...), placement.Version6: laterSettings,
+	placement.Version8: slices.Concat(laterSettings, groupSettings, withoutAssembly),
+}
+
+// withoutAssembly selects the portable checksums. The assembler cannot run in a folder that only an overlay has.
+var withoutAssembly = []releasedEdit{{"internal/base/crc/three_other.go", "//go:build !amd64\n", ""}}
+
+// groupSettings let a release host further groups, and make borders.
+var groupSettings = []releasedEdit{
+	{adapter, `"net"`, `"net"; "slices"`},
+	{adapter, `Dir: "meta",`, `Dir: "meta", First: r.metaAddrs(), Join: slices.Index(r.metas, d) >= replicas,`},
+	{adapter, "MknodSpec{Mode:", "MknodSpec{UID: spec.UID, Birth: releasedattr.Birth(spec.Birth), Mode:"},
+}
 
 // laterSettings give a release the settings that today's daemons have here, and that release 0.1 lacks.
 var laterSettings = []releasedEdit{
@@ -110,6 +139,12 @@ var laterSettings = []releasedEdit{
 type releasedEdit struct{ file, old, new string }
 
 var keepPromised = releasedEdit{"server/stripe/admit.go", "	case !highest.Less(next):\n", "	case highest.Less(next) && !floor.Less(old.Tag):\n		return Gone, highest\n	case !highest.Less(next):\n"}
+
+func testReleases(t *testing.T, bin string, hasReleased bool) {
+	for _, n := range selectedReleases(t) {
+		t.Run(fmt.Sprint("release ", n), func(t *testing.T) { testMixed(t, bin, n, hasReleased) })
+	}
+}
 
 // testMixed runs clusters that begin with an earlier release.
 func testMixed(t *testing.T, bin string, release int, hasReleased bool) {

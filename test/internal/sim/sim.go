@@ -16,13 +16,14 @@ import (
 	"rfs/placement"
 )
 
-// run runs one seed in a bubble. It returns a digest of all messages on the network.
+// run runs one seed in a bubble. It returns a digest of all messages on the network. born is the cluster
+// version of the earlier release that the run begins with, or 0.
 func run(ctx context.Context, t testing.TB, seed uint64, scheme placement.Scheme, b bug, born placement.Version, log *slog.Logger) uint64 {
-	grouped := hasGroups(seed, b, born)
-	if grouped {
+	grouped, released := hasGroups(seed, b, born), born != 0
+	if grouped && !released {
 		born = placement.Newest
 	}
-	c := newCluster(ctx, t, seed, scheme, b, born, log)
+	c := newCluster(ctx, t, seed, scheme, b, born, released, log)
 	defer c.close()
 	if grouped {
 		c.must("groups", c.addGroups(ctx))

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"rfs/placement"
+	"rfs/test/internal/earlier"
 )
 
 var (
@@ -23,7 +24,7 @@ var (
 	seedsFlag  = flag.Int("seeds", 0, "run this many seeds")
 	firstFlag  = flag.Int("first", 1, "the first of these seeds")
 	logFlag    = flag.Bool("log", false, "print what all processes log")
-	bornFlag   = flag.Int("release", 0, "begin with this earlier release: 1, 2 or 3")
+	bornFlag   = flag.Int("release", 0, "begin with this earlier release: 1 to 4")
 	schemeFlag = flag.String("scheme", "", "use this scheme, such as ec:4+1, instead of the seed's")
 	bugFlag    = flag.String("bug", "", "plant this bug: no-fencing, rash-reader, early-commit, rude-guest, hasty-answer, slow-kernel, two-owners, forgetful-writer, near-writer, early-purge, false-claim, early-free, unsynced-copy, early-clear, hasty-snapshot, lost-border or wrong-group")
 )
@@ -44,8 +45,8 @@ func logger() *slog.Logger {
 // TestSeeds runs seeds, each in a process of its own, as many at a time as there are CPUs.
 func TestSeeds(t *testing.T) {
 	switch {
-	case *bornFlag < 0 || *bornFlag > len(releasedVersions):
-		t.Fatalf("-release %d: want 1 to %d", *bornFlag, len(releasedVersions))
+	case *bornFlag < 0 || *bornFlag > len(earlier.Versions):
+		t.Fatalf("-release %d: want 1 to %d", *bornFlag, len(earlier.Versions))
 	case replays != "":
 		life(t, uint64(*seedFlag))
 		return
@@ -65,11 +66,9 @@ func TestSeeds(t *testing.T) {
 		testAll(t, bin, *seedsFlag, "-scheme="+*schemeFlag)
 		return
 	}
-	testAll(t, bin, *seedsFlag)
+	t.Run("today", func(t *testing.T) { testAll(t, bin, *seedsFlag) })
 	t.Run("replay", func(t *testing.T) { testReplay(t, bin) })
-	for i := range releasedVersions {
-		t.Run(fmt.Sprint("release ", i+1), func(t *testing.T) { testMixed(t, bin, i+1, hasReleased) })
-	}
+	testReleases(t, bin, hasReleased)
 	if testing.Short() { // the search for a planted bug takes up to 200 seeds
 		return
 	}
@@ -133,7 +132,7 @@ func search(t *testing.T, bin string, first, n int, flags []string, failed func(
 func life(t *testing.T, seed uint64) {
 	var born placement.Version
 	if *bornFlag > 0 {
-		born = releasedVersions[*bornFlag-1]
+		born = earlier.Versions[*bornFlag-1]
 	}
 	scheme := schemeOf(seed, bug(*bugFlag), born)
 	if *schemeFlag != "" {

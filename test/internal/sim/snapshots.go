@@ -330,7 +330,7 @@ func (w *worker) endSharing(ctx context.Context) error {
 			if err := w.removeIn(ctx, dir, func(rfs.InodeID) bool { return true }); err != nil {
 				return err
 			}
-			if _, err := w.m.fileSystem.(todays).Rmdir(ctx, w.c.dirs[0], sharingDir(i)); err != nil {
+			if _, err := w.m.Rmdir(ctx, w.c.dirs[0], sharingDir(i)); err != nil {
 				return err
 			}
 		}

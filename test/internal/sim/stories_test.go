@@ -39,7 +39,7 @@ func tellSeed(t *testing.T, seed uint64, born placement.Version, script func(s *
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
-		s := &story{T: t, ctx: ctx, c: newCluster(ctx, t, seed, usualScheme, "", born, logger())}
+		s := &story{T: t, ctx: ctx, c: newCluster(ctx, t, seed, usualScheme, "", born, false, logger())}
 		defer s.c.close()
 		s.c.stores = s.c.stores[:targets] // without the spare one
 		a := s.actor("mkdir")

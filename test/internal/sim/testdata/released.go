@@ -44,12 +44,16 @@ func (r *released) transport(h *simnet.Host) *tcp.Transport {
 	return t
 }
 
-func (r *released) metaClient(h *simnet.Host) *releasedmeta.Client {
-	var replicas []transport.Addr
-	for _, d := range r.metas {
-		replicas = append(replicas, transport.Addr(d.node.Addr))
+func (r *released) metaAddrs() (addrs []transport.Addr) {
+	for _, a := range r.cluster.metaAddrs() {
+		addrs = append(addrs, transport.Addr(a))
 	}
-	cl, err := releasedmeta.NewClient(releasedmeta.Config{Cluster: r.id, Replicas: replicas, Transport: r.transport(h), Arena: r.arena, Logger: r.log.With("at", h.Name)})
+	return addrs
+}
+
+func (r *released) metaClient(h *simnet.Host) *releasedmeta.Client {
+	cl, err := releasedmeta.NewClient(releasedmeta.Config{Cluster: r.id, Replicas: r.metaAddrs(),
+		Transport: r.transport(h), Arena: r.arena, Logger: r.log.With("at", h.Name)})
 	r.must(h.Name, err)
 	return cl
 }
@@ -156,6 +160,10 @@ func (fs releasedFS) Lookup(ctx context.Context, dir rfs.InodeID, name string) (
 
 func (fs releasedFS) Unlink(ctx context.Context, dir rfs.InodeID, name string) (attr.Attr, error) {
 	return releasedInode(fs.FS.Unlink(ctx, dir, name))
+}
+
+func (fs releasedFS) Rmdir(ctx context.Context, dir rfs.InodeID, name string) (attr.Attr, error) {
+	return releasedInode(fs.FS.Rmdir(ctx, dir, name))
 }
 
 func (fs releasedFS) Rename(ctx context.Context, dir rfs.InodeID, name string, newDir rfs.InodeID, newName string, flags attr.RenameFlags) error {
