@@ -22,7 +22,8 @@ SHELL := /bin/bash
 
 # The commit comes from git here, once, so that a build does not depend on what git
 # thinks of the owner of the tree. With -trimpath all builds, and all checkouts, share the compiled packages.
-export GOFLAGS := $(GOFLAGS) -buildvcs=false -trimpath
+# The compiler takes a fifth less time if it collects its garbage less often.
+export GOFLAGS := $(GOFLAGS) -buildvcs=false -trimpath "-toolexec=env GOGC=400 GOMEMLIMIT=1500MiB"
 LDFLAGS := -s -w -X rfs/internal/version.version=$(VERSION) -X rfs/internal/version.commit=$(COMMIT)
 
 # The S3 gateway is a module of its own, so that the other programs do not depend on its libraries.
@@ -36,7 +37,9 @@ LIBRFS  = $(MAKE) -s -C librfs OUT='$(or $(CLIBS_OUT),../bin)' LDFLAGS='$(CLIBS_
 # How long `go test` may take a package, and how many inputs each fuzz target gets.
 TIMEOUT  ?= 40m
 FUZZ     ?= 3000x
+SHARE    ?= 1/1
 SEEDS    ?= 200
+FIRST    ?= 1
 SEED     ?= $(shell date +%s)
 # Packages tested at once: one more than a small machine has cores, since those with real daemons and mounts often wait.
 PARALLEL ?= 3
@@ -45,6 +48,7 @@ PARALLEL ?= 3
 comma    := ,
 BUILD_ENV = CGO_ENABLED=$(if $(RDMA),1,0) GOFLAGS='$(GOFLAGS) -tags=$(subst $() ,$(comma),$(strip $(RDMA) $(DPDK) $(TAGS)))'
 TEST      = RFS_TEST_PARALLEL=$(PARALLEL) RFS_TEST_TIMEOUT=$(TIMEOUT) RFS_TEST_RELEASES=$(or $(RELEASES),0) scripts/test.sh
+CHECKED   = $(if $(filter 1,$(RACE)),race,$(if $(filter 1,$(INVARIANTS)),invariants))
 
 LINT_VERSION := v2.15.0
 CACHE := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/rfs
@@ -101,22 +105,21 @@ bench-heal: ## a lost target: the time until its data is rebuilt, and what that 
 	@$(MAKE) --no-print-directory build
 	@bin/rfs-bench heal
 
-test: ## the Go tests, the quick ones first; PKG=./client narrows them, RACE=1 adds the race detector, RELEASES=1 the upgrade from earlier releases
+test: ## the Go tests, the quick ones first; PKG=./client narrows them; INVARIANTS=1 adds costly checks, RACE=1 also the race detector, RELEASES=3,4 the upgrades from 0.3 and 0.4
 	@scripts/deps.sh --optional test
-	@$(if $(filter 1,$(RACE)),$(TEST) race,$(BUILD_ENV) $(TEST) plain) $(PKG)
+	@$(if $(CHECKED),$(TEST) $(CHECKED),$(BUILD_ENV) $(TEST) plain) $(PKG)
 
 cover: ## the coverage of each package by the tests and by the daemons that they start; PKG=./client narrows the tests
 	@scripts/deps.sh --optional test
 	@$(BUILD_ENV) $(TEST) cover $(PKG)
 
-test-all: ## the checks of CI, and what is long or searches: new seeds, 1 000 of the simulator, 500 of the twin, Slurm, a site, S3's clients, soft-RoCE, DPDK, packages, fuzzing; takes root and 2 hours
-	@scripts/parts.sh .ci/checks 'make test' 'scripts/test.sh race-long' \
-		"make test-seeds SEED=$(SEED)" 'make sim SEEDS=1000' 'make twin SEEDS=500' 'make test-slurm' 'make test-site' 'make test-s3' \
-		'make test-rdma' 'make test-dpdk' 'make test-packages' 'make fuzz FUZZ=10s'
+test-all: ## all checks, in parts of at most 10 minutes, and when each last passed; FOR=40m runs the stalest that fit, FOR=0 none, PARTS='slurm race' those; takes root
+	@CGO_ENABLED=0 go build -o .cache/parts ./scripts/parts
+	@.cache/parts $(if $(FOR),-for '$(FOR)') $(PARTS)
 
-test-seeds: ## the tests of the packages that have random ones, with a new seed or SEED
-	go test -p $(PARALLEL) -timeout $(TIMEOUT) -json $$(go list -test -f '{{range .Deps}}{{if eq . "rfs/internal/base/testseed"}}{{$$.ImportPath}}{{end}}{{end}}' ./... | \
-		sed -n 's/\.test$$//p') -seed $(SEED) | go run ./scripts/testsum
+test-seeds: ## the tests of the packages that have random ones, with a new seed or SEED; SHARE=2/5 for a fifth of them
+	@scripts/deps.sh --optional test
+	@SEED=$(SEED) $(BUILD_ENV) $(TEST) plain seeded:$(SHARE)
 
 test-slurm: ## real jobs in a Slurm of three nodes on this machine: staging, quotas, requeue, dead nodes, a cluster of their own
 	@scripts/deps.sh slurm
@@ -138,24 +141,28 @@ $(S3_CLIENTS)/.installed: scripts/s3/environment.yml
 	@if command -v micromamba >/dev/null; then \
 		micromamba create --yes --quiet --override-channels --channel conda-forge --prefix $(@D) --file $< && touch $@; fi
 
-sim: ## SEEDS (200) runs of a whole cluster on a simulated network, disks and time, under faults; an eighth as many upgrade each earlier release
-	go test -vet=off -timeout $$((15 + $(SEEDS) / 20))m -json ./test/internal/sim -seeds $(SEEDS) $(SIMFLAGS) | go run ./scripts/testsum
+sim: ## SEEDS (200) runs from seed FIRST (1) of a whole cluster on a simulated network, disks and time, under faults; an eighth as many upgrade each earlier release, or RELEASES
+	export CGO_ENABLED=0 $(if $(RELEASES),RFS_TEST_RELEASES=$(RELEASES)); \
+	go test -count 1 -vet=off -timeout $$((40 + $(SEEDS) / 20))m -json ./test/internal/sim -first $(FIRST) -seeds $(SEEDS) $(SIMFLAGS) | go run ./scripts/testsum
 
-twin: ## SEEDS (200) random scripts on real mounts and on a local file system, with crashes and power cuts; takes root
+twin: ## SEEDS (200) random scripts from seed FIRST (1) on real mounts and on a local file system, with crashes and power cuts; takes root
 	@scripts/deps.sh test
-	go test -count 1 -v -timeout $$((15 + $(SEEDS)))m ./test/internal/twin -run TestTwin -seeds $(SEEDS)
+	CGO_ENABLED=0 go test -count 1 -vet=off -v -timeout $$((15 + $(SEEDS)))m ./test/internal/twin -run TestTwin -seed $(FIRST) -seeds $(SEEDS)
 
-unit: ## make test RACE=1 RELEASES=1, as CI runs it
-	@$(MAKE) --no-print-directory test RACE=1 RELEASES=1
+unit: ## make test with the race detector and all earlier releases
+	@$(MAKE) --no-print-directory test RACE=1 RELEASES=1,2,3,4
+	@$(MAKE) --no-print-directory test INVARIANTS=1 PKG='serial counts'
 
-fuzz: ## feed each fuzz target FUZZ inputs (3000x), or for a time (FUZZ=30s)
-	scripts/fuzz.sh $(FUZZ)
+fuzz: ## feed each fuzz target FUZZ inputs (3000x), or for a time (FUZZ=30s); SHARE=1/2 for half of the packages
+	scripts/fuzz.sh $(FUZZ) $(SHARE)
 
 vet: ## go vet
 	for m in $(MODULES); do CGO_ENABLED=0 go vet -C $$m ./... || exit 1; done
 
+# With the tag, the linter shares the compiled tests with the gate. Only one package has files for a build without it.
 lint: $(LINT) lint-python ## golangci-lint (tests too, built once at its pinned version), gcc's analyzer for librfs, and lint-python
-	for m in $(MODULES); do (cd $$m && CGO_ENABLED=0 $(LINT) run ./...) || exit 1; done
+	for m in $(MODULES); do (cd $$m && CGO_ENABLED=0 $(LINT) run --build-tags invariants ./...) || exit 1; done
+	CGO_ENABLED=0 $(LINT) run ./internal/base/invariants
 	$(LIBRFS) lint
 
 lint-python: $(RUFF) ## mypy, and ruff (installed once at its pinned version)
@@ -174,7 +181,7 @@ $(RUFF):
 	else scripts/deps.sh pip && $(PYTHON) -m pip install --quiet --target $(@:/bin/ruff=) ruff==$(RUFF_VERSION); fi
 
 $(LINT):
-	GOBIN=$@.d go install github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$(LINT_VERSION)
+	CGO_ENABLED=0 GOBIN=$@.d go install github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$(LINT_VERSION)
 	mv $@.d/golangci-lint $@ && rmdir $@.d
 
 api: ## check that api/ lists all of the exported Go API, and that it breaks no program written for an earlier release
@@ -229,11 +236,11 @@ $(NFPM):
 	GOBIN=$@.d go install github.com/goreleaser/nfpm/v2/cmd/nfpm@$(NFPM_VERSION)
 	mv $@.d/nfpm $@ && rmdir $@.d
 
-test-fresh: ## make, make demo and make test in a new Debian with empty caches, on what is committed; prints their times
-	scripts/fresh.sh
+test-fresh: ## make test and make demo in a new Debian with only Go, git and make, on what is committed: WHO=root in a clone, and WHO=user in a source archive; takes PKG
+	status=0; for who in $(or $(WHO),root user); do scripts/fresh.sh scripts/firstrun.sh $$who '$(PKG)' || status=1; done; exit $$status
 
-test-packages: ## install the packages in a new Debian beside files of the first release, use and remove them; then `git clone` and `make install`
-	packaging/test.sh
+test-packages: ## install the packages in a new Debian beside files of the first release, use and remove them; upgrade those of each release; ONLY=install or ONLY=4 for one step
+	packaging/test.sh $(ONLY)
 
 test-files: ## 100 000 files in one directory of a real cluster, made, listed and removed
 	go test -v -timeout 2h -run TestPrograms/files ./test/internal/cluster -files 100000

@@ -58,7 +58,7 @@ type operation struct {
 // time. The counts are those of a whole embedded cluster and its client, without FUSE.
 //
 // Background work can fall into any step. So the test repeats the measurement while a count is too high, and takes the
-// lowest. A regression shows in every round.
+// lowest. A regression shows in every round. `make test` runs it last and alone, so that the narrow budgets apply.
 func TestBudget(t *testing.T) {
 	if _, err := OwnUsage(); err != nil {
 		t.Skip("this kernel does not count I/O:", err)

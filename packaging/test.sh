@@ -1,11 +1,18 @@
 #!/usr/bin/env bash
-# usage: packaging/test.sh
-# Installs the packages into a new Debian (scripts/fresh.sh), where release 0.1 has stored files, reads these files,
-# uses the libraries, removes the packages, and looks for anything left behind. It upgrades the packages of each earlier
-# release to today's. At last it repeats the first test with `git clone` and `make install`.
+# usage: packaging/test.sh [install|N]...
+# Tries the packages in a new Debian (scripts/fresh.sh). The default is all steps:
+#
+#   install  installs them where release 0.1 has stored files, reads these files, uses the libraries, removes the
+#            packages, and looks for anything left behind; then it does the same with `git clone` and `make install`
+#   N        upgrades the packages of release 0.N to today's; 0.1 had none
 set -euo pipefail
 cd "$(dirname "$0")/.."
-[ "${1:-}" = inside ] || exec scripts/fresh.sh packaging/test.sh inside
+if [ "${1:-}" != inside ]; then
+	[ $# != 0 ] || set -- install 2 3 4
+	for step; do [ "$step" = install ] || scripts/released.sh commit "$step" >/dev/null; done
+	for step; do scripts/fresh.sh --caches packaging/test.sh inside "$step"; done
+	exit
+fi
 
 source=$PWD
 quiet() { "$@" >/tmp/log 2>&1 </dev/null || { cat /tmp/log >&2; echo "packages: failed: $*" >&2; exit 1; }; }
@@ -27,7 +34,7 @@ cluster() {
 }
 
 # installed is the list of files that a system without rfs has.
-installed() { find /etc /opt /usr /var/lib $(ls -d /var/log/rfs 2>/dev/null) /root -xdev \( -path /var/lib/apt -o -path /var/lib/dpkg -o -path "$HOME/.cache" \) -prune -o -print | sort; }
+installed() { find /etc /opt /usr /var/lib $(ls -d /var/log/rfs 2>/dev/null) /root -xdev \( -path /var/lib/apt -o -path /var/lib/dpkg -o -path "$HOME/.cache" -o -path "$HOME/go" \) -prune -o -print | sort; }
 
 # libraries uses librfs, the preload library and the Python module on the mount. Each has to take the ring.
 libraries() {
@@ -94,13 +101,19 @@ upgrade() {
 	rm -rf /tmp/old
 }
 
+quiet apt-get -qq update
+quiet apt-get -qq -y --no-install-recommends install systemd-sysv procps curl fuse3 python3-numpy rpm
+quiet make packages
+if [ "$2" != install ]; then
+	upgrade "$2"
+	exit
+fi
+
 released=$(scripts/released.sh build)
-quiet apt-get -qq -y --no-install-recommends install curl fuse3 python3-numpy
 cluster "$released/rfs" 'cd /mnt/rfs; cp -r /usr/share/doc docs; head -c 30M /dev/urandom >big; find . -type f -exec sha256sum {} + >/srv/sums'
 cp -a /srv/rfs /srv/first
 say "release 0.1 stored $(wc -l </srv/sums) files"
 
-quiet make packages
 installed >/tmp/before
 quiet apt-get -qq -y --no-install-recommends install ./bin/packages/*.deb
 rfsd config check /etc/rfs/rfsd.toml >/tmp/log 2>&1 && { echo "packages: the new configuration names no servers and passes" >&2; exit 1; }
@@ -119,7 +132,6 @@ PATH=/tmp/tarball/bin:$PATH PKG_CONFIG_PATH=/tmp/tarball/lib/pkgconfig PYTHONPAT
 	cluster /tmp/tarball/bin/rfs 'libraries -Wl,-rpath,/tmp/tarball/lib'
 say "the tarball's libraries work where it is unpacked"
 
-quiet apt-get -qq -y --no-install-recommends install rpm
 mkdir /tmp/rpm
 quiet rpm --root /tmp/rpm --nodeps --noscripts -i bin/packages/*.rpm
 (cd /tmp/rpm && chroot . /usr/sbin/rfsd version >/dev/null 2>&1) || (cd /tmp/rpm && usr/sbin/rfsd version >/dev/null)
@@ -130,10 +142,6 @@ for p in rfs rfsd rfs-s3; do
 		{ echo "packages: $p has other files as .rpm than as .deb" >&2; exit 1; }
 done
 say "the .rpm files have the same content"
-
-upgrade 2 # release 0.1 had no packages
-upgrade 3
-upgrade 4
 
 quiet git clone "file://$source" /tmp/clone
 quiet make -C /tmp/clone install

@@ -1,16 +1,17 @@
 #!/usr/bin/env bash
-# usage: scripts/fresh.sh [COMMAND...]
-# Runs COMMAND (default: scripts/firstrun.sh) as a new user would: in a freshly installed Debian server, on a
-# clone of the last commit. The Debian lives in a folder. Its mounts and processes are its own and end with the
-# command. It uses this machine's network, Go and Go's caches.
+# usage: scripts/fresh.sh [--caches] COMMAND...
+# Runs COMMAND as root in a new Debian that has nothing but Go, git and make, in a clone of the last commit. The Debian
+# lives in a folder. Its mounts and processes are its own and end with the command. It uses this machine's network.
 #
+#   --caches      lend it this machine's Go modules, compiled packages and released programs
 #   FRESH_SUITE   Debian's release (bookworm)
 #   FRESH_DIR     directory for the folder (/var/tmp), which needs 10 GB
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
-case ${1:-} in -h | --help) sed -n '2,/^set -/s/^# \{0,1\}//p' "$0" | sed '$d'; exit 0 ;; esac
+case ${1:-} in '' | -h | --help) sed -n '2,/^set -/s/^# \{0,1\}//p' "$0" | sed '$d'; exit 0 ;; esac
 [ "$(id -u)" = 0 ] || { echo "fresh: needs root, for debootstrap and mounts" >&2; exit 1; }
-[ $# -gt 0 ] || set -- scripts/firstrun.sh
+lend=
+[ "$1" != --caches ] || { lend=yes; shift; }
 PATH=$PATH:/usr/sbin:/sbin
 command -v debootstrap >/dev/null || {
 	apt-get -qq update && DEBIAN_FRONTEND=noninteractive apt-get -qq -y --no-install-recommends install debootstrap
@@ -25,13 +26,13 @@ trap '{ [ -z "$system" ] || kill -KILL "$system"; wait; } 2>/dev/null || true; r
 trap 'exit 130' INT
 trap 'exit 143' TERM HUP
 root=$dir/root
-# The base system is installed once a week. It has the packages that Debian's installer adds on a server.
-base=${XDG_CACHE_HOME:-$HOME/.cache}/rfs/debian-$suite.tar
+cache=${XDG_CACHE_HOME:-$HOME/.cache}/rfs
+base=$cache/debian-$suite-minimal.tar # installed once a week
 mkdir "$root"
 if [ -n "$(find "$base" -mtime -7 2>/dev/null)" ]; then
 	tar -C "$root" -xpf "$base"
 else
-	debootstrap --variant=minbase --include=initramfs-tools,busybox,make,git,ca-certificates,iproute2,procps,kmod,udev,systemd-sysv,openssh-client,sudo,less \
+	debootstrap --variant=minbase --include=make,git,ca-certificates \
 		"$suite" "$root" "$mirror" >"$dir/debootstrap.log" 2>&1 || { tail "$dir/debootstrap.log" >&2; exit 1; }
 	mkdir -p "${base%/*}"
 	tar -C "$root" -cf "$base.$$" . && mv "$base.$$" "$base"
@@ -44,26 +45,35 @@ cp -r /usr/share/keyrings/. "$root/usr/share/keyrings/"
 cp -rL --remove-destination /etc/ssl/certs/. "$root/etc/ssl/certs/"
 git clone -q . "$root/home/rfs"
 
-goroot=$(go env GOROOT) modules=$(go env GOMODCACHE) cache=$(go env GOCACHE)
-mkdir -p "$root$goroot" "$root/go/mod" "$root/go/cache" "$modules" "$cache"
-export dir root goroot modules cache
+# share HERE THERE shows a directory of this machine in the new one.
+share() { mkdir -p "$1" "$root$2" && mount --bind "$1" "$root$2"; }
+export -f share
+export root cache lend
 # Mounts and processes end with these namespaces, and the namespaces with unshare, which ignores SIGTERM. The first
 # process stays a shell, because it has to reap what others leave.
 unshare --mount --pid --fork --kill-child --propagation private bash -euc '
 	mount --bind "$root" "$root"
-	mount --bind "$goroot" "$root$goroot"
-	mount --bind "$modules" "$root/go/mod"
-	mount --bind "$cache" "$root/go/cache"
+	share "$(go env GOROOT)" /usr/local/go
+	share "$cache/logs" /root/.cache/rfs/logs
+	if [ -n "$lend" ]; then
+		share "$(go env GOMODCACHE)" /root/go/pkg/mod
+		share "$(go env GOCACHE)" /root/.cache/go-build
+		share "$cache" /root/.cache/rfs
+	fi
+	proxy=$(go env GOPROXY) sums=$(go env GOSUMDB)
 	mount -t proc proc "$root/proc"
 	mount --rbind /sys "$root/sys"
 	mount --rbind /dev "$root/dev"
 	mount -t tmpfs tmpfs "$root/run"
+	# On a server udev opens /dev/fuse to all users. The new system gets such a node, whatever this machine has.
+	mknod -m 666 "$root/run/fuse" c 10 229
+	mount --bind "$root/run/fuse" "$root/dev/fuse"
 	# A root of its own, as on a server: in a mere chroot the kernel refuses user namespaces.
 	cd "$root"
 	mkdir -p mnt/host
 	PATH=$PATH:/usr/sbin:/sbin pivot_root . mnt/host
-	exec chroot . env -i HOME=/root TERM="${TERM:-dumb}" LANG=C.UTF-8 CI=true PATH="$goroot/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin" \
-		GOPROXY="$(go env GOPROXY)" GOSUMDB="$(go env GOSUMDB)" GOMODCACHE=/go/mod GOCACHE=/go/cache \
+	exec chroot . env -i HOME=/root TERM="${TERM:-dumb}" LANG=C.UTF-8 CI=true PATH="/usr/local/go/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin" \
+		GOPROXY="$proxy" GOSUMDB="$sums" \
 		bash -c "umount -l /mnt/host; cd /home/rfs; \"\$@\"; exit \$?" fresh "$@"' fresh "$@" </dev/null &
 system=$!
 wait "$system" && rc=0 || rc=$?

@@ -1,22 +1,29 @@
 #!/usr/bin/env bash
-# usage: scripts/test.sh plain|race|race-long|cover [PACKAGE...]
-# Runs the Go tests of both modules, the quick ones first, or those of some packages. `make test` and `make cover` call
-# it, and pass the settings of `make` in CGO_ENABLED and GOFLAGS, so that no package is compiled twice.
+# usage: scripts/test.sh plain|invariants|race|cover [SET... | PACKAGE... [FLAG...]]
+# Runs Go tests in one kind of build. `make test` and `make cover` call it, and pass the settings of `make` in
+# CGO_ENABLED and GOFLAGS, so that no package is compiled twice. The first five sets are the default, and have all tests:
+#
+#   quick    the packages that no other set has
+#   serial   those without goroutines
+#   slow     those that start clusters or real programs; slow:2/5 is the second fifth of them
+#   s3       the gateway's module
+#   counts   the tests that count allocations and system calls: last, alone, and always in a plain build
+#   long     the tests that `race slow` leaves out
+#   seeded   the packages with random tests, at their full size with the seed $SEED; seeded:2/5 is a fifth of them
 set -uo pipefail
 cd "$(dirname "$0")/.." || exit 1
 
-# These packages start clusters or real programs. They run after the others, the longest first, so that no core is idle
-# at the end.
+# The longest come first, so that no core is idle at the end.
 slow=(rfs/test/internal/cluster rfs/client rfs/mount rfs/cmd/rfs rfs/node rfs/test/internal/twin rfs/bench/command
 	rfs/test/internal/sim rfs/raftmeta/internal/dircache rfs/fsck rfs/cmd/rfsd rfs/chunkstore rfs/rfsclient rfs/server
 	rfs/raftmeta/replica rfs/transfer)
-# These packages have no goroutines, or test C. The race detector would find nothing, and make them ten times slower.
+# The race detector would find nothing in these, and make them ten times slower.
 serial=(rfs/raftmeta/state rfs/librfs/test rfs/placement rfs/raftmeta/codec rfs/client/internal/stripebuf
 	rfs/erasure rfs/test/internal/archtest)
-# These tests count allocations, to which the race detector and the coverage counters would add their own.
-counting='^TestBudget$|AllocateNothing|NothingAllocates'
-# These long tests count space or requests, or compare what commands leave, on paths that other tests take under the
-# race detector. They run with the invariants instead, and under the detector only in `make test-all`.
+# The invariants, the race detector and the coverage counters would add their own allocations to these tests' counts.
+counting_packages=(rfs/bench rfs/erasure rfs/transport/internal/link)
+counting='^Test(Budget|NothingAllocates|CallsAllocateNothing)$'
+# These tests count space or requests, or compare what commands leave, on paths that other tests take, too.
 long_packages=(rfs/cmd/rfs rfs/node rfs/bench/command)
 long='^Test(CopiersAgainstRsync|BothSpellingsWorkInEachCommand|ADotIsNotTheRoot|RestoreGivesBackWhatAMistakeTook'
 long+='|SharedBytesAreFreedInPart|ShrinkingNeedsNoRoom|RandomWritesLeaveFewExtents|OldGenerationsAreFreed|SweepByCounts)$'
@@ -33,7 +40,9 @@ if [ "$(printf %s "${TMPDIR:-}" | wc -c)" -gt 18 ]; then
 	export TMPDIR=/tmp
 fi
 
-flags=()
+sets=(quick serial slow s3 counts)
+flags=()     # of this kind of build
+skip_slow='' # the tests that this kind of build leaves out of the slow packages
 status=0
 
 # gotest MODULE ARGUMENT... prints the events of `go test`, and notes a failure in status.
@@ -42,54 +51,64 @@ gotest() {
 		"${@:2}" "${flags[@]}" || status=1
 }
 
-# test_all_but PACKAGE... tests the other packages, beginning with those that have the least to compile.
-test_all_but() {
-	local packages
-	packages=$(go list -test -f '{{len .Deps}} {{.ImportPath}}' ./... | sort -n | sed -n 's/^[0-9]* \(.*\)\.test$/\1/p' |
-		grep -vxFf <(printf '%s\n' "$@")) || exit 1
-	# shellcheck disable=SC2086 # one argument for each package
-	gotest . $packages
+# with_programs ARGUMENT... is gotest for packages that start rfs and rfsd. Go's cache of results would not notice when
+# these change.
+with_programs() {
+	if [ "$build" = plain ]; then
+		make -s build >&2 || exit 1
+		local -x RFS_TEST_BIN=$PWD/bin
+	elif [ "$build" != cover ]; then # programs with the invariants stay out of bin/, where somebody would measure them
+		CGO_ENABLED=0 build_programs -tags invariants
+		local -x RFS_TEST_BIN=$work/bin
+	fi
+	gotest . -count 1 -exec "$isolate" "$@"
 }
 
-plain() {
-	[ $# = 0 ] || { gotest . "$@"; return; }
-	test_all_but "${slow[@]}"
-	make -s build >&2 || exit 1
-	flags=(-count 1) # Go's cache of test results does not notice when the programs change
-	RFS_TEST_BIN=$PWD/bin gotest . -exec "$isolate" "${slow[@]}"
-	gotest s3 ./...
-}
-
-race() {
-	unset CGO_ENABLED # the detector needs cgo, and the programs that tests build stay static
-	# By default the detector maps new shadow memory for each large allocation, which costs more than clearing it.
-	export GORACE="atexit_sleep_ms=0 clear_shadow_mmap_threshold=$((32 << 20))"
-	flags=(-race)
-	[ $# = 0 ] || { gotest . "$@"; return; }
-	test_all_but "${slow[@]}" "${serial[@]}"
-	gotest . -exec "$isolate" -skip "$long" "${slow[@]}"
-	gotest s3 ./...
-	flags=()
-	CGO_ENABLED=0 gotest . -exec "$isolate" -tags invariants -run "$long" "${long_packages[@]}"
-	CGO_ENABLED=0 gotest . -tags invariants "${serial[@]}"
-	CGO_ENABLED=0 gotest . -run "$counting" ./erasure ./transport/internal/link # .ci/checks runs TestBudget last
-}
-
-race-long() { race -exec "$isolate" -run "$long" "${long_packages[@]}"; }
-
-# cover has the tests, and the daemons, mounts and commands that they start, write their counters into one directory.
-cover() {
+build_programs() {
 	local module
-	for module in . s3; do
-		go build -C $module -coverpkg 'rfs/...' -ldflags '-s -w' -o "$work/bin/" ./cmd/... || exit 1
-	done
-	export RFS_TEST_BIN=$work/bin
-	flags=(-coverpkg 'rfs/...' -skip "$counting" -exec "$isolate env GOCOVERDIR=$work/counters"
-		-args "-test.gocoverdir=$work/counters")
-	[ $# = 0 ] || { gotest . "$@"; return; }
-	test_all_but "${slow[@]}"
-	gotest . "${slow[@]}"
-	gotest s3 ./...
+	for module in . s3; do go build -C $module "$@" -ldflags '-s -w' -o "$work/bin/" ./cmd/... || exit 1; done
+}
+
+# quick_packages begins with those that have the least to compile.
+quick_packages() {
+	go list -test -f '{{len .Deps}} {{.ImportPath}}' ./... | sort -n | sed -n 's/^[0-9]* \(.*\)\.test$/\1/p' |
+		grep -vxFf <(printf '%s\n' "${slow[@]}" "${serial[@]}")
+}
+
+seeded_packages() {
+	go list -test -f '{{range .Deps}}{{if eq . "rfs/internal/base/testseed"}}{{$.ImportPath}}{{end}}{{end}}' ./... |
+		sed -n 's/\.test$//p'
+}
+
+# shellcheck disable=SC2086 # one argument for each package
+run_set() {
+	local packages share=1/1
+	[[ $1 != *:* ]] || share=${1#*:}
+	case $1 in
+	quick) packages=$(quick_packages) && gotest . -skip "$counting" $packages ;;
+	serial) gotest . -skip "$counting" "${serial[@]}" ;;
+	slow | slow:*) packages=$(printf '%s\n' "${slow[@]}" | split -n "r/$share") && with_programs -skip "$skip_slow" $packages ;;
+	s3) gotest s3 ./... ;;
+	counts)
+		local flags=()
+		CGO_ENABLED=${CGO_ENABLED:-0} GOFLAGS=$plain_flags gotest . -p 1 -count 1 -run "$counting" "${counting_packages[@]}"
+		;;
+	long) with_programs -run "$long" "${long_packages[@]}" ;;
+	seeded | seeded:*) packages=$(seeded_packages | split -n "r/$share") && with_programs $packages -seed "${SEED:?}" ;;
+	*) usage ;;
+	esac || status=1
+}
+
+run() {
+	local set
+	[ $# != 0 ] || set -- "${sets[@]}"
+	[[ $1 =~ ^[a-z0-9]+(:.*)?$ && $1 != rfs ]] || { gotest . "$@"; return; }
+	for set; do run_set "$set"; done
+}
+
+usage() {
+	sed -n '2,/^set -/s/^# \{0,1\}//p' scripts/test.sh >&2
+	exit 2
 }
 
 # report_coverage prints the share of the statements that ran in each package, without generated code.
@@ -111,19 +130,30 @@ report_coverage() {
 	echo 'To see the lines: go tool -C s3 cover -html ../bin/cover.out'
 }
 
-case ${1:-} in
-plain | race | race-long) ;;
-cover)
-	work=$(mktemp -d) || exit 1
-	trap 'rm -rf "$work"' EXIT
-	chmod 755 "$work" && mkdir -m 1777 "$work/counters" || exit 1 # some tests run programs as other users
+build=${1:-} plain_flags=${GOFLAGS:-}
+work=$(mktemp -d) || exit 1
+trap 'rm -rf "$work"' EXIT
+chmod 755 "$work" # some tests run programs as other users
+go build -o "$work/testsum" ./scripts/testsum || exit 1
+case $build in
+plain) ;;
+invariants) export CGO_ENABLED=0 GOFLAGS="$plain_flags -tags=invariants" ;;
+race)
+	unset CGO_ENABLED # the detector needs cgo, and the programs that tests build stay static
+	# By default the detector maps new shadow memory for each large allocation, which costs more than clearing it.
+	export GORACE="atexit_sleep_ms=0 clear_shadow_mmap_threshold=$((32 << 20))"
+	flags=(-race) skip_slow=$long sets=(quick slow long s3)
 	;;
-*)
-	echo 'usage: scripts/test.sh plain|race|race-long|cover [PACKAGE...]' >&2
-	exit 2
+cover) # the tests, and the daemons, mounts and commands that they start, write their counters into one directory
+	mkdir -m 1777 "$work/counters" || exit 1
+	build_programs -coverpkg 'rfs/...'
+	export RFS_TEST_BIN=$work/bin
+	sets=(quick serial slow s3)
+	flags=(-coverpkg 'rfs/...' -skip "$counting|AllocateNothing" -exec "$isolate env GOCOVERDIR=$work/counters"
+		-args "-test.gocoverdir=$work/counters")
 	;;
+*) usage ;;
 esac
-go build -o /dev/null ./scripts/testsum || exit 1 # or both ends of the pipe would compile the standard library
-("$@"; exit $status) | go run ./scripts/testsum || status=1
-[ "$1" != cover ] || report_coverage || status=1
+(run "${@:2}"; exit $status) | "$work/testsum" || status=1
+[ "$build" != cover ] || report_coverage || status=1
 exit $status

@@ -48,7 +48,7 @@ if [ $# = 0 ]; then
 fi
 go build -o "$dir/test2json" cmd/test2json
 go list -tags rdma -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}} {{.Dir}}{{end}}' "$@" >"$dir/packages"
-while read -r pkg folder; do go test -tags rdma -c -o "$dir/${pkg//\//_}.test" "$folder"; done <"$dir/packages"
+while read -r pkg folder; do go test -vet=off -tags rdma -c -o "$dir/${pkg//\//_}.test" "$folder"; done <"$dir/packages"
 go build -o "$dir/testsum" ./scripts/testsum
 logs=${XDG_CACHE_HOME:-$HOME/.cache}/rfs/logs # those of failed tests outlive the guest
 mkdir -p "$logs"

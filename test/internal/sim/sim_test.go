@@ -73,7 +73,7 @@ func TestSeeds(t *testing.T) {
 		return
 	}
 	for _, b := range []bug{rashReader, earlyCommit, noFencing, rudeGuest, hastyAnswer, slowKernel, forgetfulWriter, nearWriter, twoOwners, earlyPurge, falseClaim, earlyFree, unsyncedCopy, hastySnapshot, earlyClear, lostBorder, wrongGroup} {
-		t.Run(string(b), func(t *testing.T) { testPlanted(t, bin, b) })
+		t.Run("planted "+string(b), func(t *testing.T) { testPlanted(t, bin, b) })
 	}
 }
 

@@ -1,0 +1,75 @@
+package main
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// limit is the time that a part may take on two cores with warm caches. A part that outgrows it must be split.
+const limit = 10 * time.Minute
+
+// seedWord stands in the command of a search, in the place of its first seed.
+const seedWord = "{seed}"
+
+// A part is a command for bash.
+type part struct {
+	name, command string
+	// rounds is above 0 for a search, which tries new inputs each time and so is never done. A call without a limit of
+	// time runs it so often.
+	rounds int
+}
+
+// lastRelease is N of the newest release 0.N.
+const lastRelease = 4
+
+// all returns the parts. Those whose names begin with "gate" are what .ci/run checks.
+func all() []part {
+	const sim = "make sim RELEASES=0 "
+	return slices.Concat(
+		[]part{
+			{name: "gate-lint", command: "make -k lint api"},
+			{name: "gate-quick", command: "make test RACE=1 PKG=quick"},
+			{name: "gate-slow", command: "make test INVARIANTS=1 PKG='serial slow s3 counts'"},
+			{name: "gate-sim", command: sim + "SEEDS=16 SIMFLAGS='-run TestSeeds -short'"},
+			{name: "gate-roce", command: "make test-rdma RIG=roce RDMA_PKG='./cgo/ibverbs ./verbs ./rdma'"},
+		},
+		numbered(1, lastRelease, part{name: "release", command: "make test RDMA= RELEASES={n} PKG='./test/internal/cluster -count 1'"}),
+		numbered(1, 5, part{name: "race", command: "make test RACE=1 PKG=slow:{n}/5"}),
+		[]part{
+			{name: "race-long", command: "make test RACE=1 PKG=long"},
+			{name: "race-s3", command: "make test RACE=1 PKG=s3"},
+			// These have the build that sites run: with RDMA and DPDK, and without the invariants.
+			{name: "plain-quick", command: "scripts/rig/deps.sh && make test PKG='quick serial s3 counts'"},
+			{name: "plain-slow", command: "scripts/rig/deps.sh && make test PKG=slow"},
+			{name: "soft-roce", command: "make test-rdma"},
+			{name: "dpdk", command: "make test-dpdk"},
+			{name: "slurm", command: "make test-slurm"},
+			{name: "site", command: "make test-site"},
+			{name: "s3", command: "make test-s3"},
+			{name: "fresh-root", command: "make test-fresh WHO=root"},
+			{name: "fresh-user", command: "make test-fresh WHO=user"},
+			{name: "packages-install", command: "make test-packages ONLY=install"},
+		},
+		numbered(2, lastRelease, part{name: "packages", command: "make test-packages ONLY={n}"}),
+		[]part{
+			{name: "planted-bugs", command: sim + "SIMFLAGS='-run TestSeeds/planted'"},
+			{name: "twin", command: "make twin SEEDS=25 FIRST={seed}", rounds: 20},
+			{name: "sim-today", command: sim + "SEEDS=50 FIRST={seed} SIMFLAGS='-run TestSeeds/today'", rounds: 20},
+		},
+		numbered(1, lastRelease, part{name: "sim-release", rounds: 5, // an eighth of SEEDS upgrade a release
+			command: "make sim RELEASES={n} SEEDS=200 FIRST={seed} SIMFLAGS='-run TestSeeds/release'"}),
+		numbered(1, 5, part{name: "seeds", command: "make test-seeds RDMA= SHARE={n}/5 SEED={seed}", rounds: 1}),
+		numbered(1, 2, part{name: "fuzz", command: "make fuzz FUZZ=10s SHARE={n}/2", rounds: 1}),
+	)
+}
+
+// numbered returns a copy of p for each number from first to last, which replaces {n} in its command.
+func numbered(first, last int, p part) (parts []part) {
+	for n := first; n <= last; n++ {
+		parts = append(parts, part{fmt.Sprint(p.name, "-", n), strings.ReplaceAll(p.command, "{n}", strconv.Itoa(n)), p.rounds})
+	}
+	return parts
+}
