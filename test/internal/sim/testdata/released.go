@@ -129,12 +129,12 @@ func (c *releasedConn) Call(ctx context.Context, op wire.Op, hdr []byte, src, ds
 	return rep, err
 }
 
-// A releasedFS adapts an earlier client to today's types. It fills in only the Inode of an Attr, since workers need no
-// more.
+// A releasedFS adapts an earlier client to today's types. It fills in only the Inode and Mode of an Attr, since workers
+// need no more.
 type releasedFS struct{ *releasedclient.FS }
 
 func releasedInode(a releasedmeta.Attr, err error) (attr.Attr, error) {
-	return attr.Attr{Inode: a.Inode}, err
+	return attr.Attr{Inode: a.Inode, Mode: a.Mode}, err
 }
 
 func (fs releasedFS) Open(ctx context.Context, ino rfs.InodeID, flags client.OpenFlags) (file, error) {
@@ -143,7 +143,7 @@ func (fs releasedFS) Open(ctx context.Context, ino rfs.InodeID, flags client.Ope
 
 func (fs releasedFS) Create(ctx context.Context, dir rfs.InodeID, name string, spec attr.CreateSpec, flags client.OpenFlags) (file, attr.Attr, error) {
 	f, a, err := fs.FS.Create(ctx, dir, name, releasedmeta.CreateSpec{Mode: spec.Mode, Excl: spec.Excl}, releasedclient.OpenFlags(flags))
-	return f, attr.Attr{Inode: a.Inode}, err
+	return f, attr.Attr{Inode: a.Inode, Mode: a.Mode}, err
 }
 
 func (fs releasedFS) Mkdir(ctx context.Context, dir rfs.InodeID, name string, mode, uid, gid uint32) (attr.Attr, error) {
