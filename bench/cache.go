@@ -116,11 +116,11 @@ func (o CacheOptions) epoch(ctx context.Context, s harness.System, step string) 
 	if err != nil {
 		return m, err
 	}
-	reads := harness.ClientReads()
+	reads := harness.OwnCounts().ClientReads
 	before, err1 := s.Usage()
 	m.Work, err = n.step(step)(ctx, dirs...)
 	after, err2 := s.Usage()
-	if m.Usage, m.Reads = after.Minus(before), harness.ClientReads()-reads; large {
+	if m.Usage, m.Reads = after.Minus(before), harness.OwnCounts().ClientReads-reads; large {
 		m.Bytes = m.Ops << 20
 	}
 	if err = errors.Join(err, err1, err2, s.Unmount()); err != nil {

@@ -17,6 +17,8 @@ type Counts struct {
 	Written  int64 `json:"written_bytes"` // by the targets, with parity
 	Stored   int64 `json:"stored_bytes"`  // raw space that is used on the targets
 	Compared int64 `json:"-"`             // stripes that returning targets have compared with their peers
+	// ClientReads are the answered Reads of clients, without those by which targets catch up with each other.
+	ClientReads int64 `json:"-"`
 }
 
 // CountsOf returns the sums so far, which are zero for other file systems than rfs. Most come from the metrics of this
@@ -41,26 +43,8 @@ func OwnCounts() (n Counts) {
 			for _, l := range m.GetLabel() {
 				label[l.GetName()] = l.GetValue()
 			}
-			n.add(f.GetName(), label, int64(m.GetCounter().GetValue()+m.GetGauge().GetValue()))
-		}
-	}
-	return n
-}
-
-// ClientReads returns how many READs of this process's clients the targets have answered. Counts.Reads also has those
-// by which the targets of an embedded cluster catch up with each other.
-func ClientReads() (n int64) {
-	families, _ := metrics.Registry.Gather() // returns partial results after an error
-	for _, f := range families {
-		if f.GetName() != "rfs_client_target_seconds" {
-			continue
-		}
-		for _, m := range f.GetMetric() {
-			for _, l := range m.GetLabel() {
-				if l.GetName() == "op" && l.GetValue() == wire.OpRead.String() {
-					n += int64(m.GetHistogram().GetSampleCount())
-				}
-			}
+			value := m.GetCounter().GetValue() + m.GetGauge().GetValue() + float64(m.GetHistogram().GetSampleCount())
+			n.add(f.GetName(), label, int64(value))
 		}
 	}
 	return n
@@ -85,6 +69,8 @@ func (n *Counts) add(metric string, label map[string]string, value int64) {
 		n.Stored += value
 	case metric == "rfs_resync_stripes_total":
 		n.Compared += value
+	case metric == "rfs_client_target_seconds" && label["op"] == wire.OpRead.String():
+		n.ClientReads += value
 	}
 }
 
@@ -93,6 +79,7 @@ func (n Counts) Since(m Counts) Counts {
 	return Counts{
 		n.Requests - m.Requests, n.Calls - m.Calls, n.Commands - m.Commands, n.Reads - m.Reads, n.Writes - m.Writes,
 		n.Fetched - m.Fetched, n.Written - m.Written, n.Stored - m.Stored, n.Compared - m.Compared,
+		n.ClientReads - m.ClientReads,
 	}
 }
 
