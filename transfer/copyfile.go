@@ -262,11 +262,8 @@ func (f *fileCopy) fillMarked(ctx context.Context, s *stream, out access.File) (
 // save syncs the part file and records its length. It works even after an interrupt, so that the next attempt can
 // resume there.
 func (f *fileCopy) save(ctx context.Context, out access.File, off int64) error {
-	if ctx.Err() != nil {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), saveTime)
-		defer cancel()
-	}
+	ctx, cancel := plan.ToCleanUp(ctx, saveTime)
+	defer cancel()
 	if err := out.Sync(ctx); err != nil {
 		return err
 	}

@@ -197,7 +197,7 @@ func (c *Copier) open(ctx context.Context, in *plan.Dir, name string, of *access
 
 // closeLate closes a file, even if ctx has been cancelled.
 func closeLate(ctx context.Context, f access.File) error {
-	ctx, cancel := plan.ToCleanUp(ctx)
+	ctx, cancel := plan.ToCleanUp(ctx, plan.CleanUpTime)
 	defer cancel()
 	return f.Close(ctx)
 }

@@ -50,7 +50,7 @@ func (p *Plan) Rename(ctx context.Context, s *Step, old string) error {
 
 // Discard removes a part file if it exists, even if ctx has been cancelled.
 func (s *Step) Discard(ctx context.Context, part string) {
-	ctx, cancel := ToCleanUp(ctx)
+	ctx, cancel := ToCleanUp(ctx, CleanUpTime)
 	defer cancel()
 	_ = s.To.Remove(ctx, part, s.Want.IsDir()) // the step has an error already
 }

@@ -249,7 +249,7 @@ func (p *Plan) lockAgain(ctx context.Context) {
 	}
 	for _, s := range slices.Backward(slices.Concat(levels(all)...)) {
 		if mode, _ := p.unlocked.LoadAndDelete(s); !s.Gone {
-			late, cancel := ToCleanUp(ctx)
+			late, cancel := ToCleanUp(ctx, CleanUpTime)
 			if err := s.To.Setattr(late, s.Dst(), attr.SetAttr{Mode: new(mode.(uint32))}); err != nil && !access.IsMissing(err) {
 				p.Done(ctx, s, err)
 			}
@@ -258,11 +258,14 @@ func (p *Plan) lockAgain(ctx context.Context) {
 	}
 }
 
+// CleanUpTime is enough for a cleanup that moves no data.
+const CleanUpTime = 5 * time.Second
+
 // ToCleanUp returns a context for a cleanup that must run even after an interrupt. It then has a timeout, because the
 // cluster may not answer.
-func ToCleanUp(ctx context.Context) (context.Context, context.CancelFunc) {
+func ToCleanUp(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
 	if ctx.Err() == nil {
 		return ctx, func() {}
 	}
-	return context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
+	return context.WithTimeout(context.WithoutCancel(ctx), timeout)
 }
