@@ -9,8 +9,9 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
-	"syscall"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"rfs/internal/base/pause"
 	"rfs/mount/mounttest"
@@ -81,26 +82,23 @@ func (m *machines) convertByHalves(released, today string) {
 	m.do("kill", "client", "TERM")
 	paused := make(chan error, len(halted))
 	for _, n := range halted {
-		go func() { paused <- m.pauseInConversion(n) }()
+		pid := m.pauseAtEachLogWrite(n)
+		go func() { paused <- m.stepIntoConversion(n, pid) }()
 	}
 	run(t, ".", released+"/rfs", "cluster", "upgrade")
 	mounttest.Eventually(t, "the conversions have begun", func() bool { return len(paused) == len(halted) })
 	for range halted {
 		mounttest.Check(t, <-paused)
 	}
-	half := 0
 	for _, n := range halted {
 		m.do("kill", n)
 		target := filepath.Join(dir, n, "target")
-		if heads, _ := filepath.Glob(target + "/segments/*.head"); len(heads) > 0 {
-			half++
+		if heads, _ := filepath.Glob(target + "/segments/*.head"); len(heads) == 0 {
+			t.Fatalf("%s has ended its conversion before the kill", n)
 		}
 		if was, is := m.checkStore(released, target), m.checkStore(today, target); is != was {
 			t.Errorf("%s has %+v, and the release finds %+v", n, is, was)
 		}
-	}
-	if t.Logf("%d stores are half converted", half); half == 0 {
-		t.Fatal("all conversions have ended before the kill")
 	}
 	m.restart(halted...)
 	m.awaitConversion()
@@ -128,21 +126,31 @@ func (m *machines) eachStripe(use func(f *os.File, mark []byte, off int64) error
 	mounttest.Check(m.t, errors.Join(f.Sync(), f.Close()))
 }
 
-// pauseInConversion pauses a daemon as soon as its store has logged the first step of the conversion. It sends the
-// signal itself, because the script would take too long.
-func (m *machines) pauseInConversion(node string) error {
-	text, err := os.ReadFile(filepath.Join(dir, "pid", node))
-	if err != nil {
-		return err
+// pauseAtEachLogWrite has the kernel send SIGSTOP to a daemon whenever its store writes to its log, which format 1 does
+// not have. So the conversion cannot run ahead of the test, however busy the machine is.
+func (m *machines) pauseAtEachLogWrite(node string) (pid int) {
+	pid, err := strconv.Atoi(strings.TrimSpace(run(m.t, dir, "cat", "pid/"+node)))
+	mounttest.Check(m.t, err)
+	logs, err := os.Open(mkdir(m.t, dir, node, "target/log"))
+	mounttest.Check(m.t, err)
+	m.t.Cleanup(func() { logs.Close() })
+	const eachWrite = 0x80000002 // DN_MULTISHOT and DN_MODIFY of fcntl(2)
+	for _, set := range [][2]int{{unix.F_SETOWN, pid}, {unix.F_SETSIG, int(unix.SIGSTOP)}, {unix.F_NOTIFY, eachWrite}} {
+		_, err := unix.FcntlInt(logs.Fd(), set[0], set[1])
+		mounttest.Check(m.t, err)
 	}
-	pid, err := strconv.Atoi(strings.TrimSpace(string(text)))
-	if err != nil {
-		return err
-	}
+	return pid
+}
+
+// stepIntoConversion lets such a daemon go on until it has logged the first step of the conversion.
+func (m *machines) stepIntoConversion(node string, pid int) error {
 	for pause.For(m.t.Context(), 2*time.Millisecond) {
-		log, _ := os.ReadFile(filepath.Join(dir, node, "target/log/1")) // format 1 has no log
+		log, _ := os.ReadFile(filepath.Join(dir, node, "target/log/1")) // there may be none yet
 		if bytes.Contains(log, []byte("mconverted")) {                  // the key of the conversion's position
-			return syscall.Kill(pid, syscall.SIGSTOP)
+			return nil
+		}
+		if err := unix.Kill(pid, unix.SIGCONT); err != nil {
+			return err
 		}
 	}
 	return m.t.Context().Err()
