@@ -150,7 +150,7 @@ twin: ## SEEDS (200) random scripts from seed FIRST (1) on real mounts and on a 
 	CGO_ENABLED=0 go test -count 1 -vet=off -v -timeout $$((15 + $(SEEDS)))m ./test/internal/twin -run TestTwin -seed $(FIRST) -seeds $(SEEDS)
 
 unit: ## make test with the race detector and all earlier releases
-	@$(MAKE) --no-print-directory test RACE=1 RELEASES=1,2,3,4
+	@$(MAKE) --no-print-directory test RACE=1 RELEASES=all
 	@$(MAKE) --no-print-directory test INVARIANTS=1 PKG='serial counts'
 
 fuzz: ## feed each fuzz target FUZZ inputs (3000x), or for a time (FUZZ=30s); SHARE=1/2 for half of the packages

@@ -16,4 +16,4 @@ jobs:
         with:
           go-version-file: go.mod
           cache-dependency-path: "**/go.sum"
-      - run: .ci/run
+      - run: sudo --preserve-env env "PATH=$PATH" .ci/run

@@ -28,6 +28,7 @@ const lastRelease = 4
 // all returns the parts. Those whose names begin with "gate" are what .ci/run checks.
 func all() []part {
 	const sim = "make sim RELEASES=0 "
+	const upgrades = `PKG='./test/internal/cluster -count 1 -run "Upgrade|Stay"'`
 	return slices.Concat(
 		[]part{
 			{name: "gate-lint", command: "make -k lint api"},
@@ -36,7 +37,13 @@ func all() []part {
 			{name: "gate-sim", command: sim + "SEEDS=16 SIMFLAGS='-run TestSeeds -short'"},
 			{name: "gate-roce", command: "make test-rdma RIG=roce RDMA_PKG='./cgo/ibverbs ./verbs ./rdma'"},
 		},
-		numbered(1, lastRelease, part{name: "release", command: "make test RDMA= RELEASES={n} PKG='./test/internal/cluster -count 1'"}),
+		[]part{
+			{name: "release-1", command: "make test RDMA= RELEASES=1 " + upgrades},
+			{name: "release-2", command: "make test RDMA= RELEASES=2 " + upgrades},
+			// This cluster has the files of three releases, so it also gets the faults and the real programs.
+			{name: "release-3", command: "make test RDMA= RELEASES=3 PKG='./test/internal/cluster -count 1'"},
+		},
+		numbered(4, lastRelease, part{name: "release", command: "make test RDMA= RELEASES={n} " + upgrades}),
 		numbered(1, 5, part{name: "race", command: "make test RACE=1 PKG=slow:{n}/5"}),
 		[]part{
 			{name: "race-long", command: "make test RACE=1 PKG=long"},

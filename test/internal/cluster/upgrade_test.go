@@ -67,7 +67,7 @@ func tries(release int) bool {
 func needReleased(t *testing.T, oneOf ...int) {
 	t.Helper()
 	if !slices.ContainsFunc(oneOf, tries) {
-		t.Skip("an earlier release needs its number in RFS_TEST_RELEASES, root and the history (git fetch --unshallow)")
+		t.Skip("release 0.N needs `make test RELEASES=N`, root and the history (git fetch --unshallow)")
 	}
 }
 

@@ -1,10 +1,11 @@
 // Package earlier lists the earlier releases, and says which of them the tests try. Release 0.N has the number N.
 //
-// The variable RFS_TEST_RELEASES selects them: "0" is none, and a list such as "3" or "1,2" is these. Without it, tests
-// try all.
+// The variable RFS_TEST_RELEASES selects them: "0" is none, and a list such as "3" or "1,2" is these. The default is
+// "all".
 package earlier
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 	"slices"
@@ -19,15 +20,15 @@ var Versions = []placement.Version{placement.Version1, placement.Version2, place
 
 // Selected returns the numbers of the releases to try, in ascending order.
 func Selected() (numbers []int, _ error) {
-	list := os.Getenv("RFS_TEST_RELEASES")
+	list := cmp.Or(os.Getenv("RFS_TEST_RELEASES"), "all")
 	words := strings.Split(list, ",")
 	for n := 1; n <= len(Versions); n++ {
-		if list == "" || slices.Contains(words, strconv.Itoa(n)) {
+		if list == "all" || slices.Contains(words, strconv.Itoa(n)) {
 			numbers = append(numbers, n)
 		}
 	}
-	if list != "" && list != "0" && len(numbers) != len(words) {
-		return nil, fmt.Errorf("RFS_TEST_RELEASES=%s: want 0, or different numbers from 1 to %d with commas between",
+	if list != "all" && list != "0" && len(numbers) != len(words) {
+		return nil, fmt.Errorf("RFS_TEST_RELEASES=%s: want 0, all, or different numbers from 1 to %d with commas between",
 			list, len(Versions))
 	}
 	return numbers, nil

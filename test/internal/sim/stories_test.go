@@ -50,8 +50,8 @@ func tellSeed(t *testing.T, seed uint64, born placement.Version, script func(s *
 	})
 }
 
-// variants returns the variants of a story that run. Under the race detector, where each takes seconds, that is the first one.
-// `make test` and `make sim` run all.
+// variants returns the variants of a story that run. With the invariants or the race detector, where each takes
+// seconds, that is the first one. `make test` and `make sim` run all.
 func variants[T any](all ...T) []T {
 	if invariants.Enabled {
 		return all[:1]
