@@ -36,7 +36,8 @@ func defaultSources() (dirs []string) {
 	return append(dirs, "/usr/share/doc", "/usr/bin")
 }
 
-// firstUsable returns the first tree with files that the user may read. It lists only those, up to maxBytes.
+// firstUsable returns the first tree with files that the user may read. It lists only those, up to maxBytes. It
+// passes over a tree that is far smaller, such as what an image has left of its documentation.
 func firstUsable(dirs []string, maxBytes int64) (*bench.Tree, error) {
 	for _, dir := range dirs {
 		t, err := bench.Scan(dir)
@@ -51,7 +52,7 @@ func firstUsable(dirs []string, maxBytes int64) (*bench.Tree, error) {
 			t.Bytes += f.Size
 			return false
 		})
-		if len(t.Files) > 0 {
+		if len(t.Files) > 0 && t.Bytes >= maxBytes/256 {
 			return t, nil
 		}
 	}
