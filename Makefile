@@ -23,7 +23,7 @@ SHELL := /bin/bash
 # The commit comes from git here, once, so that a build does not depend on what git
 # thinks of the owner of the tree. With -trimpath all builds, and all checkouts, share the compiled packages.
 # The compiler takes a fifth less time if it collects its garbage less often.
-export GOFLAGS := $(GOFLAGS) -buildvcs=false -trimpath "-toolexec=env GOGC=400 GOMEMLIMIT=1500MiB"
+export GOFLAGS := "-toolexec=env GOGC=400 GOMEMLIMIT=1500MiB" $(GOFLAGS) -buildvcs=false -trimpath
 LDFLAGS := -s -w -X rfs/internal/version.version=$(VERSION) -X rfs/internal/version.commit=$(COMMIT)
 
 # The S3 gateway is a module of its own, so that the other programs do not depend on its libraries.
@@ -46,7 +46,7 @@ PARALLEL ?= 3
 
 # The tests are built with the same settings as the programs, so that no package is compiled twice.
 comma    := ,
-BUILD_ENV = CGO_ENABLED=$(if $(RDMA),1,0) GOFLAGS='$(GOFLAGS) -tags=$(subst $() ,$(comma),$(strip $(RDMA) $(DPDK) $(TAGS)))'
+BUILD_ENV = CGO_ENABLED=$(if $(RDMA),1,0) GOFLAGS="$$GOFLAGS -tags=$(subst $() ,$(comma),$(strip $(RDMA) $(DPDK) $(TAGS)))"
 TEST      = RFS_TEST_PARALLEL=$(PARALLEL) RFS_TEST_TIMEOUT=$(TIMEOUT) RFS_TEST_RELEASES=$(or $(RELEASES),0) scripts/test.sh
 CHECKED   = $(if $(filter 1,$(RACE)),race,$(if $(filter 1,$(INVARIANTS)),invariants))
 

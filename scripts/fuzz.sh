@@ -13,7 +13,7 @@ trap 'rm -r "$tmp"' EXIT
 over() { grep -qx '    context deadline exceeded' "$tmp/out" && ! grep -qi 'failing input\|failure while' "$tmp/out"; }
 
 dirs=$(git grep -lE '^func Fuzz' -- '*_test.go' | xargs -n 1 dirname | sort -u | split -n "r/${2:-1/1}")
-for dir in $dirs; do
+for dir in ${dirs:?this share has no package}; do
 	cd "$root/$dir"
 	CGO_ENABLED=0 go test -c -vet=off -gcflags='rfs/...=-d=libfuzzer' -o "$tmp/test" .
 	for name in $(sed -nE 's/^func (Fuzz[A-Za-z0-9_]+).*/\1/p' ./*_test.go); do

@@ -88,7 +88,7 @@ run_set() {
 	quick) packages=$(quick_packages) && gotest . -skip "$counting" $packages ;;
 	serial) gotest . -skip "$counting" "${serial[@]}" ;;
 	slow | slow:*) packages=$(printf '%s\n' "${slow[@]}" | split -n "r/$share") && with_programs -skip "$skip_slow" $packages ;;
-	s3) gotest s3 ./... ;;
+	s3) gotest s3 -count 1 ./... ;;
 	counts)
 		local flags=()
 		CGO_ENABLED=${CGO_ENABLED:-0} GOFLAGS=$plain_flags gotest . -p 1 -count 1 -run "$counting" "${counting_packages[@]}"

@@ -39,6 +39,9 @@ func due(parts []part, l ledger, head commit, full bool) []part {
 		if ran[p] = r.Passed.Ended; r.Failed.happened() {
 			ran[p] = r.Failed.Ended
 		}
+		if ran[p].After(time.Now()) { // the clock was wrong
+			delete(ran, p)
+		}
 		if p.rounds > 0 || r.Failed.happened() || !r.Passed.Commit.is(head) {
 			first = append(first, p)
 		}

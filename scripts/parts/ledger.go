@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"time"
 )
 
@@ -70,14 +71,24 @@ func (l ledger) read(name string) (r record) {
 	return r
 }
 
+// lock keeps other calls from running a part until the file is closed. The slower one would overwrite a failure.
+func (l ledger) lock(name string) (*os.File, error) {
+	f, err := os.Create(l.path(name + ".lock"))
+	if err != nil {
+		return nil, err
+	}
+	if err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); errors.Is(err, syscall.EWOULDBLOCK) {
+		f.Close()
+		return nil, errors.New("another call is running this part: wait for it, or set XDG_STATE_HOME")
+	}
+	return f, nil // also on a file system without locks
+}
+
+// write replaces a record in place. So a full disk leaves a damaged record, and not one that still says "passed".
 func (l ledger) write(name string, r record) error {
 	b, err := json.Marshal(r)
 	if err != nil {
 		return err
 	}
-	next := l.path(fmt.Sprintf("%s.%d", name, os.Getpid()))
-	if err := os.WriteFile(next, b, 0o644); err != nil {
-		return errors.Join(err, os.Remove(next))
-	}
-	return os.Rename(next, l.path(name+".json"))
+	return os.WriteFile(l.path(name+".json"), b, 0o644)
 }

@@ -38,12 +38,12 @@ func all() []part {
 			{name: "gate-roce", command: "make test-rdma RIG=roce RDMA_PKG='./cgo/ibverbs ./verbs ./rdma'"},
 		},
 		[]part{
-			{name: "release-1", command: "make test RDMA= RELEASES=1 " + upgrades},
-			{name: "release-2", command: "make test RDMA= RELEASES=2 " + upgrades},
+			{name: "release-1", command: "make test RACE=1 RELEASES=1 " + upgrades},
+			{name: "release-2", command: "make test RACE=1 RELEASES=2 " + upgrades},
 			// This cluster has the files of three releases, so it also gets the faults and the real programs.
-			{name: "release-3", command: "make test RDMA= RELEASES=3 PKG='./test/internal/cluster -count 1'"},
+			{name: "release-3", command: "make test RACE=1 RELEASES=3 PKG='./test/internal/cluster -count 1'"},
 		},
-		numbered(4, lastRelease, part{name: "release", command: "make test RDMA= RELEASES={n} " + upgrades}),
+		numbered(4, lastRelease, part{name: "release", command: "make test RACE=1 RELEASES={n} " + upgrades}),
 		numbered(1, 5, part{name: "race", command: "make test RACE=1 PKG=slow:{n}/5"}),
 		[]part{
 			{name: "race-long", command: "make test RACE=1 PKG=long"},

@@ -17,6 +17,7 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
+	"slices"
 	"syscall"
 
 	"rfs/internal/base/when"
@@ -39,8 +40,11 @@ func main() {
 	exitOn(err, 2)
 	r.ledger, err = openLedger()
 	exitOn(err, 2)
+	if budget > 0 && os.Geteuid() != 0 {
+		exitOn(errors.New("without root the parts would skip many tests: use sudo, or `make test`"), 2)
+	}
 
-	ctx, _ := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
+	ctx := untilSignal()
 	if flag.NArg() > 0 && budget == unlimited {
 		err = r.runAll(ctx, parts, budget)
 	} else if budget > 0 {
@@ -49,6 +53,18 @@ func main() {
 	err = errors.Join(err, r.report(os.Stdout, parts, *asJSON))
 	exitOn(context.Cause(ctx), 130)
 	exitOn(err, 1)
+}
+
+// untilSignal returns a context that the first signal ends. The running part can then still print while it cleans up.
+// The second signal ends this process.
+func untilSignal() context.Context {
+	signals := slices.DeleteFunc([]os.Signal{syscall.SIGINT, syscall.SIGHUP}, signal.Ignored) // by nohup, for example
+	ctx, stop := signal.NotifyContext(context.Background(), append(signals, syscall.SIGTERM)...)
+	context.AfterFunc(ctx, func() {
+		stop()
+		fmt.Fprintf(os.Stderr, "parts: waiting for the end of the part, in process group %d\n", syscall.Getpgrp())
+	})
+	return ctx
 }
 
 func exitOn(err error, status int) {

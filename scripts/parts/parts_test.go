@@ -76,7 +76,7 @@ func TestALaterCallGoesOn(t *testing.T) {
 	if err := s.runs("b", limit, parts...); err == nil {
 		t.Error("a call has passed, although its part has failed")
 	}
-	s.shows(`\na +\w{10} +0 .* passed\nb +- .* FAILED\nc +- .* never run\n.*\nb failed at .*b.log.*\n.*false\n`, parts...)
+	s.shows(`\na +\w{10} +0 .* passed\nb +- .* FAILED\nc +- .* never run\n.*\nb failed at .*b.failed.log.*\n.*false\n`, parts...)
 	s.runs("c", limit, parts...)
 	s.runs("b", unlimited, parts...)
 	s.sh(newCommit)
@@ -132,6 +132,28 @@ func TestInterruptsAndDamageLeaveAPartDue(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.runs("a", unlimited, p)
+}
+
+func TestOneCallAtATimeRunsAPart(t *testing.T) {
+	s := newStory(t)
+	lock, err := s.ledger.lock("a")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer lock.Close()
+	if s.runs("b", unlimited, saying("a", ""), saying("b", "")) == nil {
+		t.Error("the call has passed without one of its parts")
+	}
+}
+
+func TestARecordFromTheFutureStarvesNoPart(t *testing.T) {
+	s, a, b := newStory(t), saying("a", ""), saying("b", "")
+	s.runs("a", unlimited, a)
+	if err := s.ledger.write("b", record{Passed: result{Ended: time.Now().AddDate(1, 0, 0)}}); err != nil {
+		t.Fatal(err)
+	}
+	s.sh(newCommit)
+	s.runs("b a", unlimited, a, b)
 }
 
 func TestNames(t *testing.T) {

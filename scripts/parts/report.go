@@ -48,6 +48,8 @@ func (r record) state(head commit) string {
 		return "never run"
 	case r.Passed.Commit != head:
 		return "stale"
+	case !r.Passed.Commit.is(head):
+		return "passed, but not for a commit"
 	case r.Passed.took() > limit:
 		return "passed, but took too long"
 	}

@@ -31,19 +31,19 @@ func (r runner) runAll(ctx context.Context, parts []part, budget time.Duration) 
 		if ctx.Err() != nil || slices.Contains(failed, p.name) {
 			continue
 		}
-		if r.ledger.read(p.name).expected() > budget {
-			left = append(left, p.name)
+		if needs := r.ledger.read(p.name).expected(); needs > budget {
+			left = append(left, fmt.Sprintf("%s (%v)", p.name, needs))
 			continue
 		}
 		began := time.Now()
-		if err := r.run(ctx, p); err != nil {
+		if err := r.run(ctx, p); err != nil && ctx.Err() == nil {
 			fmt.Fprintf(r.out, "== %s FAILED: %v\n", p.name, err)
 			failed = append(failed, p.name)
 		}
 		budget -= time.Since(began)
 	}
 	if len(left) > 0 {
-		fmt.Fprintln(r.out, "These parts did not fit, and wait for a later call:", strings.Join(left, " "))
+		fmt.Fprintln(r.out, "These parts did not fit, and wait for a later call:", strings.Join(left, ", "))
 	}
 	if len(failed) > 0 {
 		return fmt.Errorf("FAILED: %s", strings.Join(failed, " "))
@@ -53,10 +53,15 @@ func (r runner) runAll(ctx context.Context, parts []part, budget time.Duration) 
 
 // run runs a part. An interrupted run leaves the record as it was.
 func (r runner) run(ctx context.Context, p part) error {
+	lock, err := r.ledger.lock(p.name)
+	if err != nil {
+		return err
+	}
+	defer lock.Close()
 	rec, began := r.ledger.read(p.name), time.Now()
 	res := result{Commit: r.commit(), Command: p.withSeed(rec.Failed), Log: r.ledger.path(p.name + ".log")}
 	fmt.Fprintf(r.out, "== %s: %s\n", p.name, res.Command)
-	err := r.execute(res.Command, res.Log)
+	err = r.execute(res.Command, res.Log)
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
@@ -64,10 +69,12 @@ func (r runner) run(ctx context.Context, p part) error {
 	if r.commit() != res.Commit {
 		res.Commit = commit(res.Commit.hash() + changed)
 	}
-	if rec.Failed = res; err == nil {
-		rec = record{Passed: res}
+	if err == nil {
+		return r.ledger.write(p.name, record{Passed: res})
 	}
-	return errors.Join(err, r.ledger.write(p.name, rec))
+	rec.Failed = res
+	rec.Failed.Log = r.ledger.path(p.name + ".failed.log") // it outlives a run that passes by luck
+	return errors.Join(err, os.Rename(res.Log, rec.Failed.Log), r.ledger.write(p.name, rec))
 }
 
 // withSeed returns the part's command with a new seed. A search that has failed keeps its seed until it passes, or new
@@ -85,7 +92,7 @@ func (p part) withSeed(failed result) string {
 }
 
 // narrowing has the variables with which a part would check less, or something else, than its record says.
-const narrowing = "PKG RACE INVARIANTS RELEASES RFS_TEST_RELEASES RFS_TEST_BIN FIRST ONLY RDMA_PKG RIG_RUN"
+const narrowing = "GOFLAGS TAGS PKG RACE INVARIANTS RELEASES FIRST ONLY RDMA_PKG RIG RIG_RUN RFS_POSIX_DIR ${!RFS_TEST_@}"
 
 // execute runs a command as if it was typed. The command stays in this process group, so that Ctrl-C and the end of
 // .ci/run reach all of its processes.

@@ -147,10 +147,10 @@ func (s *summary) failure(n name) string {
 			own.WriteString(l)
 		}
 	}
-	if logged.Len() > 0 {
-		own.WriteString(testlogs.KeepText(n.pkg+" "+n.test, logged.String()))
+	if strings.Count(logged.String(), "\n") < 8 { // so few lines bury nothing, and may be a part of the test's message
+		return own.String() + logged.String()
 	}
-	return own.String()
+	return own.String() + testlogs.KeepText(n.pkg+" "+n.test, logged.String())
 }
 
 var logLine = regexp.MustCompile(`\.go:\d+: (.+)`)

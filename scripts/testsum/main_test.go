@@ -52,7 +52,7 @@ go: a word of the go command
 func TestTheCauseComesFirst(t *testing.T) {
 	cache := t.TempDir()
 	t.Setenv("XDG_CACHE_HOME", cache)
-	const logged = "time=2026-01-01T00:00:00Z level=INFO msg=serving\n"
+	logged := strings.Repeat("time=2026-01-01T00:00:00Z level=INFO msg=serving\n", 200)
 	var out strings.Builder
 	s := newSummary()
 	for _, text := range []string{"=== RUN   TestA\n", logged[:40], logged[40:], "    a_test.go:3: want 1\n"} {

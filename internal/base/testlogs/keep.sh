@@ -13,7 +13,7 @@ shift
 for file; do [ ! -s "$file" ] || cp -r --backup=numbered -- "$file" "$dir/"; done
 cd "$dir"
 echo "The logs are in $dir: $(ls | paste -sd ' ')"
-grep -raHE '^(panic|fatal error): |level=(WARN|ERROR)' | sort -s -t : -k 2 -b | awk '
+grep -raHE '^(panic|fatal error): |(level=|:[0-9]{2} )(WARN|ERROR) ' | sort -s -t : -k 2 -b | awk '
 	/:(panic|fatal error): / { print; next }
 	{ last[++n] = $0 }
 	END { for (i = n > 8 ? n - 7 : 1; i <= n; i++) print last[i] }' | cut -c 1-300 || true

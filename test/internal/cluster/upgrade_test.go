@@ -66,8 +66,13 @@ func tries(release int) bool {
 // needReleased skips a test unless one of the releases is tried.
 func needReleased(t *testing.T, oneOf ...int) {
 	t.Helper()
-	if !slices.ContainsFunc(oneOf, tries) {
-		t.Skip("release 0.N needs `make test RELEASES=N`, root and the history (git fetch --unshallow)")
+	const why = "release 0.N needs `make test RELEASES=N`, root and the history (git fetch --unshallow)"
+	switch {
+	case slices.ContainsFunc(oneOf, tries):
+	case slices.ContainsFunc(oneOf, earlier.Demanded):
+		t.Fatal(why)
+	default:
+		t.Skip(why)
 	}
 }
 

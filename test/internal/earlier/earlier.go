@@ -33,3 +33,9 @@ func Selected() (numbers []int, _ error) {
 	}
 	return numbers, nil
 }
+
+// Demanded reports whether RFS_TEST_RELEASES asks for a release. A test that cannot try it must then fail, not skip.
+func Demanded(release int) bool {
+	numbers, _ := Selected()
+	return os.Getenv("RFS_TEST_RELEASES") != "" && slices.Contains(numbers, release)
+}

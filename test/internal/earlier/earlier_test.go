@@ -12,7 +12,7 @@ func TestSelected(t *testing.T) {
 			t.Errorf("%q selects %v, want %v: %v", list, got, want, err)
 		}
 	}
-	for _, list := range []string{"99", "0.3", "1,", "0,1", "all"} {
+	for _, list := range []string{"99", "0.3", "1,", "0,1", "any"} {
 		t.Setenv("RFS_TEST_RELEASES", list)
 		if got, err := Selected(); err == nil {
 			t.Errorf("%q selects %v, want an error", list, got)

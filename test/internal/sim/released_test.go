@@ -31,7 +31,7 @@ func selectedReleases(t *testing.T) []int {
 func addReleases(t *testing.T, dir string, overlay map[string]string) bool {
 	for _, n := range selectedReleases(t) {
 		out, err := exec.CommandContext(t.Context(), "../../../scripts/released.sh", "source", fmt.Sprint(n)).Output()
-		if exit := new(exec.ExitError); errors.As(err, &exit) && exit.ExitCode() == 3 {
+		if exit := new(exec.ExitError); errors.As(err, &exit) && exit.ExitCode() == 3 && !earlier.Demanded(n) {
 			t.Logf("clusters cannot begin with an earlier release: %s", exit.Stderr)
 			return false
 		}

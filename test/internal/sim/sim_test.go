@@ -66,6 +66,11 @@ func TestSeeds(t *testing.T) {
 		testAll(t, bin, *seedsFlag, "-scheme="+*schemeFlag)
 		return
 	}
+	defer func() {
+		if searches == 0 {
+			t.Error("no seed has run: -run and -short leave no subtest with a search")
+		}
+	}()
 	t.Run("today", func(t *testing.T) { testAll(t, bin, *seedsFlag) })
 	t.Run("replay", func(t *testing.T) { testReplay(t, bin) })
 	testReleases(t, bin, hasReleased)
@@ -99,8 +104,12 @@ func testPlanted(t *testing.T, bin string, b bug) {
 	t.Logf("found by seed %d", found)
 }
 
+// searches counts the calls of search.
+var searches int
+
 // search runs n seeds, and calls failed with each that fails and with its output, one at a time. It ends early when failed returns false.
 func search(t *testing.T, bin string, first, n int, flags []string, failed func(seed int, why string) (goOn bool)) {
+	searches++
 	seeds := make(chan int)
 	var mu sync.Mutex
 	var ended atomic.Bool
