@@ -54,11 +54,11 @@ export root cache lend
 unshare --mount --pid --fork --kill-child --propagation private bash -euc '
 	mount --bind "$root" "$root"
 	share "$(go env GOROOT)" /usr/local/go
-	share "$cache/logs" /root/.cache/rfs/logs
+	share "$cache/logs" ~root/.cache/rfs/logs
 	if [ -n "$lend" ]; then
-		share "$(go env GOMODCACHE)" /root/go/pkg/mod
-		share "$(go env GOCACHE)" /root/.cache/go-build
-		share "$cache" /root/.cache/rfs
+		share "$(go env GOMODCACHE)" ~root/go/pkg/mod
+		share "$(go env GOCACHE)" ~root/.cache/go-build
+		share "$cache" ~root/.cache/rfs
 	fi
 	proxy=$(go env GOPROXY) sums=$(go env GOSUMDB)
 	mount -t proc proc "$root/proc"
