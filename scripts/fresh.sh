@@ -38,6 +38,7 @@ else
 	tar -C "$root" -cf "$base.$$" . && mv "$base.$$" "$base"
 fi
 echo force-unsafe-io >"$root/etc/dpkg/dpkg.cfg.d/fresh" # no sync of each file: the system is gone soon
+ln -sf ../proc/self/mounts "$root/etc/mtab"             # a boot would make it, and fusermount3 needs it
 cp -r /etc/apt/. "$root/etc/apt/"
 find "$root/etc/apt/sources.list.d" -type f -exec grep -L "$mirror" {} + | xargs -r rm -f || true
 cp /etc/resolv.conf /etc/hosts "$root/etc/"
