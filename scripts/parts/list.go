@@ -28,6 +28,7 @@ const lastRelease = 4
 // all returns the parts. Those whose names begin with "gate" are what .ci/run checks.
 func all() []part {
 	const sim = "make sim RELEASES=0 "
+	const allButSlow = "PKG='quick serial s3 counts'"
 	const upgrades = `PKG='./test/internal/cluster -count 1 -run "Upgrade|Stay"'`
 	return slices.Concat(
 		[]part{
@@ -49,15 +50,17 @@ func all() []part {
 			{name: "race-long", command: "make test RACE=1 PKG=long"},
 			{name: "race-s3", command: "make test RACE=1 PKG=s3"},
 			// These have the build that sites run: with RDMA and DPDK, and without the invariants.
-			{name: "plain-quick", command: "scripts/rig/deps.sh && make test PKG='quick serial s3 counts'"},
+			{name: "plain-quick", command: "scripts/rig/deps.sh && make test " + allButSlow},
 			{name: "plain-slow", command: "scripts/rig/deps.sh && make test PKG=slow"},
 			{name: "soft-roce", command: "make test-rdma"},
 			{name: "dpdk", command: "make test-dpdk"},
 			{name: "slurm", command: "make test-slurm"},
 			{name: "site", command: "make test-site"},
 			{name: "s3", command: "make test-s3"},
-			{name: "fresh-root", command: "make test-fresh WHO=root"},
-			{name: "fresh-user", command: "make test-fresh WHO=user"},
+			{name: "fresh-root-quick", command: "make test-fresh WHO=root " + allButSlow},
+			{name: "fresh-root-slow", command: "make test-fresh WHO=root PKG=slow"},
+			{name: "fresh-user-quick", command: "make test-fresh WHO=user " + allButSlow},
+			{name: "fresh-user-slow", command: "make test-fresh WHO=user PKG=slow"},
 			{name: "packages-install", command: "make test-packages ONLY=install"},
 		},
 		numbered(2, lastRelease, part{name: "packages", command: "make test-packages ONLY={n}"}),
@@ -76,7 +79,8 @@ func all() []part {
 // numbered returns a copy of p for each number from first to last, which replaces {n} in its command.
 func numbered(first, last int, p part) (parts []part) {
 	for n := first; n <= last; n++ {
-		parts = append(parts, part{fmt.Sprint(p.name, "-", n), strings.ReplaceAll(p.command, "{n}", strconv.Itoa(n)), p.rounds})
+		command := strings.ReplaceAll(p.command, "{n}", strconv.Itoa(n))
+		parts = append(parts, part{fmt.Sprint(p.name, "-", n), command, p.rounds})
 	}
 	return parts
 }
