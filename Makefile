@@ -151,7 +151,6 @@ twin: ## SEEDS (200) random scripts from seed FIRST (1) on real mounts and on a 
 
 unit: ## make test with the race detector and all earlier releases
 	@$(MAKE) --no-print-directory test RACE=1 RELEASES=all
-	@$(MAKE) --no-print-directory test INVARIANTS=1 PKG='serial counts'
 
 fuzz: ## feed each fuzz target FUZZ inputs (3000x), or for a time (FUZZ=30s); SHARE=1/2 for half of the packages
 	scripts/fuzz.sh $(FUZZ) $(SHARE)

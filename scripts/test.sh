@@ -17,7 +17,7 @@ cd "$(dirname "$0")/.." || exit 1
 slow=(rfs/test/internal/cluster rfs/client rfs/mount rfs/cmd/rfs rfs/node rfs/test/internal/twin rfs/bench/command
 	rfs/test/internal/sim rfs/raftmeta/internal/dircache rfs/fsck rfs/cmd/rfsd rfs/chunkstore rfs/rfsclient rfs/server
 	rfs/raftmeta/replica rfs/transfer)
-# The race detector would find nothing in these, and make them ten times slower.
+# The race detector would find nothing in these, and make them ten times slower. They get only the invariants.
 serial=(rfs/raftmeta/state rfs/librfs/test rfs/placement rfs/raftmeta/codec rfs/client/internal/stripebuf
 	rfs/erasure rfs/test/internal/archtest)
 # The invariants, the race detector and the coverage counters would add their own allocations to these tests' counts.
@@ -86,7 +86,10 @@ run_set() {
 	[[ $1 != *:* ]] || share=${1#*:}
 	case $1 in
 	quick) packages=$(quick_packages) && gotest . -skip "$counting" $packages ;;
-	serial) gotest . -skip "$counting" "${serial[@]}" ;;
+	serial)
+		[ "$build" != race ] || { local flags=(-tags invariants) && local -x CGO_ENABLED=0; }
+		gotest . -skip "$counting" "${serial[@]}"
+		;;
 	slow | slow:*) packages=$(printf '%s\n' "${slow[@]}" | split -n "r/$share") && with_programs -skip "$skip_slow" $packages ;;
 	s3) gotest s3 -count 1 ./... ;;
 	counts)
@@ -142,7 +145,7 @@ race)
 	unset CGO_ENABLED # the detector needs cgo, and the programs that tests build stay static
 	# By default the detector maps new shadow memory for each large allocation, which costs more than clearing it.
 	export GORACE="atexit_sleep_ms=0 clear_shadow_mmap_threshold=$((32 << 20))"
-	flags=(-race) skip_slow=$long sets=(quick slow long s3)
+	flags=(-race) skip_slow=$long sets=(quick serial slow long s3 counts)
 	;;
 cover) # the tests, and the daemons, mounts and commands that they start, write their counters into one directory
 	mkdir -m 1777 "$work/counters" || exit 1
