@@ -30,8 +30,10 @@ const (
 	Version7 Version = 7
 	// Version8 lets the targets convert their stores to format 2, and adds the messages between them that build on it.
 	Version8 Version = 8
+	// Version9 records which members of a slot have all synced writes, and which targets the admin has declared lost.
+	Version9 Version = 9
 	// Newest is the highest version that this program understands.
-	Newest = Version8
+	Newest = Version9
 )
 
 // Has reports whether the cluster has reached version v.

@@ -44,16 +44,7 @@ func shortSlots(t rfs.TargetID, all ...*placement.Map) map[peer.SlotRef]bool {
 	short := map[peer.SlotRef]bool{}
 	for _, m := range all {
 		for sl := range peer.All(m) {
-			if !sl.Names(t) {
-				continue
-			}
-			whole := 0
-			for i := range sl.Members {
-				if m.Whole(sl.Slot, i) {
-					whole++
-				}
-			}
-			if whole < int(sl.Pool.Scheme.K) {
+			if sl.Names(t) && !m.CanSync(sl.Pool, sl.Slot) {
 				short[sl.Ref()] = true
 			}
 		}

@@ -4834,6 +4834,7 @@ type DrainTarget struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Target        []byte                 `protobuf:"bytes,1,opt,name=target,proto3" json:"target,omitempty"`
 	Undo          bool                   `protobuf:"varint,2,opt,name=undo,proto3" json:"undo,omitempty"`
+	Lost          bool                   `protobuf:"varint,3,opt,name=lost,proto3" json:"lost,omitempty"` // the target is down, and no slot is to wait for it; since version 9
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4878,6 +4879,13 @@ func (x *DrainTarget) GetTarget() []byte {
 func (x *DrainTarget) GetUndo() bool {
 	if x != nil {
 		return x.Undo
+	}
+	return false
+}
+
+func (x *DrainTarget) GetLost() bool {
+	if x != nil {
+		return x.Lost
 	}
 	return false
 }
@@ -10660,6 +10668,7 @@ type ReplicaStatus struct {
 	Domain         string                 `protobuf:"bytes,43,opt,name=domain,proto3" json:"domain,omitempty"`                              // the failure domain of its host; since version 8
 	Load           uint32                 `protobuf:"varint,44,opt,name=load,proto3" json:"load,omitempty"`                                 // on the leader: log entries a second; since version 8
 	Borders        []*Borders             `protobuf:"bytes,45,rep,name=borders,proto3" json:"borders,omitempty"`                            // one for each of Status.borders_into
+	Scrub          []byte                 `protobuf:"bytes,46,opt,name=scrub,proto3" json:"scrub,omitempty"`                                // what the replica has found in its own state, for the other replicas
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -10928,6 +10937,13 @@ func (x *ReplicaStatus) GetLoad() uint32 {
 func (x *ReplicaStatus) GetBorders() []*Borders {
 	if x != nil {
 		return x.Borders
+	}
+	return nil
+}
+
+func (x *ReplicaStatus) GetScrub() []byte {
+	if x != nil {
+		return x.Scrub
 	}
 	return nil
 }
@@ -11794,10 +11810,11 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x04unit\x18\x04 \x01(\rR\x04unit\x12\x12\n" +
 	"\x04cell\x18\x05 \x01(\rR\x04cell\x12\x18\n" +
 	"\atargets\x18\x06 \x03(\fR\atargets\x12\x18\n" +
-	"\amembers\x18\a \x01(\fR\amembers\"9\n" +
+	"\amembers\x18\a \x01(\fR\amembers\"M\n" +
 	"\vDrainTarget\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\fR\x06target\x12\x12\n" +
-	"\x04undo\x18\x02 \x01(\bR\x04undo\"<\n" +
+	"\x04undo\x18\x02 \x01(\bR\x04undo\x12\x12\n" +
+	"\x04lost\x18\x03 \x01(\bR\x04lost\"<\n" +
 	"\fRemoveTarget\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\fR\x06target\x12\x14\n" +
 	"\x05force\x18\x02 \x01(\bR\x05force\" \n" +
@@ -12261,7 +12278,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12$\n" +
 	"\x04addr\x18\x02 \x01(\v2\x10.rfs.metapb.AddrR\x04addr\x12\x18\n" +
-	"\alearner\x18\x03 \x01(\bR\alearner\"\xc6\b\n" +
+	"\alearner\x18\x03 \x01(\bR\alearner\"\xdc\b\n" +
 	"\rReplicaStatus\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\fR\acluster\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x04R\x02id\x12\x12\n" +
@@ -12300,7 +12317,8 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x04addr\x18* \x01(\v2\x10.rfs.metapb.AddrR\x04addr\x12\x16\n" +
 	"\x06domain\x18+ \x01(\tR\x06domain\x12\x12\n" +
 	"\x04load\x18, \x01(\rR\x04load\x12-\n" +
-	"\aborders\x18- \x03(\v2\x13.rfs.metapb.BordersR\aborders\"_\n" +
+	"\aborders\x18- \x03(\v2\x13.rfs.metapb.BordersR\aborders\x12\x14\n" +
+	"\x05scrub\x18. \x01(\fR\x05scrub\"_\n" +
 	"\aBorders\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\rR\x05group\x12\x14\n" +
 	"\x05count\x18\x02 \x01(\x04R\x05count\x12(\n" +

@@ -179,7 +179,7 @@ func (touched Changes) targets(l rfs.Layout, m *placement.Map, pool *placement.P
 				want[t] = true
 			}
 		}
-		enough = enough && whole >= int(l.K)
+		enough = enough && m.CanSync(pool, s)
 	}
 	return want, enough
 }
