@@ -8,7 +8,8 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 if [ "${1:-}" != inside ]; then
-	[ $# != 0 ] || set -- install 2 3 4
+	read -ra releases < <(scripts/released.sh list)
+	[ $# != 0 ] || set -- install "${releases[@]:1}"
 	for step; do [ "$step" = install ] || scripts/released.sh commit "$step" >/dev/null; done
 	for step; do scripts/fresh.sh --caches packaging/test.sh inside "$step"; done
 	exit

@@ -3,6 +3,7 @@
 #                                         "metrics" there has a line for each of its metrics
 #        scripts/released.sh source [N]   print a folder with its source code
 #        scripts/released.sh commit [N]   print its commit
+#        scripts/released.sh list         print N of each release
 #        scripts/released.sh api          check the exported Go API: print what api/next.txt lacks, and what breaks
 #                                         the programs of a release; the exit status is then 1
 #
@@ -93,6 +94,7 @@ commit)
 	choose "${2:-1}"
 	echo "$commit"
 	;;
+list) echo "${!commits[@]}" ;;
 api)
 	# With -trimpath the packages that a release shares with today's are compiled once.
 	export CGO_ENABLED=0 GOFLAGS="${GOFLAGS:-} -trimpath"
