@@ -204,7 +204,7 @@ func (q *queue) begin() (moves []Move) {
 		p := q.m.Pool(mv.Pool)
 		s, at := &p.Slots[mv.Slot], slot{mv.Pool, mv.Slot}
 		switch {
-		case busy[at], q.movesElsewhere(s, mv.Index):
+		case busy[at], q.movesElsewhere(s, mv.Index), q.m.keepsIncoming(p, s, mv.Index):
 		case !mv.drains && q.m.SpareMembers(p, s) < int(p.Scheme.M):
 		case !mv.fits && (!mv.drains || fits[at]): // another position of the slot goes first
 		case mv.To != mv.From && (q.coming[mv.To] >= movesAtOnce || q.leaving[mv.From] >= movesAtOnce || !q.hasSpace(mv.To)):

@@ -70,6 +70,8 @@ func (m *Map) Lost(p *Pool, s *Slot) (lost Epochs) {
 // every target of the slot that is up now.
 func (m *Map) beginEpoch(p *Pool, s *Slot) {
 	s.Epoch++
+	m.narrowHolders(s, p.needLive())
+	s.Forfeited = s.Forfeited || m.forfeits(p, s)
 	if !m.canComplete(p, s) {
 		return
 	}

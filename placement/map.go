@@ -67,6 +67,8 @@ type Target struct {
 	// Draining targets get no new slots and are being emptied. A target may be
 	// draining and Up, or draining and Down (its shards are then rebuilt).
 	Draining bool
+	// Lost says that the admin does not expect this Down target back: see DeclareLost. It needs Version9.
+	Lost bool
 }
 
 // Free returns the fraction of the capacity that is free, from 0 to 1.
@@ -139,6 +141,12 @@ type Slot struct {
 	// moves to, or zero. It takes part in writes as a second holder of the position,
 	// and becomes the member once it is synced.
 	Incoming []rfs.TargetID
+	// Stale members may lack a synced write, and the others are the slot's holders (holders.go). A Stale member is
+	// always Behind. The set is empty, and says nothing, before Version9.
+	Stale rfs.ShardSet
+	// Forfeited says that the slot went on without targets that were declared lost, and may have lost synced writes.
+	// It stays set until AcceptLoss.
+	Forfeited bool
 }
 
 // Index returns t's position among the members, or -1.

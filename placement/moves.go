@@ -9,7 +9,7 @@ import (
 
 // StartMoves makes each move's To the incoming target of its position, replacing any earlier incoming target. A move
 // to the current member cancels an earlier move. If the From of any move is no longer the member, StartMoves refuses
-// all moves.
+// all moves. It skips a move that would replace an incoming target whose shards may be needed.
 func StartMoves(m *Map, moves []Move) (*Map, error) {
 	if len(moves) == 0 {
 		return m, nil
@@ -60,6 +60,7 @@ func (m *Map) startMove(p *Pool, mv Move) (*Slot, error) {
 		return nil, fmt.Errorf("%s: its member is %v, not %v: %w", where(), s.Members[mv.Index], mv.From, rfs.ErrStaleEpoch)
 	case at >= 0 && at != mv.Index:
 		return nil, fmt.Errorf("%s: target %v has position %d of the slot: %w", where(), mv.To, at, rfs.ErrInvalid)
+	case m.keepsIncoming(p, s, mv.Index):
 	case mv.To == mv.From:
 		s.setIncoming(mv.Index, rfs.TargetID{})
 	case !m.IsUp(mv.To):

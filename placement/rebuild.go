@@ -60,13 +60,14 @@ func PlanRebuild(m *Map, lost func(t *Target, atRisk bool) bool) (r Rebuild) {
 			for pos, member := range s.Members {
 				in := s.IncomingAt(pos)
 				mv, ok := planned[position{s.ID, pos}]
+				ok = ok && !m.keepsIncoming(p, s, pos)
 				switch {
 				case !isLost(member):
 					if ok && isLost(in) {
 						begin = append(begin, rated{mv, spare}) // the destination is lost: cancel or redirect the move
 					}
 					continue
-				case m.Lost(p, s).End > 0:
+				case m.Lost(p, s).End > 0 && !m.forfeits(p, s):
 					r.Short++
 				case m.IsUp(in) && m.Target(in).hasFree(freeToGoOn):
 					r.Moving++

@@ -69,7 +69,7 @@ func (f *spares) relieve(p *Pool, s *Slot) (moves []Move) {
 		if f.m.Live(s)+len(moves) >= p.needLive() {
 			break
 		}
-		if f.m.Writable(s, i) || f.m.IsUp(s.IncomingAt(i)) {
+		if f.m.Writable(s, i) || f.m.IsUp(s.IncomingAt(i)) || f.m.keepsIncoming(p, s, i) {
 			continue
 		}
 		t := f.next()

@@ -73,6 +73,7 @@ func AddTarget(m *Map, t Target) (*Map, error) {
 		return next.indexed(), nil
 	}
 	t.State, t.Since, t.DownSince, t.Weight, t.Draining = old.State, old.Since, old.DownSince, old.Weight, old.Draining
+	t.Lost = old.Lost
 	if *old == t {
 		return m, nil
 	}
@@ -136,7 +137,7 @@ func (m *Map) setStates(state TargetState, lossy bool, ids []rfs.TargetID) (*Map
 			changed[next.number(id)], some = true, true
 		}
 		if t.State = state; state == Up {
-			t.Since, t.DownSince = next.Epoch, 0
+			t.Since, t.DownSince, t.Lost = next.Epoch, 0, false
 		}
 	}
 	if !some {
@@ -187,7 +188,7 @@ type SlotEpoch struct {
 
 // SetSlotsSynced records that the target has caught up in the slots: a Syncing member becomes readable, and an
 // incoming target becomes the member. A returning member keeps its position, unless its replacement finished first or
-// the member is draining.
+// the member is draining. The report of a readable member only answers Map.AwaitsReport.
 //
 // The target reports the epochs under which it finished. A slot that has a later
 // epoch stays as it is. The target then looks at the new map, and reports the slot
@@ -224,8 +225,7 @@ func SetTargetsSynced(m *Map, reports ...Synced) *Map {
 	return next
 }
 
-// setSynced marks the target as in sync in one slot. It returns false if the target is neither incoming nor syncing
-// there.
+// setSynced marks the target as in sync in one slot. It returns false if that changes nothing.
 func (m *Map) setSynced(target rfs.TargetID, x SlotEpoch) bool {
 	p := m.Pool(x.Pool)
 	s := &p.Slots[x.Slot]
@@ -234,8 +234,10 @@ func (m *Map) setSynced(target rfs.TargetID, x SlotEpoch) bool {
 		s.Members = slices.Clone(s.Members)
 		s.Members[i] = target
 		s.setIncoming(i, rfs.TargetID{})
-	} else if i = s.Index(target); i < 0 || !s.Syncing.Has(uint8(i)) {
+	} else if i = s.Index(target); i < 0 {
 		return false
+	} else if !s.Syncing.Has(uint8(i)) {
+		return m.setAlive(p, s)
 	}
 	if m.Has(Version2) && s.Members[i] == target && !s.IncomingAt(i).IsZero() && !m.Target(target).Draining {
 		s.setIncoming(i, rfs.TargetID{})
@@ -243,6 +245,17 @@ func (m *Map) setSynced(target rfs.TargetID, x SlotEpoch) bool {
 	s.Syncing.Remove(uint8(i))
 	s.changeHistory(func(x *Span) { x.Behind.Remove(uint8(i)) })
 	s.Lost = s.Lost.Join(x.Lost)
+	s.Stale.Remove(uint8(i))
+	m.beginEpoch(p, s)
+	return true
+}
+
+// setAlive records that the Whole members of a slot are alive. It returns false if the slot did not wait for that.
+func (m *Map) setAlive(p *Pool, s *Slot) bool {
+	if !m.AwaitsReport(p, s) {
+		return false
+	}
+	m.narrowHolders(s, int(p.Scheme.K))
 	m.beginEpoch(p, s)
 	return true
 }
@@ -289,6 +302,8 @@ func AddPoolOn(m *Map, name string, s Scheme, unit, cell uint32, nslots int, mem
 // older versions StartDrain itself starts a move for each position that the target holds or was about to receive, and
 // calling it again starts the moves that had no destination before. The drain ends when SetSlotsSynced has been called
 // for all positions; RemoveTarget then succeeds.
+//
+// The drain of a target that is down also declares it lost, but only if that cannot cost a synced write.
 func StartDrain(m *Map, id rfs.TargetID) (*Map, error) {
 	t := m.Target(id)
 	if t == nil {
@@ -297,6 +312,10 @@ func StartDrain(m *Map, id rfs.TargetID) (*Map, error) {
 	next := m
 	if !t.Draining {
 		next = m.withTarget(id, func(t *Target) { t.Draining = true })
+	}
+	if next.isDispensable(id) {
+		next = next.withLost(id)
+		next.Epoch = m.Epoch + 1
 	}
 	var moves []Move
 	for i := range next.Pools {
@@ -352,7 +371,7 @@ func CancelDrain(m *Map, id rfs.TargetID) (*Map, error) {
 			stay = append(stay, Move{Pool: p.ID, Slot: s.ID, Index: at, From: id, To: id})
 		}
 	}
-	next, err := StartMoves(m.withTarget(id, func(t *Target) { t.Draining = false }), stay)
+	next, err := StartMoves(m.withTarget(id, func(t *Target) { t.Draining, t.Lost = false, false }), stay)
 	if err == nil {
 		next.Epoch = m.Epoch + 1
 	}

@@ -48,6 +48,8 @@ func RaiseVersion(m *Map, v Version) (*Map, error) {
 		return nil, fmt.Errorf("version %d of the cluster: this release understands versions up to %d: %w", v, Newest, rfs.ErrUnsupported)
 	}
 	next := m.next()
-	next.Version = v
+	if next.Version = v; next.Has(Version9) && !m.Has(Version9) {
+		next.startHolders()
+	}
 	return next.indexed(), nil
 }

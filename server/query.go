@@ -142,6 +142,8 @@ func (s *Server) sync(ctx context.Context, q *request) {
 	do := q.t.store.Sync
 	if q.c.Flags&wire.FlagLater != 0 {
 		do = q.t.store.SyncLater
+	} else {
+		q.t.resync.SyncAsked()
 	}
 	switch err := do(ctx); {
 	case err == nil:

@@ -226,6 +226,7 @@ func (h *MapHistory) encode(from rfs.Epoch) []byte {
 		})
 	}
 	e.U32(h.sum)
+	e.holders(m, func(i, j int) bool { return h.slots[i][j].changed > from })
 	return e
 }
 
@@ -302,6 +303,7 @@ func Advance(m *placement.Map, difference []byte) (*placement.Map, error) {
 		}
 	}
 	sum := d.U32()
+	d.holders(&next)
 	d.Rest() // fields of a later version
 	if err := d.End("difference of the cluster map"); err != nil {
 		return nil, err
@@ -348,7 +350,7 @@ func (d *Decoder) slots(p *placement.Pool, targets []placement.Target) {
 			continue
 		}
 		d.epochs(s)
-		s.Syncing = d.shards(len(s.Members))
+		s.Syncing, s.Stale, s.Forfeited = d.shards(len(s.Members)), rfs.ShardSet{}, false
 		d.spans(s)
 	}
 }

@@ -71,7 +71,7 @@ func randomStep(t *testing.T, m *placement.Map, rng *rand.Rand) *placement.Map {
 	target, node := &m.Targets[rng.IntN(len(m.Targets))], &m.Nodes[rng.IntN(len(m.Nodes))]
 	p := &m.Pools[rng.IntN(len(m.Pools))]
 	next, err := m, error(nil)
-	switch rng.IntN(13) {
+	switch rng.IntN(15) {
 	case 0, 1:
 		next, err = placement.SetTargetState(m, placement.Down, target.ID)
 		next = placement.Relieve(next)
@@ -113,6 +113,12 @@ func randomStep(t *testing.T, m *placement.Map, rng *rand.Rand) *placement.Map {
 		} else if rng.IntN(4) == 0 {
 			next = metatest.Must[*placement.Map](t)(placement.RaiseVersion(m, placement.Version2))
 		}
+	case 12:
+		if next, err = placement.DeclareLost(m, target.ID); m.Version == placement.Version8 {
+			next, err = placement.RaiseVersion(m, placement.Version9)
+		}
+	case 13:
+		next, err = placement.AcceptLoss(m)
 	default:
 		next, err = placement.UpdateTargetSpace(m, target.ID, target.Capacity, rng.Int64N(1<<40))
 	}

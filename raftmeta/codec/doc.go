@@ -7,11 +7,13 @@
 //
 //	map       version 1 | cluster 16 | epoch n | nodes n | targets n | pools n, the three each followed by what they
 //	          count | cluster version n (absent: 1) | from version 2 on: when targets went down | until when nodes are
-//	          in maintenance; the two times | settings | what later versions append
+//	          in maintenance; the two times | settings | holders | what later versions append
 //	settings  from cluster version 8 on: the time for a rebuild n (ns; 0: none)
+//	holders   from cluster version 9 on, for each pool: number n, each: step from the slot before n | stale, a bit for
+//	          each position | flags 1 (1: forfeited); slots that have neither are left out
 //	node      id 16 | name s | domain s | network s | address s | local socket s | host id s
-//	target    id 16 | node 16 | name s | capacity 8 | used 8 | weight 8 (IEEE 754) | flags 1 (1: up, 2: draining) |
-//	          since n
+//	target    id 16 | node 16 | name s | capacity 8 | used 8 | weight 8 (IEEE 754) | flags 1 (1: up, 2: draining,
+//	          4: lost) | since n
 //	pool      id 2 | k 1 | m 1 | unit 4 | cell 4 | name s | slots n | slot x slots
 //	slot      epoch n | lost | position x (k+m) | spans n | span x spans
 //	lost      end of the epochs whose writes may be lost n | the first of them n, unless the end is 0
@@ -25,8 +27,8 @@
 // the step from the number of the item before. An item that the earlier map lacks has the next free number.
 //
 //	difference  version 1 | epoch of the earlier map n | epoch n | cluster version n | settings | gone n | id of a node
-//	            or target 16 x gone | nodes | targets | spaces | pools n | pool x pools | sum 4 | what later versions
-//	            append
+//	            or target 16 x gone | nodes | targets | spaces | pools n | pool x pools | sum 4 | holders of the
+//	            slots that it has | what later versions append
 //	nodes       number n, each: step n | node | in maintenance until n
 //	targets     number n, each: step n | target | down since n
 //	spaces      number n, each: step n | capacity n | used n; of targets that are as before but for these

@@ -47,7 +47,21 @@ func EncodeMap(m *placement.Map) []byte {
 		e.times(len(m.Nodes), func(i int) int64 { return m.Nodes[i].Maintenance })
 	}
 	e.settings(m)
+	e.holders(m, func(int, int) bool { return true })
 	return e
+}
+
+// holders appends Stale and Forfeited of the slots for which sent is true. They follow the version, so that an older
+// release can still tell that it is too old.
+func (e *Encoder) holders(m *placement.Map, sent func(pool, slot int) bool) {
+	for i := 0; i < len(m.Pools) && m.Has(placement.Version9); i++ {
+		slots := m.Pools[i].Slots
+		isSet := func(j int) bool { return sent(i, j) && (!slots[j].Stale.IsEmpty() || slots[j].Forfeited) }
+		e.changed(len(slots), isSet, func(j int) {
+			e.shards(slots[j].Stale, len(slots[j].Members))
+			e.U8(Bit(slots[j].Forfeited))
+		})
+	}
 }
 
 // settings appends what the admin has set for the whole cluster.
@@ -70,7 +84,7 @@ func (e *Encoder) target(t *placement.Target) {
 	e.I64(t.Capacity)
 	e.I64(t.Used)
 	e.U64(math.Float64bits(t.Weight))
-	e.U8(uint8(t.State) | Bit(t.Draining)<<1)
+	e.U8(uint8(t.State) | Bit(t.Draining)<<1 | Bit(t.Lost)<<2)
 	e.num(uint64(t.Since))
 }
 
@@ -173,6 +187,7 @@ func DecodeMap(b []byte) (*placement.Map, error) {
 		d.times(len(m.Nodes), func(i int, at int64) { m.Nodes[i].Maintenance = at })
 	}
 	d.settings(m)
+	d.holders(m)
 	d.Rest() // fields of a later version
 	if err := d.End("cluster map"); err != nil {
 		return nil, err
@@ -187,6 +202,15 @@ func (d *Decoder) settings(m *placement.Map) {
 	}
 }
 
+func (d *Decoder) holders(m *placement.Map) {
+	for i := 0; i < len(m.Pools) && m.Has(placement.Version9) && !d.bad; i++ {
+		m.Pools[i].Slots = advance(d, m.Pools[i].Slots, func(s *placement.Slot) {
+			d.Check(len(s.Members) > 0) // advance has not appended it
+			s.Stale, s.Forfeited = d.shards(len(s.Members)), d.U8()&1 != 0
+		})
+	}
+}
+
 func (d *Decoder) node(n *placement.Node) {
 	n.ID = d.uuid()
 	for _, s := range [...]*string{&n.Name, &n.Domain, &n.Addr.Network, &n.Addr.Address, &n.Addr.Local, &n.Addr.HostID} {
@@ -198,7 +222,7 @@ func (d *Decoder) target(t *placement.Target) {
 	t.ID, t.Node, t.Name = d.uuid(), d.uuid(), d.str()
 	t.Capacity, t.Used, t.Weight = d.I64(), d.I64(), math.Float64frombits(d.U64())
 	flags := d.U8()
-	t.State, t.Draining, t.Since = placement.TargetState(flags&1), flags&2 != 0, d.epoch()
+	t.State, t.Draining, t.Lost, t.Since = placement.TargetState(flags&1), flags&2 != 0, flags&4 != 0, d.epoch()
 }
 
 // times reads what Encoder.times wrote.

@@ -113,6 +113,13 @@ func (c *Client) Drain(ctx context.Context, t rfs.TargetID, undo bool) error {
 	return failed(err, "drain target %v", t)
 }
 
+// DeclareLost gives up a target that is down. Slots stop waiting for it, and lose the writes that only it has.
+func (c *Client) DeclareLost(ctx context.Context, t rfs.TargetID) error {
+	op := &metapb.DrainTarget{Target: t[:], Lost: true}
+	_, err := c.service.Command(ctx, &metapb.Command{Op: &metapb.Command_DrainTarget{DrainTarget: op}})
+	return failed(err, "declare target %v lost", t)
+}
+
 // Maintain says that the targets of a node will be back within the given time, so that nobody rebuilds their data. 0
 // ends the maintenance.
 func (c *Client) Maintain(ctx context.Context, n rfs.NodeID, length time.Duration) error {

@@ -123,7 +123,9 @@ func (c *cluster) nextMap(cmd *metapb.Command) (next *placement.Map, rep *metapb
 	case *metapb.Command_CreatePool:
 		next, rep.Pool, err = addPool(c.cmap, op.CreatePool)
 	case *metapb.Command_DrainTarget:
-		if id := attr.UUIDFrom(op.DrainTarget.GetTarget()); !op.DrainTarget.GetUndo() {
+		if id := attr.UUIDFrom(op.DrainTarget.GetTarget()); op.DrainTarget.GetLost() {
+			next, err = placement.DeclareLost(c.cmap, id)
+		} else if !op.DrainTarget.GetUndo() {
 			next, err = placement.StartDrain(c.cmap, id)
 		} else if next, err = placement.CancelDrain(c.cmap, id); err == nil {
 			next = c.also(next, placement.Spread)

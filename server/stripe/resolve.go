@@ -24,9 +24,11 @@ func (m *Member) hasReturned() bool { return m.Readable || m.Whole }
 type View struct {
 	K, M    int
 	Members []Member // live members
-	// Absent are the positions whose target is down but may come back. (A target that the operator has given up is
-	// neither live nor absent.)
+	// Absent are the positions with a target that is down but may come back. (A target that the admin has declared
+	// lost is neither live nor absent.)
 	Absent rfs.ShardSet
+	// Informed says that no absent target can have the last copy of a synced write. Only then may a member be synced.
+	Informed bool
 	// Sync makes the Resolver also update the members that are not readable: they get the versions that they lack,
 	// and drop those that the others have dropped.
 	Sync bool
@@ -54,13 +56,13 @@ func (v *View) positions(ok func(*Member) bool) (n int) {
 // whole reports whether at least k positions have a live member with every acknowledged write.
 func (v *View) whole() bool { return v.positions((*Member).hasReturned) >= v.K }
 
-// Quorate reports whether the live members are enough to bring a cold slot back. They are if k of them have every
-// acknowledged write, or if so few members are absent that each such write must have reached a live one. The second
-// case follows from two bounds. The smallest write set is one data position and all m parity positions. And a write
-// needs k+1 live members, so at most m-1 members of its write set missed it (for m = 1: k live members, and one
-// missed it).
+// Quorate reports whether the live members are enough to settle the versions that they have in a cold slot. They are if
+// the view is Informed, if k of them have every acknowledged write, or if so few members are absent that each such
+// write must have reached a live one. The last case follows from two bounds. The smallest write set is one data
+// position and all m parity positions. And a write needs k+1 live members, so at most m-1 members of its write set
+// missed it (for m = 1: k live members, and one missed it).
 func (v *View) Quorate() bool {
-	if v.whole() {
+	if v.Informed || v.whole() {
 		return true
 	}
 	absent := 0

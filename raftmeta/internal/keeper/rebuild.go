@@ -110,7 +110,7 @@ func (mv *Moves) lost(m *placement.Map, now time.Time) (lost []bool) {
 // waitFor returns how long the cluster still waits for a target that is down. The result is 0 or less if the target is
 // lost.
 func (mv *Moves) waitFor(m *placement.Map, t *placement.Target, atRisk bool, now time.Time) time.Duration {
-	if t.Draining {
+	if t.Draining || t.Lost {
 		return 0 // nobody expects it back
 	}
 	after := mv.RebuildAfter

@@ -23,8 +23,8 @@ import (
 const (
 	// SyncSlots is how many slots a target syncs at a time. A more endangered slot may exceed it: see mayBegin.
 	SyncSlots = 4
-	// absentTicks is how many ticks a member waits for absent members, which may have the only copies of writes that
-	// it lost. After that it continues without them, and fsync fails for those writes (see placement.Map.Lost).
+	// absentTicks is how many ticks a member waits for absent members that may have the only copies of unsynced writes.
+	// After that fsync fails for those writes (placement.Map.Lost). For synced writes it waits without a limit.
 	absentTicks = 30
 )
 
@@ -51,6 +51,7 @@ type Resync struct {
 	t       *chore.Target
 	changed chan struct{} // the map changed
 	agreer  agreer
+	voucher voucher
 
 	Syncing          atomic.Int64 // slots still to be synced
 	Synced, Compared atomic.Int64 // count the slots synced and the stripes compared
@@ -86,6 +87,7 @@ func NewResync(h *chore.Host, t *chore.Target, o ResyncOptions) *Resync {
 		running: make(map[peer.SlotRef]int), rest: make(map[peer.SlotRef]time.Time),
 		takeovers: make(map[peer.SlotRef]int), absences: make(map[peer.SlotRef]absence),
 		remainders: make(map[peer.SlotRef]remainder),
+		voucher:    voucher{began: time.Now(), asked: make(chan struct{}, 1)},
 		agreer:     agreer{host: h, t: t, slots: make(map[peer.SlotRef]*roundState)},
 	}
 }
@@ -123,6 +125,7 @@ func (r *Resync) step(now time.Time) (wait time.Duration) {
 	if !r.t.Serves() || !m.IsUp(r.t.ID) {
 		return r.host.Tick
 	}
+	r.vouch(m)
 	maps.DeleteFunc(r.rest, func(_ peer.SlotRef, until time.Time) bool { return !now.Before(until) })
 	wait = time.Hour
 	for _, x := range todo {
@@ -320,14 +323,8 @@ func (r *Resync) compareSlot(ctx context.Context, sl peer.Slot) error {
 	if me < 0 {
 		return fmt.Errorf("target %s is down in the map of epoch %d: %w", r.t.Name, m.Epoch, rfs.ErrUnavailable)
 	}
-	away := v.Absent
-	for i := range sl.Members {
-		if in := sl.IncomingAt(i); !in.IsZero() && !m.IsUp(in) {
-			away.Add(uint8(i))
-		}
-	}
-	waits := r.stillWaits(sl.Ref(), away, m.Target(r.t.ID).Since, absentTicks*r.host.Tick)
-	if v.Cold() && !v.Quorate() || waits && m.Lost(sl.Pool, sl.Slot).End > 0 {
+	waits := r.stillWaits(sl.Ref(), v.Absent, m.Target(r.t.ID).Since, absentTicks*r.host.Tick)
+	if !v.Informed || waits && m.Lost(sl.Pool, sl.Slot).End > 0 {
 		return fmt.Errorf("slot %d of pool %d: too few targets are up again: %w", sl.ID, sl.Pool.ID, rfs.ErrUnavailable)
 	}
 	short, err := r.settleSlot(ctx, sl, v, me)

@@ -83,13 +83,6 @@ func (ld *Leader) newFolding(t *chore.Target, j heal.Job) *folding {
 	return &folding{work: work{Leader: ld, Job: j}, t: t, key: rfs.ShardKey{Inode: j.Inode, Stripe: j.Stripe.Stripe, Shard: uint8(j.Slot.Index(t.ID))}}
 }
 
-// canFold reports whether the slot's live members are all readable, and enough for a write. The overlays are on m+1
-// members, and a fold must not be on too few.
-func canFold(sl peer.Slot) bool {
-	v, _ := sl.View()
-	return sl.CanWrite() && !slices.ContainsFunc(v.Members, func(m stripe.Member) bool { return !m.Readable })
-}
-
 // lastOverlay returns the tag of the last overlay that is known to be complete.
 func lastOverlay(vs []stripe.Version) rfs.Tag {
 	return peer.HighestOf(vs, func(v *stripe.Version) bool { return v.Kind == wire.Partial && v.State == wire.Complete })
@@ -97,7 +90,7 @@ func lastOverlay(vs []stripe.Version) rfs.Tag {
 
 // plan settles the stripe, and checks that all members are readable and have the same, intact base.
 func (f *folding) plan(ctx context.Context, upTo rfs.Tag) error {
-	if !canFold(f.Slot) {
+	if !f.Slot.CanFold() {
 		return ErrCannotFold
 	}
 	vs, err := peer.Stored(f.t.Store, f.key)

@@ -130,7 +130,7 @@ func (f *folder) foldInTurn(ref peer.SlotRef, x stripe.Stripe) error {
 	if !ok || !f.isInCharge(sl) {
 		return nil
 	}
-	if !canFold(sl) {
+	if !sl.CanFold() {
 		return ErrCannotFold
 	}
 	vs, err := peer.Stored(f.t.Store, rfs.ShardKey{Inode: x.Inode, Stripe: x.Stripe, Shard: uint8(sl.Position(f.t.ID))})

@@ -60,7 +60,7 @@ func (f *folder) nextSweep() *sweep {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, ref := range slices.SortedFunc(maps.Keys(f.unswept), func(a, b peer.SlotRef) int { return f.unswept[a].Compare(f.unswept[b]) }) {
-		if sl, ok := peer.Find(f.host.Map(), ref.Pool, ref.Slot); !ok || canFold(sl) {
+		if sl, ok := peer.Find(f.host.Map(), ref.Pool, ref.Slot); !ok || sl.CanFold() {
 			delete(f.unswept, ref)
 			return &sweep{SlotRef: ref}
 		}

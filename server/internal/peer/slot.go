@@ -11,6 +11,7 @@ import (
 	"context"
 	"fmt"
 	"iter"
+	"slices"
 
 	"rfs"
 	"rfs/placement"
@@ -65,34 +66,49 @@ func (sl Slot) Ref() SlotRef { return SlotRef{sl.Pool.ID, sl.ID} }
 // CanWrite reports whether enough members are up for a write.
 func (sl Slot) CanWrite() bool { return sl.Map.CanWrite(sl.Pool, sl.Slot) }
 
+// CanFold reports whether the slot's live members are all readable, and enough for a write. The overlays are on m+1
+// members, and a fold must not be on too few.
+func (sl Slot) CanFold() bool {
+	v, _ := sl.View()
+	return sl.CanWrite() && !slices.ContainsFunc(v.Members, func(m stripe.Member) bool { return !m.Readable })
+}
+
 // Common returns the common part of a request about a stripe, for the target at a position.
 func (sl Slot) Common(t rfs.TargetID, x stripe.Stripe, pos uint8) wire.Common {
 	return wire.Common{Target: t, Pool: sl.Pool.ID, Slot: sl.ID, Epoch: sl.Epoch, Key: rfs.ShardKey{Inode: x.Inode, Stripe: x.Stripe, Shard: pos}}
 }
 
-// View returns the members that take part in the writes of a slot. A member that is
-// down and draining counts as given up.
+// View returns the members that take part in the writes of a slot.
 func (sl Slot) View() (v stripe.View, ids []rfs.TargetID) {
 	m := sl.Map
 	v.K, v.M = int(sl.Pool.Scheme.K), int(sl.Pool.Scheme.M)
+	v.Informed = len(m.Awaited(sl.Pool, sl.Slot)) == 0
 	for i, id := range sl.Members {
-		switch t := m.Target(id); {
-		case m.IsUp(id):
-			v.Members = append(v.Members, stripe.Member{Pos: uint8(i), Readable: m.Readable(sl.Slot, i), Whole: m.Whole(sl.Slot, i)})
+		whole, in := m.Whole(sl.Slot, i), sl.IncomingAt(i)
+		if m.IsUp(id) {
+			v.Members = append(v.Members, stripe.Member{Pos: uint8(i), Readable: m.Readable(sl.Slot, i), Whole: whole})
 			ids = append(ids, id)
-		case t != nil && !t.Draining:
-			v.Absent.Add(uint8(i))
 		}
-		if in := sl.IncomingAt(i); !in.IsZero() && m.IsUp(in) {
+		if m.IsUp(in) {
 			v.Members = append(v.Members, stripe.Member{Pos: uint8(i)})
 			ids = append(ids, in)
+		}
+		if m.IsSilent(id) || m.IsSilent(in) && !whole {
+			v.Absent.Add(uint8(i))
 		}
 	}
 	return v, ids
 }
 
+// AwaitsReportOf reports whether the target has to tell the metadata service that the slot's members are alive.
+func (sl Slot) AwaitsReportOf(t rfs.TargetID) bool {
+	return sl.Past != nil && sl.Index(t) >= 0 && sl.Index(t) == sl.Map.Leader(sl.Pool, sl.Slot) &&
+		sl.Map.AwaitsReport(sl.Pool, sl.Slot)
+}
+
 // Leader returns the position that resolves the slot's stripes, or -1. Normally this is the slot's leader. If no
-// member is readable, it is the first live member, with parity positions tried first.
+// member is readable, it is the first live member, with parity positions tried first. If all members are lost,
+// it is the first live incoming target.
 func (sl Slot) Leader() int {
 	if i := sl.Map.Leader(sl.Pool, sl.Slot); i >= 0 {
 		return i
@@ -103,13 +119,18 @@ func (sl Slot) Leader() int {
 			return i
 		}
 	}
-	return -1
+	if slices.ContainsFunc(sl.Members, sl.Map.IsSilent) {
+		return -1
+	}
+	return slices.IndexFunc(sl.Incoming, sl.Map.IsUp)
 }
 
 // LeaderID returns the target at the position of Leader, or zero.
 func (sl Slot) LeaderID() (id rfs.TargetID) {
 	if i := sl.Leader(); i >= 0 {
-		id = sl.Members[i]
+		if id = sl.Members[i]; !sl.Map.IsUp(id) {
+			id = sl.Incoming[i]
+		}
 	}
 	return id
 }
@@ -120,7 +141,7 @@ func (sl Slot) AskLeader(ctx context.Context, h *chore.Host, x stripe.Stripe, ta
 	if leader < 0 {
 		return fmt.Errorf("no member of slot %d of pool %d is up: %w", sl.ID, sl.Pool.ID, rfs.ErrUnavailable)
 	}
-	r := wire.TagRequest{Tag: tag, Common: sl.Common(sl.Members[leader], x, uint8(leader))}
+	r := wire.TagRequest{Tag: tag, Common: sl.Common(sl.LeaderID(), x, uint8(leader))}
 	r.Flags = flags
 	d := 4 * chore.CallTimeout
 	if flags&wire.FlagSync != 0 {
