@@ -19,9 +19,8 @@ slow=(rfs/test/internal/cluster rfs/client rfs/mount rfs/cmd/rfs rfs/node rfs/te
 	rfs/raftmeta/replica rfs/transfer)
 # The race detector would find nothing in these, and make them ten times slower. They get only the invariants.
 serial=(rfs/raftmeta/state rfs/librfs/test rfs/placement rfs/raftmeta/codec rfs/client/internal/stripebuf
-	rfs/erasure rfs/test/internal/archtest)
+	rfs/erasure rfs/server/internal/explore rfs/test/internal/archtest)
 # The invariants, the race detector and the coverage counters would add their own allocations to these tests' counts.
-counting_packages=(rfs/bench rfs/erasure rfs/transport/internal/link)
 counting='^Test(Budget|NothingAllocates|CallsAllocateNothing)$'
 # These tests count space or requests, or compare what commands leave, on paths that other tests take, too.
 long_packages=(rfs/cmd/rfs rfs/node rfs/bench/command)
@@ -94,7 +93,8 @@ run_set() {
 	s3) gotest s3 -count 1 ./... ;;
 	counts)
 		local flags=()
-		CGO_ENABLED=${CGO_ENABLED:-0} GOFLAGS=$plain_flags gotest . -p 1 -count 1 -run "$counting" "${counting_packages[@]}"
+		packages=$(grep -rlE --include '*_test.go' "^func ${counting:1:-1}\(" . | xargs dirname | sort -u)
+		CGO_ENABLED=${CGO_ENABLED:-0} GOFLAGS=$plain_flags gotest . -p 1 -count 1 -run "$counting" $packages
 		;;
 	long) with_programs -run "$long" "${long_packages[@]}" ;;
 	seeded | seeded:*) packages=$(seeded_packages | split -n "r/$share") && with_programs $packages -seed "${SEED:?}" ;;

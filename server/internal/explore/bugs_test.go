@@ -1,0 +1,56 @@
+package explore
+
+import (
+	"strings"
+	"testing"
+
+	"rfs"
+	"rfs/placement"
+	"rfs/server/stripe"
+)
+
+// A bug changes one answer of the real code, to show that the search finds the loss that follows.
+type bug string
+
+const (
+	drainingIsLost bug = "a draining target that is down counts as lost"
+	waitEnds       bug = "a resync stops waiting for one absent target"
+	noHolders      bug = "fsync does not wait for all holders"
+	releasesAlone  bug = "old versions are released while too few members are up"
+)
+
+func (s *state) view() (stripe.View, []rfs.TargetID) {
+	sl := s.slot()
+	view, ids := sl.View()
+	switch s.bug {
+	case drainingIsLost:
+		for i, t := range sl.Members {
+			if s.m.Target(t).Draining {
+				view.Absent.Remove(uint8(i))
+			}
+		}
+	case waitEnds:
+		view.Informed = view.Quorate()
+	}
+	return view, ids
+}
+
+func (s *state) canSync(view *stripe.View) bool {
+	sl := s.slot()
+	return s.m.CanSync(sl.Pool, sl.Slot) || s.bug == noHolders && !view.Cold()
+}
+
+func TestTheSearchFindsPlantedBugs(t *testing.T) {
+	for b, within := range map[bug]bounds{
+		drainingIsLost: {2, 1, 2, nil, drains, 4},
+		waitEnds:       {2, 2, 0, []kind{overlay}, crashes, 3},
+		noHolders:      {2, 2, 0, []kind{overlay}, crashes, 3},
+		releasesAlone:  {2, 1, 0, []kind{full}, crashes, 3},
+	} {
+		x := search{bounds: within, version: placement.Newest, bug: b}
+		err := x.run()
+		if t.Logf("%s: after %d states: %v", b, x.states, err); err == nil || !strings.Contains(err.Error(), "is lost") {
+			t.Errorf("the search finds no loss if %s", b)
+		}
+	}
+}

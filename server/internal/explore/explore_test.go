@@ -1,0 +1,49 @@
+package explore
+
+import (
+	"flag"
+	"fmt"
+	"testing"
+
+	"rfs/placement"
+)
+
+var more = flag.Int("more", 0, "allow so many more faults in each search")
+
+// docs/admin/guarantees.md has these bounds, too.
+func TestNoSyncedWriteIsLost(t *testing.T) {
+	for _, b := range []bounds{
+		{1, 1, 0, []kind{overlay, full}, allKinds, 2},
+		{1, 1, 1, []kind{overlay}, allKinds, 2},
+		{1, 2, 1, []kind{overlay}, deaths, 2},
+		{2, 1, 0, []kind{overlay, fold}, allKinds, 1},
+		{2, 1, 1, []kind{full}, allKinds, 1},
+		{2, 1, 2, nil, drains, 4},
+		{2, 2, 0, []kind{full}, allKinds, 1},
+		{2, 2, 0, []kind{overlay}, crashes | deaths, 3},
+		{2, 2, 1, []kind{overlay}, deaths, 2},
+		{2, 2, 2, []kind{overlay}, 0, 2},
+		{2, 3, 0, []kind{overlay}, crashes | deaths, 2},
+		{4, 2, 0, []kind{overlay}, allKinds, 1},
+		{4, 2, 1, []kind{overlay}, 0, 2},
+	} {
+		b.explore(t, placement.Newest)
+	}
+}
+
+// A cluster that is not upgraded has no holders, and cannot declare a disk lost.
+func TestNoSyncedWriteIsLostBeforeTheUpgrade(t *testing.T) {
+	bounds{2, 1, 2, nil, drains, 4}.explore(t, placement.Version8)
+	bounds{2, 2, 0, []kind{overlay}, crashes, 3}.explore(t, placement.Version8)
+}
+
+func (b bounds) explore(t *testing.T, v placement.Version) {
+	b.most += *more
+	t.Run(fmt.Sprintf("%d+%d,spares=%d,%v,faults=%d", b.k, b.parity, b.spares, b.script, b.most), func(t *testing.T) {
+		x := search{bounds: b, version: v}
+		if err := x.run(); err != nil {
+			t.Error(err)
+		}
+		t.Logf("%d states, %d steps", x.states, x.steps)
+	})
+}

@@ -1,0 +1,165 @@
+package explore
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"rfs/placement"
+	"rfs/server/stripe"
+	"rfs/transport/wire"
+)
+
+type kind string
+
+const full, overlay, fold kind = "full", "overlay", "fold"
+
+// Targets stop in each search. These are the other kinds of faults.
+const (
+	crashes = 1 << iota
+	powerCuts
+	drains
+	deaths
+	allKinds = 1<<iota - 1
+)
+
+// bounds are those of a search.
+type bounds struct {
+	k, parity, spares int
+	script            []kind // what is written over a synced stripe, each by a writer of its own
+	kinds, most       int    // of faults
+}
+
+type search struct {
+	bounds
+	version       placement.Version
+	bug           bug
+	versions      []stripe.Version
+	plans         map[planInput][]placement.Move
+	states, steps int
+}
+
+// A trail is the way to a state, from its last step back.
+type trail struct {
+	before *trail
+	what   string
+	who    int
+}
+
+func (t *trail) String() string {
+	if t == nil {
+		return ""
+	}
+	return strings.TrimSuffix(fmt.Sprintf("%v\n  %s %d", t.before, t.what, t.who), " -1")
+}
+
+// run visits the states with the fewest faults first. It returns the first violation, with the way there.
+func (x *search) run() (err error) {
+	seen := map[string]bool{}
+	x.plans = map[planInput][]placement.Move{}
+	var from state
+	todo := []state{x.first()}
+	next := func(s state, what string, who int) {
+		x.steps++
+		s.follow(&from)
+		if key := s.key(); !seen[key] && err == nil {
+			s.trail = &trail{from.trail, what, who}
+			seen[key], todo, err = true, append(todo, s), s.check()
+			x.states++
+
+		}
+	}
+	for len(todo) > 0 && err == nil {
+		var mayFail []state
+		for ; len(todo) > 0 && err == nil; todo = todo[1:] {
+			if from = todo[0]; !from.proceed(next) && err == nil {
+				err = from.checkHealed()
+			}
+			if from.faults < x.most {
+				mayFail = append(mayFail, from)
+			}
+		}
+		for _, from = range mayFail {
+			from.fail(next)
+		}
+	}
+	return err
+}
+
+// check returns an error if a synced write is gone, or can be read in its old form, and the map does not say so.
+func (s *state) check() error {
+	sl := s.slot()
+	if sl.Forfeited {
+		if s.deadDisks() == 0 {
+			return fmt.Errorf("the slot is forfeited with all disks intact:%v", s.trail)
+		}
+		return nil
+	}
+	if v := s.lostWrite(); v >= 0 && !s.doomed {
+		return fmt.Errorf("synced version %d is lost:%v", v, s.trail)
+	}
+	for v, w := range s.writes {
+		for i, t := range sl.Members {
+			d := &s.disks[number(t)]
+			if w.synced && s.versions[v].W.Has(uint8(i)) && s.m.Readable(sl.Slot, i) && !d.dead &&
+				!s.covers(v, func(v int) bool { return d.now[v] != missing }) {
+				return fmt.Errorf("synced version %d is lost to the readers of target %d:%v", v, number(t), s.trail)
+			}
+		}
+	}
+	return nil
+}
+
+// lostWrite returns a synced version that the disks together cannot give back, or -1.
+func (s *state) lostWrite() int {
+	sl := s.slot()
+	isWhole := func(v int) bool {
+		n := 0
+		for i, t := range sl.Members {
+			in := sl.IncomingAt(i)
+			n += int(bits(s.disks[number(t)].now[v] != missing || !in.IsZero() && s.disks[number(in)].now[v] != missing))
+		}
+		return n >= s.k || n > 0 && s.versions[v].Kind == wire.Partial
+	}
+	for v, w := range s.writes {
+		if w.synced && !s.covers(v, isWhole) {
+			return v
+		}
+	}
+	return -1
+}
+
+// covers reports whether has is true for version v, or for a Full version that replaces it.
+func (s *state) covers(v int, has func(v int) bool) bool {
+	for later := v + 1; later < s.issued; later++ {
+		if s.versions[later].Kind == wire.Full && has(later) {
+			return true
+		}
+	}
+	return has(v)
+}
+
+func (s *state) deadDisks() (n int) {
+	for _, d := range s.disks {
+		n += int(bits(d.dead))
+	}
+	return n
+}
+
+// checkHealed judges a state that heals no further by itself. It may wait for the admin to give up a dead disk, but
+// not if the only faults were up to m of these.
+func (s *state) checkHealed() error {
+	sl := s.slot()
+	view, _ := sl.View()
+	if dead := s.deadDisks(); !view.Absent.IsEmpty() && (dead < s.faults || dead > s.parity) {
+		return nil
+	}
+	hasSpare := slices.ContainsFunc(s.m.Targets, func(t placement.Target) bool {
+		return t.State == placement.Up && !t.Draining && !sl.Names(t.ID)
+	})
+	if slices.ContainsFunc(view.Members, func(m stripe.Member) bool { return !m.Readable }) ||
+		len(view.Members) >= s.k && !s.m.CanSync(sl.Pool, sl.Slot) || hasSpare && len(view.Members) < len(sl.Members) {
+		return fmt.Errorf("healing is stuck:%v", s.trail)
+	}
+	return nil
+}
