@@ -248,6 +248,9 @@ func (c *checker) findEmpty(ctx context.Context, part rfs.InodeRange) {
 	all := c.names.inodes.all[c.names.below(part.First):c.names.below(part.End)]
 	for i := range all {
 		x := &all[i]
+		if x.has(isSeen) && x.seen < x.filled {
+			c.findVanished(ctx, x)
+		}
 		if x.typ() != attr.TypeFile || !x.has(isWritten) || x.has(isSeen) || x.size <= x.holes || x.has(isCut|isMoved) {
 			continue
 		}

@@ -19,8 +19,8 @@
 //
 // A cluster with several Raft groups is checked group by group (groups.go).
 //
-// The inodes and entries are kept in memory-mapped temporary files, which the kernel can page out. They take about 90
-// bytes for each file, extent or version of an extent. The data is checked in batches of 32 million inodes, so that 2
+// The inodes and entries are kept in memory-mapped temporary files, which the kernel can page out. They take about 100
+// bytes for each file, extent or version of an extent. The data is checked in batches of 32 million inodes, so that 3
 // GB of memory are enough. With a state file, the check saves its progress after every 4 million. Each target serves
 // one LIST at a time, and then gets a pause as long as that LIST took.
 package fsck

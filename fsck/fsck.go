@@ -22,7 +22,7 @@ type Config struct {
 	Meta      *session.Client
 	Transport transport.Transport
 	Arena     Arena
-	// TempDir is the directory for temporary files, which need about 90 bytes for each file in the cluster. Default:
+	// TempDir is the directory for temporary files, which need about 100 bytes for each file in the cluster. Default:
 	// the system's temporary directory.
 	TempDir string
 	// Repair makes the check repair the damage that it finds.
@@ -35,10 +35,11 @@ type Config struct {
 	// Progress is called now and then, by several goroutines. total is 0 if it is not known.
 	Progress func(s Stage, done, total int64)
 
-	inMemory int // how many inodes are in memory while the data is listed; tests set fewer than maxInMemory
+	inMemory int          // how many inodes are in memory while the data is listed; tests set fewer than maxInMemory
+	giveUp   rfs.TargetID // see CostOfLoss
 }
 
-// maxInMemory is the number of inodes that are checked in one batch. They take about 2 GB.
+// maxInMemory is the number of inodes that are checked in one batch. They take about 2.4 GB.
 const maxInMemory = 1 << 25
 
 // Arena provides the buffers for replies from targets.
@@ -102,6 +103,8 @@ type checker struct {
 	group   *session.Client
 	own     []rfs.InodeRange // the numbers of the group's objects
 	earlier *Result          // of the groups before this one
+
+	forfeited forfeited
 
 	names  *names
 	before saved // the state of the interrupted check that this one resumes
@@ -172,6 +175,7 @@ func (c *checker) run(ctx context.Context) (err error) {
 			return err
 		}
 	}
+	c.forfeited = forfeitedIn(c.newest(), c.cfg.giveUp)
 	if err := c.readNames(ctx); err != nil {
 		return err
 	}
@@ -182,10 +186,13 @@ func (c *checker) run(ctx context.Context) (err error) {
 	if err := c.checkNames(ctx); err != nil {
 		return err
 	}
-	c.checkBorders(ctx)
-	c.resume()
-	if err := c.checkData(ctx); err != nil {
-		return err
+	c.doubtSharers(ctx)
+	if c.cfg.giveUp.IsZero() {
+		c.checkBorders(ctx)
+		c.resume()
+		if err := c.checkData(ctx); err != nil {
+			return err
+		}
 	}
 	c.findPaths(ctx)
 	if c.cfg.Repair {

@@ -36,12 +36,14 @@ type cluster struct {
 }
 
 // startCluster starts a cluster on a simulated network. Without dir its disks are in memory.
-func startCluster(t *testing.T, dir string) *cluster {
+func startCluster(t *testing.T, dir string) *cluster { return startClusterOf(t, dir, 5) }
+
+func startClusterOf(t *testing.T, dir string, targets int) *cluster {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	d, err := node.Dev(config.WithSockets(ctx, simnet.Steady()), node.DevOptions{
-		Dir: dir, Replicas: 1, Targets: 5, Scheme: "ec:2+2", Slots: 8, Unit: 64 << 10, Cell: 16 << 10, Capacity: 256 << 20,
+		Dir: dir, Replicas: 1, Targets: targets, Scheme: "ec:2+2", Slots: 8, Unit: 64 << 10, Cell: 16 << 10, Capacity: 256 << 20,
 	})
 	if err != nil {
 		t.Fatal(err)

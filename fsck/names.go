@@ -34,6 +34,8 @@ type inode struct {
 	entry  uint32 // the index of one of these entries, plus 1
 	files  uint32 // for a directory, the entries that were found in it
 	dirs   uint32 // how many of these are directories
+	filled uint32 // for a file, the leading stripes that the targets must have
+	seen   uint32 // how many of these were listed
 	flags  uint32 // the type, as in st_mode, and the bits below
 }
 
@@ -206,6 +208,8 @@ func (c *checker) fill(ctx context.Context, n *names) error {
 		_ = w.CloseWithError(err)
 	}()
 	p := n.pairs()
+	add := p.Inode
+	p.Inode = func(x *state.Inode) error { c.doubtInode(x); return add(x) }
 	err := codec.ReadBackup(r, func(chunk []byte) (keys uint64, err error) {
 		return keys, codec.Pairs(chunk, func(k, v []byte) error { keys++; return p.Decode(k, v) })
 	})
@@ -231,7 +235,7 @@ func (n *names) pairs() *state.Pairs {
 				n.index = append(n.index, x.Inode)
 			}
 			i := inode{id: x.Inode, pack: x.Place.Pack, size: x.Size, holes: x.Holes, change: x.Change, nlink: x.Nlink, flags: x.Type()}
-			if i.pack != 0 {
+			if i.filled = filledStripes(&x.Attr); i.pack != 0 {
 				n.addPacked(&i)
 			} else if x.Written() {
 				i.flags |= isWritten

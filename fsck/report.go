@@ -34,6 +34,8 @@ const (
 	Degraded Kind = "degraded"
 	// Lost is a file with too few surviving shards to rebuild its data.
 	Lost Kind = "lost"
+	// Doubtful is a file with bytes in a slot that went on without a target that was declared lost.
+	Doubtful Kind = "doubtful"
 	// NoData is a file whose data is missing from all targets.
 	NoData Kind = "no-data"
 	// WrongExtents is a file whose count of shared bytes differs from the total length of its extents.
@@ -100,6 +102,8 @@ func (f *Finding) String() string {
 		return fmt.Sprintf("shards are missing in %s, and can be rebuilt", stripes(f.Stripes))
 	case Lost:
 		return fmt.Sprintf("%s cannot be read, from offset %d on: too few shards are left", stripes(f.Stripes), f.Offset)
+	case Doubtful:
+		return fmt.Sprintf("if it is older than the loss of a target, bytes from offset %d on may be missing or old", f.Offset)
 	case NoData:
 		if f.Object != 0 {
 			return fmt.Sprintf("no target has any of its bytes in object %v, from offset %d on", f.Object, f.Offset)

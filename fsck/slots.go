@@ -178,7 +178,7 @@ func (c *checker) listSlot(ctx context.Context, m *placement.Map, ref slotRef, f
 		h := &server.Holding{View: inv.View, Targets: inv.Targets, Held: held}
 		shared := c.names.seeShared(x.Inode)
 		if node := c.names.ownerOf(x.Inode); node != nil {
-			node.set(isSeen)
+			node.see(x.Stripe)
 			s.compare(node, pool, h)
 		} else if pack := c.names.packs[x.Inode]; pack != nil {
 			pack.set(isSeen)

@@ -33,7 +33,7 @@ backup may still know the files whose data --repair would delete.
 
 Metadata groups are checked one after the other. A group that does not answer is left out with its data.
 
-The check needs some 90 bytes for each file of the cluster in --tmp-dir.
+The check needs some 100 bytes for each file of the cluster in --tmp-dir.
 
 With 100 million files it takes hours. With --state FILE it saves after every 4 million files how far it
 is. Run the same command again after an interrupt, and it goes on from there: it reads the names anew, and

@@ -10,20 +10,21 @@ import (
 	"rfs"
 	"rfs/chunkstore"
 	"rfs/cmd/internal/admin"
+	"rfs/fsck"
 	"rfs/internal/cli"
 	"rfs/node"
 	"rfs/placement"
 )
 
 func newTarget(o *options) *cobra.Command {
-	c := &cobra.Command{Use: "target", Short: "List, check, scrub, drain and remove targets", Example: "  rfs target ls\n  rfs target drain node3/t1"}
+	c := &cobra.Command{Use: "target", Short: "List, check, scrub, drain, give up and remove targets", Example: "  rfs target ls\n  rfs target drain node3/t1"}
 	c.AddCommand(&cobra.Command{
 		Use: "ls", Short: "List the targets", Example: "  rfs target ls --json", Args: cli.Args(cobra.NoArgs),
 		RunE: o.withMap(func(ctx context.Context, c *cobra.Command, cl *node.Cluster, m *placement.Map, _ []string) error {
 			list, err := admin.Targets(ctx, cl, m)
 			return answer(o, c, list, err, admin.ShowTargets)
 		}),
-	}, newTargetCheck(o), newTargetScrub(o), newTargetDrain(o), &cobra.Command{
+	}, newTargetCheck(o), newTargetScrub(o), newTargetDrain(o), newTargetLost(o), &cobra.Command{
 		Use:   "rm TARGET",
 		Short: "Remove a target that was drained",
 		Long: `Remove a target from the cluster. It must hold no slots: drain it first. A node is removed
@@ -56,6 +57,39 @@ for the target; "rfs target rm" can then remove it.`,
 		}),
 	}
 	c.Flags().BoolVar(&undo, "undo", false, "stop the drain and keep the target")
+	return c
+}
+
+func newTargetLost(o *options) *cobra.Command {
+	var yes bool
+	var cfg fsck.Config
+	c := &cobra.Command{
+		Use:   "lost TARGET",
+		Short: "Give up a target for which slots wait",
+		Long: `Declare that a target which is down will never come back. A slot waits without a limit for a target
+that may have the last copy of synced bytes, and "rfs status" names it. Bring it back if you can.
+
+The command first lists the files with bytes in these slots. Without --yes it changes nothing, and
+exits with 2. With --yes the slots go on without the target. The listed files may then give errors,
+zeros or old bytes: restore or remove them. "rfs status" is critical until "rfs fsck --accept-loss".
+
+An ordinary dead disk does not need this command: the other targets rebuild its data by themselves.`,
+		Example: "  rfs target lost node3/t1\n  rfs target lost --yes --json node3/t1 | jq -r '.files[]' >lost.txt",
+		Args:    cli.Args(cobra.ExactArgs(1)), ValidArgsFunction: o.complete(inMap(targetNames)),
+		RunE: o.withTarget(func(_ context.Context, c *cobra.Command, cl *node.Cluster, m *placement.Map, t *placement.Target) error {
+			loss, err := admin.CostOfLoss(c.Context(), cl, m, t, cfg, c.ErrOrStderr(), o.json)
+			if err == nil && yes {
+				err, loss.Declared = cl.Meta.DeclareLost(c.Context(), t.ID), true
+			}
+			if err := answer(o, c, loss, err, admin.ShowLoss); err != nil || loss.Declared {
+				return err
+			}
+			return cli.Usage("target lost: nothing was changed: add --yes to give %s up", loss.Target)
+		}),
+	}
+	c.Flags().BoolVar(&yes, "yes", false, "give the target up")
+	c.Flags().StringVar(&cfg.TempDir, "tmp-dir", "", "`DIR` for temporary files, as for rfs fsck")
+	_ = c.MarkFlagDirname("tmp-dir")
 	return c
 }
 

@@ -73,6 +73,7 @@ func TestFind(t *testing.T) {
 		}, []string{
 			"critical slots_blocked default: ssh node3 systemctl start rfsd",
 			"critical slots_unreadable default: ssh node3 systemctl start rfsd",
+			"critical slots_waiting default: ssh node3 systemctl start rfsd",
 			"critical slots_at_risk default: ssh node3 systemctl start rfsd",
 			"warning target_down node2/nvme0: rfs target ls",
 			"warning node_down node3: ssh node3 systemctl start rfsd"}},
@@ -96,6 +97,7 @@ func TestFind(t *testing.T) {
 		{"most nodes", func(p *Picture) { down(p, 0, 1, 2, 3, 4, 5) }, []string{
 			"critical slots_blocked default: ssh node1 systemctl start rfsd",
 			"critical slots_unreadable default: ssh node1 systemctl start rfsd",
+			"critical slots_waiting default: ssh node1 systemctl start rfsd",
 			"warning node_down node1: ssh node1 systemctl start rfsd",
 			"warning node_down node2: ssh node2 systemctl start rfsd",
 			"warning node_down node3: ssh node3 systemctl start rfsd"}},
@@ -106,6 +108,8 @@ func TestFind(t *testing.T) {
 		{"full disks", func(p *Picture) { p.Map.Targets[1].Used, p.Map.Targets[2].Used = 870, 995 }, []string{
 			"critical target_full node2/nvme0: rfs target ls",
 			"warning target_nearly_full node1/nvme1: rfs target ls"}},
+		{"a slot that went on without a lost target", func(p *Picture) { p.Map.Pools[0].Slots[0].Forfeited = true }, []string{
+			"critical data_lost default: rfs fsck"}},
 		{"a firewall", func(p *Picture) { p.Cut = map[rfs.NodeID]string{p.Map.Nodes[3].ID: "timeout"} }, []string{
 			"warning node_unreachable node4: ssh node4 systemctl status rfsd"}},
 		{"a node in maintenance that has just stopped", func(p *Picture) {

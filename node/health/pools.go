@@ -18,13 +18,15 @@ type SlotCounts struct {
 	Unreadable int // degraded slots with too few readable members
 	AtRisk     int // degraded slots that still work, but would lose data if one more target failed
 
-	crowded int // slots with more than m members in one failure domain
-	down    map[rfs.TargetID]bool
+	crowded       int // slots with more than m members in one failure domain
+	waiting       int // slots in which targets cannot be synced without those in awaited
+	forfeited     int // slots that went on without lost targets
+	down, awaited map[rfs.TargetID]bool
 }
 
 // CountSlots counts the slots of a pool of the map.
 func CountSlots(m *placement.Map, p *placement.Pool) (c SlotCounts) {
-	c.down = map[rfs.TargetID]bool{}
+	c.down, c.awaited = map[rfs.TargetID]bool{}, map[rfs.TargetID]bool{}
 	for i := range p.Slots {
 		s := &p.Slots[i]
 		readable, domains, most := int(p.Scheme.K)+m.SpareMembers(p, s), map[string]int{}, 0
@@ -36,6 +38,12 @@ func CountSlots(m *placement.Map, p *placement.Pool) (c SlotCounts) {
 			domains[d]++
 			most = max(most, domains[d])
 		}
+		awaited := m.Awaited(p, s)
+		for _, t := range awaited {
+			c.awaited[t] = true
+		}
+		c.waiting += count(len(awaited) > 0)
+		c.forfeited += count(s.Forfeited)
 		blocked := !m.CanWrite(p, s)
 		c.Degraded += count(readable < len(s.Members))
 		c.Blocked += count(blocked)
@@ -67,6 +75,11 @@ func pools(p *Picture) (out []Problem) {
 		missing, remedy, command := p.missing(c.down)
 		add(Critical, "slots_blocked", c.Blocked, "cannot be written"+missing, remedy, command)
 		add(Critical, "slots_unreadable", c.Unreadable, "cannot be read until more of their targets are up and have compared their data", remedy, command)
+		awaited, _, start := p.missing(c.awaited)
+		add(Critical, "slots_waiting", c.waiting, "may lack synced bytes, and wait"+awaited,
+			"bring these targets back; if a disk is dead, `rfs target lost` shows what it costs to give it up", start)
+		add(Critical, "data_lost", c.forfeited, "went on without targets that were declared lost, and may have lost synced bytes",
+			"restore or remove the files that the check names, and then run `rfs fsck --accept-loss`", "rfs fsck")
 		if missing != "" {
 			remedy += ", or let the others rebuild their data"
 		}

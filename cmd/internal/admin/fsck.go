@@ -27,12 +27,10 @@ const (
 // Fsck checks the cluster until ctx ends, and shows its progress on stderr. The context ask bounds only the first
 // request, so that an unreachable cluster causes a timeout.
 func Fsck(ctx, ask context.Context, cluster *node.Cluster, cfg fsck.Config, stderr io.Writer, quiet bool) (*FsckReport, error) {
-	leader, err := cluster.Meta.LeaderStatus(ask)
+	bars, err := prepareCheck(ask, cluster, &cfg, stderr, quiet)
 	if err != nil {
 		return nil, cli.WithCode(err, FsckIncomplete)
 	}
-	bars := &stages{bars: newBars(stderr, quiet), metadata: int64(leader.Inodes) * inodeBytes}
-	cfg.Meta, cfg.Transport, cfg.Arena, cfg.Progress = cluster.Meta, cluster.Transport, cluster.Arena, bars.show
 	res, err := fsck.Run(ctx, cfg)
 	bars.end()
 	if errors.Is(err, context.Canceled) {
@@ -45,6 +43,17 @@ func Fsck(ctx, ask context.Context, cluster *node.Cluster, cfg fsck.Config, stde
 		return nil, cli.WithCode(fmt.Errorf("fsck: %w", err), FsckIncomplete)
 	}
 	return newFsckReport(ctx, cluster, res)
+}
+
+// prepareCheck connects cfg with the cluster, and with progress bars that the caller ends.
+func prepareCheck(ctx context.Context, cl *node.Cluster, cfg *fsck.Config, stderr io.Writer, quiet bool) (*stages, error) {
+	leader, err := cl.Meta.LeaderStatus(ctx)
+	if err != nil {
+		return nil, err
+	}
+	bars := &stages{bars: newBars(stderr, quiet), metadata: int64(leader.Inodes) * inodeBytes}
+	cfg.Meta, cfg.Transport, cfg.Arena, cfg.Progress = cl.Meta, cl.Transport, cl.Arena, bars.show
+	return bars, nil
 }
 
 // fsckFinding is a finding with human-readable text and target names.

@@ -61,6 +61,9 @@ func Targets(m *placement.Map, why map[rfs.TargetID]string) []Target {
 		if t.State == placement.Up && st.Syncing > 0 {
 			st.State = "syncing"
 		}
+		if t.Lost && !t.Draining {
+			st.State += ", lost"
+		}
 		if t.Draining {
 			st.State += ", draining"
 		}

@@ -1,0 +1,74 @@
+package fsck
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"rfs"
+	"rfs/placement"
+)
+
+func TestAStripeThatNoTargetHas(t *testing.T) { synctest.Test(t, testAStripeThatNoTargetHas) }
+
+func testAStripeThatNoTargetHas(t *testing.T) {
+	c := startCluster(t, "")
+	fs, end := c.connect()
+	c.write(fs, "/f", 5*128<<10)
+	a, err := fs.Lookup(t.Context(), rfs.RootInode, "f")
+	c.ok(err)
+	end()
+	c.loseShards(a.Inode, a.Layout, 2, 4)
+	c.loseShards(a.Inode, a.Layout, 4, 4)
+	left, res := c.check(false)
+	if !slices.Equal(left, []string{"lost /f"}) || res.Findings[0].Stripes != 2 || res.Findings[0].Offset != 2*128<<10 {
+		t.Errorf("found %+v, want two stripes from the third on", res.Findings)
+	}
+}
+
+// Three disks of a slot with two parity shards die. The slot waits, until the admin gives them up.
+func TestMoreDisksDieThanParityCovers(t *testing.T) {
+	synctest.Test(t, testMoreDisksDieThanParityCovers)
+}
+
+func testMoreDisksDieThanParityCovers(t *testing.T) {
+	c, ctx := startClusterOf(t, "", 7), t.Context()
+	fs, end := c.connect()
+	c.write(fs, "/large", 8*128<<10)
+	before := fs.Map()
+	end()
+	for _, id := range before.Pools[0].Slots[0].Members[:3] {
+		var number int
+		_, err := fmt.Sscanf(before.NodeOf(id).Name, "node%d", &number)
+		c.ok(errors.Join(err, c.StopTarget(number-1)))
+	}
+	m, err := c.WaitMap(ctx, func(m *placement.Map) bool { return m.UpTargets() == 4 })
+	c.ok(err)
+	for _, x := range m.Targets {
+		if x.State == placement.Up {
+			continue
+		}
+		cost, err := CostOfLoss(ctx, c.config(), x.ID)
+		if c.ok(err); len(cost.Findings) != 1 || cost.Findings[0].Path != "/large" {
+			t.Errorf("the loss of %s costs %+v", x.Name, cost.Findings)
+		}
+		c.ok(c.Admin().Meta.DeclareLost(ctx, x.ID))
+	}
+	soon, cancel := context.WithTimeout(ctx, 10*time.Minute)
+	defer cancel()
+	_, err = c.WaitMap(soon, func(m *placement.Map) bool { return m.InSync(&m.Pools[0]) })
+	c.ok(err)
+	if left, _ := c.check(true); !slices.Equal(left, []string{"doubtful /large", "lost /large"}) {
+		t.Errorf("after the rebuild the check finds %q", left)
+	}
+	fs, end = c.connect()
+	defer end()
+	_, err = fs.Unlink(ctx, rfs.RootInode, "large")
+	c.ok(err)
+	c.write(fs, "/new", 8*128<<10)
+	c.read(fs, "/new", "/new", 8*128<<10)
+}
