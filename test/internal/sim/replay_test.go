@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -108,8 +109,11 @@ func build(t *testing.T) (bin string, hasReleased bool) {
 	return bin, hasReleased
 }
 
+var someSeedRan atomic.Bool
+
 // command is one seed's process, with more flags.
 func command(t *testing.T, bin string, seed int, flags ...string) *exec.Cmd {
+	someSeedRan.Store(true)
 	cmd := exec.CommandContext(t.Context(), bin, append([]string{"-test.run=^TestSeeds$", "-test.v", "-seed", strconv.Itoa(seed)}, flags...)...)
 	cmd.Env = append(os.Environ(), "GOGC=off", "GOMAXPROCS=1")
 	return cmd

@@ -24,6 +24,8 @@ var (
 	seedsFlag  = flag.Int("seeds", 0, "run this many seeds")
 	firstFlag  = flag.Int("first", 1, "the first of these seeds")
 	logFlag    = flag.Bool("log", false, "print what all processes log")
+	huntFlag   = flag.Bool("hunt", false, "run the seed as a hunt")
+	skipFlag   = flag.Uint64("without", 0, "leave out the steps of a hunt whose bits are set")
 	bornFlag   = flag.Int("release", 0, "begin with this earlier release: 1 to 4")
 	schemeFlag = flag.String("scheme", "", "use this scheme, such as ec:4+1, instead of the seed's")
 	bugFlag    = flag.String("bug", "", "plant this bug: no-fencing, rash-reader, early-commit, rude-guest, hasty-answer, slow-kernel, two-owners, forgetful-writer, near-writer, early-purge, false-claim, early-free, unsynced-copy, early-clear, hasty-snapshot, lost-border or wrong-group")
@@ -56,6 +58,7 @@ func TestSeeds(t *testing.T) {
 	bin, hasReleased := build(t)
 	if *seedFlag != 0 {
 		cmd := command(t, bin, *seedFlag, "-bug="+*bugFlag, "-scheme="+*schemeFlag, fmt.Sprintf("-log=%v", *logFlag), fmt.Sprintf("-release=%d", *bornFlag))
+		cmd.Args = append(cmd.Args, fmt.Sprintf("-hunt=%v", *huntFlag), fmt.Sprintf("-without=%d", *skipFlag))
 		cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
 		if err := finish(cmd); err != nil {
 			t.Error(err)
@@ -67,11 +70,12 @@ func TestSeeds(t *testing.T) {
 		return
 	}
 	defer func() {
-		if searches == 0 {
-			t.Error("no seed has run: -run and -short leave no subtest with a search")
+		if !someSeedRan.Load() {
+			t.Error("no seed has run: -run and -short leave no subtest")
 		}
 	}()
 	t.Run("today", func(t *testing.T) { testAll(t, bin, *seedsFlag) })
+	t.Run("hunt", func(t *testing.T) { testHunts(t, bin, *seedsFlag) })
 	t.Run("replay", func(t *testing.T) { testReplay(t, bin) })
 	testReleases(t, bin, hasReleased)
 	if testing.Short() { // the search for a planted bug takes up to 200 seeds
@@ -91,6 +95,20 @@ func testAll(t *testing.T, bin string, n int, flags ...string) {
 	})
 }
 
+// testHunts runs n hunts. It shrinks the first that fails, by leaving out each step without which it still fails.
+func testHunts(t *testing.T, bin string, n int) {
+	search(t, bin, *firstFlag, n, []string{"-hunt"}, func(seed int, why string) bool {
+		without := 0
+		for step := huntSteps - 1; step >= 0 && !t.Failed(); step-- {
+			if still := failure(t, bin, seed, "-hunt", fmt.Sprint("-without=", without|1<<step)); still != "" {
+				without, why = without|1<<step, still
+			}
+		}
+		t.Errorf("run again: go test ./test/internal/sim -hunt -seed %d -without %#x\n%s", seed, without, why)
+		return true
+	})
+}
+
 // testPlanted plants a bug, which one of 200 seeds must find.
 func testPlanted(t *testing.T, bin string, b bug) {
 	found := 0
@@ -104,12 +122,19 @@ func testPlanted(t *testing.T, bin string, b bug) {
 	t.Logf("found by seed %d", found)
 }
 
-// searches counts the calls of search.
-var searches int
+// failure runs a seed, and returns its output if it fails.
+func failure(t *testing.T, bin string, seed int, flags ...string) string {
+	var out strings.Builder
+	cmd := command(t, bin, seed, flags...)
+	cmd.Stdout, cmd.Stderr = &out, &out
+	if err := finish(cmd); err != nil {
+		return fmt.Sprintf("%v\n%s", err, &out)
+	}
+	return ""
+}
 
 // search runs n seeds, and calls failed with each that fails and with its output, one at a time. It ends early when failed returns false.
 func search(t *testing.T, bin string, first, n int, flags []string, failed func(seed int, why string) (goOn bool)) {
-	searches++
 	seeds := make(chan int)
 	var mu sync.Mutex
 	var ended atomic.Bool
@@ -117,12 +142,9 @@ func search(t *testing.T, bin string, first, n int, flags []string, failed func(
 	for range runtime.NumCPU() {
 		wg.Go(func() {
 			for seed := range seeds {
-				var out strings.Builder
-				cmd := command(t, bin, seed, flags...)
-				cmd.Stdout, cmd.Stderr = &out, &out
-				if err := finish(cmd); err != nil {
+				if why := failure(t, bin, seed, flags...); why != "" {
 					mu.Lock()
-					if !ended.Load() && !failed(seed, fmt.Sprintf("%v\n%s", err, &out)) {
+					if !ended.Load() && !failed(seed, why) {
 						ended.Store(true)
 					}
 					mu.Unlock()
@@ -152,6 +174,10 @@ func life(t *testing.T, seed uint64) {
 	}
 	cryptotest.SetGlobalRandom(t, seed)
 	synctest.Test(t, func(t *testing.T) {
+		if *huntFlag {
+			t.Logf("network: %016x", runHunt(t.Context(), t, seed, *skipFlag, logger()))
+			return
+		}
 		t.Logf("network: %016x", run(t.Context(), t, seed, scheme, bug(*bugFlag), born, logger()))
 	})
 }
