@@ -88,7 +88,10 @@ func newMetaResetClock(o *options) *cobra.Command {
 "rfs status" then says so, and no file can be truncated until the wrong time has come.
 
 Correct the host's clock first. Files that the host wrote with the wrong clock need care: if such a file is truncated
-and then extended, its old bytes come back where zeros belong. Copy these files and remove the originals.`,
+and then extended, its old bytes come back where zeros belong. Copy these files and remove the originals.
+
+A cluster with one metadata replica distrusts a jump of its clock, and an outage looks like one. This command confirms
+that the replica's clock is right. Spaces of jobs that are overdue by that clock then end at once.`,
 		Example: "  rfs meta reset-clock",
 		Args:    cli.Args(cobra.NoArgs),
 		RunE: o.withCluster(func(ctx context.Context, c *cobra.Command, cl *node.Cluster, _ []string) error {

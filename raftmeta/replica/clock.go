@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"context"
 	"fmt"
 	"time"
 
@@ -13,21 +14,20 @@ import (
 // The service gives a truncation a tag above the clocks of all earlier writers (Counters.Clock). A single host whose
 // clock is far ahead would drag Counters.Clock along. Other clients refuse tags more than hlc.MaxAhead ahead of their
 // own clocks, so no file could be truncated until real time caught up. The leader therefore rejects such clock
-// readings instead of proposing them.
+// readings instead of proposing them. It measures them against the agreed time, since its own clock may be wrong.
 
 // lastTruncation returns the part of an answer that makes the client's later tags higher than those of all truncations,
 // or nil. The targets cannot be relied on for that. A TRIM goes only to the slots that have bytes of the file, but each of
 // their members applies it to all later stripes. So a write further on could succeed with a lower tag, and be dropped when
 // such a member next compares the stripe.
 //
-// Any answer may be the one that lets a client write a file, so all have this part. It is left out if no client with a
-// tolerable clock needs it, or could follow it.
+// Any answer may be the one that lets a client write a file, so all have this part.
 func (r *Replica) lastTruncation(op wire.Op) *metapb.Response {
 	if op != wire.OpMeta {
 		return nil
 	}
 	clock := r.st.Truncated()
-	if ahead := time.Until(hlc.Time(clock)); ahead < -hlc.MaxAhead || ahead > keeper.ClockSlack+time.Second {
+	if clock == 0 {
 		return nil
 	}
 	return &metapb.Response{Truncated: clock}
@@ -68,9 +68,7 @@ func readings(cmd *metapb.Command, f func(at *uint64)) {
 // checkClock refuses the commands of a client whose clock is far ahead. A reading just above the stored clock is
 // always accepted, because the client has merely followed that clock. Closes, and changes that the client has already
 // made locally, are not refused. Their readings are clamped to the limit instead.
-func (r *Replica) checkClock(cmd *metapb.Command) (no *metapb.Response) {
-	now := time.Now()
-	setTimes(cmd, now)
+func (r *Replica) checkClock(cmd *metapb.Command, now time.Time) (no *metapb.Response) {
 	if cmd.GetOpenSession() != nil && time.Unix(0, cmd.GetTime()).Sub(now) > keeper.ClockSlack {
 		return clockRefused(time.Unix(0, cmd.GetTime()), now)
 	}
@@ -101,32 +99,39 @@ func clockRefused(theirs, now time.Time) *metapb.Response {
 
 // clockAhead returns a warning if the stored clock is far ahead, which older releases did not prevent.
 func (r *Replica) clockAhead() string {
-	by := time.Until(hlc.Time(r.st.Summary().Counters.Clock))
+	by := hlc.Time(r.st.Summary().Counters.Clock).Sub(time.Unix(0, r.now(r.group.Context()).Latest))
 	if by <= hlc.MaxAhead {
 		return ""
 	}
 	return fmt.Sprintf("the clock of truncations is %v ahead, as a client with a wrong clock left it, and files cannot be made shorter: see `rfs meta reset-clock --help`", by.Round(time.Second))
 }
 
-// setTimes fills in the fields of a command that depend on the leader's clock: the end of a job's space or of a
-// maintenance, and the clock value after a reset.
-func setTimes(cmd *metapb.Command, now time.Time) {
-	after := func(length int64) int64 {
-		if length <= 0 {
-			return 0
+// resetClock prepares a ResetClock, with which an admin also vouches for the clock of a lone replica. It returns the
+// answer if the command is not to be proposed: the clock of truncations orders writes, and goes back only if it must.
+func (l *lead) resetClock(ctx context.Context, cmd *metapb.Command) *metapb.Response {
+	op := cmd.GetResetClock()
+	if op == nil {
+		return nil
+	}
+	if l.clock.Jump() != 0 {
+		if by := time.Now().Sub(time.Unix(0, cmd.GetTime())).Abs(); by > confirmSlack {
+			return metapb.Refuse(wire.StatusInvalid, "the clocks of this host and of the metadata leader "+
+				"differ by %v: set the wrong one (chrony, NTP)", by.Round(time.Second))
 		}
-		return now.Add(time.Duration(length)).UnixNano()
+		if err := l.clock.Confirm(l.ctx); err != nil {
+			return metapb.Refuse(wire.StatusIO, "the time could not be saved: %v", err)
+		}
 	}
-	switch op := cmd.GetOp().(type) {
-	case *metapb.Command_CreateJob:
-		op.CreateJob.Until = after(op.CreateJob.GetTtl())
-	case *metapb.Command_ExtendJob:
-		op.ExtendJob.Until = after(op.ExtendJob.GetTtl())
-	case *metapb.Command_EndJob:
-		op.EndJob.Until = after(op.EndJob.GetKeep())
-	case *metapb.Command_Maintenance:
-		op.Maintenance.Until = after(op.Maintenance.GetLength())
-	case *metapb.Command_ResetClock:
-		op.ResetClock.Clock = hlc.FromTime(now)
+	if no := l.r.group.ConfirmRead(ctx); no != nil {
+		return no
 	}
+	now := time.Unix(0, l.clock.Now().Stamp(cmd.GetTime()))
+	if hlc.Time(l.r.st.Summary().Counters.Clock).Sub(now) <= confirmSlack {
+		return &metapb.Response{}
+	}
+	op.Clock = hlc.FromTime(now)
+	return nil
 }
+
+// confirmSlack is how far a clock may be off before a ResetClock takes it for wrong.
+const confirmSlack = 10 * time.Minute

@@ -8,6 +8,7 @@ import (
 	"rfs"
 	"rfs/internal/grant"
 	"rfs/placement"
+	"rfs/raftmeta/internal/agreed"
 	"rfs/raftmeta/internal/keeper"
 	"rfs/raftmeta/internal/peering"
 	"rfs/raftmeta/metapb"
@@ -24,6 +25,7 @@ type lead struct {
 	ctx  context.Context
 	stop context.CancelFunc
 
+	clock  *agreed.Clock
 	keeper *keeper.Keeper
 	peers  *peering.Peers
 
@@ -57,6 +59,7 @@ func (r *Replica) newLead(term uint64) *lead {
 	r.st.Lead(term)
 	l.news.epoch.Store(uint32(r.st.Map().Epoch))
 	l.ctx, l.stop = context.WithCancel(r.group.Context())
+	l.clock = r.startClock(l.ctx)
 	sessions := maps.Keys(r.st.SessionNames())
 	l.leases = leases{length: r.opts.SessionLease, exists: r.st.HasSession, grants: &l.grants}
 	l.leases.init(sessions)
@@ -72,14 +75,18 @@ func (r *Replica) newLead(term uint64) *lead {
 	}
 	l.keeper = keeper.New(l.ctx, keeper.Config{
 		State: r.st, Leader: l, CatchUp: catchUp, Transport: o.Transport, Log: r.log, Crowded: l.Crowded,
+		Now:          l.clock.Now,
 		SessionLease: o.SessionLease, TargetLease: o.TargetLease, RebuildAfter: o.RebuildAfter, PackRest: o.PackRest, NoBalance: o.NoBalance, CleanRate: o.CleanRate,
 	})
 	l.peers = peering.New(l.ctx, peering.Config{
-		Number: o.number, Term: term, State: r.st, Leader: l, Keeper: l.keeper,
+		Number: o.number, Term: term, State: r.st, Leader: l, Keeper: l.keeper, Now: l.clock.Now,
 		First: o.First, Transport: o.Transport, Arena: o.Arena, Log: r.log, Round: o.TargetLease / 24, SessionLease: o.SessionLease,
 	})
 	r.group.Go(l.watchLeases)
-	r.group.Go(func() { l.peers.Run(l.keeper.Run) })
+	r.group.Go(func() {
+		l.clock.Ready(l.ctx)
+		l.peers.Run(l.keeper.Run)
+	})
 	return l
 }
 

@@ -84,7 +84,7 @@ func (r *Replica) serveMeta(ctx context.Context, req transport.Request, m *metap
 	if l == nil || r.group.Disk().Full() {
 		return r.group.NotLeader()
 	}
-	if !l.serves(ctx) {
+	if l.clock.Ready(ctx); !l.serves(ctx) {
 		return l.pending()
 	}
 	if rep := r.checkSessions(ctx, req.Peer(), m); rep != nil {
@@ -117,9 +117,14 @@ func (r *Replica) serveCommand(ctx context.Context, l *lead, t *ticket, cmd *met
 	if cmd.GetNonce() == 0 || cmd.GetOp() == nil {
 		return metapb.Refuse(wire.StatusBadRequest, "a command without nonce or operation")
 	}
-	if no := r.checkClock(cmd); no != nil {
+	if rep := l.resetClock(ctx, cmd); rep != nil {
+		return rep
+	}
+	now := l.clock.Now()
+	if no := r.checkClock(cmd, time.Unix(0, now.Latest)); no != nil {
 		return no
 	}
+	setDeadline(cmd, now)
 	if t := cmd.GetRegisterTarget(); t != nil {
 		if why := l.keeper.Reach.Barred(ctx, attr.UUIDFrom(t.GetId())); why != "" {
 			return metapb.Refuse(wire.StatusUnsupported, "%s", why)
@@ -133,7 +138,8 @@ func (r *Replica) serveCommand(ctx context.Context, l *lead, t *ticket, cmd *met
 	if op := cmd.GetSlotSynced(); op != nil && r.st.Map().Has(placement.Version2) {
 		return l.slotSynced(ctx, op)
 	}
-	if op := cmd.GetLock(); op.GetHome() && r.st.WatchesLocks(rfs.InodeID(op.GetInode()), cmd.GetNonce(), time.Now()) {
+	if op := cmd.GetLock(); op.GetHome() &&
+		r.st.WatchesLocks(rfs.InodeID(op.GetInode()), cmd.GetNonce(), time.Unix(0, now.Earliest)) {
 		op.Home = false
 	}
 	if op := cmd.GetDelegate(); op != nil && l.bars.refuses(op) {

@@ -77,7 +77,7 @@ func (x Group_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Group_State.Descriptor instead.
 func (Group_State) EnumDescriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{3, 0}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{4, 0}
 }
 
 // Command is the content of a metapb.GroupCommand.
@@ -403,6 +403,7 @@ type Query struct {
 	//	*Query_Reclaim
 	//	*Query_GiveBack
 	//	*Query_Keeps
+	//	*Query_Time
 	Op            isQuery_Op `protobuf_oneof:"op"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -499,6 +500,15 @@ func (x *Query) GetKeeps() *metapb.Attr {
 	return nil
 }
 
+func (x *Query) GetTime() bool {
+	if x != nil {
+		if x, ok := x.Op.(*Query_Time); ok {
+			return x.Time
+		}
+	}
+	return false
+}
+
 type isQuery_Op interface {
 	isQuery_Op()
 }
@@ -527,6 +537,10 @@ type Query_Keeps struct {
 	Keeps *metapb.Attr `protobuf:"bytes,6,opt,name=keeps,proto3,oneof"` // a top; the answer is "not found" if the group has neither its stub nor an intent for it
 }
 
+type Query_Time struct {
+	Time bool `protobuf:"varint,7,opt,name=time,proto3,oneof"` // from storage daemons and gateways; the answer is Time
+}
+
 func (*Query_Follow) isQuery_Op() {}
 
 func (*Query_Owner) isQuery_Op() {}
@@ -538,6 +552,61 @@ func (*Query_Reclaim) isQuery_Op() {}
 func (*Query_GiveBack) isQuery_Op() {}
 
 func (*Query_Keeps) isQuery_Op() {}
+
+func (*Query_Time) isQuery_Op() {}
+
+// Time has two fields of agreed.Time.
+type Time struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Passed        int64                  `protobuf:"varint,1,opt,name=passed,proto3" json:"passed,omitempty"`
+	Latest        int64                  `protobuf:"varint,2,opt,name=latest,proto3" json:"latest,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Time) Reset() {
+	*x = Time{}
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Time) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Time) ProtoMessage() {}
+
+func (x *Time) ProtoReflect() protoreflect.Message {
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Time.ProtoReflect.Descriptor instead.
+func (*Time) Descriptor() ([]byte, []int) {
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *Time) GetPassed() int64 {
+	if x != nil {
+		return x.Passed
+	}
+	return 0
+}
+
+func (x *Time) GetLatest() int64 {
+	if x != nil {
+		return x.Latest
+	}
+	return 0
+}
 
 // Table is the first group's list of the further ones.
 type Table struct {
@@ -553,7 +622,7 @@ type Table struct {
 
 func (x *Table) Reset() {
 	*x = Table{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[2]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -565,7 +634,7 @@ func (x *Table) String() string {
 func (*Table) ProtoMessage() {}
 
 func (x *Table) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[2]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -578,7 +647,7 @@ func (x *Table) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Table.ProtoReflect.Descriptor instead.
 func (*Table) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{2}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Table) GetVersion() uint64 {
@@ -630,7 +699,7 @@ type Group struct {
 
 func (x *Group) Reset() {
 	*x = Group{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[3]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -642,7 +711,7 @@ func (x *Group) String() string {
 func (*Group) ProtoMessage() {}
 
 func (x *Group) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[3]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -655,7 +724,7 @@ func (x *Group) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Group.ProtoReflect.Descriptor instead.
 func (*Group) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{3}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Group) GetNumber() uint32 {
@@ -710,7 +779,7 @@ type Drain struct {
 
 func (x *Drain) Reset() {
 	*x = Drain{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[4]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -722,7 +791,7 @@ func (x *Drain) String() string {
 func (*Drain) ProtoMessage() {}
 
 func (x *Drain) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[4]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -735,7 +804,7 @@ func (x *Drain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Drain.ProtoReflect.Descriptor instead.
 func (*Drain) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{4}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Drain) GetGroup() uint32 {
@@ -767,7 +836,7 @@ type Self struct {
 
 func (x *Self) Reset() {
 	*x = Self{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[5]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -779,7 +848,7 @@ func (x *Self) String() string {
 func (*Self) ProtoMessage() {}
 
 func (x *Self) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[5]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -792,7 +861,7 @@ func (x *Self) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Self.ProtoReflect.Descriptor instead.
 func (*Self) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{5}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Self) GetNumber() uint32 {
@@ -866,7 +935,7 @@ type Report struct {
 
 func (x *Report) Reset() {
 	*x = Report{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[6]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -878,7 +947,7 @@ func (x *Report) String() string {
 func (*Report) ProtoMessage() {}
 
 func (x *Report) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[6]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -891,7 +960,7 @@ func (x *Report) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Report.ProtoReflect.Descriptor instead.
 func (*Report) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{6}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Report) GetSelf() *Self {
@@ -1047,7 +1116,7 @@ type News struct {
 
 func (x *News) Reset() {
 	*x = News{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[7]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1059,7 +1128,7 @@ func (x *News) String() string {
 func (*News) ProtoMessage() {}
 
 func (x *News) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[7]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1072,7 +1141,7 @@ func (x *News) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use News.ProtoReflect.Descriptor instead.
 func (*News) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{7}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *News) GetMapEpoch() uint32 {
@@ -1163,7 +1232,7 @@ type Calls struct {
 
 func (x *Calls) Reset() {
 	*x = Calls{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[8]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1175,7 +1244,7 @@ func (x *Calls) String() string {
 func (*Calls) ProtoMessage() {}
 
 func (x *Calls) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[8]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1188,7 +1257,7 @@ func (x *Calls) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Calls.ProtoReflect.Descriptor instead.
 func (*Calls) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{8}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Calls) GetGroups() []uint32 {
@@ -1223,7 +1292,7 @@ type Followed struct {
 
 func (x *Followed) Reset() {
 	*x = Followed{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[9]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1235,7 +1304,7 @@ func (x *Followed) String() string {
 func (*Followed) ProtoMessage() {}
 
 func (x *Followed) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[9]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1248,7 +1317,7 @@ func (x *Followed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Followed.ProtoReflect.Descriptor instead.
 func (*Followed) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{9}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Followed) GetMap() []byte {
@@ -1324,7 +1393,7 @@ type OwnerLimits struct {
 
 func (x *OwnerLimits) Reset() {
 	*x = OwnerLimits{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[10]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1336,7 +1405,7 @@ func (x *OwnerLimits) String() string {
 func (*OwnerLimits) ProtoMessage() {}
 
 func (x *OwnerLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[10]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1349,7 +1418,7 @@ func (x *OwnerLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OwnerLimits.ProtoReflect.Descriptor instead.
 func (*OwnerLimits) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{10}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *OwnerLimits) GetIndex() uint64 {
@@ -1375,7 +1444,7 @@ type RateLimits struct {
 
 func (x *RateLimits) Reset() {
 	*x = RateLimits{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[11]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1387,7 +1456,7 @@ func (x *RateLimits) String() string {
 func (*RateLimits) ProtoMessage() {}
 
 func (x *RateLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[11]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1400,7 +1469,7 @@ func (x *RateLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RateLimits.ProtoReflect.Descriptor instead.
 func (*RateLimits) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{11}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *RateLimits) GetAll() []*metapb.RateLimit {
@@ -1430,7 +1499,7 @@ type Intent struct {
 
 func (x *Intent) Reset() {
 	*x = Intent{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[12]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1442,7 +1511,7 @@ func (x *Intent) String() string {
 func (*Intent) ProtoMessage() {}
 
 func (x *Intent) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[12]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1455,7 +1524,7 @@ func (x *Intent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Intent.ProtoReflect.Descriptor instead.
 func (*Intent) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{12}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Intent) GetId() uint64 {
@@ -1578,7 +1647,7 @@ type Undelete struct {
 
 func (x *Undelete) Reset() {
 	*x = Undelete{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[13]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1590,7 +1659,7 @@ func (x *Undelete) String() string {
 func (*Undelete) ProtoMessage() {}
 
 func (x *Undelete) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[13]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1603,7 +1672,7 @@ func (x *Undelete) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Undelete.ProtoReflect.Descriptor instead.
 func (*Undelete) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{13}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Undelete) GetTop() uint64 {
@@ -1646,7 +1715,7 @@ type Notice struct {
 
 func (x *Notice) Reset() {
 	*x = Notice{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[14]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1658,7 +1727,7 @@ func (x *Notice) String() string {
 func (*Notice) ProtoMessage() {}
 
 func (x *Notice) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[14]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1671,7 +1740,7 @@ func (x *Notice) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Notice.ProtoReflect.Descriptor instead.
 func (*Notice) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{14}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Notice) GetTop() uint64 {
@@ -1711,7 +1780,7 @@ type Stub struct {
 
 func (x *Stub) Reset() {
 	*x = Stub{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[15]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1723,7 +1792,7 @@ func (x *Stub) String() string {
 func (*Stub) ProtoMessage() {}
 
 func (x *Stub) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[15]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1736,7 +1805,7 @@ func (x *Stub) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Stub.ProtoReflect.Descriptor instead.
 func (*Stub) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{15}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Stub) GetOwnAccount() bool {
@@ -1796,7 +1865,7 @@ type Make struct {
 
 func (x *Make) Reset() {
 	*x = Make{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[16]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1808,7 +1877,7 @@ func (x *Make) String() string {
 func (*Make) ProtoMessage() {}
 
 func (x *Make) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[16]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1821,7 +1890,7 @@ func (x *Make) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Make.ProtoReflect.Descriptor instead.
 func (*Make) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{16}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Make) GetParent() *metapb.Attr {
@@ -1878,7 +1947,7 @@ type Delivery struct {
 
 func (x *Delivery) Reset() {
 	*x = Delivery{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[17]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1890,7 +1959,7 @@ func (x *Delivery) String() string {
 func (*Delivery) ProtoMessage() {}
 
 func (x *Delivery) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[17]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1903,7 +1972,7 @@ func (x *Delivery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Delivery.ProtoReflect.Descriptor instead.
 func (*Delivery) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{17}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Delivery) GetFrom() uint32 {
@@ -1938,7 +2007,7 @@ type Finish struct {
 
 func (x *Finish) Reset() {
 	*x = Finish{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[18]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1950,7 +2019,7 @@ func (x *Finish) String() string {
 func (*Finish) ProtoMessage() {}
 
 func (x *Finish) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[18]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1963,7 +2032,7 @@ func (x *Finish) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finish.ProtoReflect.Descriptor instead.
 func (*Finish) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{18}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Finish) GetId() uint64 {
@@ -2005,7 +2074,7 @@ type Inherited struct {
 
 func (x *Inherited) Reset() {
 	*x = Inherited{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[19]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2017,7 +2086,7 @@ func (x *Inherited) String() string {
 func (*Inherited) ProtoMessage() {}
 
 func (x *Inherited) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[19]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2030,7 +2099,7 @@ func (x *Inherited) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Inherited.ProtoReflect.Descriptor instead.
 func (*Inherited) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{19}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Inherited) GetTop() uint64 {
@@ -2158,7 +2227,7 @@ type InheritedRule struct {
 
 func (x *InheritedRule) Reset() {
 	*x = InheritedRule{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[20]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2170,7 +2239,7 @@ func (x *InheritedRule) String() string {
 func (*InheritedRule) ProtoMessage() {}
 
 func (x *InheritedRule) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[20]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2183,7 +2252,7 @@ func (x *InheritedRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InheritedRule.ProtoReflect.Descriptor instead.
 func (*InheritedRule) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{20}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *InheritedRule) GetRule() *metapb.AgeRule {
@@ -2227,7 +2296,7 @@ type InheritedStream struct {
 
 func (x *InheritedStream) Reset() {
 	*x = InheritedStream{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[21]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2239,7 +2308,7 @@ func (x *InheritedStream) String() string {
 func (*InheritedStream) ProtoMessage() {}
 
 func (x *InheritedStream) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[21]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2252,7 +2321,7 @@ func (x *InheritedStream) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InheritedStream.ProtoReflect.Descriptor instead.
 func (*InheritedStream) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{21}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *InheritedStream) GetAccount() uint64 {
@@ -2293,7 +2362,7 @@ type Inheritance struct {
 
 func (x *Inheritance) Reset() {
 	*x = Inheritance{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[22]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2305,7 +2374,7 @@ func (x *Inheritance) String() string {
 func (*Inheritance) ProtoMessage() {}
 
 func (x *Inheritance) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[22]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2318,7 +2387,7 @@ func (x *Inheritance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Inheritance.ProtoReflect.Descriptor instead.
 func (*Inheritance) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{22}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Inheritance) GetStamp() *Stamp {
@@ -2348,7 +2417,7 @@ type Stamp struct {
 
 func (x *Stamp) Reset() {
 	*x = Stamp{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[23]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2360,7 +2429,7 @@ func (x *Stamp) String() string {
 func (*Stamp) ProtoMessage() {}
 
 func (x *Stamp) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[23]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2373,7 +2442,7 @@ func (x *Stamp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Stamp.ProtoReflect.Descriptor instead.
 func (*Stamp) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{23}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Stamp) GetFrom() uint32 {
@@ -2416,7 +2485,7 @@ type Sender struct {
 
 func (x *Sender) Reset() {
 	*x = Sender{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[24]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2428,7 +2497,7 @@ func (x *Sender) String() string {
 func (*Sender) ProtoMessage() {}
 
 func (x *Sender) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[24]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2441,7 +2510,7 @@ func (x *Sender) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Sender.ProtoReflect.Descriptor instead.
 func (*Sender) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{24}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Sender) GetSettledBelow() uint64 {
@@ -2477,7 +2546,7 @@ type Adoption struct {
 
 func (x *Adoption) Reset() {
 	*x = Adoption{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[25]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2489,7 +2558,7 @@ func (x *Adoption) String() string {
 func (*Adoption) ProtoMessage() {}
 
 func (x *Adoption) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[25]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2502,7 +2571,7 @@ func (x *Adoption) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Adoption.ProtoReflect.Descriptor instead.
 func (*Adoption) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{25}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Adoption) GetDir() uint64 {
@@ -2544,7 +2613,7 @@ type Loan struct {
 
 func (x *Loan) Reset() {
 	*x = Loan{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[26]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2556,7 +2625,7 @@ func (x *Loan) String() string {
 func (*Loan) ProtoMessage() {}
 
 func (x *Loan) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[26]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2569,7 +2638,7 @@ func (x *Loan) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Loan.ProtoReflect.Descriptor instead.
 func (*Loan) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{26}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Loan) GetAccount() uint64 {
@@ -2639,7 +2708,7 @@ type Loans struct {
 
 func (x *Loans) Reset() {
 	*x = Loans{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[27]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2651,7 +2720,7 @@ func (x *Loans) String() string {
 func (*Loans) ProtoMessage() {}
 
 func (x *Loans) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[27]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2664,7 +2733,7 @@ func (x *Loans) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Loans.ProtoReflect.Descriptor instead.
 func (*Loans) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{27}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Loans) GetStamp() *Stamp {
@@ -2699,7 +2768,7 @@ type Reclaim struct {
 
 func (x *Reclaim) Reset() {
 	*x = Reclaim{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[28]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2711,7 +2780,7 @@ func (x *Reclaim) String() string {
 func (*Reclaim) ProtoMessage() {}
 
 func (x *Reclaim) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[28]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2724,7 +2793,7 @@ func (x *Reclaim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reclaim.ProtoReflect.Descriptor instead.
 func (*Reclaim) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{28}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Reclaim) GetAccount() uint64 {
@@ -2766,15 +2835,19 @@ const file_raftmeta_internal_grouppb_group_proto_rawDesc = "" +
 	"\x04lend\x18\r \x01(\v2\x11.rfs.groups.LoansH\x00R\x04lend\x120\n" +
 	"\texhausted\x18\x0e \x01(\v2\x10.rfs.groups.LoanH\x00R\texhausted\x123\n" +
 	"\tadopt_top\x18\x0f \x01(\v2\x14.rfs.groups.AdoptionH\x00R\badoptTopB\x04\n" +
-	"\x02op\"\xfa\x01\n" +
+	"\x02op\"\x90\x02\n" +
 	"\x05Query\x12,\n" +
 	"\x06follow\x18\x01 \x01(\v2\x12.rfs.groups.ReportH\x00R\x06follow\x12\x16\n" +
 	"\x05owner\x18\x02 \x01(\rH\x00R\x05owner\x12+\n" +
 	"\x06borrow\x18\x03 \x01(\v2\x11.rfs.groups.LoansH\x00R\x06borrow\x12/\n" +
 	"\areclaim\x18\x04 \x01(\v2\x13.rfs.groups.ReclaimH\x00R\areclaim\x12\x1d\n" +
 	"\tgive_back\x18\x05 \x01(\x04H\x00R\bgiveBack\x12(\n" +
-	"\x05keeps\x18\x06 \x01(\v2\x10.rfs.metapb.AttrH\x00R\x05keepsB\x04\n" +
-	"\x02op\"\xad\x01\n" +
+	"\x05keeps\x18\x06 \x01(\v2\x10.rfs.metapb.AttrH\x00R\x05keeps\x12\x14\n" +
+	"\x04time\x18\a \x01(\bH\x00R\x04timeB\x04\n" +
+	"\x02op\"6\n" +
+	"\x04Time\x12\x16\n" +
+	"\x06passed\x18\x01 \x01(\x03R\x06passed\x12\x16\n" +
+	"\x06latest\x18\x02 \x01(\x03R\x06latest\"\xad\x01\n" +
 	"\x05Table\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12)\n" +
 	"\x06groups\x18\x02 \x03(\v2\x11.rfs.groups.GroupR\x06groups\x12\x1f\n" +
@@ -2993,111 +3066,112 @@ func file_raftmeta_internal_grouppb_group_proto_rawDescGZIP() []byte {
 }
 
 var file_raftmeta_internal_grouppb_group_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_raftmeta_internal_grouppb_group_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
+var file_raftmeta_internal_grouppb_group_proto_msgTypes = make([]protoimpl.MessageInfo, 30)
 var file_raftmeta_internal_grouppb_group_proto_goTypes = []any{
 	(Group_State)(0),            // 0: rfs.groups.Group.State
 	(*Command)(nil),             // 1: rfs.groups.Command
 	(*Query)(nil),               // 2: rfs.groups.Query
-	(*Table)(nil),               // 3: rfs.groups.Table
-	(*Group)(nil),               // 4: rfs.groups.Group
-	(*Drain)(nil),               // 5: rfs.groups.Drain
-	(*Self)(nil),                // 6: rfs.groups.Self
-	(*Report)(nil),              // 7: rfs.groups.Report
-	(*News)(nil),                // 8: rfs.groups.News
-	(*Calls)(nil),               // 9: rfs.groups.Calls
-	(*Followed)(nil),            // 10: rfs.groups.Followed
-	(*OwnerLimits)(nil),         // 11: rfs.groups.OwnerLimits
-	(*RateLimits)(nil),          // 12: rfs.groups.RateLimits
-	(*Intent)(nil),              // 13: rfs.groups.Intent
-	(*Undelete)(nil),            // 14: rfs.groups.Undelete
-	(*Notice)(nil),              // 15: rfs.groups.Notice
-	(*Stub)(nil),                // 16: rfs.groups.Stub
-	(*Make)(nil),                // 17: rfs.groups.Make
-	(*Delivery)(nil),            // 18: rfs.groups.Delivery
-	(*Finish)(nil),              // 19: rfs.groups.Finish
-	(*Inherited)(nil),           // 20: rfs.groups.Inherited
-	(*InheritedRule)(nil),       // 21: rfs.groups.InheritedRule
-	(*InheritedStream)(nil),     // 22: rfs.groups.InheritedStream
-	(*Inheritance)(nil),         // 23: rfs.groups.Inheritance
-	(*Stamp)(nil),               // 24: rfs.groups.Stamp
-	(*Sender)(nil),              // 25: rfs.groups.Sender
-	(*Adoption)(nil),            // 26: rfs.groups.Adoption
-	(*Loan)(nil),                // 27: rfs.groups.Loan
-	(*Loans)(nil),               // 28: rfs.groups.Loans
-	(*Reclaim)(nil),             // 29: rfs.groups.Reclaim
-	(*metapb.Attr)(nil),         // 30: rfs.metapb.Attr
-	(*metapb.Addr)(nil),         // 31: rfs.metapb.Addr
-	(*metapb.Policy)(nil),       // 32: rfs.metapb.Policy
-	(*metapb.TargetReport)(nil), // 33: rfs.metapb.TargetReport
-	(*metapb.Cursor)(nil),       // 34: rfs.metapb.Cursor
-	(*metapb.Quota)(nil),        // 35: rfs.metapb.Quota
-	(*metapb.RateLimit)(nil),    // 36: rfs.metapb.RateLimit
-	(*metapb.Command)(nil),      // 37: rfs.metapb.Command
-	(*metapb.Mknod)(nil),        // 38: rfs.metapb.Mknod
-	(*metapb.Amount)(nil),       // 39: rfs.metapb.Amount
-	(*metapb.Response)(nil),     // 40: rfs.metapb.Response
-	(*metapb.Trash)(nil),        // 41: rfs.metapb.Trash
-	(*metapb.AgeRule)(nil),      // 42: rfs.metapb.AgeRule
+	(*Time)(nil),                // 3: rfs.groups.Time
+	(*Table)(nil),               // 4: rfs.groups.Table
+	(*Group)(nil),               // 5: rfs.groups.Group
+	(*Drain)(nil),               // 6: rfs.groups.Drain
+	(*Self)(nil),                // 7: rfs.groups.Self
+	(*Report)(nil),              // 8: rfs.groups.Report
+	(*News)(nil),                // 9: rfs.groups.News
+	(*Calls)(nil),               // 10: rfs.groups.Calls
+	(*Followed)(nil),            // 11: rfs.groups.Followed
+	(*OwnerLimits)(nil),         // 12: rfs.groups.OwnerLimits
+	(*RateLimits)(nil),          // 13: rfs.groups.RateLimits
+	(*Intent)(nil),              // 14: rfs.groups.Intent
+	(*Undelete)(nil),            // 15: rfs.groups.Undelete
+	(*Notice)(nil),              // 16: rfs.groups.Notice
+	(*Stub)(nil),                // 17: rfs.groups.Stub
+	(*Make)(nil),                // 18: rfs.groups.Make
+	(*Delivery)(nil),            // 19: rfs.groups.Delivery
+	(*Finish)(nil),              // 20: rfs.groups.Finish
+	(*Inherited)(nil),           // 21: rfs.groups.Inherited
+	(*InheritedRule)(nil),       // 22: rfs.groups.InheritedRule
+	(*InheritedStream)(nil),     // 23: rfs.groups.InheritedStream
+	(*Inheritance)(nil),         // 24: rfs.groups.Inheritance
+	(*Stamp)(nil),               // 25: rfs.groups.Stamp
+	(*Sender)(nil),              // 26: rfs.groups.Sender
+	(*Adoption)(nil),            // 27: rfs.groups.Adoption
+	(*Loan)(nil),                // 28: rfs.groups.Loan
+	(*Loans)(nil),               // 29: rfs.groups.Loans
+	(*Reclaim)(nil),             // 30: rfs.groups.Reclaim
+	(*metapb.Attr)(nil),         // 31: rfs.metapb.Attr
+	(*metapb.Addr)(nil),         // 32: rfs.metapb.Addr
+	(*metapb.Policy)(nil),       // 33: rfs.metapb.Policy
+	(*metapb.TargetReport)(nil), // 34: rfs.metapb.TargetReport
+	(*metapb.Cursor)(nil),       // 35: rfs.metapb.Cursor
+	(*metapb.Quota)(nil),        // 36: rfs.metapb.Quota
+	(*metapb.RateLimit)(nil),    // 37: rfs.metapb.RateLimit
+	(*metapb.Command)(nil),      // 38: rfs.metapb.Command
+	(*metapb.Mknod)(nil),        // 39: rfs.metapb.Mknod
+	(*metapb.Amount)(nil),       // 40: rfs.metapb.Amount
+	(*metapb.Response)(nil),     // 41: rfs.metapb.Response
+	(*metapb.Trash)(nil),        // 42: rfs.metapb.Trash
+	(*metapb.AgeRule)(nil),      // 43: rfs.metapb.AgeRule
 }
 var file_raftmeta_internal_grouppb_group_proto_depIdxs = []int32{
-	4,  // 0: rfs.groups.Command.add:type_name -> rfs.groups.Group
-	5,  // 1: rfs.groups.Command.drain:type_name -> rfs.groups.Drain
-	7,  // 2: rfs.groups.Command.reported:type_name -> rfs.groups.Report
-	10, // 3: rfs.groups.Command.followed:type_name -> rfs.groups.Followed
-	28, // 4: rfs.groups.Command.adopt:type_name -> rfs.groups.Loans
-	18, // 5: rfs.groups.Command.deliver:type_name -> rfs.groups.Delivery
-	23, // 6: rfs.groups.Command.inherit:type_name -> rfs.groups.Inheritance
-	19, // 7: rfs.groups.Command.finish:type_name -> rfs.groups.Finish
-	28, // 8: rfs.groups.Command.lend:type_name -> rfs.groups.Loans
-	27, // 9: rfs.groups.Command.exhausted:type_name -> rfs.groups.Loan
-	26, // 10: rfs.groups.Command.adopt_top:type_name -> rfs.groups.Adoption
-	7,  // 11: rfs.groups.Query.follow:type_name -> rfs.groups.Report
-	28, // 12: rfs.groups.Query.borrow:type_name -> rfs.groups.Loans
-	29, // 13: rfs.groups.Query.reclaim:type_name -> rfs.groups.Reclaim
-	30, // 14: rfs.groups.Query.keeps:type_name -> rfs.metapb.Attr
-	4,  // 15: rfs.groups.Table.groups:type_name -> rfs.groups.Group
+	5,  // 0: rfs.groups.Command.add:type_name -> rfs.groups.Group
+	6,  // 1: rfs.groups.Command.drain:type_name -> rfs.groups.Drain
+	8,  // 2: rfs.groups.Command.reported:type_name -> rfs.groups.Report
+	11, // 3: rfs.groups.Command.followed:type_name -> rfs.groups.Followed
+	29, // 4: rfs.groups.Command.adopt:type_name -> rfs.groups.Loans
+	19, // 5: rfs.groups.Command.deliver:type_name -> rfs.groups.Delivery
+	24, // 6: rfs.groups.Command.inherit:type_name -> rfs.groups.Inheritance
+	20, // 7: rfs.groups.Command.finish:type_name -> rfs.groups.Finish
+	29, // 8: rfs.groups.Command.lend:type_name -> rfs.groups.Loans
+	28, // 9: rfs.groups.Command.exhausted:type_name -> rfs.groups.Loan
+	27, // 10: rfs.groups.Command.adopt_top:type_name -> rfs.groups.Adoption
+	8,  // 11: rfs.groups.Query.follow:type_name -> rfs.groups.Report
+	29, // 12: rfs.groups.Query.borrow:type_name -> rfs.groups.Loans
+	30, // 13: rfs.groups.Query.reclaim:type_name -> rfs.groups.Reclaim
+	31, // 14: rfs.groups.Query.keeps:type_name -> rfs.metapb.Attr
+	5,  // 15: rfs.groups.Table.groups:type_name -> rfs.groups.Group
 	0,  // 16: rfs.groups.Group.state:type_name -> rfs.groups.Group.State
-	31, // 17: rfs.groups.Group.replicas:type_name -> rfs.metapb.Addr
-	31, // 18: rfs.groups.Group.preferred:type_name -> rfs.metapb.Addr
-	6,  // 19: rfs.groups.Report.self:type_name -> rfs.groups.Self
-	31, // 20: rfs.groups.Report.replicas:type_name -> rfs.metapb.Addr
-	32, // 21: rfs.groups.Report.bounds:type_name -> rfs.metapb.Policy
-	3,  // 22: rfs.groups.News.table:type_name -> rfs.groups.Table
-	10, // 23: rfs.groups.News.followed:type_name -> rfs.groups.Followed
-	33, // 24: rfs.groups.News.spaces:type_name -> rfs.metapb.TargetReport
-	34, // 25: rfs.groups.Followed.returns:type_name -> rfs.metapb.Cursor
-	11, // 26: rfs.groups.Followed.owners:type_name -> rfs.groups.OwnerLimits
-	12, // 27: rfs.groups.Followed.limits:type_name -> rfs.groups.RateLimits
-	32, // 28: rfs.groups.Followed.bounds:type_name -> rfs.metapb.Policy
-	35, // 29: rfs.groups.OwnerLimits.all:type_name -> rfs.metapb.Quota
-	36, // 30: rfs.groups.RateLimits.all:type_name -> rfs.metapb.RateLimit
-	37, // 31: rfs.groups.Intent.request:type_name -> rfs.metapb.Command
-	17, // 32: rfs.groups.Intent.make:type_name -> rfs.groups.Make
-	14, // 33: rfs.groups.Intent.undelete:type_name -> rfs.groups.Undelete
-	15, // 34: rfs.groups.Intent.notice:type_name -> rfs.groups.Notice
-	20, // 35: rfs.groups.Undelete.inherited:type_name -> rfs.groups.Inherited
-	30, // 36: rfs.groups.Make.parent:type_name -> rfs.metapb.Attr
-	38, // 37: rfs.groups.Make.op:type_name -> rfs.metapb.Mknod
-	39, // 38: rfs.groups.Make.limit:type_name -> rfs.metapb.Amount
-	20, // 39: rfs.groups.Make.inherited:type_name -> rfs.groups.Inherited
-	13, // 40: rfs.groups.Delivery.intent:type_name -> rfs.groups.Intent
-	40, // 41: rfs.groups.Finish.answer:type_name -> rfs.metapb.Response
-	39, // 42: rfs.groups.Inherited.limit:type_name -> rfs.metapb.Amount
-	41, // 43: rfs.groups.Inherited.trashes:type_name -> rfs.metapb.Trash
-	21, // 44: rfs.groups.Inherited.rules:type_name -> rfs.groups.InheritedRule
-	22, // 45: rfs.groups.Inherited.streams:type_name -> rfs.groups.InheritedStream
-	42, // 46: rfs.groups.InheritedRule.rule:type_name -> rfs.metapb.AgeRule
-	24, // 47: rfs.groups.Inheritance.stamp:type_name -> rfs.groups.Stamp
-	20, // 48: rfs.groups.Inheritance.all:type_name -> rfs.groups.Inherited
-	24, // 49: rfs.groups.Sender.inherited:type_name -> rfs.groups.Stamp
-	24, // 50: rfs.groups.Sender.lent:type_name -> rfs.groups.Stamp
-	30, // 51: rfs.groups.Adoption.top:type_name -> rfs.metapb.Attr
-	39, // 52: rfs.groups.Loan.holds:type_name -> rfs.metapb.Amount
-	39, // 53: rfs.groups.Loan.used:type_name -> rfs.metapb.Amount
-	39, // 54: rfs.groups.Loan.want:type_name -> rfs.metapb.Amount
-	39, // 55: rfs.groups.Loan.limit:type_name -> rfs.metapb.Amount
-	24, // 56: rfs.groups.Loans.stamp:type_name -> rfs.groups.Stamp
-	27, // 57: rfs.groups.Loans.all:type_name -> rfs.groups.Loan
+	32, // 17: rfs.groups.Group.replicas:type_name -> rfs.metapb.Addr
+	32, // 18: rfs.groups.Group.preferred:type_name -> rfs.metapb.Addr
+	7,  // 19: rfs.groups.Report.self:type_name -> rfs.groups.Self
+	32, // 20: rfs.groups.Report.replicas:type_name -> rfs.metapb.Addr
+	33, // 21: rfs.groups.Report.bounds:type_name -> rfs.metapb.Policy
+	4,  // 22: rfs.groups.News.table:type_name -> rfs.groups.Table
+	11, // 23: rfs.groups.News.followed:type_name -> rfs.groups.Followed
+	34, // 24: rfs.groups.News.spaces:type_name -> rfs.metapb.TargetReport
+	35, // 25: rfs.groups.Followed.returns:type_name -> rfs.metapb.Cursor
+	12, // 26: rfs.groups.Followed.owners:type_name -> rfs.groups.OwnerLimits
+	13, // 27: rfs.groups.Followed.limits:type_name -> rfs.groups.RateLimits
+	33, // 28: rfs.groups.Followed.bounds:type_name -> rfs.metapb.Policy
+	36, // 29: rfs.groups.OwnerLimits.all:type_name -> rfs.metapb.Quota
+	37, // 30: rfs.groups.RateLimits.all:type_name -> rfs.metapb.RateLimit
+	38, // 31: rfs.groups.Intent.request:type_name -> rfs.metapb.Command
+	18, // 32: rfs.groups.Intent.make:type_name -> rfs.groups.Make
+	15, // 33: rfs.groups.Intent.undelete:type_name -> rfs.groups.Undelete
+	16, // 34: rfs.groups.Intent.notice:type_name -> rfs.groups.Notice
+	21, // 35: rfs.groups.Undelete.inherited:type_name -> rfs.groups.Inherited
+	31, // 36: rfs.groups.Make.parent:type_name -> rfs.metapb.Attr
+	39, // 37: rfs.groups.Make.op:type_name -> rfs.metapb.Mknod
+	40, // 38: rfs.groups.Make.limit:type_name -> rfs.metapb.Amount
+	21, // 39: rfs.groups.Make.inherited:type_name -> rfs.groups.Inherited
+	14, // 40: rfs.groups.Delivery.intent:type_name -> rfs.groups.Intent
+	41, // 41: rfs.groups.Finish.answer:type_name -> rfs.metapb.Response
+	40, // 42: rfs.groups.Inherited.limit:type_name -> rfs.metapb.Amount
+	42, // 43: rfs.groups.Inherited.trashes:type_name -> rfs.metapb.Trash
+	22, // 44: rfs.groups.Inherited.rules:type_name -> rfs.groups.InheritedRule
+	23, // 45: rfs.groups.Inherited.streams:type_name -> rfs.groups.InheritedStream
+	43, // 46: rfs.groups.InheritedRule.rule:type_name -> rfs.metapb.AgeRule
+	25, // 47: rfs.groups.Inheritance.stamp:type_name -> rfs.groups.Stamp
+	21, // 48: rfs.groups.Inheritance.all:type_name -> rfs.groups.Inherited
+	25, // 49: rfs.groups.Sender.inherited:type_name -> rfs.groups.Stamp
+	25, // 50: rfs.groups.Sender.lent:type_name -> rfs.groups.Stamp
+	31, // 51: rfs.groups.Adoption.top:type_name -> rfs.metapb.Attr
+	40, // 52: rfs.groups.Loan.holds:type_name -> rfs.metapb.Amount
+	40, // 53: rfs.groups.Loan.used:type_name -> rfs.metapb.Amount
+	40, // 54: rfs.groups.Loan.want:type_name -> rfs.metapb.Amount
+	40, // 55: rfs.groups.Loan.limit:type_name -> rfs.metapb.Amount
+	25, // 56: rfs.groups.Loans.stamp:type_name -> rfs.groups.Stamp
+	28, // 57: rfs.groups.Loans.all:type_name -> rfs.groups.Loan
 	58, // [58:58] is the sub-list for method output_type
 	58, // [58:58] is the sub-list for method input_type
 	58, // [58:58] is the sub-list for extension type_name
@@ -3135,9 +3209,10 @@ func file_raftmeta_internal_grouppb_group_proto_init() {
 		(*Query_Reclaim)(nil),
 		(*Query_GiveBack)(nil),
 		(*Query_Keeps)(nil),
+		(*Query_Time)(nil),
 	}
-	file_raftmeta_internal_grouppb_group_proto_msgTypes[9].OneofWrappers = []any{}
-	file_raftmeta_internal_grouppb_group_proto_msgTypes[12].OneofWrappers = []any{
+	file_raftmeta_internal_grouppb_group_proto_msgTypes[10].OneofWrappers = []any{}
+	file_raftmeta_internal_grouppb_group_proto_msgTypes[13].OneofWrappers = []any{
 		(*Intent_Make)(nil),
 		(*Intent_Rmdir)(nil),
 		(*Intent_RemoveAll)(nil),
@@ -3150,7 +3225,7 @@ func file_raftmeta_internal_grouppb_group_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftmeta_internal_grouppb_group_proto_rawDesc), len(file_raftmeta_internal_grouppb_group_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   29,
+			NumMessages:   30,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -45,7 +45,7 @@ const (
 )
 
 func (a *ager) pass() rest {
-	u, began, more := a.State.Upkeep(), time.Now(), false
+	u, began, more := a.upkeep(), time.Now(), false
 	scans := make(map[ruleID]*ageScan, len(u.Rules))
 	for _, rule := range u.Rules {
 		id := ruleID{rule.GetAccount(), rule.GetFrom(), rule.GetOlder()}

@@ -13,6 +13,7 @@ import (
 	"rfs/internal/base/pause"
 	"rfs/internal/grant"
 	"rfs/placement"
+	"rfs/raftmeta/internal/agreed"
 	"rfs/raftmeta/metapb"
 	"rfs/raftmeta/state"
 	"rfs/transport"
@@ -40,6 +41,8 @@ type Config struct {
 	// CatchUp returns when the state has the first group's newest map, or its context ends. It is nil in that group.
 	CatchUp func(context.Context)
 	Crowded func() bool // reports whether the disks of the replicas are nearly full
+	// Now is the only time that a chore may compare with one in the state. Package time serves for pauses and leases.
+	Now func() agreed.Time
 
 	SessionLease, TargetLease, RebuildAfter, PackRest time.Duration
 	NoBalance                                         bool

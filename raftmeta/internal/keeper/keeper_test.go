@@ -21,6 +21,7 @@ import (
 	"rfs/internal/grant"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
+	"rfs/raftmeta/internal/agreed"
 	"rfs/raftmeta/metapb"
 	"rfs/raftmeta/metatest"
 	"rfs/raftmeta/state"
@@ -42,6 +43,8 @@ type rig struct {
 }
 
 var node = rfs.NodeID{1}
+
+func rightTime() agreed.Time { return agreed.At(time.Now()) }
 
 func newRig(t *testing.T) *rig {
 	r := newIdleRig(t)
@@ -68,7 +71,7 @@ func newIdleRig(t *testing.T) *rig {
 	r.must(&metapb.Command{Op: &metapb.Command_CreatePool{CreatePool: &metapb.CreatePool{Name: "p", Scheme: placement.Scheme{K: 4, M: 2}.String(), Slots: 16}}})
 	r.Keeper = New(t.Context(), Config{
 		State: r.st, Leader: r, Transport: r, Log: slog.New(slog.DiscardHandler), TargetLease: lease, RebuildAfter: 10 * time.Minute, PackRest: time.Minute,
-		Crowded: func() bool { return false },
+		Crowded: func() bool { return false }, Now: rightTime,
 	})
 	t.Cleanup(func() { metatest.OK(t, db.Close()) })
 	return r

@@ -12,6 +12,7 @@ import (
 	"rfs/internal/base/parallel"
 	"rfs/internal/grant"
 	"rfs/placement"
+	"rfs/raftmeta/internal/agreed"
 	"rfs/raftmeta/metapb"
 	"rfs/raftmeta/state"
 )
@@ -144,7 +145,11 @@ type tender struct {
 }
 
 func (t tender) pass() rest {
-	c := conditions{now: time.Now(), policies: t.State.Policies(), crowded: t.Crowded(), short: t.trash.cannotHelp(), spares: t.State.Version() >= placement.Version7}
+	began := time.Now()
+	c := conditions{
+		now: t.Now(), policies: t.State.Policies(), crowded: t.Crowded(), short: t.trash.cannotHelp(),
+		spares: t.State.Version() >= placement.Version7,
+	}
 	sets := t.State.SnapshotSets(func(set *metapb.SnapshotSet, bound int64) bool { return c.nextFor(set, bound) != nil })
 	err := parallel.Each(sets, setsParallel, func(set *metapb.SnapshotSet) error {
 		cmd := c.nextFor(set, set.GetBound())
@@ -163,12 +168,12 @@ func (t tender) pass() rest {
 	if len(sets) == 0 || err != nil {
 		return rest{linger, time.Second}
 	}
-	return goOnIf(true).after(c.now)
+	return goOnIf(true).after(began)
 }
 
 // conditions has the inputs of a pass of the tender, apart from the snapshots themselves.
 type conditions struct {
-	now      time.Time
+	now      agreed.Time
 	policies state.Policies
 	crowded  bool // the disks of the replicas are nearly full
 	short    bool // the cluster is short of space
@@ -233,15 +238,21 @@ func (c *conditions) nextFor(set *metapb.SnapshotSet, bound int64) *metapb.Comma
 // isDue reports whether a scheduled snapshot is due. Snapshots are due at multiples of the schedule's interval since
 // 1970. A user's schedule must also wait for a multiple of the policy's interval, because the schedule may predate the
 // policy, or may have been set again.
+//
+// Each scheduled snapshot pushes an old one out. So none is due while the time is disputed, or because it has gone
+// back a little, as it may with another leader.
 func (c *conditions) isDue(set *metapb.SnapshotSet, policy *metapb.Policy) bool {
-	hasTurned := func(since, interval int64) bool { return c.now.UnixNano()/interval != since/interval }
+	hasTurned := func(since, interval int64) bool {
+		now := c.now.Latest
+		return now/interval > since/interval || now/interval < (since-int64(time.Minute))/interval
+	}
 	every, least := set.GetRule().GetEvery(), policy.GetInterval()
-	return every > 0 && hasTurned(set.GetTried(), every) &&
+	return every > 0 && !c.now.Disputed() && hasTurned(set.GetTried(), every) &&
 		(least == 0 || set.GetAdminsSchedule() || policy.GetProtect() || hasTurned(set.GetBegan(), least))
 }
 
 func (c *conditions) isGraceOver(spared *metapb.Snapshot, policy *metapb.Policy) bool {
-	return c.now.UnixNano()-spared.GetSpared() >= policy.GetGrace()
+	return c.now.Passed-spared.GetSpared() >= policy.GetGrace()
 }
 
 // victim chooses the snapshot to remove from an account that is excess bytes above its bound, or nil.

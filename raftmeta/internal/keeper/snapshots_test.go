@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"rfs/raftmeta/attr"
+	"rfs/raftmeta/internal/agreed"
 	"rfs/raftmeta/metapb"
 	"rfs/raftmeta/state"
 )
@@ -40,9 +41,12 @@ func TestWhichSnapshotGoes(t *testing.T) {
 		{"a", "version 6", 101, 9, "a OVER_BOUND"},
 	} {
 		is := func(fact string) bool { return strings.Contains(c.facts, fact) }
-		now := conditions{now: time.Unix(86399, 0), short: is("short"), spares: !is("version 6"), policies: state.Policies{7: {Protect: new(is("protected"))}}}
+		now := conditions{
+			now: agreed.At(time.Unix(86399, 0)), short: is("short"), spares: !is("version 6"),
+			policies: state.Policies{7: {Protect: new(is("protected"))}},
+		}
 		if is("late") {
-			now.now = time.Unix(86401, 0)
+			now.now = agreed.At(time.Unix(86401, 0))
 		}
 		set := &metapb.SnapshotSet{Account: 7, Held: c.held, Rule: &metapb.SnapshotRule{Every: 1 << 60, Keep: c.keep}}
 		for i, name := range strings.Fields(c.all) {
@@ -62,12 +66,33 @@ func TestWhichSnapshotGoes(t *testing.T) {
 
 func TestAUsersScheduleWaitsForThePolicy(t *testing.T) {
 	set, policy := &metapb.SnapshotSet{Rule: &metapb.SnapshotRule{Every: 1e9}, Began: 61e9}, &metapb.Policy{Interval: new(int64(time.Minute))}
-	isDue := func(second int64) bool { return (&conditions{now: time.Unix(second, 0)}).isDue(set, policy) }
+	isDue := func(second int64) bool { return (&conditions{now: agreed.At(time.Unix(second, 0))}).isDue(set, policy) }
 	if isDue(119) || !isDue(120) {
 		t.Error("a user's schedule does not follow the policy")
 	}
 	if set.AdminsSchedule = true; !isDue(62) {
 		t.Error("the admin's schedule waits")
+	}
+}
+
+// Each scheduled snapshot pushes an old one out, so wrong clocks must not add any.
+func TestSnapshotsGoByTheAgreedTime(t *testing.T) {
+	const hour = int64(time.Hour)
+	set := &metapb.SnapshotSet{Rule: &metapb.SnapshotRule{Every: hour}, Tried: 10 * hour}
+	disputed := agreed.Time{Passed: 10 * hour, Earliest: 10 * hour, Latest: 9000 * hour}
+	for now, want := range map[agreed.Time]bool{
+		agreed.At(time.Unix(0, 11*hour)):   true,
+		agreed.At(time.Unix(0, 10*hour-1)): false,
+		agreed.At(time.Unix(0, 2*hour)):    true, // the last one was taken under a wrong clock
+		disputed:                           false,
+	} {
+		if got := (&conditions{now: now}).isDue(set, nil); got != want {
+			t.Errorf("at %+v a snapshot is due: %v", now, got)
+		}
+	}
+	c := &conditions{now: disputed}
+	if c.isGraceOver(&metapb.Snapshot{Spared: 10 * hour}, &metapb.Policy{Grace: new(hour)}) {
+		t.Error("one clock ends the grace of a snapshot")
 	}
 }
 

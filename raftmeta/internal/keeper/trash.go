@@ -55,7 +55,7 @@ func (tr *Trash) pass() rest {
 	if tr.freeing.Load() && !tr.hasSettled() {
 		return rest{least: linger}
 	}
-	u := tr.State.Upkeep()
+	u := tr.upkeep()
 	if len(u.Trash)+len(u.Rules)+u.Streams == 0 {
 		tr.ticked = time.Time{}
 		return idle
@@ -78,6 +78,16 @@ func (tr *Trash) pass() rest {
 	return goOnIf(more).after(began)
 }
 
+// upkeep returns the state's Upkeep, with no later time than the replicas agree on. Its last Tick may come from a
+// leader of an earlier release, whose own clock decided. After a lone replica's jump, the state itself pauses.
+func (t *term) upkeep() state.Upkeep {
+	u, now := t.State.Upkeep(), t.Now()
+	if u.Now = min(u.Now, now.Earliest); now.Passed == 0 {
+		u.Now = 0
+	}
+	return u
+}
+
 // tick advances the clock if a Tick is due, and then refreshes u.
 func (tr *Trash) tick(u *state.Upkeep) error {
 	every := tickEvery
@@ -91,6 +101,9 @@ func (tr *Trash) tick(u *state.Upkeep) error {
 		tr.ticked = time.Time{}
 		return nil
 	}
+	if tr.Now().Disputed() {
+		return nil
+	}
 	now, op := time.Now(), &metapb.Tick{}
 	if !tr.ticked.IsZero() {
 		if op.Elapsed = int64(now.Sub(tr.ticked)); time.Duration(op.Elapsed) < max(every, time.Second) {
@@ -101,7 +114,7 @@ func (tr *Trash) tick(u *state.Upkeep) error {
 		return err
 	}
 	was := u.Paused
-	if tr.ticked, *u = now, tr.State.Upkeep(); u.Paused > was && len(u.Trash)+len(u.Rules) > 0 {
+	if tr.ticked, *u = now, tr.upkeep(); u.Paused > was && len(u.Trash)+len(u.Rules) > 0 {
 		tr.Log.Warn("the cluster was down, or the leader's clock has jumped: the purge and the expiry of the trash pause for as long", "pause", u.Paused.Round(time.Second))
 	}
 	return nil

@@ -24,6 +24,7 @@ import (
 
 	"rfs"
 	"rfs/placement"
+	"rfs/raftmeta/internal/agreed"
 	"rfs/raftmeta/internal/grouppb"
 	"rfs/raftmeta/internal/groupstate"
 	"rfs/raftmeta/internal/keeper"
@@ -65,6 +66,7 @@ type Config struct {
 	State     *state.Machine // Peers only reads it
 	Leader    Leader
 	Keeper    *keeper.Keeper
+	Now       func() agreed.Time
 	First     []transport.Addr
 	Transport transport.Transport
 	Arena     metapb.Arena
@@ -186,6 +188,12 @@ func (p *Peers) Serve(ctx context.Context, wrapped *metapb.GroupQuery) *metapb.R
 	case *grouppb.Query_Owner:
 		nonce, _ := p.State.SessionOwner(rfs.SessionID(op.Owner))
 		return &metapb.Response{Owners: []uint64{nonce}}
+	case *grouppb.Query_Time:
+		now := p.Now()
+		if now.Passed == 0 {
+			return metapb.Refuse(wire.StatusWouldBlock, "the leader has not read the clocks of the other replicas yet")
+		}
+		return grouppb.Answer(&grouppb.Time{Passed: now.Passed, Latest: now.Latest})
 	case *grouppb.Query_Keeps:
 		return p.view.Keeps(op.Keeps)
 	case *grouppb.Query_Borrow:
