@@ -68,11 +68,8 @@ prints the lines that a shell needs for "aws" and most other clients. No command
 			} else if c.Flags().Changed("ttl") && ttl == 0 {
 				return cli.Usage("--ttl needs a time above 0: leave it out for a key that does not expire")
 			}
-			if ttl > 0 {
-				k.Expires = new(time.Now().Add(ttl))
-			}
 			return o.withKeys(c.Context(), func(ring *keys.Ring) error {
-				if err := ring.Create(c.Context(), &k); err != nil {
+				if err := ring.Create(c.Context(), &k, ttl); err != nil {
 					return err
 				}
 				if err := showSecret(c.OutOrStdout(), &k, o.json); err != nil { // nobody could use the key

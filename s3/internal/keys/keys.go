@@ -22,6 +22,7 @@ import (
 	"rfs"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/session"
+	"rfs/s3/internal/expiry"
 )
 
 // A Key stands for a user.
@@ -62,8 +63,15 @@ type cached struct {
 	until time.Time
 }
 
-// Create generates the access key and the secret of k, and stores it.
-func (r *Ring) Create(ctx context.Context, k *Key) error {
+// Create generates the access key and the secret of k, and stores it. The key expires after ttl, unless that is 0.
+func (r *Ring) Create(ctx context.Context, k *Key, ttl time.Duration) error {
+	now, err := expiry.Now(ctx, r.Meta)
+	if err != nil {
+		return err
+	}
+	if k.Created = now.Truncate(time.Second); ttl > 0 {
+		k.Expires = new(now.Add(ttl))
+	}
 	if k.Job != "" {
 		space, err := r.space(ctx, k.Job)
 		if err != nil {
@@ -73,7 +81,7 @@ func (r *Ring) Create(ctx context.Context, k *Key) error {
 		}
 		k.Space = space
 	}
-	k.Version, k.Access, k.Secret, k.Created = version, "RFS"+rand.Text()[:17], (rand.Text() + rand.Text())[:40], time.Now().Truncate(time.Second)
+	k.Version, k.Access, k.Secret = version, "RFS"+rand.Text()[:17], (rand.Text() + rand.Text())[:40]
 	value, err := json.Marshal(k)
 	if err != nil {
 		return err
@@ -114,8 +122,9 @@ func (r *Ring) Sweep(ctx context.Context) error {
 }
 
 // read returns the keys whose access key begins with prefix. It skips records in an unknown format, which later
-// releases may write.
+// releases may write. A key that has expired is in neither list as long as a clock disagrees.
 func (r *Ring) read(ctx context.Context, prefix string) (valid, ended []*Key, _ error) {
+	now := sync.OnceValues(func() (time.Time, error) { return expiry.Now(ctx, r.Meta) })
 	for record, err := range r.Meta.Records(ctx, records+prefix, "") {
 		if err != nil {
 			return nil, nil, err
@@ -129,9 +138,17 @@ func (r *Ring) read(ctx context.Context, prefix string) (valid, ended []*Key, _ 
 				return nil, nil, err
 			}
 		}
-		if space != k.Space || k.Expires != nil && time.Now().After(*k.Expires) {
+		expired := false
+		if k.Expires != nil {
+			at, err := now()
+			if err != nil {
+				return nil, nil, err
+			}
+			expired = at.After(*k.Expires)
+		}
+		if space != k.Space || expired && expiry.IsOver(ctx, r.Meta, *k.Expires) {
 			ended = append(ended, k)
-		} else {
+		} else if !expired {
 			valid = append(valid, k)
 		}
 	}

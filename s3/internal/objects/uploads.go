@@ -17,6 +17,7 @@ import (
 	"rfs/internal/tree/permit"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/session"
+	"rfs/s3/internal/expiry"
 )
 
 const (
@@ -57,7 +58,10 @@ func (b *Bucket) Begin(ctx context.Context, t Target, algorithm, typ string) (id
 	if err := checkNewKey(t.Key, 1); err != nil {
 		return "", err
 	}
-	now := time.Now()
+	_, now, err := b.s.Meta.Time(ctx)
+	if err != nil {
+		return "", err
+	}
 	u := &Upload{
 		ID:      fmt.Sprintf("%016x%016x", now.UnixNano(), random.Uint64()), // sorts by age, as listings require
 		Version: recordVersion, Owner: b.u.UID, Created: now, Expires: now.Add(b.s.UploadTime), Meta: t.Meta, Algorithm: algorithm, Type: typ,
@@ -155,7 +159,7 @@ func (b *Bucket) Upload(ctx context.Context, key, id string) (*Parts, error) {
 		return nil, err
 	}
 	dir, err := b.s.directoryOf(ctx, u)
-	if isMissing(err) || time.Now().After(u.Expires) {
+	if isMissing(err) || b.s.hasExpired(ctx, u) {
 		return nil, s3err.GetNoSuchUploadErr(id)
 	}
 	return &Parts{u, b, &Bucket{s: b.s, u: b.u, name: uploadPrefix + id, top: dir}}, err
@@ -185,6 +189,10 @@ func (s *Store) directoryOf(ctx context.Context, u *Upload) (attr.Attr, error) {
 		err = rfs.ErrNotFound
 	}
 	return dir, err
+}
+
+func (s *Store) hasExpired(ctx context.Context, u *Upload) bool {
+	return expiry.IsOver(ctx, s.Meta, u.Expires)
 }
 
 // hasVanished reports whether a program has removed the directory of an upload. Its record stays until it expires.
@@ -265,7 +273,7 @@ func (s *Store) endUploads(ctx context.Context, prefix string, due func(*Upload)
 // Sweep removes expired uploads, and evicts unused directories from the cache of sorted names.
 func (s *Store) Sweep(ctx context.Context) error {
 	s.sorted.trim(new(sortedDir), 0)
-	return s.endUploads(ctx, uploadRecords, func(u *Upload) bool { return time.Now().After(u.Expires) })
+	return s.endUploads(ctx, uploadRecords, func(u *Upload) bool { return s.hasExpired(ctx, u) })
 }
 
 // An UploadPage is a Page of uploads.
@@ -291,7 +299,8 @@ func (b *Bucket) Uploads(ctx context.Context, q Query, afterID string) (p Upload
 			return p, err
 		}
 		switch prefix := q.commonPrefix(u.Key); {
-		case !b.owns(u) || time.Now().After(u.Expires) || at.group && strings.HasPrefix(u.Key, at.key) || b.s.hasVanished(ctx, u):
+		case !b.owns(u) || at.group && strings.HasPrefix(u.Key, at.key) || b.s.hasExpired(ctx, u) ||
+			b.s.hasVanished(ctx, u):
 		case len(p.Uploads)+len(p.Prefixes) == q.Most:
 			p.Next, p.NextID = last, lastID
 			return p, nil
