@@ -37,6 +37,9 @@ type agent struct {
 // Start retries until ctx ends.
 func (s *Server) Start(ctx context.Context) error {
 	err := s.retry(ctx, "register node", func() error { return s.opts.Meta.RegisterNode(ctx, s.opts.Node) })
+	if err == nil {
+		s.checkClock(ctx)
+	}
 	for _, t := range s.targets {
 		if err == nil {
 			err = s.retry(ctx, "register target", func() error { return s.register(ctx, t, t.store.Clean()) })

@@ -102,6 +102,9 @@ func (o Options) withDefaults() Options {
 	o.Tick = cmp.Or(o.Tick, time.Second)
 	o.SyncStripes = cmp.Or(o.SyncStripes, 4)
 	o.MaxErrors = cmp.Or(o.MaxErrors, 5)
+	if o.Clock == nil {
+		o.Clock = time.Now
+	}
 	if o.Heavy == nil {
 		o.Heavy = make(chan struct{}, 2)
 	}

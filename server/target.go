@@ -46,6 +46,7 @@ type target struct {
 	down       atomic.Bool            // down in the map, and not registered again yet
 	barred     atomic.Pointer[error]  // the reason why a target that is down could not register again
 	newest     hlc.Highest            // the highest clock value in any tag that the target has stored
+	first      atomic.Uint64          // the clock value of firstFloor
 	space      space
 	purged     atomic.Uint64 // rises with each deletion (dropShards)
 	purgedSafe atomic.Uint64 // the value of purged when the last flush for a PURGE began
@@ -64,8 +65,7 @@ type target struct {
 	deleted deletions
 }
 
-// newTarget returns a target with the floor of all stripes set to the current time. Promised floors are lost in a
-// restart, but all of them were lower than that.
+// newTarget returns a target whose first floor is the current time (see clock.go).
 func newTarget(o TargetOptions, clock *hlc.Clock) *target {
 	t := &target{
 		id: o.Store.Identity().Target, name: o.Name, weight: o.Weight, store: o.Store, queues: newDiskQueues(),
@@ -74,13 +74,7 @@ func newTarget(o TargetOptions, clock *hlc.Clock) *target {
 	t.disk.init()
 	t.label = t.id.String()[:8]
 	metrics.CRCFailures.WithLabelValues("disk", t.label).Add(0) // start at 0, or alerts would miss the first increase
-	t.floors.Raise(rfs.Tag{HLC: clock.Now()})
-	// Report the newest stored tag again after a restart: its writer may be dead, and a truncation needs a higher
-	// tag. Skip a value far in the future, because the metadata service would ignore it, and it would mask all later
-	// values.
-	if stored := o.Store.Recovery().Clock; time.Until(hlc.Time(stored)) < hlc.MaxAhead/2 {
-		t.newest.Raise(stored)
-	}
+	t.first.Store(clock.Now())
 	t.started = time.Now()
 	t.traffic = newTraffic(t.started)
 	t.chores = chore.Target{ID: t.id, Name: t.name, Store: t.store, Serves: func() bool { return t.outOfService(time.Now()) == "" }}
@@ -110,13 +104,13 @@ func (t *target) promise(s stripe.Stripe, tag rfs.Tag) rfs.Tag {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.floors.Promise(s, tag)
-	return t.floors.Of(s)
+	return peer.MaxTag(t.floors.Of(s), t.firstFloor())
 }
 
 func (t *target) limits(s stripe.Stripe) (rfs.Tag, stripe.Turn) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.floors.Of(s), t.turns[s]
+	return peer.MaxTag(t.floors.Of(s), t.firstFloor()), t.turns[s]
 }
 
 // giveTurn gives the session a turn to write the stripe. It returns false if another session has one.

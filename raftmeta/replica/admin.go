@@ -73,6 +73,7 @@ const maxFullQuotas = 10
 func (r *Replica) status(ctx context.Context) *metapb.ReplicaStatus {
 	out := r.group.Status(ctx)
 	out.Waits, out.Addr, out.Domain = fair.Report(r.waits()), attr.AddrToPB(r.opts.Addr), r.opts.Domain
+	out.Clock = r.opts.Clock().UnixNano()
 	if out.Id != 0 {
 		now := r.st.Summary()
 		out.MapEpoch, out.Sessions = uint32(now.Map.Epoch), uint64(now.Sessions)
@@ -81,7 +82,7 @@ func (r *Replica) status(ctx context.Context) *metapb.ReplicaStatus {
 	if l := r.lead.Load(); l != nil {
 		out.HoldUps, out.Ways, out.Load = l.holdUps(r.st.SessionNames()), l.ways.sums(), l.peers.Load()
 		out.TargetWaits = fair.Report(l.keeper.Queues.Waits(time.Now()))
-		out.EndingJobs = r.st.EndingJobs(time.Now().UnixNano())
+		out.EndingJobs = r.st.EndingJobs(l.clock.Now().Passed)
 		for _, a := range r.st.FullQuotas(0.9, maxFullQuotas) {
 			out.FullQuotas = append(out.FullQuotas, attr.AccountToPB(&a))
 		}
@@ -89,6 +90,9 @@ func (r *Replica) status(ctx context.Context) *metapb.ReplicaStatus {
 		out.Failed, out.Rebuild, out.Balance = l.keeper.Failures(), attr.RebuildToPB(rebuild), attr.BalanceToPB(balance)
 		if late := r.clockAhead(); late != "" {
 			group.AddFault(out, attr.FaultClock, late)
+		}
+		if doubt := l.timeInDoubt(ctx); doubt != "" {
+			group.AddFault(out, faultTime, doubt)
 		}
 	}
 	if disk := r.group.Disk(); disk.Short() && r.Err() == nil {

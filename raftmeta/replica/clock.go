@@ -114,7 +114,7 @@ func (l *lead) resetClock(ctx context.Context, cmd *metapb.Command) *metapb.Resp
 		return nil
 	}
 	if l.clock.Jump() != 0 {
-		if by := time.Now().Sub(time.Unix(0, cmd.GetTime())).Abs(); by > confirmSlack {
+		if by := l.r.opts.Clock().Sub(time.Unix(0, cmd.GetTime())).Abs(); by > confirmSlack {
 			return metapb.Refuse(wire.StatusInvalid, "the clocks of this host and of the metadata leader "+
 				"differ by %v: set the wrong one (chrony, NTP)", by.Round(time.Second))
 		}

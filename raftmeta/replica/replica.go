@@ -73,6 +73,8 @@ type Options struct {
 	First []transport.Addr
 	// Domain is the failure domain of the host. The replicas of a new group are placed in different ones.
 	Domain string
+	// Clock is the clock of the host, which has one vote on the time. Default: time.Now.
+	Clock func() time.Time
 	// OnFsync, if set, is told how long each sync of the log took.
 	OnFsync func(time.Duration)
 
@@ -117,6 +119,9 @@ func (o *Options) setDefaults() error {
 	}
 	o.LogEntries, o.LogBytes = cmp.Or(o.LogEntries, 50_000), cmp.Or(o.LogBytes, 256<<20)
 	o.FS, o.newest = cmp.Or(o.FS, vfs.Default), cmp.Or(o.newest, placement.Newest)
+	if o.Clock == nil {
+		o.Clock = time.Now
+	}
 	if len(o.First) == 0 {
 		o.First = []transport.Addr{o.Addr}
 	}
@@ -215,7 +220,7 @@ func (r *Replica) execute(ctx context.Context, cmd *metapb.Command) *metapb.Resp
 	var entries [][]byte
 	for _, step := range r.stepsOf(cmd) {
 		if r.st.Version() >= placement.Version4 {
-			step.Served = time.Now().UnixNano()
+			step.Served = r.now(ctx).Stamp(cmd.GetTime())
 		}
 		data, err := proto.Marshal(step)
 		if err != nil {
@@ -258,6 +263,6 @@ func (r *Replica) stepsOf(cmd *metapb.Command) (steps []*metapb.Command) {
 func (r *Replica) executeOwn(ctx context.Context, cmd *metapb.Command) *metapb.Response {
 	seq := r.seqs.Begin()
 	defer r.seqs.End(seq)
-	cmd.Nonce, cmd.Seq, cmd.Ack, cmd.Time = r.nonce, seq, r.seqs.Ack(), time.Now().UnixNano()
+	cmd.Nonce, cmd.Seq, cmd.Ack, cmd.Time = r.nonce, seq, r.seqs.Ack(), r.now(ctx).Latest
 	return r.execute(ctx, cmd)
 }

@@ -20,7 +20,7 @@ import (
 func (r *Replica) startClock(ctx context.Context) *agreed.Clock {
 	lines := &transport.Lines{T: r.opts.Transport}
 	c := agreed.New(agreed.Config{
-		Host: time.Now, Others: r.otherVoters, FS: r.opts.FS, Dir: r.opts.Dir, Log: r.log,
+		Host: r.opts.Clock, Others: r.otherVoters, FS: r.opts.FS, Dir: r.opts.Dir, Log: r.log,
 		Ask: func(ctx context.Context, m attr.Member) (int64, error) { return r.askClock(ctx, lines, m) },
 	})
 	r.group.Go(func() {
@@ -56,7 +56,7 @@ func (r *Replica) askClock(ctx context.Context, lines *transport.Lines, m attr.M
 func (r *Replica) now(ctx context.Context) agreed.Time {
 	l := r.lead.Load()
 	if l == nil {
-		return agreed.At(time.Now())
+		return agreed.At(r.opts.Clock())
 	}
 	l.clock.Ready(ctx)
 	return l.clock.Now()

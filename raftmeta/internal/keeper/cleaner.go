@@ -103,7 +103,7 @@ const jobsParallel = 8
 // cleanJobs ends the job spaces that have expired, and removes the files of ended spaces. A pass handles all spaces
 // that are due, so there is no point in retrying at once.
 func (t *term) cleanJobs() rest {
-	over, removed := t.State.DueJobs(time.Now().UnixNano())
+	over, removed := t.State.DueJobs(t.Now().Passed)
 	for _, space := range over {
 		t.Log.Info("the time of a job's space is over", "space", space)
 		if err := t.execute(&metapb.Command{Op: &metapb.Command_EndJob{EndJob: &metapb.EndJob{Expired: uint64(space)}}}); err != nil {

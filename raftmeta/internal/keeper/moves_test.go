@@ -8,6 +8,7 @@ import (
 
 	"rfs"
 	"rfs/placement"
+	"rfs/raftmeta/internal/agreed"
 	"rfs/raftmeta/metatest"
 )
 
@@ -35,6 +36,7 @@ func TestHowLongALostTargetIsWaitedFor(t *testing.T) {
 	} {
 		t.Run(x.name, func(t *testing.T) {
 			mv := &Moves{term: &term{Config: Config{RebuildAfter: 10 * time.Minute}}}
+			mv.Now = func() agreed.Time { return agreed.At(now) }
 			m := &placement.Map{
 				Nodes:   []placement.Node{{ID: rfs.NodeID{1}}},
 				Targets: []placement.Target{{ID: rfs.TargetID{2}, Node: rfs.NodeID{1}, DownSince: x.down, Draining: x.draining}},
@@ -56,6 +58,7 @@ func TestHowLongALostTargetIsWaitedFor(t *testing.T) {
 func TestNothingIsPlannedAnew(t *testing.T) {
 	now := time.Now()
 	mv := &Moves{term: &term{Config: Config{RebuildAfter: 10 * time.Minute}}}
+	mv.Now = func() agreed.Time { return agreed.At(now) }
 	m := &placement.Map{Pools: []placement.Pool{{Scheme: placement.Scheme{K: 1, M: 2}, Slots: []placement.Slot{{}}}}}
 	for i := range 3 {
 		id := rfs.TargetID{byte(i + 1)}

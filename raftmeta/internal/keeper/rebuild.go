@@ -118,13 +118,13 @@ func (mv *Moves) waitFor(m *placement.Map, t *placement.Target, atRisk bool, now
 		after = min(after, soon)
 	}
 	seen := mv.losses.seen(t.ID, now)
-	down := seen
+	down, at := seen, mv.Now().Earliest // not Passed: a lone replica's outage must not delay a rebuild
 	if t.DownSince != 0 {
-		down = max(seen, now.Sub(time.Unix(0, t.DownSince)))
+		down = max(seen, time.Duration(at-t.DownSince))
 	}
 	wait := max(after-down, min(after, soon)-seen)
 	if n := m.Node(t.Node); n != nil && n.Maintenance != 0 {
-		wait = max(wait, time.Unix(0, n.Maintenance).Sub(now))
+		wait = max(wait, time.Duration(n.Maintenance-at))
 	}
 	return wait
 }
@@ -195,7 +195,7 @@ func (mv *Moves) outlook(m *placement.Map, t *placement.Target, now time.Time) s
 	switch {
 	case m.Positions(t.ID) == 0:
 		return "it holds no data any more: start it again, or replace its disk and run `rfs target rm`"
-	case n != nil && time.Unix(0, n.Maintenance).After(now):
+	case n != nil && n.Maintenance > mv.Now().Earliest:
 		return fmt.Sprintf("its node is in maintenance, and its data is not rebuilt for %v", wait.Round(time.Second))
 	case wait > 0:
 		return fmt.Sprintf("other targets rebuild its data if it is not back in %v", wait.Round(time.Second))

@@ -40,14 +40,14 @@ type Sizes struct {
 	awaited map[rfs.InodeID]time.Time // files that opens wait for, with the time at which recoverTime began
 }
 
-// ClockSlack is how far another host's clock may be ahead of the leader's. It is half of the limit of the clients, so
-// that the clocks of two clients may differ by the other half.
+// ClockSlack is how far another host's clock may be ahead of the agreed time. It is half of the limit of the clients,
+// so that the clocks of two clients may differ by the other half.
 const ClockSlack = hlc.MaxAhead / 2
 
 // noteClocks records the targets' clocks from a heartbeat. A dead writer never reported its clock, yet a later
 // truncation needs a tag that is higher than those of its writes.
 func (s *Sizes) noteClocks(h *metapb.Heartbeat) {
-	limit := hlc.FromTime(time.Now().Add(ClockSlack))
+	limit := hlc.FromTime(time.Unix(0, s.Now().Latest).Add(ClockSlack))
 	for _, t := range h.GetTargets() {
 		if t.GetClock() <= limit {
 			s.stored.Raise(t.GetClock())

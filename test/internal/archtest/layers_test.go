@@ -82,7 +82,7 @@ var innerOrders = [][]string{
 		"cmd", "cmd/internal/demo", "cmd/internal/staging", "cmd/internal/broadcast", "cmd/internal/mountd",
 		"cmd/internal/doctor", "cmd/internal/admin", "cmd/internal/reach",
 	},
-	{"s3/cmd", "s3/internal/gateway", "s3/internal/objects", "s3/internal/keys"},
+	{"s3/cmd", "s3/internal/gateway", "s3/internal/objects", "s3/internal/keys", "s3/internal/expiry"},
 	{"bench", "ondemand"},
 	{"mount", "mount/internal/controlserver", "mount/internal/broadcast", "mount/internal/broadcast/member"},
 	{
@@ -96,13 +96,14 @@ var innerOrders = [][]string{
 		"client/internal/bandwidth", "client/internal/work",
 	},
 	{
-		"server", "server/internal/scrub", "server/internal/leader", "server/internal/heal",
+		"server", "server/internal/explore", "server/internal/scrub", "server/internal/leader", "server/internal/heal",
 		"server/internal/peer", "server/internal/chore", "server/stripe",
 	},
 	{
 		"raftmeta", "raftmeta/session", "raftmeta/internal/dircache",
 		"raftmeta/replica", "raftmeta/internal/peering", "raftmeta/internal/remote", "raftmeta/internal/keeper", "raftmeta/state",
 		"raftmeta/internal/group", "raftmeta/internal/groupstate", "raftmeta/internal/route", "raftmeta/internal/grouppb",
+		"raftmeta/internal/agreed",
 		"raftmeta/metatest", "raftmeta/locks", "raftmeta/codec", "internal/tree/paging", "internal/tree/permit",
 		"raftmeta/internal/kinds", "raftmeta/attr", "raftmeta/metapb", "raftmeta/internal/bloom",
 	},
