@@ -67,6 +67,7 @@ func all() []part {
 		[]part{
 			{name: "planted-bugs", command: sim + "SIMFLAGS='-run TestSeeds/planted'"},
 			{name: "twin", command: "make twin SEEDS=25 FIRST={seed}", rounds: 20},
+			{name: "sim-hunt", command: sim + "SEEDS=200 FIRST={seed} SIMFLAGS='-run TestSeeds/hunt'", rounds: 20},
 			{name: "sim-today", command: sim + "SEEDS=50 FIRST={seed} SIMFLAGS='-run TestSeeds/today'", rounds: 20},
 		},
 		numbered(1, lastRelease, part{name: "sim-release", rounds: 5, // an eighth of SEEDS upgrade a release

@@ -10,7 +10,7 @@ import (
 
 var more = flag.Int("more", 0, "allow so many more faults in each search")
 
-// docs/admin/guarantees.md has these bounds, too.
+// docs/internals/testing.md has these bounds, too.
 func TestNoSyncedWriteIsLost(t *testing.T) {
 	for _, b := range []bounds{
 		{1, 1, 0, []kind{overlay, full}, allKinds, 2},

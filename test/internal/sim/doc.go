@@ -60,6 +60,10 @@
 // Other clients may read the bytes of a write that is still in progress. If one of them then truncates the file, the
 // bytes disappear, and reappear by the time the write returns.
 //
+// # Hunts
+//
+// With -hunt a seed has other faults, which overlap, and checks only synced bytes, fsck and the status (hunt.go).
+//
 // # Replay
 //
 // The seed determines the whole run, down to the last message, because the binary's Go runtime takes its random
