@@ -313,6 +313,9 @@ func (s *scanner) readNodes(l *level) error {
 		} else {
 			found = s.inodes.SeekGE(k)
 		}
+		if err := s.inodes.Error(); err != nil { // the next seek would clear it
+			return err
+		}
 		if last = 0; !found || !bytes.Equal(s.inodes.Key(), k) {
 			x.wanted = false
 			continue
