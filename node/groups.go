@@ -26,10 +26,11 @@ func (d *Daemon) ownGroups(ctx context.Context) (groups []health.Group) {
 
 // measureGroups emits the state of the replicas that ownGroups has returned.
 func (d *Daemon) measureGroups(emit metrics.Emit, groups []health.Group) {
-	if len(groups) == 0 {
+	first := d.replica.Load()
+	if len(groups) == 0 || first == nil {
 		return
 	}
-	guests := d.replica.Load().Guests()
+	guests := first.Guests()
 	for _, g := range groups {
 		st, own := &g.Replicas[0], guests[g.Number]
 		if st.ID == 0 || own == nil {

@@ -274,15 +274,28 @@ func (d *Daemon) retryMeta(why error) {
 }
 
 // watchMeta fails the whole daemon if the replica finds that this release is too old for the cluster, because the
-// targets run the same release.
+// targets run the same release. It opens a replica again that damage has stopped, which heals it.
 func (d *Daemon) watchMeta(r *replica.Replica) {
+	opened := time.Now()
 	select {
 	case <-r.Done():
 		if err := r.Err(); errors.Is(err, attr.ErrTooOld) {
 			d.fail(err)
+		} else if errors.Is(err, replica.ErrDamaged) {
+			d.reopenMeta(r, opened)
 		}
 	case <-d.ctx.Done():
 	}
+}
+
+// reopenMeta also restarts the host's replicas of further groups. So they first get some time to serve, in case that
+// the damage stops the replica after each start.
+func (d *Daemon) reopenMeta(r *replica.Replica, opened time.Time) {
+	if len(r.Guests()) > 0 && !pause.For(d.ctx, lastPause-time.Since(opened)) {
+		return
+	}
+	d.replica.Store(nil)
+	d.retryMeta(r.Close())
 }
 
 func (d *Daemon) openMeta() error {

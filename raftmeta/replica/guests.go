@@ -46,6 +46,8 @@ type guest struct {
 	err error
 }
 
+func (g guest) isDamaged() bool { return g.Replica != nil && errors.Is(g.Err(), ErrDamaged) }
+
 // tendTicks is how many ticks lie between two looks at the table of groups.
 const tendTicks = 50
 
@@ -94,7 +96,9 @@ func (gs *guests) inTurn(ctx context.Context, f func(all map[uint32]guest)) {
 func (gs *guests) open(ctx context.Context, number uint32) {
 	gs.inTurn(ctx, func(all map[uint32]guest) {
 		was := all[number]
-		if was.Replica != nil {
+		if was.isDamaged() {
+			_ = was.Close() // it has logged the damage
+		} else if was.Replica != nil {
 			return
 		}
 		o := gs.opts
@@ -156,7 +160,7 @@ func (gs *guests) answerFor(ctx context.Context, number uint32, req transport.Re
 		number, gs.opts.Addr.Address)
 }
 
-// tend opens the stores that did not open, and deletes those that are no longer needed.
+// tend opens the stores that did not open or that damage has stopped, and deletes those that are no longer needed.
 func (gs *guests) tend() {
 	o := &gs.opts
 	first := remote.New(remote.Config{Replicas: o.First, Transport: o.Transport, Arena: o.Arena, Log: o.Logger})
@@ -169,7 +173,7 @@ func (gs *guests) tend() {
 		for _, number := range slices.Sorted(maps.Keys(all)) {
 			if r := all[number].Replica; table.Find(number).GetState() == grouppb.Group_REMOVED || r != nil && r.group.IsRemoved() {
 				gs.discard(number)
-			} else if r == nil {
+			} else if r == nil || all[number].isDamaged() {
 				gs.open(gs.ctx, number)
 			}
 		}

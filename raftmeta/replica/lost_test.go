@@ -126,7 +126,7 @@ func testALostStore(t *testing.T) {
 	}
 }
 
-// An old copy of a store is not taken for the store.
+// An old copy of a store is not taken for the store, and is replaced.
 func TestAnOldStore(t *testing.T) { synctest.Test(t, testAnOldStore) }
 
 func testAnOldStore(t *testing.T) {
@@ -153,7 +153,9 @@ func testAnOldStore(t *testing.T) {
 	if err := s.Stop(); err == nil || !strings.Contains(err.Error(), "has an old store") {
 		t.Errorf("closed with %v", err)
 	}
-	s.Stop = func() error { return nil }
+	c.Start(old, false)
+	c.level(old)
+	c.same(old, c.Leader())
 }
 
 // darkness is a network on which hosts without power are silent.

@@ -206,6 +206,10 @@ func (r *Replica) ID() uint64 { return r.group.ID() }
 // Done is closed when the replica has stopped, by Close or because its disk failed: see Err.
 func (r *Replica) Done() <-chan struct{} { return r.group.Done() }
 
+// ErrDamaged matches the Err of a replica that damage in its store has stopped. Close the replica and open it again:
+// it then gets a new copy from the others. The replicas of further groups need no such help.
+var ErrDamaged = group.ErrDamaged
+
 // Err returns why the replica stopped by itself, or nil.
 func (r *Replica) Err() error { return r.group.Err() }
 

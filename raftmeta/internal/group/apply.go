@@ -123,7 +123,7 @@ func (g *Group) advance() {
 	g.feed()
 }
 
-// applyInLoop applies a leader's first entry or a change of the members.
+// applyInLoop applies a leader's first entry, the empty entry of a scrub, or a change of the members.
 func (g *Group) applyInLoop(r *run) {
 	g.offer.close() // a snapshot must have the present members
 	raw := r.raw[0]
@@ -131,6 +131,7 @@ func (g *Group) applyInLoop(r *run) {
 	if raw.GetType() != raftpb.EntryNormal {
 		e.Change, r.err = g.applyChange(raw)
 	}
+	isScrub := raw.GetType() == raftpb.EntryNormal && e.Term == g.applied.Term
 	r.batches = [][]Entry{{e}}
 	g.applyAndWrite(r)
 	if g.finish(r); g.err != nil {
@@ -140,6 +141,9 @@ func (g *Group) applyInLoop(r *run) {
 		g.resigned = make(chan struct{})
 		g.serves.Store(true)
 		g.cfg.Lead(e.Term)
+	}
+	if isScrub {
+		g.beginDigest()
 	}
 	if e.Change != nil {
 		g.changeApplied(e.Change)

@@ -73,8 +73,11 @@ type indexRound struct {
 	index uint64 // 0: the leader has not answered
 }
 
-// FollowRead is ConfirmRead for a follower. It reports false if the replica knows no leader, or lags.
+// FollowRead is ConfirmRead for a follower. It reports false if the replica knows no leader, lags, or is damaged.
 func (g *Group) FollowRead(ctx context.Context) bool {
+	if g.healing.damage.Load() != nil {
+		return false
+	}
 	defer trace.TimerOf(ctx).Enter(trace.Raft).Leave()
 	ctx, cancel := context.WithTimeout(ctx, leaseTicks*g.cfg.Tick)
 	defer cancel()

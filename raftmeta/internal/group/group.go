@@ -67,6 +67,9 @@ type Group struct {
 	cfg     Config
 	log     *slog.Logger
 	db      *pebble.DB
+	lock    *pebble.Lock
+	files   watchedFiles
+	witness *witness
 	disk    *Disk
 	failure *storeFailure
 	machine Machine
@@ -91,6 +94,8 @@ type Group struct {
 	outgoing backupReader
 
 	retention retention
+	healing   healing
+	scrub     scrub
 
 	inbox     chan *delivery
 	proposals chan *proposal
@@ -118,27 +123,76 @@ func Open(cfg Config) (*Group, error) {
 		pipe:  newPipeline(), waiting: waiting{byID: map[RequestID][]*proposal{}},
 		loopState: loopState{
 			changes: map[uint64]chan error{}, alive: map[uint64]bool{}, snapshots: map[uint64]View{},
-			unread: readQueue{asked: map[uint64]*confirmation{}},
+			unread: readQueue{asked: map[uint64]*confirmation{}}, stalls: map[uint64]stall{},
 		},
+		healing: healing{called: map[uint64]transport.Addr{}},
 	}
 	g.soft.Store(&softState{})
 	g.latest.Store(&Applied{})
 	g.incoming.heard = time.Now() // the spare half may have a part of a snapshot
 	g.ctx, g.stop = context.WithCancel(context.Background())
-	if err := g.openStore(); err != nil {
+	var err error
+	if g.lock, g.witness, err = lockStore(cfg); err != nil {
 		g.stop()
 		return nil, err
 	}
-	g.machine = cfg.Machine(g.db)
-	self, half, err := readIdentity(g.db, cfg.Dir)
-	if self != nil { // without an identity the replica waits for Init or a leader
-		err = g.startRaft(*self, half)
+	g.healing.known.Store(g.witness.load().Damaged)
+	err = g.load()
+	if said := g.witness.load(); errors.Is(err, ErrDamaged) && (said.ID == 0 || said.Alone) {
+		err = fmt.Errorf("%w; %s; without other replicas, see `rfsd cluster recover`", err, replaceStore)
+	} else if errors.Is(err, ErrDamaged) {
+		err = g.standBy(err)
 	}
 	if err != nil {
 		g.stop()
 		return nil, errors.Join(err, g.closeStore())
 	}
 	return g, nil
+}
+
+// load checks and opens the store, and starts Raft if the replica belongs to a cluster.
+func (g *Group) load() error {
+	if folder := g.witness.load().Aside; folder != 0 {
+		g.witness.change(func(t *testimony) { t.Unsure = true }) // an earlier release may have run since
+		g.healing.known.Store(false)
+		if err := g.setAside(folder); err != nil {
+			return err
+		}
+	}
+	if err := inspect(g.cfg, g.lock, g.witness); err != nil {
+		return err
+	}
+	if err := g.openStore(); err != nil {
+		return err
+	}
+	g.machine = g.cfg.Machine(g.db)
+	switch self, half, err := readIdentity(g.db, g.cfg.Dir); {
+	case err != nil:
+		return err
+	case self != nil:
+		return g.startRaft(*self, half)
+	case g.witness.load().Empty:
+		return g.createAgain(g.witness.load())
+	}
+	g.witness.change(func(t *testimony) { *t = testimony{} })
+	return nil // the replica waits for Init or a leader
+}
+
+// standBy prepares a replica whose store is unusable. It gets an empty one in memory, and no identity.
+func (g *Group) standBy(damage error) (err error) {
+	g.healing.unusable = true
+	g.noteDamage(damage)
+	g.witness.change(func(t *testimony) { t.Unsure = true })
+	if g.db != nil {
+		_ = g.db.Close() // nothing was written
+	}
+	g.watchStore()
+	if g.db, err = openPebble("", storeOptions(vfs.NewMem()), g.log, g.failure); err != nil {
+		return err
+	}
+	g.machine = g.cfg.Machine(g.db)
+	err = writeDurably(g.db, func(b *pebble.Batch) error { return g.machine.InitEmpty(b, firstHalf, rfs.UUID{}) })
+	return cmp.Or(err, g.machine.Open(firstHalf))
 }
 
 // Start starts the loop and the pipeline.
@@ -148,6 +202,8 @@ func (g *Group) Start() {
 	g.wg.Go(g.writer)
 	g.wg.Go(g.watchDisk)
 	g.wg.Go(g.tendStore)
+	g.wg.Go(g.heal)
+	g.wg.Go(g.scrubStore)
 }
 
 // startRaft starts Raft from the log and the state in the store. half says which half of the key space holds the
@@ -159,30 +215,47 @@ func (g *Group) startRaft(self identity, half byte) error {
 	}
 	if err := g.machine.Open(half); errors.Is(err, attr.ErrTooOld) {
 		return fmt.Errorf("metadata state in %s: %w", g.cfg.Dir, err)
+	} else if isDamage(err) {
+		return damagedStore(g.cfg.Dir, err)
 	} else if err != nil {
 		return fmt.Errorf("metadata state in %s: %w; %s", g.cfg.Dir, err, replaceStore)
 	}
 	g.applied = *g.noteApplied()
 	rlog.conf, rlog.snapshot = g.machine.ConfState, g.takeSnapshot
 	if first, last := rlog.span(); g.applied.Index+1 < first || g.applied.Index > last {
-		return rlog.corrupt("it has entries %d to %d, the state is at %d", first, last, g.applied.Index)
+		return rlog.damaged("it has entries %d to %d, the state is at %d", first, last, g.applied.Index)
 	}
-	g.rlog, g.began = rlog, time.Now()
-	g.raft, err = raft.NewRawNode(&raft.Config{
-		ID: self.id, Storage: rlog, Applied: g.applied.Index, ElectionTick: electionTicks, HeartbeatTick: 1,
-		PreVote: true, CheckQuorum: true, ReadOnlyOption: raft.ReadOnlySafe, DisableProposalForwarding: true, StepDownOnRemoval: true,
-		MaxSizePerMsg: 512 << 10, MaxInflightMsgs: 256, MaxInflightBytes: peerWindow, MaxUncommittedEntriesSize: 64 << 20,
-		AsyncStorageWrites: true, MaxCommittedSizePerReady: 2 * lagBytes, Logger: filteredLog{g.log},
+	g.rlog = rlog
+	err = g.witness.save(func(t *testimony) {
+		if t.ID != 0 && t.identity() != self {
+			*t = testimony{}
+		}
+		t.Cluster, t.ID, t.Empty = self.cluster, self.id, false
+		g.testify(t)
 	})
 	if err != nil {
-		return err
+		return openError(g.cfg.Dir, err)
 	}
 	g.self.Store(&self)
 	if g.applied.Index > 0 && g.applied.member(self.id) == nil {
 		g.removed()
 	}
 	g.updatePeers()
-	return nil
+	if g.witness.load().Unsure {
+		return nil // until resume
+	}
+	return g.runRaft()
+}
+
+func (g *Group) runRaft() (err error) {
+	g.began = time.Now()
+	g.raft, err = raft.NewRawNode(&raft.Config{
+		ID: g.ID(), Storage: g.rlog, Applied: g.applied.Index, ElectionTick: electionTicks, HeartbeatTick: 1,
+		PreVote: true, CheckQuorum: true, ReadOnlyOption: raft.ReadOnlySafe, DisableProposalForwarding: true, StepDownOnRemoval: true,
+		MaxSizePerMsg: 512 << 10, MaxInflightMsgs: 256, MaxInflightBytes: peerWindow, MaxUncommittedEntriesSize: 64 << 20,
+		AsyncStorageWrites: true, MaxCommittedSizePerReady: 2 * lagBytes, Logger: filteredLog{g.log},
+	})
+	return err
 }
 
 // ID returns the replica's id, 0 while it belongs to no cluster.
@@ -219,7 +292,7 @@ func (g *Group) Leave() { g.inUse.RUnlock() }
 // Done is closed when the replica has stopped, by Close or because its disk failed: see Err.
 func (g *Group) Done() <-chan struct{} { return g.done }
 
-// Err returns why the replica stopped by itself, or nil.
+// Err returns why the replica stopped by itself, or nil. After ErrDamaged it heals if it is closed and opened again.
 func (g *Group) Err() error {
 	select {
 	case <-g.done:
@@ -252,9 +325,17 @@ func (g *Group) close() error {
 }
 
 // closeStore waits for the background goroutines, which may still hold iterators, and closes the store.
-func (g *Group) closeStore() error {
+func (g *Group) closeStore() (err error) {
 	g.wg.Wait()
-	return g.db.Close()
+	if g.db != nil {
+		err = g.db.Close()
+	}
+	if g.healing.folder != 0 {
+		err = errors.Join(err, g.setAside(g.healing.folder))
+	} else if g.self.Load() != nil {
+		_ = g.witness.save(g.describe) // a witness may be behind, and damage is found again
+	}
+	return errors.Join(err, g.witness.file.Close(), g.lock.Close())
 }
 
 // HandOver transfers the leadership to the member at an address, unless that has fallen behind.

@@ -40,6 +40,9 @@ func (m *member) ServeRPC(ctx context.Context, req transport.Request) {
 		return
 	}
 	defer m.Leave()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(m.Context(), cancel)()
 	var rep *metapb.Response
 	batch := new(metapb.RaftBatch)
 	switch op := req.Op(); {

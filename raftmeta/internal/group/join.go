@@ -20,6 +20,7 @@ import (
 // (Ongaro and Ousterhout, "In Search of an Understandable Consensus Algorithm", 5.2 and 5.4). So a replica with an
 // empty store accepts an id only if the leader lists that id as a learner that has never acknowledged an entry.
 // Otherwise the replica must have lost its store. It reports that, and waits until it is removed and added again.
+// A damaged store is another matter, because its witness is left: see heal.go.
 
 // joinTime is the timeout for asking another replica for its status.
 const joinTime = time.Second
@@ -140,6 +141,8 @@ func (g *Group) silence(ctx context.Context, m attr.Member) string {
 		return fmt.Sprintf("replica %d at %s does not answer", m.ID, m.Addr.Address)
 	case s.GetId() != m.ID:
 		return fmt.Sprintf("replica %d at %s has lost its store", m.ID, m.Addr.Address)
+	case !findingOf(s).runs || !findingOf(s).Said.whole():
+		return fmt.Sprintf("replica %d at %s has stopped or is damaged", m.ID, m.Addr.Address)
 	}
 	return ""
 }

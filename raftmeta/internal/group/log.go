@@ -14,7 +14,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"rfs"
-	"rfs/raftmeta/attr"
 	"rfs/raftmeta/codec"
 )
 
@@ -50,16 +49,17 @@ func unseal(b []byte, m proto.Message) error {
 // cacheBytes limits the in-memory cache of the newest entries, from which followers are served.
 const cacheBytes = 16 << 20
 
-// raftLog is the Raft log in Pebble. It implements raft.Storage. Only the replica's loop uses it, except for span. It
-// holds the entries (base, last]. Of the entry at base, only the term is kept.
+// raftLog is the Raft log in Pebble. It implements raft.Storage. Only the replica's loop uses it, except for span and
+// end. It holds the entries (base, last]. Of the entry at base, only the term is kept.
 type raftLog struct {
 	db  *pebble.DB
 	dir string // for error messages
 
-	mu       sync.Mutex // guards base and last for readers outside the loop
+	mu       sync.Mutex // guards base, last and lastTerm for readers outside the loop
 	base     uint64
 	baseTerm uint64
 	last     uint64
+	lastTerm uint64
 	hard     *raftpb.HardState
 	conf     func() *raftpb.ConfState
 	// snapshot makes a Raft snapshot of the applied state: Group.takeSnapshot.
@@ -70,7 +70,19 @@ type raftLog struct {
 	bytes int64           // about the size of all entries; those that are dropped count with their mean size
 }
 
-// corrupt returns a corruption error that names the store and the remedy.
+// damaged returns the error for a log that is not as it was written.
+func (l *raftLog) damaged(format string, args ...any) error {
+	return fmt.Errorf("raft log in %s: %s: %w", l.dir, fmt.Sprintf(format, args...), ErrDamaged)
+}
+
+func (l *raftLog) unreadable(err error) error {
+	if isDamage(err) {
+		return damagedStore(l.dir, err)
+	}
+	return fmt.Errorf("raft log in %s: %w", l.dir, err)
+}
+
+// corrupt returns the error for an intact entry that makes no sense. The other replicas probably have the same.
 func (l *raftLog) corrupt(format string, args ...any) error {
 	return fmt.Errorf("raft log in %s: %s: %w; %s", l.dir, fmt.Sprintf(format, args...), rfs.ErrCorrupt, replaceStore)
 }
@@ -87,7 +99,7 @@ func openLog(db *pebble.DB, dir string) (*raftLog, error) {
 		return nil, err
 	}
 	if len(base) != 16 {
-		return nil, l.corrupt("its beginning is not recorded")
+		return nil, l.damaged("its beginning is not recorded")
 	}
 	l.base, l.baseTerm = binary.BigEndian.Uint64(base), binary.BigEndian.Uint64(base[8:])
 	hard, err := get(db, []byte{lHard})
@@ -95,10 +107,10 @@ func openLog(db *pebble.DB, dir string) (*raftLog, error) {
 		return nil, err
 	}
 	if hard != nil && unseal(hard, l.hard) != nil {
-		return nil, l.corrupt("the hard state does not check")
+		return nil, l.damaged("the hard state does not check")
 	}
 	skipped := max(l.base+checkedEntries, l.hard.GetCommit()) - checkedEntries
-	l.last = skipped
+	l.last, l.lastTerm = skipped, l.baseTerm
 	err = l.scan(skipped+1, math.MaxUint64, func(e *raftpb.Entry, size int) bool {
 		l.remember(e)
 		l.bytes += int64(size)
@@ -108,7 +120,7 @@ func openLog(db *pebble.DB, dir string) (*raftLog, error) {
 		return nil, err
 	}
 	if l.hard.GetCommit() > l.last {
-		return nil, l.corrupt("committed up to %d, but it ends at %d", l.hard.GetCommit(), l.last)
+		return nil, l.damaged("committed up to %d, but it ends at %d", l.hard.GetCommit(), l.last)
 	}
 	if skipped > l.base {
 		l.bytes = l.bytes / int64(l.last-skipped) * int64(l.last-l.base)
@@ -128,20 +140,20 @@ func (l *raftLog) scan(lo, hi uint64, more func(e *raftpb.Entry, size int) bool)
 		e := new(raftpb.Entry)
 		v, err := it.ValueAndErr()
 		if err != nil {
-			return l.corrupt("%v", err)
+			return l.unreadable(err)
 		}
 		if err := unseal(v, e); err != nil || len(it.Key()) != 9 || e.GetIndex() != binary.BigEndian.Uint64(it.Key()[1:]) {
-			return l.corrupt("entry %x does not check", it.Key()[1:])
+			return l.damaged("entry %x does not check", it.Key()[1:])
 		}
 		if e.GetIndex() != lo {
-			return l.corrupt("entry %d follows %d", e.GetIndex(), lo-1)
+			return l.damaged("entry %d follows %d", e.GetIndex(), lo-1)
 		}
 		if lo++; !more(e, len(v)-4) {
 			break
 		}
 	}
 	if err := it.Error(); err != nil {
-		return l.corrupt("%v", err)
+		return l.unreadable(err)
 	}
 	return nil
 }
@@ -150,7 +162,7 @@ func (l *raftLog) scan(lo, hi uint64, more func(e *raftpb.Entry, size int) bool)
 func (l *raftLog) remember(e *raftpb.Entry) {
 	l.cache = append(l.cache, e)
 	l.size += cachedSize(e)
-	l.last = e.GetIndex()
+	l.last, l.lastTerm = e.GetIndex(), e.GetTerm()
 	if l.size > cacheBytes {
 		l.forget(func(old *raftpb.Entry) bool { return l.size > cacheBytes/2 && old != e })
 	}
@@ -226,25 +238,12 @@ func (l *raftLog) compact(index uint64) error {
 	return nil
 }
 
-// lacksEntries reports whether the leader relies on entries that this replica once acknowledged but no longer has.
-// That means its store was restored from an older copy. The replica then stops, because continuing would break its
-// promises (see join.go).
-func (g *Group) lacksEntries(m *raftpb.Message) bool {
-	if m.GetType() != raftpb.MsgHeartbeat || m.GetCommit() <= g.rlog.last {
-		return false
-	}
-	flag := attr.GroupFlag(g.cfg.Number)
-	g.err = fmt.Errorf("metadata replica %d has an old store in %s: it acknowledged entry %d, and has %d; type `rfs meta remove%s %d`, stop rfsd, empty the directory except for its folders group-N, start it, and type `rfs meta add%s %s`",
-		g.ID(), g.cfg.Dir, m.GetCommit(), g.rlog.last, flag, g.ID(), flag, g.cfg.Addr.Address)
-	return true
-}
-
 // restart empties the log and makes it begin after index, as part of the batch b. It is used when a snapshot is
 // installed, and in recovery.
 func (l *raftLog) restart(b *pebble.Batch, index, term uint64) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.base, l.baseTerm, l.last = index, term, index
+	l.base, l.baseTerm, l.last, l.lastTerm = index, term, index, term
 	l.cache, l.size, l.bytes = nil, 0, 0
 	return errors.Join(b.DeleteRange([]byte{lEntry}, []byte{lEntry + 1}, nil), putBase(b, index, term))
 }
@@ -255,6 +254,15 @@ func (l *raftLog) span() (first, last uint64) {
 	defer l.mu.Unlock()
 	return l.base + 1, l.last
 }
+
+// end returns the position of the last entry.
+func (l *raftLog) end() position {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return position{l.lastTerm, l.last}
+}
+
+func (l *raftLog) promises() promises { return promises{l.hard.GetTerm(), l.hard.GetVote(), l.end()} }
 
 // InitialState implements raft.Storage.
 func (l *raftLog) InitialState() (*raftpb.HardState, *raftpb.ConfState, error) {
@@ -294,7 +302,7 @@ func (l *raftLog) entry(i uint64) (*raftpb.Entry, error) {
 	}
 	e := new(raftpb.Entry)
 	if err := unseal(v, e); err != nil {
-		return nil, l.corrupt("entry %d does not check", i)
+		return nil, l.damaged("entry %d does not check", i)
 	}
 	return e, nil
 }

@@ -1,6 +1,7 @@
 package group
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -15,7 +16,7 @@ import (
 
 // loopState belongs to the loop.
 type loopState struct {
-	raft     *raft.RawNode // nil while the replica belongs to no cluster
+	raft     *raft.RawNode // nil while the replica belongs to no cluster, or is unsure (heal.go)
 	rlog     *raftLog
 	began    time.Time // when Raft was started
 	applied  Applied   // as far as it is written to the store
@@ -25,6 +26,7 @@ type loopState struct {
 	changes  map[uint64]chan error // proposed membership changes, by token
 	unread   readQueue
 	offer    offer
+	stalls   map[uint64]stall // by follower
 
 	// These fields last for one turn of the loop.
 	unanswered []*delivery
@@ -66,6 +68,7 @@ func (g *Group) loop() {
 				}
 			}
 			g.offer.tick()
+			g.watchFollowers()
 			g.watchPipeline()
 		case r := <-g.pipe.done:
 			g.finish(r)
@@ -152,7 +155,7 @@ func (g *Group) answerDeliveries() {
 }
 
 func (g *Group) step(m *raftpb.Message) {
-	if g.raft == nil || g.tooEarly(m) || g.lacksEntries(m) {
+	if g.raft == nil || g.tooEarly(m) || g.breaksPromise(m) || g.contradicts(m) {
 		return
 	}
 	if m.GetType() == raftpb.MsgHeartbeatResp {
@@ -230,7 +233,7 @@ func (g *Group) ready() error {
 		switch {
 		case m.GetTo() == raft.LocalAppendThread:
 			promises = m.GetResponses()
-		case m.GetTo() != raft.LocalApplyThread && !g.canWait(m):
+		case m.GetTo() != raft.LocalApplyThread && !g.canWait(m) && !g.breaksPromise(m):
 			g.send(m)
 		}
 	}
@@ -317,7 +320,13 @@ var errNotLeader = errors.New("this replica does not lead any more")
 
 // ended cleans up when the loop exits.
 func (g *Group) ended() {
-	if err := g.failure.load(); err != nil {
+	// Raft panics with the errors of its log, so failure also has those of reads.
+	if err := cmp.Or(g.failure.load(), g.err); errors.Is(err, ErrDamaged) {
+		g.noteDamage(err)
+	}
+	if damage := g.healing.damage.Load(); damage != nil && (g.Halted() || isDamage(cmp.Or(g.failure.load(), g.err))) {
+		g.err = *damage
+	} else if err := g.failure.load(); err != nil {
 		g.err = fmt.Errorf("metadata replica %d stopped: its store in %s cannot be written: %w; see to the disk, then restart rfsd", g.ID(), g.cfg.Dir, err)
 	}
 	if g.err != nil {
@@ -364,6 +373,8 @@ func (g *Group) persist(rd *raft.Ready) error {
 		g.failure.set(err)
 		return err
 	}
+	g.witness.change(g.testify)
+	_ = g.witness.write(0, witnessUsed) // a witness may be behind
 	took := time.Since(began)
 	g.counts.synced(took)
 	if g.cfg.OnFsync != nil {

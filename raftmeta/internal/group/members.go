@@ -53,6 +53,9 @@ func (g *Group) init(m *metapb.Init) error {
 		}
 		return fmt.Errorf("it is replica %d of cluster %v: choose an empty directory: %w", s.id, s.cluster, rfs.ErrExist)
 	}
+	if g.healing.unusable {
+		return fmt.Errorf("%s: %w", g.ailment(), rfs.ErrExist)
+	}
 	if g.cfg.Join {
 		return fmt.Errorf("it was started to join a cluster: start it without the option to join: %w", rfs.ErrInvalid)
 	}

@@ -90,12 +90,13 @@ func (g *Group) heardLog(b *metapb.RaftBatch) {
 // tendEvery is the interval of tendStore.
 const tendEvery = 10 * time.Second
 
-// tendStore measures the state, and drops abandoned snapshots, until the replica stops.
+// tendStore measures the state, drops abandoned snapshots and flushes the witness, until the replica stops.
 func (g *Group) tendStore() {
-	for ; g.ctx.Err() == nil; pause.For(g.ctx, tendEvery) {
+	for said := g.witness.load(); g.ctx.Err() == nil; pause.For(g.ctx, tendEvery) {
 		if size, err := g.db.EstimateDiskUsage([]byte{firstHalf}, []byte{secondHalf + 1}); err == nil {
 			g.retention.stateBytes.Store(int64(size))
 		}
 		g.dropAbandoned()
+		said = g.flushWitness(said)
 	}
 }

@@ -55,6 +55,9 @@ func (g *Group) admit(ctx context.Context, cluster []byte, from, to uint64, addr
 	if len(cluster) != 16 || from == 0 || to == 0 {
 		return metapb.Refuse(wire.StatusBadRequest, "a replica's message without cluster, sender or receiver")
 	}
+	if g.abstains(from, addr) {
+		return metapb.Refuse(wire.StatusUnavailable, "%s", g.ailment())
+	}
 	if g.self.Load() == nil {
 		if rep := g.join(ctx, identity{attr.UUIDFrom(cluster), to}, from, attr.AddrFromPB(addr)); rep != nil {
 			return rep

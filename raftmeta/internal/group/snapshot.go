@@ -69,7 +69,7 @@ func (g *Group) sendSnapshot(p *peer, m *raftpb.Message) {
 // stepSnapshot hands Raft the message of a complete snapshot, in the loop. Afterwards another snapshot may begin.
 func (g *Group) stepSnapshot(m *raftpb.Message) error {
 	defer g.incoming.abandon()
-	if !g.drain() { // no earlier entry may be applied to the snapshot's state or members
+	if g.raft == nil || !g.drain() { // no earlier entry may be applied to the snapshot's state or members
 		return errors.Join(errors.New("the replica stops"), g.err)
 	}
 	g.offer.close()

@@ -2,6 +2,7 @@ package group
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync/atomic"
 	"time"
@@ -25,6 +26,8 @@ type softState struct {
 func (g *Group) NotLeader() *metapb.Response {
 	rep := &metapb.Response{Status: uint32(wire.StatusNotLeader)}
 	switch s := g.soft.Load(); {
+	case g.witness.load().Unsure:
+		rep.Detail = g.ailment()
 	case g.self.Load() == nil:
 		rep.Detail = "it belongs to no cluster yet (rfsd cluster init, or rfs meta add)"
 	case g.gone.Load():
@@ -43,7 +46,7 @@ func (g *Group) NotLeader() *metapb.Response {
 	return rep
 }
 
-const roleLeader = "leader"
+const roleLeader, roleStopped, roleRemoved = "leader", "stopped", "removed"
 
 // Status returns the group's part of the replica's status. Each fault in it comes with its remedy.
 func (g *Group) Status(ctx context.Context) *metapb.ReplicaStatus {
@@ -54,8 +57,10 @@ func (g *Group) Status(ctx context.Context) *metapb.ReplicaStatus {
 	if g.gone.Load() {
 		AddFault(out, attr.FaultRemoved, fmt.Sprintf("metadata replica %d was removed from the cluster: stop rfsd, and empty %s except for its folders group-N; it can then be added again", g.ID(), g.cfg.Dir))
 	}
-	if err := g.Err(); err != nil {
-		AddFault(out, attr.FaultStopped, err.Error())
+	g.addStoreFaults(out)
+	out.Scrub = g.report()
+	if said := g.witness.load(); g.healing.unusable {
+		out.Cluster, out.Id, out.Role = said.Cluster[:], said.ID, roleStopped
 	}
 	self := g.self.Load()
 	if self == nil {
@@ -73,12 +78,27 @@ func (g *Group) Status(ctx context.Context) *metapb.ReplicaStatus {
 			for id, p := range g.raft.Status().Progress {
 				heard := g.Peer(id)
 				out.Progress = append(out.Progress, &metapb.Progress{
-					Id: id, Match: p.Match, State: p.State.String(), Active: id == self.id || heard.Answers, Refuses: heard.Refusal,
+					Id: id, Match: p.Match, State: g.stateOf(id, p),
+					Active: id == self.id || heard.Answers, Refuses: heard.Refusal,
 				})
 			}
 		})
 	}
 	return out
+}
+
+func (g *Group) addStoreFaults(to *metapb.ReplicaStatus) {
+	if err := g.Err(); errors.Is(err, errDiverged) {
+		AddFault(to, faultDiverged, err.Error())
+	} else if err != nil && !errors.Is(err, ErrDamaged) {
+		AddFault(to, attr.FaultStopped, err.Error())
+	}
+	if text := g.ailment(); text != "" {
+		AddFault(to, faultDamaged, text)
+	}
+	if g.scrub.disputed.Load() {
+		AddFault(to, faultDiverged, "its state differs from another replica's, and no majority agrees on one")
+	}
 }
 
 // AddFault adds a fault to a status.
@@ -89,9 +109,9 @@ func AddFault(to *metapb.ReplicaStatus, f attr.Fault, text string) {
 func (g *Group) role(s raft.StateType, self *attr.Member) string {
 	switch {
 	case g.Err() != nil:
-		return "stopped"
+		return roleStopped
 	case g.gone.Load():
-		return "removed"
+		return roleRemoved
 	case s == raft.StateLeader:
 		return roleLeader
 	case s == raft.StateCandidate, s == raft.StatePreCandidate:

@@ -18,6 +18,7 @@ import (
 // Stopped is the store of a replica that does not run, opened for the recovery of a cluster. Its machine has loaded
 // the state.
 type Stopped struct {
+	cfg     Config
 	db      *pebble.DB
 	machine Machine
 	rlog    *raftLog
@@ -26,6 +27,9 @@ type Stopped struct {
 
 // OpenStopped opens the store in cfg.Dir, which no daemon may be using. It needs Dir, FS, Log and Machine of cfg.
 func OpenStopped(cfg Config) (*Stopped, error) {
+	if err := inspectStopped(cfg); err != nil {
+		return nil, err
+	}
 	o := storeOptions(cfg.FS)
 	o.ErrorIfNotExists = true
 	db, err := openPebble(cfg.Dir, o, cfg.Log, newStoreFailure())
@@ -35,11 +39,33 @@ func OpenStopped(cfg Config) (*Stopped, error) {
 	if err != nil {
 		return nil, openError(cfg.Dir, err)
 	}
-	s := &Stopped{db: db, machine: cfg.Machine(db)}
+	s := &Stopped{cfg: cfg, db: db, machine: cfg.Machine(db)}
 	if err := s.load(cfg.Dir); err != nil {
 		return nil, errors.Join(err, db.Close())
 	}
 	return s, nil
+}
+
+// inspectStopped lets an admin go on from a log that has lost its end, but not from a store that lacks tables. The
+// witness remembers the loss, in case that the admin only looks.
+func inspectStopped(cfg Config) error {
+	if names, _ := storeFiles(cfg.FS, cfg.Dir); len(names) == 0 { // Pebble reports that
+		return nil
+	}
+	lock, w, err := lockStore(cfg)
+	if err != nil {
+		return err
+	}
+	defer lock.Close()
+	defer w.file.Close()
+	if err := inspectManifest(cfg.FS, cfg.Dir, w.load().Manifest); err != nil {
+		return damagedStore(cfg.Dir, err)
+	}
+	if err = inspect(cfg, lock, w); !errors.Is(err, ErrDamaged) {
+		return err
+	}
+	cfg.Log.Error("this store is damaged: prefer that of another replica", "err", err)
+	return w.save(func(t *testimony) { t.Unsure = true })
 }
 
 func (s *Stopped) load(dir string) error {
@@ -53,6 +79,10 @@ func (s *Stopped) load(dir string) error {
 	s.self = *self
 	if err := s.machine.Open(half); err != nil {
 		return fmt.Errorf("metadata state in %s: %w", dir, err)
+	}
+	if s.machine.Applied().Index == 0 {
+		return fmt.Errorf("the metadata store in %s still waits for its copy: use another replica, "+
+			"or the files in a folder %sN: %w", dir, asidePrefix, rfs.ErrNotFound)
 	}
 	s.rlog, err = openLog(s.db, dir)
 	return err
@@ -68,7 +98,7 @@ func Restore(cfg Config, backup io.Reader, leap uint64) (*Stopped, error) {
 	if err != nil {
 		return nil, openError(cfg.Dir, err)
 	}
-	s := &Stopped{db: db, machine: cfg.Machine(db)}
+	s := &Stopped{cfg: cfg, db: db, machine: cfg.Machine(db)}
 	if err := s.fill(cfg.Dir, backup, leap); err != nil {
 		return nil, errors.Join(fmt.Errorf("restore metadata to %s: %w (empty the directory before another try)", cfg.Dir, err), db.Close())
 	}
@@ -80,7 +110,9 @@ const GuestPrefix = "group-"
 
 func storeFiles(fs vfs.FS, dir string) ([]string, error) {
 	names, err := fs.List(dir)
-	return slices.DeleteFunc(names, func(name string) bool { return strings.HasPrefix(name, GuestPrefix) }), err
+	return slices.DeleteFunc(names, func(name string) bool {
+		return strings.HasPrefix(name, GuestPrefix) || strings.HasPrefix(name, asidePrefix)
+	}), err
 }
 
 // RemoveStore deletes the files of a store that is closed.
@@ -133,8 +165,14 @@ func (s *Stopped) RestartLog(b *pebble.Batch, index, term uint64) error {
 	return errors.Join(putHard(b, &raftpb.HardState{Term: new(term + 1), Commit: new(index)}), s.rlog.restart(b, index, term))
 }
 
-// Sync makes all writes to the store durable.
-func (s *Stopped) Sync() error { return s.db.LogData(nil, pebble.Sync) }
+// Sync makes a recovery durable. It removes the witness, since nobody is left to rely on the old promises.
+func (s *Stopped) Sync() error {
+	if err := s.db.LogData(nil, pebble.Sync); err != nil {
+		return err
+	}
+	fs := s.cfg.FS
+	return errors.Join(fs.RemoveAll(fs.PathJoin(s.cfg.Dir, witnessFile)), syncDir(fs, s.cfg.Dir))
+}
 
 // Close closes the store.
 func (s *Stopped) Close() error { return s.db.Close() }

@@ -1,6 +1,7 @@
 package group
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -35,6 +36,8 @@ func storeOptions(fs vfs.FS) *pebble.Options {
 	p.CompactionConcurrencyRange = func() (int, int) { return 1, min(max(runtime.GOMAXPROCS(0)/2, 1), maxCompactions) }
 	p.Experimental.L0CompactionConcurrency, p.Experimental.CompactionDebtConcurrency = 2, 256<<20
 	p.L0StopWritesThreshold = 24
+	// By default damage is fatal, in whichever goroutine reads it. The reader gets an error instead.
+	p.EventListener = &pebble.EventListener{DataCorruption: func(pebble.DataCorruptionInfo) {}}
 	for i := range p.Levels {
 		p.Levels[i].BlockSize = blockSize
 		// Most keys are hashes, so at every level some table's range covers any given key.
@@ -61,12 +64,16 @@ const replaceStore = "remove this replica from the cluster (rfs meta remove), em
 func openError(dir string, err error) error {
 	switch {
 	case pebble.IsCorruptionError(err):
-		return fmt.Errorf("metadata store in %s is damaged: %w: %w; %s", dir, rfs.ErrCorrupt, err, replaceStore)
-	case strings.Contains(err.Error(), "unknown format major version"):
+		return damagedStore(dir, err)
+	case isLaterFormat(err):
 		return fmt.Errorf("%w: metadata store in %s: %w: upgrade rfsd on this host", attr.ErrTooOld, dir, err)
 	default:
 		return fmt.Errorf("metadata store in %s: %w (is another rfsd using it? is the disk writable?)", dir, err)
 	}
+}
+
+func isLaterFormat(err error) bool {
+	return strings.Contains(err.Error(), "unknown format major version")
 }
 
 // filteredLog is the logger for Pebble and Raft. It passes errors on, and drops the rest.
@@ -140,13 +147,44 @@ func openPebble(dir string, o *pebble.Options, log *slog.Logger, f *storeFailure
 	return db, err
 }
 
-// openStore opens the replica's store. Writes to it wait when the disk is full.
-func (g *Group) openStore() error {
+// lockStore makes the store's directory if it is missing, locks it, and opens its witness.
+func lockStore(cfg Config) (lock *pebble.Lock, w *witness, err error) {
+	if err = makeDir(cfg.FS, cfg.Dir); err == nil {
+		lock, err = pebble.LockDirectory(cfg.Dir, cfg.FS)
+	}
+	if err != nil {
+		return nil, nil, openError(cfg.Dir, err)
+	}
+	if w, err = openWitness(cfg.FS, cfg.Dir); err != nil {
+		return nil, nil, errors.Join(openError(cfg.Dir, err), lock.Close())
+	}
+	return lock, w, nil
+}
+
+// makeDir makes a directory and its parents durably.
+func makeDir(fs vfs.FS, dir string) error {
+	parent := fs.PathDir(dir)
+	if _, err := fs.Stat(dir); err == nil || parent == dir {
+		return nil
+	}
+	return cmp.Or(makeDir(fs, parent), fs.MkdirAll(dir, 0o755), syncDir(fs, parent))
+}
+
+// watchStore sets up what tracks the store's failures and free space.
+func (g *Group) watchStore() {
 	g.failure = newStoreFailure()
 	g.disk = &Disk{fs: g.cfg.FS, dir: g.cfg.Dir, log: g.log, ctx: g.ctx}
+	g.files.FS, g.files.damaged = paddedWALs{g.cfg.FS}, g.readFailed
+}
+
+// openStore opens the replica's store. Writes to it wait when the disk is full.
+func (g *Group) openStore() error {
+	g.watchStore()
 	g.disk.opening.Store(true)
 	defer g.disk.opening.Store(false)
-	o := storeOptions(vfs.OnDiskFull(paddedWALs{g.cfg.FS}, g.disk.await))
+	o := storeOptions(vfs.OnDiskFull(&g.files, g.disk.await))
+	o.Lock = g.lock
+	o.EventListener.DataCorruption = func(c pebble.DataCorruptionInfo) { g.readFailed(c.Details) }
 	o.CacheSize = max(o.CacheSize, g.cfg.CacheBytes)
 	db, err := openPebble(g.cfg.Dir, o, g.log, g.failure)
 	g.disk.look()
