@@ -79,7 +79,7 @@ func replicas(p *Picture) (out []Problem) {
 			if j < len(r.Faults) && r.Faults[j] == attr.FaultRemoved && (p.group != 0 || p.hostsGroups(r)) {
 				continue // the daemon is still needed, or deletes this store by itself
 			}
-			x.Text = fmt.Sprintf("metadata replica %s: %s", r.Addr.Address, wrong)
+			x.Severity, x.Text = Warning, fmt.Sprintf("metadata replica %s: %s", r.Addr.Address, wrong)
 			x.Name, x.Remedy, x.Command = "replica_fault", "see the log of its node", on(hostOf(r), "journalctl -u rfsd -n 50")
 			if j < len(r.Faults) {
 				p.mend(&x, r, r.Faults[j])
@@ -105,6 +105,10 @@ func (p *Picture) mend(x *Problem, r *attr.ReplicaStatus, f attr.Fault) {
 		x.Remedy, x.Command = "stop its rfsd, or take the role meta from it", on(hostOf(r), "systemctl stop rfsd")
 	case attr.FaultStopped:
 		x.Remedy, x.Command = "repair the disk, then restart rfsd", on(hostOf(r), "systemctl restart rfsd")
+	case "damaged":
+		x.Remedy = "start the other replicas, from which it heals by itself, and check its disk"
+	case "diverged":
+		x.Severity, x.Remedy = Critical, "keep all stores, and choose one as the runbook of the metadata service says"
 	case attr.FaultClock:
 		x.Remedy, x.Command = "correct the clock of the client, then reset the clock of truncations", "rfs meta reset-clock"
 	case attr.FaultSpace:
@@ -161,6 +165,12 @@ func (p *Picture) followers(leader *attr.ReplicaStatus) (out []Problem) {
 			out = append(out, Problem{Severity: Warning, Name: "replica_fault", Subject: r.Addr.Address,
 				Text:   fmt.Sprintf("metadata replica %s takes no part: %s", r.Addr.Address, x.Refuses),
 				Remedy: "see what it says", Command: "rfs status"})
+		case x.State == "StateStuck" && !p.showsFault(r):
+			out = append(out, Problem{Severity: Warning, Name: "replica_behind", Subject: r.Addr.Address,
+				Text: fmt.Sprintf("metadata replica %s is stuck: it is at entry %d, and the leader at %d",
+					r.Addr.Address, x.Match, leader.Commit),
+				Remedy:  "see whether its disk hangs, and whether the leader reaches it",
+				Command: on(hostOf(r), "journalctl -u rfsd -n 50")})
 		case x.Active && x.Match+farBehind < leader.Commit:
 			out = append(out, Problem{Severity: Warning, Name: "replica_behind", Subject: r.Addr.Address,
 				Text:   fmt.Sprintf("metadata replica %s is %d entries behind the leader", r.Addr.Address, leader.Commit-x.Match),
@@ -168,6 +178,13 @@ func (p *Picture) followers(leader *attr.ReplicaStatus) (out []Problem) {
 		}
 	}
 	return out
+}
+
+// showsFault reports whether the replica at r's address was asked, and its answer already makes a problem.
+func (p *Picture) showsFault(r *attr.ReplicaStatus) bool {
+	return slices.ContainsFunc(p.Replicas, func(other attr.ReplicaStatus) bool {
+		return attr.SameAddr(other.Addr, r.Addr) && (!other.TakesPart() || len(other.Wrong) > 0)
+	})
 }
 
 // ownDaemon reports the problems of this daemon as a member of the cluster.
