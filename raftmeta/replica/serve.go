@@ -36,6 +36,9 @@ func (r *Replica) ServeRPC(ctx context.Context, req transport.Request) {
 	}
 	defer r.group.Leave()
 	rep := r.serve(ctx, req)
+	if r.group.Halted() && req.Op() != wire.OpAdmin {
+		rep = metapb.Refuse(wire.StatusUnavailable, "its store is damaged") // the client asks another replica
+	}
 	if err := metapb.ReplyWith(ctx, req, r.opts.Arena, wire.Status(rep.GetStatus()), rep, r.lastTruncation(req.Op())); err != nil {
 		r.log.Debug("answer not sent", "op", req.Op(), "peer", req.Peer().Addr, "err", err)
 	}
