@@ -50,6 +50,7 @@ type Changes struct {
 type changeSet struct {
 	runs, agreed []chunkstore.Position
 	stripes      []stripe.Stripe
+	later        chunkstore.Position // the mark of a second answer, if fetch has asked for one
 }
 
 // AskChanges fetches the change sets with StepList or StepTrack. When it succeeds, all live members know the slot's
@@ -57,9 +58,30 @@ type changeSet struct {
 func AskChanges(ctx context.Context, h *chore.Host, sl Slot, step uint8) (*Changes, error) {
 	v, ids := sl.View()
 	c := &Changes{slot: sl, view: v, targets: ids, sets: make([]changeSet, len(ids))}
-	return c, parallel.For(len(ids), len(ids), func(i int) error {
-		return h.CallForList(ctx, sl.Map, ids[i], wire.OpChanges, sl.Step(ids[i], step), changesBytes, c.sets[i].decode)
-	})
+	ask := func(i int, into *changeSet) error {
+		return h.CallForList(ctx, sl.Map, ids[i], wire.OpChanges, sl.Step(ids[i], step), changesBytes, into.decode)
+	}
+	return c, c.fetch(ask)
+}
+
+// fetch asks all members. A member may seem to be behind the position that another has stored for it, because a round
+// has ended between their answers. So it is asked again. If it is still behind, it was put back to a snapshot.
+func (c *Changes) fetch(ask func(member int, into *changeSet) error) error {
+	n := len(c.sets)
+	if err := parallel.For(n, n, func(i int) error { return ask(i, &c.sets[i]) }); err != nil {
+		return err
+	}
+	for i := range c.sets {
+		if len(c.sets[i].agreed) == 0 || c.Valid(i) {
+			continue
+		}
+		var again changeSet
+		if err := ask(i, &again); err != nil {
+			return err
+		}
+		c.sets[i].later = again.mark()
+	}
+	return nil
 }
 
 // Step encodes the common part of a CHANGES request to one of the slot's targets.
@@ -81,9 +103,11 @@ func (s *changeSet) decode(header, list []byte) (err error) {
 }
 
 // Mark returns the position at which a member listed its change set. It is zero if its store still has format 1.
-func (c *Changes) Mark(member int) (p chunkstore.Position) {
-	if runs := c.sets[member].runs; len(runs) > 0 {
-		p = runs[len(runs)-1]
+func (c *Changes) Mark(member int) chunkstore.Position { return c.sets[member].mark() }
+
+func (s *changeSet) mark() (p chunkstore.Position) {
+	if len(s.runs) > 0 {
+		p = s.runs[len(s.runs)-1]
 	}
 	return p
 }
@@ -126,11 +150,10 @@ func (c *Changes) Valid(member int) bool {
 	})
 }
 
-// reached reports whether the member's store has passed through a position, and has lost nothing before it. Any position
-// of the present run counts, because another round may have ended since the member has answered.
+// reached reports whether the member's store has passed through a position, and has lost nothing before it.
 func (s *changeSet) reached(p chunkstore.Position) bool {
 	i := slices.IndexFunc(s.runs, func(end chunkstore.Position) bool { return end.Run == p.Run })
-	return i >= 0 && (i == len(s.runs)-1 || s.runs[i].Seq >= p.Seq)
+	return i >= 0 && (s.runs[i].Seq >= p.Seq || s.later.Run == p.Run && s.later.Seq >= p.Seq)
 }
 
 // Inventory returns an Inventory of only the stripes in the valid change sets, and those of AddIncoming.
