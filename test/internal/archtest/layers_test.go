@@ -58,7 +58,7 @@ var layers = []struct {
 		{"shards on a disk", []string{"chunkstore"}},
 	}},
 	{"layout", []component{
-		{"stripes to slots, and slots to targets", []string{"placement"}},
+		{"stripes to slots, and slots to targets", []string{"placement", "internal/tenure"}},
 		{"parity and checksums", []string{"erasure", "internal/parity"}},
 	}},
 	{"network", []component{
