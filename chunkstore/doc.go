@@ -14,6 +14,7 @@
 //	                         the synced seq, which shows whether the index has lost its end
 //	                         (release 0.1 wrote no second line)
 //	  scrub                  how far the scrub is, and what it found: JSON (ScrubState); it may be missing
+//	  tenure                 tells the directory from its copies: JSON (internal/tenure); it may be missing
 //	  selftest.data          exists for a moment after a failed read (media.go)
 //	  segments/00000000.data extents; 1 GiB (less on a small target), preallocated
 //	  sums                   checksums of long Full versions, 4 bytes for each block of the segments (sums.go)

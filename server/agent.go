@@ -9,6 +9,7 @@ import (
 
 	"rfs"
 	"rfs/internal/base/pause"
+	"rfs/internal/tenure"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 )
@@ -24,6 +25,7 @@ const (
 //	register -> heartbeat each lease/6 -> { acknowledged:   serve for half a lease more
 //	                                        newer map:      fetch it
 //	                                        ended sessions: refuse them
+//	                                        tenure ended:   fence the target, and claim a new one (tenure.go)
 //	                                        declared down:  fence the target, register it again, and sync it }
 type agent struct {
 	beat    chan struct{} // asks for a heartbeat at once, because a target has failed
@@ -34,18 +36,16 @@ type agent struct {
 
 // Start registers the node and its targets, and returns when they serve requests. The caller must already be serving
 // the node's listener, because peers call as soon as the node is registered. If the metadata service does not answer,
-// Start retries until ctx ends.
+// or refuses a target as a copy, Start retries until ctx ends. Barred then returns the refusal.
 func (s *Server) Start(ctx context.Context) error {
-	err := s.retry(ctx, "register node", func() error { return s.opts.Meta.RegisterNode(ctx, s.opts.Node) })
-	if err == nil {
-		s.checkClock(ctx)
-	}
+	var err error
 	for _, t := range s.targets {
 		if err == nil {
-			err = s.retry(ctx, "register target", func() error { return s.register(ctx, t, t.store.Clean()) })
+			err = s.retry(ctx, "register target", func() error { return s.claim(ctx, t, t.store.Clean()) })
 		}
 	}
 	if err == nil {
+		s.checkClock(ctx)
 		err = s.retry(ctx, "heartbeat", func() error { return s.heartbeat(ctx) })
 	}
 	if err == nil && s.cmap.Load().Epoch == 0 {
@@ -59,6 +59,7 @@ func (s *Server) Start(ctx context.Context) error {
 		if !s.upgradeStore(t) {
 			s.wg.Go(func() { s.upgrader(t) })
 		}
+		s.wg.Go(func() { s.renewer(t) })
 		s.wg.Go(t.janitor.Run)
 		s.wg.Go(t.resync.Run)
 		s.wg.Go(func() { s.releaser(t) })
@@ -72,14 +73,19 @@ func (s *Server) Start(ctx context.Context) error {
 	return nil
 }
 
-// retry calls f until it succeeds, ctx ends, or the metadata service returns a permanent error.
+// retry calls f until it succeeds, ctx ends, a target fails, or the metadata service returns a permanent error.
 func (s *Server) retry(ctx context.Context, what string, f func() error) error {
 	for again := (pause.Growing{First: firstRetry, Last: lastRetry}); ; {
 		err := f()
 		if err == nil || ctx.Err() != nil || errors.Is(err, rfs.ErrInvalid) || errors.Is(err, rfs.ErrExist) || errors.Is(err, rfs.ErrPermission) {
 			return err
 		}
-		s.log.Warn(what+" failed: trying again", "err", err)
+		if s.Err() != nil {
+			return err
+		}
+		if !errors.Is(err, tenure.ErrRefused) { // askForTenure logs that once
+			s.log.Warn(what+" failed: trying again", "err", err)
+		}
 		if !pause.Until(ctx, again.Next(), nil) {
 			return errors.Join(ctx.Err(), err)
 		}
@@ -114,11 +120,15 @@ func (s *Server) lease() time.Duration { return time.Duration(s.agent.lease.Load
 // heartbeat reports the state of all targets, and acts on the reply.
 func (s *Server) heartbeat(ctx context.Context) error {
 	var reports []attr.TargetReport
-	for _, t := range s.targets {
-		reports = append(reports, s.reportOf(t))
+	records := make(map[rfs.TargetID]tenure.Record, len(s.targets))
+	for id, t := range s.targets {
+		r := s.reportOf(t)
+		records[id] = t.tenant.next(t.store.Seq(), time.Since(t.started))
+		r.Proof = s.proofOf(t, records[id], false)
+		reports = append(reports, r)
 	}
 	sent := time.Now()
-	rep, err := s.opts.Meta.Heartbeat(ctx, s.opts.Node.ID, reports, s.agent.cursor)
+	rep, verdicts, err := s.sendReports(ctx, reports)
 	if err != nil {
 		for _, t := range s.targets {
 			t.waitAnew(s.lease())
@@ -136,6 +146,9 @@ func (s *Server) heartbeat(ctx context.Context) error {
 		s.owners.forget(s.ended.has)
 	}
 	for id, t := range s.targets {
+		if !s.keepsTenure(ctx, t, records[id], verdicts[id]) {
+			continue
+		}
 		if slices.Contains(rep.Down, id) {
 			s.registerAgain(ctx, t)
 		} else {
@@ -178,7 +191,8 @@ func (s *Server) reportOf(t *target) attr.TargetReport {
 	return r
 }
 
-// registerAgain brings back a target that was declared down. The target has lost no data, but may have missed writes.
+// registerAgain brings back a target that was declared down. It has kept its tenure, so it has lost no data, but
+// it may have missed writes.
 func (s *Server) registerAgain(ctx context.Context, t *target) {
 	t.serveUntil.Store(0)
 	t.down.Store(true)

@@ -22,6 +22,7 @@ import (
 	"rfs/erasure"
 	"rfs/internal/base/crc"
 	"rfs/internal/simnet"
+	"rfs/internal/tenure"
 	"rfs/internal/vfs"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
@@ -51,6 +52,7 @@ type meta struct {
 	lease  time.Duration
 	silent bool
 	beats  int
+	judge  *tenure.Judge      // nil: the service judges no proofs, as in release 0.4
 	synced chan chan struct{} // if not nil, SlotsSynced sends a channel here, and waits until it is closed
 }
 
@@ -104,7 +106,14 @@ func (f *meta) Heartbeat(_ context.Context, _ rfs.NodeID, reports []attr.TargetR
 	if f.silent {
 		return r, rfs.ErrUnavailable
 	}
+	verdicts := tenure.Verdicts{}
 	for _, t := range reports {
+		if p, _ := tenure.Decode[tenure.Proof](t.Proof); f.judge != nil {
+			if v, counts := f.judge.Hear(f.m, time.Now(), t.Target, p, t.Failed); !counts {
+				verdicts[t.Target] = v
+				continue
+			}
+		}
 		if t.Failed && f.m.IsUp(t.Target) {
 			f.m, err = placement.SetTargetState(f.m, placement.Down, t.Target)
 		}
@@ -112,7 +121,7 @@ func (f *meta) Heartbeat(_ context.Context, _ rfs.NodeID, reports []attr.TargetR
 			r.Down = append(r.Down, t.Target)
 		}
 	}
-	r.MapEpoch, r.Lease = f.m.Epoch, f.lease
+	r.MapEpoch, r.Lease, r.Verdicts = f.m.Epoch, f.lease, tenure.Encode(verdicts)
 	r.Ended, r.Cursor = f.ended[cursor:], uint32(len(f.ended))
 	return r, err
 }

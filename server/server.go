@@ -242,6 +242,7 @@ func (s *Server) Close() error {
 	}
 	var errs []error
 	for _, t := range s.targets {
+		s.endTenure(t)
 		if err := t.store.Close(); err != nil {
 			errs = append(errs, fmt.Errorf("close target %s: %w", t.name, err))
 		}

@@ -47,6 +47,7 @@ type target struct {
 	barred     atomic.Pointer[error]  // the reason why a target that is down could not register again
 	newest     hlc.Highest            // the highest clock value in any tag that the target has stored
 	first      atomic.Uint64          // the clock value of firstFloor
+	tenant     tenant
 	space      space
 	purged     atomic.Uint64 // rises with each deletion (dropShards)
 	purgedSafe atomic.Uint64 // the value of purged when the last flush for a PURGE began

@@ -31,6 +31,8 @@ type TargetReport struct {
 	Waits string
 	// Pace is the work that the target's disk has lately done for requests: accesses plus MiB, a second.
 	Pace uint32
+	// Proof shows that the target is not a copy, or an earlier state of itself. Only rfs's own packages can decode it.
+	Proof string
 }
 
 // HeartbeatReply is the answer to a daemon's heartbeat.
@@ -52,6 +54,8 @@ type HeartbeatReply struct {
 	Down []rfs.TargetID
 	// Freeing says that the trash is about to free space, so a write that finds the target full should wait.
 	Freeing bool
+	// Verdicts answer the reports' proofs. Only rfs's own packages can decode them.
+	Verdicts string
 }
 
 // PoolSpec is what CreatePool makes. Zero fields take the defaults.
