@@ -160,6 +160,9 @@ func (b *bay) open(disk *vfs.Guard) (*served, error) {
 	if err := b.checkSpace(disk); err != nil {
 		return nil, err
 	}
+	if err := b.checkUnique(disk); err != nil {
+		return nil, err
+	}
 	b.mem.placeNear(disk, b.cfg.Dir)
 	o := chunkstore.Options{FS: disk, ClusterID: d.identity.ID, NoDiscard: !d.cfg.Storage.Discard, Log: d.log}
 	store, err := openTarget(b.cfg, o, d.cfg.Node.StateDir, d.caches)
@@ -298,7 +301,7 @@ func (b *bay) failure() error {
 // outage is like failure, but also returns when the failure began.
 func (b *bay) outage() (since time.Time, why error) {
 	if x := b.current.Load(); x != nil && x.server.Err() == nil {
-		return time.Time{}, nil // watchDisk may have reported a hang just before the disk answered
+		return time.Time{}, x.refusal() // not why: watchDisk may have reported a hang just before the disk answered
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -321,11 +324,11 @@ func (b *bay) report(ctx context.Context) {
 			return
 		}
 		why, id := b.failure(), b.id.Load()
-		if why == nil || id == nil {
+		if why == nil || id == nil || b.movedOn(*id) {
 			continue
 		}
 		call, cancel := context.WithTimeout(ctx, 2*reportEvery)
-		r := attr.TargetReport{Target: *id, Failed: true, Detail: why.Error()}
+		r := attr.TargetReport{Target: *id, Failed: true, Detail: why.Error(), Proof: b.proof()}
 		if _, err := b.d.meta.Heartbeat(call, b.d.node.ID, []attr.TargetReport{r}, math.MaxUint32); err != nil {
 			b.d.log.Debug("could not report a failed target", "target", b.name, "err", err)
 		}
