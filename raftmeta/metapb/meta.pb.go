@@ -4463,6 +4463,7 @@ func (x *TargetState) GetClean() bool {
 type TargetSpace struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Spaces        []*Space               `protobuf:"bytes,1,rep,name=spaces,proto3" json:"spaces,omitempty"`
+	Marks         [][]byte               `protobuf:"bytes,2,rep,name=marks,proto3" json:"marks,omitempty"` // each is the id of a target, followed by its tenure.Mark
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4500,6 +4501,13 @@ func (*TargetSpace) Descriptor() ([]byte, []int) {
 func (x *TargetSpace) GetSpaces() []*Space {
 	if x != nil {
 		return x.Spaces
+	}
+	return nil
+}
+
+func (x *TargetSpace) GetMarks() [][]byte {
+	if x != nil {
+		return x.Marks
 	}
 	return nil
 }
@@ -7386,6 +7394,7 @@ type TargetReport struct {
 	Starved       bool                   `protobuf:"varint,7,opt,name=starved,proto3" json:"starved,omitempty"` // since the last heartbeat a write has waited for HeartbeatReply.freeing
 	Waits         []byte                 `protobuf:"bytes,8,opt,name=waits,proto3" json:"waits,omitempty"`      // who waits at the target: fair.Report
 	Pace          uint32                 `protobuf:"varint,9,opt,name=pace,proto3" json:"pace,omitempty"`       // its recent work for requests: accesses plus MiB, a second
+	Proof         []byte                 `protobuf:"bytes,10,opt,name=proof,proto3" json:"proof,omitempty"`     // tenure.Proof
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7481,6 +7490,13 @@ func (x *TargetReport) GetPace() uint32 {
 		return x.Pace
 	}
 	return 0
+}
+
+func (x *TargetReport) GetProof() []byte {
+	if x != nil {
+		return x.Proof
+	}
+	return nil
 }
 
 type ReportTarget struct {
@@ -9194,7 +9210,8 @@ type HeartbeatReply struct {
 	// If ended lacks sessions that the service no longer lists: all sessions below ended_below have ended, except those in open.
 	EndedBelow    uint32   `protobuf:"varint,8,opt,name=ended_below,json=endedBelow,proto3" json:"ended_below,omitempty"`
 	Open          []uint32 `protobuf:"varint,9,rep,packed,name=open,proto3" json:"open,omitempty"`
-	Freeing       bool     `protobuf:"varint,10,opt,name=freeing,proto3" json:"freeing,omitempty"` // the trash will give space back: a write that finds none is to wait
+	Freeing       bool     `protobuf:"varint,10,opt,name=freeing,proto3" json:"freeing,omitempty"`  // the trash will give space back: a write that finds none is to wait
+	Verdicts      []byte   `protobuf:"bytes,11,opt,name=verdicts,proto3" json:"verdicts,omitempty"` // tenure.Verdicts
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -9283,6 +9300,13 @@ func (x *HeartbeatReply) GetFreeing() bool {
 		return x.Freeing
 	}
 	return false
+}
+
+func (x *HeartbeatReply) GetVerdicts() []byte {
+	if x != nil {
+		return x.Verdicts
+	}
+	return nil
 }
 
 type EventsRequest struct {
@@ -11782,9 +11806,10 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\vTargetState\x12\x18\n" +
 	"\atargets\x18\x01 \x03(\fR\atargets\x12\x0e\n" +
 	"\x02up\x18\x02 \x01(\bR\x02up\x12\x14\n" +
-	"\x05clean\x18\x03 \x01(\bR\x05clean\"8\n" +
+	"\x05clean\x18\x03 \x01(\bR\x05clean\"N\n" +
 	"\vTargetSpace\x12)\n" +
-	"\x06spaces\x18\x01 \x03(\v2\x11.rfs.metapb.SpaceR\x06spaces\"O\n" +
+	"\x06spaces\x18\x01 \x03(\v2\x11.rfs.metapb.SpaceR\x06spaces\x12\x14\n" +
+	"\x05marks\x18\x02 \x03(\fR\x05marks\"O\n" +
 	"\x05Space\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\fR\x06target\x12\x1a\n" +
 	"\bcapacity\x18\x02 \x01(\x03R\bcapacity\x12\x12\n" +
@@ -11987,7 +12012,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\vended_since\x18\x04 \x01(\rR\n" +
 	"endedSince\x12\x1d\n" +
 	"\n" +
-	"takes_open\x18\b \x01(\bR\ttakesOpen\"\xe0\x01\n" +
+	"takes_open\x18\b \x01(\bR\ttakesOpen\"\xf6\x01\n" +
 	"\fTargetReport\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\fR\x06target\x12\x1a\n" +
 	"\bcapacity\x18\x02 \x01(\x03R\bcapacity\x12\x12\n" +
@@ -11997,7 +12022,9 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x05clock\x18\x06 \x01(\x04R\x05clock\x12\x18\n" +
 	"\astarved\x18\a \x01(\bR\astarved\x12\x14\n" +
 	"\x05waits\x18\b \x01(\fR\x05waits\x12\x12\n" +
-	"\x04pace\x18\t \x01(\rR\x04pace\">\n" +
+	"\x04pace\x18\t \x01(\rR\x04pace\x12\x14\n" +
+	"\x05proof\x18\n" +
+	" \x01(\fR\x05proof\">\n" +
 	"\fReportTarget\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\fR\x06target\x12\x16\n" +
 	"\x06detail\x18\x02 \x01(\tR\x06detail\"\xd4\x11\n" +
@@ -12166,7 +12193,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x06offset\x18\x03 \x01(\x04R\x06offset\x12\x12\n" +
 	"\x04data\x18\x04 \x01(\fR\x04data\x12\x10\n" +
 	"\x03sum\x18\x05 \x01(\rR\x03sum\x12\x12\n" +
-	"\x04from\x18\x06 \x01(\rR\x04from\"\xdf\x01\n" +
+	"\x04from\x18\x06 \x01(\rR\x04from\"\xfb\x01\n" +
 	"\x0eHeartbeatReply\x12\x1b\n" +
 	"\tmap_epoch\x18\x01 \x01(\rR\bmapEpoch\x12!\n" +
 	"\fended_cursor\x18\x02 \x01(\rR\vendedCursor\x12\x14\n" +
@@ -12177,7 +12204,8 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"endedBelow\x12\x12\n" +
 	"\x04open\x18\t \x03(\rR\x04open\x12\x18\n" +
 	"\afreeing\x18\n" +
-	" \x01(\bR\afreeing\"\xbf\x03\n" +
+	" \x01(\bR\afreeing\x12\x1a\n" +
+	"\bverdicts\x18\v \x01(\fR\bverdicts\"\xbf\x03\n" +
 	"\rEventsRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\fR\acluster\x12\x18\n" +
 	"\asession\x18\x02 \x01(\rR\asession\x12\x12\n" +

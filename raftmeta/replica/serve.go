@@ -295,10 +295,15 @@ func (r *Replica) serveQuery(ctx context.Context, l *lead, t *ticket, q *metapb.
 	case *metapb.Query_GetMap:
 		return r.serveMap(ctx, l, op.GetMap)
 	case *metapb.Query_Heartbeat:
+		verdicts, err := l.keeper.Targets.Screen(ctx, op.Heartbeat)
+		if err != nil {
+			return metapb.Refuse(wire.StatusUnavailable, "%v", err)
+		}
 		if l.keeper.Heartbeat(ctx, op.Heartbeat) {
 			l.fence.wake(struct{}{})
 		}
 		rep := r.st.HeartbeatReply(op.Heartbeat, r.opts.TargetLease)
+		rep.Verdicts = verdicts
 		rep.Freeing = l.keeper.Trash.Freeing() || l.peers.Freeing()
 		return &metapb.Response{Heartbeat: rep}
 	case *metapb.Query_Statfs:

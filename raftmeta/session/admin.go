@@ -53,7 +53,7 @@ func (c *Client) Heartbeat(ctx context.Context, node rfs.NodeID, targets []attr.
 	for _, t := range targets {
 		h.Targets = append(h.Targets, &metapb.TargetReport{
 			Target: t.Target[:], Capacity: t.Capacity, Used: t.Used, Failed: t.Failed, Detail: t.Detail, Clock: t.Clock, Starved: t.Starved,
-			Waits: []byte(t.Waits), Pace: t.Pace,
+			Waits: []byte(t.Waits), Pace: t.Pace, Proof: []byte(t.Proof),
 		})
 	}
 	rep, err := c.service.Query(ctx, &metapb.Query{Op: &metapb.Query_Heartbeat{Heartbeat: h}}, 0)
@@ -62,6 +62,7 @@ func (c *Client) Heartbeat(ctx context.Context, node rfs.NodeID, targets []attr.
 	}
 	r := rep.GetHeartbeat()
 	out := attr.HeartbeatReply{MapEpoch: rfs.Epoch(r.GetMapEpoch()), Cursor: r.GetEndedCursor(), Lease: time.Duration(r.GetLease()), Freeing: r.GetFreeing()}
+	out.Verdicts = string(r.GetVerdicts())
 	for _, s := range r.GetEnded() {
 		out.Ended = append(out.Ended, rfs.SessionID(s))
 	}

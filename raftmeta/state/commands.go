@@ -464,6 +464,7 @@ func (s *Machine) stepMap(t *Tx, cmd *metapb.Command) *metapb.Response {
 	case next != old:
 		s.queue.followMap(t, s.cluster.setMap(t, next))
 	}
+	putMarks(t, cmd.GetTargetSpace().GetMarks())
 	if next.Has(placement.Version4) && !old.Has(placement.Version4) {
 		s.lineage.putNaming(t, &naming{})
 	}

@@ -68,6 +68,7 @@
 //	q number 8                inode removed, its shards not yet
 //	p pack 8                  pack, which has the bytes of small files
 //	b since 8 | pack 8        pack that is under half full
+//	^ target 16               its mark, big-endian: number of its tenure 8 | step 8 (internal/tenure); since version 9
 //	c target 16               number up to which the target deleted them 8 | how often it was registered again 4, if
 //	                          it was
 //	8 uid 4 | job             limit of the rates of a job or, without one, of a user (metapb.RateLimit)

@@ -22,6 +22,7 @@ const (
 	kPack        = 'p'
 	kSparse      = 'b'
 	kCursor      = 'c'
+	kTenure      = '^'
 	kTrim        = 't'
 	kRecover     = 'v'
 	kEnded       = 'e'

@@ -16,7 +16,8 @@ import (
 // Targets is what the heartbeats of storage daemons have told this leader.
 type Targets struct {
 	*term
-	spaced time.Time // when Watch last stored the space of targets
+	spaced  time.Time // when Watch last stored the space of targets
+	tenures tenures
 
 	mu     sync.Mutex
 	pulses map[rfs.TargetID]pulse
@@ -70,6 +71,7 @@ func (ts *Targets) Down(ctx context.Context, why string, ids ...rfs.TargetID) {
 		return
 	}
 	ts.Log.Warn("targets down", "targets", ids, "why", why)
+	ts.recordMarks(ctx)
 	op := &metapb.TargetState{}
 	for _, id := range ids {
 		op.Targets = append(op.Targets, id[:])
@@ -77,13 +79,14 @@ func (ts *Targets) Down(ctx context.Context, why string, ids ...rfs.TargetID) {
 	ts.Leader.Execute(ctx, &metapb.Command{Op: &metapb.Command_TargetState{TargetState: op}})
 }
 
-// Watch declares silent targets down, and stores the space of targets once per lease. One goroutine calls it many
+// Watch declares silent targets down, and stores their space and marks once per lease. One goroutine calls it many
 // times per lease.
 func (ts *Targets) Watch(now time.Time) {
 	ts.downLate(now)
 	if now.Sub(ts.spaced) >= ts.TargetLease {
 		ts.spaced = now
 		ts.recordSpace()
+		ts.recordMarks(ts.ctx)
 	}
 }
 
