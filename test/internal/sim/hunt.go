@@ -17,12 +17,17 @@ import (
 	"rfs/internal/base/pause"
 	"rfs/node/health"
 	"rfs/placement"
+	"rfs/transport"
+	"rfs/transport/wire"
 )
 
 // A hunt looks only for lost synced bytes. Its faults overlap without a limit and hit living writers (ledger.go), since
 // no step waits for the cluster to heal. Each seed draws its steps from a random half of the kinds.
 
-const huntSteps = 24
+const (
+	huntSteps = 24
+	huntTick  = 100 * time.Millisecond // of the targets, so that their timeouts of 30 ticks end within a step
+)
 
 // huntSchemes are used in turn.
 var huntSchemes = []placement.Scheme{{K: 4, M: 2}, {K: 2, M: 2}, {K: 4, M: 2}, {K: 2, M: 1}, {K: 1, M: 1}, {K: 2, M: 3}, {K: 1, M: 2}}
@@ -42,6 +47,8 @@ type mishap struct {
 var mishaps = []mishap{
 	{"stop", func(h *hunt, d *daemon, _ *rand.Rand) { h.stop(d) }},
 	{"crash", (*hunt).crash},
+	{"others take their turn", (*hunt).takeTurn},
+	{"servers retire", (*hunt).retire},
 	{"power cut of a rack", func(h *hunt, _ *daemon, rng *rand.Rand) {
 		all := h.running(rng)
 		h.cutPower(all[:1+rng.IntN(len(all))], rng, 100)
@@ -77,6 +84,11 @@ func runHunt(ctx context.Context, t testing.TB, seed, without uint64, log *slog.
 	scheme := huntSchemes[seed%uint64(len(huntSchemes))]
 	h := &hunt{ctx: ctx, cluster: newCluster(ctx, t, seed, scheme, "", placement.Newest, false, log)}
 	defer h.close()
+	h.hunting = true
+	for _, d := range h.stores[:targets] { // again, with the options of a hunt
+		h.stop(d)
+		h.startStore(ctx, d)
+	}
 	books, err := newLedgers(ctx, h.cluster)
 	h.must("files", err)
 	working, rest := context.WithCancel(ctx)
@@ -103,9 +115,6 @@ func (h *hunt) strike(without uint64) {
 		}
 		rng := h.rand(200 + step)
 		wait := millis(rng, []int{20, 20, 300, 300, 300, 3000, 3000, 8000}[rng.IntN(8)])
-		if rng.IntN(huntSteps) == 0 {
-			wait = 35 * time.Second // longer than a resync waits for unsynced writes
-		}
 		if up := h.running(rng); rng.IntN(4) < min(len(h.stores)-len(up), 3) || len(up) == 0 {
 			for _, i := range rng.Perm(len(h.stores)) {
 				if d := h.stores[i]; d.run == nil && rng.IntN(3) > 0 {
@@ -120,6 +129,47 @@ func (h *hunt) strike(without uint64) {
 		}
 		time.Sleep(wait)
 	}
+}
+
+// takeTurn takes m daemons away while the clients write. They return when another one has gone, which may be the only
+// one with some of these writes.
+func (h *hunt) takeTurn(_ *daemon, rng *rand.Rand) {
+	for _, n := range []int{int(h.scheme.M), 1 + rng.IntN(2)} {
+		up := h.running(rng)
+		for _, d := range up[:min(n, len(up))] {
+			if rng.IntN(2) == 0 {
+				h.stop(d)
+			} else {
+				h.cutPower([]*daemon{d}, rng, 0)
+			}
+		}
+		for _, d := range h.stores {
+			if !slices.Contains(up, d) {
+				h.startStore(h.ctx, d)
+			}
+		}
+		time.Sleep(targetLease + millis(rng, 6000))
+	}
+}
+
+// retire drains some targets, and stops them before they are empty.
+func (h *hunt) retire(_ *daemon, rng *rand.Rand) {
+	up := h.running(rng)
+	for _, d := range up[:1+rng.IntN(len(up))] {
+		if h.admin.Drain(h.ctx, d.id, false) == nil {
+			defer h.stop(d)
+		}
+	}
+}
+
+// A slowHealing is a connection between targets on which a rebuild takes seconds. Otherwise no fault would meet one.
+type slowHealing struct{ transport.Conn }
+
+func (c slowHealing) Call(ctx context.Context, op wire.Op, hdr []byte, out, in transport.Buf) (transport.Reply, error) {
+	if op == wire.OpList {
+		pause.For(ctx, 1500*time.Millisecond)
+	}
+	return c.Conn.Call(ctx, op, hdr, out, in)
 }
 
 // running returns the storage daemons that run, in a random order.
