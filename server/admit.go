@@ -20,7 +20,8 @@ const (
 	toLeader
 	// liveSession: the sessions of all clients whose bytes the request carries are still open.
 	liveSession
-	// takesWrites: the target is not in the middle of taking the slot over from another target.
+	// takesWrites: the target is not in the middle of taking the slot over from another target. For a client, the slot
+	// also has to order writes.
 	takesWrites
 	// atIndex: the request holds a token of the target's index queue. admit waits for the token.
 	atIndex
@@ -86,7 +87,7 @@ func (s *Server) unmet(q *request, sl slot, st wire.Status, need condition) cond
 		return toLeader
 	case need&liveSession != 0 && q.c.Session != 0 && (s.ended.has(q.c.Session) || s.ended.hasAny(q.others)):
 		return liveSession
-	case need&takesWrites != 0 && q.t.resync.TakesOver(sl.Slot):
+	case need&takesWrites != 0 && (q.t.resync.TakesOver(sl.Slot) || q.c.Session != 0 && !sl.OrdersWrites()):
 		return takesWrites
 	}
 	return 0
@@ -109,7 +110,8 @@ func (q *request) answerUnmet(unmet condition, sl slot, st wire.Status) (ok bool
 	case liveSession:
 		q.fail(wire.StatusSessionLost, fmt.Errorf("session %d: %w", q.c.Session, rfs.ErrSessionLost))
 	case takesWrites:
-		q.fail(wire.StatusUnavailable, errors.New("the target takes the slot over from another one, which may still serve readers"))
+		q.fail(wire.StatusUnavailable, errors.New("the slot waits for a target that is down, "+
+			"or this one takes it over from another, which may still serve readers"))
 	}
 	return false
 }

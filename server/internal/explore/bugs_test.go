@@ -16,6 +16,7 @@ const (
 	drainingIsLost bug = "a draining target that is down counts as lost"
 	waitEnds       bug = "a resync stops waiting for one absent target"
 	noHolders      bug = "fsync does not wait for all holders"
+	writesBlindly  bug = "a slot takes writes while it awaits a target"
 	releasesAlone  bug = "old versions are released while too few members are up"
 )
 
@@ -45,6 +46,7 @@ func TestTheSearchFindsPlantedBugs(t *testing.T) {
 		drainingIsLost: {2, 1, 2, nil, drains, 4},
 		waitEnds:       {2, 2, 0, []kind{overlay}, crashes, 3},
 		noHolders:      {2, 2, 0, []kind{overlay}, crashes, 3},
+		writesBlindly:  {1, 1, 1, []kind{overlay}, 0, 2},
 		releasesAlone:  {2, 1, 0, []kind{full}, crashes, 3},
 	} {
 		x := search{bounds: within, version: placement.Newest, bug: b}

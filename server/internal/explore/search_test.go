@@ -99,6 +99,9 @@ func (s *state) check() error {
 		return fmt.Errorf("synced version %d is lost:%v", v, s.trail)
 	}
 	for v, w := range s.writes {
+		if w.synced && w.blind {
+			return fmt.Errorf("synced version %d is lost if its writer's clock is behind:%v", v, s.trail)
+		}
 		for i, t := range sl.Members {
 			d := &s.disks[number(t)]
 			if w.synced && s.versions[v].W.Has(uint8(i)) && s.m.Readable(sl.Slot, i) && !d.dead &&

@@ -33,6 +33,7 @@ type disk struct {
 type write struct {
 	epoch  rfs.Epoch // the slot's epoch, while an fsync of the write can succeed
 	synced bool
+	blind  bool // see missesSynced
 }
 
 type state struct {
@@ -130,7 +131,7 @@ func (s *state) key() string {
 	slices.Sort(columns[len(sl.Members):])
 	b := append(make([]byte, 0, 256), byte(s.issued), byte(len(spans)), bits(s.doomed, sl.Forfeited))
 	for _, w := range s.writes {
-		b = append(b, bits(w.synced, w.epoch == 0, w.epoch == sl.Epoch))
+		b = append(b, bits(w.synced, w.blind, w.epoch == 0, w.epoch == sl.Epoch))
 	}
 	for _, c := range columns {
 		b = append(b, c...)

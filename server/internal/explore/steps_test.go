@@ -153,7 +153,7 @@ const everyone = ^uint(0)
 // write sends the script's next version to the members whose bits are set in reached.
 func (s state) write(view *stripe.View, ids []rfs.TargetID, reached uint, next visit) {
 	sl, v := s.slot(), s.issued
-	if v == len(s.versions) || !sl.CanWrite() {
+	if v == len(s.versions) || !sl.CanWrite() || !sl.OrdersWrites() && s.bug != writesBlindly {
 		return
 	}
 	folds := s.versions[v].Fold
@@ -174,9 +174,25 @@ func (s state) write(view *stripe.View, ids []rfs.TargetID, reached uint, next v
 		s.commit(v, ids)
 		next(s, "fold", v)
 	default:
-		s.writes[v].epoch = sl.Epoch
+		s.writes[v] = write{epoch: sl.Epoch, blind: s.missesSynced(v, ids)}
 		next(s, "write", v)
 	}
+}
+
+// missesSynced reports whether no receiver of version v has some earlier synced one. With a clock that is behind, the
+// writer then gives v the lower tag.
+func (s *state) missesSynced(v int, ids []rfs.TargetID) bool {
+	isMet := func(old int) bool {
+		return old < v && slices.ContainsFunc(ids, func(t rfs.TargetID) bool {
+			return s.disks[number(t)].now[v] != missing && s.disks[number(t)].now[old] != missing
+		})
+	}
+	for old, w := range s.writes {
+		if w.synced && !s.covers(old, isMet) {
+			return true
+		}
+	}
+	return false
 }
 
 func (s *state) commit(v int, ids []rfs.TargetID) {
@@ -197,7 +213,7 @@ func (s state) flush(view *stripe.View, ids []rfs.TargetID, next visit) {
 			for _, t := range ids {
 				x.disks[number(t)].flushed = x.disks[number(t)].now
 			}
-			x.writes[v] = write{synced: true}
+			x.writes[v] = write{synced: true, blind: w.blind}
 			next(x, "fsync", v)
 		}
 	}

@@ -66,6 +66,12 @@ func (sl Slot) Ref() SlotRef { return SlotRef{sl.Pool.ID, sl.ID} }
 // CanWrite reports whether enough members are up for a write.
 func (sl Slot) CanWrite() bool { return sl.Map.CanWrite(sl.Pool, sl.Slot) }
 
+// OrdersWrites reports whether the live targets can make a new write win over all synced ones. A target does that by
+// refusing a tag below those that it stores. While the slot awaits a target, only that one may have them.
+func (sl Slot) OrdersWrites() bool {
+	return sl.Past == nil || sl.Map.CanSync(sl.Pool, sl.Slot) || len(sl.Map.Awaited(sl.Pool, sl.Slot)) == 0
+}
+
 // CanFold reports whether the slot's live members are all readable, and enough for a write. The overlays are on m+1
 // members, and a fold must not be on too few.
 func (sl Slot) CanFold() bool {
