@@ -67,6 +67,9 @@ var rights = map[string]right{
 	"GetMap": clients | schedulers, "GetGroups": clients | schedulers, "ListJobs": schedulers, "TopJobs": schedulers, "ListLimits": schedulers,
 	"Heartbeat": members, "ListOwners": members, "ListRecords": members, "GetStock": members, "GroupQuery": members,
 
+	// Unsynced writes.
+	"GetLoss": sessions, "NoteLoss": sessions, "Flushed": members,
+
 	// Administration.
 	"Status": clients | schedulers, "ListSlowOps": clients,
 	"Init": members, "AddMember": members, "RemoveMember": members, "Transfer": members, "Backup": members, "Upgrade": members,

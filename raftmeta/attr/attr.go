@@ -156,6 +156,9 @@ type CommitSpec struct {
 	// Unsent is 1 plus the offset of the first byte, from Filled.Sure on, that the targets may lack. It is 0 if the
 	// targets have every byte.
 	Unsent int64
+	// Unsynced is set if the targets have writes that the client has neither synced nor reported. It is the epoch of a
+	// map in which none of them was lost yet.
+	Unsynced rfs.Epoch
 }
 
 // DirEntry is one name in a directory.

@@ -43,6 +43,10 @@ func Subjects(cmd *metapb.Command) (p [2]Subject) {
 		p[0].Inode = op.ReserveAppend.GetInode()
 	case *metapb.Command_TrimDone:
 		p[0].Inode = op.TrimDone.GetInode()
+	case *metapb.Command_NoteLoss:
+		if op.NoteLoss.GetResend() == 0 {
+			p[0].Inode = op.NoteLoss.GetInode()
+		}
 	case *metapb.Command_Unshare:
 		p[0].Inode = op.Unshare.GetInode()
 	case *metapb.Command_Clone:

@@ -91,6 +91,7 @@ func CommitToPB(ino rfs.InodeID, c *CommitSpec) *metapb.Commit {
 		return nil
 	}
 	p := &metapb.Commit{Inode: uint64(ino), Size: c.Size, Exact: c.Exact, Mtime: c.Mtime, Forward: c.Forward, Atime: c.Atime, Clock: c.Clock, Place: placeToPB(c.Place), Gaps: c.Gaps, Unsent: c.Unsent}
+	p.Unsynced = uint32(c.Unsynced)
 	if c.Written != nil { // copies, because the command may be sent after the caller has changed c
 		p.Written = new(*c.Written)
 	}

@@ -284,6 +284,8 @@ type Command struct {
 	//	*Command_RecordHashes
 	//	*Command_SetStock
 	//	*Command_Freed
+	//	*Command_NoteLoss
+	//	*Command_Flushed
 	//	*Command_Group
 	Op            isCommand_Op `protobuf_oneof:"op"`
 	unknownFields protoimpl.UnknownFields
@@ -991,6 +993,24 @@ func (x *Command) GetFreed() *Freed {
 	return nil
 }
 
+func (x *Command) GetNoteLoss() *NoteLoss {
+	if x != nil {
+		if x, ok := x.Op.(*Command_NoteLoss); ok {
+			return x.NoteLoss
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetFlushed() *Flushed {
+	if x != nil {
+		if x, ok := x.Op.(*Command_Flushed); ok {
+			return x.Flushed
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetGroup() *GroupCommand {
 	if x != nil {
 		if x, ok := x.Op.(*Command_Group); ok {
@@ -1268,6 +1288,14 @@ type Command_Freed struct {
 	Freed *Freed `protobuf:"bytes,110,opt,name=freed,proto3,oneof"`
 }
 
+type Command_NoteLoss struct {
+	NoteLoss *NoteLoss `protobuf:"bytes,114,opt,name=note_loss,json=noteLoss,proto3,oneof"`
+}
+
+type Command_Flushed struct {
+	Flushed *Flushed `protobuf:"bytes,115,opt,name=flushed,proto3,oneof"`
+}
+
 type Command_Group struct {
 	Group *GroupCommand `protobuf:"bytes,120,opt,name=group,proto3,oneof"`
 }
@@ -1403,6 +1431,10 @@ func (*Command_RecordHashes) isCommand_Op() {}
 func (*Command_SetStock) isCommand_Op() {}
 
 func (*Command_Freed) isCommand_Op() {}
+
+func (*Command_NoteLoss) isCommand_Op() {}
+
+func (*Command_Flushed) isCommand_Op() {}
 
 func (*Command_Group) isCommand_Op() {}
 
@@ -2666,6 +2698,7 @@ type Commit struct {
 	Gaps          bool                   `protobuf:"varint,11,opt,name=gaps,proto3" json:"gaps,omitempty"`            // the client is about to send bytes that lie behind a hole; since version 3
 	Unsent        int64                  `protobuf:"varint,12,opt,name=unsent,proto3" json:"unsent,omitempty"`        // one more than the offset of the first new byte that the targets may lack; 0: they have all; since version 3
 	Forward       bool                   `protobuf:"varint,13,opt,name=forward,proto3" json:"forward,omitempty"`      // mtime does not take back that of another client's later write (attr.Attr.MtimeAfter); since version 3
+	Unsynced      uint32                 `protobuf:"varint,14,opt,name=unsynced,proto3" json:"unsynced,omitempty"`    // see attr.CommitSpec; since version 9
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2791,6 +2824,317 @@ func (x *Commit) GetForward() bool {
 	return false
 }
 
+func (x *Commit) GetUnsynced() uint32 {
+	if x != nil {
+		return x.Unsynced
+	}
+	return 0
+}
+
+// GetLoss asks whether the targets may have lost unsynced writes to a file. The answer is Response.loss.
+type GetLoss struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Inode         uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetLoss) Reset() {
+	*x = GetLoss{}
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetLoss) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetLoss) ProtoMessage() {}
+
+func (x *GetLoss) ProtoReflect() protoreflect.Message {
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetLoss.ProtoReflect.Descriptor instead.
+func (*GetLoss) Descriptor() ([]byte, []int) {
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{22}
+}
+
+func (x *GetLoss) GetInode() uint64 {
+	if x != nil {
+		return x.Inode
+	}
+	return 0
+}
+
+// NoteLoss says what a client does about lost writes to a file. The answer is Response.loss. Since version 9.
+type NoteLoss struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Inode         uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
+	Resend        uint64                 `protobuf:"varint,2,opt,name=resend,proto3" json:"resend,omitempty"` // it may send them again, with tags up to this clock; 0: an fsync reports the loss
+	Own           bool                   `protobuf:"varint,3,opt,name=own,proto3" json:"own,omitempty"`       // that fsync has found the loss by itself
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NoteLoss) Reset() {
+	*x = NoteLoss{}
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NoteLoss) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NoteLoss) ProtoMessage() {}
+
+func (x *NoteLoss) ProtoReflect() protoreflect.Message {
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NoteLoss.ProtoReflect.Descriptor instead.
+func (*NoteLoss) Descriptor() ([]byte, []int) {
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *NoteLoss) GetInode() uint64 {
+	if x != nil {
+		return x.Inode
+	}
+	return 0
+}
+
+func (x *NoteLoss) GetResend() uint64 {
+	if x != nil {
+		return x.Resend
+	}
+	return 0
+}
+
+func (x *NoteLoss) GetOwn() bool {
+	if x != nil {
+		return x.Own
+	}
+	return false
+}
+
+// Loss is what the service knows about the lost writes of a file.
+type Loss struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Unreported    bool                   `protobuf:"varint,1,opt,name=unreported,proto3" json:"unreported,omitempty"`             // there is a loss that no fsync has reported
+	Reported      uint64                 `protobuf:"varint,2,opt,name=reported,proto3" json:"reported,omitempty"`                 // Raft index at which an fsync last reported one
+	Outdated      uint64                 `protobuf:"varint,3,opt,name=outdated,proto3" json:"outdated,omitempty"`                 // a truncation or another session may have replaced the writes with tags up to this clock
+	MapEpoch      uint32                 `protobuf:"varint,4,opt,name=map_epoch,json=mapEpoch,proto3" json:"map_epoch,omitempty"` // the answer covers the losses in the maps up to this one
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Loss) Reset() {
+	*x = Loss{}
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Loss) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Loss) ProtoMessage() {}
+
+func (x *Loss) ProtoReflect() protoreflect.Message {
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Loss.ProtoReflect.Descriptor instead.
+func (*Loss) Descriptor() ([]byte, []int) {
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{24}
+}
+
+func (x *Loss) GetUnreported() bool {
+	if x != nil {
+		return x.Unreported
+	}
+	return false
+}
+
+func (x *Loss) GetReported() uint64 {
+	if x != nil {
+		return x.Reported
+	}
+	return 0
+}
+
+func (x *Loss) GetOutdated() uint64 {
+	if x != nil {
+		return x.Outdated
+	}
+	return 0
+}
+
+func (x *Loss) GetMapEpoch() uint32 {
+	if x != nil {
+		return x.MapEpoch
+	}
+	return 0
+}
+
+// Flushed says what the leader has learned from the targets about unsynced writes. Since version 9.
+type Flushed struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Index         uint64                 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`            // its applied index before it asked them
+	All           bool                   `protobuf:"varint,2,opt,name=all,proto3" json:"all,omitempty"`                // all slots have flushed
+	Durable       []uint64               `protobuf:"varint,3,rep,packed,name=durable,proto3" json:"durable,omitempty"` // files that have replaced others, and whose slots have flushed
+	Probed        []*Probed              `protobuf:"bytes,4,rep,name=probed,proto3" json:"probed,omitempty"`           // such files whose slots have lost writes
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Flushed) Reset() {
+	*x = Flushed{}
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Flushed) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Flushed) ProtoMessage() {}
+
+func (x *Flushed) ProtoReflect() protoreflect.Message {
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Flushed.ProtoReflect.Descriptor instead.
+func (*Flushed) Descriptor() ([]byte, []int) {
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *Flushed) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
+func (x *Flushed) GetAll() bool {
+	if x != nil {
+		return x.All
+	}
+	return false
+}
+
+func (x *Flushed) GetDurable() []uint64 {
+	if x != nil {
+		return x.Durable
+	}
+	return nil
+}
+
+func (x *Flushed) GetProbed() []*Probed {
+	if x != nil {
+		return x.Probed
+	}
+	return nil
+}
+
+type Probed struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Inode         uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
+	Damaged       bool                   `protobuf:"varint,2,opt,name=damaged,proto3" json:"damaged,omitempty"` // the targets lack some of its bytes
+	Gone          bool                   `protobuf:"varint,3,opt,name=gone,proto3" json:"gone,omitempty"`       // they have none
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Probed) Reset() {
+	*x = Probed{}
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Probed) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Probed) ProtoMessage() {}
+
+func (x *Probed) ProtoReflect() protoreflect.Message {
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Probed.ProtoReflect.Descriptor instead.
+func (*Probed) Descriptor() ([]byte, []int) {
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *Probed) GetInode() uint64 {
+	if x != nil {
+		return x.Inode
+	}
+	return 0
+}
+
+func (x *Probed) GetDamaged() bool {
+	if x != nil {
+		return x.Damaged
+	}
+	return false
+}
+
+func (x *Probed) GetGone() bool {
+	if x != nil {
+		return x.Gone
+	}
+	return false
+}
+
 // Run is bytes without a gap that a client has written since its last commit.
 type Run struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2803,7 +3147,7 @@ type Run struct {
 
 func (x *Run) Reset() {
 	*x = Run{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[22]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2815,7 +3159,7 @@ func (x *Run) String() string {
 func (*Run) ProtoMessage() {}
 
 func (x *Run) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[22]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2828,7 +3172,7 @@ func (x *Run) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Run.ProtoReflect.Descriptor instead.
 func (*Run) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{22}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Run) GetFrom() int64 {
@@ -2866,7 +3210,7 @@ type Filled struct {
 
 func (x *Filled) Reset() {
 	*x = Filled{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[23]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2878,7 +3222,7 @@ func (x *Filled) String() string {
 func (*Filled) ProtoMessage() {}
 
 func (x *Filled) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[23]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2891,7 +3235,7 @@ func (x *Filled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Filled.ProtoReflect.Descriptor instead.
 func (*Filled) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{23}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Filled) GetEnd() int64 {
@@ -2941,7 +3285,7 @@ type Repack struct {
 
 func (x *Repack) Reset() {
 	*x = Repack{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[24]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2953,7 +3297,7 @@ func (x *Repack) String() string {
 func (*Repack) ProtoMessage() {}
 
 func (x *Repack) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[24]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2966,7 +3310,7 @@ func (x *Repack) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Repack.ProtoReflect.Descriptor instead.
 func (*Repack) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{24}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Repack) GetPack() uint64 {
@@ -3001,7 +3345,7 @@ type Moved struct {
 
 func (x *Moved) Reset() {
 	*x = Moved{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[25]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3013,7 +3357,7 @@ func (x *Moved) String() string {
 func (*Moved) ProtoMessage() {}
 
 func (x *Moved) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[25]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3026,7 +3370,7 @@ func (x *Moved) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Moved.ProtoReflect.Descriptor instead.
 func (*Moved) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{25}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Moved) GetInode() uint64 {
@@ -3062,7 +3406,7 @@ type Place struct {
 
 func (x *Place) Reset() {
 	*x = Place{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[26]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3074,7 +3418,7 @@ func (x *Place) String() string {
 func (*Place) ProtoMessage() {}
 
 func (x *Place) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[26]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3087,7 +3431,7 @@ func (x *Place) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Place.ProtoReflect.Descriptor instead.
 func (*Place) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{26}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Place) GetPack() uint64 {
@@ -3121,7 +3465,7 @@ type ReserveAppend struct {
 
 func (x *ReserveAppend) Reset() {
 	*x = ReserveAppend{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[27]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3133,7 +3477,7 @@ func (x *ReserveAppend) String() string {
 func (*ReserveAppend) ProtoMessage() {}
 
 func (x *ReserveAppend) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[27]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3146,7 +3490,7 @@ func (x *ReserveAppend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReserveAppend.ProtoReflect.Descriptor instead.
 func (*ReserveAppend) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{27}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ReserveAppend) GetInode() uint64 {
@@ -3173,7 +3517,7 @@ type TrimDone struct {
 
 func (x *TrimDone) Reset() {
 	*x = TrimDone{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[28]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3185,7 +3529,7 @@ func (x *TrimDone) String() string {
 func (*TrimDone) ProtoMessage() {}
 
 func (x *TrimDone) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[28]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3198,7 +3542,7 @@ func (x *TrimDone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrimDone.ProtoReflect.Descriptor instead.
 func (*TrimDone) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{28}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *TrimDone) GetInode() uint64 {
@@ -3227,7 +3571,7 @@ type Setxattr struct {
 
 func (x *Setxattr) Reset() {
 	*x = Setxattr{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[29]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3239,7 +3583,7 @@ func (x *Setxattr) String() string {
 func (*Setxattr) ProtoMessage() {}
 
 func (x *Setxattr) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[29]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3252,7 +3596,7 @@ func (x *Setxattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Setxattr.ProtoReflect.Descriptor instead.
 func (*Setxattr) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{29}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Setxattr) GetInode() uint64 {
@@ -3293,7 +3637,7 @@ type Removexattr struct {
 
 func (x *Removexattr) Reset() {
 	*x = Removexattr{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[30]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3305,7 +3649,7 @@ func (x *Removexattr) String() string {
 func (*Removexattr) ProtoMessage() {}
 
 func (x *Removexattr) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[30]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3318,7 +3662,7 @@ func (x *Removexattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Removexattr.ProtoReflect.Descriptor instead.
 func (*Removexattr) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{30}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Removexattr) GetInode() uint64 {
@@ -3350,7 +3694,7 @@ type RecallDone struct {
 
 func (x *RecallDone) Reset() {
 	*x = RecallDone{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[31]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3362,7 +3706,7 @@ func (x *RecallDone) String() string {
 func (*RecallDone) ProtoMessage() {}
 
 func (x *RecallDone) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[31]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3375,7 +3719,7 @@ func (x *RecallDone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecallDone.ProtoReflect.Descriptor instead.
 func (*RecallDone) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{31}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *RecallDone) GetInode() uint64 {
@@ -3430,7 +3774,7 @@ type HeldLocks struct {
 
 func (x *HeldLocks) Reset() {
 	*x = HeldLocks{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[32]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3442,7 +3786,7 @@ func (x *HeldLocks) String() string {
 func (*HeldLocks) ProtoMessage() {}
 
 func (x *HeldLocks) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[32]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3455,7 +3799,7 @@ func (x *HeldLocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldLocks.ProtoReflect.Descriptor instead.
 func (*HeldLocks) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{32}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *HeldLocks) GetHeld() []*LockSpec {
@@ -3478,7 +3822,7 @@ type Lock struct {
 
 func (x *Lock) Reset() {
 	*x = Lock{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[33]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3490,7 +3834,7 @@ func (x *Lock) String() string {
 func (*Lock) ProtoMessage() {}
 
 func (x *Lock) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[33]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3503,7 +3847,7 @@ func (x *Lock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lock.ProtoReflect.Descriptor instead.
 func (*Lock) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{33}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Lock) GetInode() uint64 {
@@ -3548,7 +3892,7 @@ type Settle struct {
 
 func (x *Settle) Reset() {
 	*x = Settle{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[34]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3560,7 +3904,7 @@ func (x *Settle) String() string {
 func (*Settle) ProtoMessage() {}
 
 func (x *Settle) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[34]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3573,7 +3917,7 @@ func (x *Settle) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Settle.ProtoReflect.Descriptor instead.
 func (*Settle) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{34}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Settle) GetWaitSeq() uint64 {
@@ -3607,7 +3951,7 @@ type SetLayout struct {
 
 func (x *SetLayout) Reset() {
 	*x = SetLayout{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[35]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3619,7 +3963,7 @@ func (x *SetLayout) String() string {
 func (*SetLayout) ProtoMessage() {}
 
 func (x *SetLayout) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[35]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3632,7 +3976,7 @@ func (x *SetLayout) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLayout.ProtoReflect.Descriptor instead.
 func (*SetLayout) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{35}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *SetLayout) GetInode() uint64 {
@@ -3664,7 +4008,7 @@ type Delegate struct {
 
 func (x *Delegate) Reset() {
 	*x = Delegate{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[36]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3676,7 +4020,7 @@ func (x *Delegate) String() string {
 func (*Delegate) ProtoMessage() {}
 
 func (x *Delegate) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[36]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3689,7 +4033,7 @@ func (x *Delegate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Delegate.ProtoReflect.Descriptor instead.
 func (*Delegate) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{36}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Delegate) GetInode() uint64 {
@@ -3740,7 +4084,7 @@ type Batch struct {
 
 func (x *Batch) Reset() {
 	*x = Batch{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[37]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3752,7 +4096,7 @@ func (x *Batch) String() string {
 func (*Batch) ProtoMessage() {}
 
 func (x *Batch) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[37]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3765,7 +4109,7 @@ func (x *Batch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Batch.ProtoReflect.Descriptor instead.
 func (*Batch) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{37}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Batch) GetCommands() []*Command {
@@ -3802,7 +4146,7 @@ type SetQuota struct {
 
 func (x *SetQuota) Reset() {
 	*x = SetQuota{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[38]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3814,7 +4158,7 @@ func (x *SetQuota) String() string {
 func (*SetQuota) ProtoMessage() {}
 
 func (x *SetQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[38]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3827,7 +4171,7 @@ func (x *SetQuota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetQuota.ProtoReflect.Descriptor instead.
 func (*SetQuota) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{38}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *SetQuota) GetInode() uint64 {
@@ -3862,7 +4206,7 @@ type Amount struct {
 
 func (x *Amount) Reset() {
 	*x = Amount{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[39]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3874,7 +4218,7 @@ func (x *Amount) String() string {
 func (*Amount) ProtoMessage() {}
 
 func (x *Amount) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[39]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3887,7 +4231,7 @@ func (x *Amount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Amount.ProtoReflect.Descriptor instead.
 func (*Amount) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{39}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Amount) GetBytes() int64 {
@@ -3918,7 +4262,7 @@ type Reserve struct {
 
 func (x *Reserve) Reset() {
 	*x = Reserve{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[40]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3930,7 +4274,7 @@ func (x *Reserve) String() string {
 func (*Reserve) ProtoMessage() {}
 
 func (x *Reserve) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[40]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3943,7 +4287,7 @@ func (x *Reserve) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reserve.ProtoReflect.Descriptor instead.
 func (*Reserve) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{40}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Reserve) GetAccount() uint64 {
@@ -3985,7 +4329,7 @@ type CountStep struct {
 
 func (x *CountStep) Reset() {
 	*x = CountStep{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[41]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3997,7 +4341,7 @@ func (x *CountStep) String() string {
 func (*CountStep) ProtoMessage() {}
 
 func (x *CountStep) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[41]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4010,7 +4354,7 @@ func (x *CountStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountStep.ProtoReflect.Descriptor instead.
 func (*CountStep) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{41}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *CountStep) GetInodes() []uint64 {
@@ -4035,7 +4379,7 @@ type LockSpec struct {
 
 func (x *LockSpec) Reset() {
 	*x = LockSpec{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[42]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4047,7 +4391,7 @@ func (x *LockSpec) String() string {
 func (*LockSpec) ProtoMessage() {}
 
 func (x *LockSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[42]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4060,7 +4404,7 @@ func (x *LockSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockSpec.ProtoReflect.Descriptor instead.
 func (*LockSpec) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{42}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *LockSpec) GetOwner() uint64 {
@@ -4123,7 +4467,7 @@ type Tag struct {
 
 func (x *Tag) Reset() {
 	*x = Tag{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[43]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4135,7 +4479,7 @@ func (x *Tag) String() string {
 func (*Tag) ProtoMessage() {}
 
 func (x *Tag) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[43]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4148,7 +4492,7 @@ func (x *Tag) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tag.ProtoReflect.Descriptor instead.
 func (*Tag) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{43}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Tag) GetHlc() uint64 {
@@ -4184,7 +4528,7 @@ type Addr struct {
 
 func (x *Addr) Reset() {
 	*x = Addr{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[44]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4196,7 +4540,7 @@ func (x *Addr) String() string {
 func (*Addr) ProtoMessage() {}
 
 func (x *Addr) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[44]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4209,7 +4553,7 @@ func (x *Addr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Addr.ProtoReflect.Descriptor instead.
 func (*Addr) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{44}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Addr) GetNetwork() string {
@@ -4252,7 +4596,7 @@ type RegisterNode struct {
 
 func (x *RegisterNode) Reset() {
 	*x = RegisterNode{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[45]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4264,7 +4608,7 @@ func (x *RegisterNode) String() string {
 func (*RegisterNode) ProtoMessage() {}
 
 func (x *RegisterNode) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[45]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4277,7 +4621,7 @@ func (x *RegisterNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterNode.ProtoReflect.Descriptor instead.
 func (*RegisterNode) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{45}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *RegisterNode) GetId() []byte {
@@ -4323,7 +4667,7 @@ type RegisterTarget struct {
 
 func (x *RegisterTarget) Reset() {
 	*x = RegisterTarget{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[46]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4335,7 +4679,7 @@ func (x *RegisterTarget) String() string {
 func (*RegisterTarget) ProtoMessage() {}
 
 func (x *RegisterTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[46]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4348,7 +4692,7 @@ func (x *RegisterTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterTarget.ProtoReflect.Descriptor instead.
 func (*RegisterTarget) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{46}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *RegisterTarget) GetId() []byte {
@@ -4411,7 +4755,7 @@ type TargetState struct {
 
 func (x *TargetState) Reset() {
 	*x = TargetState{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[47]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4423,7 +4767,7 @@ func (x *TargetState) String() string {
 func (*TargetState) ProtoMessage() {}
 
 func (x *TargetState) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[47]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4436,7 +4780,7 @@ func (x *TargetState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TargetState.ProtoReflect.Descriptor instead.
 func (*TargetState) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{47}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *TargetState) GetTargets() [][]byte {
@@ -4470,7 +4814,7 @@ type TargetSpace struct {
 
 func (x *TargetSpace) Reset() {
 	*x = TargetSpace{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[48]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4482,7 +4826,7 @@ func (x *TargetSpace) String() string {
 func (*TargetSpace) ProtoMessage() {}
 
 func (x *TargetSpace) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[48]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4495,7 +4839,7 @@ func (x *TargetSpace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TargetSpace.ProtoReflect.Descriptor instead.
 func (*TargetSpace) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{48}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *TargetSpace) GetSpaces() []*Space {
@@ -4523,7 +4867,7 @@ type Space struct {
 
 func (x *Space) Reset() {
 	*x = Space{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[49]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4535,7 +4879,7 @@ func (x *Space) String() string {
 func (*Space) ProtoMessage() {}
 
 func (x *Space) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[49]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4548,7 +4892,7 @@ func (x *Space) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Space.ProtoReflect.Descriptor instead.
 func (*Space) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{49}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Space) GetTarget() []byte {
@@ -4583,7 +4927,7 @@ type SlotSynced struct {
 
 func (x *SlotSynced) Reset() {
 	*x = SlotSynced{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[50]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4595,7 +4939,7 @@ func (x *SlotSynced) String() string {
 func (*SlotSynced) ProtoMessage() {}
 
 func (x *SlotSynced) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[50]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4608,7 +4952,7 @@ func (x *SlotSynced) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlotSynced.ProtoReflect.Descriptor instead.
 func (*SlotSynced) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{50}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *SlotSynced) GetTarget() []byte {
@@ -4635,7 +4979,7 @@ type TargetsSynced struct {
 
 func (x *TargetsSynced) Reset() {
 	*x = TargetsSynced{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[51]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4647,7 +4991,7 @@ func (x *TargetsSynced) String() string {
 func (*TargetsSynced) ProtoMessage() {}
 
 func (x *TargetsSynced) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[51]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4660,7 +5004,7 @@ func (x *TargetsSynced) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TargetsSynced.ProtoReflect.Descriptor instead.
 func (*TargetsSynced) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{51}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *TargetsSynced) GetReports() []*SlotSynced {
@@ -4683,7 +5027,7 @@ type SlotEpoch struct {
 
 func (x *SlotEpoch) Reset() {
 	*x = SlotEpoch{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[52]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4695,7 +5039,7 @@ func (x *SlotEpoch) String() string {
 func (*SlotEpoch) ProtoMessage() {}
 
 func (x *SlotEpoch) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[52]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4708,7 +5052,7 @@ func (x *SlotEpoch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlotEpoch.ProtoReflect.Descriptor instead.
 func (*SlotEpoch) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{52}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *SlotEpoch) GetSlot() uint32 {
@@ -4761,7 +5105,7 @@ type CreatePool struct {
 
 func (x *CreatePool) Reset() {
 	*x = CreatePool{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[53]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4773,7 +5117,7 @@ func (x *CreatePool) String() string {
 func (*CreatePool) ProtoMessage() {}
 
 func (x *CreatePool) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[53]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4786,7 +5130,7 @@ func (x *CreatePool) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreatePool.ProtoReflect.Descriptor instead.
 func (*CreatePool) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{53}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *CreatePool) GetName() string {
@@ -4849,7 +5193,7 @@ type DrainTarget struct {
 
 func (x *DrainTarget) Reset() {
 	*x = DrainTarget{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[54]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4861,7 +5205,7 @@ func (x *DrainTarget) String() string {
 func (*DrainTarget) ProtoMessage() {}
 
 func (x *DrainTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[54]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4874,7 +5218,7 @@ func (x *DrainTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainTarget.ProtoReflect.Descriptor instead.
 func (*DrainTarget) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{54}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *DrainTarget) GetTarget() []byte {
@@ -4908,7 +5252,7 @@ type RemoveTarget struct {
 
 func (x *RemoveTarget) Reset() {
 	*x = RemoveTarget{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[55]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4920,7 +5264,7 @@ func (x *RemoveTarget) String() string {
 func (*RemoveTarget) ProtoMessage() {}
 
 func (x *RemoveTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[55]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4933,7 +5277,7 @@ func (x *RemoveTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveTarget.ProtoReflect.Descriptor instead.
 func (*RemoveTarget) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{55}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *RemoveTarget) GetTarget() []byte {
@@ -4959,7 +5303,7 @@ type RemoveNode struct {
 
 func (x *RemoveNode) Reset() {
 	*x = RemoveNode{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[56]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4971,7 +5315,7 @@ func (x *RemoveNode) String() string {
 func (*RemoveNode) ProtoMessage() {}
 
 func (x *RemoveNode) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[56]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4984,7 +5328,7 @@ func (x *RemoveNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNode.ProtoReflect.Descriptor instead.
 func (*RemoveNode) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{56}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *RemoveNode) GetNode() []byte {
@@ -5004,7 +5348,7 @@ type MoveSlots struct {
 
 func (x *MoveSlots) Reset() {
 	*x = MoveSlots{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[57]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5016,7 +5360,7 @@ func (x *MoveSlots) String() string {
 func (*MoveSlots) ProtoMessage() {}
 
 func (x *MoveSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[57]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5029,7 +5373,7 @@ func (x *MoveSlots) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveSlots.ProtoReflect.Descriptor instead.
 func (*MoveSlots) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{57}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *MoveSlots) GetMoves() []*Move {
@@ -5052,7 +5396,7 @@ type Move struct {
 
 func (x *Move) Reset() {
 	*x = Move{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[58]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5064,7 +5408,7 @@ func (x *Move) String() string {
 func (*Move) ProtoMessage() {}
 
 func (x *Move) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[58]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5077,7 +5421,7 @@ func (x *Move) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Move.ProtoReflect.Descriptor instead.
 func (*Move) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{58}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *Move) GetPool() uint32 {
@@ -5127,7 +5471,7 @@ type Maintenance struct {
 
 func (x *Maintenance) Reset() {
 	*x = Maintenance{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[59]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5139,7 +5483,7 @@ func (x *Maintenance) String() string {
 func (*Maintenance) ProtoMessage() {}
 
 func (x *Maintenance) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[59]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5152,7 +5496,7 @@ func (x *Maintenance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Maintenance.ProtoReflect.Descriptor instead.
 func (*Maintenance) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{59}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *Maintenance) GetNode() []byte {
@@ -5186,7 +5530,7 @@ type RebuildWithin struct {
 
 func (x *RebuildWithin) Reset() {
 	*x = RebuildWithin{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[60]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5198,7 +5542,7 @@ func (x *RebuildWithin) String() string {
 func (*RebuildWithin) ProtoMessage() {}
 
 func (x *RebuildWithin) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[60]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5211,7 +5555,7 @@ func (x *RebuildWithin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RebuildWithin.ProtoReflect.Descriptor instead.
 func (*RebuildWithin) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{60}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *RebuildWithin) GetLength() int64 {
@@ -5234,7 +5578,7 @@ type RaiseVersion struct {
 
 func (x *RaiseVersion) Reset() {
 	*x = RaiseVersion{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[61]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5246,7 +5590,7 @@ func (x *RaiseVersion) String() string {
 func (*RaiseVersion) ProtoMessage() {}
 
 func (x *RaiseVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[61]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5259,7 +5603,7 @@ func (x *RaiseVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RaiseVersion.ProtoReflect.Descriptor instead.
 func (*RaiseVersion) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{61}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *RaiseVersion) GetVersion() uint32 {
@@ -5315,7 +5659,7 @@ type Repair struct {
 
 func (x *Repair) Reset() {
 	*x = Repair{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[62]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5327,7 +5671,7 @@ func (x *Repair) String() string {
 func (*Repair) ProtoMessage() {}
 
 func (x *Repair) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[62]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5340,7 +5684,7 @@ func (x *Repair) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Repair.ProtoReflect.Descriptor instead.
 func (*Repair) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{62}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *Repair) GetInode() uint64 {
@@ -5423,7 +5767,7 @@ type Purged struct {
 
 func (x *Purged) Reset() {
 	*x = Purged{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[63]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5435,7 +5779,7 @@ func (x *Purged) String() string {
 func (*Purged) ProtoMessage() {}
 
 func (x *Purged) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[63]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5448,7 +5792,7 @@ func (x *Purged) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Purged.ProtoReflect.Descriptor instead.
 func (*Purged) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{63}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *Purged) GetCursors() []*Cursor {
@@ -5469,7 +5813,7 @@ type Cursor struct {
 
 func (x *Cursor) Reset() {
 	*x = Cursor{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[64]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5481,7 +5825,7 @@ func (x *Cursor) String() string {
 func (*Cursor) ProtoMessage() {}
 
 func (x *Cursor) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[64]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5494,7 +5838,7 @@ func (x *Cursor) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cursor.ProtoReflect.Descriptor instead.
 func (*Cursor) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{64}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *Cursor) GetTarget() []byte {
@@ -5528,7 +5872,7 @@ type TrimSwept struct {
 
 func (x *TrimSwept) Reset() {
 	*x = TrimSwept{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[65]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5540,7 +5884,7 @@ func (x *TrimSwept) String() string {
 func (*TrimSwept) ProtoMessage() {}
 
 func (x *TrimSwept) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[65]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5553,7 +5897,7 @@ func (x *TrimSwept) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrimSwept.ProtoReflect.Descriptor instead.
 func (*TrimSwept) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{65}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *TrimSwept) GetInode() uint64 {
@@ -5582,7 +5926,7 @@ type Recovered struct {
 
 func (x *Recovered) Reset() {
 	*x = Recovered{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[66]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5594,7 +5938,7 @@ func (x *Recovered) String() string {
 func (*Recovered) ProtoMessage() {}
 
 func (x *Recovered) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[66]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5607,7 +5951,7 @@ func (x *Recovered) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Recovered.ProtoReflect.Descriptor instead.
 func (*Recovered) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{66}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *Recovered) GetInode() uint64 {
@@ -5669,6 +6013,7 @@ type Query struct {
 	//	*Query_GetStock
 	//	*Query_Group
 	//	*Query_GetGroups
+	//	*Query_GetLoss
 	Op            isQuery_Op `protobuf_oneof:"op"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5676,7 +6021,7 @@ type Query struct {
 
 func (x *Query) Reset() {
 	*x = Query{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[67]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5688,7 +6033,7 @@ func (x *Query) String() string {
 func (*Query) ProtoMessage() {}
 
 func (x *Query) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[67]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5701,7 +6046,7 @@ func (x *Query) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Query.ProtoReflect.Descriptor instead.
 func (*Query) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{67}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *Query) GetSession() uint32 {
@@ -6009,6 +6354,15 @@ func (x *Query) GetGetGroups() *GetGroups {
 	return nil
 }
 
+func (x *Query) GetGetLoss() *GetLoss {
+	if x != nil {
+		if x, ok := x.Op.(*Query_GetLoss); ok {
+			return x.GetLoss
+		}
+	}
+	return nil
+}
+
 type isQuery_Op interface {
 	isQuery_Op()
 }
@@ -6133,6 +6487,10 @@ type Query_GetGroups struct {
 	GetGroups *GetGroups `protobuf:"bytes,86,opt,name=get_groups,json=getGroups,proto3,oneof"` // since version 8
 }
 
+type Query_GetLoss struct {
+	GetLoss *GetLoss `protobuf:"bytes,94,opt,name=get_loss,json=getLoss,proto3,oneof"` // since version 9
+}
+
 func (*Query_Lookup) isQuery_Op() {}
 
 func (*Query_Getattr) isQuery_Op() {}
@@ -6193,6 +6551,8 @@ func (*Query_Group) isQuery_Op() {}
 
 func (*Query_GetGroups) isQuery_Op() {}
 
+func (*Query_GetLoss) isQuery_Op() {}
+
 // Queries has queries that a follower could answer, and recalls nothing for them. Response.batch has their answers, each of its own moment.
 // The last ones are missing if the listings before them have used up the bytes of one.
 type Queries struct {
@@ -6204,7 +6564,7 @@ type Queries struct {
 
 func (x *Queries) Reset() {
 	*x = Queries{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[68]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6216,7 +6576,7 @@ func (x *Queries) String() string {
 func (*Queries) ProtoMessage() {}
 
 func (x *Queries) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[68]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6229,7 +6589,7 @@ func (x *Queries) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Queries.ProtoReflect.Descriptor instead.
 func (*Queries) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{68}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *Queries) GetAll() []*Query {
@@ -6251,7 +6611,7 @@ type ListTree struct {
 
 func (x *ListTree) Reset() {
 	*x = ListTree{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[69]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6263,7 +6623,7 @@ func (x *ListTree) String() string {
 func (*ListTree) ProtoMessage() {}
 
 func (x *ListTree) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[69]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6276,7 +6636,7 @@ func (x *ListTree) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTree.ProtoReflect.Descriptor instead.
 func (*ListTree) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{69}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *ListTree) GetDirs() []uint64 {
@@ -6303,7 +6663,7 @@ type ListOwners struct {
 
 func (x *ListOwners) Reset() {
 	*x = ListOwners{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[70]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6315,7 +6675,7 @@ func (x *ListOwners) String() string {
 func (*ListOwners) ProtoMessage() {}
 
 func (x *ListOwners) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[70]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6328,7 +6688,7 @@ func (x *ListOwners) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListOwners.ProtoReflect.Descriptor instead.
 func (*ListOwners) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{70}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *ListOwners) GetFirst() uint32 {
@@ -6349,7 +6709,7 @@ type Untouched struct {
 
 func (x *Untouched) Reset() {
 	*x = Untouched{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[71]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6361,7 +6721,7 @@ func (x *Untouched) String() string {
 func (*Untouched) ProtoMessage() {}
 
 func (x *Untouched) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[71]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6374,7 +6734,7 @@ func (x *Untouched) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Untouched.ProtoReflect.Descriptor instead.
 func (*Untouched) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{71}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *Untouched) GetInode() uint64 {
@@ -6408,7 +6768,7 @@ type UseRange struct {
 
 func (x *UseRange) Reset() {
 	*x = UseRange{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[72]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6420,7 +6780,7 @@ func (x *UseRange) String() string {
 func (*UseRange) ProtoMessage() {}
 
 func (x *UseRange) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[72]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6433,7 +6793,7 @@ func (x *UseRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UseRange.ProtoReflect.Descriptor instead.
 func (*UseRange) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{72}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *UseRange) GetInode() uint64 {
@@ -6495,7 +6855,7 @@ type Range struct {
 
 func (x *Range) Reset() {
 	*x = Range{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[73]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6507,7 +6867,7 @@ func (x *Range) String() string {
 func (*Range) ProtoMessage() {}
 
 func (x *Range) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[73]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6520,7 +6880,7 @@ func (x *Range) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Range.ProtoReflect.Descriptor instead.
 func (*Range) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{73}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *Range) GetFrom() int64 {
@@ -6547,7 +6907,7 @@ type ListQuotas struct {
 
 func (x *ListQuotas) Reset() {
 	*x = ListQuotas{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[74]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6559,7 +6919,7 @@ func (x *ListQuotas) String() string {
 func (*ListQuotas) ProtoMessage() {}
 
 func (x *ListQuotas) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[74]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6572,7 +6932,7 @@ func (x *ListQuotas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListQuotas.ProtoReflect.Descriptor instead.
 func (*ListQuotas) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{74}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *ListQuotas) GetAccount() uint64 {
@@ -6596,7 +6956,7 @@ type Lookup struct {
 
 func (x *Lookup) Reset() {
 	*x = Lookup{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[75]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6608,7 +6968,7 @@ func (x *Lookup) String() string {
 func (*Lookup) ProtoMessage() {}
 
 func (x *Lookup) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[75]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6621,7 +6981,7 @@ func (x *Lookup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lookup.ProtoReflect.Descriptor instead.
 func (*Lookup) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{75}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *Lookup) GetParent() uint64 {
@@ -6669,7 +7029,7 @@ type Claim struct {
 
 func (x *Claim) Reset() {
 	*x = Claim{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[76]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6681,7 +7041,7 @@ func (x *Claim) String() string {
 func (*Claim) ProtoMessage() {}
 
 func (x *Claim) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[76]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6694,7 +7054,7 @@ func (x *Claim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Claim.ProtoReflect.Descriptor instead.
 func (*Claim) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{76}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *Claim) GetName() []byte {
@@ -6722,7 +7082,7 @@ type Getattr struct {
 
 func (x *Getattr) Reset() {
 	*x = Getattr{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[77]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6734,7 +7094,7 @@ func (x *Getattr) String() string {
 func (*Getattr) ProtoMessage() {}
 
 func (x *Getattr) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[77]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6747,7 +7107,7 @@ func (x *Getattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Getattr.ProtoReflect.Descriptor instead.
 func (*Getattr) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{77}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *Getattr) GetInode() uint64 {
@@ -6786,7 +7146,7 @@ type Readdir struct {
 
 func (x *Readdir) Reset() {
 	*x = Readdir{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[78]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6798,7 +7158,7 @@ func (x *Readdir) String() string {
 func (*Readdir) ProtoMessage() {}
 
 func (x *Readdir) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[78]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6811,7 +7171,7 @@ func (x *Readdir) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Readdir.ProtoReflect.Descriptor instead.
 func (*Readdir) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{78}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *Readdir) GetInode() uint64 {
@@ -6872,7 +7232,7 @@ type Readlink struct {
 
 func (x *Readlink) Reset() {
 	*x = Readlink{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[79]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6884,7 +7244,7 @@ func (x *Readlink) String() string {
 func (*Readlink) ProtoMessage() {}
 
 func (x *Readlink) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[79]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6897,7 +7257,7 @@ func (x *Readlink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Readlink.ProtoReflect.Descriptor instead.
 func (*Readlink) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{79}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *Readlink) GetInode() uint64 {
@@ -6917,7 +7277,7 @@ type Getxattr struct {
 
 func (x *Getxattr) Reset() {
 	*x = Getxattr{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[80]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6929,7 +7289,7 @@ func (x *Getxattr) String() string {
 func (*Getxattr) ProtoMessage() {}
 
 func (x *Getxattr) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[80]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6942,7 +7302,7 @@ func (x *Getxattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Getxattr.ProtoReflect.Descriptor instead.
 func (*Getxattr) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{80}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *Getxattr) GetInode() uint64 {
@@ -6969,7 +7329,7 @@ type Listxattr struct {
 
 func (x *Listxattr) Reset() {
 	*x = Listxattr{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[81]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6981,7 +7341,7 @@ func (x *Listxattr) String() string {
 func (*Listxattr) ProtoMessage() {}
 
 func (x *Listxattr) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[81]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6994,7 +7354,7 @@ func (x *Listxattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Listxattr.ProtoReflect.Descriptor instead.
 func (*Listxattr) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{81}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *Listxattr) GetInode() uint64 {
@@ -7021,7 +7381,7 @@ type TestLock struct {
 
 func (x *TestLock) Reset() {
 	*x = TestLock{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[82]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7033,7 +7393,7 @@ func (x *TestLock) String() string {
 func (*TestLock) ProtoMessage() {}
 
 func (x *TestLock) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[82]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7046,7 +7406,7 @@ func (x *TestLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestLock.ProtoReflect.Descriptor instead.
 func (*TestLock) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{82}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *TestLock) GetInode() uint64 {
@@ -7071,7 +7431,7 @@ type StatfsQuery struct {
 
 func (x *StatfsQuery) Reset() {
 	*x = StatfsQuery{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[83]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7083,7 +7443,7 @@ func (x *StatfsQuery) String() string {
 func (*StatfsQuery) ProtoMessage() {}
 
 func (x *StatfsQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[83]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7096,7 +7456,7 @@ func (x *StatfsQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatfsQuery.ProtoReflect.Descriptor instead.
 func (*StatfsQuery) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{83}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{88}
 }
 
 type GetMap struct {
@@ -7111,7 +7471,7 @@ type GetMap struct {
 
 func (x *GetMap) Reset() {
 	*x = GetMap{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[84]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7123,7 +7483,7 @@ func (x *GetMap) String() string {
 func (*GetMap) ProtoMessage() {}
 
 func (x *GetMap) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[84]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7136,7 +7496,7 @@ func (x *GetMap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMap.ProtoReflect.Descriptor instead.
 func (*GetMap) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{84}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *GetMap) GetMin() uint32 {
@@ -7177,7 +7537,7 @@ type EventDone struct {
 
 func (x *EventDone) Reset() {
 	*x = EventDone{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[85]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7189,7 +7549,7 @@ func (x *EventDone) String() string {
 func (*EventDone) ProtoMessage() {}
 
 func (x *EventDone) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[85]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7202,7 +7562,7 @@ func (x *EventDone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EventDone.ProtoReflect.Descriptor instead.
 func (*EventDone) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{85}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *EventDone) GetNumber() uint64 {
@@ -7228,7 +7588,7 @@ type Openers struct {
 
 func (x *Openers) Reset() {
 	*x = Openers{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[86]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7240,7 +7600,7 @@ func (x *Openers) String() string {
 func (*Openers) ProtoMessage() {}
 
 func (x *Openers) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[86]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7253,7 +7613,7 @@ func (x *Openers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Openers.ProtoReflect.Descriptor instead.
 func (*Openers) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{86}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *Openers) GetInode() uint64 {
@@ -7272,7 +7632,7 @@ type ListSessions struct {
 
 func (x *ListSessions) Reset() {
 	*x = ListSessions{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[87]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7284,7 +7644,7 @@ func (x *ListSessions) String() string {
 func (*ListSessions) ProtoMessage() {}
 
 func (x *ListSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[87]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7297,7 +7657,7 @@ func (x *ListSessions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSessions.ProtoReflect.Descriptor instead.
 func (*ListSessions) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{87}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *ListSessions) GetFenced() bool {
@@ -7320,7 +7680,7 @@ type Heartbeat struct {
 
 func (x *Heartbeat) Reset() {
 	*x = Heartbeat{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[88]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7332,7 +7692,7 @@ func (x *Heartbeat) String() string {
 func (*Heartbeat) ProtoMessage() {}
 
 func (x *Heartbeat) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[88]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7345,7 +7705,7 @@ func (x *Heartbeat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Heartbeat.ProtoReflect.Descriptor instead.
 func (*Heartbeat) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{88}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *Heartbeat) GetNode() []byte {
@@ -7401,7 +7761,7 @@ type TargetReport struct {
 
 func (x *TargetReport) Reset() {
 	*x = TargetReport{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[89]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7413,7 +7773,7 @@ func (x *TargetReport) String() string {
 func (*TargetReport) ProtoMessage() {}
 
 func (x *TargetReport) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[89]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7426,7 +7786,7 @@ func (x *TargetReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TargetReport.ProtoReflect.Descriptor instead.
 func (*TargetReport) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{89}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *TargetReport) GetTarget() []byte {
@@ -7509,7 +7869,7 @@ type ReportTarget struct {
 
 func (x *ReportTarget) Reset() {
 	*x = ReportTarget{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[90]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7521,7 +7881,7 @@ func (x *ReportTarget) String() string {
 func (*ReportTarget) ProtoMessage() {}
 
 func (x *ReportTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[90]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7534,7 +7894,7 @@ func (x *ReportTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportTarget.ProtoReflect.Descriptor instead.
 func (*ReportTarget) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{90}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *ReportTarget) GetTarget() []byte {
@@ -7617,6 +7977,7 @@ type Response struct {
 	Records       []*Record      `protobuf:"bytes,95,rep,name=records,proto3" json:"records,omitempty"`
 	Xattrs        *Xattrs        `protobuf:"bytes,96,opt,name=xattrs,proto3" json:"xattrs,omitempty"`
 	Stock         *Stock         `protobuf:"bytes,97,opt,name=stock,proto3" json:"stock,omitempty"`
+	Loss          *Loss          `protobuf:"bytes,104,opt,name=loss,proto3" json:"loss,omitempty"`
 	Group         []byte         `protobuf:"bytes,124,opt,name=group,proto3" json:"group,omitempty"`           // to GroupCommand, GroupQuery and GetGroups
 	Awaits        uint64         `protobuf:"varint,125,opt,name=awaits,proto3" json:"awaits,omitempty"`        // nothing was done yet: the command waits for this intent, which another group has to carry out
 	Truncated     uint64         `protobuf:"fixed64,126,opt,name=truncated,proto3" json:"truncated,omitempty"` // to a Request: a clock at or above the tags of all truncations, which later writes must exceed; 0: no news
@@ -7626,7 +7987,7 @@ type Response struct {
 
 func (x *Response) Reset() {
 	*x = Response{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[91]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7638,7 +7999,7 @@ func (x *Response) String() string {
 func (*Response) ProtoMessage() {}
 
 func (x *Response) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[91]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7651,7 +8012,7 @@ func (x *Response) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Response.ProtoReflect.Descriptor instead.
 func (*Response) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{91}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *Response) GetStatus() uint32 {
@@ -8095,6 +8456,13 @@ func (x *Response) GetStock() *Stock {
 	return nil
 }
 
+func (x *Response) GetLoss() *Loss {
+	if x != nil {
+		return x.Loss
+	}
+	return nil
+}
+
 func (x *Response) GetGroup() []byte {
 	if x != nil {
 		return x.Group
@@ -8128,7 +8496,7 @@ type RangeLease struct {
 
 func (x *RangeLease) Reset() {
 	*x = RangeLease{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[92]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8140,7 +8508,7 @@ func (x *RangeLease) String() string {
 func (*RangeLease) ProtoMessage() {}
 
 func (x *RangeLease) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[92]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8153,7 +8521,7 @@ func (x *RangeLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RangeLease.ProtoReflect.Descriptor instead.
 func (*RangeLease) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{92}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *RangeLease) GetNumber() uint64 {
@@ -8192,7 +8560,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[93]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8204,7 +8572,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[93]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8217,7 +8585,7 @@ func (x *Quota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quota.ProtoReflect.Descriptor instead.
 func (*Quota) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{93}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *Quota) GetAccount() uint64 {
@@ -8279,7 +8647,7 @@ type SessionInfo struct {
 
 func (x *SessionInfo) Reset() {
 	*x = SessionInfo{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[94]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8291,7 +8659,7 @@ func (x *SessionInfo) String() string {
 func (*SessionInfo) ProtoMessage() {}
 
 func (x *SessionInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[94]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8304,7 +8672,7 @@ func (x *SessionInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionInfo.ProtoReflect.Descriptor instead.
 func (*SessionInfo) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{94}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *SessionInfo) GetId() uint32 {
@@ -8398,7 +8766,7 @@ type Attr struct {
 
 func (x *Attr) Reset() {
 	*x = Attr{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[95]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8410,7 +8778,7 @@ func (x *Attr) String() string {
 func (*Attr) ProtoMessage() {}
 
 func (x *Attr) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[95]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8423,7 +8791,7 @@ func (x *Attr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Attr.ProtoReflect.Descriptor instead.
 func (*Attr) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{95}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *Attr) GetInode() uint64 {
@@ -8629,7 +8997,7 @@ type Layout struct {
 
 func (x *Layout) Reset() {
 	*x = Layout{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[96]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8641,7 +9009,7 @@ func (x *Layout) String() string {
 func (*Layout) ProtoMessage() {}
 
 func (x *Layout) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[96]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8654,7 +9022,7 @@ func (x *Layout) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Layout.ProtoReflect.Descriptor instead.
 func (*Layout) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{96}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *Layout) GetPool() uint32 {
@@ -8710,7 +9078,7 @@ type Trim struct {
 
 func (x *Trim) Reset() {
 	*x = Trim{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[97]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8722,7 +9090,7 @@ func (x *Trim) String() string {
 func (*Trim) ProtoMessage() {}
 
 func (x *Trim) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[97]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8735,7 +9103,7 @@ func (x *Trim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Trim.ProtoReflect.Descriptor instead.
 func (*Trim) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{97}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *Trim) GetSize() int64 {
@@ -8770,7 +9138,7 @@ type OpenResult struct {
 
 func (x *OpenResult) Reset() {
 	*x = OpenResult{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[98]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8782,7 +9150,7 @@ func (x *OpenResult) String() string {
 func (*OpenResult) ProtoMessage() {}
 
 func (x *OpenResult) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[98]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8795,7 +9163,7 @@ func (x *OpenResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenResult.ProtoReflect.Descriptor instead.
 func (*OpenResult) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{98}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *OpenResult) GetCache() uint32 {
@@ -8833,7 +9201,7 @@ type DirEntry struct {
 
 func (x *DirEntry) Reset() {
 	*x = DirEntry{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[99]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8845,7 +9213,7 @@ func (x *DirEntry) String() string {
 func (*DirEntry) ProtoMessage() {}
 
 func (x *DirEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[99]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8858,7 +9226,7 @@ func (x *DirEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DirEntry.ProtoReflect.Descriptor instead.
 func (*DirEntry) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{99}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *DirEntry) GetName() []byte {
@@ -8914,7 +9282,7 @@ type Xattrs struct {
 
 func (x *Xattrs) Reset() {
 	*x = Xattrs{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[100]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8926,7 +9294,7 @@ func (x *Xattrs) String() string {
 func (*Xattrs) ProtoMessage() {}
 
 func (x *Xattrs) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[100]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8939,7 +9307,7 @@ func (x *Xattrs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Xattrs.ProtoReflect.Descriptor instead.
 func (*Xattrs) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{100}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *Xattrs) GetNames() [][]byte {
@@ -8969,7 +9337,7 @@ type Opener struct {
 
 func (x *Opener) Reset() {
 	*x = Opener{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[101]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8981,7 +9349,7 @@ func (x *Opener) String() string {
 func (*Opener) ProtoMessage() {}
 
 func (x *Opener) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[101]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8994,7 +9362,7 @@ func (x *Opener) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Opener.ProtoReflect.Descriptor instead.
 func (*Opener) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{101}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *Opener) GetSession() uint32 {
@@ -9046,7 +9414,7 @@ type Statfs struct {
 
 func (x *Statfs) Reset() {
 	*x = Statfs{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[102]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9058,7 +9426,7 @@ func (x *Statfs) String() string {
 func (*Statfs) ProtoMessage() {}
 
 func (x *Statfs) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[102]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9071,7 +9439,7 @@ func (x *Statfs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Statfs.ProtoReflect.Descriptor instead.
 func (*Statfs) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{102}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *Statfs) GetCapacity() int64 {
@@ -9130,7 +9498,7 @@ type MapChunk struct {
 
 func (x *MapChunk) Reset() {
 	*x = MapChunk{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[103]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9142,7 +9510,7 @@ func (x *MapChunk) String() string {
 func (*MapChunk) ProtoMessage() {}
 
 func (x *MapChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[103]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9155,7 +9523,7 @@ func (x *MapChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapChunk.ProtoReflect.Descriptor instead.
 func (*MapChunk) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{103}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *MapChunk) GetEpoch() uint32 {
@@ -9218,7 +9586,7 @@ type HeartbeatReply struct {
 
 func (x *HeartbeatReply) Reset() {
 	*x = HeartbeatReply{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[104]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9230,7 +9598,7 @@ func (x *HeartbeatReply) String() string {
 func (*HeartbeatReply) ProtoMessage() {}
 
 func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[104]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9243,7 +9611,7 @@ func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatReply.ProtoReflect.Descriptor instead.
 func (*HeartbeatReply) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{104}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *HeartbeatReply) GetMapEpoch() uint32 {
@@ -9332,7 +9700,7 @@ type EventsRequest struct {
 
 func (x *EventsRequest) Reset() {
 	*x = EventsRequest{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[105]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9344,7 +9712,7 @@ func (x *EventsRequest) String() string {
 func (*EventsRequest) ProtoMessage() {}
 
 func (x *EventsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[105]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9357,7 +9725,7 @@ func (x *EventsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EventsRequest.ProtoReflect.Descriptor instead.
 func (*EventsRequest) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{105}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *EventsRequest) GetCluster() []byte {
@@ -9479,7 +9847,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[106]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9491,7 +9859,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[106]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9504,7 +9872,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{106}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *Event) GetNumber() uint64 {
@@ -9569,7 +9937,7 @@ type Recall struct {
 
 func (x *Recall) Reset() {
 	*x = Recall{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[107]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9581,7 +9949,7 @@ func (x *Recall) String() string {
 func (*Recall) ProtoMessage() {}
 
 func (x *Recall) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[107]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9594,7 +9962,7 @@ func (x *Recall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Recall.ProtoReflect.Descriptor instead.
 func (*Recall) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{107}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *Recall) GetInode() uint64 {
@@ -9649,7 +10017,7 @@ type SizeWanted struct {
 
 func (x *SizeWanted) Reset() {
 	*x = SizeWanted{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[108]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9661,7 +10029,7 @@ func (x *SizeWanted) String() string {
 func (*SizeWanted) ProtoMessage() {}
 
 func (x *SizeWanted) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[108]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9674,7 +10042,7 @@ func (x *SizeWanted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SizeWanted.ProtoReflect.Descriptor instead.
 func (*SizeWanted) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{108}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *SizeWanted) GetInode() uint64 {
@@ -9707,7 +10075,7 @@ type RaftBatch struct {
 
 func (x *RaftBatch) Reset() {
 	*x = RaftBatch{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[109]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9719,7 +10087,7 @@ func (x *RaftBatch) String() string {
 func (*RaftBatch) ProtoMessage() {}
 
 func (x *RaftBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[109]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9732,7 +10100,7 @@ func (x *RaftBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RaftBatch.ProtoReflect.Descriptor instead.
 func (*RaftBatch) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{109}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *RaftBatch) GetCluster() []byte {
@@ -9808,7 +10176,7 @@ type SnapshotChunk struct {
 
 func (x *SnapshotChunk) Reset() {
 	*x = SnapshotChunk{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[110]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9820,7 +10188,7 @@ func (x *SnapshotChunk) String() string {
 func (*SnapshotChunk) ProtoMessage() {}
 
 func (x *SnapshotChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[110]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9833,7 +10201,7 @@ func (x *SnapshotChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotChunk.ProtoReflect.Descriptor instead.
 func (*SnapshotChunk) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{110}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *SnapshotChunk) GetCluster() []byte {
@@ -9919,7 +10287,7 @@ type AdminRequest struct {
 
 func (x *AdminRequest) Reset() {
 	*x = AdminRequest{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[111]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9931,7 +10299,7 @@ func (x *AdminRequest) String() string {
 func (*AdminRequest) ProtoMessage() {}
 
 func (x *AdminRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[111]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9944,7 +10312,7 @@ func (x *AdminRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdminRequest.ProtoReflect.Descriptor instead.
 func (*AdminRequest) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{111}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *AdminRequest) GetCluster() []byte {
@@ -10095,7 +10463,7 @@ type Status struct {
 
 func (x *Status) Reset() {
 	*x = Status{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[112]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10107,7 +10475,7 @@ func (x *Status) String() string {
 func (*Status) ProtoMessage() {}
 
 func (x *Status) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[112]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10120,7 +10488,7 @@ func (x *Status) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Status.ProtoReflect.Descriptor instead.
 func (*Status) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{112}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *Status) GetLeader() bool {
@@ -10151,7 +10519,7 @@ type Init struct {
 
 func (x *Init) Reset() {
 	*x = Init{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[113]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10163,7 +10531,7 @@ func (x *Init) String() string {
 func (*Init) ProtoMessage() {}
 
 func (x *Init) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[113]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10176,7 +10544,7 @@ func (x *Init) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Init.ProtoReflect.Descriptor instead.
 func (*Init) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{113}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *Init) GetCluster() []byte {
@@ -10230,7 +10598,7 @@ type AddMember struct {
 
 func (x *AddMember) Reset() {
 	*x = AddMember{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[114]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10242,7 +10610,7 @@ func (x *AddMember) String() string {
 func (*AddMember) ProtoMessage() {}
 
 func (x *AddMember) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[114]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10255,7 +10623,7 @@ func (x *AddMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMember.ProtoReflect.Descriptor instead.
 func (*AddMember) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{114}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *AddMember) GetAddr() *Addr {
@@ -10274,7 +10642,7 @@ type RemoveMember struct {
 
 func (x *RemoveMember) Reset() {
 	*x = RemoveMember{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[115]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10286,7 +10654,7 @@ func (x *RemoveMember) String() string {
 func (*RemoveMember) ProtoMessage() {}
 
 func (x *RemoveMember) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[115]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10299,7 +10667,7 @@ func (x *RemoveMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMember.ProtoReflect.Descriptor instead.
 func (*RemoveMember) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{115}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *RemoveMember) GetId() uint64 {
@@ -10322,7 +10690,7 @@ type Backup struct {
 
 func (x *Backup) Reset() {
 	*x = Backup{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[116]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10334,7 +10702,7 @@ func (x *Backup) String() string {
 func (*Backup) ProtoMessage() {}
 
 func (x *Backup) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[116]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10347,7 +10715,7 @@ func (x *Backup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backup.ProtoReflect.Descriptor instead.
 func (*Backup) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{116}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *Backup) GetId() uint64 {
@@ -10387,7 +10755,7 @@ type Transfer struct {
 
 func (x *Transfer) Reset() {
 	*x = Transfer{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[117]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10399,7 +10767,7 @@ func (x *Transfer) String() string {
 func (*Transfer) ProtoMessage() {}
 
 func (x *Transfer) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[117]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10412,7 +10780,7 @@ func (x *Transfer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Transfer.ProtoReflect.Descriptor instead.
 func (*Transfer) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{117}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *Transfer) GetId() uint64 {
@@ -10432,7 +10800,7 @@ type Upgrade struct {
 
 func (x *Upgrade) Reset() {
 	*x = Upgrade{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[118]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10444,7 +10812,7 @@ func (x *Upgrade) String() string {
 func (*Upgrade) ProtoMessage() {}
 
 func (x *Upgrade) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[118]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10457,7 +10825,7 @@ func (x *Upgrade) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Upgrade.ProtoReflect.Descriptor instead.
 func (*Upgrade) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{118}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *Upgrade) GetForce() bool {
@@ -10479,7 +10847,7 @@ type Versions struct {
 
 func (x *Versions) Reset() {
 	*x = Versions{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[119]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10491,7 +10859,7 @@ func (x *Versions) String() string {
 func (*Versions) ProtoMessage() {}
 
 func (x *Versions) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[119]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10504,7 +10872,7 @@ func (x *Versions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Versions.ProtoReflect.Descriptor instead.
 func (*Versions) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{119}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *Versions) GetCluster() uint32 {
@@ -10540,7 +10908,7 @@ type Participant struct {
 
 func (x *Participant) Reset() {
 	*x = Participant{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[120]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10552,7 +10920,7 @@ func (x *Participant) String() string {
 func (*Participant) ProtoMessage() {}
 
 func (x *Participant) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[120]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10565,7 +10933,7 @@ func (x *Participant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Participant.ProtoReflect.Descriptor instead.
 func (*Participant) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{120}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *Participant) GetKind() string {
@@ -10607,7 +10975,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[121]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10619,7 +10987,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[121]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10632,7 +11000,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{121}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *Member) GetId() uint64 {
@@ -10699,7 +11067,7 @@ type ReplicaStatus struct {
 
 func (x *ReplicaStatus) Reset() {
 	*x = ReplicaStatus{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[122]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10711,7 +11079,7 @@ func (x *ReplicaStatus) String() string {
 func (*ReplicaStatus) ProtoMessage() {}
 
 func (x *ReplicaStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[122]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10724,7 +11092,7 @@ func (x *ReplicaStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaStatus.ProtoReflect.Descriptor instead.
 func (*ReplicaStatus) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{122}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *ReplicaStatus) GetCluster() []byte {
@@ -10984,7 +11352,7 @@ type Borders struct {
 
 func (x *Borders) Reset() {
 	*x = Borders{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[123]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10996,7 +11364,7 @@ func (x *Borders) String() string {
 func (*Borders) ProtoMessage() {}
 
 func (x *Borders) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[123]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11009,7 +11377,7 @@ func (x *Borders) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Borders.ProtoReflect.Descriptor instead.
 func (*Borders) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{123}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *Borders) GetGroup() uint32 {
@@ -11043,7 +11411,7 @@ type Border struct {
 
 func (x *Border) Reset() {
 	*x = Border{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[124]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11055,7 +11423,7 @@ func (x *Border) String() string {
 func (*Border) ProtoMessage() {}
 
 func (x *Border) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[124]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11068,7 +11436,7 @@ func (x *Border) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Border.ProtoReflect.Descriptor instead.
 func (*Border) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{124}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *Border) GetDir() uint64 {
@@ -11097,7 +11465,7 @@ type Way struct {
 
 func (x *Way) Reset() {
 	*x = Way{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[125]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11109,7 +11477,7 @@ func (x *Way) String() string {
 func (*Way) ProtoMessage() {}
 
 func (x *Way) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[125]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11122,7 +11490,7 @@ func (x *Way) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Way.ProtoReflect.Descriptor instead.
 func (*Way) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{125}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *Way) GetName() string {
@@ -11160,7 +11528,7 @@ type HoldUp struct {
 
 func (x *HoldUp) Reset() {
 	*x = HoldUp{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[126]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11172,7 +11540,7 @@ func (x *HoldUp) String() string {
 func (*HoldUp) ProtoMessage() {}
 
 func (x *HoldUp) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[126]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11185,7 +11553,7 @@ func (x *HoldUp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldUp.ProtoReflect.Descriptor instead.
 func (*HoldUp) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{126}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *HoldUp) GetSession() uint32 {
@@ -11238,7 +11606,7 @@ type Rebuild struct {
 
 func (x *Rebuild) Reset() {
 	*x = Rebuild{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[127]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11250,7 +11618,7 @@ func (x *Rebuild) String() string {
 func (*Rebuild) ProtoMessage() {}
 
 func (x *Rebuild) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[127]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11263,7 +11631,7 @@ func (x *Rebuild) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rebuild.ProtoReflect.Descriptor instead.
 func (*Rebuild) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{127}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *Rebuild) GetLeft() uint64 {
@@ -11321,7 +11689,7 @@ type Balance struct {
 
 func (x *Balance) Reset() {
 	*x = Balance{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[128]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11333,7 +11701,7 @@ func (x *Balance) String() string {
 func (*Balance) ProtoMessage() {}
 
 func (x *Balance) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[128]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11346,7 +11714,7 @@ func (x *Balance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Balance.ProtoReflect.Descriptor instead.
 func (*Balance) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{128}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *Balance) GetLeft() uint64 {
@@ -11390,7 +11758,7 @@ type Progress struct {
 
 func (x *Progress) Reset() {
 	*x = Progress{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[129]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11402,7 +11770,7 @@ func (x *Progress) String() string {
 func (*Progress) ProtoMessage() {}
 
 func (x *Progress) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[129]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11415,7 +11783,7 @@ func (x *Progress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Progress.ProtoReflect.Descriptor instead.
 func (*Progress) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{129}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *Progress) GetId() uint64 {
@@ -11469,7 +11837,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\bLockWait\x12\x18\n" +
 	"\asession\x18\x01 \x01(\rR\asession\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\x04R\x05nonce\x12\x19\n" +
-	"\bwait_seq\x18\x03 \x01(\x04R\awaitSeq\"\xb6\x1e\n" +
+	"\bwait_seq\x18\x03 \x01(\x04R\awaitSeq\"\x9c\x1f\n" +
 	"\aCommand\x12\x14\n" +
 	"\x05nonce\x18\x01 \x01(\x04R\x05nonce\x12\x10\n" +
 	"\x03seq\x18\x02 \x01(\x04R\x03seq\x12\x10\n" +
@@ -11560,7 +11928,9 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\fstamp_hashes\x18b \x01(\v2\x17.rfs.metapb.StampHashesH\x00R\vstampHashes\x12?\n" +
 	"\rrecord_hashes\x18c \x01(\v2\x18.rfs.metapb.RecordHashesH\x00R\frecordHashes\x123\n" +
 	"\tset_stock\x18d \x01(\v2\x14.rfs.metapb.SetStockH\x00R\bsetStock\x12)\n" +
-	"\x05freed\x18n \x01(\v2\x11.rfs.metapb.FreedH\x00R\x05freed\x120\n" +
+	"\x05freed\x18n \x01(\v2\x11.rfs.metapb.FreedH\x00R\x05freed\x123\n" +
+	"\tnote_loss\x18r \x01(\v2\x14.rfs.metapb.NoteLossH\x00R\bnoteLoss\x12/\n" +
+	"\aflushed\x18s \x01(\v2\x13.rfs.metapb.FlushedH\x00R\aflushed\x120\n" +
 	"\x05group\x18x \x01(\v2\x18.rfs.metapb.GroupCommandH\x00R\x05groupB\x04\n" +
 	"\x02op\"\x1e\n" +
 	"\fGroupCommand\x12\x0e\n" +
@@ -11669,7 +12039,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
 	"\x04mode\x18\x02 \x01(\rR\x04mode\x12\x14\n" +
 	"\x05count\x18\x03 \x01(\rR\x05count\x12*\n" +
-	"\x06commit\x18\x04 \x01(\v2\x12.rfs.metapb.CommitR\x06commit\"\xf2\x02\n" +
+	"\x06commit\x18\x04 \x01(\v2\x12.rfs.metapb.CommitR\x06commit\"\x8e\x03\n" +
 	"\x06Commit\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
 	"\x04size\x18\x02 \x01(\x03R\x04size\x12\x14\n" +
@@ -11684,11 +12054,34 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	" \x01(\v2\x0f.rfs.metapb.RunR\x03run\x12\x12\n" +
 	"\x04gaps\x18\v \x01(\bR\x04gaps\x12\x16\n" +
 	"\x06unsent\x18\f \x01(\x03R\x06unsent\x12\x18\n" +
-	"\aforward\x18\r \x01(\bR\aforwardB\n" +
+	"\aforward\x18\r \x01(\bR\aforward\x12\x1a\n" +
+	"\bunsynced\x18\x0e \x01(\rR\bunsyncedB\n" +
 	"\n" +
 	"\b_writtenB\n" +
 	"\n" +
-	"\b_stripes\"=\n" +
+	"\b_stripes\"\x1f\n" +
+	"\aGetLoss\x12\x14\n" +
+	"\x05inode\x18\x01 \x01(\x04R\x05inode\"J\n" +
+	"\bNoteLoss\x12\x14\n" +
+	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x16\n" +
+	"\x06resend\x18\x02 \x01(\x04R\x06resend\x12\x10\n" +
+	"\x03own\x18\x03 \x01(\bR\x03own\"{\n" +
+	"\x04Loss\x12\x1e\n" +
+	"\n" +
+	"unreported\x18\x01 \x01(\bR\n" +
+	"unreported\x12\x1a\n" +
+	"\breported\x18\x02 \x01(\x04R\breported\x12\x1a\n" +
+	"\boutdated\x18\x03 \x01(\x04R\boutdated\x12\x1b\n" +
+	"\tmap_epoch\x18\x04 \x01(\rR\bmapEpoch\"w\n" +
+	"\aFlushed\x12\x14\n" +
+	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x10\n" +
+	"\x03all\x18\x02 \x01(\bR\x03all\x12\x18\n" +
+	"\adurable\x18\x03 \x03(\x04R\adurable\x12*\n" +
+	"\x06probed\x18\x04 \x03(\v2\x12.rfs.metapb.ProbedR\x06probed\"L\n" +
+	"\x06Probed\x12\x14\n" +
+	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x18\n" +
+	"\adamaged\x18\x02 \x01(\bR\adamaged\x12\x12\n" +
+	"\x04gone\x18\x03 \x01(\bR\x04gone\"=\n" +
 	"\x03Run\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\x03R\x04from\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\x03R\x02to\x12\x12\n" +
@@ -11890,7 +12283,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\tRecovered\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
 	"\x04size\x18\x02 \x01(\x03R\x04size\x12\x14\n" +
-	"\x05clock\x18\x03 \x01(\x04R\x05clock\"\xcb\r\n" +
+	"\x05clock\x18\x03 \x01(\x04R\x05clock\"\xfd\r\n" +
 	"\x05Query\x12\x18\n" +
 	"\asession\x18\x01 \x01(\rR\asession\x12\x14\n" +
 	"\x05nonce\x18\b \x01(\x04R\x05nonce\x12\x1a\n" +
@@ -11933,7 +12326,8 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\tget_stock\x18T \x01(\v2\x14.rfs.metapb.GetStockH\x00R\bgetStock\x12.\n" +
 	"\x05group\x18U \x01(\v2\x16.rfs.metapb.GroupQueryH\x00R\x05group\x126\n" +
 	"\n" +
-	"get_groups\x18V \x01(\v2\x15.rfs.metapb.GetGroupsH\x00R\tgetGroupsB\x04\n" +
+	"get_groups\x18V \x01(\v2\x15.rfs.metapb.GetGroupsH\x00R\tgetGroups\x120\n" +
+	"\bget_loss\x18^ \x01(\v2\x13.rfs.metapb.GetLossH\x00R\agetLossB\x04\n" +
 	"\x02op\".\n" +
 	"\aQueries\x12#\n" +
 	"\x03all\x18\x01 \x03(\v2\x11.rfs.metapb.QueryR\x03all\"4\n" +
@@ -12027,7 +12421,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	" \x01(\fR\x05proof\">\n" +
 	"\fReportTarget\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\fR\x06target\x12\x16\n" +
-	"\x06detail\x18\x02 \x01(\tR\x06detail\"\xd4\x11\n" +
+	"\x06detail\x18\x02 \x01(\tR\x06detail\"\xfa\x11\n" +
 	"\bResponse\x12\x16\n" +
 	"\x06status\x18\x01 \x01(\rR\x06status\x12\x16\n" +
 	"\x06detail\x18\x02 \x01(\tR\x06detail\x12\x18\n" +
@@ -12093,7 +12487,8 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x06paused\x18^ \x01(\x04R\x06paused\x12,\n" +
 	"\arecords\x18_ \x03(\v2\x12.rfs.metapb.RecordR\arecords\x12*\n" +
 	"\x06xattrs\x18` \x01(\v2\x12.rfs.metapb.XattrsR\x06xattrs\x12'\n" +
-	"\x05stock\x18a \x01(\v2\x11.rfs.metapb.StockR\x05stock\x12\x14\n" +
+	"\x05stock\x18a \x01(\v2\x11.rfs.metapb.StockR\x05stock\x12$\n" +
+	"\x04loss\x18h \x01(\v2\x10.rfs.metapb.LossR\x04loss\x12\x14\n" +
 	"\x05group\x18| \x01(\fR\x05group\x12\x16\n" +
 	"\x06awaits\x18} \x01(\x04R\x06awaits\x12\x1c\n" +
 	"\ttruncated\x18~ \x01(\x06R\ttruncated\"e\n" +
@@ -12395,7 +12790,7 @@ func file_raftmeta_metapb_meta_proto_rawDescGZIP() []byte {
 	return file_raftmeta_metapb_meta_proto_rawDescData
 }
 
-var file_raftmeta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 130)
+var file_raftmeta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 135)
 var file_raftmeta_metapb_meta_proto_goTypes = []any{
 	(*Request)(nil),         // 0: rfs.metapb.Request
 	(*LockWait)(nil),        // 1: rfs.metapb.LockWait
@@ -12419,159 +12814,164 @@ var file_raftmeta_metapb_meta_proto_goTypes = []any{
 	(*Close)(nil),           // 19: rfs.metapb.Close
 	(*CloseOne)(nil),        // 20: rfs.metapb.CloseOne
 	(*Commit)(nil),          // 21: rfs.metapb.Commit
-	(*Run)(nil),             // 22: rfs.metapb.Run
-	(*Filled)(nil),          // 23: rfs.metapb.Filled
-	(*Repack)(nil),          // 24: rfs.metapb.Repack
-	(*Moved)(nil),           // 25: rfs.metapb.Moved
-	(*Place)(nil),           // 26: rfs.metapb.Place
-	(*ReserveAppend)(nil),   // 27: rfs.metapb.ReserveAppend
-	(*TrimDone)(nil),        // 28: rfs.metapb.TrimDone
-	(*Setxattr)(nil),        // 29: rfs.metapb.Setxattr
-	(*Removexattr)(nil),     // 30: rfs.metapb.Removexattr
-	(*RecallDone)(nil),      // 31: rfs.metapb.RecallDone
-	(*HeldLocks)(nil),       // 32: rfs.metapb.HeldLocks
-	(*Lock)(nil),            // 33: rfs.metapb.Lock
-	(*Settle)(nil),          // 34: rfs.metapb.Settle
-	(*SetLayout)(nil),       // 35: rfs.metapb.SetLayout
-	(*Delegate)(nil),        // 36: rfs.metapb.Delegate
-	(*Batch)(nil),           // 37: rfs.metapb.Batch
-	(*SetQuota)(nil),        // 38: rfs.metapb.SetQuota
-	(*Amount)(nil),          // 39: rfs.metapb.Amount
-	(*Reserve)(nil),         // 40: rfs.metapb.Reserve
-	(*CountStep)(nil),       // 41: rfs.metapb.CountStep
-	(*LockSpec)(nil),        // 42: rfs.metapb.LockSpec
-	(*Tag)(nil),             // 43: rfs.metapb.Tag
-	(*Addr)(nil),            // 44: rfs.metapb.Addr
-	(*RegisterNode)(nil),    // 45: rfs.metapb.RegisterNode
-	(*RegisterTarget)(nil),  // 46: rfs.metapb.RegisterTarget
-	(*TargetState)(nil),     // 47: rfs.metapb.TargetState
-	(*TargetSpace)(nil),     // 48: rfs.metapb.TargetSpace
-	(*Space)(nil),           // 49: rfs.metapb.Space
-	(*SlotSynced)(nil),      // 50: rfs.metapb.SlotSynced
-	(*TargetsSynced)(nil),   // 51: rfs.metapb.TargetsSynced
-	(*SlotEpoch)(nil),       // 52: rfs.metapb.SlotEpoch
-	(*CreatePool)(nil),      // 53: rfs.metapb.CreatePool
-	(*DrainTarget)(nil),     // 54: rfs.metapb.DrainTarget
-	(*RemoveTarget)(nil),    // 55: rfs.metapb.RemoveTarget
-	(*RemoveNode)(nil),      // 56: rfs.metapb.RemoveNode
-	(*MoveSlots)(nil),       // 57: rfs.metapb.MoveSlots
-	(*Move)(nil),            // 58: rfs.metapb.Move
-	(*Maintenance)(nil),     // 59: rfs.metapb.Maintenance
-	(*RebuildWithin)(nil),   // 60: rfs.metapb.RebuildWithin
-	(*RaiseVersion)(nil),    // 61: rfs.metapb.RaiseVersion
-	(*Repair)(nil),          // 62: rfs.metapb.Repair
-	(*Purged)(nil),          // 63: rfs.metapb.Purged
-	(*Cursor)(nil),          // 64: rfs.metapb.Cursor
-	(*TrimSwept)(nil),       // 65: rfs.metapb.TrimSwept
-	(*Recovered)(nil),       // 66: rfs.metapb.Recovered
-	(*Query)(nil),           // 67: rfs.metapb.Query
-	(*Queries)(nil),         // 68: rfs.metapb.Queries
-	(*ListTree)(nil),        // 69: rfs.metapb.ListTree
-	(*ListOwners)(nil),      // 70: rfs.metapb.ListOwners
-	(*Untouched)(nil),       // 71: rfs.metapb.Untouched
-	(*UseRange)(nil),        // 72: rfs.metapb.UseRange
-	(*Range)(nil),           // 73: rfs.metapb.Range
-	(*ListQuotas)(nil),      // 74: rfs.metapb.ListQuotas
-	(*Lookup)(nil),          // 75: rfs.metapb.Lookup
-	(*Claim)(nil),           // 76: rfs.metapb.Claim
-	(*Getattr)(nil),         // 77: rfs.metapb.Getattr
-	(*Readdir)(nil),         // 78: rfs.metapb.Readdir
-	(*Readlink)(nil),        // 79: rfs.metapb.Readlink
-	(*Getxattr)(nil),        // 80: rfs.metapb.Getxattr
-	(*Listxattr)(nil),       // 81: rfs.metapb.Listxattr
-	(*TestLock)(nil),        // 82: rfs.metapb.TestLock
-	(*StatfsQuery)(nil),     // 83: rfs.metapb.StatfsQuery
-	(*GetMap)(nil),          // 84: rfs.metapb.GetMap
-	(*EventDone)(nil),       // 85: rfs.metapb.EventDone
-	(*Openers)(nil),         // 86: rfs.metapb.Openers
-	(*ListSessions)(nil),    // 87: rfs.metapb.ListSessions
-	(*Heartbeat)(nil),       // 88: rfs.metapb.Heartbeat
-	(*TargetReport)(nil),    // 89: rfs.metapb.TargetReport
-	(*ReportTarget)(nil),    // 90: rfs.metapb.ReportTarget
-	(*Response)(nil),        // 91: rfs.metapb.Response
-	(*RangeLease)(nil),      // 92: rfs.metapb.RangeLease
-	(*Quota)(nil),           // 93: rfs.metapb.Quota
-	(*SessionInfo)(nil),     // 94: rfs.metapb.SessionInfo
-	(*Attr)(nil),            // 95: rfs.metapb.Attr
-	(*Layout)(nil),          // 96: rfs.metapb.Layout
-	(*Trim)(nil),            // 97: rfs.metapb.Trim
-	(*OpenResult)(nil),      // 98: rfs.metapb.OpenResult
-	(*DirEntry)(nil),        // 99: rfs.metapb.DirEntry
-	(*Xattrs)(nil),          // 100: rfs.metapb.Xattrs
-	(*Opener)(nil),          // 101: rfs.metapb.Opener
-	(*Statfs)(nil),          // 102: rfs.metapb.Statfs
-	(*MapChunk)(nil),        // 103: rfs.metapb.MapChunk
-	(*HeartbeatReply)(nil),  // 104: rfs.metapb.HeartbeatReply
-	(*EventsRequest)(nil),   // 105: rfs.metapb.EventsRequest
-	(*Event)(nil),           // 106: rfs.metapb.Event
-	(*Recall)(nil),          // 107: rfs.metapb.Recall
-	(*SizeWanted)(nil),      // 108: rfs.metapb.SizeWanted
-	(*RaftBatch)(nil),       // 109: rfs.metapb.RaftBatch
-	(*SnapshotChunk)(nil),   // 110: rfs.metapb.SnapshotChunk
-	(*AdminRequest)(nil),    // 111: rfs.metapb.AdminRequest
-	(*Status)(nil),          // 112: rfs.metapb.Status
-	(*Init)(nil),            // 113: rfs.metapb.Init
-	(*AddMember)(nil),       // 114: rfs.metapb.AddMember
-	(*RemoveMember)(nil),    // 115: rfs.metapb.RemoveMember
-	(*Backup)(nil),          // 116: rfs.metapb.Backup
-	(*Transfer)(nil),        // 117: rfs.metapb.Transfer
-	(*Upgrade)(nil),         // 118: rfs.metapb.Upgrade
-	(*Versions)(nil),        // 119: rfs.metapb.Versions
-	(*Participant)(nil),     // 120: rfs.metapb.Participant
-	(*Member)(nil),          // 121: rfs.metapb.Member
-	(*ReplicaStatus)(nil),   // 122: rfs.metapb.ReplicaStatus
-	(*Borders)(nil),         // 123: rfs.metapb.Borders
-	(*Border)(nil),          // 124: rfs.metapb.Border
-	(*Way)(nil),             // 125: rfs.metapb.Way
-	(*HoldUp)(nil),          // 126: rfs.metapb.HoldUp
-	(*Rebuild)(nil),         // 127: rfs.metapb.Rebuild
-	(*Balance)(nil),         // 128: rfs.metapb.Balance
-	(*Progress)(nil),        // 129: rfs.metapb.Progress
-	(*CreateJob)(nil),       // 130: rfs.metapb.CreateJob
-	(*EndJob)(nil),          // 131: rfs.metapb.EndJob
-	(*ExtendJob)(nil),       // 132: rfs.metapb.ExtendJob
-	(*RemoveFiles)(nil),     // 133: rfs.metapb.RemoveFiles
-	(*RateLimit)(nil),       // 134: rfs.metapb.RateLimit
-	(*SubtreeCommand)(nil),  // 135: rfs.metapb.SubtreeCommand
-	(*AgeRule)(nil),         // 136: rfs.metapb.AgeRule
-	(*Expire)(nil),          // 137: rfs.metapb.Expire
-	(*FreeTrash)(nil),       // 138: rfs.metapb.FreeTrash
-	(*Tick)(nil),            // 139: rfs.metapb.Tick
-	(*Clone)(nil),           // 140: rfs.metapb.Clone
-	(*Unshare)(nil),         // 141: rfs.metapb.Unshare
-	(*EndPause)(nil),        // 142: rfs.metapb.EndPause
-	(*SnapshotsSynced)(nil), // 143: rfs.metapb.SnapshotsSynced
-	(*DropVersions)(nil),    // 144: rfs.metapb.DropVersions
-	(*Publish)(nil),         // 145: rfs.metapb.Publish
-	(*Record)(nil),          // 146: rfs.metapb.Record
-	(*StampHashes)(nil),     // 147: rfs.metapb.StampHashes
-	(*RecordHashes)(nil),    // 148: rfs.metapb.RecordHashes
-	(*SetStock)(nil),        // 149: rfs.metapb.SetStock
-	(*Freed)(nil),           // 150: rfs.metapb.Freed
-	(*Birth)(nil),           // 151: rfs.metapb.Birth
-	(*ListJobs)(nil),        // 152: rfs.metapb.ListJobs
-	(*TopJobs)(nil),         // 153: rfs.metapb.TopJobs
-	(*ListLimits)(nil),      // 154: rfs.metapb.ListLimits
-	(*GetExtents)(nil),      // 155: rfs.metapb.GetExtents
-	(*SubtreeQuery)(nil),    // 156: rfs.metapb.SubtreeQuery
-	(*ListRecords)(nil),     // 157: rfs.metapb.ListRecords
-	(*GetLeaves)(nil),       // 158: rfs.metapb.GetLeaves
-	(*GetStock)(nil),        // 159: rfs.metapb.GetStock
-	(*Job)(nil),             // 160: rfs.metapb.Job
-	(*JobLoad)(nil),         // 161: rfs.metapb.JobLoad
-	(*Period)(nil),          // 162: rfs.metapb.Period
-	(*SlowOp)(nil),          // 163: rfs.metapb.SlowOp
-	(*SubtreeReply)(nil),    // 164: rfs.metapb.SubtreeReply
-	(*Extents)(nil),         // 165: rfs.metapb.Extents
-	(*Stock)(nil),           // 166: rfs.metapb.Stock
-	(*Shared)(nil),          // 167: rfs.metapb.Shared
-	(*OpCount)(nil),         // 168: rfs.metapb.OpCount
-	(*Flow)(nil),            // 169: rfs.metapb.Flow
-	(*ListSlowOps)(nil),     // 170: rfs.metapb.ListSlowOps
+	(*GetLoss)(nil),         // 22: rfs.metapb.GetLoss
+	(*NoteLoss)(nil),        // 23: rfs.metapb.NoteLoss
+	(*Loss)(nil),            // 24: rfs.metapb.Loss
+	(*Flushed)(nil),         // 25: rfs.metapb.Flushed
+	(*Probed)(nil),          // 26: rfs.metapb.Probed
+	(*Run)(nil),             // 27: rfs.metapb.Run
+	(*Filled)(nil),          // 28: rfs.metapb.Filled
+	(*Repack)(nil),          // 29: rfs.metapb.Repack
+	(*Moved)(nil),           // 30: rfs.metapb.Moved
+	(*Place)(nil),           // 31: rfs.metapb.Place
+	(*ReserveAppend)(nil),   // 32: rfs.metapb.ReserveAppend
+	(*TrimDone)(nil),        // 33: rfs.metapb.TrimDone
+	(*Setxattr)(nil),        // 34: rfs.metapb.Setxattr
+	(*Removexattr)(nil),     // 35: rfs.metapb.Removexattr
+	(*RecallDone)(nil),      // 36: rfs.metapb.RecallDone
+	(*HeldLocks)(nil),       // 37: rfs.metapb.HeldLocks
+	(*Lock)(nil),            // 38: rfs.metapb.Lock
+	(*Settle)(nil),          // 39: rfs.metapb.Settle
+	(*SetLayout)(nil),       // 40: rfs.metapb.SetLayout
+	(*Delegate)(nil),        // 41: rfs.metapb.Delegate
+	(*Batch)(nil),           // 42: rfs.metapb.Batch
+	(*SetQuota)(nil),        // 43: rfs.metapb.SetQuota
+	(*Amount)(nil),          // 44: rfs.metapb.Amount
+	(*Reserve)(nil),         // 45: rfs.metapb.Reserve
+	(*CountStep)(nil),       // 46: rfs.metapb.CountStep
+	(*LockSpec)(nil),        // 47: rfs.metapb.LockSpec
+	(*Tag)(nil),             // 48: rfs.metapb.Tag
+	(*Addr)(nil),            // 49: rfs.metapb.Addr
+	(*RegisterNode)(nil),    // 50: rfs.metapb.RegisterNode
+	(*RegisterTarget)(nil),  // 51: rfs.metapb.RegisterTarget
+	(*TargetState)(nil),     // 52: rfs.metapb.TargetState
+	(*TargetSpace)(nil),     // 53: rfs.metapb.TargetSpace
+	(*Space)(nil),           // 54: rfs.metapb.Space
+	(*SlotSynced)(nil),      // 55: rfs.metapb.SlotSynced
+	(*TargetsSynced)(nil),   // 56: rfs.metapb.TargetsSynced
+	(*SlotEpoch)(nil),       // 57: rfs.metapb.SlotEpoch
+	(*CreatePool)(nil),      // 58: rfs.metapb.CreatePool
+	(*DrainTarget)(nil),     // 59: rfs.metapb.DrainTarget
+	(*RemoveTarget)(nil),    // 60: rfs.metapb.RemoveTarget
+	(*RemoveNode)(nil),      // 61: rfs.metapb.RemoveNode
+	(*MoveSlots)(nil),       // 62: rfs.metapb.MoveSlots
+	(*Move)(nil),            // 63: rfs.metapb.Move
+	(*Maintenance)(nil),     // 64: rfs.metapb.Maintenance
+	(*RebuildWithin)(nil),   // 65: rfs.metapb.RebuildWithin
+	(*RaiseVersion)(nil),    // 66: rfs.metapb.RaiseVersion
+	(*Repair)(nil),          // 67: rfs.metapb.Repair
+	(*Purged)(nil),          // 68: rfs.metapb.Purged
+	(*Cursor)(nil),          // 69: rfs.metapb.Cursor
+	(*TrimSwept)(nil),       // 70: rfs.metapb.TrimSwept
+	(*Recovered)(nil),       // 71: rfs.metapb.Recovered
+	(*Query)(nil),           // 72: rfs.metapb.Query
+	(*Queries)(nil),         // 73: rfs.metapb.Queries
+	(*ListTree)(nil),        // 74: rfs.metapb.ListTree
+	(*ListOwners)(nil),      // 75: rfs.metapb.ListOwners
+	(*Untouched)(nil),       // 76: rfs.metapb.Untouched
+	(*UseRange)(nil),        // 77: rfs.metapb.UseRange
+	(*Range)(nil),           // 78: rfs.metapb.Range
+	(*ListQuotas)(nil),      // 79: rfs.metapb.ListQuotas
+	(*Lookup)(nil),          // 80: rfs.metapb.Lookup
+	(*Claim)(nil),           // 81: rfs.metapb.Claim
+	(*Getattr)(nil),         // 82: rfs.metapb.Getattr
+	(*Readdir)(nil),         // 83: rfs.metapb.Readdir
+	(*Readlink)(nil),        // 84: rfs.metapb.Readlink
+	(*Getxattr)(nil),        // 85: rfs.metapb.Getxattr
+	(*Listxattr)(nil),       // 86: rfs.metapb.Listxattr
+	(*TestLock)(nil),        // 87: rfs.metapb.TestLock
+	(*StatfsQuery)(nil),     // 88: rfs.metapb.StatfsQuery
+	(*GetMap)(nil),          // 89: rfs.metapb.GetMap
+	(*EventDone)(nil),       // 90: rfs.metapb.EventDone
+	(*Openers)(nil),         // 91: rfs.metapb.Openers
+	(*ListSessions)(nil),    // 92: rfs.metapb.ListSessions
+	(*Heartbeat)(nil),       // 93: rfs.metapb.Heartbeat
+	(*TargetReport)(nil),    // 94: rfs.metapb.TargetReport
+	(*ReportTarget)(nil),    // 95: rfs.metapb.ReportTarget
+	(*Response)(nil),        // 96: rfs.metapb.Response
+	(*RangeLease)(nil),      // 97: rfs.metapb.RangeLease
+	(*Quota)(nil),           // 98: rfs.metapb.Quota
+	(*SessionInfo)(nil),     // 99: rfs.metapb.SessionInfo
+	(*Attr)(nil),            // 100: rfs.metapb.Attr
+	(*Layout)(nil),          // 101: rfs.metapb.Layout
+	(*Trim)(nil),            // 102: rfs.metapb.Trim
+	(*OpenResult)(nil),      // 103: rfs.metapb.OpenResult
+	(*DirEntry)(nil),        // 104: rfs.metapb.DirEntry
+	(*Xattrs)(nil),          // 105: rfs.metapb.Xattrs
+	(*Opener)(nil),          // 106: rfs.metapb.Opener
+	(*Statfs)(nil),          // 107: rfs.metapb.Statfs
+	(*MapChunk)(nil),        // 108: rfs.metapb.MapChunk
+	(*HeartbeatReply)(nil),  // 109: rfs.metapb.HeartbeatReply
+	(*EventsRequest)(nil),   // 110: rfs.metapb.EventsRequest
+	(*Event)(nil),           // 111: rfs.metapb.Event
+	(*Recall)(nil),          // 112: rfs.metapb.Recall
+	(*SizeWanted)(nil),      // 113: rfs.metapb.SizeWanted
+	(*RaftBatch)(nil),       // 114: rfs.metapb.RaftBatch
+	(*SnapshotChunk)(nil),   // 115: rfs.metapb.SnapshotChunk
+	(*AdminRequest)(nil),    // 116: rfs.metapb.AdminRequest
+	(*Status)(nil),          // 117: rfs.metapb.Status
+	(*Init)(nil),            // 118: rfs.metapb.Init
+	(*AddMember)(nil),       // 119: rfs.metapb.AddMember
+	(*RemoveMember)(nil),    // 120: rfs.metapb.RemoveMember
+	(*Backup)(nil),          // 121: rfs.metapb.Backup
+	(*Transfer)(nil),        // 122: rfs.metapb.Transfer
+	(*Upgrade)(nil),         // 123: rfs.metapb.Upgrade
+	(*Versions)(nil),        // 124: rfs.metapb.Versions
+	(*Participant)(nil),     // 125: rfs.metapb.Participant
+	(*Member)(nil),          // 126: rfs.metapb.Member
+	(*ReplicaStatus)(nil),   // 127: rfs.metapb.ReplicaStatus
+	(*Borders)(nil),         // 128: rfs.metapb.Borders
+	(*Border)(nil),          // 129: rfs.metapb.Border
+	(*Way)(nil),             // 130: rfs.metapb.Way
+	(*HoldUp)(nil),          // 131: rfs.metapb.HoldUp
+	(*Rebuild)(nil),         // 132: rfs.metapb.Rebuild
+	(*Balance)(nil),         // 133: rfs.metapb.Balance
+	(*Progress)(nil),        // 134: rfs.metapb.Progress
+	(*CreateJob)(nil),       // 135: rfs.metapb.CreateJob
+	(*EndJob)(nil),          // 136: rfs.metapb.EndJob
+	(*ExtendJob)(nil),       // 137: rfs.metapb.ExtendJob
+	(*RemoveFiles)(nil),     // 138: rfs.metapb.RemoveFiles
+	(*RateLimit)(nil),       // 139: rfs.metapb.RateLimit
+	(*SubtreeCommand)(nil),  // 140: rfs.metapb.SubtreeCommand
+	(*AgeRule)(nil),         // 141: rfs.metapb.AgeRule
+	(*Expire)(nil),          // 142: rfs.metapb.Expire
+	(*FreeTrash)(nil),       // 143: rfs.metapb.FreeTrash
+	(*Tick)(nil),            // 144: rfs.metapb.Tick
+	(*Clone)(nil),           // 145: rfs.metapb.Clone
+	(*Unshare)(nil),         // 146: rfs.metapb.Unshare
+	(*EndPause)(nil),        // 147: rfs.metapb.EndPause
+	(*SnapshotsSynced)(nil), // 148: rfs.metapb.SnapshotsSynced
+	(*DropVersions)(nil),    // 149: rfs.metapb.DropVersions
+	(*Publish)(nil),         // 150: rfs.metapb.Publish
+	(*Record)(nil),          // 151: rfs.metapb.Record
+	(*StampHashes)(nil),     // 152: rfs.metapb.StampHashes
+	(*RecordHashes)(nil),    // 153: rfs.metapb.RecordHashes
+	(*SetStock)(nil),        // 154: rfs.metapb.SetStock
+	(*Freed)(nil),           // 155: rfs.metapb.Freed
+	(*Birth)(nil),           // 156: rfs.metapb.Birth
+	(*ListJobs)(nil),        // 157: rfs.metapb.ListJobs
+	(*TopJobs)(nil),         // 158: rfs.metapb.TopJobs
+	(*ListLimits)(nil),      // 159: rfs.metapb.ListLimits
+	(*GetExtents)(nil),      // 160: rfs.metapb.GetExtents
+	(*SubtreeQuery)(nil),    // 161: rfs.metapb.SubtreeQuery
+	(*ListRecords)(nil),     // 162: rfs.metapb.ListRecords
+	(*GetLeaves)(nil),       // 163: rfs.metapb.GetLeaves
+	(*GetStock)(nil),        // 164: rfs.metapb.GetStock
+	(*Job)(nil),             // 165: rfs.metapb.Job
+	(*JobLoad)(nil),         // 166: rfs.metapb.JobLoad
+	(*Period)(nil),          // 167: rfs.metapb.Period
+	(*SlowOp)(nil),          // 168: rfs.metapb.SlowOp
+	(*SubtreeReply)(nil),    // 169: rfs.metapb.SubtreeReply
+	(*Extents)(nil),         // 170: rfs.metapb.Extents
+	(*Stock)(nil),           // 171: rfs.metapb.Stock
+	(*Shared)(nil),          // 172: rfs.metapb.Shared
+	(*OpCount)(nil),         // 173: rfs.metapb.OpCount
+	(*Flow)(nil),            // 174: rfs.metapb.Flow
+	(*ListSlowOps)(nil),     // 175: rfs.metapb.ListSlowOps
 }
 var file_raftmeta_metapb_meta_proto_depIdxs = []int32{
 	2,   // 0: rfs.metapb.Request.command:type_name -> rfs.metapb.Command
-	67,  // 1: rfs.metapb.Request.query:type_name -> rfs.metapb.Query
+	72,  // 1: rfs.metapb.Request.query:type_name -> rfs.metapb.Query
 	1,   // 2: rfs.metapb.Request.wait:type_name -> rfs.metapb.LockWait
 	6,   // 3: rfs.metapb.Command.cleared:type_name -> rfs.metapb.Cleared
 	9,   // 4: rfs.metapb.Command.open_session:type_name -> rfs.metapb.OpenSession
@@ -12585,202 +12985,207 @@ var file_raftmeta_metapb_meta_proto_depIdxs = []int32{
 	18,  // 12: rfs.metapb.Command.open:type_name -> rfs.metapb.Open
 	19,  // 13: rfs.metapb.Command.close:type_name -> rfs.metapb.Close
 	21,  // 14: rfs.metapb.Command.commit:type_name -> rfs.metapb.Commit
-	27,  // 15: rfs.metapb.Command.reserve_append:type_name -> rfs.metapb.ReserveAppend
-	28,  // 16: rfs.metapb.Command.trim_done:type_name -> rfs.metapb.TrimDone
-	29,  // 17: rfs.metapb.Command.setxattr:type_name -> rfs.metapb.Setxattr
-	30,  // 18: rfs.metapb.Command.removexattr:type_name -> rfs.metapb.Removexattr
-	31,  // 19: rfs.metapb.Command.recall_done:type_name -> rfs.metapb.RecallDone
-	33,  // 20: rfs.metapb.Command.lock:type_name -> rfs.metapb.Lock
-	34,  // 21: rfs.metapb.Command.settle:type_name -> rfs.metapb.Settle
-	35,  // 22: rfs.metapb.Command.set_layout:type_name -> rfs.metapb.SetLayout
-	36,  // 23: rfs.metapb.Command.delegate:type_name -> rfs.metapb.Delegate
-	37,  // 24: rfs.metapb.Command.batch:type_name -> rfs.metapb.Batch
-	38,  // 25: rfs.metapb.Command.set_quota:type_name -> rfs.metapb.SetQuota
-	40,  // 26: rfs.metapb.Command.reserve:type_name -> rfs.metapb.Reserve
-	45,  // 27: rfs.metapb.Command.register_node:type_name -> rfs.metapb.RegisterNode
-	46,  // 28: rfs.metapb.Command.register_target:type_name -> rfs.metapb.RegisterTarget
-	47,  // 29: rfs.metapb.Command.target_state:type_name -> rfs.metapb.TargetState
-	48,  // 30: rfs.metapb.Command.target_space:type_name -> rfs.metapb.TargetSpace
-	50,  // 31: rfs.metapb.Command.slot_synced:type_name -> rfs.metapb.SlotSynced
-	53,  // 32: rfs.metapb.Command.create_pool:type_name -> rfs.metapb.CreatePool
-	54,  // 33: rfs.metapb.Command.drain_target:type_name -> rfs.metapb.DrainTarget
-	55,  // 34: rfs.metapb.Command.remove_target:type_name -> rfs.metapb.RemoveTarget
-	56,  // 35: rfs.metapb.Command.remove_node:type_name -> rfs.metapb.RemoveNode
-	61,  // 36: rfs.metapb.Command.raise_version:type_name -> rfs.metapb.RaiseVersion
-	57,  // 37: rfs.metapb.Command.move_slots:type_name -> rfs.metapb.MoveSlots
-	59,  // 38: rfs.metapb.Command.maintenance:type_name -> rfs.metapb.Maintenance
-	51,  // 39: rfs.metapb.Command.targets_synced:type_name -> rfs.metapb.TargetsSynced
-	62,  // 40: rfs.metapb.Command.repair:type_name -> rfs.metapb.Repair
-	60,  // 41: rfs.metapb.Command.rebuild_within:type_name -> rfs.metapb.RebuildWithin
-	63,  // 42: rfs.metapb.Command.purged:type_name -> rfs.metapb.Purged
-	65,  // 43: rfs.metapb.Command.trim_swept:type_name -> rfs.metapb.TrimSwept
-	66,  // 44: rfs.metapb.Command.recovered:type_name -> rfs.metapb.Recovered
+	32,  // 15: rfs.metapb.Command.reserve_append:type_name -> rfs.metapb.ReserveAppend
+	33,  // 16: rfs.metapb.Command.trim_done:type_name -> rfs.metapb.TrimDone
+	34,  // 17: rfs.metapb.Command.setxattr:type_name -> rfs.metapb.Setxattr
+	35,  // 18: rfs.metapb.Command.removexattr:type_name -> rfs.metapb.Removexattr
+	36,  // 19: rfs.metapb.Command.recall_done:type_name -> rfs.metapb.RecallDone
+	38,  // 20: rfs.metapb.Command.lock:type_name -> rfs.metapb.Lock
+	39,  // 21: rfs.metapb.Command.settle:type_name -> rfs.metapb.Settle
+	40,  // 22: rfs.metapb.Command.set_layout:type_name -> rfs.metapb.SetLayout
+	41,  // 23: rfs.metapb.Command.delegate:type_name -> rfs.metapb.Delegate
+	42,  // 24: rfs.metapb.Command.batch:type_name -> rfs.metapb.Batch
+	43,  // 25: rfs.metapb.Command.set_quota:type_name -> rfs.metapb.SetQuota
+	45,  // 26: rfs.metapb.Command.reserve:type_name -> rfs.metapb.Reserve
+	50,  // 27: rfs.metapb.Command.register_node:type_name -> rfs.metapb.RegisterNode
+	51,  // 28: rfs.metapb.Command.register_target:type_name -> rfs.metapb.RegisterTarget
+	52,  // 29: rfs.metapb.Command.target_state:type_name -> rfs.metapb.TargetState
+	53,  // 30: rfs.metapb.Command.target_space:type_name -> rfs.metapb.TargetSpace
+	55,  // 31: rfs.metapb.Command.slot_synced:type_name -> rfs.metapb.SlotSynced
+	58,  // 32: rfs.metapb.Command.create_pool:type_name -> rfs.metapb.CreatePool
+	59,  // 33: rfs.metapb.Command.drain_target:type_name -> rfs.metapb.DrainTarget
+	60,  // 34: rfs.metapb.Command.remove_target:type_name -> rfs.metapb.RemoveTarget
+	61,  // 35: rfs.metapb.Command.remove_node:type_name -> rfs.metapb.RemoveNode
+	66,  // 36: rfs.metapb.Command.raise_version:type_name -> rfs.metapb.RaiseVersion
+	62,  // 37: rfs.metapb.Command.move_slots:type_name -> rfs.metapb.MoveSlots
+	64,  // 38: rfs.metapb.Command.maintenance:type_name -> rfs.metapb.Maintenance
+	56,  // 39: rfs.metapb.Command.targets_synced:type_name -> rfs.metapb.TargetsSynced
+	67,  // 40: rfs.metapb.Command.repair:type_name -> rfs.metapb.Repair
+	65,  // 41: rfs.metapb.Command.rebuild_within:type_name -> rfs.metapb.RebuildWithin
+	68,  // 42: rfs.metapb.Command.purged:type_name -> rfs.metapb.Purged
+	70,  // 43: rfs.metapb.Command.trim_swept:type_name -> rfs.metapb.TrimSwept
+	71,  // 44: rfs.metapb.Command.recovered:type_name -> rfs.metapb.Recovered
 	7,   // 45: rfs.metapb.Command.reset_clock:type_name -> rfs.metapb.ResetClock
-	41,  // 46: rfs.metapb.Command.count_step:type_name -> rfs.metapb.CountStep
-	24,  // 47: rfs.metapb.Command.repack:type_name -> rfs.metapb.Repack
-	130, // 48: rfs.metapb.Command.create_job:type_name -> rfs.metapb.CreateJob
-	131, // 49: rfs.metapb.Command.end_job:type_name -> rfs.metapb.EndJob
-	132, // 50: rfs.metapb.Command.extend_job:type_name -> rfs.metapb.ExtendJob
-	133, // 51: rfs.metapb.Command.remove_files:type_name -> rfs.metapb.RemoveFiles
-	134, // 52: rfs.metapb.Command.set_limit:type_name -> rfs.metapb.RateLimit
-	135, // 53: rfs.metapb.Command.subtree:type_name -> rfs.metapb.SubtreeCommand
-	136, // 54: rfs.metapb.Command.age_rule:type_name -> rfs.metapb.AgeRule
-	137, // 55: rfs.metapb.Command.expire:type_name -> rfs.metapb.Expire
-	138, // 56: rfs.metapb.Command.free_trash:type_name -> rfs.metapb.FreeTrash
-	139, // 57: rfs.metapb.Command.tick:type_name -> rfs.metapb.Tick
+	46,  // 46: rfs.metapb.Command.count_step:type_name -> rfs.metapb.CountStep
+	29,  // 47: rfs.metapb.Command.repack:type_name -> rfs.metapb.Repack
+	135, // 48: rfs.metapb.Command.create_job:type_name -> rfs.metapb.CreateJob
+	136, // 49: rfs.metapb.Command.end_job:type_name -> rfs.metapb.EndJob
+	137, // 50: rfs.metapb.Command.extend_job:type_name -> rfs.metapb.ExtendJob
+	138, // 51: rfs.metapb.Command.remove_files:type_name -> rfs.metapb.RemoveFiles
+	139, // 52: rfs.metapb.Command.set_limit:type_name -> rfs.metapb.RateLimit
+	140, // 53: rfs.metapb.Command.subtree:type_name -> rfs.metapb.SubtreeCommand
+	141, // 54: rfs.metapb.Command.age_rule:type_name -> rfs.metapb.AgeRule
+	142, // 55: rfs.metapb.Command.expire:type_name -> rfs.metapb.Expire
+	143, // 56: rfs.metapb.Command.free_trash:type_name -> rfs.metapb.FreeTrash
+	144, // 57: rfs.metapb.Command.tick:type_name -> rfs.metapb.Tick
 	8,   // 58: rfs.metapb.Command.note_names:type_name -> rfs.metapb.NoteNames
-	140, // 59: rfs.metapb.Command.clone:type_name -> rfs.metapb.Clone
-	141, // 60: rfs.metapb.Command.unshare:type_name -> rfs.metapb.Unshare
-	142, // 61: rfs.metapb.Command.end_pause:type_name -> rfs.metapb.EndPause
-	143, // 62: rfs.metapb.Command.snapshots_synced:type_name -> rfs.metapb.SnapshotsSynced
-	144, // 63: rfs.metapb.Command.drop_versions:type_name -> rfs.metapb.DropVersions
-	145, // 64: rfs.metapb.Command.publish:type_name -> rfs.metapb.Publish
-	146, // 65: rfs.metapb.Command.record:type_name -> rfs.metapb.Record
-	147, // 66: rfs.metapb.Command.stamp_hashes:type_name -> rfs.metapb.StampHashes
-	148, // 67: rfs.metapb.Command.record_hashes:type_name -> rfs.metapb.RecordHashes
-	149, // 68: rfs.metapb.Command.set_stock:type_name -> rfs.metapb.SetStock
-	150, // 69: rfs.metapb.Command.freed:type_name -> rfs.metapb.Freed
-	3,   // 70: rfs.metapb.Command.group:type_name -> rfs.metapb.GroupCommand
-	12,  // 71: rfs.metapb.Create.made:type_name -> rfs.metapb.Made
-	21,  // 72: rfs.metapb.Create.commit:type_name -> rfs.metapb.Commit
-	2,   // 73: rfs.metapb.Create.then:type_name -> rfs.metapb.Command
-	12,  // 74: rfs.metapb.Mknod.made:type_name -> rfs.metapb.Made
-	151, // 75: rfs.metapb.Mknod.birth:type_name -> rfs.metapb.Birth
-	13,  // 76: rfs.metapb.Rename.whiteout:type_name -> rfs.metapb.Mknod
-	43,  // 77: rfs.metapb.Setattr.tag:type_name -> rfs.metapb.Tag
-	21,  // 78: rfs.metapb.Setattr.commit:type_name -> rfs.metapb.Commit
-	20,  // 79: rfs.metapb.Close.files:type_name -> rfs.metapb.CloseOne
-	21,  // 80: rfs.metapb.CloseOne.commit:type_name -> rfs.metapb.Commit
-	26,  // 81: rfs.metapb.Commit.place:type_name -> rfs.metapb.Place
-	22,  // 82: rfs.metapb.Commit.run:type_name -> rfs.metapb.Run
-	25,  // 83: rfs.metapb.Repack.files:type_name -> rfs.metapb.Moved
-	43,  // 84: rfs.metapb.TrimDone.tag:type_name -> rfs.metapb.Tag
-	32,  // 85: rfs.metapb.RecallDone.home:type_name -> rfs.metapb.HeldLocks
-	42,  // 86: rfs.metapb.HeldLocks.held:type_name -> rfs.metapb.LockSpec
-	42,  // 87: rfs.metapb.Lock.spec:type_name -> rfs.metapb.LockSpec
-	2,   // 88: rfs.metapb.Batch.commands:type_name -> rfs.metapb.Command
-	39,  // 89: rfs.metapb.SetQuota.limit:type_name -> rfs.metapb.Amount
-	39,  // 90: rfs.metapb.Reserve.need:type_name -> rfs.metapb.Amount
-	44,  // 91: rfs.metapb.RegisterNode.addr:type_name -> rfs.metapb.Addr
-	49,  // 92: rfs.metapb.TargetSpace.spaces:type_name -> rfs.metapb.Space
-	52,  // 93: rfs.metapb.SlotSynced.slots:type_name -> rfs.metapb.SlotEpoch
-	50,  // 94: rfs.metapb.TargetsSynced.reports:type_name -> rfs.metapb.SlotSynced
-	58,  // 95: rfs.metapb.MoveSlots.moves:type_name -> rfs.metapb.Move
-	96,  // 96: rfs.metapb.Repair.layout:type_name -> rfs.metapb.Layout
-	64,  // 97: rfs.metapb.Purged.cursors:type_name -> rfs.metapb.Cursor
-	43,  // 98: rfs.metapb.TrimSwept.tag:type_name -> rfs.metapb.Tag
-	75,  // 99: rfs.metapb.Query.lookup:type_name -> rfs.metapb.Lookup
-	77,  // 100: rfs.metapb.Query.getattr:type_name -> rfs.metapb.Getattr
-	78,  // 101: rfs.metapb.Query.readdir:type_name -> rfs.metapb.Readdir
-	79,  // 102: rfs.metapb.Query.readlink:type_name -> rfs.metapb.Readlink
-	80,  // 103: rfs.metapb.Query.getxattr:type_name -> rfs.metapb.Getxattr
-	81,  // 104: rfs.metapb.Query.listxattr:type_name -> rfs.metapb.Listxattr
-	82,  // 105: rfs.metapb.Query.test_lock:type_name -> rfs.metapb.TestLock
-	83,  // 106: rfs.metapb.Query.statfs:type_name -> rfs.metapb.StatfsQuery
-	84,  // 107: rfs.metapb.Query.get_map:type_name -> rfs.metapb.GetMap
-	85,  // 108: rfs.metapb.Query.event_done:type_name -> rfs.metapb.EventDone
-	88,  // 109: rfs.metapb.Query.heartbeat:type_name -> rfs.metapb.Heartbeat
-	90,  // 110: rfs.metapb.Query.report_target:type_name -> rfs.metapb.ReportTarget
-	86,  // 111: rfs.metapb.Query.openers:type_name -> rfs.metapb.Openers
-	87,  // 112: rfs.metapb.Query.list_sessions:type_name -> rfs.metapb.ListSessions
-	74,  // 113: rfs.metapb.Query.list_quotas:type_name -> rfs.metapb.ListQuotas
-	152, // 114: rfs.metapb.Query.list_jobs:type_name -> rfs.metapb.ListJobs
-	153, // 115: rfs.metapb.Query.top_jobs:type_name -> rfs.metapb.TopJobs
-	154, // 116: rfs.metapb.Query.list_limits:type_name -> rfs.metapb.ListLimits
-	72,  // 117: rfs.metapb.Query.use_range:type_name -> rfs.metapb.UseRange
-	71,  // 118: rfs.metapb.Query.untouched:type_name -> rfs.metapb.Untouched
-	70,  // 119: rfs.metapb.Query.list_owners:type_name -> rfs.metapb.ListOwners
-	68,  // 120: rfs.metapb.Query.queries:type_name -> rfs.metapb.Queries
-	69,  // 121: rfs.metapb.Query.list_tree:type_name -> rfs.metapb.ListTree
-	155, // 122: rfs.metapb.Query.get_extents:type_name -> rfs.metapb.GetExtents
-	156, // 123: rfs.metapb.Query.subtree:type_name -> rfs.metapb.SubtreeQuery
-	157, // 124: rfs.metapb.Query.list_records:type_name -> rfs.metapb.ListRecords
-	158, // 125: rfs.metapb.Query.get_leaves:type_name -> rfs.metapb.GetLeaves
-	159, // 126: rfs.metapb.Query.get_stock:type_name -> rfs.metapb.GetStock
-	4,   // 127: rfs.metapb.Query.group:type_name -> rfs.metapb.GroupQuery
-	5,   // 128: rfs.metapb.Query.get_groups:type_name -> rfs.metapb.GetGroups
-	67,  // 129: rfs.metapb.Queries.all:type_name -> rfs.metapb.Query
-	73,  // 130: rfs.metapb.UseRange.range:type_name -> rfs.metapb.Range
-	73,  // 131: rfs.metapb.UseRange.more:type_name -> rfs.metapb.Range
-	76,  // 132: rfs.metapb.Lookup.returned:type_name -> rfs.metapb.Claim
-	42,  // 133: rfs.metapb.TestLock.spec:type_name -> rfs.metapb.LockSpec
-	89,  // 134: rfs.metapb.Heartbeat.targets:type_name -> rfs.metapb.TargetReport
-	134, // 135: rfs.metapb.Response.limits:type_name -> rfs.metapb.RateLimit
-	95,  // 136: rfs.metapb.Response.attr:type_name -> rfs.metapb.Attr
-	98,  // 137: rfs.metapb.Response.open:type_name -> rfs.metapb.OpenResult
-	99,  // 138: rfs.metapb.Response.entries:type_name -> rfs.metapb.DirEntry
-	42,  // 139: rfs.metapb.Response.lock:type_name -> rfs.metapb.LockSpec
-	102, // 140: rfs.metapb.Response.statfs:type_name -> rfs.metapb.Statfs
-	103, // 141: rfs.metapb.Response.map:type_name -> rfs.metapb.MapChunk
-	104, // 142: rfs.metapb.Response.heartbeat:type_name -> rfs.metapb.HeartbeatReply
-	44,  // 143: rfs.metapb.Response.leader_addr:type_name -> rfs.metapb.Addr
-	101, // 144: rfs.metapb.Response.openers:type_name -> rfs.metapb.Opener
-	106, // 145: rfs.metapb.Response.events:type_name -> rfs.metapb.Event
-	122, // 146: rfs.metapb.Response.replica:type_name -> rfs.metapb.ReplicaStatus
-	95,  // 147: rfs.metapb.Response.committed:type_name -> rfs.metapb.Attr
-	91,  // 148: rfs.metapb.Response.batch:type_name -> rfs.metapb.Response
-	119, // 149: rfs.metapb.Response.versions:type_name -> rfs.metapb.Versions
-	94,  // 150: rfs.metapb.Response.sessions:type_name -> rfs.metapb.SessionInfo
-	93,  // 151: rfs.metapb.Response.quotas:type_name -> rfs.metapb.Quota
-	39,  // 152: rfs.metapb.Response.reserved:type_name -> rfs.metapb.Amount
-	160, // 153: rfs.metapb.Response.jobs:type_name -> rfs.metapb.Job
-	161, // 154: rfs.metapb.Response.loads:type_name -> rfs.metapb.JobLoad
-	162, // 155: rfs.metapb.Response.history:type_name -> rfs.metapb.Period
-	163, // 156: rfs.metapb.Response.slow_ops:type_name -> rfs.metapb.SlowOp
-	32,  // 157: rfs.metapb.Response.home:type_name -> rfs.metapb.HeldLocks
-	92,  // 158: rfs.metapb.Response.ranges:type_name -> rfs.metapb.RangeLease
-	164, // 159: rfs.metapb.Response.subtree:type_name -> rfs.metapb.SubtreeReply
-	165, // 160: rfs.metapb.Response.extents:type_name -> rfs.metapb.Extents
-	146, // 161: rfs.metapb.Response.records:type_name -> rfs.metapb.Record
-	100, // 162: rfs.metapb.Response.xattrs:type_name -> rfs.metapb.Xattrs
-	166, // 163: rfs.metapb.Response.stock:type_name -> rfs.metapb.Stock
-	73,  // 164: rfs.metapb.RangeLease.held:type_name -> rfs.metapb.Range
-	39,  // 165: rfs.metapb.Quota.limit:type_name -> rfs.metapb.Amount
-	39,  // 166: rfs.metapb.Quota.used:type_name -> rfs.metapb.Amount
-	96,  // 167: rfs.metapb.Attr.layout:type_name -> rfs.metapb.Layout
-	97,  // 168: rfs.metapb.Attr.trims:type_name -> rfs.metapb.Trim
-	26,  // 169: rfs.metapb.Attr.place:type_name -> rfs.metapb.Place
-	23,  // 170: rfs.metapb.Attr.filled:type_name -> rfs.metapb.Filled
-	167, // 171: rfs.metapb.Attr.shared:type_name -> rfs.metapb.Shared
-	43,  // 172: rfs.metapb.Trim.tag:type_name -> rfs.metapb.Tag
-	95,  // 173: rfs.metapb.DirEntry.attr:type_name -> rfs.metapb.Attr
-	100, // 174: rfs.metapb.DirEntry.xattrs:type_name -> rfs.metapb.Xattrs
-	168, // 175: rfs.metapb.EventsRequest.counts:type_name -> rfs.metapb.OpCount
-	163, // 176: rfs.metapb.EventsRequest.slow_ops:type_name -> rfs.metapb.SlowOp
-	169, // 177: rfs.metapb.EventsRequest.flows:type_name -> rfs.metapb.Flow
-	107, // 178: rfs.metapb.Event.recall:type_name -> rfs.metapb.Recall
-	108, // 179: rfs.metapb.Event.size_wanted:type_name -> rfs.metapb.SizeWanted
-	44,  // 180: rfs.metapb.RaftBatch.from_addr:type_name -> rfs.metapb.Addr
-	44,  // 181: rfs.metapb.SnapshotChunk.from_addr:type_name -> rfs.metapb.Addr
-	112, // 182: rfs.metapb.AdminRequest.status:type_name -> rfs.metapb.Status
-	113, // 183: rfs.metapb.AdminRequest.init:type_name -> rfs.metapb.Init
-	114, // 184: rfs.metapb.AdminRequest.add_member:type_name -> rfs.metapb.AddMember
-	115, // 185: rfs.metapb.AdminRequest.remove_member:type_name -> rfs.metapb.RemoveMember
-	117, // 186: rfs.metapb.AdminRequest.transfer:type_name -> rfs.metapb.Transfer
-	116, // 187: rfs.metapb.AdminRequest.backup:type_name -> rfs.metapb.Backup
-	118, // 188: rfs.metapb.AdminRequest.upgrade:type_name -> rfs.metapb.Upgrade
-	170, // 189: rfs.metapb.AdminRequest.list_slow_ops:type_name -> rfs.metapb.ListSlowOps
-	121, // 190: rfs.metapb.Init.members:type_name -> rfs.metapb.Member
-	44,  // 191: rfs.metapb.AddMember.addr:type_name -> rfs.metapb.Addr
-	120, // 192: rfs.metapb.Versions.behind:type_name -> rfs.metapb.Participant
-	44,  // 193: rfs.metapb.Member.addr:type_name -> rfs.metapb.Addr
-	121, // 194: rfs.metapb.ReplicaStatus.members:type_name -> rfs.metapb.Member
-	129, // 195: rfs.metapb.ReplicaStatus.progress:type_name -> rfs.metapb.Progress
-	89,  // 196: rfs.metapb.ReplicaStatus.failed:type_name -> rfs.metapb.TargetReport
-	127, // 197: rfs.metapb.ReplicaStatus.rebuild:type_name -> rfs.metapb.Rebuild
-	128, // 198: rfs.metapb.ReplicaStatus.balance:type_name -> rfs.metapb.Balance
-	126, // 199: rfs.metapb.ReplicaStatus.hold_ups:type_name -> rfs.metapb.HoldUp
-	160, // 200: rfs.metapb.ReplicaStatus.ending_jobs:type_name -> rfs.metapb.Job
-	93,  // 201: rfs.metapb.ReplicaStatus.full_quotas:type_name -> rfs.metapb.Quota
-	125, // 202: rfs.metapb.ReplicaStatus.ways:type_name -> rfs.metapb.Way
-	44,  // 203: rfs.metapb.ReplicaStatus.addr:type_name -> rfs.metapb.Addr
-	123, // 204: rfs.metapb.ReplicaStatus.borders:type_name -> rfs.metapb.Borders
-	124, // 205: rfs.metapb.Borders.named:type_name -> rfs.metapb.Border
-	206, // [206:206] is the sub-list for method output_type
-	206, // [206:206] is the sub-list for method input_type
-	206, // [206:206] is the sub-list for extension type_name
-	206, // [206:206] is the sub-list for extension extendee
-	0,   // [0:206] is the sub-list for field type_name
+	145, // 59: rfs.metapb.Command.clone:type_name -> rfs.metapb.Clone
+	146, // 60: rfs.metapb.Command.unshare:type_name -> rfs.metapb.Unshare
+	147, // 61: rfs.metapb.Command.end_pause:type_name -> rfs.metapb.EndPause
+	148, // 62: rfs.metapb.Command.snapshots_synced:type_name -> rfs.metapb.SnapshotsSynced
+	149, // 63: rfs.metapb.Command.drop_versions:type_name -> rfs.metapb.DropVersions
+	150, // 64: rfs.metapb.Command.publish:type_name -> rfs.metapb.Publish
+	151, // 65: rfs.metapb.Command.record:type_name -> rfs.metapb.Record
+	152, // 66: rfs.metapb.Command.stamp_hashes:type_name -> rfs.metapb.StampHashes
+	153, // 67: rfs.metapb.Command.record_hashes:type_name -> rfs.metapb.RecordHashes
+	154, // 68: rfs.metapb.Command.set_stock:type_name -> rfs.metapb.SetStock
+	155, // 69: rfs.metapb.Command.freed:type_name -> rfs.metapb.Freed
+	23,  // 70: rfs.metapb.Command.note_loss:type_name -> rfs.metapb.NoteLoss
+	25,  // 71: rfs.metapb.Command.flushed:type_name -> rfs.metapb.Flushed
+	3,   // 72: rfs.metapb.Command.group:type_name -> rfs.metapb.GroupCommand
+	12,  // 73: rfs.metapb.Create.made:type_name -> rfs.metapb.Made
+	21,  // 74: rfs.metapb.Create.commit:type_name -> rfs.metapb.Commit
+	2,   // 75: rfs.metapb.Create.then:type_name -> rfs.metapb.Command
+	12,  // 76: rfs.metapb.Mknod.made:type_name -> rfs.metapb.Made
+	156, // 77: rfs.metapb.Mknod.birth:type_name -> rfs.metapb.Birth
+	13,  // 78: rfs.metapb.Rename.whiteout:type_name -> rfs.metapb.Mknod
+	48,  // 79: rfs.metapb.Setattr.tag:type_name -> rfs.metapb.Tag
+	21,  // 80: rfs.metapb.Setattr.commit:type_name -> rfs.metapb.Commit
+	20,  // 81: rfs.metapb.Close.files:type_name -> rfs.metapb.CloseOne
+	21,  // 82: rfs.metapb.CloseOne.commit:type_name -> rfs.metapb.Commit
+	31,  // 83: rfs.metapb.Commit.place:type_name -> rfs.metapb.Place
+	27,  // 84: rfs.metapb.Commit.run:type_name -> rfs.metapb.Run
+	26,  // 85: rfs.metapb.Flushed.probed:type_name -> rfs.metapb.Probed
+	30,  // 86: rfs.metapb.Repack.files:type_name -> rfs.metapb.Moved
+	48,  // 87: rfs.metapb.TrimDone.tag:type_name -> rfs.metapb.Tag
+	37,  // 88: rfs.metapb.RecallDone.home:type_name -> rfs.metapb.HeldLocks
+	47,  // 89: rfs.metapb.HeldLocks.held:type_name -> rfs.metapb.LockSpec
+	47,  // 90: rfs.metapb.Lock.spec:type_name -> rfs.metapb.LockSpec
+	2,   // 91: rfs.metapb.Batch.commands:type_name -> rfs.metapb.Command
+	44,  // 92: rfs.metapb.SetQuota.limit:type_name -> rfs.metapb.Amount
+	44,  // 93: rfs.metapb.Reserve.need:type_name -> rfs.metapb.Amount
+	49,  // 94: rfs.metapb.RegisterNode.addr:type_name -> rfs.metapb.Addr
+	54,  // 95: rfs.metapb.TargetSpace.spaces:type_name -> rfs.metapb.Space
+	57,  // 96: rfs.metapb.SlotSynced.slots:type_name -> rfs.metapb.SlotEpoch
+	55,  // 97: rfs.metapb.TargetsSynced.reports:type_name -> rfs.metapb.SlotSynced
+	63,  // 98: rfs.metapb.MoveSlots.moves:type_name -> rfs.metapb.Move
+	101, // 99: rfs.metapb.Repair.layout:type_name -> rfs.metapb.Layout
+	69,  // 100: rfs.metapb.Purged.cursors:type_name -> rfs.metapb.Cursor
+	48,  // 101: rfs.metapb.TrimSwept.tag:type_name -> rfs.metapb.Tag
+	80,  // 102: rfs.metapb.Query.lookup:type_name -> rfs.metapb.Lookup
+	82,  // 103: rfs.metapb.Query.getattr:type_name -> rfs.metapb.Getattr
+	83,  // 104: rfs.metapb.Query.readdir:type_name -> rfs.metapb.Readdir
+	84,  // 105: rfs.metapb.Query.readlink:type_name -> rfs.metapb.Readlink
+	85,  // 106: rfs.metapb.Query.getxattr:type_name -> rfs.metapb.Getxattr
+	86,  // 107: rfs.metapb.Query.listxattr:type_name -> rfs.metapb.Listxattr
+	87,  // 108: rfs.metapb.Query.test_lock:type_name -> rfs.metapb.TestLock
+	88,  // 109: rfs.metapb.Query.statfs:type_name -> rfs.metapb.StatfsQuery
+	89,  // 110: rfs.metapb.Query.get_map:type_name -> rfs.metapb.GetMap
+	90,  // 111: rfs.metapb.Query.event_done:type_name -> rfs.metapb.EventDone
+	93,  // 112: rfs.metapb.Query.heartbeat:type_name -> rfs.metapb.Heartbeat
+	95,  // 113: rfs.metapb.Query.report_target:type_name -> rfs.metapb.ReportTarget
+	91,  // 114: rfs.metapb.Query.openers:type_name -> rfs.metapb.Openers
+	92,  // 115: rfs.metapb.Query.list_sessions:type_name -> rfs.metapb.ListSessions
+	79,  // 116: rfs.metapb.Query.list_quotas:type_name -> rfs.metapb.ListQuotas
+	157, // 117: rfs.metapb.Query.list_jobs:type_name -> rfs.metapb.ListJobs
+	158, // 118: rfs.metapb.Query.top_jobs:type_name -> rfs.metapb.TopJobs
+	159, // 119: rfs.metapb.Query.list_limits:type_name -> rfs.metapb.ListLimits
+	77,  // 120: rfs.metapb.Query.use_range:type_name -> rfs.metapb.UseRange
+	76,  // 121: rfs.metapb.Query.untouched:type_name -> rfs.metapb.Untouched
+	75,  // 122: rfs.metapb.Query.list_owners:type_name -> rfs.metapb.ListOwners
+	73,  // 123: rfs.metapb.Query.queries:type_name -> rfs.metapb.Queries
+	74,  // 124: rfs.metapb.Query.list_tree:type_name -> rfs.metapb.ListTree
+	160, // 125: rfs.metapb.Query.get_extents:type_name -> rfs.metapb.GetExtents
+	161, // 126: rfs.metapb.Query.subtree:type_name -> rfs.metapb.SubtreeQuery
+	162, // 127: rfs.metapb.Query.list_records:type_name -> rfs.metapb.ListRecords
+	163, // 128: rfs.metapb.Query.get_leaves:type_name -> rfs.metapb.GetLeaves
+	164, // 129: rfs.metapb.Query.get_stock:type_name -> rfs.metapb.GetStock
+	4,   // 130: rfs.metapb.Query.group:type_name -> rfs.metapb.GroupQuery
+	5,   // 131: rfs.metapb.Query.get_groups:type_name -> rfs.metapb.GetGroups
+	22,  // 132: rfs.metapb.Query.get_loss:type_name -> rfs.metapb.GetLoss
+	72,  // 133: rfs.metapb.Queries.all:type_name -> rfs.metapb.Query
+	78,  // 134: rfs.metapb.UseRange.range:type_name -> rfs.metapb.Range
+	78,  // 135: rfs.metapb.UseRange.more:type_name -> rfs.metapb.Range
+	81,  // 136: rfs.metapb.Lookup.returned:type_name -> rfs.metapb.Claim
+	47,  // 137: rfs.metapb.TestLock.spec:type_name -> rfs.metapb.LockSpec
+	94,  // 138: rfs.metapb.Heartbeat.targets:type_name -> rfs.metapb.TargetReport
+	139, // 139: rfs.metapb.Response.limits:type_name -> rfs.metapb.RateLimit
+	100, // 140: rfs.metapb.Response.attr:type_name -> rfs.metapb.Attr
+	103, // 141: rfs.metapb.Response.open:type_name -> rfs.metapb.OpenResult
+	104, // 142: rfs.metapb.Response.entries:type_name -> rfs.metapb.DirEntry
+	47,  // 143: rfs.metapb.Response.lock:type_name -> rfs.metapb.LockSpec
+	107, // 144: rfs.metapb.Response.statfs:type_name -> rfs.metapb.Statfs
+	108, // 145: rfs.metapb.Response.map:type_name -> rfs.metapb.MapChunk
+	109, // 146: rfs.metapb.Response.heartbeat:type_name -> rfs.metapb.HeartbeatReply
+	49,  // 147: rfs.metapb.Response.leader_addr:type_name -> rfs.metapb.Addr
+	106, // 148: rfs.metapb.Response.openers:type_name -> rfs.metapb.Opener
+	111, // 149: rfs.metapb.Response.events:type_name -> rfs.metapb.Event
+	127, // 150: rfs.metapb.Response.replica:type_name -> rfs.metapb.ReplicaStatus
+	100, // 151: rfs.metapb.Response.committed:type_name -> rfs.metapb.Attr
+	96,  // 152: rfs.metapb.Response.batch:type_name -> rfs.metapb.Response
+	124, // 153: rfs.metapb.Response.versions:type_name -> rfs.metapb.Versions
+	99,  // 154: rfs.metapb.Response.sessions:type_name -> rfs.metapb.SessionInfo
+	98,  // 155: rfs.metapb.Response.quotas:type_name -> rfs.metapb.Quota
+	44,  // 156: rfs.metapb.Response.reserved:type_name -> rfs.metapb.Amount
+	165, // 157: rfs.metapb.Response.jobs:type_name -> rfs.metapb.Job
+	166, // 158: rfs.metapb.Response.loads:type_name -> rfs.metapb.JobLoad
+	167, // 159: rfs.metapb.Response.history:type_name -> rfs.metapb.Period
+	168, // 160: rfs.metapb.Response.slow_ops:type_name -> rfs.metapb.SlowOp
+	37,  // 161: rfs.metapb.Response.home:type_name -> rfs.metapb.HeldLocks
+	97,  // 162: rfs.metapb.Response.ranges:type_name -> rfs.metapb.RangeLease
+	169, // 163: rfs.metapb.Response.subtree:type_name -> rfs.metapb.SubtreeReply
+	170, // 164: rfs.metapb.Response.extents:type_name -> rfs.metapb.Extents
+	151, // 165: rfs.metapb.Response.records:type_name -> rfs.metapb.Record
+	105, // 166: rfs.metapb.Response.xattrs:type_name -> rfs.metapb.Xattrs
+	171, // 167: rfs.metapb.Response.stock:type_name -> rfs.metapb.Stock
+	24,  // 168: rfs.metapb.Response.loss:type_name -> rfs.metapb.Loss
+	78,  // 169: rfs.metapb.RangeLease.held:type_name -> rfs.metapb.Range
+	44,  // 170: rfs.metapb.Quota.limit:type_name -> rfs.metapb.Amount
+	44,  // 171: rfs.metapb.Quota.used:type_name -> rfs.metapb.Amount
+	101, // 172: rfs.metapb.Attr.layout:type_name -> rfs.metapb.Layout
+	102, // 173: rfs.metapb.Attr.trims:type_name -> rfs.metapb.Trim
+	31,  // 174: rfs.metapb.Attr.place:type_name -> rfs.metapb.Place
+	28,  // 175: rfs.metapb.Attr.filled:type_name -> rfs.metapb.Filled
+	172, // 176: rfs.metapb.Attr.shared:type_name -> rfs.metapb.Shared
+	48,  // 177: rfs.metapb.Trim.tag:type_name -> rfs.metapb.Tag
+	100, // 178: rfs.metapb.DirEntry.attr:type_name -> rfs.metapb.Attr
+	105, // 179: rfs.metapb.DirEntry.xattrs:type_name -> rfs.metapb.Xattrs
+	173, // 180: rfs.metapb.EventsRequest.counts:type_name -> rfs.metapb.OpCount
+	168, // 181: rfs.metapb.EventsRequest.slow_ops:type_name -> rfs.metapb.SlowOp
+	174, // 182: rfs.metapb.EventsRequest.flows:type_name -> rfs.metapb.Flow
+	112, // 183: rfs.metapb.Event.recall:type_name -> rfs.metapb.Recall
+	113, // 184: rfs.metapb.Event.size_wanted:type_name -> rfs.metapb.SizeWanted
+	49,  // 185: rfs.metapb.RaftBatch.from_addr:type_name -> rfs.metapb.Addr
+	49,  // 186: rfs.metapb.SnapshotChunk.from_addr:type_name -> rfs.metapb.Addr
+	117, // 187: rfs.metapb.AdminRequest.status:type_name -> rfs.metapb.Status
+	118, // 188: rfs.metapb.AdminRequest.init:type_name -> rfs.metapb.Init
+	119, // 189: rfs.metapb.AdminRequest.add_member:type_name -> rfs.metapb.AddMember
+	120, // 190: rfs.metapb.AdminRequest.remove_member:type_name -> rfs.metapb.RemoveMember
+	122, // 191: rfs.metapb.AdminRequest.transfer:type_name -> rfs.metapb.Transfer
+	121, // 192: rfs.metapb.AdminRequest.backup:type_name -> rfs.metapb.Backup
+	123, // 193: rfs.metapb.AdminRequest.upgrade:type_name -> rfs.metapb.Upgrade
+	175, // 194: rfs.metapb.AdminRequest.list_slow_ops:type_name -> rfs.metapb.ListSlowOps
+	126, // 195: rfs.metapb.Init.members:type_name -> rfs.metapb.Member
+	49,  // 196: rfs.metapb.AddMember.addr:type_name -> rfs.metapb.Addr
+	125, // 197: rfs.metapb.Versions.behind:type_name -> rfs.metapb.Participant
+	49,  // 198: rfs.metapb.Member.addr:type_name -> rfs.metapb.Addr
+	126, // 199: rfs.metapb.ReplicaStatus.members:type_name -> rfs.metapb.Member
+	134, // 200: rfs.metapb.ReplicaStatus.progress:type_name -> rfs.metapb.Progress
+	94,  // 201: rfs.metapb.ReplicaStatus.failed:type_name -> rfs.metapb.TargetReport
+	132, // 202: rfs.metapb.ReplicaStatus.rebuild:type_name -> rfs.metapb.Rebuild
+	133, // 203: rfs.metapb.ReplicaStatus.balance:type_name -> rfs.metapb.Balance
+	131, // 204: rfs.metapb.ReplicaStatus.hold_ups:type_name -> rfs.metapb.HoldUp
+	165, // 205: rfs.metapb.ReplicaStatus.ending_jobs:type_name -> rfs.metapb.Job
+	98,  // 206: rfs.metapb.ReplicaStatus.full_quotas:type_name -> rfs.metapb.Quota
+	130, // 207: rfs.metapb.ReplicaStatus.ways:type_name -> rfs.metapb.Way
+	49,  // 208: rfs.metapb.ReplicaStatus.addr:type_name -> rfs.metapb.Addr
+	128, // 209: rfs.metapb.ReplicaStatus.borders:type_name -> rfs.metapb.Borders
+	129, // 210: rfs.metapb.Borders.named:type_name -> rfs.metapb.Border
+	211, // [211:211] is the sub-list for method output_type
+	211, // [211:211] is the sub-list for method input_type
+	211, // [211:211] is the sub-list for extension type_name
+	211, // [211:211] is the sub-list for extension extendee
+	0,   // [0:211] is the sub-list for field type_name
 }
 
 func init() { file_raftmeta_metapb_meta_proto_init() }
@@ -12867,12 +13272,14 @@ func file_raftmeta_metapb_meta_proto_init() {
 		(*Command_RecordHashes)(nil),
 		(*Command_SetStock)(nil),
 		(*Command_Freed)(nil),
+		(*Command_NoteLoss)(nil),
+		(*Command_Flushed)(nil),
 		(*Command_Group)(nil),
 	}
 	file_raftmeta_metapb_meta_proto_msgTypes[11].OneofWrappers = []any{}
 	file_raftmeta_metapb_meta_proto_msgTypes[17].OneofWrappers = []any{}
 	file_raftmeta_metapb_meta_proto_msgTypes[21].OneofWrappers = []any{}
-	file_raftmeta_metapb_meta_proto_msgTypes[67].OneofWrappers = []any{
+	file_raftmeta_metapb_meta_proto_msgTypes[72].OneofWrappers = []any{
 		(*Query_Lookup)(nil),
 		(*Query_Getattr)(nil),
 		(*Query_Readdir)(nil),
@@ -12903,13 +13310,14 @@ func file_raftmeta_metapb_meta_proto_init() {
 		(*Query_GetStock)(nil),
 		(*Query_Group)(nil),
 		(*Query_GetGroups)(nil),
+		(*Query_GetLoss)(nil),
 	}
-	file_raftmeta_metapb_meta_proto_msgTypes[102].OneofWrappers = []any{}
-	file_raftmeta_metapb_meta_proto_msgTypes[106].OneofWrappers = []any{
+	file_raftmeta_metapb_meta_proto_msgTypes[107].OneofWrappers = []any{}
+	file_raftmeta_metapb_meta_proto_msgTypes[111].OneofWrappers = []any{
 		(*Event_Recall)(nil),
 		(*Event_SizeWanted)(nil),
 	}
-	file_raftmeta_metapb_meta_proto_msgTypes[111].OneofWrappers = []any{
+	file_raftmeta_metapb_meta_proto_msgTypes[116].OneofWrappers = []any{
 		(*AdminRequest_Status)(nil),
 		(*AdminRequest_Init)(nil),
 		(*AdminRequest_AddMember)(nil),
@@ -12925,7 +13333,7 @@ func file_raftmeta_metapb_meta_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftmeta_metapb_meta_proto_rawDesc), len(file_raftmeta_metapb_meta_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   130,
+			NumMessages:   135,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

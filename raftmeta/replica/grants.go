@@ -161,6 +161,10 @@ func (l *lead) withNames(ctx context.Context, id rfs.SessionID, f func() *metapb
 		if rep.GetDelegated() == 0 {
 			return rep
 		}
+		if rep.GetPaused() != 0 { // no session is in the way: the name may be about to fall back (state/fallbacks.go)
+			pause.For(ctx, verdictTime)
+			return l.pending()
+		}
 		object, holder := rfs.InodeID(rep.GetDelegated()), rfs.SessionID(rep.GetHolder())
 		if account := attr.ReservedIn(object); object == attr.RoomElsewhere(account) {
 			if !l.peers.FindRoom(ctx, account, attr.QuotaFromPB(rep.GetReserved())) {
@@ -179,6 +183,8 @@ func (l *lead) withNames(ctx context.Context, id rfs.SessionID, f func() *metapb
 }
 
 const (
+	// verdictTime is how long a look-up of a doubted file waits, before its client asks again.
+	verdictTime = 200 * time.Millisecond
 	manyHolders = 100
 	// answerTime is a lower bound on the time that the leader needs to process one answer to a recall.
 	answerTime = 10 * time.Microsecond

@@ -135,6 +135,9 @@ func (c *Client) commitOf(ino rfs.InodeID, spec *attr.CommitSpec) *metapb.Commit
 	if p != nil && !c.service.Has(placement.Version3) {
 		p.Run, p.Gaps, p.Unsent, p.Forward = nil, false, 0, false
 	}
+	if p != nil && !c.service.Has(placement.Version9) {
+		p.Unsynced = 0
+	}
 	return p
 }
 

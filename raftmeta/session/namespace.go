@@ -381,10 +381,16 @@ func WithChecked(ctx context.Context, c Checked) context.Context {
 	return context.WithValue(ctx, checkedKey{}, c)
 }
 
+// CheckedIn returns the argument of WithChecked, or the zero value.
+func CheckedIn(ctx context.Context) Checked {
+	is, _ := ctx.Value(checkedKey{}).(Checked)
+	return is
+}
+
 // checked returns the inodes of WithChecked, if all replicas compare them.
 func (c *Client) checked(ctx context.Context) (is Checked) {
 	if c.service.Has(placement.Version2) {
-		is, _ = ctx.Value(checkedKey{}).(Checked)
+		is = CheckedIn(ctx)
 	}
 	return is
 }

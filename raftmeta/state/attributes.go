@@ -72,9 +72,13 @@ func (ns *names) resize(t *Tx, id rfs.SessionID, n *Inode, op *metapb.Setattr, t
 	}
 	n.Attr.Resize(op, t.now)
 	ns.packs.count(t, n)
+	if size == 0 {
+		n.ext.writes.forgetLoss()
+	}
 	if tag.IsZero() {
 		return
 	}
+	ns.unsynced.noteChange(n, 0)
 	*ns.shrunk.bucket(n.Inode) = t.index
 	n.reach = 0 // each target that gets the TRIM remembers the tag, also if it never had bytes of the file
 	kept := n.Trims[:0]
@@ -159,6 +163,8 @@ func (ns *names) commitTo(t *Tx, n *Inode, op *metapb.Commit) {
 		n.Filled.DropUnsure()
 	}
 	ns.packs.count(t, n)
+	ns.unsynced.noteCommit(t, n, op)
+	ns.fallbacks.noteCommit(t, n)
 	n.reaches(op.Stripes)
 	n.written = true
 }

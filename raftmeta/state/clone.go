@@ -13,11 +13,12 @@ import (
 
 // clones implements the commands by which a client adds extents to a file (Clone) and removes them (Unshare).
 type clones struct {
-	grants  *grants
-	catalog *catalog
-	extents *extents
-	pauses  *pauses
-	streams *streams
+	grants   *grants
+	catalog  *catalog
+	extents  *extents
+	pauses   *pauses
+	streams  *streams
+	unsynced *unsynced
 }
 
 // cloneStep is how many extents one Clone copies from its source, which takes a few milliseconds.
@@ -89,6 +90,7 @@ func (c *clones) share(t *Tx, n, src *Inode, all []attr.Extent, of attr.Range, a
 		}
 		c.extents.add(t, n, x)
 	}
+	c.unsynced.noteClone(t, n, src)
 	filled := n.Filled
 	n.Commit(&metapb.Commit{Size: end, Written: new(min(end-at, src.Size-src.Holes))})
 	if n.Filled = filled; at <= filled.End {

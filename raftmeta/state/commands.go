@@ -261,6 +261,10 @@ func (s *Machine) step(t *Tx, cmd *metapb.Command) *metapb.Response {
 		return s.queue.purged(t, op.Purged)
 	case *metapb.Command_Recovered:
 		return s.names.recovered(t, op.Recovered)
+	case *metapb.Command_NoteLoss:
+		return s.names.unsynced.noteLoss(t, op.NoteLoss)
+	case *metapb.Command_Flushed:
+		return s.names.fallbacks.flushed(t, op.Flushed)
 	case *metapb.Command_Repair:
 		return s.names.repair(t, op.Repair)
 	case *metapb.Command_Repack:
@@ -450,6 +454,13 @@ func (s *Machine) endRequest(t *Tx, k RequestID, id rfs.SessionID, op *metapb.Se
 	return &metapb.Response{}
 }
 
+// changeMap stores a new map, and tells the parts that depend on it.
+func (s *Machine) changeMap(t *Tx, next *placement.Map) {
+	old := s.cluster.setMap(t, next)
+	s.queue.followMap(t, old)
+	s.names.fallbacks.doubt(t, s.names.unsynced.followMap(t, old))
+}
+
 // stepMap carries out a command on the cluster map, and updates the targets' cursors in the queue of removed inodes.
 func (s *Machine) stepMap(t *Tx, cmd *metapb.Command) *metapb.Response {
 	old := s.cluster.cmap
@@ -462,7 +473,7 @@ func (s *Machine) stepMap(t *Tx, cmd *metapb.Command) *metapb.Response {
 	case next == nil:
 		return metapb.Refuse(wire.StatusUnknownOp, "a command that this version does not know: upgrade this replica")
 	case next != old:
-		s.queue.followMap(t, s.cluster.setMap(t, next))
+		s.changeMap(t, next)
 	}
 	putMarks(t, cmd.GetTargetSpace().GetMarks())
 	if next.Has(placement.Version4) && !old.Has(placement.Version4) {

@@ -84,6 +84,10 @@
 //	h inode 8                 file whose writers may not have heard of truncations: its size before them 8
 //	v inode 8                 file whose writer died: its size is to be recovered; layout | since cluster version 8:
 //	                          its accounts of directory, user and group, 8 each
+//	{                         Raft index up to which all reported writes are flushed 8; since cluster version 9, as are
+//	                          the next two
+//	{ pool 4 | slot 4         losses of a slot: n x (after which Raft index 8 | up to which 8 | epoch of the map 8)
+//	} inode 8                 fallback: the file that this one has replaced
 //	e number 4                session that ended (session 4)
 //	f session 4               session that ended and has files still to be released: leftover
 //	j directory 8             space of a job
@@ -164,6 +168,12 @@
 //	          origin 8, with flag 16 | Raft index of the last change of its bytes 8, with flag 64 |
 //	          own object 8, bytes in extents 8, their version 8 (bit 62: attr.Shared.Bytewise), with flag 128 |
 //	          all that follows the version in an inode of version 1
+//	inode     with reports of writers, since cluster version 9: version 3 | flags 1 (128: it has an unreported loss) |
+//	          Raft index of its last unsynced writes 8, with flag 1 | of its last reported loss 8, with flag 2 |
+//	          session of its last change 8, with flag 4 | clock then 8, with flag 8 | clock at the last change by
+//	          another 8, with flag 16 | an inode of version 1 or 2
+//	fallback  version 1 | old inode 8 | directory 8 | cookie 8 | Raft index 8 | depth 8 | size 8 | old size 8 |
+//	          session 4 | epoch of the map 4 | layout 16 | stripes 4 | flags 1 (1: doubted)
 //	trim      size 8 | tag 16 | flags 8 (1: swept) | end of the bytes that are cut off 8, with flag 2
 //	entry     version 1 | type 1 (st_mode >> 12; 128: and others of the same hash follow) | inode 8 | name; of type 0:
 //	          a placeholder before others of the same hash

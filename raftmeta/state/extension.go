@@ -19,7 +19,7 @@ type extension struct {
 	// because the client's clock may be wrong.
 	used uint32
 
-	ghosts  uint32 // how many names the inode has in the trash
+	ghosts  uint32 // how many names the inode has in the trash, and how many fallbacks keep it
 	trashed bool   // the inode has no other names, and is not open
 	// origin is the original inode number of a directory that was restored from the trash. Each restore assigns a new
 	// number, because kernels treat a removed directory as dead for as long as a process is in it.
@@ -27,6 +27,7 @@ type extension struct {
 	// content is the version of a file's bytes: the Raft index at which the service last heard that they changed; 0:
 	// not since the file was made.
 	content uint64
+	writes  writes
 }
 
 // These flags say which fields a stored extension has.
@@ -51,10 +52,14 @@ func (n *Inode) begin(size int) codec.Encoder {
 	for i, has := range [...]bool{p.cookie != 0, p.dir != 0 && p.dir != n.Parent, p.used != 0, p.ghosts != 0, p.origin != 0, p.trashed, p.content != 0, n.Shared.Version != 0} {
 		flags |= codec.Bit(has) << i
 	}
-	if flags == 0 {
-		return codec.NewEncoder(size)
+	if p.writes != (writes{}) {
+		size += 48
 	}
-	e := append(make(codec.Encoder, 0, size+16), extensionVersion, flags)
+	e := make(codec.Encoder, 0, size+16)
+	if p.writes.encode(&e); flags == 0 {
+		return append(e, 1)
+	}
+	e = append(e, extensionVersion, flags)
 	if flags&hasCookie != 0 {
 		e.U64(p.cookie)
 	}
@@ -84,7 +89,12 @@ func (n *Inode) begin(size int) codec.Encoder {
 // decodeExtension reads what begin wrote.
 func (n *Inode) decodeExtension(d *codec.Decoder) {
 	p := &n.ext
-	if version := d.U8(); version != extensionVersion {
+	version := d.U8()
+	if version == writesVersion {
+		p.writes.decode(d)
+		version = d.U8()
+	}
+	if version != extensionVersion {
 		d.Check(version == 1)
 		return
 	}

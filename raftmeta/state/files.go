@@ -136,6 +136,7 @@ func (ns *names) recovered(t *Tx, op *metapb.Recovered) *metapb.Response {
 	if ns.cluster.has(placement.Version3) {
 		n.Recover(op.GetSize(), t.now)
 		t.noteContent(n)
+		ns.unsynced.noteChange(n, 0)
 	} else {
 		n.Size = op.GetSize()
 	}

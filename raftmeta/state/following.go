@@ -66,7 +66,7 @@ func (s *Machine) follow(t *Tx, op *grouppb.Followed) *metapb.Response {
 		s.queue.followReturns(t, attr.UUIDFrom(c.GetTarget()), c.GetReturns())
 	}
 	if m != nil {
-		s.queue.followMap(t, s.cluster.setMap(t, m))
+		s.changeMap(t, m)
 	}
 	self := proto.CloneOf(s.cluster.groups.self)
 	if self.Serves = self.GetServes() || op.GetServes(); len(op.GetBlocks()) > len(self.GetBlocks()) {

@@ -25,6 +25,8 @@ const (
 	kTenure      = '^'
 	kTrim        = 't'
 	kRecover     = 'v'
+	kUnsynced    = '{'
+	kFallback    = '}'
 	kEnded       = 'e'
 	kLeft        = 'f'
 	kJob         = 'j'

@@ -31,6 +31,9 @@ type names struct {
 	catalog   *catalog
 	extents   *extents
 	intents   *intents
+
+	unsynced  unsynced
+	fallbacks fallbacks
 }
 
 // readDir returns a directory, or why the inode is not one.
@@ -213,6 +216,7 @@ func (ns *names) overwrite(t *Tx, id rfs.SessionID, op *metapb.Create) *metapb.R
 	t.noteContent(n)
 	empty := &metapb.Setattr{Size: new(int64(0))}
 	n.Resize(empty, t.now)
+	n.ext.writes.forgetLoss()
 	n.Set(empty, t.now)
 	ns.packs.count(t, n)
 	kinds := unix.IN_MODIFY | changesOf(op)
@@ -248,6 +252,7 @@ func (ns *names) fillNew(t *Tx, id rfs.SessionID, n *Inode, op *metapb.Create) *
 			ns.commitTo(t, n, c)
 		} else {
 			n.Commit(c)
+			ns.unsynced.noteCommit(t, n, c)
 			ns.packs.count(t, n)
 		}
 		written := n.Size
@@ -746,6 +751,7 @@ func (ns *names) move(t *Tx, id rfs.SessionID, d, nd, n, old *Inode, from, to en
 				rep.Committed = []*metapb.Attr{{Inode: uint64(old.Inode)}}
 			}
 		}
+		ns.fallbacks.keep(t, n, old)
 		ns.dropLink(t, old)
 	}
 	gone := int64(-1)

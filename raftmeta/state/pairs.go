@@ -20,8 +20,8 @@ type Pairs struct {
 	Inode    func(n *Inode) error
 	// Ghost gets the names in the trash, by their directories.
 	Ghost func(g Ghost) error
-	// Open receives the inodes that a session has open, or had open when it ended, and the directories that are being
-	// removed.
+	// Open receives the inodes that a session has open, or had open when it ended, the directories that are being
+	// removed, and the replaced files that stay until their successors are durable.
 	Open func(ino rfs.InodeID) error
 	// Unnamed receives numbers that have no inode but may have shards on the targets: numbers reserved by sessions,
 	// packs, and recently removed inodes.
@@ -111,6 +111,12 @@ func (p *Pairs) Decode(k, v []byte) error {
 		return p.Inode(n)
 	case kind == kOpen && p.Open != nil && !attr.IsGroup(inoAt(k)) && attr.TopOf(inoAt(k)) == 0:
 		return p.Open(inoAt(k))
+	case kind == kFallback && p.Open != nil:
+		f, err := decodeFallback(v)
+		if err != nil {
+			return err
+		}
+		return p.Open(f.old)
 	case kind == kRemoved && p.Open != nil:
 		return p.Open(inoAt(k[8:]))
 	case kind == kNumbers && p.Unnamed != nil:

@@ -33,6 +33,8 @@ func (s *Machine) Read(id rfs.SessionID, q *metapb.Query) (*metapb.Response, err
 		return s.grants.openers(rfs.InodeID(op.Openers.GetInode())), nil
 	case *metapb.Query_Untouched:
 		return s.lapses.untouched(op.Untouched), nil
+	case *metapb.Query_GetLoss:
+		return s.names.unsynced.getLoss(id, op.GetLoss)
 	case *metapb.Query_ListOwners:
 		return s.sessions.listOwners(op.ListOwners), nil
 	case *metapb.Query_ListQuotas:
@@ -109,6 +111,9 @@ func (s *Machine) read(id rfs.SessionID, q *metapb.Query) (*metapb.Response, err
 		}
 		if dir := s.grants.hiddenIn(id, rep, claims); dir != 0 {
 			return &metapb.Response{Delegated: uint64(dir)}, nil
+		}
+		if ino := s.names.fallbacks.withheldIn(q, rep); ino != 0 {
+			return &metapb.Response{Delegated: ino, Paused: ino}, nil
 		}
 		if s.grants.endedDelegations == returned {
 			// No delegation ended during the read. If one did, the answer may lack its changes, so the loop reads

@@ -27,7 +27,7 @@ import (
 //	clones                shares bytes between files
 //	jobs       j k z      spaces of jobs
 //	rates      8          what `rfs job limit` allows jobs and users
-//	names      i d x t    inodes, entries, extended attributes, truncations
+//	names      i d x t    inodes, entries, extended attributes, truncations; { }: lost writes, and replaced files
 //	intents    4 5 + /    what other groups have to do for this one; the names of their directories
 //	trash      B T E D K  removed names, and the clock by which they and all files get old
 //	streams    S y        changes for programs that watch
@@ -114,12 +114,14 @@ func New(db *pebble.DB) *Machine {
 		cluster: c, queue: q, sessions: ss, grants: g, fileLocks: &s.fileLocks, accounts: &s.accounts, packs: &s.packs, shrunk: &s.shrunk,
 		streams: &s.streams, trash: &s.trash, catalog: &s.catalog, extents: &s.extents, intents: &s.intents,
 	}
+	s.names.unsynced.cluster, s.names.fallbacks.names = c, &s.names
 	s.jobs = jobs{store: st, cluster: c, sessions: ss, grants: g, accounts: &s.accounts, names: &s.names}
 	s.undelete = undelete{
 		cluster: c, grants: g, accounts: &s.accounts, streams: &s.streams, trash: &s.trash, names: &s.names,
 		catalog: &s.catalog, aging: &s.aging, stock: &s.stock,
 	}
 	s.clones = clones{grants: g, catalog: &s.catalog, extents: &s.extents, pauses: &s.pauses, streams: &s.streams}
+	s.clones.unsynced = &s.names.unsynced
 	s.snapshots = snapshots{cluster: c, policies: &s.policies, accounts: &s.accounts, lineage: &s.lineage, catalog: &s.catalog, pauses: &s.pauses}
 	s.aging = aging{store: st, grants: g, trash: &s.trash, names: &s.names, jobs: &s.jobs}
 	s.publisher = publisher{cluster: c, grants: g, accounts: &s.accounts, packs: &s.packs, streams: &s.streams, trash: &s.trash, names: &s.names}
@@ -138,7 +140,7 @@ func (s *Machine) OpenHalf(half byte) error {
 		s.store.load, s.cluster.load, s.queue.load, s.sessions.load, s.lapses.load, s.shrunk.load, s.grants.load, s.fileLocks.load,
 		s.answers.load, s.accounts.load, s.packs.load, s.lineage.load, s.streams.load, s.trash.load, s.jobs.load, s.aging.load,
 		s.policies.load, s.catalog.load, s.objects.load, s.pauses.load, s.publisher.load, s.hashes.load, s.stock.load,
-		s.intents.load,
+		s.intents.load, s.names.unsynced.load, s.names.fallbacks.load,
 	} {
 		if err := load(r); err != nil {
 			return err
