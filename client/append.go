@@ -66,9 +66,6 @@ func (ap *appender) recalled(now time.Time) {
 // append writes p at the end of the file.
 func (f *File) append(ctx context.Context, p []byte) (off int64, n int, err error) {
 	ino := f.ino
-	if err := ino.repair.checkEnd(ctx, true); err != nil {
-		return 0, 0, err
-	}
 	if err := ino.appender.beginTurn(ctx); err != nil {
 		return 0, 0, err
 	}

@@ -36,10 +36,12 @@ func (f *File) CloneRange(ctx context.Context, off int64, dst *File, dstOff, n i
 		!fs.Map().Has(placement.Version4) {
 		return 0, rfs.ErrUnsupported
 	}
-	if err := cmp.Or(f.ino.repair.checkEnd(ctx, false), dst.ino.repair.checkEnd(ctx, true)); err != nil {
+	if err := f.ino.repair.checkEnd(ctx, toRead); err != nil {
 		return 0, err
+	} else if f.Torn() { // a copy ends with the stored bytes
+		return 0, rfs.ErrUnsupported
 	}
-	if err := dst.beginChange(ctx, change{off: dstOff, n: int(n)}); err != nil {
+	if err := dst.beginChange(ctx, change{off: dstOff, n: int(n), use: toWrite}); err != nil {
 		return 0, err
 	}
 	defer dst.ino.lease.endUse()

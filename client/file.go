@@ -101,15 +101,12 @@ func (f *File) WriteAt(ctx context.Context, p []byte, off int64) (n int, err err
 	if err := f.ino.fs.awaitLimit(ctx, f.ino.id, len(p), anyTime); err != nil {
 		return 0, err
 	}
-	if err := f.beginChange(ctx, change{}); err != nil {
+	if err := f.beginChange(ctx, change{use: toWrite}); err != nil {
 		return 0, err
 	}
 	defer f.ino.lease.endUse()
 	p = invariants.Borrow(p)
 	defer invariants.Spoil(p)
-	if err := f.ino.repair.checkEnd(ctx, true); err != nil {
-		return 0, err
-	}
 	n, err = f.write(ctx, p, off, false)
 	return f.ino.awaitVisible(ctx, n, err)
 }
@@ -120,7 +117,7 @@ func (f *File) Append(ctx context.Context, p []byte) (off int64, n int, err erro
 	if err := f.ino.fs.awaitLimit(ctx, f.ino.id, len(p), anyTime); err != nil {
 		return 0, 0, err
 	}
-	if err := f.beginChange(ctx, change{}); err != nil {
+	if err := f.beginChange(ctx, change{use: toWrite}); err != nil {
 		return 0, 0, err
 	}
 	defer f.ino.lease.endUse()

@@ -646,7 +646,7 @@ func TestTheTagOfAWriteUnderWayIsTold(t *testing.T) {
 	var wg sync.WaitGroup
 	wg.Go(func() { syncFile(t, f) })
 	tag := <-asked
-	if spec, _ := f.ino.attrs.beginReport(); spec == nil || spec.Clock < tag.HLC {
+	if spec, _ := f.ino.attrs.beginReport(false); spec == nil || spec.Clock < tag.HLC {
 		t.Errorf("told %+v, while a write has the tag %v", spec, tag)
 	}
 	data.Answer(nil)

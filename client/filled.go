@@ -5,14 +5,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"sync"
 	"time"
 
 	"rfs"
 	"rfs/client/internal/stripeio"
 	"rfs/client/internal/work"
-	"rfs/placement"
 	"rfs/raftmeta/attr"
 )
 
@@ -21,7 +19,7 @@ import (
 //
 //	noteWrite    a writer reports the bytes that it wrote without a gap
 //	mustHave     a read fails if a shard there, or in a pack, has no version, or lacks bytes of a dead writer
-//	checkEnd     a last stripe that is too short has lost an append, and the file is truncated to what is left
+//	checkEnd     a last stripe that is too short has lost an append: reads end there, and a change truncates the file
 //
 // If the loss of a write could not be detected in this way, close syncs it (filestate.Syncs). The file of a dead
 // writer ends before its first gap (torn.go).
@@ -76,8 +74,9 @@ func (p *patience) lasts() bool {
 	return now.Sub(p.first) < absentTime
 }
 
-// An endRepair finds out whether a power failure or the death of a writer (torn.go) has damaged the end of a file, and
-// truncates the file to the part that is intact. It keeps its findings in fileState.filled and firstGap.
+// An endRepair finds out whether a power failure or the death of a writer (torn.go) has damaged the end of a file. Before
+// a change it truncates the file to the part that is intact, but never for a reader: the bytes may yet come back. It
+// keeps its findings in fileState.filled and firstGap.
 //
 // Invariant: it truncates only under the file's lock for appends, and after it has checked the attributes again. So it
 // never cuts off what another client has written after its own repair.
@@ -89,21 +88,31 @@ type endRepair struct {
 	appender *appender
 }
 
-// checkEnd is called before reads and writes. After the targets have lost writes, it checks once whether they still
-// have the file's end, and truncates the file to what they have. If the whole last stripe is missing, it fails for a
-// write, and leaves a read to fail when it gets there.
-func (er *endRepair) checkEnd(ctx context.Context, write bool) error {
+// An endUse says why the end of a file is checked.
+type endUse uint8
+
+const (
+	toChange endUse = iota // truncate the file where the stored bytes end
+	toWrite                // also fail if the whole last stripe is missing
+	toRead                 // only note where they end
+)
+
+// checkEnd checks once after the targets have lost writes whether they still have the file's end. If the whole last
+// stripe is missing, a read fails when it gets there.
+func (er *endRepair) checkEnd(ctx context.Context, use endUse) error {
 	last, mark := er.doubtfulEnd()
-	if last == 0 {
+	if last == 0 || use == toRead && er.isShort(mark) {
 		return nil
 	}
 	ctx, done := er.fs.work.Call(ctx)
 	defer done()
 	var end int64
+	var change uint64
 	err := er.fs.untilPresent(ctx, func() (err error) {
 		if _, err := er.attrs.refresh(ctx); err != nil {
 			return err
 		}
+		change = er.beginRead().change
 		if last, _ = er.doubtfulEnd(); last > 0 {
 			if end, err = er.storedEnd(ctx, last); err == nil && end < last {
 				err = stripeio.ErrAbsent
@@ -111,11 +120,15 @@ func (er *endRepair) checkEnd(ctx context.Context, write bool) error {
 		}
 		return err
 	})
-	switch {
-	case errors.Is(err, stripeio.ErrAbsent) && end > 0 && attr.IsSnapshot(er.id): // a snapshot cannot be truncated
-	case errors.Is(err, stripeio.ErrAbsent) && end > 0:
+	switch absent := errors.Is(err, stripeio.ErrAbsent); {
+	case absent && end > 0 && use == toRead:
+		er.mu.Lock()
+		defer er.mu.Unlock()
+		er.filled.SetShort(end, change, mark)
+		return nil
+	case absent && end > 0:
 		err = er.cutBack(ctx, end, func() bool { now, _ := er.doubtfulEnd(); return now == last })
-	case errors.Is(err, stripeio.ErrAbsent) && !write: // a read fails only when it reaches the lost bytes
+	case absent && use != toWrite:
 		return nil
 	}
 	if err != nil {
@@ -125,6 +138,29 @@ func (er *endRepair) checkEnd(ctx context.Context, write bool) error {
 	defer er.mu.Unlock()
 	er.filled.SetChecked(mark)
 	return nil
+}
+
+// shortEnd returns where the stored bytes end, if checkEnd has found that the file has lost an append, and otherwise
+// the largest size. mu is held.
+func (st *fileState) shortEnd() int64 {
+	if end, _ := st.filled.Short(st.size.Change()); end > 0 && !st.size.Edited() {
+		return end
+	}
+	return attr.MaxFileSize
+}
+
+// isShort reports whether shortEnd was found after the losses that mark stands for.
+func (er *endRepair) isShort(mark rfs.Epoch) bool {
+	er.mu.Lock()
+	defer er.mu.Unlock()
+	end, at := er.filled.Short(er.size.Change())
+	return end > 0 && at == mark
+}
+
+// keepsEnd reports whether a change would leave lost bytes at the file's end in place, as zeros. mu is held.
+func (er *endRepair) keepsEnd(c change) bool {
+	last := er.filled.Known().Last - 1
+	return !c.truncates || c.off > last-last%er.layout.StripeSize()
 }
 
 // doubtfulEnd returns attr.Filled.Last if the targets may have lost that byte, and otherwise 0. mark is the argument
@@ -153,9 +189,7 @@ func (er *endRepair) doubtfulEnd() (last int64, mark rfs.Epoch) {
 // epochs of the map, and not of a slot. mu is held.
 func (er *endRepair) doubtfulSharedEnd() (last int64, mark rfs.Epoch) {
 	f, m := er.filled.Known(), er.fs.Map()
-	pool := m.Pool(er.layout.Pool)
-	if er.filled.Checked(m.Epoch) || pool == nil ||
-		!slices.ContainsFunc(pool.Slots, func(s placement.Slot) bool { return s.Lost.End > 0 }) {
+	if er.filled.Checked(m.Epoch) || !hasLost(m.Pool(er.layout.Pool)) {
 		er.filled.SetChecked(m.Epoch + 1)
 		return 0, 0
 	}
@@ -239,28 +273,9 @@ func (er *endRepair) cutBack(ctx context.Context, end int64, needed func() bool)
 	}
 	if err == nil && needed() {
 		fs.log.Warn("the end of a file was lost before it was durable: the file is shorter now", "inode", er.id, "size", end)
-		_, err = f.Setattr(ctx, attr.SetAttr{Size: &end})
+		_, err = f.ino.truncateAs(ctx, attr.SetAttr{Size: &end}, change{repairs: true})
 	}
 	er.appender.unlockAppends()
 	er.appender.endTurn()
 	return errors.Join(err, f.Close(ctx))
-}
-
-// stillNeeded implements stripeio.Resender.Needed.
-func (fs *FS) stillNeeded(ctx context.Context, c *stripeio.Copy, written time.Time) (bool, error) {
-	for _, id := range c.Files {
-		if a, err := fs.meta.GetattrLazy(ctx, id); a.Place.Pack == c.ID || err != nil && !errors.Is(err, rfs.ErrStale) {
-			return true, err
-		}
-	}
-	if c.Files != nil {
-		return false, nil
-	}
-	a, err := fs.meta.GetattrLazy(ctx, c.File)
-	if errors.Is(err, rfs.ErrStale) {
-		return false, nil
-	}
-	changed := a.Object() != c.ID || a.Writers || a.Mtime > written.UnixNano() || len(a.Trims) > 0 ||
-		fs.lookupOpen(c.File) == nil && a.Filled.End < c.End()
-	return !changed, err
 }

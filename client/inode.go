@@ -122,29 +122,34 @@ func (fs *FS) dropAll(err error) {
 type change struct {
 	off       int64 // off+n must not exceed the maximum file size
 	n         int
-	truncates bool // it truncates the file to the size off
-	mapped    bool // it is a store through a mapping
-	refills   bool // it writes the bytes that a torn file lacks
+	truncates bool   // it truncates the file to the size off
+	use       endUse // toChange or toWrite
+	mapped    bool   // it is a store through a mapping
+	repairs   bool   // it writes the bytes that a damaged file lacks, or cuts them off
 }
 
 // beginChange starts every operation that changes a file's bytes or size, and fileLease.endUse ends it. It first
-// truncates a torn file (torn.go), because the change would otherwise silently turn the lost bytes into holes.
+// truncates a file that is torn (torn.go) or has lost an append, because the change would otherwise silently turn the
+// lost bytes into holes.
 func (ino *inode) beginChange(ctx context.Context, c change) error {
 	if err := ino.lease.beginUse(ctx); err != nil {
 		return err
 	}
 	ino.mu.Lock()
 	shared, torn, end := !ino.grants.Cached(), ino.isTorn(), ino.filled.Known().End
+	keepsEnd := ino.repair.keepsEnd(c)
 	ino.mu.Unlock()
 	err := ino.fits(c.off, c.n)
 	switch {
-	case err != nil || !torn || c.refills:
-	case c.truncates && c.off <= end: // the gaps below the new size stay unsure
+	case err != nil || c.repairs:
 	case c.mapped && shared:
 		// ReadPages has already truncated the file. A store must not wait for another client, which may itself be
 		// waiting for the store's page.
-	default:
+	case torn && c.truncates && c.off <= end: // the gaps below the new size stay unsure
+	case torn:
 		err = ino.repair.cutTorn(ctx)
+	case keepsEnd:
+		err = ino.repair.checkEnd(ctx, c.use)
 	}
 	if err != nil {
 		ino.lease.endUse()

@@ -100,6 +100,9 @@ type service interface {
 	Xattrs(ctx context.Context, ino rfs.InodeID) (attr.Xattrs, error)
 	Entries(ctx context.Context, dir rfs.InodeID, names []string) ([]attr.DirEntry, error)
 
+	// lost writes (lost.go)
+	Loss(ctx context.Context, ino rfs.InodeID, note *metapb.NoteLoss) (*metapb.Loss, error)
+
 	// successors (renew.go)
 	Untouched(ctx context.Context, ino rfs.InodeID, since rfs.SessionID) (attr.Uses, error)
 	Unreported() []rfs.InodeID
@@ -166,6 +169,10 @@ func (onlyMeta) AccountOf(context.Context, rfs.InodeID) (*attr.Account, error) {
 
 func (onlyMeta) UseRange(context.Context, rfs.InodeID, attr.RangeUse) (attr.Attr, attr.RangeLease, error) {
 	return attr.Attr{}, attr.RangeLease{}, rfs.ErrUnsupported
+}
+
+func (onlyMeta) Loss(context.Context, rfs.InodeID, *metapb.NoteLoss) (*metapb.Loss, error) {
+	return nil, rfs.ErrUnsupported
 }
 
 func (onlyMeta) Untouched(context.Context, rfs.InodeID, rfs.SessionID) (attr.Uses, error) {

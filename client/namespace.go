@@ -78,7 +78,7 @@ func (fs *FS) setattr(ctx context.Context, id rfs.InodeID, set attr.SetAttr) (at
 			return attr.Attr{}, err
 		}
 		defer ino.attrs.endTurn()
-		set.Commit, told = ino.attrs.beginReport()
+		set.Commit, told = ino.attrs.beginReport(false)
 	}
 	a, err := fs.meta.Setattr(ctx, id, set)
 	if err == nil {
@@ -170,6 +170,9 @@ func (fs *FS) SyncDir(ctx context.Context, dir rfs.InodeID) error {
 func (fs *FS) Rename(ctx context.Context, dir rfs.InodeID, name string, newDir rfs.InodeID, newName string, flags attr.RenameFlags) error {
 	ctx, done := fs.work.Call(ctx)
 	defer done()
+	if err := fs.reportReplacing(ctx); err != nil {
+		return err
+	}
 	replaced, err := fs.meta.RenameHold(ctx, dir, name, newDir, newName, flags)
 	fs.releaseReplaced(replaced)
 	return err

@@ -172,7 +172,9 @@ func (f *File) pieces() (ps pieces, ok bool) {
 		return ps, false
 	}
 	ino.mu.Lock()
-	ps.version = ino.disk.current()
+	if ino.shortEnd() >= ino.size.Now() { // otherwise the last piece would end in zeros
+		ps.version = ino.disk.current()
+	}
 	ino.mu.Unlock()
 	ps.losses = ino.fs.lossesOf(ino.layout.Pool)
 	return ps, ps.version != nil && ps.losses.count == f.losses && ino.fs.leaseHolds()
@@ -225,7 +227,7 @@ func (f *File) checkEnd(ctx context.Context) error {
 			return nil
 		}
 	}
-	return f.ino.repair.checkEnd(ctx, false)
+	return f.ino.repair.checkEnd(ctx, toRead)
 }
 
 // readPieces is like fetch, but uses the cache. It fetches adjacent parts that the cache cannot serve in one call.

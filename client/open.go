@@ -122,6 +122,8 @@ func (fs *FS) opened(ctx context.Context, res attr.OpenResult, flags OpenFlags) 
 	if ino.opens.Handles() == 0 {
 		ino.grants.Lapse()
 		ino.syncs.SetForeign(!res.Created)
+		ino.syncs.HearOfLoss(res.Attr.Change)
+		ino.filled.SetShort(0, 0, 0) // the writer may have sent the bytes again
 		ino.disk.drop()
 	}
 	write := openMode(flags)&attr.OpenWrite != 0
@@ -225,7 +227,7 @@ func (fs *FS) endOpen(ctx context.Context, f *File) error {
 	var err error
 	if ino.attrs.beginTurn(ctx) == nil {
 		defer ino.attrs.endTurn()
-		spec, told = ino.attrs.beginReport()
+		spec, told = ino.attrs.beginReport(false)
 	} else if err = context.Cause(ctx); openMode(flags)&attr.OpenWrite != 0 {
 		// An empty report keeps the service from assuming that the last one was complete.
 		spec, told = new(attr.CommitSpec), func(attr.Attr) {}
@@ -244,7 +246,7 @@ func (fs *FS) endOpen(ctx context.Context, f *File) error {
 	gone, left := ino.buffers.Err(), uint64(0)
 	// A target keeps a record of each TRIM, even if it has no shards of the file.
 	written := ino.stripes().Stripes() > 0 || ino.truncations.Any()
-	if ino.opens.Handles() == 0 && ino.grants.Cached() && gone == nil {
+	if ino.opens.Handles() == 0 && ino.grants.Cached() && gone == nil && ino.shortEnd() >= ino.size.Now() {
 		left = ino.size.Change() // nobody has written since
 	}
 	ino.mu.Unlock()

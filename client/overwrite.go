@@ -77,6 +77,8 @@ func (rs *resizer) replaceObject() bool {
 	rs.buffers.Cut(0, math.MaxInt64)
 	rs.buffers.Lost.Unsynced = nil
 	old.TakeTouched() // the old bytes need no SYNC any more
+	_, mark := old.MarkUnsynced()
+	old.Covered(mark)
 	rs.adoptShared(a.Shared)
 	rs.size.Empty(a.Shared.Version)
 	rs.blank, rs.filled, rs.firstGap = filestate.Blank{}, filestate.Filled{}, filestate.FirstGap{}

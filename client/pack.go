@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -175,9 +176,12 @@ func (f *heldFile) endWritten() bool {
 	x, o := f.report(), ino.stripes()
 	x.Spec.Clock, x.Spec.Stripes = fs.targets.Tag().HLC, new(o.Stripes())
 	x.Spec.Run = ino.filled.RunOrKnown()
+	since, mark := o.MarkUnsynced()
+	x.Spec.Unsynced = cmp.Or(since, fs.Map().Epoch) // this report takes the place of all earlier ones
 	if !fs.meta.PackFiles([]session.PackedFile{x})[ino.id] {
 		return false
 	}
+	o.Covered(mark)
 	o.Reported(o.UnreportedClock())
 	f.closeAt(attr.Place{})
 	(*File)(f).reportAccess()
@@ -226,7 +230,7 @@ func (fs *FS) endPacked(p *pack.Pack) {
 		ino.mu.Lock()
 		if fs.opening[ino.id] == 0 && ino.deferred.packContent() == m.Content {
 			x := f.report()
-			x.Spec.Place = new(m.Place)
+			x.Spec.Place, x.Spec.Unsynced = new(m.Place), p.Stripes.Unsynced()
 			list = append(list, x)
 		}
 	}

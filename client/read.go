@@ -65,7 +65,8 @@ func (f *File) read(ctx context.Context, p []byte, off int64, to zerocopy.Dest) 
 			n, err = f.tryRead(ctx, p, off, to, &filled)
 			return err
 		})
-		if last, _ := ino.repair.doubtfulEnd(); last == 0 || n == 0 && !errors.Is(err, stripeio.ErrAbsent) {
+		last, mark := ino.repair.doubtfulEnd()
+		if last == 0 || ino.repair.isShort(mark) || n == 0 && !errors.Is(err, stripeio.ErrAbsent) {
 			break
 		}
 	}

@@ -90,7 +90,7 @@ func (f *File) Remains() Remains {
 
 // Rewrite writes a piece of Remains at its offset, even if the handle has OpenAppend.
 func (f *File) Rewrite(ctx context.Context, p Piece) error {
-	if err := f.beginChange(ctx, change{refills: true}); err != nil {
+	if err := f.beginChange(ctx, change{repairs: true}); err != nil {
 		return err
 	}
 	defer f.ino.lease.endUse()

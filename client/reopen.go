@@ -161,7 +161,7 @@ func (ko *keptOpen) watch() {
 		if ko.watched = again; over {
 			err = ko.endWriter(fs.ctx, ko.handle)
 		} else if ko.mu.Unlock(); closed != reported {
-			reported, err = closed, ko.attrs.commitInBatch(fs.ctx, attr.Kept)
+			reported, err = closed, ko.attrs.commitBy(fs.ctx, false, ko.attrs.inBatch(attr.Kept))
 		}
 		if err != nil && fs.ctx.Err() == nil {
 			fs.log.Error("could not report file size", "inode", ko.id, "err", err)

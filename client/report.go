@@ -54,27 +54,38 @@ func (fs *FS) sizeWanted(id rfs.InodeID) {
 }
 
 // commit reports size and mtime to the metadata service, if they changed.
-func (rp *reporter) commit(ctx context.Context) error {
-	return rp.commitBy(ctx, func(spec attr.CommitSpec) (attr.Attr, error) { return rp.fs.meta.Commit(ctx, rp.id, spec) })
+func (rp *reporter) commit(ctx context.Context) error { return rp.commitBy(ctx, false, rp.byCommand) }
+
+// A sender takes a report to the service.
+type sender func(context.Context, attr.CommitSpec) (attr.Attr, error)
+
+func (rp *reporter) byCommand(ctx context.Context, spec attr.CommitSpec) (attr.Attr, error) {
+	return rp.fs.meta.Commit(ctx, rp.id, spec)
 }
 
-// commitInBatch is like commit, but sends the report as a close that ends no open. Such a close shares a command with
-// the session's other changes, and the session can go on answering for the file's attributes. It needs cluster version
-// 7.
-func (rp *reporter) commitInBatch(ctx context.Context, mode attr.OpenMode) error {
-	return rp.commitBy(ctx, func(spec attr.CommitSpec) (attr.Attr, error) { return rp.fs.meta.CloseFile(ctx, rp.id, mode, spec) })
+// inBatch sends the report as a close that ends no open. Such a close shares a command with the session's other
+// changes, and the session can go on answering for the file's attributes. It needs cluster version 7.
+func (rp *reporter) inBatch(mode attr.OpenMode) sender {
+	return func(ctx context.Context, spec attr.CommitSpec) (attr.Attr, error) {
+		return rp.fs.meta.CloseFile(ctx, rp.id, mode, spec)
+	}
 }
 
-func (rp *reporter) commitBy(ctx context.Context, send func(attr.CommitSpec) (attr.Attr, error)) error {
+func (rp *reporter) commitBy(ctx context.Context, syncing bool, send sender) error {
 	if err := rp.beginTurn(ctx); err != nil {
 		return err
 	}
 	defer rp.endTurn()
-	spec, told := rp.beginReport()
+	return rp.report(ctx, syncing, send)
+}
+
+// report is commitBy for a caller that has the turn.
+func (rp *reporter) report(ctx context.Context, syncing bool, send sender) error {
+	spec, told := rp.beginReport(syncing)
 	if spec == nil {
 		return nil
 	}
-	a, err := send(*spec)
+	a, err := send(ctx, *spec)
 	if err != nil {
 		return fmt.Errorf("commit the size of %v: %w", rp.id, err)
 	}
@@ -86,23 +97,29 @@ func (rp *reporter) commitBy(ctx context.Context, send func(attr.CommitSpec) (at
 }
 
 // beginReport returns the changes that the metadata service does not know, or nil if there are none. The caller sends
-// them, and calls told with the answer. It holds the turn until then.
-func (rp *reporter) beginReport() (spec *attr.CommitSpec, told func(attr.Attr)) {
+// them, and calls told with the answer. It holds the turn until then. syncing says that the writes are being synced.
+func (rp *reporter) beginReport(syncing bool) (spec *attr.CommitSpec, told func(attr.Attr)) {
 	rp.mu.Lock()
 	defer rp.mu.Unlock()
-	clock := rp.stripes().UnreportedClock()
-	if !rp.size.Edited() && clock == 0 || rp.buffers.Err() != nil {
+	o := rp.stripes()
+	clock, unsynced := o.UnreportedClock(), !syncing && rp.hasUnsynced()
+	if !rp.size.Edited() && clock == 0 && !unsynced || rp.buffers.Err() != nil {
 		return nil, func(attr.Attr) {}
 	}
 	spec = &attr.CommitSpec{Clock: clock, Stripes: new(rp.stripes().Stripes()), Unsent: rp.buffers.FirstUnsent(rp.filled.Sure())}
 	if rp.size.Edited() {
 		spec.Run = rp.filled.EndRun()
 	}
+	var mark uint64
+	if unsynced {
+		spec.Unsynced, mark = o.MarkUnsynced()
+	}
 	r := rp.size.BeginReport(spec)
 	return spec, func(a attr.Attr) {
 		rp.mu.Lock()
 		defer rp.mu.Unlock()
 		rp.size.EndReport(r)
+		o.Covered(mark)
 		if spec.Unsent == 0 { // otherwise a later report must say that all bytes were sent
 			rp.stripes().Reported(clock)
 		}
@@ -198,9 +215,9 @@ func (rp *reporter) makeDurable(ctx context.Context) (err error) {
 	alone, inPlace := rp.worksAlone(), rp.wroteInPlace()
 	rp.mu.Unlock()
 	if !alone {
-		err = rp.commit(ctx)
+		err = rp.commitBy(ctx, true, rp.byCommand)
 	} else if !inPlace {
-		err = rp.commitInBatch(ctx, 0)
+		err = rp.commitBy(ctx, true, rp.inBatch(0))
 	}
 	if err != nil {
 		return err

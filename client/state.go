@@ -170,7 +170,7 @@ func (st *fileState) mayBuffer(b *cache.Buffer) bool {
 
 // isClean reports whether the targets and the service have all changes of the file. mu is held.
 func (st *fileState) isClean() bool {
-	return st.buffers.Clean() && !st.size.Edited() && st.stripes().UnreportedClock() == 0
+	return st.buffers.Clean() && !st.size.Edited() && st.stripes().UnreportedClock() == 0 && !st.hasUnsynced()
 }
 
 // mustHave returns which bytes of a stripe the targets must have. It expects none while the stripe has a buffer,

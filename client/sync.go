@@ -59,7 +59,9 @@ func (sy *syncer) syncTouched(ctx context.Context, whole bool, hidden uint64) er
 	}
 	defer sy.turn.Release(1)
 	sy.mu.Lock()
-	touched, foreign := sy.stripes().TakeTouched(), sy.syncs.Begin(!sy.grants.Cached(), whole)
+	o := sy.stripes()
+	_, mark := o.MarkUnsynced()
+	touched, foreign := o.TakeTouched(), sy.syncs.Begin(!sy.grants.Cached(), whole)
 	sy.mu.Unlock()
 	var err error
 	if foreign && whole {
@@ -69,6 +71,14 @@ func (sy *syncer) syncTouched(ctx context.Context, whole bool, hidden uint64) er
 	}
 	if err == nil {
 		err = sy.syncSlots(ctx, touched)
+	}
+	switch {
+	case err == nil:
+		if o.Covered(mark); whole && foreign {
+			err = sy.checkLosses(ctx, false)
+		}
+	case whole && errors.Is(err, stripeio.ErrLost) && sy.checkLosses(ctx, true) == nil:
+		o.Covered(mark)
 	}
 	sy.mu.Lock()
 	defer sy.mu.Unlock()

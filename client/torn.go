@@ -19,16 +19,17 @@ import (
 //	shownSize     a kernel that reads pages gets that end as the size
 //	beginChange   the next change truncates the file there (cutTorn)
 
-// Torn reports whether the file's writer has died, so that reads may end before its size.
+// Torn reports whether the file's writer has died or its last append is lost, so that reads may end before its size.
 func (f *File) Torn() bool {
-	_, _, is := f.ino.tornNow()
-	return is
+	f.ino.mu.Lock()
+	defer f.ino.mu.Unlock()
+	return f.ino.isTorn() || f.ino.shortEnd() < f.ino.size.Now()
 }
 
 // shownSize returns the size to show to a kernel. For a torn file it may be less than size. mu is held.
 func (er *endRepair) shownSize(size int64) int64 {
 	if !er.isTorn() {
-		return size
+		return min(size, er.shortEnd())
 	}
 	return er.firstGap.ShownSize(er.filled.Known(), size)
 }
@@ -51,11 +52,13 @@ func (st *fileState) tornNow() (f attr.Filled, gap filestate.FirstGap, is bool) 
 	return st.filled.Known(), st.firstGap, st.isTorn()
 }
 
-// readableSize returns size, or the offset of a torn file's first gap if that is less.
+// readableSize returns size, or the offset of a torn file's first gap or of a lost append if that is less.
 func (er *endRepair) readableSize(ctx context.Context, size int64) (int64, error) {
-	f, gap, is := er.tornNow()
+	er.mu.Lock()
+	f, gap, is, short := er.filled.Known(), er.firstGap, er.isTorn(), er.shortEnd()
+	er.mu.Unlock()
 	if !is {
-		return size, nil
+		return min(size, short), nil
 	}
 	end, known := gap.Get(f)
 	if !known {

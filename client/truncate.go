@@ -21,12 +21,16 @@ import (
 // theirs, and the targets drop all bytes beyond the size with lower tags. A later write beyond the size finds zeros
 // there. If this client gives up or dies between the steps, another one finishes the truncation before it writes
 // beyond the size.
-func (ino *inode) truncate(ctx context.Context, set attr.SetAttr) (a attr.Attr, err error) {
+func (ino *inode) truncate(ctx context.Context, set attr.SetAttr) (attr.Attr, error) {
+	return ino.truncateAs(ctx, set, change{off: *set.Size, truncates: true})
+}
+
+func (ino *inode) truncateAs(ctx context.Context, set attr.SetAttr, c change) (a attr.Attr, err error) {
 	size := *set.Size
 	if size < 0 {
 		return a, fmt.Errorf("truncate %v to %d: %w", ino.id, size, rfs.ErrInvalid)
 	}
-	if err := ino.beginChange(ctx, change{off: size, truncates: true}); err != nil {
+	if err := ino.beginChange(ctx, c); err != nil {
 		return a, err
 	}
 	defer ino.lease.endUse()
@@ -152,7 +156,7 @@ func (rs *resizer) setSize(ctx context.Context, set attr.SetAttr) (attr.Attr, er
 	}
 	defer unlock()
 	var told func(attr.Attr)
-	set.Commit, told = rs.attrs.beginReport()
+	set.Commit, told = rs.attrs.beginReport(false)
 	a, err := rs.fs.meta.Setattr(ctx, rs.id, set)
 	if err != nil {
 		return a, err

@@ -40,8 +40,7 @@ type writer struct {
 // writer returns the state of a new write through the handle.
 func (f *File) writer() writer { return writer{ino: f.ino, sync: f.flags&OpenSync != 0} }
 
-// write copies p into the stripe buffers, and waits for the targets if the client may not buffer the bytes. If
-// checkEnd is needed, the caller has already called it.
+// write copies p into the stripe buffers, and waits for the targets if the client may not buffer the bytes.
 func (f *File) write(ctx context.Context, p []byte, off int64, mapped bool) (n int, err error) {
 	return f.ino.gate.betweenTruncations(ctx, func(from int64) (n int, end int64, err error) {
 		w, pattern := f.writer(), &f.wrote

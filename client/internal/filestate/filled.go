@@ -16,6 +16,14 @@ type Filled struct {
 	known   attr.Filled // from the newest attributes
 	run     attr.Run    // not reported yet
 	checked rfs.Epoch   // the file's end has survived the losses of all epochs before this one
+	short   shortEnd
+}
+
+// A shortEnd says where the stored bytes of a file end that has lost an append.
+type shortEnd struct {
+	at     int64
+	change uint64    // the Attr.Change for which it was found
+	next   rfs.Epoch // as in SetChecked
 }
 
 // Known returns the latest value from the metadata service.
@@ -70,7 +78,20 @@ func (f *Filled) StillValid() bool {
 func (f *Filled) Checked(upTo rfs.Epoch) bool { return f.checked > upTo }
 
 // SetChecked records that the file's end has survived the losses of all epochs before next. 0 asks for a new check.
-func (f *Filled) SetChecked(next rfs.Epoch) { f.checked = next }
+func (f *Filled) SetChecked(next rfs.Epoch) { f.checked, f.short = next, shortEnd{} }
+
+// SetShort is SetChecked for an end that has not survived. The stored bytes end at the offset at.
+func (f *Filled) SetShort(at int64, change uint64, next rfs.Epoch) {
+	f.short = shortEnd{at, change, next}
+}
+
+// Short returns the arguments of SetShort if the file has not changed since, and otherwise zeros.
+func (f *Filled) Short(change uint64) (at int64, next rfs.Epoch) {
+	if f.short.change != change {
+		return 0, 0
+	}
+	return f.short.at, f.short.next
+}
 
 // FirstGap caches the offset of the first missing byte in a file whose writer has died.
 //

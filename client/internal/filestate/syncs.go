@@ -20,6 +20,7 @@ type Syncs struct {
 	gaps    bool   // a write has begun beyond the file's end
 	whole   int64  // the end of the last stripe that was sent in one piece
 	foreign bool   // there may be foreign writes that no sync has covered
+	heard   uint64 // the losses that were reported up to this Raft index need no further error
 }
 
 // BeginWrite records that a write begins at off in a file of the given size.
@@ -51,6 +52,13 @@ func (s *Syncs) Hidden() uint64 {
 // SetForeign records whether other clients may have written the file.
 func (s *Syncs) SetForeign(foreign bool) { s.foreign = foreign }
 
+// HearOfLoss takes the Raft index at which some fsync has reported a loss, and returns true if that is news. The first
+// open passes the file's Attr.Change, so that earlier reports are not.
+func (s *Syncs) HearOfLoss(index uint64) (news bool) {
+	news, s.heard = index > s.heard, max(s.heard, index)
+	return news
+}
+
 // Begin starts a sync, and reports whether there may be foreign writes. shared says that other clients can write the
 // file now, and whole says that the sync is going to cover their writes.
 func (s *Syncs) Begin(shared, whole bool) (foreign bool) {
@@ -66,4 +74,6 @@ func (s *Syncs) Succeed(hidden uint64) { s.synced = max(s.synced, hidden) }
 func (s *Syncs) Fail(foreign bool) { s.foreign = s.foreign || foreign }
 
 // Empty records that the file has got a new, empty object, so that its earlier hidden writes do not matter.
-func (s *Syncs) Empty() { *s = Syncs{hidden: s.hidden, synced: s.hidden, foreign: s.foreign} }
+func (s *Syncs) Empty() {
+	*s = Syncs{hidden: s.hidden, synced: s.hidden, foreign: s.foreign, heard: s.heard}
+}

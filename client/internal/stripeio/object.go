@@ -39,6 +39,8 @@ type Object struct {
 	touched Changes                 // the changes since the last SYNC
 	old     map[rfs.TargetID]uint64 // by target, the newest page of another client that a write has made stale
 	apart   apart
+
+	unsynced unsynced
 }
 
 // Object returns a new object, to which nothing was sent.
@@ -53,6 +55,7 @@ func (ts *Targets) Object(id rfs.InodeID, l rfs.Layout) *Object {
 func (o *Object) Successor(id rfs.InodeID) *Object {
 	next := o.ts.Object(id, o.Layout).For(o.account)
 	next.File, next.touched = o.File, o.TakeTouched()
+	next.unsynced.add(o.Unsynced())
 	next.WrittenBy(o.Writer())
 	return next
 }

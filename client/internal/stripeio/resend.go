@@ -37,16 +37,22 @@ const (
 type Copy struct {
 	ID, File rfs.InodeID   // as in Object
 	Files    []rfs.InodeID // for a pack, its member files
-	layout   rfs.Layout
-	stripe   uint32
-	kind     wire.Kind
-	w        rfs.ShardSet
-	tag      rfs.Tag
-	change   change
-	at       time.Time
-	segs     []wire.Segment // a Full version has one for each non-empty data shard
-	payload  []byte
+	// ResendClock is the clock in the tag with which the copy is about to be sent again.
+	ResendClock uint64
+
+	layout  rfs.Layout
+	stripe  uint32
+	kind    wire.Kind
+	w       rfs.ShardSet
+	tag     rfs.Tag
+	change  change
+	at      time.Time
+	segs    []wire.Segment // a Full version has one for each non-empty data shard
+	payload []byte
 }
+
+// Clock returns the clock in the tag with which the copy was written.
+func (c *Copy) Clock() uint64 { return c.tag.HLC }
 
 func (c *Copy) size() int64 { return int64(cap(c.payload)) + copyOverhead }
 
@@ -214,6 +220,7 @@ func (ts *Targets) resendAll(with Resender, list []*Copy, written map[rfs.InodeI
 	again := map[uint32]bool{} // the Seq of each tag used for resending
 	for _, c := range list {
 		o, tag := ts.Object(c.ID, c.layout), ts.Tag() // writes that begin after the checks get higher tags
+		c.ResendClock = tag.HLC
 		needed, err := with.Needed(ts.work.Ctx, c, written[c.ID])
 		if err == nil && !needed {
 			continue
@@ -278,6 +285,7 @@ func (c *Copy) resend(ctx context.Context, with Resender, o *Object, tag rfs.Tag
 		if newer := w.core.newer; newer.Session != 0 && (newer.Session != tag.Session || newer.Seq != tag.Seq) {
 			return errSuperseded
 		}
+		c.ResendClock = w.core.newer.HLC + 1
 		// A restarted target has forgotten which files it has deleted.
 		if needed, err := with.Needed(ctx, c, written); err != nil || !needed {
 			return cmp.Or(err, errSuperseded)

@@ -42,6 +42,7 @@ func (o *Object) touch(c change) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.touched[c] = true
+	o.noteUnsynced(c)
 }
 
 // touchShards is like touch, but records only the shards in the write set w. Syncing a short write then does not flush
@@ -49,6 +50,7 @@ func (o *Object) touch(c change) {
 func (o *Object) touchShards(c change, w rfs.ShardSet) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+	o.noteUnsynced(c)
 	some := uint8(0)
 	for i := range o.Layout.K {
 		if w.Has(i) {
