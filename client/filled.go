@@ -74,7 +74,7 @@ func (p *patience) lasts() bool {
 	return now.Sub(p.first) < absentTime
 }
 
-// An endRepair finds out whether a power failure or the death of a writer (torn.go) has damaged the end of a file. Before
+// An endRepair finds out whether a power failure or a dead writer (torn.go) has damaged the end of a file. Before
 // a change it truncates the file to the part that is intact, but never for a reader: the bytes may yet come back. It
 // keeps its findings in fileState.filled and firstGap.
 //

@@ -16,7 +16,7 @@ import (
 	"rfs/raftmeta/session"
 )
 
-// Targets lose unsynced writes when too many of them crash at once. A client knows that of its own writes from the map.
+// Targets lose unsynced writes when too many crash at once. A client knows that of its own writes from the map.
 // For all that involves other clients it relies on the metadata service (raftmeta/state/unsynced.go):
 //
 //	beginReport       a writer tells the service that the file has unsynced writes

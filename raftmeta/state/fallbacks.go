@@ -26,7 +26,7 @@ import (
 //	            v   |
 //	           doubted --- it does not -------------------------> the old file gets its name back
 //
-// A fallback counts as a ghost of the old file, which therefore stays as if it were in the trash. The old file may have
+// A fallback counts as a ghost of the old file, which stays as if it were in the trash. The old file may have
 // a fallback of its own. Look-ups of a doubted file wait for the verdict.
 type fallbacks struct {
 	names *names

@@ -19,7 +19,7 @@ import (
 //	the leader has seen all targets flush            flushed
 //	a slot's Lost changes                            a slotLoss, which reaches back to flushed
 //
-// A file has a loss if its index lies within a slotLoss of one of its slots. So neither a flush nor a loss has to visit
+// A file has a loss if its index lies within a slotLoss of one of its slots. So neither a flush nor a loss visits
 // any file. All this needs cluster version 9.
 type unsynced struct {
 	cluster *cluster
