@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"math/bits"
 	"os"
 	"path/filepath"
 	"slices"
@@ -223,11 +224,15 @@ func (s store) edit(ino rfs.InodeID, f func(v []byte)) {
 	}
 	v = bytes.Clone(v)
 	_ = closer.Close()
+	rest := v
+	if v[0] == 3 { // the reports of its writers come first
+		rest = v[2+8*bits.OnesCount8(v[1]&31):]
+	}
 	past := 1 // its flags and fields stand between the version and the rest (docs/reference/formats.md)
 	for bit, size := range []int{8, 8, 4, 4, 8, 0, 8, 24} {
-		past += size * int(v[1]>>bit&1)
+		past += size * int(rest[1]>>bit&1)
 	}
-	f(v[past:])
+	f(rest[past:])
 	if err := s.db.Set(inodeKey(ino), v, pebble.Sync); err != nil {
 		s.t.Fatal(err)
 	}

@@ -48,6 +48,8 @@ func readings(cmd *metapb.Command, f func(at *uint64)) {
 		}
 	case *metapb.Command_Commit:
 		commit(op.Commit)
+	case *metapb.Command_NoteLoss:
+		f(&op.NoteLoss.Resend)
 	case *metapb.Command_Unshare:
 		f(&op.Unshare.Clock)
 	case *metapb.Command_Close:

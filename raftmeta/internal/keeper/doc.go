@@ -14,6 +14,8 @@
 //	Trash     frees removed files when their time is over or space is short, and moves the clock by which files get old
 //	ager      scans for old files, and has them removed (`rfs purge`)
 //	deleter   has the targets delete the bytes of removed files
+//	flusher   records which unsynced writes the targets have flushed
+//	prober    finds out after a loss which renamed files are damaged
 //	freer     has the targets free the parts of sealed objects that nothing refers to
 //
 // The other chores keep no state of their own: they release the files of ended sessions, finish their truncations,

@@ -86,6 +86,8 @@ func New(ctx context.Context, cfg Config) *Keeper {
 		deletion.pass, age.pass, k.Trash.pass, k.Sizes.pass,
 		drain.pass, t.syncSnapshots, tender{t, k.Trash}.pass, (&freer{term: t}).pass,
 	}
+	probes := &prober{term: t}
+	passes = append(passes, flusher{t, k.Trash}.pass, probes.pass, probes.watch)
 	if t.isFirst() {
 		passes = append(passes, k.Moves.pass, k.Targets.downDead)
 	}
