@@ -65,6 +65,10 @@ func testMoreDisksDieThanParityCovers(t *testing.T) {
 	if left, _ := c.check(true); !slices.Equal(left, []string{"doubtful /large", "lost /large"}) {
 		t.Errorf("after the rebuild the check finds %q", left)
 	}
+	c.ok(c.Admin().Meta.AcceptLoss(ctx))
+	if left, _ := c.check(false); !slices.Equal(left, []string{"lost /large"}) {
+		t.Errorf("after the loss is accepted the check finds %q", left)
+	}
 	fs, end = c.connect()
 	defer end()
 	_, err = fs.Unlink(ctx, rfs.RootInode, "large")

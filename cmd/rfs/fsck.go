@@ -15,6 +15,7 @@ import (
 
 func newFsck(o *options) *cobra.Command {
 	var cfg fsck.Config
+	var accept bool
 	c := &cobra.Command{
 		Use:   "fsck",
 		Short: "Check names, sizes and links against the data on the targets",
@@ -31,6 +32,9 @@ Files in the trash that no path reaches get a directory in /lost+found, where "r
 After a recovery of the metadata from an old backup, run the check without --repair first: a newer
 backup may still know the files whose data --repair would delete.
 
+After "rfs target lost", the files that may have lost bytes are "doubtful", and "rfs status" is critical.
+--accept-loss ends both for good, and then checks as usual. Restore or remove these files first.
+
 Metadata groups are checked one after the other. A group that does not answer is left out with its data.
 
 The check needs some 100 bytes for each file of the cluster in --tmp-dir.
@@ -45,6 +49,11 @@ Exit codes are those of fsck(8), added up: 0 no errors; 1 errors were repaired; 
 		Example: "  rfs fsck\n  rfs fsck --repair\n  rfs fsck --state /var/tmp/rfs-fsck   # again after an interrupt: it goes on\n  rfs fsck --json | jq -r '.findings[] | select(.kind == \"lost\").path'",
 		Args:    cli.Args(cobra.NoArgs),
 		RunE: o.withCluster(func(ctx context.Context, c *cobra.Command, cluster *node.Cluster, _ []string) error {
+			if accept {
+				if err := cluster.Meta.AcceptLoss(ctx); err != nil {
+					return cli.WithCode(err, admin.FsckIncomplete)
+				}
+			}
 			r, err := admin.Fsck(c.Context(), ctx, cluster, cfg, c.ErrOrStderr(), o.json)
 			if err != nil {
 				return err
@@ -53,6 +62,7 @@ Exit codes are those of fsck(8), added up: 0 no errors; 1 errors were repaired; 
 		}),
 	}
 	c.Flags().BoolVar(&cfg.Repair, "repair", false, "repair what is wrong")
+	c.Flags().BoolVar(&accept, "accept-loss", false, "stop reporting the files that a lost target has left in doubt")
 	c.Flags().StringVar(&cfg.TempDir, "tmp-dir", "", "`DIR` for temporary files (default $TMPDIR, else /tmp)")
 	_ = c.MarkFlagDirname("tmp-dir")
 	c.Flags().StringVar(&cfg.State, "state", "", "`FILE` that says how far the check is, so that it can go on after an interrupt")

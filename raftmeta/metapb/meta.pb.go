@@ -256,6 +256,7 @@ type Command struct {
 	//	*Command_TargetsSynced
 	//	*Command_Repair
 	//	*Command_RebuildWithin
+	//	*Command_AcceptLoss
 	//	*Command_Purged
 	//	*Command_TrimSwept
 	//	*Command_Recovered
@@ -741,6 +742,15 @@ func (x *Command) GetRebuildWithin() *RebuildWithin {
 	return nil
 }
 
+func (x *Command) GetAcceptLoss() *AcceptLoss {
+	if x != nil {
+		if x, ok := x.Op.(*Command_AcceptLoss); ok {
+			return x.AcceptLoss
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetPurged() *Purged {
 	if x != nil {
 		if x, ok := x.Op.(*Command_Purged); ok {
@@ -1176,6 +1186,10 @@ type Command_RebuildWithin struct {
 	RebuildWithin *RebuildWithin `protobuf:"bytes,62,opt,name=rebuild_within,json=rebuildWithin,proto3,oneof"`
 }
 
+type Command_AcceptLoss struct {
+	AcceptLoss *AcceptLoss `protobuf:"bytes,63,opt,name=accept_loss,json=acceptLoss,proto3,oneof"`
+}
+
 type Command_Purged struct {
 	Purged *Purged `protobuf:"bytes,64,opt,name=purged,proto3,oneof"`
 }
@@ -1375,6 +1389,8 @@ func (*Command_TargetsSynced) isCommand_Op() {}
 func (*Command_Repair) isCommand_Op() {}
 
 func (*Command_RebuildWithin) isCommand_Op() {}
+
+func (*Command_AcceptLoss) isCommand_Op() {}
 
 func (*Command_Purged) isCommand_Op() {}
 
@@ -5520,6 +5536,43 @@ func (x *Maintenance) GetUntil() int64 {
 	return 0
 }
 
+// AcceptLoss says that the admin has dealt with the files of forfeited slots; since version 9.
+type AcceptLoss struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AcceptLoss) Reset() {
+	*x = AcceptLoss{}
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[65]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AcceptLoss) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AcceptLoss) ProtoMessage() {}
+
+func (x *AcceptLoss) ProtoReflect() protoreflect.Message {
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[65]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AcceptLoss.ProtoReflect.Descriptor instead.
+func (*AcceptLoss) Descriptor() ([]byte, []int) {
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{65}
+}
+
 // RebuildWithin sets the time from the failure of a target to the end of its rebuild.
 type RebuildWithin struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -5530,7 +5583,7 @@ type RebuildWithin struct {
 
 func (x *RebuildWithin) Reset() {
 	*x = RebuildWithin{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[65]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5542,7 +5595,7 @@ func (x *RebuildWithin) String() string {
 func (*RebuildWithin) ProtoMessage() {}
 
 func (x *RebuildWithin) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[65]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5555,7 +5608,7 @@ func (x *RebuildWithin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RebuildWithin.ProtoReflect.Descriptor instead.
 func (*RebuildWithin) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{65}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *RebuildWithin) GetLength() int64 {
@@ -5578,7 +5631,7 @@ type RaiseVersion struct {
 
 func (x *RaiseVersion) Reset() {
 	*x = RaiseVersion{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[66]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5590,7 +5643,7 @@ func (x *RaiseVersion) String() string {
 func (*RaiseVersion) ProtoMessage() {}
 
 func (x *RaiseVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[66]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5603,7 +5656,7 @@ func (x *RaiseVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RaiseVersion.ProtoReflect.Descriptor instead.
 func (*RaiseVersion) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{66}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *RaiseVersion) GetVersion() uint32 {
@@ -5659,7 +5712,7 @@ type Repair struct {
 
 func (x *Repair) Reset() {
 	*x = Repair{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[67]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5671,7 +5724,7 @@ func (x *Repair) String() string {
 func (*Repair) ProtoMessage() {}
 
 func (x *Repair) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[67]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5684,7 +5737,7 @@ func (x *Repair) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Repair.ProtoReflect.Descriptor instead.
 func (*Repair) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{67}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *Repair) GetInode() uint64 {
@@ -5767,7 +5820,7 @@ type Purged struct {
 
 func (x *Purged) Reset() {
 	*x = Purged{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[68]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5779,7 +5832,7 @@ func (x *Purged) String() string {
 func (*Purged) ProtoMessage() {}
 
 func (x *Purged) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[68]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5792,7 +5845,7 @@ func (x *Purged) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Purged.ProtoReflect.Descriptor instead.
 func (*Purged) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{68}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *Purged) GetCursors() []*Cursor {
@@ -5813,7 +5866,7 @@ type Cursor struct {
 
 func (x *Cursor) Reset() {
 	*x = Cursor{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[69]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5825,7 +5878,7 @@ func (x *Cursor) String() string {
 func (*Cursor) ProtoMessage() {}
 
 func (x *Cursor) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[69]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5838,7 +5891,7 @@ func (x *Cursor) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cursor.ProtoReflect.Descriptor instead.
 func (*Cursor) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{69}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *Cursor) GetTarget() []byte {
@@ -5872,7 +5925,7 @@ type TrimSwept struct {
 
 func (x *TrimSwept) Reset() {
 	*x = TrimSwept{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[70]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5884,7 +5937,7 @@ func (x *TrimSwept) String() string {
 func (*TrimSwept) ProtoMessage() {}
 
 func (x *TrimSwept) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[70]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5897,7 +5950,7 @@ func (x *TrimSwept) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrimSwept.ProtoReflect.Descriptor instead.
 func (*TrimSwept) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{70}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *TrimSwept) GetInode() uint64 {
@@ -5926,7 +5979,7 @@ type Recovered struct {
 
 func (x *Recovered) Reset() {
 	*x = Recovered{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[71]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5938,7 +5991,7 @@ func (x *Recovered) String() string {
 func (*Recovered) ProtoMessage() {}
 
 func (x *Recovered) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[71]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5951,7 +6004,7 @@ func (x *Recovered) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Recovered.ProtoReflect.Descriptor instead.
 func (*Recovered) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{71}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *Recovered) GetInode() uint64 {
@@ -6021,7 +6074,7 @@ type Query struct {
 
 func (x *Query) Reset() {
 	*x = Query{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[72]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6033,7 +6086,7 @@ func (x *Query) String() string {
 func (*Query) ProtoMessage() {}
 
 func (x *Query) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[72]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6046,7 +6099,7 @@ func (x *Query) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Query.ProtoReflect.Descriptor instead.
 func (*Query) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{72}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *Query) GetSession() uint32 {
@@ -6564,7 +6617,7 @@ type Queries struct {
 
 func (x *Queries) Reset() {
 	*x = Queries{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[73]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6576,7 +6629,7 @@ func (x *Queries) String() string {
 func (*Queries) ProtoMessage() {}
 
 func (x *Queries) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[73]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6589,7 +6642,7 @@ func (x *Queries) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Queries.ProtoReflect.Descriptor instead.
 func (*Queries) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{73}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *Queries) GetAll() []*Query {
@@ -6611,7 +6664,7 @@ type ListTree struct {
 
 func (x *ListTree) Reset() {
 	*x = ListTree{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[74]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6623,7 +6676,7 @@ func (x *ListTree) String() string {
 func (*ListTree) ProtoMessage() {}
 
 func (x *ListTree) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[74]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6636,7 +6689,7 @@ func (x *ListTree) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTree.ProtoReflect.Descriptor instead.
 func (*ListTree) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{74}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *ListTree) GetDirs() []uint64 {
@@ -6663,7 +6716,7 @@ type ListOwners struct {
 
 func (x *ListOwners) Reset() {
 	*x = ListOwners{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[75]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6675,7 +6728,7 @@ func (x *ListOwners) String() string {
 func (*ListOwners) ProtoMessage() {}
 
 func (x *ListOwners) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[75]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6688,7 +6741,7 @@ func (x *ListOwners) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListOwners.ProtoReflect.Descriptor instead.
 func (*ListOwners) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{75}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *ListOwners) GetFirst() uint32 {
@@ -6709,7 +6762,7 @@ type Untouched struct {
 
 func (x *Untouched) Reset() {
 	*x = Untouched{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[76]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6721,7 +6774,7 @@ func (x *Untouched) String() string {
 func (*Untouched) ProtoMessage() {}
 
 func (x *Untouched) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[76]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6734,7 +6787,7 @@ func (x *Untouched) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Untouched.ProtoReflect.Descriptor instead.
 func (*Untouched) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{76}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *Untouched) GetInode() uint64 {
@@ -6768,7 +6821,7 @@ type UseRange struct {
 
 func (x *UseRange) Reset() {
 	*x = UseRange{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[77]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6780,7 +6833,7 @@ func (x *UseRange) String() string {
 func (*UseRange) ProtoMessage() {}
 
 func (x *UseRange) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[77]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6793,7 +6846,7 @@ func (x *UseRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UseRange.ProtoReflect.Descriptor instead.
 func (*UseRange) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{77}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *UseRange) GetInode() uint64 {
@@ -6855,7 +6908,7 @@ type Range struct {
 
 func (x *Range) Reset() {
 	*x = Range{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[78]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6867,7 +6920,7 @@ func (x *Range) String() string {
 func (*Range) ProtoMessage() {}
 
 func (x *Range) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[78]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6880,7 +6933,7 @@ func (x *Range) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Range.ProtoReflect.Descriptor instead.
 func (*Range) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{78}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *Range) GetFrom() int64 {
@@ -6907,7 +6960,7 @@ type ListQuotas struct {
 
 func (x *ListQuotas) Reset() {
 	*x = ListQuotas{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[79]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6919,7 +6972,7 @@ func (x *ListQuotas) String() string {
 func (*ListQuotas) ProtoMessage() {}
 
 func (x *ListQuotas) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[79]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6932,7 +6985,7 @@ func (x *ListQuotas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListQuotas.ProtoReflect.Descriptor instead.
 func (*ListQuotas) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{79}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *ListQuotas) GetAccount() uint64 {
@@ -6956,7 +7009,7 @@ type Lookup struct {
 
 func (x *Lookup) Reset() {
 	*x = Lookup{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[80]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6968,7 +7021,7 @@ func (x *Lookup) String() string {
 func (*Lookup) ProtoMessage() {}
 
 func (x *Lookup) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[80]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6981,7 +7034,7 @@ func (x *Lookup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lookup.ProtoReflect.Descriptor instead.
 func (*Lookup) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{80}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *Lookup) GetParent() uint64 {
@@ -7029,7 +7082,7 @@ type Claim struct {
 
 func (x *Claim) Reset() {
 	*x = Claim{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[81]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7041,7 +7094,7 @@ func (x *Claim) String() string {
 func (*Claim) ProtoMessage() {}
 
 func (x *Claim) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[81]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7054,7 +7107,7 @@ func (x *Claim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Claim.ProtoReflect.Descriptor instead.
 func (*Claim) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{81}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *Claim) GetName() []byte {
@@ -7082,7 +7135,7 @@ type Getattr struct {
 
 func (x *Getattr) Reset() {
 	*x = Getattr{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[82]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7094,7 +7147,7 @@ func (x *Getattr) String() string {
 func (*Getattr) ProtoMessage() {}
 
 func (x *Getattr) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[82]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7107,7 +7160,7 @@ func (x *Getattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Getattr.ProtoReflect.Descriptor instead.
 func (*Getattr) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{82}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *Getattr) GetInode() uint64 {
@@ -7146,7 +7199,7 @@ type Readdir struct {
 
 func (x *Readdir) Reset() {
 	*x = Readdir{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[83]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7158,7 +7211,7 @@ func (x *Readdir) String() string {
 func (*Readdir) ProtoMessage() {}
 
 func (x *Readdir) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[83]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7171,7 +7224,7 @@ func (x *Readdir) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Readdir.ProtoReflect.Descriptor instead.
 func (*Readdir) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{83}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *Readdir) GetInode() uint64 {
@@ -7232,7 +7285,7 @@ type Readlink struct {
 
 func (x *Readlink) Reset() {
 	*x = Readlink{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[84]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7244,7 +7297,7 @@ func (x *Readlink) String() string {
 func (*Readlink) ProtoMessage() {}
 
 func (x *Readlink) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[84]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7257,7 +7310,7 @@ func (x *Readlink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Readlink.ProtoReflect.Descriptor instead.
 func (*Readlink) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{84}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *Readlink) GetInode() uint64 {
@@ -7277,7 +7330,7 @@ type Getxattr struct {
 
 func (x *Getxattr) Reset() {
 	*x = Getxattr{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[85]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7289,7 +7342,7 @@ func (x *Getxattr) String() string {
 func (*Getxattr) ProtoMessage() {}
 
 func (x *Getxattr) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[85]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7302,7 +7355,7 @@ func (x *Getxattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Getxattr.ProtoReflect.Descriptor instead.
 func (*Getxattr) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{85}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *Getxattr) GetInode() uint64 {
@@ -7329,7 +7382,7 @@ type Listxattr struct {
 
 func (x *Listxattr) Reset() {
 	*x = Listxattr{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[86]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7341,7 +7394,7 @@ func (x *Listxattr) String() string {
 func (*Listxattr) ProtoMessage() {}
 
 func (x *Listxattr) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[86]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7354,7 +7407,7 @@ func (x *Listxattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Listxattr.ProtoReflect.Descriptor instead.
 func (*Listxattr) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{86}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *Listxattr) GetInode() uint64 {
@@ -7381,7 +7434,7 @@ type TestLock struct {
 
 func (x *TestLock) Reset() {
 	*x = TestLock{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[87]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7393,7 +7446,7 @@ func (x *TestLock) String() string {
 func (*TestLock) ProtoMessage() {}
 
 func (x *TestLock) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[87]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7406,7 +7459,7 @@ func (x *TestLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestLock.ProtoReflect.Descriptor instead.
 func (*TestLock) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{87}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *TestLock) GetInode() uint64 {
@@ -7431,7 +7484,7 @@ type StatfsQuery struct {
 
 func (x *StatfsQuery) Reset() {
 	*x = StatfsQuery{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[88]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7443,7 +7496,7 @@ func (x *StatfsQuery) String() string {
 func (*StatfsQuery) ProtoMessage() {}
 
 func (x *StatfsQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[88]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7456,7 +7509,7 @@ func (x *StatfsQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatfsQuery.ProtoReflect.Descriptor instead.
 func (*StatfsQuery) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{88}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{89}
 }
 
 type GetMap struct {
@@ -7471,7 +7524,7 @@ type GetMap struct {
 
 func (x *GetMap) Reset() {
 	*x = GetMap{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[89]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7483,7 +7536,7 @@ func (x *GetMap) String() string {
 func (*GetMap) ProtoMessage() {}
 
 func (x *GetMap) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[89]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7496,7 +7549,7 @@ func (x *GetMap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMap.ProtoReflect.Descriptor instead.
 func (*GetMap) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{89}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *GetMap) GetMin() uint32 {
@@ -7537,7 +7590,7 @@ type EventDone struct {
 
 func (x *EventDone) Reset() {
 	*x = EventDone{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[90]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7549,7 +7602,7 @@ func (x *EventDone) String() string {
 func (*EventDone) ProtoMessage() {}
 
 func (x *EventDone) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[90]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7562,7 +7615,7 @@ func (x *EventDone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EventDone.ProtoReflect.Descriptor instead.
 func (*EventDone) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{90}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *EventDone) GetNumber() uint64 {
@@ -7588,7 +7641,7 @@ type Openers struct {
 
 func (x *Openers) Reset() {
 	*x = Openers{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[91]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7600,7 +7653,7 @@ func (x *Openers) String() string {
 func (*Openers) ProtoMessage() {}
 
 func (x *Openers) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[91]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7613,7 +7666,7 @@ func (x *Openers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Openers.ProtoReflect.Descriptor instead.
 func (*Openers) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{91}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *Openers) GetInode() uint64 {
@@ -7632,7 +7685,7 @@ type ListSessions struct {
 
 func (x *ListSessions) Reset() {
 	*x = ListSessions{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[92]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7644,7 +7697,7 @@ func (x *ListSessions) String() string {
 func (*ListSessions) ProtoMessage() {}
 
 func (x *ListSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[92]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7657,7 +7710,7 @@ func (x *ListSessions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSessions.ProtoReflect.Descriptor instead.
 func (*ListSessions) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{92}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *ListSessions) GetFenced() bool {
@@ -7680,7 +7733,7 @@ type Heartbeat struct {
 
 func (x *Heartbeat) Reset() {
 	*x = Heartbeat{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[93]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7692,7 +7745,7 @@ func (x *Heartbeat) String() string {
 func (*Heartbeat) ProtoMessage() {}
 
 func (x *Heartbeat) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[93]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7705,7 +7758,7 @@ func (x *Heartbeat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Heartbeat.ProtoReflect.Descriptor instead.
 func (*Heartbeat) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{93}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *Heartbeat) GetNode() []byte {
@@ -7761,7 +7814,7 @@ type TargetReport struct {
 
 func (x *TargetReport) Reset() {
 	*x = TargetReport{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[94]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7773,7 +7826,7 @@ func (x *TargetReport) String() string {
 func (*TargetReport) ProtoMessage() {}
 
 func (x *TargetReport) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[94]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7786,7 +7839,7 @@ func (x *TargetReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TargetReport.ProtoReflect.Descriptor instead.
 func (*TargetReport) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{94}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *TargetReport) GetTarget() []byte {
@@ -7869,7 +7922,7 @@ type ReportTarget struct {
 
 func (x *ReportTarget) Reset() {
 	*x = ReportTarget{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[95]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7881,7 +7934,7 @@ func (x *ReportTarget) String() string {
 func (*ReportTarget) ProtoMessage() {}
 
 func (x *ReportTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[95]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7894,7 +7947,7 @@ func (x *ReportTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportTarget.ProtoReflect.Descriptor instead.
 func (*ReportTarget) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{95}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *ReportTarget) GetTarget() []byte {
@@ -7987,7 +8040,7 @@ type Response struct {
 
 func (x *Response) Reset() {
 	*x = Response{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[96]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7999,7 +8052,7 @@ func (x *Response) String() string {
 func (*Response) ProtoMessage() {}
 
 func (x *Response) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[96]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8012,7 +8065,7 @@ func (x *Response) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Response.ProtoReflect.Descriptor instead.
 func (*Response) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{96}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *Response) GetStatus() uint32 {
@@ -8496,7 +8549,7 @@ type RangeLease struct {
 
 func (x *RangeLease) Reset() {
 	*x = RangeLease{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[97]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8508,7 +8561,7 @@ func (x *RangeLease) String() string {
 func (*RangeLease) ProtoMessage() {}
 
 func (x *RangeLease) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[97]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8521,7 +8574,7 @@ func (x *RangeLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RangeLease.ProtoReflect.Descriptor instead.
 func (*RangeLease) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{97}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *RangeLease) GetNumber() uint64 {
@@ -8560,7 +8613,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[98]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8572,7 +8625,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[98]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8585,7 +8638,7 @@ func (x *Quota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quota.ProtoReflect.Descriptor instead.
 func (*Quota) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{98}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *Quota) GetAccount() uint64 {
@@ -8647,7 +8700,7 @@ type SessionInfo struct {
 
 func (x *SessionInfo) Reset() {
 	*x = SessionInfo{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[99]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8659,7 +8712,7 @@ func (x *SessionInfo) String() string {
 func (*SessionInfo) ProtoMessage() {}
 
 func (x *SessionInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[99]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8672,7 +8725,7 @@ func (x *SessionInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionInfo.ProtoReflect.Descriptor instead.
 func (*SessionInfo) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{99}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *SessionInfo) GetId() uint32 {
@@ -8766,7 +8819,7 @@ type Attr struct {
 
 func (x *Attr) Reset() {
 	*x = Attr{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[100]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8778,7 +8831,7 @@ func (x *Attr) String() string {
 func (*Attr) ProtoMessage() {}
 
 func (x *Attr) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[100]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8791,7 +8844,7 @@ func (x *Attr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Attr.ProtoReflect.Descriptor instead.
 func (*Attr) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{100}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *Attr) GetInode() uint64 {
@@ -8997,7 +9050,7 @@ type Layout struct {
 
 func (x *Layout) Reset() {
 	*x = Layout{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[101]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9009,7 +9062,7 @@ func (x *Layout) String() string {
 func (*Layout) ProtoMessage() {}
 
 func (x *Layout) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[101]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9022,7 +9075,7 @@ func (x *Layout) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Layout.ProtoReflect.Descriptor instead.
 func (*Layout) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{101}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *Layout) GetPool() uint32 {
@@ -9078,7 +9131,7 @@ type Trim struct {
 
 func (x *Trim) Reset() {
 	*x = Trim{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[102]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9090,7 +9143,7 @@ func (x *Trim) String() string {
 func (*Trim) ProtoMessage() {}
 
 func (x *Trim) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[102]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9103,7 +9156,7 @@ func (x *Trim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Trim.ProtoReflect.Descriptor instead.
 func (*Trim) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{102}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *Trim) GetSize() int64 {
@@ -9138,7 +9191,7 @@ type OpenResult struct {
 
 func (x *OpenResult) Reset() {
 	*x = OpenResult{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[103]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9150,7 +9203,7 @@ func (x *OpenResult) String() string {
 func (*OpenResult) ProtoMessage() {}
 
 func (x *OpenResult) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[103]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9163,7 +9216,7 @@ func (x *OpenResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenResult.ProtoReflect.Descriptor instead.
 func (*OpenResult) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{103}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *OpenResult) GetCache() uint32 {
@@ -9201,7 +9254,7 @@ type DirEntry struct {
 
 func (x *DirEntry) Reset() {
 	*x = DirEntry{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[104]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9213,7 +9266,7 @@ func (x *DirEntry) String() string {
 func (*DirEntry) ProtoMessage() {}
 
 func (x *DirEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[104]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9226,7 +9279,7 @@ func (x *DirEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DirEntry.ProtoReflect.Descriptor instead.
 func (*DirEntry) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{104}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *DirEntry) GetName() []byte {
@@ -9282,7 +9335,7 @@ type Xattrs struct {
 
 func (x *Xattrs) Reset() {
 	*x = Xattrs{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[105]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9294,7 +9347,7 @@ func (x *Xattrs) String() string {
 func (*Xattrs) ProtoMessage() {}
 
 func (x *Xattrs) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[105]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9307,7 +9360,7 @@ func (x *Xattrs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Xattrs.ProtoReflect.Descriptor instead.
 func (*Xattrs) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{105}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *Xattrs) GetNames() [][]byte {
@@ -9337,7 +9390,7 @@ type Opener struct {
 
 func (x *Opener) Reset() {
 	*x = Opener{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[106]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9349,7 +9402,7 @@ func (x *Opener) String() string {
 func (*Opener) ProtoMessage() {}
 
 func (x *Opener) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[106]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9362,7 +9415,7 @@ func (x *Opener) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Opener.ProtoReflect.Descriptor instead.
 func (*Opener) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{106}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *Opener) GetSession() uint32 {
@@ -9414,7 +9467,7 @@ type Statfs struct {
 
 func (x *Statfs) Reset() {
 	*x = Statfs{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[107]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9426,7 +9479,7 @@ func (x *Statfs) String() string {
 func (*Statfs) ProtoMessage() {}
 
 func (x *Statfs) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[107]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9439,7 +9492,7 @@ func (x *Statfs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Statfs.ProtoReflect.Descriptor instead.
 func (*Statfs) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{107}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *Statfs) GetCapacity() int64 {
@@ -9498,7 +9551,7 @@ type MapChunk struct {
 
 func (x *MapChunk) Reset() {
 	*x = MapChunk{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[108]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9510,7 +9563,7 @@ func (x *MapChunk) String() string {
 func (*MapChunk) ProtoMessage() {}
 
 func (x *MapChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[108]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9523,7 +9576,7 @@ func (x *MapChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapChunk.ProtoReflect.Descriptor instead.
 func (*MapChunk) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{108}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *MapChunk) GetEpoch() uint32 {
@@ -9586,7 +9639,7 @@ type HeartbeatReply struct {
 
 func (x *HeartbeatReply) Reset() {
 	*x = HeartbeatReply{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[109]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9598,7 +9651,7 @@ func (x *HeartbeatReply) String() string {
 func (*HeartbeatReply) ProtoMessage() {}
 
 func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[109]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9611,7 +9664,7 @@ func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatReply.ProtoReflect.Descriptor instead.
 func (*HeartbeatReply) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{109}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *HeartbeatReply) GetMapEpoch() uint32 {
@@ -9700,7 +9753,7 @@ type EventsRequest struct {
 
 func (x *EventsRequest) Reset() {
 	*x = EventsRequest{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[110]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9712,7 +9765,7 @@ func (x *EventsRequest) String() string {
 func (*EventsRequest) ProtoMessage() {}
 
 func (x *EventsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[110]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9725,7 +9778,7 @@ func (x *EventsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EventsRequest.ProtoReflect.Descriptor instead.
 func (*EventsRequest) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{110}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *EventsRequest) GetCluster() []byte {
@@ -9847,7 +9900,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[111]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9859,7 +9912,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[111]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9872,7 +9925,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{111}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *Event) GetNumber() uint64 {
@@ -9937,7 +9990,7 @@ type Recall struct {
 
 func (x *Recall) Reset() {
 	*x = Recall{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[112]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9949,7 +10002,7 @@ func (x *Recall) String() string {
 func (*Recall) ProtoMessage() {}
 
 func (x *Recall) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[112]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9962,7 +10015,7 @@ func (x *Recall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Recall.ProtoReflect.Descriptor instead.
 func (*Recall) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{112}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *Recall) GetInode() uint64 {
@@ -10017,7 +10070,7 @@ type SizeWanted struct {
 
 func (x *SizeWanted) Reset() {
 	*x = SizeWanted{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[113]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10029,7 +10082,7 @@ func (x *SizeWanted) String() string {
 func (*SizeWanted) ProtoMessage() {}
 
 func (x *SizeWanted) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[113]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10042,7 +10095,7 @@ func (x *SizeWanted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SizeWanted.ProtoReflect.Descriptor instead.
 func (*SizeWanted) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{113}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *SizeWanted) GetInode() uint64 {
@@ -10075,7 +10128,7 @@ type RaftBatch struct {
 
 func (x *RaftBatch) Reset() {
 	*x = RaftBatch{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[114]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10087,7 +10140,7 @@ func (x *RaftBatch) String() string {
 func (*RaftBatch) ProtoMessage() {}
 
 func (x *RaftBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[114]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10100,7 +10153,7 @@ func (x *RaftBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RaftBatch.ProtoReflect.Descriptor instead.
 func (*RaftBatch) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{114}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *RaftBatch) GetCluster() []byte {
@@ -10176,7 +10229,7 @@ type SnapshotChunk struct {
 
 func (x *SnapshotChunk) Reset() {
 	*x = SnapshotChunk{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[115]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10188,7 +10241,7 @@ func (x *SnapshotChunk) String() string {
 func (*SnapshotChunk) ProtoMessage() {}
 
 func (x *SnapshotChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[115]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10201,7 +10254,7 @@ func (x *SnapshotChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotChunk.ProtoReflect.Descriptor instead.
 func (*SnapshotChunk) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{115}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *SnapshotChunk) GetCluster() []byte {
@@ -10287,7 +10340,7 @@ type AdminRequest struct {
 
 func (x *AdminRequest) Reset() {
 	*x = AdminRequest{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[116]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10299,7 +10352,7 @@ func (x *AdminRequest) String() string {
 func (*AdminRequest) ProtoMessage() {}
 
 func (x *AdminRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[116]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10312,7 +10365,7 @@ func (x *AdminRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdminRequest.ProtoReflect.Descriptor instead.
 func (*AdminRequest) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{116}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *AdminRequest) GetCluster() []byte {
@@ -10463,7 +10516,7 @@ type Status struct {
 
 func (x *Status) Reset() {
 	*x = Status{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[117]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10475,7 +10528,7 @@ func (x *Status) String() string {
 func (*Status) ProtoMessage() {}
 
 func (x *Status) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[117]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10488,7 +10541,7 @@ func (x *Status) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Status.ProtoReflect.Descriptor instead.
 func (*Status) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{117}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *Status) GetLeader() bool {
@@ -10519,7 +10572,7 @@ type Init struct {
 
 func (x *Init) Reset() {
 	*x = Init{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[118]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10531,7 +10584,7 @@ func (x *Init) String() string {
 func (*Init) ProtoMessage() {}
 
 func (x *Init) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[118]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10544,7 +10597,7 @@ func (x *Init) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Init.ProtoReflect.Descriptor instead.
 func (*Init) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{118}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *Init) GetCluster() []byte {
@@ -10598,7 +10651,7 @@ type AddMember struct {
 
 func (x *AddMember) Reset() {
 	*x = AddMember{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[119]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10610,7 +10663,7 @@ func (x *AddMember) String() string {
 func (*AddMember) ProtoMessage() {}
 
 func (x *AddMember) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[119]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10623,7 +10676,7 @@ func (x *AddMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMember.ProtoReflect.Descriptor instead.
 func (*AddMember) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{119}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *AddMember) GetAddr() *Addr {
@@ -10642,7 +10695,7 @@ type RemoveMember struct {
 
 func (x *RemoveMember) Reset() {
 	*x = RemoveMember{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[120]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10654,7 +10707,7 @@ func (x *RemoveMember) String() string {
 func (*RemoveMember) ProtoMessage() {}
 
 func (x *RemoveMember) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[120]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10667,7 +10720,7 @@ func (x *RemoveMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMember.ProtoReflect.Descriptor instead.
 func (*RemoveMember) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{120}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *RemoveMember) GetId() uint64 {
@@ -10690,7 +10743,7 @@ type Backup struct {
 
 func (x *Backup) Reset() {
 	*x = Backup{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[121]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10702,7 +10755,7 @@ func (x *Backup) String() string {
 func (*Backup) ProtoMessage() {}
 
 func (x *Backup) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[121]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10715,7 +10768,7 @@ func (x *Backup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backup.ProtoReflect.Descriptor instead.
 func (*Backup) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{121}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *Backup) GetId() uint64 {
@@ -10755,7 +10808,7 @@ type Transfer struct {
 
 func (x *Transfer) Reset() {
 	*x = Transfer{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[122]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10767,7 +10820,7 @@ func (x *Transfer) String() string {
 func (*Transfer) ProtoMessage() {}
 
 func (x *Transfer) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[122]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10780,7 +10833,7 @@ func (x *Transfer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Transfer.ProtoReflect.Descriptor instead.
 func (*Transfer) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{122}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *Transfer) GetId() uint64 {
@@ -10800,7 +10853,7 @@ type Upgrade struct {
 
 func (x *Upgrade) Reset() {
 	*x = Upgrade{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[123]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10812,7 +10865,7 @@ func (x *Upgrade) String() string {
 func (*Upgrade) ProtoMessage() {}
 
 func (x *Upgrade) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[123]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10825,7 +10878,7 @@ func (x *Upgrade) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Upgrade.ProtoReflect.Descriptor instead.
 func (*Upgrade) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{123}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *Upgrade) GetForce() bool {
@@ -10847,7 +10900,7 @@ type Versions struct {
 
 func (x *Versions) Reset() {
 	*x = Versions{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[124]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10859,7 +10912,7 @@ func (x *Versions) String() string {
 func (*Versions) ProtoMessage() {}
 
 func (x *Versions) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[124]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10872,7 +10925,7 @@ func (x *Versions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Versions.ProtoReflect.Descriptor instead.
 func (*Versions) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{124}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *Versions) GetCluster() uint32 {
@@ -10908,7 +10961,7 @@ type Participant struct {
 
 func (x *Participant) Reset() {
 	*x = Participant{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[125]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10920,7 +10973,7 @@ func (x *Participant) String() string {
 func (*Participant) ProtoMessage() {}
 
 func (x *Participant) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[125]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10933,7 +10986,7 @@ func (x *Participant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Participant.ProtoReflect.Descriptor instead.
 func (*Participant) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{125}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *Participant) GetKind() string {
@@ -10975,7 +11028,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[126]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10987,7 +11040,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[126]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11000,7 +11053,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{126}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *Member) GetId() uint64 {
@@ -11067,7 +11120,7 @@ type ReplicaStatus struct {
 
 func (x *ReplicaStatus) Reset() {
 	*x = ReplicaStatus{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[127]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11079,7 +11132,7 @@ func (x *ReplicaStatus) String() string {
 func (*ReplicaStatus) ProtoMessage() {}
 
 func (x *ReplicaStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[127]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11092,7 +11145,7 @@ func (x *ReplicaStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaStatus.ProtoReflect.Descriptor instead.
 func (*ReplicaStatus) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{127}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *ReplicaStatus) GetCluster() []byte {
@@ -11352,7 +11405,7 @@ type Borders struct {
 
 func (x *Borders) Reset() {
 	*x = Borders{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[128]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11364,7 +11417,7 @@ func (x *Borders) String() string {
 func (*Borders) ProtoMessage() {}
 
 func (x *Borders) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[128]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11377,7 +11430,7 @@ func (x *Borders) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Borders.ProtoReflect.Descriptor instead.
 func (*Borders) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{128}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *Borders) GetGroup() uint32 {
@@ -11411,7 +11464,7 @@ type Border struct {
 
 func (x *Border) Reset() {
 	*x = Border{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[129]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11423,7 +11476,7 @@ func (x *Border) String() string {
 func (*Border) ProtoMessage() {}
 
 func (x *Border) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[129]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11436,7 +11489,7 @@ func (x *Border) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Border.ProtoReflect.Descriptor instead.
 func (*Border) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{129}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *Border) GetDir() uint64 {
@@ -11465,7 +11518,7 @@ type Way struct {
 
 func (x *Way) Reset() {
 	*x = Way{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[130]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11477,7 +11530,7 @@ func (x *Way) String() string {
 func (*Way) ProtoMessage() {}
 
 func (x *Way) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[130]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11490,7 +11543,7 @@ func (x *Way) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Way.ProtoReflect.Descriptor instead.
 func (*Way) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{130}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *Way) GetName() string {
@@ -11528,7 +11581,7 @@ type HoldUp struct {
 
 func (x *HoldUp) Reset() {
 	*x = HoldUp{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[131]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11540,7 +11593,7 @@ func (x *HoldUp) String() string {
 func (*HoldUp) ProtoMessage() {}
 
 func (x *HoldUp) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[131]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11553,7 +11606,7 @@ func (x *HoldUp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldUp.ProtoReflect.Descriptor instead.
 func (*HoldUp) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{131}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *HoldUp) GetSession() uint32 {
@@ -11606,7 +11659,7 @@ type Rebuild struct {
 
 func (x *Rebuild) Reset() {
 	*x = Rebuild{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[132]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11618,7 +11671,7 @@ func (x *Rebuild) String() string {
 func (*Rebuild) ProtoMessage() {}
 
 func (x *Rebuild) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[132]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11631,7 +11684,7 @@ func (x *Rebuild) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rebuild.ProtoReflect.Descriptor instead.
 func (*Rebuild) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{132}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *Rebuild) GetLeft() uint64 {
@@ -11689,7 +11742,7 @@ type Balance struct {
 
 func (x *Balance) Reset() {
 	*x = Balance{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[133]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11701,7 +11754,7 @@ func (x *Balance) String() string {
 func (*Balance) ProtoMessage() {}
 
 func (x *Balance) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[133]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11714,7 +11767,7 @@ func (x *Balance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Balance.ProtoReflect.Descriptor instead.
 func (*Balance) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{133}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *Balance) GetLeft() uint64 {
@@ -11758,7 +11811,7 @@ type Progress struct {
 
 func (x *Progress) Reset() {
 	*x = Progress{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[134]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11770,7 +11823,7 @@ func (x *Progress) String() string {
 func (*Progress) ProtoMessage() {}
 
 func (x *Progress) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[134]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11783,7 +11836,7 @@ func (x *Progress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Progress.ProtoReflect.Descriptor instead.
 func (*Progress) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{134}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *Progress) GetId() uint64 {
@@ -11837,7 +11890,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\bLockWait\x12\x18\n" +
 	"\asession\x18\x01 \x01(\rR\asession\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\x04R\x05nonce\x12\x19\n" +
-	"\bwait_seq\x18\x03 \x01(\x04R\awaitSeq\"\x9c\x1f\n" +
+	"\bwait_seq\x18\x03 \x01(\x04R\awaitSeq\"\xd7\x1f\n" +
 	"\aCommand\x12\x14\n" +
 	"\x05nonce\x18\x01 \x01(\x04R\x05nonce\x12\x10\n" +
 	"\x03seq\x18\x02 \x01(\x04R\x03seq\x12\x10\n" +
@@ -11893,7 +11946,9 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\vmaintenance\x18; \x01(\v2\x17.rfs.metapb.MaintenanceH\x00R\vmaintenance\x12B\n" +
 	"\x0etargets_synced\x18< \x01(\v2\x19.rfs.metapb.TargetsSyncedH\x00R\rtargetsSynced\x12,\n" +
 	"\x06repair\x18= \x01(\v2\x12.rfs.metapb.RepairH\x00R\x06repair\x12B\n" +
-	"\x0erebuild_within\x18> \x01(\v2\x19.rfs.metapb.RebuildWithinH\x00R\rrebuildWithin\x12,\n" +
+	"\x0erebuild_within\x18> \x01(\v2\x19.rfs.metapb.RebuildWithinH\x00R\rrebuildWithin\x129\n" +
+	"\vaccept_loss\x18? \x01(\v2\x16.rfs.metapb.AcceptLossH\x00R\n" +
+	"acceptLoss\x12,\n" +
 	"\x06purged\x18@ \x01(\v2\x12.rfs.metapb.PurgedH\x00R\x06purged\x126\n" +
 	"\n" +
 	"trim_swept\x18A \x01(\v2\x15.rfs.metapb.TrimSweptH\x00R\ttrimSwept\x125\n" +
@@ -12250,7 +12305,9 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\vMaintenance\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\fR\x04node\x12\x16\n" +
 	"\x06length\x18\x02 \x01(\x03R\x06length\x12\x14\n" +
-	"\x05until\x18\x03 \x01(\x03R\x05until\"'\n" +
+	"\x05until\x18\x03 \x01(\x03R\x05until\"\f\n" +
+	"\n" +
+	"AcceptLoss\"'\n" +
 	"\rRebuildWithin\x12\x16\n" +
 	"\x06length\x18\x01 \x01(\x03R\x06length\"\x89\x01\n" +
 	"\fRaiseVersion\x12\x18\n" +
@@ -12790,7 +12847,7 @@ func file_raftmeta_metapb_meta_proto_rawDescGZIP() []byte {
 	return file_raftmeta_metapb_meta_proto_rawDescData
 }
 
-var file_raftmeta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 135)
+var file_raftmeta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 136)
 var file_raftmeta_metapb_meta_proto_goTypes = []any{
 	(*Request)(nil),         // 0: rfs.metapb.Request
 	(*LockWait)(nil),        // 1: rfs.metapb.LockWait
@@ -12857,121 +12914,122 @@ var file_raftmeta_metapb_meta_proto_goTypes = []any{
 	(*MoveSlots)(nil),       // 62: rfs.metapb.MoveSlots
 	(*Move)(nil),            // 63: rfs.metapb.Move
 	(*Maintenance)(nil),     // 64: rfs.metapb.Maintenance
-	(*RebuildWithin)(nil),   // 65: rfs.metapb.RebuildWithin
-	(*RaiseVersion)(nil),    // 66: rfs.metapb.RaiseVersion
-	(*Repair)(nil),          // 67: rfs.metapb.Repair
-	(*Purged)(nil),          // 68: rfs.metapb.Purged
-	(*Cursor)(nil),          // 69: rfs.metapb.Cursor
-	(*TrimSwept)(nil),       // 70: rfs.metapb.TrimSwept
-	(*Recovered)(nil),       // 71: rfs.metapb.Recovered
-	(*Query)(nil),           // 72: rfs.metapb.Query
-	(*Queries)(nil),         // 73: rfs.metapb.Queries
-	(*ListTree)(nil),        // 74: rfs.metapb.ListTree
-	(*ListOwners)(nil),      // 75: rfs.metapb.ListOwners
-	(*Untouched)(nil),       // 76: rfs.metapb.Untouched
-	(*UseRange)(nil),        // 77: rfs.metapb.UseRange
-	(*Range)(nil),           // 78: rfs.metapb.Range
-	(*ListQuotas)(nil),      // 79: rfs.metapb.ListQuotas
-	(*Lookup)(nil),          // 80: rfs.metapb.Lookup
-	(*Claim)(nil),           // 81: rfs.metapb.Claim
-	(*Getattr)(nil),         // 82: rfs.metapb.Getattr
-	(*Readdir)(nil),         // 83: rfs.metapb.Readdir
-	(*Readlink)(nil),        // 84: rfs.metapb.Readlink
-	(*Getxattr)(nil),        // 85: rfs.metapb.Getxattr
-	(*Listxattr)(nil),       // 86: rfs.metapb.Listxattr
-	(*TestLock)(nil),        // 87: rfs.metapb.TestLock
-	(*StatfsQuery)(nil),     // 88: rfs.metapb.StatfsQuery
-	(*GetMap)(nil),          // 89: rfs.metapb.GetMap
-	(*EventDone)(nil),       // 90: rfs.metapb.EventDone
-	(*Openers)(nil),         // 91: rfs.metapb.Openers
-	(*ListSessions)(nil),    // 92: rfs.metapb.ListSessions
-	(*Heartbeat)(nil),       // 93: rfs.metapb.Heartbeat
-	(*TargetReport)(nil),    // 94: rfs.metapb.TargetReport
-	(*ReportTarget)(nil),    // 95: rfs.metapb.ReportTarget
-	(*Response)(nil),        // 96: rfs.metapb.Response
-	(*RangeLease)(nil),      // 97: rfs.metapb.RangeLease
-	(*Quota)(nil),           // 98: rfs.metapb.Quota
-	(*SessionInfo)(nil),     // 99: rfs.metapb.SessionInfo
-	(*Attr)(nil),            // 100: rfs.metapb.Attr
-	(*Layout)(nil),          // 101: rfs.metapb.Layout
-	(*Trim)(nil),            // 102: rfs.metapb.Trim
-	(*OpenResult)(nil),      // 103: rfs.metapb.OpenResult
-	(*DirEntry)(nil),        // 104: rfs.metapb.DirEntry
-	(*Xattrs)(nil),          // 105: rfs.metapb.Xattrs
-	(*Opener)(nil),          // 106: rfs.metapb.Opener
-	(*Statfs)(nil),          // 107: rfs.metapb.Statfs
-	(*MapChunk)(nil),        // 108: rfs.metapb.MapChunk
-	(*HeartbeatReply)(nil),  // 109: rfs.metapb.HeartbeatReply
-	(*EventsRequest)(nil),   // 110: rfs.metapb.EventsRequest
-	(*Event)(nil),           // 111: rfs.metapb.Event
-	(*Recall)(nil),          // 112: rfs.metapb.Recall
-	(*SizeWanted)(nil),      // 113: rfs.metapb.SizeWanted
-	(*RaftBatch)(nil),       // 114: rfs.metapb.RaftBatch
-	(*SnapshotChunk)(nil),   // 115: rfs.metapb.SnapshotChunk
-	(*AdminRequest)(nil),    // 116: rfs.metapb.AdminRequest
-	(*Status)(nil),          // 117: rfs.metapb.Status
-	(*Init)(nil),            // 118: rfs.metapb.Init
-	(*AddMember)(nil),       // 119: rfs.metapb.AddMember
-	(*RemoveMember)(nil),    // 120: rfs.metapb.RemoveMember
-	(*Backup)(nil),          // 121: rfs.metapb.Backup
-	(*Transfer)(nil),        // 122: rfs.metapb.Transfer
-	(*Upgrade)(nil),         // 123: rfs.metapb.Upgrade
-	(*Versions)(nil),        // 124: rfs.metapb.Versions
-	(*Participant)(nil),     // 125: rfs.metapb.Participant
-	(*Member)(nil),          // 126: rfs.metapb.Member
-	(*ReplicaStatus)(nil),   // 127: rfs.metapb.ReplicaStatus
-	(*Borders)(nil),         // 128: rfs.metapb.Borders
-	(*Border)(nil),          // 129: rfs.metapb.Border
-	(*Way)(nil),             // 130: rfs.metapb.Way
-	(*HoldUp)(nil),          // 131: rfs.metapb.HoldUp
-	(*Rebuild)(nil),         // 132: rfs.metapb.Rebuild
-	(*Balance)(nil),         // 133: rfs.metapb.Balance
-	(*Progress)(nil),        // 134: rfs.metapb.Progress
-	(*CreateJob)(nil),       // 135: rfs.metapb.CreateJob
-	(*EndJob)(nil),          // 136: rfs.metapb.EndJob
-	(*ExtendJob)(nil),       // 137: rfs.metapb.ExtendJob
-	(*RemoveFiles)(nil),     // 138: rfs.metapb.RemoveFiles
-	(*RateLimit)(nil),       // 139: rfs.metapb.RateLimit
-	(*SubtreeCommand)(nil),  // 140: rfs.metapb.SubtreeCommand
-	(*AgeRule)(nil),         // 141: rfs.metapb.AgeRule
-	(*Expire)(nil),          // 142: rfs.metapb.Expire
-	(*FreeTrash)(nil),       // 143: rfs.metapb.FreeTrash
-	(*Tick)(nil),            // 144: rfs.metapb.Tick
-	(*Clone)(nil),           // 145: rfs.metapb.Clone
-	(*Unshare)(nil),         // 146: rfs.metapb.Unshare
-	(*EndPause)(nil),        // 147: rfs.metapb.EndPause
-	(*SnapshotsSynced)(nil), // 148: rfs.metapb.SnapshotsSynced
-	(*DropVersions)(nil),    // 149: rfs.metapb.DropVersions
-	(*Publish)(nil),         // 150: rfs.metapb.Publish
-	(*Record)(nil),          // 151: rfs.metapb.Record
-	(*StampHashes)(nil),     // 152: rfs.metapb.StampHashes
-	(*RecordHashes)(nil),    // 153: rfs.metapb.RecordHashes
-	(*SetStock)(nil),        // 154: rfs.metapb.SetStock
-	(*Freed)(nil),           // 155: rfs.metapb.Freed
-	(*Birth)(nil),           // 156: rfs.metapb.Birth
-	(*ListJobs)(nil),        // 157: rfs.metapb.ListJobs
-	(*TopJobs)(nil),         // 158: rfs.metapb.TopJobs
-	(*ListLimits)(nil),      // 159: rfs.metapb.ListLimits
-	(*GetExtents)(nil),      // 160: rfs.metapb.GetExtents
-	(*SubtreeQuery)(nil),    // 161: rfs.metapb.SubtreeQuery
-	(*ListRecords)(nil),     // 162: rfs.metapb.ListRecords
-	(*GetLeaves)(nil),       // 163: rfs.metapb.GetLeaves
-	(*GetStock)(nil),        // 164: rfs.metapb.GetStock
-	(*Job)(nil),             // 165: rfs.metapb.Job
-	(*JobLoad)(nil),         // 166: rfs.metapb.JobLoad
-	(*Period)(nil),          // 167: rfs.metapb.Period
-	(*SlowOp)(nil),          // 168: rfs.metapb.SlowOp
-	(*SubtreeReply)(nil),    // 169: rfs.metapb.SubtreeReply
-	(*Extents)(nil),         // 170: rfs.metapb.Extents
-	(*Stock)(nil),           // 171: rfs.metapb.Stock
-	(*Shared)(nil),          // 172: rfs.metapb.Shared
-	(*OpCount)(nil),         // 173: rfs.metapb.OpCount
-	(*Flow)(nil),            // 174: rfs.metapb.Flow
-	(*ListSlowOps)(nil),     // 175: rfs.metapb.ListSlowOps
+	(*AcceptLoss)(nil),      // 65: rfs.metapb.AcceptLoss
+	(*RebuildWithin)(nil),   // 66: rfs.metapb.RebuildWithin
+	(*RaiseVersion)(nil),    // 67: rfs.metapb.RaiseVersion
+	(*Repair)(nil),          // 68: rfs.metapb.Repair
+	(*Purged)(nil),          // 69: rfs.metapb.Purged
+	(*Cursor)(nil),          // 70: rfs.metapb.Cursor
+	(*TrimSwept)(nil),       // 71: rfs.metapb.TrimSwept
+	(*Recovered)(nil),       // 72: rfs.metapb.Recovered
+	(*Query)(nil),           // 73: rfs.metapb.Query
+	(*Queries)(nil),         // 74: rfs.metapb.Queries
+	(*ListTree)(nil),        // 75: rfs.metapb.ListTree
+	(*ListOwners)(nil),      // 76: rfs.metapb.ListOwners
+	(*Untouched)(nil),       // 77: rfs.metapb.Untouched
+	(*UseRange)(nil),        // 78: rfs.metapb.UseRange
+	(*Range)(nil),           // 79: rfs.metapb.Range
+	(*ListQuotas)(nil),      // 80: rfs.metapb.ListQuotas
+	(*Lookup)(nil),          // 81: rfs.metapb.Lookup
+	(*Claim)(nil),           // 82: rfs.metapb.Claim
+	(*Getattr)(nil),         // 83: rfs.metapb.Getattr
+	(*Readdir)(nil),         // 84: rfs.metapb.Readdir
+	(*Readlink)(nil),        // 85: rfs.metapb.Readlink
+	(*Getxattr)(nil),        // 86: rfs.metapb.Getxattr
+	(*Listxattr)(nil),       // 87: rfs.metapb.Listxattr
+	(*TestLock)(nil),        // 88: rfs.metapb.TestLock
+	(*StatfsQuery)(nil),     // 89: rfs.metapb.StatfsQuery
+	(*GetMap)(nil),          // 90: rfs.metapb.GetMap
+	(*EventDone)(nil),       // 91: rfs.metapb.EventDone
+	(*Openers)(nil),         // 92: rfs.metapb.Openers
+	(*ListSessions)(nil),    // 93: rfs.metapb.ListSessions
+	(*Heartbeat)(nil),       // 94: rfs.metapb.Heartbeat
+	(*TargetReport)(nil),    // 95: rfs.metapb.TargetReport
+	(*ReportTarget)(nil),    // 96: rfs.metapb.ReportTarget
+	(*Response)(nil),        // 97: rfs.metapb.Response
+	(*RangeLease)(nil),      // 98: rfs.metapb.RangeLease
+	(*Quota)(nil),           // 99: rfs.metapb.Quota
+	(*SessionInfo)(nil),     // 100: rfs.metapb.SessionInfo
+	(*Attr)(nil),            // 101: rfs.metapb.Attr
+	(*Layout)(nil),          // 102: rfs.metapb.Layout
+	(*Trim)(nil),            // 103: rfs.metapb.Trim
+	(*OpenResult)(nil),      // 104: rfs.metapb.OpenResult
+	(*DirEntry)(nil),        // 105: rfs.metapb.DirEntry
+	(*Xattrs)(nil),          // 106: rfs.metapb.Xattrs
+	(*Opener)(nil),          // 107: rfs.metapb.Opener
+	(*Statfs)(nil),          // 108: rfs.metapb.Statfs
+	(*MapChunk)(nil),        // 109: rfs.metapb.MapChunk
+	(*HeartbeatReply)(nil),  // 110: rfs.metapb.HeartbeatReply
+	(*EventsRequest)(nil),   // 111: rfs.metapb.EventsRequest
+	(*Event)(nil),           // 112: rfs.metapb.Event
+	(*Recall)(nil),          // 113: rfs.metapb.Recall
+	(*SizeWanted)(nil),      // 114: rfs.metapb.SizeWanted
+	(*RaftBatch)(nil),       // 115: rfs.metapb.RaftBatch
+	(*SnapshotChunk)(nil),   // 116: rfs.metapb.SnapshotChunk
+	(*AdminRequest)(nil),    // 117: rfs.metapb.AdminRequest
+	(*Status)(nil),          // 118: rfs.metapb.Status
+	(*Init)(nil),            // 119: rfs.metapb.Init
+	(*AddMember)(nil),       // 120: rfs.metapb.AddMember
+	(*RemoveMember)(nil),    // 121: rfs.metapb.RemoveMember
+	(*Backup)(nil),          // 122: rfs.metapb.Backup
+	(*Transfer)(nil),        // 123: rfs.metapb.Transfer
+	(*Upgrade)(nil),         // 124: rfs.metapb.Upgrade
+	(*Versions)(nil),        // 125: rfs.metapb.Versions
+	(*Participant)(nil),     // 126: rfs.metapb.Participant
+	(*Member)(nil),          // 127: rfs.metapb.Member
+	(*ReplicaStatus)(nil),   // 128: rfs.metapb.ReplicaStatus
+	(*Borders)(nil),         // 129: rfs.metapb.Borders
+	(*Border)(nil),          // 130: rfs.metapb.Border
+	(*Way)(nil),             // 131: rfs.metapb.Way
+	(*HoldUp)(nil),          // 132: rfs.metapb.HoldUp
+	(*Rebuild)(nil),         // 133: rfs.metapb.Rebuild
+	(*Balance)(nil),         // 134: rfs.metapb.Balance
+	(*Progress)(nil),        // 135: rfs.metapb.Progress
+	(*CreateJob)(nil),       // 136: rfs.metapb.CreateJob
+	(*EndJob)(nil),          // 137: rfs.metapb.EndJob
+	(*ExtendJob)(nil),       // 138: rfs.metapb.ExtendJob
+	(*RemoveFiles)(nil),     // 139: rfs.metapb.RemoveFiles
+	(*RateLimit)(nil),       // 140: rfs.metapb.RateLimit
+	(*SubtreeCommand)(nil),  // 141: rfs.metapb.SubtreeCommand
+	(*AgeRule)(nil),         // 142: rfs.metapb.AgeRule
+	(*Expire)(nil),          // 143: rfs.metapb.Expire
+	(*FreeTrash)(nil),       // 144: rfs.metapb.FreeTrash
+	(*Tick)(nil),            // 145: rfs.metapb.Tick
+	(*Clone)(nil),           // 146: rfs.metapb.Clone
+	(*Unshare)(nil),         // 147: rfs.metapb.Unshare
+	(*EndPause)(nil),        // 148: rfs.metapb.EndPause
+	(*SnapshotsSynced)(nil), // 149: rfs.metapb.SnapshotsSynced
+	(*DropVersions)(nil),    // 150: rfs.metapb.DropVersions
+	(*Publish)(nil),         // 151: rfs.metapb.Publish
+	(*Record)(nil),          // 152: rfs.metapb.Record
+	(*StampHashes)(nil),     // 153: rfs.metapb.StampHashes
+	(*RecordHashes)(nil),    // 154: rfs.metapb.RecordHashes
+	(*SetStock)(nil),        // 155: rfs.metapb.SetStock
+	(*Freed)(nil),           // 156: rfs.metapb.Freed
+	(*Birth)(nil),           // 157: rfs.metapb.Birth
+	(*ListJobs)(nil),        // 158: rfs.metapb.ListJobs
+	(*TopJobs)(nil),         // 159: rfs.metapb.TopJobs
+	(*ListLimits)(nil),      // 160: rfs.metapb.ListLimits
+	(*GetExtents)(nil),      // 161: rfs.metapb.GetExtents
+	(*SubtreeQuery)(nil),    // 162: rfs.metapb.SubtreeQuery
+	(*ListRecords)(nil),     // 163: rfs.metapb.ListRecords
+	(*GetLeaves)(nil),       // 164: rfs.metapb.GetLeaves
+	(*GetStock)(nil),        // 165: rfs.metapb.GetStock
+	(*Job)(nil),             // 166: rfs.metapb.Job
+	(*JobLoad)(nil),         // 167: rfs.metapb.JobLoad
+	(*Period)(nil),          // 168: rfs.metapb.Period
+	(*SlowOp)(nil),          // 169: rfs.metapb.SlowOp
+	(*SubtreeReply)(nil),    // 170: rfs.metapb.SubtreeReply
+	(*Extents)(nil),         // 171: rfs.metapb.Extents
+	(*Stock)(nil),           // 172: rfs.metapb.Stock
+	(*Shared)(nil),          // 173: rfs.metapb.Shared
+	(*OpCount)(nil),         // 174: rfs.metapb.OpCount
+	(*Flow)(nil),            // 175: rfs.metapb.Flow
+	(*ListSlowOps)(nil),     // 176: rfs.metapb.ListSlowOps
 }
 var file_raftmeta_metapb_meta_proto_depIdxs = []int32{
 	2,   // 0: rfs.metapb.Request.command:type_name -> rfs.metapb.Command
-	72,  // 1: rfs.metapb.Request.query:type_name -> rfs.metapb.Query
+	73,  // 1: rfs.metapb.Request.query:type_name -> rfs.metapb.Query
 	1,   // 2: rfs.metapb.Request.wait:type_name -> rfs.metapb.LockWait
 	6,   // 3: rfs.metapb.Command.cleared:type_name -> rfs.metapb.Cleared
 	9,   // 4: rfs.metapb.Command.open_session:type_name -> rfs.metapb.OpenSession
@@ -13006,186 +13064,187 @@ var file_raftmeta_metapb_meta_proto_depIdxs = []int32{
 	59,  // 33: rfs.metapb.Command.drain_target:type_name -> rfs.metapb.DrainTarget
 	60,  // 34: rfs.metapb.Command.remove_target:type_name -> rfs.metapb.RemoveTarget
 	61,  // 35: rfs.metapb.Command.remove_node:type_name -> rfs.metapb.RemoveNode
-	66,  // 36: rfs.metapb.Command.raise_version:type_name -> rfs.metapb.RaiseVersion
+	67,  // 36: rfs.metapb.Command.raise_version:type_name -> rfs.metapb.RaiseVersion
 	62,  // 37: rfs.metapb.Command.move_slots:type_name -> rfs.metapb.MoveSlots
 	64,  // 38: rfs.metapb.Command.maintenance:type_name -> rfs.metapb.Maintenance
 	56,  // 39: rfs.metapb.Command.targets_synced:type_name -> rfs.metapb.TargetsSynced
-	67,  // 40: rfs.metapb.Command.repair:type_name -> rfs.metapb.Repair
-	65,  // 41: rfs.metapb.Command.rebuild_within:type_name -> rfs.metapb.RebuildWithin
-	68,  // 42: rfs.metapb.Command.purged:type_name -> rfs.metapb.Purged
-	70,  // 43: rfs.metapb.Command.trim_swept:type_name -> rfs.metapb.TrimSwept
-	71,  // 44: rfs.metapb.Command.recovered:type_name -> rfs.metapb.Recovered
-	7,   // 45: rfs.metapb.Command.reset_clock:type_name -> rfs.metapb.ResetClock
-	46,  // 46: rfs.metapb.Command.count_step:type_name -> rfs.metapb.CountStep
-	29,  // 47: rfs.metapb.Command.repack:type_name -> rfs.metapb.Repack
-	135, // 48: rfs.metapb.Command.create_job:type_name -> rfs.metapb.CreateJob
-	136, // 49: rfs.metapb.Command.end_job:type_name -> rfs.metapb.EndJob
-	137, // 50: rfs.metapb.Command.extend_job:type_name -> rfs.metapb.ExtendJob
-	138, // 51: rfs.metapb.Command.remove_files:type_name -> rfs.metapb.RemoveFiles
-	139, // 52: rfs.metapb.Command.set_limit:type_name -> rfs.metapb.RateLimit
-	140, // 53: rfs.metapb.Command.subtree:type_name -> rfs.metapb.SubtreeCommand
-	141, // 54: rfs.metapb.Command.age_rule:type_name -> rfs.metapb.AgeRule
-	142, // 55: rfs.metapb.Command.expire:type_name -> rfs.metapb.Expire
-	143, // 56: rfs.metapb.Command.free_trash:type_name -> rfs.metapb.FreeTrash
-	144, // 57: rfs.metapb.Command.tick:type_name -> rfs.metapb.Tick
-	8,   // 58: rfs.metapb.Command.note_names:type_name -> rfs.metapb.NoteNames
-	145, // 59: rfs.metapb.Command.clone:type_name -> rfs.metapb.Clone
-	146, // 60: rfs.metapb.Command.unshare:type_name -> rfs.metapb.Unshare
-	147, // 61: rfs.metapb.Command.end_pause:type_name -> rfs.metapb.EndPause
-	148, // 62: rfs.metapb.Command.snapshots_synced:type_name -> rfs.metapb.SnapshotsSynced
-	149, // 63: rfs.metapb.Command.drop_versions:type_name -> rfs.metapb.DropVersions
-	150, // 64: rfs.metapb.Command.publish:type_name -> rfs.metapb.Publish
-	151, // 65: rfs.metapb.Command.record:type_name -> rfs.metapb.Record
-	152, // 66: rfs.metapb.Command.stamp_hashes:type_name -> rfs.metapb.StampHashes
-	153, // 67: rfs.metapb.Command.record_hashes:type_name -> rfs.metapb.RecordHashes
-	154, // 68: rfs.metapb.Command.set_stock:type_name -> rfs.metapb.SetStock
-	155, // 69: rfs.metapb.Command.freed:type_name -> rfs.metapb.Freed
-	23,  // 70: rfs.metapb.Command.note_loss:type_name -> rfs.metapb.NoteLoss
-	25,  // 71: rfs.metapb.Command.flushed:type_name -> rfs.metapb.Flushed
-	3,   // 72: rfs.metapb.Command.group:type_name -> rfs.metapb.GroupCommand
-	12,  // 73: rfs.metapb.Create.made:type_name -> rfs.metapb.Made
-	21,  // 74: rfs.metapb.Create.commit:type_name -> rfs.metapb.Commit
-	2,   // 75: rfs.metapb.Create.then:type_name -> rfs.metapb.Command
-	12,  // 76: rfs.metapb.Mknod.made:type_name -> rfs.metapb.Made
-	156, // 77: rfs.metapb.Mknod.birth:type_name -> rfs.metapb.Birth
-	13,  // 78: rfs.metapb.Rename.whiteout:type_name -> rfs.metapb.Mknod
-	48,  // 79: rfs.metapb.Setattr.tag:type_name -> rfs.metapb.Tag
-	21,  // 80: rfs.metapb.Setattr.commit:type_name -> rfs.metapb.Commit
-	20,  // 81: rfs.metapb.Close.files:type_name -> rfs.metapb.CloseOne
-	21,  // 82: rfs.metapb.CloseOne.commit:type_name -> rfs.metapb.Commit
-	31,  // 83: rfs.metapb.Commit.place:type_name -> rfs.metapb.Place
-	27,  // 84: rfs.metapb.Commit.run:type_name -> rfs.metapb.Run
-	26,  // 85: rfs.metapb.Flushed.probed:type_name -> rfs.metapb.Probed
-	30,  // 86: rfs.metapb.Repack.files:type_name -> rfs.metapb.Moved
-	48,  // 87: rfs.metapb.TrimDone.tag:type_name -> rfs.metapb.Tag
-	37,  // 88: rfs.metapb.RecallDone.home:type_name -> rfs.metapb.HeldLocks
-	47,  // 89: rfs.metapb.HeldLocks.held:type_name -> rfs.metapb.LockSpec
-	47,  // 90: rfs.metapb.Lock.spec:type_name -> rfs.metapb.LockSpec
-	2,   // 91: rfs.metapb.Batch.commands:type_name -> rfs.metapb.Command
-	44,  // 92: rfs.metapb.SetQuota.limit:type_name -> rfs.metapb.Amount
-	44,  // 93: rfs.metapb.Reserve.need:type_name -> rfs.metapb.Amount
-	49,  // 94: rfs.metapb.RegisterNode.addr:type_name -> rfs.metapb.Addr
-	54,  // 95: rfs.metapb.TargetSpace.spaces:type_name -> rfs.metapb.Space
-	57,  // 96: rfs.metapb.SlotSynced.slots:type_name -> rfs.metapb.SlotEpoch
-	55,  // 97: rfs.metapb.TargetsSynced.reports:type_name -> rfs.metapb.SlotSynced
-	63,  // 98: rfs.metapb.MoveSlots.moves:type_name -> rfs.metapb.Move
-	101, // 99: rfs.metapb.Repair.layout:type_name -> rfs.metapb.Layout
-	69,  // 100: rfs.metapb.Purged.cursors:type_name -> rfs.metapb.Cursor
-	48,  // 101: rfs.metapb.TrimSwept.tag:type_name -> rfs.metapb.Tag
-	80,  // 102: rfs.metapb.Query.lookup:type_name -> rfs.metapb.Lookup
-	82,  // 103: rfs.metapb.Query.getattr:type_name -> rfs.metapb.Getattr
-	83,  // 104: rfs.metapb.Query.readdir:type_name -> rfs.metapb.Readdir
-	84,  // 105: rfs.metapb.Query.readlink:type_name -> rfs.metapb.Readlink
-	85,  // 106: rfs.metapb.Query.getxattr:type_name -> rfs.metapb.Getxattr
-	86,  // 107: rfs.metapb.Query.listxattr:type_name -> rfs.metapb.Listxattr
-	87,  // 108: rfs.metapb.Query.test_lock:type_name -> rfs.metapb.TestLock
-	88,  // 109: rfs.metapb.Query.statfs:type_name -> rfs.metapb.StatfsQuery
-	89,  // 110: rfs.metapb.Query.get_map:type_name -> rfs.metapb.GetMap
-	90,  // 111: rfs.metapb.Query.event_done:type_name -> rfs.metapb.EventDone
-	93,  // 112: rfs.metapb.Query.heartbeat:type_name -> rfs.metapb.Heartbeat
-	95,  // 113: rfs.metapb.Query.report_target:type_name -> rfs.metapb.ReportTarget
-	91,  // 114: rfs.metapb.Query.openers:type_name -> rfs.metapb.Openers
-	92,  // 115: rfs.metapb.Query.list_sessions:type_name -> rfs.metapb.ListSessions
-	79,  // 116: rfs.metapb.Query.list_quotas:type_name -> rfs.metapb.ListQuotas
-	157, // 117: rfs.metapb.Query.list_jobs:type_name -> rfs.metapb.ListJobs
-	158, // 118: rfs.metapb.Query.top_jobs:type_name -> rfs.metapb.TopJobs
-	159, // 119: rfs.metapb.Query.list_limits:type_name -> rfs.metapb.ListLimits
-	77,  // 120: rfs.metapb.Query.use_range:type_name -> rfs.metapb.UseRange
-	76,  // 121: rfs.metapb.Query.untouched:type_name -> rfs.metapb.Untouched
-	75,  // 122: rfs.metapb.Query.list_owners:type_name -> rfs.metapb.ListOwners
-	73,  // 123: rfs.metapb.Query.queries:type_name -> rfs.metapb.Queries
-	74,  // 124: rfs.metapb.Query.list_tree:type_name -> rfs.metapb.ListTree
-	160, // 125: rfs.metapb.Query.get_extents:type_name -> rfs.metapb.GetExtents
-	161, // 126: rfs.metapb.Query.subtree:type_name -> rfs.metapb.SubtreeQuery
-	162, // 127: rfs.metapb.Query.list_records:type_name -> rfs.metapb.ListRecords
-	163, // 128: rfs.metapb.Query.get_leaves:type_name -> rfs.metapb.GetLeaves
-	164, // 129: rfs.metapb.Query.get_stock:type_name -> rfs.metapb.GetStock
-	4,   // 130: rfs.metapb.Query.group:type_name -> rfs.metapb.GroupQuery
-	5,   // 131: rfs.metapb.Query.get_groups:type_name -> rfs.metapb.GetGroups
-	22,  // 132: rfs.metapb.Query.get_loss:type_name -> rfs.metapb.GetLoss
-	72,  // 133: rfs.metapb.Queries.all:type_name -> rfs.metapb.Query
-	78,  // 134: rfs.metapb.UseRange.range:type_name -> rfs.metapb.Range
-	78,  // 135: rfs.metapb.UseRange.more:type_name -> rfs.metapb.Range
-	81,  // 136: rfs.metapb.Lookup.returned:type_name -> rfs.metapb.Claim
-	47,  // 137: rfs.metapb.TestLock.spec:type_name -> rfs.metapb.LockSpec
-	94,  // 138: rfs.metapb.Heartbeat.targets:type_name -> rfs.metapb.TargetReport
-	139, // 139: rfs.metapb.Response.limits:type_name -> rfs.metapb.RateLimit
-	100, // 140: rfs.metapb.Response.attr:type_name -> rfs.metapb.Attr
-	103, // 141: rfs.metapb.Response.open:type_name -> rfs.metapb.OpenResult
-	104, // 142: rfs.metapb.Response.entries:type_name -> rfs.metapb.DirEntry
-	47,  // 143: rfs.metapb.Response.lock:type_name -> rfs.metapb.LockSpec
-	107, // 144: rfs.metapb.Response.statfs:type_name -> rfs.metapb.Statfs
-	108, // 145: rfs.metapb.Response.map:type_name -> rfs.metapb.MapChunk
-	109, // 146: rfs.metapb.Response.heartbeat:type_name -> rfs.metapb.HeartbeatReply
-	49,  // 147: rfs.metapb.Response.leader_addr:type_name -> rfs.metapb.Addr
-	106, // 148: rfs.metapb.Response.openers:type_name -> rfs.metapb.Opener
-	111, // 149: rfs.metapb.Response.events:type_name -> rfs.metapb.Event
-	127, // 150: rfs.metapb.Response.replica:type_name -> rfs.metapb.ReplicaStatus
-	100, // 151: rfs.metapb.Response.committed:type_name -> rfs.metapb.Attr
-	96,  // 152: rfs.metapb.Response.batch:type_name -> rfs.metapb.Response
-	124, // 153: rfs.metapb.Response.versions:type_name -> rfs.metapb.Versions
-	99,  // 154: rfs.metapb.Response.sessions:type_name -> rfs.metapb.SessionInfo
-	98,  // 155: rfs.metapb.Response.quotas:type_name -> rfs.metapb.Quota
-	44,  // 156: rfs.metapb.Response.reserved:type_name -> rfs.metapb.Amount
-	165, // 157: rfs.metapb.Response.jobs:type_name -> rfs.metapb.Job
-	166, // 158: rfs.metapb.Response.loads:type_name -> rfs.metapb.JobLoad
-	167, // 159: rfs.metapb.Response.history:type_name -> rfs.metapb.Period
-	168, // 160: rfs.metapb.Response.slow_ops:type_name -> rfs.metapb.SlowOp
-	37,  // 161: rfs.metapb.Response.home:type_name -> rfs.metapb.HeldLocks
-	97,  // 162: rfs.metapb.Response.ranges:type_name -> rfs.metapb.RangeLease
-	169, // 163: rfs.metapb.Response.subtree:type_name -> rfs.metapb.SubtreeReply
-	170, // 164: rfs.metapb.Response.extents:type_name -> rfs.metapb.Extents
-	151, // 165: rfs.metapb.Response.records:type_name -> rfs.metapb.Record
-	105, // 166: rfs.metapb.Response.xattrs:type_name -> rfs.metapb.Xattrs
-	171, // 167: rfs.metapb.Response.stock:type_name -> rfs.metapb.Stock
-	24,  // 168: rfs.metapb.Response.loss:type_name -> rfs.metapb.Loss
-	78,  // 169: rfs.metapb.RangeLease.held:type_name -> rfs.metapb.Range
-	44,  // 170: rfs.metapb.Quota.limit:type_name -> rfs.metapb.Amount
-	44,  // 171: rfs.metapb.Quota.used:type_name -> rfs.metapb.Amount
-	101, // 172: rfs.metapb.Attr.layout:type_name -> rfs.metapb.Layout
-	102, // 173: rfs.metapb.Attr.trims:type_name -> rfs.metapb.Trim
-	31,  // 174: rfs.metapb.Attr.place:type_name -> rfs.metapb.Place
-	28,  // 175: rfs.metapb.Attr.filled:type_name -> rfs.metapb.Filled
-	172, // 176: rfs.metapb.Attr.shared:type_name -> rfs.metapb.Shared
-	48,  // 177: rfs.metapb.Trim.tag:type_name -> rfs.metapb.Tag
-	100, // 178: rfs.metapb.DirEntry.attr:type_name -> rfs.metapb.Attr
-	105, // 179: rfs.metapb.DirEntry.xattrs:type_name -> rfs.metapb.Xattrs
-	173, // 180: rfs.metapb.EventsRequest.counts:type_name -> rfs.metapb.OpCount
-	168, // 181: rfs.metapb.EventsRequest.slow_ops:type_name -> rfs.metapb.SlowOp
-	174, // 182: rfs.metapb.EventsRequest.flows:type_name -> rfs.metapb.Flow
-	112, // 183: rfs.metapb.Event.recall:type_name -> rfs.metapb.Recall
-	113, // 184: rfs.metapb.Event.size_wanted:type_name -> rfs.metapb.SizeWanted
-	49,  // 185: rfs.metapb.RaftBatch.from_addr:type_name -> rfs.metapb.Addr
-	49,  // 186: rfs.metapb.SnapshotChunk.from_addr:type_name -> rfs.metapb.Addr
-	117, // 187: rfs.metapb.AdminRequest.status:type_name -> rfs.metapb.Status
-	118, // 188: rfs.metapb.AdminRequest.init:type_name -> rfs.metapb.Init
-	119, // 189: rfs.metapb.AdminRequest.add_member:type_name -> rfs.metapb.AddMember
-	120, // 190: rfs.metapb.AdminRequest.remove_member:type_name -> rfs.metapb.RemoveMember
-	122, // 191: rfs.metapb.AdminRequest.transfer:type_name -> rfs.metapb.Transfer
-	121, // 192: rfs.metapb.AdminRequest.backup:type_name -> rfs.metapb.Backup
-	123, // 193: rfs.metapb.AdminRequest.upgrade:type_name -> rfs.metapb.Upgrade
-	175, // 194: rfs.metapb.AdminRequest.list_slow_ops:type_name -> rfs.metapb.ListSlowOps
-	126, // 195: rfs.metapb.Init.members:type_name -> rfs.metapb.Member
-	49,  // 196: rfs.metapb.AddMember.addr:type_name -> rfs.metapb.Addr
-	125, // 197: rfs.metapb.Versions.behind:type_name -> rfs.metapb.Participant
-	49,  // 198: rfs.metapb.Member.addr:type_name -> rfs.metapb.Addr
-	126, // 199: rfs.metapb.ReplicaStatus.members:type_name -> rfs.metapb.Member
-	134, // 200: rfs.metapb.ReplicaStatus.progress:type_name -> rfs.metapb.Progress
-	94,  // 201: rfs.metapb.ReplicaStatus.failed:type_name -> rfs.metapb.TargetReport
-	132, // 202: rfs.metapb.ReplicaStatus.rebuild:type_name -> rfs.metapb.Rebuild
-	133, // 203: rfs.metapb.ReplicaStatus.balance:type_name -> rfs.metapb.Balance
-	131, // 204: rfs.metapb.ReplicaStatus.hold_ups:type_name -> rfs.metapb.HoldUp
-	165, // 205: rfs.metapb.ReplicaStatus.ending_jobs:type_name -> rfs.metapb.Job
-	98,  // 206: rfs.metapb.ReplicaStatus.full_quotas:type_name -> rfs.metapb.Quota
-	130, // 207: rfs.metapb.ReplicaStatus.ways:type_name -> rfs.metapb.Way
-	49,  // 208: rfs.metapb.ReplicaStatus.addr:type_name -> rfs.metapb.Addr
-	128, // 209: rfs.metapb.ReplicaStatus.borders:type_name -> rfs.metapb.Borders
-	129, // 210: rfs.metapb.Borders.named:type_name -> rfs.metapb.Border
-	211, // [211:211] is the sub-list for method output_type
-	211, // [211:211] is the sub-list for method input_type
-	211, // [211:211] is the sub-list for extension type_name
-	211, // [211:211] is the sub-list for extension extendee
-	0,   // [0:211] is the sub-list for field type_name
+	68,  // 40: rfs.metapb.Command.repair:type_name -> rfs.metapb.Repair
+	66,  // 41: rfs.metapb.Command.rebuild_within:type_name -> rfs.metapb.RebuildWithin
+	65,  // 42: rfs.metapb.Command.accept_loss:type_name -> rfs.metapb.AcceptLoss
+	69,  // 43: rfs.metapb.Command.purged:type_name -> rfs.metapb.Purged
+	71,  // 44: rfs.metapb.Command.trim_swept:type_name -> rfs.metapb.TrimSwept
+	72,  // 45: rfs.metapb.Command.recovered:type_name -> rfs.metapb.Recovered
+	7,   // 46: rfs.metapb.Command.reset_clock:type_name -> rfs.metapb.ResetClock
+	46,  // 47: rfs.metapb.Command.count_step:type_name -> rfs.metapb.CountStep
+	29,  // 48: rfs.metapb.Command.repack:type_name -> rfs.metapb.Repack
+	136, // 49: rfs.metapb.Command.create_job:type_name -> rfs.metapb.CreateJob
+	137, // 50: rfs.metapb.Command.end_job:type_name -> rfs.metapb.EndJob
+	138, // 51: rfs.metapb.Command.extend_job:type_name -> rfs.metapb.ExtendJob
+	139, // 52: rfs.metapb.Command.remove_files:type_name -> rfs.metapb.RemoveFiles
+	140, // 53: rfs.metapb.Command.set_limit:type_name -> rfs.metapb.RateLimit
+	141, // 54: rfs.metapb.Command.subtree:type_name -> rfs.metapb.SubtreeCommand
+	142, // 55: rfs.metapb.Command.age_rule:type_name -> rfs.metapb.AgeRule
+	143, // 56: rfs.metapb.Command.expire:type_name -> rfs.metapb.Expire
+	144, // 57: rfs.metapb.Command.free_trash:type_name -> rfs.metapb.FreeTrash
+	145, // 58: rfs.metapb.Command.tick:type_name -> rfs.metapb.Tick
+	8,   // 59: rfs.metapb.Command.note_names:type_name -> rfs.metapb.NoteNames
+	146, // 60: rfs.metapb.Command.clone:type_name -> rfs.metapb.Clone
+	147, // 61: rfs.metapb.Command.unshare:type_name -> rfs.metapb.Unshare
+	148, // 62: rfs.metapb.Command.end_pause:type_name -> rfs.metapb.EndPause
+	149, // 63: rfs.metapb.Command.snapshots_synced:type_name -> rfs.metapb.SnapshotsSynced
+	150, // 64: rfs.metapb.Command.drop_versions:type_name -> rfs.metapb.DropVersions
+	151, // 65: rfs.metapb.Command.publish:type_name -> rfs.metapb.Publish
+	152, // 66: rfs.metapb.Command.record:type_name -> rfs.metapb.Record
+	153, // 67: rfs.metapb.Command.stamp_hashes:type_name -> rfs.metapb.StampHashes
+	154, // 68: rfs.metapb.Command.record_hashes:type_name -> rfs.metapb.RecordHashes
+	155, // 69: rfs.metapb.Command.set_stock:type_name -> rfs.metapb.SetStock
+	156, // 70: rfs.metapb.Command.freed:type_name -> rfs.metapb.Freed
+	23,  // 71: rfs.metapb.Command.note_loss:type_name -> rfs.metapb.NoteLoss
+	25,  // 72: rfs.metapb.Command.flushed:type_name -> rfs.metapb.Flushed
+	3,   // 73: rfs.metapb.Command.group:type_name -> rfs.metapb.GroupCommand
+	12,  // 74: rfs.metapb.Create.made:type_name -> rfs.metapb.Made
+	21,  // 75: rfs.metapb.Create.commit:type_name -> rfs.metapb.Commit
+	2,   // 76: rfs.metapb.Create.then:type_name -> rfs.metapb.Command
+	12,  // 77: rfs.metapb.Mknod.made:type_name -> rfs.metapb.Made
+	157, // 78: rfs.metapb.Mknod.birth:type_name -> rfs.metapb.Birth
+	13,  // 79: rfs.metapb.Rename.whiteout:type_name -> rfs.metapb.Mknod
+	48,  // 80: rfs.metapb.Setattr.tag:type_name -> rfs.metapb.Tag
+	21,  // 81: rfs.metapb.Setattr.commit:type_name -> rfs.metapb.Commit
+	20,  // 82: rfs.metapb.Close.files:type_name -> rfs.metapb.CloseOne
+	21,  // 83: rfs.metapb.CloseOne.commit:type_name -> rfs.metapb.Commit
+	31,  // 84: rfs.metapb.Commit.place:type_name -> rfs.metapb.Place
+	27,  // 85: rfs.metapb.Commit.run:type_name -> rfs.metapb.Run
+	26,  // 86: rfs.metapb.Flushed.probed:type_name -> rfs.metapb.Probed
+	30,  // 87: rfs.metapb.Repack.files:type_name -> rfs.metapb.Moved
+	48,  // 88: rfs.metapb.TrimDone.tag:type_name -> rfs.metapb.Tag
+	37,  // 89: rfs.metapb.RecallDone.home:type_name -> rfs.metapb.HeldLocks
+	47,  // 90: rfs.metapb.HeldLocks.held:type_name -> rfs.metapb.LockSpec
+	47,  // 91: rfs.metapb.Lock.spec:type_name -> rfs.metapb.LockSpec
+	2,   // 92: rfs.metapb.Batch.commands:type_name -> rfs.metapb.Command
+	44,  // 93: rfs.metapb.SetQuota.limit:type_name -> rfs.metapb.Amount
+	44,  // 94: rfs.metapb.Reserve.need:type_name -> rfs.metapb.Amount
+	49,  // 95: rfs.metapb.RegisterNode.addr:type_name -> rfs.metapb.Addr
+	54,  // 96: rfs.metapb.TargetSpace.spaces:type_name -> rfs.metapb.Space
+	57,  // 97: rfs.metapb.SlotSynced.slots:type_name -> rfs.metapb.SlotEpoch
+	55,  // 98: rfs.metapb.TargetsSynced.reports:type_name -> rfs.metapb.SlotSynced
+	63,  // 99: rfs.metapb.MoveSlots.moves:type_name -> rfs.metapb.Move
+	102, // 100: rfs.metapb.Repair.layout:type_name -> rfs.metapb.Layout
+	70,  // 101: rfs.metapb.Purged.cursors:type_name -> rfs.metapb.Cursor
+	48,  // 102: rfs.metapb.TrimSwept.tag:type_name -> rfs.metapb.Tag
+	81,  // 103: rfs.metapb.Query.lookup:type_name -> rfs.metapb.Lookup
+	83,  // 104: rfs.metapb.Query.getattr:type_name -> rfs.metapb.Getattr
+	84,  // 105: rfs.metapb.Query.readdir:type_name -> rfs.metapb.Readdir
+	85,  // 106: rfs.metapb.Query.readlink:type_name -> rfs.metapb.Readlink
+	86,  // 107: rfs.metapb.Query.getxattr:type_name -> rfs.metapb.Getxattr
+	87,  // 108: rfs.metapb.Query.listxattr:type_name -> rfs.metapb.Listxattr
+	88,  // 109: rfs.metapb.Query.test_lock:type_name -> rfs.metapb.TestLock
+	89,  // 110: rfs.metapb.Query.statfs:type_name -> rfs.metapb.StatfsQuery
+	90,  // 111: rfs.metapb.Query.get_map:type_name -> rfs.metapb.GetMap
+	91,  // 112: rfs.metapb.Query.event_done:type_name -> rfs.metapb.EventDone
+	94,  // 113: rfs.metapb.Query.heartbeat:type_name -> rfs.metapb.Heartbeat
+	96,  // 114: rfs.metapb.Query.report_target:type_name -> rfs.metapb.ReportTarget
+	92,  // 115: rfs.metapb.Query.openers:type_name -> rfs.metapb.Openers
+	93,  // 116: rfs.metapb.Query.list_sessions:type_name -> rfs.metapb.ListSessions
+	80,  // 117: rfs.metapb.Query.list_quotas:type_name -> rfs.metapb.ListQuotas
+	158, // 118: rfs.metapb.Query.list_jobs:type_name -> rfs.metapb.ListJobs
+	159, // 119: rfs.metapb.Query.top_jobs:type_name -> rfs.metapb.TopJobs
+	160, // 120: rfs.metapb.Query.list_limits:type_name -> rfs.metapb.ListLimits
+	78,  // 121: rfs.metapb.Query.use_range:type_name -> rfs.metapb.UseRange
+	77,  // 122: rfs.metapb.Query.untouched:type_name -> rfs.metapb.Untouched
+	76,  // 123: rfs.metapb.Query.list_owners:type_name -> rfs.metapb.ListOwners
+	74,  // 124: rfs.metapb.Query.queries:type_name -> rfs.metapb.Queries
+	75,  // 125: rfs.metapb.Query.list_tree:type_name -> rfs.metapb.ListTree
+	161, // 126: rfs.metapb.Query.get_extents:type_name -> rfs.metapb.GetExtents
+	162, // 127: rfs.metapb.Query.subtree:type_name -> rfs.metapb.SubtreeQuery
+	163, // 128: rfs.metapb.Query.list_records:type_name -> rfs.metapb.ListRecords
+	164, // 129: rfs.metapb.Query.get_leaves:type_name -> rfs.metapb.GetLeaves
+	165, // 130: rfs.metapb.Query.get_stock:type_name -> rfs.metapb.GetStock
+	4,   // 131: rfs.metapb.Query.group:type_name -> rfs.metapb.GroupQuery
+	5,   // 132: rfs.metapb.Query.get_groups:type_name -> rfs.metapb.GetGroups
+	22,  // 133: rfs.metapb.Query.get_loss:type_name -> rfs.metapb.GetLoss
+	73,  // 134: rfs.metapb.Queries.all:type_name -> rfs.metapb.Query
+	79,  // 135: rfs.metapb.UseRange.range:type_name -> rfs.metapb.Range
+	79,  // 136: rfs.metapb.UseRange.more:type_name -> rfs.metapb.Range
+	82,  // 137: rfs.metapb.Lookup.returned:type_name -> rfs.metapb.Claim
+	47,  // 138: rfs.metapb.TestLock.spec:type_name -> rfs.metapb.LockSpec
+	95,  // 139: rfs.metapb.Heartbeat.targets:type_name -> rfs.metapb.TargetReport
+	140, // 140: rfs.metapb.Response.limits:type_name -> rfs.metapb.RateLimit
+	101, // 141: rfs.metapb.Response.attr:type_name -> rfs.metapb.Attr
+	104, // 142: rfs.metapb.Response.open:type_name -> rfs.metapb.OpenResult
+	105, // 143: rfs.metapb.Response.entries:type_name -> rfs.metapb.DirEntry
+	47,  // 144: rfs.metapb.Response.lock:type_name -> rfs.metapb.LockSpec
+	108, // 145: rfs.metapb.Response.statfs:type_name -> rfs.metapb.Statfs
+	109, // 146: rfs.metapb.Response.map:type_name -> rfs.metapb.MapChunk
+	110, // 147: rfs.metapb.Response.heartbeat:type_name -> rfs.metapb.HeartbeatReply
+	49,  // 148: rfs.metapb.Response.leader_addr:type_name -> rfs.metapb.Addr
+	107, // 149: rfs.metapb.Response.openers:type_name -> rfs.metapb.Opener
+	112, // 150: rfs.metapb.Response.events:type_name -> rfs.metapb.Event
+	128, // 151: rfs.metapb.Response.replica:type_name -> rfs.metapb.ReplicaStatus
+	101, // 152: rfs.metapb.Response.committed:type_name -> rfs.metapb.Attr
+	97,  // 153: rfs.metapb.Response.batch:type_name -> rfs.metapb.Response
+	125, // 154: rfs.metapb.Response.versions:type_name -> rfs.metapb.Versions
+	100, // 155: rfs.metapb.Response.sessions:type_name -> rfs.metapb.SessionInfo
+	99,  // 156: rfs.metapb.Response.quotas:type_name -> rfs.metapb.Quota
+	44,  // 157: rfs.metapb.Response.reserved:type_name -> rfs.metapb.Amount
+	166, // 158: rfs.metapb.Response.jobs:type_name -> rfs.metapb.Job
+	167, // 159: rfs.metapb.Response.loads:type_name -> rfs.metapb.JobLoad
+	168, // 160: rfs.metapb.Response.history:type_name -> rfs.metapb.Period
+	169, // 161: rfs.metapb.Response.slow_ops:type_name -> rfs.metapb.SlowOp
+	37,  // 162: rfs.metapb.Response.home:type_name -> rfs.metapb.HeldLocks
+	98,  // 163: rfs.metapb.Response.ranges:type_name -> rfs.metapb.RangeLease
+	170, // 164: rfs.metapb.Response.subtree:type_name -> rfs.metapb.SubtreeReply
+	171, // 165: rfs.metapb.Response.extents:type_name -> rfs.metapb.Extents
+	152, // 166: rfs.metapb.Response.records:type_name -> rfs.metapb.Record
+	106, // 167: rfs.metapb.Response.xattrs:type_name -> rfs.metapb.Xattrs
+	172, // 168: rfs.metapb.Response.stock:type_name -> rfs.metapb.Stock
+	24,  // 169: rfs.metapb.Response.loss:type_name -> rfs.metapb.Loss
+	79,  // 170: rfs.metapb.RangeLease.held:type_name -> rfs.metapb.Range
+	44,  // 171: rfs.metapb.Quota.limit:type_name -> rfs.metapb.Amount
+	44,  // 172: rfs.metapb.Quota.used:type_name -> rfs.metapb.Amount
+	102, // 173: rfs.metapb.Attr.layout:type_name -> rfs.metapb.Layout
+	103, // 174: rfs.metapb.Attr.trims:type_name -> rfs.metapb.Trim
+	31,  // 175: rfs.metapb.Attr.place:type_name -> rfs.metapb.Place
+	28,  // 176: rfs.metapb.Attr.filled:type_name -> rfs.metapb.Filled
+	173, // 177: rfs.metapb.Attr.shared:type_name -> rfs.metapb.Shared
+	48,  // 178: rfs.metapb.Trim.tag:type_name -> rfs.metapb.Tag
+	101, // 179: rfs.metapb.DirEntry.attr:type_name -> rfs.metapb.Attr
+	106, // 180: rfs.metapb.DirEntry.xattrs:type_name -> rfs.metapb.Xattrs
+	174, // 181: rfs.metapb.EventsRequest.counts:type_name -> rfs.metapb.OpCount
+	169, // 182: rfs.metapb.EventsRequest.slow_ops:type_name -> rfs.metapb.SlowOp
+	175, // 183: rfs.metapb.EventsRequest.flows:type_name -> rfs.metapb.Flow
+	113, // 184: rfs.metapb.Event.recall:type_name -> rfs.metapb.Recall
+	114, // 185: rfs.metapb.Event.size_wanted:type_name -> rfs.metapb.SizeWanted
+	49,  // 186: rfs.metapb.RaftBatch.from_addr:type_name -> rfs.metapb.Addr
+	49,  // 187: rfs.metapb.SnapshotChunk.from_addr:type_name -> rfs.metapb.Addr
+	118, // 188: rfs.metapb.AdminRequest.status:type_name -> rfs.metapb.Status
+	119, // 189: rfs.metapb.AdminRequest.init:type_name -> rfs.metapb.Init
+	120, // 190: rfs.metapb.AdminRequest.add_member:type_name -> rfs.metapb.AddMember
+	121, // 191: rfs.metapb.AdminRequest.remove_member:type_name -> rfs.metapb.RemoveMember
+	123, // 192: rfs.metapb.AdminRequest.transfer:type_name -> rfs.metapb.Transfer
+	122, // 193: rfs.metapb.AdminRequest.backup:type_name -> rfs.metapb.Backup
+	124, // 194: rfs.metapb.AdminRequest.upgrade:type_name -> rfs.metapb.Upgrade
+	176, // 195: rfs.metapb.AdminRequest.list_slow_ops:type_name -> rfs.metapb.ListSlowOps
+	127, // 196: rfs.metapb.Init.members:type_name -> rfs.metapb.Member
+	49,  // 197: rfs.metapb.AddMember.addr:type_name -> rfs.metapb.Addr
+	126, // 198: rfs.metapb.Versions.behind:type_name -> rfs.metapb.Participant
+	49,  // 199: rfs.metapb.Member.addr:type_name -> rfs.metapb.Addr
+	127, // 200: rfs.metapb.ReplicaStatus.members:type_name -> rfs.metapb.Member
+	135, // 201: rfs.metapb.ReplicaStatus.progress:type_name -> rfs.metapb.Progress
+	95,  // 202: rfs.metapb.ReplicaStatus.failed:type_name -> rfs.metapb.TargetReport
+	133, // 203: rfs.metapb.ReplicaStatus.rebuild:type_name -> rfs.metapb.Rebuild
+	134, // 204: rfs.metapb.ReplicaStatus.balance:type_name -> rfs.metapb.Balance
+	132, // 205: rfs.metapb.ReplicaStatus.hold_ups:type_name -> rfs.metapb.HoldUp
+	166, // 206: rfs.metapb.ReplicaStatus.ending_jobs:type_name -> rfs.metapb.Job
+	99,  // 207: rfs.metapb.ReplicaStatus.full_quotas:type_name -> rfs.metapb.Quota
+	131, // 208: rfs.metapb.ReplicaStatus.ways:type_name -> rfs.metapb.Way
+	49,  // 209: rfs.metapb.ReplicaStatus.addr:type_name -> rfs.metapb.Addr
+	129, // 210: rfs.metapb.ReplicaStatus.borders:type_name -> rfs.metapb.Borders
+	130, // 211: rfs.metapb.Borders.named:type_name -> rfs.metapb.Border
+	212, // [212:212] is the sub-list for method output_type
+	212, // [212:212] is the sub-list for method input_type
+	212, // [212:212] is the sub-list for extension type_name
+	212, // [212:212] is the sub-list for extension extendee
+	0,   // [0:212] is the sub-list for field type_name
 }
 
 func init() { file_raftmeta_metapb_meta_proto_init() }
@@ -13244,6 +13303,7 @@ func file_raftmeta_metapb_meta_proto_init() {
 		(*Command_TargetsSynced)(nil),
 		(*Command_Repair)(nil),
 		(*Command_RebuildWithin)(nil),
+		(*Command_AcceptLoss)(nil),
 		(*Command_Purged)(nil),
 		(*Command_TrimSwept)(nil),
 		(*Command_Recovered)(nil),
@@ -13279,7 +13339,7 @@ func file_raftmeta_metapb_meta_proto_init() {
 	file_raftmeta_metapb_meta_proto_msgTypes[11].OneofWrappers = []any{}
 	file_raftmeta_metapb_meta_proto_msgTypes[17].OneofWrappers = []any{}
 	file_raftmeta_metapb_meta_proto_msgTypes[21].OneofWrappers = []any{}
-	file_raftmeta_metapb_meta_proto_msgTypes[72].OneofWrappers = []any{
+	file_raftmeta_metapb_meta_proto_msgTypes[73].OneofWrappers = []any{
 		(*Query_Lookup)(nil),
 		(*Query_Getattr)(nil),
 		(*Query_Readdir)(nil),
@@ -13312,12 +13372,12 @@ func file_raftmeta_metapb_meta_proto_init() {
 		(*Query_GetGroups)(nil),
 		(*Query_GetLoss)(nil),
 	}
-	file_raftmeta_metapb_meta_proto_msgTypes[107].OneofWrappers = []any{}
-	file_raftmeta_metapb_meta_proto_msgTypes[111].OneofWrappers = []any{
+	file_raftmeta_metapb_meta_proto_msgTypes[108].OneofWrappers = []any{}
+	file_raftmeta_metapb_meta_proto_msgTypes[112].OneofWrappers = []any{
 		(*Event_Recall)(nil),
 		(*Event_SizeWanted)(nil),
 	}
-	file_raftmeta_metapb_meta_proto_msgTypes[116].OneofWrappers = []any{
+	file_raftmeta_metapb_meta_proto_msgTypes[117].OneofWrappers = []any{
 		(*AdminRequest_Status)(nil),
 		(*AdminRequest_Init)(nil),
 		(*AdminRequest_AddMember)(nil),
@@ -13333,7 +13393,7 @@ func file_raftmeta_metapb_meta_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftmeta_metapb_meta_proto_rawDesc), len(file_raftmeta_metapb_meta_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   135,
+			NumMessages:   136,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
