@@ -158,7 +158,7 @@ func New(ctx context.Context, cfg Config) (*FS, error) {
 	events := attr.Events{
 		Opening:    func(nonce uint64) { fs.targets.Nonce = nonce },
 		MapChanged: fs.targets.MapChanged,
-		Truncated:  func(clock uint64) { _ = fs.targets.Clock.Observe(clock) }, // it fails only on a host whose clock is far behind
+		Truncated:  fs.targets.Truncated,
 		Recall:     fs.recall,
 		Yield:      fs.yield,
 		SizeWanted: fs.sizeWanted,

@@ -21,13 +21,17 @@ import (
 // their members applies it to all later stripes. So a write further on could succeed with a lower tag, and be dropped when
 // such a member next compares the stripe.
 //
-// Any answer may be the one that lets a client write a file, so all have this part.
+// Any answer may be the one that lets a client write a file, so all have this part. Clients follow it against their own
+// clocks, so it is left out while it is far ahead.
 func (r *Replica) lastTruncation(op wire.Op) *metapb.Response {
 	if op != wire.OpMeta {
 		return nil
 	}
-	clock := r.st.Truncated()
-	if clock == 0 {
+	clock, latest := r.st.Truncated(), r.opts.Clock()
+	if l := r.lead.Load(); l != nil {
+		latest = time.Unix(0, l.clock.Now().Latest)
+	}
+	if clock == 0 || hlc.Time(clock).Sub(latest) > hlc.MaxAhead {
 		return nil
 	}
 	return &metapb.Response{Truncated: clock}

@@ -44,16 +44,20 @@ func (c *Clock) Now() uint64 {
 
 // Observe moves the clock up to a reading of another clock, so that the next Now is
 // above it. It refuses a reading more than MaxAhead ahead of the wall clock; the clock
-// then stays as it was.
+// then stays as it was. A reading that the clock has passed is always accepted.
 func (c *Clock) Observe(t uint64) error {
 	p := c.physical()
-	if ahead := int64(t>>counterBits) - int64(p>>counterBits); ahead > MaxAhead.Microseconds() {
+	if ahead := int64(t>>counterBits) - int64(p>>counterBits); ahead > MaxAhead.Microseconds() && t > c.last.Get() {
 		return fmt.Errorf("hlc: a reading of %v is more than %v ahead of this node's clock %v: set the clocks (chrony, NTP) of both",
 			Time(t).Format(time.RFC3339), MaxAhead, Time(p).Format(time.RFC3339))
 	}
 	c.last.Raise(t)
 	return nil
 }
+
+// Follow is Observe for a reading that has been checked against the cluster's time, which counts more than the wall
+// clock.
+func (c *Clock) Follow(t uint64) { c.last.Raise(t) }
 
 // Highest tracks the maximum of the clock readings that it is given. It is safe for concurrent use.
 type Highest struct{ reading atomic.Uint64 }

@@ -83,6 +83,7 @@ type cluster struct {
 	mixed    bool              // daemons and clients switch release whenever they restart
 	upgraded atomic.Bool
 	hunting  bool
+	jumps    sync.Map // by how much the clock of a host is set wrong, by its name
 
 	logEntries uint64 // limit of a replica's Raft log; 0: the default
 	logBytes   int64
@@ -136,7 +137,17 @@ func (c *cluster) clock(name string) func() time.Time {
 		fmt.Fprint(h, c.seed, name)
 		skew = time.Duration(h.Sum64()%uint64(time.Minute)) - 30*time.Second
 	}
-	return func() time.Time { return time.Now().Add(skew) }
+	jumping := c.jumpingClock(name)
+	return func() time.Time { return jumping().Add(skew) }
+}
+
+// jumpingClock returns a clock that is right but for the host's entry in jumps.
+func (c *cluster) jumpingClock(name string) func() time.Time {
+	return func() time.Time {
+		entry, _ := c.jumps.Load(name)
+		by, _ := entry.(time.Duration)
+		return time.Now().Add(by)
+	}
 }
 
 // version returns the version that the cluster begins with. Half of the seeds begin with the newest.
@@ -262,7 +273,7 @@ func (c *cluster) startMeta(d *daemon) {
 	r, err := replica.Open(replica.Options{Dir: "meta", FS: d.disk.Pebble(), Addr: d.node.Addr, Transport: out, Arena: c.arena,
 		First: c.metaAddrs(), Join: slices.Index(c.metas, d) >= replicas,
 		Logger: c.log.With("at", d.name), TargetLease: targetLease, SessionLease: sessionLease, RebuildAfter: rebuildAfter, PackRest: packRest,
-		LogEntries: c.logEntries, LogBytes: c.logBytes,
+		LogEntries: c.logEntries, LogBytes: c.logBytes, Clock: c.jumpingClock(d.name),
 		BusyReads: min(1, int(c.seed%3)), // followers answer in two thirds of the runs
 	})
 	c.must(d.name, err)

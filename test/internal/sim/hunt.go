@@ -71,6 +71,12 @@ var mishaps = []mishap{
 		_ = h.admin.Drain(h.ctx, h.stores[rng.IntN(len(h.stores))].id, rng.IntN(4) == 0)
 	}},
 	{"maintenance", func(h *hunt, d *daemon, rng *rand.Rand) { _ = h.admin.Maintain(h.ctx, d.node.ID, millis(rng, 20000)) }},
+	{"clocks jump", func(h *hunt, d *daemon, rng *rand.Rand) {
+		by := []time.Duration{0, -2 * time.Hour, 2 * time.Hour, 365 * 24 * time.Hour}
+		for _, d := range []*daemon{d, h.metas[h.seed%replicas]} {
+			h.jumps.Store(d.name, by[rng.IntN(len(by))])
+		}
+	}},
 	{"disk dies", func(h *hunt, d *daemon, rng *rand.Rand) {
 		if h.dead == nil {
 			h.crash(d, rng)

@@ -13,7 +13,13 @@ import (
 )
 
 // In some of the files, the targets of the write have not got the TRIM, but the third member of their slot has.
-func TestASlowClockWritesBeyondATruncation(t *testing.T) {
+func TestASlowClockWritesBeyondATruncation(t *testing.T) { writeBeyondATruncation(t, 0) }
+
+func TestAClockHoursBehindWritesBeyondATruncation(t *testing.T) {
+	writeBeyondATruncation(t, 2*time.Hour)
+}
+
+func writeBeyondATruncation(t *testing.T, behind time.Duration) {
 	const files, at = 16, 2 * stripeSize
 	const overlays = 20 // so many that the slot's leader asks all members, to fold them
 	tellSeed(t, 2, placement.Newest, func(s *story) {
@@ -24,6 +30,7 @@ func TestASlowClockWritesBeyondATruncation(t *testing.T) {
 		s.must(errors.Join(err, s.c.admin.SetPool(s.ctx, s.dir, pool), s.c.admin.CloseSession(s.ctx)))
 		hosts := []string{"a", "b", "c", "d", "e", "f"}
 		slices.SortFunc(hosts, func(a, b string) int { return s.c.clock(a)().Compare(s.c.clock(b)()) })
+		s.c.jumps.Store(hosts[0], -behind)
 		slow, fast := s.actor(hosts[0]), s.actor(hosts[len(hosts)-1])
 		time.Sleep(time.Minute) // targets refuse tags from before their start
 		for i := range files {
