@@ -225,8 +225,8 @@ func (h *MapHistory) encode(from rfs.Epoch) []byte {
 			e.spans(s)
 		})
 	}
-	e.U32(h.sum)
 	e.holders(m, func(i, j int) bool { return h.slots[i][j].changed > from })
+	e.U32(h.sum)
 	return e
 }
 
@@ -302,8 +302,8 @@ func Advance(m *placement.Map, difference []byte) (*placement.Map, error) {
 			d.slots(&next.Pools[i], next.Targets)
 		}
 	}
-	sum := d.U32()
 	d.holders(&next)
+	sum := d.U32()
 	d.Rest() // fields of a later version
 	if err := d.End("difference of the cluster map"); err != nil {
 		return nil, err

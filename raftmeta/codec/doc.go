@@ -27,8 +27,8 @@
 // the step from the number of the item before. An item that the earlier map lacks has the next free number.
 //
 //	difference  version 1 | epoch of the earlier map n | epoch n | cluster version n | settings | gone n | id of a node
-//	            or target 16 x gone | nodes | targets | spaces | pools n | pool x pools | sum 4 | holders of the
-//	            slots that it has | what later versions append
+//	            or target 16 x gone | nodes | targets | spaces | pools n | pool x pools | holders of these slots |
+//	            sum 4 | what later versions append
 //	nodes       number n, each: step n | node | in maintenance until n
 //	targets     number n, each: step n | target | down since n
 //	spaces      number n, each: step n | capacity n | used n; of targets that are as before but for these
