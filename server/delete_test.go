@@ -148,7 +148,14 @@ func testWriteAfterRecoveredMetadata(t *testing.T) {
 	for _, d := range c.daemons {
 		c.inodes(d.id, wire.OpPurge, rfs.InodeRange{First: one.Inode, End: one.Inode + 1})
 	}
-	c.meta.change(t, func(m *placement.Map) (*placement.Map, error) { return placement.Recovered(m), nil })
+	backup := c.meta.get()
+	for i := range 20 { // the targets see maps that the backup lacks
+		c.meta.change(t, func(m *placement.Map) (*placement.Map, error) {
+			return placement.SetTargetWeight(m, c.daemons[0].id, float64(i+2))
+		})
+	}
+	c.spread()
+	c.meta.change(t, func(*placement.Map) (*placement.Map, error) { return placement.Recovered(backup), nil })
 	c.synced()
 	model := c.model()
 	c.partial(one, seg(0, 0, 1), []byte{1}).sendEventually().commit().apply(model)

@@ -43,7 +43,7 @@ func (s *Server) fetchMap(ctx context.Context, min rfs.Epoch) error {
 func (s *Server) setMap(m *placement.Map) {
 	s.gate.Lock()
 	was := s.cmap.Load().Epoch
-	if m.Epoch >= was+placement.EpochLeap {
+	if m.Epoch >= was+placement.EpochLeap/2 { // a recovery may have leapt from a map older than was
 		for _, t := range s.targets {
 			t.forgetDeletions()
 		}
