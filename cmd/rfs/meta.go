@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"strconv"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -101,14 +102,18 @@ that the replica's clock is right. Spaces of jobs that are overdue by that clock
 }
 
 func newMetaBackup(o *options) *cobra.Command {
-	return &cobra.Command{
+	var days uint16
+	c := &cobra.Command{
 		Use:   "backup FILE",
 		Short: "Back up the metadata to a file",
 		Long: `Copy all names, attributes, layouts and the cluster map to FILE, as they are at one moment. The file system
 stays in use during the backup. The backup holds no file contents. It replaces FILE once it is complete, and only
 its owner can read it.
 
-If a majority of the metadata replicas is ever lost, "rfsd cluster recover --from FILE" makes a replica from the backup.`,
+If a majority of the metadata replicas is ever lost, "rfsd cluster recover --from FILE" makes a replica from the backup.
+
+Small files share packs, which the cluster rewrites when most of their files are gone. It keeps the old packs that the
+backup needs for --days. An older backup can lack small files.`,
 		Example: "  rfs meta backup /backup/rfs-meta-$(date +%a)",
 		Args:    cli.Args(cobra.ExactArgs(1)),
 		RunE: o.withCluster(func(ctx context.Context, c *cobra.Command, cluster *node.Cluster, args []string) error {
@@ -116,10 +121,21 @@ If a majority of the metadata replicas is ever lost, "rfsd cluster recover --fro
 			if err != nil {
 				return err
 			}
-			res, err := admin.Backup(c.Context(), cluster, args[0], leader.Inodes, admin.NewProgress(c.ErrOrStderr(), "files", o.json))
+			var res admin.BackupResult
+			length := time.Duration(days) * 24 * time.Hour
+			kept, err := cluster.Meta.KeepPacks(c.Context(), length, func() (err error) {
+				progress := admin.NewProgress(c.ErrOrStderr(), "files", o.json)
+				res, err = admin.Backup(c.Context(), cluster, args[0], leader.Inodes, progress)
+				return err
+			})
 			return answer(o, c, res, err, func(w io.Writer, res admin.BackupResult) {
 				fmt.Fprintf(w, "the metadata is in %s: %d keys, %s\n", res.File, res.Keys, cli.Bytes(res.Bytes))
+				if !kept && days > 0 {
+					fmt.Fprintln(w, `a restore can lack small files: run "rfs cluster upgrade", and back up again`)
+				}
 			})
 		}),
 	}
+	c.Flags().Uint16Var(&days, "days", 7, "keep the backup's small files for `N` days; 0 frees those of all backups")
+	return c
 }

@@ -7,11 +7,13 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"time"
 
 	"rfs"
 	"rfs/internal/base/random"
 	"rfs/placement"
 	"rfs/raftmeta/codec"
+	"rfs/raftmeta/internal/grouppb"
 	"rfs/raftmeta/internal/remote"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"
@@ -25,6 +27,8 @@ import (
 //
 // Several Raft groups are copied one after the other, each as of its own moment. The backup fails if one of them does
 // not answer.
+//
+// A backup that may be restored belongs inside KeepPacks.
 func (c *Client) Backup(ctx context.Context, w io.Writer, progress func(bytes int64)) (keys uint64, bytes int64, err error) {
 	before, err := c.everyGroup(ctx)
 	if err != nil {
@@ -43,6 +47,38 @@ func (c *Client) Backup(ctx context.Context, w io.Writer, progress func(bytes in
 		err = fmt.Errorf("a group has been added: start again: %w", rfs.ErrStale)
 	}
 	return keys, bytes, failed(err, "backup of the metadata")
+}
+
+// KeepPacks calls backup, which should store a Backup durably. For the given time the cluster then keeps the packs of
+// small files that the backup names, even if it rewrites them. The time 0 frees what earlier calls have kept. Before
+// placement.Version9 nothing is kept, and kept is false.
+func (c *Client) KeepPacks(ctx context.Context, length time.Duration, backup func() error) (kept bool, err error) {
+	m, err := c.RefreshMap(ctx)
+	if err != nil {
+		return false, err
+	}
+	if !m.Has(placement.Version9) {
+		return false, backup()
+	}
+	op := &grouppb.KeepPacks{Length: int64(length), Backup: random.Uint64()}
+	if err = c.promisePacks(ctx, op); err == nil {
+		err = backup()
+	}
+	if op.Done = true; err == nil {
+		err = c.promisePacks(ctx, op)
+	}
+	return err == nil && length > 0, err
+}
+
+func (c *Client) promisePacks(ctx context.Context, op *grouppb.KeepPacks) error {
+	ctx, cancel := context.WithTimeout(ctx, codec.BackupIdle)
+	defer cancel()
+	cmd := &grouppb.Command{Op: &grouppb.Command_KeepPacks{KeepPacks: op}}
+	groups, err := c.everyGroup(ctx)
+	for i := 0; i < len(groups) && err == nil; i++ {
+		_, err = groups[i].service.Command(ctx, cmd.Wrap())
+	}
+	return failed(err, "backup of the metadata")
 }
 
 func backupGroups(ctx context.Context, groups []*Client, w io.Writer, progress func(bytes int64)) (keys uint64, bytes int64, err error) {

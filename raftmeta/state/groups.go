@@ -123,6 +123,10 @@ func (s *Machine) stepGroup(t *Tx, wrapped *metapb.GroupCommand) *metapb.Respons
 		return s.finish(t, op.Finish)
 	case *grouppb.Command_Lend:
 		return s.lend(t, op.Lend)
+	case *grouppb.Command_KeepPacks:
+		return s.packs.promisePacks(t, op.KeepPacks)
+	case *grouppb.Command_ReleasePacks:
+		return s.packs.releasePacks(t, op.ReleasePacks)
 	case *grouppb.Command_Exhausted:
 		s.accounts.exhaust(t, op.Exhausted)
 		return &metapb.Response{}

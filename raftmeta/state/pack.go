@@ -23,7 +23,8 @@ import (
 //	Repack          gives the new pack a number. That of an earlier attempt is deleted: each attempt has a number of
 //	                its own
 //	REPACK          the slot's leader copies what is left, on the same targets, and makes it durable
-//	Repack, next    moves each file that still has its old place. The old pack goes with the last of its files
+//	Repack, next    moves each file that still has its old place. The old pack goes with the last of its files,
+//	                unless a backup names it (keptpacks.go)
 //
 // No session relies on the old place when a file moves: the leader has recalled the delegations of its directory, and
 // a file that a session caches stays where it is until the next attempt.
@@ -132,7 +133,7 @@ func (ps *packs) putPack(t *Tx, id rfs.InodeID, x *pack, since int64) {
 		ps.sparse++
 		t.effects.Queued = t.effects.Queued || !was
 	}
-	if x.files > 0 || pinned {
+	if x.files > 0 || pinned || ps.isKeptPack(t, id) {
 		if !t.changes.drafts.pack.stores(x) {
 			t.set(keyOf(t.half, kPack).ino(id), x.encode())
 		}
@@ -201,6 +202,7 @@ func (ps *packs) repack(t *Tx, op *metapb.Repack) *metapb.Response {
 	case next != 0:
 		x.next = 0
 		ps.putPack(t, id, x, t.now)
+		t.keepForBackups(id)
 		ps.movePacked(t, op, x.layout)
 		return &metapb.Response{}
 	}

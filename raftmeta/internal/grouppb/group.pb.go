@@ -77,7 +77,7 @@ func (x Group_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Group_State.Descriptor instead.
 func (Group_State) EnumDescriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{4, 0}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{5, 0}
 }
 
 // Command is the content of a metapb.GroupCommand.
@@ -101,6 +101,8 @@ type Command struct {
 	//	*Command_Lend
 	//	*Command_Exhausted
 	//	*Command_AdoptTop
+	//	*Command_KeepPacks
+	//	*Command_ReleasePacks
 	Op            isCommand_Op `protobuf_oneof:"op"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -287,6 +289,24 @@ func (x *Command) GetAdoptTop() *Adoption {
 	return nil
 }
 
+func (x *Command) GetKeepPacks() *KeepPacks {
+	if x != nil {
+		if x, ok := x.Op.(*Command_KeepPacks); ok {
+			return x.KeepPacks
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetReleasePacks() int64 {
+	if x != nil {
+		if x, ok := x.Op.(*Command_ReleasePacks); ok {
+			return x.ReleasePacks
+		}
+	}
+	return 0
+}
+
 type isCommand_Op interface {
 	isCommand_Op()
 }
@@ -360,6 +380,15 @@ type Command_AdoptTop struct {
 	AdoptTop *Adoption `protobuf:"bytes,15,opt,name=adopt_top,json=adoptTop,proto3,oneof"`
 }
 
+type Command_KeepPacks struct {
+	// To any group, since version 9:
+	KeepPacks *KeepPacks `protobuf:"bytes,17,opt,name=keep_packs,json=keepPacks,proto3,oneof"`
+}
+
+type Command_ReleasePacks struct {
+	ReleasePacks int64 `protobuf:"varint,18,opt,name=release_packs,json=releasePacks,proto3,oneof"` // the leader's own: a time that has passed, in Unix ns
+}
+
 func (*Command_Add) isCommand_Op() {}
 
 func (*Command_Drain) isCommand_Op() {}
@@ -392,6 +421,71 @@ func (*Command_Exhausted) isCommand_Op() {}
 
 func (*Command_AdoptTop) isCommand_Op() {}
 
+func (*Command_KeepPacks) isCommand_Op() {}
+
+func (*Command_ReleasePacks) isCommand_Op() {}
+
+// KeepPacks comes before and after a backup. It keeps the packs that the backup names when they are rewritten.
+type KeepPacks struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Length        int64                  `protobuf:"varint,1,opt,name=length,proto3" json:"length,omitempty"` // for how long, in ns
+	Backup        uint64                 `protobuf:"varint,2,opt,name=backup,proto3" json:"backup,omitempty"` // the sender's choice, the same both times
+	Done          bool                   `protobuf:"varint,3,opt,name=done,proto3" json:"done,omitempty"`     // the backup is complete, so it names no later pack
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KeepPacks) Reset() {
+	*x = KeepPacks{}
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KeepPacks) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KeepPacks) ProtoMessage() {}
+
+func (x *KeepPacks) ProtoReflect() protoreflect.Message {
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KeepPacks.ProtoReflect.Descriptor instead.
+func (*KeepPacks) Descriptor() ([]byte, []int) {
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *KeepPacks) GetLength() int64 {
+	if x != nil {
+		return x.Length
+	}
+	return 0
+}
+
+func (x *KeepPacks) GetBackup() uint64 {
+	if x != nil {
+		return x.Backup
+	}
+	return 0
+}
+
+func (x *KeepPacks) GetDone() bool {
+	if x != nil {
+		return x.Done
+	}
+	return false
+}
+
 // Query is the content of a metapb.GroupQuery. Only a leader answers.
 type Query struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -411,7 +505,7 @@ type Query struct {
 
 func (x *Query) Reset() {
 	*x = Query{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[1]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -423,7 +517,7 @@ func (x *Query) String() string {
 func (*Query) ProtoMessage() {}
 
 func (x *Query) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[1]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -436,7 +530,7 @@ func (x *Query) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Query.ProtoReflect.Descriptor instead.
 func (*Query) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{1}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *Query) GetOp() isQuery_Op {
@@ -566,7 +660,7 @@ type Time struct {
 
 func (x *Time) Reset() {
 	*x = Time{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[2]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -578,7 +672,7 @@ func (x *Time) String() string {
 func (*Time) ProtoMessage() {}
 
 func (x *Time) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[2]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -591,7 +685,7 @@ func (x *Time) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Time.ProtoReflect.Descriptor instead.
 func (*Time) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{2}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Time) GetPassed() int64 {
@@ -622,7 +716,7 @@ type Table struct {
 
 func (x *Table) Reset() {
 	*x = Table{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[3]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -634,7 +728,7 @@ func (x *Table) String() string {
 func (*Table) ProtoMessage() {}
 
 func (x *Table) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[3]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -647,7 +741,7 @@ func (x *Table) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Table.ProtoReflect.Descriptor instead.
 func (*Table) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{3}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Table) GetVersion() uint64 {
@@ -699,7 +793,7 @@ type Group struct {
 
 func (x *Group) Reset() {
 	*x = Group{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[4]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -711,7 +805,7 @@ func (x *Group) String() string {
 func (*Group) ProtoMessage() {}
 
 func (x *Group) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[4]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -724,7 +818,7 @@ func (x *Group) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Group.ProtoReflect.Descriptor instead.
 func (*Group) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{4}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Group) GetNumber() uint32 {
@@ -779,7 +873,7 @@ type Drain struct {
 
 func (x *Drain) Reset() {
 	*x = Drain{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[5]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -791,7 +885,7 @@ func (x *Drain) String() string {
 func (*Drain) ProtoMessage() {}
 
 func (x *Drain) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[5]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -804,7 +898,7 @@ func (x *Drain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Drain.ProtoReflect.Descriptor instead.
 func (*Drain) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{5}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Drain) GetGroup() uint32 {
@@ -836,7 +930,7 @@ type Self struct {
 
 func (x *Self) Reset() {
 	*x = Self{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[6]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -848,7 +942,7 @@ func (x *Self) String() string {
 func (*Self) ProtoMessage() {}
 
 func (x *Self) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[6]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -861,7 +955,7 @@ func (x *Self) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Self.ProtoReflect.Descriptor instead.
 func (*Self) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{6}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Self) GetNumber() uint32 {
@@ -935,7 +1029,7 @@ type Report struct {
 
 func (x *Report) Reset() {
 	*x = Report{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[7]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -947,7 +1041,7 @@ func (x *Report) String() string {
 func (*Report) ProtoMessage() {}
 
 func (x *Report) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[7]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -960,7 +1054,7 @@ func (x *Report) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Report.ProtoReflect.Descriptor instead.
 func (*Report) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{7}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Report) GetSelf() *Self {
@@ -1116,7 +1210,7 @@ type News struct {
 
 func (x *News) Reset() {
 	*x = News{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[8]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1128,7 +1222,7 @@ func (x *News) String() string {
 func (*News) ProtoMessage() {}
 
 func (x *News) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[8]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1141,7 +1235,7 @@ func (x *News) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use News.ProtoReflect.Descriptor instead.
 func (*News) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{8}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *News) GetMapEpoch() uint32 {
@@ -1232,7 +1326,7 @@ type Calls struct {
 
 func (x *Calls) Reset() {
 	*x = Calls{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[9]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1244,7 +1338,7 @@ func (x *Calls) String() string {
 func (*Calls) ProtoMessage() {}
 
 func (x *Calls) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[9]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1257,7 +1351,7 @@ func (x *Calls) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Calls.ProtoReflect.Descriptor instead.
 func (*Calls) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{9}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Calls) GetGroups() []uint32 {
@@ -1292,7 +1386,7 @@ type Followed struct {
 
 func (x *Followed) Reset() {
 	*x = Followed{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[10]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1304,7 +1398,7 @@ func (x *Followed) String() string {
 func (*Followed) ProtoMessage() {}
 
 func (x *Followed) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[10]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1317,7 +1411,7 @@ func (x *Followed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Followed.ProtoReflect.Descriptor instead.
 func (*Followed) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{10}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Followed) GetMap() []byte {
@@ -1393,7 +1487,7 @@ type OwnerLimits struct {
 
 func (x *OwnerLimits) Reset() {
 	*x = OwnerLimits{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[11]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1405,7 +1499,7 @@ func (x *OwnerLimits) String() string {
 func (*OwnerLimits) ProtoMessage() {}
 
 func (x *OwnerLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[11]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1418,7 +1512,7 @@ func (x *OwnerLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OwnerLimits.ProtoReflect.Descriptor instead.
 func (*OwnerLimits) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{11}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *OwnerLimits) GetIndex() uint64 {
@@ -1444,7 +1538,7 @@ type RateLimits struct {
 
 func (x *RateLimits) Reset() {
 	*x = RateLimits{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[12]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1456,7 +1550,7 @@ func (x *RateLimits) String() string {
 func (*RateLimits) ProtoMessage() {}
 
 func (x *RateLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[12]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1469,7 +1563,7 @@ func (x *RateLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RateLimits.ProtoReflect.Descriptor instead.
 func (*RateLimits) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{12}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *RateLimits) GetAll() []*metapb.RateLimit {
@@ -1499,7 +1593,7 @@ type Intent struct {
 
 func (x *Intent) Reset() {
 	*x = Intent{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[13]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1511,7 +1605,7 @@ func (x *Intent) String() string {
 func (*Intent) ProtoMessage() {}
 
 func (x *Intent) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[13]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1524,7 +1618,7 @@ func (x *Intent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Intent.ProtoReflect.Descriptor instead.
 func (*Intent) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{13}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Intent) GetId() uint64 {
@@ -1647,7 +1741,7 @@ type Undelete struct {
 
 func (x *Undelete) Reset() {
 	*x = Undelete{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[14]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1659,7 +1753,7 @@ func (x *Undelete) String() string {
 func (*Undelete) ProtoMessage() {}
 
 func (x *Undelete) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[14]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1672,7 +1766,7 @@ func (x *Undelete) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Undelete.ProtoReflect.Descriptor instead.
 func (*Undelete) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{14}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Undelete) GetTop() uint64 {
@@ -1715,7 +1809,7 @@ type Notice struct {
 
 func (x *Notice) Reset() {
 	*x = Notice{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[15]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1727,7 +1821,7 @@ func (x *Notice) String() string {
 func (*Notice) ProtoMessage() {}
 
 func (x *Notice) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[15]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1740,7 +1834,7 @@ func (x *Notice) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Notice.ProtoReflect.Descriptor instead.
 func (*Notice) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{15}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Notice) GetTop() uint64 {
@@ -1780,7 +1874,7 @@ type Stub struct {
 
 func (x *Stub) Reset() {
 	*x = Stub{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[16]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1792,7 +1886,7 @@ func (x *Stub) String() string {
 func (*Stub) ProtoMessage() {}
 
 func (x *Stub) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[16]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1805,7 +1899,7 @@ func (x *Stub) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Stub.ProtoReflect.Descriptor instead.
 func (*Stub) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{16}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Stub) GetOwnAccount() bool {
@@ -1865,7 +1959,7 @@ type Make struct {
 
 func (x *Make) Reset() {
 	*x = Make{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[17]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1877,7 +1971,7 @@ func (x *Make) String() string {
 func (*Make) ProtoMessage() {}
 
 func (x *Make) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[17]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1890,7 +1984,7 @@ func (x *Make) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Make.ProtoReflect.Descriptor instead.
 func (*Make) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{17}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Make) GetParent() *metapb.Attr {
@@ -1947,7 +2041,7 @@ type Delivery struct {
 
 func (x *Delivery) Reset() {
 	*x = Delivery{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[18]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1959,7 +2053,7 @@ func (x *Delivery) String() string {
 func (*Delivery) ProtoMessage() {}
 
 func (x *Delivery) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[18]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1972,7 +2066,7 @@ func (x *Delivery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Delivery.ProtoReflect.Descriptor instead.
 func (*Delivery) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{18}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Delivery) GetFrom() uint32 {
@@ -2007,7 +2101,7 @@ type Finish struct {
 
 func (x *Finish) Reset() {
 	*x = Finish{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[19]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2019,7 +2113,7 @@ func (x *Finish) String() string {
 func (*Finish) ProtoMessage() {}
 
 func (x *Finish) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[19]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2032,7 +2126,7 @@ func (x *Finish) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finish.ProtoReflect.Descriptor instead.
 func (*Finish) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{19}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Finish) GetId() uint64 {
@@ -2074,7 +2168,7 @@ type Inherited struct {
 
 func (x *Inherited) Reset() {
 	*x = Inherited{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[20]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2086,7 +2180,7 @@ func (x *Inherited) String() string {
 func (*Inherited) ProtoMessage() {}
 
 func (x *Inherited) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[20]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2099,7 +2193,7 @@ func (x *Inherited) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Inherited.ProtoReflect.Descriptor instead.
 func (*Inherited) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{20}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Inherited) GetTop() uint64 {
@@ -2227,7 +2321,7 @@ type InheritedRule struct {
 
 func (x *InheritedRule) Reset() {
 	*x = InheritedRule{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[21]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2239,7 +2333,7 @@ func (x *InheritedRule) String() string {
 func (*InheritedRule) ProtoMessage() {}
 
 func (x *InheritedRule) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[21]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2252,7 +2346,7 @@ func (x *InheritedRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InheritedRule.ProtoReflect.Descriptor instead.
 func (*InheritedRule) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{21}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *InheritedRule) GetRule() *metapb.AgeRule {
@@ -2296,7 +2390,7 @@ type InheritedStream struct {
 
 func (x *InheritedStream) Reset() {
 	*x = InheritedStream{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[22]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2308,7 +2402,7 @@ func (x *InheritedStream) String() string {
 func (*InheritedStream) ProtoMessage() {}
 
 func (x *InheritedStream) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[22]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2321,7 +2415,7 @@ func (x *InheritedStream) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InheritedStream.ProtoReflect.Descriptor instead.
 func (*InheritedStream) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{22}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *InheritedStream) GetAccount() uint64 {
@@ -2362,7 +2456,7 @@ type Inheritance struct {
 
 func (x *Inheritance) Reset() {
 	*x = Inheritance{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[23]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2374,7 +2468,7 @@ func (x *Inheritance) String() string {
 func (*Inheritance) ProtoMessage() {}
 
 func (x *Inheritance) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[23]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2387,7 +2481,7 @@ func (x *Inheritance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Inheritance.ProtoReflect.Descriptor instead.
 func (*Inheritance) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{23}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Inheritance) GetStamp() *Stamp {
@@ -2417,7 +2511,7 @@ type Stamp struct {
 
 func (x *Stamp) Reset() {
 	*x = Stamp{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[24]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2429,7 +2523,7 @@ func (x *Stamp) String() string {
 func (*Stamp) ProtoMessage() {}
 
 func (x *Stamp) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[24]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2442,7 +2536,7 @@ func (x *Stamp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Stamp.ProtoReflect.Descriptor instead.
 func (*Stamp) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{24}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Stamp) GetFrom() uint32 {
@@ -2485,7 +2579,7 @@ type Sender struct {
 
 func (x *Sender) Reset() {
 	*x = Sender{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[25]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2497,7 +2591,7 @@ func (x *Sender) String() string {
 func (*Sender) ProtoMessage() {}
 
 func (x *Sender) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[25]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2510,7 +2604,7 @@ func (x *Sender) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Sender.ProtoReflect.Descriptor instead.
 func (*Sender) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{25}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Sender) GetSettledBelow() uint64 {
@@ -2546,7 +2640,7 @@ type Adoption struct {
 
 func (x *Adoption) Reset() {
 	*x = Adoption{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[26]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2558,7 +2652,7 @@ func (x *Adoption) String() string {
 func (*Adoption) ProtoMessage() {}
 
 func (x *Adoption) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[26]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2571,7 +2665,7 @@ func (x *Adoption) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Adoption.ProtoReflect.Descriptor instead.
 func (*Adoption) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{26}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Adoption) GetDir() uint64 {
@@ -2613,7 +2707,7 @@ type Loan struct {
 
 func (x *Loan) Reset() {
 	*x = Loan{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[27]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2625,7 +2719,7 @@ func (x *Loan) String() string {
 func (*Loan) ProtoMessage() {}
 
 func (x *Loan) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[27]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2638,7 +2732,7 @@ func (x *Loan) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Loan.ProtoReflect.Descriptor instead.
 func (*Loan) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{27}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Loan) GetAccount() uint64 {
@@ -2708,7 +2802,7 @@ type Loans struct {
 
 func (x *Loans) Reset() {
 	*x = Loans{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[28]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2720,7 +2814,7 @@ func (x *Loans) String() string {
 func (*Loans) ProtoMessage() {}
 
 func (x *Loans) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[28]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2733,7 +2827,7 @@ func (x *Loans) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Loans.ProtoReflect.Descriptor instead.
 func (*Loans) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{28}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Loans) GetStamp() *Stamp {
@@ -2768,7 +2862,7 @@ type Reclaim struct {
 
 func (x *Reclaim) Reset() {
 	*x = Reclaim{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[29]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2780,7 +2874,7 @@ func (x *Reclaim) String() string {
 func (*Reclaim) ProtoMessage() {}
 
 func (x *Reclaim) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[29]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2793,7 +2887,7 @@ func (x *Reclaim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reclaim.ProtoReflect.Descriptor instead.
 func (*Reclaim) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{29}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Reclaim) GetAccount() uint64 {
@@ -2815,7 +2909,7 @@ var File_raftmeta_internal_grouppb_group_proto protoreflect.FileDescriptor
 const file_raftmeta_internal_grouppb_group_proto_rawDesc = "" +
 	"\n" +
 	"%raftmeta/internal/grouppb/group.proto\x12\n" +
-	"rfs.groups\x1a\x19raftmeta/metapb/job.proto\x1a\x1araftmeta/metapb/meta.proto\x1a\x1craftmeta/metapb/policy.proto\x1a\x1draftmeta/metapb/subtree.proto\"\x9c\x05\n" +
+	"rfs.groups\x1a\x19raftmeta/metapb/job.proto\x1a\x1araftmeta/metapb/meta.proto\x1a\x1craftmeta/metapb/policy.proto\x1a\x1draftmeta/metapb/subtree.proto\"\xfb\x05\n" +
 	"\aCommand\x12%\n" +
 	"\x03add\x18\x01 \x01(\v2\x11.rfs.groups.GroupH\x00R\x03add\x12)\n" +
 	"\x05drain\x18\x02 \x01(\v2\x11.rfs.groups.DrainH\x00R\x05drain\x12\x18\n" +
@@ -2834,8 +2928,15 @@ const file_raftmeta_internal_grouppb_group_proto_rawDesc = "" +
 	"\x06finish\x18\f \x01(\v2\x12.rfs.groups.FinishH\x00R\x06finish\x12'\n" +
 	"\x04lend\x18\r \x01(\v2\x11.rfs.groups.LoansH\x00R\x04lend\x120\n" +
 	"\texhausted\x18\x0e \x01(\v2\x10.rfs.groups.LoanH\x00R\texhausted\x123\n" +
-	"\tadopt_top\x18\x0f \x01(\v2\x14.rfs.groups.AdoptionH\x00R\badoptTopB\x04\n" +
-	"\x02op\"\x90\x02\n" +
+	"\tadopt_top\x18\x0f \x01(\v2\x14.rfs.groups.AdoptionH\x00R\badoptTop\x126\n" +
+	"\n" +
+	"keep_packs\x18\x11 \x01(\v2\x15.rfs.groups.KeepPacksH\x00R\tkeepPacks\x12%\n" +
+	"\rrelease_packs\x18\x12 \x01(\x03H\x00R\freleasePacksB\x04\n" +
+	"\x02op\"O\n" +
+	"\tKeepPacks\x12\x16\n" +
+	"\x06length\x18\x01 \x01(\x03R\x06length\x12\x16\n" +
+	"\x06backup\x18\x02 \x01(\x04R\x06backup\x12\x12\n" +
+	"\x04done\x18\x03 \x01(\bR\x04done\"\x90\x02\n" +
 	"\x05Query\x12,\n" +
 	"\x06follow\x18\x01 \x01(\v2\x12.rfs.groups.ReportH\x00R\x06follow\x12\x16\n" +
 	"\x05owner\x18\x02 \x01(\rH\x00R\x05owner\x12+\n" +
@@ -3066,117 +3167,119 @@ func file_raftmeta_internal_grouppb_group_proto_rawDescGZIP() []byte {
 }
 
 var file_raftmeta_internal_grouppb_group_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_raftmeta_internal_grouppb_group_proto_msgTypes = make([]protoimpl.MessageInfo, 30)
+var file_raftmeta_internal_grouppb_group_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
 var file_raftmeta_internal_grouppb_group_proto_goTypes = []any{
 	(Group_State)(0),            // 0: rfs.groups.Group.State
 	(*Command)(nil),             // 1: rfs.groups.Command
-	(*Query)(nil),               // 2: rfs.groups.Query
-	(*Time)(nil),                // 3: rfs.groups.Time
-	(*Table)(nil),               // 4: rfs.groups.Table
-	(*Group)(nil),               // 5: rfs.groups.Group
-	(*Drain)(nil),               // 6: rfs.groups.Drain
-	(*Self)(nil),                // 7: rfs.groups.Self
-	(*Report)(nil),              // 8: rfs.groups.Report
-	(*News)(nil),                // 9: rfs.groups.News
-	(*Calls)(nil),               // 10: rfs.groups.Calls
-	(*Followed)(nil),            // 11: rfs.groups.Followed
-	(*OwnerLimits)(nil),         // 12: rfs.groups.OwnerLimits
-	(*RateLimits)(nil),          // 13: rfs.groups.RateLimits
-	(*Intent)(nil),              // 14: rfs.groups.Intent
-	(*Undelete)(nil),            // 15: rfs.groups.Undelete
-	(*Notice)(nil),              // 16: rfs.groups.Notice
-	(*Stub)(nil),                // 17: rfs.groups.Stub
-	(*Make)(nil),                // 18: rfs.groups.Make
-	(*Delivery)(nil),            // 19: rfs.groups.Delivery
-	(*Finish)(nil),              // 20: rfs.groups.Finish
-	(*Inherited)(nil),           // 21: rfs.groups.Inherited
-	(*InheritedRule)(nil),       // 22: rfs.groups.InheritedRule
-	(*InheritedStream)(nil),     // 23: rfs.groups.InheritedStream
-	(*Inheritance)(nil),         // 24: rfs.groups.Inheritance
-	(*Stamp)(nil),               // 25: rfs.groups.Stamp
-	(*Sender)(nil),              // 26: rfs.groups.Sender
-	(*Adoption)(nil),            // 27: rfs.groups.Adoption
-	(*Loan)(nil),                // 28: rfs.groups.Loan
-	(*Loans)(nil),               // 29: rfs.groups.Loans
-	(*Reclaim)(nil),             // 30: rfs.groups.Reclaim
-	(*metapb.Attr)(nil),         // 31: rfs.metapb.Attr
-	(*metapb.Addr)(nil),         // 32: rfs.metapb.Addr
-	(*metapb.Policy)(nil),       // 33: rfs.metapb.Policy
-	(*metapb.TargetReport)(nil), // 34: rfs.metapb.TargetReport
-	(*metapb.Cursor)(nil),       // 35: rfs.metapb.Cursor
-	(*metapb.Quota)(nil),        // 36: rfs.metapb.Quota
-	(*metapb.RateLimit)(nil),    // 37: rfs.metapb.RateLimit
-	(*metapb.Command)(nil),      // 38: rfs.metapb.Command
-	(*metapb.Mknod)(nil),        // 39: rfs.metapb.Mknod
-	(*metapb.Amount)(nil),       // 40: rfs.metapb.Amount
-	(*metapb.Response)(nil),     // 41: rfs.metapb.Response
-	(*metapb.Trash)(nil),        // 42: rfs.metapb.Trash
-	(*metapb.AgeRule)(nil),      // 43: rfs.metapb.AgeRule
+	(*KeepPacks)(nil),           // 2: rfs.groups.KeepPacks
+	(*Query)(nil),               // 3: rfs.groups.Query
+	(*Time)(nil),                // 4: rfs.groups.Time
+	(*Table)(nil),               // 5: rfs.groups.Table
+	(*Group)(nil),               // 6: rfs.groups.Group
+	(*Drain)(nil),               // 7: rfs.groups.Drain
+	(*Self)(nil),                // 8: rfs.groups.Self
+	(*Report)(nil),              // 9: rfs.groups.Report
+	(*News)(nil),                // 10: rfs.groups.News
+	(*Calls)(nil),               // 11: rfs.groups.Calls
+	(*Followed)(nil),            // 12: rfs.groups.Followed
+	(*OwnerLimits)(nil),         // 13: rfs.groups.OwnerLimits
+	(*RateLimits)(nil),          // 14: rfs.groups.RateLimits
+	(*Intent)(nil),              // 15: rfs.groups.Intent
+	(*Undelete)(nil),            // 16: rfs.groups.Undelete
+	(*Notice)(nil),              // 17: rfs.groups.Notice
+	(*Stub)(nil),                // 18: rfs.groups.Stub
+	(*Make)(nil),                // 19: rfs.groups.Make
+	(*Delivery)(nil),            // 20: rfs.groups.Delivery
+	(*Finish)(nil),              // 21: rfs.groups.Finish
+	(*Inherited)(nil),           // 22: rfs.groups.Inherited
+	(*InheritedRule)(nil),       // 23: rfs.groups.InheritedRule
+	(*InheritedStream)(nil),     // 24: rfs.groups.InheritedStream
+	(*Inheritance)(nil),         // 25: rfs.groups.Inheritance
+	(*Stamp)(nil),               // 26: rfs.groups.Stamp
+	(*Sender)(nil),              // 27: rfs.groups.Sender
+	(*Adoption)(nil),            // 28: rfs.groups.Adoption
+	(*Loan)(nil),                // 29: rfs.groups.Loan
+	(*Loans)(nil),               // 30: rfs.groups.Loans
+	(*Reclaim)(nil),             // 31: rfs.groups.Reclaim
+	(*metapb.Attr)(nil),         // 32: rfs.metapb.Attr
+	(*metapb.Addr)(nil),         // 33: rfs.metapb.Addr
+	(*metapb.Policy)(nil),       // 34: rfs.metapb.Policy
+	(*metapb.TargetReport)(nil), // 35: rfs.metapb.TargetReport
+	(*metapb.Cursor)(nil),       // 36: rfs.metapb.Cursor
+	(*metapb.Quota)(nil),        // 37: rfs.metapb.Quota
+	(*metapb.RateLimit)(nil),    // 38: rfs.metapb.RateLimit
+	(*metapb.Command)(nil),      // 39: rfs.metapb.Command
+	(*metapb.Mknod)(nil),        // 40: rfs.metapb.Mknod
+	(*metapb.Amount)(nil),       // 41: rfs.metapb.Amount
+	(*metapb.Response)(nil),     // 42: rfs.metapb.Response
+	(*metapb.Trash)(nil),        // 43: rfs.metapb.Trash
+	(*metapb.AgeRule)(nil),      // 44: rfs.metapb.AgeRule
 }
 var file_raftmeta_internal_grouppb_group_proto_depIdxs = []int32{
-	5,  // 0: rfs.groups.Command.add:type_name -> rfs.groups.Group
-	6,  // 1: rfs.groups.Command.drain:type_name -> rfs.groups.Drain
-	8,  // 2: rfs.groups.Command.reported:type_name -> rfs.groups.Report
-	11, // 3: rfs.groups.Command.followed:type_name -> rfs.groups.Followed
-	29, // 4: rfs.groups.Command.adopt:type_name -> rfs.groups.Loans
-	19, // 5: rfs.groups.Command.deliver:type_name -> rfs.groups.Delivery
-	24, // 6: rfs.groups.Command.inherit:type_name -> rfs.groups.Inheritance
-	20, // 7: rfs.groups.Command.finish:type_name -> rfs.groups.Finish
-	29, // 8: rfs.groups.Command.lend:type_name -> rfs.groups.Loans
-	28, // 9: rfs.groups.Command.exhausted:type_name -> rfs.groups.Loan
-	27, // 10: rfs.groups.Command.adopt_top:type_name -> rfs.groups.Adoption
-	8,  // 11: rfs.groups.Query.follow:type_name -> rfs.groups.Report
-	29, // 12: rfs.groups.Query.borrow:type_name -> rfs.groups.Loans
-	30, // 13: rfs.groups.Query.reclaim:type_name -> rfs.groups.Reclaim
-	31, // 14: rfs.groups.Query.keeps:type_name -> rfs.metapb.Attr
-	5,  // 15: rfs.groups.Table.groups:type_name -> rfs.groups.Group
-	0,  // 16: rfs.groups.Group.state:type_name -> rfs.groups.Group.State
-	32, // 17: rfs.groups.Group.replicas:type_name -> rfs.metapb.Addr
-	32, // 18: rfs.groups.Group.preferred:type_name -> rfs.metapb.Addr
-	7,  // 19: rfs.groups.Report.self:type_name -> rfs.groups.Self
-	32, // 20: rfs.groups.Report.replicas:type_name -> rfs.metapb.Addr
-	33, // 21: rfs.groups.Report.bounds:type_name -> rfs.metapb.Policy
-	4,  // 22: rfs.groups.News.table:type_name -> rfs.groups.Table
-	11, // 23: rfs.groups.News.followed:type_name -> rfs.groups.Followed
-	34, // 24: rfs.groups.News.spaces:type_name -> rfs.metapb.TargetReport
-	35, // 25: rfs.groups.Followed.returns:type_name -> rfs.metapb.Cursor
-	12, // 26: rfs.groups.Followed.owners:type_name -> rfs.groups.OwnerLimits
-	13, // 27: rfs.groups.Followed.limits:type_name -> rfs.groups.RateLimits
-	33, // 28: rfs.groups.Followed.bounds:type_name -> rfs.metapb.Policy
-	36, // 29: rfs.groups.OwnerLimits.all:type_name -> rfs.metapb.Quota
-	37, // 30: rfs.groups.RateLimits.all:type_name -> rfs.metapb.RateLimit
-	38, // 31: rfs.groups.Intent.request:type_name -> rfs.metapb.Command
-	18, // 32: rfs.groups.Intent.make:type_name -> rfs.groups.Make
-	15, // 33: rfs.groups.Intent.undelete:type_name -> rfs.groups.Undelete
-	16, // 34: rfs.groups.Intent.notice:type_name -> rfs.groups.Notice
-	21, // 35: rfs.groups.Undelete.inherited:type_name -> rfs.groups.Inherited
-	31, // 36: rfs.groups.Make.parent:type_name -> rfs.metapb.Attr
-	39, // 37: rfs.groups.Make.op:type_name -> rfs.metapb.Mknod
-	40, // 38: rfs.groups.Make.limit:type_name -> rfs.metapb.Amount
-	21, // 39: rfs.groups.Make.inherited:type_name -> rfs.groups.Inherited
-	14, // 40: rfs.groups.Delivery.intent:type_name -> rfs.groups.Intent
-	41, // 41: rfs.groups.Finish.answer:type_name -> rfs.metapb.Response
-	40, // 42: rfs.groups.Inherited.limit:type_name -> rfs.metapb.Amount
-	42, // 43: rfs.groups.Inherited.trashes:type_name -> rfs.metapb.Trash
-	22, // 44: rfs.groups.Inherited.rules:type_name -> rfs.groups.InheritedRule
-	23, // 45: rfs.groups.Inherited.streams:type_name -> rfs.groups.InheritedStream
-	43, // 46: rfs.groups.InheritedRule.rule:type_name -> rfs.metapb.AgeRule
-	25, // 47: rfs.groups.Inheritance.stamp:type_name -> rfs.groups.Stamp
-	21, // 48: rfs.groups.Inheritance.all:type_name -> rfs.groups.Inherited
-	25, // 49: rfs.groups.Sender.inherited:type_name -> rfs.groups.Stamp
-	25, // 50: rfs.groups.Sender.lent:type_name -> rfs.groups.Stamp
-	31, // 51: rfs.groups.Adoption.top:type_name -> rfs.metapb.Attr
-	40, // 52: rfs.groups.Loan.holds:type_name -> rfs.metapb.Amount
-	40, // 53: rfs.groups.Loan.used:type_name -> rfs.metapb.Amount
-	40, // 54: rfs.groups.Loan.want:type_name -> rfs.metapb.Amount
-	40, // 55: rfs.groups.Loan.limit:type_name -> rfs.metapb.Amount
-	25, // 56: rfs.groups.Loans.stamp:type_name -> rfs.groups.Stamp
-	28, // 57: rfs.groups.Loans.all:type_name -> rfs.groups.Loan
-	58, // [58:58] is the sub-list for method output_type
-	58, // [58:58] is the sub-list for method input_type
-	58, // [58:58] is the sub-list for extension type_name
-	58, // [58:58] is the sub-list for extension extendee
-	0,  // [0:58] is the sub-list for field type_name
+	6,  // 0: rfs.groups.Command.add:type_name -> rfs.groups.Group
+	7,  // 1: rfs.groups.Command.drain:type_name -> rfs.groups.Drain
+	9,  // 2: rfs.groups.Command.reported:type_name -> rfs.groups.Report
+	12, // 3: rfs.groups.Command.followed:type_name -> rfs.groups.Followed
+	30, // 4: rfs.groups.Command.adopt:type_name -> rfs.groups.Loans
+	20, // 5: rfs.groups.Command.deliver:type_name -> rfs.groups.Delivery
+	25, // 6: rfs.groups.Command.inherit:type_name -> rfs.groups.Inheritance
+	21, // 7: rfs.groups.Command.finish:type_name -> rfs.groups.Finish
+	30, // 8: rfs.groups.Command.lend:type_name -> rfs.groups.Loans
+	29, // 9: rfs.groups.Command.exhausted:type_name -> rfs.groups.Loan
+	28, // 10: rfs.groups.Command.adopt_top:type_name -> rfs.groups.Adoption
+	2,  // 11: rfs.groups.Command.keep_packs:type_name -> rfs.groups.KeepPacks
+	9,  // 12: rfs.groups.Query.follow:type_name -> rfs.groups.Report
+	30, // 13: rfs.groups.Query.borrow:type_name -> rfs.groups.Loans
+	31, // 14: rfs.groups.Query.reclaim:type_name -> rfs.groups.Reclaim
+	32, // 15: rfs.groups.Query.keeps:type_name -> rfs.metapb.Attr
+	6,  // 16: rfs.groups.Table.groups:type_name -> rfs.groups.Group
+	0,  // 17: rfs.groups.Group.state:type_name -> rfs.groups.Group.State
+	33, // 18: rfs.groups.Group.replicas:type_name -> rfs.metapb.Addr
+	33, // 19: rfs.groups.Group.preferred:type_name -> rfs.metapb.Addr
+	8,  // 20: rfs.groups.Report.self:type_name -> rfs.groups.Self
+	33, // 21: rfs.groups.Report.replicas:type_name -> rfs.metapb.Addr
+	34, // 22: rfs.groups.Report.bounds:type_name -> rfs.metapb.Policy
+	5,  // 23: rfs.groups.News.table:type_name -> rfs.groups.Table
+	12, // 24: rfs.groups.News.followed:type_name -> rfs.groups.Followed
+	35, // 25: rfs.groups.News.spaces:type_name -> rfs.metapb.TargetReport
+	36, // 26: rfs.groups.Followed.returns:type_name -> rfs.metapb.Cursor
+	13, // 27: rfs.groups.Followed.owners:type_name -> rfs.groups.OwnerLimits
+	14, // 28: rfs.groups.Followed.limits:type_name -> rfs.groups.RateLimits
+	34, // 29: rfs.groups.Followed.bounds:type_name -> rfs.metapb.Policy
+	37, // 30: rfs.groups.OwnerLimits.all:type_name -> rfs.metapb.Quota
+	38, // 31: rfs.groups.RateLimits.all:type_name -> rfs.metapb.RateLimit
+	39, // 32: rfs.groups.Intent.request:type_name -> rfs.metapb.Command
+	19, // 33: rfs.groups.Intent.make:type_name -> rfs.groups.Make
+	16, // 34: rfs.groups.Intent.undelete:type_name -> rfs.groups.Undelete
+	17, // 35: rfs.groups.Intent.notice:type_name -> rfs.groups.Notice
+	22, // 36: rfs.groups.Undelete.inherited:type_name -> rfs.groups.Inherited
+	32, // 37: rfs.groups.Make.parent:type_name -> rfs.metapb.Attr
+	40, // 38: rfs.groups.Make.op:type_name -> rfs.metapb.Mknod
+	41, // 39: rfs.groups.Make.limit:type_name -> rfs.metapb.Amount
+	22, // 40: rfs.groups.Make.inherited:type_name -> rfs.groups.Inherited
+	15, // 41: rfs.groups.Delivery.intent:type_name -> rfs.groups.Intent
+	42, // 42: rfs.groups.Finish.answer:type_name -> rfs.metapb.Response
+	41, // 43: rfs.groups.Inherited.limit:type_name -> rfs.metapb.Amount
+	43, // 44: rfs.groups.Inherited.trashes:type_name -> rfs.metapb.Trash
+	23, // 45: rfs.groups.Inherited.rules:type_name -> rfs.groups.InheritedRule
+	24, // 46: rfs.groups.Inherited.streams:type_name -> rfs.groups.InheritedStream
+	44, // 47: rfs.groups.InheritedRule.rule:type_name -> rfs.metapb.AgeRule
+	26, // 48: rfs.groups.Inheritance.stamp:type_name -> rfs.groups.Stamp
+	22, // 49: rfs.groups.Inheritance.all:type_name -> rfs.groups.Inherited
+	26, // 50: rfs.groups.Sender.inherited:type_name -> rfs.groups.Stamp
+	26, // 51: rfs.groups.Sender.lent:type_name -> rfs.groups.Stamp
+	32, // 52: rfs.groups.Adoption.top:type_name -> rfs.metapb.Attr
+	41, // 53: rfs.groups.Loan.holds:type_name -> rfs.metapb.Amount
+	41, // 54: rfs.groups.Loan.used:type_name -> rfs.metapb.Amount
+	41, // 55: rfs.groups.Loan.want:type_name -> rfs.metapb.Amount
+	41, // 56: rfs.groups.Loan.limit:type_name -> rfs.metapb.Amount
+	26, // 57: rfs.groups.Loans.stamp:type_name -> rfs.groups.Stamp
+	29, // 58: rfs.groups.Loans.all:type_name -> rfs.groups.Loan
+	59, // [59:59] is the sub-list for method output_type
+	59, // [59:59] is the sub-list for method input_type
+	59, // [59:59] is the sub-list for extension type_name
+	59, // [59:59] is the sub-list for extension extendee
+	0,  // [0:59] is the sub-list for field type_name
 }
 
 func init() { file_raftmeta_internal_grouppb_group_proto_init() }
@@ -3201,8 +3304,10 @@ func file_raftmeta_internal_grouppb_group_proto_init() {
 		(*Command_Lend)(nil),
 		(*Command_Exhausted)(nil),
 		(*Command_AdoptTop)(nil),
+		(*Command_KeepPacks)(nil),
+		(*Command_ReleasePacks)(nil),
 	}
-	file_raftmeta_internal_grouppb_group_proto_msgTypes[1].OneofWrappers = []any{
+	file_raftmeta_internal_grouppb_group_proto_msgTypes[2].OneofWrappers = []any{
 		(*Query_Follow)(nil),
 		(*Query_Owner)(nil),
 		(*Query_Borrow)(nil),
@@ -3211,8 +3316,8 @@ func file_raftmeta_internal_grouppb_group_proto_init() {
 		(*Query_Keeps)(nil),
 		(*Query_Time)(nil),
 	}
-	file_raftmeta_internal_grouppb_group_proto_msgTypes[10].OneofWrappers = []any{}
-	file_raftmeta_internal_grouppb_group_proto_msgTypes[13].OneofWrappers = []any{
+	file_raftmeta_internal_grouppb_group_proto_msgTypes[11].OneofWrappers = []any{}
+	file_raftmeta_internal_grouppb_group_proto_msgTypes[14].OneofWrappers = []any{
 		(*Intent_Make)(nil),
 		(*Intent_Rmdir)(nil),
 		(*Intent_RemoveAll)(nil),
@@ -3225,7 +3330,7 @@ func file_raftmeta_internal_grouppb_group_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftmeta_internal_grouppb_group_proto_rawDesc), len(file_raftmeta_internal_grouppb_group_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   30,
+			NumMessages:   31,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

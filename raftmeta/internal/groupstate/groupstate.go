@@ -36,6 +36,9 @@ type View interface {
 	Lent(op *grouppb.Loans) *grouppb.Loans
 	Borrowers(id rfs.InodeID) (groups []uint32, isHome bool)
 	Branches(of rfs.InodeID) (all []*grouppb.Loan)
+
+	// Backups.
+	HasDuePacks(passed int64) (bool, error)
 }
 
 // Of returns the View of a state.Machine.

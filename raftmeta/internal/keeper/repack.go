@@ -7,6 +7,8 @@ import (
 	"rfs"
 	"rfs/internal/base/parallel"
 	"rfs/placement"
+	"rfs/raftmeta/internal/grouppb"
+	"rfs/raftmeta/internal/groupstate"
 	"rfs/raftmeta/metapb"
 	"rfs/raftmeta/state"
 	"rfs/transport/wire"
@@ -25,6 +27,9 @@ const (
 )
 
 func (t *term) repackSparse() rest {
+	if t.releasePacks() {
+		return goOnIf(true)
+	}
 	if now := t.State.Summary(); now.Sparse == 0 || !now.Map.Has(placement.Version2) {
 		return idle
 	}
@@ -41,6 +46,20 @@ func (t *term) repackSparse() rest {
 		return err
 	})
 	return goOnIf(len(packs) == repackBatch && failed == nil).after(began)
+}
+
+// releasePacks frees some of the old packs that were kept for backups. It reports whether it has.
+func (t *term) releasePacks() bool {
+	if t.State.Version() < placement.Version9 {
+		return false
+	}
+	passed := t.Now().Passed
+	due, err := groupstate.Of(t.State).HasDuePacks(passed)
+	if err != nil {
+		t.Log.Error("kept packs not read", "err", err)
+	}
+	cmd := &grouppb.Command{Op: &grouppb.Command_ReleasePacks{ReleasePacks: passed}}
+	return due && t.execute(cmd.Wrap()) == nil
 }
 
 func (t *term) repack(p *state.SparsePack) error {
