@@ -2,35 +2,150 @@ package node
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"rfs"
 	"rfs/client"
+	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
+	"rfs/raftmeta/metatest"
 	"rfs/raftmeta/replica"
 )
 
 // restore replaces the only replica by a backup of it. between runs after the backup.
 func restore(t *testing.T, d *DevCluster, between func()) {
-	var backup bytes.Buffer
-	_, _, err := d.Admin().Meta.Backup(t.Context(), &backup, nil)
+	backup := backUp(t, d, time.Hour)
 	between()
-	addr, dir := d.Admin().Meta.ClusterStatus(t.Context())[0].Addr, d.daemon("meta", 0).Meta.Dir
-	if err := errors.Join(err, d.StopMeta(0), os.RemoveAll(dir)); err != nil {
-		t.Fatal(err)
+	recoverMeta(t, d, backup)
+	metatest.OK(t, d.WaitSynced(t.Context()))
+}
+
+func backUp(t *testing.T, d *DevCluster, keep time.Duration) []byte {
+	var backup bytes.Buffer
+	_, err := d.Admin().Meta.KeepPacks(t.Context(), keep, func() error {
+		_, _, err := d.Admin().Meta.Backup(t.Context(), &backup, nil)
+		return err
+	})
+	metatest.OK(t, err)
+	return backup.Bytes()
+}
+
+// recoverMeta continues with the first replica alone: from a backup or, if that is nil, from its own store.
+func recoverMeta(t *testing.T, d *DevCluster, backup []byte) (silent []string) {
+	for i := range d.replicas {
+		metatest.OK(t, d.StopMeta(i))
 	}
-	s, err := replica.Restore(dir, nil, &backup, nil)
-	if err == nil {
-		err = errors.Join(s.Recover(addr), s.Close(), d.StartMeta(t.Context(), 0), d.WaitSynced(t.Context()))
+	cfg := d.daemon("meta", 0)
+	var s *replica.Survivor
+	if must := metatest.Must[*replica.Survivor](t); backup == nil {
+		s = must(replica.OpenSurvivor(cfg.Meta.Dir, nil, nil))
+	} else {
+		metatest.OK(t, os.RemoveAll(cfg.Meta.Dir))
+		s = must(replica.Restore(cfg.Meta.Dir, nil, bytes.NewReader(backup), nil))
 	}
-	if err != nil {
-		t.Fatal(err)
+	n := d.Admin().Network
+	_, silent, err := s.LearnMap(t.Context(), n.Transport, n.Arena, cfg.Node.StateDir)
+	metatest.OK(t, errors.Join(err, s.Recover(ParseAddr(cfg.Node.Advertise)), s.Close(), d.StartMeta(t.Context(), 0)))
+	metatest.Must[*placement.Map](t)(d.Admin().Meta.RefreshMap(t.Context()))
+	return silent
+}
+
+// A build is a cluster with the files of a compilation. want has those that nobody changes.
+type build struct {
+	*DevCluster
+	t    *testing.T
+	want tree
+}
+
+const buildSources = 6
+
+func newBuild(t *testing.T, replicas, groups int) *build {
+	o := small
+	o.Replicas, o.Groups, o.Targets, o.Scheme, o.Dir = replicas, groups, 3, "ec:2+1", t.TempDir()
+	b := &build{startDev(t, o), t, tree{"/large": {bytes: bytes.Repeat([]byte("8 slots"), 8*smallStripe/7)}}}
+	b.compile()
+	return b
+}
+
+func (b *build) compile() {
+	x := newTenant(b.t, b.DevCluster)
+	x.write("/large", b.want["/large"].bytes, 0)
+	for i := range buildSources {
+		name := fmt.Sprint(len(b.want), ".c")
+		x.ok(errors.Join(x.put(rfs.RootInode, name, 1000+i), x.put(rfs.RootInode, fmt.Sprint(i, ".o"), 15000)))
+		maps.Copy(b.want, tree{"/" + name: {bytes: bytes.Repeat([]byte{1}, 1000+i)}})
 	}
+	x.ok(x.Close(b.t.Context()))
+}
+
+// clean removes the object files. It returns by how much the used space has grown when their pack is rewritten.
+func (b *build) clean() int64 {
+	x := newTenant(b.t, b.DevCluster)
+	before := x.used()
+	for i := range buildSources {
+		x.remove(fmt.Sprint(i, ".o"))
+	}
+	x.used()
+	after := x.used()
+	x.ok(x.Close(b.t.Context()))
+	return after - before
+}
+
+func (b *build) check() {
+	ctx, cancel := context.WithTimeout(b.t.Context(), 2*time.Minute)
+	defer cancel()
+	metatest.OK(b.t, b.WaitSynced(ctx))
+	x := newTenant(b.t, b.DevCluster)
+	x.used() // strays and lost numbers are deleted
+	for path, f := range b.want {
+		x.hasBytes(path, f.bytes)
+	}
+}
+
+// A restored backup has small files whose pack was rewritten since.
+func TestRestoreAfterRepack(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBuild(t, 1, 1)
+		restore(t, b.DevCluster, func() {
+			if b.clean() == 0 {
+				t.Error("the pack was not rewritten")
+			}
+		})
+		b.check()
+	})
+}
+
+// Old packs take space only as long as a backup needs them.
+func TestKeptPacksAreFreed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBuild(t, 1, 2)
+		x := newTenant(t, b.DevCluster)
+		backUp(t, b.DevCluster, 270*time.Second)
+		b.clean()
+		backUp(t, b.DevCluster, time.Hour) // it has the new places
+		if kept, later := x.used(), x.used(); later >= kept {
+			t.Errorf("%d bytes are used after the first backup's time, and %d before", later, kept)
+		}
+		if b.compile(); b.clean() >= 0 {
+			t.Error("a pack that is younger than all backups is kept")
+		}
+		b.compile()
+		backUp(t, b.DevCluster, time.Hour)
+		b.clean()
+		kept := x.used()
+		if backUp(t, b.DevCluster, 0); x.used() >= kept {
+			t.Error("the time 0 frees nothing")
+		}
+		b.check()
+	})
 }
 
 // A restored backup has the snapshots and the clones, which go on as before. Writes to shared data after the backup

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bufio"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -15,6 +16,7 @@ import (
 	"rfs"
 	"rfs/internal/cli"
 	"rfs/internal/config"
+	"rfs/internal/connect"
 	"rfs/internal/host"
 	"rfs/node"
 	"rfs/raftmeta/replica"
@@ -28,7 +30,10 @@ func newRecover(path *string) *cobra.Command {
 		Long: `Make the metadata replica of this host the only replica of its cluster. The command is for a cluster that has
 lost the majority of its replicas for good, and therefore has no leader.
 
-Stop rfsd first. If several replicas survive, use the one with the highest index: run the command on each, and
+Stop rfsd on this host first, and leave it running on the other storage nodes: the command asks them for the newest
+cluster map, since slots may have moved.
+
+If several replicas survive, use the one with the highest index: run the command on each, and
 answer "no" to compare them.
 
 The last changes of names and attributes are lost if only the other replicas had them. Never start rfsd again on
@@ -85,6 +90,9 @@ func (r *recovery) run(c *cobra.Command, cfg config.Daemon) error {
 	if r.asJSON {
 		prompt = c.ErrOrStderr()
 	}
+	if err == nil && recs[0].Group == 0 {
+		err = learnMap(c.Context(), prompt, cfg, all[0])
+	}
 	if err == nil && !r.yes && !confirm(c.InOrStdin(), prompt, recs, cfg.Meta.Dir) {
 		err = errors.New("cluster recover: nothing was changed")
 	}
@@ -131,6 +139,30 @@ func (r *recovery) open(dir string) ([]*replica.Survivor, error) {
 		err = fmt.Errorf("the backup %s has no metadata group %d: %w", r.from, r.group, rfs.ErrNotFound)
 	}
 	return all, err
+}
+
+// learnMap finds out where the shards are now, and says which nodes could not tell.
+func learnMap(ctx context.Context, out io.Writer, cfg config.Daemon, s *replica.Survivor) error {
+	id, err := config.ReadMemberKey(cfg.Cluster.KeyFile)
+	if err != nil {
+		return err
+	}
+	connect.SizeArena(&cfg, host.Memory())
+	cfg.Transport.Mode = config.ModeTCP // a recovery must not depend on a device
+	network, err := node.OpenNetwork(cfg.Transport, id, "rfsd cluster recover", slog.New(slog.DiscardHandler))
+	if err != nil {
+		return err
+	}
+	epoch, silent, err := s.LearnMap(ctx, network.Transport, network.Arena, cfg.Node.StateDir)
+	if err = errors.Join(err, network.Close()); err != nil {
+		return err
+	}
+	fmt.Fprintf(out, "the newest cluster map that was found has epoch %d\n", epoch)
+	if len(silent) > 0 {
+		fmt.Fprintf(out, "these storage nodes sent no map:\n  %s\n", strings.Join(silent, "\n  "))
+		fmt.Fprintln(out, "a node with a newer map keeps its targets down until you recover again while it runs")
+	}
+	return nil
 }
 
 func showRecovered(w io.Writer, recs []replica.Recovery) {

@@ -2,6 +2,7 @@ package replica
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -13,6 +14,7 @@ import (
 
 	"rfs"
 	"rfs/internal/base/hlc"
+	"rfs/internal/keptmap"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/codec"
@@ -21,6 +23,7 @@ import (
 	"rfs/raftmeta/metapb"
 	"rfs/raftmeta/state"
 	"rfs/transport"
+	"rfs/transport/wire"
 )
 
 // A Survivor is the store of a stopped replica whose cluster has permanently lost the majority of its replicas.
@@ -33,7 +36,8 @@ type Survivor struct {
 	fs    vfs.FS
 	store *group.Stopped
 	st    *state.Machine
-	lost  uint64 // how many later inode numbers to delete from the targets
+	lost  uint64           // how many later inode numbers to delete from the targets
+	heard *[]keptmap.Known // the maps that LearnMap has found, or nil; a pointer, so that a Survivor stays comparable
 }
 
 // Recovery describes the state from which a recovered cluster continues.
@@ -127,6 +131,60 @@ func (s *Survivor) command(index uint64) (*metapb.Command, error) {
 	return commandOf(&e), err
 }
 
+// LearnMap asks the storage daemons for their cluster maps, so that Recover continues from the newest one. It also
+// reads the map in stateDir, this host's node.state_dir. It returns the epoch of the chosen map, and a line for each
+// node that gave none. It does nothing in a further Raft group, and then returns the epoch 0.
+func (s *Survivor) LearnMap(
+	ctx context.Context, tr transport.Transport, arena metapb.Arena, stateDir string,
+) (epoch rfs.Epoch, silent []string, err error) {
+	if !s.ownsMap() {
+		return 0, nil, nil
+	}
+	own, err := s.known()
+	if err != nil {
+		return 0, nil, err
+	}
+	all := []keptmap.Known{own}
+	if local, err := keptmap.Read(stateDir, own.Map.ClusterID); err == nil { // only a host with targets has one
+		all = append(all, local)
+	}
+	all, silent = keptmap.Ask(ctx, tr, arena, all...)
+	s.heard = &all
+	gaps := keptmap.Choose(all).Gaps
+	return gaps[len(gaps)-1].After, silent, ctx.Err()
+}
+
+func (s *Survivor) ownsMap() bool { return groupstate.Of(s.st).Standing().Self == nil }
+
+// known returns the store's own map.
+func (s *Survivor) known() (k keptmap.Known, err error) {
+	op := &metapb.ListRecords{Prefix: []byte(keptmap.RecordKey)}
+	rep, err := s.st.Read(0, &metapb.Query{Op: &metapb.Query_ListRecords{ListRecords: op}})
+	if k.Map = s.st.Map(); err == nil && len(rep.GetRecords()) > 0 {
+		k.Gaps, err = keptmap.DecodeGaps(rep.GetRecords()[0].GetValue())
+	}
+	return k, err
+}
+
+// adoptMap gives the state the best of all maps, and records the recovery for the daemons that were not heard.
+func (s *Survivor) adoptMap(t *state.Tx, index uint64, gaps []keptmap.Gap) error {
+	var next keptmap.Known
+	s.st.AdoptMap(t, func(own *placement.Map) *placement.Map {
+		all := []keptmap.Known{{Map: own, Gaps: gaps}}
+		if s.heard != nil {
+			all = append(all, *s.heard...)
+		}
+		next = keptmap.Choose(all)
+		return next.Map
+	})
+	if !next.Map.Has(placement.Version5) {
+		return nil
+	}
+	op := &metapb.Record{Key: []byte(keptmap.RecordKey), Value: keptmap.EncodeGaps(next.Gaps)}
+	rep := s.st.Apply(t, index, &metapb.Command{Op: &metapb.Command_Record{Record: op}})
+	return metapb.Error(wire.OpMeta, wire.Status(rep.GetStatus()), rep)
+}
+
 const (
 	// lostNumbers is how many inode numbers after the last known one are deleted from the targets: their names are
 	// lost. lostSince is the same for a backup, which is older.
@@ -135,13 +193,19 @@ const (
 )
 
 // Recover makes the replica the only member of its cluster, at addr, in one atomic step. A replica that then runs on
-// the store leads at once, and others can be added to it.
+// the store leads at once, and others can be added to it. Call LearnMap first: otherwise the targets stay down if slots
+// have moved since the store's last command.
 func (s *Survivor) Recover(addr transport.Addr) error {
 	now := s.st.Summary()
 	_, id := s.store.Identity()
 	_, last, term := s.store.Log()
 	last, term = max(last, now.Index), max(term, now.Term)
-	_, err := s.st.Update(last, term, func(t *state.Tx) error {
+	ownsMap := s.ownsMap()
+	own, err := s.known()
+	if err != nil {
+		return err
+	}
+	_, err = s.st.Update(last, term, func(t *state.Tx) error {
 		for i := now.Index + 1; i <= last; i++ {
 			cmd, err := s.command(i)
 			if err != nil {
@@ -149,6 +213,11 @@ func (s *Survivor) Recover(addr transport.Addr) error {
 			}
 			if cmd != nil {
 				s.st.Apply(t, i, cmd)
+			}
+		}
+		if ownsMap {
+			if err := s.adoptMap(t, last, own.Gaps); err != nil {
+				return err
 			}
 		}
 		s.st.Leap(t, last, s.lost, hlc.FromTime(time.Now()))

@@ -4,6 +4,7 @@ import (
 	"rfs"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
+	"rfs/raftmeta/codec"
 	"rfs/raftmeta/internal/route"
 )
 
@@ -38,6 +39,13 @@ func (s *Machine) Leap(t *Tx, index, lost, clock uint64) {
 	if s.cluster.groups.self == nil { // a further group has the first one do this
 		s.recoverMap(t)
 	}
+}
+
+// AdoptMap replaces the map of a stopped replica by a newer one of the same version. Leap must follow.
+func (s *Machine) AdoptMap(t *Tx, choose func(own *placement.Map) *placement.Map) {
+	m := choose(s.cluster.cmap)
+	s.cluster.mapHistory = codec.NewMapHistory(m)
+	s.queue.followMap(t, s.cluster.setMap(t, m))
 }
 
 func (s *Machine) recoverMap(t *Tx) {

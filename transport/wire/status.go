@@ -147,6 +147,7 @@ const (
 	OpSnapshot                // a chunk of a Raft snapshot
 	OpAdmin                   // cluster administration
 	OpTrace                   // where the time of slow requests went; every daemon serves it
+	OpKeptMap                 // the newest cluster map that a storage daemon has seen, for a recovery
 )
 
 // OpSwarm is a request from one mount to another during a broadcast. Package mount/internal/broadcast/member defines
@@ -164,7 +165,7 @@ var opNames = map[Op]string{
 	OpPurge: "purge", OpExtents: "extents", OpRelay: "relay", OpRepack: "repack", OpGather: "gather", OpProbe: "probe",
 	OpFree: "free", OpChanges: "changes",
 	OpMeta: "meta", OpEvents: "events", OpRaft: "raft", OpSnapshot: "snapshot", OpAdmin: "admin", OpTrace: "trace",
-	OpSwarm: "swarm",
+	OpKeptMap: "kept-map", OpSwarm: "swarm",
 }
 
 func (o Op) String() string {
