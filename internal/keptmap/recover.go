@@ -58,7 +58,7 @@ func Ask(ctx context.Context, tr transport.Transport, mem metapb.Arena, from ...
 
 func byEpoch(a, b Known) int { return cmp.Compare(a.Map.Epoch, b.Map.Epoch) }
 
-var errKeepsNone = errors.New("it keeps no map: if slots have moved since this epoch, its targets will drop good shards")
+var errKeepsNone = errors.New("it keeps no map: if slots have moved since this epoch, its targets drop good shards")
 
 func fetch(ctx context.Context, tr transport.Transport, mem metapb.Arena, at rfs.Addr, id rfs.UUID) (Known, error) {
 	ctx, cancel := context.WithTimeout(ctx, askTime)
