@@ -39,6 +39,7 @@ import (
 	"rfs/internal/config"
 	"rfs/internal/connect"
 	"rfs/internal/host"
+	"rfs/internal/keptmap"
 	"rfs/internal/observe/metrics"
 	"rfs/internal/observe/trace"
 	"rfs/internal/vfs"
@@ -70,6 +71,7 @@ type Daemon struct {
 
 	// Fields of the role "storage"; nil without it.
 	meta         *session.Client
+	maps         *keptmap.Keeper
 	bays         []*bay
 	peers        transport.Lines // connections to other nodes, shared by all targets
 	repairMem    *arena.Budget
@@ -228,6 +230,8 @@ func (d *Daemon) ServeRPC(ctx context.Context, r transport.Request) {
 	switch {
 	case r.Op() == wire.OpTrace:
 		d.serveTrace(ctx, r)
+	case r.Op() == wire.OpKeptMap && d.maps != nil:
+		d.maps.Serve(ctx, r, d.metaMem)
 	case isMeta && d.ownReplica != nil:
 		if replica := d.replica.Load(); replica != nil {
 			replica.ServeRPC(ctx, r)
@@ -323,6 +327,8 @@ func (d *Daemon) startStorage() (err error) {
 		return err
 	}
 	d.network.SendEpochOf(d.meta)
+	d.maps = keptmap.NewKeeper(d.cfg.Node.StateDir, d.identity.ID, d.meta, d.log)
+	d.wg.Go(func() { d.maps.Run(d.ctx) })
 	d.peers.T = d.network.Observed()
 	debug.SetMaxThreads(baseThreads + threadsPerTarget*len(d.cfg.Storage.Targets))
 	d.caches = newStoreCaches(&d.cfg)

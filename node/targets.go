@@ -20,6 +20,7 @@ import (
 // The state directory of a node:
 //
 //	format             its version, a number; without the file it is 1
+//	map                the newest cluster map that its targets have seen (internal/keptmap); it may be missing
 //	node-id            its UUID
 //	targets/DIR        for each target directory, with its name escaped: the target's id, and how often it was opened
 //

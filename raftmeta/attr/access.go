@@ -37,7 +37,7 @@ var rights = map[string]right{
 	"meta": clients | schedulers, "admin": clients | schedulers, "events": clients, "raft": members, "snapshot": members,
 
 	// All daemons.
-	"trace": clients,
+	"trace": clients, "kept-map": members,
 
 	// Mounts, during a broadcast.
 	"swarm": clients,

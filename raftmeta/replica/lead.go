@@ -75,7 +75,7 @@ func (r *Replica) newLead(term uint64) *lead {
 	}
 	l.keeper = keeper.New(l.ctx, keeper.Config{
 		State: r.st, Leader: l, CatchUp: catchUp, Transport: o.Transport, Log: r.log, Crowded: l.Crowded,
-		Now:          l.clock.Now,
+		Now: l.clock.Now, Lags: r.hasSilentMember,
 		SessionLease: o.SessionLease, TargetLease: o.TargetLease, RebuildAfter: o.RebuildAfter, PackRest: o.PackRest, NoBalance: o.NoBalance, CleanRate: o.CleanRate,
 	})
 	l.peers = peering.New(l.ctx, peering.Config{
@@ -179,4 +179,14 @@ func (l *lead) endExpired(now time.Time) {
 	l.r.log.Warn("sessions expired", "sessions", ids)
 	op := &metapb.EndSession{Sessions: ids, Expired: true, Silent: l.r.st.Map().Has(placement.Version3)}
 	l.r.executeOwn(l.ctx, &metapb.Command{Op: &metapb.Command_EndSession{EndSession: op}})
+}
+
+// hasSilentMember reports whether another replica does not answer this leader.
+func (r *Replica) hasSilentMember() bool {
+	for _, m := range r.st.Summary().Members.Members {
+		if m.ID != r.group.ID() && !r.group.Peer(m.ID).Answers {
+			return true
+		}
+	}
+	return false
 }

@@ -65,6 +65,7 @@
 //	l inode 8                 locks, held and waited for
 //	a nonce 8                 asker
 //	r nonce 8 | sequence 8    the answer that it got (metapb.Response)
+//	% ...                     packs that are kept for backups (keptpacks.go); since version 9
 //	q number 8                inode removed, its shards not yet
 //	p pack 8                  pack, which has the bytes of small files
 //	b since 8 | pack 8        pack that is under half full

@@ -41,6 +41,7 @@ type Config struct {
 	// CatchUp returns when the state has the first group's newest map, or its context ends. It is nil in that group.
 	CatchUp func(context.Context)
 	Crowded func() bool // reports whether the disks of the replicas are nearly full
+	Lags    func() bool // reports whether a replica misses commands; nil: never
 	// Now is the only time that a chore may compare with one in the state. Package time serves for pauses and leases.
 	Now func() agreed.Time
 

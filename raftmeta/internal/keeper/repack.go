@@ -33,6 +33,9 @@ func (t *term) repackSparse() rest {
 	if now := t.State.Summary(); now.Sparse == 0 || !now.Map.Has(placement.Version2) {
 		return idle
 	}
+	if t.Lags != nil && t.Lags() { // that replica may become the only survivor, and has the old places
+		return idle
+	}
 	began := time.Now()
 	packs, err := t.State.SparsePacks(began.Add(-t.PackRest).UnixNano(), repackBatch)
 	if err != nil {
