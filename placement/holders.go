@@ -76,6 +76,18 @@ func (m *Map) startHolders() {
 	}
 }
 
+// ReviveIncomplete is ReviveTarget for an old copy or a damaged store, which is no holder until it has been synced.
+func ReviveIncomplete(m *Map, id rfs.TargetID) (*Map, error) {
+	own := *m
+	own.cloneSlots()
+	for _, s := range own.slots {
+		if i := s.Index(id); i >= 0 && m.Has(Version9) {
+			s.Stale.Add(uint8(i))
+		}
+	}
+	return ReviveTarget(&own, id)
+}
+
 // hasHolders reports whether k holders of s are up.
 func (m *Map) hasHolders(p *Pool, s *Slot) bool {
 	n := 0

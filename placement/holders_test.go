@@ -33,6 +33,8 @@ func oneSlot(t *testing.T, v Version, events string) *Map {
 				m, err = SetTargetState(m, Up, id)
 			case "reboot":
 				m, err = ReviveTarget(m, id)
+			case "copy":
+				m, err = ReviveIncomplete(m, id)
 			case "report":
 				m = SetSlotsSynced(m, id, SlotEpoch{Epoch: m.Pools[0].Slots[0].Epoch})
 			case "drain":
@@ -65,6 +67,8 @@ func TestWhomASlotAwaits(t *testing.T) {
 		{v: 9, events: "stop ef"},
 		{v: 9, events: "stop ef, report a", canSync: true},
 		{v: 9, events: "reboot bcdef, stop a"}, // a power cut, and a dead disk
+		{v: 9, events: "stop f, reboot bcde, stop a"},
+		{v: 9, events: "stop f, reboot bcd, copy e, stop a", awaited: "af"},
 		{v: 9, events: "stop fedcba, start bcdef"},
 		{v: 9, events: onFour + "reboot abcd"},
 		{v: 9, events: onFour + "stop a, start ef", awaited: "a"},

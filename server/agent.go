@@ -93,13 +93,14 @@ func (s *Server) retry(ctx context.Context, what string, f func() error) error {
 }
 
 // register adds a target to the map. A target that was down becomes up again, and must then be synced.
-func (s *Server) register(ctx context.Context, t *target, clean bool) error {
+func (s *Server) register(ctx context.Context, t *target, clean, incomplete bool) error {
 	capacity, used, err := t.measureSpace()
 	if err != nil {
 		return err
 	}
 	return s.opts.Meta.RegisterTarget(ctx, placement.Target{
 		ID: t.id, Node: s.opts.Node.ID, Name: t.name, Capacity: capacity, Used: used, Weight: t.weight, State: placement.Up,
+		Lost: incomplete,
 	}, clean)
 }
 
@@ -199,7 +200,7 @@ func (s *Server) registerAgain(ctx context.Context, t *target) {
 	if t.failed.Load() != nil {
 		return
 	}
-	if err := s.register(ctx, t, true); err != nil {
+	if err := s.register(ctx, t, true, false); err != nil {
 		if was := t.barred.Swap(&err); was == nil || (*was).Error() != err.Error() {
 			s.log.Warn("target is down and could not be registered again", "target", t.name, "err", err)
 		}

@@ -9,6 +9,7 @@ import (
 	"rfs"
 	"rfs/internal/base/pause"
 	"rfs/internal/tenure"
+	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/server/internal/peer"
 )
@@ -96,15 +97,21 @@ func (s *Server) claim(ctx context.Context, t *target, clean bool) error {
 		last = tenure.Record{Void: true}
 	}
 	v, epoch, err := s.askForTenure(ctx, t, last)
-	if err == nil && (v.Standing == tenure.Old || last.Void || t.tenant.current().Void) {
+	old, incomplete := v.Standing == tenure.Old || last.Void || t.tenant.current().Void, false
+	if err == nil && old {
 		s.log.Warn("target may be an old copy: it is compared with the others before it serves", "target", t.name)
 		clean, err = false, s.forgetChanges(ctx, t, epoch)
+	}
+	if err == nil && (old || last.Number == 0 && v.Last > 0 || t.isDamaged()) {
+		var m *placement.Map
+		m, err = s.opts.Meta.Map(ctx, epoch)
+		incomplete = err == nil && m.Has(placement.Version9)
 	}
 	if err == nil {
 		err = s.opts.Meta.RegisterNode(ctx, s.opts.Node)
 	}
 	if err == nil {
-		err = s.register(ctx, t, clean && v.Standing == tenure.Current)
+		err = s.register(ctx, t, clean && v.Standing == tenure.Current, incomplete)
 	}
 	if err != nil {
 		return err
@@ -114,6 +121,12 @@ func (s *Server) claim(ctx context.Context, t *target, clean bool) error {
 		t.tenant.begin(number)
 	}
 	return err
+}
+
+// isDamaged reports whether the store itself knows that it may lack what it has flushed.
+func (t *target) isDamaged() bool {
+	r := t.store.Recovery()
+	return r.OldCopy || r.Cut || t.scrub.Rebuilt()
 }
 
 // askForTenure sends a claim. It returns the verdict and the epoch of the map, or tenure.ErrRefused.

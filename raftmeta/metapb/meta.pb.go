@@ -4676,7 +4676,8 @@ type RegisterTarget struct {
 	Capacity      int64                  `protobuf:"varint,4,opt,name=capacity,proto3" json:"capacity,omitempty"`
 	Used          int64                  `protobuf:"varint,5,opt,name=used,proto3" json:"used,omitempty"`
 	Weight        float64                `protobuf:"fixed64,6,opt,name=weight,proto3" json:"weight,omitempty"`
-	Clean         bool                   `protobuf:"varint,7,opt,name=clean,proto3" json:"clean,omitempty"` // holds all that it ever acknowledged
+	Clean         bool                   `protobuf:"varint,7,opt,name=clean,proto3" json:"clean,omitempty"`           // holds all that it ever acknowledged
+	Incomplete    bool                   `protobuf:"varint,8,opt,name=incomplete,proto3" json:"incomplete,omitempty"` // may lack even what it has flushed; since version 9
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4756,6 +4757,13 @@ func (x *RegisterTarget) GetWeight() float64 {
 func (x *RegisterTarget) GetClean() bool {
 	if x != nil {
 		return x.Clean
+	}
+	return false
+}
+
+func (x *RegisterTarget) GetIncomplete() bool {
+	if x != nil {
+		return x.Incomplete
 	}
 	return false
 }
@@ -12242,7 +12250,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x16\n" +
 	"\x06domain\x18\x03 \x01(\tR\x06domain\x12$\n" +
-	"\x04addr\x18\x04 \x01(\v2\x10.rfs.metapb.AddrR\x04addr\"\xa6\x01\n" +
+	"\x04addr\x18\x04 \x01(\v2\x10.rfs.metapb.AddrR\x04addr\"\xc6\x01\n" +
 	"\x0eRegisterTarget\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\fR\x04node\x12\x12\n" +
@@ -12250,7 +12258,10 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\bcapacity\x18\x04 \x01(\x03R\bcapacity\x12\x12\n" +
 	"\x04used\x18\x05 \x01(\x03R\x04used\x12\x16\n" +
 	"\x06weight\x18\x06 \x01(\x01R\x06weight\x12\x14\n" +
-	"\x05clean\x18\a \x01(\bR\x05clean\"M\n" +
+	"\x05clean\x18\a \x01(\bR\x05clean\x12\x1e\n" +
+	"\n" +
+	"incomplete\x18\b \x01(\bR\n" +
+	"incomplete\"M\n" +
 	"\vTargetState\x12\x18\n" +
 	"\atargets\x18\x01 \x03(\fR\atargets\x12\x0e\n" +
 	"\x02up\x18\x02 \x01(\bR\x02up\x12\x14\n" +

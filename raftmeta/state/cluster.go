@@ -180,6 +180,8 @@ func (c *cluster) registerTarget(op *metapb.RegisterTarget) (*placement.Map, err
 		return next, err
 	case old == nil:
 		return c.also(c.also(next, placement.Relieve), placement.Spread), nil
+	case op.GetIncomplete():
+		return placement.ReviveIncomplete(next, t.ID)
 	case !op.GetClean():
 		return placement.ReviveTarget(next, t.ID)
 	case old.State == placement.Up:

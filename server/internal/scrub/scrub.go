@@ -287,6 +287,9 @@ func (s *Scrubber) repairFound(bad *chunkstore.BadVersion) bool {
 	return true
 }
 
+// Rebuilt reports whether the target has a new index, and has not been in sync since.
+func (s *Scrubber) Rebuilt() bool { return s.rebuilt.Load() }
+
 // InSync records that the target has caught up. Versions that it receives from now on no longer count as lost with
 // its old index.
 func (s *Scrubber) InSync() { s.rebuilt.Store(false) }
