@@ -70,7 +70,7 @@ func (m *Map) Lost(p *Pool, s *Slot) (lost Epochs) {
 // every target of the slot that is up now.
 func (m *Map) beginEpoch(p *Pool, s *Slot) {
 	s.Epoch++
-	m.narrowHolders(s, p.needLive())
+	m.narrowHolders(s, int(p.Scheme.K)+1)
 	s.Forfeited = s.Forfeited || m.forfeits(p, s)
 	if !m.canComplete(p, s) {
 		return

@@ -105,3 +105,16 @@ func TestALossIsAcceptedOnlyAfterTheRebuild(t *testing.T) {
 		t.Errorf("after the resync: %+v, %v", next, err)
 	}
 }
+
+func TestOneParityShardCoversADeadDiskAfterAPowerCut(t *testing.T) {
+	m := oneSlot(t, Newest, "")
+	m.Pools[0].Scheme = Scheme{K: 5, M: 1}
+	members := m.Pools[0].Slots[0].Members
+	for _, id := range members[1:] {
+		m, _ = ReviveTarget(m, id)
+	}
+	m, _ = SetTargetState(m, Down, members[0])
+	if awaited := m.Awaited(&m.Pools[0], &m.Pools[0].Slots[0]); len(awaited) > 0 {
+		t.Errorf("the slot awaits %v", awaited)
+	}
+}
