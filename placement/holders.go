@@ -153,11 +153,12 @@ func DeclareLost(m *Map, id rfs.TargetID) (*Map, error) {
 	case t.Lost:
 		return m, nil
 	}
-	return m.withLost(id), nil
+	return m.withTarget(id, func(t *Target) { t.Lost = true }).withoutUnsynced(id), nil
 }
 
-func (m *Map) withLost(id rfs.TargetID) *Map {
-	next := m.withTarget(id, func(t *Target) { t.Lost = true })
+// withoutUnsynced returns a copy of m in which a target that is down counts as having lost its unsynced writes.
+func (m *Map) withoutUnsynced(id rfs.TargetID) *Map {
+	next := new(*m)
 	next.cloneSlots()
 	changed := make([]bool, len(next.Targets))
 	changed[next.number(id)] = true
@@ -165,14 +166,14 @@ func (m *Map) withLost(id rfs.TargetID) *Map {
 	return next
 }
 
-// isDispensable reports whether a target is silent, and all its slots have k holders without it.
-func (m *Map) isDispensable(id rfs.TargetID) bool {
-	for p, s := range m.slots {
-		if s.Names(id) && !m.hasHolders(p, s) {
-			return false
-		}
+// IsAbsent reports whether a silent target at position i keeps a version with too few shards from being dropped. A
+// draining member does not, while k holders are up and no fsync can count on it: such a version is not synced.
+func (m *Map) IsAbsent(p *Pool, s *Slot, i int) bool {
+	if m.IsSilent(s.IncomingAt(i)) && !m.Whole(s, i) {
+		return true
 	}
-	return m.IsSilent(id) && m.Has(Version9)
+	counts := s.Past == nil || slices.ContainsFunc(s.Past, func(x Span) bool { return !x.Behind.Has(uint8(i)) })
+	return m.IsSilent(s.Members[i]) && (counts || !m.Target(s.Members[i]).Draining || !m.hasHolders(p, s))
 }
 
 // AcceptLoss clears Slot.Forfeited, when the admin has dealt with the files. It fails while a slot is not rebuilt.

@@ -78,7 +78,7 @@ func TestWhomASlotAwaits(t *testing.T) {
 		{v: 9, events: onFour + "stop a, lose ef, start a", canSync: true},
 		{v: 9, events: onFour + "spare g, stop ag, start ef, spare h", awaited: "ag"},
 		{v: 9, events: "drain ab, stop abc", awaited: "abc"},
-		{v: 9, events: "stop a, drain a, stop bc", awaited: "bc"},
+		{v: 9, events: "stop a, drain a, stop bc", awaited: "abc"},
 		{v: 8, events: "stop ef", canSync: true},
 		{v: 8, events: "reboot bcdef, stop a", awaited: "a"},
 		{v: 8, events: "stop efa, start ef, upgrade 9", awaited: "a"},

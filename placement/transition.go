@@ -303,7 +303,7 @@ func AddPoolOn(m *Map, name string, s Scheme, unit, cell uint32, nslots int, mem
 // calling it again starts the moves that had no destination before. The drain ends when SetSlotsSynced has been called
 // for all positions; RemoveTarget then succeeds.
 //
-// The drain of a target that is down also declares it lost, but only if that cannot cost a synced write.
+// The drain of a target that is down also gives up its unsynced writes, but never its synced ones (Map.IsAbsent).
 func StartDrain(m *Map, id rfs.TargetID) (*Map, error) {
 	t := m.Target(id)
 	if t == nil {
@@ -313,8 +313,8 @@ func StartDrain(m *Map, id rfs.TargetID) (*Map, error) {
 	if !t.Draining {
 		next = m.withTarget(id, func(t *Target) { t.Draining = true })
 	}
-	if next.isDispensable(id) {
-		next = next.withLost(id)
+	if m.IsSilent(id) && m.Has(Version9) {
+		next = next.withoutUnsynced(id)
 		next.Epoch = m.Epoch + 1
 	}
 	var moves []Move
@@ -371,7 +371,7 @@ func CancelDrain(m *Map, id rfs.TargetID) (*Map, error) {
 			stay = append(stay, Move{Pool: p.ID, Slot: s.ID, Index: at, From: id, To: id})
 		}
 	}
-	next, err := StartMoves(m.withTarget(id, func(t *Target) { t.Draining, t.Lost = false, false }), stay)
+	next, err := StartMoves(m.withTarget(id, func(t *Target) { t.Draining = false }), stay)
 	if err == nil {
 		next.Epoch = m.Epoch + 1
 	}

@@ -99,7 +99,7 @@ func (sl Slot) View() (v stripe.View, ids []rfs.TargetID) {
 			v.Members = append(v.Members, stripe.Member{Pos: uint8(i)})
 			ids = append(ids, in)
 		}
-		if m.IsSilent(id) || m.IsSilent(in) && !whole {
+		if m.IsAbsent(sl.Pool, sl.Slot, i) {
 			v.Absent.Add(uint8(i))
 		}
 	}
