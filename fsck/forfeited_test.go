@@ -76,3 +76,15 @@ func testMoreDisksDieThanParityCovers(t *testing.T) {
 	c.write(fs, "/new", 8*128<<10)
 	c.read(fs, "/new", "/new", 8*128<<10)
 }
+
+func TestDoubtfulFilesHideNoLostOne(t *testing.T) {
+	var c checker
+	for i := range rfs.InodeID(maxFindings + 1) {
+		c.report.add(&Finding{Kind: Doubtful, Inode: i})
+	}
+	c.report.add(&Finding{Kind: Lost})
+	var r Result
+	if c.addTo(&r); r.More != 1 || r.Findings[len(r.Findings)-1].Kind != Lost {
+		t.Errorf("%d findings are not listed, and the last is %+v", r.More, r.Findings[len(r.Findings)-1])
+	}
+}

@@ -207,8 +207,12 @@ func (c *checker) run(ctx context.Context) (err error) {
 // addTo adds what the checker has found to a result.
 func (c *checker) addTo(r *Result) {
 	r.Stripes, r.More = r.Stripes+c.stripes.Load(), r.More+c.report.more
+	var listed tally
+	for i := range r.Findings {
+		listed.admits(r.Findings[i].Kind)
+	}
 	for _, f := range c.report.all {
-		if f.Group = c.number; len(r.Findings) < maxFindings {
+		if f.Group = c.number; listed.admits(f.Kind) {
 			r.Findings = append(r.Findings, *f)
 		} else if !f.Repaired {
 			r.More++

@@ -126,14 +126,29 @@ func stripes(n int) string {
 	return fmt.Sprintf("%d stripes", n)
 }
 
-// maxFindings limits the findings that a check lists. Further ones are only counted.
+// maxFindings limits the findings that a check lists. Further ones are only counted. Doubtful files have a limit of
+// their own, so that they hide no certain damage.
 const maxFindings = 100_000
+
+// A tally counts findings.
+type tally struct{ doubtful, other int }
+
+// admits counts a finding, and reports whether it may be listed.
+func (t *tally) admits(k Kind) bool {
+	n := &t.other
+	if k == Doubtful {
+		n = &t.doubtful
+	}
+	*n++
+	return *n <= maxFindings
+}
 
 // report collects findings, and merges those with the same kind, inode, object and directory entry.
 type report struct {
 	mu    sync.Mutex
 	found map[foundKey]*Finding
 	all   []*Finding
+	tally tally
 	more  int // findings beyond maxFindings
 }
 
@@ -153,7 +168,7 @@ func (r *report) add(f *Finding) {
 		old.merge(f)
 		return
 	}
-	if len(r.all) == maxFindings {
+	if !r.tally.admits(f.Kind) {
 		r.more++
 		return
 	}

@@ -33,7 +33,7 @@ After a recovery of the metadata from an old backup, run the check without --rep
 backup may still know the files whose data --repair would delete.
 
 After "rfs target lost", the files that may have lost bytes are "doubtful", and "rfs status" is critical.
---accept-loss ends both for good, and then checks as usual. Restore or remove these files first.
+--accept-loss lists them a last time, and then ends both. Restore or remove these files first.
 
 Metadata groups are checked one after the other. A group that does not answer is left out with its data.
 
@@ -49,16 +49,15 @@ Exit codes are those of fsck(8), added up: 0 no errors; 1 errors were repaired; 
 		Example: "  rfs fsck\n  rfs fsck --repair\n  rfs fsck --state /var/tmp/rfs-fsck   # again after an interrupt: it goes on\n  rfs fsck --json | jq -r '.findings[] | select(.kind == \"lost\").path'",
 		Args:    cli.Args(cobra.NoArgs),
 		RunE: o.withCluster(func(ctx context.Context, c *cobra.Command, cluster *node.Cluster, _ []string) error {
-			if accept {
-				if err := cluster.Meta.AcceptLoss(ctx); err != nil {
-					return cli.WithCode(err, admin.FsckIncomplete)
-				}
-			}
 			r, err := admin.Fsck(c.Context(), ctx, cluster, cfg, c.ErrOrStderr(), o.json)
 			if err != nil {
 				return err
 			}
-			return cmp.Or(o.print(c.OutOrStdout(), r, func(w io.Writer) { r.Show(w, cfg.Repair) }), r.Err())
+			err = o.print(c.OutOrStdout(), r, func(w io.Writer) { r.Show(w, cfg.Repair) })
+			if err == nil && accept {
+				err = r.AcceptLoss(c.Context(), cluster, c.ErrOrStderr())
+			}
+			return cmp.Or(err, r.Err())
 		}),
 	}
 	c.Flags().BoolVar(&cfg.Repair, "repair", false, "repair what is wrong")

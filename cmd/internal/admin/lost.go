@@ -58,6 +58,20 @@ func CostOfLoss(ctx context.Context, cl *node.Cluster, m *placement.Map, t *plac
 	return l, nil
 }
 
+// AcceptLoss ends the alarm about the doubtful files that the report has listed. They then count as errors no more.
+func (r *FsckReport) AcceptLoss(ctx context.Context, cl *node.Cluster, stderr io.Writer) error {
+	if len(r.UncheckedGroups) > 0 {
+		fmt.Fprintln(stderr, "the loss is not accepted, because the files of some metadata groups were not listed")
+		return nil
+	}
+	if err := cl.Meta.AcceptLoss(ctx); err != nil {
+		return cli.WithCode(err, FsckIncomplete)
+	}
+	r.result.Findings = slices.DeleteFunc(r.result.Findings, func(f fsck.Finding) bool { return f.Kind == fsck.Doubtful })
+	fmt.Fprintln(stderr, "the loss is accepted: no file counts as doubtful any more")
+	return nil
+}
+
 // ShowLoss prints the files, and what has happened to the target.
 func ShowLoss(w io.Writer, l *Loss) {
 	for _, f := range l.Files {
