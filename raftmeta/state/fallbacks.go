@@ -133,6 +133,11 @@ func (fb *fallbacks) noteCommit(t *Tx, n *Inode) {
 	}
 }
 
+// awaitsSize reports whether that report, or the recovery of a dead writer's size, is still to come.
+func (fb *fallbacks) awaitsSize(ino rfs.InodeID) bool {
+	return fb.of[ino].size == 0 && fb.names.grants.mayBeWritten(ino)
+}
+
 // remove ends the fallback of a file. The caller stores old, which may be nil.
 func (fb *fallbacks) remove(t *Tx, ino rfs.InodeID, old *Inode) {
 	f := fb.of[ino]
@@ -184,7 +189,7 @@ func (fb *fallbacks) flushed(t *Tx, op *metapb.Flushed) *metapb.Response {
 		fb.names.unsynced.setFlushed(t, op.GetIndex())
 	}
 	for _, ino := range op.GetDurable() {
-		if is(rfs.InodeID(ino), false) {
+		if is(rfs.InodeID(ino), false) && !fb.awaitsSize(rfs.InodeID(ino)) {
 			fb.release(t, rfs.InodeID(ino))
 		}
 	}
@@ -310,7 +315,7 @@ func (fb *fallbacks) Unflushed() (u replaced.Unflushed) {
 	defer ns.cluster.mu.RUnlock()
 	u.Files = make([]replaced.File, 0, len(fb.of))
 	for ino, f := range fb.of {
-		if !f.doubted {
+		if !f.doubted && !fb.awaitsSize(ino) {
 			u.Files, u.Bytes = append(u.Files, replaced.File{Inode: ino, Spread: f.spread}), u.Bytes+f.oldSize
 		}
 	}

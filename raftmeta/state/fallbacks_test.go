@@ -101,3 +101,15 @@ func TestAReplacedFileGoesAtOnceBeforeVersion9(t *testing.T) {
 		t.Errorf("the old file is still there: %v", a)
 	}
 }
+
+func TestAReplacedFileStaysUntilTheNewOneIsReported(t *testing.T) {
+	f := newFS(t)
+	f.run("touch f")
+	f.run("create tmp")
+	old := f.ino("f")
+	f.run("rename tmp f")
+	f.tellFlushed(&metapb.Flushed{Index: f.index, All: true, Durable: []uint64{f.ino("f")}})
+	if metatest.Must[*attr.Attr](t)(f.s.Attr(rfs.InodeID(old))) == nil {
+		t.Error("a flush has freed the old file, although the writer has reported no byte of the new one")
+	}
+}
