@@ -174,15 +174,42 @@ func TestReturnLearnsFromAnIncomingTarget(t *testing.T) {
 		c.models[nth(2)] = c.model()
 		store := spare.s.targets[spare.id].store
 		err := errors.Join(store.Trim(nth(1).Inode, 0, rfs.Tag{HLC: 1}), store.Trim(nth(2).Inode, 0, c.nextTag()))
+		if rep := w.prepareAt(spare.id, 2); rep.Status != wire.StatusUnavailable {
+			c.t.Errorf("a spare that cannot order a client's write answers %v", rep.Status)
+		}
+		session := c.session
+		c.session = 0 // as a leader sends it
 		if rep := w.prepareAt(spare.id, 2); rep.Status != wire.StatusOK || err != nil {
 			c.t.Fatal(rep.Status, err)
 		}
+		c.session = session
 		for pos := range 4 {
 			c.start(c.member(pos))
 		}
 		c.spread()
 		c.synced()
 		c.comparedAtMost(4 * 2) // a member may start again each time that another one gets in sync
+	})
+}
+
+func TestReturnWaitsForTheLastCopyWithoutALimit(t *testing.T) {
+	runResting(t, "", 4, func(c *resting) {
+		c.partial(nth(0), seg(0, 0, 10), random(c.rng, 10)).send().commit().apply(c.models[nth(0)])
+		c.cut(2)
+		c.cut(3)
+		c.stop(c.member(0)) // it flushes, as for an fsync
+		c.down(c.member(0))
+		c.start(c.member(2))
+		c.start(c.member(3))
+		c.spread()
+		time.Sleep(2 * time.Minute)
+		if s := c.slot(); !s.Syncing.Has(2) || !s.Syncing.Has(3) {
+			c.t.Errorf("the parity targets went on without the data target: %+v", s)
+		}
+		c.start(c.member(0))
+		c.spread()
+		c.synced()
+		c.check(nth(0), c.models[nth(0)])
 	})
 }
 
