@@ -224,15 +224,19 @@ type state struct {
 	// would hold the version or a later base.
 	witness   bool
 	buildable bool // the members have all its parts, or enough to compute them
-	hopeless  bool // it would not be buildable even with the absent members
+	hopeless  bool // it would not be buildable even with the members that are absent, or may hide it
 }
 
 // surveyVersion sums up version id over the members of v.
 func surveyVersion(v *View, id ID, held [][]Version) (s state) {
 	var at rfs.ShardSet
+	unseen := v.Absent
 	for i, m := range v.Members {
 		x := find(held[i], id)
 		if x == nil {
+			if superseded(held[i], id) { // it comes back there if that base is dropped
+				unseen.Add(m.Pos)
+			}
 			continue
 		}
 		s.version = *x
@@ -256,9 +260,9 @@ func surveyVersion(v *View, id ID, held [][]Version) (s state) {
 	// just before a leader completed it.
 	s.complete = s.complete || s.believed && !denied
 	if id.Kind == wire.Full {
-		s.full(v, at)
+		s.full(v, at, unseen)
 	} else {
-		s.partial(v, at)
+		s.partial(v, at, unseen)
 	}
 	return s
 }
@@ -272,13 +276,13 @@ func (s *state) saves(below state) bool {
 
 // full sets buildable and hopeless for a Full version. Any k shards suffice to compute the others, and a position
 // outside W counts as a shard of zeros.
-func (s *state) full(v *View, at rfs.ShardSet) {
+func (s *state) full(v *View, at, unseen rfs.ShardSet) {
 	have, might := 0, 0
 	for i := range v.K + v.M {
 		switch pos := uint8(i); {
 		case at.Has(pos) || !s.version.W.Has(pos):
 			have++
-		case v.Absent.Has(pos):
+		case unseen.Has(pos):
 			might++
 		}
 	}
@@ -287,14 +291,14 @@ func (s *state) full(v *View, at rfs.ShardSet) {
 
 // partial sets buildable and hopeless for an overlay. A parity position stores all bytes of the overlay, and a data
 // position stores only those of its own shard.
-func (s *state) partial(v *View, at rfs.ShardSet) {
+func (s *state) partial(v *View, at, unseen rfs.ShardSet) {
 	parity, mightParity, all, might := false, false, true, true
 	for i := range v.K + v.M {
 		pos := uint8(i)
 		if !s.version.W.Has(pos) {
 			continue
 		}
-		has, absent := at.Has(pos), v.Absent.Has(pos)
+		has, absent := at.Has(pos), unseen.Has(pos)
 		if i >= v.K {
 			parity, mightParity = parity || has, mightParity || absent
 			continue
