@@ -82,8 +82,8 @@ type cluster struct {
 	released release           // nil: all processes run today's code
 	mixed    bool              // daemons and clients switch release whenever they restart
 	upgraded atomic.Bool
-	hunting  bool
-	jumps    sync.Map // by how much the clock of a host is set wrong, by its name
+	hunting  atomic.Bool // a hunt takes its steps
+	jumps    sync.Map    // by how much the clock of a host is set wrong, by its name
 
 	logEntries uint64 // limit of a replica's Raft log; 0: the default
 	logBytes   int64
@@ -335,8 +335,8 @@ func (c *cluster) startStore(ctx context.Context, d *daemon) {
 	if c.seed%4 == 2 && c.bug == "" { // not in all seeds, because a scrub would hide what a resync has missed
 		o.ScrubEvery = 15 * time.Second
 	}
-	if c.hunting {
-		o.Tick, o.Transport = huntTick, tap{tr, func(to transport.Conn) transport.Conn { return slowHealing{to} }}
+	if c.hunting.Load() {
+		o.Tick, o.Transport = huntTick, tap{tr, func(to transport.Conn) transport.Conn { return slowHealing{to, &c.hunting} }}
 	}
 	if c.bug == noFencing {
 		o.Meta = &deafMeta{Meta: meta}

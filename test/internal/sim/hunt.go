@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -90,7 +91,7 @@ func runHunt(ctx context.Context, t testing.TB, seed, without uint64, log *slog.
 	scheme := huntSchemes[seed%uint64(len(huntSchemes))]
 	h := &hunt{ctx: ctx, cluster: newCluster(ctx, t, seed, scheme, "", placement.Newest, false, log)}
 	defer h.close()
-	h.hunting = true
+	h.hunting.Store(true)
 	for _, d := range h.stores[:targets] { // again, with the options of a hunt
 		h.stop(d)
 		h.startStore(ctx, d)
@@ -103,6 +104,7 @@ func runHunt(ctx context.Context, t testing.TB, seed, without uint64, log *slog.
 		clients.Go(func() error { return b.work(ctx, working, books[(i+1)%len(books)], h.rand(100+i)) })
 	}
 	h.strike(without)
+	h.hunting.Store(false)
 	rest()
 	h.must("healing", h.mend())
 	if err := h.judge(books, clients.Wait()); err != nil {
@@ -169,10 +171,13 @@ func (h *hunt) retire(_ *daemon, rng *rand.Rand) {
 }
 
 // A slowHealing is a connection between targets on which a rebuild takes seconds. Otherwise no fault would meet one.
-type slowHealing struct{ transport.Conn }
+type slowHealing struct {
+	transport.Conn
+	hunting *atomic.Bool
+}
 
 func (c slowHealing) Call(ctx context.Context, op wire.Op, hdr []byte, out, in transport.Buf) (transport.Reply, error) {
-	if op == wire.OpList {
+	if op == wire.OpList && c.hunting.Load() {
 		pause.For(ctx, 1500*time.Millisecond)
 	}
 	return c.Conn.Call(ctx, op, hdr, out, in)
