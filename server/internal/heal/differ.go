@@ -97,6 +97,8 @@ func (r *Resync) differences(ctx context.Context, sl peer.Slot, v stripe.View, m
 // last error. If the slot's epoch changes or ctx ends, it returns only an error. All stripes may fail, as when the
 // target is full, so it pauses for a tick after each few failures.
 func (r *Resync) resolveEach(ctx context.Context, sl peer.Slot, todo iter.Seq[difference]) (failed []difference, err error) {
+	ctx, cancel := r.withinEpoch(ctx, sl)
+	defer cancel()
 	var wg sync.WaitGroup
 	var mu sync.Mutex // guards failed, err and recent
 	recent := 0       // failures since the last pause
@@ -110,7 +112,7 @@ func (r *Resync) resolveEach(ctx context.Context, sl peer.Slot, todo iter.Seq[di
 		if rests {
 			pause.For(ctx, r.host.Tick)
 		}
-		if now, _ := peer.Find(r.host.Map(), sl.Pool.ID, sl.ID); now.Epoch != sl.Epoch || ctx.Err() != nil {
+		if r.hasChanged(sl) || ctx.Err() != nil {
 			wg.Wait()
 			return nil, fmt.Errorf("slot %d of pool %d has changed, or the server is closing: %w", sl.ID, sl.Pool.ID, rfs.ErrUnavailable)
 		}
@@ -130,4 +132,23 @@ func (r *Resync) resolveEach(ctx context.Context, sl peer.Slot, todo iter.Seq[di
 	}
 	wg.Wait()
 	return failed, err
+}
+
+// withinEpoch returns a context that ends within a tick of the slot's epoch. A RESOLVE has a long timeout, and its
+// leader may have lost power.
+func (r *Resync) withinEpoch(ctx context.Context, sl peer.Slot) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(ctx)
+	r.work.Go(func() {
+		for pause.For(ctx, r.host.Tick) {
+			if r.hasChanged(sl) {
+				cancel()
+			}
+		}
+	})
+	return ctx, cancel
+}
+
+func (r *Resync) hasChanged(sl peer.Slot) bool {
+	now, _ := peer.Find(r.host.Map(), sl.Pool.ID, sl.ID)
+	return now.Epoch != sl.Epoch
 }
