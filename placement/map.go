@@ -69,6 +69,8 @@ type Target struct {
 	Draining bool
 	// Lost says that the admin does not expect this Down target back: see DeclareLost. It needs Version9.
 	Lost bool
+	// Incomplete says that a target which registers may lack synced writes: see ReviveIncomplete. No map keeps it.
+	Incomplete bool
 }
 
 // Free returns the fraction of the capacity that is free, from 0 to 1.

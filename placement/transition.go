@@ -66,6 +66,7 @@ func AddTarget(m *Map, t Target) (*Map, error) {
 	case t.Capacity < 0 || t.Used < 0 || t.Weight < 0:
 		return nil, fmt.Errorf("target %s: capacity %d, used %d, weight %v: none may be negative: %w", t.Name, t.Capacity, t.Used, t.Weight, rfs.ErrInvalid)
 	}
+	t.Incomplete = false
 	old := m.Target(t.ID)
 	if old == nil {
 		next := m.next()

@@ -100,7 +100,7 @@ func (s *Server) register(ctx context.Context, t *target, clean, incomplete bool
 	}
 	return s.opts.Meta.RegisterTarget(ctx, placement.Target{
 		ID: t.id, Node: s.opts.Node.ID, Name: t.name, Capacity: capacity, Used: used, Weight: t.weight, State: placement.Up,
-		Lost: incomplete,
+		Incomplete: incomplete,
 	}, clean)
 }
 

@@ -30,12 +30,12 @@ func (c *Client) RegisterNode(ctx context.Context, n placement.Node) error {
 }
 
 // RegisterTarget adds a target to the map, or brings one back that was down. clean says that the target still has all
-// that it ever acknowledged (same boot, clean index). Without it, the target must first sync its slots. t.Lost
-// says that it may even lack synced writes, and needs cluster version 9.
+// that it ever acknowledged (same boot, clean index). Without it, the target must first sync its slots.
+// t.Incomplete says that it may even lack synced writes, and needs cluster version 9.
 func (c *Client) RegisterTarget(ctx context.Context, t placement.Target, clean bool) error {
 	_, err := c.service.Command(ctx, &metapb.Command{Op: &metapb.Command_RegisterTarget{RegisterTarget: &metapb.RegisterTarget{
 		Id: t.ID[:], Node: t.Node[:], Name: t.Name, Capacity: t.Capacity, Used: t.Used, Weight: t.Weight, Clean: clean,
-		Incomplete: t.Lost,
+		Incomplete: t.Incomplete,
 	}}})
 	return failed(err, "register target %v (%s)", t.ID, t.Name)
 }
