@@ -24,14 +24,15 @@ import (
 // Any answer may be the one that lets a client write a file, so all have this part. Clients follow it against their own
 // clocks, so it is left out while it is far ahead.
 func (r *Replica) lastTruncation(op wire.Op) *metapb.Response {
-	if op != wire.OpMeta {
+	clock := r.st.Truncated()
+	if op != wire.OpMeta || clock == 0 {
 		return nil
 	}
-	clock, latest := r.st.Truncated(), r.opts.Clock()
+	latest := r.opts.Clock()
 	if l := r.lead.Load(); l != nil {
 		latest = time.Unix(0, l.clock.Now().Latest)
 	}
-	if clock == 0 || hlc.Time(clock).Sub(latest) > hlc.MaxAhead {
+	if hlc.Time(clock).Sub(latest) > hlc.MaxAhead {
 		return nil
 	}
 	return &metapb.Response{Truncated: clock}
