@@ -11,9 +11,9 @@ import (
 // without it only if the map proves that the live targets have all synced writes, or if the admin has declared it lost.
 // This file decides that for the resync, the slot's leader, the moves and the status.
 //
-// Slot.Past is one such proof, but a power cut voids it, since every member may then lack unsynced writes. So from
-// Version9 on a slot also has holders: the members that are not Stale. A holder has every synced write on its disk,
-// because no write counts as durable until all holders have flushed it (CanSync). Any k holders bring the slot back.
+// Slot.Past is such a proof before Version9, but a power cut voids it, since every member may then lack unsynced
+// writes. So from then on a slot has holders: the members that are not Stale. A holder has every synced write on its
+// disk, because nothing counts as durable until all holders have flushed it (CanSync). Any k holders bring the slot back.
 //
 // A member stops being a holder when it is down or has crashed, and the others go on. The map learns of a power cut one
 // target at a time, though, and a disk that never starts again is the last that it learns of. If the holders followed
@@ -31,6 +31,16 @@ import (
 func (m *Map) CanSync(p *Pool, s *Slot) bool {
 	lacking, whole := m.lacking(s)
 	return whole >= int(p.Scheme.K) && (lacking == s.Stale || !m.Has(Version9))
+}
+
+// CanSyncAll is CanSync for several slots of p.
+func (m *Map) CanSyncAll(p *Pool, slots []Slot) bool {
+	for i := range slots {
+		if !m.CanSync(p, &slots[i]) {
+			return false
+		}
+	}
+	return true
 }
 
 // AwaitsReport reports whether CanSync only waits for a sign of life. A readable member gives it by SetSlotsSynced.
@@ -100,7 +110,12 @@ func (m *Map) hasHolders(p *Pool, s *Slot) bool {
 }
 
 // hasProof reports whether the live targets of s are known to have all its synced writes.
-func (m *Map) hasProof(p *Pool, s *Slot) bool { return m.hasHolders(p, s) || m.Lost(p, s).End == 0 }
+func (m *Map) hasProof(p *Pool, s *Slot) bool {
+	if m.Has(Version9) {
+		return m.hasHolders(p, s)
+	}
+	return m.Lost(p, s).End == 0
+}
 
 // IsSilent reports whether a target is down, and may come back with its data.
 func (m *Map) IsSilent(id rfs.TargetID) bool {

@@ -39,16 +39,33 @@ func (o *Object) Trim(ctx context.Context, trims []attr.Trim, reach int64, recor
 		return rep.Status, err
 	}
 	for {
-		before := o.ts.Map().Pool(o.Layout.Pool)
+		m := o.ts.Map()
+		before := m.Pool(o.Layout.Pool)
 		if err := (trimmer{o, recorded}).trim(ctx, trims, reach); err != nil || least == reach {
 			return err
 		}
 		if err := o.ts.eachTarget(ctx, o.Layout.Pool, slots, flush); err != nil {
 			return fmt.Errorf("truncate %v: %w", o.ID, err)
 		}
-		// A target that has restarted in between may have lost the TRIM.
-		if slices.EqualFunc(slots(before), slots(o.ts.Map().Pool(o.Layout.Pool)), func(a, b placement.Slot) bool { return a.Epoch == b.Epoch }) {
-			return nil
+		if durable, err := o.ts.awaitDurable(ctx, m, before, slots); durable || err != nil {
+			return err
+		}
+	}
+}
+
+// awaitDurable reports whether what the live targets of some slots have done and flushed since the map m is durable. It
+// is not if a slot has changed, because a target may have restarted. Nor is it if a holder was down, which could later
+// bring the slot back without it. awaitDurable then returns once a slot has changed.
+func (ts *Targets) awaitDurable(ctx context.Context, m *placement.Map, p *placement.Pool,
+	slots func(*placement.Pool) []placement.Slot) (bool, error) {
+	was, sameEpoch := slots(p), func(a, b placement.Slot) bool { return a.Epoch == b.Epoch }
+	for back := retryPause; ; {
+		news := ts.nextMap()
+		if same := slices.EqualFunc(was, slots(ts.Map().Pool(p.ID)), sameEpoch); !same || m.CanSyncAll(p, was) {
+			return same, nil
+		}
+		if err := ts.awaitMap(ctx, back.Next(), news); err != nil {
+			return false, err
 		}
 	}
 }

@@ -82,7 +82,22 @@ func allSlots(p *placement.Pool) []placement.Slot { return p.Slots }
 
 // each calls f for every live target in the selected slots of a pool, a few at a time. It includes targets that come
 // up meanwhile, because they may have synced from peers that had not been called yet.
-func (t *term) each(pool rfs.PoolID, slots func(*placement.Pool) []placement.Slot, f func(*placement.Map, rfs.TargetID) error) error {
+func (t *term) each(pool rfs.PoolID, slots selection, f targetCall) error {
+	return t.eachUntil(pool, slots, (*placement.Map).ReachesSlots, f)
+}
+
+// eachDurably is each for calls that end with a SYNC. It fails unless that makes the slots' changes durable.
+func (t *term) eachDurably(pool rfs.PoolID, slots selection, f targetCall) error {
+	return t.eachUntil(pool, slots, (*placement.Map).CanSyncAll, f)
+}
+
+type (
+	selection  func(*placement.Pool) []placement.Slot
+	targetCall func(*placement.Map, rfs.TargetID) error
+	quorum     func(*placement.Map, *placement.Pool, []placement.Slot) bool
+)
+
+func (t *term) eachUntil(pool rfs.PoolID, slots selection, enough quorum, f targetCall) error {
 	done := map[rfs.TargetID]bool{}
 	for {
 		m := t.newestMap()
@@ -99,7 +114,7 @@ func (t *term) each(pool rfs.PoolID, slots func(*placement.Pool) []placement.Slo
 			return err
 		}
 		switch {
-		case !m.ReachesSlots(p, some):
+		case !enough(m, p, some):
 			return fmt.Errorf("pool %d has slots with too few live targets: %w", pool, rfs.ErrUnavailable)
 		case len(todo) == 0:
 			return nil

@@ -40,6 +40,8 @@ type rig struct {
 	t  *testing.T
 	st *state.Machine
 	mu sync.Mutex // one command at a time
+
+	conn transport.Conn // to the node, if a test lets it answer
 }
 
 var node = rfs.NodeID{1}
@@ -77,7 +79,10 @@ func newIdleRig(t *testing.T) *rig {
 	return r
 }
 
-func (*rig) Dial(context.Context, transport.Addr) (transport.Conn, error) {
+func (r *rig) Dial(context.Context, transport.Addr) (transport.Conn, error) {
+	if r.conn != nil {
+		return r.conn, nil
+	}
 	return nil, errors.New("nobody answers")
 }
 

@@ -103,8 +103,13 @@ func (t *term) copyPack(p *state.SparsePack, q *wire.Repack) (err error) {
 	if pool == nil {
 		return fmt.Errorf("no file of the pack is in a pool: %w", rfs.ErrStale)
 	}
-	if q.Common, err = toLeader(m, pool, &pool.Slots[pool.SlotOf(p.Layout, 0)], p.Pack, 0, 0); err == nil {
+	sl := &pool.Slots[pool.SlotOf(p.Layout, 0)]
+	if q.Common, err = toLeader(m, pool, sl, p.Pack, 0, 0); err == nil {
 		_, err = t.call(m, q.Target, wire.OpRepack, wire.AppendRepack(nil, q))
+	}
+	// The old pack goes next, so the new one must be as durable as after an fsync.
+	if err == nil && (!m.CanSync(pool, sl) || t.newestMap().Pool(pool.ID).Slots[sl.ID].Epoch != sl.Epoch) {
+		err = fmt.Errorf("a member of slot %d is away, or has restarted: %w", sl.ID, rfs.ErrUnavailable)
 	}
 	return err
 }

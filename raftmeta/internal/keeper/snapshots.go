@@ -124,7 +124,9 @@ func (t *term) syncSnapshots() rest {
 	if len(op.Tags) == 0 {
 		return rest{shortRest, retryAfter}
 	}
-	err := parallel.Each(t.State.Map().Pools, 1, func(p placement.Pool) error { return t.each(p.ID, allSlots, t.sync) })
+	err := parallel.Each(t.State.Map().Pools, 1, func(p placement.Pool) error {
+		return t.eachDurably(p.ID, allSlots, t.sync)
+	})
 	if err == nil {
 		t.newestMap() // it says whether targets have lost writes
 		err = t.execute(&metapb.Command{Op: &metapb.Command_SnapshotsSynced{SnapshotsSynced: op}})
