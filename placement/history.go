@@ -54,7 +54,7 @@ func (m *Map) Lost(p *Pool, s *Slot) (lost Epochs) {
 	for _, x := range slices.Backward(s.cloneHistory()) {
 		n := 0
 		for i := range s.Members {
-			if m.Writable(s, i) && !x.Behind.Has(uint8(i)) || m.IsUp(s.IncomingAt(i)) && x.Incoming.Has(uint8(i)) {
+			if m.countsFor(s, i, x) {
 				n++
 			}
 		}
@@ -64,6 +64,17 @@ func (m *Map) Lost(p *Pool, s *Slot) (lost Epochs) {
 		end = x.First
 	}
 	return lost
+}
+
+// countsFor reports whether position i is live, and can give the writes of a span to the others. From Version9 on only
+// holders can: the other targets may have missed a truncation, so the leader drops what they alone have.
+func (m *Map) countsFor(s *Slot, i int, x Span) bool {
+	pos := uint8(i)
+	member := m.Writable(s, i) && !x.Behind.Has(pos)
+	if m.Has(Version9) {
+		return member && !s.Stale.Has(pos)
+	}
+	return member || m.IsUp(s.IncomingAt(i)) && x.Incoming.Has(pos)
 }
 
 // beginEpoch begins the slot's next epoch. A write that completes in this epoch is on
@@ -88,9 +99,10 @@ func (m *Map) beginEpoch(p *Pool, s *Slot) {
 }
 
 // canComplete reports whether a client or the slot's leader can complete a write now. The leader needs only k live
-// positions, but must be a member rather than an incoming target.
+// positions. It is a member, unless all of these are lost.
 func (m *Map) canComplete(p *Pool, s *Slot) bool {
-	return m.CanWrite(p, s) || m.Live(s) >= int(p.Scheme.K) && slices.ContainsFunc(s.Members, m.IsUp)
+	hasLeader := slices.ContainsFunc(s.Members, m.IsUp) || !slices.ContainsFunc(s.Members, m.IsSilent)
+	return m.CanWrite(p, s) || m.Live(s) >= int(p.Scheme.K) && hasLeader
 }
 
 func (s *Slot) changeHistory(f func(*Span)) {

@@ -18,6 +18,7 @@ const (
 	noHolders      bug = "fsync does not wait for all holders"
 	writesBlindly  bug = "a slot takes writes while it awaits a target"
 	releasesAlone  bug = "old versions are released while too few members are up"
+	trimsAlone     bug = "a truncation ends once any k targets have it"
 )
 
 func (s *state) view() (stripe.View, []rfs.TargetID) {
@@ -47,6 +48,7 @@ func TestTheSearchFindsPlantedBugs(t *testing.T) {
 		waitEnds:       {2, 2, 0, []kind{overlay}, crashes, 3},
 		noHolders:      {2, 2, 0, []kind{overlay}, crashes, 3},
 		writesBlindly:  {1, 1, 1, []kind{overlay}, 0, 2},
+		trimsAlone:     {1, 1, 0, []kind{trim}, 0, 2},
 		releasesAlone:  {2, 1, 0, []kind{full}, crashes, 3},
 	} {
 		x := search{bounds: within, version: placement.Newest, bug: b}

@@ -33,6 +33,19 @@ func TestNoSyncedWriteIsLost(t *testing.T) {
 	}
 }
 
+func TestNoTruncationIsLost(t *testing.T) {
+	for _, b := range []bounds{
+		{1, 1, 1, []kind{trim}, allKinds, 3},
+		{1, 2, 0, []kind{trim}, crashes, 4},
+		{1, 1, 0, []kind{trim, overlay}, allKinds, 2},
+		{2, 1, 0, []kind{overlay, trim}, allKinds, 2},
+		{2, 2, 0, []kind{trim}, crashes, 2},
+		{4, 2, 0, []kind{overlay, trim}, 0, 2},
+	} {
+		b.explore(t, placement.Newest)
+	}
+}
+
 // A cluster that is not upgraded has no holders, and cannot declare a disk lost.
 func TestNoSyncedWriteIsLostBeforeTheUpgrade(t *testing.T) {
 	bounds{2, 1, 2, nil, drains, 4}.explore(t, placement.Version8)

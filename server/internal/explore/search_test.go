@@ -12,7 +12,7 @@ import (
 
 type kind string
 
-const full, overlay, fold kind = "full", "overlay", "fold"
+const full, overlay, fold, trim kind = "full", "overlay", "fold", "trim"
 
 // Targets stop in each search. These are the other kinds of faults.
 const (
@@ -35,6 +35,7 @@ type search struct {
 	version       placement.Version
 	bug           bug
 	versions      []stripe.Version
+	trim          int // the number of the version that stands for a truncation, or 0
 	plans         map[planInput][]placement.Move
 	states, steps int
 }
@@ -66,7 +67,6 @@ func (x *search) run() (err error) {
 			s.trail = &trail{from.trail, what, who}
 			seen[key], todo, err = true, append(todo, s), s.check()
 			x.states++
-
 		}
 	}
 	for len(todo) > 0 && err == nil {
@@ -110,7 +110,7 @@ func (s *state) check() error {
 			}
 		}
 	}
-	return nil
+	return s.checkTruncated()
 }
 
 // lostWrite returns a synced version that the disks together cannot give back, or -1.

@@ -44,7 +44,9 @@ type state struct {
 	issued int  // versions that were sent
 	faults int  // so far
 	doomed bool // dead disks have taken a synced write with them
-	trail  *trail
+	// truncated says that the service has dropped the record of the truncation, so nobody sends its TRIM again.
+	truncated bool
+	trail     *trail
 }
 
 func id(i int) rfs.TargetID     { return rfs.TargetID{byte(i + 1)} }
@@ -80,6 +82,8 @@ func (x *search) first() state {
 		switch kind {
 		case overlay:
 			v.Kind, v.W = wire.Partial, overlaid
+		case trim:
+			v.Kind, x.trim = wire.Partial, i
 		case fold:
 			v.Tag, v.Fold = x.versions[i-1].Tag, true
 		}
@@ -101,7 +105,7 @@ func (s *state) base(target int) (base int) {
 // visible returns what a target answers to a QUERY.
 func (s *state) visible(target int) (list []stripe.Version) {
 	for v := s.base(target); v < s.issued; v++ {
-		if has, x := s.disks[target].now[v], s.versions[v]; has != missing {
+		if has, x := s.disks[target].now[v], s.versions[v]; has != missing && !s.isTrim(v) {
 			x.State = [...]wire.State{prepared: wire.Prepared, complete: wire.Complete}[has]
 			list = append(list, x)
 		}
@@ -129,7 +133,7 @@ func (s *state) key() string {
 		}
 	}
 	slices.Sort(columns[len(sl.Members):])
-	b := append(make([]byte, 0, 256), byte(s.issued), byte(len(spans)), bits(s.doomed, sl.Forfeited))
+	b := append(make([]byte, 0, 256), byte(s.issued), byte(len(spans)), bits(s.doomed, s.truncated, sl.Forfeited))
 	for _, w := range s.writes {
 		b = append(b, bits(w.synced, w.blind, w.epoch == 0, w.epoch == sl.Epoch))
 	}

@@ -153,6 +153,10 @@ const everyone = ^uint(0)
 // write sends the script's next version to the members whose bits are set in reached.
 func (s state) write(view *stripe.View, ids []rfs.TargetID, reached uint, next visit) {
 	sl, v := s.slot(), s.issued
+	if s.trim > 0 && v >= s.trim && !s.truncated {
+		s.truncate(ids, reached, next)
+		return
+	}
 	if v == len(s.versions) || !sl.CanWrite() || !sl.OrdersWrites() && s.bug != writesBlindly {
 		return
 	}
@@ -260,7 +264,7 @@ func (s *state) resolve(view *stripe.View, ids []rfs.TargetID) bool {
 		a := &todo[0]
 		target, e := number(ids[a.Member]), stripe.Event{Do: a.Do, Member: a.Member, OK: true}
 		if a.Do == stripe.Query {
-			e.Held = s.visible(target)
+			e.Held, e.Trimmed = s.visible(target), s.floor(target)
 		} else {
 			v := slices.IndexFunc(s.versions, func(v stripe.Version) bool { return v.ID == a.ID })
 			s.disks[target].now[v] = [...]presence{stripe.Drop: missing, stripe.Repair: prepared, stripe.Commit: complete}[a.Do]

@@ -67,9 +67,18 @@ func (sl Slot) Ref() SlotRef { return SlotRef{sl.Pool.ID, sl.ID} }
 func (sl Slot) CanWrite() bool { return sl.Map.CanWrite(sl.Pool, sl.Slot) }
 
 // OrdersWrites reports whether the live targets can make a new write win over all synced ones. A target does that by
-// refusing a tag below those that it stores. While the slot awaits a target, only that one may have them.
+// refusing a tag below those that it stores. A Whole parity member has them all. Without one, a target that the slot
+// awaits may be the only one that has them.
 func (sl Slot) OrdersWrites() bool {
-	return sl.Past == nil || sl.Map.CanSync(sl.Pool, sl.Slot) || len(sl.Map.Awaited(sl.Pool, sl.Slot)) == 0
+	if sl.Past == nil {
+		return true
+	}
+	for i := int(sl.Pool.Scheme.K); i < len(sl.Members); i++ {
+		if sl.Map.Whole(sl.Slot, i) {
+			return true
+		}
+	}
+	return sl.Map.CanSync(sl.Pool, sl.Slot) || len(sl.Map.Awaited(sl.Pool, sl.Slot)) == 0
 }
 
 // CanFold reports whether the slot's live members are all readable, and enough for a write. The overlays are on m+1
@@ -90,9 +99,12 @@ func (sl Slot) View() (v stripe.View, ids []rfs.TargetID) {
 	v.K, v.M = int(sl.Pool.Scheme.K), int(sl.Pool.Scheme.M)
 	v.Informed = len(m.Awaited(sl.Pool, sl.Slot)) == 0
 	for i, id := range sl.Members {
-		whole, in := m.Whole(sl.Slot, i), sl.IncomingAt(i)
+		in := sl.IncomingAt(i)
 		if m.IsUp(id) {
-			v.Members = append(v.Members, stripe.Member{Pos: uint8(i), Readable: m.Readable(sl.Slot, i), Whole: whole})
+			v.Members = append(v.Members, stripe.Member{
+				Pos: uint8(i), Readable: m.Readable(sl.Slot, i), Whole: m.Whole(sl.Slot, i),
+				Holder: m.Has(placement.Version9) && !sl.Stale.Has(uint8(i)),
+			})
 			ids = append(ids, id)
 		}
 		if m.IsUp(in) {

@@ -1,0 +1,54 @@
+package explore
+
+import (
+	"fmt"
+	"slices"
+
+	"rfs"
+)
+
+// A truncation drops the whole stripe. It has the place of a version in the script, and a target that has this version
+// has the floor of its TRIM. No repair passes a floor on.
+
+func (s *state) isTrim(v int) bool { return v > 0 && v == s.trim }
+
+func (s *state) floor(target int) (floor rfs.Tag) {
+	if s.trim > 0 && s.disks[target].now[s.trim] != missing {
+		floor = s.versions[s.trim].Tag
+	}
+	return floor
+}
+
+// truncate sends the TRIM to the members whose bits are set in reached. Clients repeat it until one has synced it.
+func (s state) truncate(ids []rfs.TargetID, reached uint, next visit) {
+	s.issued = s.trim + 1
+	clear(s.writes[:s.trim])
+	for i, t := range ids {
+		if d := &s.disks[number(t)]; reached&(1<<i) != 0 {
+			clear(d.now[:s.trim])
+			d.now[s.trim] = complete
+		}
+	}
+	if reached != everyone {
+		next(s, "a truncation dies, having reached the set", int(reached))
+		return
+	}
+	for _, t := range ids {
+		s.disks[number(t)].flushed = s.disks[number(t)].now
+	}
+	sl := s.slot()
+	s.truncated = s.m.CanSync(sl.Pool, sl.Slot) || s.bug == trimsAlone && s.m.Reaches(sl.Pool)
+	next(s, "truncate", -1)
+}
+
+// checkTruncated returns an error if readers can get bytes that a finished truncation has dropped.
+func (s *state) checkTruncated() error {
+	sl := s.slot()
+	for i, t := range sl.Members {
+		n := number(t)
+		if s.truncated && s.m.Readable(sl.Slot, i) && slices.Contains(s.disks[n].now[min(s.base(n), s.trim):s.trim], complete) {
+			return fmt.Errorf("the truncation is lost to the readers of target %d:%v", n, s.trail)
+		}
+	}
+	return nil
+}
