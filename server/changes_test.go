@@ -206,6 +206,14 @@ func TestReturnWaitsForTheLastCopyWithoutALimit(t *testing.T) {
 		if s := c.slot(); !s.Syncing.Has(2) || !s.Syncing.Has(3) {
 			c.t.Errorf("the parity targets went on without the data target: %+v", s)
 		}
+		_, base, _, _ := c.readAt(nth(1), 1, 0, 0, rfs.Tag{})
+		for flags, want := range map[uint8]wire.Status{
+			wire.FlagExact: wire.StatusOK, wire.FlagOverlays: wire.StatusUnavailable, 0: wire.StatusUnavailable,
+		} {
+			if _, _, _, st := c.readAt(nth(1), 2, flags, 0, base.Base); st != want {
+				c.t.Errorf("a member that is not in sync answers a READ with flags %d: %v", flags, st)
+			}
+		}
 		c.start(c.member(0))
 		c.spread()
 		c.synced()

@@ -60,11 +60,12 @@ func (s *Server) read(ctx context.Context, q *request) {
 	}
 }
 
-// admitRead is admit for a READ. Clients may read only from members that are in sync. Servers (session 0) ask for
-// exact versions, so they may read from any member.
+// admitRead is admit for a READ. Only a member that is in sync knows the newest bytes, but any member may serve an exact
+// version. Servers (session 0) ask only for these.
 func (s *Server) admitRead(ctx context.Context, q *request, malformed error) bool {
 	sl, ok := s.admit(ctx, q, malformed, inSlot)
-	if ok && q.c.Session != 0 && (sl.Members[sl.pos] != q.c.Target || !sl.Map.Readable(sl.Slot.Slot, sl.pos)) {
+	exact := q.c.Session == 0 || q.c.Flags&(wire.FlagExact|wire.FlagOverlays|wire.FlagRanges) == wire.FlagExact
+	if ok && !exact && (sl.Members[sl.pos] != q.c.Target || !sl.Map.Readable(sl.Slot.Slot, sl.pos)) {
 		q.reply(wire.StatusUnavailable, nil)
 		return false
 	}

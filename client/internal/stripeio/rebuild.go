@@ -25,6 +25,9 @@ import (
 //	rebuild    the shard's range from those k, then the overlays laid over
 //
 // If a target no longer has B, the slot's leader has folded the stripe meanwhile: the read begins again.
+//
+// A version never changes, so B may also come from members that are not in sync. A slot that awaits a target therefore
+// still serves the stripes that these members have not missed.
 
 // errGone means that the base was superseded while it was read.
 var errGone = errors.New("the base version was superseded meanwhile")
@@ -81,11 +84,28 @@ func (r *Fetch) rebuildOnce(ctx context.Context, pc *piece) error {
 	pc.empty = b.tag.IsZero() && over.segs.Len() == 0
 	if b.tag.IsZero() || !b.w.Has(pc.shard) {
 		clear(pc.buf.Bytes()) // the stripe has no base, or the base has no bytes in this shard
-	} else if err := r.rebuildBase(ctx, pc, b); err != nil {
-		return err
+	} else if !r.readOwnBase(ctx, pc, b) {
+		if err := r.rebuildBase(ctx, pc, b); err != nil {
+			return err
+		}
 	}
 	over.apply(pc)
 	return nil
+}
+
+// readOwnBase fills the piece with the base's bytes from its own target, if that is not in sync and too few others are.
+func (r *Fetch) readOwnBase(ctx context.Context, pc *piece, b base) bool {
+	if !r.slot.Syncing.Has(pc.shard) || !r.m.Writable(r.slot, int(pc.shard)) || r.spare() >= 0 {
+		return false
+	}
+	own := &source{shard: pc.shard}
+	if r.readBase(ctx, detour{}, pc, b, []*source{own}); own.err != nil {
+		return false
+	}
+	defer own.buf.Release()
+	p := pc.buf.Bytes()
+	clear(p[copy(p, own.buf.Bytes()[:own.n]):])
+	return true
 }
 
 // overlaid are the overlays of a range of a data shard.
@@ -290,7 +310,9 @@ func (r *Fetch) rebuildBase(ctx context.Context, pc *piece, b base) error {
 		r.readBase(ctx, d, pc, b, next)
 		for _, s := range next {
 			if s.err != nil {
-				errs = append(errs, s.err)
+				if r.m.Readable(r.slot, int(s.shard)) { // the others need not have the base
+					errs = append(errs, s.err)
+				}
 				if errors.Is(s.err, errSlow) {
 					slow.Add(s.shard)
 				}
@@ -335,13 +357,19 @@ func tooFew(have, k int, errs []error) error {
 	return errors.Join(append(errs, fmt.Errorf("%d shards of %d that a rebuild needs: %w", have, k, rfs.ErrUnavailable))...)
 }
 
-// nextSources returns up to n readable positions that were not tried.
+// nextSources returns up to n live positions that were not tried, the readable ones first.
 func (r *Fetch) nextSources(tried *rfs.ShardSet, n int) (next []*source) {
-	for i := range r.slowLast(0) {
-		if len(next) < n && !tried.Has(uint8(i)) {
+	add := func(i int) {
+		if len(next) < n && !tried.Has(uint8(i)) && r.m.Writable(r.slot, i) {
 			tried.Add(uint8(i))
 			next = append(next, &source{shard: uint8(i)})
 		}
+	}
+	for i := range r.slowLast(0) {
+		add(i)
+	}
+	for i := range r.slot.Members {
+		add(i)
 	}
 	return next
 }
