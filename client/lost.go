@@ -103,10 +103,8 @@ func (fs *FS) reportReplacing(ctx context.Context) error {
 		return nil
 	}
 	ino := fs.lookupOpen(is.Inode)
-	// The name of a file with owed bytes waits for its report, and whoever has the turn is sending one.
-	if ino == nil || ino.stripes().Owed.Load() || !ino.hasUnsynced() || !ino.attrs.tryBeginTurn() {
+	if ino == nil || ino.stripes().Owed.Load() || !ino.hasUnsynced() { // the name of a file with owed bytes waits anyway
 		return nil
 	}
-	defer ino.attrs.endTurn()
-	return ino.attrs.report(ctx, false, ino.attrs.byCommand)
+	return ino.attrs.commit(ctx) // it also waits for a report that is under way, which the rename could overtake
 }
