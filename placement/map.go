@@ -149,6 +149,11 @@ type Slot struct {
 	// Forfeited says that the slot went on without targets that were declared lost, and may have lost synced writes.
 	// It stays set until AcceptLoss.
 	Forfeited bool
+	// ForfeitedAt is the epoch of the map in which the slot last began to go on so, or 0. It stays for good, since
+	// the bytes that were written before are in doubt.
+	ForfeitedAt rfs.Epoch
+	// Forfeiting says that the slot still goes on so. What is written meanwhile is not in doubt.
+	Forfeiting bool
 }
 
 // Index returns t's position among the members, or -1.

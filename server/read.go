@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"rfs"
 	"rfs/chunkstore"
 	"rfs/transport"
 	"rfs/transport/wire"
@@ -81,6 +82,10 @@ func (s *Server) readMerged(q *request, r *wire.Read, w *scratch, buf transport.
 		}
 	}
 	res, err := q.t.store.Read(r.Key, at, dst)
+	if errors.Is(err, rfs.ErrCorrupt) && r.Flags&wire.FlagBackground != 0 && !at.Exact.IsZero() { // for a rebuild
+		bad := chunkstore.BadVersion{Pool: r.Pool, Slot: r.Slot, Key: r.Key, Tag: r.Tag, Kind: chunkstore.Full}
+		q.t.scrub.Suspect(bad)
+	}
 	if res.CRCs != nil {
 		w.crcs = res.CRCs
 	}

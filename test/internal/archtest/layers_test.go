@@ -105,6 +105,7 @@ var innerOrders = [][]string{
 		"raftmeta/internal/group", "raftmeta/internal/groupstate", "raftmeta/internal/route", "raftmeta/internal/grouppb",
 		"raftmeta/internal/agreed", "internal/keptmap",
 		"raftmeta/metatest", "raftmeta/locks", "raftmeta/codec", "internal/tree/paging", "internal/tree/permit",
+		"raftmeta/internal/damaged",
 		"raftmeta/internal/replaced",
 		"raftmeta/internal/kinds", "raftmeta/attr", "raftmeta/metapb", "raftmeta/internal/bloom",
 	},
