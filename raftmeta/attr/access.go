@@ -70,6 +70,9 @@ var rights = map[string]right{
 	// Unsynced writes.
 	"GetLoss": sessions, "NoteLoss": sessions, "Flushed": members,
 
+	// Damaged files.
+	"GetDoubt": clients, "NoteDamage": sessions, "ListDamage": members, "JudgeDamage": members,
+
 	// Administration.
 	"Status": clients | schedulers, "ListSlowOps": clients,
 	"Init": members, "AddMember": members, "RemoveMember": members, "Transfer": members, "Backup": members, "Upgrade": members,

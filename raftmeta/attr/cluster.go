@@ -5,6 +5,7 @@ import (
 
 	"rfs"
 	"rfs/placement"
+	"rfs/raftmeta/metapb"
 	"rfs/transport"
 )
 
@@ -130,6 +131,8 @@ type ReplicaStatus struct {
 	EndingJobs []JobSpace `json:"ending_jobs,omitempty"`
 	// FullQuotas are the fullest quotas that are at least 90% used. Only the leader reports them.
 	FullQuotas []Account `json:"-"`
+	// Census counts the damaged files of the group. Only the leader reports it, and only after a loss.
+	Census *metapb.Census `json:"-"`
 	// Load is the log entries a second, averaged over about 30 s. Only the leader reports it.
 	Load uint32 `json:"load,omitempty"`
 	// Ways are the byte counts for each access path. Only the leader reports them, and older releases send none.

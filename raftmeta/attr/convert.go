@@ -179,6 +179,7 @@ func ReplicaFromPB(p *metapb.ReplicaStatus) ReplicaStatus {
 	for _, x := range p.GetFullQuotas() {
 		s.FullQuotas = append(s.FullQuotas, AccountFromPB(x))
 	}
+	s.Census = p.GetCensus()
 	for _, x := range p.GetWays() {
 		s.Ways = append(s.Ways, Way{Name: x.GetName(), Read: x.GetRead(), Written: x.GetWritten()})
 	}

@@ -56,12 +56,18 @@ func EncodeMap(m *placement.Map) []byte {
 func (e *Encoder) holders(m *placement.Map, sent func(pool, slot int) bool) {
 	for i := 0; i < len(m.Pools) && m.Has(placement.Version9); i++ {
 		slots := m.Pools[i].Slots
-		isSet := func(j int) bool { return sent(i, j) && (!slots[j].Stale.IsEmpty() || slots[j].Forfeited) }
+		isSet := func(j int) bool { return sent(i, j) && (!slots[j].Stale.IsEmpty() || forfeitFlags(&slots[j]) != 0) }
 		e.changed(len(slots), isSet, func(j int) {
 			e.shards(slots[j].Stale, len(slots[j].Members))
-			e.U8(Bit(slots[j].Forfeited))
+			if e.U8(forfeitFlags(&slots[j])); slots[j].ForfeitedAt != 0 {
+				e.U32(uint32(slots[j].ForfeitedAt))
+			}
 		})
 	}
+}
+
+func forfeitFlags(s *placement.Slot) uint8 {
+	return Bit(s.Forfeited) | Bit(s.Forfeiting)<<1 | Bit(s.ForfeitedAt != 0)<<2
 }
 
 // settings appends what the admin has set for the whole cluster.
@@ -206,7 +212,12 @@ func (d *Decoder) holders(m *placement.Map) {
 	for i := 0; i < len(m.Pools) && m.Has(placement.Version9) && !d.bad; i++ {
 		m.Pools[i].Slots = advance(d, m.Pools[i].Slots, func(s *placement.Slot) {
 			d.Check(len(s.Members) > 0) // advance has not appended it
-			s.Stale, s.Forfeited = d.shards(len(s.Members)), d.U8()&1 != 0
+			s.Stale = d.shards(len(s.Members))
+			flags := d.U8()
+			s.Forfeited, s.Forfeiting = flags&1 != 0, flags&2 != 0
+			if s.ForfeitedAt = rfs.Epoch(flags & 1); flags&4 != 0 { // a forfeit without an epoch counts as the first
+				s.ForfeitedAt = rfs.Epoch(d.U32())
+			}
 		})
 	}
 }

@@ -287,6 +287,8 @@ type Command struct {
 	//	*Command_Freed
 	//	*Command_NoteLoss
 	//	*Command_Flushed
+	//	*Command_NoteDamage
+	//	*Command_JudgeDamage
 	//	*Command_Group
 	Op            isCommand_Op `protobuf_oneof:"op"`
 	unknownFields protoimpl.UnknownFields
@@ -1021,6 +1023,24 @@ func (x *Command) GetFlushed() *Flushed {
 	return nil
 }
 
+func (x *Command) GetNoteDamage() *NoteDamage {
+	if x != nil {
+		if x, ok := x.Op.(*Command_NoteDamage); ok {
+			return x.NoteDamage
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetJudgeDamage() *JudgeDamage {
+	if x != nil {
+		if x, ok := x.Op.(*Command_JudgeDamage); ok {
+			return x.JudgeDamage
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetGroup() *GroupCommand {
 	if x != nil {
 		if x, ok := x.Op.(*Command_Group); ok {
@@ -1310,6 +1330,14 @@ type Command_Flushed struct {
 	Flushed *Flushed `protobuf:"bytes,115,opt,name=flushed,proto3,oneof"`
 }
 
+type Command_NoteDamage struct {
+	NoteDamage *NoteDamage `protobuf:"bytes,116,opt,name=note_damage,json=noteDamage,proto3,oneof"`
+}
+
+type Command_JudgeDamage struct {
+	JudgeDamage *JudgeDamage `protobuf:"bytes,117,opt,name=judge_damage,json=judgeDamage,proto3,oneof"`
+}
+
 type Command_Group struct {
 	Group *GroupCommand `protobuf:"bytes,120,opt,name=group,proto3,oneof"`
 }
@@ -1451,6 +1479,10 @@ func (*Command_Freed) isCommand_Op() {}
 func (*Command_NoteLoss) isCommand_Op() {}
 
 func (*Command_Flushed) isCommand_Op() {}
+
+func (*Command_NoteDamage) isCommand_Op() {}
+
+func (*Command_JudgeDamage) isCommand_Op() {}
 
 func (*Command_Group) isCommand_Op() {}
 
@@ -6075,6 +6107,8 @@ type Query struct {
 	//	*Query_Group
 	//	*Query_GetGroups
 	//	*Query_GetLoss
+	//	*Query_GetDoubt
+	//	*Query_ListDamage
 	Op            isQuery_Op `protobuf_oneof:"op"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -6424,6 +6458,24 @@ func (x *Query) GetGetLoss() *GetLoss {
 	return nil
 }
 
+func (x *Query) GetGetDoubt() *GetDoubt {
+	if x != nil {
+		if x, ok := x.Op.(*Query_GetDoubt); ok {
+			return x.GetDoubt
+		}
+	}
+	return nil
+}
+
+func (x *Query) GetListDamage() *ListDamage {
+	if x != nil {
+		if x, ok := x.Op.(*Query_ListDamage); ok {
+			return x.ListDamage
+		}
+	}
+	return nil
+}
+
 type isQuery_Op interface {
 	isQuery_Op()
 }
@@ -6552,6 +6604,14 @@ type Query_GetLoss struct {
 	GetLoss *GetLoss `protobuf:"bytes,94,opt,name=get_loss,json=getLoss,proto3,oneof"` // since version 9
 }
 
+type Query_GetDoubt struct {
+	GetDoubt *GetDoubt `protobuf:"bytes,95,opt,name=get_doubt,json=getDoubt,proto3,oneof"` // since version 9
+}
+
+type Query_ListDamage struct {
+	ListDamage *ListDamage `protobuf:"bytes,96,opt,name=list_damage,json=listDamage,proto3,oneof"` // since version 9
+}
+
 func (*Query_Lookup) isQuery_Op() {}
 
 func (*Query_Getattr) isQuery_Op() {}
@@ -6613,6 +6673,10 @@ func (*Query_Group) isQuery_Op() {}
 func (*Query_GetGroups) isQuery_Op() {}
 
 func (*Query_GetLoss) isQuery_Op() {}
+
+func (*Query_GetDoubt) isQuery_Op() {}
+
+func (*Query_ListDamage) isQuery_Op() {}
 
 // Queries has queries that a follower could answer, and recalls nothing for them. Response.batch has their answers, each of its own moment.
 // The last ones are missing if the listings before them have used up the bytes of one.
@@ -8039,6 +8103,7 @@ type Response struct {
 	Xattrs        *Xattrs        `protobuf:"bytes,96,opt,name=xattrs,proto3" json:"xattrs,omitempty"`
 	Stock         *Stock         `protobuf:"bytes,97,opt,name=stock,proto3" json:"stock,omitempty"`
 	Loss          *Loss          `protobuf:"bytes,104,opt,name=loss,proto3" json:"loss,omitempty"`
+	Damage        []*Damage      `protobuf:"bytes,105,rep,name=damage,proto3" json:"damage,omitempty"`
 	Group         []byte         `protobuf:"bytes,124,opt,name=group,proto3" json:"group,omitempty"`           // to GroupCommand, GroupQuery and GetGroups
 	Awaits        uint64         `protobuf:"varint,125,opt,name=awaits,proto3" json:"awaits,omitempty"`        // nothing was done yet: the command waits for this intent, which another group has to carry out
 	Truncated     uint64         `protobuf:"fixed64,126,opt,name=truncated,proto3" json:"truncated,omitempty"` // to a Request: a clock at or above the tags of all truncations, which later writes must exceed; 0: no news
@@ -8520,6 +8585,13 @@ func (x *Response) GetStock() *Stock {
 func (x *Response) GetLoss() *Loss {
 	if x != nil {
 		return x.Loss
+	}
+	return nil
+}
+
+func (x *Response) GetDamage() []*Damage {
+	if x != nil {
+		return x.Damage
 	}
 	return nil
 }
@@ -11122,6 +11194,7 @@ type ReplicaStatus struct {
 	Load           uint32                 `protobuf:"varint,44,opt,name=load,proto3" json:"load,omitempty"`                                 // on the leader: log entries a second; since version 8
 	Borders        []*Borders             `protobuf:"bytes,45,rep,name=borders,proto3" json:"borders,omitempty"`                            // one for each of Status.borders_into
 	Scrub          []byte                 `protobuf:"bytes,46,opt,name=scrub,proto3" json:"scrub,omitempty"`                                // what the replica has found in its own state, for the other replicas
+	Census         *Census                `protobuf:"bytes,50,opt,name=census,proto3" json:"census,omitempty"`                              // on the leader; since version 9
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -11397,6 +11470,13 @@ func (x *ReplicaStatus) GetBorders() []*Borders {
 func (x *ReplicaStatus) GetScrub() []byte {
 	if x != nil {
 		return x.Scrub
+	}
+	return nil
+}
+
+func (x *ReplicaStatus) GetCensus() *Census {
+	if x != nil {
+		return x.Census
 	}
 	return nil
 }
@@ -11887,7 +11967,7 @@ var File_raftmeta_metapb_meta_proto protoreflect.FileDescriptor
 const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\n" +
 	"\x1araftmeta/metapb/meta.proto\x12\n" +
-	"rfs.metapb\x1a\x1araftmeta/metapb/hash.proto\x1a\x19raftmeta/metapb/job.proto\x1a\x1draftmeta/metapb/publish.proto\x1a\x1braftmeta/metapb/share.proto\x1a\x1braftmeta/metapb/stock.proto\x1a\x1draftmeta/metapb/subtree.proto\x1a\x1braftmeta/metapb/trace.proto\"\xcd\x01\n" +
+	"rfs.metapb\x1a\x1craftmeta/metapb/damage.proto\x1a\x1araftmeta/metapb/hash.proto\x1a\x19raftmeta/metapb/job.proto\x1a\x1draftmeta/metapb/publish.proto\x1a\x1braftmeta/metapb/share.proto\x1a\x1braftmeta/metapb/stock.proto\x1a\x1draftmeta/metapb/subtree.proto\x1a\x1braftmeta/metapb/trace.proto\"\xcd\x01\n" +
 	"\aRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\fR\acluster\x12/\n" +
 	"\acommand\x18\x02 \x01(\v2\x13.rfs.metapb.CommandH\x00R\acommand\x12)\n" +
@@ -11898,7 +11978,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\bLockWait\x12\x18\n" +
 	"\asession\x18\x01 \x01(\rR\asession\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\x04R\x05nonce\x12\x19\n" +
-	"\bwait_seq\x18\x03 \x01(\x04R\awaitSeq\"\xd7\x1f\n" +
+	"\bwait_seq\x18\x03 \x01(\x04R\awaitSeq\"\xd0 \n" +
 	"\aCommand\x12\x14\n" +
 	"\x05nonce\x18\x01 \x01(\x04R\x05nonce\x12\x10\n" +
 	"\x03seq\x18\x02 \x01(\x04R\x03seq\x12\x10\n" +
@@ -11993,7 +12073,10 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\tset_stock\x18d \x01(\v2\x14.rfs.metapb.SetStockH\x00R\bsetStock\x12)\n" +
 	"\x05freed\x18n \x01(\v2\x11.rfs.metapb.FreedH\x00R\x05freed\x123\n" +
 	"\tnote_loss\x18r \x01(\v2\x14.rfs.metapb.NoteLossH\x00R\bnoteLoss\x12/\n" +
-	"\aflushed\x18s \x01(\v2\x13.rfs.metapb.FlushedH\x00R\aflushed\x120\n" +
+	"\aflushed\x18s \x01(\v2\x13.rfs.metapb.FlushedH\x00R\aflushed\x129\n" +
+	"\vnote_damage\x18t \x01(\v2\x16.rfs.metapb.NoteDamageH\x00R\n" +
+	"noteDamage\x12<\n" +
+	"\fjudge_damage\x18u \x01(\v2\x17.rfs.metapb.JudgeDamageH\x00R\vjudgeDamage\x120\n" +
 	"\x05group\x18x \x01(\v2\x18.rfs.metapb.GroupCommandH\x00R\x05groupB\x04\n" +
 	"\x02op\"\x1e\n" +
 	"\fGroupCommand\x12\x0e\n" +
@@ -12351,7 +12434,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\tRecovered\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
 	"\x04size\x18\x02 \x01(\x03R\x04size\x12\x14\n" +
-	"\x05clock\x18\x03 \x01(\x04R\x05clock\"\xfd\r\n" +
+	"\x05clock\x18\x03 \x01(\x04R\x05clock\"\xed\x0e\n" +
 	"\x05Query\x12\x18\n" +
 	"\asession\x18\x01 \x01(\rR\asession\x12\x14\n" +
 	"\x05nonce\x18\b \x01(\x04R\x05nonce\x12\x1a\n" +
@@ -12395,7 +12478,10 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x05group\x18U \x01(\v2\x16.rfs.metapb.GroupQueryH\x00R\x05group\x126\n" +
 	"\n" +
 	"get_groups\x18V \x01(\v2\x15.rfs.metapb.GetGroupsH\x00R\tgetGroups\x120\n" +
-	"\bget_loss\x18^ \x01(\v2\x13.rfs.metapb.GetLossH\x00R\agetLossB\x04\n" +
+	"\bget_loss\x18^ \x01(\v2\x13.rfs.metapb.GetLossH\x00R\agetLoss\x123\n" +
+	"\tget_doubt\x18_ \x01(\v2\x14.rfs.metapb.GetDoubtH\x00R\bgetDoubt\x129\n" +
+	"\vlist_damage\x18` \x01(\v2\x16.rfs.metapb.ListDamageH\x00R\n" +
+	"listDamageB\x04\n" +
 	"\x02op\".\n" +
 	"\aQueries\x12#\n" +
 	"\x03all\x18\x01 \x03(\v2\x11.rfs.metapb.QueryR\x03all\"4\n" +
@@ -12489,7 +12575,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	" \x01(\fR\x05proof\">\n" +
 	"\fReportTarget\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\fR\x06target\x12\x16\n" +
-	"\x06detail\x18\x02 \x01(\tR\x06detail\"\xfa\x11\n" +
+	"\x06detail\x18\x02 \x01(\tR\x06detail\"\xa6\x12\n" +
 	"\bResponse\x12\x16\n" +
 	"\x06status\x18\x01 \x01(\rR\x06status\x12\x16\n" +
 	"\x06detail\x18\x02 \x01(\tR\x06detail\x12\x18\n" +
@@ -12556,7 +12642,8 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\arecords\x18_ \x03(\v2\x12.rfs.metapb.RecordR\arecords\x12*\n" +
 	"\x06xattrs\x18` \x01(\v2\x12.rfs.metapb.XattrsR\x06xattrs\x12'\n" +
 	"\x05stock\x18a \x01(\v2\x11.rfs.metapb.StockR\x05stock\x12$\n" +
-	"\x04loss\x18h \x01(\v2\x10.rfs.metapb.LossR\x04loss\x12\x14\n" +
+	"\x04loss\x18h \x01(\v2\x10.rfs.metapb.LossR\x04loss\x12*\n" +
+	"\x06damage\x18i \x03(\v2\x12.rfs.metapb.DamageR\x06damage\x12\x14\n" +
 	"\x05group\x18| \x01(\fR\x05group\x12\x16\n" +
 	"\x06awaits\x18} \x01(\x04R\x06awaits\x12\x1c\n" +
 	"\ttruncated\x18~ \x01(\x06R\ttruncated\"e\n" +
@@ -12769,7 +12856,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12$\n" +
 	"\x04addr\x18\x02 \x01(\v2\x10.rfs.metapb.AddrR\x04addr\x12\x18\n" +
-	"\alearner\x18\x03 \x01(\bR\alearner\"\xdc\b\n" +
+	"\alearner\x18\x03 \x01(\bR\alearner\"\x88\t\n" +
 	"\rReplicaStatus\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\fR\acluster\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x04R\x02id\x12\x12\n" +
@@ -12809,7 +12896,8 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x06domain\x18+ \x01(\tR\x06domain\x12\x12\n" +
 	"\x04load\x18, \x01(\rR\x04load\x12-\n" +
 	"\aborders\x18- \x03(\v2\x13.rfs.metapb.BordersR\aborders\x12\x14\n" +
-	"\x05scrub\x18. \x01(\fR\x05scrub\"_\n" +
+	"\x05scrub\x18. \x01(\fR\x05scrub\x12*\n" +
+	"\x06census\x182 \x01(\v2\x12.rfs.metapb.CensusR\x06census\"_\n" +
 	"\aBorders\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\rR\x05group\x12\x14\n" +
 	"\x05count\x18\x02 \x01(\x04R\x05count\x12(\n" +
@@ -13017,26 +13105,32 @@ var file_raftmeta_metapb_meta_proto_goTypes = []any{
 	(*RecordHashes)(nil),    // 154: rfs.metapb.RecordHashes
 	(*SetStock)(nil),        // 155: rfs.metapb.SetStock
 	(*Freed)(nil),           // 156: rfs.metapb.Freed
-	(*Birth)(nil),           // 157: rfs.metapb.Birth
-	(*ListJobs)(nil),        // 158: rfs.metapb.ListJobs
-	(*TopJobs)(nil),         // 159: rfs.metapb.TopJobs
-	(*ListLimits)(nil),      // 160: rfs.metapb.ListLimits
-	(*GetExtents)(nil),      // 161: rfs.metapb.GetExtents
-	(*SubtreeQuery)(nil),    // 162: rfs.metapb.SubtreeQuery
-	(*ListRecords)(nil),     // 163: rfs.metapb.ListRecords
-	(*GetLeaves)(nil),       // 164: rfs.metapb.GetLeaves
-	(*GetStock)(nil),        // 165: rfs.metapb.GetStock
-	(*Job)(nil),             // 166: rfs.metapb.Job
-	(*JobLoad)(nil),         // 167: rfs.metapb.JobLoad
-	(*Period)(nil),          // 168: rfs.metapb.Period
-	(*SlowOp)(nil),          // 169: rfs.metapb.SlowOp
-	(*SubtreeReply)(nil),    // 170: rfs.metapb.SubtreeReply
-	(*Extents)(nil),         // 171: rfs.metapb.Extents
-	(*Stock)(nil),           // 172: rfs.metapb.Stock
-	(*Shared)(nil),          // 173: rfs.metapb.Shared
-	(*OpCount)(nil),         // 174: rfs.metapb.OpCount
-	(*Flow)(nil),            // 175: rfs.metapb.Flow
-	(*ListSlowOps)(nil),     // 176: rfs.metapb.ListSlowOps
+	(*NoteDamage)(nil),      // 157: rfs.metapb.NoteDamage
+	(*JudgeDamage)(nil),     // 158: rfs.metapb.JudgeDamage
+	(*Birth)(nil),           // 159: rfs.metapb.Birth
+	(*ListJobs)(nil),        // 160: rfs.metapb.ListJobs
+	(*TopJobs)(nil),         // 161: rfs.metapb.TopJobs
+	(*ListLimits)(nil),      // 162: rfs.metapb.ListLimits
+	(*GetExtents)(nil),      // 163: rfs.metapb.GetExtents
+	(*SubtreeQuery)(nil),    // 164: rfs.metapb.SubtreeQuery
+	(*ListRecords)(nil),     // 165: rfs.metapb.ListRecords
+	(*GetLeaves)(nil),       // 166: rfs.metapb.GetLeaves
+	(*GetStock)(nil),        // 167: rfs.metapb.GetStock
+	(*GetDoubt)(nil),        // 168: rfs.metapb.GetDoubt
+	(*ListDamage)(nil),      // 169: rfs.metapb.ListDamage
+	(*Job)(nil),             // 170: rfs.metapb.Job
+	(*JobLoad)(nil),         // 171: rfs.metapb.JobLoad
+	(*Period)(nil),          // 172: rfs.metapb.Period
+	(*SlowOp)(nil),          // 173: rfs.metapb.SlowOp
+	(*SubtreeReply)(nil),    // 174: rfs.metapb.SubtreeReply
+	(*Extents)(nil),         // 175: rfs.metapb.Extents
+	(*Stock)(nil),           // 176: rfs.metapb.Stock
+	(*Damage)(nil),          // 177: rfs.metapb.Damage
+	(*Shared)(nil),          // 178: rfs.metapb.Shared
+	(*OpCount)(nil),         // 179: rfs.metapb.OpCount
+	(*Flow)(nil),            // 180: rfs.metapb.Flow
+	(*ListSlowOps)(nil),     // 181: rfs.metapb.ListSlowOps
+	(*Census)(nil),          // 182: rfs.metapb.Census
 }
 var file_raftmeta_metapb_meta_proto_depIdxs = []int32{
 	2,   // 0: rfs.metapb.Request.command:type_name -> rfs.metapb.Command
@@ -13112,150 +13206,156 @@ var file_raftmeta_metapb_meta_proto_depIdxs = []int32{
 	156, // 70: rfs.metapb.Command.freed:type_name -> rfs.metapb.Freed
 	23,  // 71: rfs.metapb.Command.note_loss:type_name -> rfs.metapb.NoteLoss
 	25,  // 72: rfs.metapb.Command.flushed:type_name -> rfs.metapb.Flushed
-	3,   // 73: rfs.metapb.Command.group:type_name -> rfs.metapb.GroupCommand
-	12,  // 74: rfs.metapb.Create.made:type_name -> rfs.metapb.Made
-	21,  // 75: rfs.metapb.Create.commit:type_name -> rfs.metapb.Commit
-	2,   // 76: rfs.metapb.Create.then:type_name -> rfs.metapb.Command
-	12,  // 77: rfs.metapb.Mknod.made:type_name -> rfs.metapb.Made
-	157, // 78: rfs.metapb.Mknod.birth:type_name -> rfs.metapb.Birth
-	13,  // 79: rfs.metapb.Rename.whiteout:type_name -> rfs.metapb.Mknod
-	48,  // 80: rfs.metapb.Setattr.tag:type_name -> rfs.metapb.Tag
-	21,  // 81: rfs.metapb.Setattr.commit:type_name -> rfs.metapb.Commit
-	20,  // 82: rfs.metapb.Close.files:type_name -> rfs.metapb.CloseOne
-	21,  // 83: rfs.metapb.CloseOne.commit:type_name -> rfs.metapb.Commit
-	31,  // 84: rfs.metapb.Commit.place:type_name -> rfs.metapb.Place
-	27,  // 85: rfs.metapb.Commit.run:type_name -> rfs.metapb.Run
-	26,  // 86: rfs.metapb.Flushed.probed:type_name -> rfs.metapb.Probed
-	30,  // 87: rfs.metapb.Repack.files:type_name -> rfs.metapb.Moved
-	48,  // 88: rfs.metapb.TrimDone.tag:type_name -> rfs.metapb.Tag
-	37,  // 89: rfs.metapb.RecallDone.home:type_name -> rfs.metapb.HeldLocks
-	47,  // 90: rfs.metapb.HeldLocks.held:type_name -> rfs.metapb.LockSpec
-	47,  // 91: rfs.metapb.Lock.spec:type_name -> rfs.metapb.LockSpec
-	2,   // 92: rfs.metapb.Batch.commands:type_name -> rfs.metapb.Command
-	44,  // 93: rfs.metapb.SetQuota.limit:type_name -> rfs.metapb.Amount
-	44,  // 94: rfs.metapb.Reserve.need:type_name -> rfs.metapb.Amount
-	49,  // 95: rfs.metapb.RegisterNode.addr:type_name -> rfs.metapb.Addr
-	54,  // 96: rfs.metapb.TargetSpace.spaces:type_name -> rfs.metapb.Space
-	57,  // 97: rfs.metapb.SlotSynced.slots:type_name -> rfs.metapb.SlotEpoch
-	55,  // 98: rfs.metapb.TargetsSynced.reports:type_name -> rfs.metapb.SlotSynced
-	63,  // 99: rfs.metapb.MoveSlots.moves:type_name -> rfs.metapb.Move
-	102, // 100: rfs.metapb.Repair.layout:type_name -> rfs.metapb.Layout
-	70,  // 101: rfs.metapb.Purged.cursors:type_name -> rfs.metapb.Cursor
-	48,  // 102: rfs.metapb.TrimSwept.tag:type_name -> rfs.metapb.Tag
-	81,  // 103: rfs.metapb.Query.lookup:type_name -> rfs.metapb.Lookup
-	83,  // 104: rfs.metapb.Query.getattr:type_name -> rfs.metapb.Getattr
-	84,  // 105: rfs.metapb.Query.readdir:type_name -> rfs.metapb.Readdir
-	85,  // 106: rfs.metapb.Query.readlink:type_name -> rfs.metapb.Readlink
-	86,  // 107: rfs.metapb.Query.getxattr:type_name -> rfs.metapb.Getxattr
-	87,  // 108: rfs.metapb.Query.listxattr:type_name -> rfs.metapb.Listxattr
-	88,  // 109: rfs.metapb.Query.test_lock:type_name -> rfs.metapb.TestLock
-	89,  // 110: rfs.metapb.Query.statfs:type_name -> rfs.metapb.StatfsQuery
-	90,  // 111: rfs.metapb.Query.get_map:type_name -> rfs.metapb.GetMap
-	91,  // 112: rfs.metapb.Query.event_done:type_name -> rfs.metapb.EventDone
-	94,  // 113: rfs.metapb.Query.heartbeat:type_name -> rfs.metapb.Heartbeat
-	96,  // 114: rfs.metapb.Query.report_target:type_name -> rfs.metapb.ReportTarget
-	92,  // 115: rfs.metapb.Query.openers:type_name -> rfs.metapb.Openers
-	93,  // 116: rfs.metapb.Query.list_sessions:type_name -> rfs.metapb.ListSessions
-	80,  // 117: rfs.metapb.Query.list_quotas:type_name -> rfs.metapb.ListQuotas
-	158, // 118: rfs.metapb.Query.list_jobs:type_name -> rfs.metapb.ListJobs
-	159, // 119: rfs.metapb.Query.top_jobs:type_name -> rfs.metapb.TopJobs
-	160, // 120: rfs.metapb.Query.list_limits:type_name -> rfs.metapb.ListLimits
-	78,  // 121: rfs.metapb.Query.use_range:type_name -> rfs.metapb.UseRange
-	77,  // 122: rfs.metapb.Query.untouched:type_name -> rfs.metapb.Untouched
-	76,  // 123: rfs.metapb.Query.list_owners:type_name -> rfs.metapb.ListOwners
-	74,  // 124: rfs.metapb.Query.queries:type_name -> rfs.metapb.Queries
-	75,  // 125: rfs.metapb.Query.list_tree:type_name -> rfs.metapb.ListTree
-	161, // 126: rfs.metapb.Query.get_extents:type_name -> rfs.metapb.GetExtents
-	162, // 127: rfs.metapb.Query.subtree:type_name -> rfs.metapb.SubtreeQuery
-	163, // 128: rfs.metapb.Query.list_records:type_name -> rfs.metapb.ListRecords
-	164, // 129: rfs.metapb.Query.get_leaves:type_name -> rfs.metapb.GetLeaves
-	165, // 130: rfs.metapb.Query.get_stock:type_name -> rfs.metapb.GetStock
-	4,   // 131: rfs.metapb.Query.group:type_name -> rfs.metapb.GroupQuery
-	5,   // 132: rfs.metapb.Query.get_groups:type_name -> rfs.metapb.GetGroups
-	22,  // 133: rfs.metapb.Query.get_loss:type_name -> rfs.metapb.GetLoss
-	73,  // 134: rfs.metapb.Queries.all:type_name -> rfs.metapb.Query
-	79,  // 135: rfs.metapb.UseRange.range:type_name -> rfs.metapb.Range
-	79,  // 136: rfs.metapb.UseRange.more:type_name -> rfs.metapb.Range
-	82,  // 137: rfs.metapb.Lookup.returned:type_name -> rfs.metapb.Claim
-	47,  // 138: rfs.metapb.TestLock.spec:type_name -> rfs.metapb.LockSpec
-	95,  // 139: rfs.metapb.Heartbeat.targets:type_name -> rfs.metapb.TargetReport
-	140, // 140: rfs.metapb.Response.limits:type_name -> rfs.metapb.RateLimit
-	101, // 141: rfs.metapb.Response.attr:type_name -> rfs.metapb.Attr
-	104, // 142: rfs.metapb.Response.open:type_name -> rfs.metapb.OpenResult
-	105, // 143: rfs.metapb.Response.entries:type_name -> rfs.metapb.DirEntry
-	47,  // 144: rfs.metapb.Response.lock:type_name -> rfs.metapb.LockSpec
-	108, // 145: rfs.metapb.Response.statfs:type_name -> rfs.metapb.Statfs
-	109, // 146: rfs.metapb.Response.map:type_name -> rfs.metapb.MapChunk
-	110, // 147: rfs.metapb.Response.heartbeat:type_name -> rfs.metapb.HeartbeatReply
-	49,  // 148: rfs.metapb.Response.leader_addr:type_name -> rfs.metapb.Addr
-	107, // 149: rfs.metapb.Response.openers:type_name -> rfs.metapb.Opener
-	112, // 150: rfs.metapb.Response.events:type_name -> rfs.metapb.Event
-	128, // 151: rfs.metapb.Response.replica:type_name -> rfs.metapb.ReplicaStatus
-	101, // 152: rfs.metapb.Response.committed:type_name -> rfs.metapb.Attr
-	97,  // 153: rfs.metapb.Response.batch:type_name -> rfs.metapb.Response
-	125, // 154: rfs.metapb.Response.versions:type_name -> rfs.metapb.Versions
-	100, // 155: rfs.metapb.Response.sessions:type_name -> rfs.metapb.SessionInfo
-	99,  // 156: rfs.metapb.Response.quotas:type_name -> rfs.metapb.Quota
-	44,  // 157: rfs.metapb.Response.reserved:type_name -> rfs.metapb.Amount
-	166, // 158: rfs.metapb.Response.jobs:type_name -> rfs.metapb.Job
-	167, // 159: rfs.metapb.Response.loads:type_name -> rfs.metapb.JobLoad
-	168, // 160: rfs.metapb.Response.history:type_name -> rfs.metapb.Period
-	169, // 161: rfs.metapb.Response.slow_ops:type_name -> rfs.metapb.SlowOp
-	37,  // 162: rfs.metapb.Response.home:type_name -> rfs.metapb.HeldLocks
-	98,  // 163: rfs.metapb.Response.ranges:type_name -> rfs.metapb.RangeLease
-	170, // 164: rfs.metapb.Response.subtree:type_name -> rfs.metapb.SubtreeReply
-	171, // 165: rfs.metapb.Response.extents:type_name -> rfs.metapb.Extents
-	152, // 166: rfs.metapb.Response.records:type_name -> rfs.metapb.Record
-	106, // 167: rfs.metapb.Response.xattrs:type_name -> rfs.metapb.Xattrs
-	172, // 168: rfs.metapb.Response.stock:type_name -> rfs.metapb.Stock
-	24,  // 169: rfs.metapb.Response.loss:type_name -> rfs.metapb.Loss
-	79,  // 170: rfs.metapb.RangeLease.held:type_name -> rfs.metapb.Range
-	44,  // 171: rfs.metapb.Quota.limit:type_name -> rfs.metapb.Amount
-	44,  // 172: rfs.metapb.Quota.used:type_name -> rfs.metapb.Amount
-	102, // 173: rfs.metapb.Attr.layout:type_name -> rfs.metapb.Layout
-	103, // 174: rfs.metapb.Attr.trims:type_name -> rfs.metapb.Trim
-	31,  // 175: rfs.metapb.Attr.place:type_name -> rfs.metapb.Place
-	28,  // 176: rfs.metapb.Attr.filled:type_name -> rfs.metapb.Filled
-	173, // 177: rfs.metapb.Attr.shared:type_name -> rfs.metapb.Shared
-	48,  // 178: rfs.metapb.Trim.tag:type_name -> rfs.metapb.Tag
-	101, // 179: rfs.metapb.DirEntry.attr:type_name -> rfs.metapb.Attr
-	106, // 180: rfs.metapb.DirEntry.xattrs:type_name -> rfs.metapb.Xattrs
-	174, // 181: rfs.metapb.EventsRequest.counts:type_name -> rfs.metapb.OpCount
-	169, // 182: rfs.metapb.EventsRequest.slow_ops:type_name -> rfs.metapb.SlowOp
-	175, // 183: rfs.metapb.EventsRequest.flows:type_name -> rfs.metapb.Flow
-	113, // 184: rfs.metapb.Event.recall:type_name -> rfs.metapb.Recall
-	114, // 185: rfs.metapb.Event.size_wanted:type_name -> rfs.metapb.SizeWanted
-	49,  // 186: rfs.metapb.RaftBatch.from_addr:type_name -> rfs.metapb.Addr
-	49,  // 187: rfs.metapb.SnapshotChunk.from_addr:type_name -> rfs.metapb.Addr
-	118, // 188: rfs.metapb.AdminRequest.status:type_name -> rfs.metapb.Status
-	119, // 189: rfs.metapb.AdminRequest.init:type_name -> rfs.metapb.Init
-	120, // 190: rfs.metapb.AdminRequest.add_member:type_name -> rfs.metapb.AddMember
-	121, // 191: rfs.metapb.AdminRequest.remove_member:type_name -> rfs.metapb.RemoveMember
-	123, // 192: rfs.metapb.AdminRequest.transfer:type_name -> rfs.metapb.Transfer
-	122, // 193: rfs.metapb.AdminRequest.backup:type_name -> rfs.metapb.Backup
-	124, // 194: rfs.metapb.AdminRequest.upgrade:type_name -> rfs.metapb.Upgrade
-	176, // 195: rfs.metapb.AdminRequest.list_slow_ops:type_name -> rfs.metapb.ListSlowOps
-	127, // 196: rfs.metapb.Init.members:type_name -> rfs.metapb.Member
-	49,  // 197: rfs.metapb.AddMember.addr:type_name -> rfs.metapb.Addr
-	126, // 198: rfs.metapb.Versions.behind:type_name -> rfs.metapb.Participant
-	49,  // 199: rfs.metapb.Member.addr:type_name -> rfs.metapb.Addr
-	127, // 200: rfs.metapb.ReplicaStatus.members:type_name -> rfs.metapb.Member
-	135, // 201: rfs.metapb.ReplicaStatus.progress:type_name -> rfs.metapb.Progress
-	95,  // 202: rfs.metapb.ReplicaStatus.failed:type_name -> rfs.metapb.TargetReport
-	133, // 203: rfs.metapb.ReplicaStatus.rebuild:type_name -> rfs.metapb.Rebuild
-	134, // 204: rfs.metapb.ReplicaStatus.balance:type_name -> rfs.metapb.Balance
-	132, // 205: rfs.metapb.ReplicaStatus.hold_ups:type_name -> rfs.metapb.HoldUp
-	166, // 206: rfs.metapb.ReplicaStatus.ending_jobs:type_name -> rfs.metapb.Job
-	99,  // 207: rfs.metapb.ReplicaStatus.full_quotas:type_name -> rfs.metapb.Quota
-	131, // 208: rfs.metapb.ReplicaStatus.ways:type_name -> rfs.metapb.Way
-	49,  // 209: rfs.metapb.ReplicaStatus.addr:type_name -> rfs.metapb.Addr
-	129, // 210: rfs.metapb.ReplicaStatus.borders:type_name -> rfs.metapb.Borders
-	130, // 211: rfs.metapb.Borders.named:type_name -> rfs.metapb.Border
-	212, // [212:212] is the sub-list for method output_type
-	212, // [212:212] is the sub-list for method input_type
-	212, // [212:212] is the sub-list for extension type_name
-	212, // [212:212] is the sub-list for extension extendee
-	0,   // [0:212] is the sub-list for field type_name
+	157, // 73: rfs.metapb.Command.note_damage:type_name -> rfs.metapb.NoteDamage
+	158, // 74: rfs.metapb.Command.judge_damage:type_name -> rfs.metapb.JudgeDamage
+	3,   // 75: rfs.metapb.Command.group:type_name -> rfs.metapb.GroupCommand
+	12,  // 76: rfs.metapb.Create.made:type_name -> rfs.metapb.Made
+	21,  // 77: rfs.metapb.Create.commit:type_name -> rfs.metapb.Commit
+	2,   // 78: rfs.metapb.Create.then:type_name -> rfs.metapb.Command
+	12,  // 79: rfs.metapb.Mknod.made:type_name -> rfs.metapb.Made
+	159, // 80: rfs.metapb.Mknod.birth:type_name -> rfs.metapb.Birth
+	13,  // 81: rfs.metapb.Rename.whiteout:type_name -> rfs.metapb.Mknod
+	48,  // 82: rfs.metapb.Setattr.tag:type_name -> rfs.metapb.Tag
+	21,  // 83: rfs.metapb.Setattr.commit:type_name -> rfs.metapb.Commit
+	20,  // 84: rfs.metapb.Close.files:type_name -> rfs.metapb.CloseOne
+	21,  // 85: rfs.metapb.CloseOne.commit:type_name -> rfs.metapb.Commit
+	31,  // 86: rfs.metapb.Commit.place:type_name -> rfs.metapb.Place
+	27,  // 87: rfs.metapb.Commit.run:type_name -> rfs.metapb.Run
+	26,  // 88: rfs.metapb.Flushed.probed:type_name -> rfs.metapb.Probed
+	30,  // 89: rfs.metapb.Repack.files:type_name -> rfs.metapb.Moved
+	48,  // 90: rfs.metapb.TrimDone.tag:type_name -> rfs.metapb.Tag
+	37,  // 91: rfs.metapb.RecallDone.home:type_name -> rfs.metapb.HeldLocks
+	47,  // 92: rfs.metapb.HeldLocks.held:type_name -> rfs.metapb.LockSpec
+	47,  // 93: rfs.metapb.Lock.spec:type_name -> rfs.metapb.LockSpec
+	2,   // 94: rfs.metapb.Batch.commands:type_name -> rfs.metapb.Command
+	44,  // 95: rfs.metapb.SetQuota.limit:type_name -> rfs.metapb.Amount
+	44,  // 96: rfs.metapb.Reserve.need:type_name -> rfs.metapb.Amount
+	49,  // 97: rfs.metapb.RegisterNode.addr:type_name -> rfs.metapb.Addr
+	54,  // 98: rfs.metapb.TargetSpace.spaces:type_name -> rfs.metapb.Space
+	57,  // 99: rfs.metapb.SlotSynced.slots:type_name -> rfs.metapb.SlotEpoch
+	55,  // 100: rfs.metapb.TargetsSynced.reports:type_name -> rfs.metapb.SlotSynced
+	63,  // 101: rfs.metapb.MoveSlots.moves:type_name -> rfs.metapb.Move
+	102, // 102: rfs.metapb.Repair.layout:type_name -> rfs.metapb.Layout
+	70,  // 103: rfs.metapb.Purged.cursors:type_name -> rfs.metapb.Cursor
+	48,  // 104: rfs.metapb.TrimSwept.tag:type_name -> rfs.metapb.Tag
+	81,  // 105: rfs.metapb.Query.lookup:type_name -> rfs.metapb.Lookup
+	83,  // 106: rfs.metapb.Query.getattr:type_name -> rfs.metapb.Getattr
+	84,  // 107: rfs.metapb.Query.readdir:type_name -> rfs.metapb.Readdir
+	85,  // 108: rfs.metapb.Query.readlink:type_name -> rfs.metapb.Readlink
+	86,  // 109: rfs.metapb.Query.getxattr:type_name -> rfs.metapb.Getxattr
+	87,  // 110: rfs.metapb.Query.listxattr:type_name -> rfs.metapb.Listxattr
+	88,  // 111: rfs.metapb.Query.test_lock:type_name -> rfs.metapb.TestLock
+	89,  // 112: rfs.metapb.Query.statfs:type_name -> rfs.metapb.StatfsQuery
+	90,  // 113: rfs.metapb.Query.get_map:type_name -> rfs.metapb.GetMap
+	91,  // 114: rfs.metapb.Query.event_done:type_name -> rfs.metapb.EventDone
+	94,  // 115: rfs.metapb.Query.heartbeat:type_name -> rfs.metapb.Heartbeat
+	96,  // 116: rfs.metapb.Query.report_target:type_name -> rfs.metapb.ReportTarget
+	92,  // 117: rfs.metapb.Query.openers:type_name -> rfs.metapb.Openers
+	93,  // 118: rfs.metapb.Query.list_sessions:type_name -> rfs.metapb.ListSessions
+	80,  // 119: rfs.metapb.Query.list_quotas:type_name -> rfs.metapb.ListQuotas
+	160, // 120: rfs.metapb.Query.list_jobs:type_name -> rfs.metapb.ListJobs
+	161, // 121: rfs.metapb.Query.top_jobs:type_name -> rfs.metapb.TopJobs
+	162, // 122: rfs.metapb.Query.list_limits:type_name -> rfs.metapb.ListLimits
+	78,  // 123: rfs.metapb.Query.use_range:type_name -> rfs.metapb.UseRange
+	77,  // 124: rfs.metapb.Query.untouched:type_name -> rfs.metapb.Untouched
+	76,  // 125: rfs.metapb.Query.list_owners:type_name -> rfs.metapb.ListOwners
+	74,  // 126: rfs.metapb.Query.queries:type_name -> rfs.metapb.Queries
+	75,  // 127: rfs.metapb.Query.list_tree:type_name -> rfs.metapb.ListTree
+	163, // 128: rfs.metapb.Query.get_extents:type_name -> rfs.metapb.GetExtents
+	164, // 129: rfs.metapb.Query.subtree:type_name -> rfs.metapb.SubtreeQuery
+	165, // 130: rfs.metapb.Query.list_records:type_name -> rfs.metapb.ListRecords
+	166, // 131: rfs.metapb.Query.get_leaves:type_name -> rfs.metapb.GetLeaves
+	167, // 132: rfs.metapb.Query.get_stock:type_name -> rfs.metapb.GetStock
+	4,   // 133: rfs.metapb.Query.group:type_name -> rfs.metapb.GroupQuery
+	5,   // 134: rfs.metapb.Query.get_groups:type_name -> rfs.metapb.GetGroups
+	22,  // 135: rfs.metapb.Query.get_loss:type_name -> rfs.metapb.GetLoss
+	168, // 136: rfs.metapb.Query.get_doubt:type_name -> rfs.metapb.GetDoubt
+	169, // 137: rfs.metapb.Query.list_damage:type_name -> rfs.metapb.ListDamage
+	73,  // 138: rfs.metapb.Queries.all:type_name -> rfs.metapb.Query
+	79,  // 139: rfs.metapb.UseRange.range:type_name -> rfs.metapb.Range
+	79,  // 140: rfs.metapb.UseRange.more:type_name -> rfs.metapb.Range
+	82,  // 141: rfs.metapb.Lookup.returned:type_name -> rfs.metapb.Claim
+	47,  // 142: rfs.metapb.TestLock.spec:type_name -> rfs.metapb.LockSpec
+	95,  // 143: rfs.metapb.Heartbeat.targets:type_name -> rfs.metapb.TargetReport
+	140, // 144: rfs.metapb.Response.limits:type_name -> rfs.metapb.RateLimit
+	101, // 145: rfs.metapb.Response.attr:type_name -> rfs.metapb.Attr
+	104, // 146: rfs.metapb.Response.open:type_name -> rfs.metapb.OpenResult
+	105, // 147: rfs.metapb.Response.entries:type_name -> rfs.metapb.DirEntry
+	47,  // 148: rfs.metapb.Response.lock:type_name -> rfs.metapb.LockSpec
+	108, // 149: rfs.metapb.Response.statfs:type_name -> rfs.metapb.Statfs
+	109, // 150: rfs.metapb.Response.map:type_name -> rfs.metapb.MapChunk
+	110, // 151: rfs.metapb.Response.heartbeat:type_name -> rfs.metapb.HeartbeatReply
+	49,  // 152: rfs.metapb.Response.leader_addr:type_name -> rfs.metapb.Addr
+	107, // 153: rfs.metapb.Response.openers:type_name -> rfs.metapb.Opener
+	112, // 154: rfs.metapb.Response.events:type_name -> rfs.metapb.Event
+	128, // 155: rfs.metapb.Response.replica:type_name -> rfs.metapb.ReplicaStatus
+	101, // 156: rfs.metapb.Response.committed:type_name -> rfs.metapb.Attr
+	97,  // 157: rfs.metapb.Response.batch:type_name -> rfs.metapb.Response
+	125, // 158: rfs.metapb.Response.versions:type_name -> rfs.metapb.Versions
+	100, // 159: rfs.metapb.Response.sessions:type_name -> rfs.metapb.SessionInfo
+	99,  // 160: rfs.metapb.Response.quotas:type_name -> rfs.metapb.Quota
+	44,  // 161: rfs.metapb.Response.reserved:type_name -> rfs.metapb.Amount
+	170, // 162: rfs.metapb.Response.jobs:type_name -> rfs.metapb.Job
+	171, // 163: rfs.metapb.Response.loads:type_name -> rfs.metapb.JobLoad
+	172, // 164: rfs.metapb.Response.history:type_name -> rfs.metapb.Period
+	173, // 165: rfs.metapb.Response.slow_ops:type_name -> rfs.metapb.SlowOp
+	37,  // 166: rfs.metapb.Response.home:type_name -> rfs.metapb.HeldLocks
+	98,  // 167: rfs.metapb.Response.ranges:type_name -> rfs.metapb.RangeLease
+	174, // 168: rfs.metapb.Response.subtree:type_name -> rfs.metapb.SubtreeReply
+	175, // 169: rfs.metapb.Response.extents:type_name -> rfs.metapb.Extents
+	152, // 170: rfs.metapb.Response.records:type_name -> rfs.metapb.Record
+	106, // 171: rfs.metapb.Response.xattrs:type_name -> rfs.metapb.Xattrs
+	176, // 172: rfs.metapb.Response.stock:type_name -> rfs.metapb.Stock
+	24,  // 173: rfs.metapb.Response.loss:type_name -> rfs.metapb.Loss
+	177, // 174: rfs.metapb.Response.damage:type_name -> rfs.metapb.Damage
+	79,  // 175: rfs.metapb.RangeLease.held:type_name -> rfs.metapb.Range
+	44,  // 176: rfs.metapb.Quota.limit:type_name -> rfs.metapb.Amount
+	44,  // 177: rfs.metapb.Quota.used:type_name -> rfs.metapb.Amount
+	102, // 178: rfs.metapb.Attr.layout:type_name -> rfs.metapb.Layout
+	103, // 179: rfs.metapb.Attr.trims:type_name -> rfs.metapb.Trim
+	31,  // 180: rfs.metapb.Attr.place:type_name -> rfs.metapb.Place
+	28,  // 181: rfs.metapb.Attr.filled:type_name -> rfs.metapb.Filled
+	178, // 182: rfs.metapb.Attr.shared:type_name -> rfs.metapb.Shared
+	48,  // 183: rfs.metapb.Trim.tag:type_name -> rfs.metapb.Tag
+	101, // 184: rfs.metapb.DirEntry.attr:type_name -> rfs.metapb.Attr
+	106, // 185: rfs.metapb.DirEntry.xattrs:type_name -> rfs.metapb.Xattrs
+	179, // 186: rfs.metapb.EventsRequest.counts:type_name -> rfs.metapb.OpCount
+	173, // 187: rfs.metapb.EventsRequest.slow_ops:type_name -> rfs.metapb.SlowOp
+	180, // 188: rfs.metapb.EventsRequest.flows:type_name -> rfs.metapb.Flow
+	113, // 189: rfs.metapb.Event.recall:type_name -> rfs.metapb.Recall
+	114, // 190: rfs.metapb.Event.size_wanted:type_name -> rfs.metapb.SizeWanted
+	49,  // 191: rfs.metapb.RaftBatch.from_addr:type_name -> rfs.metapb.Addr
+	49,  // 192: rfs.metapb.SnapshotChunk.from_addr:type_name -> rfs.metapb.Addr
+	118, // 193: rfs.metapb.AdminRequest.status:type_name -> rfs.metapb.Status
+	119, // 194: rfs.metapb.AdminRequest.init:type_name -> rfs.metapb.Init
+	120, // 195: rfs.metapb.AdminRequest.add_member:type_name -> rfs.metapb.AddMember
+	121, // 196: rfs.metapb.AdminRequest.remove_member:type_name -> rfs.metapb.RemoveMember
+	123, // 197: rfs.metapb.AdminRequest.transfer:type_name -> rfs.metapb.Transfer
+	122, // 198: rfs.metapb.AdminRequest.backup:type_name -> rfs.metapb.Backup
+	124, // 199: rfs.metapb.AdminRequest.upgrade:type_name -> rfs.metapb.Upgrade
+	181, // 200: rfs.metapb.AdminRequest.list_slow_ops:type_name -> rfs.metapb.ListSlowOps
+	127, // 201: rfs.metapb.Init.members:type_name -> rfs.metapb.Member
+	49,  // 202: rfs.metapb.AddMember.addr:type_name -> rfs.metapb.Addr
+	126, // 203: rfs.metapb.Versions.behind:type_name -> rfs.metapb.Participant
+	49,  // 204: rfs.metapb.Member.addr:type_name -> rfs.metapb.Addr
+	127, // 205: rfs.metapb.ReplicaStatus.members:type_name -> rfs.metapb.Member
+	135, // 206: rfs.metapb.ReplicaStatus.progress:type_name -> rfs.metapb.Progress
+	95,  // 207: rfs.metapb.ReplicaStatus.failed:type_name -> rfs.metapb.TargetReport
+	133, // 208: rfs.metapb.ReplicaStatus.rebuild:type_name -> rfs.metapb.Rebuild
+	134, // 209: rfs.metapb.ReplicaStatus.balance:type_name -> rfs.metapb.Balance
+	132, // 210: rfs.metapb.ReplicaStatus.hold_ups:type_name -> rfs.metapb.HoldUp
+	170, // 211: rfs.metapb.ReplicaStatus.ending_jobs:type_name -> rfs.metapb.Job
+	99,  // 212: rfs.metapb.ReplicaStatus.full_quotas:type_name -> rfs.metapb.Quota
+	131, // 213: rfs.metapb.ReplicaStatus.ways:type_name -> rfs.metapb.Way
+	49,  // 214: rfs.metapb.ReplicaStatus.addr:type_name -> rfs.metapb.Addr
+	129, // 215: rfs.metapb.ReplicaStatus.borders:type_name -> rfs.metapb.Borders
+	182, // 216: rfs.metapb.ReplicaStatus.census:type_name -> rfs.metapb.Census
+	130, // 217: rfs.metapb.Borders.named:type_name -> rfs.metapb.Border
+	218, // [218:218] is the sub-list for method output_type
+	218, // [218:218] is the sub-list for method input_type
+	218, // [218:218] is the sub-list for extension type_name
+	218, // [218:218] is the sub-list for extension extendee
+	0,   // [0:218] is the sub-list for field type_name
 }
 
 func init() { file_raftmeta_metapb_meta_proto_init() }
@@ -13263,6 +13363,7 @@ func file_raftmeta_metapb_meta_proto_init() {
 	if File_raftmeta_metapb_meta_proto != nil {
 		return
 	}
+	file_raftmeta_metapb_damage_proto_init()
 	file_raftmeta_metapb_hash_proto_init()
 	file_raftmeta_metapb_job_proto_init()
 	file_raftmeta_metapb_publish_proto_init()
@@ -13345,6 +13446,8 @@ func file_raftmeta_metapb_meta_proto_init() {
 		(*Command_Freed)(nil),
 		(*Command_NoteLoss)(nil),
 		(*Command_Flushed)(nil),
+		(*Command_NoteDamage)(nil),
+		(*Command_JudgeDamage)(nil),
 		(*Command_Group)(nil),
 	}
 	file_raftmeta_metapb_meta_proto_msgTypes[11].OneofWrappers = []any{}
@@ -13382,6 +13485,8 @@ func file_raftmeta_metapb_meta_proto_init() {
 		(*Query_Group)(nil),
 		(*Query_GetGroups)(nil),
 		(*Query_GetLoss)(nil),
+		(*Query_GetDoubt)(nil),
+		(*Query_ListDamage)(nil),
 	}
 	file_raftmeta_metapb_meta_proto_msgTypes[108].OneofWrappers = []any{}
 	file_raftmeta_metapb_meta_proto_msgTypes[112].OneofWrappers = []any{

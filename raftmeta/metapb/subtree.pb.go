@@ -360,6 +360,7 @@ type SubtreeCommand struct {
 	//	*SubtreeCommand_AddStock
 	//	*SubtreeCommand_SetPolicy
 	//	*SubtreeCommand_SpareSnapshot
+	//	*SubtreeCommand_Salvage
 	Op            isSubtreeCommand_Op `protobuf_oneof:"op"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -522,6 +523,15 @@ func (x *SubtreeCommand) GetSpareSnapshot() *SpareSnapshot {
 	return nil
 }
 
+func (x *SubtreeCommand) GetSalvage() *Salvage {
+	if x != nil {
+		if x, ok := x.Op.(*SubtreeCommand_Salvage); ok {
+			return x.Salvage
+		}
+	}
+	return nil
+}
+
 type isSubtreeCommand_Op interface {
 	isSubtreeCommand_Op()
 }
@@ -570,6 +580,10 @@ type SubtreeCommand_SpareSnapshot struct {
 	SpareSnapshot *SpareSnapshot `protobuf:"bytes,25,opt,name=spare_snapshot,json=spareSnapshot,proto3,oneof"` // since version 7
 }
 
+type SubtreeCommand_Salvage struct {
+	Salvage *Salvage `protobuf:"bytes,26,opt,name=salvage,proto3,oneof"` // since version 9
+}
+
 func (*SubtreeCommand_SetTrash) isSubtreeCommand_Op() {}
 
 func (*SubtreeCommand_Restore) isSubtreeCommand_Op() {}
@@ -591,6 +605,8 @@ func (*SubtreeCommand_AddStock) isSubtreeCommand_Op() {}
 func (*SubtreeCommand_SetPolicy) isSubtreeCommand_Op() {}
 
 func (*SubtreeCommand_SpareSnapshot) isSubtreeCommand_Op() {}
+
+func (*SubtreeCommand_Salvage) isSubtreeCommand_Op() {}
 
 type SubtreeReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1033,6 +1049,7 @@ type Filter struct {
 	MostSize      *int64                 `protobuf:"varint,6,opt,name=most_size,json=mostSize,proto3,oneof" json:"most_size,omitempty"`
 	Before        int64                  `protobuf:"varint,7,opt,name=before,proto3" json:"before,omitempty"` // of the last use or, in the trash, of the removal; ns since 1970; 0: any
 	After         int64                  `protobuf:"varint,8,opt,name=after,proto3" json:"after,omitempty"`
+	Damaged       bool                   `protobuf:"varint,9,opt,name=damaged,proto3" json:"damaged,omitempty"` // since version 9
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1121,6 +1138,13 @@ func (x *Filter) GetAfter() int64 {
 		return x.After
 	}
 	return 0
+}
+
+func (x *Filter) GetDamaged() bool {
+	if x != nil {
+		return x.Damaged
+	}
+	return false
 }
 
 type Due struct {
@@ -1428,6 +1452,7 @@ type Found struct {
 	Key           uint32                 `protobuf:"varint,8,opt,name=key,proto3" json:"key,omitempty"`                // of the sum
 	Process       uint32                 `protobuf:"varint,9,opt,name=process,proto3" json:"process,omitempty"`        // as in the Unlink that has removed the name
 	Own           bool                   `protobuf:"varint,10,opt,name=own,proto3" json:"own,omitempty"`
+	Damage        *Damage                `protobuf:"bytes,11,opt,name=damage,proto3" json:"damage,omitempty"` // with Filter.damaged
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1530,6 +1555,13 @@ func (x *Found) GetOwn() bool {
 		return x.Own
 	}
 	return false
+}
+
+func (x *Found) GetDamage() *Damage {
+	if x != nil {
+		return x.Damage
+	}
+	return nil
 }
 
 type Facts struct {
@@ -2658,7 +2690,7 @@ var File_raftmeta_metapb_subtree_proto protoreflect.FileDescriptor
 const file_raftmeta_metapb_subtree_proto_rawDesc = "" +
 	"\n" +
 	"\x1draftmeta/metapb/subtree.proto\x12\n" +
-	"rfs.metapb\x1a\x1araftmeta/metapb/hash.proto\x1a\x1craftmeta/metapb/policy.proto\x1a\x1braftmeta/metapb/share.proto\x1a\x1braftmeta/metapb/stock.proto\"\xa6\x01\n" +
+	"rfs.metapb\x1a\x1craftmeta/metapb/damage.proto\x1a\x1araftmeta/metapb/hash.proto\x1a\x1craftmeta/metapb/policy.proto\x1a\x1braftmeta/metapb/share.proto\x1a\x1braftmeta/metapb/stock.proto\"\xa6\x01\n" +
 	"\x06Caller\x12\x10\n" +
 	"\x03uid\x18\x01 \x01(\rR\x03uid\x12\x10\n" +
 	"\x03gid\x18\x02 \x01(\rR\x03gid\x12\x16\n" +
@@ -2683,7 +2715,7 @@ const file_raftmeta_metapb_subtree_proto_rawDesc = "" +
 	"listHashes\x126\n" +
 	"\n" +
 	"find_stock\x18\x0e \x01(\v2\x15.rfs.metapb.FindStockH\x00R\tfindStockB\x04\n" +
-	"\x02op\"\xf2\x05\n" +
+	"\x02op\"\xa3\x06\n" +
 	"\x0eSubtreeCommand\x12\x10\n" +
 	"\x03dir\x18\x01 \x01(\x04R\x03dir\x12*\n" +
 	"\x06caller\x18\x02 \x01(\v2\x12.rfs.metapb.CallerR\x06caller\x12\x16\n" +
@@ -2702,7 +2734,8 @@ const file_raftmeta_metapb_subtree_proto_rawDesc = "" +
 	"\tadd_stock\x18\x10 \x01(\v2\x14.rfs.metapb.AddStockH\x00R\baddStock\x126\n" +
 	"\n" +
 	"set_policy\x18\x18 \x01(\v2\x15.rfs.metapb.SetPolicyH\x00R\tsetPolicy\x12B\n" +
-	"\x0espare_snapshot\x18\x19 \x01(\v2\x19.rfs.metapb.SpareSnapshotH\x00R\rspareSnapshotB\x04\n" +
+	"\x0espare_snapshot\x18\x19 \x01(\v2\x19.rfs.metapb.SpareSnapshotH\x00R\rspareSnapshot\x12/\n" +
+	"\asalvage\x18\x1a \x01(\v2\x13.rfs.metapb.SalvageH\x00R\asalvageB\x04\n" +
 	"\x02op\"\xfd\x05\n" +
 	"\fSubtreeReply\x12'\n" +
 	"\x05found\x18\x01 \x03(\v2\x11.rfs.metapb.FoundR\x05found\x12.\n" +
@@ -2745,7 +2778,7 @@ const file_raftmeta_metapb_subtree_proto_rawDesc = "" +
 	"\x03way\x18\x11 \x01(\fR\x03way\x12\x18\n" +
 	"\anumbers\x18\x12 \x03(\x04R\anumbersB\x06\n" +
 	"\x04kindB\b\n" +
-	"\x06_depth\"\xd9\x01\n" +
+	"\x06_depth\"\xf3\x01\n" +
 	"\x06Filter\x12\x14\n" +
 	"\x05names\x18\x01 \x03(\fR\x05names\x12\x14\n" +
 	"\x05types\x18\x02 \x03(\rR\x05types\x12\x12\n" +
@@ -2755,7 +2788,8 @@ const file_raftmeta_metapb_subtree_proto_rawDesc = "" +
 	"least_size\x18\x05 \x01(\x03R\tleastSize\x12 \n" +
 	"\tmost_size\x18\x06 \x01(\x03H\x00R\bmostSize\x88\x01\x01\x12\x16\n" +
 	"\x06before\x18\a \x01(\x03R\x06before\x12\x14\n" +
-	"\x05after\x18\b \x01(\x03R\x05afterB\f\n" +
+	"\x05after\x18\b \x01(\x03R\x05after\x12\x18\n" +
+	"\adamaged\x18\t \x01(\bR\adamagedB\f\n" +
 	"\n" +
 	"_most_size\"h\n" +
 	"\x03Due\x12\x10\n" +
@@ -2778,7 +2812,7 @@ const file_raftmeta_metapb_subtree_proto_rawDesc = "" +
 	"\bPosition\x12\x16\n" +
 	"\x06cookie\x18\x01 \x01(\x04R\x06cookie\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\x04R\x06number\x12\x14\n" +
-	"\x05inode\x18\x03 \x01(\x04R\x05inode\"\xf8\x01\n" +
+	"\x05inode\x18\x03 \x01(\x04R\x05inode\"\xa4\x02\n" +
 	"\x05Found\x12\x16\n" +
 	"\x06shared\x18\x01 \x01(\rR\x06shared\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\fR\x04path\x12\x16\n" +
@@ -2790,7 +2824,8 @@ const file_raftmeta_metapb_subtree_proto_rawDesc = "" +
 	"\x03key\x18\b \x01(\rR\x03key\x12\x18\n" +
 	"\aprocess\x18\t \x01(\rR\aprocess\x12\x10\n" +
 	"\x03own\x18\n" +
-	" \x01(\bR\x03own\"\xad\x01\n" +
+	" \x01(\bR\x03own\x12*\n" +
+	"\x06damage\x18\v \x01(\v2\x12.rfs.metapb.DamageR\x06damage\"\xad\x01\n" +
 	"\x05Facts\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
 	"\x04mode\x18\x02 \x01(\rR\x04mode\x12\x10\n" +
@@ -2939,10 +2974,12 @@ var file_raftmeta_metapb_subtree_proto_goTypes = []any{
 	(*AddStock)(nil),       // 37: rfs.metapb.AddStock
 	(*SetPolicy)(nil),      // 38: rfs.metapb.SetPolicy
 	(*SpareSnapshot)(nil),  // 39: rfs.metapb.SpareSnapshot
-	(*SnapshotSet)(nil),    // 40: rfs.metapb.SnapshotSet
-	(*Snapshot)(nil),       // 41: rfs.metapb.Snapshot
-	(*Difference)(nil),     // 42: rfs.metapb.Difference
-	(*Hashed)(nil),         // 43: rfs.metapb.Hashed
+	(*Salvage)(nil),        // 40: rfs.metapb.Salvage
+	(*SnapshotSet)(nil),    // 41: rfs.metapb.SnapshotSet
+	(*Snapshot)(nil),       // 42: rfs.metapb.Snapshot
+	(*Difference)(nil),     // 43: rfs.metapb.Difference
+	(*Hashed)(nil),         // 44: rfs.metapb.Hashed
+	(*Damage)(nil),         // 45: rfs.metapb.Damage
 }
 var file_raftmeta_metapb_subtree_proto_depIdxs = []int32{
 	1,  // 0: rfs.metapb.Caller.uids:type_name -> rfs.metapb.IDMap
@@ -2967,41 +3004,43 @@ var file_raftmeta_metapb_subtree_proto_depIdxs = []int32{
 	37, // 19: rfs.metapb.SubtreeCommand.add_stock:type_name -> rfs.metapb.AddStock
 	38, // 20: rfs.metapb.SubtreeCommand.set_policy:type_name -> rfs.metapb.SetPolicy
 	39, // 21: rfs.metapb.SubtreeCommand.spare_snapshot:type_name -> rfs.metapb.SpareSnapshot
-	13, // 22: rfs.metapb.SubtreeReply.found:type_name -> rfs.metapb.Found
-	11, // 23: rfs.metapb.SubtreeReply.cursor:type_name -> rfs.metapb.ScanCursor
-	10, // 24: rfs.metapb.SubtreeReply.sums:type_name -> rfs.metapb.Sum
-	28, // 25: rfs.metapb.SubtreeReply.changes:type_name -> rfs.metapb.Change
-	26, // 26: rfs.metapb.SubtreeReply.stream:type_name -> rfs.metapb.StreamCursor
-	19, // 27: rfs.metapb.SubtreeReply.trash:type_name -> rfs.metapb.Trash
-	22, // 28: rfs.metapb.SubtreeReply.rules:type_name -> rfs.metapb.AgeRule
-	40, // 29: rfs.metapb.SubtreeReply.snapshots:type_name -> rfs.metapb.SnapshotSet
-	41, // 30: rfs.metapb.SubtreeReply.snapshot:type_name -> rfs.metapb.Snapshot
-	42, // 31: rfs.metapb.SubtreeReply.differences:type_name -> rfs.metapb.Difference
-	43, // 32: rfs.metapb.SubtreeReply.hashed:type_name -> rfs.metapb.Hashed
-	5,  // 33: rfs.metapb.SubtreeReply.crossing:type_name -> rfs.metapb.Crossing
-	2,  // 34: rfs.metapb.Crossing.rest:type_name -> rfs.metapb.SubtreeQuery
-	7,  // 35: rfs.metapb.Scan.filter:type_name -> rfs.metapb.Filter
-	11, // 36: rfs.metapb.Scan.cursor:type_name -> rfs.metapb.ScanCursor
-	8,  // 37: rfs.metapb.Scan.due:type_name -> rfs.metapb.Due
-	9,  // 38: rfs.metapb.Scan.sums:type_name -> rfs.metapb.Sums
-	22, // 39: rfs.metapb.Due.only:type_name -> rfs.metapb.AgeRule
-	12, // 40: rfs.metapb.ScanCursor.path:type_name -> rfs.metapb.Position
-	11, // 41: rfs.metapb.ScanCursor.inner:type_name -> rfs.metapb.ScanCursor
-	14, // 42: rfs.metapb.Found.facts:type_name -> rfs.metapb.Facts
-	15, // 43: rfs.metapb.Routes.all:type_name -> rfs.metapb.Route
-	19, // 44: rfs.metapb.GetRules.part:type_name -> rfs.metapb.Trash
-	22, // 45: rfs.metapb.DirSettings.purge:type_name -> rfs.metapb.AgeRule
-	40, // 46: rfs.metapb.DirSettings.snapshots:type_name -> rfs.metapb.SnapshotSet
-	16, // 47: rfs.metapb.Expire.files:type_name -> rfs.metapb.Routes
-	11, // 48: rfs.metapb.Expire.reached:type_name -> rfs.metapb.ScanCursor
-	26, // 49: rfs.metapb.OpenStream.cursor:type_name -> rfs.metapb.StreamCursor
-	26, // 50: rfs.metapb.StreamCursor.parts:type_name -> rfs.metapb.StreamCursor
-	26, // 51: rfs.metapb.ReadStream.cursor:type_name -> rfs.metapb.StreamCursor
-	52, // [52:52] is the sub-list for method output_type
-	52, // [52:52] is the sub-list for method input_type
-	52, // [52:52] is the sub-list for extension type_name
-	52, // [52:52] is the sub-list for extension extendee
-	0,  // [0:52] is the sub-list for field type_name
+	40, // 22: rfs.metapb.SubtreeCommand.salvage:type_name -> rfs.metapb.Salvage
+	13, // 23: rfs.metapb.SubtreeReply.found:type_name -> rfs.metapb.Found
+	11, // 24: rfs.metapb.SubtreeReply.cursor:type_name -> rfs.metapb.ScanCursor
+	10, // 25: rfs.metapb.SubtreeReply.sums:type_name -> rfs.metapb.Sum
+	28, // 26: rfs.metapb.SubtreeReply.changes:type_name -> rfs.metapb.Change
+	26, // 27: rfs.metapb.SubtreeReply.stream:type_name -> rfs.metapb.StreamCursor
+	19, // 28: rfs.metapb.SubtreeReply.trash:type_name -> rfs.metapb.Trash
+	22, // 29: rfs.metapb.SubtreeReply.rules:type_name -> rfs.metapb.AgeRule
+	41, // 30: rfs.metapb.SubtreeReply.snapshots:type_name -> rfs.metapb.SnapshotSet
+	42, // 31: rfs.metapb.SubtreeReply.snapshot:type_name -> rfs.metapb.Snapshot
+	43, // 32: rfs.metapb.SubtreeReply.differences:type_name -> rfs.metapb.Difference
+	44, // 33: rfs.metapb.SubtreeReply.hashed:type_name -> rfs.metapb.Hashed
+	5,  // 34: rfs.metapb.SubtreeReply.crossing:type_name -> rfs.metapb.Crossing
+	2,  // 35: rfs.metapb.Crossing.rest:type_name -> rfs.metapb.SubtreeQuery
+	7,  // 36: rfs.metapb.Scan.filter:type_name -> rfs.metapb.Filter
+	11, // 37: rfs.metapb.Scan.cursor:type_name -> rfs.metapb.ScanCursor
+	8,  // 38: rfs.metapb.Scan.due:type_name -> rfs.metapb.Due
+	9,  // 39: rfs.metapb.Scan.sums:type_name -> rfs.metapb.Sums
+	22, // 40: rfs.metapb.Due.only:type_name -> rfs.metapb.AgeRule
+	12, // 41: rfs.metapb.ScanCursor.path:type_name -> rfs.metapb.Position
+	11, // 42: rfs.metapb.ScanCursor.inner:type_name -> rfs.metapb.ScanCursor
+	14, // 43: rfs.metapb.Found.facts:type_name -> rfs.metapb.Facts
+	45, // 44: rfs.metapb.Found.damage:type_name -> rfs.metapb.Damage
+	15, // 45: rfs.metapb.Routes.all:type_name -> rfs.metapb.Route
+	19, // 46: rfs.metapb.GetRules.part:type_name -> rfs.metapb.Trash
+	22, // 47: rfs.metapb.DirSettings.purge:type_name -> rfs.metapb.AgeRule
+	41, // 48: rfs.metapb.DirSettings.snapshots:type_name -> rfs.metapb.SnapshotSet
+	16, // 49: rfs.metapb.Expire.files:type_name -> rfs.metapb.Routes
+	11, // 50: rfs.metapb.Expire.reached:type_name -> rfs.metapb.ScanCursor
+	26, // 51: rfs.metapb.OpenStream.cursor:type_name -> rfs.metapb.StreamCursor
+	26, // 52: rfs.metapb.StreamCursor.parts:type_name -> rfs.metapb.StreamCursor
+	26, // 53: rfs.metapb.ReadStream.cursor:type_name -> rfs.metapb.StreamCursor
+	54, // [54:54] is the sub-list for method output_type
+	54, // [54:54] is the sub-list for method input_type
+	54, // [54:54] is the sub-list for extension type_name
+	54, // [54:54] is the sub-list for extension extendee
+	0,  // [0:54] is the sub-list for field type_name
 }
 
 func init() { file_raftmeta_metapb_subtree_proto_init() }
@@ -3009,6 +3048,7 @@ func file_raftmeta_metapb_subtree_proto_init() {
 	if File_raftmeta_metapb_subtree_proto != nil {
 		return
 	}
+	file_raftmeta_metapb_damage_proto_init()
 	file_raftmeta_metapb_hash_proto_init()
 	file_raftmeta_metapb_policy_proto_init()
 	file_raftmeta_metapb_share_proto_init()
@@ -3034,6 +3074,7 @@ func file_raftmeta_metapb_subtree_proto_init() {
 		(*SubtreeCommand_AddStock)(nil),
 		(*SubtreeCommand_SetPolicy)(nil),
 		(*SubtreeCommand_SpareSnapshot)(nil),
+		(*SubtreeCommand_Salvage)(nil),
 	}
 	file_raftmeta_metapb_subtree_proto_msgTypes[6].OneofWrappers = []any{
 		(*Scan_Trash)(nil),

@@ -82,6 +82,7 @@ func (r *Replica) status(ctx context.Context) *metapb.ReplicaStatus {
 	if l := r.lead.Load(); l != nil {
 		out.HoldUps, out.Ways, out.Load = l.holdUps(r.st.SessionNames()), l.ways.sums(), l.peers.Load()
 		out.TargetWaits = fair.Report(l.keeper.Queues.Waits(time.Now()))
+		out.Census = l.keeper.Census()
 		out.EndingJobs = r.st.EndingJobs(l.clock.Now().Passed)
 		for _, a := range r.st.FullQuotas(0.9, maxFullQuotas) {
 			out.FullQuotas = append(out.FullQuotas, attr.AccountToPB(&a))

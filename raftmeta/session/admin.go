@@ -123,12 +123,6 @@ func (c *Client) DeclareLost(ctx context.Context, t rfs.TargetID) error {
 	return failed(err, "declare target %v lost", t)
 }
 
-// AcceptLoss ends the alarm about slots that went on without lost targets.
-func (c *Client) AcceptLoss(ctx context.Context) error {
-	_, err := c.service.Command(ctx, &metapb.Command{Op: &metapb.Command_AcceptLoss{AcceptLoss: &metapb.AcceptLoss{}}})
-	return failed(err, "accept the loss")
-}
-
 // Maintain says that the targets of a node will be back within the given time, so that nobody rebuilds their data. 0
 // ends the maintenance.
 func (c *Client) Maintain(ctx context.Context, n rfs.NodeID, length time.Duration) error {

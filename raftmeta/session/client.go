@@ -78,8 +78,9 @@ type Client struct {
 	snapshotCache snapshotCache
 	trace         *trace.Client
 	groups        *groups
-	number        uint32      // of the Raft group
-	silent        atomic.Bool // watches pass the group over (askPart)
+	number        uint32        // of the Raft group
+	silent        atomic.Bool   // watches pass the group over (askPart)
+	certain       atomic.Uint32 // the forfeits up to this epoch have left no file of the group in doubt
 
 	sess atomic.Pointer[session] // the most recently opened session; nil after CloseSession
 }

@@ -61,6 +61,7 @@ const maxTrims = 256
 // replaces recorded truncations to larger sizes.
 func (ns *names) resize(t *Tx, id rfs.SessionID, n *Inode, op *metapb.Setattr, tag rfs.Tag) {
 	size, end := op.GetSize(), ns.grants.writtenEnd(id, n)
+	t.damage.settle(t, n)
 	ns.extents.thaw(t, n)
 	if size > 0 && !tag.IsZero() {
 		ns.extents.leavePlace(t, n)
@@ -71,6 +72,7 @@ func (ns *names) resize(t *Tx, id rfs.SessionID, n *Inode, op *metapb.Setattr, t
 		ns.accounts.noteCut(t, n)
 	}
 	n.Attr.Resize(op, t.now)
+	t.damage.truncated(t, n)
 	ns.packs.count(t, n)
 	if size == 0 {
 		n.ext.writes.forgetLoss()

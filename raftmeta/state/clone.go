@@ -54,6 +54,9 @@ func (c *clones) clone(t *Tx, id rfs.SessionID, op *metapb.Clone) *metapb.Respon
 	if src.Filled.Doubt { // the true size is unknown until a reader checks the targets
 		return metapb.Refused(wire.StatusUnsupported)
 	}
+	if t.damage.isDamaged(t, from, src) || t.damage.isDamaged(t, t.reader, n) {
+		return metapb.Refused(wire.StatusUnsupported)
+	}
 	length := min(op.GetLength(), src.Size-op.GetFrom())
 	if length <= 0 {
 		return &metapb.Response{Attr: attr.ToPB(&n.Attr)}
@@ -82,6 +85,7 @@ func (c *clones) takesExtents(id rfs.SessionID, n *Inode) bool {
 func (c *clones) share(t *Tx, n, src *Inode, all []attr.Extent, of attr.Range, at int64) {
 	shift := at - of.From
 	end, whole := of.To+shift, at
+	t.damage.settle(t, n)
 	c.extents.renew(t, n)
 	c.extents.cut(t, n, at, end)
 	for _, x := range all {
@@ -115,6 +119,7 @@ func (c *clones) unshare(t *Tx, id rfs.SessionID, op *metapb.Unshare) *metapb.Re
 	}) {
 		return metapb.Refused(wire.StatusInvalid)
 	}
+	t.damage.settle(t, n)
 	if size, was := n.Layout.StripeSize(), n.Shared; was.Bytewise() {
 		for _, x := range op.GetOnly() {
 			c.extents.cut(t, n, x.GetOffset(), x.GetOffset()+x.GetLength())

@@ -263,6 +263,10 @@ func (s *Machine) step(t *Tx, cmd *metapb.Command) *metapb.Response {
 		return s.names.recovered(t, op.Recovered)
 	case *metapb.Command_NoteLoss:
 		return s.names.unsynced.noteLoss(t, op.NoteLoss)
+	case *metapb.Command_NoteDamage:
+		return s.damage.note(t, op.NoteDamage.GetDamage())
+	case *metapb.Command_JudgeDamage:
+		return s.damage.judge(t, op.JudgeDamage)
 	case *metapb.Command_Flushed:
 		return s.names.fallbacks.flushed(t, op.Flushed)
 	case *metapb.Command_Repair:

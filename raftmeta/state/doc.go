@@ -89,6 +89,9 @@
 //	                          the next two
 //	{ pool 4 | slot 4         losses of a slot: n x (after which Raft index 8 | up to which 8 | epoch of the map 8)
 //	} inode 8                 fallback: the file that this one has replaced
+//	#                         toll of damaged files, 8 each: forfeit | probed | lost | unsynced | doubtful | marked
+//	                          (metapb.Census) | Raft index of its last change | of the last loss of unsynced writes |
+//	                          up to which marks are accepted | epoch up to which forfeits are; since cluster version 9
 //	e number 4                session that ended (session 4)
 //	f session 4               session that ended and has files still to be released: leftover
 //	j directory 8             space of a job
@@ -173,6 +176,9 @@
 //	          Raft index of its last unsynced writes 8, with flag 1 | of its last reported loss 8, with flag 2 |
 //	          session of its last change 8, with flag 4 | clock then 8, with flag 8 | clock at the last change by
 //	          another 8, with flag 16 | an inode of version 1 or 2
+//	inode     that is damaged, or has changed since a forfeit, since cluster version 9: version 4 | cause 1 (128:
+//	          salvaged) | epoch up to which no forfeit concerns it 4 | last forfeit before its last change 4 | end of
+//	          its older bytes 8 | with a cause: from 8, to 8, Raft index of the alarm 8 | an inode of version 1 to 3
 //	fallback  version 1 | old inode 8 | directory 8 | cookie 8 | Raft index 8 | depth 8 | size 8 | old size 8 |
 //	          session 4 | epoch of the map 4 | layout 16 | stripes 4 | flags 1 (1: doubted)
 //	trim      size 8 | tag 16 | flags 8 (1: swept) | end of the bytes that are cut off 8, with flag 2

@@ -28,6 +28,7 @@ type extension struct {
 	// not since the file was made.
 	content uint64
 	writes  writes
+	harm    *harm
 }
 
 // These flags say which fields a stored extension has.
@@ -56,6 +57,7 @@ func (n *Inode) begin(size int) codec.Encoder {
 		size += 48
 	}
 	e := make(codec.Encoder, 0, size+16)
+	p.harm.encode(&e)
 	if p.writes.encode(&e); flags == 0 {
 		return append(e, 1)
 	}
@@ -90,6 +92,10 @@ func (n *Inode) begin(size int) codec.Encoder {
 func (n *Inode) decodeExtension(d *codec.Decoder) {
 	p := &n.ext
 	version := d.U8()
+	if version == harmVersion {
+		p.harm = decodeHarm(d)
+		version = d.U8()
+	}
 	if version == writesVersion {
 		p.writes.decode(d)
 		version = d.U8()

@@ -41,6 +41,13 @@ func (s *scanner) visit(dir *Inode, x *item, rules []scope) (err error) {
 		return nil
 	}
 	n, when, key := x.node, x.time, uint32(0)
+	var damage *metapb.Damage
+	if s.op.GetFilter().GetDamaged() {
+		if damage, err = s.assessor.damageOf(s.reader, n); damage == nil || err != nil {
+			return err
+		}
+		s.budget -= 40
+	}
 	switch kind := s.op.GetKind().(type) {
 	case *metapb.Scan_Due:
 		if when, err = s.due(kind.Due, dir, x, rules); when == 0 {
@@ -53,7 +60,7 @@ func (s *scanner) visit(dir *Inode, x *item, rules []scope) (err error) {
 		}
 	}
 	f := s.find()
-	f.Time, f.Key = when, key
+	f.Time, f.Key, f.Damage = when, key, damage
 	f.Purged, f.Own, f.Process = x.purged, x.own, x.process
 	if s.op.GetAttrs() || s.op.GetKind() != nil {
 		f.Facts = &metapb.Facts{Inode: uint64(n.Inode), Mode: n.Mode, Uid: n.UID, Gid: n.GID, Size: n.Attr.Counts().Bytes, Mtime: n.Mtime, Used: n.lastUse()}

@@ -27,6 +27,7 @@ const (
 	kRecover     = 'v'
 	kUnsynced    = '{'
 	kFallback    = '}'
+	kDamage      = '#'
 	kEnded       = 'e'
 	kLeft        = 'f'
 	kJob         = 'j'

@@ -216,6 +216,7 @@ func (ns *names) overwrite(t *Tx, id rfs.SessionID, op *metapb.Create) *metapb.R
 	t.noteContent(n)
 	empty := &metapb.Setattr{Size: new(int64(0))}
 	n.Resize(empty, t.now)
+	t.damage.truncated(t, n)
 	n.ext.writes.forgetLoss()
 	n.Set(empty, t.now)
 	ns.packs.count(t, n)

@@ -35,6 +35,10 @@ func (s *Machine) Read(id rfs.SessionID, q *metapb.Query) (*metapb.Response, err
 		return s.lapses.untouched(op.Untouched), nil
 	case *metapb.Query_GetLoss:
 		return s.names.unsynced.getLoss(id, op.GetLoss)
+	case *metapb.Query_GetDoubt:
+		return s.damage.getDoubt(op.GetDoubt)
+	case *metapb.Query_ListDamage:
+		return s.damage.list(op.ListDamage)
 	case *metapb.Query_ListOwners:
 		return s.sessions.listOwners(op.ListOwners), nil
 	case *metapb.Query_ListQuotas:

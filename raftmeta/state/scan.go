@@ -12,6 +12,7 @@ import (
 	"rfs"
 	"rfs/internal/tree/exclude"
 	"rfs/internal/tree/permit"
+	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"
@@ -23,11 +24,12 @@ import (
 // A page ends at a directory of another Raft group, and the client goes on there (crossing.go).
 type scanner struct {
 	visitor
-	op     *metapb.Scan
-	globs  []exclude.Glob // the name patterns of the filter
-	rep    *metapb.SubtreeReply
-	budget int  // bytes that the page has left
-	attrs  bool // the inodes of all names are needed, not only of directories
+	op       *metapb.Scan
+	assessor assessor
+	globs    []exclude.Glob // the name patterns of the filter
+	rep      *metapb.SubtreeReply
+	budget   int  // bytes that the page has left
+	attrs    bool // the inodes of all names are needed, not only of directories
 
 	keys, inodes *pebble.Iterator
 	levels       []*level
@@ -75,18 +77,21 @@ const (
 // errPageFull ends the walk when the reply has its cursor.
 var errPageFull = errors.New("the page is full")
 
-func scanTree(v visitor, top *Inode, op *metapb.Scan, budget int) (_ *metapb.Response, err error) {
+func scanTree(v visitor, a assessor, top *Inode, op *metapb.Scan, budget int) (_ *metapb.Response, err error) {
 	f := op.GetFilter()
 	switch no := cmp.Or(badPatterns(f.GetNames()), badPatterns(op.GetDue().GetOnly().GetExempt())); {
 	case no != nil:
 		return no, nil
 	case op.GetCursor().GetGroup() != 0:
 		return otherGroup(op.GetCursor().GetGroup()), nil
+	case f.GetDamaged() && !a.cmap.Has(placement.Version9):
+		return metapb.Refuse(wire.StatusUnsupported, "this needs `rfs cluster upgrade`: until then, run `rfs fsck`"), nil
 	case len(op.GetSums().GetTimes()) > maxTimes:
 		return metapb.Refused(wire.StatusInvalid), nil
 	}
 	s := &scanner{visitor: v, op: op, rep: &metapb.SubtreeReply{}, budget: budget, sums: map[uint32]*metapb.Sum{}, pycaches: pycaches{}}
 	s.attrs = op.GetAttrs() || op.GetKind() != nil || len(f.GetUids())+len(f.GetGids()) > 0 || f.GetLeastSize() > 0 || f != nil && f.MostSize != nil || f.GetBefore()|f.GetAfter() != 0
+	s.assessor, s.attrs = a, s.attrs || f.GetDamaged()
 	for _, pattern := range f.GetNames() {
 		g, err := exclude.Name(string(pattern))
 		if err != nil {

@@ -33,6 +33,7 @@ import (
 //	streams    S y        changes for programs that watch
 //	lineage    N 6        the name of each inode, the directories above it, and what tops inherit
 //	pauses     P          keeps writers from what is to be snapshotted or cloned
+//	damage     #          files that have lost bytes; each change of an inode passes here
 //	hashes     m J        recorded hashes; each change of an inode passes here
 //	versions   V W        old values of keys, for snapshots; each change of a key passes here
 //	extents    X          the bytes of files that lie in sealed objects
@@ -70,6 +71,7 @@ type Machine struct {
 	extents  extents
 	versions versions
 	hashes   hashes
+	damage   damage
 	pauses
 	lineage
 	streams
@@ -115,6 +117,7 @@ func New(db *pebble.DB) *Machine {
 		streams: &s.streams, trash: &s.trash, catalog: &s.catalog, extents: &s.extents, intents: &s.intents,
 	}
 	s.names.unsynced.cluster, s.names.fallbacks.names = c, &s.names
+	s.damage.cluster, s.damage.catalog, s.damage.unsynced = c, &s.catalog, &s.names.unsynced
 	s.jobs = jobs{store: st, cluster: c, sessions: ss, grants: g, accounts: &s.accounts, names: &s.names}
 	s.undelete = undelete{
 		cluster: c, grants: g, accounts: &s.accounts, streams: &s.streams, trash: &s.trash, names: &s.names,
@@ -140,7 +143,7 @@ func (s *Machine) OpenHalf(half byte) error {
 		s.store.load, s.cluster.load, s.queue.load, s.sessions.load, s.lapses.load, s.shrunk.load, s.grants.load, s.fileLocks.load,
 		s.answers.load, s.accounts.load, s.packs.load, s.lineage.load, s.streams.load, s.trash.load, s.jobs.load, s.aging.load,
 		s.policies.load, s.catalog.load, s.objects.load, s.pauses.load, s.publisher.load, s.hashes.load, s.stock.load,
-		s.intents.load, s.names.unsynced.load, s.names.fallbacks.load,
+		s.intents.load, s.names.unsynced.load, s.names.fallbacks.load, s.damage.load,
 	} {
 		if err := load(r); err != nil {
 			return err
@@ -219,7 +222,7 @@ func (s *Machine) Stage(index, term uint64, f func(t *Tx) error) (Effects, error
 func (s *Machine) begin() *Tx {
 	t := newTx(s.staged.db.NewIndexedBatch(), s.half, min(s.keys+s.keys/8, joinKeys))
 	t.r, t.cache = &txSource{staged: &s.staged, changes: t.changes}, s.cache
-	t.accounts, t.grants, t.hashes = &s.accounts, &s.grants, &s.hashes
+	t.accounts, t.grants, t.hashes, t.damage = &s.accounts, &s.grants, &s.hashes, &s.damage
 	return t
 }
 

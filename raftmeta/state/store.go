@@ -218,6 +218,7 @@ type Tx struct {
 	lineage  *lineage  // records each inode's name; nil outside an Update, and before version 4
 	versions *versions // keeps old values; nil while there are no snapshots
 	hashes   *hashes   // changes void recorded hashes; nil outside an Update
+	damage   *damage   // putNode notes the doubts of files; nil outside an Update
 	effects  Effects
 
 	// The command that is being applied:
@@ -319,6 +320,9 @@ func (t *Tx) putNode(n *Inode) {
 	}
 	if t.accounts != nil {
 		t.accounts.count(t, n)
+	}
+	if t.damage != nil {
+		t.damage.settle(t, n)
 	}
 	if t.session != 0 {
 		t.noteUse(n)

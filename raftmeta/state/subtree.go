@@ -83,7 +83,7 @@ func (s *Machine) askSubtree(q *metapb.SubtreeQuery) (*metapb.Response, error) {
 	budget := int(min(cmp.Or(q.GetBytes(), readdirDefault), maxPage))
 	switch op := q.GetOp().(type) {
 	case *metapb.SubtreeQuery_Scan:
-		rep, err := scanTree(v, top, op.Scan, budget)
+		rep, err := scanTree(v, s.damage.assessorNow(), top, op.Scan, budget)
 		s.markWriters(rep.GetSubtree().GetFound())
 		return rep, err
 	case *metapb.SubtreeQuery_ReadStream:
@@ -239,6 +239,8 @@ func (s *Machine) changeSubtree(t *Tx, cmd *metapb.SubtreeCommand) *metapb.Respo
 		return &metapb.Response{}
 	case *metapb.SubtreeCommand_SetPolicy:
 		return s.setPolicy(t, top, op.SetPolicy)
+	case *metapb.SubtreeCommand_Salvage:
+		return s.damage.salvage(t, v, top, op.Salvage)
 	case *metapb.SubtreeCommand_TakeStock:
 		return s.stock.cloneWanted(t, v, top, op.TakeStock)
 	case *metapb.SubtreeCommand_AddStock:

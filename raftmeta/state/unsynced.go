@@ -152,6 +152,7 @@ func (u *unsynced) addLoss(t *Tx, at slotRef) {
 		all = all[1:]
 	}
 	u.losses[at] = all
+	t.damage.suspect(t)
 	var numbers []uint64
 	for _, l := range all {
 		numbers = append(numbers, l.after, l.upTo, uint64(l.epoch))
@@ -177,6 +178,13 @@ func (u *unsynced) hasLoss(n *Inode) bool {
 	return n.ext.writes.lost || at != 0 && u.anyLoss(n, func(l slotLoss) bool { return l.after < at && at <= l.upTo })
 }
 
+// lostSince reports whether a file may have lost writes of which the service has learned after a Raft index.
+func (u *unsynced) lostSince(n *Inode, index uint64) bool {
+	w := &n.ext.writes
+	hits := func(l slotLoss) bool { return l.upTo > index && l.after < w.unsynced && w.unsynced <= l.upTo }
+	return w.unsynced != 0 && (w.reported > index || w.lost && w.unsynced > index || u.anyLoss(n, hits))
+}
+
 // awaitsFlush reports whether the targets may not have flushed the reported writes of a file.
 func (u *unsynced) awaitsFlush(n *Inode) bool { return n.ext.writes.unsynced > u.flushed }
 
@@ -198,6 +206,9 @@ func (u *unsynced) noteClone(t *Tx, n, src *Inode) {
 }
 
 func (u *unsynced) mark(t *Tx, n *Inode, lost bool) {
+	if lost {
+		t.damage.suspect(t)
+	}
 	n.ext.writes.lost = lost || u.hasLoss(n)
 	n.ext.writes.unsynced, u.newest = t.index, t.index
 }

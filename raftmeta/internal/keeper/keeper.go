@@ -37,6 +37,7 @@ type Config struct {
 	State     *state.Machine // the keeper only reads it
 	Leader    Leader
 	Transport transport.Transport
+	Arena     metapb.Arena
 	Log       *slog.Logger
 	// CatchUp returns when the state has the first group's newest map, or its context ends. It is nil in that group.
 	CatchUp func(context.Context)
@@ -89,6 +90,7 @@ func New(ctx context.Context, cfg Config) *Keeper {
 	}
 	probes := &prober{term: t}
 	passes = append(passes, flusher{t, k.Trash}.pass, probes.pass, probes.watch)
+	passes = append(passes, (&inspector{term: t, reviewed: time.Now()}).pass)
 	if t.isFirst() {
 		passes = append(passes, k.Moves.pass, k.Targets.downDead)
 	}
