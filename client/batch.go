@@ -127,7 +127,7 @@ func (r *batchRead) isOnTargets() bool {
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
 	return ino.cachedSince(r.since) && !ino.grants.GivenUp && !ino.isTorn() && ino.size.Place().Pack == 0 &&
-		ino.extents.Bytes == 0 && !ino.buffers.Has(r.stripe)
+		ino.extents.Bytes == 0 && !ino.buffers.Has(r.stripe) && ino.isSound(r.off, r.off+int64(len(r.p)))
 }
 
 // Wants checks the file once for the reads of a handle that end together.

@@ -108,6 +108,7 @@ type FS struct {
 	copier    *extent.Copier
 	renewal   renewal
 	patience  patience
+	forfeit   lastForfeit
 	recent    recentOpens
 	disk      diskCache
 	streak    streak

@@ -114,7 +114,13 @@ func (er *endRepair) checkEnd(ctx context.Context, use endUse) error {
 		}
 		change = er.beginRead().change
 		if last, _ = er.doubtfulEnd(); last > 0 {
-			if end, err = er.storedEnd(ctx, last); err == nil && end < last {
+			err = er.guarded(ctx, last-1, 1, func() (err error) {
+				end, err = er.storedEnd(ctx, last)
+				return err
+			})
+			if errors.Is(err, errDoubtful) { // the end may have been synced, so it stays, and reads of it fail
+				return nil
+			} else if err == nil && end < last {
 				err = stripeio.ErrAbsent
 			}
 		}

@@ -103,6 +103,10 @@ type service interface {
 	// lost writes (lost.go)
 	Loss(ctx context.Context, ino rfs.InodeID, note *metapb.NoteLoss) (*metapb.Loss, error)
 
+	// damaged files (damage.go)
+	FirstDoubt(ctx context.Context, ino rfs.InodeID, from int64, forfeit rfs.Epoch) (int64, error)
+	NoteDamage(ctx context.Context, x *metapb.Damage) error
+
 	// successors (renew.go)
 	Untouched(ctx context.Context, ino rfs.InodeID, since rfs.SessionID) (attr.Uses, error)
 	Unreported() []rfs.InodeID
@@ -174,6 +178,13 @@ func (onlyMeta) UseRange(context.Context, rfs.InodeID, attr.RangeUse) (attr.Attr
 func (onlyMeta) Loss(context.Context, rfs.InodeID, *metapb.NoteLoss) (*metapb.Loss, error) {
 	return nil, rfs.ErrUnsupported
 }
+
+// FirstDoubt cannot ask. So such a client reads what the targets have, as if all files were salvaged.
+func (onlyMeta) FirstDoubt(context.Context, rfs.InodeID, int64, rfs.Epoch) (int64, error) {
+	return attr.MaxFileSize, nil
+}
+
+func (onlyMeta) NoteDamage(context.Context, *metapb.Damage) error { return rfs.ErrUnsupported }
 
 func (onlyMeta) Untouched(context.Context, rfs.InodeID, rfs.SessionID) (attr.Uses, error) {
 	return 0, nil

@@ -89,7 +89,7 @@ func (f *File) readPages(ctx context.Context, p []byte, off int64, pages *stripe
 		return 0, err
 	}
 	var size int64
-	err = ino.fs.untilPresent(ctx, func() (err error) {
+	err = ino.readLoudly(ctx, off, p, func() (err error) {
 		size, err = f.readThenSize(ctx, p, off, pages)
 		return err
 	})

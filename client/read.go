@@ -19,6 +19,7 @@ import (
 // The way of a read:
 //
 //	read          clip to the size, cut at stripes; again if a truncation came between (overtaken.go)
+//	readLoudly    refuses doubtful bytes, and reports lost ones (damage.go)
 //	readPieces    the bytes that a cache on the node's disk has (ondisk.go)
 //	readShort     the blocks of earlier short reads, and of those that a stride predicts (recent.go)
 //	readShared    the bytes that lie in sealed objects (shared.go)
@@ -61,10 +62,13 @@ func (f *File) read(ctx context.Context, p []byte, off int64, to zerocopy.Dest) 
 		if err := f.checkEnd(ctx); err != nil {
 			return 0, err
 		}
-		err = ino.fs.untilPresent(ctx, func() (err error) {
+		err = ino.readLoudly(ctx, off, p, func() (err error) {
 			n, err = f.tryRead(ctx, p, off, to, &filled)
 			return err
 		})
+		if err != nil && !errors.Is(err, io.EOF) {
+			n = 0
+		}
 		last, mark := ino.repair.doubtfulEnd()
 		if last == 0 || ino.repair.isShort(mark) || n == 0 && !errors.Is(err, stripeio.ErrAbsent) {
 			break

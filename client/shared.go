@@ -159,7 +159,7 @@ func (sb *sealedBytes) eachPiece(ctx context.Context, all []attr.Extent, off, en
 // the file no longer has the extent.
 func (sb *sealedBytes) readExtent(ctx context.Context, r *extent.Reader, x attr.Extent, p []byte, to zerocopy.Dest) error {
 	to.Loan.Return()
-	failed := r.Read(ctx, sb.fs.targets, sb.layout, x, p, to)
+	failed := sb.guarded(ctx, x.Off, len(p), func() error { return r.Read(ctx, sb.fs.targets, sb.layout, x, p, to) })
 	if failed == nil && !resultLooksCut(sb.layout, p, x.At, to.Loan, nil) {
 		return nil
 	}

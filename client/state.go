@@ -29,6 +29,7 @@ type fileState struct {
 
 	access   filestate.AccessTime
 	accounts filestate.Accounts
+	damage   knownDamage
 
 	// mu guards the fields below, and those of the inode's parts that say so. It is never held while the client waits
 	// for the targets or the metadata service.

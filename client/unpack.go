@@ -83,7 +83,11 @@ func (up *unpacker) unpack(ctx context.Context) error {
 			return nil
 		}
 		p := make([]byte, size)
-		there, err := up.readPacked(ctx, p, 0, at, false)
+		var there bool
+		err := up.guarded(ctx, 0, len(p), func() (err error) {
+			there, err = up.readPacked(ctx, p, 0, at, false)
+			return err
+		})
 		if err == nil && there {
 			err = up.fs.readPacks.CopyOut(ctx, own, up.created, p, func() error { return up.checkPlace(ctx, at) })
 		}
