@@ -10,8 +10,7 @@ import (
 	"rfs/raftmeta/state"
 )
 
-// A slot that went on without lost targets may lack any write, and the other targets need have no trace of it. So the
-// check goes by the layouts, and names each file that has bytes in such a slot.
+// A slot that goes on without lost targets puts all its bytes in doubt. The layouts say which files that hits.
 
 // CostOfLoss returns the files that would be Doubtful if a target were declared lost. It reads only the metadata, and
 // ignores cfg.Repair and cfg.State.
@@ -27,13 +26,13 @@ func CostOfLoss(ctx context.Context, cfg Config, target rfs.TargetID) (*Result, 
 // forfeited is a set of slots, by pool.
 type forfeited map[*placement.Pool]map[rfs.SlotID]bool
 
-// forfeitedIn returns the slots that are forfeited or, if giveUp is not zero, those that wait for that target.
+// forfeitedIn returns the slots that wait for a target.
 func forfeitedIn(m *placement.Map, giveUp rfs.TargetID) forfeited {
 	all := forfeited{}
 	for i := range m.Pools {
 		p, slots := &m.Pools[i], map[rfs.SlotID]bool{}
 		for j := range p.Slots {
-			if s := &p.Slots[j]; giveUp.IsZero() && s.Forfeited || slices.Contains(m.Awaited(p, s), giveUp) {
+			if s := &p.Slots[j]; slices.Contains(m.Awaited(p, s), giveUp) {
 				slots[s.ID], all[p] = true, slots
 			}
 		}

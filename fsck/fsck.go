@@ -193,6 +193,9 @@ func (c *checker) run(ctx context.Context) (err error) {
 		if err := c.checkData(ctx); err != nil {
 			return err
 		}
+		if err := c.shareDamage(ctx); err != nil {
+			return err
+		}
 	}
 	c.findPaths(ctx)
 	if c.cfg.Repair {

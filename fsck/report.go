@@ -36,6 +36,8 @@ const (
 	Lost Kind = "lost"
 	// Doubtful is a file with bytes in a slot that went on without a target that was declared lost.
 	Doubtful Kind = "doubtful"
+	// Unreadable is a file in which a reader, the scrub or an earlier check has found lost bytes.
+	Unreadable Kind = "unreadable"
 	// NoData is a file whose data is missing from all targets.
 	NoData Kind = "no-data"
 	// WrongExtents is a file whose count of shared bytes differs from the total length of its extents.
@@ -103,7 +105,9 @@ func (f *Finding) String() string {
 	case Lost:
 		return fmt.Sprintf("%s cannot be read, from offset %d on: too few shards are left", stripes(f.Stripes), f.Offset)
 	case Doubtful:
-		return fmt.Sprintf("if it is older than the loss of a target, bytes from offset %d on may be missing or old", f.Offset)
+		return fmt.Sprintf("lost targets may have had the only copy of some bytes from offset %d on", f.Offset)
+	case Unreadable:
+		return fmt.Sprintf("some bytes from offset %d on could not be read", f.Offset)
 	case NoData:
 		if f.Object != 0 {
 			return fmt.Sprintf("no target has any of its bytes in object %v, from offset %d on", f.Object, f.Offset)

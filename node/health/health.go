@@ -113,7 +113,7 @@ type Failure struct {
 var checks = []func(*Picture) []Problem{
 	leaderless, replicas, groups, lostGroups, clocks, ownDaemon,
 	failedTargets, ofMap(downTargets), ofMap(syncingTargets), ofMap(fullTargets), ofMap(cutNodes),
-	ofMap(pools), rebuild, ofMap(endingMaintenance), clients, endingJobs, fullQuotas,
+	ofMap(pools), damagedFiles, rebuild, ofMap(endingMaintenance), clients, endingJobs, fullQuotas,
 	ofMap(scrubs), upgrade,
 }
 

@@ -20,7 +20,6 @@ type SlotCounts struct {
 
 	crowded       int // slots with more than m members in one failure domain
 	waiting       int // slots in which targets cannot be synced without those in awaited
-	forfeited     int // slots that went on without lost targets
 	down, awaited map[rfs.TargetID]bool
 }
 
@@ -43,7 +42,6 @@ func CountSlots(m *placement.Map, p *placement.Pool) (c SlotCounts) {
 			c.awaited[t] = true
 		}
 		c.waiting += count(len(awaited) > 0)
-		c.forfeited += count(s.Forfeited)
 		blocked := !m.CanWrite(p, s)
 		c.Degraded += count(readable < len(s.Members))
 		c.Blocked += count(blocked)
@@ -78,8 +76,8 @@ func pools(p *Picture) (out []Problem) {
 		awaited, _, start := p.missing(c.awaited)
 		add(Critical, "slots_waiting", c.waiting, "may lack synced bytes, and wait"+awaited,
 			"bring these targets back; if a disk is dead, `rfs target lost` shows what it costs to give it up", start)
-		add(Critical, "data_lost", c.forfeited, "went on without targets that were declared lost, and may have lost synced bytes",
-			"restore or remove the files that the check names, and then run `rfs fsck --accept-loss`", "rfs fsck")
+		add(Critical, "data_lost", p.uncounted(pool), "went on without lost targets, and may have lost synced bytes",
+			"restore or remove the files that the check names", "rfs fsck")
 		if missing != "" {
 			remedy += ", or let the others rebuild their data"
 		}

@@ -1,0 +1,218 @@
+package fsck
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"rfs"
+	"rfs/client"
+	"rfs/internal/observe/overview"
+	"rfs/node/health"
+	"rfs/placement"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metapb"
+)
+
+// wantAlarm checks the status and the daemon's own problems, after the leader's next census.
+func (c *cluster) wantAlarm(want bool) {
+	c.t.Helper()
+	time.Sleep(5 * time.Second)
+	p := &health.Picture{Now: time.Now()}
+	_, err := overview.Survey(c.t.Context(), c.Admin().Meta, p)
+	c.ok(err)
+	for _, all := range [][]health.Problem{health.Find(p), c.Meta(0).Problems(c.t.Context())} {
+		if slices.ContainsFunc(all, func(p health.Problem) bool { return p.Name == "data_lost" }) != want {
+			c.t.Errorf("want an alarm: %v; the problems are %+v", want, all)
+		}
+	}
+}
+
+func (c *cluster) wantDamaged(want ...string) {
+	c.t.Helper()
+	var got []string
+	scan := &metapb.Scan{Filter: &metapb.Filter{Damaged: true}}
+	c.ok(c.root().Scan(c.t.Context(), scan, func(rep *metapb.SubtreeReply) error {
+		for path := range rep.Paths() {
+			got = append(got, path)
+		}
+		return nil
+	}))
+	if slices.Sort(got); !slices.Equal(got, want) {
+		c.t.Errorf("the damaged files are %q, want %q", got, want)
+	}
+}
+
+// wantRead checks whether the read of a byte fails.
+func (c *cluster) wantRead(fs *client.FS, path string, off int64, fails bool) {
+	c.t.Helper()
+	f, err := fs.OpenPath(c.t.Context(), path, client.OpenRead)
+	c.ok(err)
+	n, err := f.ReadAt(c.t.Context(), make([]byte, 1), off)
+	if errors.Is(err, rfs.ErrCorrupt) != fails || n == 0 != fails {
+		c.t.Errorf("%s at %d: %d bytes, %v", path, off, n, err)
+	}
+	c.ok(f.Close(c.t.Context()))
+}
+
+// giveUp stops some targets, and declares them lost.
+func (c *cluster) giveUp(m *placement.Map, ids []rfs.TargetID) {
+	for _, id := range ids {
+		var number int
+		_, err := fmt.Sscanf(m.NodeOf(id).Name, "node%d", &number)
+		c.ok(errors.Join(err, c.StopTarget(number-1)))
+	}
+	_, err := c.WaitMap(c.t.Context(), func(m *placement.Map) bool { return !slices.ContainsFunc(ids, m.IsUp) })
+	for _, id := range ids {
+		c.ok(errors.Join(err, c.Admin().Meta.DeclareLost(c.t.Context(), id)))
+	}
+}
+
+func TestLostBytesNeverReadAsZeros(t *testing.T) { synctest.Test(t, testLostBytesNeverReadAsZeros) }
+
+func testLostBytesNeverReadAsZeros(t *testing.T) {
+	c, ctx := startClusterOf(t, "", 7), t.Context()
+	fs, end := c.connect()
+	defer end()
+	open := func(path string) *client.File {
+		f, err := fs.CreatePath(ctx, path, attr.CreateSpec{Mode: 0o644}, client.OpenRead|client.OpenWrite)
+		c.ok(err)
+		return f
+	}
+	sparse, clone := open("/sparse"), open("/clone")
+	for i := range int64(8) { // one overlay in each slot
+		_, err := sparse.WriteAt(ctx, []byte("x"), i*stripeSize+1)
+		c.ok(err)
+	}
+	_, err := sparse.CloneRange(ctx, 0, clone, 0, 8*stripeSize)
+	c.ok(errors.Join(err, sparse.Sync(ctx), clone.Close(ctx)))
+	c.fillBorder(fs, "/d", 0)
+	small := open("/d/small2")
+	c.ok(errors.Join(small.Sync(ctx), small.Close(ctx)))
+	_, err = c.root().CreateSnapshot(ctx, "s")
+	c.ok(err)
+	packed, err := fs.Walk(ctx, "/d/small2")
+	if c.ok(err); packed.Place.Pack == 0 {
+		t.Fatal("the small file is in no pack")
+	}
+	members := fs.Map().Pools[0].Slots[packed.Place.Start].Members
+	c.giveUp(fs.Map(), slices.Delete(slices.Clone(members), 1, 2))
+	m, err := c.WaitMap(ctx, func(m *placement.Map) bool { return m.InSync(&m.Pools[0]) })
+	c.ok(err)
+	c.wantAlarm(true)
+	c.ok(c.Admin().Meta.AcceptLoss(ctx))
+	c.wantAlarm(false)
+
+	a, err := fs.Walk(ctx, "/sparse")
+	c.ok(err)
+	var lost int64
+	for i := range uint32(8) {
+		_, slot, _ := m.Slot(a.Layout, i)
+		for _, path := range []string{"/sparse", "/clone", "/.snapshots/s/sparse"} {
+			c.wantRead(fs, path, int64(i)*stripeSize+1, slot.ForfeitedAt != 0)
+		}
+		if slot.ID == packed.Place.Start {
+			lost = int64(i)*stripeSize + 1
+		}
+	}
+	if at, err := sparse.SeekData(ctx, lost); at != lost {
+		t.Errorf("the lost byte at %d counts as a hole: %d, %v", lost, at, err)
+	}
+	c.wantRead(fs, "/d/small2", 0, true)
+	small, anew := open("/d/small2"), open("/clone")
+	if _, err := small.WriteAt(ctx, []byte("x"), 1); !errors.Is(err, rfs.ErrCorrupt) {
+		t.Errorf("a doubtful file has left its pack: %v", err)
+	}
+	c.ok(anew.Truncate(ctx, 0))
+	if _, err := sparse.CloneRange(ctx, 0, anew, 0, 8*stripeSize); !errors.Is(err, rfs.ErrUnsupported) {
+		t.Errorf("the clone of a doubtful file: %v", err)
+	}
+	c.ok(errors.Join(small.Truncate(ctx, 0), small.Close(ctx), anew.Close(ctx)))
+	for _, path := range []string{"/clone", "/d/small2", "/new"} {
+		c.write(fs, path, 8*stripeSize)
+		c.read(fs, path, path, 8*stripeSize)
+	}
+	file := c.root()
+	file.IsDir, file.Below = false, [][]byte{[]byte("sparse")}
+	c.ok(file.Salvage(ctx))
+	p := make([]byte, 8*stripeSize)
+	if _, err := sparse.ReadAt(ctx, p, 0); !errors.Is(err, io.EOF) || p[lost] != 0 {
+		t.Errorf("the salvaged file has %d for its lost byte: %v", p[lost], err)
+	}
+	c.ok(sparse.Close(ctx))
+}
+
+func TestTheAlarmLastsUntilTheFilesAreDealtWith(t *testing.T) {
+	withGroups(t, func(t *testing.T, c *cluster) {
+		fs, end := c.connect()
+		defer end()
+		for _, path := range []string{"/1/big", "/1/2/big"} {
+			a, err := fs.Walk(t.Context(), path)
+			c.ok(err)
+			c.loseShards(a.Inode, a.Layout, 1, 4)
+		}
+		c.wantRead(fs, "/1/big", stripeSize, true)
+		c.ok(errors.Join(c.StopMeta(0), c.StartMeta(t.Context(), 0)))
+		c.wantDamaged("1/big")
+		c.wantAlarm(true)
+		c.write(fs, "/1/big", bigFile) // in place
+		time.Sleep(time.Minute)
+		c.wantAlarm(false)
+
+		c.finds(false, "lost /1/2/big")
+		c.wantDamaged("1/2/big")
+		c.wantAlarm(true)
+		c.write(fs, "/1/2/big", bigFile)
+		c.finds(false)
+		c.wantAlarm(false)
+		c.wantDamaged()
+	})
+}
+
+// rot spoils each block on the disks that has some text.
+func (c *cluster) rot(text string) {
+	c.ok(filepath.WalkDir(c.Dir(), func(path string, e os.DirEntry, err error) error {
+		if err != nil || !e.Type().IsRegular() {
+			return err
+		}
+		f, err := os.OpenFile(path, os.O_RDWR, 0)
+		c.ok(err)
+		block := make([]byte, rfs.BlockSize)
+		for off, err := f.Seek(0, unix.SEEK_DATA); err == nil; off, err = f.Seek(off+rfs.BlockSize, unix.SEEK_DATA) {
+			if n, _ := f.ReadAt(block, off); bytes.Contains(block[:n], []byte(text)) {
+				f.WriteAt([]byte("rotten"), off)
+			}
+		}
+		return f.Close()
+	}))
+}
+
+// Both data shards are bad, and a parity target dies. No program reads the file.
+func TestARebuildMeetsALoss(t *testing.T) { synctest.Test(t, testARebuildMeetsALoss) }
+
+func testARebuildMeetsALoss(t *testing.T) {
+	c := startCluster(t, t.TempDir())
+	fs, end := c.connect()
+	defer end()
+	c.write(fs, "/rots", stripeSize)
+	c.write(fs, "/whole", stripeSize)
+	a, err := fs.Walk(t.Context(), "/rots")
+	c.ok(err)
+	c.rot("/rots/rots/rots")
+	c.giveUp(fs.Map(), fs.Map().Pools[0].Slots[a.Layout.Start].Members[3:])
+	time.Sleep(time.Minute)
+	c.wantAlarm(true)
+	c.wantDamaged("rots")
+	c.write(fs, "/rots", stripeSize)
+	time.Sleep(time.Minute)
+	c.wantAlarm(false)
+}
