@@ -24,7 +24,7 @@ without names, wrong sizes and link counts, missing and lost shards, and data of
 exist. It reads no file contents: "rfs target scrub" does that.
 
 The file system stays in use. What looks wrong is looked at again some seconds later, so that writes
-and deletions under way are not reported. The check changes nothing, and says what --repair would do.
+and deletions under way are not reported. The check changes no file, and says what --repair would do.
 
 --repair rebuilds missing shards, corrects sizes and counts, puts files without a name into
 /lost+found, and deletes data of files that do not exist. It deletes nothing that a name stands for.
@@ -32,8 +32,9 @@ Files in the trash that no path reaches get a directory in /lost+found, where "r
 After a recovery of the metadata from an old backup, run the check without --repair first: a newer
 backup may still know the files whose data --repair would delete.
 
-After "rfs target lost", the files that may have lost bytes are "doubtful", and "rfs status" is critical.
---accept-loss lists them a last time, and then ends both. Restore or remove these files first.
+Files that have lost synced bytes, or are "doubtful" after "rfs target lost", make "rfs status" critical
+until they are restored or removed. --accept-loss ends that alarm at once. Reads of their lost bytes
+still fail, and "rfs damaged ls" still lists them.
 
 Metadata groups are checked one after the other. A group that does not answer is left out with its data.
 
@@ -61,7 +62,7 @@ Exit codes are those of fsck(8), added up: 0 no errors; 1 errors were repaired; 
 		}),
 	}
 	c.Flags().BoolVar(&cfg.Repair, "repair", false, "repair what is wrong")
-	c.Flags().BoolVar(&accept, "accept-loss", false, "stop reporting the files that a lost target has left in doubt")
+	c.Flags().BoolVar(&accept, "accept-loss", false, "end the alarm about the files that are damaged now")
 	c.Flags().StringVar(&cfg.TempDir, "tmp-dir", "", "`DIR` for temporary files (default $TMPDIR, else /tmp)")
 	_ = c.MarkFlagDirname("tmp-dir")
 	c.Flags().StringVar(&cfg.State, "state", "", "`FILE` that says how far the check is, so that it can go on after an interrupt")

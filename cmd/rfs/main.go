@@ -41,8 +41,9 @@ It finds the cluster through a configuration file: --config, else $RFS_CONFIG, e
 
 ` + pathsHelp + `
 
-Without a key, "quota ls", "du", "stat", "job show", "find", "trash", "purge ls", "snapshot", "clone", "watch" and "wait" ask a
-mount. They take local paths then, and do what your permissions allow. "hash", "diff" and "sync" take local paths, or NAME:/path.
+Without a key, "quota ls", "du", "stat", "job show", "find", "damaged", "trash", "purge ls", "snapshot", "clone", "watch" and
+"wait" ask a mount. They take local paths then, and do what your permissions allow.
+"hash", "diff" and "sync" take local paths, or NAME:/path.
 
 ` + cli.ExitHelp,
 		Example: `  rfs dev --mount /mnt/rfs       # a whole cluster in one process, to try rfs
@@ -73,7 +74,7 @@ mount. They take local paths then, and do what your permissions allow. "hash", "
 	job := newJob(o)
 	explainWaits(job, o.jobConfigOf)
 	group("files", mount, newUmount(o), remote(newPut(o)), remote(newGet(o)), remote(newClone(o)), newHash(o), newDiff(o), newSync(o), remote(newLs(o)), remote(newStat(o)), remote(newMkdir(o)), remote(newRm(o)), remote(newQuota(o)), remote(newDu(o)), newCache(o))
-	group("retention", remote(newFind(o)), remote(newTrash(o)), remote(newPurge(o)), remote(newSnapshot(o)), remote(newWatch(o)), remote(newWait(o)), remote(newPolicy(o)))
+	group("retention", remote(newFind(o)), remote(newDamaged(o)), remote(newTrash(o)), remote(newPurge(o)), remote(newSnapshot(o)), remote(newWatch(o)), remote(newWait(o)), remote(newPolicy(o)))
 	group("jobs", job, remote(newStock(o)), newOndemand(o), newRun())
 	group("cluster", remote(newStatus(o)), newTop(o), remote(newTrace(o)), remote(newPool(o)), remote(newTarget(o)), remote(newNode(o)), remote(newMeta(o)), remote(newClients(o)), remote(newCluster(o)), remote(newFsck(o)), newConfig(o), newNet(o), newDoctor(o))
 	group("play", newDev(), newDemo())

@@ -90,6 +90,7 @@ var pathRules = map[string]pathRule{
 	"quota ls": readsPaths, "quota set": setsWithKey, "quota remove": setsWithKey,
 	"policy show": readsPaths, "policy set": setsWithKey,
 	"purge ls": readsPaths, "purge set": setsWithKey,
+	"damaged ls": readsPaths, "damaged salvage": replacesPaths,
 	"trash ls": readsPaths, "trash show": readsPaths,
 	"trash set": replacesPaths, "trash restore": replacesPaths, "trash empty": replacesPaths,
 	"stock public": setsWithKey, "stock private": setsWithKey,

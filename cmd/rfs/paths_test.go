@@ -19,6 +19,7 @@ var pathless = []string{"client evict", "node maintenance", "pool create", "job 
 // replace, and take a plain path as one in the cluster.
 var pathUses = []string{
 	"mkdir -p @/d/e", "! mkdir --pool other @/pooled", "! put /mnt/file @/d/", "! get @/d/file /mnt/got", "ls @/d/e",
+	"damaged ls @/d", "! damaged salvage @/d/file",
 	"stat @/d/file", "du @/d", "du --by user @/d", "find @/d", "wait @/d/file", "watch --for 1ms @/d",
 	"! clone @/d/file @/d/clone", "sync @/d/ @/copy", "hash @/copy", "diff @/d @/copy",
 	"! quota set @/pooled --files 99", "quota ls @/pooled", "! quota remove @/pooled",

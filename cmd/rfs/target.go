@@ -70,8 +70,8 @@ func newTargetLost(o *options) *cobra.Command {
 that may have the last copy of synced bytes, and "rfs status" names it. Bring it back if you can.
 
 The command first lists the files with bytes in these slots. Without --yes it changes nothing, and
-exits with 2. With --yes the slots go on without the target. The listed files may then give errors,
-zeros or old bytes: restore or remove them. "rfs status" is critical until "rfs fsck --accept-loss".
+exits with 2. With --yes the slots go on without the target. Reads of these bytes then fail, and
+"rfs status" is critical until the files are restored or removed: see "rfs damaged --help".
 
 An ordinary dead disk does not need this command: the other targets rebuild its data by themselves.`,
 		Example: "  rfs target lost node3/t1\n  rfs target lost --yes --json node3/t1 | jq -r '.files[]' >lost.txt",

@@ -86,6 +86,7 @@ type FoundFile struct {
 	Removed time.Time   `json:"removed,omitzero"` // when it went into the trash
 	Purged  bool        `json:"purged,omitempty"` // the purge removed it, not a user
 	Due     time.Time   `json:"due,omitzero"`     // when the purge will remove it
+	Damage  *Damage     `json:"damage,omitempty"`
 }
 
 func foundFile(p *subtree.Scope, h subtree.Hit) *FoundFile {
@@ -132,6 +133,8 @@ func (l *FileList) Add(f *FoundFile) (err error) {
 	name, end := f.Path, byte('\n')
 	if l.Zero {
 		end = 0
+	} else if f.Damage != nil {
+		name = cli.Name(name) + ": " + f.Damage.String()
 	} else if !l.raw || l.Long {
 		name = cli.Name(name)
 	}

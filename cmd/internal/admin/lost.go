@@ -58,7 +58,7 @@ func CostOfLoss(ctx context.Context, cl *node.Cluster, m *placement.Map, t *plac
 	return l, nil
 }
 
-// AcceptLoss ends the alarm about the doubtful files that the report has listed. They then count as errors no more.
+// AcceptLoss ends the alarm about the files that the report has listed. The doubtful ones then count as errors no more.
 func (r *FsckReport) AcceptLoss(ctx context.Context, cl *node.Cluster, stderr io.Writer) error {
 	if len(r.UncheckedGroups) > 0 {
 		fmt.Fprintln(stderr, "the loss is not accepted, because the files of some metadata groups were not listed")
@@ -68,7 +68,7 @@ func (r *FsckReport) AcceptLoss(ctx context.Context, cl *node.Cluster, stderr io
 		return cli.WithCode(err, FsckIncomplete)
 	}
 	r.result.Findings = slices.DeleteFunc(r.result.Findings, func(f fsck.Finding) bool { return f.Kind == fsck.Doubtful })
-	fmt.Fprintln(stderr, "the loss is accepted: no file counts as doubtful any more")
+	fmt.Fprintln(stderr, "the loss is accepted: it raises no alarm any more, but reads of the lost bytes still fail")
 	return nil
 }
 
