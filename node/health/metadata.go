@@ -105,9 +105,9 @@ func (p *Picture) mend(x *Problem, r *attr.ReplicaStatus, f attr.Fault) {
 		x.Remedy, x.Command = "stop its rfsd, or take the role meta from it", on(hostOf(r), "systemctl stop rfsd")
 	case attr.FaultStopped:
 		x.Remedy, x.Command = "repair the disk, then restart rfsd", on(hostOf(r), "systemctl restart rfsd")
-	case "damaged":
+	case attr.FaultDamaged:
 		x.Remedy = "start the other replicas, from which it heals by itself, and check its disk"
-	case "diverged":
+	case attr.FaultDiverged:
 		x.Severity, x.Remedy = Critical, "keep all stores, and choose one as the runbook of the metadata service says"
 	case attr.FaultClock:
 		x.Remedy, x.Command = "correct the clock of the client, then reset the clock of truncations", "rfs meta reset-clock"

@@ -154,11 +154,13 @@ type HoldUp struct {
 type Fault string
 
 const (
-	FaultLost    Fault = "lost"       // it has lost its store
-	FaultRemoved Fault = "removed"    // the cluster has removed it
-	FaultStopped Fault = "stopped"    // its store cannot be written
-	FaultClock   Fault = "clock"      // the clock of truncations runs ahead
-	FaultSpace   Fault = "disk_space" // the disk of meta.dir is nearly full
+	FaultLost     Fault = "lost"       // it has lost its store
+	FaultRemoved  Fault = "removed"    // the cluster has removed it
+	FaultStopped  Fault = "stopped"    // its store cannot be written
+	FaultDamaged  Fault = "damaged"    // its store has bad bytes
+	FaultDiverged Fault = "diverged"   // its log or state differs from the others'
+	FaultClock    Fault = "clock"      // the clock of truncations runs ahead
+	FaultSpace    Fault = "disk_space" // the disk of meta.dir is nearly full
 )
 
 // TakesPart reports whether the replica has answered, and is a working member of its group.

@@ -54,8 +54,6 @@ const (
 	asidePrefix = "damaged-"
 	// maxAside bounds the folders, so that a dying disk is not filled with copies.
 	maxAside = 3
-
-	faultDamaged attr.Fault = "damaged"
 )
 
 func (h *healing) callers() map[uint64]transport.Addr {

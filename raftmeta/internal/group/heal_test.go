@@ -170,7 +170,7 @@ func TestALostTailElectsNobody(t *testing.T) {
 				w.crash(how, bad, intact)
 				harm(w, bad)
 				w.start(bad, away)
-				if w.watch(w.nobodyLeads); !w.says(bad, faultDamaged) {
+				if w.watch(w.nobodyLeads); !w.says(bad, attr.FaultDamaged) {
 					t.Error("it reports nothing")
 				}
 				w.start(intact)
@@ -208,7 +208,7 @@ func TestAPowerCutNeedsNoAdmin(t *testing.T) {
 			for i := 0; i < 3 && seed == 0; i++ {
 				w.flipWord(i, "torn")
 			}
-			if w.start(0, 1); w.says(0, faultDamaged) || w.says(1, faultDamaged) {
+			if w.start(0, 1); w.says(0, attr.FaultDamaged) || w.says(1, attr.FaultDamaged) {
 				w.start(2)
 			}
 			if w.say("more"); w.leader().words.state().Words[0] != "old" || w.files(0, "damaged-?") != nil {
@@ -259,7 +259,7 @@ func TestTheScrubRunsByItself(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWard(t, 1)
 		w.flipTable(0)
-		if <-w.CtxFor(2 * scrubFirst).Done(); !w.says(0, faultDamaged) {
+		if <-w.CtxFor(2 * scrubFirst).Done(); !w.says(0, attr.FaultDamaged) {
 			t.Error("it has found nothing")
 		}
 	})
@@ -277,7 +277,7 @@ func TestTheLastCopiesStay(t *testing.T) {
 			w.at(0).readFailed(syscall.EIO) // it stops only once
 			w.say("more")
 			for i := range n {
-				if w.has(i, "old", "more"); !w.says(i, faultDamaged) || w.files(i, "damaged-*") != nil {
+				if w.has(i, "old", "more"); !w.says(i, attr.FaultDamaged) || w.files(i, "damaged-*") != nil {
 					t.Errorf("replica %d says %q", i, w.at(i).Status(w.Ctx()).Wrong)
 				}
 			}
@@ -327,7 +327,7 @@ func TestDigests(t *testing.T) {
 			w.watch(func() {})
 			for i := range n {
 				replaced := w.files(i, "damaged-*") != nil
-				if replaced != (n == 3 && i == odd) || w.says(i, faultDiverged) != (n == 2) {
+				if replaced != (n == 3 && i == odd) || w.says(i, attr.FaultDiverged) != (n == 2) {
 					t.Errorf("replica %d is replaced: %v, and says %q", i, replaced, w.at(i).Status(w.Ctx()).Wrong)
 				}
 			}
@@ -346,7 +346,7 @@ func TestADivergedReplicaSaysSo(t *testing.T) {
 		w.start(bad, away)
 		w.say("other")
 		w.start(intact)
-		w.until("report", func() bool { return w.says(intact, faultDiverged) })
+		w.until("report", func() bool { return w.says(intact, attr.FaultDiverged) })
 		if w.end(intact); w.files(intact, "damaged-*") != nil {
 			t.Error("it has given its store up")
 		}

@@ -89,15 +89,15 @@ func (g *Group) Status(ctx context.Context) *metapb.ReplicaStatus {
 
 func (g *Group) addStoreFaults(to *metapb.ReplicaStatus) {
 	if err := g.Err(); errors.Is(err, errDiverged) {
-		AddFault(to, faultDiverged, err.Error())
+		AddFault(to, attr.FaultDiverged, err.Error())
 	} else if err != nil && !errors.Is(err, ErrDamaged) {
 		AddFault(to, attr.FaultStopped, err.Error())
 	}
 	if text := g.ailment(); text != "" {
-		AddFault(to, faultDamaged, text)
+		AddFault(to, attr.FaultDamaged, text)
 	}
 	if g.scrub.disputed.Load() {
-		AddFault(to, faultDiverged, "its state differs from another replica's, and no majority agrees on one")
+		AddFault(to, attr.FaultDiverged, "its state differs from another replica's, and no majority agrees on one")
 	}
 }
 

@@ -15,8 +15,6 @@ import (
 
 var errDiverged = errors.New("it has diverged")
 
-const faultDiverged attr.Fault = "diverged"
-
 // contradicts reports whether the leader's message shows that some replica has lost entries. This one then stops.
 func (g *Group) contradicts(m *raftpb.Message) bool {
 	if m.GetTerm() < g.rlog.hard.GetTerm() {
