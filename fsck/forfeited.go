@@ -26,13 +26,13 @@ func CostOfLoss(ctx context.Context, cfg Config, target rfs.TargetID) (*Result, 
 // forfeited is a set of slots, by pool.
 type forfeited map[*placement.Pool]map[rfs.SlotID]bool
 
-// forfeitedIn returns the slots that wait for a target.
+// forfeitedIn returns the slots that may be forfeited without a target.
 func forfeitedIn(m *placement.Map, giveUp rfs.TargetID) forfeited {
 	all := forfeited{}
 	for i := range m.Pools {
 		p, slots := &m.Pools[i], map[rfs.SlotID]bool{}
 		for j := range p.Slots {
-			if s := &p.Slots[j]; slices.Contains(m.Awaited(p, s), giveUp) {
+			if s := &p.Slots[j]; m.Needs(p, s, giveUp) {
 				slots[s.ID], all[p] = true, slots
 			}
 		}

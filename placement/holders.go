@@ -99,7 +99,10 @@ func ReviveIncomplete(m *Map, id rfs.TargetID) (*Map, error) {
 }
 
 // hasHolders reports whether k holders of s are up.
-func (m *Map) hasHolders(p *Pool, s *Slot) bool {
+func (m *Map) hasHolders(p *Pool, s *Slot) bool { return !s.Recovered && m.hasLastHolders(p, s) }
+
+// hasLastHolders is hasHolders by the last map that is known.
+func (m *Map) hasLastHolders(p *Pool, s *Slot) bool {
 	n := 0
 	for i := range s.Members {
 		if m.Writable(s, i) && !s.Stale.Has(uint8(i)) {
@@ -137,13 +140,18 @@ func (m *Map) Awaited(p *Pool, s *Slot) []rfs.TargetID {
 	return slices.DeleteFunc(slices.Concat(s.Members, s.Incoming), func(id rfs.TargetID) bool { return !m.IsSilent(id) })
 }
 
+// Needs reports whether s may be forfeited if the target is declared lost.
+func (m *Map) Needs(p *Pool, s *Slot, id rfs.TargetID) bool {
+	return slices.Contains(m.Awaited(p, s), id) && !m.hasLastHolders(p, s)
+}
+
 func (s *Slot) namesAny(is func(rfs.TargetID) bool) bool {
 	return slices.ContainsFunc(s.Members, is) || slices.ContainsFunc(s.Incoming, is)
 }
 
 // forfeits reports whether s goes on only because the admin has declared targets lost.
 func (m *Map) forfeits(p *Pool, s *Slot) bool {
-	return s.namesAny(m.isLost) && !s.namesAny(m.IsSilent) && !m.hasProof(p, s)
+	return s.namesAny(m.isLost) && !s.namesAny(m.IsSilent) && !m.hasLastHolders(p, s)
 }
 
 // keepsIncoming reports whether the incoming target of position i must stay. It drops its shards once the slot does not

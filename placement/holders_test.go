@@ -43,6 +43,8 @@ func oneSlot(t *testing.T, v Version, events string) *Map {
 				m, err = DeclareLost(m, id)
 			case "spare":
 				m, err = StartMoves(m, []Move{{Index: 5, From: slot.Members[5], To: id}})
+			case "restore":
+				m = Recovered(m)
 			case "upgrade":
 				m, err = RaiseVersion(m, Version(name-'0'))
 			default:
@@ -79,6 +81,11 @@ func TestWhomASlotAwaits(t *testing.T) {
 		{v: 9, events: onFour + "spare g, stop ag, start ef, spare h", awaited: "ag"},
 		{v: 9, events: "drain ab, stop abc", awaited: "abc"},
 		{v: 9, events: "stop a, drain a, stop bc", awaited: "abc"},
+		{v: 9, events: "restore 1, start bcdef", awaited: "a"},
+		{v: 9, events: "restore 1, start cdef, lose ab"}, // their server had the metadata, too
+		{v: 9, events: "restore 1, start def, lose abc", forfeited: true},
+		{v: 9, events: onFour + "restore 1, start bcdef, lose a", forfeited: true},
+		{v: 9, events: "restore 1, start abcdef, report abcde, reboot abcd, stop e"},
 		{v: 8, events: "stop ef", canSync: true},
 		{v: 8, events: "reboot bcdef, stop a", awaited: "a"},
 		{v: 8, events: "stop efa, start ef, upgrade 9", awaited: "a"},

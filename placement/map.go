@@ -146,6 +146,9 @@ type Slot struct {
 	// Stale members may lack a synced write, and the others are the slot's holders (holders.go). A Stale member is
 	// always Behind. The set is empty, and says nothing, before Version9.
 	Stale rfs.ShardSet
+	// Recovered says that Stale comes from a recovered map, which may be outdated. The slot then waits for all its
+	// targets, and Stale decides only whether it is forfeited without those that are declared lost.
+	Recovered bool
 	// Forfeited says that the slot went on without targets that were declared lost, and may have lost synced writes.
 	// It stays set until AcceptLoss.
 	Forfeited bool

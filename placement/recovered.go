@@ -22,9 +22,7 @@ func Recovered(m *Map) *Map {
 			s.Syncing.Add(uint8(pos))
 		}
 		s.changeHistory(func(x *Span) { x.Behind, x.Incoming = s.Syncing, rfs.ShardSet{} })
-		if next.Has(Version9) {
-			s.Stale = s.Syncing
-		}
+		s.Recovered = next.Has(Version9)
 		next.beginEpoch(p, s)
 	}
 	return next

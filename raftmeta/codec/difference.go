@@ -351,7 +351,7 @@ func (d *Decoder) slots(p *placement.Pool, targets []placement.Target) {
 		}
 		d.epochs(s)
 		s.Syncing, s.Stale, s.Forfeited = d.shards(len(s.Members)), rfs.ShardSet{}, false
-		s.Forfeiting, s.ForfeitedAt = false, 0
+		s.Forfeiting, s.ForfeitedAt, s.Recovered = false, 0, false
 		d.spans(s)
 	}
 }

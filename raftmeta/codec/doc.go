@@ -10,8 +10,8 @@
 //	          in maintenance; the two times | settings | holders | what later versions append
 //	settings  from cluster version 8 on: the time for a rebuild n (ns; 0: none)
 //	holders   from cluster version 9 on, for each pool: number n, each: step from the slot before n | stale, a bit for
-//	          each position | flags 1 (1: forfeited, 2: forfeiting) | epoch of the last forfeit 4, with flag 4;
-//	          slots that have none of these are left out
+//	          each position | flags 1 (1: forfeited, 2: forfeiting, 8: recovered) | epoch of the last forfeit 4, with
+//	          flag 4; slots that have none of these are left out
 //	node      id 16 | name s | domain s | network s | address s | local socket s | host id s
 //	target    id 16 | node 16 | name s | capacity 8 | used 8 | weight 8 (IEEE 754) | flags 1 (1: up, 2: draining,
 //	          4: lost) | since n

@@ -56,18 +56,18 @@ func EncodeMap(m *placement.Map) []byte {
 func (e *Encoder) holders(m *placement.Map, sent func(pool, slot int) bool) {
 	for i := 0; i < len(m.Pools) && m.Has(placement.Version9); i++ {
 		slots := m.Pools[i].Slots
-		isSet := func(j int) bool { return sent(i, j) && (!slots[j].Stale.IsEmpty() || forfeitFlags(&slots[j]) != 0) }
+		isSet := func(j int) bool { return sent(i, j) && (!slots[j].Stale.IsEmpty() || holderFlags(&slots[j]) != 0) }
 		e.changed(len(slots), isSet, func(j int) {
 			e.shards(slots[j].Stale, len(slots[j].Members))
-			if e.U8(forfeitFlags(&slots[j])); slots[j].ForfeitedAt != 0 {
+			if e.U8(holderFlags(&slots[j])); slots[j].ForfeitedAt != 0 {
 				e.U32(uint32(slots[j].ForfeitedAt))
 			}
 		})
 	}
 }
 
-func forfeitFlags(s *placement.Slot) uint8 {
-	return Bit(s.Forfeited) | Bit(s.Forfeiting)<<1 | Bit(s.ForfeitedAt != 0)<<2
+func holderFlags(s *placement.Slot) uint8 {
+	return Bit(s.Forfeited) | Bit(s.Forfeiting)<<1 | Bit(s.ForfeitedAt != 0)<<2 | Bit(s.Recovered)<<3
 }
 
 // settings appends what the admin has set for the whole cluster.
@@ -214,9 +214,10 @@ func (d *Decoder) holders(m *placement.Map) {
 			d.Check(len(s.Members) > 0) // advance has not appended it
 			s.Stale = d.shards(len(s.Members))
 			flags := d.U8()
-			s.Forfeited, s.Forfeiting = flags&1 != 0, flags&2 != 0
+			s.Forfeited, s.Forfeiting, s.Recovered = flags&1 != 0, flags&2 != 0, flags&8 != 0
 			if s.ForfeitedAt = rfs.Epoch(flags & 1); flags&4 != 0 { // a forfeit without an epoch counts as the first
 				s.ForfeitedAt = rfs.Epoch(d.U32())
+				d.Check(s.ForfeitedAt != 0)
 			}
 		})
 	}

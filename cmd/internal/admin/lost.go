@@ -16,7 +16,7 @@ import (
 // A Loss is what `rfs target lost --json` prints.
 type Loss struct {
 	Target string   `json:"target"`
-	Slots  int      `json:"slots"` // that wait for the target
+	Slots  int      `json:"slots"` // of which the target may have the last synced bytes
 	Files  []string `json:"files"` // with bytes in these slots: a path, or "inode N"
 	More   int      `json:"more"`  // files that are not listed
 	// UncheckedGroups lists the metadata groups whose files are missing here.
@@ -34,7 +34,7 @@ func CostOfLoss(ctx context.Context, cl *node.Cluster, m *placement.Map, t *plac
 	l := &Loss{Target: m.TargetNames()[t.ID], Files: []string{}, Declared: t.Lost}
 	for i := range m.Pools {
 		for j := range m.Pools[i].Slots {
-			if slices.Contains(m.Awaited(&m.Pools[i], &m.Pools[i].Slots[j]), t.ID) {
+			if m.Needs(&m.Pools[i], &m.Pools[i].Slots[j], t.ID) {
 				l.Slots++
 			}
 		}

@@ -103,7 +103,7 @@ func (sl Slot) View() (v stripe.View, ids []rfs.TargetID) {
 		if m.IsUp(id) {
 			v.Members = append(v.Members, stripe.Member{
 				Pos: uint8(i), Readable: m.Readable(sl.Slot, i), Whole: m.Whole(sl.Slot, i),
-				Holder: m.Has(placement.Version9) && !sl.Stale.Has(uint8(i)),
+				Holder: m.Has(placement.Version9) && !sl.Stale.Has(uint8(i)) && !sl.Recovered,
 			})
 			ids = append(ids, id)
 		}
