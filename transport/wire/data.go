@@ -62,6 +62,7 @@ import (
 //	          flag 1: of the disk; else the payload is dropped, and zeros are pushed
 //	DROPPED   as COMMIT: an entry's inode, and its tag, are those of a READ with FlagPages
 //	AWAIT     80 page number 8 | 88
+//	QUARANTINE  80 JSON; the flags are the number of a step, and the reply's payload is JSON (internal/quarantine)
 //	CHANGES   since version 8; the flags are the number of a step (server/internal/peer)
 //	          0 list, 1 list and track, 3 await a flush, 4 flush, 6 remind, 7 floors after a stripe: the common part alone
 //	          2 versions: 80 stripes

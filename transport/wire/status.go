@@ -137,6 +137,7 @@ const (
 	OpProbe                    // measure the network or the target's disk
 	OpFree                     // free stripes of a sealed object that nothing refers to
 	OpChanges                  // list or clear the stripes of a slot that have changed since its members agreed
+	OpQuarantine               // list or restore the versions that targets have given up
 )
 
 // Metadata operations carry protobuf messages (raftmeta/metapb).
@@ -163,7 +164,7 @@ var opNames = map[Op]string{
 	OpDelete: "delete", OpList: "list", OpExtent: "extent", OpTargetStat: "target-stat",
 	OpDropped: "dropped", OpAwait: "await", OpScrub: "scrub",
 	OpPurge: "purge", OpExtents: "extents", OpRelay: "relay", OpRepack: "repack", OpGather: "gather", OpProbe: "probe",
-	OpFree: "free", OpChanges: "changes",
+	OpFree: "free", OpChanges: "changes", OpQuarantine: "quarantine",
 	OpMeta: "meta", OpEvents: "events", OpRaft: "raft", OpSnapshot: "snapshot", OpAdmin: "admin", OpTrace: "trace",
 	OpKeptMap: "kept-map", OpSwarm: "swarm",
 }

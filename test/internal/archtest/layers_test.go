@@ -55,7 +55,7 @@ var layers = []struct {
 		{"names, layouts and the map in Raft, and their client", []string{
 			"raftmeta", "internal/keptmap", "internal/tree/paging", "internal/tree/permit",
 		}},
-		{"shards on a disk", []string{"chunkstore"}},
+		{"shards on a disk", []string{"chunkstore", "internal/quarantine"}},
 	}},
 	{"layout", []component{
 		{"stripes to slots, and slots to targets", []string{"placement", "internal/tenure"}},
@@ -97,7 +97,7 @@ var innerOrders = [][]string{
 	},
 	{
 		"server", "server/internal/explore", "server/internal/scrub", "server/internal/leader", "server/internal/heal",
-		"server/internal/peer", "server/internal/chore", "server/stripe",
+		"server/internal/reclaim", "server/internal/peer", "server/internal/chore", "server/stripe",
 	},
 	{
 		"raftmeta", "raftmeta/session", "raftmeta/internal/dircache",
