@@ -15,6 +15,7 @@
 //	                         (release 0.1 wrote no second line)
 //	  scrub                  how far the scrub is, and what it found: JSON (ScrubState); it may be missing
 //	  tenure                 tells the directory from its copies: JSON (internal/tenure); it may be missing
+//	  quarantine/            versions that the server has given up (internal/quarantine); it may be missing
 //	  selftest.data          exists for a moment after a failed read (media.go)
 //	  segments/00000000.data extents; 1 GiB (less on a small target), preallocated
 //	  sums                   checksums of long Full versions, 4 bytes for each block of the segments (sums.go)

@@ -487,5 +487,8 @@ func (s *Store) Identity() Identity {
 	return id
 }
 
+// Dir returns the store's directory, and the file system that it is on.
+func (s *Store) Dir() (vfs.FS, string) { return s.o.FS, s.o.Dir }
+
 // OnDisk reports whether a read may have to wait for a device. It is false on tmpfs.
 func (s *Store) OnDisk() bool { return s.queue.Method() != vfs.InMemory }

@@ -8,6 +8,7 @@ import (
 
 	"rfs"
 	"rfs/server/internal/peer"
+	"rfs/server/internal/reclaim"
 	"rfs/server/stripe"
 	"rfs/transport/wire"
 )
@@ -68,19 +69,21 @@ func (s *Server) abort(ctx context.Context, q *request) {
 		}
 		q.t.janitor.Wake()
 	} else {
+		sl, _ := s.locate(&q.c)
+		q.endChange() // Free checks the epoch again
 		for i := 0; i < entries.Len() && err == nil; i++ {
-			err = q.t.drop(entries.At(i))
+			err = q.t.drop(sl.Slot, entries.At(i))
 		}
-		q.endChange()
 	}
 	q.answer(wire.AppendCommitReply(q.head[:0], nil), err)
 }
 
 // drop promises to refuse the version from now on, and drops it.
-func (t *target) drop(e wire.CommitEntry) error {
-	defer t.lock(peer.StripeOf(e.Key)).Unlock()
+func (t *target) drop(sl peer.Slot, e wire.CommitEntry) error {
+	mu := t.lock(peer.StripeOf(e.Key))
 	t.promise(peer.StripeOf(e.Key), e.Tag)
-	return t.store.Drop(e.Key, e.Tag, peer.StoreKind(e.Kind))
+	mu.Unlock()
+	return t.reclaim.Free(reclaim.Aborted{Slot: sl, CommitEntry: e})
 }
 
 // retag gives a prepared version a higher tag.
@@ -131,8 +134,9 @@ func (s *Server) trim(ctx context.Context, q *request) {
 	if _, ok := s.admit(ctx, q, err, liveSession|atIndex); !ok {
 		return
 	}
-	if err = q.t.store.Trim(r.Key.Inode, r.Key.Stripe, r.Tag); err == nil && q.t.wasDeleted(r.Key.Inode) {
-		err = q.t.store.Delete(r.Key.Inode) // or the floor would stay for ever
+	err = q.t.reclaim.Free(reclaim.Truncated{Inode: r.Key.Inode, Stripe: r.Key.Stripe, Tag: r.Tag})
+	if err == nil && q.t.wasDeleted(r.Key.Inode) {
+		err = q.t.dropShards(r.Key.Inode) // or the floor would stay for ever
 	}
 	if err != nil {
 		q.failStore(err)

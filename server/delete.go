@@ -11,6 +11,7 @@ import (
 	"rfs"
 	"rfs/internal/base/pause"
 	"rfs/placement"
+	"rfs/server/internal/reclaim"
 	"rfs/transport"
 	"rfs/transport/wire"
 )
@@ -196,12 +197,14 @@ func (d *deletions) has(ino rfs.InodeID) bool {
 	return (d.recent[ino/64]|d.older[ino/64])>>(ino%64)&1 != 0
 }
 
-// remember records inodes that are about to be deleted, so that late PREPAREs cannot recreate their shards.
+// remember records inodes that are about to be deleted, so that late PREPAREs cannot recreate their shards. The
+// quarantine forgets them, also those of which the store has nothing.
 func (t *target) remember(rs iter.Seq[rfs.InodeRange]) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for r := range rs {
 		t.deleted.add(r)
+		t.reclaim.Quarantine.Delete(r)
 	}
 }
 
@@ -224,5 +227,5 @@ func (t *target) wasDeleted(inode rfs.InodeID) bool {
 func (t *target) dropShards(inode rfs.InodeID) error {
 	t.purged.Add(1)
 	defer t.purged.Add(1)
-	return t.store.Delete(inode)
+	return t.reclaim.Free(reclaim.Deleted(inode))
 }

@@ -71,6 +71,7 @@
 //	agent.go             registration, heartbeats, fencing
 //	fail.go, space.go    a target whose disk fails or is full of other files leaves the cluster
 //	release.go           frees overwritten versions
+//	quarantine.go        lists and sends the versions that a target has given up, for fsck
 //	background.go, throttle.go   background work waits for the target's clients
 //	probe.go             measures the network and the disk for rfs-bench
 //	trace.go             says where the time of a slow request went
@@ -80,6 +81,7 @@
 //
 //	leader               settles versions that are not known complete, folds overlays, gathers stripes, repacks
 //	heal                 copies or rebuilds shards, and syncs a target with the other members of its slots
+//	reclaim              frees stored bytes, after it has checked the evidence
 //	scrub                reads and checks all that is stored, and compares the members of a slot
 //
 // # When lost shards are rebuilt
@@ -101,5 +103,5 @@
 //	                 member has answered under an epoch, it stores no change of an older epoch; and
 //	                 after it has refused a session, none of that session.
 //	target.stripes   one of 1024 by stripe: promises (floors) and changes of a stripe exclude each other
-//	target.mu        the floors and turns themselves
+//	target.mu        the floors and turns themselves; then the index of the quarantine
 package server

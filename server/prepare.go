@@ -11,6 +11,7 @@ import (
 	"rfs/chunkstore"
 	"rfs/internal/observe/metrics"
 	"rfs/server/internal/peer"
+	"rfs/server/internal/reclaim"
 	"rfs/server/stripe"
 	"rfs/transport/wire"
 )
@@ -190,10 +191,15 @@ func (t *target) putLocked(w *scratch, p *wire.Prepare, segs wire.Segments, payl
 	} else {
 		w.segs = peer.AppendSegments(w.segs[:0], segs)
 		v.Segments = w.segs
-		err = t.store.Put(p.Key, v, payload, crcs)
+		if verdict == stripe.Held {
+			misfit := p.Flags&wire.FlagReplace != 0
+			err = t.reclaim.Free(reclaim.Replaced{Key: p.Key, Version: v, Payload: payload, CRCs: crcs, Misfit: misfit})
+		} else {
+			err = t.store.Put(p.Key, v, payload, crcs)
+		}
 	}
 	if err == nil && t.wasDeleted(p.Key.Inode) { // checked afterwards, so that a concurrent deletion cannot miss the version
-		err = cmp.Or(t.store.Delete(p.Key.Inode), fmt.Errorf("inode %v was deleted: %w", p.Key.Inode, rfs.ErrStale))
+		err = cmp.Or(t.dropShards(p.Key.Inode), fmt.Errorf("inode %v was deleted: %w", p.Key.Inode, rfs.ErrStale))
 	}
 	return stripe.Accept, highest, err
 }

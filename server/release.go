@@ -10,6 +10,7 @@ import (
 	"rfs/placement"
 	"rfs/server/internal/chore"
 	"rfs/server/internal/peer"
+	"rfs/server/internal/reclaim"
 	"rfs/transport/wire"
 )
 
@@ -18,7 +19,8 @@ const releaseEvery = 5 * time.Second
 
 // releaser frees the target's superseded versions until the server is closed. An old version must stay until its
 // successor can survive a power failure. That is the case once every live member has flushed after the successor
-// became complete. Members that are down are not waited for, as long as k others have the successor.
+// became complete. Members that are down are not waited for, as long as k others have the successor. The releaser also
+// keeps the quarantine within its limit.
 func (s *Server) releaser(t *target) {
 	for {
 		flags := uint8(wire.FlagLater)
@@ -29,32 +31,21 @@ func (s *Server) releaser(t *target) {
 		case <-s.ctx.Done():
 			return
 		}
-		mark, some := t.store.Held()
-		m := s.cmap.Load()
-		if some && t.outOfService(time.Now()) == "" && s.syncPeers(m, t, flags) {
-			short := shortSlots(t.id, m, s.cmap.Load())
-			t.store.ReleaseExcept(mark, func(pool rfs.PoolID, slot rfs.SlotID) bool { return short[peer.SlotRef{Pool: pool, Slot: slot}] })
+		if t.outOfService(time.Now()) != "" {
+			continue
 		}
-	}
-}
-
-// shortSlots returns the slots of t in which, by any of the maps, fewer than k members are up and have all writes. The
-// other members may come back from a power failure with only the old versions, which then need t's shards.
-func shortSlots(t rfs.TargetID, all ...*placement.Map) map[peer.SlotRef]bool {
-	short := map[peer.SlotRef]bool{}
-	for _, m := range all {
-		for sl := range peer.All(m) {
-			if sl.Names(t) && !m.CanSync(sl.Pool, sl.Slot) {
-				short[sl.Ref()] = true
+		t.reclaim.Yield()
+		if mark, some := t.store.Held(); some {
+			m := s.cmap.Load()
+			if peers := peersOf(m, t.id); s.syncPeers(m, t, slices.Collect(maps.Keys(peers)), flags) {
+				_ = t.reclaim.Free(reclaim.Superseded{Mark: mark, Map: m, Flushed: peers}) // it leaves what is unproven
 			}
 		}
 	}
-	return short
 }
 
-// syncPeers makes all live targets that share a slot with t flush, and reports whether all of them did.
-func (s *Server) syncPeers(m *placement.Map, t *target, flags uint8) bool {
-	peers := slices.Collect(maps.Keys(peersOf(m, t.id)))
+// syncPeers makes peers of t flush, and reports whether all of them did.
+func (s *Server) syncPeers(m *placement.Map, t *target, peers []rfs.TargetID, flags uint8) bool {
 	return parallel.For(len(peers), len(peers), func(i int) error {
 		hdr := wire.AppendCommon(nil, &wire.Common{Target: peers[i], Flags: flags})
 		_, err := s.host.CallFor(s.ctx, 4*chore.CallTimeout, m, peers[i], wire.OpSync, hdr, nil, nil)

@@ -22,6 +22,7 @@ import (
 	"rfs/server/internal/chore"
 	"rfs/server/internal/heal"
 	"rfs/server/internal/leader"
+	"rfs/server/internal/reclaim"
 	"rfs/server/internal/scrub"
 	"rfs/server/stripe"
 	"rfs/transport"
@@ -210,6 +211,7 @@ func (s *Server) newChores() {
 		return s.targets[id] != nil && s.targets[id].wasDeleted(inode)
 	})
 	for _, t := range s.targets {
+		t.reclaim = reclaim.New(s.host, &t.chores, s.gate.RLocker())
 		t.janitor = leader.NewJanitor(s.leader, s.healer, &t.chores, leader.JanitorOptions{
 			Fold: o.Fold, ResolveAfter: o.ResolveAfter, Usage: t.space.usage.Load,
 			BeginTask: func() (func(), error) { return s.beginTask(s.ctx, t, taskPeriod) },
@@ -220,7 +222,7 @@ func (s *Server) newChores() {
 			DiskError: func(err error) { t.statusOf(s, err) },
 		})
 		t.resync = heal.NewResync(s.host, &t.chores, heal.ResyncOptions{
-			Meta: o.Meta, Scrub: t.scrub, MapLock: s.gate.RLocker(), Stripes: o.SyncStripes, Lease: s.lease,
+			Meta: o.Meta, Scrub: t.scrub, Reclaim: t.reclaim, Stripes: o.SyncStripes, Lease: s.lease,
 		})
 	}
 }
@@ -336,6 +338,7 @@ var handlers = [...]func(*Server, context.Context, *request){
 	wire.OpScrub:      (*Server).scrub,
 	wire.OpProbe:      (*Server).probe,
 	wire.OpChanges:    (*Server).changes,
+	wire.OpQuarantine: (*Server).quarantine,
 }
 
 var requests = sync.Pool{New: func() any { return new(request) }}

@@ -51,12 +51,13 @@ type space struct {
 func (t *target) age() int64 { return int64(time.Since(t.started)) }
 
 // measureSpace returns the target's capacity and used space for the cluster map. Space
-// that other files take counts as used.
+// that other files take counts as used, and that of the quarantine as free.
 func (t *target) measureSpace() (capacity, used int64, err error) {
 	u, err := t.store.Stat()
 	if err != nil {
 		return 0, 0, err
 	}
+	u.Free = max(u.Free, min(u.Free+t.reclaim.Quarantine.Bytes(), u.Capacity-u.Used-u.Reserve))
 	t.space.usage.Store(&u)
 	if !crowded(u) {
 		t.space.crowdedSince.Store(0)
@@ -75,12 +76,15 @@ func crowded(u chunkstore.Usage) bool {
 }
 
 // noSpace returns the status for a request that found the target full. That is normally NO-SPACE. It is UNAVAILABLE,
-// which makes the client retry, if the trash is about to free space, or if other files fill the disk and the target
-// may leave the cluster.
+// which makes the client retry, if the quarantine has freed space or the trash is about to, or if other files fill the
+// disk and the target may leave the cluster.
 func (s *Server) noSpace(t *target) wire.Status {
 	u, err := t.store.Stat()
 	if err != nil { // the store has failed, because its index ran out of space
 		s.fail(t, err)
+		return wire.StatusUnavailable
+	}
+	if t.reclaim.Yield() {
 		return wire.StatusUnavailable
 	}
 	if s.agent.freeing.Load() {

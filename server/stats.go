@@ -16,7 +16,14 @@ func (s *Server) measure(emit metrics.Emit) {
 	emit("rfs_resync_slots", float64(st.SlotsSyncing), n)
 	emit("rfs_resync_slots_total", float64(st.SlotsSynced), n)
 	emit("rfs_resync_stripes_total", float64(st.StripesCompared), n)
+	for reason, v := range s.Freed() {
+		emit("rfs_freed_total", float64(v), n, reason)
+	}
 	for _, t := range s.targets {
+		emit("rfs_quarantine_bytes", float64(t.reclaim.Quarantine.Bytes()), t.label)
+		emit("rfs_quarantine_events_total", float64(t.reclaim.Kept.Load()), t.label, "kept")
+		emit("rfs_quarantine_events_total", float64(t.reclaim.Missed.Load()), t.label, "missed")
+		emit("rfs_quarantine_events_total", float64(t.reclaim.Evicted.Load()), t.label, "evicted")
 		t.scrub.Measure(emit)
 		unconverted := 0.0
 		if t.store.Identity().Format == chunkstore.FormatVersion || t.store.Converting() {
@@ -25,6 +32,15 @@ func (s *Server) measure(emit metrics.Emit) {
 		emit("rfs_store_unconverted", unconverted, t.label)
 	}
 	emit("rfs_stripe_backlog", float64(st.Backlog), n)
+}
+
+// Freed returns how often the server's targets have freed bytes, for each reason in docs/internals/freeing.md.
+func (s *Server) Freed() map[string]int64 {
+	sums := map[string]int64{}
+	for _, t := range s.targets {
+		t.reclaim.AddFreed(sums)
+	}
+	return sums
 }
 
 // Stats count a Server's finished and pending background work.

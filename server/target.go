@@ -15,6 +15,7 @@ import (
 	"rfs/server/internal/heal"
 	"rfs/server/internal/leader"
 	"rfs/server/internal/peer"
+	"rfs/server/internal/reclaim"
 	"rfs/server/internal/scrub"
 	"rfs/server/stripe"
 	"rfs/transport/wire"
@@ -34,6 +35,7 @@ type target struct {
 	started time.Time
 
 	chores  chore.Target // the view of this target that its background workers get
+	reclaim *reclaim.Reclaimer
 	janitor *leader.Janitor
 	resync  *heal.Resync
 	scrub   *scrub.Scrubber

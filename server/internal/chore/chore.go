@@ -5,6 +5,7 @@
 //	  scrub                      reads and checks all that a target stores
 //	  leader                     settles, folds and gathers stripes; the janitor
 //	  heal                       repairs versions, and syncs a target with its slots
+//	  reclaim                    frees stored bytes if the evidence is there; fills the quarantine
 //	  peer                       the members of a slot, and the versions that they store
 //	  chore                      Host, Target, Locks
 //

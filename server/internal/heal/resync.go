@@ -3,6 +3,7 @@ package heal
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -16,6 +17,7 @@ import (
 	"rfs/placement"
 	"rfs/server/internal/chore"
 	"rfs/server/internal/peer"
+	"rfs/server/internal/reclaim"
 	"rfs/server/stripe"
 	"rfs/transport/wire"
 )
@@ -39,8 +41,8 @@ type ResyncOptions struct {
 		InSync()
 	}
 	Lease   func() time.Duration // returns the length of the target's current lease
-	MapLock sync.Locker          // the server's map stays the same while it is held
-	Stripes int                  // how many stripes of a slot are synced at a time
+	Reclaim *reclaim.Reclaimer
+	Stripes int // how many stripes of a slot are synced at a time
 }
 
 // A Resync brings a target up to date. It syncs the slots in which the target may have missed writes, and the slots
@@ -67,6 +69,9 @@ type Resync struct {
 	looked    *placement.Map // the map of the last call of dropStrays, successful or not
 	swept     *placement.Map // the map of the last successful call of dropStrays
 
+	// unswept has the slots in which dropStrays has found strays, and not dropped all. Only dropStrays uses it.
+	unswept map[peer.SlotRef]bool
+
 	mu         sync.Mutex               // guards all below
 	takeovers  map[peer.SlotRef]int     // running takeovers; the target refuses PREPAREs in these slots
 	absences   map[peer.SlotRef]absence // the absent members that each syncing slot waits for
@@ -86,9 +91,9 @@ func NewResync(h *chore.Host, t *chore.Target, o ResyncOptions) *Resync {
 		opts: o, host: h, t: t, changed: make(chan struct{}, 1), events: make(chan func()), swept: &placement.Map{},
 		running: make(map[peer.SlotRef]int), rest: make(map[peer.SlotRef]time.Time),
 		takeovers: make(map[peer.SlotRef]int), absences: make(map[peer.SlotRef]absence),
-		remainders: make(map[peer.SlotRef]remainder),
-		voucher:    voucher{began: time.Now(), asked: make(chan struct{}, 1)},
-		agreer:     agreer{host: h, t: t, slots: make(map[peer.SlotRef]*roundState)},
+		remainders: make(map[peer.SlotRef]remainder), unswept: make(map[peer.SlotRef]bool),
+		voucher: voucher{began: time.Now(), asked: make(chan struct{}, 1)},
+		agreer:  agreer{host: h, t: t, slots: make(map[peer.SlotRef]*roundState)},
 	}
 }
 
@@ -380,44 +385,49 @@ func inDoubt(v *stripe.View, stored [][]stripe.Version, me int) bool {
 }
 
 // dropStrays drops the shards that map m no longer assigns to the target. swept is the map of the last successful
-// call; only slots that have changed since then are scanned. It returns m if it finishes, and otherwise swept.
+// call. It scans the slots that have changed since then, or whose strays had to stay. It returns m if it finishes, and
+// otherwise swept.
 func (r *Resync) dropStrays(m, swept *placement.Map) *placement.Map {
 	for sl := range peer.All(m) {
-		if was, ok := peer.Find(swept, sl.Pool.ID, sl.ID); ok && was.Epoch == sl.Epoch {
+		if was, ok := peer.Find(swept, sl.Pool.ID, sl.ID); ok && was.Epoch == sl.Epoch && !r.unswept[sl.Ref()] {
 			continue
 		}
-		member, incoming := sl.Index(r.t.ID), sl.IncomingIndex(r.t.ID)
-		if member < 0 && r.t.Store.ForgetChanges(sl.Pool.ID, sl.ID) != nil {
-			return swept
+		err := r.dropStraysOf(sl, swept)
+		if err == nil {
+			delete(r.unswept, sl.Ref())
+			continue
 		}
-		for sh, err := range r.t.Store.Scan(sl.Pool.ID, sl.ID, rfs.ShardKey{}) {
-			if err != nil || r.host.Ctx.Err() != nil {
-				return swept
-			}
-			if pos := int(sh.Key.Shard); pos == member || pos == incoming {
-				if member < 0 || incoming < 0 {
-					break // all shards in this slot have the same position, so the first one decides
-				}
-				continue
-			}
-			if err := r.dropStray(sl, sh.Key); err != nil {
-				r.host.Log.Debug("stray shard not dropped", "target", r.t.Name, "key", sh.Key, "err", err)
-				return swept
-			}
+		r.host.Log.Debug("stray shards not dropped", "target", r.t.Name, "pool", sl.Pool.ID, "slot", sl.ID, "err", err)
+		if !errors.Is(err, reclaim.ErrUnproven) || r.hasChanged(sl) {
+			return swept
 		}
 	}
 	return m
 }
 
-// dropStray drops a shard that sl does not assign to the target. It fails if the slot has changed since, because the
-// slot may have returned to the target and received new writes.
-func (r *Resync) dropStray(sl peer.Slot, key rfs.ShardKey) error {
-	r.opts.MapLock.Lock()
-	defer r.opts.MapLock.Unlock()
-	if now := r.host.Map().Pool(sl.Pool.ID).Slots[sl.ID].Epoch; now != sl.Epoch {
-		return fmt.Errorf("slot %d of pool %d has changed: %w", sl.ID, sl.Pool.ID, rfs.ErrStaleEpoch)
+func (r *Resync) dropStraysOf(sl peer.Slot, swept *placement.Map) error {
+	member, incoming := sl.Index(r.t.ID), sl.IncomingIndex(r.t.ID)
+	if member < 0 {
+		if err := r.t.Store.ForgetChanges(sl.Pool.ID, sl.ID); err != nil {
+			return err
+		}
 	}
-	return r.t.Store.DropShard(key)
+	for sh, err := range r.t.Store.Scan(sl.Pool.ID, sl.ID, rfs.ShardKey{}) {
+		if err = cmp.Or(err, r.host.Ctx.Err()); err != nil {
+			return err
+		}
+		if pos := int(sh.Key.Shard); pos == member || pos == incoming {
+			if (member < 0 || incoming < 0) && !r.unswept[sl.Ref()] {
+				break // all shards in this slot have the same position, so the first one decides
+			}
+			continue
+		}
+		r.unswept[sl.Ref()] = true
+		if err := r.opts.Reclaim.Free(reclaim.Stray{Slot: sl, Key: sh.Key, Earlier: swept}); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // Lacked returns the versions that plan p repairs on member i.

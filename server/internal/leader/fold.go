@@ -260,8 +260,8 @@ func (f *folding) tellAll(ctx context.Context, op wire.Op) error {
 }
 
 // eachMember calls do for all members at once.
-func (f *folding) eachMember(do func(member int) error) error {
-	return parallel.For(len(f.Targets), len(f.Targets), do)
+func (l *work) eachMember(do func(member int) error) error {
+	return parallel.For(len(l.Targets), len(l.Targets), do)
 }
 
 // checkTrims returns ErrCannotFold if a TRIM has reached the member since the stripe was settled. Such a TRIM may

@@ -159,6 +159,9 @@ func (f *folder) isInCharge(sl peer.Slot) bool {
 }
 
 func (f *folder) judge(sl peer.Slot, vs []stripe.Version, since time.Duration) urgency {
+	if sl.Forfeited && !f.tight.Load() && !f.policy.must.Want(vs, since) {
+		return keep // no lost version could come back below the fold
+	}
 	return f.policy.judge(sl.Pool.Scheme, uint8(sl.Position(f.t.ID)), vs, since, f.tight.Load())
 }
 

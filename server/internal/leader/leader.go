@@ -8,6 +8,7 @@
 //	GATHER -----------------> Announce     writes a stripe of which several clients have parts
 //	REPACK -----------------> Repack       copies the live bytes of a pack into a new one
 //	FREE -------------------> Free         empties or shortens stripes of a sealed object
+//	QUARANTINE -------------> Restore      brings back versions that the members have given up
 //	EXTENT -----------------> MissingEnd   finds the end of data shards that no member has
 //
 // Package stripe makes the decisions. A heal.Job reaches the members, and repairs what they lack.

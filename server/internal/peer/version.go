@@ -7,6 +7,7 @@ import (
 	"rfs"
 	"rfs/chunkstore"
 	"rfs/internal/base/crc"
+	"rfs/internal/quarantine"
 	"rfs/server/stripe"
 	"rfs/transport"
 	"rfs/transport/wire"
@@ -46,6 +47,21 @@ func VersionOf(v *chunkstore.Version) stripe.Version {
 		x.Segments = slices.Clone(v.Segments)
 	}
 	return x
+}
+
+// PartOf returns the name that a quarantine has for one shard of a version.
+func PartOf(v stripe.Version, shard uint8) quarantine.Part {
+	p := quarantine.Part{Tag: v.Tag, Shard: shard}
+	if v.Kind == wire.Partial {
+		p.Flags |= wire.FlagPartial
+	}
+	if v.State == wire.Complete {
+		p.Flags |= wire.FlagComplete
+	}
+	if v.Fold {
+		p.Flags |= wire.FlagFold
+	}
+	return p
 }
 
 // WireKind translates the kind of a stored version.
