@@ -50,14 +50,7 @@ func (c *checker) lookAgain(ctx context.Context, s *suspect) {
 func (c *checker) judge(ctx context.Context, s *suspect) error {
 	m := c.newest()
 	pool, sl := s.ref.find(m)
-	a, owned, err := c.askOwner(ctx, s.Inode)
-	used := owned
-	if !used && err == nil {
-		used, err = c.isInUse(ctx, s.Inode)
-	}
-	if !used && err == nil {
-		used, err = c.isShared(ctx, s.Inode, s.bytes(pool))
-	}
+	a, owned, used, err := c.askUsers(ctx, s.Inode, s.bytes(pool))
 	if used == s.orphan || err != nil { // the file has changed since the first check, or its state is unknown
 		return err
 	}

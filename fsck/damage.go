@@ -21,9 +21,12 @@ func (c *checker) shareDamage(ctx context.Context) error {
 		return nil
 	}
 	var found, mended []*metapb.Damage
-	isFound := map[rfs.InodeID]bool{}
+	isFound, isRestored := map[rfs.InodeID]bool{}, map[rfs.InodeID]bool{}
 	causes := map[Kind]metapb.Damage_Cause{Lost: metapb.Damage_CHECKED, NoData: metapb.Damage_ABSENT}
 	for _, f := range c.report.all {
+		if f.Kind == Quarantined && f.Repaired {
+			isRestored[f.Inode] = true
+		}
 		if cause, ok := causes[f.Kind]; ok && !f.Repaired {
 			x := &metapb.Damage{Inode: uint64(f.Inode), Cause: cause, From: f.Offset, To: math.MaxInt64}
 			found, isFound[f.Inode] = append(found, x), true
@@ -37,7 +40,8 @@ func (c *checker) shareDamage(ctx context.Context) error {
 			f.Kind = Doubtful
 		case isFound[f.Inode]:
 			return
-		case x.GetCause() == metapb.Damage_CHECKED && complete && c.wasChecked(ctx, f.Inode):
+		case x.GetCause() == metapb.Damage_CHECKED && complete && c.wasChecked(ctx, f.Inode),
+			x.GetCause() == metapb.Damage_ABSENT && isRestored[f.Inode] && complete && c.wasChecked(ctx, f.Inode):
 			mended = append(mended, x)
 			return
 		case x.GetCause() == metapb.Damage_UNSYNCED: // such a file may only be shorter

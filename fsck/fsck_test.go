@@ -22,6 +22,7 @@ import (
 	"rfs"
 	"rfs/client"
 	"rfs/internal/config"
+	"rfs/internal/quarantine"
 	"rfs/internal/simnet"
 	"rfs/node"
 	"rfs/raftmeta/attr"
@@ -134,6 +135,12 @@ func (c *cluster) check(repair bool) (left []string, res *Result) {
 // loseShards makes the first n targets of a stripe lose their shards, as a damaged index does.
 func (c *cluster) loseShards(ino rfs.InodeID, l rfs.Layout, stripeNo uint32, n int) {
 	c.t.Helper()
+	c.dropShards(ino, l, stripeNo, n, false)
+}
+
+// dropShards drops the first n shards of a stripe as a leader does. With keep they stay in the quarantines.
+func (c *cluster) dropShards(ino rfs.InodeID, l rfs.Layout, stripeNo uint32, n int, keep bool) {
+	c.t.Helper()
 	x := &checker{cfg: c.config(), paces: map[rfs.TargetID]chan time.Time{}}
 	x.lines.T = x.cfg.Transport
 	defer x.lines.Close()
@@ -158,7 +165,32 @@ func (c *cluster) loseShards(ino rfs.InodeID, l rfs.Layout, stripeNo uint32, n i
 				c.t.Fatal(err)
 			}
 		}
+		if !keep {
+			_, err := quarantine.StripeOf(&q).Call(c.t.Context(), ask, q.Target, 0, quarantine.StepDiscard, quarantine.Request{})
+			c.ok(err)
+		}
 	}
+}
+
+func TestALeadersMistakeIsUndone(t *testing.T) { synctest.Test(t, testALeadersMistakeIsUndone) }
+
+func testALeadersMistakeIsUndone(t *testing.T) {
+	const size = 2*128<<10 + 100
+	c := startCluster(t, "")
+	fs, end := c.connect()
+	c.write(fs, "/f", size)
+	a, err := fs.Lookup(t.Context(), rfs.RootInode, "f")
+	c.ok(err)
+	end()
+	for i, n := range []int{3, 4, 4} {
+		c.dropShards(a.Inode, a.Layout, uint32(i), n, true)
+	}
+	if left, res := c.check(true); len(left) > 0 || len(res.Findings) != 1 || res.Findings[0].Stripes != 3 {
+		t.Errorf("the repair finds %+v", res.Findings)
+	}
+	fs, end = c.connect()
+	defer end()
+	c.read(fs, "/f", "/f", size)
 }
 
 func TestListLongerThanItsBuffer(t *testing.T) { synctest.Test(t, testListLongerThanItsBuffer) }

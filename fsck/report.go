@@ -85,6 +85,9 @@ func (f *Finding) String() string {
 		return "no directory has a name for it"
 	case Unreachable:
 		return fmt.Sprintf("the directory is gone, and no path reaches the %d bytes that the trash has of it (names: %d)", f.Have, f.Names)
+	case Quarantined:
+		return fmt.Sprintf("targets have kept their last copy of lost bytes in %s, from offset %d on",
+			stripes(f.Stripes), f.Offset)
 	case WrongType:
 		return "the directory has it as another type of file"
 	case WrongLinks:
@@ -204,6 +207,8 @@ func (f *Finding) Remedy() string {
 		return "--repair puts it into /lost+found"
 	case Unreachable:
 		return "--repair makes it anew in /lost+found, where `rfs trash` restores or frees its files"
+	case Quarantined:
+		return "--repair puts them back, below all newer writes"
 	case WrongLinks, WrongEntries, WrongCount:
 		return "--repair corrects that"
 	case WrongSize:

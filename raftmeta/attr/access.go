@@ -31,7 +31,7 @@ var rights = map[string]right{
 	"read": sessions, "resolve": sessions, "list": sessions, "sync": sessions, "dropped": sessions, "await": sessions,
 	"target-stat": clients, "scrub": clients, "probe": clients,
 	"query": members, "delete": members, "purge": members, "relay": members, "extent": members, "extents": members, "repack": members, "free": members,
-	"changes": members,
+	"changes": members, "quarantine": members,
 
 	// Replicas. The message inside the request is checked as well.
 	"meta": clients | schedulers, "admin": clients | schedulers, "events": clients, "raft": members, "snapshot": members,

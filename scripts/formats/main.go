@@ -45,6 +45,7 @@ var sections = []section{
 	{"On disk: a node's state directory", "", "node", "~The state directory of a node"},
 	{"On disk and on the wire: the map that a node keeps", "", "internal/keptmap", ""},
 	{"On disk and on the wire: the tenure of a target", "", "internal/tenure", ""},
+	{"On disk and on the wire: the quarantine of a target", "", "internal/quarantine", ""},
 }
 
 // A format has a version of its own. Its newest version is a constant of the package that owns it.
