@@ -80,7 +80,7 @@ type folding struct {
 }
 
 func (ld *Leader) newFolding(t *chore.Target, j heal.Job) *folding {
-	return &folding{work: work{Leader: ld, Job: j}, t: t, key: rfs.ShardKey{Inode: j.Inode, Stripe: j.Stripe.Stripe, Shard: uint8(j.Slot.Index(t.ID))}}
+	return &folding{work: work{Leader: ld, Job: j}, t: t, key: rfs.ShardKey{Inode: j.Inode, Stripe: j.Stripe.Stripe, Shard: uint8(j.Slot.Position(t.ID))}}
 }
 
 // lastOverlay returns the tag of the last overlay that is known to be complete.
