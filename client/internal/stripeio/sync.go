@@ -286,9 +286,10 @@ func (ts *Targets) sendSync(ctx context.Context, t rfs.TargetID) (transport.Repl
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	head := wire.Common{Target: t, Session: ts.Session()}
+	sent := ts.Map()
 	watch := time.AfterFunc(ts.cfg.CallTimeout, func() {
 		defer cancel()
-		for ts.Map().IsUp(t) {
+		for ts.isStillAt(t, sent) {
 			attempt, done := context.WithTimeout(ctx, ts.cfg.CallTimeout)
 			_, err := ts.ask(attempt, t, wire.OpTargetStat, wire.AppendCommon(nil, &head), nil)
 			done()
@@ -304,6 +305,14 @@ func (ts *Targets) sendSync(ctx context.Context, t rfs.TargetID) (transport.Repl
 		synced()
 	}
 	return rep, err
+}
+
+// isStillAt reports whether a target is up at the address that it has in an earlier map. Its answers from a new address
+// say nothing about a call that waits for the old one.
+func (ts *Targets) isStillAt(t rfs.TargetID, earlier *placement.Map) bool {
+	m := ts.Map()
+	was, is := earlier.NodeOf(t), m.NodeOf(t)
+	return m.IsUp(t) && was != nil && is != nil && was.Addr == is.Addr
 }
 
 func noPool(id rfs.PoolID) error {
