@@ -88,7 +88,7 @@ func (h *MapHistory) Note(m *placement.Map) {
 	}
 	for i := range m.Pools {
 		p := &m.Pools[i]
-		if i == len(was.Pools) {
+		if i >= len(was.Pools) {
 			h.addPool(p)
 		} else if old := was.Pools[i].Slots; !shared(old, p.Slots) {
 			for j := range p.Slots {
