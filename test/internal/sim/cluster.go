@@ -114,15 +114,17 @@ type daemon struct {
 	id       rfs.TargetID
 	run      *process // nil: it is down
 	released bool     // it runs the earlier release
+	kept     *keptMap // nil except in a hunt
 }
 
 // A process is one run of a daemon.
 type process struct {
 	host    *simnet.Host
 	stop    func()                               // ends it cleanly
-	failure func() error                         // why a storage daemon's target failed, or nil
+	failure func() error                         // why the target or the replica failed, or nil
 	inodes  func() iter.Seq2[rfs.InodeID, error] // the inodes for which a storage daemon has shards
 	fenced  func() bool                          // whether the daemon's lease has expired; nil in earlier releases
+	server  *server.Server                       // of a storage daemon; nil in earlier releases
 }
 
 var key = bytes.Repeat([]byte{7}, 32)
@@ -194,7 +196,8 @@ func newDaemon(c *cluster, kind string, i int) *daemon {
 func newCluster(ctx context.Context, t testing.TB, seed uint64, scheme placement.Scheme, b bug,
 	born placement.Version, released bool, log *slog.Logger,
 ) *cluster {
-	c := &cluster{t: t, seed: seed, scheme: scheme, bug: b, log: log, id: rfs.NewUUID(), cache: pebble.NewCache(1 << 20), mounts: map[*mount]bool{}}
+	c := &cluster{t: t, seed: seed, scheme: scheme, bug: b, log: log, id: rfs.NewUUID(), mounts: map[*mount]bool{}}
+	c.cache = pebble.NewCache(256 << 20) // the memtables of all stores count against it
 	c.net = simnet.New(seed)
 	var err error
 	c.arena, err = arena.New(arena.Config{Bytes: 256 << 20, NoHugePages: true})
@@ -278,6 +281,7 @@ func (c *cluster) startMeta(d *daemon) {
 	})
 	c.must(d.name, err)
 	c.runMeta(d, h, r, func(ctx context.Context, l net.Listener) error { return tr.Serve(ctx, l, r) })
+	d.run.failure = r.Err
 }
 
 // runMeta serves the replica r, which may be of any release, and records it as d's running process.
@@ -322,9 +326,21 @@ func (c *cluster) startStore(ctx context.Context, d *daemon) {
 		c.released.startStore(ctx, d, h)
 		return
 	}
-	log := c.log.With("at", d.name)
-	st, err := chunkstore.Open(chunkstore.Options{Dir: "t", FS: d.disk, ClusterID: c.id, TargetID: d.id, NoDirect: true, Hold: true, IndexCache: c.cache, Log: log})
+	st, err := chunkstore.Open(c.storeOptions(d))
 	c.must(d.name, err)
+	if err := c.serveStore(ctx, d, h, st)(); err != nil && h.Alive() {
+		c.t.Errorf("%s: %v", d.name, err)
+	}
+}
+
+func (c *cluster) storeOptions(d *daemon) chunkstore.Options {
+	return chunkstore.Options{Dir: "t", FS: d.disk, ClusterID: c.id, TargetID: d.id, NoDirect: true, Hold: true,
+		IndexCache: c.cache, Log: c.log.With("at", d.name)}
+}
+
+// serveStore makes d's running process. The function that it returns registers the target, and waits until it serves.
+func (c *cluster) serveStore(ctx context.Context, d *daemon, h *simnet.Host, st *chunkstore.Store) func() error {
+	log := c.log.With("at", d.name)
 	meta, tr := c.metaClient(h), c.transport(h)
 	o := server.Options{Node: d.node, Targets: []server.TargetOptions{{Name: d.name, Store: st}}, Meta: meta,
 		// Fold after few overlays, so that writes race with folds.
@@ -335,7 +351,11 @@ func (c *cluster) startStore(ctx context.Context, d *daemon) {
 	if c.seed%4 == 2 && c.bug == "" { // not in all seeds, because a scrub would hide what a resync has missed
 		o.ScrubEvery = 15 * time.Second
 	}
+	if d.kept != nil {
+		o.Meta = d.kept.guard(meta)
+	}
 	if c.hunting.Load() {
+		o.Fold.Idle /= 5 // within an outage
 		o.Tick, o.Transport = huntTick, tap{tr, func(to transport.Conn) transport.Conn { return slowHealing{to, &c.hunting} }}
 	}
 	if c.bug == noFencing {
@@ -344,6 +364,9 @@ func (c *cluster) startStore(ctx context.Context, d *daemon) {
 	s, err := server.New(o)
 	c.must(h.Name, err)
 	var to transport.Handler = s
+	if d.kept != nil {
+		to = mapServer{s, d.kept, c.arena}
+	}
 	if c.bug == noFencing {
 		to = unfenced{s}
 	}
@@ -356,14 +379,17 @@ func (c *cluster) startStore(ctx context.Context, d *daemon) {
 		return st.InodesIn(slices.Values([]rfs.InodeRange{{End: ^rfs.InodeID(0)}}))
 	}
 	fenced := func() bool { return !s.Conditions()[d.id].Refuses.IsZero() }
-	d.run = &process{host: h, failure: s.Err, inodes: inodes, fenced: fenced, stop: func() {
+	started := make(chan struct{})
+	d.run = &process{host: h, failure: s.Err, inodes: inodes, fenced: fenced, server: s, stop: func() {
 		cancel()
+		<-started
 		serve()
 		err := s.Close()
 		c.ended(h, errors.Join(err, meta.Close(context.Background())))
 	}}
-	if err := s.Start(ctx); err != nil && h.Alive() {
-		c.t.Errorf("%s: %v", d.name, err)
+	return func() error {
+		defer close(started)
+		return s.Start(ctx)
 	}
 }
 

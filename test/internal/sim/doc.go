@@ -63,6 +63,8 @@
 // # Hunts
 //
 // With -hunt a seed has other faults, which overlap, and checks only synced bytes, fsck and the status (hunt.go).
+// Time passes there also while goroutines wait for a mutex. A run of many hunts must reach each branch that frees data
+// (branches_test.go).
 //
 // # Replay
 //
@@ -88,7 +90,8 @@
 //
 // # Planted bugs
 //
-// The bugs of bugs.go are planted between the processes, to check that the seeds find them.
+// The bugs of bugs.go are planted between the processes, to check that the seeds find them. Those of
+// relapses_test.go are planted inside them, for the hunts.
 //
 //	go test ./test/internal/sim -seed 17               one seed again; with -log, what all processes logged
 //	go test ./test/internal/sim -seed 17 -release 2    the same, born with the second release

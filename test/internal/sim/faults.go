@@ -234,11 +234,13 @@ func whole(cm *placement.Map) bool {
 	if cm.UpTargets() < len(cm.Targets) {
 		return false
 	}
-	for i := range cm.Pools[0].Slots {
-		s := &cm.Pools[0].Slots[i]
-		for j := range s.Members {
-			if s.Incoming != nil || !cm.Readable(s, j) {
-				return false
+	for _, p := range cm.Pools {
+		for i := range p.Slots {
+			s := &p.Slots[i]
+			for j := range s.Members {
+				if s.Incoming != nil || !cm.Readable(s, j) {
+					return false
+				}
 			}
 		}
 	}

@@ -7,160 +7,216 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"io"
-	"maps"
 	"math/rand/v2"
 	"slices"
 	"sync"
 
 	"rfs"
 	"rfs/client"
+	"rfs/client/resume"
 	"rfs/internal/base/pause"
 	"rfs/raftmeta/attr"
 )
 
 const (
 	stripeBlocks = stripeSize / rfs.BlockSize
-	firstBlocks  = 12 * stripeBlocks
+	ledgerBlocks = 12 * stripeBlocks // at most
 )
 
-// A ledger is a file of a hunt, and what its one writer was promised. The writer overwrites it, and appends to it. Each
-// block has its own number and that of its write, which must not be below that of the last synced write.
+// A ledger is a file of a hunt, and what its one program was promised. The program overwrites, extends and truncates
+// it, from either node. Its changes have rising numbers, and a block holds the number of its write. No block may be
+// older than its last synced change.
 type ledger struct {
-	c      *cluster
-	name   string
-	ino    rfs.InodeID
-	writes uint32
-	fsyncs int
+	*crew
+	number   int
+	isSparse bool // writes may leave holes
+	isLog    bool // the program does not overwrite
+	changes  uint32
+	reach    int  // the file surely has no more blocks
+	isBroken bool // a write has failed for bytes that were lost unsynced
 
 	mu     sync.Mutex
-	synced map[int]uint32 // by block, from 0 without a gap
+	ino    rfs.InodeID // 0 until the file is durable
+	synced promise
+	cut    [ledgerBlocks]uint32 // the last truncation that may have removed each block
+	sizes  []int                // of all truncations
 }
 
-func newLedgers(ctx context.Context, c *cluster) (books []*ledger, err error) {
-	m, err := c.mount(ctx, "founder", false, false)
-	if err != nil {
-		return nil, err
-	}
-	for i := range 2 {
-		b := &ledger{c: c, name: fmt.Sprint("client", i), synced: map[int]uint32{}}
-		f, a, err := m.Create(ctx, rfs.RootInode, b.name, attr.CreateSpec{Mode: 0o644}, client.OpenWrite)
-		if err != nil {
-			return nil, err
-		}
-		b.ino, books = a.Inode, append(books, b)
-		if err := cmp.Or(b.write(ctx, f, 0, firstBlocks, b.synced), f.Sync(ctx), f.Close(ctx)); err != nil {
-			return nil, err
-		}
-	}
-	return books, c.unmount(ctx, m)
+// A promise has the size of a file in blocks, and the last change of each block, also beyond that size.
+type promise struct {
+	size   int
+	blocks [ledgerBlocks]uint32
 }
 
-func blockOf(number int, write uint32) []byte {
-	return bytes.Repeat(binary.LittleEndian.AppendUint64(nil, uint64(number)<<32|uint64(write)), rfs.BlockSize/8)
+func blockOf(ino rfs.InodeID, number int, change uint32) []byte {
+	word := 1<<63 | uint64(ino)<<40 | uint64(number)<<32 | uint64(change)
+	return bytes.Repeat(binary.LittleEndian.AppendUint64(nil, word), rfs.BlockSize/8)
 }
 
-// write writes n blocks, and notes them in written.
-func (b *ledger) write(ctx context.Context, f file, first, n int, written map[int]uint32) error {
-	b.writes++
-	var p []byte
-	for i := first; i < first+n; i++ {
-		p, written[i] = append(p, blockOf(i, b.writes)...), b.writes
-	}
-	_, err := f.WriteAt(ctx, p, int64(first)*rfs.BlockSize)
-	return err
-}
-
-var errBrokenPromise = errors.New("synced bytes are lost")
-
-// work changes the file, and reads the other one, until working ends. After a failure it starts a new client.
-func (b *ledger) work(ctx, working context.Context, other *ledger, rng *rand.Rand) error {
-	for pause.For(working, millis(rng, 500)) {
-		m, err := b.c.mount(ctx, b.name, false, rng.IntN(2) == 0)
-		if err != nil {
-			continue
+// change opens the file twice, maybe on two nodes. An fsync of the second open also covers the writes of the first.
+func (b *ledger) change(rng *rand.Rand) error {
+	if b.ino == 0 {
+		if b.careless.Load() {
+			return nil
 		}
-		for err == nil && working.Err() == nil {
-			if err = b.change(m.host.Life, m, rng); err == nil && rng.IntN(3) == 0 {
-				err = other.read(m.host.Life, m)
-			}
-		}
-		b.c.log.Info("sim: client ends", "at", b.name, "err", err)
-		m.host.Kill(false)
-		if _ = b.c.unmount(ctx, m); errors.Is(err, errBrokenPromise) {
+		if err := oneOf(rng, b.desks...).use(b.create); err != nil {
 			return err
 		}
 	}
+	next := b.synced // what an fsync would promise
+	return oneOf(rng, b.desks...).use(func(ctx context.Context, first *seat) error {
+		session := first.Session()
+		if err := b.edit(ctx, first, rng, &next, func() bool { return true }); err != nil {
+			return err
+		}
+		pause.For(ctx, millis(rng, oneOf(rng, 10, 3000)))
+		b.putOff(ctx)
+		lives := func() bool { return ctx.Err() == nil && first.Session() == session }
+		return oneOf(rng, b.desks...).use(func(ctx context.Context, second *seat) error {
+			return b.edit(ctx, second, rng, &next, lives)
+		})
+	})
+}
+
+func (b *ledger) create(ctx context.Context, m *seat) error {
+	b.changes++
+	name := fmt.Sprintf("ledger%d.%d", b.number, b.changes)
+	f, a, err := m.Create(ctx, b.dir, name, attr.CreateSpec{Mode: 0o644}, client.OpenWrite)
+	if err != nil {
+		return err
+	}
+	var next promise
+	if err := cmp.Or(b.write(ctx, f, &next, 0, b.reach), f.Sync(ctx), f.Close(ctx)); err != nil {
+		return err
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.ino, b.synced = a.Inode, next
 	return nil
 }
 
-// change opens the file, and writes to it a few times. Faults may come between a write and its fsync.
-func (b *ledger) change(ctx context.Context, m *mount, rng *rand.Rand) error {
+// edit makes a few changes. Faults may come between a change and its fsync, which promises next if counts says so.
+func (b *ledger) edit(ctx context.Context, m *seat, rng *rand.Rand, next *promise, counts func() bool) error {
 	f, err := m.Open(ctx, b.ino, client.OpenWrite)
 	if err != nil {
 		return err
 	}
-	written, end := map[int]uint32{}, len(b.promised())
-	for i := 0; i < 6 && err == nil; i++ {
-		n := []int{1, 1, 3, stripeBlocks}[rng.IntN(4)]
-		first := rng.IntN(end/n) * n
-		if rng.IntN(4) == 0 {
-			first, end = end, end+n
-		}
-		if err = cmp.Or(b.write(ctx, f, first, n, written), f.Flush(ctx)); err != nil ||
-			!pause.For(ctx, millis(rng, 800)) || rng.IntN(3) == 0 {
-			continue
-		}
-		if err = f.Sync(ctx); err == nil {
-			b.c.log.Info("sim: synced", "at", b.name, "blocks", written)
+	for left := 1 + rng.IntN(5); left > 0 && err == nil; left-- {
+		if next.size+3*stripeBlocks <= ledgerBlocks && !b.isSparse && b.doomed.Swap(false) {
+			err = b.appendAndDie(ctx, m, f, rng, next)
+		} else if careless := b.careless.Load(); careless || rng.IntN(3) > 0 && (left > 1 || rng.IntN(2) == 0) {
+			if careless {
+				left = 0
+			}
+			err = b.changeOnce(ctx, f, rng, next)
+			b.h.log.Info("sim: changed", "at", m.process.host.Name, "inode", b.ino, "change", b.changes, "err", err)
+			b.isBroken = b.isBroken || errors.Is(err, rfs.ErrCorrupt)
+			pause.For(ctx, millis(rng, oneOf(rng, 10, 800)))
+		} else if err = f.Sync(ctx); err == nil && counts() {
+			b.h.log.Info("sim: synced", "at", m.process.host.Name, "inode", b.ino, "change", b.changes)
+			b.fsyncs.Add(1)
 			b.mu.Lock()
-			maps.Copy(b.synced, written)
+			b.synced = *next
 			b.mu.Unlock()
-			b.fsyncs++
 		}
 	}
 	return cmp.Or(err, f.Close(ctx))
 }
 
-func (b *ledger) promised() map[int]uint32 {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return maps.Clone(b.synced)
+// appendAndDie kills the client after some PREPAREs of an append, while both nodes ask for the size.
+func (b *ledger) appendAndDie(ctx context.Context, m *seat, f *resume.File, rng *rand.Rand, next *promise) error {
+	defer m.process.host.Kill(false)
+	m.process.countdown.arm(rng.IntN(4 * b.h.scheme.Width()))
+	err := b.write(ctx, f, next, next.size, 1+rng.IntN(3*stripeBlocks))
+	for _, d := range b.desks {
+		_ = d.use(func(ctx context.Context, other *seat) error {
+			_, err := other.Getattr(ctx, b.ino)
+			return err
+		})
+	}
+	return cmp.Or(err, errDied)
 }
 
-func (b *ledger) isUnsynced(ino rfs.InodeID, off int64) bool {
-	return ino == b.ino && off >= int64(len(b.promised()))*rfs.BlockSize
-}
-
-// read checks the blocks that were synced before it began.
-func (b *ledger) read(ctx context.Context, m *mount) error {
-	want := b.promised()
-	f, err := m.Open(ctx, b.ino, client.OpenRead)
-	if err != nil {
-		return err
-	}
-	p := make([]byte, len(want)*rfs.BlockSize)
-	n, err := f.ReadAt(ctx, p, 0)
-	if closed := f.Close(ctx); n < len(p) && (errors.Is(err, io.EOF) || errors.Is(err, rfs.ErrCorrupt)) {
-		return fmt.Errorf("%w: %v gives %d of %d bytes: %w", errBrokenPromise, b.ino, n, len(p), err)
-	} else if n < len(p) {
-		return cmp.Or(err, closed)
-	}
-	for i, block := range slices.Collect(slices.Chunk(p, rfs.BlockSize)) {
-		if got := binary.LittleEndian.Uint32(block); got < want[i] || !bytes.Equal(block, blockOf(i, got)) {
-			return fmt.Errorf("%w: block %d of %v begins with write %d, and %d was synced", errBrokenPromise, i, b.ino, got, want[i])
+func (b *ledger) changeOnce(ctx context.Context, f *resume.File, rng *rand.Rand, next *promise) error {
+	n, first := oneOf(rng, 1, 1, 3, stripeBlocks, 2*stripeBlocks), next.size
+	dice, shorter := rng.IntN(8), 1+rng.IntN(min(next.size, oneOf(rng, stripeBlocks, ledgerBlocks)))
+	if b.careless.Load() { // a truncation, a hole or the end of a stripe would make the targets flush
+		if dice = 7; b.isLog {
+			n = 1
 		}
 	}
-	return nil
-}
-
-// audit reads the file with a new client.
-func (b *ledger) audit(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, longestCall)
-	defer cancel()
-	m, err := b.c.mount(ctx, "auditor of "+b.name, false, false)
-	if err != nil {
+	switch {
+	case b.isBroken:
+		b.isBroken = false
+		return b.truncate(ctx, f, next, next.size)
+	case dice == 0, dice == 6 && b.isSparse:
+		return b.truncate(ctx, f, next, shorter)
+	case dice < 5 && b.isSparse && b.reach > next.size: // a hole must not have the remains of failed writes
+		return b.truncate(ctx, f, next, next.size)
+	case dice < 5 && b.isSparse:
+		first += rng.IntN(3 * stripeBlocks)
+	case dice > 2 && !b.isLog:
+		first = rng.IntN(next.size) / n * n
+	}
+	if first+n > ledgerBlocks {
+		return b.truncate(ctx, f, next, shorter)
+	}
+	if err := b.write(ctx, f, next, first, n); err != nil || rng.IntN(4) == 0 {
 		return err
 	}
-	return errors.Join(b.read(ctx, m), b.c.unmount(ctx, m))
+	return f.Flush(ctx)
+}
+
+func (b *ledger) write(ctx context.Context, f *resume.File, next *promise, first, n int) error {
+	b.changes++
+	b.h.log.Info("sim: write", "inode", f.Inode(), "change", b.changes, "first", first, "blocks", n)
+	p := make([]byte, 0, n*rfs.BlockSize)
+	for i := first; i < first+n; i++ {
+		p, next.blocks[i] = append(p, blockOf(f.Inode(), i, b.changes)...), b.changes
+	}
+	next.size, b.reach = max(next.size, first+n), max(b.reach, first+n)
+	_, err := f.WriteAt(ctx, p, int64(first)*rfs.BlockSize)
+	return err
+}
+
+func (b *ledger) truncate(ctx context.Context, f *resume.File, next *promise, size int) error {
+	b.changes++
+	b.h.log.Info("sim: truncate", "inode", b.ino, "change", b.changes, "blocks", size)
+	b.mu.Lock()
+	for i := size; i < ledgerBlocks; i++ {
+		b.cut[i], next.blocks[i] = b.changes, b.changes
+	}
+	next.size, b.synced.size, b.sizes = size, min(b.synced.size, size), append(b.sizes, size)
+	b.mu.Unlock()
+	err := f.Truncate(ctx, int64(size)*rfs.BlockSize)
+	if err == nil {
+		b.reach = size
+	}
+	return err
+}
+
+// check reads the blocks that were synced before it began.
+func (b *ledger) check(ctx context.Context, fs *resume.FS) error {
+	b.mu.Lock()
+	ino, want, earlier := b.ino, b.synced, len(b.sizes)
+	b.mu.Unlock()
+	if ino == 0 {
+		return nil
+	}
+	p, err := readFile(ctx, fs, ino, want.size*rfs.BlockSize)
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for i := range len(p) / rfs.BlockSize {
+		block := p[i*rfs.BlockSize:][:rfs.BlockSize]
+		got := binary.LittleEndian.Uint32(block)
+		isHole := b.cut[i] >= want.blocks[i] && bytes.Count(block, []byte{0}) == len(block)
+		if !isHole && (got < want.blocks[i] || !bytes.Equal(block, blockOf(ino, i, got))) {
+			return &loss{ino, fmt.Errorf("block %d has write %d, and change %d was synced", i, got, want.blocks[i])}
+		}
+	}
+	size := slices.Min(append([]int{want.size}, b.sizes[earlier:]...))
+	if err != nil && size < want.size { // the error may be about bytes that were written since
+		return err
+	}
+	return checkLength(ino, len(p), size*rfs.BlockSize, err)
 }

@@ -27,8 +27,18 @@ import (
 //	contexts         end their children in the order in which these were made, not in that of their addresses
 //
 // The garbage collector is off, since it stops goroutines, too. So each seed has a process of its own, which takes some 100 MB.
+// In a hunt, time also passes while goroutines wait for a mutex, whose holder may be waiting for a hung disk.
 var libraryEdits = []struct{ file, old, new string }{
 	{"runtime/synctest.go", "	now     int64  // current fake time\n", "	now     int64  // current fake time\n	rand    uint64\n"},
+	{"runtime/synctest.go", "func synctestRun(f func()) {\n", `func synctestRun(f func()) {
+	for _, arg := range argslice {
+		if arg == "-hunt" || arg == "-hunt=true" {
+			isIdleInSynctest[waitReasonSyncMutexLock] = true
+			isIdleInSynctest[waitReasonSyncRWMutexLock] = true
+			isIdleInSynctest[waitReasonSyncRWMutexRLock] = true
+		}
+	}
+`},
 	{"runtime/rand.go", "func rand() uint64 {\n", `func rand() uint64 {
 	if b := getg().bubble; b != nil { // wyrand, as cheaprand
 		b.rand += 0xa0761d6478bd642f
@@ -94,6 +104,7 @@ func build(t *testing.T) (bin string, hasReleased bool) {
 		}
 		overlay.Replace[file] = to
 	}
+	addInsertions(t, dir, overlay.Replace)
 	hasReleased = addReleases(t, dir, overlay.Replace)
 	b, err := json.Marshal(overlay)
 	if err != nil {

@@ -4,8 +4,10 @@ import (
 	"flag"
 	"fmt"
 	"log/slog"
+	"maps"
 	"os"
 	"runtime"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -28,7 +30,7 @@ var (
 	skipFlag   = flag.Uint64("without", 0, "leave out the steps of a hunt whose bits are set")
 	bornFlag   = flag.Int("release", 0, "begin with this earlier release: 1 to 4")
 	schemeFlag = flag.String("scheme", "", "use this scheme, such as ec:4+1, instead of the seed's")
-	bugFlag    = flag.String("bug", "", "plant this bug: no-fencing, rash-reader, early-commit, rude-guest, hasty-answer, slow-kernel, two-owners, forgetful-writer, near-writer, early-purge, false-claim, early-free, unsynced-copy, early-clear, hasty-snapshot, lost-border or wrong-group")
+	bugFlag    = flag.String("bug", "", "plant this bug: no-fencing, rash-reader, early-commit, rude-guest, hasty-answer, slow-kernel, two-owners, forgetful-writer, near-writer, early-purge, false-claim, early-free, unsynced-copy, early-clear, hasty-snapshot, lost-border or wrong-group; in a hunt, those of relapses_test.go, with commas")
 )
 
 func logger() *slog.Logger {
@@ -84,6 +86,9 @@ func TestSeeds(t *testing.T) {
 	for _, b := range []bug{rashReader, earlyCommit, noFencing, rudeGuest, hastyAnswer, slowKernel, forgetfulWriter, nearWriter, twoOwners, earlyPurge, falseClaim, earlyFree, unsyncedCopy, hastySnapshot, earlyClear, lostBorder, wrongGroup} {
 		t.Run("planted "+string(b), func(t *testing.T) { testPlanted(t, bin, b) })
 	}
+	for _, b := range slices.Sorted(maps.Keys(relapses)) {
+		t.Run("relapse "+string(b), func(t *testing.T) { testRelapse(t, bin, b) })
+	}
 }
 
 // testAll runs n seeds. It names the command that runs a failed one again, which scripts/testsum repeats at the end of its summary.
@@ -95,9 +100,19 @@ func testAll(t *testing.T, bin string, n int, flags ...string) {
 	})
 }
 
-// testHunts runs n hunts. It shrinks the first that fails, by leaving out each step without which it still fails.
+// testHunts runs n hunts, or a quarter fewer with -short. It shrinks the first that fails, by leaving out each step
+// without which it still fails.
 func testHunts(t *testing.T, bin string, n int) {
-	search(t, bin, *firstFlag, n, []string{"-hunt"}, func(seed int, why string) bool {
+	if testing.Short() {
+		n -= n / 4
+	}
+	reached := newBranches()
+	hunt := func(seed int) string {
+		out, why := outcome(t, bin, seed, "-hunt")
+		reached.add(out)
+		return why
+	}
+	searchBy(*firstFlag, n, hunt, func(seed int, why string) bool {
 		without := 0
 		for step := huntSteps - 1; step >= 0 && !t.Failed(); step-- {
 			if still := failure(t, bin, seed, "-hunt", fmt.Sprint("-without=", without|1<<step)); still != "" {
@@ -107,6 +122,10 @@ func testHunts(t *testing.T, bin string, n int) {
 		t.Errorf("run again: go test ./test/internal/sim -hunt -seed %d -without %#x\n%s", seed, without, why)
 		return true
 	})
+	t.Logf("hunts that have reached each branch: %v", reached.hunts)
+	if missed := reached.missed(); len(missed) > 0 && n >= enoughHunts {
+		t.Errorf("%d hunts have not reached %v", n, missed)
+	}
 }
 
 // testPlanted plants a bug, which one of 200 seeds must find.
@@ -124,17 +143,27 @@ func testPlanted(t *testing.T, bin string, b bug) {
 
 // failure runs a seed, and returns its output if it fails.
 func failure(t *testing.T, bin string, seed int, flags ...string) string {
+	_, why := outcome(t, bin, seed, flags...)
+	return why
+}
+
+// outcome runs a seed, and returns all of its output, and what failure does.
+func outcome(t *testing.T, bin string, seed int, flags ...string) (all, why string) {
 	var out strings.Builder
 	cmd := command(t, bin, seed, flags...)
 	cmd.Stdout, cmd.Stderr = &out, &out
 	if err := finish(cmd); err != nil {
-		return fmt.Sprintf("%v\n%s", err, &out)
+		why = fmt.Sprintf("%v\n%s", err, branchLine.ReplaceAllString(out.String(), ""))
 	}
-	return ""
+	return out.String(), why
 }
 
 // search runs n seeds, and calls failed with each that fails and with its output, one at a time. It ends early when failed returns false.
 func search(t *testing.T, bin string, first, n int, flags []string, failed func(seed int, why string) (goOn bool)) {
+	searchBy(first, n, func(seed int) string { return failure(t, bin, seed, flags...) }, failed)
+}
+
+func searchBy(first, n int, run func(seed int) (why string), failed func(seed int, why string) (goOn bool)) {
 	seeds := make(chan int)
 	var mu sync.Mutex
 	var ended atomic.Bool
@@ -142,7 +171,7 @@ func search(t *testing.T, bin string, first, n int, flags []string, failed func(
 	for range runtime.NumCPU() {
 		wg.Go(func() {
 			for seed := range seeds {
-				if why := failure(t, bin, seed, flags...); why != "" {
+				if why := run(seed); why != "" {
 					mu.Lock()
 					if !ended.Load() && !failed(seed, why) {
 						ended.Store(true)
@@ -171,6 +200,9 @@ func life(t *testing.T, seed uint64) {
 		if scheme, err = placement.ParseScheme(*schemeFlag); err != nil || scheme.Width() > targets || 4%scheme.K != 0 {
 			t.Fatalf("-scheme %s: want 1, 2 or 4 data shards, and at most %d in all", *schemeFlag, targets)
 		}
+	}
+	if *huntFlag {
+		switchOn(t, *bugFlag)
 	}
 	cryptotest.SetGlobalRandom(t, seed)
 	synctest.Test(t, func(t *testing.T) {

@@ -1,0 +1,142 @@
+package sim
+
+import (
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+)
+
+// A relapse is a loss that a release of rfs had. It lies inside a process, where the taps of bugs.go do not reach. So
+// the binary of the seeds is built with a few more lines in the product's code, which -bug switches on. The losses that
+// server/internal/explore finds are planted there.
+var relapses = map[bug][]insertion{
+	// A repair that reaches no other target stores zeros.
+	"empty-repair": {
+		{"server/internal/heal/repair.go", "func (j *Job) provesEmpty(", "return true"},
+	},
+	// A data target that leads a fold cuts the appends of the other shards off.
+	"short-fold": {{"server/internal/leader/fold.go", "func (f *folding) setLengths(",
+		"own, _ := peer.Stored(f.t.Store, f.key); f.overlays, _ = f.overlaysUpTo(f.id.Tag, own)"}},
+	// With one parity shard, a short stripe leaves out data targets, which then take older writes.
+	"narrow-stripe": {{"client/writeback.go", "|| wb.layout.M == 1}", "p.All = start < wb.blank.EmptyFrom()"}},
+	// A store takes a power cut for the end of its process, and trusts what it has not flushed.
+	"same-boot": {{"chunkstore/store.go", "s.recovery.SameBoot = ", "s.recovery.SameBoot = true"}},
+	// A write that is complete under its old tag on one member is dropped under both tags.
+	"retagged-write": {{"server/stripe/resolve.go", "func (s *state) saves(", "return false"}},
+	// A client whose clock is behind writes below the tag of a truncation.
+	"late-clock": {{"client/internal/stripeio/trim.go", "func (ts *Targets) Truncated(", "return"}},
+	// A rebuilt shard counts as empty if its first block is, so that a synced end seems lost.
+	"empty-shard": {
+		{"client/internal/stripeio/read.go", "// The rebuild has seen only", "return 0, true, nil"},
+	},
+	// An fsync succeeds although the writes of another node are lost.
+	"blind-fsync": {{"client/lost.go", "func (sy *syncer) checkLosses(", "return nil"}},
+	// A client sends lost writes again over the changes of another.
+	"rash-resend": {
+		{"client/lost.go", "&metapb.NoteLoss{Resend: ", "return a.Mtime <= written.UnixNano(), nil"},
+	},
+	// A rename frees the old file before the new one is durable.
+	"bare-rename": {{"raftmeta/state/fallbacks.go", "func (fb *fallbacks) keep(", "return"}},
+	// The metadata leader goes by its own clock.
+	"leaders-clock": {{"raftmeta/internal/agreed/agreed.go", "func vote(", "return Time{own, own, own}"}},
+	// A target that starts with a clock that is ahead refuses all earlier tags.
+	"targets-clock": {{"server/clock.go", "first := t.first.Load()", "continue"}},
+	// Any copy of a target passes for the original.
+	"trusted-copy": {{"internal/tenure/judge.go", "func (j *Judge) Hear(", "return Verdict{}, !p.Claim"}},
+	// A bad byte in a replica's log passes for a torn write.
+	"torn-log": {{"raftmeta/internal/group/inspect.go", "func inspect(", "return nil"}},
+	// A restore imposes the map of the backup.
+	"old-map": {{"raftmeta/replica/recover.go", "func (s *Survivor) adoptMap(", "return nil"}},
+	// A pack that a backup names is freed when it has been rewritten.
+	"freed-pack": {{"raftmeta/state/keptpacks.go", "func (t *Tx) keepForBackups(", "return"}},
+}
+
+// elusive are the relapses that no hunt is known to find. They are searched for only if -bug names them.
+var elusive = []bug{"empty-repair", "narrow-stripe", "same-boot", "retagged-write", "late-clock", "empty-shard"}
+
+// shortcut makes a restore delete fewer lost inode numbers. All of them would take 10 s and 3 GB.
+var shortcut = insertion{"raftmeta/replica/recover.go", "func newSurvivor(", "lost = min(lost, 1<<15)"}
+
+// An insertion adds code to a file of the product, below the one line that contains after.
+type insertion struct{ file, after, code string }
+
+// bugVariable begins the name of the environment variable that switches a relapse on.
+const bugVariable = "RFS_SIM_BUG_"
+
+// switchOn plants the relapses of a list with commas in this process.
+func switchOn(t *testing.T, list string) {
+	for _, name := range strings.FieldsFunc(list, func(r rune) bool { return r == ',' }) {
+		if relapses[bug(name)] == nil {
+			t.Fatalf("-bug %s: a hunt takes %v", name, slices.Sorted(maps.Keys(relapses)))
+		}
+		t.Setenv(bugVariable+name, "on")
+	}
+}
+
+// addInsertions adds the relapses and the probes to an overlay. It keeps the numbers of all lines.
+func addInsertions(t *testing.T, dir string, overlay map[string]string) {
+	all := slices.Clone(probes)
+	for i, p := range all {
+		all[i].code = fmt.Sprintf("println(%q)", "branch "+p.code+": 1")
+	}
+	for _, b := range slices.Sorted(maps.Keys(relapses)) {
+		for _, in := range relapses[b] {
+			in.code = fmt.Sprintf(`if relapse.Getenv(%q) != "" { %s }`, bugVariable+b, in.code)
+			all = append(all, in)
+		}
+	}
+	sources := map[string]string{}
+	for _, in := range append(all, shortcut) {
+		file, _ := filepath.Abs(filepath.Join("../../..", in.file))
+		if sources[file] == "" {
+			src, _ := os.ReadFile(file)
+			sources[file] = string(src)
+		}
+		src := sources[file]
+		if strings.Count(src, in.after) != 1 {
+			t.Fatalf("%s has no single %q: adapt relapses or probes", in.file, in.after)
+		}
+		at := strings.Index(src, in.after) + len(in.after)
+		at += strings.IndexByte(src[at:], '\n') + 1
+		sources[file] = src[:at] + in.code + ";" + src[at:]
+	}
+	for file, src := range sources {
+		if strings.Contains(src, bugVariable) {
+			src = regexp.MustCompile(`(?m)^package \w+$`).ReplaceAllString(src, `$0; import relapse "os"`)
+		}
+		overlay[file] = filepath.Join(dir, fmt.Sprint(len(overlay), filepath.Base(file)))
+		if err := os.WriteFile(overlay[file], []byte(src), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// The product still has the lines that the insertions name.
+func TestInsertions(t *testing.T) { addInsertions(t, t.TempDir(), map[string]string{}) }
+
+// relapseHunts take about a quarter of an hour of CPU time.
+const relapseHunts = 250
+
+// testRelapse searches for a hunt that fails with the bug, and passes without it.
+func testRelapse(t *testing.T, bin string, b bug) {
+	if slices.Contains(elusive, b) && bug(*bugFlag) != b {
+		t.Skipf("no hunt is known to find it: -bug %s searches", b)
+	}
+	found, began := 0, time.Now()
+	search(t, bin, *firstFlag, relapseHunts, []string{"-hunt", "-bug=" + string(b)}, func(seed int, _ string) bool {
+		if failure(t, bin, seed, "-hunt") == "" {
+			found = seed
+		}
+		return found == 0
+	})
+	if found == 0 {
+		t.Fatalf("%d hunts do not find it", relapseHunts)
+	}
+	t.Logf("found by hunt %d after %v", found, time.Since(began).Round(time.Second))
+}
