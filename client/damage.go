@@ -61,32 +61,49 @@ func (st *fileState) isSound(off, end int64) bool {
 
 // checkDoubt fails with errDoubtful if one of n bytes at off is in doubt.
 func (st *fileState) checkDoubt(ctx context.Context, off, n int64) error {
-	for end := off + min(n, math.MaxInt64-off); !st.isSound(off, end); {
+	end := off + min(n, math.MaxInt64-off)
+	at, err := st.firstDoubt(ctx, off, end)
+	if err == nil && at < end {
+		err = fmt.Errorf("the bytes at %d of %v: %w", at, st.id, errDoubtful)
+	}
+	return err
+}
+
+// firstDoubt returns the offset of the first doubtful byte from off to end, or else end.
+func (st *fileState) firstDoubt(ctx context.Context, off, end int64) (_ int64, err error) {
+	for !st.isSound(off, end) {
 		r := &soundRange{forfeit: st.fs.forfeit.in(st.fs.Map())}
 		if old := st.damage.sound.Load(); old != nil && old.forfeit == r.forfeit { // the first answer covers most files
 			r.from = off
 		}
-		var err error
 		if r.to, err = st.fs.meta.FirstDoubt(ctx, st.id, r.from, r.forfeit); err != nil {
-			return err
+			return 0, err
 		}
-		if st.damage.sound.Store(r); r.from <= off && end <= r.to {
-			break
-		} else if r.to >= off {
-			return fmt.Errorf("the bytes at %d of %v: %w", r.to, st.id, errDoubtful)
+		if st.damage.sound.Store(r); r.to >= off {
+			return min(r.to, end), nil
 		}
 	}
-	return nil
+	return end, nil
 }
 
-// amongDoubts corrects the result of a search from off for data or for a hole. A file of that size has no known holes
-// before its last doubtful byte.
-func (st *fileState) amongDoubts(ctx context.Context, off, found, size int64, data bool) (int64, error) {
-	switch err := st.checkDoubt(ctx, off, size-off); {
-	case !errors.Is(err, errDoubtful):
-		return found, err
-	case data:
-		return off, nil
+// amongDoubts searches for data or for a hole from off to size. A doubtful hole counts as data, so that a copy fails
+// there. The other holes must stay: GNU tar reads a sparse file that shows none, and takes an error for its last hole.
+func (st *fileState) amongDoubts(ctx context.Context, off, size int64, data bool, search func(int64) (int64, error)) (
+	int64, error,
+) {
+	stripe := st.layout.StripeSize()
+	for step := stripe; off < size; step = 2 * min(step, size/2) { // a long doubtful hole costs few requests
+		at, err := search(off)
+		if err == nil && data {
+			return st.firstDoubt(ctx, off, at)
+		} else if err == nil {
+			err = st.checkDoubt(ctx, at, 1)
+		}
+		if !errors.Is(err, errDoubtful) {
+			return at, err
+		}
+		off = at - at%stripe
+		off += min(step, size-off)
 	}
 	return size, nil
 }

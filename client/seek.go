@@ -31,10 +31,11 @@ func (f *File) seek(ctx context.Context, off int64, data bool) (int64, error) {
 			return 0, err
 		}
 		if ino.refusal() == nil { // otherwise the targets do not know of all bytes
-			at, err := ino.sealed.search(ctx, off, size, data, func(o *stripeio.Object, off, end int64) (int64, error) { return o.Find(ctx, off, end, data) })
-			if err == nil { // a doubtful hole counts as data, so that a copy fails there
-				at, err = ino.amongDoubts(ctx, off, at, size, data)
-			}
+			at, err := ino.amongDoubts(ctx, off, size, data, func(off int64) (int64, error) {
+				return ino.sealed.search(ctx, off, size, data, func(o *stripeio.Object, off, end int64) (int64, error) {
+					return o.Find(ctx, off, end, data)
+				})
+			})
 			if err == nil && data && at == size {
 				return 0, io.EOF
 			}

@@ -120,6 +120,10 @@ func testLostBytesNeverReadAsZeros(t *testing.T) {
 		for _, path := range []string{"/sparse", "/clone", "/.snapshots/s/sparse"} {
 			c.wantRead(fs, path, int64(i)*stripeSize+1, slot.ForfeitedAt != 0)
 		}
+		at, err := sparse.SeekHole(ctx, int64(i)*stripeSize+1)
+		if c.ok(err); i < 7 && at/stripeSize == int64(i) != (slot.ForfeitedAt == 0) { // tar needs the holes that are sure
+			t.Errorf("the hole from stripe %d on is at %d; its slot was forfeited at %d", i, at, slot.ForfeitedAt)
+		}
 		if slot.ID == packed.Place.Start {
 			lost = int64(i)*stripeSize + 1
 		}
