@@ -33,7 +33,7 @@ func (f *File) seek(ctx context.Context, off int64, data bool) (int64, error) {
 		if ino.refusal() == nil { // otherwise the targets do not know of all bytes
 			at, err := ino.amongDoubts(ctx, off, size, data, func(off int64) (int64, error) {
 				return ino.sealed.search(ctx, off, size, data, func(o *stripeio.Object, off, end int64) (int64, error) {
-					return o.Find(ctx, off, end, data)
+					return o.Find(ctx, off, end, ino.filledIn(o), data)
 				})
 			})
 			if err == nil && data && at == size {
@@ -46,4 +46,14 @@ func (f *File) seek(ctx context.Context, off int64, data bool) (int64, error) {
 		return off, nil
 	}
 	return size, nil
+}
+
+// filledIn returns the offset up to which each byte of one of the file's objects is known to have been written.
+func (st *fileState) filledIn(o *stripeio.Object) int64 {
+	st.mu.Lock()
+	defer st.mu.Unlock()
+	if o != st.stripes() {
+		return 0
+	}
+	return st.filled.Sure()
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/client"
 	"rfs/placement"
 )
 
@@ -28,6 +29,17 @@ func testAStripeThatNoTargetHas(t *testing.T) {
 	if !slices.Equal(left, []string{"lost /f"}) || res.Findings[0].Stripes != 2 || res.Findings[0].Offset != 2*128<<10 {
 		t.Errorf("found %+v, want two stripes from the third on", res.Findings)
 	}
+	fs, end = c.connect()
+	defer end()
+	f, err := fs.OpenPath(t.Context(), "/f", client.OpenRead)
+	c.ok(err)
+	if at, err := f.SeekHole(t.Context(), 0); at != 5*stripeSize {
+		t.Errorf("a copy would have a hole at %d: %v", at, err)
+	}
+	if at, err := f.SeekData(t.Context(), 4*stripeSize); at != 4*stripeSize {
+		t.Errorf("a copy would leave the last stripe out: %d, %v", at, err)
+	}
+	c.ok(f.Close(t.Context()))
 }
 
 // Three disks of a slot with two parity shards die. The slot waits, until the admin gives them up.

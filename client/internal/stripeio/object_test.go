@@ -196,7 +196,7 @@ func TestTrim(t *testing.T) {
 	want := randomBytes(1, stripeSize)
 	write(t, o, wire.Full, 0, 0, want)
 	write(t, o, wire.Full, 3, 0, want)
-	if at, err := o.Find(t.Context(), stripeSize, 4*stripeSize, true); at != 3*stripeSize || err != nil {
+	if at, err := o.Find(t.Context(), stripeSize, 4*stripeSize, 0, true); at != 3*stripeSize || err != nil {
 		t.Errorf("data at %d, %v", at, err)
 	}
 	recorded := func(context.Context, rfs.Tag) (bool, error) { return true, nil }
@@ -205,7 +205,7 @@ func TestTrim(t *testing.T) {
 	}
 	clear(want[5000:])
 	check(t, o, 0, want)
-	if at, err := o.Find(t.Context(), 5000, 4*stripeSize, true); err != io.EOF {
+	if at, err := o.Find(t.Context(), 5000, 4*stripeSize, 0, true); err != io.EOF {
 		t.Errorf("data at %d behind the truncation, %v", at, err)
 	}
 }

@@ -18,9 +18,11 @@ import (
 //
 // A version counts as soon as a target has it, also while it is not known to be complete. The gaps between written
 // bytes in a Full version count as data, as POSIX allows.
-func (o *Object) Find(ctx context.Context, off, size int64, data bool) (int64, error) {
+//
+// All bytes before filled were written. A shard without a version there is lost, and counts as data: a copy must fail.
+func (o *Object) Find(ctx context.Context, off, size, filled int64, data bool) (int64, error) {
 	o.ts.PushCommits(ctx) // only a complete version makes holes
-	x := seeker{obj: o, slots: map[rfs.SlotID]*listing{}, max: 2}
+	x := seeker{obj: o, slots: map[rfs.SlotID]*listing{}, max: 2, filled: filled}
 	for at := off; at < size; {
 		stripe, in := o.Layout.Stripe(at)
 		written, err := x.stripe(ctx, stripe)
@@ -34,7 +36,7 @@ func (o *Object) Find(ctx context.Context, off, size int64, data bool) (int64, e
 			return min(at-in+to, size), nil
 		}
 		at += o.Layout.StripeSize() - in
-		if data {
+		if data && at >= filled {
 			at = max(at, x.skip(stripe)*o.Layout.StripeSize())
 		}
 	}
@@ -74,6 +76,8 @@ type seeker struct {
 	slots map[rfs.SlotID]*listing
 	max   uint32 // the most stripes that the next LIST covers
 	empty int    // number of consecutive empty stripes
+
+	filled int64 // as in Find
 }
 
 // A listing covers the file's stripes below end in one slot. It maps each stripe to the written ranges of its data
@@ -81,6 +85,11 @@ type seeker struct {
 type listing struct {
 	end     uint64
 	written map[uint32][]extents
+	stored  map[uint32]rfs.ShardSet // the data shards that a version covers, be it with zeros
+}
+
+func newListing() *listing {
+	return &listing{end: 1 << 32, written: map[uint32][]extents{}, stored: map[uint32]rfs.ShardSet{}}
 }
 
 // stripe returns the written bytes of each data shard, nil if there are none.
@@ -101,7 +110,22 @@ func (x *seeker) stripe(ctx context.Context, stripe uint32) ([]extents, error) {
 	if l.written[stripe] != nil {
 		x.empty = 0
 	}
-	return l.written[stripe], nil
+	return x.withLost(l, stripe), nil
+}
+
+// withLost returns the written bytes of a stripe's data shards, together with those that the targets have lost.
+func (x *seeker) withLost(l *listing, stripe uint32) []extents {
+	layout, written, stored := x.obj.Layout, l.written[stripe], l.stored[stripe]
+	filled := min(max(x.filled-int64(stripe)*layout.StripeSize(), 0), layout.StripeSize())
+	for shard := range layout.K {
+		if n := layout.ShardLen(shard, filled); n > 0 && !stored.Has(shard) {
+			if written == nil {
+				written = make([]extents, layout.K)
+			}
+			written[shard].Add(0, n)
+		}
+	}
+	return written
 }
 
 // skip returns the next stripe after the given one that may have bytes. It can skip far once all slots have been
@@ -154,14 +178,14 @@ func (x *seeker) ask(ctx context.Context, m *placement.Map, slot *placement.Slot
 		if !m.Readable(slot, i) {
 			continue
 		}
-		l := &listing{end: 1 << 32, written: map[uint32][]extents{}}
+		l := newListing()
 		err := x.askMember(ctx, slot, i, stripe, l)
 		if err == nil {
 			return l, nil
 		}
 		errs = append(errs, err)
 	}
-	l := &listing{end: 1 << 32, written: map[uint32][]extents{}}
+	l := newListing()
 	for i := range k {
 		if !m.Readable(slot, i) {
 			return nil, errors.Join(append(errs, unreadable(slot.Members[i]))...)
@@ -193,7 +217,7 @@ func (l *listing) add(o *Object, pos uint8, count uint32, page []byte) error {
 		if key.Inode != o.ID {
 			return nil // all following entries belong to other files, too
 		}
-		written := l.written[key.Stripe]
+		written, stored := l.written[key.Stripe], l.stored[key.Stripe]
 		if written == nil {
 			written = make([]extents, o.Layout.K)
 		}
@@ -203,7 +227,13 @@ func (l *listing) add(o *Object, pos uint8, count uint32, page []byte) error {
 				return err
 			}
 			addWritten(written, &v, pos)
+			for shard := range o.Layout.K {
+				if v.Kind == wire.Full || v.W.Has(shard) {
+					stored.Add(shard)
+				}
+			}
 		}
+		l.stored[key.Stripe] = stored
 		for i := range written {
 			if len(written[i]) > 0 {
 				l.written[key.Stripe] = written
