@@ -209,6 +209,8 @@ func (f *Finding) Remedy() string {
 		return "--repair makes it anew in /lost+found, where `rfs trash` restores or frees its files"
 	case Quarantined:
 		return "--repair puts them back, below all newer writes"
+	case Doubtful:
+		return "`rfs damaged salvage` lets you read what is there; or restore or remove the file or its snapshot"
 	case WrongLinks, WrongEntries, WrongCount:
 		return "--repair corrects that"
 	case WrongSize:

@@ -293,11 +293,25 @@ func (dm *damage) unmark(t *Tx, x *metapb.Damage) {
 }
 
 // salvage carries out a Salvage. It ends the doubt and the alarm. A mark stays, since its bytes still cannot be read.
-func (dm *damage) salvage(t *Tx, v visitor, dir *Inode, op *metapb.Salvage) *metapb.Response {
-	if !v.may(dir, permit.Search) {
+// It is the only command that a snapshot takes, and changes none of its bytes.
+func (dm *damage) salvage(t *Tx, cmd *metapb.SubtreeCommand) *metapb.Response {
+	v := visitor{t.reader, permit.FromPB(cmd.GetCaller())}
+	tag, ino := attr.SnapshotOf(rfs.InodeID(cmd.GetDir()))
+	if tag != 0 {
+		if v.reader = t.at(dm.catalog.momentOf(tag)); v.moment == nil {
+			return metapb.Refused(wire.StatusStale)
+		}
+	}
+	dir, no, err := v.dir(ino)
+	if t.fail(err); dir == nil {
+		return no
+	} else if !v.may(dir, permit.Search) {
 		return metapb.Refused(wire.StatusAccess)
 	}
-	n := t.readNode(t.findEntry(dir.Inode, op.GetName()).ent.inode)
+	at, err := v.find(ino, cmd.GetSalvage().GetName())
+	t.fail(err)
+	n, err := v.node(at.ent.inode)
+	t.fail(err)
 	switch {
 	case n == nil:
 		return metapb.Refused(wire.StatusNotFound)
@@ -305,12 +319,14 @@ func (dm *damage) salvage(t *Tx, v visitor, dir *Inode, op *metapb.Salvage) *met
 		return metapb.Refuse(wire.StatusInvalid, "it is no regular file")
 	case !v.ActsAsOwner(&n.Attr):
 		return metapb.Refuse(wire.StatusPermission, "only the owner of the file, or an admin, salvages it")
-	case dm.isDamaged(t, t.reader, n):
+	case dm.isDamaged(t, v.reader, n):
 		h, last := n.harm(), dm.assessor().forfeit
 		h.doubt, h.index, h.salvaged = doubt{since: last, seen: last}, 0, true
-		t.voidHash(n.Inode) // it is that of the lost bytes
-		t.voidAbove(n)
-		t.putHarm(t.reader, n, h)
+		if live := t.readAnyNode(n.Inode); live != nil {
+			t.voidHash(live.Inode) // it may be that of the lost bytes
+			t.voidAbove(live)
+		}
+		t.putHarm(v.reader, n, h)
 	}
 	return &metapb.Response{}
 }

@@ -114,3 +114,26 @@ func TestAMarkFollowsItsFile(t *testing.T) {
 	f.wantLost(0)
 	f.wantReplay()
 }
+
+func TestAFileIsSalvagedInASnapshot(t *testing.T) {
+	f := newFS(t)
+	f.write("f", 100)
+	owner := f.admin().as(f.stat("f").GetAttr().GetUid())
+	other := f.admin().as(77)
+	tag := f.admin().snapshot("s")
+	f.forfeit("f", 0)
+	f.play("unlink f")
+	salvage := func(u user, tag uint32, want wire.Status) {
+		t.Helper()
+		u.dir = uint64(attr.InSnapshot(tag, rfs.RootInode))
+		op := &metapb.SubtreeCommand_Salvage{Salvage: &metapb.Salvage{Name: []byte("f")}}
+		f.want(u.change(&metapb.SubtreeCommand{Op: op}), want)
+	}
+	salvage(other, tag, wire.StatusPermission)
+	salvage(owner, tag+1, wire.StatusStale)
+	f.wantLost(1)
+	salvage(owner, tag, wire.StatusOK)
+	if f.wantLost(0); !f.s.damage.assessor().isCertain() {
+		t.Error("the file is still in doubt")
+	}
+}

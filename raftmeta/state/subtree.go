@@ -200,6 +200,9 @@ func addInherited(rep *metapb.SubtreeReply, from *grouppb.Inherited) {
 
 // changeSubtree carries a SubtreeCommand out.
 func (s *Machine) changeSubtree(t *Tx, cmd *metapb.SubtreeCommand) *metapb.Response {
+	if cmd.GetSalvage() != nil {
+		return s.damage.salvage(t, cmd)
+	}
 	top, st := t.readDir(rfs.InodeID(cmd.GetDir()))
 	if attr.IsSnapshot(rfs.InodeID(cmd.GetDir())) {
 		st = wire.StatusReadOnly
@@ -239,8 +242,6 @@ func (s *Machine) changeSubtree(t *Tx, cmd *metapb.SubtreeCommand) *metapb.Respo
 		return &metapb.Response{}
 	case *metapb.SubtreeCommand_SetPolicy:
 		return s.setPolicy(t, top, op.SetPolicy)
-	case *metapb.SubtreeCommand_Salvage:
-		return s.damage.salvage(t, v, top, op.Salvage)
 	case *metapb.SubtreeCommand_TakeStock:
 		return s.stock.cloneWanted(t, v, top, op.TakeStock)
 	case *metapb.SubtreeCommand_AddStock:

@@ -125,7 +125,7 @@ func (p *Scope) ask(ctx context.Context, q *metapb.SubtreeQuery) (*metapb.Subtre
 }
 
 func (p *Scope) change(ctx context.Context, cmd *metapb.SubtreeCommand) (*metapb.SubtreeReply, error) {
-	if p.InSnapshot {
+	if p.InSnapshot && cmd.GetSalvage() == nil {
 		return nil, errInSnapshot
 	}
 	cmd.Dir = uint64(p.Dir)
