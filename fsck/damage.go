@@ -7,7 +7,10 @@ import (
 
 	"rfs"
 	"rfs/placement"
+	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
+	"rfs/server"
+	"rfs/server/stripe"
 )
 
 // The metadata service keeps the alarm about damaged files (raftmeta/state/damage.go). The check tells it what it has
@@ -67,10 +70,57 @@ func (c *checker) shareDamage(ctx context.Context) error {
 	return nil
 }
 
-// wasChecked reports whether the check would have found the lost stripes of a file. It passes over one that changes,
-// and over the vanished stripes of one with extents.
+// wasChecked reports whether a file without findings is whole. The check passes over one that changes. Nor does it
+// count the stripes of a file with extents or in a snapshot, so these are asked for here.
 func (c *checker) wasChecked(ctx context.Context, id rfs.InodeID) bool {
 	x := c.names.find(id)
-	a, err := c.cfg.Meta.GetattrLazy(ctx, id)
-	return err == nil && x != nil && a.Change == x.change && !a.Writers && a.Shared.Bytes == 0 && len(a.Trims) == 0
+	switch a, err := c.cfg.Meta.GetattrLazy(ctx, id); {
+	case err != nil:
+		return false
+	case attr.IsSnapshot(id):
+		return c.hasAllStripes(ctx, &a, attr.Extent{}) // all its bytes are in extents
+	case x == nil || a.Change != x.change || a.Writers || len(a.Trims) > 0:
+		return false
+	default:
+		own := attr.Extent{Len: a.Filled.Sure(), Object: a.Object(), Start: a.Layout.Start, Whole: true}
+		return a.Shared.Bytes == 0 || c.hasAllStripes(ctx, &a, own)
+	}
+}
+
+// hasAllStripes calls hasStripes for the extents of a file, and for the parts of own between them.
+func (c *checker) hasAllStripes(ctx context.Context, a *attr.Attr, own attr.Extent) bool {
+	for from := int64(0); from < a.Size; {
+		all, upTo, _, err := c.cfg.Meta.Extents(ctx, a.Inode, from)
+		if err != nil {
+			return false
+		}
+		for _, x := range append(all, attr.Extent{Off: upTo}) {
+			if !c.hasStripes(ctx, a.Layout, own.Clip(from, x.Off)) || !c.hasStripes(ctx, a.Layout, x) {
+				return false
+			}
+			from = x.End()
+		}
+	}
+	return true
+}
+
+// hasStripes reports whether each stripe of an extent has enough shards, or the extent may have holes.
+func (c *checker) hasStripes(ctx context.Context, l rfs.Layout, x attr.Extent) bool {
+	for l = x.Layout(l); x.Whole && x.Len > 0; {
+		m := c.newest()
+		number, in := l.Stripe(x.At)
+		pool, sl, err := m.Slot(l, number)
+		if err != nil {
+			return false
+		}
+		h, err := server.AskStripe(ctx, c.ask(m, answerTime), m, pool, sl, stripe.Stripe{Inode: x.Object, Stripe: number})
+		if err != nil || len(slices.Concat(h.Held...)) == 0 {
+			return false
+		}
+		if _, stuck := damageOf(h); stuck != (stripe.ID{}) {
+			return false
+		}
+		x = x.Clip(x.Off+min(l.StripeSize()-in, x.Len), x.End())
+	}
+	return true
 }

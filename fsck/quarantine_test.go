@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"rfs"
@@ -131,4 +132,36 @@ func testLostTargetsReturn(t *testing.T, targets, dead, returning int) {
 		}
 		c.ok(f.Close(ctx))
 	}
+}
+
+func TestASnapshotGetsItsBytesBack(t *testing.T) { synctest.Test(t, testASnapshotGetsItsBytesBack) }
+
+func testASnapshotGetsItsBytesBack(t *testing.T) {
+	c, ctx := startClusterOf(t, "", 7), t.Context()
+	fs, end := c.connect()
+	c.write(fs, "/f", 8*stripeSize)
+	before := fs.Map()
+	end()
+	_, err := c.root().CreateSnapshot(ctx, "s")
+	c.ok(err)
+	time.Sleep(time.Minute)
+	lost := before.Pools[0].Slots[0].Members[:3]
+	c.giveUp(before, lost)
+	time.Sleep(time.Minute)
+	c.finds(false, "doubtful /f", "lost /f")
+
+	fs, end = c.connect()
+	f, err := fs.OpenPath(ctx, "/f", client.OpenWrite)
+	c.ok(err)
+	_, err = f.WriteAt(ctx, []byte("now it has an extent"), 8*stripeSize)
+	c.ok(errors.Join(err, f.Close(ctx)))
+	end()
+	c.finds(false, "doubtful /.snapshots/s/f", "doubtful /f", "unreadable /.snapshots/s/f", "unreadable /f")
+	for _, id := range lost {
+		var number int
+		_, err := fmt.Sscanf(before.NodeOf(id).Name, "node%d", &number)
+		c.ok(errors.Join(err, c.StartTarget(ctx, number-1)))
+	}
+	time.Sleep(time.Minute)
+	c.finds(true, "doubtful /.snapshots/s/f", "doubtful /f")
 }
