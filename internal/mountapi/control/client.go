@@ -128,6 +128,8 @@ func (r Request[A, R]) ask(h *Handle, args A) (answer R, err error) {
 		return answer, json.Unmarshal(buffer[:min(n, len(buffer))], &answer)
 	case errors.Is(err, unix.ENOTTY), errors.Is(err, unix.EOPNOTSUPP):
 		return answer, ErrOldMount
+	case errors.Is(err, unix.EBADMSG):
+		return answer, fmt.Errorf("the file has lost bytes, see `rfs damaged --help`: %w", rfs.ErrCorrupt)
 	case errors.Is(err, unix.EIO):
 		return answer, fmt.Errorf("%w: the mount's log has the reason", rfs.ErrUnavailable)
 	}

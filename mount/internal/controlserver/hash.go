@@ -47,6 +47,8 @@ func (c *call) hashLeaves(args control.LeavesArgs) (p control.LeavesPage, err er
 		switch {
 		case errors.Is(f.Err, merkle.ErrChanged) && i == 0:
 			return p, unix.EAGAIN
+		case errors.Is(f.Err, rfs.ErrCorrupt) && i == 0: // EIO would say that the whole mount fails
+			return p, unix.EBADMSG
 		case f.Err != nil && i == 0:
 			return p, f.Err
 		case f.Err != nil:

@@ -17,6 +17,7 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"golang.org/x/sys/unix"
 	"google.golang.org/protobuf/proto"
@@ -31,6 +32,7 @@ import (
 	"rfs/internal/simnet"
 	"rfs/internal/tree/permit"
 	"rfs/node"
+	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"
@@ -58,6 +60,7 @@ const home = "/" + secret + "/" + secret + "/home"
 type fixture struct {
 	*Server
 	ctx    context.Context
+	dev    *node.DevCluster
 	conn   *node.Cluster
 	other  *client.FS // another node, which has made the files
 	opened rfs.InodeID
@@ -73,7 +76,7 @@ func newFixture(tb testing.TB) *fixture {
 		files.Stop()
 		must(0, errors.Join(fs.Close(ctx), other.Close(ctx), here.Close(), there.Close(), d.Close()))
 	})
-	h := &fixture{Server: New(files, here.Meta, nil), ctx: ctx, conn: there, other: other}
+	h := &fixture{Server: New(files, here.Meta, nil), ctx: ctx, dev: d, conn: there, other: other}
 	h.Detached = true
 	top := h.make("../..", attr.TypeDir|0o711, bob)
 	must(0, there.Meta.SetQuota(ctx, top, attr.Quota{}))
@@ -238,6 +241,26 @@ func TestMessages(t *testing.T) {
 			if n, err := h.call(h.ctx).serve(m.text, out); !errors.Is(err, m.want) || reveals(out, []byte(secret)) {
 				t.Errorf("%.200s: %s, %v; want %v", m.text, out[:n], err, m.want)
 			}
+		}
+	})
+}
+
+// A caller takes EIO for a failure of the mount, and gives up all other files.
+func TestADamagedFileHasAnErrorOfItsOwn(t *testing.T) {
+	withFixture(t, func(t *testing.T, h *fixture) {
+		f := must(h.other.OpenPath(h.ctx, home+"/own/f", client.OpenRead))
+		must(0, errors.Join(f.Sync(h.ctx), f.Close(h.ctx)))
+		must(0, errors.Join(h.dev.StopTarget(0), h.dev.StopTarget(1)))
+		for _, x := range must(h.dev.WaitMap(h.ctx, func(m *placement.Map) bool { return m.UpTargets() == 1 })).Targets {
+			if x.State != placement.Up {
+				must(0, h.conn.Meta.DeclareLost(h.ctx, x.ID))
+			}
+		}
+		must(0, errors.Join(h.dev.StartTarget(h.ctx, 0), h.dev.StartTarget(h.ctx, 1)))
+		time.Sleep(time.Minute)
+		request := text("hash-leaves", "own", control.LeavesArgs{Names: oneName("f")})
+		if _, err := h.call(h.ctx).serve(request, make([]byte, control.BufferSize)); !errors.Is(err, unix.EBADMSG) {
+			t.Errorf("the hash of a doubtful file: %v", err)
 		}
 	})
 }
