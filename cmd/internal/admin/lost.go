@@ -64,6 +64,12 @@ func (r *FsckReport) AcceptLoss(ctx context.Context, cl *node.Cluster, stderr io
 		fmt.Fprintln(stderr, "the loss is not accepted, because the files of some metadata groups were not listed")
 		return nil
 	}
+	if slices.ContainsFunc(r.result.Findings, func(f fsck.Finding) bool {
+		return f.Kind == fsck.Quarantined && !f.Repaired && f.Problem == ""
+	}) { // only a forfeited slot takes overwrites and the stripes of sparse files back
+		fmt.Fprintln(stderr, "the loss is not accepted, because lost bytes can still be restored: add --repair")
+		return nil
+	}
 	if err := cl.Meta.AcceptLoss(ctx); err != nil {
 		return cli.WithCode(err, FsckIncomplete)
 	}
@@ -87,7 +93,7 @@ func ShowLoss(w io.Writer, l *Loss) {
 		fmt.Fprintf(w, "slots that wait for target %s: %d; files that may lose synced bytes without it: %d\n",
 			l.Target, l.Slots, len(l.Files)+l.More)
 	} else {
-		fmt.Fprintf(w, "no slot waits for synced bytes of target %s\n", l.Target)
+		fmt.Fprintf(w, "no file loses synced bytes without target %s\n", l.Target)
 	}
 	if l.Declared {
 		fmt.Fprintf(w, "target %s is declared lost: `rfs status` shows the rebuild\n", l.Target)
