@@ -53,3 +53,10 @@ func damagedFiles(p *Picture) (out []Problem) {
 	add(Warning, "unsynced_lost", unsynced, "a crash of targets has cost unsynced bytes of ")
 	return out
 }
+
+// hasForfeited reports whether a slot has gone on without lost targets, and the admin has not accepted that yet.
+func hasForfeited(m *placement.Map) bool {
+	return slices.ContainsFunc(m.Pools, func(p placement.Pool) bool {
+		return slices.ContainsFunc(p.Slots, func(s placement.Slot) bool { return s.Forfeited })
+	})
+}

@@ -105,6 +105,11 @@ func TestFind(t *testing.T) {
 			p.Map.Targets = append(p.Map.Targets, placement.Target{ID: rfs.UUID{0xff}, Node: p.Map.Nodes[0].ID, Name: "nvme0", State: placement.Down})
 			p.Map.Index()
 		}, []string{"info target_empty node1/nvme0#ff000000: rfs target rm node1/nvme0#ff000000"}},
+		{"a lost disk that may have the last copies", func(p *Picture) {
+			lost := placement.Target{ID: rfs.UUID{0xff}, Node: p.Map.Nodes[0].ID, Name: "old", State: placement.Down, Lost: true}
+			p.Map.Targets, p.Map.Pools[0].Slots[0].Forfeited = append(p.Map.Targets, lost), true
+			p.Map.Index()
+		}, []string{"critical data_lost default: rfs fsck", "info target_empty node1/old: rfs fsck --repair"}},
 		{"full disks", func(p *Picture) { p.Map.Targets[1].Used, p.Map.Targets[2].Used = 870, 995 }, []string{
 			"critical target_full node2/nvme0: rfs target ls",
 			"warning target_nearly_full node1/nvme1: rfs target ls"}},

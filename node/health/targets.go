@@ -79,6 +79,12 @@ func downTargets(p *Picture) (out []Problem) {
 		for _, t := range of[n] {
 			switch {
 			case t.State == placement.Up || p.failedHere(t.ID):
+			case p.positions[t.ID] == 0 && t.Lost && hasForfeited(p.Map):
+				out = append(out, Problem{
+					Severity: Info, Name: "target_empty", Subject: p.names[t.ID], Node: n, Stops: true, Since: downSince(t),
+					Text:   fmt.Sprintf("target %s is declared lost, and may have the last copy of lost bytes", p.names[t.ID]),
+					Remedy: "keep its disk until you accept the loss; if it starts again, restore them", Command: "rfs fsck --repair",
+				})
 			case p.positions[t.ID] == 0 && len(p.Map.Pools) > 0:
 				out = append(out, Problem{Severity: Info, Name: "target_empty", Subject: p.names[t.ID], Node: n, Stops: true, Since: downSince(t),
 					Text:   fmt.Sprintf("target %s is down and holds no data any more", p.names[t.ID]),

@@ -193,6 +193,8 @@ func (mv *Moves) outlook(m *placement.Map, t *placement.Target, now time.Time) s
 	wait := mv.waitFor(m, t, false, now)
 	n := m.Node(t.Node)
 	switch {
+	case m.Positions(t.ID) == 0 && t.Lost && m.LastForfeit() != 0:
+		return "it may have the last copy of lost bytes: keep its disk until you accept the loss, then run `rfs target rm`"
 	case m.Positions(t.ID) == 0:
 		return "it holds no data any more: start it again, or replace its disk and run `rfs target rm`"
 	case n != nil && n.Maintenance > mv.Now().Earliest:
