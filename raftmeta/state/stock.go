@@ -262,6 +262,7 @@ func (st *stock) keepCopy(t *Tx, bin *metapb.Trash, uid uint32, from supply, sum
 	st.cluster.counters.Inodes++
 	n := &Inode{plain: true, reach: 1, Attr: attr.New(&attr.Attr{Account: attr.StockAccount}, ino, attr.TypeFile|0o400, uid, 0, t.now)}
 	n.Nlink, n.Layout, n.Change, n.ext.trashed = 0, from.Layout, t.index, true
+	t.damage.settle(t, n)
 	st.fill(t, n, from)
 	st.addGhost(t, bin, n)
 	t.putHash(ino, hash{stamp: t.index, sum: sum, listed: shelf{uid: uid, pool: n.Layout.Pool, size: n.Size, kept: true}})

@@ -295,3 +295,16 @@ func TestTheStockAtRandom(t *testing.T) {
 		t.Errorf("%d inodes are counted", n)
 	}
 }
+
+func TestACopyThatIsKeptAfterAForfeitIsNotInDoubt(t *testing.T) {
+	f := newFS(t)
+	a, _ := stockUsers(f)
+	f.want(f.setStock(&metapb.SetStock{Keep: new(int64(1e15))}), wire.StatusOK)
+	f.write("old", 1)
+	for stripe := range uint32(len(f.s.Map().Pools[0].Slots)) {
+		f.forfeit("old", stripe)
+	}
+	a.stage("f", 10)
+	f.play("unlink a/f")
+	a.wantStock(10, true)
+}
