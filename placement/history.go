@@ -83,7 +83,7 @@ func (m *Map) beginEpoch(p *Pool, s *Slot) {
 	s.Epoch++
 	m.narrowHolders(s, int(p.Scheme.K)+1)
 	s.Recovered = s.Recovered && !m.CanSync(p, s)
-	m.noteForfeit(s, m.forfeits(p, s))
+	m.noteForfeit(p, s)
 	if !m.canComplete(p, s) {
 		return
 	}

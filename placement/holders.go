@@ -93,6 +93,7 @@ func ReviveIncomplete(m *Map, id rfs.TargetID) (*Map, error) {
 	for _, s := range own.slots {
 		if i := s.Index(id); i >= 0 && m.Has(Version9) {
 			s.Stale.Add(uint8(i))
+			s.Forfeiting = false
 		}
 	}
 	return ReviveTarget(&own, id)
@@ -176,7 +177,12 @@ func DeclareLost(m *Map, id rfs.TargetID) (*Map, error) {
 	case t.Lost:
 		return m, nil
 	}
-	return m.withTarget(id, func(t *Target) { t.Lost = true }).withoutUnsynced(id), nil
+	next := m.withTarget(id, func(t *Target) { t.Lost = true })
+	next.cloneSlots()
+	for _, s := range next.slots {
+		s.Forfeiting = s.Forfeiting && !s.Names(id)
+	}
+	return next.withoutUnsynced(id), nil
 }
 
 // withoutUnsynced returns a copy of m in which a target that is down counts as having lost its unsynced writes.

@@ -125,3 +125,21 @@ func TestOneParityShardCoversADeadDiskAfterAPowerCut(t *testing.T) {
 		t.Errorf("the slot awaits %v", awaited)
 	}
 }
+
+// Each forfeit puts all earlier bytes in doubt, also those of the files that were restored since the last one.
+func TestOnlyAFurtherLossForfeitsASlotAgain(t *testing.T) {
+	const lost = "stop ef, report a, stop a, start ef, lose a"
+	first := oneSlot(t, Newest, lost).LastForfeit()
+	for events, again := range map[string]bool{
+		"stop b, start b":             false,
+		"stop b, reboot b":            false,
+		"stop b, lose b":              true,
+		"stop b, copy b":              true,
+		"stop bc, lose b, start c":    true,
+		"report ef, stop bc, lose bc": true,
+	} {
+		if last := oneSlot(t, Newest, lost+", "+events).LastForfeit(); last > first != again {
+			t.Errorf("%s: forfeits at %d and %d", events, first, last)
+		}
+	}
+}
