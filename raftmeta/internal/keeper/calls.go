@@ -136,9 +136,13 @@ func toLeader(m *placement.Map, p *placement.Pool, sl *placement.Slot, ino rfs.I
 
 // packInodes encodes inodes in lists of at most maxBytes each.
 func packInodes(inodes []rfs.InodeID, maxBytes int) []wire.Inodes {
-	rs := make([]rfs.InodeRange, len(inodes))
-	for i, ino := range inodes {
-		rs[i] = rfs.InodeRange{First: ino, End: ino + 1}
+	var rs []rfs.InodeRange
+	for _, ino := range inodes {
+		if n := len(rs); n > 0 && rs[n-1].End == ino { // a restore removes a million neighbours, which need no sorting
+			rs[n-1].End++
+		} else {
+			rs = append(rs, rfs.InodeRange{First: ino, End: ino + 1})
+		}
 	}
 	return wire.PackInodes(rfs.JoinInodes(rs), maxBytes)
 }
