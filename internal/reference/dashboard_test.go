@@ -32,7 +32,7 @@ var firstRow = []graph{
 // rows has the title of each further row, and the beginnings of its metrics' names.
 var rows = [][2]string{
 	{"Jobs and quotas", "job|way|quota"},
-	{"Protection", "problem|pool|degraded|rebuild|balance|resync|repair|scrub|crc|stripe|store"},
+	{"Protection", "problem|pool|degraded|rebuild|balance|resync|repair|scrub|crc|stripe|store|freed|quarantine"},
 	{"Targets", "target"},
 	{"Metadata", "raft|meta"},
 	{"Further metadata groups", "group"},
