@@ -64,6 +64,9 @@ func (ns *names) closeEnded(t *Tx, id rfs.SessionID, l *session, ino rfs.InodeID
 		if ns.cluster.has(placement.Version7) {
 			t.noteContent(n)
 		}
+		if l.died {
+			ns.unsynced.noteDeadWriter(t, n)
+		}
 		// The bytes may have changed. Clients that cache them detect this by Attr.Change or Attr.Content.
 		t.putNode(n)
 	}

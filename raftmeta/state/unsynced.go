@@ -198,6 +198,15 @@ func (u *unsynced) noteCommit(t *Tx, n *Inode, op *metapb.Commit) {
 	}
 }
 
+// noteDeadWriter stands in for the first report of a file, which the dead writer's program may have closed. Its writes
+// came after the inode's last change. A file with bytes is left alone, since writes in place are synced without
+// a report. The caller stores n.
+func (u *unsynced) noteDeadWriter(t *Tx, n *Inode) {
+	if n.Size == 0 && u.cluster.has(placement.Version9) {
+		u.mark(t, n, u.anyLoss(n, func(l slotLoss) bool { return l.upTo > n.Change }))
+	}
+}
+
 // noteClone passes the unsynced writes of src on to n, which now shares bytes of it. The caller stores n.
 func (u *unsynced) noteClone(t *Tx, n, src *Inode) {
 	if u.awaitsFlush(src) {

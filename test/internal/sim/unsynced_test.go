@@ -72,6 +72,24 @@ func TestFsyncFailsForTheLostWritesOfAnotherClient(t *testing.T) {
 	}
 }
 
+// close(2) returns before the mount has reported the file.
+func TestFsyncFailsForTheLostWritesOfADeadClient(t *testing.T) {
+	tell(t, func(s *story) {
+		write := func(name string) actor {
+			a := s.actor(name)
+			f := a.open(name, client.OpenWrite)
+			s.must(a.SyncDir(s.ctx, s.dir))
+			s.flushAt(f, letters(2*stripeSize), 0)
+			return a
+		}
+		s.powerCut(write("lost"))
+		b := s.actor("b")
+		s.syncFailsOnce(b.open("lost", client.OpenWrite))
+		write("whole").m.host.Kill(true)
+		b.sync("whole")
+	})
+}
+
 func TestFsyncFailsOnlyForFilesWithUnsyncedWrites(t *testing.T) {
 	tell(t, func(s *story) {
 		a := s.actor("a")
