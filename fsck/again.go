@@ -231,6 +231,7 @@ func (c *checker) lastByte(ctx context.Context, s *suspect, m *placement.Map, h 
 // if a target could not be checked. It also skips files that have changed since the metadata was read, because their
 // data may have arrived after their size.
 func (c *checker) findEmpty(ctx context.Context, part rfs.InodeRange) {
+	defer clear(c.names.listed.words)
 	if len(c.unchecked) > 0 {
 		return
 	}

@@ -71,7 +71,7 @@ func (c *checker) shareDamage(ctx context.Context) error {
 }
 
 // wasChecked reports whether a file without findings is whole. The check passes over one that changes. Nor does it
-// count the stripes of a file with extents or in a snapshot, so these are asked for here.
+// count all stripes of a file with extents or in a snapshot, so these are asked for here.
 func (c *checker) wasChecked(ctx context.Context, id rfs.InodeID) bool {
 	x := c.names.find(id)
 	switch a, err := c.cfg.Meta.GetattrLazy(ctx, id); {

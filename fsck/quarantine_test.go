@@ -156,7 +156,7 @@ func testASnapshotGetsItsBytesBack(t *testing.T) {
 	_, err = f.WriteAt(ctx, []byte("now it has an extent"), 8*stripeSize)
 	c.ok(errors.Join(err, f.Close(ctx)))
 	end()
-	c.finds(false, "doubtful /.snapshots/s/f", "doubtful /f", "unreadable /.snapshots/s/f", "unreadable /f")
+	c.finds(false, "doubtful /.snapshots/s/f", "doubtful /f", "lost /.snapshots/s/f", "lost /f")
 	for _, id := range lost {
 		var number int
 		_, err := fmt.Sscanf(before.NodeOf(id).Name, "node%d", &number)

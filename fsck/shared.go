@@ -23,13 +23,14 @@ type shared struct {
 	references *spill[reference] // sorted by object, with the owner's reference first
 	counts     *spill[count]     // sorted by object
 	sums       *spill[sum]       // sorted by file
+	listed     stripeSet         // the stripes that targets have of the referenced objects in the current part
 	// lostSharer is true if a missing inode had shared data. Any orphaned object might then belong to that file.
 	lostSharer bool
 }
 
 type reference struct {
 	state.Reference
-	seen uint32 // set to 1 in an object's first reference when a target has a shard of it
+	seen uint32 // in an object's first reference: 1 + its pool, once a target has a shard of it
 }
 
 // isOwner reports whether the reference is from a live file, not one in a snapshot, to the object that it writes to.
@@ -127,11 +128,12 @@ func (s *shared) sharersOf(object rfs.InodeID, in attr.Range) iter.Seq[*referenc
 	}
 }
 
-// seeShared notes that a target has a shard of an object. It reports whether the object has a reference or a record.
-func (s *shared) seeShared(object rfs.InodeID) bool {
+// seeShared notes that a target has a stripe of an object. It reports whether the object has a reference or a record.
+func (s *shared) seeShared(pool rfs.PoolID, object rfs.InodeID, stripe uint32) bool {
 	all := s.referencesTo(object)
-	if len(all) > 0 && atomic.LoadUint32(&all[0].seen) == 0 {
-		atomic.StoreUint32(&all[0].seen, 1)
+	if len(all) > 0 {
+		atomic.StoreUint32(&all[0].seen, 1+uint32(pool))
+		s.listed.add(object, stripe)
 	}
 	return len(all) > 0 || len(s.recordOf(object)) > 0
 }
@@ -234,9 +236,12 @@ func (c *checker) stillRefers(ctx context.Context, r *reference) (bool, error) {
 }
 
 // findEmptyObjects reports the objects in the range that have no data on any target, although a reference says that
-// they have no holes.
+// they have no holes. Of the other objects it reports the stripes that have vanished.
 func (c *checker) findEmptyObjects(ctx context.Context, part rfs.InodeRange) {
 	for _, all := range runs(between(c.names.references.all, (*reference).key, part.First, part.End), (*reference).key) {
+		for i := 0; i < len(all) && all[0].seen != 0 && ctx.Err() == nil; i++ {
+			c.findVanishedShared(ctx, c.newest().Pool(rfs.PoolID(all[0].seen-1)).Layout(0), &all[i])
+		}
 		for i := 0; i < len(all) && all[0].seen == 0 && ctx.Err() == nil; i++ {
 			if r := &all[i]; r.Whole && r.File != 0 && c.isUnchanged(ctx, r) {
 				c.report.add(&Finding{Kind: NoData, Inode: r.File, Object: r.Object, Offset: r.Off})

@@ -179,7 +179,7 @@ func (c *checker) listSlot(ctx context.Context, m *placement.Map, ref slotRef, f
 		c.stripes.Add(1)
 		s := &suspect{ref: ref, Stripe: x, at: time.Now()}
 		h := &server.Holding{View: inv.View, Targets: inv.Targets, Held: held}
-		shared := c.names.seeShared(x.Inode)
+		shared := c.names.seeShared(pool.ID, x.Inode, x.Stripe)
 		if node := c.names.ownerOf(x.Inode); node != nil {
 			node.see(x.Stripe)
 			s.compare(node, pool, h)

@@ -2,10 +2,13 @@ package fsck
 
 import (
 	"context"
+	"iter"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
+	"rfs"
 	"rfs/raftmeta/attr"
 	"rfs/server"
 	"rfs/server/stripe"
@@ -13,6 +16,7 @@ import (
 
 // A stripe that no target has appears in no list. But a file's attributes say up to where it has no holes
 // (attr.Filled). So the check counts the stripes that it sees there, and asks for each one if some are missing.
+// Many extents may refer to one object, so of these objects it keeps a bit for each stripe.
 
 // filledStripes returns how many leading stripes of a file's own object the targets must have.
 func filledStripes(a *attr.Attr) uint32 {
@@ -39,7 +43,7 @@ func (c *checker) findVanished(ctx context.Context, x *inode) {
 	a, ok := unchanged()
 	f := &Finding{Kind: Lost, Inode: x.id}
 	for i := uint32(0); ok && i < x.filled && f.Stripes < int(x.filled-x.seen) && ctx.Err() == nil; i++ {
-		if !c.hasVanished(ctx, &a, i) {
+		if !c.hasVanished(ctx, a.Layout, a.Object(), i) {
 			continue
 		}
 		if f.Stripes++; f.Stripes == 1 {
@@ -51,15 +55,68 @@ func (c *checker) findVanished(ctx context.Context, x *inode) {
 	}
 }
 
+// A stripeSet has a word for each 64 stripes of an object. Only add may be called concurrently.
+type stripeSet struct {
+	mu    sync.Mutex
+	words map[stripe.Stripe]uint64
+}
+
+func (s *stripeSet) add(object rfs.InodeID, number uint32) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.words == nil {
+		s.words = map[stripe.Stripe]uint64{}
+	}
+	s.words[stripe.Stripe{Inode: object, Stripe: number / 64}] |= 1 << (number % 64)
+}
+
+// missing yields the stripes of an extent without holes that are not in the set, with their offsets in the file.
+func (s *stripeSet) missing(l rfs.Layout, x attr.Extent) iter.Seq2[uint32, int64] {
+	return func(yield func(uint32, int64) bool) {
+		for x.Whole && x.Len > 0 {
+			n, in := l.Stripe(x.At)
+			if s.words[stripe.Stripe{Inode: x.Object, Stripe: n / 64}]>>(n%64)&1 == 0 && !yield(n, x.Off) {
+				return
+			}
+			x = x.Clip(x.Off+min(l.StripeSize()-in, x.Len), x.End())
+		}
+	}
+}
+
+// findVanishedShared is findVanished for the bytes that a clone or the file of a snapshot has in an object.
+func (c *checker) findVanishedShared(ctx context.Context, l rfs.Layout, r *reference) {
+	if r.isOwner() || r.File == 0 {
+		return
+	}
+	from := r.End()
+	for _, from = range c.names.listed.missing(l, r.Extent) {
+		break
+	}
+	for from < r.End() { // only the service knows where the file of a snapshot has holes
+		all, upTo, _, err := c.cfg.Meta.Extents(ctx, r.File, from)
+		if err != nil || upTo <= from {
+			return
+		}
+		for _, x := range slices.DeleteFunc(all, func(x attr.Extent) bool { return x.Object != r.Object }) {
+			for n, off := range c.names.listed.missing(l, x.Clip(from, r.End())) {
+				if c.hasVanished(ctx, x.Layout(l), x.Object, n) && c.isUnchanged(ctx, r) {
+					c.report.add(&Finding{Kind: Lost, Inode: r.File, Offset: off, Stripes: 1})
+				}
+			}
+		}
+		from = upTo
+	}
+}
+
 // hasVanished reports whether all members of a stripe's slot say that they have no version of it.
-func (c *checker) hasVanished(ctx context.Context, a *attr.Attr, number uint32) bool {
+func (c *checker) hasVanished(ctx context.Context, l rfs.Layout, object rfs.InodeID, number uint32) bool {
 	for began := time.Now(); ctx.Err() == nil; {
 		m := c.newest()
-		pool, sl, err := m.Slot(a.Layout, number)
+		pool, sl, err := m.Slot(l, number)
 		if err != nil || c.isGivenUp(slotRef{pool.ID, sl.ID}) {
 			return false
 		}
-		h, err := server.AskStripe(ctx, c.ask(m, answerTime), m, pool, sl, stripe.Stripe{Inode: a.Object(), Stripe: number})
+		h, err := server.AskStripe(ctx, c.ask(m, answerTime), m, pool, sl, stripe.Stripe{Inode: object, Stripe: number})
 		if !c.tryAgain(ctx, slotRef{pool.ID, sl.ID}, began, err) {
 			return err == nil && h.View.Absent.IsEmpty() && len(slices.Concat(h.Held...)) == 0
 		}
