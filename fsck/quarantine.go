@@ -28,13 +28,13 @@ import (
 // Quarantined is a file with lost bytes that the targets' quarantines still have.
 const Quarantined Kind = "quarantined"
 
-// salvageBatch is how many stripes one worker takes at a time.
-const salvageBatch = 64
+// rescueBatch is how many stripes one worker takes at a time.
+const rescueBatch = 64
 
 var errUnordered = errors.New("it has other bytes there, which may be newer: nothing was changed")
 
-// A salvage checks a batch of quarantined stripes.
-type salvage struct {
+// A rescue checks a batch of quarantined stripes.
+type rescue struct {
 	*checker
 	// trimmers are the targets that knew of a truncation of an object when its file had this change counter.
 	object   rfs.InodeID
@@ -49,8 +49,8 @@ func (c *checker) checkQuarantines(ctx context.Context) {
 		return cmp.Or(cmp.Compare(a.Inode, b.Inode), cmp.Compare(a.Stripe, b.Stripe))
 	})
 	var failed sync.Map // the slots that have not answered
-	_ = parallel.Each(slices.Collect(slices.Chunk(all, salvageBatch)), lookers, func(batch []quarantine.Stripe) error {
-		s := salvage{checker: c}
+	_ = parallel.Each(slices.Collect(slices.Chunk(all, rescueBatch)), lookers, func(batch []quarantine.Stripe) error {
+		s := rescue{checker: c}
 		for _, x := range batch {
 			ref := slotRef{x.Pool, x.Slot}
 			if _, is := failed.Load(ref); is {
@@ -113,7 +113,7 @@ func isOldRelease(err error) bool {
 }
 
 // check deals with one stripe. After an error it may be repeated.
-func (s *salvage) check(ctx context.Context, x quarantine.Stripe, keepers []rfs.TargetID) error {
+func (s *rescue) check(ctx context.Context, x quarantine.Stripe, keepers []rfs.TargetID) error {
 	m := s.newest()
 	pool, sl := slotRef{x.Pool, x.Slot}.find(m)
 	size := pool.Layout(0).StripeSize()
@@ -162,10 +162,10 @@ func (s *salvage) check(ctx context.Context, x quarantine.Stripe, keepers []rfs.
 		s.found(f, x.Inode, in)
 	}
 	// In a forfeited slot another target may return with newer versions, whose order these copies prove.
-	if obstacle != nil || sl.Forfeited {
-		return nil
+	if obstacle == nil && !sl.Forfeited {
+		err = s.discard(ctx, x, r.Keepers)
 	}
-	return s.discard(ctx, x, r.Keepers)
+	return err
 }
 
 // askUsers returns what askOwner does, and whether any file or snapshot has bytes in a range of the object.
@@ -204,7 +204,7 @@ func obstacleOf(m *placement.Map, a *attr.Attr, owned bool) error {
 
 // trimmed returns the tag of the last truncation that has dropped a stripe. It asks all targets, because a slot that
 // moves leaves that knowledge behind.
-func (s *salvage) trimmed(ctx context.Context, m *placement.Map, x quarantine.Stripe, change uint64) (rfs.Tag, error) {
+func (s *rescue) trimmed(ctx context.Context, m *placement.Map, x quarantine.Stripe, change uint64) (rfs.Tag, error) {
 	if s.object != x.Inode || s.change != change {
 		var up []rfs.TargetID
 		for i := range m.Targets {
@@ -222,7 +222,7 @@ func (s *salvage) trimmed(ctx context.Context, m *placement.Map, x quarantine.St
 	return highest, err
 }
 
-func (s *salvage) askFloors(ctx context.Context, m *placement.Map, x quarantine.Stripe, ids []rfs.TargetID) (
+func (s *rescue) askFloors(ctx context.Context, m *placement.Map, x quarantine.Stripe, ids []rfs.TargetID) (
 	highest rfs.Tag, knowing []rfs.TargetID, err error,
 ) {
 	var mu sync.Mutex
@@ -239,7 +239,7 @@ func (s *salvage) askFloors(ctx context.Context, m *placement.Map, x quarantine.
 }
 
 // discard removes a stripe from the quarantines, if the check repairs.
-func (s *salvage) discard(ctx context.Context, x quarantine.Stripe, keepers []rfs.TargetID) error {
+func (s *rescue) discard(ctx context.Context, x quarantine.Stripe, keepers []rfs.TargetID) error {
 	if !s.cfg.Repair {
 		return nil
 	}
