@@ -48,6 +48,7 @@ func TestNoTruncationIsLost(t *testing.T) {
 
 // A cluster that is not upgraded has no holders, and cannot declare a disk lost.
 func TestNoSyncedWriteIsLostBeforeTheUpgrade(t *testing.T) {
+	bounds{1, 1, 1, []kind{overlay}, 0, 2}.explore(t, placement.Version8)
 	bounds{2, 1, 2, nil, drains, 4}.explore(t, placement.Version8)
 	bounds{2, 2, 0, []kind{overlay}, crashes, 3}.explore(t, placement.Version8)
 }
