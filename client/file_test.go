@@ -271,15 +271,7 @@ func TestSyncAfterOutage(t *testing.T) {
 			}
 		}
 		for i := range away {
-			c.Change(func(m *placement.Map) (*placement.Map, error) {
-				var synced []placement.SlotEpoch
-				p := &m.Pools[0]
-				for j := range p.Slots {
-					sl := &p.Slots[j]
-					synced = append(synced, placement.SlotEpoch{Pool: p.ID, Slot: sl.ID, Epoch: sl.Epoch, Lost: m.Lost(p, sl)})
-				}
-				return placement.SetSlotsSynced(m, away[i].ID, synced...), nil
-			})
+			c.SetSynced(away[i].ID)
 		}
 		for _, h := range []*File{f, g} { // each handle hears of it, once
 			if err := h.Sync(t.Context()); restarted != errors.Is(err, rfs.ErrUnavailable) || !restarted && err != nil {
@@ -372,6 +364,9 @@ func TestTruncateWhileAllAreDown(t *testing.T) {
 		if asked++; asked == 3 {
 			for _, target := range c.Map.Targets {
 				c.SetState(target.ID, placement.Up)
+			}
+			for _, target := range c.Map.Targets {
+				c.SetSynced(target.ID)
 			}
 		}
 	}

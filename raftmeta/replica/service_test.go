@@ -739,6 +739,13 @@ func testTheCleanerFinishesForTheDead(t *testing.T) {
 	if p.Attr.Size < 6000 {
 		t.Errorf("opened with size %d: it was to be recovered first", p.Attr.Size)
 	}
+	for i := range byte(4) { // a truncation is durable only in slots that are in sync
+		var synced []placement.SlotEpoch
+		for _, sl := range metatest.Must[*placement.Map](t)(b.RefreshMap(c.Ctx())).Pools[0].Slots {
+			synced = append(synced, placement.SlotEpoch{Pool: m.Pools[0].ID, Slot: sl.ID, Epoch: sl.Epoch})
+		}
+		metatest.Must[rfs.Epoch](t)(b.SlotsSynced(c.Ctx(), rfs.UUID{1, i}, synced))
+	}
 	c.Eventually("swept truncation", func() bool {
 		a := metatest.Must[attr.Attr](t)(b.Getattr(c.Ctx(), o.Attr.Inode))
 		return len(a.Trims) == 1 && a.Trims[0].Swept && a.Size == 3*stripe+1

@@ -29,10 +29,7 @@ func TestATruncationWaitsForAllHolders(t *testing.T) {
 			t.Fatalf("the truncation has ended without a holder: %v", err)
 		case <-time.After(time.Minute):
 		}
-		c.Change(func(m *placement.Map) (*placement.Map, error) {
-			p, sl, err := m.Slot(o.Layout, 0)
-			return placement.SetSlotsSynced(m, sl.Members[4], placement.SlotEpoch{Pool: p.ID, Slot: sl.ID, Epoch: sl.Epoch}), err
-		})
+		c.SetSynced(sl.Members[4])
 		if err := <-done; err != nil {
 			t.Error(err)
 		}

@@ -109,6 +109,19 @@ func (c *Cluster) SetState(id rfs.TargetID, state placement.TargetState) {
 	c.Change(func(m *placement.Map) (*placement.Map, error) { return placement.SetTargetState(m, state, id) })
 }
 
+// SetSynced reports a target as in sync in all its slots.
+func (c *Cluster) SetSynced(id rfs.TargetID) {
+	c.Change(func(m *placement.Map) (*placement.Map, error) {
+		var synced []placement.SlotEpoch
+		p := &m.Pools[0]
+		for j := range p.Slots {
+			sl := &p.Slots[j]
+			synced = append(synced, placement.SlotEpoch{Pool: p.ID, Slot: sl.ID, Epoch: sl.Epoch, Lost: m.Lost(p, sl)})
+		}
+		return placement.SetSlotsSynced(m, id, synced...), nil
+	})
+}
+
 // Change replaces the map.
 func (c *Cluster) Change(to func(*placement.Map) (*placement.Map, error)) {
 	c.Mu.Lock()
