@@ -54,7 +54,7 @@ func (m *Map) Lost(p *Pool, s *Slot) (lost Epochs) {
 	for _, x := range slices.Backward(s.cloneHistory()) {
 		n := 0
 		for i := range s.Members {
-			if m.countsFor(s, i, x) {
+			if m.Writable(s, i) && !x.Behind.Has(uint8(i)) || m.IsUp(s.IncomingAt(i)) && x.Incoming.Has(uint8(i)) {
 				n++
 			}
 		}
@@ -64,17 +64,6 @@ func (m *Map) Lost(p *Pool, s *Slot) (lost Epochs) {
 		end = x.First
 	}
 	return lost
-}
-
-// countsFor reports whether position i is live, and can give the writes of a span to the others. From Version9 on only
-// holders can: the other targets may have missed a truncation, so the leader drops what they alone have.
-func (m *Map) countsFor(s *Slot, i int, x Span) bool {
-	pos := uint8(i)
-	member := m.Writable(s, i) && !x.Behind.Has(pos)
-	if m.Has(Version9) {
-		return member && !s.Stale.Has(pos)
-	}
-	return member || m.IsUp(s.IncomingAt(i)) && x.Incoming.Has(pos)
 }
 
 // beginEpoch begins the slot's next epoch. A write that completes in this epoch is on

@@ -11,9 +11,9 @@ import (
 // without it only if the map proves that the live targets have all synced writes, or if the admin has declared it lost.
 // This file decides that for the resync, the slot's leader, the moves and the status.
 //
-// Slot.Past is such a proof before Version9, but a power cut voids it, since every member may then lack unsynced
-// writes. So from then on a slot has holders: the members that are not Stale. A holder has every synced write on its
-// disk, because nothing counts as durable until all holders have flushed it (CanSync). Any k holders bring the slot back.
+// Slot.Past is one such proof, but a power cut voids it, since every member may then lack unsynced writes. So from
+// Version9 on a slot also has holders: the members that are not Stale. A holder has every synced write on its disk,
+// because no write counts as durable until all holders have flushed it (CanSync). Any k holders bring the slot back.
 //
 // A member stops being a holder when it is down or has crashed, and the others go on. The map learns of a power cut one
 // target at a time, though, and a disk that never starts again is the last that it learns of. If the holders followed
@@ -114,12 +114,7 @@ func (m *Map) hasLastHolders(p *Pool, s *Slot) bool {
 }
 
 // hasProof reports whether the live targets of s are known to have all its synced writes.
-func (m *Map) hasProof(p *Pool, s *Slot) bool {
-	if m.Has(Version9) {
-		return m.hasHolders(p, s)
-	}
-	return m.Lost(p, s).End == 0
-}
+func (m *Map) hasProof(p *Pool, s *Slot) bool { return m.hasHolders(p, s) || m.Lost(p, s).End == 0 }
 
 // IsSilent reports whether a target is down, and may come back with its data.
 func (m *Map) IsSilent(id rfs.TargetID) bool {
@@ -152,7 +147,7 @@ func (s *Slot) namesAny(is func(rfs.TargetID) bool) bool {
 
 // forfeits reports whether s goes on only because the admin has declared targets lost.
 func (m *Map) forfeits(p *Pool, s *Slot) bool {
-	return s.namesAny(m.isLost) && !s.namesAny(m.IsSilent) && !m.hasLastHolders(p, s)
+	return s.namesAny(m.isLost) && !s.namesAny(m.IsSilent) && !m.hasLastHolders(p, s) && !m.hasProof(p, s)
 }
 
 // keepsIncoming reports whether the incoming target of position i must stay. It drops its shards once the slot does not

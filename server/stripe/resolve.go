@@ -15,9 +15,6 @@ type Member struct {
 	// Whole says that a member has every acknowledged write although it is not Readable. It may still have versions
 	// that the others dropped while it was down.
 	Whole bool
-	// Holder says that a member has every synced write and truncation, also after a crash. Before cluster version 9 no
-	// member is known to be one.
-	Holder bool
 }
 
 // hasReturned reports whether the member has every acknowledged write.
@@ -252,13 +249,9 @@ func surveyVersion(v *View, id ID, held [][]Version) (s state) {
 		}
 		at.Add(m.Pos)
 	}
-	// A version that no Holder has, although one is in its write set, was either never synced or has been truncated. No
-	// live member need remember that TRIM, so the version must go. No fsync counts on these copies (placement.Map.Lost).
-	onHolder := slices.ContainsFunc(s.holders, func(i int) bool { return v.Members[i].Holder })
 	denied := false
 	for i, m := range v.Members {
-		knows := m.hasReturned() || m.Holder && !onHolder
-		if knows && s.version.W.Has(m.Pos) && !slices.Contains(s.holders, i) && !superseded(held[i], id) {
+		if m.hasReturned() && s.version.W.Has(m.Pos) && !slices.Contains(s.holders, i) && !superseded(held[i], id) {
 			s.witness = true
 			denied = denied || !slices.ContainsFunc(held[i], s.version.isWriteOf)
 		}

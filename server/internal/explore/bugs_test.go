@@ -52,9 +52,6 @@ func TestTheSearchFindsPlantedBugs(t *testing.T) {
 		releasesAlone:  {2, 1, 0, []kind{full}, crashes, 3},
 	} {
 		x := search{bounds: within, version: placement.Newest, bug: b}
-		if b == writesBlindly { // from version 9 on, the fsync of a write that no holder has fails anyway
-			x.version = placement.Version8
-		}
 		err := x.run()
 		if t.Logf("%s: after %d states: %v", b, x.states, err); err == nil || !strings.Contains(err.Error(), "is lost") {
 			t.Errorf("the search finds no loss if %s", b)

@@ -99,12 +99,9 @@ func (sl Slot) View() (v stripe.View, ids []rfs.TargetID) {
 	v.K, v.M = int(sl.Pool.Scheme.K), int(sl.Pool.Scheme.M)
 	v.Informed = len(m.Awaited(sl.Pool, sl.Slot)) == 0
 	for i, id := range sl.Members {
-		in := sl.IncomingAt(i)
+		whole, in := m.Whole(sl.Slot, i), sl.IncomingAt(i)
 		if m.IsUp(id) {
-			v.Members = append(v.Members, stripe.Member{
-				Pos: uint8(i), Readable: m.Readable(sl.Slot, i), Whole: m.Whole(sl.Slot, i),
-				Holder: m.Has(placement.Version9) && !sl.Stale.Has(uint8(i)) && !sl.Recovered,
-			})
+			v.Members = append(v.Members, stripe.Member{Pos: uint8(i), Readable: m.Readable(sl.Slot, i), Whole: whole})
 			ids = append(ids, id)
 		}
 		if m.IsUp(in) {
