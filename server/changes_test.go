@@ -236,16 +236,43 @@ func TestReturnComparesAllAsTheLastResort(t *testing.T) {
 	runResting(t, "after all that knew of a change were replaced", 7, func(c *resting) {
 		c.cut(0)
 		c.remove(wire.OpTrim, 0, 1, 2, 3)
-		var moves []placement.Move
-		for _, d := range c.daemons {
-			if pos := len(moves) + 1; !c.slot().Names(d.id) {
-				moves = append(moves, placement.Move{Index: pos, From: c.member(pos).id, To: d.id})
-			}
+		c.replaceAllButFirst()
+		c.back(0, restingStripes)
+	})
+}
+
+func (c *resting) replaceAllButFirst() {
+	var moves []placement.Move
+	for _, d := range c.daemons {
+		if pos := len(moves) + 1; !c.slot().Names(d.id) {
+			moves = append(moves, placement.Move{Index: pos, From: c.member(pos).id, To: d.id})
 		}
-		c.meta.change(c.t, func(m *placement.Map) (*placement.Map, error) { return placement.StartMoves(m, moves) })
+	}
+	c.meta.change(c.t, func(m *placement.Map) (*placement.Map, error) { return placement.StartMoves(m, moves) })
+	c.spread()
+	c.synced()
+}
+
+// The new members have crashed, so their lack of the overlay proves nothing.
+func TestATruncationOutlastsTheTargetsThatSawIt(t *testing.T) {
+	runResting(t, "", 7, func(c *resting) {
+		c.meta.change(c.t, func(m *placement.Map) (*placement.Map, error) {
+			return placement.RaiseVersion(m, placement.Newest)
+		})
+		c.spread()
+		c.partial(nth(0), seg(0, 0, 10), random(c.rng, 10)).send().commit()
+		c.rest()
+		c.cut(0)
+		c.remove(wire.OpTrim, 0, 1, 2, 3)
+		c.replaceAllButFirst()
+		for pos := 1; pos < 4; pos++ {
+			c.cut(pos)
+		}
+		for pos := range 4 {
+			c.start(c.member(pos))
+		}
 		c.spread()
 		c.synced()
-		c.back(0, restingStripes)
 	})
 }
 

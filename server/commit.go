@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/chunkstore"
 	"rfs/server/internal/peer"
 	"rfs/server/internal/reclaim"
 	"rfs/server/stripe"
@@ -134,15 +135,19 @@ func (s *Server) trim(ctx context.Context, q *request) {
 	if _, ok := s.admit(ctx, q, err, liveSession|atIndex); !ok {
 		return
 	}
-	err = q.t.reclaim.Free(reclaim.Truncated{Inode: r.Key.Inode, Stripe: r.Key.Stripe, Tag: r.Tag})
-	if err == nil && q.t.wasDeleted(r.Key.Inode) {
-		err = q.t.dropShards(r.Key.Inode) // or the floor would stay for ever
-	}
-	if err != nil {
+	if err := q.t.trim(chunkstore.Floor{Inode: r.Key.Inode, Stripe: r.Key.Stripe, Tag: r.Tag}); err != nil {
 		q.failStore(err)
 		return
 	}
 	folds, err := q.t.store.Folds(r.Key.Inode, r.Key.Stripe, r.Tag, wire.MaxFolds)
 	page := s.cached.outdated(&q.c, func(p *cachedPage) bool { return p.stripe >= r.Key.Stripe })
 	q.answer(wire.AppendTrimReply(q.head[:0], page, folds), err)
+}
+
+func (t *target) trim(f chunkstore.Floor) error {
+	err := t.reclaim.Free(reclaim.Truncated(f))
+	if err == nil && t.wasDeleted(f.Inode) {
+		err = t.dropShards(f.Inode) // or the floor would stay for ever
+	}
+	return err
 }

@@ -19,6 +19,7 @@ const (
 	writesBlindly  bug = "a slot takes writes while it awaits a target"
 	releasesAlone  bug = "old versions are released while too few members are up"
 	trimsAlone     bug = "a truncation ends once any k targets have it"
+	forgetsFloors  bug = "a resync passes no floors on"
 )
 
 func (s *state) view() (stripe.View, []rfs.TargetID) {
@@ -49,6 +50,7 @@ func TestTheSearchFindsPlantedBugs(t *testing.T) {
 		noHolders:      {2, 2, 0, []kind{overlay}, crashes, 3},
 		writesBlindly:  {1, 1, 1, []kind{overlay}, 0, 2},
 		trimsAlone:     {1, 1, 0, []kind{trim}, 0, 2},
+		forgetsFloors:  {1, 1, 1, []kind{trim}, crashes | drains, 3},
 		releasesAlone:  {2, 1, 0, []kind{full}, crashes, 3},
 	} {
 		x := search{bounds: within, version: placement.Newest, bug: b}

@@ -33,11 +33,10 @@ func TestNoSyncedWriteIsLost(t *testing.T) {
 	}
 }
 
-// With one more fault, the first two searches find the return of truncated bytes that docs/admin/guarantees.md names.
 func TestNoTruncationIsLost(t *testing.T) {
 	for _, b := range []bounds{
-		{1, 1, 1, []kind{trim}, allKinds, 2},
-		{1, 2, 0, []kind{trim}, crashes, 3},
+		{1, 1, 1, []kind{trim}, allKinds, 3},
+		{1, 2, 0, []kind{trim}, crashes, 4},
 		{1, 1, 0, []kind{trim, overlay}, allKinds, 2},
 		{2, 1, 0, []kind{overlay, trim}, allKinds, 2},
 		{2, 2, 0, []kind{trim}, crashes, 2},

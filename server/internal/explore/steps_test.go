@@ -250,6 +250,7 @@ func (s state) resync(view stripe.View, ids []rfs.TargetID, next, healing visit)
 	for i, t := range ids {
 		if settled && !view.Members[i].Readable {
 			x := s.with(placement.SetSlotsSynced(s.m, t, report))
+			x.takeFloors(sl, t)
 			x.disks[number(t)].flushed = x.disks[number(t)].now
 			x.failFsyncs(&s)
 			healing(x, "resync", number(t))

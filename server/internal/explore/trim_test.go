@@ -5,10 +5,11 @@ import (
 	"slices"
 
 	"rfs"
+	"rfs/server/internal/peer"
 )
 
 // A truncation drops the whole stripe. It has the place of a version in the script, and a target that has this version
-// has the floor of its TRIM. No repair passes a floor on.
+// has the floor of its TRIM.
 
 func (s *state) isTrim(v int) bool { return v > 0 && v == s.trim }
 
@@ -19,14 +20,27 @@ func (s *state) floor(target int) (floor rfs.Tag) {
 	return floor
 }
 
+func (s *state) setFloor(t rfs.TargetID) {
+	d := &s.disks[number(t)]
+	clear(d.now[:s.trim])
+	d.now[s.trim] = complete
+}
+
+// takeFloors ends the resync of a target.
+func (s *state) takeFloors(sl peer.Slot, t rfs.TargetID) {
+	hasFloor := func(from rfs.TargetID) bool { return !s.floor(number(from)).IsZero() }
+	if s.trim > 0 && s.bug != forgetsFloors && slices.ContainsFunc(sl.FloorSources(t), hasFloor) {
+		s.setFloor(t)
+	}
+}
+
 // truncate sends the TRIM to the members whose bits are set in reached. Clients repeat it until one has synced it.
 func (s state) truncate(ids []rfs.TargetID, reached uint, next visit) {
 	s.issued = s.trim + 1
 	clear(s.writes[:s.trim])
 	for i, t := range ids {
-		if d := &s.disks[number(t)]; reached&(1<<i) != 0 {
-			clear(d.now[:s.trim])
-			d.now[s.trim] = complete
+		if reached&(1<<i) != 0 {
+			s.setFloor(t)
 		}
 	}
 	if reached != everyone {

@@ -40,7 +40,8 @@ type ResyncOptions struct {
 		Restored([]chunkstore.BadVersion)
 		InSync()
 	}
-	Lease   func() time.Duration // returns the length of the target's current lease
+	Lease   func() time.Duration         // returns the length of the target's current lease
+	Trim    func(chunkstore.Floor) error // does what a TRIM does
 	Reclaim *reclaim.Reclaimer
 	Stripes int // how many stripes of a slot are synced at a time
 }
@@ -248,6 +249,7 @@ func ToSync(m *placement.Map, t rfs.TargetID) (list []Endangered) {
 //	list the stripes that have changed            or all stripes, if the change sets do not suffice (agree.go)
 //	compare the lists, stripe by stripe           stripe.Decide finds the stripes that differ
 //	RESOLVE these with FlagSync                   the leader repairs, drops and completes versions (differ.go)
+//	take the floors of truncations                if another target may have missed some (peer/floors.go)
 //	SYNC                                          the versions that the target got are durable
 func (r *Resync) syncSlot(ctx context.Context, ref peer.SlotRef) (c comparison, err error) {
 	m := r.host.Map()
@@ -333,10 +335,20 @@ func (r *Resync) compareSlot(ctx context.Context, sl peer.Slot) error {
 		return fmt.Errorf("slot %d of pool %d: too few targets are up again: %w", sl.ID, sl.Pool.ID, rfs.ErrUnavailable)
 	}
 	short, err := r.settleSlot(ctx, sl, v, me)
+	if err == nil {
+		err = sl.TakeFloors(ctx, peer.AskBy(r.host, m), r.t.ID, r.takeFloor)
+	}
 	if err == nil && short {
 		r.agreer.afterResync(ctx, sl.Ref())
 	}
 	return err
+}
+
+func (r *Resync) takeFloor(f chunkstore.Floor) error {
+	if !r.t.Store.Floor(f.Inode, f.Stripe).Less(f.Tag) {
+		return nil
+	}
+	return r.opts.Trim(f)
 }
 
 // inventory lists the stripes that member me must compare. If short is false, these are all stripes of the slot.

@@ -2,7 +2,6 @@ package peer
 
 import (
 	"context"
-	"encoding/binary"
 	"slices"
 
 	"rfs"
@@ -45,32 +44,15 @@ func (c *Changes) addStored(ctx context.Context, ask Ask, to wire.Common) error 
 
 // addTrimmed adds the stripes of which own has a version below a floor of the target.
 func (c *Changes) addTrimmed(ctx context.Context, ask Ask, to wire.Common, own *chunkstore.Store) error {
-	for to.Flags = StepFloors; ; {
-		_, page, err := ask(ctx, to.Target, wire.OpChanges, wire.AppendCommon(nil, &to), nil)
-		floors := make([]chunkstore.Floor, len(page)/FloorSize)
-		if err != nil || len(floors) == 0 {
-			return err
-		}
-		_, _ = binary.Decode(page, le, floors) // page is long enough
-		for _, f := range floors {
-			to.Key.Inode, to.Key.Stripe = f.Inode, f.Stripe
-			for sh, err := range own.ScanInode(to.Pool, to.Slot, rfs.ShardKey{Inode: f.Inode, Stripe: f.Stripe}) {
-				if err != nil {
-					return err
-				}
-				if slices.ContainsFunc(sh.Versions, func(v chunkstore.Version) bool { return v.Tag.Less(f.Tag) }) {
-					c.incoming = append(c.incoming, StripeOf(sh.Key))
-				}
+	return eachFloor(ctx, ask, to, func(f chunkstore.Floor) error {
+		for sh, err := range own.ScanInode(to.Pool, to.Slot, rfs.ShardKey{Inode: f.Inode, Stripe: f.Stripe}) {
+			if err != nil {
+				return err
+			}
+			if slices.ContainsFunc(sh.Versions, func(v chunkstore.Version) bool { return v.Tag.Less(f.Tag) }) {
+				c.incoming = append(c.incoming, StripeOf(sh.Key))
 			}
 		}
-	}
-}
-
-// FloorSize is the length of an encoded floor.
-const FloorSize = stripeSize + rfs.TagSize
-
-// AppendFloor encodes a floor.
-func AppendFloor(b []byte, f chunkstore.Floor) []byte {
-	b, _ = binary.Append(b, le, f) // numbers cannot fail
-	return b
+		return nil
+	})
 }
