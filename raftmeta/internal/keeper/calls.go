@@ -81,7 +81,8 @@ func (t *term) askInodes(m *placement.Map, id rfs.TargetID, op wire.Op, r wire.I
 func allSlots(p *placement.Pool) []placement.Slot { return p.Slots }
 
 // each calls f for every live target in the selected slots of a pool, a few at a time. It includes targets that come
-// up meanwhile, because they may have synced from peers that had not been called yet.
+// up meanwhile, because they may have synced from peers that had not been called yet. A target that has restarted is
+// called again, because it may have lost the call's effect.
 func (t *term) each(pool rfs.PoolID, slots selection, f targetCall) error {
 	return t.eachUntil(pool, slots, (*placement.Map).ReachesSlots, f)
 }
@@ -98,16 +99,20 @@ type (
 )
 
 func (t *term) eachUntil(pool rfs.PoolID, slots selection, enough quorum, f targetCall) error {
-	done := map[rfs.TargetID]bool{}
+	type run struct {
+		id    rfs.TargetID
+		since rfs.Epoch
+	}
+	done := map[run]bool{}
 	for {
 		m := t.newestMap()
 		p := m.Pool(pool)
 		some := slots(p)
 		var todo []rfs.TargetID
 		for id := range placement.MembersOf(some) {
-			if !done[id] && m.IsUp(id) {
+			if m.IsUp(id) && !done[run{id, m.Target(id).Since}] {
 				todo = append(todo, id)
-				done[id] = true
+				done[run{id, m.Target(id).Since}] = true
 			}
 		}
 		if err := parallel.Each(todo, eachParallel, func(id rfs.TargetID) error { return f(m, id) }); err != nil {

@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 
 	"rfs"
+	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 	"rfs/raftmeta/state"
@@ -56,6 +57,25 @@ func TestTheKeeperFlushesAsFsyncDoes(t *testing.T) {
 			if !errors.Is(err, rfs.ErrUnavailable) {
 				t.Errorf("a %s without a holder: %v", what, err)
 			}
+		}
+	})
+}
+
+// A target may crash between a TRIM and the SYNC that should cover it.
+func TestATargetThatRestartsIsCalledAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, calls := newIdleRig(t), 0
+		err := r.term.each(r.st.Map().Pools[0].ID, allSlots, func(m *placement.Map, id rfs.TargetID) error {
+			if id != m.Targets[0].ID {
+				return nil
+			}
+			if calls++; calls == 1 {
+				r.restart(0)
+			}
+			return nil
+		})
+		if err != nil || calls != 2 {
+			t.Errorf("%d calls: %v", calls, err)
 		}
 	})
 }
