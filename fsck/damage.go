@@ -106,10 +106,12 @@ func (c *checker) hasAllStripes(ctx context.Context, a *attr.Attr, own attr.Exte
 
 // hasStripes reports whether each stripe of an extent has enough shards, or the extent may have holes.
 func (c *checker) hasStripes(ctx context.Context, l rfs.Layout, x attr.Extent) bool {
-	for l = x.Layout(l); x.Whole && x.Len > 0; {
+	if !x.Whole {
+		return true
+	}
+	for number := range x.Stripes(l) {
 		m := c.newest()
-		number, in := l.Stripe(x.At)
-		pool, sl, err := m.Slot(l, number)
+		pool, sl, err := m.Slot(x.Layout(l), number)
 		if err != nil {
 			return false
 		}
@@ -120,7 +122,6 @@ func (c *checker) hasStripes(ctx context.Context, l rfs.Layout, x attr.Extent) b
 		if _, stuck := damageOf(h); stuck != (stripe.ID{}) {
 			return false
 		}
-		x = x.Clip(x.Off+min(l.StripeSize()-in, x.Len), x.End())
 	}
 	return true
 }

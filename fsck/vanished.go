@@ -73,12 +73,11 @@ func (s *stripeSet) add(object rfs.InodeID, number uint32) {
 // missing yields the stripes of an extent without holes that are not in the set, with their offsets in the file.
 func (s *stripeSet) missing(l rfs.Layout, x attr.Extent) iter.Seq2[uint32, int64] {
 	return func(yield func(uint32, int64) bool) {
-		for x.Whole && x.Len > 0 {
-			n, in := l.Stripe(x.At)
-			if s.words[stripe.Stripe{Inode: x.Object, Stripe: n / 64}]>>(n%64)&1 == 0 && !yield(n, x.Off) {
+		for n, part := range x.Stripes(l) {
+			word := s.words[stripe.Stripe{Inode: x.Object, Stripe: n / 64}]
+			if !x.Whole || word>>(n%64)&1 == 0 && !yield(n, part.Off) {
 				return
 			}
-			x = x.Clip(x.Off+min(l.StripeSize()-in, x.Len), x.End())
 		}
 	}
 }

@@ -2,6 +2,7 @@ package attr
 
 import (
 	"cmp"
+	"iter"
 
 	"rfs"
 	"rfs/raftmeta/metapb"
@@ -56,6 +57,20 @@ func (x Extent) Clip(off, end int64) Extent {
 	off, end = max(off, x.Off), min(end, x.End())
 	x.Off, x.Len, x.At = off, end-off, x.At+off-x.Off
 	return x
+}
+
+// Stripes cuts x at the stripes of its object, and yields each part with its stripe's number.
+func (x Extent) Stripes(l rfs.Layout) iter.Seq2[uint32, Extent] {
+	return func(yield func(uint32, Extent) bool) {
+		for rest := x; rest.Len > 0; {
+			stripe, in := l.Stripe(rest.At)
+			end := rest.Off + min(l.StripeSize()-in, rest.Len)
+			if !yield(stripe, rest.Clip(rest.Off, end)) {
+				return
+			}
+			rest = rest.Clip(end, rest.End())
+		}
+	}
 }
 
 // Layout returns the layout of the object, for a file with the layout l.

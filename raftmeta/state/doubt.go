@@ -113,13 +113,15 @@ func (a assessor) firstDoubt(r reader, n *Inode, from int64, after rfs.Epoch) (i
 
 // firstIn is firstDoubt for one extent.
 func (d doubt) firstIn(pool *placement.Pool, l rfs.Layout, x attr.Extent) int64 {
-	l = x.Layout(l)
-	for i := 0; x.Len > 0 && i < len(pool.Slots); i++ { // then the slots repeat
-		stripe, in := l.Stripe(x.At)
-		if at := pool.Slots[pool.SlotOf(l, stripe)].ForfeitedAt; at > d.since && (at > d.seen || x.Off < d.end) {
-			return x.Off
+	first, _ := l.Stripe(x.At)
+	for stripe, part := range x.Stripes(l) {
+		if int(stripe-first) == len(pool.Slots) { // the slots repeat
+			break
 		}
-		x = x.Clip(x.Off+min(l.StripeSize()-in, x.Len), x.End())
+		at := pool.Slots[pool.SlotOf(x.Layout(l), stripe)].ForfeitedAt
+		if at > d.since && (at > d.seen || part.Off < d.end) {
+			return part.Off
+		}
 	}
 	return math.MaxInt64
 }

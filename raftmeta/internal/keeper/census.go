@@ -155,9 +155,11 @@ func (c *inspector) firstDamage(m *placement.Map, d *metapb.Damage) (int64, erro
 		return 0, err
 	}
 	for _, x := range content.Extents {
-		for l := x.Layout(content.Layout); x.Len > 0 && (x.Whole || d.GetCause() == metapb.Damage_CORRUPT); {
-			_, in := l.Stripe(x.At)
-			piece := x.Clip(x.Off, x.Off+l.StripeSize()-in)
+		if !x.Whole && d.GetCause() != metapb.Damage_CORRUPT {
+			continue
+		}
+		l := x.Layout(content.Layout)
+		for _, piece := range x.Stripes(l) {
 			ok, err := c.isIntact(m, l, piece, d.GetCause())
 			if ok && err == nil && piece.Off < content.Last && content.Last <= piece.End() {
 				ok, err = (&prober{term: c.term}).hasByte(m, x.Object, l, content.Last-1-x.Off+x.At)
@@ -165,7 +167,6 @@ func (c *inspector) firstDamage(m *placement.Map, d *metapb.Damage) (int64, erro
 			if !ok || err != nil {
 				return piece.Off, err
 			}
-			x = x.Clip(piece.End(), x.End())
 		}
 	}
 	return -1, nil
