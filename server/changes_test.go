@@ -358,3 +358,24 @@ func TestReturnGoesPastALostStripe(t *testing.T) {
 		c.comparedAtMost(lost + restingStripes)
 	})
 }
+
+// With a spare in a parity position, a write to an empty shard reaches no target that has the short Full version.
+func TestAnOverlayGoesAboveAShortStripeWithoutParity(t *testing.T) {
+	runResting(t, "", 4, func(c *resting) {
+		x := nth(restingStripes)
+		late := c.partial(x, seg(1, 0, 10), random(c.rng, 10)) // its writer's clock is behind
+		short := c.full(x, [][]byte{random(c.rng, 100), nil}).send().commit()
+		c.rest()
+		for pos := 2; pos < 4; pos++ {
+			c.stop(c.member(pos))
+			c.down(c.member(pos))
+		}
+		rep := late.prepare(1)
+		if tag, _ := wire.DecodeTagReply(rep.Header); rep.Status != wire.StatusStaleTag || tag != short.tag {
+			c.t.Errorf("below the Full version: %v, %v", rep.Status, tag)
+		}
+		if late.tag = c.nextTag(); late.prepare(1).Status != wire.StatusOK {
+			c.t.Error("a higher tag is refused")
+		}
+	})
+}

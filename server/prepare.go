@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"rfs"
@@ -34,6 +35,7 @@ func (s *Server) prepare(ctx context.Context, q *request) {
 	defer scratches.Put(w)
 	// The tag is checked before the payload is pulled, and again when it is stored.
 	verdict, highest, err := q.t.admitTag(w, &p)
+	unordered := verdict == stripe.Accept && q.t.mayMissBase(w, sl, &p)
 	q.leaveQueue()
 	if err == nil && verdict == stripe.Held && mayReplace(&p) {
 		verdict, err = q.t.admitRepair(ctx, s, &p)
@@ -41,6 +43,9 @@ func (s *Server) prepare(ctx context.Context, q *request) {
 	if err != nil {
 		q.failStore(err)
 		return
+	}
+	if unordered {
+		verdict, highest = s.admitAboveBase(ctx, sl, &p)
 	}
 	if verdict == stripe.Accept && q.t.janitor.AwaitsFold(sl.Slot, &p) {
 		q.t.janitor.Wake()
@@ -96,6 +101,31 @@ func (t *target) admitTag(w *scratch, p *wire.Prepare) (stripe.Verdict, rfs.Tag,
 		verdict = stripe.Done
 	}
 	return verdict, highest, nil
+}
+
+// mayMissBase reports whether p is a client's overlay that a Full version on other members could hide. It cannot be
+// hidden if this target is in sync and stores a version of the shard, because it has then refused a lower tag itself.
+func (t *target) mayMissBase(w *scratch, sl slot, p *wire.Prepare) bool {
+	if p.Kind() != wire.Partial || p.Session == 0 || p.Flags&wire.FlagRepair != 0 || !sl.MayMissBase(sl.pos) {
+		return false
+	}
+	inSync := sl.Index(t.id) >= 0 && sl.Map.Readable(sl.Slot.Slot, sl.pos)
+	isComplete := func(v stripe.Version) bool { return v.State == wire.Complete }
+	return !inSync || t.loadFrom(w, p.Key, rfs.Tag{}) != nil || !slices.ContainsFunc(w.versions, isComplete)
+}
+
+// admitAboveBase asks all members, and refuses p if one has a Full version with a higher tag. It allocates, but runs
+// only while the slot has no parity member in sync.
+func (s *Server) admitAboveBase(ctx context.Context, sl slot, p *wire.Prepare) (stripe.Verdict, rfs.Tag) {
+	j := s.healer.Job(sl.Slot, peer.StripeOf(p.Key))
+	base, err := j.HighestFull(ctx)
+	switch {
+	case p.Tag.Less(base):
+		return stripe.Stale, base
+	case err != nil:
+		return stripe.Busy, base
+	}
+	return stripe.Accept, base
 }
 
 // mayReplace reports whether p repairs a complete version, and so may replace the target's stored copy.

@@ -23,6 +23,8 @@ func TestNoSyncedWriteIsLost(t *testing.T) {
 		{2, 2, 0, []kind{overlay}, crashes | deaths, 3},
 		{2, 2, 1, []kind{overlay}, deaths, 2},
 		{2, 2, 2, []kind{overlay}, 0, 2},
+		{2, 1, 1, []kind{first}, crashes, 2},
+		{2, 2, 1, []kind{first}, crashes, 2},
 		{2, 3, 0, []kind{overlay}, crashes | deaths, 2},
 		{3, 1, 0, []kind{full}, powerCuts | deaths, 2},
 		{3, 1, 0, []kind{overlay, fold}, allKinds, 1},

@@ -12,7 +12,11 @@ import (
 
 type kind string
 
-const full, overlay, fold, trim kind = "full", "overlay", "fold", "trim"
+const (
+	full, overlay, fold, trim kind = "full", "overlay", "fold", "trim"
+	// first is an overlay on the one shard that the synced stripe leaves out, since it has no bytes there.
+	first kind = "first"
+)
 
 // Targets stop in each search. These are the other kinds of faults.
 const (
@@ -120,7 +124,8 @@ func (s *state) lostWrite() int {
 		n := 0
 		for i, t := range sl.Members {
 			in := sl.IncomingAt(i)
-			n += int(bits(s.disks[number(t)].now[v] != missing || !in.IsZero() && s.disks[number(in)].now[v] != missing))
+			zeros := s.versions[v].Kind == wire.Full && !s.versions[v].W.Has(uint8(i))
+			n += int(bits(zeros || s.disks[number(t)].now[v] != missing || !in.IsZero() && s.disks[number(in)].now[v] != missing))
 		}
 		return n >= s.k || n > 0 && s.versions[v].Kind == wire.Partial
 	}

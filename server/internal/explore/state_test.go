@@ -80,6 +80,10 @@ func (x *search) first() state {
 		tag := rfs.Tag{HLC: uint64(i + 1), Session: rfs.SessionID(i + 1)}
 		v := stripe.Version{ID: stripe.ID{Tag: tag, Kind: wire.Full}, W: all}
 		switch kind {
+		case first:
+			x.versions[0].W.Remove(0)
+			s.disks[0] = disk{}
+			fallthrough
 		case overlay:
 			v.Kind, v.W = wire.Partial, overlaid
 		case trim:
@@ -117,10 +121,11 @@ func (s *state) visible(target int) (list []stripe.Version) {
 func (s *state) key() string {
 	sl, spans := s.slot(), s.spansThatMatter(make([]placement.Span, 0, 8))
 	columns := make([]string, 0, maxTargets)
+	overlays := slices.Contains(s.script, overlay) || slices.Contains(s.script, first)
 	for i, t := range sl.Members {
 		pos := uint8(i)
 		b := s.appendTarget(s.appendTarget(make([]byte, 0, 32), t), sl.IncomingAt(i))
-		b = append(b, bits(true, sl.Syncing.Has(pos), sl.Stale.Has(pos), i >= s.k, i == 0 && slices.Contains(s.script, overlay)))
+		b = append(b, bits(true, sl.Syncing.Has(pos), sl.Stale.Has(pos), i >= s.k, i == 0 && overlays))
 		for _, x := range spans {
 			b = append(b, bits(x.Behind.Has(pos), x.Incoming.Has(pos)))
 		}

@@ -6,6 +6,7 @@ import (
 	"rfs"
 	"rfs/placement"
 	"rfs/server/stripe"
+	"rfs/transport/wire"
 )
 
 // A visit gets the state after a step. Steps take their state by value, and change that copy.
@@ -183,12 +184,17 @@ func (s state) write(view *stripe.View, ids []rfs.TargetID, reached uint, next v
 	}
 }
 
-// missesSynced reports whether no receiver of version v has some earlier synced one. With a clock that is behind, the
-// writer then gives v the lower tag.
+// missesSynced reports whether no receiver of version v learns of some earlier synced one. With a clock that is behind,
+// the writer then gives v the lower tag.
 func (s *state) missesSynced(v int, ids []rfs.TargetID) bool {
+	asker := func(t rfs.TargetID) bool {
+		return s.disks[number(t)].now[v] != missing && s.slot().MayMissBase(s.slot().Position(t))
+	}
+	asks := s.versions[v].Kind == wire.Partial && s.bug != asksNobody && slices.ContainsFunc(ids, asker)
 	isMet := func(old int) bool {
 		return old < v && slices.ContainsFunc(ids, func(t rfs.TargetID) bool {
-			return s.disks[number(t)].now[v] != missing && s.disks[number(t)].now[old] != missing
+			d := &s.disks[number(t)]
+			return (d.now[v] != missing || asks && s.versions[old].Kind == wire.Full) && d.now[old] != missing
 		})
 	}
 	for old, w := range s.writes {

@@ -70,6 +70,17 @@ func (sl Slot) CanWrite() bool { return sl.Map.CanWrite(sl.Pool, sl.Slot) }
 // refusing a tag below those that it stores. A Whole parity member has them all. Without one, a target that the slot
 // awaits may be the only one that has them.
 func (sl Slot) OrdersWrites() bool {
+	return sl.hasWholeParity() || sl.Map.CanSync(sl.Pool, sl.Slot) || len(sl.Map.Awaited(sl.Pool, sl.Slot)) == 0
+}
+
+// MayMissBase reports whether an overlay for a position may reach no target that has the stripe's Full version. A short
+// Full version leaves out the data positions without bytes, and a spare in a parity position may not have it yet.
+func (sl Slot) MayMissBase(pos int) bool {
+	k := int(sl.Pool.Scheme.K)
+	return k > 1 && pos < k && !sl.hasWholeParity()
+}
+
+func (sl Slot) hasWholeParity() bool {
 	if sl.Past == nil {
 		return true
 	}
@@ -78,7 +89,7 @@ func (sl Slot) OrdersWrites() bool {
 			return true
 		}
 	}
-	return sl.Map.CanSync(sl.Pool, sl.Slot) || len(sl.Map.Awaited(sl.Pool, sl.Slot)) == 0
+	return false
 }
 
 // CanFold reports whether the slot's live members are all readable, and enough for a write. The overlays are on m+1
