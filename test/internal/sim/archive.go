@@ -4,23 +4,27 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
+	"slices"
 	"time"
 
 	"rfs"
+	"rfs/client"
 	"rfs/internal/tree/subtree"
 	"rfs/raftmeta/attr"
 	"rfs/transport/wire"
 )
 
 const (
-	archiveJob  = "archive"
-	archiveTime = time.Hour // longer than a hunt, and shorter than the jumps of clocks
-	archiveObjs = 3
+	archiveJob    = "archive"
+	archiveTime   = time.Hour // longer than a hunt, and shorter than the jumps of clocks
+	archiveObjs   = 3
+	archiveClones = 3
 )
 
 // An archive has the files of a hunt that nobody changes. No write mends them, and they must survive a restore.
 //
-//	/jobs/archive   a space that ends in an hour: a large file, a sparse one, and sources in a pack with object files
+//	/jobs/archive   a space that ends in an hour: a large file, its clones, a sparse one, and a pack of sources and objects
 //	/past           a file that only a snapshot has, and one in the trash
 type archive struct {
 	space, past rfs.InodeID
@@ -59,6 +63,9 @@ func newArchive(h *hunt) *archive {
 		a.files = append(a.files, put(a.space, job, fmt.Sprint(i, ".c"), 0, 200))
 		put(a.space, job, fmt.Sprint(i, ".o"), 0, 3500)
 	}
+	for i := range archiveClones {
+		h.must("clone", a.addClone(ctx, m, fmt.Sprint("clone", i), h.rand(80+i)))
+	}
 	h.must("sync", m.SyncFiles(ctx, a.inodes))
 	_, err = h.scope(a.past).CreateSnapshot(ctx, huntSnapshot)
 	h.must("snapshot", err)
@@ -69,6 +76,25 @@ func newArchive(h *hunt) *archive {
 	remove("trashed")
 	h.must("founder", h.leave(m))
 	return a
+}
+
+// addClone makes a file that shares the start of the first one, and has an end of its own.
+func (a *archive) addClone(ctx context.Context, m *seat, name string, rng *rand.Rand) error {
+	from, err := m.Open(ctx, a.inodes[0], client.OpenRead)
+	if err != nil {
+		return err
+	}
+	to, made, err := m.Create(ctx, a.space, name, attr.CreateSpec{Mode: 0o644}, client.OpenWrite)
+	if err != nil {
+		return err
+	}
+	n, cloned := from.CloneRange(ctx, 0, to, 0, stripeSize+rng.Int64N(stripeSize))
+	end := contentOf(name, rng.IntN(rfs.BlockSize))
+	_, err = to.WriteAt(ctx, end, n)
+	first := a.files[0]
+	a.files = append(a.files, &volume{first.dir, name, [][]byte{slices.Concat(first.contents[0][:n], end)}})
+	a.inodes = append(a.inodes, made.Inode)
+	return errors.Join(cloned, err, to.Close(ctx), from.Close(ctx))
 }
 
 // clean removes the object files, so that the cluster rewrites their pack.

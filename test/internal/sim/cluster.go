@@ -125,6 +125,7 @@ type process struct {
 	inodes  func() iter.Seq2[rfs.InodeID, error] // the inodes for which a storage daemon has shards
 	fenced  func() bool                          // whether the daemon's lease has expired; nil in earlier releases
 	server  *server.Server                       // of a storage daemon; nil in earlier releases
+	store   *chunkstore.Store                    // likewise
 }
 
 var key = bytes.Repeat([]byte{7}, 32)
@@ -380,7 +381,7 @@ func (c *cluster) serveStore(ctx context.Context, d *daemon, h *simnet.Host, st 
 	}
 	fenced := func() bool { return !s.Conditions()[d.id].Refuses.IsZero() }
 	started := make(chan struct{})
-	d.run = &process{host: h, failure: s.Err, inodes: inodes, fenced: fenced, server: s, stop: func() {
+	d.run = &process{host: h, failure: s.Err, inodes: inodes, fenced: fenced, server: s, store: st, stop: func() {
 		cancel()
 		<-started
 		serve()

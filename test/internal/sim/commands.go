@@ -211,6 +211,7 @@ func changeSettings(ctx context.Context, h *hunt, _ *daemon, rng *rand.Rand) err
 	rule := &metapb.AgeRule{Account: uint64(h.crew.dir), Older: int64(24 * time.Hour), NoTrash: true}
 	_, purged := h.admin.SetAgeRule(ctx, rule)
 	return errors.Join(created, ended, extended, limited, purged, h.admin.ResetClock(ctx),
+		h.admin.SetStock(ctx, &metapb.SetStock{Keep: new(oneOf(rng, 0, int64(time.Second)))}),
 		h.admin.SetRebuildWithin(ctx, oneOf(rng, 0, time.Hour)),
 		h.admin.SetQuota(ctx, h.crew.dir, attr.Quota{Bytes: oneOf[int64](rng, 0, 1<<30)}))
 }

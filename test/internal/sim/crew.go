@@ -60,6 +60,9 @@ func newCrew(h *hunt) *crew {
 	}
 	lasting := w.newLedger(false, false, 4*stripeBlocks)
 	rounds := []round{w.shelf.change, w.read, lasting.change, w.series(true), w.series(false)}
+	if h.seed%4 == 0 { // these seeds have wrong clocks
+		rounds = append(rounds[:3], w.relay)
+	}
 	for i, r := range rounds {
 		w.busy.Add(1)
 		w.programs.Go(func() { w.repeat(working, r, h.rand(100+i)) })
@@ -98,6 +101,18 @@ func (w *crew) series(isSparse bool) round {
 	}
 }
 
+// relay makes a small ledger, which the nodes then change in turn. They are so quick that they learn of each other's
+// clock only through this file.
+func (w *crew) relay(rng *rand.Rand) error {
+	b := w.newLedger(true, false, stripeBlocks+1+rng.IntN(2))
+	desks := shuffled(rng, w.desks)
+	err := desks[0].use(b.create)
+	for turn := 1; turn <= 2 && err == nil; turn++ {
+		err = desks[turn%2].use(func(ctx context.Context, m *seat) error { return b.touch(ctx, m, rng) })
+	}
+	return err
+}
+
 // putOff waits while the crew is careless.
 func (w *crew) putOff(ctx context.Context) {
 	for w.careless.Load() && pause.For(ctx, 100*time.Millisecond) {
@@ -107,7 +122,7 @@ func (w *crew) putOff(ctx context.Context) {
 // read checks one file.
 func (w *crew) read(rng *rand.Rand) error {
 	return oneOf(rng, w.desks...).use(func(ctx context.Context, m *seat) error {
-		if rng.IntN(4) == 0 {
+		if rng.IntN(3) == 0 {
 			return w.h.losses.note(oneOf(rng, w.h.archive.files...).check(ctx, m.FS))
 		}
 		w.mu.Lock()

@@ -67,11 +67,18 @@ type mishap struct {
 func runHunt(ctx context.Context, t testing.TB, seed, without uint64, log *slog.Logger) uint64 {
 	scheme := huntSchemes[seed%uint64(len(huntSchemes))]
 	h := &hunt{ctx: ctx, images: map[*daemon]*vfs.Disk{}, givenUp: map[*daemon]bool{}}
-	h.cluster = newCluster(ctx, t, seed, scheme, "", placement.Newest, false, log)
+	born := placement.Newest
+	if seed%7 == 5 {
+		born--
+	}
+	h.cluster = newCluster(ctx, t, seed, scheme, "", born, false, log)
 	defer h.close()
 	h.console = h.net.Boot("console")
 	h.archive = newArchive(h)
 	h.hunting.Store(true)
+	if born < placement.Newest {
+		h.upgradeAmidOutages(h.rand(79))
+	}
 	for _, d := range h.stores[:targets] { // again, with the options of a hunt
 		h.takeImage(d, nil)
 	}
@@ -92,6 +99,18 @@ func runHunt(ctx context.Context, t testing.TB, seed, without uint64, log *slog.
 	t.Logf("%d fsyncs", h.crew.fsyncs.Load())
 	h.reportFreed()
 	return h.net.Digest()
+}
+
+// upgradeAmidOutages raises the cluster version while targets are away. It comes before all other steps, because the
+// earlier version promises less to the crew than the oracle demands.
+func (h *hunt) upgradeAmidOutages(rng *rand.Rand) {
+	h.takeTurn(nil, rng)
+	h.insist("cluster upgrade", func(ctx context.Context) error {
+		_, err := h.admin.UpgradeCluster(ctx, true)
+		return err
+	})
+	h.takeTurn(nil, rng)
+	h.startAll()
 }
 
 func (h *hunt) close() {

@@ -113,14 +113,37 @@ func (b *ledger) edit(ctx context.Context, m *seat, rng *rand.Rand, next *promis
 			b.isBroken = b.isBroken || errors.Is(err, rfs.ErrCorrupt)
 			pause.For(ctx, millis(rng, oneOf(rng, 10, 800)))
 		} else if err = f.Sync(ctx); err == nil && counts() {
-			b.h.log.Info("sim: synced", "at", m.process.host.Name, "inode", b.ino, "change", b.changes)
-			b.fsyncs.Add(1)
-			b.mu.Lock()
-			b.synced = *next
-			b.mu.Unlock()
+			b.promise(m, next)
 		}
 	}
 	return cmp.Or(err, f.Close(ctx))
+}
+
+// touch truncates the file, or writes one block at or behind its end, and syncs that.
+func (b *ledger) touch(ctx context.Context, m *seat, rng *rand.Rand) error {
+	f, err := m.Open(ctx, b.ino, client.OpenWrite)
+	if err != nil {
+		return err
+	}
+	next := b.synced
+	if next.size > stripeBlocks && rng.IntN(2) == 0 {
+		err = b.truncate(ctx, f, &next, oneOf(rng, stripeBlocks, 1+rng.IntN(next.size)))
+	} else {
+		err = b.write(ctx, f, &next, next.size+rng.IntN(oneOf(rng, 2, 3*stripeBlocks)), 1)
+	}
+	if err = cmp.Or(err, f.Sync(ctx)); err == nil {
+		b.promise(m, &next)
+	}
+	return cmp.Or(err, f.Close(ctx))
+}
+
+// promise records a successful fsync.
+func (b *ledger) promise(m *seat, next *promise) {
+	b.h.log.Info("sim: synced", "at", m.process.host.Name, "inode", b.ino, "change", b.changes)
+	b.fsyncs.Add(1)
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.synced = *next
 }
 
 // appendAndDie kills the client after some PREPAREs of an append, while both nodes ask for the size.
@@ -203,6 +226,7 @@ func (b *ledger) check(ctx context.Context, fs *resume.FS) error {
 	if ino == 0 {
 		return nil
 	}
+	ctx = context.WithValue(ctx, recordedKey{}, func() { b.h.t.Errorf("a reader has truncated %v", ino) })
 	p, err := readFile(ctx, fs, ino, want.size*rfs.BlockSize)
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -164,9 +164,14 @@ func (h *hunt) rotTarget(d *daemon, rng *rand.Rand) {
 		h.spoiled = d
 	}
 	h.losses.badBlocks.Store(true)
-	if rng.IntN(2) == 0 { // the repairs meet an outage
+	switch rng.IntN(3) {
+	case 0: // the repairs meet an outage
 		defer once(askForScrub)(h, d, rng)
 		defer oneOf(rng, outages...).do(h, d, rng)
+	case 1: // or reach no other target
+		defer once(askForScrub)(h, d, rng)
+		others := slices.DeleteFunc(h.running(rng), func(d *daemon) bool { return d == h.spoiled })
+		h.cutOff(h.spoiled.name, others, millis(rng, 30000))
 	}
 	if d = h.spoiled; rng.IntN(2) == 0 {
 		h.spoil(d, rng)

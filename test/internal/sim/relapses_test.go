@@ -18,7 +18,7 @@ import (
 var relapses = map[bug][]insertion{
 	// A repair that reaches no other target stores zeros.
 	"empty-repair": {
-		{"server/internal/heal/repair.go", "func (j *Job) provesEmpty(", "return true"},
+		{"server/internal/heal/repair.go", "if size == 0 {", "return j.sendRepair(ctx, a, 0, nil, nil, nil)"},
 	},
 	// A data target that leads a fold cuts the appends of the other shards off.
 	"short-fold": {{"server/internal/leader/fold.go", "func (f *folding) setLengths(",
@@ -35,6 +35,8 @@ var relapses = map[bug][]insertion{
 	"empty-shard": {
 		{"client/internal/stripeio/read.go", "// The rebuild has seen only", "return 0, true, nil"},
 	},
+	// A reader truncates a file whose end it cannot find.
+	"cutting-reader": {{"client/filled.go", "last, mark := er.doubtfulEnd()", "if use == toRead { use = toChange }"}},
 	// An fsync succeeds although the writes of another node are lost.
 	"blind-fsync": {{"client/lost.go", "func (sy *syncer) checkLosses(", "return nil"}},
 	// A client sends lost writes again over the changes of another.

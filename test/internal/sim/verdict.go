@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"strings"
 	"sync"
@@ -80,6 +81,7 @@ func (h *hunt) judge() error {
 	h.insist("healing", h.checkWhole)
 	isLoud, isForfeited := h.alarm() != nil, h.admin.CachedMap().LastForfeit() != 0
 	lost := h.audit()
+	h.spreadFloors(len(lost))
 	res, err := h.fsck(10*longestCall, false)
 	if err == nil && h.spoiled != nil && h.alarm() != nil { // a read has failed meanwhile, and the leader tries it again
 		h.wait(2 * time.Minute)
@@ -123,6 +125,28 @@ func (h *hunt) judge() error {
 		return h.acceptLoss(len(lost))
 	}
 	return h.agree(h.ctx)
+}
+
+// spreadFloors gives each target all floors of truncations, as later moves and resyncs may. That must cost no file.
+func (h *hunt) spreadFloors(lost int) {
+	if !h.hasWrongClocks() { // later writes have higher tags anyway
+		return
+	}
+	intact := slices.DeleteFunc(slices.Clone(h.stores), func(d *daemon) bool { return d == h.spoiled })
+	for _, from := range intact {
+		floors, err := from.run.store.FloorsAfter(0, 0, math.MaxInt)
+		h.must(from.name, err)
+		for _, f := range floors {
+			for _, to := range intact {
+				if to.run.store.Floor(f.Inode, f.Stripe).Less(f.Tag) {
+					h.must(to.name, to.run.store.Trim(f.Inode, f.Stripe, f.Tag))
+				}
+			}
+		}
+	}
+	if now := h.audit(); len(now) > lost {
+		h.t.Errorf("synced bytes lie below the floor of a truncation: %v", errors.Join(now...))
+	}
 }
 
 // alarm returns what the status says about lost synced bytes, or nil.
@@ -206,6 +230,9 @@ func (h *hunt) reportFreed() {
 		for reason, n := range s.Freed() {
 			sums[reason] += n
 		}
+	}
+	if n := sums["misfit"]; n > 0 { // no fault of a hunt leaves right checksums
+		h.t.Errorf("targets have stored %d wrong shards, which the scrub has replaced", n)
 	}
 	for _, reason := range slices.Sorted(maps.Keys(sums)) {
 		h.t.Logf("branch freed-%s: %d", reason, sums[reason])
