@@ -34,20 +34,30 @@ func TestAWriteThatIsCompleteUnderItsOldTagOnly(t *testing.T) {
 // One member has refused a write, since a leader is resolving it. The client's RETAGs reach any of the others, before any action of the leader.
 // A member that has the write complete tells the client that it is done. From then on no member may be without the write, and it must not get stuck.
 func TestRetagWhileALeaderCompletes(t *testing.T) {
+	if err := searchRetags(func(n *node) rfs.Tag { return n.floor }); err != nil {
+		t.Error(err)
+	}
+	if searchRetags(func(*node) rfs.Tag { return rfs.Tag{} }) == nil {
+		t.Error("the search finds no loss if a RETAG ignores the floor")
+	}
+}
+
+func searchRetags(floor func(*node) rfs.Tag) error {
 	for _, k := range []int{2, 4} {
 		for _, kind := range []wire.Kind{wire.Full, wire.Partial} {
 			for reached := range 1 << (k + 1) {
 				for when := range 3 * (k + 2) {
-					if err := retagWhileResolving(k, kind, reached<<1, when); err != nil {
-						t.Fatalf("%d+2, kind %v, members %b before action %d: %v", k, kind, reached<<1, when, err)
+					if err := retagWhileResolving(k, kind, reached<<1, when, floor); err != nil {
+						return fmt.Errorf("%d+2, kind %v, members %b before action %d: %w", k, kind, reached<<1, when, err)
 					}
 				}
 			}
 		}
 	}
+	return nil
 }
 
-func retagWhileResolving(k int, kind wire.Kind, reached, when int) (err error) {
+func retagWhileResolving(k int, kind wire.Kind, reached, when int, floor func(*node) rfs.Tag) (err error) {
 	c := newCluster(k, 2)
 	old := Version{ID: ID{rfs.Tag{HLC: 10, Session: 1, Seq: 1}, kind}, State: wire.Prepared, W: rfs.ShardSet{1<<(k+2) - 1}}
 	next := old
@@ -69,7 +79,7 @@ func retagWhileResolving(k int, kind wire.Kind, reached, when int) (err error) {
 			if i != when || reached&(1<<n.pos) == 0 {
 				continue
 			}
-			switch verdict, _ := AdmitRetag(old.ID, next.Tag, 1, n.held, n.floor, Turn{}, time.Time{}); verdict {
+			switch verdict, _ := AdmitRetag(old.ID, next.Tag, 1, n.held, floor(n), Turn{}, time.Time{}); verdict {
 			case Accept:
 				find(n.held, old.ID).Tag = next.Tag
 			case Gone:

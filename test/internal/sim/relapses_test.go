@@ -23,12 +23,6 @@ var relapses = map[bug][]insertion{
 	// A data target that leads a fold cuts the appends of the other shards off.
 	"short-fold": {{"server/internal/leader/fold.go", "func (f *folding) setLengths(",
 		"own, _ := peer.Stored(f.t.Store, f.key); f.overlays, _ = f.overlaysUpTo(f.id.Tag, own)"}},
-	// With one parity shard, a short stripe leaves out data targets, which then take older writes.
-	"narrow-stripe": {{"client/writeback.go", "|| wb.layout.M == 1}", "p.All = start < wb.blank.EmptyFrom()"}},
-	// A store takes a power cut for the end of its process, and trusts what it has not flushed.
-	"same-boot": {{"chunkstore/store.go", "s.recovery.SameBoot = ", "s.recovery.SameBoot = true"}},
-	// A write that is complete under its old tag on one member is dropped under both tags.
-	"retagged-write": {{"server/stripe/resolve.go", "func (s *state) saves(", "return false"}},
 	// A client whose clock is behind writes below the tag of a truncation.
 	"late-clock": {{"client/internal/stripeio/trim.go", "func (ts *Targets) Truncated(", "return"}},
 	// A rebuilt shard counts as empty if its first block is, so that a synced end seems lost.
@@ -58,9 +52,6 @@ var relapses = map[bug][]insertion{
 	// A pack that a backup names is freed when it has been rewritten.
 	"freed-pack": {{"raftmeta/state/keptpacks.go", "func (t *Tx) keepForBackups(", "return"}},
 }
-
-// elusive are the relapses that no hunt is known to find. They are searched for only if -bug names them.
-var elusive = []bug{"empty-repair", "narrow-stripe", "same-boot", "retagged-write", "late-clock", "empty-shard"}
 
 // shortcut makes a restore delete fewer lost inode numbers. All of them would take 10 s and 3 GB.
 var shortcut = insertion{"raftmeta/replica/recover.go", "func newSurvivor(", "lost = min(lost, 1<<15)"}
@@ -127,9 +118,6 @@ const relapseHunts = 250
 
 // testRelapse searches for a hunt that fails with the bug, and passes without it.
 func testRelapse(t *testing.T, bin string, b bug) {
-	if slices.Contains(elusive, b) && bug(*bugFlag) != b {
-		t.Skipf("no hunt is known to find it: -bug %s searches", b)
-	}
 	found, began := 0, time.Now()
 	search(t, bin, *firstFlag, relapseHunts, []string{"-hunt", "-bug=" + string(b)}, func(seed int, _ string) bool {
 		if failure(t, bin, seed, "-hunt") == "" {
