@@ -273,7 +273,9 @@ func (f *File) readPiece(ctx context.Context, ps *pieces, off int64, n int, insi
 		return ps.store.Read(ctx, r, nil)
 	}
 	return ps.store.Read(ctx, r, func(p []byte) error {
-		if err := f.fetch(ctx, p, start, ps.size, zerocopy.Dest{}); err != nil {
+		// Doubtful bytes stay out, because a repair may yet bring the right ones back.
+		fetch := func() error { return f.fetch(ctx, p, start, ps.size, zerocopy.Dest{}) }
+		if err := f.ino.guarded(ctx, start, len(p), fetch); err != nil {
 			return err
 		}
 		now, ok := f.pieces()
