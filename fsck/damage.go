@@ -82,26 +82,12 @@ func (c *checker) wasChecked(ctx context.Context, id rfs.InodeID) bool {
 	case x == nil || a.Change != x.change || a.Writers || len(a.Trims) > 0:
 		return false
 	default:
-		own := attr.Extent{Len: a.Filled.Sure(), Object: a.Object(), Start: a.Layout.Start, Whole: true}
-		return a.Shared.Bytes == 0 || c.hasAllStripes(ctx, &a, own)
+		return a.Shared.Bytes == 0 || c.hasAllStripes(ctx, &a, ownBytes(&a))
 	}
 }
 
-// hasAllStripes calls hasStripes for the extents of a file, and for the parts of own between them.
 func (c *checker) hasAllStripes(ctx context.Context, a *attr.Attr, own attr.Extent) bool {
-	for from := int64(0); from < a.Size; {
-		all, upTo, _, err := c.cfg.Meta.Extents(ctx, a.Inode, from)
-		if err != nil {
-			return false
-		}
-		for _, x := range append(all, attr.Extent{Off: upTo}) {
-			if !c.hasStripes(ctx, a.Layout, own.Clip(from, x.Off)) || !c.hasStripes(ctx, a.Layout, x) {
-				return false
-			}
-			from = x.End()
-		}
-	}
-	return true
+	return c.allParts(ctx, a, own, func(x attr.Extent) bool { return c.hasStripes(ctx, a.Layout, x) })
 }
 
 // hasStripes reports whether each stripe of an extent has enough shards, or the extent may have holes.

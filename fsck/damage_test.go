@@ -16,7 +16,9 @@ import (
 
 	"rfs"
 	"rfs/client"
+	"rfs/internal/diskcache/cachetest"
 	"rfs/internal/observe/overview"
+	"rfs/internal/vfs"
 	"rfs/node/health"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
@@ -131,6 +133,7 @@ func testLostBytesNeverReadAsZeros(t *testing.T) {
 	if at, err := sparse.SeekData(ctx, lost); at != lost {
 		t.Errorf("the lost byte at %d counts as a hole: %d, %v", lost, at, err)
 	}
+	c.wantUncached("/clone", lost)
 	c.wantRead(fs, "/d/small2", 0, true)
 	small, anew := open("/d/small2"), open("/clone")
 	if _, err := small.WriteAt(ctx, []byte("x"), 1); !errors.Is(err, rfs.ErrCorrupt) {
@@ -219,4 +222,41 @@ func testARebuildMeetsALoss(t *testing.T) {
 	c.write(fs, "/rots", stripeSize)
 	time.Sleep(time.Minute)
 	c.wantAlarm(false)
+}
+
+// wantUncached checks that a node's disk cache refuses a doubtful byte.
+func (c *cluster) wantUncached(path string, off int64) {
+	ctx, cache := c.t.Context(), cachetest.Open(vfs.NewDisk(0), 64<<20)
+	defer cache.Close()
+	fs, end := c.connect()
+	defer end()
+	fs.UseDiskCache(cache)
+	f, err := fs.OpenPath(ctx, path, client.OpenRead)
+	c.ok(err)
+	if kept, err := f.Warm(ctx, off, 1); kept != 0 || !errors.Is(err, rfs.ErrCorrupt) {
+		c.t.Errorf("the cache has %d doubtful bytes of %s: %v", kept, path, err)
+	}
+	c.ok(f.Close(ctx))
+}
+
+func TestAStripeVanishesBetweenExtents(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, ctx := startClusterOf(t, "", 4), t.Context()
+		fs, end := c.connect()
+		c.write(fs, "/f", 4*stripeSize)
+		_, err := c.root().CreateSnapshot(ctx, "s")
+		c.ok(err)
+		f, err := fs.OpenPath(ctx, "/f", client.OpenWrite)
+		c.ok(err)
+		_, err = f.WriteAt(ctx, bytes.Repeat([]byte("x"), 2*stripeSize), stripeSize)
+		c.ok(errors.Join(err, f.Sync(ctx), f.Close(ctx)))
+		a, err := fs.Walk(ctx, "/f")
+		end()
+		c.ok(err)
+		c.finds(false)
+		c.loseShards(a.Object(), a.Layout, 2, int(a.Layout.K+a.Layout.M))
+		if res := c.finds(false, "lost /f"); !t.Failed() && res.Findings[0].Offset != 2*stripeSize {
+			t.Errorf("the check finds %+v", res.Findings)
+		}
+	})
 }

@@ -48,6 +48,7 @@ const (
 	isTrashed             // the inode claims that all its names are in the trash
 	isStub                // it only holds the name of a directory in another Raft group
 	isTop                 // another Raft group has its name
+	isMixed               // see mixesObjects
 )
 
 func (n *inode) typ() uint32       { return atomic.LoadUint32(&n.flags) & attr.TypeMask }
@@ -239,6 +240,9 @@ func (n *names) pairs() *state.Pairs {
 				n.addPacked(&i)
 			} else if x.Written() {
 				i.flags |= isWritten
+			}
+			if mixesObjects(&x.Attr) {
+				i.flags |= isMixed
 			}
 			if x.Trashed() {
 				i.flags |= isTrashed

@@ -181,7 +181,9 @@ func (c *checker) listSlot(ctx context.Context, m *placement.Map, ref slotRef, f
 		h := &server.Holding{View: inv.View, Targets: inv.Targets, Held: held}
 		shared := c.names.seeShared(pool.ID, x.Inode, x.Stripe)
 		if node := c.names.ownerOf(x.Inode); node != nil {
-			node.see(x.Stripe)
+			if node.see(x.Stripe); node.has(isMixed) {
+				c.names.listed.add(x.Inode, x.Stripe)
+			}
 			s.compare(node, pool, h)
 		} else if pack := c.names.packs[x.Inode]; pack != nil {
 			pack.set(isSeen)

@@ -36,21 +36,33 @@ func (n *inode) see(stripe uint32) {
 
 // findVanished reports the stripes of a file that no target has, unless the file is being changed.
 func (c *checker) findVanished(ctx context.Context, x *inode) {
-	unchanged := func() (attr.Attr, bool) {
-		a, err := c.cfg.Meta.GetattrLazy(ctx, x.id)
-		return a, err == nil && a.Change == x.change && !a.Writers && filledStripes(&a) == x.filled
-	}
-	a, ok := unchanged()
+	a, ok := c.unchanged(ctx, x)
 	f := &Finding{Kind: Lost, Inode: x.id}
 	for i := uint32(0); ok && i < x.filled && f.Stripes < int(x.filled-x.seen) && ctx.Err() == nil; i++ {
-		if !c.hasVanished(ctx, a.Layout, a.Object(), i) {
-			continue
-		}
-		if f.Stripes++; f.Stripes == 1 {
-			f.Offset = int64(i) * a.Layout.StripeSize()
+		if c.hasVanished(ctx, a.Layout, a.Object(), i) {
+			f.addStripe(int64(i) * a.Layout.StripeSize())
 		}
 	}
-	if _, ok = unchanged(); ok && f.Stripes > 0 {
+	c.reportVanished(ctx, x, f)
+}
+
+// unchanged returns the attributes of a file, and whether it is as the check has read it.
+func (c *checker) unchanged(ctx context.Context, x *inode) (attr.Attr, bool) {
+	a, err := c.cfg.Meta.GetattrLazy(ctx, x.id)
+	return a, err == nil && a.Change == x.change && !a.Writers && filledStripes(&a) == x.filled
+}
+
+func (f *Finding) addStripe(off int64) {
+	if f.Stripes++; f.Stripes == 1 {
+		f.Offset = off
+	}
+}
+
+func (c *checker) reportVanished(ctx context.Context, x *inode, f *Finding) {
+	if f.Stripes == 0 {
+		return
+	}
+	if _, ok := c.unchanged(ctx, x); ok {
 		c.report.add(f)
 	}
 }
@@ -105,6 +117,52 @@ func (c *checker) findVanishedShared(ctx context.Context, l rfs.Layout, r *refer
 		}
 		from = upTo
 	}
+}
+
+// mixesObjects reports whether a file has extents, and may have bytes between them that its own object must have.
+func mixesObjects(a *attr.Attr) bool {
+	return a.Shared.Bytes != 0 && a.Shared.Bytes < a.Size && a.Filled.Sure() > 0 && len(a.Trims) == 0
+}
+
+// ownBytes returns the part of a file that its own object must have, unless an extent covers it.
+func ownBytes(a *attr.Attr) attr.Extent {
+	return attr.Extent{Len: a.Filled.Sure(), Object: a.Object(), Start: a.Layout.Start, Whole: true}
+}
+
+// findVanishedBetween is findVanished for the bytes between the extents of a live file.
+func (c *checker) findVanishedBetween(ctx context.Context, x *inode) {
+	a, ok := c.unchanged(ctx, x)
+	f, last := &Finding{Kind: Lost, Inode: x.id}, int64(-1)
+	ok = ok && c.allParts(ctx, &a, ownBytes(&a), func(part attr.Extent) bool {
+		part.Whole = part.Whole && part.Object == a.Object()
+		for n, off := range c.names.listed.missing(a.Layout, part) {
+			if int64(n) != last && c.hasVanished(ctx, a.Layout, part.Object, n) {
+				f.addStripe(off)
+			}
+			last = int64(n)
+		}
+		return true
+	})
+	if ok {
+		c.reportVanished(ctx, x, f)
+	}
+}
+
+// allParts reports whether ok is true for the extents of a file, and for the parts of own between them.
+func (c *checker) allParts(ctx context.Context, a *attr.Attr, own attr.Extent, ok func(attr.Extent) bool) bool {
+	for from := int64(0); from < a.Size; {
+		all, upTo, _, err := c.cfg.Meta.Extents(ctx, a.Inode, from)
+		if err != nil {
+			return false
+		}
+		for _, x := range append(all, attr.Extent{Off: upTo}) {
+			if !ok(own.Clip(from, x.Off)) || !ok(x) {
+				return false
+			}
+			from = x.End()
+		}
+	}
+	return true
 }
 
 // hasVanished reports whether all members of a stripe's slot say that they have no version of it.
