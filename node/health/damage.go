@@ -51,6 +51,14 @@ func damagedFiles(p *Picture) (out []Problem) {
 	}
 	add(Critical, "data_lost", lost, "synced bytes are lost or in doubt in ")
 	add(Warning, "unsynced_lost", unsynced, "a crash of targets has cost unsynced bytes of ")
+	isUncounted := func(pool placement.Pool) bool { return p.uncounted(&pool) > 0 }
+	if first && lost == 0 && p.Map != nil && hasForfeited(p.Map) && !slices.ContainsFunc(p.Map.Pools, isUncounted) {
+		out = append(out, Problem{
+			Severity: Info, Name: "loss_unaccepted", Subject: "cluster", Command: "rfs fsck --accept-loss",
+			Text:   "slots that went on without lost targets fold less, which costs space",
+			Remedy: "accept the loss once none of these targets can return",
+		})
+	}
 	return out
 }
 

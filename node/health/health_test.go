@@ -10,6 +10,7 @@ import (
 	"rfs"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metapb"
 	"rfs/transport"
 	"rfs/transport/wire"
 )
@@ -113,6 +114,9 @@ func TestFind(t *testing.T) {
 		{"full disks", func(p *Picture) { p.Map.Targets[1].Used, p.Map.Targets[2].Used = 870, 995 }, []string{
 			"critical target_full node2/nvme0: rfs target ls",
 			"warning target_nearly_full node1/nvme1: rfs target ls"}},
+		{"a loss whose files are dealt with", func(p *Picture) {
+			p.Map.Pools[0].Slots[0].Forfeited, p.Replicas[0].Census = true, &metapb.Census{Forfeit: 1}
+		}, []string{"info loss_unaccepted cluster: rfs fsck --accept-loss"}},
 		{"a slot that went on without a lost target", func(p *Picture) { p.Map.Pools[0].Slots[0].Forfeited = true }, []string{
 			"critical data_lost default: rfs fsck"}},
 		{"a firewall", func(p *Picture) { p.Cut = map[rfs.NodeID]string{p.Map.Nodes[3].ID: "timeout"} }, []string{

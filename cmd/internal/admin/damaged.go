@@ -11,9 +11,6 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// exitDamaged is the exit code of `rfs damaged ls` if it lists a file. All commands have it for bad data.
-const exitDamaged = 5
-
 // Damage is what `rfs damaged ls` adds to a FoundFile.
 type Damage struct {
 	Kind     string `json:"kind"`     // lost, doubtful or unsynced
@@ -48,5 +45,5 @@ func (l *FileList) DamageError() error {
 		return nil
 	}
 	return cli.WithCode(fmt.Errorf("%s: `rfs damaged --help` says what to do", cli.Count(l.count, "damaged file")),
-		exitDamaged)
+		cli.ExitCorrupt)
 }
