@@ -90,11 +90,14 @@ func testLostBytesNeverReadAsZeros(t *testing.T) {
 		c.ok(err)
 		return f
 	}
-	sparse, clone := open("/sparse"), open("/clone")
-	for i := range int64(8) { // one overlay in each slot
-		_, err := sparse.WriteAt(ctx, []byte("x"), i*stripeSize+1)
-		c.ok(err)
+	scatter := func(f *client.File) *client.File {
+		for i := range int64(8) { // one overlay in each slot
+			_, err := f.WriteAt(ctx, []byte("x"), i*stripeSize+1)
+			c.ok(err)
+		}
+		return f
 	}
+	sparse, clone := scatter(open("/sparse")), open("/clone")
 	_, err := sparse.CloneRange(ctx, 0, clone, 0, 8*stripeSize)
 	c.ok(errors.Join(err, sparse.Sync(ctx), clone.Close(ctx)))
 	c.fillBorder(fs, "/d", 0)
@@ -102,6 +105,7 @@ func testLostBytesNeverReadAsZeros(t *testing.T) {
 	c.ok(errors.Join(small.Sync(ctx), small.Close(ctx)))
 	_, err = c.root().CreateSnapshot(ctx, "s")
 	c.ok(err)
+	c.ok(scatter(open("/unshared")).Close(ctx))
 	packed, err := fs.Walk(ctx, "/d/small2")
 	if c.ok(err); packed.Place.Pack == 0 {
 		t.Fatal("the small file is in no pack")
@@ -133,7 +137,7 @@ func testLostBytesNeverReadAsZeros(t *testing.T) {
 	if at, err := sparse.SeekData(ctx, lost); at != lost {
 		t.Errorf("the lost byte at %d counts as a hole: %d, %v", lost, at, err)
 	}
-	c.wantUncached("/clone", lost)
+	c.wantUncached("/unshared")
 	c.wantRead(fs, "/d/small2", 0, true)
 	small, anew := open("/d/small2"), open("/clone")
 	if _, err := small.WriteAt(ctx, []byte("x"), 1); !errors.Is(err, rfs.ErrCorrupt) {
@@ -224,8 +228,8 @@ func testARebuildMeetsALoss(t *testing.T) {
 	c.wantAlarm(false)
 }
 
-// wantUncached checks that a node's disk cache refuses a doubtful byte.
-func (c *cluster) wantUncached(path string, off int64) {
+// wantUncached checks that a node's disk cache refuses a doubtful file.
+func (c *cluster) wantUncached(path string) {
 	ctx, cache := c.t.Context(), cachetest.Open(vfs.NewDisk(0), 64<<20)
 	defer cache.Close()
 	fs, end := c.connect()
@@ -233,8 +237,8 @@ func (c *cluster) wantUncached(path string, off int64) {
 	fs.UseDiskCache(cache)
 	f, err := fs.OpenPath(ctx, path, client.OpenRead)
 	c.ok(err)
-	if kept, err := f.Warm(ctx, off, 1); kept != 0 || !errors.Is(err, rfs.ErrCorrupt) {
-		c.t.Errorf("the cache has %d doubtful bytes of %s: %v", kept, path, err)
+	if kept, err := f.Warm(ctx, 0, f.Size()); kept == f.Size() || !errors.Is(err, rfs.ErrCorrupt) {
+		c.t.Errorf("the cache has %d bytes of %s: %v", kept, path, err)
 	}
 	c.ok(f.Close(ctx))
 }
