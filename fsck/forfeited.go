@@ -43,10 +43,13 @@ func forfeitedIn(m *placement.Map, giveUp rfs.TargetID) forfeited {
 // first returns the offset in the file of the extent's first byte in one of the slots, if it lies in the pool.
 func (f forfeited) first(p *placement.Pool, x attr.Extent) (off int64, ok bool) {
 	l := p.Layout(x.Start)
-	size := l.StripeSize()
-	for at, n := x.At, 0; at < x.At+x.Len && n < len(p.Slots); at, n = (at/size+1)*size, n+1 {
-		if f[p][p.SlotOf(l, uint32(at/size))] {
-			return x.Off + at - x.At, true
+	start, _ := l.Stripe(x.At)
+	for stripe, part := range x.Stripes(l) {
+		if int(stripe-start) == len(p.Slots) { // the slots repeat
+			break
+		}
+		if f[p][p.SlotOf(l, stripe)] {
+			return part.Off, true
 		}
 	}
 	return 0, false
@@ -84,6 +87,8 @@ func (c *checker) mayBeIn(ctx context.Context, p *placement.Pool, file rfs.Inode
 	if len(c.newest().Pools) == 1 {
 		return true
 	}
-	a, err := c.cfg.Meta.GetattrLazy(ctx, file)
+	soon, cancel := context.WithTimeout(ctx, answerTime) // see nameForPath
+	defer cancel()
+	a, err := c.cfg.Meta.GetattrLazy(soon, file)
 	return err != nil || a.Layout.Pool == p.ID
 }

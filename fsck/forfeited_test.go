@@ -5,13 +5,16 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"rfs"
 	"rfs/client"
+	"rfs/internal/base/pause"
 	"rfs/placement"
+	"rfs/raftmeta/attr"
 )
 
 func TestAStripeThatNoTargetHas(t *testing.T) { synctest.Test(t, testAStripeThatNoTargetHas) }
@@ -98,5 +101,43 @@ func TestDoubtfulFilesHideNoLostOne(t *testing.T) {
 	var r Result
 	if c.addTo(&r); r.More != 1 || r.Findings[len(r.Findings)-1].Kind != Lost {
 		t.Errorf("%d findings are not listed, and the last is %+v", r.More, r.Findings[len(r.Findings)-1])
+	}
+}
+
+// A job that waits for the slot must not hold up the command that ends this wait.
+func TestTheCostOfALossBesideAWaitingJob(t *testing.T) {
+	synctest.Test(t, testTheCostOfALossBesideAWaitingJob)
+}
+
+func testTheCostOfALossBesideAWaitingJob(t *testing.T) {
+	c, ctx := startClusterOf(t, "", 4), t.Context()
+	fs, end := c.connect()
+	defer end()
+	dir, err := fs.Mkdir(ctx, rfs.RootInode, "d", 0o755, 0, 0)
+	c.ok(err)
+	c.write(fs, "/d/old", stripeSize)
+	c.ok(fs.SyncDir(ctx, dir.Inode))
+	for i := range 3 {
+		c.ok(c.StopTarget(i))
+	}
+	m, err := c.WaitMap(ctx, func(m *placement.Map) bool { return m.UpTargets() == 1 })
+	c.ok(err)
+	var job sync.WaitGroup
+	defer job.Wait()
+	job.Go(func() {
+		f, _, err := fs.Create(ctx, dir.Inode, "new", attr.CreateSpec{Mode: 0o644}, client.OpenWrite)
+		c.ok(err)
+		_, err = f.WriteAt(ctx, []byte("new"), 0)
+		c.ok(errors.Join(err, f.Close(ctx), fs.Rename(ctx, dir.Inode, "new", dir.Inode, "old", 0)))
+	})
+	pause.For(ctx, time.Second)
+	soon, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	cost, err := CostOfLoss(soon, c.config(), m.Awaited(&m.Pools[0], &m.Pools[0].Slots[0])[0])
+	if err != nil || !slices.ContainsFunc(cost.Findings, func(f Finding) bool { return f.Path == "/d/old" }) {
+		t.Errorf("the loss costs %+v: %v", cost, err)
+	}
+	for i := range 3 {
+		c.ok(c.StartTarget(ctx, i))
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/session"
+	"rfs/raftmeta/state"
 	"rfs/transport"
 )
 
@@ -119,6 +120,8 @@ type checker struct {
 	unchecked map[rfs.TargetID]string
 	givenUp   map[slotRef]bool // slots whose members do not answer
 	silent    []UncheckedGroup
+
+	stored map[state.Entry]string // see nameForPath
 }
 
 // Run checks a cluster. An error means that the check could not finish; damage is reported in the Result.

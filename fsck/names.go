@@ -199,6 +199,18 @@ func (c *checker) readNames(ctx context.Context) error {
 }
 
 func (c *checker) fill(ctx context.Context, n *names) error {
+	p := n.pairs()
+	add := p.Inode
+	p.Inode = func(x *state.Inode) error { c.doubtInode(x); return add(x) }
+	err := c.readBackup(ctx, p)
+	if err == nil {
+		err = errors.Join(n.sealInodes(), n.entries.seal(), n.ghosts.seal(), n.sealShared())
+	}
+	n.unnamed = rfs.JoinInodes(n.unnamed)
+	return err
+}
+
+func (c *checker) readBackup(ctx context.Context, p *state.Pairs) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	r, w := io.Pipe()
@@ -208,9 +220,6 @@ func (c *checker) fill(ctx context.Context, n *names) error {
 		sent <- err
 		_ = w.CloseWithError(err)
 	}()
-	p := n.pairs()
-	add := p.Inode
-	p.Inode = func(x *state.Inode) error { c.doubtInode(x); return add(x) }
 	err := codec.ReadBackup(r, func(chunk []byte) (keys uint64, err error) {
 		return keys, codec.Pairs(chunk, func(k, v []byte) error { keys++; return p.Decode(k, v) })
 	})
@@ -218,10 +227,6 @@ func (c *checker) fill(ctx context.Context, n *names) error {
 	if failed := <-sent; failed != nil && !errors.Is(failed, err) {
 		return failed
 	}
-	if err == nil {
-		err = errors.Join(n.sealInodes(), n.entries.seal(), n.ghosts.seal(), n.sealShared())
-	}
-	n.unnamed = rfs.JoinInodes(n.unnamed)
 	return err
 }
 

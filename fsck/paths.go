@@ -8,6 +8,7 @@ import (
 	"rfs"
 	"rfs/internal/tree/paging"
 	"rfs/raftmeta/attr"
+	"rfs/raftmeta/state"
 )
 
 // findPaths fills in the paths of all findings. The check's entries store only a directory and a cookie, so it asks
@@ -78,7 +79,12 @@ func (c *checker) askPath(ctx context.Context, known map[rfs.InodeID]string, id 
 	if above == "" {
 		return ""
 	}
-	for e, err := range paging.Dir(ctx, c.cfg.Meta.Readdir, a.Parent, false).All() {
+	page := func(ctx context.Context, dir rfs.InodeID, from uint64, n int, plus bool) ([]attr.DirEntry, bool, error) {
+		soon, cancel := context.WithTimeout(ctx, answerTime) // see nameForPath
+		defer cancel()
+		return c.cfg.Meta.Readdir(soon, dir, from, n, plus)
+	}
+	for e, err := range paging.Dir(ctx, page, a.Parent, false).All() {
 		if err == nil && (e.Inode == id || e.Type == attr.TypeDir || known[e.Inode] == wanted) {
 			known[e.Inode] = path.Join(above, e.Name)
 		}
@@ -93,10 +99,48 @@ func (c *checker) pathAt(ctx context.Context, known map[rfs.InodeID]string, dir 
 	if above == "" {
 		return ""
 	}
-	if name := c.nameAt(ctx, dir, cookie, id); name != "" {
+	if name := c.nameForPath(ctx, state.Entry{Dir: dir, Cookie: cookie, Inode: id}); name != "" {
 		return path.Join(above, name)
 	}
 	return ""
+}
+
+// nameForPath is nameAt, but does not wait for the client that holds the directory. That client may itself be waiting
+// for the slots that `rfs target lost` is about to release. After one timeout, all names come from a second backup.
+func (c *checker) nameForPath(ctx context.Context, e state.Entry) string {
+	if c.stored == nil {
+		soon, cancel := context.WithTimeout(ctx, answerTime)
+		defer cancel()
+		if name := c.nameAt(soon, e.Dir, e.Cookie, e.Inode); soon.Err() == nil {
+			return name
+		}
+		c.stored = c.storedNames(ctx)
+	}
+	return c.stored[e]
+}
+
+// storedNames returns the names of the findings and of the directories above them. Its keys have no type.
+func (c *checker) storedNames(ctx context.Context) map[state.Entry]string {
+	needed := map[rfs.InodeID]bool{}
+	for _, f := range c.report.all {
+		_, live := attr.SnapshotOf(f.Inode)
+		for _, id := range []rfs.InodeID{live, f.dir} {
+			for !needed[id] {
+				needed[id] = true
+				if x := c.names.find(id); x != nil && x.entry != 0 {
+					id = c.names.entries.all[x.entry-1].Dir
+				}
+			}
+		}
+	}
+	stored := map[state.Entry]string{}
+	_ = c.readBackup(ctx, &state.Pairs{Name: func(e state.Entry, name []byte) error { // a finding may lack its path
+		if e.Type = 0; needed[e.Inode] {
+			stored[e] = string(name)
+		}
+		return nil
+	}})
+	return stored
 }
 
 // nameAt returns the name of the entry at cookie in dir, or "" if that entry no longer names id.

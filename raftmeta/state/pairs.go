@@ -18,6 +18,8 @@ type Pairs struct {
 	Counters func(next rfs.InodeID, inodes uint64) error
 	Entry    func(e Entry) error
 	Inode    func(n *Inode) error
+	// Name is called instead of Entry, if it is set. The name is valid only during the call.
+	Name func(e Entry, name []byte) error
 	// Ghost gets the names in the trash, by their directories.
 	Ghost func(g Ghost) error
 	// Open receives the inodes that a session has open, or had open when it ended, the directories that are being
@@ -88,12 +90,16 @@ func (p *Pairs) Decode(k, v []byte) error {
 			return err
 		}
 		return p.Counters(rfs.InodeID(c.NextInode), c.Inodes)
-	case kind == kEntry && p.Entry != nil:
+	case kind == kEntry && (p.Entry != nil || p.Name != nil):
 		x, err := decodeDirent(v)
 		if err != nil || x.typ == 0 {
 			return err
 		}
-		return p.Entry(Entry{Dir: inoAt(k), Inode: x.inode, Cookie: binary.BigEndian.Uint64(k[8:]), Type: uint32(x.typ) << 12})
+		e := Entry{Dir: inoAt(k), Inode: x.inode, Cookie: binary.BigEndian.Uint64(k[8:]), Type: uint32(x.typ) << 12}
+		if p.Name != nil {
+			return p.Name(e, x.name)
+		}
+		return p.Entry(e)
 	case kind == kGhost && p.Ghost != nil:
 		g, err := decodeGhost(ghostKeyAt(k), v)
 		if err != nil {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/fsck"
 	"rfs/internal/tree/subtree"
 	"rfs/internal/vfs"
 	"rfs/raftmeta/attr"
@@ -67,6 +68,16 @@ func (h *hunt) declareLost(*daemon, *rand.Rand) {
 			_ = h.try(0, func(ctx context.Context) error { return h.giveUp(ctx, d) })
 		}
 	}
+}
+
+// askCost lists the files that the loss of a target costs. That must end although programs wait for the target.
+func (h *hunt) askCost(d *daemon) error {
+	return h.try(2*longestCall, func(context.Context) error {
+		ctx, cancel := context.WithTimeout(h.ctx, longestCall)
+		defer cancel()
+		_, err := fsck.CostOfLoss(ctx, fsck.Config{Meta: h.admin, Transport: h.transport(h.console), Arena: h.arena}, d.id)
+		return err
+	})
 }
 
 func (h *hunt) giveUp(ctx context.Context, d *daemon) error {

@@ -180,6 +180,7 @@ func (h *hunt) mend() {
 		h.insist("end of a drain", func(ctx context.Context) error { return h.admin.Drain(ctx, d.id, true) })
 	}
 	for _, d := range h.dead {
+		h.must("the cost of a loss", h.askCost(d))
 		h.insist("target lost", func(ctx context.Context) error { return unlessGone(h.giveUp(ctx, d)) })
 		h.insist("maintenance", func(ctx context.Context) error {
 			return unlessGone(h.admin.Maintain(ctx, d.node.ID, 0))
