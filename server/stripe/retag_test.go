@@ -48,7 +48,7 @@ func searchRetags(floor func(*node) rfs.Tag) error {
 			for reached := range 1 << (k + 1) {
 				for when := range 3 * (k + 2) {
 					if err := retagWhileResolving(k, kind, reached<<1, when, floor); err != nil {
-						return fmt.Errorf("%d+2, kind %v, members %b before action %d: %w", k, kind, reached<<1, when, err)
+						return fmt.Errorf("%d+2, %v, members %b before action %d: %w", k, kind, reached<<1, when, err)
 					}
 				}
 			}

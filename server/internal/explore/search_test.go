@@ -125,7 +125,8 @@ func (s *state) lostWrite() int {
 		for i, t := range sl.Members {
 			in := sl.IncomingAt(i)
 			zeros := s.versions[v].Kind == wire.Full && !s.versions[v].W.Has(uint8(i))
-			n += int(bits(zeros || s.disks[number(t)].now[v] != missing || !in.IsZero() && s.disks[number(in)].now[v] != missing))
+			has := s.disks[number(t)].now[v] != missing || !in.IsZero() && s.disks[number(in)].now[v] != missing
+			n += int(bits(zeros || has))
 		}
 		return n >= s.k || n > 0 && s.versions[v].Kind == wire.Partial
 	}

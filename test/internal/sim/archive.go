@@ -24,7 +24,7 @@ const (
 
 // An archive has the files of a hunt that nobody changes. No write mends them, and they must survive a restore.
 //
-//	/jobs/archive   a space that ends in an hour: a large file, its clones, a sparse one, and a pack of sources and objects
+//	/jobs/archive   a space that ends in an hour: a large file, its clones, a sparse one, and packed sources and objects
 //	/past           a file that only a snapshot has, and one in the trash
 type archive struct {
 	space, past rfs.InodeID

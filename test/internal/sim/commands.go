@@ -75,7 +75,7 @@ func (h *hunt) askCost(d *daemon) error {
 	return h.try(2*longestCall, func(context.Context) error {
 		ctx, cancel := context.WithTimeout(h.ctx, longestCall)
 		defer cancel()
-		_, err := fsck.CostOfLoss(ctx, fsck.Config{Meta: h.admin, Transport: h.transport(h.console), Arena: h.arena}, d.id)
+		_, err := fsck.CostOfLoss(ctx, h.fsckConfig(false), d.id)
 		return err
 	})
 }

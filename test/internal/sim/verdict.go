@@ -204,7 +204,11 @@ func (h *hunt) audit() (errs []error) {
 func (h *hunt) fsck(long time.Duration, repair bool) (*fsck.Result, error) {
 	ctx, cancel := context.WithTimeout(h.ctx, long)
 	defer cancel()
-	return fsck.Run(ctx, fsck.Config{Meta: h.admin, Transport: h.transport(h.console), Arena: h.arena, Repair: repair})
+	return fsck.Run(ctx, h.fsckConfig(repair))
+}
+
+func (h *hunt) fsckConfig(repair bool) fsck.Config {
+	return fsck.Config{Meta: h.admin, Transport: h.transport(h.console), Arena: h.arena, Repair: repair}
 }
 
 // isExpected reports whether a finding is about bytes that nobody was promised.
