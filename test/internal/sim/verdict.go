@@ -216,6 +216,9 @@ func (h *hunt) isExpected(f *fsck.Finding) bool {
 	if h.undone != nil && (strings.HasPrefix(f.Path, h.undone.path+"/") || strings.HasSuffix(f.Path, ".o")) {
 		return true
 	}
+	if f.Kind == fsck.Orphan && h.putBack { // the image has files that were removed since
+		return true
+	}
 	if f.Kind != fsck.Lost && f.Kind != fsck.NoData && f.Kind != fsck.Quarantined {
 		return false
 	}
