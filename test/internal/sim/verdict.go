@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/client"
 	"rfs/fsck"
 	"rfs/node/health"
 )
@@ -124,7 +125,29 @@ func (h *hunt) judge() error {
 		h.t.Logf("slots are forfeited, and %d files have lost bytes", len(lost))
 		return h.acceptLoss(len(lost))
 	}
-	return h.agree(h.ctx)
+	return errors.Join(h.agree(h.ctx), h.resumeLogs())
+}
+
+// resumeLogs appends to the files that end in unsynced bytes. The client first cuts a lost end off, and must stop short
+// of the synced bytes.
+func (h *hunt) resumeLogs() (failed error) {
+	ctx, cancel := context.WithTimeout(h.ctx, 5*longestCall)
+	defer cancel()
+	m, err := h.newSeat(ctx, "successor", false)
+	h.must("successor", err)
+	for _, b := range h.crew.ledgers {
+		if b.ino == 0 || b.reach <= b.synced.size {
+			continue
+		}
+		f, err := m.Open(ctx, b.ino, client.OpenWrite|client.OpenAppend)
+		h.must("successor", err)
+		_, _, err = f.Append(ctx, []byte("again"))
+		if err = errors.Join(err, f.Close(ctx)); errors.Is(err, rfs.ErrCorrupt) { // the whole last stripe is lost
+			err = nil
+		}
+		failed = errors.Join(failed, err, b.check(ctx, m.FS))
+	}
+	return errors.Join(failed, h.leave(m))
 }
 
 // spreadFloors gives each target all floors of truncations, as later moves and resyncs may. That must cost no file.
