@@ -244,7 +244,7 @@ func (c *checker) findEmpty(ctx context.Context, part rfs.InodeRange) {
 		x := &all[i]
 		if x.has(isSeen) && x.seen < x.filled {
 			c.findVanished(ctx, x)
-		} else if x.has(isMixed) {
+		} else if x.has(isMixed) && x.has(isSeen|isMoved) {
 			c.findVanishedBetween(ctx, x)
 		}
 		if x.typ() != attr.TypeFile || !x.has(isWritten) || x.has(isSeen) || x.size <= x.holes || x.has(isCut|isMoved) {

@@ -87,8 +87,10 @@ func (c *checker) mayBeIn(ctx context.Context, p *placement.Pool, file rfs.Inode
 	if len(c.newest().Pools) == 1 {
 		return true
 	}
-	soon, cancel := context.WithTimeout(ctx, answerTime) // see nameForPath
-	defer cancel()
-	a, err := c.cfg.Meta.GetattrLazy(soon, file)
+	var a attr.Attr
+	err := c.askBriefly(ctx, file, func(ctx context.Context) (err error) {
+		a, err = c.cfg.Meta.GetattrLazy(ctx, file)
+		return err
+	})
 	return err != nil || a.Layout.Pool == p.ID
 }

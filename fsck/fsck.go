@@ -122,6 +122,7 @@ type checker struct {
 	silent    []UncheckedGroup
 
 	stored map[state.Entry]string // see nameForPath
+	heldUp map[rfs.InodeID]bool   // see askBriefly
 }
 
 // Run checks a cluster. An error means that the check could not finish; damage is reported in the Result.
@@ -165,7 +166,7 @@ func Run(ctx context.Context, cfg Config) (*Result, error) {
 }
 
 func (c *checker) run(ctx context.Context) (err error) {
-	c.lines.T = c.cfg.Transport
+	c.lines.T, c.heldUp = c.cfg.Transport, map[rfs.InodeID]bool{}
 	defer c.lines.Close()
 	if c.group, err = c.cfg.Meta.Group(ctx, c.number); err != nil {
 		return err

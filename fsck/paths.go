@@ -1,6 +1,7 @@
 package fsck
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"path"
@@ -79,10 +80,14 @@ func (c *checker) askPath(ctx context.Context, known map[rfs.InodeID]string, id 
 	if above == "" {
 		return ""
 	}
-	page := func(ctx context.Context, dir rfs.InodeID, from uint64, n int, plus bool) ([]attr.DirEntry, bool, error) {
-		soon, cancel := context.WithTimeout(ctx, answerTime) // see nameForPath
-		defer cancel()
-		return c.cfg.Meta.Readdir(soon, dir, from, n, plus)
+	page := func(ctx context.Context, dir rfs.InodeID, from uint64, n int, plus bool) (
+		list []attr.DirEntry, eof bool, err error,
+	) {
+		err = c.askBriefly(ctx, dir, func(ctx context.Context) error {
+			list, eof, err = c.cfg.Meta.Readdir(ctx, dir, from, n, plus)
+			return err
+		})
+		return list, eof, err
 	}
 	for e, err := range paging.Dir(ctx, page, a.Parent, false).All() {
 		if err == nil && (e.Inode == id || e.Type == attr.TypeDir || known[e.Inode] == wanted) {
@@ -105,18 +110,31 @@ func (c *checker) pathAt(ctx context.Context, known map[rfs.InodeID]string, dir 
 	return ""
 }
 
-// nameForPath is nameAt, but does not wait for the client that holds the directory. That client may itself be waiting
-// for the slots that `rfs target lost` is about to release. After one timeout, all names come from a second backup.
-func (c *checker) nameForPath(ctx context.Context, e state.Entry) string {
-	if c.stored == nil {
-		soon, cancel := context.WithTimeout(ctx, answerTime)
-		defer cancel()
-		if name := c.nameAt(soon, e.Dir, e.Cookie, e.Inode); soon.Err() == nil {
-			return name
-		}
+// askBriefly calls ask with a timeout, unless a call about the inode has timed out before. The service may be waiting
+// for the client that holds the inode, and that client for the slots that `rfs target lost` is about to release.
+func (c *checker) askBriefly(ctx context.Context, id rfs.InodeID, ask func(context.Context) error) error {
+	if c.heldUp[id] {
+		return context.DeadlineExceeded
+	}
+	ctx, cancel := context.WithTimeout(ctx, answerTime)
+	defer cancel()
+	err := ask(ctx)
+	if ctx.Err() != nil {
+		c.heldUp[id] = true
+	}
+	return err
+}
+
+// nameForPath is nameAt by askBriefly. After one timeout, all names come from a second backup.
+func (c *checker) nameForPath(ctx context.Context, e state.Entry) (name string) {
+	ask := func(ctx context.Context) error {
+		name = c.nameAt(ctx, e.Dir, e.Cookie, e.Inode)
+		return ctx.Err()
+	}
+	if c.stored == nil && c.askBriefly(ctx, e.Dir, ask) != nil {
 		c.stored = c.storedNames(ctx)
 	}
-	return c.stored[e]
+	return cmp.Or(name, c.stored[e])
 }
 
 // storedNames returns the names of the findings and of the directories above them. Its keys have no type.

@@ -185,6 +185,12 @@ func (r *report) add(f *Finding) {
 	r.found[k], r.all = f, append(r.all, f)
 }
 
+func (r *report) has(k foundKey) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.found[k] != nil
+}
+
 // merge adds what another part of the check found about the same inode.
 func (f *Finding) merge(g *Finding) {
 	f.Stripes += g.Stripes

@@ -132,6 +132,9 @@ func ownBytes(a *attr.Attr) attr.Extent {
 // findVanishedBetween is findVanished for the bytes between the extents of a live file.
 func (c *checker) findVanishedBetween(ctx context.Context, x *inode) {
 	a, ok := c.unchanged(ctx, x)
+	if c.report.has(foundKey{kind: NoData, inode: x.id, object: a.Object()}) {
+		return // findEmptyObjects has reported the whole object
+	}
 	f, last := &Finding{Kind: Lost, Inode: x.id}, int64(-1)
 	ok = ok && c.allParts(ctx, &a, ownBytes(&a), func(part attr.Extent) bool {
 		part.Whole = part.Whole && part.Object == a.Object()
