@@ -89,7 +89,8 @@ func newMetaResetClock(o *options) *cobra.Command {
 "rfs status" then says so, and no file can be truncated until the wrong time has come.
 
 Correct the host's clock first. Files that the host wrote with the wrong clock need care: if such a file is truncated
-and then extended, its old bytes come back where zeros belong. Copy these files and remove the originals.
+and then extended, its old bytes come back where zeros belong. A file that was truncated while the clock was ahead
+can lose what is written behind its end from now on. Copy both kinds of files, and remove the originals.
 
 A cluster with one metadata replica distrusts a jump of its clock, and an outage looks like one. This command confirms
 that the replica's clock is right. Spaces of jobs that are overdue by that clock then end at once.`,
