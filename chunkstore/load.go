@@ -183,6 +183,27 @@ func (s *Store) AppendVersions(vs []Version, key rfs.ShardKey) ([]Version, error
 	return s.AppendVersionsFrom(vs, key, rfs.Tag{})
 }
 
+// HasComplete reports whether the shard is known to have a complete version. It stops at the first one.
+func (s *Store) HasComplete(key rfs.ShardKey) bool {
+	if s.usable() != nil {
+		return false
+	}
+	it, err := s.db.NewIter(nil)
+	if err != nil {
+		return false
+	}
+	defer it.Close()
+	w := scratches.Get().(*scratch)
+	defer scratches.Put(w)
+	w.key = appendVersionKey(w.key[:0], key, rfs.Tag{}, 0)
+	for ok := it.SeekPrefixGE(w.key); ok && err == nil; ok = it.Next() {
+		if _, w.buf, err = appendEntry(w.buf[:0], it.Key(), it.Value()); err == nil && record(w.buf).complete() {
+			return true
+		}
+	}
+	return false
+}
+
 // AppendVersionsFrom is like AppendVersions, but reads only the versions with tag >= from.
 func (s *Store) AppendVersionsFrom(vs []Version, key rfs.ShardKey, from rfs.Tag) ([]Version, error) {
 	err := s.usable()

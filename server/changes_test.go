@@ -377,5 +377,12 @@ func TestAnOverlayGoesAboveAShortStripeWithoutParity(t *testing.T) {
 		if late.tag = c.nextTag(); late.prepare(1).Status != wire.StatusOK {
 			c.t.Error("a higher tag is refused")
 		}
+		c.stop(c.member(0)) // only the shard with a complete version can do without its answer
+		for y, want := range map[stripe.Stripe]wire.Status{x: wire.StatusUnavailable, nth(0): wire.StatusOK} {
+			if rep := c.partial(y, seg(1, 0, 10), random(c.rng, 10)).prepare(1); rep.Status != want {
+				c.t.Errorf("an overlay on %v: %v, want %v", y, rep.Status, want)
+			}
+		}
+		clear(c.models)
 	})
 }

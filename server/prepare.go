@@ -5,12 +5,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"rfs"
 	"rfs/chunkstore"
 	"rfs/internal/observe/metrics"
+	"rfs/server/internal/chore"
 	"rfs/server/internal/peer"
 	"rfs/server/internal/reclaim"
 	"rfs/server/stripe"
@@ -35,7 +35,7 @@ func (s *Server) prepare(ctx context.Context, q *request) {
 	defer scratches.Put(w)
 	// The tag is checked before the payload is pulled, and again when it is stored.
 	verdict, highest, err := q.t.admitTag(w, &p)
-	unordered := verdict == stripe.Accept && q.t.mayMissBase(w, sl, &p)
+	unordered := verdict == stripe.Accept && q.t.mayMissBase(sl, &p)
 	q.leaveQueue()
 	if err == nil && verdict == stripe.Held && mayReplace(&p) {
 		verdict, err = q.t.admitRepair(ctx, s, &p)
@@ -44,8 +44,8 @@ func (s *Server) prepare(ctx context.Context, q *request) {
 		q.failStore(err)
 		return
 	}
-	if unordered {
-		verdict, highest = s.admitAboveBase(ctx, sl, &p)
+	if unordered && !s.admitAboveBase(ctx, q, sl, &p) {
+		return
 	}
 	if verdict == stripe.Accept && q.t.janitor.AwaitsFold(sl.Slot, &p) {
 		q.t.janitor.Wake()
@@ -104,28 +104,30 @@ func (t *target) admitTag(w *scratch, p *wire.Prepare) (stripe.Verdict, rfs.Tag,
 }
 
 // mayMissBase reports whether p is a client's overlay that a Full version on other members could hide. It cannot be
-// hidden if this target is in sync and stores a version of the shard, because it has then refused a lower tag itself.
-func (t *target) mayMissBase(w *scratch, sl slot, p *wire.Prepare) bool {
+// hidden if this target is in sync and stores a complete version, because it has then refused a lower tag itself.
+func (t *target) mayMissBase(sl slot, p *wire.Prepare) bool {
 	if p.Kind() != wire.Partial || p.Session == 0 || p.Flags&wire.FlagRepair != 0 || !sl.MayMissBase(sl.pos) {
 		return false
 	}
 	inSync := sl.Index(t.id) >= 0 && sl.Map.Readable(sl.Slot.Slot, sl.pos)
-	isComplete := func(v stripe.Version) bool { return v.State == wire.Complete }
-	return !inSync || t.loadFrom(w, p.Key, rfs.Tag{}) != nil || !slices.ContainsFunc(w.versions, isComplete)
+	return !inSync || !t.store.HasComplete(p.Key)
 }
 
-// admitAboveBase asks all members, and refuses p if one has a Full version with a higher tag. It allocates, but runs
-// only while the slot has no parity member in sync.
-func (s *Server) admitAboveBase(ctx context.Context, sl slot, p *wire.Prepare) (stripe.Verdict, rfs.Tag) {
+// admitAboveBase asks the live members. It answers q and returns false unless p is above all their Full versions. It
+// allocates, but runs only while the slot has no parity member in sync.
+func (s *Server) admitAboveBase(ctx context.Context, q *request, sl slot, p *wire.Prepare) bool {
+	ctx, cancel := context.WithTimeout(ctx, chore.CallTimeout) // also for the memory of the replies
+	defer cancel()
 	j := s.healer.Job(sl.Slot, peer.StripeOf(p.Key))
-	base, err := j.HighestFull(ctx)
-	switch {
+	switch base, err := j.HighestFull(ctx); {
 	case p.Tag.Less(base):
-		return stripe.Stale, base
+		q.refuse(stripe.Stale, base)
 	case err != nil:
-		return stripe.Busy, base
+		q.fail(wire.StatusUnavailable, fmt.Errorf("a slot without parity needs all its live members: %w", err))
+	default:
+		return true
 	}
-	return stripe.Accept, base
+	return false
 }
 
 // mayReplace reports whether p repairs a complete version, and so may replace the target's stored copy.

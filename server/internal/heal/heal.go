@@ -233,12 +233,13 @@ func (j *Job) Highest(ctx context.Context) rfs.Tag {
 
 // HighestFull returns the highest tag of a Full version that any member stores. All members must answer.
 func (j *Job) HighestFull(ctx context.Context) (rfs.Tag, error) {
-	tags := make([]rfs.Tag, len(j.Targets))
-	err := parallel.For(len(tags), len(tags), func(i int) error {
+	n := len(j.Targets)
+	tags := make([]rfs.Tag, max(n, 1))
+	err := parallel.For(n, n, func(i int) error {
 		_, vs, err := j.Query(ctx, i, rfs.Tag{})
 		tags[i] = stripe.Highest(slices.DeleteFunc(vs, func(v stripe.Version) bool { return v.Kind != wire.Full }))
 		return err
 	})
 	j.host.RefreshIfStale(err, j.Slot.Map)
-	return slices.MaxFunc(append(tags, rfs.Tag{}), rfs.Tag.Compare), err
+	return slices.MaxFunc(tags, rfs.Tag.Compare), err
 }
