@@ -90,8 +90,9 @@ func TestWritersOnASlowTarget(t *testing.T) {
 				if st.PartialWrites > 2*st.FullWrites {
 					t.Errorf("%d versions were of parts of stripes, %d whole", st.PartialWrites, st.FullWrites)
 				}
-				queue := time.Duration(int64(x.clients)*x.memory*3/8>>18) * lame // if all of the memory has stripes for the slow target
-				if st.Retries > 0 || synced > queue+time.Second {
+				// At worst all of the memory has stripes for the slow target, and each writer waits with one more.
+				queue := time.Duration(int64(x.clients)*x.memory*3/8>>18+int64(len(wrote))) * lame
+				if st.Retries > 0 || synced > queue {
 					t.Errorf("%d retries; the last sync took %v", st.Retries, synced)
 				}
 			})
