@@ -212,7 +212,7 @@ func testWrongReferences(t *testing.T) {
 		s.change(binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64([]byte("AX"), uint64(clone.Inode)), stripeSize), remove)
 	})
 	others := []string{"no-record /.snapshots/s/d/gone", "wrong-references /.snapshots/s/d/anew"}
-	c.finds(false, others[0], "wrong-extents /d/clone", others[1])
+	c.finds(false, "lost /d/clone", others[0], "wrong-extents /d/clone", others[1]) // no object has that stripe now
 
 	c.damageNames(func(s store) { s.dropInode(clone.Inode) }) // its own object looks like an orphan
 	c.finds(true, "no-inode /d/clone", others[0], "orphan", others[1])
