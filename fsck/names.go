@@ -174,19 +174,27 @@ func (n *names) mayHaveShards(id rfs.InodeID) bool {
 	return id >= n.next && !pack || i < len(n.unnamed) && n.unnamed[i].First <= id
 }
 
-// readNames reads the metadata from a backup. The service allows only one backup at a time, so readNames may have to
-// wait until an abandoned one expires. It begins again, up to three times, if the replica that sends it stops.
+// readNames reads the metadata from a backup.
 func (c *checker) readNames(ctx context.Context) error {
-	for end, breaks := time.Now().Add(codec.BackupIdle+5*time.Second), 0; ; {
+	return retryBackup(ctx, func() error {
 		n, err := newNames(c.cfg.TempDir)
 		if err != nil {
 			return err
 		}
-		if err = c.fill(ctx, n); err == nil {
-			c.names = n
-			return nil
+		if err := c.fill(ctx, n); err != nil {
+			n.close()
+			return err
 		}
-		n.close()
+		c.names = n
+		return nil
+	})
+}
+
+// retryBackup calls read, which reads a backup. The service allows only one backup at a time, so it may have to wait
+// until an abandoned one expires. It begins again, up to three times, if the replica that sends the backup stops.
+func retryBackup(ctx context.Context, read func() error) error {
+	for end, breaks := time.Now().Add(codec.BackupIdle+5*time.Second), 0; ; {
+		err := read()
 		if errors.Is(err, rfs.ErrStale) && breaks < 3 {
 			breaks++
 			continue

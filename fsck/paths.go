@@ -152,12 +152,13 @@ func (c *checker) storedNames(ctx context.Context) map[state.Entry]string {
 		}
 	}
 	stored := map[state.Entry]string{}
-	_ = c.readBackup(ctx, &state.Pairs{Name: func(e state.Entry, name []byte) error { // a finding may lack its path
+	pairs := &state.Pairs{Name: func(e state.Entry, name []byte) error {
 		if e.Type = 0; needed[e.Inode] {
 			stored[e] = string(name)
 		}
 		return nil
-	}})
+	}}
+	_ = retryBackup(ctx, func() error { return c.readBackup(ctx, pairs) }) // a finding may lack its path
 	return stored
 }
 
