@@ -82,7 +82,6 @@ func (h *hunt) judge() error {
 	h.insist("healing", h.checkWhole)
 	isLoud, isForfeited := h.alarm() != nil, h.admin.CachedMap().LastForfeit() != 0
 	lost := h.audit()
-	h.spreadFloors(len(lost))
 	res, err := h.fsck(10*longestCall, false)
 	if err == nil && h.spoiled != nil && h.alarm() != nil { // a read has failed meanwhile, and the leader tries it again
 		h.wait(2 * time.Minute)
@@ -125,7 +124,7 @@ func (h *hunt) judge() error {
 		h.t.Logf("slots are forfeited, and %d files have lost bytes", len(lost))
 		return h.acceptLoss(len(lost))
 	}
-	return errors.Join(h.agree(h.ctx), h.resumeLogs())
+	return errors.Join(h.agree(h.ctx), h.spreadFloors(), h.resumeLogs())
 }
 
 // resumeLogs appends to the files that end in unsynced bytes. The client first cuts a lost end off, and must stop short
@@ -150,10 +149,10 @@ func (h *hunt) resumeLogs() (failed error) {
 	return errors.Join(failed, h.leave(m))
 }
 
-// spreadFloors gives each target all floors of truncations, as later moves and resyncs may. That must cost no file.
-func (h *hunt) spreadFloors(lost int) {
+// spreadFloors applies all floors of truncations to all targets, as moves may. That must cost no file.
+func (h *hunt) spreadFloors() error {
 	if !h.hasWrongClocks() { // later writes have higher tags anyway
-		return
+		return nil
 	}
 	intact := slices.DeleteFunc(slices.Clone(h.stores), func(d *daemon) bool { return d == h.spoiled })
 	for _, from := range intact {
@@ -167,9 +166,10 @@ func (h *hunt) spreadFloors(lost int) {
 			}
 		}
 	}
-	if now := h.audit(); len(now) > lost {
-		h.t.Errorf("synced bytes lie below the floor of a truncation: %v", errors.Join(now...))
+	if lost := h.audit(); len(lost) > 0 {
+		return fmt.Errorf("synced bytes lie below the floor of a truncation: %w", errors.Join(lost...))
 	}
+	return nil
 }
 
 // alarm returns what the status says about lost synced bytes, or nil.
