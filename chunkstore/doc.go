@@ -37,6 +37,7 @@
 //	'v' inode 8 stripe 4 shard 1 tag 16 kind 1  -> record
 //	's' pool 2 slot 4 inode 8 stripe 4 shard 1  -> nothing      lists a slot's shards
 //	'f' inode 8 stripe 4                        -> tag 16       floor of a Trim
+//	'g' inode 8 stripe 4                        -> tag 16       copy of another store's floor; from cluster version 9 on
 //	'c' hash 2                                  -> tag 16       last complete write with this hash of (session, Seq)
 //	'a' segment 4                               -> free list    varints: used blocks, free blocks, used blocks ...
 //	'd' pool 2 slot 4                           -> positions    of the slot's members when they last agreed (changeset.go)

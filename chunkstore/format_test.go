@@ -47,7 +47,8 @@ func TestGolden(t *testing.T) {
 		lines = append(lines, fmt.Sprintf("key %s %x", name, appendVersionKey(nil, key, v.Tag, v.Kind)))
 		lines = append(lines, fmt.Sprintf("slot %s %x", name, appendSlotKey(nil, v.Pool, v.Slot, key)))
 	}
-	lines = append(lines, fmt.Sprintf("floor %x", appendFloorKey(nil, key.Inode, key.Stripe)))
+	lines = append(lines, fmt.Sprintf("floor %x", floor{stripe: key.Stripe, kind: keyFloor}.key(key.Inode)))
+	lines = append(lines, fmt.Sprintf("copied floor %x", floor{stripe: key.Stripe, kind: keyCopied}.key(key.Inode)))
 	got := strings.Join(append(lines, goldenFormat2(key)...), "\n") + "\n"
 	if *update {
 		if err := os.WriteFile("testdata/golden.txt", []byte(got), 0o644); err != nil {

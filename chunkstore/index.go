@@ -23,6 +23,7 @@ const (
 	keyVersion   = 'v' // inode 8 | stripe 4 | shard 1 | tag 16 | kind 1 -> record
 	keySlot      = 's' // pool 2 | slot 4 | inode 8 | stripe 4 | shard 1 -> nothing
 	keyFloor     = 'f' // inode 8 | stripe 4                             -> tag 16
+	keyCopied    = 'g' // as keyFloor
 	keyCompleted = 'c' // hash of session and Seq 2                      -> tag 16
 	keyFreeList  = 'a' // segment 4                                      -> free list
 	keyChanged   = 'd' // as keySlot, or only pool 2 | slot 4             -> nothing, or positions
@@ -114,12 +115,6 @@ func parseSlotKey(b []byte) (k rfs.ShardKey, err error) {
 		return k, fmt.Errorf("index key %x is not of a slot", b)
 	}
 	return rfs.ShardKey{Inode: rfs.InodeID(be.Uint64(b[7:])), Stripe: be.Uint32(b[15:]), Shard: b[19]}, nil
-}
-
-func appendFloorKey(b []byte, inode rfs.InodeID, stripe uint32) []byte {
-	b = append(b, keyFloor)
-	b = be.AppendUint64(b, uint64(inode))
-	return be.AppendUint32(b, stripe)
 }
 
 // ofKind returns the bounds of the index keys of one kind.

@@ -2,7 +2,6 @@ package chunkstore
 
 import (
 	"errors"
-	"fmt"
 	"iter"
 	"math"
 	"slices"
@@ -12,62 +11,13 @@ import (
 	"rfs"
 )
 
-// A floor records a Trim. In this stripe and all later ones of the inode, versions with a lower tag are invalid.
-type floor struct {
-	stripe uint32
-	tag    rfs.Tag
-}
-
-// Floor returns the tag below which Put refuses versions of a trimmed stripe. It is zero if the stripe was never
-// trimmed.
-func (s *Store) Floor(inode rfs.InodeID, stripe uint32) (tag rfs.Tag) {
-	s.floorMu.RLock()
-	defer s.floorMu.RUnlock()
-	for _, f := range s.floors[inode] {
-		if f.stripe <= stripe && tag.Less(f.tag) {
-			tag = f.tag
-		}
-	}
-	return tag
-}
-
-// A Floor has the arguments of a Trim.
-type Floor struct {
-	Inode  rfs.InodeID
-	Stripe uint32
-	Tag    rfs.Tag
-}
-
-// FloorsAfter returns the next floors after a stripe of an inode, at most n, sorted by inode and stripe.
-func (s *Store) FloorsAfter(inode rfs.InodeID, stripe uint32, n int) (floors []Floor, err error) {
-	if err := s.usable(); err != nil {
-		return nil, err
-	}
-	bounds := ofKind(keyFloor)
-	bounds.LowerBound = append(appendFloorKey(nil, inode, stripe), 0)
-	for k, v := range s.entries(bounds, &err) { // Open has checked their lengths
-		if len(floors) == n {
-			break
-		}
-		floors = append(floors, Floor{rfs.InodeID(be.Uint64(k[1:])), be.Uint32(k[9:]), rfs.GetTag(v)})
-	}
-	return floors, badIndex(s.o.Dir, err)
-}
-
-func (s *Store) aboveFloor(key rfs.ShardKey, tag rfs.Tag) error {
-	if f := s.Floor(key.Inode, key.Stripe); tag.Less(f) {
-		return fmt.Errorf("chunkstore: put %v %v: trimmed below %v: %w", key, tag, f, rfs.ErrStaleTag)
-	}
-	return nil
-}
-
 // Trim drops the inode's versions that are older than tag, in all stripes with a number >= from. It records a floor,
 // so that Put refuses such versions from now on. An interrupted Trim can be repeated.
 func (s *Store) Trim(inode rfs.InodeID, from uint32, tag rfs.Tag) error {
 	if err := s.usable(); err != nil {
 		return err
 	}
-	if err := s.setFloor(inode, floor{from, tag}); err != nil {
+	if err := s.setFloor(inode, from, tag); err != nil {
 		return err
 	}
 	return s.eachShard(inode, from, func(key rfs.ShardKey) error {
@@ -104,36 +54,6 @@ func (s *Store) Folds(inode rfs.InodeID, from uint32, tag rfs.Tag, most int) (st
 
 var errEnough = errors.New("enough found")
 
-// setFloor records a floor. It holds the barrier exclusively, so a concurrent Put either reaches the index first,
-// where Trim finds it, or sees the floor.
-func (s *Store) setFloor(inode rfs.InodeID, f floor) error {
-	s.barrier.Lock()
-	defer s.barrier.Unlock()
-	s.floorMu.Lock()
-	defer s.floorMu.Unlock()
-	var c change
-	// A floor is redundant if another floor begins at the same or an earlier stripe, with an equal or higher tag.
-	var keep []floor
-	for _, o := range s.floors[inode] {
-		if o.stripe <= f.stripe && !o.tag.Less(f.tag) {
-			return nil
-		}
-		if f.stripe <= o.stripe && !f.tag.Less(o.tag) {
-			c.delete(appendFloorKey(nil, inode, o.stripe))
-			continue
-		}
-		keep = append(keep, o)
-	}
-	var v [rfs.TagSize]byte
-	rfs.PutTag(v[:], f.tag)
-	c.set(appendFloorKey(nil, inode, f.stripe), v[:])
-	if err := s.apply(c); err != nil {
-		return err
-	}
-	s.floors[inode] = append(keep, f)
-	return nil
-}
-
 // Delete drops all shards of an inode, one at a time. An interrupted Delete can be repeated. Later Syncs free the
 // space, and may begin to do so while Delete is still running. An inode without shards is not an error.
 func (s *Store) Delete(inode rfs.InodeID) error {
@@ -144,25 +64,6 @@ func (s *Store) Delete(inode rfs.InodeID) error {
 		return err
 	}
 	return s.clearFloors(inode)
-}
-
-func (s *Store) clearFloors(inode rfs.InodeID) error {
-	s.barrier.RLock()
-	defer s.barrier.RUnlock()
-	s.floorMu.Lock()
-	defer s.floorMu.Unlock()
-	if len(s.floors[inode]) == 0 {
-		return nil
-	}
-	var c change
-	for _, f := range s.floors[inode] {
-		c.delete(appendFloorKey(nil, inode, f.stripe))
-	}
-	if err := s.apply(c); err != nil {
-		return err
-	}
-	delete(s.floors, inode)
-	return nil
 }
 
 // inodeBounds returns the key range of an inode's versions, starting at the given stripe. The upper bound is a bare

@@ -17,8 +17,8 @@ func (s *Store) InodesIn(ranges iter.Seq[rfs.InodeRange]) iter.Seq2[rfs.InodeID,
 			yield(0, err)
 			return
 		}
-		var cursors [2]inodeCursor
-		for i, kind := range [...]byte{keyVersion, keyFloor} {
+		var cursors [3]inodeCursor
+		for i, kind := range [...]byte{keyVersion, keyFloor, keyCopied} {
 			it, err := s.db.NewIter(ofKind(kind))
 			if err != nil {
 				yield(0, badIndex(s.o.Dir, err))
@@ -29,7 +29,7 @@ func (s *Store) InodesIn(ranges iter.Seq[rfs.InodeRange]) iter.Seq2[rfs.InodeID,
 		}
 		for r := range ranges {
 			for at := r.First; at < r.End; at++ {
-				if at = min(cursors[0].seek(at), cursors[1].seek(at)); at >= r.End {
+				if at = min(cursors[0].seek(at), cursors[1].seek(at), cursors[2].seek(at)); at >= r.End {
 					break
 				}
 				if !yield(at, nil) {

@@ -256,14 +256,3 @@ func (rc *indexRecovery) onDisk(key rfs.ShardKey, r record) bool {
 	}
 	return err == nil
 }
-
-func (s *Store) loadFloors() (failed error) {
-	for k, v := range s.entries(ofKind(keyFloor), &failed) {
-		if len(k) != 13 || len(v) != rfs.TagSize {
-			return fmt.Errorf("index key %x with %d bytes is no floor", k, len(v))
-		}
-		inode := rfs.InodeID(be.Uint64(k[1:]))
-		s.floors[inode] = append(s.floors[inode], floor{stripe: be.Uint32(k[9:]), tag: rfs.GetTag(v)})
-	}
-	return failed
-}

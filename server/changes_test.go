@@ -253,13 +253,34 @@ func (c *resting) replaceAllButFirst() {
 	c.synced()
 }
 
+// The TRIM went to other slots only, and the writer's clock was behind it.
+func TestBytesBelowACopiedFloorStay(t *testing.T) {
+	runResting(t, "", 7, func(c *resting) {
+		c.upgrade()
+		floor := chunkstore.Floor{Inode: nth(0).Inode, Tag: c.nextTag()}
+		for pos := range 4 {
+			if err := c.store(pos).CopyFloor(floor); err != nil {
+				c.t.Fatal(err)
+			}
+		}
+		c.cut(0)
+		c.replaceAllButFirst()
+		if got := c.store(1).CopiedFloor(floor.Inode, 0); got != floor.Tag {
+			c.t.Errorf("a new member has the floor %v, want %v", got, floor.Tag)
+		}
+		c.back(0, restingStripes)
+	})
+}
+
+func (c *resting) upgrade() {
+	c.meta.change(c.t, func(m *placement.Map) (*placement.Map, error) { return placement.RaiseVersion(m, placement.Newest) })
+	c.spread()
+}
+
 // The new members have crashed, so their lack of the overlay proves nothing.
 func TestATruncationOutlastsTheTargetsThatSawIt(t *testing.T) {
 	runResting(t, "", 7, func(c *resting) {
-		c.meta.change(c.t, func(m *placement.Map) (*placement.Map, error) {
-			return placement.RaiseVersion(m, placement.Newest)
-		})
-		c.spread()
+		c.upgrade()
 		c.partial(nth(0), seg(0, 0, 10), random(c.rng, 10)).send().commit()
 		c.rest()
 		c.cut(0)

@@ -135,7 +135,7 @@ func (s *Server) trim(ctx context.Context, q *request) {
 	if _, ok := s.admit(ctx, q, err, liveSession|atIndex); !ok {
 		return
 	}
-	if err := q.t.trim(chunkstore.Floor{Inode: r.Key.Inode, Stripe: r.Key.Stripe, Tag: r.Tag}); err != nil {
+	if err := q.t.trim(reclaim.Truncated{Inode: r.Key.Inode, Stripe: r.Key.Stripe, Tag: r.Tag}); err != nil {
 		q.failStore(err)
 		return
 	}
@@ -144,10 +144,16 @@ func (s *Server) trim(ctx context.Context, q *request) {
 	q.answer(wire.AppendTrimReply(q.head[:0], page, folds), err)
 }
 
-func (t *target) trim(f chunkstore.Floor) error {
-	err := t.reclaim.Free(reclaim.Truncated(f))
-	if err == nil && t.wasDeleted(f.Inode) {
-		err = t.dropShards(f.Inode) // or the floor would stay for ever
+func (t *target) trim(x reclaim.Truncated) error {
+	if err := t.reclaim.Free(x); err != nil || !t.wasDeleted(x.Inode) {
+		return err
 	}
-	return err
+	return t.dropShards(x.Inode) // or the floor would stay for ever
+}
+
+func (t *target) copyFloor(f chunkstore.Floor) error {
+	if err := t.store.CopyFloor(f); err != nil || !t.wasDeleted(f.Inode) {
+		return err
+	}
+	return t.dropShards(f.Inode)
 }

@@ -39,19 +39,18 @@ func AskStripe(ctx context.Context, ask Ask, m *placement.Map, pool *placement.P
 	slot := peer.Slot{Map: m, Pool: pool, Slot: sl}
 	h.View, h.Targets = slot.View()
 	h.Held = make([][]stripe.Version, len(h.Targets))
-	trimmed := make([]rfs.Tag, len(h.Targets))
+	replies := make([]wire.QueryReply, len(h.Targets))
 	err := parallel.For(len(h.Targets), len(h.Targets), func(i int) error {
 		q := wire.TagRequest{Common: slot.Common(h.Targets[i], x, h.View.Members[i].Pos)}
 		head, page, err := ask(ctx, q.Target, wire.OpQuery, wire.AppendTagRequest(nil, &q), nil)
 		if err != nil {
 			return err
 		}
-		rep, vs, err := peer.DecodeQuery(head, page)
-		h.Held[i], trimmed[i] = vs, rep.Trimmed
+		replies[i], h.Held[i], err = peer.DecodeQuery(head, page)
 		return err
 	})
-	for _, t := range trimmed {
-		h.Trimmed = peer.MaxTag(h.Trimmed, t)
+	for _, r := range replies {
+		h.Trimmed, h.View.Copied = peer.MaxTag(h.Trimmed, r.Trimmed), peer.MaxTag(h.View.Copied, r.Copied)
 	}
 	return h, err
 }

@@ -32,7 +32,7 @@ func (s *Server) quarantine(ctx context.Context, q *request) {
 	case quarantine.StepList:
 		rep.Stripes, rep.Cursor = kept.List(r.Cursor, listedStripes)
 	case quarantine.StepFloor:
-		rep.Trimmed = q.t.store.Floor(x.Inode, x.Stripe)
+		rep.Trimmed = peer.MaxTag(q.t.store.Floor(x.Inode, x.Stripe), q.t.store.CopiedFloor(x.Inode, x.Stripe))
 	case quarantine.StepCopies:
 		rep.Copies = kept.Copies(x)
 	case quarantine.StepCheck, quarantine.StepRestore:

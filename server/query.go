@@ -28,6 +28,7 @@ func (s *Server) query(ctx context.Context, q *request) {
 		return
 	}
 	rep := wire.QueryReply{Floor: floor, Epoch: sl.Epoch, Trimmed: q.t.store.Floor(r.Key.Inode, r.Key.Stripe)}
+	rep.Copied = q.t.store.CopiedFloor(r.Key.Inode, r.Key.Stripe)
 	out := newPage(ctx, s, q)
 	if out == nil {
 		return

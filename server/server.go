@@ -222,7 +222,7 @@ func (s *Server) newChores() {
 			DiskError: func(err error) { t.statusOf(s, err) },
 		})
 		t.resync = heal.NewResync(s.host, &t.chores, heal.ResyncOptions{
-			Meta: o.Meta, Scrub: t.scrub, Reclaim: t.reclaim, Stripes: o.SyncStripes, Lease: s.lease, Trim: t.trim,
+			Meta: o.Meta, Scrub: t.scrub, Reclaim: t.reclaim, Stripes: o.SyncStripes, Lease: s.lease, CopyFloor: t.copyFloor,
 		})
 	}
 }

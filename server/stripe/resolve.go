@@ -15,6 +15,8 @@ type Member struct {
 	// Whole says that a member has every acknowledged write although it is not Readable. It may still have versions
 	// that the others dropped while it was down.
 	Whole bool
+	// Holder says that a member has every synced write.
+	Holder bool
 }
 
 // hasReturned reports whether the member has every acknowledged write.
@@ -32,6 +34,10 @@ type View struct {
 	// Sync makes the Resolver also update the members that are not readable: they get the versions that they lack,
 	// and drop those that the others have dropped.
 	Sync bool
+	// Copied is the highest floor of a TRIM that a member has copied from another target. That TRIM may never have
+	// reached this slot, so a writer with a slow clock may have synced bytes below it. It therefore counts only against
+	// versions that no live holder has.
+	Copied rfs.Tag
 }
 
 // Cold reports whether fewer than k positions have a readable member, as after a restart
@@ -106,6 +112,7 @@ type Event struct {
 	OK      bool
 	Held    []Version // Query: the versions that the member holds
 	Trimmed rfs.Tag   // Query: a TRIM has invalidated the versions below this tag
+	Copied  rfs.Tag   // Query: see View.Copied
 	Missing bool      // Commit: the member does not hold the version, or not any more
 }
 
@@ -155,6 +162,9 @@ func Decide(v *View, floor, trimmed rfs.Tag, held [][]Version) (p Plan) {
 			continue // no member has promised to refuse it, and they were asked at different moments
 		}
 		switch {
+		case id.Tag.Less(v.Copied) && v.isUnbacked(s.version, held):
+			p.drop(s)
+			continue
 		case slices.ContainsFunc(complete, s.version.isWriteOf):
 			// This is the same write under an older tag. A leader completed it here while the client was retagging
 			// it.
@@ -199,6 +209,18 @@ func Decide(v *View, floor, trimmed rfs.Tag, held [][]Version) (p Plan) {
 	}
 	p.Result.Settled = p.Result.Stuck == ID{}
 	return p
+}
+
+// isUnbacked reports whether some member of the version's write set lacks it, and no live holder has it.
+func (v *View) isUnbacked(x Version, held [][]Version) (lacked bool) {
+	for i, m := range v.Members {
+		has := find(held[i], x.ID) != nil || superseded(held[i], x.ID)
+		if has && m.Holder {
+			return false
+		}
+		lacked = lacked || !has && x.W.Has(m.Pos)
+	}
+	return lacked
 }
 
 // ids returns the versions that any member holds, lowest first.
@@ -357,7 +379,7 @@ const maxRounds = 4
 // Each arrow waits for all events of the step before. After any failure the Resolver
 // answers unsettled, and its caller tries again, maybe with a newer map.
 type Resolver struct {
-	view    *View
+	view    View
 	floor   rfs.Tag
 	trimmed rfs.Tag
 	held    [][]Version
@@ -374,7 +396,7 @@ type Resolver struct {
 // NewResolver returns a Resolver and its first actions. With v.Sync the floor is
 // raised to the highest tag that any member holds.
 func NewResolver(v *View, floor rfs.Tag) (*Resolver, []Action) {
-	r := &Resolver{view: v, floor: floor}
+	r := &Resolver{view: *v, floor: floor}
 	return r, r.query()
 }
 
@@ -406,7 +428,7 @@ func (r *Resolver) Step(e Event) []Action {
 	r.missing = r.missing || e.Missing
 	if e.Do == Query {
 		r.held[e.Member] = e.Held
-		r.trimmed = maxTag(r.trimmed, e.Trimmed)
+		r.trimmed, r.view.Copied = maxTag(r.trimmed, e.Trimmed), maxTag(r.view.Copied, e.Copied)
 	}
 	if r.due > 0 {
 		return nil
@@ -453,7 +475,7 @@ func (r *Resolver) decide() []Action {
 	if r.view.Cold() && !r.view.Quorate() {
 		return r.answer(false)
 	}
-	r.plan = Decide(r.view, r.floor, r.trimmed, r.held)
+	r.plan = Decide(&r.view, r.floor, r.trimmed, r.held)
 	if !r.plan.Result.Settled && r.round+1 < maxRounds {
 		return r.again() // the stuck version may have changed while the members were asked
 	}

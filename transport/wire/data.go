@@ -86,7 +86,7 @@ import (
 //	RESOLVE     newest complete tag 16 | forward 2 | back 2 | reserved 4 | 24
 //	ORDER       highest tag 16 | turn ms 4 | reserved 4 | 24
 //	QUERY       floor 16 | highest tag 16 | slot epoch 4 | count 4 | bytes 4 | reserved 4 | trimmed tag 16 | 64
-//	            payload: versions
+//	            copied floor 16, unless it is zero                                                payload: versions
 //	LIST        next inode 8 | next stripe 4 | more 1 | reserved 3 | count 4 | bytes 4 | 24       payload: entries
 //	CHANGES     steps 0, 1: positions (the ends of the runs) | positions (of the members)         payload: stripes
 //	            step 2: as LIST; steps 3, 4: positions (one); step 7, payload: (inode 8 | stripe 4 | tag 16) x n

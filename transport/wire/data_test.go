@@ -59,6 +59,7 @@ func samples() map[string][]byte {
 		"order reply":   AppendOrderReply(nil, &OrderReply{Highest: tag(9), Millis: 1000}),
 		"version":       AppendVersion(nil, &v, sampleSegments),
 		"query reply":   AppendQueryReply(nil, &QueryReply{Floor: tag(1), Highest: tag(2), Trimmed: tag(3), Epoch: 3, Count: 4, Bytes: 5}),
+		"copied floor":  AppendQueryReply(nil, &QueryReply{Floor: tag(1), Trimmed: tag(3), Copied: tag(4)}),
 		"list":          AppendList(nil, &List{Common: c, Max: 100}),
 		"list reply":    AppendListReply(nil, &ListReply{NextInode: 1, NextStripe: 2, More: true, Count: 3, Bytes: 4}),
 		"listed":        AppendListed(nil, c.Key, 2),
@@ -160,7 +161,7 @@ func redo(name string, b []byte) ([]byte, error) {
 	case "version version":
 		v, _, err := DecodeVersion(b)
 		return AppendVersion(nil, &v, segments(v.Segments)), err
-	case "query reply":
+	case "query reply", "copied floor":
 		r, err := DecodeQueryReply(b)
 		return AppendQueryReply(nil, &r), err
 	case "list list":
@@ -245,6 +246,9 @@ func TestRoundTrip(t *testing.T) {
 		for n := range b { // every truncation is an error, never a panic
 			if name == "trim reply" && n <= pageNumberSize {
 				continue // targets of release 0.1 send a page number, or nothing
+			}
+			if name == "copied floor" && n >= queryReplySize {
+				continue // it is optional
 			}
 			if _, err := redo(name, b[:n:n]); err == nil {
 				t.Errorf("%s: cut to %d of %d bytes: no error", name, n, len(b))

@@ -110,13 +110,17 @@ type QueryReply struct {
 	Trimmed        rfs.Tag
 	Epoch          rfs.Epoch // of the slot
 	Count, Bytes   uint32
+	Copied         rfs.Tag // the tag of a TRIM that the member knows only from another target
 }
 
 // AppendQueryReply encodes r.
 func AppendQueryReply(b []byte, r *QueryReply) []byte {
 	b = le.AppendUint32(appendTag(appendTag(b, r.Floor), r.Highest), uint32(r.Epoch))
 	b = append(le.AppendUint32(le.AppendUint32(b, r.Count), r.Bytes), 0, 0, 0, 0)
-	return appendTag(b, r.Trimmed)
+	if b = appendTag(b, r.Trimmed); !r.Copied.IsZero() {
+		b = appendTag(b, r.Copied)
+	}
+	return b
 }
 
 // DecodeQueryReply decodes the reply of a QUERY.
@@ -127,6 +131,9 @@ func DecodeQueryReply(b []byte) (r QueryReply, err error) {
 	r.Floor, r.Highest = rfs.GetTag(b), rfs.GetTag(b[16:])
 	r.Epoch, r.Count, r.Bytes = rfs.Epoch(le.Uint32(b[32:])), le.Uint32(b[36:]), le.Uint32(b[40:])
 	r.Trimmed = rfs.GetTag(b[48:])
+	if len(b) >= queryReplySize+rfs.TagSize {
+		r.Copied = rfs.GetTag(b[queryReplySize:])
+	}
 	return r, nil
 }
 

@@ -20,6 +20,7 @@ const (
 	releasesAlone  bug = "old versions are released while too few members are up"
 	trimsAlone     bug = "a truncation ends once any k targets have it"
 	forgetsFloors  bug = "a resync passes no floors on"
+	trustsCopies   bug = "a copied floor counts as a TRIM"
 	asksNobody     bug = "a data target takes its first overlay by itself while the parity is away"
 )
 
@@ -52,6 +53,7 @@ func TestTheSearchFindsPlantedBugs(t *testing.T) {
 		writesBlindly:  {1, 1, 1, []kind{overlay}, 0, 2},
 		trimsAlone:     {1, 1, 0, []kind{trim}, 0, 2},
 		forgetsFloors:  {1, 1, 1, []kind{trim}, crashes | drains, 3},
+		trustsCopies:   {1, 1, 0, nil, strangeFloors, 1},
 		asksNobody:     {2, 2, 1, []kind{first}, 0, 2},
 		releasesAlone:  {2, 1, 0, []kind{full}, crashes, 3},
 	} {

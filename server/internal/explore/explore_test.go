@@ -48,6 +48,17 @@ func TestNoTruncationIsLost(t *testing.T) {
 	}
 }
 
+// With more faults no holder may be left to vouch for a write, and then the floor wins.
+func TestACopiedFloorCostsNoSyncedWrite(t *testing.T) {
+	for _, b := range []bounds{
+		{1, 1, 1, []kind{overlay}, allKinds | strangeFloors, 1},
+		{2, 1, 0, []kind{overlay, fold}, allKinds | strangeFloors, 1},
+		{2, 2, 0, []kind{overlay}, crashes | strangeFloors, 2},
+	} {
+		b.explore(t, placement.Newest)
+	}
+}
+
 // A cluster that is not upgraded has no holders, and cannot declare a disk lost.
 func TestNoSyncedWriteIsLostBeforeTheUpgrade(t *testing.T) {
 	bounds{2, 1, 2, nil, drains, 4}.explore(t, placement.Version8)

@@ -25,6 +25,8 @@ const (
 	drains
 	deaths
 	allKinds = 1<<iota - 1
+	// strangeFloors gives all targets a copied floor above all versions, of a TRIM that never reached the slot.
+	strangeFloors = allKinds + 1
 )
 
 // bounds are those of a search.

@@ -114,7 +114,9 @@ func (s state) recover(i int, next visit) {
 	s.m = must(placement.ReviveTarget(s.m, id(i)))
 	uncommitted := d.now
 	for v := range uncommitted {
-		uncommitted[v] = min(d.now[v], max(d.flushed[v], prepared))
+		if !s.isTrim(v) {
+			uncommitted[v] = min(d.now[v], max(d.flushed[v], prepared))
+		}
 	}
 	for how, kept := range slices.Compact([]shards{d.flushed, d.now, uncommitted}) {
 		s.disks[i] = disk{now: kept, flushed: kept}
@@ -271,7 +273,8 @@ func (s *state) resolve(view *stripe.View, ids []rfs.TargetID) bool {
 		a := &todo[0]
 		target, e := number(ids[a.Member]), stripe.Event{Do: a.Do, Member: a.Member, OK: true}
 		if a.Do == stripe.Query {
-			e.Held, e.Trimmed = s.visible(target), s.floor(target)
+			e.Held = s.visible(target)
+			e.Trimmed, e.Copied = s.floors(target)
 		} else {
 			v := slices.IndexFunc(s.versions, func(v stripe.Version) bool { return v.ID == a.ID })
 			s.disks[target].now[v] = [...]presence{stripe.Drop: missing, stripe.Repair: prepared, stripe.Commit: complete}[a.Do]

@@ -9,15 +9,23 @@ import (
 )
 
 // A truncation drops the whole stripe. It has the place of a version in the script, and a target that has this version
-// has the floor of its TRIM.
+// has the floor of its TRIM: its own if the version is complete, and a copy if it is prepared.
 
 func (s *state) isTrim(v int) bool { return v > 0 && v == s.trim }
 
-func (s *state) floor(target int) (floor rfs.Tag) {
-	if s.trim > 0 && s.disks[target].now[s.trim] != missing {
-		floor = s.versions[s.trim].Tag
+func (s *state) floors(target int) (own, copied rfs.Tag) {
+	switch has := s.disks[target].now[s.trim]; {
+	case s.kinds&strangeFloors != 0:
+		copied = rfs.Tag{HLC: maxVersions + 1}
+	case s.trim > 0 && has == complete:
+		own = s.versions[s.trim].Tag
+	case s.trim > 0 && has == prepared:
+		copied = s.versions[s.trim].Tag
 	}
-	return floor
+	if s.bug == trustsCopies {
+		own = peer.MaxTag(own, copied)
+	}
+	return own, copied
 }
 
 func (s *state) setFloor(t rfs.TargetID) {
@@ -28,9 +36,10 @@ func (s *state) setFloor(t rfs.TargetID) {
 
 // takeFloors ends the resync of a target.
 func (s *state) takeFloors(sl peer.Slot, t rfs.TargetID) {
-	hasFloor := func(from rfs.TargetID) bool { return !s.floor(number(from)).IsZero() }
+	hasFloor := func(from rfs.TargetID) bool { return s.disks[number(from)].now[s.trim] != missing }
 	if s.trim > 0 && s.bug != forgetsFloors && slices.ContainsFunc(sl.FloorSources(t), hasFloor) {
-		s.setFloor(t)
+		has := &s.disks[number(t)].now[s.trim]
+		*has = max(*has, prepared)
 	}
 }
 

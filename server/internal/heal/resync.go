@@ -40,10 +40,10 @@ type ResyncOptions struct {
 		Restored([]chunkstore.BadVersion)
 		InSync()
 	}
-	Lease   func() time.Duration         // returns the length of the target's current lease
-	Trim    func(chunkstore.Floor) error // does what a TRIM does
-	Reclaim *reclaim.Reclaimer
-	Stripes int // how many stripes of a slot are synced at a time
+	Lease     func() time.Duration // returns the length of the target's current lease
+	CopyFloor func(chunkstore.Floor) error
+	Reclaim   *reclaim.Reclaimer
+	Stripes   int // how many stripes of a slot are synced at a time
 }
 
 // A Resync brings a target up to date. It syncs the slots in which the target may have missed writes, and the slots
@@ -336,19 +336,12 @@ func (r *Resync) compareSlot(ctx context.Context, sl peer.Slot) error {
 	}
 	short, err := r.settleSlot(ctx, sl, v, me)
 	if err == nil {
-		err = sl.TakeFloors(ctx, peer.AskBy(r.host, m), r.t.ID, r.takeFloor)
+		err = sl.TakeFloors(ctx, peer.AskBy(r.host, m), r.t.ID, r.opts.CopyFloor)
 	}
 	if err == nil && short {
 		r.agreer.afterResync(ctx, sl.Ref())
 	}
 	return err
-}
-
-func (r *Resync) takeFloor(f chunkstore.Floor) error {
-	if !r.t.Store.Floor(f.Inode, f.Stripe).Less(f.Tag) {
-		return nil
-	}
-	return r.opts.Trim(f)
 }
 
 // inventory lists the stripes that member me must compare. If short is false, these are all stripes of the slot.

@@ -141,7 +141,7 @@ func (l *work) do(ctx context.Context, r *stripe.Resolver, a stripe.Action) stri
 	case stripe.Query:
 		var rep wire.QueryReply
 		rep, e.Held, err = l.Query(ctx, a.Member, a.Floor)
-		e.Trimmed = rep.Trimmed
+		e.Trimmed, e.Copied = rep.Trimmed, rep.Copied
 	case stripe.Drop:
 		_, err = l.sendCommitOrAbort(ctx, a.Member, wire.OpAbort, a.ID)
 	case stripe.Commit:

@@ -142,7 +142,7 @@ func (l *work) queryAll(ctx context.Context, floor rfs.Tag) error {
 		return err
 	})
 	for _, rep := range replies {
-		l.trimmed = peer.MaxTag(l.trimmed, rep.Trimmed)
+		l.trimmed = peer.MaxTag(l.trimmed, peer.MaxTag(rep.Trimmed, rep.Copied))
 	}
 	return err
 }

@@ -112,7 +112,8 @@ func (sl Slot) View() (v stripe.View, ids []rfs.TargetID) {
 	for i, id := range sl.Members {
 		whole, in := m.Whole(sl.Slot, i), sl.IncomingAt(i)
 		if m.IsUp(id) {
-			v.Members = append(v.Members, stripe.Member{Pos: uint8(i), Readable: m.Readable(sl.Slot, i), Whole: whole})
+			x := stripe.Member{Pos: uint8(i), Readable: m.Readable(sl.Slot, i), Whole: whole, Holder: !sl.Stale.Has(uint8(i))}
+			v.Members = append(v.Members, x)
 			ids = append(ids, id)
 		}
 		if m.IsUp(in) {
