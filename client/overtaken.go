@@ -14,16 +14,16 @@ import (
 
 // A readStart is what the client knew of a file when a read began.
 type readStart struct {
-	change, grant uint64
-	size          int64
-	version       uint64 // the version of the file's extents
-	own           *stripeio.Object
+	change, cuts, grant uint64
+	size                int64
+	version             uint64 // the version of the file's extents
+	own                 *stripeio.Object
 }
 
 func (st *fileState) beginRead() readStart {
 	st.mu.Lock()
 	defer st.mu.Unlock()
-	return readStart{st.size.Change(), st.grants.Number, st.size.Now(), st.extents.Version, st.stripes()}
+	return readStart{st.size.Change(), st.size.Cuts(), st.grants.Number, st.size.Now(), st.extents.Version, st.stripes()}
 }
 
 // overtaken reports whether the file was truncated since a read began.
@@ -48,7 +48,8 @@ func (st *fileState) cachedSince(since readStart) bool {
 func (st *fileState) shrankSince(since readStart) bool {
 	st.mu.Lock()
 	defer st.mu.Unlock()
-	return st.size.Shrunk() > since.change || st.stripes() != since.own // the old object may be gone
+	return st.size.Shrunk() > since.change || st.size.Cuts() != since.cuts ||
+		st.stripes() != since.own // the old object may be gone
 }
 
 // LastShrink returns a number that changes whenever this client learns that the open file has become shorter.

@@ -207,3 +207,13 @@ func TestPatternPredicts(t *testing.T) {
 		}
 	}
 }
+
+// An open's answer shows the truncation first. A read that begins then still has the old size.
+func TestALateCutCounts(t *testing.T) {
+	s, cut := NewSize(&attr.Attr{Size: 3000, Change: 1}), attr.Attr{Size: 1000, Change: 2, Shrunk: 2}
+	s.Adopt(&cut, true)
+	size, cuts := s.Now(), s.Cuts()
+	if s.Truncate(&cut); size != 3000 || s.Now() != 1000 || s.Cuts() == cuts {
+		t.Errorf("the size went from %d to %d, and the cuts from %d to %d", size, s.Now(), cuts, s.Cuts())
+	}
+}

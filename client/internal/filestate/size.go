@@ -26,6 +26,7 @@ type Size struct {
 	change   uint64 // Attr.Change of the newest attributes from the service
 	reported int64  // the size in those attributes
 	shrunk   uint64 // Attr.Change of the last truncation that the client knows, or a later one
+	cuts     uint64 // see Cuts
 	emptied  uint64 // attr.Shared.Version after this client last emptied the file by itself; 0 if it never has
 
 	edits         uint64 // counts the changes of size and mtime
@@ -58,6 +59,9 @@ func (s *Size) Change() uint64 { return s.change }
 
 // Shrunk returns the Attr.Change of the last truncation that the client knows, or a later one.
 func (s *Size) Shrunk() uint64 { return s.shrunk }
+
+// Cuts counts how often Truncate has lowered the size. Shrunk may rise earlier, by the answer to another call.
+func (s *Size) Cuts() uint64 { return s.cuts }
 
 // Place returns where the file lies in a pack. It is zero for a file that is not packed.
 func (s *Size) Place() attr.Place { return s.place }
@@ -142,7 +146,7 @@ func (s *Size) Settled(m Mark) {
 
 // Empty records that the session has given the file a new, empty object. All unreported changes become void.
 func (s *Size) Empty(version uint64) {
-	*s = Size{change: s.change, shrunk: s.shrunk, emptied: version, edits: s.edits, reportedEdits: s.edits}
+	*s = Size{change: s.change, shrunk: s.shrunk, cuts: s.cuts, emptied: version, edits: s.edits, reportedEdits: s.edits}
 }
 
 // OpenedEmpty records that the session has given the file a new, empty object when it opened the file.
@@ -174,7 +178,12 @@ func (s *Size) Adopt(a *attr.Attr, alone bool) bool {
 
 // Truncate sets the size to that in a, before the file's only writer adopts the answer to a truncation. It raises
 // a.Change if necessary, because an answer from a delegated directory may have an old one.
-func (s *Size) Truncate(a *attr.Attr) { a.Change, s.now = max(a.Change, s.change), a.Size }
+func (s *Size) Truncate(a *attr.Attr) {
+	if a.Size < s.now {
+		s.cuts++
+	}
+	a.Change, s.now = max(a.Change, s.change), a.Size
+}
 
 // AdoptPlace accepts only the place in a, unless a is outdated.
 func (s *Size) AdoptPlace(a *attr.Attr) {
