@@ -13,6 +13,9 @@ import (
 // A range that a direct handle announces is read once. A mapping of that handle still gets all bytes.
 func TestAnnouncedRangesAreReadOnce(t *testing.T) {
 	const at, n = 3 << 12, 101 << 12
+	if !mapsDirectHandles(t) {
+		t.Skip("all reads use the page cache")
+	}
 	s, _ := mounttest.Shared(t)
 	m, data := s.Mount(t, "advice", ""), bytes.Repeat([]byte("columns"), 100_000)
 	path := create(t, m+"/advice", data...)

@@ -1,8 +1,10 @@
 package mount
 
 import (
+	"cmp"
 	"errors"
 	"math"
+	"syscall"
 	"time"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
@@ -132,7 +134,7 @@ func (fs *fileSystem) GetAttr(cancel <-chan struct{}, in *fuse.GetAttrIn, out *f
 	}
 	a, ok := fs.recent.useAttr(in.Pid, node(in.NodeId))
 	// A GETATTR with a handle comes from lseek(2) or read(2), so it cannot reuse the result of a LOOKUP.
-	if handle := in.Flags()&fuse.FUSE_GETATTR_FH != 0; !ok || handle {
+	if handle := in.Flags()&fuse.FUSE_GETATTR_FH != 0; !ok || handle || fs.endangersWrite(&a) {
 		c := fs.begin("getattr", cancel, &in.InHeader)
 		defer c.end()
 		fs.sizes.ask(node(in.NodeId), in.Pid)
@@ -143,7 +145,7 @@ func (fs *fileSystem) GetAttr(cancel <-chan struct{}, in *fuse.GetAttrIn, out *f
 		if err != nil {
 			return c.inodeStatus(err)
 		}
-		if ignored := fs.dropTail(&a); fs.sizes.tell(&a, in.Pid) && handle || ignored {
+		if mustRaise := fs.dropTail(&a) || fs.endangersWrite(&a); fs.sizes.tell(&a, in.Pid) && handle || mustRaise {
 			_ = fs.raiseSize(c, &a) // if the end of the file is unreadable, a read will report it
 		}
 	} else {
@@ -172,7 +174,7 @@ func (fs *fileSystem) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *f
 		return c.inodeStatus(err)
 	}
 	if set.Size != nil {
-		defer fs.sizes.beginTruncate(node(in.NodeId)).endTruncate()
+		defer fs.sizes.beginTruncate(node(in.NodeId), *set.Size)()
 	}
 	a, err := fs.c.Setattr(c, node(in.NodeId), set)
 	if err != nil {
@@ -202,6 +204,9 @@ func (fs *fileSystem) setAttr(c *call, in *fuse.SetAttrIn) (set attr.SetAttr, er
 		if size > math.MaxInt64 {
 			return set, rfs.ErrFileTooBig
 		}
+		if fs.isRollback(in) {
+			return set, syscall.EBUSY
+		}
 		set.Size = new(int64(size))
 		if err := fs.pins.BeforeChange(c, node(in.NodeId), *set.Size, math.MaxInt64); err != nil {
 			return set, err
@@ -214,9 +219,10 @@ func (fs *fileSystem) setAttr(c *call, in *fuse.SetAttrIn) (set attr.SetAttr, er
 		set.Mtime = new(nanoseconds(t))
 	}
 	chown := set.UID != nil || set.GID != nil
-	if set.Mode != nil || !chown && set.Size == nil {
+	if set.Size == nil && (set.Mode != nil || !chown) {
 		return set, nil
 	}
-	set.Mode, err = fs.dropCaps(c, chown || in.Valid&fuse.FATTR_KILL_SUIDGID != 0)
+	mode, err := fs.dropCaps(c, chown || c.killsIDs(in.Valid&fuse.FATTR_KILL_SUIDGID))
+	set.Mode = cmp.Or(mode, set.Mode) // before Linux 5.11 a truncation brings the kernel's choice
 	return set, err
 }

@@ -158,19 +158,21 @@ var retryingCalls = func() []int {
 
 // retriesOnESTALE reports whether a waiting thread is known to be in one of retryingCalls. Finding out requires
 // permission to ptrace the thread.
-func retriesOnESTALE(tid uint32) bool {
-	if tid == 0 || !host.OwnProc() {
-		return false
-	}
-	for range 100 {
+func retriesOnESTALE(tid uint32) bool { return slices.Contains(retryingCalls, systemCall(tid)) }
+
+// systemCall returns the number of the call in which a thread waits, or -1 if /proc does not tell.
+func systemCall(tid uint32) int {
+	for try := 0; try < 100 && tid != 0 && host.OwnProc(); try++ {
 		text, _ := os.ReadFile("/proc/" + strconv.Itoa(int(tid)) + "/syscall")
-		if word, _, _ := strings.Cut(string(text), " "); word != "running\n" {
-			number, err := strconv.Atoi(word)
-			return err == nil && slices.Contains(retryingCalls, number)
+		word, _, _ := strings.Cut(string(text), " ")
+		if number, err := strconv.Atoi(word); err == nil {
+			return number
+		} else if word != "running\n" {
+			break
 		}
 		time.Sleep(time.Millisecond) // the thread has sent the request, but is not asleep yet
 	}
-	return false
+	return -1
 }
 
 // threadStatus returns a line of /proc/TID/status.

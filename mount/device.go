@@ -66,9 +66,14 @@ func newDevice(fd int, fs *fuse.ProtocolServer, root rfs.InodeID, o Options, log
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("the kernel's first request: %w", err), d.file.Close())
 	}
-	d.caps = (*fuse.InitIn)(unsafe.Pointer(unsafe.SliceData(w.small))).Flags64()
-	w.answerInit(o.Cache == CachePage)
+	d.caps = (*fuse.InitIn)(unsafe.Pointer(unsafe.SliceData(w.small))).Flags64() &^ o.masked
+	w.answerInit(o.Cache == CachePage || d.buffers(o) && d.caps&fuse.CAP_HANDLE_KILLPRIV_V2 == 0)
 	return d, nil
+}
+
+// buffers reports whether writable handles use the page cache (pagecache.go).
+func (d *device) buffers(o Options) bool {
+	return o.Cache == CachePage || o.Cache == CacheAuto && d.caps&fuse.CAP_DIRECT_IO_ALLOW_MMAP == 0
 }
 
 // answerInit answers INIT. If mustFit is set, it limits requests to the size of the retriever's pipe, so that pages
@@ -77,11 +82,13 @@ func (w *worker) answerInit(mustFit bool) {
 	d, out := w.d, w.small[pageSize-outHeader:]
 	n, _ := d.fs.HandleRequest([][]byte{w.in}, [][]byte{out})
 	answer := (*fuse.InitOut)(unsafe.Pointer(&out[outHeader]))
+	// Each part of a writev(2) counts as a page, so a kernel with large pages needs as many of them as any other.
+	answer.MaxPages = uint16((answer.MaxWrite + pageSize - 1) / pageSize)
 	if mustFit {
 		answer.MaxPages = min(answer.MaxPages, uint16(d.retriever.maxPages))
 		answer.MaxWrite = min(answer.MaxWrite, uint32(d.retriever.maxPages*unix.Getpagesize()))
 	}
-	d.fullRead = min(MaxIO, int(answer.MaxPages)*unix.Getpagesize())
+	d.fullRead = int(answer.MaxWrite+pageSize-1) &^ (pageSize - 1)
 	d.retriever.fits = int(answer.MaxPages) <= d.retriever.maxPages
 	d.maxRetrieve = int(answer.MaxWrite) &^ (unix.Getpagesize() - 1)
 	_, err := unix.Write(d.fd, out[:n])
@@ -114,18 +121,22 @@ func (d *device) dropName(dir uint64, name string) {
 	_ = d.notify(unsafe.Slice((*byte)(unsafe.Pointer(&m)), m.head.Length)) // ENOENT: the kernel does not know it
 }
 
-// store puts one byte into the kernel's page cache, which also raises the kernel's file size to include it. Like
-// invalidate, it may block.
-func (d *device) store(ino uint64, off int64, b byte) {
+// store raises the kernel's size of a file to include the byte at off. Like invalidate, it may block.
+//
+// It offers the page cache that byte at a bad address: the kernel raises the size first, and then fails to read the
+// byte. A real byte could overwrite a newer one in a mapped page.
+func (d *device) store(ino uint64, off int64) {
 	var m struct {
 		head fuse.OutHeader
 		body fuse.NotifyStoreOut
-		b    byte
 	}
-	const size = unsafe.Offsetof(m.b) + 1
-	m.head.Length, m.head.Status = uint32(size), -fuse.NOTIFY_STORE_CACHE
-	m.body, m.b = fuse.NotifyStoreOut{Nodeid: ino, Offset: uint64(off), Size: 1}, b
-	_ = d.notify(unsafe.Slice((*byte)(unsafe.Pointer(&m)), size)) // ENOENT: the kernel has forgotten the inode
+	const size = unsafe.Sizeof(m)
+	m.head.Length, m.head.Status = uint32(size+1), -fuse.NOTIFY_STORE_CACHE
+	m.body = fuse.NotifyStoreOut{Nodeid: ino, Offset: uint64(off), Size: 1}
+	parts := [...]unix.Iovec{{Base: (*byte)(unsafe.Pointer(&m)), Len: uint64(size)}, {Len: 1}}
+	_ = d.wait.Control(func(fd uintptr) { // ENOENT: the kernel has forgotten the inode
+		_, _, _ = unix.Syscall(unix.SYS_WRITEV, fd, uintptr(unsafe.Pointer(&parts)), uintptr(len(parts)))
+	})
 }
 
 // notify sends a notification to the kernel, and fails if the device is closed. It avoids os.File.Write, whose lock

@@ -70,6 +70,7 @@
 //
 //	file.go lent.go                  open, read, write, sync, close; zero-copy replies
 //	lock.go closing.go               flock(2) and fcntl(2) locks
+//	rollback.go                      the kernel's truncation after a failed write
 //	privileges.go                    set-ID bits and capabilities
 //	ring.go ringread.go              reads and writes through shared memory (internal/hub)
 //	ioctl.go diskcache.go            users' commands (internal/controlserver); disk cache and internal/broadcast
@@ -79,6 +80,7 @@
 //	pagecache.go advice.go           which handles and reads use it
 //	kept.go lapse.go                 whether pages are still valid at an open, or after the lease has expired
 //	pages.go upgrades.go copies.go   dropping and writing back the pages of shared files
+//	buffered.go                      writes through the page cache: with cache=page, and before Linux 6.6
 //	sizes.go tails.go                the kernel's file size when a file grows
 //	kernelsize.go shrinks.go         the kernel's file size when a file shrinks
 //	pins.go retrieve.go              mapped pages that are the buffer of a direct read (internal/pinned)

@@ -33,9 +33,11 @@ type file struct {
 	pageLife      pageLife
 	trial         trial
 	advice        advice
+	rollback      rollback
 	session       rfs.SessionID // the session in which it was opened
 	toldShrink    atomic.Uint64 // the LastShrink that the kernel knows of
 	toldSize      atomic.Int64  // the size at that time; LastShrink can change before the size does
+	doubtsSize    atomic.Bool   // a truncation just before the open may not have reached the kernel
 	direct        bool          // it was opened with FOPEN_DIRECT_IO
 	noFlush       bool          // it was opened with FOPEN_NOFLUSH
 	oldAtime      atomic.Bool   // reads bypassed FUSE, so the kernel's cached access time is stale
@@ -64,7 +66,7 @@ func (fs *fileSystem) openFlags(flags uint32) client.OpenFlags {
 	if flags&unix.O_NOATIME != 0 {
 		f |= client.OpenNoAtime
 	}
-	if fs.opts.Cache != CachePage {
+	if fs.opts.Cache != CachePage && !fs.mustCache(flags) {
 		f |= client.OpenReadFirst
 	}
 	if fs.opts.StrictAtime {
@@ -84,16 +86,16 @@ func (fs *fileSystem) opened(f *file, unprivileged bool, flags uint32, out *fuse
 	version, _ := f.Versions()
 	f.access, f.session = flags&unix.O_ACCMODE, fs.c.Session()
 	f.noteTold(f.LastShrink(), f.Size())
+	f.doubtsSize.Store(flags&unix.O_TRUNC == 0 && fs.sizes.mayBeLonger(f.Inode(), f.Size()))
+	f.rollback.note(flags, false)
 	keep := fs.kept.open(f.Inode(), f, version)
-	if fs.opts.Cache == CachePage { // writes leave pages, too
-		f.kept.notePages()
-	}
-	cached := fs.usesPageCache(f, flags)
-	// Files open for appending are never in the page cache: the kernel cannot know at which offset an append lands.
-	if f.direct = fs.opts.Cache != CachePage && !cached || flags&unix.O_APPEND != 0; f.direct {
+	if f.direct = !fs.mustCache(flags) && !fs.usesPageCache(f, flags); f.direct {
 		out.OpenFlags = fuse.FOPEN_DIRECT_IO | fuse.FOPEN_PARALLEL_DIRECT_WRITES
-	} else {
-		f.kept.cached.Add(1)
+	} else if f.kept.cached.Add(1); f.buffers() && f.kept.buffering.Add(1) == 1 {
+		f.kept.noCaps.Store(f.noCaps.Load())
+	}
+	if fs.pages.buffered.on && f.access == unix.O_RDWR { // pages from before the file could be mapped take no stores
+		keep = keep && f.kept.paged.Load()
 	}
 	// FLUSH can be skipped only if the kernel manages the locks. Otherwise it is the mount's only sign that a process
 	// has closed the file and so lost its locks: the kernel sends no unlock for locks that it has no record of.
@@ -104,7 +106,7 @@ func (fs *fileSystem) opened(f *file, unprivileged bool, flags uint32, out *fuse
 	if keep {
 		out.OpenFlags |= fuse.FOPEN_KEEP_CACHE
 	}
-	if cached && (keep || f.Size() == 0) { // the kernel answers reads by itself
+	if !f.direct && f.access == unix.O_RDONLY && (keep || f.Size() == 0) { // the kernel answers reads by itself
 		f.NoteRead()
 		f.oldAtime.Store(f.ReadUnreported())
 	}
@@ -115,8 +117,8 @@ func (fs *fileSystem) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.Op
 	defer c.end()
 	if in.Flags&unix.O_TRUNC != 0 {
 		defer fs.recent.noteChange(in.NodeId)
-		defer fs.sizes.beginTruncate(node(in.NodeId)).endTruncate()
-		if err := fs.dropPrivileges(c, in.Mode&fuse.OPEN_KILL_SUIDGID != 0); err != nil {
+		defer fs.sizes.beginTruncate(node(in.NodeId), 0)()
+		if err := fs.dropPrivileges(c, c.killsIDs(in.Mode&fuse.OPEN_KILL_SUIDGID)); err != nil {
 			return c.inodeStatus(err)
 		}
 		if err := fs.pins.BeforeChange(c, node(in.NodeId), 0, math.MaxInt64); err != nil {
@@ -182,6 +184,8 @@ func (fs *fileSystem) read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte, 
 	forCache, writable := in.ReadFlags&fuse.READ_LOCKOWNER == 0, in.Flags&unix.O_ACCMODE == unix.O_RDWR
 	defer fs.pins.EndRead(fs.pins.BeginRead())
 	if off := int64(in.Offset); forCache {
+		defer fs.pages.buffered.endMove(fs.pages.buffered.beginMove(pageSpan{f.Inode(), off, int64(len(buf))}))
+		setOnce(&f.kept.read)
 		f.kept.notePages()
 		f.kept.habit.notePages(f.direct)
 		fs.trials.read(&f.trial, len(buf))
@@ -199,11 +203,10 @@ func (fs *fileSystem) read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte, 
 		return nil, c.status(err)
 	}
 	if forCache && writable {
-		fs.sizes.noteMapped(f.Inode())
 		f.learnShare(in.Pid)
 		fs.pins.beforeStores(c, f, int64(in.Offset), len(buf))
 	}
-	if forCache && fs.opts.Cache != CachePage {
+	if forCache && fs.isCoherent(f) {
 		if n, err = fs.readPages(c, f, writable, buf, int64(in.Offset)); in.Offset == 0 && n > 0 {
 			f.kept.code.Store(isCode(buf[:n]))
 		}
@@ -221,10 +224,12 @@ func (fs *fileSystem) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byt
 	defer fs.recent.noteChange(in.NodeId)
 	st = fs.withFile("write", cancel, &in.InHeader, in.Fh, func(c *call, f *file) (err error) {
 		c.owner, c.isData = in.LockOwner, in.WriteFlags&fuse.WRITE_CACHE == 0
-		if err := fs.beforeWrite(c, f, in.WriteFlags&fuse.WRITE_KILL_SUIDGID != 0); err != nil {
-			return err
+		if f.isBuffered(in) {
+			c.bytes, err = writeBuffered(c, f, in, data)
+		} else {
+			c.bytes, err = write(c, f, in, data)
 		}
-		c.bytes, err = write(c, f, in, data)
+		f.rollback.note(in.Flags, c.bytes < len(data))
 		if n = uint32(c.bytes); n > 0 { // a short write; the program gets the error when it writes the rest
 			return nil
 		}
@@ -235,6 +240,14 @@ func (fs *fileSystem) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byt
 
 func write(c *call, f *file, in *fuse.WriteIn, data []byte) (n int, err error) {
 	mapped := in.WriteFlags&fuse.WRITE_CACHE != 0 // from a mapping: the bytes keep their offset, also with O_APPEND
+	if mapped {
+		setOnce(&f.kept.stored)
+		b := &c.fs.pages.buffered
+		defer b.endMove(b.beginMove(pageSpan{f.Inode(), int64(in.Offset), int64(len(data))}))
+	}
+	if err := c.fs.beforeWrite(c, f, !mapped && c.killsIDs(in.WriteFlags&fuse.WRITE_KILL_SUIDGID)); err != nil {
+		return 0, err
+	}
 	if !mapped {
 		if err := c.fs.pins.BeforeChange(c, f.Inode(), int64(in.Offset), int64(in.Offset)+int64(len(data))); err != nil {
 			return 0, err
@@ -245,7 +258,7 @@ func write(c *call, f *file, in *fuse.WriteIn, data []byte) (n int, err error) {
 		defer tails.end(tails.begin(f, math.MaxInt64))
 		off, n, err := f.Append(c, data)
 		if from := min(off, int64(in.Offset)); n > 0 { // the kernel's size grows over what others have appended
-			c.fs.pages.wroteAround(f.Inode(), f, from, int(off-from)+n)
+			c.fs.pages.wroteAround(f.Inode(), f, in, from, int(off-from)+n)
 			c.fs.sizes.noteAppend(f.Inode(), int64(in.Offset)+int64(n))
 		}
 		return n, err
@@ -256,9 +269,11 @@ func write(c *call, f *file, in *fuse.WriteIn, data []byte) (n int, err error) {
 	if mapped {
 		return c.fs.writeMapped(c, f, data, int64(in.Offset))
 	}
-	defer tails.end(tails.begin(f, int64(in.Offset)+int64(len(data))))
+	if !f.isBuffered(in) {
+		defer tails.end(tails.begin(f, int64(in.Offset)+int64(len(data))))
+	}
 	n, err = f.WriteAt(c, data, int64(in.Offset))
-	c.fs.pages.wroteAround(f.Inode(), f, int64(in.Offset), n)
+	c.fs.pages.wroteAround(f.Inode(), f, in, int64(in.Offset), n)
 	return n, err
 }
 

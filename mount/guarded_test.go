@@ -72,6 +72,9 @@ func countRole() error {
 func TestLocksGuardStoresThroughMappings(t *testing.T) {
 	s, root := mounttest.Shared(t)
 	for _, cache := range []string{"none", "page"} {
+		if cache == "none" && !mapsDirectHandles(t) {
+			cache = "auto"
+		}
 		a, b := s.Mount(t, "a-"+cache, "cache="+cache), s.Mount(t, "b-"+cache, "cache="+cache)
 		for _, kind := range []string{"flock", "fcntl"} {
 			const name = "/counter"

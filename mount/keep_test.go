@@ -6,6 +6,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/hanwen/go-fuse/v2/fuse"
+
 	"rfs"
 )
 
@@ -17,7 +19,7 @@ func TestPagesAfterADirectWrite(t *testing.T) {
 		ps := pages{drop: func(ino uint64, off, n int64) { got = []int64{int64(ino), off, n} }}
 		f := &file{direct: c.direct, kept: &keptFile{}}
 		f.kept.filled.Store(c.filled)
-		ps.wroteAround(rfs.InodeID(7), f, 5000, 10)
+		ps.wroteAround(rfs.InodeID(7), f, new(fuse.WriteIn), 5000, 10)
 		if slices.Equal(got, []int64{7, 5000, 10}) != c.dropped {
 			t.Errorf("%+v: dropped %v", c, got)
 		}

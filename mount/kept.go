@@ -30,13 +30,17 @@ type keptFile struct {
 	version   uint64        // the file's version when it was closed; 0: not known
 	forgotten bool          // the kernel has dropped the inode, with its pages
 
-	filled   atomic.Bool  // the kernel has read pages since it was last told to drop old ones at an open
-	cached   atomic.Int32 // handles that read through the page cache
-	code     atomic.Bool  // the file is a program or a library
-	paged    atomic.Bool  // the kernel may have pages that a mapping can reach
-	mappable atomic.Int32 // O_RDWR handles, which allow writable mappings
-	share    atomic.Int32 // limit of watched bytes, passed to pinned.Watch.Write
-	habit    readHabit
+	filled    atomic.Bool   // the kernel has read pages since it was last told to drop old ones at an open
+	cached    atomic.Int32  // handles that read through the page cache
+	buffering atomic.Int32  // those of them that may write
+	read      atomic.Bool   // a READ of pages has come since the last buffered WRITE
+	stored    atomic.Bool   // a mapping has been written back
+	code      atomic.Bool   // the file is a program or a library
+	paged     atomic.Bool   // the kernel may have pages that a mapping can reach
+	mappable  atomic.Int32  // O_RDWR handles, which allow writable mappings
+	share     atomic.Int32  // limit of watched bytes, passed to pinned.Watch.Write
+	noCaps    atomic.Uint64 // the last file.noCaps that was set since the file has such handles
+	habit     readHabit
 
 	// opened counts the opens with O_RDWR. upgraded is its value when those handles were last upgraded to writers
 	// (upgrades.go).
@@ -69,7 +73,7 @@ func (k *keptPages) open(ino rfs.InodeID, h *file, version uint64) bool {
 	}
 	if h.kept = f; h.access == unix.O_RDWR {
 		if f.opened.Add(1); f.mappable.Add(1) == 1 {
-			f.paged.Store(false) // the kernel drops all pages when it maps a handle for direct I/O
+			f.paged.Store(false) // the kernel drops all pages when it maps a direct handle, and at the open of any other
 		}
 	}
 	f.opens++
@@ -88,6 +92,9 @@ func (k *keptPages) beginClose(h *file) {
 	}
 	if !h.direct {
 		h.kept.cached.Add(-1)
+	}
+	if h.buffers() {
+		h.kept.buffering.Add(-1)
 	}
 }
 
@@ -123,10 +130,15 @@ func (k *keptPages) openData() (files []rfs.InodeID) {
 	return files
 }
 
-func (k *keptPages) mayBeDirty(ino rfs.InodeID) bool {
+// find may return nil.
+func (k *keptPages) find(ino rfs.InodeID) *keptFile {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	f := k.files[ino]
+	return k.files[ino]
+}
+
+func (k *keptPages) mayBeDirty(ino rfs.InodeID) bool {
+	f := k.find(ino)
 	return f != nil && f.mayBeDirty()
 }
 

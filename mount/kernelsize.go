@@ -50,7 +50,8 @@ func (fs *fileSystem) fetchPages(ctx context.Context, f *file, buf []byte, off i
 		})
 		shrink := f.LastShrink()
 		valid := min(int64(n), max(f.Size()-off, 0)) // writes in flight may have put bytes beyond the end
-		if err != nil && !errors.Is(err, io.EOF) || !f.tellsOfShrink(int(valid), len(buf)) {
+		tells := f.tellsOfShrink(int(valid), len(buf))
+		if err != nil && !errors.Is(err, io.EOF) || !tells && (int(valid) == len(buf) || !f.doubtsSize.Load()) {
 			return n, given, false, err
 		}
 		if k == nil {
@@ -58,7 +59,7 @@ func (fs *fileSystem) fetchPages(ctx context.Context, f *file, buf []byte, off i
 		}
 		switch {
 		case k == nil || try == lowerTries:
-			return n, given, true, err
+			return n, given, tells, err
 		case k.lowerTo(ctx, off+valid, firstLowerWait<<min(try, 9)):
 			if valid > 0 {
 				f.noteTold(shrink, off+valid)

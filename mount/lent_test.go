@@ -16,7 +16,7 @@ import (
 func TestLongReadsWithoutCopy(t *testing.T) {
 	const mib, copied = 1 << 20, `rfs_client_events_total{event="bytes_copied"}`
 	s := mounttest.Own(t)
-	dir := s.Mount(t, "lent", "")
+	dir := s.Mount(t, "lent", directReads(t))
 	data := make([]byte, 9*mib+100)
 	_, _ = rand.NewChaCha8([32]byte{}).Read(data)
 	fd := open(t, create(t, dir+"/f", data...), unix.O_RDWR)

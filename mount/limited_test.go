@@ -77,12 +77,6 @@ func TestLimitedReadsHoldNobodyUp(t *testing.T) {
 // aioRole starts asynchronous reads of descriptor 3 as limitedUser until some do not end. It then says so, and
 // waits to be killed.
 func aioRole() error {
-	type iocb struct { // of linux/aio_abi.h; the operation 0 reads
-		_         [2]uint64
-		_, fd     uint32
-		buf, n    uint64
-		off, _, _ uint64
-	}
 	buf, err := unix.Mmap(-1, 0, aioBytes, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_ANON)
 	if err != nil {
 		return err
@@ -111,4 +105,13 @@ func aioRole() error {
 	for {
 		_ = unix.Pause()
 	}
+}
+
+// An iocb is that of linux/aio_abi.h. The operation 0 reads, and 1 writes.
+type iocb struct {
+	_         [2]uint64
+	op, _     uint16
+	fd        uint32
+	buf, n    uint64
+	off, _, _ uint64
 }

@@ -96,6 +96,7 @@ func Mount(cfg Config) (*Server, error) {
 	}
 	s.fs.pages.drop, s.fs.sizes.store, s.fs.relieve = s.dev.invalidate, s.dev.store, s.dev.relieve
 	s.fs.answerLent, s.fs.fullRead = s.dev.answerLent, s.dev.fullRead
+	s.fs.pages.buffered.on, s.fs.pages.buffered.compare = s.dev.buffers(cfg.Options), s.dev.compare
 	s.fs.pins.start(s.fs, s.dev)
 	s.fs.rings.start(s.fs)
 	watchdog := make(chan func(), 1)
@@ -119,12 +120,12 @@ func Mount(cfg Config) (*Server, error) {
 	s.fs.limited.open(s.conn, cfg.Options.MaxBackground)
 	watchdog <- s.guard()
 	neverPoll(point)
-	if cfg.Options.Cache != CachePage && s.dev.caps&fuse.CAP_DIRECT_IO_ALLOW_MMAP == 0 {
-		cfg.Log.Warn("this kernel (before Linux 6.6) maps no file shared that is read and written directly: programs that need it, such as SQLite with a WAL, need the mount option cache=page")
+	if cfg.Options.Cache == CacheNone && s.dev.caps&fuse.CAP_DIRECT_IO_ALLOW_MMAP == 0 {
+		cfg.Log.Warn("with cache=none this kernel (before Linux 6.6) refuses most shared mappings: programs that need them, such as SQLite with a WAL, need cache=auto")
 	}
 	s.fs.pins.own.enterDir()
 	if s.fs.fullRead < cfg.Options.MaxRead {
-		cfg.Log.Info("with cache=page, reads and writes of 1 MiB take two requests each, which is slower: give the mount CAP_SYS_RESOURCE, or set the sysctl fs.pipe-max-size to 2097152")
+		cfg.Log.Info("with cache=page or before Linux 5.11, reads and writes of 1 MiB take two requests each, which is slower: give the mount CAP_SYS_RESOURCE, or set the sysctl fs.pipe-max-size to 2097152")
 	}
 	cfg.Log.Info("mounted", "point", point, "source", cfg.Source, "cache", cfg.Options.Cache.String(), "max_io", cfg.Options.MaxRead)
 	return s, nil
@@ -154,9 +155,9 @@ func (s *Server) protocol() *fuse.MountOptions {
 	if o.Debug && s.cfg.Log.Enabled(context.Background(), slog.LevelDebug) { // higher levels are rate-limited
 		level = slog.LevelDebug
 	}
-	var disabled uint64
+	disabled := o.masked
 	if o.Cache == CacheAuto {
-		disabled = fuse.CAP_AUTO_INVAL_DATA
+		disabled |= fuse.CAP_AUTO_INVAL_DATA
 	}
 	return &fuse.MountOptions{
 		MaxWrite:      o.MaxRead,

@@ -106,7 +106,6 @@ func (fs *fileSystem) Forget(id, lookups uint64) {
 	fs.removed.Delete(id)
 	fs.nodes.forget(id, lookups)
 	fs.kept.forget(node(id))
-	fs.sizes.forget(node(id))
 }
 
 func (fs *fileSystem) Rename(cancel <-chan struct{}, in *fuse.RenameIn, name, newName string) fuse.Status {

@@ -13,6 +13,7 @@ import (
 
 	"rfs/internal/base/when"
 	"rfs/internal/config"
+	"rfs/internal/host/fusecaps"
 )
 
 // Cache says which cache keeps the bytes of files that programs read and write.
@@ -89,6 +90,8 @@ type Options struct {
 
 	Debug bool // log each FUSE request
 
+	masked uint64 // capabilities of the kernel that the mount does not use
+
 	// Remount changes an existing mount; see the function Remount.
 	Remount bool
 
@@ -102,6 +105,7 @@ type Options struct {
 	Metrics   string // HOST:PORT for /metrics
 	Snapshot  string // name of the snapshot that is mounted
 	AsOf      string // mount the newest snapshot before this time; not parsed yet
+	UserNS    bool   // the ids of a user namespace are meant to be those of the cluster
 }
 
 // DefaultOptions returns the options of a mount without `-o`; root says whether root mounts.
@@ -134,6 +138,7 @@ var setters = map[string]func(*Options){
 	"noring":        func(o *Options) { o.NoRing = true },
 	"ring":          func(o *Options) { o.NoRing = false },
 	"detached":      func(o *Options) { o.Detached = true },
+	"userns":        func(o *Options) { o.UserNS = true },
 	"debug":         func(o *Options) { o.Debug = true },
 	"rw":            func(o *Options) { o.ReadOnly = false },
 	"hard":          func(o *Options) { o.Soft = false },
@@ -155,6 +160,7 @@ var valued = map[string]func(o *Options, v string) error{
 	"max_read":       func(o *Options, v string) (err error) { o.MaxRead, err = number(v, 4096, MaxIO); return },
 	"max_background": func(o *Options, v string) (err error) { o.MaxBackground, err = number(v, 1, 65535); return },
 	"rings":          func(o *Options, v string) (err error) { o.Rings, err = number(v, 3, 32768); return },
+	"kernel":         setKernel,
 	"ring_memory":    setRingMemory,
 	"ring_poll":      setRingPoll,
 	"config":         func(o *Options, v string) error { return setText(&o.Config, v) },
@@ -222,6 +228,15 @@ func setCache(o *Options, v string) error {
 		return errors.New("want auto (the default), none (each request goes to the client) or page (the kernel caches what was read)")
 	}
 	return nil
+}
+
+func setKernel(o *Options, v string) error {
+	lacked, err := fusecaps.LackedBy(v)
+	o.masked = 0
+	for _, c := range lacked {
+		o.masked |= c.Flag
+	}
+	return err
 }
 
 func setRingMemory(o *Options, v string) error {

@@ -31,8 +31,8 @@ import (
 //   - The kernel ignores the attributes in these answers, since the mount invalidates them while the request is under
 //     way. A new size would make it drop pages.
 //
-// A mount with cache=page shortens its requests instead. In that mode a failed write(2) marks its pages as not up to
-// date. Inspecting such a spliced page during its READ would wait for that same READ.
+// A mount with cache=page shortens its requests instead, since its kernel may ask for attributes before the splice. So
+// does one before Linux 5.11, whose kernel may not ignore them.
 type ownFiles struct {
 	dev        *device
 	point, dir string

@@ -17,9 +17,11 @@ import (
 //	an earlier handle would have gained      it was mapped, or read in short steps (readHabit)
 //	the file has up to trialBytes            if it was read here before, or else on trial (pageTrials)
 //
-// A writable handle is always direct, because the kernel does not report the first store into a mapped page that is
-// already cached. A file whose writer has died is also read directly, because its data may end before its recorded
-// size.
+// A writable handle is direct, because the kernel does not report the first store into a mapped page that is already
+// cached. A file whose writer has died is also read directly, because its data may end before its recorded size.
+//
+// Before Linux 6.6 the kernel refuses shared mappings of a direct handle. There the handles that can read use the page
+// cache, and so do their writes (buffered.go). O_DIRECT keeps a handle direct.
 //
 // With cache=auto the kernel does not ask for a file's attributes before each read (FUSE_AUTO_INVAL_DATA), so the
 // mount alone keeps the pages coherent: at an open (kept.go), when others write (pages.go), append (tails.go) or
@@ -28,8 +30,25 @@ import (
 // smallFile is the most that the kernel reads into its page cache with one request.
 const smallFile = 128 << 10
 
-// usesPageCache reports whether a new handle should read through the page cache by the rules above. The caller handles
-// cache=page.
+// mustCache reports whether the kernel or the options leave no choice for a new handle. A handle that appends is always
+// direct: the kernel cannot know where its bytes land, and would cut them into several requests at the end of a page.
+func (fs *fileSystem) mustCache(flags uint32) bool {
+	switch access := flags & unix.O_ACCMODE; {
+	case !fs.pages.buffered.on || access != unix.O_RDONLY && flags&unix.O_APPEND != 0:
+		return false
+	case access == unix.O_WRONLY || flags&unix.O_DIRECT != 0:
+		return fs.opts.Cache == CachePage
+	}
+	return true
+}
+
+// isCoherent reports whether a file's pages must follow the writes of other clients. With cache=page they need not,
+// unless a mapping may write them back.
+func (fs *fileSystem) isCoherent(f *file) bool {
+	return fs.opts.Cache != CachePage || f.kept.mappable.Load() > 0
+}
+
+// usesPageCache reports whether a new handle would gain from the page cache, by the rules above.
 func (fs *fileSystem) usesPageCache(f *file, flags uint32) bool {
 	if flags&(unix.O_ACCMODE|unix.O_DIRECT|unix.O_APPEND) != unix.O_RDONLY || f.Shared() || f.Torn() {
 		return false

@@ -51,6 +51,9 @@ func TestWhichReadsUseThePageCache(t *testing.T) {
 		"stream":      {"", 1 << 30, 0, 128 << 10, false, false},
 	} {
 		t.Run(name, func(t *testing.T) {
+			if c.options == "" && c.flags == 0 && !mapsDirectHandles(t) {
+				c.first, c.second = true, true
+			}
 			path := create(t, s.Mount(t, name, c.options)+"/which-"+name)
 			defer os.Remove(path)
 			check(t, os.Truncate(path, c.size))

@@ -7,6 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/hanwen/go-fuse/v2/fuse"
+
 	"rfs"
 	"rfs/client"
 	"rfs/internal/base/pause"
@@ -29,6 +31,7 @@ type pages struct {
 	shrinks  shrinks
 	tails    tails
 	upgrades upgrades
+	buffered buffered
 
 	// These two are nil from Linux 6.16 on.
 	copies     *copies
@@ -54,6 +57,9 @@ const pageTime = 200 * time.Microsecond
 // over. So each READ extends the lifetime by a millisecond, which lets the program work rather than wait. The lifetime
 // is halved once a second, and is reset when a page has delayed another client's write.
 const maxStoreTime = 250 * time.Millisecond
+
+// maxReadTime is the cap until the first store, for a handle whose READs may also come from read(2).
+const maxReadTime = 10 * time.Millisecond
 
 // pageLife is the current lifetime of the pages read through a writable handle. It is guarded by pages.mu.
 type pageLife struct {
@@ -127,6 +133,9 @@ func (ps *pages) give(f *file, writable bool, off int64, data []byte, n int, giv
 	if writable {
 		life = f.pageLife.next(f.Awaited())
 	}
+	if !f.direct && !f.kept.stored.Load() {
+		life = min(life, maxReadTime)
+	}
 	for at := 0; at+pageSize <= n; at += pageSize {
 		ps.was[page{ino, off + int64(at)}] = was[at : at+pageSize]
 	}
@@ -135,9 +144,16 @@ func (ps *pages) give(f *file, writable bool, off int64, data []byte, n int, giv
 		if ps.copies != nil && f.kept.mayBeDirty() {
 			ps.keepSpares(f, off, n)
 		}
-		ps.dropAll(ino, off, int64(n))
+		skipped := false
+		if ps.buffered.on {
+			skipped = ps.upgrades.dropAround(pageSpan{ino, off, int64(n)}, ps.dropAll)
+		} else {
+			ps.dropAll(ino, off, int64(n))
+		}
 		ps.tails.end(last)
-		given.Dropped()
+		if given.Dropped(); skipped { // if a page only seemed to be locked, its WRITE needs the saved contents
+			ps.dropAll(ino, off, int64(n))
+		}
 		if ps.copies != nil && f.kept.mayBeDirty() {
 			time.Sleep(forgetLull)
 			ps.copies.settle(ino, forgetLull)
@@ -149,8 +165,8 @@ func (ps *pages) give(f *file, writable bool, off int64, data []byte, n int, giv
 
 // wroteAround drops the cached pages that a direct write of n bytes at off has made stale. The kernel does not do that
 // reliably: before Linux 6.6 it keeps them all, and most later versions keep those that were read during the write.
-func (ps *pages) wroteAround(ino rfs.InodeID, f *file, off int64, n int) {
-	if f.direct && f.kept.filled.Load() && n > 0 { // the kernel itself updates the pages of a buffered write
+func (ps *pages) wroteAround(ino rfs.InodeID, f *file, in *fuse.WriteIn, off int64, n int) {
+	if !f.isBuffered(in) && f.kept.filled.Load() && n > 0 { // the kernel itself updates the pages of a buffered write
 		ps.dropAll(ino, off, int64(n))
 	}
 }
@@ -176,11 +192,9 @@ func (ps *pages) startDropWith(ino rfs.InodeID, lull time.Duration) <-chan struc
 		defer close(dropped)
 		defer ps.noteMove(ino)
 		ps.copies.settle(ino, 0)
-		ps.upgrades.dropAround(ino, ps.dropAll)
+		ps.upgrades.dropAround(pageSpan{ino: ino}, ps.dropAll)
 		ps.copies.settle(ino, lull)
-		if !ps.add(ps.whole, ino, -1) {
-			ps.upgrades.wake(ino)
-		}
+		ps.add(ps.whole, ino, -1)
 	}()
 	return dropped
 }
@@ -272,11 +286,20 @@ func (ps *pages) before(ino rfs.InodeID, off int64, data []byte) []byte {
 	return all
 }
 
-// wrote updates the saved contents of pages after they were written back.
+// wrote updates the saved contents of pages after they were written.
 func (ps *pages) wrote(ino rfs.InodeID, off int64, data []byte) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
-	for at := 0; at < len(data); at += pageSize {
-		copy(ps.was[page{ino, off + int64(at)}], data[at:])
+	for at := -int(off % pageSize); at < len(data); at += pageSize {
+		if was := ps.was[page{ino, off + int64(at)}]; was != nil {
+			copy(was[max(-at, 0):], data[max(at, 0):])
+		}
 	}
+}
+
+// hasSaved reports whether the contents of the first page of s are saved.
+func (ps *pages) hasSaved(s pageSpan) bool {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	return ps.was[page{s.ino, s.off}] != nil
 }

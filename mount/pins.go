@@ -46,7 +46,7 @@ func (f *file) learnShare(tid uint32) {
 
 func (p *pins) start(fs *fileSystem, dev *device) {
 	shelves := watchedBytes / pinned.ShelfSize
-	if writesCopies() && fs.opts.Cache != CachePage { // with cache=page, write(2) creates pages without a READ
+	if writesCopies() && !fs.pages.buffered.on { // a buffered write creates pages without a READ
 		p.spares = shelves
 	}
 	if os.Geteuid() != 0 { // an unprivileged user's pipes are limited to 64 MiB in total
@@ -148,7 +148,6 @@ func (p *pins) sync(ctx context.Context, f *file) error {
 
 // writeMapped carries out a WRITE of pages that were changed through a mapping.
 func (fs *fileSystem) writeMapped(ctx context.Context, f *file, data []byte, off int64) (n int, err error) {
-	fs.sizes.noteMapped(f.Inode()) // the kernel may have read the pages through another handle
 	fs.pins.own.use(ctx, f, recallStall)
 	err = fs.pins.Write(f, data, off, int(f.kept.share.Load()), f.Shared() || fs.pages.hasReads(f.Inode()), func() error {
 		n, err = fs.pages.write(ctx, f, data, off)

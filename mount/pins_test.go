@@ -192,13 +192,18 @@ func TestAppendsOfAFullRequest(t *testing.T) {
 		}()
 	}
 	check(t, errors.Join(<-ended, <-ended))
-	all, err := os.ReadFile(a + "/f")
-	if err != nil || len(all) != 2*each*mib {
+	wantWholeRecords(t, a+"/f", 2*each, mib)
+}
+
+func wantWholeRecords(t *testing.T, path string, records, length int) {
+	t.Helper()
+	all, err := os.ReadFile(path)
+	if err != nil || len(all) != records*length {
 		t.Fatalf("the file has %d bytes: %v", len(all), err)
 	}
-	for record := range slices.Chunk(all, mib) {
-		if n := bytes.Count(record, record[:1]); n != mib {
-			t.Fatalf("a record has %d bytes of another", mib-n)
+	for record := range slices.Chunk(all, length) {
+		if n := bytes.Count(record, record[:1]); n != length {
+			t.Fatalf("a record has %d bytes of another", length-n)
 		}
 	}
 }

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"syscall"
 
+	"github.com/hanwen/go-fuse/v2/fuse"
+
 	"rfs"
 	"rfs/raftmeta/attr"
 )
@@ -22,6 +24,12 @@ func (fs *fileSystem) beforeWrite(c *call, f *file, ids bool) error {
 	return fs.ensureUnprivileged(f, ids, func() error { return fs.dropPrivileges(c, ids) })
 }
 
+// killsIDs reports whether a write or a truncation takes the set-ID bits away. From Linux 5.11 on a flag of the request
+// says so.
+func (c *call) killsIDs(flag uint32) bool {
+	return flag != 0 || c.fs.pins.dev.caps&fuse.CAP_HANDLE_KILLPRIV_V2 == 0 && c.uid != 0
+}
+
 // ensureUnprivileged calls check, unless the handle already knows that the file has no capabilities and, if ids is
 // set, no set-ID bits. A successful check is cached in the handle.
 func (fs *fileSystem) ensureUnprivileged(f *file, ids bool, check func() error) error {
@@ -33,10 +41,18 @@ func (fs *fileSystem) ensureUnprivileged(f *file, ids bool, check func() error) 
 		return err
 	}
 	f.noCaps.Store(now)
+	f.kept.noCaps.Store(now)
 	if ids {
 		f.noIDs.Store(now)
 	}
 	return nil
+}
+
+// writesWithoutCaps reports whether a file may get buffered writes, and one of its handles knows that it has no
+// capabilities. The kernel asks for their length before such writes, which must not wait for the service each time.
+func (fs *fileSystem) writesWithoutCaps(ino rfs.InodeID) bool {
+	f := fs.buffering(ino)
+	return f != nil && f.noCaps.Load() == fs.privileged.Load()+1
 }
 
 // dropPrivileges removes the capabilities of a file that is about to be modified. If ids is set, it also clears the

@@ -1,6 +1,7 @@
 package mount
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"sync"
@@ -46,12 +47,15 @@ type retrieval struct {
 	done chan struct{}
 	n    int
 	err  error
+
+	expected []byte // if to is nil, the bytes are compared with these
+	differs  bool
 }
 
-// open creates the largest pipe that it can. A WRITE of MaxIO bytes plus its header needs a 2 MiB pipe, which requires
-// CAP_SYS_RESOURCE or an fs.pipe-max-size above the default.
+// open creates the largest pipe that it can. The longest WRITE plus its header needs a pipe of 512 pages, which
+// requires CAP_SYS_RESOURCE or an fs.pipe-max-size above the default.
 func (r *retriever) open() (err error) {
-	for size := 2 * MaxIO; size >= max(128<<10, 16*unix.Getpagesize()); size /= 2 {
+	for size := 2 * MaxIO / pageSize * unix.Getpagesize(); size >= max(128<<10, 16*unix.Getpagesize()); size /= 2 {
 		if r.pipe, err = pinned.NewPipe(size); err == nil {
 			r.maxPages = size/unix.Getpagesize() - 1
 			break
@@ -62,7 +66,19 @@ func (r *retriever) open() (err error) {
 
 // retrieve implements pinned.Config.Retrieve.
 func (d *device) retrieve(ino rfs.InodeID, off int64, n int, to *pinned.Pipe) (int, error) {
-	r, want := &d.retriever, &retrieval{to: to, done: make(chan struct{})}
+	return d.request(ino, off, n, &retrieval{to: to})
+}
+
+// compare implements buffered.compare.
+func (d *device) compare(ino rfs.InodeID, off int64, data []byte) (n int, differs bool) {
+	want := &retrieval{expected: data}
+	n, err := d.request(ino, off, len(data), want)
+	return n, err == nil && want.differs
+}
+
+func (d *device) request(ino rfs.InodeID, off int64, n int, want *retrieval) (int, error) {
+	r := &d.retriever
+	want.done = make(chan struct{})
 	r.turn.Lock()
 	defer r.turn.Unlock()
 	r.await(want)
@@ -112,7 +128,8 @@ func (r *retriever) next(device int, b []byte) (int, error) {
 		if err != nil || header(b).Opcode != opNotifyReply {
 			return n, err
 		}
-		r.wanted.n = n - int(unsafe.Sizeof(fuse.NotifyRetrieveIn{}))
+		got := b[unsafe.Sizeof(fuse.NotifyRetrieveIn{}):n]
+		r.wanted.n, r.wanted.differs = len(got), !bytes.HasPrefix(r.wanted.expected, got)
 		close(r.wanted.done)
 		return unix.Read(device, b)
 	}

@@ -142,7 +142,7 @@ func (rs *rings) write(c *call, f *file, p []byte, off int64) int64 {
 	}
 	// Mappings and sendfile(2) stop at the kernel's cached size without asking the mount. Storing a byte into the page
 	// cache is the only way to raise it.
-	rs.fs.sizes.store(c.node, off+int64(n)-1, p[n-1])
+	rs.fs.sizes.store(c.node, off+int64(n)-1)
 	rs.fs.pages.dropAll(f.Inode(), off, int64(n))
 	return int64(n) // after a short write, the program gets the error when it writes the rest
 }

@@ -57,6 +57,7 @@ func (w *shortWay) write(file uint32, p []byte, off int64, want int64) {
 
 func TestRingAndKernelSeeTheSameBytes(t *testing.T) {
 	a, b := two(t)
+	a = again(t, a, directReads(t))
 	w := connect(t, a)
 	fd := open(t, a+"/f", unix.O_RDWR|unix.O_CREAT)
 	file, other := w.bind(fd), open(t, b+"/f", unix.O_RDWR)

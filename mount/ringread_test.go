@@ -17,6 +17,7 @@ import (
 // beyond the end, and without the right.
 func TestRingReadsBatchesOfSeveralFiles(t *testing.T) {
 	a, b := two(t)
+	a = again(t, a, directReads(t))
 	w := connect(t, a)
 	rng := rand.New(rand.NewPCG(testseed.Of(t), 0))
 	const size, most = 600_000, 64 << 10

@@ -119,6 +119,7 @@ func (f *file) tellsOfShrink(n, asked int) bool {
 
 // noteTold notes a truncation and a size that the kernel knows of.
 func (f *file) noteTold(shrink uint64, size int64) {
+	f.doubtsSize.Store(false)
 	f.toldSize.Store(size)
 	f.toldShrink.Store(shrink)
 }
@@ -137,6 +138,7 @@ func (fs *fileSystem) readPages(ctx context.Context, f *file, writable bool, buf
 	n, longer, err := fs.fillPages(ctx, f, writable, buf, off)
 	switch {
 	case !longer:
+	case retry == nil && ps.buffered.on && len(buf) <= unix.Getpagesize(): // a write has left the page: no read-ahead
 	case retry == nil:
 		ps.shrinks.refuse(span, ps.dropAll)
 		err = unix.EINTR

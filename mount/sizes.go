@@ -16,15 +16,12 @@ import (
 // lseek(2) with SEEK_END, and a cached read beyond the end of the file, send a GETATTR and then use the size in the
 // kernel's inode. The kernel ignores the reply if it has applied another one for that inode meanwhile, even an older
 // one. So a concurrent stat could hide what another client has appended. When that may have happened, the mount also
-// stores the file's last byte into the page cache, which always raises the size.
+// begins to store the file's last byte into the page cache, which always raises the size.
 
 // sizes records, by inode number, the file size that was last reported to the kernel.
 type sizes struct {
-	store func(ino uint64, off int64, b byte) // device.store
+	store func(ino uint64, off int64) // device.store
 	files [1 << sizeBits]toldSize
-	// mapped is the set of files that may have writable mappings, until the kernel forgets them. The mount must not
-	// store into their pages.
-	mapped sync.Map
 }
 
 // sizeBits makes the table hold 4 096 files. A file that a collision evicts is not protected until its size changes
@@ -42,6 +39,8 @@ type toldSize struct {
 type toldFile struct {
 	ino     rfs.InodeID
 	size    int64
+	access  [3]uint32 // mode, owner and group
+	shrunk  time.Time // when a reply last had a lower size
 	pid     uint32    // thread that asked last
 	crowded time.Time // when the asking thread last changed, or pages were dropped
 	unsure  bool      // the file has grown, and the kernel may not know
@@ -113,41 +112,74 @@ func (s *sizes) tell(a *attr.Attr, pid uint32) (unsure bool) {
 	defer t.mu.Unlock()
 	t.asks(pid)
 	t.unsure = t.unsure || t.size >= 0 && t.size != a.Size
-	t.size = a.Size
-	if !t.unsure || a.Size == 0 || time.Since(t.crowded) >= crowdTime {
-		return false
+	if a.Size < t.size {
+		t.shrunk = time.Now()
 	}
-	_, mapped := s.mapped.Load(a.Inode)
-	return !mapped
+	t.size, t.access = a.Size, accessOf(a)
+	return t.unsure && a.Size > 0 && time.Since(t.crowded) < crowdTime
 }
 
-// noteMapped records that a file may have a writable mapping.
-func (s *sizes) noteMapped(ino rfs.InodeID) { s.mapped.LoadOrStore(ino, nil) }
+func accessOf(a *attr.Attr) [3]uint32 { return [...]uint32{a.Mode, a.UID, a.GID} }
 
-// forget notes that the kernel has dropped an inode, with its pages.
-func (s *sizes) forget(ino rfs.InodeID) { s.mapped.Delete(ino) }
+// mayBeLonger reports whether the kernel may not have applied a lower size yet. An OPEN does not tell it the size.
+func (s *sizes) mayBeLonger(ino rfs.InodeID, size int64) bool {
+	t := s.entry(ino)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.truncations.Load() > 0 || t.ino == ino && (t.size > size || time.Since(t.shrunk) < crowdTime)
+}
 
-// beginTruncate suspends storeLast during a local truncation, from which the kernel learns the size anyway. The caller
-// must call endTruncate afterwards.
-func (s *sizes) beginTruncate(ino rfs.InodeID) *toldSize {
+// endangersWrite reports whether a reply with a could give the kernel a new size during a buffered write. The kernel
+// would then clear the rest of the last page, which may have the bytes of a WRITE that the mount has not read yet. So
+// such a file grows only by raiseSize. That makes the kernel ignore the reply, which new permissions cannot allow.
+func (fs *fileSystem) endangersWrite(a *attr.Attr) bool {
+	if a.Size == 0 || fs.buffering(a.Inode) == nil {
+		return false
+	}
+	t := fs.sizes.of(a.Inode)
+	defer t.mu.Unlock()
+	t.unsure = t.unsure || t.size != a.Size
+	return t.unsure && (t.access == accessOf(a) || t.access[0] == 0)
+}
+
+// noteWrite records a buffered write, which raises the kernel's size to end when it returns. Until then the kernel may
+// lack what other clients have written before end.
+func (s *sizes) noteWrite(ino rfs.InodeID, off, end int64, shared bool) {
+	t := s.of(ino)
+	defer t.mu.Unlock()
+	if end > t.size {
+		t.size, t.unsure = end, t.unsure || shared || off > max(t.size, 0)
+	}
+}
+
+// beginTruncate suspends storeLast during a local truncation, from which the kernel learns the size anyway, until end
+// is called.
+func (s *sizes) beginTruncate(ino rfs.InodeID, size int64) (end func()) {
 	t := s.entry(ino)
 	t.storing.Lock()
 	defer t.storing.Unlock()
 	t.truncations.Add(1)
-	return t
+	return func() {
+		defer t.truncations.Add(-1)
+		defer s.of(ino).mu.Unlock()
+		if t.size = size; size > 0 { // a READ of an emptied file lacks whole pages, which shows the truncation anyway
+			t.shrunk = time.Now()
+		}
+	}
 }
 
-func (t *toldSize) endTruncate() { t.truncations.Add(-1) }
-
-// storeLast stores a byte, unless that could bring back the size from before a truncation. It reports whether it did.
-func (s *sizes) storeLast(ino rfs.InodeID, off int64, b byte, size func() int64) bool {
+// storeLast raises the size beyond off, unless that could undo a truncation. It reports whether it did.
+func (s *sizes) storeLast(ino rfs.InodeID, off int64, size func() int64) bool {
 	t := s.entry(ino)
 	t.storing.RLock()
-	defer t.storing.RUnlock()
+	unlock := sync.OnceFunc(t.storing.RUnlock)
+	defer unlock()
+	// The store raises the size at once. It then waits for its page, whose write-back a truncation holds up.
+	defer time.AfterFunc(crowdTime, unlock).Stop()
 	if t.truncations.Load() > 0 || size() <= off {
 		return false
 	}
-	s.store(uint64(ino), off, b)
+	s.store(uint64(ino), off)
 	return true
 }
 
@@ -166,11 +198,12 @@ func (fs *fileSystem) raiseSize(ctx context.Context, a *attr.Attr) error {
 		return errors.Join(err, f.Close(ctx))
 	}
 	fs.relieve() // the kernel may wait for a READ of that page
-	if !fs.sizes.storeLast(a.Inode, off, last[0], f.Size) {
+	if !fs.sizes.storeLast(a.Inode, off, f.Size) {
 		return f.Close(ctx)
 	}
-	// Drop the page again: the byte may be stale by now, and the kernel may consider the whole page valid.
-	fs.pages.drop(uint64(a.Inode), off, 1)
+	if fs.buffering(a.Inode) == nil { // a drop makes the kernel ignore the reply, also one with a lower size
+		fs.pages.drop(uint64(a.Inode), off, 1) // the store may have left an empty page
+	}
 	t := fs.sizes.of(a.Inode)
 	t.unsure = t.unsure && t.size != a.Size
 	t.mu.Unlock()

@@ -3,36 +3,12 @@ package mount
 import (
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"golang.org/x/sys/unix"
 
-	"rfs"
 	"rfs/raftmeta/attr"
 )
-
-func TestNoByteIsStoredIntoAMappedFile(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := new(sizes)
-		grows := func(ino rfs.InodeID) bool { // beside a second thread
-			s.tell(&attr.Attr{Inode: ino, Mode: unix.S_IFREG, Size: 1}, 1)
-			return s.tell(&attr.Attr{Inode: ino, Mode: unix.S_IFREG, Size: 2}, 2)
-		}
-		mapped, other := rfs.InodeID(2), rfs.InodeID(3)
-		for s.entry(other) != s.entry(mapped) {
-			other++
-		}
-		s.noteMapped(mapped)
-		if !grows(other) {
-			t.Error("the size of a file without mappings is not raised")
-		}
-		if grows(mapped) {
-			t.Error("a file lost its mapping when another took its entry")
-		}
-		if s.forget(mapped); !grows(mapped) {
-			t.Error("a file that the kernel forgot counts as mapped")
-		}
-	})
-}
 
 // The kernel may have ignored a new size while pages were dropped, also in a single thread.
 func TestSizesBesideDroppedPages(t *testing.T) {
@@ -66,13 +42,52 @@ func TestTheKernelKnowsItsOwnAppends(t *testing.T) {
 }
 
 func TestNoStoreUndoesATruncation(t *testing.T) {
-	s := &sizes{store: func(uint64, int64, byte) {}}
-	stores := func(size int64) bool { return s.storeLast(2, 99, 1, func() int64 { return size }) }
-	cut := s.beginTruncate(2)
+	s := &sizes{store: func(uint64, int64) {}}
+	stores := func(size int64) bool { return s.storeLast(2, 99, func() int64 { return size }) }
+	cut := s.beginTruncate(2, 99)
 	if stores(100) {
 		t.Error("a byte is stored during a truncation")
 	}
-	if cut.endTruncate(); stores(99) || !stores(100) {
+	if cut(); stores(99) || !stores(100) {
 		t.Error("a byte is stored behind the end, or none before it")
+	}
+}
+
+// An open finds the new size at the client, while the kernel may still have the old one.
+func TestAnOpenDoesNotLowerTheKernelsSize(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := new(sizes)
+		want := func(when string, longer bool) {
+			if s.mayBeLonger(2, 1000) != longer {
+				t.Errorf("%s the kernel's size may be larger: %v", when, !longer)
+			}
+		}
+		s.tell(&attr.Attr{Inode: 2, Mode: unix.S_IFREG, Size: 2000}, 1)
+		want("after another client's truncation", true)
+		s.beginTruncate(2, 0)()
+		want("after O_TRUNC", false)
+		end := s.beginTruncate(2, 1000)
+		want("during a truncation", true)
+		end()
+		want("right after it", true)
+		time.Sleep(crowdTime)
+		want("later", false)
+	})
+}
+
+func TestAFileWithBufferedWritesGrowsOnlyByAStore(t *testing.T) {
+	fs, a := newFileSystem(t.Context(), Config{}), attr.Attr{Inode: 2, Mode: unix.S_IFREG, Size: 10}
+	fs.pages.buffered.on, fs.kept.files[2] = true, new(keptFile)
+	fs.kept.files[2].buffering.Add(1)
+	fs.sizes.tell(&a, 1)
+	a.Size = 20
+	if fs.sizes.noteWrite(2, 10, 20, false); fs.endangersWrite(&a) {
+		t.Error("the size of the kernel's own write is new to it")
+	}
+	if a.Size = 30; !fs.endangersWrite(&a) {
+		t.Error("another client's size may reach the kernel in a reply")
+	}
+	if a.UID++; fs.endangersWrite(&a) {
+		t.Error("the kernel does not get a new owner")
 	}
 }

@@ -69,9 +69,6 @@ func (fs *fileSystem) uncovers(a *attr.Attr) (from int64, ok bool) {
 	if t.count.Load() == 0 {
 		return 0, false
 	}
-	if _, mapped := fs.sizes.mapped.Load(a.Inode); mapped { // raiseSize could not make up for an ignored answer
-		return 0, false
-	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	from = a.Size
@@ -92,10 +89,10 @@ func (fs *fileSystem) dropTail(a *attr.Attr) bool {
 	return ok
 }
 
-// hideTail makes the kernel ignore the size in a pending reply if it would expose padding. Unlike dropTail it does not
-// wait for pages, so it is safe while the kernel holds locks.
+// hideTail makes the kernel ignore the size in a pending reply if it would expose padding, or endanger a write. Unlike
+// dropTail it does not wait for pages, so it is safe while the kernel holds locks.
 func (fs *fileSystem) hideTail(a *attr.Attr) {
-	if _, ok := fs.uncovers(a); ok {
+	if _, ok := fs.uncovers(a); ok || fs.endangersWrite(a) {
 		fs.pages.drop(uint64(a.Inode), -1, 0) // only the attributes
 		fs.sizes.noteDrop(a.Inode)
 	}

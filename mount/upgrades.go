@@ -13,11 +13,12 @@ import (
 // upgrades prevents a deadlock between READs and recalls. A READ for the page cache may have to wait until its file is
 // opened for writing (client.File.ExpectStores). That recalls this client's lease, the recall drops the file's pages,
 // and the drop would wait for the pages that the READ has locked. So drops skip the pages of waiting READs, which are
-// still empty and will be filled under the new lease. The same holds for READs that wait for another client's recall.
+// still empty and will be filled under the new lease. The same holds for READs that wait for another client's recall,
+// and for the page that a buffered write has locked (buffered.go).
 type upgrades struct {
 	mu      sync.Mutex
 	waiting []*pageSpan                   // guarded by mu
-	joined  map[rfs.InodeID]chan struct{} // closed to restart a drop when another READ waits; guarded by mu
+	drops   map[chan struct{}]rfs.InodeID // a signal restarts a drop, when another READ waits; guarded by mu
 }
 
 type pageSpan struct {
@@ -50,9 +51,13 @@ func (u *upgrades) awaitDrop(ctx context.Context, ino rfs.InodeID, off int64, n 
 
 func (u *upgrades) enter(s *pageSpan) (leave func()) {
 	u.mu.Lock()
+	defer u.mu.Unlock()
 	u.waiting = append(u.waiting, s)
-	u.mu.Unlock()
-	u.wake(s.ino)
+	for joined, ino := range u.drops {
+		if ino == s.ino && len(joined) == 0 {
+			joined <- struct{}{}
+		}
+	}
 	return func() {
 		u.mu.Lock()
 		defer u.mu.Unlock()
@@ -60,55 +65,56 @@ func (u *upgrades) enter(s *pageSpan) (leave func()) {
 	}
 }
 
-// wake makes the drops of a file begin again.
-func (u *upgrades) wake(ino rfs.InodeID) {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	if c := u.joined[ino]; c != nil {
-		close(c)
-		delete(u.joined, ino)
-	}
-}
-
-// dropAround calls drop for all pages of a file except those of waiting READs. The last concurrent caller for a file
-// must call wake afterwards, to clean up.
-func (u *upgrades) dropAround(ino rfs.InodeID, drop func(ino rfs.InodeID, off, n int64)) {
+// dropAround calls drop for the pages of all, except those of waiting requests. It reports whether there were any.
+func (u *upgrades) dropAround(all pageSpan, drop func(ino rfs.InodeID, off, n int64)) (skipped bool) {
+	joined := make(chan struct{}, 1)
+	defer u.beginDrop(all.ino, joined)()
 	for {
-		gaps, joined := u.gaps(ino)
-		done := make(chan struct{})
+		gaps, done := u.gaps(all), make(chan struct{})
 		go func() {
 			defer close(done)
 			for _, g := range gaps {
-				drop(ino, g.off, g.n)
+				drop(g.ino, g.off, g.n)
 			}
 		}()
 		select {
 		case <-done:
-			return
+			return len(gaps) != 1 || gaps[0] != all
 		case <-joined:
 		}
 	}
 }
 
-func (u *upgrades) gaps(ino rfs.InodeID) (gaps []pageSpan, joined <-chan struct{}) {
+func (u *upgrades) beginDrop(ino rfs.InodeID, joined chan struct{}) (end func()) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if u.drops == nil {
+		u.drops = map[chan struct{}]rfs.InodeID{}
+	}
+	u.drops[joined] = ino
+	return func() {
+		u.mu.Lock()
+		defer u.mu.Unlock()
+		delete(u.drops, joined)
+	}
+}
+
+func (u *upgrades) gaps(all pageSpan) (gaps []pageSpan) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	slices.SortFunc(u.waiting, func(a, b *pageSpan) int { return cmp.Compare(a.off, b.off) })
-	var at int64
+	at := all.off
 	for _, s := range u.waiting {
-		if s.ino != ino {
+		if s.ino != all.ino || all.n > 0 && !s.meets(all) {
 			continue
 		}
 		if s.off > at {
-			gaps = append(gaps, pageSpan{ino, at, s.off - at})
+			gaps = append(gaps, pageSpan{all.ino, at, s.off - at})
 		}
 		at = max(at, s.off+s.n)
 	}
-	if u.joined == nil {
-		u.joined = map[rfs.InodeID]chan struct{}{}
+	if rest := max(all.off+all.n-at, 0); rest > 0 || all.n == 0 {
+		gaps = append(gaps, pageSpan{all.ino, at, rest})
 	}
-	if u.joined[ino] == nil {
-		u.joined[ino] = make(chan struct{})
-	}
-	return append(gaps, pageSpan{ino, at, 0}), u.joined[ino]
+	return gaps
 }

@@ -14,7 +14,7 @@ func TestDropGoesAroundWaitingReads(t *testing.T) {
 		var u upgrades
 		var got []pageSpan
 		defer u.enter(&pageSpan{8, 0, pageSize})()
-		u.dropAround(7, func(ino rfs.InodeID, off, n int64) {
+		u.dropAround(pageSpan{ino: 7}, func(ino rfs.InodeID, off, n int64) {
 			if off == 0 && n == 0 {
 				defer u.enter(&pageSpan{7, pageSize, 2 * pageSize})()
 				<-t.Context().Done()

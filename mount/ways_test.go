@@ -29,7 +29,7 @@ func measure(t *testing.T, s *mounttest.Server) map[string]float64 {
 
 func TestMetricsShowTheWays(t *testing.T) {
 	s := mounttest.Own(t)
-	dir := s.Mount(t, "ways", "suid,rings=4,ring_memory=5MiB")
+	dir := s.Mount(t, "ways", "suid,rings=4,ring_memory=5MiB,"+directReads(t))
 	w := connect(t, dir)
 	fd := open(t, dir+"/f", unix.O_RDWR|unix.O_CREAT)
 	file := w.bind(fd)

@@ -54,6 +54,9 @@ func (fs *fileSystem) GetXAttr(cancel <-chan struct{}, h *fuse.InHeader, name st
 	if isACL(name) && (fs.noACL.has(uint64(node(h.NodeId))) || !fs.c.Map().Has(placement.Version2)) {
 		return 0, c.status(rfs.ErrNoAttr)
 	}
+	if name == capName && len(dest) == 0 && fs.writesWithoutCaps(node(h.NodeId)) {
+		return 0, c.status(rfs.ErrNoAttr)
+	}
 	if err := fs.xattrSpace(name); err != nil {
 		return 0, c.status(err)
 	}

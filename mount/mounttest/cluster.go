@@ -10,13 +10,15 @@ import (
 	"time"
 
 	"rfs/client"
+	"rfs/internal/config"
 	"rfs/mount"
 	"rfs/node"
 )
 
 // A cluster runs metadata replicas and targets in the serving process itself, as `rfs dev` does.
 type cluster struct {
-	dev *node.DevCluster
+	dev *node.DevCluster // nil for a cluster that runs elsewhere
+	cfg config.Client
 	log *slog.Logger
 }
 
@@ -27,16 +29,20 @@ func startCluster(dir string, replicas int) (*cluster, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), startTime)
 	defer cancel()
 	log := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
+	if path := os.Getenv("RFS_TEST_CLUSTER"); path != "" && replicas == shared.replicas {
+		cfg, err := config.LoadClient(path)
+		return &cluster{nil, cfg, log}, err
+	}
 	dev, err := node.Dev(ctx, node.DevOptions{Dir: dir, Replicas: replicas, Log: log, SessionLease: sessionLease()})
 	if err != nil {
 		return nil, fmt.Errorf("start a cluster: %w", err)
 	}
-	return &cluster{dev, log}, nil
+	return &cluster{dev, dev.ClientConfig(), log}, nil
 }
 
 // client returns a client with a session of its own, like one on another machine.
 func (c *cluster) client(ctx context.Context, o mount.Options) (*client.FS, func() error, error) {
-	cfg := c.dev.ClientConfig()
+	cfg := c.cfg
 	cfg.Soft, cfg.Timeout.Duration, cfg.DirSync = o.Soft, o.Timeout, o.DirSync
 	conn, err := node.Connect(cfg, c.log)
 	if err != nil {
@@ -62,7 +68,7 @@ func (c *cluster) limit(ctx context.Context, uid uint32, rate string) error {
 	if err != nil {
 		return err
 	}
-	conn, err := node.Connect(c.dev.ClientConfig(), c.log)
+	conn, err := node.Connect(c.cfg, c.log)
 	if err != nil {
 		return err
 	}

@@ -6,6 +6,9 @@
 //	Do("mount", dir, options)  --->  cluster, a client each mount
 //	open, read, write, ...     --->  kernel ---> mount ---> client ---> targets
 //
+// All mounts also get the options in $RFS_TEST_MOUNT. If $RFS_TEST_CLUSTER names a client's configuration, the Shared
+// server mounts that cluster.
+//
 // Closing its standard input ends the serving process and its mounts, so that nothing is left when a test dies.
 package mounttest
 
@@ -85,7 +88,9 @@ func serve() error {
 	if err != nil {
 		return err
 	}
-	defer c.dev.Close()
+	if c.dev != nil {
+		defer c.dev.Close()
+	}
 	mounts := map[string]func(time.Duration) error{}
 	requests := make(chan Request)
 	go readRequests(requests)
@@ -135,7 +140,7 @@ func (c *cluster) handle(r Request, mounts map[string]func(time.Duration) error)
 	defer cancel()
 	switch r.Op {
 	case "mount":
-		o, err := mount.ParseOptions(mount.DefaultOptions(os.Geteuid() == 0), r.Options, false)
+		o, err := mount.ParseOptions(mount.DefaultOptions(os.Geteuid() == 0), os.Getenv("RFS_TEST_MOUNT")+","+r.Options, false)
 		if err != nil {
 			return err
 		}

@@ -111,6 +111,21 @@ func (w *Watch) Clears(ino rfs.InodeID, off, end int64) {
 	}
 }
 
+// Forget ends the watch of the pages of [off, end), before the kernel marks them as not up to date. A pipe cannot show
+// such a page if it came from splice(2): the look would fail, or wait for the page's READ.
+func (w *Watch) Forget(ino rfs.InodeID, off, end int64) {
+	if f := w.find(ino); f != nil {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		for _, p := range f.dropped(off, end) {
+			if !p.replaced {
+				p.forget()
+			}
+		}
+		w.tidy(f)
+	}
+}
+
 // Loosen says that the kernel has dropped a file's pages for another client, which should see late bytes soon.
 func (w *Watch) Loosen(ino rfs.InodeID) {
 	if f := w.find(ino); f != nil {
