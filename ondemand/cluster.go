@@ -32,6 +32,7 @@ type Cluster struct {
 	Scheme   string   `json:"scheme"`
 	Capacity int64    `json:"capacity"`
 	Launch   string   `json:"launch"`
+	Options  string   `json:"options,omitempty"` // of the mounts, as for `rfs mount -o`
 }
 
 // nodeDir returns a node's data directory. It is different for each node, because in tests nodes share a machine.

@@ -217,6 +217,13 @@ func (n *member) mountSpace(ctx context.Context) error {
 	} else if err := os.WriteFile(filepath.Join(n.dir, "mount"), b, 0o600); err != nil {
 		return err
 	}
+	o, err := mount.ParseOptions(mount.DefaultOptions(os.Geteuid() == 0), n.spec.Options, false)
+	if err != nil {
+		return err
+	}
+	if cfg.DirSync = o.DirSync; o.Soft {
+		cfg.Soft, cfg.Timeout.Duration = true, o.Timeout
+	}
 	cluster, err := node.Connect(cfg, n.log)
 	if err != nil {
 		return err
@@ -225,7 +232,7 @@ func (n *member) mountSpace(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	n.mount, err = mount.Mount(mount.Config{FS: fs, Alone: true, Root: space.Inode, Point: point, Source: "rfs:" + n.spec.Name, Options: mount.DefaultOptions(os.Geteuid() == 0), Log: n.log, Network: cluster})
+	n.mount, err = mount.Mount(mount.Config{FS: fs, Alone: true, Root: space.Inode, Point: point, Source: "rfs:" + n.spec.Name, Options: o, Log: n.log, Network: cluster})
 	if err == nil {
 		cluster.Meta.CountBy(n.mount.Usage)
 	}

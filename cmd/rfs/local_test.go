@@ -57,6 +57,8 @@ says 1 '*only the quotas of your own*' user quota ls --user 4321
 says 0 '*"closed": 4*' eval 'user du --json || true'
 says 1 '*du names: permission denied* 1000 B 8 . *' user du
 says 1 '*du names: permission denied* 1.95 KiB 9 . *' as unshare --user --map-root-user --pid --fork /mnt/rfs du
+says 1 '*root only in a user namespace*userns*' as unshare --user --map-root-user /mnt/rfs mount mine
+says 2 '*none does not exist*' as unshare --user --map-root-user /mnt/rfs mount -o userns mine
 says 0 '* 4.88 KiB 13 /p' admin du /p
 says 0 '* 4.88 KiB 13 .' admin du --local
 says 0 'link: link, * points to open/f * passage/in/f: file, * ec:2+1, * 2 parity node* up' user stat link passage/in/f

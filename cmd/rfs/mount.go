@@ -49,6 +49,8 @@ Options for -o and /etc/fstab:
     ring_poll=TIME             watch a ring that long for its next request, e.g. 50us; it keeps a processor
                                busy (default 0)
     detached                   answer the commands of processes that do not see the mount; for rfs job stage-in
+    userns                     mount as the root of a user namespace, and take its ids for those of the cluster
+    kernel=VERSION             use only what FUSE offers in this Linux, e.g. 5.14, to try a job as on older nodes
     snapshot=NAME              mount this snapshot of the root, or of the job's space, read-only
     as_of=TIME                 mount the newest snapshot from that time or before, like 14:00 or 2027-03-02T14:00,
                                or 2h for two hours ago

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -15,6 +16,7 @@ import (
 	"rfs/internal/agent"
 	"rfs/internal/cli"
 	"rfs/internal/config"
+	"rfs/mount"
 	"rfs/node"
 	"rfs/ondemand"
 	"rfs/placement"
@@ -51,6 +53,7 @@ func stateOf(name string) (string, error) {
 func newOndemandStart(o *options) *cobra.Command {
 	var s ondemand.Cluster
 	var nodes, capacity string
+	var lists []string
 	c := &cobra.Command{
 		Use: "start", Short: "Start a cluster on the nodes of a job, and mount it on each",
 		Long: `Start a storage daemon on each node, and mount the cluster on all of them. The command returns when the mounts are ready.
@@ -73,8 +76,8 @@ written. A command that is started again finds the running cluster.
 			if err != nil {
 				return cli.Usage("--capacity: %w", err)
 			}
-			s.Capacity = size.Bytes
-			if err := admin.CheckOndemand(&s); err != nil {
+			s.Capacity, s.Options = size.Bytes, strings.Join(lists, ",")
+			if err := cmp.Or(checkOndemandOptions(s.Options), admin.CheckOndemand(&s)); err != nil {
 				return err
 			}
 			state, err := stateOf(s.Name)
@@ -94,11 +97,23 @@ written. A command that is started again finds the running cluster.
 	f.StringVar(&nodes, "nodes", os.Getenv("SLURM_JOB_NODELIST"), "`NODES` like n[01-08], or a file with a name on each line (default $SLURM_JOB_NODELIST)")
 	f.StringVar(&s.Dir, "dir", "", "`DIR` on a local disk of each node, for the data")
 	f.StringVar(&s.Mount, "mount", "", "mount the file system on `DIR` of each node")
+	f.StringArrayVarP(&lists, "options", "o", nil, "mount `OPTIONS`, as for rfs mount")
 	f.StringVar(&s.Scheme, "scheme", "", "`SCHEME` like ec:8+2 (default: one that fits the number of nodes)")
 	f.StringVar(&capacity, "capacity", "0", "use `SIZE` of each node's disk (default: 95% of what is free)")
 	f.StringVar(&s.Launch, "launch", "", "`COMMAND` that runs another command on {node}, like \"ssh {node}\" (default: srun)")
 	nameFlag(c, &s.Name)
 	return c
+}
+
+func checkOndemandOptions(list string) error {
+	o, err := mount.ParseOptions(mount.DefaultOptions(os.Geteuid() == 0), list, false)
+	if err != nil {
+		return cli.Usage("%w", err)
+	}
+	if o.Remount || cmp.Or(o.Config, o.KeyFile, o.Transport, o.Pool, o.Log, o.Metrics, o.Snapshot, o.AsOf) != "" {
+		return cli.Usage("--options %s: a cluster on demand takes none of config, key, transport, pool, log, metrics, snapshot, as_of and remount", list)
+	}
+	return nil
 }
 
 func newOndemandStatus(o *options) *cobra.Command {

@@ -25,13 +25,18 @@ func TestOndemand(t *testing.T) {
 		}
 	}
 	s := &story{t: t, env: []string{"TMPDIR=" + t.TempDir(), "SLURM_JOB_ID=4711"}}
-	start := []string{"ondemand", "start", "--nodes", "n[1-4]", "--dir", at("disk"), "--mount", at("m", "{node}"), "--launch", "env NODE={node}", "--capacity", "256MiB"}
+	start := []string{"ondemand", "start", "--nodes", "n[1-4]", "--dir", at("disk"), "--mount", at("m", "{node}"), "--launch", "env NODE={node}", "--capacity", "256MiB", "-o", "noexec"}
 	s.must(start...)
 	defer s.must("ondemand", "stop")
 	if out := s.must(start...); !strings.HasPrefix(out, "ec:2+1 on 4 of 4 nodes") {
 		t.Errorf("a second start says %q", out)
 	}
 	s.fails(1, "with other settings", append(slices.Clone(start), "--scheme", "ec:1+1")...)
+
+	var st syscall.Statfs_t
+	if err := syscall.Statfs(at("m", "n2"), &st); err != nil || st.Flags&syscall.MS_NOEXEC == 0 {
+		t.Errorf("the mount lacks its option: flags %#x, %v", st.Flags, err)
+	}
 
 	text := strings.Repeat("result\n", 100_000)
 	if err := os.Mkdir(at("m", "n1", "results"), 0o755); err != nil {
@@ -123,6 +128,8 @@ func TestOndemandMistakes(t *testing.T) {
 		{"names of hosts", "--nodes a,-b --dir /disk --mount /m"},
 		{"given twice", "--nodes a,b --nodes c,d --dir /disk --mount /m"},
 		{"--capacity", "--nodes a,b --dir /disk --mount /m --capacity much"},
+		{"is not known", "--nodes a,b --dir /disk --mount /m -o fast"},
+		{"takes none of", "--nodes a,b --dir /disk --mount /m -o ro -o snapshot=x"},
 		{"node list", "--nodes a[ --dir /disk --mount /m"},
 	} {
 		s.fails(2, c.says, append([]string{"ondemand", "start"}, strings.Fields(c.flags)...)...)

@@ -11,6 +11,7 @@ import (
 	"rfs"
 	"rfs/internal/cli"
 	"rfs/internal/config"
+	"rfs/internal/host/fusecaps"
 	"rfs/node/health"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
@@ -59,7 +60,15 @@ func (f *Facts) fuse() *Check {
 	if f.FUSEError != "" {
 		return found(health.Critical, "", "%s", f.FUSEError)
 	}
-	return fine("/dev/fuse opens, on Linux %s", f.Kernel)
+	text := "/dev/fuse opens, on Linux " + f.Kernel
+	lacked, _ := fusecaps.LackedBy(f.Kernel) // nothing is known of a kernel without a version
+	for _, c := range lacked {
+		text += "; " + c.String()
+	}
+	if len(lacked) > 0 {
+		text += " (unless its vendor has added that)"
+	}
+	return fine("%s", text)
 }
 
 func (f *Facts) mounts() *Check {

@@ -79,6 +79,14 @@ func TestEachFaultHasItsCheck(t *testing.T) {
 	}
 }
 
+func TestWhatAKernelLacksIsNamed(t *testing.T) {
+	for release, want := range map[string]int{"4.18.0-553.el8_10.x86_64": 4, "5.14.0-427.el9.aarch64+64k": 2, "6.6.1": 1, "6.12.0": 0, "7.0": 0} {
+		if text := (&Facts{Kernel: release}).fuse().Text; strings.Count(text, "before") != want {
+			t.Errorf("want %d missing capabilities: %s", want, text)
+		}
+	}
+}
+
 func TestDisksThatReadDifferentlyAreNamed(t *testing.T) {
 	f := Facts{ReadMethods: map[string][]string{"io_uring": {"a/t1", "a/t0"}, "threads": {"b/t0"}}}
 	if got, want := f.disks().Text, "targets read: 2 by io_uring, such as a/t0; 1 by threads, such as b/t0"; got != want {

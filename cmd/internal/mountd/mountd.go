@@ -52,6 +52,9 @@ func Serve(ctx context.Context, r Request) (err error) {
 	if err != nil {
 		return cli.Usage("%w", err)
 	}
+	if err := checkUserNS(); err != nil && !mo.UserNS {
+		return fmt.Errorf("mount %s: %w", dir, err)
+	}
 	asOf, err := CheckSnapshot(&mo)
 	if err != nil {
 		return err
