@@ -16,6 +16,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"rfs/internal/host"
 )
 
 // A caller is the state of a program, and the step that it is taking.
@@ -32,6 +34,7 @@ type caller struct {
 // A handle is an open file. Scripts give it a name.
 type handle struct {
 	fd      int
+	flags   int      // that the script has asked for
 	mapping []byte   // nil until it is used
 	read    []dirent // the directory entries read so far
 }
@@ -330,6 +333,7 @@ func (c *caller) open() error {
 	for f := range strings.SplitSeq(c.Args[2], ",") {
 		flags |= openFlags[f]
 	}
+	asked := flags
 	if c.local { // docs/user/posix.md: O_DIRECT needs no alignment
 		flags &^= unix.O_DIRECT
 	}
@@ -338,7 +342,7 @@ func (c *caller) open() error {
 	}
 	fd, err := unix.Open(c.Args[1], flags, 0o666)
 	if err == nil {
-		c.handles[c.Args[0]] = &handle{fd: fd}
+		c.handles[c.Args[0]] = &handle{fd: fd, flags: asked}
 	}
 	return err
 }
@@ -564,12 +568,20 @@ func (c *caller) mapped() (all, part []byte, err error) {
 	}
 	h := c.handles[c.Args[0]]
 	if h.mapping == nil {
+		if !canMap(h.flags) {
+			return nil, nil, unix.ENODEV
+		}
 		if h.mapping, err = unix.Mmap(h.fd, 0, length, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED); err != nil {
 			return nil, nil, err
 		}
 	}
 	size = min(size, length)
 	return h.mapping, h.mapping[min(c.num(1), size):min(c.num(1)+c.num(2), size)], nil
+}
+
+// canMap reports whether the mounts can map such a descriptor (docs/user/kernels.md).
+func canMap(flags int) bool {
+	return flags&(unix.O_APPEND|unix.O_DIRECT) == 0 || host.KernelFrom(6, 6) && !strings.Contains(os.Getenv("RFS_TEST_MOUNT"), "kernel=")
 }
 
 func (c *caller) load() error {

@@ -29,6 +29,8 @@
 // Scripts of the kinds turns, together and power also use the files as S3 objects, through two gateways (s3.go,
 // objects.go).
 //
+// All mounts also get the options in $RFS_TEST_MOUNT.
+//
 // Half of the reads and writes go by a ring (ring.go).
 //
 // The only differences tolerated are those listed in docs/user/posix.md, coherence.md and crashes.md. A comment in the

@@ -245,7 +245,7 @@ func (s *Site) mount(options string) (*mount, error) {
 	if err := os.MkdirAll(m.point, 0o755); err != nil {
 		return nil, err
 	}
-	if m.process, err = s.start("rfs", "mount", "-o", "metrics="+m.metrics+options, m.point); err != nil {
+	if m.process, err = s.start("rfs", "mount", "-o", os.Getenv("RFS_TEST_MOUNT")+",metrics="+m.metrics+options, m.point); err != nil {
 		return nil, err
 	}
 	err = until("the mount serves", func() error {
