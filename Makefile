@@ -126,10 +126,10 @@ test-slurm: ## real jobs in a Slurm of three nodes on this machine: staging, quo
 	@$(MAKE) --no-print-directory build
 	slurm/test.sh
 
-test-site: ## rfs-bench cluster on 8 nodes and 24 disks in namespaces, by ssh and srun: healthy, with three faults, and ended early; takes root
+test-site: ## rfs-bench cluster on 8 nodes and 24 disks in namespaces, by ssh and srun: healthy, with three faults, and ended early; ONLY=healthy or ONLY=faults for a half; takes root
 	@scripts/deps.sh site
 	@$(MAKE) --no-print-directory build
-	scripts/site/test.sh
+	scripts/site/test.sh $(ONLY)
 
 test-s3: $(S3_CLIENTS)/.installed ## aws, rclone, s3cmd, s5cmd, boto3, pyarrow, dask and Zarr through a gateway, compared through a mount
 	@scripts/deps.sh s3

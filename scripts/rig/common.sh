@@ -5,6 +5,22 @@ note() { echo "rig: $*" >&2; }
 die() { note "$@"; exit 125; }
 usage() { sed -n '2,/^set -/s/^# \{0,1\}//p' "$here/rig" | sed '$d'; }
 
+# The guests of qemu. Only the first has soft-RoCE. Those of another architecture see a small Debian instead of the host's files.
+guest=${RIG_GUEST:-6.1}
+case $guest in
+6.1) arch=amd64 image=linux-image-amd64 ;;
+6.12) arch=amd64 image=linux-image-6.12-amd64 ;;
+arm64) arch=arm64 image=linux-image-arm64 ;;
+64k) arch=ppc64el image=linux-image-6.12-powerpc64le-64k ;;
+*) die "RIG_GUEST=$guest: want 6.1, 6.12, arm64 or 64k" ;;
+esac
+boot=$cache/qemu-$guest
+case $arch in
+amd64) emulator=qemu-system-x86_64:qemu-system-x86 board=pc,usb=off,vmport=off cpu=max console=ttyS0 root=/ ;;
+arm64) emulator=qemu-system-aarch64:qemu-system-arm board=virt cpu=neoverse-n1 console=ttyAMA0 root=$boot/root ;;
+ppc64el) emulator=qemu-system-ppc64:qemu-system-ppc board=pseries,cap-cfpc=broken,cap-sbbc=broken,cap-ibs=broken,cap-ccf-assist=off cpu=power9 console=hvc0 root=$boot/root ;;
+esac
+
 # need CMD:PACKAGE... installs the packages whose command is missing. A caller that needs more than the
 # command tests that itself, and calls install.
 need() {
@@ -83,9 +99,10 @@ run_qemu() {
 		args+=(-virtfs "local,path=$d,mount_tag=rw$i,security_model=passthrough,multidevs=remap")
 		i=$((i + 1))
 	done
-	if [ -e "$cache/qemu/kvm" ]; then
+	[ -z "${RIG_NET:-}" ] || args+=(-netdev user,id=net,ipv6=off -device virtio-net-pci,netdev=net,romfile=)
+	if [ -e "$boot/kvm" ]; then
 		accel=kvm
-	else # the checksum instruction of SSE 4.2 is three times slower than the tables that Go uses without it; DPDK insists on SSE 4.2
+	elif [ "$arch" = amd64 ]; then # the checksum instruction of SSE 4.2 is three times slower than the tables that Go uses without it; DPDK insists on SSE 4.2
 		# shellcheck disable=SC2016 # the guest expands it
 		echo 'export GODEBUG=cpu.sse42=off${GODEBUG:+,$GODEBUG}' >>"$job/env"
 	fi
@@ -94,14 +111,14 @@ run_qemu() {
 	mkfifo "$job/out" "$job/err"
 	cat "$job/out" >&3 &
 	cat "$job/err" >&4 &
-	timeout --foreground -k 10 "$limit" qemu-system-x86_64 \
-		-M pc,usb=off,vmport=off -accel "$accel" -cpu max -smp "$(nproc)" -m "$mem" \
-		-nodefaults -no-user-config -display none -no-reboot -kernel "$cache/qemu/vmlinux" -initrd "$cache/qemu/initrd.cpio" \
-		-append "console=ttyS0 quiet loglevel=4 panic=-1 oops=panic mitigations=off nokaslr random.trust_cpu=on tsc=reliable no_timer_check audit=0 apparmor=0 transparent_hugepage=always" \
+	timeout --foreground -k 10 "$limit" "${emulator%:*}" \
+		-M "$board" -accel "$accel" -cpu "$cpu" -smp "$(nproc)" -m "$mem" \
+		-nodefaults -no-user-config -display none -no-reboot -kernel "$boot/vmlinux" -initrd "$boot/initrd.cpio" \
+		-append "console=$console quiet loglevel=4 panic=-1 oops=panic mitigations=off nokaslr random.trust_cpu=on tsc=reliable no_timer_check cryptomgr.notests audit=0 apparmor=0 transparent_hugepage=always" \
 		-chardev "file,id=con,path=$job/console" -serial chardev:con \
 		-device virtio-serial-pci -chardev "$chardev" -device virtconsole,chardev=out \
 		-chardev "file,id=err,path=$job/err" -device virtconsole,chardev=err \
-		-virtfs "local,path=/,mount_tag=root,security_model=passthrough,readonly=on,multidevs=remap" \
+		-virtfs "local,path=$root,mount_tag=root,security_model=passthrough,readonly=on,multidevs=remap" \
 		-virtfs "local,path=$job,mount_tag=job,security_model=passthrough,multidevs=remap" \
 		"${args[@]}" || q=$?
 	: 1<>"$job/out" 1<>"$job/err" # ends a cat whose pipe qemu never opened

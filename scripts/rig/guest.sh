@@ -9,17 +9,19 @@ end() {
 	sync
 	/run/job/busybox poweroff -f
 }
-stty -F /dev/hvc1 raw -echo -opost 2>/dev/null
+out=/dev/hvc0 err=/dev/hvc1
+[ "$(uname -m)" != ppc64le ] || out=/dev/hvc1 err=/dev/hvc2 # its console comes first
+stty -F $err raw -echo -opost 2>/dev/null
 if [ "$(cat /run/job/mode)" = shell ]; then
-	exec </dev/hvc0 >/dev/hvc0 2>&1
+	exec <$out >$out 2>&1
 else
-	stty -F /dev/hvc0 raw -echo -opost 2>/dev/null
-	exec </dev/null >/dev/hvc0 2>/dev/hvc1
+	stty -F $out raw -echo -opost 2>/dev/null
+	exec </dev/null >$out 2>$err
 fi
 hostname rfs-rig
 # On a busy machine the kernel may measure the processor's counter several times too slow. Then time passes faster
 # in the guest than outside, and timeouts come too early. The host sets the time of new files, which shows the error.
-if [ "$RFS_RIG" = qemu ]; then
+if [ "$RFS_RIG" = qemu ] && [ "$(uname -m)" = x86_64 ]; then
 	: >/run/job/before
 	from=$(date +%s%3N)
 	sleep 0.3
@@ -29,7 +31,9 @@ if [ "$RFS_RIG" = qemu ]; then
 	[ $((to - from)) -le $((outside + outside / 10)) ] || echo hpet >/sys/devices/system/clocksource/clocksource0/current_clocksource
 fi
 ip link set lo up
-if ! . /run/job/net.sh; then
+if [ -n "${RIG_NET:-}" ]; then
+	ip address add 10.0.2.15/24 dev eth0 && ip link set eth0 up
+elif [ "${RIG_GUEST:-6.1}" = 6.1 ] && ! . /run/job/net.sh; then
 	echo "rig: no soft-RoCE device in the guest" >&2
 	end 125
 fi

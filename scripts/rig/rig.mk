@@ -7,7 +7,7 @@ RDMA := $(shell gcc -E -include infiniband/verbs.h -x c /dev/null >/dev/null 2>&
 # The same goes for DPDK, in a build with RDMA.
 DPDK := $(if $(RDMA),$(shell pkg-config --exists libdpdk 2>/dev/null && echo dpdk))
 
-.PHONY: rig test-rdma test-dpdk rig-shell
+.PHONY: rig test-rdma test-dpdk test-kernels rig-shell
 
 rig: ## download the RDMA rig's kernel with soft-RoCE, outside the tree
 	scripts/rig/rig prepare
@@ -22,6 +22,9 @@ test-dpdk: ## test RoCE over DPDK, on ports of shared memory: it needs no device
 test-rdma: ## test RDMA on this machine's device, or else on soft-RoCE in a guest, with a whole cluster
 	@scripts/rig/deps.sh
 	scripts/rig/test.sh $(RDMA_PKG)
+
+test-kernels: ## the mount's tests in guests with other kernels: GUESTS='6.1 6.12 arm64 64k'; RIG_RUN=. for all tests, not only those of pages
+	status=0; for g in $(or $(GUESTS),6.1 6.12 arm64 64k); do RIG_GUEST=$$g scripts/rig/kernel.sh || status=1; done; exit $$status
 
 rig-shell: ## open a shell on a machine with a soft-RoCE device
 	scripts/rig/rig shell

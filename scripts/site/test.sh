@@ -1,9 +1,10 @@
 #!/usr/bin/env bash
-# usage: scripts/site/test.sh
+# usage: scripts/site/test.sh [healthy|faults]
 # Runs rfs-bench cluster on the 8 nodes of scripts/site/site.sh, by ssh and by srun. Ten runs on the healthy site name nothing.
 # Then a slow disk, a slow link and a mount without RDMA are each named. A run that ends early leaves nothing.
+# The verdicts compare times, so the machine must have no other load.
 set -euo pipefail
-[ -n "${SITE:-}" ] || MODE=roce exec "$(dirname "$0")/site.sh" "$0"
+[ -n "${SITE:-}" ] || MODE=roce exec "$(dirname "$0")/site.sh" "$0" "$@"
 
 fail() {
 	echo "site: FAILED: $*" >&2
@@ -29,13 +30,16 @@ measure() {
 	nothing_left "a run"
 }
 
-echo "site: all phases by ssh, and by srun"
-measure "" "${bench[@]}" -R -i1
-measure "" salloc --quiet -N8 "${bench[@]}" -R -i1
-for run in 3 4 5 6 7 8 9 10; do
-	echo "site: healthy run $run"
-	measure "" "${bench[@]}" --only memory,disks,network,ior-easy
-done
+if [ "${1:-}" != faults ]; then
+	echo "site: all phases by ssh, and by srun"
+	measure "" "${bench[@]}" -R -i1
+	measure "" salloc --quiet -N8 "${bench[@]}" -R -i1
+	for run in 3 4 5 6 7 8 9 10; do
+		echo "site: healthy run $run"
+		measure "" "${bench[@]}" --only memory,disks,network,ior-easy
+	done
+fi
+[ "${1:-}" != healthy ] || exit 0
 
 # end_early WHAT ACTION [PREFIX...] evaluates the action in the middle of a run, with the run's process in $pid.
 end_early() {

@@ -1,0 +1,54 @@
+#!/usr/bin/env bash
+# usage: RIG_GUEST=6.1|6.12|arm64|64k scripts/rig/kernel.sh
+# Runs tests of the mount in a guest of the rig. RIG_RUN is a pattern for tests, like -run of `go test`. It takes root.
+# The mounts lack CAP_SYS_RESOURCE, as those of users do, and have the options in RFS_TEST_MOUNT.
+# Their shared cluster is not emulated: it runs beside the guest, in a network namespace that has nothing else.
+set -euo pipefail
+here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
+# shellcheck source=scripts/rig/common.sh
+. "$here/common.sh"
+
+if [ "${1:-}" != --in-net ]; then
+	cd "$here/../.."
+	export CGO_ENABLED=0
+	dir=$(mktemp -d "${TMPDIR:-/tmp}/rfs-rig-test.XXXXXX")
+	trap 'rm -rf "$dir"' EXIT
+	"$here/rig" -b qemu prepare
+	GOARCH=${arch/ppc64el/ppc64le} go test -vet=off -ldflags '-s -w' -c -o "$dir/mount.test" ./mount
+	go build -ldflags '-s -w' -o "$dir/" ./cmd/rfs ./cmd/rfsd ./scripts/testsum cmd/test2json
+	cd "$dir"
+	unshare --net "$here/kernel.sh" --in-net | ./test2json -t -p rfs/mount | ./testsum
+	exit
+fi
+
+ip link set lo up
+ip address add 10.0.2.2/32 dev lo # the guest's name for the host
+./rfsd cluster key key >/dev/null
+printf 'key_file = "%s"\nmeta = ["10.0.2.2:7440"]\n[transport]\nmode = "tcp"\narena = "128MiB"\nwindow = "16MiB"\n' "$PWD/key" >client.toml
+cat >rfsd.toml <<END
+[cluster]
+$(cat client.toml)
+[node]
+roles = ["meta", "storage"]
+listen = "0.0.0.0:7440"
+advertise = "10.0.2.2:7440"
+state_dir = "$PWD/state"
+socket = "$PWD/sock"
+[meta]
+dir = "$PWD/meta"
+$(printf '[[storage.target]]\ndir = "%s"\ncapacity = "256MiB"\n' "$PWD"/t{1..3})
+END
+mkdir t{1..3}
+./rfsd run --config rfsd.toml >log 2>&1 &
+trap 'kill -KILL $! && wait $! 2>/dev/null || true' EXIT
+for step in 'rfsd cluster init --config rfsd.toml' 'rfs --config client.toml pool create default ec:2+1 --slots 16'; do
+	until ./$step >said 2>&1; do
+		[ $SECONDS -lt 120 ] || die "$step: $(tail said log)"
+		sleep 0.2
+	done
+done
+# The share has no cache, so the guest runs a copy of the program.
+RFS_TEST_CLUSTER=$PWD/client.toml RIG_NET=1 TMPDIR=/dev/shm "$here/rig" -b qemu -m 4096 -w "$PWD" \
+	bash -c 'uname -rm >&2; cp mount.test /run; cd /run; exec "$@" 2>&1' - \
+	setpriv --bounding-set -sys_resource /run/mount.test -test.v=test2json -test.timeout=14m \
+	-test.run="${RIG_RUN:-Map|Mmap|InAPage|TestPages[AO]|nPages|PageCache|Cached|Append|Records|Failed|KernelLearns|SetID}"
