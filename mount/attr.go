@@ -183,6 +183,7 @@ func (fs *fileSystem) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *f
 	if _, chmod := in.GetMode(); chmod && a.Mode&(setUID|setGID) != 0 {
 		fs.privileged.Add(1)
 	}
+	fs.sizes.noteAccess(&a)
 	out.SetTimeout(fs.attrTimeout(&a))
 	fs.tellAttr(&out.Attr, &a)
 	fs.noACL.note(&a)

@@ -135,9 +135,7 @@ func (fs *fileSystem) buffering(ino rfs.InodeID) *keptFile {
 func writeBuffered(c *call, f *file, in *fuse.WriteIn, data []byte) (int, error) {
 	fs, off := c.fs, int64(in.Offset)
 	f.kept.notePages()
-	x := bufferedFile{f.Inode(), in.Flags&unix.O_APPEND != 0, &f.kept.read, func() bool {
-		return fs.isCoherent(f) && f.Shared() || fs.pages.hasReads(f.Inode())
-	}}
+	x := bufferedFile{f.Inode(), in.Flags&unix.O_APPEND != 0, &f.kept.read, func() bool { return f.Shared() || fs.pages.hasReads(f.Inode()) }}
 	n, err := fs.pages.writeBuffered(c, off, data, x, func() (int, error) { return write(c, f, in, data) })
 	if n == len(data) {
 		fs.sizes.noteWrite(f.Inode(), off, off+int64(n), f.Shared())
@@ -195,8 +193,10 @@ func (ps *pages) checkLast(last pageSpan, off int64, data []byte) (isOld bool) {
 	if differs {
 		return true
 	}
-	if ps.wrote(last.ino, off, data[:n]); n < len(data) {
-		ps.startDropOf(last)
+	if ps.wrote(last.ino, off, data[:n]); n < len(data) { // the kernel shows nothing beyond its size
+		if dropped := ps.startDropOf(last); ps.tails.endsIn(last) {
+			pause.Until(context.Background(), lockedDrop, dropped)
+		}
 	}
 	return false
 }

@@ -33,7 +33,7 @@ type file struct {
 	pageLife      pageLife
 	trial         trial
 	advice        advice
-	rollback      rollback
+	mayRollBack   atomic.Bool   // see rollback.go
 	session       rfs.SessionID // the session in which it was opened
 	toldShrink    atomic.Uint64 // the LastShrink that the kernel knows of
 	toldSize      atomic.Int64  // the size at that time; LastShrink can change before the size does
@@ -87,7 +87,6 @@ func (fs *fileSystem) opened(f *file, unprivileged bool, flags uint32, out *fuse
 	f.access, f.session = flags&unix.O_ACCMODE, fs.c.Session()
 	f.noteTold(f.LastShrink(), f.Size())
 	f.doubtsSize.Store(flags&unix.O_TRUNC == 0 && fs.sizes.mayBeLonger(f.Inode(), f.Size()))
-	f.rollback.note(flags, false)
 	keep := fs.kept.open(f.Inode(), f, version)
 	if f.direct = !fs.mustCache(flags) && !fs.usesPageCache(f, flags); f.direct {
 		out.OpenFlags = fuse.FOPEN_DIRECT_IO | fuse.FOPEN_PARALLEL_DIRECT_WRITES
@@ -229,7 +228,9 @@ func (fs *fileSystem) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byt
 		} else {
 			c.bytes, err = write(c, f, in, data)
 		}
-		f.rollback.note(in.Flags, c.bytes < len(data))
+		if c.bytes < len(data) {
+			f.noteFailure(in.Flags)
+		}
 		if n = uint32(c.bytes); n > 0 { // a short write; the program gets the error when it writes the rest
 			return nil
 		}

@@ -133,6 +133,6 @@ func (k *kernelSize) answer(pid uint32, out *fuse.AttrOut) fuse.Status {
 		Atime: uint64(st.Atime.Sec), Mtime: uint64(st.Mtime.Sec), Ctime: uint64(st.Ctime.Sec),
 		Atimensec: st.Atime.Nsec, Mtimensec: st.Mtime.Nsec, Ctimensec: st.Ctime.Nsec,
 	}
-	k.fs.sizes.tell(&attr.Attr{Inode: k.own.ino, Mode: out.Mode, Size: size}, pid)
+	k.fs.sizes.tell(&attr.Attr{Inode: k.own.ino, Mode: out.Mode, UID: st.Uid, GID: st.Gid, Size: size}, pid)
 	return fuse.OK
 }

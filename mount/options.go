@@ -24,8 +24,8 @@ const (
 	// caches coherent with the other clients'. Only mapped files, small files and programs are in the kernel's page
 	// cache.
 	CacheNone Cache = iota
-	// CachePage keeps read data in the kernel's page cache, and revalidates it at each open. The cache is
-	// write-through.
+	// CachePage keeps read data in the kernel's page cache, and revalidates it at each open. Writes with O_RDWR go
+	// through that cache.
 	CachePage
 	// CacheAuto, the default, also lets the page cache answer short and repeated reads, coherently with other clients.
 	// Without Config.Alone it falls back to CacheNone.

@@ -33,13 +33,8 @@ const smallFile = 128 << 10
 // mustCache reports whether the kernel or the options leave no choice for a new handle. A handle that appends is always
 // direct: the kernel cannot know where its bytes land, and would cut them into several requests at the end of a page.
 func (fs *fileSystem) mustCache(flags uint32) bool {
-	switch access := flags & unix.O_ACCMODE; {
-	case !fs.pages.buffered.on || access != unix.O_RDONLY && flags&unix.O_APPEND != 0:
-		return false
-	case access == unix.O_WRONLY || flags&unix.O_DIRECT != 0:
-		return fs.opts.Cache == CachePage
-	}
-	return true
+	mappable := flags&unix.O_ACCMODE == unix.O_RDONLY || flags&(unix.O_ACCMODE|unix.O_APPEND) == unix.O_RDWR
+	return fs.pages.buffered.on && mappable && (flags&unix.O_DIRECT == 0 || fs.opts.Cache == CachePage)
 }
 
 // isCoherent reports whether a file's pages must follow the writes of other clients. With cache=page they need not,

@@ -37,13 +37,14 @@ type toldSize struct {
 }
 
 type toldFile struct {
-	ino     rfs.InodeID
-	size    int64
-	access  [3]uint32 // mode, owner and group
-	shrunk  time.Time // when a reply last had a lower size
-	pid     uint32    // thread that asked last
-	crowded time.Time // when the asking thread last changed, or pages were dropped
-	unsure  bool      // the file has grown, and the kernel may not know
+	ino      rfs.InodeID
+	size     int64
+	access   [3]uint32 // mode, owner and group; zero if unknown
+	chmodded time.Time // when they last changed
+	shrunk   time.Time // when a reply last had a lower size
+	pid      uint32    // thread that asked last
+	crowded  time.Time // when the asking thread last changed, or pages were dropped
+	unsure   bool      // the file has grown, and the kernel may not know
 }
 
 // crowdTime is the longest that a thread is assumed to take to apply a reply to the kernel's inode.
@@ -115,11 +116,23 @@ func (s *sizes) tell(a *attr.Attr, pid uint32) (unsure bool) {
 	if a.Size < t.size {
 		t.shrunk = time.Now()
 	}
+	if t.access != accessOf(a) && t.access[0] != 0 {
+		t.chmodded = time.Now()
+	}
 	t.size, t.access = a.Size, accessOf(a)
 	return t.unsure && a.Size > 0 && time.Since(t.crowded) < crowdTime
 }
 
 func accessOf(a *attr.Attr) [3]uint32 { return [...]uint32{a.Mode, a.UID, a.GID} }
+
+// noteAccess records the permissions in a reply that the kernel always applies.
+func (s *sizes) noteAccess(a *attr.Attr) {
+	if a.IsRegular() {
+		t := s.of(a.Inode)
+		defer t.mu.Unlock()
+		t.access = accessOf(a)
+	}
+}
 
 // mayBeLonger reports whether the kernel may not have applied a lower size yet. An OPEN does not tell it the size.
 func (s *sizes) mayBeLonger(ino rfs.InodeID, size int64) bool {
@@ -139,7 +152,7 @@ func (fs *fileSystem) endangersWrite(a *attr.Attr) bool {
 	t := fs.sizes.of(a.Inode)
 	defer t.mu.Unlock()
 	t.unsure = t.unsure || t.size != a.Size
-	return t.unsure && (t.access == accessOf(a) || t.access[0] == 0)
+	return t.unsure && t.access == accessOf(a) && time.Since(t.chmodded) >= crowdTime
 }
 
 // noteWrite records a buffered write, which raises the kernel's size to end when it returns. Until then the kernel may

@@ -63,6 +63,13 @@ func (t *tails) end(x tail) {
 	t.count.Add(-1)
 }
 
+// endsIn reports whether a page of s is cached with padding, unless the kernel has dropped it by itself.
+func (t *tails) endsIn(s pageSpan) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return slices.ContainsFunc(t.ends[s.ino], func(end int64) bool { return s.off < end && end < s.off+s.n })
+}
+
 // uncovers returns the lowest tail, and whether the size in a lies beyond it.
 func (fs *fileSystem) uncovers(a *attr.Attr) (from int64, ok bool) {
 	t := &fs.pages.tails

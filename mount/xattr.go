@@ -85,6 +85,9 @@ func (fs *fileSystem) ListXAttr(cancel <-chan struct{}, h *fuse.InHeader, dest [
 	}
 	var list []byte
 	for _, n := range names {
+		if n == capName && fs.writesWithoutCaps(node(h.NodeId)) { // another client has set them
+			fs.privileged.Add(1)
+		}
 		if !strings.HasPrefix(n, "trusted.") || isRoot(h.Pid) { // xattr(7): other users do not see them
 			list = append(append(list, n...), 0)
 		}

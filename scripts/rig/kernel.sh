@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # usage: RIG_GUEST=6.1|6.12|arm64|64k scripts/rig/kernel.sh
 # Runs tests of the mount in a guest of the rig. RIG_RUN is a pattern for tests, like -run of `go test`. It takes root.
-# The mounts lack CAP_SYS_RESOURCE, as those of users do, and have the options in RFS_TEST_MOUNT.
+# On amd64 the mounts lack CAP_SYS_RESOURCE, as those of users do. They have the options in RFS_TEST_MOUNT.
 # Their shared cluster is not emulated: it runs beside the guest, in a network namespace that has nothing else.
 set -euo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
@@ -47,8 +47,10 @@ for step in 'rfsd cluster init --config rfsd.toml' 'rfs --config client.toml poo
 		sleep 0.2
 	done
 done
+as=()
+[ "$arch" != amd64 ] || as=(setpriv --bounding-set -sys_resource)
 # The share has no cache, so the guest runs a copy of the program.
 RFS_TEST_CLUSTER=$PWD/client.toml RIG_NET=1 TMPDIR=/dev/shm "$here/rig" -b qemu -m 4096 -w "$PWD" \
 	bash -c 'uname -rm >&2; cp mount.test /run; cd /run; exec "$@" 2>&1' - \
-	setpriv --bounding-set -sys_resource /run/mount.test -test.v=test2json -test.timeout=14m \
+	"${as[@]}" /run/mount.test -test.v=test2json -test.timeout=14m \
 	-test.run="${RIG_RUN:-Map|Mmap|InAPage|TestPages[AO]|nPages|PageCache|Cached|Append|Records|Failed|KernelLearns|SetID}"

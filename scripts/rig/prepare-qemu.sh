@@ -25,7 +25,7 @@ make_root() {
 	apt-get -qq update || true
 	apt-get -qq -y -d --no-install-recommends install bash dash coreutils util-linux mount hostname busybox-static >/dev/null
 	for deb in apt/archives/*.deb; do dpkg-deb -x "$deb" root; done
-	mkdir -m 1777 root/tmp
+	mkdir -p root/tmp && chmod 1777 root/tmp
 	ln -s busybox root/bin/ip
 	busybox=root/bin/busybox
 }
