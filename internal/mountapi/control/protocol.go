@@ -4,16 +4,17 @@ import (
 	"encoding/json"
 
 	"rfs"
+	"rfs/internal/base/ioc"
 	"rfs/internal/diskcache"
 )
 
 const (
 	// Command is the ioctl number, _IOWR(0xf7, 'r', char[BufferSize]). The buffer holds a NUL-terminated Message. The
 	// mount overwrites it with the answer, and the call returns the answer's length. A failure returns only an errno.
-	Command = 3<<30 | BufferSize<<16 | 0xf7<<8 | 'r'
+	Command = ioc.Read | ioc.Write | BufferSize<<16 | 0xf7<<8 | 'r'
 
-	// BufferSize bounds a message and an answer. The number of an ioctl has 14 bits for the size.
-	BufferSize = 16<<10 - 8
+	// BufferSize bounds a message and an answer.
+	BufferSize = ioc.SizeLimit - 8
 )
 
 // A Message is a request with its arguments. It is passed in the ioctl's buffer as JSON.

@@ -5,6 +5,8 @@ import (
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"rfs/internal/base/ioc"
 )
 
 // Version is the protocol version. Mounts with a later version still support this one.
@@ -12,8 +14,8 @@ const Version = 1
 
 // The numbers of the ioctls.
 const (
-	HelloCommand = 2<<30 | uint32(unsafe.Sizeof(Hello{}))<<16 | 0xf7<<8 | 'h'
-	BindCommand  = 1<<30 | uint32(unsafe.Sizeof(Token{}))<<16 | 0xf7<<8 | 'b'
+	HelloCommand = ioc.Read | uint32(unsafe.Sizeof(Hello{}))<<16 | 0xf7<<8 | 'h'
+	BindCommand  = ioc.Write | uint32(unsafe.Sizeof(Token{}))<<16 | 0xf7<<8 | 'b'
 )
 
 // Limits of a ring's entries, and of a request's bytes.
