@@ -22,7 +22,7 @@ func newSlowFile(t *testing.T) *slowFile {
 	t.Helper()
 	f, root, dir := &slowFile{asked: make(chan struct{}), answers: make(chan []byte)}, new(fs.Inode), t.TempDir()
 	server, err := fs.Mount(dir, root, &fs.Options{
-		MountOptions: fuse.MountOptions{DirectMount: true, MaxWrite: 1 << 20},
+		MountOptions: fuse.MountOptions{DirectMount: true, MaxWrite: 1 << 20, DisableSplice: true}, // it hangs on ppc64le
 		OnAdd:        func(ctx context.Context) { root.AddChild("f", root.NewPersistentInode(ctx, f, fs.StableAttr{}), false) },
 	})
 	check(t, err)
