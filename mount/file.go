@@ -194,6 +194,7 @@ func (fs *fileSystem) read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte, 
 	} else {
 		setOnce(&f.advice.readsDirectly)
 		f.kept.habit.noteDirect(off, len(buf))
+		fs.beforeDirect(f, off, len(buf))
 		err = fs.pins.BeforeRead(c, f.Inode(), off, off+int64(len(buf)))
 	}
 	if errors.Is(err, pinned.ErrReadAhead) {
@@ -250,6 +251,7 @@ func write(c *call, f *file, in *fuse.WriteIn, data []byte) (n int, err error) {
 		return 0, err
 	}
 	if !mapped {
+		c.fs.beforeDirect(f, int64(in.Offset), len(data))
 		if err := c.fs.pins.BeforeChange(c, f.Inode(), int64(in.Offset), int64(in.Offset)+int64(len(data))); err != nil {
 			return 0, err
 		}

@@ -89,6 +89,21 @@ func TestRowsOfAMappedArray(t *testing.T) {
 	})
 }
 
+func TestDirectHandlesBesideAMapping(t *testing.T) {
+	withBufferedWrites(t, func(t *testing.T, a, b string) {
+		path := create(t, a+"/f", []byte("...")...)
+		m := mapShared(t, open(t, path, unix.O_RDWR), 3)
+		m[0] = 'a'
+		check(t, write(open(t, path, unix.O_WRONLY), []byte("b"), 1))
+		direct := open(t, path, unix.O_RDONLY|unix.O_DIRECT)
+		m[2] = 'c'
+		if got := readInSteps(t, direct, 0, 3, 3); string(got) != "abc" {
+			t.Errorf("a direct read gets %q", got)
+		}
+		content(t, b+"/f", "abc")
+	})
+}
+
 func TestWrittenPagesFollowTheOtherNode(t *testing.T) {
 	withBufferedWrites(t, func(t *testing.T, a, b string) {
 		fds := []int{open(t, create(t, a+"/f"), unix.O_RDWR), open(t, b+"/f", unix.O_RDWR)}

@@ -43,7 +43,7 @@ type toldFile struct {
 	chmodded time.Time // when they last changed
 	shrunk   time.Time // when a reply last had a lower size
 	pid      uint32    // thread that asked last
-	crowded  time.Time // when the asking thread last changed, or pages were dropped
+	crowded  time.Time // when the asking thread last changed, or pages were dropped or written
 	unsure   bool      // the file has grown, and the kernel may not know
 }
 
@@ -160,7 +160,7 @@ func (fs *fileSystem) endangersWrite(a *attr.Attr) bool {
 func (s *sizes) noteWrite(ino rfs.InodeID, off, end int64, shared bool) {
 	t := s.of(ino)
 	defer t.mu.Unlock()
-	if end > t.size {
+	if t.crowded = time.Now(); end > t.size {
 		t.size, t.unsure = end, t.unsure || shared || off > max(t.size, 0)
 	}
 }
