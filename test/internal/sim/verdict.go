@@ -122,9 +122,9 @@ func (h *hunt) judge() error {
 		return errors.Join(faults[:min(len(faults), 5)]...)
 	case isForfeited:
 		h.t.Logf("slots are forfeited, and %d files have lost bytes", len(lost))
-		return h.acceptLoss(len(lost))
+		return errors.Join(h.spreadFloors(len(lost)), h.acceptLoss(len(lost)))
 	}
-	return errors.Join(h.agree(h.ctx), h.spreadFloors(), h.resumeLogs())
+	return errors.Join(h.agree(h.ctx), h.spreadFloors(0), h.resumeLogs())
 }
 
 // resumeLogs appends to the files that end in unsynced bytes. The client first cuts a lost end off, and must stop short
@@ -149,8 +149,8 @@ func (h *hunt) resumeLogs() (failed error) {
 	return errors.Join(failed, h.leave(m))
 }
 
-// spreadFloors applies all floors of truncations to all targets, as moves may. That must cost no file.
-func (h *hunt) spreadFloors() error {
+// spreadFloors applies all floors of truncations to all targets, as moves may. That must cost no further file.
+func (h *hunt) spreadFloors(lostBefore int) error {
 	if !h.hasWrongClocks() { // later writes have higher tags anyway
 		return nil
 	}
@@ -166,7 +166,7 @@ func (h *hunt) spreadFloors() error {
 			}
 		}
 	}
-	if lost := h.audit(); len(lost) > 0 {
+	if lost := h.audit(); len(lost) > lostBefore {
 		return fmt.Errorf("synced bytes lie below the floor of a truncation: %w", errors.Join(lost...))
 	}
 	return nil
