@@ -40,3 +40,29 @@ func TestReadAheadWithLittleMemory(t *testing.T) {
 		})
 	}
 }
+
+// Threads go through their own parts of one mapping, and one of them overwrites bytes that another has read ahead.
+func TestThreadsOfOneHandleReadAhead(t *testing.T) {
+	const threads, part, piece = 8, 1 << 20, 16 << 10
+	synctest.Test(t, func(t *testing.T) {
+		fs := newModel(t, 4, 2, 64<<10, 16<<10, 12).client(Config{})
+		f, data, p := create(t, fs, "f"), randomBytes(1, threads*part), make([]byte, piece)
+		write(t, f, data, 0)
+		syncFile(t, f)
+		for at := int64(0); at < part; at += piece {
+			if off := 3*part + at; at == part/2 {
+				data[off]++
+				write(t, f, data[off:][:1], off)
+				syncFile(t, f)
+			}
+			for _, i := range [threads]int64{0, 5, 2, 7, 1, 4, 6, 3} {
+				if _, err := f.ReadAt(t.Context(), p, i*part+at); err != nil || !bytes.Equal(p, data[i*part+at:][:piece]) {
+					t.Fatalf("thread %d at %d: %v", i, at, err)
+				}
+			}
+		}
+		if hits, reads := fs.counts.Hits.Load(), int64(threads*part/piece); hits < reads*8/10 {
+			t.Errorf("%d of %d reads were read ahead", hits, reads)
+		}
+	})
+}

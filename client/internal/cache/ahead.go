@@ -42,12 +42,13 @@ type Stream struct {
 	Reader fair.Latest // for whom the stream fetches
 
 	credit atomic.Int64 // bytes that may be fetched ahead
-	payer  *Stream      // owner of the credit: this stream, or the handle's if this one reads an extent
+	payer  *Stream      // owner of the credit: this stream, or the handle's if this one reads an extent or a lane
 	listed bool         // the stream is in File.streams; guarded by the file's lock
 
 	mu     sync.Mutex // guards all below, and each ahead
 	run    run
 	stride stride
+	lanes  []lane   // oldest first
 	gen    uint64   // File.gen when the parts were fetched
 	parts  []*ahead // they do not overlap
 
@@ -122,6 +123,11 @@ func (s *Stream) Advance(off int64, n int, size int64, allowed bool) Forecast {
 	f, stripe := s.file, s.file.layout.StripeSize()
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if allowed && s.payer == s {
+		if lane := s.laneOf(Blocks(off, n)); lane != nil {
+			return lane.Advance(off, n, size, true)
+		}
+	}
 	read, others, limit := Blocks(off, n), s.others.Load(), s.limit()
 	s.earn(read.Len())
 	window, jumped := s.run.follow(read, others, limit)
@@ -133,7 +139,7 @@ func (s *Stream) Advance(off int64, n int, size int64, allowed bool) Forecast {
 		return Forecast{}
 	}
 	start := off - off%stripe
-	fc := Forecast{Read: read, Keep: Span{read.End - jump - others, math.MaxInt64}, payer: s}
+	fc := Forecast{Read: read, Keep: Span{read.End - jump - others, math.MaxInt64}, payer: s.payer}
 	fc.Want = s.run.wanted(window, stripe, size).clip(Span{start + stripe - limit, start + limit})
 	if fc.Keep.Off = min(fc.Keep.Off, read.Off); s.run.backward() {
 		fc.Keep = Span{0, read.End + jump + others}
@@ -407,11 +413,12 @@ func (s *Stream) Read(ctx context.Context, stripe uint32, in int64, p []byte, lo
 	off := int64(stripe)*s.file.layout.StripeSize() + in
 	x := Span{off, off + int64(len(p))}
 	var few [4]*ahead
-	parts, gen := s.pinParts(few[:0], x)
+	from := s.streamOf(off)
+	parts, gen := from.pinParts(few[:0], x)
 	if len(parts) == 0 {
 		return false, nil
 	}
-	defer s.release(parts)
+	defer from.release(parts)
 	for _, a := range parts {
 		if err := a.await(ctx); err != nil || a.r == nil {
 			return false, err
@@ -474,6 +481,7 @@ func (s *Stream) Drop() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.dropOutside(Span{})
+	s.dropLanes(len(s.lanes))
 	if f := s.file; s.listed {
 		s.listed, f.streams = false, slices.DeleteFunc(f.streams, func(x *Stream) bool { return x == s })
 	}
