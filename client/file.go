@@ -34,6 +34,7 @@ type File struct {
 	closed bool
 
 	opened, left uint64 // see Versions
+	content      uint64 // see Content
 	mode         uint32 // the file's mode when the handle was opened
 	losses       uint64 // the pool's loss count when the handle was opened (ondisk.go)
 

@@ -25,6 +25,7 @@ type lastOpen struct {
 	mode    uint32 // the file's mode
 	change  uint64 // Size.Change at that time; after a change, the next reader needs new attributes
 	version uint64 // identifies the file's content, as in File.Versions
+	content uint64 // as in File.Content
 }
 
 // outdated reports whether the file has changed since the open.
@@ -33,7 +34,7 @@ func (o lastOpen) outdated(s *filestate.Size) bool { return o.change != s.Change
 // passTo copies the file's mode to a new handle, and also the version if the bytes are unchanged since the open.
 func (o lastOpen) passTo(f *File, unchanged bool) {
 	if f.mode = o.mode; unchanged {
-		f.opened = o.version
+		f.opened, f.content = o.version, o.content
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"rfs"
+	"rfs/raftmeta/attr"
 )
 
 // Shared reports whether other clients may change the file's bytes at any time, so that the caller must not keep them.
@@ -20,6 +21,19 @@ func (f *File) Versions() (opened, closed uint64) {
 	f.ino.mu.Lock()
 	defer f.ino.mu.Unlock()
 	return f.opened, f.left
+}
+
+// Content identifies the file's bytes at the handle's open, or is 0. Unlike Versions, with which it cannot be compared,
+// it stays when names, times or permissions change. It is for rfs's own mount.
+func (f *File) Content() uint64 { return f.content }
+
+// contentOf returns the Content of a file at rest. A file that was made in a pack has no Attr.Content until its first
+// change. Its pack stands in, since that never changes.
+func contentOf(a *attr.Attr) uint64 {
+	if a.Content == 0 && a.Place.Pack != 0 {
+		return uint64(a.Place.Pack) | 1<<63
+	}
+	return a.Content
 }
 
 // Size returns the file's size as this client knows it.

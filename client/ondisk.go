@@ -86,8 +86,7 @@ func (d *diskVersion) learn(st *fileState, res *attr.OpenResult) {
 	}
 	d.version = nil
 	m := fs.Map()
-	if d.written || !st.grants.Cached() || !m.Has(placement.Version3) || a.Change < st.size.Change() ||
-		a.Writers || len(a.Trims) > 0 || a.Filled.Unsure > 0 {
+	if d.written || !st.grants.Cached() || !m.Has(placement.Version3) || a.Change < st.size.Change() || !isAtRest(a) {
 		return
 	}
 	_, id := attr.SnapshotOf(a.Inode) // a snapshot shares cached pieces with the original file
@@ -104,6 +103,9 @@ func (d *diskVersion) learn(st *fileState, res *attr.OpenResult) {
 		d.version.sum = sum(a.Content, 0)
 	}
 }
+
+// isAtRest reports whether a file has no writer, and no change that one has left unfinished.
+func isAtRest(a *attr.Attr) bool { return !a.Writers && len(a.Trims) == 0 && a.Filled.Unsure <= 0 }
 
 // Bytes can also change without a writer: targets lose writes in a power failure, or the metadata is restored from a
 // backup while the targets have later bytes. The map shows both, so keys also include the count of a pool's losses.

@@ -140,13 +140,15 @@ func (fs *FS) opened(ctx context.Context, res attr.OpenResult, flags OpenFlags) 
 	if res.Created {
 		ino.blank.Created()
 	}
-	var version uint64
+	var version, content uint64
 	unchanged := ino.opens.Handles() == 1 || ino.opens.Writers() == 0 && res.Attr.Change >= ino.size.Change()
 	// Before version 2, a writer that died left no trace in Change.
 	if unchanged && ino.grants.Cached() && fs.Map().Has(placement.Version2) {
-		version = res.Attr.Change
+		if version = res.Attr.Change; isAtRest(&res.Attr) && fs.Map().Has(placement.Version7) {
+			content = contentOf(&res.Attr)
+		}
 	}
-	ino.lastOpen = lastOpen{mode: res.Attr.Mode, change: ino.size.Change(), version: version}
+	ino.lastOpen = lastOpen{mode: res.Attr.Mode, change: ino.size.Change(), version: version, content: content}
 	f := ino.newHandle(flags, true)
 	ino.mu.Unlock()
 	fs.mu.Unlock()

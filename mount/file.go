@@ -87,7 +87,7 @@ func (fs *fileSystem) opened(f *file, unprivileged bool, flags uint32, out *fuse
 	f.access, f.session = flags&unix.O_ACCMODE, fs.c.Session()
 	f.noteTold(f.LastShrink(), f.Size())
 	f.doubtsSize.Store(flags&unix.O_TRUNC == 0 && fs.sizes.mayBeLonger(f.Inode(), f.Size()))
-	keep := fs.kept.open(f.Inode(), f, version)
+	keep := fs.kept.open(f.Inode(), f, version, f.Content())
 	if f.direct = !fs.mustCache(flags) && !fs.usesPageCache(f, flags); f.direct {
 		out.OpenFlags = fuse.FOPEN_DIRECT_IO | fuse.FOPEN_PARALLEL_DIRECT_WRITES
 	} else if f.kept.cached.Add(1); f.buffers() && f.kept.buffering.Add(1) == 1 {

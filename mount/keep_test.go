@@ -30,7 +30,7 @@ func TestWhichOpensKeepPages(t *testing.T) {
 	k := keptPages{files: map[rfs.InodeID]*keptFile{}}
 	open := func(when string, session rfs.SessionID, version uint64, want bool) *file {
 		h := &file{session: session, direct: true}
-		if k.open(2, h, version) != want {
+		if k.open(2, h, version, 0) != want {
 			t.Errorf("%s: keeps pages: %v", when, !want)
 		}
 		return h

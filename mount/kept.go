@@ -13,7 +13,7 @@ import (
 // unless the reply to the OPEN has FOPEN_KEEP_CACHE.
 //
 //	the file is open here     pages that others may change are dropped in time, or by a recall
-//	it was closed meanwhile   the pages are good if the file has the version that it had then
+//	it was closed meanwhile   the pages are good if the file has the version that it had then, or the same content
 //
 // The kernel drops stale pages only when the opening program runs again, and a second program could read them before
 // that. So after an open that drops pages, no open keeps them until the kernel has read new ones.
@@ -28,6 +28,7 @@ type keptFile struct {
 	leased    int           // handles of that session which the client has not begun to close
 	found     uint64        // the file's version at the last open, while any handle is left; 0: not known
 	version   uint64        // the file's version when it was closed; 0: not known
+	content   uint64        // client.File.Content at the last open; 0 once the file may have been written
 	forgotten bool          // the kernel has dropped the inode, with its pages
 
 	filled    atomic.Bool   // the kernel has read pages since it was last told to drop old ones at an open
@@ -56,7 +57,7 @@ func (f *keptFile) notePages() {
 }
 
 // open registers a new handle of a file, and reports whether the kernel may keep the file's cached pages.
-func (k *keptPages) open(ino rfs.InodeID, h *file, version uint64) bool {
+func (k *keptPages) open(ino rfs.InodeID, h *file, version, content uint64) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	f := k.files[ino]
@@ -65,9 +66,10 @@ func (k *keptPages) open(ino rfs.InodeID, h *file, version uint64) bool {
 		k.files[ino] = f
 	}
 	if f.session != h.session { // handles of an earlier session may have lost their lease
-		f.session, f.leased = h.session, 0
+		f.session, f.leased, f.content = h.session, 0, 0
 	}
-	if f.leased == 0 && (version == 0 || version != f.version && version != f.found) {
+	same := version != 0 && (version == f.version || version == f.found) || content != 0 && content == f.content
+	if f.leased == 0 && !same {
 		f.filled.Store(false)
 		f.habit.reread.Store(false)
 	}
@@ -78,7 +80,7 @@ func (k *keptPages) open(ino rfs.InodeID, h *file, version uint64) bool {
 	}
 	f.opens++
 	f.leased++
-	f.found, f.version, f.forgotten = version, 0, false
+	f.found, f.content, f.version, f.forgotten = version, content, 0, false
 	return f.filled.Load()
 }
 
@@ -107,6 +109,7 @@ func (k *keptPages) close(ino rfs.InodeID, h *file, version uint64) {
 		f.mappable.Add(-1)
 	}
 	if version != 0 && version != f.found {
+		f.content = 0
 		f.habit.reread.Store(false)
 	}
 	f.version = max(f.version, version)

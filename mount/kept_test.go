@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"os"
 	"testing"
+	"time"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
@@ -50,6 +51,27 @@ func TestPagesOutlastTheOpen(t *testing.T) {
 		if got, _ := mapped(t, b+"/f"); got != n {
 			t.Fatalf("the other client wrote %d, and the page has %d", n, got)
 		}
+	}
+}
+
+func TestPagesOutlastNewAttributes(t *testing.T) {
+	a, b := two(t)
+	path, then := create(t, a+"/f", make([]byte, 4096)...), time.Unix(1e9, 0)
+	mapped(t, b+"/f")
+	for i, change := range []func() error{
+		func() error { return os.Link(path, a+"/g") },
+		func() error { return os.Chmod(path, 0o640) },
+		func() error { return os.Chtimes(path, then, then) },
+	} {
+		check(t, change())
+		if _, had := mapped(t, b+"/f"); !had {
+			t.Errorf("change %d drops the page", i)
+		}
+	}
+	check(t, os.WriteFile(path, append([]byte{7}, make([]byte, 4095)...), 0))
+	check(t, os.Chtimes(path, then, then))
+	if got, _ := mapped(t, b+"/f"); got != 7 {
+		t.Errorf("the page has %d after a write that left the size and the times", got)
 	}
 }
 

@@ -287,6 +287,8 @@ func (f *File) Awaited() bool { return f.handle.Load().Awaited() }
 
 func (f *File) Versions() (opened, closed uint64) { return f.handle.Load().Versions() }
 
+func (f *File) Content() uint64 { return f.handle.Load().Content() }
+
 func (f *File) ReadUnreported() bool { return f.handle.Load().ReadUnreported() }
 
 func (f *File) NoteRead() {
