@@ -145,8 +145,13 @@ func (fs *fileSystem) GetAttr(cancel <-chan struct{}, in *fuse.GetAttrIn, out *f
 		if err != nil {
 			return c.inodeStatus(err)
 		}
-		if mustRaise := fs.dropTail(&a) || fs.endangersWrite(&a); fs.sizes.tell(&a, in.Pid) && handle || mustRaise {
-			_ = fs.raiseSize(c, &a) // if the end of the file is unreadable, a read will report it
+		ignored, endangers, unsure := fs.dropTail(&a), fs.endangersWrite(&a), fs.sizes.tell(&a, in.Pid)
+		if endangers && fs.catchUp(c, &a, in) {
+			ignored = true
+			fs.pages.drop(in.NodeId, -1, 0) // only the attributes
+		}
+		if ignored || unsure && handle {
+			_ = fs.raiseSize(c, &a) // if the file cannot be opened, a read will report it
 		}
 	} else {
 		fs.hideTail(&a)

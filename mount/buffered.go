@@ -109,6 +109,14 @@ func (b *buffered) moved(w *bufferedWrite) (body, last bool) {
 	return w.bodyMoved, w.lastMoved
 }
 
+// isBusy reports whether a file has a buffered WRITE under way, or pages that one may be waiting for.
+func (b *buffered) isBusy(ino rfs.InodeID) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return slices.ContainsFunc(b.writes, func(w *bufferedWrite) bool { return w.body.ino == ino }) ||
+		slices.ContainsFunc(b.moving, func(s pageSpan) bool { return s.ino == ino })
+}
+
 func (b *buffered) has(ino rfs.InodeID, off int64, data []byte) bool {
 	n, differs := b.compare(ino, off, data)
 	return n == len(data) && !differs

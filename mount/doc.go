@@ -83,6 +83,7 @@
 //	buffered.go                      writes through the page cache: with cache=page, and before Linux 6.6
 //	sizes.go tails.go                the kernel's file size when a file grows
 //	kernelsize.go shrinks.go         the kernel's file size when a file shrinks
+//	lockedsize.go                    both, beside writes through the page cache
 //	pins.go retrieve.go              mapped pages that are the buffer of a direct read (internal/pinned)
 //	ownfiles.go ownrequests.go       files that the mount opens through its own mount point
 //

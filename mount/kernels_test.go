@@ -138,6 +138,48 @@ func TestRecordsBesideStats(t *testing.T) {
 	})
 }
 
+// The kernel clears the rest of a page when it learns of a truncation, also while a WRITE of that page is on its way.
+func TestAWriteAfterAnotherNodesTruncation(t *testing.T) {
+	withBufferedWrites(t, func(t *testing.T, a, b string) {
+		want := random(5, 2*unix.Getpagesize())
+		path, cut := create(t, a+"/f", want...), len(want)-1000
+		mine, theirs := open(t, path, unix.O_RDWR), open(t, b+"/f", unix.O_WRONLY)
+		for i := range 40 {
+			check(t, unix.Ftruncate(theirs, int64(cut)))
+			var ranks errgroup.Group
+			ranks.Go(func() error { return unix.Fstat(mine, new(unix.Stat_t)) })
+			if i%2 == 0 {
+				ranks.Go(func() error { _, err := unix.Pread(mine, make([]byte, 1), int64(cut-1)); return err })
+			}
+			for range i * 100 {
+				unix.Getppid()
+			}
+			check(t, errors.Join(write(mine, want, 0), ranks.Wait()))
+			check(t, same(b+"/f", want, "the write"))
+		}
+	})
+}
+
+func TestAFileWithBufferedWritesGetsNewAttributes(t *testing.T) {
+	withBufferedWrites(t, func(t *testing.T, a, b string) {
+		fd := open(t, create(t, a+"/f", random(6, 9000)...), unix.O_RDWR)
+		for i, size := range []int64{8000, 7000, 9500, 9600, 0, 10} {
+			mode := 0o4600 + uint32(i)
+			check(t, errors.Join(unix.Truncate(b+"/f", size), unix.Chmod(b+"/f", mode)))
+			if i%2 == 0 {
+				check(t, unix.Stat(a+"/f", new(unix.Stat_t)))
+			} else if end, err := unix.Seek(fd, 0, unix.SEEK_END); end != size {
+				t.Errorf("a file of %d bytes ends at %d: %v", size, end, err)
+			}
+			var st unix.Statx_t
+			check(t, unix.Statx(fd, "", unix.AT_EMPTY_PATH|unix.AT_STATX_DONT_SYNC, unix.STATX_BASIC_STATS, &st))
+			if int64(st.Size) != size || uint32(st.Mode) != unix.S_IFREG|mode {
+				t.Errorf("the kernel has size %d and mode %o, want %d and %o", st.Size, st.Mode, size, mode)
+			}
+		}
+	})
+}
+
 // The kernel marks the page of a failed write as not up to date, while the mount is watching it.
 func TestAFailedWriteIntoAMappedPage(t *testing.T) {
 	withBufferedWrites(t, func(t *testing.T, a, _ string) {

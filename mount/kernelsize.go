@@ -1,10 +1,13 @@
 package mount
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
+	"math"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
@@ -24,19 +27,27 @@ import (
 //
 //	statx with AT_STATX_DONT_SYNC    gives the kernel's size, without a request
 //	statx with AT_STATX_FORCE_SYNC   sends a GETATTR, whose answer lowers it. The call then waits for the READ's pages
+//	fchownat that changes nothing    does the same beside buffered writes (lockedsize.go)
 //
-// If the mount cannot reach the inode, as after a lazy unmount, it falls back on the method in shrinks.go.
+// If the mount cannot reach the inode, as after a lazy unmount, it falls back on the method in shrinks.go. So it does
+// if a buffered write may be waiting for the READ's pages.
 
 // The pause between attempts to lower the size doubles up to 0.1 s. The attempts end after about 10 s, which allows
 // for a local truncation that waits for slow targets.
 const firstLowerWait, lowerTries = 200 * time.Microsecond, 108
 
+// lockedTries ends the attempts after 50 ms, if they need the inode's lock and no local truncation has it.
+const lockedTries = 8
+
 // A kernelSize queries and lowers the size that the kernel has cached for a file.
 type kernelSize struct {
-	fs    *fileSystem
-	f     *file
-	own   *ownFile
-	stats sync.WaitGroup // the calls that lower the size
+	fs      *fileSystem
+	f       *file
+	own     *ownFile
+	access  [3]uint32       // the permissions that the kernel is to get; zero: it keeps its own
+	calls   sync.WaitGroup  // the calls that lower the size
+	setting <-chan struct{} // see setLocked
+	closed  atomic.Bool     // f may be closed, and its size out of date
 }
 
 // fetchPages reads bytes for the page cache, and lowers the kernel's file size if the file has shrunk. The result
@@ -58,7 +69,7 @@ func (fs *fileSystem) fetchPages(ctx context.Context, f *file, buf []byte, off i
 			k = fs.openKernelSize(ctx, f)
 		}
 		switch {
-		case k == nil || try == lowerTries:
+		case k == nil || try == lowerTries || try >= lockedTries && k.mayBlockWrite():
 			return n, given, tells, err
 		case k.lowerTo(ctx, off+valid, firstLowerWait<<min(try, 9)):
 			if valid > 0 {
@@ -89,7 +100,8 @@ func (fs *fileSystem) openKernelSize(ctx context.Context, f *file) *kernelSize {
 
 func (k *kernelSize) close() {
 	if k != nil {
-		go func() { k.stats.Wait(); k.own.close() }()
+		k.closed.Store(true)
+		go func() { k.calls.Wait(); k.own.close() }()
 	}
 }
 
@@ -98,41 +110,91 @@ func (k *kernelSize) lowerTo(ctx context.Context, end int64, wait time.Duration)
 	if k.isAtMost(end) {
 		return true
 	}
-	k.stats.Go(func() {
-		defer k.fs.pins.own.enter(&ownFile{ino: k.own.ino, lowers: k})()
-		_, _ = k.stat(unix.AT_STATX_FORCE_SYNC) // isAtMost tells whether it has worked
-	})
+	if k.fs.buffering(k.own.ino) != nil {
+		k.setLocked()
+	} else {
+		k.getUnlocked(true)
+	}
 	return pause.For(ctx, wait) && k.isAtMost(end)
 }
 
+// mayBlockWrite reports whether a SETATTR is waiting for the inode's lock, whose holder may in turn wait for the READ.
+func (k *kernelSize) mayBlockWrite() bool {
+	return k.setting != nil && !k.isCurrent(true) && k.fs.sizes.entry(k.own.ino).truncations.Load() == 0
+}
+
+// getUnlocked has the kernel send a GETATTR. Its reply has a new size only if lowers is set.
+func (k *kernelSize) getUnlocked(lowers bool) <-chan struct{} {
+	answer := func(pid uint32, out *fuse.AttrOut) fuse.Status { return k.answer(pid, out, lowers) }
+	return k.start(answer, func(fd int) error {
+		return unix.Statx(fd, "", unix.AT_EMPTY_PATH|unix.AT_STATX_FORCE_SYNC, unix.STATX_BASIC_STATS, new(unix.Statx_t))
+	})
+}
+
+// start makes a system call in the background, whose request goes to answer. It closes the channel afterwards.
+func (k *kernelSize) start(answer attrAnswer, call func(fd int) error) <-chan struct{} {
+	done := make(chan struct{})
+	k.calls.Go(func() {
+		defer close(done)
+		defer k.fs.pins.own.enter(&ownFile{ino: k.own.ino, answer: answer})()
+		_ = k.control(call) // the kernel's attributes tell whether it has worked
+	})
+	return done
+}
+
 func (k *kernelSize) isAtMost(end int64) bool {
-	st, err := k.stat(unix.AT_STATX_DONT_SYNC)
+	st, err := k.stat()
 	return err == nil && int64(st.Size) <= end
 }
 
-func (k *kernelSize) stat(how int) (st unix.Statx_t, err error) {
-	raw, err := k.own.file.SyscallConn()
-	if err != nil {
-		return st, err
-	}
-	closed := raw.Control(func(fd uintptr) { err = unix.Statx(int(fd), "", unix.AT_EMPTY_PATH|how, unix.STATX_BASIC_STATS, &st) })
-	return st, errors.Join(closed, err)
+func (k *kernelSize) isCurrent(withSize bool) bool {
+	_, differs := k.wanted(withSize)
+	return !differs
 }
 
-// answer answers the GETATTR of lowerTo with the kernel's own attributes and the client's size. It asks no server,
-// since the kernel would ignore a slow answer on a busy file.
-func (k *kernelSize) answer(pid uint32, out *fuse.AttrOut) fuse.Status {
-	st, err := k.stat(unix.AT_STATX_DONT_SYNC)
-	size := k.f.Size()
-	if err != nil || int64(st.Size) <= size {
-		return fuse.EAGAIN
+// stat returns the attributes that the kernel has.
+func (k *kernelSize) stat() (st unix.Statx_t, err error) {
+	err = k.control(func(fd int) error {
+		return unix.Statx(fd, "", unix.AT_EMPTY_PATH|unix.AT_STATX_DONT_SYNC, unix.STATX_BASIC_STATS, &st)
+	})
+	return st, err
+}
+
+func (k *kernelSize) control(call func(fd int) error) error {
+	raw, err := k.own.file.SyscallConn()
+	if err != nil {
+		return err
 	}
-	out.Attr = fuse.Attr{
-		Ino: st.Ino, Size: uint64(size), Blocks: st.Blocks, Blksize: st.Blksize,
-		Mode: uint32(st.Mode), Nlink: st.Nlink, Owner: fuse.Owner{Uid: st.Uid, Gid: st.Gid},
+	closed := raw.Control(func(fd uintptr) { err = call(int(fd)) })
+	return errors.Join(closed, err)
+}
+
+// wanted returns the kernel's own attributes with k.access, and optionally the client's lower size. It asks no
+// server, since the kernel would ignore a slow answer on a busy file.
+func (k *kernelSize) wanted(withSize bool) (a fuse.Attr, differs bool) {
+	st, err := k.stat()
+	size, access := st.Size, cmp.Or(k.access, accessIn(&st))
+	if withSize {
+		size = min(size, uint64(k.f.Size()))
+	}
+	return fuse.Attr{
+		Ino: st.Ino, Size: size, Blocks: st.Blocks, Blksize: st.Blksize,
+		Mode: access[0], Nlink: st.Nlink, Owner: fuse.Owner{Uid: access[1], Gid: access[2]},
 		Atime: uint64(st.Atime.Sec), Mtime: uint64(st.Mtime.Sec), Ctime: uint64(st.Ctime.Sec),
 		Atimensec: st.Atime.Nsec, Mtimensec: st.Mtime.Nsec, Ctimensec: st.Ctime.Nsec,
+	}, err == nil && (size != st.Size || access != accessIn(&st))
+}
+
+func accessIn(st *unix.Statx_t) [3]uint32 { return [...]uint32{uint32(st.Mode), st.Uid, st.Gid} }
+
+// answer answers the request of a call that start has made.
+func (k *kernelSize) answer(pid uint32, out *fuse.AttrOut, withSize bool) fuse.Status {
+	a, differs := k.wanted(withSize)
+	if !differs || k.closed.Load() {
+		return fuse.EAGAIN
 	}
-	k.fs.sizes.tell(&attr.Attr{Inode: k.own.ino, Mode: out.Mode, UID: st.Uid, GID: st.Gid, Size: size}, pid)
+	out.Attr = a
+	k.fs.pins.Clears(k.own.ino, int64(a.Size), math.MaxInt64)
+	k.fs.sizes.tell(&attr.Attr{Inode: k.own.ino, Mode: a.Mode, UID: a.Uid, GID: a.Gid, Size: int64(a.Size)}, pid)
 	return fuse.OK
 }

@@ -48,8 +48,8 @@ type ownFiles struct {
 type ownFile struct {
 	ino    rfs.InodeID
 	size   int64
-	flags  int         // flags for open(2); 0 is O_RDONLY
-	lowers *kernelSize // if set, the thread lowers the file's size instead of opening it
+	flags  int        // flags for open(2); 0 is O_RDONLY
+	answer attrAnswer // if set, the thread gives the kernel new attributes instead of opening the file
 	began  time.Time
 	users  map[*file]struct{} // the file stays open until these handles are released; guarded by ownFiles.mu
 

@@ -14,6 +14,9 @@ type ownRequests struct {
 	own *ownFiles
 }
 
+// An attrAnswer answers a GETATTR or SETATTR of one of the mount's own threads.
+type attrAnswer func(pid uint32, out *fuse.AttrOut) fuse.Status
+
 // opens returns the file being opened if the request comes from one of the mount's own threads, and nil otherwise.
 func (r *ownRequests) opens(h *fuse.InHeader) *ownFile {
 	if r.own.opening.Load() == 0 {
@@ -63,16 +66,28 @@ func (r *ownRequests) GetAttr(cancel <-chan struct{}, in *fuse.GetAttrIn, out *f
 	if own == nil {
 		return r.fileSystem.GetAttr(cancel, in, out)
 	}
-	if own.lowers != nil {
-		return own.lowers.answer(in.Pid, out)
+	if own.answer != nil {
+		return own.answer(in.Pid, out)
 	}
 	out.Attr, out.AttrValid = r.describe(in.NodeId, own)
 	return fuse.OK
 }
 
-// GetXAttr skips the ACL lookup for the mount's own threads if the mount runs as root, to whom ACLs do not apply.
+func (r *ownRequests) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *fuse.AttrOut) fuse.Status {
+	if own := r.opens(&in.InHeader); own != nil && own.answer != nil {
+		return own.answer(in.Pid, out)
+	}
+	return r.fileSystem.SetAttr(cancel, in, out)
+}
+
+// GetXAttr skips the ACL lookup for the mount's own threads if the mount runs as root, to whom ACLs do not apply. It
+// hides the capabilities from them, which their fchownat(2) would remove.
 func (r *ownRequests) GetXAttr(cancel <-chan struct{}, h *fuse.InHeader, name string, dest []byte) (uint32, fuse.Status) {
-	if r.opens(h) == nil || name != "system.posix_acl_access" || os.Geteuid() != 0 {
+	own := r.opens(h)
+	if own != nil && name == capName {
+		return 0, fuse.ENODATA
+	}
+	if own == nil || name != "system.posix_acl_access" || os.Geteuid() != 0 {
 		return r.fileSystem.GetXAttr(cancel, h, name, dest)
 	}
 	r.void(h.NodeId)

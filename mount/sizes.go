@@ -2,8 +2,6 @@ package mount
 
 import (
 	"context"
-	"errors"
-	"io"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -37,14 +35,15 @@ type toldSize struct {
 }
 
 type toldFile struct {
-	ino      rfs.InodeID
-	size     int64
-	access   [3]uint32 // mode, owner and group; zero if unknown
-	chmodded time.Time // when they last changed
-	shrunk   time.Time // when a reply last had a lower size
-	pid      uint32    // thread that asked last
-	crowded  time.Time // when the asking thread last changed, or pages were dropped or written
-	unsure   bool      // the file has grown, and the kernel may not know
+	ino        rfs.InodeID
+	size       int64
+	access     [3]uint32 // mode, owner and group; zero if unknown
+	behind     time.Time // when the kernel last missed a lower size or new permissions; zero once it has them
+	lastShrink uint64    // the highest Attr.Shrunk
+	shrunk     time.Time // when a reply last had a lower size
+	pid        uint32    // thread that asked last
+	crowded    time.Time // when the asking thread last changed, or pages were dropped or written
+	unsure     bool      // the file has grown, and the kernel may not know
 }
 
 // crowdTime is the longest that a thread is assumed to take to apply a reply to the kernel's inode.
@@ -116,10 +115,7 @@ func (s *sizes) tell(a *attr.Attr, pid uint32) (unsure bool) {
 	if a.Size < t.size {
 		t.shrunk = time.Now()
 	}
-	if t.access != accessOf(a) && t.access[0] != 0 {
-		t.chmodded = time.Now()
-	}
-	t.size, t.access = a.Size, accessOf(a)
+	t.size, t.access, t.lastShrink = a.Size, accessOf(a), max(t.lastShrink, a.Shrunk)
 	return t.unsure && a.Size > 0 && time.Since(t.crowded) < crowdTime
 }
 
@@ -130,7 +126,7 @@ func (s *sizes) noteAccess(a *attr.Attr) {
 	if a.IsRegular() {
 		t := s.of(a.Inode)
 		defer t.mu.Unlock()
-		t.access = accessOf(a)
+		t.access, t.lastShrink = accessOf(a), max(t.lastShrink, a.Shrunk)
 	}
 }
 
@@ -140,19 +136,6 @@ func (s *sizes) mayBeLonger(ino rfs.InodeID, size int64) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.truncations.Load() > 0 || t.ino == ino && (t.size > size || time.Since(t.shrunk) < crowdTime)
-}
-
-// endangersWrite reports whether a reply with a could give the kernel a new size during a buffered write. The kernel
-// would then clear the rest of the last page, which may have the bytes of a WRITE that the mount has not read yet. So
-// such a file grows only by raiseSize. That makes the kernel ignore the reply, which new permissions cannot allow.
-func (fs *fileSystem) endangersWrite(a *attr.Attr) bool {
-	if a.Size == 0 || fs.buffering(a.Inode) == nil {
-		return false
-	}
-	t := fs.sizes.of(a.Inode)
-	defer t.mu.Unlock()
-	t.unsure = t.unsure || t.size != a.Size
-	return t.unsure && t.access == accessOf(a) && time.Since(t.chmodded) >= crowdTime
 }
 
 // noteWrite records a buffered write, which raises the kernel's size to end when it returns. Until then the kernel may
@@ -202,23 +185,18 @@ func (fs *fileSystem) raiseSize(ctx context.Context, a *attr.Attr) error {
 	if err != nil {
 		return err
 	}
-	var last [1]byte
-	off := a.Size - 1
-	if n, err := f.ReadAt(ctx, last[:], off); n == 0 {
-		if errors.Is(err, io.EOF) { // the file is shorter by now
-			err = nil
-		}
-		return errors.Join(err, f.Close(ctx))
-	}
+	// The read finds out whether the file is shorter by now, or has lost its end. Errors are left to the program's read.
+	_, _ = f.ReadAt(ctx, make([]byte, 1), a.Size-1)
+	off := min(a.Size, f.Size()) - 1
 	fs.relieve() // the kernel may wait for a READ of that page
-	if !fs.sizes.storeLast(a.Inode, off, f.Size) {
+	if off < 0 || !fs.sizes.storeLast(a.Inode, off, f.Size) {
 		return f.Close(ctx)
 	}
 	if fs.buffering(a.Inode) == nil { // a drop makes the kernel ignore the reply, also one with a lower size
 		fs.pages.drop(uint64(a.Inode), off, 1) // the store may have left an empty page
 	}
 	t := fs.sizes.of(a.Inode)
-	t.unsure = t.unsure && t.size != a.Size
+	t.unsure = t.unsure && t.size != off+1
 	t.mu.Unlock()
 	return f.Close(ctx)
 }

@@ -87,7 +87,7 @@ func TestAFileWithBufferedWritesGrowsOnlyByAStore(t *testing.T) {
 	if a.Size = 30; !fs.endangersWrite(&a) {
 		t.Error("another client's size may reach the kernel in a reply")
 	}
-	if a.UID++; fs.endangersWrite(&a) {
-		t.Error("the kernel does not get a new owner")
+	if a.UID++; !fs.endangersWrite(&a) || fs.catchUp(t.Context(), &a, nil) {
+		t.Error("a kernel that the mount cannot reach does not get a new owner")
 	}
 }
