@@ -53,4 +53,4 @@ as=()
 RFS_TEST_CLUSTER=$PWD/client.toml RIG_NET=1 TMPDIR=/dev/shm "$here/rig" -b qemu -m 4096 -w "$PWD" \
 	bash -c 'uname -rm >&2; cp mount.test /run; cd /run; exec "$@" 2>&1' - \
 	"${as[@]}" /run/mount.test -test.v=test2json -test.timeout=$((${RIG_TIMEOUT:-900} - 60))s \
-	-test.run="${RIG_RUN:-Map|Mmap|InAPage|TestPages[AO]|nPages|PageCache|Cached|Append|Records|Failed|KernelLearns|SetID}"
+	-test.run="${RIG_RUN:-Map|Mmap|InAPage|TestPages[AO]|nPages|PageCache|Cached|Append|Records|NodesTrunc|NewAttr|Failed|KernelLearns|SetID}"
