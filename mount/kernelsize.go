@@ -36,6 +36,8 @@ import (
 // for a local truncation that waits for slow targets.
 const firstLowerWait, lowerTries = 200 * time.Microsecond, 108
 
+func lowerWait(try int) time.Duration { return firstLowerWait << min(try, 9) }
+
 // lockedTries ends the attempts after 50 ms, if they need the inode's lock and no local truncation has it.
 const lockedTries = 8
 
@@ -71,7 +73,7 @@ func (fs *fileSystem) fetchPages(ctx context.Context, f *file, buf []byte, off i
 		switch {
 		case k == nil || try == lowerTries || try >= lockedTries && k.mayBlockWrite():
 			return n, given, tells, err
-		case k.lowerTo(ctx, off+valid, firstLowerWait<<min(try, 9)):
+		case k.lowerTo(ctx, off+valid, lowerWait(try)):
 			if valid > 0 {
 				f.noteTold(shrink, off+valid)
 			}

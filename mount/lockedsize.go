@@ -65,9 +65,10 @@ func (k *kernelSize) catchUp(ctx context.Context, access [3]uint32, in *fuse.Get
 	}
 	call, maySeek := systemCall(in.Pid), in.Flags()&fuse.FUSE_GETATTR_FH != 0
 	seeks := call == unix.SYS_LSEEK || k.awaitLocked(ctx) && call < 0 && maySeek
-	for wait := firstLowerWait; ctx.Err() == nil && !k.isCurrent(seeks); wait = min(2*wait, lockedDrop) {
+	// The kernel ignores a reply if another has come in between, and for as long as a write at the file's end takes.
+	for try := 0; ctx.Err() == nil && !k.isCurrent(seeks) && (try < lowerTries || k.fs.pages.buffered.isBusy(k.own.ino)); try++ {
 		if pause.Until(ctx, maxShrinkTime, k.getUnlocked(seeks)); !k.isCurrent(seeks) {
-			pause.For(ctx, wait) // the kernel ignores replies during a write at the end, or if another came in between
+			pause.For(ctx, lowerWait(try))
 		}
 	}
 	return k.isCurrent(true)
