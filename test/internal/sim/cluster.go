@@ -76,7 +76,8 @@ type cluster struct {
 	cache  *pebble.Cache
 	turns  atomic.Int64 // calls of takeTurns so far; odd while a writer has no partner
 
-	crowdBegan atomic.Pointer[time.Time] // nil: not yet
+	crowdBegan  atomic.Pointer[time.Time] // nil: not yet
+	followedMap atomic.Pointer[placement.Map]
 
 	born     placement.Version // the initial cluster version; 0 lets the seed choose
 	released release           // nil: all processes run today's code
@@ -373,6 +374,9 @@ func (c *cluster) serveStore(ctx context.Context, d *daemon, h *simnet.Host, st 
 	}
 	if c.bug == earlyClear {
 		to = unflushed{s, st}
+	}
+	if followed != 0 {
+		to = follower{to, log}
 	}
 	serve := c.serve(h, func(ctx context.Context, l net.Listener) error { return tr.Serve(ctx, l, to) })
 	ctx, cancel := context.WithCancel(ctx)

@@ -107,6 +107,7 @@ func (c checkedMeta) Map(ctx context.Context, min rfs.Epoch) (*placement.Map, er
 	if err != nil {
 		return nil, err
 	}
+	c.kept.of.c.followMap(m)
 	return m, nil
 }
 

@@ -17,6 +17,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"rfs"
 	"rfs/placement"
 	"rfs/test/internal/earlier"
 )
@@ -26,6 +27,7 @@ var (
 	seedsFlag  = flag.Int("seeds", 0, "run this many seeds")
 	firstFlag  = flag.Int("first", 1, "the first of these seeds")
 	logFlag    = flag.Bool("log", false, "print what all processes log")
+	followFlag = flag.Uint64("follow", 0, "with -log, also print the requests to targets about this object, such as 0xc0d")
 	huntFlag   = flag.Bool("hunt", false, "run the seed as a hunt")
 	skipFlag   = flag.Uint64("without", 0, "leave out the steps of a hunt whose bits are set")
 	bornFlag   = flag.Int("release", 0, "begin with this earlier release: 1 to 4")
@@ -61,6 +63,7 @@ func TestSeeds(t *testing.T) {
 	if *seedFlag != 0 {
 		cmd := command(t, bin, *seedFlag, "-bug="+*bugFlag, "-scheme="+*schemeFlag, fmt.Sprintf("-log=%v", *logFlag), fmt.Sprintf("-release=%d", *bornFlag))
 		cmd.Args = append(cmd.Args, fmt.Sprintf("-hunt=%v", *huntFlag), fmt.Sprintf("-without=%d", *skipFlag))
+		cmd.Args = append(cmd.Args, fmt.Sprintf("-follow=%d", *followFlag))
 		cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
 		if err := finish(cmd); err != nil {
 			t.Error(err)
@@ -204,6 +207,7 @@ func life(t *testing.T, seed uint64) {
 	if *huntFlag {
 		switchOn(t, *bugFlag)
 	}
+	followed = rfs.InodeID(*followFlag)
 	cryptotest.SetGlobalRandom(t, seed)
 	synctest.Test(t, func(t *testing.T) {
 		if *huntFlag {
