@@ -143,7 +143,7 @@ func (p *Plan) Empty() bool {
 // versions on member i of v. Versions below trimmed are dropped on all members.
 //
 // Decide works from the newest version to the oldest. It stops at the first Full version that is or becomes complete,
-// even above the floor, because that version supersedes all older ones.
+// even above the floor, because that version supersedes all older ones. Above the floor only a TRIM drops a version.
 func Decide(v *View, floor, trimmed rfs.Tag, held [][]Version) (p Plan) {
 	var complete, undecided []Version
 	all := ids(held)
@@ -161,8 +161,11 @@ func Decide(v *View, floor, trimmed rfs.Tag, held [][]Version) (p Plan) {
 			undecided = append(undecided, s.version)
 			continue // no member has promised to refuse it, and they were asked at different moments
 		}
-		switch {
-		case id.Tag.Less(v.Copied) && v.isUnbacked(s.version, held):
+		switch isUnbacked := id.Tag.Less(v.Copied) && v.isUnbacked(s.version, held); {
+		case floor.Less(id.Tag) && (isUnbacked || !s.buildable):
+			p.Result.Stuck = id // the members that lack it may have got it since they were asked
+			return p
+		case isUnbacked:
 			p.drop(s)
 			continue
 		case slices.ContainsFunc(complete, s.version.isWriteOf):
@@ -477,6 +480,7 @@ func (r *Resolver) decide() []Action {
 	}
 	r.plan = Decide(&r.view, r.floor, r.trimmed, r.held)
 	if !r.plan.Result.Settled && r.round+1 < maxRounds {
+		r.floor = maxTag(r.floor, r.plan.Result.Stuck.Tag)
 		return r.again() // the stuck version may have changed while the members were asked
 	}
 	r.sum.Forward += r.plan.Result.Forward
