@@ -116,7 +116,7 @@ func (s *Server) claim(ctx context.Context, t *target, clean bool) error {
 	if err != nil {
 		return err
 	}
-	number := max(last.Number, v.Last) + 1
+	number := max(last.Number, v.Last) + 2 // a copy may have the next number, which the renewer stores ahead
 	if err = s.storeTenure(t, tenure.Record{Number: number}); err == nil {
 		t.tenant.begin(number)
 	}

@@ -133,3 +133,19 @@ func TestACopyOfARunningTargetGrowsOld(t *testing.T) {
 		}
 	})
 }
+
+// The copy is made when the target has stored its next number, and does not use it yet.
+func TestARestartMakesEachCopyOld(t *testing.T) {
+	runResting(t, "", 4, func(c *resting) {
+		c.judged()
+		d := c.member(0)
+		c.beat(d)
+		copied := d.s.storeNextNumber(d.s.targets[d.id])
+		c.stop(d)
+		c.start(d)
+		c.beat(d)
+		if mark := c.meta.judge.Mark(d.id); copied == 0 || mark.Number <= copied {
+			c.t.Errorf("the mark is %v, and the copy has the number %d", mark, copied)
+		}
+	})
+}
