@@ -29,7 +29,8 @@ import (
 //
 //   - A file with few stripes concerns only the targets of their slots, so each target gets its own list of such
 //     files. Writers report how many stripes they may have sent (attr.CommitSpec.Stripes). If a slot gets another
-//     target meanwhile, its files are queued again (state.Purge).
+//     target meanwhile, its files are queued again (state.Purge). A target that was down gets all these files: it may
+//     have shards of slots that it has left, and join them again.
 //   - Long files, truncated files, and files whose writers died concern all targets. The leader sends their list to
 //     a few targets, and each passes it on to its share of the others (RELAY).
 //
@@ -68,7 +69,8 @@ const (
 type deleter struct {
 	*term
 	targets *Targets
-	first   firstCursors // only pass uses it
+	first   firstCursors            // only pass uses it
+	missed  map[rfs.TargetID]uint64 // likewise; the last entry that was queued while each target was down
 
 	mu    sync.Mutex
 	busy  map[rfs.TargetID]bool // targets that are deleting, or whose progress is not stored yet
@@ -81,6 +83,7 @@ type deleteRun struct {
 	to      uint64
 	returns uint32 // the cursor's Returns when the run began
 	since   rfs.Epoch
+	wasDown bool // when some of the files were removed
 }
 
 // removedFiles are a batch: the inodes of the queue between two cursors.
@@ -95,22 +98,32 @@ type removedFiles struct {
 func (d *deleter) pass() rest {
 	d.recordProgress()
 	now := d.State.Summary()
+	m, last := now.Map, now.Counters.NextPurge-1
+	if d.missed == nil { // any target may have been down under the last leader
+		d.missed = map[rfs.TargetID]uint64{}
+		for i := 0; now.Purges > 0 && i < len(m.Targets); i++ {
+			d.missed[m.Targets[i].ID] = last
+		}
+	}
 	if now.Purges == 0 {
 		return idle
 	}
-	m, last := now.Map, now.Counters.NextPurge-1
 	cursors, calls := d.State.PurgeCursors(), deleteRelays
 	if !m.Has(placement.Version2) {
 		cursors, calls = d.first.now(m, cursors), len(cursors) // version 1 has no relays
 	}
 	more, ready := false, map[uint64][]deleteRun{} // by cursor
 	for id, cursor := range cursors {
+		if !m.IsUp(id) {
+			d.missed[id] = last
+		}
 		if !m.IsUp(id) || cursor.At >= last {
 			continue
 		}
 		more = true
 		if at := cursor.At; (len(ready[at]) > 0 || len(ready) < deleteStarts) && d.begin(id) {
-			ready[at] = append(ready[at], deleteRun{target: id, returns: cursor.Returns, since: m.Target(id).Since})
+			run := deleteRun{target: id, returns: cursor.Returns, since: m.Target(id).Since, wasDown: at < d.missed[id]}
+			ready[at] = append(ready[at], run)
 		}
 	}
 	for at, runs := range ready {
@@ -222,6 +235,11 @@ func (b *removedFiles) divide(m *placement.Map, files []state.Purge, runs []dele
 					}
 				}
 			}
+		}
+	}
+	for _, run := range runs {
+		if run.wasDown {
+			near[run.target] = all
 		}
 	}
 	const maxBytes = transport.MaxHeader - wire.MaxRelaySize

@@ -68,4 +68,10 @@ func TestListsOfRemovedFiles(t *testing.T) {
 			}
 		}
 	}
+	one, b := files(1, 1, 1), new(removedFiles)
+	i := slices.IndexFunc(runs, func(run deleteRun) bool { return !one[0].Slots(m)[0].Names(run.target) })
+	runs[i].wasDown = true
+	if b.divide(m, one, runs); len(b.own) != 7 || b.own[runs[i].target] == nil {
+		t.Errorf("%d targets hear of a file, want its six and one that was down", len(b.own))
+	}
 }
