@@ -2,6 +2,7 @@ package chunkstore
 
 import (
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -30,14 +31,30 @@ func (s *Store) noteComplete(c *change, tag rfs.Tag) {
 	s.completed.tags[h] = tag
 }
 
+// forgetComplete takes noteComplete back, unless one of the shard's remaining records has the same write.
+func (s *Store) forgetComplete(c *change, tag rfs.Tag, left []record) {
+	if slices.ContainsFunc(left, func(r record) bool { return r.complete() && isSameWrite(r.tag(), tag) }) {
+		return
+	}
+	s.completed.mu.Lock()
+	defer s.completed.mu.Unlock()
+	if h := hashWrite(tag); s.completed.tags[h] == tag {
+		s.completed.tags[h] = rfs.Tag{}
+		c.delete([]byte{keyCompleted, byte(h >> 8), byte(h)})
+	}
+}
+
+func isSameWrite(a, b rfs.Tag) bool { return a.Session == b.Session && a.Seq == b.Seq }
+
 // WasComplete reports whether the write that tag identifies was committed here, even if it was committed under a lower
-// tag or has been dropped since. The store remembers some tens of thousands of writes.
+// tag or has been overwritten or truncated since. The store remembers some tens of thousands of writes, but not those
+// that Drop or DropShard has removed: their slot may have given them up.
 func (s *Store) WasComplete(tag rfs.Tag) bool {
 	s.completed.mu.Lock()
 	defer s.completed.mu.Unlock()
 	c := s.completed.tags[hashWrite(tag)]
 	// Seq wraps around after 2^32 writes. That takes more than an hour, so the time tells the two writes apart.
-	return c.Session == tag.Session && c.Seq == tag.Seq && hlc.Time(tag.HLC).Sub(hlc.Time(c.HLC)) < time.Hour
+	return isSameWrite(c, tag) && hlc.Time(tag.HLC).Sub(hlc.Time(c.HLC)) < time.Hour
 }
 
 func (s *Store) loadCompleted() (failed error) {

@@ -26,6 +26,11 @@ func (s *Store) Abort(key rfs.ShardKey, tag rfs.Tag, kind Kind) error {
 // base, which may be nil. Unlike superseded versions, dropped ones leave the index at once. The next Sync frees their
 // extents.
 func (s *Store) dropWhere(key rfs.ShardKey, match func(r, base record) bool) error {
+	return s.undoWhere(key, func(record) bool { return false }, match)
+}
+
+// undoWhere is dropWhere that also forgets that the undone writes were complete.
+func (s *Store) undoWhere(key rfs.ShardKey, undone func(record) bool, match func(r, base record) bool) error {
 	if err := s.awaitLog(); err != nil {
 		return err
 	}
@@ -57,6 +62,11 @@ func (s *Store) dropWhere(key rfs.ShardKey, match func(r, base record) bool) err
 	if n == 0 {
 		return nil
 	}
+	for _, r := range w.all {
+		if undone(r) {
+			s.forgetComplete(c, r.tag(), w.kept)
+		}
+	}
 	if len(w.kept) == 0 {
 		w.key = appendSlotKey(w.key[:0], w.all[0].pool(), w.all[0].slot(), key)
 		c.delete(w.key)
@@ -78,7 +88,7 @@ func (s *Store) dropWhere(key rfs.ShardKey, match func(r, base record) bool) err
 // base, the held versions that it superseded become visible again, and the condemned ones are dropped too. A missing
 // version is not an error.
 func (s *Store) Drop(key rfs.ShardKey, tag rfs.Tag, kind Kind) error {
-	return s.dropWhere(key, func(r, b record) bool {
+	return s.undoWhere(key, func(r record) bool { return r.tag() == tag }, func(r, b record) bool {
 		if r.tag() == tag && r.kind() == kind {
 			return true
 		}
@@ -89,5 +99,5 @@ func (s *Store) Drop(key rfs.ShardKey, tag rfs.Tag, kind Kind) error {
 
 // DropShard drops all versions of a shard.
 func (s *Store) DropShard(key rfs.ShardKey) error {
-	return s.dropWhere(key, func(_, _ record) bool { return true })
+	return s.undoWhere(key, record.complete, func(_, _ record) bool { return true })
 }

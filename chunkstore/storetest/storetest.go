@@ -390,12 +390,20 @@ func testWasComplete(t *testing.T, o chunkstore.Options) {
 	}
 	commit(t, s, nil, testKey, Tag(1), chunkstore.Full)
 	commit(t, s, nil, testKey, Tag(3), chunkstore.Full)
+	other := testKey
+	other.Stripe++
+	put(t, s, nil, other, full(len(p), Tag(4)), p)
+	commit(t, s, nil, other, Tag(4), chunkstore.Full)
+	must(t, s.Drop(other, Tag(4), chunkstore.Full))
 	must(t, s.Sync(t.Context()))
 	retagged := Tag(1)
 	retagged.HLC += 100
 	for range 2 {
 		if !s.WasComplete(Tag(1)) || !s.WasComplete(retagged) || !s.WasComplete(Tag(3)) {
 			t.Error("a complete write is forgotten")
+		}
+		if s.WasComplete(Tag(4)) {
+			t.Error("a write that its slot has given up cannot be repeated")
 		}
 		if s.WasComplete(Tag(2)) {
 			t.Error("a write that was overtaken before it was complete was complete")

@@ -265,8 +265,16 @@ func (w *version) receive(a answer) {
 		w.core.lost(a.leg)
 		return
 	}
+	if a.status == wire.StatusExist && w.above != nil && w.mayRecallLost(w.legs[a.leg]) {
+		a.status = wire.StatusUnavailable // no fsync would report the loss of a truncation's zeros
+	}
 	w.core.answered(a.leg, a.act, a.status, a.newer)
 	w.updatePending(w.legs)
+}
+
+// mayRecallLost reports whether a target may take a write for complete that its slot has given up meanwhile.
+func (w *version) mayRecallLost(l leg) bool {
+	return w.slot.Lost.End > 0 && (w.slot.Members[l.shard] != l.target || w.slot.Syncing.Has(l.shard))
 }
 
 // call carries out one action of a leg.
