@@ -161,6 +161,9 @@ func (f *File) Sync(ctx context.Context) error {
 	if err == nil {
 		err = f.ino.stripes().AwaitPages(ctx)
 	}
+	if isCutShort(err) {
+		return err
+	}
 	f.ino.mu.Lock()
 	defer f.ino.mu.Unlock()
 	err = cmp.Or(err, f.ino.buffers.Lost.Unsynced) // a loss before this handle was opened counts, too

@@ -74,7 +74,7 @@ func newInode(fs *FS, a *attr.Attr) *inode {
 	}
 	n.writeBack = writeBack{fileState: st, attrs: attrs, redirector: &n.redirector}
 	n.syncer = syncer{fileState: st, lease: &n.lease, attrs: attrs, ranges: &n.ranges, turn: *semaphore.NewWeighted(1)}
-	n.unpacker = unpacker{fileState: st, attrs: attrs, syncer: &n.syncer, created: a.Btime}
+	n.unpacker = unpacker{fileState: st, attrs: attrs, created: a.Btime}
 	n.gate = changeGate{
 		fileState: st, lease: &n.lease, attrs: attrs, unpacker: &n.unpacker, sem: *semaphore.NewWeighted(int64(exclusively)),
 	}
@@ -112,7 +112,9 @@ func (fs *FS) dropAll(err error) {
 	for _, ino := range fs.openInodes() {
 		ino.mu.Lock()
 		ino.buffers.Fail(err)
+		lost := ino.buffers.Lost.Unsynced
 		ino.buffers.Discard()
+		ino.buffers.Lost.Unsynced = lost // a new session writes the refused bytes again, or fails their handles
 		ino.mu.Unlock()
 	}
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"time"
 
 	"rfs"
 	"rfs/client/internal/cache"
@@ -84,9 +83,7 @@ func (fs *FS) forget(id rfs.InodeID) {
 			return
 		}
 		delete(fs.inodes, id)
-		if touched := ino.stripes().TakeTouched(); len(touched) > 0 || ino.buffers.Lost.Unsynced != nil {
-			fs.unsynced[id] = unsynced{ino.layout, touched, ino.buffers.Lost.Unsynced, time.Now()}
-		}
+		fs.keepUnsynced(ino)
 	}
 }
 
@@ -111,22 +108,18 @@ func (fs *FS) opened(ctx context.Context, res attr.OpenResult, flags OpenFlags) 
 	if ino == nil {
 		ino = newInode(fs, &res.Attr)
 		fs.inodes[ino.id] = ino
-		if u, ok := fs.unsynced[ino.id]; ok {
-			ino.stripes().Touch(u.touched)
-			ino.buffers.Lost.Unsynced = u.lost
-			delete(fs.unsynced, ino.id)
-		}
 	}
 	ino.mu.Lock()
 	// The inode is new, or its last close is under way. Other clients may have used the file meanwhile.
 	if ino.opens.Handles() == 0 {
 		ino.grants.Lapse()
 		ino.syncs.SetForeign(!res.Created)
-		ino.syncs.HearOfLoss(res.Attr.Change)
+		ino.syncs.HearOfLoss(cmp.Or(fs.unsynced[ino.id].heard, res.Attr.Change))
 		ino.filled.SetShort(0, 0, 0) // the writer may have sent the bytes again
 		ino.disk.drop()
 	}
 	write := openMode(flags)&attr.OpenWrite != 0
+	fs.restoreUnsynced(ino, write)
 	if ino.opens.Open(write); write && !res.Created {
 		ino.kept.noteOpen()
 	}

@@ -117,6 +117,7 @@ func (fs *FS) Renew(ctx context.Context) (*FS, error) {
 		return nil, err
 	}
 	next.targets.Follow(fs.targets)
+	fs.passUnsynced(next)
 	next.keepAtimes.Store(fs.keepAtimes.Load())
 	next.onRecall.Store(fs.onRecall.Load())
 	next.disk.store.Store(fs.disk.store.Load())

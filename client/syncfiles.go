@@ -73,7 +73,7 @@ func (fs *FS) takeUnsynced(id rfs.InodeID) (u unsynced, ok bool) {
 	if ino.opens.Handles() > 0 || ino.buffers.Lost.Unsynced != nil {
 		return u, false
 	}
-	return unsynced{layout: ino.layout, touched: ino.stripes().TakeTouched(), since: time.Now()}, true
+	return unsynced{layout: ino.layout, touched: ino.stripes().TakeTouched(), until: time.Now().Add(unsyncedFor)}, true
 }
 
 // syncFile syncs a file through a handle of its own.
@@ -83,23 +83,4 @@ func (fs *FS) syncFile(ctx context.Context, id rfs.InodeID) error {
 		return err
 	}
 	return errors.Join(f.Sync(ctx), f.Close(ctx))
-}
-
-// unsynced are the changes of a file whose last handle was closed without a sync. A sync through the next handle
-// covers them.
-type unsynced struct {
-	layout  rfs.Layout
-	touched stripeio.Changes
-	lost    error // cache.Losses.Unsynced: why bytes were lost
-	since   time.Time
-}
-
-// unsyncedFor is how long the client remembers unsynced changes. Targets sync by themselves every few seconds.
-const unsyncedFor = time.Minute
-
-// dropSynced forgets changes that the targets have synced by themselves.
-func (fs *FS) dropSynced() {
-	fs.mu.Lock()
-	defer fs.mu.Unlock()
-	maps.DeleteFunc(fs.unsynced, func(_ rfs.InodeID, u unsynced) bool { return time.Since(u.since) > unsyncedFor })
 }

@@ -17,8 +17,7 @@ import (
 //   - The metadata service forgets the file's place in the pack only after the copy is durable.
 type unpacker struct {
 	*fileState
-	attrs  *reporter
-	syncer *syncer
+	attrs *reporter
 
 	created int64 // the file's birth time in ns, from which all clients derive the same tag for the copy
 }
@@ -100,11 +99,7 @@ func (up *unpacker) unpack(ctx context.Context) error {
 			}
 			continue
 		}
-		stripes, touched := up.stripes().Stripes(), up.stripes().Touched()
-		// Until this sync, the pack holds the only durable copy.
-		if err := up.syncer.syncSlots(ctx, touched); err != nil {
-			return err
-		}
+		stripes := up.stripes().Stripes()
 		a, err := up.fs.meta.Commit(ctx, up.id, attr.CommitSpec{Written: new(int64(0)), Stripes: &stripes, Place: &attr.Place{}, Run: attr.Run{To: size, Last: nonZeroEnd(p, 0)}})
 		if err != nil {
 			return err

@@ -2,7 +2,6 @@ package extent
 
 import (
 	"context"
-	"errors"
 	"sync"
 
 	"golang.org/x/sync/semaphore"
@@ -89,15 +88,7 @@ func (c *Copier) Copy(ctx context.Context, own *stripeio.Object, stripe uint32, 
 	if err != nil {
 		return err
 	}
-	for try := uint64(0); ; try++ { // targets that have lost a copy may still remember its tag
-		err := own.WriteDurably(ctx, b, copyTag(own.ID, stripe, try), still)
-		if !errors.Is(err, stripeio.ErrLost) && !errors.Is(err, stripeio.ErrAbsent) {
-			return err
-		}
-		if err := still(); err != nil {
-			return err
-		}
-	}
+	return own.WriteOnce(ctx, b, stripeio.OnceTag(own.ID, stripe, 0), still)
 }
 
 // buffer returns a stripe's buffer with the bytes p. The caller releases it, even after an error.
@@ -118,17 +109,4 @@ func (c *Copier) buffer(ctx context.Context, own *stripeio.Object, stripe uint32
 		b.Shards[i].Fill(buf, n)
 	}
 	return b, nil
-}
-
-// copyTag returns the tag for an attempt to copy a stripe. Targets identify a write by its Session and Seq, which are
-// a hash here. The two top bits of Session are set, which is true of no real session and of no copy from a pack.
-func copyTag(object rfs.InodeID, stripe uint32, try uint64) rfs.Tag {
-	h := uint64(0)
-	for _, v := range [...]uint64{uint64(object), uint64(stripe), try} { // splitmix64
-		h += v + 0x9e3779b97f4a7c15
-		h = (h ^ h>>30) * 0xbf58476d1ce4e5b9
-		h = (h ^ h>>27) * 0x94d049bb133111eb
-		h ^= h >> 31
-	}
-	return rfs.Tag{HLC: 1 + try, Session: rfs.SessionID(3<<30 | h>>34), Seq: uint32(h)}
 }

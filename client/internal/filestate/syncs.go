@@ -59,6 +59,9 @@ func (s *Syncs) HearOfLoss(index uint64) (news bool) {
 	return news
 }
 
+// Heard returns the highest argument of HearOfLoss.
+func (s *Syncs) Heard() uint64 { return s.heard }
+
 // Begin starts a sync, and reports whether there may be foreign writes. shared says that other clients can write the
 // file now, and whole says that the sync is going to cover their writes.
 func (s *Syncs) Begin(shared, whole bool) (foreign bool) {

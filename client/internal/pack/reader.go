@@ -119,11 +119,11 @@ func copyTag(ino rfs.InodeID, made int64) rfs.Tag {
 }
 
 // CopyOut writes p, the bytes of a packed file, to the first stripe of the file's own object. made is the file's birth
-// time in ns. All clients derive the same tag from it, which is lower than the tags of their changes. above is as in
-// stripeio.Object.WriteAs. The caller syncs the copy.
-func (r *Reader) CopyOut(ctx context.Context, file *stripeio.Object, made int64, p []byte, above func() error) (err error) {
+// time in ns. All clients derive the same tag from it, which is lower than the tags of their changes. The rest is as in
+// stripeio.Object.WriteOnce.
+func (r *Reader) CopyOut(ctx context.Context, file *stripeio.Object, made int64, p []byte, still func() error) error {
 	tag := copyTag(file.ID, made)
-	if err := r.Targets.Clock.Observe(tag.HLC); err != nil {
+	if err := r.Targets.Clock.Observe(tag.HLC); err != nil || len(p) == 0 {
 		return err
 	}
 	b := stripebuf.New(file.Layout, 0)
@@ -131,7 +131,7 @@ func (r *Reader) CopyOut(ctx context.Context, file *stripeio.Object, made int64,
 	if err := r.fill(ctx, file, b, p); err != nil {
 		return err
 	}
-	return file.WriteAs(ctx, b, tag, above)
+	return file.WriteOnce(ctx, b, tag, still)
 }
 
 // fill copies p to the beginning of an empty buffer.

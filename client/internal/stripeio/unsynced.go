@@ -36,6 +36,15 @@ func (o *Object) Unsynced() rfs.Epoch {
 	return o.unsynced.since
 }
 
+// AddUnsynced takes over the writes of another Object, whose Unsynced has returned since.
+func (o *Object) AddUnsynced(since rfs.Epoch) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if since != 0 {
+		o.unsynced.add(since)
+	}
+}
+
 // MarkUnsynced is Unsynced at the start of a sync or a report. If that succeeds, the caller passes mark to Covered.
 func (o *Object) MarkUnsynced() (since rfs.Epoch, mark uint64) {
 	o.mu.Lock()

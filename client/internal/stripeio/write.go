@@ -43,39 +43,6 @@ func (o *Object) Write(ctx context.Context, b *stripebuf.Buffer, p Plan) error {
 	return w.sendParts(ctx, b, writeSet(b, false), p.Masks, commit)
 }
 
-// WriteAs writes b as a Full version with a given tag. If several clients do so, it takes effect once. If a target has
-// a higher tag, above is called before the version is retagged, and its error ends the write.
-func (o *Object) WriteAs(ctx context.Context, b *stripebuf.Buffer, tag rfs.Tag, above func() error) error {
-	w := o.newVersion(b.Stripe, wire.Full)
-	defer w.free()
-	w.above = above
-	return w.sendFull(ctx, b, false, func() error { return w.commit(ctx, tag) })
-}
-
-// WriteDurably is a variant of WriteAs that returns when the stripe has a durable version. It fails with ErrLost or
-// ErrAbsent if the targets have lost this one.
-func (o *Object) WriteDurably(ctx context.Context, b *stripebuf.Buffer, tag rfs.Tag, above func() error) error {
-	if err := o.Durably(ctx, b.Stripe, func(o *Object) error { return o.WriteAs(ctx, b, tag, above) }); err != nil {
-		return err
-	}
-	// Check that the version exists. Another client may have written it, and the targets may have lost it since.
-	return o.Read(ctx, b.Stripe, 0, make([]byte, 1), Expected{Unsure: 1, End: 1}, nil)
-}
-
-// Durably calls write to change one stripe, and syncs only that change. It fails with ErrLost if the targets have lost
-// it.
-func (o *Object) Durably(ctx context.Context, stripe uint32, write func(*Object) error) error {
-	o.tagged(stripe, o.ts.Tag())
-	apart := o.ts.Object(o.ID, o.Layout).For(o.account) // a separate Object ignores losses of the file's other writes
-	apart.Owed.Store(o.Owed.Load())
-	err := write(apart)
-	if o.tagged(stripe, rfs.Tag{HLC: apart.UnreportedClock()}); err != nil {
-		return err
-	}
-	apart.TouchStripe(stripe)
-	return o.ts.Sync(ctx, o.Layout, apart.TakeTouched())
-}
-
 // sendFull waits for the send window, makes w the Full version of b, and calls send.
 func (w *version) sendFull(ctx context.Context, b *stripebuf.Buffer, all bool, send func() error) error {
 	return w.inTurn(ctx, writeSet(b, all), b.Memory() <= shortWrite, func() error {
@@ -105,7 +72,7 @@ func (o *Object) Zero(ctx context.Context, stripe uint32, in, n int64) error {
 }
 
 // zero implements Zero. A whole stripe gets an empty Full version, and a part of one gets a Partial version with Zero
-// segments. above is as in WriteAs.
+// segments. above is as in version.
 func (o *Object) zero(ctx context.Context, stripe uint32, in, n int64, tag rfs.Tag, above func() error) error {
 	w := o.newVersion(stripe, wire.Partial)
 	defer w.free()

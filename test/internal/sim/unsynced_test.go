@@ -2,6 +2,7 @@ package sim
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -10,6 +11,7 @@ import (
 
 	"rfs"
 	"rfs/client"
+	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/session"
 )
@@ -36,7 +38,7 @@ func (s *story) flushAt(f *client.File, p []byte, off int64) {
 	s.must(errors.Join(err, f.Flush(s.ctx)))
 }
 
-func (s *story) syncFailsOnce(f *client.File) {
+func (s *story) syncFailsOnce(f interface{ Sync(context.Context) error }) {
 	s.Helper()
 	if err := f.Sync(s.ctx); !errors.Is(err, rfs.ErrUnavailable) {
 		s.Errorf("fsync of lost bytes: %v", err)
@@ -87,6 +89,63 @@ func TestFsyncFailsForTheLostWritesOfADeadClient(t *testing.T) {
 		s.syncFailsOnce(b.open("lost", client.OpenWrite))
 		write("whole").m.host.Kill(true)
 		b.sync("whole")
+	})
+}
+
+// The targets lose an overwrite while a client has no session.
+func TestFsyncFailsForLossesBeforeANewSession(t *testing.T) {
+	for _, who := range variants("it syncs", "it closes", "another wrote") {
+		t.Run(who, func(t *testing.T) {
+			tell(t, func(s *story) {
+				r, end := s.returner("r", 0)
+				defer end()
+				f, b := r.busy(), s.actor("b")
+				s.must(f.Sync(s.ctx))
+				time.Sleep(untilFlushed)
+				if who == "another wrote" {
+					b.putAt("r", []byte("new"), 0)
+				} else {
+					_, err := f.WriteAt(s.ctx, []byte("new"), 0)
+					s.must(errors.Join(err, f.Flush(s.ctx)))
+				}
+				r.leave()
+				if s.crashTargets(); who == "another wrote" {
+					s.syncFailsOnce(b.open("r", client.OpenRead))
+				}
+				time.Sleep(2 * awayTime)
+				if who == "it closes" {
+					s.must(f.Close(s.ctx))
+					s.syncFailsOnce(b.open("r", client.OpenRead))
+				} else {
+					s.syncFailsOnce(f)
+				}
+			})
+		})
+	}
+}
+
+// The writer's session ends while the only targets with its bytes are down, and spares have taken their places.
+func TestADeadWritersSizeWaitsForTheTargets(t *testing.T) {
+	tell(t, func(s *story) {
+		spec := attr.PoolSpec{Name: "copies", Scheme: placement.Scheme{K: 1, M: 2}, Slots: 1, Unit: stripeSize, Cell: cell}
+		pool, err := s.c.admin.CreatePool(s.ctx, spec)
+		a := s.actor("a")
+		s.must(errors.Join(err, a.m.meta.(*session.Client).SetPool(s.ctx, s.dir, pool)))
+		m, err := s.c.admin.RefreshMap(s.ctx)
+		f := a.open("f", client.OpenWrite)
+		s.must(errors.Join(err, a.SyncDir(s.ctx, s.dir)))
+		s.flushAt(f, letters(100), 0)
+		a.m.host.Kill(true)
+		members := slices.DeleteFunc(slices.Clone(s.c.stores), func(d *daemon) bool { return !m.Pool(pool).Slots[0].Names(d.id) })
+		for _, d := range members {
+			s.must(d.run.store.Sync(s.ctx))
+		}
+		s.c.cutPower(members[:2], s.c.rand(1), 0)
+		time.Sleep(targetLease / 2)
+		s.c.cutPower(members[2:], s.c.rand(1), 0)
+		time.Sleep(time.Minute)
+		s.must(s.c.heal(s.ctx))
+		s.actor("b").expect("f", letters(100))
 	})
 }
 

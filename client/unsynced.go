@@ -1,0 +1,98 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"time"
+
+	"rfs"
+	"rfs/client/internal/stripeio"
+)
+
+// unsynced are the changes of a file whose last handle was closed without a sync, or has ended with its session. A sync
+// through the next handle covers them, or fails for them.
+type unsynced struct {
+	layout  rfs.Layout
+	touched stripeio.Changes
+	lost    error // cache.Losses.Unsynced: why bytes were lost
+	until   time.Time
+
+	// Only a lost session leaves the rest.
+	heard      uint64    // filestate.Syncs.Heard
+	unreported rfs.Epoch // stripeio.Object.Unsynced
+	isHidden   bool      // a close has to sync the changes
+}
+
+const (
+	// unsyncedFor is how long the client remembers unsynced changes. Targets sync by themselves every few seconds.
+	unsyncedFor = time.Minute
+	// reopenTime is how long a new session may take to open the files of a lost one.
+	reopenTime = time.Hour
+)
+
+// keepUnsynced takes the changes from an inode that is dropped. The mu of both is held.
+func (fs *FS) keepUnsynced(ino *inode) {
+	u := fs.unsynced[ino.id]
+	ino.stripes().Touch(u.touched)
+	u.layout, u.touched, u.lost = ino.layout, ino.stripes().TakeTouched(), ino.buffers.Lost.Unsynced
+	if fs.ctx.Err() != nil {
+		u.heard, u.isHidden = ino.syncs.Heard(), u.isHidden || ino.syncs.Hidden() > 0
+		u.unreported = cmp.Or(u.unreported, ino.stripes().Unsynced())
+	}
+	if len(u.touched) > 0 || u.lost != nil || u.heard != 0 {
+		u.until = time.Now().Add(unsyncedFor)
+		fs.unsynced[ino.id] = u
+	}
+}
+
+// restoreUnsynced gives them to an inode that is being opened. The mu of both is held.
+func (fs *FS) restoreUnsynced(ino *inode, forWriter bool) {
+	u, ok := fs.unsynced[ino.id]
+	if !ok {
+		return
+	}
+	ino.stripes().Touch(u.touched)
+	ino.buffers.Lost.Unsynced = cmp.Or(ino.buffers.Lost.Unsynced, u.lost)
+	if !forWriter {
+		fs.unsynced[ino.id] = unsynced{until: u.until, unreported: u.unreported, isHidden: u.isHidden}
+		return
+	}
+	delete(fs.unsynced, ino.id)
+	if ino.stripes().AddUnsynced(u.unreported); u.isHidden {
+		ino.syncs.CountHidden()
+	}
+}
+
+// passUnsynced gives all changes of a retired client to its successor.
+func (fs *FS) passUnsynced(next *FS) {
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	for _, ino := range fs.inodes {
+		ino.mu.Lock()
+		fs.keepUnsynced(ino)
+		ino.mu.Unlock()
+	}
+	next.mu.Lock()
+	defer next.mu.Unlock()
+	for id, u := range fs.unsynced {
+		if u.until = time.Now().Add(reopenTime); isCutShort(u.lost) { // Remains has reported that
+			u.lost = nil
+		}
+		next.unsynced[id] = u
+	}
+	clear(fs.unsynced)
+}
+
+// isCutShort reports whether a call that fails with err may be repeated in a new session.
+func isCutShort(err error) bool {
+	return errors.Is(err, rfs.ErrSessionLost) || errors.Is(err, context.Canceled)
+}
+
+// dropSynced forgets changes that the targets have synced by themselves.
+func (fs *FS) dropSynced() {
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	maps.DeleteFunc(fs.unsynced, func(_ rfs.InodeID, u unsynced) bool { return time.Now().After(u.until) })
+}
