@@ -15,6 +15,7 @@ import (
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/server"
+	"rfs/server/stripe"
 	"rfs/transport/wire"
 )
 
@@ -151,8 +152,22 @@ func (c *cluster) slotAgrees(ctx context.Context, cm *placement.Map, sl *placeme
 		if err != nil || held == nil {
 			return err
 		}
+		for i := range held {
+			held[i] = withoutRepeats(held[i])
+		}
 		if p := (&server.Holding{View: lists.View, Held: held}).Decide(); !p.Empty() {
 			return fmt.Errorf("the members of slot %d differ in stripe %d of %v: %+v", sl.ID, x.Stripe, x.Inode, held)
 		}
 	}
+}
+
+// withoutRepeats leaves out a complete overlay if the next one is the same write. Its client has taken a higher tag
+// while a leader completed it.
+func withoutRepeats(vs []stripe.Version) []stripe.Version {
+	slices.Reverse(vs)
+	vs = slices.CompactFunc(vs, func(a, b stripe.Version) bool {
+		return a.Tag.Session == b.Tag.Session && a.Tag.Seq == b.Tag.Seq && a.Kind == b.Kind && a.State == b.State
+	})
+	slices.Reverse(vs)
+	return vs
 }
