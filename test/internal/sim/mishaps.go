@@ -151,8 +151,8 @@ func (h *hunt) hang(d *daemon, rng *rand.Rand) {
 	})
 }
 
-// rotTarget damages blocks of one target for good. The parity must cover that, so the slots heal first, and a run with
-// bad blocks loses no other disk.
+// rotTarget damages blocks of one target for good. The parity must cover that, so the slots heal and flush first, and
+// a run with bad blocks loses no other disk.
 func (h *hunt) rotTarget(d *daemon, rng *rand.Rand) {
 	if len(h.dead) > 0 || h.losses.gaveUp.Load() || h.putBack {
 		return
@@ -164,6 +164,9 @@ func (h *hunt) rotTarget(d *daemon, rng *rand.Rand) {
 		h.spoiled = d
 	}
 	h.losses.badBlocks.Store(true)
+	for _, d := range h.stores {
+		_ = d.run.store.Sync(h.ctx) // wait opens a store that has failed again
+	}
 	switch rng.IntN(3) {
 	case 0: // the repairs meet an outage
 		defer once(askForScrub)(h, d, rng)
