@@ -25,6 +25,9 @@ type crew struct {
 	desks  []*desk
 	shelf  *shelf
 	fsyncs atomic.Int64
+	// cutShort has the files with an fsync that has failed. The service may have heard only of its beginning, and then
+	// takes their bytes for synced.
+	cutShort sync.Map
 
 	// One fsync flushes all files of its targets, so a power cut at a random moment would take little.
 	careless atomic.Bool // programs put their fsyncs off
@@ -109,6 +112,14 @@ func (w *crew) relay(rng *rand.Rand) error {
 	err := desks[0].use(b.create)
 	for turn := 1; turn <= 2 && err == nil; turn++ {
 		err = desks[turn%2].use(func(ctx context.Context, m *seat) error { return b.touch(ctx, m, rng) })
+	}
+	return err
+}
+
+func (w *crew) sync(ctx context.Context, f *resume.File) error {
+	err := f.Sync(ctx)
+	if err != nil {
+		w.cutShort.Store(f.Inode(), true)
 	}
 	return err
 }

@@ -86,7 +86,7 @@ func (b *ledger) create(ctx context.Context, m *seat) error {
 		return err
 	}
 	var next promise
-	if err := cmp.Or(b.write(ctx, f, &next, 0, b.reach), f.Sync(ctx), f.Close(ctx)); err != nil {
+	if err := cmp.Or(b.write(ctx, f, &next, 0, b.reach), b.sync(ctx, f), f.Close(ctx)); err != nil {
 		return err
 	}
 	b.mu.Lock()
@@ -112,7 +112,7 @@ func (b *ledger) edit(ctx context.Context, m *seat, rng *rand.Rand, next *promis
 			b.h.log.Info("sim: changed", "at", m.process.host.Name, "inode", b.ino, "change", b.changes, "err", err)
 			b.isBroken = b.isBroken || errors.Is(err, rfs.ErrCorrupt)
 			pause.For(ctx, millis(rng, oneOf(rng, 10, 800)))
-		} else if err = f.Sync(ctx); err == nil && counts() {
+		} else if err = b.sync(ctx, f); err == nil && counts() {
 			b.promise(m, next)
 		}
 	}
@@ -131,7 +131,7 @@ func (b *ledger) touch(ctx context.Context, m *seat, rng *rand.Rand) error {
 	} else {
 		err = b.write(ctx, f, &next, next.size+rng.IntN(oneOf(rng, 2, 3*stripeBlocks)), 1)
 	}
-	if err = cmp.Or(err, f.Sync(ctx)); err == nil {
+	if err = cmp.Or(err, b.sync(ctx, f)); err == nil {
 		b.promise(m, &next)
 	}
 	return cmp.Or(err, f.Close(ctx))

@@ -94,7 +94,8 @@ func (h *hunt) judge() error {
 	if isForfeited && len(h.givenUp) == 0 {
 		faults = append(faults, errors.New("slots are forfeited, and no target was given up"))
 	}
-	if err := h.alarm(); err != nil && !isForfeited && h.undone == nil {
+	mayBeLoud := isForfeited || h.undone != nil || slices.ContainsFunc(res.Findings, h.isInDoubt)
+	if err := h.alarm(); err != nil && !mayBeLoud {
 		faults = append(faults, fmt.Errorf("%w, and fsck finds %+v", err, res.Findings))
 	}
 	for _, err := range h.losses.after { // their programs may have truncated the damage away since
@@ -232,6 +233,12 @@ func (h *hunt) fsck(long time.Duration, repair bool) (*fsck.Result, error) {
 
 func (h *hunt) fsckConfig(repair bool) fsck.Config {
 	return fsck.Config{Meta: h.admin, Transport: h.transport(h.console), Arena: h.arena, Repair: repair}
+}
+
+// isInDoubt reports whether a finding is about lost bytes of which the service cannot know that they were unsynced.
+func (h *hunt) isInDoubt(f fsck.Finding) bool {
+	_, is := h.crew.cutShort.Load(f.Inode)
+	return is && (f.Kind == fsck.Lost || f.Kind == fsck.NoData)
 }
 
 // isExpected reports whether a finding is about bytes that nobody was promised.
