@@ -3,7 +3,9 @@ package sim
 import (
 	"context"
 	"errors"
-	"sync/atomic"
+	"hash/crc32"
+	"math/rand/v2"
+	"slices"
 	"time"
 
 	"rfs/chunkstore"
@@ -106,14 +108,20 @@ func (h *hunt) insist(what string, do func(context.Context) error) {
 }
 
 // A slowHealing is a connection between targets on which a rebuild takes seconds. Otherwise no fault would meet one.
+// In a third of the seeds a leader's requests about a stripe are sometimes late, so that whole writes overtake them.
 type slowHealing struct {
 	transport.Conn
-	hunting *atomic.Bool
+	c *cluster
 }
 
 func (c slowHealing) Call(ctx context.Context, op wire.Op, hdr []byte, out, in transport.Buf) (transport.Reply, error) {
-	if op == wire.OpList && c.hunting.Load() {
+	switch {
+	case !c.c.hunting.Load():
+	case op == wire.OpList:
 		pause.For(ctx, 1500*time.Millisecond)
+	case c.c.seed%3 == 1 && slices.Contains([]wire.Op{wire.OpQuery, wire.OpPrepare, wire.OpCommit, wire.OpAbort}, op):
+		rng := rand.New(rand.NewPCG(uint64(time.Now().UnixNano()), uint64(crc32.ChecksumIEEE(hdr))))
+		pause.For(ctx, millis(rng, oneOf(rng, 1, 1, 30, 1000)))
 	}
 	return c.Conn.Call(ctx, op, hdr, out, in)
 }

@@ -358,7 +358,7 @@ func (c *cluster) serveStore(ctx context.Context, d *daemon, h *simnet.Host, st 
 	}
 	if c.hunting.Load() {
 		o.Fold.Idle /= 5 // within an outage
-		o.Tick, o.Transport = huntTick, tap{tr, func(to transport.Conn) transport.Conn { return slowHealing{to, &c.hunting} }}
+		o.Tick, o.Transport = huntTick, tap{tr, func(to transport.Conn) transport.Conn { return slowHealing{to, c} }}
 	}
 	if c.bug == noFencing {
 		o.Meta = &deafMeta{Meta: meta}

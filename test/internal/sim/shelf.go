@@ -18,8 +18,8 @@ import (
 )
 
 // A shelf has files that are written once and synced, most of them small enough for a pack. Its program later removes
-// some, and replaces others by a rename without an fsync. A name gets only one such change, so that no later one hides
-// a loss.
+// some, overwrites a byte of some, and replaces others by a rename without an fsync. A name gets only one such change,
+// so that no later one hides a loss.
 type shelf struct {
 	*crew
 	made            int
@@ -37,7 +37,7 @@ func contentOf(name string, size int) []byte { return bytes.Repeat([]byte(name),
 func (s *shelf) change(rng *rand.Rand) error {
 	return oneOf(rng, s.desks...).use(func(ctx context.Context, m *seat) error {
 		defer pause.For(ctx, millis(rng, 1000))
-		switch dice := rng.IntN(8); {
+		switch dice := rng.IntN(10); {
 		case len(s.fresh) < 4:
 			return s.add(ctx, m, rng)
 		case dice == 0:
@@ -45,6 +45,8 @@ func (s *shelf) change(rng *rand.Rand) error {
 		case dice < 3:
 			_, err := m.Unlink(ctx, s.dir, s.take(rng).name)
 			return err
+		case dice < 5:
+			return s.amend(ctx, m, s.take(rng))
 		}
 		old, next := s.take(rng), s.newVolume(rng)
 		s.replaced = append(s.replaced, old)
@@ -56,6 +58,29 @@ func (s *shelf) change(rng *rand.Rand) error {
 		s.h.log.Info("sim: rename", "at", m.process.host.Name, "inode", ino, "to", old.name)
 		return m.Rename(ctx, s.dir, next.name, s.dir, old.name, 0)
 	})
+}
+
+// amend takes a file out of its pack. If that fails, the file stays fresh, so that another client may repeat it.
+func (s *shelf) amend(ctx context.Context, m *seat, v *volume) (err error) {
+	defer func() {
+		if err == nil {
+			s.replaced = append(s.replaced, v)
+		} else {
+			s.fresh = append(s.fresh, v)
+		}
+	}()
+	a, err := m.Walk(ctx, v.path())
+	if err != nil {
+		return err
+	}
+	f, err := m.Open(ctx, a.Inode, client.OpenWrite)
+	if err != nil {
+		return err
+	}
+	s.h.log.Info("sim: amend", "at", m.process.host.Name, "inode", a.Inode)
+	v.contents = append(v.contents, append([]byte{'V'}, v.contents[0][1:]...))
+	_, err = f.WriteAt(ctx, []byte{'V'}, 0)
+	return cmp.Or(err, f.Close(ctx))
 }
 
 func (s *shelf) newVolume(rng *rand.Rand) *volume {
