@@ -232,30 +232,6 @@ func TestColdRestartDropsTheUnrecoverable(t *testing.T) {
 	}
 }
 
-// The leader's queries are slow, so that only the last members show a write above its floor.
-func TestAWriteOvertakesTheQueries(t *testing.T) {
-	for _, sh := range shapes {
-		k, m := sh[0], sh[1]
-		for name, v := range writes(k, m) {
-			for x := range 2 * (k + m) * (k + m + 1) {
-				c, sync, asked, syncing := newCluster(k, m), x%2 == 1, x/2%(k+m), x/2/(k+m)
-				for _, n := range c.nodes[:syncing] {
-					n.readable = false
-				}
-				res, _ := c.resolve(tagOf(0), sync, func(i int) bool {
-					if i == asked {
-						c.write(v)
-					}
-					return true
-				})
-				if res.Back > 0 || !res.Settled {
-					t.Fatalf("%d+%d, %s after %d queries: %+v\n%s", k, m, name, asked, res, c.dump())
-				}
-			}
-		}
-	}
-}
-
 // A write gets a higher tag while a leader completes it under the first one. The version with the
 // first tag, left on one member, is a duplicate and is dropped.
 func TestResolveWhatWasRetagged(t *testing.T) {

@@ -78,20 +78,27 @@ func (t *term) askInodes(m *placement.Map, id rfs.TargetID, op wire.Op, r wire.I
 	}
 }
 
-type (
-	selection  func(*placement.Pool) []placement.Slot
-	targetCall func(*placement.Map, rfs.TargetID) error
-)
-
 func allSlots(p *placement.Pool) []placement.Slot { return p.Slots }
 
 // each calls f for every live target in the selected slots of a pool, a few at a time. It includes targets that come
 // up meanwhile, because they may have synced from peers that had not been called yet. A target that has restarted is
 // called again, because it may have lost the call's effect.
-//
-// It fails unless all holders of the slots are up. Otherwise a SYNC makes nothing durable, and a target that returns
-// may bring bytes along of which the others know nothing.
 func (t *term) each(pool rfs.PoolID, slots selection, f targetCall) error {
+	return t.eachUntil(pool, slots, (*placement.Map).ReachesSlots, f)
+}
+
+// eachDurably is each for calls that end with a SYNC. It fails unless that makes the slots' changes durable.
+func (t *term) eachDurably(pool rfs.PoolID, slots selection, f targetCall) error {
+	return t.eachUntil(pool, slots, (*placement.Map).CanSyncAll, f)
+}
+
+type (
+	selection  func(*placement.Pool) []placement.Slot
+	targetCall func(*placement.Map, rfs.TargetID) error
+	quorum     func(*placement.Map, *placement.Pool, []placement.Slot) bool
+)
+
+func (t *term) eachUntil(pool rfs.PoolID, slots selection, enough quorum, f targetCall) error {
 	type run struct {
 		id    rfs.TargetID
 		since rfs.Epoch
@@ -112,7 +119,7 @@ func (t *term) each(pool rfs.PoolID, slots selection, f targetCall) error {
 			return err
 		}
 		switch {
-		case !m.CanSyncAll(p, some):
+		case !enough(m, p, some):
 			return fmt.Errorf("pool %d has slots with too few live targets: %w", pool, rfs.ErrUnavailable)
 		case len(todo) == 0:
 			return nil

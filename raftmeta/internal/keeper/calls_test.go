@@ -42,7 +42,7 @@ func TestTheKeeperFlushesAsFsyncDoes(t *testing.T) {
 		r.conn = obliging{meanwhile: func() { meanwhile() }}
 		layout := r.st.Map().Pools[0].Layout(0)
 		repack := func() error { return r.term.copyPack(&state.SparsePack{Layout: layout}, &wire.Repack{}) }
-		flush := func() error { return r.term.each(layout.Pool, allSlots, r.term.sync) }
+		flush := func() error { return r.term.eachDurably(layout.Pool, allSlots, r.term.sync) }
 		if err := errors.Join(repack(), flush()); err != nil {
 			t.Fatal(err)
 		}

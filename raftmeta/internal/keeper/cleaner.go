@@ -81,7 +81,7 @@ func (t *term) sweep(o state.OrphanTrim) error {
 	}
 	cut := attr.Trim{Size: o.Size, End: o.End}
 	slots := func(p *placement.Pool) []placement.Slot { return p.SlotsOf(o.Layout, from, cut.Reach()) }
-	err := t.each(o.Layout.Pool, slots, func(m *placement.Map, id rfs.TargetID) error {
+	err := t.eachDurably(o.Layout.Pool, slots, func(m *placement.Map, id rfs.TargetID) error {
 		hdr := wire.AppendTagRequest(nil, &wire.TagRequest{
 			Common: wire.Common{Target: id, Key: rfs.ShardKey{Inode: o.Object, Stripe: from}, Pool: o.Layout.Pool}, Tag: o.Tag,
 		})

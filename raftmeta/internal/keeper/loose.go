@@ -77,7 +77,7 @@ func (f *freer) free(l *state.Loose) error {
 			return err
 		}
 	}
-	err := f.each(pool.ID, func(p *placement.Pool) (slots []placement.Slot) {
+	err := f.eachDurably(pool.ID, func(p *placement.Pool) (slots []placement.Slot) {
 		for id := range touched {
 			slots = append(slots, p.Slots[id])
 		}

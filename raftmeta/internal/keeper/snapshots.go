@@ -125,7 +125,7 @@ func (t *term) syncSnapshots() rest {
 		return rest{shortRest, retryAfter}
 	}
 	err := parallel.Each(t.State.Map().Pools, 1, func(p placement.Pool) error {
-		return t.each(p.ID, allSlots, t.sync)
+		return t.eachDurably(p.ID, allSlots, t.sync)
 	})
 	if err == nil {
 		t.newestMap() // it says whether targets have lost writes
