@@ -48,7 +48,7 @@ func isSameWrite(a, b rfs.Tag) bool { return a.Session == b.Session && a.Seq == 
 
 // WasComplete reports whether the write that tag identifies was committed here, even if it was committed under a lower
 // tag or has been overwritten or truncated since. The store remembers some tens of thousands of writes, but not those
-// that Drop or DropShard has removed: their slot may have given them up.
+// that Drop, DropShard or a crash has removed: their slot may have given them up.
 func (s *Store) WasComplete(tag rfs.Tag) bool {
 	s.completed.mu.Lock()
 	defer s.completed.mu.Unlock()

@@ -164,6 +164,9 @@ func TestCrashKeepsBase(t *testing.T) {
 		if err != nil || string(buf[:res.N]) != "old" || res.Tag != storetest.Tag(1) {
 			t.Fatal(res, err)
 		}
+		if s.WasComplete(storetest.Tag(2)) || !s.WasComplete(storetest.Tag(1)) {
+			t.Error("the store remembers the lost write, or has forgotten the other")
+		}
 	}
 	if s.Recovery().Lost != 0 {
 		t.Error("lost again:", s.Recovery())

@@ -118,6 +118,9 @@ func (rc *indexRecovery) run(logged change) (err error) {
 	if s.recovery.Clean && rc.synced < s.closedAt { // a log that was cut short looks like one after a crash
 		return fmt.Errorf("the last changes before %d are missing after %d", s.closedAt, rc.synced)
 	}
+	if err := s.loadCompleted(); err != nil {
+		return err
+	}
 	rc.last, s.unsettled.clock = rc.synced, s.checkpoints.last.Clock
 	if s.hasFreeLists() {
 		err = rc.recent(logged)
@@ -125,7 +128,7 @@ func (rc *indexRecovery) run(logged change) (err error) {
 		err = rc.all()
 	}
 	s.recovery.Clock = s.unsettled.clock
-	return errors.Join(err, s.loadFloors(), s.loadCompleted())
+	return errors.Join(err, s.loadFloors())
 }
 
 // hasFreeLists reports whether the free lists in the index account for all versions.
@@ -183,6 +186,7 @@ func (rc *indexRecovery) shard(key rfs.ShardKey, recs []record) error {
 		s.unsettled.note(versionKey(key, r.tag(), r.kind()), ok && r.complete())
 		if !ok {
 			rc.drop(key, r)
+			s.forgetComplete(&rc.lost, r.tag(), keep)
 			continue
 		}
 		if keep = append(keep, r); rc.used != nil {
