@@ -313,6 +313,9 @@ func (f *File) usable(want OpenFlags) error {
 // reportErrors returns err, or else the reason why bytes of the file are not on the targets. A handle reports refused
 // bytes each time, and lost bytes once.
 func (f *File) reportErrors(err error) error {
+	if isCutShort(err) {
+		return err
+	}
 	f.ino.mu.Lock()
 	defer f.ino.mu.Unlock()
 	if err = cmp.Or(err, f.ino.buffers.Refusal()); f.seen != f.ino.buffers.Lost.Count {

@@ -112,9 +112,7 @@ func (fs *FS) dropAll(err error) {
 	for _, ino := range fs.openInodes() {
 		ino.mu.Lock()
 		ino.buffers.Fail(err)
-		lost := ino.buffers.Lost.Unsynced
 		ino.buffers.Discard()
-		ino.buffers.Lost.Unsynced = lost // a new session writes the refused bytes again, or fails their handles
 		ino.mu.Unlock()
 	}
 }

@@ -77,7 +77,10 @@ func (fs *FS) passUnsynced(next *FS) {
 	next.mu.Lock()
 	defer next.mu.Unlock()
 	for id, u := range fs.unsynced {
-		if u.until = time.Now().Add(reopenTime); isCutShort(u.lost) { // Remains has reported that
+		if u.until = time.Now().Add(unsyncedFor); u.heard != 0 { // the file was open
+			u.until = time.Now().Add(reopenTime)
+		}
+		if isCutShort(u.lost) { // Remains has reported that
 			u.lost = nil
 		}
 		next.unsynced[id] = u

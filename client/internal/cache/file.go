@@ -149,7 +149,9 @@ func (f *File) Discard() {
 	}
 	for _, b := range f.inFlight {
 		if f.unlistRefused(b) {
-			f.Lost.Unsynced = b.err
+			if f.err == nil { // otherwise a new session writes the bytes again, or fails their handles
+				f.Lost.Unsynced = b.err
+			}
 			f.endFlight(b)
 		}
 	}

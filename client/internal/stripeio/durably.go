@@ -27,20 +27,18 @@ func (o *Object) WriteOnce(ctx context.Context, b *stripebuf.Buffer, tag rfs.Tag
 }
 
 func (o *Object) tryOnce(ctx context.Context, b *stripebuf.Buffer, tag rfs.Tag, still func() error) error {
-	isRemembered := false
-	err := o.syncApart(ctx, b.Stripe, func(o *Object) error {
+	return o.syncApart(ctx, b.Stripe, func(o *Object) error {
 		w := o.newVersion(b.Stripe, wire.Full)
 		defer w.free()
 		w.above = still
-		err := w.sendFull(ctx, b, false, func() error { return w.commit(ctx, tag) })
-		isRemembered = w.core.done
-		return err
+		if err := w.sendFull(ctx, b, false, func() error { return w.commit(ctx, tag) }); err != nil || !w.core.done {
+			return err
+		}
+		// Another client has written the version, and the targets may have lost it since. The read comes before the
+		// sync, because it may find that client's next try.
+		defer o.TouchStripe(b.Stripe)
+		return o.Read(ctx, b.Stripe, 0, make([]byte, 1), Expected{Unsure: 1, End: 1}, nil)
 	})
-	if err != nil || !isRemembered {
-		return err
-	}
-	// Another client has written the version, and the targets may have lost it since.
-	return o.Read(ctx, b.Stripe, 0, make([]byte, 1), Expected{Unsure: 1, End: 1}, nil)
 }
 
 // OnceTag returns the tag for an attempt to copy a stripe. Targets identify a write by its Session and Seq, which are
