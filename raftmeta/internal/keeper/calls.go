@@ -3,6 +3,7 @@ package keeper
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"rfs"
@@ -84,7 +85,14 @@ func allSlots(p *placement.Pool) []placement.Slot { return p.Slots }
 // up meanwhile, because they may have synced from peers that had not been called yet. A target that has restarted is
 // called again, because it may have lost the call's effect.
 func (t *term) each(pool rfs.PoolID, slots selection, f targetCall) error {
-	return t.eachUntil(pool, slots, (*placement.Map).ReachesSlots, f)
+	return t.eachUntil(pool, slots, knowsAll, f)
+}
+
+// knowsAll reports whether the live targets of the slots are enough, and none that is down may bring further bytes along.
+func knowsAll(m *placement.Map, p *placement.Pool, slots []placement.Slot) bool {
+	return m.ReachesSlots(p, slots) && !slices.ContainsFunc(slots, func(s placement.Slot) bool {
+		return !m.CanSync(p, &s) && slices.ContainsFunc(slices.Concat(s.Members, s.Incoming), m.IsSilent)
+	})
 }
 
 // eachDurably is each for calls that end with a SYNC. It fails unless that makes the slots' changes durable.
