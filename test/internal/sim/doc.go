@@ -94,7 +94,6 @@
 // relapses_test.go are planted inside them, for the hunts.
 //
 //	go test ./test/internal/sim -seed 17               one seed again; with -log, what all processes logged
-//	go test ./test/internal/sim -seed 17 -log -follow 0xc0d    also the requests to targets about one object
 //	go test ./test/internal/sim -seed 17 -release 2    the same, born with the second release
 //	make sim SEEDS=1000                           the first thousand, and 125 for each earlier release
 package sim

@@ -53,8 +53,10 @@ type hunt struct {
 	spoiled *daemon               // its disk has bad blocks
 	images  map[*daemon]*vfs.Disk // from earlier tenures
 	putBack bool                  // an image has replaced a disk
-	backup  []byte
-	undone  *crew // the one whose work a restore has undone
+
+	backup    []byte
+	backupMap *placement.Map
+	undone    *crew // the one whose work a restore has undone
 }
 
 // A mishap is a kind of step. d is a storage daemon that runs. All replicas run before and after a step.

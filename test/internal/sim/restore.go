@@ -22,7 +22,11 @@ import (
 )
 
 func (h *hunt) backUpOrRestore(_ *daemon, rng *rand.Rand) {
-	if h.undone != nil || h.grouped || rng.IntN(4) == 0 {
+	isFound := func(d *daemon) bool { // otherwise the admin has to copy a map, and those of a hunt are no files
+		n := h.backupMap.NodeOf(d.id)
+		return n != nil && n.Addr == d.node.Addr
+	}
+	if h.undone != nil || h.grouped || rng.IntN(4) == 0 || !slices.ContainsFunc(h.stores, isFound) {
 		_ = h.try(0, h.backUp)
 	} else {
 		h.restore(rng)
@@ -31,12 +35,16 @@ func (h *hunt) backUpOrRestore(_ *daemon, rng *rand.Rand) {
 
 func (h *hunt) backUp(ctx context.Context) error {
 	var backup bytes.Buffer
-	_, err := h.admin.KeepPacks(ctx, archiveTime, func() error {
+	m, err := h.admin.RefreshMap(ctx)
+	if err != nil {
+		return err
+	}
+	_, err = h.admin.KeepPacks(ctx, archiveTime, func() error {
 		_, _, err := h.admin.Backup(ctx, &backup, nil)
 		return err
 	})
 	if err == nil {
-		h.backup = backup.Bytes()
+		h.backup, h.backupMap = backup.Bytes(), m
 	}
 	return err
 }
