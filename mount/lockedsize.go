@@ -19,7 +19,8 @@ import (
 //	a lower size, new permissions    in the reply to a SETATTR that the mount causes itself (kernelSize.setLocked).
 //	                                 The kernel applies that under the inode's lock, which a write holds, too
 
-// endangersWrite reports whether the kernel must ignore a reply with a.
+// endangersWrite reports whether the kernel must ignore a reply with a. It also notes that the kernel is behind, so it
+// must see each reply.
 func (fs *fileSystem) endangersWrite(a *attr.Attr) bool {
 	if fs.buffering(a.Inode) == nil {
 		return false
