@@ -18,6 +18,7 @@ type node struct {
 	whole    bool // has every write that returned, also if it is not readable
 	absent   bool
 	floor    rfs.Tag
+	bad      bool // its blocks cannot be read
 	held     []Version
 	hidden   []Version // superseded: back when what supersedes them is dropped
 }
@@ -121,6 +122,9 @@ func act(live []*node, a Action) Event {
 	case Drop:
 		n.drop(a.ID)
 	case Repair:
+		if slices.ContainsFunc(a.From, func(i int) bool { return live[i].bad }) {
+			return Event{Do: a.Do, Member: a.Member, Corrupt: a.ID}
+		}
 		e.OK = n.prepare(a.Version, true)
 	case Commit:
 		e.Missing = n.commit(a.ID)

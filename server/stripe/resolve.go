@@ -38,6 +38,8 @@ type View struct {
 	// reached this slot, so a writer with a slow clock may have synced bytes below it. It therefore counts only against
 	// versions that no live holder has.
 	Copied rfs.Tag
+
+	corrupt ID // see Event.Corrupt
 }
 
 // Cold reports whether fewer than k positions have a readable member, as after a restart
@@ -114,6 +116,8 @@ type Event struct {
 	Trimmed rfs.Tag   // Query: a TRIM has invalidated the versions below this tag
 	Copied  rfs.Tag   // Query: see View.Copied
 	Missing bool      // Commit: the member does not hold the version, or not any more
+	// Corrupt is the version of a Repair that has failed for bad blocks. It may be dropped if no member has it complete.
+	Corrupt ID
 }
 
 // A Result is the outcome of a Resolver. It is Settled if every version up to the floor was completed or dropped.
@@ -255,7 +259,7 @@ type state struct {
 // surveyVersion sums up version id over the members of v.
 func surveyVersion(v *View, id ID, held [][]Version) (s state) {
 	var at rfs.ShardSet
-	unseen := v.Absent
+	unseen, isCorrupt := v.Absent, id == v.corrupt
 	for i, m := range v.Members {
 		x := find(held[i], id)
 		if x == nil {
@@ -270,7 +274,7 @@ func surveyVersion(v *View, id ID, held [][]Version) (s state) {
 		s.onReadable = s.onReadable || m.Readable
 		if x.State == wire.Complete {
 			s.complete, s.base = s.complete || m.Readable, id.Kind == wire.Full
-			s.believed = v.Cold()
+			s.believed, isCorrupt = v.Cold(), false // it may be synced
 		}
 		at.Add(m.Pos)
 	}
@@ -288,6 +292,9 @@ func surveyVersion(v *View, id ID, held [][]Version) (s state) {
 		s.full(v, at, unseen)
 	} else {
 		s.partial(v, at, unseen)
+	}
+	if isCorrupt {
+		s.buildable, s.hopeless = false, unseen.IsEmpty()
 	}
 	return s
 }
@@ -427,6 +434,9 @@ func (r *Resolver) Step(e Event) []Action {
 		return nil // an event of an earlier step
 	}
 	r.due--
+	if e.Corrupt != (ID{}) && (r.view.corrupt == ID{} || r.missing) { // decide again, once
+		r.view.corrupt, e.OK, e.Missing = e.Corrupt, true, true
+	}
 	r.failed = r.failed || !e.OK
 	r.missing = r.missing || e.Missing
 	if e.Do == Query {
@@ -453,6 +463,9 @@ func (r *Resolver) next() []Action {
 		r.step = Repair
 		return r.await(r.plan.Repairs)
 	case Repair:
+		if r.missing {
+			return r.again()
+		}
 		r.step = Commit
 		return r.await(r.plan.Commits)
 	case Commit:

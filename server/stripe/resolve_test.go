@@ -5,6 +5,7 @@ import (
 	"slices"
 	"testing"
 
+	"rfs"
 	"rfs/internal/base/testseed"
 	"rfs/transport/wire"
 )
@@ -394,6 +395,36 @@ func TestResolverStopsAtAFailure(t *testing.T) {
 		}
 		if !failed {
 			return
+		}
+	}
+}
+
+// Exactly k members have a version, and one of them has a bad block.
+func TestAnUnfinishedWriteWithABadBlock(t *testing.T) {
+	for _, x := range []struct {
+		name                   string
+		readable               rfs.ShardSet
+		complete, absent, goes bool
+	}{
+		{name: "a dead writer", readable: set(0, 1, 2, 3), goes: true},
+		{name: "a power cut", goes: true},
+		{name: "it may have returned", readable: set(2, 3)},
+		{name: "it may be synced", complete: true},
+		{name: "a silent member", absent: true},
+	} {
+		c, v := newCluster(2, 2), full(2, set(0, 1, 2, 3))
+		c.write(full(1, v.W))
+		for _, n := range c.nodes {
+			if n.readable = x.readable.Has(n.pos); n.pos >= 2 {
+				n.put(v)
+			}
+		}
+		if c.nodes[0].absent, c.nodes[3].bad = x.absent, true; x.complete {
+			c.nodes[3].commit(v.ID)
+		}
+		res, _ := c.resolve(tagOf(0), true, nil)
+		if res.Settled != x.goes || (find(c.nodes[2].held, v.ID) == nil) != x.goes {
+			t.Errorf("%s: %+v\n%s", x.name, res, c.dump())
 		}
 	}
 }
