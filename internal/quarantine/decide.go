@@ -19,6 +19,13 @@ type Copy struct {
 func (c Copy) isLive() bool     { return c.Keeper.IsZero() }
 func (c Copy) isComplete() bool { return c.Flags&wire.FlagComplete != 0 }
 
+// isRepeatedBy reports whether a member has the same overlay under a higher tag, which its client took while a leader
+// completed it.
+func (c Copy) isRepeatedBy(x Copy) bool {
+	return x.isLive() && x.isComplete() && c.Kind() == wire.Partial && x.Kind() == wire.Partial &&
+		c.Tag.Less(x.Tag) && c.Tag.Session == x.Tag.Session && c.Tag.Seq == x.Tag.Seq
+}
+
 // A Verdict says what the quarantines can do for a stripe. The numbers are part of the protocol.
 type Verdict uint8
 
@@ -51,6 +58,9 @@ func Decide(k int, forfeited bool, trimmed rfs.Tag, all []Copy) (missing []Copie
 	v = Needless
 	for _, cs := range slices.Backward(versions) {
 		live := cs.where(Copy.isLive)
+		if len(live) == 0 && Copies(all).has(cs[0].isRepeatedBy) {
+			continue
+		}
 		if !cs.has(Copy.isComplete) {
 			if len(live) == 0 {
 				v = Hopeless // a target on which it is complete may still return

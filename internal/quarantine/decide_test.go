@@ -48,6 +48,7 @@ func TestDecide(t *testing.T) {
 		{name: "interrupted", live: "P2a:01", kept: "F2a:01", back: "2", want: Restorable},
 		{name: "restored", live: "F2a:0123", kept: "F2a:01", want: Needless},
 		{name: "overwritten", live: "F3b:0123", kept: "F2a:01", want: Needless},
+		{name: "retagged", live: "O3a:023", kept: "O2a:023", want: Needless},
 		{name: "truncated", kept: "F2a:01", trimmed: 3, want: Needless},
 		{name: "a later overlay", live: "O3b:023", kept: "F2a:01", back: "2", want: Restorable},
 		{name: "a clock may be behind", live: "O1b:023", kept: "F2a:01", want: Unordered},
