@@ -90,6 +90,13 @@ func testMoreDisksDieThanParityCovers(t *testing.T) {
 	c.ok(err)
 	c.write(fs, "/new", 8*128<<10)
 	c.read(fs, "/new", "/new", 8*128<<10)
+
+	a, err := fs.Walk(ctx, "/new")
+	ch := checker{cfg: c.config()}
+	c.ok(errors.Join(err, fs.SyncDir(ctx, rfs.RootInode), ch.refresh(ctx)))
+	if err := ch.growFile(ctx, &Finding{Inode: a.Inode, Have: a.Size, Want: 2 * a.Size}); !errors.Is(err, rfs.ErrCorrupt) {
+		t.Errorf("a repair undoes a truncation that the forfeit may have lost: %v", err)
+	}
 }
 
 func TestDoubtfulFilesHideNoLostOne(t *testing.T) {

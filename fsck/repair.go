@@ -110,5 +110,10 @@ func (c *checker) growFile(ctx context.Context, f *Finding) error {
 	if a.Size != f.Have || a.Writers {
 		return fmt.Errorf("the file has changed since: check again: %w", rfs.ErrWouldBlock)
 	}
+	from, _ := a.Layout.Stripe(a.Size)
+	slots := c.newest().Pool(a.Layout.Pool).SlotsOf(a.Layout, from, f.Want)
+	if slices.ContainsFunc(slots, func(s placement.Slot) bool { return s.ForfeitedAt != 0 }) {
+		return fmt.Errorf("a lost target may have had the truncation of these bytes: replace the file by a copy: %w", rfs.ErrCorrupt)
+	}
 	return c.cfg.Meta.GrowFile(ctx, f.Inode, f.Want)
 }
