@@ -249,6 +249,11 @@ func (h *hunt) isExpected(f *fsck.Finding) bool {
 	if f.Kind == fsck.Orphan && h.putBack { // the image has files that were removed since
 		return true
 	}
+	if f.Kind == fsck.WrongSize && h.admin.CachedMap().LastForfeit() != 0 { // only a lost target had the truncation
+		return slices.ContainsFunc(h.crew.ledgers, func(b *ledger) bool {
+			return b.ino == f.Inode && b.cut[(f.Want-1)/rfs.BlockSize] != 0
+		})
+	}
 	if f.Kind != fsck.Lost && f.Kind != fsck.NoData && f.Kind != fsck.Quarantined {
 		return false
 	}
