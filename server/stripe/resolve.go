@@ -116,7 +116,8 @@ type Event struct {
 	Trimmed rfs.Tag   // Query: a TRIM has invalidated the versions below this tag
 	Copied  rfs.Tag   // Query: see View.Copied
 	Missing bool      // Commit: the member does not hold the version, or not any more
-	// Corrupt is the version of a Repair that has failed for bad blocks. It may be dropped if no member has it complete.
+	// Corrupt is the version of a Repair that has failed for bad blocks. It is dropped if a member proves that its
+	// write has not returned.
 	Corrupt ID
 }
 
@@ -274,7 +275,7 @@ func surveyVersion(v *View, id ID, held [][]Version) (s state) {
 		s.onReadable = s.onReadable || m.Readable
 		if x.State == wire.Complete {
 			s.complete, s.base = s.complete || m.Readable, id.Kind == wire.Full
-			s.believed, isCorrupt = v.Cold(), false // it may be synced
+			s.believed, isCorrupt = v.Cold(), false
 		}
 		at.Add(m.Pos)
 	}
@@ -293,9 +294,7 @@ func surveyVersion(v *View, id ID, held [][]Version) (s state) {
 	} else {
 		s.partial(v, at, unseen)
 	}
-	if isCorrupt {
-		s.buildable, s.hopeless = false, unseen.IsEmpty()
-	}
+	s.buildable = s.buildable && !(isCorrupt && denied)
 	return s
 }
 
@@ -434,8 +433,8 @@ func (r *Resolver) Step(e Event) []Action {
 		return nil // an event of an earlier step
 	}
 	r.due--
-	if e.Corrupt != (ID{}) && (r.view.corrupt == ID{} || r.missing) { // decide again, once
-		r.view.corrupt, e.OK, e.Missing = e.Corrupt, true, true
+	if e.Corrupt != (ID{}) && r.view.corrupt == (ID{}) { // decide again, once
+		r.view.corrupt, e.Missing = e.Corrupt, true
 	}
 	r.failed = r.failed || !e.OK
 	r.missing = r.missing || e.Missing
@@ -450,6 +449,10 @@ func (r *Resolver) Step(e Event) []Action {
 }
 
 func (r *Resolver) next() []Action {
+	if r.step == Repair && r.missing {
+		r.failed = false
+		return r.again()
+	}
 	if r.failed {
 		return r.answer(false)
 	}
@@ -463,9 +466,6 @@ func (r *Resolver) next() []Action {
 		r.step = Repair
 		return r.await(r.plan.Repairs)
 	case Repair:
-		if r.missing {
-			return r.again()
-		}
 		r.step = Commit
 		return r.await(r.plan.Commits)
 	case Commit:

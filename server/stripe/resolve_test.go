@@ -407,9 +407,9 @@ func TestAnUnfinishedWriteWithABadBlock(t *testing.T) {
 		complete, absent, goes bool
 	}{
 		{name: "a dead writer", readable: set(0, 1, 2, 3), goes: true},
-		{name: "a power cut", goes: true},
+		{name: "it may be synced without its COMMITs"},
 		{name: "it may have returned", readable: set(2, 3)},
-		{name: "it may be synced", complete: true},
+		{name: "it is complete", readable: set(0, 1, 2, 3), complete: true},
 		{name: "a silent member", absent: true},
 	} {
 		c, v := newCluster(2, 2), full(2, set(0, 1, 2, 3))

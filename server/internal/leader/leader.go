@@ -149,7 +149,7 @@ func (l *work) do(ctx context.Context, r *stripe.Resolver, a stripe.Action) stri
 	case stripe.Repair:
 		if err = l.Repair(ctx, a, r.Held()); errors.Is(err, rfs.ErrStale) {
 			err = errors.Join(err, l.delete(ctx))
-		} else if errors.Is(err, rfs.ErrCorrupt) && l.mayGiveUp() {
+		} else if errors.Is(err, rfs.ErrCorrupt) {
 			e.Corrupt = a.ID
 		}
 	}
@@ -158,12 +158,6 @@ func (l *work) do(ctx context.Context, r *stripe.Resolver, a stripe.Action) stri
 		l.host.RefreshIfStale(err, l.Slot.Map)
 	}
 	return e
-}
-
-// mayGiveUp reports whether an unfinished write with bad blocks may be dropped. In a cold slot no member may prove that
-// it has not returned, so its fsync must fail anyway.
-func (l *work) mayGiveUp() bool {
-	return !l.View.Cold() || l.Slot.Map.Lost(l.Slot.Pool, l.Slot.Slot).End > 0
 }
 
 // delete repeats the DELETE of a file on all members, after one of them has reported the file as deleted. The others
