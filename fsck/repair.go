@@ -113,7 +113,8 @@ func (c *checker) growFile(ctx context.Context, f *Finding) error {
 	from, _ := a.Layout.Stripe(a.Size)
 	slots := c.newest().Pool(a.Layout.Pool).SlotsOf(a.Layout, from, f.Want)
 	if slices.ContainsFunc(slots, func(s placement.Slot) bool { return s.ForfeitedAt != 0 }) {
-		return fmt.Errorf("a lost target may have had the truncation of these bytes: replace the file by a copy: %w", rfs.ErrCorrupt)
+		return fmt.Errorf("a lost target may have had the truncation of these bytes: "+
+			"if the file is right as it is, replace it by a copy: %w", rfs.ErrCorrupt)
 	}
 	return c.cfg.Meta.GrowFile(ctx, f.Inode, f.Want)
 }
