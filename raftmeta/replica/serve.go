@@ -129,7 +129,7 @@ func (r *Replica) serveCommand(ctx context.Context, l *lead, t *ticket, cmd *met
 	}
 	setDeadline(cmd, now)
 	if t := cmd.GetRegisterTarget(); t != nil {
-		if why := l.keeper.Reach.Barred(ctx, attr.UUIDFrom(t.GetId())); why != "" {
+		if why := l.keeper.Reach.Barred(ctx, attr.UUIDFrom(t.GetId()), attr.UUIDFrom(t.GetNode())); why != "" {
 			return metapb.Refuse(wire.StatusUnsupported, "%s", why)
 		}
 	}

@@ -47,7 +47,8 @@ type unheard struct{ first, last time.Time }
 // A bar keeps a target down.
 type bar struct {
 	why   string
-	until time.Time // the target stays down until then, and until the leader reaches it
+	node  rfs.NodeID // where the target was tried
+	until time.Time  // the target stays down until then, and until the leader reaches it
 	tried time.Time
 }
 
@@ -136,11 +137,15 @@ func (r *Reach) tryTarget(ctx context.Context, id rfs.TargetID, by rfs.SessionID
 	}
 	err := r.probe(ctx, m, id)
 	if err != nil && r.awaitHeartbeat(ctx, id) {
+		m = r.State.Map() // the heartbeat may come from a new place
 		err = r.probe(ctx, m, id)
 	} else {
 		err = nil // without heartbeats, the target's lease decides
 	}
 	x := bar{tried: time.Now()}
+	if t := m.Target(id); t != nil {
+		x.node = t.Node
+	}
 	switch {
 	case err != nil:
 		x.why = fmt.Sprintf("neither clients nor the metadata service reach it: %v: correct node.advertise, or open the firewall", err)
@@ -213,9 +218,12 @@ func (r *Reach) probe(ctx context.Context, m *placement.Map, id rfs.TargetID) er
 	return nil
 }
 
-// Barred returns why a target must not register yet, or "".
-func (r *Reach) Barred(ctx context.Context, id rfs.TargetID) string {
+// Barred returns why a target must not register on a node yet, or "".
+func (r *Reach) Barred(ctx context.Context, id rfs.TargetID, on rfs.NodeID) string {
 	r.mu.Lock()
+	if r.barred[id].node != on { // its disk has moved, and the map has only the old address
+		delete(r.barred, id)
+	}
 	x, ok := r.barred[id]
 	now := time.Now()
 	wait := now.Before(x.until) || now.Sub(x.tried) < probeEvery

@@ -110,7 +110,7 @@ func TestReportsEndWithARestart(t *testing.T) {
 	m.Index()
 	now := time.Now()
 	r.report(m, x.ID, 1, 1, now)
-	if why := r.Barred(t.Context(), x.ID); why != "" {
+	if why := r.Barred(t.Context(), x.ID, node); why != "" {
 		t.Fatalf("it may not register again: %s", why)
 	}
 	if r.report(m, x.ID, 1, 1, now.Add(reportAfter)) {
@@ -138,6 +138,12 @@ func TestATargetThatIsNeededByThen(t *testing.T) {
 			tried.Wait()
 			if up := r.st.Map().IsUp(id); up != needed {
 				t.Errorf("its slots need it: %v; it is up: %v", needed, up)
+			}
+			if why := r.Reach.Barred(t.Context(), id, r.st.Map().Target(id).Node); (why == "") != needed {
+				t.Errorf("its slots need it: %v; it is barred for %q", needed, why)
+			}
+			if why := r.Reach.Barred(t.Context(), id, rfs.NodeID{99}); why != "" {
+				t.Errorf("its disk stays barred in another server: %s", why)
 			}
 		})
 	}
