@@ -176,6 +176,9 @@ func (h *hunt) rotTarget(d *daemon, rng *rand.Rand) {
 		others := slices.DeleteFunc(h.running(rng), func(d *daemon) bool { return d == h.spoiled })
 		h.cutOff(h.spoiled.name, others, millis(rng, 30000))
 	}
+	for range h.spoiled.run.store.Unsettled() { // an unfinished write may lack shards already
+		return
+	}
 	if d = h.spoiled; rng.IntN(2) == 0 {
 		h.spoil(d, rng)
 		return
