@@ -1,6 +1,8 @@
 package sim
 
 import (
+	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -157,16 +159,12 @@ func (h *hunt) rotTarget(d *daemon, rng *rand.Rand) {
 	if len(h.dead) > 0 || h.losses.gaveUp.Load() || h.putBack {
 		return
 	}
-	if h.startAll(); h.try(10*time.Second, h.checkWhole) != nil {
+	victim := cmp.Or(h.spoiled, d)
+	if h.startAll(); h.try(10*time.Second, func(ctx context.Context) error { return h.flushWhole(ctx, victim) }) != nil {
 		return
 	}
-	if h.spoiled == nil {
-		h.spoiled = d
-	}
+	h.spoiled = victim
 	h.losses.badBlocks.Store(true)
-	for _, d := range h.stores {
-		_ = d.run.store.Sync(h.ctx) // wait opens a store that has failed again
-	}
 	switch rng.IntN(3) {
 	case 0: // the repairs meet an outage
 		defer once(askForScrub)(h, d, rng)
@@ -175,9 +173,6 @@ func (h *hunt) rotTarget(d *daemon, rng *rand.Rand) {
 		defer once(askForScrub)(h, d, rng)
 		others := slices.DeleteFunc(h.running(rng), func(d *daemon) bool { return d == h.spoiled })
 		h.cutOff(h.spoiled.name, others, millis(rng, 30000))
-	}
-	for range h.spoiled.run.store.Unsettled() { // an unfinished write may lack shards already
-		return
 	}
 	if d = h.spoiled; rng.IntN(2) == 0 {
 		h.spoil(d, rng)
@@ -189,6 +184,27 @@ func (h *hunt) rotTarget(d *daemon, rng *rand.Rand) {
 			_ = d.disk.FlipBit(name, oneOf(rng, sectors...)+rng.Int64N(vfs.SectorSize), rng.UintN(8))
 		}
 	}
+}
+
+// flushWhole flushes all targets. It fails if a slot is not whole then, or if d has an unfinished write, which may lack
+// shards already.
+func (h *hunt) flushWhole(ctx context.Context, d *daemon) error {
+	for _, d := range h.stores {
+		if d.run == nil {
+			return errDied
+		}
+		if err := d.run.store.Sync(ctx); err != nil {
+			return err
+		}
+	}
+	began := time.Now()
+	if err := h.checkWhole(ctx); err != nil || time.Since(began) > huntTick { // new writes would be unflushed
+		return cmp.Or(err, context.DeadlineExceeded)
+	}
+	for shard, err := range d.run.store.Unsettled() {
+		return cmp.Or(err, fmt.Errorf("%v is unsettled", shard.Key))
+	}
+	return nil
 }
 
 func filesOf(disk *vfs.Disk, pattern string) (found []string) {
