@@ -28,6 +28,8 @@ type crew struct {
 	// cutShort has the files with an fsync that has failed. The service may have heard only of its beginning, and then
 	// takes their bytes for synced.
 	cutShort sync.Map
+	// refused has each refusedBlock of the writes that have failed in a session that went on.
+	refused sync.Map
 
 	// One fsync flushes all files of its targets, so a power cut at a random moment would take little.
 	careless atomic.Bool // programs put their fsyncs off

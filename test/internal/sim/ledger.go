@@ -199,7 +199,18 @@ func (b *ledger) write(ctx context.Context, f *resume.File, next *promise, first
 	}
 	next.size, b.reach = max(next.size, first+n), max(b.reach, first+n)
 	_, err := f.WriteAt(ctx, p, int64(first)*rfs.BlockSize)
+	if err != nil && ctx.Err() == nil && !errors.Is(err, rfs.ErrSessionLost) {
+		for i := first; i < first+n; i++ {
+			b.refused.Store(refusedBlock{f.Inode(), int64(i)}, true)
+		}
+	}
 	return err
+}
+
+// A refusedBlock may have reached the targets, although the file has not grown.
+type refusedBlock struct {
+	ino    rfs.InodeID
+	number int64
 }
 
 func (b *ledger) truncate(ctx context.Context, f *resume.File, next *promise, size int) error {

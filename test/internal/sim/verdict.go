@@ -249,6 +249,9 @@ func (h *hunt) isExpected(f *fsck.Finding) bool {
 	if f.Kind == fsck.Orphan && h.putBack { // the image has files that were removed since
 		return true
 	}
+	if _, is := h.crew.refused.Load(refusedBlock{f.Inode, (f.Want - 1) / rfs.BlockSize}); is && f.Kind == fsck.WrongSize {
+		return true
+	}
 	if f.Kind == fsck.WrongSize && h.admin.CachedMap().LastForfeit() != 0 { // only a lost target had the truncation
 		return slices.ContainsFunc(h.crew.ledgers, func(b *ledger) bool {
 			return b.ino == f.Inode && b.cut[(f.Want-1)/rfs.BlockSize] != 0
