@@ -189,8 +189,8 @@ func (c *inspector) isIntact(m *placement.Map, l rfs.Layout, x attr.Extent, caus
 		}
 		key := rfs.ShardKey{Inode: x.Object, Stripe: stripe, Shard: shard}
 		rep, err := p.askShard(m, l, key)
-		if err == nil && cause == metapb.Damage_CORRUPT {
-			err = c.verify(m, l, key, off, end)
+		if cause == metapb.Damage_CORRUPT { // also on a member that is syncing, which this very stripe may prevent
+			err = errors.Join(err, c.verify(m, l, key, off, end))
 		}
 		if errors.Is(err, rfs.ErrCorrupt) || err == nil && x.Whole && rep.Tag.IsZero() {
 			return false, nil
@@ -207,6 +207,8 @@ func (c *inspector) verify(m *placement.Map, l rfs.Layout, key rfs.ShardKey, off
 	pool, sl, err := m.Slot(l, key.Stripe)
 	if err != nil {
 		return err
+	} else if !m.IsUp(sl.Members[key.Shard]) {
+		return rfs.ErrUnavailable
 	}
 	off, end = off/rfs.BlockSize*rfs.BlockSize, (end+rfs.BlockSize-1)/rfs.BlockSize*rfs.BlockSize
 	to := wire.Common{Target: sl.Members[key.Shard], Key: key, Pool: pool.ID, Slot: sl.ID, Epoch: sl.Epoch}

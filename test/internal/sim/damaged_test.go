@@ -70,3 +70,30 @@ func TestTheWarningEndsWhenTheWriterSendsItsBytesAgain(t *testing.T) {
 		s.wantDamaged(0, 0)
 	})
 }
+
+// A member lacks stripes that are bad on all others. After a power cut no member of these slots ends its sync.
+func TestALossIsLoudInASlotThatCannotSync(t *testing.T) {
+	tell(t, func(s *story) {
+		a, rng := s.actor("a"), s.c.rand(1)
+		s.c.cutPower(s.c.stores[:1], rng, 0)
+		a.put("f", letters(slots*stripeSize))
+		a.sync("f")
+		for _, d := range s.c.stores[1:] {
+			d.run.stop() // otherwise the store would check the bytes after the power cut
+			d.run.host.Kill(false)
+			s.c.startStore(s.ctx, d)
+		}
+		s.c.cutPower(s.c.stores[1:], rng, 0)
+		for _, d := range s.c.stores {
+			for _, name := range filesOf(d.disk, "t/segments/*.data") {
+				sectors, _ := d.disk.Written(name)
+				for _, off := range sectors {
+					s.must(d.disk.FlipBit(name, off, 0))
+				}
+			}
+			s.c.startStore(s.ctx, d)
+		}
+		time.Sleep(70 * time.Second)
+		s.wantDamaged(1, 0, "f")
+	})
+}
