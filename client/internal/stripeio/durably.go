@@ -29,9 +29,10 @@ func (o *Object) WriteOnce(ctx context.Context, b *stripebuf.Buffer, tag rfs.Tag
 func (o *Object) tryOnce(ctx context.Context, b *stripebuf.Buffer, tag rfs.Tag, still func() error) error {
 	return o.syncApart(ctx, b.Stripe, func(o *Object) error {
 		w := o.newVersion(b.Stripe, wire.Full)
-		defer w.free()
 		w.above = still
-		if err := w.sendFull(ctx, b, false, func() error { return w.commit(ctx, tag) }); err != nil || !w.core.done {
+		err := w.sendFull(ctx, b, false, func() error { return w.commit(ctx, tag) })
+		done := w.core.done
+		if w.free(); err != nil || !done {
 			return err
 		}
 		// Another client has written the version, and the targets may have lost it since. The read comes before the
@@ -41,7 +42,7 @@ func (o *Object) tryOnce(ctx context.Context, b *stripebuf.Buffer, tag rfs.Tag, 
 	})
 }
 
-// OnceTag returns the tag for an attempt to copy a stripe. Targets identify a write by its Session and Seq, which are
+// OnceTag returns the tag for an attempt of WriteOnce. Targets identify a write by its Session and Seq, which are
 // a hash here. The two top bits of Session are set, which is true of no real session and of no copy from a pack.
 func OnceTag(object rfs.InodeID, stripe uint32, try uint64) rfs.Tag {
 	h := uint64(0)
